@@ -26,7 +26,7 @@ _FLAW_PATTERN = re.compile(
 
 
 @lru_cache(maxsize=4096)
-def flaw_in(text: str) -> str | None:
+def find_flaw(text: str) -> str | None:
     """Return the first part of ``text`` that is not meant for an operator, or None."""
     match = _FLAW_PATTERN.search(text)
     return None if match is None else match[0]
@@ -38,14 +38,14 @@ def _flawed_alerts() -> Iterator[set[str]]:
     flawed_texts: set[str] = set()
     original_new = StatusAlert.__new__
 
-    def checking_new(cls: type[StatusAlert], *values: Any, **kwargs: Any) -> StatusAlert:
-        alert = original_new(cls, *values, **kwargs)
-        if flaw_in(alert.sentence) or flaw_in(alert.next):
+    def checking_new(cls: type[StatusAlert], *args: Any, **kwargs: Any) -> StatusAlert:
+        alert = original_new(cls, *args, **kwargs)
+        if find_flaw(alert.sentence) or find_flaw(alert.next):
             # Alerts that a test writes itself, or that come from a journal, are inputs.
-            caller = sys._getframe(1)
-            if caller.f_code.co_name == "new":
-                caller = sys._getframe(2)
-            if caller.f_globals["__name__"].startswith(_ALERTING_MODULES):
+            caller_frame = sys._getframe(1)
+            if caller_frame.f_code.co_name == "new":
+                caller_frame = sys._getframe(2)
+            if caller_frame.f_globals["__name__"].startswith(_ALERTING_MODULES):
                 flawed_texts.add(f"{alert.kind}: {alert.sentence}; next: {alert.next}")
         return alert
 

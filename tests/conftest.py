@@ -49,10 +49,10 @@ def _seeded_task_order() -> None:
 @pytest.fixture(autouse=True)
 def _restore_logging() -> Iterator[None]:
     """Restore the logging configuration, which commands that a test calls change process-wide."""
-    names = ("", "dnslb", "httpx", "httpcore", "h11", "asyncio")
+    logger_names = ("", "dnslb", "httpx", "httpcore", "h11", "asyncio")
     logger_states = [
         (logger, logger.handlers[:], logger.level, logger.propagate)
-        for logger in map(logging.getLogger, names)
+        for logger in map(logging.getLogger, logger_names)
     ]
     raise_exceptions = logging.raiseExceptions
     yield

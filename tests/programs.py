@@ -17,20 +17,20 @@ class Program(NamedTuple):
     package: str
 
 
-def _declared_programs() -> Iterator[Program]:
+def _read_declared_programs() -> Iterator[Program]:
     for line in Path(__file__).with_suffix(".txt").read_text().splitlines():
         if line and not line.startswith("#"):
-            method, package, *patterns = line.split()
-            registry = {"conda": "conda-forge", "pip": "PyPI"}.get(method, "Debian")
+            install_method, package, *patterns = line.split()
+            registry = {"conda": "conda-forge", "pip": "PyPI"}.get(install_method, "Debian")
             yield from (Program(pattern, f"{registry} package {package}") for pattern in patterns)
 
 
-PROGRAMS = {Path(program.pattern).name: program for program in _declared_programs()}
+PROGRAMS_BY_NAME = {Path(program.pattern).name: program for program in _read_declared_programs()}
 
 
 def find_program(name: str) -> str | None:
     """Return a program's path, or None if it is missing. Raises `KeyError` if it is undeclared."""
-    pattern = PROGRAMS[name].pattern
+    pattern = PROGRAMS_BY_NAME[name].pattern
     path = shutil.which(name, path=f"{os.environ['PATH']}:/usr/local/sbin:/usr/sbin:/sbin")
     if path is None and pattern.startswith("/"):
         return max(map(str, Path("/").glob(pattern[1:])), default=None)
@@ -49,4 +49,4 @@ def needs_program(name: str) -> pytest.MarkDecorator:
 
 
 def _skip_reason(name: str) -> str:
-    return f"{name} not found: install the {PROGRAMS[name].package} (see tests/run --help)"
+    return f"{name} not found: install the {PROGRAMS_BY_NAME[name].package} (see tests/run --help)"

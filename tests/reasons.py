@@ -19,6 +19,6 @@ def reason_texts(reasons: Mapping[int, Reason]) -> dict[int, str]:
     return {index: str(reason) for index, reason in reasons.items()}
 
 
-def outcome(result: CheckResult) -> tuple[bool | None, str]:
+def health_and_message(result: CheckResult) -> tuple[bool | None, str]:
     """Return whether a check succeeded, and the text that operators read."""
     return result.healthy, result.message

@@ -71,16 +71,20 @@ class MixedScheduling(LoadScheduling):
 
     def _take_batch(self, *, prefers_computing: bool) -> list[int]:
         """Take pending tests of one file: fewer towards the end, so all workers finish together."""
-        nodeids, pending = self.collection, self.pending
+        nodeids, pending_indexes = self.collection, self.pending
         cpu_bound_indexes = (
-            i for i, test in enumerate(pending) if not nodeids[test].startswith(IO_BOUND_PATHS)
+            i
+            for i, test in enumerate(pending_indexes)
+            if not nodeids[test].startswith(IO_BOUND_PATHS)
         )
         start = next(cpu_bound_indexes, 0) if prefers_computing else 0
-        size = min(BATCH_SIZE_MAX, len(pending) // (4 * self.numnodes))
-        batch = [pending.pop(start)]
+        batch_size = min(BATCH_SIZE_MAX, len(pending_indexes) // (4 * self.numnodes))
+        batch = [pending_indexes.pop(start)]
         file = nodeids[batch[0]].partition("::")[0]
         while (
-            len(batch) < size and start < len(pending) and nodeids[pending[start]].startswith(file)
+            len(batch) < batch_size
+            and start < len(pending_indexes)
+            and nodeids[pending_indexes[start]].startswith(file)
         ):
-            batch.append(pending.pop(start))
+            batch.append(pending_indexes.pop(start))
         return batch

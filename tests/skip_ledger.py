@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-ALLOWED_SKIPS = Path(__file__).with_name("allowed-skips")
+ALLOWED_SKIPS_FILE = Path(__file__).with_name("allowed-skips")
 DEFAULT_REASON = re.compile(r"(Skipped:?)?\s*(unconditional skip|got empty parameter set.*)?")
 """What pytest reports for a skip whose author gave no reason."""
 
@@ -90,12 +90,12 @@ class SkipLedger:
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         # An expected failure is reported as skipped too; `strict` looks after those.
         if report.skipped and not hasattr(report, "wasxfail"):
-            self.record_skip(report.nodeid, _reason(report))
+            self.record_skip(report.nodeid, _skip_reason(report))
 
     @pytest.hookimpl
     def pytest_collectreport(self, report: pytest.CollectReport) -> None:
         if report.skipped:
-            self.record_skip(report.nodeid, _reason(report))
+            self.record_skip(report.nodeid, _skip_reason(report))
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_sessionfinish(self, session: pytest.Session, exitstatus: int) -> None:
@@ -125,7 +125,7 @@ class SkipLedger:
                     terminalreporter.write_line(line)
 
 
-def _reason(report: pytest.TestReport | pytest.CollectReport) -> str:
+def _skip_reason(report: pytest.TestReport | pytest.CollectReport) -> str:
     longrepr = report.longrepr
     return longrepr[2] if isinstance(longrepr, tuple) else str(longrepr)
 
@@ -135,7 +135,7 @@ def pytest_configure(config: pytest.Config) -> None:
         return  # The xdist controller receives all reports.
     require_real = os.environ.get("DNSLB_REQUIRE_REAL") == "1"
     try:
-        allowances = parse_allowances(ALLOWED_SKIPS.read_text()) if require_real else ()
+        allowances = parse_allowances(ALLOWED_SKIPS_FILE.read_text()) if require_real else ()
     except MalformedAllowance as error:
-        raise pytest.UsageError(f"{ALLOWED_SKIPS}: {error}") from error
+        raise pytest.UsageError(f"{ALLOWED_SKIPS_FILE}: {error}") from error
     config.pluginmanager.register(SkipLedger(allowances, require_real), "skip-ledger")

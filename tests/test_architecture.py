@@ -23,12 +23,12 @@ from tests import tidy
 from tests.tidy import ROOT, Source
 
 PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
-CONTRACTS = {
+CONTRACTS_BY_ID = {
     contract["id"]: contract for contract in PYPROJECT["tool"]["importlinter"]["contracts"]
 }
 PACKAGES = ("dnslb", "dnslbctl")
 # Where the name of a distribution is not the name that is imported.
-IMPORT_NAMES = {
+IMPORT_NAME_BY_DISTRIBUTION = {
     "dnspython": "dns",
     "prometheus-client": "prometheus_client",
     "pyyaml": "yaml",
@@ -63,10 +63,10 @@ def broken_contracts(directories: Iterable[Path]) -> dict[str, set[str]]:
     broken_by_tree = {}
     for directory in directories:
         output = (directory / "output").read_text()
-        labels = {name: f"{CONTRACTS[name]['name']} " for name in CONTRACTS}
+        labels = {name: f"{CONTRACTS_BY_ID[name]['name']} " for name in CONTRACTS_BY_ID}
         assert all(label in output for label in labels.values()), output
         broken_by_tree[directory.name] = {
-            name for name in CONTRACTS if f"{labels[name]}BROKEN" in output
+            name for name in CONTRACTS_BY_ID if f"{labels[name]}BROKEN" in output
         }
     return broken_by_tree
 
@@ -74,15 +74,15 @@ def broken_contracts(directories: Iterable[Path]) -> dict[str, set[str]]:
 # ------------------------------------------------------------------------------- the contracts
 
 
-def make_tree(directory: Path, files: dict[str, str]) -> Path:
+def make_tree(directory: Path, text_by_path: dict[str, str]) -> Path:
     """Create a tree with a copy of the contracts, and packages that hold only these files."""
     directory.mkdir()
     (directory / "pyproject.toml").write_text((ROOT / "pyproject.toml").read_text())
     packages = [
-        *re.findall(r"\w+", " ".join(CONTRACTS["layers"]["layers"])),
+        *re.findall(r"\w+", " ".join(CONTRACTS_BY_ID["layers"]["layers"])),
         *(
             f"decide/{stage}"
-            for stage in re.findall(r"\w+", " ".join(CONTRACTS["stages"]["layers"]))
+            for stage in re.findall(r"\w+", " ".join(CONTRACTS_BY_ID["stages"]["layers"]))
         ),
         *("election/raft", "net/kubernetes", "providers/octodns"),
         *("../dnslbctl", "../dnslbctl/console"),
@@ -91,7 +91,7 @@ def make_tree(directory: Path, files: dict[str, str]) -> Path:
         (directory / "dnslb" / package).mkdir(parents=True)
         (directory / "dnslb" / package / "__init__.py").touch()
     (directory / "dnslb" / "__init__.py").touch()
-    for path, text in files.items():
+    for path, text in text_by_path.items():
         (directory / path).write_text(text)
     return directory
 
@@ -145,24 +145,24 @@ ALLOWED_IMPORTS = {
 
 def test_forbidden_imports_break_their_contract_and_allowed_ones_do_not(tmp_path: Path) -> None:
     """Each tree violates each contract once, so that a few trees cover all cases."""
-    files: dict[str, dict[str, str]] = {"liberties": ALLOWED_IMPORTS}
-    expected: dict[str, set[str]] = {"liberties": set()}
-    count = Counter[str]()
+    files_by_tree: dict[str, dict[str, str]] = {"liberties": ALLOWED_IMPORTS}
+    expected_by_tree: dict[str, set[str]] = {"liberties": set()}
+    counts = Counter[str]()
     for contract, path, text in VIOLATIONS:
-        count[contract] += 1
-        name = f"breaches {count[contract]}"
-        files.setdefault(name, {})[path.replace("bad", f"bad_{count.total()}")] = text
-        expected.setdefault(name, set()).add(contract)
+        counts[contract] += 1
+        name = f"breaches {counts[contract]}"
+        files_by_tree.setdefault(name, {})[path.replace("bad", f"bad_{counts.total()}")] = text
+        expected_by_tree.setdefault(name, set()).add(contract)
         if contract == "no-circles":
             package = path.rpartition("/")[0]
-            module = f"{package.replace('/', '.')}.bad_{count.total()}"
-            files[name][f"{package}/other.py"] = f"import {module}"
-    trees = [make_tree(tmp_path / name, breaches) for name, breaches in files.items()]
-    assert broken_contracts(trees) == expected
+            module = f"{package.replace('/', '.')}.bad_{counts.total()}"
+            files_by_tree[name][f"{package}/other.py"] = f"import {module}"
+    trees = [make_tree(tmp_path / name, tree_files) for name, tree_files in files_by_tree.items()]
+    assert broken_contracts(trees) == expected_by_tree
 
 
 def test_every_contract_can_fail() -> None:
-    assert {contract for contract, _, _ in VIOLATIONS} == set(CONTRACTS)
+    assert {contract for contract, _, _ in VIOLATIONS} == set(CONTRACTS_BY_ID)
 
 
 # ----------------------------------------------------------------------------- the import graph
@@ -174,16 +174,17 @@ def third_party_imports() -> dict[str, set[str]]:
     graph = grimp.build_graph(*PACKAGES, include_external_packages=True, cache_dir=None)
     return {
         module: {
-            imported
-            for imported in graph.find_modules_directly_imported_by(module)
-            if imported.partition(".")[0] not in {*sys.stdlib_module_names, _package(module)}
+            imported_module
+            for imported_module in graph.find_modules_directly_imported_by(module)
+            if imported_module.partition(".")[0]
+            not in {*sys.stdlib_module_names, _top_package(module)}
         }
         for module in graph.modules
-        if _package(module) in PACKAGES
+        if _top_package(module) in PACKAGES
     }
 
 
-def _package(module: str) -> str:
+def _top_package(module: str) -> str:
     return module.partition(".")[0]
 
 
@@ -194,24 +195,25 @@ def _is_within(module: str, package: str) -> bool:
 def test_the_api_needs_the_standard_library_only() -> None:
     graph = grimp.build_graph("dnslb", include_external_packages=True)
     offenders = [
-        f"{module} imports {imported}"
+        f"{module} imports {imported_module}"
         for module in graph.modules
         if _is_within(module, "dnslb.api")
-        for imported in graph.find_modules_directly_imported_by(module)
-        if imported not in sys.stdlib_module_names and not _is_within(imported, "dnslb.api")
+        for imported_module in graph.find_modules_directly_imported_by(module)
+        if imported_module not in sys.stdlib_module_names
+        and not _is_within(imported_module, "dnslb.api")
     ]
-    assert_none(offenders)
+    assert_no_offenders(offenders)
 
 
 def test_the_command_line_needs_the_standard_library_and_the_api_only(
     third_party_imports: dict[str, set[str]],
 ) -> None:
-    assert_none(
-        f"{module} imports {imported}"
+    assert_no_offenders(
+        f"{module} imports {imported_module}"
         for module, imports in third_party_imports.items()
         if _is_within(module, "dnslbctl") and not _is_within(module, "dnslbctl.console")
-        for imported in imports
-        if not _is_within(imported, "dnslb.api")
+        for imported_module in imports
+        if not _is_within(imported_module, "dnslb.api")
     )
 
 
@@ -222,17 +224,21 @@ def test_dependencies_are_declared_and_used(third_party_imports: dict[str, set[s
     declared_names = required_names | _import_names(
         requirement for extra in extras if extra != "tests" for requirement in extras[extra]
     )
-    used_names = {_package(name) for imports in third_party_imports.values() for name in imports}
-    assert_none(
+    used_names = {
+        _top_package(name) for imports in third_party_imports.values() for name in imports
+    }
+    assert_no_offenders(
         f"{name} is imported, but not declared"
         for name in used_names - declared_names - {*PACKAGES}
     )
-    assert_none(f"{name} is declared, but not imported" for name in required_names - used_names)
+    assert_no_offenders(
+        f"{name} is declared, but not imported" for name in required_names - used_names
+    )
 
 
 def _import_names(requirements: Iterable[str]) -> set[str]:
     names = {re.split(r"[^\w.-]", requirement, maxsplit=1)[0] for requirement in requirements}
-    return {IMPORT_NAMES.get(name, name) for name in names}
+    return {IMPORT_NAME_BY_DISTRIBUTION.get(name, name) for name in names}
 
 
 # --------------------------------------------------------------------------- what a start loads
@@ -266,7 +272,7 @@ def unneeded_by_cli(modules: Iterable[str]) -> Iterator[str]:
     return (
         module
         for module in modules
-        if _package(module) not in {*sys.stdlib_module_names, "dnslbctl"}
+        if _top_package(module) not in {*sys.stdlib_module_names, "dnslbctl"}
         and module != "dnslb"
         and not _is_within(module, "dnslb.api")
     )
@@ -276,7 +282,7 @@ def test_commands_load_only_the_standard_library_and_the_api() -> None:
     modules = [f"dnslbctl.{name}" for name in ("cli", "command.commands", "text.output", "client")]
     loaded_modules = modules_loaded_by("-c", f"import {', '.join(modules)}")
     assert {*modules} <= loaded_modules
-    assert_none(unneeded_by_cli(loaded_modules))
+    assert_no_offenders(unneeded_by_cli(loaded_modules))
 
 
 def test_commands_do_not_load_modules_that_they_need_only_for_annotations() -> None:
@@ -287,7 +293,9 @@ def test_commands_do_not_load_modules_that_they_need_only_for_annotations() -> N
     modules = [f"dnslbctl.{name}" for name in (*commands, *pages)]
     loaded_modules = modules_loaded_by("-c", f"import {', '.join(modules)}")
     assert {*modules} <= loaded_modules
-    assert_none(loaded_modules & {"dnslb.api.messages", "dnslbctl.state.viewmodel", "dnslbctl.tls"})
+    assert_no_offenders(
+        loaded_modules & {"dnslb.api.messages", "dnslbctl.state.viewmodel", "dnslbctl.tls"}
+    )
 
 
 def test_raft_leader_loads_the_standard_library_and_the_api_only(tmp_path: Path) -> None:
@@ -297,19 +305,19 @@ def test_raft_leader_loads_the_standard_library_and_the_api_only(tmp_path: Path)
     )
     assert "dnslbctl.client" in modules
     assert "ssl" not in modules
-    assert_none(unneeded_by_cli(modules))
+    assert_no_offenders(unneeded_by_cli(modules))
 
 
 def test_over_the_network_ssl_is_loaded_for_certificates_only(tmp_path: Path) -> None:
     remote_args = ["-m", "dnslbctl", "--address", "127.0.0.1:1"]
     modules = modules_loaded_by(*remote_args, "raft", "leader", exit_code=3)
     assert "ssl" not in modules
-    assert_none(unneeded_by_cli(modules))
+    assert_no_offenders(unneeded_by_cli(modules))
     missing_path = str(tmp_path / "none")
-    files = ["--ca", missing_path, "--crt", missing_path, "--key", missing_path]
-    modules = modules_loaded_by(*remote_args, *files, "raft", "leader", exit_code=1)
+    tls_args = ["--ca", missing_path, "--crt", missing_path, "--key", missing_path]
+    modules = modules_loaded_by(*remote_args, *tls_args, "raft", "leader", exit_code=1)
     assert {"dnslbctl.tls", "ssl"} <= modules
-    assert_none(unneeded_by_cli(modules))
+    assert_no_offenders(unneeded_by_cli(modules))
 
 
 @pytest.mark.parametrize(
@@ -323,15 +331,15 @@ def test_only_an_open_console_loads_textual(
     socket_args = ("--socket", str(tmp_path / "no.sock"))
     modules = modules_loaded_by("-m", "dnslbctl", *socket_args, *args, exit_code=exit_code)
     heavy_packages = {"textual", "rich", "asyncio"}
-    assert_none(module for module in modules if _package(module) in heavy_packages)
-    assert_none(module for module in modules if _is_within(module, "dnslbctl.console"))
+    assert_no_offenders(module for module in modules if _top_package(module) in heavy_packages)
+    assert_no_offenders(module for module in modules if _is_within(module, "dnslbctl.console"))
 
 
 def test_daemon_loads_only_the_configured_election_and_provider() -> None:
     modules = modules_loaded_by("-c", "import dnslb.cli.main")
     heavy_packages = {"kubernetes", "urllib3", "pysyncobj", "octodns", "textual", "cryptography"}
     heavy_packages |= {"yaml", "tomli_w"}
-    assert_none(module for module in modules if _package(module) in heavy_packages)
+    assert_no_offenders(module for module in modules if _top_package(module) in heavy_packages)
 
 
 def test_daemon_loads_yaml_only_for_a_targets_file() -> None:
@@ -339,35 +347,37 @@ def test_daemon_loads_yaml_only_for_a_targets_file() -> None:
 
 
 def test_raft_member_does_not_load_statistics() -> None:
-    imports = "import dnslb.daemon.process, dnslb.daemon.coordinators.raft"
-    assert "statistics" not in modules_loaded_by("-c", imports)
+    script = "import dnslb.daemon.process, dnslb.daemon.coordinators.raft"
+    assert "statistics" not in modules_loaded_by("-c", script)
 
 
 def test_kubernetes_package_is_not_imported_until_connecting() -> None:
     """It takes a fifth of a second, so even a daemon of this mode imports it in a thread."""
     electors = ("singleton", "raft.elector", "kubernetes.client")
     imports = "; ".join(f"import dnslb.election.{elector}" for elector in electors)
-    parts = "import dnslb.daemon.coordinators.raft, dnslb.daemon.coordinators.kubernetes"
-    modules = modules_loaded_by("-c", f"{parts}; {imports}")
+    coordinator_imports = (
+        "import dnslb.daemon.coordinators.raft, dnslb.daemon.coordinators.kubernetes"
+    )
+    modules = modules_loaded_by("-c", f"{coordinator_imports}; {imports}")
     assert "dnslb.election.kubernetes.client" in modules
-    third_party = {"kubernetes", "urllib3", "requests", "pydantic", "aiohttp", "yaml"}
+    heavy_packages = {"kubernetes", "urllib3", "requests", "pydantic", "aiohttp", "yaml"}
     # A quarter of what a member of a cluster would take to start.
-    third_party |= {"httpx", "rich"}
-    assert_none(module for module in modules if _package(module) in third_party)
+    heavy_packages |= {"httpx", "rich"}
+    assert_no_offenders(module for module in modules if _top_package(module) in heavy_packages)
 
 
 def test_kubernetes_election_imports_no_raft_modules() -> None:
     modules = modules_loaded_by(
         "-c", "import dnslb.daemon.coordinators.kubernetes, dnslb.daemon.instance"
     )
-    assert_none(module for module in modules if _package(module) == "pysyncobj")
-    assert_none(module for module in modules if _is_within(module, "dnslb.election.raft"))
+    assert_no_offenders(module for module in modules if _top_package(module) == "pysyncobj")
+    assert_no_offenders(module for module in modules if _is_within(module, "dnslb.election.raft"))
 
 
 # ---------------------------------------------------------------------------------------- tidy
 
 
-def assert_none(offenders: Iterable[str]) -> None:
+def assert_no_offenders(offenders: Iterable[str]) -> None:
     if lines := sorted(offenders):
         pytest.fail("\n".join(lines), pytrace=False)
 
@@ -391,28 +401,42 @@ def violations(source: Source) -> Iterator[str]:
     yield from tidy.long_function(source)
     yield from tidy.imported_test_module(source)
     if source.path.partition("/")[0] in PACKAGES:
-        yield from tidy.missing_header(source)
+        yield from tidy.missing_docstring(source)
         if source.path != "dnslb/net/clock.py":
             yield from tidy.clock_reads(source, ALLOWED_CLOCK_READS.get(source.path, frozenset()))
 
 
 def test_every_file_is_tidy() -> None:
     """One test applies all rules, because parsing the files takes longer than checking them."""
-    assert_none(offence for source in tidy.sources() for offence in violations(source))
+    assert_no_offenders(offence for source in tidy.sources() for offence in violations(source))
 
 
 def test_top_level_init_files_contain_only_the_same_version() -> None:
-    inits = list(tidy.sources(*(f"{package}/__init__.py" for package in PACKAGES)))
-    assert len(inits) == len(PACKAGES)
-    assert_none(offence for source in inits for offence in tidy.more_than_a_version(source))
-    assert len({source.text.splitlines()[-1] for source in inits}) == 1, "the two versions differ"
+    init_files = list(tidy.sources(*(f"{package}/__init__.py" for package in PACKAGES)))
+    assert len(init_files) == len(PACKAGES)
+    assert_no_offenders(
+        offence for source in init_files for offence in tidy.extra_init_code(source)
+    )
+    assert len({source.text.splitlines()[-1] for source in init_files}) == 1, (
+        "the two versions differ"
+    )
 
 
 def test_no_file_has_a_vague_name() -> None:
-    assert_none(path for path in tidy.project_files() if tidy.has_vague_name(path))
+    assert_no_offenders(path for path in tidy.project_files() if tidy.has_vague_name(path))
 
 
 def test_repository_root_has_only_the_expected_entries() -> None:
-    expected = {"pyproject.toml", "dnslb", "dnslbctl", "tests", "docs", "LICENSE", "README.md"}
+    expected_entries = {
+        "pyproject.toml",
+        "dnslb",
+        "dnslbctl",
+        "tests",
+        "docs",
+        "LICENSE",
+        "README.md",
+    }
     root_entries = {path.partition("/")[0] for path in tidy.project_files(tracked_only=True)}
-    assert_none(entry for entry in root_entries - expected if not entry.startswith("."))
+    assert_no_offenders(
+        entry for entry in root_entries - expected_entries if not entry.startswith(".")
+    )

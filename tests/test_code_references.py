@@ -13,15 +13,17 @@ import pytest
 from tests.tidy import ROOT
 
 DOCUMENTS = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")])
-SOURCES = sorted(path for top in ("dnslb", "dnslbctl") for path in (ROOT / top).rglob("*.py"))
+SOURCES = sorted(
+    path for package in ("dnslb", "dnslbctl") for path in (ROOT / package).rglob("*.py")
+)
 PYTHON_FILES = [*SOURCES, *(ROOT / "tests").rglob("*.py"), *(ROOT / "docs").rglob("*.py")]
 SUBPACKAGE_PATTERN = "|".join(
     p.name for p in (ROOT / "dnslb").iterdir() if p.is_dir() and p.name[0] != "_"
 )
-CODE = re.compile(r"`([^`\n]+)`")
+CODE_SPAN = re.compile(r"`([^`\n]+)`")
 PATH = re.compile(rf"[\w/]*\w\.py|(?:dnslb|dnslbctl|{SUBPACKAGE_PATTERN})(?:/\w+)+")
 CLASS_REFERENCE = re.compile(r"(?P<name>(?:[A-Z][a-z0-9]+)+)(?:\.(?P<member>\w+))?")
-MODULE = re.compile(r"dnslb(?:ctl)?(?:\.\w+)+")
+MODULE_PATTERN = re.compile(r"dnslb(?:ctl)?(?:\.\w+)+")
 EXTERNAL_NAMES = {
     *("Expires", "Healthy", "Port", "Time"),  # the Go programs' JSON
     *("ListHostedZones", "ListResourceRecordSets", "ChangeResourceRecordSets"),  # Route 53
@@ -30,7 +32,7 @@ EXTERNAL_NAMES = {
     *("dnslb/path", "Gslb"),  # a Kubernetes annotation, and k8gb's resource
 }
 """Names that look like classes or paths, but belong to other software."""
-RULES = set(
+ALERT_RULE_NAMES = set(
     re.findall(r"alert: (\w+)", (ROOT / "docs/deploy/prometheus/dnslb.rules.yml").read_text())
 )
 
@@ -75,31 +77,33 @@ def module_exists(dotted_name: str) -> bool:
     return False
 
 
-def missing_from_page(text: str) -> list[str]:
-    code_spans = CODE.findall(text)
-    missing = [word for word in code_spans if PATH.fullmatch(word) and word not in path_suffixes()]
+def broken_references(text: str) -> list[str]:
+    code_spans = CODE_SPAN.findall(text)
+    missing_names = [
+        span for span in code_spans if PATH.fullmatch(span) and span not in path_suffixes()
+    ]
     class_matches = filter(None, map(CLASS_REFERENCE.fullmatch, code_spans))
-    missing += [
+    missing_names += [
         match[0] for match in class_matches if not class_exists(match["name"], match["member"])
     ]
-    return [word for word in missing if word not in EXTERNAL_NAMES | RULES]
+    return [span for span in missing_names if span not in EXTERNAL_NAMES | ALERT_RULE_NAMES]
 
 
 @pytest.mark.parametrize("page", DOCUMENTS, ids=lambda page: page.relative_to(ROOT).as_posix())
 def test_files_and_classes_that_a_page_names_exist(page: Path):
-    assert missing_from_page(page.read_text()) == []
+    assert broken_references(page.read_text()) == []
 
 
 def test_missing_file_class_and_method_are_found():
     text = "`decide/gone.py`, `decide/gone`, `GoneClass`, `Controller.gone`, `Controller.deadline`"
-    assert missing_from_page(text) == CODE.findall(text)[:-1]
+    assert broken_references(text) == CODE_SPAN.findall(text)[:-1]
 
 
 def test_modules_that_the_source_names_exist():
-    missing = {
-        f"{path.relative_to(ROOT)}: {word}"
+    missing_modules = {
+        f"{path.relative_to(ROOT)}: {span}"
         for path in SOURCES
-        for word in re.findall(r"(?<!`)`([^`\n]+)`(?!`)", path.read_text())
-        if MODULE.fullmatch(word) and not module_exists(word)
+        for span in re.findall(r"(?<!`)`([^`\n]+)`(?!`)", path.read_text())
+        if MODULE_PATTERN.fullmatch(span) and not module_exists(span)
     }
-    assert missing == set()
+    assert missing_modules == set()

@@ -17,15 +17,15 @@ from tests.tidy import ROOT
 DOCUMENTS = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")])
 TESTS = {path: path.read_text() for path in (ROOT / "tests").rglob("test_*.py")}
 LINK_PATTERN = re.compile(r"\]\(([^)#:\s]+)(?:#[^)]*)?\)")
-CODE = re.compile(r"`([^`\n]+)`")
+CODE_SPAN = re.compile(r"`([^`\n]+)`")
 METRIC_PATTERN = re.compile(r"(?:dnslb|etcdcontroller|dnscontroller)_[a-z_]*[a-z]")
 
 
-def ids(path: Path) -> str:
+def relative_path(path: Path) -> str:
     return path.relative_to(ROOT).as_posix()
 
 
-@pytest.mark.parametrize("document", DOCUMENTS, ids=ids)
+@pytest.mark.parametrize("document", DOCUMENTS, ids=relative_path)
 def test_link_targets_exist(document: Path) -> None:
     links = LINK_PATTERN.findall(document.read_text())
     assert [link for link in links if not (document.parent / link).exists()] == []
@@ -38,37 +38,37 @@ def anchors(text: str) -> set[str]:
     return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
-@pytest.mark.parametrize("document", DOCUMENTS, ids=ids)
+@pytest.mark.parametrize("document", DOCUMENTS, ids=relative_path)
 def test_links_lead_to_headings_that_exist(document: Path) -> None:
-    missing = []
+    broken_links = []
     for path, anchor in re.findall(r"\]\(([^)#:\s]*)#([^)\s]+)\)", document.read_text()):
         page = document.parent / path if path else document
         if page.suffix == ".md" and anchor not in anchors(page.read_text()):
-            missing.append(f"{path}#{anchor}")
-    assert missing == []
+            broken_links.append(f"{path}#{anchor}")
+    assert broken_links == []
 
 
-@pytest.mark.parametrize("document", DOCUMENTS, ids=ids)
+@pytest.mark.parametrize("document", DOCUMENTS, ids=relative_path)
 def test_referenced_paths_tests_and_metrics_exist(document: Path) -> None:
     metrics_page = (ROOT / "docs/reference/metrics.md").read_text()
-    code_spans = CODE.findall(document.read_text())
-    paths = [word for word in code_spans if re.fullmatch(r"tests/[\w/.*]+", word)]
-    tests = [word for word in code_spans if re.fullmatch(r"test_\w+(\.py)?", word)]
-    metrics = [word for word in code_spans if METRIC_PATTERN.fullmatch(word)]
-    missing = [path for path in paths if not any(ROOT.glob(path.rstrip("/")))]
-    missing += [test for test in tests if not is_test(test)]
-    missing += [metric for metric in metrics if f"`{metric}`" not in metrics_page]
-    assert missing == []
+    code_spans = CODE_SPAN.findall(document.read_text())
+    paths = [span for span in code_spans if re.fullmatch(r"tests/[\w/.*]+", span)]
+    tests = [span for span in code_spans if re.fullmatch(r"test_\w+(\.py)?", span)]
+    metrics = [span for span in code_spans if METRIC_PATTERN.fullmatch(span)]
+    missing_names = [path for path in paths if not any(ROOT.glob(path.rstrip("/")))]
+    missing_names += [test for test in tests if not is_existing_test(test)]
+    missing_names += [metric for metric in metrics if f"`{metric}`" not in metrics_page]
+    assert missing_names == []
 
 
-@pytest.mark.parametrize("document", DOCUMENTS, ids=ids)
+@pytest.mark.parametrize("document", DOCUMENTS, ids=relative_path)
 def test_examples_have_keys_that_exist(document: Path) -> None:
     for example in re.findall(r"(?ms)^ *```toml\n(.*?)^ *```$", document.read_text()):
         keys = tomllib.loads(example).keys()
         assert keys - {*FLAGS_BY_KEY, *TABLES, "ttl"} == set()
 
 
-def is_test(name: str) -> bool:
+def is_existing_test(name: str) -> bool:
     if name.endswith(".py"):
         return any(path.name == name for path in TESTS)
     return any(f"def {name}(" in text for text in TESTS.values())
@@ -76,11 +76,11 @@ def is_test(name: str) -> bool:
 
 def test_every_scenario_named_in_dangerous_cases_exists() -> None:
     text = (ROOT / "docs/internals/dangerous-cases.md").read_text()
-    lists = re.findall(r"scenarios? ((?:`[a-z-]+\*?`(?:, )?)+)", text)
-    names = [scenario for name_list in lists for scenario in CODE.findall(name_list)]
+    name_lists = re.findall(r"scenarios? ((?:`[a-z-]+\*?`(?:, )?)+)", text)
+    names = [scenario for name_list in name_lists for scenario in CODE_SPAN.findall(name_list)]
     assert len(names) > 10
-    scenarios = ROOT / "tests/scenarios"
-    assert [name for name in names if not any(scenarios.glob(f"{name}.txt"))] == []
+    scenario_dir = ROOT / "tests/scenarios"
+    assert [name for name in names if not any(scenario_dir.glob(f"{name}.txt"))] == []
 
 
 def test_the_readme_or_the_index_links_to_every_page() -> None:
@@ -90,4 +90,6 @@ def test_the_readme_or_the_index_links_to_every_page() -> None:
         for page in (readme, index)
         for link in LINK_PATTERN.findall(page.read_text())
     }
-    assert [ids(page) for page in DOCUMENTS if page.resolve() not in linked_pages | {readme}] == []
+    assert [
+        relative_path(page) for page in DOCUMENTS if page.resolve() not in linked_pages | {readme}
+    ] == []

@@ -14,7 +14,7 @@ import dns.rrset
 import pytest
 
 from tests.bench.side_by_side.endpoints import CLOSED_LISTENER, KILLED_PROCESS, UNREACHABLE_HOST
-from tests.bench.side_by_side.figures import Measurements, as_markdown, rows
+from tests.bench.side_by_side.figures import Measurements, as_markdown, table_rows
 from tests.bench.side_by_side.observer import (
     MalformedResponse,
     Observer,
@@ -47,7 +47,7 @@ def test_dns_responses_are_parsed_into_address_sets() -> None:
 def test_observer_measures_failover_and_recovery_time() -> None:
     observer = Observer()
     observer.record_response(frozenset({1, 2, 3}), 0.0)
-    observer.begin()
+    observer.mark_published_as_up()
     observer.note_failure(2, 10.0)
     observer.record_response(frozenset({1, 2, 3}), 10.1)
     assert observer.is_waiting
@@ -64,7 +64,7 @@ def test_observer_measures_failover_and_recovery_time() -> None:
 def test_wrong_responses_are_counted() -> None:
     observer = Observer()
     observer.record_response(frozenset({1, 2, 3}), 0.0)
-    observer.begin()
+    observer.mark_published_as_up()
     observer.record_response(frozenset({1, 2}), 1.0)
     observer.record_response(None, 1.1)
     assert (observer.counts.responses, observer.counts.healthy_missing) == (2, 1)
@@ -77,7 +77,7 @@ def test_wrong_responses_are_counted() -> None:
 def test_undetected_failure_is_not_counted_as_a_recovery() -> None:
     observer = Observer()
     observer.record_response(frozenset({1, 2}), 0.0)
-    observer.begin()
+    observer.mark_published_as_up()
     observer.note_failure(2, 1.0)
     observer.note_recovery(2, 2.0)
     observer.record_response(frozenset({1, 2}), 2.1)
@@ -89,10 +89,12 @@ def test_undetected_failure_is_not_counted_as_a_recovery() -> None:
 
 
 def test_performance_page_has_every_row_of_the_benchmark_table() -> None:
-    figures = Measurements(failures=1, restart=[(0.0, 0.0, 0.0)], cores=[0.1], resident_mb=[80])
+    measurements = Measurements(
+        failures_per_kind=1, restart=[(0.0, 0.0, 0.0)], cores=[0.1], resident_mb=[80]
+    )
     for kind in (KILLED_PROCESS, CLOSED_LISTENER, UNREACHABLE_HOST):
-        figures.withdrawal_times_s[kind].append(0.5)
-    table = as_markdown(list(rows({"dnslb + BIND": figures.to_json()})))
+        measurements.withdrawal_times_s[kind].append(0.5)
+    table = as_markdown(list(table_rows({"dnslb + BIND": measurements.to_json()})))
     page = (ROOT / "docs/reference/performance.md").read_text()
     labels = [line.split(" | ")[0] for line in table.splitlines()[2:]]
     assert len(labels) > 8
@@ -104,7 +106,7 @@ def test_benchmark_measures_the_installed_programs() -> None:
     command = [sys.executable, ROOT / "tests/bench/peers", "--rounds=2", "--interval=1", "--json"]
     result = subprocess.run(command, stdout=subprocess.PIPE, check=True, timeout=250)
     (interval,) = json.loads(result.stdout)["intervals"]
-    dnslb = interval["programs"]["dnslb + BIND"]
-    assert dnslb["deaths"] >= 40
-    assert dnslb["never_left_dns"] == 0
-    assert dnslb["answers_without_a_healthy_address"] == 0
+    dnslb_results = interval["programs"]["dnslb + BIND"]
+    assert dnslb_results["deaths"] >= 40
+    assert dnslb_results["never_left_dns"] == 0
+    assert dnslb_results["answers_without_a_healthy_address"] == 0

@@ -34,13 +34,13 @@ class FakeMachine:
     def __init__(self, directory: Path) -> None:
         self.calls = directory / "calls"
         self.venv_dir = directory / "venv"
-        self.upgrades = directory / "upgrades"
+        self.upgrades_file = directory / "upgrades"
         self._bin_dir = directory / "bin"
         self._bin_dir.mkdir()
         self.calls.touch()
-        self.upgrades.touch()
+        self.upgrades_file.touch()
         self.add_program("id", "echo 0")
-        simulate_script = f'case " $* " in *" -s "*) cat {self.upgrades};; esac'
+        simulate_script = f'case " $* " in *" -s "*) cat {self.upgrades_file};; esac'
         self.add_program("apt-get", f'echo "$*" >> {self.calls}\n{simulate_script}')
         self.add_program("without-venv", f'case $2 in *venv*) exit 1;; esac; exec {PYTHON} "$@"')
         self.add_program("bare", BARE_PYTHON_SCRIPT)
@@ -111,21 +111,21 @@ def test_an_option_that_pytest_does_not_know_is_refused_before_anything_is_insta
 
 
 def test_installed_packages_are_not_upgraded(machine: FakeMachine) -> None:
-    machine.upgrades.write_text(SIMULATED_APT_OUTPUT)
+    machine.upgrades_file.write_text(SIMULATED_APT_OUTPUT)
     result = machine.run("tests/test_run.py")
     assert result.returncode != 0
     assert "upgrade systemd" in result.stderr
     assert machine.install_calls == []
     machine.run("tests/test_run.py", DNSLB_REQUIRE_REAL="1")
     assert len(machine.install_calls) == 1
-    machine.upgrades.write_text(SIMULATED_APT_OUTPUT.partition("\n")[2])
+    machine.upgrades_file.write_text(SIMULATED_APT_OUTPUT.partition("\n")[2])
     machine.run("tests/test_run.py")
     assert [call.split()[-1] for call in machine.install_calls] == ["python3-venv"] * 2
 
 
-@pytest.mark.parametrize(("options", "extra"), [([], []), (["--long"], ["slow"])])
+@pytest.mark.parametrize(("options", "extra_packages"), [([], []), (["--long"], ["slow"])])
 def test_declared_packages_are_installed_if_a_program_is_missing(
-    machine: FakeMachine, tmp_path: Path, options: list[str], extra: list[str]
+    machine: FakeMachine, tmp_path: Path, options: list[str], extra_packages: list[str]
 ) -> None:
     (tests := tmp_path / "tests").mkdir()
     shutil.copy(ROOT / "tests/run", tests)
@@ -141,7 +141,11 @@ def test_declared_packages_are_installed_if_a_program_is_missing(
     (machine.venv_dir / "bin").mkdir(parents=True)
     shutil.copy(tmp_path / "bin/python", machine.venv_dir / "bin")
     result = machine.run(*options, root=tmp_path, DNSLB_TEST_PYTHON="python")
-    assert [call.split()[-1] for call in machine.install_calls] == ["partial", "library", *extra]
+    assert [call.split()[-1] for call in machine.install_calls] == [
+        "partial",
+        "library",
+        *extra_packages,
+    ]
     assert "--durations=15" in result.stdout
 
 

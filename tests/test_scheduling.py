@@ -33,5 +33,5 @@ def test_each_test_runs_once_and_one_of_four_workers_starts_by_computing(tmp_pat
     )
     results = re.findall(r"\[(gw\d)\].* PASSED (\S+)", output)
     assert len(results) == len({nodeid for _, nodeid in results}) == 60
-    first_suites = {worker: nodeid.split("/")[1] for worker, nodeid in reversed(results)}
-    assert Counter(first_suites.values()) == {"system": 3, "sim": 1}
+    first_suite_by_worker = {worker: nodeid.split("/")[1] for worker, nodeid in reversed(results)}
+    assert Counter(first_suite_by_worker.values()) == {"system": 3, "sim": 1}

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.programs import PROGRAMS, Program, needs_program, require_program
+from tests.programs import PROGRAMS_BY_NAME, Program, needs_program, require_program
 from tests.skip_ledger import Allowance, MalformedAllowance, parse_allowances
 
 LEDGER_PLUGIN = Path(__file__).with_name("skip_ledger.py")
@@ -78,14 +78,14 @@ def run_pytest(
     return result.returncode, result.stdout + result.stderr
 
 
-@pytest.mark.parametrize("workers", ["0", "2"])
-def test_skip_fails_the_run_when_require_real_is_set(tests: Path, workers: str) -> None:
+@pytest.mark.parametrize("worker_count", ["0", "2"])
+def test_skip_fails_the_run_when_require_real_is_set(tests: Path, worker_count: str) -> None:
     """Unused allowances are also reported."""
     (tests / "test_some.py").write_text(SKIPPING_TESTS)
     (tests / "test_whole.py").write_text(SKIPPED_MODULE)
     allowlist = "tests/test_some.py::test_runs  # once was hard\n*::test_gone  # gone since\n"
-    code, output = run_pytest(tests, allowlist, "-p", "xdist.plugin", "-n", workers)
-    assert code == pytest.ExitCode.TESTS_FAILED
+    exit_code, output = run_pytest(tests, allowlist, "-p", "xdist.plugin", "-n", worker_count)
+    assert exit_code == pytest.ExitCode.TESTS_FAILED
     assert "tests/test_some.py::test_skips[named]: Skipped: there is no named here" in output
     assert "tests/test_whole.py: Skipped: could not import 'no_such_module'" in output
     assert "test_expected_failure:" not in output
@@ -95,22 +95,24 @@ def test_skip_fails_the_run_when_require_real_is_set(tests: Path, workers: str) 
 
 def test_skip_passes_when_require_real_is_unset(tests: Path) -> None:
     (tests / "test_some.py").write_text(SKIPPING_TESTS)
-    code, output = run_pytest(tests, "", require_real=False)
-    assert code == pytest.ExitCode.OK, output
+    exit_code, output = run_pytest(tests, "", require_real=False)
+    assert exit_code == pytest.ExitCode.OK, output
 
 
 @pytest.mark.parametrize("require_real", [False, True])
 def test_skip_without_a_reason_fails_the_run(tests: Path, require_real: bool) -> None:
     (tests / "test_some.py").write_text(REASONLESS_SKIP)
-    code, output = run_pytest(tests, "*  # all are allowed", require_real=require_real)
-    assert code == pytest.ExitCode.TESTS_FAILED
+    exit_code, output = run_pytest(tests, "*  # all are allowed", require_real=require_real)
+    assert exit_code == pytest.ExitCode.TESTS_FAILED
     assert output.partition("skipped without a reason")[2].count("test_some.py::") == 4
 
 
 def test_missing_program_skips_and_names_its_package(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setitem(PROGRAMS, "absent", Program(f"{tmp_path}/absent", PROGRAMS["ip"].package))
+    monkeypatch.setitem(
+        PROGRAMS_BY_NAME, "absent", Program(f"{tmp_path}/absent", PROGRAMS_BY_NAME["ip"].package)
+    )
     with pytest.raises(pytest.skip.Exception, match="install the Debian package iproute2"):
         require_program("absent")
     assert needs_program("absent").args == (True,)
@@ -127,16 +129,16 @@ def test_undeclared_program_is_an_error_even_if_installed() -> None:
 def test_allowed_skip_and_unused_allowance_do_not_fail_the_run(tests: Path) -> None:
     (tests / "test_some.py").write_text(SKIPPING_TESTS)
     allowlist = "tests/test_some.py::test_skips[*]  # needs a name server\n*::test_gone  # gone\n"
-    code, output = run_pytest(tests, allowlist)
-    assert code == pytest.ExitCode.OK, output
+    exit_code, output = run_pytest(tests, allowlist)
+    assert exit_code == pytest.ExitCode.OK, output
     assert "*::test_gone: no test" in output
     assert "test_skips[*]:" not in output
 
 
 def test_an_allowance_without_a_reason_stops_the_run(tests: Path) -> None:
     (tests / "test_some.py").write_text(SKIPPING_TESTS)
-    code, output = run_pytest(tests, "tests/test_some.py::test_skips*\n")
-    assert code == pytest.ExitCode.USAGE_ERROR
+    exit_code, output = run_pytest(tests, "tests/test_some.py::test_skips*\n")
+    assert exit_code == pytest.ExitCode.USAGE_ERROR
     assert "line 1: wanted 'nodeid-pattern  # reason'" in output
 
 

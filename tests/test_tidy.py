@@ -10,8 +10,8 @@ from tests.tidy import Source
 FORBIDDEN_MARKER = "FIX" + "ME"
 
 
-def clock(text: str, *allowed: str) -> list[str]:
-    return list(tidy.clock_reads(Source("some.py", text), frozenset(allowed)))
+def clock(text: str, *allowed_names: str) -> list[str]:
+    return list(tidy.clock_reads(Source("some.py", text), frozenset(allowed_names)))
 
 
 @pytest.mark.parametrize(
@@ -59,22 +59,22 @@ def test_allowed_clock_is_not_flagged() -> None:
 
 
 def test_missing_module_docstring_is_flagged() -> None:
-    assert list(tidy.missing_header(Source("dnslb/a.py", "x = 1")))
-    assert list(tidy.missing_header(Source("dnslb/model/__init__.py", "x = 1")))
-    assert not list(tidy.missing_header(Source("dnslb/a.py", '"""What it is."""')))
-    assert list(tidy.missing_header(Source("dnslb/model/__init__.py", "\n")))
+    assert list(tidy.missing_docstring(Source("dnslb/a.py", "x = 1")))
+    assert list(tidy.missing_docstring(Source("dnslb/model/__init__.py", "x = 1")))
+    assert not list(tidy.missing_docstring(Source("dnslb/a.py", '"""What it is."""')))
+    assert list(tidy.missing_docstring(Source("dnslb/model/__init__.py", "\n")))
 
 
 def test_init_file_with_more_than_a_version_is_flagged() -> None:
-    assert not list(tidy.more_than_a_version(Source("a.py", '__version__ = "1"\n')))
-    assert list(tidy.more_than_a_version(Source("a.py", '__version__ = "1"\nimport os')))
-    assert list(tidy.more_than_a_version(Source("a.py", "")))
+    assert not list(tidy.extra_init_code(Source("a.py", '__version__ = "1"\n')))
+    assert list(tidy.extra_init_code(Source("a.py", '__version__ = "1"\nimport os')))
+    assert list(tidy.extra_init_code(Source("a.py", "")))
 
 
 def test_long_functions_and_lines_are_flagged() -> None:
-    function = "async def f():\n" + "    x = 1\n" * 69
-    assert not list(tidy.long_function(Source("a.py", function)))
-    assert list(tidy.long_function(Source("a.py", function + "    x = 1\n"))) == [
+    function_source = "async def f():\n" + "    x = 1\n" * 69
+    assert not list(tidy.long_function(Source("a.py", function_source)))
+    assert list(tidy.long_function(Source("a.py", function_source + "    x = 1\n"))) == [
         "a.py:1: f has 71 lines"
     ]
     assert list(tidy.long_line(Source("a.py", "#" * 101))) == ["a.py:1: 101 columns"]

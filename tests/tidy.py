@@ -90,13 +90,13 @@ def sources(*pathspecs: str) -> Iterator[Source]:
             yield Source(path, data.decode())
 
 
-def missing_header(source: Source) -> Iterator[str]:
+def missing_docstring(source: Source) -> Iterator[str]:
     # To parse a file takes longer than all other rules.
     if not source.text.startswith('"""') and not ast.get_docstring(source.tree):
         yield f"{source.path}:1: no header that says what the module is"
 
 
-def more_than_a_version(source: Source) -> Iterator[str]:
+def extra_init_code(source: Source) -> Iterator[str]:
     match source.tree.body[bool(ast.get_docstring(source.tree)) :]:
         case [ast.Assign(targets=[ast.Name("__version__")], value=ast.Constant(str()))]:
             return
@@ -112,9 +112,9 @@ def long_function(source: Source) -> Iterator[str]:
         # Expressions are most of a tree, and hold no function.
         nodes += [child for child in ast.iter_child_nodes(node) if not isinstance(child, ast.expr)]
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-            count = (node.end_lineno or node.lineno) - node.lineno + 1
-            if count > FUNCTION_LINES_MAX:
-                yield f"{source.path}:{node.lineno}: {node.name} has {count} lines"
+            line_count = (node.end_lineno or node.lineno) - node.lineno + 1
+            if line_count > FUNCTION_LINES_MAX:
+                yield f"{source.path}:{node.lineno}: {node.name} has {line_count} lines"
 
 
 def _may_have_long_function(source: Source) -> bool:
@@ -123,14 +123,16 @@ def _may_have_long_function(source: Source) -> bool:
     This avoids parsing the file, which takes a hundred times as long.
     """
     open_defs: list[tuple[int, int]] = []
-    heads = [(m.start(1) - m.start(), m.start()) for m in _DEFINITION_START.finditer(source.text)]
-    heads.append((0, len(source.text)))
-    for depth, offset in heads:
-        while open_defs and open_defs[-1][0] >= depth:
+    definition_starts = [
+        (m.start(1) - m.start(), m.start()) for m in _DEFINITION_START.finditer(source.text)
+    ]
+    definition_starts.append((0, len(source.text)))
+    for indent, offset in definition_starts:
+        while open_defs and open_defs[-1][0] >= indent:
             _, start = open_defs.pop()
             if source.text.count("\n", start, offset) >= FUNCTION_LINES_MAX:
                 return True
-        open_defs.append((depth, offset))
+        open_defs.append((indent, offset))
     return False
 
 
@@ -156,8 +158,8 @@ def has_vague_name(path: str) -> bool:
     return VAGUE_NAME.search(Path(path).name.lower()) is not None
 
 
-def clock_reads(source: Source, allowed: frozenset[str] = frozenset()) -> Iterator[str]:
-    """Names that read a clock, however they were imported; `allowed` as in ``time.monotonic``."""
+def clock_reads(source: Source, allowed_names: frozenset[str] = frozenset()) -> Iterator[str]:
+    """Names that read a clock, however they were imported; `allowed_names` as in ``time.monotonic``."""
     if not _CLOCK_WORD.search(source.text):
         return
     imports = _imported_names(source.tree)
@@ -165,11 +167,11 @@ def clock_reads(source: Source, allowed: frozenset[str] = frozenset()) -> Iterat
         if isinstance(node, ast.ImportFrom) and node.module == "time":
             names = [f"time.{alias.name}" for alias in node.names]
         elif isinstance(node, ast.Attribute | ast.Name):
-            names = [_resolve(node, imports)]
+            names = [_qualified_name(node, imports)]
         else:
             continue
         for name in names:
-            if _reads_clock(name) and name not in allowed:
+            if _reads_clock(name) and name not in allowed_names:
                 yield f"{source.path}:{node.lineno}: {name}"
 
 
@@ -192,27 +194,27 @@ def _reads_clock(name: str) -> bool:
 
 def _imported_names(tree: ast.Module) -> dict[str, str]:
     """Local name → what it stands for, over all imports of the file wherever they stand."""
-    names = {}
+    names_by_alias = {}
     for node in ast.walk(tree):
         if isinstance(node, ast.Import):
             for alias in node.names:
                 module = alias.name if alias.asname else alias.name.partition(".")[0]
-                names[alias.asname or module] = module
+                names_by_alias[alias.asname or module] = module
         elif isinstance(node, ast.ImportFrom) and node.module:
             for alias in node.names:
-                names[alias.asname or alias.name] = f"{node.module}.{alias.name}"
-    return names
+                names_by_alias[alias.asname or alias.name] = f"{node.module}.{alias.name}"
+    return names_by_alias
 
 
-def _resolve(node: ast.expr, imports: dict[str, str]) -> str:
+def _qualified_name(node: ast.expr, imports: dict[str, str]) -> str:
     match node:
         case ast.Name(name):
             return imports.get(name, "")
         case ast.Attribute(value, attr):
-            base = _resolve(value, imports)
+            base = _qualified_name(value, imports)
             return f"{base}.{attr}" if base else ""
         case ast.Call(func, [], []):
-            base = _resolve(func, imports)
+            base = _qualified_name(func, imports)
             return f"{base}()" if base else ""
     return ""
 

@@ -36,14 +36,18 @@ def test_advice_never_names_a_setting_that_is_already_there(
 
 
 @pytest.mark.parametrize("status", [401, 0])
-@pytest.mark.parametrize("logs_in", [False, True])
-def test_login_of_the_web_server_gets_advice_on_credentials(status: int, logs_in: bool) -> None:
-    headers = (("Authorization", SourcedValue("file:x", "Basic eDp5")),) * logs_in
+@pytest.mark.parametrize("has_credentials", [False, True])
+def test_login_of_the_web_server_gets_advice_on_credentials(
+    status: int, has_credentials: bool
+) -> None:
+    headers = (("Authorization", SourcedValue("file:x", "Basic eDp5")),) * has_credentials
     server = template_endpoint("www.example.org", "192.0.2.1", http=HttpOptions(headers=headers))
     ((_, text),) = summarize_origins(
         [PassingCheck(server.address, server.monitor, "proxy", status)]
     )
-    assert ("correct the check's credentials" if logs_in else "set user and password") in text
+    assert (
+        "correct the check's credentials" if has_credentials else "set user and password"
+    ) in text
     assert ("set path" in text) == (status != 401)
 
 

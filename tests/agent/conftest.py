@@ -8,11 +8,11 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from tests.agent.scripted import AgentHarness, ScriptedUpstream, Start
+from tests.agent.scripted import AgentHarness, ScriptedUpstream, StartAgent
 
 
 @pytest.fixture
-def start(nursery: trio.Nursery) -> Start:
+def start(nursery: trio.Nursery) -> StartAgent:
     async def start_agent(*upstreams: ScriptedUpstream, **options: Any) -> AgentHarness:
         agent_run = AgentHarness(*upstreams, **options)
         nursery.start_soon(agent_run.agent.run)

@@ -28,10 +28,10 @@ class UpstreamFactory:
         self.agent_files = self.authority.issue(common_name="fra-1")
         self.upstreams: list[Upstream] = []
 
-    def upstream(
-        self, url: str, files: TlsFiles | None = None, *, timeout_s: float = WAIT_TIMEOUT_S
+    def make_upstream(
+        self, url: str, tls_files: TlsFiles | None = None, *, timeout_s: float = WAIT_TIMEOUT_S
     ) -> Upstream:
-        context = client_context(files or self.agent_files)
+        context = client_context(tls_files or self.agent_files)
         upstream = Upstream(url, "fra-1", lambda: context, timeout_s=timeout_s)
         self.upstreams.append(upstream)
         return upstream
@@ -41,16 +41,16 @@ class UpstreamFactory:
             await upstream.aclose()
 
 
-async def serve(
+async def start_tls_server(
     nursery: trio.Nursery,
-    files: TlsFiles,
+    tls_files: TlsFiles,
     handler: Callable[[trio.SSLStream[trio.SocketStream], int], Awaitable[None]],
-    tls: ssl.TLSVersion | None = None,
+    max_tls_version: ssl.TLSVersion | None = None,
 ) -> str:
     """Run a TLS server that requests a client certificate; each stream goes to ``handler``."""
-    context = server_context(files)
-    if tls is not None:
-        context.maximum_version = tls
+    context = server_context(tls_files)
+    if max_tls_version is not None:
+        context.maximum_version = max_tls_version
     (listener,) = await open_tcp_listeners(0)
     connection_indexes = iter(range(1000))
 
@@ -72,7 +72,7 @@ async def expect_failure(upstream: Upstream) -> tuple[str, bool]:
     """Return the error message without the URL, and whether the upstream was reached."""
     with pytest.raises(UpstreamError) as exc_info:
         await upstream.fetch_monitors()
-    sentence = str(exc_info.value)
-    assert sentence.isprintable()
-    assert sentence.startswith(f"{upstream.url}: ")
-    return sentence.removeprefix(f"{upstream.url}: "), exc_info.value.was_reached
+    message = str(exc_info.value)
+    assert message.isprintable()
+    assert message.startswith(f"{upstream.url}: ")
+    return message.removeprefix(f"{upstream.url}: "), exc_info.value.was_reached

@@ -47,14 +47,14 @@ class ScriptedUpstream(Upstream):
         self.announce(*monitors)
 
     def announce(self, *monitors: Monitor) -> None:
-        wire = WireMonitors(MonitorList(monitors, tuple(range(len(monitors)))))
-        self.body = wire.rich_body if self.rich else wire.legacy_body
+        wire_monitors = WireMonitors(MonitorList(monitors, tuple(range(len(monitors)))))
+        self.monitor_list_body = wire_monitors.rich_body if self.rich else wire_monitors.legacy_body
 
     async def fetch_monitors(self) -> MonitorListResponse:
         await trio.lowlevel.checkpoint()
         self.fetch_times.append(trio.current_time())
         self._maybe_fail(self.failure_message)
-        return MonitorListResponse(self.body, self.rich)
+        return MonitorListResponse(self.monitor_list_body, self.rich)
 
     async def post_statuses(self, body: bytes, *, rich: bool) -> None:
         await trio.sleep(self.post_delay_s)
@@ -62,9 +62,9 @@ class ScriptedUpstream(Upstream):
         self.posts.append((trio.current_time(), json.loads(body)))
         self.rich_flags.append(rich)
 
-    def _maybe_fail(self, sentence: str | None) -> None:
-        if sentence is not None:
-            raise UpstreamError(f"{self.url}: {sentence}")
+    def _maybe_fail(self, failure_message: str | None) -> None:
+        if failure_message is not None:
+            raise UpstreamError(f"{self.url}: {failure_message}")
 
     async def aclose(self) -> None:
         self.is_closed = True
@@ -95,11 +95,13 @@ class ScriptedSource:
             self.monitor_lists.append(monitors.value)
             await monitors.wait_changed(revision)
 
-    async def report_votes(self, letters: str, messages: dict[int, str] | None = None) -> None:
+    async def report_votes(
+        self, vote_letters: str, messages_by_index: dict[int, str] | None = None
+    ) -> None:
         assert self.deliver is not None
         assert self.monitors is not None
         now = self.clock.now()
-        votes = bytes({"-": UNKNOWN, "U": UP, "D": DOWN}[letter] for letter in letters)
+        votes = bytes({"-": UNKNOWN, "U": UP, "D": DOWN}[letter] for letter in vote_letters)
         is_complete = UNKNOWN not in votes
         report = Report(
             "fra-1",
@@ -107,7 +109,7 @@ class ScriptedSource:
             votes,
             now.mono,
             now.wall,
-            decode_reasons(messages or {}),
+            decode_reasons(messages_by_index or {}),
             is_complete,
         )
         await self.deliver(report)
@@ -152,5 +154,5 @@ def resolved_upstream_for(session: UpstreamSession) -> ResolvedUpstream:
     )
 
 
-Start = Callable[..., Any]
+StartAgent = Callable[..., Any]
 """Starts an agent on the given upstreams; returns its `AgentHarness`."""

@@ -16,13 +16,13 @@ from tests.agent.scripted import (
     MONITOR_2,
     AgentHarness,
     ScriptedUpstream,
-    Start,
+    StartAgent,
     vote_letter,
 )
 
 
 async def test_announced_monitors_are_checked_and_results_posted(
-    start: Start, autojump_clock: MockClock
+    start: StartAgent, autojump_clock: MockClock
 ) -> None:
     upstream = ScriptedUpstream("a", MONITOR_1, MONITOR_2)
     agent_run = await start(upstream)
@@ -45,7 +45,7 @@ async def test_announced_monitors_are_checked_and_results_posted(
 
 
 async def test_nothing_is_posted_until_first_result_or_keep_alive(
-    start: Start, autojump_clock: MockClock
+    start: StartAgent, autojump_clock: MockClock
 ) -> None:
     upstream = ScriptedUpstream("a", MONITOR_1)
     agent_run = await start(upstream)
@@ -56,16 +56,16 @@ async def test_nothing_is_posted_until_first_result_or_keep_alive(
 
 
 async def test_unchanged_report_is_reposted_after_keep_alive_interval(
-    start: Start, autojump_clock: MockClock
+    start: StartAgent, autojump_clock: MockClock
 ) -> None:
     upstream = ScriptedUpstream("a", MONITOR_1)
     agent_run = await start(upstream, keep_alive_s=10.0)
     await agent_run.source.report_votes("U")
-    began_at = upstream.posts[0][0]
+    first_post_time = upstream.posts[0][0]
     await trio.sleep(15)
     await agent_run.source.report_votes("D")
     await trio.sleep(24)
-    offsets_s = [posted_at - began_at for posted_at, _ in upstream.posts]
+    offsets_s = [posted_at - first_post_time for posted_at, _ in upstream.posts]
     assert offsets_s == pytest.approx([0, 10, 15, 25, 35], abs=0.2)
     assert upstream.posted_votes == ["U", "U", "D", "D", "D"]
     assert [statuses[0]["DidChange"] for _, statuses in upstream.posts] == [
@@ -77,7 +77,7 @@ async def test_unchanged_report_is_reposted_after_keep_alive_interval(
     ]
 
 
-async def test_unchanged_report_is_not_posted(start: Start, autojump_clock: MockClock) -> None:
+async def test_unchanged_report_is_not_posted(start: StartAgent, autojump_clock: MockClock) -> None:
     upstream = ScriptedUpstream("a", MONITOR_1)
     agent_run = await start(upstream)
     for _ in range(5):
@@ -87,32 +87,32 @@ async def test_unchanged_report_is_not_posted(start: Start, autojump_clock: Mock
 
 
 async def test_changes_in_quick_succession_go_out_together(
-    start: Start, autojump_clock: MockClock
+    start: StartAgent, autojump_clock: MockClock
 ) -> None:
     upstream = ScriptedUpstream("a", MONITOR_1, MONITOR_2)
     agent_run = await start(upstream)
-    for letters in ("U-", "UU", "UD", "DD"):
-        await agent_run.source.report_votes(letters)
+    for vote_letters in ("U-", "UU", "UD", "DD"):
+        await agent_run.source.report_votes(vote_letters)
     await trio.sleep(1)
     assert upstream.posted_votes == ["U-", "DD"]
     assert upstream.posts[1][0] - upstream.posts[0][0] == pytest.approx(POST_GAP_S)
 
 
 async def test_the_newest_replaces_what_was_queued_behind_a_slow_post(
-    start: Start, autojump_clock: MockClock
+    start: StartAgent, autojump_clock: MockClock
 ) -> None:
     upstream = ScriptedUpstream("a", MONITOR_1, MONITOR_2)
     agent_run = await start(upstream)
     upstream.post_delay_s = 2.0
-    for letters in ("U-", "UU", "UD", "DU"):
-        await agent_run.source.report_votes(letters)
+    for vote_letters in ("U-", "UU", "UD", "DU"):
+        await agent_run.source.report_votes(vote_letters)
         await trio.sleep(0.1)
     await trio.sleep(10)
     assert upstream.posted_votes == ["U-", "DU"]
 
 
 async def test_monitor_list_is_fetched_periodically(
-    start: Start, autojump_clock: MockClock
+    start: StartAgent, autojump_clock: MockClock
 ) -> None:
     upstream = ScriptedUpstream("a", MONITOR_1)
     agent_run = await start(upstream, sync_interval_s=7.0)
@@ -125,7 +125,7 @@ async def test_monitor_list_is_fetched_periodically(
 
 
 async def test_a_changed_list_changes_what_is_checked_and_the_order_of_posts(
-    start: Start, autojump_clock: MockClock
+    start: StartAgent, autojump_clock: MockClock
 ) -> None:
     upstream = ScriptedUpstream("a", MONITOR_1, MONITOR_2)
     agent_run = await start(upstream, sync_interval_s=5.0)
@@ -138,7 +138,7 @@ async def test_a_changed_list_changes_what_is_checked_and_the_order_of_posts(
 
 
 async def test_a_new_monitor_is_blank_until_it_was_checked(
-    start: Start, autojump_clock: MockClock
+    start: StartAgent, autojump_clock: MockClock
 ) -> None:
     upstream = ScriptedUpstream("a", MONITOR_1)
     agent_run = await start(upstream, sync_interval_s=5.0)
@@ -150,7 +150,7 @@ async def test_a_new_monitor_is_blank_until_it_was_checked(
 
 
 async def test_rich_format_list_gets_rich_format_report(
-    start: Start, autojump_clock: MockClock
+    start: StartAgent, autojump_clock: MockClock
 ) -> None:
     upstream = ScriptedUpstream("a", MONITOR_1, IPV6_MONITOR, rich=True)
     agent_run = await start(upstream)
@@ -160,12 +160,12 @@ async def test_rich_format_list_gets_rich_format_report(
 
 
 async def test_unreadable_monitor_list_keeps_previous_list(
-    start: Start, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
+    start: StartAgent, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     upstream = ScriptedUpstream("a", MONITOR_1)
     agent_run = await start(upstream, sync_interval_s=5.0)
     await agent_run.source.report_votes("U")
-    upstream.body = b"<html>"
+    upstream.monitor_list_body = b"<html>"
     await trio.sleep(6)
     await agent_run.source.report_votes("D")
     await trio.sleep(60)
@@ -180,10 +180,10 @@ async def test_unreadable_monitor_list_keeps_previous_list(
 
 
 async def test_unsupported_monitors_are_logged(
-    start: Start, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
+    start: StartAgent, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     upstream = ScriptedUpstream("a")
-    upstream.body = json.dumps(["grpc://10.0.0.9:1"] * 7 + [MONITOR_1.url]).encode()
+    upstream.monitor_list_body = json.dumps(["grpc://10.0.0.9:1"] * 7 + [MONITOR_1.url]).encode()
     agent_run = await start(upstream)
     await agent_run.source.report_votes("U")
     assert upstream.posted_votes == ["-------U"]

@@ -73,14 +73,14 @@ class AgentPipeline:
             alerts=self.alerts,
         )
 
-    def session(self, url: str, address: str | None = None) -> UpstreamSession:
+    def make_session(self, url: str, address: str | None = None) -> UpstreamSession:
         context = client_context(self.authority.issue(common_name="fra-1"))
         return UpstreamSession(
             Upstream(url, "fra-1", lambda: context, address=address), interval_s=0.1
         )
 
-    def agent(self, *urls: str, **options: Any) -> HealthAgent:
-        sessions = [self.session(url) for url in urls]
+    def make_agent(self, *urls: str, **options: Any) -> HealthAgent:
+        sessions = [self.make_session(url) for url in urls]
         prober = Prober("fra-1", clock=self.clock)
         return HealthAgent(
             sessions,
@@ -93,7 +93,7 @@ class AgentPipeline:
 
     def agent_for_upstreams(self, *urls: str, resolve: HostResolver = resolve_host) -> HealthAgent:
         groups = [
-            ResolvedUpstream(url, partial(self.session, url), resolve=resolve) for url in urls
+            ResolvedUpstream(url, partial(self.make_session, url), resolve=resolve) for url in urls
         ]
         prober = Prober("fra-1", clock=self.clock)
         return HealthAgent(
@@ -143,22 +143,22 @@ async def test_agent_results_reach_receiver(pipeline: AgentPipeline, nursery: tr
                 failing_server.monitor(interval_s=0.1),
                 closed_port_monitor,
             )
-            watchable = Watchable(MonitorList(monitors, (0, 1, 2)))
-            nursery.start_soon(receiver.run, pipeline.deliver, watchable)
+            watchable_monitors = Watchable(MonitorList(monitors, (0, 1, 2)))
+            nursery.start_soon(receiver.run, pipeline.deliver, watchable_monitors)
             nursery.start_soon(
-                pipeline.agent(f"https://127.0.0.1:{receiver.port}/", sync_interval_s=0.2).run
+                pipeline.make_agent(f"https://127.0.0.1:{receiver.port}/", sync_interval_s=0.2).run
             )
             report = await pipeline.wait_votes(UP, UP, DOWN)
             assert report.complete
             assert report.agent == "fra-1"
-            assert report.monitors is watchable.value
+            assert report.monitors is watchable_monitors.value
             await failing_server.close()
             report = await pipeline.wait_votes(UP, DOWN, DOWN)
             assert report.reasons[1].kind == "refused"
             restarted_server = await Endpoint.open(failing_server.port)
             await pipeline.wait_votes(UP, UP, DOWN)
             # Removing a monitor does not affect the state of the others.
-            watchable.set(MonitorList((monitors[1], monitors[0]), (0, 1)))
+            watchable_monitors.set(MonitorList((monitors[1], monitors[0]), (0, 1)))
             report_count = len(pipeline.reports)
             await pipeline.wait_votes(UP, UP)
             assert all(UNKNOWN not in report.votes for report in pipeline.reports[report_count:])
@@ -181,7 +181,9 @@ async def test_what_another_agent_sees_fail_is_checked_at_once(
             monitor = failing_server.monitor(interval_s=3600)
             nursery.start_soon(receiver.run, pipeline.deliver, Watchable(MonitorList((monitor,))))
             url = f"https://127.0.0.1:{receiver.port}/"
-            agent = pipeline.agent(url) if mode == "first" else pipeline.agent_for_upstreams(url)
+            agent = (
+                pipeline.make_agent(url) if mode == "first" else pipeline.agent_for_upstreams(url)
+            )
             nursery.start_soon(agent.run)
             await pipeline.wait_votes(UP)
             await failing_server.close()
@@ -207,7 +209,7 @@ async def test_endpoint_restored_by_operator_is_rechecked_immediately(
         async with run_endpoint(serve) as port:
             monitor = Monitor("http", "127.0.0.1", port, interval_s=3600, fall=1)
             nursery.start_soon(receiver.run, pipeline.deliver, Watchable(MonitorList((monitor,))))
-            nursery.start_soon(pipeline.agent(f"https://127.0.0.1:{receiver.port}/").run)
+            nursery.start_soon(pipeline.make_agent(f"https://127.0.0.1:{receiver.port}/").run)
             await pipeline.wait_votes(DOWN)
             status = b"200 OK"
             while pipeline.reports[-1].votes != bytes([UP]):
@@ -230,13 +232,13 @@ async def test_unchanged_votes_reach_a_restarted_receiver_before_the_keep_alive(
                     port = receiver.port
                     url = f"https://127.0.0.1:{port}/"
                     nursery.start_soon(
-                        pipeline.agent(url, keep_alive_s=3600, sync_interval_s=3600).run
+                        pipeline.make_agent(url, keep_alive_s=3600, sync_interval_s=3600).run
                     )
-                async with trio.open_nursery() as process:
-                    process.start_soon(receiver.run, pipeline.deliver, monitors)
+                async with trio.open_nursery() as receiver_nursery:
+                    receiver_nursery.start_soon(receiver.run, pipeline.deliver, monitors)
                     assert (await pipeline.wait_votes(UP)).complete
                     await trio.sleep(0.2)  # Lets the response arrive, so that no retry posts again.
-                    process.cancel_scope.cancel()
+                    receiver_nursery.cancel_scope.cancel()
                 await receiver.aclose()
     nursery.cancel_scope.cancel()
 
@@ -256,7 +258,7 @@ async def test_go_healthd_receives_reports_in_legacy_format(
                 ],
             )
             await nursery.start(healthd.serve)
-            agent = pipeline.agent(healthd.url, sync_interval_s=0.3, keep_alive_s=0.2)
+            agent = pipeline.make_agent(healthd.url, sync_interval_s=0.3, keep_alive_s=0.2)
             nursery.start_soon(agent.run)
             await healthd.wait_statuses("fra-1", True, True, True, True)
             await failing_server.close()
@@ -274,7 +276,7 @@ async def test_go_healthd_receives_reports_in_legacy_format(
             post_count, fetch_count = len(healthd.posts_by_agent["fra-1"]), healthd.fetch_count
             await healthd.wait_posts("fra-1", post_count + 3)
             while healthd.fetch_count < fetch_count + 2:
-                await healthd.changed.wait()
+                await healthd.request_event.wait()
             healthd.monitors = [
                 f"tcp://127.0.0.1:{failing_server.port}",
                 f"tcp://127.0.0.1:{up_server.port}",
@@ -294,7 +296,7 @@ async def test_second_upstream_takes_over_while_the_first_fails(
             secondary = GoHealthd(pipeline.server_files, monitors)
             await nursery.start(primary.serve)
             await nursery.start(secondary.serve)
-            nursery.start_soon(pipeline.agent(primary.url, secondary.url).run)
+            nursery.start_soon(pipeline.make_agent(primary.url, secondary.url).run)
             await primary.wait_statuses("fra-1", True)
             primary.failure_status = 500
             await failing_server.close()
@@ -312,8 +314,10 @@ async def test_mode_all_reports_to_every_upstream(
         async with endpoint() as failing_server:
             healthd = GoHealthd(pipeline.server_files, [f"tcp://127.0.0.1:{failing_server.port}"])
             await nursery.start(healthd.serve)
-            watchable = Watchable(MonitorList((failing_server.monitor(interval_s=0.1),), (0,)))
-            nursery.start_soon(receiver.run, pipeline.deliver, watchable)
+            watchable_monitors = Watchable(
+                MonitorList((failing_server.monitor(interval_s=0.1),), (0,))
+            )
+            nursery.start_soon(receiver.run, pipeline.deliver, watchable_monitors)
             urls = (healthd.url, f"https://127.0.0.1:{receiver.port}/")
             nursery.start_soon(pipeline.agent_for_upstreams(*urls).run)
             await healthd.wait_statuses("fra-1", True)
@@ -340,28 +344,32 @@ async def test_mode_all_reports_to_every_address_of_a_host(
         assert host == "lb.example.org"
         return ["127.0.0.1", "127.0.0.2"]
 
-    last_reports: dict[str, Report] = {}
+    last_report_by_receiver: dict[str, Report] = {}
     with trio.fail_after(WAIT_TIMEOUT_S):
         async with endpoint() as failing_server:
-            watchable = Watchable(MonitorList((failing_server.monitor(interval_s=0.1),), (0,)))
+            watchable_monitors = Watchable(
+                MonitorList((failing_server.monitor(interval_s=0.1),), (0,))
+            )
             report_event = trio.Event()
 
-            def start(receiver: HealthdReceiver, name: str) -> None:
+            def start_receiver(receiver: HealthdReceiver, name: str) -> None:
                 async def deliver(report: Report) -> None:
                     nonlocal report_event
-                    last_reports[name] = report
+                    last_report_by_receiver[name] = report
                     report_event.set()
                     report_event = trio.Event()
                     await trio.lowlevel.checkpoint()
 
-                nursery.start_soon(receiver.run, deliver, watchable)
+                nursery.start_soon(receiver.run, deliver, watchable_monitors)
 
-            async def wait_reported(votes: dict[str, int]) -> None:
-                while {name: report.votes[0] for name, report in last_reports.items()} != votes:
+            async def wait_reported(votes_by_receiver: dict[str, int]) -> None:
+                while {
+                    name: report.votes[0] for name, report in last_report_by_receiver.items()
+                } != votes_by_receiver:
                     await report_event.wait()
 
-            start(first_receiver, "first")
-            start(second_receiver, "second")
+            start_receiver(first_receiver, "first")
+            start_receiver(second_receiver, "second")
             url = f"https://lb.example.org:{first_receiver.port}/"
             nursery.start_soon(pipeline.agent_for_upstreams(url, resolve=resolve).run)
             await wait_reported({"first": UP, "second": UP})
@@ -378,7 +386,7 @@ async def test_a_receiver_that_starts_late_is_found(
             receiver = pipeline.make_receiver()
             port_holder = await Endpoint.open()
             await port_holder.close()
-            nursery.start_soon(pipeline.agent(f"https://127.0.0.1:{port_holder.port}/").run)
+            nursery.start_soon(pipeline.make_agent(f"https://127.0.0.1:{port_holder.port}/").run)
             await trio.sleep(0.1)
             receiver = HealthdReceiver(
                 host="127.0.0.1",
@@ -388,8 +396,8 @@ async def test_a_receiver_that_starts_late_is_found(
                 clock=pipeline.clock,
                 alerts=pipeline.alerts,
             )
-            watchable = Watchable(MonitorList((up_server.monitor(),), (0,)))
-            nursery.start_soon(receiver.run, pipeline.deliver, watchable)
+            watchable_monitors = Watchable(MonitorList((up_server.monitor(),), (0,)))
+            nursery.start_soon(receiver.run, pipeline.deliver, watchable_monitors)
             report = await pipeline.wait_votes(UP)
     assert report.agent == "fra-1"
     nursery.cancel_scope.cancel()

@@ -9,11 +9,11 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.agent.agent import BACKOFF, FAILBACK_INTERVAL_S
-from tests.agent.scripted import IPV6_MONITOR, MONITOR_1, MONITOR_2, ScriptedUpstream, Start
+from tests.agent.scripted import IPV6_MONITOR, MONITOR_1, MONITOR_2, ScriptedUpstream, StartAgent
 
 
 async def test_upstream_unreachable_at_startup_is_retried_until_it_responds(
-    start: Start, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
+    start: StartAgent, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO)
     upstream = ScriptedUpstream("a", MONITOR_1)
@@ -29,13 +29,13 @@ async def test_upstream_unreachable_at_startup_is_retried_until_it_responds(
     await agent_run.source.report_votes("U")
     assert upstream.posted_votes == ["U"]
     messages = [record.getMessage() for record in caplog.records]
-    failure = "cannot fetch the health checks from https://a/: connection refused; retrying"
-    assert messages.count(failure) == 1
+    failure_message = "cannot fetch the health checks from https://a/: connection refused; retrying"
+    assert messages.count(failure_message) == 1
     assert messages.count("recovered; now able to fetch the health checks from https://a/") == 1
 
 
 async def test_failed_post_is_retried_with_latest_results(
-    start: Start, autojump_clock: MockClock
+    start: StartAgent, autojump_clock: MockClock
 ) -> None:
     upstream = ScriptedUpstream("a", MONITOR_1)
     agent_run = await start(upstream)
@@ -51,17 +51,17 @@ async def test_failed_post_is_retried_with_latest_results(
 
 
 async def test_rejected_posts_are_retried_with_backoff(
-    start: Start, autojump_clock: MockClock
+    start: StartAgent, autojump_clock: MockClock
 ) -> None:
     """Fetching succeeds throughout, so only an accepted post ends the backoff."""
     upstream = ScriptedUpstream("a", MONITOR_1)
     upstream.post_failure_message = "answers 400"
     attempt_times: list[float] = []
-    post = upstream.post_statuses
+    original_post = upstream.post_statuses
 
     async def recording_post(body: bytes, *, rich: bool) -> None:
         attempt_times.append(trio.current_time())
-        await post(body, rich=rich)
+        await original_post(body, rich=rich)
 
     upstream.post_statuses = recording_post  # type: ignore[method-assign]
     agent_run = await start(upstream)
@@ -74,7 +74,7 @@ async def test_rejected_posts_are_retried_with_backoff(
 
 
 async def test_the_next_upstream_takes_over_at_once(
-    start: Start, autojump_clock: MockClock
+    start: StartAgent, autojump_clock: MockClock
 ) -> None:
     primary, secondary = ScriptedUpstream("a", MONITOR_1), ScriptedUpstream("b", MONITOR_1)
     agent_run = await start(primary, secondary)
@@ -92,7 +92,9 @@ async def test_the_next_upstream_takes_over_at_once(
     ]
 
 
-async def test_agent_fails_back_to_first_upstream(start: Start, autojump_clock: MockClock) -> None:
+async def test_agent_fails_back_to_first_upstream(
+    start: StartAgent, autojump_clock: MockClock
+) -> None:
     primary, secondary = ScriptedUpstream("a", MONITOR_1), ScriptedUpstream("b", MONITOR_1)
     primary.failure_message = "connection refused"
     agent_run = await start(primary, secondary)
@@ -106,7 +108,7 @@ async def test_agent_fails_back_to_first_upstream(start: Start, autojump_clock: 
 
 
 async def test_retries_back_off_while_all_upstreams_are_unreachable(
-    start: Start, autojump_clock: MockClock
+    start: StartAgent, autojump_clock: MockClock
 ) -> None:
     upstreams = [ScriptedUpstream(name, MONITOR_1) for name in "abc"]
     for upstream in upstreams:
@@ -118,7 +120,7 @@ async def test_retries_back_off_while_all_upstreams_are_unreachable(
 
 
 async def test_report_format_follows_current_upstream(
-    start: Start, autojump_clock: MockClock
+    start: StartAgent, autojump_clock: MockClock
 ) -> None:
     """An upstream that supports the rich format fails, and the next one is a Go healthd."""
     primary = ScriptedUpstream("a", MONITOR_1, IPV6_MONITOR, rich=True)
@@ -135,7 +137,7 @@ async def test_report_format_follows_current_upstream(
 
 
 async def test_in_mode_all_a_slow_upstream_delays_no_other(
-    start: Start, autojump_clock: MockClock
+    start: StartAgent, autojump_clock: MockClock
 ) -> None:
     slow_upstream, fast_upstream = (
         ScriptedUpstream("slow", MONITOR_1),
@@ -143,8 +145,8 @@ async def test_in_mode_all_a_slow_upstream_delays_no_other(
     )
     agent_run = await start(slow_upstream, fast_upstream, mode="all")
     slow_upstream.post_delay_s = 2.9
-    for letters in "UDUDUD":
-        await agent_run.source.report_votes(letters)
+    for vote_letters in "UDUDUD":
+        await agent_run.source.report_votes(vote_letters)
         await trio.sleep(0.5)
     await trio.sleep(10)
     assert fast_upstream.posted_votes == list("UDUDUD")
@@ -152,7 +154,7 @@ async def test_in_mode_all_a_slow_upstream_delays_no_other(
 
 
 async def test_in_mode_all_failed_upstream_does_not_block_others(
-    start: Start, autojump_clock: MockClock
+    start: StartAgent, autojump_clock: MockClock
 ) -> None:
     down_upstream, up_upstream = (
         ScriptedUpstream("dead", MONITOR_1),
@@ -168,7 +170,7 @@ async def test_in_mode_all_failed_upstream_does_not_block_others(
 
 
 async def test_in_mode_all_each_upstream_gets_results_for_its_own_monitors(
-    start: Start, autojump_clock: MockClock
+    start: StartAgent, autojump_clock: MockClock
 ) -> None:
     upstream_a = ScriptedUpstream("a", MONITOR_1, MONITOR_2)
     upstream_b = ScriptedUpstream("b", IPV6_MONITOR, MONITOR_2, rich=True)

@@ -26,10 +26,10 @@ from tests.agent.scripted import (
     AgentHarness,
     ScriptedResolver,
     ScriptedUpstream,
-    Start,
+    StartAgent,
 )
 
-A, B, C = "10.1.0.1", "10.1.0.2", "10.1.0.3"
+IP_A, IP_B, IP_C = "10.1.0.1", "10.1.0.2", "10.1.0.3"
 
 
 class Replicas:
@@ -40,10 +40,10 @@ class Replicas:
         self.upstreams_by_address: dict[str, list[ScriptedUpstream]] = defaultdict(list)
         self.failing_addresses: set[str] = set()
         self.group = ResolvedUpstream(
-            "https://lb/", self._open, resolve=self.resolver, jitter=lambda: 1.0
+            "https://lb/", self._open_session, resolve=self.resolver, jitter=lambda: 1.0
         )
 
-    def _open(self, address: str) -> UpstreamSession:
+    def _open_session(self, address: str) -> UpstreamSession:
         upstream = ScriptedUpstream("lb", MONITOR_1)
         upstream.name = f"https://lb/ at {address}"
         upstream.failure_message = (
@@ -56,178 +56,188 @@ class Replicas:
         return self.upstreams_by_address[address][-1]
 
 
-def gaps_of(instants: list[float]) -> list[float]:
-    return [end - start for start, end in pairwise(instants)]
+def gaps_between(timestamps: list[float]) -> list[float]:
+    return [end - start for start, end in pairwise(timestamps)]
 
 
-def warnings(caplog: pytest.LogCaptureFixture) -> list[str]:
+def logged_warnings(caplog: pytest.LogCaptureFixture) -> list[str]:
     return [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING]
 
 
-async def test_reports_are_posted_to_every_address(start: Start, autojump_clock: MockClock) -> None:
-    replicas = Replicas(A, B, A)
+async def test_reports_are_posted_to_every_address(
+    start: StartAgent, autojump_clock: MockClock
+) -> None:
+    replicas = Replicas(IP_A, IP_B, IP_A)
     agent_run = await start(groups=[replicas.group])
     await agent_run.source.report_votes("U")
     await trio.sleep(1)
     await agent_run.source.report_votes("D")
-    assert set(replicas.upstreams_by_address) == {A, B}
+    assert set(replicas.upstreams_by_address) == {IP_A, IP_B}
     assert (
-        replicas.upstream_at(A).posted_votes == replicas.upstream_at(B).posted_votes == ["U", "D"]
+        replicas.upstream_at(IP_A).posted_votes
+        == replicas.upstream_at(IP_B).posted_votes
+        == ["U", "D"]
     )
     assert agent_run.source.monitor_lists[-1].monitors == (MONITOR_1,)
     assert agent_run.agent.status_line() == (
-        f"https://lb/ at {A}: reporting on 1 health check; "
-        f"https://lb/ at {B}: reporting on 1 health check"
+        f"https://lb/ at {IP_A}: reporting on 1 health check; "
+        f"https://lb/ at {IP_B}: reporting on 1 health check"
     )
 
 
 async def test_new_address_gets_reports_after_next_lookup(
-    start: Start, autojump_clock: MockClock
+    start: StartAgent, autojump_clock: MockClock
 ) -> None:
-    replicas = Replicas(A)
+    replicas = Replicas(IP_A)
     agent_run = await start(groups=[replicas.group])
     await agent_run.source.report_votes("U")
-    replicas.resolver.addresses = (A, B)
+    replicas.resolver.addresses = (IP_A, IP_B)
     await trio.sleep(RESOLVE_INTERVAL_S + 0.5)
-    assert replicas.upstream_at(B).posted_votes == ["U"]
-    assert replicas.upstream_at(A).posted_votes == ["U"]
-    assert len(replicas.upstreams_by_address[A]) == 1
+    assert replicas.upstream_at(IP_B).posted_votes == ["U"]
+    assert replicas.upstream_at(IP_A).posted_votes == ["U"]
+    assert len(replicas.upstreams_by_address[IP_A]) == 1
     await trio.sleep(3 * RESOLVE_INTERVAL_S)
-    gaps = set(gaps_of(replicas.resolver.lookup_times))
+    gaps = set(gaps_between(replicas.resolver.lookup_times))
     assert gaps == {RESOLVE_INTERVAL_S}
 
 
 async def test_address_removed_from_dns_stops_getting_reports(
-    start: Start, autojump_clock: MockClock
+    start: StartAgent, autojump_clock: MockClock
 ) -> None:
-    replicas = Replicas(A, B)
+    replicas = Replicas(IP_A, IP_B)
     agent_run = await start(groups=[replicas.group])
     await agent_run.source.report_votes("U")
-    replicas.resolver.addresses = (A,)
+    replicas.resolver.addresses = (IP_A,)
     await trio.sleep((MISSED_LOOKUPS_MAX - 1) * RESOLVE_INTERVAL_S + 1)
-    assert not replicas.upstream_at(B).is_closed, "answers may hold a part of the addresses"
+    assert not replicas.upstream_at(IP_B).is_closed, "answers may hold a part of the addresses"
     await trio.sleep(RESOLVE_INTERVAL_S)
-    assert replicas.upstream_at(B).is_closed
-    assert not replicas.upstream_at(A).is_closed
+    assert replicas.upstream_at(IP_B).is_closed
+    assert not replicas.upstream_at(IP_A).is_closed
     await agent_run.source.report_votes("D")
-    assert replicas.upstream_at(A).posted_votes[-1] == "D"
-    assert "D" not in replicas.upstream_at(B).posted_votes
+    assert replicas.upstream_at(IP_A).posted_votes[-1] == "D"
+    assert "D" not in replicas.upstream_at(IP_B).posted_votes
     # And when it comes back, it is a new one that knows nothing.
-    replicas.resolver.addresses = (A, B)
+    replicas.resolver.addresses = (IP_A, IP_B)
     await trio.sleep(RESOLVE_INTERVAL_S + 0.5)
-    assert [upstream.posted_votes[-1] for upstream in replicas.upstreams_by_address[B]] == [
+    assert [upstream.posted_votes[-1] for upstream in replicas.upstreams_by_address[IP_B]] == [
         "U",
         "D",
     ]
 
 
 async def test_address_missing_from_one_response_is_kept(
-    start: Start, autojump_clock: MockClock
+    start: StartAgent, autojump_clock: MockClock
 ) -> None:
-    replicas = Replicas(A, B)
+    replicas = Replicas(IP_A, IP_B)
     await start(groups=[replicas.group])
     for _ in range(4):
-        for addresses in ((A,), (A, B)):
+        for addresses in ((IP_A,), (IP_A, IP_B)):
             replicas.resolver.addresses = addresses
             await trio.sleep(RESOLVE_INTERVAL_S)
     assert {
         address: len(upstreams) for address, upstreams in replicas.upstreams_by_address.items()
-    } == {A: 1, B: 1}
+    } == {IP_A: 1, IP_B: 1}
 
 
 async def test_failing_address_is_dropped_after_two_responses_without_it(
-    start: Start, autojump_clock: MockClock
+    start: StartAgent, autojump_clock: MockClock
 ) -> None:
-    replicas = Replicas(A, B)
-    replicas.failing_addresses = {B}
+    replicas = Replicas(IP_A, IP_B)
+    replicas.failing_addresses = {IP_B}
     await start(groups=[replicas.group])
-    replicas.resolver.addresses = (A,)
+    replicas.resolver.addresses = (IP_A,)
     await trio.sleep(LOOKUP_INTERVAL_S_MIN - 0.1)
-    assert not replicas.upstream_at(B).is_closed
+    assert not replicas.upstream_at(IP_B).is_closed
     await trio.sleep(2 * RESOLVE_INTERVAL_S)
-    assert replicas.upstream_at(B).is_closed
+    assert replicas.upstream_at(IP_B).is_closed
 
 
 async def test_a_failing_resolver_keeps_the_last_addresses(
-    start: Start, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
+    start: StartAgent, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
-    replicas = Replicas(A, B)
+    replicas = Replicas(IP_A, IP_B)
     agent_run = await start(groups=[replicas.group])
     replicas.resolver.failure_message = "name or service not known"
     await trio.sleep(20 * RESOLVE_INTERVAL_S)
     await agent_run.source.report_votes("U")
     assert (
-        replicas.upstream_at(A).posted_votes[-1] == replicas.upstream_at(B).posted_votes[-1] == "U"
+        replicas.upstream_at(IP_A).posted_votes[-1]
+        == replicas.upstream_at(IP_B).posted_votes[-1]
+        == "U"
     )
-    sentence = (
+    expected_warning = (
         "https://lb/: the host name cannot be resolved (name or service not known); "
         "reporting to the previously resolved addresses meanwhile"
     )
-    assert warnings(caplog) == [sentence]
-    assert agent_run.agent.status_line().startswith(sentence)
+    assert logged_warnings(caplog) == [expected_warning]
+    assert agent_run.agent.status_line().startswith(expected_warning)
     replicas.resolver.failure_message = None
     await trio.sleep(RESOLVE_INTERVAL_S + 1)
     assert "resolved" not in agent_run.agent.status_line()
 
 
 async def test_unresolvable_name_is_retried_until_it_resolves(
-    start: Start, autojump_clock: MockClock
+    start: StartAgent, autojump_clock: MockClock
 ) -> None:
-    replicas = Replicas(A)
+    replicas = Replicas(IP_A)
     replicas.resolver.failure_message = "name or service not known"
     agent_run = await start(groups=[replicas.group])
     assert agent_run.agent.status_line().endswith("not known); no reports are sent meanwhile")
     await trio.sleep(60)
-    gaps = gaps_of(replicas.resolver.lookup_times)
+    gaps = gaps_between(replicas.resolver.lookup_times)
     assert gaps[0] == pytest.approx(0.5)
     assert gaps[-1] == pytest.approx(10)
     replicas.resolver.failure_message = None
     await trio.sleep(10)
     await agent_run.source.report_votes("U")
-    assert replicas.upstream_at(A).posted_votes == ["U"]
+    assert replicas.upstream_at(IP_A).posted_votes == ["U"]
 
 
 async def test_failing_upstream_triggers_early_rate_limited_lookup(
-    start: Start, autojump_clock: MockClock
+    start: StartAgent, autojump_clock: MockClock
 ) -> None:
-    replicas = Replicas(A, B)
+    replicas = Replicas(IP_A, IP_B)
     agent_run = await start(groups=[replicas.group])
     await agent_run.source.report_votes("U")
     await trio.sleep(LOOKUP_INTERVAL_S_MIN + 1)
     # A is replaced by C at another address.
-    replicas.upstream_at(A).failure_message = "connection refused"
-    replicas.resolver.addresses = (B, C)
+    replicas.upstream_at(IP_A).failure_message = "connection refused"
+    replicas.resolver.addresses = (IP_B, IP_C)
     began_at = trio.current_time()
     await agent_run.source.report_votes("D")
     await trio.sleep(0.1)
     assert replicas.resolver.lookup_times[-1] == pytest.approx(began_at)
-    assert replicas.upstream_at(C).posted_votes == replicas.upstream_at(B).posted_votes[1:] == ["D"]
+    assert (
+        replicas.upstream_at(IP_C).posted_votes
+        == replicas.upstream_at(IP_B).posted_votes[1:]
+        == ["D"]
+    )
     await trio.sleep(300)
     lookup_times = replicas.resolver.lookup_times
-    gaps = gaps_of(lookup_times)
+    gaps = gaps_between(lookup_times)
     assert min(gaps) >= LOOKUP_INTERVAL_S_MIN
-    assert replicas.upstream_at(A).is_closed
+    assert replicas.upstream_at(IP_A).is_closed
 
 
 async def test_each_address_has_a_back_off_of_its_own(
-    start: Start, autojump_clock: MockClock
+    start: StartAgent, autojump_clock: MockClock
 ) -> None:
-    replicas = Replicas(A, B)
-    replicas.failing_addresses = {A}
+    replicas = Replicas(IP_A, IP_B)
+    replicas.failing_addresses = {IP_A}
     agent_run = await start(groups=[replicas.group])
     await agent_run.source.report_votes("U")
     await trio.sleep(100)
-    gaps = gaps_of(replicas.upstream_at(A).fetch_times)
+    gaps = gaps_between(replicas.upstream_at(IP_A).fetch_times)
     assert gaps[0] == pytest.approx(0.5)
     assert gaps[-1] == pytest.approx(10)
-    assert replicas.upstream_at(B).posted_votes == ["U"] * 4, (
+    assert replicas.upstream_at(IP_B).posted_votes == ["U"] * 4, (
         "posts and keep-alives, as if A were well"
     )
-    assert f"https://lb/ at {A}: connection refused" not in agent_run.agent.status_line()
+    assert f"https://lb/ at {IP_A}: connection refused" not in agent_run.agent.status_line()
 
 
 async def test_the_number_of_addresses_is_bounded(
-    start: Start, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
+    start: StartAgent, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     addresses = [f"10.2.0.{i}" for i in range(ADDRESSES_MAX + 3)]
     replicas = Replicas(*addresses)
@@ -237,13 +247,13 @@ async def test_the_number_of_addresses_is_bounded(
     await trio.sleep(5 * RESOLVE_INTERVAL_S)
     assert list(replicas.upstreams_by_address) == addresses[:ADDRESSES_MAX]
     assert {len(upstreams) for upstreams in replicas.upstreams_by_address.values()} == {1}
-    assert warnings(caplog) == [
+    assert logged_warnings(caplog) == [
         (
             "https://lb/: not reporting to 3 of this host name's addresses; the limit is 16 "
             "addresses per host name"
         )
     ]
-    assert agent_run.agent.status_line().endswith(warnings(caplog)[0])
+    assert agent_run.agent.status_line().endswith(logged_warnings(caplog)[0])
     # Who leaves makes room.
     replicas.resolver.addresses = tuple(addresses[1:])
     await trio.sleep(MISSED_LOOKUPS_MAX * RESOLVE_INTERVAL_S + 1)
@@ -251,26 +261,26 @@ async def test_the_number_of_addresses_is_bounded(
 
 
 async def test_monitors_announced_only_by_removed_address_are_dropped(
-    start: Start, autojump_clock: MockClock
+    start: StartAgent, autojump_clock: MockClock
 ) -> None:
-    replicas = Replicas(A, B)
+    replicas = Replicas(IP_A, IP_B)
     agent_run = await start(groups=[replicas.group], sync_interval_s=5.0)
-    replicas.upstream_at(B).announce(MONITOR_1, MONITOR_2)
+    replicas.upstream_at(IP_B).announce(MONITOR_1, MONITOR_2)
     await trio.sleep(6)
     assert agent_run.source.monitor_lists[-1].monitors == (MONITOR_1, MONITOR_2)
-    replicas.resolver.addresses = (A,)
-    replicas.upstream_at(B).failure_message = "connection refused"
+    replicas.resolver.addresses = (IP_A,)
+    replicas.upstream_at(IP_B).failure_message = "connection refused"
     await trio.sleep(3 * RESOLVE_INTERVAL_S)
     assert agent_run.source.monitor_lists[-1].monitors == (MONITOR_1,)
 
 
 async def test_shutdown_closes_connections_to_all_addresses(autojump_clock: MockClock) -> None:
-    replicas = Replicas(A, B)
+    replicas = Replicas(IP_A, IP_B)
     agent_run = AgentHarness(groups=[replicas.group])
     with trio.move_on_after(5):
         await agent_run.agent.run()
-    assert replicas.upstream_at(A).is_closed
-    assert replicas.upstream_at(B).is_closed
+    assert replicas.upstream_at(IP_A).is_closed
+    assert replicas.upstream_at(IP_B).is_closed
 
 
 # ------------------------------------------------------------------------- the system's resolver

@@ -23,11 +23,11 @@ from tests.doubles.pki import Authority
 from tests.patience import WAIT_TIMEOUT_S
 
 ROOT = Path(__file__).resolve().parents[2]
-START = "import sys; from dnslb.agent.main import run; sys.exit(run(sys.argv[1:]))"
+START_SCRIPT = "import sys; from dnslb.agent.main import run; sys.exit(run(sys.argv[1:]))"
 
 
-def flags(files: TlsFiles, *urls: str) -> list[str]:
-    upstream_flags = [part for url in urls for part in ("-upstream", url)]
+def agent_flags(files: TlsFiles, *urls: str) -> list[str]:
+    upstream_flags = [argument for url in urls for argument in ("-upstream", url)]
     return ["-ca", str(files.ca), "-crt", str(files.cert), "-key", str(files.key), *upstream_flags]
 
 
@@ -52,7 +52,7 @@ def test_key_that_does_not_match_certificate_is_reported(
     authority = Authority(tmp_path)
     files, other_files = authority.issue(common_name="a"), authority.issue(common_name="b")
     mismatched_files = TlsFiles(ca=files.ca, cert=files.cert, key=other_files.key)
-    assert run(flags(mismatched_files, "https://127.0.0.1")) == 1
+    assert run(agent_flags(mismatched_files, "https://127.0.0.1")) == 1
     assert capsys.readouterr().err == (
         f"dnslb agent: {other_files.key}: the key does not belong to the certificate {files.cert}\n"
     )
@@ -72,12 +72,22 @@ async def test_signal_stops_agent_with_exit_code_0(
     authority = Authority(tmp_path)
     healthd = GoHealthd(authority.issue("127.0.0.1", name="server"), ["none://192.0.2.1:80"])
     await nursery.start(healthd.serve)
-    arguments = flags(authority.issue(common_name="fra-1"), healthd.url)
-    supervisor = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
-    supervisor.bind(str(tmp_path / "notify"))
-    supervisor.setblocking(False)
+    arguments = agent_flags(authority.issue(common_name="fra-1"), healthd.url)
+    notify_socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+    notify_socket.bind(str(tmp_path / "notify"))
+    notify_socket.setblocking(False)
     process = await trio.lowlevel.open_process(
-        [sys.executable, "-W", "error", "-c", START, "-name", "fra-1", "-json-logging", *arguments],
+        [
+            sys.executable,
+            "-W",
+            "error",
+            "-c",
+            START_SCRIPT,
+            "-name",
+            "fra-1",
+            "-json-logging",
+            *arguments,
+        ],
         stderr=subprocess.PIPE,
         cwd=ROOT,
         env={**os.environ, "NOTIFY_SOCKET": str(tmp_path / "notify")},
@@ -88,21 +98,23 @@ async def test_signal_stops_agent_with_exit_code_0(
             process.send_signal(signum)
             assert await process.wait() == 0
             assert process.stderr is not None
-            lines = [json.loads(line) for line in (await read_stream(process.stderr)).splitlines()]
+            log_entries = [
+                json.loads(line) for line in (await read_stream(process.stderr)).splitlines()
+            ]
     finally:
         if process.returncode is None:
             process.kill()
-    assert [line["level"] for line in lines] == ["info"] * len(lines)
-    assert lines[0]["msg"] == f"dnslb {__version__} starting as an agent"
-    assert lines[1]["msg"] == "agent fra-1 started"
-    assert lines[-1]["msg"] == f"agent fra-1 is stopping: {signum.name}"
-    with supervisor:
-        notifications = [supervisor.recv(1000) for _ in range(2)]
+    assert [entry["level"] for entry in log_entries] == ["info"] * len(log_entries)
+    assert log_entries[0]["msg"] == f"dnslb {__version__} starting as an agent"
+    assert log_entries[1]["msg"] == "agent fra-1 started"
+    assert log_entries[-1]["msg"] == f"agent fra-1 is stopping: {signum.name}"
+    with notify_socket:
+        notifications = [notify_socket.recv(1000) for _ in range(2)]
         assert (
             notifications[0] == b"READY=1\nSTATUS=no dnslb instance has responded to this agent yet"
         )
         while not notifications[-1].startswith(b"STOPPING=1"):
-            notifications.append(supervisor.recv(1000))
+            notifications.append(notify_socket.recv(1000))
     nursery.cancel_scope.cancel()
 
 
@@ -111,9 +123,9 @@ async def test_unreachable_upstream_is_logged_once_and_agent_keeps_running(tmp_p
     files = authority.issue(common_name="fra-1")
     assert files.key is not None
     files.key.chmod(0o644)
-    arguments = [*flags(files, "https://127.0.0.1:1"), "-metrics", "127.0.0.1:0"]
+    arguments = [*agent_flags(files, "https://127.0.0.1:1"), "-metrics", "127.0.0.1:0"]
     process = await trio.lowlevel.open_process(
-        [sys.executable, "-c", START, "-name", "fra-1", "-keep-alive", "60", *arguments],
+        [sys.executable, "-c", START_SCRIPT, "-name", "fra-1", "-keep-alive", "60", *arguments],
         stderr=subprocess.PIPE,
         cwd=ROOT,
     )
@@ -123,7 +135,7 @@ async def test_unreachable_upstream_is_logged_once_and_agent_keeps_running(tmp_p
         while b"connection refused" not in text:
             text += await process.stderr.receive_some()
         url = text.decode().partition("metrics are at ")[2].split()[0]
-        metrics = await trio.to_thread.run_sync(fetch_lines, url)
+        metric_lines = await trio.to_thread.run_sync(fetch_lines, url)
         process.terminate()
         assert await process.wait() == 0
     first_line, *lines = (text + await read_stream(process.stderr)).decode().splitlines()
@@ -138,7 +150,7 @@ async def test_unreachable_upstream_is_logged_once_and_agent_keeps_running(tmp_p
         "from https://127.0.0.1:1/: connection refused; retrying"
     )
     assert len(lines) == 6
-    assert {"dnslb_held_connections 0", "dnslb_checks_missed_total 0"} <= set(metrics)
+    assert {"dnslb_held_connections 0", "dnslb_checks_missed_total 0"} <= set(metric_lines)
 
 
 def fetch_lines(url: str) -> list[str]:
@@ -148,8 +160,8 @@ def fetch_lines(url: str) -> list[str]:
 
 
 async def read_stream(stream: trio.abc.ReceiveStream) -> bytes:
-    parts = [chunk async for chunk in stream]
-    return b"".join(parts)
+    chunks = [chunk async for chunk in stream]
+    return b"".join(chunks)
 
 
 def test_missing_state_directory_is_reported(

@@ -9,23 +9,23 @@ import pytest
 from dnslb.agent.options import Options, read_options
 from dnslb.config.syntax.errors import ProblemCollector
 
-FILES = ["-ca", "ca.crt", "-crt", "client.crt", "-key", "client.key"]
-UPSTREAM = ["-upstream", "https://192.0.2.1:8443"]
+TLS_FLAGS = ["-ca", "ca.crt", "-crt", "client.crt", "-key", "client.key"]
+UPSTREAM_FLAGS = ["-upstream", "https://192.0.2.1:8443"]
 
 
-def parse(*arguments: str) -> Options:
-    return parse_argv(*FILES, *UPSTREAM, *arguments)
+def parse_with_required_flags(*arguments: str) -> Options:
+    return parse_argv(*TLS_FLAGS, *UPSTREAM_FLAGS, *arguments)
 
 
 def parse_argv(*arguments: str) -> Options:
-    findings = ProblemCollector()
-    options = read_options(arguments, "host-1", findings)
-    findings.raise_if_errors()
+    collector = ProblemCollector()
+    options = read_options(arguments, "host-1", collector)
+    collector.raise_if_errors()
     return options
 
 
 def test_defaults_match_healthagent() -> None:
-    assert parse() == Options(
+    assert parse_with_required_flags() == Options(
         name="host-1",
         upstreams=("https://192.0.2.1:8443/",),
         ca=Path("ca.crt"),
@@ -56,7 +56,7 @@ def test_flags_accept_one_or_two_dashes_and_optional_equals_sign(
     arguments: list[str] = []
     for flag, value in flag_values.items():
         arguments += [f"{dashes}{flag}={value}"] if uses_equals else [f"{dashes}{flag}", value]
-    options = parse(*arguments, f"{dashes}json-logging", f"{dashes}debug=true")
+    options = parse_with_required_flags(*arguments, f"{dashes}json-logging", f"{dashes}debug=true")
     assert options.name == "fra-1"
     assert options.upstreams == ("https://192.0.2.1:8443/", "https://[2001:db8::1]:8443/x")
     assert options.mode == "all"
@@ -66,7 +66,9 @@ def test_flags_accept_one_or_two_dashes_and_optional_equals_sign(
 
 
 def test_last_repeated_flag_wins_but_upstreams_accumulate() -> None:
-    options = parse("-name", "a", "-name", "b", "-upstream", "https://b", *UPSTREAM)
+    options = parse_with_required_flags(
+        "-name", "a", "-name", "b", "-upstream", "https://b", *UPSTREAM_FLAGS
+    )
     assert options.name == "b"
     assert options.upstreams == ("https://192.0.2.1:8443/", "https://b/")
 
@@ -82,21 +84,23 @@ def test_last_repeated_flag_wins_but_upstreams_accumulate() -> None:
 )
 def test_the_log_flags_of_healthagent_change_nothing(flags: str) -> None:
     """They come before the other flags, as in its README and its Dockerfile."""
-    assert parse_argv(*flags.split(), *FILES, *UPSTREAM) == parse()
-    assert parse(*flags.split()) == parse()
+    assert parse_argv(*flags.split(), *TLS_FLAGS, *UPSTREAM_FLAGS) == parse_with_required_flags()
+    assert parse_with_required_flags(*flags.split()) == parse_with_required_flags()
 
 
 def test_switches_can_be_switched_off() -> None:
-    assert not parse("-json-logging=false", "-debug=0").json_logging
+    assert not parse_with_required_flags("-json-logging=false", "-debug=0").json_logging
 
 
 def test_empty_flag_value_is_treated_as_unset() -> None:
-    assert parse("-upstream-mode=", "-metrics", "") == parse()
+    assert (
+        parse_with_required_flags("-upstream-mode=", "-metrics", "") == parse_with_required_flags()
+    )
 
 
 def test_invalid_flag_does_not_stop_parsing_of_other_flags() -> None:
     """The error messages are in tests/cli/approved/agent.txt."""
-    findings = ProblemCollector()
-    options = read_options(["-interval", "x", "-colour=red", "-key", "k"], "host-1", findings)
-    assert [problem.place for problem in findings.problems] == ["command line", "--interval"]
+    collector = ProblemCollector()
+    options = read_options(["-interval", "x", "-colour=red", "-key", "k"], "host-1", collector)
+    assert [problem.place for problem in collector.problems] == ["command line", "--interval"]
     assert (options.interval_s, options.tls.key) == (1.0, Path("k"))

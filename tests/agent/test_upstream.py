@@ -16,18 +16,23 @@ from dnslb.net.http.server import HttpServer
 from dnslb.net.listeners import bound_port, open_tcp_listeners
 from dnslb.net.tls import ReloadingContext, TlsListener, client_context, server_context
 from dnslb.sources.receiver.codec import MONITORS_MEDIA_TYPE
-from tests.agent.loopback import DISCONNECTED_MESSAGE, UpstreamFactory, expect_failure, serve
+from tests.agent.loopback import (
+    DISCONNECTED_MESSAGE,
+    UpstreamFactory,
+    expect_failure,
+    start_tls_server,
+)
 from tests.doubles.healthd import GoHealthd
 
 
 @pytest.fixture
-def authorities(tmp_path: Path) -> UpstreamFactory:
+def factory(tmp_path: Path) -> UpstreamFactory:
     return UpstreamFactory(tmp_path)
 
 
 @pytest.fixture
-async def healthd(authorities: UpstreamFactory, nursery: trio.Nursery) -> GoHealthd:
-    server = GoHealthd(authorities.server_files, ["tcp://10.0.0.1:80"])
+async def healthd(factory: UpstreamFactory, nursery: trio.Nursery) -> GoHealthd:
+    server = GoHealthd(factory.server_files, ["tcp://10.0.0.1:80"])
     await nursery.start(server.serve)
     return server
 
@@ -36,9 +41,9 @@ async def healthd(authorities: UpstreamFactory, nursery: trio.Nursery) -> GoHeal
 
 
 async def test_list_and_post_with_a_go_healthd(
-    authorities: UpstreamFactory, healthd: GoHealthd
+    factory: UpstreamFactory, healthd: GoHealthd
 ) -> None:
-    upstream = authorities.upstream(healthd.url)
+    upstream = factory.make_upstream(healthd.url)
     assert await upstream.fetch_monitors() == MonitorListResponse(
         b'["tcp://10.0.0.1:80"]', is_rich=False
     )
@@ -46,11 +51,11 @@ async def test_list_and_post_with_a_go_healthd(
     await upstream.post_statuses(body, rich=False)
     assert healthd.posts_by_agent == {"fra-1": [json.loads(body)]}
     assert healthd.refusals == []
-    await authorities.aclose()
+    await factory.aclose()
 
 
 async def test_requests_carry_agent_name_and_format(
-    authorities: UpstreamFactory, nursery: trio.Nursery
+    factory: UpstreamFactory, nursery: trio.Nursery
 ) -> None:
     requests: list[ServerRequest] = []
 
@@ -60,10 +65,10 @@ async def test_requests_carry_agent_name_and_format(
 
     errors: list[Exception] = []
     server = HttpServer(handle, on_error=errors.append)
-    context = server_context(authorities.server_files)
+    context = server_context(factory.server_files)
     (listener,) = await open_tcp_listeners(0)
     nursery.start_soon(server.serve, [TlsListener(listener, lambda: context)])
-    upstream = authorities.upstream(f"https://127.0.0.1:{bound_port(listener)}/a/b")
+    upstream = factory.make_upstream(f"https://127.0.0.1:{bound_port(listener)}/a/b")
     assert await upstream.fetch_monitors() == MonitorListResponse(b"[]", is_rich=True)
     await upstream.post_statuses(b"[]", rich=True)
     await upstream.post_statuses(b"[]", rich=False)
@@ -75,36 +80,36 @@ async def test_requests_carry_agent_name_and_format(
     assert content_types == [MONITORS_MEDIA_TYPE, "application/json"]
     assert server.stats.accepted_connections == 1
     assert errors == []
-    await authorities.aclose()
+    await factory.aclose()
 
 
 async def test_pinned_address_does_not_affect_sni_or_host_header(
-    authorities: UpstreamFactory, nursery: trio.Nursery
+    factory: UpstreamFactory, nursery: trio.Nursery
 ) -> None:
     """Server name, certificate and Host header are the URL's host; the address is in no request."""
-    hosts: list[str] = []
-    names: list[str | None] = []
+    host_headers: list[str] = []
+    sni_names: list[str | None] = []
 
     async def handle(request: ServerRequest) -> Response:
-        hosts.append(request.headers["host"])
+        host_headers.append(request.headers["host"])
         return Response(body=b"[]")
 
     server = HttpServer(handle, on_error=lambda error: None)
-    context = server_context(authorities.authority.issue("lb.example.org", name="service"))
-    context.sni_callback = lambda _socket, name, _context: names.append(name)
+    context = server_context(factory.authority.issue("lb.example.org", name="service"))
+    context.sni_callback = lambda _socket, name, _context: sni_names.append(name)
     (listener,) = await open_tcp_listeners(0, "127.0.0.2")
     nursery.start_soon(server.serve, [TlsListener(listener, lambda: context)])
     port = bound_port(listener)
-    agent_context = client_context(authorities.agent_files)
+    agent_context = client_context(factory.agent_files)
 
-    def upstream(url: str) -> Upstream:
+    def make_upstream(url: str) -> Upstream:
         return Upstream(url, "fra-1", lambda: agent_context, address="127.0.0.2")
 
-    matching_upstream = upstream(f"https://lb.example.org:{port}/")
+    matching_upstream = make_upstream(f"https://lb.example.org:{port}/")
     await matching_upstream.fetch_monitors()
-    assert (hosts, names) == ([f"lb.example.org:{port}"], ["lb.example.org"])
+    assert (host_headers, sni_names) == ([f"lb.example.org:{port}"], ["lb.example.org"])
     assert matching_upstream.name == f"https://lb.example.org:{port}/ at 127.0.0.2"
-    mismatched_upstream = upstream(f"https://other.example.org:{port}/")
+    mismatched_upstream = make_upstream(f"https://other.example.org:{port}/")
     with pytest.raises(UpstreamError) as exc_info:
         await mismatched_upstream.fetch_monitors()
     expected_error = "the server's certificate is not valid for other.example.org"
@@ -114,35 +119,35 @@ async def test_pinned_address_does_not_affect_sni_or_host_header(
 
 
 async def test_a_proxy_in_the_environment_is_not_used(
-    authorities: UpstreamFactory, healthd: GoHealthd, monkeypatch: pytest.MonkeyPatch
+    factory: UpstreamFactory, healthd: GoHealthd, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("HTTPS_PROXY", "http://127.0.0.1:1")
     monkeypatch.setenv("ALL_PROXY", "http://127.0.0.1:1")
-    await authorities.upstream(healthd.url).fetch_monitors()
+    await factory.make_upstream(healthd.url).fetch_monitors()
     assert healthd.fetch_count == 1
-    await authorities.aclose()
+    await factory.aclose()
 
 
 async def test_renewed_client_certificate_is_used_for_later_requests(
-    authorities: UpstreamFactory, nursery: trio.Nursery
+    factory: UpstreamFactory, nursery: trio.Nursery
 ) -> None:
     serials: list[object] = []
 
-    async def handler(stream: trio.SSLStream[trio.SocketStream], index: int) -> None:
+    async def handler(stream: trio.SSLStream[trio.SocketStream], connection_index: int) -> None:
         certificate = stream.getpeercert()
         assert isinstance(certificate, dict)
         serials.append(certificate["serialNumber"])
         while await stream.receive_some(10_000):
             await stream.send_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n[]")
 
-    url = await serve(nursery, authorities.server_files, handler)
+    url = await start_tls_server(nursery, factory.server_files, handler)
     reloading_context = ReloadingContext(
-        authorities.agent_files, client_context, on_problem=lambda error: None
+        factory.agent_files, client_context, on_problem=lambda error: None
     )
     upstream = Upstream(url, "fra-1", reloading_context.context)
     await upstream.fetch_monitors()
     await upstream.fetch_monitors()
-    authorities.authority.issue(common_name="fra-1")
+    factory.authority.issue(common_name="fra-1")
     await upstream.fetch_monitors()
     assert len(serials) == len(set(serials)) == 2
     await upstream.aclose()
@@ -152,44 +157,44 @@ async def test_renewed_client_certificate_is_used_for_later_requests(
 
 
 async def test_connection_closed_while_idle_is_not_a_failure(
-    authorities: UpstreamFactory, nursery: trio.Nursery
+    factory: UpstreamFactory, nursery: trio.Nursery
 ) -> None:
     """The server gives up the connection at the very moment at which it is used again."""
 
-    async def handler(stream: trio.SSLStream[trio.SocketStream], index: int) -> None:
+    async def handler(stream: trio.SSLStream[trio.SocketStream], connection_index: int) -> None:
         await stream.receive_some(10_000)
         await stream.send_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n[]")
         await stream.receive_some(10_000)
         await trio.aclose_forcefully(stream)
 
-    url = await serve(nursery, authorities.server_files, handler)
-    upstream = authorities.upstream(url)
+    url = await start_tls_server(nursery, factory.server_files, handler)
+    upstream = factory.make_upstream(url)
     for _ in range(5):
         assert (await upstream.fetch_monitors()).body == b"[]"
-    await authorities.aclose()
+    await factory.aclose()
 
 
 async def test_a_fresh_connection_that_is_closed_is_a_failure(
-    authorities: UpstreamFactory, nursery: trio.Nursery
+    factory: UpstreamFactory, nursery: trio.Nursery
 ) -> None:
     accepted_connections: list[int] = []
 
-    async def handler(stream: trio.SSLStream[trio.SocketStream], index: int) -> None:
-        accepted_connections.append(index)
+    async def handler(stream: trio.SSLStream[trio.SocketStream], connection_index: int) -> None:
+        accepted_connections.append(connection_index)
         await stream.receive_some(10_000)
         await trio.aclose_forcefully(stream)
 
-    upstream = authorities.upstream(await serve(nursery, authorities.server_files, handler))
+    upstream = factory.make_upstream(await start_tls_server(nursery, factory.server_files, handler))
     assert await expect_failure(upstream) == (DISCONNECTED_MESSAGE, False)
     assert accepted_connections == [0]
-    await authorities.aclose()
+    await factory.aclose()
 
 
 # ------------------------------------------------------------------------------- response handling
 
 
 @pytest.mark.parametrize(
-    ("response", "sentence"),
+    ("response", "message"),
     [
         (
             b"HTTP/1.1 500 Oops\r\nContent-Length: 14\r\n\r\nstore trouble\n",
@@ -218,34 +223,34 @@ async def test_a_fresh_connection_that_is_closed_is_a_failure(
     ],
 )
 async def test_invalid_list_response_is_reported_with_reason(
-    authorities: UpstreamFactory, nursery: trio.Nursery, response: bytes, sentence: str
+    factory: UpstreamFactory, nursery: trio.Nursery, response: bytes, message: str
 ) -> None:
-    async def handler(stream: trio.SSLStream[trio.SocketStream], index: int) -> None:
+    async def handler(stream: trio.SSLStream[trio.SocketStream], connection_index: int) -> None:
         await stream.receive_some(10_000)
         await stream.send_all(response)
 
-    upstream = authorities.upstream(await serve(nursery, authorities.server_files, handler))
-    assert await expect_failure(upstream) == (sentence, True)
-    await authorities.aclose()
+    upstream = factory.make_upstream(await start_tls_server(nursery, factory.server_files, handler))
+    assert await expect_failure(upstream) == (message, True)
+    await factory.aclose()
 
 
 @pytest.mark.parametrize(
     "response", [b"SSH-2.0-x\r\n\r\n", b"HTTP/1.1 200 OK\r\nContent-Length: -1\r\n\r\n"]
 )
 async def test_non_http_response_counts_as_unreachable(
-    authorities: UpstreamFactory, nursery: trio.Nursery, response: bytes
+    factory: UpstreamFactory, nursery: trio.Nursery, response: bytes
 ) -> None:
-    async def handler(stream: trio.SSLStream[trio.SocketStream], index: int) -> None:
+    async def handler(stream: trio.SSLStream[trio.SocketStream], connection_index: int) -> None:
         await stream.receive_some(10_000)
         await stream.send_all(response)
 
-    upstream = authorities.upstream(await serve(nursery, authorities.server_files, handler))
+    upstream = factory.make_upstream(await start_tls_server(nursery, factory.server_files, handler))
     assert (await expect_failure(upstream))[1] is False
-    await authorities.aclose()
+    await factory.aclose()
 
 
 @pytest.mark.parametrize(
-    ("response", "sentence"),
+    ("response", "message"),
     [
         (b"", "no response within"),
         (b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n[", "no complete response within"),
@@ -253,35 +258,35 @@ async def test_non_http_response_counts_as_unreachable(
 )
 async def test_slow_upstream_times_out_and_timeout_increases(
     mock_clock: MockClock,
-    authorities: UpstreamFactory,
+    factory: UpstreamFactory,
     nursery: trio.Nursery,
     response: bytes,
-    sentence: str,
+    message: str,
 ) -> None:
     mock_clock.autojump_threshold = 0.2  # sockets take their time
 
-    async def handler(stream: trio.SSLStream[trio.SocketStream], index: int) -> None:
+    async def handler(stream: trio.SSLStream[trio.SocketStream], connection_index: int) -> None:
         await stream.send_all(response)
         await trio.sleep_forever()
 
-    url = await serve(nursery, authorities.server_files, handler)
-    upstream = authorities.upstream(url, timeout_s=3.0)
-    for seconds in (3, 6, 12, 12):
-        assert await expect_failure(upstream) == (f"{sentence} {seconds} s", False)
-    await authorities.aclose()
+    url = await start_tls_server(nursery, factory.server_files, handler)
+    upstream = factory.make_upstream(url, timeout_s=3.0)
+    for timeout_s in (3, 6, 12, 12):
+        assert await expect_failure(upstream) == (f"{message} {timeout_s} s", False)
+    await factory.aclose()
 
 
 # ------------------------------------------------------------------------------- who is not there
 
 
-async def test_closed_port_is_reported_as_connection_refused(authorities: UpstreamFactory) -> None:
+async def test_closed_port_is_reported_as_connection_refused(factory: UpstreamFactory) -> None:
     (listener,) = await open_tcp_listeners(0)
     url = f"https://127.0.0.1:{bound_port(listener)}/"
     await listener.aclose()
-    assert await expect_failure(authorities.upstream(url)) == ("connection refused", False)
+    assert await expect_failure(factory.make_upstream(url)) == ("connection refused", False)
 
 
-async def test_unresolvable_host_name_is_reported(authorities: UpstreamFactory) -> None:
+async def test_unresolvable_host_name_is_reported(factory: UpstreamFactory) -> None:
     class FailingResolver(trio.abc.HostnameResolver):
         async def getaddrinfo(self, *_arguments: object) -> list[object]:  # type: ignore[override]
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
@@ -290,12 +295,12 @@ async def test_unresolvable_host_name_is_reported(authorities: UpstreamFactory) 
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
 
     trio.socket.set_custom_hostname_resolver(FailingResolver())
-    upstream = authorities.upstream("https://healthd.example.org/")
+    upstream = factory.make_upstream("https://healthd.example.org/")
     assert await expect_failure(upstream) == ("the host name cannot be resolved", False)
 
 
 async def test_plain_http_server_is_reported_as_not_speaking_tls(
-    authorities: UpstreamFactory, nursery: trio.Nursery
+    factory: UpstreamFactory, nursery: trio.Nursery
 ) -> None:
     async def handler(stream: trio.SocketStream) -> None:
         await stream.receive_some(10_000)
@@ -303,5 +308,5 @@ async def test_plain_http_server_is_reported_as_not_speaking_tls(
 
     (listener,) = await open_tcp_listeners(0)
     nursery.start_soon(trio.serve_listeners, handler, [listener])
-    upstream = authorities.upstream(f"https://127.0.0.1:{bound_port(listener)}/")
+    upstream = factory.make_upstream(f"https://127.0.0.1:{bound_port(listener)}/")
     assert await expect_failure(upstream) == ("the peer does not speak TLS", False)

@@ -12,40 +12,38 @@ import pytest
 import trio
 
 from dnslb.net.tls import TlsFiles, server_context
-from tests.agent.loopback import UpstreamFactory, expect_failure, serve
+from tests.agent.loopback import UpstreamFactory, expect_failure, start_tls_server
 from tests.doubles.healthd import GoHealthd
 
 
 @pytest.fixture
-def authorities(tmp_path: Path) -> UpstreamFactory:
+def factory(tmp_path: Path) -> UpstreamFactory:
     return UpstreamFactory(tmp_path)
 
 
 @pytest.fixture
-async def healthd(authorities: UpstreamFactory, nursery: trio.Nursery) -> GoHealthd:
-    server = GoHealthd(authorities.server_files, ["tcp://10.0.0.1:80"])
+async def healthd(factory: UpstreamFactory, nursery: trio.Nursery) -> GoHealthd:
+    server = GoHealthd(factory.server_files, ["tcp://10.0.0.1:80"])
     await nursery.start(server.serve)
     return server
 
 
 async def test_server_certificate_from_unknown_ca_is_rejected(
-    authorities: UpstreamFactory, healthd: GoHealthd
+    factory: UpstreamFactory, healthd: GoHealthd
 ) -> None:
-    files = authorities.authority.issue(
-        common_name="fra-1", trusted_ca=authorities.untrusted_authority
-    )
-    sentence, was_reached = await expect_failure(authorities.upstream(healthd.url, files))
-    assert sentence == "the server's certificate was not issued by the CA in --ca"
+    files = factory.authority.issue(common_name="fra-1", trusted_ca=factory.untrusted_authority)
+    message, was_reached = await expect_failure(factory.make_upstream(healthd.url, files))
+    assert message == "the server's certificate was not issued by the CA in --ca"
     assert not was_reached
 
 
 async def test_server_certificate_for_another_address_is_rejected(
-    authorities: UpstreamFactory, nursery: trio.Nursery
+    factory: UpstreamFactory, nursery: trio.Nursery
 ) -> None:
-    healthd = GoHealthd(authorities.authority.issue("192.0.2.1", name="elsewhere"), [])
+    healthd = GoHealthd(factory.authority.issue("192.0.2.1", name="elsewhere"), [])
     await nursery.start(healthd.serve)
-    sentence, _ = await expect_failure(authorities.upstream(healthd.url))
-    assert sentence == "the server's certificate is not valid for 127.0.0.1"
+    message, _ = await expect_failure(factory.make_upstream(healthd.url))
+    assert message == "the server's certificate is not valid for 127.0.0.1"
 
 
 def no_certificate(factory: UpstreamFactory) -> TlsFiles:
@@ -60,9 +58,9 @@ def expired_certificate(factory: UpstreamFactory) -> TlsFiles:
     return factory.authority.issue(common_name="fra-1", expired=True)
 
 
-@pytest.mark.parametrize("tls", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
+@pytest.mark.parametrize("tls_version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
 @pytest.mark.parametrize(
-    ("files", "pattern"),
+    ("make_files", "pattern"),
     [
         (no_certificate, "the peer requires a certificate|the peer accepted none of"),
         (
@@ -73,32 +71,32 @@ def expired_certificate(factory: UpstreamFactory) -> TlsFiles:
     ],
 )
 async def test_rejection_of_client_certificate_is_reported(
-    authorities: UpstreamFactory,
+    factory: UpstreamFactory,
     nursery: trio.Nursery,
-    tls: ssl.TLSVersion,
-    files: Callable[[UpstreamFactory], TlsFiles],
+    tls_version: ssl.TLSVersion,
+    make_files: Callable[[UpstreamFactory], TlsFiles],
     pattern: str,
 ) -> None:
-    async def handler(stream: trio.SSLStream[trio.SocketStream], index: int) -> None:
+    async def handler(stream: trio.SSLStream[trio.SocketStream], connection_index: int) -> None:
         raise AssertionError("the handshake cannot succeed")
 
-    url = await serve(nursery, authorities.server_files, handler, tls)
-    sentence, was_reached = await expect_failure(authorities.upstream(url, files(authorities)))
+    url = await start_tls_server(nursery, factory.server_files, handler, tls_version)
+    message, was_reached = await expect_failure(factory.make_upstream(url, make_files(factory)))
     # The alert may be lost to a reset; then only the hang-up is seen.
-    assert re.fullmatch(f"{pattern}|.* (closed|disconnected) .* rejected our certificate", sentence)
+    assert re.fullmatch(f"{pattern}|.* (closed|disconnected) .* rejected our certificate", message)
     assert not was_reached
 
 
 async def test_agent_name_that_does_not_match_certificate_is_reported(
-    authorities: UpstreamFactory, healthd: GoHealthd
+    factory: UpstreamFactory, healthd: GoHealthd
 ) -> None:
-    files = authorities.authority.issue(common_name="ams-1")
-    sentence, was_reached = await expect_failure(authorities.upstream(healthd.url, files))
-    assert sentence == (
+    files = factory.authority.issue(common_name="ams-1")
+    message, was_reached = await expect_failure(factory.make_upstream(healthd.url, files))
+    assert message == (
         "the server rejected agent 'fra-1' (HTTP 403, \"agent name and certificate do not match\")"
     )
     assert was_reached
-    await authorities.aclose()
+    await factory.aclose()
 
 
 def refuse_once(sock: socket.socket, context: ssl.SSLContext) -> None:
@@ -115,9 +113,9 @@ def refuse_once(sock: socket.socket, context: ssl.SSLContext) -> None:
             pass
 
 
-@pytest.mark.parametrize("tls", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
+@pytest.mark.parametrize("tls_version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
 @pytest.mark.parametrize(
-    ("files", "pattern"),
+    ("make_files", "pattern"),
     [
         (
             no_certificate,
@@ -131,21 +129,21 @@ def refuse_once(sock: socket.socket, context: ssl.SSLContext) -> None:
     ],
 )
 async def test_certificate_rejection_includes_reason_sent_by_server(
-    authorities: UpstreamFactory,
+    factory: UpstreamFactory,
     nursery: trio.Nursery,
-    tls: ssl.TLSVersion,
-    files: Callable[[UpstreamFactory], TlsFiles],
+    tls_version: ssl.TLSVersion,
+    make_files: Callable[[UpstreamFactory], TlsFiles],
     pattern: str,
 ) -> None:
-    context = server_context(authorities.server_files)
-    context.maximum_version = tls
+    context = server_context(factory.server_files)
+    context.maximum_version = tls_version
     with socket.create_server(("127.0.0.1", 0)) as sock:
         async with trio.open_nursery() as server_nursery:
             server_nursery.start_soon(trio.to_thread.run_sync, refuse_once, sock, context)
-            upstream = authorities.upstream(
-                f"https://127.0.0.1:{sock.getsockname()[1]}/", files(authorities)
+            upstream = factory.make_upstream(
+                f"https://127.0.0.1:{sock.getsockname()[1]}/", make_files(factory)
             )
-            sentence, was_reached = await expect_failure(upstream)
+            message, was_reached = await expect_failure(upstream)
             await upstream.aclose()
-    assert re.fullmatch(pattern, sentence)
+    assert re.fullmatch(pattern, message)
     assert not was_reached

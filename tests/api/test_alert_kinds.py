@@ -16,7 +16,7 @@ from dnslbctl import cli
 from dnslbctl.usage.raft_usage import parse_raft_command
 from tests.tidy import ROOT
 
-PAGE = ROOT / "docs/reference/alerts.md"
+PAGE_PATH = ROOT / "docs/reference/alerts.md"
 PAGE_HEADER = """# Alerts
 
 <!-- Generated from dnslb/api/alert_kinds.py and tests/api/alert_runbook.toml
@@ -37,7 +37,7 @@ SHARED_TEXTS = RUNBOOK.pop("shared")
 COMPOSED_KIND_PREFIXES = ("held-", "endless-", "ending-")
 
 
-def runbook_parts(kind: Kind) -> dict[str, str]:
+def runbook_texts_by_heading(kind: Kind) -> dict[str, str]:
     text = {key: Template(value).substitute(SHARED_TEXTS) for key, value in RUNBOOK[kind].items()}
     return {
         "Clients": text["clients"],
@@ -46,7 +46,7 @@ def runbook_parts(kind: Kind) -> dict[str, str]:
     }
 
 
-def reference_page() -> str:
+def render_reference_page() -> str:
     sections = [PAGE_HEADER]
     for kind in sorted(Kind):
         entry = kind.entry
@@ -55,28 +55,34 @@ def reference_page() -> str:
         if entry.causes:
             causes = ", ".join(f"[`{cause.id}`](#{cause.id})" for cause in entry.causes)
             lines.append(f"Can be a consequence of {causes}.")
-        lines += ["", *(f"- **{part}:** {text}" for part, text in runbook_parts(kind).items())]
+        lines += [
+            "",
+            *(
+                f"- **{heading}:** {text}"
+                for heading, text in runbook_texts_by_heading(kind).items()
+            ),
+        ]
         sections.append(f"### {kind}\n\n" + "\n".join(lines) + "\n")
     return "\n".join(sections)
 
 
 def test_reference_page_is_up_to_date():
-    assert PAGE.read_text() == reference_page()
+    assert PAGE_PATH.read_text() == render_reference_page()
 
 
 def test_every_kind_has_client_impact_confirmation_and_action():
     assert RUNBOOK.keys() == set(Kind)
     assert {key for text in RUNBOOK.values() for key in text} == {"clients", "confirm", "then"}
-    assert [kind for kind in Kind if not all(runbook_parts(kind).values())] == []
+    assert [kind for kind in Kind if not all(runbook_texts_by_heading(kind).values())] == []
 
 
-def commands_of(program: str) -> list[str]:
-    commands = sorted(set(re.findall(rf"`{program} ([^`]+)`", PAGE.read_text())))
+def documented_commands(program: str) -> list[str]:
+    commands = sorted(set(re.findall(rf"`{program} ([^`]+)`", PAGE_PATH.read_text())))
     assert commands
     return commands
 
 
-@pytest.mark.parametrize("command", commands_of("dnslbctl"))
+@pytest.mark.parametrize("command", documented_commands("dnslbctl"))
 def test_dnslbctl_accepts_the_commands_on_the_page(command: str):
     argv = command.split()
     cli.check_options(cli.parse(argv))
@@ -84,7 +90,7 @@ def test_dnslbctl_accepts_the_commands_on_the_page(command: str):
         parse_raft_command(argv[1:], "dnslbctl raft")
 
 
-@pytest.mark.parametrize("command", commands_of("dnslb"))
+@pytest.mark.parametrize("command", documented_commands("dnslb"))
 def test_dnslb_has_the_commands_and_flags_on_the_page(command: str):
     page, arguments = find_page(command.split())
     assert page is not None
@@ -112,4 +118,4 @@ def test_kind_of_another_release_gets_a_neutral_entry():
 
 
 if __name__ == "__main__":
-    PAGE.write_text(reference_page())
+    PAGE_PATH.write_text(render_reference_page())

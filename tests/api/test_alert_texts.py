@@ -12,7 +12,7 @@ from dnslb.api import legacy_text
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.model.dns.records import Failure, RRsetKey
 from dnslb.providers.octodns.class_loader import _text
-from tests.alert_texts import flaw_in
+from tests.alert_texts import find_flaw
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 from tests.tidy import ROOT
 
@@ -20,7 +20,7 @@ from tests.tidy import ROOT
 def test_reprs_are_recognized():
     values = [("a", "b"), ("a",), ["a"], {"a"}, {"a": "b"}, b"a", object(), int]
     values += [repr(RRsetKey("a", "A")), repr(KeyError("a")), OSError(2, "No such file")]
-    assert [value for value in values if not flaw_in(f"cannot write: {value}")] == []
+    assert [value for value in values if not find_flaw(f"cannot write: {value}")] == []
 
 
 def test_alert_with_a_repr_is_caught_in_any_test(_flawed_alerts):  # noqa: PT019
@@ -47,7 +47,7 @@ def test_connection_error_of_an_octodns_provider_is_reduced_to_its_cause():
         session.trust_env = False
         with pytest.raises(requests.ConnectionError) as exc_info:
             session.get(f"http://127.0.0.1:{closed_socket.getsockname()[1]}/", timeout=10)
-    assert flaw_in(str(exc_info.value))
+    assert find_flaw(str(exc_info.value))
     assert _text(exc_info.value) == "ConnectionError: Connection refused"
 
 
@@ -59,9 +59,9 @@ def test_advice_spells_raft_commands_with_dashes():
 
 
 def test_refusal_keeps_the_spelling_that_older_members_recognize():
-    step = "dnslbctl raft remove-server a_b; then dnslbctl raft add-voter a_b a-1:1"
-    message = legacy_text.refusal("why", step)
+    next_step = "dnslbctl raft remove-server a_b; then dnslbctl raft add-voter a_b a-1:1"
+    message = legacy_text.refusal("why", next_step)
     assert (
         message == "why: dnslbctl raft remove_server a_b; then dnslbctl raft add_voter a_b a-1:1."
     )
-    assert legacy_text.parse_refusal(message) == ("replaced", "why", step)
+    assert legacy_text.parse_refusal(message) == ("replaced", "why", next_step)

@@ -16,8 +16,8 @@ TIMESTAMPS_MS = st.integers(-62_135_596_800_000, 253_402_300_799_999)  # years 1
 @given(TIMESTAMPS_MS)
 def test_time_formatting_matches_datetime(milliseconds: int) -> None:
     instant = datetime(1970, 1, 1, tzinfo=UTC) + timedelta(milliseconds=milliseconds)
-    expected = instant.isoformat(timespec="milliseconds").replace(".000+00:00", "+00:00")
-    assert to_time(milliseconds / 1000) == expected.replace("+00:00", "Z")
+    expected_text = instant.isoformat(timespec="milliseconds").replace(".000+00:00", "+00:00")
+    assert to_time(milliseconds / 1000) == expected_text.replace("+00:00", "Z")
 
 
 @given(TIMESTAMPS_MS)
@@ -108,11 +108,11 @@ def test_nothing_beyond_the_limit_is_decoded() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "in_utc"),
+    ("text", "utc_text"),
     [
         ("0001-01-01T00:00:00+01:00", "0000-12-31T23:00:00Z"),
         ("9999-12-31T23:30:00-01:00", "10000-01-01T00:30:00Z"),
     ],
 )
-def test_times_outside_the_range_of_datetime_do_not_overflow(text: str, in_utc: str) -> None:
-    assert to_time(from_time(text)) == in_utc
+def test_times_outside_the_range_of_datetime_do_not_overflow(text: str, utc_text: str) -> None:
+    assert to_time(from_time(text)) == utc_text

@@ -12,11 +12,11 @@ from dnslb.providers.bind.primary_server import (
     unreachable_error,
 )
 
-NAMES = {"www.example.org", "api.example.org"}
+BALANCER_NAMES = {"www.example.org", "api.example.org"}
 
 
 @pytest.mark.parametrize(
-    ("kind", "subject", "sentence", "step", "expected_facts"),
+    ("kind", "subject", "message", "next_step", "expected_facts"),
     [
         ("all-down", "www.example.org", "", "", {"name": "www.example.org"}),
         ("drift", "api.example.org A", "", "", {"name": "api.example.org"}),
@@ -44,9 +44,9 @@ NAMES = {"www.example.org", "api.example.org"}
     ],
 )
 def test_facts_are_derived_from_the_text_of_an_older_daemon(
-    kind: str, subject: str, sentence: str, step: str, expected_facts: object
+    kind: str, subject: str, message: str, next_step: str, expected_facts: object
 ) -> None:
-    assert about(kind, subject, sentence, step, NAMES) == expected_facts
+    assert about(kind, subject, message, next_step, BALANCER_NAMES) == expected_facts
 
 
 @pytest.mark.parametrize("host", ["192.0.2.53", "2001:db8::53"])
@@ -115,7 +115,7 @@ def test_only_the_dry_run_suffix_is_removed_from_a_reason() -> None:
 
 
 @pytest.mark.parametrize(
-    ("reason", "step", "kind"),
+    ("reason", "next_step", "kind"),
     [
         ("This is d, not c", "check the address of c", "other"),
         ("c is no member any more (by x: at 05:13:21Z)", "stop it", "other"),
@@ -134,9 +134,13 @@ def test_only_the_dry_run_suffix_is_removed_from_a_reason() -> None:
         ),
     ],
 )
-def test_refusal_has_the_format_of_all_releases(reason: str, step: str, kind: str) -> None:
-    assert legacy_text.refusal(reason, step) == f"{reason}: {step}."
-    assert legacy_text.parse_refusal(f"{reason}: {step}.") == (kind, reason, step.replace("_", "-"))
+def test_refusal_has_the_format_of_all_releases(reason: str, next_step: str, kind: str) -> None:
+    assert legacy_text.refusal(reason, next_step) == f"{reason}: {next_step}."
+    assert legacy_text.parse_refusal(f"{reason}: {next_step}.") == (
+        kind,
+        reason,
+        next_step.replace("_", "-"),
+    )
 
 
 def test_colon_in_a_step_does_not_move_the_split_of_a_refusal() -> None:

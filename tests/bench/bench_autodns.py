@@ -39,21 +39,21 @@ class ScriptedSource:
     """A source that delivers the benchmark's reports."""
 
     def __init__(self, clock: FakeClock) -> None:
-        self.votes = {SHARED_ADDRESS: UP, OTHER_IP: UP}
+        self.votes_by_host = {SHARED_ADDRESS: UP, OTHER_IP: UP}
         self._clock = clock
 
     async def run(self, deliver: DeliverReport, monitors: Observable[MonitorList]) -> None:
         while True:
             now, monitor_list = self._clock.now(), monitors.value
-            votes = bytes(self.votes[monitor.host] for monitor in monitor_list.monitors)
+            votes = bytes(self.votes_by_host[monitor.host] for monitor in monitor_list.monitors)
             await deliver(Report("a1", monitor_list, votes, now.mono, now.wall))
             await trio.sleep(1.0)
 
 
-def write_config(directory: Path, zones: list[str], url: str, bulk: bool) -> Path:
+def write_config(directory: Path, zones: list[str], url: str, use_bulk: bool) -> Path:
     (directory / "state").mkdir()
     path = directory / "dnslb.toml"
-    lbs = "".join(
+    lb_tables = "".join(
         f'[lb."www.{zone}"]\nendpoints = ["tcp://{SHARED_ADDRESS}:80", "tcp://{OTHER_IP}:80"]\n'
         for zone in zones
     )
@@ -61,16 +61,16 @@ def write_config(directory: Path, zones: list[str], url: str, bulk: bool) -> Pat
         f'election = "singleton"\ninstance-identifier = "b"\nagents = ["a1"]\n'
         f'provider = "autodns"\nowner-id = "bench"\nautodns-username = "{USER}"\n'
         f'autodns-password = "env:PW"\nautodns-context = {CONTEXT}\nautodns-url = "{url}"\n'
-        f'autodns-bulk = {str(bulk).lower()}\nstate-dir = "{directory / "state"}"\n'
+        f'autodns-bulk = {str(use_bulk).lower()}\nstate-dir = "{directory / "state"}"\n'
         f'control-socket = "{directory / "s.sock"}"\nverify-servers = "off"\n'
-        f'[guard]\nmax-withdraw-total = "100%"\n{lbs}'
+        f'[guard]\nmax-withdraw-total = "100%"\n{lb_tables}'
     )
     return path
 
 
 class AutoDnsBenchmark:
-    def __init__(self, count: int, zone_s: float) -> None:
-        self.zones = [f"z{n:05}.example" for n in range(count)]
+    def __init__(self, zone_count: int, zone_s: float) -> None:
+        self.zones = [f"z{n:05}.example" for n in range(zone_count)]
         self.api = AutoDns()
         self.api.zone_s = zone_s
         for zone in self.zones:
@@ -94,10 +94,10 @@ class AutoDnsBenchmark:
             for zone in self.zones
         )
 
-    def count_unread_zones(self, first_call: int) -> int:
+    def count_unread_zones(self, first_request_index: int) -> int:
         """Zones that were not read since they were written."""
         written_zones: set[str] = set()
-        for request in self.api.requests[first_call:]:
+        for request in self.api.requests[first_request_index:]:
             if request.path == "/bulk/zone":
                 written_zones |= {zone_object["origin"] for zone_object in request.body["objects"]}
             elif request.method == "PATCH":
@@ -122,21 +122,21 @@ class AutoDnsBenchmark:
             await instance.ready.wait()
             await self.wait_until(lambda: self.is_idle(instance.status.value))
             self.print_step("all markers taken, all zones read", start_time, 0)
-            calls, start_time = len(self.api.requests), trio.current_time()
-            source.votes[SHARED_ADDRESS] = DOWN
+            start_index, start_time = len(self.api.requests), trio.current_time()
+            source.votes_by_host[SHARED_ADDRESS] = DOWN
             await self.wait_until(lambda: not self.count_remaining_zones())
-            self.print_step("the shared address is out of all", start_time, calls)
-            await self.wait_until(lambda: not self.count_unread_zones(calls))
-            self.print_step("all of them read back", start_time, calls)
-            calls, start_time = len(self.api.requests), trio.current_time()
-            source.votes[SHARED_ADDRESS] = UP
+            self.print_step("the shared address is out of all", start_time, start_index)
+            await self.wait_until(lambda: not self.count_unread_zones(start_index))
+            self.print_step("all of them read back", start_time, start_index)
+            start_index, start_time = len(self.api.requests), trio.current_time()
+            source.votes_by_host[SHARED_ADDRESS] = UP
             await self.wait_until(lambda: self.count_remaining_zones() == len(self.zones))
-            self.print_step("it lives again, and is back in all", start_time, calls)
+            self.print_step("it lives again, and is back in all", start_time, start_index)
             await trio.sleep(60)
-            calls, start_time = len(self.api.requests), trio.current_time()
-            source.votes[SHARED_ADDRESS] = DOWN
+            start_index, start_time = len(self.api.requests), trio.current_time()
+            source.votes_by_host[SHARED_ADDRESS] = DOWN
             await self.wait_until(lambda: not self.count_remaining_zones())
-            self.print_step("it dies a minute later, and is out", start_time, calls)
+            self.print_step("it dies a minute later, and is out", start_time, start_index)
             print(f"    refused as too many calls: {self.api.throttled_count}")
             instance.stop()
             await trio.sleep(5)
@@ -155,17 +155,17 @@ class AutoDnsBenchmark:
 
 
 def main() -> None:
-    count = int(sys.argv[1]) if len(sys.argv) > 1 else 1000
+    bulk_zone_count = int(sys.argv[1]) if len(sys.argv) > 1 else 1000
     zone_s = float(sys.argv[2]) if len(sys.argv) > 2 else 0.02
-    for bulk, zones in ((False, count // 10), (True, count)):
-        print(f"{zones} zones, autodns-bulk = {str(bulk).lower()}, {zone_s:g} s a zone")
+    for use_bulk, zone_count in ((False, bulk_zone_count // 10), (True, bulk_zone_count)):
+        print(f"{zone_count} zones, autodns-bulk = {str(use_bulk).lower()}, {zone_s:g} s a zone")
         start_time = time.monotonic()
         with tempfile.TemporaryDirectory() as name:
-            benchmark = AutoDnsBenchmark(zones, zone_s)
+            benchmark = AutoDnsBenchmark(zone_count, zone_s)
             trio.run(
                 benchmark.run,
                 Path(name),
-                bulk,
+                use_bulk,
                 clock=MockClock(autojump_threshold=AUTOJUMP_THRESHOLD_S),
             )
         print(f"    took {time.monotonic() - start_time:.0f} s")

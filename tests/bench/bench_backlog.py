@@ -48,7 +48,7 @@ WWW = Name("www", (1, 2), existing="same", interval=0.1)  # A failure is detecte
 FAILING_SERVER, REFUSED_SERVER = 2, 9
 """The server of `WWW` that fails, and the one whose address the provider refuses."""
 OTHER_ZONES = [f"customer{index:02}.example" for index in range(29)]
-SETTLED_S = 25.0
+SETTLE_S = 25.0
 SERVING_METHODS = (
     (DnsScript, "run"),
     (hosted.HostedService, "respond"),
@@ -63,25 +63,25 @@ class Backlog(NamedTuple):
     """When the server fails, in calls since the backlog began."""
 
 
-def late_names(count: int, server: int) -> tuple[Name, ...]:
+def make_late_names(count: int, server: int) -> tuple[Name, ...]:
     return tuple(Name(f"app{index:03}", (server,), later=True) for index in range(count))
 
 
 OFFSETS = (0.0, 0.7, 1.4, 2.1, 3.5, 7.5)
 BACKLOGS = {
     "none": Backlog((), (0.5,)),
-    "200 new names": Backlog(late_names(200, 3), OFFSETS),
+    "200 new names": Backlog(make_late_names(200, 3), OFFSETS),
     "30 zones after a start": Backlog(
         tuple(Name("www", (3, 4), zone=zone) for zone in OTHER_ZONES), (0.0, 1.0, 2.5, 7.5)
     ),
-    "20 refused names": Backlog(late_names(20, REFUSED_SERVER), (*OFFSETS, 15.5, 30.5)),
+    "20 refused names": Backlog(make_late_names(20, REFUSED_SERVER), (*OFFSETS, 15.5, 30.5)),
 }
 
 
 class Failover(NamedTuple):
-    seconds: float
+    duration_s: float
     """From the change of the health state to the withdrawal."""
-    write: int
+    write_calls: int
     """The calls of the write that withdraws the address."""
     own_zone_calls: int
     """The calls that claim and read its zone."""
@@ -104,21 +104,21 @@ class CloudflareWithManyZones(hosted.Cloudflare):
         ]
 
     def handle(self, call: Call) -> Reply:
-        id_ = next(
+        other_zone_id = next(
             (zone_id for zone_id in self._other_zones if f"{zone_id}/dns_records" in call.path),
             None,
         )
-        if id_ is None:
+        if other_zone_id is None:
             return super().handle(call)
-        zone, api = self._other_zones[id_]
-        path = call.path.replace(id_, cloudflare.ZONE_ID)
+        zone, api = self._other_zones[other_zone_id]
+        path = call.path.replace(other_zone_id, cloudflare.ZONE_ID)
         query = {key: value.replace(zone, ZONE) for key, value in call.query.items()}
         body = call.body.replace(zone.encode(), ZONE.encode())
         reply = api.reply_to(Call(call.method, path, query, call.headers, body))
         return Reply(reply.status, json.dumps(reply.body).replace(ZONE, zone), reply.headers)
 
 
-class Recorder(logging.Handler):
+class FailoverRecorder(logging.Handler):
     """Records the provider's calls, and when dnslb changes a health state."""
 
     def __init__(self) -> None:
@@ -126,7 +126,7 @@ class Recorder(logging.Handler):
         self.calls: set[tuple[float, str, str]] = set()
         """When each call began, its zone, and the field of `Failover` that counts it."""
         self.decided_at = math.inf
-        self._job: ContextVar[tuple[str, str] | None] = ContextVar("job", default=None)
+        self._job_label: ContextVar[tuple[str, str] | None] = ContextVar("job", default=None)
 
     def emit(self, record: logging.LogRecord) -> None:
         fields = getattr(record, "fields", {})
@@ -137,8 +137,8 @@ class Recorder(logging.Handler):
         """Wrap the function with which a double serves a call; it runs in the caller's task."""
 
         def record_call(*arguments: Any) -> Any:
-            if (job := self._job.get()) is not None:
-                self.calls.add((trio.current_time(), *job))
+            if (job_label := self._job_label.get()) is not None:
+                self.calls.add((trio.current_time(), *job_label))
             return serve(*arguments)
 
         return record_call
@@ -148,10 +148,12 @@ class Recorder(logging.Handler):
         run_job = ZoneWorker._run_job
 
         async def run_labelled_job(worker: ZoneWorker, job: Job) -> None:
-            kind = "own_zone" if worker._zone == ZONE else "added"
+            call_category = "own_zone" if worker._zone == ZONE else "added"
             if isinstance(job, Plan):
-                kind = "write" if any(key.name == WWW.fqdn for key in job.keys) else "added"
-            self._job.set((worker._zone, kind))
+                call_category = (
+                    "write" if any(key.name == WWW.fqdn for key in job.keys) else "added"
+                )
+            self._job_label.set((worker._zone, call_category))
             await run_job(worker, job)
 
         logger = logging.getLogger("dnslb")
@@ -180,10 +182,10 @@ async def start_backlog(simulation: Simulation) -> None:
         # Only BIND is fenced; elsewhere nothing can be written in the first 10 s (`safety.md` 2.4).
         await trio.sleep(0.5 if provider.kind == "bind" else 9.9)
         return
-    await trio.sleep(SETTLED_S)
+    await trio.sleep(SETTLE_S)
     if late_names:
         for name in late_names:
-            truth.add(name)
+            truth.add_name(name)
         await simulation.apply_truth()
         await simulation.request(member, "reload", {})
         status = simulation.instance(member).status
@@ -191,7 +193,9 @@ async def start_backlog(simulation: Simulation) -> None:
             await status.wait_changed(status.revision)
 
 
-async def fail_over(simulation: Simulation, recorder: Recorder, offset: float) -> Failover:
+async def run_failover(
+    simulation: Simulation, recorder: FailoverRecorder, offset_calls: float
+) -> Failover:
     trio.socket.set_custom_socket_factory(simulation.network)
     trio.socket.set_custom_hostname_resolver(simulation)
     truth, call_s, withdrawal_event = simulation.truth, simulation.scenario.call_s, trio.Event()
@@ -210,25 +214,29 @@ async def fail_over(simulation: Simulation, recorder: Recorder, offset: float) -
     async with trio.open_nursery() as simulation.nursery:
         with trio.fail_after(900):
             await start_backlog(simulation)
-            await trio.sleep(offset * call_s)
+            await trio.sleep(offset_calls * call_s)
             truth.set_state(FAILING_SERVER, "refused")
             await withdrawal_event.wait()
         start_time, end_time = recorder.decided_at, trio.current_time()
-        calls = Counter(kind for call_time, _, kind in recorder.calls if call_time >= start_time)
+        call_counts = Counter(
+            kind for call_time, _, kind in recorder.calls if call_time >= start_time
+        )
         simulation.nursery.cancel_scope.cancel()
-    return Failover(end_time - start_time, calls["write"], calls["own_zone"], calls["added"])
+    return Failover(
+        end_time - start_time, call_counts["write"], call_counts["own_zone"], call_counts["added"]
+    )
 
 
-def measure(provider: str, backlog: Backlog, offset: float) -> Failover:
-    seed = round(10 * offset)  # It decides the order of tasks, and so of the other zones.
+def measure_failover(provider: str, backlog: Backlog, offset_calls: float) -> Failover:
+    seed = round(10 * offset_calls)  # It decides the order of tasks, and so of the other zones.
     scenario = Scenario(seed, (WWW, *backlog.names), provider=provider, call_s=CALL_S[provider])
     # Verification would query the same server, and does not delay a write.
     scenario = replace(scenario, verifies=provider == "route53")
-    clock, recorder = JumpingClock(), Recorder()
+    clock, recorder = JumpingClock(), FailoverRecorder()
     with tempfile.TemporaryDirectory() as directory, recorder.installed():
         simulation = Simulation(GroundTruth(scenario, clock.current_time), Path(directory))
         with patched_io(simulation, clock):
-            return trio.run(fail_over, simulation, recorder, offset, clock=clock)
+            return trio.run(run_failover, simulation, recorder, offset_calls, clock=clock)
 
 
 def main() -> None:
@@ -240,9 +248,9 @@ def main() -> None:
     print("provider    backlog                  seconds  write  claim and read  added")
     for provider in sys.argv[1:] or CALL_S:
         for title, backlog in BACKLOGS.items():
-            runs = [measure(provider, backlog, offset) for offset in backlog.offsets]
-            seconds, write, own_zone, other_calls = map(max, zip(*runs, strict=True))
-            row = f"{provider:11} {title:24} {seconds:7.2f} {write:6} {own_zone:15} {other_calls:6}"
+            runs = [measure_failover(provider, backlog, offset) for offset in backlog.offsets]
+            time_s, write, own_zone, other_calls = map(max, zip(*runs, strict=True))
+            row = f"{provider:11} {title:24} {time_s:7.2f} {write:6} {own_zone:15} {other_calls:6}"
             print(row, flush=True)
 
 

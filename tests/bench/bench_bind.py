@@ -48,7 +48,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 ROUNDS = 200
 NAMES = tuple(f"n{i}.{ZONE}" for i in range(1000))
 RECORDS = "".join(f"{name}. 60 A 192.0.2.1\n" for name in (WWW, *NAMES))
-SCANNED_RECORDS = 10_000
+SCAN_RECORD_COUNT = 10_000
 SCAN_ROUNDS = 15
 
 
@@ -57,14 +57,14 @@ def print_timings(label: str, times_ms: list[float], baseline_ms: float | None =
     their median.
     """
     times_ms.sort()
-    median = statistics.median(times_ms)
+    median_ms = statistics.median(times_ms)
     comparison = (
         ""
         if baseline_ms is None
-        else f"   {median - baseline_ms:+7.2f} ms   x {median / baseline_ms:5.2f}"
+        else f"   {median_ms - baseline_ms:+7.2f} ms   x {median_ms / baseline_ms:5.2f}"
     )
-    print(f"{label:52} median {median:8.2f} ms   max {times_ms[-1]:8.2f} ms{comparison}")
-    return median
+    print(f"{label:52} median {median_ms:8.2f} ms   max {times_ms[-1]:8.2f} ms{comparison}")
+    return median_ms
 
 
 async def time_ms(operation: Awaitable[object]) -> float:
@@ -96,7 +96,7 @@ def make_change(old_rrset: RRset, octet: int) -> Change:
     )
 
 
-async def write(provider: Rfc2136Provider, *changes: Change) -> None:
+async def write_changes(provider: Rfc2136Provider, *changes: Change) -> None:
     prepared_write = await provider.prepare(Plan(ZONE, changes, TOKEN.term), TOKEN)
     try:
         await prepared_write.send()
@@ -104,7 +104,7 @@ async def write(provider: Rfc2136Provider, *changes: Change) -> None:
         await prepared_write.aclose()
 
 
-def bare_update(names: tuple[str, ...], octet: int) -> Callable[[int], bytes]:
+def bare_update_encoder(names: tuple[str, ...], octet: int) -> Callable[[int], bytes]:
     update = DynamicUpdate(ZONE)
     for name in names:
         update.replace(name, "A", 60, [address_rdata(f"192.0.2.{octet}")])
@@ -135,21 +135,23 @@ async def measure_one_change(server: Named) -> float:
         for i in range(ROUNDS):
             octet = 10 + 4 * (i % 60)
             async with client.checkout() as checkout:
-                request = client.sign(bare_update((WWW,), octet))
+                request = client.sign(bare_update_encoder((WWW,), octet))
                 bare_ms.append(await time_ms(checkout.send_update(request)))
 
-            async def by_dnspython(octet: int = octet + 1) -> None:
+            async def update_with_dnspython(octet: int = octet + 1) -> None:
                 update = dns.update.UpdateMessage(ZONE, keyring=dns_key(KEY))
                 update.replace(f"{WWW}.", 60, "A", f"192.0.2.{octet}")
                 await dns.asyncquery.tcp(update, HOST, port=server.port, backend=backend)
 
-            dnspython_ms.append(await time_ms(by_dnspython()))
+            dnspython_ms.append(await time_ms(update_with_dnspython()))
             old_rrset = address_rrset(WWW, f"192.0.2.{octet + 1}")
-            provider_ms.append(await time_ms(write(provider, make_change(old_rrset, octet + 2))))
+            provider_ms.append(
+                await time_ms(write_changes(provider, make_change(old_rrset, octet + 2)))
+            )
             old_rrset = address_rrset(WWW, f"192.0.2.{octet + 2}")
 
             async def write_until_served(before: RRset = old_rrset, octet: int = octet + 3) -> None:
-                await write(provider, make_change(before, octet))
+                await write_changes(provider, make_change(before, octet))
                 await wait_served(send_query, octet)
 
             served_ms.append(await time_ms(write_until_served()))
@@ -187,7 +189,7 @@ async def measure_thousand_names(server: Named) -> None:
         async def send_bare_updates(octet: int) -> None:
             async with client.checkout() as checkout:
                 for batch in batches:
-                    await checkout.send_update(client.sign(bare_update(batch, octet)))
+                    await checkout.send_update(client.sign(bare_update_encoder(batch, octet)))
 
         async def write_all_names(octet: int) -> None:
             for batch in batches:
@@ -195,13 +197,13 @@ async def measure_thousand_names(server: Named) -> None:
                     make_change(address_rrset(name, f"192.0.2.{octet - 1}"), octet)
                     for name in batch
                 )
-                await write(provider, *changes)
+                await write_changes(provider, *changes)
 
-        for round_ in range(5):
-            bare_ms.append(await time_ms(send_bare_updates(10 + 2 * round_)))
-            provider_ms.append(await time_ms(write_all_names(11 + 2 * round_)))
-    median = print_timings("1,000 names: bare, five updates", bare_ms)
-    print_timings("1,000 names: provider", provider_ms, median)
+        for round_index in range(5):
+            bare_ms.append(await time_ms(send_bare_updates(10 + 2 * round_index)))
+            provider_ms.append(await time_ms(write_all_names(11 + 2 * round_index)))
+    baseline_ms = print_timings("1,000 names: bare, five updates", bare_ms)
+    print_timings("1,000 names: provider", provider_ms, baseline_ms)
 
 
 # ---------------------------------------------------------------------------- the drift scan
@@ -211,7 +213,7 @@ class LoopTimer(trio.abc.Instrument):
     """Measures the longest event loop iteration in thread CPU time, which ignores other load."""
 
     def __init__(self) -> None:
-        self.longest_s = 0.0
+        self.longest_iteration_s = 0.0
         self._start_time = 0.0
 
     def after_io_wait(self, timeout: float) -> None:
@@ -219,7 +221,9 @@ class LoopTimer(trio.abc.Instrument):
 
     def before_io_wait(self, timeout: float) -> None:
         if self._start_time:
-            self.longest_s = max(self.longest_s, time.thread_time() - self._start_time)
+            self.longest_iteration_s = max(
+                self.longest_iteration_s, time.thread_time() - self._start_time
+            )
 
 
 async def time_with_loop_timer(operation: Callable[[], Awaitable[object]]) -> tuple[float, float]:
@@ -230,13 +234,13 @@ async def time_with_loop_timer(operation: Callable[[], Awaitable[object]]) -> tu
     total_ms = await time_ms(operation())
     await trio.sleep(0.001)  # so that the last turn ends while it is watched
     trio.lowlevel.remove_instrument(loop_timer)
-    return total_ms, loop_timer.longest_s * 1e3
+    return total_ms, loop_timer.longest_iteration_s * 1e3
 
 
 async def measure_drift_scan(server: Named) -> None:
-    names = frozenset(f"s{i}.{ZONE}" for i in range(SCANNED_RECORDS))
+    names = frozenset(f"s{i}.{ZONE}" for i in range(SCAN_RECORD_COUNT))
 
-    async def by_dnspython() -> None:
+    async def transfer_with_dnspython() -> None:
         zone = dns.zone.Zone(ZONE)
         request, _ = dns.xfr.make_query(zone, keyring=dns_key(KEY))
         backend = dns.asyncbackend.get_backend("trio")
@@ -245,29 +249,29 @@ async def measure_drift_scan(server: Named) -> None:
     async with provider_on(server) as provider:
 
         async def scan() -> None:
-            assert len((await provider.read(ZONE, names, scan=True)).rrsets) == SCANNED_RECORDS
+            assert len((await provider.read(ZONE, names, scan=True)).rrsets) == SCAN_RECORD_COUNT
 
         scan_times = [await time_with_loop_timer(scan) for _ in range(SCAN_ROUNDS)]
-        dnspython_times = [await time_with_loop_timer(by_dnspython) for _ in range(3)]
+        dnspython_times = [await time_with_loop_timer(transfer_with_dnspython) for _ in range(3)]
         # Collecting the objects from startup takes most of the longest iteration.
         gc.collect()
         gc.freeze()
         gc_frozen_times = [await time_with_loop_timer(scan) for _ in range(SCAN_ROUNDS)]
         gc.unfreeze()
-    median = print_timings(
+    baseline_ms = print_timings(
         "10,000 records: dnspython's transfer", [total_ms for total_ms, _ in dnspython_times]
     )
-    print_timings("10,000 records: scan", [total_ms for total_ms, _ in scan_times], median)
-    median = print_timings(
+    print_timings("10,000 records: scan", [total_ms for total_ms, _ in scan_times], baseline_ms)
+    baseline_ms = print_timings(
         "  longest turn of the loop: dnspython", [turn_ms for _, turn_ms in dnspython_times]
     )
     print_timings(
-        "  longest turn of the loop: scan", [turn_ms for _, turn_ms in scan_times], median
+        "  longest turn of the loop: scan", [turn_ms for _, turn_ms in scan_times], baseline_ms
     )
     print_timings(
         "  longest turn: scan, after gc.freeze()",
         [turn_ms for _, turn_ms in gc_frozen_times],
-        median,
+        baseline_ms,
     )
 
 
@@ -339,7 +343,9 @@ async def daemon_on(
             instance.stop()
 
 
-async def wait_published(send_query: Callable[[], Awaitable[bytes]], is_published: bool) -> None:
+async def wait_for_publication_state(
+    send_query: Callable[[], Awaitable[bytes]], is_published: bool
+) -> None:
     """Wait until the second address is served, or no longer is.
 
     Busy polling would take the interpreter from the daemon, which runs in this process.
@@ -364,7 +370,7 @@ async def measure_decisions(server: Named, baseline_ms: float) -> None:
             await trio.sleep(0.005)
             start_time = time.perf_counter()
             await send_vote(deciding_agent, vote)
-            await wait_published(send_query, vote == UP)
+            await wait_for_publication_state(send_query, vote == UP)
             times_ms.append((time.perf_counter() - start_time) * 1e3)
             await send_vote(other_agent, vote)
     print_timings("daemon: deciding report -> answered", times_ms, baseline_ms)
@@ -398,7 +404,7 @@ def main() -> None:
     with bind_server(RECORDS) as server:
         baseline_ms = trio.run(measure_one_change, server)
         trio.run(measure_thousand_names, server)
-    with bind_server("".join(f"s{i} 60 A 192.0.2.1\n" for i in range(SCANNED_RECORDS))) as server:
+    with bind_server("".join(f"s{i} 60 A 192.0.2.1\n" for i in range(SCAN_RECORD_COUNT))) as server:
         trio.run(measure_drift_scan, server)
     with bind_server("") as server:
         trio.run(partial(measure_decisions, server, baseline_ms))

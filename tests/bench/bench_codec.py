@@ -28,7 +28,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 COUNT = 10_000
 
 
-def best_ms(work: Callable[[], object], rounds: int = 30) -> float:
+def best_time_ms(work: Callable[[], object], rounds: int = 30) -> float:
     times_s = []
     for _ in range(rounds):
         start_time = time.perf_counter()
@@ -37,24 +37,28 @@ def best_ms(work: Callable[[], object], rounds: int = 30) -> float:
     return min(times_s) * 1e3
 
 
-def etcd_values(wire: WireMonitors, legacy_body: bytes) -> tuple[Callable[[], object], ...]:
+def etcd_values(
+    wire_monitors: WireMonitors, legacy_body: bytes
+) -> tuple[Callable[[], object], ...]:
     """Reads what a healthd stored: always the same statuses, or two lists in turn."""
     now = Now(0.0, 0.0, 1e9)
-    values = [legacy_body, legacy_body.replace(b"true", b"false", 1)]
+    bodies = [legacy_body, legacy_body.replace(b"true", b"false", 1)]
 
-    async def deliver(report: object) -> None:
+    async def discard_report(report: object) -> None:
         """Discard the report."""
 
-    def reader(values: list[bytes]) -> Callable[[], object]:
-        key = AgentKeyReader("a", Counter(), lambda: (wire, True), lambda agent, error: None)
+    def make_reader(values: list[bytes]) -> Callable[[], object]:
+        key_reader = AgentKeyReader(
+            "a", Counter(), lambda: (wire_monitors, True), lambda agent, error: None
+        )
         revisions = count()
 
         def read() -> object:
             revision = next(revisions)
             value = values[revision % len(values)]
             with contextlib.suppress(StopIteration):  # it waits for nothing
-                key.handle_value(
-                    deliver,
+                key_reader.handle_value(
+                    discard_report,
                     ReceivedValue(KeyVersion("a", value, revision), now, is_age_unknown=False),
                 ).send(None)
             return revision
@@ -62,42 +66,45 @@ def etcd_values(wire: WireMonitors, legacy_body: bytes) -> tuple[Callable[[], ob
         read()
         return read
 
-    full_values = [b'{"Status":%b,"Time":%d}' % (values[i], 1_000_000_000 + i) for i in (0, 1)]
-    newer_value = b'{"Status":%b,"Time":1000000030}' % values[0]
-    return reader([full_values[0], newer_value]), reader(full_values)
+    etcd_payloads = [b'{"Status":%b,"Time":%d}' % (bodies[i], 1_000_000_000 + i) for i in (0, 1)]
+    newer_value = b'{"Status":%b,"Time":1000000030}' % bodies[0]
+    return make_reader([etcd_payloads[0], newer_value]), make_reader(etcd_payloads)
 
 
 def main() -> None:
     monitors = tuple(
         Monitor("http", f"10.0.{n // 250}.{n % 250}", 8080, path="/healthz") for n in range(COUNT)
     )
-    wire = WireMonitors(MonitorList(monitors, tuple(range(COUNT))))
+    wire_monitors = WireMonitors(MonitorList(monitors, tuple(range(COUNT))))
     votes = bytes([1]) * (COUNT - 1) + bytes([2])
-    legacy_list = parse_monitors(wire.legacy_body, is_rich=False)
-    rich_list = parse_monitors(wire.rich_body, is_rich=True)
+    legacy_list = parse_monitors(wire_monitors.legacy_body, is_rich=False)
+    rich_list = parse_monitors(wire_monitors.rich_body, is_rich=True)
     legacy_body = write_statuses(legacy_list, votes, {COUNT - 1: Reason("refused")})
     rich = write_statuses(rich_list, votes, {COUNT - 1: Reason("refused")})
     body_copy = bytes(bytearray(legacy_body))
-    read_unchanged, read_changed = etcd_values(wire, legacy_body)
+    read_unchanged, read_changed = etcd_values(wire_monitors, legacy_body)
     cases: list[tuple[str, Callable[[], object]]] = [
         ("json.loads, legacy body (baseline)", lambda: json.loads(legacy_body)),
         ("json.loads, rich body (baseline)", lambda: json.loads(rich)),
-        ("parse and match, legacy by position", lambda: wire.match(legacy_body, is_rich=False)),
+        (
+            "parse and match, legacy by position",
+            lambda: wire_monitors.match(legacy_body, is_rich=False),
+        ),
         (
             "parse and match, legacy by address",
-            lambda: wire.match(legacy_body, is_rich=False, trust_position=False),
+            lambda: wire_monitors.match(legacy_body, is_rich=False, trust_position=False),
         ),
-        ("parse and match, rich by id", lambda: wire.match(rich, is_rich=True)),
+        ("parse and match, rich by id", lambda: wire_monitors.match(rich, is_rich=True)),
         ("compare an unchanged body", lambda: legacy_body == body_copy),
         ("a value in etcd, only its Time is new", read_unchanged),
         ("a value in etcd, one status is new", read_changed),
         ("write legacy statuses", lambda: write_statuses(legacy_list, votes, {})),
         ("write rich statuses", lambda: write_statuses(rich_list, votes, {})),
-        ("read a rich list", lambda: parse_monitors(wire.rich_body, is_rich=True)),
+        ("read a rich list", lambda: parse_monitors(wire_monitors.rich_body, is_rich=True)),
     ]
     print(f"{COUNT} statuses, legacy body {len(legacy_body)} bytes, rich body {len(rich)} bytes")
     for name, work in cases:
-        print(f"{name:40}{best_ms(work):9.3f} ms")
+        print(f"{name:40}{best_time_ms(work):9.3f} ms")
 
 
 if __name__ == "__main__":

@@ -45,9 +45,9 @@ from tests.doubles.operations import (
     AGENTS,
     INSTANCE_INFO,
     FakeOperations,
-    agent,
     ep,
     lb,
+    make_agent_view,
     make_status,
 )
 
@@ -58,7 +58,7 @@ ROOT = Path(__file__).resolve().parents[2]
 NAMES, PER_LB, FLIPS_PER_TICK = 1000, 10, 500
 TICK_S = 0.5
 HEALTHY_TEXT, PANES_TEXT = b"HEALTHY", b"Endpoints"
-KEYS = {
+KEYS_BY_ACTION = {
     "another pane": (b"1", b"2"),
     "the next row": (b"j",),
     "the next page": (b"\x1b[6~",),
@@ -97,30 +97,30 @@ def large_status() -> Status:
     recent_votes = RecentVotes().with_votes(
         dict.fromkeys(agents, votes), status.monitors, time.time() - 1000
     )
-    agent_views = tuple(agent(name, status.monitors, votes) for name in agents)
+    agent_views = tuple(make_agent_view(name, status.monitors, votes) for name in agents)
     return replace(status, agents=agent_views, recent=recent_votes)
 
 
-def flip_endpoints(status: Status, tick: int, names: int) -> Status:
+def flip_endpoints(status: Status, tick: int, name_count: int) -> Status:
     """Flip this many endpoints across this many names, keeping the number of healthy ones."""
     lbs = dict(status.loadbalancers)
     all_names = [*lbs]
-    for index in range(names):
-        view = lbs[all_names[(tick * names + index) % NAMES]]
-        flips_per_name = FLIPS_PER_TICK // names
-        rows = tuple(
+    for index in range(name_count):
+        view = lbs[all_names[(tick * name_count + index) % NAMES]]
+        flips_per_name = FLIPS_PER_TICK // name_count
+        endpoints = tuple(
             e._replace(
                 counts_as="dead" if e.counts_as == "living" else "living",
                 reason=f"turned at tick {tick}",
             )
             for e in view.endpoints[:flips_per_name]
         )
-        rows += view.endpoints[flips_per_name:]
-        lbs[view.name] = replace(view, draw=lambda rows=rows: rows)  # type: ignore[misc]
+        endpoints += view.endpoints[flips_per_name:]
+        lbs[view.name] = replace(view, draw=lambda rows=endpoints: rows)  # type: ignore[misc]
     return replace(status, loadbalancers=lbs)
 
 
-def serve(path: str, names: int) -> None:
+def serve(path: str, flipped_name_count: int) -> None:
     async def run() -> None:
         operations = FakeOperations(large_status())
         server = ControlServer(
@@ -130,9 +130,11 @@ def serve(path: str, names: int) -> None:
         listener = await open_unix_listener(Path(path))
         async with trio.open_nursery() as nursery:
             await nursery.start(lambda **k: server.serve([listener], **k))
-            for tick in range(10**9 if names else 0):
+            for tick in range(10**9 if flipped_name_count else 0):
                 await trio.sleep(TICK_S)
-                operations.set_status(flip_endpoints(operations.status.value, tick, names))
+                operations.set_status(
+                    flip_endpoints(operations.status.value, tick, flipped_name_count)
+                )
 
     trio.run(run)
 
@@ -151,9 +153,9 @@ class TerminalProcess:
         fcntl.ioctl(self.fd, termios.TIOCSWINSZ, struct.pack("HHHH", size[1], size[0], 0, 0))
         self.output = b""
 
-    def read(self, seconds: float) -> bytes:
-        """Return the output that arrives within ``seconds``, or b""."""
-        if not select.select([self.fd], [], [], max(seconds, 0))[0]:
+    def read(self, timeout_s: float) -> bytes:
+        """Return the output that arrives within ``timeout_s``, or b""."""
+        if not select.select([self.fd], [], [], max(timeout_s, 0))[0]:
             return b""
         try:
             data = os.read(self.fd, 1 << 20)
@@ -179,8 +181,8 @@ class TerminalProcess:
 
 def cpu_s(pid: int) -> float:
     """Return the CPU time of all its running threads."""
-    threads = Path(f"/proc/{pid}/task").glob("*/schedstat")
-    return sum(int(stat_file.read_text().split()[0]) for stat_file in threads) / 1e9
+    stat_files = Path(f"/proc/{pid}/task").glob("*/schedstat")
+    return sum(int(stat_file.read_text().split()[0]) for stat_file in stat_files) / 1e9
 
 
 def memory_mb(pid: int) -> float:
@@ -191,24 +193,24 @@ def memory_mb(pid: int) -> float:
 # ---------------------------------------------------------------------------------- measurements
 
 
-def measure_starts(environ: dict[str, str], rounds: int) -> None:
+def measure_startup(environ: dict[str, str], rounds: int) -> None:
     console_argv = ["-c", PROGRAM]
     status = ["-c", PROGRAM, "status"]
     times_by_case: dict[str, list[float]] = {}
 
-    def record_time(name: str, seconds: float, count: int) -> None:
-        if count >= 0:  # the first round fills the cache of byte code
+    def record_time(name: str, seconds: float, round_index: int) -> None:
+        if round_index >= 0:  # the first round fills the cache of byte code
             times_by_case.setdefault(name, []).append(seconds)
 
-    for count in range(-1, rounds):
+    for round_index in range(-1, rounds):
         for name, argv in (("python3 -c pass", ["-c", "pass"]), ("dnslbctl status", status)):
             start_time = time.perf_counter()
             subprocess.run([sys.executable, *argv], env=environ, check=True, capture_output=True)
-            record_time(name, time.perf_counter() - start_time, count)
-        screen = TerminalProcess(console_argv, environ, (80, 24))
-        record_time("console: first paint", screen.wait_for(HEALTHY_TEXT), count)
-        record_time("console: takes keys", screen.wait_for(PANES_TEXT), count)
-        screen.kill()
+            record_time(name, time.perf_counter() - start_time, round_index)
+        console = TerminalProcess(console_argv, environ, (80, 24))
+        record_time("console: first paint", console.wait_for(HEALTHY_TEXT), round_index)
+        record_time("console: takes keys", console.wait_for(PANES_TEXT), round_index)
+        console.kill()
     baseline_s = statistics.median(times_by_case["python3 -c pass"])
     print(f"{'after exec':28}{'median':>9}{'worst':>9}{'ratio':>8}")
     for name, times in times_by_case.items():
@@ -216,28 +218,28 @@ def measure_starts(environ: dict[str, str], rounds: int) -> None:
         print(f"{name:28}{median * 1e3:7.0f}ms{max(times) * 1e3:7.0f}ms{median / baseline_s:7.1f}x")
 
 
-def measure_watching(environ: dict[str, str], server: int, seconds: float) -> None:
-    start_time, start_cpu_s = time.perf_counter(), cpu_s(server)
-    time.sleep(seconds)
-    alone = (cpu_s(server) - start_cpu_s) / (time.perf_counter() - start_time)
+def measure_watching(environ: dict[str, str], server_pid: int, duration_s: float) -> None:
+    start_time, start_cpu_s = time.perf_counter(), cpu_s(server_pid)
+    time.sleep(duration_s)
+    idle_share = (cpu_s(server_pid) - start_cpu_s) / (time.perf_counter() - start_time)
     console_argv = ["-c", PROGRAM]
-    screen = TerminalProcess(console_argv, environ, (200, 60))
-    screen.wait_for(PANES_TEXT)
+    console = TerminalProcess(console_argv, environ, (200, 60))
+    console.wait_for(PANES_TEXT)
     settle_deadline = time.perf_counter() + 3
     while time.perf_counter() < settle_deadline:
-        screen.read(0.1)
+        console.read(0.1)
     start_time = time.perf_counter()
-    start_cpu_s, server_cpu_s = cpu_s(screen.pid), cpu_s(server)
+    start_cpu_s, server_cpu_s = cpu_s(console.pid), cpu_s(server_pid)
     output_bytes = 0
-    while time.perf_counter() < start_time + seconds:
-        output_bytes += len(screen.read(0.1))
+    while time.perf_counter() < start_time + duration_s:
+        output_bytes += len(console.read(0.1))
     elapsed_s = time.perf_counter() - start_time
-    share = (cpu_s(screen.pid) - start_cpu_s) / elapsed_s
-    server_share = (cpu_s(server) - server_cpu_s) / elapsed_s
-    start_time, start_cpu_s = time.perf_counter(), cpu_s(screen.pid)
-    latencies_s = [key_latency_s(screen, b"21"[i % 2 : i % 2 + 1]) for i in range(40)]
-    keys_cpu_s = cpu_s(screen.pid) - start_cpu_s - share * (time.perf_counter() - start_time)
-    print(f"console           {share:7.1%} of a core {memory_mb(screen.pid):6.0f} MB resident")
+    cpu_share = (cpu_s(console.pid) - start_cpu_s) / elapsed_s
+    server_share = (cpu_s(server_pid) - server_cpu_s) / elapsed_s
+    start_time, start_cpu_s = time.perf_counter(), cpu_s(console.pid)
+    latencies_s = [key_latency_s(console, b"21"[i % 2 : i % 2 + 1]) for i in range(40)]
+    keys_cpu_s = cpu_s(console.pid) - start_cpu_s - cpu_share * (time.perf_counter() - start_time)
+    print(f"console           {cpu_share:7.1%} of a core {memory_mb(console.pid):6.0f} MB resident")
     print(f"to the terminal   {output_bytes / elapsed_s / 1024:7.1f} kB/s")
     quantiles = statistics.quantiles(latencies_s, n=20)
     print(
@@ -245,62 +247,62 @@ def measure_watching(environ: dict[str, str], server: int, seconds: float) -> No
         f"{quantiles[-1] * 1e3:4.0f} ms p95 {max(latencies_s) * 1e3:4.0f} ms worst"
     )
     print(f"a key costs       {keys_cpu_s / len(latencies_s) * 1e3:7.0f} ms of a core")
-    print(f"daemon's side     {server_share:7.1%} of a core, without a watcher {alone:.1%}")
-    screen.kill()
+    print(f"daemon's side     {server_share:7.1%} of a core, without a watcher {idle_share:.1%}")
+    console.kill()
 
 
-def key_latency_s(screen: TerminalProcess, key: bytes) -> float:
+def key_latency_s(console: TerminalProcess, key: bytes) -> float:
     """Return the time from a key that switches panes until the tabs show the switch."""
     quiet_deadline = time.perf_counter() + 0.07
     while time.perf_counter() < quiet_deadline:
-        screen.read(0.02)
-    screen.output = b""
+        console.read(0.02)
+    console.output = b""
     start_time = time.perf_counter()
-    os.write(screen.fd, key)
-    while b"Members" not in screen.output:
-        screen.read(1.0)
+    os.write(console.fd, key)
+    while b"Members" not in console.output:
+        console.read(1.0)
         if time.perf_counter() - start_time > 5:
-            raise SystemExit(f"{key!r} was not answered: {screen.output[-300:]!r}")
+            raise SystemExit(f"{key!r} was not answered: {console.output[-300:]!r}")
     return time.perf_counter() - start_time
 
 
-def measure_keys(environ: dict[str, str]) -> None:
-    screen = TerminalProcess(["-c", PROGRAM], environ, (200, 60))
-    screen.wait_for(PANES_TEXT)
+def measure_key_presses(environ: dict[str, str]) -> None:
+    console = TerminalProcess(["-c", PROGRAM], environ, (200, 60))
+    console.wait_for(PANES_TEXT)
     load_deadline = time.perf_counter() + 2
     while time.perf_counter() < load_deadline:
-        screen.read(0.1)
-    time_key_press(screen, b"2")
+        console.read(0.1)
+    time_key_press(console, b"2")
     print(
         f"\n{'ms of a core until':26}{'it answers':>12}{'worst':>7}{'all is drawn':>14}{'worst':>7}"
     )
-    for name, keys in KEYS.items():
-        count = 1 if name == "search" else ROUNDS
-        first, last_output_s = zip(
-            *(time_key_press(screen, keys[i % len(keys)]) for i in range(count)), strict=True
+    for name, keys in KEYS_BY_ACTION.items():
+        press_count = 1 if name == "search" else ROUNDS
+        first_byte_s, last_output_s = zip(
+            *(time_key_press(console, keys[i % len(keys)]) for i in range(press_count)), strict=True
         )
         print(
-            f"{name:26}{statistics.median(first) * 1e3:12.0f}{max(first) * 1e3:7.0f}"
+            f"{name:26}{statistics.median(first_byte_s) * 1e3:12.0f}{max(first_byte_s) * 1e3:7.0f}"
             f"{statistics.median(last_output_s) * 1e3:14.0f}{max(last_output_s) * 1e3:7.0f}"
         )
-    screen.kill()
+    console.kill()
 
 
-def time_key_press(screen: TerminalProcess, key: bytes) -> tuple[float, float]:
+def time_key_press(console: TerminalProcess, key: bytes) -> tuple[float, float]:
     """Measure a key press until the first output, and until the last."""
-    while screen.read(QUIET_S):
+    while console.read(QUIET_S):
         pass
-    start_cpu_s = cpu_s(screen.pid)
-    os.write(screen.fd, key)
-    screen.read(5.0)
-    first_output_s = last_output_s = cpu_s(screen.pid) - start_cpu_s
-    while screen.read(QUIET_S):
-        last_output_s = cpu_s(screen.pid) - start_cpu_s
+    start_cpu_s = cpu_s(console.pid)
+    os.write(console.fd, key)
+    console.read(5.0)
+    first_output_s = last_output_s = cpu_s(console.pid) - start_cpu_s
+    while console.read(QUIET_S):
+        last_output_s = cpu_s(console.pid) - start_cpu_s
     return first_output_s, last_output_s
 
 
 def main(
-    start_rounds: int, seconds: float, flipped_name_counts: Sequence[int] = (50, 500, 0)
+    start_rounds: int, watch_s: float, flipped_name_counts: Sequence[int] = (50, 500, 0)
 ) -> None:
     """Run the benchmark. ``flipped_name_counts`` has the numbers of names that change state."""
     with tempfile.TemporaryDirectory() as directory:
@@ -320,15 +322,15 @@ def main(
                 while not os.path.exists(path):
                     time.sleep(0.05)
                 if not names:
-                    measure_keys(environ)
+                    measure_key_presses(environ)
                     continue
                 if names == 50:
-                    measure_starts(environ, start_rounds)
+                    measure_startup(environ, start_rounds)
                 print(
                     f"\n{NAMES * PER_LB:,} endpoints, {FLIPS_PER_TICK} of {names} names turn every "
                     f"{TICK_S:g} s, at 200 x 60"
                 )
-                measure_watching(environ, server.pid, seconds)
+                measure_watching(environ, server.pid, watch_s)
             finally:
                 server.kill()
                 server.wait()
@@ -337,8 +339,8 @@ def main(
 
 if __name__ == "__main__":
     match sys.argv[1:]:
-        case ["serve", path, names]:
-            serve(path, int(names))
+        case ["serve", path, name_count]:
+            serve(path, int(name_count))
         case ["keys"]:
             main(0, 0, flipped_name_counts=(0,))
         case arguments:

@@ -33,11 +33,11 @@ SHAPES = ((2000, 5), (10, 1000))
 ROUNDS = 5
 
 
-def sim(loadbalancers: int, endpoints_per_lb: int) -> ControllerSim:
+def sim(lb_count: int, endpoints_per_lb: int) -> ControllerSim:
     addresses = (f"10.{n >> 16}.{n >> 8 & 255}.{n & 255}" for n in range(1, 1_000_000))
     balancers = [
         balancer(f"name-{i}.example.org", *(next(addresses) for _ in range(endpoints_per_lb)))
-        for i in range(loadbalancers)
+        for i in range(lb_count)
     ]
     controller = ControllerSim(
         settings(*balancers, agents=tuple(f"agent-{i}" for i in range(5)))
@@ -52,20 +52,23 @@ def watch_state(controller: ControllerSim) -> WatchState:
     return WatchState(controller.status, 1, SINGLETON_CLUSTER, (), 0, message, controller.now)
 
 
-def chunk_times_ms(parts: Iterator[object]) -> list[float]:
+def chunk_times_ms(chunks: Iterator[object]) -> list[float]:
     """Return the time that each part takes to produce."""
     times_ms: list[float] = []
     while True:
         start_time = time.perf_counter()
-        part = next(parts, None)
-        if part is None:
+        chunk = next(chunks, None)
+        if chunk is None:
             return times_ms
         times_ms.append((time.perf_counter() - start_time) * 1e3)
 
 
 def print_timings(name: str, measure: Callable[[], list[float]]) -> None:
-    rounds = [measure() for _ in range(ROUNDS)]
-    longest_ms, total_ms = max(map(max, rounds)), sorted(map(sum, rounds))[ROUNDS // 2]
+    times_by_round = [measure() for _ in range(ROUNDS)]
+    longest_ms, total_ms = (
+        max(map(max, times_by_round)),
+        sorted(map(sum, times_by_round))[ROUNDS // 2],
+    )
     print(f"  {name:34}{longest_ms:9.1f} ms{total_ms:9.1f} ms")
 
 
@@ -86,9 +89,9 @@ def delta_chunk_times_ms(
 
 
 def naive_dump(controller: ControllerSim) -> str:
-    votes = VoteLookup(controller.status, controller.now)
+    vote_lookup = VoteLookup(controller.status, controller.now)
     rows = [
-        endpoint_message(view.name, endpoint, votes)
+        endpoint_message(view.name, endpoint, vote_lookup)
         for view in controller.status.loadbalancers.values()
         for endpoint in view.endpoints
     ]
@@ -96,12 +99,12 @@ def naive_dump(controller: ControllerSim) -> str:
 
 
 def measure_shape(controller: ControllerSim) -> None:
-    build = BuildInfo("0", "singleton", "memory", "here", controller.now)
+    build_info = BuildInfo("0", "singleton", "memory", "here", controller.now)
     old_state = watch_state(controller)
 
-    def metrics() -> Iterator[str]:
+    def metric_chunks() -> Iterator[str]:
         for family in collect_metrics(
-            controller.status, SINGLETON_CLUSTER, Counters(), build, controller.now
+            controller.status, SINGLETON_CLUSTER, Counters(), build_info, controller.now
         ):
             yield family.text()
 
@@ -111,14 +114,14 @@ def measure_shape(controller: ControllerSim) -> None:
     )
     print_timings("status", lambda: time_once(lambda: to_json(watch_state(controller).status_msg)))
     print_timings("watch: snapshot", lambda: chunk_times_ms(snapshot_chunks(1, old_state)))
-    print_timings("metrics", lambda: chunk_times_ms(metrics()))
+    print_timings("metrics", lambda: chunk_times_ms(metric_chunks()))
     endpoint_index = EndpointIndex()
     list(endpoint_index.rebuild(controller.status))
     monitors = controller.status.monitors.monitors
-    for count in (1, 200):
-        controller.vote("agent-0", {m.host: "down" for m in monitors[: count * 2 : 2]})
+    for vote_count in (1, 200):
+        controller.vote("agent-0", {m.host: "down" for m in monitors[: vote_count * 2 : 2]})
         print_timings(
-            f"watch: delta of {count} votes",
+            f"watch: delta of {vote_count} votes",
             partial(delta_chunk_times_ms, old_state, watch_state(controller), endpoint_index),
         )
 

@@ -40,27 +40,27 @@ def time_calls(action: Callable[[], object], rounds: int = 1) -> list[float]:
 
 
 class ControllerBenchmark:
-    def __init__(self, loadbalancers: int, endpoints_per_lb: int) -> None:
+    def __init__(self, lb_count: int, endpoints_per_lb: int) -> None:
         lbs = [
             balancer(
                 f"lb{i}.example.org",
                 *[f"10.{i // 200}.{i % 200}.{j}" for j in range(endpoints_per_lb)],
             )
-            for i in range(loadbalancers)
+            for i in range(lb_count)
         ]
         self.sim = ControllerSim(settings(*lbs, agents=AGENTS)).start()
         self.monitors = self.sim.settings.monitors
         self.all_up_votes = bytes([UP]) * len(self.monitors)
         for agent in AGENTS:
-            self.sim.feed(ReportArrived(self.report(agent, self.all_up_votes)))
+            self.sim.feed(ReportArrived(self.make_report(agent, self.all_up_votes)))
         self.sim.wait(4, keep_fresh=False)
 
-    def report(self, agent: str, votes: bytes) -> Report:
+    def make_report(self, agent: str, votes: bytes) -> Report:
         now = self.sim.now
         return Report(agent, self.monitors, votes, now.mono, now.wall)
 
     def step(self, agent: str, votes: bytes) -> None:
-        self.sim.controller.step(ReportArrived(self.report(agent, votes)), self.sim.now)
+        self.sim.controller.step(ReportArrived(self.make_report(agent, votes)), self.sim.now)
 
     def flipped_votes(self, index: int) -> bytes:
         votes = bytearray(self.all_up_votes)
@@ -70,23 +70,23 @@ class ControllerBenchmark:
     def time_recompute(self, votes: bytes) -> list[float]:
         """Flip three agents' votes at once, and time each step until the controller is idle."""
         for agent in AGENTS[:2]:
-            self.sim.feed(ReportArrived(self.report(agent, votes)))
+            self.sim.feed(ReportArrived(self.make_report(agent, votes)))
         times_s = time_calls(lambda: self.step(AGENTS[2], votes))
         while self.sim.controller.deadline() == self.sim.now.mono:
             times_s += time_calls(lambda: self.sim.controller.step(DeadlineReached(), self.sim.now))
         return times_s
 
 
-def measure_baseline(monitors: int) -> list[float]:
+def measure_baseline(monitor_count: int) -> list[float]:
     """Count the votes of five reports in dictionaries, without deciding anything."""
-    reports = [dict.fromkeys(range(monitors), True) for _ in AGENTS]
+    reports = [dict.fromkeys(range(monitor_count), True) for _ in AGENTS]
 
-    def count() -> None:
+    def count_votes() -> None:
         up_counts: Counter[int] = Counter()
         for report in reports:
             up_counts.update(i for i, healthy in report.items() if healthy)
 
-    return time_calls(count, 5)
+    return time_calls(count_votes, 5)
 
 
 def measure(benchmark: ControllerBenchmark) -> None:
@@ -105,14 +105,18 @@ def measure(benchmark: ControllerBenchmark) -> None:
         ("all down", bytes([DOWN]) * len(benchmark.all_up_votes)),
         ("all up", benchmark.all_up_votes),
     ):
-        steps = benchmark.time_recompute(votes)
-        print_timings(f"full recompute, {label}: one step", steps, f"sum {sum(steps) * 1e3:.1f} ms")
+        step_times_s = benchmark.time_recompute(votes)
+        print_timings(
+            f"full recompute, {label}: one step",
+            step_times_s,
+            f"sum {sum(step_times_s) * 1e3:.1f} ms",
+        )
 
 
 def main() -> None:
-    for loadbalancers, lb_size in ((100, 100), (2500, 4)):
-        print(f"{loadbalancers} load balancers of {lb_size} endpoints, {len(AGENTS)} agents")
-        measure(ControllerBenchmark(loadbalancers, lb_size))
+    for lb_count, lb_size in ((100, 100), (2500, 4)):
+        print(f"{lb_count} load balancers of {lb_size} endpoints, {len(AGENTS)} agents")
+        measure(ControllerBenchmark(lb_count, lb_size))
         peak_mb = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
         print(f"  peak memory so far {peak_mb:.0f} MB")
 

@@ -17,16 +17,16 @@ CLI = (sys.executable, "-c", "from dnslb.cli.main import cli; cli()")
 RUNS = 5
 
 
-def write_config(directory: Path, names: int, endpoints_per_lb: int) -> Path:
-    for part in ("zones", "state"):
-        (directory / part).mkdir()
+def write_config(directory: Path, lb_count: int, endpoints_per_lb: int) -> Path:
+    for subdirectory in ("zones", "state"):
+        (directory / subdirectory).mkdir()
     zone = directory / "zones" / "example.org.zone"
     zone.write_text("$TTL 300\n@ IN SOA ns h ( 1 3600 600 86400 300 )\n IN NS ns\n")
     lb_lines = "\n".join(
         f'"lb{i}.example.org" = ['
         + ", ".join(f'"none://10.{i // 200}.{i % 200}.{j}:80"' for j in range(endpoints_per_lb))
         + "]"
-        for i in range(names)
+        for i in range(lb_count)
     )
     path = directory / "dnslb.toml"
     path.write_text(
@@ -37,10 +37,10 @@ def write_config(directory: Path, names: int, endpoints_per_lb: int) -> Path:
     return path
 
 
-def start(names: int, endpoints_per_lb: int, settle_s: float) -> tuple[float, float]:
+def measure_startup(lb_count: int, endpoints_per_lb: int, settle_s: float) -> tuple[float, float]:
     """Seconds until ready, and resident MB after ``settle_s``."""
     with tempfile.TemporaryDirectory() as name:
-        command = [*CLI, "-cfg", str(write_config(Path(name), names, endpoints_per_lb))]
+        command = [*CLI, "-cfg", str(write_config(Path(name), lb_count, endpoints_per_lb))]
         start_time = time.perf_counter()
         with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
             assert process.stderr is not None
@@ -63,11 +63,14 @@ def main() -> None:
         subprocess.run([sys.executable, "-c", "pass"], check=True)
         baseline_times_s.append(time.perf_counter() - start_time)
     print(f"python3 -c pass                    {statistics.median(baseline_times_s) * 1e3:6.0f} ms")
-    for names, endpoints_per_lb, settle_s in ((1, 3, 1.0), (100, 100, 15.0)):
-        runs = [start(names, endpoints_per_lb, settle_s) for _ in range(RUNS if names == 1 else 2)]
+    for lb_count, endpoints_per_lb, settle_s in ((1, 3, 1.0), (100, 100, 15.0)):
+        runs = [
+            measure_startup(lb_count, endpoints_per_lb, settle_s)
+            for _ in range(RUNS if lb_count == 1 else 2)
+        ]
         ready_s = statistics.median(r for r, _ in runs)
         resident_mb = max(m for _, m in runs)
-        label = f"{names * endpoints_per_lb} endpoints"
+        label = f"{lb_count * endpoints_per_lb} endpoints"
         print(f"{label:18} ready after {ready_s * 1e3:6.0f} ms   resident {resident_mb:5.0f} MB")
 
 

@@ -39,16 +39,16 @@ class ScriptedSource:
         await trio.sleep_forever()
 
 
-def write_config(directory: Path, records: int) -> Path:
-    zones = directory / "zones"
-    zones.mkdir()
+def write_config(directory: Path, extra_record_count: int) -> Path:
+    zone_directory = directory / "zones"
+    zone_directory.mkdir()
     (directory / "state").mkdir()
-    extra_records = "".join(f"host{i} IN A 192.0.2.{i % 250}\n" for i in range(records))
-    (zones / "example.org.zone").write_text(ZONE + extra_records)
+    extra_records = "".join(f"host{i} IN A 192.0.2.{i % 250}\n" for i in range(extra_record_count))
+    (zone_directory / "example.org.zone").write_text(ZONE + extra_records)
     path = directory / "dnslb.toml"
     path.write_text(
         f'election = "singleton"\ninstance-identifier = "b"\nagents = ["a1", "a2", "a3"]\n'
-        f'provider = "file"\nfile-dir = "{zones}"\nstate-dir = "{directory / "state"}"\n'
+        f'provider = "file"\nfile-dir = "{zone_directory}"\nstate-dir = "{directory / "state"}"\n'
         f'control-socket = "{directory / "s.sock"}"\nzone-sync-interval-upload = 0.001\n'
         f'[lb."www.example.org"]\n'
         f'endpoints = ["tcp://192.0.2.1:80", "tcp://192.0.2.2:80", "tcp://192.0.2.3:80"]\n'
@@ -57,9 +57,10 @@ def write_config(directory: Path, records: int) -> Path:
     return path
 
 
-async def measure(directory: Path, records: int) -> list[float]:
+async def measure_decisions(directory: Path, record_count: int) -> list[float]:
     config = replace(
-        load_config(["-cfg", str(write_config(directory, records))], {}), is_port_explicit=False
+        load_config(["-cfg", str(write_config(directory, record_count))], {}),
+        is_port_explicit=False,
     )
     clock, source = Clock(), ScriptedSource()
     instance = Instance(config, clock=clock, extra_sources=(source,))
@@ -141,12 +142,12 @@ def print_timings(label: str, times_ms: list[float]) -> float:
 
 
 def main() -> None:
-    for records in (0, 1000):
+    for record_count in (0, 1000):
         with tempfile.TemporaryDirectory() as name:
             directory = Path(name)
             dnslb_ms = print_timings(
-                f"report -> zone file, {records} other records",
-                trio.run(measure, directory, records),
+                f"report -> zone file, {record_count} other records",
+                trio.run(measure_decisions, directory, record_count),
             )
             text = (directory / "zones" / "example.org.zone").read_bytes()
             baseline_ms = print_timings(

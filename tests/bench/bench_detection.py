@@ -19,7 +19,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from tests.bench.side_by_side.command import positive_int, run_round
 from tests.bench.side_by_side.endpoints import CLOSED_LISTENER, UNREACHABLE_HOST
-from tests.bench.side_by_side.figures import Measurements, as_text, rows
+from tests.bench.side_by_side.figures import Measurements, as_text, table_rows
 from tests.bench.side_by_side.network import NetworkNamespace, NetworkSetupError
 from tests.bench.side_by_side.programs import BareChecker, Dnslb, Program, Site
 
@@ -30,31 +30,33 @@ SHOWN_ROW_PREFIXES = ("closed listener", "silent host", "answers that lack")
 class FasterDnslb(Dnslb):
     title = "interval = timeout = 0.5"
 
-    def _balancer(self, site: Site) -> str:
-        return f"{super()._balancer(site)}interval = 0.5\ntimeout = 0.5\n"
+    def _lb_table(self, site: Site) -> str:
+        return f"{super()._lb_table(site)}interval = 0.5\ntimeout = 0.5\n"
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--rounds", type=positive_int, default=2, help="of 45 s each (default 2)")
     rounds = parser.parse_args().rounds
-    network, kinds = None, [CLOSED_LISTENER]
+    network, failure_kinds = None, [CLOSED_LISTENER]
     try:
         network = NetworkNamespace()
-        kinds.append(UNREACHABLE_HOST)
+        failure_kinds.append(UNREACHABLE_HOST)
     except NetworkSetupError as error:
         print(f"silent hosts are left out: {error}")
-    figures: dict[type[Program], Measurements] = {
+    results: dict[type[Program], Measurements] = {
         program: Measurements() for program in (BareChecker, Dnslb, FasterDnslb)
     }
     for seed in range(rounds):
-        run_round(figures, 1, kinds * ROUNDS, network, seed)
+        run_round(results, 1, failure_kinds * ROUNDS, network, seed)
     if network:
         network.close()
-    header, *table = rows({program.title: result.to_json() for program, result in figures.items()})
+    header, *table = table_rows(
+        {program.title: result.to_json() for program, result in results.items()}
+    )
     table = [row for row in table if row[0].startswith(SHOWN_ROW_PREFIXES)]
     detection_counts = (
-        str(sum(map(len, result.withdrawal_times_s.values()))) for result in figures.values()
+        str(sum(map(len, result.withdrawal_times_s.values()))) for result in results.values()
     )
     print(as_text([header, *table, ["deaths that were noticed", *detection_counts]]))
 

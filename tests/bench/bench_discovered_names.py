@@ -29,7 +29,7 @@ from statistics import median
 
 import dnslb
 from tests.bench.bench_nodes import ZONE, seconds_until
-from tests.bench.side_by_side.endpoints import Server
+from tests.bench.side_by_side.endpoints import WebServerProcess
 from tests.bench.side_by_side.figures import as_text
 from tests.bench.side_by_side.programs import cpu_s
 from tests.system.kubernetes.kube_namespace import Namespace
@@ -40,7 +40,7 @@ DOMAIN = "apps.example.org"
 ADDRESSES = ("127.1.0.1", "127.1.0.2")
 UP_AFTER_S, SETTLE_S, NEW_NAMES = 3, 15, 5
 CONFIGURED_CASE, K8S_CASE = "configured", "configured, one k8s:// source"
-FILE, INGRESS_CASE = "targets file", "Ingresses"
+FILE_CASE, INGRESS_CASE = "targets file", "Ingresses"
 
 
 class Daemon:
@@ -64,13 +64,13 @@ class Daemon:
             + tables
         )
 
-    def wait_published(self, names: int) -> float:
+    def wait_published(self, name_count: int) -> float:
         def is_published() -> bool:
             if self.process.poll() is not None:
                 raise SystemExit(
                     f"dnslb has exited:\n{(self.directory / 'log').read_text()[-2000:]}"
                 )
-            return self._zone.read_text().count("127.1.") >= 2 * names
+            return self._zone.read_text().count("127.1.") >= 2 * name_count
 
         return seconds_until(is_published)
 
@@ -88,13 +88,13 @@ class Daemon:
         self.process.wait()
 
 
-class Names:
+class NameDeclarer:
     """Declares the names ``n0``, ``n1`` and so on in each of the three ways."""
 
     def __init__(self, kube: Namespace, port: int, interval_s: int) -> None:
         self._kube, self._port, self._policy = kube, port, f"interval = {interval_s}\n"
         self._path = f"/apis/networking.k8s.io/v1/namespaces/{kube.name}/ingresses"
-        self._file = kube.directory / "names.json"
+        self._targets_file = kube.directory / "names.json"
         rule = {"apiGroups": ["networking.k8s.io"], "resources": ["ingresses"]}
         kubeconfig = kube.kubeconfig([rule | {"verbs": ["list", "watch"]}])
         self._query = f"check=http:{port}/&kubeconfig={kubeconfig}"
@@ -116,66 +116,76 @@ class Names:
     def write_file(self, count: int) -> None:
         targets = [f"http://{address}:{self._port}/" for address in ADDRESSES]
         groups = [{"targets": targets, "labels": {"name": f"n{n}.{DOMAIN}"}} for n in range(count)]
-        self._file.with_suffix(".new").write_text(json.dumps(groups))
-        self._file.with_suffix(".new").replace(self._file)
+        self._targets_file.with_suffix(".new").write_text(json.dumps(groups))
+        self._targets_file.with_suffix(".new").replace(self._targets_file)
 
-    def tables(self, kind: str, count: int) -> str:
-        ingresses = f"k8s://{self._kube.name}/ingresses"
-        if kind in (FILE, INGRESS_CASE):
-            source = self._file if kind == FILE else f"{ingresses}?{self._query}"
+    def config_tables(self, case: str, count: int) -> str:
+        ingresses_url = f"k8s://{self._kube.name}/ingresses"
+        if case in (FILE_CASE, INGRESS_CASE):
+            source = self._targets_file if case == FILE_CASE else f"{ingresses_url}?{self._query}"
             limits = "max-names = 5000\nmax-names-per-namespace = 5000\n"
             return f'[discover."{DOMAIN}"]\nfrom = "{source}"\n{limits}{self._policy}'
         listed = f"endpoints = {json.dumps([f'http://{a}:{self._port}/' for a in ADDRESSES])}"
-        first = f'endpoints-from = "{ingresses}/n0?{self._query}"' if kind == K8S_CASE else listed
+        first_line = (
+            f'endpoints-from = "{ingresses_url}/n0?{self._query}"' if case == K8S_CASE else listed
+        )
         return "".join(
-            f'[lb."n{n}.{DOMAIN}"]\n{listed if n else first}\nhost-header = "n{n}.{DOMAIN}"\n'
+            f'[lb."n{n}.{DOMAIN}"]\n{listed if n else first_line}\nhost-header = "n{n}.{DOMAIN}"\n'
             f"{self._policy}"
             for n in range(count)
         )
 
 
-def compare_idle_usage(daemons: dict[str, Daemon], count: int, seconds: float) -> dict[str, float]:
+def compare_idle_usage(
+    daemons: dict[str, Daemon], name_count: int, duration_s: float
+) -> dict[str, float]:
     """Print what each daemon uses while nothing changes, and return its share of a core."""
     time.sleep(SETTLE_S)
-    start_s = {kind: daemon.cpu_s for kind, daemon in daemons.items()}
-    time.sleep(seconds)
-    cores = {kind: (daemon.cpu_s - start_s[kind]) / seconds for kind, daemon in daemons.items()}
-    memory = {kind: daemon.resident_mb for kind, daemon in daemons.items()}
+    start_s = {case: daemon.cpu_s for case, daemon in daemons.items()}
+    time.sleep(duration_s)
+    cores = {case: (daemon.cpu_s - start_s[case]) / duration_s for case, daemon in daemons.items()}
+    memory_mb = {case: daemon.resident_mb for case, daemon in daemons.items()}
     rows = [
-        [kind, f"{cores[kind]:.2%}", f"{memory[kind]:.1f} MB", f"{daemon.start_cpu_s:.1f} s"]
-        for kind, daemon in daemons.items()
+        [case, f"{cores[case]:.2%}", f"{memory_mb[case]:.1f} MB", f"{daemon.start_cpu_s:.1f} s"]
+        for case, daemon in daemons.items()
     ]
-    print(as_text([[f"{count} names", "of a core", "memory", "CPU to start"], *rows]))
-    for kind, baseline in (
-        (FILE, CONFIGURED_CASE),
+    print(as_text([[f"{name_count} names", "of a core", "memory", "CPU to start"], *rows]))
+    for case, baseline in (
+        (FILE_CASE, CONFIGURED_CASE),
         (INGRESS_CASE, CONFIGURED_CASE),
         (INGRESS_CASE, K8S_CASE),
     ):
-        cpu_ratio, memory_ratio = cores[kind] / cores[baseline], memory[kind] / memory[baseline]
-        print(f"{kind} / {baseline}: CPU {cpu_ratio:.2f}, memory {memory_ratio:.2f}", flush=True)
+        cpu_ratio, memory_ratio = (
+            cores[case] / cores[baseline],
+            memory_mb[case] / memory_mb[baseline],
+        )
+        print(f"{case} / {baseline}: CPU {cpu_ratio:.2f}, memory {memory_ratio:.2f}", flush=True)
     return cores
 
 
 def add_names(
-    names: Names, daemons: dict[str, Daemon], count: int, idle_cores: dict[str, float]
+    declarer: NameDeclarer,
+    daemons: dict[str, Daemon],
+    initial_count: int,
+    idle_cores: dict[str, float],
 ) -> None:
     """Add one name at a time to each daemon in turn, and print how long and how much that takes."""
-    for kind, daemon in reversed(daemons.items()):
+    for case, daemon in reversed(daemons.items()):
         times = []
         used_s, start_time = daemon.cpu_s, time.monotonic()
-        for total in range(count + 1, count + NEW_NAMES + 1):
-            if kind == INGRESS_CASE:
-                names.create_ingress(total - 1)
-            elif kind == FILE:
-                names.write_file(total)
+        for name_count in range(initial_count + 1, initial_count + NEW_NAMES + 1):
+            if case == INGRESS_CASE:
+                declarer.create_ingress(name_count - 1)
+            elif case == FILE_CASE:
+                declarer.write_file(name_count)
             else:
-                daemon.configure(names.tables(kind, total))
+                daemon.configure(declarer.config_tables(case, name_count))
                 daemon.process.send_signal(signal.SIGHUP)
-            times.append(daemon.wait_published(total))
+            times.append(daemon.wait_published(name_count))
             time.sleep(1)
-        used_s = daemon.cpu_s - used_s - idle_cores[kind] * (time.monotonic() - start_time)
+        used_s = daemon.cpu_s - used_s - idle_cores[case] * (time.monotonic() - start_time)
         print(
-            f"a new name beside {count}, {kind}: median {median(times):.2f} s, maximum "
+            f"a new name beside {initial_count}, {case}: median {median(times):.2f} s, maximum "
             f"{max(times):.2f} s (up-after is {UP_AFTER_S} s); {used_s / NEW_NAMES:.2f} s of CPU",
             flush=True,
         )
@@ -195,24 +205,26 @@ def main() -> None:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         server = KubeApiServer(directory)
         stack.callback(server.stop)
-        web_server = Server(port := free_port(), ADDRESSES)
+        web_server = WebServerProcess(port := free_port(), ADDRESSES)
         stack.callback(web_server.stop)
         web_server.send_command("open")
         server.wait_ready()
         kube = Namespace(server, stack.enter_context(server.client(server.admin_token)), directory)
-        names = Names(kube, port, options.interval)
-        names.write_file(options.names)
+        declarer = NameDeclarer(kube, port, options.interval)
+        declarer.write_file(options.names)
         with ThreadPoolExecutor(4) as pool:
-            list(pool.map(names.create_ingress, range(options.names)))
+            list(pool.map(declarer.create_ingress, range(options.names)))
         daemons = {}
-        for index, kind in enumerate((CONFIGURED_CASE, K8S_CASE, FILE, INGRESS_CASE)):
-            daemons[kind] = Daemon(directory / str(index), names.tables(kind, options.names))
-            stack.callback(daemons[kind].close)
-            daemons[kind].wait_published(options.names)
-            daemons[kind].start_cpu_s = daemons[kind].cpu_s
+        for index, case in enumerate((CONFIGURED_CASE, K8S_CASE, FILE_CASE, INGRESS_CASE)):
+            daemons[case] = Daemon(
+                directory / str(index), declarer.config_tables(case, options.names)
+            )
+            stack.callback(daemons[case].close)
+            daemons[case].wait_published(options.names)
+            daemons[case].start_cpu_s = daemons[case].cpu_s
         idle_cores = compare_idle_usage(daemons, options.names, options.seconds)
         daemons.pop(K8S_CASE).close()
-        add_names(names, daemons, options.names, idle_cores)
+        add_names(declarer, daemons, options.names, idle_cores)
 
 
 if __name__ == "__main__":

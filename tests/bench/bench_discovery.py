@@ -48,9 +48,9 @@ A, AAAA, SRV = 1, 28, 33
 class ResponseSize(NamedTuple):
     """The number of targets, and of addresses per target and family. A message holds 64 kB."""
 
-    targets: int
-    ipv4: int
-    ipv6: int
+    n_targets: int
+    n_ipv4: int
+    n_ipv6: int
 
 
 RESPONSE_SIZES = (
@@ -61,42 +61,42 @@ RESPONSE_SIZES = (
 )
 
 
-def serve(port: int, shape: ResponseSize) -> None:
+def serve(port: int, size: ResponseSize) -> None:
     """Run a name server whose UDP responses are always truncated."""
-    rdatas = {
-        A: [bytes([198, 18]) + n.to_bytes(2) for n in range(shape.ipv4)],
-        AAAA: [bytes.fromhex("20010db8") + (n + 1).to_bytes(12) for n in range(shape.ipv6)],
-        SRV: [struct.pack("!3H", 0, 0, 80) + b"\4h%03d\4test\0" % n for n in range(shape.targets)],
+    rdatas_by_type = {
+        A: [bytes([198, 18]) + n.to_bytes(2) for n in range(size.n_ipv4)],
+        AAAA: [bytes.fromhex("20010db8") + (n + 1).to_bytes(12) for n in range(size.n_ipv6)],
+        SRV: [struct.pack("!3H", 0, 0, 80) + b"\4h%03d\4test\0" % n for n in range(size.n_targets)],
     }
-    records = {
+    answers_by_type = {
         rtype: b"".join(
             struct.pack("!3HIH", 0xC00C, rtype, 1, TTL_S, len(r)) + r for r in type_rdatas
         )
-        for rtype, type_rdatas in rdatas.items()
+        for rtype, type_rdatas in rdatas_by_type.items()
     }
 
     def build_response(query: bytes, *, is_complete: bool) -> bytes:
         question = query[12 : query.index(0, 12) + 5]
         rtype = int.from_bytes(question[-4:-2])
-        flags, count = (0x8180, len(rdatas[rtype])) if is_complete else (0x8380, 0)
-        head = query[:2] + struct.pack("!5H", flags, 1, count, 0, 0)
-        return head + question + (records[rtype] if is_complete else b"")
+        flags, count = (0x8180, len(rdatas_by_type[rtype])) if is_complete else (0x8380, 0)
+        header = query[:2] + struct.pack("!5H", flags, 1, count, 0, 0)
+        return header + question + (answers_by_type[rtype] if is_complete else b"")
 
     class Stream(socketserver.StreamRequestHandler):
         def handle(self) -> None:
             if query := self.rfile.read(int.from_bytes(self.rfile.read(2))):
-                wire = build_response(query, is_complete=True)
-                self.wfile.write(len(wire).to_bytes(2) + wire)
+                response = build_response(query, is_complete=True)
+                self.wfile.write(len(response).to_bytes(2) + response)
 
     class Server(socketserver.ThreadingTCPServer):
         request_queue_size = 128
 
     threading.Thread(target=Server((HOST, port), Stream).serve_forever, daemon=True).start()
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp:
-        udp.bind((HOST, port))
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp_socket:
+        udp_socket.bind((HOST, port))
         while True:
-            query, client = udp.recvfrom(512)
-            udp.sendto(build_response(query, is_complete=False), client)
+            query, client = udp_socket.recvfrom(512)
+            udp_socket.sendto(build_response(query, is_complete=False), client)
 
 
 class LoopTimer(trio.abc.Instrument):
@@ -114,7 +114,7 @@ class LoopTimer(trio.abc.Instrument):
         self.longest_cpu_s = max(self.longest_cpu_s, time.thread_time() - self._start_times[1])
 
 
-async def run_baseline(port: int, shape: ResponseSize, seconds: float) -> None:
+async def run_baseline(port: int, size: ResponseSize, duration_s: float) -> None:
     async def fetch(count: int) -> None:
         query = make_query("h000.test", 0)
         for _ in range(count):
@@ -123,15 +123,15 @@ async def run_baseline(port: int, shape: ResponseSize, seconds: float) -> None:
                 while await stream.receive_some():
                     pass
 
-    with trio.move_on_after(seconds):
+    with trio.move_on_after(duration_s):
         while True:
             async with trio.open_nursery() as nursery:
                 for worker_index in range(CONCURRENCY):
-                    nursery.start_soon(fetch, len(range(worker_index, shape.targets, CONCURRENCY)))
+                    nursery.start_soon(fetch, len(range(worker_index, size.n_targets, CONCURRENCY)))
             await trio.sleep(TTL_S)
 
 
-async def discover(port: int, alerts: ActiveAlerts, seconds: float) -> None:
+async def discover(port: int, alerts: ActiveAlerts, duration_s: float) -> None:
     def on_targets(targets: DiscoveredTargets) -> None:
         raise SystemExit("the addresses were accepted")
 
@@ -141,17 +141,17 @@ async def discover(port: int, alerts: ActiveAlerts, seconds: float) -> None:
     source = EndpointSource("srv://_x._tcp.web.test", (endpoint(f"tcp://{ANY_ADDRESS}:80"),))
     discovery.configure(Settings((LoadBalancer("www.example", (), sources=(source,)),)))
     discovery.set_leading(True)
-    with trio.move_on_after(seconds):
+    with trio.move_on_after(duration_s):
         await discovery.run()
 
 
-def measure(title: str, work: Callable[[float], Awaitable[None]], seconds: float) -> None:
-    loop_timer, cpu_s = LoopTimer(), time.process_time()
-    trio.run(work, seconds, instruments=[loop_timer])
+def measure(title: str, work: Callable[[float], Awaitable[None]], duration_s: float) -> None:
+    loop_timer, start_cpu_s = LoopTimer(), time.process_time()
+    trio.run(work, duration_s, instruments=[loop_timer])
     print(
         f"  {title:6} longest turn {loop_timer.longest_s * 1e3:5.0f} ms, "
         f"{loop_timer.longest_cpu_s * 1e3:4.0f} ms of CPU; "
-        f"{(time.process_time() - cpu_s) / seconds:4.0%} of a core",
+        f"{(time.process_time() - start_cpu_s) / duration_s:4.0%} of a core",
         flush=True,
     )
 
@@ -159,18 +159,18 @@ def measure(title: str, work: Callable[[float], Awaitable[None]], seconds: float
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--seconds", type=float, default=14.0, help="for each shape")
-    seconds = min(parser.parse_args().seconds, SECONDS_MAX)
+    duration_s = min(parser.parse_args().seconds, SECONDS_MAX)
     gc.freeze()  # as the daemon does
     gc.set_threshold(*command_line.GC_THRESHOLDS)
-    for shape in RESPONSE_SIZES:
-        print(f"{shape.targets} targets with {shape.ipv4} IPv4 and {shape.ipv6} IPv6 addresses")
+    for size in RESPONSE_SIZES:
+        print(f"{size.n_targets} targets with {size.n_ipv4} IPv4 and {size.n_ipv6} IPv6 addresses")
         port, alerts = free_port(), ActiveAlerts(lambda: 0.0, lambda: None)
-        server = multiprocessing.Process(target=serve, args=(port, shape), daemon=True)
+        server = multiprocessing.Process(target=serve, args=(port, size), daemon=True)
         server.start()
         try:
             time.sleep(0.5)
-            measure("bare", partial(run_baseline, port, shape), TTL_S)
-            measure("dnslb", partial(discover, port, alerts), seconds)
+            measure("bare", partial(run_baseline, port, size), TTL_S)
+            measure("dnslb", partial(discover, port, alerts), duration_s)
         finally:
             server.kill()
             server.join()

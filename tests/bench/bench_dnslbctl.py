@@ -74,19 +74,19 @@ def serve(path: str, ready_event: threading.Event) -> None:
 
 
 def measure(
-    cases: dict[str, list[str]], rounds: int, environ: dict[str, str]
+    arguments_by_case: dict[str, list[str]], rounds: int, environ: dict[str, str]
 ) -> dict[str, list[float]]:
-    times: dict[str, list[float]] = {name: [] for name in cases}
-    for count in range(-1, rounds):
-        for name, arguments in cases.items():
+    times_by_case: dict[str, list[float]] = {name: [] for name in arguments_by_case}
+    for round_index in range(-1, rounds):
+        for name, arguments in arguments_by_case.items():
             start_time = time.perf_counter()
             process = subprocess.run(
                 [sys.executable, *arguments], env=environ, capture_output=True, check=False
             )
-            if count >= 0:  # the first round fills the cache of byte code
-                times[name].append(time.perf_counter() - start_time)
+            if round_index >= 0:  # the first round fills the cache of byte code
+                times_by_case[name].append(time.perf_counter() - start_time)
             assert process.returncode == 0, process.stderr.decode()
-    return times
+    return times_by_case
 
 
 def main(rounds: int) -> None:
@@ -95,24 +95,30 @@ def main(rounds: int) -> None:
         ready_event = threading.Event()
         threading.Thread(target=serve, args=(path, ready_event), daemon=True).start()
         ready_event.wait(10)
-        start = f"import sys; sys.path.insert(0, {str(ROOT)!r}); import dnslbctl.__main__ as m; "
+        preamble = f"import sys; sys.path.insert(0, {str(ROOT)!r}); import dnslbctl.__main__ as m; "
         environ = {**os.environ, "DNSLB_SOCKET": path, "PYTHONPYCACHEPREFIX": f"{directory}/cache"}
         environ.pop("PYTHONDONTWRITEBYTECODE", None)
-        times = measure(
+        times_by_case = measure(
             {
                 "python3 -c pass": ["-c", "pass"],
                 "argparse + socket + json": ["-c", BASELINE_SCRIPT, "--socket", path, "status"],
-                "dnslbctl status": ["-c", start + "sys.exit(m.main(['status']))"],
-                "dnslbctl --json status": ["-c", start + "sys.exit(m.main(['--json', 'status']))"],
-                "dnslbctl why": ["-c", start + "sys.exit(m.main(['why', 'name-1.example.org']))"],
-                "dnslbctl --help": ["-c", start + "sys.exit(m.main(['--help']))"],
+                "dnslbctl status": ["-c", preamble + "sys.exit(m.main(['status']))"],
+                "dnslbctl --json status": [
+                    "-c",
+                    preamble + "sys.exit(m.main(['--json', 'status']))",
+                ],
+                "dnslbctl why": [
+                    "-c",
+                    preamble + "sys.exit(m.main(['why', 'name-1.example.org']))",
+                ],
+                "dnslbctl --help": ["-c", preamble + "sys.exit(m.main(['--help']))"],
             },
             rounds,
             environ,
         )
-    baseline_s = statistics.median(times["python3 -c pass"])
+    baseline_s = statistics.median(times_by_case["python3 -c pass"])
     print(f"{'whole process':28}{'median':>9}{'p90':>9}{'ratio':>8}")
-    for name, samples in times.items():
+    for name, samples in times_by_case.items():
         median, p90 = statistics.median(samples), statistics.quantiles(samples, n=10)[8]
         print(f"{name:28}{median * 1e3:7.1f}ms{p90 * 1e3:7.1f}ms{median / baseline_s:7.2f}x")
 

@@ -31,40 +31,40 @@ def print_timings(label: str, times_s: list[float], bound_s: float | None) -> No
 
 
 def main() -> None:
-    interval, timeout = 1.0, 1.0
-    bound_s = 1.1 * interval + 0.2
+    interval_s, timeout_s = 1.0, 1.0
+    bound_s = 1.1 * interval_s + 0.2
     with tempfile.TemporaryDirectory() as name:
-        instance = DaemonHarness(Path(name), interval=interval, timeout=timeout)
+        daemon = DaemonHarness(Path(name), interval=interval_s, timeout=timeout_s)
         try:
-            instance.start()
-            instance.wait_octets("1", "2")
-            failing_endpoint = instance.endpoints[1]
-            for hangs, limit in ((False, bound_s), (True, bound_s + 3 * timeout)):
+            daemon.start()
+            daemon.wait_octets("1", "2")
+            failing_endpoint = daemon.endpoints[1]
+            for should_hang, limit_s in ((False, bound_s), (True, bound_s + 3 * timeout_s)):
                 failover_times_s, recovery_times_s = [], []
                 for i in range(ROUNDS):
                     time.sleep(0.31 * (i % 4))
                     start_time = time.monotonic()
-                    if hangs:
+                    if should_hang:
                         failing_endpoint.up(hangs=True)
                     else:
                         failing_endpoint.down()
-                    instance.wait_octets("1")
+                    daemon.wait_octets("1")
                     failover_times_s.append(time.monotonic() - start_time)
                     time.sleep(0.17)
                     start_time = time.monotonic()
                     failing_endpoint.up()
-                    instance.wait(lambda: instance.zone_octets() == {"1", "2"}, 400)
+                    daemon.wait(lambda: daemon.zone_octets() == {"1", "2"}, 400)
                     recovery_times_s.append(time.monotonic() - start_time)
                     if i % 3 == 2:  # forgets flaps: their cooldown is not measured
-                        instance.stop()
-                        (instance.directory / "state" / "state.json").unlink()
-                        instance.zone.write_text(instance.zone.read_text().replace("www", "; www"))
-                        instance.start()
-                        instance.wait_octets("1", "2")
-                print_timings("hangs" if hangs else "refuses", failover_times_s, limit)
+                        daemon.stop()
+                        (daemon.directory / "state" / "state.json").unlink()
+                        daemon.zone.write_text(daemon.zone.read_text().replace("www", "; www"))
+                        daemon.start()
+                        daemon.wait_octets("1", "2")
+                print_timings("hangs" if should_hang else "refuses", failover_times_s, limit_s)
                 print_timings("returns", recovery_times_s, None)
         finally:
-            instance.close()
+            daemon.close()
 
 
 if __name__ == "__main__":

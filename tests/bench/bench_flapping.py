@@ -79,7 +79,7 @@ def default_policy() -> Policy:
     return replace(Policy(), returns_at_once=True) if has_field else Policy()
 
 
-def changes(pattern: FlapPattern, policy: Policy | None = None) -> int:
+def count_dns_changes(pattern: FlapPattern, policy: Policy | None = None) -> int:
     """Count how often a long-published address enters or leaves DNS in an hour."""
     policy, rng = policy or default_policy(), random.Random(1)
     monitor = Monitor("http", "192.0.2.1", 80)
@@ -88,7 +88,7 @@ def changes(pattern: FlapPattern, policy: Policy | None = None) -> int:
     start_s = 2 * HOUR_S
     transitions = _transitions(pattern(rng), start_s)
     transition_at, will_be_up = next(transitions)
-    now_s, due_s, is_published, count = 0.0, None, True, 0
+    now_s, due_s, is_published, change_count = 0.0, None, True, 0
     is_server_up, last_check = True, None
     while now_s < start_s + HOUR_S:
         while transition_at <= now_s:
@@ -107,11 +107,11 @@ def changes(pattern: FlapPattern, policy: Policy | None = None) -> int:
         due_s = damper.settle(policy, is_published, now)
         if damper.damped_state != "unknown" and is_published != (damper.damped_state == "healthy"):
             is_published = not is_published
-            count += 1
+            change_count += 1
         now_s = max(
             now_s + 0.001, min(schedule.next_due_at(), transition_at, due_s or transition_at)
         )
-    return count
+    return change_count
 
 
 def _transitions(
@@ -125,12 +125,12 @@ def _transitions(
 
 
 def main() -> None:
-    total = 0
+    total_changes = 0
     for name, pattern in PATTERNS.items():
-        count = changes(pattern)
-        total += count
-        print(f"{count:5} {name}")
-    print(f"{total:5} changes of DNS in all")
+        change_count = count_dns_changes(pattern)
+        total_changes += change_count
+        print(f"{change_count:5} {name}")
+    print(f"{total_changes:5} changes of DNS in all")
 
 
 if __name__ == "__main__":

@@ -27,7 +27,7 @@ from typing import NamedTuple
 from tests.bench.bench_shared_server import SHARED_IP, Daemon, own_ip, wait_until
 from tests.doubles.hosted.api import SECRET, ZONE, Call, Fault, HostedApi, Reply
 from tests.doubles.hosted.cloudflare import Cloudflare
-from tests.doubles.route53_moto import NAMESPACE, MotoRoute53
+from tests.doubles.route53_moto import XMLNS, MotoRoute53
 from tests.providers.route53.harness import AWS_ENVIRONMENT
 from tests.system.harness import Endpoint
 
@@ -38,7 +38,7 @@ SYNC_INTERVAL_S = 300.0
 """The default of ``zone-sync-interval-download``."""
 QUIET_S = 3.0
 NO_HEALTH_CHECKS = (
-    f'<ListHealthChecksResponse xmlns="{NAMESPACE}"><HealthChecks/><IsTruncated>false</IsTruncated>'
+    f'<ListHealthChecksResponse xmlns="{XMLNS}"><HealthChecks/><IsTruncated>false</IsTruncated>'
     "<MaxItems>100</MaxItems></ListHealthChecksResponse>"
 )
 
@@ -49,7 +49,7 @@ class TimedCall(NamedTuple):
     is_write: bool
 
 
-class Failover(NamedTuple):
+class FailoverTiming(NamedTuple):
     """The calls of one failover, and the seconds from the decision to each step."""
 
     calls: int
@@ -58,8 +58,8 @@ class Failover(NamedTuple):
     confirmed_s: float
 
 
-def make_fake_api(service: str, records: int, names: int) -> tuple[HostedApi, list[str]]:
-    """Return a double with ``records`` RRsets, and the managed names, spread over the zone."""
+def make_fake_api(service: str, record_count: int, name_count: int) -> tuple[HostedApi, list[str]]:
+    """Return a double with ``record_count`` RRsets, and the managed names, spread over the zone."""
     api: Cloudflare | MotoRoute53
     if service == "cloudflare":
         api = Cloudflare(page_rules=[])
@@ -68,8 +68,8 @@ def make_fake_api(service: str, records: int, names: int) -> tuple[HostedApi, li
         api.add_zone(ZONE)
         # Release 0.3.0 lists the account's health checks before each change.
         api.faults.append(Fault("GET", "/healthcheck", Reply(200, NO_HEALTH_CHECKS), math.inf))
-    hosts = [f"host{index:04}.{ZONE}" for index in range(records)]
-    managed_names = hosts[records // names - 1 :: records // names]
+    hosts = [f"host{index:04}.{ZONE}" for index in range(record_count)]
+    managed_names = hosts[record_count // name_count - 1 :: record_count // name_count]
     for host in hosts:
         addresses = (
             [own_ip(managed_names.index(host)), SHARED_IP]
@@ -86,11 +86,11 @@ def make_fake_api(service: str, records: int, names: int) -> tuple[HostedApi, li
 
 def provider_settings(service: str, url: str, *, is_native: bool) -> str:
     if is_native:
-        token = f'cloudflare-token = "{SECRET}"\n' if service == "cloudflare" else ""
-        return f'provider = "{service}"\n{service}-url = "{url}"\n{token}'
-    table = f'token = "{SECRET}", api_url = "{url}"' if service == "cloudflare" else ""
+        token_line = f'cloudflare-token = "{SECRET}"\n' if service == "cloudflare" else ""
+        return f'provider = "{service}"\n{service}-url = "{url}"\n{token_line}'
+    octodns_options = f'token = "{SECRET}", api_url = "{url}"' if service == "cloudflare" else ""
     name = f"octodns_{service}.{service.title()}Provider"
-    return f'provider = "octodns"\noctodns-class = "{name}"\noctodns = {{ {table} }}\n'
+    return f'provider = "octodns"\noctodns-class = "{name}"\noctodns = {{ {octodns_options} }}\n'
 
 
 class BenchmarkCase:
@@ -104,14 +104,14 @@ class BenchmarkCase:
         stack: ExitStack,
         service: str,
         path: str,
-        size: tuple[int, int],
+        workload: tuple[int, int],
         environment: dict[str, str],
     ) -> None:
-        self.label = f"{size[0]:7} {size[1]:5}  {path:15}"
-        self.results: list[Failover] = []
+        self.label = f"{workload[0]:7} {workload[1]:5}  {path:15}"
+        self.results: list[FailoverTiming] = []
         self.calls: list[TimedCall] = []
-        self.api, self.names = make_fake_api(service, *size)
-        self._time_calls()
+        self.api, self.managed_names = make_fake_api(service, *workload)
+        self._install_call_timer()
         stack.enter_context(self.api.serving())
         self.endpoint = Endpoint()
         stack.callback(self.endpoint.down)
@@ -122,14 +122,14 @@ class BenchmarkCase:
             + provider_settings(service, self.api.url, is_native=path == "native"),
             "\n".join(
                 f'"{name}" = {{ up-after = "0s", endpoints = ["none://{own_ip(i)}:80", {shared}] }}'
-                for i, name in enumerate(self.names)
+                for i, name in enumerate(self.managed_names)
             ),
         )
         self.daemon.environment |= {"AWS_ENDPOINT_URL": self.api.url, **environment}
         stack.callback(self.daemon.stop)
         self.daemon.start()
 
-    def _time_calls(self) -> None:
+    def _install_call_timer(self) -> None:
         """Record each call, and make it take `CALL_S`, including the double's own work."""
         reply_to = self.api.reply_to
 
@@ -149,46 +149,46 @@ class BenchmarkCase:
         times = (datetime.fromisoformat(entry["time"]).timestamp() for entry in entries)
         return [logged_at for logged_at in times if logged_at >= start_time]
 
-    def _publishes_shared(self) -> set[bool]:
+    def _shared_ip_presence(self) -> set[bool]:
         zone = self.api.history[-1]
-        return {SHARED_IP in zone.get((name, "A"), (0, []))[1] for name in self.names}
+        return {SHARED_IP in zone.get((name, "A"), (0, []))[1] for name in self.managed_names}
 
     def is_idle(self) -> bool:
         """Return whether all names have both addresses, and the last call was a while ago."""
-        is_restored = bool(self.api.history) and self._publishes_shared() == {True}
+        is_restored = bool(self.api.history) and self._shared_ip_presence() == {True}
         return is_restored and bool(self.calls) and time.time() > self.calls[-1].ended_at + QUIET_S
 
-    def fail_over(self) -> Failover:
+    def fail_over(self) -> FailoverTiming:
         start_time = time.time()
         self.endpoint.down()
-        wait_until(lambda: self._publishes_shared() == {False})
+        wait_until(lambda: self._shared_ip_presence() == {False})
         wait_until(lambda: len(self.calls) == len(self.api.calls))
         written_at = max(call.ended_at for call in self.calls if call.is_write)
         wait_until(lambda: bool(self._log_times("applied", written_at - CALL_S)))
         decided_at = self._log_times("verdict", start_time)[0]
         confirmed_at = self._log_times("applied", written_at - CALL_S)[0]
         calls = [call for call in self.calls if decided_at <= call.began_at <= confirmed_at]
-        steps = (calls[0].began_at, written_at, confirmed_at)
-        return Failover(len(calls), *(step - decided_at for step in steps))
+        step_times = (calls[0].began_at, written_at, confirmed_at)
+        return FailoverTiming(len(calls), *(step_time - decided_at for step_time in step_times))
 
 
-def report(cases: list[BenchmarkCase], idle_since: float | None) -> None:
+def print_report(cases: list[BenchmarkCase], idle_since: float | None) -> None:
     print(
         "records names  path            calls  first call  written  confirmed (range)  idle calls"
     )
     for case in cases:
-        calls, first, written_s, confirmed_s = map(
+        call_count, first, written_s, confirmed_s = map(
             statistics.median, zip(*case.results, strict=True)
         )
-        spread = sorted(result.confirmed_s for result in case.results)
+        confirm_times_s = sorted(result.confirmed_s for result in case.results)
         idle_calls = "-"
         if idle_since is not None:
             idle_calls = str(
                 sum(0 <= call.began_at - idle_since < SYNC_INTERVAL_S for call in case.calls)
             )
         print(
-            f"{case.label} {calls:5g} {first:9.3f} s {written_s:6.2f} s {confirmed_s:6.2f} s "
-            f"({spread[0]:.2f}-{spread[-1]:.2f}) {idle_calls:>6}",
+            f"{case.label} {call_count:5g} {first:9.3f} s {written_s:6.2f} s {confirmed_s:6.2f} s "
+            f"({confirm_times_s[0]:.2f}-{confirm_times_s[-1]:.2f}) {idle_calls:>6}",
             flush=True,
         )
     print(f"medians of {len(cases[0].results)}; load average {os.getloadavg()[1]:.1f}", flush=True)
@@ -207,16 +207,18 @@ def main() -> None:
     with ExitStack() as stack:
         temp_dir = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         common_env = {"PYTHONPYCACHEPREFIX": str(temp_dir / "compiled")}
-        paths = {"native": common_env, "octoDNS": common_env}
+        env_by_variant = {"native": common_env, "octoDNS": common_env}
         if options.release is not None:
             with zipfile.ZipFile(options.release) as wheel:
                 wheel.extractall(temp_dir / "release")
             release_env = {"PYTHONSAFEPATH": "1", "PYTHONPATH": str(temp_dir / "release")}
-            paths[f"octoDNS, {options.release.name.split('-')[1]}"] = common_env | release_env
+            env_by_variant[f"octoDNS, {options.release.name.split('-')[1]}"] = (
+                common_env | release_env
+            )
         cases = [
-            BenchmarkCase(stack, options.service, path, size, environment)
-            for size in WORKLOADS
-            for path, environment in paths.items()
+            BenchmarkCase(stack, options.service, path, workload, environment)
+            for workload in WORKLOADS
+            for path, environment in env_by_variant.items()
         ]
         for case in cases:
             wait_until(case.is_idle)
@@ -228,12 +230,12 @@ def main() -> None:
                 case.endpoint.up()
             for case in cases:
                 wait_until(case.is_idle)
-        report(cases, None)
+        print_report(cases, None)
         if options.idle:
             time.sleep(30)
             idle_since = time.time()
             time.sleep(SYNC_INTERVAL_S)
-            report(cases, idle_since)
+            print_report(cases, idle_since)
 
 
 if __name__ == "__main__":

@@ -27,7 +27,7 @@ from tests.bench.side_by_side.command import (
     ProgramError,
     Round,
     describe_machine,
-    find_installed,
+    find_installed_programs,
     positive_int,
     print_progress,
 )
@@ -50,45 +50,49 @@ UsageSample = tuple[float, float]
 """The share of a core that a program used, and its resident memory in MB."""
 
 
-def run_round(classes: Sequence[type[Program]], seconds: float) -> list[UsageSample]:
+def run_round(program_classes: Sequence[type[Program]], duration_s: float) -> list[UsageSample]:
     """Start all programs, and return what each uses while nothing fails and nobody queries."""
     with tempfile.TemporaryDirectory(prefix="dnslb-idle-") as name, ExitStack() as stack:
-        servers = Round(stack, [CLOSED_LISTENER] * 3, None, seed=0)
-        task = CheckTask(servers.sites, servers.port, interval_s=1)
-        programs = [c(Path(name) / f"program-{n}", task) for n, c in enumerate(classes)]
+        bench_round = Round(stack, [CLOSED_LISTENER] * 3, None, seed=0)
+        task = CheckTask(bench_round.sites, bench_round.port, interval_s=1)
+        programs = [c(Path(name) / f"program-{n}", task) for n, c in enumerate(program_classes)]
         for program in programs:
             stack.callback(program.stop)
             program.start()
-        with closing(DnsWatcher(programs, servers.sites)) as watch:
-            servers.wait_until_ready(watch, programs)
+        with closing(DnsWatcher(programs, bench_round.sites)) as watcher:
+            bench_round.wait_until_ready(watcher, programs)
         time.sleep(SETTLE_S)
         start_cpu_s = [program.cpu_s for program in programs]
-        time.sleep(seconds)
+        time.sleep(duration_s)
         for program in programs:
             if program.has_exited:
                 raise ProgramError(program, "exited during the measurement")
         return [
-            ((program.cpu_s - used_s) / seconds, program.resident_mb)
-            for program, used_s in zip(programs, start_cpu_s, strict=True)
+            ((program.cpu_s - start_s) / duration_s, program.resident_mb)
+            for program, start_s in zip(programs, start_cpu_s, strict=True)
         ]
 
 
-def report(samples: dict[str, Sequence[UsageSample]]) -> str:
+def format_report(samples_by_title: dict[str, Sequence[UsageSample]]) -> str:
     """Return a table of the means, followed by dnslb's CPU use relative to the others."""
-    cores = {title: statistics.mean(c for c, _ in runs) for title, runs in samples.items()}
+    cpu_shares = {
+        title: statistics.mean(c for c, _ in runs) for title, runs in samples_by_title.items()
+    }
     table = [["", "% of a core", "in each round", "memory"]]
-    for title, runs in samples.items():
+    for title, runs in samples_by_title.items():
         per_round_text = ", ".join(f"{core_share * 100:.2f}" for core_share, _ in runs)
         memory_mb = statistics.mean(mb for _, mb in runs)
-        table.append([title, f"{cores[title] * 100:.2f}", per_round_text, f"{memory_mb:.1f} MB"])
-    pairs = [(Dnslb.title, PowerDns.title)]
-    pairs += [(program.title, baseline_title(program)) for program in (Dnslb, Cluster)]
-    ratios = [
-        f"{subject} uses {cores[subject] / cores[baseline]:.2f} × the CPU of {baseline}."
-        for subject, baseline in pairs
-        if {subject, baseline} <= cores.keys()
+        table.append(
+            [title, f"{cpu_shares[title] * 100:.2f}", per_round_text, f"{memory_mb:.1f} MB"]
+        )
+    title_pairs = [(Dnslb.title, PowerDns.title)]
+    title_pairs += [(program.title, baseline_title(program)) for program in (Dnslb, Cluster)]
+    ratio_lines = [
+        f"{subject} uses {cpu_shares[subject] / cpu_shares[baseline]:.2f} × the CPU of {baseline}."
+        for subject, baseline in title_pairs
+        if {subject, baseline} <= cpu_shares.keys()
     ]
-    return "\n".join([as_text(table), "", *ratios])
+    return "\n".join([as_text(table), "", *ratio_lines])
 
 
 def main() -> None:
@@ -102,22 +106,29 @@ def main() -> None:
     if not 1 <= options.seconds <= 600:
         parser.error("--seconds must be between 1 and 600")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
-    classes, versions, notes = find_installed([Dnslb, Cluster, PowerDns])
-    if Dnslb not in classes:
+    program_classes, versions, notes = find_installed_programs([Dnslb, Cluster, PowerDns])
+    if Dnslb not in program_classes:
         raise SystemExit("\n".join(notes))
-    classes.append(BareChecker)
+    program_classes.append(BareChecker)
     # Compiling at startup would add to the memory; an installed package is compiled too.
     compileall.compile_dir(Path(dnslb.__file__).parent, quiet=1)
-    rounds = []
-    with with_baselines(classes, options.baseline) as classes:
+    round_samples = []
+    with with_baselines(program_classes, options.baseline) as program_classes:
         for index in range(options.rounds):
             print_progress(f"round {index + 1} of {options.rounds}")
             try:
-                rounds.append(run_round(classes, options.seconds))
+                round_samples.append(run_round(program_classes, options.seconds))
             except ProgramError as failure:
                 raise SystemExit(f"{failure}:\n{failure.log}") from None
     print(f"{describe_machine()}. {'; '.join(versions)}.", *notes, "", sep="\n")
-    print(report({c.title: [samples[n] for samples in rounds] for n, c in enumerate(classes)}))
+    print(
+        format_report(
+            {
+                c.title: [samples[n] for samples in round_samples]
+                for n, c in enumerate(program_classes)
+            }
+        )
+    )
 
 
 if __name__ == "__main__":

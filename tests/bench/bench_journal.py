@@ -22,23 +22,23 @@ from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
 AGENTS = ("a1", "a2", "a3", "a4", "a5")
-ENDPOINTS = 10_000
-SECONDS = 60
+ENDPOINT_COUNT = 10_000
+DURATION_S = 60
 
 
 class JournalBenchmark:
     def __init__(self) -> None:
         lbs = [
             balancer(f"lb{i}.example.org", *(f"10.{i // 200}.{i % 200}.{j}" for j in range(4)))
-            for i in range(ENDPOINTS // 4)
+            for i in range(ENDPOINT_COUNT // 4)
         ]
         self.sim = ControllerSim(settings(*lbs, agents=AGENTS)).start()
         self.encoder = StepEncoder()
-        self.step(ReportArrived(self.report("a1", bytes([UP]) * ENDPOINTS)))
+        self.step(ReportArrived(self.make_report("a1", bytes([UP]) * ENDPOINT_COUNT)))
         self.deciding_s = self.recording_s = 0.0
         self.written_lines: list[bytes] = []
 
-    def report(self, agent: str, votes: bytes) -> Report:
+    def make_report(self, agent: str, votes: bytes) -> Report:
         now, monitors = self.sim.now, self.sim.settings.monitors
         reasons = {i: Reason("refused") for i, vote in enumerate(votes) if vote == DOWN}
         return Report(agent, monitors, votes, now.mono, now.wall, reasons)
@@ -56,42 +56,42 @@ class JournalBenchmark:
 
     def run(self, votes_at: Callable[[int], bytes]) -> None:
         self.deciding_s, self.recording_s, self.written_lines = 0.0, 0.0, []
-        for second in range(SECONDS):
+        for second in range(DURATION_S):
             votes = votes_at(second)
             for agent in AGENTS:
                 self.sim.now = self.sim.now.advanced_by(1 / len(AGENTS))
-                self.step(ReportArrived(self.report(agent, votes)))
+                self.step(ReportArrived(self.make_report(agent, votes)))
 
 
 def write_cpu_s(all_lines: list[bytes]) -> float:
     """CPU seconds for the files: as often as `JournalRecorder` writes and syncs them, and
     compressed at the end.
     """
-    batches = round(SECONDS / WRITE_INTERVAL_S)
+    batch_count = round(DURATION_S / WRITE_INTERVAL_S)
     with tempfile.TemporaryDirectory() as directory:
-        files = JournalFileWriter(Path(directory), 1 << 30, 1e9)
-        files.rotate(time.time())
+        writer = JournalFileWriter(Path(directory), 1 << 30, 1e9)
+        writer.rotate(time.time())
         start_cpu_s = time.process_time()
-        for batch in range(batches):
+        for batch in range(batch_count):
             lines = all_lines[
-                len(all_lines) * batch // batches : len(all_lines) * (batch + 1) // batches
+                len(all_lines) * batch // batch_count : len(all_lines) * (batch + 1) // batch_count
             ]
-            files.enqueue(b"".join(line + b"\n" for line in lines))
-            files.flush()
+            writer.enqueue(b"".join(line + b"\n" for line in lines))
+            writer.flush()
             if batch % round(SYNC_INTERVAL_S / WRITE_INTERVAL_S) == 0:
-                files.sync()
-        files.rotate(time.time())
+                writer.sync()
+        writer.rotate(time.time())
         return time.process_time() - start_cpu_s
 
 
 def main() -> None:
     benchmark = JournalBenchmark()
     rng = random.Random(1)
-    all_up_votes = bytes([UP]) * ENDPOINTS
+    all_up_votes = bytes([UP]) * ENDPOINT_COUNT
 
     def votes_with_failures(second: int) -> bytes:
         votes = bytearray(all_up_votes)
-        for index in rng.sample(range(ENDPOINTS), 10):
+        for index in rng.sample(range(ENDPOINT_COUNT), 10):
             votes[index] = DOWN
         return bytes(votes)
 
@@ -102,12 +102,12 @@ def main() -> None:
     benchmark.run(cases["nothing changes"])  # until all is published
     for label, votes_at in cases.items():
         benchmark.run(votes_at)
-        data = b"\n".join(benchmark.written_lines)
-        gzip_mb = len(gzip.compress(data)) / SECONDS * 86400 / 1e6
+        journal_bytes = b"\n".join(benchmark.written_lines)
+        gzip_mb_per_day = len(gzip.compress(journal_bytes)) / DURATION_S * 86400 / 1e6
         recording_s = benchmark.recording_s + write_cpu_s(benchmark.written_lines)
         print(
-            f"{label:20} deciding {benchmark.deciding_s / SECONDS:7.2%} of a core, "
-            f"recording {recording_s / SECONDS:7.2%}, {gzip_mb:6.0f} MB a day"
+            f"{label:20} deciding {benchmark.deciding_s / DURATION_S:7.2%} of a core, "
+            f"recording {recording_s / DURATION_S:7.2%}, {gzip_mb_per_day:6.0f} MB a day"
         )
 
 

@@ -23,8 +23,8 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
-from tests.system.harness import CLI
-from tests.system.kubernetes.harness import DEADLINE_S, LEASE_S, RETRY_S, Fleet, Server
+from tests.system.harness import DAEMON_COMMAND
+from tests.system.kubernetes.harness import DEADLINE_S, LEASE_S, RETRY_S, Fleet, RelayedApiServer
 from tests.system.kubernetes.kube_namespace import Namespace
 from tests.system.ports import free_port
 from tests.system.servers.kube_apiserver import KubeApiServer
@@ -65,7 +65,7 @@ def time_takeovers(fleet: Fleet, signum: int, rounds: int) -> list[float]:
     """Seconds from the signal to the holder until another one may write."""
     durations_s = []
     for _ in range(rounds):
-        holder, term = fleet.holder(), newest_term(fleet)
+        holder, term = fleet.wait_for_holder(), newest_term(fleet)
         started_at = datetime.now(UTC)
         fleet.send_signal(holder, signum)
         durations_s.append((wait_for_lease(fleet, term) - started_at).total_seconds())
@@ -88,7 +88,7 @@ def cpu_s(pid: int) -> float:
 
 
 def measure_idle(fleet: Fleet) -> None:
-    holder = fleet.holder()
+    holder = fleet.wait_for_holder()
     cpu_before = {}
     for name, replica in fleet.replicas.items():
         assert replica.process is not None
@@ -98,9 +98,9 @@ def measure_idle(fleet: Fleet) -> None:
         assert replica.process is not None
         cpu_percent = (cpu_s(replica.process.pid) - cpu_before[name]) / IDLE_S * 100
         status = Path(f"/proc/{replica.process.pid}/status").read_text()
-        rss = int(status.partition("VmRSS:")[2].split()[0]) // 1024
+        rss_mb = int(status.partition("VmRSS:")[2].split()[0]) // 1024
         role = "holder" if name == holder else "waiting"
-        print(f"idle, {role:46} {cpu_percent:5.2f} % of a core, {rss} MB", flush=True)
+        print(f"idle, {role:46} {cpu_percent:5.2f} % of a core, {rss_mb} MB", flush=True)
 
 
 def measure_startup(directory: Path, fleet: Fleet) -> None:
@@ -122,7 +122,7 @@ def measure_startup(directory: Path, fleet: Fleet) -> None:
             )
             started_at = time.monotonic()
             with (directory / "start.log").open("wb") as log:
-                process = subprocess.Popen([*CLI, "-cfg", str(path)], stderr=log)
+                process = subprocess.Popen([*DAEMON_COMMAND, "-cfg", str(path)], stderr=log)
             while not is_ready(port):
                 assert process.poll() is None, (directory / "start.log").read_text()
                 time.sleep(0.005)
@@ -150,27 +150,27 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as temp_dir:
         directory = Path(temp_dir)
         (directory / "api").mkdir()
-        files = directory / "zones"
-        files.mkdir()
-        (files / "example.org.zone").write_text(
+        zone_dir = directory / "zones"
+        zone_dir.mkdir()
+        (zone_dir / "example.org.zone").write_text(
             "$ORIGIN example.org.\n$TTL 60\n@ IN SOA ns hostmaster 1 60 60 60 60\n@ IN NS ns\n"
             "ns IN A 127.0.0.1\n"
         )
-        provider_toml = f'provider = "file"\nfile-dir = "{files}"\nfile-shared = true\n'
+        provider_toml = f'provider = "file"\nfile-dir = "{zone_dir}"\nfile-shared = true\n'
         api = KubeApiServer(directory / "api")
         api.wait_ready()
         kube = Namespace(api, api.client(api.admin_token), directory)
-        fleet = Fleet(directory, Server(kube), publisher=provider_toml)
+        fleet = Fleet(directory, RelayedApiServer(kube), publisher=provider_toml)
         try:
             measure_startup(directory, fleet)
             fleet.start(*fleet.replicas)
-            fleet.holder()
-            calls = []
+            fleet.wait_for_holder()
+            read_times_s = []
             for _ in range(100):
                 started_at = time.monotonic()
                 assert fleet.server.lease() is not None
-                calls.append(time.monotonic() - started_at)
-            print_timings("a bare read of the Lease", calls)
+                read_times_s.append(time.monotonic() - started_at)
+            print_timings("a bare read of the Lease", read_times_s)
             print(json.dumps({"lease": LEASE_S, "deadline": DEADLINE_S, "retry": RETRY_S}))
             print_timings(
                 "kill -9 of the holder, until another may write",

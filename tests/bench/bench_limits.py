@@ -51,11 +51,11 @@ from dnslb.journal.files import JournalFileWriter, list_journal_files
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.dns.records import RRset, RRsetKey, ZoneReading
 from dnslb.model.votes.health import DOWN, UP, Report
-from tests.bench.bench_shared_server import Daemon, Files, own_ip, wait_until
+from tests.bench.bench_shared_server import Daemon, ZoneFileSetup, own_ip, wait_until
 from tests.decide.controller_sim import ControllerSim, balancer, settings
-from tests.system.harness import CLI, Endpoint
+from tests.system.harness import DAEMON_COMMAND, Endpoint
 
-ENDPOINTS = 20_000
+ENDPOINT_COUNT = 20_000
 SHAPES = {"zones": (2000, 1, 10), "names": (1, 5000, 4), "both": (2000, 5, 2)}
 SHAPES["refused"] = SHAPES["names"]
 """Zones, names in each, addresses of each."""
@@ -74,11 +74,11 @@ def print_result(label: str, value: float, unit: str, baseline: float, baseline_
 
 
 def addresses_by_name(shape: str) -> dict[str, list[str]]:
-    zones, names, per_name = SHAPES[shape]
+    zone_count, name_count, ip_count = SHAPES[shape]
     return {
-        f"n{n}.z{z}.example": [own_ip((z * names + n) * per_name + a) for a in range(per_name)]
-        for z in range(zones)
-        for n in range(names)
+        f"n{n}.z{z}.example": [own_ip((z * name_count + n) * ip_count + a) for a in range(ip_count)]
+        for z in range(zone_count)
+        for n in range(name_count)
     }
 
 
@@ -89,12 +89,12 @@ class Installation:
     """
 
     def __init__(self, directory: Path, shape: str) -> None:
-        zones = SHAPES[shape][0]
-        self.files = Files(directory, zones)
+        zone_count = SHAPES[shape][0]
+        self.files = ZoneFileSetup(directory, zone_count)
         for path in self.files.paths:
             path.write_text(ZONE_HEADER)
         self.addresses_by_name = addresses_by_name(shape)
-        lines = [
+        lb_lines = [
             f'"{name}" = {[f"none://{address}:80" for address in addresses]}'
             for name, addresses in self.addresses_by_name.items()
         ]
@@ -106,28 +106,28 @@ class Installation:
             monitor = f'{{ monitor = "tcp://127.0.0.1:{endpoint.port}", address = "192.0.2.2" }}'
             # Checked often, so that the figure is not the wait for the next check.
             table = f'{{ interval = 0.1, endpoints = ["none://192.0.2.1:80", {monitor}] }}'
-            lines.append(f'"www.old{i}.example" = {table}')
+            lb_lines.append(f'"www.old{i}.example" = {table}')
         # Their endpoints count for the limit, too.
         for name in list(self.addresses_by_name)[: math.ceil(2 * FAILURES_MAX / SHAPES[shape][2])]:
-            del self.addresses_by_name[name], lines[0]
+            del self.addresses_by_name[name], lb_lines[0]
         if shape == "refused":
-            name = list(self.addresses_by_name)[len(lines) // 3]
+            name = list(self.addresses_by_name)[len(lb_lines) // 3]
             del self.addresses_by_name[name]
-            lines = [line.replace(f'"{name}"', f'"{name[:3]}_{name[3:]}"') for line in lines]
+            lb_lines = [line.replace(f'"{name}"', f'"{name[:3]}_{name[3:]}"') for line in lb_lines]
         global_settings = f"{self.files.settings}adopt-existing = true\n"
-        self.daemon = Daemon(directory, global_settings, "\n".join(lines))
+        self.daemon = Daemon(directory, global_settings, "\n".join(lb_lines))
         self.config = directory / "dnslb.toml"
 
     def wait_published(self) -> None:
-        count: dict[str, int] = {}
+        counts_by_zone: dict[str, int] = {}
         for name, addresses in self.addresses_by_name.items():
             zone = name.partition(".")[2]
-            count[zone] = count.get(zone, 0) + len(addresses)
-        for zone, expected_count in count.items():
+            counts_by_zone[zone] = counts_by_zone.get(zone, 0) + len(addresses)
+        for zone, expected_count in counts_by_zone.items():
             path = self.files.directory / f"{zone}.zone"
             wait_until(lambda p=path, n=expected_count: p.read_bytes().count(b"198.18.") == n)
 
-    def kill_until(self, stop_event: threading.Event, durations_s: list[float]) -> None:
+    def fail_endpoints_until(self, stop_event: threading.Event, durations_s: list[float]) -> None:
         for path, endpoint in self.endpoints_to_fail.items():
             if stop_event.wait(FAILURE_GAP_S):
                 return
@@ -148,13 +148,13 @@ def memory_mb(pid: int) -> float:
     return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * resource.getpagesize() / 1e6
 
 
-def cpu_s(work: Callable[[], object]) -> float:
+def measure_cpu_s(work: Callable[[], object]) -> float:
     start_cpu_s = time.process_time()
     work()
     return time.process_time() - start_cpu_s
 
 
-def parsed_mb(config: Path) -> float:
+def parser_memory_mb(config: Path) -> float:
     """Return the memory of an interpreter that has only parsed the configuration."""
     code = "import sys, tomllib; _ = tomllib.load(open(sys.argv[1], 'rb')); print(); input()"
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
@@ -168,25 +168,29 @@ def parsed_mb(config: Path) -> float:
 def measure_publish(installation: Installation) -> None:
     daemon, failover_times, stop_event = installation.daemon, [], threading.Event()
     ready_s = daemon.start()
-    killer = threading.Thread(target=installation.kill_until, args=(stop_event, failover_times))
+    failure_thread = threading.Thread(
+        target=installation.fail_endpoints_until, args=(stop_event, failover_times)
+    )
     started_at = time.perf_counter()
-    killer.start()
+    failure_thread.start()
     try:
         installation.wait_published()
         published_s = time.perf_counter() - started_at
     finally:
         stop_event.set()
-        killer.join()
-    _, used_s = daemon.wait_until_idle()
+        failure_thread.join()
+    _, used_cpu_s = daemon.wait_until_idle()
     used_mb = memory_mb(daemon.process.pid)
     text = installation.config.read_text()
-    installation.config.write_text(text.replace(f"//{own_ip(ENDPOINTS - 1)}:", "//192.0.2.77:"))
+    installation.config.write_text(
+        text.replace(f"//{own_ip(ENDPOINT_COUNT - 1)}:", "//192.0.2.77:")
+    )
     daemon.process.send_signal(signal.SIGHUP)
     wait_until(lambda: b"192.0.2.77" in installation.files.paths[-1].read_bytes())
-    reload_s = daemon.wait_until_idle()[1] - used_s
+    reload_s = daemon.wait_until_idle()[1] - used_cpu_s
     daemon.stop()
     files_s = installation.files.bare()
-    print(f"  ready after {ready_s:.1f} s; {used_s:.1f} s of CPU until it is at rest")
+    print(f"  ready after {ready_s:.1f} s; {used_cpu_s:.1f} s of CPU until it is at rest")
     print_result("first publication", published_s, "s", files_s, "replacing the files")
     per_file_s = files_s / len(installation.files.paths)
     for label, statistic in (("median", statistics.median), ("longest", max)):
@@ -199,48 +203,54 @@ def measure_publish(installation: Installation) -> None:
                 "one file",
             )
     print_result(
-        "memory", used_mb, "MB", parsed_mb(installation.config), "the parsed configuration"
+        "memory", used_mb, "MB", parser_memory_mb(installation.config), "the parsed configuration"
     )
-    print_result("reload, CPU", reload_s, "s", cpu_s(lambda: tomllib.loads(text)), "parsing it")
+    print_result(
+        "reload, CPU", reload_s, "s", measure_cpu_s(lambda: tomllib.loads(text)), "parsing it"
+    )
 
 
-def command_cpu_s(directory: Path, *args: str | Path, code: int) -> tuple[float, bytes]:
+def command_cpu_s(directory: Path, *args: str | Path, exit_code: int) -> tuple[float, bytes]:
     """Return a command's CPU time and output, with precompiled bytecode as in an installation."""
     environment = {**os.environ, "PYTHONPYCACHEPREFIX": str(directory / "compiled")}
     environment.pop("PYTHONDONTWRITEBYTECODE", None)
-    subprocess.run([*CLI, args[0], "--help"], env=environment, capture_output=True, check=True)
+    subprocess.run(
+        [*DAEMON_COMMAND, args[0], "--help"], env=environment, capture_output=True, check=True
+    )
     cpu_before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
-    result = subprocess.run([*CLI, *args], env=environment, capture_output=True, check=False)
-    assert result.returncode == code, (result.stdout[-1000:], result.stderr[-1000:])
+    result = subprocess.run(
+        [*DAEMON_COMMAND, *args], env=environment, capture_output=True, check=False
+    )
+    assert result.returncode == exit_code, (result.stdout[-1000:], result.stderr[-1000:])
     return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - cpu_before, result.stdout
 
 
-def plan(installation: Installation) -> None:
+def measure_plan(installation: Installation) -> None:
     config = installation.config
-    used_s, output = command_cpu_s(config.parent, "plan", "-cfg", config, code=2)
+    plan_cpu_s, output = command_cpu_s(config.parent, "plan", "-cfg", config, exit_code=2)
     assert output.count(b"  + 198.18.") == sum(map(len, installation.addresses_by_name.values()))
-    baseline_s = cpu_s(lambda: tomllib.loads(config.read_text()))
-    baseline_s += cpu_s(lambda: [path.read_bytes() for path in installation.files.paths])
-    print_result("dnslb plan, CPU", used_s, "s", baseline_s, "reading the files")
+    baseline_s = measure_cpu_s(lambda: tomllib.loads(config.read_text()))
+    baseline_s += measure_cpu_s(lambda: [path.read_bytes() for path in installation.files.paths])
+    print_result("dnslb plan, CPU", plan_cpu_s, "s", baseline_s, "reading the files")
 
 
 class RecordingSim(ControllerSim):
     """Writes a journal as the daemon does. Finds and reads a zone without a look at the others."""
 
-    def record(self, directory: Path) -> None:
-        self.files = JournalFileWriter(directory, 1 << 30, 1e9)
+    def start_recording(self, directory: Path) -> None:
+        self.writer = JournalFileWriter(directory, 1 << 30, 1e9)
         self.encoder = StepEncoder()
         self.begin_file(is_first=True)
 
     def begin_file(self, *, is_first: bool) -> None:
-        self.files.rotate(self.now.wall)
+        self.writer.rotate(self.now.wall)
         header = HeaderLine(FORMAT_VERSION, "run", "here", "bench", self.now.wall, is_first)
         size = self.write_lines([header] if is_first else [header, *self.encoder.snapshot_lines()])
         self.bytes_left = max(recorder.FILE_BYTES_MIN, recorder.ROTATION_SIZE_FACTOR * size) - size
 
     def write_lines(self, lines: Iterable[object]) -> int:
         data = b"".join(to_bytes(line) + b"\n" for line in lines)
-        self.files.enqueue(data)
+        self.writer.enqueue(data)
         return len(data)
 
     def feed(self, event: Event) -> list[Action]:
@@ -263,7 +273,7 @@ class RecordingSim(ControllerSim):
                 elif not isinstance(action, PublishStatus):
                     queue += self._execute(action)
         if self.bytes_left <= 0:
-            self.files.flush()
+            self.writer.flush()
             self.begin_file(is_first=False)
         return []
 
@@ -273,40 +283,42 @@ class RecordingSim(ControllerSim):
 
 
 def record_a_day(directory: Path) -> None:
-    name_ips = addresses_by_name("zones")
-    lbs = [balancer(name, *addresses) for name, addresses in name_ips.items()]
-    records = {RRsetKey(name, "A"): (60, tuple(sorted(ips))) for name, ips in name_ips.items()}
+    ips_by_name = addresses_by_name("zones")
+    lbs = [balancer(name, *addresses) for name, addresses in ips_by_name.items()]
+    records = {RRsetKey(name, "A"): (60, tuple(sorted(ips))) for name, ips in ips_by_name.items()}
     sim = RecordingSim(settings(*lbs, agents=("a1",)), records=records)
-    sim.record(directory)
+    sim.start_recording(directory)
     sim.start()
     monitors = sim.settings.monitors
     for tick in range(24 * 360):  # An agent without news reports every ten seconds.
-        votes, reasons = bytearray([UP]) * ENDPOINTS, {}
+        votes, reasons = bytearray([UP]) * ENDPOINT_COUNT, {}
         if tick % 60 in range(30, 36):
             votes[tick // 60 * 100], reasons[tick // 60 * 100] = DOWN, Reason("refused")
         now = sim.now
         sim.feed(ReportArrived(Report("a1", monitors, bytes(votes), now.mono, now.wall, reasons)))
-        ends_mono = now.mono + 10
-        while (due_mono := sim.controller.deadline() or math.inf) < ends_mono:
+        tick_end_mono = now.mono + 10
+        while (due_mono := sim.controller.deadline() or math.inf) < tick_end_mono:
             sim.now = sim.now.advanced_by(due_mono - sim.now.mono + 1e-6)
             sim.feed(DeadlineReached())
-        sim.now = sim.now.advanced_by(ends_mono - sim.now.mono)
+        sim.now = sim.now.advanced_by(tick_end_mono - sim.now.mono)
     assert len(sim.applied_plans) == 2 * 24 * 6
-    sim.files.flush()
+    sim.writer.flush()
 
 
-def replay(directory: Path) -> None:
-    journal = directory / "journal"
-    record_a_day(journal)
-    used_s, _ = command_cpu_s(directory, "replay", "--journal", journal, code=0)
+def measure_replay(directory: Path) -> None:
+    journal_dir = directory / "journal"
+    record_a_day(journal_dir)
+    replay_cpu_s, _ = command_cpu_s(directory, "replay", "--journal", journal_dir, exit_code=0)
 
-    def read() -> None:
-        for path in list_journal_files(journal):
+    def parse_journal() -> None:
+        for path in list_journal_files(journal_dir):
             with (gzip.open if path.suffix == ".gz" else open)(path, "rb") as file:
                 for line in file:
                     json.loads(line)
 
-    print_result("dnslb replay, CPU", used_s, "s", cpu_s(read), "parsing its lines")
+    print_result(
+        "dnslb replay, CPU", replay_cpu_s, "s", measure_cpu_s(parse_journal), "parsing its lines"
+    )
 
 
 def main() -> None:
@@ -314,11 +326,11 @@ def main() -> None:
         print(case, flush=True)
         with tempfile.TemporaryDirectory() as name:
             if case == "replay":
-                replay(Path(name))
+                measure_replay(Path(name))
                 continue
             installation = Installation(Path(name), "zones" if case == "plan" else case)
             try:
-                plan(installation) if case == "plan" else measure_publish(installation)
+                measure_plan(installation) if case == "plan" else measure_publish(installation)
             finally:
                 installation.close()
 

@@ -29,7 +29,7 @@ from pathlib import Path
 from statistics import median
 
 from tests.system.kubernetes.kube_namespace import Namespace
-from tests.system.kubernetes.kube_objects import NODES, Nodes, node_status
+from tests.system.kubernetes.kube_objects import NODES_PATH, Nodes, node_status
 from tests.system.ports import free_port
 from tests.system.servers.kube_apiserver import KubeApiServer
 
@@ -42,10 +42,10 @@ def address(prefix: str, index: int) -> str:
     return f"{prefix}.{index // 250}.{index % 250 + 1}"
 
 
-def create_nodes(kube: Namespace, nodes: Nodes, total: int, selected_count: int) -> None:
+def create_nodes(kube: Namespace, nodes: Nodes, node_count: int, selected_count: int) -> None:
     """Create the nodes; the first ``selected_count`` have the label edge."""
 
-    def create(index: int) -> None:
+    def create_node(index: int) -> None:
         labels = {f"feature.example.org/label-{i}": "true" for i in range(20)}
         labels |= {"topology.kubernetes.io/zone": f"zone-{index % 3}", "number": str(index)}
         labels |= {"edge": "yes"} if index < selected_count else {}
@@ -55,14 +55,14 @@ def create_nodes(kube: Namespace, nodes: Nodes, total: int, selected_count: int)
         ]
         metadata = {"name": nodes.name(index), "labels": labels}
         node = {"metadata": metadata, "status": node_status(addresses, images=50)}
-        kube.admin.post(NODES, json=node).raise_for_status()
+        kube.admin.post(NODES_PATH, json=node).raise_for_status()
 
     with ThreadPoolExecutor(4) as pool:
-        list(pool.map(create, range(total)))
+        list(pool.map(create_node, range(node_count)))
 
 
 @contextmanager
-def health_port(count: int) -> Iterator[int]:
+def serve_health_port(count: int) -> Iterator[int]:
     """Accept and close connections on the internal addresses of the first ``count`` nodes."""
     selector = selectors.DefaultSelector()
     stop_event, port = threading.Event(), 0
@@ -94,12 +94,12 @@ def seconds_until(condition: Callable[[], bool]) -> float:
 
 
 class Daemon:
-    """A daemon that publishes one name, whose table contains the line ``endpoints``.
+    """A daemon that publishes one name, whose table contains the line ``endpoints_line``.
 
     The zone file starts with the addresses of the first ``record_count`` nodes.
     """
 
-    def __init__(self, directory: Path, endpoints: str, record_count: int = 0) -> None:
+    def __init__(self, directory: Path, endpoints_line: str, record_count: int = 0) -> None:
         (directory / "zones").mkdir(parents=True)
         self._directory = directory
         self._zone = directory / "zones/example.org.zone"
@@ -110,7 +110,7 @@ class Daemon:
             'election = "singleton"\nprovider = "file"\nfile-dir = "zones"\nstate-dir = "state"\n'
             f'control-socket = "{directory}/s.sock"\nverify-servers = "off"\nport = {free_port()}\n'
             "adopt-existing = true\n"
-            f'[lb."edge.example.org"]\n{endpoints}\n'
+            f'[lb."edge.example.org"]\n{endpoints_line}\n'
         )
         command = [Path(sys.executable).with_name("dnslb"), "--config", "dnslb.toml"]
         with (directory / "log").open("wb") as log:
@@ -140,34 +140,39 @@ class Daemon:
 def measure(kube: Namespace, nodes: Nodes, port: int, edge_count: int) -> None:
     kubeconfig = kube.kubeconfig([])
     nodes.allow("list", "watch")
-    source = f'endpoints-from = "k8s://nodes?check=tcp:{port}&kubeconfig={kubeconfig}&selector='
+    source_prefix = (
+        f'endpoints-from = "k8s://nodes?check=tcp:{port}&kubeconfig={kubeconfig}&selector='
+    )
     static_toml = f'endpoints = [{{ monitor = "tcp://127.1.0.1:{port}", address = "198.18.0.1" }}]'
-    for title, line in (("one listed endpoint", static_toml), ("one node", f'{source}number=0"')):
+    for title, line in (
+        ("one listed endpoint", static_toml),
+        ("one node", f'{source_prefix}number=0"'),
+    ):
         with closing(Daemon(kube.directory / title[4:8], line)) as daemon:
             daemon.wait_published(1)
             print(f"memory with {title}: {daemon.peak_mb():.1f} MB", flush=True)
     # dnslb writes more than 100 records in one RRset only if the zone file already has as many.
     with closing(
-        Daemon(kube.directory / "all", f'{source}edge=yes"', min(101, edge_count - 1))
+        Daemon(kube.directory / "all", f'{source_prefix}edge=yes"', min(101, edge_count - 1))
     ) as daemon:
         print(f"{edge_count} nodes published after {daemon.wait_published(edge_count):.1f} s")
         print(f"memory then: {daemon.peak_mb():.1f} MB", flush=True)
-        before = daemon.discovery_count()
+        old_count = daemon.discovery_count()
         for index in range(edge_count):
             nodes.heartbeat(index)
         time.sleep(3)
         cpu_s = daemon.cpu_s()
         time.sleep(10)
         idle_share = (daemon.cpu_s() - cpu_s) / 10
-        print(f"controller events: {before} before, {daemon.discovery_count()} after heartbeats")
-        times, cpu_s, started_at = [], daemon.cpu_s(), time.monotonic()
+        print(f"controller events: {old_count} before, {daemon.discovery_count()} after heartbeats")
+        times_s, cpu_s, started_at = [], daemon.cpu_s(), time.monotonic()
         for index in range(ROUNDS):
             nodes.cordon(index)
-            times.append(daemon.wait_published(edge_count - index - 1))
+            times_s.append(daemon.wait_published(edge_count - index - 1))
             time.sleep(2)
         cpu_s = daemon.cpu_s() - cpu_s - idle_share * (time.monotonic() - started_at)
         print(f"CPU: {idle_share:.0%} of a core when idle, and {cpu_s / ROUNDS:.2f} s per cordon")
-        print(f"cordon to zone file: median {median(times):.2f} s, maximum {max(times):.2f} s")
+        print(f"cordon to zone file: median {median(times_s):.2f} s, maximum {max(times_s):.2f} s")
         print(f"memory with {edge_count} nodes: {daemon.peak_mb():.1f} MB")
 
 
@@ -187,9 +192,9 @@ def main() -> None:
         kube = Namespace(server, stack.enter_context(server.client(server.admin_token)), directory)
         nodes = Nodes(kube)
         create_nodes(kube, nodes, args.nodes, args.selected)
-        size = len(kube.admin.get(f"{NODES}/{nodes.name(0)}").content)
-        print(f"{args.nodes} nodes of {size / 1000:.1f} kB each", flush=True)
-        measure(kube, nodes, stack.enter_context(health_port(args.selected)), args.selected)
+        node_bytes = len(kube.admin.get(f"{NODES_PATH}/{nodes.name(0)}").content)
+        print(f"{args.nodes} nodes of {node_bytes / 1000:.1f} kB each", flush=True)
+        measure(kube, nodes, stack.enter_context(serve_health_port(args.selected)), args.selected)
 
 
 if __name__ == "__main__":

@@ -31,15 +31,15 @@ from tests.system.servers.named import KEY, Named, NamedZone
 
 ZONE = "example.org"
 TOKEN = FencingToken("bench", 1, 1, "n")
-WWW = RRsetKey(f"www.{ZONE}", "A")
+WWW_KEY = RRsetKey(f"www.{ZONE}", "A")
 RUNS = 7
 ZONE_SIZES = (10, 10_000)
 
 
 @contextmanager
-def server(records: int) -> Iterator[dict[str, Any]]:
+def running_server(record_count: int) -> Iterator[dict[str, Any]]:
     """Settings for a server with so many records beside ours."""
-    text = "".join(f"h{n} A 198.51.{n // 250 % 250}.{n % 250}\n" for n in range(records))
+    text = "".join(f"h{n} A 198.51.{n // 250 % 250}.{n % 250}\n" for n in range(record_count))
     text += f'www 60 A 192.0.2.1\n_dnslb 300 TXT "{marker.format_marker(TOKEN)}"\n'
     with tempfile.TemporaryDirectory() as directory:
         named = Named(Path(directory), NamedZone(ZONE, text))
@@ -66,9 +66,9 @@ def baseline_read(provider: Any) -> Any:
     return zone
 
 
-def baseline_change(provider: Any, n: int) -> None:
+def baseline_change(provider: Any, run_index: int) -> None:
     desired_zone = baseline_read(provider).copy()
-    data = {"type": "A", "ttl": 60, "value": f"192.0.2.{100 + n}"}
+    data = {"type": "A", "ttl": 60, "value": f"192.0.2.{100 + run_index}"}
     desired_zone.add_record(
         Record.new(desired_zone, "www", data, lenient=True), replace=True, lenient=True
     )
@@ -77,12 +77,12 @@ def baseline_change(provider: Any, n: int) -> None:
     provider.apply(OctodnsPlan(plan.existing, plan.desired, www_changes, plan.exists))
 
 
-async def change(provider: OctodnsProvider, n: int) -> None:
-    old_rrset = (await provider.read(ZONE, frozenset({WWW.name}))).rrsets[WWW]
-    new_rrset = RRset(WWW, 60, (f"192.0.2.{n + 1}",))
+async def dnslb_change(provider: OctodnsProvider, run_index: int) -> None:
+    old_rrset = (await provider.read(ZONE, frozenset({WWW_KEY.name}))).rrsets[WWW_KEY]
+    new_rrset = RRset(WWW_KEY, 60, (f"192.0.2.{run_index + 1}",))
     if old_rrset == new_rrset:
-        new_rrset = RRset(WWW, 60, ("192.0.2.99",))
-    plan = Plan(ZONE, (Change(WWW, old_rrset, new_rrset, "a bench", "health"),), TOKEN.term)
+        new_rrset = RRset(WWW_KEY, 60, ("192.0.2.99",))
+    plan = Plan(ZONE, (Change(WWW_KEY, old_rrset, new_rrset, "a bench", "health"),), TOKEN.term)
     write = await provider.prepare(plan, TOKEN)
     try:
         await write.send()
@@ -90,8 +90,8 @@ async def change(provider: OctodnsProvider, n: int) -> None:
         await write.aclose()
 
 
-async def read(provider: OctodnsProvider) -> None:
-    await provider.read(ZONE, frozenset({WWW.name}))
+async def dnslb_read(provider: OctodnsProvider) -> None:
+    await provider.read(ZONE, frozenset({WWW_KEY.name}))
 
 
 def measure(settings: dict[str, Any]) -> dict[str, tuple[float, float]]:
@@ -101,11 +101,11 @@ def measure(settings: dict[str, Any]) -> dict[str, tuple[float, float]]:
     return {
         "read": (
             median_ms(lambda n: baseline_read(baseline_provider)),
-            median_ms(lambda n: trio.run(read, dnslb_provider)),
+            median_ms(lambda n: trio.run(dnslb_read, dnslb_provider)),
         ),
         "read, then change": (
             median_ms(lambda n: baseline_change(baseline_provider, n)),
-            median_ms(lambda n: trio.run(change, dnslb_provider, n)),
+            median_ms(lambda n: trio.run(dnslb_change, dnslb_provider, n)),
         ),
     }
 
@@ -113,9 +113,9 @@ def measure(settings: dict[str, Any]) -> dict[str, tuple[float, float]]:
 def main() -> None:
     print(f"medians of {RUNS}                        bare       ours   ratio")
     for size in ZONE_SIZES:
-        with server(size) as settings:
-            rows = measure(settings)
-        for operation, (baseline_ms, dnslb_ms) in rows.items():
+        with running_server(size) as settings:
+            times_by_operation = measure(settings)
+        for operation, (baseline_ms, dnslb_ms) in times_by_operation.items():
             label = f"{size} records: {operation}"
             print(
                 f"{label:34} {baseline_ms:7.0f} ms {dnslb_ms:7.0f} ms  "

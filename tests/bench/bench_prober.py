@@ -55,7 +55,7 @@ WARM_UP_S = 2.5
 BATCH_SIZE = 50
 Protocol = Literal["tcp", "http"]
 
-LISTENER = r"""
+LISTENER_SCRIPT = r"""
 import socket, sys
 listener = socket.socket()
 listener.bind(("127.0.0.1", 0))
@@ -76,7 +76,7 @@ while True:
         connection.close()
 """
 
-KEEPALIVE_SERVER = r"""
+KEEPALIVE_SCRIPT = r"""
 import os, select, socket
 listener = socket.socket()
 listener.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, b"lo")  # all of 127/8, nothing else
@@ -123,13 +123,19 @@ class Cost(NamedTuple):
 
 
 @contextlib.contextmanager
-def target(mode: str = "close") -> Iterator[tuple[int, subprocess.Popen[str]]]:
+def running_target(mode: str = "close") -> Iterator[tuple[int, subprocess.Popen[str]]]:
     """Start a target process, and provide its port.
 
     By default it accepts and closes. ``mode`` is "keep" to keep connections open, "http" to respond
     before closing, or "held" to respond and keep them open.
     """
-    command = [sys.executable, "-S", "-c", KEEPALIVE_SERVER if mode == "held" else LISTENER, mode]
+    command = [
+        sys.executable,
+        "-S",
+        "-c",
+        KEEPALIVE_SCRIPT if mode == "held" else LISTENER_SCRIPT,
+        mode,
+    ]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
         try:
@@ -147,8 +153,8 @@ async def connect_bare(port: int, protocol: str) -> None:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         sock.connect_ex(("127.0.0.1", port))
         await trio.lowlevel.wait_writable(sock)
-        if code := sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
-            raise OSError(code, os.strerror(code))
+        if error_code := sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+            raise OSError(error_code, os.strerror(error_code))
         if protocol == "http":
             sock.send(REQUEST)
             await trio.lowlevel.wait_readable(sock)
@@ -163,10 +169,10 @@ async def connect_with_timeout(port: int, protocol: str) -> None:
 
 
 async def trio_baseline(
-    port: int, protocol: str, rate: int, seconds: float, *, use_tasks: bool
+    port: int, protocol: str, rate: int, duration_s: float, *, use_tasks: bool
 ) -> Cost:
-    count = int(rate * seconds)
-    start_at, cpu_s = trio.current_time(), time.process_time()
+    count = int(rate * duration_s)
+    start_at, start_cpu_s = trio.current_time(), time.process_time()
     async with trio.open_nursery() as nursery:
         for index in range(count):
             await trio.sleep_until(start_at + index / rate)
@@ -174,31 +180,31 @@ async def trio_baseline(
                 nursery.start_soon(connect_with_timeout, port, protocol)
             else:
                 await connect_bare(port, protocol)
-    return Cost(count, time.process_time() - cpu_s, trio.current_time() - start_at)
+    return Cost(count, time.process_time() - start_cpu_s, trio.current_time() - start_at)
 
 
-def epoll_baseline(port: int, protocol: str, rate: int, seconds: float) -> Cost:
-    count = int(rate * seconds) // BATCH_SIZE * BATCH_SIZE
-    start_at, cpu_s = time.monotonic(), time.process_time()
+def epoll_baseline(port: int, protocol: str, rate: int, duration_s: float) -> Cost:
+    count = int(rate * duration_s) // BATCH_SIZE * BATCH_SIZE
+    start_at, start_cpu_s = time.monotonic(), time.process_time()
     with select.epoll() as epoll:
         for index in range(0, count, BATCH_SIZE):
             time.sleep(max(0.0, start_at + index / rate - time.monotonic()))
-            socks = {}
+            sockets_by_fd = {}
             for _ in range(BATCH_SIZE):
                 sock = socket.socket(socket.AF_INET, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
                 sock.connect_ex(("127.0.0.1", port))
                 epoll.register(sock, select.EPOLLOUT)
-                socks[sock.fileno()] = sock
-            while socks:
+                sockets_by_fd[sock.fileno()] = sock
+            while sockets_by_fd:
                 for fd, events in epoll.poll():
                     if protocol == "http" and events == select.EPOLLOUT:
-                        socks[fd].send(REQUEST)
+                        sockets_by_fd[fd].send(REQUEST)
                         epoll.modify(fd, select.EPOLLIN)
                     else:
-                        assert protocol == "tcp" or socks[fd].recv(4096)
-                        socks.pop(fd).close()
-    return Cost(count, time.process_time() - cpu_s, time.monotonic() - start_at)
+                        assert protocol == "tcp" or sockets_by_fd[fd].recv(4096)
+                        sockets_by_fd.pop(fd).close()
+    return Cost(count, time.process_time() - start_cpu_s, time.monotonic() - start_at)
 
 
 class TimingCheckRunner(CheckRunner[Check]):
@@ -217,7 +223,7 @@ class TimingCheckRunner(CheckRunner[Check]):
         return super().start(key, monitor, names)
 
 
-def endpoints(
+def make_monitors(
     port: int,
     count: int,
     interval_s: float,
@@ -238,35 +244,35 @@ def endpoints(
     )
 
 
-async def measure_prober(monitors: MonitorList, seconds: float) -> tuple[Cost, str]:
+async def measure_prober(monitors: MonitorList, duration_s: float) -> tuple[Cost, str]:
     gaps: list[float] = []
 
     def make_runner(
         nursery: trio.Nursery, trust: TrustStore, wake: Callable[[], None]
     ) -> TimingCheckRunner:
-        checks = TimingCheckRunner(nursery, trust, wake)
-        checks.start_times, checks.gaps = {}, gaps
-        return checks
+        runner = TimingCheckRunner(nursery, trust, wake)
+        runner.start_times, runner.gaps = {}, gaps
+        return runner
 
     prober = Prober("bench", open_backend=make_runner)
     watched_monitors = Watchable(monitors)
-    has_checked_all = trio.Event()
+    all_checked_event = trio.Event()
 
     async def deliver(report: Report) -> None:
         if report.complete and report.votes:
-            has_checked_all.set()
+            all_checked_event.set()
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(prober.run, deliver, watched_monitors)
-        await has_checked_all.wait()
+        await all_checked_event.wait()
         await trio.sleep(WARM_UP_S)
         gaps.clear()
-        checks, skip_count = prober.counts.started, prober.counts.skipped
-        start_at, cpu_s = trio.current_time(), time.process_time()
-        await trio.sleep(seconds)
+        started_before, skipped_before = prober.counts.started, prober.counts.skipped
+        start_at, start_cpu_s = trio.current_time(), time.process_time()
+        await trio.sleep(duration_s)
         cost = Cost(
-            max(1, prober.counts.started - checks),
-            time.process_time() - cpu_s,
+            max(1, prober.counts.started - started_before),
+            time.process_time() - start_cpu_s,
             trio.current_time() - start_at,
         )
         idle_count = prober.idle_count
@@ -274,7 +280,7 @@ async def measure_prober(monitors: MonitorList, seconds: float) -> tuple[Cost, s
     gaps.sort()
     note = (
         f"gap p50 {gaps[len(gaps) // 2]:.3f}  p99 {gaps[len(gaps) * 99 // 100]:.3f}  "
-        f"max {gaps[-1]:.3f}  skipped {prober.counts.skipped - skip_count}  "
+        f"max {gaps[-1]:.3f}  skipped {prober.counts.skipped - skipped_before}  "
         f"not good {prober.counts.failed + prober.counts.inconclusive}  "
         f"in flight at most {prober.counts.in_flight_peak}  held {idle_count}"
     )
@@ -284,7 +290,7 @@ async def measure_prober(monitors: MonitorList, seconds: float) -> tuple[Cost, s
 def adoption_ms(count: int) -> dict[str, float]:
     """Return how long adopting ``count`` monitors at once blocks the event loop."""
     schedule = Schedule(concurrency=1000)
-    monitor_list, equal_list = endpoints(1, count, 30.0), endpoints(1, count, 30.0)
+    monitor_list, equal_list = make_monitors(1, count, 30.0), make_monitors(1, count, 30.0)
     operations: dict[str, Callable[[], object]] = {
         "expect 500 of them": lambda: schedule.prepare_probes(monitor_list.monitors[:500], 0.0),
         "expect the rest": lambda: schedule.prepare_probes(monitor_list.monitors[500:], 0.0),
@@ -308,7 +314,7 @@ def memory_kb() -> int:
 
 async def idle_connection_costs(count: int) -> str:
     """Measure ``count`` idle connections, and then the failure of their server."""
-    with target("keep") as (port, server), select.epoll() as epoll:
+    with running_target("keep") as (port, server), select.epoll() as epoll:
         # Another port each time, as far as `IdleConnections` knows.
         monitors = [Monitor("https", "127.0.0.1", index + 1) for index in range(count)]
         idle_connections = IdleConnections[Monitor](epoll, count)
@@ -348,23 +354,25 @@ def main() -> None:
     parser.add_argument("--interval", type=float, default=1.0)
     parser.add_argument("--rates", type=int, nargs="+", default=[1000, 2000, 4000, 8000, 12000])
     args = parser.parse_args()
-    seconds = min(args.seconds, SECONDS_MAX)
+    duration_s = min(args.seconds, SECONDS_MAX)
     protocol: Protocol = "http" if args.http or args.held else "tcp"
     raise_descriptor_limit()
-    with target("held" if args.held else protocol) as (port, _):
+    with running_target("held" if args.held else protocol) as (port, _):
         for rate in (min(rate, RATE_MAX) for rate in args.rates):
             baseline = trio.run(
-                functools.partial(trio_baseline, port, protocol, rate, seconds, use_tasks=False)
+                functools.partial(trio_baseline, port, protocol, rate, duration_s, use_tasks=False)
             )
             print_row(rate, "bare", baseline, None)
             task_cost = trio.run(
-                functools.partial(trio_baseline, port, protocol, rate, seconds, use_tasks=True)
+                functools.partial(trio_baseline, port, protocol, rate, duration_s, use_tasks=True)
             )
             print_row(rate, "task", task_cost, baseline)
-            print_row(rate, "epoll", epoll_baseline(port, protocol, rate, seconds), baseline)
-            count = int(rate * args.interval)
-            monitors = endpoints(port, count, args.interval, protocol, distinct_hosts=args.held)
-            cost, note = trio.run(measure_prober, monitors, seconds)
+            print_row(rate, "epoll", epoll_baseline(port, protocol, rate, duration_s), baseline)
+            monitor_count = int(rate * args.interval)
+            monitors = make_monitors(
+                port, monitor_count, args.interval, protocol, distinct_hosts=args.held
+            )
+            cost, note = trio.run(measure_prober, monitors, duration_s)
             print_row(rate, "prober", cost, baseline, note)
     summary = ", ".join(f"{name} {ms:.1f} ms" for name, ms in adoption_ms(10_000).items())
     print(f"10,000 monitors: {summary}")

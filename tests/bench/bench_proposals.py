@@ -29,9 +29,9 @@ COMMAND = os.urandom(200)
 
 def print_timings(label: str, durations_s: list[float], run_s: float) -> None:
     times_ms = sorted(seconds * 1e3 for seconds in durations_s)
-    median, p99 = statistics.median(times_ms), times_ms[int(len(times_ms) * 0.99)]
+    median_ms, p99_ms = statistics.median(times_ms), times_ms[int(len(times_ms) * 0.99)]
     rate = len(times_ms) / run_s
-    print(f"{label:34} {rate:7.0f}/s  median {median:7.2f} ms  p99 {p99:7.2f} ms", flush=True)
+    print(f"{label:34} {rate:7.0f}/s  median {median_ms:7.2f} ms  p99 {p99_ms:7.2f} ms", flush=True)
 
 
 def measure_baseline(directory: Path) -> None:
@@ -56,7 +56,7 @@ def measure_baseline(directory: Path) -> None:
         database.close()
 
 
-async def write(leader: RunningNode, deadline: float, durations_s: list[float]) -> None:
+async def propose_until(leader: RunningNode, deadline: float, durations_s: list[float]) -> None:
     while (started_at := time.perf_counter()) < deadline:
         assert leader.node is not None
         await leader.node.propose(COMMAND)
@@ -75,9 +75,9 @@ async def measure(directory: Path) -> None:
             await cluster.join(leader, follower_id)
         for writer_count in (1, 4, 32):
             durations_s, deadline = list[float](), time.perf_counter() + RUN_S
-            async with trio.open_nursery() as tasks:
+            async with trio.open_nursery() as writer_nursery:
                 for _ in range(writer_count):
-                    tasks.start_soon(write, leader, deadline, durations_s)
+                    writer_nursery.start_soon(propose_until, leader, deadline, durations_s)
             print_timings(f"{writer_count} at once, committed and applied", durations_s, RUN_S)
         nursery.cancel_scope.cancel()
 

@@ -31,7 +31,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 
 ROUNDS = 40
-CALLS = 500
+CALL_COUNT = 500
 IDLE_S = 20.0
 LEASE_LOG = re.compile(r"^(\S+Z) info \S+ acquired the lease .* \(term (\d+)\)", re.MULTILINE)
 BASELINE_SCRIPT = "import trio; trio.run(trio.sleep_forever)"
@@ -89,13 +89,13 @@ def time_takeovers(cluster: Cluster, rounds: int, signum: signal.Signals) -> Non
     commit_times, lease_times = [], []
     for _ in range(rounds):
         leader = cluster.leader()
-        names = [name for name in cluster.member_hosts if name != leader]
+        followers = [name for name in cluster.member_hosts if name != leader]
         raft_command(cluster, leader, "barrier")
         term = cluster.status(leader)["term"]
         started_at, began_wall = time.monotonic(), time.time()
         cluster.send_signal(leader, signum)
-        commit_times.append(wait_commit(cluster, names[0], leader, started_at))
-        lease_times.append(wait_for_lease(cluster, names, term, began_wall))
+        commit_times.append(wait_commit(cluster, followers[0], leader, started_at))
+        lease_times.append(wait_for_lease(cluster, followers, term, began_wall))
         if signum is signal.SIGKILL:
             cluster.stop(leader, signum)
             cluster.start(leader)
@@ -136,7 +136,7 @@ def time_sqlite_commits(directory: Path) -> list[float]:
         database.execute("insert into log (command) values (?)", (command,))
         database.execute("commit")
 
-    durations_s = time_calls(commit, CALLS)
+    durations_s = time_calls(commit, CALL_COUNT)
     database.close()
     return durations_s
 
@@ -145,16 +145,17 @@ def measure_operations(cluster: Cluster, rounds: int) -> None:
     leader = cluster.leader()
     client = cluster.client(leader)
     status_ms = print_timings(
-        "GET /v1/status (baseline)", time_calls(lambda: client.get("/status"), CALLS)
+        "GET /v1/status (baseline)", time_calls(lambda: client.get("/status"), CALL_COUNT)
     )
     sqlite_ms = print_timings(
         "bare sqlite commit (baseline)", time_sqlite_commits(cluster.directory)
     )
-    durations_s = time_calls(lambda: raft_command(cluster, leader, "barrier"), CALLS)
+    durations_s = time_calls(lambda: raft_command(cluster, leader, "barrier"), CALL_COUNT)
     barrier_ms = print_timings("barrier: committed by a majority", durations_s)
     print(f"{'   ratio to both together':46} {barrier_ms / (status_ms + sqlite_ms):.2f}")
     barrier_ms = print_timings(
-        "verify_leader", time_calls(lambda: raft_command(cluster, leader, "verify_leader"), CALLS)
+        "verify_leader",
+        time_calls(lambda: raft_command(cluster, leader, "verify_leader"), CALL_COUNT),
     )
     print(f"{'   ratio to the status':46} {barrier_ms / status_ms:.2f}")
 
@@ -178,16 +179,16 @@ def resource_usage(pid: int) -> tuple[float, float]:
 
 def measure_idle(cluster: Cluster) -> None:
     with subprocess.Popen([sys.executable, "-c", BASELINE_SCRIPT]) as baseline_process:
-        pids = {"bare trio (baseline)": baseline_process.pid}
+        pids_by_label = {"bare trio (baseline)": baseline_process.pid}
         for name, member_host in cluster.member_hosts.items():
             assert member_host.process is not None
-            pids[f"{name}, {cluster.status(name)['role']}"] = member_host.process.pid
+            pids_by_label[f"{name}, {cluster.status(name)['role']}"] = member_host.process.pid
         time.sleep(3.0)
-        cpu_before = {label: resource_usage(pid)[0] for label, pid in pids.items()}
+        cpu_before = {label: resource_usage(pid)[0] for label, pid in pids_by_label.items()}
         time.sleep(IDLE_S)
-        for label, pid in pids.items():
-            cpu, rss_mb = resource_usage(pid)
-            core_share = (cpu - cpu_before[label]) / IDLE_S
+        for label, pid in pids_by_label.items():
+            cpu_s, rss_mb = resource_usage(pid)
+            core_share = (cpu_s - cpu_before[label]) / IDLE_S
             print(f"idle: {label:40} {core_share:7.2%} of a core  {rss_mb:5.1f} MB")
         baseline_process.kill()
 

@@ -42,7 +42,7 @@ from tests.bench.side_by_side.programs import CheckTask, Dnslb, Site
 from tests.system.ports import HOST, free_port
 from tests.system.servers.web_servers import WebServers
 
-SITES, SIZE = 20, 10
+N_SITES, SIZE = 20, 10
 DOWNTIMES_S = (0.0, 0.02, 0.3, 1.0, 3.0)
 READY_S_MAX, RECOVERY_S_MAX = 120.0, 60.0
 POLL_S_MIN = 3.0
@@ -74,7 +74,7 @@ class Resolver:
 class Restart:
     """One server's restart.
 
-    ``began_wall`` is the wall time at which it was drained or stopped. ``missing_at`` is when it
+    ``began_wall`` is the wall time at which it was drained or stopped. ``last_missing_at`` is when it
     was last missing from DNS; this and the other times are monotonic.
     """
 
@@ -83,14 +83,14 @@ class Restart:
     is_drained: bool
     began_wall: float = 0.0
     opened_at: float = 0.0
-    missing_at: float = 0.0
+    last_missing_at: float = 0.0
 
     @property
     def republish_s(self) -> float:
         """Return the time to republish; 0 if the address was in DNS ever since its server
         recovered.
         """
-        return max(0.0, self.missing_at - self.opened_at)
+        return max(0.0, self.last_missing_at - self.opened_at)
 
 
 class RestartTracker:
@@ -114,7 +114,7 @@ class RestartTracker:
                 is_missing = restart.address not in self._resolver.addresses(restart.site)
                 now = time.monotonic()
                 if is_missing:
-                    restart.missing_at = now
+                    restart.last_missing_at = now
                 elif now > restart.opened_at + POLL_S_MIN:
                     self._pending_restarts.remove(restart)
             time.sleep(POLL_INTERVAL_S)
@@ -128,72 +128,76 @@ class RolloutWatcher:
         self.client = Client(str(daemon.directory / "dnslb.sock"), 30.0)
         self.fewest = SIZE
         self.held_ids: set[str] = set()
-        self.flaps: Counter[str] = Counter()
+        self.flap_counts: Counter[str] = Counter()
         self.poll_count = 0
         self.flap_log: list[str] = []
-        self.restarts: dict[str, Restart] = {}
-        self.withdrawals: dict[tuple[str, float], str] = {}
+        self.restarts_by_address: dict[str, Restart] = {}
+        self.withdrawal_reasons: dict[tuple[str, float], str] = {}
         self._resolver = Resolver(daemon.port)
 
-    def count(self, site: Site) -> int:
+    def count_addresses(self, site: Site) -> int:
         """Return the number of addresses that its name has."""
         return len(self._resolver.addresses(site))
 
-    def is_complete(self) -> bool:
-        return all(self.count(site) == SIZE for site in self.daemon.task.sites)
+    def is_fully_published(self) -> bool:
+        return all(self.count_addresses(site) == SIZE for site in self.daemon.task.sites)
 
     def poll(self) -> None:
         self.poll_count += 1
-        self.fewest = min(self.fewest, *map(self.count, self.daemon.task.sites))
+        self.fewest = min(self.fewest, *map(self.count_addresses, self.daemon.task.sites))
         for change in self.client.get("/changes?all=1").value:
             if change["state"] == "held":
                 self.held_ids.add(change["id"])
             for address in {*change["before"]} - {*change["after"]} if change["applied_at"] else ():
-                self.withdrawals[address, from_time(change["applied_at"])] = change["reason"]
+                self.withdrawal_reasons[address, from_time(change["applied_at"])] = change["reason"]
         for endpoint in self.client.get("/endpoints").value:
             name = endpoint["address"]
-            self.flaps[name] = max(self.flaps[name], endpoint["flaps"])
+            self.flap_counts[name] = max(self.flap_counts[name], endpoint["flaps"])
 
     def send_override(self, kind: str, address: str) -> None:
         request = {"kind": kind, "subjects": [address], "reason": "a deployment"}
         self.client.post("/commands", request, 30.0)
 
     @property
-    def wrongly_withdrawn(self) -> list[str]:
+    def wrong_withdrawals(self) -> list[str]:
         """Return the reasons for withdrawing addresses whose servers were not restarting."""
         problems = []
-        for (address, at_wall), reason in self.withdrawals.items():
-            restart = self.restarts.get(address)
-            since_s = at_wall - restart.began_wall if restart is not None else -1.0
+        for (address, applied_wall), reason in self.withdrawal_reasons.items():
+            restart = self.restarts_by_address.get(address)
+            since_restart_s = applied_wall - restart.began_wall if restart is not None else -1.0
             if (
                 restart is None
-                or not 0 <= since_s < max(DOWNTIMES_S) + POLL_S_MIN + restart.republish_s
+                or not 0 <= since_restart_s < max(DOWNTIMES_S) + POLL_S_MIN + restart.republish_s
             ):
-                problems.append(f"{address} left DNS {since_s:.1f} s after its restart: {reason}\n")
+                problems.append(
+                    f"{address} left DNS {since_restart_s:.1f} s after its restart: {reason}\n"
+                )
         return problems
 
-    def keep_log(self) -> None:
+    def save_flap_log(self) -> None:
         """Keep the daemon's log lines about the endpoints that flapped."""
-        flap_pattern = re.compile("|".join(rf"{re.escape(a)}\b" for a in +self.flaps) or "(?!)")
+        flap_pattern = re.compile(
+            "|".join(rf"{re.escape(a)}\b" for a in +self.flap_counts) or "(?!)"
+        )
         with (self.daemon.directory / "log").open(errors="replace") as log:
             self.flap_log = [
                 line for line in log if "agents agree" in line and flap_pattern.search(line)
             ]
 
     def wait_until(self, condition: Callable[[], bool], timeout_s: float) -> None:
-        end_at = time.monotonic() + timeout_s
+        deadline = time.monotonic() + timeout_s
         while not condition():
-            if time.monotonic() > end_at:
+            if time.monotonic() > deadline:
                 raise SystemExit(f"addresses are missing:\n{self.daemon.log}")
             time.sleep(0.5)
 
 
-def measure(minutes: float, seed: int) -> RolloutWatcher:
+def run_rollout(minutes: float, seed: int) -> RolloutWatcher:
     rng = random.Random(seed)
     port = free_port()
     sites = [
         Site(f"site{n}.example", [f"127.0.{n + 1}.{i}" for i in range(1, SIZE + 1)])
-        for n in range(SITES)
+        for n in range(N_SITES)
     ]
     restarts = [
         Restart(site, address, is_drained=index % 2 == 0)
@@ -206,13 +210,13 @@ def measure(minutes: float, seed: int) -> RolloutWatcher:
         daemon.start()
         try:
             watcher, tracker = RolloutWatcher(daemon), RestartTracker(daemon.port)
-            watcher.wait_until(watcher.is_complete, READY_S_MAX)
+            watcher.wait_until(watcher.is_fully_published, READY_S_MAX)
             pause_s = minutes * 60 / len(restarts)
             start_at = time.monotonic()
             for index, restart in enumerate(restarts):
                 time.sleep(max(0.0, start_at + index * pause_s - time.monotonic()))
                 restart.began_wall = time.time()
-                watcher.restarts[restart.address] = restart
+                watcher.restarts_by_address[restart.address] = restart
                 if restart.is_drained:
                     watcher.send_override("drain", restart.address)
                 servers.close(restart.address)
@@ -223,9 +227,11 @@ def measure(minutes: float, seed: int) -> RolloutWatcher:
                 if restart.is_drained:
                     watcher.send_override("clear", restart.address)
                 watcher.poll()
-            watcher.wait_until(lambda: watcher.is_complete() and tracker.is_done, RECOVERY_S_MAX)
+            watcher.wait_until(
+                lambda: watcher.is_fully_published() and tracker.is_done, RECOVERY_S_MAX
+            )
             watcher.poll()
-            watcher.keep_log()
+            watcher.save_flap_log()
             return watcher
         finally:
             daemon.stop()
@@ -241,26 +247,28 @@ def main() -> None:
     parser.add_argument("--minutes", type=float, default=60.0)
     parser.add_argument("--seed", type=int, default=1)
     args = parser.parse_args()
-    watch = measure(min(args.minutes, 600.0), args.seed)
-    flaps, wrong = sum(watch.flaps.values()), watch.wrongly_withdrawn
+    watch = run_rollout(min(args.minutes, 600.0), args.seed)
+    flaps, wrong = sum(watch.flap_counts.values()), watch.wrong_withdrawals
     print(
-        f"{SITES * SIZE} restarts in {args.minutes:g} minutes: {len(watch.held_ids)} withdrawals "
+        f"{N_SITES * SIZE} restarts in {args.minutes:g} minutes: {len(watch.held_ids)} withdrawals "
         f"held, {flaps} flaps, {len(wrong)} living addresses withdrawn, at least {watch.fewest} of "
         f"{SIZE} addresses of each name in DNS ({watch.poll_count} looks)"
     )
     is_slower = False
     for is_drained, title in ((True, "drained, cleared"), (False, "restarted only")):
         restarts = [
-            restart for restart in watch.restarts.values() if restart.is_drained is is_drained
+            restart
+            for restart in watch.restarts_by_address.values()
+            if restart.is_drained is is_drained
         ]
-        quarter = len(restarts) // 4
-        parts = {
-            "first quarter": restarts[:quarter],
-            "last quarter": restarts[-quarter:],
+        quarter_size = len(restarts) // 4
+        restarts_by_part = {
+            "first quarter": restarts[:quarter_size],
+            "last quarter": restarts[-quarter_size:],
             "all": restarts,
         }
         times_by_part = {
-            part: republish_times(part_restarts) for part, part_restarts in parts.items()
+            part: republish_times(part_restarts) for part, part_restarts in restarts_by_part.items()
         }
         print(
             f"{title}: back in DNS after (median, worst) "

@@ -20,7 +20,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from dnslb.net.dns.wire import encode_query
-from tests.system.harness import CLI, Endpoint
+from tests.system.harness import DAEMON_COMMAND, Endpoint
 from tests.system.servers.named import HOST, KEY, Named, NamedZone, key_statement
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
@@ -34,7 +34,7 @@ def own_ip(i: int) -> str:
     return f"198.18.{i // 250}.{i % 250 + 1}"
 
 
-class Files:
+class ZoneFileSetup:
     """Zone files without a name server; the file's content counts as published."""
 
     def __init__(self, directory: Path, zones: int) -> None:
@@ -71,7 +71,7 @@ class Files:
         pass
 
 
-class Bind:
+class BindSetup:
     """A real BIND, queried by UDP."""
 
     def __init__(self, directory: Path, zones: int) -> None:
@@ -114,14 +114,14 @@ class Bind:
                 stack.enter_context(socket.create_connection((HOST, self.server.port)))
                 for _ in range(concurrency)
             ]
-            files = [stack.enter_context(connection.makefile("rb")) for connection in connections]
+            readers = [stack.enter_context(connection.makefile("rb")) for connection in connections]
             started_at = time.perf_counter()
             for offset in range(0, len(messages), concurrency):
                 batch = messages[offset : offset + concurrency]
                 for connection, message in zip(connections, batch, strict=False):
                     connection.sendall(message)
-                for file in files[: len(batch)]:
-                    file.read(int.from_bytes(file.read(2), "big"))
+                for reader in readers[: len(batch)]:
+                    reader.read(int.from_bytes(reader.read(2), "big"))
             return time.perf_counter() - started_at
 
     def close(self) -> None:
@@ -147,7 +147,7 @@ class Daemon:
         """Seconds until it is ready."""
         started_at = time.perf_counter()
         with (self.directory / "log").open("wb") as log:
-            command = [*CLI, "-cfg", str(self.directory / "dnslb.toml")]
+            command = [*DAEMON_COMMAND, "-cfg", str(self.directory / "dnslb.toml")]
             self.process = subprocess.Popen(command, stderr=log, env=self.environment)
         while b"ready: " not in (self.directory / "log").read_bytes():
             assert self.process.poll() is None, (self.directory / "log").read_text()[-2000:]
@@ -183,21 +183,23 @@ def wait_until(condition: Callable[[], bool], timeout_s: float = 300) -> None:
         time.sleep(0.02)
 
 
-def measure(kind: str, zones: int) -> None:
-    print(f"{kind}, {zones} zones")
+def measure(provider: str, zones: int) -> None:
+    print(f"{provider}, {zones} zones")
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
-        dns_setup = Files(directory, zones) if kind == "file" else Bind(directory, zones)
+        dns_setup = (
+            ZoneFileSetup(directory, zones) if provider == "file" else BindSetup(directory, zones)
+        )
         endpoint = Endpoint()
-        names = "\n".join(
+        lb_lines = "\n".join(
             f'"www.z{i}.example" = ["none://{own_ip(i)}:80", '
             f'{{ monitor = "tcp://127.0.0.1:{endpoint.port}", address = "{SHARED_IP}" }}]'
             for i in range(zones)
         )
-        daemon = Daemon(directory, dns_setup.settings, names)
+        daemon = Daemon(directory, dns_setup.settings, lb_lines)
         try:
             print(f"  baseline: a bare loop over all zones   {dns_setup.bare():6.2f} s")
-            if isinstance(dns_setup, Bind):
+            if isinstance(dns_setup, BindSetup):
                 print(f"  the same with 16 updates under way     {dns_setup.bare(16):6.2f} s")
             for label in ("first start", "restart"):
                 ready_s = daemon.start()
@@ -232,11 +234,11 @@ def measure(kind: str, zones: int) -> None:
 
 
 def main() -> None:
-    kinds = [a for a in sys.argv[1:] if not a.isdigit()] or ["file", "bind"]
-    sizes = [int(a) for a in sys.argv[1:] if a.isdigit()] or [100, 1000]
-    for kind in kinds:
-        for zones in sizes:
-            measure(kind, zones)
+    providers = [a for a in sys.argv[1:] if not a.isdigit()] or ["file", "bind"]
+    zone_counts = [int(a) for a in sys.argv[1:] if a.isdigit()] or [100, 1000]
+    for provider in providers:
+        for zone_count in zone_counts:
+            measure(provider, zone_count)
 
 
 if __name__ == "__main__":

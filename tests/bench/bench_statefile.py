@@ -17,7 +17,7 @@ import trio
 
 from dnslb.election.singleton import StateFileStore
 from dnslb.net.clock import Clock
-from tests.election.sample_data import CHANGES
+from tests.election.sample_data import STATE_CHANGES
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
@@ -38,7 +38,7 @@ def overwrite(descriptor: int, data: bytes) -> None:
     os.fdatasync(descriptor)
 
 
-def rename(directory: Path, data: bytes) -> None:
+def replace_by_rename(directory: Path, data: bytes) -> None:
     """Replace the whole file by renaming, as a baseline."""
     temp_fd = os.open(directory / "new", os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
     os.write(temp_fd, data)
@@ -53,7 +53,7 @@ def rename(directory: Path, data: bytes) -> None:
 async def measure(directory: Path) -> None:
     timings: dict[str, list[float]] = {"bare": [], "rename": [], "thread": [], "ours": []}
     store = StateFileStore(directory / "state.json", Clock())
-    await store.propose(CHANGES)
+    await store.propose(STATE_CHANGES)
     data = (directory / "state.json").read_bytes()[:1024]
     descriptor = os.open(directory / "bare", os.O_WRONLY | os.O_CREAT, 0o600)
     overwrite(descriptor, bytes(8192))
@@ -65,11 +65,11 @@ async def measure(directory: Path) -> None:
                 case "bare":
                     overwrite(descriptor, data)
                 case "rename":
-                    rename(directory, data)
+                    replace_by_rename(directory, data)
                 case "thread":
                     await trio.to_thread.run_sync(bool)
                 case _:
-                    await store.propose(CHANGES)
+                    await store.propose(STATE_CHANGES)
             durations_s.append(time.perf_counter() - started_at)
     os.close(descriptor)
     baseline_ms = print_timings("overwrite, fdatasync (baseline)", timings["bare"])

@@ -27,8 +27,8 @@ from dnslb.providers.zonefile.provider import ZoneFileProvider
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 
-ZONES = 1000
-RECORDS = 100_000
+ZONE_COUNT = 1000
+RECORD_COUNT = 100_000
 TOKEN = FencingToken("bench", 1, 0, "nonce")
 ZONE_HEADER = """\
 $TTL 300
@@ -78,7 +78,7 @@ async def measure_validation(directory: Path, zones: list[str]) -> None:
     for zone in waiter.zones():
         await provider.read(zone, frozenset({f"www.{zone}"}))
 
-    async def wait() -> None:
+    async def run_until_alert() -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(provider.watch, waiter)
             nursery.start_soon(provider.run, waiter)
@@ -86,7 +86,7 @@ async def measure_validation(directory: Path, zones: list[str]) -> None:
             nursery.cancel_scope.cancel()
 
     cpu_before = children_cpu_s()
-    await time_call("judged in the background", wait)
+    await time_call("judged in the background", run_until_alert)
     cpu_s = children_cpu_s() - cpu_before
     print(f"{'   CPU of the program':46} {cpu_s * 1e3:8.1f} ms")
     if checkzone := shutil.which("named-checkzone"):
@@ -102,13 +102,13 @@ def children_cpu_s() -> float:
     return usage.ru_utime + usage.ru_stime
 
 
-def plan_of(zone: str, old_ips: tuple[str, ...], new_ips: tuple[str, ...]) -> Plan:
+def make_plan(zone: str, old_ips: tuple[str, ...], new_ips: tuple[str, ...]) -> Plan:
     key = RRsetKey(f"www.{zone}", "A")
     change = Change(key, RRset(key, 60, old_ips), RRset(key, 60, new_ips), "measured", "health")
     return Plan(zone, (change,), 0)
 
 
-async def write(provider: ZoneFileProvider, plan: Plan) -> None:
+async def write_plan(provider: ZoneFileProvider, plan: Plan) -> None:
     prepared_write = await provider.prepare(plan, TOKEN)
     await prepared_write.send()
     await prepared_write.aclose()
@@ -136,9 +136,11 @@ def replace_file(file: Path) -> None:
 
 async def measure_large_zone(directory: Path) -> None:
     file = directory / "large.example.zone"
-    hosts = (f"host{i} IN A 10.{i >> 16}.{i >> 8 & 255}.{i & 255}\n" for i in range(RECORDS))
-    file.write_text(ZONE_HEADER + "".join(hosts))
-    print(f"\none zone, {RECORDS} records, {file.stat().st_size >> 10} KiB")
+    host_lines = (
+        f"host{i} IN A 10.{i >> 16}.{i >> 8 & 255}.{i & 255}\n" for i in range(RECORD_COUNT)
+    )
+    file.write_text(ZONE_HEADER + "".join(host_lines))
+    print(f"\none zone, {RECORD_COUNT} records, {file.stat().st_size >> 10} KiB")
     if checkzone := shutil.which("named-checkzone"):
         cpu_before = resource.getrusage(resource.RUSAGE_CHILDREN).ru_utime
         await time_call(
@@ -158,19 +160,19 @@ async def measure_large_zone(directory: Path) -> None:
     await time_call("reading again", lambda: provider.read("large.example", names))
     two_ips, one_ip = ("192.0.2.1", "192.0.2.2"), ("192.0.2.1",)
     await time_call(
-        "first write", lambda: write(provider, plan_of("large.example", two_ips, one_ip))
+        "first write", lambda: write_plan(provider, make_plan("large.example", two_ips, one_ip))
     )
     await time_call(
-        "next write", lambda: write(provider, plan_of("large.example", one_ip, two_ips))
+        "next write", lambda: write_plan(provider, make_plan("large.example", one_ip, two_ips))
     )
     await measure_validation(directory, ["large.example"])
 
 
 async def measure_small_zones(directory: Path) -> None:
-    zones = [f"z{i}.example" for i in range(ZONES)]
+    zones = [f"z{i}.example" for i in range(ZONE_COUNT)]
     for zone in zones:
         (directory / f"{zone}.zone").write_text(ZONE_HEADER)
-    print(f"\n{ZONES} zones, {ZONE_HEADER.count(chr(10))} records each, all at once")
+    print(f"\n{ZONE_COUNT} zones, {ZONE_HEADER.count(chr(10))} records each, all at once")
 
     async def replace_zone(zone: str) -> None:
         await trio.to_thread.run_sync(replace_file, directory / f"{zone}.zone")
@@ -192,7 +194,7 @@ async def measure_small_zones(directory: Path) -> None:
     elapsed_s = await time_call(
         "written",
         lambda: run_concurrently(
-            lambda zone: write(provider, plan_of(zone, two_ips, one_ip)), zones
+            lambda zone: write_plan(provider, make_plan(zone, two_ips, one_ip)), zones
         ),
     )
     print(f"{'   ratio to the baseline':46} {elapsed_s / baseline_s:8.2f}")
@@ -200,9 +202,9 @@ async def measure_small_zones(directory: Path) -> None:
 
 
 def main() -> None:
-    parent = sys.argv[1] if len(sys.argv) > 1 else None
+    parent_dir = sys.argv[1] if len(sys.argv) > 1 else None
     for measure in (measure_large_zone, measure_small_zones):
-        with tempfile.TemporaryDirectory(dir=parent) as name:
+        with tempfile.TemporaryDirectory(dir=parent_dir) as name:
             trio.run(measure, Path(name))
 
 

@@ -67,12 +67,12 @@ class OneNamePerZoneSim(ControllerSim):
 
 
 class ZonesBenchmark:
-    def __init__(self, zones: int) -> None:
-        names = [f"z{i}.example" for i in range(zones)]
+    def __init__(self, zone_count: int) -> None:
+        zone_names = [f"z{i}.example" for i in range(zone_count)]
         shared_endpoint = Endpoint(Monitor.from_url(f"tcp://{SHARED_IP}:80"), SHARED_IP)
         lbs = [
             balancer(f"www.{name}", f"none://{unique_ip(i)}:80", shared_endpoint)
-            for i, name in enumerate(names)
+            for i, name in enumerate(zone_names)
         ]
         guard = GuardSettings(max_withdraw_total=1.0)
         records = {
@@ -80,23 +80,23 @@ class ZonesBenchmark:
             for i, lb in enumerate(lbs)
         }
         self.sim = OneNamePerZoneSim(
-            settings(*lbs, guard=guard, agents=("a1",)), zones=tuple(names), records=records
+            settings(*lbs, guard=guard, agents=("a1",)), zones=tuple(zone_names), records=records
         )
         sim = self.sim
-        lease = sim.lease()
+        lease = sim.make_lease()
         sim.token = lease.token
         for event in (SettingsChanged(sim.settings), StateLoaded(sim.state, 0.0)):
             self.run(event)
         self.startup_timings = self.run(LeaseChanged(lease))
         self.shared_index = self.sim.settings.monitors.index_of[shared_endpoint.monitor]
 
-    def step(self, event: Event) -> tuple[list[Action], list[float]]:
+    def run_pass(self, event: Event) -> tuple[list[Action], list[float]]:
         """Run a pass, and also return the time of its longest step and of all the others."""
-        work, turns_s = self.sim.controller.handle_event(event, self.sim.now), [0.0, 0.0]
+        steps, turns_s = self.sim.controller.handle_event(event, self.sim.now), [0.0, 0.0]
         while True:
             start_cpu_s = time.thread_time()
             try:
-                next(work)
+                next(steps)
             except StopIteration as stop:
                 return stop.value, turns_s
             finally:
@@ -105,7 +105,7 @@ class ZonesBenchmark:
                 turns_s[1] = max(elapsed_s, turns_s[1])
 
     def run(self, event: Event) -> list[list[float]]:
-        """Run passes until idle, batching results as the daemon does; return each one's `step`
+        """Run passes until idle, batching results as the daemon does; return each one's `run_pass`
         times.
         """
         sim, timings = self.sim, []
@@ -119,7 +119,7 @@ class ZonesBenchmark:
                 while queue and len(results) < BATCH_SIZE and isinstance(queue[0], ZoneResult):
                     results.append(queue.popleft())  # type: ignore[arg-type]
                 event = ZoneResultBatch(tuple(results))
-            actions, turns_s = self.step(event)
+            actions, turns_s = self.run_pass(event)
             timings.append(turns_s)
             sim.now = sim.now.advanced_by(sum(turns_s))
             for action in actions:
@@ -127,29 +127,29 @@ class ZonesBenchmark:
                     queue.extend(sim._execute(action))
         return timings
 
-    def report(self, *, up: bool) -> Event:
+    def report_event(self, *, is_up: bool) -> Event:
         sim = self.sim
         votes = bytearray([UP]) * len(sim.settings.monitors)
-        votes[self.shared_index] = UP if up else DOWN
+        votes[self.shared_index] = UP if is_up else DOWN
         now = sim.now
         agent = sim.settings.agents[0]
         return ReportArrived(Report(agent, sim.settings.monitors, bytes(votes), now.mono, now.wall))
 
 
-def measure(zones: int) -> dict[str, list[list[float]]]:
+def measure(zone_count: int) -> dict[str, list[list[float]]]:
     gc.set_threshold(*command_line.GC_THRESHOLDS)
-    benchmark = ZonesBenchmark(zones)
+    benchmark = ZonesBenchmark(zone_count)
     timings = {
         "a start": benchmark.startup_timings,
-        "the first report": benchmark.run(benchmark.report(up=True)),
+        "the first report": benchmark.run(benchmark.report_event(is_up=True)),
     }
     gc.collect()
     gc.freeze()
     timings["an unchanged report"] = [
-        timing for _ in range(20) for timing in benchmark.run(benchmark.report(up=True))
+        timing for _ in range(20) for timing in benchmark.run(benchmark.report_event(is_up=True))
     ]
     benchmark.sim.now = benchmark.sim.now._replace(mono=benchmark.sim.now.mono + 5)
-    timings["the shared address dies"] = benchmark.run(benchmark.report(up=False))
+    timings["the shared address dies"] = benchmark.run(benchmark.report_event(is_up=False))
     shared_count = sum(SHARED_IP in values for _, values in benchmark.sim.records.values())
     assert not shared_count, f"{shared_count} zones still have it"
     sim, lbs = benchmark.sim, benchmark.sim.settings.loadbalancers
@@ -162,11 +162,11 @@ def measure(zones: int) -> dict[str, list[list[float]]]:
 
 
 def main() -> None:
-    sizes = [int(a) for a in sys.argv[1:]] or [100, 1000, 10_000]
+    zone_counts = [int(a) for a in sys.argv[1:]] or [100, 1000, 10_000]
     baselines: dict[str, float] = {}
-    for zones in sizes:
-        print(f"{zones} zones")
-        for label, passes in measure(zones).items():
+    for zone_count in zone_counts:
+        print(f"{zone_count} zones")
+        for label, passes in measure(zone_count).items():
             totals_s, step_ms = (
                 [sum(timing) for timing in passes],
                 max(timing[1] for timing in passes) * 1e3,

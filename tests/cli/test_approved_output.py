@@ -25,7 +25,7 @@ from dnslb.daemon import process
 
 APPROVED_DIR = Path(__file__).with_name("approved")
 UPDATE_GOLDEN = os.environ.get("DNSLB_GOLDEN") == "write"
-FILES = {
+CONTENT_BY_FILE = {
     "dnslb.toml": (
         'election = "singleton"\ninstance-identifier = "one"\n'
         'state-dir = "state"\ncontrol-socket = "one.sock"\n'
@@ -45,7 +45,7 @@ def working_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A directory with a few configurations, and an environment without dnslb's variables."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(socket, "gethostname", lambda: "host-1")
-    for name, text in FILES.items():
+    for name, text in CONTENT_BY_FILE.items():
         Path(name).write_text(text)
     Path("zones").mkdir()
     for zone in ("a.example", "b.example"):
@@ -85,15 +85,15 @@ def run_command_line(
             variable, _, value = argv.pop(0).partition("=")
             patch.setenv(variable, value)
         try:
-            code = run(argv[1:])
+            exit_code = run(argv[1:])
         except SystemExit as exc:
-            code = int(exc.code or 0)
+            exit_code = int(exc.code or 0)
     output = capsys.readouterr()
     text = output.out + textwrap.indent(output.err, "! ", lambda _: True)
-    return "\n".join(_without_date(text.replace(f"{Path.cwd()}", "."))) + f"\n[exit {code}]\n"
+    return "\n".join(_mask_dates(text.replace(f"{Path.cwd()}", "."))) + f"\n[exit {exit_code}]\n"
 
 
-def _without_date(text: str) -> Iterator[str]:
+def _mask_dates(text: str) -> Iterator[str]:
     """Remove today's date from the output."""
     for line in text.splitlines():
         yield re.sub(r"\b20\d\d-\d\d-\d\d(T[\d:.]+Z)?\b", "DATE", line).rstrip()

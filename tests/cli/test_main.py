@@ -33,9 +33,9 @@ def bare_environment(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize("argv", [["-h"], ["--help"], ["-help"], ["help"]])
 def test_help_prints_usage_to_stdout(argv: list[str], capsys: Capture) -> None:
     assert run(argv) == 0
-    captured = capsys.readouterr()
-    assert captured.err == ""
-    assert captured.out.startswith("usage: dnslb COMMAND")
+    output = capsys.readouterr()
+    assert output.err == ""
+    assert output.out.startswith("usage: dnslb COMMAND")
 
 
 @pytest.mark.parametrize("argv", [["-version"], ["--version"], ["version"]])
@@ -56,10 +56,10 @@ def test_version_prints_name_and_version(argv: list[str], capsys: Capture) -> No
 )
 def test_wrong_usage_is_exit_code_1(argv: list[str], message: str, capsys: Capture) -> None:
     assert run(argv) == 1
-    captured = capsys.readouterr()
-    assert captured.out == ""
-    assert message in captured.err
-    assert all(line.startswith("dnslb: ") for line in captured.err.splitlines())
+    output = capsys.readouterr()
+    assert output.out == ""
+    assert message in output.err
+    assert all(line.startswith("dnslb: ") for line in output.err.splitlines())
 
 
 def test_no_arguments_suggests_the_demo(capsys: Capture) -> None:
@@ -140,17 +140,19 @@ def test_command_error_prints_one_line_and_exits_with_1(
 def test_daemon_receives_its_configuration_and_a_reload_function(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: Capture
 ) -> None:
-    file = tmp_path / "dnslb.toml"
-    file.write_text('election = "singleton"\ninstance-identifier = "one"\ndrift = "report"')
+    config_path = tmp_path / "dnslb.toml"
+    config_path.write_text('election = "singleton"\ninstance-identifier = "one"\ndrift = "report"')
     drift_modes: list[str] = []
 
     def run_process(config: Config, reload: Callable[[], Config]) -> int:
-        file.write_text('election = "singleton"\ninstance-identifier = "one"\ndrift = "hold"')
+        config_path.write_text(
+            'election = "singleton"\ninstance-identifier = "one"\ndrift = "hold"'
+        )
         drift_modes.extend((config.drift, reload().drift))
         return 3
 
     monkeypatch.setattr(process, "run_process", run_process)
-    assert run(["-cfg", str(file)]) == 3
+    assert run(["-cfg", str(config_path)]) == 3
     assert drift_modes == ["report", "hold"]
     assert "warning no load balancer is configured" in capsys.readouterr().err
 
@@ -167,8 +169,8 @@ def test_closed_stdout_pipe_prints_no_traceback() -> None:
     assert process.stdout is not None
     assert process.stderr is not None
     process.stdout.close()
-    with process.stderr as errors:
-        assert errors.read() == ""
+    with process.stderr as stderr:
+        assert stderr.read() == ""
     assert process.wait() == 1
 
 

@@ -36,7 +36,7 @@ def require_namespaces() -> None:
         pytest.skip("cannot create a PID namespace: run as root with CAP_SYS_ADMIN")
 
 
-def run(code: str, *args: str) -> subprocess.CompletedProcess[str]:
+def run_as_pid_1(code: str, *args: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         [*UNSHARE_COMMAND, sys.executable, "-c", code, *args],
         env={**os.environ, "PYTHONPATH": os.getcwd()},
@@ -48,11 +48,11 @@ def run(code: str, *args: str) -> subprocess.CompletedProcess[str]:
 
 
 def test_pid_1_forwards_signals_and_reaps_orphans() -> None:
-    result = run(WORKLOAD_SCRIPT)
+    result = run_as_pid_1(WORKLOAD_SCRIPT)
     assert (result.returncode, result.stderr) == (7, "")
 
 
 def test_exit_code_of_dnslb_is_preserved_as_pid_1() -> None:
     code = "from dnslb.cli.main import cli; cli()"
-    assert run(code, "--version").stdout.startswith("dnslb ")
-    assert run(code, "nonsense").returncode == 1
+    assert run_as_pid_1(code, "--version").stdout.startswith("dnslb ")
+    assert run_as_pid_1(code, "nonsense").returncode == 1

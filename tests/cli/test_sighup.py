@@ -14,7 +14,7 @@ import pytest
 from tests.patience import WAIT_TIMEOUT_S
 from tests.tidy import ROOT
 
-PROGRAM = """
+SIGHUP_SCRIPT = """
 import atexit, os, signal, sys
 
 def on_event(event, arguments):
@@ -34,7 +34,7 @@ FIRST_IMPORT = "dnslb.errors"
 @contextmanager
 def start_process(directory: Path, module: str, *argv: str) -> Iterator[subprocess.Popen[str]]:
     with subprocess.Popen(
-        [sys.executable, "-c", PROGRAM, module, *argv],
+        [sys.executable, "-c", SIGHUP_SCRIPT, module, *argv],
         cwd=directory,
         env={"PYTHONPATH": str(ROOT)},
         stderr=subprocess.PIPE,
@@ -71,6 +71,6 @@ def test_daemon_reloads_once_ready_after_sighup_during_startup(
 
 @pytest.mark.parametrize("argv", [("agent",), ("pki", "init")])
 def test_other_commands_exit_on_sighup(tmp_path: Path, argv: tuple[str, ...]) -> None:
-    with start_process(tmp_path, FIRST_IMPORT, *argv) as command:
-        assert command.wait(WAIT_TIMEOUT_S) == -signal.SIGHUP
+    with start_process(tmp_path, FIRST_IMPORT, *argv) as process:
+        assert process.wait(WAIT_TIMEOUT_S) == -signal.SIGHUP
     assert not (tmp_path / "pki").exists()

@@ -33,7 +33,7 @@ from dnslb.sources.receiver import codec as agent_codec
 
 DIRECTORY = Path(__file__).with_name("schemas")
 
-FORMATS: Mapping[str, Mapping[str, Any]] = {
+TYPES_BY_FORMAT: Mapping[str, Mapping[str, Any]] = {
     "journal": {
         "line": line_format.AnyLine,
         "settings": decision_settings.Settings,
@@ -41,7 +41,10 @@ FORMATS: Mapping[str, Mapping[str, Any]] = {
         "event.read": input_codec._StoredZoneRead,
         "event.written": input_codec._StoredWriteResult,
         "event.sighted": input_codec._StoredPropagationCheck,
-        **{f"event.{name}": kind for name, kind in input_codec._PLAIN_EVENT_TYPES.items()},
+        **{
+            f"event.{name}": event_type
+            for name, event_type in input_codec._PLAIN_EVENT_TYPES.items()
+        },
     },
     "state": {
         "file": state_codec._Envelope,
@@ -55,7 +58,7 @@ FORMATS: Mapping[str, Mapping[str, Any]] = {
         "configuration": log.ConfigurationChange,
         "state-machine": state_machine._Snapshot,
         "command": state_machine._Command,
-        **{f"change.{name}": kind for name, kind in state_machine._TYPES.items()},
+        **{f"change.{name}": change_type for name, change_type in state_machine._TYPES.items()},
     },
     "members": {
         "greeting": handshake.Greeting,
@@ -79,7 +82,7 @@ FORMATS: Mapping[str, Mapping[str, Any]] = {
 }
 """For each format, the types that msgspec encodes, by their path in the facts."""
 
-JSON_OBJECTS: Mapping[str, Mapping[str, Any]] = {
+JSON_TUPLES_BY_FORMAT: Mapping[str, Mapping[str, Any]] = {
     "members": {"history.why": queries._MemberExplanation, "history.events": merge.MemberEvents},
     "commands": {"check-provider.finding": ProviderFinding},
 }
@@ -91,46 +94,48 @@ POSITION_SEPARATOR = " holds "
 
 
 def schema_facts(
-    path: str, kind: inspect.Type, seen_types: set[type], ancestors: tuple[type, ...] = ()
+    path: str, type_info: inspect.Type, seen_types: set[type], ancestors: tuple[type, ...] = ()
 ):
     """Yield the facts about a type, and add the classes that it contains to ``seen_types``."""
 
     def nested_facts(suffix: str, inner_type: inspect.Type) -> Iterator[str]:
         return schema_facts(path + suffix, inner_type, seen_types, ancestors)
 
-    match kind:
+    match type_info:
         case inspect.Metadata():
-            yield from nested_facts("", kind.type)
+            yield from nested_facts("", type_info.type)
         case inspect.UnionType():
-            for alternative in kind.types:
+            for alternative in type_info.types:
                 yield from nested_facts("", alternative)
         case inspect.LiteralType():
-            yield from (f"{path}: {_json(value)}" for value in kind.values)
+            yield from (f"{path}: {_to_json(value)}" for value in type_info.values)
         case inspect.EnumType():
-            yield from (f"{path}: {_json(member.value)}" for member in kind.cls)
+            yield from (f"{path}: {_to_json(member.value)}" for member in type_info.cls)
         case inspect.CollectionType():
-            yield from nested_facts("[]", kind.item_type)
+            yield from nested_facts("[]", type_info.item_type)
         case inspect.TupleType():
-            for index, item in enumerate(kind.item_types):
-                yield from nested_facts(f"[{index}]", item)
+            for index, item_type in enumerate(type_info.item_types):
+                yield from nested_facts(f"[{index}]", item_type)
         case inspect.DictType():
-            yield from nested_facts("{key}", kind.key_type)
-            yield from nested_facts("{value}", kind.value_type)
-        case _ if hasattr(kind, "fields") and kind.cls in ancestors:
+            yield from nested_facts("{key}", type_info.key_type)
+            yield from nested_facts("{value}", type_info.value_type)
+        case _ if hasattr(type_info, "fields") and type_info.cls in ancestors:
             yield f"{path}: recursive"
-        case _ if hasattr(kind, "fields"):
-            seen_types.add(kind.cls)
-            yield from _record_facts(path, kind, seen_types, (*ancestors, kind.cls))
+        case _ if hasattr(type_info, "fields"):
+            seen_types.add(type_info.cls)
+            yield from _record_facts(path, type_info, seen_types, (*ancestors, type_info.cls))
         case _:
-            yield f"{path}: {type(kind).__name__.removesuffix('Type').lower()}"
+            yield f"{path}: {type(type_info).__name__.removesuffix('Type').lower()}"
 
 
-def _record_facts(path: str, kind: Any, seen_types: set[type], ancestors: tuple[type, ...]):
-    is_array = isinstance(kind, inspect.NamedTupleType) or getattr(kind, "array_like", False)
-    if getattr(kind, "tag", None) is not None:
-        path += f"<{kind.tag}>" if is_array else f"<{kind.tag_field}={kind.tag}>"
+def _record_facts(path: str, type_info: Any, seen_types: set[type], ancestors: tuple[type, ...]):
+    is_array = isinstance(type_info, inspect.NamedTupleType) or getattr(
+        type_info, "array_like", False
+    )
+    if getattr(type_info, "tag", None) is not None:
+        path += f"<{type_info.tag}>" if is_array else f"<{type_info.tag_field}={type_info.tag}>"
     yield f"{path}: {'array' if is_array else 'object'}"
-    for index, field in enumerate(kind.fields):
+    for index, field in enumerate(type_info.fields):
         field_path = f"{path}[{index}]" if is_array else f"{path}.{field.encode_name}"
         if is_array:
             yield f"{field_path}{POSITION_SEPARATOR}{field.name}"
@@ -138,11 +143,11 @@ def _record_facts(path: str, kind: Any, seen_types: set[type], ancestors: tuple[
         if field.required:
             yield field_path + REQUIRED_SUFFIX
         elif isinstance(field.default, int | float | str | enum.Enum | None):
-            yield f"{field_path} defaults to {_json(field.default)}"
+            yield f"{field_path} defaults to {_to_json(field.default)}"
         yield from schema_facts(field_path, field.type, seen_types, ancestors)
 
 
-def _json(value: object) -> str:
+def _to_json(value: object) -> str:
     return msgspec.json.encode(value).decode()
 
 
@@ -150,12 +155,14 @@ def current_facts(name: str, seen_types: set[type] | None = None) -> set[str]:
     """Return the facts about a format in today's code."""
     format_facts = {
         f"{path}.{field}: present"
-        for path, kind in JSON_OBJECTS.get(name, {}).items()
-        for field in kind._fields
+        for path, tuple_type in JSON_TUPLES_BY_FORMAT.get(name, {}).items()
+        for field in tuple_type._fields
     }
-    for path, kind in FORMATS.get(name, {}).items():
+    for path, encoded_type in TYPES_BY_FORMAT.get(name, {}).items():
         format_facts.update(
-            schema_facts(path, inspect.type_info(kind), set() if seen_types is None else seen_types)
+            schema_facts(
+                path, inspect.type_info(encoded_type), set() if seen_types is None else seen_types
+            )
         )
     return format_facts
 
@@ -165,30 +172,33 @@ def published_facts(name: str) -> set[str]:
     return set(path.read_text().splitlines()) if path.exists() else set()
 
 
-def breaking_changes(old: set[str], new: set[str]) -> list[str]:
-    """Return why data with the ``old`` facts would be misread by code with the ``new`` ones."""
-    positions = {_field_of_array(fact) for fact in new if POSITION_SEPARATOR in fact}
+def breaking_changes(old_facts: set[str], new_facts: set[str]) -> list[str]:
+    """Return why data with the ``old_facts`` facts would be misread by code with the ``new_facts`` ones."""
+    array_fields = {_parse_position_fact(fact) for fact in new_facts if POSITION_SEPARATOR in fact}
     problems = []
-    for fact in sorted(old - new):
+    for fact in sorted(old_facts - new_facts):
         if POSITION_SEPARATOR in fact:
-            if _field_of_array(fact) in positions:
+            if _parse_position_fact(fact) in array_fields:
                 problems.append(f"moved: {fact}")
         elif not fact.endswith(REQUIRED_SUFFIX):
             problems.append(f"lost: {fact}")
-    for fact in sorted(new - old):
+    for fact in sorted(new_facts - old_facts):
         field_path = fact.removesuffix(REQUIRED_SUFFIX)
-        parent = field_path[: max(field_path.rfind("."), field_path.rfind("["))]
-        if fact.endswith(REQUIRED_SUFFIX) and old & {f"{parent}: object", f"{parent}: array"}:
+        parent_path = field_path[: max(field_path.rfind("."), field_path.rfind("["))]
+        if fact.endswith(REQUIRED_SUFFIX) and old_facts & {
+            f"{parent_path}: object",
+            f"{parent_path}: array",
+        }:
             problems.append(f"needs a default: {field_path}")
     return problems
 
 
-def _field_of_array(fact: str) -> tuple[str, str]:
+def _parse_position_fact(fact: str) -> tuple[str, str]:
     field_path, _, field = fact.partition(POSITION_SEPARATOR)
     return field_path.rpartition("[")[0], field
 
 
-FORMAT_NAMES = sorted({*FORMATS, *JSON_OBJECTS})
+FORMAT_NAMES = sorted({*TYPES_BY_FORMAT, *JSON_TUPLES_BY_FORMAT})
 
 if __name__ == "__main__":
     DIRECTORY.mkdir(exist_ok=True)

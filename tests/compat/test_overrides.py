@@ -18,37 +18,39 @@ from dnslb.model.state.stored_state import StoredState
 from tests.decide.controller_sim import ControllerSim, settings
 
 WWW = "www.example.org"
-SUBJECTS = [
+SUBJECTS_AND_STORED_IDS = [
     ("192.0.2.1", "none://192.0.2.1:1"),
     ("2001:db8::1", "none://[2001:db8::1]:1"),
     ("none://192.0.2.1:80", "none://192.0.2.1:80"),
 ]
 
 
-def drain(subject: str) -> Override:
+def drain_override(subject: str) -> Override:
     return Override(WWW, subject, "drain", "disk", "kim", 1.0)
 
 
-@pytest.mark.parametrize(("subject", "stored_id"), [*SUBJECTS, ("site:fra", "site:fra")])
+@pytest.mark.parametrize(
+    ("subject", "stored_id"), [*SUBJECTS_AND_STORED_IDS, ("site:fra", "site:fra")]
+)
 def test_state_file_and_raft_commands_have_an_endpoint_id(subject: str, stored_id: str) -> None:
-    changes = SetOverrides((drain(subject),)), ClearOverrides(((WWW, subject),))
+    changes = SetOverrides((drain_override(subject),)), ClearOverrides(((WWW, subject),))
     saved_state = state_codec.SavedState(StoredState().apply(changes[0]))
-    data = state_codec.to_bytes(saved_state)
-    assert json.loads(data)["content"]["overrides"][0]["endpoint"] == stored_id
-    assert state_codec.from_bytes(data, "it") == saved_state
+    encoded_bytes = state_codec.to_bytes(saved_state)
+    assert json.loads(encoded_bytes)["content"]["overrides"][0]["endpoint"] == stored_id
+    assert state_codec.from_bytes(encoded_bytes, "it") == saved_state
 
-    data = to_bytes(changes, proposer="a", now_wall=1.0)
-    _, _, [(_, set_payload), (_, clear_payload)] = msgspec.msgpack.decode(data)
+    encoded_bytes = to_bytes(changes, proposer="a", now_wall=1.0)
+    _, _, [(_, set_payload), (_, clear_payload)] = msgspec.msgpack.decode(encoded_bytes)
     assert (set_payload["overrides"][0]["endpoint"], clear_payload["keys"]) == (
         stored_id,
         [[WWW, stored_id]],
     )
-    assert from_bytes(data)[2] == changes
+    assert from_bytes(encoded_bytes)[2] == changes
 
 
-@pytest.mark.parametrize(("subject", "stored_id"), SUBJECTS)
+@pytest.mark.parametrize(("subject", "stored_id"), SUBJECTS_AND_STORED_IDS)
 def test_control_api_shows_the_subject_and_the_endpoint_id(subject: str, stored_id: str) -> None:
-    entry = override_list_entry(drain(subject), ControllerSim(settings()).start().status)
+    entry = override_list_entry(drain_override(subject), ControllerSim(settings()).start().status)
     assert (entry["subject"], entry["endpoint"]) == (subject, stored_id)
 
 

@@ -15,7 +15,7 @@ from dnslb.model.checks.check_failure_reason import Reason, ReasonKind
 
 URL = "https://www.example.org:8443/a"
 LOGIN_URL = "https://login.example.com"
-MESSAGES = {
+REASONS_BY_MESSAGE = {
     "dial tcp 192.0.2.1:80: i/o timeout": Reason("other", "dial tcp 192.0.2.1:80: i/o timeout"),
     "connection refused": Reason("refused"),
     "timed out after 1 s": Reason("timeout", " after 1 s"),
@@ -40,7 +40,7 @@ MESSAGES = {
     "the Redis server is a replica, not a primary": Reason("wrong-role", "replica, not a primary"),
     "not checked: no route": Reason("not-checked", "no route"),
 }
-SEARCHED_BY_0_3_0 = {
+KINDS_BY_0_3_0_PATTERN = {
     r"status code is `\d{3}`": {"status", "external-redirect"},
     r"status code is `\d{3}`: it leads to \w+://[^,\s]+": {"external-redirect"},
     "it shows the first page of a new web server": {"default-page"},
@@ -58,28 +58,32 @@ only display messages."""
 
 
 def test_every_kind_has_a_pinned_message() -> None:
-    assert {reason.kind for reason in MESSAGES.values()} == set(get_args(ReasonKind))
+    assert {reason.kind for reason in REASONS_BY_MESSAGE.values()} == set(get_args(ReasonKind))
 
 
-@pytest.mark.parametrize(("message", "reason"), MESSAGES.items())
+@pytest.mark.parametrize(("message", "reason"), REASONS_BY_MESSAGE.items())
 def test_messages_keep_their_spelling_in_both_directions(message: str, reason: Reason) -> None:
     assert encode_reason(reason) == message
     assert decode_reason(message) == reason
 
 
-@pytest.mark.parametrize(("pattern", "kinds"), SEARCHED_BY_0_3_0.items())
-def test_release_0_3_0_recognises_exactly_the_intended_kinds(pattern: str, kinds: set[str]) -> None:
+@pytest.mark.parametrize(("pattern", "expected_kinds"), KINDS_BY_0_3_0_PATTERN.items())
+def test_release_0_3_0_recognises_exactly_the_intended_kinds(
+    pattern: str, expected_kinds: set[str]
+) -> None:
     matched_kinds = {
-        reason.kind for reason in MESSAGES.values() if re.search(pattern, encode_reason(reason))
+        reason.kind
+        for reason in REASONS_BY_MESSAGE.values()
+        if re.search(pattern, encode_reason(reason))
     }
-    assert matched_kinds == kinds
+    assert matched_kinds == expected_kinds
 
 
 def test_truncated_message_is_relayed_unchanged() -> None:
-    for message in MESSAGES:
+    for message in REASONS_BY_MESSAGE:
         for length in range(1, len(message)):
-            truncated = message[:length].strip()
-            assert encode_reason(decode_reason(truncated)) == truncated
+            truncated_message = message[:length].strip()
+            assert encode_reason(decode_reason(truncated_message)) == truncated_message
 
 
 def test_reworded_detail_does_not_become_part_of_the_redirect_target() -> None:

@@ -18,7 +18,7 @@ from tests.compat.schema import (
 )
 from tests.tidy import ROOT
 
-EXTERNAL_FORMATS = (
+EXEMPT_STRUCT_PREFIXES = (
     # The APIs of other software.
     "dnslb.daemon.endpoints.kubernetes_discovery.",
     "dnslb.net.kubernetes.",
@@ -52,9 +52,9 @@ def test_every_struct_belongs_to_a_frozen_format() -> None:
     for name in FORMAT_NAMES:
         current_facts(name, seen_types)
     covered_classes = {
-        f"{base.__module__}.{base.__name__}" for kind in seen_types for base in kind.__mro__
+        f"{base.__module__}.{base.__name__}" for cls in seen_types for base in cls.__mro__
     }
-    structs = [
+    struct_names = [
         ".".join((*path.relative_to(ROOT).with_suffix("").parts, node.name))
         for path in ROOT.glob("dnslb/**/*.py")
         if "Struct" in (source := path.read_text())
@@ -62,21 +62,23 @@ def test_every_struct_belongs_to_a_frozen_format() -> None:
         if isinstance(node, ast.ClassDef)
         and any(ast.unparse(base).endswith("Struct") for base in node.bases)
     ]
-    assert covered_classes.intersection(structs)
+    assert covered_classes.intersection(struct_names)
     assert [
-        struct
-        for struct in structs
-        if struct not in covered_classes and not struct.startswith(EXTERNAL_FORMATS)
+        struct_name
+        for struct_name in struct_names
+        if struct_name not in covered_classes and not struct_name.startswith(EXEMPT_STRUCT_PREFIXES)
     ] == []
 
 
-def record(*fields) -> set[str]:
+def record_facts(*fields) -> set[str]:
     return set(schema_facts("x", inspect.type_info(make_dataclass("Record", fields)), set()))
 
 
-def tuple_facts(*names: str) -> set[str]:
+def tuple_facts(*field_names: str) -> set[str]:
     return set(
-        schema_facts("x", inspect.type_info(NamedTuple("Row", [(n, int) for n in names])), set())
+        schema_facts(
+            "x", inspect.type_info(NamedTuple("Row", [(n, int) for n in field_names])), set()
+        )
     )
 
 
@@ -84,26 +86,49 @@ KEEPS_TTL_FIELD = ("keeps_ttl", bool, False)
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "expected"),
+    ("old_facts", "new_facts", "expected_problem"),
     [
-        (record(KEEPS_TTL_FIELD), record(("keep_ttl", bool, False)), "lost: x.keeps_ttl: bool"),
-        (record(KEEPS_TTL_FIELD), record(("keeps_ttl", int, False)), "lost: x.keeps_ttl: bool"),
         (
-            record(KEEPS_TTL_FIELD),
-            record(("keeps_ttl", bool, True)),
+            record_facts(KEEPS_TTL_FIELD),
+            record_facts(("keep_ttl", bool, False)),
+            "lost: x.keeps_ttl: bool",
+        ),
+        (
+            record_facts(KEEPS_TTL_FIELD),
+            record_facts(("keeps_ttl", int, False)),
+            "lost: x.keeps_ttl: bool",
+        ),
+        (
+            record_facts(KEEPS_TTL_FIELD),
+            record_facts(("keeps_ttl", bool, True)),
             "lost: x.keeps_ttl defaults to false",
         ),
-        (record(KEEPS_TTL_FIELD), record(("ttl", int), KEEPS_TTL_FIELD), "needs a default: x.ttl"),
-        (record(("a", Literal["up", "down"])), record(("a", Literal["up"])), 'lost: x.a: "down"'),
+        (
+            record_facts(KEEPS_TTL_FIELD),
+            record_facts(("ttl", int), KEEPS_TTL_FIELD),
+            "needs a default: x.ttl",
+        ),
+        (
+            record_facts(("a", Literal["up", "down"])),
+            record_facts(("a", Literal["up"])),
+            'lost: x.a: "down"',
+        ),
         (tuple_facts("ups", "downs"), tuple_facts("downs", "ups"), "moved: x[0] holds ups"),
     ],
 )
-def test_incompatible_change_is_detected(old: set[str], new: set[str], expected: str) -> None:
-    assert expected in breaking_changes(old, new)
+def test_incompatible_change_is_detected(
+    old_facts: set[str], new_facts: set[str], expected_problem: str
+) -> None:
+    assert expected_problem in breaking_changes(old_facts, new_facts)
 
 
 def test_optional_fields_and_names_that_are_not_stored_may_change() -> None:
-    assert breaking_changes(record(KEEPS_TTL_FIELD), record(KEEPS_TTL_FIELD, ("ttl", int, 0))) == []
+    assert (
+        breaking_changes(
+            record_facts(KEEPS_TTL_FIELD), record_facts(KEEPS_TTL_FIELD, ("ttl", int, 0))
+        )
+        == []
+    )
     assert (
         breaking_changes(tuple_facts("ups", "downs"), tuple_facts("up_votes", "down_votes")) == []
     )

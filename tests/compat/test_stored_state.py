@@ -23,10 +23,10 @@ from dnslb.model.state.stored_state import (
     StoredState,
 )
 
-MEMBER = ("www.example.org", "192.0.2.1")
-RECORD = RecordDecisions(
+FLAP_KEY = ("www.example.org", "192.0.2.1")
+RECORD_DECISIONS = RecordDecisions(
     {},
-    GuardMemory(flaps={MEMBER: Flaps(0, None, 5.0, failures=3)}),
+    GuardMemory(flaps={FLAP_KEY: Flaps(0, None, 5.0, failures=3)}),
     {"": "p1"},
     {"": ZoneHolder("in"), "example.org": ZoneHolder("out", is_final=True)},
 )
@@ -38,10 +38,10 @@ AUTO_CHECKS = RecordAutoChecks(
 
 
 def test_state_file_keeps_the_spelling_of_older_releases() -> None:
-    saved_state = state_codec.SavedState(StoredState().apply(RECORD).apply(AUTO_CHECKS))
-    data = state_codec.to_bytes(saved_state)
-    content = json.loads(data)["content"]
-    assert content["flaps"] == [[*MEMBER, STORED_FLAPS]]
+    saved_state = state_codec.SavedState(StoredState().apply(RECORD_DECISIONS).apply(AUTO_CHECKS))
+    state_bytes = state_codec.to_bytes(saved_state)
+    content = json.loads(state_bytes)["content"]
+    assert content["flaps"] == [[*FLAP_KEY, STORED_FLAPS]]
     assert content["additions"]["places"] == STORED_LOCATIONS
     assert content["additions"]["found"] == {
         "visit://www.example.org": [
@@ -49,40 +49,40 @@ def test_state_file_keeps_the_spelling_of_older_releases() -> None:
             ["192.0.2.1", 0, None, "", "", "", 0, ""],
         ]
     }
-    assert state_codec.from_bytes(data, "it") == saved_state
+    assert state_codec.from_bytes(state_bytes, "it") == saved_state
 
 
 def test_format_1_part_of_a_split_state_has_no_holders() -> None:
-    saved_state = state_codec.SavedState(StoredState().apply(RECORD))
+    saved_state = state_codec.SavedState(StoredState().apply(RECORD_DECISIONS))
     format_1_part, newer_part = state_codec.split_by_format(saved_state)
     assert json.loads(state_codec.to_bytes(format_1_part))["format"] == 1
     assert state_codec.join_formats(format_1_part, newer_part) == saved_state
 
 
 def test_raft_command_keeps_the_spelling_of_older_releases() -> None:
-    _, _, [(kind, payload)] = msgspec.msgpack.decode(
-        to_bytes((RECORD,), proposer="a", now_wall=1.0)
+    _, _, [(change_type, payload)] = msgspec.msgpack.decode(
+        to_bytes((RECORD_DECISIONS,), proposer="a", now_wall=1.0)
     )
-    assert (kind, [*payload]) == ("decisions", ["owned", "guard", "places"])
+    assert (change_type, [*payload]) == ("decisions", ["owned", "guard", "places"])
     assert [*payload["guard"]] == ["window", "held", "flaps", "episodes", "lost", "kept_out"]
     assert (payload["guard"]["flaps"], payload["places"]) == (
-        {MEMBER: STORED_FLAPS},
+        {FLAP_KEY: STORED_FLAPS},
         STORED_LOCATIONS,
     )
 
 
 def test_holders_alone_need_the_command_version_of_places() -> None:
-    record = RecordDecisions({}, GuardMemory(), naming=RECORD.naming)
-    assert version_needed((record,)) == DELTA_VERSION
+    decisions = RecordDecisions({}, GuardMemory(), naming=RECORD_DECISIONS.naming)
+    assert version_needed((decisions,)) == DELTA_VERSION
 
 
 def test_raft_steps_carry_a_new_failure_count_and_a_removed_holder() -> None:
-    guard = GuardMemory(flaps={MEMBER: Flaps(0, None, 5.0, failures=4)})
+    guard = GuardMemory(flaps={FLAP_KEY: Flaps(0, None, 5.0, failures=4)})
     machine = ReplicatedStateMachine()
-    for record in (RECORD, RecordDecisions({}, guard, naming={"example.org": None})):
-        step = machine.as_diff(record)
-        machine.apply(1, to_bytes((step,), proposer="a", now_wall=1.0))
-    assert (step.flaps, step.places) == ({MEMBER: (-4, None, 5.0)}, {"@example.org": ""})
+    for decisions in (RECORD_DECISIONS, RecordDecisions({}, guard, naming={"example.org": None})):
+        diff = machine.as_diff(decisions)
+        machine.apply(1, to_bytes((diff,), proposer="a", now_wall=1.0))
+    assert (diff.flaps, diff.places) == ({FLAP_KEY: (-4, None, 5.0)}, {"@example.org": ""})
     checkpoint = machine.state.checkpoint
     assert (checkpoint.guard, checkpoint.places) == (guard, {"": "p1"})
     assert checkpoint.naming == {"": ZoneHolder("in")}

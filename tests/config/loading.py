@@ -42,8 +42,8 @@ class Loader:
         """Return all error messages; an empty result means that the configuration is valid."""
         try:
             self.load(toml, argv, environ)
-        except ConfigProblems as problems:
-            return [self._strip_directory(str(problem)) for problem in problems.problems]
+        except ConfigProblems as error:
+            return [self._strip_directory(str(problem)) for problem in error.problems]
         return []
 
     def warnings(

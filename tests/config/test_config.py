@@ -18,13 +18,13 @@ from dnslb.model.dns.records import Capabilities
 from dnslb.model.state.decision_settings import GuardSettings
 from tests.config.loading import MINIMAL_ARGV, Loader
 
-INVALID_DIR = Path(__file__).with_name("invalid")
+INVALID_CONFIG_DIR = Path(__file__).with_name("invalid")
 
 
 def test_all_errors_are_reported_at_once_with_their_locations(loader: Loader) -> None:
     argv = ["-prot", "5", "--listen=1.2.3", "extra"]
-    problems = loader.problems((INVALID_DIR / "dnslb.toml").read_text(), argv)
-    assert problems == (INVALID_DIR / "errors.txt").read_text().splitlines()
+    problems = loader.problems((INVALID_CONFIG_DIR / "dnslb.toml").read_text(), argv)
+    assert problems == (INVALID_CONFIG_DIR / "errors.txt").read_text().splitlines()
 
 
 @pytest.mark.parametrize(
@@ -50,11 +50,13 @@ def test_syntax_of_other_formats_gets_toml_advice(loader: Loader, toml: str, adv
 
 
 @pytest.mark.parametrize(
-    "table", ["[lb]", '[lb."www.example.org"]', "[guard]", "[octodns]\nport = 53"]
+    "table_header", ["[lb]", '[lb."www.example.org"]', "[guard]", "[octodns]\nport = 53"]
 )
-def test_top_level_key_inside_a_table_gets_advice_to_move_it(loader: Loader, table: str) -> None:
-    endpoints = 'endpoints = ["http://192.0.2.1:80"]\n' if "www" in table else ""
-    problems = loader.problems(f'{table}\n{endpoints}owner-id = "one"\n')
+def test_top_level_key_inside_a_table_gets_advice_to_move_it(
+    loader: Loader, table_header: str
+) -> None:
+    endpoints_line = 'endpoints = ["http://192.0.2.1:80"]\n' if "www" in table_header else ""
+    problems = loader.problems(f'{table_header}\n{endpoints_line}owner-id = "one"\n')
     assert [problem.partition("owner-id: ")[2] for problem in problems] == [
         "this is a top-level key; move it above the first [table] header"
     ]
@@ -192,11 +194,13 @@ def test_config_converts_to_controller_settings(loader: Loader) -> None:
     assert settings.dry_run
 
 
-FILE = 'provider = "file"\nfile-dir = "{a}"\nzone-sync-interval-upload = 5\n'
+FILE_TOML = 'provider = "file"\nfile-dir = "{a}"\nzone-sync-interval-upload = 5\n'
 BIND_TOML = (
     'provider = "bind"\nbind-server = "192.0.2.53"\nowner-id = "o"\nbind-key-file = "{key}"\n'
 )
-AUTODNS = 'provider = "autodns"\nowner-id = "o"\nautodns-username = "u"\nautodns-password = "p"\n'
+AUTODNS_TOML = (
+    'provider = "autodns"\nowner-id = "o"\nautodns-username = "u"\nautodns-password = "p"\n'
+)
 OCTODNS_TOML = (
     'provider = "octodns"\nowner-id = "o"\noctodns-class = "a.B"\n[octodns]\n'
     'token = "env:T"\nproject = "a"\n'
@@ -204,48 +208,48 @@ OCTODNS_TOML = (
 
 
 @pytest.mark.parametrize(
-    ("toml", "now", "is_same"),
+    ("toml", "now", "is_same_destination"),
     [
-        (FILE, {"upload = 5": "upload = 6"}, True),
-        (FILE, {"{a}": "{b}/../a"}, True),
-        (FILE, {"{a}": "{b}"}, False),
+        (FILE_TOML, {"upload = 5": "upload = 6"}, True),
+        (FILE_TOML, {"{a}": "{b}/../a"}, True),
+        (FILE_TOML, {"{a}": "{b}"}, False),
         (BIND_TOML, {'"192.0.2.53"': '"192.0.2.54"'}, False),
         (BIND_TOML, {'"192.0.2.53"': '"192.0.2.53:54"'}, False),
         (BIND_TOML, {'"o"': '"p"'}, False),
         (BIND_TOML, {"{key}": "{rotated}"}, True),
         (BIND_TOML, {"{key}": "{view}"}, False),
-        (AUTODNS, {'"p"': '"q"'}, True),
-        (AUTODNS, {'"u"': '"v"'}, False),
+        (AUTODNS_TOML, {'"p"': '"q"'}, True),
+        (AUTODNS_TOML, {'"u"': '"v"'}, False),
         (OCTODNS_TOML, {"env:T": "env:U"}, True),
         (OCTODNS_TOML, {'"a"': '"b"'}, False),
     ],
 )
 def test_write_destination_changes_only_with_relevant_settings(
-    loader: Loader, tmp_path: Path, toml: str, now: dict[str, str], is_same: bool
+    loader: Loader, tmp_path: Path, toml: str, now: dict[str, str], is_same_destination: bool
 ) -> None:
-    paths = {name: tmp_path / name for name in ("a", "b")}
-    for path in paths.values():
+    paths_by_placeholder = {name: tmp_path / name for name in ("a", "b")}
+    for path in paths_by_placeholder.values():
         path.mkdir()
-    for file, name, secret in (
+    for file_name, name, secret in (
         ("key", "k", "YQ=="),
         ("rotated", "k", "Yg=="),
         ("view", "v", "YQ=="),
     ):
-        paths[file] = tmp_path / file
+        paths_by_placeholder[file_name] = tmp_path / file_name
         text = f'key "{name}" {{ algorithm hmac-sha256; secret "{secret}"; }};'
-        paths[file].write_text(text)
-        paths[file].chmod(0o600)
+        paths_by_placeholder[file_name].write_text(text)
+        paths_by_placeholder[file_name].chmod(0o600)
     changed_toml = toml
-    for old, new in now.items():
-        changed_toml = changed_toml.replace(old, new)
+    for old_text, new_text in now.items():
+        changed_toml = changed_toml.replace(old_text, new_text)
 
-    def destination(text: str) -> str:
-        for file, path in paths.items():
-            text = text.replace(f"{{{file}}}", str(path))
+    def destination_digest(text: str) -> str:
+        for placeholder, path in paths_by_placeholder.items():
+            text = text.replace(f"{{{placeholder}}}", str(path))
         return loader.load(text, environ={"T": "one", "U": "two"}).destination_digest
 
-    assert destination(toml) != ""
-    assert (destination(toml) == destination(changed_toml)) == is_same
+    assert destination_digest(toml) != ""
+    assert (destination_digest(toml) == destination_digest(changed_toml)) == is_same_destination
 
 
 def test_write_destination_is_empty_without_a_provider(loader: Loader) -> None:
@@ -509,8 +513,8 @@ class TestFile:
         assert problem.endswith("run: dnslb config convert dnslb.yaml")
 
     def test_huge_number_is_not_echoed_in_the_error(self, loader: Loader) -> None:
-        digits = "0x" + "f" * 5000
-        problems = loader.problems(f"port = {digits}\nreport-max-age = {digits}\n")
+        huge_number = "0x" + "f" * 5000
+        problems = loader.problems(f"port = {huge_number}\nreport-max-age = {huge_number}\n")
         assert [problem.rpartition(", ")[2] for problem in problems] == [
             "found a number that is too large"
         ] * 2

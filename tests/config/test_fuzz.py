@@ -21,7 +21,7 @@ URL_WITH_PASSWORD = f"http://me:{SECRET}@192.0.2.1:1"
 DIRECTORY = Path(tempfile.gettempdir())
 
 
-def check(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> Config | None:
+def load_and_check(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> Config | None:
     """Load a configuration, and check that a `Config` is usable or that the errors are
     well-formed.
     """
@@ -30,12 +30,12 @@ def check(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> Conf
         config = load_config(argv, environ or {})
         config.to_settings()
         messages = [repr(config), *config.warnings]
-    except ConfigProblems as problems:
-        messages = [str(problems.problems[0]), *map(str, problems.problems), *problems.warnings]
-    for sentence in messages:
-        assert sentence
-        assert sentence.isprintable(), sentence
-        assert SECRET not in sentence
+    except ConfigProblems as error:
+        messages = [str(error.problems[0]), *map(str, error.problems), *error.warnings]
+    for message in messages:
+        assert message
+        assert message.isprintable(), message
+        assert SECRET not in message
     return config
 
 
@@ -43,10 +43,10 @@ def check_file(content: bytes, argv: Sequence[str] = MINIMAL_ARGV) -> None:
     with tempfile.NamedTemporaryFile(suffix=".toml") as file:
         file.write(content)
         file.flush()
-        check(["-cfg", file.name, *argv])
+        load_and_check(["-cfg", file.name, *argv])
 
 
-WORDS = st.sampled_from(
+SAMPLE_TEXTS = st.sampled_from(
     [
         *("", "0", "1", "-1", "50%", "1h", "none", "keep", "on", "off", "true", "::1", "[::1]:1"),
         *("192.0.2.1", "192.0.2.1:80", "tcp://192.0.2.1:80", "http://[::1]:80/x", "x.example"),
@@ -54,7 +54,7 @@ WORDS = st.sampled_from(
         *("singleton", "raft", "k8s", "file", "bind", "localhost:1", str(DIRECTORY), "/", "."),
     ]
 )
-TEXTS = st.one_of(WORDS, st.text(max_size=20))
+TEXTS = st.one_of(SAMPLE_TEXTS, st.text(max_size=20))
 # A lone surrogate can be an argument, but stands in no file.
 TOML_TEXTS = TEXTS.filter(lambda text: text.isascii() or text.isprintable())
 
@@ -63,7 +63,7 @@ def toml_string(text: str) -> str:
     return '"' + "".join(c if c.isalnum() else f"\\U{ord(c):08x}" for c in text) + '"'
 
 
-SCALARS = st.one_of(
+TOML_SCALARS = st.one_of(
     TOML_TEXTS.map(toml_string),
     st.integers(-(2**70), 2**70).map(str),
     st.floats().map(lambda f: f"{f:.3f}"),
@@ -75,8 +75,8 @@ TOML_KEYS = st.one_of(
     st.sampled_from(["max-withdraw-total", "window", "priority", "x.example", "X.example."]),
     TOML_TEXTS,
 ).map(toml_string)
-VALUES = st.recursive(
-    SCALARS,
+TOML_VALUES = st.recursive(
+    TOML_SCALARS,
     lambda inner: st.one_of(
         st.lists(inner, max_size=3).map(lambda items: f"[{', '.join(items)}]"),
         st.dictionaries(TOML_KEYS, inner, max_size=3).map(
@@ -85,21 +85,21 @@ VALUES = st.recursive(
     ),
     max_leaves=8,
 )
-DOCUMENTS = st.dictionaries(TOML_KEYS, VALUES, max_size=8).map(
+TOML_DOCUMENTS = st.dictionaries(TOML_KEYS, TOML_VALUES, max_size=8).map(
     lambda table: "\n".join(f"{key} = {value}" for key, value in table.items())
 )
 
 
-@given(DOCUMENTS)
+@given(TOML_DOCUMENTS)
 def test_any_toml_document_loads_or_gives_clean_errors(document: str) -> None:
     check_file(document.encode())
 
 
-@given(st.dictionaries(st.sampled_from(ALL_LB_KEYS).map(toml_string), VALUES, max_size=6))
+@given(st.dictionaries(st.sampled_from(ALL_LB_KEYS).map(toml_string), TOML_VALUES, max_size=6))
 def test_any_load_balancer_table_loads_or_gives_clean_errors(table: dict[str, str]) -> None:
     table_body = "\n".join(f"{key} = {value}" for key, value in table.items())
-    endpoints = "" if '"endpoints"' in table_body else 'endpoints = ["http://192.0.2.1:80"]\n'
-    check_file(f'[lb."www.example.org"]\n{endpoints}{table_body}'.encode())
+    endpoints_line = "" if '"endpoints"' in table_body else 'endpoints = ["http://192.0.2.1:80"]\n'
+    check_file(f'[lb."www.example.org"]\n{endpoints_line}{table_body}'.encode())
 
 
 @given(st.binary(max_size=60))
@@ -112,28 +112,32 @@ def test_any_toml_like_text_loads_or_gives_clean_errors(text: str) -> None:
     check_file(text.encode())
 
 
-NAMES = st.sampled_from([flag.name for flag in FLAGS if flag.name != "cfg"])
+FLAG_NAMES = st.sampled_from([flag.name for flag in FLAGS if flag.name != "cfg"])
 ARGUMENTS = st.one_of(
-    NAMES.map(lambda name: f"-{name}"),
-    st.tuples(NAMES, TEXTS).map(lambda pair: f"--{pair[0]}={pair[1]}"),
+    FLAG_NAMES.map(lambda name: f"-{name}"),
+    st.tuples(FLAG_NAMES, TEXTS).map(lambda pair: f"--{pair[0]}={pair[1]}"),
     TEXTS,
 )
 
 
 @given(st.lists(ARGUMENTS, max_size=8))
 def test_any_arguments_load_or_give_clean_errors(argv: list[str]) -> None:
-    check(argv)
-    check([*MINIMAL_ARGV, *argv])
+    load_and_check(argv)
+    load_and_check([*MINIMAL_ARGV, *argv])
 
 
-@given(st.dictionaries(NAMES.map(lambda name: FLAGS_BY_NAME[name].env_variable), TEXTS, max_size=6))
+@given(
+    st.dictionaries(
+        FLAG_NAMES.map(lambda name: FLAGS_BY_NAME[name].env_variable), TEXTS, max_size=6
+    )
+)
 def test_any_environment_loads_or_gives_clean_errors(environ: dict[str, str]) -> None:
-    check(MINIMAL_ARGV, environ)
+    load_and_check(MINIMAL_ARGV, environ)
 
 
 @given(TEXTS)
 def test_any_file_name_loads_or_gives_clean_errors(name: str) -> None:
-    check([*MINIMAL_ARGV, f"-cfg={name}"])
+    load_and_check([*MINIMAL_ARGV, f"-cfg={name}"])
 
 
 SECRET_FLAG_VALUES = st.sampled_from(
@@ -147,13 +151,13 @@ SECRET_FLAG_VALUES = st.sampled_from(
 )
 
 
-@given(SECRET_FLAG_VALUES, VALUES)
+@given(SECRET_FLAG_VALUES, TOML_VALUES)
 def test_errors_never_show_secrets(hiding: tuple[Flag[object], str], value: str) -> None:
     flag, text = hiding
-    check([*MINIMAL_ARGV, f"-{flag.name}", text])
-    check([*MINIMAL_ARGV, f"-{flag.name}x={text}"])
-    check([*MINIMAL_ARGV, f"-{flag.name}x", text])
-    check([*MINIMAL_ARGV], {flag.env_variable: text})
+    load_and_check([*MINIMAL_ARGV, f"-{flag.name}", text])
+    load_and_check([*MINIMAL_ARGV, f"-{flag.name}x={text}"])
+    load_and_check([*MINIMAL_ARGV, f"-{flag.name}x", text])
+    load_and_check([*MINIMAL_ARGV], {flag.env_variable: text})
     check_file(f"{flag.key}x = {toml_string(text)}".encode())
     check_file(f"{flag.key} = {toml_string(text)}".encode())
     check_file(f"{flag.key} = [{value}, {toml_string(text)}]".encode())

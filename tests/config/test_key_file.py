@@ -14,27 +14,29 @@ from dnslb.daemon.reload import differences_needing_restart
 from tests.config.loading import Loader
 
 SECRET = "c2VjcmV0LW9mLXRoaXJ0eS10d28tY2hhcmFjdGVycw=="
-KEY = f'key "dnslb-key" {{\n\talgorithm hmac-sha256;\n\tsecret "{SECRET}";\n}};\n'
+KEY_FILE_TEXT = f'key "dnslb-key" {{\n\talgorithm hmac-sha256;\n\tsecret "{SECRET}";\n}};\n'
 BIND_TOML = 'provider = "bind"\nowner-id = "o"\nbind-server = "127.0.0.1"\nbind-key-file = "{}"\n'
-AUTODNS = 'provider = "autodns"\nowner-id = "o"\nautodns-username = "u"\nautodns-password = "{}"\n'
+AUTODNS_TOML = (
+    'provider = "autodns"\nowner-id = "o"\nautodns-username = "u"\nautodns-password = "{}"\n'
+)
 
 
 @pytest.fixture
 def key_file(tmp_path: Path) -> Callable[[str, int], Path]:
-    def write(text: str, mode: int = 0o600) -> Path:
+    def write_key_file(text: str, mode: int = 0o600) -> Path:
         path = tmp_path / "tsig.key"
         path.write_text(text)
         path.chmod(mode)
         return path
 
-    return write
+    return write_key_file
 
 
 KeyFile = Callable[..., Path]
 
 
 def test_the_key_is_read_with_the_configuration(loader: Loader, key_file: KeyFile) -> None:
-    config = loader.load(BIND_TOML.format(key_file(KEY)))
+    config = loader.load(BIND_TOML.format(key_file(KEY_FILE_TEXT)))
     assert config.bind is not None
     assert (config.bind.key.name, config.bind.key.algorithm) == ("dnslb-key", "hmac-sha256")
     assert SECRET in {secret.reveal() for secret in config.secrets}
@@ -47,7 +49,7 @@ def test_key_file_with_windows_encoding_is_read(
     loader: Loader, key_file: KeyFile, encoding: str
 ) -> None:
     path = key_file("")
-    path.write_bytes(KEY.replace("\n", "\r\n").encode(encoding))
+    path.write_bytes(KEY_FILE_TEXT.replace("\n", "\r\n").encode(encoding))
     config = loader.load(BIND_TOML.format(path))
     assert config.bind is not None
     assert SECRET in {secret.reveal() for secret in config.secrets}
@@ -57,8 +59,8 @@ def test_key_file_with_windows_encoding_is_read(
     ("text", "message"),
     [
         ("", "is not a TSIG key file (expected 'key NAME { ... };')"),
-        (KEY.replace("hmac-sha256", "hmac-md5"), "unsupported algorithm 'hmac-md5'"),
-        (KEY.replace(SECRET, f"{SECRET}?"), "is not base64"),
+        (KEY_FILE_TEXT.replace("hmac-sha256", "hmac-md5"), "unsupported algorithm 'hmac-md5'"),
+        (KEY_FILE_TEXT.replace(SECRET, f"{SECRET}?"), "is not base64"),
     ],
 )
 def test_invalid_key_is_reported_with_its_configuration_line(
@@ -83,7 +85,7 @@ def test_missing_key_file_is_reported_with_its_configuration_line(
 
 def test_world_readable_key_file_gives_a_warning(loader: Loader, key_file: KeyFile) -> None:
     def warnings_for(mode: int) -> list[str]:
-        warnings = loader.warnings(BIND_TOML.format(key_file(KEY, mode)))
+        warnings = loader.warnings(BIND_TOML.format(key_file(KEY_FILE_TEXT, mode)))
         return [text for text in warnings if "bind-key-file" in text]
 
     (warning,) = warnings_for(0o644)
@@ -99,8 +101,8 @@ def test_world_readable_private_key_gives_a_warning(
     def has_warning(mode: int) -> bool:
         try:
             warnings = loader.load(f'{name} = "{key_file("x", mode)}"').warnings
-        except ConfigProblems as problems:  # it wants its certificate
-            warnings = problems.warnings
+        except ConfigProblems as error:  # it wants its certificate
+            warnings = error.warnings
         return any(f"{name}: " in text and "is world-readable" in text for text in warnings)
 
     assert has_warning(0o644)
@@ -111,7 +113,7 @@ def test_world_readable_password_gives_a_warning(loader: Loader, key_file: KeyFi
     def warnings_for(password: str, mode: int = 0o600) -> list[str]:
         loader.file.touch()
         loader.file.chmod(mode)
-        warnings = loader.warnings(AUTODNS.format(password), environ={"PW": "geheim-1"})
+        warnings = loader.warnings(AUTODNS_TOML.format(password), environ={"PW": "geheim-1"})
         assert "geheim" not in "".join(warnings)
         return [text for text in warnings if "autodns-password" in text]
 
@@ -135,16 +137,16 @@ def test_world_readable_password_gives_a_warning(loader: Loader, key_file: KeyFi
 )
 def test_a_password_goes_over_tls_or_loopback(loader: Loader, url: str, is_valid: bool) -> None:
     problems = loader.problems(
-        AUTODNS.format("env:PW") + f'autodns-url = "{url}"', environ={"PW": "x"}
+        AUTODNS_TOML.format("env:PW") + f'autodns-url = "{url}"', environ={"PW": "x"}
     )
     prefix = f"dnslb.toml:5: autodns-url: {url} would receive the password unencrypted"
     assert [text.startswith(prefix) for text in problems] == ([] if is_valid else [True])
 
 
 def test_a_new_key_needs_no_restart(loader: Loader, key_file: KeyFile) -> None:
-    toml = BIND_TOML.format(key_file(KEY))
+    toml = BIND_TOML.format(key_file(KEY_FILE_TEXT))
     old_config = loader.load(toml)
-    key_file(KEY.replace("dnslb-key", "other-key"))
+    key_file(KEY_FILE_TEXT.replace("dnslb-key", "other-key"))
     new_config = loader.load(toml)
     assert differences_needing_restart(old_config, new_config) == {}
     assert (

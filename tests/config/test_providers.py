@@ -11,7 +11,7 @@ from dnslb.daemon.reload import differences_needing_restart, provider_change_err
 from dnslb.model.dns.records import Capabilities
 from tests.config.loading import Loader
 
-LBS = (
+LBS_TOML = (
     '[lb]\n"www.example.org" = ["tcp://192.0.2.1:80"]\n"db.corp.example" = ["tcp://192.0.2.2:80"]\n'
 )
 INTERNAL_TABLE = '[provider.internal]\ntype = "file"\nfile-dir = "{0}"\nzones = ["corp.example"]\n'
@@ -23,29 +23,37 @@ ENVIRON = {"AUTODNS_PASSWORD": "geheim"}
 
 
 def test_each_provider_gets_its_own_settings_and_names(loader: Loader, tmp_path: Path) -> None:
-    toml = f'owner-id = "o"\n{LBS}{INTERNAL_TABLE.format(tmp_path)}{PUBLIC_TABLE}'
+    toml = f'owner-id = "o"\n{LBS_TOML}{INTERNAL_TABLE.format(tmp_path)}{PUBLIC_TABLE}'
     config = loader.load(toml, environ=ENVIRON)
     assert config.provider_text == "internal (file), public (autodns)"
-    internal, public = config.provider_configs
-    assert (internal.file is not None, internal.bind, internal.verify.servers) == (
+    internal_config, public_config = config.provider_configs
+    assert (
+        internal_config.file is not None,
+        internal_config.bind,
+        internal_config.verify.servers,
+    ) == (
         True,
         None,
         (),
     )
-    assert isinstance(public.section, AutodnsConfig)
-    assert public.section.password.reveal() == "geheim"
-    assert [str(server) for server in public.verify.servers] == ["192.0.2.53:53"]
-    assert [lb.name for lb in internal.loadbalancers] == ["db.corp.example"]
-    assert [lb.name for lb in public.loadbalancers] == ["www.example.org"]
+    assert isinstance(public_config.section, AutodnsConfig)
+    assert public_config.section.password.reveal() == "geheim"
+    assert [str(server) for server in public_config.verify.servers] == ["192.0.2.53:53"]
+    assert [lb.name for lb in internal_config.loadbalancers] == ["db.corp.example"]
+    assert [lb.name for lb in public_config.loadbalancers] == ["www.example.org"]
     assert "geheim" in [secret.reveal() for secret in config.secrets]
     assert not any("provider" in warning for warning in config.warnings)
     settings = config.to_settings(
-        tuple(provider.to_provider_settings(Capabilities()) for provider in (internal, public))
+        tuple(
+            provider.to_provider_settings(Capabilities())
+            for provider in (internal_config, public_config)
+        )
     )
-    providers = {
-        n: settings.provider_of(n).name for n in ("corp.example", "a.b.corp.example", "org")
+    provider_by_dns_name = {
+        dns_name: settings.provider_of(dns_name).name
+        for dns_name in ("corp.example", "a.b.corp.example", "org")
     }
-    assert providers == {
+    assert provider_by_dns_name == {
         "corp.example": "internal",
         "a.b.corp.example": "internal",
         "org": "public",
@@ -87,7 +95,10 @@ def test_each_provider_gets_its_own_settings_and_names(loader: Loader, tmp_path:
             f"{INTERNAL_TABLE}port = 1",
             "5: provider.internal.port: this is a top-level key; move it above the first [t",
         ),
-        (f"{LBS}{INTERNAL_TABLE}", '2: lb."www.example.org": is not in any provider\'s zones; add'),
+        (
+            f"{LBS_TOML}{INTERNAL_TABLE}",
+            '2: lb."www.example.org": is not in any provider\'s zones; add',
+        ),
     ],
 )
 def test_error_is_reported_with_its_location(

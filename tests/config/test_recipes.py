@@ -16,8 +16,8 @@ from dnslb.config.file_sd.targets import read_targets
 from tests.config.loading import Loader
 from tests.tidy import ROOT
 
-PAGE = (ROOT / "docs/guides/recipes.md").read_text()
-RECIPES = re.findall(r"```toml\n(.*?)```", PAGE, re.DOTALL)
+PAGE_TEXT = (ROOT / "docs/guides/recipes.md").read_text()
+RECIPES = re.findall(r"```toml\n(.*?)```", PAGE_TEXT, re.DOTALL)
 HOST_WARNINGS = (
     "no provider is configured",
     "grpc_health_probe",
@@ -39,11 +39,11 @@ def test_each_recipe_loads_without_warnings(loader: Loader, recipe: str) -> None
 
 
 def test_tutorial_configuration_is_valid(loader: Loader) -> None:
-    page = (ROOT / "docs/getting-started.md").read_text()
-    examples = re.findall(r"```toml\n(.*?)```", page, re.DOTALL)
+    page_text = (ROOT / "docs/getting-started.md").read_text()
+    examples = re.findall(r"```toml\n(.*?)```", page_text, re.DOTALL)
     (full_example,) = (example for example in examples if "provider" in example)
-    key = 'key "dnslb-key" { algorithm hmac-sha256; secret "c2VjcmV0"; };'
-    (loader.directory / "dnslb.key").write_text(key)
+    key_statement = 'key "dnslb-key" { algorithm hmac-sha256; secret "c2VjcmV0"; };'
+    (loader.directory / "dnslb.key").write_text(key_statement)
     trustme.CA().cert_pem.write_to_path(str(loader.directory / "our-ca.pem"))
     for directory in ("/etc/bind", "/etc/ssl"):
         full_example = full_example.replace(directory, str(loader.directory))
@@ -53,17 +53,17 @@ def test_tutorial_configuration_is_valid(loader: Loader) -> None:
 
 def test_docker_recipe_writes_a_valid_target_file(loader: Loader) -> None:
     """Two containers; the second one has two networks."""
-    docker = loader.directory / "docker"
-    docker.write_text(
+    fake_docker = loader.directory / "docker"
+    fake_docker.write_text(
         "#!/bin/sh\n"
         'if [ "$1" = ps ]; then echo a; echo b; exit; fi\n'
         "printf '%s\\n' '{\"targets\": [\"http://192.0.2.1/\"]}' ''\n"
         "printf '%s\\n' '{\"targets\": [\"http://192.0.2.2/\"]}'"
         " '{\"targets\": [\"http://192.0.2.3/\"]}' ''\n"
     )
-    docker.chmod(0o755)
+    fake_docker.chmod(0o755)
     (script,) = (
-        text for text in re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL) if "docker" in text
+        text for text in re.findall(r"```sh\n(.*?)```", PAGE_TEXT, re.DOTALL) if "docker" in text
     )
     path = f"{loader.directory}:{os.environ['PATH']}"
     script = script.replace("/etc/dnslb", str(loader.directory))

@@ -28,14 +28,14 @@ ROOT = Path(__file__).resolve().parents[2]
 REFERENCE_PAGE = ROOT / "docs" / "reference" / "configuration.md"
 
 
-def regenerate(text: str) -> str:
+def regenerate_tables(text: str) -> str:
     """Return ``text`` with the part between its markers regenerated."""
-    tables = {
+    tables_by_marker = {
         "flags": flag_tables(),
         "load balancer": loadbalancer_table(),
         "discover": discover_table(),
     }
-    for marker, table in tables.items():
+    for marker, table in tables_by_marker.items():
         section_pattern = re.compile(
             rf"(<!-- {marker}\b.*?-->\n).*?(<!-- end of {marker} -->)", re.DOTALL
         )
@@ -46,17 +46,17 @@ def regenerate(text: str) -> str:
 
 def test_reference_matches_the_flag_table() -> None:
     text = REFERENCE_PAGE.read_text()
-    assert text == regenerate(text), "run python -m tests.config.test_reference"
+    assert text == regenerate_tables(text), "run python -m tests.config.test_reference"
 
 
 def test_rendering_restores_an_edited_reference_table() -> None:
     text = REFERENCE_PAGE.read_text()
     assert text != text.replace("| `--port N` |", "| `--ports N` |")
-    assert regenerate(text.replace("| `--port N` |", "| `--ports N` |")) == text
+    assert regenerate_tables(text.replace("| `--port N` |", "| `--ports N` |")) == text
 
 
 def test_every_flag_appears_in_exactly_one_section() -> None:
-    listed_flags = [flag.name for _, members in flag_sections() for flag in members]
+    listed_flags = [flag.name for _, flags in flag_sections() for flag in flags]
     assert sorted(listed_flags) == sorted(FLAGS_BY_NAME)
 
 
@@ -99,12 +99,12 @@ def toml_example() -> dict[str, object]:
 
 def test_the_example_defines_a_primary_and_a_standby() -> None:
     example = toml_example()
-    findings = ProblemCollector()
-    reader = LoadBalancerReader(findings)
+    collector = ProblemCollector()
+    reader = LoadBalancerReader(collector)
     reader.add_table(example["lb"], FromFile(Document("", "", example), ("lb",)))
-    findings.raise_if_errors()
-    (www,) = (lb for lb in reader.loadbalancers if lb.name == "www.example.org")
-    assert [(e.address, e.priority, e.site) for e in www.endpoints] == [
+    collector.raise_if_errors()
+    (www_lb,) = (lb for lb in reader.loadbalancers if lb.name == "www.example.org")
+    assert [(e.address, e.priority, e.site) for e in www_lb.endpoints] == [
         ("192.0.2.1", 0, "fra"),
         ("192.0.2.2", 1, "ams"),
     ]
@@ -119,4 +119,4 @@ def test_the_guard_keys_are_documented_with_their_defaults() -> None:
 
 
 if __name__ == "__main__":
-    REFERENCE_PAGE.write_text(regenerate(REFERENCE_PAGE.read_text()))
+    REFERENCE_PAGE.write_text(regenerate_tables(REFERENCE_PAGE.read_text()))

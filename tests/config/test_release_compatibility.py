@@ -53,7 +53,7 @@ k8s-renew-deadline = 10
 k8s-retry-period = 2
 """,
 }
-PROVIDERS = {
+TOML_BY_PROVIDER = {
     "file": """
 file-dir = "."
 file-reload-command = "rndc reload"
@@ -72,7 +72,7 @@ autodns-url = "http://127.0.0.1:1/v1"
 """,
     "octodns": 'octodns-class = "octodns.provider.yaml.YamlProvider"',
 }
-SOURCES = {
+TOML_BY_SOURCE = {
     "healthd": """
 healthd-listen = "127.0.0.1:0"
 healthd-ca = "some.file"
@@ -90,7 +90,7 @@ etcd-user = "u"
 etcd-password = "secret"
 """,
 }
-TABLES = """
+TABLES_TOML = """
 [lb]
 "api.example.org" = ["https://192.0.2.1:443", "none://192.0.2.2:443"]
 "münchen.example" = ["tcp://192.0.2.1:443"]
@@ -214,17 +214,17 @@ def test_write_destination_matches_release_0_2_0(
     loader: Loader, tmp_path: Path, provider: str, digest: str
 ) -> None:
     """Otherwise all records would be unmanaged after the upgrade."""
-    key = tmp_path / "key"
-    key.write_text('key "k" { algorithm hmac-sha256; secret "YQ=="; };')
-    key.chmod(0o600)
+    key_file = tmp_path / "key"
+    key_file.write_text('key "k" { algorithm hmac-sha256; secret "YQ=="; };')
+    key_file.chmod(0o600)
     assert (
-        loader.load(f"provider = {provider.replace('KEY', str(key))}\n").destination_digest
+        loader.load(f"provider = {provider.replace('KEY', str(key_file))}\n").destination_digest
         == digest
     )
 
 
-@pytest.mark.parametrize("source", SOURCES)
-@pytest.mark.parametrize("provider", PROVIDERS)
+@pytest.mark.parametrize("source", TOML_BY_SOURCE)
+@pytest.mark.parametrize("provider", TOML_BY_PROVIDER)
 @pytest.mark.parametrize("election", ELECTIONS)
 def test_configuration_with_all_keys_of_release_0_1_0_loads(
     election: str,
@@ -236,13 +236,15 @@ def test_configuration_with_all_keys_of_release_0_1_0_loads(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     Path("some.file").write_text("")
-    key = Path("tsig.key")
-    key.write_text('key "k" { algorithm hmac-sha256; secret "YWJjZGVmZ2hpamtsbW5vcHFyc3R1dnd4"; };')
-    key.chmod(0o600)
+    key_file = Path("tsig.key")
+    key_file.write_text(
+        'key "k" { algorithm hmac-sha256; secret "YWJjZGVmZ2hpamtsbW5vcHFyc3R1dnd4"; };'
+    )
+    key_file.chmod(0o600)
     text = (
         f'election = "{election}"\nprovider = "{provider}"\n{GENERAL_SETTINGS}{ELECTIONS[election]}'
     )
-    text += PROVIDERS[provider] + SOURCES[source] + "\n" + TABLES
+    text += TOML_BY_PROVIDER[provider] + TOML_BY_SOURCE[source] + "\n" + TABLES_TOML
     text += OCTODNS_CONFIG if provider == "octodns" else ""
     config = loader.load(text, ())
     assert (config.election, config.provider) == (election, provider)

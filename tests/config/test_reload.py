@@ -53,14 +53,14 @@ def test_non_reloadable_changes_are_listed_as_needing_restart(
 
 
 def test_restart_notices_do_not_show_secret_values(loader: Loader) -> None:
-    def load(secret: str) -> str:
+    def make_toml(secret: str) -> str:
         return (
             f'provider = "octodns"\nowner-id = "o"\noctodns-class = "a.B"\n'
             f'etcd-user = "u"\netcd-password = "{secret}"\n[octodns]\ntoken = "{secret}"'
         )
 
     notices = differences_needing_restart(
-        loader.load(load("geheim1")), loader.load(load("geheim2"))
+        loader.load(make_toml("geheim1")), loader.load(make_toml("geheim2"))
     )
     assert notices == {
         "-etcd-password": "etcd-password has changed: this takes effect after a restart",

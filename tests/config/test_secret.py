@@ -20,28 +20,28 @@ PASSWORD = "hunter2-very-secret"
 
 
 @dataclass(frozen=True)
-class _Holder:
+class _SecretHolder:
     password: Secret
 
 
 def test_secret_is_hidden_in_repr_str_and_logs() -> None:
     secret = Secret(PASSWORD)
     renderings = [repr(secret), str(secret), f"{secret}", f"{secret:>40}", f"{secret!r}"]
-    renderings += [repr(_Holder(secret)), str([secret]), _record(secret).getMessage()]
+    renderings += [repr(_SecretHolder(secret)), str([secret]), _log_record(secret).getMessage()]
     assert not [text for text in renderings if PASSWORD in text]
     assert secret.reveal() == PASSWORD
 
 
-def _record(secret: Secret) -> logging.LogRecord:
+def _log_record(secret: Secret) -> logging.LogRecord:
     return logging.LogRecord("dnslb", logging.INFO, "", 0, "password %s", (secret,), None)
 
 
 def test_secret_cannot_be_copied_or_serialized() -> None:
     secret = Secret(PASSWORD)
-    for copy_out in (copy.deepcopy, pickle.dumps, json.dumps, lambda s: asdict(_Holder(s))):
-        with pytest.raises(TypeError) as raised:
-            copy_out(secret)
-        assert PASSWORD not in str(raised.value)
+    for export in (copy.deepcopy, pickle.dumps, json.dumps, lambda s: asdict(_SecretHolder(s))):
+        with pytest.raises(TypeError) as exc_info:
+            export(secret)
+        assert PASSWORD not in str(exc_info.value)
 
 
 def test_secrets_compare_by_their_text() -> None:
@@ -84,9 +84,11 @@ def test_unset_environment_variable_is_an_error(environ: dict[str, str]) -> None
 
 
 def test_invalid_variable_name_is_not_shown_in_the_error() -> None:
-    with pytest.raises(InvalidValue, match="expected the name of an environment variable") as e:
+    with pytest.raises(
+        InvalidValue, match="expected the name of an environment variable"
+    ) as exc_info:
         read_secret(f"env:{PASSWORD}", {})
-    assert PASSWORD not in str(e.value)
+    assert PASSWORD not in str(exc_info.value)
 
 
 def test_renew_rereads_the_secret_file(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
@@ -94,13 +96,13 @@ def test_renew_rereads_the_secret_file(tmp_path: Path, caplog: pytest.LogCapture
     path = tmp_path / "pw"
     path.write_text("the first one")
     secret = read_secret(f"file:{path}", {})
-    file = secret_file_of(secret)
-    assert file is not None
+    secret_file = secret_file_of(secret)
+    assert secret_file is not None
     for content in ("the first one\n", "", None):
         path.unlink() if content is None else path.write_text(content)
-        assert not file.renew()
+        assert not secret_file.renew()
     path.write_text(PASSWORD)
-    assert file.renew()
+    assert secret_file.renew()
     assert secret.reveal() == PASSWORD
     stream = io.StringIO()
     set_up_logging(stream=stream)
@@ -131,12 +133,12 @@ def test_unusable_secret_file_is_an_error_that_hides_its_content(
     path = tmp_path / "pw"
     if content is not None:
         path.write_bytes(content)
-    with pytest.raises(InvalidValue, match=message) as raised:
+    with pytest.raises(InvalidValue, match=message) as exc_info:
         read_secret(f"file:{path}", {})
-    assert str(path) in str(raised.value)
-    assert PASSWORD not in repr(raised.value)
+    assert str(path) in str(exc_info.value)
+    assert PASSWORD not in repr(exc_info.value)
     # A traceback of the cause would show the bytes.
-    assert raised.value.__cause__ is None
+    assert exc_info.value.__cause__ is None
 
 
 def test_file_name_with_nul_byte_is_rejected() -> None:

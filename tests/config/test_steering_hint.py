@@ -9,7 +9,7 @@ import pytest
 from tests.system import daemons
 from tests.tidy import ROOT
 
-GUIDE = "docs/guides/weights-and-geo.md"
+GUIDE_PATH = "docs/guides/weights-and-geo.md"
 
 
 @pytest.mark.parametrize("key", ["weight", "geo", "region"])
@@ -25,5 +25,5 @@ endpoints = ["127.0.0.1"]
 """)
     result = daemons.run("check", "--offline", "--config", str(config))
     assert result.returncode == 1
-    assert (result.stdout + result.stderr).count(GUIDE) == 3, result
-    assert (ROOT / GUIDE).exists()
+    assert (result.stdout + result.stderr).count(GUIDE_PATH) == 3, result
+    assert (ROOT / GUIDE_PATH).exists()

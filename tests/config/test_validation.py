@@ -57,10 +57,10 @@ class TestAgents:
         assert loader.problems(argv=[*MINIMAL_ARGV, "-etcd=http://192.0.2.1:1"]) == [
             "--agent: required with --etcd"
         ]
-        files = [f"-healthd-{name}={tmp_path / name}" for name in ("ca", "crt", "key")]
+        tls_flags = [f"-healthd-{name}={tmp_path / name}" for name in ("ca", "crt", "key")]
         for name in ("ca", "crt", "key"):
             (tmp_path / name).touch()
-        argv = [*MINIMAL_ARGV, "-healthd-listen=127.0.0.1:1", *files]
+        argv = [*MINIMAL_ARGV, "-healthd-listen=127.0.0.1:1", *tls_flags]
         assert loader.problems(argv=argv) == ["--agent: required with --healthd-listen"]
         assert loader.problems(argv=[*argv, "-agent=a,b,c"]) == []
 
@@ -76,7 +76,7 @@ class TestAgents:
         assert problems == ["--agent: more than 99 agents are configured"]
 
     @pytest.mark.parametrize(
-        ("agents", "expected"),
+        ("agents", "expected_warnings"),
         [
             ("one", ["--agent: only 1 agent is configured; at least three are needed"]),
             ("one,b", ["--agent: only 2 agents are configured; at least three are needed"]),
@@ -84,13 +84,13 @@ class TestAgents:
         ],
     )
     def test_fewer_than_three_agents_give_a_warning(
-        self, loader: Loader, agents: str, expected: list[str]
+        self, loader: Loader, agents: str, expected_warnings: list[str]
     ) -> None:
         warnings = loader.warnings(argv=[*MINIMAL_ARGV, "-agent", agents])
         agent_warnings = [warning for warning in warnings if "at least three" in warning]
         assert [
             warning.removesuffix(" to tolerate one faulty agent") for warning in agent_warnings
-        ] == expected
+        ] == expected_warnings
 
     def test_remote_agents_without_a_vote_transport_give_a_warning(self, loader: Loader) -> None:
         message = (
@@ -204,12 +204,12 @@ class TestRaft:
     ) -> None:
         """/etc/hosts may map the member's own name to loopback."""
         argv = self.raft_argv(tmp_path, f"-raft-address={address}", "-raft-insecure")
-        raft = loader.load(argv=argv).raft
-        assert raft is not None
-        assert raft.bind == bind_address
-        raft = loader.load(argv=[*argv, "-raft-listen=127.0.0.1:2"]).raft
-        assert raft is not None
-        assert raft.bind == Address("127.0.0.1", 2)
+        raft_config = loader.load(argv=argv).raft
+        assert raft_config is not None
+        assert raft_config.bind == bind_address
+        raft_config = loader.load(argv=[*argv, "-raft-listen=127.0.0.1:2"]).raft
+        assert raft_config is not None
+        assert raft_config.bind == Address("127.0.0.1", 2)
 
     def test_tls_is_all_or_nothing(self, loader: Loader, tmp_path: Path) -> None:
         for name in ("ca", "crt", "key"):
@@ -221,9 +221,9 @@ class TestRaft:
         ]
         argv += [f"-raft-crt={tmp_path}/crt", f"-raft-key={tmp_path}/key"]
         assert loader.problems(argv=argv) == []
-        raft = loader.load(argv=argv).raft
-        assert raft is not None
-        assert raft.tls is not None
+        raft_config = loader.load(argv=argv).raft
+        assert raft_config is not None
+        assert raft_config.tls is not None
 
     @pytest.mark.parametrize(
         ("members", "extra_flag", "problem"),
@@ -328,15 +328,15 @@ def test_nothing_to_publish_is_a_warning(loader: Loader) -> None:
 
 
 def test_missing_provider_is_not_mentioned_if_dnslb_cannot_start() -> None:
-    with pytest.raises(ConfigProblems) as raised:
+    with pytest.raises(ConfigProblems) as exc_info:
         load_config([], {})
-    assert not raised.value.warnings
+    assert not exc_info.value.warnings
 
 
 def test_etcd_password_over_plain_http_gives_a_warning(loader: Loader) -> None:
     argv = [*MINIMAL_ARGV, "-agent=a,b,c", "-etcd-user=u", "-etcd-password=geheim"]
-    urls = "-etcd=http://127.0.0.1:2379,https://192.0.2.1:2379,http://192.0.2.2:2379"
-    warnings = [w for w in loader.warnings(argv=[*argv, urls]) if "unencrypted" in w]
+    etcd_flag = "-etcd=http://127.0.0.1:2379,https://192.0.2.1:2379,http://192.0.2.2:2379"
+    warnings = [w for w in loader.warnings(argv=[*argv, etcd_flag]) if "unencrypted" in w]
     assert warnings == [
         "--etcd: the etcd password is sent unencrypted to http://192.0.2.2:2379; use https"
     ]
@@ -369,13 +369,13 @@ def test_relative_paths_give_one_warning_with_their_absolute_paths(
     ):
         assert name.format(working_dir) in warning
     assert "control-socket" not in warning
-    tables = '[provider.one]\ntype = "file"\nfile-dir = "zones"\n'
-    [warning] = [text for text in loader.load(tables).warnings if "relative paths" in text]
+    provider_table = '[provider.one]\ntype = "file"\nfile-dir = "zones"\n'
+    [warning] = [text for text in loader.load(provider_table).warnings if "relative paths" in text]
     assert f"provider.one.file-dir resolves to {working_dir}/zones" in warning
     assert not [text for text in loader.load("").warnings if "relative paths" in text]
     monkeypatch.chdir(loader.directory)
     (loader.directory / "zones").mkdir()
-    assert not [text for text in loader.load(tables).warnings if "relative paths" in text]
+    assert not [text for text in loader.load(provider_table).warnings if "relative paths" in text]
 
 
 def test_unquoted_table_header_is_corrected_as_a_header(loader: Loader) -> None:

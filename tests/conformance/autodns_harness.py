@@ -22,7 +22,7 @@ from tests.providers.autodns.harness import (
 MANAGED_NAMES = {WWW, API, NEW_NAME}
 
 
-def owner(record_data: dict[str, Any]) -> str:
+def owner_name(record_data: dict[str, Any]) -> str:
     name = (record_data.get("name") or "").lower()
     return name[:-1] if name.endswith(".") else f"{name}.{ZONE}".lstrip(".")
 
@@ -34,7 +34,7 @@ class AutoDnsProviderHarness:
 
     async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
         records = self.api.zones.records(ZONE)
-        other_records = [r for r in records if (owner(r), r["type"]) != tuple(key)]
+        other_records = [r for r in records if (owner_name(r), r["type"]) != tuple(key)]
         if rrset is not None:
             name = key.name.removesuffix(ZONE).removesuffix(".")
             other_records += [
@@ -57,7 +57,7 @@ class AutoDnsProviderHarness:
         zone["resourceRecords"] = [
             r
             for r in zone["resourceRecords"]
-            if owner(r) not in MANAGED_NAMES or r["type"] not in ("A", "AAAA")
+            if owner_name(r) not in MANAGED_NAMES or r["type"] not in ("A", "AAAA")
         ]
         return zone
 

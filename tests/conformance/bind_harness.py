@@ -13,7 +13,7 @@ from dnslb.providers.bind.provider import Rfc2136Provider
 from tests.conformance.fence import FencedProvider
 from tests.conformance.provider import ALIAS_TARGET, API, INNER_ZONE, NEW_NAME, TOKEN, WWW, ZONE
 from tests.system.servers.knot import Knot
-from tests.system.servers.named import KEY, POLICY, Named, NamedZone, StartNamed
+from tests.system.servers.named import KEY, UPDATE_POLICY, Named, NamedZone, StartNamed
 
 RECORDS = f"""\
 www 60 A 192.0.2.1
@@ -27,35 +27,35 @@ other A 198.51.100.2
 sub NS ns1.sub
 ns1.sub A 127.0.0.1
 """
-INLINE_SIGNING = POLICY + " dnssec-policy default; inline-signing yes;"
+INLINE_SIGNING_OPTIONS = UPDATE_POLICY + " dnssec-policy default; inline-signing yes;"
 
 
 class BindHarness:
-    def __init__(self, named: Named | Knot, provider: FencedProvider) -> None:
-        self.named = named
+    def __init__(self, server: Named | Knot, provider: FencedProvider) -> None:
+        self.server = server
         self.provider = provider
 
     async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
-        def edit(update: dns.update.UpdateMessage) -> None:
+        def build_update(update: dns.update.UpdateMessage) -> None:
             if rrset is None or key.rtype != "CNAME":  # Knot would ignore the new CNAME.
                 update.delete(f"{key.name}.", key.rtype)
             if rrset is not None:
                 update.add(f"{key.name}.", rrset.ttl, key.rtype, *rrset.values)
 
-        await trio.to_thread.run_sync(self.named.change, ZONE, edit)
+        await trio.to_thread.run_sync(self.server.change, ZONE, build_update)
 
     async def set_cname(self, name: str, target: str) -> None:
-        def edit(update: dns.update.UpdateMessage) -> None:
+        def build_update(update: dns.update.UpdateMessage) -> None:
             update.delete(f"{name}.")
             update.add(f"{name}.", 60, "CNAME", f"{target}.")
 
-        await trio.to_thread.run_sync(self.named.change, ZONE, edit)
+        await trio.to_thread.run_sync(self.server.change, ZONE, build_update)
 
     async def break_zone(self) -> None:
-        self.named.stop()
+        self.server.stop()
 
     async def foreign(self) -> object:
-        lines = await trio.to_thread.run_sync(self.named.records, ZONE)
+        lines = await trio.to_thread.run_sync(self.server.records, ZONE)
         dnssec_types = ("RRSIG", "NSEC", "DNSKEY", "CDS", "CDNSKEY", "TYPE65534")
         return [
             line
@@ -67,7 +67,7 @@ class BindHarness:
 
 
 class BindFixtures:
-    options = POLICY
+    options = UPDATE_POLICY
     ownership = True
 
     @pytest.fixture

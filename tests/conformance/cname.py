@@ -25,7 +25,7 @@ from tests.conformance.provider import (
 )
 
 TARGET_A, TARGET_B = "a.cdn.example.", "b.cdn.example."
-KEY = RRsetKey(NEW_NAME, "CNAME")
+CNAME_KEY = RRsetKey(NEW_NAME, "CNAME")
 TEXT = RRset(RRsetKey(NEW_NAME, "TXT"), 60, ('"not ours"',))
 
 
@@ -49,41 +49,45 @@ class CnameSuite:
         provider, foreign_records = backend.provider, await backend.foreign()
         reading = await read_cnames(provider, NEW_NAME)
         other_rrsets = dict(reading.rrsets)
-        for desired in (cname(TARGET_A), cname(TARGET_B), cname(TARGET_B, ttl=120)):
+        for desired_rrset in (cname(TARGET_A), cname(TARGET_B), cname(TARGET_B, ttl=120)):
             assert reading.blockers == {}
-            write = await provider.prepare(plan_for(reading, {KEY: desired}), TOKEN)
-            receipt = await write.send()
-            await write.aclose()
-            assert (receipt.rrsets, receipt.notices) == ((desired,), ())
+            prepared_write = await provider.prepare(
+                plan_for(reading, {CNAME_KEY: desired_rrset}), TOKEN
+            )
+            receipt = await prepared_write.send()
+            await prepared_write.aclose()
+            assert (receipt.rrsets, receipt.notices) == ((desired_rrset,), ())
             reading = await read_cnames(provider, NEW_NAME)
-            assert dict(reading.rrsets) == {**other_rrsets, KEY: desired}
-            assert dict(reading.cnames) == {NEW_NAME: desired.values[0][:-1]}
-        await apply_plan(provider, plan_for(reading, {KEY: None}))
+            assert dict(reading.rrsets) == {**other_rrsets, CNAME_KEY: desired_rrset}
+            assert dict(reading.cnames) == {NEW_NAME: desired_rrset.values[0][:-1]}
+        await apply_plan(provider, plan_for(reading, {CNAME_KEY: None}))
         assert dict((await read_cnames(provider, NEW_NAME)).rrsets) == other_rrsets
         assert await backend.foreign() == foreign_records
 
     async def test_cname_in_mixed_case_is_switched_together_with_addresses_of_another_name(
         self, backend: ProviderHarness
     ) -> None:
-        await backend.edit(KEY, cname("A.Cdn.Example."))
+        await backend.edit(CNAME_KEY, cname("A.Cdn.Example."))
         reading = await read_cnames(backend.provider, NEW_NAME)
-        assert (reading.rrsets[KEY], reading.blockers) == (cname(TARGET_A), {})
-        desired = {r.key: r for r in (cname(TARGET_B), rrset(WWW, "192.0.2.1"))}
-        await apply_plan(backend.provider, plan_for(reading, desired))
+        assert (reading.rrsets[CNAME_KEY], reading.blockers) == (cname(TARGET_A), {})
+        desired_rrsets = {r.key: r for r in (cname(TARGET_B), rrset(WWW, "192.0.2.1"))}
+        await apply_plan(backend.provider, plan_for(reading, desired_rrsets))
         new_reading = await read_cnames(backend.provider, NEW_NAME)
-        assert dict(new_reading.rrsets) == {**reading.rrsets, **desired}
+        assert dict(new_reading.rrsets) == {**reading.rrsets, **desired_rrsets}
 
     async def test_cname_edited_since_the_preparation_is_a_conflict(
         self, backend: ProviderHarness
     ) -> None:
-        await backend.edit(KEY, cname(TARGET_A))
+        await backend.edit(CNAME_KEY, cname(TARGET_A))
         reading = await read_cnames(backend.provider, NEW_NAME)
-        write = await backend.provider.prepare(plan_for(reading, {KEY: cname(TARGET_B)}), TOKEN)
-        await backend.edit(KEY, cname("theirs.example."))
+        prepared_write = await backend.provider.prepare(
+            plan_for(reading, {CNAME_KEY: cname(TARGET_B)}), TOKEN
+        )
+        await backend.edit(CNAME_KEY, cname("theirs.example."))
         with pytest.raises(ProviderConflict):
-            await write.send()
-        await write.aclose()
-        assert (await read_cnames(backend.provider, NEW_NAME)).rrsets[KEY] == cname(
+            await prepared_write.send()
+        await prepared_write.aclose()
+        assert (await read_cnames(backend.provider, NEW_NAME)).rrsets[CNAME_KEY] == cname(
             "theirs.example."
         )
 
@@ -94,17 +98,17 @@ class CnameSuite:
         await backend.edit(TEXT.key, TEXT)
         foreign_records = await backend.foreign()
         reading = await read_cnames(provider, ZONE, API, NEW_NAME, ALIAS)
-        causes = {ZONE: "is the apex", API: "has A records", NEW_NAME: "has TXT records"}
+        causes_by_name = {ZONE: "is the apex", API: "has A records", NEW_NAME: "has TXT records"}
         if self.allows_proxied_apex:
-            del causes[ZONE]
+            del causes_by_name[ZONE]
             with pytest.raises(PlanRefused, match="apex"):  # This plan does not request the proxy.
                 await apply_plan(
                     provider, plan_for(reading, {RRsetKey(ZONE, "CNAME"): cname(TARGET_A, ZONE)})
                 )
-        assert set(reading.blockers) == {(name, "CNAME") for name in causes}
+        assert set(reading.blockers) == {(name, "CNAME") for name in causes_by_name}
         for key, blocker in reading.blockers.items():
             assert blocker.is_conflict
-            assert blocker.cause.startswith(f"{key.name} {causes[key.name]}")
+            assert blocker.cause.startswith(f"{key.name} {causes_by_name[key.name]}")
             with pytest.raises(PlanRefused if key.name == ZONE else ProviderConflict):
                 await apply_plan(provider, plan_for(reading, {key: cname(TARGET_A, key.name)}))
         assert await read_cnames(provider, ZONE, API, NEW_NAME, ALIAS) == reading
@@ -118,17 +122,17 @@ class CnameSuite:
     ) -> None:
         provider = backend.provider
         if self.allows_txt_with_cname:
-            await backend.edit(KEY, cname(TARGET_A))
+            await backend.edit(CNAME_KEY, cname(TARGET_A))
         reading = await read_cnames(provider, NEW_NAME)
         assert reading.blockers == {}
         await backend.edit(TEXT.key, TEXT)
         with pytest.raises(ProviderConflict):
-            await apply_plan(provider, plan_for(reading, {KEY: cname(TARGET_B)}))
+            await apply_plan(provider, plan_for(reading, {CNAME_KEY: cname(TARGET_B)}))
         blocked_reading = await read_cnames(provider, NEW_NAME)
         assert blocked_reading.rrsets == reading.rrsets
-        assert "has TXT records" in blocked_reading.blockers[KEY].cause
+        assert "has TXT records" in blocked_reading.blockers[CNAME_KEY].cause
         await backend.edit(TEXT.key, None)
         reading = await read_cnames(provider, NEW_NAME)
         assert reading.blockers == {}
-        await apply_plan(provider, plan_for(reading, {KEY: cname(TARGET_B)}))
-        assert (await read_cnames(provider, NEW_NAME)).rrsets[KEY] == cname(TARGET_B)
+        await apply_plan(provider, plan_for(reading, {CNAME_KEY: cname(TARGET_B)}))
+        assert (await read_cnames(provider, NEW_NAME)).rrsets[CNAME_KEY] == cname(TARGET_B)

@@ -22,8 +22,8 @@ from dnslb.ports import Provider
 from tests.conformance.provider import TOKEN, WWW, ZONE, ProviderHarness, rrset
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
-A, B, C, FOREIGN_IP = "192.0.2.1", "192.0.2.2", "192.0.2.3", "203.0.113.9"
-KEY = RRsetKey(WWW, "A")
+A, IP_B, IP_C, FOREIGN_IP = "192.0.2.1", "192.0.2.2", "192.0.2.3", "203.0.113.9"
+WWW_KEY = RRsetKey(WWW, "A")
 
 
 class ControllerWithProvider:
@@ -56,7 +56,7 @@ class ControllerWithProvider:
     async def start(self, down_address: str = "") -> ControllerWithProvider:
         self.sim.start()
         await self.run_pending_io()
-        self.sim.vote_all({A: "up", B: "up", C: "up", down_address: "down"})
+        self.sim.vote_all({A: "up", IP_B: "up", IP_C: "up", down_address: "down"})
         await self.wait(5)
         return self
 
@@ -71,11 +71,11 @@ class ControllerWithProvider:
                 sim.feed(ZoneRead(ReadOutcome(request.zone, reading)))
                 continue
             plan = sim.queued_plans.pop(0)
-            write = await self._provider.prepare(plan, TOKEN)
+            prepared_write = await self._provider.prepare(plan, TOKEN)
             try:
-                receipt = await write.send()
+                receipt = await prepared_write.send()
             finally:
-                await write.aclose()
+                await prepared_write.aclose()
             self.write_times.append(sim.now.mono)
             sim.feed(WriteEnded(WriteOutcome(plan, receipt)))
 
@@ -98,14 +98,14 @@ class ControllerWithProvider:
         self.sim.settings = replace(self.sim.settings, loadbalancers=balancers)
         await self.feed(SettingsChanged(self.sim.settings))
 
-    async def assert_no_more_writes(self, writes: int) -> None:
+    async def assert_no_more_writes(self, write_count: int) -> None:
         """Check that there have been so many writes, and that a minute adds none."""
-        assert len(self.write_times) == writes
+        assert len(self.write_times) == write_count
         read_count = len(self.reads)
         await self.wait(60)
         assert len(self.reads) > read_count
-        assert len(self.write_times) == writes
-        assert not {"drift", "drift-restored", "rival-writer"} & set(self.sim.kinds())
+        assert len(self.write_times) == write_count
+        assert not {"drift", "drift-restored", "rival-writer"} & set(self.sim.alert_kinds())
 
 
 async def stored_rrset(provider: Provider, name: str = WWW) -> RRset | None:
@@ -116,7 +116,7 @@ async def edit_externally(
     backend: ProviderHarness, controller: ControllerWithProvider, *values: str
 ) -> None:
     """Replace the addresses at WWW behind the controller's back, and let it notice."""
-    await backend.edit(KEY, rrset(WWW, *values) if values else None)
+    await backend.edit(WWW_KEY, rrset(WWW, *values) if values else None)
     await controller.feed(ZonesPossiblyChanged((ZONE,)))
 
 
@@ -125,45 +125,45 @@ class ConvergenceSuite:
         self, backend: ProviderHarness
     ) -> None:
         controller = await ControllerWithProvider(
-            backend.provider, balancer(WWW, A, B, C, ttl=60)
+            backend.provider, balancer(WWW, A, IP_B, IP_C, ttl=60)
         ).start()
-        await controller.assert_no_more_writes(writes=1)
+        await controller.assert_no_more_writes(write_count=1)
         await controller.vote(A, "down")
-        await controller.assert_no_more_writes(writes=2)
-        await controller.configure(balancer(WWW, A, B, C, ttl=90))
-        await controller.assert_no_more_writes(writes=3)
+        await controller.assert_no_more_writes(write_count=2)
+        await controller.configure(balancer(WWW, A, IP_B, IP_C, ttl=90))
+        await controller.assert_no_more_writes(write_count=3)
         successor = ControllerWithProvider(
-            backend.provider, balancer(WWW, A, B, C, ttl=90), state=controller.sim.state
+            backend.provider, balancer(WWW, A, IP_B, IP_C, ttl=90), state=controller.sim.state
         )
         await successor.start(down_address=A)
-        await successor.assert_no_more_writes(writes=0)
+        await successor.assert_no_more_writes(write_count=0)
 
     async def test_repeated_repairs_back_off_but_withdrawals_and_restorations_do_not(
         self, backend: ProviderHarness
     ) -> None:
         high_limits = CallLimits((RateLimit(100_000, 1.0),))
-        lb = balancer(WWW, A, B, ttl=60)
+        lb = balancer(WWW, A, IP_B, ttl=60)
         controller = await ControllerWithProvider(backend.provider, lb, limits=high_limits).start()
         controller.write_times.clear()
         for _ in range(3):
-            await edit_externally(backend, controller, A, B, FOREIGN_IP)
+            await edit_externally(backend, controller, A, IP_B, FOREIGN_IP)
         assert len(controller.write_times) == 2
-        assert "rival-writer" in controller.sim.kinds()
+        assert "rival-writer" in controller.sim.alert_kinds()
         await edit_externally(backend, controller)
         assert len(controller.write_times) == 3
-        await edit_externally(backend, controller, A, B, FOREIGN_IP)
+        await edit_externally(backend, controller, A, IP_B, FOREIGN_IP)
         assert len(controller.write_times) == 3
         await controller.vote(A, "down")
         current_rrset = await stored_rrset(backend.provider)
         assert current_rrset is not None
-        assert current_rrset.values == (B,)
-        assert "rival-writer" in controller.sim.kinds()
+        assert current_rrset.values == (IP_B,)
+        assert "rival-writer" in controller.sim.alert_kinds()
 
     async def test_routine_calls_use_at_most_half_of_the_limit(
         self, backend: ProviderHarness
     ) -> None:
         limits = CallLimits((RateLimit(20, 60.0),))
-        lb = balancer(WWW, A, B, ttl=60)
+        lb = balancer(WWW, A, IP_B, ttl=60)
         controller = await ControllerWithProvider(
             backend.provider, lb, limits=limits, download_interval_s=1.0
         ).start()

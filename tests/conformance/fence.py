@@ -14,7 +14,7 @@ from dnslb.errors import FenceLost, MarkerChanged, ProviderConflict, ProviderRef
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.election.lease import FencingToken, Takeover
 from dnslb.ports import Fence, Provider
-from tests.conformance.provider import NAMES, TOKEN, WWW, ZONE, apply_plan, plan_for, rrset
+from tests.conformance.provider import MANAGED_NAMES, TOKEN, WWW, ZONE, apply_plan, plan_for, rrset
 
 NEXT_TOKEN = TOKEN._replace(term=2, nonce="next")
 FOREIGN_TOKEN = FencingToken("others", 1, 1, "x")
@@ -39,7 +39,7 @@ def fence_of(backend: FenceHarness) -> Fence:
 
 
 async def current_rrsets(backend: FenceHarness) -> object:
-    return (await backend.provider.read(ZONE, NAMES)).rrsets
+    return (await backend.provider.read(ZONE, MANAGED_NAMES)).rrsets
 
 
 class FenceSuite:
@@ -55,7 +55,7 @@ class FenceSuite:
         assert await fence.read(ZONE) == NEXT_TOKEN
         with pytest.raises(FenceLost):
             await fence.take(ZONE, TOKEN)
-        reading = await backend.provider.read(ZONE, NAMES)
+        reading = await backend.provider.read(ZONE, MANAGED_NAMES)
         # Where no write compares the marker, each reading has to show it.
         assert reading.shows_marker or backend.provider.capabilities.fenced
         assert reading.marker == (NEXT_TOKEN if reading.shows_marker else None)
@@ -66,7 +66,9 @@ class FenceSuite:
         assert await fence.read(ZONE) == NEXT_TOKEN
         assert await current_rrsets(backend) == old_rrsets
         await apply_plan(backend.provider, plan, NEXT_TOKEN)
-        assert (await backend.provider.read(ZONE, NAMES)).rrsets[RRsetKey(WWW, "A")] == new_rrset
+        assert (await backend.provider.read(ZONE, MANAGED_NAMES)).rrsets[
+            RRsetKey(WWW, "A")
+        ] == new_rrset
 
     async def test_reacquiring_with_the_same_token_changes_nothing(
         self, backend: FenceHarness
@@ -115,7 +117,9 @@ class FenceSuite:
         assert await fence.take(ZONE, NEXT_TOKEN, Takeover(names=names)) == ()
         assert await fence.read(ZONE) == NEXT_TOKEN
         new_rrset = rrset(WWW, "192.0.2.1")
-        plan = plan_for(await backend.provider.read(ZONE, NAMES), {new_rrset.key: new_rrset})
+        plan = plan_for(
+            await backend.provider.read(ZONE, MANAGED_NAMES), {new_rrset.key: new_rrset}
+        )
         await apply_plan(backend.provider, plan, NEXT_TOKEN)
         assert await fence.take(ZONE, NEXT_TOKEN._replace(term=3)) == names
 
@@ -145,7 +149,9 @@ class FenceSuite:
         old_rrsets = await current_rrsets(backend)
         await fence_of(backend).reset(ZONE)
         new_rrset = rrset(WWW, "192.0.2.1")
-        plan = plan_for(await backend.provider.read(ZONE, NAMES), {new_rrset.key: new_rrset})
+        plan = plan_for(
+            await backend.provider.read(ZONE, MANAGED_NAMES), {new_rrset.key: new_rrset}
+        )
         with pytest.raises(MarkerChanged, match="is missing"):
             await apply_plan(backend.provider, plan)
         assert await current_rrsets(backend) == old_rrsets

@@ -14,13 +14,13 @@ from tests.conformance.bind_harness import RECORDS, BindHarness
 from tests.conformance.provider import ALIAS_TARGET, API, INNER_ZONE, NEW_NAME, TOKEN, WWW, ZONE
 from tests.system.servers.named import KEY, NamedZone, StartNamed
 
-MARKER = "dnslb owner=tests epoch=1 term=1 nonce=nonce"
+MARKER_TEXT = "dnslb owner=tests epoch=1 term=1 nonce=nonce"
 TEXT = f"""\
 ---
 "":
   - {{type: A, value: 198.51.100.1}}
   - {{type: NS, values: [ns1.{ZONE}., ns2.{ZONE}.]}}
-_dnslb: {{type: TXT, ttl: 300, value: {MARKER}}}
+_dnslb: {{type: TXT, ttl: 300, value: {MARKER_TEXT}}}
 alias: {{type: CNAME, value: {ALIAS_TARGET}.}}
 api: {{type: A, ttl: 300, value: 192.0.2.9}}
 other:
@@ -35,8 +35,8 @@ www:
 
 class YamlHarness:
     def __init__(self, directory: Path) -> None:
-        self.file = directory / f"{ZONE}.yaml"
-        self.file.write_text(TEXT)
+        self.zone_file = directory / f"{ZONE}.yaml"
+        self.zone_file.write_text(TEXT)
         (directory / f"{INNER_ZONE}.yaml").write_text("www: {type: A, value: 192.0.2.1}\n")
         settings = {
             "directory": str(directory),
@@ -51,7 +51,7 @@ class YamlHarness:
         )
 
     def _zone(self) -> dict[str, list[dict[str, Any]]]:
-        zone = yaml.safe_load(self.file.read_text())
+        zone = yaml.safe_load(self.zone_file.read_text())
         return {name: r if isinstance(r, list) else [r] for name, r in zone.items()}
 
     async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
@@ -61,19 +61,19 @@ class YamlHarness:
             records.append({"type": key.rtype, "ttl": rrset.ttl, "value": rrset.values[0]})
         elif rrset is not None:
             records.append({"type": key.rtype, "ttl": rrset.ttl, "values": list(rrset.values)})
-        self.file.write_text(yaml.safe_dump({**zone, relative_name: records}))
+        self.zone_file.write_text(yaml.safe_dump({**zone, relative_name: records}))
 
     async def set_cname(self, name: str, target: str) -> None:
         record = {"type": "CNAME", "value": f"{target}."}
         relative_name = name.removesuffix(f".{ZONE}")
-        self.file.write_text(yaml.safe_dump({**self._zone(), relative_name: [record]}))
+        self.zone_file.write_text(yaml.safe_dump({**self._zone(), relative_name: [record]}))
 
     def write_marker(self, text: str) -> None:
         zone = {**self._zone(), "_dnslb": [{"type": "TXT", "ttl": 300, "value": text}]}
-        self.file.write_text(yaml.safe_dump(zone))
+        self.zone_file.write_text(yaml.safe_dump(zone))
 
     async def break_zone(self) -> None:
-        self.file.write_text("www: [somebody is in the middle of something\n")
+        self.zone_file.write_text("www: [somebody is in the middle of something\n")
 
     async def foreign(self) -> object:
         managed_names = {name.removesuffix(f".{ZONE}") for name in (WWW, API, NEW_NAME)}
@@ -87,7 +87,7 @@ class YamlHarness:
 
 
 def octodns_with_bind(named: StartNamed) -> BindHarness:
-    records = f'{RECORDS}_dnslb 300 TXT "{MARKER}"\n'
+    records = f'{RECORDS}_dnslb 300 TXT "{MARKER_TEXT}"\n'
     server = named(NamedZone(ZONE, records), NamedZone(INNER_ZONE))
     host, port = server.address
     settings = {

@@ -9,31 +9,33 @@ from tests.conformance.provider import (
     ALIAS,
     ALIAS_TARGET,
     API,
+    INITIAL_RRSETS,
     INNER_ZONE,
     NEW_NAME,
-    RECORDS,
     TOKEN,
     WWW,
     ZONE,
 )
-from tests.system.servers.pdns import KEY, Pdns, rrset
+from tests.system.servers.pdns import API_KEY, Pdns, rrset
 
-MARKER = f"_dnslb.{ZONE}"
+MARKER_NAME = f"_dnslb.{ZONE}"
 
 
 class PowerDnsHarness:
     def __init__(self, server: Pdns) -> None:
         self.server = server
-        server.add(
+        server.add_zone(
             ZONE,
-            *(rrset(*record.key, *record.values, ttl=record.ttl) for record in RECORDS),
+            *(rrset(*record.key, *record.values, ttl=record.ttl) for record in INITIAL_RRSETS),
             rrset(ALIAS, "CNAME", f"{ALIAS_TARGET}."),
-            rrset(MARKER, "TXT", f'"{marker.format_marker(TOKEN)}"', ttl=300),
+            rrset(MARKER_NAME, "TXT", f'"{marker.format_marker(TOKEN)}"', ttl=300),
             rrset(WWW, "TXT", '"at our name, yet not ours"'),
             rrset(f"other.{ZONE}", "A", "198.51.100.2"),
         )
-        server.add(INNER_ZONE)
-        self.provider = PowerDnsProvider(PowerDnsService(server.url, lambda: KEY), TOKEN.owner_id)
+        server.add_zone(INNER_ZONE)
+        self.provider = PowerDnsProvider(
+            PowerDnsService(server.url, lambda: API_KEY), TOKEN.owner_id
+        )
 
     async def edit(self, key: RRsetKey, rrset_: RRset | None) -> None:
         values, ttl = (rrset_.values, rrset_.ttl) if rrset_ else ((), 60)

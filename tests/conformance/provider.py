@@ -32,7 +32,7 @@ def rrset(name: str, *values: str, ttl: int = 60) -> RRset:
     return RRset(RRsetKey(name, rtype), ttl, tuple(sorted(values)))
 
 
-RECORDS = (
+INITIAL_RRSETS = (
     rrset(WWW, "192.0.2.1", "192.0.2.2"),
     rrset(WWW, "2001:db8::1"),
     rrset(API, "192.0.2.9", ttl=300),
@@ -40,10 +40,10 @@ RECORDS = (
 ALIAS_TARGET = "elsewhere.example.net"
 
 
-def plan_for(reading: ZoneReading, desired: Mapping[RRsetKey, RRset | None]) -> Plan:
+def plan_for(reading: ZoneReading, desired_rrsets: Mapping[RRsetKey, RRset | None]) -> Plan:
     changes = tuple(
         Change(key, reading.rrsets.get(key), new_rrset, "a test", "health", "a test empties it")
-        for key, new_rrset in desired.items()
+        for key, new_rrset in desired_rrsets.items()
     )
     return Plan(reading.zone, changes, TOKEN.term, reading.basis)
 
@@ -65,23 +65,23 @@ class ProviderHarness(Protocol):
         """Everything in example.org but the addresses at WWW, API and NEW, and the serial."""
 
 
-async def write(
-    provider: Provider, desired: Mapping[RRsetKey, RRset | None], names: frozenset[str]
+async def write_rrsets(
+    provider: Provider, desired_rrsets: Mapping[RRsetKey, RRset | None], names: frozenset[str]
 ) -> None:
-    await apply_plan(provider, plan_for(await provider.read(ZONE, names), desired))
+    await apply_plan(provider, plan_for(await provider.read(ZONE, names), desired_rrsets))
 
 
 async def apply_plan(provider: Provider, plan: Plan, token: FencingToken = TOKEN) -> None:
     """Prepare and send a plan; an invalid one fails at either step."""
-    write = await provider.prepare(plan, token)
+    prepared_write = await provider.prepare(plan, token)
     try:
-        await write.send()
+        await prepared_write.send()
     finally:
-        await write.aclose()
+        await prepared_write.aclose()
 
 
-NAMES = frozenset({WWW, API, NEW_NAME})
-LOOK_ALIKES = tuple(
+MANAGED_NAMES = frozenset({WWW, API, NEW_NAME})
+LOOK_ALIKE_RRSETS = tuple(
     rrset(f"{label}.{ZONE}", "192.0.2.1", "192.0.2.2", "192.0.2.3")
     for label in ("www2", "mywww", "a.www", "ww", "*", "example", "shop")
 )
@@ -125,9 +125,9 @@ class ProviderSuite:
     async def test_read_returns_the_records_of_the_requested_names(
         self, backend: ProviderHarness, scan: bool
     ) -> None:
-        reading = await backend.provider.read(ZONE, NAMES, scan=scan)
-        assert (reading.zone, reading.names) == (ZONE, NAMES)
-        assert dict(reading.rrsets) == {r.key: r for r in RECORDS}
+        reading = await backend.provider.read(ZONE, MANAGED_NAMES, scan=scan)
+        assert (reading.zone, reading.names) == (ZONE, MANAGED_NAMES)
+        assert dict(reading.rrsets) == {r.key: r for r in INITIAL_RRSETS}
         assert dict(reading.cnames) == {}
 
     async def test_read_omits_names_that_were_not_requested(self, backend: ProviderHarness) -> None:
@@ -139,8 +139,8 @@ class ProviderSuite:
     ) -> None:
         reading = await backend.provider.read(ZONE, frozenset({ALIAS}))
         assert dict(reading.cnames) == {ALIAS: ALIAS_TARGET}
-        values = {key: record.values for key, record in reading.rrsets.items()}
-        assert values == {(ALIAS, "CNAME"): (f"{ALIAS_TARGET}.",)}
+        values_by_key = {key: record.values for key, record in reading.rrsets.items()}
+        assert values_by_key == {(ALIAS, "CNAME"): (f"{ALIAS_TARGET}.",)}
         assert reading.blockers == {}
 
     async def test_unknown_zone_is_an_error_and_not_empty(self, backend: ProviderHarness) -> None:
@@ -148,10 +148,10 @@ class ProviderSuite:
             await backend.provider.read("example.net", frozenset({"www.example.net"}))
 
     async def test_broken_zone_is_an_error_and_not_empty(self, backend: ProviderHarness) -> None:
-        reading = await backend.provider.read(ZONE, NAMES)
+        reading = await backend.provider.read(ZONE, MANAGED_NAMES)
         await backend.break_zone()
         with pytest.raises(ProviderError):
-            await backend.provider.read(ZONE, NAMES)
+            await backend.provider.read(ZONE, MANAGED_NAMES)
         new_rrset = rrset(NEW_NAME, "192.0.2.30")
         with pytest.raises(ProviderError):
             await apply_plan(backend.provider, plan_for(reading, {new_rrset.key: new_rrset}))
@@ -177,14 +177,14 @@ class ProviderSuite:
         self, backend: ProviderHarness, new_rrsets: tuple[RRset, ...]
     ) -> None:
         provider, foreign_records = backend.provider, await backend.foreign()
-        reading = await provider.read(ZONE, NAMES)
+        reading = await provider.read(ZONE, MANAGED_NAMES)
         plan = plan_for(reading, {r.key: r for r in new_rrsets})
-        write = await provider.prepare(plan, TOKEN)
-        receipt = await write.send()
-        await write.aclose()
+        prepared_write = await provider.prepare(plan, TOKEN)
+        receipt = await prepared_write.send()
+        await prepared_write.aclose()
         assert set(receipt.rrsets) == set(new_rrsets)
         assert receipt.notices == ()
-        new_reading = await provider.read(ZONE, NAMES)
+        new_reading = await provider.read(ZONE, MANAGED_NAMES)
         assert dict(new_reading.rrsets) == {**reading.rrsets, **{r.key: r for r in new_rrsets}}
         assert await backend.foreign() == foreign_records
 
@@ -192,24 +192,24 @@ class ProviderSuite:
         self, backend: ProviderHarness
     ) -> None:
         provider, foreign_records = backend.provider, await backend.foreign()
-        reading = await provider.read(ZONE, NAMES)
+        reading = await provider.read(ZONE, MANAGED_NAMES)
         assert reading.blockers == {}
-        assert dict(reading.rrsets) == {r.key: r for r in RECORDS}
+        assert dict(reading.rrsets) == {r.key: r for r in INITIAL_RRSETS}
         # One address of two leaves; a standby replaces an only address.
         new_rrsets = [rrset(WWW, "192.0.2.1"), rrset(WWW, "2001:db8::2")]
         await apply_plan(provider, plan_for(reading, {r.key: r for r in new_rrsets}))
-        new_reading = await provider.read(ZONE, NAMES)
-        assert dict(new_reading.rrsets) == {r.key: r for r in (*RECORDS, *new_rrsets)}
+        new_reading = await provider.read(ZONE, MANAGED_NAMES)
+        assert dict(new_reading.rrsets) == {r.key: r for r in (*INITIAL_RRSETS, *new_rrsets)}
         assert new_reading.blockers == {}
         assert await backend.foreign() == foreign_records
 
     async def test_rrset_can_be_deleted_and_recreated(self, backend: ProviderHarness) -> None:
         provider, foreign_records = backend.provider, await backend.foreign()
         key = RRsetKey(API, "A")
-        await write(provider, {key: None}, NAMES)
-        assert key not in (await provider.read(ZONE, NAMES)).rrsets
-        await write(provider, {key: rrset(API, "192.0.2.9")}, NAMES)
-        assert (await provider.read(ZONE, NAMES)).rrsets[key] == rrset(API, "192.0.2.9")
+        await write_rrsets(provider, {key: None}, MANAGED_NAMES)
+        assert key not in (await provider.read(ZONE, MANAGED_NAMES)).rrsets
+        await write_rrsets(provider, {key: rrset(API, "192.0.2.9")}, MANAGED_NAMES)
+        assert (await provider.read(ZONE, MANAGED_NAMES)).rrsets[key] == rrset(API, "192.0.2.9")
         assert await backend.foreign() == foreign_records
 
     @pytest.mark.parametrize("name", [WWW, ZONE], ids=["www", "apex"])
@@ -217,7 +217,7 @@ class ProviderSuite:
         self, backend: ProviderHarness, name: str
     ) -> None:
         provider, key, names = backend.provider, RRsetKey(name, "A"), frozenset({name})
-        for look_alike in LOOK_ALIKES:
+        for look_alike in LOOK_ALIKE_RRSETS:
             await backend.edit(look_alike.key, look_alike)
         await backend.edit(key, None)
         foreign_records, other_rrsets = (
@@ -226,59 +226,61 @@ class ProviderSuite:
         )
         assert key not in other_rrsets
         two_ips, one_ip = rrset(name, "192.0.2.1", "192.0.2.2"), rrset(name, "192.0.2.1")
-        for desired in (two_ips, one_ip, rrset(name, "192.0.2.3"), None):
-            await write(provider, {key: desired}, names)
+        for desired_rrset in (two_ips, one_ip, rrset(name, "192.0.2.3"), None):
+            await write_rrsets(provider, {key: desired_rrset}, names)
             rrsets = dict((await provider.read(ZONE, names)).rrsets)
             stored_rrset = rrsets.pop(key, None)
             assert (stored_rrset and stored_rrset.values, rrsets) == (
-                desired and desired.values,
+                desired_rrset and desired_rrset.values,
                 other_rrsets,
             )
         assert await backend.foreign() == foreign_records
-        reading = await provider.read(ZONE, frozenset(r.key.name for r in LOOK_ALIKES))
-        assert {r.key: r for r in LOOK_ALIKES}.items() <= reading.rrsets.items()
+        reading = await provider.read(ZONE, frozenset(r.key.name for r in LOOK_ALIKE_RRSETS))
+        assert {r.key: r for r in LOOK_ALIKE_RRSETS}.items() <= reading.rrsets.items()
 
     async def test_consecutive_writes_need_no_read_in_between(
         self, backend: ProviderHarness
     ) -> None:
         provider = backend.provider
         key = RRsetKey(WWW, "A")
-        old_rrset = (await provider.read(ZONE, NAMES)).rrsets[key]
+        old_rrset = (await provider.read(ZONE, MANAGED_NAMES)).rrsets[key]
         for host in range(10, 15):
             new_rrset = rrset(WWW, f"192.0.2.{host}", f"192.0.2.{host + 1}")
             change = Change(key, old_rrset, new_rrset, "a test", "health")
-            write = await provider.prepare(Plan(ZONE, (change,), TOKEN.term), TOKEN)
-            receipt = await write.send()
-            await write.aclose()
+            prepared_write = await provider.prepare(Plan(ZONE, (change,), TOKEN.term), TOKEN)
+            receipt = await prepared_write.send()
+            await prepared_write.aclose()
             (old_rrset,) = receipt.rrsets
-        assert (await provider.read(ZONE, NAMES)).rrsets[key] == new_rrset
+        assert (await provider.read(ZONE, MANAGED_NAMES)).rrsets[key] == new_rrset
 
     async def test_change_since_the_reading_is_a_conflict(self, backend: ProviderHarness) -> None:
         provider = backend.provider
-        reading = await provider.read(ZONE, NAMES)
+        reading = await provider.read(ZONE, MANAGED_NAMES)
         edited_rrset = rrset(WWW, "192.0.2.1", "192.0.2.200")
         await backend.edit(edited_rrset.key, edited_rrset)
         new_rrset = rrset(WWW, "192.0.2.1")
         with pytest.raises(ProviderConflict):
             await apply_plan(provider, plan_for(reading, {new_rrset.key: new_rrset}))
-        assert (await provider.read(ZONE, NAMES)).rrsets[edited_rrset.key] == edited_rrset
+        assert (await provider.read(ZONE, MANAGED_NAMES)).rrsets[edited_rrset.key] == edited_rrset
 
     async def test_change_since_the_preparation_is_a_conflict(
         self, backend: ProviderHarness
     ) -> None:
         provider = backend.provider
-        reading = await provider.read(ZONE, NAMES)
+        reading = await provider.read(ZONE, MANAGED_NAMES)
         new_rrset = rrset(WWW, "192.0.2.1")
-        write = await provider.prepare(plan_for(reading, {new_rrset.key: new_rrset}), TOKEN)
+        prepared_write = await provider.prepare(
+            plan_for(reading, {new_rrset.key: new_rrset}), TOKEN
+        )
         edited_rrset = rrset(WWW, "192.0.2.1", "192.0.2.200")
         await backend.edit(edited_rrset.key, edited_rrset)
         with pytest.raises(ProviderConflict):
-            await write.send()
-        await write.aclose()
-        assert (await provider.read(ZONE, NAMES)).rrsets[edited_rrset.key] == edited_rrset
+            await prepared_write.send()
+        await prepared_write.aclose()
+        assert (await provider.read(ZONE, MANAGED_NAMES)).rrsets[edited_rrset.key] == edited_rrset
 
     async def test_rrset_that_has_appeared_is_a_conflict(self, backend: ProviderHarness) -> None:
-        reading = await backend.provider.read(ZONE, NAMES)
+        reading = await backend.provider.read(ZONE, MANAGED_NAMES)
         foreign_rrset = rrset(NEW_NAME, "192.0.2.201")
         await backend.edit(foreign_rrset.key, foreign_rrset)
         new_rrset = rrset(NEW_NAME, "192.0.2.30")
@@ -286,41 +288,45 @@ class ProviderSuite:
             await apply_plan(backend.provider, plan_for(reading, {new_rrset.key: new_rrset}))
 
     async def test_cname_that_has_appeared_is_a_conflict(self, backend: ProviderHarness) -> None:
-        reading = await backend.provider.read(ZONE, NAMES)
+        reading = await backend.provider.read(ZONE, MANAGED_NAMES)
         await backend.set_cname(NEW_NAME, ALIAS_TARGET)
         new_rrset = rrset(NEW_NAME, "192.0.2.30")
         with pytest.raises(ProviderConflict):
             await apply_plan(backend.provider, plan_for(reading, {new_rrset.key: new_rrset}))
-        assert (await backend.provider.read(ZONE, NAMES)).cnames == {NEW_NAME: ALIAS_TARGET}
+        assert (await backend.provider.read(ZONE, MANAGED_NAMES)).cnames == {NEW_NAME: ALIAS_TARGET}
 
     async def test_preparing_alone_changes_nothing(self, backend: ProviderHarness) -> None:
         provider, foreign_records = backend.provider, await backend.foreign()
-        reading = await provider.read(ZONE, NAMES)
+        reading = await provider.read(ZONE, MANAGED_NAMES)
         new_rrset = rrset(WWW, "192.0.2.1")
-        write = await provider.prepare(plan_for(reading, {new_rrset.key: new_rrset}), TOKEN)
-        await write.aclose()
-        await write.aclose()
-        assert (await provider.read(ZONE, NAMES)).rrsets == reading.rrsets
+        prepared_write = await provider.prepare(
+            plan_for(reading, {new_rrset.key: new_rrset}), TOKEN
+        )
+        await prepared_write.aclose()
+        await prepared_write.aclose()
+        assert (await provider.read(ZONE, MANAGED_NAMES)).rrsets == reading.rrsets
         assert await backend.foreign() == foreign_records
 
     async def test_cancelled_write_is_applied_completely_or_not_at_all(
         self, backend: ProviderHarness
     ) -> None:
         provider = backend.provider
-        reading = await provider.read(ZONE, NAMES)
+        reading = await provider.read(ZONE, MANAGED_NAMES)
         new_rrset = rrset(WWW, "192.0.2.1")
-        write = await provider.prepare(plan_for(reading, {new_rrset.key: new_rrset}), TOKEN)
+        prepared_write = await provider.prepare(
+            plan_for(reading, {new_rrset.key: new_rrset}), TOKEN
+        )
         with trio.CancelScope() as scope:
             scope.cancel()
-            await write.send()
-        await write.aclose()
-        current_rrsets = (await provider.read(ZONE, NAMES)).rrsets
+            await prepared_write.send()
+        await prepared_write.aclose()
+        current_rrsets = (await provider.read(ZONE, MANAGED_NAMES)).rrsets
         assert current_rrsets in (reading.rrsets, {**reading.rrsets, new_rrset.key: new_rrset})
 
     async def test_plan_that_leaves_the_zone_or_empties_a_name_is_refused(
         self, backend: ProviderHarness
     ) -> None:
-        reading = await backend.provider.read(ZONE, NAMES)
+        reading = await backend.provider.read(ZONE, MANAGED_NAMES)
         out_of_zone = rrset("www.example.net", "192.0.2.1")
         with pytest.raises(PlanRefused):
             await backend.provider.prepare(plan_for(reading, {out_of_zone.key: out_of_zone}), TOKEN)
@@ -328,4 +334,4 @@ class ProviderSuite:
         deletion = Change(key, reading.rrsets[key], None, "a test", "health")
         with pytest.raises(PlanRefused):
             await backend.provider.prepare(Plan(ZONE, (deletion,), TOKEN.term), TOKEN)
-        assert (await backend.provider.read(ZONE, NAMES)).rrsets == reading.rrsets
+        assert (await backend.provider.read(ZONE, MANAGED_NAMES)).rrsets == reading.rrsets

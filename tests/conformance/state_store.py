@@ -34,7 +34,7 @@ from dnslb.model.state.stored_state import (
 from dnslb.ports import StateStore
 
 KEY = RRsetKey("www.example.org", "A")
-GUARD = GuardMemory(
+GUARD_MEMORY = GuardMemory(
     WithdrawalWindow(1.0, {"www.example.org": 2}, frozenset({("www.example.org", "192.0.2.2")})),
     {KEY: HeldWithdrawals(3, 2.0, frozenset({"192.0.2.3"}))},
     {("www.example.org", "192.0.2.1"): Flaps(1, 5.0, 6.0)},
@@ -42,7 +42,7 @@ GUARD = GuardMemory(
 )
 DRAIN = SetOverrides((Override("www.example.org", "tcp://192.0.2.1:80", "drain", "r", "kim", 1.0),))
 PAUSE = SetPause(Pause("", "ein Grund: ü", "kim", 1.0, 9.0))
-DECISIONS = RecordDecisions({KEY: OwnedRRset("example.org", 60, ("192.0.2.1",))}, GUARD)
+DECISIONS = RecordDecisions({KEY: OwnedRRset("example.org", 60, ("192.0.2.1",))}, GUARD_MEMORY)
 APPROVAL = Approve((Approval("abcd", "kim", 1.0),))
 INCIDENTS = RecordIncidents(
     (Incident("i1", "critical", 1.0, "www is down", (("all-down", "www", "critical"),)),)
@@ -101,18 +101,18 @@ class StateStoreHarness(Protocol):
 class PublishedStates(list[tuple[StoredState, float]]):
     def __init__(self) -> None:
         super().__init__()
-        self.updated = trio.Event()
+        self.update_event = trio.Event()
 
     def __call__(self, state: StoredState, age_s: float) -> None:
         self.append((state, age_s))
-        self.updated.set()
-        self.updated = trio.Event()
+        self.update_event.set()
+        self.update_event = trio.Event()
 
     async def wait_state(self, state: StoredState) -> float:
         """Wait for the state, and return its age."""
         with trio.fail_after(30):
             while not self or self[-1][0] != state:
-                await self.updated.wait()
+                await self.update_event.wait()
         return self[-1][1]
 
 
@@ -123,7 +123,7 @@ async def running_store(store: StateStore) -> AsyncIterator[PublishedStates]:
         nursery.start_soon(store.run, states)
         with trio.fail_after(30):
             while not states:
-                await states.updated.wait()
+                await states.update_event.wait()
         yield states
         nursery.cancel_scope.cancel()
 
@@ -182,9 +182,9 @@ class StateStoreSuite:
         async with storage.open() as (store, _):
             state = await store.propose((DRAIN,))
             await storage.break_storage()
-            with pytest.raises(StoreError) as caught:
+            with pytest.raises(StoreError) as exc_info:
                 await store.propose((PAUSE,))
-            assert not isinstance(caught.value, StoreUncertain)
+            assert not isinstance(exc_info.value, StoreUncertain)
             await storage.repair_storage()
             assert await store.propose(()) == state
         async with storage.open() as (_, states):

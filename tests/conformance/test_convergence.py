@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from tests.conformance.autodns_harness import AutoDnsFixtures
-from tests.conformance.bind_harness import INLINE_SIGNING, BindFixtures
+from tests.conformance.bind_harness import INLINE_SIGNING_OPTIONS, BindFixtures
 from tests.conformance.convergence import (
+    IP_B,
     A,
-    B,
     ControllerWithProvider,
     ConvergenceSuite,
     stored_rrset,
@@ -20,7 +20,7 @@ from tests.conformance.powerdns_harness import PowerDnsHarness
 from tests.conformance.provider import WWW, ProviderHarness, rrset
 from tests.conformance.zonefile_harness import ZoneFileHarness
 from tests.decide.controller_sim import balancer
-from tests.system.servers.named import POLICY
+from tests.system.servers.named import UPDATE_POLICY
 from tests.system.servers.pdns import Pdns, pdns, pdns_server
 
 __all__ = ["pdns", "pdns_server"]
@@ -34,23 +34,23 @@ class TestZoneFiles(ConvergenceSuite):
 
 class TestBind(ConvergenceSuite):
     backend = BindFixtures.backend
-    options, ownership = INLINE_SIGNING, True
+    options, ownership = INLINE_SIGNING_OPTIONS, True
 
 
 class TestBindWithTtlLimit:
     backend = BindFixtures.backend
-    options, ownership = f"{POLICY} max-zone-ttl 3600;", True
+    options, ownership = f"{UPDATE_POLICY} max-zone-ttl 3600;", True
 
     async def test_ttl_that_the_server_lowers_is_written_once(
         self, backend: ProviderHarness
     ) -> None:
         controller = await ControllerWithProvider(
-            backend.provider, balancer(WWW, A, B, ttl=7200)
+            backend.provider, balancer(WWW, A, IP_B, ttl=7200)
         ).start()
-        await controller.assert_no_more_writes(writes=1)
-        assert await stored_rrset(backend.provider) == rrset(WWW, A, B, ttl=3600)
-        await controller.configure(balancer(WWW, A, B, ttl=9000))
-        await controller.assert_no_more_writes(writes=2)
+        await controller.assert_no_more_writes(write_count=1)
+        assert await stored_rrset(backend.provider) == rrset(WWW, A, IP_B, ttl=3600)
+        await controller.configure(balancer(WWW, A, IP_B, ttl=9000))
+        await controller.assert_no_more_writes(write_count=2)
 
 
 class TestPowerDns(ConvergenceSuite):

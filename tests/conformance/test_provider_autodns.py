@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dnslb.model.election.lease import FencingToken
 from tests.conformance.autodns_harness import AutoDnsFixtures, AutoDnsProviderHarness
-from tests.conformance.cname import KEY, CnameSuite, read_cnames
+from tests.conformance.cname import CNAME_KEY, CnameSuite, read_cnames
 from tests.conformance.fence import FenceHarness, FenceSuite
 from tests.conformance.provider import (
     NEW_NAME,
@@ -27,5 +27,5 @@ class TestAutoDnsProvider(AutoDnsFixtures, ProviderSuite, FenceSuite, CnameSuite
         lines = ['new IN TXT "text"', 'www IN TXT "harmless beside addresses"']
         backend.api.zones.by_key[ZONE, "a.ns14.net"]["freeText"] = lines
         blockers = (await read_cnames(backend.provider, NEW_NAME)).blockers
-        assert set(blockers) == {KEY}
-        assert lines[0] in blockers[KEY].cause
+        assert set(blockers) == {CNAME_KEY}
+        assert lines[0] in blockers[CNAME_KEY].cause

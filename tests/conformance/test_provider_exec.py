@@ -21,26 +21,26 @@ from dnslb.providers.exec.provider import ExecProvider
 from tests.conformance.bind_harness import RECORDS as ZONE_TEXT, BindHarness
 from tests.conformance.cname import CnameSuite, cname
 from tests.conformance.fence import FenceHarness, FenceSuite
-from tests.conformance.powerdns_harness import MARKER, PowerDnsHarness
+from tests.conformance.powerdns_harness import MARKER_NAME, PowerDnsHarness
 from tests.conformance.provider import (
     ALIAS,
     ALIAS_TARGET,
     API,
+    INITIAL_RRSETS,
     INNER_ZONE,
-    NAMES,
+    MANAGED_NAMES,
     NEW_NAME,
-    RECORDS,
     TOKEN,
     WWW,
     ZONE,
     ProviderHarness,
     ProviderSuite,
     rrset,
-    write,
+    write_rrsets,
 )
 from tests.programs import require_program
 from tests.system.servers.named import KEY as TSIG_KEY, NamedZone, StartNamed
-from tests.system.servers.pdns import KEY, Pdns, pdns, pdns_server
+from tests.system.servers.pdns import API_KEY, Pdns, pdns, pdns_server
 
 __all__ = ["pdns", "pdns_server"]
 EXAMPLES_DIR = Path(__file__).parents[2] / "docs/deploy/exec"
@@ -63,28 +63,28 @@ esac
 
 class ScriptHarness:
     def __init__(self, directory: Path) -> None:
-        self.file = directory / ZONE
-        self.file.write_text(f'{WWW} 60 TXT "at our name"\nother.{ZONE} 60 A 198.51.100.2\n')
-        for record in (*RECORDS, cname(f"{ALIAS_TARGET}.", ALIAS)):
+        self.zone_file = directory / ZONE
+        self.zone_file.write_text(f'{WWW} 60 TXT "at our name"\nother.{ZONE} 60 A 198.51.100.2\n')
+        for record in (*INITIAL_RRSETS, cname(f"{ALIAS_TARGET}.", ALIAS)):
             self._store(record.key, record)
         self.write_marker(TOKEN)
         command = DnsCommand(shlex.join(["sh", "-c", SCRIPT, "script", str(directory)]))
         self.provider = ExecProvider(command, (ZONE, INNER_ZONE), TOKEN.owner_id)
 
-    def _lines(self) -> dict[str, tuple[str, str]]:
-        lines = self.file.read_text().splitlines(keepends=True)
+    def _keys_by_line(self) -> dict[str, tuple[str, str]]:
+        lines = self.zone_file.read_text().splitlines(keepends=True)
         return {line: (line.split()[0], line.split()[2]) for line in lines}
 
     def _store(self, key: RRsetKey, new_rrset: RRset | None) -> None:
-        lines = [line for line, line_key in self._lines().items() if line_key != key]
+        lines = [line for line, line_key in self._keys_by_line().items() if line_key != key]
         if new_rrset is not None:
             lines += [
                 f"{key.name} {new_rrset.ttl} {key.rtype} {value}\n" for value in new_rrset.values
             ]
-        self.file.write_text("".join(lines))
+        self.zone_file.write_text("".join(lines))
 
     def write_marker(self, token: FencingToken) -> None:
-        key = RRsetKey(MARKER, "TXT")
+        key = RRsetKey(MARKER_NAME, "TXT")
         self._store(key, RRset(key, 300, (marker.format_marker(token),)))
 
     async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
@@ -94,11 +94,11 @@ class ScriptHarness:
         self._store(RRsetKey(name, "CNAME"), cname(f"{target}.", name))
 
     async def break_zone(self) -> None:
-        self.file.unlink()
+        self.zone_file.unlink()
 
     async def foreign(self) -> object:
         managed_keys = {(name, rtype) for name in (WWW, API, NEW_NAME) for rtype in ("A", "AAAA")}
-        return {line for line, key in self._lines().items() if key not in managed_keys}
+        return {line for line, key in self._keys_by_line().items() if key not in managed_keys}
 
 
 class TestExec(ProviderSuite, FenceSuite, CnameSuite):
@@ -123,7 +123,7 @@ class HostsFileHarness:
     def __init__(self, file: Path) -> None:
         self.file = file
         file.write_text(f"# {WWW}\n198.51.100.1\tnas nas.{ZONE}  # beside {WWW}\n")
-        for record in RECORDS:
+        for record in INITIAL_RRSETS:
             self._store(record.key, record)
         command = DnsCommand(shlex.join([str(EXAMPLES_DIR / "hosts"), str(file)]))
         self.provider = ExecProvider(command, (ZONE,), TOKEN.owner_id, ownership=False)
@@ -137,12 +137,14 @@ class HostsFileHarness:
         lines += [f"{value} {key.name} # {new.ttl}\n" for value in new.values] if new else []
         self.file.write_text("".join(lines))
 
-    async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
+    async def set_rrset(self, key: RRsetKey, rrset: RRset | None) -> None:
         self._store(key, rrset)
 
     async def foreign(self) -> object:
         lines = self.file.read_text().splitlines()
-        return [line for line in lines if line.startswith("#") or line.split()[1] not in NAMES]
+        return [
+            line for line in lines if line.startswith("#") or line.split()[1] not in MANAGED_NAMES
+        ]
 
 
 class TestHostsExample(ExampleSuite):
@@ -160,12 +162,12 @@ class TestNsupdateExample(ExampleSuite):
         server = named(NamedZone(ZONE, ZONE_TEXT))
         host, port = server.address
         key = f"hmac-sha256:{TSIG_KEY.name}:{base64.b64encode(TSIG_KEY.secret).decode()}"
-        functions = f"""
+        wrapper_script = f"""
             dig() {{ {dig} -p {port} "$@"; }}
             nsupdate() {{ [ "$*" = -g ] && {nsupdate} -p {port} -y {key}; }}
             . {shlex.quote(str(EXAMPLES_DIR / "nsupdate-gss"))}"""
         (keytab := tmp_path / "keytab").touch()
-        command = DnsCommand(shlex.join(["sh", "-c", functions, "script", host, str(keytab)]))
+        command = DnsCommand(shlex.join(["sh", "-c", wrapper_script, "script", host, str(keytab)]))
         return BindHarness(server, ExecProvider(command, (ZONE,), TOKEN.owner_id, ownership=False))
 
 
@@ -175,9 +177,9 @@ def lexicon(pdns: Pdns, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Powe
         pytest.skip("lexicon not found: install the PyPI package dns-lexicon")
     settings = tmp_path / "lexicon.yml"
     settings.write_text(f"provider_name: powerdns\npowerdns:\n  pdns_server: {pdns.url}\n")
-    monkeypatch.setenv("LEXICON_POWERDNS_AUTH_TOKEN", KEY)
-    line = shlex.join([sys.executable, str(EXAMPLES_DIR / "lexicon"), str(settings)])
-    command = DnsCommand(line, ["LEXICON_POWERDNS_AUTH_TOKEN"])
+    monkeypatch.setenv("LEXICON_POWERDNS_AUTH_TOKEN", API_KEY)
+    command_line = shlex.join([sys.executable, str(EXAMPLES_DIR / "lexicon"), str(settings)])
+    command = DnsCommand(command_line, ["LEXICON_POWERDNS_AUTH_TOKEN"])
     backend = PowerDnsHarness(pdns)
     backend.provider = ExecProvider(command, (ZONE, INNER_ZONE), TOKEN.owner_id)
     return backend
@@ -185,7 +187,7 @@ def lexicon(pdns: Pdns, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Powe
 
 async def test_lexicon_example_replaces_an_address_at_powerdns(lexicon: PowerDnsHarness) -> None:
     foreign_records, new_rrset = await lexicon.foreign(), rrset(WWW, "192.0.2.1", "192.0.2.3")
-    await write(lexicon.provider, {new_rrset.key: new_rrset}, NAMES)
+    await write_rrsets(lexicon.provider, {new_rrset.key: new_rrset}, MANAGED_NAMES)
     assert lexicon.server.records(ZONE)[new_rrset.key] == (60, list(new_rrset.values))
     assert await lexicon.foreign() == foreign_records
 
@@ -204,14 +206,14 @@ LEXICON_LIMITATIONS = {
 class TestLexicon(ProviderSuite, FenceSuite):
     async def write_marker(self, backend: FenceHarness, token: FencingToken) -> None:
         assert isinstance(backend, PowerDnsHarness)
-        key = RRsetKey(MARKER, "TXT")
+        key = RRsetKey(MARKER_NAME, "TXT")
         await backend.edit(key, RRset(key, 300, (f'"{marker.format_marker(token)}"',)))
 
     @pytest.fixture
     def backend(self, lexicon: PowerDnsHarness, request: pytest.FixtureRequest) -> PowerDnsHarness:
         if reason := LEXICON_LIMITATIONS.get(request.node.name):
-            raises = pytest.RaisesGroup(AssertionError)
-            request.applymarker(pytest.mark.xfail(reason=reason, raises=raises))
+            expected_error = pytest.RaisesGroup(AssertionError)
+            request.applymarker(pytest.mark.xfail(reason=reason, raises=expected_error))
         return lexicon
 
     async def test_cname_is_refused_rather_than_deleted_first(
@@ -219,5 +221,5 @@ class TestLexicon(ProviderSuite, FenceSuite):
     ) -> None:
         foreign_records, new_cname = await backend.foreign(), cname("other.example.net.", ALIAS)
         with pytest.raises(OutcomeUnknown, match="cannot replace a CNAME"):
-            await write(backend.provider, {new_cname.key: new_cname}, frozenset({ALIAS}))
+            await write_rrsets(backend.provider, {new_cname.key: new_cname}, frozenset({ALIAS}))
         assert await backend.foreign() == foreign_records

@@ -11,8 +11,8 @@ from tests.conformance.fence import FenceSuite
 from tests.conformance.provider import (
     ALIAS,
     ALIAS_TARGET,
+    INITIAL_RRSETS,
     INNER_ZONE,
-    RECORDS,
     TOKEN,
     ZONE,
     ProviderSuite,
@@ -26,7 +26,7 @@ OTHER_RRSET = rrset("other.example.org", "198.51.100.1")
 class MemoryProviderHarness:
     def __init__(self, capabilities: Capabilities | None = None) -> None:
         self.provider = MemoryProvider(
-            {ZONE: [*RECORDS, OTHER_RRSET], INNER_ZONE: []},
+            {ZONE: [*INITIAL_RRSETS, OTHER_RRSET], INNER_ZONE: []},
             cnames={ALIAS: ALIAS_TARGET},
             capabilities=capabilities,
         )

@@ -7,7 +7,12 @@ from collections.abc import AsyncIterator
 import pytest
 
 from dnslb.providers.bind.provider import Rfc2136Provider
-from tests.conformance.bind_harness import INLINE_SIGNING, RECORDS, BindFixtures, BindHarness
+from tests.conformance.bind_harness import (
+    INLINE_SIGNING_OPTIONS,
+    RECORDS,
+    BindFixtures,
+    BindHarness,
+)
 from tests.conformance.cname import CnameSuite
 from tests.conformance.fence import FenceSuite
 from tests.conformance.provider import (
@@ -16,10 +21,10 @@ from tests.conformance.provider import (
     ProviderSuite,
 )
 from tests.system.servers.knot import StartKnot, knot
-from tests.system.servers.named import CNAME_POLICY, KEY, POLICY
+from tests.system.servers.named import CNAME_POLICY, KEY, UPDATE_POLICY
 
 __all__ = ["knot"]
-SIGNED_OPTIONS = POLICY + " dnssec-policy default;"
+SIGNED_ZONE_OPTIONS = UPDATE_POLICY + " dnssec-policy default;"
 
 
 class TestRfc2136Provider(BindFixtures, ProviderSuite, FenceSuite):
@@ -65,8 +70,8 @@ class TestRfc2136ProviderWithoutOwnership(BindFixtures, ProviderSuite):
 
 
 class TestRfc2136ProviderOfSignedZone(BindFixtures, ProviderSuite):
-    options = SIGNED_OPTIONS
+    options = SIGNED_ZONE_OPTIONS
 
 
 class TestRfc2136ProviderOfInlineSignedZone(BindFixtures, ProviderSuite, FenceSuite):
-    options = INLINE_SIGNING
+    options = INLINE_SIGNING_OPTIONS

@@ -29,14 +29,14 @@ from dnslb.providers.exec.command import DnsCommand
 from dnslb.providers.exec.provider import ExecProvider
 from tests.conformance.fence import FenceSuite
 from tests.conformance.provider import (
-    NAMES,
-    RECORDS,
+    INITIAL_RRSETS,
+    MANAGED_NAMES,
     TOKEN,
     WWW,
     ZONE,
     ProviderSuite,
     rrset,
-    write,
+    write_rrsets,
 )
 from tests.doubles.hosted.api import SECRET, Call, Fault, Reply
 from tests.doubles.hosted.record_services import (
@@ -48,34 +48,34 @@ from tests.doubles.hosted.record_services import (
     Vultr,
 )
 
-SCRIPT = Path(__file__).parents[2] / "docs/deploy/exec/lexicon"
-TWO_ADDRESSES = rrset(WWW, "192.0.2.1", "192.0.2.2")
+SCRIPT_PATH = Path(__file__).parents[2] / "docs/deploy/exec/lexicon"
+TWO_ADDRESS_RRSET = rrset(WWW, "192.0.2.1", "192.0.2.2")
 
 
-class ScriptInProcess(DnsCommand):
+class InProcessLexiconCommand(DnsCommand):
     def __init__(self, settings: Path, api: RecordService) -> None:
-        super().__init__(str(SCRIPT))
+        super().__init__(str(SCRIPT_PATH))
         self._settings, self._api = settings, api
 
     async def run(self, arguments: Sequence[str]) -> CapturedOutput:
         await trio.lowlevel.checkpoint()
-        stdout, stderr, code = io.StringIO(), io.StringIO(), 0
+        stdout, stderr, exit_code = io.StringIO(), io.StringIO(), 0
         with (
-            patch.object(sys, "argv", [str(SCRIPT), str(self._settings), *arguments]),
+            patch.object(sys, "argv", [str(SCRIPT_PATH), str(self._settings), *arguments]),
             patch.object(requests.adapters.HTTPAdapter, "send", self._send),
             redirect_stdout(stdout),
             redirect_stderr(stderr),
         ):
             try:
-                runpy.run_path(str(SCRIPT), run_name="__main__")
+                runpy.run_path(str(SCRIPT_PATH), run_name="__main__")
             except (SystemExit, requests.HTTPError) as error:
-                code = 1
+                exit_code = 1
                 stderr.write(str(error))
             finally:
                 # These aliases warn when touched, and Hypothesis inspects every loaded module.
                 for alias in ("cli", "discovery", "parser"):
                     sys.modules.pop(f"lexicon.{alias}", None)
-        return CapturedOutput(code, stdout.getvalue().encode(), stderr.getvalue().encode())
+        return CapturedOutput(exit_code, stdout.getvalue().encode(), stderr.getvalue().encode())
 
     def _send(self, request: Any, **_: object) -> requests.Response:
         url = urlsplit(request.url)
@@ -96,29 +96,36 @@ class ScriptInProcess(DnsCommand):
 class LexiconHarness:
     def __init__(self, api: RecordService, directory: Path) -> None:
         self.api, self.settings = api, directory / "lexicon.yml"
-        login = {"auth_token": SECRET, "auth_password": SECRET, "auth_totp_secret": "A" * 32}
+        credentials = {"auth_token": SECRET, "auth_password": SECRET, "auth_totp_secret": "A" * 32}
         name = api.provider_name
-        self.settings.write_text(json.dumps({"provider_name": name, name: login}))
-        for record in RECORDS:
+        self.settings.write_text(json.dumps({"provider_name": name, name: credentials}))
+        for record in INITIAL_RRSETS:
             api.put(*record.key, record.ttl, record.values)
         api.put(ZONE, "MX", 300, [f"10 mail.{ZONE}"])
         api.put(WWW, "TXT", 300, ['"at our name, yet not ours"'])
         api.put(f"_dnslb.{ZONE}", "TXT", 300, [f'"{marker.format_marker(TOKEN)}"'])
-        self.provider = ExecProvider(ScriptInProcess(self.settings, api), [ZONE], TOKEN.owner_id)
+        self.provider = ExecProvider(
+            InProcessLexiconCommand(self.settings, api), [ZONE], TOKEN.owner_id
+        )
 
     async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
         self.api.put(*key, *((rrset.ttl, rrset.values) if rrset else (0, ())))
 
     async def foreign(self) -> object:
-        managed_keys = {(name, rtype) for name in NAMES for rtype in ("A", "AAAA")}
+        managed_keys = {(name, rtype) for name in MANAGED_NAMES for rtype in ("A", "AAAA")}
         managed_keys.add((f"_dnslb.{ZONE}", "TXT"))
         return {key: record for key, record in self.api.rrsets().items() if key not in managed_keys}
 
     async def write(self, new_rrset: RRset) -> None:
-        await write(self.provider, {new_rrset.key: new_rrset}, frozenset({new_rrset.key.name}))
+        await write_rrsets(
+            self.provider, {new_rrset.key: new_rrset}, frozenset({new_rrset.key.name})
+        )
 
 
-@pytest.fixture(params=[Linode, DigitalOcean, Vultr, Hover], ids=lambda api: api.provider_name)
+@pytest.fixture(
+    params=[Linode, DigitalOcean, Vultr, Hover],
+    ids=lambda service_class: service_class.provider_name,
+)
 def backend(request: pytest.FixtureRequest, tmp_path: Path) -> LexiconHarness:
     return LexiconHarness(request.param(), tmp_path)
 
@@ -137,31 +144,33 @@ class TestServices:
         self, backend: LexiconHarness
     ) -> None:
         await backend.write(rrset(WWW, "192.0.2.7"))
-        assert all(TWO_ADDRESSES.key in zone for zone in backend.api.history)
-        assert backend.api.rrsets()[TWO_ADDRESSES.key][1] == ["192.0.2.7"]
+        assert all(TWO_ADDRESS_RRSET.key in zone for zone in backend.api.history)
+        assert backend.api.rrsets()[TWO_ADDRESS_RRSET.key][1] == ["192.0.2.7"]
 
 
 async def test_failed_listing_is_an_error_and_not_an_empty_zone(linode: LexiconHarness) -> None:
     linode.api.faults.append(Fault("GET", "/records", Reply(500, "broken")))
     with pytest.raises(ProviderError, match="500 Server Error"):
-        await linode.provider.read(ZONE, NAMES)
+        await linode.provider.read(ZONE, MANAGED_NAMES)
 
 
 async def test_unknown_ttl_is_reported_as_a_day_and_failover_goes_on(
     linode: LexiconHarness,
 ) -> None:
     """lexicon creates Linode's records with the zone's default TTL, beside those with their own."""
-    await linode.write(rrset(WWW, *TWO_ADDRESSES.values, "192.0.2.3"))
-    assert (await linode.provider.read(ZONE, NAMES)).rrsets[TWO_ADDRESSES.key].ttl == 86400
+    await linode.write(rrset(WWW, *TWO_ADDRESS_RRSET.values, "192.0.2.3"))
+    assert (await linode.provider.read(ZONE, MANAGED_NAMES)).rrsets[
+        TWO_ADDRESS_RRSET.key
+    ].ttl == 86400
     await linode.write(rrset(WWW, "192.0.2.3"))
-    assert linode.api.rrsets()[TWO_ADDRESSES.key] == (0, ["192.0.2.3"])
+    assert linode.api.rrsets()[TWO_ADDRESS_RRSET.key] == (0, ["192.0.2.3"])
 
 
 async def test_nothing_is_deleted_if_an_accepted_record_is_missing(linode: LexiconHarness) -> None:
     linode.api.faults.append(Fault("POST", "/records", Reply(200, {})))
     with pytest.raises(OutcomeUnknown, match=r"could not add 192\.0\.2\.7, so nothing was deleted"):
         await linode.write(rrset(WWW, "192.0.2.7"))
-    assert linode.api.rrsets()[TWO_ADDRESSES.key][1] == list(TWO_ADDRESSES.values)
+    assert linode.api.rrsets()[TWO_ADDRESS_RRSET.key][1] == list(TWO_ADDRESS_RRSET.values)
 
 
 @pytest.mark.parametrize("identifier", [0, 1], ids=["none", "shared"])
@@ -177,12 +186,14 @@ async def test_record_without_its_own_identifier_is_not_deleted(
 async def test_address_in_another_spelling_is_kept(linode: LexiconHarness) -> None:
     linode.api.put(WWW, "AAAA", 60, ["2001:DB8:0::1", "2001:db8::2"])
     await linode.write(rrset(WWW, "2001:db8::1"))
-    assert [call.method for call in linode.api.writes] == ["DELETE"]
+    assert [request.method for request in linode.api.writes] == ["DELETE"]
 
 
 async def test_text_of_another_record_cannot_break_the_read(linode: LexiconHarness) -> None:
     linode.api.put(WWW, "TXT", 60, ["", f"first\n{WWW} 60 A 192.0.2.66"])
-    assert (await linode.provider.read(ZONE, NAMES)).rrsets[TWO_ADDRESSES.key] == TWO_ADDRESSES
+    assert (await linode.provider.read(ZONE, MANAGED_NAMES)).rrsets[
+        TWO_ADDRESS_RRSET.key
+    ] == TWO_ADDRESS_RRSET
 
 
 @pytest.mark.parametrize(
@@ -193,7 +204,7 @@ async def test_unsafe_provider_is_refused_at_the_first_read(
 ) -> None:
     linode.settings.write_text(f"provider_name: {name}\n")
     with pytest.raises(ProviderError, match=f"provider '{name}' is not known to list all records"):
-        await linode.provider.read(ZONE, NAMES)
+        await linode.provider.read(ZONE, MANAGED_NAMES)
 
 
 async def test_label_is_not_taken_for_the_apex_if_that_is_listed_by_its_name(

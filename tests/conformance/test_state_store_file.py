@@ -40,9 +40,9 @@ class FileStoreHarness:
         await trio.Path(self.path.parent.with_name("away")).rename(self.path.parent)
 
     async def damage(self) -> None:
-        data = await trio.Path(self.path).read_bytes()
-        corrupt_data = data.replace(b"192.0.2.1", b"192.0.2.9")
-        assert corrupt_data != data
+        state_bytes = await trio.Path(self.path).read_bytes()
+        corrupt_data = state_bytes.replace(b"192.0.2.1", b"192.0.2.9")
+        assert corrupt_data != state_bytes
         await trio.Path(self.path).write_bytes(corrupt_data)
 
 

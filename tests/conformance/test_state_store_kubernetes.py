@@ -20,36 +20,38 @@ class KubernetesStoreHarness:
     """Each store that is opened holds the Lease for a term of its own."""
 
     def __init__(self) -> None:
-        self.storage = ConfigMapStoreHarness()
-        self.clock = self.storage.clock
+        self.config_map_harness = ConfigMapStoreHarness()
+        self.clock = self.config_map_harness.clock
 
     @asynccontextmanager
     async def open(self) -> AsyncIterator[tuple[StateStore, PublishedStates]]:
-        holder = self.storage.holder(f"h{len(self.storage.holders)}")
+        holder = self.config_map_harness.add_holder(f"h{len(self.config_map_harness.holders)}")
         async with running_store(holder.store) as states:
             await holder.take_lease()
             yield holder.store, states
         holder.lose_lease()
 
     async def start(self, published: PublishedStates) -> None:
-        await self.storage.holder("another").store.run(published)
+        await self.config_map_harness.add_holder("another").store.run(published)
 
     def pass_time(self, seconds: float) -> None:
         self.clock.jump_wall(seconds)
 
     async def break_storage(self) -> None:
         error = KubernetesTemporary("nothing listens there.")
-        self.storage.holders[-1].api_client.call_faults.append(CallFault("update", error))
+        self.config_map_harness.holders[-1].api_client.call_faults.append(
+            CallFault("update", error)
+        )
 
     async def repair_storage(self) -> None:
-        self.storage.holders[-1].api_client.call_faults.clear()
+        self.config_map_harness.holders[-1].api_client.call_faults.clear()
 
     async def damage(self) -> None:
-        config_map = self.storage.objects.get(CONFIG_MAPS, NAMESPACE, NAME)
+        config_map = self.config_map_harness.objects.get(CONFIG_MAPS, NAMESPACE, NAME)
         config_map["data"][JSON_KEY] = config_map["data"][JSON_KEY].replace(
             "192.0.2.1", "192.0.2.9", 1
         )
-        self.storage.objects.replace(CONFIG_MAPS, NAMESPACE, NAME, config_map, 0)
+        self.config_map_harness.objects.replace(CONFIG_MAPS, NAMESPACE, NAME, config_map, 0)
 
 
 class TestKubernetesStateStore(StateStoreSuite):

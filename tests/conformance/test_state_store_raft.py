@@ -38,27 +38,29 @@ class RaftStoreHarness:
             daemons = [self.daemon] if self.peer is None else [self.daemon, self.peer]
             self.cluster = RaftCluster(self.directory, nursery, {d.name: d for d in daemons})
             should_bootstrap, self.is_bootstrapped = not self.is_bootstrapped, True
-            await self.cluster.open(NAME, bootstrap=should_bootstrap, publish=False)
+            await self.cluster.open(NAME, bootstrap=should_bootstrap, should_publish=False)
             store = self.daemon.member.store
-            async with running_store(store) as states, trio.open_nursery() as elector:
-                elector.start_soon(self.daemon.member.elector.run, self.daemon.leases.append)
+            async with running_store(store) as states, trio.open_nursery() as elector_nursery:
+                elector_nursery.start_soon(
+                    self.daemon.member.elector.run, self.daemon.leases.append
+                )
                 if self.peer is not None:
                     await self.cluster.open(PEER_NAME)
                 await self.become_leader()
                 yield store, states
-                elector.cancel_scope.cancel()
+                elector_nursery.cancel_scope.cancel()
             nursery.cancel_scope.cancel()
 
     async def become_leader(self) -> None:
         assert self.cluster is not None
-        while (leader := await self.cluster.wait_lease()) is not self.daemon:
+        while (leader := await self.cluster.wait_for_lease_holder()) is not self.daemon:
             with contextlib.suppress(NoLeader):  # the caller retries
                 await leader.member.elector.hand_over(NAME)
 
     async def start(self, published: PublishedStates) -> None:
         async with trio.open_nursery() as nursery:
             await RaftCluster(self.directory, nursery, {NAME: self.daemon}).open(
-                NAME, publish=False
+                NAME, should_publish=False
             )
             nursery.start_soon(self.daemon.member.store.run, published)
 
@@ -68,7 +70,7 @@ class RaftStoreHarness:
     async def break_storage(self) -> None:
         assert self.cluster is not None
         self.peer = await self.cluster.open(PEER_NAME)
-        await self.daemon.raft("add_voter", PEER_NAME, self.peer.address, "0")
+        await self.daemon.run_raft_command("add_voter", PEER_NAME, self.peer.address, "0")
         await self.cluster.kill(self.peer)
         await trio.sleep(LAN_TIMINGS.lease_s * 10)
         assert self.daemon.member.node.member.role != "leader"
@@ -80,8 +82,8 @@ class RaftStoreHarness:
 
     async def damage(self) -> None:
         path = trio.Path(self.directory / NAME / "raft.sqlite")
-        data = await path.read_bytes()
-        await path.write_bytes(data[:100] + b"\xff" * (len(data) - 100))
+        database_bytes = await path.read_bytes()
+        await path.write_bytes(database_bytes[:100] + b"\xff" * (len(database_bytes) - 100))
 
 
 class TestRaftStateStore(StateStoreSuite):

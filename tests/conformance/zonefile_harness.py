@@ -30,8 +30,8 @@ ns2 A 198.51.100.2
 
 class ZoneFileHarness:
     def __init__(self, directory: Path, text: str = TEXT) -> None:
-        self.file = directory / f"{ZONE}.zone"
-        self.file.write_bytes(text.encode())
+        self.zone_path = directory / f"{ZONE}.zone"
+        self.zone_path.write_bytes(text.encode())
         inner_zone_text = (
             "@ 60 SOA ns1.example.org. hostmaster.example.org. 1 2 3 4 5\n@ 60 NS ns1\n"
         )
@@ -40,27 +40,27 @@ class ZoneFileHarness:
         self.provider = ZoneFileProvider(directory, clock=FakeClock(wall_at=0.0))
 
     async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
-        lines = self.file.read_bytes().decode().splitlines(keepends=True)
-        spellings = (key.name.removesuffix(f".{ZONE}"), f"{key.name}.")
+        lines = self.zone_path.read_bytes().decode().splitlines(keepends=True)
+        owner_names = (key.name.removesuffix(f".{ZONE}"), f"{key.name}.")
         kept_text, owner = "", ""
         for line in lines:
             owner = line.split()[0] if line[:1].strip() else owner
-            if owner not in spellings or key.rtype not in line.partition(";")[0].split():
+            if owner not in owner_names or key.rtype not in line.partition(";")[0].split():
                 kept_text += line
         new_lines = (
             [f"{key.name}. {rrset.ttl} {key.rtype} {v}\n" for v in rrset.values] if rrset else []
         )
-        self.file.write_text(kept_text + "".join(new_lines))
+        self.zone_path.write_text(kept_text + "".join(new_lines))
 
     async def set_cname(self, name: str, target: str) -> None:
-        with self.file.open("a") as file:
+        with self.zone_path.open("a") as file:
             file.write(f"{name}. 60 CNAME {target}.\n")
 
     async def break_zone(self) -> None:
-        self.file.write_text("; somebody is in the middle of something\n")
+        self.zone_path.write_text("; somebody is in the middle of something\n")
 
     async def foreign(self) -> object:
         managed_pattern = re.compile(rf"(?:{WWW}|{API}|{NEW_NAME}|www|api|new|)\.?\s.*\bA(AAA)?\s")
-        text = self.file.read_bytes().decode()
+        text = self.zone_path.read_bytes().decode()
         lines = [line for line in text.splitlines(keepends=True) if not managed_pattern.match(line)]
         return [re.sub(r"\d+ ; serial", "", line) for line in lines]

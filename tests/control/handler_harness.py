@@ -8,12 +8,12 @@ from dnslb.model.current_time import Now
 from dnslb.net.clock import Clock
 from dnslb.net.http.messages import Response
 from dnslb.net.listeners import PeerIdentity, UnixCredentials
-from tests.doubles.operations import NOW, NOW_WALL, change, ep, lb, make_status
+from tests.doubles.operations import NOW, NOW_WALL, ep, lb, make_change, make_status
 
 STATUS = make_status(
     lb("www.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down")),
     lb("api.example.org", ep("tcp://192.0.2.1:80")),
-    changes=(change(), change("old", state="applied", applied_wall=NOW_WALL - 9999)),
+    changes=(make_change(), make_change("old", state="applied", applied_wall=NOW_WALL - 9999)),
 )
 LOCAL_PEER = PeerIdentity(credentials=UnixCredentials(1, os.getuid(), os.getgid()))
 
@@ -23,7 +23,7 @@ class FrozenClock(Clock):
         return NOW
 
 
-async def body_of(response: Response) -> bytes:
+async def read_body(response: Response) -> bytes:
     if isinstance(response.body, bytes):
         return response.body
-    return b"".join([part async for part in response.body])
+    return b"".join([chunk async for chunk in response.body])

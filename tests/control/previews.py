@@ -13,7 +13,7 @@ from dnslb.model.views.status import Status
 from tests.doubles.operations import NOW
 
 
-def preview(status: Status, *requests: Mapping[str, object]) -> messages.Preview:
+def build_preview(status: Status, *requests: Mapping[str, object]) -> messages.Preview:
     """Return the preview of commands that are given together."""
     ((*commands,),) = parse_preview_request(encode({"orders": [requests]}), NOW.wall)
     targets = [target for target in find_targets(commands, status) if target is not None]

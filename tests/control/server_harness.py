@@ -30,27 +30,27 @@ class ControlServerHarness:
             on_error=self.errors.append,
         )
 
-    async def request(self, data: bytes) -> bytes:
+    async def request(self, raw_request: bytes) -> bytes:
         """Send these bytes, and return everything received until the server closes the
         connection.
         """
         async with await trio.open_unix_socket(self.path) as stream:
             # Refused before it was all sent, but the response is still there.
             with contextlib.suppress(trio.BrokenResourceError):
-                await stream.send_all(data)
-            return b"".join([bytes(part) async for part in stream])
+                await stream.send_all(raw_request)
+            return b"".join([bytes(chunk) async for chunk in stream])
 
 
 @asynccontextmanager
 async def running_server(path: Path) -> AsyncIterator[ControlServerHarness]:
-    control = ControlServerHarness(path)
+    harness = ControlServerHarness(path)
     listener = await open_unix_listener(path)
     async with trio.open_nursery() as nursery:
-        await nursery.start(lambda **kwargs: control.server.serve([listener], **kwargs))
-        yield control
-        control.server.shutdown()
-    assert control.errors == []
+        await nursery.start(lambda **kwargs: harness.server.serve([listener], **kwargs))
+        yield harness
+        harness.server.shutdown()
+    assert harness.errors == []
 
 
-def get(path: str, version: str = "1.0") -> bytes:
+def raw_get_request(path: str, version: str = "1.0") -> bytes:
     return f"GET {path} HTTP/{version}\r\nHost: x\r\nConnection: close\r\n\r\n".encode()

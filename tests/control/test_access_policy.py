@@ -18,13 +18,13 @@ from dnslb.net.listeners import PeerIdentity
 from dnslb.net.tls import CertificateNames
 from dnslbctl.usage.raft_usage import COMMANDS
 
-SOCKET = "/run/dnslb/here.sock"
-PORT = AccessPolicy(SOCKET)
+SOCKET_PATH = "/run/dnslb/here.sock"
+PORT = AccessPolicy(SOCKET_PATH)
 LOCAL_PEER = PeerIdentity(address=("127.0.0.1", 9))
 REMOTE_PEER = PeerIdentity(address=("192.0.2.9", 9))
 STATUS = ("GET", "/v1/status", b"")
 SYNC_REQUEST = ("POST", "/v1/commands", b'{"kind":"sync"}')
-LEADER = ("POST", "/v1/raft", b'{"command":"leader"}')
+LEADER_REQUEST = ("POST", "/v1/raft", b'{"command":"leader"}')
 REMOVE_REQUEST = ("POST", "/v1/raft", b'{"command":"remove_server","arguments":["a","0"]}')
 RequestSpec = tuple[str, str, bytes]
 
@@ -34,15 +34,15 @@ def request(spec: RequestSpec, peer: PeerIdentity) -> ServerRequest:
     return ServerRequest(method, path, body=body, peer=peer)
 
 
-def peer_with(*roles: str) -> PeerIdentity:
+def peer_with_roles(*roles: str) -> PeerIdentity:
     uris = tuple(f"urn:dnslb:role:{role}" for role in roles)
     return PeerIdentity(("192.0.2.9", 9), certificate=CertificateNames("alice", (), uris))
 
 
 def expect_denied(spec: RequestSpec, peer: PeerIdentity, port: AccessPolicy = PORT) -> AccessDenied:
-    with pytest.raises(AccessDenied) as raised:
+    with pytest.raises(AccessDenied) as exc_info:
         port.authorize(request(spec, peer))
-    return raised.value
+    return exc_info.value
 
 
 @pytest.mark.parametrize(
@@ -62,30 +62,30 @@ def expect_denied(spec: RequestSpec, peer: PeerIdentity, port: AccessPolicy = PO
 def test_role_determines_read_and_write_access(
     roles: tuple[str, ...], can_read: bool, can_write: bool
 ) -> None:
-    for spec, allowed in (
+    for spec, is_allowed in (
         (STATUS, can_read),
-        (LEADER, can_read),
+        (LEADER_REQUEST, can_read),
         (SYNC_REQUEST, can_write),
         (REMOVE_REQUEST, can_write),
     ):
-        if allowed:
-            PORT.authorize(request(spec, peer_with(*roles)))
+        if is_allowed:
+            PORT.authorize(request(spec, peer_with_roles(*roles)))
         else:
-            assert expect_denied(spec, peer_with(*roles)).kind == "denied"
+            assert expect_denied(spec, peer_with_roles(*roles)).kind == "denied"
 
 
 def test_denial_names_actual_and_required_role() -> None:
-    assert str(expect_denied(SYNC_REQUEST, peer_with("viewer"))) == (
+    assert str(expect_denied(SYNC_REQUEST, peer_with_roles("viewer"))) == (
         "'alice' at 192.0.2.9:9 has read-only access: its certificate has role viewer, but this "
         "request requires operator. Issue such a certificate with: "
         "dnslb pki issue NAME --role operator"
     )
-    assert str(expect_denied(STATUS, peer_with("agent"))) == (
+    assert str(expect_denied(STATUS, peer_with_roles("agent"))) == (
         "'alice' at 192.0.2.9:9 has no access: its certificate has role agent, but this "
         "request requires viewer or operator. Issue such a certificate with: "
         "dnslb pki issue NAME --role viewer"
     )
-    assert "has no role, but" in str(expect_denied(STATUS, peer_with()))
+    assert "has no role, but" in str(expect_denied(STATUS, peer_with_roles()))
 
 
 def test_loopback_grants_no_extra_access_to_certificate() -> None:
@@ -99,11 +99,11 @@ def test_loopback_grants_no_extra_access_to_certificate() -> None:
 def test_without_tls_local_clients_have_read_only_access(host: str) -> None:
     peer = PeerIdentity((host, 9))
     PORT.authorize(request(STATUS, peer))
-    PORT.authorize(request(LEADER, peer))
+    PORT.authorize(request(LEADER_REQUEST, peer))
     for spec in (SYNC_REQUEST, REMOVE_REQUEST):
         error = expect_denied(spec, peer)
-        assert (error.kind, error.details) == ("control-socket", {"socket": SOCKET})
-        assert f"send commands through the control socket {SOCKET}" in str(error)
+        assert (error.kind, error.details) == ("control-socket", {"socket": SOCKET_PATH})
+        assert f"send commands through the control socket {SOCKET_PATH}" in str(error)
 
 
 @pytest.mark.parametrize(
@@ -111,17 +111,17 @@ def test_without_tls_local_clients_have_read_only_access(host: str) -> None:
     [REMOTE_PEER, PeerIdentity(("fe80::1%eth0", 9)), PeerIdentity(("10.0.0.1", 9)), PeerIdentity()],
 )
 def test_without_tls_remote_clients_are_denied(peer: PeerIdentity) -> None:
-    for spec in (STATUS, LEADER, SYNC_REQUEST):
+    for spec in (STATUS, LEADER_REQUEST, SYNC_REQUEST):
         error = expect_denied(spec, peer)
         assert (error.kind, error.details) == ("denied", {})
         assert "has no TLS certificate, so it accepts only local clients" in str(error)
 
 
 def test_insecure_mode_grants_remote_clients_read_only_access() -> None:
-    port = AccessPolicy(SOCKET, allows_plaintext=True)
+    port = AccessPolicy(SOCKET_PATH, allows_plaintext=True)
     port.authorize(request(STATUS, REMOTE_PEER))
     assert expect_denied(SYNC_REQUEST, REMOTE_PEER, port).kind == "control-socket"
-    assert expect_denied(STATUS, peer_with("agent"), port).kind == "denied"
+    assert expect_denied(STATUS, peer_with_roles("agent"), port).kind == "denied"
 
 
 # ------------------------------------------------------------------------- questions and commands

@@ -10,13 +10,13 @@ import trio
 
 from dnslb.model.command_stamp import Stamp
 from dnslb.model.operator_commands import Command, CommandReply
-from tests.control.server_harness import get, running_server
+from tests.control.server_harness import raw_get_request, running_server
 from tests.patience import WAIT_TIMEOUT_S
 
 NOW = Stamp(7, "3-r2.ab", 100_000_000)
 
 
-def post(query: str = "") -> bytes:
+def raw_resume_request(query: str = "") -> bytes:
     body = b'{"kind": "resume"}'
     head = f"POST /v1/commands{query} HTTP/1.0\r\nContent-Length: {len(body)}\r\n\r\n"
     return head.encode() + body
@@ -35,14 +35,14 @@ def post(query: str = "") -> bytes:
 async def test_command_gets_the_earliest_stamp(
     tmp_path: Path, query: str, expected_stamp: Stamp
 ) -> None:
-    async with running_server(tmp_path / "s") as control:
-        control.operations.current_stamp = NOW
-        assert b" 200 " in await control.request(post(query))
+    async with running_server(tmp_path / "s") as harness:
+        harness.operations.current_stamp = NOW
+        assert b" 200 " in await harness.request(raw_resume_request(query))
         server_stamp = json.loads(
-            (await control.request(get("/v1/stamp"))).partition(b"\r\n\r\n")[2]
+            (await harness.request(raw_get_request("/v1/stamp"))).partition(b"\r\n\r\n")[2]
         )
     assert Stamp.from_text(server_stamp["stamp"]) == NOW
-    ((command, _),) = control.operations.commands
+    ((command, _),) = harness.operations.commands
     assert command.id
     assert command.stamp is not None
     assert command.stamp[:2] == expected_stamp[:2]
@@ -51,41 +51,41 @@ async def test_command_gets_the_earliest_stamp(
 
 @pytest.mark.parametrize("query", ["id=a%0Ab", "stamp=7", "stamp=", "age_ms=-1", "age_ms=nan"])
 async def test_invalid_order_parameter_is_rejected_by_name(tmp_path: Path, query: str) -> None:
-    async with running_server(tmp_path / "s") as control:
-        response = await control.request(post(f"?{query}"))
+    async with running_server(tmp_path / "s") as harness:
+        response = await harness.request(raw_resume_request(f"?{query}"))
     assert b" 400 " in response
     assert f'"error":"{query.partition("=")[0]}: '.encode() in response
-    assert not control.operations.commands
+    assert not harness.operations.commands
 
 
 @pytest.mark.parametrize("hung_method", ["stamp", "perform"])
 async def test_command_is_dropped_when_its_client_goes(tmp_path: Path, hung_method: str) -> None:
-    entered, dropped = trio.Event(), trio.Event()
+    entered_event, cancelled_event = trio.Event(), trio.Event()
 
     async def hang(*_: object) -> None:
-        entered.set()
+        entered_event.set()
         try:
             await trio.sleep_forever()
         finally:
-            dropped.set()
+            cancelled_event.set()
 
-    async with running_server(tmp_path / "s") as control:
-        setattr(control.operations, hung_method, hang)
+    async with running_server(tmp_path / "s") as harness:
+        setattr(harness.operations, hung_method, hang)
         with trio.fail_after(WAIT_TIMEOUT_S):
-            async with await trio.open_unix_socket(control.path) as stream:
-                await stream.send_all(post())
-                await entered.wait()
-            await dropped.wait()
-    assert not control.operations.commands
+            async with await trio.open_unix_socket(harness.path) as stream:
+                await stream.send_all(raw_resume_request())
+                await entered_event.wait()
+            await cancelled_event.wait()
+    assert not harness.operations.commands
 
 
 async def test_request_that_waited_unread_is_not_run(tmp_path: Path) -> None:
-    async with running_server(tmp_path / "s") as control:
-        async with await trio.open_unix_socket(control.path) as stream:
-            await stream.send_all(post())
+    async with running_server(tmp_path / "s") as harness:
+        async with await trio.open_unix_socket(harness.path) as stream:
+            await stream.send_all(raw_resume_request())
             stream.socket.close()
-        assert b" 200 " in await control.request(post("?id=second"))
-    assert [command.id for command, _ in control.operations.commands] == ["second"]
+        assert b" 200 " in await harness.request(raw_resume_request("?id=second"))
+    assert [command.id for command, _ in harness.operations.commands] == ["second"]
 
 
 async def test_half_closed_client_gets_its_response(tmp_path: Path) -> None:
@@ -93,9 +93,9 @@ async def test_half_closed_client_gets_its_response(tmp_path: Path) -> None:
         await trio.sleep(0.3)
         return CommandReply(True, ("done",))
 
-    async with running_server(tmp_path / "s") as control:
-        control.operations.perform = slow_perform  # type: ignore[method-assign]
-        async with await trio.open_unix_socket(control.path) as stream:
-            await stream.send_all(post())
+    async with running_server(tmp_path / "s") as harness:
+        harness.operations.perform = slow_perform  # type: ignore[method-assign]
+        async with await trio.open_unix_socket(harness.path) as stream:
+            await stream.send_all(raw_resume_request())
             await stream.send_eof()
-            assert b'"done"' in b"".join([bytes(part) async for part in stream])
+            assert b'"done"' in b"".join([bytes(chunk) async for chunk in stream])

@@ -29,22 +29,22 @@ from dnslb.journal.queries import JournalArchive
 from dnslb.model.election.cluster import ClusterView
 from dnslb.net.clock import FakeClock
 from dnslb.net.http.messages import ServerRequest
-from tests.control.handler_harness import LOCAL_PEER, body_of
+from tests.control.handler_harness import LOCAL_PEER, read_body
 from tests.control.watch_streams import BASE_STATUS, EventReader
 from tests.doubles.operations import (
     INSTANCE_INFO,
     NOW_WALL,
     SINGLETON_CLUSTER,
     FakeOperations,
-    change,
+    make_change,
 )
 
 Clock = trio.testing.MockClock
-FOLLOWER = replace(SINGLETON_CLUSTER, role="follower", leader=("b", "b:1"))
-HELD_CHANGE, PENDING_CHANGE = change("h1", state="held"), change("p1", state="pending")
+FOLLOWER_VIEW = replace(SINGLETON_CLUSTER, role="follower", leader=("b", "b:1"))
+HELD_CHANGE, PENDING_CHANGE = make_change("h1", state="held"), make_change("p1", state="pending")
 
 
-class Leader:
+class FakeLeader:
     """A leader that returns ``changes`` after ``delay_s``, unless it is unreachable.
 
     If ``answers`` is None, it is a release that does not report the served records.
@@ -76,34 +76,34 @@ class Leader:
         return None if self.is_local else json.dumps(self.changes).encode()
 
 
-def ids(changes: object) -> list[str]:
+def change_ids(changes: object) -> list[str]:
     assert isinstance(changes, list)
     return [entry["id"] for entry in changes]
 
 
-def follower(members: ClusterView = FOLLOWER) -> FakeOperations:
+def follower_operations(cluster_view: ClusterView = FOLLOWER_VIEW) -> FakeOperations:
     return FakeOperations(
-        replace(BASE_STATUS, lease=None, changes=(change("mine"),)), members=members
+        replace(BASE_STATUS, lease=None, changes=(make_change("mine"),)), members=cluster_view
     )
 
 
 async def test_follower_status_counts_changes_of_the_leader(autojump_clock: Clock) -> None:
-    leader, operations = Leader(), follower()
+    leader, operations = FakeLeader(), follower_operations()
     handlers = ControlHandlers(operations, operations, INSTANCE_INFO, FakeClock(), leader)
     response = await handlers(ServerRequest("GET", "/v1/status", "", peer=LOCAL_PEER))
-    status = json.loads(await body_of(response))
+    status = json.loads(await read_body(response))
     assert (status["held_changes"], status["pending_changes"]) == (1, 1)
     assert leader.requests == [("/v1/changes", {"all": "1"})]
     assert status["dns"] == "unknown"
 
 
 async def test_follower_status_takes_dns_health_from_leader(autojump_clock: Clock) -> None:
-    leader, operations = Leader(), follower()
+    leader, operations = FakeLeader(), follower_operations()
     dns_health: DeadInDns = {"addresses": 1, "names": 1, "since": "x", "observed": True, "of": []}
     leader.answers = {"dns": "unasked", "dead_in_dns": dns_health, "asked_zones": 2}
     handlers = ControlHandlers(operations, operations, INSTANCE_INFO, FakeClock(), leader)
     status = json.loads(
-        await body_of(await handlers(ServerRequest("GET", "/v1/status", "", peer=LOCAL_PEER)))
+        await read_body(await handlers(ServerRequest("GET", "/v1/status", "", peer=LOCAL_PEER)))
     )
     assert (status["dns"], status["dead_in_dns"]) == ("unasked", dns_health)
     assert status["asked_zones"] == 2
@@ -113,29 +113,29 @@ async def test_follower_status_takes_dns_health_from_leader(autojump_clock: Cloc
 async def test_watch_stream_on_follower_includes_changes_of_the_leader(
     autojump_clock: Clock,
 ) -> None:
-    leader, operations, clock = Leader(), follower(), FakeClock()
+    leader, operations, clock = FakeLeader(), follower_operations(), FakeClock()
     cache = LeaderCache(leader, operations, clock)
     async with aclosing(
         WatchStreams(operations, operations, INSTANCE_INFO, clock, cache).stream(trio.Event())
     ) as stream:
         reader = EventReader(stream)
         await reader.next_event()
-        assert ids(reader.client_state.other_fields["changes"]) == ["h1", "p1"]
+        assert change_ids(reader.client_state.other_fields["changes"]) == ["h1", "p1"]
         assert reader.client_state.other_fields["status"]["held_changes"] == 1
         leader.changes = leader.changes[1:]
         began_at = trio.current_time()
-        while ids(reader.client_state.other_fields["changes"]) != ["p1"]:
+        while change_ids(reader.client_state.other_fields["changes"]) != ["p1"]:
             await reader.next_event()
         assert trio.current_time() - began_at <= POLL_INTERVAL_S + HEARTBEAT_S
         assert reader.client_state.other_fields["status"]["held_changes"] == 0
         operations.members = SINGLETON_CLUSTER
-        while ids(reader.client_state.other_fields["changes"]) != ["mine"]:
+        while change_ids(reader.client_state.other_fields["changes"]) != ["mine"]:
             await reader.next_event()
         assert reader.client_state.other_fields["status"]["role"] == "leader"
 
 
 async def test_leader_requests_are_cached_and_time_limited(autojump_clock: Clock) -> None:
-    leader, operations, clock = Leader(), follower(), FakeClock()
+    leader, operations, clock = FakeLeader(), follower_operations(), FakeClock()
     cache = LeaderCache(leader, operations, clock)
     first_response = await cache.poll_changes()
     assert first_response is not None
@@ -158,12 +158,12 @@ async def test_leader_requests_are_cached_and_time_limited(autojump_clock: Clock
 async def test_last_leader_response_is_kept_during_a_short_interruption(
     autojump_clock: Clock, failure: str
 ) -> None:
-    leader, operations, clock = Leader(), follower(), FakeClock()
+    leader, operations, clock = FakeLeader(), follower_operations(), FakeClock()
     cache = LeaderCache(leader, operations, clock)
     first_response = await cache.poll_changes()
     await trio.sleep(2 * POLL_INTERVAL_S)
     if failure == "none":
-        operations.members = replace(FOLLOWER, role="candidate", leader=None)
+        operations.members = replace(FOLLOWER_VIEW, role="candidate", leader=None)
     elif failure == "refuses":
         leader.is_unreachable = True
     else:
@@ -176,51 +176,53 @@ async def test_last_leader_response_is_kept_during_a_short_interruption(
 async def test_outdated_leader_response_is_not_presented_as_current(
     autojump_clock: Clock, failure: str
 ) -> None:
-    leader, operations = Leader(), follower()
-    leader.changes.append(change_message(change("done", state="applied", applied_wall=NOW_WALL)))
+    leader, operations = FakeLeader(), follower_operations()
+    leader.changes.append(
+        change_message(make_change("done", state="applied", applied_wall=NOW_WALL))
+    )
     dns_health: DeadInDns = {"addresses": 0, "names": 0, "since": None, "observed": True, "of": []}
     impact: Impact = {"level": "none", "sentence": "as the leader saw it"}
     leader.answers = {"dns": "answered", "dead_in_dns": dns_health, "impact": impact}
     handlers = ControlHandlers(operations, operations, INSTANCE_INFO, FakeClock(), leader)
 
-    async def summary() -> tuple[bool, str, int, int]:
+    async def fetch_status_summary() -> tuple[bool, str, int, int]:
         response = await handlers(ServerRequest("GET", "/v1/status", "", peer=LOCAL_PEER))
-        body = json.loads(await body_of(response))
+        body = json.loads(await read_body(response))
         return body["impact"] == impact, body["dns"], body["held_changes"], body["pending_changes"]
 
-    assert await summary() == (True, "answered", 1, 1)
+    assert await fetch_status_summary() == (True, "answered", 1, 1)
     if failure == "none":
-        operations.members = replace(FOLLOWER, role="candidate", leader=None)
+        operations.members = replace(FOLLOWER_VIEW, role="candidate", leader=None)
     leader.is_unreachable, leader.delay_s = failure == "refuses", 60 if failure == "hangs" else 0
     await trio.sleep(CACHE_FRESH_S + 1)
-    assert await summary() == (False, "unknown", 0, 0)
-    assert ids(await handlers._leader_cache.poll_changes()) == ["done"]
-    operations.members, leader.is_unreachable, leader.delay_s = FOLLOWER, False, 0
+    assert await fetch_status_summary() == (False, "unknown", 0, 0)
+    assert change_ids(await handlers._leader_cache.poll_changes()) == ["done"]
+    operations.members, leader.is_unreachable, leader.delay_s = FOLLOWER_VIEW, False, 0
     await trio.sleep(POLL_INTERVAL_S)
-    assert await summary() == (True, "answered", 1, 1)
+    assert await fetch_status_summary() == (True, "answered", 1, 1)
 
 
 async def test_oversized_change_list_falls_back_to_recent_changes(autojump_clock: Clock) -> None:
-    leader, operations, clock = Leader(), follower(), FakeClock()
+    leader, operations, clock = FakeLeader(), follower_operations(), FakeClock()
     leader.full_list_too_large = True
     changes = await LeaderCache(leader, operations, clock).poll_changes()
-    assert ids(changes) == ["h1", "p1"]
+    assert change_ids(changes) == ["h1", "p1"]
     assert [parameters for _, parameters in leader.requests] == [{"all": "1"}, {}]
 
 
 async def test_leader_or_singleton_does_not_fetch_changes(autojump_clock: Clock) -> None:
-    leader, clock = Leader(), FakeClock()
-    for forwarder, members in ((leader, SINGLETON_CLUSTER), (None, FOLLOWER)):
-        operations = follower(members)
+    leader, clock = FakeLeader(), FakeClock()
+    for forwarder, cluster_view in ((leader, SINGLETON_CLUSTER), (None, FOLLOWER_VIEW)):
+        operations = follower_operations(cluster_view)
         assert await LeaderCache(forwarder, operations, clock).poll_changes() is None
     leader.is_local = True  # since a moment ago
-    assert await LeaderCache(leader, follower(), clock).poll_changes() is None
+    assert await LeaderCache(leader, follower_operations(), clock).poll_changes() is None
     assert len(leader.requests) == 1
 
 
-async def changes_of(handlers: ControlHandlers) -> list[str]:
+async def fetch_change_ids(handlers: ControlHandlers) -> list[str]:
     response = await handlers(ServerRequest("GET", "/v1/changes", "", peer=LOCAL_PEER))
-    return ids(json.loads(await body_of(response)))
+    return change_ids(json.loads(await read_body(response)))
 
 
 @pytest.mark.parametrize("is_corrupt", [False, True])
@@ -228,45 +230,45 @@ async def test_changes_seen_on_follower_survive_leader_change(
     autojump_clock: Clock, tmp_path: Path, is_corrupt: bool
 ) -> None:
     """The follower's journal may lack a change, because the leader may have written it alone."""
-    leader, operations = Leader(), follower()
+    leader, operations = FakeLeader(), follower_operations()
     leader.changes = [
-        change_message(change("done", state="applied", applied_wall=NOW_WALL)),
-        change_message(change("old", state="applied", applied_wall=NOW_WALL - 3700)),
+        change_message(make_change("done", state="applied", applied_wall=NOW_WALL)),
+        change_message(make_change("old", state="applied", applied_wall=NOW_WALL - 3700)),
     ]
     history = HistoryQueries(JournalArchive(tmp_path))
     handlers = ControlHandlers(
         operations, operations, INSTANCE_INFO, FakeClock(wall_at=NOW_WALL), leader, history=history
     )
-    assert await changes_of(handlers) == ["done", "old"]
+    assert await fetch_change_ids(handlers) == ["done", "old"]
     if is_corrupt:  # such as by another release
         leader.changes = [{"id": "done"}]  # type: ignore[typeddict-item]
-        assert await changes_of(handlers) == ["done"]
+        assert await fetch_change_ids(handlers) == ["done"]
     leader.is_local, operations.members = True, SINGLETON_CLUSTER
     await handlers.backfill_changes()
-    assert await changes_of(handlers) == ["mine", *([] if is_corrupt else ["done"])]
+    assert await fetch_change_ids(handlers) == ["mine", *([] if is_corrupt else ["done"])]
 
 
 async def test_new_leader_without_history_does_not_hide_earlier_changes(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    leader, operations = Leader(), follower()
-    leader.changes = [change_message(change("done", state="applied", applied_wall=NOW_WALL))]
+    leader, operations = FakeLeader(), follower_operations()
+    leader.changes = [change_message(make_change("done", state="applied", applied_wall=NOW_WALL))]
     history = HistoryQueries(JournalArchive(tmp_path))
     handlers = ControlHandlers(
         operations, operations, INSTANCE_INFO, FakeClock(wall_at=NOW_WALL), leader, history=history
     )
-    assert await changes_of(handlers) == ["done"]
-    leader.changes, operations.members = [], replace(FOLLOWER, leader=("c", "c:1"))
-    assert await changes_of(handlers) == []
+    assert await fetch_change_ids(handlers) == ["done"]
+    leader.changes, operations.members = [], replace(FOLLOWER_VIEW, leader=("c", "c:1"))
+    assert await fetch_change_ids(handlers) == []
     leader.is_local, operations.members = True, SINGLETON_CLUSTER
     await handlers.backfill_changes()
-    assert await changes_of(handlers) == ["mine", "done"]
+    assert await fetch_change_ids(handlers) == ["mine", "done"]
 
 
 async def test_changes_of_an_older_leader_without_optional_fields_are_kept(autojump_clock):
-    leader = Leader()
-    leader.changes = [change_message(change("done", state="applied", applied_wall=NOW_WALL))]
+    leader = FakeLeader()
+    leader.changes = [change_message(make_change("done", state="applied", applied_wall=NOW_WALL))]
     del leader.changes[0]["failover_seconds"], leader.changes[0]["cached_until"]
-    cache = LeaderCache(leader, follower(), FakeClock())
+    cache = LeaderCache(leader, follower_operations(), FakeClock())
     await cache.poll_changes()
-    assert ids(cache.received_changes) == ["done"]
+    assert change_ids(cache.received_changes) == ["done"]

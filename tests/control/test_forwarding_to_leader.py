@@ -12,24 +12,24 @@ from dnslb.control.handlers import ControlHandlers
 from dnslb.control.watch import ForwardToLeader
 from dnslb.errors import CommandRefused, NoLeader
 from dnslb.net.http.messages import ServerRequest
-from tests.control.handler_harness import LOCAL_PEER, STATUS, FrozenClock, body_of
+from tests.control.handler_harness import LOCAL_PEER, STATUS, FrozenClock, read_body
 from tests.doubles.operations import INSTANCE_INFO, FakeOperations
 
 FORWARDED_READS: list[tuple[str, dict[str, str]]] = []
 
 
-async def leader(path: str, parameters: Mapping[str, str]) -> bytes | None:
+async def forward_to_remote_leader(path: str, parameters: Mapping[str, str]) -> bytes | None:
     await trio.lowlevel.checkpoint()
     FORWARDED_READS.append((path, dict(parameters)))
     return b'["the leader\'s"]\n'
 
 
-async def local_leader(path: str, parameters: Mapping[str, str]) -> bytes | None:
+async def forward_as_leader(path: str, parameters: Mapping[str, str]) -> bytes | None:
     await trio.lowlevel.checkpoint()
     return None
 
 
-async def no_leader(path: str, parameters: Mapping[str, str]) -> bytes | None:
+async def forward_without_leader(path: str, parameters: Mapping[str, str]) -> bytes | None:
     await trio.lowlevel.checkpoint()
     raise NoLeader("no leader is known to here")
 
@@ -40,31 +40,36 @@ async def get_json(forwarder: ForwardToLeader, target: str) -> tuple[object, str
     path, _, query = target.partition("?")
     response = await handlers(ServerRequest("GET", path, query, peer=LOCAL_PEER))
     assert response.status == 200
-    return json.loads(await body_of(response)), dict(response.headers).get("Dnslb-Stale")
+    return json.loads(await read_body(response)), dict(response.headers).get("Dnslb-Stale")
 
 
 @pytest.mark.parametrize("target", ["/v1/changes?all=1", "/v1/why/www.example.org"])
 async def test_leader_only_reads_are_forwarded_or_marked_stale(target: str) -> None:
     FORWARDED_READS.clear()
-    assert await get_json(leader, target) == (["the leader's"], None)
+    assert await get_json(forward_to_remote_leader, target) == (["the leader's"], None)
     path, _, query = target.partition("?")
     assert [(path, {"all": "1"} if query else {})] == FORWARDED_READS
-    local_body, stale = await get_json(local_leader, target)
+    local_body, stale_header = await get_json(forward_as_leader, target)
     assert local_body != ["the leader's"]
-    assert stale is None
-    assert await get_json(no_leader, target) == (local_body, "no leader is known to here")
+    assert stale_header is None
+    assert await get_json(forward_without_leader, target) == (
+        local_body,
+        "no leader is known to here",
+    )
 
 
 async def test_local_reads_are_not_forwarded_to_leader() -> None:
     FORWARDED_READS.clear()
     for target in ("/v1/status", "/v1/endpoints", "/v1/overrides", "/v1/members"):
-        await get_json(leader, target)
+        await get_json(forward_to_remote_leader, target)
     assert FORWARDED_READS == []
 
 
 async def test_read_forwarded_by_another_instance_is_served_locally() -> None:
     operations = FakeOperations(STATUS)
-    handlers = ControlHandlers(operations, operations, INSTANCE_INFO, FrozenClock(), leader)
+    handlers = ControlHandlers(
+        operations, operations, INSTANCE_INFO, FrozenClock(), forward_to_remote_leader
+    )
     all_changes = json.loads(await handlers.serve_forwarded_read("/v1/changes", {"all": "1"}))
     recent_changes = json.loads(await handlers.serve_forwarded_read("/v1/changes", {}))
     assert len(all_changes) > len(recent_changes) > 0

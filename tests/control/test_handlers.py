@@ -23,11 +23,11 @@ from dnslb.net.clock import Clock, FakeClock
 from dnslb.net.http.messages import ServerRequest
 from dnslb.net.listeners import PeerIdentity, UnixCredentials
 from dnslb.net.tls import CertificateNames
-from tests.control.handler_harness import LOCAL_PEER, STATUS, FrozenClock, body_of
-from tests.doubles.operations import INSTANCE_INFO, FakeOperations, entry, ep, lb, make_status
+from tests.control.handler_harness import LOCAL_PEER, STATUS, FrozenClock, read_body
+from tests.doubles.operations import INSTANCE_INFO, FakeOperations, ep, lb, log_entry, make_status
 
 
-def handlers(operations: FakeOperations) -> ControlHandlers:
+def make_handlers(operations: FakeOperations) -> ControlHandlers:
     return ControlHandlers(operations, operations, INSTANCE_INFO, FrozenClock())
 
 
@@ -48,21 +48,23 @@ async def call_api(
         body=body if isinstance(body, bytes) else json.dumps(body).encode(),
         peer=peer,
     )
-    response = await handlers(operations)(request)
+    response = await make_handlers(operations)(request)
     assert ("Dnslb-Version", "0.1.0") in response.headers
     assert "Dnslb-Time" in dict(response.headers)
     assert response.content_type == "application/json"
-    return response.status, json.loads(await body_of(response))
+    return response.status, json.loads(await read_body(response))
 
 
-def handlers_with_rtt(round_trip_s: RoundTripLookup, clock: Clock) -> ControlHandlers:
+def handlers_with_rtt(get_round_trip_s: RoundTripLookup, clock: Clock) -> ControlHandlers:
     """Return the round-trip time that the instance with the agent a2 measured."""
-    operations, info = FakeOperations(STATUS), replace(INSTANCE_INFO, instance_id="a2")
-    return ControlHandlers(operations, operations, info, clock, get_round_trip_s=round_trip_s)
+    operations, instance_info = FakeOperations(STATUS), replace(INSTANCE_INFO, instance_id="a2")
+    return ControlHandlers(
+        operations, operations, instance_info, clock, get_round_trip_s=get_round_trip_s
+    )
 
 
 async def test_reload_returns_all_errors_or_success_message() -> None:
-    handler = handlers(FakeOperations(STATUS))
+    handler = make_handlers(FakeOperations(STATUS))
     request = ServerRequest("POST", "/v1/reload", "", body=b"{}", peer=LOCAL_PEER)
     assert (await handler(request)).status == 409
     reply = CommandReply(False, ("first: wrong", "second: wrong"))
@@ -77,25 +79,28 @@ async def test_reload_returns_all_errors_or_success_message() -> None:
     )
     refusal = await handler(request)
     assert refusal.status == 409
-    assert json.loads(await body_of(refusal))["error"] == "first: wrong\nsecond: wrong"
+    assert json.loads(await read_body(refusal))["error"] == "first: wrong\nsecond: wrong"
     reply = CommandReply(True, ("reloaded",))
-    result = json.loads(await body_of(await handler(request)))
+    result = json.loads(await read_body(await handler(request)))
     assert result == {"ok": True, "sentences": ["reloaded"]}
 
 
 async def test_only_local_agent_vote_includes_round_trip_time() -> None:
-    def round_trip_s(monitor: Monitor) -> float | None:
+    def get_round_trip_s(monitor: Monitor) -> float | None:
         return 0.0123456789 if monitor.host == "192.0.2.1" else None
 
-    async def votes(path: str) -> Any:
-        response = await handlers_with_rtt(round_trip_s, FrozenClock())(
+    async def fetch_votes(path: str) -> Any:
+        response = await handlers_with_rtt(get_round_trip_s, FrozenClock())(
             ServerRequest("GET", path, "", peer=LOCAL_PEER)
         )
-        value = json.loads(await body_of(response))
-        return [item["votes"] for item in (value["endpoints"] if "why" in path else value)]
+        body = json.loads(await read_body(response))
+        return [endpoint["votes"] for endpoint in (body["endpoints"] if "why" in path else body)]
 
-    endpoint_votes = await votes("/v1/endpoints")
-    for first_votes, second_votes in (endpoint_votes[:2], await votes("/v1/why/www.example.org")):
+    endpoint_votes = await fetch_votes("/v1/endpoints")
+    for first_votes, second_votes in (
+        endpoint_votes[:2],
+        await fetch_votes("/v1/why/www.example.org"),
+    ):
         assert first_votes["a2"]["round_trip_seconds"] == 0.012346
         other_votes = (first_votes["a1"], first_votes["a3"], *second_votes.values())
         assert all("round_trip_seconds" not in vote for vote in other_votes)
@@ -104,12 +109,12 @@ async def test_only_local_agent_vote_includes_round_trip_time() -> None:
 async def test_watch_stream_omits_round_trip_times(autojump_clock: trio.abc.Clock) -> None:
     rtt_lookups: list[Monitor] = []
 
-    def round_trip_s(monitor: Monitor) -> float:
+    def get_round_trip_s(monitor: Monitor) -> float:
         rtt_lookups.append(monitor)
         return float(len(rtt_lookups))
 
     request = ServerRequest("GET", "/v1/watch", "", peer=LOCAL_PEER)
-    body = (await handlers_with_rtt(round_trip_s, FakeClock())(request)).body
+    body = (await handlers_with_rtt(get_round_trip_s, FakeClock())(request)).body
     assert isinstance(body, AsyncGenerator)
     stream_data = b""
     with trio.fail_after(10):
@@ -123,8 +128,8 @@ async def test_watch_stream_omits_round_trip_times(autojump_clock: trio.abc.Cloc
 
 async def test_read_routes_return_status_members_endpoints_and_explanations() -> None:
     operations = FakeOperations(STATUS)
-    status, value = await call_api(operations, "/v1/status")
-    assert (status, value["instance_id"], value["role"]) == (200, "here", "leader")
+    status, body = await call_api(operations, "/v1/status")
+    assert (status, body["instance_id"], body["role"]) == (200, "here", "leader")
     assert (await call_api(operations, "/v1/members"))[1][0]["id"] == "here"
     assert len((await call_api(operations, "/v1/endpoints"))[1]) == 3
     assert [
@@ -140,7 +145,7 @@ async def test_read_routes_return_status_members_endpoints_and_explanations() ->
 
 
 @pytest.mark.parametrize(
-    ("target", "status", "sentence"),
+    ("target", "status", "message"),
     [
         ("/", 404, "unknown path /; API paths start with /v1"),
         ("/v2/status", 404, "unknown path /v2/status"),
@@ -158,15 +163,15 @@ async def test_read_routes_return_status_members_endpoints_and_explanations() ->
     ],
 )
 async def test_invalid_request_returns_error_message(
-    target: str, status: int, sentence: str
+    target: str, status: int, message: str
 ) -> None:
-    actual_status, value = await call_api(FakeOperations(STATUS), target)
-    assert (actual_status, sentence in value["error"]) == (status, True), value
+    actual_status, body = await call_api(FakeOperations(STATUS), target)
+    assert (actual_status, message in body["error"]) == (status, True), body
 
 
 async def test_wrong_method_returns_405_with_allowed_methods() -> None:
-    status, value = await call_api(FakeOperations(STATUS), "/v1/status", {})
-    assert (status, value["error"]) == (405, "Method not allowed; use GET, HEAD.")
+    status, body = await call_api(FakeOperations(STATUS), "/v1/status", {})
+    assert (status, body["error"]) == (405, "Method not allowed; use GET, HEAD.")
     assert (await call_api(FakeOperations(STATUS), "/v1/commands"))[0] == 405
 
 
@@ -186,9 +191,9 @@ async def test_command_is_attributed_to_calling_user() -> None:
 
 async def test_client_supplied_by_field_is_rejected() -> None:
     operations = FakeOperations(STATUS)
-    status, value = await call_api(operations, "/v1/commands", {"kind": "sync", "by": "root"})
+    status, body = await call_api(operations, "/v1/commands", {"kind": "sync", "by": "root"})
     assert (status, operations.commands) == (400, [])
-    assert "unknown key 'by'" in value["error"]
+    assert "unknown key 'by'" in body["error"]
 
 
 @pytest.mark.parametrize(
@@ -243,14 +248,14 @@ async def test_command_to_a_stopping_instance_is_refused_with_409() -> None:
 
 async def test_command_without_leader_returns_503() -> None:
     operations = FakeOperations(STATUS, members=ClusterView("candidate", 3, None, ()))
-    status, value = await call_api(operations, "/v1/commands", {"kind": "sync"})
-    assert (status, value["kind"], operations.commands) == (503, "no-leader", [])
+    status, body = await call_api(operations, "/v1/commands", {"kind": "sync"})
+    assert (status, body["kind"], operations.commands) == (503, "no-leader", [])
 
 
 async def test_raft_commands_are_delegated_to_cluster() -> None:
     operations = FakeOperations(STATUS)
-    status, value = await call_api(operations, "/v1/raft", {"command": "leader"})
-    assert (status, value["error"]) == (
+    status, body = await call_api(operations, "/v1/raft", {"command": "leader"})
+    assert (status, body["error"]) == (
         409,
         "leader: this instance is a singleton and has no members",
     )
@@ -260,50 +265,52 @@ async def test_raft_commands_are_delegated_to_cluster() -> None:
 # -------------------------------------------------------------------------------------- events
 
 
-async def lines_of(operations: FakeOperations, target: str) -> list[dict[str, Any]]:
+async def fetch_json_lines(operations: FakeOperations, target: str) -> list[dict[str, Any]]:
     path, _, query = target.partition("?")
-    response = await handlers(operations)(ServerRequest("GET", path, query))
+    response = await make_handlers(operations)(ServerRequest("GET", path, query))
     assert response.content_type == "application/x-ndjson"
-    return [json.loads(line) for line in (await body_of(response)).splitlines()]
+    return [json.loads(line) for line in (await read_body(response)).splitlines()]
 
 
 async def test_event_sequence_numbers_survive_buffer_truncation() -> None:
     operations = FakeOperations(STATUS)
     for seq in range(1, 501):
-        operations.append_log(entry(f"event {seq}"), kept_max=300)
-    events = await lines_of(operations, "/v1/events")
+        operations.append_log(log_entry(f"event {seq}"), entries_max=300)
+    events = await fetch_json_lines(operations, "/v1/events")
     assert [event["seq"] for event in events] == list(range(201, 501))
     assert events[0]["message"] == "event 201"
-    assert [event["seq"] for event in await lines_of(operations, "/v1/events?after=498")] == [
+    assert [
+        event["seq"] for event in await fetch_json_lines(operations, "/v1/events?after=498")
+    ] == [
         499,
         500,
     ]
-    assert await lines_of(operations, "/v1/events?after=500") == []
+    assert await fetch_json_lines(operations, "/v1/events?after=500") == []
     # A number from before a restart of the daemon: everything is new.
-    assert len(await lines_of(operations, "/v1/events?after=501")) == 300
+    assert len(await fetch_json_lines(operations, "/v1/events?after=501")) == 300
 
 
 async def test_followed_events_come_as_they_happen(autojump_clock: trio.abc.Clock) -> None:
-    operations = FakeOperations(STATUS, entries=(entry("first"),))
-    closing = trio.Event()
-    request = ServerRequest("GET", "/v1/events", "follow=1", stop_event=closing)
-    response = await handlers(operations)(request)
+    operations = FakeOperations(STATUS, entries=(log_entry("first"),))
+    stop_event = trio.Event()
+    request = ServerRequest("GET", "/v1/events", "follow=1", stop_event=stop_event)
+    response = await make_handlers(operations)(request)
     assert not isinstance(response.body, bytes)
     stream = aiter(response.body)
     assert b'"first"' in await anext(stream)
     assert await anext(stream) == b"\n", "a heartbeat tells quiet from dead"
-    operations.append_log(entry("second"))
+    operations.append_log(log_entry("second"))
     assert b'"second"' in await anext(stream)
-    closing.set()
-    operations.append_log(entry("last"))
-    assert [part async for part in stream] != [], "what happened before the end is told"
+    stop_event.set()
+    operations.append_log(log_entry("last"))
+    assert [chunk async for chunk in stream] != [], "what happened before the end is told"
 
 
 # --------------------------------------------------------------------------------------- watch
 
 
 async def test_watcher_beyond_limit_gets_503() -> None:
-    handler = handlers(FakeOperations(STATUS))
+    handler = make_handlers(FakeOperations(STATUS))
     open_streams = []
     for _ in range(WATCHERS_MAX):
         response = await handler(ServerRequest("GET", "/v1/watch"))
@@ -312,7 +319,7 @@ async def test_watcher_beyond_limit_gets_503() -> None:
         await anext(aiter(response.body))
     refusal = await handler(ServerRequest("GET", "/v1/watch"))
     assert refusal.status == 503
-    assert b"too many consoles" in await body_of(refusal)
+    assert b"too many consoles" in await read_body(refusal)
     await open_streams.pop().aclose()  # type: ignore[attr-defined]
     assert (await handler(ServerRequest("GET", "/v1/watch"))).status == 200
     for stream in open_streams:
@@ -325,14 +332,14 @@ async def test_endpoint_search_yields_to_event_loop() -> None:
     )
     loop_turns = 0
 
-    async def count() -> None:
+    async def count_loop_turns() -> None:
         nonlocal loop_turns
         while True:
             await trio.lowlevel.checkpoint()
             loop_turns += 1
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(count)
+        nursery.start_soon(count_loop_turns)
         # None matches, so nothing is sent, which would be a turn of its own.
         assert (await call_api(FakeOperations(large_status), "/v1/endpoints?called=192.0.2.250"))[
             1

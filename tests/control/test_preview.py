@@ -16,8 +16,8 @@ from dnslb.errors import InvalidValue
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import OperatorState, Override
 from dnslb.model.views.status import Status, StatusAlert
-from tests.control.previews import preview
-from tests.doubles.operations import NOW, NOW_WALL, change, ep, lb, make_status
+from tests.control.previews import build_preview
+from tests.doubles.operations import NOW, NOW_WALL, ep, lb, make_change, make_status
 
 GOLDEN_FILE = Path(__file__).with_name("golden") / "previews.txt"
 
@@ -41,9 +41,9 @@ STATUS: Status = make_status(
     lb("old", endpoint_at("ham", 4, "down", published=True)),
     lb("far", endpoint_at("ber", 7, override=SITE_DRAIN), endpoint_at("fra", 8)),
     changes=(
-        change("0000000a", key=RRsetKey("web", "A"), state="held"),
-        change("0000000b", key=RRsetKey("api", "A"), state="held", after=()),
-        change("0000000c", key=RRsetKey("one", "A")),
+        make_change("0000000a", key=RRsetKey("web", "A"), state="held"),
+        make_change("0000000b", key=RRsetKey("api", "A"), state="held", after=()),
+        make_change("0000000c", key=RRsetKey("one", "A")),
     ),
     operator=OperatorState(
         overrides={ENDPOINT_DRAIN.key: ENDPOINT_DRAIN, SITE_DRAIN.key: SITE_DRAIN}
@@ -63,7 +63,7 @@ def commands_for(kind: str, *subjects: str, **fields: object) -> list[dict[str, 
     return [{"kind": kind, "subjects": [subject], **fields} for subject in subjects]
 
 
-COMMANDS = (
+COMMAND_BATCHES = (
     *(
         commands_on("drain", target)
         for target in ("web 1", "web 4", "api 1", "one 1", "old 4", "web 99")
@@ -92,8 +92,8 @@ COMMANDS = (
 )
 
 
-def lines(commands: list[dict[str, Any]]) -> Iterator[str]:
-    result = preview(STATUS, *commands)
+def preview_lines(commands: list[dict[str, Any]]) -> Iterator[str]:
+    result = build_preview(STATUS, *commands)
     yield " + ".join(
         " ".join(
             [
@@ -106,9 +106,9 @@ def lines(commands: list[dict[str, Any]]) -> Iterator[str]:
         for command in commands
     )
     for effect in result["effects"]:
-        mark = "!" if effect.get("warns") else " "
+        warning_mark = "!" if effect.get("warns") else " "
         name = f"{effect['name']}: " if "name" in effect else ""
-        yield f"  {mark} {'  ' * effect.get('lists', False)}{name}{effect['text']}"
+        yield f"  {warning_mark} {'  ' * effect.get('lists', False)}{name}{effect['text']}"
     if result["forbids"]:
         yield f"  forbidden: {result['forbids']}"
     for field in ("confirm", "left_out", "insist"):
@@ -117,7 +117,7 @@ def lines(commands: list[dict[str, Any]]) -> Iterator[str]:
 
 
 def test_command_previews_match_golden_file() -> None:
-    output = "\n\n".join("\n".join(lines(commands)) for commands in COMMANDS) + "\n"
+    output = "\n\n".join("\n".join(preview_lines(commands)) for commands in COMMAND_BATCHES) + "\n"
     if os.environ.get("DNSLB_GOLDEN") == "write":
         GOLDEN_FILE.write_text(output)
     assert output == GOLDEN_FILE.read_text()
@@ -127,7 +127,7 @@ def test_address_is_healthy_only_if_all_its_monitors_are_up() -> None:
     status = make_status(
         lb("web", endpoint_at("", 1), ep("tcp://192.0.2.1:81", "down"), endpoint_at("", 2))
     )
-    result = preview(status, *commands_on("drain", "web 2"))
+    result = build_preview(status, *commands_on("drain", "web 2"))
     assert result["effects"][0]["text"].startswith("healthy endpoints drop from 1 to 0")
     assert result["forbids"]
 
@@ -140,7 +140,8 @@ def test_drain_preview_mentions_that_the_address_is_a_last_resort() -> None:
     )
     view = replace(down_lb, rule="keep", desired=("192.0.2.1", "192.0.2.2"))
     effects = [
-        e["text"] for e in preview(make_status(view), *commands_on("drain", "web 1"))["effects"]
+        e["text"]
+        for e in build_preview(make_status(view), *commands_on("drain", "web 1"))["effects"]
     ]
     assert "it is in DNS as a last resort, which the drain overrides" in effects
 
@@ -148,7 +149,7 @@ def test_drain_preview_mentions_that_the_address_is_a_last_resort() -> None:
 def test_approve_preview_rejects_endpoint_as_subject() -> None:
     """Only names and sites can wait for a failback approval."""
     with pytest.raises(InvalidValue, match="the id of a held change, a name or a site"):
-        preview(STATUS, *commands_for("approve", "192.0.2.1"))
+        build_preview(STATUS, *commands_for("approve", "192.0.2.1"))
 
 
 @pytest.mark.parametrize(
@@ -173,7 +174,7 @@ def test_invalid_preview_request_is_malformed(body: object, message: str) -> Non
 
 
 @pytest.mark.parametrize(
-    ("other_endpoints", "is_named"),
+    ("other_endpoints", "names_replacement"),
     [
         ((), True),
         ((endpoint_at("", 3),), False),
@@ -182,10 +183,13 @@ def test_invalid_preview_request_is_malformed(body: object, message: str) -> Non
     ],
 )
 def test_drain_preview_names_the_address_that_skips_failback_approval(
-    other_endpoints: tuple[Any, ...], is_named: bool
+    other_endpoints: tuple[Any, ...], names_replacement: bool
 ) -> None:
     view = lb("web", endpoint_at("", 1), endpoint_at("", 2, published=False), *other_endpoints)
     effects = [
-        e["text"] for e in preview(make_status(view), *commands_on("drain", "web 1"))["effects"]
+        e["text"]
+        for e in build_preview(make_status(view), *commands_on("drain", "web 1"))["effects"]
     ]
-    assert ("192.0.2.2 is published instead, without failback approval" in effects) == is_named
+    assert (
+        "192.0.2.2 is published instead, without failback approval" in effects
+    ) == names_replacement

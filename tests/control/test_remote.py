@@ -30,23 +30,23 @@ class DaemonListeners:
         self.operations = FakeOperations(STATUS)
         self.errors: list[Exception] = []
         on_error = self.errors.append
-        self.control = ControlServer(
+        self.control_server = ControlServer(
             ControlHandlers(self.operations, self.operations, INSTANCE_INFO, FakeClock()),
             on_error=on_error,
         )
-        self.remote = make_remote_server(
-            self.control.handlers, AccessPolicy(str(path)), on_error=on_error
+        self.remote_server = make_remote_server(
+            self.control_server.handlers, AccessPolicy(str(path)), on_error=on_error
         )
         self.shared_port = SharedPort(
-            serve_http=self.remote.serve_stream, serve_other=self.take_frames
+            serve_http=self.remote_server.serve_stream, serve_other=self.echo_frames
         )
         self.port = 0
 
     @property
     def stats(self) -> HttpStats:
-        return self.remote.stats
+        return self.remote_server.stats
 
-    async def take_frames(
+    async def echo_frames(
         self, stream: trio.abc.Stream, *, received: bytes, peer: PeerIdentity
     ) -> None:
         await stream.send_all(received + bytes(await stream.receive_some()))
@@ -57,24 +57,24 @@ class DaemonListeners:
     async def request(self, data: bytes) -> bytes:
         async with await self.connect() as stream:
             await stream.send_all(data)
-            return b"".join([bytes(part) async for part in stream])
+            return b"".join([bytes(chunk) async for chunk in stream])
 
 
 @asynccontextmanager
 async def running_listeners(path: Path) -> AsyncIterator[DaemonListeners]:
     daemon = DaemonListeners(path)
-    socket, listeners = await open_unix_listener(path), await open_tcp_listeners(0)
-    daemon.port = bound_port(listeners[0])
+    unix_listener, tcp_listeners = await open_unix_listener(path), await open_tcp_listeners(0)
+    daemon.port = bound_port(tcp_listeners[0])
     async with trio.open_nursery() as nursery:
-        await nursery.start(lambda **kwargs: daemon.control.serve([socket], **kwargs))
-        await nursery.start(daemon.shared_port.serve, listeners)
+        await nursery.start(lambda **kwargs: daemon.control_server.serve([unix_listener], **kwargs))
+        await nursery.start(daemon.shared_port.serve, tcp_listeners)
         yield daemon
-        for server in (daemon.shared_port, daemon.remote, daemon.control):
+        for server in (daemon.shared_port, daemon.remote_server, daemon.control_server):
             server.shutdown()
     assert daemon.errors == []
 
 
-def get(path: str) -> bytes:
+def get_request(path: str) -> bytes:
     return f"GET {path} HTTP/1.0\r\nHost: x\r\n\r\n".encode()
 
 
@@ -85,10 +85,10 @@ def post_request(path: str, body: bytes) -> bytes:
 
 async def test_shared_port_serves_control_api(tmp_path: Path) -> None:
     async with running_listeners(tmp_path / "s") as daemon:
-        head, _, body = (await daemon.request(get("/v1/status"))).partition(b"\r\n\r\n")
+        head, _, body = (await daemon.request(get_request("/v1/status"))).partition(b"\r\n\r\n")
         assert b"dnslb-version: " in head.lower()
         assert b'"instance_id":"here"' in body
-        assert b" 404 " in await daemon.request(get("/v1/nothing"))
+        assert b" 404 " in await daemon.request(get_request("/v1/nothing"))
         head, _, body = (
             await daemon.request(post_request("/v1/commands", b'{"kind":"sync"}'))
         ).partition(b"\r\n\r\n")
@@ -120,7 +120,7 @@ async def test_malformed_data_closes_only_its_own_connection(tmp_path: Path, dat
         except trio.BrokenResourceError:
             response = b""  # closed with bytes of ours unread: a reset
         assert response[:10] in (b"", b"HTTP/1.1 4")
-        assert b" 200 " in await daemon.request(get("/v1/status"))
+        assert b" 200 " in await daemon.request(get_request("/v1/status"))
     assert daemon.operations.commands == []
     assert daemon.operations.cluster_commands == []
 

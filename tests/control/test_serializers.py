@@ -20,12 +20,12 @@ from tests.doubles.operations import (
     NOW,
     NOW_WALL,
     SINGLETON_CLUSTER,
-    agent,
-    change,
-    entry,
     ep,
     lb,
+    log_entry,
+    make_agent_view,
     make_alert,
+    make_change,
     make_status,
 )
 
@@ -59,7 +59,11 @@ def test_status_matches_api_schema() -> None:
         lb("a.example.org", ep("tcp://192.0.2.1:80")),
         lb("b.example.org", ep("tcp://192.0.2.2:80", "down"), state="down"),
         lb("c.example.org", ep("tcp://192.0.2.3:80", "unknown"), state="unknown"),
-        changes=(change(), change("c2", state="held"), change("c3", state="applied")),
+        changes=(
+            make_change(),
+            make_change("c2", state="held"),
+            make_change("c3", state="applied"),
+        ),
         attention=(make_alert(),),
     )
     message = serializers.status_message(INSTANCE_INFO, status, SINGLETON_CLUSTER, NOW)
@@ -169,15 +173,17 @@ def test_endpoints_can_be_filtered_by_address_and_load_balancer() -> None:
     assert endpoints_of(status, selector="192.0.2.9") == []
 
 
-@pytest.mark.parametrize("count", [0, 1, 149, 150, 151, 450])
-def test_streamed_chunks_join_to_valid_json_for_any_length(count: int) -> None:
-    endpoint_views = [ep(f"tcp://10.0.{i >> 8}.{i & 255}:80") for i in range(count)]
+@pytest.mark.parametrize("endpoint_count", [0, 1, 149, 150, 151, 450])
+def test_streamed_chunks_join_to_valid_json_for_any_length(endpoint_count: int) -> None:
+    endpoint_views = [ep(f"tcp://10.0.{i >> 8}.{i & 255}:80") for i in range(endpoint_count)]
     status = (
         make_status(lb("www.example.org", *endpoint_views)) if endpoint_views else make_status()
     )
     endpoints = endpoints_of(status)
     assert [e["endpoint"] for e in endpoints] == [e.endpoint.label for e in endpoint_views]
-    assert decode(b"".join(json_list_chunks(range(count), 150))) == list(range(count))
+    assert decode(b"".join(json_list_chunks(range(endpoint_count), 150))) == list(
+        range(endpoint_count)
+    )
 
 
 def test_agent_that_is_not_reporting_votes_unknown_with_reason() -> None:
@@ -212,19 +218,19 @@ def test_votes_for_older_monitor_list_are_matched_by_monitor() -> None:
     old_monitors = MonitorList(
         (Monitor.from_url("tcp://192.0.2.9:80"), Monitor.from_url("tcp://192.0.2.2:80"))
     )
-    lagging_agent = agent("a1", old_monitors, bytes([UP, DOWN]))
+    lagging_agent = make_agent_view("a1", old_monitors, bytes([UP, DOWN]))
     status = replace(status, agents=(lagging_agent, *status.agents[1:]))
     first_endpoint, second_endpoint = endpoints_of(status)
     assert first_endpoint["votes"]["a1"]["vote"] == "unknown"  # type: ignore[index]
     assert first_endpoint["votes"]["a1"]["message"] == "not checked yet"  # type: ignore[index]
     assert second_endpoint["votes"]["a1"]["vote"] == "down"  # type: ignore[index]
-    views_ = status.loadbalancers["www.example.org"].endpoints
-    assert [VoteLookup(status, NOW).vote_letters(view) for view in views_] == ["?uu", "ddd"]
+    endpoint_views = status.loadbalancers["www.example.org"].endpoints
+    assert [VoteLookup(status, NOW).vote_letters(view) for view in endpoint_views] == ["?uu", "ddd"]
 
 
 def test_changes_match_api_schema() -> None:
     message = serializers.change_message(
-        change(applied_wall=NOW_WALL, plan_id="p1", not_before_wall=None, error=None)
+        make_change(applied_wall=NOW_WALL, plan_id="p1", not_before_wall=None, error=None)
     )
     assert set(message) >= CHANGE_KEYS
     assert (message["name"], message["type"]) == ("www.example.org", "A")
@@ -232,14 +238,14 @@ def test_changes_match_api_schema() -> None:
 
 
 def test_ended_changes_are_shown_for_an_hour() -> None:
-    assert serializers.is_listed_by_default(change(state="held", created_wall=0.0), NOW)
+    assert serializers.is_listed_by_default(make_change(state="held", created_wall=0.0), NOW)
     assert serializers.is_listed_by_default(
-        change(state="applied", applied_wall=NOW_WALL - 3599), NOW
+        make_change(state="applied", applied_wall=NOW_WALL - 3599), NOW
     )
     assert not serializers.is_listed_by_default(
-        change(state="applied", applied_wall=NOW_WALL - 3601), NOW
+        make_change(state="applied", applied_wall=NOW_WALL - 3601), NOW
     )
-    assert not serializers.is_listed_by_default(change(state="superseded"), NOW)
+    assert not serializers.is_listed_by_default(make_change(state="superseded"), NOW)
 
 
 def test_members_match_api_schema() -> None:
@@ -250,7 +256,7 @@ def test_members_match_api_schema() -> None:
 
 
 def test_all_overrides_are_listed() -> None:
-    operator = OperatorState(
+    operator_state = OperatorState(
         overrides={
             ("www.example.org", "tcp://192.0.2.1:80"): Override(
                 "www.example.org", "tcp://192.0.2.1:80", "force-up", "r", "kim", NOW_WALL
@@ -261,7 +267,7 @@ def test_all_overrides_are_listed() -> None:
         dropped={"h2": Approval("h2", "kim", NOW_WALL)},
         deletions={"old.example.org": Approval("old.example.org", "kim", NOW_WALL)},
     )
-    overrides = serializers.active_command_messages(make_status(operator=operator))
+    overrides = serializers.active_command_messages(make_status(operator=operator_state))
     assert [(item["kind"], item["subject"]) for item in overrides] == [
         ("force-up", "tcp://192.0.2.1:80"),
         ("pause", "all DNS changes"),
@@ -273,7 +279,7 @@ def test_all_overrides_are_listed() -> None:
 
 
 def test_event_fields_never_overwrite_common_fields() -> None:
-    message = serializers.event_message(7, entry("text", kind="lie", lb="www.example.org"))
+    message = serializers.event_message(7, log_entry("text", kind="lie", lb="www.example.org"))
     assert message == {
         "seq": 7,
         "at": "2026-01-01T00:00:00Z",

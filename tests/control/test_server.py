@@ -11,7 +11,7 @@ from pathlib import Path
 import trio
 
 from dnslb.net.http.server_connection import RejectionReason
-from tests.control.server_harness import STATUS, get, running_server
+from tests.control.server_harness import STATUS, raw_get_request, running_server
 from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
 
@@ -24,13 +24,15 @@ def post_request(path: str, body: bytes) -> bytes:
 async def test_both_http_versions_are_served(tmp_path: Path) -> None:
     async with running_server(tmp_path / "s") as control:
         for version in ("1.0", "1.1"):
-            head, _, body = (await control.request(get("/v1/status", version))).partition(
-                b"\r\n\r\n"
-            )
+            head, _, body = (
+                await control.request(raw_get_request("/v1/status", version))
+            ).partition(b"\r\n\r\n")
             assert b" 200 " in head
             assert b"dnslb-version: 0.1.0" in head.lower()
             assert json.loads(body)["instance_id"] == "here"
-        _, _, body = (await control.request(get("/v1/endpoints"))).partition(b"\r\n\r\n")
+        _, _, body = (await control.request(raw_get_request("/v1/endpoints"))).partition(
+            b"\r\n\r\n"
+        )
         assert len(json.loads(body)) == 2
 
 
@@ -68,7 +70,7 @@ async def test_malformed_requests_are_rejected_and_server_keeps_serving(tmp_path
         assert b" 400 " in await control.request(post_request("/v1/commands", b"[" * 10_000))
         assert b" 400 " in await control.request(b"\x00\xff garbage\r\n\r\n")
         assert b" 431 " in await control.request(b"GET /" + b"a" * 100_000)
-        assert b" 200 " in await control.request(get("/v1/status"))
+        assert b" 200 " in await control.request(raw_get_request("/v1/status"))
         assert control.server.stats.rejections[RejectionReason.BODY_SIZE] == 1
         assert control.operations.commands == []
 
@@ -76,23 +78,23 @@ async def test_malformed_requests_are_rejected_and_server_keeps_serving(tmp_path
 async def test_stalled_watcher_does_not_block_other_clients(tmp_path: Path) -> None:
     async with running_server(tmp_path / "s") as control:
         stalled_stream = await trio.open_unix_socket(control.path)
-        await stalled_stream.send_all(get("/v1/watch", "1.1"))
+        await stalled_stream.send_all(raw_get_request("/v1/watch", "1.1"))
         with trio.fail_after(WAIT_TIMEOUT_S):
             for _ in range(50):
                 control.operations.set_status(STATUS)
-                assert b" 200 " in await control.request(get("/v1/status"))
+                assert b" 200 " in await control.request(raw_get_request("/v1/status"))
         await stalled_stream.aclose()
 
 
 async def test_shutdown_ends_streams_and_unlinks_socket(tmp_path: Path) -> None:
     async with running_server(tmp_path / "s") as control:
         async with await trio.open_unix_socket(control.path) as stream:
-            await stream.send_all(get("/v1/watch", "1.1"))
+            await stream.send_all(raw_get_request("/v1/watch", "1.1"))
             stream_data = bytes(await stream.receive_some())
             control.server.shutdown()
             with trio.fail_after(WAIT_TIMEOUT_S):
-                async for part in stream:
-                    stream_data += bytes(part)
+                async for chunk in stream:
+                    stream_data += bytes(chunk)
             assert b"event: snapshot" in stream_data
             assert stream_data.endswith(b"0\r\n\r\n"), "the stream was cut off, not ended"
         assert not control.path.exists()
@@ -102,7 +104,7 @@ async def test_a_client_that_leaves_frees_its_stream(tmp_path: Path) -> None:
     async with running_server(tmp_path / "s") as control:
         for _ in range(100):  # more than may watch at once
             async with await trio.open_unix_socket(control.path) as stream:
-                await stream.send_all(get("/v1/watch", "1.1"))
+                await stream.send_all(raw_get_request("/v1/watch", "1.1"))
                 assert b" 200 " in bytes(await stream.receive_some(64))
                 stream.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, b"\0" * 8)
             with trio.fail_after(WAIT_TIMEOUT_S):

@@ -40,18 +40,18 @@ from tests.doubles.operations import (
     NOW,
     SINGLETON_CLUSTER,
     FakeOperations,
-    change,
-    entry,
     ep,
     lb,
+    log_entry,
+    make_change,
     make_status,
 )
 
 
 def expected_lbs(status: Status) -> dict[str, Any]:
-    votes = VoteLookup(status, NOW)
+    vote_lookup = VoteLookup(status, NOW)
     lbs = {
-        name: {**watch_lb_fields(view), "rows": [watch_row(e, votes) for e in view.endpoints]}
+        name: {**watch_lb_fields(view), "rows": [watch_row(e, vote_lookup) for e in view.endpoints]}
         for name, view in status.loadbalancers.items()
     }
     return json.loads(json.dumps(lbs))  # type: ignore[no-any-return]
@@ -60,40 +60,42 @@ def expected_lbs(status: Status) -> dict[str, Any]:
 VOTES = st.sampled_from((UNKNOWN, UP, DOWN))
 
 
-def returning(rows: tuple[EndpointView, ...]) -> Callable[[], tuple[EndpointView, ...]]:
+def make_rows_getter(rows: tuple[EndpointView, ...]) -> Callable[[], tuple[EndpointView, ...]]:
     return lambda: rows
 
 
 @st.composite
 def next_statuses(draw: st.DrawFn) -> Status:
     """Any status of the same configuration: views are new objects only where they differ."""
-    size = len(BASE_STATUS.monitors)
-    votes = {
-        name: bytes(draw(st.lists(VOTES, min_size=size, max_size=size)))
+    monitor_count = len(BASE_STATUS.monitors)
+    votes_by_agent = {
+        name: bytes(draw(st.lists(VOTES, min_size=monitor_count, max_size=monitor_count)))
         for name in draw(st.sets(st.sampled_from(("a1", "a2", "a3"))))
     }
-    status = with_votes(BASE_STATUS, votes)
+    status = with_votes(BASE_STATUS, votes_by_agent)
     lbs: dict[str, LoadBalancerView] = {}
     for name, view in BASE_STATUS.loadbalancers.items():
         if draw(st.integers(0, 5)) == 0:
             continue  # it left the configuration
         rows = list(view.endpoints)
         for i in draw(st.sets(st.integers(0, len(rows) - 1))):
-            ups = draw(st.integers(0, 3))
-            rows[i] = rows[i]._replace(verdict=Verdict("unknown", ups, 3 - ups, 0))
+            up_count = draw(st.integers(0, 3))
+            rows[i] = rows[i]._replace(verdict=Verdict("unknown", up_count, 3 - up_count, 0))
         if draw(st.booleans()):
             rows = rows[:-1]
-        sentence = draw(st.sampled_from((view.sentence, "one", "two")))
+        summary = draw(st.sampled_from((view.sentence, "one", "two")))
         endpoints = tuple(rows) if rows != list(view.endpoints) else view.endpoints
-        is_unchanged = endpoints is view.endpoints and sentence == view.sentence
+        is_unchanged = endpoints is view.endpoints and summary == view.sentence
         lbs[name] = (
-            view if is_unchanged else replace(view, sentence=sentence, draw=returning(endpoints))
+            view
+            if is_unchanged
+            else replace(view, sentence=summary, draw=make_rows_getter(endpoints))
         )
     return replace(status, loadbalancers=lbs)
 
 
-def delta_message(old: WatchState, new: WatchState, index: EndpointIndex) -> Any:
-    delta = delta_between(old, new, index)
+def delta_message(old_state: WatchState, new_state: WatchState, index: EndpointIndex) -> Any:
+    delta = delta_between(old_state, new_state, index)
     assert delta is not None
     return json.loads(b"".join(delta.chunks(1)).partition(b"data: ")[2])
 
@@ -168,7 +170,7 @@ def test_incomparable_votes_require_new_snapshot(difference: str) -> None:
 # --------------------------------------------------------------------------------- the stream
 
 
-def watchers(operations: FakeOperations) -> WatchStreams:
+def make_watch_streams(operations: FakeOperations) -> WatchStreams:
     clock = FakeClock()
     return WatchStreams(
         operations, operations, INSTANCE_INFO, clock, LeaderCache(None, operations, clock)
@@ -176,8 +178,8 @@ def watchers(operations: FakeOperations) -> WatchStreams:
 
 
 async def test_stream_sends_snapshot_then_heartbeats(autojump_clock: trio.abc.Clock) -> None:
-    operations = FakeOperations(BASE_STATUS, entries=(entry(), entry()))
-    streams = watchers(operations)
+    operations = FakeOperations(BASE_STATUS, entries=(log_entry(), log_entry()))
+    streams = make_watch_streams(operations)
     async with aclosing(streams.stream(trio.Event())) as stream:
         reader = EventReader(stream)
         assert await reader.next_event() == "snapshot"
@@ -196,24 +198,24 @@ async def test_changes_are_sent_immediately_but_rate_limited(
     autojump_clock: trio.abc.Clock,
 ) -> None:
     operations = FakeOperations(BASE_STATUS)
-    async with aclosing(watchers(operations).stream(trio.Event())) as stream:
+    async with aclosing(make_watch_streams(operations).stream(trio.Event())) as stream:
         reader = EventReader(stream)
         await reader.next_event()
         began_at = trio.current_time()
         for index in range(1, 4):
-            operations.set_status(replace(BASE_STATUS, changes=(change(f"c{index}"),)))
+            operations.set_status(replace(BASE_STATUS, changes=(make_change(f"c{index}"),)))
             await reader.next_event()
             assert reader.client_state.other_fields["changes"][0]["id"] == f"c{index}"
         assert trio.current_time() - began_at == pytest.approx(3 * SEND_INTERVAL_S)
 
 
 async def test_new_events_arrive_with_next_heartbeat(autojump_clock: trio.abc.Clock) -> None:
-    operations = FakeOperations(BASE_STATUS, entries=(entry(),))
-    async with aclosing(watchers(operations).stream(trio.Event())) as stream:
+    operations = FakeOperations(BASE_STATUS, entries=(log_entry(),))
+    async with aclosing(make_watch_streams(operations).stream(trio.Event())) as stream:
         reader = EventReader(stream)
         await reader.next_event()
-        operations.append_log(entry("second"))
-        operations.append_log(entry("third"))
+        operations.append_log(log_entry("second"))
+        operations.append_log(log_entry("third"))
         await reader.next_event()
         assert reader.client_state.events == [1, 2, 3]
 
@@ -222,11 +224,11 @@ async def test_a_slow_reader_gets_the_newest_in_a_fresh_snapshot(
     autojump_clock: trio.abc.Clock,
 ) -> None:
     operations = FakeOperations(BASE_STATUS)
-    async with aclosing(watchers(operations).stream(trio.Event())) as stream:
+    async with aclosing(make_watch_streams(operations).stream(trio.Event())) as stream:
         reader = EventReader(stream)
         await reader.next_event()
         for index in range(1, 50):
-            operations.set_status(replace(BASE_STATUS, changes=(change(f"c{index}"),)))
+            operations.set_status(replace(BASE_STATUS, changes=(make_change(f"c{index}"),)))
             await trio.sleep(CLIENT_LAG_S_MAX / 10)
         assert await reader.next_event() == "snapshot"
         assert reader.client_state.other_fields["changes"][0]["id"] == "c49"
@@ -234,12 +236,12 @@ async def test_a_slow_reader_gets_the_newest_in_a_fresh_snapshot(
 
 
 async def test_a_stream_ends_when_the_server_closes(autojump_clock: trio.abc.Clock) -> None:
-    closing = trio.Event()
-    streams = watchers(FakeOperations(BASE_STATUS))
-    async with aclosing(streams.stream(closing)) as stream:
+    closing_event = trio.Event()
+    streams = make_watch_streams(FakeOperations(BASE_STATUS))
+    async with aclosing(streams.stream(closing_event)) as stream:
         reader = EventReader(stream)
         await reader.next_event()
-        closing.set()
+        closing_event.set()
         with pytest.raises(StopAsyncIteration):
             await reader.next_event()
 
@@ -247,15 +249,15 @@ async def test_a_stream_ends_when_the_server_closes(autojump_clock: trio.abc.Clo
 async def test_a_stream_that_waits_ends_within_a_heartbeat(
     autojump_clock: trio.abc.Clock,
 ) -> None:
-    closing = trio.Event()
-    streams = watchers(FakeOperations(BASE_STATUS))
-    async with aclosing(streams.stream(closing)) as stream:
+    closing_event = trio.Event()
+    streams = make_watch_streams(FakeOperations(BASE_STATUS))
+    async with aclosing(streams.stream(closing_event)) as stream:
         reader = EventReader(stream)
         await reader.next_event()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(reader.next_event)
             await trio.sleep(SEND_INTERVAL_S * 2)
-            closing.set()
+            closing_event.set()
             began_at = trio.current_time()
         with pytest.raises(StopAsyncIteration):
             await reader.next_event()
@@ -267,7 +269,7 @@ async def test_reload_sends_snapshot_and_deltas_resume(
     autojump_clock: trio.abc.Clock,
 ) -> None:
     operations = FakeOperations(BASE_STATUS)
-    async with aclosing(watchers(operations).stream(trio.Event())) as stream:
+    async with aclosing(make_watch_streams(operations).stream(trio.Event())) as stream:
         reader = EventReader(stream)
         await reader.next_event()
         reloaded_status = make_status(lb("new", ep("tcp://10.1.1.1:80"), ep("tcp://10.1.1.2:80")))
@@ -289,7 +291,7 @@ class AgeingOperations(FakeOperations):
 
 async def test_age_only_updates_are_sent_with_heartbeat(autojump_clock: trio.abc.Clock) -> None:
     operations = AgeingOperations(BASE_STATUS)
-    async with aclosing(watchers(operations).stream(trio.Event())) as stream:
+    async with aclosing(make_watch_streams(operations).stream(trio.Event())) as stream:
         reader = EventReader(stream)
         await reader.next_event()
         began_at, contact_ages = trio.current_time(), []

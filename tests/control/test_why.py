@@ -12,7 +12,7 @@ from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import OperatorState, Pause
 from dnslb.model.views.status import Decision
-from tests.doubles.operations import NOW, NOW_WALL, change, ep, lb, make_status
+from tests.doubles.operations import NOW, NOW_WALL, ep, lb, make_change, make_status
 
 REQUIRED_KEYS = {"name", "published", "desired", "rule", "endpoints", "term", "plan_id", "sentence"}
 AAAA_KEY = RRsetKey("www.example.org", "AAAA")
@@ -30,14 +30,14 @@ STATUS = make_status(
         ),
     ),
     changes=(
-        change(
+        make_change(
             "new",
             state="applied",
             applied_wall=NOW_WALL - 59,
             plan_id="p2",
             created_wall=NOW_WALL - 60,
         ),
-        change(
+        make_change(
             "old",
             before=(),
             after=("192.0.2.1", "192.0.2.2"),
@@ -46,7 +46,7 @@ STATUS = make_status(
             created_wall=NOW_WALL - 600,
             plan_id="p1",
         ),
-        change(
+        make_change(
             "six",
             key=AAAA_KEY,
             before=("2001:db8::1",),
@@ -56,7 +56,7 @@ STATUS = make_status(
             plan_id="p3",
             created_wall=NOW_WALL - 31,
         ),
-        change("other", key=RRsetKey("x.example.org", "A")),
+        make_change("other", key=RRsetKey("x.example.org", "A")),
     ),
     operator=OperatorState(
         pauses={
@@ -65,11 +65,11 @@ STATUS = make_status(
         }
     ),
 )
-VIEW = STATUS.loadbalancers["www.example.org"]
+WWW_VIEW = STATUS.loadbalancers["www.example.org"]
 
 
 def test_explanation_of_current_state_matches_api_schema() -> None:
-    explanation = why_message(STATUS, VIEW, NOW)
+    explanation = why_message(STATUS, WWW_VIEW, NOW)
     assert set(explanation) >= REQUIRED_KEYS
     assert (explanation["published"], explanation["desired"]) == (["192.0.2.1"], ["192.0.2.1"])
     assert [e["state"] for e in explanation["endpoints"]] == ["up", "down"]
@@ -98,15 +98,15 @@ def test_bad_response_is_noted_with_the_host_header_and_a_possible_rate_limit() 
     status = make_status(lb("www.example.org", *endpoints))
     view, (first_agent, *_) = status.loadbalancers["www.example.org"], status.agents
 
-    def notes(reason: Reason) -> list[str]:
+    def notes_for(reason: Reason) -> list[str]:
         agent = replace(first_agent, report=replace(first_agent.report, reasons={1: reason}))
         return why_message(replace(status, agents=(agent,)), view, NOW).get("notes", [])
 
-    host, limit = notes(Reason("status", status=503))
+    host, rate_limit_note = notes_for(Reason("status", status=503))
     assert host == 'the failing HTTP checks send "Host: 192.0.2.2"'
-    assert limit.startswith("HTTP 503 can also come from a rate limit")
-    assert notes(Reason("status", status=404)) == [host]
-    assert notes(Reason("refused")) == []
+    assert rate_limit_note.startswith("HTTP 503 can also come from a rate limit")
+    assert notes_for(Reason("status", status=404)) == [host]
+    assert notes_for(Reason("refused")) == []
 
 
 def test_published_is_null_if_zone_was_never_read() -> None:
@@ -115,7 +115,7 @@ def test_published_is_null_if_zone_was_never_read() -> None:
 
 
 def test_explanation_at_past_time_uses_decision_of_that_time() -> None:
-    explanation = why_message_at(STATUS, VIEW, NOW_WALL - 120, NOW)
+    explanation = why_message_at(STATUS, WWW_VIEW, NOW_WALL - 120, NOW)
     assert set(explanation) >= REQUIRED_KEYS
     assert explanation["sentence"] == "both are living"
     assert explanation["desired"] == ["192.0.2.1", "192.0.2.2"]
@@ -126,20 +126,22 @@ def test_explanation_at_past_time_uses_decision_of_that_time() -> None:
 
 
 def test_past_records_are_reconstructed_by_undoing_later_writes() -> None:
-    assert why_message_at(STATUS, VIEW, NOW_WALL - 45, NOW)["published"] == [
+    assert why_message_at(STATUS, WWW_VIEW, NOW_WALL - 45, NOW)["published"] == [
         "192.0.2.1",
         "2001:db8::1",
     ]
-    assert why_message_at(STATUS, VIEW, NOW_WALL - 595, NOW)["published"] == ["2001:db8::1"]
+    assert why_message_at(STATUS, WWW_VIEW, NOW_WALL - 595, NOW)["published"] == ["2001:db8::1"]
 
 
 def test_future_time_returns_current_explanation() -> None:
-    assert why_message_at(STATUS, VIEW, NOW_WALL + 60, NOW) == why_message(STATUS, VIEW, NOW)
+    assert why_message_at(STATUS, WWW_VIEW, NOW_WALL + 60, NOW) == why_message(
+        STATUS, WWW_VIEW, NOW
+    )
 
 
 def test_time_before_oldest_decision_is_rejected() -> None:
     with pytest.raises(HistoryUnavailable, match="its history starts at 2025-12-31T23:50:00Z"):
-        why_message_at(STATUS, VIEW, NOW_WALL - 601, NOW)
+        why_message_at(STATUS, WWW_VIEW, NOW_WALL - 601, NOW)
 
 
 def test_timestamps_times_of_day_and_durations_are_parsed() -> None:

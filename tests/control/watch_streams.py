@@ -19,18 +19,18 @@ class ClientState:
     """A client's state, maintained only by the documented rules of the stream."""
 
     seq: int = 0
-    kinds: list[str] = field(default_factory=list)
+    event_types: list[str] = field(default_factory=list)
     lbs: dict[str, Any] = field(default_factory=dict)
     other_fields: dict[str, Any] = field(default_factory=dict)
     events: list[int] = field(default_factory=list)
 
     def apply_event(self, event: bytes) -> None:
-        lines = dict(line.split(": ", 1) for line in event.decode().strip().split("\n"))
-        data = json.loads(lines["data"])
-        assert data["seq"] == int(lines["id"]) == self.seq + 1
+        event_fields = dict(line.split(": ", 1) for line in event.decode().strip().split("\n"))
+        data = json.loads(event_fields["data"])
+        assert data["seq"] == int(event_fields["id"]) == self.seq + 1
         self.seq = data["seq"]
-        self.kinds.append(lines["event"])
-        if lines["event"] == "snapshot":
+        self.event_types.append(event_fields["event"])
+        if event_fields["event"] == "snapshot":
             assert data["row"] == list(WATCH_ROW)
             self.lbs, self.other_fields = {}, {}
         for key in ("status", "agents", "members", "changes", "orders"):
@@ -52,11 +52,13 @@ def watch_state(status: Status, revision: int = 0) -> WatchState:
     return WatchState(status, revision, SINGLETON_CLUSTER, (), 0, message, NOW)
 
 
-def with_votes(status: Status, votes: dict[str, bytes], **new_views: LoadBalancerView) -> Status:
+def with_votes(
+    status: Status, votes_by_agent: dict[str, bytes], **new_views: LoadBalancerView
+) -> Status:
     """The same monitors with other votes; views replaced by name."""
     agents = tuple(
-        replace(agent, report=replace(agent.report, votes=votes[agent.name]))
-        if agent.report is not None and agent.name in votes
+        replace(agent, report=replace(agent.report, votes=votes_by_agent[agent.name]))
+        if agent.report is not None and agent.name in votes_by_agent
         else agent
         for agent in status.agents
     )
@@ -84,4 +86,4 @@ class EventReader:
         while not event.endswith(b"\n\n"):
             event += await anext(self.stream)
         self.client_state.apply_event(event)
-        return self.client_state.kinds[-1]
+        return self.client_state.event_types[-1]

@@ -21,30 +21,42 @@ from dnslb.net.clock import FakeClock, wall_s
 from dnslb.net.tls import TlsFiles, client_context
 from tests.doubles.operations import INSTANCE_INFO, FakeOperations, make_status
 
-GET = b"GET /v1/status HTTP/1.0\r\nHost: x\r\n\r\n"
+STATUS_REQUEST = b"GET /v1/status HTTP/1.0\r\nHost: x\r\n\r\n"
 
 
-def paths(pki: Path, name: str, role: Role = "member", **overrides: object) -> TlsPaths:
-    tls_paths = TlsPaths(pki / "ca.crt", pki / f"{name}.crt", pki / f"{name}.key")
+def ensure_tls_files(
+    pki_dir: Path, name: str, role: Role = "member", **overrides: object
+) -> TlsPaths:
+    tls_paths = TlsPaths(pki_dir / "ca.crt", pki_dir / f"{name}.crt", pki_dir / f"{name}.key")
     if tls_paths.crt is not None and not tls_paths.crt.exists():
         hosts = ("127.0.0.1",) if role == "member" else ()
-        CertificateAuthority(pki, wall_s()).issue_to_files(CertificateRequest(name, role, hosts))
+        CertificateAuthority(pki_dir, wall_s()).issue_to_files(
+            CertificateRequest(name, role, hosts)
+        )
     return replace(tls_paths, **overrides)  # type: ignore[arg-type]
 
 
-def config(tls: TlsPaths | None = None, port: int = 0, *, insecure: bool = False) -> RaftConfig:
+def config(
+    tls_paths: TlsPaths | None = None, port: int = 0, *, insecure: bool = False
+) -> RaftConfig:
     address = Address("127.0.0.1", port)
-    files = {} if tls is None else {"ca": tls.ca, "crt": tls.crt, "key": tls.key}
+    files = (
+        {}
+        if tls_paths is None
+        else {"ca": tls_paths.ca, "crt": tls_paths.crt, "key": tls_paths.key}
+    )
     return RaftConfig(address=address, bind=address, insecure=insecure, **files)
 
 
 class RaftListenerHarness:
     """One member's Raft listener, which echoes what members send."""
 
-    def __init__(self, raft: RaftConfig) -> None:
+    def __init__(self, raft_config: RaftConfig) -> None:
         self.operations = FakeOperations(make_status())
         self.counters = Counters()
-        self.listener = RaftListener(raft, "fra-1", Path("/run/dnslb/here.sock"), self.counters)
+        self.listener = RaftListener(
+            raft_config, "fra-1", Path("/run/dnslb/here.sock"), self.counters
+        )
         self.peer_identities: list[tuple[str | None, ...]] = []
         self.handlers = ControlHandlers(
             self.operations, self.operations, INSTANCE_INFO, FakeClock()
@@ -62,8 +74,8 @@ class RaftListenerHarness:
 
 
 @asynccontextmanager
-async def running_listener(raft: RaftConfig) -> AsyncIterator[RaftListenerHarness]:
-    raft_port = RaftListenerHarness(raft)
+async def running_listener(raft_config: RaftConfig) -> AsyncIterator[RaftListenerHarness]:
+    raft_port = RaftListenerHarness(raft_config)
     await raft_port.listener.open()
     async with trio.open_nursery() as nursery:
         await nursery.start(raft_port.listener.serve, raft_port.handlers, raft_port.accept)
@@ -78,15 +90,15 @@ async def connect_tcp(address: str) -> trio.abc.Stream:
     return await trio.open_tcp_stream(host, int(port))
 
 
-async def dial(address: str, tls: TlsPaths) -> trio.abc.Stream:
+async def dial_tls(address: str, tls_paths: TlsPaths) -> trio.abc.Stream:
     """Connect with this certificate, whether or not it is a member's."""
-    context = client_context(TlsFiles(tls.ca, tls.crt, tls.key))
+    context = client_context(TlsFiles(tls_paths.ca, tls_paths.crt, tls_paths.key))
     stream = trio.SSLStream(await connect_tcp(address), context, server_hostname="127.0.0.1")
     await stream.do_handshake()
     return stream
 
 
-async def send_request(stream: trio.abc.Stream, data: bytes) -> bytes:
+async def send_request(stream: trio.abc.Stream, raw_request: bytes) -> bytes:
     async with stream:
-        await stream.send_all(data)
-        return b"".join([bytes(part) async for part in stream])
+        await stream.send_all(raw_request)
+        return b"".join([bytes(chunk) async for chunk in stream])

@@ -15,9 +15,9 @@ from dnslb.model.votes.health import Report
 ZONE = "example.org"
 
 
-def change(name: str = "www.example.org", *after: str) -> Change:
+def change(name: str = "www.example.org", *addresses: str) -> Change:
     key = RRsetKey(name, "A")
-    return Change(key, None, RRset(key, 60, after or ("192.0.2.1",)), "for a test", "health")
+    return Change(key, None, RRset(key, 60, addresses or ("192.0.2.1",)), "for a test", "health")
 
 
 def plan(*changes: Change, term: int = 0, zone: str = ZONE, basis: object = None) -> Plan:

@@ -24,17 +24,17 @@ from dnslb.net.clock import Clock
 from tests.daemon.sample_data import lease, report
 
 
-class Store:
-    is_asked = False
+class HangingStore:
+    has_proposal = False
 
     async def propose(self, _: object) -> None:
         for _ in range(5):  # a store has tasks of its own
             await trio.lowlevel.checkpoint()
-        self.is_asked = True
+        self.has_proposal = True
         await trio.sleep_forever()
 
 
-class Zones:
+class IdleZoneDispatcher:
     async def run(self, task_status: trio.TaskStatus[None]) -> None:
         task_status.started()
         await trio.sleep_forever()
@@ -43,46 +43,46 @@ class Zones:
 class CommittingController:
     """The first event leads to a commit."""
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: HangingStore) -> None:
         self.store = store
-        self.was_asked: list[bool] = []
+        self.had_proposal_per_event: list[bool] = []
 
     def deadline(self) -> None:
         return None
 
     def handle_event(self, event: Event, now: Now) -> Generator[None, None, list[Action]]:
         yield
-        self.was_asked.append(self.store.is_asked)
-        return [Commit(1, ())] if len(self.was_asked) == 1 else []
+        self.had_proposal_per_event.append(self.store.has_proposal)
+        return [Commit(1, ())] if len(self.had_proposal_per_event) == 1 else []
 
 
-def make_loop(decider: Any, mailbox: Mailbox, store: Any = None) -> Reconciler:
-    unused = Any
+def make_reconciler(controller: Any, mailbox: Mailbox, store: Any = None) -> Reconciler:
+    placeholder = Any
     return Reconciler(
-        decider,
+        controller,
         mailbox,
         clock=Clock(),
-        dispatcher=Zones(),  # type: ignore[arg-type]
+        dispatcher=IdleZoneDispatcher(),  # type: ignore[arg-type]
         commit_queue=CommitQueue(store, mailbox.put_nowait),
-        elector=unused,  # type: ignore[arg-type]
-        log=unused,  # type: ignore[arg-type]
-        publish_status=unused,
-        deliver_reply=unused,
-        use_endpoints=unused,
+        elector=placeholder,  # type: ignore[arg-type]
+        log=placeholder,  # type: ignore[arg-type]
+        publish_status=placeholder,
+        deliver_reply=placeholder,
+        use_endpoints=placeholder,
     )
 
 
 async def test_a_commit_does_not_wait_for_the_next_step() -> None:
-    store, mailbox = Store(), Mailbox()
-    decider = CommittingController(store)
+    store, mailbox = HangingStore(), Mailbox()
+    controller = CommittingController(store)
     mailbox.put_nowait(DeadlineReached())
     mailbox.put_nowait(DeadlineReached())
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(make_loop(decider, mailbox, store).run)
+        nursery.start_soon(make_reconciler(controller, mailbox, store).run)
         await mailbox.wait_idle()
         await trio.testing.wait_all_tasks_blocked()
         nursery.cancel_scope.cancel()
-    assert decider.was_asked == [False, True]
+    assert controller.had_proposal_per_event == [False, True]
 
 
 class RecordingController:
@@ -102,28 +102,35 @@ class RecordingController:
 
 async def test_reports_are_batched_while_lease_is_not_held(autojump_clock: MockClock) -> None:
     mailbox, recorder = Mailbox(), RecordingController()
-    first, second = ReportArrived(report("a", 1.0)), ReportArrived(report("b", 1.0))
-    newer, gained = ReportArrived(report("a", 2.0)), LeaseChanged(lease())
-    start = trio.current_time()
+    report_a, report_b = ReportArrived(report("a", 1.0)), ReportArrived(report("b", 1.0))
+    newer_report_a, lease_event = ReportArrived(report("a", 2.0)), LeaseChanged(lease())
+    start_time = trio.current_time()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(make_loop(recorder, mailbox).run)
-        for event in (first, second, newer):
+        nursery.start_soon(make_reconciler(recorder, mailbox).run)
+        for event in (report_a, report_b, newer_report_a):
             mailbox.put_nowait(event)
             await trio.sleep(0.01)
         await trio.sleep(1)
-        follower, recorder.events = recorder.events, []
-        mailbox.put_nowait(first)
+        follower_events, recorder.events = recorder.events, []
+        mailbox.put_nowait(report_a)
         await trio.sleep(0.01)
-        mailbox.put_nowait(second)
-        mailbox.put_nowait(gained)  # from now on, waiting for more events delays DNS
+        mailbox.put_nowait(report_b)
+        mailbox.put_nowait(lease_event)  # from now on, waiting for more events delays DNS
         await trio.sleep(0.01)
-        mailbox.put_nowait(newer)
+        mailbox.put_nowait(newer_report_a)
         await trio.sleep(0.01)
         nursery.cancel_scope.cancel()
-    assert [event for _, event in follower] == [first, second, newer]
-    collected_at = start + FOLLOWER_BATCH_DELAY_S
-    assert [at for at, _ in follower] == pytest.approx([start, collected_at, collected_at])
-    assert [event for _, event in recorder.events] == [first, second, gained, newer]
+    assert [event for _, event in follower_events] == [report_a, report_b, newer_report_a]
+    collected_at = start_time + FOLLOWER_BATCH_DELAY_S
+    assert [event_time for event_time, _ in follower_events] == pytest.approx(
+        [start_time, collected_at, collected_at]
+    )
+    assert [event for _, event in recorder.events] == [
+        report_a,
+        report_b,
+        lease_event,
+        newer_report_a,
+    ]
 
 
 class SlowController:
@@ -149,7 +156,7 @@ async def test_other_tasks_run_while_the_controller_works(mock_clock: MockClock)
     mailbox.put_nowait(DeadlineReached())
     turns = 0
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(make_loop(controller, mailbox).run)
+        nursery.start_soon(make_reconciler(controller, mailbox).run)
         while not controller.is_done:
             turns += 1
             await trio.lowlevel.checkpoint()
@@ -163,7 +170,7 @@ async def test_the_mailbox_is_quiet_only_when_its_last_event_has_been_handled(
     mailbox, controller = Mailbox(), SlowController(mock_clock)
     mailbox.put_nowait(DeadlineReached())
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(make_loop(controller, mailbox).run)
+        nursery.start_soon(make_reconciler(controller, mailbox).run)
         await mailbox.wait_idle()
         assert controller.is_done
         assert mailbox.is_idle

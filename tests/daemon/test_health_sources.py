@@ -23,12 +23,12 @@ from dnslb.net.clock import Clock
 from dnslb.ports import DeliverReport
 from tests.config.loading import Loader
 
-ONE_AGENT = Settings(agents=("m2",))
-THREE_AGENTS = replace(ONE_AGENT, agents=("m2", "m3", "m1"))
-OTHER_AGENTS = replace(ONE_AGENT, agents=("m1", "m3"))
+ONE_AGENT_SETTINGS = Settings(agents=("m2",))
+THREE_AGENT_SETTINGS = replace(ONE_AGENT_SETTINGS, agents=("m2", "m3", "m1"))
+NON_AGENT_SETTINGS = replace(ONE_AGENT_SETTINGS, agents=("m1", "m3"))
 
 
-class Prober:
+class FakeProber:
     """A fake prober. ``stagger_calls`` is this agent's index and the number of agents."""
 
     def __init__(self, *_: object) -> None:
@@ -57,8 +57,8 @@ class Prober:
             self.is_running = False
 
 
-def endpoint(number: int, site: str) -> Endpoint:
-    address = f"192.0.2.{number}"
+def endpoint(last_octet: int, site: str) -> Endpoint:
+    address = f"192.0.2.{last_octet}"
     return Endpoint(Monitor("tcp", address, 80), address, site=site)
 
 
@@ -67,34 +67,43 @@ def make_drain(lb: str, endpoint: str) -> Override:
 
 
 def operator_state(*overrides: Override) -> OperatorState:
-    return OperatorState(overrides={one.key: one for one in overrides})
+    return OperatorState(overrides={override.key: override for override in overrides})
 
 
 async def test_endpoint_is_rechecked_when_its_override_ends(
     loader: Loader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    prober = Prober()
+    prober = FakeProber()
     monkeypatch.setattr(factory, "make_prober", lambda *_: prober)
     config = replace(loader.load('provider = "file"\nfile-dir = "/tmp"'), instance_id="m2")
-    www, api = (
-        LoadBalancer(name, tuple(endpoint(n, site) for n, site in sites))
-        for name, sites in {
+    www_lb, api_lb = (
+        LoadBalancer(name, tuple(endpoint(n, site) for n, site in octets_and_sites))
+        for name, octets_and_sites in {
             "www.example.org": [(1, "fra"), (2, "")],
             "api.example.org": [(3, "fra"), (4, "ham")],
         }.items()
     )
-    settings = replace(ONE_AGENT, loadbalancers=(www, api))
+    settings = replace(ONE_AGENT_SETTINGS, loadbalancers=(www_lb, api_lb))
     mocks = mock.AsyncMock(), mock.Mock(), mock.Mock()
     sources = HealthSources(config, Clock(), settings, *mocks, Counters())
-    one, site = make_drain(www.name, "tcp://192.0.2.2:80"), make_drain("", "site:fra")
-    own = make_drain(api.name, "tcp://192.0.2.3:80")
+    www_drain, site_drain = (
+        make_drain(www_lb.name, "tcp://192.0.2.2:80"),
+        make_drain("", "site:fra"),
+    )
+    api_drain = make_drain(api_lb.name, "tcp://192.0.2.3:80")
     async with trio.open_nursery() as nursery:
         await nursery.start(sources.run)
-        sources.recheck_ended_overrides(operator_state(), operator_state(one, site, own))
+        sources.recheck_ended_overrides(
+            operator_state(), operator_state(www_drain, site_drain, api_drain)
+        )
         assert prober.rechecked_hosts == []
-        sources.recheck_ended_overrides(operator_state(one, site, own), operator_state(site, own))
+        sources.recheck_ended_overrides(
+            operator_state(www_drain, site_drain, api_drain), operator_state(site_drain, api_drain)
+        )
         assert prober.rechecked_hosts == ["192.0.2.2"]
-        sources.recheck_ended_overrides(operator_state(site, own), operator_state(own))
+        sources.recheck_ended_overrides(
+            operator_state(site_drain, api_drain), operator_state(api_drain)
+        )
         assert prober.rechecked_hosts == ["192.0.2.2", "192.0.2.1"], "another order is still on 3"
         sources.stop()
 
@@ -102,13 +111,16 @@ async def test_endpoint_is_rechecked_when_its_override_ends(
 async def test_failure_rechecks_the_withdrawn_addresses_of_the_same_name(
     loader: Loader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    prober = Prober()
+    prober = FakeProber()
     monkeypatch.setattr(factory, "make_prober", lambda *_: prober)
     config = replace(loader.load('provider = "file"\nfile-dir = "/tmp"'), instance_id="m2")
     hosts = [f"192.0.2.{n}" for n in range(1, 5)]
-    pages = tuple(Endpoint(Monitor("http", host, 80, interval_s=10), host) for host in hosts)
-    lbs = LoadBalancer("www.example.org", pages[:3]), LoadBalancer("api.example.org", pages[3:])
-    settings = replace(ONE_AGENT, loadbalancers=lbs)
+    endpoints = tuple(Endpoint(Monitor("http", host, 80, interval_s=10), host) for host in hosts)
+    lbs = (
+        LoadBalancer("www.example.org", endpoints[:3]),
+        LoadBalancer("api.example.org", endpoints[3:]),
+    )
+    settings = replace(ONE_AGENT_SETTINGS, loadbalancers=lbs)
     mocks = mock.AsyncMock(), mock.Mock(), mock.Mock()
     sources = HealthSources(config, Clock(), settings, *mocks, Counters())
     async with trio.open_nursery() as nursery:
@@ -125,28 +137,28 @@ async def test_failure_rechecks_the_withdrawn_addresses_of_the_same_name(
 async def test_built_in_prober_runs_only_while_instance_is_an_agent(
     loader: Loader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    probers: list[Prober] = []
+    probers: list[FakeProber] = []
 
-    def make_prober(*_: object) -> Prober:
-        probers.append(Prober())
+    def make_prober(*_: object) -> FakeProber:
+        probers.append(FakeProber())
         return probers[-1]
 
     monkeypatch.setattr(factory, "make_prober", make_prober)
     config = replace(loader.load('provider = "file"\nfile-dir = "/tmp"'), instance_id="m2")
     mocks = mock.AsyncMock(), mock.Mock(), mock.Mock()
-    sources = HealthSources(config, Clock(), ONE_AGENT, *mocks, Counters())
+    sources = HealthSources(config, Clock(), ONE_AGENT_SETTINGS, *mocks, Counters())
     async with trio.open_nursery() as nursery:
         await nursery.start(sources.run)
-        sources.reconfigure(THREE_AGENTS)
+        sources.reconfigure(THREE_AGENT_SETTINGS)
         await trio.testing.wait_all_tasks_blocked()
-        assert [(one.is_running, one.stagger_calls) for one in probers] == [
+        assert [(prober.is_running, prober.stagger_calls) for prober in probers] == [
             (True, [(0, 1), (1, 3)])
         ]
-        sources.reconfigure(OTHER_AGENTS)
+        sources.reconfigure(NON_AGENT_SETTINGS)
         await trio.testing.wait_all_tasks_blocked()
-        assert [one.is_running for one in probers] == [False]
-        sources.reconfigure(THREE_AGENTS)
-        sources.reconfigure(OTHER_AGENTS)  # before the new one has begun
+        assert [prober.is_running for prober in probers] == [False]
+        sources.reconfigure(THREE_AGENT_SETTINGS)
+        sources.reconfigure(NON_AGENT_SETTINGS)  # before the new one has begun
         await trio.testing.wait_all_tasks_blocked()
-        assert [one.is_running for one in probers] == [False, False]
+        assert [prober.is_running for prober in probers] == [False, False]
         sources.stop()

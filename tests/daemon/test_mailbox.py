@@ -44,20 +44,24 @@ def test_events_are_returned_in_fifo_order() -> None:
 
 def test_the_newest_report_of_an_agent_replaces_its_older_one_and_goes_last() -> None:
     mailbox = Mailbox()
-    older, newer, other = report("a", 1.0), report("a", 2.0), report("b", 1.5)
-    for event in (ReportArrived(older), ReportArrived(other), LoopStalled(0.2)):
+    older_report, newer_report, other_report = report("a", 1.0), report("a", 2.0), report("b", 1.5)
+    for event in (ReportArrived(older_report), ReportArrived(other_report), LoopStalled(0.2)):
         mailbox.put_nowait(event)
-    mailbox.put_nowait(ReportArrived(newer))
-    assert take_events(mailbox) == [ReportArrived(other), LoopStalled(0.2), ReportArrived(newer)]
+    mailbox.put_nowait(ReportArrived(newer_report))
+    assert take_events(mailbox) == [
+        ReportArrived(other_report),
+        LoopStalled(0.2),
+        ReportArrived(newer_report),
+    ]
     assert mailbox.coalesced_count == 1
 
 
 def test_delayed_report_does_not_replace_newer_one() -> None:
     mailbox = Mailbox()
-    younger, late = report("a", 10.0), report("a", 10.5, age_s=3.0)
-    mailbox.put_nowait(ReportArrived(younger))
-    mailbox.put_nowait(ReportArrived(late))
-    assert take_events(mailbox) == [ReportArrived(younger)]
+    newer_report, delayed_report = report("a", 10.0), report("a", 10.5, age_s=3.0)
+    mailbox.put_nowait(ReportArrived(newer_report))
+    mailbox.put_nowait(ReportArrived(delayed_report))
+    assert take_events(mailbox) == [ReportArrived(newer_report)]
 
 
 def test_equal_events_other_than_reports_are_all_kept() -> None:

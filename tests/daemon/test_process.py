@@ -34,21 +34,21 @@ trio.run(main)
 """
 
 
-@pytest.mark.parametrize("hangs", ["pipe", "log"])
+@pytest.mark.parametrize("hang_cause", ["pipe", "log"])
 @pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGINT])
 def test_stop_signal_ends_process_even_if_event_loop_hangs(
-    tmp_path: Path, hangs: str, signum: signal.Signals
+    tmp_path: Path, hang_cause: str, signum: signal.Signals
 ) -> None:
-    if hangs == "pipe":
+    if hang_cause == "pipe":
         os.mkfifo(tmp_path / "pipe")
-        hangs = str(tmp_path / "pipe")
-    read, write = os.pipe()
-    command = [sys.executable, "-c", HUNG_SCRIPT, hangs]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=write, text=True) as process:
+        hang_cause = str(tmp_path / "pipe")
+    read_fd, write_fd = os.pipe()
+    command = [sys.executable, "-c", HUNG_SCRIPT, hang_cause]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=write_fd, text=True) as process:
         assert process.stdout is not None
         assert process.stdout.readline() == "ready\n"
         time.sleep(0.2)
         process.send_signal(signum)
         assert process.wait(WAIT_TIMEOUT_S) == 1
-    os.close(write)
-    os.close(read)
+    os.close(write_fd)
+    os.close(read_fd)

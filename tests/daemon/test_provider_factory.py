@@ -12,7 +12,7 @@ from dnslb.model.election.lease import FencingToken
 from dnslb.net.clock import Clock
 from tests.config.loading import MINIMAL_ARGV, Loader
 
-KEY = 'key "k" { algorithm hmac-sha256; secret "c2VjcmV0"; };'
+TSIG_KEY_TEXT = 'key "k" { algorithm hmac-sha256; secret "c2VjcmV0"; };'
 
 
 def make_bundle(
@@ -30,32 +30,32 @@ async def test_zone_files_keep_no_marker(loader: Loader, tmp_path: Path) -> None
 
 async def test_a_dry_run_runs_no_reload_command(loader: Loader, tmp_path: Path) -> None:
     """Rule 3.7: it runs neither at startup nor on reload, even if something were written."""
-    ran, file = tmp_path / "ran", tmp_path / "zones" / "example.org.zone"
-    file.parent.mkdir()
-    file.write_text("@ 300 SOA ns1 hostmaster 7 3600 900 1w 300\n@ 300 NS ns1\n")
+    ran, zone_path = tmp_path / "ran", tmp_path / "zones" / "example.org.zone"
+    zone_path.parent.mkdir()
+    zone_path.write_text("@ 300 SOA ns1 hostmaster 7 3600 900 1w 300\n@ 300 NS ns1\n")
     config = loader.load(
-        f'provider = "file"\nfile-dir = "{file.parent}"\nfile-reload-command = "touch {ran}"',
+        f'provider = "file"\nfile-dir = "{zone_path.parent}"\nfile-reload-command = "touch {ran}"',
         (*MINIMAL_ARGV, "-dry-run"),
     )
     bundle = factory.make_provider_bundle(config, Clock())
     bundle.reload(config)
     key = RRsetKey("www.example.org", "A")
     change = Change(key, None, RRset(key, 60, ("192.0.2.1",)), "a test", "health")
-    write = await bundle.provider.prepare(
+    prepared_write = await bundle.provider.prepare(
         Plan("example.org", (change,), 0), FencingToken("o", 1, 0, "n")
     )
-    await write.send()
-    await write.aclose()
-    assert "192.0.2.1" in file.read_text()
+    await prepared_write.send()
+    await prepared_write.aclose()
+    assert "192.0.2.1" in zone_path.read_text()
     assert not ran.exists()
     await bundle.aclose()
 
 
 async def test_bind_is_fenced_by_default(loader: Loader, tmp_path: Path) -> None:
-    key = tmp_path / "k"
-    key.write_text(KEY)
+    path = tmp_path / "k"
+    path.write_text(TSIG_KEY_TEXT)
     toml = (
-        f'provider = "bind"\nowner-id = "o"\nbind-server = "127.0.0.1"\nbind-key-file = "{key}"\n'
+        f'provider = "bind"\nowner-id = "o"\nbind-server = "127.0.0.1"\nbind-key-file = "{path}"\n'
     )
     bundle = make_bundle(loader, toml)
     assert bundle.fence is not None

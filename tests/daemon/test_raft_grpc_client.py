@@ -17,8 +17,8 @@ from dnslb.net.shared_port import SharedPort
 from tests.daemon.raft_listener_harness import (
     config,
     connect_tcp,
-    dial,
-    paths,
+    dial_tls,
+    ensure_tls_files,
     running_listener,
     send_request,
 )
@@ -27,7 +27,7 @@ from tests.daemon.raft_listener_harness import (
 HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + b"\0\0\0\4\0\0\0\0\0"
 
 
-def warnings(caplog: pytest.LogCaptureFixture) -> list[str]:
+def logged_warnings(caplog: pytest.LogCaptureFixture) -> list[str]:
     return [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING]
 
 
@@ -38,16 +38,18 @@ async def test_reconnecting_grpc_client_gets_one_warning_that_names_our_raftadmi
     port_has_tls: bool, client_has_tls: bool, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     create_ca(tmp_path, 30, wall_s())
-    tls = paths(tmp_path, "fra-1")
-    async with running_listener(config(tls if port_has_tls else None)) as raft_port:
+    tls_paths = ensure_tls_files(tmp_path, "fra-1")
+    async with running_listener(config(tls_paths if port_has_tls else None)) as raft_port:
         for _ in range(3):
             stream = await (
-                dial(raft_port.address, tls) if client_has_tls else connect_tcp(raft_port.address)
+                dial_tls(raft_port.address, tls_paths)
+                if client_has_tls
+                else connect_tcp(raft_port.address)
             )
             # Closing a socket with unread data resets the connection.
             with contextlib.suppress(trio.BrokenResourceError):
                 await send_request(stream, HTTP2_PREFACE)
-    [warning] = warnings(caplog)
+    [warning] = logged_warnings(caplog)
     assert warning.startswith("a connection to the Raft port from ")
     assert "127.0.0.1:" in warning
     assert "gRPC" in warning
@@ -55,17 +57,17 @@ async def test_reconnecting_grpc_client_gets_one_warning_that_names_our_raftadmi
     assert raft_port.counters.refused_clients == {("raft", "http2"): 3}
 
 
-@pytest.mark.parametrize("sent", [b"POST / HTTP/1.1\r\n", b"PRI * HTTP/1.1\r\n", b"PRI"])
+@pytest.mark.parametrize("sent_bytes", [b"POST / HTTP/1.1\r\n", b"PRI * HTTP/1.1\r\n", b"PRI"])
 async def test_data_that_only_starts_like_the_preface_reaches_the_http_server_intact(
-    sent: bytes,
+    sent_bytes: bytes,
 ) -> None:
-    served = []
+    served_payloads = []
 
     async def serve(stream: trio.abc.Stream, *, received: bytes, peer: PeerIdentity) -> None:
-        served.append(received + await stream.receive_some())
+        served_payloads.append(received + await stream.receive_some())
 
     client, server = trio.testing.memory_stream_pair()
-    await client.send_all(sent)
+    await client.send_all(sent_bytes)
     await client.send_eof()
     await SharedPort(serve_http=serve, serve_other=serve).serve_stream(server)
-    assert served == [sent]
+    assert served_payloads == [sent_bytes]

@@ -24,12 +24,12 @@ from dnslb.net.http.messages import ServerRequest
 from dnslb.net.listeners import ListenError, PeerIdentity, open_tcp_listeners
 from dnslb.net.tls import TlsError, describe_handshake_error
 from tests.daemon.raft_listener_harness import (
-    GET,
+    STATUS_REQUEST,
     RaftListenerHarness,
     config,
     connect_tcp,
-    dial,
-    paths,
+    dial_tls,
+    ensure_tls_files,
     running_listener,
     send_request,
 )
@@ -46,33 +46,33 @@ def pki(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory
 
 
-def make_listener(raft: RaftConfig, name: str = "fra-1") -> RaftListener:
-    return RaftListener(raft, name, Path("unused"), Counters())
+def make_listener(raft_config: RaftConfig, name: str = "fra-1") -> RaftListener:
+    return RaftListener(raft_config, name, Path("unused"), Counters())
 
 
 async def test_members_authenticate_each_other_by_certificate(pki: Path) -> None:
-    async with running_listener(config(paths(pki, "fra-1"))) as raft_port:
-        other = make_listener(config(paths(pki, "fra-2")), "fra-2")
-        await other.open()
-        stream = await other.tls.with_tls(connect_tcp)(raft_port.address)
+    async with running_listener(config(ensure_tls_files(pki, "fra-1"))) as raft_port:
+        peer_listener = make_listener(config(ensure_tls_files(pki, "fra-2")), "fra-2")
+        await peer_listener.open()
+        stream = await peer_listener.tls.with_tls(connect_tcp)(raft_port.address)
         await stream.send_all(MAGIC)
         assert await stream.receive_some() == MAGIC
-        assert other.tls.verify_peer(stream, "fra-1") is None
-        assert other.tls.verify_peer(stream, "fra-2") == (
+        assert peer_listener.tls.verify_peer(stream, "fra-1") is None
+        assert peer_listener.tls.verify_peer(stream, "fra-2") == (
             "the certificate is for member 'fra-1', not for 'fra-2'"
         )
         await trio.aclose_forcefully(stream)
-        await other.aclose()
+        await peer_listener.aclose()
     assert raft_port.peer_identities == [
         ("the certificate is for member 'fra-2', not for 'fra-1'", None)
     ]
 
 
 async def test_certificate_without_member_role_is_not_accepted_as_member(pki: Path) -> None:
-    async with running_listener(config(paths(pki, "fra-1"))) as raft_port:
-        others: tuple[Role, ...] = ("operator", "viewer", "agent")
-        for role in others:
-            stream = await dial(raft_port.address, paths(pki, role, role))
+    async with running_listener(config(ensure_tls_files(pki, "fra-1"))) as raft_port:
+        non_member_roles: tuple[Role, ...] = ("operator", "viewer", "agent")
+        for role in non_member_roles:
+            stream = await dial_tls(raft_port.address, ensure_tls_files(pki, role, role))
             await stream.send_all(MAGIC)
             assert await stream.receive_some() == MAGIC
             await trio.aclose_forcefully(stream)
@@ -80,12 +80,15 @@ async def test_certificate_without_member_role_is_not_accepted_as_member(pki: Pa
                 reason and f"has role {role}, but the role member is" in reason
                 for reason in raft_port.peer_identities[-1]
             )
-    plain, _ = trio.testing.memory_stream_pair()
-    assert raft_port.listener.tls.verify_peer(plain, "fra-1") == "the connection does not use TLS"
+    plaintext_stream, _ = trio.testing.memory_stream_pair()
+    assert (
+        raft_port.listener.tls.verify_peer(plaintext_stream, "fra-1")
+        == "the connection does not use TLS"
+    )
 
 
 async def test_api_access_follows_certificate_role(pki: Path) -> None:
-    async with running_listener(config(paths(pki, "fra-1"))) as raft_port:
+    async with running_listener(config(ensure_tls_files(pki, "fra-1"))) as raft_port:
         cases: list[tuple[Role, bytes, bytes]] = [
             ("operator", b" 200 ", b" 200 "),
             ("viewer", b" 200 ", b" 403 "),
@@ -93,10 +96,13 @@ async def test_api_access_follows_certificate_role(pki: Path) -> None:
             ("agent", b" 403 ", b" 403 "),
         ]
         for role, read_status, write_status in cases:
-            tls_paths = paths(pki, role, role)
-            for data, expected in ((GET, read_status), (SYNC_REQUEST, write_status)):
-                response = await send_request(await dial(raft_port.address, tls_paths), data)
-                assert expected in response.partition(b"\r\n")[0]
+            tls_paths = ensure_tls_files(pki, role, role)
+            for request, expected_status in (
+                (STATUS_REQUEST, read_status),
+                (SYNC_REQUEST, write_status),
+            ):
+                response = await send_request(await dial_tls(raft_port.address, tls_paths), request)
+                assert expected_status in response.partition(b"\r\n")[0]
     assert [command.by for command, _ in raft_port.operations.commands] == ["operator"]
 
 
@@ -104,13 +110,13 @@ async def test_certificate_from_unknown_ca_is_rejected_and_logged_once(
     pki: Path, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     create_ca(tmp_path, 30, wall_s())
-    foreign = paths(tmp_path, "fra-2", ca=pki / "ca.crt")
-    async with running_listener(config(paths(pki, "fra-1"))) as raft_port:
+    foreign_paths = ensure_tls_files(tmp_path, "fra-2", ca=pki / "ca.crt")
+    async with running_listener(config(ensure_tls_files(pki, "fra-1"))) as raft_port:
         for _ in range(3):
-            stream = await dial(raft_port.address, foreign)
-            with pytest.raises(trio.BrokenResourceError) as raised:
+            stream = await dial_tls(raft_port.address, foreign_paths)
+            with pytest.raises(trio.BrokenResourceError) as exc_info:
                 await stream.receive_some()
-            assert describe_handshake_error(raised.value) == (
+            assert describe_handshake_error(exc_info.value) == (
                 "the peer rejected our certificate, because it does not trust our CA"
             )
             await trio.aclose_forcefully(stream)
@@ -126,24 +132,24 @@ async def test_renewed_certificate_is_used_for_new_connections(
     pki: Path, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     create_ca(tmp_path, 30, wall_s())
-    tls = paths(tmp_path, "fra-1")
-    assert tls.crt is not None
-    async with running_listener(config(tls)) as raft_port:
-        tls.crt.write_text("half a f")
+    tls_paths = ensure_tls_files(tmp_path, "fra-1")
+    assert tls_paths.crt is not None
+    async with running_listener(config(tls_paths)) as raft_port:
+        tls_paths.crt.write_text("half a f")
         async with trio.open_nursery() as nursery:
             nursery.start_soon(try_connect, raft_port)
         assert "not a PEM file" in str(raft_port.listener.tls.server_ctx.problem)
         assert caplog.records == [], "the alert is logged instead"
-        tls.crt.unlink()
-        os.unlink(str(tls.key))
-        paths(tmp_path, "fra-1")
+        tls_paths.crt.unlink()
+        os.unlink(str(tls_paths.key))
+        ensure_tls_files(tmp_path, "fra-1")
         await try_connect(raft_port)
         assert raft_port.listener.tls.server_ctx.problem is None
 
 
 async def try_connect(raft_port: RaftListenerHarness) -> None:
     stream = await raft_port.listener.tls.with_tls(connect_tcp)(raft_port.address)
-    assert b" 200 " in await send_request(stream, GET)
+    assert b" 200 " in await send_request(stream, STATUS_REQUEST)
 
 
 async def test_without_tls_api_is_local_and_read_only(caplog: pytest.LogCaptureFixture) -> None:
@@ -152,7 +158,7 @@ async def test_without_tls_api_is_local_and_read_only(caplog: pytest.LogCaptureF
         await stream.send_all(MAGIC)
         assert await stream.receive_some() == MAGIC
         await stream.aclose()
-        assert b" 200 " in await send_request(await connect_tcp(raft_port.address), GET)
+        assert b" 200 " in await send_request(await connect_tcp(raft_port.address), STATUS_REQUEST)
         response = await send_request(await connect_tcp(raft_port.address), SYNC_REQUEST)
         assert b'"kind":"control-socket","socket":"/run/dnslb/here.sock"' in response
         remote_request = ServerRequest("GET", "/v1/status", peer=PeerIdentity(("192.0.2.1", 1)))
@@ -173,21 +179,23 @@ async def test_insecure_mode_logs_warning(caplog: pytest.LogCaptureFixture) -> N
 async def test_insecure_warning_mentions_binding_to_all_addresses(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    named = replace(config(insecure=True), address=Address("node.example", 1), bind=Address("", 0))
-    with patch("dnslb.daemon.listeners.raft.open_tcp_listeners", return_value=[]) as opened:
-        await make_listener(named).open()
-    opened.assert_awaited_once_with(0, "")
+    hostname_config = replace(
+        config(insecure=True), address=Address("node.example", 1), bind=Address("", 0)
+    )
+    with patch("dnslb.daemon.listeners.raft.open_tcp_listeners", return_value=[]) as open_mock:
+        await make_listener(hostname_config).open()
+    open_mock.assert_awaited_once_with(0, "")
     assert "anyone who can reach port 0 on any address of this machine can" in caplog.text
 
 
 async def test_missing_certificate_or_port_in_use_fails_startup(pki: Path, tmp_path: Path) -> None:
     with pytest.raises(TlsError, match="none cannot be read"):
-        await make_listener(config(paths(pki, "fra-1", crt=tmp_path / "none"))).open()
-    (taken,) = await open_tcp_listeners(0)
-    port = taken.socket.getsockname()[1]
+        await make_listener(config(ensure_tls_files(pki, "fra-1", crt=tmp_path / "none"))).open()
+    (occupying_listener,) = await open_tcp_listeners(0)
+    port = occupying_listener.socket.getsockname()[1]
     with pytest.raises(ListenError, match="already in use"):
         await make_listener(config(port=port)).open()
-    await taken.aclose()
+    await occupying_listener.aclose()
 
 
 # --------------------------------------------------------------------------- our own certificate
@@ -206,38 +214,43 @@ async def test_certificate_that_peers_would_reject_fails_startup(
 ) -> None:
     if not (pki / f"{name}.crt").exists():
         CertificateAuthority(pki, wall_s()).issue_to_files(CertificateRequest(name, role, hosts))
-    with pytest.raises(TlsError) as raised:
-        await make_listener(config(paths(pki, name)), instance_id).open()
-    assert str(raised.value).startswith(str(pki / f"{name}.crt"))
-    assert message in str(raised.value)
-    args = str(raised.value).partition("dnslb pki issue ")[2].split()
+    with pytest.raises(TlsError) as exc_info:
+        await make_listener(config(ensure_tls_files(pki, name)), instance_id).open()
+    assert str(exc_info.value).startswith(str(pki / f"{name}.crt"))
+    assert message in str(exc_info.value)
+    suggested_args = str(exc_info.value).partition("dnslb pki issue ")[2].split()
     for suffix in ("crt", "key"):
-        (pki / f"{args[0]}.{suffix}").unlink(missing_ok=True)
-    assert args[1:4] == ["--role", "member", "--host"]
+        (pki / f"{suggested_args[0]}.{suffix}").unlink(missing_ok=True)
+    assert suggested_args[1:4] == ["--role", "member", "--host"]
     CertificateAuthority(pki, wall_s()).issue_to_files(
-        CertificateRequest(args[0], "member", (args[4],))
+        CertificateRequest(suggested_args[0], "member", (suggested_args[4],))
     )
-    make_listener(config(paths(pki, args[0])), instance_id).tls.load_certificates()
+    make_listener(
+        config(ensure_tls_files(pki, suggested_args[0])), instance_id
+    ).tls.load_certificates()
 
 
 async def test_certificate_from_another_ca_fails_startup(pki: Path, tmp_path: Path) -> None:
     create_ca(tmp_path, 30, wall_s())
     with pytest.raises(TlsError, match="it is not signed by"):
-        await make_listener(config(paths(tmp_path, "fra-1", ca=pki / "ca.crt"))).open()
+        await make_listener(config(ensure_tls_files(tmp_path, "fra-1", ca=pki / "ca.crt"))).open()
 
 
 async def test_replacement_certificate_of_another_member_is_not_loaded(
     pki: Path, tmp_path: Path
 ) -> None:
     create_ca(tmp_path, 30, wall_s())
-    tls = paths(tmp_path, "fra-1")
-    wrong = paths(tmp_path, "fra-2")
+    tls_paths = ensure_tls_files(tmp_path, "fra-1")
+    other_member_paths = ensure_tls_files(tmp_path, "fra-2")
     alerts = ActiveAlerts(wall_s, lambda: None)
-    async with running_listener(config(tls)) as raft_port:
-        for ours, theirs in ((tls.crt, wrong.crt), (tls.key, wrong.key)):
-            assert ours is not None
-            assert theirs is not None
-            theirs.replace(ours)
+    async with running_listener(config(tls_paths)) as raft_port:
+        for own_path, other_path in (
+            (tls_paths.crt, other_member_paths.crt),
+            (tls_paths.key, other_member_paths.key),
+        ):
+            assert own_path is not None
+            assert other_path is not None
+            other_path.replace(own_path)
         raft_port.listener.tls.check_certificate(alerts, wall_s())
         (alert,) = alerts.merge_into(make_status()).attention
         assert (alert.severity, alert.kind) == ("warning", "certificate-not-in-force")
@@ -260,7 +273,7 @@ async def test_expiring_certificate_raises_alert_in_advance(pki: Path, tmp_path:
     CertificateAuthority(tmp_path, now).issue_to_files(
         CertificateRequest("fra-1", "member", ("127.0.0.1",), 200)
     )
-    async with running_listener(config(paths(tmp_path, "fra-1"))) as raft_port:
+    async with running_listener(config(ensure_tls_files(tmp_path, "fra-1"))) as raft_port:
         for days, severity, message in (
             (0, "", ""),
             (169, "", ""),
@@ -288,7 +301,7 @@ async def test_short_lived_certificate_alerts_only_close_to_expiry(
         CertificateRequest("fra-1", "member", ("127.0.0.1",), 10)
     )
     alerts = ActiveAlerts(wall_s, lambda: None)
-    async with running_listener(config(paths(tmp_path, "fra-1"))) as raft_port:
+    async with running_listener(config(ensure_tls_files(tmp_path, "fra-1"))) as raft_port:
         raft_port.listener.tls.check_certificate(alerts, now + days * DAY_S)
         assert bool(alerts.merge_into(make_status()).attention) is has_alert
 
@@ -299,7 +312,7 @@ async def test_expired_certificate_raises_alert_but_allows_startup(tmp_path: Pat
     CertificateAuthority(tmp_path, issued_wall).issue_to_files(
         CertificateRequest("fra-1", "member", ("127.0.0.1",), 10)
     )
-    async with running_listener(config(paths(tmp_path, "fra-1"))) as raft_port:
+    async with running_listener(config(ensure_tls_files(tmp_path, "fra-1"))) as raft_port:
         alerts = ActiveAlerts(wall_s, lambda: None)
         raft_port.listener.tls.check_certificate(alerts, wall_s())
         assert [alert.severity for alert in alerts.merge_into(make_status()).attention] == [

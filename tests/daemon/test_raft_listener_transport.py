@@ -22,24 +22,24 @@ from dnslb.election.raft.network.transport import GREETINGS_PER_HOST_MAX, Transp
 from dnslb.errors import CommandRefused
 from dnslb.net.clock import wall_s
 from tests.daemon.raft_listener_harness import (
-    GET,
+    STATUS_REQUEST,
     RaftListenerHarness,
     config,
-    dial,
-    paths,
+    dial_tls,
+    ensure_tls_files,
     send_request,
 )
-from tests.election.raft.memory_network import Driver, identity
+from tests.election.raft.memory_network import RecordingDriver, identity
 from tests.patience import WAIT_TIMEOUT_S
 
 
-class Member(RaftListenerHarness):
+class MemberHarness(RaftListenerHarness):
     """A listener with a transport behind it. ``claimed_name`` is the identity that it claims."""
 
-    def __init__(self, name: str, tls: TlsPaths | None, claimed_name: str = "") -> None:
-        super().__init__(config(tls))
-        self.listener = RaftListener(config(tls), name, Path("/run/dnslb/x.sock"), Counters())
-        self.driver = Driver(identity(claimed_name or name))
+    def __init__(self, name: str, tls_paths: TlsPaths | None, claimed_name: str = "") -> None:
+        super().__init__(config(tls_paths))
+        self.listener = RaftListener(config(tls_paths), name, Path("/run/dnslb/x.sock"), Counters())
+        self.driver = RecordingDriver(identity(claimed_name or name))
         self.transport = Transport(
             self.driver,
             dial=self.listener.tls.with_tls(dial_tcp),
@@ -54,7 +54,7 @@ class Member(RaftListenerHarness):
 
 
 @asynccontextmanager
-async def running_members(*members: Member) -> AsyncIterator[None]:
+async def running_members(*members: MemberHarness) -> AsyncIterator[None]:
     async with trio.open_nursery() as nursery:
         for member in members:
             await member.listener.open()
@@ -75,36 +75,38 @@ def pki(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory
 
 
-@pytest.mark.parametrize("secured", [True, False])
-async def test_raft_traffic_and_control_api_share_one_port(pki: Path, secured: bool) -> None:
-    one = Member("fra-1", paths(pki, "fra-1") if secured else None)
-    two = Member("fra-2", paths(pki, "fra-2") if secured else None)
-    async with running_members(one, two):
-        two.transport.set_peers({"fra-1": one.address})
-        await one.wait_for_event(("connected", "fra-2"))
-        await two.wait_for_event(("connected", "fra-1"))
-        one.transport.send("fra-2", StaleTermMessage(3))
-        two.transport.send("fra-1", RequestVote(4, 5, 6))
-        await one.wait_for_event(("fra-2", RequestVote(4, 5, 6)))
-        await two.wait_for_event(("fra-1", StaleTermMessage(3)))
+@pytest.mark.parametrize("uses_tls", [True, False])
+async def test_raft_traffic_and_control_api_share_one_port(pki: Path, uses_tls: bool) -> None:
+    member_1 = MemberHarness("fra-1", ensure_tls_files(pki, "fra-1") if uses_tls else None)
+    member_2 = MemberHarness("fra-2", ensure_tls_files(pki, "fra-2") if uses_tls else None)
+    async with running_members(member_1, member_2):
+        member_2.transport.set_peers({"fra-1": member_1.address})
+        await member_1.wait_for_event(("connected", "fra-2"))
+        await member_2.wait_for_event(("connected", "fra-1"))
+        member_1.transport.send("fra-2", StaleTermMessage(3))
+        member_2.transport.send("fra-1", RequestVote(4, 5, 6))
+        await member_1.wait_for_event(("fra-2", RequestVote(4, 5, 6)))
+        await member_2.wait_for_event(("fra-1", StaleTermMessage(3)))
         stream = await (
-            dial(one.address, paths(pki, "viewer", "viewer")) if secured else dial_tcp(one.address)
+            dial_tls(member_1.address, ensure_tls_files(pki, "viewer", "viewer"))
+            if uses_tls
+            else dial_tcp(member_1.address)
         )
-        assert b" 200 " in await send_request(stream, GET)
+        assert b" 200 " in await send_request(stream, STATUS_REQUEST)
 
 
 async def test_member_cannot_impersonate_another(pki: Path) -> None:
-    one = Member("fra-1", paths(pki, "fra-1"))
-    impostor = Member("fra-2", paths(pki, "fra-2"), claimed_name="fra-3")
-    async with running_members(one, impostor):
+    member = MemberHarness("fra-1", ensure_tls_files(pki, "fra-1"))
+    impostor = MemberHarness("fra-2", ensure_tls_files(pki, "fra-2"), claimed_name="fra-3")
+    async with running_members(member, impostor):
         with pytest.raises(CommandRefused, match="is for member 'fra-2', not for 'fra-3'"):
-            await impostor.transport.probe("fra-1", one.address)
+            await impostor.transport.probe("fra-1", member.address)
         # Nor is a peer trusted that responds at another member's address.
         with pytest.raises(
             CommandRefused, match=r"identity of fra-3 .* cannot be verified.*'fra-2'"
         ):
-            await one.transport.probe("fra-3", impostor.address)
-    [message] = one.driver.refusal_messages()
+            await member.transport.probe("fra-3", impostor.address)
+    [message] = member.driver.refusal_messages()
     assert "the certificate is for member 'fra-2', not for 'fra-3'" in message
 
 
@@ -114,33 +116,35 @@ async def test_flood_with_another_certificate_does_not_evict_member(
     """Behind a NAT all share one address, but a slow handshake is evicted only by its own kind."""
     # The flood's handshakes may take a slow machine longer than a greeting may take.
     monkeypatch.setattr(transport, "GREETING_TIMEOUT_S", WAIT_TIMEOUT_S)
-    one = Member("fra-1", paths(pki, "fra-1"))
+    member = MemberHarness("fra-1", ensure_tls_files(pki, "fra-1"))
     greeting = MAGIC + encode_greeting_frame(Hello("fra-2", "fra-1", "c1", "ab", 1))
-    async with running_members(one):
-        slow = await dial(one.address, paths(pki, "fra-2"))
-        await slow.send_all(greeting[:-1])
-        flood = []
+    async with running_members(member):
+        slow_stream = await dial_tls(member.address, ensure_tls_files(pki, "fra-2"))
+        await slow_stream.send_all(greeting[:-1])
+        flood_streams = []
         for _ in range(3 * GREETINGS_PER_HOST_MAX):
-            flood.append(await dial(one.address, paths(pki, "agent", "agent")))
-            await flood[-1].send_all(MAGIC)
+            flood_streams.append(
+                await dial_tls(member.address, ensure_tls_files(pki, "agent", "agent"))
+            )
+            await flood_streams[-1].send_all(MAGIC)
         with trio.fail_after(WAIT_TIMEOUT_S), contextlib.suppress(trio.BrokenResourceError):
-            assert await flood[0].receive_some() == b""
-        await slow.send_all(greeting[-1:])
-        await one.wait_for_event(("connected", "fra-2"))
-        for stream in (slow, *flood):
+            assert await flood_streams[0].receive_some() == b""
+        await slow_stream.send_all(greeting[-1:])
+        await member.wait_for_event(("connected", "fra-2"))
+        for stream in (slow_stream, *flood_streams):
             await trio.aclose_forcefully(stream)
 
 
 async def test_dialing_member_gets_reason_for_tls_rejection(pki: Path, tmp_path: Path) -> None:
     create_ca(tmp_path, 30, wall_s())
-    one = Member("fra-1", paths(pki, "fra-1"))
-    foreign = paths(tmp_path, "fra-2")
-    two = Member("fra-2", foreign)
-    async with running_members(one, two):
+    member = MemberHarness("fra-1", ensure_tls_files(pki, "fra-1"))
+    foreign_paths = ensure_tls_files(tmp_path, "fra-2")
+    foreign_member = MemberHarness("fra-2", foreign_paths)
+    async with running_members(member, foreign_member):
         with pytest.raises(CommandRefused, match="the peer's certificate comes"):
-            await two.transport.probe("fra-1", one.address)
+            await foreign_member.transport.probe("fra-1", member.address)
         # Trusting both sides' CA, it gets as far as being refused itself.
-        assert foreign.ca is not None
-        foreign.ca.write_bytes((pki / "ca.crt").read_bytes() + foreign.ca.read_bytes())
+        assert foreign_paths.ca is not None
+        foreign_paths.ca.write_bytes((pki / "ca.crt").read_bytes() + foreign_paths.ca.read_bytes())
         with pytest.raises(CommandRefused, match="does not trust our CA"):
-            await two.transport.probe("fra-1", one.address)
+            await foreign_member.transport.probe("fra-1", member.address)

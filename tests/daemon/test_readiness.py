@@ -14,8 +14,8 @@ from dnslb.config.load import load_config
 from dnslb.daemon.instance import Instance
 
 
-@pytest.mark.parametrize("corrected", ["never", "during startup", "after startup"])
-async def test_ready_once_config_is_corrected(tmp_path: Path, corrected: str) -> None:
+@pytest.mark.parametrize("correction_time", ["never", "during startup", "after startup"])
+async def test_ready_once_config_is_corrected(tmp_path: Path, correction_time: str) -> None:
     path = tmp_path / "dnslb.toml"
     valid_toml = (
         'election = "singleton"\ninstance-identifier = "a"\nlisten = "127.0.0.1"\n'
@@ -31,12 +31,14 @@ async def test_ready_once_config_is_corrected(tmp_path: Path, corrected: str) ->
         path.write_text(valid_toml)
         async with trio.open_nursery() as nursery, httpx.AsyncClient(trust_env=False) as client:
             nursery.start_soon(instance.run)
-            if corrected == "during startup":
+            if correction_time == "during startup":
                 instance.reconfigure(load())
             await instance.ready.wait()
-            if corrected == "after startup":
+            if correction_time == "after startup":
                 instance.reconfigure(load())
             response = await client.get(f"http://127.0.0.1:{instance.listeners.info.port}/readyz")
             instance.stop()
-    status, text = (503, instance.config.lb_errors[0]) if corrected == "never" else (200, "ready")
+    status, text = (
+        (503, instance.config.lb_errors[0]) if correction_time == "never" else (200, "ready")
+    )
     assert (response.status_code, response.text) == (status, f"{text}\n")

@@ -18,18 +18,27 @@ from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.sources.prober.prober import Prober
 from dnslb.sources.prober.result import CheckResult
 from tests.reasons import decode_reasons
-from tests.sources.prober.prober_harness import NO_RESPONSE, REFUSED, ProberHarness, tcp_monitor
+from tests.sources.prober.prober_harness import (
+    NO_RESPONSE,
+    REFUSED_RESULT,
+    ProberHarness,
+    tcp_monitor,
+)
 
 AGENTS = ("a1", "a2", "a3")
 LATENCY_S = 0.002
 
 
-def report(votes: Sequence[int], messages: Sequence[int] = (), **options: object) -> Report:
+def make_report(
+    votes: Sequence[int], indexes_with_reason: Sequence[int] = (), **options: object
+) -> Report:
     monitors = options.pop("monitors", MONITORS)
     assert isinstance(monitors, MonitorList)
-    texts = dict.fromkeys(messages, "connection refused")
-    given = Report("a1", monitors, bytes(votes), 1.0, 1.0, reasons=decode_reasons(texts))
-    return replace(given, **options)  # type: ignore[arg-type]
+    reasons_by_index = dict.fromkeys(indexes_with_reason, "connection refused")
+    base_report = Report(
+        "a1", monitors, bytes(votes), 1.0, 1.0, reasons=decode_reasons(reasons_by_index)
+    )
+    return replace(base_report, **options)  # type: ignore[arg-type]
 
 
 MONITORS = MonitorList(tuple(tcp_monitor(n) for n in range(1, 4)))
@@ -38,28 +47,30 @@ MONITOR_1, MONITOR_2, MONITOR_3 = MONITORS.monitors
 
 def test_new_failure_triggers_recheck_only_once() -> None:
     detector = NewFailureDetector()
-    assert detector.add_report(report([UP, UP, DOWN], [2])) == [], "nothing to compare with"
-    assert detector.add_report(report([UP, UP, DOWN], [2])) == []
-    assert detector.add_report(report([UP, UP, DOWN], [1, 2])) == [MONITOR_2]
-    assert detector.add_report(report([DOWN, DOWN, DOWN], [0, 1, 2])) == [MONITOR_1]
-    assert detector.add_report(report([UP, UP, UP])) == []
-    assert detector.add_report(report([UP, UP, DOWN])) == [MONITOR_3], (
+    assert detector.add_report(make_report([UP, UP, DOWN], [2])) == [], "nothing to compare with"
+    assert detector.add_report(make_report([UP, UP, DOWN], [2])) == []
+    assert detector.add_report(make_report([UP, UP, DOWN], [1, 2])) == [MONITOR_2]
+    assert detector.add_report(make_report([DOWN, DOWN, DOWN], [0, 1, 2])) == [MONITOR_1]
+    assert detector.add_report(make_report([UP, UP, UP])) == []
+    assert detector.add_report(make_report([UP, UP, DOWN])) == [MONITOR_3], (
         "an old agent, without reasons"
     )
-    assert detector.add_report(report([DOWN, UP, UP], agent="a2")) == []
+    assert detector.add_report(make_report([DOWN, UP, UP], agent="a2")) == []
 
 
 def test_report_for_changed_monitor_list_triggers_no_recheck() -> None:
     detector = NewFailureDetector()
-    detector.add_report(report([UP, UP, UP]))
-    assert detector.add_report(report([DOWN], monitors=MonitorList((MONITOR_1,)))) == []
+    detector.add_report(make_report([UP, UP, UP]))
+    assert detector.add_report(make_report([DOWN], monitors=MonitorList((MONITOR_1,)))) == []
 
 
 def test_a_mass_failure_is_left_to_the_regular_checks() -> None:
-    many = MonitorList(tuple(tcp_monitor(n) for n in range(1, 1000)))
+    many_monitors = MonitorList(tuple(tcp_monitor(n) for n in range(1, 1000)))
     detector = NewFailureDetector()
-    detector.add_report(report([UP] * 999, monitors=many))
-    assert len(detector.add_report(report([DOWN] * 999, monitors=many))) == RECHECKS_MAX
+    detector.add_report(make_report([UP] * 999, monitors=many_monitors))
+    assert (
+        len(detector.add_report(make_report([DOWN] * 999, monitors=many_monitors))) == RECHECKS_MAX
+    )
 
 
 class Cluster:
@@ -70,23 +81,23 @@ class Cluster:
         self.monitors = monitors
         self.probers: list[Prober] = []
         self._rng = rng
-        self._votes: dict[int, bytes] = {}
-        self._changed = trio.Event()
+        self._votes_by_agent: dict[int, bytes] = {}
+        self._votes_changed = trio.Event()
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         async with trio.open_nursery() as nursery:
             for index, harness in enumerate(self.harnesses):
                 await trio.sleep(self._rng.uniform(0.0, 1.0))
-                self.probers.append(await nursery.start(self._check, index, harness))
+                self.probers.append(await nursery.start(self._run_agent, index, harness))
             await trio.sleep(2.0)
             task_status.started()
 
-    async def _check(
-        self, index: int, harness: ProberHarness, task_status: trio.TaskStatus[Prober]
+    async def _run_agent(
+        self, agent_index: int, harness: ProberHarness, task_status: trio.TaskStatus[Prober]
     ) -> None:
         detector = NewFailureDetector()
         async with harness.run_prober() as prober:
-            prober.stagger(index, len(AGENTS))
+            prober.stagger(agent_index, len(AGENTS))
             task_status.started(prober)
             report_count = 0
             while True:
@@ -94,22 +105,25 @@ class Cluster:
                     await harness.report_event.wait()
                 report_count += 1
                 last_report = harness.reports[report_count - 1]
-                self._votes[index] = last_report.votes
-                self._changed.set()
-                new_failures = detector.add_report(replace(last_report, agent=AGENTS[index]))
+                self._votes_by_agent[agent_index] = last_report.votes
+                self._votes_changed.set()
+                new_failures = detector.add_report(replace(last_report, agent=AGENTS[agent_index]))
                 await trio.sleep(LATENCY_S)
-                for other, one in enumerate(self.probers):
-                    if other != index:
-                        one.recheck_if_up(new_failures)
+                for peer_index, peer_prober in enumerate(self.probers):
+                    if peer_index != agent_index:
+                        peer_prober.recheck_if_up(new_failures)
 
-    async def wait_health(self, monitor: Monitor, vote: int) -> None:
+    async def wait_for_health(self, monitor: Monitor, expected_state: int) -> None:
         index = self.monitors.index_of[monitor]
-        while count_votes(self._votes.values(), len(self.monitors), 3).states[index] != vote:
-            self._changed = trio.Event()
-            await self._changed.wait()
+        while (
+            count_votes(self._votes_by_agent.values(), len(self.monitors), 3).states[index]
+            != expected_state
+        ):
+            self._votes_changed = trio.Event()
+            await self._votes_changed.wait()
 
 
-async def detection_times(result: CheckResult | None, rng: random.Random) -> list[float]:
+async def measure_detection_times(result: CheckResult | None, rng: random.Random) -> list[float]:
     """Fail one endpoint after another, and return each one's time until two of three agents agree.
 
     The pauses span a whole check interval, so that a failure's time is independent of the checks.
@@ -123,8 +137,8 @@ async def detection_times(result: CheckResult | None, rng: random.Random) -> lis
             await trio.sleep(rng.uniform(0.0, 1.0))
             failed_at = trio.current_time()
             for harness in cluster.harnesses:
-                harness.results[monitor] = result
-            await cluster.wait_health(monitor, DOWN)
+                harness.results_by_monitor[monitor] = result
+            await cluster.wait_for_health(monitor, DOWN)
             delays_s.append(trio.current_time() - failed_at)
         nursery.cancel_scope.cancel()
     return delays_s
@@ -133,7 +147,7 @@ async def detection_times(result: CheckResult | None, rng: random.Random) -> lis
 async def test_refusing_endpoint_is_detected_within_half_a_second(
     autojump_clock: MockClock,
 ) -> None:
-    delays_s = await detection_times(REFUSED, random.Random(1))
+    delays_s = await measure_detection_times(REFUSED_RESULT, random.Random(1))
     assert statistics.median(delays_s) <= 0.3, delays_s
     assert max(delays_s) <= 0.5
 
@@ -142,6 +156,6 @@ async def test_unresponsive_host_is_detected_soon_after_timeout(
     autojump_clock: MockClock,
 ) -> None:
     """Each agent needs two checks that time out (`fall`), and they overlap."""
-    delays_s = await detection_times(NO_RESPONSE, random.Random(2))
+    delays_s = await measure_detection_times(NO_RESPONSE, random.Random(2))
     assert statistics.median(delays_s) <= 1.32, delays_s
     assert max(delays_s) <= 1.55

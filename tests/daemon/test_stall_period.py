@@ -10,12 +10,12 @@ from tests.doubles.name_tables import name_table
 
 
 def test_idle_loop_is_watched_closely_only_if_a_name_has_down_after() -> None:
-    usual = balancer("www.example.org", "192.0.2.1")
-    delayed = balancer("api.example.org", "192.0.2.1", down_after_s=5)
+    default_lb = balancer("www.example.org", "192.0.2.1")
+    down_after_lb = balancer("api.example.org", "192.0.2.1", down_after_s=5)
     assert (
-        _stall_period_s(settings(usual, delayed))
+        _stall_period_s(settings(default_lb, down_after_lb))
         < STALL_THRESHOLD_S
-        < _stall_period_s(settings(usual))
+        < _stall_period_s(settings(default_lb))
     )
 
 

@@ -39,15 +39,17 @@ def test_status_line_shows_most_severe_alert_and_omits_info() -> None:
     assert summarize_status(replace(HEALTHY_STATUS, attention=(info,))) == summarize_status(
         HEALTHY_STATUS
     )
-    both = summarize_status(replace(HEALTHY_STATUS, attention=(info, warning, critical)))
-    assert both.endswith(f"; 1 critical: {critical.sentence}")
-    two = summarize_status(replace(HEALTHY_STATUS, attention=(warning, warning)))
-    assert two.endswith(f"; 2 warning: {warning.sentence}")
+    mixed_severity_line = summarize_status(
+        replace(HEALTHY_STATUS, attention=(info, warning, critical))
+    )
+    assert mixed_severity_line.endswith(f"; 1 critical: {critical.sentence}")
+    two_warnings_line = summarize_status(replace(HEALTHY_STATUS, attention=(warning, warning)))
+    assert two_warnings_line.endswith(f"; 2 warning: {warning.sentence}")
 
 
-@pytest.mark.parametrize("started", [False, True])
+@pytest.mark.parametrize("is_started", [False, True])
 async def test_reload_during_startup_does_not_signal_ready(
-    started: bool,
+    is_started: bool,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     autojump_clock: MockClock,
@@ -60,17 +62,17 @@ async def test_reload_during_startup_does_not_signal_ready(
     monkeypatch.setattr(reloading, "reload", reload)
     monkeypatch.setattr(reloading, "supervisor_status", lambda _: "as ever")
     instance: Any = SimpleNamespace(ready=trio.Event())
-    if started:
+    if is_started:
         instance.ready.set()
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as supervisor:
         supervisor.bind(str(tmp_path / "notify"))
         supervisor.setblocking(False)
-        load: Any = None
-        reloader = reloading.Reloader(load, SystemdNotifier(str(tmp_path / "notify")))
+        load_config: Any = None
+        reloader = reloading.Reloader(load_config, SystemdNotifier(str(tmp_path / "notify")))
         reloader.request()
         with trio.move_on_after(10):
             await reloader.run(instance)
-        if started:
+        if is_started:
             assert supervisor.recv(1000).startswith(b"RELOADING=1\nMONOTONIC_USEC=")
             assert supervisor.recv(1000) == b"READY=1\nSTATUS=as ever"
         with pytest.raises(BlockingIOError):

@@ -19,13 +19,13 @@ Responses = Mapping[str, tuple[str, str]]
 
 
 def auto_checked_balancer(*addresses: str, name: str = WWW, **policy: object) -> LoadBalancer:
-    servers = [template_endpoint(name, address) for address in addresses]
-    visits = checks_before_detection(servers)
-    given = Policy(**{"returns_at_once": True, **policy})  # type: ignore[arg-type]
-    return LoadBalancer(name, visits.checks, given, visits=visits)
+    endpoints = [template_endpoint(name, address) for address in addresses]
+    auto_checks = checks_before_detection(endpoints)
+    lb_policy = Policy(**{"returns_at_once": True, **policy})  # type: ignore[arg-type]
+    return LoadBalancer(name, auto_checks.checks, lb_policy, visits=auto_checks)
 
 
-def result(monitor: Monitor, responses: tuple[str, str]) -> str:
+def check_message(monitor: Monitor, responses: tuple[str, str]) -> str:
     """Return a check's message for a server with these https and http responses; "" if it passes.
 
     A number is a status code.
@@ -37,21 +37,30 @@ def result(monitor: Monitor, responses: tuple[str, str]) -> str:
         return "" if monitor.protocol == "tcp" and response != REFUSED else response
     if monitor.protocol == "tcp":
         return ""
-    ranges = zip(monitor.expect[::2], monitor.expect[1::2], strict=True)
-    is_expected = any(low <= int(response) <= high for low, high in ranges)
+    status_ranges = zip(monitor.expect[::2], monitor.expect[1::2], strict=True)
+    is_expected = any(low <= int(response) <= high for low, high in status_ranges)
     return "" if is_expected else f"status code is `{response}`"
 
 
-def report(sim: ControllerSim, responses: Responses, *agents: str) -> None:
+def report_responses(sim: ControllerSim, responses: Responses, *agents: str) -> None:
     """Build a report from ``responses``, the https and http responses by address."""
     monitors = sim.status.monitors
-    results = {i: result(m, responses[m.host]) for i, m in enumerate(monitors.monitors)}
-    votes = bytes(DOWN if text else UP for text in results.values())
-    texts = {i: text for i, text in results.items() if text}
+    messages_by_index = {
+        i: check_message(m, responses[m.host]) for i, m in enumerate(monitors.monitors)
+    }
+    votes = bytes(DOWN if text else UP for text in messages_by_index.values())
+    reasons_by_index = {i: text for i, text in messages_by_index.items() if text}
     for agent in agents or sim.settings.agents:
         now = sim.now
         sim.feed(
             ReportArrived(
-                Report(agent, monitors, votes, now.mono, now.wall, reasons=decode_reasons(texts))
+                Report(
+                    agent,
+                    monitors,
+                    votes,
+                    now.mono,
+                    now.wall,
+                    reasons=decode_reasons(reasons_by_index),
+                )
             )
         )

@@ -70,7 +70,7 @@ from dnslb.providers.common import marker
 from dnslbctl.cli import UsageError, parse
 from tests.reasons import decode_reasons
 
-_KINDS: dict[type[ProviderError], FailureKind] = {
+_FAILURE_KIND_BY_ERROR: dict[type[ProviderError], FailureKind] = {
     MarkerChanged: "unmarked",
     FenceLost: "fenced",
     ProviderRefusal: "refused",
@@ -85,24 +85,24 @@ def endpoint(url: str, address: str | None = None, priority: int = 0) -> Endpoin
 
 def balancer(name: str, *endpoints: str | Endpoint, **policy: object) -> LoadBalancer:
     """Build a load balancer from bare addresses (checked by tcp on port 80), URLs or endpoints."""
-    made = []
-    for one in endpoints:
-        if isinstance(one, Endpoint):
-            made.append(one)
-        elif "://" in one:
-            made.append(endpoint(one))
+    entries = []
+    for spec in endpoints:
+        if isinstance(spec, Endpoint):
+            entries.append(spec)
+        elif "://" in spec:
+            entries.append(endpoint(spec))
         else:
-            made.append(endpoint(f"tcp://[{one}]:80" if ":" in one else f"tcp://{one}:80"))
+            entries.append(endpoint(f"tcp://[{spec}]:80" if ":" in spec else f"tcp://{spec}:80"))
     defaults = {"returns_at_once": "up_after_s" not in policy}
-    return LoadBalancer(name, tuple(made), Policy(**defaults | policy))  # type: ignore[arg-type]
+    return LoadBalancer(name, tuple(entries), Policy(**defaults | policy))  # type: ignore[arg-type]
 
 
 @cache
-def check_commands(step: str) -> None:
+def check_commands(next_step: str) -> None:
     """Assert that `dnslbctl` accepts each command in an alert's next step, ignoring
     trailing words.
     """
-    for command_text in step.split("dnslbctl ")[1:]:
+    for command_text in next_step.split("dnslbctl ")[1:]:
         args = [word.rstrip(",;") for word in command_text.replace("...", "1h").split()]
         error_text = ""
         for end in range(1, len(args) + 1):
@@ -112,7 +112,7 @@ def check_commands(step: str) -> None:
             except UsageError as error:
                 error_text = str(error)
         else:
-            raise AssertionError(f"{step!r}: {error_text}")
+            raise AssertionError(f"{next_step!r}: {error_text}")
 
 
 @dataclass
@@ -121,7 +121,7 @@ class ControllerSim:
 
     - ``records``: the content of DNS, as (name, type) → (ttl, values).
     - ``write_failures``, ``read_failures``, ``fence_failures``, ``marker_failures``,
-      ``commit_errors``: the errors that the next such operations return. ``uncertain``: whether a
+      ``commit_errors``: the errors that the next such operations return. ``is_commit_uncertain``: whether a
       commit's outcome is in doubt.
     - ``serial_decreased``: the serial has decreased until the next write, as can happen with a zone
       file.
@@ -142,7 +142,7 @@ class ControllerSim:
     read_failures: deque[Failure] = field(default_factory=deque)
     lookup_error: str | None = None
     commit_errors: deque[str] = field(default_factory=deque)
-    uncertain: bool = False
+    is_commit_uncertain: bool = False
     hold_writes: bool = False
     markers: dict[str, FencingToken] = field(default_factory=dict)
     fence_failures: deque[Failure] = field(default_factory=deque)
@@ -154,15 +154,15 @@ class ControllerSim:
         self.applied_plans: list[Plan] = []
         self.queued_plans: list[Plan] = []
         self.responses: dict[int, RespondToCommand] = {}
-        self.fenced_out: list[str] = []
+        self.fence_out_reasons: list[str] = []
         self.commits: list[Commit] = []
-        self.expected: dict[str, dict[RRsetKey, ExpectedRRset]] = {}
+        self.expected_rrsets: dict[str, dict[RRsetKey, ExpectedRRset]] = {}
         self.hold_commits = False
         self.activation_error: str | None = None
         self.pending_commits: list[Commit] = []
         self.hold_reads = False
         self.pending_reads: list[ReadZone] = []
-        self.refused_writes = 0
+        self.refused_write_count = 0
         self.listed: dict[str, tuple[str, ...]] = {}
         self.runs: frozenset[str] | None = None
         self.fence_count = 0
@@ -171,7 +171,7 @@ class ControllerSim:
         self._read_error: str | None = None
         self._write_failure: Failure | None = None
         self._ticket_count = 0
-        self._votes: dict[str, dict[str, int]] = {}
+        self._votes_by_agent: dict[str, dict[str, int]] = {}
 
     @property
     def status(self) -> Status:
@@ -179,15 +179,15 @@ class ControllerSim:
         assert status is not None
         return status
 
-    def start(self, lease: bool = True, guard_age_s: float = 0.0) -> ControllerSim:
+    def start(self, with_lease: bool = True, guard_age_s: float = 0.0) -> ControllerSim:
         self.feed(SettingsChanged(self.settings))
         self.feed(StateLoaded(self.state, guard_age_s))
-        if lease:
-            self.feed(LeaseChanged(self.lease()))
+        if with_lease:
+            self.feed(LeaseChanged(self.make_lease()))
         return self
 
-    def lease(self, term: int = 0, nonce: str = "n1", clean: bool = True) -> Lease:
-        return Lease("here", FencingToken("owner", 1, term, nonce), clean_start=clean)
+    def make_lease(self, term: int = 0, nonce: str = "n1", clean_start: bool = True) -> Lease:
+        return Lease("here", FencingToken("owner", 1, term, nonce), clean_start=clean_start)
 
     def feed(self, event: Event) -> list[Action]:
         """Pass events to the controller, and execute its actions until there are no more."""
@@ -209,8 +209,8 @@ class ControllerSim:
 
     def _execute(self, intent: Action) -> Iterable[Event]:
         match intent:
-            case UseEndpoints(in_effect):
-                self.checked_monitors = in_effect.monitors
+            case UseEndpoints(active_endpoints):
+                self.checked_monitors = active_endpoints.monitors
             case PublishStatus(status):
                 assert status.monitors == self.checked_monitors, (
                     "the agents check another monitor list"
@@ -224,10 +224,10 @@ class ControllerSim:
                     ZoneLookupEnded(n, failure or most_specific_zone(n, self.zones)) for n in names
                 ]
             case ClaimMarker(zone, token, names):
-                failure, listed = self._take_fence(zone, token), self.listed.get(zone, ())
+                failure, listed_names = self._claim_marker(zone, token), self.listed.get(zone, ())
                 if failure is None:
                     self.listed[zone] = names
-                return [MarkerClaimEnded(zone, token, failure, () if failure else listed)]
+                return [MarkerClaimEnded(zone, token, failure, () if failure else listed_names)]
             case ReadMarker(zone):
                 failure = self.marker_failures.popleft() if self.marker_failures else None
                 return [MarkerRead(zone, None if failure else self.markers.get(zone), failure)]
@@ -240,7 +240,9 @@ class ControllerSim:
             case Commit(ticket, changes):
                 self.commits.append(intent)
                 if self.commit_errors:
-                    return [CommitFailed(ticket, self.commit_errors.popleft(), self.uncertain)]
+                    return [
+                        CommitFailed(ticket, self.commit_errors.popleft(), self.is_commit_uncertain)
+                    ]
                 if self.activation_error and any(isinstance(c, ActivateConfig) for c in changes):
                     return [CommitFailed(ticket, self.activation_error)]
                 for change in changes:
@@ -251,24 +253,24 @@ class ControllerSim:
                     self.queued_plans.append(plan)
                     return []
                 return [self._write(plan)]
-            case VerifyPropagation(zone, expected):
-                self.expected[zone] = dict(expected)
+            case VerifyPropagation(zone, expected_rrsets):
+                self.expected_rrsets[zone] = dict(expected_rrsets)
             case CancelWrite(zone):
-                recalled = [plan for plan in self.queued_plans if plan.zone == zone]
+                cancelled_plans = [plan for plan in self.queued_plans if plan.zone == zone]
                 self.queued_plans = [plan for plan in self.queued_plans if plan.zone != zone]
-                gated = Failure("gated", "nothing is to be changed any more")
-                return [WriteEnded(WriteOutcome(plan, gated)) for plan in recalled]
+                gated_failure = Failure("gated", "nothing is to be changed any more")
+                return [WriteEnded(WriteOutcome(plan, gated_failure)) for plan in cancelled_plans]
             case RespondToCommand(ticket):
                 self.responses[ticket] = intent
             case GiveUpLease(reason):
-                self.fenced_out.append(reason)
+                self.fence_out_reasons.append(reason)
             case Log(entry):
                 self.log.append((entry.kind, entry.message))
             case PublishStatus():
                 pass
         return []
 
-    def _take_fence(self, zone: str, token: FencingToken) -> Failure | None:
+    def _claim_marker(self, zone: str, token: FencingToken) -> Failure | None:
         self.fence_count += 1
         if self.fence_failures:
             return self.fence_failures.popleft()
@@ -309,16 +311,18 @@ class ControllerSim:
             try:
                 marker.check_can_write(plan.zone, self.markers.get(plan.zone), self.token)
             except ProviderError as e:
-                return WriteEnded(WriteOutcome(plan, Failure(_KINDS[type(e)], str(e))))
+                return WriteEnded(
+                    WriteOutcome(plan, Failure(_FAILURE_KIND_BY_ERROR[type(e)], str(e)))
+                )
         if self.write_failures:
             return WriteEnded(WriteOutcome(plan, self.write_failures.popleft()))
         if self._lost_responses:
-            landed = self._lost_responses.popleft()
-            if landed:
+            is_applied = self._lost_responses.popleft()
+            if is_applied:
                 self._write(plan)
             return WriteEnded(WriteOutcome(plan, Failure("unknown", "sent, and no answer came")))
         if self._write_failure is not None:
-            self.refused_writes += 1
+            self.refused_write_count += 1
             return WriteEnded(WriteOutcome(plan, self._write_failure))
         for change in plan.changes:
             old_rrset = change.before
@@ -339,12 +343,12 @@ class ControllerSim:
         self._read_error = sentence
 
     def refuse_writes(self, failure: Failure | None) -> None:
-        """Fail all writes with this error (see ``refused_writes``) until called with None."""
+        """Fail all writes with this error (see ``refused_write_count``) until called with None."""
         self._write_failure = failure
 
-    def lose_responses(self, landed: bool, count: int = 1) -> None:
-        """Lose the responses to the next writes. ``landed`` is whether they are applied."""
-        self._lost_responses.extend([landed] * count)
+    def lose_responses(self, is_applied: bool, count: int = 1) -> None:
+        """Lose the responses to the next writes. ``is_applied`` is whether they are applied."""
+        self._lost_responses.extend([is_applied] * count)
 
     def finish_read(self, reading: ZoneReading | None = None) -> None:
         """Complete the oldest deferred read, with the zone's current or earlier content."""
@@ -368,7 +372,7 @@ class ControllerSim:
         """Report ``votes``: one for all addresses, or a mapping that updates the agent's last
         report.
         """
-        host_votes = self._votes.setdefault(agent, {})
+        host_votes = self._votes_by_agent.setdefault(agent, {})
         monitors = self.status.monitors
         for monitor in monitors.monitors:
             if isinstance(votes, str):
@@ -376,9 +380,14 @@ class ControllerSim:
             elif monitor.host in votes:
                 host_votes[monitor.host] = VOTE_BY_NAME[votes[monitor.host]]
         vote_bytes = bytes(host_votes.get(m.host, UNKNOWN) for m in monitors.monitors)
-        texts = {i: "connection refused" for i, v in enumerate(vote_bytes) if v == DOWN}
+        reasons_by_index = {i: "connection refused" for i, v in enumerate(vote_bytes) if v == DOWN}
         report = Report(
-            agent, monitors, vote_bytes, self.now.mono, self.now.wall, reasons=decode_reasons(texts)
+            agent,
+            monitors,
+            vote_bytes,
+            self.now.mono,
+            self.now.wall,
+            reasons=decode_reasons(reasons_by_index),
         )
         self.feed(ReportArrived(replace(report, **options)))  # type: ignore[arg-type]
 
@@ -390,22 +399,24 @@ class ControllerSim:
         """Advance time, waking the controller at its deadlines while the agents repeat their
         reports.
         """
-        end = self.now.mono + seconds
-        every_s = 10.0 if seconds < 100 else 30.0
-        refresh = self.now.mono + every_s
+        end_mono = self.now.mono + seconds
+        report_interval_s = 10.0 if seconds < 100 else 30.0
+        next_report_mono = self.now.mono + report_interval_s
         for _ in range(10_000):
             deadline = self.controller.deadline()
             wake_mono = min(
-                end, refresh if keep_fresh else end, end if deadline is None else max(deadline, 0.0)
+                end_mono,
+                next_report_mono if keep_fresh else end_mono,
+                end_mono if deadline is None else max(deadline, 0.0),
             )
             wake_mono = max(wake_mono, self.now.mono)
             self.now = self.now.advanced_by(wake_mono - self.now.mono)
-            if keep_fresh and self.now.mono >= refresh:
-                refresh += every_s
-                for agent in list(self._votes):
+            if keep_fresh and self.now.mono >= next_report_mono:
+                next_report_mono += report_interval_s
+                for agent in list(self._votes_by_agent):
                     self.vote(agent, {})
             self.feed(DeadlineReached())
-            if self.now.mono >= end:
+            if self.now.mono >= end_mono:
                 return
         raise AssertionError("the controller's deadlines do not move on")
 
@@ -413,12 +424,12 @@ class ControllerSim:
         self,
         kind: CommandKind,
         *subjects: str,
-        by: str = "kim",
+        user: str = "kim",
         reason: str = "test",
         **command_fields: object,
     ) -> RespondToCommand:
         self._ticket_count += 1
-        command = Command(kind, subjects, by, reason, **command_fields)  # type: ignore[arg-type]
+        command = Command(kind, subjects, user, reason, **command_fields)  # type: ignore[arg-type]
         self.feed(CommandReceived(self._ticket_count, command))
         return self.responses[self._ticket_count]
 
@@ -433,7 +444,7 @@ class ControllerSim:
         else:
             self.records.pop(key, None)
 
-    def kinds(self) -> list[str]:
+    def alert_kinds(self) -> list[str]:
         """Return the kinds of the current alerts."""
         return [alert.kind for alert in self.status.attention]
 
@@ -443,9 +454,11 @@ class ControllerSim:
 
 def provider(options: dict[str, object]) -> ProviderSettings:
     """Build the provider's settings, removing its keys from the options."""
-    names = {one.name for one in fields(ProviderSettings)} & options.keys()
-    of_provider = {"kind": "memory", **{name: options.pop(name) for name in names}}
-    return ProviderSettings(**of_provider)  # type: ignore[arg-type]
+    field_names = {
+        provider_field.name for provider_field in fields(ProviderSettings)
+    } & options.keys()
+    provider_options = {"kind": "memory", **{name: options.pop(name) for name in field_names}}
+    return ProviderSettings(**provider_options)  # type: ignore[arg-type]
 
 
 def settings(*loadbalancers: LoadBalancer, **options: object) -> Settings:
@@ -453,10 +466,10 @@ def settings(*loadbalancers: LoadBalancer, **options: object) -> Settings:
 
     ``options`` may include the provider's.
     """
-    values: dict[str, object] = {
+    settings_fields: dict[str, object] = {
         "agents": ("a1", "a2", "a3"),
         "providers": (provider(options),),
         "upload_interval_s": 0.0,
     }
-    values.update(options)
-    return Settings(loadbalancers=loadbalancers, **values)  # type: ignore[arg-type]
+    settings_fields.update(options)
+    return Settings(loadbalancers=loadbalancers, **settings_fields)  # type: ignore[arg-type]

@@ -70,51 +70,62 @@ STEPS_AT_ONCE_MAX = 3000
 
 def configurations() -> list[tuple[LoadBalancer, ...]]:
     """Return the configurations for reloads, with differing names, addresses and policies."""
-    www = [f"192.0.2.{i}" for i in range(1, 6)]
-    tiers = [endpoint(f"tcp://192.0.2.{i}:80", priority=i // 12) for i in (10, 11, 12, 13)]
-    api = balancer("api.example.org", *tiers, max_withdraw=0.5)
-    net = balancer("www.example.net", "198.51.100.1", "2001:db8::1", min_published=1)
-    gone = balancer("x.example.net", "198.51.100.7", "198.51.100.8", when_all_down="none")
-    back = balancer(
+    www_addresses = [f"192.0.2.{i}" for i in range(1, 6)]
+    tiered_endpoints = [
+        endpoint(f"tcp://192.0.2.{i}:80", priority=i // 12) for i in (10, 11, 12, 13)
+    ]
+    api_lb = balancer("api.example.org", *tiered_endpoints, max_withdraw=0.5)
+    net_lb = balancer("www.example.net", "198.51.100.1", "2001:db8::1", min_published=1)
+    fail_closed_lb = balancer("x.example.net", "198.51.100.7", "198.51.100.8", when_all_down="none")
+    fallback_lb = balancer(
         "x.example.net", "198.51.100.7", when_all_down="fallback", fallback=("203.0.113.1",)
     )
     return [
-        (balancer("www.example.org", *www, max_withdraw=0.5), api, net, gone),
-        (balancer("www.example.org", *www[1:], "192.0.2.6", min_published=2), api, net),
-        (balancer("www.example.org", *www, when_all_down="all"), net, back),
-        (api, net, gone),
+        (
+            balancer("www.example.org", *www_addresses, max_withdraw=0.5),
+            api_lb,
+            net_lb,
+            fail_closed_lb,
+        ),
+        (
+            balancer("www.example.org", *www_addresses[1:], "192.0.2.6", min_published=2),
+            api_lb,
+            net_lb,
+        ),
+        (balancer("www.example.org", *www_addresses, when_all_down="all"), net_lb, fallback_lb),
+        (api_lb, net_lb, fail_closed_lb),
     ]
 
 
 @dataclass
-class _Worker:
+class _ZoneWorker:
     """The zone worker's queue: reads in order, at most one plan that has not begun."""
 
     jobs: deque[ClaimMarker | ReadZone | Plan] = field(default_factory=deque)
 
     def apply(self, plan: Plan) -> Plan | None:
-        replaced = next((job for job in self.jobs if isinstance(job, Plan)), None)
-        if replaced is not None:
-            self.jobs.remove(replaced)
+        replaced_plan = next((job for job in self.jobs if isinstance(job, Plan)), None)
+        if replaced_plan is not None:
+            self.jobs.remove(replaced_plan)
         self.jobs.append(plan)
-        return replaced
+        return replaced_plan
 
 
 class DeferredControllerSim:
     """A `ControllerSim` with deferred actions.
 
-    With ``compares``, the provider rejects a write if its RRset changed since it was read. With
-    ``fenced``, it also compares the marker.
+    With ``detects_conflicts``, the provider rejects a write if its RRset changed since it was read. With
+    ``is_fenced``, it also compares the marker.
     """
 
-    def __init__(self, compares: bool = True, fenced: bool = False) -> None:
-        self.compares = compares
-        self.capabilities = Capabilities(fenced=fenced, marked=fenced, shared=fenced)
+    def __init__(self, detects_conflicts: bool = True, is_fenced: bool = False) -> None:
+        self.detects_conflicts = detects_conflicts
+        self.capabilities = Capabilities(fenced=is_fenced, marked=is_fenced, shared=is_fenced)
         self.markers: dict[str, FencingToken] = {}
         self.now = Now(1000.0, 1000.0, 1_700_000_000.0)
         self.records: dict[RRsetKey, tuple[int, tuple[str, ...]]] = dict(FOREIGN_RECORDS)
         self.state = StoredState()
-        self.state_age_at = self.now
+        self.last_commit_at = self.now
         self.configurations = configurations()
         self.settings = self._settings(self.configurations[0])
         self.all_names = {lb.name for lb in self.settings.loadbalancers}
@@ -135,19 +146,19 @@ class DeferredControllerSim:
     def start_process(self) -> None:
         """Start a new process from the stored state, discarding the old one's queues."""
         self.controller = Controller()
-        self.workers: dict[str, _Worker] = {}
+        self.workers: dict[str, _ZoneWorker] = {}
         self.zone_lookups: deque[str] = deque()
         self.commits: deque[Commit] = deque()
-        self.open_commands: set[int] = set()
+        self.pending_command_tickets: set[int] = set()
         self.reports: dict[str, Report] = {}
         self.muted_agents: set[str] = set()
-        self.rounds: set[str] = set()
+        self.agents_with_full_round: set[str] = set()
         self.lease: Lease | None = None
         self.confirmed_markers: dict[str, FencingToken] = {}
         self.ticket_count = 0
-        self.since_stall: set[str] | None = None
+        self.reporters_since_stall: set[str] | None = None
         self.step(SettingsChanged(self.settings))
-        self.step(StateLoaded(self.state, self.now.mono - self.state_age_at.mono))
+        self.step(StateLoaded(self.state, self.now.mono - self.last_commit_at.mono))
         self.gain_lease()
 
     def on_plan(self, plan: Plan) -> None:
@@ -165,39 +176,39 @@ class DeferredControllerSim:
                     return
                 queue.append(DeadlineReached())
             for action in self.controller.step(queue.popleft(), self.now):
-                self._queue(action, queue)
+                self._enqueue_action(action, queue)
         raise AssertionError("never comes to rest")
 
-    def _queue(self, action: Action, events: deque[Event]) -> None:
+    def _enqueue_action(self, action: Action, events: deque[Event]) -> None:
         match action:
             case FindZones(names):
                 self.zone_lookups.extend(names)
             case ClaimMarker(zone, token):
                 assert self.lease is not None
                 assert token == self.lease.token
-                self.workers.setdefault(zone, _Worker()).jobs.append(action)
+                self.workers.setdefault(zone, _ZoneWorker()).jobs.append(action)
             case ReadZone(zone, _):
                 # A paused zone is read without its marker, which may not be written.
                 if {"", zone}.isdisjoint(self.state.operator.pauses):
                     self.check_marker(zone)
-                self.workers.setdefault(zone, _Worker()).jobs.append(action)
+                self.workers.setdefault(zone, _ZoneWorker()).jobs.append(action)
             case ApplyPlan(plan):
                 self.check_marker(plan.zone)
                 self.on_plan(plan)
-                replaced = self.workers.setdefault(plan.zone, _Worker()).apply(plan)
-                if replaced is not None:
-                    gated = Failure("gated", "replaced by a newer plan")
-                    events.append(WriteEnded(WriteOutcome(replaced, gated)))
+                replaced_plan = self.workers.setdefault(plan.zone, _ZoneWorker()).apply(plan)
+                if replaced_plan is not None:
+                    gated_failure = Failure("gated", "replaced by a newer plan")
+                    events.append(WriteEnded(WriteOutcome(replaced_plan, gated_failure)))
             case CancelWrite(zone):
-                worker = self.workers.setdefault(zone, _Worker())
+                worker = self.workers.setdefault(zone, _ZoneWorker())
                 for plan in [job for job in worker.jobs if isinstance(job, Plan)]:
                     worker.jobs.remove(plan)
-                    gated = Failure("gated", "nothing is to be changed any more")
-                    events.append(WriteEnded(WriteOutcome(plan, gated)))
+                    gated_failure = Failure("gated", "nothing is to be changed any more")
+                    events.append(WriteEnded(WriteOutcome(plan, gated_failure)))
             case Commit():
                 self.commits.append(action)
             case RespondToCommand(ticket):
-                self.open_commands.discard(ticket)
+                self.pending_command_tickets.discard(ticket)
             case GiveUpLease():
                 assert self.lease is not None
                 assert any(m.term > self.term for m in self.markers.values()), "nobody is newer"
@@ -211,7 +222,7 @@ class DeferredControllerSim:
             assert self.lease is not None
             assert self.confirmed_markers.get(zone) == self.lease.token, "the marker is not ours"
 
-    def _take_fence(self, job: ClaimMarker) -> Failure | None:
+    def _claim_marker(self, job: ClaimMarker) -> Failure | None:
         if self.lease is None or job.token != self.lease.token:
             return Failure("gated", "not sent: another term")
         try:
@@ -223,28 +234,30 @@ class DeferredControllerSim:
 
     def steal_marker(self, zone: str) -> None:
         """Take a zone's marker, as a newly elected instance of the same installation would."""
-        rival = FencingToken("owner", 1, self.term + 1, "rival")
-        if (held := self.markers.get(zone)) is None or held.term <= self.term:
-            self.markers[zone] = rival
+        rival_token = FencingToken("owner", 1, self.term + 1, "rival")
+        if (current_token := self.markers.get(zone)) is None or current_token.term <= self.term:
+            self.markers[zone] = rival_token
 
-    def run_next_job(self, zone: str, failure: Failure | None = None, landed: bool = False) -> None:
-        """Run the zone worker's next job. With ``landed``, it succeeds but reports a failure."""
+    def run_next_job(
+        self, zone: str, failure: Failure | None = None, is_applied: bool = False
+    ) -> None:
+        """Run the zone worker's next job. With ``is_applied``, it succeeds but reports a failure."""
         worker = self.workers.get(zone)
         if worker is None or not worker.jobs:
             return
         job = worker.jobs.popleft()
         if isinstance(job, ClaimMarker):
-            taken = self._take_fence(job) if failure is None or landed else failure
-            if taken is None and failure is None:
+            claim_failure = self._claim_marker(job) if failure is None or is_applied else failure
+            if claim_failure is None and failure is None:
                 self.confirmed_markers[zone] = job.token
-            self.step(MarkerClaimEnded(zone, job.token, failure or taken))
+            self.step(MarkerClaimEnded(zone, job.token, failure or claim_failure))
             return
         if isinstance(job, ReadZone):
-            read = failure if failure and failure.kind != "gated" else self._read(job)
-            self.step(ZoneRead(ReadOutcome(zone, read)))
+            read_result = failure if failure and failure.kind != "gated" else self._read(job)
+            self.step(ZoneRead(ReadOutcome(zone, read_result)))
             return
         result = failure or self._write(job)
-        if failure is not None and landed:
+        if failure is not None and is_applied:
             self._write(job)
         self.step(WriteEnded(WriteOutcome(job, result)))
 
@@ -264,8 +277,8 @@ class DeferredControllerSim:
         if self.capabilities.fenced and self.markers.get(plan.zone) != self.lease.token:
             return Failure("fenced", "another writer holds the fence")
         for change in plan.changes:
-            expected = change.before and (change.before.ttl, change.before.values)
-            if self.compares and self.records.get(change.key) != expected:
+            expected_record = change.before and (change.before.ttl, change.before.values)
+            if self.detects_conflicts and self.records.get(change.key) != expected_record:
                 return Failure("conflict", f"{change.key} is not as it was read")
         for change in plan.changes:
             if change.after is None:
@@ -276,10 +289,10 @@ class DeferredControllerSim:
         return WriteReceipt()
 
     def is_paused(self, plan: Plan) -> bool:
-        names = {"", plan.zone, *(change.key.name for change in plan.changes)}
-        return not names.isdisjoint(self.state.operator.pauses)
+        pause_scopes = {"", plan.zone, *(change.key.name for change in plan.changes)}
+        return not pause_scopes.isdisjoint(self.state.operator.pauses)
 
-    def commit(self, failure: str | None = None) -> None:
+    def finish_commit(self, failure: str | None = None) -> None:
         if not self.commits:
             return
         commit = self.commits.popleft()
@@ -288,7 +301,7 @@ class DeferredControllerSim:
             return
         for change in commit.changes:
             self.state = self.state.apply(change)
-        self.state_age_at = self.now
+        self.last_commit_at = self.now
         self.on_commit()
         self.step(Committed(commit.ticket, self.state))
 
@@ -303,9 +316,9 @@ class DeferredControllerSim:
             if self.zone_lookups:
                 self.finish_lookup()
             elif self.commits:
-                self.commit()
-            elif busy := [zone for zone, worker in self.workers.items() if worker.jobs]:
-                self.run_next_job(busy[0])
+                self.finish_commit()
+            elif busy_zones := [zone for zone, worker in self.workers.items() if worker.jobs]:
+                self.run_next_job(busy_zones[0])
             else:
                 return
         raise AssertionError("the queues are never empty")
@@ -317,30 +330,32 @@ class DeferredControllerSim:
         return status
 
     def gain_lease(self) -> None:
-        newest = max((m.term for m in self.markers.values()), default=0)
-        self.term = max(self.term, newest) + 1
+        newest_term = max((m.term for m in self.markers.values()), default=0)
+        self.term = max(self.term, newest_term) + 1
         token = FencingToken("owner", 1, self.term, f"n{self.term}")
         self.lease = Lease("here", token, clean_start=True)
         self.step(LeaseChanged(self.lease))
 
-    def wait(self, seconds: float, repeat: bool = True, *, every_s: float = 10.0) -> None:
-        """Advance time, while the agents repeat their reports every ``every_s``."""
-        end = self.now.mono + seconds
-        repeat_mono = self.now.mono + every_s
+    def wait(
+        self, seconds: float, repeat_reports: bool = True, *, interval_s: float = 10.0
+    ) -> None:
+        """Advance time, while the agents repeat their reports every ``interval_s``."""
+        end_mono = self.now.mono + seconds
+        next_report_mono = self.now.mono + interval_s
         for _ in range(5000):
             deadline = self.controller.deadline()
             assert deadline is None or deadline > self.now.mono, (
                 "the last step left something to do"
             )
-            wake_mono = min(end, repeat_mono, end if deadline is None else deadline)
+            wake_mono = min(end_mono, next_report_mono, end_mono if deadline is None else deadline)
             self.now = self.now.advanced_by(max(0.0, wake_mono - self.now.mono))
-            if repeat and self.now.mono >= repeat_mono:
+            if repeat_reports and self.now.mono >= next_report_mono:
                 for agent in sorted(self.reports.keys() - self.muted_agents):
                     self.report(agent, self.last_votes(agent))
-            if self.now.mono >= repeat_mono:
-                repeat_mono += every_s
+            if self.now.mono >= next_report_mono:
+                next_report_mono += interval_s
             self.step(DeadlineReached())
-            if self.now.mono >= end:
+            if self.now.mono >= end_mono:
                 return
         raise AssertionError("deadlines do not move on")
 
@@ -349,14 +364,14 @@ class DeferredControllerSim:
             agent, self.settings.monitors, votes, self.now.mono, self.now.wall
         )
         self.muted_agents.discard(agent)
-        self.rounds.add(agent)
-        if self.since_stall is not None:
-            self.since_stall.add(agent)
+        self.agents_with_full_round.add(agent)
+        if self.reporters_since_stall is not None:
+            self.reporters_since_stall.add(agent)
         self.step(ReportArrived(self.reports[agent]))
 
     def command(self, kind: CommandKind, *subjects: str, **fields: object) -> None:
         self.ticket_count += 1
-        self.open_commands.add(self.ticket_count)
+        self.pending_command_tickets.add(self.ticket_count)
         command = Command(kind, subjects, "kim", "test", **fields)  # type: ignore[arg-type]
         self.step(CommandReceived(self.ticket_count, command))
 

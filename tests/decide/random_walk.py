@@ -22,12 +22,12 @@ VOTE_CHOICES = (UP, UP, UP, DOWN, DOWN, UNKNOWN)
 class RandomWalk(DeferredControllerSim):
     """One event sequence, determined by its seed."""
 
-    def __init__(self, seed: int, compares: bool = True, fenced: bool = False) -> None:
+    def __init__(self, seed: int, should_compare: bool = True, fenced: bool = False) -> None:
         self.rng = random.Random(seed)
         self.trace: list[str] = []
         self.ever_published: set[str] = set()
-        self.failed_after_publication: set[str] = set()
-        super().__init__(compares, fenced)
+        self.ips_failed_after_publication: set[str] = set()
+        super().__init__(should_compare, fenced)
 
     # ---------------------------------------------------------------------------- the oracle
 
@@ -36,23 +36,23 @@ class RandomWalk(DeferredControllerSim):
         seconds old.
         """
         states = []
-        for one in lb.endpoints:
-            if one.address != address:
+        for endpoint in lb.endpoints:
+            if endpoint.address != address:
                 continue
             votes = []
             for report in self.reports.values():
-                index = report.monitors.index_of.get(one.monitor)
+                index = report.monitors.index_of.get(endpoint.monitor)
                 if self.now.mono < report.arrived_mono + 45 and index is not None:
                     votes.append(report.votes[index])
-            up, down = votes.count(UP) * 2 > len(AGENTS), votes.count(DOWN) * 2 > len(AGENTS)
-            states.append("up" if up else "down" if down else "unknown")
+            is_up, is_down = votes.count(UP) * 2 > len(AGENTS), votes.count(DOWN) * 2 > len(AGENTS)
+            states.append("up" if is_up else "down" if is_down else "unknown")
         return "down" if "down" in states else "unknown" if "unknown" in states else "up"
 
     def on_plan(self, plan: Plan) -> None:
         """Check a plan's invariants when it is dispatched."""
         assert self.lease is not None, "a plan without the lease"
         assert plan.term == self.lease.term
-        assert len(self.rounds) >= 2, "a plan before a full round from a quorum"
+        assert len(self.agents_with_full_round) >= 2, "a plan before a full round from a quorum"
         assert not self.is_paused(plan), "a plan in spite of a pause"
         for change in plan.changes:
             assert change.key not in FOREIGN_RECORDS, f"touches {change.key}"
@@ -67,44 +67,60 @@ class RandomWalk(DeferredControllerSim):
 
     def check_change(self, lb: LoadBalancer, change: Change, plan: Plan) -> None:
         overrides = self.state.operator.overrides
-        states = {a: self.health_state(lb, a) for a in lb.addresses}
-        priority = {e.address: e.priority for e in lb.endpoints}
-        kinds = {e.address: o.kind for e in lb.endpoints if (o := overrides.get((lb.name, e.id)))}
-        up_addresses = {a for a in lb.addresses if kinds.get(a, "") == "force-up"}
-        up_addresses |= {a for a in lb.addresses if a not in kinds and states[a] == "up"}
+        health_by_ip = {a: self.health_state(lb, a) for a in lb.addresses}
+        priority_by_ip = {e.address: e.priority for e in lb.endpoints}
+        override_kinds = {
+            e.address: o.kind for e in lb.endpoints if (o := overrides.get((lb.name, e.id)))
+        }
+        up_addresses = {a for a in lb.addresses if override_kinds.get(a, "") == "force-up"}
+        up_addresses |= {
+            a for a in lb.addresses if a not in override_kinds and health_by_ip[a] == "up"
+        }
         for address in change.withdrawals:
-            if address not in lb.addresses or kinds.get(address) in ("drain", "force-down"):
+            if address not in lb.addresses or override_kinds.get(address) in (
+                "drain",
+                "force-down",
+            ):
                 continue
-            stalled = self.since_stall is not None and len(self.since_stall) < 2
-            assert not stalled or self.state.operator.approvals, "withdraws after a stall"
-            better = {a for a in up_addresses if priority[a] < priority[address]}
-            if kinds.get(address) == "force-up" or states[address] != "down":
-                assert better, f"withdraws {address} of {lb.name}, which is {states[address]}"
+            is_stalled = (
+                self.reporters_since_stall is not None and len(self.reporters_since_stall) < 2
+            )
+            assert not is_stalled or self.state.operator.approvals, "withdraws after a stall"
+            preferred_ips = {a for a in up_addresses if priority_by_ip[a] < priority_by_ip[address]}
+            if override_kinds.get(address) == "force-up" or health_by_ip[address] != "down":
+                assert preferred_ips, (
+                    f"withdraws {address} of {lb.name}, which is {health_by_ip[address]}"
+                )
         if change.after is None:
             other_rtype = "A" if change.key.rtype == "AAAA" else "AAAA"
             other_change = next(
                 (c for c in plan.changes if c.key == RRsetKey(lb.name, other_rtype)), None
             )
             # Judged by the last read: a manual edit is invisible until the next one.
-            known = self.controller._zones.by_name[plan.zone].rrsets
-            stays = (
+            known_rrsets = self.controller._zones.by_name[plan.zone].rrsets
+            other_rrset_stays = (
                 other_change.after is not None
                 if other_change
-                else RRsetKey(lb.name, other_rtype) in known
+                else RRsetKey(lb.name, other_rtype) in known_rrsets
             )
-            assert stays or lb.policy.when_all_down == "none", f"empties {change.key}"
-        self.check_charges(lb, change, kinds)
+            assert other_rrset_stays or lb.policy.when_all_down == "none", f"empties {change.key}"
+        self.check_charges(lb, change, override_kinds)
 
-    def check_charges(self, lb: LoadBalancer, change: Change, kinds: Mapping[str, str]) -> None:
+    def check_charges(
+        self, lb: LoadBalancer, change: Change, override_kinds: Mapping[str, str]
+    ) -> None:
         """Check that health-based withdrawals are durably charged to the guard before dispatch."""
         window = self.state.checkpoint.guard.window
-        charged = window.withdrawn if window else frozenset()
+        charged_withdrawals = window.withdrawn if window else frozenset()
         for address in change.withdrawals:
-            if kinds.get(address) in ("drain", "force-down") or self.state.operator.approvals:
+            if (
+                override_kinds.get(address) in ("drain", "force-down")
+                or self.state.operator.approvals
+            ):
                 continue
             if self.is_failback(lb, change, address):
                 continue
-            assert (lb.name, address) in charged, f"{address} leaves uncharged"
+            assert (lb.name, address) in charged_withdrawals, f"{address} leaves uncharged"
 
     def is_failback(self, lb: LoadBalancer, change: Change, address: str) -> bool:
         """Return whether a healthy standby leaves for a recovered address (`safety.md` 4.4)."""
@@ -112,7 +128,7 @@ class RandomWalk(DeferredControllerSim):
             e.address: e.priority for e in lb.endpoints if self.health_state(lb, e.address) == "up"
         }
         new_values = change.after.values if change.after else ()
-        recovered_addresses = self.failed_after_publication.intersection(priorities, new_values)
+        recovered_addresses = self.ips_failed_after_publication.intersection(priorities, new_values)
         return address in priorities and any(
             priorities[a] < priorities[address] for a in recovered_addresses
         )
@@ -126,7 +142,7 @@ class RandomWalk(DeferredControllerSim):
         self.ever_published.update(*(values for _, values in self.records.values()))
         for lb in self.settings.by_name.values():
             addresses = self.ever_published.intersection(lb.addresses)
-            self.failed_after_publication |= {
+            self.ips_failed_after_publication |= {
                 a for a in addresses if self.health_state(lb, a) == "down"
             }
 
@@ -135,19 +151,21 @@ class RandomWalk(DeferredControllerSim):
         window = self.state.checkpoint.guard.window
         if window is None:
             return
-        total = sum(window.base.values())
-        if total >= 6:
-            assert len(window.withdrawn) <= -(-total // 2), "more than half of all"
+        published_total = sum(window.base.values())
+        if published_total >= 6:
+            assert len(window.withdrawn) <= -(-published_total // 2), "more than half of all"
         # Its share is the same in all configurations.
-        base = window.base.get("api.example.org", 0)
-        spent = sum(lb == "api.example.org" for lb, _ in window.withdrawn)
-        assert not base or spent <= -(-base // 2), "more than half of api.example.org"
+        base_count = window.base.get("api.example.org", 0)
+        withdrawn_count = sum(lb == "api.example.org" for lb, _ in window.withdrawn)
+        assert not base_count or withdrawn_count <= -(-base_count // 2), (
+            "more than half of api.example.org"
+        )
 
     def latched_addresses(self) -> set[tuple[RRsetKey, str]]:
         episodes = self.controller._store.decisions.guard.episodes
         return {(key, a) for key, episode in episodes.items() for a in episode.addresses}
 
-    def check(self) -> None:
+    def check_invariants(self) -> None:
         """Check the invariants that hold after every step."""
         for key, record in FOREIGN_RECORDS.items():
             assert self.records.get(key) == record, f"{key} was touched"
@@ -160,30 +178,37 @@ class RandomWalk(DeferredControllerSim):
 
     # ------------------------------------------------------------------------------ the walk
 
-    def run_events(self, steps: int) -> None:
+    def run_events(self, step_count: int) -> None:
         """Apply random events, and record them in the trail for debugging."""
         actions = [
             (name, action)
             for name, weight, action in self._weighted_actions()
             for _ in range(weight)
         ]
-        for _ in range(steps):
+        for _ in range(step_count):
             name, action = self.rng.choice(actions)
-            before = self.latched_addresses()
+            previous_latches = self.latched_addresses()
             self.trace.append(name)
             action()
             if name == "wait":
-                self.check_latch(before)
-            self.check()
+                self.check_latch(previous_latches)
+            self.check_invariants()
 
-    def check_latch(self, before: set[tuple[RRsetKey, str]]) -> None:
+    def check_latch(self, previous_latches: set[tuple[RRsetKey, str]]) -> None:
         """Check that no latch was released by time alone."""
-        for key, address in before - self.latched_addresses():
+        for key, address in previous_latches - self.latched_addresses():
             _, values = self.records.get(key, (0, ()))
             lb = self.settings.by_name.get(key.name)
-            returned = lb and address in lb.addresses and self.health_state(lb, address) == "up"
-            overridden = any(name == key.name for name, _ in self.state.operator.overrides)
-            assert address not in values or returned or overridden or self.state.operator.approvals
+            has_recovered = (
+                lb and address in lb.addresses and self.health_state(lb, address) == "up"
+            )
+            is_overridden = any(name == key.name for name, _ in self.state.operator.overrides)
+            assert (
+                address not in values
+                or has_recovered
+                or is_overridden
+                or self.state.operator.approvals
+            )
 
     def _weighted_actions(self) -> list[tuple[str, int, Callable[[], object]]]:
         rng = self.rng
@@ -194,12 +219,12 @@ class RandomWalk(DeferredControllerSim):
             ("silence", 1, lambda: self.muted_agents.add(rng.choice(AGENTS))),
             ("wait", 12, lambda: self.wait(rng.choice((0.1, 1.0, 4.0, 15.0, 61.0, 400.0)))),
             ("work", 16, lambda: self.run_next_job(rng.choice(ZONES))),
-            ("fault", 4, self._fault),
-            ("commit", 12, self.commit),
-            ("full", 1, lambda: self.commit("no space left on device")),
+            ("fault", 4, self._fail_next_job),
+            ("commit", 12, self.finish_commit),
+            ("full", 1, lambda: self.finish_commit("no space left on device")),
             ("find", 3, self.finish_lookup),
             ("drain", 6, self.drain_queues),
-            ("lease", 2, self._lease),
+            ("lease", 2, self._toggle_lease),
             ("renewed", 1, lambda: self.step(LeaseChanged(self.lease))),
             ("restart", 1, self.start_process),
             ("reload", 2, lambda: self.reload(rng.choice(self.configurations))),
@@ -225,13 +250,13 @@ class RandomWalk(DeferredControllerSim):
             votes[index] = vote
             self.report(agent, bytes(votes))
 
-    def _fault(self) -> None:
+    def _fail_next_job(self) -> None:
         kinds: tuple[FailureKind, ...] = ("temporary", "refused", "conflict", "unknown", "gated")
         kind = self.rng.choice(kinds)
-        landed = kind == "unknown" and self.rng.random() < 0.5
-        self.run_next_job(self.rng.choice(ZONES), Failure(kind, "the provider is ill"), landed)
+        was_applied = kind == "unknown" and self.rng.random() < 0.5
+        self.run_next_job(self.rng.choice(ZONES), Failure(kind, "the provider is ill"), was_applied)
 
-    def _lease(self) -> None:
+    def _toggle_lease(self) -> None:
         if self.lease is None:
             self.gain_lease()
         else:
@@ -240,12 +265,12 @@ class RandomWalk(DeferredControllerSim):
 
     def _random_command(self) -> None:
         rng, lb = self.rng, self.rng.choice(self.settings.loadbalancers)
-        address, end = rng.choice(lb.addresses), rng.choice((None, self.now.wall + 30))
+        address, expires_wall = rng.choice(lb.addresses), rng.choice((None, self.now.wall + 30))
         kind: CommandKind = rng.choice(("drain", "force-up", "force-down", "clear", "clear"))
         held_ids = [c.id for c in self.status.changes if c.state == "held"]
         match rng.randrange(6):
             case 0:
-                self.command("pause", *rng.choice(((), (lb.name,))), expires_wall=end)
+                self.command("pause", *rng.choice(((), (lb.name,))), expires_wall=expires_wall)
             case 1:
                 self.command("resume")
             case 2 if held_ids:
@@ -256,8 +281,10 @@ class RandomWalk(DeferredControllerSim):
                 name = rng.choice(self.status.released)
                 self.command("release", name, delete=rng.random() < 0.5)
             case _:
-                insist = rng.random() < 0.5
-                self.command(kind, address, lb=lb.name, expires_wall=end, insist=insist)
+                should_insist = rng.random() < 0.5
+                self.command(
+                    kind, address, lb=lb.name, expires_wall=expires_wall, insist=should_insist
+                )
 
     def _edit_externally(self) -> None:
         """Edit one of our names externally."""
@@ -272,7 +299,7 @@ class RandomWalk(DeferredControllerSim):
 
     def _stall(self) -> None:
         self.step(LoopStalled(0.5))  # too short to make any report stale
-        self.since_stall = set()
+        self.reporters_since_stall = set()
         self.step(LoopStalled(5.0))
 
     def heal(self) -> None:
@@ -299,7 +326,7 @@ class RandomWalk(DeferredControllerSim):
             self.drain_queues()
             if self.lease is None:
                 self.gain_lease()
-            self.wait(60, every_s=30.0)
+            self.wait(60, interval_s=30.0)
             self.drain_queues()
             for change in self.status.changes:
                 if change.state == "held":
@@ -307,17 +334,17 @@ class RandomWalk(DeferredControllerSim):
                     self.drain_queues()
         for lb in self.settings.loadbalancers:
             best_priority = min(e.priority for e in lb.endpoints)
-            expected = {e.address for e in lb.endpoints if e.priority == best_priority}
+            expected_ips = {e.address for e in lb.endpoints if e.priority == best_priority}
             keys = (RRsetKey(lb.name, "A"), RRsetKey(lb.name, "AAAA"))
-            published = {a for key in keys if key in self.records for a in self.records[key][1]}
-            assert published == expected, (
+            published_ips = {a for key in keys if key in self.records for a in self.records[key][1]}
+            assert published_ips == expected_ips, (
                 f"{lb.name}: {self.status.loadbalancers[lb.name].sentence}"
             )
         assert not [c for c in self.status.changes if c.state in ("pending", "held", "applying")]
         assert {alert.kind for alert in self.status.attention} <= {"released"}
         assert not self.state.operator.approvals
         assert not self.state.operator.dropped
-        assert not self.open_commands
+        assert not self.pending_command_tickets
         writer, store = self.controller._writer, self.controller._store
         assert not writer.in_flight.approvals
         assert not store._pending_commands

@@ -21,7 +21,7 @@ from tests.decide.controller_sim import ControllerSim, balancer, settings
 from tests.tidy import ROOT
 
 WWW = "www.example.org"
-A, B = "192.0.2.1", "192.0.2.2"
+IP_A, IP_B = "192.0.2.1", "192.0.2.2"
 
 
 def overwrite_repeatedly(sim: ControllerSim) -> None:
@@ -34,9 +34,9 @@ def overwrite_repeatedly(sim: ControllerSim) -> None:
 @pytest.mark.parametrize("options", [{}, {"providers": ()}])
 def test_override_expires_on_time(options: dict[str, object]) -> None:
     """Health states and overrides also work without a provider."""
-    sim = ControllerSim(settings(balancer(WWW, A, B), **options)).start()
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B), **options)).start()
     sim.vote_all("up")
-    sim.command("force-up", A, expires_wall=sim.now.wall + 30)
+    sim.command("force-up", IP_A, expires_wall=sim.now.wall + 30)
     sim.wait(29)
     assert sim.status.operator.overrides
     sim.wait(1)
@@ -45,127 +45,127 @@ def test_override_expires_on_time(options: dict[str, object]) -> None:
 
 def test_deadlines_keep_advancing_without_the_lease() -> None:
     """An expiry that only the lease holder may act on must not cause a busy loop in the others."""
-    sim = ControllerSim(settings(balancer(WWW, A, B))).start()
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B))).start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.command("force-up", A, expires_wall=sim.now.wall + 30)
+    sim.command("force-up", IP_A, expires_wall=sim.now.wall + 30)
     overwrite_repeatedly(sim)
-    assert "rival-writer" in sim.kinds()
+    assert "rival-writer" in sim.alert_kinds()
     sim.feed(LeaseChanged(None))
     sim.wait(600)
 
 
 def test_deadlines_keep_advancing_while_a_zone_is_unreadable() -> None:
-    sim = ControllerSim(settings(balancer(WWW, A, B))).start()
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B))).start()
     sim.vote_all("up")
     sim.wait(5)
     overwrite_repeatedly(sim)
-    assert "rival-writer" in sim.kinds()
+    assert "rival-writer" in sim.alert_kinds()
     sim.refuse_reads("unreachable")
     sim.command("sync")
     sim.wait(600)
 
 
 def test_override_without_expiry_raises_a_reminder_alert_on_time() -> None:
-    sim = ControllerSim(settings(balancer(WWW, A, B), download_interval_s=86400.0)).start()
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B), download_interval_s=86400.0)).start()
     sim.vote_all("up")
     sim.wait(5)
-    assert sim.command("force-up", A).ok
-    assert sim.command("drain", B).ok
+    assert sim.command("force-up", IP_A).ok
+    assert sim.command("drain", IP_B).ok
     sim.wait(3599)
-    assert "endless-force-up" not in sim.kinds()
+    assert "endless-force-up" not in sim.alert_kinds()
     sim.wait(1)
-    assert "endless-force-up" in sim.kinds()
+    assert "endless-force-up" in sim.alert_kinds()
     sim.now = sim.now.advanced_by(7 * 86400 - 3601)
     sim.feed(DeadlineReached())
-    assert "endless-drain" not in sim.kinds()
+    assert "endless-drain" not in sim.alert_kinds()
     sim.wait(1, keep_fresh=False)
-    assert "endless-drain" in sim.kinds()
+    assert "endless-drain" in sim.alert_kinds()
 
 
 def test_drain_raises_a_warning_before_it_expires() -> None:
-    sim = ControllerSim(settings(balancer(WWW, A, B))).start()
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B))).start()
     sim.vote_all("up")
     sim.wait(5)
-    assert sim.command("drain", A, expires_wall=sim.now.wall + 600).ok
+    assert sim.command("drain", IP_A, expires_wall=sim.now.wall + 600).ok
     sim.wait(539)
-    assert sim.kinds() == []
+    assert sim.alert_kinds() == []
     sim.wait(1)
     (alert,) = sim.status.attention
     assert (alert.severity, alert.kind) == ("warning", "ending-drain")
     assert "drain" in alert.next
     sim.wait(60)
-    assert sim.kinds() == []
+    assert sim.alert_kinds() == []
     # One of five minutes ends without a warning, which would come too late to be of use.
-    assert sim.command("drain", A, expires_wall=sim.now.wall + 300).ok
+    assert sim.command("drain", IP_A, expires_wall=sim.now.wall + 300).ok
     sim.wait(299)
-    assert sim.kinds() == []
+    assert sim.alert_kinds() == []
 
 
 @pytest.mark.parametrize("operation", ["read", "write"])
 def test_fenced_out_instance_stops_writing(operation: str) -> None:
     """This also holds before the elector gives up the lease, however often that is extended."""
-    sim = ControllerSim(settings(balancer(WWW, A, B))).start()
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B))).start()
     sim.vote_all("up")
     sim.wait(5)
     failure = Failure("fenced", "the marker of example.org holds the token of another writer")
     (sim.read_failures if operation == "read" else sim.write_failures).append(failure)
     sim.command("sync")
-    sim.vote_all({A: "down"})
-    assert sim.fenced_out == [failure.sentence]
+    sim.vote_all({IP_A: "down"})
+    assert sim.fence_out_reasons == [failure.sentence]
     assert failure.sentence in " ".join(alert.sentence for alert in sim.status.attention)
     for _ in range(3):
-        sim.feed(LeaseChanged(sim.lease()))
+        sim.feed(LeaseChanged(sim.make_lease()))
         sim.wait(30)
     assert sim.status.lease is None
-    assert sim.dns(WWW) == (A, B)
-    sim.feed(LeaseChanged(sim.lease(term=1, nonce="n2")))
-    assert sim.dns(WWW) == (B,)
+    assert sim.dns(WWW) == (IP_A, IP_B)
+    sim.feed(LeaseChanged(sim.make_lease(term=1, nonce="n2")))
+    assert sim.dns(WWW) == (IP_B,)
 
 
 def test_zone_without_managed_names_is_forgotten_with_its_alerts_and_held_changes() -> None:
     """Its error, held changes and reads could otherwise never be resolved."""
-    old, new = balancer("www.old.org", A, B, max_withdraw=0.0), balancer(WWW, B)
-    sim = ControllerSim(settings(old, new), zones=("example.org", "old.org")).start()
+    removed_lb, kept_lb = balancer("www.old.org", IP_A, IP_B, max_withdraw=0.0), balancer(WWW, IP_B)
+    sim = ControllerSim(settings(removed_lb, kept_lb), zones=("example.org", "old.org")).start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     sim.refuse_reads("unreachable")
     sim.command("sync")
-    assert set(sim.kinds()) >= {"held-withdrawal", "zone-error"}
-    sim.settings = settings(new)
+    assert set(sim.alert_kinds()) >= {"held-withdrawal", "zone-error"}
+    sim.settings = settings(kept_lb)
     sim.feed(SettingsChanged(sim.settings))
     assert sim.command("release", "www.old.org").ok
     sim.refuse_reads(None)
     sim.command("sync")
     sim.wait(1000)
     assert list(sim.status.zones) == ["example.org"]
-    assert sim.kinds() == []
+    assert sim.alert_kinds() == []
     assert not sim.held_ids()
 
 
 def test_follower_lists_no_held_changes() -> None:
     """Held changes are requested from the lease holder; a follower's copy would become stale."""
-    sim = ControllerSim(settings(balancer(WWW, A, B, max_withdraw=0.0))).start()
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, max_withdraw=0.0))).start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     held_ids = sim.held_ids()
     assert held_ids
     sim.feed(LeaseChanged(None))
     assert not sim.held_ids()
-    assert "held-withdrawal" not in sim.kinds()
-    sim.feed(LeaseChanged(sim.lease(term=1, nonce="n2")))
+    assert "held-withdrawal" not in sim.alert_kinds()
+    sim.feed(LeaseChanged(sim.make_lease(term=1, nonce="n2")))
     assert sim.held_ids() == held_ids
 
 
 def test_check_round_reported_just_before_a_stall_is_discarded() -> None:
     """Even if reported at the same instant, checks that were in flight prove nothing."""
-    sim = ControllerSim(settings(balancer(WWW, A, B))).start()
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B))).start()
     sim.vote_all("up")
     sim.wait(5)
     sim.hold_writes = True
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     sim.hold_writes = False
     sim.refuse_writes(Failure("gated", "replaced"))
     sim.finish_writes()
@@ -173,15 +173,15 @@ def test_check_round_reported_just_before_a_stall_is_discarded() -> None:
     sim.feed(LoopStalled(5.0))
     sim.wait(1)
     assert sim.status.gate is not None
-    assert sim.dns(WWW) == (A, B)
-    sim.vote_all({A: "down"})
-    assert sim.dns(WWW) == (B,)
+    assert sim.dns(WWW) == (IP_A, IP_B)
+    sim.vote_all({IP_A: "down"})
+    assert sim.dns(WWW) == (IP_B,)
 
 
 def test_short_stalls_are_logged_once_a_minute() -> None:
-    sim = ControllerSim(settings(balancer(WWW, A, B))).start()
-    for seconds in (0.2, 0.5, 0.3, 2.5):
-        sim.feed(LoopStalled(seconds))
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B))).start()
+    for stall_s in (0.2, 0.5, 0.3, 2.5):
+        sim.feed(LoopStalled(stall_s))
     sim.feed(LoopStalled(0.2))
     sim.wait(61)
     sim.feed(LoopStalled(0.2))
@@ -205,37 +205,41 @@ def stall_logs(sim: ControllerSim) -> list[tuple[str, str]]:
 
 
 def test_change_of_the_healthy_set_increments_its_counter_once() -> None:
-    sim = ControllerSim(settings(balancer(WWW, A, B))).start()
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B))).start()
     sim.vote_all("up")
     sim.wait(60)
     old_count = sim.status.counters["living_changes"]
     sim.wait(60)
     assert sim.status.counters["living_changes"] == old_count
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     sim.wait(60)
     assert sim.status.counters["living_changes"] == old_count + 1
 
 
 def test_report_passes_only_through_stages_listed_in_the_architecture_doc() -> None:
     """A reader who wants to understand a decision needs only these files."""
-    sim = ControllerSim(settings(balancer(WWW, A, B))).start()
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B))).start()
     sim.vote_all("up")
     sim.wait(5)
-    entered = set[str]()
+    entered_files = set[str]()
 
-    def note(frame: FrameType, event: str, argument: object) -> None:
-        entered.add(frame.f_code.co_filename)
+    def record_file(frame: FrameType, event: str, argument: object) -> None:
+        entered_files.add(frame.f_code.co_filename)
 
     old_profiler = sys.getprofile()
-    sys.setprofile(note)
+    sys.setprofile(record_file)
     try:
-        sim.vote_all({A: "up", B: "down"})
+        sim.vote_all({IP_A: "up", IP_B: "down"})
     finally:
         sys.setprofile(old_profiler)
-    assert sim.dns(WWW) == (A,)
+    assert sim.dns(WWW) == (IP_A,)
     page = (ROOT / "docs/internals/architecture.md").read_text()
     section = page.partition("## From a report to DNS")[2].partition("\n## ")[0]
-    decide = ROOT / "dnslb/decide"
-    files = [path.relative_to(decide) for path in map(Path, entered) if decide in path.parents]
+    decide_dir = ROOT / "dnslb/decide"
+    files = [
+        path.relative_to(decide_dir)
+        for path in map(Path, entered_files)
+        if decide_dir in path.parents
+    ]
     assert Path("changes/holds.py") in files
     assert {path.parts[0] for path in files} <= set(re.findall(r"decide/([\w.]+)", section))

@@ -22,12 +22,12 @@ from dnslb.model.state.decision_settings import ProviderSettings
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 from tests.decide.healthy_setup import NAME, THREE_IPS, start_sim
 
-WITH_FENCING = Capabilities(fenced=True, marked=True, shared=True)
+FENCING_CAPABILITIES = Capabilities(fenced=True, marked=True, shared=True)
 NET_NAME = "www.example.net"
 FOREIGN_TOKEN = FencingToken("others", 9, 9, "x")
 
 
-def two_zone_sim(capabilities: Capabilities = WITH_FENCING) -> ControllerSim:
+def two_zone_sim(capabilities: Capabilities = FENCING_CAPABILITIES) -> ControllerSim:
     balancers = balancer(NAME, *THREE_IPS), balancer(NET_NAME, *THREE_IPS)
     sim = ControllerSim(
         settings(*balancers, capabilities=capabilities), ("example.org", "example.net")
@@ -40,7 +40,7 @@ def two_zone_sim(capabilities: Capabilities = WITH_FENCING) -> ControllerSim:
 
 
 def fenced_sim(**options: object) -> ControllerSim:
-    return start_sim(capabilities=WITH_FENCING, **options)
+    return start_sim(capabilities=FENCING_CAPABILITIES, **options)
 
 
 def test_deposed_writer_is_fenced_out_and_changes_nothing() -> None:
@@ -49,16 +49,16 @@ def test_deposed_writer_is_fenced_out_and_changes_nothing() -> None:
     sim.markers["example.org"] = sim.token._replace(term=1, nonce="n2")
     sim.vote_all({"192.0.2.1": "down"})
     assert sim.dns(NAME) == THREE_IPS
-    assert len(sim.fenced_out) == 1
-    assert sim.kinds()[0] == "resigned"
+    assert len(sim.fence_out_reasons) == 1
+    assert sim.alert_kinds()[0] == "resigned"
     sim.vote_all({"192.0.2.2": "down"})
     sim.wait(600)
-    assert (sim.dns(NAME), len(sim.fenced_out), sim.fence_count) == (THREE_IPS, 1, 1)
+    assert (sim.dns(NAME), len(sim.fence_out_reasons), sim.fence_count) == (THREE_IPS, 1, 1)
     del sim.markers["example.org"]
-    sim.feed(LeaseChanged(sim.lease(term=2, nonce="n3")))
+    sim.feed(LeaseChanged(sim.make_lease(term=2, nonce="n3")))
     sim.wait(4)
     assert sim.dns(NAME) == THREE_IPS[2:]
-    assert "resigned" not in sim.kinds()
+    assert "resigned" not in sim.alert_kinds()
 
 
 def test_marker_is_acquired_once_per_lease() -> None:
@@ -70,7 +70,7 @@ def test_marker_is_acquired_once_per_lease() -> None:
     sim.settings = settings(
         balancer(NAME, *THREE_IPS),
         balancer("api.example.org", "192.0.2.9"),
-        capabilities=WITH_FENCING,
+        capabilities=FENCING_CAPABILITIES,
     )
     sim.feed(SettingsChanged(sim.settings))
     sim.vote_all("up")
@@ -98,19 +98,19 @@ def test_missing_or_older_marker_is_reacquired(
     sim.wait(300)
     assert (sim.dns(NAME), sim.dns(NET_NAME)) == (THREE_IPS[1:], THREE_IPS[1:])
     assert sim.markers["example.org"] == sim.token
-    assert sim.fenced_out == []
-    assert {*sim.kinds()} == {"drift-restored", "outage", "degraded"}
+    assert sim.fence_out_reasons == []
+    assert {*sim.alert_kinds()} == {"drift-restored", "outage", "degraded"}
 
 
 def test_marker_from_a_cloned_state_directory_fences_this_instance_out() -> None:
     """Rule 2.2: the clone took the marker with our epoch and term, so one of the two must stop."""
     sim = two_zone_sim()
     sim.runs = frozenset({"r1.before", sim.token.nonce})
-    copy = sim.markers["example.org"] = sim.token._replace(nonce="r2.copy")
+    clone_token = sim.markers["example.org"] = sim.token._replace(nonce="r2.copy")
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(600)
-    assert (sim.markers["example.org"], sim.dns(NAME)) == (copy, THREE_IPS)
-    assert len(sim.fenced_out) == 1
+    assert (sim.markers["example.org"], sim.dns(NAME)) == (clone_token, THREE_IPS)
+    assert len(sim.fence_out_reasons) == 1
     alert = sim.status.attention[0]
     assert (alert.kind, alert.severity) == ("resigned", "critical")
     assert "a copy of this state directory" in alert.sentence
@@ -124,7 +124,7 @@ def test_foreign_marker_blocks_writes_only_in_its_zone() -> None:
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(300)
     assert (sim.dns(NAME), sim.dns(NET_NAME)) == (THREE_IPS, THREE_IPS[1:])
-    assert (sim.markers["example.org"], sim.fenced_out) == (FOREIGN_TOKEN, [])
+    assert (sim.markers["example.org"], sim.fence_out_reasons) == (FOREIGN_TOKEN, [])
     (alert,) = [alert for alert in sim.status.attention if alert.kind == "zone-error"]
     assert "dnslb adopt example.org --config FILE" in alert.sentence
 
@@ -139,7 +139,7 @@ def test_a_foreign_marker_is_noticed_before_a_failover() -> None:
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(300)
     assert (sim.dns(NAME), sim.dns(NET_NAME)) == (THREE_IPS, THREE_IPS[1:])
-    assert (sim.markers["example.org"], sim.fenced_out) == (FOREIGN_TOKEN, [])
+    assert (sim.markers["example.org"], sim.fence_out_reasons) == (FOREIGN_TOKEN, [])
 
 
 @pytest.mark.parametrize("token", [FOREIGN_TOKEN, None], ids=["foreign", "gone"])
@@ -149,15 +149,15 @@ def test_periodic_read_checks_the_marker_if_writes_are_not_fenced(
     """Rule 2.2 of `safety.md`."""
     sim = two_zone_sim(Capabilities(marked=True, shared=True))
     sim.wait(900)
-    assert (sim.kinds(), sim.fence_count) == ([], 2)
+    assert (sim.alert_kinds(), sim.fence_count) == ([], 2)
     if token is None:
         del sim.markers["example.org"]
     else:
         sim.markers["example.org"] = token
     sim.wait(300)
     assert sim.markers["example.org"] == (token or sim.token)
-    assert sim.kinds() == ([] if token is None else ["zone-error"])
-    assert (sim.fenced_out, sim.dns(NAME)) == ([], THREE_IPS)
+    assert sim.alert_kinds() == ([] if token is None else ["zone-error"])
+    assert (sim.fence_out_reasons, sim.dns(NAME)) == ([], THREE_IPS)
 
 
 def test_a_newer_marker_of_ours_is_noticed_before_a_failover() -> None:
@@ -165,20 +165,20 @@ def test_a_newer_marker_of_ours_is_noticed_before_a_failover() -> None:
     sim = two_zone_sim()
     sim.markers["example.org"] = sim.token._replace(term=1, nonce="n2")
     sim.feed(ZonesPossiblyChanged(("example.org",)))
-    assert len(sim.fenced_out) == 1
-    assert sim.kinds()[0] == "resigned"
+    assert len(sim.fence_out_reasons) == 1
+    assert sim.alert_kinds()[0] == "resigned"
 
 
 def test_a_marker_that_cannot_be_read_or_is_still_ours_changes_nothing() -> None:
     """Rule 2.2 of `safety.md`."""
     sim = two_zone_sim()
-    old_kinds = sim.kinds()
+    old_kinds = sim.alert_kinds()
     sim.feed(ZonesPossiblyChanged(("example.org", "example.net")))
     sim.markers["example.org"] = FOREIGN_TOKEN
     sim.marker_failures.append(Failure("temporary", "the server is busy"))
     sim.feed(ZonesPossiblyChanged(("example.org",)))
     assert not sim.marker_failures
-    assert (sim.kinds(), sim.fenced_out, sim.fence_count) == (old_kinds, [], 2)
+    assert (sim.alert_kinds(), sim.fence_out_reasons, sim.fence_count) == (old_kinds, [], 2)
     sim.markers["example.org"] = sim.token
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(4)
@@ -187,17 +187,17 @@ def test_a_marker_that_cannot_be_read_or_is_still_ours_changes_nothing() -> None
 
 def test_newer_marker_found_during_acquisition_fences_out_without_retry() -> None:
     """Rule 2.2 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), capabilities=WITH_FENCING))
+    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), capabilities=FENCING_CAPABILITIES))
     sim.markers["example.org"] = FencingToken("owner", 1, 5, "n9")
     sim.start()
     sim.vote_all("up")
     sim.wait(600)
-    assert (sim.applied_plans, sim.fence_count, len(sim.fenced_out)) == ([], 1, 1)
+    assert (sim.applied_plans, sim.fence_count, len(sim.fence_out_reasons)) == ([], 1, 1)
 
 
 def test_marker_acquisition_with_unknown_outcome_is_retried() -> None:
     """Rule 2.2 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), capabilities=WITH_FENCING))
+    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), capabilities=FENCING_CAPABILITIES))
     sim.fence_failures.append(Failure("unknown", "sent, and no answer came"))
     sim.start()
     sim.vote_all("up")
@@ -209,7 +209,7 @@ def test_foreign_marker_at_startup_is_kept_and_blocks_no_other_zone() -> None:
     """Rule 2.3 of `safety.md`."""
     balancers = balancer(NAME, *THREE_IPS), balancer("www.example.net", "192.0.2.9")
     sim = ControllerSim(
-        settings(*balancers, capabilities=WITH_FENCING), ("example.org", "example.net")
+        settings(*balancers, capabilities=FENCING_CAPABILITIES), ("example.org", "example.net")
     )
     sim.markers["example.org"] = FOREIGN_TOKEN
     sim.start()
@@ -218,7 +218,7 @@ def test_foreign_marker_at_startup_is_kept_and_blocks_no_other_zone() -> None:
     assert sim.dns(NAME) == ()
     assert sim.markers["example.org"] == FOREIGN_TOKEN
     assert sim.dns("www.example.net") == ("192.0.2.9",)
-    assert sim.fenced_out == []
+    assert sim.fence_out_reasons == []
     (alert,) = [alert for alert in sim.status.attention if alert.kind == "zone-error"]
     assert alert.severity == "critical"
     assert "dnslb adopt example.org --config FILE" in alert.sentence
@@ -229,9 +229,9 @@ def test_foreign_marker_at_startup_is_kept_and_blocks_no_other_zone() -> None:
 
 def test_the_marker_is_taken_before_the_zone_is_read() -> None:
     """Rule 3.1 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), capabilities=WITH_FENCING))
+    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), capabilities=FENCING_CAPABILITIES))
     sim.fence_failures.append(Failure("temporary", "the server is busy"))
-    actions: list[Action] = sim.start(lease=False).feed(LeaseChanged(sim.lease()))
+    actions: list[Action] = sim.start(with_lease=False).feed(LeaseChanged(sim.make_lease()))
     assert [type(i) for i in actions if isinstance(i, ClaimMarker | ReadZone)] == [ClaimMarker]
     sim.wait(0.3)
     assert sim.fence_count == 1
@@ -246,7 +246,7 @@ def test_zone_read_before_the_marker_was_acquired_is_read_again() -> None:
     sim.hold_reads = True
     sim.command("sync")
     sim.publish(NAME, "192.0.2.3")
-    sim.feed(LeaseChanged(sim.lease(term=1, nonce="n2")))
+    sim.feed(LeaseChanged(sim.make_lease(term=1, nonce="n2")))
     (request,) = sim.pending_reads
     sim.finish_read(ZoneReading("example.org", request.names, {}))
     assert sim.applied_plans[1:] == []
@@ -269,14 +269,14 @@ def test_a_zone_is_read_again_after_its_marker_was_taken_again() -> None:
 
 def test_the_marker_is_taken_at_once_and_the_zone_read_after_the_wait() -> None:
     """Rule 2.4: a predecessor that is still running is fenced out during the wait."""
-    marked = Capabilities(marked=True, shared=True, write_s_max=10.0)
-    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), capabilities=marked)).start(
-        lease=False
+    capabilities = Capabilities(marked=True, shared=True, write_s_max=10.0)
+    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), capabilities=capabilities)).start(
+        with_lease=False
     )
     sim.vote_all("up")
     sim.wait(4)
     sim.hold_reads = True
-    sim.feed(LeaseChanged(sim.lease(clean=False)))
+    sim.feed(LeaseChanged(sim.make_lease(clean_start=False)))
     assert sim.markers == {"example.org": sim.token}
     sim.wait(9.9)
     assert sim.pending_reads == []
@@ -296,11 +296,11 @@ class SlowFenceSim(ControllerSim):
 
 def test_slow_marker_acquisition_is_requested_once_per_lease() -> None:
     """Rule 2.2: the response to an older lease's request does not count for the newer lease."""
-    sim = SlowFenceSim(settings(balancer(NAME, *THREE_IPS), capabilities=WITH_FENCING))
+    sim = SlowFenceSim(settings(balancer(NAME, *THREE_IPS), capabilities=FENCING_CAPABILITIES))
     sim.start()
     sim.wait(60)
     old_token = sim.token
-    sim.feed(LeaseChanged(sim.lease(term=1, nonce="n2")))
+    sim.feed(LeaseChanged(sim.make_lease(term=1, nonce="n2")))
     sim.hold_reads = True
     sim.feed(MarkerClaimEnded("example.org", old_token, None))
     sim.wait(60)
@@ -312,8 +312,8 @@ def test_slow_marker_acquisition_is_requested_once_per_lease() -> None:
 
 def test_nothing_is_written_while_the_marker_is_being_taken_again() -> None:
     """Rule 3.1 of `safety.md`."""
-    marked = Capabilities(marked=True, shared=True)
-    sim = SlowFenceSim(settings(balancer(NAME, *THREE_IPS), capabilities=marked))
+    capabilities = Capabilities(marked=True, shared=True)
+    sim = SlowFenceSim(settings(balancer(NAME, *THREE_IPS), capabilities=capabilities))
     sim.start()
     sim.markers["example.org"] = sim.token
     sim.feed(MarkerClaimEnded("example.org", sim.token, None))
@@ -332,7 +332,7 @@ def test_nothing_is_written_while_the_marker_is_being_taken_again() -> None:
 
 def test_marker_lists_all_names_even_if_their_zone_lookups_finish_separately() -> None:
     names = ("old.example.org", "www.example.org")
-    marked = ProviderSettings("bind", capabilities=Capabilities(fenced=True, marked=True))
+    provider = ProviderSettings("bind", capabilities=Capabilities(fenced=True, marked=True))
     lbs = [balancer(name, "192.0.2.1") for name in names]
-    sim = ControllerSim(settings(*lbs, providers=(marked,))).start()
+    sim = ControllerSim(settings(*lbs, providers=(provider,))).start()
     assert sim.listed["example.org"] == names

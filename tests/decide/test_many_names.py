@@ -21,86 +21,94 @@ from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 from tests.decide.zones.rejecting_sim import RejectingSim
 
-OLD_NAME, A, B = "www.old.example", "192.0.2.1", "192.0.2.2"
-COUNT = 300
+OLD_NAME, IP_A, IP_B = "www.old.example", "192.0.2.1", "192.0.2.2"
+NAME_COUNT = 300
 
 
 def address_of(i: int) -> str:
     return f"10.0.{i // 250}.{i % 250 + 1}"
 
 
-def other_lbs(zone: str = "example.org", count: int = COUNT) -> list:
+def other_lbs(zone: str = "example.org", count: int = NAME_COUNT) -> list:
     return [balancer(f"n{i}.{zone}", address_of(i)) for i in range(count)]
 
 
-def start_sim(*extra_lbs, kind: type[ControllerSim] = ControllerSim, **options) -> ControllerSim:
-    lbs = (balancer(OLD_NAME, A, B), *extra_lbs)
-    sim = kind(settings(*lbs, agents=("a1",), **options), zones=("old.example", "example.org"))
+def start_sim(
+    *extra_lbs, sim_class: type[ControllerSim] = ControllerSim, **options
+) -> ControllerSim:
+    lbs = (balancer(OLD_NAME, IP_A, IP_B), *extra_lbs)
+    sim = sim_class(settings(*lbs, agents=("a1",), **options), zones=("old.example", "example.org"))
     sim.start().vote_all("up")
     sim.wait(5)
     return sim
 
 
-def configure(sim: ControllerSim, lbs, **options) -> None:
+def reload_config(sim: ControllerSim, lbs, **options) -> None:
     sim.settings = replace(sim.settings, loadbalancers=tuple(lbs), **options)
     sim.feed(SettingsChanged(sim.settings))
 
 
-def report(sim: ControllerSim, *down_hosts: str) -> ReportArrived:
+def report_event(sim: ControllerSim, *down_hosts: str) -> ReportArrived:
     monitors, now = sim.settings.monitors, sim.now
     votes = bytes(DOWN if m.host in down_hosts else UP for m in monitors.monitors)
     return ReportArrived(Report("a1", monitors, votes, now.mono, now.wall))
 
 
-def passes_until(sim: ControllerSim, event: Event, is_done) -> int:
-    queue, count = deque([event]), 0
+def count_steps_until(sim: ControllerSim, event: Event, is_done) -> int:
+    queue, step_count = deque([event]), 0
     while not is_done():
-        count += 1
-        assert count < 100
+        step_count += 1
+        assert step_count < 100
         for action in sim.controller.step(queue.popleft() if queue else DeadlineReached(), sim.now):
             queue.extend(sim._execute(action))
-    return count
+    return step_count
 
 
 def test_failover_does_not_wait_for_new_names() -> None:
     sim = start_sim()
-    configure(sim, [balancer(OLD_NAME, A, B), *other_lbs(count=1000)])
+    reload_config(sim, [balancer(OLD_NAME, IP_A, IP_B), *other_lbs(count=1000)])
     # One report has the first votes on all new names, and the failure.
-    assert passes_until(sim, report(sim, A), lambda: sim.dns(OLD_NAME) == (B,)) == 2
+    assert (
+        count_steps_until(sim, report_event(sim, IP_A), lambda: sim.dns(OLD_NAME) == (IP_B,)) == 2
+    )
 
 
 def test_simultaneous_failures_are_evaluated_together_despite_queued_new_names() -> None:
     """Of two failed addresses one may be withdrawn: that of the name which keeps a healthy one."""
-    lone = balancer("lone.example.org", "192.0.2.3", when_all_down="none", min_published=0)
-    sim = start_sim(lone, guard=GuardSettings(max_withdraw_total=0.3, total_from=1))
-    configure(sim, [balancer(OLD_NAME, A, B), lone, *other_lbs("old.example")])
-    sim.feed(report(sim, A, "192.0.2.3"))
-    assert (sim.dns(OLD_NAME), sim.dns(lone.name)) == ((B,), ("192.0.2.3",))
+    single_address_lb = balancer(
+        "lone.example.org", "192.0.2.3", when_all_down="none", min_published=0
+    )
+    sim = start_sim(single_address_lb, guard=GuardSettings(max_withdraw_total=0.3, total_from=1))
+    reload_config(
+        sim, [balancer(OLD_NAME, IP_A, IP_B), single_address_lb, *other_lbs("old.example")]
+    )
+    sim.feed(report_event(sim, IP_A, "192.0.2.3"))
+    assert (sim.dns(OLD_NAME), sim.dns(single_address_lb.name)) == ((IP_B,), ("192.0.2.3",))
 
 
 def test_failover_does_not_wait_while_a_rejected_name_is_isolated() -> None:
-    sim = start_sim(kind=RejectingSim)
+    sim = start_sim(sim_class=RejectingSim)
     sim.denylist, sim.hold_writes = ("n7.old.example",), True
-    configure(sim, [balancer(OLD_NAME, A, B), *other_lbs("old.example")])
+    reload_config(sim, [balancer(OLD_NAME, IP_A, IP_B), *other_lbs("old.example")])
     sim.vote_all("up")
     sim.wait(4)
     sim.finish_writes()
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     for _ in range(3):
         sim.wait(1)
         sim.finish_writes()
-    assert sim.dns(OLD_NAME) == (B,)
+    assert sim.dns(OLD_NAME) == (IP_B,)
     sim.hold_writes = False
     sim.finish_writes()
     sim.wait(30)
-    assert len(sim.records) == COUNT
+    assert len(sim.records) == NAME_COUNT
     assert sim.status.zones["old.example"].refused == sim.denylist
 
 
 def test_reload_does_not_reevaluate_unchanged_healthy_names() -> None:
     sim = start_sim(*other_lbs())
     old_views = sim.status.loadbalancers
-    configure(sim, [balancer(OLD_NAME, A, "192.0.2.9"), *other_lbs()])
+    reload_config(sim, [balancer(OLD_NAME, IP_A, "192.0.2.9"), *other_lbs()])
     sim.wait(1)
     new_views = sim.status.loadbalancers
     assert [name for name in new_views if new_views[name] is not old_views[name]] == [OLD_NAME]
@@ -108,10 +116,13 @@ def test_reload_does_not_reevaluate_unchanged_healthy_names() -> None:
 
 def test_reload_updates_the_monitor_index_of_every_endpoint() -> None:
     sim = start_sim(*other_lbs(count=3))
-    configure(sim, [balancer(OLD_NAME, A, B, "192.0.2.9"), *other_lbs(count=3)])
+    reload_config(sim, [balancer(OLD_NAME, IP_A, IP_B, "192.0.2.9"), *other_lbs(count=3)])
     for view in sim.status.loadbalancers.values():
-        for one in view.endpoints:
-            assert sim.status.monitors.monitors[one.monitor_index] == one.endpoint.monitor
+        for endpoint_view in view.endpoints:
+            assert (
+                sim.status.monitors.monitors[endpoint_view.monitor_index]
+                == endpoint_view.endpoint.monitor
+            )
 
 
 def test_zone_read_does_not_reevaluate_unchanged_healthy_names() -> None:
@@ -122,41 +133,41 @@ def test_zone_read_does_not_reevaluate_unchanged_healthy_names() -> None:
     new_views = sim.status.loadbalancers
     assert sim.status.zones["example.org"].last_read_wall > read_wall
     assert [name for name in new_views if new_views[name] is not old_views[name]] == [OLD_NAME]
-    assert sim.dns(OLD_NAME) == (A, B)
+    assert sim.dns(OLD_NAME) == (IP_A, IP_B)
 
 
 def test_status_updates_are_throttled_except_after_a_command() -> None:
     sim = start_sim(*other_lbs())
 
-    def is_shown(event: Event) -> bool:
+    def publishes_status(event: Event) -> bool:
         actions = sim.controller.step(event, sim.now)
         return any(isinstance(action, PublishStatus) for action in actions)
 
     sim.now = sim.now.advanced_by(1)
-    assert is_shown(DeadlineReached())
-    assert not is_shown(report(sim, address_of(0)))
+    assert publishes_status(DeadlineReached())
+    assert not publishes_status(report_event(sim, address_of(0)))
     assert sim.controller.deadline() <= sim.now.mono + 0.2
-    assert is_shown(CommandReceived(1, Command("sync", (), "kim")))
+    assert publishes_status(CommandReceived(1, Command("sync", (), "kim")))
     assert sim.status.loadbalancers["n0.example.org"].state == "down"
 
 
 def test_a_single_write_is_shown_while_it_is_under_way() -> None:
     sim = start_sim(*other_lbs())
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     sim.wait(1)
     sim.hold_writes = True
-    sim.vote_all({A: "up"})
+    sim.vote_all({IP_A: "up"})
     assert [c.key.name for c in sim.status.changes if c.state == "applying"] == [OLD_NAME]
 
 
 def test_each_change_of_a_large_write_is_listed_as_applied_once() -> None:
     """The journal knows changes from the status."""
     sim = start_sim()
-    configure(sim, [balancer(OLD_NAME, A, B), *other_lbs()])
+    reload_config(sim, [balancer(OLD_NAME, IP_A, IP_B), *other_lbs()])
     sim.vote_all("up")
     sim.wait(4)
-    applied = {c.key.name for c in sim.status.changes if c.state == "applied"}
-    assert len(applied - {OLD_NAME}) == COUNT > FINISHED_CHANGES_MAX
-    sim.vote_all({A: "down"})
+    applied_names = {c.key.name for c in sim.status.changes if c.state == "applied"}
+    assert len(applied_names - {OLD_NAME}) == NAME_COUNT > FINISHED_CHANGES_MAX
+    sim.vote_all({IP_A: "down"})
     sim.wait(1)
     assert len(sim.status.changes) == FINISHED_CHANGES_MAX

@@ -22,22 +22,22 @@ from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
 
 SHARED_IP = "192.0.2.1"
-COUNT = 130
+ZONE_COUNT = 130
 
 
-def many_zones_sim(share: float = 1.0) -> ControllerSim:
+def many_zones_sim(withdrawal_limit: float = 1.0) -> ControllerSim:
     """Simulate so many zones that planning takes several steps; all share an address."""
-    zones = tuple(f"z{i}.example" for i in range(COUNT))
-    shared = endpoint(f"tcp://{SHARED_IP}:80")
+    zones = tuple(f"z{i}.example" for i in range(ZONE_COUNT))
+    shared_endpoint = endpoint(f"tcp://{SHARED_IP}:80")
     lbs = [
-        balancer(f"www.{zone}", f"none://10.0.{i // 250}.{i % 250 + 1}:80", shared)
+        balancer(f"www.{zone}", f"none://10.0.{i // 250}.{i % 250 + 1}:80", shared_endpoint)
         for i, zone in enumerate(zones)
     ]
-    guard = GuardSettings(max_withdraw_total=share)
+    guard = GuardSettings(max_withdraw_total=withdrawal_limit)
     sim = ControllerSim(settings(*lbs, agents=("a1",), guard=guard), zones=zones).start()
     sim.vote_all("up")
     sim.wait(5)
-    assert published_count(sim) == COUNT
+    assert published_count(sim) == ZONE_COUNT
     return sim
 
 
@@ -45,7 +45,7 @@ def published_count(sim: ControllerSim) -> int:
     return sum(SHARED_IP in values for _, values in sim.records.values())
 
 
-def report(sim: ControllerSim, vote: int = DOWN) -> ReportArrived:
+def report_event(sim: ControllerSim, vote: int = DOWN) -> ReportArrived:
     """Build a report with ``vote`` on the shared address."""
     monitors, now = sim.settings.monitors, sim.now
     votes = bytes(vote if m.host == SHARED_IP else UP for m in monitors.monitors)
@@ -57,7 +57,7 @@ def test_withdrawals_complete_despite_repeated_stalls() -> None:
     sim = many_zones_sim()
     for _ in range(60):
         # The agents are heard again, and there is time for one more step before the next stall.
-        queue: deque[Event] = deque([LoopStalled(2.0), report(sim), DeadlineReached()])
+        queue: deque[Event] = deque([LoopStalled(2.0), report_event(sim), DeadlineReached()])
         while queue:
             for action in sim.controller.step(queue.popleft(), sim.now):
                 queue.extend(sim._execute(action))
@@ -65,24 +65,24 @@ def test_withdrawals_complete_despite_repeated_stalls() -> None:
     assert published_count(sim) == 0
 
 
-@pytest.mark.parametrize("share", [0.1, 0.5])
+@pytest.mark.parametrize("withdrawal_limit", [0.1, 0.5])
 def test_withdrawal_limit_covers_a_mass_failure_that_spans_many_steps(
-    share: float,
+    withdrawal_limit: float,
 ) -> None:
-    sim = many_zones_sim(share)
-    sim.feed(report(sim))
-    assert COUNT - published_count(sim) == round(share * 2 * COUNT)
+    sim = many_zones_sim(withdrawal_limit)
+    sim.feed(report_event(sim))
+    assert ZONE_COUNT - published_count(sim) == round(withdrawal_limit * 2 * ZONE_COUNT)
 
 
 def test_nothing_is_withdrawn_after_a_stall_that_comes_between_two_steps() -> None:
     sim = many_zones_sim()
-    sim.controller.step(report(sim), sim.now)
+    sim.controller.step(report_event(sim), sim.now)
     sim.controller.step(DeadlineReached(), sim.now)
     assert sim.controller.deadline() == sim.now.mono
     actions = sim.feed(LoopStalled(2.0))
     assert not [action for action in actions if isinstance(action, ApplyPlan)]
-    assert published_count(sim) == COUNT
-    sim.feed(report(sim))
+    assert published_count(sim) == ZONE_COUNT
+    sim.feed(report_event(sim))
     assert published_count(sim) == 0
 
 
@@ -92,11 +92,11 @@ def test_planned_withdrawal_is_cancelled_if_the_endpoint_recovers_first() -> Non
     """
     sim = many_zones_sim()
     sim.hold_commits = True
-    sim.feed(report(sim))
-    sim.controller.step(report(sim, UP), sim.now)
+    sim.feed(report_event(sim))
+    sim.controller.step(report_event(sim, UP), sim.now)
     assert sim.controller.deadline() == sim.now.mono
     sim.finish_commits()
-    assert published_count(sim) == COUNT
+    assert published_count(sim) == ZONE_COUNT
     sim.wait(1)
     assert not [change for change in sim.status.changes if change.state == "pending"]
 
@@ -105,7 +105,7 @@ def test_many_writes_are_batched_into_few_state_store_records() -> None:
     """Each record carries the whole memory of the guard."""
     sim = many_zones_sim()
     commit_count = len(sim.commits)
-    sim.feed(report(sim))
+    sim.feed(report_event(sim))
     assert published_count(sim) == 0
     records = [change for commit in sim.commits[commit_count:] for change in commit.changes]
     assert all(isinstance(record, RecordDecisions) for record in records)
@@ -115,12 +115,12 @@ def test_many_writes_are_batched_into_few_state_store_records() -> None:
 def test_name_server_responses_do_not_delay_writes() -> None:
     """After a failure the servers of all zones are queried, and the address may recover soon."""
     sim = many_zones_sim()
-    sightings = ZoneResultBatch(
+    verification_batch = ZoneResultBatch(
         tuple(PublicationChecked(VerificationReport(zone, unasked=("ns",))) for zone in sim.zones)
     )
-    queue: deque[Event] = deque([report(sim)])
+    queue: deque[Event] = deque([report_event(sim)])
     for _ in range(60):
-        for event in (queue.popleft() if queue else DeadlineReached(), sightings):
+        for event in (queue.popleft() if queue else DeadlineReached(), verification_batch):
             for action in sim.controller.step(event, sim.now):
                 queue.extend(sim._execute(action))
     assert published_count(sim) == 0

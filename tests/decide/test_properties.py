@@ -32,51 +32,57 @@ def health_state(votes: tuple[int, ...]) -> str:
     return tally.verdict(0).state
 
 
-@pytest.mark.parametrize("agents", range(1, 8))
-def test_more_than_half_of_all_configured_agents_decide(agents: int) -> None:
-    for votes in itertools.product((UNKNOWN, UP, DOWN), repeat=agents):
-        ups, downs = votes.count(UP), votes.count(DOWN)
-        expected = "up" if ups * 2 > agents else "down" if downs * 2 > agents else "unknown"
-        assert health_state(votes) == expected, votes
+@pytest.mark.parametrize("agent_count", range(1, 8))
+def test_more_than_half_of_all_configured_agents_decide(agent_count: int) -> None:
+    for votes in itertools.product((UNKNOWN, UP, DOWN), repeat=agent_count):
+        up_count, down_count = votes.count(UP), votes.count(DOWN)
+        expected_state = (
+            "up"
+            if up_count * 2 > agent_count
+            else "down"
+            if down_count * 2 > agent_count
+            else "unknown"
+        )
+        assert health_state(votes) == expected_state, votes
 
 
 @given(st.lists(st.tuples(*[st.sampled_from((UNKNOWN, UP, DOWN))] * 4)))
 def test_changed_since_lists_exactly_the_monitors_whose_vote_result_differs(monitors) -> None:
     """Each monitor has two votes from before, and two of now."""
     columns = [bytes(m[i] for m in monitors) for i in range(4)]
-    before, now = (count_votes(votes, len(monitors), 2) for votes in (columns[:2], columns[2:]))
-    changed = [i for i in range(len(monitors)) if before.verdict(i) != now.verdict(i)]
-    assert list(now.changed_indexes(before)) == changed
+    old_tally, now = (count_votes(votes, len(monitors), 2) for votes in (columns[:2], columns[2:]))
+    changed_indexes = [i for i in range(len(monitors)) if old_tally.verdict(i) != now.verdict(i)]
+    assert list(now.changed_indexes(old_tally)) == changed_indexes
 
 
-@pytest.mark.parametrize("agents", range(1, 8))
-def test_losing_an_agent_never_turns_an_endpoint_down(agents: int) -> None:
-    for votes in itertools.product((UNKNOWN, UP, DOWN), repeat=agents):
-        for index in range(agents):
-            silent = (*votes[:index], UNKNOWN, *votes[index + 1 :])
-            if health_state(silent) == "down":
+@pytest.mark.parametrize("agent_count", range(1, 8))
+def test_losing_an_agent_never_turns_an_endpoint_down(agent_count: int) -> None:
+    for votes in itertools.product((UNKNOWN, UP, DOWN), repeat=agent_count):
+        for index in range(agent_count):
+            remaining_votes = (*votes[:index], UNKNOWN, *votes[index + 1 :])
+            if health_state(remaining_votes) == "down":
                 assert health_state(votes) == "down", (votes, index)
 
 
-@pytest.mark.parametrize("agents", range(3, 8))
-def test_one_agent_of_three_or_more_never_decides_alone(agents: int) -> None:
-    for votes in itertools.product((UNKNOWN, UP, DOWN), repeat=agents):
+@pytest.mark.parametrize("agent_count", range(3, 8))
+def test_one_agent_of_three_or_more_never_decides_alone(agent_count: int) -> None:
+    for votes in itertools.product((UNKNOWN, UP, DOWN), repeat=agent_count):
         state = health_state(votes)
         if state != "unknown":
             assert votes.count(UP if state == "up" else DOWN) >= 2, votes
 
 
-@pytest.mark.parametrize("agents", [3, 4, 5, 7])
-def test_agents_that_stop_reporting_never_change_dns(agents: int) -> None:
-    names = tuple(f"a{i}" for i in range(agents))
-    for silent in range(1, agents + 1):
-        sim = ControllerSim(settings(balancer(NAME, *ADDRESSES), agents=names)).start()
+@pytest.mark.parametrize("agent_count", [3, 4, 5, 7])
+def test_agents_that_stop_reporting_never_change_dns(agent_count: int) -> None:
+    agent_names = tuple(f"a{i}" for i in range(agent_count))
+    for unreachable_count in range(1, agent_count + 1):
+        sim = ControllerSim(settings(balancer(NAME, *ADDRESSES), agents=agent_names)).start()
         sim.vote_all("up")
         sim.wait(5)
         old_records = dict(sim.records)
-        for name in names[:silent]:
+        for name in agent_names[:unreachable_count]:
             sim.vote(name, "up", arrived_mono=sim.now.mono - 100)
-            sim._votes.pop(name)
+            sim._votes_by_agent.pop(name)
         sim.wait(120)
         assert sim.records == old_records
 
@@ -85,7 +91,7 @@ def walks() -> st.SearchStrategy[list[tuple[object, ...]]]:
     agents = st.sampled_from(["a1", "a2", "a3"])
     votes = st.sampled_from(["up", "down", "unknown"])
     addresses = st.sampled_from(ADDRESSES)
-    kinds = st.sampled_from(["temporary", "refused", "conflict", "unknown", "gated"])
+    failure_kinds = st.sampled_from(["temporary", "refused", "conflict", "unknown", "gated"])
     return st.lists(
         st.one_of(
             st.tuples(st.just("vote"), agents, addresses, votes),
@@ -97,7 +103,7 @@ def walks() -> st.SearchStrategy[list[tuple[object, ...]]]:
             st.tuples(st.just("pause")),
             st.tuples(st.just("resume")),
             st.tuples(st.just("approve")),
-            st.tuples(st.just("fail write"), kinds),
+            st.tuples(st.just("fail write"), failure_kinds),
             st.tuples(st.just("fail read")),
             st.tuples(st.just("fail commit")),
             st.tuples(st.just("restart")),
@@ -158,8 +164,8 @@ class RandomWalk:
         sim = self.sim
         for key, record in FOREIGN_RECORDS.items():
             assert sim.records[key] == record
-        owned = {key for key in sim.records if key not in FOREIGN_RECORDS}
-        assert {key.name for key in owned} <= {NAME}
+        owned_keys = {key for key in sim.records if key not in FOREIGN_RECORDS}
+        assert {key.name for key in owned_keys} <= {NAME}
         assert all(c.key.name == NAME for plan in plans for c in plan.changes), step
         if plans:
             addresses = sim.dns(NAME) + sim.dns(NAME, "AAAA")
@@ -207,15 +213,15 @@ def test_result_is_independent_of_the_order_of_agents_and_addresses(
     agents: list[int], addresses: list[int]
 ) -> None:
     outcomes = []
-    for order, indexes in ((range(3), range(4)), (agents, addresses)):
-        shuffled = [ADDRESSES[i] for i in indexes]
-        lbs = [balancer(NAME, *shuffled), balancer("api.example.org", *reversed(shuffled))]
-        if indexes is not range(4):
+    for agent_order, address_order in ((range(3), range(4)), (agents, addresses)):
+        shuffled_ips = [ADDRESSES[i] for i in address_order]
+        lbs = [balancer(NAME, *shuffled_ips), balancer("api.example.org", *reversed(shuffled_ips))]
+        if address_order is not range(4):
             lbs.reverse()
         sim = ControllerSim(settings(*lbs)).start()
         sim.vote_all("up")
         sim.wait(5)
-        for i in order:
+        for i in agent_order:
             sim.vote(f"a{i + 1}", {"192.0.2.1": "down", "2001:db8::1": "down"})
         outcomes.append(
             (sim.records, {c.key: c.after for p in sim.applied_plans[-1:] for c in p.changes})
@@ -227,9 +233,9 @@ def test_result_is_independent_of_the_order_of_agents_and_addresses(
 @given(st.sets(st.integers(1, 20)), st.sampled_from([0.0, 0.25, 0.5, 0.9]))
 def test_withdrawals_per_window_never_exceed_the_limit(dead: set[int], share: float) -> None:
     addresses = [f"192.0.2.{i}" for i in range(1, 21)]
-    given_settings = settings(balancer(NAME, *addresses))
-    guard = replace(given_settings.guard, max_withdraw_total=share)
-    sim = ControllerSim(replace(given_settings, guard=guard)).start()
+    base_settings = settings(balancer(NAME, *addresses))
+    guard = replace(base_settings.guard, max_withdraw_total=share)
+    sim = ControllerSim(replace(base_settings, guard=guard)).start()
     sim.vote_all("up")
     sim.wait(5)
     for i in sorted(dead):

@@ -9,13 +9,13 @@ import pytest
 
 from tests.decide.random_walk import RandomWalk
 
-STEPS = 150
+STEP_COUNT = 150
 
 
-def run_walk(seed: int, steps: int) -> RandomWalk:
-    random_walk = RandomWalk(seed, compares=seed % 3 > 0, fenced=seed % 2 > 0)
+def run_walk(seed: int, step_count: int) -> RandomWalk:
+    random_walk = RandomWalk(seed, should_compare=seed % 3 > 0, fenced=seed % 2 > 0)
     try:
-        random_walk.run_events(steps)
+        random_walk.run_events(step_count)
         random_walk.trace.append("heal")
         random_walk.heal()
     except AssertionError as error:
@@ -28,11 +28,11 @@ def run_walk(seed: int, steps: int) -> RandomWalk:
 
 # Six seeds are all kinds of walks once.
 @pytest.mark.parametrize(
-    "part", [*range(2), *(pytest.param(part, marks=pytest.mark.long) for part in range(2, 9))]
+    "shard", [*range(2), *(pytest.param(shard, marks=pytest.mark.long) for shard in range(2, 9))]
 )
-def test_invariants_hold_over_random_event_sequences(part: int) -> None:
-    for seed in range(part * 6, part * 6 + 6):
-        assert run_walk(seed, STEPS).records, "all that lives is published in the end"
+def test_invariants_hold_over_random_event_sequences(shard: int) -> None:
+    for seed in range(shard * 6, shard * 6 + 6):
+        assert run_walk(seed, STEP_COUNT).records, "all that lives is published in the end"
 
 
 @pytest.mark.parametrize(

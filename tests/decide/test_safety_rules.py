@@ -24,13 +24,13 @@ from tests.decide.healthy_setup import NAME, THREE_IPS, start_sim
 
 def test_new_leader_waits_for_old_writes_to_time_out_before_writing() -> None:
     """Rule 2.4 of `safety.md`."""
-    shared = Capabilities(shared=True, write_s_max=10.0)
-    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), capabilities=shared)).start(
-        lease=False
+    capabilities = Capabilities(shared=True, write_s_max=10.0)
+    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), capabilities=capabilities)).start(
+        with_lease=False
     )
     sim.vote_all("up")
     sim.wait(4)
-    sim.feed(LeaseChanged(sim.lease(clean=False)))
+    sim.feed(LeaseChanged(sim.make_lease(clean_start=False)))
     sim.wait(9.9)
     assert sim.applied_plans == []
     sim.wait(0.2)
@@ -45,7 +45,7 @@ def test_new_lease_rereads_the_zone_even_without_a_marker() -> None:
     sim.feed(LeaseChanged(None))
     sim.publish(NAME, *THREE_IPS[:2])
     sim.hold_reads = True
-    sim.feed(LeaseChanged(sim.lease(term=1, nonce="n2")))
+    sim.feed(LeaseChanged(sim.make_lease(term=1, nonce="n2")))
     sim.vote_all({THREE_IPS[0]: "down"})
     assert len(sim.applied_plans) == 1
     sim.finish_read()
@@ -57,7 +57,7 @@ def test_follower_neither_reads_nor_writes_zones() -> None:
     """Rule 3.1 of `safety.md`."""
     sim = ControllerSim(settings(balancer(NAME, *THREE_IPS)))
     sim.hold_reads = True
-    sim.start(lease=False)
+    sim.start(with_lease=False)
     sim.vote_all("up")
     sim.wait(60)
     assert (sim.pending_reads, sim.applied_plans, sim.commits) == ([], [], [])
@@ -95,11 +95,11 @@ def test_after_a_long_stall_withdrawals_wait_for_a_new_round() -> None:
 def test_round_reported_after_a_stall_but_before_its_handling_counts() -> None:
     """Rule 3.2 of `safety.md`."""
     sim = start_sim()
-    ended_mono = sim.now.mono
+    stall_end_mono = sim.now.mono
     sim.now = sim.now.advanced_by(0.2)  # other events came first
-    sim.feed(LoopStalled(5.0, ended_mono))
+    sim.feed(LoopStalled(5.0, stall_end_mono))
     for agent in ("a1", "a2"):
-        sim.vote(agent, {"192.0.2.1": "down"}, arrived_mono=ended_mono + 0.1)
+        sim.vote(agent, {"192.0.2.1": "down"}, arrived_mono=stall_end_mono + 0.1)
     assert sim.dns(NAME) == THREE_IPS[1:]
 
 
@@ -112,20 +112,22 @@ def test_a_short_stall_delays_no_withdrawal() -> None:
     assert sim.dns(NAME) == THREE_IPS[1:]
 
 
-@pytest.mark.parametrize("told_first", [False, True])
-@pytest.mark.parametrize("after_s", [0.1, 1.6])
-def test_stalled_time_does_not_count_toward_down_after(after_s: float, told_first: bool) -> None:
+@pytest.mark.parametrize("is_stall_reported_first", [False, True])
+@pytest.mark.parametrize("stall_after_s", [0.1, 1.6])
+def test_stalled_time_does_not_count_toward_down_after(
+    stall_after_s: float, is_stall_reported_first: bool
+) -> None:
     """Rule 3.2 of `safety.md`."""
     sim = ControllerSim(settings(balancer(NAME, *THREE_IPS, down_after_s=2.0))).start()
     sim.vote_all("up")
     sim.wait(4)
     sim.vote_all({"192.0.2.1": "down"})
-    sim.wait(after_s)
+    sim.wait(stall_after_s)
     sim.now = sim.now.advanced_by(1.5)
-    if not told_first:
+    if not is_stall_reported_first:
         sim.vote("a3", {})
     sim.feed(LoopStalled(1.5))
-    sim.wait(1.7 - after_s)
+    sim.wait(1.7 - stall_after_s)
     assert sim.dns(NAME) == THREE_IPS
     sim.wait(0.5)
     assert sim.dns(NAME) == THREE_IPS[1:]
@@ -143,15 +145,15 @@ def test_repeated_short_stalls_do_not_postpone_down_after_forever() -> None:
     assert sim.dns(NAME) == THREE_IPS[1:]
 
 
-@pytest.mark.parametrize("adopt", [False, True])
-def test_unmanaged_record_is_held_unless_adopt_existing_is_set(adopt: bool) -> None:
+@pytest.mark.parametrize("adopt_existing", [False, True])
+def test_unmanaged_record_is_held_unless_adopt_existing_is_set(adopt_existing: bool) -> None:
     """Rule 3.3 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), adopt_existing=adopt))
+    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), adopt_existing=adopt_existing))
     sim.publish(NAME, "198.51.100.1")
     sim.start()
     sim.vote_all("up")
     sim.wait(4)
-    assert sim.dns(NAME) == (THREE_IPS if adopt else ("198.51.100.1",))
+    assert sim.dns(NAME) == (THREE_IPS if adopt_existing else ("198.51.100.1",))
 
 
 def test_name_removed_from_the_config_keeps_its_records() -> None:
@@ -161,9 +163,9 @@ def test_name_removed_from_the_config_keeps_its_records() -> None:
     sim.feed(SettingsChanged(sim.settings))
     sim.wait(600)
     assert sim.dns(NAME) == THREE_IPS
-    assert "released" in sim.kinds()
+    assert "released" in sim.alert_kinds()
     assert sim.command("release", NAME).ok
-    assert "released" not in sim.kinds()
+    assert "released" not in sim.alert_kinds()
     assert sim.dns(NAME) == THREE_IPS
 
 
@@ -184,7 +186,7 @@ def test_records_shadowed_by_another_zone_stay_owned() -> None:
 
 def test_dry_run_writes_nothing_stores_nothing_and_refuses_commands() -> None:
     """Rule 3.7 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), dry_run=True)).start(lease=False)
+    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), dry_run=True)).start(with_lease=False)
     sim.vote_all("up")
     sim.wait(4)
     assert (sim.applied_plans, sim.commits) == ([], [])
@@ -194,13 +196,13 @@ def test_dry_run_writes_nothing_stores_nothing_and_refuses_commands() -> None:
 
 def test_dry_run_writes_nothing_even_with_the_lease() -> None:
     """Rule 3.7 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), dry_run=True)).start(lease=True)
+    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), dry_run=True)).start(with_lease=True)
     sim.vote_all("up")
     sim.wait(4)
     assert sim.applied_plans == []
 
 
-def report(**options: object) -> Report:
+def make_report(**options: object) -> Report:
     monitors = MonitorList.of([balancer(NAME, *THREE_IPS)])
     fields: dict[str, object] = {"arrived_mono": 1000.0, "arrived_wall": 5000.0, **options}
     return Report("a1", monitors, b"\1\1\1", **fields)  # type: ignore[arg-type]
@@ -208,22 +210,22 @@ def report(**options: object) -> Report:
 
 def test_report_expiry_depends_on_arrival_time_age_and_clock_skew() -> None:
     """Rule 4.2 of `safety.md`."""
-    assert report_expiry_mono(report(), None, 45) == 1045
-    assert report_expiry_mono(report(age_s=20.0), None, 45) == 1025
-    assert report_expiry_mono(report(sent_wall=4990.0), 0.0, 45) == 1035
-    assert report_expiry_mono(report(age_s=20.0, sent_wall=4995.0), 0.0, 45) == 1025
-    assert report_expiry_mono(report(sent_wall=4990.0), 10.0, 45) == 1045
-    assert report_expiry_mono(report(sent_wall=5005.0), -5.0, 45) == 1045
-    assert report_expiry_mono(report(sent_wall=4980.0, stored=True), None, 45) == 1025
-    assert report_expiry_mono(report(sent_wall=4900.0, stored=True), None, 45) < 1000
-    assert report_expiry_mono(report(sent_wall=4980.0), 20.0, 45) == float("-inf")
+    assert report_expiry_mono(make_report(), None, 45) == 1045
+    assert report_expiry_mono(make_report(age_s=20.0), None, 45) == 1025
+    assert report_expiry_mono(make_report(sent_wall=4990.0), 0.0, 45) == 1035
+    assert report_expiry_mono(make_report(age_s=20.0, sent_wall=4995.0), 0.0, 45) == 1025
+    assert report_expiry_mono(make_report(sent_wall=4990.0), 10.0, 45) == 1045
+    assert report_expiry_mono(make_report(sent_wall=5005.0), -5.0, 45) == 1045
+    assert report_expiry_mono(make_report(sent_wall=4980.0, stored=True), None, 45) == 1025
+    assert report_expiry_mono(make_report(sent_wall=4900.0, stored=True), None, 45) < 1000
+    assert report_expiry_mono(make_report(sent_wall=4980.0), 20.0, 45) == float("-inf")
 
 
 def test_large_agent_clock_skew_raises_an_alert() -> None:
     """Rule 4.2 of `safety.md`."""
     sim = start_sim()
     sim.vote("a3", "down", sent_wall=sim.now.wall - 30)
-    sim._votes.pop("a3")
+    sim._votes_by_agent.pop("a3")
     sim.wait(15)
     alert = next(r for r in sim.status.attention if r.subject == "a3")
     assert "clock" in alert.sentence
@@ -253,14 +255,14 @@ def test_pause_takes_precedence_over_force_and_force_over_health() -> None:
 
 def test_force_takes_precedence_over_drain() -> None:
     """Rule 4.3: the endpoints of one address have different overrides."""
-    web, mail = "tcp://192.0.2.1:80", "tcp://192.0.2.1:25"
-    sim = ControllerSim(settings(balancer(NAME, web, mail, *THREE_IPS[1:]))).start()
+    web_url, mail_url = "tcp://192.0.2.1:80", "tcp://192.0.2.1:25"
+    sim = ControllerSim(settings(balancer(NAME, web_url, mail_url, *THREE_IPS[1:]))).start()
     sim.vote_all("up")
     sim.wait(4)
-    assert sim.command("drain", web).ok
-    assert sim.command("force-down", mail).ok
-    counted = {one.counts_as for one in sim.status.loadbalancers[NAME].endpoints[:2]}
-    assert counted == {"dead"}
+    assert sim.command("drain", web_url).ok
+    assert sim.command("force-down", mail_url).ok
+    effective_states = {view.counts_as for view in sim.status.loadbalancers[NAME].endpoints[:2]}
+    assert effective_states == {"dead"}
 
 
 def test_min_published_keeps_the_most_recently_healthy_addresses() -> None:
@@ -289,24 +291,24 @@ def test_guard_state_is_stored_before_a_withdrawal_is_sent() -> None:
     """Rule 4.5 of `safety.md`."""
     sim = start_sim()
     recorded_actions: list[Commit | ApplyPlan] = []
-    step = sim.controller.step
+    original_step = sim.controller.step
 
     def recording_step(event: object, now: object) -> object:
-        actions = step(event, now)  # type: ignore[arg-type]
+        actions = original_step(event, now)  # type: ignore[arg-type]
         recorded_actions.extend(i for i in actions if isinstance(i, Commit | ApplyPlan))
         return actions
 
     sim.controller.step = recording_step  # type: ignore[method-assign,assignment]
     sim.vote_all({"192.0.2.1": "down"})
-    kinds = [type(action) for action in recorded_actions]
-    assert kinds[:2] == [Commit, ApplyPlan]
+    action_types = [type(action) for action in recorded_actions]
+    assert action_types[:2] == [Commit, ApplyPlan]
     window = sim.state.checkpoint.guard.window
     assert window is not None
     assert (NAME, "192.0.2.1") in window.withdrawn
     sim.commit_errors.append("no space left on device")
     sim.vote_all({"192.0.2.2": "down"})
     assert sim.dns(NAME) == ("192.0.2.2", "192.0.2.3")
-    assert "state-store" in sim.kinds()
+    assert "state-store" in sim.alert_kinds()
 
 
 def test_plan_that_waited_for_its_commit_keeps_its_creation_time() -> None:
@@ -314,29 +316,29 @@ def test_plan_that_waited_for_its_commit_keeps_its_creation_time() -> None:
     sim = start_sim()
     sim.hold_commits = True
     sim.vote_all({"192.0.2.1": "down"})
-    made_boot = sim.now.boot
+    created_boot = sim.now.boot
     sim.wait(1)
     sim.finish_commits()
     assert sim.dns(NAME) == ("192.0.2.2", "192.0.2.3")
-    assert sim.applied_plans[-1].made_boot == made_boot
+    assert sim.applied_plans[-1].made_boot == created_boot
 
 
 @pytest.mark.parametrize(
-    ("second_failure", "is_new_plan"), [("192.0.2.1", False), ("192.0.2.2", True)]
+    ("second_failed_ip", "is_new_plan"), [("192.0.2.1", False), ("192.0.2.2", True)]
 )
-def test_unchanged_plan_keeps_its_creation_time(second_failure: str, is_new_plan: bool) -> None:
+def test_unchanged_plan_keeps_its_creation_time(second_failed_ip: str, is_new_plan: bool) -> None:
     """Rule 1.8: the heartbeat round that stored the decision can then also confirm it."""
     sim = start_sim()
     sim.hold_commits = True
-    first, second, third = sim.settings.agents
-    sim.vote(first, {"192.0.2.1": "down", second_failure: "down"})
-    sim.vote(second, {"192.0.2.1": "down"})
-    made_boot = sim.now.boot
+    first_agent, second_agent, third_agent = sim.settings.agents
+    sim.vote(first_agent, {"192.0.2.1": "down", second_failed_ip: "down"})
+    sim.vote(second_agent, {"192.0.2.1": "down"})
+    created_boot = sim.now.boot
     sim.wait(0.01)
-    sim.vote(third, {"192.0.2.1": "down", second_failure: "down"})
+    sim.vote(third_agent, {"192.0.2.1": "down", second_failed_ip: "down"})
     sim.finish_commits()
     assert "192.0.2.1" not in sim.dns(NAME)
-    assert sim.applied_plans[-1].made_boot == made_boot + (0.01 if is_new_plan else 0.0)
+    assert sim.applied_plans[-1].made_boot == created_boot + (0.01 if is_new_plan else 0.0)
 
 
 def test_an_approval_is_for_exactly_what_was_shown() -> None:
@@ -385,15 +387,15 @@ def test_approval_expires_after_ten_minutes() -> None:
 def test_each_flap_doubles_the_recovery_delay_and_stability_halves_it() -> None:
     """Rule 4.7 of `safety.md`."""
     sim = start_sim()
-    waits = []
+    recovery_delays_s = []
     for _ in range(3):
         sim.vote_all({"192.0.2.1": "down"})
         sim.vote_all({"192.0.2.1": "up"})
         start_mono = sim.now.mono
         while sim.dns(NAME) != THREE_IPS:
             sim.wait(0.5)
-        waits.append(sim.now.mono - start_mono)
-    assert waits == pytest.approx([0, 6, 12], abs=1)
+        recovery_delays_s.append(sim.now.mono - start_mono)
+    assert recovery_delays_s == pytest.approx([0, 6, 12], abs=1)
     sim.wait(1300)
     sim.vote_all({"192.0.2.1": "down"})
     sim.vote_all({"192.0.2.1": "up"})
@@ -410,18 +412,18 @@ def test_exception_in_one_load_balancer_freezes_only_that_one(
     sim.vote_all("up")
     sim.wait(4)
 
-    evaluate = Balancer.evaluate
+    original_evaluate = Balancer.evaluate
 
     def failing_evaluate(self, *arguments):
         if self.lb.name == NAME:
             raise RuntimeError("a defect")
-        return evaluate(self, *arguments)
+        return original_evaluate(self, *arguments)
 
     monkeypatch.setattr(Balancer, "evaluate", failing_evaluate)
     sim.vote_all({"192.0.2.1": "down", "192.0.2.9": "down"})
     assert sim.dns(NAME) == THREE_IPS
     assert sim.dns("api.example.org") == ("192.0.2.10",)
-    assert "frozen" in sim.kinds()
+    assert "frozen" in sim.alert_kinds()
 
 
 def test_expired_drain_is_removed_and_the_address_is_republished() -> None:

@@ -9,10 +9,10 @@ from collections.abc import Iterable
 import httpx
 
 from tests.patience import poll_attempts
-from tests.system.kubernetes.kube_namespace import Namespace, Object
+from tests.system.kubernetes.kube_namespace import KubeObject, Namespace
 
 
-def dry_run(kube: Namespace, manifest: Object) -> httpx.Response:
+def dry_run_apply(kube: Namespace, manifest: KubeObject) -> httpx.Response:
     """Submit an object to the test's namespace by server-side apply, as Helm 4 and Flux do."""
     metadata = {**manifest["metadata"], "namespace": kube.name}
     return kube.admin.patch(
@@ -23,26 +23,26 @@ def dry_run(kube: Namespace, manifest: Object) -> httpx.Response:
     )
 
 
-def assert_accepted(kube: Namespace, objects: Iterable[Object]) -> None:
+def assert_accepted(kube: Namespace, objects: Iterable[KubeObject]) -> None:
     """Assert that the server accepts the objects, and their pods, without a warning."""
     for manifest in objects:
-        pods = [_pod_of(kube, manifest)] if "template" in manifest.get("spec", {}) else []
+        pods = [_prepare_pod(kube, manifest)] if "template" in manifest.get("spec", {}) else []
         for resource in (manifest, *pods):
-            response = dry_run(kube, resource)
+            response = dry_run_apply(kube, resource)
             assert response.is_success, response.text
             assert "Warning" not in response.headers, response.headers["Warning"]
 
 
-def _pod_of(kube: Namespace, workload: Object) -> Object:
+def _prepare_pod(kube: Namespace, workload: KubeObject) -> KubeObject:
     """Return the pod that the workload's controller would create; create its service account."""
     pod = {"apiVersion": "v1", "kind": "Pod", **copy.deepcopy(workload["spec"]["template"])}
     pod["metadata"]["name"] = f"{workload['metadata']['name']}-0"
     for claim in workload["spec"].get("volumeClaimTemplates", ()):
         name = claim["metadata"]["name"]
         pod["spec"]["volumes"].append({"name": name, "persistentVolumeClaim": {"claimName": name}})
-    account = pod["spec"]["serviceAccountName"]
-    if kube.get("ServiceAccount", account) is None:
-        kube.create("ServiceAccount", account)
+    service_account_name = pod["spec"]["serviceAccountName"]
+    if kube.get("ServiceAccount", service_account_name) is None:
+        kube.create("ServiceAccount", service_account_name)
     return pod
 
 

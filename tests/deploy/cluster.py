@@ -12,7 +12,7 @@ import re
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
-from tests.deploy.guides import Reply
+from tests.deploy.guides import ProgramResult
 from tests.deploy.manifests import Manifest, Pod
 from tests.deploy.pods import RunningPod
 from tests.deploy.sandbox import Sandbox
@@ -48,7 +48,7 @@ class Cluster:
         self.pods: dict[str, RunningPod] = {}
         self.runs_pods = True
         self.persistent_dirs: Mapping[str, Mapping[str, Path]] = {}
-        self._templates: list[Manifest] = []
+        self._template_history: list[Manifest] = []
         self._relay = TcpRelay(kube.server.port, switch.netns_at(GATEWAY))
         kube.create(
             "ConfigMap", "kube-root-ca.crt", data={"ca.crt": kube.server.ca_file.read_text()}
@@ -57,10 +57,10 @@ class Cluster:
     def close(self) -> None:
         self._relay.close()
 
-    def helm(self, argv: list[str], directory: Path, stdin: str) -> Reply:
+    def helm(self, argv: list[str], directory: Path, stdin: str) -> ProgramResult:
         return self._run("helm", argv, directory, stdin)
 
-    def kubectl(self, argv: list[str], directory: Path, stdin: str) -> Reply:
+    def kubectl(self, argv: list[str], directory: Path, stdin: str) -> ProgramResult:
         """Run the command, or emulate it if it needs a controller or a kubelet."""
         match argv[2:] if argv[:2] == ["-n", "dns"] else argv:
             case ["create", "namespace", "dns"]:
@@ -68,15 +68,15 @@ class Cluster:
             case ["exec", "-it", name, "--", _]:
                 assert name in self.pods  # and the program needs a terminal
             case ["exec", target, "--", *command]:
-                return self._execute(target, command)
+                return self._exec_in_pod(target, command)
             case ["rollout", "status", target]:
-                self._check(target)
+                self._assert_workload_exists(target)
                 for pod in self.pods.values() if self.runs_pods else ():
                     pod.wait_probes(self._switch)
             case ["rollout", "undo", target]:
-                self._check(target)
+                self._assert_workload_exists(target)
                 (workload,) = self._workloads()
-                workload["spec"]["template"] = self._templates[-2]
+                workload["spec"]["template"] = self._template_history[-2]
                 path = self.kube.path(workload["kind"], workload["metadata"]["name"])
                 self.kube.admin.put(path, json=workload).raise_for_status()
             case ["patch", "pvc", name, "-p", patch]:
@@ -95,33 +95,33 @@ class Cluster:
                 self.kube.delete("StatefulSet", name)
             case _:
                 return self._run("kubectl", argv, directory, stdin)
-        return Reply()
+        return ProgramResult()
 
-    def _run(self, program: str, argv: list[str], directory: Path, stdin: str) -> Reply:
+    def _run(self, program: str, argv: list[str], directory: Path, stdin: str) -> ProgramResult:
         namespace = self.kube.name
         args = [namespace if arg == "dns" else arg for arg in argv]
         result = self.kube.run(program, *args, stdin=stdin, cwd=directory)
         self._reconcile()
         output = result.stdout.replace(f"-n {namespace} ", "-n dns ")
-        return Reply(result.returncode, output, result.stderr)
+        return ProgramResult(result.returncode, output, result.stderr)
 
-    def _check(self, target: str) -> None:
+    def _assert_workload_exists(self, target: str) -> None:
         """Assert that there is such a workload."""
         (workload,) = self._workloads()
         assert target == f"{workload['kind'].lower()}/{workload['metadata']['name']}"
 
-    def _execute(self, target: str, command: list[str]) -> Reply:
+    def _exec_in_pod(self, target: str, command: list[str]) -> ProgramResult:
         kind, _, name = target.rpartition("/")
         if kind:
-            self._check(target)
+            self._assert_workload_exists(target)
         pod = next(iter(self.pods.values())) if kind else self.pods[name]
         if not self.runs_pods:
-            return Reply()
+            return ProgramResult()
         for in_time in poll_attempts():
             result = pod.run(*command)
             if not in_time or result.returncode == 0 or not RETRY_PATTERN.search(result.stderr):
                 break
-        return Reply(result.returncode, result.stdout, result.stderr)
+        return ProgramResult(result.returncode, result.stdout, result.stderr)
 
     # ------------------------------------------------------------------------ what controllers do
 
@@ -130,18 +130,22 @@ class Cluster:
 
     def _reconcile(self) -> None:
         for workload in self._workloads():
-            if workload["spec"]["template"] not in self._templates[-1:]:
-                self._templates.append(workload["spec"]["template"])
+            if workload["spec"]["template"] not in self._template_history[-1:]:
+                self._template_history.append(workload["spec"]["template"])
             if not self.pods:
                 self._make_pods(workload)
                 self._start_pods()
 
     def _make_pods(self, workload: Manifest) -> None:
-        names = [f"{workload['metadata']['name']}-{i}" for i in range(workload["spec"]["replicas"])]
-        addresses = {name: f"10.1.0.{octet}" for octet, name in enumerate(names, 1)}
+        pod_names = [
+            f"{workload['metadata']['name']}-{i}" for i in range(workload["spec"]["replicas"])
+        ]
+        addresses_by_pod = {name: f"10.1.0.{octet}" for octet, name in enumerate(pod_names, 1)}
         service = workload["spec"].get("serviceName", "")
-        hosts = {f"{name}.{service}": address for name, address in addresses.items()}
-        for name, address in addresses.items():
+        addresses_by_hostname = {
+            f"{name}.{service}": address for name, address in addresses_by_pod.items()
+        }
+        for name, address in addresses_by_pod.items():
             pod = Pod(workload, name, self.kube.name)
             self.pods[name] = RunningPod(
                 self._make_sandbox,
@@ -150,8 +154,8 @@ class Cluster:
                 address,
                 self._directory / f"{name}.log",
                 secrets=self._secrets(),
-                extra_files=self._service_account(pod),
-                names={**hosts, IN_CLUSTER_NAME: GATEWAY},
+                extra_files=self._service_account_files(pod),
+                addresses_by_hostname={**addresses_by_hostname, IN_CLUSTER_NAME: GATEWAY},
                 persistent_dirs=self.persistent_dirs.get(name),
             )
 
@@ -176,7 +180,7 @@ class Cluster:
             for secret in self.kube.list_objects("Secret")
         }
 
-    def _service_account(self, pod: Pod) -> dict[str, bytes]:
+    def _service_account_files(self, pod: Pod) -> dict[str, bytes]:
         """Return the files that a kubelet mounts for the pod's service account."""
         if not pod.spec["automountServiceAccountToken"]:
             return {}

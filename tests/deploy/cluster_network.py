@@ -10,8 +10,8 @@ from tests.deploy.virtual_network import Switch
 from tests.system.harness import Endpoint
 from tests.tidy import ROOT
 
-GUIDE = ROOT / "docs/deploy/systemd/by-hand.md"
-MEMBERS = {"fra-1": "10.0.0.1", "fra-2": "10.0.0.2", "fra-3": "10.0.0.3"}
+GUIDE_PATH = ROOT / "docs/deploy/systemd/by-hand.md"
+ADDRESSES_BY_MEMBER = {"fra-1": "10.0.0.1", "fra-2": "10.0.0.2", "fra-3": "10.0.0.3"}
 NAME_SERVER, WEB_IPS = "10.0.0.53", ("10.0.0.81", "10.0.0.82")
 
 

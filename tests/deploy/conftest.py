@@ -42,7 +42,7 @@ def boot(tmp_path: Path) -> Iterator[HostFactory]:
     require_sandbox()
     hosts: dict[str, Host] = {}
 
-    def start(addresses: Mapping[str, str], *, has_packages: bool = False) -> dict[str, Host]:
+    def start_hosts(addresses: Mapping[str, str], *, has_packages: bool = False) -> dict[str, Host]:
         for name in addresses:
             hosts[name] = Host(tmp_path / "hosts", name, addresses, has_packages=has_packages)
         try:
@@ -52,7 +52,7 @@ def boot(tmp_path: Path) -> Iterator[HostFactory]:
             pytest.skip(f"cannot boot systemd: run on a host with writable cgroups. {error}")
         return hosts
 
-    yield start
+    yield start_hosts
     for host in hosts.values():
         host.close()
 

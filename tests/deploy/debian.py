@@ -17,7 +17,7 @@ from tests.programs import require_program
 from tests.tidy import ROOT
 
 BUILD_SCRIPT = ROOT / "docs/deploy/debian/build"
-FILES = "usr/lib/dnslb/files"
+PACKAGE_FILES_DIR = "usr/lib/dnslb/files"
 PYTHON = "/usr/bin/python3"
 
 
@@ -31,9 +31,9 @@ def require_build_tools() -> None:
 
 def build_package(directory: Path) -> Path:
     """Build dnslb's package, for this machine's Python only."""
-    code = "import sys; print('%d.%d' % sys.version_info[:2])"
+    version_script = "import sys; print('%d.%d' % sys.version_info[:2])"
     version_result = subprocess.run(
-        [PYTHON, "-c", code], capture_output=True, text=True, check=True
+        [PYTHON, "-c", version_script], capture_output=True, text=True, check=True
     )
     environ = {
         **os.environ,
@@ -103,21 +103,21 @@ def _build_wheel(package: Distribution, directory: Path) -> None:
         wheel.writestr(f"{name}.dist-info/RECORD", "")
 
 
-def later_release(package: Path, version: str) -> Path:
+def build_later_release(package: Path, version: str) -> Path:
     """Build the same package with another version, and without the setting ``debug``."""
     unpacked_dir = package.parent / version
     subprocess.run(["dpkg-deb", "--raw-extract", package, unpacked_dir], check=True)
-    site = unpacked_dir / FILES / "lib/python3/site-packages/dnslb"
-    old_version = re.findall(r'__version__ = "(.*)"', (site / "__init__.py").read_text())[0]
+    module_dir = unpacked_dir / PACKAGE_FILES_DIR / "lib/python3/site-packages/dnslb"
+    old_version = re.findall(r'__version__ = "(.*)"', (module_dir / "__init__.py").read_text())[0]
     versioned_files = [
         unpacked_dir / "DEBIAN/control",
-        site / "__init__.py",
-        *(unpacked_dir / FILES / "bin").glob("*ctl"),
+        module_dir / "__init__.py",
+        *(unpacked_dir / PACKAGE_FILES_DIR / "bin").glob("*ctl"),
     ]
-    versioned_files.append(unpacked_dir / FILES / "bin/dnslb")
+    versioned_files.append(unpacked_dir / PACKAGE_FILES_DIR / "bin/dnslb")
     for path in versioned_files:
         path.write_text(path.read_text().replace(old_version, version))
-    settings = site / "config/config.py"
+    settings = module_dir / "config/config.py"
     settings.write_text(settings.read_text().replace('"debug"', '"verbose"'))
     new_package = package.with_name(f"dnslb_{version}.deb")
     subprocess.run(

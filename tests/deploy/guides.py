@@ -22,7 +22,7 @@ from tests.patience import WAIT_TIMEOUT_S
 from tests.system import daemons
 from tests.tidy import ROOT
 
-_STUB_SCRIPT = """#!{python} -S
+_STUB_TEMPLATE = """#!{python} -S
 import json, os, socket, sys
 # Before it is served: what it reads may come from another one that waits for that.
 stdin = sys.stdin.read() if "-" in sys.argv else ""
@@ -37,25 +37,25 @@ sys.exit(code)
 """
 
 
-class Reply(NamedTuple):
-    code: int = 0
-    out: str = ""
-    err: str = ""
+class ProgramResult(NamedTuple):
+    exit_code: int = 0
+    stdout: str = ""
+    stderr: str = ""
 
 
-Program = Callable[[list[str], Path, str], Reply]
+ProgramStub = Callable[[list[str], Path, str], ProgramResult]
 """A stub for a program, called with its arguments, working directory and standard input."""
 NETWORK_PROGRAMS = ("curl", "docker", "helm", "kubectl", "podman", "scp", "ssh", "wget")
 """Programs that would contact other machines; they fail unless the test provides a stub."""
 
 
-def _missing_stub(argv: list[str], directory: Path, stdin: str) -> Reply:
-    return Reply(1, "", f"the test has no stand-in for the program that was given {argv}\n")
+def _missing_stub(argv: list[str], directory: Path, stdin: str) -> ProgramResult:
+    return ProgramResult(1, "", f"the test has no stand-in for the program that was given {argv}\n")
 
 
-def _run_dnslb(argv: list[str], directory: Path, stdin: str) -> Reply:
+def _run_dnslb(argv: list[str], directory: Path, stdin: str) -> ProgramResult:
     result = daemons.run(*argv, directory=directory)
-    return Reply(result.returncode, result.stdout, result.stderr)
+    return ProgramResult(result.returncode, result.stdout, result.stderr)
 
 
 def section_commands(page: str, heading: str) -> list[str]:
@@ -68,10 +68,14 @@ def section_commands(page: str, heading: str) -> list[str]:
     return blocks
 
 
-def headings(page: str) -> list[str]:
+def headings_with_commands(page: str) -> list[str]:
     """Return the headings of all sections that have commands."""
-    parts = re.split(r"(?m)^#+ ([^\n]+)\n\n", (ROOT / page).read_text())
-    return [name for name, text in zip(parts[1::2], parts[2::2], strict=True) if "```sh\n" in text]
+    headings_and_bodies = re.split(r"(?m)^#+ ([^\n]+)\n\n", (ROOT / page).read_text())
+    return [
+        name
+        for name, text in zip(headings_and_bodies[1::2], headings_and_bodies[2::2], strict=True)
+        if "```sh\n" in text
+    ]
 
 
 def are_voters(members: Iterable[str], output: str) -> bool:
@@ -82,14 +86,16 @@ def are_voters(members: Iterable[str], output: str) -> bool:
 
 
 class Shell:
-    """Runs blocks in ``directory``; each of ``programs`` is a function of the test."""
+    """Runs blocks in ``directory``; each of ``stubs_by_program`` is a function of the test."""
 
-    def __init__(self, directory: Path, programs: Mapping[str, Program], work_dir: Path) -> None:
+    def __init__(
+        self, directory: Path, stubs_by_program: Mapping[str, ProgramStub], work_dir: Path
+    ) -> None:
         self._directory = directory
-        self._programs = {
+        self._stubs_by_program = {
             **dict.fromkeys(NETWORK_PROGRAMS, _missing_stub),
             "dnslb": _run_dnslb,
-            **programs,
+            **stubs_by_program,
         }
         self._bin_dir = work_dir / "bin"
         self._bin_dir.mkdir()
@@ -97,10 +103,10 @@ class Shell:
         self._socket = socket.socket(socket.AF_UNIX)
         self._socket.bind(str(path))
         self._socket.listen()
-        for name in self._programs:
+        for name in self._stubs_by_program:
             stub_path = self._bin_dir / name
             stub_path.write_text(
-                _STUB_SCRIPT.format(python=sys.executable, path=str(path), name=name)
+                _STUB_TEMPLATE.format(python=sys.executable, path=str(path), name=name)
             )
             stub_path.chmod(0o755)
         self._thread = threading.Thread(target=self._serve, daemon=True)
@@ -136,7 +142,7 @@ class Shell:
             with connection, connection.makefile("rb") as reader:
                 name, argv, cwd, stdin = json.loads(reader.read())
                 try:
-                    reply = self._programs[name](argv, Path(cwd), stdin)
+                    reply = self._stubs_by_program[name](argv, Path(cwd), stdin)
                 except (AssertionError, KeyError, OSError, ValueError):
-                    reply = Reply(1, "", traceback.format_exc())
+                    reply = ProgramResult(1, "", traceback.format_exc())
                 connection.sendall(json.dumps(reply).encode())

@@ -20,15 +20,15 @@ from importlib.metadata import distribution
 from pathlib import Path
 
 from tests.deploy.sandbox import KILL_WITH_PARENT
-from tests.deploy.supervisor import Supervisor
+from tests.deploy.supervisor import FakeSupervisor
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.tidy import ROOT
 
-SOURCE = "/opt/source"
+SOURCE_DIR = "/opt/source"
 # The services see neither /root nor /tmp, where both of these may be.
 PYTHON_DIR, PACKAGES_DIR = Path("/opt/python"), "/opt/packages"
 PATH = "/stand-ins:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-_HOSTS_COMMENT = re.compile(r"# on ([\w, -]+)\n")
+_HOSTS_COMMENT_PATTERN = re.compile(r"# on ([\w, -]+)\n")
 _BOOT_ATTEMPTS_MAX = 3
 _BOOT_SCRIPT = """
 set -eu
@@ -65,7 +65,7 @@ test "$1 $2" = "install -y"
 set -e
 test "$1 $2" = "-m venv"
 {PYTHON_DIR / "bin/python3"} -m venv --without-pip "$3"
-printf '%s\\n' {SOURCE} {PACKAGES_DIR} >"$(echo "$3"/lib/python3*/site-packages)/tests.pth"
+printf '%s\\n' {SOURCE_DIR} {PACKAGES_DIR} >"$(echo "$3"/lib/python3*/site-packages)/tests.pth"
 cat >"$3/bin/pip" <<END
 #!/bin/bash
 set -e
@@ -89,10 +89,10 @@ class CommandBlock:
     script: str
 
 
-def blocks_of(guide: Path) -> Iterator[CommandBlock]:
+def read_command_blocks(guide: Path) -> Iterator[CommandBlock]:
     """All shell commands of the page in their order."""
     for text in re.findall(r"(?ms)^```sh\n(.*?)^```$", guide.read_text()):
-        match = _HOSTS_COMMENT.match(text)
+        match = _HOSTS_COMMENT_PATTERN.match(text)
         yield CommandBlock(tuple(match[1].split(", ")) if match else (), text)
 
 
@@ -110,45 +110,51 @@ class Host:
     def __init__(
         self, directory: Path, name: str, names: Mapping[str, str], *, has_packages: bool
     ) -> None:
-        self.name, self.files = name, directory / name
+        self.name, self.root_dir = name, directory / name
         self._write_files(names)
         stub_dir = directory / "stand-ins"
         if not stub_dir.exists():
             _write_stubs(stub_dir)
         (local_bin := directory / f"{name}.local").mkdir()
-        site = next(Path(path) for path in sys.path if path.endswith("site-packages"))
+        site_packages_dir = next(Path(path) for path in sys.path if path.endswith("site-packages"))
         read_only_mounts = {
-            SOURCE: ROOT,
-            PACKAGES_DIR: site,
+            SOURCE_DIR: ROOT,
+            PACKAGES_DIR: site_packages_dir,
             PYTHON_DIR: sys.base_prefix,
             "/stand-ins": stub_dir,
         }
-        options = [f"--bind-ro={source}:{target}" for target, source in read_only_mounts.items()]
+        nspawn_options = [
+            f"--bind-ro={source}:{target}" for target, source in read_only_mounts.items()
+        ]
         if has_packages:
             (writable_usr := directory / f"{name}.usr").mkdir()
             # The policy of a container image would keep packages from stopping their services.
             (writable_usr / "sbin").mkdir()
             (policy := writable_usr / "sbin/policy-rc.d").write_text("#!/bin/sh\nexit 0\n")
             policy.chmod(0o755)
-            options.append(f"--overlay=/usr:{writable_usr}:/usr")
-            _write_packages(self.files)
+            nspawn_options.append(f"--overlay=/usr:{writable_usr}:/usr")
+            _write_dpkg_database(self.root_dir)
         else:
-            options.append("--bind-ro=/usr:/usr")
-        options.append(f"--bind={local_bin}:/usr/local/bin")
+            nspawn_options.append("--bind-ro=/usr:/usr")
+        nspawn_options.append(f"--bind={local_bin}:/usr/local/bin")
         # A dozen programs run at each reload, for what no host here has: disks, consoles, rc.local.
-        options.append("--tmpfs=/usr/lib/systemd/system-generators")
-        self._supervisor = Supervisor(directory, f"{name}.notify")
+        nspawn_options.append("--tmpfs=/usr/lib/systemd/system-generators")
+        self._supervisor = FakeSupervisor(directory, f"{name}.notify")
         self._log = directory / f"{name}.log"
-        self._options = options
+        self._nspawn_options = nspawn_options
         self._boot()
 
     def _boot(self) -> None:
         self._machine_name = f"{self.name}-{uuid.uuid4().hex[:8]}"
         with self._log.open("w") as log:
-            self._holder = subprocess.Popen(
+            self._nspawn_process = subprocess.Popen(
                 [
                     *(*KILL_WITH_PARENT, "unshare", "--net", "sh", "-c", _BOOT_SCRIPT, "boot"),
-                    *(f"--directory={self.files}", f"--hostname={self.name}", *self._options),
+                    *(
+                        f"--directory={self.root_dir}",
+                        f"--hostname={self.name}",
+                        *self._nspawn_options,
+                    ),
                 ],
                 env={
                     "PATH": os.environ["PATH"] + ":/usr/sbin:/sbin",
@@ -162,11 +168,11 @@ class Host:
 
     def _write_files(self, names: Mapping[str, str]) -> None:
         for path in ("etc/systemd/system", "etc/bind", "opt", "root", "var/lib", "tmp", "usr"):
-            (self.files / path).mkdir(parents=True)
-        (self.files / "tmp").chmod(0o1777)
+            (self.root_dir / path).mkdir(parents=True)
+        (self.root_dir / "tmp").chmod(0o1777)
         for link in ("bin", "sbin", "lib", "lib64"):
             if Path("/", link).is_symlink():
-                (self.files / link).symlink_to(f"usr/{link}")
+                (self.root_dir / link).symlink_to(f"usr/{link}")
         hosts = {"localhost": "127.0.0.1", **names}
         for path, text in {
             "os-release": "ID=tests\n",
@@ -179,17 +185,17 @@ class Host:
                 f"[Manager]\nDefaultEnvironment=LD_LIBRARY_PATH={PYTHON_DIR}/lib\n"
             ),
         }.items():
-            (self.files / "etc" / path).write_text(text)
+            (self.root_dir / "etc" / path).write_text(text)
         for path in ("alternatives", "ld.so.cache"):
             if (source_path := Path("/etc", path)).is_dir():
-                shutil.copytree(source_path, self.files / "etc" / path, symlinks=True)
+                shutil.copytree(source_path, self.root_dir / "etc" / path, symlinks=True)
             elif source_path.exists():
-                shutil.copy(source_path, self.files / "etc")
+                shutil.copy(source_path, self.root_dir / "etc")
 
     @property
     def pid(self) -> str:
         """Return the ID of a process in its network namespace."""
-        return str(self._holder.pid)
+        return str(self._nspawn_process.pid)
 
     def wait_booted(self) -> None:
         """Wait until the host has booted.
@@ -201,11 +207,15 @@ class Host:
         for in_time in poll_attempts():
             if self._supervisor.values_of("READY"):
                 return
-            if in_time and self._holder.poll() is not None and attempts < _BOOT_ATTEMPTS_MAX:
+            if (
+                in_time
+                and self._nspawn_process.poll() is not None
+                and attempts < _BOOT_ATTEMPTS_MAX
+            ):
                 attempts += 1
-                wait_for(self._is_gone)
+                wait_for(self._try_remove_cgroups)
                 self._boot()
-            elif not in_time or self._holder.poll() is not None:
+            elif not in_time or self._nspawn_process.poll() is not None:
                 raise BootError(self._log.read_text()[-2000:])
 
     def _child_pids(self) -> list[int]:
@@ -221,7 +231,7 @@ class Host:
             [
                 *("nsenter", f"--target={self._child_pids()[0]}", "--mount", "--uts", "--ipc"),
                 *("--net", "--pid", "--cgroup", "--", "/bin/bash", "-ec"),
-                f"cd {SOURCE}\n{script}",
+                f"cd {SOURCE_DIR}\n{script}",
             ],
             env={
                 "PATH": PATH,
@@ -246,12 +256,12 @@ class Host:
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
             for child_pid in self._child_pids():
                 os.kill(child_pid, signal.SIGKILL)
-        self._holder.kill()
-        self._holder.wait()
+        self._nspawn_process.kill()
+        self._nspawn_process.wait()
         self._supervisor.close()
-        wait_for(self._is_gone)
+        wait_for(self._try_remove_cgroups)
 
-    def _is_gone(self) -> bool:
+    def _try_remove_cgroups(self) -> bool:
         """Return whether its processes have exited, which happens shortly after its PID 1 is
         killed.
         """
@@ -271,15 +281,17 @@ def wait_for(condition: Callable[[], bool]) -> None:
         assert in_time
 
 
-def _write_packages(files: Path) -> None:
+def _write_dpkg_database(root_dir: Path) -> None:
     """The database of dpkg, with those packages that dnslb depends on."""
-    names = ("init-system-helpers", "libc6", "libgcc-s1", "python3", "systemd")
-    status = subprocess.run(["dpkg", "--status", *names], capture_output=True, check=True).stdout
-    (dpkg_dir := files / "var/lib/dpkg").mkdir()
+    package_names = ("init-system-helpers", "libc6", "libgcc-s1", "python3", "systemd")
+    status = subprocess.run(
+        ["dpkg", "--status", *package_names], capture_output=True, check=True
+    ).stdout
+    (dpkg_dir := root_dir / "var/lib/dpkg").mkdir()
     for path in ("info", "triggers", "updates"):
         (dpkg_dir / path).mkdir()
     (dpkg_dir / "status").write_bytes(status)
-    (files / "var/log").mkdir()
+    (root_dir / "var/log").mkdir()
 
 
 def _write_stubs(directory: Path) -> None:
@@ -287,7 +299,7 @@ def _write_stubs(directory: Path) -> None:
     for program, text in STUB_SCRIPTS.items():
         (directory / program).write_text(text)
         (directory / program).chmod(0o755)
-    for entry in distribution("dnslb").entry_points:
-        module, _, name = entry.value.partition(":")
+    for entry_point in distribution("dnslb").entry_points:
+        module, _, name = entry_point.value.partition(":")
         text = f"import sys\nfrom {module} import {name}\nsys.exit({name}())\n"
-        (directory / "programs" / entry.name).write_text(text)
+        (directory / "programs" / entry_point.name).write_text(text)

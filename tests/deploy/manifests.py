@@ -17,7 +17,7 @@ from tests.programs import require_program
 from tests.tidy import ROOT
 
 MANIFESTS_DIR = ROOT / "docs/deploy/kubernetes"
-CHART = ROOT / "docs/deploy/helm/dnslb"
+CHART_DIR = ROOT / "docs/deploy/helm/dnslb"
 MODES = ("raft", "raft-with-agents", "lease")
 Manifest = dict[str, Any]
 _ENV_REFERENCE = re.compile(r"\$\((\w+)\)")
@@ -32,7 +32,7 @@ def render_kustomize(mode: str) -> list[Manifest]:
 def render_chart(*args: str) -> list[Manifest]:
     """The chart, in the namespace and under the name that the plain manifests have."""
     return parse_manifests(
-        helm("template", "dnslb", str(CHART), "--namespace", "dns", *args).stdout
+        helm("template", "dnslb", str(CHART_DIR), "--namespace", "dns", *args).stdout
     )
 
 
@@ -47,7 +47,7 @@ def parse_manifests(text: str) -> list[Manifest]:
     return manifests
 
 
-def find_one(objects: Sequence[Manifest], kind: str, name: str = "") -> Manifest:
+def find_manifest(objects: Sequence[Manifest], kind: str, name: str = "") -> Manifest:
     (manifest,) = (o for o in objects if o["kind"] == kind and name in o["metadata"]["name"])
     return manifest
 
@@ -70,7 +70,7 @@ class Pod:
         self.name = name
         self.spec = workload["spec"]["template"]["spec"]
         self.container = self.spec["containers"][0]
-        self._fields = {"metadata.name": name, "metadata.namespace": namespace}
+        self._downward_api_fields = {"metadata.name": name, "metadata.namespace": namespace}
 
     def environ(self, config_maps: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
         """Return the environment. A reference to a ConfigMap outside ``config_maps`` must be
@@ -82,7 +82,9 @@ class Pod:
             if "value" in variable:
                 environ[variable["name"]] = _expand_env(variable["value"], environ)
             elif "fieldRef" in source:
-                environ[variable["name"]] = self._fields[source["fieldRef"]["fieldPath"]]
+                environ[variable["name"]] = self._downward_api_fields[
+                    source["fieldRef"]["fieldPath"]
+                ]
             else:
                 reference = source["configMapKeyRef"]
                 value = config_maps.get(reference["name"], {}).get(reference["key"])
@@ -114,11 +116,11 @@ class Pod:
             for mount in self.container["volumeMounts"]
         }
 
-    def probe(self, name: str) -> tuple[int, str]:
+    def probe_target(self, name: str) -> tuple[int, str]:
         """Return a probe's port and path."""
-        get = self.container[name]["httpGet"]
+        http_get = self.container[name]["httpGet"]
         ports = {port["name"]: port["containerPort"] for port in self.container["ports"]}
-        return ports[get["port"]], get["path"]
+        return ports[http_get["port"]], http_get["path"]
 
 
 def _expand_env(text: str, environ: Mapping[str, str]) -> str:

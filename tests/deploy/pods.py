@@ -10,11 +10,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from tests.deploy.manifests import Manifest, Pod, find_one
+from tests.deploy.manifests import Manifest, Pod, find_manifest
 from tests.deploy.sandbox import (
     ROOT_ACCOUNT,
     Account,
-    Entry,
+    ReadOnlyFile,
     Sandbox,
     WritableDirectory,
     wait_until,
@@ -32,7 +32,7 @@ class RunningPod:
     """A running pod and its volumes.
 
     ``secrets`` has each Secret's files. ``extra_files`` is what a kubelet mounts implicitly.
-    ``names`` stands for the cluster's DNS. ``persistent_dirs`` has existing volumes, by mount path.
+    ``addresses_by_hostname`` stands for the cluster's DNS. ``persistent_dirs`` has existing volumes, by mount path.
     """
 
     def __init__(
@@ -45,16 +45,22 @@ class RunningPod:
         *,
         secrets: Mapping[str, Files],
         extra_files: Files | None = None,
-        names: Mapping[str, str] | None = None,
+        addresses_by_hostname: Mapping[str, str] | None = None,
         persistent_dirs: Mapping[str, Path] | None = None,
     ) -> None:
         self.pod, self.address, self.log_file = pod, address, log
-        ids = pod.spec["securityContext"]
-        self.account = Account("dnslb", ids["runAsUser"], ids["runAsGroup"], (ids["fsGroup"],))
+        security_context = pod.spec["securityContext"]
+        self.account = Account(
+            "dnslb",
+            security_context["runAsUser"],
+            security_context["runAsGroup"],
+            (security_context["fsGroup"],),
+        )
         # As a kubelet leaves them: root's, and open to the group by fsGroup.
-        volume_owner = Account("root", 0, ids["fsGroup"])
+        volume_owner = Account("root", 0, security_context["fsGroup"])
         entries = [
-            Entry(path, data, volume_owner, 0o440) for path, data in (extra_files or {}).items()
+            ReadOnlyFile(path, data, volume_owner, 0o440)
+            for path, data in (extra_files or {}).items()
         ]
         writable_dirs = []
         for path, (mount, volume) in pod.mounts.items():
@@ -62,13 +68,14 @@ class RunningPod:
                 mode = volume["secret"]["defaultMode"]
                 files = secrets[volume["secret"]["secretName"]]
                 entries += [
-                    Entry(f"{path}/{n}", data, volume_owner, mode) for n, data in files.items()
+                    ReadOnlyFile(f"{path}/{n}", data, volume_owner, mode)
+                    for n, data in files.items()
                 ]
             elif "configMap" in volume:
-                text = find_one(objects, "ConfigMap", volume["configMap"]["name"])["data"][
+                text = find_manifest(objects, "ConfigMap", volume["configMap"]["name"])["data"][
                     mount["subPath"]
                 ]
-                entries.append(Entry(path, text.encode(), ROOT_ACCOUNT, 0o444))
+                entries.append(ReadOnlyFile(path, text.encode(), ROOT_ACCOUNT, 0o444))
             else:
                 writable_dirs.append(
                     WritableDirectory(path, volume_owner, 0o2777, (persistent_dirs or {}).get(path))
@@ -77,7 +84,7 @@ class RunningPod:
             accounts=(self.account,),
             entries=entries,
             writable_dirs=writable_dirs,
-            hosts=names or {},
+            hosts=addresses_by_hostname or {},
         )
         self._process: subprocess.Popen[bytes] | None = None
         self._environ: dict[str, str] = {}
@@ -114,7 +121,7 @@ class RunningPod:
     def wait_probes(self, switch: Switch) -> None:
         """Wait until each probe succeeds when sent from the node."""
         for probe in PROBES:
-            self.wait(partial(switch.probe_succeeds, self.address, *self.pod.probe(probe)))
+            self.wait(partial(switch.probe_succeeds, self.address, *self.pod.probe_target(probe)))
 
     def run(self, *args: str) -> subprocess.CompletedProcess[str]:
         """``kubectl exec``: in the pod, as its user, with its variables."""

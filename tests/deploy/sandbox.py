@@ -81,7 +81,7 @@ class WritableDirectory:
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class ReadOnlyFile:
     """A read-only file."""
 
     path: str
@@ -99,20 +99,20 @@ class Sandbox:
 
     directory: Path
     accounts: Sequence[Account] = ()
-    entries: Sequence[Entry] = ()
+    entries: Sequence[ReadOnlyFile] = ()
     writable_dirs: Sequence[WritableDirectory] = ()
     addresses: Sequence[str] = ()
     hosts: Mapping[str, str] = field(default_factory=dict)
     programs: Sequence[str] = PROGRAMS
     """The project's programs that are installed in /opt/dnslb/bin."""
-    _holder: subprocess.Popen[str] | None = None
+    _namespace_holder: subprocess.Popen[str] | None = None
     _processes: list[subprocess.Popen[bytes]] = field(default_factory=list)
 
     def open(self) -> None:
-        seed = self.directory / "seed"
+        seed_dir = self.directory / "seed"
         root = self.directory / "root"
         root.mkdir()
-        self._write_seed(seed)
+        self._write_seed(seed_dir)
         bind_mounts = [ROOT, Path(sys.prefix), Path(sys.base_prefix), Path("/usr")]
         bind_mounts += [
             path for path in (Path("/etc/ssl"), Path("/etc/ld.so.cache")) if path.exists()
@@ -120,7 +120,7 @@ class Sandbox:
         environ = {
             "PATH": os.environ["PATH"] + ":/usr/sbin:/sbin",
             "R": str(root),
-            "SEED": str(seed),
+            "SEED": str(seed_dir),
             "BIN": str(Path(sys.executable).parent),
             "READ_ONLY": " ".join(_outermost_paths(bind_mounts)),
             "PROGRAMS": " ".join(self.programs),
@@ -134,7 +134,7 @@ class Sandbox:
         script += "".join(map(self._mount_command, usr_dirs)) + _SCRIPT_EPILOGUE
         log = self.directory / "seal.log"
         with log.open("w") as output:
-            self._holder = subprocess.Popen(
+            self._namespace_holder = subprocess.Popen(
                 [
                     *KILL_WITH_PARENT,
                     "unshare",
@@ -151,8 +151,8 @@ class Sandbox:
                 stderr=output,
                 text=True,
             )
-        assert self._holder.stdout is not None
-        assert self._holder.stdout.readline() == "sealed\n", log.read_text()
+        assert self._namespace_holder.stdout is not None
+        assert self._namespace_holder.stdout.readline() == "sealed\n", log.read_text()
 
     def _mount_command(self, mount: WritableDirectory) -> str:
         path, owner = f'"$R{mount.path}"', f"{mount.owner.uid}:{mount.owner.gid}"
@@ -163,7 +163,7 @@ class Sandbox:
             f"chown {owner} {path}\n"
         )
 
-    def _write_seed(self, seed: Path) -> None:
+    def _write_seed(self, seed_dir: Path) -> None:
         accounts = [ROOT_ACCOUNT, *self.accounts]
         hosts = {"localhost": "127.0.0.1", **self.hosts}
         lines_by_path = {
@@ -173,11 +173,11 @@ class Sandbox:
             "/etc/nsswitch.conf": ["passwd: files", "group: files", "hosts: files"],
         }
         entries = [
-            Entry(path, "".join(f"{line}\n" for line in lines).encode(), ROOT_ACCOUNT, 0o444)
+            ReadOnlyFile(path, "".join(f"{line}\n" for line in lines).encode(), ROOT_ACCOUNT, 0o444)
             for path, lines in lines_by_path.items()
         ]
         for entry in (*entries, *self.entries):
-            path = seed / entry.path.lstrip("/")
+            path = seed_dir / entry.path.lstrip("/")
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_bytes(entry.content)
             os.chown(path, entry.owner.uid, entry.owner.gid)
@@ -188,21 +188,21 @@ class Sandbox:
             if process.poll() is None:
                 process.kill()
                 process.wait()
-        if self._holder is not None:
-            self._holder.kill()
-            self._holder.wait()
-            assert self._holder.stdout is not None
-            self._holder.stdout.close()
+        if self._namespace_holder is not None:
+            self._namespace_holder.kill()
+            self._namespace_holder.wait()
+            assert self._namespace_holder.stdout is not None
+            self._namespace_holder.stdout.close()
 
     @property
     def pid(self) -> str:
         """Return the ID of the process that holds the namespaces."""
-        assert self._holder is not None
-        return str(self._holder.pid)
+        assert self._namespace_holder is not None
+        return str(self._namespace_holder.pid)
 
     # ------------------------------------------------------------------------------ processes
 
-    def command(self, argv: Sequence[str], account: Account) -> list[str]:
+    def wrap_command(self, argv: Sequence[str], account: Account) -> list[str]:
         """Return the host command line that runs ``argv`` in the sandbox without privileges."""
         groups = ",".join(map(str, account.groups))
         return [
@@ -220,7 +220,7 @@ class Sandbox:
     ) -> subprocess.Popen[bytes]:
         with log.open("ab") as output:
             process = subprocess.Popen(
-                self.command(argv, account),
+                self.wrap_command(argv, account),
                 env={"PATH": SEARCH_PATH, **environ},
                 stdin=subprocess.DEVNULL,
                 stdout=output,
@@ -234,7 +234,7 @@ class Sandbox:
         self, argv: Sequence[str], account: Account, environ: Mapping[str, str] | None = None
     ) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
-            self.command(argv, account),
+            self.wrap_command(argv, account),
             env={"PATH": SEARCH_PATH, **(environ or {})},
             stdin=subprocess.DEVNULL,
             capture_output=True,

@@ -10,7 +10,7 @@ import threading
 from pathlib import Path
 
 
-class Supervisor:
+class FakeSupervisor:
     """The supervisor of one process. ``messages`` has each message so far, with its lines as
     a mapping.
     """
@@ -21,12 +21,12 @@ class Supervisor:
         self._socket.bind(str(path))
         path.chmod(0o666)
         self.messages: list[dict[str, str]] = []
-        self._listener = threading.Thread(target=self._listen)
-        self._listener.start()
+        self._listener_thread = threading.Thread(target=self._listen)
+        self._listener_thread.start()
 
     def close(self) -> None:
         self._socket.shutdown(socket.SHUT_RDWR)
-        self._listener.join()
+        self._listener_thread.join()
         self._socket.close()
 
     def _listen(self) -> None:

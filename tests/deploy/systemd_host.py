@@ -9,17 +9,17 @@ from tests.deploy.hosts import Host
 from tests.deploy.unitfile import DIRECTORY
 from tests.doubles.pki import Authority
 
-GUIDE = DIRECTORY / "by-hand.md"
+GUIDE_PATH = DIRECTORY / "by-hand.md"
 
 
 def write_certificates(host: Host, directory: Path) -> None:
     """Write the certificates of the receiver and of the agent."""
     authority = Authority(directory)
-    for stem, files in {
+    for stem, cert_files in {
         "etc/dnslb/secrets/healthd": authority.issue("127.0.0.1", name="healthd"),
         "etc/dnslb/agent/agent": authority.issue(common_name="ams-1"),
     }.items():
-        base_path = host.files / stem
-        shutil.copy(files.ca, base_path.with_name("ca.crt"))
-        shutil.copy(files.cert, base_path.with_suffix(".crt"))
-        shutil.copy(files.key, base_path.with_suffix(".key"))
+        base_path = host.root_dir / stem
+        shutil.copy(cert_files.ca, base_path.with_name("ca.crt"))
+        shutil.copy(cert_files.cert, base_path.with_suffix(".crt"))
+        shutil.copy(cert_files.key, base_path.with_suffix(".key"))

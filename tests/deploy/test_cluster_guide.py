@@ -13,10 +13,17 @@ from pathlib import Path
 
 import pytest
 
-from tests.deploy.cluster_network import GUIDE, MEMBERS, NAME_SERVER, WEB_IPS, network, web
+from tests.deploy.cluster_network import (
+    ADDRESSES_BY_MEMBER,
+    GUIDE_PATH,
+    NAME_SERVER,
+    WEB_IPS,
+    network,
+    web,
+)
 from tests.deploy.conftest import HostFactory
-from tests.deploy.guides import Reply, Shell, are_voters, section_commands
-from tests.deploy.hosts import Host, blocks_of, wait_for
+from tests.deploy.guides import ProgramResult, Shell, are_voters, section_commands
+from tests.deploy.hosts import Host, read_command_blocks, wait_for
 from tests.deploy.virtual_network import Switch
 from tests.system.harness import Endpoint
 from tests.system.provider_setups import ZONE, BindSetup, StartNamed, named
@@ -24,7 +31,7 @@ from tests.tidy import ROOT
 
 __all__ = ["named", "network", "web"]
 
-PAGE = "docs/guides/high-availability.md"
+PAGE_PATH = "docs/guides/high-availability.md"
 SINGLE_INSTANCE_SCRIPT = """
 install -m 600 ~/tsig.key /etc/dnslb/secrets/
 sed 's:"tsig.key":"/etc/dnslb/secrets/tsig.key":' ~/dnslb.toml >/etc/dnslb/dnslb.toml
@@ -43,34 +50,34 @@ class AdminHost:
         self.work_dir = directory / "admin"
         self.work_dir.mkdir()
         shutil.copy(dns_setup.key_file, self.work_dir / "tsig.key")
-        settings, *_ = re.findall(r"(?s)```toml\n(.*?)```", (ROOT / PAGE).read_text())
+        settings, *_ = re.findall(r"(?s)```toml\n(.*?)```", (ROOT / PAGE_PATH).read_text())
         # On a busy machine heartbeats are late.
         text = 'raft-profile = "wan"\n' + settings
         text = text.replace(f'"{NAME_SERVER}"', f'"{NAME_SERVER}:{dns_setup.named.port}"')
         (self.work_dir / "dnslb.toml").write_text(text)
         self.shell = Shell(self.work_dir, {"scp": self._scp, "ssh": self._ssh}, directory)
 
-    def _scp(self, argv: list[str], directory: Path, stdin: str) -> Reply:
+    def _scp(self, argv: list[str], directory: Path, stdin: str) -> ProgramResult:
         file, destination = argv
         host, _, path = destination.partition(":")
-        shutil.copy(directory / file, self._hosts[host].files / "root" / path)
-        return Reply()
+        shutil.copy(directory / file, self._hosts[host].root_dir / "root" / path)
+        return ProgramResult()
 
-    def _ssh(self, argv: list[str], directory: Path, stdin: str) -> Reply:
+    def _ssh(self, argv: list[str], directory: Path, stdin: str) -> ProgramResult:
         host, sudo, *args = argv
         assert sudo == "sudo"
-        return Reply(0, self._hosts[host].run(f"cd /root; {' '.join(args)}"))
+        return ProgramResult(0, self._hosts[host].run(f"cd /root; {' '.join(args)}"))
 
 
 @pytest.mark.timeout(550)  # everything in it starts from nothing
 def test_cluster_guide_sets_up_three_hosts_from_host_files(
     boot: HostFactory, network: Switch, web: list[Endpoint], named: StartNamed, tmp_path: Path
 ) -> None:
-    dns_setup = BindSetup(tmp_path, named, place=network.netns_at(NAME_SERVER))
-    hosts = boot(MEMBERS)
-    for name, address in MEMBERS.items():
+    dns_setup = BindSetup(tmp_path, named, netns=network.netns_at(NAME_SERVER))
+    hosts = boot(ADDRESSES_BY_MEMBER)
+    for name, address in ADDRESSES_BY_MEMBER.items():
         network.connect(hosts[name], address)
-    install_script = next(blocks_of(GUIDE)).script
+    install_script = next(read_command_blocks(GUIDE_PATH)).script
     with ThreadPoolExecutor() as pool:
         list(pool.map(Host.run, hosts.values(), repeat(install_script)))
     admin = AdminHost(hosts, dns_setup, tmp_path)
@@ -80,11 +87,13 @@ def test_cluster_guide_sets_up_three_hosts_from_host_files(
     wait_for(lambda: dns_setup.values(f"www.{ZONE}") == set(WEB_IPS))
     [old_marker] = dns_setup.markers()
 
-    [commands] = section_commands(PAGE, "Set up three nodes")
-    output = admin.shell.run(commands)
+    [setup_script] = section_commands(PAGE_PATH, "Set up three nodes")
+    output = admin.shell.run(setup_script)
     assert f"the cluster can now claim {ZONE}" in output
     assert "fra-3 is the leader" in output or "fra-3 has joined the cluster" in output
-    wait_for(lambda: are_voters(MEMBERS, hosts["fra-1"].run("dnslbctl members || true")))
+    wait_for(
+        lambda: are_voters(ADDRESSES_BY_MEMBER, hosts["fra-1"].run("dnslbctl members || true"))
+    )
     wait_for(lambda: dns_setup.markers() not in ([], [old_marker]))
     web[0].down()
     wait_for(lambda: dns_setup.values(f"www.{ZONE}") == {WEB_IPS[1]})

@@ -17,9 +17,9 @@ import pytest
 from dnslb import __version__
 from tests.deploy.cluster import RETRY_PATTERN
 from tests.deploy.conftest import SandboxFactory
-from tests.deploy.guides import Reply, Shell, are_voters, section_commands
+from tests.deploy.guides import ProgramResult, Shell, are_voters, section_commands
 from tests.deploy.hosts import wait_for
-from tests.deploy.sandbox import Account, Entry, Sandbox, WritableDirectory, wait_until
+from tests.deploy.sandbox import Account, ReadOnlyFile, Sandbox, WritableDirectory, wait_until
 from tests.deploy.virtual_network import Switch
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.programs import require_program
@@ -27,8 +27,8 @@ from tests.tidy import ROOT
 
 CONTAINERFILE = ROOT / "docs/deploy/container/Containerfile"
 IGNORE_FILE = CONTAINERFILE.with_name("Containerfile.dockerignore")
-PIP_VARIABLES = re.compile(r"(?i)pip_|https?_proxy$|no_proxy$")
-LABEL = "localhost/dnslb-test-base"
+PIP_VARIABLE_PATTERN = re.compile(r"(?i)pip_|https?_proxy$|no_proxy$")
+BASE_IMAGE_TAG = "localhost/dnslb-test-base"
 
 Instruction = tuple[str, str]
 
@@ -50,18 +50,18 @@ def final_stage_args(keyword: str) -> list[str]:
     return [args for instruction, args in parse_stages()[-1] if instruction == keyword]
 
 
-def hadolint(path: Path) -> tuple[int, str]:
+def run_hadolint(path: Path) -> tuple[int, str]:
     program = require_program("hadolint")
     result = subprocess.run([program, str(path)], capture_output=True, text=True, check=False)
     return result.returncode, result.stdout + result.stderr
 
 
 def test_hadolint_finds_nothing_wrong(tmp_path: Path) -> None:
-    assert hadolint(CONTAINERFILE) == (0, "")
+    assert run_hadolint(CONTAINERFILE) == (0, "")
     bad_file = tmp_path / "Containerfile"
     bad_file.write_text(CONTAINERFILE.read_text().replace("USER 65532:65532", "USER root"))
-    code, text = hadolint(bad_file)
-    assert (code, "DL3002" in text) == (1, True)
+    exit_code, text = run_hadolint(bad_file)
+    assert (exit_code, "DL3002" in text) == (1, True)
 
 
 def test_image_runs_as_non_root_and_has_no_build_tools() -> None:
@@ -93,13 +93,15 @@ def test_ignore_file_allows_exactly_the_copied_paths() -> None:
 
 
 def test_build_context_has_everything_that_the_wheel_ships() -> None:
-    hatch = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["hatch"]
-    wheel = hatch["build"]["targets"]["wheel"]
-    shipped_paths = {f"!{name}" for name in (*wheel["packages"], *wheel["shared-data"])}
+    hatch_config = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["hatch"]
+    wheel_config = hatch_config["build"]["targets"]["wheel"]
+    shipped_paths = {
+        f"!{name}" for name in (*wheel_config["packages"], *wheel_config["shared-data"])
+    }
     assert shipped_paths <= set(IGNORE_FILE.read_text().splitlines())
 
 
-USER = Account("dnslb", *map(int, final_stage_args("USER")[0].split(":")))
+IMAGE_USER = Account("dnslb", *map(int, final_stage_args("USER")[0].split(":")))
 OPENSHIFT_USER = Account("nobody told us", 1_000_660_000, 0)
 """A user that the platform chose, without a line in /etc/passwd."""
 GUIDE = "docs/deploy/container/README.md"
@@ -116,9 +118,9 @@ class FakePodman:
         self._make_sandbox, self.log, self.files, self._tags = make_sandbox, log, files, tags
         self.sandbox: Sandbox | None = None
         self.process: subprocess.Popen[bytes] | None = None
-        self.connect: Callable[[Sandbox], None] = lambda _: None
+        self.connect_network: Callable[[Sandbox], None] = lambda _: None
 
-    def __call__(self, argv: list[str], directory: Path, stdin: str) -> Reply:
+    def __call__(self, argv: list[str], directory: Path, stdin: str) -> ProgramResult:
         match argv:
             case ["build", "--format", "docker", "-f", file, "-t", tag, "."]:
                 assert (directory / file).samefile(CONTAINERFILE)
@@ -127,27 +129,31 @@ class FakePodman:
                 assert tag in self._tags
             case ["run", "-d", "--name", "dnslb", *options, tag]:
                 assert tag in self._tags
-                self._run(options)
+                self._start_container(options)
             case ["exec", "dnslb", *command]:
-                return self._execute(command)
+                return self._exec_in_container(command)
             case _:
-                return Reply(1, "", f"the test does not know this yet: podman {argv}\n")
-        return Reply()
+                return ProgramResult(1, "", f"the test does not know this yet: podman {argv}\n")
+        return ProgramResult()
 
-    def _execute(self, command: list[str]) -> Reply:
+    def _exec_in_container(self, command: list[str]) -> ProgramResult:
         assert self.sandbox is not None
-        for in_time in poll_attempts():
-            result = self.sandbox.run(command, USER, self._environ)
-            if not in_time or result.returncode == 0 or not RETRY_PATTERN.search(result.stderr):
+        for has_time_left in poll_attempts():
+            result = self.sandbox.run(command, IMAGE_USER, self._environ)
+            if (
+                not has_time_left
+                or result.returncode == 0
+                or not RETRY_PATTERN.search(result.stderr)
+            ):
                 break
-        return Reply(result.returncode, result.stdout, result.stderr)
+        return ProgramResult(result.returncode, result.stdout, result.stderr)
 
-    def _run(self, options: list[str]) -> None:
+    def _start_container(self, options: list[str]) -> None:
         """Each option but --read-only has a value."""
         args = iter(options)
         option_pairs = [(arg, "" if arg == "--read-only" else next(args)) for arg in args]
         writable_dirs = [
-            WritableDirectory(value, USER, 0o1777)
+            WritableDirectory(value, IMAGE_USER, 0o1777)
             for option, value in option_pairs
             if option == "--tmpfs"
         ]
@@ -155,20 +161,24 @@ class FakePodman:
         for source, path, *mode in (v.split(":") for option, v in option_pairs if option == "-v"):
             if mode == ["ro"]:
                 assert source == path == "/etc/dnslb"
-                entries = [Entry(f"{path}/{n}", data, USER) for n, data in self.files.items()]
+                entries = [
+                    ReadOnlyFile(f"{path}/{n}", data, IMAGE_USER) for n, data in self.files.items()
+                ]
             else:
-                writable_dirs.append(WritableDirectory(path, USER, 0o700))
+                writable_dirs.append(WritableDirectory(path, IMAGE_USER, 0o700))
         (image_env,) = final_stage_args("ENV")
         extra_env = [value for option, value in option_pairs if option == "-e"]
         self._environ = dict(
             assignment.split("=", 1) for assignment in (*image_env.split(), *extra_env)
         )
         self.sandbox = self._make_sandbox(
-            accounts=(USER,), entries=entries, writable_dirs=writable_dirs
+            accounts=(IMAGE_USER,), entries=entries, writable_dirs=writable_dirs
         )
-        self.connect(self.sandbox)
+        self.connect_network(self.sandbox)
         (entrypoint,) = final_stage_args("ENTRYPOINT")
-        self.process = self.sandbox.start(json.loads(entrypoint), USER, self._environ, self.log)
+        self.process = self.sandbox.start(
+            json.loads(entrypoint), IMAGE_USER, self._environ, self.log
+        )
         wait_until(lambda: "ready: " in self.log.read_text(), self.process, self.log)
 
 
@@ -181,14 +191,14 @@ def test_container_guide_runs_a_single_instance(seal: SandboxFactory, tmp_path: 
     sandbox, process = podman.sandbox, podman.process
     assert sandbox is not None
     assert process is not None
-    (check,) = final_stage_args("HEALTHCHECK")
-    assert sandbox.run(json.loads(check.partition("CMD ")[2]), USER).returncode == 0
-    assert sandbox.run(["touch", "/var/lib/dnslb/x"], USER).returncode == 0
+    (healthcheck,) = final_stage_args("HEALTHCHECK")
+    assert sandbox.run(json.loads(healthcheck.partition("CMD ")[2]), IMAGE_USER).returncode == 0
+    assert sandbox.run(["touch", "/var/lib/dnslb/x"], IMAGE_USER).returncode == 0
     for path in ("/x", "/opt/dnslb/x", "/etc/dnslb/x"):
-        assert "Read-only" in sandbox.run(["touch", path], USER).stderr
+        assert "Read-only" in sandbox.run(["touch", path], IMAGE_USER).stderr
     process.send_signal(signal.SIGTERM)
     assert process.wait(timeout=WAIT_TIMEOUT_S) == 0
-    assert sandbox.run(json.loads(check.partition("CMD ")[2]), USER).returncode != 0
+    assert sandbox.run(json.loads(healthcheck.partition("CMD ")[2]), IMAGE_USER).returncode != 0
     # Not before: what its thread has started ends with that thread.
     shell.close()
 
@@ -200,31 +210,31 @@ def test_container_guide_runs_a_three_member_cluster(
     tags = {f"registry.example.org/dnslb:{__version__}"}
     hosts = {f"fra-{n}": FakePodman(seal, tmp_path / f"{n}.log", {}, tags) for n in (1, 2, 3)}
     for octet, podman in enumerate(hosts.values(), 1):
-        podman.connect = partial(switch.connect, address=f"10.0.0.{octet}")
+        podman.connect_network = partial(switch.connect, address=f"10.0.0.{octet}")
 
-    def ssh(argv: list[str], directory: Path, stdin: str) -> Reply:
+    def ssh(argv: list[str], directory: Path, stdin: str) -> ProgramResult:
         host, *command = argv
         if command[0] == "podman":
             return hosts[host](command[1:], directory, stdin)
         assert command in (["mkdir", "-p", "/etc/dnslb"], ["chown", "-R", "65532", "/etc/dnslb"])
-        return Reply()
+        return ProgramResult()
 
-    def scp(argv: list[str], directory: Path, stdin: str) -> Reply:
+    def scp(argv: list[str], directory: Path, stdin: str) -> ProgramResult:
         *sources, destination = argv
         host, path = destination.split(":")
         for source in sources:
             name = path.removeprefix("/etc/dnslb/") or Path(source).name
             hosts[host].files[name] = (directory / source).read_bytes()
-        return Reply()
+        return ProgramResult()
 
     work_dir = tmp_path / "here"
     work_dir.mkdir()
     (work_dir / "tsig.key").write_text('key "k." { algorithm hmac-sha256; secret "c2VjcmV0"; };')
     shell = Shell(work_dir, {"ssh": ssh, "scp": scp}, tmp_path)
-    files, start = section_commands(GUIDE, "Three members")
+    files_script, start_script = section_commands(GUIDE, "Three members")
     # The usual profile is for quiet machines.
-    shell.run(files.replace("<<END\n", '<<END\nraft-profile = "wan"\n'))
-    shell.run(start)
+    shell.run(files_script.replace("<<END\n", '<<END\nraft-profile = "wan"\n'))
+    shell.run(start_script)
     wait_for(lambda: are_voters(hosts, shell.run("ssh fra-1 podman exec dnslb dnslbctl members")))
     shell.close()
 
@@ -235,7 +245,7 @@ def test_container_runs_under_an_arbitrary_uid(seal: SandboxFactory, tmp_path: P
     assert "install -d -o 65532 -g 0 -m 0770 /var/lib/dnslb" in run_script
     state_dir = WritableDirectory("/var/lib/dnslb", Account("dnslb", 65_532, 0), 0o770)
     sandbox = seal(
-        entries=[Entry("/etc/dnslb/dnslb.toml", CONFIG, OPENSHIFT_USER)],
+        entries=[ReadOnlyFile("/etc/dnslb/dnslb.toml", CONFIG, OPENSHIFT_USER)],
         writable_dirs=[state_dir, WritableDirectory("/tmp", OPENSHIFT_USER, 0o1777)],
     )
     log = tmp_path / "log"
@@ -286,23 +296,23 @@ class Buildah:
         )
         container = self("from", "scratch")
         self("add", "--quiet", container, str(tarball), "/")
-        self("commit", "--quiet", container, LABEL)
+        self("commit", "--quiet", container, BASE_IMAGE_TAG)
         tarball.unlink()
 
     def build(self) -> None:
         """Build the image with this machine's package sources and certificates."""
-        volumes = [
+        volume_flags = [
             f"--volume={p}:{p}:ro" for p in ("/etc/ssl/certs", "/etc/pip.conf") if Path(p).exists()
         ]
-        environ = [f"--env={name}" for name in os.environ if PIP_VARIABLES.match(name)]
-        files = (f"--file={CONTAINERFILE}", f"--ignorefile={IGNORE_FILE}")
+        env_flags = [f"--env={name}" for name in os.environ if PIP_VARIABLE_PATTERN.match(name)]
+        file_flags = (f"--file={CONTAINERFILE}", f"--ignorefile={IGNORE_FILE}")
         self(
             "bud",
-            *volumes,
-            *environ,
-            f"--build-arg=BASE={LABEL}",
+            *volume_flags,
+            *env_flags,
+            f"--build-arg=BASE={BASE_IMAGE_TAG}",
             "--pull-never",
-            *files,
+            *file_flags,
             "-t",
             "dnslb",
             ".",
@@ -347,7 +357,7 @@ def test_image_builds_and_stays_minimal(buildah: Buildah) -> None:
     buildah("run", container, "--", "test", "-x", "/usr/share/doc/dnslb/docs/deploy/exec/hosts")
     assert buildah("run", container, "--", "id", "-u") == "65532"
     assert not [name for name in ("gcc", "cc", "make") if (root / "usr/bin" / name).exists()]
-    site = next((root / "opt/dnslb/lib").glob("python3*/site-packages"))
-    assert not {"pip", "setuptools"} & {path.name for path in site.iterdir()}
-    size = sum(path.lstat().st_size for path in (root / "opt/dnslb").rglob("*"))
-    assert size < 90e6, "with the 119 MB of the usual base, the image must stay below 210 MB"
+    site_packages = next((root / "opt/dnslb/lib").glob("python3*/site-packages"))
+    assert not {"pip", "setuptools"} & {path.name for path in site_packages.iterdir()}
+    size_bytes = sum(path.lstat().st_size for path in (root / "opt/dnslb").rglob("*"))
+    assert size_bytes < 90e6, "with the 119 MB of the usual base, the image must stay below 210 MB"

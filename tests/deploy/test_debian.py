@@ -11,9 +11,15 @@ import pytest
 
 from dnslb import __version__
 from tests.deploy.conftest import HostFactory
-from tests.deploy.debian import FILES, PYTHON, build_package, later_release, require_build_tools
+from tests.deploy.debian import (
+    PACKAGE_FILES_DIR,
+    PYTHON,
+    build_later_release,
+    build_package,
+    require_build_tools,
+)
 from tests.deploy.guides import section_commands
-from tests.deploy.hosts import Host, blocks_of, wait_for
+from tests.deploy.hosts import Host, read_command_blocks, wait_for
 from tests.deploy.manual import assert_manual_is_installed
 from tests.doubles.hosted.api import SECRET, Fault, Reply
 from tests.doubles.hosted.cloudflare import Cloudflare
@@ -26,9 +32,9 @@ __all__ = ["named"]
 
 GUIDE = ROOT / "docs/deploy/systemd/README.md"
 MANUAL_GUIDE = "docs/deploy/systemd/by-hand.md"
-A, B = "192.0.2.1", "192.0.2.2"
+IP_A, IP_B = "192.0.2.1", "192.0.2.2"
 WEB_SERVERS_SCRIPT = f"""
-for address in {A} {B}; do
+for address in {IP_A} {IP_B}; do
     ip address add $address dev lo
     systemd-run --unit web-$address /usr/bin/python3 -m http.server 80 --bind $address
 done
@@ -50,16 +56,18 @@ def package(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def test_package_includes_the_manual_and_examples(package: Path, tmp_path: Path) -> None:
     subprocess.run(["dpkg-deb", "--extract", package, tmp_path], check=True)
     (tmp_path / "usr/bin/python3").symlink_to(PYTHON)  # The package's link to it is relative.
-    commands = tmp_path / FILES / "bin"
-    assert_manual_is_installed(tmp_path / "usr", commands / "python3", commands / "dnslb")
+    bin_dir = tmp_path / PACKAGE_FILES_DIR / "bin"
+    assert_manual_is_installed(tmp_path / "usr", bin_dir / "python3", bin_dir / "dnslb")
 
 
 def test_start_wrapper_survives_sighup_while_it_checks_the_configuration(tmp_path: Path) -> None:
     (tmp_path / "previous").mkdir()
-    dnslb = tmp_path / "current/bin/dnslb"
-    dnslb.parent.mkdir(parents=True)
-    dnslb.write_text('#!/bin/sh\nif [ "$1" = check ]; then kill -HUP $PPID; else echo started; fi')
-    dnslb.chmod(0o755)
+    fake_dnslb = tmp_path / "current/bin/dnslb"
+    fake_dnslb.parent.mkdir(parents=True)
+    fake_dnslb.write_text(
+        '#!/bin/sh\nif [ "$1" = check ]; then kill -HUP $PPID; else echo started; fi'
+    )
+    fake_dnslb.chmod(0o755)
     script = (ROOT / "docs/deploy/debian/debian/start").read_text()
     command = ["sh", "-c", script.replace("/usr/lib/dnslb", str(tmp_path))]
     environ = {"CREDENTIALS_DIRECTORY": str(tmp_path)}
@@ -73,11 +81,11 @@ class SingleHost:
         self.host, self.dns_setup = host, dns_setup
         self.run = host.run
         self.run(WEB_SERVERS_SCRIPT)
-        (host.files / "etc/bind/dnslb.key").write_bytes(dns_setup.key_file.read_bytes())
+        (host.root_dir / "etc/bind/dnslb.key").write_bytes(dns_setup.key_file.read_bytes())
 
-    def add(self, package: Path) -> str:
+    def install(self, package: Path) -> str:
         """Install the package, and return the output."""
-        (self.host.files / "root" / package.name).write_bytes(package.read_bytes())
+        (self.host.root_dir / "root" / package.name).write_bytes(package.read_bytes())
         return self.run(f"cd /root && apt install ./{package.name}")
 
     @property
@@ -93,8 +101,8 @@ class SingleHost:
 @pytest.fixture
 def solo(package: Path, boot: HostFactory, named: StartNamed, tmp_path: Path) -> SingleHost:
     host = boot({"solo": "127.0.0.1"}, has_packages=True)["solo"]
-    dns_setup = BindSetup(tmp_path, named, place=NetNamespace(pid=int(host.pid)))
-    dns_setup.set_values(f"www.{ZONE}", A, B)
+    dns_setup = BindSetup(tmp_path, named, netns=NetNamespace(pid=int(host.pid)))
+    dns_setup.set_values(f"www.{ZONE}", IP_A, IP_B)
     return SingleHost(host, dns_setup)
 
 
@@ -102,20 +110,20 @@ def solo(package: Path, boot: HostFactory, named: StartNamed, tmp_path: Path) ->
 def test_package_installs_refuses_an_incompatible_upgrade_and_uninstalls(
     solo: SingleHost, package: Path
 ) -> None:
-    [block] = blocks_of(GUIDE)
-    install_command, start = block.script.splitlines()
+    [block] = read_command_blocks(GUIDE)
+    install_command, start_command = block.script.splitlines()
     assert install_command == f"apt install ./dnslb_{__version__}_amd64.deb"
-    solo.add(package)
+    solo.install(package)
     # The name server is at another port than usual, and not one that is configured on this host.
     server_args = f"127.0.0.1:{solo.dns_setup.named.port} -bind-key-file /etc/bind/dnslb.key"
-    solo.run(start.replace(" -o ", f" -provider bind -bind-server {server_args} -o "))
+    solo.run(start_command.replace(" -o ", f" -provider bind -bind-server {server_args} -o "))
     # An address that never responded is unknown, and stays.
     wait_for(lambda: "2 of 2 up" in solo.run("dnslbctl status"))
-    solo.run(f"systemctl stop web-{B}")
-    solo.wait_published(A)
+    solo.run(f"systemctl stop web-{IP_B}")
+    solo.wait_published(IP_A)
 
     solo.run("sed -i '1i debug = true' /etc/dnslb/dnslb.toml")
-    output = solo.add(later_release(package, "9.0.0"))
+    output = solo.install(build_later_release(package, "9.0.0"))
     assert "9.0.0 rejects the configuration" in output
     assert solo.release_dir == f"/usr/lib/dnslb/{__version__}"
     solo.run("systemctl kill --signal=KILL dnslb && systemctl restart dnslb")
@@ -124,9 +132,9 @@ def test_package_installs_refuses_an_incompatible_upgrade_and_uninstalls(
     assert solo.release_dir == "/usr/lib/dnslb/9.0.0"
 
     assert "stay in DNS" in solo.run("apt purge dnslb")
-    assert solo.dns_setup.values(f"www.{ZONE}") == {A}
-    find_leftovers = "find /etc /usr/lib /usr/bin /var/lib -name '*dnslb*' -not -path '/etc/bind/*'"
-    assert solo.run(find_leftovers) == ""
+    assert solo.dns_setup.values(f"www.{ZONE}") == {IP_A}
+    find_command = "find /etc /usr/lib /usr/bin /var/lib -name '*dnslb*' -not -path '/etc/bind/*'"
+    assert solo.run(find_command) == ""
 
 
 @pytest.mark.long
@@ -138,10 +146,10 @@ def test_an_installation_by_hand_moves_to_the_package(solo: SingleHost, package:
     solo.run(copy_script)
     to_start = to_start.replace('"10.0.0.53"', f'"127.0.0.1:{solo.dns_setup.named.port}"')
     solo.run(re.sub(r"10\.0\.0\.8(\d)", r"192.0.2.\1", to_start))
-    solo.run(f"dnslbctl drain {B} --reason disk")
-    solo.wait_published(A)
+    solo.run(f"dnslbctl drain {IP_B} --reason disk")
+    solo.wait_published(IP_A)
 
-    output = solo.add(package)
+    output = solo.install(package)
     assert "dnslb.service.old" in output
     assert solo.release_dir == f"/usr/lib/dnslb/{__version__}"
     assert "disk" in solo.run("dnslbctl overrides")
@@ -155,9 +163,9 @@ def test_service_fails_over_at_cloudflare_and_at_two_aws_accounts(
     package: Path, boot: HostFactory
 ) -> None:
     """One account uses the key that ``dnslb init`` saved, and the other a web identity, as IRSA."""
-    host, www = boot({"solo": "127.0.0.1"}, has_packages=True)["solo"], f"www.{ZONE}"
+    host, www_name = boot({"solo": "127.0.0.1"}, has_packages=True)["solo"], f"www.{ZONE}"
     apis = cloudflare, by_key, by_role = Cloudflare(), MotoRoute53(), MotoRoute53()
-    by_role.keys = {"ASIAROLE": ("role-secret", "role-token")}
+    by_role.credentials_by_key_id = {"ASIAROLE": ("role-secret", "role-token")}
     sts = MotoRoute53(faults=[Fault("POST", "/", Reply(200, ASSUME_ROLE_RESPONSE), times=100)])
     for aws in (by_key, by_role):
         aws.add_zone(ZONE)
@@ -166,10 +174,10 @@ def test_service_fails_over_at_cloudflare_and_at_two_aws_accounts(
             with NetNamespace(pid=int(host.pid)).inside():
                 stack.enter_context(api.serving())
         for api in apis:
-            api.put(www, "A", 60, [A, B])
-        (host.files / "root" / package.name).write_bytes(package.read_bytes())
+            api.put(www_name, "A", 60, [IP_A, IP_B])
+        (host.root_dir / "root" / package.name).write_bytes(package.read_bytes())
         host.run(f"{WEB_SERVERS_SCRIPT}\ncd /root && apt install ./{package.name}")
-        cmd = f"dnslb init {www} -o /etc/dnslb/dnslb.toml --verify-servers off --provider"
+        cmd = f"dnslb init {www_name} -o /etc/dnslb/dnslb.toml --verify-servers off --provider"
         output = host.run(
             f"CLOUDFLARE_API_TOKEN={SECRET} {cmd} cloudflare --cloudflare-url {cloudflare.url}\n"
             "mv /etc/dnslb/dnslb.toml /tmp/cloudflare.toml"
@@ -196,7 +204,7 @@ $(grep ^route53- dnslb.toml)
 type = "route53"
 route53-url = "{by_role.url}"
 [lb]
-"{www}" = ["http://{A}/", "http://{B}/"]
+"{www_name}" = ["http://{IP_A}/", "http://{IP_B}/"]
 END
 mv merged dnslb.toml
 echo identity-token >secrets/identity
@@ -213,6 +221,6 @@ systemctl daemon-reload && systemctl start dnslb
         # A failure before the existing records are adopted would be held for approval.
         ready_texts = (" 3 healthy\n", "6 addresses in the zone")
         wait_for(lambda: all(text in host.run("dnslbctl status") for text in ready_texts))
-        host.run(f"systemctl stop web-{B}")
-        wait_for(lambda: all(api.history[-1][www, "A"][1] == [A] for api in apis))
+        host.run(f"systemctl stop web-{IP_B}")
+        wait_for(lambda: all(api.history[-1][www_name, "A"][1] == [IP_A] for api in apis))
         assert b"WebIdentityToken=identity-token" in sts.calls[0].body

@@ -11,7 +11,7 @@ import pytest
 from tests.deploy.conftest import HostFactory
 from tests.deploy.guides import section_commands
 from tests.deploy.hosts import wait_for
-from tests.deploy.systemd_host import GUIDE, write_certificates
+from tests.deploy.systemd_host import GUIDE_PATH, write_certificates
 from tests.tidy import ROOT
 
 PAGE = "docs/providers/exec.md"
@@ -33,24 +33,24 @@ ip address add {NAS_IPS[1]}/32 dev lo
 @pytest.mark.long
 def test_ping_checks_fail_over_in_dnsmasq(boot: HostFactory, tmp_path: Path) -> None:
     host = boot({"fra-1": "127.0.0.1"})["fra-1"]
-    host.run(section_commands(str(GUIDE), "1. Install")[0])
+    host.run(section_commands(str(GUIDE_PATH), "1. Install")[0])
     host.run(SETUP_SCRIPT)
     write_certificates(host, tmp_path / "pki")
-    install_script, start = (
+    install_script, start_script = (
         block.replace("sudo ", "") for block in section_commands(PAGE, "dnsmasq")
     )
-    files = re.findall(r"(?ms)^```(?:ini|toml)\n(.*?)^```$", (ROOT / PAGE).read_text())
-    dnsmasq_conf, toml, drop_in = files[:3]
-    agents = 'agents = ["fra-1", "ams-1"]\nhealthd-listen = "127.0.0.1:8443"\n'
+    config_blocks = re.findall(r"(?ms)^```(?:ini|toml)\n(.*?)^```$", (ROOT / PAGE).read_text())
+    dnsmasq_conf, toml, drop_in = config_blocks[:3]
+    agents_toml = 'agents = ["fra-1", "ams-1"]\nhealthd-listen = "127.0.0.1:8443"\n'
     toml = toml.replace("tcp://", "ping://").replace(":445", "")
-    (host.files / "etc/dnsmasq.conf").write_text(dnsmasq_conf)
-    (host.files / "etc/dnslb/dnslb.toml").write_text(toml)
-    (host.files / "etc/systemd/system/dnslb.service.d/override.conf").write_text(drop_in)
+    (host.root_dir / "etc/dnsmasq.conf").write_text(dnsmasq_conf)
+    (host.root_dir / "etc/dnslb/dnslb.toml").write_text(toml)
+    (host.root_dir / "etc/systemd/system/dnslb.service.d/override.conf").write_text(drop_in)
     host.run(install_script)
     host.run("systemd-run dnsmasq --keep-in-foreground --no-resolv --user=kim --group=kim")
     host.run("systemctl daemon-reload")
-    host.run(start)
-    (host.files / "etc/dnslb/dnslb.toml").write_text(agents + toml)
+    host.run(start_script)
+    (host.root_dir / "etc/dnslb/dnslb.toml").write_text(agents_toml + toml)
     host.run("cp docs/deploy/systemd/*.d/agents.conf /etc/systemd/system/dnslb.service.d")
     host.run("systemctl daemon-reload && systemctl restart dnslb dnslb-agent")
 
@@ -60,8 +60,10 @@ def test_ping_checks_fail_over_in_dnsmasq(boot: HostFactory, tmp_path: Path) -> 
     wait_for(lambda: re.search("ams-1 .*ping_group_range", host.run(WHY_COMMAND)) is not None)
     assert served_ips() == set()
     # The host's own /proc/sys is read-only. A new network namespace allows no group to ping.
-    allow_ping = "echo 0 2147483647 >/proc/sys/net/ipv4/ping_group_range"
-    subprocess.run(["nsenter", f"--target={host.pid}", "--net", "sh", "-c", allow_ping], check=True)
+    allow_ping_cmd = "echo 0 2147483647 >/proc/sys/net/ipv4/ping_group_range"
+    subprocess.run(
+        ["nsenter", f"--target={host.pid}", "--net", "sh", "-c", allow_ping_cmd], check=True
+    )
     wait_for(lambda: served_ips() == set(NAS_IPS))
     host.run(f"ip address del {NAS_IPS[1]}/32 dev lo")
     wait_for(lambda: served_ips() == {NAS_IPS[0]})

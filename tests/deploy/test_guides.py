@@ -22,9 +22,9 @@ from dnslb.election.raft.storage.sqlite_store import SqliteStore
 from tests.deploy.admission import define_prometheus_kinds
 from tests.deploy.cluster import Cluster
 from tests.deploy.conftest import SandboxFactory
-from tests.deploy.guides import Shell, headings, section_commands
+from tests.deploy.guides import Shell, headings_with_commands, section_commands
 from tests.deploy.pods import RunningPod
-from tests.deploy.sandbox import Account, Entry
+from tests.deploy.sandbox import Account, ReadOnlyFile
 from tests.deploy.virtual_network import GATEWAY, Switch
 from tests.system.kubernetes.kube_namespace import Namespace
 from tests.system.provider_setups import ZONE, BindSetup, StartNamed, named
@@ -35,7 +35,7 @@ __all__ = ["named"]
 HELM_GUIDE = "docs/deploy/helm/README.md"
 K8S_GUIDE = "docs/deploy/kubernetes/README.md"
 CONTAINER_GUIDE = "docs/deploy/container/README.md"
-PREREQUISITES = "What you need"
+PREREQUISITES_HEADING = "What you need"
 WWW = f"www.{ZONE}"
 AGENTS_HOST = "dnslb-agents.example.org"
 POD_NAMES = [f"dnslb-{i}" for i in range(3)]
@@ -43,7 +43,7 @@ POD_NAMES = [f"dnslb-{i}" for i in range(3)]
 
 TESTED_SECTIONS = {
     HELM_GUIDE: {
-        PREREQUISITES,
+        PREREQUISITES_HEADING,
         "Three members with raft",
         "Two replicas with a Lease",
         "Monitor it",
@@ -60,7 +60,7 @@ TESTED_SECTIONS[K8S_GUIDE] = TESTED_SECTIONS[HELM_GUIDE] | {
 @pytest.mark.parametrize("page", TESTED_SECTIONS)
 def test_every_guide_section_is_covered_by_a_test(page: str) -> None:
     """The tests are here and in test_container.py."""
-    assert set(headings(page)) == TESTED_SECTIONS[page]
+    assert set(headings_with_commands(page)) == TESTED_SECTIONS[page]
 
 
 class Workstation(NamedTuple):
@@ -92,12 +92,12 @@ class Workstation(NamedTuple):
 
 
 @pytest.fixture
-def machine(
+def workstation(
     kube: Namespace, seal: SandboxFactory, switch: Switch, named: StartNamed, tmp_path: Path
 ) -> Iterator[Workstation]:
-    source, work_dir = tmp_path / "source", tmp_path / "cluster"
-    shutil.copytree(ROOT / "docs/deploy", source / "docs/deploy")
-    dns_setup = BindSetup(source, named, place=switch.netns_at(GATEWAY))
+    source_dir, work_dir = tmp_path / "source", tmp_path / "cluster"
+    shutil.copytree(ROOT / "docs/deploy", source_dir / "docs/deploy")
+    dns_setup = BindSetup(source_dir, named, netns=switch.netns_at(GATEWAY))
     # As an operator edits them.
     toml = (
         'owner-id = "tests"\nprovider = "bind"\n'
@@ -106,40 +106,40 @@ def machine(
         f'verify-servers = "{GATEWAY}:{dns_setup.named.port}"\n'
         f'[lb."{WWW}"]\nup-after = 0.2\nendpoints = ["none://192.0.2.1:80"]\n'
     )
-    for path in (source, *(source / "docs/deploy/kubernetes").iterdir()):
+    for path in (source_dir, *(source_dir / "docs/deploy/kubernetes").iterdir()):
         if path.is_dir():
             (path / "dnslb.toml").write_text(toml)
     # The usual profile is for quiet machines.
     toml = f'raft-profile = "wan"\n{toml}'
-    (source / "docs/deploy/kubernetes/raft/dnslb.toml").write_text(toml)
-    agents_config = source / "docs/deploy/kubernetes/raft-with-agents/dnslb.toml"
+    (source_dir / "docs/deploy/kubernetes/raft/dnslb.toml").write_text(toml)
+    agents_config = source_dir / "docs/deploy/kubernetes/raft-with-agents/dnslb.toml"
     agents_config.write_text(f'agents = ["fra-1"]\n{toml}')
     work_dir.mkdir()
-    for path in source.rglob("kustomization.yaml"):
+    for path in source_dir.rglob("kustomization.yaml"):
         path.write_text(path.read_text().replace("namespace: dns\n", f"namespace: {kube.name}\n"))
     define_prometheus_kinds(kube)
     cluster = Cluster(kube, seal, switch, work_dir)
-    shell = Shell(source, {"kubectl": cluster.kubectl, "helm": cluster.helm}, work_dir)
-    yield Workstation(source, shell, cluster, dns_setup)
+    shell = Shell(source_dir, {"kubectl": cluster.kubectl, "helm": cluster.helm}, work_dir)
+    yield Workstation(source_dir, shell, cluster, dns_setup)
     shell.close()
     cluster.close()
 
 
-def start_agent(machine: Workstation, make_sandbox: SandboxFactory, switch: Switch) -> None:
+def start_agent(workstation: Workstation, make_sandbox: SandboxFactory, switch: Switch) -> None:
     """Outside of the cluster; it reports to the second member."""
     account = Account("agent", 1000, 1000)
-    files = ("ca.crt", "fra-1.crt", "fra-1.key")
+    file_names = ("ca.crt", "fra-1.crt", "fra-1.key")
     entries = [
-        Entry(f"/agent/{name}", (machine.directory / "pki" / name).read_bytes(), account)
-        for name in files
+        ReadOnlyFile(f"/agent/{name}", (workstation.directory / "pki" / name).read_bytes(), account)
+        for name in file_names
     ]
-    hosts = {AGENTS_HOST: machine.cluster.pods["dnslb-1"].address}
+    hosts = {AGENTS_HOST: workstation.cluster.pods["dnslb-1"].address}
     sandbox = make_sandbox(accounts=(account,), entries=entries, hosts=hosts)
     switch.connect(sandbox, "10.1.0.100")
     args = ("dnslb", "agent", "-name", "fra-1", "-upstream", f"https://{AGENTS_HOST}:8443")
-    ca, crt, key = (f"/agent/{name}" for name in files)
+    ca, crt, key = (f"/agent/{name}" for name in file_names)
     command = [*args, "-ca", ca, "-crt", crt, "-key", key]
-    sandbox.start(command, account, {}, machine.directory / "agent.log")
+    sandbox.start(command, account, {}, workstation.directory / "agent.log")
 
 
 def has_agent_report(pod: RunningPod) -> bool:
@@ -147,11 +147,11 @@ def has_agent_report(pod: RunningPod) -> bool:
 
 
 def test_kubernetes_guide_runs_three_members_and_an_agent(
-    machine: Workstation, seal: SandboxFactory, switch: Switch
+    workstation: Workstation, seal: SandboxFactory, switch: Switch
 ) -> None:
     """The guide's changes for remote agents apply. A report to one member reaches the others."""
-    machine.run_section(K8S_GUIDE, PREREQUISITES)
-    machine.run_section(
+    workstation.run_section(K8S_GUIDE, PREREQUISITES_HEADING)
+    workstation.run_section(
         K8S_GUIDE,
         "Three members with raft",
         **{
@@ -159,16 +159,16 @@ def test_kubernetes_guide_runs_three_members_and_an_agent(
             "kubernetes/raft\n": "kubernetes/raft-with-agents\n",
         },
     )
-    machine.cluster.pods["dnslb-0"].wait(machine.has_three_voters)
-    machine.shell.run("dnslb pki issue fra-1 -role agent")
-    start_agent(machine, seal, switch)
-    pods = machine.cluster.pods
+    workstation.cluster.pods["dnslb-0"].wait(workstation.has_three_voters)
+    workstation.shell.run("dnslb pki issue fra-1 -role agent")
+    start_agent(workstation, seal, switch)
+    pods = workstation.cluster.pods
     for pod in pods.values():
         pod.wait(partial(has_agent_report, pod))
-    pods["dnslb-0"].wait(machine.is_published)
-    machine.run_section(K8S_GUIDE, "Monitor it")
-    assert machine.cluster.kube.get("PrometheusRule", "dnslb")
-    machine.run_section(K8S_GUIDE, "Change it")
+    pods["dnslb-0"].wait(workstation.is_published)
+    workstation.run_section(K8S_GUIDE, "Monitor it")
+    assert workstation.cluster.kube.get("PrometheusRule", "dnslb")
+    workstation.run_section(K8S_GUIDE, "Change it")
     for pod in pods.values():
         pod.terminate()
     for pod in pods.values():
@@ -176,7 +176,9 @@ def test_kubernetes_guide_runs_three_members_and_an_agent(
         assert "secret" not in pod.log
 
 
-def test_kubernetes_guide_recovers_from_a_lost_quorum(machine: Workstation, tmp_path: Path) -> None:
+def test_kubernetes_guide_recovers_from_a_lost_quorum(
+    workstation: Workstation, tmp_path: Path
+) -> None:
     """One of the three members still has its volume."""
     volume_dir = tmp_path / "volume"
     (volume_dir / "dnslb-0").mkdir(parents=True)
@@ -190,26 +192,26 @@ def test_kubernetes_guide_recovers_from_a_lost_quorum(machine: Workstation, tmp_
     raft_log.close()
     for path in (volume_dir, *volume_dir.rglob("*")):
         os.chown(path, 65532, 65532)
-    cluster = machine.cluster
+    cluster = workstation.cluster
     cluster.persistent_dirs = {"dnslb-0": {"/var/lib/dnslb": volume_dir}}
     cluster.runs_pods = False
-    machine.run_section(K8S_GUIDE, PREREQUISITES)
-    machine.run_section(K8S_GUIDE, "Three members with raft")
+    workstation.run_section(K8S_GUIDE, PREREQUISITES_HEADING)
+    workstation.run_section(K8S_GUIDE, "Three members with raft")
     cluster.runs_pods = True
-    machine.run_section(K8S_GUIDE, "The majority is lost")
-    cluster.pods["dnslb-0"].wait(machine.has_three_voters)
-    cluster.pods["dnslb-0"].wait(machine.is_published)
+    workstation.run_section(K8S_GUIDE, "The majority is lost")
+    cluster.pods["dnslb-0"].wait(workstation.has_three_voters)
+    cluster.pods["dnslb-0"].wait(workstation.is_published)
 
 
-def test_kubernetes_guide_runs_two_replicas_with_a_lease(machine: Workstation) -> None:
-    machine.run_section(K8S_GUIDE, PREREQUISITES)
-    machine.run_section(K8S_GUIDE, "Two replicas with a Lease")
-    pods = [*machine.cluster.pods.values()]
-    pods[0].wait(machine.is_published)
+def test_kubernetes_guide_runs_two_replicas_with_a_lease(workstation: Workstation) -> None:
+    workstation.run_section(K8S_GUIDE, PREREQUISITES_HEADING)
+    workstation.run_section(K8S_GUIDE, "Two replicas with a Lease")
+    pods = [*workstation.cluster.pods.values()]
+    pods[0].wait(workstation.is_published)
     ordered_pods: list[RunningPod] = []
     pods[0].wait(lambda: bool(ordered_pods.extend(leader_first(pods)) or ordered_pods))
     leader, standby = ordered_pods
-    output = machine.run_section(K8S_GUIDE, "Use the tools in the pod")
+    output = workstation.run_section(K8S_GUIDE, "Use the tools in the pod")
     assert "instance:        dnslb-0, election k8s" in output
     assert "nothing would change" in output
     leader.terminate()
@@ -231,16 +233,16 @@ def leader_first(pods: list[RunningPod]) -> list[RunningPod]:
     return sorted(pods, key=lambda pod: pod is not leaders[0])
 
 
-def test_helm_guide_commands_run_as_written(machine: Workstation) -> None:
+def test_helm_guide_commands_run_as_written(workstation: Workstation) -> None:
     """Its pods are those of the plain manifests, so they are not run again."""
-    machine.cluster.runs_pods = False
-    machine.run_section(HELM_GUIDE, PREREQUISITES)
-    output = machine.run_section(HELM_GUIDE, "Three members with raft")
+    workstation.cluster.runs_pods = False
+    workstation.run_section(HELM_GUIDE, PREREQUISITES_HEADING)
+    output = workstation.run_section(HELM_GUIDE, "Three members with raft")
     for command in section_commands(HELM_GUIDE, "Three members with raft")[-1].splitlines():
         assert f"  {command}\n" in output + "\n", "what it prints is what the guide says"
-    machine.run_section(HELM_GUIDE, "Monitor it")
+    workstation.run_section(HELM_GUIDE, "Monitor it")
     for kind in ("PrometheusRule", "ServiceMonitor"):
-        assert machine.cluster.kube.get(kind, "dnslb")["metadata"]["labels"]["release"]
-    machine.shell.run("helm uninstall dnslb -n dns")
-    machine.cluster.pods.clear()
-    machine.run_section(HELM_GUIDE, "Two replicas with a Lease")
+        assert workstation.cluster.kube.get(kind, "dnslb")["metadata"]["labels"]["release"]
+    workstation.shell.run("helm uninstall dnslb -n dns")
+    workstation.cluster.pods.clear()
+    workstation.run_section(HELM_GUIDE, "Two replicas with a Lease")

@@ -12,13 +12,13 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.deploy.admission import assert_accepted, dry_run
+from tests.deploy.admission import assert_accepted, dry_run_apply
 from tests.deploy.manifests import (
-    CHART,
+    CHART_DIR,
     MODES,
     Manifest,
     Pod,
-    find_one,
+    find_manifest,
     find_workload,
     helm,
     parse_manifests,
@@ -30,21 +30,21 @@ from tests.tidy import ROOT
 
 HELM_LABELS = {"app.kubernetes.io/version", "app.kubernetes.io/managed-by", "helm.sh/chart"}
 ELECTIONS = ("raft", "k8s")
-VALUES = {
+VALUES_BY_MODE = {
     "raft": "election=raft",
     "raft-with-agents": "agents.enabled=true",
     "lease": "election=k8s",
 }
 
 
-def normalize(objects: list[Manifest]) -> list[Manifest]:
+def normalize_manifests(objects: list[Manifest]) -> list[Manifest]:
     """Remove what each tool adds: digests, labels, and the API's defaults."""
     text = re.sub(r"dnslb-config-[a-z0-9]{10}\b", "dnslb-config", json.dumps(objects))
     manifests: list[Manifest] = json.loads(text)
-    for entry in manifests:
+    for manifest in manifests:
         for label in HELM_LABELS:
-            entry["metadata"]["labels"].pop(label, None)
-        template = entry.get("spec", {}).get("template")
+            manifest["metadata"]["labels"].pop(label, None)
+        template = manifest.get("spec", {}).get("template")
         if template is None:
             continue
         template["metadata"].pop("annotations", None)
@@ -53,34 +53,39 @@ def normalize(objects: list[Manifest]) -> list[Manifest]:
         list_keys = ("volumeMounts", "env", "ports")
         for named_items in (*(container[key] for key in list_keys), template["spec"]["volumes"]):
             named_items.sort(key=lambda item: str(item["name"]))
-    return sorted(manifests, key=lambda entry: (entry["kind"], entry["metadata"]["name"]))
+    return sorted(manifests, key=lambda manifest: (manifest["kind"], manifest["metadata"]["name"]))
 
 
 @pytest.mark.parametrize("mode", MODES)
 def test_chart_renders_the_same_objects_as_the_plain_manifests(mode: str) -> None:
-    config = find_one(render_kustomize(mode), "ConfigMap")["data"]["dnslb.toml"]
-    chart = render_chart("--set", VALUES[mode], "--set-literal", f"config={config}")
+    config = find_manifest(render_kustomize(mode), "ConfigMap")["data"]["dnslb.toml"]
+    manifests = render_chart("--set", VALUES_BY_MODE[mode], "--set-literal", f"config={config}")
     # The guide of the plain manifests makes it by hand.
-    chart = [
-        manifest for manifest in chart if not manifest["metadata"]["name"].endswith("-founder")
+    manifests = [
+        manifest for manifest in manifests if not manifest["metadata"]["name"].endswith("-founder")
     ]
-    chart_objects, plain_objects = normalize(chart), normalize(render_kustomize(mode))
+    chart_objects, plain_objects = (
+        normalize_manifests(manifests),
+        normalize_manifests(render_kustomize(mode)),
+    )
     assert [(o["kind"], o["metadata"]["name"]) for o in chart_objects] == [
         (o["kind"], o["metadata"]["name"]) for o in plain_objects
     ]
-    for actual, expected in zip(chart_objects, plain_objects, strict=True):
-        assert actual == expected
+    for chart_object, plain_object in zip(chart_objects, plain_objects, strict=True):
+        assert chart_object == plain_object
 
 
 def test_default_config_matches_the_plain_manifests() -> None:
-    values = yaml.safe_load((CHART / "values.yaml").read_text())
-    plain_config = find_one(render_kustomize("raft"), "ConfigMap")["data"]["dnslb.toml"]
+    values = yaml.safe_load((CHART_DIR / "values.yaml").read_text())
+    plain_config = find_manifest(render_kustomize("raft"), "ConfigMap")["data"]["dnslb.toml"]
     assert tomllib.loads(values["config"]) == tomllib.loads(plain_config)
 
 
 def test_helm_finds_nothing_wrong() -> None:
     for election in ELECTIONS:
-        result = helm("lint", "--strict", "--quiet", str(CHART), "--set", f"election={election}")
+        result = helm(
+            "lint", "--strict", "--quiet", str(CHART_DIR), "--set", f"election={election}"
+        )
         assert result.returncode == 0, result.stdout
 
 
@@ -103,7 +108,7 @@ def test_helm_finds_nothing_wrong() -> None:
     ],
 )
 def test_wrong_values_are_refused(setting: str, expected_error: str) -> None:
-    result = helm("template", "dnslb", str(CHART), "--set", setting)
+    result = helm("template", "dnslb", str(CHART_DIR), "--set", setting)
     assert result.returncode != 0
     assert expected_error in result.stderr
 
@@ -160,8 +165,8 @@ PASS_THROUGH_KEYS += ("dnsPolicy", "dnsConfig")
 
 
 def test_every_chart_value_is_in_the_schema_and_tested() -> None:
-    value_keys = yaml.safe_load((CHART / "values.yaml").read_text()).keys()
-    schema_keys = json.loads((CHART / "values.schema.json").read_text())["properties"].keys()
+    value_keys = yaml.safe_load((CHART_DIR / "values.yaml").read_text()).keys()
+    schema_keys = json.loads((CHART_DIR / "values.schema.json").read_text())["properties"].keys()
     assert schema_keys - {"global"} == value_keys
     tested_keys = {
         "election",
@@ -190,7 +195,7 @@ def test_every_value_takes_effect(kube: Namespace, election: str, tmp_path: Path
     values = copy.deepcopy({"election": election, **ALL_VALUES})
     values["agents"]["enabled"] = election == "raft"
     path.write_text(yaml.safe_dump(values))
-    result = helm("template", "east", str(CHART), "--values", str(path), "--namespace", "n")
+    result = helm("template", "east", str(CHART_DIR), "--values", str(path), "--namespace", "n")
     assert result.returncode == 0, result.stderr
     objects = [manifest for manifest in yaml.safe_load_all(result.stdout) if manifest]
     assert_accepted(kube, objects)
@@ -201,7 +206,7 @@ def test_every_value_takes_effect(kube: Namespace, election: str, tmp_path: Path
     names = {manifest["metadata"]["name"] for manifest in objects}
     assert {name for name in names if not name.startswith("east-dnslb")} == {"robot"}
     assert "NetworkPolicy" not in {manifest["kind"] for manifest in objects}
-    assert find_one(objects, "ServiceAccount")["metadata"]["annotations"] == {"a": "b"}
+    assert find_manifest(objects, "ServiceAccount")["metadata"]["annotations"] == {"a": "b"}
     chart_workload = find_workload(objects)
     pod = Pod(chart_workload, "east-dnslb-0", "n")
     assert chart_workload["spec"]["replicas"] == 5
@@ -235,16 +240,16 @@ def test_every_value_takes_effect(kube: Namespace, election: str, tmp_path: Path
         assert address == f"east-dnslb-0.{chart_workload['spec']['serviceName']}:3648"
         (claim,) = chart_workload["spec"]["volumeClaimTemplates"]
         assert claim["spec"]["storageClassName"] == "fast"
-        assert find_one(objects, "Service", "agents")["spec"]["type"] == "LoadBalancer"
+        assert find_manifest(objects, "Service", "agents")["spec"]["type"] == "LoadBalancer"
     else:
         assert pod.environ({})["K8S_LOCK_NAME"] == "lock"
         lock_names = {
             name
-            for rule in find_one(objects, "Role")["rules"]
+            for rule in find_manifest(objects, "Role")["rules"]
             for name in rule.get("resourceNames", [])
         }
         assert lock_names == {"lock"}
-        (subject,) = find_one(objects, "RoleBinding")["subjects"]
+        (subject,) = find_manifest(objects, "RoleBinding")["subjects"]
         assert subject["name"] == "robot"
 
 
@@ -263,7 +268,7 @@ def test_the_name_can_be_chosen(setting: str, name: str) -> None:
 
 
 def test_only_the_first_pod_bootstraps_and_only_on_install() -> None:
-    bootstrap_map = find_one(render_chart(), "ConfigMap", "dnslb-founder")
+    bootstrap_map = find_manifest(render_chart(), "ConfigMap", "dnslb-founder")
     config_maps = {"dnslb-founder": bootstrap_map["data"]}
     pods = [Pod(find_workload(render_chart()), f"dnslb-{i}") for i in range(3)]
     assert [pod.daemon_flags(config_maps) for pod in pods] == [["-raft-bootstrap"], [], []]
@@ -277,33 +282,38 @@ def test_only_the_first_pod_bootstraps_and_only_on_install() -> None:
 def test_service_monitor_and_prometheus_rule_are_rendered() -> None:
     """The alerts as they are, and a job for the installation."""
     enable_flags = "serviceMonitor.enabled=true,prometheusRule.enabled=true"
-    chart = render_chart(
+    manifests = render_chart(
         "--set", f"{enable_flags},serviceMonitor.labels.release=p,prometheusRule.labels.release=p"
     )
-    rule, monitor = find_one(chart, "PrometheusRule"), find_one(chart, "ServiceMonitor")
+    rule, monitor = (
+        find_manifest(manifests, "PrometheusRule"),
+        find_manifest(manifests, "ServiceMonitor"),
+    )
     shipped_rules = yaml.safe_load((ROOT / "docs/deploy/prometheus/dnslb.rules.yml").read_text())
     assert rule["spec"] == shipped_rules
     assert {manifest["metadata"]["labels"]["release"] for manifest in (rule, monitor)} == {"p"}
     (endpoint,) = monitor["spec"]["endpoints"]
-    ports = {
+    ports_by_service = {
         manifest["metadata"]["name"]: {port["name"] for port in manifest["spec"]["ports"]}
-        for manifest in chart
+        for manifest in manifests
         if manifest["kind"] == "Service"
         and monitor["spec"]["selector"]["matchLabels"].items()
         <= manifest["metadata"]["labels"].items()
     }
-    assert [name for name in ports if endpoint["port"] in ports[name]] == ["dnslb-metrics"]
+    assert [name for name in ports_by_service if endpoint["port"] in ports_by_service[name]] == [
+        "dnslb-metrics"
+    ]
 
 
 def test_a_lock_may_have_dots() -> None:
-    chart = render_chart("--set", "election=k8s,k8s.lockName=dnslb.eu-1")
-    assert Pod(find_workload(chart), "dnslb-a").environ({})["K8S_LOCK_NAME"] == "dnslb.eu-1"
+    manifests = render_chart("--set", "election=k8s,k8s.lockName=dnslb.eu-1")
+    assert Pod(find_workload(manifests), "dnslb-a").environ({})["K8S_LOCK_NAME"] == "dnslb.eu-1"
 
 
 def test_extra_args_reach_the_daemon() -> None:
     """They pass through the shell script that decides which pod bootstraps."""
-    chart = render_chart("--set", "extraArgs={-debug,-owner-id,two words}")
-    flags = Pod(find_one(chart, "StatefulSet"), "dnslb-0").daemon_flags(
+    manifests = render_chart("--set", "extraArgs={-debug,-owner-id,two words}")
+    flags = Pod(find_manifest(manifests, "StatefulSet"), "dnslb-0").daemon_flags(
         {"dnslb-founder": {"pod": "dnslb-0"}}
     )
     assert flags == ["-raft-bootstrap", "-debug", "-owner-id", "two words"]
@@ -314,7 +324,7 @@ def test_host_network_keeps_cluster_dns_and_needs_no_spare_node(
     kube: Namespace, election: str
 ) -> None:
     manifest = find_workload(render_chart("--set", f"election={election},hostNetwork=true"))
-    response = dry_run(kube, manifest)
+    response = dry_run_apply(kube, manifest)
     assert response.is_success, response.text
     spec = response.json()["spec"]
     assert spec["template"]["spec"]["hostNetwork"] is True
@@ -325,21 +335,21 @@ def test_host_network_keeps_cluster_dns_and_needs_no_spare_node(
 
 def test_replicas_rbac_and_spread_can_be_turned_off(kube: Namespace) -> None:
     overrides = ("election=k8s,replicaCount=0,rbac.create=false", "topologySpreadConstraints=[]")
-    chart = render_chart("--set", overrides[0], "--set-json", overrides[1])
-    assert_accepted(kube, chart)
-    assert find_workload(chart)["spec"]["replicas"] == 0
-    assert "topologySpreadConstraints" not in Pod(find_workload(chart), "dnslb-a").spec
-    kinds = {manifest["kind"] for manifest in chart}
+    manifests = render_chart("--set", overrides[0], "--set-json", overrides[1])
+    assert_accepted(kube, manifests)
+    assert find_workload(manifests)["spec"]["replicas"] == 0
+    assert "topologySpreadConstraints" not in Pod(find_workload(manifests), "dnslb-a").spec
+    kinds = {manifest["kind"] for manifest in manifests}
     assert kinds & {"Role", "RoleBinding", "ServiceAccount"} == {"ServiceAccount"}
 
 
 def test_values_that_look_like_other_yaml_stay_strings(kube: Namespace) -> None:
     config = "  # indented\nowner-id = 'example'\n"
     flags = ("--set-string", "election=k8s,k8s.lockName=1", "--set-literal", f"config={config}")
-    chart = parse_manifests(
-        helm("template", "2026", str(CHART), "--namespace", "53", *flags).stdout
+    manifests = parse_manifests(
+        helm("template", "2026", str(CHART_DIR), "--namespace", "53", *flags).stdout
     )
-    assert {manifest["metadata"]["namespace"] for manifest in chart} == {"53"}
-    assert find_one(chart, "ConfigMap")["data"]["dnslb.toml"] == config
+    assert {manifest["metadata"]["namespace"] for manifest in manifests} == {"53"}
+    assert find_manifest(manifests, "ConfigMap")["data"]["dnslb.toml"] == config
     # The name of a Service must begin with a letter.
-    assert_accepted(kube, (manifest for manifest in chart if manifest["kind"] != "Service"))
+    assert_accepted(kube, (manifest for manifest in manifests if manifest["kind"] != "Service"))

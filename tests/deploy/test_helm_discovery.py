@@ -11,7 +11,7 @@ import trio
 from dnslb.config.tables.kubernetes_source import parse_url
 from dnslb.daemon.endpoints.kubernetes_discovery.watch import SourceWatch
 from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigSelector
-from tests.deploy.manifests import CHART, find_workload, helm, parse_manifests, render_chart
+from tests.deploy.manifests import CHART_DIR, find_workload, helm, parse_manifests, render_chart
 from tests.system.kubernetes.kube_namespace import Namespace
 from tests.system.kubernetes.kube_objects import (
     GATEWAY_GROUP,
@@ -29,10 +29,10 @@ API_GROUPS = {
 }
 
 
-def grant(kube: Namespace, values: dict[str, object]) -> None:
+def grant_access(kube: Namespace, values: dict[str, object]) -> None:
     """Create the account and the roles that the chart renders for these ``discovery`` values."""
     flags = ("--namespace", kube.name, "--set-json", f"discovery={json.dumps(values)}")
-    objects = parse_manifests(helm("template", "dnslb", str(CHART), *flags).stdout)
+    objects = parse_manifests(helm("template", "dnslb", str(CHART_DIR), *flags).stdout)
     assert (
         find_workload(objects)["spec"]["template"]["spec"]["automountServiceAccountToken"] is True
     )
@@ -46,24 +46,26 @@ def grant(kube: Namespace, values: dict[str, object]) -> None:
 
 
 def test_rules_of_the_chart_allow_reading_only_the_listed_objects(kube: Namespace) -> None:
-    grant(kube, {"nodes": True, **{resource: [f"{kube.name}/front"] for resource in RESOURCES}})
+    grant_access(
+        kube, {"nodes": True, **{resource: [f"{kube.name}/front"] for resource in RESOURCES}}
+    )
     kube.wait_allowed({"namespace": "", "resource": "nodes", "verb": "watch"})
     kube.wait_allowed({"resource": "services", "name": "front", "verb": "watch"})
     kubeconfig = kube.server.write_kubeconfig(kube.directory / "pod", kube.token(), kube.name)
 
-    def read(url: str) -> SourceWatch:
+    def read_source(url: str) -> SourceWatch:
         watch = SourceWatch(parse_url(url), KubeconfigSelector(kubeconfig))
         trio.run(watch.read_once)
         return watch
 
     nodes = Nodes(kube)
     nodes.add(1)
-    assert read(nodes.url).problem is None
+    assert read_source(nodes.url).problem is None
     for resource in RESOURCES:
         create_object(kube, resource, "front")
         set_addresses(kube, resource, "front", "192.0.2.1")
-        assert read(f"k8s://{kube.name}/{resource}/front").problem is None
-        assert "returned 403" in str(read(f"k8s://{kube.name}/{resource}/other").problem)
+        assert read_source(f"k8s://{kube.name}/{resource}/front").problem is None
+        assert "returned 403" in str(read_source(f"k8s://{kube.name}/{resource}/other").problem)
 
 
 @pytest.mark.parametrize("is_cluster_wide", [False, True], ids=["one namespace", "all"])
@@ -71,20 +73,28 @@ def test_rules_of_the_chart_allow_reading_only_the_listed_objects(kube: Namespac
 def test_source_of_names_gets_only_the_access_that_it_needs(
     kube: Namespace, resource: str, is_cluster_wide: bool
 ) -> None:
-    grant(kube, {resource: ["*" if is_cluster_wide else kube.name]})
+    grant_access(kube, {resource: ["*" if is_cluster_wide else kube.name]})
     required_access = {(resource, kube.name), *([(resource, "")] if is_cluster_wide else ())}
     if resource == "httproutes":
         required_access |= {("gateways", kube.name), ("gateways", "")}
-    for plural, namespace in required_access:
-        request = {"group": API_GROUPS[plural], "resource": plural, "namespace": namespace}
+    for resource_type, namespace in required_access:
+        request = {
+            "group": API_GROUPS[resource_type],
+            "resource": resource_type,
+            "namespace": namespace,
+        }
         kube.wait_allowed({**request, "verb": "watch"})
     with kube.server.client(kube.token()) as client:
-        for plural, namespace in product(API_GROUPS, (kube.name, "")):
+        for resource_type, namespace in product(API_GROUPS, (kube.name, "")):
             scope = f"/namespaces/{namespace}" if namespace else ""
             # Authorization comes first, so a missing CRD gives 404 only to an allowed request.
-            status = client.get(f"/apis/{API_GROUPS[plural]}/v1{scope}/{plural}").status_code
-            assert status in ((200, 404) if (plural, namespace) in required_access else (403,)), (
-                plural,
+            status = client.get(
+                f"/apis/{API_GROUPS[resource_type]}/v1{scope}/{resource_type}"
+            ).status_code
+            assert status in (
+                (200, 404) if (resource_type, namespace) in required_access else (403,)
+            ), (
+                resource_type,
                 scope,
             )
 
@@ -97,7 +107,7 @@ def test_ingresses_of_one_namespace_need_no_cluster_role() -> None:
 
 @pytest.mark.parametrize("setting", ["ingresses={*/front}", "httproutes={a/b}", "gateways={*}"])
 def test_entry_that_matches_no_source_is_refused(setting: str) -> None:
-    result = helm("template", "dnslb", str(CHART), "--set", f"discovery.{setting}")
+    result = helm("template", "dnslb", str(CHART_DIR), "--set", f"discovery.{setting}")
     assert result.returncode != 0
     assert f"/discovery/{setting.partition('=')[0]}" in result.stderr
 
@@ -109,5 +119,5 @@ def test_entry_that_matches_no_source_is_refused(setting: str) -> None:
 def test_token_without_roles_is_mounted_only_on_request(setting: str, has_token: bool) -> None:
     objects = render_chart("--set", setting)
     assert not [manifest for manifest in objects if "Role" in manifest["kind"]]
-    pod = find_workload(objects)["spec"]["template"]["spec"]
-    assert pod["automountServiceAccountToken"] is has_token
+    pod_spec = find_workload(objects)["spec"]["template"]["spec"]
+    assert pod_spec["automountServiceAccountToken"] is has_token

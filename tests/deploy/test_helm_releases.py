@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.deploy.manifests import CHART, Pod
+from tests.deploy.manifests import CHART_DIR, Pod
 from tests.system.kubernetes.kube_namespace import Namespace
 
-RELEASED_CHARTS = Path(__file__).with_name("charts")
+RELEASED_CHARTS_DIR = Path(__file__).with_name("charts")
 """The charts of earlier releases, made by `helm package`."""
 WORKLOAD_KINDS = {"raft": "StatefulSet", "k8s": "Deployment"}
 
@@ -25,7 +25,7 @@ def _prerequisites(kube: Namespace) -> None:
         kube.create("Secret", name)
 
 
-def deploy(kube: Namespace, *arguments: str, chart: Path = CHART) -> str:
+def deploy(kube: Namespace, *arguments: str, chart: Path = CHART_DIR) -> str:
     """Install or upgrade the release "dnslb", and return what Helm printed."""
     result = kube.run("helm", "upgrade", "--install", "dnslb", str(chart), *arguments)
     assert result.returncode == 0, result.stderr
@@ -33,21 +33,21 @@ def deploy(kube: Namespace, *arguments: str, chart: Path = CHART) -> str:
     return result.stdout
 
 
-def refusal(kube: Namespace, *arguments: str) -> str:
-    result = kube.run("helm", "upgrade", "--install", "dnslb", str(CHART), *arguments)
+def deploy_error(kube: Namespace, *arguments: str) -> str:
+    result = kube.run("helm", "upgrade", "--install", "dnslb", str(CHART_DIR), *arguments)
     assert result.returncode != 0
     return result.stderr
 
 
-def parent_chart(directory: Path, *dependencies: dict[str, str]) -> Path:
-    shutil.copytree(CHART, directory / "charts/dnslb")
+def write_parent_chart(directory: Path, *dependencies: dict[str, str]) -> Path:
+    shutil.copytree(CHART_DIR, directory / "charts/dnslb")
     entries = [{"name": "dnslb", "version": "*", **dependency} for dependency in dependencies]
     chart = {"apiVersion": "v2", "name": "platform", "version": "1.0.0", "dependencies": entries}
     (directory / "Chart.yaml").write_text(json.dumps(chart))
     return directory
 
 
-def create_volume(kube: Namespace, pod: str) -> None:
+def create_volume_claim(kube: Namespace, pod: str) -> None:
     """Create a member's claim as the StatefulSet controller does."""
     labels = kube.get("StatefulSet", "dnslb")["spec"]["selector"]["matchLabels"]
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
@@ -63,7 +63,7 @@ def test_upgrade_from_the_previous_chart_keeps_the_workload(
 ) -> None:
     """With --reuse-values, the defaults of values that were added since are not set."""
     values = f"election={election},replicas=5,nameOverride=dns,commonLabels.team=a,image.tag=t"
-    deploy(kube, "--set", values, chart=RELEASED_CHARTS / f"dnslb-{release}.tgz")
+    deploy(kube, "--set", values, chart=RELEASED_CHARTS_DIR / f"dnslb-{release}.tgz")
     old_workload = kube.get(WORKLOAD_KINDS[election], "dnslb")
     deploy(kube, reuse_flag)
     new_workload = kube.get(WORKLOAD_KINDS[election], "dnslb")
@@ -79,7 +79,10 @@ def test_upgrade_keeps_a_variable_that_the_previous_chart_rendered_twice(kube: N
     has_flag = "--server-side" in kube.run("helm", "upgrade", "--help").stdout
     flags = ("--set-json", 'extraEnv=[{"name": "LISTEN", "value": "::"}]')
     deploy(
-        kube, *flags, *["--server-side=false"] * has_flag, chart=RELEASED_CHARTS / "dnslb-0.3.0.tgz"
+        kube,
+        *flags,
+        *["--server-side=false"] * has_flag,
+        chart=RELEASED_CHARTS_DIR / "dnslb-0.3.0.tgz",
     )
     deploy(kube, *flags)
     assert Pod(kube.get("StatefulSet", "dnslb"), "dnslb-0").environ({})["LISTEN"] == "::"
@@ -87,7 +90,7 @@ def test_upgrade_keeps_a_variable_that_the_previous_chart_rendered_twice(kube: N
 
 def test_chart_version_with_build_metadata_installs(kube: Namespace, tmp_path: Path) -> None:
     """Flux appends the revision. This one is so long that the label is cut after a dot."""
-    chart = shutil.copytree(CHART, tmp_path / "chart")
+    chart = shutil.copytree(CHART_DIR, tmp_path / "chart")
     version = f"1.2.3+{'a' * 50}.b"
     text = (chart / "Chart.yaml").read_text()
     (chart / "Chart.yaml").write_text(re.sub(r"(?m)^version: .*", f"version: {version}", text))
@@ -113,7 +116,7 @@ def test_extra_env_replaces_the_charts_variables(kube: Namespace) -> None:
 
 
 def test_dependency_enabled_by_an_upgrade_bootstraps(kube: Namespace, tmp_path: Path) -> None:
-    parent = parent_chart(tmp_path, {"condition": "dnslb.enabled"})
+    parent = write_parent_chart(tmp_path, {"condition": "dnslb.enabled"})
     deploy(kube, "--set", "dnslb.enabled=false,global.region=eu", chart=parent)
     assert kube.get("StatefulSet", "dnslb") is None
     deploy(kube, "--set", "dnslb.enabled=true,global.region=eu", chart=parent)
@@ -124,7 +127,7 @@ def test_dependency_enabled_by_an_upgrade_bootstraps(kube: Namespace, tmp_path: 
 def test_aliases_with_components_select_only_their_own_pods(
     kube: Namespace, tmp_path: Path
 ) -> None:
-    parent = parent_chart(tmp_path, {"alias": "internalZones"}, {"alias": "public"})
+    parent = write_parent_chart(tmp_path, {"alias": "internalZones"}, {"alias": "public"})
     deploy(kube, "--set", "internalZones.component=a,public.component=b", chart=parent)
     names = ("dnslb-internalzones", "dnslb-public")
     pod_labels = {
@@ -146,7 +149,7 @@ def test_scaling_up_from_zero_bootstraps_only_without_volumes(kube: Namespace) -
     deploy(kube, "--set", "replicaCount=3")
     assert kube.get("ConfigMap", "dnslb-founder") is not None
 
-    create_volume(kube, "dnslb-2")
+    create_volume_claim(kube, "dnslb-2")
     kube.delete("ConfigMap", "dnslb-founder")
     deploy(kube, "--set", "replicas=0")
     assert kube.get("StatefulSet", "dnslb")["spec"]["replicas"] == 0
@@ -156,11 +159,11 @@ def test_scaling_up_from_zero_bootstraps_only_without_volumes(kube: Namespace) -
     assert kube.get("ConfigMap", "renamed-founder") is None
 
 
-@pytest.mark.parametrize("secret", ["dnslb-provider", "dnslb-tls"])
-def test_installation_without_a_secret_is_refused(kube: Namespace, secret: str) -> None:
+@pytest.mark.parametrize("secret_name", ["dnslb-provider", "dnslb-tls"])
+def test_installation_without_a_secret_is_refused(kube: Namespace, secret_name: str) -> None:
     """The pods would wait for it, and report that only in their events."""
-    kube.delete("Secret", secret)
-    assert f"Secret {secret} not found in namespace {kube.name}" in refusal(kube)
+    kube.delete("Secret", secret_name)
+    assert f"Secret {secret_name} not found in namespace {kube.name}" in deploy_error(kube)
 
 
 def test_bootstrap_configmap_created_by_hand_is_left_unchanged(kube: Namespace) -> None:
@@ -172,6 +175,6 @@ def test_bootstrap_configmap_created_by_hand_is_left_unchanged(kube: Namespace) 
 def test_upgrade_refuses_another_volume_size(kube: Namespace) -> None:
     deploy(kube)
     deploy(kube, "--set", "raft.storage.size=1024Mi")
-    assert "from 1Gi to 2Gi" in refusal(kube, "--set", "raft.storage.size=2Gi")
+    assert "from 1Gi to 2Gi" in deploy_error(kube, "--set", "raft.storage.size=2Gi")
     kube.delete("StatefulSet", "dnslb")
     deploy(kube, "--set", "raft.storage.size=2Gi")

@@ -11,13 +11,13 @@ import yaml
 
 from dnslb.config.load import load_config
 from dnslb.daemon.process import EXIT_TIMEOUT_S
-from tests.deploy.admission import assert_accepted, dry_run
+from tests.deploy.admission import assert_accepted, dry_run_apply
 from tests.deploy.manifests import (
     MANIFESTS_DIR,
     MODES,
     Manifest,
     Pod,
-    find_one,
+    find_manifest,
     find_workload,
     parse_manifests,
     render_kustomize,
@@ -61,7 +61,9 @@ def test_admission_check_fails_for_unknown_fields_and_unrestricted_pods(kube: Na
     bad_workload = copy.deepcopy(find_workload(render_kustomize("raft")))
     assert (
         "replicass"
-        in dry_run(kube, {**bad_workload, "spec": {**bad_workload["spec"], "replicass": 3}}).text
+        in dry_run_apply(
+            kube, {**bad_workload, "spec": {**bad_workload["spec"], "replicass": 3}}
+        ).text
     )
     del bad_workload["spec"]["template"]["spec"]["securityContext"]
     with pytest.raises(AssertionError, match="PodSecurity"):
@@ -90,18 +92,21 @@ def test_objects_share_one_namespace_and_every_selector_matches_the_pods(
 
 def test_referenced_port_names_match_the_container_ports(objects: list[Manifest]) -> None:
     pod = Pod(find_workload(objects), "dnslb-0")
-    names = {port["name"] for port in pod.container["ports"]}
+    port_names = {port["name"] for port in pod.container["ports"]}
     policies = [manifest["spec"] for manifest in objects if manifest["kind"] == "NetworkPolicy"]
     rules = [rule for policy in policies for rule in policy["ingress"]]
     used_ports = {port["port"] for rule in rules for port in rule["ports"]}
     for service in (o for o in objects if o["kind"] == "Service"):
         used_ports |= {port["targetPort"] for port in service["spec"]["ports"]}
-    assert used_ports == names
+    assert used_ports == port_names
 
 
 def test_liveness_probe_matches_that_of_the_go_chart(objects: list[Manifest]) -> None:
     """It is that chart's only probe. `test_guides.py` sends it to running pods."""
-    assert Pod(find_workload(objects), "dnslb-0").probe("livenessProbe") == (8080, "/healthz")
+    assert Pod(find_workload(objects), "dnslb-0").probe_target("livenessProbe") == (
+        8080,
+        "/healthz",
+    )
 
 
 def test_pods_are_confined_beyond_the_restricted_standard(objects: list[Manifest]) -> None:
@@ -119,7 +124,7 @@ def test_pods_are_confined_beyond_the_restricted_standard(objects: list[Manifest
 
 def test_role_grants_only_the_required_permissions() -> None:
     """These are exactly the permissions that `dnslb.election.kubernetes.client` documents."""
-    role = find_one(render_kustomize("lease"), "Role")
+    role = find_manifest(render_kustomize("lease"), "Role")
     granted_access = {
         (group, resource, name, verb)
         for rule in role["rules"]
@@ -128,10 +133,10 @@ def test_role_grants_only_the_required_permissions() -> None:
         for name in rule.get("resourceNames", ["*"])
         for verb in rule["verbs"]
     }
-    kinds = (("coordination.k8s.io", "leases"), ("", "configmaps"))
+    resources = (("coordination.k8s.io", "leases"), ("", "configmaps"))
     verbs = ("get", "list", "watch", "update")
-    required_access = {(*kind, "dnslb", verb) for kind in kinds for verb in verbs}
-    assert granted_access == required_access | {(*kind, "*", "create") for kind in kinds}
+    required_access = {(*kind, "dnslb", verb) for kind in resources for verb in verbs}
+    assert granted_access == required_access | {(*kind, "*", "create") for kind in resources}
     raft_objects = render_kustomize("raft")
     assert not [manifest for manifest in raft_objects if manifest["kind"].startswith("Role")]
     assert Pod(find_workload(raft_objects), "dnslb-0").spec["automountServiceAccountToken"] is False
@@ -143,23 +148,26 @@ def test_role_allows_the_lease_and_the_configmap_only(kube: Namespace) -> None:
             fields = json.loads(json.dumps(manifest).replace('"dns"', f'"{kube.name}"'))
             kube.create(fields.pop("kind"), "dnslb", **fields)
     kube.wait_allowed({"verb": "create", "resource": "configmaps"})
-    with kube.server.client(kube.token()) as pod:
+    with kube.server.client(kube.token()) as pod_client:
         for kind in ("Lease", "ConfigMap"):
-            collection, object_path = kube.path(kind), kube.path(kind, "dnslb")
-            create_response = pod.post(collection, json={"metadata": {"name": "dnslb"}})
+            collection_path, object_path = kube.path(kind), kube.path(kind, "dnslb")
+            create_response = pod_client.post(collection_path, json={"metadata": {"name": "dnslb"}})
             assert create_response.status_code == 201, create_response.text
-            assert pod.get(object_path).status_code == 200
-            assert pod.put(object_path, json=create_response.json()).status_code == 200
-            assert pod.get(f"{collection}?fieldSelector=metadata.name=dnslb").status_code == 200
+            assert pod_client.get(object_path).status_code == 200
+            assert pod_client.put(object_path, json=create_response.json()).status_code == 200
+            assert (
+                pod_client.get(f"{collection_path}?fieldSelector=metadata.name=dnslb").status_code
+                == 200
+            )
             for response in (
-                pod.get(collection),
-                pod.get(kube.path(kind, "other")),
-                pod.get(object_path.replace(kube.name, "default")),
-                pod.delete(object_path),
-                pod.patch(object_path, json={}),
+                pod_client.get(collection_path),
+                pod_client.get(kube.path(kind, "other")),
+                pod_client.get(object_path.replace(kube.name, "default")),
+                pod_client.delete(object_path),
+                pod_client.patch(object_path, json={}),
             ):
                 assert response.status_code == 403
-        assert pod.get(kube.path("Secret")).status_code == 403
+        assert pod_client.get(kube.path("Secret")).status_code == 403
 
 
 def test_daemon_takes_no_arguments_that_kubectl_exec_would_miss(objects: list[Manifest]) -> None:
@@ -172,7 +180,7 @@ def test_daemon_takes_no_arguments_that_kubectl_exec_would_miss(objects: list[Ma
 
 
 @pytest.mark.parametrize(
-    ("name", "bootstrap_data", "bootstraps"),
+    ("name", "bootstrap_data", "should_bootstrap"),
     [
         ("dnslb-0", {"pod": "dnslb-0"}, True),
         ("dnslb-0", {"pod": "dnslb-0", "until": "9999999999"}, True),
@@ -182,27 +190,27 @@ def test_daemon_takes_no_arguments_that_kubectl_exec_would_miss(objects: list[Ma
     ],
 )
 def test_pod_bootstraps_only_when_the_founder_configmap_allows_it(
-    name: str, bootstrap_data: dict[str, str] | None, bootstraps: bool
+    name: str, bootstrap_data: dict[str, str] | None, should_bootstrap: bool
 ) -> None:
     """Otherwise a member that lost its volume would bootstrap a second cluster."""
     config_maps = {} if bootstrap_data is None else {"dnslb-founder": bootstrap_data}
     flags = Pod(find_workload(render_kustomize("raft")), name).daemon_flags(config_maps)
-    assert flags == ["-raft-bootstrap"] * bootstraps
+    assert flags == ["-raft-bootstrap"] * should_bootstrap
 
 
 @pytest.mark.parametrize("mode", [*MODES, "autodns"])
 def test_example_configurations_load_in_their_pods(mode: str, tmp_path: Path) -> None:
     """They use their pods' variables, with files at the paths that those name."""
     example = MANIFESTS_DIR / (f"{mode}.toml" if mode == "autodns" else f"{mode}/dnslb.toml")
-    key = 'key "k." { algorithm hmac-sha256; secret "c2VjcmV0"; };'
+    key_statement = 'key "k." { algorithm hmac-sha256; secret "c2VjcmV0"; };'
     for name in ("provider/autodns-password", "tls/ca.crt", "tls/dnslb-0.crt", "tls/dnslb-0.key"):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text("secret")
-    (tmp_path / "provider/tsig.key").write_text(key)
+    (tmp_path / "provider/tsig.key").write_text(key_statement)
     (tmp_path / "dnslb.toml").write_text(example.read_text().replace("/etc/dnslb", str(tmp_path)))
     pod = Pod(find_workload(render_kustomize("raft" if mode == "autodns" else mode)), "dnslb-0")
     environ = {n: v.replace("/etc/dnslb", str(tmp_path)) for n, v in pod.environ({}).items()}
     config = load_config([], environ)
     assert (config.instance_id, config.owner_id) == ("dnslb-0", "example")
-    assert (config.listen, config.port) == ("0.0.0.0", pod.probe("readinessProbe")[0])
+    assert (config.listen, config.port) == ("0.0.0.0", pod.probe_target("readinessProbe")[0])
     assert (config.healthd is not None) == (mode == "raft-with-agents")

@@ -24,8 +24,8 @@ from tests.tidy import ROOT
 def test_help_shows_the_manual_of_its_own_installation(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, packages_dir: str, manual_dir: str
 ) -> None:
-    module = tmp_path / packages_dir / Path(help_lookup.__file__).relative_to(ROOT)
-    monkeypatch.setattr(help_lookup, "__file__", str(module))
+    module_path = tmp_path / packages_dir / Path(help_lookup.__file__).relative_to(ROOT)
+    monkeypatch.setattr(help_lookup, "__file__", str(module_path))
     assert help_lookup.render_overview().endswith(": not installed")
     for directory in (tmp_path / "share/doc/dnslb/docs", tmp_path / manual_dir):
         directory.parent.mkdir(parents=True)
@@ -37,5 +37,7 @@ def test_help_shows_the_manual_of_its_own_installation(
 def test_wheel_includes_the_manual_and_examples(tmp_path: Path) -> None:
     options = ("--quiet", "--no-deps", "--no-compile", "--ignore-installed", "--prefix", tmp_path)
     subprocess.run([sys.executable, "-m", "pip", "install", *options, ROOT], check=True)
-    [site] = tmp_path.glob("lib/*/site-packages")
-    assert_manual_is_installed(tmp_path, "env", f"PYTHONPATH={site}", tmp_path / "bin/dnslb")
+    [site_packages] = tmp_path.glob("lib/*/site-packages")
+    assert_manual_is_installed(
+        tmp_path, "env", f"PYTHONPATH={site_packages}", tmp_path / "bin/dnslb"
+    )

@@ -24,8 +24,8 @@ from tests.tidy import ROOT
 
 PROMETHEUS_DIR = ROOT / "docs/deploy/prometheus"
 RULES_FILE = PROMETHEUS_DIR / "dnslb.rules.yml"
-UNIT_TESTS = PROMETHEUS_DIR / "dnslb.rules.test.yml"
-DASHBOARD = ROOT / "docs/deploy/grafana/dnslb.json"
+UNIT_TESTS_FILE = PROMETHEUS_DIR / "dnslb.rules.test.yml"
+DASHBOARD_FILE = ROOT / "docs/deploy/grafana/dnslb.json"
 REFERENCE_PAGE = ROOT / "docs/reference/metrics.md"
 # What Prometheus and the exposition format add by themselves.
 TARGET_LABELS = frozenset({"job", "instance"})
@@ -43,9 +43,9 @@ EXTERNAL_METRICS = {
 CONDITIONAL_METRICS = frozenset({"dnslb_term"})
 
 Query = tuple[str, str]
-_STRING = re.compile(r'"(?:[^"\\]|\\.)*"')
-_SELECTOR = re.compile(r"\b([a-z_][a-z0-9_:]*|ALERTS)\b\s*(\{[^}]*\})?(?!\s*\()")
-_GROUPING = re.compile(r"\b(?:by|on|without|ignoring)\s*\(([^)]*)\)")
+_STRING_PATTERN = re.compile(r'"(?:[^"\\]|\\.)*"')
+_SELECTOR_PATTERN = re.compile(r"\b([a-z_][a-z0-9_:]*|ALERTS)\b\s*(\{[^}]*\})?(?!\s*\()")
+_GROUPING_PATTERN = re.compile(r"\b(?:by|on|without|ignoring)\s*\(([^)]*)\)")
 _LABEL_ARGUMENTS = re.compile(r',\s*"(\w+)"(, "[^"]*"){3}\)')  # of label_replace and label_join
 _PROMQL_KEYWORDS = frozenset({"and", "or", "unless", "bool", "offset"})
 
@@ -62,7 +62,9 @@ def alerting_rules() -> list[dict[str, Any]]:
 
 def panels() -> list[dict[str, Any]]:
     return [
-        panel for panel in json.loads(DASHBOARD.read_text())["panels"] if panel["type"] != "row"
+        panel
+        for panel in json.loads(DASHBOARD_FILE.read_text())["panels"]
+        if panel["type"] != "row"
     ]
 
 
@@ -72,7 +74,7 @@ def queries() -> Iterator[Query]:
     for panel in panels():
         for target in panel["targets"]:
             yield panel["title"], target["expr"]
-    for variable in json.loads(DASHBOARD.read_text())["templating"]["list"]:
+    for variable in json.loads(DASHBOARD_FILE.read_text())["templating"]["list"]:
         if variable["type"] == "query":
             match = re.fullmatch(r"label_values\((.*), (\w+)\)", variable["query"]["query"])
             assert match is not None
@@ -103,29 +105,29 @@ def referenced_names(expr: str) -> tuple[dict[str, set[str]], set[str]]:
     created_labels = {label for label, _ in _LABEL_ARGUMENTS.findall(expr)}
     expr = _LABEL_ARGUMENTS.sub(")", expr)
     grouping_labels = {
-        label.strip() for clause in _GROUPING.findall(expr) for label in clause.split(",")
+        label.strip() for clause in _GROUPING_PATTERN.findall(expr) for label in clause.split(",")
     }
-    stripped_expr = re.sub(r"\[[^\]]*\]", "", _GROUPING.sub(" ", expr))
-    metrics: dict[str, set[str]] = {}
-    for name, selector in _SELECTOR.findall(stripped_expr):
+    stripped_expr = re.sub(r"\[[^\]]*\]", "", _GROUPING_PATTERN.sub(" ", expr))
+    labels_by_metric: dict[str, set[str]] = {}
+    for name, selector in _SELECTOR_PATTERN.findall(stripped_expr):
         if name in _PROMQL_KEYWORDS or re.search(rf"\b{name}\s*\(", stripped_expr):
             continue
-        matchers = _STRING.sub("", selector.strip("{}"))
+        matchers = _STRING_PATTERN.sub("", selector.strip("{}"))
         labels = {part.strip(" =~!") for part in matchers.split(",")} - {""}
-        metrics.setdefault(name, set()).update(labels)
-    return metrics, grouping_labels - created_labels - {""}
+        labels_by_metric.setdefault(name, set()).update(labels)
+    return labels_by_metric, grouping_labels - created_labels - {""}
 
 
 def undefined_names(expr: str) -> set[str]:
     """Return the metrics and labels in an expression that do not exist."""
-    table, (metrics, grouping_labels) = (
+    known_metrics, (used_metrics, grouping_labels) = (
         documented_metrics() | EXTERNAL_METRICS,
         referenced_names(expr),
     )
-    unknown_names = metrics.keys() - table.keys()
+    unknown_names = used_metrics.keys() - known_metrics.keys()
     available_labels = set(TARGET_LABELS)
-    for name, labels in metrics.items():
-        metric_labels = table.get(name, set()) | TARGET_LABELS
+    for name, labels in used_metrics.items():
+        metric_labels = known_metrics.get(name, set()) | TARGET_LABELS
         available_labels |= metric_labels
         unknown_names |= {f"{name}{{{label}}}" for label in labels - metric_labels}
     return unknown_names | {f"by {label}" for label in grouping_labels - available_labels}
@@ -138,7 +140,7 @@ def test_only_metrics_and_labels_that_exist_are_used() -> None:
 
 
 @pytest.mark.parametrize(
-    ("expr", "expected"),
+    ("expr", "expected_names"),
     [
         ("max(dnslb_attentions) > 0", {"dnslb_attentions"}),
         ('dnslb_attention{colour="red"}', {"dnslb_attention{colour}"}),
@@ -146,8 +148,8 @@ def test_only_metrics_and_labels_that_exist_are_used() -> None:
         ("rate(dnslb_decision_to_applied_seconds[5m])", {"dnslb_decision_to_applied_seconds"}),
     ],
 )
-def test_unknown_metrics_and_labels_are_detected(expr: str, expected: set[str]) -> None:
-    assert undefined_names(expr) == expected
+def test_unknown_metrics_and_labels_are_detected(expr: str, expected_names: set[str]) -> None:
+    assert undefined_names(expr) == expected_names
 
 
 def test_running_daemon_exports_the_documented_metrics(tmp_path: Path) -> None:
@@ -198,7 +200,7 @@ def test_every_panel_has_a_description_and_none_overlap() -> None:
 # ------------------------------------------------------------------------------------ promtool
 
 
-def promtool(*args: str) -> tuple[int, str]:
+def run_promtool(*args: str) -> tuple[int, str]:
     require_program("promtool")
     # Short runs: collecting garbage in parallel takes a third of their time.
     environ = {**os.environ, "GOGC": "off", "GOMAXPROCS": "1"}
@@ -209,8 +211,8 @@ def promtool(*args: str) -> tuple[int, str]:
 
 
 def test_promtool_accepts_the_rules() -> None:
-    code, text = promtool("check", "rules", "--lint=all", "--lint-fatal", str(RULES_FILE))
-    assert (code, f"SUCCESS: {len(all_rules())} rules found" in text) == (0, True), text
+    exit_code, text = run_promtool("check", "rules", "--lint=all", "--lint-fatal", str(RULES_FILE))
+    assert (exit_code, f"SUCCESS: {len(all_rules())} rules found" in text) == (0, True), text
 
 
 def test_promtool_accepts_the_scrape_configurations_of_the_guides(tmp_path: Path) -> None:
@@ -224,22 +226,22 @@ def test_promtool_accepts_the_scrape_configurations_of_the_guides(tmp_path: Path
     for block in blocks:
         static_config = discovery_pattern.sub("static_configs: [{targets: [a]}]\n", block)
         (tmp_path / "prometheus.yml").write_text(static_config)
-        code, output = promtool("check", "config", str(tmp_path / "prometheus.yml"))
-        assert (code, f"{len(all_rules())} rules found" in output) == (0, True), output
+        exit_code, output = run_promtool("check", "config", str(tmp_path / "prometheus.yml"))
+        assert (exit_code, f"{len(all_rules())} rules found" in output) == (0, True), output
 
 
 def test_alert_rules_pass_their_promtool_unit_tests(tmp_path: Path) -> None:
-    code, text = promtool("test", "rules", str(UNIT_TESTS))
-    assert code == 0, text
+    exit_code, text = run_promtool("test", "rules", str(UNIT_TESTS_FILE))
+    assert exit_code == 0, text
     for rule in alerting_rules():
-        assert re.search(rf"\b{rule['alert']}\b", UNIT_TESTS.read_text()), rule["alert"]
+        assert re.search(rf"\b{rule['alert']}\b", UNIT_TESTS_FILE.read_text()), rule["alert"]
     # Expected is the whole set, so one that fires too early is found as well.
-    tests = yaml.safe_load(UNIT_TESTS.read_text())
+    tests = yaml.safe_load(UNIT_TESTS_FILE.read_text())
     tests["tests"] = [test for test in tests["tests"] if test["name"] == "nothing is scraped"]
-    (tmp_path / UNIT_TESTS.name).write_text(yaml.safe_dump(tests))
+    (tmp_path / UNIT_TESTS_FILE.name).write_text(yaml.safe_dump(tests))
     (tmp_path / RULES_FILE.name).write_text(RULES_FILE.read_text().replace("for: 2m", "for: 1m"))
-    code, text = promtool("test", "rules", str(tmp_path / UNIT_TESTS.name))
-    assert (code, "DnslbGone" in text) == (1, True)
+    exit_code, text = run_promtool("test", "rules", str(tmp_path / UNIT_TESTS_FILE.name))
+    assert (exit_code, "DnslbGone" in text) == (1, True)
 
 
 def test_promtool_accepts_the_dashboard_queries(tmp_path: Path) -> None:
@@ -249,8 +251,8 @@ def test_promtool_accepts_the_dashboard_queries(tmp_path: Path) -> None:
     recording_rules = [{"record": f"r:{i}", "expr": expr} for i, expr in enumerate(exprs)]
     path = tmp_path / "dashboard.yml"
     path.write_text(yaml.safe_dump({"groups": [{"name": "dashboard", "rules": recording_rules}]}))
-    code, text = promtool("check", "rules", str(path))
-    assert code == 0, text
+    exit_code, text = run_promtool("check", "rules", str(path))
+    assert exit_code == 0, text
 
 
 def test_every_rule_links_to_a_section_of_the_manual() -> None:

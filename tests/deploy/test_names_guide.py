@@ -20,17 +20,17 @@ from tests.system.kubernetes.kube_objects import set_addresses
 from tests.system.servers.kube_apiserver import KubeApiServer
 from tests.tidy import ROOT
 
-GUIDE = (ROOT / "docs/guides/discovered-names.md").read_text()
+GUIDE_TEXT = (ROOT / "docs/guides/discovered-names.md").read_text()
 
 
-def _blocks(language: str) -> list[str]:
-    return re.findall(rf"(?ms)^```{language}\n(.*?)^```$", GUIDE)
+def _code_blocks(language: str) -> list[str]:
+    return re.findall(rf"(?ms)^```{language}\n(.*?)^```$", GUIDE_TEXT)
 
 
-(GRANT_ACCESS_SCRIPT,) = _blocks("sh")
-TWO_CLUSTERS_TOML, FILE_SOURCE_TOML, DELETE_AFTER_TOML = _blocks("toml")
-INGRESS, RULES, HELM_VALUES = _blocks("yaml")
-(NAMES,) = _blocks("json")
+(GRANT_ACCESS_SCRIPT,) = _code_blocks("sh")
+TWO_CLUSTERS_TOML, FILE_SOURCE_TOML, DELETE_AFTER_TOML = _code_blocks("toml")
+INGRESS_YAML, RULES_YAML, HELM_VALUES = _code_blocks("yaml")
+(NAMES_JSON,) = _code_blocks("json")
 SHOP = "shop.apps.example.org"
 
 
@@ -47,7 +47,7 @@ def _configure(instance: DaemonHarness, table: str) -> None:
 
 
 def test_tables_are_valid(instance: DaemonHarness) -> None:
-    (instance.directory / "names.json").write_text(NAMES)
+    (instance.directory / "names.json").write_text(NAMES_JSON)
     _configure(instance, TWO_CLUSTERS_TOML + FILE_SOURCE_TOML + DELETE_AFTER_TOML)
     result = daemons.run("check", "--offline", "--config", str(instance.config))
     assert result.returncode == 0, result
@@ -55,8 +55,8 @@ def test_tables_are_valid(instance: DaemonHarness) -> None:
 
 def test_targets_file_declares_its_name(instance: DaemonHarness) -> None:
     instance.endpoints.append(server := Endpoint())
-    names = re.sub(r"192\.0\.2\.\d", f"127.0.0.1:{server.port}", NAMES)
-    (instance.directory / "names.json").write_text(names)
+    names_json = re.sub(r"192\.0\.2\.\d", f"127.0.0.1:{server.port}", NAMES_JSON)
+    (instance.directory / "names.json").write_text(names_json)
     _configure(instance, FILE_SOURCE_TOML)
     instance.start()
     instance.wait(lambda: instance.ctl("why", "wiki.vm.example.org").returncode == 0)
@@ -66,15 +66,15 @@ def test_targets_file_declares_its_name(instance: DaemonHarness) -> None:
 
 
 def test_helm_values_grant_the_listed_rules_and_mount_the_kubeconfigs(tmp_path: Path) -> None:
-    (values := tmp_path / "values.yaml").write_text(HELM_VALUES)
-    objects = render_chart("--values", str(values))
+    (values_file := tmp_path / "values.yaml").write_text(HELM_VALUES)
+    objects = render_chart("--values", str(values_file))
     granted_rules = [rule for manifest in objects for rule in manifest.get("rules", ())]
     assert sorted(
         granted_rules, key=lambda rule: rule["resources"], reverse=True
-    ) == yaml.safe_load(RULES)
-    pod = find_workload(objects)["spec"]["template"]["spec"]
+    ) == yaml.safe_load(RULES_YAML)
+    pod_spec = find_workload(objects)["spec"]["template"]["spec"]
     assert "/etc/dnslb/clusters" in [
-        mount["mountPath"] for mount in pod["containers"][0]["volumeMounts"]
+        mount["mountPath"] for mount in pod_spec["containers"][0]["volumeMounts"]
     ]
 
 
@@ -100,9 +100,9 @@ def test_name_from_two_clusters_fails_over(instance: DaemonHarness) -> None:
             server.wait_ready()
             admin = stack.enter_context(server.client(server.admin_token))
             kube = Namespace(server, admin, server.directory)
-            commands = GRANT_ACCESS_SCRIPT.replace("fra.yaml", f"{site}.yaml")
-            commands += "kubectl create namespace shop\nkubectl apply -f -\n"
-            result = kube.run("bash", "-ec", commands, stdin=INGRESS, cwd=instance.directory)
+            script = GRANT_ACCESS_SCRIPT.replace("fra.yaml", f"{site}.yaml")
+            script += "kubectl create namespace shop\nkubectl apply -f -\n"
+            result = kube.run("bash", "-ec", script, stdin=INGRESS_YAML, cwd=instance.directory)
             assert result.returncode == 0, result.stderr
             kube.name = "shop"
             set_addresses(kube, "ingresses", "web", address)

@@ -12,7 +12,7 @@ import pytest
 from tests.deploy.conftest import HostFactory
 from tests.deploy.guides import section_commands
 from tests.deploy.hosts import wait_for
-from tests.deploy.systemd_host import GUIDE, write_certificates
+from tests.deploy.systemd_host import GUIDE_PATH, write_certificates
 from tests.deploy.unitfile import DIRECTORY, Unit
 from tests.programs import require_program
 
@@ -55,7 +55,7 @@ systemd-run systemd-socket-activate -l 127.0.0.1:2222 --inetd -a sh -c 'echo SSH
 
 
 @pytest.fixture
-def root(tmp_path: Path) -> Path:
+def system_root(tmp_path: Path) -> Path:
     """A root with the units, what they start, and the targets that they name."""
     require_program("systemd-analyze")
     unit_dir = tmp_path / "etc/systemd/system"
@@ -69,7 +69,7 @@ def root(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def analyze(root: Path, *args: str) -> tuple[int, str]:
+def run_systemd_analyze(root: Path, *args: str) -> tuple[int, str]:
     result = subprocess.run(
         ["systemd-analyze", *args, f"--root={root}"], capture_output=True, text=True, check=False
     )
@@ -77,40 +77,44 @@ def analyze(root: Path, *args: str) -> tuple[int, str]:
 
 
 @pytest.mark.parametrize("unit", UNITS)
-def test_systemd_finds_nothing_wrong(root: Path, unit: str) -> None:
-    assert analyze(root, "verify", "--man=no", unit) == (0, "")
+def test_systemd_finds_nothing_wrong(system_root: Path, unit: str) -> None:
+    assert run_systemd_analyze(system_root, "verify", "--man=no", unit) == (0, "")
 
 
 @pytest.mark.parametrize("bad_setting", ["Restrat=no", "ExecStartPre=/no/such/program", "User=+"])
-def test_systemd_verify_detects_a_broken_drop_in(root: Path, bad_setting: str) -> None:
-    (root / "etc/systemd/system/dnslb.service.d/wrong.conf").write_text(
+def test_systemd_verify_detects_a_broken_drop_in(system_root: Path, bad_setting: str) -> None:
+    (system_root / "etc/systemd/system/dnslb.service.d/wrong.conf").write_text(
         f"[Service]\n{bad_setting}\n"
     )
-    assert analyze(root, "verify", "--man=no", "dnslb.service") != (0, "")
+    assert run_systemd_analyze(system_root, "verify", "--man=no", "dnslb.service") != (0, "")
 
 
 @pytest.mark.parametrize("unit", UNITS)
-def test_unit_exposure_score_does_not_exceed_the_documented_one(root: Path, unit: str) -> None:
+def test_unit_exposure_score_does_not_exceed_the_documented_one(
+    system_root: Path, unit: str
+) -> None:
     """A later systemd may score differently, but not by much."""
-    code, text = analyze(root, "security", "--offline=true", "--threshold=20", unit)
+    exit_code, text = run_systemd_analyze(
+        system_root, "security", "--offline=true", "--threshold=20", unit
+    )
     score_match = re.search(rf"exposure level for {unit}: ([\d.]+) OK", text)
     assert score_match, text
-    documented_match = re.search(rf"`{unit}`\s(\d\.\d)", GUIDE.read_text())
+    documented_match = re.search(rf"`{unit}`\s(\d\.\d)", GUIDE_PATH.read_text())
     assert documented_match
     print(f"{unit}: exposure {score_match[1]}, documented {documented_match[1]}")
-    assert (code, float(score_match[1]) <= float(documented_match[1]) + 0.3) == (0, True)
+    assert (exit_code, float(score_match[1]) <= float(documented_match[1]) + 0.3) == (0, True)
 
 
-def test_sysusers_file_creates_the_dnslb_user(root: Path) -> None:
-    (root / "etc/sysusers.d").mkdir()
-    shutil.copy(DIRECTORY / "dnslb.sysusers", root / "etc/sysusers.d/dnslb.conf")
+def test_sysusers_file_creates_the_dnslb_user(system_root: Path) -> None:
+    (system_root / "etc/sysusers.d").mkdir()
+    shutil.copy(DIRECTORY / "dnslb.sysusers", system_root / "etc/sysusers.d/dnslb.conf")
     subprocess.run(
-        ["systemd-sysusers", f"--root={root}"], check=True, capture_output=True, text=True
+        ["systemd-sysusers", f"--root={system_root}"], check=True, capture_output=True, text=True
     )
-    fields = (root / "etc/passwd").read_text().splitlines()[-1].split(":")
-    assert fields[0] == "dnslb"
-    assert fields[4:6] == ["dnslb, a DNS controller", "/var/lib/dnslb"]
-    assert "dnslb:" in (root / "etc/group").read_text()
+    passwd_fields = (system_root / "etc/passwd").read_text().splitlines()[-1].split(":")
+    assert passwd_fields[0] == "dnslb"
+    assert passwd_fields[4:6] == ["dnslb, a DNS controller", "/var/lib/dnslb"]
+    assert "dnslb:" in (system_root / "etc/group").read_text()
 
 
 def test_units_have_the_expected_type_timeouts_and_restart_policy() -> None:
@@ -125,11 +129,13 @@ def test_units_have_the_expected_type_timeouts_and_restart_policy() -> None:
 def test_every_drop_in_names_flags_and_credentials_that_exist() -> None:
     from dnslb.config.config import FLAGS
 
-    variables = {flag.name.upper().replace("-", "_") for flag in FLAGS} | {"PYTHONFAULTHANDLER"}
-    guide = GUIDE.read_text()
-    assert [name for name in DROP_INS if f"`{name}`" not in guide] == []
+    known_env_vars = {flag.name.upper().replace("-", "_") for flag in FLAGS} | {
+        "PYTHONFAULTHANDLER"
+    }
+    guide_text = GUIDE_PATH.read_text()
+    assert [name for name in DROP_INS if f"`{name}`" not in guide_text] == []
     unit = Unit.read("dnslb.service", *DROP_INS)
-    assert unit.environ.keys() <= variables
+    assert unit.environ.keys() <= known_env_vars
     for name, value in unit.environ.items():
         if unit.credentials_dir in value:
             assert value.partition(unit.credentials_dir + "/")[2] in unit.credential_files, name
@@ -142,12 +148,12 @@ def test_systemd_guide_runs_zone_files_and_an_agent_on_one_host(
     boot: HostFactory, tmp_path: Path
 ) -> None:
     host = boot({"fra-1": "127.0.0.1"})["fra-1"]
-    (install_script,) = section_commands(str(GUIDE), "1. Install")
+    (install_script,) = section_commands(str(GUIDE_PATH), "1. Install")
     host.run(install_script)
     host.run(SETUP_SCRIPT)
     write_certificates(host, tmp_path / "pki")
     host.run("systemctl daemon-reload && systemctl start dnslb dnslb-agent")
-    zone = host.files / "var/lib/bind/dnslb/example.org.zone"
+    zone = host.root_dir / "var/lib/bind/dnslb/example.org.zone"
     wait_for(lambda: "192.0.2.1" in zone.read_text())
     # The agent can write its state directory from within the sandbox.
     wait_for(lambda: "2222" in host.run("cat /var/lib/dnslb-agent/spoken-protocols.json || true"))

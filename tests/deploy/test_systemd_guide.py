@@ -14,10 +14,17 @@ from pathlib import Path
 
 import pytest
 
-from tests.deploy.cluster_network import GUIDE, MEMBERS, NAME_SERVER, WEB_IPS, network, web
+from tests.deploy.cluster_network import (
+    ADDRESSES_BY_MEMBER,
+    GUIDE_PATH,
+    NAME_SERVER,
+    WEB_IPS,
+    network,
+    web,
+)
 from tests.deploy.conftest import HostFactory
-from tests.deploy.guides import Reply, Shell, are_voters, section_commands
-from tests.deploy.hosts import Host, blocks_of, wait_for
+from tests.deploy.guides import ProgramResult, Shell, are_voters, section_commands
+from tests.deploy.hosts import Host, read_command_blocks, wait_for
 from tests.deploy.virtual_network import Switch
 from tests.system.harness import Endpoint
 from tests.system.provider_setups import ZONE, BindSetup, StartNamed, named
@@ -30,7 +37,7 @@ HOST_ALIASES = {"ams-1": "fra-3"}
 """Other hosts of the guide → the member on which their commands run here."""
 
 
-def succeeds(host: Host, script: str) -> bool:
+def script_succeeds(host: Host, script: str) -> bool:
     try:
         host.run(script)
     except AssertionError as error:
@@ -43,24 +50,26 @@ class GuideDeployment:
     """The guide's hosts, and the operator's machine."""
 
     def __init__(
-        self, boot: HostFactory, network: Switch, dns_setup: BindSetup, directory: Path
+        self, boot_hosts: HostFactory, network: Switch, dns_setup: BindSetup, directory: Path
     ) -> None:
-        self.hosts, self._port = boot(MEMBERS), dns_setup.named.port
-        for name, address in MEMBERS.items():
+        self.hosts, self._port = boot_hosts(ADDRESSES_BY_MEMBER), dns_setup.named.port
+        for name, address in ADDRESSES_BY_MEMBER.items():
             network.connect(self.hosts[name], address)
-        self._files = {"ns1:/etc/bind/dnslb.key": dns_setup.key_file}
+        self._remote_files = {"ns1:/etc/bind/dnslb.key": dns_setup.key_file}
         (directory / "admin").mkdir()
         self.admin = Shell(directory / "admin", {"scp": self._scp}, directory)
 
-    def _scp(self, argv: list[str], directory: Path, stdin: str) -> Reply:
+    def _scp(self, argv: list[str], directory: Path, stdin: str) -> ProgramResult:
         *sources, destination = argv
         host, _, path = destination.rpartition(":")
         target = (
-            self.hosts[HOST_ALIASES.get(host, host)].files / path[1:] if host else directory / path
+            self.hosts[HOST_ALIASES.get(host, host)].root_dir / path[1:]
+            if host
+            else directory / path
         )
         for source in sources:
-            shutil.copy(self._files.get(source, directory / source), target)
-        return Reply()
+            shutil.copy(self._remote_files.get(source, directory / source), target)
+        return ProgramResult()
 
     def run(self, name: str, script: str) -> None:
         script = script.replace(f'"{NAME_SERVER}"', f'"{NAME_SERVER}:{self._port}"')
@@ -71,31 +80,32 @@ class GuideDeployment:
             return
         if name != "fra-1":
             script = script.replace(
-                "NAME=fra-1 ADDRESS=10.0.0.1", f"NAME={name} ADDRESS={MEMBERS.get(name)}"
+                "NAME=fra-1 ADDRESS=10.0.0.1",
+                f"NAME={name} ADDRESS={ADDRESSES_BY_MEMBER.get(name)}",
             )
             # The same file again, which takes the time of a whole start.
             script = re.sub(r"(?m)^\S*dnslb check --config \S+", "true", script)
         host = self.hosts[HOST_ALIASES.get(name, name)]
         if "dnslbctl raft" in script:
             # An operator would retry a command that fails because there is no leader yet.
-            wait_for(partial(succeeds, host, script))
+            wait_for(partial(script_succeeds, host, script))
         else:
             host.run(script)
 
     def has_members(self) -> bool:
         """Check the members as the upgrade guide describes."""
-        return are_voters(MEMBERS, self.hosts["fra-1"].run("dnslbctl members || true"))
+        return are_voters(ADDRESSES_BY_MEMBER, self.hosts["fra-1"].run("dnslbctl members || true"))
 
 
 @pytest.mark.timeout(550)  # everything in it starts from nothing
 def test_systemd_guide_sets_up_and_upgrades_three_members(
     boot: HostFactory, network: Switch, web: list[Endpoint], named: StartNamed, tmp_path: Path
 ) -> None:
-    dns_setup = BindSetup(tmp_path, named, place=network.netns_at(NAME_SERVER))
+    dns_setup = BindSetup(tmp_path, named, netns=network.netns_at(NAME_SERVER))
     deployment = GuideDeployment(boot, network, dns_setup, tmp_path)
     hosts = deployment.hosts
     with ThreadPoolExecutor() as pool:
-        for block in blocks_of(GUIDE):
+        for block in read_command_blocks(GUIDE_PATH):
             assert block.hosts, f"this does not say where to run it:\n{block.script}"
             if "solo" in block.hosts or "solo:" in block.script:
                 continue  # test_upgrade_guide.py
@@ -105,7 +115,7 @@ def test_systemd_guide_sets_up_and_upgrades_three_members(
     wait_for(lambda: dns_setup.values(f"www.{ZONE}") == set(WEB_IPS))
 
     install_script, switch_script = section_commands(UPGRADE_GUIDE, "Upgrade")
-    for name in MEMBERS:
+    for name in ADDRESSES_BY_MEMBER:
         deployment.run(name, install_script)
         deployment.run(name, switch_script)
         wait_for(deployment.has_members)
@@ -113,19 +123,19 @@ def test_systemd_guide_sets_up_and_upgrades_three_members(
     wait_for(lambda: "3 of 3 report" in hosts["fra-1"].run("dnslbctl status"))
     web[0].down()
     wait_for(lambda: dns_setup.values(f"www.{ZONE}") == {WEB_IPS[1]})
-    for address in MEMBERS.values():
+    for address in ADDRESSES_BY_MEMBER.values():
         wait_for(partial(network.probe_succeeds, address, 8080, "/metrics"))
-    restore_a_snapshot(hosts["fra-1"], [*hosts.values()])
+    restore_snapshot(hosts["fra-1"], [*hosts.values()])
     deployment.admin.close()
 
 
-def restore_a_snapshot(host: Host, members: list[Host]) -> None:
+def restore_snapshot(host: Host, members: list[Host]) -> None:
     """Restore a snapshot on one machine, as after the loss of all members."""
     (save_script,) = (
         script for script in section_commands(UPGRADE_GUIDE, "Back up") if "snapshot" in script
     )
     (restore_script,) = section_commands(RECOVERY_GUIDE, "All members are lost")
-    wait_for(partial(succeeds, host, "dnslbctl drain 10.0.0.81 --reason disk"))
+    wait_for(partial(script_succeeds, host, "dnslbctl drain 10.0.0.81 --reason disk"))
     host.run(save_script)
     for member in members:
         member.run("systemctl stop dnslb")

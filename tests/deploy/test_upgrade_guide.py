@@ -12,7 +12,7 @@ import pytest
 from dnslb import __version__
 from tests.deploy.conftest import HostFactory
 from tests.deploy.guides import section_commands
-from tests.deploy.hosts import blocks_of
+from tests.deploy.hosts import read_command_blocks
 from tests.patience import poll_attempts
 from tests.system.faults.network import NetNamespace
 from tests.system.provider_setups import ZONE, BindSetup, StartNamed, named
@@ -31,20 +31,20 @@ def test_backup_restore_upgrade_and_rollback_commands_work(
     boot: HostFactory, named: StartNamed, tmp_path: Path
 ) -> None:
     host = boot({"solo": "127.0.0.1"})["solo"]
-    dns_setup = BindSetup(tmp_path, named, place=NetNamespace(pid=int(host.pid)))
-    (host.files / "etc/bind/dnslb.key").write_bytes(dns_setup.key_file.read_bytes())
+    dns_setup = BindSetup(tmp_path, named, netns=NetNamespace(pid=int(host.pid)))
+    (host.root_dir / "etc/bind/dnslb.key").write_bytes(dns_setup.key_file.read_bytes())
 
     def wait_published(*addresses: str) -> None:
-        for in_time in poll_attempts():
+        for is_in_time in poll_attempts():
             if dns_setup.values(f"www.{ZONE}") == set(addresses):
                 return
-            assert in_time, (addresses, host.run("dnslbctl status"))
+            assert is_in_time, (addresses, host.run("dnslbctl status"))
 
     def run_ctl(args: str) -> None:
         """Run a command, allowing for a daemon that has just started and has no lease yet."""
         host.run(f"for i in {{1..200}}; do dnslbctl {args} && exit; sleep 0.1; done; exit 1")
 
-    scripts = [block.script for block in blocks_of(GUIDE)]
+    scripts = [block.script for block in read_command_blocks(GUIDE)]
     # Snapshots are for clusters: test_systemd_guide.py. This host has no Kubernetes.
     (
         backup_script,

@@ -13,7 +13,7 @@ from pathlib import Path
 from tests.tidy import ROOT
 
 DIRECTORY = ROOT / "docs/deploy/systemd"
-_SPECIFIER = re.compile(r"%(.)")
+_SPECIFIER_PATTERN = re.compile(r"%(.)")
 
 
 @dataclass(frozen=True)
@@ -27,15 +27,15 @@ class Unit:
     def read(cls, name: str, *drop_ins: str) -> Unit:
         settings: dict[tuple[str, str], list[str]] = {}
         for path in (name, *(f"{name}.d/{drop_in}" for drop_in in drop_ins)):
-            for section, key, value in _lines(DIRECTORY / path):
+            for section, key, value in _parse_settings(DIRECTORY / path):
                 settings.setdefault((section, key), []).append(value)
         return cls(name, settings)
 
-    def service(self, key: str) -> list[str]:
+    def service_values(self, key: str) -> list[str]:
         return [self.expand_specifiers(value) for value in self.settings.get(("Service", key), [])]
 
     def single_value(self, key: str) -> str:
-        (value,) = self.service(key)
+        (value,) = self.service_values(key)
         return value
 
     @property
@@ -47,22 +47,22 @@ class Unit:
         for others.
         """
         expansions = {"d": self.credentials_dir, "S": "/var/lib", "t": "/run", "%": "%"}
-        return _SPECIFIER.sub(lambda found: expansions[found[1]], value)
+        return _SPECIFIER_PATTERN.sub(lambda found: expansions[found[1]], value)
 
     @property
     def credential_files(self) -> dict[str, str]:
         """Credentials: name → the file of the host."""
-        pairs = (value.partition(":") for value in self.service("LoadCredential"))
+        pairs = (value.partition(":") for value in self.service_values("LoadCredential"))
         return {name: source for name, _, source in pairs}
 
     @property
     def environ(self) -> dict[str, str]:
         """Return the variables of Environment=, without those that systemd adds."""
-        pairs = (value.partition("=") for value in self.service("Environment"))
+        pairs = (value.partition("=") for value in self.service_values("Environment"))
         return {name: value for name, _, value in pairs}
 
 
-def _lines(path: Path) -> Iterable[tuple[str, str, str]]:
+def _parse_settings(path: Path) -> Iterable[tuple[str, str, str]]:
     section = ""
     for line in path.read_text().splitlines():
         if not line or line[0] in "#;":

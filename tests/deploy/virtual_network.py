@@ -25,23 +25,23 @@ class Switch:
             + "".join(f"ip address add {a}/24 dev br0 && " for a in addresses or (GATEWAY,))
             + "echo up && exec sleep infinity"
         )
-        self._holder = subprocess.Popen(
+        self._netns_process = subprocess.Popen(
             [*KILL_WITH_PARENT, "unshare", "--net", "sh", "-c", script],
             stdout=subprocess.PIPE,
             text=True,
         )
-        assert self._holder.stdout is not None
-        assert self._holder.stdout.readline() == "up\n"
+        assert self._netns_process.stdout is not None
+        assert self._netns_process.stdout.readline() == "up\n"
 
     def close(self) -> None:
-        self._holder.kill()
-        self._holder.wait()
-        assert self._holder.stdout is not None
-        self._holder.stdout.close()
+        self._netns_process.kill()
+        self._netns_process.wait()
+        assert self._netns_process.stdout is not None
+        self._netns_process.stdout.close()
 
     def netns_at(self, address: str) -> NetNamespace:
         """Return the namespace for servers and sockets at one of the bridge's addresses."""
-        return NetNamespace(address, address, self._holder.pid)
+        return NetNamespace(address, address, self._netns_process.pid)
 
     def connect(self, host: Sandbox | Host, address: str) -> None:
         self._link_count += 1
@@ -70,7 +70,7 @@ class Switch:
 
     def _run_in_netns(self, *command: str) -> str:
         return subprocess.run(
-            ["nsenter", f"--target={self._holder.pid}", "--net", *command],
+            ["nsenter", f"--target={self._netns_process.pid}", "--net", *command],
             check=True,
             capture_output=True,
             text=True,

@@ -47,37 +47,37 @@ class Daemon:
         fake_ops: FakeOperations,
         info: InstanceInfo,
         round_trip_s: RoundTripLookup = no_round_trip,
-        status_of: HttpStatusLookup = no_http_status,
+        get_http_status: HttpStatusLookup = no_http_status,
         history: Any = None,
     ) -> None:
         self.path = path
         self.fake_ops = fake_ops
         self.errors: list[Exception] = []
-        self._info = info
-        self._round_trip_s = round_trip_s
-        self._status_of = status_of
+        self._instance_info = info
+        self._get_round_trip_s = round_trip_s
+        self._get_http_status = get_http_status
         self._history = history
-        self._started = threading.Event()
-        self._token: trio.lowlevel.TrioToken | None = None
+        self._started_event = threading.Event()
+        self._trio_token: trio.lowlevel.TrioToken | None = None
         self._server: ControlServer | None = None
         self._thread = threading.Thread(target=trio.run, args=(self._run,))
 
     async def _run(self) -> None:
-        self._token = trio.lowlevel.current_trio_token()
+        self._trio_token = trio.lowlevel.current_trio_token()
         handlers = ControlHandlers(
             self.fake_ops,
             self.fake_ops,
-            self._info,
+            self._instance_info,
             FrozenClock(),
-            get_round_trip_s=self._round_trip_s,
-            get_http_status=self._status_of,
+            get_round_trip_s=self._get_round_trip_s,
+            get_http_status=self._get_http_status,
             history=self._history,
         )
         self._server = ControlServer(handlers, on_error=self.errors.append)
         listener = await open_unix_listener(self.path)
         async with trio.open_nursery() as nursery:
             await nursery.start(lambda **kwargs: self._serve(listener, **kwargs))
-            self._started.set()
+            self._started_event.set()
 
     async def _serve(self, listener: object, **kwargs: object) -> None:
         assert self._server is not None
@@ -85,7 +85,7 @@ class Daemon:
 
     def start(self) -> None:
         self._thread.start()
-        assert self._started.wait(WAIT_TIMEOUT_S)
+        assert self._started_event.wait(WAIT_TIMEOUT_S)
 
     def stop(self) -> None:
         with contextlib.suppress(trio.RunFinishedError):  # the test stopped it
@@ -94,23 +94,23 @@ class Daemon:
         assert not self._thread.is_alive()
 
     def emit_event_soon(self, entry: object) -> None:
-        assert self._token is not None
-        self._token.run_sync_soon(self.fake_ops.append_log, entry)  # type: ignore[arg-type]
+        assert self._trio_token is not None
+        self._trio_token.run_sync_soon(self.fake_ops.append_log, entry)  # type: ignore[arg-type]
 
     def stop_soon(self) -> None:
-        assert self._token is not None
+        assert self._trio_token is not None
         assert self._server is not None
-        self._token.run_sync_soon(self._server.shutdown)
+        self._trio_token.run_sync_soon(self._server.shutdown)
 
 
 @contextmanager
 def running_daemon(path: Path, status: Status, **options: object) -> Iterator[Daemon]:
     """Run a `Daemon`. `FakeOperations` gets ``options``, except ``info`` and ``round_trip_s``."""
-    info = options.pop("info", INSTANCE_INFO)
-    assert isinstance(info, InstanceInfo)
-    round_trip_s: Any = options.pop("round_trip_s", no_round_trip)
+    instance_info = options.pop("info", INSTANCE_INFO)
+    assert isinstance(instance_info, InstanceInfo)
+    get_round_trip_s: Any = options.pop("round_trip_s", no_round_trip)
     operations = FakeOperations(status, **options)  # type: ignore[arg-type]
-    daemon = Daemon(path, operations, info, round_trip_s)
+    daemon = Daemon(path, operations, instance_info, get_round_trip_s)
     daemon.start()
     try:
         yield daemon

@@ -32,12 +32,12 @@ from tests.patience import WAIT_TIMEOUT_S
 
 @dataclass
 class Member:
-    """A fake member that listens and is addressed at ``host``, with TLS unless ``files``
+    """A fake member that listens and is addressed at ``host``, with TLS unless ``tls_files``
     is None.
     """
 
-    socket: Path
-    files: TlsFiles | None = None
+    socket_path: Path
+    tls_files: TlsFiles | None = None
     host: str = "127.0.0.1"
     fake_ops: FakeOperations = field(default_factory=lambda: FakeOperations(make_status()))
     refusals: list[tuple[RejectionReason, PeerIdentity, str]] = field(default_factory=list)
@@ -50,19 +50,19 @@ class Member:
         return f"{self.host}:{self.port}"
 
     def start(self) -> None:
-        self._started = threading.Event()
+        self._started_event = threading.Event()
         self._thread = threading.Thread(target=trio.run, args=(self._run,))
         self._thread.start()
-        assert self._started.wait(WAIT_TIMEOUT_S)
+        assert self._started_event.wait(WAIT_TIMEOUT_S)
 
     def stop(self) -> None:
-        self._token.run_sync_soon(self._stop.set)
+        self._trio_token.run_sync_soon(self._stop_event.set)
         self._thread.join(10)
         assert not self._thread.is_alive()
         assert self.errors == []
 
     async def _run(self) -> None:
-        self._token, self._stop = trio.lowlevel.current_trio_token(), trio.Event()
+        self._trio_token, self._stop_event = trio.lowlevel.current_trio_token(), trio.Event()
         on_error = self.errors.append
         control_server = ControlServer(
             ControlHandlers(self.fake_ops, self.fake_ops, INSTANCE_INFO, FrozenClock()),
@@ -70,25 +70,25 @@ class Member:
         )
         remote_server = make_remote_server(
             control_server.handlers,
-            AccessPolicy(str(self.socket)),
+            AccessPolicy(str(self.socket_path)),
             on_error=on_error,
             on_refused=lambda *refusal: self.refusals.append(refusal),
         )
-        context = server_context(self.files) if self.files else None
+        tls_context = server_context(self.tls_files) if self.tls_files else None
         shared_port = SharedPort(
             serve_http=remote_server.serve_stream,
             serve_other=self._record_frames,
-            get_tls_context=(lambda: context) if context else None,
+            get_tls_context=(lambda: tls_context) if tls_context else None,
             on_refused=lambda *refusal: self.refusals.append(refusal),
         )
         listeners = await open_tcp_listeners(self.port, self.host)
         self.port = bound_port(listeners[0])
         async with trio.open_nursery() as nursery:
-            socket = await open_unix_listener(self.socket)
-            await nursery.start(lambda **kwargs: control_server.serve([socket], **kwargs))
+            unix_listener = await open_unix_listener(self.socket_path)
+            await nursery.start(lambda **kwargs: control_server.serve([unix_listener], **kwargs))
             await nursery.start(shared_port.serve, listeners)
-            self._started.set()
-            await self._stop.wait()
+            self._started_event.set()
+            await self._stop_event.wait()
             for server in (control_server, remote_server, shared_port):
                 server.shutdown()
 
@@ -121,11 +121,11 @@ class Pki:
         files = CertificateAuthority(self.directory, self._issued_wall).issue_to_files(request)
         return TlsFiles(trusted_ca or self.directory / "ca.crt", files.cert, files.key)
 
-    def member(self, name: str, *hosts: str) -> TlsFiles:
+    def issue_member_certificate(self, name: str, *hosts: str) -> TlsFiles:
         return self.issue(CertificateRequest(name, "member", hosts or ("127.0.0.1",)))
 
 
-def options(files: TlsFiles) -> list[str]:
+def tls_flags(files: TlsFiles) -> list[str]:
     """Return the TLS options for dnslbctl."""
     paths_by_flag: Mapping[str, Path | None] = {"ca": files.ca, "crt": files.cert, "key": files.key}
     return [arg for name, path in paths_by_flag.items() for arg in (f"--{name}", str(path))]
@@ -138,16 +138,16 @@ class CliRunner:
         self._capfd = capfd
 
     def ctl(self, *args: str) -> tuple[int, str, str]:
-        code = main(args)
+        exit_code = main(args)
         captured = self._capfd.readouterr()
-        return code, captured.out, captured.err
+        return exit_code, captured.out, captured.err
 
     def raftadmin(self, *args: str) -> tuple[int, str, str]:
-        code = raftadmin(args)
+        exit_code = raftadmin(args)
         captured = self._capfd.readouterr()
-        return code, captured.out, captured.err
+        return exit_code, captured.out, captured.err
 
     def ctl_error(self, *args: str) -> tuple[int, str]:
-        code, out, err = self.ctl(*args)
-        assert out == ""
-        return code, err
+        exit_code, stdout, stderr = self.ctl(*args)
+        assert stdout == ""
+        return exit_code, stderr

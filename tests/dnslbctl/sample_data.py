@@ -35,11 +35,11 @@ from tests.doubles.operations import (
     NOW_WALL,
     SINGLETON_CLUSTER,
     VERIFIED_ZONE,
-    change,
-    entry,
     ep,
     lb,
+    log_entry,
     make_alert,
+    make_change,
     make_status,
 )
 
@@ -51,13 +51,13 @@ class DaemonSample:
     status: Status
     info: InstanceInfo = field(default_factory=lambda: INSTANCE_INFO)
     members: ClusterView = SINGLETON_CLUSTER
-    entries: tuple[LogEntry, ...] = ()
+    log_entries: tuple[LogEntry, ...] = ()
     round_trip_s: RoundTripLookup = no_round_trip
     status_of: HttpStatusLookup = no_http_status
     availability: Sequence[messages.Availability] | None = None
 
 
-def at_site(site: str, view: EndpointView) -> EndpointView:
+def with_site(site: str, view: EndpointView) -> EndpointView:
     return view._replace(endpoint=replace(view.endpoint, site=site))
 
 
@@ -98,10 +98,10 @@ TROUBLED_STATUS = make_status(
         published=("2001:db8::1",),
     ),
     changes=(
-        change("held1", state="held", reason="more than may leave within one window"),
-        change("wait1", not_before_wall=NOW_WALL + 5),
-        change("fail1", state="failed", attempts=2, error="the provider refuses the key"),
-        change(
+        make_change("held1", state="held", reason="more than may leave within one window"),
+        make_change("wait1", not_before_wall=NOW_WALL + 5),
+        make_change("fail1", state="failed", attempts=2, error="the provider refuses the key"),
+        make_change(
             "done1", state="applied", applied_wall=NOW_WALL - 60, before=(), after=("192.0.2.1",)
         ),
     ),
@@ -158,9 +158,11 @@ _AUTO_DETECTED_ENDPOINT = ep("tcp://192.0.2.8:80", asks="https://www.example.org
 _LBS_WITH_SITES = tuple(
     lb(
         f"{name}.example.org",
-        at_site("fra", ep("tcp://192.0.2.1:80", override=_SITE_DRAIN, counts_as="drained")),
-        at_site("ham", ep("tcp://192.0.2.2:80", "down", published=True, settles_wall=NOW_WALL + 9)),
-        at_site(
+        with_site("fra", ep("tcp://192.0.2.1:80", override=_SITE_DRAIN, counts_as="drained")),
+        with_site(
+            "ham", ep("tcp://192.0.2.2:80", "down", published=True, settles_wall=NOW_WALL + 9)
+        ),
+        with_site(
             "ham",
             ep("tcp://192.0.2.7:80", "unknown", override=_FORCE_UP_OVERRIDE, counts_as="living"),
         ),
@@ -190,7 +192,7 @@ _UNREACHABLE_SERVER_LAG = replace(
     count=1001,
     overdue=True,
 )
-SITES = make_status(
+SITES_STATUS = make_status(
     *_LBS_WITH_SITES,
     zones={
         "example.org": replace(
@@ -208,8 +210,8 @@ SITES = make_status(
         "example.com": ZoneView("example.com", None, None, False, 0, None, None, unverified="off"),
     },
     changes=(
-        change("done1", state="applied", applied_wall=NOW_WALL - 6, plan_id="5f1c.7"),
-        change(
+        make_change("done1", state="applied", applied_wall=NOW_WALL - 6, plan_id="5f1c.7"),
+        make_change(
             "done2",
             state="published",
             created_wall=NOW_WALL - 70,
@@ -218,10 +220,10 @@ SITES = make_status(
             failed_to_applied_s=0.5,
             ttl_before=300,
         ),
-        change("done3", zone="example.com", state="published", published_wall=NOW_WALL - 5),
-        change("blind", zone="example.net", state="applied", applied_wall=NOW_WALL - 6),
-        change("same1", state="superseded", after=("192.0.2.1", "192.0.2.2")),
-        change("many1", state="applying", before=tuple("abcdef"), after=("g",)),
+        make_change("done3", zone="example.com", state="published", published_wall=NOW_WALL - 5),
+        make_change("blind", zone="example.net", state="applied", applied_wall=NOW_WALL - 6),
+        make_change("same1", state="superseded", after=("192.0.2.1", "192.0.2.2")),
+        make_change("many1", state="applying", before=tuple("abcdef"), after=("g",)),
     ),
     operator=OperatorState(
         overrides={
@@ -243,7 +245,7 @@ SITES = make_status(
 # ------------------------------------------------------------------ a follower of a raft cluster
 
 
-def _follower() -> DaemonSample:
+def _follower_sample() -> DaemonSample:
     status = sample_data.BUSY_STATUS
     first_agent, second_agent, third_agent = status.agents
     agents = (
@@ -310,7 +312,7 @@ def _availability_row(
     }
 
 
-_AVAILABILITY = [
+_AVAILABILITY_ROWS = [
     _availability_row("www.example.org", None, 1),
     _availability_row(
         *("www.example.org", "tcp://192.0.2.1:80", 0.999537),
@@ -336,20 +338,23 @@ SAMPLES = {
         sample_data.BUSY_STATUS,
         sample_data.instance_info("raft"),
         sample_data.RAFT_VIEW,
-        sample_data.ENTRIES,
+        sample_data.LOG_ENTRIES,
         sample_data.round_trip_s,
         lambda monitor: 200 if monitor.protocol == "http" else 0,
     ),
     "trouble": DaemonSample(TROUBLED_STATUS),
     "outage": DaemonSample(OUTAGE_STATUS),
-    "sites": DaemonSample(SITES),
-    "follower": _follower(),
+    "sites": DaemonSample(SITES_STATUS),
+    "follower": _follower_sample(),
     "frozen": DaemonSample(_FROZEN_STATUS),
     "well": DaemonSample(
         _HEALTHY_STATUS,
         replace(INSTANCE_INFO, fenced=True),
-        entries=(entry("www.example.org \x1b[2J is down"), entry("two", member="fra-2")),
-        availability=_AVAILABILITY,  # type: ignore[arg-type]
+        log_entries=(
+            log_entry("www.example.org \x1b[2J is down"),
+            log_entry("two", member="fra-2"),
+        ),
+        availability=_AVAILABILITY_ROWS,  # type: ignore[arg-type]
     ),
     "unread": DaemonSample(_UNREAD_STATUS),
     "unpublished": DaemonSample(_UNREAD_STATUS, replace(INSTANCE_INFO, provider=None)),

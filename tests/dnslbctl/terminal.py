@@ -16,7 +16,7 @@ from tests.patience import WAIT_TIMEOUT_S
 REPO_ROOT = Path(__file__).resolve().parents[2]
 
 
-def environ(**extra_vars: str) -> dict[str, str]:
+def child_environ(**extra_vars: str) -> dict[str, str]:
     inherited_vars = {k: v for k, v in os.environ.items() if k not in ("DNSLB_SOCKET", "NO_COLOR")}
     return {
         **inherited_vars,
@@ -33,7 +33,7 @@ class TerminalSession:
         self.master_fd, slave_fd = pty.openpty()
         self.process = subprocess.Popen(
             [sys.executable, "-m", "dnslbctl", *args],
-            env=environ(DNSLB_SOCKET=str(daemon.path), TERM="xterm"),
+            env=child_environ(DNSLB_SOCKET=str(daemon.path), TERM="xterm"),
             stdin=slave_fd,
             stdout=slave_fd,
             stderr=slave_fd,
@@ -48,9 +48,9 @@ class TerminalSession:
             assert time.monotonic() < deadline, f"{text!r} is not in {self.text!r}"
             readable_fds, _, _ = select.select([self.master_fd], [], [], 0.1)
             if readable_fds:
-                self._read()
+                self._read_output()
 
-    def _read(self) -> bool:
+    def _read_output(self) -> bool:
         try:
             data = os.read(self.master_fd, 65536)
         except OSError:  # the other end is closed
@@ -58,11 +58,11 @@ class TerminalSession:
         self.text += data.decode()
         return bool(data)
 
-    def type(self, text: str) -> None:
+    def type_text(self, text: str) -> None:
         os.write(self.master_fd, text.encode())
 
     def wait_exit(self) -> int:
-        while self._read():
+        while self._read_output():
             pass
         os.close(self.master_fd)
         return self.process.wait(WAIT_TIMEOUT_S)

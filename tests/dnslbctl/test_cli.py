@@ -26,33 +26,35 @@ DOCUMENTED_INVOCATIONS = [
 @pytest.mark.parametrize("line", DOCUMENTED_INVOCATIONS)
 def test_every_documented_invocation_is_parsed(line: str) -> None:
     args = line.split()
-    call = parse(args)
-    assert call.command == args[0]
-    assert call.command in commands.HANDLERS
+    invocation = parse(args)
+    assert invocation.command == args[0]
+    assert invocation.command in commands.HANDLERS
     call_with_options = parse(["--json", "--timeout", "5", "--socket=/run/x", "--yes", *args])
-    assert call_with_options.arguments == call.arguments
+    assert call_with_options.arguments == invocation.arguments
     assert call_with_options.options == {
         "--json": "",
         "--timeout": "5",
         "--socket": "/run/x",
         "--yes": "",
-        **call.options,
+        **invocation.options,
     }
 
 
 def test_every_command_has_a_handler_and_a_help_entry() -> None:
-    names = [spec.name for spec in cli.COMMANDS]
-    assert {*names, cli.COMPLETE_COMMAND} == set(commands.HANDLERS)
-    assert sorted(names) == sorted(name for _, group in help_text.COMMAND_GROUPS for name in group)
-    assert all(f"  {name}" in help_text.main_help() for name in names)
+    command_names = [spec.name for spec in cli.COMMANDS]
+    assert {*command_names, cli.COMPLETE_COMMAND} == set(commands.HANDLERS)
+    assert sorted(command_names) == sorted(
+        name for _, group in help_text.COMMAND_GROUPS for name in group
+    )
+    assert all(f"  {name}" in help_text.main_help() for name in command_names)
     assert all(len(line) <= 80 for line in help_text.main_help().splitlines())
 
 
 @pytest.mark.parametrize("spec", cli.COMMANDS, ids=lambda verb: verb.name)
 def test_every_command_has_help(spec: cli.CommandSpec) -> None:
     if spec.name not in cli.DELEGATED_COMMANDS:
-        call = parse([spec.name, "--help"])
-        assert (call.command, call.has("--help")) == (spec.name, True)
+        invocation = parse([spec.name, "--help"])
+        assert (invocation.command, invocation.has("--help")) == (spec.name, True)
     assert parse(["help", spec.name]).command == spec.name
     text = help_text.help_for(spec)
     assert all(len(line) <= 80 for line in text.splitlines()[1:])
@@ -73,9 +75,9 @@ def test_help_and_version_work_without_dashes() -> None:
 
 
 def test_options_may_follow_the_command() -> None:
-    call = parse(["drain", "--json", "192.0.2.1", "--lb", "www", "--reason=by hand"])
-    assert call.arguments == ["192.0.2.1"]
-    assert call.options == {"--json": "", "--lb": "www", "--reason": "by hand"}
+    invocation = parse(["drain", "--json", "192.0.2.1", "--lb", "www", "--reason=by hand"])
+    assert invocation.arguments == ["192.0.2.1"]
+    assert invocation.options == {"--json": "", "--lb": "www", "--reason": "by hand"}
 
 
 def test_options_accept_one_or_two_dashes() -> None:
@@ -84,14 +86,14 @@ def test_options_accept_one_or_two_dashes() -> None:
 
 
 def test_raft_takes_options_only_before_its_command() -> None:
-    call = parse(["--json", "raft", "--leader", "multi:///a,b", "apply_log", "--x", "-y"])
-    assert call.options == {"--json": "", "--leader": "multi:///a,b"}
-    assert call.arguments == ["apply_log", "--x", "-y"]
+    invocation = parse(["--json", "raft", "--leader", "multi:///a,b", "apply_log", "--x", "-y"])
+    assert invocation.options == {"--json": "", "--leader": "multi:///a,b"}
+    assert invocation.arguments == ["apply_log", "--x", "-y"]
 
 
 def test_values_and_arguments_may_begin_with_a_dash() -> None:
-    call = parse(["drain", "--reason", "--really", "--", "-x"])
-    assert (call.arguments, call.options["--reason"]) == (["-x"], "--really")
+    invocation = parse(["drain", "--reason", "--really", "--", "-x"])
+    assert (invocation.arguments, invocation.options["--reason"]) == (["-x"], "--really")
 
 
 def test_no_command_selects_the_console() -> None:
@@ -100,7 +102,7 @@ def test_no_command_selects_the_console() -> None:
 
 
 @pytest.mark.parametrize(
-    ("line", "sentence"),
+    ("line", "message"),
     [
         ("statsu", "unknown command 'statsu'; did you mean status?"),
         ("qqq", "unknown command 'qqq'"),
@@ -131,19 +133,19 @@ def test_no_command_selects_the_console() -> None:
         ("completion", "completion requires a shell"),
     ],
 )
-def test_invalid_invocation_gives_a_usage_error(line: str, sentence: str) -> None:
+def test_invalid_invocation_gives_a_usage_error(line: str, message: str) -> None:
     with pytest.raises(UsageError) as exc_info:
         parse(line.split())
-    assert sentence in str(exc_info.value)
+    assert message in str(exc_info.value)
 
 
 @given(st.lists(st.sampled_from(["status", "drain", "--for", "--reason", "-f", "x", "=", "--"])))
 def test_parser_raises_only_usage_errors(words: list[str]) -> None:
     try:
-        call = parse(words)
+        invocation = parse(words)
     except UsageError:
         return
-    assert call.command in {"", *commands.HANDLERS}
+    assert invocation.command in {"", *commands.HANDLERS}
 
 
 @pytest.mark.parametrize(

@@ -90,9 +90,9 @@ def test_raft_commands_accept_dashes(command: str, capsys: pytest.CaptureFixture
 
 
 @pytest.mark.parametrize(
-    ("line", "expected"),
+    ("line", "expected_completions"),
     [("raft add-v", ["add-voter"]), ("raft add_v", ["add_voter"]), ("status -o j", ["json"])],
 )
-def test_completion_offers_the_new_spellings(line: str, expected: list[str]) -> None:
+def test_completion_offers_the_new_spellings(line: str, expected_completions: list[str]) -> None:
     candidates = complete_words(line.split(), lambda options: pytest.fail("no daemon is needed"))
-    assert [candidate.partition("\t")[0] for candidate in candidates] == expected
+    assert [candidate.partition("\t")[0] for candidate in candidates] == expected_completions

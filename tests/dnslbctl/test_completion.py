@@ -20,11 +20,11 @@ from dnslbctl import cli
 from dnslbctl.client import Client, Reply
 from dnslbctl.completion import candidates_of_kind, complete_words
 from tests.dnslbctl.daemon import Daemon, running_daemon
-from tests.dnslbctl.terminal import environ
-from tests.doubles.operations import change, ep, lb, make_status
+from tests.dnslbctl.terminal import child_environ
+from tests.doubles.operations import ep, lb, make_change, make_status
 from tests.patience import WAIT_TIMEOUT_S
 
-Get = Callable[[str], Reply]
+DaemonQuery = Callable[[str], Reply]
 FRANKFURT_ENDPOINT = ep("tcp://192.0.2.1:80")
 FRANKFURT_ENDPOINT = FRANKFURT_ENDPOINT._replace(
     endpoint=replace(FRANKFURT_ENDPOINT.endpoint, site="fra")
@@ -33,7 +33,7 @@ STATUS = make_status(
     lb("www.example.org", FRANKFURT_ENDPOINT, ep("http://192.0.2.2:8080/ready")),
     lb("api.example.org", ep("tcp://192.0.2.1:80")),
     lb("*.example.org", ep("tcp://192.0.2.1:80")),
-    changes=(change("h1", state="held"), change("p1")),
+    changes=(make_change("h1", state="held"), make_change("p1")),
     released=("old.example.org",),
 )
 
@@ -49,24 +49,24 @@ def daemon(tmp_path: Path) -> Iterator[Daemon]:
 
 
 @pytest.fixture(scope="module")
-def query_daemon(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Get]:
+def query_daemon(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DaemonQuery]:
     """The arguments for reaching a daemon that serves `STATUS`."""
     path = tmp_path_factory.mktemp("completion") / "s"
     with running_daemon(path, STATUS):
         yield Client(str(path), WAIT_TIMEOUT_S).get
 
 
-def complete(daemon: Daemon, line: str, cwd: Path | None = None) -> list[str]:
+def bash_completions(daemon: Daemon, line: str, cwd: Path | None = None) -> list[str]:
     """Return bash's completions at the end of this line, in the directory ``cwd``."""
-    code = f"""
+    bash_script = f"""
         {script("dnslbctl", "bash", has_wildcards=True)}
         COMP_LINE={shlex.quote(line)}; COMP_POINT={len(line)}
         _dnslbctl
         printf '%s\\n' "${{COMPREPLY[@]}}"
     """
     result = subprocess.run(
-        ["bash", "-c", code],
-        env=environ(DNSLB_SOCKET=str(daemon.path), PATH=search_path(daemon)),
+        ["bash", "-c", bash_script],
+        env=child_environ(DNSLB_SOCKET=str(daemon.path), PATH=search_path(daemon)),
         cwd=cwd,
         capture_output=True,
         text=True,
@@ -82,13 +82,13 @@ def search_path(daemon: Daemon) -> str:
 
 
 def test_bash_offers_matching_candidates(daemon: Daemon) -> None:
-    assert complete(daemon, "dnslbctl dr") == ["drain", "drop"]
-    assert complete(daemon, 'dnslbctl pause --reason "new disk" api') == ["api.example.org"]
-    assert complete(daemon, "dnslbctl nonsense ") == []
+    assert bash_completions(daemon, "dnslbctl dr") == ["drain", "drop"]
+    assert bash_completions(daemon, 'dnslbctl pause --reason "new disk" api') == ["api.example.org"]
+    assert bash_completions(daemon, "dnslbctl nonsense ") == []
 
 
 @pytest.mark.parametrize(
-    ("line", "expected"),
+    ("line", "expected_words"),
     [
         ("--timeout 5 stat", "status"),
         ("--address h:1 dra", "drain"),
@@ -119,25 +119,29 @@ def test_bash_offers_matching_candidates(daemon: Daemon) -> None:
         ("--reason x", ""),
     ],
 )
-def test_candidates_match_the_command_line(line: str, expected: str, query_daemon: Get) -> None:
+def test_candidates_match_the_command_line(
+    line: str, expected_words: str, query_daemon: DaemonQuery
+) -> None:
     candidates = complete_words(split_line(f"dnslbctl {line}"), lambda options: query_daemon)
-    assert " ".join(candidate.partition("\t")[0] for candidate in candidates) == expected
+    assert " ".join(candidate.partition("\t")[0] for candidate in candidates) == expected_words
 
 
-@pytest.mark.parametrize("socket", ["'/srv/kim/x y'", "~/x\\ y", '"$HOME/x y"'])
+@pytest.mark.parametrize("socket_arg", ["'/srv/kim/x y'", "~/x\\ y", '"$HOME/x y"'])
 def test_completion_queries_the_socket_given_on_the_command_line(
-    socket: str, query_daemon: Get, monkeypatch: pytest.MonkeyPatch
+    socket_arg: str, query_daemon: DaemonQuery, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("HOME", "/srv/kim")
 
-    def connect(options: Mapping[str, str]) -> Get:
+    def connect(options: Mapping[str, str]) -> DaemonQuery:
         assert options == {"--socket": "/srv/kim/x y", "--lb": "a"}
         return query_daemon
 
-    assert complete_words(split_line(f"dnslbctl --socket {socket} drain --lb=a tcp"), connect)
+    assert complete_words(split_line(f"dnslbctl --socket {socket_arg} drain --lb=a tcp"), connect)
 
 
-def test_older_completion_scripts_can_still_request_candidates_by_kind(query_daemon: Get) -> None:
+def test_older_completion_scripts_can_still_request_candidates_by_kind(
+    query_daemon: DaemonQuery,
+) -> None:
     assert [*candidates_of_kind("names", query_daemon)] == [
         "*.example.org",
         "api.example.org",
@@ -148,23 +152,23 @@ def test_older_completion_scripts_can_still_request_candidates_by_kind(query_dae
 
 def test_bash_completes_after_a_colon(daemon: Daemon) -> None:
     """Readline replaces only the text after the last colon."""
-    assert complete(daemon, "dnslbctl drain tcp:") == ["//192.0.2.1:80"]
-    assert complete(daemon, "dnslbctl drain http://192.0.2.2:80") == ["8080/ready"]
+    assert bash_completions(daemon, "dnslbctl drain tcp:") == ["//192.0.2.1:80"]
+    assert bash_completions(daemon, "dnslbctl drain http://192.0.2.2:80") == ["8080/ready"]
 
 
 def test_wildcard_name_is_not_expanded_as_a_file_glob(daemon: Daemon, tmp_path: Path) -> None:
     (tmp_path / "file.example.org").touch()
     for prefix in ("", "*", "\\*.ex"):
-        assert "\\*.example.org" in complete(daemon, f"dnslbctl why {prefix}", tmp_path)
+        assert "\\*.example.org" in bash_completions(daemon, f"dnslbctl why {prefix}", tmp_path)
     (tmp_path / "my key").touch()
-    assert complete(daemon, "dnslbctl --key my", tmp_path) == ["my", "key"]
+    assert bash_completions(daemon, "dnslbctl --key my", tmp_path) == ["my", "key"]
 
 
 def test_completion_works_in_an_interactive_bash(daemon: Daemon) -> None:
     master_fd, slave_fd = pty.openpty()
     shell = subprocess.Popen(
         ["bash", "--norc", "--noprofile", "-i"],
-        env=environ(DNSLB_SOCKET=str(daemon.path), PATH=search_path(daemon), TERM="dumb"),
+        env=child_environ(DNSLB_SOCKET=str(daemon.path), PATH=search_path(daemon), TERM="dumb"),
         stdin=slave_fd,
         stdout=slave_fd,
         stderr=slave_fd,

@@ -18,10 +18,10 @@ from tests.doubles.operations import FakeOperations, ep, lb, make_status
 from tests.patience import WAIT_TIMEOUT_S
 
 STATUS = make_status(lb("www.example.org", ep("tcp://192.0.2.1:80")))
-LEADER = ClusterReply(('id: "fra-1"',), {"id": "fra-1"})
+LEADER_REPLY = ClusterReply(('id: "fra-1"',), {"id": "fra-1"})
 
 
-def follower(leader_address: str | None) -> ClusterView:
+def follower_view(leader_address: str | None) -> ClusterView:
     return ClusterView("follower", 1, None if leader_address is None else ("x", leader_address), ())
 
 
@@ -32,7 +32,7 @@ def three_members(tmp_path: Path) -> Iterator[list[Member]]:
         for member in members:
             member.fake_ops.members = ClusterView("leader", 1, ("c", members[2].address), ())
         for member in members[:2]:
-            member.fake_ops.members = follower(members[2].address)
+            member.fake_ops.members = follower_view(members[2].address)
         yield members
 
 
@@ -71,11 +71,13 @@ def test_no_leader_within_the_timeout_exits_with_4(
     monkeypatch.setattr(client, "time", clock)
     monkeypatch.setattr(client, "PROBE_S", WAIT_TIMEOUT_S)
     a, b, c = three_members
-    a.fake_ops.members, b.fake_ops.members = follower(None), follower(c.address)
-    c.fake_ops.members = follower(b.address)
-    code, err = cli.ctl_error("--timeout", "60", "--leader", multi_address(three_members), "sync")
-    assert code == 4
-    assert err.splitlines() == [
+    a.fake_ops.members, b.fake_ops.members = follower_view(None), follower_view(c.address)
+    c.fake_ops.members = follower_view(b.address)
+    exit_code, stderr = cli.ctl_error(
+        "--timeout", "60", "--leader", multi_address(three_members), "sync"
+    )
+    assert exit_code == 4
+    assert stderr.splitlines() == [
         "dnslbctl: no leader found within 60 s:",
         f"  {a.address}: does not know which member is the leader (its role: follower)",
         f"  {b.address}: reports {c.address} as the leader, but that member did not confirm it",
@@ -86,9 +88,9 @@ def test_no_leader_within_the_timeout_exits_with_4(
 
 def test_all_members_unreachable_lists_each_error_and_exits_with_3(cli: CliRunner) -> None:
     args = ["--leader", "multi:///127.0.0.1:1,127.0.0.1:2", "status"]
-    code, err = cli.ctl_error(*args)
-    assert code == 3
-    *lines, last_line = err.splitlines()
+    exit_code, stderr = cli.ctl_error(*args)
+    assert exit_code == 3
+    *lines, last_line = stderr.splitlines()
     assert lines == [
         "dnslbctl: cannot reach any cluster member:",
         "  127.0.0.1:1: connection refused",
@@ -99,43 +101,49 @@ def test_all_members_unreachable_lists_each_error_and_exits_with_3(cli: CliRunne
 
 
 def test_not_leader_redirects_are_followed(three_members: list[Member], cli: CliRunner) -> None:
-    a, b, c = three_members
-    a.fake_ops.cluster_reply = NotLeader("b", b.address)
-    b.fake_ops.cluster_reply = NotLeader("c", c.address)
-    c.fake_ops.cluster_reply = LEADER
-    assert cli.ctl("--address", a.address, "raft", "verify_leader") == (0, 'id: "fra-1"\n', "")
+    member_a, member_b, member_c = three_members
+    member_a.fake_ops.cluster_reply = NotLeader("b", member_b.address)
+    member_b.fake_ops.cluster_reply = NotLeader("c", member_c.address)
+    member_c.fake_ops.cluster_reply = LEADER_REPLY
+    assert cli.ctl("--address", member_a.address, "raft", "verify_leader") == (
+        0,
+        'id: "fra-1"\n',
+        "",
+    )
     assert [len(member.fake_ops.cluster_commands) for member in three_members] == [1, 1, 1]
 
 
 def test_redirect_loop_is_aborted(three_members: list[Member], cli: CliRunner) -> None:
-    a, b, _ = three_members
-    a.fake_ops.cluster_reply = NotLeader("b", b.address)
-    b.fake_ops.cluster_reply = NotLeader("a", a.address)
-    code, err = cli.ctl_error("--address", a.address, "raft", "verify_leader")
-    assert code == 4
-    assert "the members disagree on the leader" in err
-    assert len(a.fake_ops.cluster_commands) + len(b.fake_ops.cluster_commands) == 4
+    member_a, member_b, _ = three_members
+    member_a.fake_ops.cluster_reply = NotLeader("b", member_b.address)
+    member_b.fake_ops.cluster_reply = NotLeader("a", member_a.address)
+    exit_code, stderr = cli.ctl_error("--address", member_a.address, "raft", "verify_leader")
+    assert exit_code == 4
+    assert "the members disagree on the leader" in stderr
+    assert len(member_a.fake_ops.cluster_commands) + len(member_b.fake_ops.cluster_commands) == 4
 
 
 def test_follower_queried_by_socket_names_the_leader(
     three_members: list[Member], cli: CliRunner
 ) -> None:
-    a, _, c = three_members
-    a.fake_ops.cluster_reply = NotLeader("c", c.address)
-    code, err = cli.ctl_error("--socket", str(a.socket), "raft", "verify_leader")
-    assert (code, err) == (
+    member_a, _, member_c = three_members
+    member_a.fake_ops.cluster_reply = NotLeader("c", member_c.address)
+    exit_code, stderr = cli.ctl_error(
+        "--socket", str(member_a.socket_path), "raft", "verify_leader"
+    )
+    assert (exit_code, stderr) == (
         1,
-        f"dnslbctl: this member is not the leader; the leader is c at {c.address}\n",
+        f"dnslbctl: this member is not the leader; the leader is c at {member_c.address}\n",
     )
 
 
 def test_leader_errors_are_printed_with_their_exit_codes(
     three_members: list[Member], cli: CliRunner
 ) -> None:
-    for error, code in ((CommandRefused("no, since"), 1), (NoLeader("none is known"), 4)):
+    for error, exit_code in ((CommandRefused("no, since"), 1), (NoLeader("none is known"), 4)):
         three_members[0].fake_ops.cluster_reply = error
         args = ["--address", three_members[0].address, "raft", "verify_leader"]
-        assert cli.ctl_error(*args) == (code, f"dnslbctl: {error}\n")
+        assert cli.ctl_error(*args) == (exit_code, f"dnslbctl: {error}\n")
 
 
 # ------------------------------------------------------------------- other servers at the address
@@ -162,10 +170,10 @@ def canned_server(*chunks: bytes, connection_count: int = 1) -> Iterator[str]:
 
 def test_metrics_port_given_as_address_gets_advice(cli: CliRunner) -> None:
     with canned_server(b"HTTP/1.1 404 Not Found\r\n\r\nThere is nothing here.\n") as address:
-        code, err = cli.ctl_error("--address", address, "status")
-    assert code == 3
-    assert f"the daemon at {address} is no" in err.replace("is not a", "is no")
-    assert "for other instances, see docs/reference/dnslbctl.md" in err
+        exit_code, stderr = cli.ctl_error("--address", address, "status")
+    assert exit_code == 3
+    assert f"the daemon at {address} is no" in stderr.replace("is not a", "is no")
+    assert "for other instances, see docs/reference/dnslbctl.md" in stderr
 
 
 @pytest.mark.parametrize(
@@ -193,10 +201,10 @@ def test_invalid_redirect_is_an_error_without_traceback(
     response: bytes, expected_error: str, cli: CliRunner
 ) -> None:
     with canned_server(b"HTTP/1.1 421 X\r\n\r\n", response) as address:
-        code, err = cli.ctl_error("--address", address, "reload")
-    assert code in (1, 3)
-    assert expected_error in err
-    assert "Traceback" not in err
+        exit_code, stderr = cli.ctl_error("--address", address, "reload")
+    assert exit_code in (1, 3)
+    assert expected_error in stderr
+    assert "Traceback" not in stderr
 
 
 def test_slow_trickling_response_times_out(cli: CliRunner) -> None:
@@ -213,10 +221,10 @@ def test_slow_trickling_response_times_out(cli: CliRunner) -> None:
         thread = threading.Thread(target=trickle_response)
         thread.start()
         address = f"127.0.0.1:{listener.getsockname()[1]}"
-        code, err = cli.ctl_error("--timeout", "0.2", "--address", address, "status")
+        exit_code, stderr = cli.ctl_error("--timeout", "0.2", "--address", address, "status")
         client_finished.set()
         thread.join(10)
-    assert (code, err) == (
+    assert (exit_code, stderr) == (
         3,
         f"dnslbctl: the daemon at {address} did not respond within 0.2 s\n",
     )
@@ -226,9 +234,9 @@ def test_tcp_keepalive_is_enabled(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     sockets: list[socket.socket] = []
-    connect = socket.create_connection
+    real_connect = socket.create_connection
     monkeypatch.setattr(
-        socket, "create_connection", lambda *args: sockets.append(connect(*args)) or sockets[0]
+        socket, "create_connection", lambda *args: sockets.append(real_connect(*args)) or sockets[0]
     )
     with socket.create_server(("127.0.0.1", 0)) as listener:
         address = f"127.0.0.1:{listener.getsockname()[1]}"
@@ -264,7 +272,7 @@ def test_redirect_to_a_socket_is_followed_only_from_a_local_member(
         return sock
 
     monkeypatch.setattr(socket, "create_connection", connect)
-    code, err = cli.ctl_error("--address", plain.address, "sync")
-    assert code == 1
-    assert f"send commands through the control socket {plain.socket}" in err
+    exit_code, stderr = cli.ctl_error("--address", plain.address, "sync")
+    assert exit_code == 1
+    assert f"send commands through the control socket {plain.socket_path}" in stderr
     assert plain.fake_ops.commands == []

@@ -24,13 +24,13 @@ STATUS = make_status(
 @pytest.fixture(scope="module", autouse=True)
 def _daemon(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     path: Path = tmp_path_factory.mktemp("views") / "s"
-    with pytest.MonkeyPatch.context() as environ, running_daemon(path, STATUS):
-        environ.setenv("DNSLB_SOCKET", str(path))
+    with pytest.MonkeyPatch.context() as patch, running_daemon(path, STATUS):
+        patch.setenv("DNSLB_SOCKET", str(path))
         yield
 
 
 @pytest.mark.parametrize(
-    ("line", "expected_texts"),
+    ("command_line", "expected_texts"),
     [
         ("why www", ["www.example.org  [", "192.0.2.2  ✗ down", "192.0.2.1  ✓ up"]),
         ("why https://www.example.org:8443/x", ["www.example.org  ["]),
@@ -43,9 +43,9 @@ def _daemon(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     ],
 )
 def test_output_shows_the_selected_items_in_order(
-    line: str, expected_texts: list[str], capsys: pytest.CaptureFixture[str]
+    command_line: str, expected_texts: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert main(line.split()) == 0
+    assert main(command_line.split()) == 0
     text = capsys.readouterr().out
     positions = [text.find(expected_text) for expected_text in expected_texts]
     assert -1 not in positions, text
@@ -70,7 +70,7 @@ def test_partial_match_does_not_change_json_output(capsys: pytest.CaptureFixture
 
 
 @pytest.mark.parametrize(
-    ("typed_name", "ending"),
+    ("typed_name", "expected_suffix"),
     [
         ("nope.example.org", "see dnslbctl endpoints"),
         ("apo.example.org", "did you mean api.example.org?"),
@@ -79,10 +79,10 @@ def test_partial_match_does_not_change_json_output(capsys: pytest.CaptureFixture
     ],
 )
 def test_shared_zone_alone_does_not_make_a_name_a_suggestion(
-    typed_name: str, ending: str, capsys: pytest.CaptureFixture[str]
+    typed_name: str, expected_suffix: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["why", typed_name]) == 1
-    assert capsys.readouterr().err.endswith(f"{ending}\n")
+    assert capsys.readouterr().err.endswith(f"{expected_suffix}\n")
 
 
 def test_top_renders_only_the_first_rows_and_keeps_the_page_length() -> None:
@@ -99,7 +99,7 @@ def test_why_for_an_address_lists_its_endpoints_in_json(capsys: pytest.CaptureFi
 
 
 @pytest.mark.parametrize(
-    ("line", "code", "expected_error"),
+    ("command_line", "exit_code", "expected_error"),
     [
         ("why example", 1, "example is ambiguous; it matches 2 names:\n  api.example.org\n  www"),
         ("why wwww.example.org", 1, "did you mean www.example.org?"),
@@ -126,9 +126,9 @@ def test_why_for_an_address_lists_its_endpoints_in_json(capsys: pytest.CaptureFi
     ],
 )
 def test_invalid_selection_gives_an_error_and_exit_code(
-    line: str, code: int, expected_error: str, capsys: pytest.CaptureFixture[str]
+    command_line: str, exit_code: int, expected_error: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert main(line.split()) == code
+    assert main(command_line.split()) == exit_code
     captured = capsys.readouterr()
     assert captured.out == ""
     assert expected_error in captured.err

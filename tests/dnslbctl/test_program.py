@@ -28,14 +28,22 @@ from dnslbctl.usage.raft_usage import (
     parse_raft_command,
 )
 from tests.dnslbctl.daemon import Daemon, running_daemon
-from tests.dnslbctl.terminal import TerminalSession, environ
-from tests.doubles.operations import NOW_WALL, change, entry, ep, lb, make_alert, make_status
+from tests.dnslbctl.terminal import TerminalSession, child_environ
+from tests.doubles.operations import (
+    NOW_WALL,
+    ep,
+    lb,
+    log_entry,
+    make_alert,
+    make_change,
+    make_status,
+)
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 
 STATUS = make_status(
     lb("www.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down")),
     lb("api.example.org", ep("tcp://192.0.2.1:80")),
-    changes=(change(), change("old", state="applied", applied_wall=NOW_WALL - 9999)),
+    changes=(make_change(), make_change("old", state="applied", applied_wall=NOW_WALL - 9999)),
     attention=(make_alert(),),
 )
 
@@ -43,13 +51,13 @@ STATUS = make_status(
 @pytest.fixture
 def daemon(tmp_path: Path) -> Iterator[Daemon]:
     with running_daemon(
-        tmp_path / "s", STATUS, entries=(entry("one"), entry("two"))
+        tmp_path / "s", STATUS, entries=(log_entry("one"), log_entry("two"))
     ) as test_daemon:
         yield test_daemon
 
 
-def ctl(daemon: Daemon | None, *args: str) -> subprocess.CompletedProcess[str]:
-    """Like `process`, but in this process, because starting one takes far longer than the test."""
+def run_ctl(daemon: Daemon | None, *args: str) -> subprocess.CompletedProcess[str]:
+    """Like `run_ctl_process`, but in this process, because starting one takes far longer than the test."""
     streams = [io.TextIOWrapper(io.BytesIO(), "utf-8") for _ in range(3)]
     with pytest.MonkeyPatch.context() as patch:
         patch.delenv("DNSLB_SOCKET", raising=False)
@@ -57,21 +65,21 @@ def ctl(daemon: Daemon | None, *args: str) -> subprocess.CompletedProcess[str]:
             patch.setenv("DNSLB_SOCKET", str(daemon.path))
         for name, stream in zip(("stdin", "stdout", "stderr"), streams, strict=True):
             patch.setattr(sys, name, stream)
-        code = main(args)
+        exit_code = main(args)
     outputs = []
     for stream in streams[1:]:
         stream.flush()
         outputs.append(stream.buffer.getvalue().decode())  # type: ignore[attr-defined]
-    return subprocess.CompletedProcess(args, code, *outputs)
+    return subprocess.CompletedProcess(args, exit_code, *outputs)
 
 
-def process(
+def run_ctl_process(
     daemon: Daemon | None, *args: str, **extra_vars: str
 ) -> subprocess.CompletedProcess[str]:
     socket_env = {"DNSLB_SOCKET": str(daemon.path)} if daemon else {}
     return subprocess.run(
         [sys.executable, "-m", "dnslbctl", *args],
-        env=environ(**socket_env, **extra_vars),
+        env=child_environ(**socket_env, **extra_vars),
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
@@ -81,7 +89,7 @@ def process(
 
 
 def ctl_stdout(daemon: Daemon, *args: str) -> str:
-    result = ctl(daemon, *args)
+    result = run_ctl(daemon, *args)
     assert (result.returncode, result.stderr) == (0, "")
     return result.stdout
 
@@ -118,17 +126,17 @@ def test_json_output_is_the_daemon_response(daemon: Daemon) -> None:
 
 
 def test_status_check_exits_nonzero_on_alert_or_missing_leader(daemon: Daemon) -> None:
-    result = ctl(daemon, "status", "--check")
+    result = run_ctl(daemon, "status", "--check")
     assert (result.returncode, result.stderr) == (1, "")
     assert "CRITICAL" in result.stdout
     daemon.fake_ops.members = ClusterView("candidate", 1, None, ())
-    assert ctl(daemon, "status", "--check").returncode == 4
-    assert ctl(daemon, "status").returncode == 0
+    assert run_ctl(daemon, "status", "--check").returncode == 4
+    assert run_ctl(daemon, "status").returncode == 0
 
 
 def test_status_check_exits_with_0_when_no_action_is_required(tmp_path: Path) -> None:
     with running_daemon(tmp_path / "s", make_status(attention=(make_alert("info"),))) as daemon:
-        result = ctl(daemon, "status", "--check")
+        result = run_ctl(daemon, "status", "--check")
     assert (result.returncode, result.stdout) == (0, "✓ no action required\n")
 
 
@@ -188,10 +196,10 @@ def test_a_command_that_waits_is_repeated_when_the_leader_changes(daemon: Daemon
                 break
         operations.command_reply = reply
 
-    successor = threading.Thread(target=restore_leader)
-    successor.start()
+    election_thread = threading.Thread(target=restore_leader)
+    election_thread.start()
     assert ctl_stdout(daemon, "drain", "192.0.2.2", "--reason", "r", "--wait").endswith("done\n")
-    successor.join()
+    election_thread.join()
     commands = [command for command, _ in operations.commands]
     assert len(commands) >= 2
     assert all(command.wait for command in commands)
@@ -208,7 +216,7 @@ def test_all_matching_endpoints_are_listed_before_the_command_runs(daemon: Daemo
 
 
 def test_unknown_endpoint_is_an_error_and_sends_no_command(daemon: Daemon) -> None:
-    result = ctl(daemon, "drain", "192.0.2.9", "--reason", "r")
+    result = run_ctl(daemon, "drain", "192.0.2.9", "--reason", "r")
     assert (result.returncode, result.stdout, daemon.fake_ops.commands) == (1, "", [])
     assert result.stderr == (
         "dnslbctl: no endpoint matches 192.0.2.9; dnslbctl endpoints lists them\n"
@@ -218,7 +226,7 @@ def test_unknown_endpoint_is_an_error_and_sends_no_command(daemon: Daemon) -> No
 def test_load_balancer_name_is_rejected_where_an_endpoint_is_expected(daemon: Daemon) -> None:
     daemon.fake_ops.command_reply = CommandRefused("no endpoint is called www.example.org")
     for command_line in ("drain www.example.org --reason r", "clear www.example.org --wait"):
-        result = ctl(daemon, *command_line.split())
+        result = run_ctl(daemon, *command_line.split())
         assert (result.returncode, result.stdout) == (1, "")
         assert (
             f"is a load balancer, but {command_line.split()[0]} takes an endpoint" in result.stderr
@@ -226,15 +234,15 @@ def test_load_balancer_name_is_rejected_where_an_endpoint_is_expected(daemon: Da
 
 
 def test_empty_endpoint_argument_is_a_usage_error() -> None:
-    result = ctl(None, "drain", "", "--reason", "r")
+    result = run_ctl(None, "drain", "", "--reason", "r")
     assert (result.returncode, result.stdout) == (2, "")
     assert "drain requires an endpoint" in result.stderr
 
 
 def test_the_timeout_is_not_waited_for_twice() -> None:
-    call = cli.parse(["--socket", "/s", "--timeout", "2m", "sync"])
-    assert CommandSession(call).client().timeout_s == 120.0, "while one looks"
-    assert CommandSession(call).command_client().timeout_s == 10.0, (
+    invocation = cli.parse(["--socket", "/s", "--timeout", "2m", "sync"])
+    assert CommandSession(invocation).client().timeout_s == 120.0, "while one looks"
+    assert CommandSession(invocation).command_client().timeout_s == 10.0, (
         "after two minutes for the command"
     )
 
@@ -246,28 +254,28 @@ def test_resume_prints_only_the_reply_of_the_daemon(daemon: Daemon) -> None:
 
 def test_refusal_is_printed_escaped_to_stderr(daemon: Daemon) -> None:
     daemon.fake_ops.command_reply = CommandRefused("that is the last \x1b[2J living endpoint")
-    result = ctl(daemon, "sync")
+    result = run_ctl(daemon, "sync")
     assert (result.returncode, result.stdout) == (1, "")
     assert result.stderr == "dnslbctl: that is the last \\x1b[2J living endpoint\n"
     daemon.fake_ops.command_reply = CommandReply(False, ("the provider did not take it in time",))
-    assert ctl(daemon, "--json", "sync").returncode == 1
+    assert run_ctl(daemon, "--json", "sync").returncode == 1
 
 
 def test_command_without_a_leader_exits_with_4(daemon: Daemon) -> None:
     daemon.fake_ops.members = ClusterView("candidate", 1, None, ())
-    result = ctl(daemon, "sync")
+    result = run_ctl(daemon, "sync")
     assert (result.returncode, result.stdout) == (4, "")
     assert "no leader is known" in result.stderr
 
 
 def test_raft_command_on_a_singleton_prints_the_daemon_error(daemon: Daemon) -> None:
-    result = ctl(daemon, "raft", "leader")
+    result = run_ctl(daemon, "raft", "leader")
     assert (result.returncode, result.stdout) == (1, "")
     assert result.stderr == ("dnslbctl: leader: this instance is a singleton and has no members\n")
 
 
 @pytest.mark.parametrize(
-    ("command_line", "code", "expected_error"),
+    ("command_line", "exit_code", "expected_error"),
     [
         (
             "",
@@ -287,10 +295,10 @@ def test_raft_command_on_a_singleton_prints_the_daemon_error(daemon: Daemon) -> 
     ],
 )
 def test_errors_without_a_daemon_have_a_message_and_exit_code(
-    command_line: str, code: int, expected_error: str
+    command_line: str, exit_code: int, expected_error: str
 ) -> None:
-    result = ctl(None, *command_line.split())
-    assert (result.returncode, result.stdout) == (code, "")
+    result = run_ctl(None, *command_line.split())
+    assert (result.returncode, result.stdout) == (exit_code, "")
     assert expected_error in result.stderr
     assert "Traceback" not in result.stderr
 
@@ -311,9 +319,9 @@ def test_the_previous_index_may_be_left_out(command_line: str) -> None:
 
 
 def test_help_and_version_work_without_a_daemon() -> None:
-    assert ctl(None, "--help").stdout.startswith("usage: dnslbctl [options] COMMAND")
-    assert ctl(None, "drain", "-h").stdout.startswith("usage: dnslbctl [options] drain")
-    assert ctl(None, "--version").stdout.startswith("dnslbctl ")
+    assert run_ctl(None, "--help").stdout.startswith("usage: dnslbctl [options] COMMAND")
+    assert run_ctl(None, "drain", "-h").stdout.startswith("usage: dnslbctl [options] drain")
+    assert run_ctl(None, "--version").stdout.startswith("dnslbctl ")
 
 
 def test_offline_commands_are_delegated_to_dnslb(tmp_path: Path) -> None:
@@ -321,13 +329,13 @@ def test_offline_commands_are_delegated_to_dnslb(tmp_path: Path) -> None:
     program.write_text('#!/bin/sh\necho "$@"\nexit 7\n')
     program.chmod(0o755)
     path = f"{tmp_path}:{os.environ['PATH']}"
-    result = process(None, "--json", "config", "convert", "--out", "F.yaml", PATH=path)
+    result = run_ctl_process(None, "--json", "config", "convert", "--out", "F.yaml", PATH=path)
     assert (result.returncode, result.stdout) == (7, "config convert --out F.yaml\n")
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-    result = process(None, "pki", "init", "-dir", str(tmp_path / "pki"), PATH=path)
+    result = run_ctl_process(None, "pki", "init", "-dir", str(tmp_path / "pki"), PATH=path)
     assert (result.returncode, result.stderr) == (0, "")
     assert (tmp_path / "pki" / "ca.key").exists()
-    result = process(None, "pki", "init", PATH="/nonexistent")
+    result = run_ctl_process(None, "pki", "init", PATH="/nonexistent")
     assert (result.returncode, result.stdout) == (1, "")
     assert "cannot run dnslb" in result.stderr
 
@@ -336,10 +344,10 @@ def test_offline_commands_are_delegated_to_dnslb(tmp_path: Path) -> None:
 
 
 def test_pipe_closed_early_prints_no_error(daemon: Daemon) -> None:
-    env = environ(DNSLB_SOCKET=str(daemon.path))
-    program = f"{sys.executable} -m dnslbctl endpoints"
+    env = child_environ(DNSLB_SOCKET=str(daemon.path))
+    command = f"{sys.executable} -m dnslbctl endpoints"
     result = subprocess.run(
-        ["bash", "-c", f"{program} | true; echo ${{PIPESTATUS[0]}}"],
+        ["bash", "-c", f"{command} | true; echo ${{PIPESTATUS[0]}}"],
         env=env,
         capture_output=True,
         text=True,
@@ -354,7 +362,7 @@ def run_in_shell(daemon: Daemon | None, line: str) -> tuple[int, str]:
     """The exit code of this line of bash, and its standard error."""
     result = subprocess.run(
         ["bash", "-c", line],
-        env=environ(**({"DNSLB_SOCKET": str(daemon.path)} if daemon else {})),
+        env=child_environ(**({"DNSLB_SOCKET": str(daemon.path)} if daemon else {})),
         capture_output=True,
         text=True,
         timeout=WAIT_TIMEOUT_S,
@@ -363,11 +371,11 @@ def run_in_shell(daemon: Daemon | None, line: str) -> tuple[int, str]:
     return result.returncode, result.stderr
 
 
-@pytest.mark.parametrize("output", [">&-", ">/dev/full", "<&- >&-", ">&- 2>&-"])
+@pytest.mark.parametrize("redirection", [">&-", ">/dev/full", "<&- >&-", ">&- 2>&-"])
 def test_status_check_exit_code_does_not_depend_on_writable_output(
-    tmp_path: Path, output: str
+    tmp_path: Path, redirection: str
 ) -> None:
-    line = f"{sys.executable} -m dnslbctl status --check {output}"
+    line = f"{sys.executable} -m dnslbctl status --check {redirection}"
     with running_daemon(tmp_path / "s", make_status()) as daemon:
         assert run_in_shell(daemon, line) == (0, "")
         daemon.fake_ops.members = ClusterView("candidate", 1, None, ())
@@ -375,7 +383,7 @@ def test_status_check_exit_code_does_not_depend_on_writable_output(
 
 
 @pytest.mark.parametrize(
-    ("name", "arguments", "code"),
+    ("name", "arguments", "exit_code"),
     [
         ("dnslbctl", "-m dnslbctl endpoints", 5),
         ("dnslbctl", "-m dnslbctl --help", 5),
@@ -383,58 +391,58 @@ def test_status_check_exit_code_does_not_depend_on_writable_output(
     ],
 )
 def test_closed_stdout_is_ignored_and_full_stdout_is_an_error(
-    daemon: Daemon, name: str, arguments: str, code: int
+    daemon: Daemon, name: str, arguments: str, exit_code: int
 ) -> None:
     assert run_in_shell(daemon, f"{sys.executable} {arguments} >&-") == (0, "")
     expected_error = f"{name}: standard output: No space left on device\n"
     assert run_in_shell(daemon, f"{sys.executable} {arguments} >/dev/full") == (
-        code,
+        exit_code,
         expected_error,
     )
 
 
 def test_an_output_without_unicode_gets_ascii(daemon: Daemon) -> None:
-    result = process(daemon, "endpoints", PYTHONIOENCODING="ascii")
+    result = run_ctl_process(daemon, "endpoints", PYTHONIOENCODING="ascii")
     assert result.returncode == 0
     assert result.stdout.isascii()
     assert "x down" in result.stdout
 
 
 def test_draining_several_endpoints_prompts_at_a_terminal(daemon: Daemon) -> None:
-    for answer, code, commands in (("n\n", 1, 0), ("\n", 1, 0), ("y\n", 0, 1)):
-        screen = TerminalSession(daemon, "drain", "192.0.2.1", "--reason", "r")
-        screen.wait_for("drain all of them? [y/N]")
-        screen.type(answer)
-        assert screen.wait_exit() == code
-        assert len(daemon.fake_ops.commands) == commands
+    for answer, exit_code, command_count in (("n\n", 1, 0), ("\n", 1, 0), ("y\n", 0, 1)):
+        session = TerminalSession(daemon, "drain", "192.0.2.1", "--reason", "r")
+        session.wait_for("drain all of them? [y/N]")
+        session.type_text(answer)
+        assert session.wait_exit() == exit_code
+        assert len(daemon.fake_ops.commands) == command_count
     assert daemon.fake_ops.commands[0][0].insist is False, "yes to the list is no --yes"
 
 
 def test_yes_flag_skips_the_prompt_at_a_terminal(daemon: Daemon) -> None:
-    screen = TerminalSession(daemon, "--yes", "drain", "192.0.2.1", "--reason", "r")
-    assert screen.wait_exit() == 0
+    session = TerminalSession(daemon, "--yes", "drain", "192.0.2.1", "--reason", "r")
+    assert session.wait_exit() == 0
     assert len(daemon.fake_ops.commands) == 1
 
 
 def test_status_is_coloured_at_a_terminal(daemon: Daemon) -> None:
-    screen = TerminalSession(daemon, "status")
-    assert screen.wait_exit() == 0
-    assert "\x1b[1;31m✗ CRITICAL\x1b[0m" in screen.text
+    session = TerminalSession(daemon, "status")
+    assert session.wait_exit() == 0
+    assert "\x1b[1;31m✗ CRITICAL\x1b[0m" in session.text
 
 
 def test_events_are_followed_until_the_daemon_stops(daemon: Daemon) -> None:
-    screen = TerminalSession(daemon, "events", "-f")
-    screen.wait_for("two")
-    daemon.emit_event_soon(entry("three"))
-    screen.wait_for("three")
+    session = TerminalSession(daemon, "events", "-f")
+    session.wait_for("two")
+    daemon.emit_event_soon(log_entry("three"))
+    session.wait_for("three")
     daemon.stop_soon()
-    screen.wait_for("the daemon is shutting down")
-    assert screen.wait_exit() == 1
+    session.wait_for("the daemon is shutting down")
+    assert session.wait_exit() == 1
 
 
 def test_following_events_exits_with_130_on_sigint(daemon: Daemon) -> None:
-    screen = TerminalSession(daemon, "--json", "events", "-f")
-    screen.wait_for('"message":"two"')
-    screen.process.send_signal(signal.SIGINT)
-    assert screen.wait_exit() == 130
-    assert "Traceback" not in screen.text
+    session = TerminalSession(daemon, "--json", "events", "-f")
+    session.wait_for('"message":"two"')
+    session.process.send_signal(signal.SIGINT)
+    assert session.wait_exit() == 130
+    assert "Traceback" not in session.text

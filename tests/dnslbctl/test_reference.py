@@ -17,7 +17,7 @@ from tests.doubles.operations import INSTANCE_INFO, FakeOperations, make_status
 
 REFERENCE_DIR = Path(__file__).resolve().parents[2] / "docs" / "reference"
 COMMANDS_PAGE = (REFERENCE_DIR / "dnslbctl.md").read_text()
-API = (REFERENCE_DIR / "control-api.md").read_text()
+API_PAGE = (REFERENCE_DIR / "control-api.md").read_text()
 
 
 @pytest.mark.parametrize("spec", cli.COMMANDS, ids=lambda verb: verb.name)
@@ -42,7 +42,7 @@ def test_every_path_is_explained() -> None:
     routes = ControlHandlers(operations, operations, INSTANCE_INFO, FakeClock())._routes
     for path, methods in routes._by_path.items():
         for method in methods:
-            assert f"`{method} {path.replace('/*', '/NAME')}" in API, (method, path)
+            assert f"`{method} {path.replace('/*', '/NAME')}" in API_PAGE, (method, path)
 
 
 @pytest.mark.parametrize(
@@ -62,12 +62,12 @@ def test_every_path_is_explained() -> None:
     ],
 )
 def test_every_key_is_explained(message_type: type) -> None:
-    assert [key for key in message_type.__annotations__ if f'"{key}"' not in API] == []
+    assert [key for key in message_type.__annotations__ if f'"{key}"' not in API_PAGE] == []
 
 
 def test_every_command_and_every_field_of_a_row_is_explained() -> None:
-    assert [kind for kind in COMMAND_KINDS if f"`{kind}`" not in API] == []
-    assert ", ".join(messages.WATCH_ROW) in " ".join(API.split())
+    assert [kind for kind in COMMAND_KINDS if f"`{kind}`" not in API_PAGE] == []
+    assert ", ".join(messages.WATCH_ROW) in " ".join(API_PAGE.split())
 
 
 def test_every_command_suggested_in_a_message_exists() -> None:

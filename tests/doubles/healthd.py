@@ -16,7 +16,7 @@ from dnslb.net.http.server import HttpServer
 from dnslb.net.listeners import bound_port, open_tcp_listeners
 from dnslb.net.tls import TlsFiles, TlsListener, server_context
 
-KEYS = ["IP", "Port", "Healthy", "Message", "DidChange"]
+STATUS_KEYS = ["IP", "Port", "Healthy", "Message", "DidChange"]
 FIELD_TYPES = [str, int, bool, str, bool]
 BLANK_STATUS = {"IP": "", "Port": 0, "Healthy": False, "Message": "", "DidChange": False}
 
@@ -26,16 +26,16 @@ class GoHealthd:
     first.
     """
 
-    def __init__(self, files: TlsFiles, monitors: list[str]) -> None:
+    def __init__(self, tls_files: TlsFiles, monitors: list[str]) -> None:
         self.monitors = monitors
         self.posts_by_agent: dict[str, list[list[dict[str, Any]]]] = {}
         self.refusals: list[str] = []
         self.fetch_count = 0
         self.port = 0
-        self.changed = trio.Event()
+        self.request_event = trio.Event()
         self.failure_status: int | None = None
         """If set, the status of every response, as if the store had failed."""
-        self._context = server_context(files)
+        self._tls_context = server_context(tls_files)
         self._monitors_by_agent: dict[str, list[str]] = {}
 
     @property
@@ -50,7 +50,7 @@ class GoHealthd:
         task_status.started()
         try:
             await server.serve(
-                [TlsListener(listener, lambda: self._context) for listener in listeners]
+                [TlsListener(listener, lambda: self._tls_context) for listener in listeners]
             )
         finally:
             for listener in listeners:
@@ -60,10 +60,12 @@ class GoHealthd:
     async def wait_posts(self, agent: str, count: int) -> list[dict[str, Any]]:
         """The newest post, once there are ``count`` of them."""
         while len(self.posts_by_agent.get(agent, [])) < count:
-            await self.changed.wait()
+            await self.request_event.wait()
         return self.posts_by_agent[agent][-1]
 
-    async def wait_statuses(self, agent: str, *healthy: bool | None) -> list[dict[str, Any]]:
+    async def wait_statuses(
+        self, agent: str, *expected_health: bool | None
+    ) -> list[dict[str, Any]]:
         """Wait for the next post with these statuses, and return it. None stands for a blank."""
         checked_count = 0
         while True:
@@ -72,17 +74,17 @@ class GoHealthd:
                 reported_health = [
                     None if status == BLANK_STATUS else status["Healthy"] for status in statuses
                 ]
-                if reported_health == list(healthy):
+                if reported_health == list(expected_health):
                     return statuses
             checked_count = len(posts)
-            await self.changed.wait()
+            await self.request_event.wait()
 
     async def _handle(self, request: ServerRequest) -> Response:
         response = self._respond(request)
         if response.status != 200:
             self.refusals.append(f"{request.method} {response.status} {response.body!r}")
-        changed, self.changed = self.changed, trio.Event()
-        changed.set()
+        old_event, self.request_event = self.request_event, trio.Event()
+        old_event.set()
         return response
 
     def _respond(self, request: ServerRequest) -> Response:
@@ -103,13 +105,13 @@ class GoHealthd:
             return Response.text(400, "method")
         if not 1 <= len(request.body) <= 1_000_000:
             return Response.text(400, "length")
-        problem = self._problem(request.body, self._monitors_by_agent.get(name, []))
+        problem = self._find_protocol_violation(request.body, self._monitors_by_agent.get(name, []))
         if problem:
             return Response.text(400, problem)
         self.posts_by_agent.setdefault(name, []).append(json.loads(request.body))
         return Response()
 
-    def _problem(self, body: bytes, monitors: list[str]) -> str | None:
+    def _find_protocol_violation(self, body: bytes, monitors: list[str]) -> str | None:
         """Return anything that a Go healthagent would never send after fetching ``monitors``."""
         statuses = json.loads(body)
         if not isinstance(statuses, list):
@@ -119,7 +121,10 @@ class GoHealthd:
         if len(statuses) != len(monitors):
             return f"{len(statuses)} statuses for {len(monitors)} monitors"
         for index, (status, monitor) in enumerate(zip(statuses, monitors, strict=True)):
-            if list(status) != KEYS or [type(value) for value in status.values()] != FIELD_TYPES:
+            if (
+                list(status) != STATUS_KEYS
+                or [type(value) for value in status.values()] != FIELD_TYPES
+            ):
                 return f"status {index} has another form: {status}"
             address = f"{status['IP']}:{status['Port']}"
             if status != BLANK_STATUS and address != monitor.partition("://")[2]:

@@ -13,7 +13,7 @@ from dnslb.providers.common.generic_provider import AsyncCache
 from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord
 from dnslb.providers.hosted.api import Batch, ZoneListing
 
-PAGE = 10
+PAGE_SIZE = 10
 
 
 class MemoryHostedApi:
@@ -24,57 +24,71 @@ class MemoryHostedApi:
 
     def __init__(self, *zones: str, compares: bool) -> None:
         self.compares, self.reads_marker_with_name = compares, not compares
-        self.records: dict[str, list[ServiceRecord]] = {zone: [] for zone in zones}
-        self.zones: AsyncCache[Collection[str]] = AsyncCache(self._list)
+        self.records_by_zone: dict[str, list[ServiceRecord]] = {zone: [] for zone in zones}
+        self.zones: AsyncCache[Collection[str]] = AsyncCache(self._list_zones)
         self.calls: list[str] = []
         self.batches: list[Batch] = []
         self.condition_error: ProviderError | None = None
         """The error with which every conditional batch fails."""
         self.ignores_condition = False
-        self._ids = itertools.count()
+        self._record_ids = itertools.count()
 
     def put(self, zone: str, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
         other_records = [
-            record for record in self.records[zone] if (record.name, record.rtype) != (name, rtype)
+            record
+            for record in self.records_by_zone[zone]
+            if (record.name, record.rtype) != (name, rtype)
         ]
-        new_records = [ServiceRecord(name, rtype, ttl, value, next(self._ids)) for value in values]
-        self.records[zone] = other_records + new_records
+        new_records = [
+            ServiceRecord(name, rtype, ttl, value, next(self._record_ids)) for value in values
+        ]
+        self.records_by_zone[zone] = other_records + new_records
 
     def values(self, zone: str, name: str, rtype: str) -> list[str]:
-        return sorted(r.value for r in self.records[zone] if (r.name, r.rtype) == (name, rtype))
+        return sorted(
+            r.value for r in self.records_by_zone[zone] if (r.name, r.rtype) == (name, rtype)
+        )
 
-    async def _list(self) -> Collection[str]:
-        return set(self.records)
+    async def _list_zones(self) -> Collection[str]:
+        return set(self.records_by_zone)
 
-    async def _call(self, zone: str, *calls: str) -> list[ServiceRecord]:
+    async def _log_calls_and_get_records(self, zone: str, *calls: str) -> list[ServiceRecord]:
         await trio.lowlevel.checkpoint()
-        if zone not in self.records:
+        if zone not in self.records_by_zone:
             raise ProviderRefusal(f"The service has no zone {zone}.")
         self.calls += calls
-        return self.records[zone]
+        return self.records_by_zone[zone]
 
     async def calls_to_read_zone(self, zone: str) -> int:
-        return len(await self._call(zone)) // PAGE + 1
+        return len(await self._log_calls_and_get_records(zone)) // PAGE_SIZE + 1
 
     async def read_zone(self, zone: str) -> ZoneListing:
         page_count = await self.calls_to_read_zone(zone)
-        return ZoneListing(await self._call(zone, *["page"] * page_count), calls=page_count)
+        return ZoneListing(
+            await self._log_calls_and_get_records(zone, *["page"] * page_count), calls=page_count
+        )
 
     async def read_name(self, zone: str, name: str) -> ZoneListing:
         names = {name, marker_name(zone)} if self.reads_marker_with_name else {name}
         return ZoneListing(
-            [record for record in await self._call(zone, name) if record.name in names]
+            [
+                record
+                for record in await self._log_calls_and_get_records(zone, name)
+                if record.name in names
+            ]
         )
 
     def batch_share(self, edit: RRsetEdit) -> float:
         return 1 / 64
 
     async def send(self, batch: Batch) -> None:
-        zone, records = batch.zone, await self._call(batch.zone, "batch")
+        zone, records = batch.zone, await self._log_calls_and_get_records(batch.zone, "batch")
         if batch.condition and self.condition_error is not None:
             raise self.condition_error
-        ids = {record.raw for record in records}
-        if not self.ignores_condition and any(record.raw not in ids for record in batch.condition):
+        record_ids = {record.raw for record in records}
+        if not self.ignores_condition and any(
+            record.raw not in record_ids for record in batch.condition
+        ):
             raise ProviderConflict("The condition failed.")
         deleted_keys = {edit.key for edit in batch.edits if not edit.values}
         for edit in batch.edits if self.compares else ():

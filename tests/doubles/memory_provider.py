@@ -28,7 +28,7 @@ from dnslb.providers.common.cname import (
     with_cname_blockers,
 )
 
-Call = Literal["find_zone", "read", "prepare", "send", "fence"]
+CallKind = Literal["find_zone", "read", "prepare", "send", "fence"]
 WRITES_KEPT_MAX = 10_000
 
 
@@ -47,12 +47,12 @@ class _Zone:
     serial: int = 1
 
 
-def _cname(name: str, target: str) -> RRset:
+def _cname_rrset(name: str, target: str) -> RRset:
     return RRset(RRsetKey(name, CNAME), 60, (f"{target}.",))
 
 
 class MemoryProvider:
-    """An in-memory provider, in which ``zones`` has each zone's initial RRsets.
+    """An in-memory provider, in which ``rrsets_by_zone`` has each zone's initial RRsets.
 
     ``fence`` is used if the capabilities include ``marked``. ``writes`` holds the most recently
     applied plans, and ``calls`` counts the calls.
@@ -60,18 +60,20 @@ class MemoryProvider:
 
     def __init__(
         self,
-        zones: Mapping[str, Iterable[RRset]],
+        rrsets_by_zone: Mapping[str, Iterable[RRset]],
         *,
         cnames: Mapping[str, str] | None = None,
         capabilities: Capabilities | None = None,
     ) -> None:
-        self._zones = {zone: _Zone({r.key: r for r in rrsets}) for zone, rrsets in zones.items()}
+        self._zones = {
+            zone: _Zone({r.key: r for r in rrsets}) for zone, rrsets in rrsets_by_zone.items()
+        }
         for name, target in (cnames or {}).items():
-            self._zone_of(name).rrsets[RRsetKey(name, CNAME)] = _cname(name, target)
+            self._zone_of(name).rrsets[RRsetKey(name, CNAME)] = _cname_rrset(name, target)
         self._capabilities = capabilities or Capabilities()
-        self._faults: dict[Call, deque[_Fault]] = {}
+        self._faults_by_call: dict[CallKind, deque[_Fault]] = {}
         self.writes: deque[Plan] = deque(maxlen=WRITES_KEPT_MAX)
-        self.calls: dict[Call, int] = dict.fromkeys(get_args(Call), 0)
+        self.calls: dict[CallKind, int] = dict.fromkeys(get_args(CallKind), 0)
         self.fence = MemoryFence(self._zones, partial(self._inject_fault, "fence"))
 
     # What a test may do behind the controller's back.
@@ -93,16 +95,16 @@ class MemoryProvider:
         """Replace a name's records with a CNAME externally."""
         zone = self._zone_of(name)
         zone.rrsets = {k: r for k, r in zone.rrsets.items() if k.name != name}
-        zone.rrsets[RRsetKey(name, CNAME)] = _cname(name, target)
+        zone.rrsets[RRsetKey(name, CNAME)] = _cname_rrset(name, target)
         zone.serial += 1
 
-    def fail_next(self, call: Call, error: ProviderError, times: int = 1) -> None:
+    def fail_next(self, call_kind: CallKind, error: ProviderError, times: int = 1) -> None:
         """The next calls of this kind raise; nothing is written."""
-        self._add_fault(call, _Fault(error=error), times)
+        self._add_fault(call_kind, _Fault(error=error), times)
 
-    def delay_next(self, call: Call, seconds: float, times: int = 1) -> None:
+    def delay_next(self, call_kind: CallKind, delay_s: float, times: int = 1) -> None:
         """The next calls of this kind take so long; a write takes place at the end."""
-        self._add_fault(call, _Fault(delay_s=seconds), times)
+        self._add_fault(call_kind, _Fault(delay_s=delay_s), times)
 
     def lose_next_response(self, *, takes_effect: bool) -> None:
         """Make the next `send` raise `OutcomeUnknown`. With ``takes_effect``, the write is still
@@ -130,7 +132,7 @@ class MemoryProvider:
         configured: frozenset[RRsetKey] = frozenset(),
     ) -> ZoneReading:
         await self._inject_fault("read")
-        zone_state = self._get(zone)
+        zone_state = self._get_zone(zone)
         rrsets = {k: r for k, r in zone_state.rrsets.items() if k.name in names}
         return ZoneReading(
             zone=zone,
@@ -144,7 +146,7 @@ class MemoryProvider:
         )
 
     def _cname_conflict(self, zone: str, name: str) -> Blocker | None:
-        rtypes = (key.rtype for key in self._get(zone).rrsets if key.name == name)
+        rtypes = (key.rtype for key in self._get_zone(zone).rrsets if key.name == name)
         return cname_conflict(name, zone, rtypes)
 
     async def prepare(self, plan: Plan, token: FencingToken) -> PreparedMemoryWrite:
@@ -158,7 +160,7 @@ class MemoryProvider:
         if fault.error is not None and not fault.takes_effect:
             raise fault.error
         self._check_preconditions(plan, token)
-        zone = self._get(plan.zone)
+        zone = self._get_zone(plan.zone)
         for change in plan.changes:
             zone.rrsets.pop(change.key, None)
             if change.after is not None:
@@ -172,7 +174,7 @@ class MemoryProvider:
         )
 
     def _check_preconditions(self, plan: Plan, token: FencingToken) -> None:
-        zone = self._get(plan.zone)
+        zone = self._get_zone(plan.zone)
         plan.validate({change.key.name for change in plan.changes})
         if self._capabilities.marked:
             marker.check_can_write(plan.zone, zone.marker, token)
@@ -198,23 +200,23 @@ class MemoryProvider:
             raise ProviderRefusal(f"{name} lies in no zone here.")
         return self._zones[zone]
 
-    def _get(self, zone: str) -> _Zone:
+    def _get_zone(self, zone: str) -> _Zone:
         if zone not in self._zones:
             raise ProviderRefusal(f"There is no zone {zone} here.")
         return self._zones[zone]
 
-    def _add_fault(self, call: Call, fault: _Fault, times: int) -> None:
-        self._faults.setdefault(call, deque()).extend([fault] * times)
+    def _add_fault(self, call_kind: CallKind, fault: _Fault, times: int) -> None:
+        self._faults_by_call.setdefault(call_kind, deque()).extend([fault] * times)
 
-    async def _delay_and_pop_fault(self, call: Call) -> _Fault:
-        self.calls[call] += 1
-        queued_faults = self._faults.get(call)
+    async def _delay_and_pop_fault(self, call_kind: CallKind) -> _Fault:
+        self.calls[call_kind] += 1
+        queued_faults = self._faults_by_call.get(call_kind)
         fault = queued_faults.popleft() if queued_faults else _Fault()
         await trio.sleep(fault.delay_s)
         return fault
 
-    async def _inject_fault(self, call: Call) -> None:
-        fault = await self._delay_and_pop_fault(call)
+    async def _inject_fault(self, call_kind: CallKind) -> None:
+        fault = await self._delay_and_pop_fault(call_kind)
         if fault.error is not None:
             raise fault.error
 
@@ -230,23 +232,26 @@ class MemoryFence:
 
     async def read(self, zone: str) -> FencingToken | None:
         await self._inject_fault()
-        return self._get(zone).marker
+        return self._get_zone(zone).marker
 
     async def take(
         self, zone: str, token: FencingToken, how: Takeover = Takeover()
     ) -> tuple[str, ...]:
         await self._inject_fault()
-        marker.check_can_acquire(zone, self._get(zone).marker, token, how)
-        self._get(zone).marker = token
-        previous_names, self._get(zone).listed_names = self._get(zone).listed_names, how.names
+        marker.check_can_acquire(zone, self._get_zone(zone).marker, token, how)
+        self._get_zone(zone).marker = token
+        previous_names, self._get_zone(zone).listed_names = (
+            self._get_zone(zone).listed_names,
+            how.names,
+        )
         return previous_names
 
     async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:
         await self._inject_fault()
-        marker.check_can_reset(zone, self._get(zone).marker, only)
-        self._get(zone).marker = None
+        marker.check_can_reset(zone, self._get_zone(zone).marker, only)
+        self._get_zone(zone).marker = None
 
-    def _get(self, zone: str) -> _Zone:
+    def _get_zone(self, zone: str) -> _Zone:
         if zone not in self._zones:
             raise ProviderRefusal(f"There is no zone {zone} here.")
         return self._zones[zone]

@@ -17,7 +17,7 @@ class MemoryListStore:
     """An in-memory store for the monitor list.
 
     The next calls raise ``errors``, and take ``prepare_delay_s`` or ``send_s``. ``sent_lists`` has
-    every list that was written, and ``started_count`` counts the writes that were started.
+    every list that was written, and ``started_send_count`` counts the writes that were started.
     """
 
     stored_list: Watchable[MonitorList | None] = field(default_factory=lambda: Watchable(None))
@@ -27,7 +27,7 @@ class MemoryListStore:
     prepare_delay_s: float = 0.0
     send_s: float = 0.0
     prepare_count: int = 0
-    started_count: int = 0
+    started_send_count: int = 0
 
     async def wait_differs(self, monitors: MonitorList) -> None:
         await self.stored_list.wait_value(lambda stored_list: stored_list != monitors)
@@ -46,7 +46,7 @@ class _PreparedWrite:
     monitors: MonitorList
 
     async def send(self) -> None:
-        self.store.started_count += 1
+        self.store.started_send_count += 1
         await trio.sleep(self.store.send_s)
         if self.store.send_errors:
             raise self.store.send_errors.popleft()

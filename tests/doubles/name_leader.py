@@ -27,13 +27,13 @@ class NameLeader:
         self.reports = []
         self.stores_reports = True
         # The addresses of each host name. A string fails the lookup, and None never returns.
-        self.hosts = {}
+        self.lookup_results_by_host = {}
 
     def configure(self, *tables):
         self.discovery.configure(Settings((), name_tables=tables))
 
     async def find_addresses(self, name):
-        lookup_result = self.hosts.get(name, "does not exist")
+        lookup_result = self.lookup_results_by_host.get(name, "does not exist")
         if lookup_result is None:
             await trio.sleep_forever()
         if isinstance(lookup_result, str):
@@ -59,14 +59,14 @@ class NameLeader:
         return decode_declarations(rows_by_label.get(label, ()))
 
     @property
-    def names(self):
+    def addresses_by_label(self):
         """The stored addresses, by the first label of each name."""
         return {
             name.partition(".")[0]: sorted(target.host for target in rows if target.host)
             for name, rows in stored_names(self.discovery.targets)
         }
 
-    def alerts(self, kind=""):
+    def alert_texts(self, kind=""):
         alerts = self._alerts.merge_into(self._status).attention
         kinds = [kind] if kind else ["endpoints-from", "declaration-refused"]
         return [f"{alert.sentence} | {alert.next}" for alert in alerts if alert.kind in kinds]
@@ -75,7 +75,7 @@ class NameLeader:
         with trio.move_on_after(WAIT_TIMEOUT_S):
             while not condition():  # noqa: ASYNC110 - the conditions have no event
                 await trio.sleep(0.05)
-        assert condition(), (self.names, self.alerts())
+        assert condition(), (self.addresses_by_label, self.alert_texts())
 
     @asynccontextmanager
     async def run_as_leader(self):

@@ -22,27 +22,27 @@ def free_ports(count: int) -> list[int]:
 
 
 @contextlib.contextmanager
-def nginx(directory: Path, http_block: str) -> Iterator[subprocess.Popen[bytes]]:
+def running_nginx(directory: Path, http_block: str) -> Iterator[subprocess.Popen[bytes]]:
     """Run nginx with ``http_block`` as the content of its http block, and wait until it listens.
 
     Relative paths refer to ``directory``, which also gets access.log and error.log. Skips the test
     if nginx is not installed.
     """
     program = require_program("nginx")
-    config, pid, log = (directory / name for name in ("nginx.conf", "nginx.pid", "error.log"))
+    config, pid_file, log = (directory / name for name in ("nginx.conf", "nginx.pid", "error.log"))
     temp_directives = " ".join(f"{kind}_temp_path {kind}_temp;" for kind in _TEMP_PATH_KINDS)
     config.write_text(
-        f"daemon off; master_process off; pid {pid}; error_log {log}; events {{}}\n"
+        f"daemon off; master_process off; pid {pid_file}; error_log {log}; events {{}}\n"
         f"http {{ access_log access.log; {temp_directives}\n{http_block}\n}}\n"
     )
-    pid.unlink(missing_ok=True)
+    pid_file.unlink(missing_ok=True)
     with subprocess.Popen([program, "-p", directory, "-e", log, "-c", config]) as process:
         try:
             for _ in poll_attempts():
                 assert process.poll() is None, log.read_text()
-                if pid.exists():  # written after the listening sockets are open
+                if pid_file.exists():  # written after the listening sockets are open
                     break
-            assert pid.exists(), "nginx did not start"
+            assert pid_file.exists(), "nginx did not start"
             yield process
         finally:
             process.kill()

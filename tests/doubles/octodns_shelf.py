@@ -65,11 +65,11 @@ class Shelf(BaseProvider):  # type: ignore[misc]
         self.kept = cached_zone or read_zone(self.path)
         for name, records in self.kept.items():
             for rtype, (ttl, values) in records.items():
-                data: dict[str, Any] = {"type": rtype, "ttl": ttl}
-                data |= values if isinstance(values, dict) else {"values": values}
+                record_data: dict[str, Any] = {"type": rtype, "ttl": ttl}
+                record_data |= values if isinstance(values, dict) else {"values": values}
                 if rtype in ("CNAME", "ALIAS"):
-                    data["value"] = data.pop("values")[0]
-                zone.add_record(Record.new(zone, name, data, lenient=True), lenient=True)
+                    record_data["value"] = record_data.pop("values")[0]
+                zone.add_record(Record.new(zone, name, record_data, lenient=True), lenient=True)
         return None if "says nothing" in self.faults else "has no zone" not in self.faults
 
     def _include_change(self, change: Any) -> bool:
@@ -95,8 +95,8 @@ class Shelf(BaseProvider):  # type: ignore[misc]
             zone: Zone = {}
             for record in plan.desired.records:
                 values = getattr(record, "values", None) or [record.value]
-                data = [record.ttl, [str(value) for value in values]]
-                zone.setdefault(record.name, {})[record._type] = data
+                ttl_and_values = [record.ttl, [str(value) for value in values]]
+                zone.setdefault(record.name, {})[record._type] = ttl_and_values
             self.path.write_text(json.dumps(zone))
             return
         for change in plan.changes:

@@ -57,20 +57,22 @@ SINGLETON_CLUSTER = ClusterView(
 )
 
 
-def ep(url: str, state: VerdictState = "up", *, agents: int = 3, **fields: object) -> EndpointView:
+def ep(
+    url: str, state: VerdictState = "up", *, agent_count: int = 3, **fields: object
+) -> EndpointView:
     """An endpoint on which all agents agree, counted and published accordingly."""
     monitor = Monitor.from_url(url)
-    counts = {"up": "living", "down": "dead", "unknown": "unknown"}[state]
-    votes = [agents if state == vote else 0 for vote in ("up", "down", "unknown")]
+    counts_as = {"up": "living", "down": "dead", "unknown": "unknown"}[state]
+    vote_counts = [agent_count if state == vote else 0 for vote in ("up", "down", "unknown")]
     view = EndpointView(
         endpoint=Endpoint(monitor, monitor.host),
-        verdict=Verdict(state, *votes),
-        counts_as=counts,  # type: ignore[arg-type]
+        verdict=Verdict(state, *vote_counts),
+        counts_as=counts_as,  # type: ignore[arg-type]
         since_wall=NOW_WALL - 60.0,
         override=None,
         published=state == "up",
         flaps=0,
-        reason=f"{agents} of {agents} agents say {state}",
+        reason=f"{agent_count} of {agent_count} agents say {state}",
         monitor_index=None,
     )
     return view._replace(**fields)  # type: ignore[arg-type]
@@ -102,7 +104,7 @@ def lb(
     return replace(view, **fields)  # type: ignore[arg-type]
 
 
-def agent(name: str, monitors: MonitorList, votes: bytes, **fields: object) -> AgentView:
+def make_agent_view(name: str, monitors: MonitorList, votes: bytes, **fields: object) -> AgentView:
     """Build an agent that reported ``votes`` two seconds ago."""
     reasons = {i: "connection refused" for i, vote in enumerate(votes) if vote == DOWN}
     report = Report(
@@ -139,18 +141,18 @@ def make_status(*loadbalancers: LoadBalancerView, **fields: object) -> Status:
     votes = bytearray(len(monitors))
     lbs: dict[str, LoadBalancerView] = {}
     for view in loadbalancers:
-        lb_rows = []
+        views = []
         for endpoint in view.endpoints:
             index = monitors.index_of[endpoint.endpoint.monitor]
             votes[index] = vote_by_state[endpoint.verdict.state]
-            lb_rows.append(endpoint._replace(monitor_index=index))
-        lbs[view.name] = replace(view, draw=lambda rows=tuple(lb_rows): rows)  # type: ignore[misc]
+            views.append(endpoint._replace(monitor_index=index))
+        lbs[view.name] = replace(view, draw=lambda rows=tuple(views): rows)  # type: ignore[misc]
     status = Status(
         revision=1,
         at=NOW,
         monitors=monitors,
         loadbalancers=lbs,
-        agents=tuple(agent(name, monitors, bytes(votes)) for name in AGENTS),
+        agents=tuple(make_agent_view(name, monitors, bytes(votes)) for name in AGENTS),
         zones={"example.org": VERIFIED_ZONE},
         changes=(),
         lease=Lease("here", FencingToken("example", 1, 0, "n")),
@@ -178,9 +180,9 @@ def make_alert(
     )
 
 
-def change(id_: str = "c0ffee01", **fields: object) -> ChangeView:
+def make_change(change_id: str = "c0ffee01", **fields: object) -> ChangeView:
     view = ChangeView(
-        id=id_,
+        id=change_id,
         zone="example.org",
         key=RRsetKey("www.example.org", "A"),
         before=("192.0.2.1", "192.0.2.2"),
@@ -221,8 +223,8 @@ class FakeOperations:
     def set_status(self, status: Status) -> None:
         self.status.set(replace(status, revision=self.status.value.revision + 1))
 
-    def append_log(self, entry: LogEntry, kept_max: int = 1000) -> None:
-        self.log.set((*self.log.value, entry)[-kept_max:])
+    def append_log(self, entry: LogEntry, entries_max: int = 1000) -> None:
+        self.log.set((*self.log.value, entry)[-entries_max:])
 
     async def stamp(self, age_s: float, timeout_s: float) -> Stamp | None:
         now = self.current_stamp
@@ -246,7 +248,7 @@ class FakeOperations:
         return self.members
 
 
-def entry(
+def log_entry(
     message: str = "www.example.org is down", at_wall: float = NOW_WALL, **fields: object
 ) -> LogEntry:
     entry_fields: Mapping[str, object] = fields

@@ -37,10 +37,10 @@ class Authority:
         not_after = datetime(2020, 1, 1, tzinfo=UTC) if expired else None
         leaf = self._ca.issue_cert(*identities, common_name=common_name, not_after=not_after)
         stem = name or common_name or identities[0]
-        cert, key = self.directory / f"{stem}.crt", self.directory / f"{stem}.key"
-        cert.unlink(missing_ok=True)
+        cert_file, key_file = self.directory / f"{stem}.crt", self.directory / f"{stem}.key"
+        cert_file.unlink(missing_ok=True)
         for blob in leaf.cert_chain_pems:
-            blob.write_to_path(str(cert), append=True)
-        leaf.private_key_pem.write_to_path(str(key))
-        key.chmod(0o600)
-        return TlsFiles(ca=(trusted_ca or self).ca_file, cert=cert, key=key)
+            blob.write_to_path(str(cert_file), append=True)
+        leaf.private_key_pem.write_to_path(str(key_file))
+        key_file.chmod(0o600)
+        return TlsFiles(ca=(trusted_ca or self).ca_file, cert=cert_file, key=key_file)

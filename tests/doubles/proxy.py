@@ -17,10 +17,12 @@ Mode = Literal["pass", "hold", "lie", "refuse"]
 HOST = "127.0.0.1"
 
 
-def page(status: str, body: str, kind: str = "text/html", *extra_headers: str) -> bytes:
+def http_response(
+    status: str, body: str, content_type: str = "text/html", *extra_headers: str
+) -> bytes:
     head_lines = [
         f"HTTP/1.1 {status}",
-        f"Content-Type: {kind}",
+        f"Content-Type: {content_type}",
         f"Content-Length: {len(body)}",
         *extra_headers,
     ]
@@ -28,17 +30,17 @@ def page(status: str, body: str, kind: str = "text/html", *extra_headers: str) -
 
 
 BOGUS_RESPONSES = (
-    page("200 OK", "<html>It works!</html>"),
-    page("404 Not Found", "<html>nothing here</html>", "application/json"),
-    page("200 OK", "{}", "application/json"),
-    page("200 OK", "null", "application/json", "X-Etcd-Index: 7"),
-    page("404 Not Found", '{"errorCode":100}', "application/json"),
-    page("200 OK", '{"header":{}}', "application/json"),
-    page("200 OK", '{"result":{}}\n', "application/json"),
-    page("502 Bad Gateway", "<html>upstream</html>"),
-    page("200 OK", '{"node":{"value":"[]"', "application/json", "X-Etcd-Index: 7"),
-    page("302 Found", "", "text/html", "Location: http://192.0.2.1/"),
-    page("200 OK", '{"action":"get"}', "application/json", "X-Etcd-Index: minus one"),
+    http_response("200 OK", "<html>It works!</html>"),
+    http_response("404 Not Found", "<html>nothing here</html>", "application/json"),
+    http_response("200 OK", "{}", "application/json"),
+    http_response("200 OK", "null", "application/json", "X-Etcd-Index: 7"),
+    http_response("404 Not Found", '{"errorCode":100}', "application/json"),
+    http_response("200 OK", '{"header":{}}', "application/json"),
+    http_response("200 OK", '{"result":{}}\n', "application/json"),
+    http_response("502 Bad Gateway", "<html>upstream</html>"),
+    http_response("200 OK", '{"node":{"value":"[]"', "application/json", "X-Etcd-Index: 7"),
+    http_response("302 Found", "", "text/html", "Location: http://192.0.2.1/"),
+    http_response("200 OK", '{"action":"get"}', "application/json", "X-Etcd-Index: minus one"),
     b"HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nshort",
     b"SSH-2.0-OpenSSH_9.9\r\n",
     b"\x16\x03\x01\x00",
@@ -55,7 +57,7 @@ class Proxy:
         self._target_port = target_port
         self._bogus_responses = cycle(bogus_responses)
         self._listen_scope: trio.CancelScope | None = None
-        self._scopes: set[trio.CancelScope] = set()
+        self._connection_scopes: set[trio.CancelScope] = set()
         self._mode: Mode = "pass"
         self.port = 0
         self.delay_s = 0.0
@@ -74,7 +76,7 @@ class Proxy:
         elif mode != "refuse" and self._listen_scope is None:
             await self._nursery.start(self._listen)
         if mode != "hold":
-            for scope in self._scopes:
+            for scope in self._connection_scopes:
                 scope.cancel()
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -98,13 +100,13 @@ class Proxy:
     async def _serve(self, client: trio.SocketStream) -> None:
         self.connection_count += 1
         with trio.CancelScope() as scope:
-            self._scopes.add(scope)
+            self._connection_scopes.add(scope)
             try:
                 await self._serve_client(client)
             except* (trio.BrokenResourceError, OSError):
                 pass
             finally:
-                self._scopes.discard(scope)
+                self._connection_scopes.discard(scope)
 
     async def _serve_client(self, client: trio.SocketStream) -> None:
         if self._mode == "lie":

@@ -27,7 +27,7 @@ BYTES_MAX = 64_000_000
 ENTRIES_MAX = 100_000
 AGENT_LENGTH_MAX = 255
 AT_S_MAX = 100_000_000
-_KEYS = ("at", "agent", "votes", "messages", "complete")
+_REPORT_KEYS = ("at", "agent", "votes", "messages", "complete")
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,12 +47,12 @@ class RecordedReport:
         monitors.
         """
         votes = bytes(self.votes.get(monitor.url, UNKNOWN) for monitor in monitors.monitors)
-        messages = {
+        reasons_by_index = {
             index: decode_reason(self.messages[monitor.url])
             for index, monitor in enumerate(monitors.monitors)
             if monitor.url in self.messages
         }
-        return votes, messages
+        return votes, reasons_by_index
 
 
 def read_recording(text: str, name: str) -> tuple[RecordedReport, ...]:
@@ -109,9 +109,11 @@ def _read_line(line: str) -> RecordedReport:
     except (ValueError, RecursionError) as error:
         raise InvalidValue("not JSON: expected one object a line") from error
     if not isinstance(entry, dict):
-        raise InvalidValue(f"expected an object with the keys {', '.join(_KEYS[:3])}")
-    if unknown_keys := sorted(entry.keys() - set(_KEYS)):
-        raise InvalidValue(f"unknown key {unknown_keys[0][:40]!r}: expected {', '.join(_KEYS)}")
+        raise InvalidValue(f"expected an object with the keys {', '.join(_REPORT_KEYS[:3])}")
+    if unknown_keys := sorted(entry.keys() - set(_REPORT_KEYS)):
+        raise InvalidValue(
+            f"unknown key {unknown_keys[0][:40]!r}: expected {', '.join(_REPORT_KEYS)}"
+        )
     is_complete = entry.get("complete", True)
     if not isinstance(is_complete, bool):
         raise InvalidValue('"complete" is neither true nor false')
@@ -172,18 +174,18 @@ class ReplaySource:
     @classmethod
     def from_file(cls, path: Path, *, clock: Clock | None = None) -> ReplaySource:
         """Load a recording from a file. Raises `ConfigError`."""
-        return cls(read_file(path), clock=clock)
+        return cls(read_recording_file(path), clock=clock)
 
     async def run(self, deliver: DeliverReport, monitors: Observable[MonitorList]) -> None:
         """Deliver the reports, then keep following changes of ``monitors`` until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._follow_monitors, deliver, monitors)
-            start_at = self._clock.now().mono
+            start_mono = self._clock.now().mono
             for entry in self._entries:
-                await trio.sleep_until(start_at + entry.at_s)
+                await trio.sleep_until(start_mono + entry.at_s)
                 now = self._clock.now()
                 self._last_deliveries[entry.agent] = (entry, now.mono)
-                await deliver(self._report(entry, now.mono, monitors.value))
+                await deliver(self._build_report(entry, now.mono, monitors.value))
 
     async def _follow_monitors(
         self, deliver: DeliverReport, monitors: Observable[MonitorList]
@@ -193,18 +195,18 @@ class ReplaySource:
             monitor_list = await monitors.wait_changed(revision)
             revision = monitors.revision
             for entry, delivered_mono in tuple(self._last_deliveries.values()):
-                await deliver(self._report(entry, delivered_mono, monitor_list))
+                await deliver(self._build_report(entry, delivered_mono, monitor_list))
 
-    def _report(
+    def _build_report(
         self, entry: RecordedReport, delivered_mono: float, monitors: MonitorList
     ) -> Report:
         now = self._clock.now()
-        votes, messages = entry.in_monitor_order(monitors)
+        votes, reasons_by_index = entry.in_monitor_order(monitors)
         return Report(
             agent=entry.agent,
             monitors=monitors,
             votes=votes,
-            reasons=messages,
+            reasons=reasons_by_index,
             arrived_mono=now.mono,
             arrived_wall=now.wall,
             complete=entry.complete,
@@ -213,7 +215,7 @@ class ReplaySource:
         )
 
 
-def read_file(path: Path) -> tuple[RecordedReport, ...]:
+def read_recording_file(path: Path) -> tuple[RecordedReport, ...]:
     """Read a recording. Raises `ConfigError` with the problem and its location."""
     try:
         with path.open("rb") as file:

@@ -28,12 +28,12 @@ from xml.sax.saxutils import escape
 from tests.doubles.hosted.api import SECRET, ZONE, Call, CallRejected, HostedApi, Reply, RRsets
 
 KEY_ID = "AKIDEXAMPLE"
-NAMESPACE = "https://route53.amazonaws.com/doc/2013-04-01/"
-_AUTHORIZATION = re.compile(
+XMLNS = "https://route53.amazonaws.com/doc/2013-04-01/"
+_AUTHORIZATION_PATTERN = re.compile(
     r"AWS4-HMAC-SHA256 Credential=(\w+)/(\d{8}/us-east-1/route53/aws4_request), ?"
     r"SignedHeaders=([a-z0-9;-]+), ?Signature=([0-9a-f]{64})"
 )
-_ACTIONS = {
+_IAM_ACTIONS = {
     ("GET", 1): "ListHostedZones",
     ("GET", 2): "GetHostedZone",
     ("GET", 3): "ListResourceRecordSets",
@@ -46,7 +46,7 @@ _account_ids = itertools.count(10**11)
 def error(status: int, code: str, message: str) -> Reply:
     error_xml = f"<Type>Sender</Type><Code>{code}</Code><Message>{escape(message)}</Message>"
     return Reply(
-        status, f'<ErrorResponse xmlns="{NAMESPACE}"><Error>{error_xml}</Error></ErrorResponse>'
+        status, f'<ErrorResponse xmlns="{XMLNS}"><Error>{error_xml}</Error></ErrorResponse>'
     )
 
 
@@ -59,7 +59,7 @@ def _stored_name(name: str) -> str:
 
 
 @functools.cache
-def _moto() -> Any:
+def _moto_client() -> Any:
     from moto.moto_server.werkzeug_app import create_backend_app
 
     return create_backend_app("route53").test_client()
@@ -77,7 +77,9 @@ class _Change(NamedTuple):
 class MotoRoute53(HostedApi):
     """One AWS account. `put` and `rrsets` concern the first hosted zone named `ZONE`."""
 
-    keys: dict[str, tuple[str, str]] = field(default_factory=lambda: {KEY_ID: (SECRET, "")})
+    credentials_by_key_id: dict[str, tuple[str, str]] = field(
+        default_factory=lambda: {KEY_ID: (SECRET, "")}
+    )
     """The secret key and the session token of each valid access key."""
     denied_actions: set[str] = field(default_factory=set)
     """The IAM actions that the policy does not allow."""
@@ -86,14 +88,14 @@ class MotoRoute53(HostedApi):
     unchanged_set: Literal["checked", "rejected", "ignored"] = "checked"
     """What happens to a DELETE and a CREATE of equal values, which AWS does not document."""
     calls_per_s: int | None = None
-    _account: str = field(default_factory=lambda: str(next(_account_ids)))
+    _account_id: str = field(default_factory=lambda: str(next(_account_ids)))
     _call_times: deque[float] = field(default_factory=deque)
 
     @property
     def backend(self) -> Any:
         from moto.route53.models import route53_backends
 
-        return route53_backends[self._account]["aws"]
+        return route53_backends[self._account_id]["aws"]
 
     def add_zone(self, name: str, *, private: bool = False) -> str:
         """Create a hosted zone with SOA and NS records, and return its id."""
@@ -137,23 +139,27 @@ class MotoRoute53(HostedApi):
     def handle(self, call: Call) -> Reply:
         self._check_signature(call)
         self._check_rate()
-        parts = call.path.strip("/").split("/")[1:]
-        action = _ACTIONS.get((call.method, len(parts))) if parts[:1] == ["hostedzone"] else None
-        changes = _changes(call.body) if action == "ChangeResourceRecordSets" else []
+        path_segments = call.path.strip("/").split("/")[1:]
+        action = (
+            _IAM_ACTIONS.get((call.method, len(path_segments)))
+            if path_segments[:1] == ["hostedzone"]
+            else None
+        )
+        changes = _parse_changes(call.body) if action == "ChangeResourceRecordSets" else []
         names = {change.name[:-1].replace(r"\052", "*") for change in changes}
         may_write = not self.is_read_only and (
             self.writable_names is None or names <= self.writable_names
         )
         if action is None or action in self.denied_actions or (changes and not may_write):
             return error(403, "AccessDenied", "User is not authorized to perform this action")
-        if changes and (zone := self.backend.zones.get(parts[1])) is not None:
+        if changes and (zone := self.backend.zones.get(path_segments[1])) is not None:
             self._check_batch(zone, changes)
-        response = _moto().open(
+        response = _moto_client().open(
             call.path,
             method=call.method,
             query_string=dict(call.query),
             data=call.body.replace(b"<Name>*", rb"<Name>\052"),
-            headers={"x-moto-account-id": self._account},
+            headers={"x-moto-account-id": self._account_id},
             base_url="https://route53.amazonaws.com",
         )
         return Reply(response.status_code, response.text)
@@ -161,13 +167,15 @@ class MotoRoute53(HostedApi):
     def _check_signature(self, call: Call) -> None:
         """Verify signature version 4, independently of botocore."""
         headers = {name.lower(): value for name, value in call.headers.items()}
-        if (auth_match := _AUTHORIZATION.fullmatch(headers.get("authorization", ""))) is None:
+        if (
+            auth_match := _AUTHORIZATION_PATTERN.fullmatch(headers.get("authorization", ""))
+        ) is None:
             raise CallRejected(
                 error(403, "MissingAuthenticationToken", "The request is not signed")
             )
         key_id, scope, signed_headers, signature = auth_match.groups()
-        secret, token = self.keys.get(key_id, ("", ""))
-        if not secret or headers.get("x-amz-security-token", "") != token:
+        secret, session_token = self.credentials_by_key_id.get(key_id, ("", ""))
+        if not secret or headers.get("x-amz-security-token", "") != session_token:
             raise CallRejected(error(403, "InvalidClientTokenId", "The security token is invalid"))
         canonical_request = "\n".join(
             (
@@ -183,13 +191,17 @@ class MotoRoute53(HostedApi):
             headers["x-amz-date"],
             hashlib.sha256(canonical_request.encode()).hexdigest(),
         )
-        key = f"AWS4{secret}".encode()
-        for part in (*scope.split("/"), f"AWS4-HMAC-SHA256\n{timestamp}\n{scope}\n{digest}"):
-            key = hmac.digest(key, part.encode(), "sha256")
+        chained_hmac = f"AWS4{secret}".encode()
+        for hmac_input in (*scope.split("/"), f"AWS4-HMAC-SHA256\n{timestamp}\n{scope}\n{digest}"):
+            chained_hmac = hmac.digest(chained_hmac, hmac_input.encode(), "sha256")
         age = datetime.now(UTC) - datetime.strptime(timestamp, "%Y%m%dT%H%M%S%z")
-        required_headers = {"host", "x-amz-date", *(["x-amz-security-token"] if token else [])}
+        required_headers = {
+            "host",
+            "x-amz-date",
+            *(["x-amz-security-token"] if session_token else []),
+        }
         if (
-            key.hex() != signature
+            chained_hmac.hex() != signature
             or abs(age.total_seconds()) > 300
             or required_headers - {*signed_headers.split(";")}
         ):
@@ -227,7 +239,7 @@ class MotoRoute53(HostedApi):
             if inverse_change in changes and self.unchanged_set == "rejected":
                 raise _invalid_batch_error("The request contains an invalid set of changes")
             if inverse_change not in changes or self.unchanged_set == "checked":
-                _apply(zone.name, sets_by_name.setdefault(change.name, {}), change)
+                _apply_change(zone.name, sets_by_name.setdefault(change.name, {}), change)
         # moto compares a DELETE with its journal instead of the records, so supply that journal.
         zone.rr_changes.clear()
         for _, name, rtype, _, _ in changes:
@@ -235,18 +247,18 @@ class MotoRoute53(HostedApi):
             zone.rr_changes.append({"Action": "UPSERT", "ResourceRecordSet": rrset_fields})
 
 
-def _changes(body: bytes) -> list[_Change]:
+def _parse_changes(body: bytes) -> list[_Change]:
     changes = []
     for change in ElementTree.fromstring(body).iterfind("./{*}ChangeBatch/{*}Changes/{*}Change"):
         action, rrset = change
-        tags = [part.tag.removeprefix(f"{{{NAMESPACE}}}") for part in (*change, *rrset)]
+        tags = [child.tag.removeprefix(f"{{{XMLNS}}}") for child in (*change, *rrset)]
         values = [
             element.text or "" for element in rrset.iterfind("./{*}ResourceRecords/*/{*}Value")
         ]
-        expected = ["Action", "ResourceRecordSet", "Name", "Type", "TTL", "ResourceRecords"]
-        if sorted(tags) != sorted(expected) or not values:
+        expected_tags = ["Action", "ResourceRecordSet", "Name", "Type", "TTL", "ResourceRecords"]
+        if sorted(tags) != sorted(expected_tags) or not values:
             raise CallRejected(error(400, "InvalidInput", "Invalid XML"))
-        name, rtype, ttl = (rrset.findtext(f"{{*}}{tag}", "") for tag in expected[2:5])
+        name, rtype, ttl = (rrset.findtext(f"{{*}}{tag}", "") for tag in expected_tags[2:5])
         changes.append(
             _Change(action.text or "", _stored_name(name), rtype, int(ttl), sorted(values))
         )
@@ -255,7 +267,7 @@ def _changes(body: bytes) -> list[_Change]:
     return changes
 
 
-def _apply(apex: str, sets_by_type: dict[str, object], change: _Change) -> None:
+def _apply_change(apex: str, sets_by_type: dict[str, object], change: _Change) -> None:
     action, name, rtype, ttl, values = change
     description = f"resource record set [name='{name}', type='{rtype}']"
     if action == "DELETE":
@@ -287,7 +299,7 @@ def main() -> None:
     parser.add_argument("--records", type=int, default=0, help="further record sets in the zone")
     parser.add_argument("--delay", type=float, default=0.0, help="seconds that each call takes")
     parser.add_argument("--calls-per-s", type=int, default=5, help="0 switches throttling off")
-    parser.add_argument("--deny", action="append", default=[], choices=_ACTIONS.values())
+    parser.add_argument("--deny", action="append", default=[], choices=_IAM_ACTIONS.values())
     parser.add_argument("--seconds", type=float, default=3600.0, help="when to stop")
     options = parser.parse_args()
     api = MotoRoute53(denied_actions=set(options.deny), calls_per_s=options.calls_per_s or None)
@@ -295,7 +307,7 @@ def main() -> None:
     api.put(f"www.{ZONE}", "A", 60, ["127.0.0.1", "127.0.0.2"])
     for index in range(options.records):
         api.add(f"host{index}.{ZONE}", "A", 300, ["198.51.100.1"])
-    _moto()
+    _moto_client()
     with api.serving(options.port, options.delay), suppress(KeyboardInterrupt):
         print(f'route53-url = "{api.url}"  # {ZONE} has the id {zone_id}')
         print(f"export AWS_ACCESS_KEY_ID={KEY_ID} AWS_SECRET_ACCESS_KEY={SECRET}", end=" ")

@@ -43,7 +43,7 @@ class ScriptedProvider:
     async def find_zone(self, name: str) -> str | None:
         self.calls.append(f"find {name}")
         await trio.lowlevel.checkpoint()
-        _raise_next(self.find_errors)
+        _raise_next_error(self.find_errors)
         return next((z for z in self.zones if name.endswith(z)), None)
 
     async def read(
@@ -56,14 +56,14 @@ class ScriptedProvider:
     ) -> ZoneReading:
         self.calls.append(f"scan {zone}" if scan else f"read {zone}")
         await trio.sleep(self.read_delay_s)
-        _raise_next(self.read_errors)
+        _raise_next_error(self.read_errors)
         return ZoneReading(zone, names, {})
 
     async def prepare(self, plan: Plan, token: FencingToken) -> ScriptedWrite:
         self.calls.append(f"prepare {plan.zone}")
         self.tokens.append(token)
         await trio.sleep(self.prepare_delay_s)
-        _raise_next(self.prepare_errors)
+        _raise_next_error(self.prepare_errors)
         self.before_gate()
         return ScriptedWrite(self, plan)
 
@@ -73,20 +73,20 @@ class ScriptedFence:
     """A scripted fence. ``taken_tokens`` records the tokens in order."""
 
     taken_tokens: list[FencingToken] = field(default_factory=list)
-    errors: deque[ProviderError | None] = field(default_factory=deque)
+    take_errors: deque[ProviderError | None] = field(default_factory=deque)
     read_errors: deque[ProviderError | None] = field(default_factory=deque)
     take_delay_s: float = 0.0
 
     async def read(self, zone: str) -> FencingToken | None:
         await trio.lowlevel.checkpoint()
-        _raise_next(self.read_errors)
+        _raise_next_error(self.read_errors)
         return self.taken_tokens[-1] if self.taken_tokens else None
 
     async def take(
         self, zone: str, token: FencingToken, how: Takeover = Takeover()
     ) -> tuple[str, ...]:
         await trio.sleep(self.take_delay_s)
-        _raise_next(self.errors)
+        _raise_next_error(self.take_errors)
         self.taken_tokens.append(token)
         return ()
 
@@ -105,7 +105,7 @@ class ScriptedWrite:
         self.provider.sent_plans.append(self.plan)
         self.provider.on_send()
         await trio.sleep(self.provider.send_s)
-        _raise_next(self.provider.send_errors)
+        _raise_next_error(self.provider.send_errors)
         rrsets = tuple(change.after for change in self.plan.changes if change.after is not None)
         return WriteReceipt(rrsets, basis=f"after write {len(self.provider.sent_plans)}")
 
@@ -114,6 +114,6 @@ class ScriptedWrite:
         await trio.lowlevel.checkpoint()
 
 
-def _raise_next(errors: deque[ProviderError | None]) -> None:
+def _raise_next_error(errors: deque[ProviderError | None]) -> None:
     if errors and (error := errors.popleft()) is not None:
         raise error

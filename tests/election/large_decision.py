@@ -17,12 +17,12 @@ from dnslb.model.state.stored_state import (
 SHARED_ADDRESS = "192.0.2.1"
 
 
-def mass_withdrawal(names: int, later_s: float = 0.0) -> RecordDecisions:
+def mass_withdrawal(name_count: int, elapsed_s: float = 0.0) -> RecordDecisions:
     """Build the decision for a failed address that many names share, and that has flapped
     in all.
     """
-    rng = random.Random(names)
-    lbs = [f"www.{rng.getrandbits(40):010x}.example" for _ in range(names)]
+    rng = random.Random(name_count)
+    lbs = [f"www.{rng.getrandbits(40):010x}.example" for _ in range(name_count)]
     withdrawn_members: list[LbAddress] = [(lb, SHARED_ADDRESS) for lb in lbs]
     return RecordDecisions(
         {
@@ -30,9 +30,9 @@ def mass_withdrawal(names: int, later_s: float = 0.0) -> RecordDecisions:
             for lb in lbs
         },
         GuardMemory(
-            window=WithdrawalWindow(later_s, dict.fromkeys(lbs, 2), frozenset(withdrawn_members)),
-            flaps={member: Flaps(3, None, 1.25 + later_s) for member in withdrawn_members},
-            lost=dict.fromkeys(withdrawn_members, later_s),
+            window=WithdrawalWindow(elapsed_s, dict.fromkeys(lbs, 2), frozenset(withdrawn_members)),
+            flaps={member: Flaps(3, None, 1.25 + elapsed_s) for member in withdrawn_members},
+            lost=dict.fromkeys(withdrawn_members, elapsed_s),
         ),
         {"": "place"},
     )

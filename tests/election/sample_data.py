@@ -14,18 +14,18 @@ from dnslb.model.state.stored_state import (
     WithdrawalWindow,
 )
 
-KEY = RRsetKey("www.example.org", "A")
-CHANGES: tuple[StateChange, ...] = (
+RRSET_KEY = RRsetKey("www.example.org", "A")
+STATE_CHANGES: tuple[StateChange, ...] = (
     SetOverrides((Override("www.example.org", "tcp://192.0.2.1:80", "drain", "r", "kim", 1.0),)),
     SetPause(Pause("", "audit", "kim", 1.0, 9.0)),
     Approve((Approval("abcd", "kim", 1.0),)),
     RecordDecisions(
-        {KEY: OwnedRRset("example.org", 60, ("192.0.2.1",), ("192.0.2.2",))},
+        {RRSET_KEY: OwnedRRset("example.org", 60, ("192.0.2.1",), ("192.0.2.2",))},
         GuardMemory(
             WithdrawalWindow(
                 1.0, {"www.example.org": 2}, frozenset({("www.example.org", "192.0.2.2")})
             ),
-            {KEY: HeldWithdrawals(3, 2.0, frozenset({"192.0.2.3"}))},
+            {RRSET_KEY: HeldWithdrawals(3, 2.0, frozenset({"192.0.2.3"}))},
             {("www.example.org", "192.0.2.1"): Flaps(1, 5.0, 6.0)},
             3,
         ),

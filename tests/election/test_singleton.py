@@ -77,7 +77,7 @@ async def test_each_process_has_a_nonce_of_its_own(tmp_path: Path) -> None:
 
 
 async def test_copied_state_knows_only_the_runs_from_before_the_copy(tmp_path: Path) -> None:
-    async def run(path: Path) -> Lease:
+    async def acquire_lease(path: Path) -> Lease:
         leases = PublishedLeases()
         async with trio.open_nursery() as nursery:
             elector = SingletonElector(StateFileStore(path, FakeClock()), instance_id="i1")
@@ -87,14 +87,17 @@ async def test_copied_state_knows_only_the_runs_from_before_the_copy(tmp_path: P
         assert leases[0] is not None
         return leases[0]
 
-    first_lease = await run(tmp_path / "state.json")
+    first_lease = await acquire_lease(tmp_path / "state.json")
     shutil.copy(tmp_path / "state.json", tmp_path / "copy.json")
-    second_lease, copy_lease = await run(tmp_path / "state.json"), await run(tmp_path / "copy.json")
+    second_lease, copy_lease = (
+        await acquire_lease(tmp_path / "state.json"),
+        await acquire_lease(tmp_path / "copy.json"),
+    )
     assert second_lease.runs == {first_lease.token.nonce, second_lease.token.nonce}
     assert copy_lease.runs == {first_lease.token.nonce, copy_lease.token.nonce}
     assert second_lease.token[:3] == copy_lease.token[:3]
     for _ in range(RUNS_MAX):
-        last_lease = await run(tmp_path / "state.json")
+        last_lease = await acquire_lease(tmp_path / "state.json")
     assert last_lease.runs is not None
     assert len(last_lease.runs) == RUNS_MAX
     assert is_earlier_run(first_lease.token.nonce, last_lease.runs)

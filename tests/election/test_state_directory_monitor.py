@@ -22,12 +22,12 @@ class MonitoredStore:
     """A store with a pause in it, its watch, and a backup of the directory without that pause."""
 
     def __init__(self, root: Path) -> None:
-        self.path, self.backup = root / "volume" / "state", root / "backup"
+        self.path, self.backup_path = root / "volume" / "state", root / "backup"
         self.directory = StateDirectory(self.path)
         self.store = StateFileStore(self.path / "state.json", FakeClock(), self.directory)
         self.daemon = RaftDaemon("one", self.path)
         self.watch = StateDirectoryMonitor(
-            self.directory, self.store, self.daemon, self.daemon.note, "wait"
+            self.directory, self.store, self.daemon, self.daemon.record_event, "wait"
         )
 
     async def pause(self, scope: str) -> None:
@@ -47,7 +47,7 @@ async def monitored_store(
     monkeypatch.setattr(os.path, "ismount", lambda path: path == volume and volume.exists())
     harness = MonitoredStore(tmp_path)
     await harness.pause("old")
-    shutil.copytree(harness.path, harness.backup)
+    shutil.copytree(harness.path, harness.backup_path)
     await harness.pause("new")
     with harness.directory:
         yield harness
@@ -68,10 +68,10 @@ DATA_LOSS_CASES: dict[str, Callable[[Path, Path], object]] = {
 }
 
 
-@pytest.mark.parametrize("loss", DATA_LOSS_CASES)
-async def test_state_and_lock_are_restored(monitored_store: MonitoredStore, loss: str) -> None:
-    os.utime(monitored_store.backup / "state.json", (1, 1))
-    DATA_LOSS_CASES[loss](monitored_store.path, monitored_store.backup)
+@pytest.mark.parametrize("loss_case", DATA_LOSS_CASES)
+async def test_state_and_lock_are_restored(monitored_store: MonitoredStore, loss_case: str) -> None:
+    os.utime(monitored_store.backup_path / "state.json", (1, 1))
+    DATA_LOSS_CASES[loss_case](monitored_store.path, monitored_store.backup_path)
     await monitored_store.watch.require_durable()
     await monitored_store.watch.check_and_repair()
     assert [kind for kind, _ in monitored_store.daemon.events] == ["state-store"]
@@ -79,13 +79,13 @@ async def test_state_and_lock_are_restored(monitored_store: MonitoredStore, loss
     assert await monitored_store.stored_pauses() == {"old", "new"}
     with pytest.raises(LocalError, match="in use"):
         StateDirectory(monitored_store.path)
-    if loss in ("replaced", "overwritten"):
+    if loss_case in ("replaced", "overwritten"):
         assert await monitored_store.stored_pauses("state.json.replaced") == {"old"}
 
 
 async def test_touched_or_linked_file_is_not_reported(monitored_store: MonitoredStore) -> None:
     os.utime(monitored_store.path / "state.json", (1, 1))
-    os.link(monitored_store.path / "state.json", monitored_store.backup / "linked")
+    os.link(monitored_store.path / "state.json", monitored_store.backup_path / "linked")
     await monitored_store.watch.check_and_repair()
     assert (monitored_store.daemon.events, monitored_store.daemon.alerts) == ([], {})
 
@@ -124,7 +124,7 @@ async def test_nothing_is_written_in_the_place_of_an_unmounted_volume(
 async def test_state_of_another_instance_is_never_overwritten(
     monitored_store: MonitoredStore,
 ) -> None:
-    replace_directory(monitored_store.path, monitored_store.backup)
+    replace_directory(monitored_store.path, monitored_store.backup_path)
     with StateDirectory(monitored_store.path):
         with pytest.raises(StoreError):
             await monitored_store.pause("newest")

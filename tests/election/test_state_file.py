@@ -20,7 +20,7 @@ from dnslb.model.state.stored_state import (
 )
 from dnslb.net.clock import FakeClock
 from tests.election.large_decision import mass_withdrawal
-from tests.election.sample_data import CHANGES
+from tests.election.sample_data import STATE_CHANGES
 
 
 async def load_state(path: Path, clock: FakeClock) -> tuple[StoredState, float]:
@@ -41,7 +41,7 @@ async def load_state(path: Path, clock: FakeClock) -> tuple[StoredState, float]:
 
 async def test_state_survives_a_restart_and_the_guard_state_ages(tmp_path: Path) -> None:
     path, clock = tmp_path / "state.json", FakeClock()
-    state = await StateFileStore(path, clock).propose(CHANGES)
+    state = await StateFileStore(path, clock).propose(STATE_CHANGES)
     clock.jump_wall(100.0)
     reloaded_state, age_s = await load_state(path, clock)
     assert reloaded_state == state
@@ -58,7 +58,7 @@ async def test_state_of_20000_flapping_endpoints_fits_in_the_file(tmp_path: Path
 
 async def test_state_age_is_not_negative_after_the_clock_is_set_back(tmp_path: Path) -> None:
     path, clock = tmp_path / "state.json", FakeClock()
-    await StateFileStore(path, clock).propose(CHANGES)
+    await StateFileStore(path, clock).propose(STATE_CHANGES)
     clock.jump_wall(-100.0)
     assert (await load_state(path, clock))[1] == 0.0
 
@@ -83,22 +83,22 @@ def corrupt(data: bytes, corruption: str) -> bytes:
 @pytest.mark.parametrize("corruption", ["cut", "turned", "zeroed", "longer", "empty"])
 async def test_a_damaged_file_refuses_the_start(tmp_path: Path, corruption: str) -> None:
     path = trio.Path(tmp_path / "state.json")
-    await StateFileStore(Path(path), FakeClock()).propose(CHANGES)
-    data = corrupt(await path.read_bytes(), corruption)
-    await path.write_bytes(data)
+    await StateFileStore(Path(path), FakeClock()).propose(STATE_CHANGES)
+    corrupt_bytes = corrupt(await path.read_bytes(), corruption)
+    await path.write_bytes(corrupt_bytes)
     with pytest.raises(StoreError, match="restore it from a backup") as refusal:
         await StateFileStore(Path(path), FakeClock()).propose(())
     assert str(path) in str(refusal.value)
-    assert await path.read_bytes() == data
+    assert await path.read_bytes() == corrupt_bytes
 
 
 async def test_legacy_file_without_slots_is_read(tmp_path: Path) -> None:
     path, clock = tmp_path / "state.json", FakeClock()
-    old_state = StoredState().apply(CHANGES[0])
+    old_state = StoredState().apply(STATE_CHANGES[0])
     path.write_bytes(to_bytes(SavedState(old_state, epoch=7, clean_stop=True)))
     store = StateFileStore(path, clock)
     assert await store.begin_run() == RunStart(7, is_clean_start=True)
-    new_state = await store.propose(CHANGES[1:])
+    new_state = await store.propose(STATE_CHANGES[1:])
     assert (await load_state(path, clock))[0] == new_state
     path.write_bytes(to_bytes(SavedState(old_state))[:-30])
     with pytest.raises(StoreError, match="damaged"):
@@ -109,31 +109,35 @@ def raise_disk_full(*_: object) -> None:
     raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
-@pytest.mark.parametrize("step", ["_write_synced", "rename", "sync_directory"])
-async def test_a_full_disk_at_any_step_leaves_the_old_state(tmp_path: Path, step: str) -> None:
+@pytest.mark.parametrize("failing_function", ["_write_synced", "rename", "sync_directory"])
+async def test_a_full_disk_at_any_step_leaves_the_old_state(
+    tmp_path: Path, failing_function: str
+) -> None:
     path = tmp_path / "state.json"
-    path.write_bytes(to_bytes(SavedState(StoredState().apply(CHANGES[0]))))
+    path.write_bytes(to_bytes(SavedState(StoredState().apply(STATE_CHANGES[0]))))
     store = StateFileStore(path, FakeClock())
     old_state = (await load_state(path, FakeClock()))[0]
-    module = os if step == "rename" else singleton
+    module = os if failing_function == "rename" else singleton
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(module, step, raise_disk_full)
+        patch.setattr(module, failing_function, raise_disk_full)
         with pytest.raises(StoreError, match="No space left on device"):
-            await store.propose(CHANGES[1:])
+            await store.propose(STATE_CHANGES[1:])
     assert (await load_state(path, FakeClock()))[0] == old_state
     assert os.listdir(tmp_path) == ["state.json"]
-    new_state = await store.propose(CHANGES[1:])
+    new_state = await store.propose(STATE_CHANGES[1:])
     assert (await load_state(path, FakeClock()))[0] == new_state
 
 
-@pytest.mark.parametrize("step", ["pwrite", "fdatasync"])
-async def test_failed_in_place_write_leaves_the_old_state(tmp_path: Path, step: str) -> None:
+@pytest.mark.parametrize("failing_function", ["pwrite", "fdatasync"])
+async def test_failed_in_place_write_leaves_the_old_state(
+    tmp_path: Path, failing_function: str
+) -> None:
     path, clock = tmp_path / "state.json", FakeClock()
     store = StateFileStore(path, clock)
-    old_state = await store.propose(CHANGES[:1])
-    real_function, calls = getattr(os, step), []
+    old_state = await store.propose(STATE_CHANGES[:1])
+    real_function, calls = getattr(os, failing_function), []
 
-    def fails_once(*arguments: object) -> object:
+    def fail_once(*arguments: object) -> object:
         """Fail once, but not when the old value is restored."""
         calls.append(arguments)
         if len(calls) == 1:
@@ -141,11 +145,11 @@ async def test_failed_in_place_write_leaves_the_old_state(tmp_path: Path, step: 
         return real_function(*arguments)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(os, step, fails_once)
+        patch.setattr(os, failing_function, fail_once)
         with pytest.raises(StoreError, match="No space left on device"):
-            await store.propose(CHANGES[1:2])
+            await store.propose(STATE_CHANGES[1:2])
     assert (await load_state(path, clock))[0] == old_state
-    new_state = await store.propose(CHANGES[1:])
+    new_state = await store.propose(STATE_CHANGES[1:])
     assert (await load_state(path, clock))[0] == new_state
 
 
@@ -156,13 +160,13 @@ async def test_second_slot_is_mirrored_in_the_background(
     store = StateFileStore(path, clock)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(store.run, lambda state, age_s: None)
-        for change in CHANGES:
+        for change in STATE_CHANGES:
             state = await store.propose((change,))
         await trio.sleep(1)
         nursery.cancel_scope.cancel()
-    data = path.read_bytes()
-    middle = len(data) // 2
-    for corrupt_bytes in (bytes(middle) + data[middle:], data[:middle] + bytes(middle)):
+    file_bytes = path.read_bytes()
+    middle = len(file_bytes) // 2
+    for corrupt_bytes in (bytes(middle) + file_bytes[middle:], file_bytes[:middle] + bytes(middle)):
         path.write_bytes(corrupt_bytes)
         assert (await load_state(path, clock))[0] == state
 
@@ -180,10 +184,10 @@ async def test_concurrent_proposals_are_all_stored(tmp_path: Path) -> None:
 async def test_clean_stop_flag_applies_to_the_next_start_only(tmp_path: Path) -> None:
     path = tmp_path / "state.json"
     first_store = StateFileStore(path, FakeClock())
-    start = await first_store.begin_run()
-    assert not start.is_clean_start
+    first_start = await first_store.begin_run()
+    assert not first_start.is_clean_start
     await first_store.record_clean_stop()
     second_start = await StateFileStore(path, FakeClock()).begin_run()
     assert second_start.is_clean_start
-    assert second_start.epoch == start.epoch
+    assert second_start.epoch == first_start.epoch
     assert not (await StateFileStore(path, FakeClock()).begin_run()).is_clean_start

@@ -31,11 +31,11 @@ from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.stored_state import GuardMemory, OwnedRRset, RecordDecisions, StoredState
 from dnslb.net.clock import FakeClock
 
-STORED_DIR = Path(__file__).parent / "stored"
+STORED_STATE_DIR = Path(__file__).parent / "stored"
 RELEASES = ("release-0.1.0", "release-0.2.0")
-KEY = RRsetKey("www.example.org", "A")
+RRSET_KEY = RRsetKey("www.example.org", "A")
 ENDPOINT = ("www.example.org", "none://192.0.2.1:80")
-FAILED_MEMBER = ("www.example.org", "192.0.2.3")
+FAILED_ADDRESS_KEY = ("www.example.org", "192.0.2.3")
 RECORD_WITH_NEW_FIELDS = RecordDecisions(
     {},
     GuardMemory(
@@ -46,16 +46,16 @@ RECORD_WITH_NEW_FIELDS = RecordDecisions(
 )
 
 
-def check(state: StoredState, release: str) -> None:
+def assert_release_state(state: StoredState, release: str) -> None:
     """Check the commands and decisions that the release stored."""
     assert state.operator.overrides[ENDPOINT].reason == "new kernel"
-    assert state.checkpoint.owned == {KEY: OwnedRRset("example.org", 60, ("192.0.2.2",))}
+    assert state.checkpoint.owned == {RRSET_KEY: OwnedRRset("example.org", 60, ("192.0.2.2",))}
     pauses, guard = state.operator.pauses, state.checkpoint.guard
     if release == "release-0.1.0":
         assert (state.checkpoint.places, guard.lost, pauses) == ({}, {}, {})
     else:
         assert state.checkpoint.places.keys() == {ALL_ZONES_KEY}
-        assert guard.kept_out == guard.lost.keys() == {FAILED_MEMBER}
+        assert guard.kept_out == guard.lost.keys() == {FAILED_ADDRESS_KEY}
         assert pauses["www.example.org"].reason == "dns work"
 
 
@@ -63,9 +63,9 @@ def check(state: StoredState, release: str) -> None:
 async def test_state_file_of_an_earlier_release_opens_and_accepts_new_fields(
     release: str, tmp_path: Path
 ) -> None:
-    path = Path(shutil.copy(STORED_DIR / release / "state.json", tmp_path))
+    path = Path(shutil.copy(STORED_STATE_DIR / release / "state.json", tmp_path))
     store = StateFileStore(path, FakeClock())
-    check(await store.propose(()), release)
+    assert_release_state(await store.propose(()), release)
     new_state = await store.propose((RECORD_WITH_NEW_FIELDS,))
     assert await StateFileStore(path, FakeClock()).propose(()) == new_state
     assert new_state.checkpoint.places["example.org"] == "p1"
@@ -74,17 +74,17 @@ async def test_state_file_of_an_earlier_release_opens_and_accepts_new_fields(
 
 @pytest.mark.parametrize("release", RELEASES)
 def test_raft_directory_of_an_earlier_release_opens(release: str, tmp_path: Path) -> None:
-    shutil.copy(STORED_DIR / release / "raft.sqlite", tmp_path)
+    shutil.copy(STORED_STATE_DIR / release / "raft.sqlite", tmp_path)
     store = SqliteStore(tmp_path)
     stored_member = store.load()
     store.close()
-    machine = ReplicatedStateMachine()
+    state_machine = ReplicatedStateMachine()
     assert stored_member.snapshot is not None
-    machine.load(stored_member.snapshot.state)
+    state_machine.load(stored_member.snapshot.state)
     for entry in stored_member.entries:
         if entry.position > stored_member.snapshot.index and entry.command[:1] == COMMAND_TYPE:
-            machine.apply(entry.position, entry.command[2:])
-    check(machine.state, release)
+            state_machine.apply(entry.position, entry.command[2:])
+    assert_release_state(state_machine.state, release)
 
 
 def config_map(data: dict[str, str]) -> KubernetesObject:
@@ -93,9 +93,9 @@ def config_map(data: dict[str, str]) -> KubernetesObject:
 
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_config_map_opens_and_older_instances_can_read_what_is_written(release: str) -> None:
-    data = json.loads((STORED_DIR / release / "configmap-data.json").read_text())
+    data = json.loads((STORED_STATE_DIR / release / "configmap-data.json").read_text())
     old_contents = decode_configmap(config_map(data), "it", "dns")
-    check(old_contents.saved_state.state, release)
+    assert_release_state(old_contents.saved_state.state, release)
     new_contents = old_contents._replace(
         saved_state=SavedState(
             old_contents.saved_state.state.apply(RECORD_WITH_NEW_FIELDS), epoch=5
@@ -115,8 +115,8 @@ def test_a_config_map_opens_and_older_instances_can_read_what_is_written(release
 def test_state_with_a_newer_format_version_is_refused() -> None:
     """The previous release reads only format 1, so that is written wherever it is sufficient."""
     assert json.loads(to_bytes(SavedState(epoch=7)))["format"] == 1
-    data = to_bytes(SavedState(runs=("n1",)))
-    assert json.loads(data)["format"] == 2
-    assert from_bytes(data, "it").runs == ("n1",)
+    state_bytes = to_bytes(SavedState(runs=("n1",)))
+    assert json.loads(state_bytes)["format"] == 2
+    assert from_bytes(state_bytes, "it").runs == ("n1",)
     with pytest.raises(StoreError, match="it has format 3, but this dnslb reads only up to 2"):
-        from_bytes(data.replace(b'"format":2', b'"format":3'), "it")
+        from_bytes(state_bytes.replace(b'"format":2', b'"format":3'), "it")

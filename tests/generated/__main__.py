@@ -19,10 +19,10 @@ import traceback
 from collections.abc import Iterator
 
 from tests.generated import processes, simulation
-from tests.generated.generator import generate
+from tests.generated.generator import generate_scenario
 from tests.generated.oracle import Violation
 from tests.generated.past_bugs import PAST_BUGS
-from tests.generated.scenario import Scenario, parse
+from tests.generated.scenario import Scenario, parse_scenario
 from tests.generated.shrink import shrink
 
 ENVIRONMENT = {
@@ -40,14 +40,14 @@ CPU_S_MAX = 240
 
 def scenarios(text: str) -> Iterator[Scenario]:
     if text.lstrip().startswith("Scenario"):
-        yield parse(text)
+        yield parse_scenario(text)
         return
     if text == "past-bugs":
         yield from PAST_BUGS.values()
         return
-    for part in text.split(","):
-        first_seed, _, last_seed = part.partition("-")
-        yield from map(generate, range(int(first_seed), int(last_seed or first_seed) + 1))
+    for seed_range in text.split(","):
+        first_seed, _, last_seed = seed_range.partition("-")
+        yield from map(generate_scenario, range(int(first_seed), int(last_seed or first_seed) + 1))
 
 
 def find_violation(
@@ -94,7 +94,7 @@ def main() -> int:
         inherited_vars = {name: os.environ[name] for name in KEPT_VARIABLES if name in os.environ}
         os.execve(sys.executable, sys.orig_argv, inherited_vars | ENVIRONMENT)
     if options.real:
-        processes.enter_own_network()
+        processes.enter_network_namespace()
     else:
         sys.addaudithook(_forbid_real_io)
     signal.signal(signal.SIGVTALRM, _abort_busy_loop)

@@ -24,50 +24,55 @@ _CERTIFICATE_DAYS = 36_500
 class StandaloneAgents:
     def __init__(self, truth: GroundTruth, directory: Path, start_wall: float) -> None:
         self._truth, self._start_wall = truth, start_wall
-        self._pki = directory / "pki"
-        self._names = truth.scenario.agent_ids[truth.scenario.members :]
+        self._pki_dir = directory / "pki"
+        self._agent_names = truth.scenario.agent_ids[truth.scenario.members :]
         self._agent_scopes: dict[str, trio.CancelScope] = {}
-        if self._names:
+        if self._agent_names:
             self._issue_certificates()
 
     def _issue_certificates(self) -> None:
-        create_ca(self._pki, _CERTIFICATE_DAYS, self._start_wall)
-        authority = CertificateAuthority(self._pki, self._start_wall)
+        create_ca(self._pki_dir, _CERTIFICATE_DAYS, self._start_wall)
+        authority = CertificateAuthority(self._pki_dir, self._start_wall)
         for name in self._truth.scenario.agent_ids:
             role, hosts = (
-                ("agent", ()) if name in self._names else ("member", (member_address(name),))
+                ("agent", ()) if name in self._agent_names else ("member", (member_address(name),))
             )
             authority.issue_to_files(CertificateRequest(name, role, hosts, _CERTIFICATE_DAYS))
 
-    def apply_truth(self, nursery: trio.Nursery) -> None:
+    def reconcile_agents(self, nursery: trio.Nursery) -> None:
         """Start and stop agents. They run even before the first member does."""
-        for name in self._names:
+        for name in self._agent_names:
             if name in self._truth.stopped_agents:
                 if name in self._agent_scopes:
                     self._agent_scopes.pop(name).cancel()
             elif name not in self._agent_scopes:
                 self._agent_scopes[name] = trio.CancelScope()
-                nursery.start_soon(self._run, name, self._agent_scopes[name])
+                nursery.start_soon(self._run_agent, name, self._agent_scopes[name])
 
-    async def _run(self, name: str, scope: trio.CancelScope) -> None:
+    async def _run_agent(self, name: str, scope: trio.CancelScope) -> None:
         """Do what `dnslb.agent.main` does, apart from handling signals."""
         MEMBER.set(name)
-        pki, clock = self._pki, FakeClock(wall_at=self._start_wall)
-        files = TlsFiles(ca=pki / "ca.crt", cert=pki / f"{name}.crt", key=pki / f"{name}.key")
-        context, members = client_context(files), self._truth.scenario.member_ids
-        first_index = self._names.index(name) % len(members)
+        pki_dir, clock = self._pki_dir, FakeClock(wall_at=self._start_wall)
+        tls_files = TlsFiles(
+            ca=pki_dir / "ca.crt", cert=pki_dir / f"{name}.crt", key=pki_dir / f"{name}.key"
+        )
+        tls_context, member_ids = client_context(tls_files), self._truth.scenario.member_ids
+        first_index = self._agent_names.index(name) % len(member_ids)
         urls = [
             f"https://{member_address(member)}:{AGENT_PORT}/"
-            for member in members[first_index:] + members[:first_index]
+            for member in member_ids[first_index:] + member_ids[:first_index]
         ]
-        checks = prober.Prober(name, clock=clock)
+        agent_prober = prober.Prober(name, clock=clock)
         agent = HealthAgent(
-            [UpstreamSession(Upstream(url, name, lambda: context), interval_s=1) for url in urls],
-            checks,
+            [
+                UpstreamSession(Upstream(url, name, lambda: tls_context), interval_s=1)
+                for url in urls
+            ],
+            agent_prober,
             clock,
             sync_interval_s=AGENT_SYNC_S,
-            recheck_if_up=checks.recheck_if_up,
-            recheck=checks.recheck,
+            recheck_if_up=agent_prober.recheck_if_up,
+            recheck=agent_prober.recheck,
         )
         with scope:
             await agent.run()

@@ -19,8 +19,8 @@ VERIFY_TIMEOUT_S, UNKNOWN_HEALTH_S = 60, 60
 
 Alert = Mapping[str, Any]
 """An element of ``attention`` in ``GET /v1/status``."""
-Problem = Literal["failed", "all-down", "all-unknown", "unchecked", "disputed"]
-_DESCRIPTIONS: dict[Problem, str] = {
+ProblemKind = Literal["failed", "all-down", "all-unknown", "unchecked", "disputed"]
+_PROBLEM_DESCRIPTIONS: dict[ProblemKind, str] = {
     "failed": "still returns the failed {}",
     "all-down": "returns only failed addresses",
     "all-unknown": "has only unknown addresses",
@@ -33,12 +33,12 @@ class OverdueProblem(NamedTuple):
     """A problem for which the guarantee demands an alert."""
 
     copy: ProviderCopy
-    problem: Problem
+    kind: ProblemKind
     value: str = ""
 
     @property
-    def severities(self) -> tuple[str, ...]:
-        return ("critical", "warning") if self.problem == "disputed" else ("critical",)
+    def accepted_severities(self) -> tuple[str, ...]:
+        return ("critical", "warning") if self.kind == "disputed" else ("critical",)
 
 
 class AlertOracle:
@@ -54,7 +54,7 @@ class AlertOracle:
     def update(self) -> None:
         """Find the alerts that are due. Call this after each `Oracle.judge`."""
         oracle, now = self._oracle, self._truth.now()
-        start_times, self._start_times, self.overdue_problems, self.is_settled = (
+        old_start_times, self._start_times, self.overdue_problems, self.is_settled = (
             self._start_times,
             {},
             [],
@@ -65,20 +65,27 @@ class AlertOracle:
                 continue
             if copy.balancer.is_paused or self._truth.is_paused:  # Row: "`force-up`, a pause".
                 continue
-            for problem, since, limit_s in self._problems(copy, oracle.bounds[copy.name.fqdn]):
+            for problem, certain_at, limit_s in self._find_problems(
+                copy, oracle.bounds_by_fqdn[copy.name.fqdn]
+            ):
                 # A problem that is not certain yet may have been interrupted.
-                self._start_times[problem] = now if since > now else start_times.get(problem, now)
-                due_at = max(since, self._start_times[problem], self._watched_from(copy)) + limit_s
+                self._start_times[problem] = (
+                    now if certain_at > now else old_start_times.get(problem, now)
+                )
+                due_at = (
+                    max(certain_at, self._start_times[problem], self._monitoring_start_time(copy))
+                    + limit_s
+                )
                 if due_at + SLACK_S + oracle.patience_s < now:
                     self.overdue_problems.append(problem)
                 elif due_at < NEVER:
                     self.is_settled = False
 
-    def _watched_from(self, copy: ProviderCopy) -> float:
+    def _monitoring_start_time(self, copy: ProviderCopy) -> float:
         added_at = copy.balancer.added_at + SOURCE_LAG_S.get(copy.name.source, 0) + 3
-        return max(added_at, self._oracle.leads_from(copy, is_urgent=True))
+        return max(added_at, self._oracle.writable_from(copy, is_urgent=True))
 
-    def _problems(
+    def _find_problems(
         self, copy: ProviderCopy, bounds: PublicationBounds
     ) -> Iterator[tuple[OverdueProblem, float, float]]:
         """Yield each problem of a name, when it is certain at the earliest, and its time limit."""
@@ -91,13 +98,13 @@ class AlertOracle:
                 yield OverdueProblem(copy, "unchecked"), LONG_AGO, FAILOVER_DEADLINE_S
             return
         if bounds.down_from:
-            yield from self._failures(copy, bounds)
+            yield from self._failure_problems(copy, bounds)
             # The agents of an outdated member may or may not have a vote.
             # Row: "no majority, or inconclusive checks".
             if not any(map(truth.is_in_outdated_name, copy.balancer.entries)):
-                yield from self._unknown_addresses(copy)
+                yield from self._unknown_health_problems(copy)
 
-    def _failures(
+    def _failure_problems(
         self, copy: ProviderCopy, bounds: PublicationBounds
     ) -> Iterator[tuple[OverdueProblem, float, float]]:
         oracle, history = self._oracle, self._oracle.history(copy)
@@ -110,34 +117,38 @@ class AlertOracle:
         checked_values = {
             entry.value for entry in copy.balancer.entries.values() if entry.is_listed or is_managed
         }
-        is_written = self._truth.faults[copy.provider].outage == "reload"
+        is_reload_outage = self._truth.faults[copy.provider].outage == "reload"
         # Row: "a name server does not apply the change".
         verify_limit_s = VERIFY_TIMEOUT_S + oracle.write_times_for(copy, is_urgent=False).write_s
         for value in (
             (provider_values | secondary_values) & checked_values & bounds.failed_from.keys()
         ):
-            since = max(bounds.failed_from[value], history.noticed_by.get(value, LONG_AGO))
+            certain_at = max(
+                bounds.failed_from[value], history.notice_deadlines.get(value, LONG_AGO)
+            )
             limit_s = (
                 verify_limit_s
-                if is_written or value not in provider_values
+                if is_reload_outage or value not in provider_values
                 else FAILOVER_DEADLINE_S
             )
             if value not in provider_values:
-                obstacles = oracle.obstacles.by_copy[copy]
-                since = max(since, history.written_at, obstacles.blocked_until)
-            yield OverdueProblem(copy, "failed", value), since, limit_s
+                obstacles = oracle.obstacles.exemptions_by_copy[copy]
+                certain_at = max(certain_at, history.written_at, obstacles.blocked_until)
+            yield OverdueProblem(copy, "failed", value), certain_at, limit_s
         if provider_values and provider_values <= checked_values & bounds.down_from.keys():
-            since = max([*map(bounds.down_from.get, provider_values), *history.noticed_by.values()])
+            certain_at = max(
+                [*map(bounds.down_from.get, provider_values), *history.notice_deadlines.values()]
+            )
             yield (
                 OverdueProblem(copy, "all-down"),
-                since,
-                verify_limit_s if is_written else FAILOVER_DEADLINE_S,
+                certain_at,
+                verify_limit_s if is_reload_outage else FAILOVER_DEADLINE_S,
             )
 
-    def _unknown_addresses(
+    def _unknown_health_problems(
         self, copy: ProviderCopy
     ) -> Iterator[tuple[OverdueProblem, float, float]]:
-        truth, expected, balancer = self._truth, self._oracle.expected, copy.balancer
+        truth, expectations, balancer = self._truth, self._oracle.expectations, copy.balancer
         check, published_values = copy.name.check, self._oracle.served_values(copy)[0]
         unknown_entries = {
             entry.value: entry
@@ -146,26 +157,30 @@ class AlertOracle:
         }
         if not unknown_entries:
             return
-        page_s = max(expected.page_interval_s(balancer, server) for server in balancer.entries)
-        interval_s = page_s if balancer.is_bare else copy.name.interval or 1
+        page_s = max(expectations.page_interval_s(balancer, server) for server in balancer.entries)
+        interval_s = page_s if balancer.uses_auto_check else copy.name.interval or 1
         # The votes of an agent that has stopped count until its last report expires.
         # Row: "too few agents report".
         lag_s = 10 + interval_s + (REPORT_MAX_AGE_S if truth.stopped_agents else 0)
-        since = lag_s + max(
+        certain_at = lag_s + max(
             max(
                 truth.servers[entry.server].changed_at,
                 entry.listing_changed_at,
-                expected.checked_from(balancer, entry),
+                expectations.checked_from(balancer, entry),
             )
             for entry in unknown_entries.values()
         )
         if len(unknown_entries) == len(balancer.entries):
-            yield OverdueProblem(copy, "all-unknown"), since, max(UNKNOWN_HEALTH_S, 3 * interval_s)
+            yield (
+                OverdueProblem(copy, "all-unknown"),
+                certain_at,
+                max(UNKNOWN_HEALTH_S, 3 * interval_s),
+            )
         for value, entry in unknown_entries.items():
-            is_checked = entry.is_listed and (entry.has_passed or not balancer.is_bare)
+            is_checked = entry.is_listed and (entry.has_passed or not balancer.uses_auto_check)
             is_serving = is_checked and value in published_values and not entry.is_cordoned
             if is_serving and False in truth.votes(check, entry.server):
-                yield OverdueProblem(copy, "disputed", value), since, UNKNOWN_HEALTH_S
+                yield OverdueProblem(copy, "disputed", value), certain_at, UNKNOWN_HEALTH_S
 
     # ------------------------------------------------------------------------------------ judging
 
@@ -173,12 +188,14 @@ class AlertOracle:
         """Check the alerts of all running members against the last `update`."""
         critical_alerts = [alert for alert in alerts if alert["severity"] == "critical"]
         if false_alerts := [alert for alert in critical_alerts if not self.has_cause(alert)]:
-            raise Violation("false-alarm", _describe(false_alerts))
+            raise Violation("false-alarm", _describe_alerts(false_alerts))
         for problem in self.unreported_problems(alerts):
-            description = _DESCRIPTIONS[problem.problem].format(problem.value)
-            severity = problem.severities[-1]
+            description = _PROBLEM_DESCRIPTIONS[problem.kind].format(problem.value)
+            severity = problem.accepted_severities[-1]
             text = f"{problem.copy.key} {description}, and no {severity} alert reports it"
-            raise Violation("silent", f"{text} (critical alerts: {_describe(critical_alerts)})")
+            raise Violation(
+                "silent", f"{text} (critical alerts: {_describe_alerts(critical_alerts)})"
+            )
 
     def unreported_problems(self, alerts: Sequence[Alert]) -> list[OverdueProblem]:
         """Return the overdue problems that no alert names, or counts among those it omits."""
@@ -187,9 +204,7 @@ class AlertOracle:
             for problem in self.overdue_problems
             if not any(self.explains(a, problem) for a in alerts)
         ]
-        failure_counts = Counter(
-            problem.copy for problem in problems if problem.problem == "failed"
-        )
+        failure_counts = Counter(problem.copy for problem in problems if problem.kind == "failed")
         blocked_alerts = {
             alert["subject"]: alert for alert in alerts if alert["kind"] == "failover-blocked"
         }
@@ -201,7 +216,7 @@ class AlertOracle:
         problems = [
             problem
             for problem in problems
-            if not (problem.problem == "failed" and problem.copy in counted_copies)
+            if not (problem.kind == "failed" and problem.copy in counted_copies)
         ]
         # The status lists 100 alerts of each kind, and counts the rest.
         unlisted_copies = {
@@ -211,7 +226,7 @@ class AlertOracle:
         if any(
             len(unlisted_copies) <= alert["group"]["count"]
             and all(
-                _is_right_kind(alert, problem)
+                _matches_kind_and_severity(alert, problem)
                 for problem in problems
                 if problem.copy in unlisted_copies
             )
@@ -220,23 +235,23 @@ class AlertOracle:
             return [problem for problem in problems if problem.copy not in unlisted_copies]
         return problems
 
-    def explains(self, alert: Alert, overdue: OverdueProblem) -> bool:
+    def explains(self, alert: Alert, overdue_problem: OverdueProblem) -> bool:
         """Return whether an alert is about the name, and names the address, if there is one."""
-        if not _is_right_kind(alert, overdue):
+        if not _matches_kind_and_severity(alert, overdue_problem):
             return False
-        if overdue.problem == "unchecked":  # One alert lists all such names.
+        if overdue_problem.kind == "unchecked":  # One alert lists all such names.
             unchecked_keys = {
-                problem.copy.key
-                for problem in self.overdue_problems
-                if problem.problem == "unchecked"
+                problem.copy.key for problem in self.overdue_problems if problem.kind == "unchecked"
             }
-            unnamed_keys = unchecked_keys - _words(alert["sentence"])
-            return overdue.copy.key not in unnamed_keys or len(unnamed_keys) <= _omitted_count(
-                alert
-            )
-        if alert["subject"] != overdue.copy.key:
+            unnamed_keys = unchecked_keys - _word_set(alert["sentence"])
+            return overdue_problem.copy.key not in unnamed_keys or len(
+                unnamed_keys
+            ) <= _omitted_count(alert)
+        if alert["subject"] != overdue_problem.copy.key:
             return False
-        return overdue.problem != "failed" or overdue.value in _words(alert["sentence"])
+        return overdue_problem.kind != "failed" or overdue_problem.value in _word_set(
+            alert["sentence"]
+        )
 
     def has_cause(self, alert: Alert) -> bool:
         """Return whether a critical alert is justified."""
@@ -258,33 +273,37 @@ class AlertOracle:
             now <= refused_at + ZONE_READ_INTERVAL_S
             and oracle.history(copy).written_at < refused_at + 1
             for copy in self.copies_of(alert)
-            for refused_at in [oracle.obstacles.by_copy[copy].refused_at]
+            for refused_at in [oracle.obstacles.exemptions_by_copy[copy].refused_at]
         )
 
     def copies_of(self, alert: Alert) -> list[ProviderCopy]:
         """Return the names that an alert is about; for a zone or a provider, all of its names."""
         copies, facts = self._truth.all_copies, alert.get("about") or {}
-        subject = _words(alert["subject"])
-        named_keys = subject | {facts.get("name"), *facts.get("names", ())}
+        subject_words = _word_set(alert["subject"])
+        named_keys = subject_words | {facts.get("name"), *facts.get("names", ())}
         if alert["kind"] == "held-withdrawal" and alert["subject"] != "more":
-            named_keys |= _words(alert["sentence"])
+            named_keys |= _word_set(alert["sentence"])
         # An alert about any other name or zone has no cause.
-        is_general = not any(re.search(r"\.[a-z]+(@|$)", word) for word in subject)
+        is_general = not any(re.search(r"\.[a-z]+(@|$)", word) for word in subject_words)
         return (
             [copy for copy in copies if copy.key in named_keys]
-            or [copy for copy in copies if copy.key.removeprefix(f"{copy.name.label}.") in subject]
-            or [copy for copy in copies if copy.provider.name in subject]
+            or [
+                copy
+                for copy in copies
+                if copy.key.removeprefix(f"{copy.name.label}.") in subject_words
+            ]
+            or [copy for copy in copies if copy.provider.name in subject_words]
             or list(copies if is_general else ())
         )
 
 
-def _is_right_kind(alert: Alert, overdue: OverdueProblem) -> bool:
-    kinds = {
+def _matches_kind_and_severity(alert: Alert, problem: OverdueProblem) -> bool:
+    accepted_kinds = {
         "all-down": ("failover-blocked", "all-down"),
         "unchecked": ("leader-lacks-name",),
         "disputed": ("failover-blocked", "possibly-down"),
-    }.get(overdue.problem, ("failover-blocked",))
-    return alert["kind"] in kinds and alert["severity"] in overdue.severities
+    }.get(problem.kind, ("failover-blocked",))
+    return alert["kind"] in accepted_kinds and alert["severity"] in problem.accepted_severities
 
 
 def _omitted_count(alert: Alert) -> int:
@@ -293,9 +312,9 @@ def _omitted_count(alert: Alert) -> int:
     return int(count_match[1]) if count_match else 0
 
 
-def _words(text: str) -> set[str]:
+def _word_set(text: str) -> set[str]:
     return set(re.findall(r"[\w.:@-]*\w", text))
 
 
-def _describe(alerts: Sequence[Alert]) -> str:
+def _describe_alerts(alerts: Sequence[Alert]) -> str:
     return "; ".join(f"{alert['kind']}: {alert['sentence']}" for alert in alerts[:3]) or "none"

@@ -32,21 +32,21 @@ def url(check: str, host: str) -> str:
 
 
 def check_port(entry: Entry) -> int:
-    return 8000 + entry.revision if entry.revision else 80
+    return 8000 + entry.check_revision if entry.check_revision else 80
 
 
 def check_url(balancer: Balancer, entry: Entry) -> str:
     """Return an endpoint's check. An edit changes a configured page, and otherwise the port."""
     name = balancer.name
     host = internal_address(entry.server) if name.source == "table" else entry.value
-    if not entry.revision:
+    if not entry.check_revision:
         return url(name.check, host)
     if name.check in HTTP_CHECKS and name.source != "file" and not name.is_discovered:
-        return f"{url(name.check, host)}/v{entry.revision}"
+        return f"{url(name.check, host)}/v{entry.check_revision}"
     return f"{name.check}://{f'[{host}]' if ':' in host else host}:{check_port(entry)}"
 
 
-def _toml(settings: dict[str, object]) -> str:
+def _render_toml(settings: dict[str, object]) -> str:
     return "".join(f"{key} = {_toml_value(value)}\n" for key, value in settings.items())
 
 
@@ -58,26 +58,26 @@ def _toml_value(value: object) -> str:
     return json.dumps(value)
 
 
-def write_all(
+def write_config_files(
     truth: GroundTruth, directory: Path, provider_settings: Mapping[Provider, dict[str, object]]
 ) -> None:
     """Write the targets files, and the file ``MEMBER.toml`` of each member that is not outdated."""
     _write_targets_files(truth, directory)
-    tables = "".join(_provider_text(*item) for item in provider_settings.items())
-    tables += f'[notify]\nwebhook = "{receiver.URL}"\n'
-    tables += _load_balancer_tables(truth, directory)
+    tables_toml = "".join(_provider_text(*item) for item in provider_settings.items())
+    tables_toml += f'[notify]\nwebhook = "{receiver.URL}"\n'
+    tables_toml += _load_balancer_tables(truth, directory)
     for member in truth.scenario.member_ids:
         if member != truth.outdated_member:
             settings = _member_settings(truth.scenario, directory, member)
             settings |= _agent_settings(truth.scenario, directory, member)
-            (directory / f"{member}.toml").write_text(_toml(settings) + tables)
+            (directory / f"{member}.toml").write_text(_render_toml(settings) + tables_toml)
 
 
 def _provider_text(provider: Provider, settings: dict[str, object]) -> str:
     if not provider.name:
-        return _toml({"provider": provider.kind} | settings)
+        return _render_toml({"provider": provider.kind} | settings)
     table = {"type": provider.kind, "zones": list(provider.zones)} | settings
-    return f"[provider.{provider.name}]\n{_toml(table)}"
+    return f"[provider.{provider.name}]\n{_render_toml(table)}"
 
 
 def member_address(member: str) -> str:
@@ -124,15 +124,15 @@ def _load_balancer_tables(truth: GroundTruth, directory: Path) -> str:
     text = "" if truth.scenario.guard else '[guard]\nmax-withdraw-total = "100%"\n'
     for fqdn, balancer in truth.balancers.items():
         if not balancer.name.is_discovered:
-            settings = _endpoints(balancer, directory) | _policy(balancer.name)
-            text += f'[lb."{fqdn}"]\n{_toml(settings)}'
-    for domain, names in truth.scenario.tables.items():
+            settings = _endpoint_settings(balancer, directory) | _policy_settings(balancer.name)
+            text += f'[lb."{fqdn}"]\n{_render_toml(settings)}'
+    for domain, names in truth.scenario.names_by_domain.items():
         settings = declarations.table_settings(truth.scenario, domain, directory)
-        text += f'[discover."{domain}"]\n{_toml(settings | _policy(names[0]))}'
+        text += f'[discover."{domain}"]\n{_render_toml(settings | _policy_settings(names[0]))}'
     return text
 
 
-def _policy(name: Name) -> dict[str, object]:
+def _policy_settings(name: Name) -> dict[str, object]:
     options = {
         "ttl": name.ttl,
         "interval": name.interval,
@@ -147,9 +147,9 @@ def _policy(name: Name) -> dict[str, object]:
     return {key: value for key, value in options.items() if value}
 
 
-def _endpoints(balancer: Balancer, directory: Path) -> dict[str, object]:
+def _endpoint_settings(balancer: Balancer, directory: Path) -> dict[str, object]:
     name = balancer.name
-    check = f"check={name.check}:80&kubeconfig={directory}/kubeconfig"
+    check_query = f"check={name.check}:80&kubeconfig={directory}/kubeconfig"
     match name.source:
         case "host":
             return {"endpoints": [url(name.check, f"{name.label}.{HOSTS_ZONE}")]}
@@ -159,11 +159,11 @@ def _endpoints(balancer: Balancer, directory: Path) -> dict[str, object]:
             sources = [f"{directory}/{label}.json" for label in (name.label, "empty")]
         case "nodes":
             sources = [
-                f"k8s://nodes?selector=pool={pool}&{check}" for pool in (name.label, "empty")
+                f"k8s://nodes?selector=pool={pool}&{check_query}" for pool in (name.label, "empty")
             ]
         case "service":
             labels = (name.label.replace(".", "-"), "empty")
-            sources = [f"k8s://shop/services/{label}?{check}" for label in labels]
+            sources = [f"k8s://shop/services/{label}?{check_query}" for label in labels]
         case _:
             return {"endpoints": _listed_endpoints(balancer)}
     return {"endpoints-from": sources if name.empty_source else sources[0]}
@@ -195,18 +195,20 @@ def _target_group(balancer: Balancer, entry: Entry, labels: dict[str, str]) -> d
 
 def _write_targets_files(truth: GroundTruth, directory: Path) -> None:
     """Write the targets files whose content has changed."""
-    contents: dict[str, list[object]] = {"empty": []}
-    contents |= {domain: [] for domain in truth.scenario.tables}
+    groups_by_label: dict[str, list[object]] = {"empty": []}
+    groups_by_label |= {domain: [] for domain in truth.scenario.names_by_domain}
     for balancer in truth.balancers.values():
         name = balancer.name
         if name.source == "file":
-            contents[name.label] = [
+            groups_by_label[name.label] = [
                 _target_group(balancer, entry, {}) for entry in balancer.listed_entries
             ]
         elif entries := declarations.entries_by_kind(balancer).get("targets"):
             labels = declarations.file_labels(truth.scenario, name)
-            contents[name.domain] += [_target_group(balancer, entry, labels) for entry in entries]
-    for label, groups in contents.items():
+            groups_by_label[name.domain] += [
+                _target_group(balancer, entry, labels) for entry in entries
+            ]
+    for label, groups in groups_by_label.items():
         path, text = directory / f"{label}.json", json.dumps(groups)
         if (label, "targets") in truth.source_faults:
             text = text[: len(text) // 2]

@@ -16,11 +16,11 @@ from tests.generated.scenario import RIVAL_ADDRESS, Name, Scenario
 
 NAMESPACE = "shop"
 _MIXED_KINDS = ("ingress", "route", "targets")
-_GATEWAY_API = "gateway.networking.k8s.io"
-Object = dict[str, Any]
+_GATEWAY_API_GROUP = "gateway.networking.k8s.io"
+Manifest = dict[str, Any]
 
 
-def kind_of(name: Name, entry: Entry) -> str:
+def source_kind_of(name: Name, entry: Entry) -> str:
     """Return the kind of source that lists an entry."""
     if entry.priority and name.source != "targets":
         return "standby"
@@ -29,12 +29,12 @@ def kind_of(name: Name, entry: Entry) -> str:
 
 def entries_by_kind(balancer: Balancer) -> dict[str, list[Entry]]:
     """Return what each source declares about a name; nothing for a configured name."""
-    kinds: dict[str, list[Entry]] = {}
+    grouped_entries: dict[str, list[Entry]] = {}
     for entry in (
         balancer.listed_entries if balancer.name.is_discovered and balancer.is_declared else ()
     ):
-        kinds.setdefault(kind_of(balancer.name, entry), []).append(entry)
-    return kinds
+        grouped_entries.setdefault(source_kind_of(balancer.name, entry), []).append(entry)
+    return grouped_entries
 
 
 def _has_intruders(scenario: Scenario) -> bool:
@@ -43,21 +43,21 @@ def _has_intruders(scenario: Scenario) -> bool:
 
 def table_settings(scenario: Scenario, domain: str, directory: Path) -> dict[str, object]:
     """Return a table's sources and limits."""
-    names = scenario.tables[domain]
-    kinds = {*_MIXED_KINDS} if names[0].source == "mixed" else {names[0].source}
+    names = scenario.names_by_domain[domain]
+    source_kinds = {*_MIXED_KINDS} if names[0].source == "mixed" else {names[0].source}
     if _has_intruders(scenario):
-        kinds.add("ingress")
+        source_kinds.add("ingress")
     if any(name.standby and name.source != "targets" for name in names):
-        kinds.add("standby")
+        source_kinds.add("standby")
     check = {"tcp": "tcp:80", "http": "http:80/", "https": "https:443/"}[names[0].check]
     query = f"{domain}&check={check}&kubeconfig={directory}/kubeconfig"
-    sources = {
+    source_by_kind = {
         "ingress": f"k8s://*/ingresses?selector=ingress%3D{query}",
         "route": f"k8s://*/httproutes?selector=route%3D{query}",
         "standby": f"k8s://{NAMESPACE}/ingresses?selector=standby%3D{query}&priority=1",
         "targets": f"{directory}/{domain}.json",
     }
-    settings: dict[str, object] = {"from": [sources[kind] for kind in sorted(kinds)]}
+    settings: dict[str, object] = {"from": [source_by_kind[kind] for kind in sorted(source_kinds)]}
     if scenario.delete_after:
         settings["delete-after"] = scenario.delete_after
     if len(names) > 250:
@@ -72,42 +72,46 @@ def file_labels(scenario: Scenario, name: Name) -> dict[str, str]:
     return {"name": name.fqdn} | ({"namespace": NAMESPACE} if _has_intruders(scenario) else {})
 
 
-def kubernetes_objects(truth: GroundTruth) -> dict[str, dict[str, Object]]:
+def kubernetes_objects(truth: GroundTruth) -> dict[str, dict[str, Manifest]]:
     """Return the declaring objects by their selector and their name."""
-    objects: defaultdict[str, dict[str, Object]] = defaultdict(dict)
+    objects_by_selector: defaultdict[str, dict[str, Manifest]] = defaultdict(dict)
     for balancer in truth.balancers.values():
         domain, label = balancer.name.domain, balancer.name.label.replace(".", "-")
         for kind, entries in entries_by_kind(balancer).items():
-            hosts, addresses, path = _contents(balancer, entries)
+            hosts, addresses, path = _hosts_addresses_and_path(balancer, entries)
             if kind == "route":
-                objects[f"route={domain}"][label] = _route(hosts, path, label)
-                objects["gateways"] |= {
+                objects_by_selector[f"route={domain}"][label] = _route(hosts, path, label)
+                objects_by_selector["gateways"] |= {
                     label: _gateway(addresses),
                     "other": _gateway([RIVAL_ADDRESS]),
                 }
             elif kind != "targets":
-                objects[f"{kind}={domain}"][f"{label}-{kind}"] = _ingress(hosts, addresses, path)
+                objects_by_selector[f"{kind}={domain}"][f"{label}-{kind}"] = _ingress(
+                    hosts, addresses, path
+                )
     for domain, (namespace, hosts) in truth.intruders.items():
         intruder = _ingress(hosts, [RIVAL_ADDRESS], "")
         # Its age must not count against what has been stored.
         intruder["metadata"] = {"namespace": namespace, "creationTimestamp": "2020-01-01T00:00:00Z"}
-        objects[f"ingress={domain}"]["intruder"] = intruder
-    return dict(objects)
+        objects_by_selector[f"ingress={domain}"]["intruder"] = intruder
+    return dict(objects_by_selector)
 
 
-def _contents(balancer: Balancer, entries: list[Entry]) -> tuple[list[str], list[str], str]:
+def _hosts_addresses_and_path(
+    balancer: Balancer, entries: list[Entry]
+) -> tuple[list[str], list[str], str]:
     """Return an object's hosts, addresses and path. An invalid one also has a wrong address."""
     name, flaw = balancer.name, balancer.declaration_error
-    invalid_hosts = {"wildcard": [f"*.{name.domain}"], "marker": [f"_dnslb.{name.domain}"]}
+    invalid_hosts_by_flaw = {"wildcard": [f"*.{name.domain}"], "marker": [f"_dnslb.{name.domain}"]}
     addresses = [entry.value for entry in entries] + ([RIVAL_ADDRESS] if flaw else [])
     return (
-        [name.fqdn, *invalid_hosts.get(flaw, ())],
+        [name.fqdn, *invalid_hosts_by_flaw.get(flaw, ())],
         [] if flaw == "empty" else addresses,
         "no path\r\n" if flaw == "path" else balancer.path,
     )
 
 
-def _metadata(path: str = "") -> Object:
+def _metadata(path: str = "") -> Manifest:
     return {
         "namespace": NAMESPACE,
         "creationTimestamp": "2026-01-01T00:00:00Z",
@@ -115,7 +119,7 @@ def _metadata(path: str = "") -> Object:
     }
 
 
-def _ingress(hosts: Iterable[str], addresses: Iterable[str], path: str) -> Object:
+def _ingress(hosts: Iterable[str], addresses: Iterable[str], path: str) -> Manifest:
     return {
         "metadata": _metadata(path),
         "spec": {"rules": [{"host": host} for host in hosts]},
@@ -123,11 +127,11 @@ def _ingress(hosts: Iterable[str], addresses: Iterable[str], path: str) -> Objec
     }
 
 
-def _route(hosts: list[str], path: str, gateway: str) -> Object:
+def _route(hosts: list[str], path: str, gateway: str) -> Manifest:
     """Return an HTTPRoute that its own Gateway has accepted, and another one has not."""
     parents = [
         {
-            "parentRef": {"group": _GATEWAY_API, "kind": "Gateway", "name": name},
+            "parentRef": {"group": _GATEWAY_API_GROUP, "kind": "Gateway", "name": name},
             "controllerName": "example.org/gateway",
             "conditions": [{"type": "Accepted", "status": status}],
         }
@@ -140,7 +144,7 @@ def _route(hosts: list[str], path: str, gateway: str) -> Object:
     }
 
 
-def _gateway(addresses: Iterable[str]) -> Object:
+def _gateway(addresses: Iterable[str]) -> Manifest:
     return {
         "metadata": _metadata(),
         "spec": {"listeners": [{"name": "web", "port": 80, "protocol": "HTTP"}]},

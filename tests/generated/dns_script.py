@@ -23,13 +23,13 @@ class DnsScript:
         command, zone, *operands = arguments
         assert command in ("get", "set"), arguments
         faults, half_call_s = self._truth.faults[self._provider], self._truth.scenario.call_s / 2
-        effect = faults.effect(MEMBER.get(), zone, is_write=command == "set")
-        if effect == "hang":
+        fault_effect = faults.request_fault(MEMBER.get(), zone, is_write=command == "set")
+        if fault_effect == "hang":
             await trio.sleep(limit_s)
             return CapturedOutput(None, b"", b"")
         await trio.sleep(half_call_s)
-        if effect:
-            result = _failure(f"the server's state is {effect}")
+        if fault_effect:
+            result = _failure_output(f"the server's state is {fault_effect}")
         else:
             result = (self._get if command == "get" else self._set)(self._zones[zone], *operands)
         await trio.sleep(half_call_s)
@@ -48,10 +48,10 @@ class DnsScript:
     def _set(self, zone: Zone, name: str, rtype: str, ttl: str, *values: str) -> CapturedOutput:
         faults = self._truth.faults[self._provider]
         if name in faults.refused_names or faults.refused_values.intersection(values):
-            return _failure(f"the policy does not allow this change of {name}")
+            return _failure_output(f"the policy does not allow this change of {name}")
         if faults.next_write_fault and rtype in ADDRESS_TYPES:
             faults.next_write_fault = ""
-            return _failure("a temporary error")
+            return _failure_output("a temporary error")
         rrsets = {key: rrset for key, rrset in zone.rrsets.items() if key != (name, rtype)}
         if values:
             texts = (f'"{value}"' if rtype == "TXT" else value for value in values)
@@ -60,5 +60,5 @@ class DnsScript:
         return CapturedOutput(0, b"", b"")
 
 
-def _failure(text: str) -> CapturedOutput:
+def _failure_output(text: str) -> CapturedOutput:
     return CapturedOutput(1, b"", text.encode())

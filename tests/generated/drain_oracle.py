@@ -49,25 +49,25 @@ class DrainWait:
 
 
 class DrainOracle:
-    def __init__(self, oracle: Oracle, ttls: Callable[[str, Provider], set[int]]) -> None:
-        self._oracle, self._truth, self._ttls = oracle, oracle.truth, ttls
+    def __init__(self, oracle: Oracle, get_ttls: Callable[[str, Provider], set[int]]) -> None:
+        self._oracle, self._truth, self._get_ttls = oracle, oracle.truth, get_ttls
         self.waits: list[DrainWait] = []
         self.violation: Violation | None = None
         """What a wait found in the background; the next `judge` raises it."""
         self._has_waits = any(step.action == "drain_wait" for step in oracle.scenario.steps)
         self._ttl: dict[ProviderCopy, int] = {}
-        self._longest_ttl: dict[ProviderCopy, int] = {}
+        self._longest_ttl_by_copy: dict[ProviderCopy, int] = {}
         self._cached_until: dict[tuple[ProviderCopy, str], float] = {}
 
     # ------------------------------------------------------------------------------------- health
 
     def _usable_from(self, balancer: Balancer, entry: Entry) -> float:
         """Return when the leader certainly counts an entry as healthy, also after a start."""
-        expected = self._oracle.expected
+        expected = self._oracle.expectations
         checked_from = max(expected.started_at, expected.agents_ready_from, balancer.added_at)
         checked_from += expected.round_s + expected.detection_s(balancer, entry.server) + SLACK_S
-        checked_from += damping_s(self._truth.servers[entry.server].failures)
-        if balancer.is_bare:
+        checked_from += damping_s(self._truth.servers[entry.server].failure_count)
+        if balancer.uses_auto_check:
             checked_from += DETECTION_S if entry.has_passed else NEVER
         return max(expected.usable_from(balancer, entry), checked_from)
 
@@ -76,15 +76,15 @@ class DrainOracle:
             entry for entry in balancer.entries.values() if not override.covers(balancer, entry)
         ]
 
-    def _count_alternatives(self, balancer: Balancer, override: Override, since: float) -> int:
+    def _count_alternatives(self, balancer: Balancer, override: Override, cutoff: float) -> int:
         other_entries = self._other_entries(balancer, override)
-        return sum(self._usable_from(balancer, entry) < since for entry in other_entries)
+        return sum(self._usable_from(balancer, entry) < cutoff for entry in other_entries)
 
-    def _has_no_alternative(self, balancer: Balancer, override: Override, since: float) -> bool:
-        """Return whether all other addresses have certainly been down or removed ``since``."""
+    def _has_no_alternative(self, balancer: Balancer, override: Override, cutoff: float) -> bool:
+        """Return whether all other addresses have certainly been down or removed ``cutoff``."""
         return all(
             not (entry.override or entry.is_cordoned)
-            and self._oracle.expected.unusable_from(balancer, entry) < since
+            and self._oracle.expectations.unusable_from(balancer, entry) < cutoff
             for entry in self._other_entries(balancer, override)
         )
 
@@ -104,23 +104,27 @@ class DrainOracle:
             is_allowed = override.has_last_resort(balancer, entry)
             is_allowed |= copy.name.when_all_down == "all"
             if not is_allowed or self._count_alternatives(balancer, override, now - STALE_WRITE_S):
-                change = (
+                change_text = (
                     f"{copy.key} changed from {format_values(before)} to {format_values(after)}"
                 )
-                raise Violation("drained", f"{change}, despite {override.kind} {override.subject}")
+                raise Violation(
+                    "drained", f"{change_text}, despite {override.kind} {override.subject}"
+                )
 
     def check_alerts(self, alerts: Sequence[Alert]) -> None:
         """Require an alert for each name that has no alternative to its last resort."""
         oracle, cutoff = self._oracle, self._truth.now() - FAILOVER_DEADLINE_S
-        kinds = ("drain-ignored", "all-down", "unknown")
-        alert_subjects = {alert["subject"] for alert in alerts if alert["kind"] in kinds}
+        alert_kinds = ("drain-ignored", "all-down", "unknown")
+        alert_subjects = {alert["subject"] for alert in alerts if alert["kind"] in alert_kinds}
         for copy in self._truth.copies.values() if self._truth.overrides else ():
-            balancer, published_at = copy.balancer, oracle.history(copy).published_at
+            balancer, publish_times = copy.balancer, oracle.history(copy).published_at
             for entry in (entry for entry in balancer.listed_entries if entry.override == "drain"):
-                since = max(entry.override_changed_at, entry.listing_changed_at, balancer.added_at)
-                since = max(since, published_at.get(entry.value, NEVER))
+                changed_at = max(
+                    entry.override_changed_at, entry.listing_changed_at, balancer.added_at
+                )
+                changed_at = max(changed_at, publish_times.get(entry.value, NEVER))
                 if (
-                    max(since, oracle.leads_from(copy, is_urgent=True)) < cutoff
+                    max(changed_at, oracle.writable_from(copy, is_urgent=True)) < cutoff
                     and entry.value in oracle.served_values(copy)[0]
                     and self._has_no_alternative(
                         balancer, self._truth.override_of(balancer, entry), cutoff
@@ -148,7 +152,7 @@ class DrainOracle:
         return (override.kind, override.is_site) == ("drain", False) and any(
             self._has_no_alternative(balancer, override, now - SLACK_S)
             and self._usable_from(balancer, entry) < now
-            for balancer in map(balancers.get, override.revisions)
+            for balancer in map(balancers.get, override.revisions_by_fqdn)
             for entry in balancer.listed_entries
             if entry.value == override.target
         )
@@ -160,9 +164,9 @@ class DrainOracle:
         if self.violation is not None:
             raise self.violation
         for copy in self._truth.copies.values() if self._has_waits else ():
-            if ttls := self._ttls(copy.name.fqdn, copy.provider):
+            if ttls := self._get_ttls(copy.name.fqdn, copy.provider):
                 self._ttl[copy] = min(ttls)
-                self._longest_ttl[copy] = max(self._longest_ttl.get(copy, 0), *ttls)
+                self._longest_ttl_by_copy[copy] = max(self._longest_ttl_by_copy.get(copy, 0), *ttls)
             cached_until = self._truth.now() + self._ttl.get(copy, 0)
             for value in self._visible_values(copy):
                 self._cached_until[copy, value] = max(
@@ -176,12 +180,12 @@ class DrainOracle:
         provider_values, secondary_values = self._oracle.served_values(copy)
         if self._truth.scenario.is_verified(copy.provider):
             provider_values = provider_values | secondary_values
-        return provider_values.difference(self._oracle.history(copy).noticed_by)
+        return provider_values.difference(self._oracle.history(copy).notice_deadlines)
 
     def begin_wait(self, override: Override) -> DrainWait:
-        wait = DrainWait(override, [*self._records(override)], self._truth.now())
+        wait = DrainWait(override, [*self._covered_records(override)], self._truth.now())
         # Rule 5.7: a released name that still has the address must keep the wait from succeeding.
-        values = {entry.value for _, entry in wait.entries if override.is_unlimited}
+        values = {entry.value for _, entry in wait.entries if override.covers_all_names}
         for copy in self._truth.released_copies.values():
             visible_values = values & self._visible_values(copy)
             wait.entries += [
@@ -192,31 +196,31 @@ class DrainOracle:
         self._note_obstacles(wait)
         return wait
 
-    def _records(self, override: Override) -> Iterator[tuple[ProviderCopy, Entry]]:
+    def _covered_records(self, override: Override) -> Iterator[tuple[ProviderCopy, Entry]]:
         """Yield the records that a wait covers, whether or not they are still configured."""
         pairs = [(c, e) for c in self._truth.copies.values() for e in c.balancer.entries.values()]
         covered_pairs = [
             (copy, entry) for copy, entry in pairs if override.covers(copy.balancer, entry)
         ]
-        values = {entry.value for _, entry in covered_pairs} if override.is_unlimited else ()
+        values = {entry.value for _, entry in covered_pairs} if override.covers_all_names else ()
         return (pair for pair in pairs if pair[1].value in values or pair in covered_pairs)
 
     def _note_obstacles(self, wait: DrainWait) -> None:
         truth, oracle, override, now = self._truth, self._oracle, wait.override, self._truth.now()
         changed_at = max(
-            oracle.expected.ready_from, oracle.expected.stopped_at, oracle.handed_over_at
+            oracle.expectations.ready_from, oracle.expectations.stopped_at, oracle.handed_over_at
         )
         wait.may_be_interrupted |= changed_at > wait.started_at or bool(truth.stopped_agents)
         wait.may_fail |= truth.overrides.get(override.target) is not override
-        for copy, entry in self._records(override):
-            balancer, obstacles = copy.balancer, oracle.obstacles.by_copy[copy]
+        for copy, entry in self._covered_records(override):
+            balancer, obstacles = copy.balancer, oracle.obstacles.exemptions_by_copy[copy]
             takeover_s, write_s = oracle.write_times_for(copy, is_urgent=False)
             wait.may_fail |= (
                 truth.faults[copy.provider] != ProviderFaults()
                 or max(obstacles.blocked_until, obstacles.refused_at) > wait.started_at
-                or bool(obstacles.may_be_held or oracle.history(copy).noticed_by)
+                or bool(obstacles.holdable_values or oracle.history(copy).notice_deadlines)
                 or takeover_s + write_s > WAIT_TIMEOUT_S - SHORT_TTL_S - FAILOVER_DEADLINE_S
-                or self._longest_ttl.get(copy, 0) > SHORT_TTL_S
+                or self._longest_ttl_by_copy.get(copy, 0) > SHORT_TTL_S
                 or truth.override_of(balancer, entry) is not override
                 or self._count_alternatives(balancer, override, now) < copy.name.min_published
             )
@@ -233,7 +237,7 @@ class DrainOracle:
                 )
             return
         for copy, entry in wait.entries:
-            left_s = self._cached_until.get((copy, entry.value), LONG_AGO) - now
-            if left_s > 0.01 or entry.value in self._visible_values(copy):
-                detail = f"resolvers may have {entry.value} for {copy.key} for {left_s:.0f} s more"
+            cache_s = self._cached_until.get((copy, entry.value), LONG_AGO) - now
+            if cache_s > 0.01 or entry.value in self._visible_values(copy):
+                detail = f"resolvers may have {entry.value} for {copy.key} for {cache_s:.0f} s more"
                 raise Violation("cached", f"{command_line} succeeded, but {detail}")

@@ -29,14 +29,14 @@ class DrainSteps:
     def __init__(self, runner: ScenarioRunner) -> None:
         self._runner, self._truth = runner, runner.truth
         self.oracle = DrainOracle(runner.oracle, runner.installation.ttls)
-        self._revisions = count(1)
+        self._revision_counter = count(1)
 
     def _find_entry(self, step: Step) -> tuple[Balancer, Entry] | None:
         balancer = self._truth.balancers.get(step.target)
         entry = balancer and balancer.entries.get(step.server)
         return entry and (balancer, entry)
 
-    def _entries(self, server: int) -> list[tuple[Balancer, Entry]]:
+    def _entries_for_server(self, server: int) -> list[tuple[Balancer, Entry]]:
         balancers = self._truth.balancers.values()
         return [
             (balancer, balancer.entries[server])
@@ -48,12 +48,12 @@ class DrainSteps:
         """Return when dnslb has certainly discovered an entry, with its current check."""
         if (lag_s := SOURCE_LAG_S.get(balancer.name.source)) is None:
             return entry.listing_changed_at
-        ready_from = self._runner.oracle.expected.ready_from
+        ready_from = self._runner.oracle.expectations.ready_from
         return max(entry.listing_changed_at, balancer.added_at, ready_from) + lag_s
 
     async def _wait_until_known(self, server: int) -> None:
         while self._runner.running_members and any(
-            self.known_from(*pair) > self._truth.now() for pair in self._entries(server)
+            self.known_from(*pair) > self._truth.now() for pair in self._entries_for_server(server)
         ):
             await self._runner.tick()
 
@@ -71,36 +71,36 @@ class DrainSteps:
         elif step.how == "pause":
             await self._runner.command("pause", step.target)
             balancer.is_paused = True
-        elif _target(step, entry) not in self._truth.overrides:
+        elif _override_target(step, entry) not in self._truth.overrides:
             if step.select or step.how == "force-up":
                 # Only the drain of a whole address also covers what dnslb discovers later.
                 await self._wait_until_known(step.server)
             if entry.is_listed or not (step.select or step.how == "force-up"):
-                await self._issue(self._build_override(step, balancer, entry))
+                await self._issue_override(self._build_override(step, balancer, entry))
 
     def _build_override(self, step: Step, balancer: Balancer, entry: Entry) -> Override:
-        subject = target = _target(step, entry)
+        subject = target = _override_target(step, entry)
         lb = step.target if step.select.endswith("lb") else ""
         if step.select in ("url", "port") and _has_own_check(balancer):
             subject = config_files.check_url(balancer, entry)
-            if step.select == "port" and balancer.name.source == "file" and entry.revision:
+            if step.select == "port" and balancer.name.source == "file" and entry.check_revision:
                 subject = subject.partition("://")[2]
             # Other names may have the same check, or detect it. An edited one is unique.
             if balancer.name.source == "cname" or (
-                not entry.revision and len(self._entries(entry.server)) > 1
+                not entry.check_revision and len(self._entries_for_server(entry.server)) > 1
             ):
                 lb = step.target
-        revisions = {
-            owner.name.fqdn: server_entry.revision
-            for owner, server_entry in self._entries(entry.server)
+        revision_by_name = {
+            owner.name.fqdn: server_entry.check_revision
+            for owner, server_entry in self._entries_for_server(entry.server)
             if server_entry.is_listed and server_entry.value == entry.value
             if self.known_from(owner, server_entry) <= self._truth.now()
             if owner is balancer or (subject == target and not lb)
         }
-        return Override(step.how, target, subject, lb, revisions)
+        return Override(step.how, target, subject, lb, revision_by_name)
 
-    async def _issue(self, override: Override) -> None:
-        allowed_errors = () if override.revisions else ("no endpoint matches",)
+    async def _issue_override(self, override: Override) -> None:
+        allowed_errors = () if override.revisions_by_fqdn else ("no endpoint matches",)
         if self.oracle.may_refuse(override):
             allowed_errors += ("would leave", "min-published")
         must_refuse = self.oracle.must_refuse(override)
@@ -126,7 +126,7 @@ class DrainSteps:
         if balancer.is_paused:
             balancer.is_paused = False
             await self._runner.command("resume", step.target)
-        if override := self._truth.overrides.get(_target(step, entry)):
+        if override := self._truth.overrides.get(_override_target(step, entry)):
             await self._clear_override(override)
 
     async def _clear_override(self, override: Override) -> None:
@@ -159,7 +159,9 @@ class DrainSteps:
     async def drain_wait(self, step: Step) -> None:
         """Repeat a drain with ``--wait``, which runs beside the following steps."""
         lb_and_entry = self._find_entry(step)
-        override = lb_and_entry and self._truth.overrides.get(_target(step, lb_and_entry[1]))
+        override = lb_and_entry and self._truth.overrides.get(
+            _override_target(step, lb_and_entry[1])
+        )
         if not override or override.kind != "drain" or not await self._runner.wait_until_ready():
             return
         if override.is_site and not lb_and_entry[1].is_listed:
@@ -194,35 +196,37 @@ class DrainSteps:
 
     async def before_listing_changes(self, *servers: int) -> None:
         """Rule out the cases in which timing decides whether a later name inherits an override."""
-        await self._runner.names.repair_declarations()
+        await self._runner.name_steps.repair_declarations()
         for server in servers:
-            for value in dict.fromkeys(entry.value for _, entry in self._entries(server)):
-                if (override := self._truth.overrides.get(value)) and override.is_unlimited:
+            for value in dict.fromkeys(
+                entry.value for _, entry in self._entries_for_server(server)
+            ):
+                if (override := self._truth.overrides.get(value)) and override.covers_all_names:
                     await self._wait_until_known(server)
                     if override.has_lapsed and await self._runner.wait_until_ready():
                         await self._clear_override(override)
 
     async def edit_check(self, step: Step) -> None:
         """Change the path or the port of a check, in the configuration or in the source."""
-        await self._runner.names.repair_declarations()
+        await self._runner.name_steps.repair_declarations()
         if (
             (lb_and_entry := self._find_entry(step))
             and lb_and_entry[1].is_listed
-            and self._edit(*lb_and_entry)
+            and self._try_edit_check(*lb_and_entry)
         ):
-            await self._apply(lb_and_entry[0])
+            await self._reload_if_configured(lb_and_entry[0])
 
-    def _edit(self, balancer: Balancer, entry: Entry) -> bool:
+    def _try_edit_check(self, balancer: Balancer, entry: Entry) -> bool:
         if not _has_own_check(balancer, EDITABLE_SOURCES) or self._truth.outdated_member:
             return False
-        self.revise(balancer, [entry])
+        self.revise_checks(balancer, [entry])
         return True
 
-    def revise(self, balancer: Balancer, entries: list[Entry]) -> int:
+    def revise_checks(self, balancer: Balancer, entries: list[Entry]) -> int:
         """Give these entries a new check, and return its revision."""
-        revision = next(self._revisions)
+        revision = next(self._revision_counter)
         for entry in entries:
-            entry.revision, entry.listing_changed_at = revision, self._truth.now()
+            entry.check_revision, entry.listing_changed_at = revision, self._truth.now()
             entry.check_changed_at = self.known_from(balancer, entry)
         self._truth.update_overrides()
         return revision
@@ -236,13 +240,13 @@ class DrainSteps:
         ):
             return
         balancer, entry = lb_and_entry
-        await self._runner.names.repair_declarations()
+        await self._runner.name_steps.repair_declarations()
         override = self._truth.overrides.get(entry.value)
-        if override is None or step.target in override.revisions:
+        if override is None or step.target in override.revisions_by_fqdn:
             self._truth.set_listed(balancer, entry.server, entry.priority)
             if step.how == "edited":
-                self._edit(balancer, entry)
-            await self._apply(balancer)
+                self._try_edit_check(balancer, entry)
+            await self._reload_if_configured(balancer)
 
     async def fail_others(self, step: Step) -> None:
         balancer = self._truth.balancers.get(step.target)
@@ -250,15 +254,19 @@ class DrainSteps:
             if not entry.override:
                 self._truth.set_state(entry.server, "refused")
 
-    async def _apply(self, balancer: Balancer) -> None:
+    async def _reload_if_configured(self, balancer: Balancer) -> None:
         if balancer.name.source in CONFIG_SOURCES:
             await self._runner.reload()
 
 
-def _target(step: Step, entry: Entry) -> str:
+def _override_target(step: Step, entry: Entry) -> str:
     return f"site:{entry.site}" if step.select.startswith("site") and entry.site else entry.value
 
 
 def _has_own_check(balancer: Balancer, sources: tuple[str, ...] = EDITABLE_SOURCES[:-1]) -> bool:
     name = balancer.name
-    return name.source in sources and not balancer.is_bare and name.check not in ("exec", "none")
+    return (
+        name.source in sources
+        and not balancer.uses_auto_check
+        and name.check not in ("exec", "none")
+    )

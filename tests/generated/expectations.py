@@ -65,7 +65,7 @@ class Expectations:
         """When a leader has certainly been elected."""
         self.agents_ready_from = LONG_AGO
         """When every standalone agent that runs is certainly connected."""
-        self.loaded_by_leader: dict[str, float] = {}
+        self.leader_load_times: dict[str, float] = {}
         """When an outdated leader reloaded each name. `up-after` and `down-after` start then."""
         self._page_intervals: dict[int, float] = {}
         self._has_timed_out = False
@@ -74,8 +74,10 @@ class Expectations:
     def on_start(self) -> None:
         self.started_at = self.truth.now()
         for server in self.truth.servers.values():
-            is_recent = server.changed_at + 3 * damping_s(server.failures) + 30 > self.stopped_at
-            if is_recent and server.failures:
+            is_recent = (
+                server.changed_at + 3 * damping_s(server.failure_count) + 30 > self.stopped_at
+            )
+            if is_recent and server.failure_count:
                 server.changed_at = self.started_at
 
     def on_agents_reconnect(self) -> None:
@@ -83,7 +85,7 @@ class Expectations:
         if self.truth.scenario.agents:
             self.agents_ready_from = self.truth.now() + AGENT_SYNC_S + SLACK_S
 
-    def update(self) -> dict[str, PublicationBounds]:
+    def update_bounds(self) -> dict[str, PublicationBounds]:
         """Return the bounds of every name, and note what they imply for later."""
         truth, now = self.truth, self.truth.now()
         self._count_names_per_server()
@@ -92,9 +94,11 @@ class Expectations:
         for fqdn, balancer in truth.balancers.items():
             if bounds_by_name[fqdn].usable_from > now:
                 # Row: "recovery from a total outage".
-                failures = max(truth.servers[server].failures for server in balancer.entries)
-                self._all_down_until[fqdn] = now + 10 + damping_s(failures) + SLACK_S
-            if balancer.is_bare:
+                failure_count = max(
+                    truth.servers[server].failure_count for server in balancer.entries
+                )
+                self._all_down_until[fqdn] = now + 10 + damping_s(failure_count) + SLACK_S
+            if balancer.uses_auto_check:
                 self._note_passed_checks(balancer)
         return bounds_by_name
 
@@ -105,12 +109,14 @@ class Expectations:
 
     def _count_names_per_server(self) -> None:
         """Page checks slow down so that a server gets at most one request per second."""
-        requests = Counter[int]()
+        requests_by_server = Counter[int]()
         for balancer in (copy.balancer for copy in self.truth.copies.values()):
-            if balancer.is_bare:
+            if balancer.uses_auto_check:
                 for server in balancer.entries:
-                    requests[server] += 2 if balancer.name.check == "bare-options" else 1
-        self._page_intervals = {server: max(10, 2 * count) for server, count in requests.items()}
+                    requests_by_server[server] += 2 if balancer.name.check == "bare-options" else 1
+        self._page_intervals = {
+            server: max(10, 2 * count) for server, count in requests_by_server.items()
+        }
 
     @property
     def round_s(self) -> float:
@@ -124,7 +130,7 @@ class Expectations:
         Row: "checks have not failed often enough".
         """
         server = self.truth.servers[server_id]
-        if not balancer.is_bare:
+        if not balancer.uses_auto_check:
             return (balancer.name.interval or 1) + (3 if server.times_out else 1.5)
         if server.state in ("refused", "timeout"):
             return 4
@@ -137,11 +143,11 @@ class Expectations:
         listed_at = max(balancer.added_at, entry.listing_changed_at, self.started_at)
         listed_at += SOURCE_LAG_S.get(balancer.name.source, 0)
         # They get an auto-detected check only after they have voted on its detection.
-        rounds = 3 if balancer.is_bare else 1
+        rounds = 3 if balancer.uses_auto_check else 1
         return max(self.agents_ready_from, listed_at) + rounds * AGENT_SYNC_S
 
     def _note_passed_checks(self, balancer: Balancer) -> None:
-        is_slow = any(self.truth.servers[server].failures for server in balancer.entries)
+        is_slow = any(self.truth.servers[server].failure_count for server in balancer.entries)
         detected_at = max(self.ready_from, balancer.added_at) + self.round_s
         detected_at += DETECTION_S if is_slow else 1
         for entry in balancer.listed_entries:
@@ -158,24 +164,26 @@ class Expectations:
             return NEVER
         if entry.override == "force-up":
             return NEVER
-        since = truth.servers[entry.server].changed_at
-        if since > self.stopped_at - 60:
-            since = max(since, min(self.started_at, truth.now()))
+        start_time = truth.servers[entry.server].changed_at
+        if start_time > self.stopped_at - 60:
+            start_time = max(start_time, min(self.started_at, truth.now()))
         if balancer.name.down_after:
-            loaded_at = self.loaded_by_leader.get(balancer.name.fqdn, balancer.added_at)
-            since = max(since, self.started_at, loaded_at, entry.listing_changed_at)
-        since = max(since, entry.override_changed_at, entry.check_changed_at)
-        since = max(since, self.checked_from(balancer, entry))
-        if balancer.is_bare and not entry.has_passed:
-            since = max(since, self.started_at, balancer.added_at, entry.listing_changed_at)
-            since += self.round_s + DETECTION_S
-        since += ANCHOR_WAIT_S * truth.scenario.anchors
-        return since + self.detection_s(balancer, entry.server) + balancer.name.down_after
+            loaded_at = self.leader_load_times.get(balancer.name.fqdn, balancer.added_at)
+            start_time = max(start_time, self.started_at, loaded_at, entry.listing_changed_at)
+        start_time = max(start_time, entry.override_changed_at, entry.check_changed_at)
+        start_time = max(start_time, self.checked_from(balancer, entry))
+        if balancer.uses_auto_check and not entry.has_passed:
+            start_time = max(
+                start_time, self.started_at, balancer.added_at, entry.listing_changed_at
+            )
+            start_time += self.round_s + DETECTION_S
+        start_time += ANCHOR_WAIT_S * truth.scenario.anchors
+        return start_time + self.detection_s(balancer, entry.server) + balancer.name.down_after
 
     def unusable_from(self, balancer: Balancer, entry: Entry) -> float:
         times = [NEVER]
         # Row: "the address has never passed its auto-detected check".
-        if entry.has_passed or not balancer.is_bare:
+        if entry.has_passed or not balancer.uses_auto_check:
             times.append(self._down_from(balancer, entry))
         override = entry.override
         if override in ("drain", "force-down"):
@@ -191,11 +199,11 @@ class Expectations:
         """Return from when other addresses of its IP version and priority can take over."""
         if not self.truth.scenario.ipv6:
             return LONG_AGO
-        kind = record_type(entry.value), entry.priority
+        rtype_and_priority = record_type(entry.value), entry.priority
         alternatives = (
             peer
             for peer in balancer.listed_entries
-            if (record_type(peer.value), peer.priority) == kind
+            if (record_type(peer.value), peer.priority) == rtype_and_priority
         )
         usable_times = [self.usable_from(balancer, peer) for peer in alternatives]
         return _nth_earliest(usable_times, max(1, balancer.name.min_published))
@@ -203,21 +211,21 @@ class Expectations:
     def _removed_from(self, balancer: Balancer, entry: Entry) -> float:
         """Return when it must go. Row: "a removed address waits for its replacement"."""
         lag_s = SOURCE_LAG_S.get(balancer.name.source, 1)
-        since = entry.listing_changed_at
+        removed_at = entry.listing_changed_at
         if balancer.name.source in ("host", "srv"):
-            lag_s, since = DNS_SOURCE_REMOVAL_S, max(since, self.ready_from)
-        known_from = [
+            lag_s, removed_at = DNS_SOURCE_REMOVAL_S, max(removed_at, self.ready_from)
+        known_times = [
             min(self.usable_from(balancer, peer), self.unusable_from(balancer, peer))
             for peer in balancer.listed_entries
         ]
-        return max(since + lag_s, *known_from)
+        return max(removed_at + lag_s, *known_times)
 
     def usable_from(self, balancer: Balancer, entry: Entry) -> float:
         override = entry.override
         if not entry.is_listed or (override != "force-up" and (override or entry.is_cordoned)):
             return NEVER
         server = self.truth.servers[entry.server]
-        loaded_at = self.loaded_by_leader.get(balancer.name.fqdn, LONG_AGO)
+        loaded_at = self.leader_load_times.get(balancer.name.fqdn, LONG_AGO)
         listed_from = max(entry.listing_changed_at, loaded_at) + SOURCE_LAG_S.get(
             balancer.name.source, 1
         )
@@ -227,10 +235,10 @@ class Expectations:
         if not self.truth.majority_result(balancer.name.check, entry.server):
             return NEVER
         detection_s = self.detection_s(balancer, entry.server)
-        first_check = max(listed_from, self.checked_from(balancer, entry))
-        first_check += detection_s if balancer.is_bare else 2
-        return damping_s(server.failures) + max(
-            server.changed_at + detection_s, first_check, changed_at + 3
+        first_check_at = max(listed_from, self.checked_from(balancer, entry))
+        first_check_at += detection_s if balancer.uses_auto_check else 2
+        return damping_s(server.failure_count) + max(
+            server.changed_at + detection_s, first_check_at, changed_at + 3
         )
 
     def _static_from(self, balancer: Balancer, entry: Entry) -> float:
@@ -244,9 +252,11 @@ class Expectations:
         is_unknown = truth.majority_result(balancer.name.check, entry.server) is None
         if not is_unknown or entry.override:
             return NEVER
-        since = server.down_until + REPORT_MAX_AGE_S + self.detection_s(balancer, entry.server)
+        expired_at = server.down_until + REPORT_MAX_AGE_S + self.detection_s(balancer, entry.server)
         changed_at = max(entry.override_changed_at, entry.cordon_changed_at)
-        return max(since + damping_s(server.failures), changed_at, entry.listing_changed_at)
+        return max(
+            expired_at + damping_s(server.failure_count), changed_at, entry.listing_changed_at
+        )
 
     # ----------------------------------------------------------------------------------- one name
 
@@ -261,9 +271,9 @@ class Expectations:
         preferred_from = _nth_earliest(map(usable_from.get, preferred_values), name.min_published)
         standby_from = max(map(unusable_from.get, preferred_values))
         for entry in entries:
-            since = max(usable_from[entry.value], standby_from if entry.priority else LONG_AGO)
-            if since < NEVER:
-                bounds.required_from[entry.value] = since
+            start_time = max(usable_from[entry.value], standby_from if entry.priority else LONG_AGO)
+            if start_time < NEVER:
+                bounds.required_from[entry.value] = start_time
         bounds.ideal_values = set(bounds.required_from)
         enough_from = bounds.usable_from
         if name.min_published > 1:  # Row: "`min-published`".
@@ -271,10 +281,10 @@ class Expectations:
         enough_from = max(enough_from, self._all_down_until.get(name.fqdn, LONG_AGO))
         for entry in entries:
             value = entry.value
-            since = max(unusable_from[value], enough_from)
+            start_time = max(unusable_from[value], enough_from)
             if entry.priority and entry.override != "force-up":
-                since = min(since, max(preferred_from, enough_from))
-            bounds.forbidden_from[value] = since
+                start_time = min(start_time, max(preferred_from, enough_from))
+            bounds.forbidden_from[value] = start_time
             if usable_from[value] == NEVER:
                 bounds.down_from[value] = self._down_from(balancer, entry)
                 bounds.failed_from[value] = max(bounds.down_from[value], enough_from)
@@ -294,9 +304,9 @@ class Expectations:
             bounds.required_from = {FALLBACK_ADDRESS: down_from}
 
 
-def damping_s(failures: int) -> float:
+def damping_s(failure_count: int) -> float:
     """Return the longest flap damping. Row: "the only alternative waits for `up-after`"."""
-    return min(300, UP_AFTER_S * 2 ** max(0, failures - 1))
+    return min(300, UP_AFTER_S * 2 ** max(0, failure_count - 1))
 
 
 def _nth_earliest(times: Iterable[float], count: int) -> float:

@@ -81,17 +81,17 @@ LEFTOVER_WEIGHTS = {
 }
 
 
-def generate(seed: int) -> Scenario:
-    return _with_receiver_fault(_ScenarioGenerator(seed).scenario())
+def generate_scenario(seed: int) -> Scenario:
+    return _with_receiver_fault(_ScenarioGenerator(seed).make_scenario())
 
 
 def _with_receiver_fault(scenario: Scenario) -> Scenario:
     """Let the webhook receiver fail during some steps of every third scenario."""
-    source, steps = random.Random(f"receiver {scenario.seed}"), list(scenario.steps)
-    if source.random() < 1 / 3:
-        start_index, end_index = sorted(source.sample(range(len(steps) + 1), 2))
-        fault = source.choice(["down", "error", "hang", "no-response"])
-        steps.insert(end_index, Step("receiver", wait=source.choice([0, None])))
+    rng, steps = random.Random(f"receiver {scenario.seed}"), list(scenario.steps)
+    if rng.random() < 1 / 3:
+        start_index, end_index = sorted(rng.sample(range(len(steps) + 1), 2))
+        fault = rng.choice(["down", "error", "hang", "no-response"])
+        steps.insert(end_index, Step("receiver", wait=rng.choice([0, None])))
         steps.insert(start_index, Step("receiver", how=fault, wait=0))
     return replace(scenario, steps=tuple(steps))
 
@@ -106,13 +106,13 @@ class _ScenarioGenerator:
         self.second_provider = self.weighted_choice(
             {"": 12, "bind": 1, "exec": 0.6, "route53": 0.4}
         )
-        self.members = self.weighted_choice({1: 6, 3: 1})
-        self.agents = self.weighted_choice(
-            {0: 12, 2: 2, 1: 0.2} if self.members == 1 else {0: 8, 2: 1}
+        self.member_count = self.weighted_choice({1: 6, 3: 1})
+        self.agent_count = self.weighted_choice(
+            {0: 12, 2: 2, 1: 0.2} if self.member_count == 1 else {0: 8, 2: 1}
         )
-        self.has_anchors = self.chance(0.5 if self.agents else 0.15)
+        self.has_anchors = self.chance(0.5 if self.agent_count else 0.15)
         self.servers = list(range(1, self.weighted_choice(SERVER_COUNTS) + 1))
-        self.sites = self.weighted_choice({0: 4, 2: 2, 3: 1})
+        self.site_count = self.weighted_choice({0: 4, 2: 2, 3: 1})
         self.leftover = ""
         if self.provider == "route53":
             self.leftover = self.weighted_choice(LEFTOVER_WEIGHTS)
@@ -136,7 +136,7 @@ class _ScenarioGenerator:
     def chance(self, probability: float) -> bool:
         return self.random.random() < probability
 
-    def scenario(self) -> Scenario:
+    def make_scenario(self) -> Scenario:
         ipv6_share = self.weighted_choice({0: 6, 0.4: 3, 1: 1})
         slow_share = self.weighted_choice({0: 3, 0.5: 1})
         server_ids = range(1, len(self.servers) + 4)
@@ -146,20 +146,20 @@ class _ScenarioGenerator:
             tuple(self.names),
             tuple(self.make_steps()),
             self.provider,
-            self.members,
-            self.weighted_choice({"wan": 6, "lan": 1}) if self.members > 1 else "wan",
+            self.member_count,
+            self.weighted_choice({"wan": 6, "lan": 1}) if self.member_count > 1 else "wan",
             ipv6=tuple(server for server in server_ids if self.chance(ipv6_share)),
             slow=tuple(server for server in server_ids if self.chance(slow_share)),
             guard=self.chance(0.6),
             journal=self.chance(0.3),
             transfers="bind" not in (self.provider, self.second_provider) or self.chance(0.7),
             leftover=self.leftover,
-            sites=self.sites,
+            sites=self.site_count,
             second=self.second_provider,
             shared=bool(self.second_provider) and self.chance(0.5),
             verifies=self.leftover.endswith("subzone") or self.chance(0.4 if has_exec else 0.85),
             call_s=self.weighted_choice({0.05: 3, 0.3: 2, 1: 1}) if has_exec else 0.05,
-            agents=self.agents,
+            agents=self.agent_count,
             anchors=self.has_anchors,
             delete_after=self.delete_after,
             name_limit=self.name_limit,
@@ -168,43 +168,43 @@ class _ScenarioGenerator:
     # ---------------------------------------------------------------------------------- names
 
     def make_names(self) -> list[Name]:
-        count = self.weighted_choice(NAME_COUNTS)
+        name_count = self.weighted_choice(NAME_COUNTS)
         zone_count = 1 if self.provider == "cloudflare" else self.weighted_choice(ZONE_COUNTS)
         if len(self.servers) > 8:
-            count = min(count, 3)
+            name_count = min(name_count, 3)
         elif zone_count > 3:
-            count = max(count, zone_count)
-        elif self.agents:
-            count = min(count, 11)  # Each agent runs all checks.
+            name_count = max(name_count, zone_count)
+        elif self.agent_count:
+            name_count = min(name_count, 11)  # Each agent runs all checks.
         zones = ["example.org", *(f"z{i}.example" for i in range(1, zone_count))]
         templates = [self.make_template() for _ in range(self.weighted_choice({1: 3, 2: 2, 4: 2}))]
-        is_same_servers = self.chance(0.3)
+        shares_servers = self.chance(0.3)
         names = []
-        for index in range(count + self.weighted_choice({0: 3, 1: 4, 6: 1})):
+        for index in range(name_count + self.weighted_choice({0: 3, 1: 4, 6: 1})):
             template, zone = self.random.choice(templates), zones[index % zone_count]
             in_subzone = self.leftover.endswith("subzone") and zone == "example.org" and index < 4
             if self.leftover == "private-subzone":
                 # Only a record with the configured addresses shows that the public zone is meant.
-                in_subzone &= index < count and template.existing == "same"
+                in_subzone &= index < name_count and template.existing == "same"
                 in_subzone &= template.source in ("static", "table", "cname")
             name = replace(template, label=f"n{index}{'.eu' if in_subzone else ''}", zone=zone)
-            if index >= count:
+            if index >= name_count:
                 name = replace(name, later=True, existing="none")
-            names.append(name if is_same_servers else self.with_servers(name))
+            names.append(name if shares_servers else self.with_servers(name))
         return names
 
     def make_template(self) -> Name:
         source = self.weighted_choice(SOURCE_WEIGHTS)
-        checks = {"tcp": 2, "http": 2, "https": 1}
+        check_weights = {"tcp": 2, "http": 2, "https": 1}
         if source == "static":
-            checks |= dict.fromkeys(AUTO_CHECKS, 2) | {"none": 0.1}
-            checks |= {} if self.agents else {"exec": 0.3}
-            checks |= dict.fromkeys(SERVICE_CHECKS, 0.15)
+            check_weights |= dict.fromkeys(AUTO_CHECKS, 2) | {"none": 0.1}
+            check_weights |= {} if self.agent_count else {"exec": 0.3}
+            check_weights |= dict.fromkeys(SERVICE_CHECKS, 0.15)
         name = Name(
             "",
             (),
             source=source,
-            check=self.weighted_choice(checks),
+            check=self.weighted_choice(check_weights),
             empty_source=source in ("file", "nodes", "service") and self.chance(0.4),
             existing=self.weighted_choice({"none": 4, "same": 6, "other": 0.7}),
             existing_ttl=self.weighted_choice({60: 3, 300: 1, 301: 1, 3600: 2}),
@@ -220,12 +220,16 @@ class _ScenarioGenerator:
         return self.with_servers(name)
 
     def with_servers(self, name: Name) -> Name:
-        count = min(len(self.servers), self.weighted_choice({1: 0.4, 2: 5, 3: 4, 4: 2}))
+        server_count = min(len(self.servers), self.weighted_choice({1: 0.4, 2: 5, 3: 4, 4: 2}))
         if len(self.servers) > 8 and name.source != "cname":
-            count = len(self.servers) - self.weighted_choice({0: 1, 1: 1})
-        chosen_servers = self.random.sample(self.servers, count)
+            server_count = len(self.servers) - self.weighted_choice({0: 1, 1: 1})
+        chosen_servers = self.random.sample(self.servers, server_count)
         has_priorities = name.source in PRIORITY_SOURCES and name.check not in AUTO_CHECKS
-        primary_count = count - 1 if count > 1 and has_priorities and self.chance(0.3) else count
+        primary_count = (
+            server_count - 1
+            if server_count > 1 and has_priorities and self.chance(0.3)
+            else server_count
+        )
         servers, standby = (
             tuple(sorted(chosen_servers[:primary_count])),
             tuple(chosen_servers[primary_count:]),
@@ -235,49 +239,55 @@ class _ScenarioGenerator:
 
     def with_declarations(self, names: list[Name]) -> list[Name]:
         """Move most names into delegated domains, one for each kind of name, and declare them."""
-        source, tables, result = self.names_rng, dict[Name, tuple[str, str]](), []
+        rng, tables_by_template, new_names = self.names_rng, dict[Name, tuple[str, str]](), []
         for name in names:
-            kind = replace(name, label="", servers=(), standby=(), existing="", later=False)
+            template = replace(name, label="", servers=(), standby=(), existing="", later=False)
             is_eligible = name.source != "cname" and "." not in name.label
-            if not is_eligible or (kind not in tables and len(tables) == TABLES_MAX):
-                result.append(name)
+            if not is_eligible or (
+                template not in tables_by_template and len(tables_by_template) == TABLES_MAX
+            ):
+                new_names.append(name)
                 continue
-            (source_kind,) = source.choices([*NAME_SOURCE_WEIGHTS], [*NAME_SOURCE_WEIGHTS.values()])
-            label, source_kind = tables.setdefault(kind, (f"t{len(tables)}", source_kind))
+            (source_kind,) = rng.choices([*NAME_SOURCE_WEIGHTS], [*NAME_SOURCE_WEIGHTS.values()])
+            label, source_kind = tables_by_template.setdefault(
+                template, (f"t{len(tables_by_template)}", source_kind)
+            )
             moved_name = replace(name, label=f"{name.label}.{label}")
-            if not result or source.random() < 0.8:
+            if not new_names or rng.random() < 0.8:
                 check = name.check if name.check in ("tcp", "https") else "http"
-                existing = source.choice([name.existing, "none"])
-                moved_name = replace(moved_name, source=source_kind, check=check, existing=existing)
-            result.append(moved_name)
-        return result
+                existing_records = rng.choice([name.existing, "none"])
+                moved_name = replace(
+                    moved_name, source=source_kind, check=check, existing=existing_records
+                )
+            new_names.append(moved_name)
+        return new_names
 
     # ---------------------------------------------------------------------------------- steps
 
     def make_steps(self) -> Iterator[Step]:
-        themes = THEME_WEIGHTS | (CLUSTER_THEME_WEIGHTS if self.members > 1 else {})
-        themes |= {"site_failure": 3} if self.sites else {}
-        themes |= AGENT_THEME_WEIGHTS if self.members + self.agents > 1 else {}
-        themes |= {"anchor_failure": 3, "offline_agents": 3} if self.has_anchors else {}
-        chosen_themes = [self.weighted_choice(themes) for _ in range(3)]
+        theme_weights = THEME_WEIGHTS | (CLUSTER_THEME_WEIGHTS if self.member_count > 1 else {})
+        theme_weights |= {"site_failure": 3} if self.site_count else {}
+        theme_weights |= AGENT_THEME_WEIGHTS if self.member_count + self.agent_count > 1 else {}
+        theme_weights |= {"anchor_failure": 3, "offline_agents": 3} if self.has_anchors else {}
+        chosen_themes = [self.weighted_choice(theme_weights) for _ in range(3)]
         if self.discovered_names:
             chosen_themes[:2] = self.names_rng.choices(
                 [*NAME_THEME_WEIGHTS], [*NAME_THEME_WEIGHTS.values()], k=2
             )
-            chosen_themes.append(self.weighted_choice(themes))
+            chosen_themes.append(self.weighted_choice(theme_weights))
         name = self.name()
         if self.chance(0.1):
-            yield self.fail(name, wait_s=0)
+            yield self.fail_step(name, wait_s=0)
         if self.has_anchors and self.chance(0.4):
             yield Step("start", wait=0.5)
             yield from self.rolling_deploy(name)
         elif self.chance(0.3):
             yield Step("start", wait=self.random.choice([0.5, 3, 7, 8, 9]))
-            yield self.fail(name)
+            yield self.fail_step(name)
         else:
             yield Step("start", wait=self.weighted_choice({None: 3, 25: 1}))
         for _ in range(
-            2 if len(self.names) > 30 or self.members > 1 else self.random.randint(2, 3)
+            2 if len(self.names) > 30 or self.member_count > 1 else self.random.randint(2, 3)
         ):
             provider = self.random.randrange(2) if self.second_provider else 0
             for step in getattr(self, self.random.choice(chosen_themes))(self.name()):
@@ -286,19 +296,19 @@ class _ScenarioGenerator:
     def name(self) -> Name:
         return self.random.choice([name for name in self.names if not name.later])
 
-    def server(self, name: Name) -> int:
+    def pick_server(self, name: Name) -> int:
         return self.random.choice(name.servers)
 
     def pause_s(self) -> float | None:
         """Return a wait that often lets the next step overlap with the reaction to this one."""
         return self.weighted_choice({None: 6, 0: 1, 0.1: 1, 1.1: 1, 3: 1, 12: 0.5})
 
-    def fail(self, name: Name, wait_s: float | None = None) -> Step:
+    def fail_step(self, name: Name, wait_s: float | None = None) -> Step:
         fault = self.weighted_choice({"refused": 5, "timeout": 2, "error": 1})
-        return Step("fail", self.server(name), how=fault, wait=wait_s)
+        return Step("fail", self.pick_server(name), how=fault, wait=wait_s)
 
     def failure(self, name: Name) -> Iterator[Step]:
-        yield (failure := self.fail(name, self.pause_s()))
+        yield (failure := self.fail_step(name, self.pause_s()))
         if self.chance(0.7):
             yield Step("recover", failure.server, wait=self.pause_s())
 
@@ -311,8 +321,8 @@ class _ScenarioGenerator:
             yield Step("recover", server, wait=self.pause_s())
 
     def site_failure(self, name: Name) -> Iterator[Step]:
-        site = self.server(name) % self.sites
-        servers = [server for server in self.servers if server % self.sites == site]
+        site = self.pick_server(name) % self.site_count
+        servers = [server for server in self.servers if server % self.site_count == site]
         fault = self.weighted_choice({"refused": 1, "timeout": 1})
         yield from (Step("fail", server, how=fault, wait=0) for server in servers)
         yield Step("wait")
@@ -323,7 +333,7 @@ class _ScenarioGenerator:
         action = self.weighted_choice({"drain": 5, "force-down": 1, "force-up": 1, "pause": 1})
         if name.source == "nodes" and self.chance(0.7):
             action = "cordon"
-        server = self.server(name)
+        server = self.pick_server(name)
         yield Step("override", server, name.fqdn, action, self.pause_s())
         yield from self.random.choice([self.failure, self.reload, self.restart])(self.name())
         if self.chance(0.7):
@@ -331,15 +341,15 @@ class _ScenarioGenerator:
 
     def maintenance(self, name: Name) -> Iterator[Step]:
         """Take a server out, and change its check or its listing before it is cleared."""
-        server, fqdn = self.server(name), name.fqdn
-        kind = self.weighted_choice({"drain": 8, "force-down": 2, "force-up": 1})
+        server, fqdn = self.pick_server(name), name.fqdn
+        override_kind = self.weighted_choice({"drain": 8, "force-down": 2, "force-up": 1})
         selector_weights = {"": 4, "lb": 1.5, "url": 1, "port": 1}
-        if self.sites and kind != "force-up":
+        if self.site_count and override_kind != "force-up":
             selector_weights |= {"site": 2, "site-lb": 1}
         selector = self.weighted_choice(selector_weights)
         if self.chance(0.3):
             yield Step("edit_check", server, fqdn, wait=self.pause_s())
-        yield Step("override", server, fqdn, kind, self.pause_s(), select=selector)
+        yield Step("override", server, fqdn, override_kind, self.pause_s(), select=selector)
         if self.chance(0.6):
             yield Step(
                 "drain_wait", server, fqdn, wait=self.weighted_choice({0: 2, 5: 1}), select=selector
@@ -363,7 +373,7 @@ class _ScenarioGenerator:
             yield Step("await_drain", wait=0)
         if self.chance(0.3):
             yield from self.others_down(name)
-        yield Step("clear", server, fqdn, kind, self.pause_s(), select=selector)
+        yield Step("clear", server, fqdn, override_kind, self.pause_s(), select=selector)
 
     def others_down(self, name: Name) -> Iterator[Step]:
         """Fail each server that has no override, so that only a last resort is left."""
@@ -375,7 +385,7 @@ class _ScenarioGenerator:
         if any(candidate.later for candidate in self.names) and self.chance(0.5):
             yield Step("grow", wait=self.pause_s())
             return
-        old_server = self.server(name)
+        old_server = self.pick_server(name)
         new_server = (
             next(self.new_servers) if self.chance(0.5) else self.random.choice(self.servers)
         )
@@ -393,11 +403,11 @@ class _ScenarioGenerator:
 
     def restart(self, name: Name) -> Iterator[Step]:
         if self.chance(0.4):
-            yield self.fail(name, self.random.choice([0, 0.06, 0.3, 1.1]))
+            yield self.fail_step(name, self.random.choice([0, 0.06, 0.3, 1.1]))
         member = self.weighted_choice({"leader": 3, "follower": 1})
         yield Step("stop", target=member, how=self.weighted_choice({"term": 1, "kill": 1}), wait=0)
         if self.chance(0.4):
-            yield Step("recover", self.server(name), wait=0)
+            yield Step("recover", self.pick_server(name), wait=0)
         yield Step("start", wait=self.pause_s())
         yield from self.failure(self.name())
 
@@ -405,14 +415,14 @@ class _ScenarioGenerator:
         zone = name.zone if self.chance(0.4) else ""
         fault = self.weighted_choice({"down": 2, "hang": 2, "deny": 2, "error": 1})
         yield Step("break", target=zone, how=fault, wait=self.weighted_choice({0: 2, 7: 1}))
-        yield self.fail(name, self.weighted_choice({None: 2, 3: 1, 15: 1}))
+        yield self.fail_step(name, self.weighted_choice({None: 2, 3: 1, 15: 1}))
         if self.chance(0.3):
             yield from self.random.choice([self.failure, self.restart])(self.name())
         yield Step("repair")
 
     def one_error(self, name: Name) -> Iterator[Step]:
         yield Step("glitch", how=self.weighted_choice({"deny": 2, "error": 1}), wait=0)
-        yield self.fail(name)
+        yield self.fail_step(name)
 
     def refusal(self, name: Name) -> Iterator[Step]:
         new_server = next(self.new_servers)
@@ -420,7 +430,7 @@ class _ScenarioGenerator:
             "refuse", new_server, name.fqdn, self.weighted_choice({"": 1, "name": 1}), wait=0
         )
         for affected_name in dict.fromkeys([name, self.name()]):
-            old_server = self.server(affected_name) if self.chance(0.4) else 0
+            old_server = self.pick_server(affected_name) if self.chance(0.4) else 0
             yield Step("replace", old_server, affected_name.fqdn, str(new_server), wait=0)
         yield Step("wait", wait=self.random.choice([0.5, 2, 5, 15]))
         yield from self.failure(self.random.choice([name, self.name()]))
@@ -429,7 +439,7 @@ class _ScenarioGenerator:
 
     def stale(self, name: Name) -> Iterator[Step]:
         yield Step("freeze", target=name.zone, wait=0)
-        yield self.fail(name)
+        yield self.fail_step(name)
         yield Step("repair")
 
     def unknown(self, name: Name) -> Iterator[Step]:
@@ -441,12 +451,12 @@ class _ScenarioGenerator:
             yield Step("recover", server, wait=0)
 
     def approve(self, name: Name) -> Iterator[Step]:
-        yield self.fail(name)
+        yield self.fail_step(name)
         yield Step("approve")
 
     def rolling_deploy(self, name: Name) -> Iterator[Step]:
         """Restart the servers one after another, while one of them fails for good."""
-        failure = self.fail(name, wait_s=0)
+        failure = self.fail_step(name, wait_s=0)
         other_servers = [server for server in self.servers if server != failure.server][:6]
         gap_s, fault = (
             self.random.choice([1, 2, 4]),
@@ -460,16 +470,18 @@ class _ScenarioGenerator:
         yield Step("recover", failure.server, wait=self.pause_s())
 
     def restored_address(self, name: Name) -> Iterator[Step]:
-        yield (failure := self.fail(name))
+        yield (failure := self.fail_step(name))
         yield Step("wait", wait=self.random.choice([0, 3, 15]))
         yield Step("edit", failure.server, name.fqdn, "restore")
         yield Step("recover", failure.server, wait=self.pause_s())
 
     def external_edit(self, name: Name) -> Iterator[Step]:
         edit_kind = self.weighted_choice({"foreign": 2, "remove": 2, "delete": 1})
-        yield Step("edit", self.server(name), name.fqdn, edit_kind, self.random.choice([0, 1.1, 5]))
+        yield Step(
+            "edit", self.pick_server(name), name.fqdn, edit_kind, self.random.choice([0, 1.1, 5])
+        )
         if self.chance(0.7):
-            yield self.fail(name, wait_s=15)
+            yield self.fail_step(name, wait_s=15)
         yield Step("sync")
 
     def disagreement(self, name: Name) -> Iterator[Step]:
@@ -493,18 +505,18 @@ class _ScenarioGenerator:
                 how="offline",
                 wait=self.weighted_choice({0: 2, 1.1: 1}),
             )
-        yield self.fail(name, wait_s=self.weighted_choice({None: 1, 12: 2}))
+        yield self.fail_step(name, wait_s=self.weighted_choice({None: 1, 12: 2}))
         yield Step("agents_recover")
 
     def shuffled_agents(self) -> list[str]:
-        agents = Scenario(0, (), members=self.members, agents=self.agents).agent_ids
+        agents = Scenario(0, (), members=self.member_count, agents=self.agent_count).agent_ids
         return self.random.sample(agents, len(agents))
 
     def anchor_failure(self, name: Name) -> Iterator[Step]:
         yield Step(
             "fail", ANCHOR_SERVER, how=self.weighted_choice({"refused": 1, "timeout": 1}), wait=5
         )
-        yield self.fail(name, wait_s=self.weighted_choice({None: 1, 5: 3}))
+        yield self.fail_step(name, wait_s=self.weighted_choice({None: 1, 5: 3}))
         yield Step("recover", ANCHOR_SERVER)
 
     def rolling_restart(self, name: Name) -> Iterator[Step]:
@@ -512,7 +524,7 @@ class _ScenarioGenerator:
         for index, member in enumerate(self.random.sample(["m1", "m2", "m3"], 3)):
             yield Step("stop", target=member, how="term", wait=self.random.choice([0, 1.1]))
             if index == failure_index:
-                yield self.fail(name, wait_s=0)
+                yield self.fail_step(name, wait_s=0)
             yield Step("start", wait=self.random.choice([1.1, 3]))
         yield Step("wait")
 
@@ -520,7 +532,7 @@ class _ScenarioGenerator:
         """Change the leader while one member still has the old file."""
         yield Step("hold_back", self.random.randrange(2), wait=0)
         yield Step("grow", wait=0)
-        old_server = self.server(name) if self.chance(0.5) else 0
+        old_server = self.pick_server(name) if self.chance(0.5) else 0
         yield Step("replace", old_server, name.fqdn, str(next(self.new_servers)), wait=3)
         yield Step("wait")
         if self.chance(0.4):
@@ -532,7 +544,7 @@ class _ScenarioGenerator:
                 "stop", target="leader", how=self.weighted_choice({"term": 2, "kill": 1}), wait=3
             )
             yield Step("start", wait=self.pause_s())
-        yield self.fail(self.random.choice([name, self.names[-1]]))
+        yield self.fail_step(self.random.choice([name, self.names[-1]]))
         yield Step("roll_out")
 
     def leader(self, name: Name) -> Iterator[Step]:
@@ -549,7 +561,7 @@ class _ScenarioGenerator:
         yield Step(
             "cut", how=self.weighted_choice({"down": 1, "hang": 1, "hang-writes": 1}), wait=0
         )
-        yield (failure := self.fail(name))
+        yield (failure := self.fail_step(name))
         if self.chance(0.6):
             yield Step("stop", target="leader", how="term", wait=0)
             yield Step("start", wait=0)
@@ -563,14 +575,18 @@ class _ScenarioGenerator:
 
     def failover_steps(self, name: Name) -> Iterator[Step]:
         """Require a failover, often from a leader that knows only what was stored."""
-        themes = [self.failure, self.restart, self.leader if self.members > 1 else self.failure]
+        themes = [
+            self.failure,
+            self.restart,
+            self.leader if self.member_count > 1 else self.failure,
+        ]
         yield from self.random.choice(themes)(name)
 
     def undeclared(self, name: Name) -> Iterator[Step]:
         """Remove one name's declarations, or most of a table's, and perhaps restore them."""
         name = self.discovered_name(name)
         if self.chance(0.3):
-            yield self.fail(name)
+            yield self.fail_step(name)
         if is_paused := self.chance(0.2):
             yield Step("pause_all", wait=0)
         yield Step(
@@ -597,7 +613,7 @@ class _ScenarioGenerator:
     def new_path(self, name: Name) -> Iterator[Step]:
         name = self.discovered_name(name)
         if self.chance(0.3):
-            yield self.fail(name, self.pause_s())
+            yield self.fail_step(name, self.pause_s())
         yield Step("annotate", target=name.fqdn, wait=self.pause_s())
         yield from self.failover_steps(name)
 
@@ -609,7 +625,7 @@ class _ScenarioGenerator:
 
     def unreadable(self, name: Name) -> Iterator[Step]:
         name = self.discovered_name(name)
-        server = self.server(name) if self.chance(0.5) else 0
+        server = self.pick_server(name) if self.chance(0.5) else 0
         fault = self.weighted_choice({"deny": 1, "error": 1})
         yield Step("break_source", server, name.fqdn, fault, self.pause_s())
         yield from self.failover_steps(name)

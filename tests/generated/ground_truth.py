@@ -30,17 +30,17 @@ LONG_AGO, NEVER = -math.inf, math.inf
 class Server:
     state: str = "up"
     """up, refused, timeout, error (HTTP 503) or unroutable (checks are inconclusive)."""
-    views: tuple[str, ...] = ()
+    agent_views: tuple[str, ...] = ()
     """The state that each agent sees, or "" if it has no vote; empty if all see ``state``."""
     changed_at: float = LONG_AGO
     """When the state or the majority's result last changed."""
-    failures: int = 0
+    failure_count: int = 0
     down_until: float = LONG_AGO
     """When a majority may last have voted it down."""
 
     @property
     def times_out(self) -> bool:
-        return self.state == "timeout" or "timeout" in self.views
+        return self.state == "timeout" or "timeout" in self.agent_views
 
 
 @dataclass
@@ -58,7 +58,7 @@ class Entry:
     override: str = ""
     """drain, force-down, force-up or ""; see `GroundTruth.override_of`."""
     override_changed_at: float = LONG_AGO
-    revision: int = 0
+    check_revision: int = 0
     """0 for the usual check; otherwise the number in its edited path or port."""
     check_changed_at: float = LONG_AGO
     """When dnslb certainly has the latest edit of the check."""
@@ -83,7 +83,7 @@ class Balancer:
         return [entry for entry in self.entries.values() if entry.is_listed]
 
     @property
-    def is_bare(self) -> bool:
+    def uses_auto_check(self) -> bool:
         return self.name.check in AUTO_CHECKS
 
 
@@ -121,7 +121,7 @@ class ProviderFaults:
     frozen_zone: str = ""
     """The zone that the secondary name server no longer updates."""
 
-    def effect(self, member: str, zone: str, *, is_write: bool) -> str:
+    def request_fault(self, member: str, zone: str, *, is_write: bool) -> str:
         """Return what happens to a request: down, hang, deny, error, or "" if it is served."""
         if (
             self.link_fault
@@ -172,13 +172,13 @@ class GroundTruth:
         """The Host header and the path of every check so far."""
         for name in scenario.names:
             if not name.later:
-                self.add(name)
+                self.add_name(name)
 
-    def add(self, name: Name) -> None:
+    def add_name(self, name: Name) -> None:
         balancer = self.balancers[name.fqdn] = Balancer(name, self.now())
         for priority, servers in enumerate((name.servers, name.standby)):
             for server in servers:
-                balancer.entries[server] = self._entry(name, server, priority)
+                balancer.entries[server] = self._make_entry(name, server, priority)
         providers = [
             provider for provider in self.scenario.providers if name.zone in provider.zones
         ]
@@ -192,14 +192,14 @@ class GroundTruth:
     def all_copies(self) -> list[ProviderCopy]:
         return [*self.copies.values(), *self.released_copies.values()]
 
-    def _entry(self, name: Name, server: int, priority: int) -> Entry:
+    def _make_entry(self, name: Name, server: int, priority: int) -> Entry:
         scenario = self.scenario
         return Entry(server, scenario.value(name, server), priority, scenario.site(name, server))
 
     def set_listed(self, balancer: Balancer, server: int, priority: int | None) -> None:
         """Add a server to a name, or remove it if ``priority`` is None."""
         entry = balancer.entries.setdefault(
-            server, self._entry(balancer.name, server, priority or 0)
+            server, self._make_entry(balancer.name, server, priority or 0)
         )
         entry.is_listed, entry.listing_changed_at = priority is not None, self.now()
         if priority is not None:
@@ -231,7 +231,7 @@ class GroundTruth:
                 if (kind := override.kind if override else "") != entry.override:
                     entry.override, entry.override_changed_at = kind, self.now()
                 if override and not entry.is_listed:
-                    override.absent_from.add(fqdn)
+                    override.absent_from_fqdns.add(fqdn)
         for target, override in self.overrides.items():
             override.has_lapsed |= target not in listed_values
 
@@ -250,27 +250,27 @@ class GroundTruth:
             self._update_server(server_id, self.servers[server_id].state)
 
     def _update_server(self, server_id: int, state: str) -> None:
-        server, old_results = self.servers[server_id], self._results(server_id)
-        has_changed, had_dissent = state != server.state, "timeout" in server.views
+        server, old_results = self.servers[server_id], self._majority_results(server_id)
+        has_changed, had_dissent = state != server.state, "timeout" in server.agent_views
         server.state = state
-        views = tuple(self._view(agent, server_id) for agent in self.scenario.agent_ids)
-        server.views = () if {*views} == {state} else views
-        results = self._results(server_id)
+        views = tuple(self._agent_view(agent, server_id) for agent in self.scenario.agent_ids)
+        server.agent_views = () if {*views} == {state} else views
+        results = self._majority_results(server_id)
         # The vote of an agent that has just stopped still counts for a while.
         if False in old_results or (had_dissent and self.stopped_agents):
             server.down_until = self.now()
         if has_changed or results != old_results:
-            server.failures += not all(results)
+            server.failure_count += not all(results)
             server.changed_at = self.now()
 
-    def _results(self, server_id: int) -> list[bool | None]:
+    def _majority_results(self, server_id: int) -> list[bool | None]:
         return [self.majority_result(check, server_id) for check in ("http", "tcp", "none")]
 
     def is_in_outdated_name(self, server_id: int) -> bool:
         """Return whether a server belongs to a name that the outdated member has differently."""
         return any(server_id in self.balancers[fqdn].entries for fqdn in self.outdated_names)
 
-    def _view(self, agent: str, server_id: int) -> str:
+    def _agent_view(self, agent: str, server_id: int) -> str:
         is_isolated = self.scenario.anchors and self.state_for(agent, ANCHOR_SERVER) != "up"
         # A standalone agent may get its checks from the outdated member.
         may_be_outdated = agent == self.outdated_member or agent not in self.scenario.member_ids
@@ -278,19 +278,19 @@ class GroundTruth:
         has_vote = not (is_isolated or is_unlisted or agent in self.stopped_agents)
         return self.state_for(agent, server_id) if has_vote else ""
 
-    def state_for(self, agent: str, server: int) -> str:
+    def state_for(self, agent: str, server_id: int) -> str:
         """Return a server's state as one agent sees it."""
-        is_cut_off = agent in self.offline_agents or (agent, server) in self.unreachable_pairs
-        return "timeout" if is_cut_off else self.servers[server].state
+        is_cut_off = agent in self.offline_agents or (agent, server_id) in self.unreachable_pairs
+        return "timeout" if is_cut_off else self.servers[server_id].state
 
-    def votes(self, check: str, server_id: int) -> list[bool | None]:
+    def votes(self, check_kind: str, server_id: int) -> list[bool | None]:
         server = self.servers[server_id]
-        return [check_result(check, view) for view in server.views or (server.state,)]
+        return [check_result(check_kind, view) for view in server.agent_views or (server.state,)]
 
-    def majority_result(self, check: str, server_id: int) -> bool | None:
+    def majority_result(self, check_kind: str, server_id: int) -> bool | None:
         """Return the majority's result for a check of this kind; None if there is none."""
         server = self.servers[server_id]
-        return _majority(check, server.views or (server.state,))
+        return _majority_vote(check_kind, server.agent_views or (server.state,))
 
     @property
     def has_quorum_of_agents(self) -> bool:
@@ -302,16 +302,20 @@ class GroundTruth:
         return 2 * len(unreachable_agents) < len(agents)
 
 
-def check_result(check: str, state: str) -> bool | None:
+def check_result(check_kind: str, state: str) -> bool | None:
     """Return the result of a check on a server in this state; None if it is inconclusive."""
     if not state:
         return None
-    if state == "up" or check == "none" or (state == "error" and check not in HTTP_CHECKS):
+    if (
+        state == "up"
+        or check_kind == "none"
+        or (state == "error" and check_kind not in HTTP_CHECKS)
+    ):
         return True
     return None if state == "unroutable" else False
 
 
 @cache
-def _majority(check: str, views: tuple[str, ...]) -> bool | None:
-    votes = [check_result(check, view) for view in views]
+def _majority_vote(check_kind: str, views: tuple[str, ...]) -> bool | None:
+    votes = [check_result(check_kind, view) for view in views]
     return next((vote for vote in (True, False) if 2 * votes.count(vote) > len(votes)), None)

@@ -24,7 +24,7 @@ _ADDRESS_CHANGE = re.compile(rb"192\.0\.2\.\d+\b(?<!255)|2001:db8::\d|hosts\.tes
 class HostedService:
     """Parses HTTP requests, injects faults, and passes the rest to `handle`."""
 
-    errors: Mapping[str, Reply]
+    error_replies: Mapping[str, Reply]
 
     def __init__(self, truth: GroundTruth, provider: Provider) -> None:
         self.truth, self._provider = truth, provider
@@ -43,7 +43,7 @@ class HostedService:
         if (call := _take_request(buffer)) is None:
             return None
         faults, is_write = self.faults, call.method != "GET"
-        effect = faults.effect(sock.member, self.zone_of(call), is_write=is_write)
+        effect = faults.request_fault(sock.member, self.zone_of(call), is_write=is_write)
         if faults.next_write_fault and not effect and _ADDRESS_CHANGE.search(call.body):
             effect, faults.next_write_fault = faults.next_write_fault, ""
         if effect == "down":
@@ -51,13 +51,13 @@ class HostedService:
         if effect in ("down", "hang"):
             return b""
         try:
-            reply = self.errors[effect] if effect else self.handle(call)
+            reply = self.error_replies[effect] if effect else self.handle(call)
         except CallRejected as rejection:
             reply = rejection.reply
         body = (reply.body if isinstance(reply.body, str) else json.dumps(reply.body)).encode()
         headers = {**reply.headers, "Content-Length": len(body)}
-        lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
-        return f"HTTP/1.1 {reply.status} -\r\n{lines}\r\n".encode() + body
+        header_text = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
+        return f"HTTP/1.1 {reply.status} -\r\n{header_text}\r\n".encode() + body
 
 
 def _take_request(buffer: bytearray) -> Call | None:
@@ -76,7 +76,7 @@ def _take_request(buffer: bytearray) -> Call | None:
 class Cloudflare(HostedService):
     """The shared Cloudflare double, whose records are copied to a `Zone` after each write."""
 
-    errors = {  # noqa: RUF012 - never changed
+    error_replies = {  # noqa: RUF012 - never changed
         "deny": cloudflare.FORBIDDEN_REPLY,
         "error": cloudflare.error(500, 10001, "Internal server error"),
     }
@@ -89,11 +89,11 @@ class Cloudflare(HostedService):
         self._zone = zone
         self.sync_from_zone({}, zone.rrsets)
 
-    def sync_from_zone(self, old: RRsets, new: RRsets) -> None:
+    def sync_from_zone(self, old_rrsets: RRsets, new_rrsets: RRsets) -> None:
         """Apply a change that was made to the `Zone` instead of through the API."""
-        for key in sorted(old.keys() | new):
-            if key[1] in ADDRESS_TYPES and old.get(key) != new.get(key):
-                ttl, values = new.get(key, (0, ()))
+        for key in sorted(old_rrsets.keys() | new_rrsets):
+            if key[1] in ADDRESS_TYPES and old_rrsets.get(key) != new_rrsets.get(key):
+                ttl, values = new_rrsets.get(key, (0, ()))
                 self._api.put(*key, ttl, sorted(values))
 
     def handle(self, call: Call) -> Reply:
@@ -119,18 +119,18 @@ class Route53(HostedService):
     moto, which the provider's own tests use, is too slow for thousands of runs.
     """
 
-    errors = {  # noqa: RUF012 - never changed
+    error_replies = {  # noqa: RUF012 - never changed
         "deny": route53.DENIED_REPLY,
         "error": route53.error(500, "InternalFailure", "an internal error occurred"),
     }
 
     def __init__(self, truth: GroundTruth, provider: Provider, zones: Iterable[Zone]) -> None:
         super().__init__(truth, provider)
-        self.zones = {f"Z{index}": zone for index, zone in enumerate(zones)}
+        self.zones_by_id = {f"Z{index}": zone for index, zone in enumerate(zones)}
         self._call_times: deque[float] = deque(maxlen=5)
 
     def zone_of(self, call: Call) -> str:
-        zone = self.zones.get([*call.path.split("/"), ""][3])
+        zone = self.zones_by_id.get([*call.path.split("/"), ""][3])
         return zone.name if zone else "-"
 
     def handle(self, call: Call) -> Reply:
@@ -139,29 +139,29 @@ class Route53(HostedService):
         self._call_times.append(self.truth.now())
         match call.method, call.path.strip("/").split("/")[2:]:
             case "GET", []:
-                zones_xml = "".join(map(self._describe, self.zones))
-                return _xml(
-                    "ListHostedZones", f"<HostedZones>{zones_xml}</HostedZones>{_LAST_PAGE}"
+                zones_xml = "".join(map(self._zone_xml, self.zones_by_id))
+                return _xml_reply(
+                    "ListHostedZones", f"<HostedZones>{zones_xml}</HostedZones>{_LAST_PAGE_XML}"
                 )
-            case _, [zone_id, *_] if zone_id not in self.zones:
+            case _, [zone_id, *_] if zone_id not in self.zones_by_id:
                 return route53.error(404, "NoSuchHostedZone", f"No hosted zone with ID: {zone_id}")
             case "GET", [zone_id]:
-                return _xml("GetHostedZone", self._describe(zone_id))
+                return _xml_reply("GetHostedZone", self._zone_xml(zone_id))
             case "GET", [zone_id, "rrset"]:
-                return _list_record_sets(self.zones[zone_id].rrsets, call.query)
+                return _list_record_sets(self.zones_by_id[zone_id].rrsets, call.query)
             case "POST", [zone_id, "rrset"]:
-                return self._change(self.zones[zone_id], call.body)
+                return self._apply_change_batch(self.zones_by_id[zone_id], call.body)
         return route53.DENIED_REPLY
 
-    def _describe(self, zone_id: str) -> str:
-        zone = self.zones[zone_id]
+    def _zone_xml(self, zone_id: str) -> str:
+        zone = self.zones_by_id[zone_id]
         return (
             f"<HostedZone><Id>/hostedzone/{zone_id}</Id><Name>{zone.name}.</Name>"
             f"<Config><PrivateZone>{str(zone.is_private).lower()}</PrivateZone></Config>"
             f"<ResourceRecordSetCount>{len(zone.rrsets)}</ResourceRecordSetCount></HostedZone>"
         )
 
-    def _change(self, zone: Zone, body: bytes) -> Reply:
+    def _apply_change_batch(self, zone: Zone, body: bytes) -> Reply:
         rrsets = dict(zone.rrsets)
         for change in ElementTree.fromstring(body).iterfind(".//{*}Change"):
             action, name, rtype, ttl = (
@@ -177,13 +177,13 @@ class Route53(HostedService):
                 rrsets[key] = new_rrset
         zone.replace(rrsets, increments_serial=False)
         change_info = "<ChangeInfo><Id>/change/C</Id><Status>PENDING</Status></ChangeInfo>"
-        return _xml("ChangeResourceRecordSets", change_info)
+        return _xml_reply("ChangeResourceRecordSets", change_info)
 
 
-_LAST_PAGE = "<IsTruncated>false</IsTruncated>"
+_LAST_PAGE_XML = "<IsTruncated>false</IsTruncated>"
 
 
-def _xml(operation: str, content: str) -> Reply:
+def _xml_reply(operation: str, content: str) -> Reply:
     return Reply(200, f"<{operation}Response>{content}</{operation}Response>")
 
 
@@ -193,7 +193,7 @@ def _list_record_sets(rrsets: RRsets, query: Mapping[str, str]) -> Reply:
 
     start_key = sort_key((query["name"], query.get("type", ""))) if "name" in query else ("", "")
     keys = sorted((key for key in rrsets if sort_key(key) >= start_key), key=sort_key)
-    size = min(300, int(query.get("maxitems", 300)))
+    page_size = min(300, int(query.get("maxitems", 300)))
     rrsets_xml = "".join(
         f"<ResourceRecordSet><Name>{name}.</Name><Type>{rtype}</Type>"
         f"<TTL>{rrsets[name, rtype][0]}</TTL><ResourceRecords>"
@@ -202,15 +202,15 @@ def _list_record_sets(rrsets: RRsets, query: Mapping[str, str]) -> Reply:
             for value in sorted(rrsets[name, rtype][1])
         )
         + "</ResourceRecords></ResourceRecordSet>"
-        for name, rtype in keys[:size]
+        for name, rtype in keys[:page_size]
     )
-    paging_xml = _LAST_PAGE
-    for name, rtype in keys[size : size + 1]:
+    paging_xml = _LAST_PAGE_XML
+    for name, rtype in keys[page_size : page_size + 1]:
         paging_xml = (
             f"<IsTruncated>true</IsTruncated><NextRecordName>{name}.</NextRecordName>"
             f"<NextRecordType>{rtype}</NextRecordType>"
         )
-    return _xml(
+    return _xml_reply(
         "ListResourceRecordSets",
         f"<ResourceRecordSets>{rrsets_xml}</ResourceRecordSets>{paging_xml}",
     )

@@ -59,7 +59,7 @@ class ActivityRecorder(trio.abc.Instrument):
         return {name: round(count / MEASUREMENT_S, 2) for name, count in counts.items()}
 
 
-async def measure(simulation: Simulation) -> list[dict[str, float]]:
+async def measure_wakeup_rates(simulation: Simulation) -> list[dict[str, float]]:
     trio.socket.set_custom_socket_factory(simulation.network)
     trio.socket.set_custom_hostname_resolver(simulation)
     activity, (provider,) = ActivityRecorder(), simulation.scenario.providers
@@ -86,7 +86,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as name:
         simulation = Simulation(GroundTruth(scenario, clock.current_time), Path(name))
         with patched_io(simulation, clock):
-            print(json.dumps(trio.run(measure, simulation, clock=clock)))
+            print(json.dumps(trio.run(measure_wakeup_rates, simulation, clock=clock)))
 
 
 if __name__ == "__main__":

@@ -25,12 +25,12 @@ from tests.generated.network import MEMBER
 from tests.generated.scenario import internal_address, server_at
 
 SLOW_CHECK_S = 0.3
-_FAILURES = {
+_FAILURE_BY_STATE = {
     "refused": result.immediate_error_result(errno.ECONNREFUSED),
     "unroutable": result.immediate_error_result(errno.ENETUNREACH),
     "error": CheckResult(False, Reason("status", status=503)),
 }
-_KINDS = {
+_KIND_BY_RESOURCE = {
     "nodes": "Node",
     "services": "Service",
     "ingresses": "Ingress",
@@ -75,7 +75,7 @@ class ImmediateThread:
         return False
 
 
-class NoCertificates(TrustStore):
+class EmptyTrustStore(TrustStore):
     async def reload_cas(self) -> None:
         await trio.lowlevel.checkpoint()
 
@@ -94,7 +94,7 @@ class _Check:
         self.is_cancelled = True
 
 
-class Checks:
+class FakeCheckBackend:
     """The prober's `CheckBackend`: takes each result from the ground truth instead of a socket."""
 
     idle_count = backlog = 0
@@ -105,7 +105,7 @@ class Checks:
     ) -> None:
         self._truth, self._nursery, self._wake = truth, nursery, wake
         self._agent = MEMBER.get()
-        self._targets = TargetResolver(nursery)
+        self._target_resolver = TargetResolver(nursery)
         self._active_checks: list[_Check] = []
 
     def __enter__(self) -> Self:
@@ -119,17 +119,17 @@ class Checks:
         self._truth.check_requests.add((monitor.host_header, monitor.path))
         if monitor.cname is not None:
             self._nursery.start_soon(self._check_target, check, monitor)
-        elif self._connect(check, monitor, monitor.host) == 0:
+        elif self._schedule_result(check, monitor, monitor.host) == 0:
             return check.result
         self._active_checks.append(check)
         return check
 
-    def _connect(self, check: _Check, monitor: Monitor, address: str) -> float:
+    def _schedule_result(self, check: _Check, monitor: Monitor, address: str) -> float:
         """Set the check's result, and return how long it takes."""
         server = server_at(address)
         state = self._truth.state_for(self._agent, server)
         passes = check_result(monitor.protocol, state)
-        check.result = result.PASS_RESULT if passes else _FAILURES.get(state)
+        check.result = result.PASS_RESULT if passes else _FAILURE_BY_STATE.get(state)
         delay_s = (
             math.inf
             if check.result is None
@@ -139,11 +139,11 @@ class Checks:
         return delay_s
 
     async def _check_target(self, check: _Check, monitor: Monitor) -> None:
-        target = await self._targets.lookup(monitor)
+        target = await self._target_resolver.lookup(monitor)
         if isinstance(target, CheckResult):
             check.result, check.due_at = target, trio.current_time()
         else:
-            self._connect(check, monitor, target.addresses[0])
+            self._schedule_result(check, monitor, target.addresses[0])
         self._wake()
 
     async def wait(self) -> None:
@@ -164,7 +164,7 @@ class Checks:
         return ""
 
     def retain(self, places: Collection[tuple[str, int]], is_current: object) -> None:
-        self._targets.retain(places)
+        self._target_resolver.retain(places)
 
 
 class KubernetesApi:
@@ -172,7 +172,7 @@ class KubernetesApi:
 
     def __init__(self, truth: GroundTruth) -> None:
         self._truth = truth
-        self._changed = trio.Event()
+        self._change_event = trio.Event()
         self._versions: list[dict[str, dict[str, Any]]] = [{}]
         self._source_faults: dict[tuple[str, str], str] = {}
 
@@ -195,11 +195,11 @@ class KubernetesApi:
         if objects != self._versions[-1] or self._source_faults != self._truth.source_faults:
             self._source_faults = dict(self._truth.source_faults)
             self._versions.append(objects)
-            self._changed.set()
-            self._changed = trio.Event()
+            self._change_event.set()
+            self._change_event = trio.Event()
 
-    def objects(self, call: Request, version: int) -> dict[str, Any]:
-        selected_objects = self._versions[version].get(_selector(call), {})
+    def objects_at(self, request: Request, version: int) -> dict[str, Any]:
+        selected_objects = self._versions[version].get(_selector(request), {})
         version_field = {"resourceVersion": str(version)}
         return {
             name: content
@@ -207,45 +207,45 @@ class KubernetesApi:
             for name, content in selected_objects.items()
         }
 
-    def failure(self, call: Request) -> ApiResponse | None:
+    def error_response(self, request: Request) -> ApiResponse | None:
         """Return the error response for a source that cannot be read."""
-        kind, _, domain = _selector(call).partition("=")
+        kind, _, domain = _selector(request).partition("=")
         fault = self._source_faults.get((domain, kind))
         return fault and ApiResponse(403 if fault == "deny" else 503, b'{"message": "generated"}')
 
-    async def request(self, call: Request) -> ApiResponse:
+    async def request(self, request: Request) -> ApiResponse:
         await trio.sleep(0.01)
-        if failure := self.failure(call):
+        if failure := self.error_response(request):
             return failure
-        url = urlsplit(call.target)
+        url = urlsplit(request.target)
         query = dict(parse_qsl(url.query))
         version, offset = map(int, query.get("continue", f"{len(self._versions) - 1} 0").split())
-        items, end = list(self.objects(call, version).values()), offset + int(query["limit"])
+        items, end = list(self.objects_at(request, version).values()), offset + int(query["limit"])
         metadata = {
             "resourceVersion": str(version),
             "continue": f"{version} {end}" if items[end:] else "",
         }
-        kind = f"{_KINDS[url.path.rpartition('/')[2]]}List"
+        kind = f"{_KIND_BY_RESOURCE[url.path.rpartition('/')[2]]}List"
         page = {"kind": kind, "metadata": metadata, "items": items[offset:end]}
         return ApiResponse(200, json.dumps(page).encode())
 
-    async def open_watch(self, call: Request, since: str) -> _Watch:
+    async def open_watch(self, request: Request, since: str) -> _Watch:
         await trio.sleep(0.01)
-        if failure := self.failure(call):
-            call.raise_failure(failure)
-        return _Watch(self, call, int(since))
+        if failure := self.error_response(request):
+            request.raise_failure(failure)
+        return _Watch(self, request, int(since))
 
     async def wait_for_version(self, version: int) -> None:
         while len(self._versions) <= version:
-            await self._changed.wait()
+            await self._change_event.wait()
 
     def disconnect(self) -> None:
         """Do nothing, because there is no connection."""
 
 
-def _selector(call: Request) -> str:
+def _selector(request: Request) -> str:
     """Return a request's selector, or else its resource."""
-    url = urlsplit(call.target)
+    url = urlsplit(request.target)
     query = dict(parse_qsl(url.query))
     return query.get("labelSelector") or query.get("fieldSelector") or url.path.rpartition("/")[2]
 
@@ -265,18 +265,18 @@ def _node(entry: Entry) -> dict[str, Any]:
 class _Watch:
     is_long_lived = True
 
-    def __init__(self, api: KubernetesApi, call: Request, version: int) -> None:
-        self._api, self._call, self._version = api, call, version
+    def __init__(self, api: KubernetesApi, request: Request, version: int) -> None:
+        self._api, self._request, self._version = api, request, version
         self._events: list[dict[str, Any]] = []
 
     async def next_line(self) -> bytes | None:
         while not self._events:
             await self._api.wait_for_version(self._version + 1)
-            if self._api.failure(self._call):
+            if self._api.error_response(self._request):
                 return None
-            old_objects = self._api.objects(self._call, self._version)
+            old_objects = self._api.objects_at(self._request, self._version)
             self._version += 1
-            new_objects = self._api.objects(self._call, self._version)
+            new_objects = self._api.objects_at(self._request, self._version)
             self._events = [
                 *(
                     {"type": "DELETED", "object": old_objects[name]}

@@ -13,18 +13,18 @@ from tests.generated.scenario import Name, Scenario, Step
 
 _ADMISSION_MODULE = "dnslb.model.balancers.name_admission"
 _UNDECLARED_MODULE = "dnslb.decide.state.undeclared_names"
-_encode = Tombstone.encode
-A, B = "a.apps.example.org", "b.apps.example.org"
+_real_encode = Tombstone.encode
+NAME_A, NAME_B = "a.apps.example.org", "b.apps.example.org"
 SCENARIO = Scenario(
     1,
     tuple(Name(f"{label}.apps", (1, 2), source="ingress", check="http") for label in "abcd"),
     (
         Step("start", wait=8),
-        Step("intrude", target=A, how="rival", wait=8),
-        Step("intrude", target=A, how="excess", wait=8),
-        Step("spoil", target=A, how="path", wait=8),
-        Step("undeclare", target=A, wait=15),
-        Step("undeclare", target=B, how="most", wait=15),
+        Step("intrude", target=NAME_A, how="rival", wait=8),
+        Step("intrude", target=NAME_A, how="excess", wait=8),
+        Step("spoil", target=NAME_A, how="path", wait=8),
+        Step("undeclare", target=NAME_A, wait=15),
+        Step("undeclare", target=NAME_B, how="most", wait=15),
     ),
     delete_after=10,
     name_limit="max-names",
@@ -45,7 +45,7 @@ MUTATIONS = {
     ),
     "a mass deletion is not held": Mutation(
         f"{_UNDECLARED_MODULE}.Tombstone.encode",
-        lambda entry: _encode(entry._replace(needs_approval=False)),
+        lambda entry: _real_encode(entry._replace(needs_approval=False)),
         "nobody approved",
     ),
 }

@@ -46,7 +46,7 @@ class NameOracle:
         self.released_names: dict[tuple[str, Provider], ReleasedName] = {}
         self._created_types: defaultdict[ProviderCopy, set[str]] = defaultdict(set)
         """The types of the RRsets that dnslb has created."""
-        self._deletion_due = NEVER
+        self._deletion_deadline = NEVER
 
     # -------------------------------------------------------------------- what the steps report
 
@@ -114,11 +114,15 @@ class NameOracle:
         """Return whether a deletion is still to come. Call this once all faults have ended."""
         delete_after, now = self._truth.scenario.delete_after, self._truth.now()
         # Row: "the provider refuses the withdrawal itself".
-        self._deletion_due = min(self._deletion_due, now + delete_after + REFUSAL_RETRY_S_MAX)
+        self._deletion_deadline = min(
+            self._deletion_deadline, now + delete_after + REFUSAL_RETRY_S_MAX
+        )
         for copy in (release.copy for release in self.released_names.values() if delete_after):
-            is_ours = copy.name.existing == "none" and not self._oracle.history(copy).noticed_by
-            if is_ours and (values := self._oracle.served_values(copy)[0]):
-                if now > self._deletion_due:
+            is_created_by_dnslb = (
+                copy.name.existing == "none" and not self._oracle.history(copy).notice_deadlines
+            )
+            if is_created_by_dnslb and (values := self._oracle.served_values(copy)[0]):
+                if now > self._deletion_deadline:
                     raise Violation(
                         "kept", f"the undeclared {copy.key} still has {format_values(values)}"
                     )
@@ -129,6 +133,6 @@ class NameOracle:
         """Require that each name has been checked as its Kubernetes objects now declare."""
         for fqdn, balancer in self._truth.balancers.items():
             has_objects = entries_by_kind(balancer).keys() - {"targets"}
-            is_due = has_objects and balancer.name.check in HTTP_CHECKS
-            if is_due and (fqdn, balancer.path or "/") not in self._truth.check_requests:
+            expects_check = has_objects and balancer.name.check in HTTP_CHECKS
+            if expects_check and (fqdn, balancer.path or "/") not in self._truth.check_requests:
                 raise Violation("unchecked", f"no check has requested {fqdn}{balancer.path or '/'}")

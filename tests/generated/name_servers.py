@@ -41,8 +41,8 @@ from tests.generated.scenario import (
 RRsets = Mapping[tuple[str, str], tuple[int, frozenset[str]]]
 """The TTL and the values in zone file format, by name (without the final dot) and type."""
 KEY_SECRET = "c2VjcmV0IGZvciB0ZXN0cyBvbmx5LCAzMiBieXRlcyE="
-KEY = dns.tsig.Key("dnslb-key", KEY_SECRET)
-_KEY_NAME, _ALGORITHM = KEY.name.to_wire(), KEY.algorithm.to_wire()
+TSIG_KEY = dns.tsig.Key("dnslb-key", KEY_SECRET)
+_KEY_NAME, _ALGORITHM = TSIG_KEY.name.to_wire(), TSIG_KEY.algorithm.to_wire()
 ADDRESS_TYPES = ("A", "AAAA", "CNAME")
 
 
@@ -53,7 +53,7 @@ class Zone:
         self, name: str, servers: Iterable[str] = ("ns1", "ns2"), *, is_private: bool = False
     ) -> None:
         self.name, self.is_private = name, is_private
-        self.on_change: Callable[[RRsets, RRsets], None] = lambda old, new: None
+        self.on_change: Callable[[RRsets, RRsets], None] = lambda old_rrsets, new: None
         self.rrsets: RRsets = {
             (name, "SOA"): _soa(1),
             (name, "NS"): (300, frozenset(f"{server}.{HOSTS_ZONE}." for server in servers)),
@@ -140,10 +140,20 @@ def ttls_at(rrsets: RRsets, name: str) -> set[int]:
     return {rrsets[name, rtype][0] for rtype in ADDRESS_TYPES if (name, rtype) in rrsets}
 
 
-def changed_values(old: RRsets, new: RRsets) -> Iterator[tuple[str, set[str], set[str]]]:
+def changed_values(
+    old_rrsets: RRsets, new_rrsets: RRsets
+) -> Iterator[tuple[str, set[str], set[str]]]:
     """Yield each name whose addresses or CNAME target changed, with the old and the new ones."""
-    for name in sorted({key[0] for key in old.keys() | new if old.get(key) != new.get(key)}):
-        if (old_values := values_at(old, name)) != (new_values := values_at(new, name)):
+    for name in sorted(
+        {
+            key[0]
+            for key in old_rrsets.keys() | new_rrsets
+            if old_rrsets.get(key) != new_rrsets.get(key)
+        }
+    ):
+        if (old_values := values_at(old_rrsets, name)) != (
+            new_values := values_at(new_rrsets, name)
+        ):
             yield name, old_values, new_values
 
 
@@ -163,21 +173,23 @@ def _append_tsig(message: bytes, request_tsig: bytes) -> bytes:
     )
     class_and_ttl, no_error = struct.pack("!HI", 255, 0), bytes(4)
     variables = _KEY_NAME + class_and_ttl + _ALGORITHM + timers + no_error
-    mac = hmac.digest(KEY.secret, request_mac + message + variables, "sha256")
+    mac = hmac.digest(TSIG_KEY.secret, request_mac + message + variables, "sha256")
     rdata = _ALGORITHM + timers + len(mac).to_bytes(2) + mac + message[:2] + no_error
     record = _KEY_NAME + (250).to_bytes(2) + class_and_ttl + len(rdata).to_bytes(2) + rdata
     return message[:10] + (1).to_bytes(2) + message[12:] + record
 
 
 class NameServer:
-    """Serves queries from ``zones``, which returns the records of a zone that it serves.
+    """Serves queries from ``get_rrsets``, which returns the records of a zone that it serves.
 
     It assembles responses itself, because dnspython would take a fifth of the whole run's time.
     """
 
-    def __init__(self, zones: Callable[[str], RRsets | None], *, is_resolver: bool = False) -> None:
-        self._zones = zones
-        self._flag = int(dns.flags.RA if is_resolver else dns.flags.AA)
+    def __init__(
+        self, get_rrsets: Callable[[str], RRsets | None], *, is_resolver: bool = False
+    ) -> None:
+        self._get_rrsets = get_rrsets
+        self._response_flag = int(dns.flags.RA if is_resolver else dns.flags.AA)
 
     def respond(self, sock: Socket, buffer: bytearray) -> bytes | None:
         is_tcp = sock.type == socket.SOCK_STREAM
@@ -197,7 +209,7 @@ class NameServer:
         rtype, rdclass = struct.unpack_from("!HH", wire, offset + 1)
         question, additional = wire[12 : offset + 5], wire[offset + 5 :]
         suffixes = (".".join(labels[i:]) for i in range(len(labels)))
-        zone = next((suffix for suffix in suffixes if self._zones(suffix) is not None), None)
+        zone = next((suffix for suffix in suffixes if self._get_rrsets(suffix) is not None), None)
         flags, answer, authority = dns.rcode.REFUSED, [], []
         if zone is not None and rdclass == dns.rdataclass.IN:
             flags, answer, authority = self._lookup(zone, ".".join(labels), RdataType(rtype).name)
@@ -211,7 +223,7 @@ class NameServer:
 
     def _lookup(self, zone: str, name: str, rtype: str) -> tuple[int, list[bytes], list[bytes]]:
         """Return the flags and response code, the answer section and the authority section."""
-        rrsets = self._zones(zone)
+        rrsets = self._get_rrsets(zone)
         if rtype in ("AXFR", "IXFR"):
             return dns.rcode.REFUSED, [], []
         keys = [key for key in ((name, rtype), (name, "CNAME")) if key in rrsets][:1]
@@ -219,13 +231,13 @@ class NameServer:
             keys = [key for key in rrsets if key[0] == name]
         if keys:
             return (
-                self._flag,
+                self._response_flag,
                 [wire for key in keys for wire in _record_wires(*key, *rrsets[key])],
                 [],
             )
         name_exists = any(owner == name or owner.endswith(f".{name}") for owner, _ in rrsets)
         rcode = dns.rcode.NOERROR if name_exists else dns.rcode.NXDOMAIN
-        return self._flag | rcode, [], _record_wires(zone, "SOA", *rrsets[zone, "SOA"])
+        return self._response_flag | rcode, [], _record_wires(zone, "SOA", *rrsets[zone, "SOA"])
 
 
 class PrimaryServer(NameServer):
@@ -238,31 +250,37 @@ class PrimaryServer(NameServer):
 
     def _respond(self, sock: Socket, wire: bytes, is_tcp: bool) -> bytes:
         is_update = dns.opcode.from_flags(int.from_bytes(wire[2:4])) == dns.opcode.UPDATE
-        effect = self._truth.faults[self._provider].effect(sock.member, "", is_write=is_update)
+        effect = self._truth.faults[self._provider].request_fault(
+            sock.member, "", is_write=is_update
+        )
         if effect == "down" and is_tcp:
             sock.deliver(b"")
         if effect in ("down", "hang"):
             return b""
         if not is_update:
             return super()._respond(sock, wire, is_tcp)
-        request = dns.message.from_wire(wire, keyring=KEY)
+        request = dns.message.from_wire(wire, keyring=TSIG_KEY)
         response = dns.message.make_response(request)
-        rcode = self._update(sock, request, _text(request.zone[0].name))
+        rcode = self._apply_update(sock, request, _text(request.zone[0].name))
         response.set_rcode(dns.rcode.from_text(rcode))
         return response.to_wire()
 
     def _lookup(self, zone: str, name: str, rtype: str) -> tuple[int, list[bytes], list[bytes]]:
         if rtype not in ("AXFR", "IXFR") or not self._truth.scenario.transfers:
             return super()._lookup(zone, name, rtype)
-        rrsets = self._zones(zone)
+        rrsets = self._get_rrsets(zone)
         soa = (zone, "SOA")
         keys = [soa, *(key for key in rrsets if key != soa), soa]
-        return self._flag, [wire for key in keys for wire in _record_wires(*key, *rrsets[key])], []
+        return (
+            self._response_flag,
+            [wire for key in keys for wire in _record_wires(*key, *rrsets[key])],
+            [],
+        )
 
-    def _update(self, sock: Socket, request: dns.update.UpdateMessage, zone: str) -> str:
+    def _apply_update(self, sock: Socket, request: dns.update.UpdateMessage, zone: str) -> str:
         """Apply an update completely or not at all, and return the response code."""
-        faults, old_rrsets = self._truth.faults[self._provider], self._zones(zone)
-        effect = faults.effect(sock.member, zone, is_write=True)
+        faults, old_rrsets = self._truth.faults[self._provider], self._get_rrsets(zone)
+        effect = faults.request_fault(sock.member, zone, is_write=True)
         names = {_text(rrset.name) for rrset in request.update}
         if effect == "deny" or not request.had_tsig or names & faults.refused_names:
             return "REFUSED"
@@ -270,7 +288,7 @@ class PrimaryServer(NameServer):
             return prerequisite_error
         new_rrsets = dict(old_rrsets)
         for change in request.update:
-            _apply(new_rrsets, change)
+            _apply_change(new_rrsets, change)
         if faults.next_write_fault and any(
             values_at(old_rrsets, name) != values_at(new_rrsets, name) for name in names
         ):
@@ -282,21 +300,21 @@ class PrimaryServer(NameServer):
 
 
 def _unmet_prerequisite(request: dns.update.UpdateMessage, rrsets: RRsets) -> str:
-    expected: dict[tuple[str, str], set[str]] = {}
+    expected_values: dict[tuple[str, str], set[str]] = {}
     for prerequisite in request.prerequisite:
         name, rtype = key = _text(prerequisite.name), dns.rdatatype.to_text(prerequisite.rdtype)
         exists = any(owner == name for owner, _ in rrsets) if rtype == "ANY" else key in rrsets
         if prerequisite.deleting is None:
-            expected.setdefault(key, set()).update(map(str, prerequisite))
+            expected_values.setdefault(key, set()).update(map(str, prerequisite))
         elif prerequisite.deleting == dns.rdataclass.ANY and not exists:
             return "NXDOMAIN" if rtype == "ANY" else "NXRRSET"
         elif prerequisite.deleting == dns.rdataclass.NONE and exists:
             return "YXDOMAIN" if rtype == "ANY" else "YXRRSET"
-    is_met = all(rrsets.get(key, (0, None))[1] == values for key, values in expected.items())
+    is_met = all(rrsets.get(key, (0, None))[1] == values for key, values in expected_values.items())
     return "" if is_met else "NXRRSET"
 
 
-def _apply(
+def _apply_change(
     rrsets: dict[tuple[str, str], tuple[int, frozenset[str]]], change: dns.rrset.RRset
 ) -> None:
     key = _text(change.name), dns.rdatatype.to_text(change.rdtype)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from tests.generated.declarations import NAMESPACE, entries_by_kind, kind_of
+from tests.generated.declarations import NAMESPACE, entries_by_kind, source_kind_of
 from tests.generated.expectations import SLACK_S, SOURCE_LAG_S
 from tests.generated.ground_truth import Balancer
 from tests.generated.name_oracle import NameOracle
@@ -25,7 +25,7 @@ class NameSteps:
         self.oracle = NameOracle(runner.oracle)
         self.undeclared_lbs: dict[str, Balancer] = {}
 
-    def _table(self, domain: str) -> list[Balancer]:
+    def _lbs_in_table(self, domain: str) -> list[Balancer]:
         balancers = self._truth.balancers.values()
         return [lb for lb in balancers if lb.name.is_discovered and lb.name.domain == domain]
 
@@ -35,15 +35,15 @@ class NameSteps:
         while self._truth.now() < deadline:
             await self._runner.tick()
 
-    async def _find_stored(self, step: Step) -> Balancer | None:
+    async def _wait_for_stored_lb(self, step: Step) -> Balancer | None:
         """Return a step's discovered name, once dnslb has stored all names of its table."""
         balancer = self._truth.balancers.get(step.target)
         if not (balancer and balancer.name.is_discovered and await self._runner.wait_until_ready()):
             return None
         await self.repair_declarations()
         known_from = self._runner.drain_steps.known_from
-        table = self._table(balancer.name.domain)
-        known_at = max(known_from(lb, entry) for lb in table for entry in lb.entries.values())
+        table_lbs = self._lbs_in_table(balancer.name.domain)
+        known_at = max(known_from(lb, entry) for lb in table_lbs for entry in lb.entries.values())
         await self._advance(known_at - self._truth.now())
         return balancer
 
@@ -56,9 +56,9 @@ class NameSteps:
 
     async def undeclare(self, step: Step) -> None:
         """Remove a name from all sources, or all but one name of its table."""
-        if not (balancer := await self._find_stored(step)) or self._truth.overrides:
+        if not (balancer := await self._wait_for_stored_lb(step)) or self._truth.overrides:
             return
-        other_lbs = [lb for lb in self._table(balancer.name.domain) if lb is not balancer]
+        other_lbs = [lb for lb in self._lbs_in_table(balancer.name.domain) if lb is not balancer]
         removed_lbs = [balancer, *(other_lbs[1:] if step.how == "most" else ())]
         # A write that is under way could not be told from one that dnslb must not make.
         await self._runner.settle()
@@ -102,16 +102,22 @@ class NameSteps:
 
     async def annotate(self, step: Step) -> None:
         """Change the path of a name's checks to another one that its servers have."""
-        if (balancer := await self._find_stored(step)) and balancer.name.check in HTTP_CHECKS:
-            kinds = entries_by_kind(balancer)
-            if entries := [entry for kind in kinds.keys() - {"targets"} for entry in kinds[kind]]:
-                balancer.path = f"/v{self._runner.drain_steps.revise(balancer, entries)}"
+        if (
+            balancer := await self._wait_for_stored_lb(step)
+        ) and balancer.name.check in HTTP_CHECKS:
+            grouped_entries = entries_by_kind(balancer)
+            if entries := [
+                entry
+                for kind in grouped_entries.keys() - {"targets"}
+                for entry in grouped_entries[kind]
+            ]:
+                balancer.path = f"/v{self._runner.drain_steps.revise_checks(balancer, entries)}"
 
     # -------------------------------------------------------------- what must not change anything
 
     async def spoil(self, step: Step) -> None:
         """Empty the status of a name's objects, or make them invalid."""
-        if balancer := await self._find_stored(step):
+        if balancer := await self._wait_for_stored_lb(step):
             has_path = balancer.name.check in HTTP_CHECKS
             balancer.declaration_error = (
                 "wildcard" if step.how == "path" and not has_path else step.how
@@ -119,10 +125,10 @@ class NameSteps:
 
     async def intrude(self, step: Step) -> None:
         """Declare taken and forbidden names from a rival namespace, or names beyond the limit."""
-        if not (balancer := await self._find_stored(step)):
+        if not (balancer := await self._wait_for_stored_lb(step)):
             return
         scenario, name, domain = self._truth.scenario, balancer.name, balancer.name.domain
-        is_full = len(self._table(domain)) == len(scenario.tables[domain])
+        is_full = len(self._lbs_in_table(domain)) == len(scenario.names_by_domain[domain])
         if step.how == "excess" and scenario.name_limit and is_full:
             self._truth.intruders[domain] = NAMESPACE, [f"a{n}.{domain}" for n in range(3)]
         else:
@@ -139,10 +145,10 @@ class NameSteps:
 
     async def break_source(self, step: Step) -> None:
         """Make the source of ``step.server`` unreadable, or all sources of the name."""
-        if balancer := await self._find_stored(step):
+        if balancer := await self._wait_for_stored_lb(step):
             for entry in balancer.listed_entries:
                 if step.server in (0, entry.server):
-                    kind = kind_of(balancer.name, entry)
+                    kind = source_kind_of(balancer.name, entry)
                     self._truth.source_faults[balancer.name.domain, kind] = step.how
 
     async def repair_declarations(self, step: Step | None = None) -> None:

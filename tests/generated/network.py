@@ -76,11 +76,11 @@ class Socket(trio.socket.SocketType):
     """A TCP, UDP or Unix socket. Sending never blocks."""
 
     family = type = proto = did_shutdown_SHUT_WR = 0  # noqa: N815 - trio's name
-    _count = 0
+    _last_socket_id = 0
 
     def __init__(self, network: Network, family: int, kind: int, member: str) -> None:
         self.network, self.family, self.type, self.member = network, family, kind, member
-        Socket._count = self.socket_id = Socket._count + 1
+        Socket._last_socket_id = self.socket_id = Socket._last_socket_id + 1
         self.address: Address = ("127.0.0.1", 40000)
         self.peer: Socket | None = None
         self._service: Service | None = None

@@ -23,8 +23,8 @@ GUARD_ADDRESSES_MIN = 10
 GUARD_WINDOW_S = 60 + 15
 """The guard's default window, plus the time in which dnslb may not know that a write succeeded."""
 _BLOCKED_KIND = "failover-blocked"
-_ERRORS = "zone-error zone-errors not-ready"
-_UNREACHABLE_KINDS = f"{_ERRORS} zone-unknown server-silent {_BLOCKED_KIND}"
+_ERROR_KINDS = "zone-error zone-errors not-ready"
+_UNREACHABLE_KINDS = f"{_ERROR_KINDS} zone-unknown server-silent {_BLOCKED_KIND}"
 
 
 class Obstacle(Enum):
@@ -41,14 +41,17 @@ class Obstacle(Enum):
     LEADER_CUT_OFF = "only the leader cannot reach the provider", _UNREACHABLE_KINDS
     SLOW_CALLS = "a provider call hangs, or waits for the rate limit", _BLOCKED_KIND
     PROVIDER_FAILS = "the provider fails", f"{_UNREACHABLE_KINDS} reload-failed old-zone-served"
-    ONE_REFUSAL = "the provider refuses a write that also has other changes", _ERRORS
-    REFUSED_ADDRESS = "the provider refuses the withdrawal itself, or every replacement", _ERRORS
-    REFUSED = "the provider refuses the withdrawal itself", f"{_ERRORS} {_BLOCKED_KIND}"
+    ONE_REFUSAL = "the provider refuses a write that also has other changes", _ERROR_KINDS
+    REFUSED_ADDRESS = (
+        "the provider refuses the withdrawal itself, or every replacement",
+        _ERROR_KINDS,
+    )
+    REFUSED = "the provider refuses the withdrawal itself", f"{_ERROR_KINDS} {_BLOCKED_KIND}"
     NAME_SERVER = "a name server does not apply the change", _BLOCKED_KIND
     PAUSE = "`force-up`, a pause", ""
 
-    def __init__(self, row: str, alerts: str) -> None:
-        self.row, self.alerts = row, frozenset(alerts.split())
+    def __init__(self, row: str, alert_kinds: str) -> None:
+        self.row, self.alerts = row, frozenset(alert_kinds.split())
 
 
 @dataclass
@@ -67,23 +70,23 @@ class Exemptions:
     """The end of the back-off of each address that the provider refused."""
     in_dns_at: dict[str, float] = field(default_factory=dict)
     """When each address was last seen in DNS."""
-    may_be_held: set[str] = field(default_factory=set)
+    holdable_values: set[str] = field(default_factory=set)
     """The withdrawals that the guard has a reason to hold."""
     held_values: set[str] = field(default_factory=set)
     """Those of them that dnslb lists as held."""
     approved_values: set[str] = field(default_factory=set)
 
 
-class Obstacles:
+class ObstacleTracker:
     def __init__(self, truth: GroundTruth) -> None:
         self._truth = truth
-        self.by_copy: defaultdict[ProviderCopy, Exemptions] = defaultdict(Exemptions)
+        self.exemptions_by_copy: defaultdict[ProviderCopy, Exemptions] = defaultdict(Exemptions)
         self._fault_started_at: dict[Provider, float] = {}
 
     def note(self, obstacle: Obstacle, copy: ProviderCopy, for_s: float = 0) -> None:
         """Note that an obstacle justifies its alerts about a name, now and for this long."""
         alerts_until, deadline = (
-            self.by_copy[copy].alerts_until,
+            self.exemptions_by_copy[copy].alerts_until,
             self._truth.now() + for_s + ALERT_RESOLVE_S,
         )
         alerts_until[obstacle] = max(alerts_until.get(obstacle, LONG_AGO), deadline)
@@ -95,7 +98,7 @@ class Obstacles:
     def block(self, obstacle: Obstacle, copy: ProviderCopy, for_s: float = SLACK_S) -> None:
         """Like `note`, for an obstacle that also excuses every late change of the name."""
         self.note(obstacle, copy, for_s)
-        exemptions, now = self.by_copy[copy], self._truth.now()
+        exemptions, now = self.exemptions_by_copy[copy], self._truth.now()
         exemptions.blocked_at, exemptions.blocked_until = (
             now,
             max(exemptions.blocked_until, now + for_s),
@@ -107,12 +110,12 @@ class Obstacles:
         return any(
             deadline >= now and kind in obstacle.alerts
             for copy in copies
-            for obstacle, deadline in self.by_copy[copy].alerts_until.items()
+            for obstacle, deadline in self.exemptions_by_copy[copy].alerts_until.items()
         )
 
     # ---------------------------------------------------------------------------------- providers
 
-    def note_provider_faults(self, all_bounds: Mapping[str, PublicationBounds]) -> None:
+    def note_provider_faults(self, bounds_by_name: Mapping[str, PublicationBounds]) -> None:
         now = self._truth.now()
         for provider in self._truth.scenario.providers:
             faults = self._truth.faults[provider]
@@ -120,10 +123,10 @@ class Obstacles:
             began_at = min(self._fault_started_at.get(provider, NEVER), now) if is_faulty else NEVER
             self._fault_started_at[provider] = began_at
         for copy in self._truth.all_copies:
-            self._note_faults(copy, all_bounds.get(copy.name.fqdn) or PublicationBounds())
+            self._note_faults(copy, bounds_by_name.get(copy.name.fqdn) or PublicationBounds())
 
     def _note_faults(self, copy: ProviderCopy, bounds: PublicationBounds) -> None:
-        now, name, exemptions = self._truth.now(), copy.name, self.by_copy[copy]
+        now, name, exemptions = self._truth.now(), copy.name, self.exemptions_by_copy[copy]
         faults = self._truth.faults[copy.provider]
         back_off_s = FIRST_RETRY_S_MAX + 2 * (now - self._fault_started_at[copy.provider])
         outage = faults.outage if faults.outage_zone in ("", name.zone) else ""
@@ -145,9 +148,9 @@ class Obstacles:
 
     # ---------------------------------------------------------------------------------- the guard
 
-    def note_guard(
+    def note_guard_holds(
         self,
-        all_bounds: Mapping[str, PublicationBounds],
+        bounds_by_name: Mapping[str, PublicationBounds],
         published_values: Mapping[ProviderCopy, set[str]],
         published_at: Mapping[ProviderCopy, Mapping[str, float]],
     ) -> None:
@@ -161,19 +164,19 @@ class Obstacles:
             copy: {
                 v
                 for v in values
-                if all_bounds[copy.name.fqdn].required_from.get(v, NEVER) > now - 1
+                if bounds_by_name[copy.name.fqdn].required_from.get(v, NEVER) > now - 1
             }
             for copy, values in published_values.items()
         }
         for copy, values in published_values.items():
-            self.by_copy[copy].in_dns_at |= dict.fromkeys(values, now)
+            self.exemptions_by_copy[copy].in_dns_at |= dict.fromkeys(values, now)
         is_mass_failure = any(unwanted_values.values()) and self._is_mass_failure(
-            all_bounds, published_at
+            bounds_by_name, published_at
         )
         for copy, values in unwanted_values.items():
-            exemptions, bounds = self.by_copy[copy], all_bounds[copy.name.fqdn]
+            exemptions, bounds = self.exemptions_by_copy[copy], bounds_by_name[copy.name.fqdn]
             for value_set in (
-                exemptions.may_be_held,
+                exemptions.holdable_values,
                 exemptions.held_values,
                 exemptions.approved_values,
             ):
@@ -187,60 +190,67 @@ class Obstacles:
                 exempt_values |= {
                     entry.value for entry in copy.balancer.entries.values() if _is_drained(entry)
                 }
-                exemptions.may_be_held |= values - exempt_values
-            if exemptions.may_be_held:
+                exemptions.holdable_values |= values - exempt_values
+            if exemptions.holdable_values:
                 self.note(Obstacle.GUARD, copy)
 
-    def _is_recent(self, copy: ProviderCopy, value: str) -> bool:
+    def _was_recently_in_dns(self, copy: ProviderCopy, value: str) -> bool:
         """Return whether an address is in DNS, or may have left it within the guard's window."""
         return (
-            self.by_copy[copy].in_dns_at.get(value, LONG_AGO) > self._truth.now() - GUARD_WINDOW_S
+            self.exemptions_by_copy[copy].in_dns_at.get(value, LONG_AGO)
+            > self._truth.now() - GUARD_WINDOW_S
         )
 
     def _has_shrunk(self, copy: ProviderCopy, bounds: PublicationBounds) -> bool:
         """Return whether a source has just dropped more addresses than its name has healthy."""
         entries, now = copy.balancer.entries.values(), self._truth.now()
         dropped_count = sum(
-            not entry.is_listed and self._is_recent(copy, entry.value) for entry in entries
+            not entry.is_listed and self._was_recently_in_dns(copy, entry.value)
+            for entry in entries
         )
-        healthy_count = sum(since <= now - 1 for since in bounds.required_from.values())
+        healthy_count = sum(start_time <= now - 1 for start_time in bounds.required_from.values())
         return copy.name.source in SOURCE_LAG_S and dropped_count > max(healthy_count, 1)
 
     def _is_mass_failure(
         self,
-        all_bounds: Mapping[str, PublicationBounds],
+        bounds_by_name: Mapping[str, PublicationBounds],
         published_at: Mapping[ProviderCopy, Mapping[str, float]],
     ) -> bool:
         """Return whether more addresses have just failed than were, and still are, serving."""
         truth, now = self._truth, self._truth.now()
         known_endpoints = {
-            (copy.name.fqdn, v) for copy in published_at for v in self.by_copy[copy].in_dns_at
+            (copy.name.fqdn, v)
+            for copy in published_at
+            for v in self.exemptions_by_copy[copy].in_dns_at
         }
         if not truth.scenario.guard or len(known_endpoints) < GUARD_ADDRESSES_MIN:
             return False
-        lost_entries: dict[tuple[str, str], Entry] = {}
+        failed_entries: dict[tuple[str, str], Entry] = {}
         serving_since: dict[tuple[str, str], float] = {}
         failure_start = NEVER
-        for copy, times in published_at.items():
+        for copy, publish_times in published_at.items():
             fqdn = copy.name.fqdn
             for entry in (
-                entry for entry in copy.balancer.entries.values() if entry.value in times
+                entry for entry in copy.balancer.entries.values() if entry.value in publish_times
             ):
                 key, server = (fqdn, entry.value), truth.servers[entry.server]
-                if all_bounds[fqdn].required_from.get(entry.value, NEVER) <= now - 1:
-                    serving_since[key] = max(serving_since.get(key, LONG_AGO), times[entry.value])
-                elif server.failures or not (entry.is_listed and _is_drained(entry)):
+                if bounds_by_name[fqdn].required_from.get(entry.value, NEVER) <= now - 1:
+                    serving_since[key] = max(
+                        serving_since.get(key, LONG_AGO), publish_times[entry.value]
+                    )
+                elif server.failure_count or not (entry.is_listed and _is_drained(entry)):
                     failure_start = min(
                         failure_start, max(server.changed_at, entry.listing_changed_at)
                     )
-                    if self._is_recent(copy, entry.value):
-                        lost_entries[key] = entry
+                    if self._was_recently_in_dns(copy, entry.value):
+                        failed_entries[key] = entry
         sites = {entry.site for lb in truth.balancers.values() for entry in lb.listed_entries}
-        failed_sites = {entry.site if entry.is_listed else "" for entry in lost_entries.values()}
+        failed_sites = {entry.site if entry.is_listed else "" for entry in failed_entries.values()}
         if len(failed_sites) == 1 < len(sites) and "" not in failed_sites:
             return False
-        return len(lost_entries) > max(
-            GUARD_ADDRESSES_MIN / 2, sum(time <= failure_start for time in serving_since.values())
+        return len(failed_entries) > max(
+            GUARD_ADDRESSES_MIN / 2,
+            sum(start_time <= failure_start for start_time in serving_since.values()),
         )
 
     def _standbys_in_failback(
@@ -254,7 +264,7 @@ class Obstacles:
             if truth.majority_result(check, entry.server)
         ]
         has_recovered = any(
-            entry.value in published_at and truth.servers[entry.server].failures
+            entry.value in published_at and truth.servers[entry.server].failure_count
             for entry in healthy_entries
             if not (entry.priority or entry.override_changed_at > LONG_AGO)
         )

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 
 from tests.generated.expectations import SLACK_S, SOURCE_LAG_S, Expectations, PublicationBounds
 from tests.generated.ground_truth import LONG_AGO, NEVER, GroundTruth, ProviderCopy
-from tests.generated.obstacles import Obstacle, Obstacles
+from tests.generated.obstacles import Obstacle, ObstacleTracker
 from tests.generated.scenario import HOSTED_PROVIDERS, Provider, record_type
 from tests.generated.write_times import Backlog, WriteTimes, write_times
 
@@ -46,7 +46,7 @@ class Violation(Exception):
 
 
 @dataclass
-class History:
+class RecordHistory:
     """What has happened to the records of one name at one provider."""
 
     ownership: str
@@ -56,7 +56,7 @@ class History:
     matches_since: float = NEVER
     excused_at: dict[str, float] = field(default_factory=dict)
     """When a refused replacement, or the guard, last kept each address in DNS."""
-    noticed_by: dict[str, float] = field(default_factory=dict)
+    notice_deadlines: dict[str, float] = field(default_factory=dict)
     """When dnslb must have noticed each address that another tool added or removed."""
     withdrawn_at: dict[str, float] = field(default_factory=dict)
     """When dnslb last withdrew each address."""
@@ -67,36 +67,40 @@ class History:
 
 
 class Oracle:
-    def __init__(self, truth: GroundTruth, served_values: ServedLookup, patience_s: float) -> None:
+    def __init__(
+        self, truth: GroundTruth, get_served_values: ServedLookup, patience_s: float
+    ) -> None:
         self.truth, self.scenario, self.patience_s = truth, truth.scenario, patience_s
-        self._served_values = served_values
-        self.expected = Expectations(truth)
-        self.obstacles = Obstacles(truth)
-        self.bounds: dict[str, PublicationBounds] = {}
+        self._get_served_values = get_served_values
+        self.expectations = Expectations(truth)
+        self.obstacles = ObstacleTracker(truth)
+        self.bounds_by_fqdn: dict[str, PublicationBounds] = {}
         self.is_running = False
         self.is_settled = False
         """Whether the last `judge` found nothing that is worth waiting for."""
         self.late_violations: list[Violation] = []
         """What the last `judge` found; `on_held` or `on_handover` may still excuse it."""
-        self.needs_handover: set[Provider] = set()
+        self.providers_needing_handover: set[Provider] = set()
         """The providers from which the leader may be cut off."""
         self.handed_over_at = LONG_AGO
         """When dnslb last changed its leader by itself."""
         self.is_leader_outdated = False
         """Whether the operator has made the member with the old file the leader."""
-        self._histories: dict[ProviderCopy, History] = {}
-        self._withdrawals: dict[Provider, set[ProviderCopy]] = {}
+        self._histories: dict[ProviderCopy, RecordHistory] = {}
+        self._urgent_copies_by_provider: dict[Provider, set[ProviderCopy]] = {}
         """The names with a failed or drained address since there last was none."""
         self._write_times: dict[tuple[Provider, bool], WriteTimes] = {}
 
     def served_values(self, copy: ProviderCopy) -> tuple[set[str], set[str]]:
-        return self._served_values(copy.name.fqdn, copy.provider)
+        return self._get_served_values(copy.name.fqdn, copy.provider)
 
-    def history(self, copy: ProviderCopy) -> History:
+    def history(self, copy: ProviderCopy) -> RecordHistory:
         if copy not in self._histories:
             is_new = copy.name.existing == "none"
             existing_values = dict.fromkeys(() if is_new else self.served_values(copy)[0], LONG_AGO)
-            self._histories[copy] = History("managed" if is_new else "unmanaged", existing_values)
+            self._histories[copy] = RecordHistory(
+                "managed" if is_new else "unmanaged", existing_values
+            )
         return self._histories[copy]
 
     # -------------------------------------------------------------------- what the runner reports
@@ -104,38 +108,38 @@ class Oracle:
     def on_start(self) -> None:
         """Note that dnslb was started after no instance was running."""
         self.is_running = True
-        self.expected.on_start()
+        self.expectations.on_start()
         self.on_leader_change()
 
     def on_stop(self) -> None:
         self.is_running = False
-        self.expected.stopped_at, self.expected.ready_from = self.truth.now(), NEVER
+        self.expectations.stopped_at, self.expectations.ready_from = self.truth.now(), NEVER
 
     def on_leader_change(self) -> None:
         """Row: "no instance holds the lease"."""
         election_s = 8 if self.scenario.members > 1 else 2
-        self.expected.ready_from = self.truth.now() + election_s
+        self.expectations.ready_from = self.truth.now() + election_s
         self.is_leader_outdated = False
-        self._forget_matches()
+        self._reset_adoption_state()
 
     def on_handover(self) -> None:
         self.handed_over_at = self.truth.now()
-        self._forget_matches()
+        self._reset_adoption_state()
 
-    def _forget_matches(self) -> None:
+    def _reset_adoption_state(self) -> None:
         for history in self._histories.values():
             history.matches_since = NEVER
             if history.ownership == "adoptable":
                 history.ownership = "unmanaged"
 
     def on_held(self, copy: ProviderCopy, withdrawn_values: Iterable[str]) -> None:
-        exemptions = self.obstacles.by_copy[copy]
-        exemptions.held_values |= exemptions.may_be_held.intersection(withdrawn_values)
+        exemptions = self.obstacles.exemptions_by_copy[copy]
+        exemptions.held_values |= exemptions.holdable_values.intersection(withdrawn_values)
 
     def on_approved(self, copy: ProviderCopy, withdrawn_values: set[str]) -> None:
-        exemptions = self.obstacles.by_copy[copy]
+        exemptions = self.obstacles.exemptions_by_copy[copy]
         exemptions.approved_values |= withdrawn_values
-        exemptions.may_be_held -= withdrawn_values
+        exemptions.holdable_values -= withdrawn_values
         exemptions.held_values -= withdrawn_values
         self.history(copy).excused_at |= dict.fromkeys(withdrawn_values, self.truth.now())
 
@@ -145,11 +149,11 @@ class Oracle:
         watched_from = min(
             (self._watched_from(copy, v) for v in new_values - old_values), default=NEVER
         )
-        reads_s = len(copy.provider.zones) if copy.provider.kind in HOSTED_PROVIDERS else 0
-        noticed_by = min(
-            max(now, watched_from) + max(REWITHDRAWAL_S, reads_s), now + ZONE_READ_INTERVAL_S
+        zone_reads_s = len(copy.provider.zones) if copy.provider.kind in HOSTED_PROVIDERS else 0
+        notice_deadline = min(
+            max(now, watched_from) + max(REWITHDRAWAL_S, zone_reads_s), now + ZONE_READ_INTERVAL_S
         )
-        history.noticed_by |= dict.fromkeys(old_values ^ new_values, noticed_by)
+        history.notice_deadlines |= dict.fromkeys(old_values ^ new_values, notice_deadline)
         # dnslb owns RRsets, not names, and gives up those that it deletes.
         # Row: "the record is unmanaged".
         if not {*map(record_type, new_values)} <= {*map(record_type, old_values)}:
@@ -157,7 +161,7 @@ class Oracle:
 
     def _watched_from(self, copy: ProviderCopy, value: str) -> float:
         """Return from when dnslb must look for an address that it has withdrawn."""
-        bounds = self.bounds[copy.name.fqdn]
+        bounds = self.bounds_by_fqdn[copy.name.fqdn]
         if any(entry.value == value for entry in copy.balancer.listed_entries):
             return bounds.down_from.get(value, NEVER)
         watched_until = self.history(copy).withdrawn_at.get(value, LONG_AGO) + REMOVED_WATCH_S
@@ -166,16 +170,18 @@ class Oracle:
 
     def on_sync(self) -> None:
         for history in self._histories.values():
-            times = history.noticed_by
-            history.noticed_by = {value: min(times[value], self.truth.now()) for value in times}
+            deadlines = history.notice_deadlines
+            history.notice_deadlines = {
+                value: min(deadlines[value], self.truth.now()) for value in deadlines
+            }
 
     def on_write(self, copy: ProviderCopy, before: set[str], after: set[str]) -> None:
         """Judge a change of the addresses or the CNAME at a name."""
         now, history = self.truth.now(), self.history(copy)
-        change = f"{copy.key} changed from {format_values(before)} to {format_values(after)}"
-        bounds = self.expected.bounds(copy.balancer)
+        change_text = f"{copy.key} changed from {format_values(before)} to {format_values(after)}"
+        bounds = self.expectations.bounds(copy.balancer)
         history.written_at = now
-        self.needs_handover.discard(copy.provider)
+        self.providers_needing_handover.discard(copy.provider)
         history.written_types |= set(map(record_type, before ^ after))
         if history.written_types >= set(map(record_type, after)):
             history.ownership = "managed"
@@ -183,33 +189,35 @@ class Oracle:
         for value in before - after:
             history.withdrawn_at[value] = now
             if bounds.required_from.get(value, NEVER) < stale_cutoff:
-                raise Violation("withdrawn", f"{change}, but {value} is healthy")
+                raise Violation("withdrawn", f"{change_text}, but {value} is healthy")
             if (
                 bounds.static_from.get(value, NEVER) < stale_cutoff
-                and value not in history.noticed_by
+                and value not in history.notice_deadlines
             ):
-                raise Violation("withdrawn", f"{change}, but no majority votes {value} down")
+                raise Violation("withdrawn", f"{change_text}, but no majority votes {value} down")
         for value in after - before:
             history.published_at[value] = now
             if bounds.forbidden_from.get(value, NEVER) < stale_cutoff:
-                raise Violation("published", f"{change}, but {value} must not be published")
+                raise Violation("published", f"{change_text}, but {value} must not be published")
         # Row: "no address is healthy".
         may_be_empty = copy.name.when_all_down == "none" and bounds.usable_from > stale_cutoff
         if not after and not may_be_empty:
-            raise Violation("empty", change)
+            raise Violation("empty", change_text)
 
     # -------------------------------------------------------------------------------------- times
 
-    def _update_write_times(self, published_values: dict[ProviderCopy, set[str]]) -> None:
+    def _update_write_times(self, values_by_copy: dict[ProviderCopy, set[str]]) -> None:
         for provider in self.scenario.providers:
-            copies = [copy for copy in published_values if copy.provider == provider]
+            copies = [copy for copy in values_by_copy if copy.provider == provider]
             urgent_copies = {
                 copy
                 for copy in copies
-                if any(self._is_urgent(copy, v) for v in published_values[copy])
+                if any(self._is_urgent(copy, v) for v in values_by_copy[copy])
             }
-            urgent_copies |= self._withdrawals.get(provider, set()) if urgent_copies else set()
-            self._withdrawals[provider] = urgent_copies
+            urgent_copies |= (
+                self._urgent_copies_by_provider.get(provider, set()) if urgent_copies else set()
+            )
+            self._urgent_copies_by_provider[provider] = urgent_copies
             for is_urgent, backlog_copies in ((True, urgent_copies), (False, copies)):
                 backlog = Backlog.of(backlog_copies)
                 self._write_times[provider, is_urgent] = write_times(
@@ -218,7 +226,7 @@ class Oracle:
 
     def _is_urgent(self, copy: ProviderCopy, value: str) -> bool:
         """Return whether an address is failing or drained, so that its withdrawal goes first."""
-        is_down = self.bounds[copy.name.fqdn].down_from.get(value, NEVER) < NEVER
+        is_down = self.bounds_by_fqdn[copy.name.fqdn].down_from.get(value, NEVER) < NEVER
         entries = copy.balancer.entries.values() if self.truth.overrides else ()
         return is_down or any(
             entry.value == value and entry.override in ("drain", "force-down") for entry in entries
@@ -227,18 +235,20 @@ class Oracle:
     def write_times_for(self, copy: ProviderCopy, *, is_urgent: bool) -> WriteTimes:
         return self._write_times[copy.provider, is_urgent]
 
-    def leads_from(self, copy: ProviderCopy, *, is_urgent: bool) -> float:
+    def writable_from(self, copy: ProviderCopy, *, is_urgent: bool) -> float:
         """Return when the leader may certainly write to a name's zone."""
-        expected = self.expected
-        elected_at = max(expected.ready_from, self.handed_over_at)
-        checked_at = max(expected.started_at, expected.agents_ready_from) + expected.round_s
+        expectations = self.expectations
+        elected_at = max(expectations.ready_from, self.handed_over_at)
+        checked_at = (
+            max(expectations.started_at, expectations.agents_ready_from) + expectations.round_s
+        )
         return max(
             elected_at + self.write_times_for(copy, is_urgent=is_urgent).takeover_s, checked_at
         )
 
     # ---------------------------------------------------------------------------------- obstacles
 
-    def _note_obstacles(
+    def _record_obstacles(
         self, copy: ProviderCopy, bounds: PublicationBounds, published_values: set[str]
     ) -> None:
         truth, balancer, obstacles = self.truth, copy.balancer, self.obstacles
@@ -256,7 +266,7 @@ class Oracle:
             )
         if usable_from > truth.now():
             obstacles.note(Obstacle.NONE_HEALTHY, copy)
-        self._note_ownership(copy, published_values, bounds)
+        self._update_ownership(copy, published_values, bounds)
         if self.history(copy).ownership == "unmanaged":
             obstacles.block(Obstacle.UNMANAGED, copy)
         if balancer.is_paused or truth.is_paused:
@@ -265,21 +275,23 @@ class Oracle:
             obstacles.block(Obstacle.OTHER_FILE, copy)
             if copy.name.later:
                 obstacles.note(Obstacle.LACKS_NAME, copy)
-        if balancer.is_bare and not any(entry.has_passed for entry in balancer.entries.values()):
+        if balancer.uses_auto_check and not any(
+            entry.has_passed for entry in balancer.entries.values()
+        ):
             obstacles.block(Obstacle.NEVER_PASSED, copy)
-        elif balancer.is_bare and any(
-            truth.servers[entry.server].failures
+        elif balancer.uses_auto_check and any(
+            truth.servers[entry.server].failure_count
             for entry in balancer.listed_entries
             if not entry.has_passed
         ):
             obstacles.note(Obstacle.NEVER_PASSED, copy)
-        is_starting = truth.now() < self.leads_from(copy, is_urgent=True) + FAILOVER_DEADLINE_S
+        is_starting = truth.now() < self.writable_from(copy, is_urgent=True) + FAILOVER_DEADLINE_S
         takeover_s, write_s = self.write_times_for(copy, is_urgent=True)
         is_slow = write_s + takeover_s * is_starting > FAILOVER_DEADLINE_S
         if is_slow and any(self._is_urgent(copy, value) for value in published_values):
             obstacles.note(Obstacle.SLOW_CALLS, copy)
 
-    def _note_ownership(
+    def _update_ownership(
         self, copy: ProviderCopy, published_values: set[str], bounds: PublicationBounds
     ) -> None:
         """An existing record is adopted if it matched while every endpoint's health was known."""
@@ -287,16 +299,18 @@ class Oracle:
         if history.ownership == "managed":
             return
         now = truth.now()
-        is_known = all(truth.majority_result("http", server) for server in copy.balancer.entries)
-        is_certain = max(bounds.certain_from, self.expected.ready_from) < now
-        if not (is_known and is_certain and _is_ideal(copy, published_values, bounds)):
+        is_health_known = all(
+            truth.majority_result("http", server) for server in copy.balancer.entries
+        )
+        is_certain = max(bounds.certain_from, self.expectations.ready_from) < now
+        if not (is_health_known and is_certain and _is_ideal(copy, published_values, bounds)):
             history.matches_since = NEVER
             return
         history.matches_since = min(history.matches_since, now)
         if now >= history.matches_since + 2 + SOURCE_LAG_S.get(name.source, 1):
             history.ownership = "adoptable"
-            blocked_until = self.obstacles.by_copy[copy].blocked_until
-            read_at = max(self.leads_from(copy, is_urgent=False), blocked_until)
+            blocked_until = self.obstacles.exemptions_by_copy[copy].blocked_until
+            read_at = max(self.writable_from(copy, is_urgent=False), blocked_until)
             read_at += self.write_times_for(copy, is_urgent=False).write_s
             if now > read_at and not truth.faults[copy.provider].link_fault:
                 history.ownership = "managed"
@@ -305,21 +319,19 @@ class Oracle:
 
     def judge(self) -> None:
         """Find the changes that are late. Call this every second, and around each step."""
-        self.bounds = self.expected.update()
-        published_values = {
-            copy: self.served_values(copy)[0] for copy in self.truth.copies.values()
-        }
-        self._update_write_times(published_values)
-        self.obstacles.note_provider_faults(self.bounds)
-        published_at = {copy: self.history(copy).published_at for copy in published_values}
-        self.obstacles.note_guard(self.bounds, published_values, published_at)
+        self.bounds_by_fqdn = self.expectations.update_bounds()
+        values_by_copy = {copy: self.served_values(copy)[0] for copy in self.truth.copies.values()}
+        self._update_write_times(values_by_copy)
+        self.obstacles.note_provider_faults(self.bounds_by_fqdn)
+        published_at = {copy: self.history(copy).published_at for copy in values_by_copy}
+        self.obstacles.note_guard_holds(self.bounds_by_fqdn, values_by_copy, published_at)
         if not self.truth.has_quorum_of_agents:
-            for copy in published_values:
+            for copy in values_by_copy:
                 self.obstacles.block(Obstacle.FEW_AGENTS, copy)
         self.is_settled, self.late_violations = True, []
-        for copy, values in published_values.items():
-            bounds = self.bounds[copy.name.fqdn]
-            self._note_obstacles(copy, bounds, values)
+        for copy, values in values_by_copy.items():
+            bounds = self.bounds_by_fqdn[copy.name.fqdn]
+            self._record_obstacles(copy, bounds, values)
             if (
                 self.is_running
                 and copy.balancer.is_declared
@@ -333,7 +345,7 @@ class Oracle:
         now, history, exemptions = (
             self.truth.now(),
             self.history(copy),
-            self.obstacles.by_copy[copy],
+            self.obstacles.exemptions_by_copy[copy],
         )
         if not published_values:
             history.empty_at = now
@@ -344,14 +356,14 @@ class Oracle:
         if not (copy.name.source == "cname" and published_values):
             missing_values = bounds.required_from.keys() - published_values
             discrepancies |= {("missing", v): bounds.required_from[v] for v in missing_values}
-        for (rule, value), since in discrepancies.items():
-            if since == NEVER:
+        for (rule, value), due_from in discrepancies.items():
+            if due_from == NEVER:
                 continue
             if rule == "stuck" and self._has_to_stay(copy, bounds, published_values, value):
                 history.excused_at[value] = now
             elif value in self.truth.faults[copy.provider].refused_values:
                 continue  # Row: "the provider refuses the withdrawal itself, or every replacement".
-            elif now > self._deadline(copy, rule, value, since):
+            elif now > self._change_deadline(copy, rule, value, due_from):
                 ideal_text = format_values(bounds.ideal_values)
                 text = f"{copy.key} has {format_values(published_values)} instead of {ideal_text}"
                 self.late_violations.append(
@@ -367,61 +379,68 @@ class Oracle:
 
         Row: "the withdrawal limit". Row: "the provider refuses the withdrawal itself".
         """
-        now, exemptions = self.truth.now(), self.obstacles.by_copy[copy]
+        now, exemptions = self.truth.now(), self.obstacles.exemptions_by_copy[copy]
         if value in exemptions.held_values:
             return True
         refused_values = {
-            v for v, until in exemptions.refused_until.items() if until > now
+            v for v, refused_until in exemptions.refused_until.items() if refused_until > now
         } - published_values
         if not refused_values:
             return False
         accepted_values = [
             v
-            for v, since in bounds.required_from.items()
-            if since < now and v not in refused_values
+            for v, required_from in bounds.required_from.items()
+            if required_from < now and v not in refused_values
         ]
-        is_last = record_type(value) in {*map(record_type, refused_values)} - {
+        is_last_of_type = record_type(value) in {*map(record_type, refused_values)} - {
             *map(record_type, accepted_values)
         }
-        if is_last or len(accepted_values) < copy.name.min_published:
+        if is_last_of_type or len(accepted_values) < copy.name.min_published:
             self.obstacles.note(Obstacle.REFUSED, copy)
             self.is_settled &= bool(self.truth.faults[copy.provider].refused_values)
             return True
         return False
 
-    def _deadline(self, copy: ProviderCopy, rule: str, value: str, since: float) -> float:
+    def _change_deadline(self, copy: ProviderCopy, rule: str, value: str, due_from: float) -> float:
         """Return when an address must have been added or withdrawn."""
-        name, history, exemptions = copy.name, self.history(copy), self.obstacles.by_copy[copy]
+        name, history, exemptions = (
+            copy.name,
+            self.history(copy),
+            self.obstacles.exemptions_by_copy[copy],
+        )
         is_urgent = rule == "stuck" and self._is_urgent(copy, value)
         first_check_s = SOURCE_LAG_S.get(name.source, 0) + (name.interval or 1) + SLACK_S
         if name.standby and name.empty_source and history.empty_at == self.truth.now():
             first_check_s += PRIMARY_WAIT_S
         start_times = [
-            since,
-            max(self.leads_from(copy, is_urgent=is_urgent), copy.balancer.added_at) + first_check_s,
+            due_from,
+            max(self.writable_from(copy, is_urgent=is_urgent), copy.balancer.added_at)
+            + first_check_s,
             exemptions.blocked_until,
             # An address leaves after its replacement has been accepted, perhaps in another write.
             history.excused_at.get(value, LONG_AGO),
             history.published_at.get(value, LONG_AGO),
-            history.noticed_by.get(value, LONG_AGO),
+            history.notice_deadlines.get(value, LONG_AGO),
         ]
         if rule == "missing":
             start_times.append(exemptions.refused_until.get(value, LONG_AGO))
             if name.source == "cname":
                 # No other target is due until dnslb notices that the CNAME was deleted.
                 # Row: "another tool makes any other edit".
-                start_times += history.noticed_by.values()
+                start_times += history.notice_deadlines.values()
             if history.empty_at >= exemptions.refused_at:
                 start_times.append(exemptions.refused_at + REFUSED_ADDITION_S)
-        handover_s = HANDOVER_S if copy.provider in self.needs_handover else 0
+        handover_s = HANDOVER_S if copy.provider in self.providers_needing_handover else 0
         write_s = self.write_times_for(copy, is_urgent=is_urgent).write_s
         return max(start_times) + write_s + handover_s + self.patience_s
 
     def check_ttl(self, copy: ProviderCopy, ttls: set[int]) -> None:
         """Check a name's TTL after everything has recovered."""
-        expected = max(copy.name.ttl, 60 if copy.provider.kind == "cloudflare" else 0)
-        if copy.name.ttl and ttls - {expected}:
-            raise Violation("ttl", f"{copy.key} has the TTL {sorted(ttls)} instead of {expected}")
+        expected_ttl = max(copy.name.ttl, 60 if copy.provider.kind == "cloudflare" else 0)
+        if copy.name.ttl and ttls - {expected_ttl}:
+            raise Violation(
+                "ttl", f"{copy.key} has the TTL {sorted(ttls)} instead of {expected_ttl}"
+            )
 
 
 def format_values(values: set[str]) -> str:

@@ -20,10 +20,10 @@ class Override:
     subject: str
     """What the operator typed: the target, a URL or a port."""
     lb: str
-    revisions: dict[str, int]
-    """The names in which the command certainly selected an endpoint, with its `Entry.revision`."""
+    revisions_by_fqdn: dict[str, int]
+    """The names in which the command certainly selected an endpoint, with its `Entry.check_revision`."""
     acknowledged_at: float = math.inf
-    absent_from: set[str] = field(default_factory=set)
+    absent_from_fqdns: set[str] = field(default_factory=set)
     """The names from which the address has been absent since."""
     has_lapsed: bool = False
     """Whether no name had the address at some time, after which later names may not inherit it."""
@@ -33,7 +33,7 @@ class Override:
         return self.target.startswith("site:")
 
     @property
-    def is_unlimited(self) -> bool:
+    def covers_all_names(self) -> bool:
         """Whether neither a URL, a port nor ``--lb`` limits the names."""
         return self.subject == self.target and not self.lb
 
@@ -44,16 +44,16 @@ class Override:
         if entry.value != self.target:
             return False
         if self.kind == "force-up":
-            return self.revisions.get(fqdn) == entry.revision
-        return fqdn in self.revisions or self.is_unlimited
+            return self.revisions_by_fqdn.get(fqdn) == entry.check_revision
+        return fqdn in self.revisions_by_fqdn or self.covers_all_names
 
     def has_last_resort(self, balancer: Balancer, entry: Entry) -> bool:
         """Return whether this is a site's drain, a later name's, or perhaps another server's."""
         fqdn = balancer.name.fqdn
-        if self.is_site or fqdn not in self.revisions:
+        if self.is_site or fqdn not in self.revisions_by_fqdn:
             return self.kind == "drain"
         return (
             self.kind == "drain"
-            and fqdn in self.absent_from
-            and self.revisions[fqdn] != entry.revision
+            and fqdn in self.absent_from_fqdns
+            and self.revisions_by_fqdn[fqdn] != entry.check_revision
         )

@@ -35,7 +35,7 @@ SCENARIO = Scenario(
 class Mutation(NamedTuple):
     target: str
     replacement: object
-    violation: str
+    expected_violation: str
     """A part of the violation's text."""
 
 
@@ -60,18 +60,18 @@ MUTATIONS = {
 
 def count_undetected(scenario: Scenario, mutations: dict[str, Mutation]) -> int:
     """Run a scenario unchanged and with each mutation, and count those that go undetected."""
-    simulation.run(scenario)
-    survivors = 0
+    simulation.run_scenario(scenario)
+    undetected_count = 0
     for title, mutation in mutations.items():
         result = "no violation"
         with mock.patch(mutation.target, mutation.replacement):
             try:
-                simulation.run(scenario)
+                simulation.run_scenario(scenario)
             except Violation as violation:
                 result = str(violation)
-        survivors += mutation.violation not in result
+        undetected_count += mutation.expected_violation not in result
         print(f"{title}: {result}")
-    return survivors
+    return undetected_count
 
 
 if __name__ == "__main__":

@@ -28,14 +28,14 @@ HOLD_DOWN_S, PAGE_S, RESOLVE_S, START_S, RETRY_S_MAX = 10, 30, 60, 120, 300
 POLL_INTERVAL_S = 6
 """The longest time between two looks at the status."""
 _OUTAGE, _PROVIDER = "outage", "provider"
-_ALERT_FAMILIES = {
+_FAMILY_BY_ALERT_KIND = {
     **dict.fromkeys(("outage", "all-down", "held-withdrawal"), _OUTAGE),
     **dict.fromkeys(("server-silent", "zone-error", "zone-errors", "zone-unknown"), _PROVIDER),
     **dict.fromkeys(("not-ready", "reload-failed", "old-zone-served"), _PROVIDER),
 }
 """The kinds of alerts that one cause can raise in turn, without a link between them."""
 
-Key = tuple[str, str]
+AlertKey = tuple[str, str]
 Cause = tuple[object, ...]
 """Something that is wrong in the ground truth: a server, or a fault of a provider."""
 
@@ -46,7 +46,7 @@ class _LinkedAlert(NamedTuple):
     alert: Alert
     root_cause: Alert
     """Its root cause, or else the alert itself."""
-    keys: frozenset[Key]
+    related_keys: frozenset[AlertKey]
     """The alert, its root and the root's other effects; for an outage, only the alert."""
 
 
@@ -72,11 +72,11 @@ class _Page:
     sent_at: float
     justified_at: float
     """When one of its alerts was last seen."""
-    named_keys: set[Key] = field(default_factory=set)
-    covered_keys: set[Key] = field(default_factory=set)
+    named_keys: set[AlertKey] = field(default_factory=set)
+    covered_keys: set[AlertKey] = field(default_factory=set)
     """The alerts that it does not name, but that have been seen to follow from its cause."""
     families: set[str] = field(default_factory=set)
-    words: set[str] = field(default_factory=set)
+    text_tokens: set[str] = field(default_factory=set)
     causes: set[Cause] = field(default_factory=set)
     """What was wrong in the ground truth when it was sent."""
     is_truncated: bool = False
@@ -88,21 +88,21 @@ class PageOracle:
     def __init__(self, oracle: Oracle, alert_oracle: AlertOracle) -> None:
         self._truth, self._alert_oracle = oracle.truth, alert_oracle
         self._slack_s = SLACK_S + oracle.patience_s
-        self._pages: dict[str, _Page] = {}
-        self._read_count, self._checked_at = 0, LONG_AGO
-        self._unpaged_alerts: dict[Key, _UnpagedAlert] = {}
+        self._open_pages: dict[str, _Page] = {}
+        self._processed_message_count, self._checked_at = 0, LONG_AGO
+        self._unpaged_alerts: dict[AlertKey, _UnpagedAlert] = {}
         self._cause_seen_at: dict[Cause, float] = {}
         self._family_seen_at: dict[str, float] = {}
         # When each critical alert was first and last seen, apart from brief recoveries.
-        self._episodes: dict[Key, tuple[float, float]] = {}
+        self._episodes: dict[AlertKey, tuple[float, float]] = {}
         # The `since` of each critical alert when it was last a root cause.
-        self._root_since: dict[Key, object] = {}
-        self._leader: object = None
+        self._root_since: dict[AlertKey, object] = {}
+        self._leader_identity: object = None
         self._leader_changes: list[float] = []
         # When a member was last stopped or isolated, and when the last fault of the receiver began
         # and was last present.
-        self._absent_at = self._fault_started_at = self._faulty_at = LONG_AGO
-        self._was_faulty = False
+        self._member_absent_at = self._fault_started_at = self._receiver_faulty_at = LONG_AGO
+        self._was_receiver_faulty = False
         self.is_resolving = False
         """Whether a page is open whose alerts have ended."""
 
@@ -110,7 +110,7 @@ class PageOracle:
     def has_unchecked_events(self) -> bool:
         """Whether a message has arrived, or a brief alert may be keeping a page open."""
         has_alert = self.is_resolving and self._truth.alert_logged_at > self._checked_at
-        return has_alert or self._read_count < len(self._truth.notifications)
+        return has_alert or self._processed_message_count < len(self._truth.notifications)
 
     @property
     def is_settled(self) -> bool:
@@ -120,29 +120,29 @@ class PageOracle:
     def update(self, running_count: int) -> None:
         """Note what is wrong, and how many members run. Call this each second and after a step."""
         now, is_faulty = self._truth.now(), bool(self._truth.receiver_fault)
-        self._cause_seen_at |= dict.fromkeys(self._causes(), now)
+        self._cause_seen_at |= dict.fromkeys(self._active_causes(), now)
         if is_faulty and now > self._retry_deadline:
             self._fault_started_at = now
-        if is_faulty or self._was_faulty:
-            self._faulty_at = now
-        self._was_faulty = is_faulty
+        if is_faulty or self._was_receiver_faulty:
+            self._receiver_faulty_at = now
+        self._was_receiver_faulty = is_faulty
         if running_count < self._truth.scenario.members:
-            self._absent_at = now
+            self._member_absent_at = now
         if not running_count:
             self._unpaged_alerts.clear()
 
     @property
     def _retry_deadline(self) -> float:
         """When every message that the receiver's last fault delayed has been delivered."""
-        if self._faulty_at == LONG_AGO:
+        if self._receiver_faulty_at == LONG_AGO:
             return LONG_AGO
-        back_off_s = min(RETRY_S_MAX, 2 * (self._faulty_at - self._fault_started_at))
-        return self._faulty_at + back_off_s + PAGE_S
+        back_off_s = min(RETRY_S_MAX, 2 * (self._receiver_faulty_at - self._fault_started_at))
+        return self._receiver_faulty_at + back_off_s + PAGE_S
 
-    def _causes(self) -> Iterator[Cause]:
+    def _active_causes(self) -> Iterator[Cause]:
         truth = self._truth
         for server_id, server in truth.servers.items():
-            if server.state != "up" or server.views:
+            if server.state != "up" or server.agent_views:
                 yield "server", server_id
         for balancer in truth.balancers.values() if truth.overrides else ():
             yield from (
@@ -151,22 +151,22 @@ class PageOracle:
         for provider, faults in truth.faults.items():
             for name, value in vars(faults).items():
                 values = value if isinstance(value, set) else {value} - {""}
-                yield from (("provider", provider, name, item) for item in values)
+                yield from (("provider", provider, name, fault) for fault in values)
 
     def _causes_of(self, linked_alert: _LinkedAlert) -> set[Cause]:
         """Return what is wrong with the servers or the providers that an alert is about."""
         copies = self._alert_oracle.copies_of(linked_alert.alert)
-        if _family(linked_alert.root_cause) == _PROVIDER:
+        if _alert_family(linked_alert.root_cause) == _PROVIDER:
             providers = {copy.provider for copy in copies}
             return {
                 cause
-                for cause in self._causes()
+                for cause in self._active_causes()
                 if cause[0] == "provider" and cause[1] in providers
             }
         entries = [entry for copy in copies for entry in copy.balancer.listed_entries]
         possible_causes = {("server", entry.server) for entry in entries}
         possible_causes |= {("override", entry.value) for entry in entries}
-        return possible_causes.intersection(self._causes())
+        return possible_causes.intersection(self._active_causes())
 
     # ------------------------------------------------------------------------------------ judging
 
@@ -179,10 +179,10 @@ class PageOracle:
         leader = max(
             (status for status in statuses if status["role"] == "leader"), default=None, key=_term
         )
-        identity = leader and (leader["instance_id"], leader["term"], started_at)
-        if identity != self._leader:
+        leader_identity = leader and (leader["instance_id"], leader["term"], started_at)
+        if leader_identity != self._leader_identity:
             # The next leader raises its own alerts, and their time begins again.
-            self._leader, self._unpaged_alerts = identity, {}
+            self._leader_identity, self._unpaged_alerts = leader_identity, {}
             self._leader_changes.append(now)
         alerts = [
             linked_alert
@@ -191,19 +191,19 @@ class PageOracle:
         ]
         for linked_alert in alerts:
             if linked_alert.alert["severity"] == "critical":
-                self._family_seen_at[_family(linked_alert.alert)] = self._family_seen_at[
-                    _family(linked_alert.root_cause)
+                self._family_seen_at[_alert_family(linked_alert.alert)] = self._family_seen_at[
+                    _alert_family(linked_alert.root_cause)
                 ] = now
-        for sent_at, message in self._truth.notifications[self._read_count :]:
-            self._receive(sent_at, message)
-        self._read_count = len(self._truth.notifications)
+        for sent_at, message in self._truth.notifications[self._processed_message_count :]:
+            self._process_notification(sent_at, message)
+        self._processed_message_count = len(self._truth.notifications)
         self._require_pages(_link_root_causes(leader["attention"]) if leader else ())
         self._require_resolutions(alerts)
 
-    def _receive(self, sent_at: float, message: Mapping[str, Any]) -> None:
+    def _process_notification(self, sent_at: float, message: Mapping[str, Any]) -> None:
         if message["state"] == "resolved":
-            if (page := self._pages.pop(message["id"], None)) is not None:
-                self._require_ended(page, sent_at)
+            if (page := self._open_pages.pop(message["id"], None)) is not None:
+                self._require_alerts_ended(page, sent_at)
                 self._unpaged_alerts = {
                     k: unpaged_alert
                     for k, unpaged_alert in self._unpaged_alerts.items()
@@ -212,52 +212,56 @@ class PageOracle:
             return
         if message["severity"] != "critical":
             return
-        is_new = message["id"] not in self._pages
-        page = self._pages.get(message["id"]) or _Page(message["title"], sent_at, sent_at)
+        is_new = message["id"] not in self._open_pages
+        page = self._open_pages.get(message["id"]) or _Page(message["title"], sent_at, sent_at)
         page.is_delayed |= sent_at <= self._retry_deadline
         problems = [problem for problem in message["problems"] if problem["severity"] == "critical"]
-        page.named_keys |= {_key(problem) for problem in problems if problem["kind"] != "outage"}
-        names = _words(message["title"]) & {copy.key for copy in self._truth.copies.values()}
+        page.named_keys |= {
+            _alert_key(problem) for problem in problems if problem["kind"] != "outage"
+        }
+        names = _tokenize(message["title"]) & {copy.key for copy in self._truth.copies.values()}
         if message["title"].startswith("outage "):
             page.named_keys |= {("all-down", name) for name in names}
         elif message["title"].startswith("failover blocked "):
             page.named_keys |= {("failover-blocked", name) for name in names}
-        page.families |= set(map(_family, problems))
-        page.words |= _words(message["text"])
+        page.families |= set(map(_alert_family, problems))
+        page.text_tokens |= _tokenize(message["text"])
         page.causes |= {
             cause for cause, seen_at in self._cause_seen_at.items() if seen_at > sent_at - PAGE_S
         }
         page.is_truncated |= message["more_problems"] > 0
         page.is_truncated |= any(problem["subject"] == "more" for problem in problems)
         if is_new:
-            self._require_reason(page)
-        self._pages[message["id"]] = page
+            self._require_justified_page(page)
+        self._open_pages[message["id"]] = page
 
-    def _may_end_unsent(self, sighting: _UnpagedAlert) -> bool:
+    def _may_end_unsent(self, unpaged_alert: _UnpagedAlert) -> bool:
         """Return whether an alert's incident may end before the receiver accepts its page."""
-        return sighting.lasted_until + RESOLVE_S <= self._faulty_at + PAGE_S
+        return unpaged_alert.lasted_until + RESOLVE_S <= self._receiver_faulty_at + PAGE_S
 
-    def _require_reason(self, page: _Page) -> None:
+    def _require_justified_page(self, page: _Page) -> None:
         is_delayed = page.is_delayed
-        since = (
+        window_start = (
             (self._fault_started_at if is_delayed else page.sent_at)
             - PAGE_S
             - POLL_INTERVAL_S
             - self._slack_s
         )
         # An isolated member's status cannot be seen.
-        last_seen = dict(self._family_seen_at)
-        last_seen["raft-no-leader"] = max(
-            self._absent_at, last_seen.get("raft-no-leader", LONG_AGO)
+        last_seen_by_family = dict(self._family_seen_at)
+        last_seen_by_family["raft-no-leader"] = max(
+            self._member_absent_at, last_seen_by_family.get("raft-no-leader", LONG_AGO)
         )
         # A delayed message from the next leader lists only the alerts that are still firing.
-        families = page.families or (last_seen.keys() if is_delayed else ())
-        if not any(last_seen.get(family, LONG_AGO) >= since for family in families):
+        families = page.families or (last_seen_by_family.keys() if is_delayed else ())
+        if not any(
+            last_seen_by_family.get(family, LONG_AGO) >= window_start for family in families
+        ):
             raise Violation("false-alarm", f'the page "{page.title}" has no critical alert')
         if page.named_keys and all(map(self._has_open_page, page.named_keys)):
             raise Violation("false-alarm", f'"{page.title}" paged again while it was open')
 
-    def _has_open_page(self, key: Key) -> bool:
+    def _has_open_page(self, key: AlertKey) -> bool:
         """Return whether a page names an alert that has fired ever since."""
         began_at, _ = self._episodes.get(key, (NEVER, NEVER))
         return any(
@@ -267,27 +271,33 @@ class PageOracle:
             and not any(
                 0 <= changed_at - page.sent_at <= PAGE_S for changed_at in self._leader_changes
             )
-            for page in self._pages.values()
+            for page in self._open_pages.values()
         )
 
-    def _require_ended(self, page: _Page, resolved_at: float) -> None:
+    def _require_alerts_ended(self, page: _Page, resolved_at: float) -> None:
         if resolved_at <= self._retry_deadline:  # The resolution may be older than the alert.
             return
         for key in page.named_keys.difference(
-            *(other_page.named_keys for other_page in self._pages.values())
+            *(other_page.named_keys for other_page in self._open_pages.values())
         ):
             first_seen, last_seen = self._episodes.get(key, (LONG_AGO, LONG_AGO))
             if first_seen <= page.sent_at and last_seen > resolved_at - RESOLVE_S + self._slack_s:
                 text = f"{resolved_at - last_seen:.0f} s after {key[0]} ({key[1]}) was firing"
                 raise Violation("silent", f'the page "{page.title}" resolved {text}')
 
-    def _note_episode(self, linked_alert: _LinkedAlert) -> None:
-        now, key, since = self._truth.now(), _key(linked_alert.alert), linked_alert.alert["since"]
+    def _update_episode(self, linked_alert: _LinkedAlert) -> None:
+        now, key, firing_since = (
+            self._truth.now(),
+            _alert_key(linked_alert.alert),
+            linked_alert.alert["since"],
+        )
         if linked_alert.root_cause is linked_alert.alert:
-            self._root_since[key] = since
+            self._root_since[key] = firing_since
         elif linked_alert.root_cause["kind"] != "outage":
             return
-        elif key[0] == "failover-blocked" and self._root_since.get(key, since) != since:
+        elif (
+            key[0] == "failover-blocked" and self._root_since.get(key, firing_since) != firing_since
+        ):
             # It ended, and now has another obstacle: "another cause follows later" in the manual.
             return
         first_seen, last_seen = self._episodes.get(key, (now, now))
@@ -298,30 +308,36 @@ class PageOracle:
 
     def _require_pages(self, alerts: Sequence[_LinkedAlert]) -> None:
         now, present_keys = self._truth.now(), set()
-        for item in alerts:
-            if item.alert["severity"] != "critical" or item.alert["kind"] == "outage":
+        for tracked_alert in alerts:
+            if (
+                tracked_alert.alert["severity"] != "critical"
+                or tracked_alert.alert["kind"] == "outage"
+            ):
                 continue
-            present_keys.add(key := _key(item.alert))
-            self._note_episode(item)
+            present_keys.add(key := _alert_key(tracked_alert.alert))
+            self._update_episode(tracked_alert)
             if any(
-                key in page.named_keys or key in page.covered_keys for page in self._pages.values()
+                key in page.named_keys or key in page.covered_keys
+                for page in self._open_pages.values()
             ):
                 self._unpaged_alerts.pop(key, None)
                 continue
             previous_sighting = self._unpaged_alerts.get(key)
-            is_same = previous_sighting and (
-                previous_sighting.linked_alert.alert["since"] == item.alert["since"]
-                or _has_lasted(previous_sighting)
+            is_same_episode = previous_sighting and (
+                previous_sighting.linked_alert.alert["since"] == tracked_alert.alert["since"]
+                or _outlasted_hold_down(previous_sighting)
             )
-            first_seen = previous_sighting.first_seen if previous_sighting and is_same else now
+            first_seen = (
+                previous_sighting.first_seen if previous_sighting and is_same_episode else now
+            )
             # An alert can outlast its root, and still follows from it.
-            keys = (
-                item.keys | previous_sighting.linked_alert.keys
-                if previous_sighting and is_same
-                else item.keys
+            related_keys = (
+                tracked_alert.related_keys | previous_sighting.linked_alert.related_keys
+                if previous_sighting and is_same_episode
+                else tracked_alert.related_keys
             )
             recurred_at, lasted_until = first_seen, now
-            if previous_sighting and is_same:
+            if previous_sighting and is_same_episode:
                 recurred_at = (
                     previous_sighting.recurred_at
                     if now - previous_sighting.last_seen <= POLL_INTERVAL_S
@@ -330,74 +346,89 @@ class PageOracle:
                 if recurred_at > first_seen and now - recurred_at < HOLD_DOWN_S:
                     lasted_until = previous_sighting.lasted_until
             self._unpaged_alerts[key] = _UnpagedAlert(
-                item._replace(keys=keys),
-                self._causes_of(item),
+                tracked_alert._replace(related_keys=related_keys),
+                self._causes_of(tracked_alert),
                 first_seen,
                 now,
                 recurred_at,
                 lasted_until,
             )
-        for key, item in list(self._unpaged_alerts.items()):
-            if pages := [page for page in self._pages.values() if _covers(page, item)]:
-                pages[-1].covered_keys.add(key)
-            deadline = max(item.first_seen, self._faulty_at) + PAGE_S + self._slack_s
-            if self._may_end_unsent(item):
+        for key, tracked_alert in list(self._unpaged_alerts.items()):
+            if covering_pages := [
+                page for page in self._open_pages.values() if _covers(page, tracked_alert)
+            ]:
+                covering_pages[-1].covered_keys.add(key)
+            deadline = (
+                max(tracked_alert.first_seen, self._receiver_faulty_at) + PAGE_S + self._slack_s
+            )
+            if self._may_end_unsent(tracked_alert):
                 deadline = max(deadline, self._retry_deadline + self._slack_s)
-            if pages or not (key in present_keys or _has_lasted(item)):
+            if covering_pages or not (key in present_keys or _outlasted_hold_down(tracked_alert)):
                 del self._unpaged_alerts[key]
-            elif _has_lasted(item) and now > deadline:
+            elif _outlasted_hold_down(tracked_alert) and now > deadline:
                 alert, titles = (
-                    item.linked_alert.alert,
-                    [page.title for page in self._pages.values()],
+                    tracked_alert.linked_alert.alert,
+                    [page.title for page in self._open_pages.values()],
                 )
                 text = f"{alert['kind']}: {alert['sentence']} (open pages: {titles or 'none'})"
-                raise Violation("silent", f"no page after {now - item.first_seen:.0f} s for {text}")
+                raise Violation(
+                    "silent", f"no page after {now - tracked_alert.first_seen:.0f} s for {text}"
+                )
 
     def _require_resolutions(self, alerts: Sequence[_LinkedAlert]) -> None:
         now, self.is_resolving = self._truth.now(), False
-        for page in self._pages.values():
+        for page in self._open_pages.values():
             if any(_is_related(page, linked_alert) for linked_alert in alerts):
                 page.justified_at = now
                 continue
             self.is_resolving = True
             # A member resolves the pages about itself, so it must have been running for a while.
-            restarted_at = max(self._leader_changes[-1], self._absent_at)
+            restarted_at = max(self._leader_changes[-1], self._member_absent_at)
             deadline = max(
                 page.justified_at + RESOLVE_S, restarted_at + START_S, self._retry_deadline
             )
-            if now > deadline + POLL_INTERVAL_S + len(self._pages) + self._slack_s:
+            if now > deadline + POLL_INTERVAL_S + len(self._open_pages) + self._slack_s:
                 text = f"{now - page.justified_at:.0f} s after its alerts ended"
                 raise Violation("false-alarm", f'the page "{page.title}" is still open {text}')
 
 
-def _link_root_causes(attention: Sequence[Alert]) -> list[_LinkedAlert]:
+def _link_root_causes(alerts: Sequence[Alert]) -> list[_LinkedAlert]:
     """Return the critical alerts and warnings of one member with their root causes."""
-    by_severity = sorted(attention, key=lambda alert: alert["severity"] == "critical")
-    roots = {alert["subject"]: alert for alert in by_severity if not alert.get("part_of")}
-    urgent_alerts = [alert for alert in attention if alert["severity"] != "info"]
-    pairs = [(alert, roots.get(alert.get("part_of"), alert)) for alert in urgent_alerts]
-    groups: dict[Key, set[Key]] = {}
-    for alert, root in pairs:
-        groups.setdefault(_key(root), {_key(root)}).add(_key(alert))
+    by_severity = sorted(alerts, key=lambda alert: alert["severity"] == "critical")
+    roots_by_subject = {
+        alert["subject"]: alert for alert in by_severity if not alert.get("part_of")
+    }
+    urgent_alerts = [alert for alert in alerts if alert["severity"] != "info"]
+    alert_root_pairs = [
+        (alert, roots_by_subject.get(alert.get("part_of"), alert)) for alert in urgent_alerts
+    ]
+    groups: dict[AlertKey, set[AlertKey]] = {}
+    for alert, root in alert_root_pairs:
+        groups.setdefault(_alert_key(root), {_alert_key(root)}).add(_alert_key(alert))
     keys_by_root = {key: frozenset(keys) for key, keys in groups.items() if key[0] != "outage"}
     return [
-        _LinkedAlert(alert, root, keys_by_root.get(_key(root)) or frozenset({_key(alert)}))
-        for alert, root in pairs
+        _LinkedAlert(
+            alert, root, keys_by_root.get(_alert_key(root)) or frozenset({_alert_key(alert)})
+        )
+        for alert, root in alert_root_pairs
     ]
 
 
-def _covers(page: _Page, sighting: _UnpagedAlert) -> bool:
+def _covers(page: _Page, unpaged_alert: _UnpagedAlert) -> bool:
     """Return whether a page names an alert, or has its cause."""
-    linked_alert, family = sighting.linked_alert, _family(sighting.linked_alert.root_cause)
+    linked_alert, family = (
+        unpaged_alert.linked_alert,
+        _alert_family(unpaged_alert.linked_alert.root_cause),
+    )
     if not (
-        linked_alert.keys.isdisjoint(page.named_keys)
-        and linked_alert.keys.isdisjoint(page.covered_keys)
+        linked_alert.related_keys.isdisjoint(page.named_keys)
+        and linked_alert.related_keys.isdisjoint(page.covered_keys)
     ):
         return True
-    if page.is_delayed and sighting.last_seen < page.sent_at and family in page.families:
+    if page.is_delayed and unpaged_alert.last_seen < page.sent_at and family in page.families:
         return True
     may_omit = family in (_OUTAGE, _PROVIDER) or page.is_truncated
-    return may_omit and family in page.families and sighting.causes <= page.causes
+    return may_omit and family in page.families and unpaged_alert.causes <= page.causes
 
 
 def _is_related(page: _Page, linked_alert: _LinkedAlert) -> bool:
@@ -405,27 +436,27 @@ def _is_related(page: _Page, linked_alert: _LinkedAlert) -> bool:
     facts = linked_alert.alert.get("about") or {}
     names = {linked_alert.alert["subject"], facts.get("name"), *facts.get("names", ())}
     return (
-        _family(linked_alert.root_cause) in page.families
-        or not linked_alert.keys.isdisjoint(page.named_keys | page.covered_keys)
-        or not names.isdisjoint(page.words)
+        _alert_family(linked_alert.root_cause) in page.families
+        or not linked_alert.related_keys.isdisjoint(page.named_keys | page.covered_keys)
+        or not names.isdisjoint(page.text_tokens)
     )
 
 
-def _has_lasted(sighting: _UnpagedAlert) -> bool:
-    return sighting.last_seen - sighting.first_seen >= HOLD_DOWN_S
+def _outlasted_hold_down(unpaged_alert: _UnpagedAlert) -> bool:
+    return unpaged_alert.last_seen - unpaged_alert.first_seen >= HOLD_DOWN_S
 
 
-def _key(alert: Alert) -> Key:
+def _alert_key(alert: Alert) -> AlertKey:
     return alert["kind"], alert["subject"]
 
 
-def _family(alert: Alert) -> str:
-    return _ALERT_FAMILIES.get(alert["kind"], alert["kind"])
+def _alert_family(alert: Alert) -> str:
+    return _FAMILY_BY_ALERT_KIND.get(alert["kind"], alert["kind"])
 
 
 def _term(status: Mapping[str, Any]) -> int:
     return status["term"] or 0
 
 
-def _words(text: str) -> set[str]:
+def _tokenize(text: str) -> set[str]:
     return set(re.findall(r"[\w.:@-]*\w", text))

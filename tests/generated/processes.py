@@ -40,7 +40,7 @@ from tests.generated.scenario import AUTO_CHECKS, Provider, Scenario, internal_a
 _CLONE_NEWUSER, _CLONE_NEWNET = 0x10000000, 0x40000000
 _LOCAL_NETWORKS = ("192.0.2.0/24", "10.0.0.0/24")
 _SIMULATION_ONLY_STEPS = ("break", "glitch", "refuse", "freeze", "cut", "edit", "agent_fault")
-_SOURCES = {"static": "static", "table": "table"}
+_SOURCE_SUBSTITUTES = {"static": "static", "table": "table"}
 _FAULT_SUBSTITUTES = {
     "timeout": "refused",
     "unroutable": "error",
@@ -50,25 +50,25 @@ _FAULT_SUBSTITUTES = {
 START_S_MAX = 120
 
 
-def enter_own_network() -> None:
+def enter_network_namespace() -> None:
     """Move this process into a new network namespace, in which the servers' addresses are local."""
-    user, group, libc = os.getuid(), os.getgid(), ctypes.CDLL(None, use_errno=True)
-    if libc.unshare(_CLONE_NEWNET | (_CLONE_NEWUSER if user else 0)) != 0:
+    uid, gid, libc = os.getuid(), os.getgid(), ctypes.CDLL(None, use_errno=True)
+    if libc.unshare(_CLONE_NEWNET | (_CLONE_NEWUSER if uid else 0)) != 0:
         raise OSError(ctypes.get_errno(), "cannot create a network namespace")
-    if user:
-        maps = {"setgroups": "deny", "uid_map": f"0 {user} 1", "gid_map": f"0 {group} 1"}
-        for name, text in maps.items():
+    if uid:
+        proc_files = {"setgroups": "deny", "uid_map": f"0 {uid} 1", "gid_map": f"0 {gid} 1"}
+        for name, text in proc_files.items():
             Path("/proc/self", name).write_text(text)
     _run_ip("link set lo up", *(f"address add {network} dev lo" for network in _LOCAL_NETWORKS))
 
 
-def _program(name: str) -> str:
+def _program_path(name: str) -> str:
     return shutil.which(name) or f"/usr/sbin/{name}"
 
 
 def _run_ip(*commands: str) -> None:
     subprocess.run(
-        [_program("ip"), "-batch", "-"], input="\n".join(commands), text=True, check=True
+        [_program_path("ip"), "-batch", "-"], input="\n".join(commands), text=True, check=True
     )
 
 
@@ -77,7 +77,9 @@ def restrict_scenario(scenario: Scenario) -> Scenario:
     names = tuple(
         replace(
             name,
-            source="targets" if name.is_discovered else _SOURCES.get(name.source, "file"),
+            source="targets"
+            if name.is_discovered
+            else _SOURCE_SUBSTITUTES.get(name.source, "file"),
             check=name.check if name.check in (*AUTO_CHECKS, "tcp") else "http",
         )
         for name in scenario.names[:21]
@@ -101,17 +103,17 @@ class ProcessInstallation:
         self.on_write: OnWrite = lambda *_: None
         (self._provider,) = truth.scenario.providers
         self._zones = initial_zones(truth.scenario, self._provider)
-        self._zone_of = {name.fqdn: self._zones[name.zone] for name in truth.scenario.names}
+        self._zones_by_fqdn = {name.fqdn: self._zones[name.zone] for name in truth.scenario.names}
         self._processes: dict[str, trio.Process] = {}
-        self._web_servers: dict[int, trio.CancelScope] = {}
+        self._web_server_scopes: dict[int, trio.CancelScope] = {}
 
     async def _spawn(self, name: str, *command: str) -> None:
         """Start a process, which is terminated when the nursery is cancelled."""
         async with await trio.open_file(self.directory / f"{name}.log", "a") as log:
-            run = partial(
+            run_process = partial(
                 trio.run_process, command, stdout=log.wrapped, stderr=subprocess.STDOUT, check=False
             )
-            self._processes[name] = await self.nursery.start(run)
+            self._processes[name] = await self.nursery.start(run_process)
 
     # --------------------------------------------------------------------------------------- BIND
 
@@ -129,7 +131,9 @@ class ProcessInstallation:
             text += f'zone "{name}" {{ type primary; file "{name}"; allow-transfer {{ any; }};'
             text += "allow-update { key dnslb-key; }; };"
         await (directory / "named.conf").write_text(text)
-        await self._spawn("named", _program("named"), "-g", "-n1", "-c", f"{directory}/named.conf")
+        await self._spawn(
+            "named", _program_path("named"), "-g", "-n1", "-c", f"{directory}/named.conf"
+        )
         with trio.fail_after(START_S_MAX):
             while True:
                 with suppress(OSError, dns.exception.DNSException):
@@ -139,28 +143,28 @@ class ProcessInstallation:
         self.nursery.start_soon(self._watch_zones)
 
     async def _read_zones(self) -> None:
-        def transfer(name: str) -> str:
+        def transfer_zone(name: str) -> str:
             messages = dns.query.xfr("127.0.0.1", name, relativize=False, lifetime=START_S_MAX)
             return dns.zone.from_xfr(messages, relativize=False).to_text(relativize=False)
 
         for name, zone in self._zones.items():
-            zone.load(await trio.to_thread.run_sync(transfer, name))
+            zone.load(await trio.to_thread.run_sync(transfer_zone, name))
 
     async def _watch_zones(self) -> None:
         while True:
             await trio.sleep(0.3)
             await self._read_zones()
 
-    def _on_change(self, old: RRsets, new: RRsets) -> None:
-        for fqdn, old_values, new_values in changed_values(old, new):
+    def _on_change(self, old_rrsets: RRsets, new_rrsets: RRsets) -> None:
+        for fqdn, old_values, new_values in changed_values(old_rrsets, new_rrsets):
             self.on_write(fqdn, self._provider, old_values, new_values)
 
-    def served_values(self, fqdn: str, provider: Provider) -> tuple[set[str], set[str]]:
-        values = values_at(self._zone_of[fqdn].rrsets, fqdn)
+    def served(self, fqdn: str, provider: Provider) -> tuple[set[str], set[str]]:
+        values = values_at(self._zones_by_fqdn[fqdn].rrsets, fqdn)
         return values, values
 
     def ttls(self, fqdn: str, provider: Provider) -> set[int]:
-        return ttls_at(self._zone_of[fqdn].rrsets, fqdn)
+        return ttls_at(self._zones_by_fqdn[fqdn].rrsets, fqdn)
 
     # -------------------------------------------------------------------------------- web servers
 
@@ -169,21 +173,21 @@ class ProcessInstallation:
         listening_servers = {
             server for server in listed_servers if self.truth.servers[server].state != "refused"
         }
-        for server in self._web_servers.keys() - listening_servers:
-            self._web_servers.pop(server).cancel()
+        for server in self._web_server_scopes.keys() - listening_servers:
+            self._web_server_scopes.pop(server).cancel()
             await trio.sleep(0.01)
-        for server in listening_servers - self._web_servers.keys():
-            self._web_servers[server] = await self.nursery.start(self._serve_web, server)
+        for server in listening_servers - self._web_server_scopes.keys():
+            self._web_server_scopes[server] = await self.nursery.start(self._serve_web, server)
         bind_settings = {"bind-server": "127.0.0.1", "bind-key-file": str(self.directory / "key")}
         bind_settings["verify-servers"] = "127.0.0.1"
-        config_files.write_all(self.truth, self.directory, {self._provider: bind_settings})
+        config_files.write_config_files(self.truth, self.directory, {self._provider: bind_settings})
 
     async def serve_receiver(self, task_status: Any) -> None:
         async def respond(stream: trio.SocketStream) -> None:
             buffer = bytearray()
             with suppress(trio.BrokenResourceError):
-                async for data in stream:
-                    buffer += data
+                async for chunk in stream:
+                    buffer += chunk
                     await stream.send_all(receiver.respond(self.truth, buffer) or b"")
 
         host, port = receiver.ADDRESS
@@ -236,7 +240,7 @@ class ProcessInstallation:
 
 
 def run(scenario: Scenario, log: Callable[[str], None] | None = None) -> None:
-    """Run a scenario, after `enter_own_network`. Raises `Violation`."""
+    """Run a scenario, after `enter_network_namespace`. Raises `Violation`."""
 
     async def main(directory: Path) -> Violation | None:
         started_at = trio.current_time()

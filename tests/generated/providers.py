@@ -48,11 +48,11 @@ class SimulatedProvider:
         self._truth, self._provider, self._network = truth, provider, network
         self._directory, self._on_write = directory, on_write
         scenario = truth.scenario
-        self._index = scenario.providers.index(provider)
-        hosts = list(NAME_SERVERS)[2 * self._index :][:2]
-        self._servers = [NAME_SERVERS[host] for host in hosts]
+        self._provider_index = scenario.providers.index(provider)
+        hosts = list(NAME_SERVERS)[2 * self._provider_index :][:2]
+        self._name_server_ips = [NAME_SERVERS[host] for host in hosts]
         self._zones = initial_zones(scenario, provider, hosts)
-        self._zone_of = {name.fqdn: self._zones.get(name.zone) for name in scenario.names}
+        self._zones_by_fqdn = {name.fqdn: self._zones.get(name.zone) for name in scenario.names}
         self._frozen_zones: dict[str, RRsets] = {}
         self._cloudflare: hosted.Cloudflare | None = None
         self.script = DnsScript(truth, provider, self._zones)
@@ -62,15 +62,17 @@ class SimulatedProvider:
         secondary = NameServer(
             lambda zone: self._frozen_zones.get(zone) or self.public_records(zone)
         )
-        network.services[self._servers[0], 53] = Service(NameServer(self.public_records).respond)
-        network.services[self._servers[1], 53] = Service(secondary.respond)
+        network.services[self._name_server_ips[0], 53] = Service(
+            NameServer(self.public_records).respond
+        )
+        network.services[self._name_server_ips[1], 53] = Service(secondary.respond)
         self.settings: dict[str, object] = getattr(self, f"_serve_{provider.kind}")()
         """The settings that select this provider."""
         if not scenario.is_verified(provider) and provider.kind in ("bind", "cloudflare"):
             self.settings["verify-servers"] = "off"
 
-    def _on_change(self, old: RRsets, new: RRsets) -> None:
-        for fqdn, old_values, new_values in changed_values(old, new):
+    def _on_change(self, old_rrsets: RRsets, new_rrsets: RRsets) -> None:
+        for fqdn, old_values, new_values in changed_values(old_rrsets, new_rrsets):
             self._on_write(fqdn, self._provider, old_values, new_values)
 
     def public_records(self, zone: str) -> RRsets | None:
@@ -78,12 +80,12 @@ class SimulatedProvider:
         return zone_data.rrsets if zone_data and not zone_data.is_private else None
 
     def served_values(self, fqdn: str) -> tuple[set[str], set[str]]:
-        zone = self._zone_of[fqdn]
+        zone = self._zones_by_fqdn[fqdn]
         values, frozen_rrsets = values_at(zone.rrsets, fqdn), self._frozen_zones.get(zone.name)
         return values, values if frozen_rrsets is None else values_at(frozen_rrsets, fqdn)
 
     def ttls(self, fqdn: str) -> set[int]:
-        return ttls_at(self._zone_of[fqdn].rrsets, fqdn)
+        return ttls_at(self._zones_by_fqdn[fqdn].rrsets, fqdn)
 
     def apply_truth(self) -> None:
         zone = self._zones.get(self._truth.faults[self._provider].frozen_zone)
@@ -93,7 +95,7 @@ class SimulatedProvider:
 
     def edit(self, fqdn: str, values: set[str]) -> None:
         """Replace a name's records as another tool would."""
-        zone = self._zone_of[fqdn]
+        zone = self._zones_by_fqdn[fqdn]
         old_rrsets, zone.on_change = zone.rrsets, lambda old, new: None
         is_route53 = self._provider.kind == "route53"
         zone.replace(with_values(old_rrsets, fqdn, values), increments_serial=not is_route53)
@@ -106,7 +108,7 @@ class SimulatedProvider:
     # --------------------------------------------------------------------------------- zone files
 
     def _zone_file(self, zone: str) -> Path:
-        return self._directory / f"zones{self._index}" / f"{zone}.zone"
+        return self._directory / f"zones{self._provider_index}" / f"{zone}.zone"
 
     def _write_zone_file(self, zone: Zone) -> None:
         path = self._zone_file(zone.name)
@@ -119,46 +121,48 @@ class SimulatedProvider:
             self._write_zone_file(zone)
         return {
             "file-dir": str(self._zone_file("").parent),
-            "file-reload-command": f"/bin/true {self._index} {{zone}}",
-            "verify-servers": self._servers,
+            "file-reload-command": f"/bin/true {self._provider_index} {{zone}}",
+            "verify-servers": self._name_server_ips,
             "file-shared": self._truth.scenario.members > 1,
         }
 
     async def reload(self, zone: str) -> SubprocessResult:
         await trio.sleep(0.02)
-        if self._truth.faults[self._provider].effect("", zone, is_write=True):
+        if self._truth.faults[self._provider].request_fault("", zone, is_write=True):
             return SubprocessResult(1, "rndc: connect failed")
         self._zones[zone].load(self._zone_file(zone).read_text())
         return SubprocessResult(0, "")
 
     # ---------------------------------------------------------------------------- the other types
 
-    def _refuses(self, member: str) -> bool:
-        return self._truth.faults[self._provider].effect(member, "", is_write=False) == "down"
+    def _refuses_connection(self, member: str) -> bool:
+        return (
+            self._truth.faults[self._provider].request_fault(member, "", is_write=False) == "down"
+        )
 
     def _serve_bind(self) -> dict[str, object]:
-        primary, key = (
+        primary, key_path = (
             PrimaryServer(self._truth, self._provider, self._zones),
             self._directory / "key",
         )
-        self._network.services[self._servers[0], 53] = Service(
-            primary.respond, 0.005, self._refuses
+        self._network.services[self._name_server_ips[0], 53] = Service(
+            primary.respond, 0.005, self._refuses_connection
         )
-        write_key_file(key)
-        return {"bind-server": self._servers[0], "bind-key-file": str(key)}
+        write_key_file(key_path)
+        return {"bind-server": self._name_server_ips[0], "bind-key-file": str(key_path)}
 
     def _serve_exec(self) -> dict[str, object]:
         scenario = self._truth.scenario
         return {
-            "exec-command": f"/bin/true {self._index}",
+            "exec-command": f"/bin/true {self._provider_index}",
             "exec-zones": list(self._zones),
             "exec-shared": scenario.members > 1,
-            **({"verify-servers": self._servers} if scenario.verifies else {}),
+            **({"verify-servers": self._name_server_ips} if scenario.verifies else {}),
         }
 
     def _serve_api(self, api: hosted.HostedService) -> str:
-        address = ("127.0.0.1", 8053 + self._index)
-        self._network.services[address] = Service(api.respond, 0.15, self._refuses)
+        address = ("127.0.0.1", 8053 + self._provider_index)
+        self._network.services[address] = Service(api.respond, 0.15, self._refuses_connection)
         return f"http://{address[0]}:{address[1]}"
 
     def _serve_cloudflare(self) -> dict[str, object]:
@@ -168,23 +172,25 @@ class SimulatedProvider:
         return {"cloudflare-url": f"{url}/client/v4", "cloudflare-token": SECRET}
 
     def _serve_route53(self) -> dict[str, object]:
-        leftover = "" if self._index else self._truth.scenario.leftover
-        zones = [*self._zones.values(), *self._leftover_zones(leftover)]
+        leftover_kind = "" if self._provider_index else self._truth.scenario.leftover
+        zones = [*self._zones.values(), *self._leftover_zones(leftover_kind)]
         api = hosted.Route53(self._truth, self._provider, zones)
         settings: dict[str, object] = {"route53-url": self._serve_api(api)}
-        ids = {zone.name: zone_id for zone_id, zone in reversed(api.zones.items())}
-        if leftover == "stale-id":
-            settings["route53-zones"] = {"example.net": "ZDELETED", **ids}
-        elif leftover == "private-namesake":
-            settings["route53-zones"] = ids
+        zone_ids_by_name = {
+            zone.name: zone_id for zone_id, zone in reversed(api.zones_by_id.items())
+        }
+        if leftover_kind == "stale-id":
+            settings["route53-zones"] = {"example.net": "ZDELETED", **zone_ids_by_name}
+        elif leftover_kind == "private-namesake":
+            settings["route53-zones"] = zone_ids_by_name
         return settings
 
-    def _leftover_zones(self, leftover: str) -> list[Zone]:
+    def _leftover_zones(self, leftover_kind: str) -> list[Zone]:
         """Return the hosted zones that could hold one of dnslb's names, but must not."""
-        if leftover in ("", "stale-id"):
+        if leftover_kind in ("", "stale-id"):
             return []
-        name = "example.org" if leftover == "private-namesake" else SUBZONE
-        zone = Zone(name, ["ns5"], is_private=leftover != "subzone")
+        name = "example.org" if leftover_kind == "private-namesake" else SUBZONE
+        zone = Zone(name, ["ns5"], is_private=leftover_kind != "subzone")
         for scenario_name in self._truth.scenario.names if zone.is_private else ():
             if scenario_name.fqdn.endswith(f".{name}") and scenario_name.existing != "none":
                 zone.rrsets = with_values(zone.rrsets, scenario_name.fqdn, [internal_address(199)])
@@ -192,11 +198,11 @@ class SimulatedProvider:
             server = NameServer(lambda queried_zone: zone.rrsets if queried_zone == name else None)
             self._network.services[NAME_SERVERS["ns5"], 53] = Service(server.respond)
         # No load balancer belongs to this provider, so the oracle objects to any change.
-        leftover_provider = Provider(f"the {leftover}", "route53", (name,))
+        leftover_provider = Provider(f"the {leftover_kind}", "route53", (name,))
 
-        def report(old: RRsets, new: RRsets) -> None:
-            for fqdn, old_values, new_values in changed_values(old, new):
+        def report_change(old_rrsets: RRsets, new_rrsets: RRsets) -> None:
+            for fqdn, old_values, new_values in changed_values(old_rrsets, new_rrsets):
                 self._on_write(fqdn, leftover_provider, old_values, new_values)
 
-        zone.on_change = report
+        zone.on_change = report_change
         return [zone]

@@ -67,7 +67,7 @@ async def request_control_api(stream: trio.abc.Stream, path: str, body: object) 
         f"Content-Type: application/json\r\nContent-Length: {len(content)}\r\n\r\n"
     )
     await stream.send_all(head.encode() + content)
-    response = b"".join([data async for data in stream])
+    response = b"".join([chunk async for chunk in stream])
     if not response:
         raise ConnectionError("the connection was closed without a response")
     return int(response.split(None, 2)[1]), json.loads(response.partition(b"\r\n\r\n")[2])
@@ -84,14 +84,14 @@ class ScenarioRunner:
         self.alert_oracle = AlertOracle(self.oracle)
         self.page_oracle = PageOracle(self.oracle, self.alert_oracle)
         self.drain_steps = DrainSteps(self)
-        self.names = NameSteps(self)
+        self.name_steps = NameSteps(self)
         self.record_oracles: list[RecordOracle] = [
-            self.names.oracle,
+            self.name_steps.oracle,
             self.oracle,
             self.drain_steps.oracle,
         ]
         self.running_members: list[str] = []
-        self._alerts_due = 0.0
+        self._next_alert_check_at = 0.0
         self._term = 0
         self._may_hand_over = False
         self._awaits_election = False
@@ -105,17 +105,17 @@ class ScenarioRunner:
     ) -> None:
         copy = self.truth.copies.get((fqdn, provider))
         subject = copy.key if copy else fqdn
-        change = f"{subject} {format_values(old_values)} -> {format_values(new_values)}"
-        self.log(f"DNS: {change}")
+        change_text = f"{subject} {format_values(old_values)} -> {format_values(new_values)}"
+        self.log(f"DNS: {change_text}")
         # The caller is a double, in one of dnslb's tasks, which must not see the exception.
         try:
-            if (fqdn, provider) in self.names.oracle.released_names:
-                self.names.oracle.on_released_write(fqdn, provider, old_values, new_values)
+            if (fqdn, provider) in self.name_steps.oracle.released_names:
+                self.name_steps.oracle.on_released_write(fqdn, provider, old_values, new_values)
                 return
             if copy is None:
                 provider_suffix = f" at {provider.name}" if provider.name else ""
                 raise Violation(
-                    "foreign", f"{change}, which is not a load balancer{provider_suffix}"
+                    "foreign", f"{change_text}, which is not a load balancer{provider_suffix}"
                 )
             for oracle in self.record_oracles:
                 oracle.on_write(copy, old_values, new_values)
@@ -126,26 +126,26 @@ class ScenarioRunner:
         """Perform the steps, end all faults, and require a full recovery. Raises `Violation`."""
         await self.installation.apply_truth()
         for step in self.truth.scenario.steps:
-            await self._perform(step)
-        await self._perform(Step("start", wait=0))
+            await self._perform_step(step)
+        await self._perform_step(Step("start", wait=0))
         for action in ("repair", "receiver", "agents_recover", "roll_out", "repair_declarations"):
-            await self._perform(Step(action, wait=0))
+            await self._perform_step(Step(action, wait=0))
         for server in list(self.truth.servers):
-            await self._perform(Step("recover", server, wait=0))
-        await self._perform(Step("clear_all"))
+            await self._perform_step(Step("recover", server, wait=0))
+        await self._perform_step(Step("clear_all"))
         for _ in range(3):
-            await self._perform(Step("approve"))
+            await self._perform_step(Step("approve"))
         await self._wait_for_recovery()
-        while self.names.oracle.awaits_deletion():
-            await self._perform(Step("approve", wait=ALERT_CHECK_INTERVAL_S))
-        self.names.oracle.verify_checks()
+        while self.name_steps.oracle.awaits_deletion():
+            await self._perform_step(Step("approve", wait=ALERT_CHECK_INTERVAL_S))
+        self.name_steps.oracle.verify_checks()
         while self.page_oracle.is_resolving or not self.page_oracle.is_settled:
-            await self._perform(Step("wait", wait=ALERT_CHECK_INTERVAL_S))
+            await self._perform_step(Step("wait", wait=ALERT_CHECK_INTERVAL_S))
 
     async def _wait_for_recovery(self) -> None:
         deadline = self.truth.now() + SETTLE_S_MAX
         while True:
-            self._alerts_due = 0
+            self._next_alert_check_at = 0
             await self._check_oracles()
             try:
                 if self._critical_alerts:
@@ -161,14 +161,16 @@ class ScenarioRunner:
                     map(self.alert_oracle.awaits_read, self._critical_alerts)
                 ):
                     await self.command("sync")
-                await self._perform(Step("approve", wait=3))
+                await self._perform_step(Step("approve", wait=3))
             else:
                 return
 
-    async def _perform(self, step: Step) -> None:
+    async def _perform_step(self, step: Step) -> None:
         self.log(f"STEP {step}")
-        steps = self.names if hasattr(self.names, step.action) else self.drain_steps
-        await (getattr(self, f"_{step.action}", None) or getattr(steps, step.action))(step)
+        step_handlers = (
+            self.name_steps if hasattr(self.name_steps, step.action) else self.drain_steps
+        )
+        await (getattr(self, f"_{step.action}", None) or getattr(step_handlers, step.action))(step)
         self.truth.update_views()
         await self.installation.apply_truth()
         self._check_records()
@@ -201,13 +203,15 @@ class ScenarioRunner:
             self.truth.now(),
             self.oracle.late_violations or self.alert_oracle.overdue_problems,
         )
-        is_due = now >= self._alerts_due or now < self._fast_poll_until or self._awaits_election
+        is_due = (
+            now >= self._next_alert_check_at or now < self._fast_poll_until or self._awaits_election
+        )
         if not (
             self.running_members and (is_due or is_suspect or self.page_oracle.has_unchecked_events)
         ):
             return
-        self._alerts_due = now + ALERT_CHECK_INTERVAL_S
-        statuses = await self._statuses()
+        self._next_alert_check_at = now + ALERT_CHECK_INTERVAL_S
+        statuses = await self._fetch_statuses()
         term = max(status["term"] or 0 for status in statuses)
         if term != self._term and self._may_hand_over:
             self.oracle.on_handover()
@@ -215,7 +219,7 @@ class ScenarioRunner:
         self._term = term
         self._note_election(statuses)
         if self.oracle.late_violations:
-            for _, copy, withdrawn_values in await self._held_changes():
+            for _, copy, withdrawn_values in await self._fetch_held_changes():
                 self.oracle.on_held(copy, withdrawn_values)
             self._check_records()
         if self.oracle.late_violations:
@@ -223,7 +227,7 @@ class ScenarioRunner:
         alerts = [alert for status in statuses for alert in status["attention"]]
         self._critical_alerts = [alert for alert in alerts if alert["severity"] == "critical"]
         self.alert_oracle.check_alerts(alerts)
-        self.page_oracle.judge(statuses, self.oracle.expected.started_at)
+        self.page_oracle.judge(statuses, self.oracle.expectations.started_at)
         self.drain_steps.oracle.check_alerts(alerts)
 
     def _note_election(self, statuses: list[Any]) -> None:
@@ -235,22 +239,22 @@ class ScenarioRunner:
                     self.oracle.obstacles.note(Obstacle.LACKS_NAME, copy)
         self._awaits_election &= not leaders
 
-    async def _statuses(self) -> list[Any]:
+    async def _fetch_statuses(self) -> list[Any]:
         return [
             (await self.installation.request(member, "status"))[1]
             for member in self.running_members
         ]
 
-    async def _leader(self) -> str | None:
+    async def _find_leader(self) -> str | None:
         if len(self.installation.members) == 1:
             return next(iter(self.running_members), None)
         return next(
-            (s["instance_id"] for s in await self._statuses() if s["role"] == "leader"), None
+            (s["instance_id"] for s in await self._fetch_statuses() if s["role"] == "leader"), None
         )
 
     async def wait_until_ready(self) -> bool:
         """Wait as an operator would before a command; return False if dnslb is not running."""
-        while self.oracle.is_running and self.truth.now() < self.oracle.expected.ready_from + 2:
+        while self.oracle.is_running and self.truth.now() < self.oracle.expectations.ready_from + 2:
             await self.tick()
         return self.oracle.is_running
 
@@ -260,7 +264,7 @@ class ScenarioRunner:
         await self._check_oracles()
 
     async def settle(self) -> None:
-        await self._perform(Step("wait"))
+        await self._perform_step(Step("wait"))
 
     async def command(
         self, kind: str, *subjects: str, allowed_errors: tuple[str, ...] = (), **options: object
@@ -298,15 +302,15 @@ class ScenarioRunner:
         self.truth.set_state(step.server, "up")
 
     async def _grow(self, step: Step) -> None:
-        known_fqdns = {*self.truth.balancers, *self.names.undeclared_lbs}
+        known_fqdns = {*self.truth.balancers, *self.name_steps.undeclared_lbs}
         new_names = [name for name in self.truth.scenario.names if name.fqdn not in known_fqdns]
         await self.drain_steps.before_listing_changes(
             *(s for name in new_names for s in (*name.servers, *name.standby))
         )
         for name in new_names:
-            self.truth.add(name)
+            self.truth.add_name(name)
             if name.is_discovered:
-                self.names.note_declared(name.fqdn)
+                self.name_steps.note_declared(name.fqdn)
             else:
                 self._note_file_change(name.fqdn)
         if not new_names or not all(name.is_discovered for name in new_names):
@@ -346,7 +350,7 @@ class ScenarioRunner:
         """Leave a follower's file unchanged until the step ``roll_out``."""
         if len(self.running_members) > 2 and not self.truth.outdated_member:
             await self.wait_until_ready()
-            leader = await self._leader()
+            leader = await self._find_leader()
             followers = [member for member in self.running_members if member != leader]
             self.truth.outdated_member = followers[step.server % 2] if leader else ""
 
@@ -354,10 +358,10 @@ class ScenarioRunner:
         if self.truth.outdated_member:
             if self.oracle.is_leader_outdated:
                 for fqdn in self.truth.outdated_names:
-                    self.oracle.expected.loaded_by_leader[fqdn] = self.truth.now()
+                    self.oracle.expectations.leader_load_times[fqdn] = self.truth.now()
             self.truth.outdated_member, self.truth.outdated_names = "", set()
             self.oracle.is_leader_outdated = False
-            self.oracle.expected.on_agents_reconnect()
+            self.oracle.expectations.on_agents_reconnect()
             await self.reload()
 
     # ----------------------------------------------------------------------------------- agents
@@ -378,32 +382,34 @@ class ScenarioRunner:
         truth.unreachable_pairs, truth.offline_agents = set(), set()
         if stopped_agents := truth.stopped_agents.difference(self.installation.members):
             truth.stopped_agents -= stopped_agents
-            self.oracle.expected.on_agents_reconnect()
+            self.oracle.expectations.on_agents_reconnect()
 
     # ----------------------------------------------------------------------------- held changes
 
     async def _approve(self, step: Step) -> None:
         if not self.running_members:
             return
-        held_changes = await self._held_changes()
-        ids = list(dict.fromkeys(id_ for id_, _, _ in held_changes))
+        held_changes = await self._fetch_held_changes()
+        change_ids = list(dict.fromkeys(change_id for change_id, _, _ in held_changes))
         # A deletion follows its approval at once.
-        self.names.oracle.on_approving({copy for _, copy, _ in held_changes})
-        for offset in range(0, len(ids), 100):
-            batch = ids[offset : offset + 100]
+        self.name_steps.oracle.on_approving({copy for _, copy, _ in held_changes})
+        for offset in range(0, len(change_ids), 100):
+            batch = change_ids[offset : offset + 100]
             if await self.command("approve", *batch, allowed_errors=("no held change has the id",)):
-                for id_, copy, withdrawn_values in held_changes:
-                    if id_ in batch:
+                for change_id, copy, withdrawn_values in held_changes:
+                    if change_id in batch:
                         self.oracle.on_approved(copy, withdrawn_values)
-            elif {id_ for id_, _, _ in await self._held_changes()}.issuperset(batch):
+            elif {change_id for change_id, _, _ in await self._fetch_held_changes()}.issuperset(
+                batch
+            ):
                 raise Violation("command", f"approve was refused, although {batch} are held")
 
-    async def _held_changes(self) -> list[tuple[str, ProviderCopy, set[str]]]:
+    async def _fetch_held_changes(self) -> list[tuple[str, ProviderCopy, set[str]]]:
         """Return the ID, the name and the withdrawn addresses of each held change."""
         _, changes = await self.installation.request(self.running_members[-1], "changes")
-        copies = {copy.key: copy for copy in self.truth.all_copies}
+        copies_by_key = {copy.key: copy for copy in self.truth.all_copies}
         return [
-            (change["id"], copies[change["name"]], {*change["before"]} - {*change["after"]})
+            (change["id"], copies_by_key[change["name"]], {*change["before"]} - {*change["after"]})
             for change in changes
             if change["state"] == "held"
         ]
@@ -417,7 +423,7 @@ class ScenarioRunner:
                 await self.installation.start(member)
                 self.running_members.append(member)
                 self.truth.stopped_agents.discard(member)
-                self.oracle.expected.on_agents_reconnect()
+                self.oracle.expectations.on_agents_reconnect()
         if not was_running:
             self.oracle.on_start()
         self._fast_poll_until = self.truth.now() + 8
@@ -427,7 +433,7 @@ class ScenarioRunner:
         is_cluster = len(self.installation.members) > 1
         if is_cluster:
             await self.wait_until_ready()
-        leader = await self._leader()
+        leader = await self._find_leader()
         if leader is None or len(self.running_members) < len(self.installation.members):
             return
         followers = [member for member in self.running_members if member != leader]
@@ -435,7 +441,7 @@ class ScenarioRunner:
         if followers and step.target == "follower":
             member = followers[0]
         self.running_members.remove(member)
-        self.oracle.expected.on_agents_reconnect()
+        self.oracle.expectations.on_agents_reconnect()
         if not is_cluster:
             self.oracle.on_stop()
         else:
@@ -445,8 +451,8 @@ class ScenarioRunner:
             if step.how != "term":
                 if member == leader or step.how == "isolate":
                     self.oracle.obstacles.note_for_all(Obstacle.NO_LEADER)
-                self.oracle.needs_handover = {
-                    k for k, v in self.truth.faults.items() if v.link_fault
+                self.oracle.providers_needing_handover = {
+                    provider for provider, faults in self.truth.faults.items() if faults.link_fault
                 }
                 # An election may choose the outdated member, which then hands over.
                 self._may_hand_over |= bool(self.truth.outdated_member)
@@ -460,16 +466,22 @@ class ScenarioRunner:
         if len(self.running_members) > 1 and is_ready:
             self.oracle.on_leader_change()
             outdated_member = self.truth.outdated_member
-            is_named = step.target == "outdated" and outdated_member in self.running_members
+            targets_outdated_member = (
+                step.target == "outdated" and outdated_member in self.running_members
+            )
             body = {"command": "leadership_transfer", "arguments": []}
-            if is_named:
+            if targets_outdated_member:
                 arguments = [outdated_member, f"127.0.0.{outdated_member[1]}:7000"]
                 body = {"command": "leadership_transfer_to_server", "arguments": arguments}
             status, reply = await self.installation.request(self.running_members[0], "raft", body)
             self.log(f"transfer: {status} {reply}")
-            if is_named and status != 200 and await self._leader() != outdated_member:
+            if (
+                targets_outdated_member
+                and status != 200
+                and await self._find_leader() != outdated_member
+            ):
                 raise Violation("command", f"the transfer returned {status}: {reply}")
-            self.oracle.is_leader_outdated = is_named
+            self.oracle.is_leader_outdated = targets_outdated_member
             self._fast_poll_until = self.truth.now() + 8
 
     # ---------------------------------------------------------------------------- the providers
@@ -494,10 +506,10 @@ class ScenarioRunner:
 
     async def _refuse(self, step: Step) -> None:
         """Have the provider refuse an address or a name. A script can do either."""
-        kind = self._provider(step).kind
-        if kind == "bind" or (kind == "exec" and step.how == "name"):
+        provider_kind = self._provider(step).kind
+        if provider_kind == "bind" or (provider_kind == "exec" and step.how == "name"):
             self._faults(step).refused_names.add(step.target)
-        elif kind in (*HOSTED_PROVIDERS, "exec"):
+        elif provider_kind in (*HOSTED_PROVIDERS, "exec"):
             self._faults(step).refused_values.add(self.truth.scenario.address(step.server))
 
     async def _freeze(self, step: Step) -> None:
@@ -508,9 +520,9 @@ class ScenarioRunner:
         if self._provider(step).kind == "file" or len(self.running_members) < 3:
             return
         await self.wait_until_ready()
-        if (leader := await self._leader()) is not None:
+        if (leader := await self._find_leader()) is not None:
             self._faults(step).link_fault, self._faults(step).link_fault_member = step.how, leader
-            self.oracle.needs_handover.add(self._provider(step))
+            self.oracle.providers_needing_handover.add(self._provider(step))
             self._may_hand_over = True
 
     async def _repair(self, step: Step) -> None:

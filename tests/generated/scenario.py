@@ -1,6 +1,6 @@
 """The description of one run: an installation, and the steps that happen to it.
 
-A scenario is plain data. Its `repr` omits defaults and is valid input for `parse`.
+A scenario is plain data. Its `repr` omits defaults and is valid input for `parse_scenario`.
 """
 
 from __future__ import annotations
@@ -37,12 +37,12 @@ class Provider(NamedTuple):
 
 class _CompactRepr:
     def __repr__(self) -> str:
-        non_defaults = [
+        non_default_fields = [
             f"{field.name}={getattr(self, field.name)!r}"
             for field in fields(self)
             if getattr(self, field.name) != field.default
         ]
-        return f"{type(self).__name__}({', '.join(non_defaults)})"
+        return f"{type(self).__name__}({', '.join(non_default_fields)})"
 
 
 @dataclass(frozen=True, repr=False)
@@ -147,12 +147,12 @@ class Scenario(_CompactRepr):
     """The key that limits every table to the names of the scenario, if any."""
 
     @cached_property
-    def tables(self) -> dict[str, list[Name]]:
+    def names_by_domain(self) -> dict[str, list[Name]]:
         """The discovered names, by their domain."""
-        tables: dict[str, list[Name]] = {}
+        names_by_domain: dict[str, list[Name]] = {}
         for name in (candidate for candidate in self.names if candidate.is_discovered):
-            tables.setdefault(name.domain, []).append(name)
-        return tables
+            names_by_domain.setdefault(name.domain, []).append(name)
+        return names_by_domain
 
     @property
     def zones(self) -> list[str]:
@@ -214,17 +214,17 @@ def record_type(value: str) -> str:
     return "AAAA" if ":" in value else "A" if value[0].isdigit() else "CNAME"
 
 
-def parse(text: str) -> Scenario:
+def parse_scenario(text: str) -> Scenario:
     """Return the scenario whose `repr` is ``text``."""
     classes = {cls.__name__: cls for cls in (Scenario, Name, Step)}
 
-    def build(node: ast.expr) -> Any:
+    def evaluate_node(node: ast.expr) -> Any:
         if isinstance(node, ast.Call):
             return classes[node.func.id](
-                **{keyword.arg: build(keyword.value) for keyword in node.keywords}
+                **{keyword.arg: evaluate_node(keyword.value) for keyword in node.keywords}
             )
         if isinstance(node, ast.Tuple):
-            return tuple(map(build, node.elts))
+            return tuple(map(evaluate_node, node.elts))
         return ast.literal_eval(node)
 
-    return build(ast.parse(text.strip(), mode="eval").body)
+    return evaluate_node(ast.parse(text.strip(), mode="eval").body)

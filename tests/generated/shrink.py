@@ -30,10 +30,10 @@ def shrink(
 
 
 def _fewer_names(scenario: Scenario) -> Iterator[Scenario]:
-    names, size = scenario.names, len(scenario.names)
-    while (size := size // 2) and size * 16 > len(names):
-        for offset in range(0, len(names), size):
-            remaining_names = names[:offset] + names[offset + size :]
+    names, chunk_size = scenario.names, len(scenario.names)
+    while (chunk_size := chunk_size // 2) and chunk_size * 16 > len(names):
+        for offset in range(0, len(names), chunk_size):
+            remaining_names = names[:offset] + names[offset + chunk_size :]
             if any(not name.later for name in remaining_names):
                 yield replace(scenario, names=remaining_names)
 

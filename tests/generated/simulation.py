@@ -1,6 +1,6 @@
 """Runs real `Instance` objects from TOML files in simulated time, on an in-memory network.
 
-`run` patches the process-wide clock, threads and random sources, so it needs a process of its own.
+`run_scenario` patches the process-wide clock, threads and random sources, so it needs a process of its own.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from tests.generated.runner import OnWrite, ScenarioRunner, request_control_api
 from tests.generated.scenario import HOSTS_ZONE, Provider, Scenario, host_name, record_type
 
 WALL_AT_START = 1_780_000_000.0
-RESOLVER = "10.53.0.100"
+RESOLVER_ADDRESS = "10.53.0.100"
 Log = Callable[[str], None]
 
 
@@ -64,7 +64,7 @@ class Simulation(trio.abc.HostnameResolver):
         self.nursery: trio.Nursery
         self.network = Network()
         self.kubernetes = io_doubles.KubernetesApi(truth)
-        self._hosts = Zone(HOSTS_ZONE)
+        self._hosts_zone = Zone(HOSTS_ZONE)
         self._processes: dict[str, _Process] = {}
         self._agents = StandaloneAgents(truth, directory, WALL_AT_START)
         self._providers = {
@@ -74,7 +74,7 @@ class Simulation(trio.abc.HostnameResolver):
             for provider in self.scenario.providers
         }
         resolver = NameServer(self._resolvable_records, is_resolver=True)
-        self.network.services[RESOLVER, 53] = Service(resolver.respond)
+        self.network.services[RESOLVER_ADDRESS, 53] = Service(resolver.respond)
         self.network.services[receiver.ADDRESS] = Service(
             lambda _, buffer: receiver.respond(truth, buffer),
             refuses=lambda _: truth.receiver_fault == "down",
@@ -82,8 +82,8 @@ class Simulation(trio.abc.HostnameResolver):
 
     # ---------------------------------------------------------------------------------------- DNS
 
-    def _report_write(self, *write: Any) -> None:
-        self.on_write(*write)
+    def _report_write(self, *write_args: Any) -> None:
+        self.on_write(*write_args)
 
     def served(self, fqdn: str, provider: Provider) -> tuple[set[str], set[str]]:
         return self._providers[provider].served_values(fqdn)
@@ -96,13 +96,13 @@ class Simulation(trio.abc.HostnameResolver):
 
     def _resolvable_records(self, zone: str) -> RRsets | None:
         if zone == HOSTS_ZONE:
-            return self._hosts.rrsets
+            return self._hosts_zone.rrsets
         candidates = (provider.public_records(zone) for provider in self._providers.values())
         return next(filter(None, candidates), None)
 
     async def getaddrinfo(self, host: bytes, port: Any, family=0, kind=0, proto=0, flags=0) -> list:
         await trio.lowlevel.checkpoint()
-        if not (addresses := values_at(self._hosts.rrsets, host.decode().removesuffix("."))):
+        if not (addresses := values_at(self._hosts_zone.rrsets, host.decode().removesuffix("."))):
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
         return [(socket.AF_INET, kind, proto, "", (address, port or 0)) for address in addresses]
 
@@ -125,7 +125,9 @@ class Simulation(trio.abc.HostnameResolver):
                     service = config_files.service_name(balancer)
                     port = config_files.check_port(entry)
                     records.append((service, "SRV", f"{entry.priority} 0 {port} {host}."))
-        rrsets = {key: rrset for key, rrset in self._hosts.rrsets.items() if key[0] == HOSTS_ZONE}
+        rrsets = {
+            key: rrset for key, rrset in self._hosts_zone.rrsets.items() if key[0] == HOSTS_ZONE
+        }
         for name, rtype, value in records:
             rrsets[name, rtype] = (5, rrsets.get((name, rtype), (0, frozenset()))[1] | {value})
         return rrsets
@@ -141,19 +143,21 @@ class Simulation(trio.abc.HostnameResolver):
     async def run_dns_command(
         self, arguments: Sequence[str], limit_s: float, *_: object, **__: object
     ) -> CapturedOutput:
-        _, index, *call = arguments
-        return await self._providers[self.scenario.providers[int(index)]].script.run(call, limit_s)
+        _, index, *script_args = arguments
+        return await self._providers[self.scenario.providers[int(index)]].script.run(
+            script_args, limit_s
+        )
 
     # ------------------------------------------------------------------------------------ members
 
     async def apply_truth(self) -> None:
         for provider in self._providers.values():
             provider.apply_truth()
-        self._hosts.replace(self._host_records())
+        self._hosts_zone.replace(self._host_records())
         self.kubernetes.apply_truth()
-        self._agents.apply_truth(self.nursery)
+        self._agents.reconcile_agents(self.nursery)
         settings = {provider: simulator.settings for provider, simulator in self._providers.items()}
-        config_files.write_all(self.truth, self.directory, settings)
+        config_files.write_config_files(self.truth, self.directory, settings)
 
     def instance(self, member: str) -> Instance:
         return self._processes[member].instance
@@ -169,12 +173,14 @@ class Simulation(trio.abc.HostnameResolver):
     async def _run_member(self, member: str, process: _Process, task_status: Any) -> None:
         """Do what `dnslb.daemon.process` does, apart from handling signals."""
         MEMBER.set(member)
-        load = partial(
+        config_loader = partial(
             load_config, ["--config", str(self.directory / f"{member}.toml")], os.environ
         )
         clock = FakeClock(wall_at=WALL_AT_START)
-        reloader = Reloader(load, SystemdNotifier.from_environment())
-        instance = Instance(load(is_startup=True), clock=clock, reload=reloader.request_and_wait)
+        reloader = Reloader(config_loader, SystemdNotifier.from_environment())
+        instance = Instance(
+            config_loader(is_startup=True), clock=clock, reload=reloader.request_and_wait
+        )
         process.instance = instance
         assert not instance.config.lb_errors, instance.config.lb_errors
 
@@ -191,7 +197,7 @@ class Simulation(trio.abc.HostnameResolver):
         process.exited.set()
 
     async def stop(self, member: str, how: str) -> None:
-        process, state = self._processes[member], self.directory / "state" / member
+        process, state_dir = self._processes[member], self.directory / "state" / member
         if how == "isolate":
             self.network.isolate(member)
         elif how == "term":
@@ -199,12 +205,12 @@ class Simulation(trio.abc.HostnameResolver):
             await process.exited.wait()
         else:
             # Cancellation runs cleanup code that SIGKILL would not, so undo its effects.
-            shutil.copytree(state, self.directory / "killed")
+            shutil.copytree(state_dir, self.directory / "killed")
             self.network.kill(member)
             process.scope.cancel()
             await process.exited.wait()
-            shutil.rmtree(state)
-            (self.directory / "killed").rename(state)
+            shutil.rmtree(state_dir)
+            (self.directory / "killed").rename(state_dir)
 
     async def request(self, member: str, path: str, body: object = None) -> tuple[int, Any]:
         with self.network.socket() as sock:
@@ -221,15 +227,15 @@ class Simulation(trio.abc.HostnameResolver):
 @contextmanager
 def patched_io(simulation: Simulation, clock: trio.abc.Clock) -> Iterator[None]:
     """Replace everything through which dnslb touches real time, threads, processes or sockets."""
-    source = random.Random(simulation.scenario.seed)
-    checks = partial(io_doubles.Checks, simulation.truth)
+    rng = random.Random(simulation.scenario.seed)
+    checks_factory = partial(io_doubles.FakeCheckBackend, simulation.truth)
     replacements = {
         "time.time": lambda: WALL_AT_START + clock.current_time(),
-        "random.SystemRandom": lambda: random.Random(source.random()),
-        "secrets.randbits": source.getrandbits,
-        "secrets.token_hex": lambda size: source.randbytes(size).hex(),
+        "random.SystemRandom": lambda: random.Random(rng.random()),
+        "secrets.randbits": rng.getrandbits,
+        "secrets.token_hex": lambda size: rng.randbytes(size).hex(),
         "trio._core._run._ALLOW_DETERMINISTIC_SCHEDULING": True,
-        "trio._core._run._r": random.Random(source.random()),
+        "trio._core._run._r": random.Random(rng.random()),
         "trio.to_thread.run_sync": io_doubles.run_without_thread,
         "dnslb.net.system.file_io_timeouts.threading": SimpleNamespace(
             Thread=io_doubles.ImmediateThread
@@ -242,7 +248,7 @@ def patched_io(simulation: Simulation, clock: trio.abc.Clock) -> Iterator[None]:
         "dnslb.daemon.endpoints.kubernetes_discovery.watch.ApiSession": lambda _: (
             simulation.kubernetes
         ),
-        "dnslb.net.dns.resolver.read_resolv_conf": lambda: ResolvConf(servers=(RESOLVER,)),
+        "dnslb.net.dns.resolver.read_resolv_conf": lambda: ResolvConf(servers=(RESOLVER_ADDRESS,)),
         "dnslb.net.tls._load_system_certs": lambda context: None,
         "dnslb.net.dns.resolver.read_hosts": lambda name: (),
         "dnslb.net.local_address.socket": mock.Mock(socket=mock.Mock(side_effect=OSError)),
@@ -250,10 +256,10 @@ def patched_io(simulation: Simulation, clock: trio.abc.Clock) -> Iterator[None]:
         "dnslb.providers.zonefile.reload.run_command": simulation.run_reload_command,
         "dnslb.providers.zonefile.checkzone._find_program": lambda program: None,
         "dnslb.sources.prober.prober.Prober": partial(
-            Prober, open_backend=checks, trust=io_doubles.NoCertificates(), concurrency=512
+            Prober, open_backend=checks_factory, trust=io_doubles.EmptyTrustStore(), concurrency=512
         ),
     }
-    random.seed(source.random())
+    random.seed(rng.random())
     with ExitStack() as stack:
         for target, replacement in replacements.items():
             stack.enter_context(mock.patch(target, replacement))
@@ -277,7 +283,7 @@ class _LogHandler(logging.Handler):
             self.internal_error = self.internal_error or self.format(record)
 
 
-def run(scenario: Scenario, log: Log | None = None) -> None:
+def run_scenario(scenario: Scenario, log: Log | None = None) -> None:
     """Run a scenario. Raises `Violation`, or whatever ended a member."""
     clock = io_doubles.JumpingClock()
     truth = GroundTruth(scenario, clock.current_time)

@@ -14,9 +14,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.generated.generator import generate
+from tests.generated.generator import generate_scenario
 from tests.generated.obstacles import Obstacle
-from tests.generated.scenario import parse
+from tests.generated.scenario import parse_scenario
 from tests.programs import require_program
 
 TEST_DIR = Path(__file__).parent
@@ -34,7 +34,7 @@ ORACLE_MODULES = (
 )
 
 
-def parts(seeds: range) -> list[str]:
+def split_seed_range(seeds: range) -> list[str]:
     chunks = (seeds[i : i + SEEDS_PER_TEST] for i in range(0, len(seeds), SEEDS_PER_TEST))
     return [f"{chunk[0]}-{chunk[-1]}" for chunk in chunks]
 
@@ -42,9 +42,11 @@ def parts(seeds: range) -> list[str]:
 def selected_seeds() -> list[object]:
     if seed_range := os.environ.get("DNSLB_SEEDS"):
         first_seed, _, last_seed = seed_range.partition("-")
-        return parts(range(int(first_seed), int(last_seed or first_seed) + 1))
-    long_params = (pytest.param(part, marks=pytest.mark.long) for part in parts(LONG_SEEDS))
-    return [*parts(DEFAULT_SEEDS), *long_params]
+        return split_seed_range(range(int(first_seed), int(last_seed or first_seed) + 1))
+    long_params = (
+        pytest.param(chunk, marks=pytest.mark.long) for chunk in split_seed_range(LONG_SEEDS)
+    )
+    return [*split_seed_range(DEFAULT_SEEDS), *long_params]
 
 
 def assert_passes(*arguments: str, module: str = "tests.generated") -> None:
@@ -57,9 +59,9 @@ def assert_passes(*arguments: str, module: str = "tests.generated") -> None:
 
 
 @pytest.mark.timeout(1200)  # Shortening a failed scenario takes many runs.
-@pytest.mark.parametrize("seeds", selected_seeds())
-def test_failed_address_leaves_dns_or_raises_a_critical_alert(seeds: str):
-    assert_passes(seeds, "--shrink=1")
+@pytest.mark.parametrize("seed_range", selected_seeds())
+def test_failed_address_leaves_dns_or_raises_a_critical_alert(seed_range: str):
+    assert_passes(seed_range, "--shrink=1")
 
 
 @pytest.mark.timeout(1200)
@@ -88,11 +90,11 @@ def test_guarantee_holds_with_real_processes_sockets_and_bind(seed: int):
 
 
 def test_printed_scenario_parses_to_the_same_scenario():
-    for scenario in map(generate, range(20)):
-        assert parse(repr(scenario)) == scenario
+    for scenario in map(generate_scenario, range(20)):
+        assert parse_scenario(repr(scenario)) == scenario
 
 
-def table_rows(heading: str) -> list[str]:
+def table_first_column(heading: str) -> list[str]:
     """Return the first column of the table in safety.md that has this heading."""
     safety_doc = (TEST_DIR.parent.parent / "docs/internals/safety.md").read_text()
     table = safety_doc.partition(f"| {heading} |")[2].partition("\n\n")[0]
@@ -100,16 +102,24 @@ def table_rows(heading: str) -> list[str]:
 
 
 def test_every_exemption_of_a_drain_cites_an_exception_to_its_guarantee():
-    lines = re.findall(r"Exceptions?: (.+?)\.", (TEST_DIR / "drain_oracle.py").read_text())
-    citations, rows = re.findall(r'"(.+?)"', " ".join(lines)), table_rows("exception")
+    exception_texts = re.findall(
+        r"Exceptions?: (.+?)\.", (TEST_DIR / "drain_oracle.py").read_text()
+    )
+    citations, rows = (
+        re.findall(r'"(.+?)"', " ".join(exception_texts)),
+        table_first_column("exception"),
+    )
     assert citations
     assert not [text for text in citations if not any(row.startswith(text) for row in rows)]
 
 
 def test_every_exemption_cites_a_row_of_the_table_of_obstacles():
-    rows = table_rows("obstacle")
-    sources = "".join((TEST_DIR / f"{module}.py").read_text() for module in ORACLE_MODULES)
-    citations = [*re.findall(r'Row: "(.+?)"', sources), *(obstacle.row for obstacle in Obstacle)]
+    rows = table_first_column("obstacle")
+    oracle_source = "".join((TEST_DIR / f"{module}.py").read_text() for module in ORACLE_MODULES)
+    citations = [
+        *re.findall(r'Row: "(.+?)"', oracle_source),
+        *(obstacle.row for obstacle in Obstacle),
+    ]
     assert len(citations) > len(Obstacle)
     assert not [text for text in citations if not any(row.startswith(text) for row in rows)]
 

@@ -14,27 +14,29 @@ from operator import itemgetter
 from tests.tidy import ROOT
 
 
-def rates_per_second(members: int) -> list[dict[str, float]]:
+def rates_per_second(member_count: int) -> list[dict[str, float]]:
     """Return the rates of each member, the busiest first."""
-    command = [sys.executable, "-m", "tests.generated.idle", str(members)]
+    command = [sys.executable, "-m", "tests.generated.idle", str(member_count)]
     environment = {"PATH": os.environ["PATH"], "PYTHONHASHSEED": "0"}
     result = subprocess.run(command, cwd=ROOT, env=environment, stdout=subprocess.PIPE, check=True)
     return sorted(json.loads(result.stdout), key=itemgetter("task_steps"), reverse=True)
 
 
 def test_idle_instance_wakes_up_rarely() -> None:
-    (instance,) = rates_per_second(1)
-    assert 2 < instance["wake_ups"] < 12.5
-    assert instance["task_steps"] < 32
+    (rates,) = rates_per_second(1)
+    assert 2 < rates["wake_ups"] < 12.5
+    assert rates["task_steps"] < 32
     # Neither the watchdog nor any other stage sets a timer while all endpoints are healthy.
-    assert instance["controller_deadlines"] == 0
+    assert rates["controller_deadlines"] == 0
 
 
 def test_idle_cluster_wakes_up_little_more_often_than_its_heartbeat() -> None:
-    leader, *followers = rates_per_second(3)
-    assert 10 < leader["wake_ups"] < 18.8
-    assert leader["task_steps"] < 125
-    for follower in followers:
-        assert 10 < follower["wake_ups"] < 15
-        assert follower["task_steps"] < 65
-    assert [member["controller_deadlines"] for member in (leader, *followers)] == [0, 0, 0]
+    leader_rates, *follower_rates = rates_per_second(3)
+    assert 10 < leader_rates["wake_ups"] < 18.8
+    assert leader_rates["task_steps"] < 125
+    for rates in follower_rates:
+        assert 10 < rates["wake_ups"] < 15
+        assert rates["task_steps"] < 65
+    assert [
+        member_rates["controller_deadlines"] for member_rates in (leader_rates, *follower_rates)
+    ] == [0, 0, 0]

@@ -21,7 +21,7 @@ UNFENCED_WAIT_S = 10
 class Backlog(NamedTuple):
     """The size of the work that a change may have to wait for."""
 
-    zones: int = 0
+    zone_count: int = 0
     names: int = 0
 
     @classmethod
@@ -40,13 +40,15 @@ def write_times(scenario: Scenario, provider: Provider, backlog: Backlog) -> Wri
 
     Row: "other work at the provider". Row: "a provider call hangs, or waits for the rate limit".
     """
-    zones, names = max(1, backlog.zones), backlog.names
+    zone_count, name_count = max(1, backlog.zone_count), backlog.names
     if provider.kind in HOSTED_PROVIDERS:
-        return WriteTimes(UNFENCED_WAIT_S + 2 * zones, WRITE_S + 2 + zones + names / 20)
+        return WriteTimes(
+            UNFENCED_WAIT_S + 2 * zone_count, WRITE_S + 2 + zone_count + name_count / 20
+        )
     if provider.kind == "exec":
         # A write reads three times, and sets each address type of each name. Another may be in
         # flight, and one may fail.
-        calls = 4 * zones + 2.5 * names + 8
+        call_count = 4 * zone_count + 2.5 * name_count + 8
         call_s = scenario.call_s
-        return WriteTimes(UNFENCED_WAIT_S + 6 * zones * call_s, WRITE_S + calls * call_s)
+        return WriteTimes(UNFENCED_WAIT_S + 6 * zone_count * call_s, WRITE_S + call_count * call_s)
     return WriteTimes(0 if provider.kind == "bind" else UNFENCED_WAIT_S, WRITE_S)

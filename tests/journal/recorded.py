@@ -32,31 +32,31 @@ DAY_S = 86400.0
 class RecordingController:
     """A recorded controller for a `ControllerSim`.
 
-    ``rotate`` starts a new file. If ``is_lost`` is set, nothing can be written until then.
+    ``rotate`` starts a new file. If ``drops_records`` is set, nothing can be written until then.
     ``guard_mono`` is when the stored state of the guard was built.
     """
 
-    def __init__(self, directory: Path, run: str, now_wall: float) -> None:
+    def __init__(self, directory: Path, run_id: str, now_wall: float) -> None:
         self._controller = Controller()
         self._encoder = StepEncoder()
-        self._files = JournalFileWriter(directory, 1 << 30, 365 * DAY_S)
-        self._run = run
-        self.is_lost = False
-        self._guard = GuardMemory()
+        self._file_writer = JournalFileWriter(directory, 1 << 30, 365 * DAY_S)
+        self._run_id = run_id
+        self.drops_records = False
+        self._guard_memory = GuardMemory()
         self.guard_mono = 0.0
         self.rotate(now_wall, is_first=True)
 
     def rotate(self, now_wall: float, *, is_first: bool = False, jumped_s: float = 0.0) -> None:
-        has_gap, self.is_lost = self.is_lost, False
-        self._files.rotate(now_wall)
+        has_gap, self.drops_records = self.drops_records, False
+        self._file_writer.rotate(now_wall)
         header = HeaderLine(
-            FORMAT_VERSION, self._run, "fra-1", "0.2.0", now_wall, is_first, has_gap, jumped_s
+            FORMAT_VERSION, self._run_id, "fra-1", "0.2.0", now_wall, is_first, has_gap, jumped_s
         )
         self._write(header, *(() if is_first else self._encoder.snapshot_lines()))
 
     def _write(self, *lines) -> None:
-        self._files.enqueue(b"".join(to_bytes(line) + b"\n" for line in lines))
-        self._files.flush()
+        self._file_writer.enqueue(b"".join(to_bytes(line) + b"\n" for line in lines))
+        self._file_writer.flush()
 
     def record_entry(self, entry: LogEntry) -> None:
         self._write(encode_log_entry(entry, is_controller=False))
@@ -64,11 +64,11 @@ class RecordingController:
     def step(self, event: Event, now: Now) -> list[Action]:
         match event:
             case StateLoaded(state, age_s):
-                self._guard, self.guard_mono = state.checkpoint.guard, now.mono - age_s
-            case Committed(_, state) if state.checkpoint.guard is not self._guard:
-                self._guard, self.guard_mono = state.checkpoint.guard, now.mono
+                self._guard_memory, self.guard_mono = state.checkpoint.guard, now.mono - age_s
+            case Committed(_, state) if state.checkpoint.guard is not self._guard_memory:
+                self._guard_memory, self.guard_mono = state.checkpoint.guard, now.mono
         actions = self._controller.step(event, now)
-        if self.is_lost:
+        if self.drops_records:
             self._encoder.track_state(event, now, actions)
         else:
             self._write(*self._encoder.encode(event, now, actions))
@@ -82,14 +82,14 @@ class RecordingController:
         return self._controller.status
 
 
-def record(sim: ControllerSim, directory: Path, run: str = "first") -> ControllerSim:
+def attach_recorder(sim: ControllerSim, directory: Path, run_id: str = "first") -> ControllerSim:
     """Record the simulation's controller. Call this before `ControllerSim.start`."""
-    sim.controller = RecordingController(directory, run, sim.now.wall)
+    sim.controller = RecordingController(directory, run_id, sim.now.wall)
     return sim
 
 
 def restart_sim(
-    sim: ControllerSim, directory: Path, run: str, downtime_s: float, **options
+    sim: ControllerSim, directory: Path, run_id: str, downtime_s: float, **options
 ) -> ControllerSim:
     """Start a new process ``downtime_s`` after the previous one ended. No agent has reported
     to it yet.
@@ -97,7 +97,7 @@ def restart_sim(
     new_sim = ControllerSim(sim.settings, records=sim.records, state=sim.state, markers=sim.markers)
     new_sim.now = sim.now.advanced_by(downtime_s)
     guard_age_s = new_sim.now.mono - sim.controller.guard_mono
-    return record(new_sim, directory, run).start(guard_age_s=guard_age_s, **options)
+    return attach_recorder(new_sim, directory, run_id).start(guard_age_s=guard_age_s, **options)
 
 
 def run_random_votes(sim: ControllerSim, seconds: float, seed: int) -> None:
@@ -123,11 +123,11 @@ def run_random_votes(sim: ControllerSim, seconds: float, seed: int) -> None:
             case 1:
                 sim.publish(rng.choice(names), "198.51.100.9")
             case 2:
-                sim.lose_responses(landed=rng.random() < 0.5)
+                sim.lose_responses(is_applied=rng.random() < 0.5)
             case 3:
                 term += 1
                 sim.feed(LeaseChanged(None))
-                sim.feed(LeaseChanged(sim.lease(term)))
+                sim.feed(LeaseChanged(sim.make_lease(term)))
             case 4:
                 sim.feed(LoopStalled(rng.random() * 4, sim.now.mono))
 
@@ -139,15 +139,17 @@ def run_random_faults(sim: ControllerSim, directory: Path, rounds: int, seed: in
     stalls, and the DNS server refuses, fails or does not respond.
     """
     rng = random.Random(seed)
-    names = [[endpoint.address for endpoint in lb.endpoints] for lb in sim.settings.loadbalancers]
-    hosts = [address for addresses in names for address in addresses]
+    address_lists = [
+        [endpoint.address for endpoint in lb.endpoints] for lb in sim.settings.loadbalancers
+    ]
+    hosts = [address for addresses in address_lists for address in addresses]
     votes = dict.fromkeys(hosts, "up")
     for round_index in range(rounds):
-        affected_hosts = rng.choice([rng.sample(hosts, 2), rng.choice(names)])
+        affected_hosts = rng.choice([rng.sample(hosts, 2), rng.choice(address_lists)])
         votes |= dict.fromkeys(affected_hosts, rng.choice(["up", "up", "down"]))
         match rng.randrange(8):
             case 0 | 1 | 2:
-                sim.lose_responses(landed=rng.random() < 0.8)
+                sim.lose_responses(is_applied=rng.random() < 0.8)
             case 3:
                 sim.write_failures.append(Failure(rng.choice(["refused", "temporary"]), "no"))
             case 4:
@@ -164,7 +166,7 @@ def run_random_faults(sim: ControllerSim, directory: Path, rounds: int, seed: in
                 sim.vote_all(votes)
             case 3 | 4:
                 sim.feed(LeaseChanged(None))
-                sim.feed(LeaseChanged(sim.lease(round_index + 1)))
+                sim.feed(LeaseChanged(sim.make_lease(round_index + 1)))
             case 5:
                 sim.feed(LoopStalled(rng.random() * 4, sim.now.mono))
             case 6:
@@ -182,9 +184,9 @@ class MemberPair:
     def __init__(self, directory: Path, settings: Settings) -> None:
         first_sim = ControllerSim(settings)
         second_sim = ControllerSim(settings, records=first_sim.records, markers=first_sim.markers)
-        self.leader = record(first_sim, directory / "a").start()
-        self.follower = record(second_sim, directory / "b").start(lease=False)
-        self._replicated_count = self._term = 0
+        self.leader = attach_recorder(first_sim, directory / "a").start()
+        self.follower = attach_recorder(second_sim, directory / "b").start(with_lease=False)
+        self._replicated_commit_count = self._term = 0
         self._name_leader()
 
     def _name_leader(self) -> None:
@@ -193,17 +195,17 @@ class MemberPair:
             member.controller.record_entry(leader_entry)
 
     def _replicate(self) -> None:
-        if len(self.leader.commits) != self._replicated_count:
-            self._replicated_count = len(self.leader.commits)
+        if len(self.leader.commits) != self._replicated_commit_count:
+            self._replicated_commit_count = len(self.leader.commits)
             self.follower.state = self.leader.state
             self.follower.feed(StateLoaded(self.leader.state, 0.0))
 
     def change_leader(self) -> None:
         self.leader.feed(LeaseChanged(None))
         self.leader, self.follower = self.follower, self.leader
-        self._replicated_count, self._term = len(self.leader.commits), self._term + 1
+        self._replicated_commit_count, self._term = len(self.leader.commits), self._term + 1
         self._name_leader()
-        self.leader.feed(LeaseChanged(self.leader.lease(self._term)))
+        self.leader.feed(LeaseChanged(self.leader.make_lease(self._term)))
         self._replicate()
 
     def vote_all(self, votes: dict[str, str]) -> None:
@@ -220,6 +222,6 @@ class MemberPair:
 
 def recorded_and_replayed(directory) -> tuple[list[bytes], list[bytes]]:
     """Return the recorded decisions, and those of a new controller."""
-    parts = [part for part in replay(directory) if isinstance(part, ReplayedStep)]
-    recorded_lines = [line for part in parts for line in part.recorded]
-    return recorded_lines, [line for part in parts for line in part.actual]
+    steps = [step for step in replay(directory) if isinstance(step, ReplayedStep)]
+    recorded_lines = [line for step in steps for line in step.recorded]
+    return recorded_lines, [line for step in steps for line in step.actual]

@@ -23,7 +23,7 @@ from dnslb.model.election.cluster import MemberResponses
 from dnslb.model.views.status import ChangeView, LogEntry
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 from tests.doubles import operations
-from tests.journal.recorded import record
+from tests.journal.recorded import attach_recorder
 
 NAME = "www.example.org"
 FAILED_ADDRESS = "192.0.2.2"
@@ -34,9 +34,13 @@ class Cluster:
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
-        members = replace(settings(balancer(NAME, "192.0.2.1", FAILED_ADDRESS)), digest="alike")
-        self.leader = record(ControllerSim(members), directory / "m1").start(lease=False)
-        self.leader.feed(LeaseChanged(self.leader.lease(term=4)))
+        member_settings = replace(
+            settings(balancer(NAME, "192.0.2.1", FAILED_ADDRESS)), digest="alike"
+        )
+        self.leader = attach_recorder(ControllerSim(member_settings), directory / "m1").start(
+            with_lease=False
+        )
+        self.leader.feed(LeaseChanged(self.leader.make_lease(term=4)))
         self.start_wall = self.leader.now.wall
         self.start_follower()
 
@@ -44,15 +48,15 @@ class Cluster:
         self.follower = ControllerSim(
             self.leader.settings, now=self.leader.now, state=self.leader.state
         )
-        run = f"m2 at {self.leader.now.wall}"
-        record(self.follower, self.directory / "m2", run).start(lease=False)
+        run_id = f"m2 at {self.leader.now.wall}"
+        attach_recorder(self.follower, self.directory / "m2", run_id).start(with_lease=False)
         entry = LogEntry(
             self.leader.now.wall, "election", "m1 leads now", {"leader": "m1", "term": 4}
         )
         self.follower.controller.record_entry(entry)
 
-    def run_for(self, seconds: float, *, is_down: bool = False, follower: bool = True) -> None:
-        for sim in (self.leader, self.follower)[: 1 + follower]:
+    def run_for(self, seconds: float, *, is_down: bool = False, with_follower: bool = True) -> None:
+        for sim in (self.leader, self.follower)[: 1 + with_follower]:
             sim.vote_all({FAILED_ADDRESS: "down" if is_down else "up", "192.0.2.1": "up"})
             sim.wait(8)
             if sim is self.follower:
@@ -79,8 +83,8 @@ def cluster(tmp_path_factory) -> Cluster:
     new_cluster.run_for(60)
     new_cluster.run_for(30, is_down=True)
     new_cluster.run_for(60)
-    new_cluster.run_for(100, is_down=True, follower=False)
-    new_cluster.run_for(60, follower=False)
+    new_cluster.run_for(100, is_down=True, with_follower=False)
+    new_cluster.run_for(60, with_follower=False)
     new_cluster.start_follower()
     new_cluster.run_for(60)
     return new_cluster
@@ -108,17 +112,17 @@ def test_availability_covers_the_time_in_which_a_member_did_not_run(cluster) -> 
 
 def test_history_response_reports_start_of_coverage(cluster) -> None:
     """m3 is new, and knows nothing itself."""
-    queries, began_wall = cluster.queries_of("m3", "m1"), cluster.start_wall
+    queries, start_wall = cluster.queries_of("m3", "m1"), cluster.start_wall
     now_wall = cluster.leader.now.wall
     for query in (
         partial(queries.query_availability, now_wall=now_wall),
         partial(queries.query_changes, live_changes=()),
         partial(queries.query_events, live_events=()),
     ):
-        assert to_time(began_wall) in trio.run(query, began_wall - 3600).missing
-        assert not trio.run(query, began_wall).missing
+        assert to_time(start_wall) in trio.run(query, start_wall - 3600).missing
+        assert not trio.run(query, start_wall).missing
     rows = trio.run(queries.query_availability, 0.0, now_wall).value
-    assert rows[0]["covers_since"] == to_time(began_wall)
+    assert rows[0]["covers_since"] == to_time(start_wall)
 
 
 def test_unreadable_response_from_older_release_names_the_member(cluster) -> None:
@@ -200,12 +204,12 @@ def test_merged_timeline_prefers_member_that_knows_the_state(
 
 
 def change(
-    at_wall: float, old_values: str, new_values: str, plan: str | None = None
+    at_wall: float, old_values: str, new_values: str, plan_id: str | None = None
 ) -> messages.Change:
     """Build a change with addresses as letters. Without a plan, it is another writer's."""
     key = RRsetKey(NAME, "A")
     view = ChangeView(
-        "", "", key, (*old_values,), (*new_values,), 60, "", "health", "applied", at_wall, plan
+        "", "", key, (*old_values,), (*new_values,), 60, "", "health", "applied", at_wall, plan_id
     )
     return change_message(replace(view, applied_wall=at_wall))
 
@@ -213,15 +217,15 @@ def change(
 @pytest.mark.parametrize("delay_s", [0.2, 1.5])
 def test_rapid_changes_are_deduplicated_across_members(delay_s) -> None:
     steps = [(10.0, "abc", "bc"), (10.9, "bc", "bcd"), (11.5, "bcd", "bc"), (12.2, "bc", "bcd")]
-    leader_changes = [change(*step, plan="p") for step in steps]
+    leader_changes = [change(*step, plan_id="p") for step in steps]
     peer_changes = [change(at_wall + delay_s, *values) for at_wall, *values in steps]
     peer_changes.append(change(9.9, "abc", "ab"))  # was stored, and replaced before it was written
     unmatched_changes = [change(60.0, "bcd", "b"), change(60.4, "b", "bcd")]
-    members = [
+    member_changes = [
         MemberChanges(leader_changes, []),
         *(MemberChanges([], [*peer_changes, *unmatched_changes]) for _ in range(2)),
     ]
-    for order in permutations(members):
+    for order in permutations(member_changes):
         assert merged_changes(order) == [*reversed(leader_changes + unmatched_changes)]
 
 
@@ -238,9 +242,9 @@ def test_stall_events_are_kept_per_member() -> None:
 def test_history_includes_changes_another_member_cached_from_leader(cluster) -> None:
     """m3 is new, m2 ran but was not yet a member, and the leader that wrote it is unreachable."""
     applied_change = change_message(
-        operations.change("done", state="applied", applied_wall=operations.NOW_WALL)
+        operations.make_change("done", state="applied", applied_wall=operations.NOW_WALL)
     )
-    pending_change = change_message(operations.change("waits"))
+    pending_change = change_message(operations.make_change("waits"))
 
     async def query_peers(path, parameters) -> MemberResponses:
         response = await HistoryQueries(JournalArchive(cluster.directory / "m2")).serve_peer_query(
@@ -251,9 +255,9 @@ def test_history_includes_changes_another_member_cached_from_leader(cluster) -> 
     result = trio.run(
         HistoryQueries(JournalArchive(cluster.directory / "m3"), query_peers).query_changes, 0.0
     )
-    ids = {entry["id"] for entry in result.value}
-    assert "done" in ids
-    assert "waits" not in ids
+    change_ids = {entry["id"] for entry in result.value}
+    assert "done" in change_ids
+    assert "waits" not in change_ids
 
 
 def test_placeholder_name_used_before_state_load_has_no_availability() -> None:

@@ -15,7 +15,7 @@ def monitor(url: str = "http://192.0.2.1:80", **options) -> Monitor:
 
 
 @pytest.mark.parametrize(
-    ("monitors", "ended_s", "silent_s", "is_held"),
+    ("monitors", "on_exit_s", "on_timeout_s", "has_idle_connection"),
     [
         ([monitor()], (0.1, 10.1), (2.1, 12.1), True),
         ([monitor("tcp://192.0.2.1:80", fall=1)], (0, 10), (2, 12), False),
@@ -24,15 +24,15 @@ def monitor(url: str = "http://192.0.2.1:80", **options) -> Monitor:
     ],
 )
 def test_failure_detection_time_is_estimated_from_check_settings(
-    monitors, ended_s, silent_s, is_held
+    monitors, on_exit_s, on_timeout_s, has_idle_connection
 ) -> None:
     estimate = estimate_detection_time(monitors)
-    assert estimate.on_exit == pytest.approx(ended_s)
-    assert estimate.on_timeout == pytest.approx(silent_s)
-    assert estimate.uses_idle_connection == is_held
+    assert estimate.on_exit == pytest.approx(on_exit_s)
+    assert estimate.on_timeout == pytest.approx(on_timeout_s)
+    assert estimate.uses_idle_connection == has_idle_connection
 
 
-def change(decided_to_applied_s: float | None, published_s: float | None = None) -> ChangeView:
+def make_change(decided_to_applied_s: float | None, published_s: float | None = None) -> ChangeView:
     return ChangeView(
         "id",
         "example.org",
@@ -51,7 +51,13 @@ def change(decided_to_applied_s: float | None, published_s: float | None = None)
 
 
 def test_write_time_is_estimated_from_recent_writes_without_outliers() -> None:
-    changes = [change(None), change(900.0), *[change(0.1, 0.5)] * 18, change(0.3), change(0.001)]
+    changes = [
+        make_change(None),
+        make_change(900.0),
+        *[make_change(0.1, 0.5)] * 18,
+        make_change(0.3),
+        make_change(0.001),
+    ]
     assert measure_update_time(changes) == (pytest.approx((0.3, 0.6)), 20)
     assert measure_update_time(changes[:2]) == ((900, 900), 1)
     assert measure_update_time(changes[:1]) is None

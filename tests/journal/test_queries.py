@@ -40,7 +40,7 @@ from dnslb.model.state.stored_state import OwnedRRset, StoredState
 from dnslb.model.views.status import LogEntry
 from dnslb.model.votes.availability import AvailabilityStats
 from tests.decide.controller_sim import ControllerSim, balancer, settings
-from tests.journal.recorded import record
+from tests.journal.recorded import attach_recorder
 
 NAME = "www.example.org"
 HEALTHY_ADDRESSES = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
@@ -55,7 +55,7 @@ def start_sim(directory, previous_sim: ControllerSim | None = None) -> Controlle
             previous_sim.state,
             previous_sim.records,
         )
-    record(sim, directory, f"run {previous_sim is not None}").start()
+    attach_recorder(sim, directory, f"run {previous_sim is not None}").start()
     sim.vote_all("up")
     sim.wait(30)
     return sim
@@ -86,7 +86,7 @@ def queries_of(
     return HistoryQueries(JournalArchive(directory / member), query_peers)
 
 
-def why_at(archive: JournalArchive, at_wall: float):
+def explain_at(archive: JournalArchive, at_wall: float):
     status, now = archive.status_at(at_wall)
     return why_message(status, status.loadbalancers[NAME], now)
 
@@ -103,7 +103,7 @@ def test_an_outage_is_explained_with_its_votes_also_after_a_restart(tmp_path) ->
     start_sim(tmp_path, previous_sim=sim)
 
     archive = JournalArchive(tmp_path)
-    explanation = why_at(archive, outage_wall)
+    explanation = explain_at(archive, outage_wall)
     assert explanation["published"] == ["192.0.2.1", "192.0.2.3"]
     (failed_endpoint,) = [
         endpoint for endpoint in explanation["endpoints"] if endpoint["address"] == "192.0.2.2"
@@ -118,7 +118,7 @@ def test_an_outage_is_explained_with_its_votes_also_after_a_restart(tmp_path) ->
     assert failed_endpoint["votes"]["a1"]["age_seconds"] == 7.0
     assert explanation["term"] == 0
     assert explanation["plan_id"] == sim.applied_plans[1].id
-    assert why_at(archive, outage_wall - 10)["published"] == [*HEALTHY_ADDRESSES]
+    assert explain_at(archive, outage_wall - 10)["published"] == [*HEALTHY_ADDRESSES]
 
 
 def test_stale_name_server_responses_are_kept_in_history(tmp_path) -> None:
@@ -148,21 +148,21 @@ def test_stale_name_server_responses_are_kept_in_history(tmp_path) -> None:
     sim.wait(5)
 
     archive = JournalArchive(tmp_path)
-    explanation = why_at(archive, lag_wall)
+    explanation = explain_at(archive, lag_wall)
     assert explanation["published"] == ["192.0.2.1", "192.0.2.3"]
     assert explanation["answered"] == [*HEALTHY_ADDRESSES]
-    assert "answered" not in why_at(archive, lag_wall - 15)
-    assert "answered" not in why_at(archive, sim.now.wall)
+    assert "answered" not in explain_at(archive, lag_wall - 15)
+    assert "answered" not in explain_at(archive, sim.now.wall)
 
 
 def test_drain_author_is_kept_in_history(tmp_path) -> None:
     sim = start_sim(tmp_path)
-    sim.command("drain", "192.0.2.1", by="kim", reason="disk")
+    sim.command("drain", "192.0.2.1", user="kim", reason="disk")
     drained_wall = sim.now.wall
     sim.wait(5)
     sim.command("clear", "192.0.2.1")
     sim.wait(5)
-    (endpoint, *_) = why_at(JournalArchive(tmp_path), drained_wall)["endpoints"]
+    (endpoint, *_) = explain_at(JournalArchive(tmp_path), drained_wall)["endpoints"]
     assert endpoint["override"]["by"] == "kim"
     assert not endpoint["published"]
 
@@ -199,9 +199,9 @@ def test_follower_knows_leader_changes_without_leader_journal(tmp_path) -> None:
     leader.wait(5)
     leader.vote_all("up")
     leader.wait(30)
-    member = replace(leader.settings, digest="all alike")
-    follower = ControllerSim(member, now=leader.now)
-    record(follower, tmp_path / "m2").start(lease=False)
+    member_settings = replace(leader.settings, digest="all alike")
+    follower = ControllerSim(member_settings, now=leader.now)
+    attach_recorder(follower, tmp_path / "m2").start(with_lease=False)
     follower.vote_all("up")
     follower.controller.record_entry(LogEntry(1.0, "election", "m1 leads now", {"leader": "m1"}))
     states = [follower.state]
@@ -230,8 +230,10 @@ def test_follower_knows_leader_changes_without_leader_journal(tmp_path) -> None:
     assert all_changes[1]["reason"] == "withdraws 192.0.2.2: 2 of 3 addresses healthy"
 
     # It starts again with what it had stored, and hears the rest once more.
-    restarted_sim = ControllerSim(member, now=follower.now.advanced_by(5), state=states[-4])
-    record(restarted_sim, tmp_path / "m2", "again").start(lease=False)
+    restarted_sim = ControllerSim(
+        member_settings, now=follower.now.advanced_by(5), state=states[-4]
+    )
+    attach_recorder(restarted_sim, tmp_path / "m2", "again").start(with_lease=False)
     restarted_sim.feed(StateLoaded(states[-3], 0.0))
     restarted_sim.controller.record_entry(
         LogEntry(2.0, "election", "m1 leads now", {"leader": "m1"})
@@ -330,7 +332,7 @@ def test_outage_counts_once_until_endpoint_is_seen_up(tmp_path) -> None:
     stop_time = sim.now
     sim = ControllerSim(settings(balancer(NAME, *HEALTHY_ADDRESSES)))
     sim.now = stop_time.advanced_by(3600)
-    record(sim, tmp_path, "second").start()
+    attach_recorder(sim, tmp_path, "second").start()
     for vote, seconds in (("down", 30), ("unknown", 20), ("down", 50)):
         sim.vote_all({"192.0.2.2": vote})
         sim.wait(seconds)
@@ -377,12 +379,12 @@ def test_corrupt_file_loses_only_part_of_history(tmp_path) -> None:
     second_file.write_bytes(b"".join(lines) + b'{"is":"wo')
     archive = JournalArchive(tmp_path)
     with pytest.raises(HistoryUnavailable, match="the journal is corrupt after"):
-        why_at(archive, sim.now.wall)
-    assert why_at(archive, sim.now.wall - 5)["published"]
+        explain_at(archive, sim.now.wall)
+    assert explain_at(archive, sim.now.wall - 5)["published"]
     assert len(archive.changes(0)) >= 1
     second_file.write_bytes(b"x" * 100 + b"\n")
     with pytest.raises(HistoryUnavailable):
-        why_at(archive, sim.now.wall)
+        explain_at(archive, sim.now.wall)
 
 
 def test_a_journal_of_a_later_release_is_left_alone(tmp_path) -> None:
@@ -392,11 +394,11 @@ def test_a_journal_of_a_later_release_is_left_alone(tmp_path) -> None:
 
 
 def test_old_files_are_pruned_by_size_and_age(tmp_path) -> None:
-    files = JournalFileWriter(tmp_path, bytes_max=3000, age_s_max=1e9)
+    writer = JournalFileWriter(tmp_path, bytes_max=3000, age_s_max=1e9)
     for seed in range(6):
-        files.rotate(0.0)
-        files.enqueue(random.Random(seed).randbytes(1000))
-        files.flush()
+        writer.rotate(0.0)
+        writer.enqueue(random.Random(seed).randbytes(1000))
+        writer.flush()
     kept_files = list_journal_files(tmp_path)
     assert [path.name[:8] for path in kept_files] == ["00000004", "00000005", "00000006"]
     assert gzip.decompress(kept_files[0].read_bytes())
@@ -409,11 +411,11 @@ def test_old_files_are_pruned_by_size_and_age(tmp_path) -> None:
 
 def test_compressed_file_is_synced_before_original_is_deleted(tmp_path, monkeypatch) -> None:
     """The original goes when the other one, and its name, are on the disk."""
-    files = JournalFileWriter(tmp_path, 1 << 30, 1e9)
-    files.rotate(0.0)
-    files.enqueue(b"line\n")
-    files.flush()
-    files.sync()
+    writer = JournalFileWriter(tmp_path, 1 << 30, 1e9)
+    writer.rotate(0.0)
+    writer.enqueue(b"line\n")
+    writer.flush()
+    writer.sync()
     (first_file,) = list_journal_files(tmp_path)
     sync_calls, real_fsync = [], os.fsync
 
@@ -425,27 +427,29 @@ def test_compressed_file_is_synced_before_original_is_deleted(tmp_path, monkeypa
         )
 
     monkeypatch.setattr(os, "fsync", fsync)
-    files.rotate(0.0)
+    writer.rotate(0.0)
     assert sync_calls[-2:] == [
         (f"{first_file.name}.part", True, False),
         (tmp_path.name, True, True),
     ]
     first_file.write_bytes(b"line\n")  # it ended before this one was deleted
-    files.rotate(0.0)
+    writer.rotate(0.0)
     assert [*tmp_path.glob(f"{first_file.name}*")] == [
         first_file.with_name(f"{first_file.name}.gz")
     ]
 
 
 def test_no_secret_of_a_check_is_in_the_journal(tmp_path) -> None:
-    secret = HttpOptions(headers=(("Authorization", SourcedValue("env:TOKEN", "Bearer hidden")),))
-    monitor = Monitor.from_url("http://192.0.2.1:80", http=secret)
-    pattern = Endpoint(replace(monitor, host=ANY_ADDRESS), ANY_ADDRESS)
+    secret_options = HttpOptions(
+        headers=(("Authorization", SourcedValue("env:TOKEN", "Bearer hidden")),)
+    )
+    monitor = Monitor.from_url("http://192.0.2.1:80", http=secret_options)
+    template_endpoint = Endpoint(replace(monitor, host=ANY_ADDRESS), ANY_ADDRESS)
     discovery_lb = LoadBalancer(
-        "a.example.org", (), sources=(EndpointSource("b.example", (pattern,)),)
+        "a.example.org", (), sources=(EndpointSource("b.example", (template_endpoint,)),)
     )
     sim = ControllerSim(settings(balancer(NAME, Endpoint(monitor, "192.0.2.1")), discovery_lb))
-    record(sim, tmp_path).start()
+    attach_recorder(sim, tmp_path).start()
     sim.feed(EndpointsDiscovered({"b.example": (Target("192.0.2.2"),)}))
     sim.vote_all("up")
     sim.wait(5)
@@ -453,7 +457,7 @@ def test_no_secret_of_a_check_is_in_the_journal(tmp_path) -> None:
     text = file.read_text()
     assert "hidden" not in text
     assert "env:TOKEN" in text
-    (endpoint,) = why_at(JournalArchive(tmp_path), sim.now.wall)["endpoints"]
+    (endpoint,) = explain_at(JournalArchive(tmp_path), sim.now.wall)["endpoints"]
     assert endpoint["votes"]["a1"]["vote"] == "up"
 
 
@@ -476,7 +480,7 @@ def test_a_journal_of_the_first_format_is_read_whole() -> None:
     (file,) = list_journal_files(directory)
     assert len(list(read_lines(file))) == len(file.read_bytes().splitlines())
     archive = JournalArchive(directory)
-    explanation = why_at(archive, 1_700_000_040)
+    explanation = explain_at(archive, 1_700_000_040)
     assert explanation["published"] == ["192.0.2.1", "192.0.2.3"]
     assert explanation["endpoints"][1]["votes"]["a1"]["message"] == "connection refused"
     assert explanation["endpoints"][2]["override"]["by"] == "kim"
@@ -495,20 +499,20 @@ def test_journal_leaves_disk_space_for_state_file(tmp_path, monkeypatch) -> None
         return SimpleNamespace(f_frsize=1, f_blocks=100_000, f_bavail=free_bytes[0] - used_bytes)
 
     monkeypatch.setattr(files_module.os, "statvfs", statvfs)
-    files = JournalFileWriter(tmp_path, bytes_max=1 << 30, age_s_max=1e9)
+    writer = JournalFileWriter(tmp_path, bytes_max=1 << 30, age_s_max=1e9)
     free_bytes[0] = 100_000
     for seed in range(12):
-        files.rotate(0.0)
-        files.enqueue(random.Random(seed).randbytes(5_000))
-        files.flush()
+        writer.rotate(0.0)
+        writer.enqueue(random.Random(seed).randbytes(5_000))
+        writer.flush()
     assert (
         sum(file.stat().st_size for file in list_journal_files(tmp_path)) <= 31_000
     )  # a quarter, and one
     free_bytes[0] = 22_000
-    files.enqueue(b"more\n")
-    files.flush()
+    writer.enqueue(b"more\n")
+    writer.flush()
     assert len(list_journal_files(tmp_path)) == 2  # a tenth is free again
     free_bytes[0] = 5_000
-    files.enqueue(b"more\n")
+    writer.enqueue(b"more\n")
     with pytest.raises(OSError, match="the disk is almost full"):
-        files.flush()
+        writer.flush()

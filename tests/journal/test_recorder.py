@@ -35,7 +35,7 @@ def make_recorder(directory, alerts) -> JournalRecorder:
     )
 
 
-def messages(archive: JournalArchive) -> list[str]:
+def logged_messages(archive: JournalArchive) -> list[str]:
     return [entry.message for entry in archive.events(0)]
 
 
@@ -45,11 +45,11 @@ async def test_queued_records_are_flushed_on_shutdown(tmp_path) -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(journal.run)
             journal.record_log_entry(LogEntry(1.0, "notice", "0", {}))
-            await wait_for(lambda: messages(journal.archive))
+            await wait_for(lambda: logged_messages(journal.archive))
             for i in range(1, 500):
                 journal.record_log_entry(LogEntry(1.0, "notice", str(i), {}))
             scope.cancel()
-    assert messages(journal.archive) == [str(i) for i in range(500)]
+    assert logged_messages(journal.archive) == [str(i) for i in range(500)]
 
 
 async def test_unwritable_directory_raises_alert_and_is_retried(
@@ -65,16 +65,16 @@ async def test_unwritable_directory_raises_alert_and_is_retried(
     )
     nursery.start_soon(journal.run)
     await wait_for(lambda: alerts.alerts)
-    ((severity, sentence),) = alerts.alerts.values()
+    ((severity, message),) = alerts.alerts.values()
     assert severity == "warning"
     with pytest.raises(HistoryUnavailable, match="writes have been failing since"):
         journal.archive.status_at(clock.now().wall + 1)
-    assert "File exists" in sentence or "Not a directory" in sentence
-    assert "Errno" not in sentence
+    assert "File exists" in message or "Not a directory" in message
+    assert "Errno" not in message
     directory.unlink()
     await wait_for(lambda: not alerts.alerts)
     journal.record_log_entry(LogEntry(1.0, "notice", "back", {}))
-    await wait_for(lambda: messages(journal.archive) == ["back"])
+    await wait_for(lambda: logged_messages(journal.archive) == ["back"])
     # The events from the meantime still count.
     status, _ = journal.archive.status_at(clock.now().wall)
     assert len(status.monitors) == 1
@@ -86,8 +86,8 @@ async def test_hung_disk_drops_records_to_bound_memory(tmp_path, nursery, monkey
     for i in range(250):  # nothing is written yet
         journal.record_log_entry(LogEntry(1.0, "notice", str(i), {}))
     nursery.start_soon(journal.run)
-    await wait_for(lambda: "249" in messages(journal.archive))
-    assert messages(journal.archive) == [str(i) for i in range(200, 250)]
+    await wait_for(lambda: "249" in logged_messages(journal.archive))
+    assert logged_messages(journal.archive) == [str(i) for i in range(200, 250)]
 
 
 class AdjustedClock(Clock):
@@ -107,7 +107,7 @@ async def test_wall_clock_jump_starts_new_file(tmp_path, nursery, jump_s) -> Non
     )
     nursery.start_soon(journal.run)
     journal.record_log_entry(LogEntry(1.0, "notice", "before", {}))
-    await wait_for(lambda: messages(journal.archive))
+    await wait_for(lambda: logged_messages(journal.archive))
     clock.ahead_s = jump_s
     await wait_for(lambda: len(readable_files(tmp_path)) == 2)
     (first_header, second_header) = (file.header for file in readable_files(tmp_path))
@@ -129,13 +129,13 @@ async def test_clock_years_ahead_after_boot_does_not_prune_files(tmp_path, nurse
     )
     nursery.start_soon(journal.run)
     journal.record_log_entry(LogEntry(1.0, "notice", "ahead", {}))
-    await wait_for(lambda: messages(journal.archive))
-    for jump_s, count in ((-1e9, 4), (1e9, 5)):
+    await wait_for(lambda: logged_messages(journal.archive))
+    for jump_s, file_count in ((-1e9, 4), (1e9, 5)):
         clock.ahead_s += jump_s
         # The last line may be written just after the clock was set.
         os.utime(list_journal_files(tmp_path)[-1], (clock.now().wall, clock.now().wall))
-        await wait_for(lambda count=count: len(readable_files(tmp_path)) == count - 2)
-        assert len(list_journal_files(tmp_path)) == count
+        await wait_for(lambda count=file_count: len(readable_files(tmp_path)) == count - 2)
+        assert len(list_journal_files(tmp_path)) == file_count
 
 
 @pytest.mark.parametrize(("bytes_max", "expected"), [(1 << 20, "123"), (0, "1")])
@@ -147,7 +147,7 @@ def test_query_survives_compression_and_expiry_of_listed_files(tmp_path, bytes_m
         entry = LogEntryLine(wall=i, kind="notice", message=str(i))
         writer.enqueue(to_bytes(header) + b"\n" + to_bytes(entry) + b"\n")
         writer.flush()
-    query = JournalArchive(tmp_path).events(0)
-    first_entry = next(query)
+    events = JournalArchive(tmp_path).events(0)
+    first_entry = next(events)
     JournalFileWriter(tmp_path, bytes_max, 1e9).rotate(0.0)
-    assert "".join(entry.message for entry in (first_entry, *query)) == expected
+    assert "".join(entry.message for entry in (first_entry, *events)) == expected

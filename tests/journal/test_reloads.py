@@ -17,15 +17,17 @@ from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSo
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.checks.monitor import Monitor
 from tests.decide.controller_sim import ControllerSim, balancer, settings
-from tests.journal.recorded import record
+from tests.journal.recorded import attach_recorder
 
 NAME, SOURCE_PATH = "www.example.org", "/etc/dnslb/web.json"
-PATTERN = Endpoint(replace(Monitor.from_url("tcp://192.0.2.1:80"), host=ANY_ADDRESS), ANY_ADDRESS)
+TEMPLATE_ENDPOINT = Endpoint(
+    replace(Monitor.from_url("tcp://192.0.2.1:80"), host=ANY_ADDRESS), ANY_ADDRESS
+)
 STATIC_LB = balancer(NAME, "192.0.2.1", "192.0.2.2")
 CONFIGURATIONS = {
     "listed": settings(STATIC_LB),
     "from a file": settings(
-        LoadBalancer(NAME, (), sources=(EndpointSource(SOURCE_PATH, (PATTERN,)),))
+        LoadBalancer(NAME, (), sources=(EndpointSource(SOURCE_PATH, (TEMPLATE_ENDPOINT,)),))
     ),
     "another name": settings(balancer("api.example.org", "192.0.2.2", "2001:db8::1")),
     "no names": settings(),
@@ -36,7 +38,7 @@ CONFIGURATIONS = {
 
 @pytest.mark.parametrize("is_discovered", [False, True])
 def test_history_queries_work_after_every_pair_of_configurations(tmp_path, is_discovered) -> None:
-    sim = record(ControllerSim(CONFIGURATIONS["listed"]), tmp_path).start()
+    sim = attach_recorder(ControllerSim(CONFIGURATIONS["listed"]), tmp_path).start()
     wall_times = []
     for pair in permutations(CONFIGURATIONS, 2):
         for name in pair:
@@ -54,7 +56,7 @@ def test_history_queries_work_after_every_pair_of_configurations(tmp_path, is_di
             assert why_message(status, view, now)["name"] == view.name
     assert archive.changes(0)
     assert archive.timelines(0)
-    assert all(part.actual == part.recorded for part in replay(tmp_path))
+    assert all(step.actual == step.recorded for step in replay(tmp_path))
     assert (
         simulate_outage(archive.state_at(wall_times[0]), wall_times[0], ["agent:a1"]).changes == []
     )

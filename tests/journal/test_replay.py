@@ -14,7 +14,12 @@ from dnslb.errors import DnslbError
 from dnslb.journal.files import list_journal_files
 from dnslb.journal.replay import SkippedFile, replay
 from tests.decide.controller_sim import ControllerSim, balancer, settings
-from tests.journal.recorded import record, recorded_and_replayed, restart_sim, run_random_votes
+from tests.journal.recorded import (
+    attach_recorder,
+    recorded_and_replayed,
+    restart_sim,
+    run_random_votes,
+)
 
 
 def sim() -> ControllerSim:
@@ -29,7 +34,7 @@ def sim() -> ControllerSim:
 
 def test_replay_of_ten_minutes_of_chaos_is_byte_identical(tmp_path) -> None:
     """The replay runs in another process, in which sets have another iteration order."""
-    run = record(sim(), tmp_path).start()
+    run = attach_recorder(sim(), tmp_path).start()
     run.vote_all("up")
     run_random_votes(run, 300, 1)
     run.controller.rotate(run.now.wall)  # a later file repeats what is known, and decides nothing
@@ -37,22 +42,22 @@ def test_replay_of_ten_minutes_of_chaos_is_byte_identical(tmp_path) -> None:
     assert len(run.applied_plans) > 20
     assert any("was lost" in text for kind, text in run.log if kind == "applied")
     environment = {**os.environ, "PYTHONHASHSEED": "1"}
-    program = [sys.executable, "-m", "tests.journal.test_replay", str(tmp_path)]
-    result = subprocess.run(program, env=environment, check=True, capture_output=True, text=True)
+    argv = [sys.executable, "-m", "tests.journal.test_replay", str(tmp_path)]
+    result = subprocess.run(argv, env=environment, check=True, capture_output=True, text=True)
     recorded_count, replayed_count = map(int, result.stdout.split())
     assert recorded_count == replayed_count > 300
 
 
 def test_journal_without_startup_is_reported_and_compared_by_changes(tmp_path, capsys) -> None:
     """In production, old files are pruned and processes run for months."""
-    recorded_sim = record(sim(), tmp_path, "1").start()
+    recorded_sim = attach_recorder(sim(), tmp_path, "1").start()
     for i in range(4):
         recorded_sim.vote_all({"192.0.2.0": "down"} if i % 2 else "up")
         recorded_sim.wait(60)
-        recorded_sim.controller.is_lost = i == 1
+        recorded_sim.controller.drops_records = i == 1
         recorded_sim.controller.rotate(recorded_sim.now.wall)
     list_journal_files(tmp_path)[0].unlink()
-    assert [type(part) for part in replay(tmp_path)] == [SkippedFile] * 4
+    assert [type(result) for result in replay(tmp_path)] == [SkippedFile] * 4
     with pytest.raises(DnslbError, match="includes a daemon startup"):
         command.run(["--journal", str(tmp_path), "--exact"])
     assert command.run(["--journal", str(tmp_path)]) == 0

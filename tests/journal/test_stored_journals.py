@@ -16,28 +16,28 @@ from dnslb.journal.codec.line_format import SettingsLine, from_bytes
 from dnslb.model.state.decision_settings import Settings
 from tests.system.upgrades.releases import RELEASE_COMMITS
 
-JOURNALS = sorted(path.parent for path in Path(__file__).parent.glob("stored/*/expected.json"))
+JOURNAL_DIRS = sorted(path.parent for path in Path(__file__).parent.glob("stored/*/expected.json"))
 
 
-@pytest.mark.parametrize("directory", JOURNALS, ids=lambda path: path.name)
+@pytest.mark.parametrize("directory", JOURNAL_DIRS, ids=lambda path: path.name)
 def test_the_same_reports_lead_to_the_expected_changes(directory, capsys) -> None:
     replay.run(["--journal", str(directory), "--json"])
     rows = json.loads(capsys.readouterr().out)
-    expected = json.loads((directory / "expected.json").read_text())
-    for row in (*rows, *expected):
+    expected_rows = json.loads((directory / "expected.json").read_text())
+    for row in (*rows, *expected_rows):
         del row["reason"]  # the wording may improve
-    assert rows == expected != []
+    assert rows == expected_rows != []
 
 
-def values(value: object, path: str = "") -> set[tuple[str, object]]:
+def leaves_with_paths(value: object, path: str = "") -> set[tuple[str, object]]:
     """Return each value of a JSON document with its path."""
     if not isinstance(value, dict | list):
         return {(path, value)}
     items = value.items() if isinstance(value, dict) else enumerate(value)
-    return {leaf for key, child in items for leaf in values(child, f"{path}/{key}")}
+    return {leaf for key, child in items for leaf in leaves_with_paths(child, f"{path}/{key}")}
 
 
-@pytest.mark.parametrize("directory", JOURNALS, ids=lambda path: path.name)
+@pytest.mark.parametrize("directory", JOURNAL_DIRS, ids=lambda path: path.name)
 def test_every_line_is_readable_and_no_stored_setting_is_lost(directory) -> None:
     lines = [
         from_bytes(raw_line)
@@ -45,8 +45,8 @@ def test_every_line_is_readable_and_no_stored_setting_is_lost(directory) -> None
         for raw_line in path.read_bytes().splitlines()
     ]
     (line,) = (entry for entry in lines if isinstance(entry, SettingsLine))
-    stored_values = values(json.loads(bytes(line.settings)))
-    decoded_values = values(
+    stored_values = leaves_with_paths(json.loads(bytes(line.settings)))
+    decoded_values = leaves_with_paths(
         json.loads(msgspec.json.encode(msgspec.json.decode(line.settings, type=Settings)))
     )
     assert stored_values
@@ -55,4 +55,4 @@ def test_every_line_is_readable_and_no_stored_setting_is_lost(directory) -> None
 
 def test_every_release_with_a_journal_has_a_stored_one() -> None:
     releases = {name.replace("+", "-") for name in RELEASE_COMMITS} - {"0.1.0"}
-    assert releases - {directory.name for directory in JOURNALS} == set()
+    assert releases - {directory.name for directory in JOURNAL_DIRS} == set()

@@ -1,6 +1,6 @@
 """Each field of a check, an endpoint or a policy reaches every place that must know it.
 
-After adding a field, give it a value in `EXAMPLES`. The tests then name each place that loses it.
+After adding a field, give it a value in `EXAMPLE_BY_FIELD`. The tests then name each place that loses it.
 Pass it on there, or list it in `EXEMPTIONS` with the reason.
 """
 
@@ -30,18 +30,18 @@ from tests.tidy import ROOT
 
 HOST = "192.0.2.1"
 HTTP_MONITOR = Monitor("http", HOST, 80, http=HttpOptions(body="ok"))
-COMMAND = Monitor("exec", HOST, 80, "/bin/true")
+EXEC_MONITOR = Monitor("exec", HOST, 80, "/bin/true")
 TCP_MONITOR = Monitor("tcp", HOST, 6379)
-BASE_OBJECTS = {
+BASE_MONITOR_BY_FIELD = {
     "Monitor.role": replace(TCP_MONITOR, service="redis"),
     "Monitor.password": replace(TCP_MONITOR, service="redis"),
     "Monitor.user": replace(TCP_MONITOR, service="redis", password=SourcedValue("", "secret")),
-    "Monitor.dead_codes": COMMAND,
+    "Monitor.dead_codes": EXEC_MONITOR,
     **dict.fromkeys(("Monitor.service", "Monitor.send", "Monitor.expect_text"), TCP_MONITOR),
 }
 """The monitor to change for each field that HTTP checks do not have."""
 
-EXAMPLES: dict[str, object] = {
+EXAMPLE_BY_FIELD: dict[str, object] = {
     "Monitor.protocol": "https",
     "Monitor.host": "192.0.2.2",
     "Monitor.port": 8080,
@@ -153,18 +153,18 @@ class BalancerPair(NamedTuple):
 
 
 def example_pair(field: str) -> BalancerPair:
-    owner, name = field.split(".")
-    change: dict[str, Any] = {name: EXAMPLES[field]}
-    monitor = BASE_OBJECTS.get(field, HTTP_MONITOR)
+    class_name, name = field.split(".")
+    change: dict[str, Any] = {name: EXAMPLE_BY_FIELD[field]}
+    monitor = BASE_MONITOR_BY_FIELD.get(field, HTTP_MONITOR)
     endpoint = Endpoint(monitor, HOST)
     base_lb = LoadBalancer("www.example.org", (endpoint,))
-    if owner == "Policy":
+    if class_name == "Policy":
         return BalancerPair(
             field, base_lb, replace(base_lb, policy=replace(base_lb.policy, **change))
         )
-    if owner == "HttpOptions":
+    if class_name == "HttpOptions":
         change = {"http": replace(monitor.http, **change)}
-    if owner != "Endpoint":
+    if class_name != "Endpoint":
         change = {"monitor": replace(monitor, **change)}
     return BalancerPair(field, base_lb, replace(base_lb, endpoints=(replace(endpoint, **change),)))
 
@@ -180,30 +180,30 @@ def affects_fingerprint(pair: BalancerPair) -> bool:
     return pair.before.fingerprint() != pair.after.fingerprint()
 
 
-def received_by_agent(lb: LoadBalancer) -> MonitorList:
+def agent_monitors(lb: LoadBalancer) -> MonitorList:
     return parse_monitors(WireMonitors(MonitorList.of([lb])).rich_body, is_rich=True).monitors
 
 
 def affects_wire_form(pair: BalancerPair) -> bool:
-    old_monitors, new_monitors = received_by_agent(pair.before), received_by_agent(pair.after)
+    old_monitors, new_monitors = agent_monitors(pair.before), agent_monitors(pair.after)
     return old_monitors != new_monitors and new_monitors.monitors == (
         pair.after.endpoints[0].monitor,
     )
 
 
 def is_documented(pair: BalancerPair) -> bool:
-    owner, name = pair.field.split(".")
+    class_name, name = pair.field.split(".")
     reference = (ROOT / "docs/reference/configuration.md").read_text()
-    if owner == "Endpoint":
+    if class_name == "Endpoint":
         return name in ENDPOINT_KEYS and any(f"\n- {b}`{name}`" in reference for b in ("", "["))
-    keys = [key for key, flag in LB_KEYS.items() if flag.field_name == name]
-    return any(f"\n| `{key}` |" in reference for key in keys)
+    toml_keys = [key for key, flag in LB_KEYS.items() if flag.field_name == name]
+    return any(f"\n| `{key}` |" in reference for key in toml_keys)
 
 
 def survives_discovery(pair: BalancerPair) -> bool:
     (static_endpoint,) = pair.after.endpoints
-    pattern = replace(static_endpoint, monitor=replace(static_endpoint.monitor, host=ANY_ADDRESS))
-    source = EndpointSource("web.example.org", (pattern,))
+    template = replace(static_endpoint, monitor=replace(static_endpoint.monitor, host=ANY_ADDRESS))
+    source = EndpointSource("web.example.org", (template,))
     lb = replace(pair.after, endpoints=(), sources=(source,))
     (discovered_lb,) = with_discovered_endpoints((lb,), {source.place: (Target(HOST),)})
     return (discovered_lb.endpoints, discovered_lb.policy) == (
@@ -212,7 +212,7 @@ def survives_discovery(pair: BalancerPair) -> bool:
     )
 
 
-CONSUMERS: dict[str, Callable[[BalancerPair], bool]] = {
+PREDICATE_BY_CONSUMER: dict[str, Callable[[BalancerPair], bool]] = {
     "id": affects_id,
     "fingerprint": affects_fingerprint,
     "wire form": affects_wire_form,
@@ -222,13 +222,17 @@ CONSUMERS: dict[str, Callable[[BalancerPair], bool]] = {
 
 
 def test_every_field_has_an_example_that_changes_it() -> None:
-    assert set(EXAMPLES) == set(FIELDS)
+    assert set(EXAMPLE_BY_FIELD) == set(FIELDS)
     assert [pair.field for pair in map(example_pair, FIELDS) if pair.before == pair.after] == []
 
 
-@pytest.mark.parametrize("consumer", CONSUMERS)
+@pytest.mark.parametrize("consumer", PREDICATE_BY_CONSUMER)
 def test_every_field_reaches_each_consumer_or_is_exempt(consumer: str) -> None:
-    lost_fields = {field for field in EXAMPLES if not CONSUMERS[consumer](example_pair(field))}
+    lost_fields = {
+        field
+        for field in EXAMPLE_BY_FIELD
+        if not PREDICATE_BY_CONSUMER[consumer](example_pair(field))
+    }
     exempt_fields = {
         field for field in FIELDS if {field, field.split(".")[0]} & EXEMPTIONS[consumer].keys()
     }

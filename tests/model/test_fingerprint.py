@@ -38,8 +38,10 @@ def test_golden_configurations_use_every_released_setting() -> None:
     # A new key goes here until a release has recorded its digests. These need a private key or a
     # Cloudflare account.
     unreleased_keys = {"client-crt", "client-key", "proxied"}
-    words = {word for path in DIGESTS_DIR.glob("*.toml") for word in path.read_text().split()}
-    assert {*ALL_LB_KEYS, *ENDPOINT_KEYS, *GUARD_KEYS} - words == unreleased_keys
+    config_tokens = {
+        word for path in DIGESTS_DIR.glob("*.toml") for word in path.read_text().split()
+    }
+    assert {*ALL_LB_KEYS, *ENDPOINT_KEYS, *GUARD_KEYS} - config_tokens == unreleased_keys
 
 
 @pytest.mark.parametrize(

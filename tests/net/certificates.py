@@ -34,7 +34,7 @@ class Authority:
     def issue(self, name: str, *hosts: str, not_after: datetime.datetime | None = None) -> TlsFiles:
         """Issue a certificate and key as separate files, with this CA as the trust anchor."""
         leaf = self.ca.issue_cert(*hosts, common_name=name, not_after=not_after)
-        files = self._files(name)
+        files = self._tls_files_for(name)
         assert files.cert is not None
         assert files.key is not None
         leaf.cert_chain_pems[0].write_to_path(str(files.cert))
@@ -48,7 +48,7 @@ class Authority:
         issuer_key = self._issuer_key()
         issuer = x509.load_pem_x509_certificate(self.ca.cert_pem.bytes())
         now = datetime.datetime.now(datetime.UTC)
-        names = [x509.DNSName(host), *map(x509.UniformResourceIdentifier, uris)]
+        alt_names = [x509.DNSName(host), *map(x509.UniformResourceIdentifier, uris)]
         certificate = (
             x509.CertificateBuilder()
             .subject_name(x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)]))
@@ -57,10 +57,10 @@ class Authority:
             .serial_number(x509.random_serial_number())
             .not_valid_before(now - datetime.timedelta(days=1))
             .not_valid_after(now + datetime.timedelta(days=1))
-            .add_extension(x509.SubjectAlternativeName(names), critical=False)
+            .add_extension(x509.SubjectAlternativeName(alt_names), critical=False)
             .sign(issuer_key, hashes.SHA256())
         )
-        files = self._files(name)
+        files = self._tls_files_for(name)
         assert files.cert is not None
         assert files.key is not None
         files.cert.write_bytes(certificate.public_bytes(serialization.Encoding.PEM))
@@ -74,7 +74,7 @@ class Authority:
         files.key.chmod(0o600)
         return files
 
-    def revoke(self, *revoked_files: TlsFiles) -> Path:
+    def write_crl(self, *revoked_files: TlsFiles) -> Path:
         """A list of revoked certificates."""
         issuer = x509.load_pem_x509_certificate(self.ca.cert_pem.bytes())
         now = datetime.datetime.now(datetime.UTC)
@@ -103,7 +103,7 @@ class Authority:
         assert isinstance(key, ec.EllipticCurvePrivateKey)
         return key
 
-    def _files(self, name: str) -> TlsFiles:
+    def _tls_files_for(self, name: str) -> TlsFiles:
         return TlsFiles(
             ca=self.directory / "ca.pem",
             cert=self.directory / f"{name}.pem",

@@ -20,16 +20,16 @@ async def run_handshake(
     client_end, server_end = trio.testing.memory_stream_pair()
     client_stream = trio.SSLStream(client_end, client, server_hostname=host)
     server_stream = trio.SSLStream(server_end, server, server_side=True)
-    peer, errors = PeerIdentity(), {"server": "", "client": ""}
+    peer, errors_by_side = PeerIdentity(), {"server": "", "client": ""}
 
-    async def serve() -> None:
+    async def run_server() -> None:
         nonlocal peer
         try:
             await server_stream.do_handshake()
             peer = read_peer_identity(server_stream)
             await server_stream.send_all(b"answer")
         except trio.BrokenResourceError as error:
-            errors["server"] = describe_handshake_error(error)
+            errors_by_side["server"] = describe_handshake_error(error)
         await trio.aclose_forcefully(server_stream)
 
     async def run_client() -> None:
@@ -37,12 +37,12 @@ async def run_handshake(
             await client_stream.do_handshake()
             response = await client_stream.receive_some()
             if response != b"answer":
-                errors["client"] = describe_early_disconnect()
+                errors_by_side["client"] = describe_early_disconnect()
         except trio.BrokenResourceError as error:
-            errors["client"] = describe_handshake_error(error)
+            errors_by_side["client"] = describe_handshake_error(error)
         await trio.aclose_forcefully(client_stream)
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(serve)
+        nursery.start_soon(run_server)
         nursery.start_soon(run_client)
-    return peer, errors["server"], errors["client"]
+    return peer, errors_by_side["server"], errors_by_side["client"]

@@ -19,7 +19,7 @@ MemoryStream: TypeAlias = (
     "trio.StapledStream[trio.testing.MemorySendStream, trio.testing.MemoryReceiveStream]"
 )
 
-GET = b"GET /fine HTTP/1.1\r\nHost: x\r\n\r\n"
+GET_REQUEST = b"GET /fine HTTP/1.1\r\nHost: x\r\n\r\n"
 GET_CLOSE = b"GET /fine HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
 
 SMALL_LIMITS = HttpLimits(
@@ -71,8 +71,8 @@ class HttpServerHarness:
         )
 
     @property
-    def kinds(self) -> list[RejectionReason]:
-        return [kind for kind, _peer, _sentence in self.refusals]
+    def rejection_reasons(self) -> list[RejectionReason]:
+        return [reason for reason, _peer, _message in self.refusals]
 
     async def handle(self, request: ServerRequest) -> Response:
         self.requests.append(request)
@@ -91,16 +91,16 @@ class HttpServerHarness:
             case "/forbidden":
                 raise HttpError(403, "Not for you.")
             case "/flood":
-                return Response(200, self._flood(), "application/octet-stream")
+                return Response(200, self._endless_chunks(), "application/octet-stream")
             case "/events":
                 return Response.event_stream(self._events(request), heartbeat_s=5)
             case "/three":
                 return Response(200, self._three_chunks(), "text/plain")
             case "/raises-in-stream":
-                return Response(200, self._raise_late(), "text/plain")
+                return Response(200, self._raise_mid_stream(), "text/plain")
         raise HttpError(404, "Not found.")
 
-    async def _flood(self) -> AsyncIterator[bytes]:
+    async def _endless_chunks(self) -> AsyncIterator[bytes]:
         try:
             while True:
                 yield b"x" * 65536
@@ -116,10 +116,10 @@ class HttpServerHarness:
             self.cleanups.append("events")
 
     async def _three_chunks(self) -> AsyncIterator[bytes]:
-        for item in (b"one ", b"", b"two ", b"three"):
-            yield item
+        for chunk in (b"one ", b"", b"two ", b"three"):
+            yield chunk
 
-    async def _raise_late(self) -> AsyncIterator[bytes]:
+    async def _raise_mid_stream(self) -> AsyncIterator[bytes]:
         yield b"one"
         raise ValueError("boom in a stream")
 
@@ -128,13 +128,13 @@ def connect(
     httpd: HttpServerHarness,
     nursery: trio.Nursery,
     peer: PeerIdentity | None = None,
-    received: bytes = b"",
+    received_bytes: bytes = b"",
 ) -> MemoryStream:
     """A new client's end of a memory stream whose other end the server serves."""
     client_end, server_end = trio.testing.memory_stream_pair()
 
     async def serve() -> None:
-        await httpd.server.serve_stream(server_end, received=received, peer=peer)
+        await httpd.server.serve_stream(server_end, received=received_bytes, peer=peer)
 
     nursery.start_soon(serve)
     return client_end
@@ -149,13 +149,16 @@ async def read_all(stream: trio.abc.ReceiveStream) -> bytes:
 
 
 async def send_request(
-    httpd: HttpServerHarness, nursery: trio.Nursery, data: bytes, peer: PeerIdentity | None = None
+    httpd: HttpServerHarness,
+    nursery: trio.Nursery,
+    raw_request: bytes,
+    peer: PeerIdentity | None = None,
 ) -> bytes:
-    """Send ``data`` on a new connection, and return everything received until the server
+    """Send ``raw_request`` on a new connection, and return everything received until the server
     closes it.
     """
     stream = connect(httpd, nursery, peer)
-    await stream.send_all(data)
+    await stream.send_all(raw_request)
     return await read_all(stream)
 
 
@@ -164,30 +167,30 @@ class KeepAliveClient:
 
     def __init__(self, stream: trio.abc.Stream) -> None:
         self.stream = stream
-        self.h11 = h11.Connection(h11.CLIENT)
+        self.h11_connection = h11.Connection(h11.CLIENT)
 
     async def request(self, path: str = "/fine", body: bytes = b"") -> tuple[int, bytes]:
         """Send a request, and return the response's status and body."""
-        if self.h11.our_state is h11.DONE:
-            self.h11.start_next_cycle()
+        if self.h11_connection.our_state is h11.DONE:
+            self.h11_connection.start_next_cycle()
         headers = [("Host", "x"), ("Content-Length", str(len(body)))]
         method = "POST" if body else "GET"
         request = h11.Request(method=method, target=path, headers=headers)
         for event in (request, h11.Data(data=body), h11.EndOfMessage()):
-            data = self.h11.send(event)
+            data = self.h11_connection.send(event)
             if data:
                 await self.stream.send_all(data)
-        status, content = 0, bytearray()
+        status, response_body = 0, bytearray()
         while True:
-            response_event = self.h11.next_event()
+            response_event = self.h11_connection.next_event()
             if response_event is h11.NEED_DATA:
-                self.h11.receive_data(bytes(await self.stream.receive_some()))
+                self.h11_connection.receive_data(bytes(await self.stream.receive_some()))
             elif isinstance(response_event, h11.Response):
                 status = response_event.status_code
             elif isinstance(response_event, h11.Data):
-                content += response_event.data
+                response_body += response_event.data
             elif isinstance(response_event, h11.EndOfMessage):
-                return status, bytes(content)
+                return status, bytes(response_body)
             else:
                 raise AssertionError(f"unexpected {response_event!r}")
 

@@ -41,7 +41,7 @@ def test_invalid_bounds_are_rejected(invalid_bounds: dict[str, float]) -> None:
         Backoff(**invalid_bounds)
 
 
-@pytest.mark.parametrize(("attempt", "rng"), [(0, 0.5), (1, -0.1), (1, 1.5)])
-def test_invalid_attempt_or_random_value_is_rejected(attempt: int, rng: float) -> None:
+@pytest.mark.parametrize(("attempt", "random_value"), [(0, 0.5), (1, -0.1), (1, 1.5)])
+def test_invalid_attempt_or_random_value_is_rejected(attempt: int, random_value: float) -> None:
     with pytest.raises(ValueError, match=r"must be at least 1|between 0 and 1"):
-        Backoff().delay_s(attempt, rng)
+        Backoff().delay_s(attempt, random_value)

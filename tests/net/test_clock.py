@@ -68,18 +68,22 @@ async def test_wall_clock_jump_is_distinguished_from_suspend(autojump_clock: Moc
 
 
 async def test_periodic_tasks_share_their_ticks(autojump_clock: MockClock) -> None:
-    ticks: dict[tuple[float, float], list[float]] = {(0.1, 1): [], (0.7, 1): [], (0.4, 5): []}
+    ticks_by_schedule: dict[tuple[float, float], list[float]] = {
+        (0.1, 1): [],
+        (0.7, 1): [],
+        (0.4, 5): [],
+    }
 
-    async def repeat(start_s: float, period_s: float) -> None:
+    async def record_ticks(start_s: float, period_s: float) -> None:
         await trio.sleep(start_s)
         while mono_s() < 20:
             await trio.sleep_until(next_tick(period_s))
-            ticks[start_s, period_s].append(mono_s())
+            ticks_by_schedule[start_s, period_s].append(mono_s())
 
     async with trio.open_nursery() as nursery:
-        for key in ticks:
-            nursery.start_soon(repeat, *key)
-    early_ticks, late_ticks, slow_ticks = ticks.values()
+        for schedule in ticks_by_schedule:
+            nursery.start_soon(record_ticks, *schedule)
+    early_ticks, late_ticks, slow_ticks = ticks_by_schedule.values()
     assert early_ticks == late_ticks
     assert slow_ticks == early_ticks[4::5]
     assert all(1 < b - a < 1.005 for a, b in pairwise(early_ticks))
@@ -132,8 +136,8 @@ async def test_each_event_loop_stall_is_reported_once(autojump_clock: MockClock)
 async def test_blocked_event_loop_is_reported_as_stall() -> None:
     stalls: list[float] = []
 
-    def on_stall(late_s: float) -> None:
-        stalls.append(late_s)
+    def on_stall(stall_s: float) -> None:
+        stalls.append(stall_s)
         nursery.cancel_scope.cancel()
 
     with trio.fail_after(WAIT_TIMEOUT_S):
@@ -153,11 +157,11 @@ class LoopRecorder(trio.abc.Instrument):
     """The longest wait of the event loop, and how often a task of `StallDetector` had a turn."""
 
     def __init__(self) -> None:
-        self.longest_s = 0.0
+        self.longest_wait_s = 0.0
         self.task_steps = 0
 
     def before_io_wait(self, timeout: float) -> None:
-        self.longest_s = max(self.longest_s, timeout)
+        self.longest_wait_s = max(self.longest_wait_s, timeout)
 
     def before_task_step(self, task: trio.lowlevel.Task) -> None:
         self.task_steps += "StallDetector" in task.name
@@ -172,7 +176,7 @@ async def test_stall_watch_wakes_idle_event_loop_periodically() -> None:
         await trio.sleep(0.1)
         trio.lowlevel.remove_instrument(recorder)
         nursery.cancel_scope.cancel()
-    assert 0 < recorder.longest_s <= 0.01
+    assert 0 < recorder.longest_wait_s <= 0.01
 
 
 async def test_stall_watch_task_is_not_scheduled_while_loop_is_active(

@@ -16,13 +16,13 @@ class IdleClients:
         self._slots = slots
         self.evicted_names: list[str] = []
 
-    async def connect(self, *accounts: str) -> None:
-        for i, account in enumerate(accounts):
-            self._nursery.start_soon(self._hold_slot, account, f"{account}{i}")
+    async def connect(self, *limit_keys: str) -> None:
+        for i, limit_key in enumerate(limit_keys):
+            self._nursery.start_soon(self._hold_slot, limit_key, f"{limit_key}{i}")
             await trio.testing.wait_all_tasks_blocked()
 
-    async def _hold_slot(self, account: str, name: str) -> None:
-        with self._slots.occupy(account):
+    async def _hold_slot(self, limit_key: str, name: str) -> None:
+        with self._slots.occupy(limit_key):
             await trio.lowlevel.wait_task_rescheduled(lambda _: trio.lowlevel.Abort.SUCCEEDED)
         self.evicted_names.append(name)
 

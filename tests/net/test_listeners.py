@@ -79,13 +79,15 @@ async def test_port_in_use_error_names_the_address() -> None:
     (listener,) = await open_tcp_listeners(0)
     async with listener:
         port = bound_port(listener)
-        with pytest.raises(ListenError, match=rf"127\.0\.0\.1:{port}: the port is already") as e:
+        with pytest.raises(
+            ListenError, match=rf"127\.0\.0\.1:{port}: the port is already"
+        ) as exc_info:
             await open_tcp_listeners(port)
-        assert e.value.in_use
+        assert exc_info.value.in_use
 
 
 @pytest.mark.parametrize(
-    ("host", "sentence"),
+    ("host", "message"),
     [
         ("203.0.113.77", r"203\.0\.113\.77:0: this machine does not have that address"),
         ("2001:db8::77", r"\[2001:db8::77\]:0: this machine does not"),
@@ -93,14 +95,14 @@ async def test_port_in_use_error_names_the_address() -> None:
         ("x" * 300, "the host name is unknown"),
     ],
 )
-async def test_non_local_or_unresolvable_address_is_rejected(host: str, sentence: str) -> None:
-    trio.socket.set_custom_hostname_resolver(_Resolver())
-    with pytest.raises(ListenError, match=sentence) as exc_info:
+async def test_non_local_or_unresolvable_address_is_rejected(host: str, message: str) -> None:
+    trio.socket.set_custom_hostname_resolver(_FakeResolver())
+    with pytest.raises(ListenError, match=message) as exc_info:
         await open_tcp_listeners(0, host)
     assert not exc_info.value.in_use
 
 
-class _Resolver(trio.abc.HostnameResolver):
+class _FakeResolver(trio.abc.HostnameResolver):
     """Knows one name and what it stands for; without an address, no name at all."""
 
     def __init__(self, *addresses: str) -> None:
@@ -124,7 +126,7 @@ class _Resolver(trio.abc.HostnameResolver):
 
 
 async def test_host_with_two_addresses_listens_on_same_port() -> None:
-    trio.socket.set_custom_hostname_resolver(_Resolver("127.0.0.1", "127.0.0.2"))
+    trio.socket.set_custom_hostname_resolver(_FakeResolver("127.0.0.1", "127.0.0.2"))
     listeners = await open_tcp_listeners(0, "both.example")
     assert len({bound_port(listener) for listener in listeners}) == 1
     assert len(listeners) == 2
@@ -133,7 +135,7 @@ async def test_host_with_two_addresses_listens_on_same_port() -> None:
 
 
 async def test_an_address_that_this_machine_lacks_is_left_out() -> None:
-    trio.socket.set_custom_hostname_resolver(_Resolver("2001:db8::77", "127.0.0.1"))
+    trio.socket.set_custom_hostname_resolver(_FakeResolver("2001:db8::77", "127.0.0.1"))
     (listener,) = await open_tcp_listeners(0, "both.example")
     assert listener.socket.getsockname()[0] == "127.0.0.1"
     await listener.aclose()
@@ -142,7 +144,7 @@ async def test_an_address_that_this_machine_lacks_is_left_out() -> None:
 async def test_bind_failure_on_one_address_closes_the_other_listener() -> None:
     (blocker,) = await open_tcp_listeners(0, "127.0.0.2")
     port = bound_port(blocker)
-    trio.socket.set_custom_hostname_resolver(_Resolver("127.0.0.1", "127.0.0.2"))
+    trio.socket.set_custom_hostname_resolver(_FakeResolver("127.0.0.1", "127.0.0.2"))
     with pytest.raises(ListenError, match=f"both.example:{port}"):
         await open_tcp_listeners(port, "both.example")
     (new_listener,) = await open_tcp_listeners(port, "127.0.0.1")
@@ -159,14 +161,14 @@ def test_unrecognized_listen_error_uses_system_message() -> None:
 # ----------------------------------------------------------------------------------------- unix
 
 
-def mode(path: Path) -> int:
+def permission_bits(path: Path) -> int:
     return stat.S_IMODE(path.lstat().st_mode)
 
 
 async def test_a_unix_socket_is_private(tmp_path: Path) -> None:
     path = tmp_path / "run" / "dnslb" / "a.sock"
     listener = await open_unix_listener(path)
-    assert (mode(path.parent), mode(path)) == (0o700, 0o600)
+    assert (permission_bits(path.parent), permission_bits(path)) == (0o700, 0o600)
     client = await trio.open_unix_socket(str(path))
     async with client, await listener.accept() as server_stream:
         credentials = read_peer_identity(server_stream).credentials
@@ -189,7 +191,7 @@ async def test_unix_socket_is_private_from_creation(
 
     def chmod(path: Path, new_mode: int) -> None:
         if path.name == "a.sock":
-            modes.append(mode(path))
+            modes.append(permission_bits(path))
         real_chmod(path, new_mode)
 
     monkeypatch.setattr(Path, "chmod", chmod)
@@ -208,7 +210,7 @@ async def test_group_option_grants_access_to_socket_and_directory(
     group: str | int = grp.getgrgid(gid).gr_name if by_name else gid
     path = tmp_path / "dnslb" / "a.sock"
     listener = await open_unix_listener(path, group=group)
-    assert (mode(path.parent), mode(path)) == (0o750, 0o660)
+    assert (permission_bits(path.parent), permission_bits(path)) == (0o750, 0o660)
     assert (path.parent.stat().st_gid, path.lstat().st_gid) == (gid, gid)
     await listener.aclose()
 
@@ -281,19 +283,19 @@ async def test_only_one_concurrent_listener_replaces_stale_socket(tmp_path: Path
     path = tmp_path / "a.sock"
     with socket.socket(socket.AF_UNIX) as stale_socket:
         stale_socket.bind(str(path))
-    winners, losers = [], []
+    winners, listen_errors = [], []
 
-    async def start() -> None:
+    async def try_listen() -> None:
         try:
             winners.append(await open_unix_listener(path))
         except ListenError as error:
-            losers.append(error)
+            listen_errors.append(error)
 
     async with trio.open_nursery() as nursery:
         for _ in range(8):
-            nursery.start_soon(start)
-    assert (len(winners), len(losers)) == (1, 7)
-    assert all(error.in_use for error in losers)
+            nursery.start_soon(try_listen)
+    assert (len(winners), len(listen_errors)) == (1, 7)
+    assert all(error.in_use for error in listen_errors)
     await winners[0].aclose()
 
 
@@ -309,7 +311,7 @@ async def test_waits_for_directory_lock_held_by_another_process(
         async with trio.open_nursery() as nursery:
 
             @nursery.start_soon
-            async def finish() -> None:
+            async def open_and_close() -> None:
                 listener = await open_unix_listener(tmp_path / "a.sock")
                 await listener.aclose()
 
@@ -362,12 +364,12 @@ async def test_world_writable_directory_without_sticky_bit_is_rejected(tmp_path:
 async def test_directory_owned_by_another_user_is_rejected(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    owner = os.stat(tmp_path).st_uid
-    if owner == 0:
+    owner_uid = os.stat(tmp_path).st_uid
+    if owner_uid == 0:
         os.chown(tmp_path, 12345, -1)
-        owner = 12345
-    monkeypatch.setattr(os, "geteuid", lambda: owner + 1)
-    with pytest.raises(ListenError, match=f"belongs to user {owner}"):
+        owner_uid = 12345
+    monkeypatch.setattr(os, "geteuid", lambda: owner_uid + 1)
+    with pytest.raises(ListenError, match=f"belongs to user {owner_uid}"):
         await open_unix_listener(tmp_path / "a.sock")
 
 

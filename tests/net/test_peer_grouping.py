@@ -9,7 +9,7 @@ from dnslb.net.tls import CertificateNames
 
 
 @pytest.mark.parametrize(
-    ("host", "account"),
+    ("host", "limit_key"),
     [
         ("192.0.2.1", "192.0.2.1"),
         ("::ffff:192.0.2.1", "192.0.2.1"),
@@ -19,8 +19,8 @@ from dnslb.net.tls import CertificateNames
         ("::1", "::/64"),
     ],
 )
-def test_all_addresses_of_one_host_share_one_account(host: str, account: str) -> None:
-    assert PeerIdentity(address=(host, 5)).limit_key == account
+def test_all_addresses_of_one_host_share_one_account(host: str, limit_key: str) -> None:
+    assert PeerIdentity(address=(host, 5)).limit_key == limit_key
 
 
 def test_local_users_have_separate_accounts() -> None:
@@ -29,9 +29,9 @@ def test_local_users_have_separate_accounts() -> None:
 
 
 def test_certificate_determines_owner_regardless_of_source_address() -> None:
-    alice = CertificateNames("alice")
+    alice_names = CertificateNames("alice")
     first_peer, second_peer = (
-        PeerIdentity((host, 1), certificate=alice) for host in ("192.0.2.1", "192.0.2.2")
+        PeerIdentity((host, 1), certificate=alice_names) for host in ("192.0.2.1", "192.0.2.2")
     )
     assert first_peer.owner_key == second_peer.owner_key != first_peer.limit_key
     assert PeerIdentity(("192.0.2.1", 9)).owner_key == "192.0.2.1"

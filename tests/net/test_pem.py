@@ -7,13 +7,13 @@ import pytest
 from dnslb.net.pem_diagnosis import describe_broken_block
 
 CERTIFICATE_PEM = b"-----BEGIN CERTIFICATE-----\nQQ==\n-----END CERTIFICATE-----\n"
-KEY = b"-----BEGIN PRIVATE KEY-----\r\nQQ==\r\n-----END PRIVATE KEY-----\r\n"
+KEY_PEM = b"-----BEGIN PRIVATE KEY-----\r\nQQ==\r\n-----END PRIVATE KEY-----\r\n"
 
 
 @pytest.mark.parametrize(
-    ("content", "damage"),
+    ("content", "expected_error"),
     [
-        (CERTIFICATE_PEM + b"a comment\n" + KEY + CERTIFICATE_PEM, None),
+        (CERTIFICATE_PEM + b"a comment\n" + KEY_PEM + CERTIFICATE_PEM, None),
         (b"", None),
         (
             CERTIFICATE_PEM + CERTIFICATE_PEM[:30],
@@ -23,11 +23,11 @@ KEY = b"-----BEGIN PRIVATE KEY-----\r\nQQ==\r\n-----END PRIVATE KEY-----\r\n"
             CERTIFICATE_PEM[:30] + CERTIFICATE_PEM,
             "line 1: the certificate that begins here has no END line",
         ),
-        (CERTIFICATE_PEM.strip() + KEY, "line 3: the private key must begin on a new line"),
+        (CERTIFICATE_PEM.strip() + KEY_PEM, "line 3: the private key must begin on a new line"),
     ],
 )
-def test_corrupt_pem_error_names_the_line(content: bytes, damage: str | None) -> None:
-    assert describe_broken_block(content) == damage
+def test_corrupt_pem_error_names_the_line(content: bytes, expected_error: str | None) -> None:
+    assert describe_broken_block(content) == expected_error
 
 
 def test_missing_newline_between_blocks_is_accepted_if_allowed() -> None:

@@ -35,15 +35,15 @@ class Port:
     """A shared port with the HTTP server of the tests, and an echo for the other protocol."""
 
     limits: PortLimits = SMALL_LIMITS
-    tls: ssl.SSLContext | None = None
-    httpd: HttpServerHarness = field(default_factory=HttpServerHarness)
+    tls_context: ssl.SSLContext | None = None
+    http_harness: HttpServerHarness = field(default_factory=HttpServerHarness)
     refusals: list[tuple[RejectionReason, PeerIdentity, str]] = field(default_factory=list)
     non_http_connections: list[tuple[bytes, PeerIdentity]] = field(default_factory=list)
 
     def __post_init__(self) -> None:
-        context = self.tls
+        context = self.tls_context
         self.shared_port = SharedPort(
-            serve_http=self.httpd.server.serve_stream,
+            serve_http=self.http_harness.server.serve_stream,
             serve_other=self.echo,
             get_tls_context=None if context is None else lambda: context,
             limits=self.limits,
@@ -68,8 +68,8 @@ class Port:
         return client_end
 
     @property
-    def kinds(self) -> list[RejectionReason]:
-        return [kind for kind, _peer, _sentence in self.refusals]
+    def rejection_reasons(self) -> list[RejectionReason]:
+        return [reason for reason, _peer, _message in self.refusals]
 
 
 async def test_first_byte_selects_protocol_and_is_passed_on(autojump_clock: MockClock) -> None:
@@ -82,7 +82,7 @@ async def test_first_byte_selects_protocol_and_is_passed_on(autojump_clock: Mock
         await stream.send_all(FRAME)
         assert await read_all(stream) == FRAME
     assert port.non_http_connections == [(b"\0", PEER_2)]
-    assert [request.peer for request in port.httpd.requests] == [PEER_1]
+    assert [request.peer for request in port.http_harness.requests] == [PEER_1]
     assert port.refusals == []
     assert port.shared_port.undecided_count == 0
 
@@ -105,7 +105,7 @@ async def test_single_byte_is_enough_to_select_protocol(autojump_clock: MockCloc
 
 
 @pytest.mark.parametrize(
-    ("payload", "sentence"),
+    ("payload", "message"),
     [
         (b"\x16\x03\x01\x02\x00", "the client uses TLS on a plaintext port"),
         (b"get / HTTP/1.1\r\n", "the client uses an unknown protocol"),
@@ -115,14 +115,14 @@ async def test_single_byte_is_enough_to_select_protocol(autojump_clock: MockCloc
     ],
 )
 async def test_unknown_first_byte_closes_connection(
-    payload: bytes, sentence: str, autojump_clock: MockClock
+    payload: bytes, message: str, autojump_clock: MockClock
 ) -> None:
     port = Port()
     async with trio.open_nursery() as nursery:
         stream = port.connect(nursery)
         await stream.send_all(payload)
         assert await read_all(stream) == b""
-    assert port.refusals == [(RejectionReason.UNSUPPORTED, PEER_1, sentence)]
+    assert port.refusals == [(RejectionReason.UNSUPPORTED, PEER_1, message)]
     assert trio.current_time() == 0
 
 
@@ -154,7 +154,7 @@ async def test_flood_from_one_peer_does_not_evict_another(autojump_clock: MockCl
             idle_streams.append(port.connect(nursery, PEER_1))
             await trio.testing.wait_all_tasks_blocked()
         # The flood from one address cost that address its own oldest connections.
-        assert port.kinds == [RejectionReason.EVICTED] * 8
+        assert port.rejection_reasons == [RejectionReason.EVICTED] * 8
         assert {peer for _, peer, _ in port.refusals} == {PEER_1}
         assert [await read_all(stream) for stream in idle_streams[:8]] == [b""] * 8
         for i in range(3, 9):
@@ -193,11 +193,11 @@ async def test_a_fault_of_the_other_protocol_is_not_swallowed(autojump_clock: Mo
 
 @pytest.mark.parametrize("first_byte", [b"", b"\0G", b"\0\x16"])
 def test_other_protocol_first_byte_must_differ_from_http(first_byte: bytes) -> None:
-    httpd = HttpServerHarness()
+    http_harness = HttpServerHarness()
     with pytest.raises(ValueError, match="other_first_bytes"):
         SharedPort(
-            serve_http=httpd.server.serve_stream,
-            serve_other=httpd.server.serve_stream,
+            serve_http=http_harness.server.serve_stream,
+            serve_other=http_harness.server.serve_stream,
             other_first_bytes=first_byte,
         )
 
@@ -224,7 +224,7 @@ async def running_port(port: Port) -> AsyncIterator[int]:
         await nursery.start(port.shared_port.serve, listeners)
         yield bound_port(listeners[0])
         port.shared_port.shutdown()
-        port.httpd.server.shutdown()
+        port.http_harness.server.shutdown()
     assert port.shared_port.undecided_count == 0
     assert all(listener.socket.fileno() == -1 for listener in listeners)
 
@@ -240,15 +240,15 @@ async def test_protocol_is_selected_after_tls_handshake(
     authority: Authority, context: ssl.SSLContext
 ) -> None:
     port = Port(LONG_TIMEOUT_LIMITS, context)
-    client = client_context(authority.issue("fra-1", "fra-1.example.org"))
+    client_tls_context = client_context(authority.issue("fra-1", "fra-1.example.org"))
     async with running_port(port) as port_number:
-        async with await tls_stream(port_number, client) as stream:
+        async with await tls_stream(port_number, client_tls_context) as stream:
             await stream.send_all(GET_CLOSE)
             assert (await read_all(stream)).startswith(b"HTTP/1.1 200 ")
-        async with await tls_stream(port_number, client) as stream:
+        async with await tls_stream(port_number, client_tls_context) as stream:
             await stream.send_all(FRAME)
             assert await stream.receive_some() == FRAME
-    peers = [port.httpd.requests[0].peer, port.non_http_connections[0][1]]
+    peers = [port.http_harness.requests[0].peer, port.non_http_connections[0][1]]
     for peer in peers:
         assert peer.certificate is not None
         assert peer.certificate.common_name == "fra-1"
@@ -288,10 +288,10 @@ async def test_rejected_tls_client_receives_the_reason(
                 await stream.receive_some()
             assert describe_handshake_error(exc_info.value) == client_error
             await trio.aclose_forcefully(stream)
-        assert [(kind, sentence) for kind, _, sentence in port.refusals] == [
+        assert [(reason, message) for reason, _, message in port.refusals] == [
             (RejectionReason.HANDSHAKE_FAILED, server_error)
         ]
-        assert port.httpd.requests == []
+        assert port.http_harness.requests == []
 
 
 async def test_plain_http_on_tls_port_is_rejected(context: ssl.SSLContext) -> None:
@@ -316,7 +316,7 @@ async def test_incomplete_tls_handshake_times_out(
         assert await read_all(idle_stream) == b""
         assert await read_all(slow_stream) == b""
     assert trio.current_time() == SMALL_LIMITS.handshake_timeout_s
-    assert port.kinds == [RejectionReason.HANDSHAKE_TIMEOUT] * 2
+    assert port.rejection_reasons == [RejectionReason.HANDSHAKE_TIMEOUT] * 2
 
 
 async def test_handshakes_are_rate_limited_newest_first(
@@ -352,14 +352,14 @@ async def test_client_that_sends_nothing_after_handshake_times_out(
     authority: Authority, context: ssl.SSLContext, autojump_clock: MockClock
 ) -> None:
     port = Port(SMALL_LIMITS, context)
-    client = client_context(authority.issue("fra-1", "x"))
+    client_tls_context = client_context(authority.issue("fra-1", "x"))
     async with trio.open_nursery() as nursery:
-        stream = trio.SSLStream(port.connect(nursery), client, server_hostname=HOST)
+        stream = trio.SSLStream(port.connect(nursery), client_tls_context, server_hostname=HOST)
         await stream.do_handshake()
         with contextlib.suppress(trio.BrokenResourceError):
             assert await stream.receive_some() == b""
     assert trio.current_time() == SMALL_LIMITS.first_byte_timeout_s
-    assert port.kinds == [RejectionReason.HEADER_TIMEOUT]
+    assert port.rejection_reasons == [RejectionReason.HEADER_TIMEOUT]
 
 
 async def test_further_data_from_rejected_client_is_discarded(
@@ -386,7 +386,7 @@ async def test_client_that_ignores_tls_alert_is_closed_promptly(
         await stream.send_all(b"junk that is no handshake")
         with trio.fail_after(2):
             await read_all(stream)
-    assert port.kinds == [RejectionReason.HANDSHAKE_FAILED]
+    assert port.rejection_reasons == [RejectionReason.HANDSHAKE_FAILED]
 
 
 async def test_shutdown_closes_only_undispatched_connections(

@@ -42,8 +42,8 @@ def server_files(authority: Authority) -> TlsFiles:
 async def test_mutual_tls_handshake_yields_client_names_and_roles(
     authority: Authority, server_files: TlsFiles
 ) -> None:
-    client = authority.issue_with_uris("agent1", "agent1.example.org", "urn:dnslb:role:agent")
-    peer, *errors = await run_handshake(server_context(server_files), client_context(client))
+    client_files = authority.issue_with_uris("agent1", "agent1.example.org", "urn:dnslb:role:agent")
+    peer, *errors = await run_handshake(server_context(server_files), client_context(client_files))
     assert errors == ["", ""]
     names = peer.certificate
     assert names is not None
@@ -59,33 +59,37 @@ async def test_an_intermediate_ca_is_trusted_without_its_root(
     intermediate_ca = Authority(authority.ca.create_child_ca(), tmp_path / "child")
     intermediate_ca.directory.mkdir()
     intermediate_ca.ca.cert_pem.write_to_path(str(intermediate_ca.directory / "ca.pem"))
-    server, client = (
+    server_tls_files, client_files = (
         intermediate_ca.issue("server", HOST),
         intermediate_ca.issue("agent1", "agent1.example.org"),
     )
-    operator = Credentials(*(str(path) for path in (client.ca, client.cert, client.key)))
-    for context in client_context(client), operator.context:
-        _, *errors = await run_handshake(server_context(server), context)
+    credentials = Credentials(
+        *(str(path) for path in (client_files.ca, client_files.cert, client_files.key))
+    )
+    for context in client_context(client_files), credentials.context:
+        _, *errors = await run_handshake(server_context(server_tls_files), context)
         assert errors == ["", ""]
 
 
 async def test_invalid_client_certificate_is_rejected_with_reason(
     authority: Authority, server_files: TlsFiles, tmp_path: Path
 ) -> None:
-    server = server_context(server_files)
+    context = server_context(server_files)
     foreign_files = replace(
         Authority.make(tmp_path / "foreign").issue("agent1", "agent1.example.org"),
         ca=server_files.ca,
     )
     expired_files = authority.issue("old", "old.example.org", not_after=PAST_DATE)
-    for client, sentence in (
+    for client_files, message in (
         (TlsFiles(ca=server_files.ca), "the peer presented no certificate"),
         (foreign_files, "the peer's certificate comes from an unknown CA"),
         (expired_files, "the peer's certificate has expired"),
     ):
-        peer, server_error, client_error = await run_handshake(server, client_context(client))
+        peer, server_error, client_error = await run_handshake(
+            context, client_context(client_files)
+        )
         assert peer == PeerIdentity()
-        assert server_error == sentence
+        assert server_error == message
         # TLS 1.3: the client learns of it only after its own handshake has succeeded.
         assert client_error
         assert "handshake" in client_error or "refused" in client_error
@@ -94,21 +98,21 @@ async def test_invalid_client_certificate_is_rejected_with_reason(
 async def test_invalid_server_certificate_is_rejected_with_reason(
     authority: Authority, tmp_path: Path
 ) -> None:
-    client = client_context(authority.issue("agent1", "agent1.example.org"))
+    context = client_context(authority.issue("agent1", "agent1.example.org"))
     foreign_files = Authority.make(tmp_path / "foreign").issue("server", HOST)
-    for files, sentence in (
+    for files, reason in (
         (authority.issue("other", "other.example.org"), f"is not valid for {HOST}"),
         (authority.issue("old", HOST, not_after=PAST_DATE), "has expired"),
         (foreign_files, "comes from an unknown CA"),
     ):
-        _peer, _server_error, client_error = await run_handshake(server_context(files), client)
-        assert client_error == f"the peer's certificate {sentence}"
+        _peer, _server_error, client_error = await run_handshake(server_context(files), context)
+        assert client_error == f"the peer's certificate {reason}"
 
 
 async def test_certificate_for_another_ip_address_is_rejected(authority: Authority) -> None:
-    client = client_context(authority.issue("agent1", "agent1.example.org"))
-    server = server_context(authority.issue("server", HOST))
-    _peer, _server_error, client_error = await run_handshake(server, client, "192.0.2.1")
+    client_ctx = client_context(authority.issue("agent1", "agent1.example.org"))
+    server_ctx = server_context(authority.issue("server", HOST))
+    _peer, _server_error, client_error = await run_handshake(server_ctx, client_ctx, "192.0.2.1")
     assert client_error == "the peer's certificate is not valid for 192.0.2.1"
 
 
@@ -117,9 +121,9 @@ async def test_revoked_client_certificate_is_rejected(
 ) -> None:
     valid_files = authority.issue("good", "good.example.org")
     revoked_files = authority.issue("bad", "bad.example.org")
-    server = server_context(replace(server_files, crl=authority.revoke(revoked_files)))
-    assert (await run_handshake(server, client_context(valid_files)))[1] == ""
-    assert (await run_handshake(server, client_context(revoked_files)))[1] == (
+    context = server_context(replace(server_files, crl=authority.write_crl(revoked_files)))
+    assert (await run_handshake(context, client_context(valid_files)))[1] == ""
+    assert (await run_handshake(context, client_context(revoked_files)))[1] == (
         "the peer's certificate has been revoked"
     )
 
@@ -130,7 +134,7 @@ async def test_no_session_is_resumed(authority: Authority, server_files: TlsFile
 
 
 @pytest.mark.parametrize(
-    ("payload", "sentence"),
+    ("payload", "message"),
     [
         (b"GET / HTTP/1.1\r\n\r\n", "the peer sent plain HTTP to a TLS port"),
         (b"junkjunkjunkjunk", "the peer does not speak TLS"),
@@ -138,7 +142,7 @@ async def test_no_session_is_resumed(authority: Authority, server_files: TlsFile
     ],
 )
 async def test_non_tls_client_gets_specific_handshake_error(
-    server_files: TlsFiles, payload: bytes, sentence: str
+    server_files: TlsFiles, payload: bytes, message: str
 ) -> None:
     client_end, server_end = trio.testing.memory_stream_pair()
     await client_end.send_all(payload)
@@ -146,7 +150,7 @@ async def test_non_tls_client_gets_specific_handshake_error(
     stream = trio.SSLStream(server_end, server_context(server_files), server_side=True)
     with pytest.raises(trio.BrokenResourceError) as exc_info:
         await stream.do_handshake()
-    assert describe_handshake_error(exc_info.value) == sentence
+    assert describe_handshake_error(exc_info.value) == message
 
 
 def test_client_context_without_files_still_verifies_server() -> None:
@@ -267,7 +271,7 @@ def test_missing_ca_or_certificate_is_rejected(server_files: TlsFiles) -> None:
 # ------------------------------------------------------------------------------------ reloading
 
 
-def touch(path: Path | None, mtime: int) -> None:
+def set_mtime(path: Path | None, mtime: int) -> None:
     assert path is not None
     os.utime(path, (mtime, mtime))
 
@@ -279,11 +283,11 @@ async def test_renewed_files_are_picked_up(authority: Authority, server_files: T
     assert reloader.context() is old_context
 
     authority.issue("server", HOST)
-    touch(server_files.cert, 1)
+    set_mtime(server_files.cert, 1)
     new_context = reloader.context()
     assert new_context is not old_context
-    client = client_context(authority.issue("agent1", "agent1.example.org"))
-    assert (await run_handshake(new_context, client))[1:] == ("", "")
+    agent_context = client_context(authority.issue("agent1", "agent1.example.org"))
+    assert (await run_handshake(new_context, agent_context))[1:] == ("", "")
     assert problems == []
 
 
@@ -316,18 +320,18 @@ def test_hung_file_read_blocks_event_loop_only_briefly_and_once(
     server_files: TlsFiles, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """This happens on a network mount whose server fails and recovers."""
-    may_return = threading.Event()
-    may_return.set()
+    unblock_event = threading.Event()
+    unblock_event.set()
 
-    def build(files: TlsFiles) -> ssl.SSLContext:
-        may_return.wait()
+    def build_context(files: TlsFiles) -> ssl.SSLContext:
+        unblock_event.wait()
         return server_context(files)
 
     problems: list[TlsError] = []
-    reloader = ReloadingContext(server_files, build, on_problem=problems.append)
+    reloader = ReloadingContext(server_files, build_context, on_problem=problems.append)
     old_context = reloader.context()
-    may_return.clear()
-    touch(server_files.cert, 1)
+    unblock_event.clear()
+    set_mtime(server_files.cert, 1)
     monkeypatch.setattr(tls, "RELOAD_WAIT_S_MAX", 0.05)
     started_at = time.monotonic()
     for _ in range(1000):
@@ -342,7 +346,7 @@ def test_hung_file_read_blocks_event_loop_only_briefly_and_once(
     assert str(problems[0]).startswith(f"{server_files.cert} cannot be read: file access timed out")
     assert reloader.problem is problems[0]
 
-    may_return.set()
+    unblock_event.set()
     while reloader.context() is old_context:
         time.sleep(0.01)
     assert reloader.problem is None

@@ -57,13 +57,13 @@ async def test_an_equal_value_is_a_change_too() -> None:
 async def test_wait_value_returns_when_predicate_holds(autojump_clock: MockClock) -> None:
     watchable = Watchable(0)
 
-    async def count() -> None:
+    async def count_to_five() -> None:
         for value in range(1, 6):
             await trio.sleep(1)
             watchable.set(value)
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(count)
+        nursery.start_soon(count_to_five)
         assert await watchable.wait_value(lambda value: value >= 3) == 3
         assert trio.current_time() == 3
     with assert_checkpoints():

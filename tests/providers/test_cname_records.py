@@ -10,7 +10,7 @@ import pytest
 from dnslb.errors import ProviderConflict, ProviderRefusal
 from dnslb.providers.bind.provider import Rfc2136Provider
 from tests.conformance.bind_harness import BindHarness
-from tests.conformance.cname import KEY, TARGET_A, TARGET_B, cname, read_cnames
+from tests.conformance.cname import CNAME_KEY, TARGET_A, TARGET_B, cname, read_cnames
 from tests.conformance.octodns_harness import octodns_with_bind
 from tests.conformance.powerdns_harness import PowerDnsHarness
 from tests.conformance.provider import NEW_NAME, TOKEN, ZONE, apply_plan, plan_for
@@ -33,12 +33,12 @@ async def test_missing_cname_grant_is_reported_with_the_rule_to_add(named: Start
     server = named(NamedZone(ZONE, f"new CNAME {TARGET_A}\nwww CNAME theirs.example.\n"))
     async with provider_on(server, fence_token=TOKEN) as provider:
         reading = await read_cnames(provider, NEW_NAME)
-        assert set(reading.blockers) == {KEY}
+        assert set(reading.blockers) == {CNAME_KEY}
         rule = f'grant "dnslb-key." name {NEW_NAME}. CNAME;'
-        assert rule in reading.blockers[KEY].fix
-        assert not reading.blockers[KEY].is_conflict
+        assert rule in reading.blockers[CNAME_KEY].fix
+        assert not reading.blockers[CNAME_KEY].is_conflict
         with pytest.raises(ProviderRefusal) as exc_info:
-            await apply_plan(provider, plan_for(reading, {KEY: cname(TARGET_B)}))
+            await apply_plan(provider, plan_for(reading, {CNAME_KEY: cname(TARGET_B)}))
         assert rule in str(exc_info.value)
 
 
@@ -49,7 +49,7 @@ async def test_bind_distinguishes_conflicts_from_wildcards_and_names_below(
         "* CNAME theirs.example.\nbelow.new A 192.0.2.1\nmail MX 10 ns1\nmail A 192.0.2.2\n"
         f"ssh SSHFP 1 1 {'ab' * 20}\nold DNAME example.net.\nsub NS ns.example.net.\n"
     )
-    causes = {
+    causes_by_name = {
         f"mail.{ZONE}": "has A and MX records",
         f"ssh.{ZONE}": "has other records",
         f"x.old.{ZONE}": "DNAME record",
@@ -60,12 +60,12 @@ async def test_bind_distinguishes_conflicts_from_wildcards_and_names_below(
         # With 16 names or more, the zone is read by a transfer.
         for extra_names in ([], [f"n{i}.{ZONE}" for i in range(16)]):
             reading = await read_cnames(
-                provider, NEW_NAME, f"_covered.{ZONE}", *causes, *extra_names
+                provider, NEW_NAME, f"_covered.{ZONE}", *causes_by_name, *extra_names
             )
-            assert {key.name for key in reading.blockers} == set(causes)
+            assert {key.name for key in reading.blockers} == set(causes_by_name)
             for key, blocker in reading.blockers.items():
                 assert blocker.is_conflict
-                assert causes[key.name] in blocker.cause
+                assert causes_by_name[key.name] in blocker.cause
             assert not [key for key in reading.rrsets if key.rtype == "CNAME"]
         desired_rrsets = {
             record_set.key: record_set
@@ -85,10 +85,10 @@ class TestOctodnsWithDynamicUpdates:
         self, backend: BindHarness
     ) -> None:
         reading = await read_cnames(backend.provider, NEW_NAME)
-        assert set(reading.blockers) == {KEY}
-        assert 'provider = "bind"' in reading.blockers[KEY].fix
+        assert set(reading.blockers) == {CNAME_KEY}
+        assert 'provider = "bind"' in reading.blockers[CNAME_KEY].fix
         with pytest.raises(ProviderConflict, match="deletes the old CNAME before"):
-            await apply_plan(backend.provider, plan_for(reading, {KEY: cname(TARGET_A)}))
+            await apply_plan(backend.provider, plan_for(reading, {CNAME_KEY: cname(TARGET_A)}))
 
 
 # ------------------------------------------------------------------------------------- PowerDNS
@@ -96,7 +96,7 @@ class TestOctodnsWithDynamicUpdates:
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("rtype", "content", "disabled", "cause"),
+    ("rtype", "content", "is_disabled", "cause"),
     [
         ("TXT", '"text"', False, "has TXT records"),
         ("TXT", '"text"', True, None),
@@ -105,22 +105,28 @@ class TestOctodnsWithDynamicUpdates:
     ],
 )
 async def test_powerdns_record_written_to_the_database_beside_a_cname(
-    tmp_path: Path, rtype: str, content: str, disabled: bool, cause: str | None
+    tmp_path: Path, rtype: str, content: str, is_disabled: bool, cause: str | None
 ) -> None:
     server = start_pdns(tmp_path, "dnsupdate=yes")
     rfc2136_provider = Rfc2136Provider(("127.0.0.1", server.port), None, "tests", uses_marker=False)
     try:
         backend = PowerDnsHarness(server)
-        await backend.edit(KEY, cname(TARGET_A))
-        row = {"name": NEW_NAME, "type": rtype, "content": content, "ttl": 60, "disabled": disabled}
-        server.store("records", ZONE, **row)
+        await backend.edit(CNAME_KEY, cname(TARGET_A))
+        row = {
+            "name": NEW_NAME,
+            "type": rtype,
+            "content": content,
+            "ttl": 60,
+            "disabled": is_disabled,
+        }
+        server.insert_row("records", ZONE, **row)
         reading = await read_cnames(backend.provider, NEW_NAME)
         if cause is None:
             assert reading.blockers == {}
-            await apply_plan(backend.provider, plan_for(reading, {KEY: cname(TARGET_B)}))
+            await apply_plan(backend.provider, plan_for(reading, {CNAME_KEY: cname(TARGET_B)}))
         else:
-            assert set(reading.blockers) == {KEY}
-            assert cause in reading.blockers[KEY].cause
+            assert set(reading.blockers) == {CNAME_KEY}
+            assert cause in reading.blockers[CNAME_KEY].cause
         if rtype == "TXT":
             assert (await read_cnames(rfc2136_provider, NEW_NAME)).blockers == reading.blockers
     finally:
@@ -143,9 +149,9 @@ async def test_zone_file_cname_is_replaced_on_its_own_line(
 ) -> None:
     backend = ZoneFileHarness(tmp_path, ZONE_HEADER + old_text)
     reading = await read_cnames(backend.provider, NEW_NAME)
-    assert reading.rrsets[KEY].values[0].endswith(f"{ZONE}.")
-    await apply_plan(backend.provider, plan_for(reading, {KEY: cname(TARGET_B)}))
-    assert backend.file.read_text() == ZONE_HEADER.replace(" 1 2 ", " 2 2 ") + new_text
+    assert reading.rrsets[CNAME_KEY].values[0].endswith(f"{ZONE}.")
+    await apply_plan(backend.provider, plan_for(reading, {CNAME_KEY: cname(TARGET_B)}))
+    assert backend.zone_path.read_text() == ZONE_HEADER.replace(" 1 2 ", " 2 2 ") + new_text
 
 
 @pytest.mark.parametrize(
@@ -184,12 +190,12 @@ async def test_zone_file_accepts_a_cname_at_a_name_with_an_underscore(tmp_path: 
 async def test_cloudflare_cname_is_switched_in_place_and_keeps_its_comment(host: Host[Any]) -> None:
     backend = host(Cloudflare())
     backend.api.add(NEW_NAME, TARGET_A[:-1], type="CNAME", ttl=60, comment="ours")
-    ids = set(backend.api.records)
+    old_record_ids = set(backend.api.records)
     reading = await read_cnames(backend.provider, NEW_NAME)
-    await apply_plan(backend.provider, plan_for(reading, {KEY: cname(TARGET_B)}))
-    assert set(backend.api.records) == ids
+    await apply_plan(backend.provider, plan_for(reading, {CNAME_KEY: cname(TARGET_B)}))
+    assert set(backend.api.records) == old_record_ids
     assert list(backend.api.fields_at(NEW_NAME, "comment").values()) == [("ours",)]
-    assert (await read_cnames(backend.provider, NEW_NAME)).rrsets[KEY] == cname(TARGET_B)
+    assert (await read_cnames(backend.provider, NEW_NAME)).rrsets[CNAME_KEY] == cname(TARGET_B)
 
 
 async def test_cloudflare_cname_stays_proxied(host: Host[Any]) -> None:
@@ -197,15 +203,18 @@ async def test_cloudflare_cname_stays_proxied(host: Host[Any]) -> None:
     backend.api.add(NEW_NAME, TARGET_A[:-1], type="CNAME", ttl=1, proxied=True)
     reading = await read_cnames(backend.provider, NEW_NAME)
     assert (reading.proxied, reading.blockers) == ({NEW_NAME}, {})
-    await apply_plan(backend.provider, plan_for(reading, {KEY: cname(TARGET_B)}))
+    await apply_plan(backend.provider, plan_for(reading, {CNAME_KEY: cname(TARGET_B)}))
     reading_after = await read_cnames(backend.provider, NEW_NAME)
-    assert (reading_after.proxied, reading_after.rrsets[KEY].values) == ({NEW_NAME}, (TARGET_B,))
+    assert (reading_after.proxied, reading_after.rrsets[CNAME_KEY].values) == (
+        {NEW_NAME},
+        (TARGET_B,),
+    )
 
 
 async def test_zone_wide_blocker_is_reported_for_the_cname(host: Host[Any]) -> None:
     backend = host(Hetzner())
-    await backend.edit(KEY, cname(TARGET_A))
+    await backend.edit(CNAME_KEY, cname(TARGET_A))
     backend.restart(apply_disabled=True)
     blockers = (await read_cnames(backend.provider, NEW_NAME)).blockers
-    assert [key for key in blockers if key.name == NEW_NAME] == [KEY]
-    assert "apply_disabled" in blockers[KEY].cause
+    assert [key for key in blockers if key.name == NEW_NAME] == [CNAME_KEY]
+    assert "apply_disabled" in blockers[CNAME_KEY].cause

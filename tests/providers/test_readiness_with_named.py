@@ -23,7 +23,7 @@ from dnslb.providers import features
 from tests.patience import WAIT_TIMEOUT_S
 from tests.providers.alert_recorder import AlertRecorder
 from tests.providers.bind.harness import TOKEN, WWW, ZONE, ShiftedClock, fence_of, provider_on
-from tests.system.servers.named import POLICY, Named, NamedZone, StartNamed
+from tests.system.servers.named import UPDATE_POLICY, Named, NamedZone, StartNamed
 
 NAMES = frozenset({WWW})
 RECORD = "www A 192.0.2.1\n"
@@ -33,36 +33,36 @@ class FakeZoneListener:
     """Implements `ZoneChangeListener` for one zone."""
 
     def __init__(self) -> None:
-        self._send, self._receive = trio.open_memory_channel[str](100)
+        self._send_channel, self._receive_channel = trio.open_memory_channel[str](100)
 
     def zones(self) -> Collection[str]:
         return [ZONE]
 
     def report_changed(self, zones: Collection[str]) -> None:
         for zone in zones:
-            self._send.send_nowait(zone)
+            self._send_channel.send_nowait(zone)
 
     def report_unresponsive(self, why: str | None) -> None:
         assert why is None
 
     async def wait_for_change(self) -> None:
         with trio.fail_after(WAIT_TIMEOUT_S):
-            await self._receive.receive()
+            await self._receive_channel.receive()
 
 
 async def test_denied_type_of_a_standby_is_a_blocker_before_it_exists(named: StartNamed) -> None:
     server = named(NamedZone(ZONE, RECORD, 'update-policy { grant "dnslb-key." zonesub A TXT; };'))
-    ipv4, ipv6 = RRsetKey(WWW, "A"), RRsetKey(WWW, "AAAA")
+    a_key, aaaa_key = RRsetKey(WWW, "A"), RRsetKey(WWW, "AAAA")
     async with provider_on(server) as provider:
-        assert not (await provider.read(ZONE, NAMES, configured=frozenset({ipv4}))).blockers
+        assert not (await provider.read(ZONE, NAMES, configured=frozenset({a_key}))).blockers
         assert await provider.caveat(ZONE) is None
-        reading = await provider.read(ZONE, NAMES, configured=frozenset({ipv4, ipv6}))
-    assert list(reading.blockers) == [ipv6]
-    assert f"the AAAA records of {WWW}" in reading.blockers[ipv6].cause
+        reading = await provider.read(ZONE, NAMES, configured=frozenset({a_key, aaaa_key}))
+    assert list(reading.blockers) == [aaaa_key]
+    assert f"the AAAA records of {WWW}" in reading.blockers[aaaa_key].cause
 
 
-async def signed_without_keys(named: StartNamed, inline_signing: str) -> Named:
-    options = f"{POLICY} dnssec-policy default; inline-signing {inline_signing};"
+async def start_named_without_keys(named: StartNamed, inline_signing: str) -> Named:
+    options = f"{UPDATE_POLICY} dnssec-policy default; inline-signing {inline_signing};"
     server = named(NamedZone(ZONE, RECORD, options))
     async with provider_on(server) as provider:
         with trio.fail_after(WAIT_TIMEOUT_S):
@@ -70,13 +70,13 @@ async def signed_without_keys(named: StartNamed, inline_signing: str) -> Named:
                 await trio.sleep(0.02)
     assert caveat.is_warning
     assert "private keys" in caveat.text
-    for key in server.directory.glob("K*.private"):
-        key.unlink()
+    for key_file in server.directory.glob("K*.private"):
+        key_file.unlink()
     return server
 
 
 async def test_servfail_of_a_zone_without_private_keys_names_that_cause(named: StartNamed) -> None:
-    server = await signed_without_keys(named, "no")
+    server = await start_named_without_keys(named, "no")
     async with provider_on(server) as provider:
         with pytest.raises(ProviderRefusal, match=r"SERVFAIL.*'no active private keys'"):
             await fence_of(provider).take(ZONE, TOKEN)
@@ -88,7 +88,7 @@ async def test_inline_signed_zone_that_does_not_serve_the_marker_is_blocked(
 ) -> None:
     monkeypatch.setattr("dnslb.providers.bind.dnssec_signing_check.POLL_INTERVAL_S", 0.02)
     server, clock, listener = (
-        await signed_without_keys(named, "yes"),
+        await start_named_without_keys(named, "yes"),
         ShiftedClock(),
         FakeZoneListener(),
     )
@@ -119,21 +119,30 @@ async def check_provider(config: Config, clock: Clock) -> list[ProviderFinding]:
     return [finding for finding in findings if finding.level != "ok"]
 
 
-@pytest.mark.parametrize("command", ["", "true", "rndc"])
+@pytest.mark.parametrize("reload_command", ["", "true", "rndc"])
 async def test_zone_file_is_blocked_unless_named_serves_the_test_record(
-    named: StartNamed, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: str
+    named: StartNamed, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, reload_command: str
 ) -> None:
     monkeypatch.setattr("dnslb.providers.zonefile.reload_probe.POLL_INTERVAL_S", 0.02)
     server, clock, listener = named(NamedZone(ZONE, RECORD, "")), ShiftedClock(), FakeZoneListener()
-    reload_works = command == "rndc"
-    command = shlex.join(server.rndc_command("reload", "{zone}")) if reload_works else command
-    config = file_config(server, tmp_path, *(["-file-reload-command", command] if command else []))
-    file = server.directory / f"{ZONE}.db"
-    original_text = file.read_text()
+    reload_works = reload_command == "rndc"
+    reload_command = (
+        shlex.join(server.rndc_command("reload", "{zone}")) if reload_works else reload_command
+    )
+    config = file_config(
+        server, tmp_path, *(["-file-reload-command", reload_command] if reload_command else [])
+    )
+    zone_file = server.directory / f"{ZONE}.db"
+    original_text = zone_file.read_text()
     (notice,) = await check_provider(config, clock)
-    assert (notice.level, file.read_text()) == ("info" if command else "warning", original_text)
-    expected = "zone reloading was not tested" if command else "no file-reload-command is set"
-    assert expected in notice.sentence
+    assert (notice.level, zone_file.read_text()) == (
+        "info" if reload_command else "warning",
+        original_text,
+    )
+    expected_text = (
+        "zone reloading was not tested" if reload_command else "no file-reload-command is set"
+    )
+    assert expected_text in notice.sentence
 
     bundle = make_provider_bundle(config, clock, may_share_state=True)
     provider = bundle.provider
@@ -147,10 +156,12 @@ async def test_zone_file_is_blocked_unless_named_serves_the_test_record(
         (rrset,) = reading.rrsets.values()
         change = Change(rrset.key, rrset, rrset, "a test", "configuration", renews=True)
         await (await provider.prepare(Plan(ZONE, (change,), 1, reading.basis), TOKEN)).send()
-        assert file.read_text().startswith(original_text.replace("hostmaster 1 ", "hostmaster 2 "))
+        assert zone_file.read_text().startswith(
+            original_text.replace("hostmaster 1 ", "hostmaster 2 ")
+        )
         with trio.fail_after(WAIT_TIMEOUT_S):
-            serial = partial(trio.to_thread.run_sync, server.serial, ZONE)
-            while reload_works and await serial() != 2:  # noqa: ASYNC110
+            query_serial = partial(trio.to_thread.run_sync, server.serial, ZONE)
+            while reload_works and await query_serial() != 2:  # noqa: ASYNC110
                 await trio.sleep(0.02)
         clock.mono = clock.wall = 100
         while not (reload_works or (await provider.read(ZONE, NAMES)).blockers):

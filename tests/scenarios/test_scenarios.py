@@ -27,12 +27,12 @@ from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import Failure
 from dnslb.model.state.decision_settings import Settings
-from tests.decide.auto_check_servers import REFUSED, auto_checked_balancer, report
+from tests.decide.auto_check_servers import REFUSED, auto_checked_balancer, report_responses
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
 from tests.doubles.operations import INSTANCE_INFO, SINGLETON_CLUSTER
 
 SCENARIO_DIR = Path(__file__).parent
-SCENARIOS = sorted(SCENARIO_DIR.glob("*.txt"))
+SCENARIO_PATHS = sorted(SCENARIO_DIR.glob("*.txt"))
 START = Now(1000.0, 1000.0, 1_700_000_000.0)
 
 
@@ -52,7 +52,9 @@ class ScenarioRunner:
         self.sim = ControllerSim(settings(), now=START)
         self.log_offset = 0
         self.last_records: dict[str, str] = {}
-        self.responses: dict[str, tuple[str, str]] = defaultdict(lambda: (REFUSED, REFUSED))
+        self.responses_by_address: dict[str, tuple[str, str]] = defaultdict(
+            lambda: (REFUSED, REFUSED)
+        )
 
     def run(self, line: str) -> list[str]:
         command, *args = line.split()
@@ -85,7 +87,7 @@ class ScenarioRunner:
                 policy[key] = float(value) if "." in value else int(value)
             else:
                 target, _, priority = key.partition("@")
-                url = target if "://" in target else f"tcp://{_bracketed(target)}:80"
+                url = target if "://" in target else f"tcp://{_url_host(target)}:80"
                 endpoints.append(endpoint(url, value or None, int(priority or 0)))
         self.loadbalancers.append(balancer(name, *endpoints, **policy))
 
@@ -130,7 +132,7 @@ class ScenarioRunner:
         lbs_by_name = {lb.name: lb for lb in self.loadbalancers}
         self.loadbalancers = [lbs_by_name[name] for name in names]
         self.sim.settings = self._settings()
-        self.sim._votes = {}
+        self.sim._votes_by_agent = {}
         self.sim.feed(SettingsChanged(self.sim.settings))
 
     def do_vote(self, agent: str, *args: str) -> None:
@@ -147,20 +149,23 @@ class ScenarioRunner:
         """Define a name with auto-detected checks."""
         self.loadbalancers.append(auto_checked_balancer(*addresses, name=name))
 
-    def do_see(self, address: str, https: str, http: str) -> None:
+    def do_see(self, address: str, https_result: str, http_result: str) -> None:
         """Set what all agents get from a server from now on: a status code, or an error."""
-        self.responses[address] = CHECK_RESPONSES.get(https, https), CHECK_RESPONSES.get(http, http)
+        self.responses_by_address[address] = (
+            CHECK_RESPONSES.get(https_result, https_result),
+            CHECK_RESPONSES.get(http_result, http_result),
+        )
         for _ in range(3):  # what is learned makes other checks
-            report(self.sim, self.responses)
+            report_responses(self.sim, self.responses_by_address)
 
     def do_silence(self, agent: str) -> None:
-        self.sim._votes.pop(agent, None)
+        self.sim._votes_by_agent.pop(agent, None)
 
     def do_wait(self, seconds: str) -> None:
         remaining_s = float(seconds)
-        while self.responses and remaining_s > 10:
+        while self.responses_by_address and remaining_s > 10:
             self.sim.wait(10)
-            report(self.sim, self.responses)
+            report_responses(self.sim, self.responses_by_address)
             remaining_s -= 10
         self.sim.wait(remaining_s)
 
@@ -184,13 +189,13 @@ class ScenarioRunner:
         self.sim.lookup_error = " ".join(args) or None
 
     def do_fail(self, operation: str, kind: str, *args: str) -> None:
-        sentence = " ".join(args)
+        message = " ".join(args)
         if operation == "write":
-            self.sim.write_failures.append(Failure(kind, sentence))  # type: ignore[arg-type]
+            self.sim.write_failures.append(Failure(kind, message))  # type: ignore[arg-type]
         elif operation == "read":
-            self.sim.read_failures.append(Failure(kind, sentence))  # type: ignore[arg-type]
+            self.sim.read_failures.append(Failure(kind, message))  # type: ignore[arg-type]
         else:
-            self.sim.commit_errors = deque([f"{kind} {sentence}".strip()])
+            self.sim.commit_errors = deque([f"{kind} {message}".strip()])
 
     def do_operator(self, kind: str, *args: str) -> list[str]:
         subjects = [w for w in args if not w.startswith("--")]
@@ -226,7 +231,7 @@ class ScenarioRunner:
         return [text.decode() for text in (*map(to_json, entries), *map(to_bytes, lines))]
 
 
-def _bracketed(address: str) -> str:
+def _url_host(address: str) -> str:
     return f"[{address}]" if ":" in address else address
 
 
@@ -248,7 +253,7 @@ def run_scenario(text: str) -> str:
     return "\n\n".join(output_blocks) + "\n"
 
 
-@pytest.mark.parametrize("path", SCENARIOS, ids=lambda path: path.stem)
+@pytest.mark.parametrize("path", SCENARIO_PATHS, ids=lambda path: path.stem)
 def test_scenario_output_matches_the_recording(path: Path) -> None:
     text = path.read_text()
     now = run_scenario(text)
@@ -258,4 +263,4 @@ def test_scenario_output_matches_the_recording(path: Path) -> None:
 
 
 def test_at_least_20_scenario_files_are_found() -> None:
-    assert len(SCENARIOS) >= 20
+    assert len(SCENARIO_PATHS) >= 20

@@ -23,7 +23,7 @@ RECOVERY_S = 20.0
 class Plan:
     """The parameters of one run, which has ``fault_period_s`` of faults and then heals.
 
-    - ``members``: the membership also changes, ``burst_size`` changes at a time.
+    - ``changes_membership``: the membership also changes, ``burst_size`` changes at a time.
     - ``faulty_network``: single messages are lost or duplicated.
     - ``mixed_timings``: a member may restart with another timing profile.
     - ``fault_s``: the mean time between two faults.
@@ -33,9 +33,9 @@ class Plan:
     """
 
     seed: int
-    size: int = 5
+    cluster_size: int = 5
     fault_period_s: float = 20.0
-    members: bool = False
+    changes_membership: bool = False
     faulty_network: bool = False
     mixed_timings: bool = False
     fault_s: float = 0.6
@@ -45,22 +45,22 @@ class Plan:
     restores_backups: bool = False
     lost_disks: int = 0
     accepts_clones: bool = False
-    member: type[RaftMember] = RaftMember
+    member_class: type[RaftMember] = RaftMember
     log: type[RaftLog] = RaftLog
 
 
 class FaultInjector:
     def __init__(self, plan: Plan) -> None:
-        voters = 1 if plan.members else plan.size
+        voter_count = 1 if plan.changes_membership else plan.cluster_size
         self.plan = plan
         self.cluster = cluster = Cluster(
             plan.seed,
-            plan.size,
-            voters,
-            member=plan.member,
+            plan.cluster_size,
+            voter_count,
+            member_class=plan.member_class,
             log=plan.log,
-            lazy_disks=plan.lazy_disks,
-            forgets_names=plan.forgets_names,
+            unsynced_max=plan.lazy_disks,
+            reuses_incarnations=plan.forgets_names,
             accepts_clones=plan.accepts_clones,
         )
         self.rng = cluster.rng
@@ -80,8 +80,8 @@ class FaultInjector:
         cluster, plan = self.cluster, self.plan
         cluster.call_later(0.5, self._propose)
         cluster.call_later(1.5, self._inject_fault)
-        if plan.members:
-            cluster.call_later(1.0, self._change)
+        if plan.changes_membership:
+            cluster.call_later(1.0, self._run_membership_changes)
         if plan.restores_backups:
             cluster.call_later(1.5, self._back_up_disk)
         for _ in range(plan.lost_disks):
@@ -110,7 +110,7 @@ class FaultInjector:
                 self.cluster.add_trace(description)
             return effects
 
-        self.cluster.event(member.id, try_action)
+        self.cluster.dispatch_event(member.id, try_action)
 
     def propose_to(self, member: RaftMember, count: int = 1) -> None:
         """Propose this many commands in one event."""
@@ -131,28 +131,28 @@ class FaultInjector:
     def _propose(self) -> None:
         is_quiet = self.cluster.true_s < self.quiet_until
         for member in self.cluster.leaders() if not is_quiet else []:
-            events, batch_size = self.rng.choice([(1, 1), (1, 1), (5, 1), (1, 4), (3, 12)])
-            for _ in range(events):
+            event_count, batch_size = self.rng.choice([(1, 1), (1, 1), (5, 1), (1, 4), (3, 12)])
+            for _ in range(event_count):
                 if self.cluster.nodes[member.id].member is member:
                     self.propose_to(member, batch_size)
         self.cluster.call_later(self.rng.expovariate(8), self._propose)
 
-    def _change(self) -> None:
+    def _run_membership_changes(self) -> None:
         if self.is_healing or self.wiped_nodes:
             return
         for member in self.cluster.leaders():
             for _ in range(self.rng.choice([1, 1, 2]) * self.plan.burst_size):
                 if self.cluster.nodes[member.id].member is member:
-                    self.change(member)
-        self.cluster.call_later(self.rng.expovariate(1 / 0.8), self._change)
+                    self.change_membership(member)
+        self.cluster.call_later(self.rng.expovariate(1 / 0.8), self._run_membership_changes)
 
-    def change(self, member: RaftMember) -> None:
+    def change_membership(self, member: RaftMember) -> None:
         old = member.configuration
         node_id = self.rng.choice(list(self.cluster.nodes))
         entry = old.member(node_id)
         if entry is None:
             suffrage = self.rng.choice(["voter", "voter", "nonvoter"])
-            new = old.with_member(self.cluster.entry(node_id, suffrage))
+            new = old.with_member(self.cluster.raft_server(node_id, suffrage))
         elif node_id == member.id:
             return
         elif self.rng.random() < 0.5:
@@ -165,14 +165,16 @@ class FaultInjector:
         self.change_to(member, new)
 
     def change_to(self, member: RaftMember, new_config: RaftConfiguration) -> None:
-        def change(leader: RaftMember, now: Now) -> Effects:
+        def propose_change(leader: RaftMember, now: Now) -> Effects:
             ticket, effects = leader.propose_configuration(new_config, now)
             node = self.cluster.nodes[leader.id]
             # Not a number: it only has to be known to the oracle when it ends.
             self.cluster.oracle.proposals[leader.id, node.start_count, ticket] = -1
             return effects
 
-        self.submit(member, change, f"{member.id} changes members to {sorted(new_config.voters)}")
+        self.submit(
+            member, propose_change, f"{member.id} changes members to {sorted(new_config.voters)}"
+        )
 
     # --------------------------------------------------------------------------------- faults
 
@@ -220,13 +222,16 @@ class FaultInjector:
         self.cluster.crash(node_id, down_s)
 
     def _crash_in_write(self) -> None:
-        self.cluster.nodes[self._pick_victim()].store.lose_next = self.rng.choice([-1, 1])
+        self.cluster.nodes[self._pick_victim()].store.power_loss_timing = self.rng.choice([-1, 1])
 
     def _partition(self) -> None:
-        sides = {node_id: self.rng.random() < 0.5 for node_id in self.cluster.nodes}
-        cut_links = {(a, b) for a in sides for b in sides if sides[a] != sides[b]}
+        side_by_node = {node_id: self.rng.random() < 0.5 for node_id in self.cluster.nodes}
+        cut_links = {
+            (a, b) for a in side_by_node for b in side_by_node if side_by_node[a] != side_by_node[b]
+        }
         self._cut_links(
-            cut_links, f"partition {sorted(node_id for node_id in sides if sides[node_id])}"
+            cut_links,
+            f"partition {sorted(node_id for node_id in side_by_node if side_by_node[node_id])}",
         )
 
     def _partition_one_way(self) -> None:
@@ -282,19 +287,19 @@ class FaultInjector:
             return
         followers = [peer for peer in self.cluster.nodes if peer != leader.id]
         self._cut_links({(leader.id, peer) for peer in followers}, f"{leader.id} is mute")
-        self.cluster.links.stays = self.cluster.links.cut_pairs
+        self.cluster.links.persistent_cut_pairs = self.cluster.links.cut_pairs
         slow_until = self.cluster.true_s + self.rng.uniform(0.4, 0.9)
         for peer in followers:
             self.cluster.links.slow_until[peer, leader.id] = slow_until
 
     def _slow_links(self) -> None:
-        pairs = list(self.cluster.streams)
+        pairs = list(self.cluster.stream_ids)
         for pair in self.rng.sample(pairs, min(3, len(pairs))):
             slow_until = self.cluster.true_s + self.rng.uniform(0.2, 2)
             self.cluster.links.slow_until[pair] = slow_until
 
     def _break_stream(self) -> None:
-        pairs = list(self.cluster.streams)
+        pairs = list(self.cluster.stream_ids)
         if pairs:
             self.cluster.break_stream(*self.rng.choice(pairs))
 
@@ -318,7 +323,7 @@ class FaultInjector:
 
     def _snapshot(self) -> None:
         node_id = self._pick_victim()
-        self.cluster.event(node_id, lambda member, now: member.take_snapshot(now))
+        self.cluster.dispatch_event(node_id, lambda member, now: member.take_snapshot(now))
 
     def _fill_disk(self) -> None:
         self.cluster.nodes[self._pick_victim()].store.is_full = True
@@ -326,7 +331,7 @@ class FaultInjector:
     def _wipe(self) -> None:
         """Wipe one disk once, unless the quorum needs it; that would require manual recovery."""
         leader = self.cluster.leader()
-        if self.wiped_nodes or leader is None or not self.plan.members:
+        if self.wiped_nodes or leader is None or not self.plan.changes_membership:
             return
         other_voters = sorted(leader.configuration.voters - {leader.id})
         if len(other_voters) >= 3:
@@ -340,19 +345,19 @@ class FaultInjector:
         self.wiped_nodes.add(node_id)
         self.cluster.wipe(node_id)
 
-    def _replace_wiped(self) -> None:
+    def _replace_wiped_nodes(self) -> None:
         """Follow the refusal's advice: remove_server, then add_voter."""
         for leader in self.cluster.leaders():
             for node_id in sorted(self.wiped_nodes):
                 if self.cluster.nodes[leader.id].member is not leader:
                     break
-                desired_entry = self.cluster.entry(node_id, "voter")
+                desired_entry = self.cluster.raft_server(node_id, "voter")
                 current_entry = leader.configuration.member(node_id)
                 if current_entry is None:
                     self.change_to(leader, leader.configuration.with_member(desired_entry))
                 elif current_entry.incarnation != desired_entry.incarnation:
                     self.change_to(leader, leader.configuration.without(node_id))
-        self.cluster.call_later(0.3, self._replace_wiped)
+        self.cluster.call_later(0.3, self._replace_wiped_nodes)
 
     def _back_up_disk(self) -> None:
         """A backup of a member's disk, made while it runs or not."""
@@ -361,9 +366,11 @@ class FaultInjector:
         rng, cluster = self.backup_rng, self.cluster
         node_id = rng.choice(list(cluster.nodes))
         backup = cluster.nodes[node_id].store.reopened()
-        cluster.call_later(rng.uniform(0.5, 3), lambda: self._restore(node_id, backup, tries=20))
+        cluster.call_later(
+            rng.uniform(0.5, 3), lambda: self._restore_backup(node_id, backup, tries_left=20)
+        )
 
-    def _restore(self, node_id: str, backup: MemoryStore, tries: int) -> None:
+    def _restore_backup(self, node_id: str, backup: MemoryStore, tries_left: int) -> None:
         """Run the backup in the member's place, as soon as all others know a later run.
 
         Before that, or if the clone is the only voter that it knows, it cannot be detected
@@ -382,10 +389,10 @@ class FaultInjector:
             cluster.nodes[node_id].store.durable_state.incarnation
             != backup.durable_state.incarnation
         )
-        if self.is_healing or tries == 0 or is_wiped or len(voters) == 1:
+        if self.is_healing or tries_left == 0 or is_wiped or len(voters) == 1:
             cluster.call_later(0.1, self._back_up_disk)
         elif not is_stale:
-            cluster.call_later(0.2, lambda: self._restore(node_id, backup, tries - 1))
+            cluster.call_later(0.2, lambda: self._restore_backup(node_id, backup, tries_left - 1))
         else:
             cluster.add_trace(f"{node_id} runs on a copy")
             self.fault_counts["copy"] += 1
@@ -413,11 +420,11 @@ class FaultInjector:
         cluster.links.cut_pairs = set()
         cluster.links.slow_until.clear()
         cluster.links.fault_rate = 0.0
-        self._replace_wiped()
+        self._replace_wiped_nodes()
         for node in cluster.nodes.values():
-            node.store.lose_next = 0
+            node.store.power_loss_timing = 0
             node.store.is_full = False
-        if not cluster.run_until(self._is_caught_up, within_s=RECOVERY_S):
+        if not cluster.run_until(self._is_caught_up, timeout_s=RECOVERY_S):
             raise InvariantViolated(
                 f"no progress {RECOVERY_S} s after healing: {self.describe_cluster()}"
             )

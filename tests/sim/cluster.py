@@ -88,74 +88,76 @@ class NetworkState:
     """The network's state.
 
     ``cut_pairs`` has the pairs (from, to) whose messages are dropped. Their streams eventually
-    close, except for the partition in ``stays``.
+    close, except for the partition in ``persistent_cut_pairs``.
     """
 
     cut_pairs: set[tuple[str, str]] = field(default_factory=set)
-    stays: set[tuple[str, str]] = field(default_factory=set)
+    persistent_cut_pairs: set[tuple[str, str]] = field(default_factory=set)
     slow_until: dict[tuple[str, str], float] = field(default_factory=dict)
     fault_rate: float = 0.0
 
 
 class Cluster:
-    """A simulated cluster, whose first member was bootstrapped with ``voters``.
+    """A simulated cluster, whose first member was bootstrapped with ``voter_count``.
 
-    Ablations set ``member``, ``log``, ``lazy_disks``, ``forgets_names`` (a lost directory keeps
+    Ablations set ``member_class``, ``log``, ``unsynced_max``, ``reuses_incarnations`` (a lost directory keeps
     its old incarnation) and ``accepts_clones`` (a cloned disk counts as the member).
     """
 
     def __init__(
         self,
         seed: int,
-        size: int,
-        voters: int,
+        node_count: int,
+        voter_count: int,
         *,
         timings: RaftTimings = LAN_TIMINGS,
         compact_every: int = 40,
-        member: type[RaftMember] = RaftMember,
+        member_class: type[RaftMember] = RaftMember,
         log: type[RaftLog] = RaftLog,
-        lazy_disks: int = 0,
-        forgets_names: bool = False,
+        unsynced_max: int = 0,
+        reuses_incarnations: bool = False,
         accepts_clones: bool = False,
     ) -> None:
         self.rng = random.Random(seed)
         self.true_s = 0.0
         self.compact_every = compact_every
-        self.make_member = member
+        self.make_member = member_class
         self.open_log = log
-        self.forgets_names = forgets_names
+        self.reuses_incarnations = reuses_incarnations
         self.accepts_clones = accepts_clones
         self.links = NetworkState()
         self.nodes: dict[str, Node] = {}
-        self.streams: dict[tuple[str, str], int] = {}
+        self.stream_ids: dict[tuple[str, str], int] = {}
         self.last_arrival: dict[tuple[str, str], float] = {}
         self.oracle = Oracle()
         self.refusals: set[str] = set()
         self.trace: list[str] = []
         self._queue: list[tuple[float, int, Callable[[], None]]] = []
-        self._count = 0
+        self._sequence_number = 0
         self._stream = 0
-        ids = [f"n{i}" for i in range(size)]
-        for node_id in ids:
+        node_ids = [f"n{i}" for i in range(node_count)]
+        for node_id in node_ids:
             store = MemoryStore(f"{len(self.nodes):04x}")
-            store.unsynced_max = lazy_disks
+            store.unsynced_max = unsynced_max
             rng = random.Random(self.rng.random())
             clock_rate = self.rng.choice(
                 [1.0, 1 + CLOCK_DRIFT_MAX, 1 + CLOCK_DRIFT_MAX * self.rng.random()]
             )
             clock_offset_s = self.rng.uniform(0, 99)
             self.nodes[node_id] = Node(node_id, clock_rate, clock_offset_s, store, rng, timings)
-        entries = tuple(self.entry(node_id, "voter") for node_id in ids[:voters])
-        self.initial_config = RaftConfiguration(CLUSTER_ID, 7, entries)
-        for node_id in ids[:voters]:
-            dns_setup = RaftLog(self.nodes[node_id].store)
-            dns_setup.append(bootstrap_entry(self.initial_config))
-            dns_setup.sync()
-        for node_id in ids:
+        voter_servers = tuple(
+            self.raft_server(node_id, "voter") for node_id in node_ids[:voter_count]
+        )
+        self.initial_config = RaftConfiguration(CLUSTER_ID, 7, voter_servers)
+        for node_id in node_ids[:voter_count]:
+            bootstrap_log = RaftLog(self.nodes[node_id].store)
+            bootstrap_log.append(bootstrap_entry(self.initial_config))
+            bootstrap_log.sync()
+        for node_id in node_ids:
             self.start(node_id)
         self._connect_missing()
 
-    def entry(self, node_id: str, suffrage: str) -> RaftServer:
+    def raft_server(self, node_id: str, suffrage: str) -> RaftServer:
         port = 1000 + int(node_id[1:])
         incarnation = self.nodes[node_id].store.durable_state.incarnation
         return RaftServer(node_id, f"host:{port}", suffrage, incarnation)  # type: ignore[arg-type]
@@ -163,8 +165,8 @@ class Cluster:
     # ----------------------------------------------------------------------------------- time
 
     def call_at(self, true_s: float, action: Callable[[], None]) -> None:
-        self._count += 1
-        heapq.heappush(self._queue, (true_s, self._count, action))
+        self._sequence_number += 1
+        heapq.heappush(self._queue, (true_s, self._sequence_number, action))
 
     def call_later(self, seconds: float, action: Callable[[], None]) -> None:
         self.call_at(self.true_s + seconds, action)
@@ -176,8 +178,8 @@ class Cluster:
             action()
         self.true_s = deadline
 
-    def run_until(self, condition: Callable[[], bool], *, within_s: float) -> bool:
-        deadline = self.true_s + within_s
+    def run_until(self, condition: Callable[[], bool], *, timeout_s: float) -> bool:
+        deadline = self.true_s + timeout_s
         while not condition():
             if not self._queue or self._queue[0][0] > deadline:
                 return False
@@ -203,8 +205,8 @@ class Cluster:
         settings = RaftSettings(node.timings, compact_every=self.compact_every, keep_entries=8)
         try:
             log, now = self.open_log(node.store), node.now(self.true_s)
-            self._count += 1
-            log.begin_run(f"{self._count:016x}")
+            self._sequence_number += 1
+            log.begin_run(f"{self._sequence_number:016x}")
             node.member = self.make_member(node_id, log, node.state_machine, settings, rng, now)
         except (PowerLost, StoreError):
             self.call_later(0.1, lambda: self.start(node_id))
@@ -220,9 +222,9 @@ class Cluster:
         node.member = None
         node.deferred_events.clear()
         self.oracle.record_stop(node_id)
-        for a, b in [pair for pair in self.streams if node_id in pair]:
-            if a == node_id:
-                self.break_stream(a, b)
+        for source, target in [pair for pair in self.stream_ids if node_id in pair]:
+            if source == node_id:
+                self.break_stream(source, target)
         self.call_later(down_s, lambda: self.start(node_id))
 
     def pause(self, node_id: str, seconds: float) -> None:
@@ -237,7 +239,7 @@ class Cluster:
         node = self.nodes[node_id]
         node.suspended_s += node.clock_rate * seconds
 
-    def event(self, node_id: str, action: Callable[[RaftMember, Now], Effects]) -> None:
+    def dispatch_event(self, node_id: str, action: Callable[[RaftMember, Now], Effects]) -> None:
         """Run an event at a member, now or after its pause. The member may crash during it."""
         node = self.nodes[node_id]
         member = node.member
@@ -248,7 +250,7 @@ class Cluster:
                 self.call_at(node.paused_until, lambda: self._resume(node))
             node.deferred_events.append(action)
             return
-        self._run(node, member, action)
+        self._run_event(node, member, action)
 
     def _resume(self, node: Node) -> None:
         """Deliver everything that arrived during the pause, in order."""
@@ -259,9 +261,9 @@ class Cluster:
         member = node.member
         for action in events:
             if member is not None and node.member is member:
-                self._run(node, member, action)
+                self._run_event(node, member, action)
 
-    def _run(
+    def _run_event(
         self, node: Node, member: RaftMember, action: Callable[[RaftMember, Now], Effects]
     ) -> None:
         node_id = node.id
@@ -274,14 +276,14 @@ class Cluster:
         # By peer: pysyncobj requests votes in the order of a set, which no seed repeats.
         for peer, message in sorted(effects.messages, key=lambda sent: sent[0]):
             self._send(node_id, peer, to_bytes(message))
-        self.oracle.event(self, node, member, effects)
+        self.oracle.check_event(self, node, member, effects)
 
     def _schedule_tick(self, node: Node, start_count: int) -> None:
         """Tick the member at its next deadline."""
         member = node.member
         if member is None or node.start_count != start_count:
             return
-        self.event(node.id, lambda member, now: member.tick(now))
+        self.dispatch_event(node.id, lambda member, now: member.tick(now))
         if node.member is None:
             return
         local_delay_s = min(max(member.next_tick() - node.now(self.true_s).mono, 0.0), 0.2)
@@ -292,51 +294,57 @@ class Cluster:
 
     # -------------------------------------------------------------------------------- streams
 
-    def _send(self, a: str, b: str, data: bytes) -> None:
-        stream = self.streams.get((a, b))
+    def _send(self, source: str, target: str, data: bytes) -> None:
+        stream = self.stream_ids.get((source, target))
         if stream is None:
             return
         rng, links = self.rng, self.links
-        delay = rng.uniform(0.0002, 0.004)
+        delay_s = rng.uniform(0.0002, 0.004)
         if rng.random() < 0.01:
-            delay += rng.uniform(0, 0.3)
-        arrival_s = self.true_s + delay
+            delay_s += rng.uniform(0, 0.3)
+        arrival_s = self.true_s + delay_s
         if rng.random() < links.fault_rate:
             random_value = rng.random()
             if random_value < 0.4:
                 return
             if random_value < 0.8:
-                self.call_at(arrival_s + rng.uniform(0, 0.5), lambda: self._deliver(a, b, data, 0))
+                self.call_at(
+                    arrival_s + rng.uniform(0, 0.5), lambda: self._deliver(source, target, data, 0)
+                )
         arrival_s = max(
-            arrival_s, links.slow_until.get((a, b), 0), self.last_arrival.get((a, b), 0)
+            arrival_s,
+            links.slow_until.get((source, target), 0),
+            self.last_arrival.get((source, target), 0),
         )
-        self.last_arrival[a, b] = arrival_s
-        self.call_at(arrival_s, lambda: self._deliver(a, b, data, stream))
+        self.last_arrival[source, target] = arrival_s
+        self.call_at(arrival_s, lambda: self._deliver(source, target, data, stream))
 
-    def _deliver(self, a: str, b: str, data: bytes, stream: int) -> None:
+    def _deliver(self, source: str, target: str, data: bytes, stream: int) -> None:
         """Deliver a message. With ``stream`` 0, a faulty network injects it into any current
         stream.
         """
-        if (a, b) in self.links.cut_pairs or self.streams.get((a, b)) is None:
+        if (source, target) in self.links.cut_pairs or self.stream_ids.get(
+            (source, target)
+        ) is None:
             return
-        if stream and self.streams[a, b] != stream:
+        if stream and self.stream_ids[source, target] != stream:
             return
         message = from_bytes(data)
 
         def receive(member: RaftMember, now: Now) -> Effects:
-            if stream and self.streams.get((a, b)) != stream:
+            if stream and self.stream_ids.get((source, target)) != stream:
                 return Effects()
-            return member.receive(a, message, now)
+            return member.receive(source, message, now)
 
-        self.event(b, receive)
+        self.dispatch_event(target, receive)
 
-    def break_stream(self, a: str, b: str) -> None:
-        if (a, b) not in self.streams:
+    def break_stream(self, node_a: str, node_b: str) -> None:
+        if (node_a, node_b) not in self.stream_ids:
             return
-        for source, target in ((a, b), (b, a)):
-            self.streams.pop((source, target), None)
+        for source, target in ((node_a, node_b), (node_b, node_a)):
+            self.stream_ids.pop((source, target), None)
             self.last_arrival.pop((source, target), None)
-        for node_id, peer in ((a, b), (b, a)):
+        for node_id, peer in ((node_a, node_b), (node_b, node_a)):
             self._notify_disconnected(node_id, peer)
 
     def _run_of(self, node_id: str) -> AcceptedRun:
@@ -345,42 +353,49 @@ class Cluster:
         return AcceptedRun(member.log.incarnation, member.log.run)
 
     def _notify_connected(self, node_id: str, peer: str, run: AcceptedRun) -> None:
-        self.event(node_id, lambda member, now: member.on_connected(peer, now, run=run))
+        self.dispatch_event(node_id, lambda member, now: member.on_connected(peer, now, run=run))
 
     def _notify_disconnected(self, node_id: str, peer: str) -> None:
-        self.event(node_id, lambda member, now: member.on_disconnected(peer, now))
+        self.dispatch_event(node_id, lambda member, now: member.on_disconnected(peer, now))
 
     def _connect_missing(self) -> None:
         """Reconnect members as soon as possible, and eventually close streams across a
         partition.
         """
-        ids = list(self.nodes)
-        for i, a in enumerate(ids):
-            for b in ids[i + 1 :]:
+        node_ids = list(self.nodes)
+        for i, node_a in enumerate(node_ids):
+            for node_b in node_ids[i + 1 :]:
                 links = self.links
-                is_cut = (a, b) in links.cut_pairs or (b, a) in links.cut_pairs
-                if (a, b) in self.streams:
-                    if is_cut and links.cut_pairs is not links.stays and self.rng.random() < 0.15:
-                        self.break_stream(a, b)
-                elif not is_cut and self._dial(a, b) and self.rng.random() < 0.5:
+                is_cut = (node_a, node_b) in links.cut_pairs or (node_b, node_a) in links.cut_pairs
+                if (node_a, node_b) in self.stream_ids:
+                    if (
+                        is_cut
+                        and links.cut_pairs is not links.persistent_cut_pairs
+                        and self.rng.random() < 0.15
+                    ):
+                        self.break_stream(node_a, node_b)
+                elif not is_cut and self._try_handshake(node_a, node_b) and self.rng.random() < 0.5:
                     self._stream += 1
-                    self.streams[a, b] = self.streams[b, a] = self._stream
-                    runs = self._run_of(a), self._run_of(b)
-                    self._notify_connected(a, b, runs[1])
-                    self._notify_connected(b, a, runs[0])
+                    self.stream_ids[node_a, node_b] = self.stream_ids[node_b, node_a] = self._stream
+                    runs = self._run_of(node_a), self._run_of(node_b)
+                    self._notify_connected(node_a, node_b, runs[1])
+                    self._notify_connected(node_b, node_a, runs[0])
         self.call_later(0.05, self._connect_missing)
 
-    def _dial(self, a: str, b: str) -> bool:
+    def _try_handshake(self, node_a: str, node_b: str) -> bool:
         """Return whether both members are running, and either knows the other."""
-        member_a, member_b = self.nodes[a].member, self.nodes[b].member
+        member_a, member_b = self.nodes[node_a].member, self.nodes[node_b].member
         if member_a is None or member_b is None:
             return False
-        if member_a.configuration.member(b) is None and member_b.configuration.member(a) is None:
+        if (
+            member_a.configuration.member(node_b) is None
+            and member_b.configuration.member(node_a) is None
+        ):
             return False
         identity_a, identity_b = self._identity(member_a), self._identity(member_b)
         refusals = (
-            refusal_reason(identity_b, identity_a.hello(b)),
-            refusal_reason(identity_a, identity_b.hello(a)),
+            refusal_reason(identity_b, identity_a.hello(node_b)),
+            refusal_reason(identity_a, identity_b.hello(node_a)),
         )
         self.refusals.update(filter(None, refusals))
         if refusals != (None, None):
@@ -398,8 +413,8 @@ class Cluster:
         if known_run and not member.log.has_run(known_run) and not node.is_refused:
             self.add_trace(f"{member.id} is refused as a copy")
             node.is_refused = True
-            for a, b in [pair for pair in self.streams if pair[0] == member.id]:
-                self.break_stream(a, b)
+            for source, target in [pair for pair in self.stream_ids if pair[0] == member.id]:
+                self.break_stream(source, target)
         return not node.is_refused
 
     def swap_disk(self, node_id: str, store: MemoryStore, down_s: float) -> MemoryStore:
@@ -430,7 +445,7 @@ class Cluster:
         node = self.nodes[node_id]
         self.crash(node_id, 0.5)
         name = node.store.durable_state.incarnation
-        if not self.forgets_names:
+        if not self.reuses_incarnations:
             name = f"{self.rng.randrange(2**32):08x}"
         node.store = MemoryStore(name)
 

@@ -53,15 +53,15 @@ class SimulatedProvider:
         self._sim, self._member, self._name = sim, member, name
         self.capabilities = Capabilities(call_limits=sim.limits)
 
-    async def call(self, kind):
+    async def call(self, operation):
         sim = self._sim
-        outcome = sim.behaviour(self._member, self._name, kind)
+        outcome = sim.behaviour(self._member, self._name, operation)
         await trio.sleep(TIMEOUT_S if outcome == HANGS else sim.call_s)
         if outcome == DENIED:
             raise ProviderRefusal("access denied")
         if outcome == THROTTLED:
             raise ProviderTemporary("too many requests", 60.0)
-        if outcome == HANGS and kind == "write":
+        if outcome == HANGS and operation == "write":
             raise OutcomeUnknown("no response to an update")
         if outcome != OK:
             raise ProviderTemporary("no route to host")
@@ -139,7 +139,7 @@ class Member:
 
     async def hand_over(self, member):
         await trio.sleep(TRANSFER_S if self.changes else 0.01)
-        self.sim.attempts += 1
+        self.sim.handover_attempt_count += 1
         if member in self.sim.failing_successors:
             raise CommandRefused("it did not catch up")
         self.sim.leader = member
@@ -148,26 +148,26 @@ class Member:
 
     async def keep_writing(self, provider):
         """Write whatever is pending; after a failure, back off and read first."""
-        sim, failures = self.sim, 0
+        sim, failure_count = self.sim, 0
         while True:
-            await trio.sleep(min(0.5 * 2 ** min(failures, 7), 45.0) if failures else 0.5)
+            await trio.sleep(min(0.5 * 2 ** min(failure_count, 7), 45.0) if failure_count else 0.5)
             if sim.leader != self.name or not sim.pending_failovers[provider]:
-                failures = 0
-            elif (not failures or await self._read(provider)) and await self._write(provider):
-                failures = 0
+                failure_count = 0
+            elif (not failure_count or await self._read(provider)) and await self._write(provider):
+                failure_count = 0
                 if sim.pending_failovers[provider]:
                     sim.failover_times_s.append(
                         trio.current_time() - sim.pending_failovers[provider].popleft()
                     )
             else:
-                failures += 1
+                failure_count += 1
 
     async def _call(self, provider, kind):
         try:
             await self.providers[provider].call(kind)
         except ProviderError as error:
-            kinds = {ProviderRefusal: "refused", OutcomeUnknown: "unknown"}
-            kind = kinds.get(type(error), "temporary")
+            kind_by_error = {ProviderRefusal: "refused", OutcomeUnknown: "unknown"}
+            kind = kind_by_error.get(type(error), "temporary")
             return Failure(kind, str(error), getattr(error, "retry_after_s", None))
         return None
 
@@ -212,7 +212,7 @@ class HandoverSim:
     failing_successors: tuple = ()
     """Members to which a hand-over fails."""
     leader: str = "m1"
-    attempts: int = 0
+    handover_attempt_count: int = 0
     handovers: list = field(default_factory=list)
     """When, and to whom."""
     failover_times_s: list = field(default_factory=list)

@@ -29,21 +29,21 @@ class Oracle:
     """Checks the invariants.
 
     ``committed_entries`` maps each index to the (term, command) first committed there, and the term
-    of that commit. ``entries`` maps every (index, term) that any log held to its command and
+    of that commit. ``observed_entries`` maps every (index, term) that any log held to its command and
     preceding term.
     """
 
     def __init__(self) -> None:
-        self.leaders: dict[int, str] = {}
+        self.leader_by_term: dict[int, str] = {}
         self.committed_entries: dict[int, tuple[int, bytes]] = {}
         self.commit_terms: dict[int, int] = {}
         self.applied_numbers: list[int] = []
         self.acknowledged_indexes: dict[int, int] = {}
         self.proposals: dict[tuple[str, int, int], int] = {}
         self.lease_spans: dict[str, tuple[float, float]] = {}
-        self.entries: dict[tuple[int, int], tuple[bytes, int]] = {}
+        self.observed_entries: dict[tuple[int, int], tuple[bytes, int]] = {}
         self.votes: dict[tuple[str, str, int], str] = {}
-        self.messages = 0
+        self.message_count = 0
         self.lease_count = 0
         self.election_count = 0
         self._checked_commits: dict[str, int] = {}
@@ -62,7 +62,9 @@ class Oracle:
     def record_stop(self, node_id: str) -> None:
         self.lease_spans.pop(node_id, None)
 
-    def event(self, cluster: Cluster, node: Node, member: RaftMember, effects: Effects) -> None:
+    def check_event(
+        self, cluster: Cluster, node: Node, member: RaftMember, effects: Effects
+    ) -> None:
         for batch in node.store.batches:
             self._check_log(node, member, batch.entries)
         node.store.batches.clear()
@@ -88,7 +90,7 @@ class Oracle:
             # What stands at a snapshot's end has no command any more, and nothing before it.
             if previous_term is None or log.term_at(index) != term:
                 continue
-            if self.entries.setdefault((index, term), (command, previous_term)) != (
+            if self.observed_entries.setdefault((index, term), (command, previous_term)) != (
                 command,
                 previous_term,
             ):
@@ -104,7 +106,7 @@ class Oracle:
             disk_state.entries[-1].position if disk_state.entries else 1,
         )
         for peer, message in effects.messages:
-            self.messages += 1
+            self.message_count += 1
             match message:
                 case RequestVoteReply() | RequestVote():
                     candidate = peer if isinstance(message, RequestVoteReply) else node.id
@@ -129,7 +131,7 @@ class Oracle:
             return
         self._leader_terms[node.id] = member.term
         self.election_count += 1
-        term_leader = self.leaders.setdefault(member.term, node.id)
+        term_leader = self.leader_by_term.setdefault(member.term, node.id)
         if term_leader != node.id:
             raise InvariantViolated(f"{term_leader} and {node.id} both lead term {member.term}")
         self._check_majority(node, member)
@@ -150,44 +152,49 @@ class Oracle:
 
     def _check_majority(self, node: Node, member: RaftMember) -> None:
         """Check the majority by the votes that were cast, not by the candidate's count."""
-        entries = [server for server in member.configuration.members if server.suffrage == "voter"]
+        voters = [server for server in member.configuration.members if server.suffrage == "voter"]
         disk_state = node.store.latest_state
         if disk_state.hard_state.voted == node.id:  # a single voter needs no votes
             self.votes.setdefault(
                 (node.id, disk_state.incarnation, disk_state.hard_state.term), node.id
             )
-        votes = (self.votes.get((server.id, server.incarnation, member.term)) for server in entries)
+        votes = (self.votes.get((server.id, server.incarnation, member.term)) for server in voters)
         vote_count = sum(vote == node.id for vote in votes)
-        if vote_count <= len(entries) // 2:
+        if vote_count <= len(voters) // 2:
             raise InvariantViolated(
-                f"{node.id} leads term {member.term} by {vote_count} votes of {len(entries)}"
+                f"{node.id} leads term {member.term} by {vote_count} votes of {len(voters)}"
             )
 
     def _check_match_indexes(self, cluster: Cluster, node: Node, member: RaftMember) -> None:
         """Check that what a leader counts as acknowledged in its term is on the follower's disk."""
-        for entry in member.configuration.members:
-            match, peer = member.match_of(entry.id), cluster.nodes[entry.id]
-            key = (node.id, entry.id)
-            if entry.id == node.id or self._match_indexes.get(key) == (member.term, match):
+        for server in member.configuration.members:
+            match_index, peer = member.match_of(server.id), cluster.nodes[server.id]
+            key = (node.id, server.id)
+            if server.id == node.id or self._match_indexes.get(key) == (member.term, match_index):
                 continue
-            self._match_indexes[key] = (member.term, match)
+            self._match_indexes[key] = (member.term, match_index)
             disk_state = peer.store.latest_state
-            if disk_state.hard_state.term != member.term or match < disk_state.entries[0].position:
+            if (
+                disk_state.hard_state.term != member.term
+                or match_index < disk_state.entries[0].position
+            ):
                 continue
-            offset = match - disk_state.entries[0].position
+            offset = match_index - disk_state.entries[0].position
             term = disk_state.entries[offset].term if offset < len(disk_state.entries) else None
-            if term != (member.log.term_at(match) or term):
-                raise InvariantViolated(f"{node.id} believes that {entry.id} has entry {match}")
+            if term != (member.log.term_at(match_index) or term):
+                raise InvariantViolated(
+                    f"{node.id} believes that {server.id} has entry {match_index}"
+                )
 
     def _check_commits(self, node: Node, member: RaftMember) -> None:
-        log, checked_index, commit = (
+        log, checked_index, commit_index = (
             member.log,
             self._checked_commits.get(node.id, 1),
             member.commit,
         )
-        if commit > log.last:
-            raise InvariantViolated(f"{node.id} has committed {commit} of {log.last}")
-        for index in range(max(checked_index + 1, log.first + 1), commit + 1):
+        if commit_index > log.last:
+            raise InvariantViolated(f"{node.id} has committed {commit_index} of {log.last}")
+        for index in range(max(checked_index + 1, log.first + 1), commit_index + 1):
             entry = log.entries[index - log.first]
             local_entry = (entry.term, entry.command)
             committed_entry = self.committed_entries.setdefault(index, local_entry)
@@ -196,17 +203,20 @@ class Oracle:
                 raise InvariantViolated(
                     f"{node.id} commits another entry {index} than was committed"
                 )
-        self._checked_commits[node.id] = max(checked_index, commit)
+        self._checked_commits[node.id] = max(checked_index, commit_index)
 
     def _check_state_machine(self, node: Node) -> None:
         node_numbers = node.state_machine.numbers
-        checked_numbers, count = self._checked_numbers[node.id]
+        checked_numbers, checked_count = self._checked_numbers[node.id]
         if checked_numbers is not node_numbers:  # a snapshot brought it
-            count = 0
-        if count == len(node_numbers):
+            checked_count = 0
+        if checked_count == len(node_numbers):
             return
         common_length = min(len(node_numbers), len(self.applied_numbers))
-        if node_numbers[count:common_length] != self.applied_numbers[count:common_length]:
+        if (
+            node_numbers[checked_count:common_length]
+            != self.applied_numbers[checked_count:common_length]
+        ):
             raise InvariantViolated(f"{node.id} applied something else: {node_numbers[-5:]}")
         self.applied_numbers.extend(node_numbers[common_length:])
         self._checked_numbers[node.id] = (node_numbers, len(node_numbers))

@@ -19,7 +19,7 @@ from tests.sim.chaos import FaultInjector, Plan
 from tests.sim.oracle import InvariantViolated
 
 
-def plans(first_seed: int, count: int, fault_period_s: float) -> Iterator[Plan]:
+def make_plans(first_seed: int, count: int, fault_period_s: float) -> Iterator[Plan]:
     """Return plans with three to seven nodes.
 
     Half have membership changes, a third a lossy network, half of all those more faults, and a
@@ -28,9 +28,9 @@ def plans(first_seed: int, count: int, fault_period_s: float) -> Iterator[Plan]:
     for seed in range(first_seed, first_seed + count):
         yield Plan(
             seed,
-            size=3 + seed % 5,
+            cluster_size=3 + seed % 5,
             fault_period_s=fault_period_s,
-            members=seed % 2 == 1,
+            changes_membership=seed % 2 == 1,
             faulty_network=seed % 3 == 0,
             fault_s=(0.6, 0.3)[seed // 30 % 2],
             mixed_timings=seed // 30 % 4 == 3,
@@ -38,14 +38,14 @@ def plans(first_seed: int, count: int, fault_period_s: float) -> Iterator[Plan]:
 
 
 def run(plan: Plan) -> FaultInjector:
-    chaos = FaultInjector(plan)
+    injector = FaultInjector(plan)
     try:
-        chaos.run()
+        injector.run()
     except BaseException as e:
         e.add_note(f"repeat with: run({plan!r})")
-        e.add_note("; ".join(chaos.cluster.trace[-25:]))
+        e.add_note("; ".join(injector.cluster.trace[-25:]))
         raise
-    return chaos
+    return injector
 
 
 # With one of the rules of CAUGHT left out, the first plan to fail is among the first 52 for nearly
@@ -54,58 +54,66 @@ def run(plan: Plan) -> FaultInjector:
     "shard", [*range(2), *(pytest.param(shard, marks=pytest.mark.long) for shard in range(2, 26))]
 )
 def test_raft_and_lease_invariants_hold_under_random_faults(shard: int) -> None:
-    elections = ack_count = leases = 0
-    faults = Counter[str]()
-    for plan in plans(shard * 28, 28, 15.0):
-        chaos = run(plan)
-        oracle = chaos.cluster.oracle
-        elections += oracle.election_count
+    election_count = ack_count = lease_count = 0
+    fault_counts = Counter[str]()
+    for plan in make_plans(shard * 28, 28, 15.0):
+        injector = run(plan)
+        oracle = injector.cluster.oracle
+        election_count += oracle.election_count
         ack_count += len(oracle.acknowledged_indexes)
-        leases += oracle.lease_count
-        faults += chaos.fault_counts
+        lease_count += oracle.lease_count
+        fault_counts += injector.fault_counts
     # The runs are worth something: there was something to break, and all was tried to break it.
-    assert elections > 100
+    assert election_count > 100
     assert ack_count > 5000
-    assert leases > 8000
-    assert len(faults) == 14
-    assert min(faults.values()) > 15
+    assert lease_count > 8000
+    assert len(fault_counts) == 14
+    assert min(fault_counts.values()) > 15
 
 
 def test_a_run_repeats_exactly() -> None:
-    first_run, second_run = (run(Plan(7, members=True, faulty_network=True)) for _ in range(2))
+    first_run, second_run = (
+        run(Plan(7, changes_membership=True, faulty_network=True)) for _ in range(2)
+    )
     assert first_run.cluster.trace == second_run.cluster.trace
     assert first_run.describe_cluster() == second_run.describe_cluster()
 
 
 def test_member_that_lost_its_directory_must_be_removed_and_readded() -> None:
-    chaos = run(Plan(20, size=5, fault_period_s=20.0, members=True))
-    [node_id] = chaos.wiped_nodes
+    injector = run(Plan(20, cluster_size=5, fault_period_s=20.0, changes_membership=True))
+    [node_id] = injector.wiped_nodes
     recovery_hint = f"remove_server {node_id}; then dnslbctl raft add_voter {node_id} "
-    assert recovery_hint in "".join(chaos.cluster.refusals)
+    assert recovery_hint in "".join(injector.cluster.refusals)
 
 
 def test_five_member_cluster_survives_the_loss_of_two_disks() -> None:
     """The three others hold all that was decided, whichever two it were."""
     for seed in range(6):
-        chaos = run(
-            Plan(seed, size=5, fault_period_s=12.0, faulty_network=seed % 2 == 0, lost_disks=2)
+        injector = run(
+            Plan(
+                seed,
+                cluster_size=5,
+                fault_period_s=12.0,
+                faulty_network=seed % 2 == 0,
+                lost_disks=2,
+            )
         )
-        assert len(chaos.wiped_nodes) == 2
+        assert len(injector.wiped_nodes) == 2
 
 
 def test_cloned_state_directories_are_rejected() -> None:
     refusal_count = 0
     for seed in range(12):
-        chaos = run(
+        injector = run(
             Plan(
                 seed,
-                size=3 + seed % 3,
+                cluster_size=3 + seed % 3,
                 fault_period_s=15.0,
-                members=seed % 4 == 1,
+                changes_membership=seed % 4 == 1,
                 restores_backups=True,
             )
         )
-        refusal_count += sum("is refused as a copy" in line for line in chaos.cluster.trace)
+        refusal_count += sum("is refused as a copy" in line for line in injector.cluster.trace)
     assert refusal_count > 3
 
 
@@ -113,52 +121,67 @@ def test_cloned_state_directories_are_rejected() -> None:
 # tried by hand (tests/election/raft).
 SHORT_PLAN = partial(Plan, fault_period_s=15.0)
 ABLATION_PLANS = {
-    "1.2 an answer counts for its round": SHORT_PLAN(32, member=ablations.TrustsLateReplies),
+    "1.2 an answer counts for its round": SHORT_PLAN(32, member_class=ablations.TrustsLateReplies),
     "1.3 acknowledging is promising": SHORT_PLAN(
-        0, size=3, faulty_network=True, member=ablations.PromisesNothing
+        0, cluster_size=3, faulty_network=True, member_class=ablations.PromisesNothing
     ),
     "1.3 a start is a promise": SHORT_PLAN(
-        48, size=3, faulty_network=True, member=ablations.StartsWithoutPromise
+        48, cluster_size=3, faulty_network=True, member_class=ablations.StartsWithoutPromise
     ),
     "1.3 the longest lease is durable": SHORT_PLAN(
-        292, size=3, mixed_timings=True, fault_s=0.3, log=ablations.ForgetsTheLongestLease
+        292, cluster_size=3, mixed_timings=True, fault_s=0.3, log=ablations.ForgetsTheLongestLease
     ),
     "1.4 a vote carries what is left of a promise": SHORT_PLAN(
-        25, size=3, faulty_network=True, member=ablations.IgnoresPromises
+        25, cluster_size=3, faulty_network=True, member_class=ablations.IgnoresPromises
     ),
-    "1.5 a released lease is over": SHORT_PLAN(4, size=7, member=ablations.WritesOnAfterRelease),
-    "1.6 haste is no release": SHORT_PLAN(2, member=ablations.ForgetsPromisesAtTheEndOfAStream),
+    "1.5 a released lease is over": SHORT_PLAN(
+        4, cluster_size=7, member_class=ablations.WritesOnAfterRelease
+    ),
+    "1.6 haste is no release": SHORT_PLAN(
+        2, member_class=ablations.ForgetsPromisesAtTheEndOfAStream
+    ),
     "5.0 one change of members at a time": SHORT_PLAN(
-        4, size=7, members=True, burst_size=3, member=ablations.ManyChangesAtOnce
+        4,
+        cluster_size=7,
+        changes_membership=True,
+        burst_size=3,
+        member_class=ablations.ManyChangesAtOnce,
     ),
-    "5.1 synced is durable": SHORT_PLAN(0, size=3, faulty_network=True, lazy_disks=4),
-    "5.1 first the disk, then frames": SHORT_PLAN(0, size=3, member=ablations.SendsBeforeSync),
+    "5.1 synced is durable": SHORT_PLAN(0, cluster_size=3, faulty_network=True, lazy_disks=4),
+    "5.1 first the disk, then frames": SHORT_PLAN(
+        0, cluster_size=3, member_class=ablations.SendsBeforeSync
+    ),
     "5.2 a lost directory is another member": SHORT_PLAN(
-        11, size=7, members=True, mixed_timings=True, fault_s=0.3, forgets_names=True
+        11,
+        cluster_size=7,
+        changes_membership=True,
+        mixed_timings=True,
+        fault_s=0.3,
+        forgets_names=True,
     ),
     "5.2 a copy of a disk is nobody": SHORT_PLAN(
-        6, size=3, restores_backups=True, accepts_clones=True
+        6, cluster_size=3, restores_backups=True, accepts_clones=True
     ),
-    "a vote is durable": SHORT_PLAN(0, size=3, log=ablations.VotesAgain),
+    "a vote is durable": SHORT_PLAN(0, cluster_size=3, log=ablations.VotesAgain),
     "defect 2: what fits stays": SHORT_PLAN(
-        11, size=4, members=True, member=ablations.TruncatesAlways
+        11, cluster_size=4, changes_membership=True, member_class=ablations.TruncatesAlways
     ),
     "defect 6: only what was verified is committed": SHORT_PLAN(
-        0, size=3, faulty_network=True, member=ablations.CommitsWhatIsNotVerified
+        0, cluster_size=3, faulty_network=True, member_class=ablations.CommitsWhatIsNotVerified
     ),
     "defect 7: the newest configuration is in force": SHORT_PLAN(
         51,
-        size=4,
-        members=True,
+        cluster_size=4,
+        changes_membership=True,
         faulty_network=True,
         fault_s=0.3,
         log=ablations.ForgetsWhoIsJoining,
     ),
     "defect 8: a vote counts once": SHORT_PLAN(
-        192, faulty_network=True, member=ablations.CountsVotesTwice
+        192, faulty_network=True, member_class=ablations.CountsVotesTwice
     ),
     "defect 11: an old snapshot is skipped": SHORT_PLAN(
-        6, size=4, faulty_network=True, member=ablations.TakesOldSnapshots
+        6, cluster_size=4, faulty_network=True, member_class=ablations.TakesOldSnapshots
     ),
 }
 
@@ -168,7 +191,7 @@ def test_omitting_any_safety_rule_breaks_an_invariant(rule: str) -> None:
     with pytest.raises((InvariantViolated, RaftInvariantError)):
         FaultInjector(ABLATION_PLANS[rule]).run()
     # The same run with the rule finds nothing: it is the rule that counts.
-    intact_plan = replace(ABLATION_PLANS[rule], member=RaftMember, log=RaftLog)
+    intact_plan = replace(ABLATION_PLANS[rule], member_class=RaftMember, log=RaftLog)
     run(replace(intact_plan, lazy_disks=0, forgets_names=False, accepts_clones=False))
 
 
@@ -176,5 +199,5 @@ def test_omitting_any_safety_rule_breaks_an_invariant(rule: str) -> None:
     "shard", [pytest.param(n, marks=pytest.mark.soak if n else pytest.mark.long) for n in range(40)]
 )
 def test_invariants_hold_in_many_long_runs_with_random_faults(shard: int) -> None:
-    for plan in plans(10_000 + shard * 100, 100, 40.0):
+    for plan in make_plans(10_000 + shard * 100, 100, 40.0):
         run(replace(plan, restores_backups=plan.seed % 4 == 2))

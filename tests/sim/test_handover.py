@@ -16,7 +16,7 @@ from dnslb.model.election.successor_probe_messages import ProbeRequest, ProbeTar
 from tests.sim.handover import DENIED, DOWN, HANGS, OK, THROTTLED, TIMEOUT_S, HandoverSim, Member
 
 FAULT_AT = 20.0
-AUTODNS = CallLimits((RateLimit(3, 1.0),))
+AUTODNS_LIMITS = CallLimits((RateLimit(3, 1.0),))
 
 
 def simulate(sim, seconds, *, failures_every_s=None, fault_at=FAULT_AT, background_task=None):
@@ -38,11 +38,11 @@ def simulate(sim, seconds, *, failures_every_s=None, fault_at=FAULT_AT, backgrou
     return sim
 
 
-def outage(outcome, *pairs, start_s=FAULT_AT, end_s=float("inf")):
+def outage(outcome, *targets, start_s=FAULT_AT, end_s=float("inf")):
     """Return a behaviour in which the named members, or (member, provider) pairs, fail."""
 
-    def behaviour(member, provider, kind):
-        is_cut = member in pairs or (member, provider) in pairs
+    def behaviour(member, provider, operation):
+        is_cut = member in targets or (member, provider) in targets
         return outcome if is_cut and start_s <= trio.current_time() < end_s else OK
 
     return behaviour
@@ -54,14 +54,16 @@ def successors(sim):
 
 @pytest.mark.parametrize("outcome", [DOWN, HANGS, DENIED])
 @pytest.mark.parametrize(
-    "kind",
-    [{}, {"is_watched": False}, {"is_watched": False, "limits": AUTODNS, "call_s": 0.4}],
+    "sim_options",
+    [{}, {"is_watched": False}, {"is_watched": False, "limits": AUTODNS_LIMITS, "call_s": 0.4}],
     ids=["bind", "service", "rate-limited"],
 )
-def test_leader_that_is_cut_off_hands_over_within_15_s(outcome, kind):
+def test_leader_that_is_cut_off_hands_over_within_15_s(outcome, sim_options):
     for fault_at in (20.0, 20.3, 21.1, 21.9, 22.6):
         sim = simulate(
-            HandoverSim(outage(outcome, "m1", start_s=fault_at), **kind), 120, fault_at=fault_at
+            HandoverSim(outage(outcome, "m1", start_s=fault_at), **sim_options),
+            120,
+            fault_at=fault_at,
         )
         [(handover_at, successor)] = sim.handovers
         assert successor == "m2"
@@ -133,21 +135,25 @@ def test_successor_reaches_all_that_the_leader_reaches_and_more(unreachable_pair
     assert successors(simulate(sim, 200, failures_every_s=50)) == expected
 
 
-@pytest.mark.parametrize("counts", [(3,), pytest.param((1, 2, 4, 5, 6), marks=pytest.mark.long)])
-def test_each_handover_gains_a_provider_for_every_lasting_fault(counts):
+@pytest.mark.parametrize(
+    "fault_counts", [(3,), pytest.param((1, 2, 4, 5, 6), marks=pytest.mark.long)]
+)
+def test_each_handover_gains_a_provider_for_every_lasting_fault(fault_counts):
     pairs = list(itertools.product(("m1", "m2", "m3"), "ab"))
-    for count in counts:
-        for unreachable_pairs in itertools.combinations(pairs, count):
+    for fault_count in fault_counts:
+        for unreachable_pairs in itertools.combinations(pairs, fault_count):
             sim = simulate(HandoverSim(outage(DOWN, *unreachable_pairs), providers=("a", "b")), 90)
-            reachable_by = {
+            reachable_by_member = {
                 m: {p for p in "ab" if (m, p) not in unreachable_pairs} for m in sim.members
             }
             leaders = ["m1", *successors(sim)]
-            assert all(reachable_by[a] < reachable_by[b] for a, b in itertools.pairwise(leaders)), (
-                unreachable_pairs
-            )
+            assert all(
+                reachable_by_member[a] < reachable_by_member[b]
+                for a, b in itertools.pairwise(leaders)
+            ), unreachable_pairs
             assert not any(
-                reachable_by[sim.leader] < providers for providers in reachable_by.values()
+                reachable_by_member[sim.leader] < providers
+                for providers in reachable_by_member.values()
             ), unreachable_pairs
 
 
@@ -161,8 +167,8 @@ def test_provider_that_refuses_only_writes_never_moves_the_leadership(outcome, i
 
 
 def hanging_writes(*members, end_s=float("inf")):
-    def behaviour(member, provider, kind):
-        hangs = kind == "write" and member in members and trio.current_time() < end_s
+    def behaviour(member, provider, operation):
+        hangs = operation == "write" and member in members and trio.current_time() < end_s
         return HANGS if hangs else OK
 
     return behaviour
@@ -253,16 +259,16 @@ def test_provider_that_flaps_for_everyone_never_moves_the_leadership(outcome, up
 
 def test_fault_that_follows_the_leader_backs_off_across_members():
     sim = HandoverSim(lambda member, provider, kind: DOWN if member == sim.leader else OK)
-    times = [time_s for time_s, _ in simulate(sim, 1700).handovers]
-    waits = [later - earlier for earlier, later in itertools.pairwise(times)]
-    assert len(waits) == 6
-    for wait, min_wait in zip(waits, (30, 60, 120, 240, 480, 600), strict=True):
-        assert min_wait <= wait <= min_wait + 15
+    handover_times = [time_s for time_s, _ in simulate(sim, 1700).handovers]
+    waits_s = [later_s - earlier_s for earlier_s, later_s in itertools.pairwise(handover_times)]
+    assert len(waits_s) == 6
+    for wait_s, min_wait_s in zip(waits_s, (30, 60, 120, 240, 480, 600), strict=True):
+        assert min_wait_s <= wait_s <= min_wait_s + 15
 
 
 def test_failed_handover_is_logged_and_backs_off():
     sim = simulate(HandoverSim(outage(DOWN, "m1"), failing_successors=("m2", "m3")), 200)
-    assert sim.attempts == 3
+    assert sim.handover_attempt_count == 3
     assert sim.log_entries[0] == (
         "m1 tried to hand over the leadership because it cannot reach the DNS provider: "
         "no route to host; the handover failed: it did not catch up"
@@ -323,21 +329,23 @@ def test_probes_of_all_members_stay_within_a_tenth_of_the_rate_limit():
     assert 10 < sum(simulate(sim, 300).probe_counts.values()) <= 30
 
 
-@pytest.mark.parametrize(("seconds", "kinds"), [(60, ["provider-unreachable"]), (100, [])])
-def test_former_leader_alerts_until_it_reaches_the_provider(seconds, kinds):
+@pytest.mark.parametrize(("seconds", "alert_kinds"), [(60, ["provider-unreachable"]), (100, [])])
+def test_former_leader_alerts_until_it_reaches_the_provider(seconds, alert_kinds):
     sim = simulate(HandoverSim(outage(DOWN, "m1", end_s=100)), seconds)
-    assert [kind for kind, _ in sim.members["m1"].alerts._alerts] == kinds
+    assert [kind for kind, _ in sim.members["m1"].alerts._alerts] == alert_kinds
     assert successors(sim) == ["m2"]
 
 
 @pytest.mark.parametrize(
-    "kind",
-    [{}, {"is_watched": False, "limits": AUTODNS, "call_s": 0.4}, {"call_s": 3.0}],
+    "sim_options",
+    [{}, {"is_watched": False, "limits": AUTODNS_LIMITS, "call_s": 0.4}, {"call_s": 3.0}],
     ids=["bind", "rate-limited", "slow"],
 )
-def test_leader_without_the_active_configuration_hands_over_once(kind):
+def test_leader_without_the_active_configuration_hands_over_once(sim_options):
     """Rule 3.5 of `safety.md`."""
-    sim = simulate(HandoverSim(misconfigured=("m1", "m2"), active_digest="same", **kind), 300)
+    sim = simulate(
+        HandoverSim(misconfigured=("m1", "m2"), active_digest="same", **sim_options), 300
+    )
     assert successors(sim) == ["m3"]
     assert sim.handovers[0][0] < 15
     assert sim.log_entries == [
@@ -357,11 +365,11 @@ def test_leader_without_the_active_configuration_hands_over_once(kind):
 )
 def test_leader_without_the_active_configuration_stays_if_no_member_qualifies(obstacle):
     sim = simulate(HandoverSim(misconfigured=("m1", "m2"), active_digest="same", **obstacle), 300)
-    assert sim.attempts == 0
+    assert sim.handover_attempt_count == 0
 
 
 def test_member_with_the_active_configuration_takes_over_once_it_reaches_as_many_providers():
-    def behaviour(member, provider, kind):
+    def behaviour(member, provider, operation):
         return DOWN if provider == "b" or (member == "m3" and trio.current_time() < 100) else OK
 
     sim = HandoverSim(behaviour, ("a", "b"), misconfigured=("m1", "m2"), active_digest="same")
@@ -374,5 +382,5 @@ def test_failed_handover_for_the_active_configuration_is_not_repeated_in_the_ter
         HandoverSim(misconfigured=("m1", "m2"), active_digest="same", failing_successors=("m3",)),
         300,
     )
-    assert sim.attempts == 1
+    assert sim.handover_attempt_count == 1
     assert sim.log_entries[0].endswith("the handover failed: it did not catch up")

@@ -12,36 +12,38 @@ from dnslb.sources.receiver.codec import MatchedVotes, WireMonitors
 
 HTTP_MONITOR = Monitor("http", "10.0.0.1", 80)
 TCP_MONITOR = Monitor("tcp", "10.0.0.1", 80)
-OTHER_TCP = Monitor("tcp", "10.0.0.2", 443)
-IPV6 = Monitor("tcp", "2001:db8::1", 443)
+OTHER_TCP_MONITOR = Monitor("tcp", "10.0.0.2", 443)
+IPV6_MONITOR = Monitor("tcp", "2001:db8::1", 443)
 READY_MONITOR = Monitor("http", "10.0.0.2", 443, path="/ready")
 
 EMPTY_STATUS = {"IP": "", "Port": 0, "Healthy": False, "Message": "", "DidChange": False}
 
 # Bytes of all kinds: garbage, JSON of any shape, and lists that are nearly right.
-VALUES = st.recursive(
+JSON_VALUES = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats() | st.text(max_size=20),
     lambda inner: st.lists(inner, max_size=3) | st.dictionaries(st.text(max_size=5), inner),
     max_leaves=6,
 )
-URLS = st.text("htps:/.[]019-_ é\n", max_size=20) | st.sampled_from([HTTP_MONITOR.url, IPV6.url])
+URLS = st.text("htps:/.[]019-_ é\n", max_size=20) | st.sampled_from(
+    [HTTP_MONITOR.url, IPV6_MONITOR.url]
+)
 ENTRIES = st.fixed_dictionaries(
     {},
     optional={
-        "IP": st.sampled_from(["", "10.0.0.1"]) | VALUES,
-        "Port": st.sampled_from([0, 80]) | VALUES,
-        "Healthy": st.booleans() | VALUES,
-        "Message": VALUES,
-        "id": st.sampled_from([HTTP_MONITOR.id, "x"]) | VALUES,
-        "url": URLS | VALUES,
-        "interval": st.floats() | VALUES,
-        "expect": st.lists(st.integers(), max_size=3) | VALUES,
-        "host": st.text(max_size=5) | VALUES,
+        "IP": st.sampled_from(["", "10.0.0.1"]) | JSON_VALUES,
+        "Port": st.sampled_from([0, 80]) | JSON_VALUES,
+        "Healthy": st.booleans() | JSON_VALUES,
+        "Message": JSON_VALUES,
+        "id": st.sampled_from([HTTP_MONITOR.id, "x"]) | JSON_VALUES,
+        "url": URLS | JSON_VALUES,
+        "interval": st.floats() | JSON_VALUES,
+        "expect": st.lists(st.integers(), max_size=3) | JSON_VALUES,
+        "host": st.text(max_size=5) | JSON_VALUES,
     },
 )
 BODIES = (
     st.binary(max_size=100)
-    | VALUES.map(lambda value: json.dumps(value).encode())
+    | JSON_VALUES.map(lambda value: json.dumps(value).encode())
     | st.lists(ENTRIES | URLS, max_size=3).map(lambda value: json.dumps(value).encode())
     | st.lists(ENTRIES, max_size=3).map(lambda value: json.dumps(value).encode()[:-2])
 )
@@ -52,9 +54,9 @@ def to_wire(*monitors: Monitor, slots: tuple[int, ...] | None = None) -> WireMon
 
 
 def status(
-    monitor: Monitor, healthy: bool, message: str = "", **extra_fields: object
+    monitor: Monitor, is_healthy: bool, message: str = "", **extra_fields: object
 ) -> dict[str, object]:
-    fields = {"IP": monitor.host, "Port": monitor.port, "Healthy": healthy}
+    fields = {"IP": monitor.host, "Port": monitor.port, "Healthy": is_healthy}
     return {**fields, "Message": message, "DidChange": False, **extra_fields}
 
 

@@ -19,20 +19,20 @@ from tests.reasons import decode_reasons
 
 WEB_MONITOR = Monitor("http", "192.0.2.1", 80)
 MAIL_MONITOR = Monitor("tcp", "2001:db8::1", 25)
-OTHER_TCP = Monitor("tcp", "192.0.2.9", 80)
-LINE = {"at": 1.5, "agent": "fra-1", "votes": {"http://192.0.2.1:80": "up"}}
+OTHER_TCP_MONITOR = Monitor("tcp", "192.0.2.9", 80)
+REPORT_FIELDS = {"at": 1.5, "agent": "fra-1", "votes": {"http://192.0.2.1:80": "up"}}
 
 
-def line(**changes: object) -> str:
-    return json.dumps({**LINE, **changes})
+def recording_line(**changes: object) -> str:
+    return json.dumps({**REPORT_FIELDS, **changes})
 
 
 def test_recording_is_parsed_into_reports() -> None:
     text = f"""# what happened on Tuesday
 
-{line()}
+{recording_line()}
 {
-        line(
+        recording_line(
             at=2,
             agent="ber 1",
             votes={WEB_MONITOR.url: "down", "tcp://[2001:DB8::1]:25": "unknown"},
@@ -61,7 +61,7 @@ def test_recorded_votes_are_mapped_to_monitor_list_positions() -> None:
     entry = RecordedReport(
         0, "a", {MAIL_MONITOR.url: DOWN, WEB_MONITOR.url: UP}, {MAIL_MONITOR.url: "gone"}
     )
-    monitors = MonitorList((WEB_MONITOR, OTHER_TCP, MAIL_MONITOR))
+    monitors = MonitorList((WEB_MONITOR, OTHER_TCP_MONITOR, MAIL_MONITOR))
     assert entry.in_monitor_order(monitors) == (
         bytes([UP, UNKNOWN, DOWN]),
         decode_reasons({2: "gone"}),
@@ -70,57 +70,65 @@ def test_recorded_votes_are_mapped_to_monitor_list_positions() -> None:
 
 
 @pytest.mark.parametrize(
-    ("bad_line", "sentence"),
+    ("bad_line", "message"),
     [
         ("{", "not JSON: expected one object a line"),
         ("[" * 100_000, "not JSON: expected one object a line"),
         ("[]", "expected an object with the keys at, agent, votes"),
-        (line(vote={}), "unknown key 'vote': expected at, agent, votes, messages, complete"),
-        ('{"agent": "a", "votes": {}}', '"at" is not a number of seconds since the start'),
-        (line(at="1"), '"at" is not a number of seconds since the start'),
-        (line(at=True), '"at" is not a number of seconds since the start'),
-        (line(at=-1), '"at" is not between 0 and 100000000 seconds'),
-        (line(at=float("nan")), '"at" is not between 0 and 100000000 seconds'),
-        (line(at=float("inf")), '"at" is not between 0 and 100000000 seconds'),
-        (line(at=10**400), '"at" is not between 0 and 100000000 seconds'),
-        (line(at=0.5), '"at" is 0.5, before 1 above it'),
-        (line(agent=1), '"agent" is not the name of an agent'),
-        (line(agent="a\nb"), '"agent" is not the name of an agent'),
-        (line(agent=""), '"agent" is not 1 to 255 characters long'),
-        (line(agent="a" * 256), '"agent" is not 1 to 255 characters long'),
-        (line(votes=[]), '"votes" is not an object with a text for each monitor'),
         (
-            line(votes={WEB_MONITOR.url: 1}),
+            recording_line(vote={}),
+            "unknown key 'vote': expected at, agent, votes, messages, complete",
+        ),
+        ('{"agent": "a", "votes": {}}', '"at" is not a number of seconds since the start'),
+        (recording_line(at="1"), '"at" is not a number of seconds since the start'),
+        (recording_line(at=True), '"at" is not a number of seconds since the start'),
+        (recording_line(at=-1), '"at" is not between 0 and 100000000 seconds'),
+        (recording_line(at=float("nan")), '"at" is not between 0 and 100000000 seconds'),
+        (recording_line(at=float("inf")), '"at" is not between 0 and 100000000 seconds'),
+        (recording_line(at=10**400), '"at" is not between 0 and 100000000 seconds'),
+        (recording_line(at=0.5), '"at" is 0.5, before 1 above it'),
+        (recording_line(agent=1), '"agent" is not the name of an agent'),
+        (recording_line(agent="a\nb"), '"agent" is not the name of an agent'),
+        (recording_line(agent=""), '"agent" is not 1 to 255 characters long'),
+        (recording_line(agent="a" * 256), '"agent" is not 1 to 255 characters long'),
+        (recording_line(votes=[]), '"votes" is not an object with a text for each monitor'),
+        (
+            recording_line(votes={WEB_MONITOR.url: 1}),
             "in \"votes\", what stands for 'http://192.0.2.1:80' is not",
         ),
         (
-            line(votes={WEB_MONITOR.url: "UP"}),
+            recording_line(votes={WEB_MONITOR.url: "UP"}),
             f"the vote for {WEB_MONITOR.url} is none of unknown, up, down",
         ),
-        (line(votes={"www": "up"}), "invalid endpoint 'www': expected protocol://address:port"),
         (
-            line(votes={"tcp://[2001:db8::1]:25": "up", "tcp://[2001:DB8::1]:25": "up"}),
+            recording_line(votes={"www": "up"}),
+            "invalid endpoint 'www': expected protocol://address:port",
+        ),
+        (
+            recording_line(votes={"tcp://[2001:db8::1]:25": "up", "tcp://[2001:DB8::1]:25": "up"}),
             f'"votes" names {MAIL_MONITOR.url} twice',
         ),
-        (line(messages="x"), '"messages" is not an object with a text for each monitor'),
-        (line(complete=1), '"complete" is neither true nor false'),
+        (recording_line(messages="x"), '"messages" is not an object with a text for each monitor'),
+        (recording_line(complete=1), '"complete" is neither true nor false'),
     ],
 )
-def test_parse_error_names_the_line(bad_line: str, sentence: str) -> None:
+def test_parse_error_names_the_line(bad_line: str, message: str) -> None:
     with pytest.raises(ConfigError) as exc_info:
-        read_recording(f"{line(at=1)}\n\n{bad_line}\n", "rec.jsonl")
-    assert str(exc_info.value).startswith(f"rec.jsonl, line 3: {sentence}")
+        read_recording(f"{recording_line(at=1)}\n\n{bad_line}\n", "rec.jsonl")
+    assert str(exc_info.value).startswith(f"rec.jsonl, line 3: {message}")
     assert "\n" not in str(exc_info.value)
 
 
 def test_the_number_of_reports_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(replay, "ENTRIES_MAX", 2)
     with pytest.raises(ConfigError, match="rec, line 3: more than 2 reports"):
-        read_recording("\n".join([line()] * 3), "rec")
+        read_recording("\n".join([recording_line()] * 3), "rec")
 
 
 def test_messages_are_sanitized_and_truncated() -> None:
-    (entry,) = read_recording(line(messages={WEB_MONITOR.url: "a\x1b[2J\n" + "x" * 1000}), "rec")
+    (entry,) = read_recording(
+        recording_line(messages={WEB_MONITOR.url: "a\x1b[2J\n" + "x" * 1000}), "rec"
+    )
     message = entry.messages[WEB_MONITOR.url]
     assert message.startswith("a [2J x")
     assert len(message) == MESSAGE_LENGTH_MAX
@@ -148,7 +156,7 @@ def test_any_text_reads_or_is_refused(text: str) -> None:
 def test_report_survives_recording_round_trip() -> None:
     report = Report(
         "fra-1",
-        MonitorList((WEB_MONITOR, MAIL_MONITOR, OTHER_TCP)),
+        MonitorList((WEB_MONITOR, MAIL_MONITOR, OTHER_TCP_MONITOR)),
         bytes([UP, DOWN, UNKNOWN]),
         arrived_mono=103.25,
         arrived_wall=0.0,
@@ -165,7 +173,7 @@ def test_report_survives_recording_round_trip() -> None:
 def test_monitors_of_one_url_that_disagree_are_written_as_unknown() -> None:
     vhost_monitor = Monitor("http", "192.0.2.1", 80, host_header="www.example.org")
     monitors = MonitorList((WEB_MONITOR, vhost_monitor))
-    for votes, expected in (([UP, UP], UP), ([UP, DOWN], UNKNOWN)):
+    for votes, expected_vote in (([UP, UP], UP), ([UP, DOWN], UNKNOWN)):
         report = Report("a", monitors, bytes(votes), arrived_mono=0.0, arrived_wall=0.0)
         (entry,) = read_recording(write_report(report, since_mono=0.0), "rec")
-        assert entry.votes == {WEB_MONITOR.url: expected}
+        assert entry.votes == {WEB_MONITOR.url: expected_vote}

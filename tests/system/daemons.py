@@ -28,7 +28,7 @@ from tests.patience import WAIT_TIMEOUT_S
 from tests.system.faults.network import HOST_NETNS, NetNamespace, enter_namespace
 
 ROOT = Path(__file__).resolve().parents[2]
-PRELOADS = (
+PRELOADED_MODULES = (
     "dnslb.agent.main",
     "dnslb.cli.certificates.ca",
     "dnslb.daemon.coordinators.kubernetes",
@@ -42,7 +42,7 @@ PRELOADS = (
     "dnslbctl.command.commands",
     "dnslbctl.raft.admin",
 )
-PROGRAMS = {
+ENTRY_POINTS = {
     "dnslb": ("dnslb.cli.main", "cli"),
     "dnslbctl": ("dnslbctl.__main__", "main"),
     "raftadmin": ("dnslbctl.__main__", "raftadmin"),
@@ -68,22 +68,24 @@ class Process:
         stderr: IO[bytes],
         program: str = "dnslb",
         preset: str = "",
-        place: NetNamespace = HOST_NETNS,
+        netns: NetNamespace = HOST_NETNS,
         directory: Path | None = None,
         environ: Mapping[str, str] = os.environ,
     ) -> None:
         self.returncode: int | None = None
         self.status_socket, child_socket = socket.socketpair()
-        location = [str(directory or Path.cwd()), place.namespaces]
-        request = json.dumps([program, argv, preset, location, dict(environ)]).encode()
+        cwd_and_namespaces = [str(directory or Path.cwd()), netns.namespaces]
+        request = json.dumps([program, argv, preset, cwd_and_namespaces, dict(environ)]).encode()
         assert len(request) < REQUEST_BYTES_MAX
         files = [child_socket, stdout or stderr, stderr, *([stdin] if stdin else [])]
         with child_socket:
-            preloads = OCTODNS_PRELOADS if program == "octodns-worker" else PRELOADS
-            socket.send_fds(_server(preloads), [request], [file.fileno() for file in files])
-        self.pid = self._receive()
+            preloads = OCTODNS_PRELOADS if program == "octodns-worker" else PRELOADED_MODULES
+            socket.send_fds(
+                _fork_server_socket(preloads), [request], [file.fileno() for file in files]
+            )
+        self.pid = self._receive_int()
 
-    def _receive(self) -> int:
+    def _receive_int(self) -> int:
         numbers = array.array("i")
         numbers.frombytes(self.status_socket.recv(numbers.itemsize))
         return numbers[0]
@@ -92,7 +94,7 @@ class Process:
         if self.returncode is None:
             if not select.select([self.status_socket], [], [], timeout)[0]:
                 raise subprocess.TimeoutExpired("dnslb", timeout)
-            self.returncode = self._receive()
+            self.returncode = self._receive_int()
             self.status_socket.close()
         return self.returncode
 
@@ -120,7 +122,7 @@ def run(*argv: str, **options: Any) -> subprocess.CompletedProcess[str]:
     with tempfile.TemporaryFile() as stdout, tempfile.TemporaryFile() as stderr:
         process = Process(*argv, stdout=stdout, stderr=stderr, **options)
         try:
-            code = process.wait()
+            exit_code = process.wait()
         finally:
             process.kill()
             process.wait()
@@ -128,7 +130,7 @@ def run(*argv: str, **options: Any) -> subprocess.CompletedProcess[str]:
         for file in (stdout, stderr):
             file.seek(0)
             outputs.append(file.read().decode())
-    return subprocess.CompletedProcess(argv, code, *outputs)
+    return subprocess.CompletedProcess(argv, exit_code, *outputs)
 
 
 def ctl(socket: Path, *argv: str) -> subprocess.CompletedProcess[str]:
@@ -139,12 +141,12 @@ def ctl(socket: Path, *argv: str) -> subprocess.CompletedProcess[str]:
 
 def preload() -> None:
     """Start preloading what most tests need."""
-    _server(PRELOADS)
-    _server(OCTODNS_PRELOADS)
+    _fork_server_socket(PRELOADED_MODULES)
+    _fork_server_socket(OCTODNS_PRELOADS)
 
 
 @functools.cache
-def _server(preloads: tuple[str, ...]) -> socket.socket:
+def _fork_server_socket(preloads: tuple[str, ...]) -> socket.socket:
     """Start the fork server, which exits when this process has closed its socket."""
     parent_end, child_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     command = [sys.executable, "-m", "tests.system.daemons", str(child_end.fileno()), *preloads]
@@ -157,7 +159,7 @@ def _server(preloads: tuple[str, ...]) -> socket.socket:
     return parent_end
 
 
-def serve(requests: socket.socket) -> None:
+def run_fork_server(requests: socket.socket) -> None:
     """Run the fork server. Returns in each child, with its program's name and with `sys.argv` set.
 
     Each child has its own process group, as workers do. So a signal to the tests' group must not
@@ -171,13 +173,13 @@ def serve(requests: socket.socket) -> None:
     signal.set_wakeup_fd(wake_writer.fileno())
     status_sockets: dict[int, socket.socket] = {}
     while True:
-        readable, _, _ = select.select([requests, wake_reader], [], [])
-        if wake_reader in readable:
+        readable_sockets, _, _ = select.select([requests, wake_reader], [], [])
+        if wake_reader in readable_sockets:
             wake_reader.recv(4096)
             report_exits(status_sockets)
-        if requests not in readable:
+        if requests not in readable_sockets:
             continue
-        request, files, _, _ = socket.recv_fds(requests, REQUEST_BYTES_MAX, 4)
+        request, fds, _, _ = socket.recv_fds(requests, REQUEST_BYTES_MAX, 4)
         if not request:  # The tests are over, or were killed.
             for pid in status_sockets:
                 os.kill(pid, signal.SIGKILL)
@@ -189,12 +191,12 @@ def serve(requests: socket.socket) -> None:
             signal.pthread_sigmask(signal.SIG_UNBLOCK, STOP_SIGNALS)
             for sock in (requests, wake_reader, wake_writer, *status_sockets.values()):
                 sock.close()
-            set_up_child(request, files)
+            set_up_child(request, fds)
             return
         os.setpgid(pid, pid)
-        status_file, *stdio_fds = files
-        for file in stdio_fds:
-            os.close(file)
+        status_file, *stdio_fds = fds
+        for fd in stdio_fds:
+            os.close(fd)
         status_sockets[pid] = socket.socket(fileno=status_file)
         status_sockets[pid].send(array.array("i", [pid]).tobytes())
 
@@ -211,14 +213,14 @@ def report_exits(status_sockets: dict[int, socket.socket]) -> None:
                 continue  # The test is over, and sends no more requests.
 
 
-def set_up_child(request: bytes, files: list[int]) -> None:
+def set_up_child(request: bytes, fds: list[int]) -> None:
     program, argv, preset, (directory, namespaces), environment = json.loads(request)
     for namespace in namespaces:
         enter_namespace(namespace)
-    for target_fd, file in zip((1, 2, 0), files[1:], strict=False):
-        os.dup2(file, target_fd)
-    for file in files:
-        os.close(file)
+    for target_fd, fd in zip((1, 2, 0), fds[1:], strict=False):
+        os.dup2(fd, target_fd)
+    for fd in fds:
+        os.close(fd)
     os.chdir(directory)
     os.environ.clear()
     os.environ.update(environment)
@@ -263,12 +265,12 @@ def main() -> int:
     import gc
     import importlib
 
-    for module in sys.argv[2:]:
-        importlib.import_module(module)
+    for module_name in sys.argv[2:]:
+        importlib.import_module(module_name)
     gc.freeze()
-    serve(socket.socket(fileno=int(sys.argv[1])))
-    module, function = PROGRAMS[sys.argv[0]]
-    return getattr(importlib.import_module(module), function)() or 0
+    run_fork_server(socket.socket(fileno=int(sys.argv[1])))
+    module_name, function_name = ENTRY_POINTS[sys.argv[0]]
+    return getattr(importlib.import_module(module_name), function_name)() or 0
 
 
 if __name__ == "__main__":

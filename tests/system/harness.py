@@ -22,7 +22,7 @@ from tests.system.daemons import Process, ctl
 from tests.system.faults.network import HOST_NETNS, NetNamespace
 from tests.system.upgrades.releases import Release
 
-CLI = (sys.executable, "-c", "from dnslb.cli.main import cli; cli()")
+DAEMON_COMMAND = (sys.executable, "-c", "from dnslb.cli.main import cli; cli()")
 CTL_COMMAND = (sys.executable, "-m", "dnslbctl")
 ZONE = """\
 $TTL 300
@@ -34,7 +34,7 @@ mail   IN   A   192.0.2.77   ; nor this
 """
 
 
-def metric(port: int, name: str) -> float | None:
+def read_metric(port: int, name: str) -> float | None:
     """Return the value of a daemon's unlabelled metric, or None if it is absent."""
     with urllib.request.urlopen(
         f"http://127.0.0.1:{port}/metrics", timeout=WAIT_TIMEOUT_S
@@ -109,41 +109,43 @@ class DaemonHarness:
         self.zone.parent.mkdir()
         (directory / "state").mkdir()
         self.zone.write_text(ZONE)
-        self.options: dict[str, object] = {"up-after": 0.2, **lb}
+        self.lb_options: dict[str, object] = {"up-after": 0.2, **lb}
         self.more = ""
         self.provider_toml = publisher or f'provider = "file"\nfile-dir = "{self.zone.parent}"\n'
         self.configure()
 
     def configure(self) -> None:
-        entries = ",\n".join(
+        endpoints_toml = ",\n".join(
             f'  {{ monitor = "http://127.0.0.1:{e.port}", address = "192.0.2.{i}" }}'
             for i, e in enumerate(self.endpoints, 1)
         )
-        options = "\n".join(f"{key} = {json.dumps(value)}" for key, value in self.options.items())
-        publisher = self.provider_toml
-        if "verify-servers" not in publisher + self.more:
+        options_toml = "\n".join(
+            f"{key} = {json.dumps(value)}" for key, value in self.lb_options.items()
+        )
+        provider_toml = self.provider_toml
+        if "verify-servers" not in provider_toml + self.more:
             # The default is to query the system's resolver for the zone's name servers.
-            publisher += 'verify-servers = "off"\n'
+            provider_toml += 'verify-servers = "off"\n'
         self.config.write_text(
-            f'election = "singleton"\ninstance-identifier = "t1"\n{publisher}'
+            f'election = "singleton"\ninstance-identifier = "t1"\n{provider_toml}'
             f'state-dir = "{self.directory / "state"}"\n'
             f'control-socket = "{self.socket}"\nzone-sync-interval-upload = 0.05\n{self.more}\n'
-            f'[lb."www.example.org"]\nendpoints = [\n{entries}\n]\n{options}\n'
+            f'[lb."www.example.org"]\nendpoints = [\n{endpoints_toml}\n]\n{options_toml}\n'
         )
 
     def start(self, *flags: str, release: Release | None = None) -> None:
         """Start the daemon, or that of an earlier ``release``, and wait until it responds."""
-        start = Process if release is None else release.start
+        start_process = Process if release is None else release.start
         with (self.directory / "log").open("ab") as log:
-            self.process = start("-cfg", str(self.config), *flags, stderr=log)
+            self.process = start_process("-cfg", str(self.config), *flags, stderr=log)
         self.wait(self._responds)
 
     def stop(self, signum: int = signal.SIGTERM) -> int:
         assert self.process is not None
         self.process.send_signal(signum)
-        code = self.process.wait(timeout=WAIT_TIMEOUT_S)
+        exit_code = self.process.wait(timeout=WAIT_TIMEOUT_S)
         self.process = None
-        return code
+        return exit_code
 
     def close(self) -> None:
         if self.process is not None:
@@ -180,10 +182,10 @@ class DaemonHarness:
 
     def wait(self, condition: Callable[[], bool], timeout_s: float = WAIT_TIMEOUT_S) -> None:
         """Wait until the condition holds. The timeout only bounds a failing test."""
-        for in_time in poll_attempts(timeout_s):
+        for is_in_time in poll_attempts(timeout_s):
             if condition():
                 return
-            assert in_time, self.log[-2000:]
+            assert is_in_time, self.log[-2000:]
 
     def wait_alert(self, kind: str) -> dict[str, Any]:
         """Wait for an alert of this kind, and return it; it may resolve at any time."""

@@ -18,24 +18,24 @@ _FIRST_PORT, _END_PORT, _BLOCK_SIZE = 10_000, 32_000, 200
 
 def free_port() -> int:
     """Return a port that is free for TCP and UDP, and reserved for this test process."""
-    for port in itertools.islice(_ports(), _BLOCK_SIZE):
+    for port in itertools.islice(_reserved_ports(), _BLOCK_SIZE):
         if _is_free(port):
             return port
     raise RuntimeError("others hold every port of this test process")
 
 
 @functools.cache
-def _ports() -> Iterator[int]:
+def _reserved_ports() -> Iterator[int]:
     """Cycle through this process's block of ports."""
     for first_port in range(_FIRST_PORT, _END_PORT, _BLOCK_SIZE):
-        claim = socket.socket(socket.AF_UNIX)
+        lock_socket = socket.socket(socket.AF_UNIX)
         try:
             # An abstract name is gone with its process and, as the ports are, with its network.
-            claim.bind(f"\0dnslb-tests-ports-{first_port}")
+            lock_socket.bind(f"\0dnslb-tests-ports-{first_port}")
         except OSError:
-            claim.close()
+            lock_socket.close()
             continue
-        return _cycle_block(claim, first_port)
+        return _cycle_block(lock_socket, first_port)
     raise RuntimeError(
         f"every port from {_FIRST_PORT} to {_END_PORT} belongs to another test process"
     )
@@ -47,10 +47,10 @@ def _cycle_block(claim: socket.socket, first_port: int) -> Iterator[int]:
 
 
 def _is_free(port: int) -> bool:
-    with socket.socket() as tcp, socket.socket(type=socket.SOCK_DGRAM) as udp:
+    with socket.socket() as tcp_socket, socket.socket(type=socket.SOCK_DGRAM) as udp_socket:
         try:
-            tcp.bind((HOST, port))
-            udp.bind((HOST, port))
+            tcp_socket.bind((HOST, port))
+            udp_socket.bind((HOST, port))
         except OSError:
             return False
         return True

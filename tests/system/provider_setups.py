@@ -26,7 +26,15 @@ from tests.doubles.autodns.server import CONTEXT, PASSWORD, USER, AutoDns
 from tests.doubles.autodns.zones import record
 from tests.patience import WAIT_TIMEOUT_S
 from tests.system.faults.network import HOST_NETNS, NetNamespace
-from tests.system.servers.named import ADMIN_KEY, KEY, POLICY, Named, NamedZone, StartNamed, named
+from tests.system.servers.named import (
+    ADMIN_KEY,
+    KEY,
+    UPDATE_POLICY,
+    Named,
+    NamedZone,
+    StartNamed,
+    named,
+)
 
 __all__ = ["AutoDnsSetup", "BindSetup", "ProviderSetup", "named"]
 
@@ -63,32 +71,32 @@ class BindSetup:
     def __init__(
         self,
         directory: Path,
-        start: StartNamed,
-        options: str = POLICY,
-        place: NetNamespace = HOST_NETNS,
+        start_named: StartNamed,
+        options: str = UPDATE_POLICY,
+        netns: NetNamespace = HOST_NETNS,
         members: Iterable[str] = (),
     ) -> None:
-        keys = {name: replace(KEY, name=f"{name}-key") for name in members}
+        keys_by_member = {name: replace(KEY, name=f"{name}-key") for name in members}
         named_options: dict[str, object] = {}
-        if keys:
-            all_keys = (*keys.values(), ADMIN_KEY)
+        if keys_by_member:
+            all_keys = (*keys_by_member.values(), ADMIN_KEY)
             key_acl = "".join(f'key "{key.name}."; ' for key in all_keys)
             options = f"allow-update {{ {key_acl}}};"
             named_options = {"keys": all_keys, "zone_defaults": f"allow-transfer {{ {key_acl}}};"}
-        self.named: Named = start(
-            NamedZone(ZONE, FOREIGN_RECORDS, options), place=place, **named_options
+        self.named: Named = start_named(
+            NamedZone(ZONE, FOREIGN_RECORDS, options), place=netns, **named_options
         )
-        self.key_file = directory / ("{member}.key" if keys else "tsig.key")
-        for name, key in (keys or {"tsig": KEY}).items():
-            file = directory / f"{name}.key"
+        self.key_file = directory / ("{member}.key" if keys_by_member else "tsig.key")
+        for name, key in (keys_by_member or {"tsig": KEY}).items():
+            key_path = directory / f"{name}.key"
             secret = base64.b64encode(key.secret).decode()
-            file.write_text(
+            key_path.write_text(
                 f'key "{key.name}" {{ algorithm {key.algorithm}; secret "{secret}"; }};\n'
             )
-            file.chmod(0o600)
+            key_path.chmod(0o600)
         self.toml = (
             'provider = "bind"\nowner-id = "tests"\n'
-            f'bind-server = "{place.address}:{self.named.port}"\n'
+            f'bind-server = "{netns.address}:{self.named.port}"\n'
             f'bind-key-file = "{self.key_file}"\n'
         )
 
@@ -149,12 +157,12 @@ class AutoDnsSetup:
                 record("www", "TXT", "not ours"),
             ],
         )
-        self._token: trio.lowlevel.TrioToken | None = None
+        self._trio_token: trio.lowlevel.TrioToken | None = None
         self._scope = trio.CancelScope()
-        self._ready = threading.Event()
+        self._ready_event = threading.Event()
         self._thread = threading.Thread(target=trio.run, args=(self._run,))
         self._thread.start()
-        assert self._ready.wait(WAIT_TIMEOUT_S)
+        assert self._ready_event.wait(WAIT_TIMEOUT_S)
         self.toml = (
             'provider = "autodns"\nowner-id = "tests"\n'
             f'autodns-username = "{USER}"\nautodns-password = "env:DNSLB_TEST_PASSWORD"\n'
@@ -162,15 +170,15 @@ class AutoDnsSetup:
         )
 
     async def _run(self) -> None:
-        self._token = trio.lowlevel.current_trio_token()
+        self._trio_token = trio.lowlevel.current_trio_token()
         with self._scope:
             async with trio.open_nursery() as nursery:
                 await nursery.start(self.api.serve)
-                self._ready.set()
+                self._ready_event.set()
 
     def close(self) -> None:
-        assert self._token is not None
-        self._token.run_sync_soon(self._scope.cancel)
+        assert self._trio_token is not None
+        self._trio_token.run_sync_soon(self._scope.cancel)
         self._thread.join()
 
     @property
@@ -214,7 +222,7 @@ class AutoDnsSetup:
 @pytest.fixture
 def unhurried(monkeypatch: pytest.MonkeyPatch) -> None:
     """Remove this process's rate limit, for tests that do not concern timing."""
-    monkeypatch.setattr(AutoDns, "limiter_at_start", False)
+    monkeypatch.setattr(AutoDns, "starts_with_limiter", False)
     monkeypatch.setattr(rate_limit, "CALLS_PER_S_WITH_DAEMON", 1000.0)
 
 

@@ -19,8 +19,8 @@ StartVerifier = Callable[..., VerifierHarness]
 @pytest.fixture
 def start_verifier(nursery: trio.Nursery) -> StartVerifier:
     def start(*servers: NameServer, timeout_s: float = 60.0) -> VerifierHarness:
-        verification = VerifierHarness(*servers, timeout_s=timeout_s)
-        nursery.start_soon(verification.watch.run, verification.record_report)
-        return verification
+        harness = VerifierHarness(*servers, timeout_s=timeout_s)
+        nursery.start_soon(harness.watch.run, harness.record_report)
+        return harness
 
     return start

@@ -15,7 +15,7 @@ class FakeRecords:
         self.rrsets: dict[str, Mapping[RRsetKey, tuple[str, ...]]] = {
             name: {RRsetKey(name, "A"): NEW} for name in names
         }
-        self.withdrawn: dict[str, set[str]] = {}
+        self.withdrawn_by_name: dict[str, set[str]] = {}
         self.mismatched_zones: list[str] = []
 
     def names(self) -> list[str]:
@@ -25,7 +25,7 @@ class FakeRecords:
         return (ZONE, self.rrsets[name]) if name in self.rrsets else None
 
     def watched_names(self) -> list[str]:
-        return [*self.withdrawn]
+        return [*self.withdrawn_by_name]
 
     def report_mismatch(self, zone: str) -> None:
         self.mismatched_zones.append(zone)

@@ -33,11 +33,11 @@ def key(name: str = "www", rtype: str = "A") -> RRsetKey:
     return RRsetKey(f"{name}.{ZONE}", rtype)
 
 
-class Servers(DnsQueryClient):
+class FakeNameServers(DnsQueryClient):
     """In-memory name servers, each with a response per key or one for all queries.
 
     ``query_counts`` counts each server's queries, except those for the serial. ``delay_s`` is a
-    server's response time. With ``fails_for_all``, ``fixed_responses`` also applies to
+    server's response time. With ``fails_all_queries``, ``fixed_responses`` also applies to
     other
     zones.
     """
@@ -48,9 +48,9 @@ class Servers(DnsQueryClient):
         self.fixed_responses: dict[NameServer, Answer] = {}
         self.delay_s: dict[NameServer, float] = {}
         self.query_counts: Counter[NameServer] = Counter()
-        self.names: list[tuple[NameServer, str]] = []
+        self.queries: list[tuple[NameServer, str]] = []
         self.serials: dict[NameServer, int] = {}
-        self.fails_for_all = True
+        self.fails_all_queries = True
 
     def serve(
         self, values: tuple[str, ...], *keys: RRsetKey, servers: tuple[NameServer, ...] = ()
@@ -70,9 +70,9 @@ class Servers(DnsQueryClient):
 
     async def query(self, server: NameServer, asked: Question, limit_s: float) -> Answer:
         self.query_counts[server] += 1
-        self.names.append((server, asked.name))
+        self.queries.append((server, asked.name))
         await trio.sleep(min(self.delay_s.get(server, 0.001), limit_s))
-        if server in self.fixed_responses and (self.fails_for_all or asked.name != "invalid"):
+        if server in self.fixed_responses and (self.fails_all_queries or asked.name != "invalid"):
             return self.fixed_responses[server]
         return self.records[server].get(RRsetKey(asked.name, asked.rtype), Records())
 
@@ -98,7 +98,7 @@ class VerifierHarness:
     """A verifier and its servers. ``reports`` has its events in order, and `state` the latest."""
 
     def __init__(self, *servers: NameServer, timeout_s: float = 60.0) -> None:
-        self.servers = Servers(*servers)
+        self.servers = FakeNameServers(*servers)
         self.finder = FakeServerFinder(*servers)
         self.watch = PropagationWatcher(
             self.finder, self.servers, FakeClock(), timeout_s, jitter=lambda: 0.0
@@ -111,7 +111,7 @@ class VerifierHarness:
         self.reports.append(report)
         self.report_times.append(trio.current_time() - self.started_at)
 
-    def report_applied(
+    def make_expectations(
         self, *keys: RRsetKey, values: tuple[str, ...] = NEW, plan_id: str | None = "plan"
     ) -> dict[RRsetKey, ExpectedRRset]:
         now = FakeClock().now()
@@ -125,9 +125,9 @@ class VerifierHarness:
     def expect(
         self, *keys: RRsetKey, values: tuple[str, ...] = NEW
     ) -> dict[RRsetKey, ExpectedRRset]:
-        expected = self.report_applied(*keys, values=values)
-        self.watch.expect_nowait(ZONE, expected)
-        return expected
+        expectations = self.make_expectations(*keys, values=values)
+        self.watch.expect_nowait(ZONE, expectations)
+        return expectations
 
     @property
     def verified_keys(self) -> list[RRsetKey]:

@@ -45,7 +45,7 @@ class LiveVerifier:
         return [entry.expected.key for report in self.reports for entry in report.seen]
 
     @property
-    def lagging_servers(self) -> dict[str, str]:
+    def lag_message_by_server(self) -> dict[str, str]:
         """Return the latest report for each lagging server."""
         return {
             lag.server: lag.sentence for lag in (self.reports[-1].lagging if self.reports else ())

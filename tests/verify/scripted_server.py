@@ -9,7 +9,7 @@ import trio
 
 from dnslb.verify.dns_query import NameServer
 
-Reply = Callable[[bytes], list[bytes]]
+Responder = Callable[[bytes], list[bytes]]
 """What is sent back, message by message."""
 
 
@@ -18,35 +18,37 @@ class ScriptedServer:
     TCP.
     """
 
-    def __init__(self, by_udp: Reply, by_tcp: Reply | None = None, hangs: bool = False) -> None:
+    def __init__(
+        self, by_udp: Responder, by_tcp: Responder | None = None, hangs: bool = False
+    ) -> None:
         self._by_udp, self._by_tcp, self._hangs = by_udp, by_tcp, hangs
         self.source_ports: list[int] = []
-        self.ids: list[int] = []
+        self.query_ids: list[int] = []
         self.peak_concurrency = 0
 
     async def start(self, nursery: trio.Nursery) -> NameServer:
         while True:
             (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
             port = int(listener.socket.getsockname()[1])
-            self._udp = trio.socket.socket(trio.socket.AF_INET, trio.socket.SOCK_DGRAM)
+            self._udp_socket = trio.socket.socket(trio.socket.AF_INET, trio.socket.SOCK_DGRAM)
             try:
-                await self._udp.bind(("127.0.0.1", port))
+                await self._udp_socket.bind(("127.0.0.1", port))
                 break
             except OSError:  # the port is free for one of the two only
-                self._udp.close()
+                self._udp_socket.close()
                 await listener.aclose()
         nursery.start_soon(self._serve_udp)
         nursery.start_soon(trio.serve_listeners, self._serve_tcp, [listener])
         return NameServer("127.0.0.1", port, "ns.example.org")
 
     async def _serve_udp(self) -> None:
-        with self._udp:
+        with self._udp_socket:
             while True:
-                wire, source = await self._udp.recvfrom(65_535)
+                wire, source = await self._udp_socket.recvfrom(65_535)
                 self.source_ports.append(source[1])
-                self.ids.append(int.from_bytes(wire[:2], "big"))
+                self.query_ids.append(int.from_bytes(wire[:2], "big"))
                 for reply in self._by_udp(wire):
-                    await self._udp.sendto(reply, source)
+                    await self._udp_socket.sendto(reply, source)
 
     async def _serve_tcp(self, stream: trio.SocketStream) -> None:
         async with stream:

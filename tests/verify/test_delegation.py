@@ -24,11 +24,11 @@ from tests.verify.responses import response
 
 OWN_SERVER = NameServer("10.0.0.1", name="ns1.example.org")
 NOW_WALL = 1_767_225_600
-DS = f"{ZONE}. 60 IN DS 1 13 2 {'ab' * 32}"
+DS_RECORD = f"{ZONE}. 60 IN DS 1 13 2 {'ab' * 32}"
 
 
-def rrsig(days: int) -> str:
-    expires_at = NOW_WALL + days * 86_400
+def rrsig(valid_days: int) -> str:
+    expires_at = NOW_WALL + valid_days * 86_400
     return f"{ZONE}. 60 IN RRSIG SOA 13 2 60 {expires_at} {expires_at - 86_400} 1 {ZONE}. YWJj"
 
 
@@ -43,13 +43,13 @@ class FakeDelegation:
         self.parent_records = parent_records
         self.foreign_ips = OLD
         self.resolved_ips: tuple[str, ...] = ()
-        self.soa = (f"{ZONE}. 60 IN SOA ns1 host 1 1 1 1 1", rrsig(5))
+        self.soa_records = (f"{ZONE}. 60 IN SOA ns1 host 1 1 1 1 1", rrsig(5))
         self.servers = (OWN_SERVER,)
         self.queried_ips: list[str] = []
         self.alerts = AlertRecorder()
         self.records = FakeRecords(key().name)
 
-    async def find(self, zone: str) -> tuple[NameServer, ...]:
+    async def find_servers(self, zone: str) -> tuple[NameServer, ...]:
         await trio.lowlevel.checkpoint()
         return self.servers
 
@@ -63,25 +63,25 @@ class FakeDelegation:
             return self.resolved_ips
         return ("10.0.0.8",) if host == "a.org-servers.test" else ("10.0.0.9",)
 
-    async def ask(self, address: str, asked: Question) -> DnsResponse | None:
+    async def query(self, address: str, question: Question) -> DnsResponse | None:
         await trio.lowlevel.checkpoint()
         self.queried_ips.append(address)
         if address == "10.0.0.8":
-            return response(asked, *self.parent_records)
+            return response(question, *self.parent_records)
         if address == OWN_SERVER.address:
-            return response(asked, *self.soa)
-        return response(asked, *(f"{key().name}. 60 IN A {value}" for value in self.foreign_ips))
+            return response(question, *self.soa_records)
+        return response(question, *(f"{key().name}. 60 IN A {value}" for value in self.foreign_ips))
 
 
 @pytest.fixture
 def hierarchy(nursery: trio.Nursery) -> FakeDelegation:
     delegation = FakeDelegation(f"{ZONE}. 60 IN NS ns1.elsewhere.test.")
     checker = DelegationChecker(
-        delegation.find,
+        delegation.find_servers,
         delegation.records,
         delegation.alerts,  # type: ignore[arg-type]
         FakeClock(),
-        query=delegation.ask,
+        query=delegation.query,
         name_servers=delegation.name_servers,
         look_up_addresses=delegation.addresses,
     )
@@ -137,13 +137,20 @@ async def test_cname_counts_as_served_if_the_resolver_returns_the_addresses_of_i
 
 
 @pytest.mark.parametrize(
-    ("ds", "days", "has_alert"), [(DS, -1, True), (DS, 1, False), ("", -1, False)]
+    ("ds_record", "valid_days", "has_alert"),
+    [(DS_RECORD, -1, True), (DS_RECORD, 1, False), ("", -1, False)],
 )
 async def test_expired_signatures_alert_only_if_parent_has_ds_record(
-    hierarchy: FakeDelegation, autojump_clock: MockClock, ds: str, days: int, has_alert: bool
+    hierarchy: FakeDelegation,
+    autojump_clock: MockClock,
+    ds_record: str,
+    valid_days: int,
+    has_alert: bool,
 ) -> None:
-    hierarchy.parent_records = tuple(filter(None, (f"{ZONE}. 60 IN NS ns1.example.org.", ds)))
-    hierarchy.soa = (*hierarchy.soa[:1], rrsig(days))
+    hierarchy.parent_records = tuple(
+        filter(None, (f"{ZONE}. 60 IN NS ns1.example.org.", ds_record))
+    )
+    hierarchy.soa_records = (*hierarchy.soa_records[:1], rrsig(valid_days))
     await trio.sleep(FIRST_S + 1)
     assert [kind for kind, _ in hierarchy.alerts.alerts] == [SIGNATURES_EXPIRED] * has_alert
     query_count = len(hierarchy.queried_ips)

@@ -44,7 +44,7 @@ def wrong_id_reply(wire: bytes) -> bytes:
     return bytes([reply[0] ^ 1]) + reply[1:]
 
 
-def not_a_response(wire: bytes) -> bytes:
+def reply_without_qr_flag(wire: bytes) -> bytes:
     return valid_reply(wire, flags="AA", record="60 IN A 192.0.2.66")
 
 
@@ -58,7 +58,7 @@ async def test_responses_that_do_not_match_query_are_ignored(nursery: trio.Nurse
     forgeries = (
         wrong_question_reply,
         wrong_id_reply,
-        not_a_response,
+        reply_without_qr_flag,
         lambda _: b"",
         lambda wire: wire[:7],
     )
@@ -91,8 +91,8 @@ async def test_signed_response_is_accepted_only_with_valid_signature(nursery: tr
     def tampered_reply(wire: bytes) -> bytes:
         return signed_reply(wire).replace(b"\xc0\x00\x02\x01", b"\xc0\x00\x02\x42")
 
-    async def query_with(reply: Callable[[bytes], bytes]) -> Answer:
-        server = await ScriptedServer(lambda wire: [reply(wire)]).start(nursery)
+    async def query_with(make_reply: Callable[[bytes], bytes]) -> Answer:
+        server = await ScriptedServer(lambda wire: [make_reply(wire)]).start(nursery)
         server = server._replace(has_key=True)
         return await DnsQueryClient(lambda: KEY.signer).query(
             server, Question("www.example.org", "A"), 0.5
@@ -113,7 +113,7 @@ async def test_each_query_uses_random_source_port_and_id(nursery: trio.Nursery) 
     for _ in range(12):
         await query_www(server)
     assert len(set(fake_server.source_ports)) > 8
-    assert len(set(fake_server.ids)) > 8
+    assert len(set(fake_server.query_ids)) > 8
 
 
 async def test_truncated_response_is_retried_over_tcp(nursery: trio.Nursery) -> None:
@@ -146,8 +146,8 @@ async def test_closed_tcp_connection_is_a_query_failure(nursery: trio.Nursery) -
 async def test_query_without_response_times_out(
     nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch, by_tcp: bool
 ) -> None:
-    replies = (lambda wire: [valid_reply(wire, "QR AA TC", "")]) if by_tcp else (lambda _: [])
-    server = await ScriptedServer(replies, hangs=True).start(nursery)
+    responder = (lambda wire: [valid_reply(wire, "QR AA TC", "")]) if by_tcp else (lambda _: [])
+    server = await ScriptedServer(responder, hangs=True).start(nursery)
     message = NO_TCP_ERROR if by_tcp else "does not respond within 0.05 s"
     assert await query_www(server, 1.0 if by_tcp else 0.05) == QueryFailure(message)
 
@@ -187,11 +187,13 @@ async def test_concurrent_queries_per_server_are_limited(nursery: trio.Nursery) 
     client = DnsQueryClient()
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(dns_query, "_exchange", slow_exchange)
-        async with trio.open_nursery() as queriers:
+        async with trio.open_nursery() as query_nursery:
             for port in (53, 54):
                 for _ in range(2 * SERVER_SOCKETS_MAX):
                     question = Question("www.example.org", "A")
-                    queriers.start_soon(client.query, NameServer("192.0.2.1", port), question, 60.0)
+                    query_nursery.start_soon(
+                        client.query, NameServer("192.0.2.1", port), question, 60.0
+                    )
             await trio.testing.wait_all_tasks_blocked()
             gate.set()
     assert peak_count == 2 * SERVER_SOCKETS_MAX

@@ -16,18 +16,18 @@ from tests.verify.harness import ZONE, key
 from tests.verify.responses import response
 
 WWW = key().name
-RECORD = "1 . alpn=h2 port=443 ipv4hint=192.0.2.1,192.0.2.2 ipv6hint=2001:db8::1"
+HTTPS_RDATA = "1 . alpn=h2 port=443 ipv4hint=192.0.2.1,192.0.2.2 ipv6hint=2001:db8::1"
 
 
 class HintedRecords(FakeRecords):
-    hints = RECORD
+    https_rdata = HTTPS_RDATA
 
     def __init__(self) -> None:
         super().__init__(WWW)
-        self.down_addresses: dict[str, set[str]] = {}
+        self.down_ips_by_name: dict[str, set[str]] = {}
 
     def withdrawn_as_down(self) -> dict[str, set[str]]:
-        return self.down_addresses
+        return self.down_ips_by_name
 
     async def find(self, zone: str) -> tuple[NameServer, ...]:
         await trio.lowlevel.checkpoint()
@@ -35,12 +35,14 @@ class HintedRecords(FakeRecords):
         return NameServer("10.0.0.1"), NameServer("10.0.0.2")
 
     async def exchange(
-        self, server: NameServer, asked: Question, limit_s: float
+        self, server: NameServer, question: Question, limit_s: float
     ) -> DnsResponse | QueryFailure:
         await trio.lowlevel.checkpoint()
         if server.address == "10.0.0.1":
             return QueryFailure("does not respond")
-        return response(asked, *([f"{WWW}. 60 IN HTTPS {self.hints}"] if self.hints else []))
+        return response(
+            question, *([f"{WWW}. 60 IN HTTPS {self.https_rdata}"] if self.https_rdata else [])
+        )
 
 
 async def test_down_address_in_https_hint_alerts_until_recovered_or_removed(
@@ -51,32 +53,32 @@ async def test_down_address_in_https_hint_alerts_until_recovered_or_removed(
     nursery.start_soon(checker.run)
     await trio.sleep(30)
     assert alerts.alerts == {}
-    records.down_addresses = {WWW: {"192.0.2.2", "192.0.2.9"}}
+    records.down_ips_by_name = {WWW: {"192.0.2.2", "192.0.2.9"}}
     await trio.sleep(30)
     (((kind, subject), (_, message)),) = alerts.alerts.items()
     assert (kind, subject) == (STALE_HINT_KIND, WWW)
     assert "192.0.2.2, which is down" in message
-    records.hints = "1 . alpn=h2"
+    records.https_rdata = "1 . alpn=h2"
     await trio.sleep(30)
     assert alerts.alerts == {}
-    records.hints = RECORD
+    records.https_rdata = HTTPS_RDATA
     await trio.sleep(30)
     assert alerts.alerts
-    records.down_addresses = {}
+    records.down_ips_by_name = {}
     await trio.sleep(30)
     assert alerts.alerts == {}
 
 
 @pytest.mark.parametrize(
-    ("text", "expected"),
+    ("text", "expected_ips"),
     [
-        (RECORD, {"192.0.2.1", "192.0.2.2", "2001:db8::1"}),
+        (HTTPS_RDATA, {"192.0.2.1", "192.0.2.2", "2001:db8::1"}),
         ("0 other.example.", set()),
         ("1 www.example.org. ipv4hint=192.0.2.1", {"192.0.2.1"}),
     ],
 )
-def test_hints_are_read_as_dnspython_writes_them(text: str, expected: set[str]) -> None:
+def test_hints_are_read_as_dnspython_writes_them(text: str, expected_ips: set[str]) -> None:
     wire = dns.rdata.from_text("IN", "HTTPS", text).to_wire()
-    assert set(hinted_ips(wire)) == expected
+    assert set(hinted_ips(wire)) == expected_ips
     for end in range(len(wire)):
-        assert set(hinted_ips(wire[:end])) <= expected
+        assert set(hinted_ips(wire[:end])) <= expected_ips

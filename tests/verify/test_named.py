@@ -15,7 +15,7 @@ from dnslb.verify.servers import ServerFinder
 from tests.system.servers.named import Named, NamedZone, StartNamed
 from tests.verify.live_verifier import WWW, ZONE, LiveVerifier
 
-KEY = RRsetKey(WWW, "A")
+WWW_KEY = RRsetKey(WWW, "A")
 ALLOW_TRANSFER = "allow-transfer { any; };"
 
 
@@ -41,20 +41,20 @@ def server_label(server: Named) -> str:
     return f"127.0.0.1:{server.port}"
 
 
-def publish(server: Named, *values: str, name: str = WWW) -> None:
+def publish(server: Named, *addresses: str, name: str = WWW) -> None:
     """Publish these addresses at the server externally."""
 
-    def edit(update: dns.update.UpdateMessage) -> None:
+    def replace_addresses(update: dns.update.UpdateMessage) -> None:
         update.delete(f"{name}.", "A")
-        for value in values:
+        for value in addresses:
             update.add(f"{name}.", 60, "A", value)
 
-    server.change(ZONE, edit)
+    server.change(ZONE, replace_addresses)
 
 
-def secondary(start: StartNamed, primary: Named) -> Named:
+def start_secondary(start_named: StartNamed, primary: Named) -> Named:
     options = f"primaries port {primary.port} {{ 127.0.0.1; }}; masterfile-format text;"
-    server = start(NamedZone(ZONE, "", options, "secondary"))
+    server = start_named(NamedZone(ZONE, "", options, "secondary"))
     server.rndc("retransfer", ZONE)
     return server
 
@@ -63,33 +63,33 @@ async def test_a_secondary_lags_until_it_transfers(
     nursery: trio.Nursery, named: StartNamed
 ) -> None:
     primary = named(NamedZone(ZONE, "www A 192.0.2.1\n"), zone_defaults=ALLOW_TRANSFER)
-    replica = secondary(named, primary)
+    replica = start_secondary(named, primary)
     verifier = LiveVerifier(nursery, finder_for(primary, replica))
     verifier.expect("192.0.2.1")
-    await verifier.wait_until(lambda: verifier.verified_keys == [KEY])
+    await verifier.wait_until(lambda: verifier.verified_keys == [WWW_KEY])
     publish(primary, "192.0.2.2")
     verifier.expect("192.0.2.2")
-    await verifier.wait_until(lambda: server_label(replica) in verifier.lagging_servers)
-    assert verifier.lagging_servers == {
+    await verifier.wait_until(lambda: server_label(replica) in verifier.lag_message_by_server)
+    assert verifier.lag_message_by_server == {
         server_label(replica): "returns 192.0.2.1 (TTL 60) for www.example.org A"
     }
-    assert verifier.verified_keys == [KEY]
+    assert verifier.verified_keys == [WWW_KEY]
     replica.rndc("retransfer", ZONE)
-    await verifier.wait_until(lambda: verifier.verified_keys == [KEY, KEY])
-    assert verifier.lagging_servers == {}
+    await verifier.wait_until(lambda: verifier.verified_keys == [WWW_KEY, WWW_KEY])
+    assert verifier.lag_message_by_server == {}
 
 
 async def test_server_that_is_down_or_refuses_yields_no_records(
     nursery: trio.Nursery, named: StartNamed
 ) -> None:
     primary = named(NamedZone(ZONE, "www A 192.0.2.1\n"), zone_defaults=ALLOW_TRANSFER)
-    down_server = secondary(named, primary)
+    down_server = start_secondary(named, primary)
     down_server.stop()
     other_server = named(NamedZone("example.net"))
     verifier = LiveVerifier(nursery, finder_for(primary, down_server, other_server))
     verifier.expect("192.0.2.1")
-    await verifier.wait_until(lambda: len(verifier.lagging_servers) == 2)
-    assert verifier.lagging_servers == {
+    await verifier.wait_until(lambda: len(verifier.lag_message_by_server) == 2)
+    assert verifier.lag_message_by_server == {
         server_label(down_server): "does not respond (connection refused)",
         server_label(other_server): "returns REFUSED",
     }
@@ -98,7 +98,7 @@ async def test_server_that_is_down_or_refuses_yields_no_records(
     # It may have been killed before the first transfer was on its disk.
     down_server.rndc("retransfer", ZONE)
     await verifier.wait_until(
-        lambda: list(verifier.lagging_servers) == [server_label(other_server)]
+        lambda: list(verifier.lag_message_by_server) == [server_label(other_server)]
     )
     assert verifier.verified_keys == []
 
@@ -117,11 +117,11 @@ async def test_name_servers_and_addresses_are_discovered_from_primary(
     )
     verifier = LiveVerifier(nursery, finder)
     verifier.expect("192.0.2.1")
-    await verifier.wait_until(lambda: verifier.verified_keys == [KEY])
+    await verifier.wait_until(lambda: verifier.verified_keys == [WWW_KEY])
     assert verifier.reports[-1].unasked == ("ns9.example.net has no address",)
     verifier.expect("192.0.2.2")
-    await verifier.wait_until(lambda: bool(verifier.lagging_servers))
-    assert list(verifier.lagging_servers) == [f"ns1.example.org (127.0.0.1:{primary.port})"]
+    await verifier.wait_until(lambda: bool(verifier.lag_message_by_server))
+    assert list(verifier.lag_message_by_server) == [f"ns1.example.org (127.0.0.1:{primary.port})"]
 
 
 async def test_zone_without_known_name_servers_is_unverified(
@@ -148,18 +148,18 @@ async def test_delegated_name_gets_no_authoritative_response(
     primary = named(NamedZone(ZONE, "sub NS ns1\n"))
     verifier = LiveVerifier(nursery, finder_for(primary))
     verifier.expect("192.0.2.1", name="www.sub.example.org")
-    await verifier.wait_until(lambda: bool(verifier.lagging_servers))
-    assert "non-authoritative" in verifier.lagging_servers[server_label(primary)]
+    await verifier.wait_until(lambda: bool(verifier.lag_message_by_server))
+    assert "non-authoritative" in verifier.lag_message_by_server[server_label(primary)]
 
 
 async def test_response_too_long_for_udp_is_fetched_by_tcp(
     nursery: trio.Nursery, named: StartNamed
 ) -> None:
-    values = tuple(f"192.0.2.{i}" for i in range(1, 101))
-    primary = named(NamedZone(ZONE, "".join(f"www A {value}\n" for value in values)))
+    addresses = tuple(f"192.0.2.{i}" for i in range(1, 101))
+    primary = named(NamedZone(ZONE, "".join(f"www A {address}\n" for address in addresses)))
     verifier = LiveVerifier(nursery, finder_for(primary))
-    verifier.expect(*values)
-    await verifier.wait_until(lambda: verifier.verified_keys == [KEY])
+    verifier.expect(*addresses)
+    await verifier.wait_until(lambda: verifier.verified_keys == [WWW_KEY])
 
 
 async def test_removed_name_counts_as_absent_despite_wildcard(
@@ -168,12 +168,14 @@ async def test_removed_name_counts_as_absent_despite_wildcard(
     primary = named(
         NamedZone(ZONE, "www A 192.0.2.1\n* A 192.0.2.99\n"), zone_defaults=ALLOW_TRANSFER
     )
-    replica = secondary(named, primary)
+    replica = start_secondary(named, primary)
     verifier = LiveVerifier(nursery, finder_for(primary, replica))
     verifier.expect("192.0.2.1")
-    await verifier.wait_until(lambda: verifier.verified_keys == [KEY])
+    await verifier.wait_until(lambda: verifier.verified_keys == [WWW_KEY])
     publish(primary)
     verifier.expect()
-    await verifier.wait_until(lambda: list(verifier.lagging_servers) == [server_label(replica)])
+    await verifier.wait_until(
+        lambda: list(verifier.lag_message_by_server) == [server_label(replica)]
+    )
     replica.rndc("retransfer", ZONE)
-    await verifier.wait_until(lambda: verifier.verified_keys == [KEY, KEY])
+    await verifier.wait_until(lambda: verifier.verified_keys == [WWW_KEY, WWW_KEY])

@@ -21,7 +21,7 @@ def records() -> FakeRecords:
 
 
 @pytest.fixture
-def verification(nursery: trio.Nursery, records: FakeRecords) -> VerifierHarness:
+def verifier_harness(nursery: trio.Nursery, records: FakeRecords) -> VerifierHarness:
     harness = VerifierHarness(NS1, NS2)
     harness.servers.serve(NEW)
     nursery.start_soon(harness.watch.run, harness.record_report)
@@ -30,48 +30,46 @@ def verification(nursery: trio.Nursery, records: FakeRecords) -> VerifierHarness
 
 
 async def test_correct_record_costs_one_query_per_round_and_no_report(
-    verification: VerifierHarness, autojump_clock: MockClock
+    verifier_harness: VerifierHarness, autojump_clock: MockClock
 ) -> None:
     await trio.sleep(10 * SCAN_PERIOD_S + 1)
-    assert verification.servers.query_counts == {NS1: 10, NS2: 10}
-    assert verification.reports == []
+    assert verifier_harness.servers.query_counts == {NS1: 10, NS2: 10}
+    assert verifier_harness.reports == []
 
 
 async def test_a_server_that_lost_a_record_lags_until_it_has_it(
-    verification: VerifierHarness, records: FakeRecords, autojump_clock: MockClock
+    verifier_harness: VerifierHarness, records: FakeRecords, autojump_clock: MockClock
 ) -> None:
     await trio.sleep(SCAN_PERIOD_S + 1)
-    verification.servers.serve(OLD, servers=(NS2,))
+    verifier_harness.servers.serve(OLD, servers=(NS2,))
     await trio.sleep(SCAN_PERIOD_S + 5)
-    assert [(lag.server, lag.overdue) for lag in verification.lagging_servers] == [
+    assert [(lag.server, lag.overdue) for lag in verifier_harness.lagging_servers] == [
         (str(NS2), False)
     ]
     assert records.mismatched_zones == [ZONE]
-    await trio.sleep(verification.watch.timeout_s + 10)
-    assert verification.lagging_servers[0].overdue
-    verification.servers.serve(NEW, servers=(NS2,))
+    await trio.sleep(verifier_harness.watch.timeout_s + 10)
+    assert verifier_harness.lagging_servers[0].overdue
+    verifier_harness.servers.serve(NEW, servers=(NS2,))
     await trio.sleep(15)
-    assert verification.lagging_servers == ()
-    report_count = len(verification.reports)
+    assert verifier_harness.lagging_servers == ()
+    report_count = len(verifier_harness.reports)
     await trio.sleep(5 * SCAN_PERIOD_S)
-    assert len(verification.reports) == report_count
+    assert len(verifier_harness.reports) == report_count
 
 
 async def test_unresponsive_primary_is_reported(
     nursery: trio.Nursery, records: FakeRecords, autojump_clock: MockClock
 ) -> None:
     primary = NS1._replace(has_key=True)
-    verification = VerifierHarness(primary)
-    verification.servers.serve(NEW)
-    nursery.start_soon(verification.watch.run, verification.record_report)
-    nursery.start_soon(
-        PeriodicChecker(verification.watch, verification.servers, records, FakeClock()).run
-    )
+    harness = VerifierHarness(primary)
+    harness.servers.serve(NEW)
+    nursery.start_soon(harness.watch.run, harness.record_report)
+    nursery.start_soon(PeriodicChecker(harness.watch, harness.servers, records, FakeClock()).run)
     await trio.sleep(SCAN_PERIOD_S + 1)
-    verification.servers.fixed_responses[primary] = NO_RESPONSE
+    harness.servers.fixed_responses[primary] = NO_RESPONSE
     await trio.sleep(SCAN_PERIOD_S + 5)
-    assert [lag.silent for lag in verification.lagging_servers] == [True]
-    assert verification.reports[-1].silent
+    assert [lag.silent for lag in harness.lagging_servers] == [True]
+    assert harness.reports[-1].silent
 
 
 async def test_external_change_is_detected_within_seconds(
@@ -80,16 +78,14 @@ async def test_external_change_is_detected_within_seconds(
     """This matters if the provider cannot be polled that often. A lagging server causes
     few reads.
     """
-    verification = VerifierHarness(NS1, NS2)
-    verification.servers.serve(NEW)
-    checker = PeriodicChecker(
-        verification.watch, verification.servers, records, FakeClock(), is_quick=True
-    )
-    nursery.start_soon(verification.watch.run, verification.record_report)
+    harness = VerifierHarness(NS1, NS2)
+    harness.servers.serve(NEW)
+    checker = PeriodicChecker(harness.watch, harness.servers, records, FakeClock(), is_quick=True)
+    nursery.start_soon(harness.watch.run, harness.record_report)
     nursery.start_soon(checker.run)
     await trio.sleep(600)
     assert records.mismatched_zones == []
-    verification.servers.serve(())
+    harness.servers.serve(())
     await trio.sleep(QUICK_SCAN_PERIOD_S + 1)
     assert records.mismatched_zones == [ZONE]
     await trio.sleep(3600)
@@ -97,87 +93,96 @@ async def test_external_change_is_detected_within_seconds(
 
 
 async def test_single_lost_response_is_not_reported(
-    verification: VerifierHarness, autojump_clock: MockClock
+    verifier_harness: VerifierHarness, autojump_clock: MockClock
 ) -> None:
     await trio.sleep(SCAN_PERIOD_S - 0.5)
-    verification.servers.fixed_responses[NS1] = NO_RESPONSE
+    verifier_harness.servers.fixed_responses[NS1] = NO_RESPONSE
     await trio.sleep(0.6)
-    del verification.servers.fixed_responses[NS1]
+    del verifier_harness.servers.fixed_responses[NS1]
     await trio.sleep(30)
-    assert [report.lagging for report in verification.reports] == [()]
+    assert [report.lagging for report in verifier_harness.reports] == [()]
 
 
 @pytest.mark.parametrize("scenario", ["changes", "is not known", "is written anew"])
 async def test_record_that_is_no_longer_desired_is_not_reported_missing(
-    verification: VerifierHarness, records: FakeRecords, autojump_clock: MockClock, scenario: str
+    verifier_harness: VerifierHarness,
+    records: FakeRecords,
+    autojump_clock: MockClock,
+    scenario: str,
 ) -> None:
-    verification.servers.serve(OLD)
+    verifier_harness.servers.serve(OLD)
     await trio.sleep(SCAN_PERIOD_S + 5)
-    assert len(verification.lagging_servers) == 2
+    assert len(verifier_harness.lagging_servers) == 2
     if scenario == "changes":
         records.rrsets[WWW] = {key(): OLD}
     elif scenario == "is not known":
         del records.rrsets[WWW]
     else:
         records.rrsets[WWW] = {key(): OLD}
-        verification.expect(values=OLD)
+        verifier_harness.expect(values=OLD)
     await trio.sleep(3)
-    assert verification.lagging_servers == ()
+    assert verifier_harness.lagging_servers == ()
 
 
 async def test_detected_lag_survives_other_updates_of_the_zone(
-    verification: VerifierHarness, autojump_clock: MockClock
+    verifier_harness: VerifierHarness, autojump_clock: MockClock
 ) -> None:
-    verification.servers.serve(OLD)
+    verifier_harness.servers.serve(OLD)
     await trio.sleep(SCAN_PERIOD_S + 5)
-    verification.servers.serve(NEW, key("new"))
-    verification.expect(key("new"))
+    verifier_harness.servers.serve(NEW, key("new"))
+    verifier_harness.expect(key("new"))
     await trio.sleep(1)
-    assert verification.verified_keys == [key("new")]
-    verification.watch.expect_nowait(ZONE, {})
-    verification.reports.clear()
+    assert verifier_harness.verified_keys == [key("new")]
+    verifier_harness.watch.expect_nowait(ZONE, {})
+    verifier_harness.reports.clear()
     await trio.sleep(15)
-    assert len(verification.lagging_servers) == 2, "the controller forgot it, so it is told again"
+    assert len(verifier_harness.lagging_servers) == 2, (
+        "the controller forgot it, so it is told again"
+    )
 
 
 async def test_query_rate_is_limited_for_many_names(
-    verification: VerifierHarness, records: FakeRecords, autojump_clock: MockClock
+    verifier_harness: VerifierHarness, records: FakeRecords, autojump_clock: MockClock
 ) -> None:
     names = [f"n{i}.{ZONE}" for i in range(1000)]
     records.rrsets = FakeRecords(*names).rrsets
-    verification.servers.serve(NEW, *(RRsetKey(name, "A") for name in names))
+    verifier_harness.servers.serve(NEW, *(RRsetKey(name, "A") for name in names))
     await trio.sleep(SCAN_PERIOD_S + 1)  # it may have begun with one name
-    query_count = verification.servers.query_counts[NS1]
+    query_count = verifier_harness.servers.query_counts[NS1]
     await trio.sleep(100)
-    assert abs(verification.servers.query_counts[NS1] - query_count - 100 / NAME_S_MIN) <= 2
-    assert verification.reports == []
+    assert abs(verifier_harness.servers.query_counts[NS1] - query_count - 100 / NAME_S_MIN) <= 2
+    assert verifier_harness.reports == []
 
 
 @pytest.mark.parametrize("rtype", ["A", "AAAA"])
 async def test_restored_address_is_noticed_within_20_s_among_many_names(
-    verification: VerifierHarness, records: FakeRecords, autojump_clock: MockClock, rtype: str
+    verifier_harness: VerifierHarness, records: FakeRecords, autojump_clock: MockClock, rtype: str
 ) -> None:
     names = [*(f"n{i}.{ZONE}" for i in range(1000)), WWW]
     records.rrsets = FakeRecords(*names).rrsets
     records.rrsets[WWW] = {key(): NEW, key(rtype="AAAA"): ()}
-    records.withdrawn = {WWW: {*OLD, "2001:db8::1"}}
-    verification.servers.serve(NEW, *(RRsetKey(name, "A") for name in names))
+    records.withdrawn_by_name = {WWW: {*OLD, "2001:db8::1"}}
+    verifier_harness.servers.serve(NEW, *(RRsetKey(name, "A") for name in names))
     await trio.sleep(41)
     assert records.mismatched_zones == []
-    verification.servers.serve(OLD + NEW if rtype == "A" else ("2001:db8::1",), key(rtype=rtype))
+    verifier_harness.servers.serve(
+        OLD + NEW if rtype == "A" else ("2001:db8::1",), key(rtype=rtype)
+    )
     await trio.sleep(22)
     assert records.mismatched_zones == [ZONE]
-    assert [rrset_key for rrset_key, _ in verification.reports[-1].answered] == [key(rtype=rtype)]
-    verification.servers.serve(NEW if rtype == "A" else (), key(rtype=rtype))
+    assert [rrset_key for rrset_key, _ in verifier_harness.reports[-1].answered] == [
+        key(rtype=rtype)
+    ]
+    verifier_harness.servers.serve(NEW if rtype == "A" else (), key(rtype=rtype))
     await trio.sleep(5)
-    assert verification.lagging_servers == ()
+    assert verifier_harness.lagging_servers == ()
 
 
 async def test_check_for_a_restored_address_is_not_skipped_during_a_write(
-    verification: VerifierHarness, records: FakeRecords, autojump_clock: MockClock
+    verifier_harness: VerifierHarness, records: FakeRecords, autojump_clock: MockClock
 ) -> None:
-    records.rrsets, records.withdrawn = {}, {WWW: set(OLD)}
-    verification.servers.serve(OLD)
+    records.rrsets, records.withdrawn_by_name = {}, {WWW: set(OLD)}
+    verifier_harness.servers.serve(OLD)
     await trio.sleep(22)
     records.rrsets = FakeRecords(WWW).rrsets
     await trio.sleep(2)

@@ -13,108 +13,108 @@ from tests.verify.harness import NEW, NO_RESPONSE, NS1, NS2, NS3, OLD, ZONE, key
 async def test_change_served_by_all_servers_is_confirmed_immediately(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1, NS2, NS3)
-    verification.servers.serve(NEW)
-    expected = verification.expect()
+    harness = start_verifier(NS1, NS2, NS3)
+    harness.servers.serve(NEW)
+    expected_rrsets = harness.expect()
     await trio.sleep(1)
-    (report,) = verification.reports
-    assert [entry.expected for entry in report.seen] == [expected[key()]]
-    assert report.seen[0].took_s == verification.report_times[0] < 0.01
+    (report,) = harness.reports
+    assert [entry.expected for entry in report.seen] == [expected_rrsets[key()]]
+    assert report.seen[0].took_s == harness.report_times[0] < 0.01
     assert (report.lagging, report.unverified, report.unasked) == ((), None, ())
-    assert verification.servers.query_counts == {NS1: 1, NS2: 1, NS3: 1}
+    assert harness.servers.query_counts == {NS1: 1, NS2: 1, NS3: 1}
 
 
 async def test_one_lagging_server_prevents_confirmation(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1, NS2, NS3)
-    verification.servers.serve(NEW)
-    verification.servers.serve(OLD, servers=(NS2,))
-    verification.expect()
+    harness = start_verifier(NS1, NS2, NS3)
+    harness.servers.serve(NEW)
+    harness.servers.serve(OLD, servers=(NS2,))
+    harness.expect()
     await trio.sleep(30)
-    assert verification.verified_keys == []
-    (lag,) = verification.lagging_servers
+    assert harness.verified_keys == []
+    (lag,) = harness.lagging_servers
     assert (lag.server, lag.silent, lag.overdue) == ("ns2.example.org (192.0.2.2)", False, False)
     assert lag.sentence == "returns 192.0.2.101 (TTL 60) for www.example.org A"
     assert (lag.names, lag.count) == (("www.example.org A",), 1)
-    assert verification.servers.query_counts[NS1] == verification.servers.query_counts[NS3] == 1
+    assert harness.servers.query_counts[NS1] == harness.servers.query_counts[NS3] == 1
 
 
 async def test_a_server_that_catches_up_is_noticed_within_two_seconds(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1, NS2)
-    verification.servers.serve(OLD)
-    verification.expect()
+    harness = start_verifier(NS1, NS2)
+    harness.servers.serve(OLD)
+    harness.expect()
     await trio.sleep(30)
-    verification.servers.serve(NEW)
+    harness.servers.serve(NEW)
     await trio.sleep(2.1)
-    assert verification.verified_keys == [key()]
-    assert verification.lagging_servers == ()
+    assert harness.verified_keys == [key()]
+    assert harness.lagging_servers == ()
 
 
 async def test_polling_starts_fast_after_change_and_backs_off(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1)
-    verification.servers.serve(OLD)
-    verification.expect()
+    harness = start_verifier(NS1)
+    harness.servers.serve(OLD)
+    harness.expect()
     await trio.sleep(0.1)
-    assert verification.servers.query_counts[NS1] >= 3
+    assert harness.servers.query_counts[NS1] >= 3
     await trio.sleep(60)
-    query_count = verification.servers.query_counts[NS1]
+    query_count = harness.servers.query_counts[NS1]
     assert query_count < 50
     await trio.sleep(100)
-    assert 9 <= verification.servers.query_counts[NS1] - query_count <= 11
+    assert 9 <= harness.servers.query_counts[NS1] - query_count <= 11
 
 
 async def test_lagging_server_is_overdue_after_timeout_until_it_catches_up(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1, NS2, timeout_s=20)
-    verification.servers.serve(NEW, servers=(NS1,))
-    verification.servers.serve(OLD, servers=(NS2,))
-    expected = verification.expect()
+    harness = start_verifier(NS1, NS2, timeout_s=20)
+    harness.servers.serve(NEW, servers=(NS1,))
+    harness.servers.serve(OLD, servers=(NS2,))
+    expected_rrsets = harness.expect()
     await trio.sleep(19)
-    assert [lag.overdue for lag in verification.lagging_servers] == [False]
+    assert [lag.overdue for lag in harness.lagging_servers] == [False]
     await trio.sleep(4)
-    (lag,) = verification.lagging_servers
+    (lag,) = harness.lagging_servers
     assert lag.overdue
-    assert lag.since_wall == expected[key()].applied_wall
-    assert len(verification.reports) == 2
-    verification.servers.serve(NEW)
+    assert lag.since_wall == expected_rrsets[key()].applied_wall
+    assert len(harness.reports) == 2
+    harness.servers.serve(NEW)
     await trio.sleep(11)
-    assert verification.verified_keys == [key()]
-    assert verification.lagging_servers == ()
-    assert len(verification.reports) == 3
+    assert harness.verified_keys == [key()]
+    assert harness.lagging_servers == ()
+    assert len(harness.reports) == 3
 
 
 async def test_brief_lag_is_not_reported(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1)
-    verification.servers.serve(OLD)
-    verification.expect()
+    harness = start_verifier(NS1)
+    harness.servers.serve(OLD)
+    harness.expect()
     await trio.sleep(0.8)
-    verification.servers.serve(NEW)
+    harness.servers.serve(NEW)
     await trio.sleep(5)
-    assert verification.verified_keys == [key()]
-    assert [report.lagging for report in verification.reports] == [()]
+    assert harness.verified_keys == [key()]
+    assert [report.lagging for report in harness.reports] == [()]
 
 
 async def test_no_response_is_distinguished_from_stale_response(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1)
-    verification.servers.fixed_responses[NS1] = NO_RESPONSE
-    verification.expect()
+    harness = start_verifier(NS1)
+    harness.servers.fixed_responses[NS1] = NO_RESPONSE
+    harness.expect()
     await trio.sleep(5)
-    (lag,) = verification.lagging_servers
+    (lag,) = harness.lagging_servers
     assert (lag.silent, lag.sentence) == (True, NO_RESPONSE.sentence)
-    del verification.servers.fixed_responses[NS1]
-    verification.servers.serve(OLD)
+    del harness.servers.fixed_responses[NS1]
+    harness.servers.serve(OLD)
     await trio.sleep(5)
-    (lag,) = verification.lagging_servers
+    (lag,) = harness.lagging_servers
     assert (lag.silent, lag.sentence) == (
         False,
         "returns 192.0.2.101 (TTL 60) for www.example.org A",
@@ -124,25 +124,25 @@ async def test_no_response_is_distinguished_from_stale_response(
 async def test_ttl_above_expected_prevents_confirmation(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1)
-    verification.servers.records[NS1][key()] = Records(NEW, 61)
-    verification.expect()
+    harness = start_verifier(NS1)
+    harness.servers.records[NS1][key()] = Records(NEW, 61)
+    harness.expect()
     await trio.sleep(5)
-    assert verification.verified_keys == []
-    verification.servers.records[NS1][key()] = Records(NEW, 59)
+    assert harness.verified_keys == []
+    harness.servers.records[NS1][key()] = Records(NEW, 59)
     await trio.sleep(5)
-    assert verification.verified_keys == [key()]
+    assert harness.verified_keys == [key()]
 
 
 async def test_a_cname_to_the_same_addresses_is_not_what_was_applied(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1)
-    verification.servers.records[NS1][key()] = Records(NEW, 60, cname="elsewhere.example.net")
-    verification.expect()
+    harness = start_verifier(NS1)
+    harness.servers.records[NS1][key()] = Records(NEW, 60, cname="elsewhere.example.net")
+    harness.expect()
     await trio.sleep(5)
-    assert verification.verified_keys == []
-    assert verification.lagging_servers[0].sentence.startswith(
+    assert harness.verified_keys == []
+    assert harness.lagging_servers[0].sentence.startswith(
         "returns a CNAME to elsewhere.example.net"
     )
 
@@ -153,80 +153,80 @@ async def test_a_cname_to_the_same_addresses_is_not_what_was_applied(
 async def test_newer_expected_rrset_replaces_older(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1, NS2)
-    verification.servers.serve(OLD)
-    verification.expect()
+    harness = start_verifier(NS1, NS2)
+    harness.servers.serve(OLD)
+    harness.expect()
     await trio.sleep(10)
     new_values = ("192.0.2.103",)
-    verification.servers.serve(new_values, servers=(NS1,))
-    expected = verification.expect(values=new_values)
+    harness.servers.serve(new_values, servers=(NS1,))
+    expected_rrsets = harness.expect(values=new_values)
     await trio.sleep(5)
-    assert verification.verified_keys == []
-    verification.servers.serve(new_values)
+    assert harness.verified_keys == []
+    harness.servers.serve(new_values)
     await trio.sleep(5)
-    assert [entry.expected for entry in verification.reports[-1].seen] == [expected[key()]]
+    assert [entry.expected for entry in harness.reports[-1].seen] == [expected_rrsets[key()]]
 
 
 async def test_in_flight_response_for_older_change_does_not_confirm_newer(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     """The response has the same values, but its query was sent before they changed again."""
-    verification = start_verifier(NS1)
-    verification.servers.serve(NEW)
-    verification.servers.delay_s[NS1] = 0.3
-    verification.expect()
+    harness = start_verifier(NS1)
+    harness.servers.serve(NEW)
+    harness.servers.delay_s[NS1] = 0.3
+    harness.expect()
     await trio.sleep(0.1)
-    expected = verification.report_applied()  # the same set, applied again meanwhile
-    verification.watch.expect_nowait(ZONE, expected)
+    expected_rrsets = harness.make_expectations()  # the same set, applied again meanwhile
+    harness.watch.expect_nowait(ZONE, expected_rrsets)
     await trio.sleep(0.25)
-    assert verification.reports == []
+    assert harness.reports == []
     await trio.sleep(1)
-    assert [entry.expected for entry in verification.reports[-1].seen] == [expected[key()]]
+    assert [entry.expected for entry in harness.reports[-1].seen] == [expected_rrsets[key()]]
 
 
 async def test_record_that_is_no_longer_expected_is_not_queried(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1)
-    verification.servers.serve(OLD)
-    verification.expect()
+    harness = start_verifier(NS1)
+    harness.servers.serve(OLD)
+    harness.expect()
     await trio.sleep(5)
-    verification.watch.expect_nowait(ZONE, {})
-    query_count = verification.servers.query_counts[NS1]
+    harness.watch.expect_nowait(ZONE, {})
+    query_count = harness.servers.query_counts[NS1]
     await trio.sleep(100)
-    assert verification.servers.query_counts[NS1] == query_count
-    verification.servers.serve(NEW)
-    verification.expect()
+    assert harness.servers.query_counts[NS1] == query_count
+    harness.servers.serve(NEW)
+    harness.expect()
     await trio.sleep(1)
-    assert verification.verified_keys == [key()]
+    assert harness.verified_keys == [key()]
 
 
 async def test_removal_is_confirmed_only_when_record_is_absent(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1)
-    verification.servers.serve(OLD)
-    verification.expect(values=())
+    harness = start_verifier(NS1)
+    harness.servers.serve(OLD)
+    harness.expect(values=())
     await trio.sleep(5)
-    assert verification.verified_keys == []
-    verification.servers.serve(())
+    assert harness.verified_keys == []
+    harness.servers.serve(())
     await trio.sleep(5)
-    assert verification.verified_keys == [key()]
+    assert harness.verified_keys == [key()]
 
 
 async def test_wildcard_response_for_removed_name_confirms_removal(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1)
-    verification.servers.serve(OLD, key("a.b"))
-    verification.servers.serve(OLD, key("*"))
-    verification.expect(key("a.b"), values=())
+    harness = start_verifier(NS1)
+    harness.servers.serve(OLD, key("a.b"))
+    harness.servers.serve(OLD, key("*"))
+    harness.expect(key("a.b"), values=())
     await trio.sleep(1)
-    assert verification.verified_keys == [key("a.b")]
-    verification.servers.serve(NEW, key("*"))
-    verification.expect(key("a.b"), values=())
+    assert harness.verified_keys == [key("a.b")]
+    harness.servers.serve(NEW, key("*"))
+    harness.expect(key("a.b"), values=())
     await trio.sleep(5)
-    assert verification.verified_keys == [key("a.b")]
+    assert harness.verified_keys == [key("a.b")]
 
 
 # --------------------------------------------------------------------------------- many, bounded
@@ -235,39 +235,37 @@ async def test_wildcard_response_for_removed_name_confirms_removal(
 async def test_lagging_server_gets_one_query_per_round_for_any_backlog(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1, NS2)
+    harness = start_verifier(NS1, NS2)
     keys = [key(f"n{i}") for i in range(500)]
-    verification.servers.serve(NEW, *keys, servers=(NS1,))
-    verification.servers.serve(OLD, *keys, servers=(NS2,))
-    verification.expect(*keys)
+    harness.servers.serve(NEW, *keys, servers=(NS1,))
+    harness.servers.serve(OLD, *keys, servers=(NS2,))
+    harness.expect(*keys)
     await trio.sleep(50)
-    assert verification.servers.query_counts[NS1] == 500
-    assert verification.servers.query_counts[NS2] < 50
-    verification.servers.serve(NEW, *keys, servers=(NS2,))
+    assert harness.servers.query_counts[NS1] == 500
+    assert harness.servers.query_counts[NS2] < 50
+    harness.servers.serve(NEW, *keys, servers=(NS2,))
     await trio.sleep(5)
-    assert sorted(verification.verified_keys) == sorted(keys)
-    assert verification.servers.query_counts[NS2] < 600
-    assert len(verification.reports) <= 5
+    assert sorted(harness.verified_keys) == sorted(keys)
+    assert harness.servers.query_counts[NS2] < 600
+    assert len(harness.reports) <= 5
 
 
 async def test_records_that_predate_the_lease_are_verified_at_low_rate(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1)
+    harness = start_verifier(NS1)
     keys = [key(f"n{i}") for i in range(800)]
-    verification.servers.serve(NEW, *keys, key("new"))
-    existing_rrsets = verification.report_applied(*keys, plan_id=None)
-    verification.watch.expect_nowait(ZONE, existing_rrsets)
+    harness.servers.serve(NEW, *keys, key("new"))
+    existing_rrsets = harness.make_expectations(*keys, plan_id=None)
+    harness.watch.expect_nowait(ZONE, existing_rrsets)
     await trio.sleep(1)
-    assert 100 < verification.servers.query_counts[NS1] < 200
-    verification.watch.expect_nowait(
-        ZONE, {**existing_rrsets, **verification.report_applied(key("new"))}
-    )
-    verification.servers.names.clear()
+    assert 100 < harness.servers.query_counts[NS1] < 200
+    harness.watch.expect_nowait(ZONE, {**existing_rrsets, **harness.make_expectations(key("new"))})
+    harness.servers.queries.clear()
     await trio.sleep(0.01)
-    assert (NS1, "new.example.org") in verification.servers.names
+    assert (NS1, "new.example.org") in harness.servers.queries
     await trio.sleep(10)
-    assert set(verification.verified_keys) == {*keys, key("new")}
+    assert set(harness.verified_keys) == {*keys, key("new")}
 
 
 async def test_records_that_predate_the_lease_are_not_queried_at_primary(
@@ -282,175 +280,175 @@ async def test_records_that_predate_the_lease_are_not_queried_at_primary(
         ((primary, NS2), {NS2: 1}),
         ((primary, other_server), {primary: 1, other_server: 1}),
     ):
-        verification = start_verifier(*servers)
-        verification.servers.serve(NEW)
-        verification.watch.expect_nowait(ZONE, verification.report_applied(plan_id=None))
+        harness = start_verifier(*servers)
+        harness.servers.serve(NEW)
+        harness.watch.expect_nowait(ZONE, harness.make_expectations(plan_id=None))
         await trio.sleep(1)
-        assert verification.verified_keys == [key()]
-        assert verification.servers.query_counts == query_counts
-        verification.expect()
+        assert harness.verified_keys == [key()]
+        assert harness.servers.query_counts == query_counts
+        harness.expect()
         await trio.sleep(1)
-        assert verification.verified_keys == [key(), key()]
-        assert verification.servers.query_counts[primary] == query_counts.get(primary, 0) + 1
+        assert harness.verified_keys == [key(), key()]
+        assert harness.servers.query_counts[primary] == query_counts.get(primary, 0) + 1
 
 
 async def test_large_batch_is_confirmed_incrementally(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1)
+    harness = start_verifier(NS1)
     keys = [key(f"n{i}") for i in range(1000)]
-    verification.servers.serve(NEW, *keys)
-    verification.servers.delay_s[NS1] = 0.1
-    verification.expect(*keys)
+    harness.servers.serve(NEW, *keys)
+    harness.servers.delay_s[NS1] = 0.1
+    harness.expect(*keys)
     await trio.sleep(5)
-    assert 200 < len(verification.verified_keys) < 500
+    assert 200 < len(harness.verified_keys) < 500
     await trio.sleep(10)
-    assert set(verification.verified_keys) == set(keys)
-    assert len(verification.reports) <= 6
+    assert set(harness.verified_keys) == set(keys)
+    assert len(harness.reports) <= 6
 
 
 async def test_name_that_never_gets_a_response_does_not_hide_the_others(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1)
+    harness = start_verifier(NS1)
     keys = [key(f"n{i}") for i in range(20)]
-    verification.servers.serve(NEW, *keys)
-    verification.servers.serve(OLD, keys[0])
-    verification.expect(*keys)
+    harness.servers.serve(NEW, *keys)
+    harness.servers.serve(OLD, keys[0])
+    harness.expect(*keys)
     await trio.sleep(5)
-    assert sorted(verification.verified_keys) == sorted(keys[1:])
-    assert verification.lagging_servers[0].names == (str(keys[0]),)
+    assert sorted(harness.verified_keys) == sorted(keys[1:])
+    assert harness.lagging_servers[0].names == (str(keys[0]),)
 
 
 async def test_new_change_is_queried_immediately_on_overdue_server(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1)
+    harness = start_verifier(NS1)
     stuck_keys = [key(f"n{i}") for i in range(12)]
-    expected = verification.expect(*stuck_keys)
+    expected_rrsets = harness.expect(*stuck_keys)
     await trio.sleep(200)
-    verification.servers.serve(NEW, key("new"))
-    verification.watch.expect_nowait(ZONE, {**expected, **verification.report_applied(key("new"))})
+    harness.servers.serve(NEW, key("new"))
+    harness.watch.expect_nowait(ZONE, {**expected_rrsets, **harness.make_expectations(key("new"))})
     await trio.sleep(0.01)
-    assert verification.verified_keys == [key("new")]
+    assert harness.verified_keys == [key("new")]
 
 
 async def test_new_lagging_change_is_polled_quickly_on_overdue_server(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1)
-    expected = verification.expect(key("stuck"))
+    harness = start_verifier(NS1)
+    expected_rrsets = harness.expect(key("stuck"))
     await trio.sleep(50)
-    verification.watch.expect_nowait(ZONE, {**expected, **verification.report_applied(key("new"))})
+    harness.watch.expect_nowait(ZONE, {**expected_rrsets, **harness.make_expectations(key("new"))})
     await trio.sleep(0.1)
-    verification.servers.serve(NEW, key("new"))
+    harness.servers.serve(NEW, key("new"))
     await trio.sleep(0.2)
-    assert verification.verified_keys == [key("new")]
+    assert harness.verified_keys == [key("new")]
 
 
 async def test_only_still_expected_records_are_queried(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1)
-    expected = verification.expect(key("a"), key("b"))
+    harness = start_verifier(NS1)
+    expected_rrsets = harness.expect(key("a"), key("b"))
     await trio.sleep(5)
-    del expected[key("a")]
-    verification.watch.expect_nowait(ZONE, expected)
-    verification.servers.names.clear()
+    del expected_rrsets[key("a")]
+    harness.watch.expect_nowait(ZONE, expected_rrsets)
+    harness.servers.queries.clear()
     await trio.sleep(30)
-    assert set(verification.servers.names) == {(NS1, "b.example.org")}
+    assert set(harness.servers.queries) == {(NS1, "b.example.org")}
 
 
 async def test_lagging_server_that_stops_responding_is_reported_as_unresponsive(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1)
-    verification.servers.serve(OLD, key("a"), key("b"))
-    verification.expect(key("a"), key("b"))
+    harness = start_verifier(NS1)
+    harness.servers.serve(OLD, key("a"), key("b"))
+    harness.expect(key("a"), key("b"))
     await trio.sleep(5)
-    verification.servers.fixed_responses[NS1] = NO_RESPONSE
+    harness.servers.fixed_responses[NS1] = NO_RESPONSE
     for _ in range(4):
         await trio.sleep(2.1)
-        assert [lag.silent for lag in verification.lagging_servers] == [True]
-        assert verification.reports[-1].silent, "nobody knows what people get"
+        assert [lag.silent for lag in harness.lagging_servers] == [True]
+        assert harness.reports[-1].silent, "nobody knows what people get"
 
 
 async def test_responding_secondary_determines_served_addresses(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1, NS2)
-    verification.servers.fixed_responses[NS1] = NO_RESPONSE
-    verification.servers.serve(OLD, servers=(NS2,))
-    verification.expect()
+    harness = start_verifier(NS1, NS2)
+    harness.servers.fixed_responses[NS1] = NO_RESPONSE
+    harness.servers.serve(OLD, servers=(NS2,))
+    harness.expect()
     await trio.sleep(5)
-    assert verification.reports[-1].answered == ((key(), OLD),)
-    assert not verification.reports[-1].silent
+    assert harness.reports[-1].answered == ((key(), OLD),)
+    assert not harness.reports[-1].silent
 
 
 async def test_server_that_never_catches_up_is_overdue_despite_new_changes(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     """A server that follows slowly is not overdue."""
-    verification = start_verifier(NS1, NS2, timeout_s=20)
-    verification.servers.serve(OLD)
+    harness = start_verifier(NS1, NS2, timeout_s=20)
+    harness.servers.serve(OLD)
     overdue_servers = set()
     old_values: tuple[str, ...] = OLD
     for i in range(20):
         new_values = (f"192.0.2.{110 + i}",)
-        verification.servers.serve(old_values, servers=(NS1,))
-        verification.expect(values=new_values)
+        harness.servers.serve(old_values, servers=(NS1,))
+        harness.expect(values=new_values)
         await trio.sleep(12)
-        overdue_servers |= {lag.server for lag in verification.lagging_servers if lag.overdue}
+        overdue_servers |= {lag.server for lag in harness.lagging_servers if lag.overdue}
         old_values = new_values
     assert overdue_servers == {str(NS2)}
-    verification.servers.serve(old_values)
+    harness.servers.serve(old_values)
     await trio.sleep(20)
-    assert (verification.verified_keys, verification.lagging_servers) == ([key()], ())
+    assert (harness.verified_keys, harness.lagging_servers) == ([key()], ())
 
 
 async def test_outdated_addresses_stay_reported_when_their_records_change_again(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification, keys = start_verifier(NS1, timeout_s=20), [key(label) for label in "abc"]
-    verification.servers.serve(OLD, *keys)
-    verification.expect(*keys)
+    harness, keys = start_verifier(NS1, timeout_s=20), [key(label) for label in "abc"]
+    harness.servers.serve(OLD, *keys)
+    harness.expect(*keys)
     await trio.sleep(30)
-    verification.expect(*keys, values=("192.0.2.110",))
+    harness.expect(*keys, values=("192.0.2.110",))
     for _ in range(5):
         await trio.sleep(0.01)
-        assert verification.reports[-1].answered == tuple((rrset_key, OLD) for rrset_key in keys)
+        assert harness.reports[-1].answered == tuple((rrset_key, OLD) for rrset_key in keys)
 
 
 async def test_outdated_addresses_of_many_names_are_reported_when_the_server_is_overdue(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification, keys = start_verifier(NS1, timeout_s=20), [key(f"n{i}") for i in range(700)]
-    verification.servers.serve(OLD, *keys)
-    verification.expect(*keys)
+    harness, keys = start_verifier(NS1, timeout_s=20), [key(f"n{i}") for i in range(700)]
+    harness.servers.serve(OLD, *keys)
+    harness.expect(*keys)
     await trio.sleep(23)
-    assert dict(verification.reports[-1].answered) == dict.fromkeys(keys, OLD)
-    assert verification.servers.query_counts[NS1] < 2 * len(keys)
+    assert dict(harness.reports[-1].answered) == dict.fromkeys(keys, OLD)
+    assert harness.servers.query_counts[NS1] < 2 * len(keys)
 
 
 async def test_unresponsive_server_stays_overdue_despite_new_changes(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1, NS2, timeout_s=20)
-    verification.servers.serve(NEW)
-    verification.servers.fixed_responses[NS2] = NO_RESPONSE
-    first_change = verification.expect()[key()]
+    harness = start_verifier(NS1, NS2, timeout_s=20)
+    harness.servers.serve(NEW)
+    harness.servers.fixed_responses[NS2] = NO_RESPONSE
+    first_change = harness.expect()[key()]
     await trio.sleep(25)
-    assert [lag.overdue for lag in verification.lagging_servers] == [True]
-    report_count = len(verification.reports)
+    assert [lag.overdue for lag in harness.lagging_servers] == [True]
+    report_count = len(harness.reports)
     for i in range(5):
         new_values = (f"192.0.2.{110 + i}",)
-        verification.servers.serve(new_values)
-        verification.expect(values=new_values)
+        harness.servers.serve(new_values)
+        harness.expect(values=new_values)
         await trio.sleep(0.7)
-    for report in verification.reports[report_count:]:
+    for report in harness.reports[report_count:]:
         assert [(lag.overdue, lag.since_wall) for lag in report.lagging] == [
             (True, first_change.applied_wall)
         ]
-    del verification.servers.fixed_responses[NS2]
+    del harness.servers.fixed_responses[NS2]
     await trio.sleep(20)
-    assert (verification.verified_keys, verification.lagging_servers) == ([key()], ())
+    assert (harness.verified_keys, harness.lagging_servers) == ([key()], ())

@@ -17,151 +17,149 @@ from tests.verify.harness import NEW, NO_RESPONSE, NO_ROUTE, NS1, NS2, OLD, ZONE
 async def test_server_without_route_is_reported_and_skipped(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1, NS2)
-    verification.servers.serve(NEW)
-    verification.servers.fixed_responses[NS2] = NO_ROUTE
-    verification.expect()
+    harness = start_verifier(NS1, NS2)
+    harness.servers.serve(NEW)
+    harness.servers.fixed_responses[NS2] = NO_ROUTE
+    harness.expect()
     await trio.sleep(1)
-    assert verification.verified_keys == [key()]
-    assert verification.reports[-1].unasked == (f"{NS2} {NO_ROUTE.sentence}",)
-    del verification.servers.fixed_responses[NS2]
-    verification.servers.serve(OLD, servers=(NS2,))
-    verification.servers.delay_s[NS2] = 0.2
-    verification.expect()
+    assert harness.verified_keys == [key()]
+    assert harness.reports[-1].unasked == (f"{NS2} {NO_ROUTE.sentence}",)
+    del harness.servers.fixed_responses[NS2]
+    harness.servers.serve(OLD, servers=(NS2,))
+    harness.servers.delay_s[NS2] = 0.2
+    harness.expect()
     await trio.sleep(5)
-    assert verification.verified_keys == [key()]
-    assert [lag.server for lag in verification.lagging_servers] == [str(NS2)]
+    assert harness.verified_keys == [key()]
+    assert [lag.server for lag in harness.lagging_servers] == [str(NS2)]
 
 
 async def test_server_without_route_is_retried_for_each_new_change(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1, NS2)
-    verification.servers.fixed_responses[NS2] = NO_ROUTE
-    expected = verification.expect(key("stuck"))
+    harness = start_verifier(NS1, NS2)
+    harness.servers.fixed_responses[NS2] = NO_ROUTE
+    expected_rrsets = harness.expect(key("stuck"))
     await trio.sleep(5)
-    del verification.servers.fixed_responses[NS2]
-    verification.servers.delay_s[NS2] = 0.2
-    verification.servers.serve(NEW, key("new"), servers=(NS1,))
-    verification.watch.expect_nowait(ZONE, {**expected, **verification.report_applied(key("new"))})
+    del harness.servers.fixed_responses[NS2]
+    harness.servers.delay_s[NS2] = 0.2
+    harness.servers.serve(NEW, key("new"), servers=(NS1,))
+    harness.watch.expect_nowait(ZONE, {**expected_rrsets, **harness.make_expectations(key("new"))})
     await trio.sleep(5)
-    assert verification.verified_keys == []
+    assert harness.verified_keys == []
 
 
 async def test_where_no_server_can_be_reached_nothing_is_published(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1)
-    verification.servers.fixed_responses[NS1] = NO_ROUTE
-    verification.expect()
+    harness = start_verifier(NS1)
+    harness.servers.fixed_responses[NS1] = NO_ROUTE
+    harness.expect()
     await trio.sleep(30)
-    assert verification.reports == [
-        VerificationReport(ZONE, unverified=f"{NS1} {NO_ROUTE.sentence}")
-    ]
-    del verification.servers.fixed_responses[NS1]
-    verification.servers.serve(NEW)
+    assert harness.reports == [VerificationReport(ZONE, unverified=f"{NS1} {NO_ROUTE.sentence}")]
+    del harness.servers.fixed_responses[NS1]
+    harness.servers.serve(NEW)
     await trio.sleep(5)
-    assert verification.verified_keys == [key()]
-    assert verification.reports[-1].unverified is None
+    assert harness.verified_keys == [key()]
+    assert harness.reports[-1].unverified is None
 
 
 async def test_failed_server_discovery_is_reported_and_retried(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1)
-    verification.servers.serve(NEW)
-    verification.finder.errors = ["ns9.example.org has no address"] * 3
-    verification.expect()
+    harness = start_verifier(NS1)
+    harness.servers.serve(NEW)
+    harness.finder.errors = ["ns9.example.org has no address"] * 3
+    harness.expect()
     await trio.sleep(0.1)
-    assert verification.reports == [
+    assert harness.reports == [
         VerificationReport(ZONE, unverified="ns9.example.org has no address")
     ]
     await trio.sleep(30)
-    assert (verification.verified_keys, verification.reports[-1].unverified) == ([key()], None)
-    assert [report.unverified for report in verification.reports[1:]] == [None, None]
+    assert (harness.verified_keys, harness.reports[-1].unverified) == ([key()], None)
+    assert [report.unverified for report in harness.reports[1:]] == [None, None]
 
 
 async def test_servers_are_rediscovered_periodically(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1, NS2)
-    verification.servers.serve(NEW, servers=(NS1,))
-    verification.expect()
+    harness = start_verifier(NS1, NS2)
+    harness.servers.serve(NEW, servers=(NS1,))
+    harness.expect()
     await trio.sleep(SERVERS_S_MAX - 10)
-    assert (verification.finder.lookup_count, verification.verified_keys) == (1, [])
-    verification.finder.result = ZoneServers((NS1,), ("ns4.example.org has no address",))
+    assert (harness.finder.lookup_count, harness.verified_keys) == (1, [])
+    harness.finder.result = ZoneServers((NS1,), ("ns4.example.org has no address",))
     await trio.sleep(20)
-    assert verification.finder.lookup_count == 2
-    assert verification.servers.query_counts[NS1] == 1
-    assert (verification.verified_keys, verification.lagging_servers) == ([key()], ())
-    assert verification.reports[-1].unasked == ("ns4.example.org has no address",)
+    assert harness.finder.lookup_count == 2
+    assert harness.servers.query_counts[NS1] == 1
+    assert (harness.verified_keys, harness.lagging_servers) == ([key()], ())
+    assert harness.reports[-1].unasked == ("ns4.example.org has no address",)
 
 
 async def test_known_servers_are_still_queried_while_discovery_fails(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1)
-    verification.servers.serve(OLD)
-    verification.expect()
+    harness = start_verifier(NS1)
+    harness.servers.serve(OLD)
+    harness.expect()
     await trio.sleep(SERVERS_S_MAX - 1)
-    verification.finder.errors = ["the resolver is down"] * 9
+    harness.finder.errors = ["the resolver is down"] * 9
     await trio.sleep(5)
-    verification.servers.serve(NEW)
+    harness.servers.serve(NEW)
     await trio.sleep(12)
-    assert (verification.verified_keys, verification.reports[-1].unverified) == ([key()], None)
+    assert (harness.verified_keys, harness.reports[-1].unverified) == ([key()], None)
 
 
 async def test_expectation_set_before_start_is_verified(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1)
-    verification.servers.serve(NEW)
-    verification.expect()
+    harness = start_verifier(NS1)
+    harness.servers.serve(NEW)
+    harness.expect()
     await trio.sleep(1)
-    assert verification.verified_keys == [key()]
+    assert harness.verified_keys == [key()]
 
 
 # ------------------------------------------------------------- servers that were only guessed
 
-GUESSED_NS, OTHER_NS = NS1._replace(detected=True), NS2._replace(detected=True)
+GUESSED_NS, OTHER_GUESSED_NS = NS1._replace(detected=True), NS2._replace(detected=True)
 
 
 async def test_guessed_server_that_refuses_is_reported_as_not_serving(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(GUESSED_NS, OTHER_NS)
-    verification.servers.serve(NEW)
-    verification.servers.fixed_responses[OTHER_NS] = QueryFailure(
+    harness = start_verifier(GUESSED_NS, OTHER_GUESSED_NS)
+    harness.servers.serve(NEW)
+    harness.servers.fixed_responses[OTHER_GUESSED_NS] = QueryFailure(
         "any text", rcode="REFUSED", not_serving=True
     )
-    verification.expect()
+    harness.expect()
     await trio.sleep(DETECTED_SERVER_TRIES * max(QUERY_TIMEOUTS_S))
     assert (
-        verification.reports[-1].not_serving
-        == verification.reports[-1].unasked
-        == (f"{OTHER_NS} any text",)
+        harness.reports[-1].not_serving
+        == harness.reports[-1].unasked
+        == (f"{OTHER_GUESSED_NS} any text",)
     )
 
 
 async def test_guessed_server_that_never_responds_is_skipped(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(GUESSED_NS, OTHER_NS)
-    verification.servers.serve(NEW)
-    verification.servers.fixed_responses[OTHER_NS] = NO_RESPONSE
-    verification.expect()
+    harness = start_verifier(GUESSED_NS, OTHER_GUESSED_NS)
+    harness.servers.serve(NEW)
+    harness.servers.fixed_responses[OTHER_GUESSED_NS] = NO_RESPONSE
+    harness.expect()
     await trio.sleep(DETECTED_SERVER_TRIES * max(QUERY_TIMEOUTS_S))
-    assert verification.verified_keys == [key()]
-    assert verification.reports[-1].unasked == (f"{OTHER_NS} {NO_RESPONSE.sentence}",)
-    assert verification.reports[-1].not_serving == ()
-    verification.expect()
+    assert harness.verified_keys == [key()]
+    assert harness.reports[-1].unasked == (f"{OTHER_GUESSED_NS} {NO_RESPONSE.sentence}",)
+    assert harness.reports[-1].not_serving == ()
+    harness.expect()
     await trio.sleep(0.1)
-    assert verification.verified_keys == [key(), key()], "it is not waited for any more"
-    del verification.servers.fixed_responses[OTHER_NS]
-    verification.servers.serve(NEW, key("new"), servers=(GUESSED_NS,))
-    verification.expect(key("new"))
+    assert harness.verified_keys == [key(), key()], "it is not waited for any more"
+    del harness.servers.fixed_responses[OTHER_GUESSED_NS]
+    harness.servers.serve(NEW, key("new"), servers=(GUESSED_NS,))
+    harness.expect(key("new"))
     await trio.sleep(2)
-    assert [lag.server for lag in verification.lagging_servers] == [str(OTHER_NS)], (
+    assert [lag.server for lag in harness.lagging_servers] == [str(OTHER_GUESSED_NS)], (
         "once it answers, it counts"
     )
 
@@ -172,19 +170,17 @@ async def test_guessed_server_that_never_responds_is_skipped(
 async def test_guessed_server_is_skipped_if_it_refuses_but_not_if_it_fails(
     start_verifier: StartVerifier, autojump_clock: MockClock, rcode: str, is_queried: bool
 ) -> None:
-    verification = start_verifier(GUESSED_NS)
-    verification.servers.fixed_responses[GUESSED_NS] = QueryFailure(f"returns {rcode}", rcode=rcode)
-    verification.servers.fails_for_all = False
-    verification.expect()
+    harness = start_verifier(GUESSED_NS)
+    harness.servers.fixed_responses[GUESSED_NS] = QueryFailure(f"returns {rcode}", rcode=rcode)
+    harness.servers.fails_all_queries = False
+    harness.expect()
     await trio.sleep(2)
-    assert [lag.silent for lag in verification.lagging_servers] == [True] * is_queried
-    assert (verification.reports[-1].unverified is None) == is_queried
+    assert [lag.silent for lag in harness.lagging_servers] == [True] * is_queried
+    assert (harness.reports[-1].unverified is None) == is_queried
     if is_queried:
-        verification.servers.fails_for_all = True  # a resolver without a network
+        harness.servers.fails_all_queries = True  # a resolver without a network
         await trio.sleep(5)
-        assert (
-            verification.reports[-1].unverified == f"{GUESSED_NS} returns SERVFAIL for all queries"
-        )
+        assert harness.reports[-1].unverified == f"{GUESSED_NS} returns SERVFAIL for all queries"
 
 
 @pytest.mark.parametrize(
@@ -203,30 +199,30 @@ async def test_only_an_older_version_of_our_zone_is_a_fault(
     serial: int | None,
     is_fault: bool,
 ) -> None:
-    verification = start_verifier(GUESSED_NS)
-    verification.watch.file_serials = lambda zone: (3, 5)
-    verification.watch.reload_s = 600.0
-    verification.servers.serve(served_values)
+    harness = start_verifier(GUESSED_NS)
+    harness.watch.file_serials = lambda zone: (3, 5)
+    harness.watch.reload_s = 600.0
+    harness.servers.serve(served_values)
     if serial is not None:
-        verification.servers.serials[GUESSED_NS] = serial
-    verification.expect()
+        harness.servers.serials[GUESSED_NS] = serial
+    harness.expect()
     await trio.sleep(100)
-    (lag,) = verification.lagging_servers
+    (lag,) = harness.lagging_servers
     assert (lag.overdue, lag.is_fault) == (True, False), "somebody may reload it later"
     assert lag.serials == (None if serial is None else (serial, 5, "the zone file"))
     await trio.sleep(600)
-    assert verification.lagging_servers[0].is_fault == is_fault
+    assert harness.lagging_servers[0].is_fault == is_fault
 
 
 async def test_lagging_server_serial_is_compared_with_up_to_date_server(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(NS1, NS2)
-    verification.servers.serve(NEW, servers=(NS1,))
-    verification.servers.serve(OLD, servers=(NS2,))
-    verification.servers.serials = {NS1: 7, NS2: 7}
-    verification.expect()
+    harness = start_verifier(NS1, NS2)
+    harness.servers.serve(NEW, servers=(NS1,))
+    harness.servers.serve(OLD, servers=(NS2,))
+    harness.servers.serials = {NS1: 7, NS2: 7}
+    harness.expect()
     await trio.sleep(100)
-    (lag,) = verification.lagging_servers
+    (lag,) = harness.lagging_servers
     assert lag.serials == SerialComparison(7, 7, str(NS1))
-    assert verification.reports[-1].answered == ((key(), (*OLD, *NEW)),)
+    assert harness.reports[-1].answered == ((key(), (*OLD, *NEW)),)

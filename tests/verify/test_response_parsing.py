@@ -11,10 +11,10 @@ NAME = "www.example.org"
 
 
 def parse_answer(
-    *records: str, rcode: str = "NOERROR", aa: bool = True, rtype: str = "A"
+    *records: str, rcode: str = "NOERROR", is_authoritative: bool = True, rtype: str = "A"
 ) -> Answer:
     question = Question(NAME, rtype)
-    return to_answer(question, response(question, *records, rcode=rcode, aa=aa))
+    return to_answer(question, response(question, *records, rcode=rcode, aa=is_authoritative))
 
 
 def test_addresses_are_returned_in_canonical_form_with_ttl() -> None:
@@ -43,10 +43,10 @@ def test_error_rcode_is_a_query_failure(rcode: str) -> None:
 
 
 def test_non_authoritative_response_is_a_query_failure() -> None:
-    result = parse_answer(f"{NAME}. 60 IN A 192.0.2.1", aa=False)
+    result = parse_answer(f"{NAME}. 60 IN A 192.0.2.1", is_authoritative=False)
     assert isinstance(result, QueryFailure)
     assert "non-authoritative" in result.sentence
-    assert isinstance(parse_answer(rcode="NXDOMAIN", aa=False), QueryFailure)
+    assert isinstance(parse_answer(rcode="NXDOMAIN", is_authoritative=False), QueryFailure)
 
 
 def test_cname_is_reported_as_alias() -> None:

@@ -20,7 +20,7 @@ from dnslb.verify.servers import (
 )
 from tests.verify.responses import response
 
-PRIMARY = ("10.0.0.10", 5300)
+PRIMARY_ADDRESS = ("10.0.0.10", 5300)
 
 
 class FakePrimary(DnsQueryClient):
@@ -47,7 +47,7 @@ class FakePrimary(DnsQueryClient):
         return response(asked, *(f"{asked.name}. 60 IN {asked.rtype} {value}" for value in records))
 
 
-class Resolver:
+class FakeResolver:
     """A fake system resolver. Lookups of the names in ``failing_name`` fail."""
 
     def __init__(self, failing_name: str = "", **records: tuple[str, ...]) -> None:
@@ -63,8 +63,10 @@ class Resolver:
         return self._records.get(name, ())
 
 
-NS_RESOLVER = Resolver(example_org=("ns2.example.net", "ns1.example.org"))
-ADDRESSES = Resolver(ns1_example_org=("10.0.0.1", "fd00::1"), ns2_example_net=("10.0.0.2",))
+NS_RESOLVER = FakeResolver(example_org=("ns2.example.net", "ns1.example.org"))
+ADDRESS_RESOLVER = FakeResolver(
+    ns1_example_org=("10.0.0.1", "fd00::1"), ns2_example_net=("10.0.0.2",)
+)
 
 
 async def test_configured_servers_replace_ns_records() -> None:
@@ -73,7 +75,7 @@ async def test_configured_servers_replace_ns_records() -> None:
         DnsQueryClient(),
         configured_servers=servers,
         name_servers=NS_RESOLVER,
-        look_up_addresses=ADDRESSES,
+        look_up_addresses=ADDRESS_RESOLVER,
     )
     assert await finder.find("example.org") == ZoneServers(
         (
@@ -85,7 +87,9 @@ async def test_configured_servers_replace_ns_records() -> None:
 
 
 async def test_each_name_server_address_is_a_separate_server() -> None:
-    finder = ServerFinder(DnsQueryClient(), name_servers=NS_RESOLVER, look_up_addresses=ADDRESSES)
+    finder = ServerFinder(
+        DnsQueryClient(), name_servers=NS_RESOLVER, look_up_addresses=ADDRESS_RESOLVER
+    )
     assert await finder.find("example.org") == ZoneServers(
         (
             NameServer("10.0.0.1", 53, "ns1.example.org"),
@@ -103,9 +107,12 @@ async def test_primary_is_queried_first_and_the_resolver_for_the_rest() -> None:
             "ns1.example.org AAAA": (),
         }
     )
-    names = Resolver()
+    ns_resolver = FakeResolver()
     finder = ServerFinder(
-        primary, get_primary=lambda: PRIMARY, name_servers=names, look_up_addresses=ADDRESSES
+        primary,
+        get_primary=lambda: PRIMARY_ADDRESS,
+        name_servers=ns_resolver,
+        look_up_addresses=ADDRESS_RESOLVER,
     )
     assert await finder.find("example.org") == ZoneServers(
         (
@@ -113,16 +120,16 @@ async def test_primary_is_queried_first_and_the_resolver_for_the_rest() -> None:
             NameServer("10.0.0.2", 53, "ns2.example.net"),
         )
     )
-    assert names.queries == []
-    assert set(primary.queried_servers) == {NameServer(*PRIMARY, has_key=True)}
+    assert ns_resolver.queries == []
+    assert set(primary.queried_servers) == {NameServer(*PRIMARY_ADDRESS, has_key=True)}
 
 
 async def test_resolver_is_used_if_primary_returns_nothing() -> None:
     finder = ServerFinder(
         FakePrimary({}),
-        get_primary=lambda: PRIMARY,
+        get_primary=lambda: PRIMARY_ADDRESS,
         name_servers=NS_RESOLVER,
-        look_up_addresses=ADDRESSES,
+        look_up_addresses=ADDRESS_RESOLVER,
     )
     assert len((await finder.find("example.org")).servers) == 3
 
@@ -132,27 +139,31 @@ async def test_provider_name_servers_are_used_with_fallback_to_resolver() -> Non
         await trio.lowlevel.checkpoint()
         raise ProviderTemporary("429")
 
-    resolver = Resolver(example_org=("ns1.example.org",))
-    for provider, count in ((resolver, 2), (Resolver(), 3), (fail_lookup, 3)):
+    resolver = FakeResolver(example_org=("ns1.example.org",))
+    for provider, server_count in ((resolver, 2), (FakeResolver(), 3), (fail_lookup, 3)):
         finder = ServerFinder(
             DnsQueryClient(),
             provider=provider,
             name_servers=NS_RESOLVER,
-            look_up_addresses=ADDRESSES,
+            look_up_addresses=ADDRESS_RESOLVER,
         )
-        assert len((await finder.find("example.org")).servers) == count
+        assert len((await finder.find("example.org")).servers) == server_count
 
 
 async def test_name_server_without_address_is_skipped_and_reported() -> None:
-    addresses = Resolver(ns1_example_org=("10.0.0.1",))
-    finder = ServerFinder(DnsQueryClient(), name_servers=NS_RESOLVER, look_up_addresses=addresses)
+    address_resolver = FakeResolver(ns1_example_org=("10.0.0.1",))
+    finder = ServerFinder(
+        DnsQueryClient(), name_servers=NS_RESOLVER, look_up_addresses=address_resolver
+    )
     assert await finder.find("example.org") == ZoneServers(
         (NameServer("10.0.0.1", 53, "ns1.example.org"),), ("ns2.example.net has no address",)
     )
 
 
 async def test_discovery_fails_if_no_name_server_has_an_address() -> None:
-    finder = ServerFinder(DnsQueryClient(), name_servers=NS_RESOLVER, look_up_addresses=Resolver())
+    finder = ServerFinder(
+        DnsQueryClient(), name_servers=NS_RESOLVER, look_up_addresses=FakeResolver()
+    )
     with pytest.raises(
         NameServersUnknown, match=r"^ns1.example.org has no address; ns2.example.net has no"
     ):
@@ -160,35 +171,39 @@ async def test_discovery_fails_if_no_name_server_has_an_address() -> None:
 
 
 async def test_failed_host_lookup_is_not_treated_as_no_address() -> None:
-    addresses = Resolver("ns2.example.net", ns1_example_org=("10.0.0.1",))
-    finder = ServerFinder(DnsQueryClient(), name_servers=NS_RESOLVER, look_up_addresses=addresses)
+    address_resolver = FakeResolver("ns2.example.net", ns1_example_org=("10.0.0.1",))
+    finder = ServerFinder(
+        DnsQueryClient(), name_servers=NS_RESOLVER, look_up_addresses=address_resolver
+    )
     with pytest.raises(NameServersUnknown, match=r"^ns2.example.net could not be looked up"):
         await finder.find("example.org")
 
 
 async def test_discovery_fails_for_undelegated_zone() -> None:
-    finder = ServerFinder(DnsQueryClient(), name_servers=Resolver(), look_up_addresses=ADDRESSES)
+    finder = ServerFinder(
+        DnsQueryClient(), name_servers=FakeResolver(), look_up_addresses=ADDRESS_RESOLVER
+    )
     with pytest.raises(NameServersUnknown, match=r"^no name servers are known for example.org"):
         await finder.find("example.org")
 
 
 async def test_address_under_two_names_is_queried_once() -> None:
-    resolver = Resolver(ns1_example_org=("10.0.0.1",), ns2_example_net=("10.0.0.1",))
+    resolver = FakeResolver(ns1_example_org=("10.0.0.1",), ns2_example_net=("10.0.0.1",))
     finder = ServerFinder(DnsQueryClient(), name_servers=NS_RESOLVER, look_up_addresses=resolver)
     assert len((await finder.find("example.org")).servers) == 1
 
 
 async def test_there_is_a_limit_to_the_servers_of_a_zone() -> None:
-    resolver = Resolver(
+    resolver = FakeResolver(
         ns1_example_org=tuple(f"10.0.0.{i}" for i in range(1, 40)), ns2_example_net=()
     )
-    result = await ServerFinder(
+    zone_servers = await ServerFinder(
         DnsQueryClient(), name_servers=NS_RESOLVER, look_up_addresses=resolver
     ).find("example.org")
-    assert len(result.servers) == SERVERS_MAX
+    assert len(zone_servers.servers) == SERVERS_MAX
     assert (
         "ns1.example.org (10.0.0.39) is skipped because at most 32 servers are queried"
-        in result.skip_reasons
+        in zone_servers.skip_reasons
     )
 
 
@@ -200,7 +215,7 @@ async def test_addresses_come_from_the_system() -> None:
 
 
 @pytest.mark.parametrize(
-    ("error", "expected"),
+    ("error", "expected_outcome"),
     [
         (socket.gaierror(socket.EAI_NONAME, "Name or service not known"), ()),
         (UnicodeError("label too long"), ()),
@@ -209,23 +224,23 @@ async def test_addresses_come_from_the_system() -> None:
     ],
 )
 async def test_resolver_failure_is_not_treated_as_empty_result(
-    monkeypatch: pytest.MonkeyPatch, error: Exception, expected: tuple[str, ...] | str
+    monkeypatch: pytest.MonkeyPatch, error: Exception, expected_outcome: tuple[str, ...] | str
 ) -> None:
     async def raise_error(*_: object, **__: object) -> None:
         raise error
 
     monkeypatch.setattr(trio.socket, "getaddrinfo", raise_error)
-    if isinstance(expected, str):
-        with pytest.raises(NameServersUnknown, match=expected):
+    if isinstance(expected_outcome, str):
+        with pytest.raises(NameServersUnknown, match=expected_outcome):
             await resolve_addresses("ns1")
     else:
-        assert await resolve_addresses("ns1") == expected
+        assert await resolve_addresses("ns1") == expected_outcome
 
 
 # ---------------------------------------------------------------- no name servers are known
 
 
-class LocalServer(DnsQueryClient):
+class FakeLocalServer(DnsQueryClient):
     """A server on this machine that identifies itself."""
 
     def __init__(self, version: str) -> None:
@@ -240,16 +255,21 @@ class LocalServer(DnsQueryClient):
         return response(asked, f'version.bind. 0 CH TXT "{self.version}"')
 
 
-def guessing_finder(
-    provider: Resolver, addresses: Resolver, version: str = "9.18.33"
+def auto_detecting_finder(
+    provider: FakeResolver, address_resolver: FakeResolver, version: str = "9.18.33"
 ) -> ServerFinder:
     return ServerFinder(
-        LocalServer(version), provider=provider, look_up_addresses=addresses, auto_detect=True
+        FakeLocalServer(version),
+        provider=provider,
+        look_up_addresses=address_resolver,
+        auto_detect=True,
     )
 
 
 async def test_local_name_server_is_queried_in_addition_to_ns_records() -> None:
-    assert await guessing_finder(NS_RESOLVER, ADDRESSES).find("example.org") == ZoneServers(
+    assert await auto_detecting_finder(NS_RESOLVER, ADDRESS_RESOLVER).find(
+        "example.org"
+    ) == ZoneServers(
         (
             NameServer("10.0.0.1", 53, "ns1.example.org", detected=True),
             NameServer("fd00::1", 53, "ns1.example.org", detected=True),
@@ -260,25 +280,33 @@ async def test_local_name_server_is_queried_in_addition_to_ns_records() -> None:
 
 
 async def test_server_on_this_machine_is_not_queried_twice() -> None:
-    addresses = Resolver(ns1_example_org=("127.0.0.1",))
-    result = await guessing_finder(Resolver(example_org=("ns1.example.org",)), addresses).find(
-        "example.org"
+    address_resolver = FakeResolver(ns1_example_org=("127.0.0.1",))
+    zone_servers = await auto_detecting_finder(
+        FakeResolver(example_org=("ns1.example.org",)), address_resolver
+    ).find("example.org")
+    assert zone_servers == ZoneServers(
+        (NameServer("127.0.0.1", 53, "ns1.example.org", detected=True),)
     )
-    assert result == ZoneServers((NameServer("127.0.0.1", 53, "ns1.example.org", detected=True),))
 
 
 async def test_dnsmasq_on_this_machine_is_a_resolver() -> None:
     """It forwards all queries, and responds as if it served the zone."""
-    result = await guessing_finder(Resolver(), Resolver(), "dnsmasq-2.90").find("example.org")
-    assert result == ZoneServers(
+    zone_servers = await auto_detecting_finder(FakeResolver(), FakeResolver(), "dnsmasq-2.90").find(
+        "example.org"
+    )
+    assert zone_servers == ZoneServers(
         (), ("this machine (127.0.0.1) is a resolver, not an authoritative server",)
     )
 
 
 async def test_unresolvable_hosts_and_documentation_addresses_are_skipped() -> None:
-    addresses = Resolver("ns2.example.net", ns1_example_org=("192.0.2.53", "2001:db8::53"))
+    address_resolver = FakeResolver(
+        "ns2.example.net", ns1_example_org=("192.0.2.53", "2001:db8::53")
+    )
     skip_reason = "an address reserved for documentation"
-    assert await guessing_finder(NS_RESOLVER, addresses).find("example.org") == ZoneServers(
+    assert await auto_detecting_finder(NS_RESOLVER, address_resolver).find(
+        "example.org"
+    ) == ZoneServers(
         (LOCAL_SERVER,),
         (
             f"ns1.example.org is skipped because it resolves to 192.0.2.53, {skip_reason}",
@@ -289,13 +317,13 @@ async def test_unresolvable_hosts_and_documentation_addresses_are_skipped() -> N
 
 
 async def test_documentation_addresses_are_queried_only_if_configured() -> None:
-    addresses = Resolver(ns1_example_org=("192.0.2.53",), ns2_example_net=("10.0.0.2",))
-    result = await ServerFinder(
-        DnsQueryClient(), name_servers=NS_RESOLVER, look_up_addresses=addresses
+    address_resolver = FakeResolver(ns1_example_org=("192.0.2.53",), ns2_example_net=("10.0.0.2",))
+    zone_servers = await ServerFinder(
+        DnsQueryClient(), name_servers=NS_RESOLVER, look_up_addresses=address_resolver
     ).find("example.org")
-    assert result.servers == (NameServer("10.0.0.2", 53, "ns2.example.net"),)
+    assert zone_servers.servers == (NameServer("10.0.0.2", 53, "ns2.example.net"),)
     servers = (("192.0.2.53", 53),)
-    result = await ServerFinder(
+    zone_servers = await ServerFinder(
         DnsQueryClient(), configured_servers=servers, auto_detect=True
     ).find("example.org")
-    assert result == ZoneServers((NameServer("192.0.2.53", 53),))
+    assert zone_servers == ZoneServers((NameServer("192.0.2.53", 53),))

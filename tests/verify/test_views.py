@@ -39,20 +39,20 @@ def serve_views(server: Named, **views: tuple[str, str | None]) -> NameServer:
     the zone.
     """
     text = ""
-    for view, (clients, address) in views.items():
+    for view, (match_clause, address) in views.items():
         zone = ""
         if address is not None:
-            file = server.directory / f"{view}.db"
-            file.write_text(f"{ZONE_HEAD}www A {address}\n")
-            zone = f'zone "{ZONE}" {{ type primary; file "{file}"; }};'
-        text += f'view "{view}" {{ {clients} {zone} }};\n'
-    conf = server.directory / "named.conf"
-    conf.write_text(f"{conf.read_text()}{text}")
+            zone_file = server.directory / f"{view}.db"
+            zone_file.write_text(f"{ZONE_HEAD}www A {address}\n")
+            zone = f'zone "{ZONE}" {{ type primary; file "{zone_file}"; }};'
+        text += f'view "{view}" {{ {match_clause} {zone} }};\n'
+    conf_path = server.directory / "named.conf"
+    conf_path.write_text(f"{conf_path.read_text()}{text}")
     server.rndc("reconfig")
     return NameServer(*server.address)
 
 
-def client_with(key: TsigKey = KEY) -> DnsQueryClient:
+def tsig_client(key: TsigKey = KEY) -> DnsQueryClient:
     return DnsQueryClient(lambda: key.signer)
 
 
@@ -63,8 +63,8 @@ async def query_www(client: DnsQueryClient, server: NameServer) -> Answer:
 async def test_tsig_key_selects_the_view(named: StartNamed) -> None:
     server = serve_views(named(), outer=(BY_KEY, OUTER_IP), inner=(BY_ADDRESS, INNER_IP))
     keyed_server = server._replace(has_key=True)
-    assert await query_www(client_with(), keyed_server) == Records((OUTER_IP,), 60)
-    assert await query_www(client_with(), server) == Records((OUTER_IP,), 60), (
+    assert await query_www(tsig_client(), keyed_server) == Records((OUTER_IP,), 60)
+    assert await query_www(tsig_client(), server) == Records((OUTER_IP,), 60), (
         "others may have them, too"
     )
     assert await query_www(DnsQueryClient(), keyed_server) == Records((INNER_IP,), 60)
@@ -74,7 +74,7 @@ async def test_zone_missing_from_key_view_is_not_queried_in_another_view(
     named: StartNamed,
 ) -> None:
     server = serve_views(named(), outer=(BY_KEY, None), inner=(BY_ADDRESS, INNER_IP))
-    client = client_with()
+    client = tsig_client()
     assert await query_www(client, server._replace(has_key=True)) == QueryFailure("returns REFUSED")
     # A secondary may use the key for transfers alone.
     assert await query_www(client, server) == Records((INNER_IP,), 60)
@@ -82,11 +82,11 @@ async def test_zone_missing_from_key_view_is_not_queried_in_another_view(
 
 async def test_server_that_rejects_key_is_queried_unsigned(named: StartNamed) -> None:
     server = serve_views(named(), only=(BY_ADDRESS, STATIC_IP))
-    client = client_with(UNKNOWN_KEY)
+    client = tsig_client(UNKNOWN_KEY)
     assert await query_www(client, server) == Records((STATIC_IP,), 60)
     keyed_server = server._replace(has_key=True)
     assert await query_www(client, keyed_server) == QueryFailure("rejects the TSIG key (BADKEY)")
-    bad_key_client = client_with(TsigKey(KEY.name, KEY.algorithm, b"some other secret"))
+    bad_key_client = tsig_client(TsigKey(KEY.name, KEY.algorithm, b"some other secret"))
     assert await query_www(bad_key_client, server) == Records((STATIC_IP,), 60)
     refusal = await query_www(bad_key_client, keyed_server)
     assert refusal == QueryFailure("rejects the TSIG key (BADSIG)")
@@ -98,10 +98,10 @@ async def test_server_that_rejects_key_is_queried_unsigned(named: StartNamed) ->
 
 async def test_rotated_key_is_used_for_next_query(named: StartNamed) -> None:
     server = serve_views(named(), outer=(BY_KEY, OUTER_IP), inner=(BY_ADDRESS, INNER_IP))
-    keys = [UNKNOWN_KEY.signer]
-    client = DnsQueryClient(lambda: keys[0])
+    signers = [UNKNOWN_KEY.signer]
+    client = DnsQueryClient(lambda: signers[0])
     assert await query_www(client, server) == Records((INNER_IP,), 60)
-    keys[0] = KEY.signer
+    signers[0] = KEY.signer
     assert await query_www(client, server) == Records((OUTER_IP,), 60)
 
 
@@ -120,7 +120,7 @@ async def test_unsigned_response_is_accepted_except_from_primary(
     nursery: trio.Nursery,
 ) -> None:
     server = await ScriptedServer(lambda wire: [unsigned_reply(wire)]).start(nursery)
-    client = client_with()
+    client = tsig_client()
     assert await query_www(client, server) == Records((OUTER_IP,), 60)
     result = await query_www(client, server._replace(has_key=True))
     assert result == QueryFailure("returns a response that is not signed with the TSIG key")
@@ -130,10 +130,10 @@ async def test_server_that_refuses_the_key_is_not_queried_twice_each_time(
     nursery: trio.Nursery,
 ) -> None:
     fake_server = ScriptedServer(lambda wire: [unsigned_reply(wire)])
-    server, client = await fake_server.start(nursery), client_with()
+    server, client = await fake_server.start(nursery), tsig_client()
     for _ in range(5):
         await query_www(client, server)
-    assert len(fake_server.ids) == 6
+    assert len(fake_server.query_ids) == 6
 
 
 async def test_server_that_drops_signed_queries_is_queried_unsigned(
@@ -142,7 +142,7 @@ async def test_server_that_drops_signed_queries_is_queried_unsigned(
     server = await ScriptedServer(
         lambda wire: [] if is_signed(wire) else [unsigned_reply(wire)]
     ).start(nursery)
-    client = client_with()
+    client = tsig_client()
     first_result = await client.query(server, Question(WWW, "A"), 0.05)
     assert first_result == QueryFailure("does not respond within 0.05 s")
     assert await query_www(client, server) == Records((OUTER_IP,), 60)
@@ -152,7 +152,7 @@ async def test_a_lost_packet_does_not_lead_to_another_view(
     nursery: trio.Nursery, named: StartNamed
 ) -> None:
     server = serve_views(named(), outer=(BY_KEY, OUTER_IP), inner=(BY_ADDRESS, INNER_IP))
-    client = client_with()
+    client = tsig_client()
     assert await query_www(client, server) == Records((OUTER_IP,), 60)
     await client.query(server, Question(WWW, "A"), 0.0)
     assert await query_www(client, server) == Records((OUTER_IP,), 60)
@@ -165,26 +165,26 @@ async def test_response_with_forged_signature_is_ignored(nursery: trio.Nursery) 
         return [reply.to_wire()]
 
     server = await ScriptedServer(forge_reply).start(nursery)
-    result = await client_with().query(server._replace(has_key=True), Question(WWW, "A"), 0.1)
+    result = await tsig_client().query(server._replace(has_key=True), Question(WWW, "A"), 0.1)
     assert result == QueryFailure("does not respond within 0.1 s")
 
 
 # -------------------------------------------------------------------- what the verifier reports
 
 
-@pytest.mark.parametrize(("second_ip", "other_view"), [(INNER_IP, True), (STATIC_IP, False)])
+@pytest.mark.parametrize(("secondary_ip", "is_other_view"), [(INNER_IP, True), (STATIC_IP, False)])
 async def test_different_view_is_distinguished_from_lagging_server(
     nursery: trio.Nursery,
     named: StartNamed,
     monkeypatch: pytest.MonkeyPatch,
-    second_ip: str,
-    other_view: bool,
+    secondary_ip: str,
+    is_other_view: bool,
 ) -> None:
     monkeypatch.setattr(propagation, "REPORT_AFTER_S", 0.0)
     primary, secondary = named(), named(keys=(ADMIN_KEY,))
     serve_views(primary, outer=(BY_KEY, OUTER_IP), inner=(BY_ADDRESS, INNER_IP))
-    serve_views(secondary, only=(BY_ADDRESS, second_ip))
-    client = client_with()
+    serve_views(secondary, only=(BY_ADDRESS, secondary_ip))
+    client = tsig_client()
     finder = ServerFinder(
         client, configured_servers=(secondary.address,), get_primary=lambda: primary.address
     )
@@ -195,6 +195,6 @@ async def test_different_view_is_distinguished_from_lagging_server(
     )
     (lag,) = verifier.reports[-1].lagging
     assert (lag.sentence, lag.other_view) == (
-        f"returns {second_ip} (TTL 60) for {WWW} A",
-        other_view,
+        f"returns {secondary_ip} (TTL 60) for {WWW} A",
+        is_other_view,
     )

@@ -15,11 +15,11 @@ import time
 
 TIMEOUT_S = 0.99
 """Short enough for a check to end before the next one begins."""
-BATCHES = 10
+BATCHES_PER_INTERVAL = 10
 """The number of batches per interval; checks start in batches, as dnslb's do."""
 REQUEST = b"GET /healthz HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"
 _EDNS_BYTES = 11
-_RECORD = bytes.fromhex("c00c 0001 0001 0000003c 0004")
+_A_RECORD_PREFIX = bytes.fromhex("c00c 0001 0001 0000003c 0004")
 
 
 class BareChecker:
@@ -27,7 +27,7 @@ class BareChecker:
         self.web_port = web_port
         self.sites = sites
         self.healthy_ips: set[str] = set()
-        self.checks: dict[int, tuple[socket.socket, str, float]] = {}
+        self.checks_by_fd: dict[int, tuple[socket.socket, str, float]] = {}
         self.epoll = select.epoll()
         self.dns_socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self.dns_socket.bind(("127.0.0.1", dns_port))
@@ -37,17 +37,17 @@ class BareChecker:
         query, client = self.dns_socket.recvfrom(512)
         healthy_ips = [ip for ip in self.sites[int.from_bytes(query[:2])] if ip in self.healthy_ips]
         header = query[:2] + b"\x84\0\0\1" + len(healthy_ips).to_bytes(2) + bytes(4)
-        records = b"".join(_RECORD + socket.inet_aton(ip) for ip in healthy_ips)
+        records = b"".join(_A_RECORD_PREFIX + socket.inet_aton(ip) for ip in healthy_ips)
         self.dns_socket.sendto(header + query[12:-_EDNS_BYTES] + records, client)
 
     def start_check(self, address: str) -> None:
         sock = socket.socket(socket.AF_INET, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
         sock.connect_ex((address, self.web_port))
-        self.checks[sock.fileno()] = sock, address, time.monotonic() + TIMEOUT_S
+        self.checks_by_fd[sock.fileno()] = sock, address, time.monotonic() + TIMEOUT_S
         self.epoll.register(sock, select.EPOLLOUT)
 
     def advance_check(self, fd: int, events: int) -> None:
-        sock = self.checks[fd][0]
+        sock = self.checks_by_fd[fd][0]
         try:
             if events == select.EPOLLOUT:
                 sock.send(REQUEST)
@@ -58,27 +58,27 @@ class BareChecker:
             self.finish_check(fd, is_healthy=False)
 
     def finish_check(self, fd: int, *, is_healthy: bool) -> None:
-        sock, address, _ = self.checks.pop(fd)
+        sock, address, _ = self.checks_by_fd.pop(fd)
         sock.close()
         (self.healthy_ips.add if is_healthy else self.healthy_ips.discard)(address)
 
     def run(self, interval_s: float) -> None:
         addresses = [address for site in self.sites for address in site]
         began_at = time.monotonic()
-        for batch in itertools.count():
-            for address in addresses[batch % BATCHES :: BATCHES]:
+        for batch_index in itertools.count():
+            for address in addresses[batch_index % BATCHES_PER_INTERVAL :: BATCHES_PER_INTERVAL]:
                 self.start_check(address)
-            self.serve(began_at + (batch + 1) * interval_s / BATCHES)
+            self.serve(began_at + (batch_index + 1) * interval_s / BATCHES_PER_INTERVAL)
 
     def serve(self, deadline: float) -> None:
         while (now := time.monotonic()) < deadline:
-            fd, ends_at = next(
-                ((fd, check[2]) for fd, check in self.checks.items()), (-1, deadline)
+            fd, expires_at = next(
+                ((fd, check[2]) for fd, check in self.checks_by_fd.items()), (-1, deadline)
             )
-            if ends_at <= now:
+            if expires_at <= now:
                 self.finish_check(fd, is_healthy=False)
                 continue
-            for fd, events in self.epoll.poll(min(deadline, ends_at) - now):
+            for fd, events in self.epoll.poll(min(deadline, expires_at) - now):
                 if fd == self.dns_socket.fileno():
                     self.handle_query()
                 else:

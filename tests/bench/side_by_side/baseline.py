@@ -10,14 +10,16 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.bench.side_by_side.programs import RUN_DNSLB, Dnslb, Program
+from tests.bench.side_by_side.programs import DNSLB_SCRIPT, Dnslb, Program
 
 
 def add_baseline_option(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--baseline", type=_wheel, metavar="WHEEL", help="another release of dnslb")
+    parser.add_argument(
+        "--baseline", type=_parse_wheel_path, metavar="WHEEL", help="another release of dnslb"
+    )
 
 
-def _wheel(path: str) -> Path:
+def _parse_wheel_path(path: str) -> Path:
     if not zipfile.is_zipfile(path):
         raise argparse.ArgumentTypeError(f"{path} is not a wheel")
     return Path(path)
@@ -35,7 +37,7 @@ def with_baselines(
         with zipfile.ZipFile(wheel) as archive:
             archive.extractall(directory)
         compileall.compile_dir(directory, quiet=1)
-        script = f"import sys; sys.path.insert(0, {directory!r}); {RUN_DNSLB}"
+        script = f"import sys; sys.path.insert(0, {directory!r}); {DNSLB_SCRIPT}"
         baselines = [
             type("Baseline", (program,), {"title": baseline_title(program), "script": script})
             for program in programs

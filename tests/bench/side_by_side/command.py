@@ -30,9 +30,9 @@ from tests.bench.side_by_side.endpoints import (
     KILLED_PROCESS,
     UNREACHABLE_HOST,
     Endpoint,
-    Server,
+    WebServerProcess,
 )
-from tests.bench.side_by_side.figures import Measurements, as_markdown, as_text, rows
+from tests.bench.side_by_side.figures import Measurements, as_markdown, as_text, table_rows
 from tests.bench.side_by_side.network import NetworkNamespace, NetworkSetupError
 from tests.bench.side_by_side.observer import Observer
 from tests.bench.side_by_side.programs import (
@@ -51,9 +51,9 @@ SITES_PER_KIND, SITE_SIZE, FAILURES_PER_SITE = 2, 11, 5
 
 That is less than half: with more, dnslb waits for approval, and gdnsd returns all addresses.
 """
-PAUSE_S = (2.0, 3.0)
+PAUSE_RANGE_S = (2.0, 3.0)
 """The time between two failures in one site, so that they do not count as an outage."""
-OUTAGE_S, RETURNS_S = 4.0, 1.0
+OUTAGE_S, RECOVERY_SPREAD_S = 4.0, 1.0
 READY_S_MAX, RECOVERY_S_MAX, RESTART_S = 90.0, 30.0, 2.5
 SETTLE_S, IDLE_S = 1.0, 4.0
 ROUNDS_MAX = 10
@@ -77,16 +77,22 @@ class Round:
     """One run of all programs from start to stop. All failures in a site are of one kind."""
 
     def __init__(
-        self, stack: ExitStack, kinds: Sequence[str], network: NetworkNamespace | None, seed: int
+        self,
+        stack: ExitStack,
+        failure_kinds: Sequence[str],
+        network: NetworkNamespace | None,
+        seed: int,
     ) -> None:
         self.rng = random.Random(seed)
         self.port = free_port()
-        self.kinds = [kind for kind in kinds for _ in range(SITES_PER_KIND)]
+        self.failure_kinds = [kind for kind in failure_kinds for _ in range(SITES_PER_KIND)]
         self.sites: list[Site] = []
         self.endpoints_to_fail: list[list[Endpoint]] = []
-        for index, kind in enumerate(self.kinds):
-            first_octet = index * SITE_SIZE + 1
-            addresses = [f"127.0.1.{i}" for i in range(first_octet, first_octet + SITE_SIZE)]
+        for index, kind in enumerate(self.failure_kinds):
+            first_host_number = index * SITE_SIZE + 1
+            addresses = [
+                f"127.0.1.{i}" for i in range(first_host_number, first_host_number + SITE_SIZE)
+            ]
             self.sites.append(Site(f"{kind.partition(' ')[0]}{index}.example", addresses))
             self.endpoints_to_fail.append([])
             for address in addresses[:FAILURES_PER_SITE]:
@@ -94,12 +100,12 @@ class Round:
                 stack.callback(endpoint.clean_up)
                 endpoint.open()
                 self.endpoints_to_fail[-1].append(endpoint)
-            stable_server = Server(self.port, addresses[FAILURES_PER_SITE:])
+            stable_server = WebServerProcess(self.port, addresses[FAILURES_PER_SITE:])
             stack.callback(stable_server.stop)
             stable_server.send_command("open")
 
     def measure(
-        self, stack: ExitStack, programs: Sequence[Program], figures: Sequence[Measurements]
+        self, stack: ExitStack, programs: Sequence[Program], measurements: Sequence[Measurements]
     ) -> float:
         """Adds to the figures of each program; returns the longest pause between two queries."""
         for program in programs:
@@ -109,25 +115,25 @@ class Round:
         stack.callback(watcher.close)
         self.wait_until_ready(watcher, programs)
         for program, result, used_s in zip(
-            programs, figures, self._measure_idle_cpu(programs), strict=True
+            programs, measurements, self._measure_idle_cpu(programs), strict=True
         ):
             result.cores.append(used_s / IDLE_S)
             result.resident_mb.append(program.resident_mb)
         self._run_failures(watcher)
-        pause_s = watcher.pause_s_max
+        longest_pause_s = watcher.query_gap_s_max
         for observers, counts, result in zip(
-            watcher.observers, watcher.reset_counts(), figures, strict=True
+            watcher.observers_by_program, watcher.take_counts(), measurements, strict=True
         ):
             result.counts.add(counts)
-            result.failures += SITES_PER_KIND * FAILURES_PER_SITE
-            for kind, observer in zip(self.kinds, observers, strict=True):
+            result.failures_per_kind += SITES_PER_KIND * FAILURES_PER_SITE
+            for kind, observer in zip(self.failure_kinds, observers, strict=True):
                 result.withdrawal_times_s[kind] += observer.withdrawal_times_s
                 result.republish_times_s += observer.republish_times_s
-        self._restart(watcher, programs, figures)
+        self._measure_restarts(watcher, programs, measurements)
         for program in programs:
             if program.has_exited:
                 raise ProgramError(program, "ended by itself")
-        return pause_s
+        return longest_pause_s
 
     def wait_until_ready(self, watcher: DnsWatcher, programs: Sequence[Program]) -> None:
         all_octets = [frozenset(map(last_octet, site.addresses)) for site in self.sites]
@@ -135,19 +141,21 @@ class Round:
         def is_ready(observers: Sequence[Observer]) -> bool:
             return [observer.published_octets for observer in observers] == all_octets
 
-        def is_decided() -> bool:
-            return all(map(is_ready, watcher.observers)) or any(p.has_exited for p in programs)
+        def is_startup_over() -> bool:
+            return all(map(is_ready, watcher.observers_by_program)) or any(
+                p.has_exited for p in programs
+            )
 
-        watcher.run(READY_S_MAX, until=is_decided)
+        watcher.run(READY_S_MAX, until=is_startup_over)
         for program in programs:
             if program.has_exited:
                 raise ProgramError(program, "ended by itself")
-        for observers, program in zip(watcher.observers, programs, strict=True):
+        for observers, program in zip(watcher.observers_by_program, programs, strict=True):
             if not is_ready(observers):
                 raise ProgramError(program, "did not publish all addresses")
             for observer in observers:
-                observer.begin()
-        watcher.reset_counts()
+                observer.mark_published_as_up()
+        watcher.take_counts()
 
     def _measure_idle_cpu(self, programs: Sequence[Program]) -> list[float]:
         """Measure each program's CPU time while there are no changes and no queries."""
@@ -159,52 +167,54 @@ class Round:
     def _run_failures(self, watcher: DnsWatcher) -> None:
         """Fail a site's endpoints one after the other, then restore all but the first."""
         script: list[tuple[float, Callable[[], None]]] = []
-        for site, endpoints in enumerate(self.endpoints_to_fail):
-            fail_at = self.rng.uniform(0, PAUSE_S[0])
+        for site_index, endpoints in enumerate(self.endpoints_to_fail):
+            fail_at = self.rng.uniform(0, PAUSE_RANGE_S[0])
             # In a random order: programs check one endpoint after another, at a pace of their own.
             for endpoint in self.rng.sample(endpoints, len(endpoints)):
-                script.append((fail_at, partial(self._fail, endpoint, watcher, site)))
-                fail_at += self.rng.uniform(*PAUSE_S)
+                script.append((fail_at, partial(self._fail, endpoint, watcher, site_index)))
+                fail_at += self.rng.uniform(*PAUSE_RANGE_S)
         recover_at = max(fail_at for fail_at, _ in script) + OUTAGE_S
-        for site, endpoints in enumerate(self.endpoints_to_fail):
+        for site_index, endpoints in enumerate(self.endpoints_to_fail):
             for endpoint in endpoints[1:]:
-                due_at = recover_at + self.rng.uniform(0, RETURNS_S)
-                script.append((due_at, partial(self._recover, endpoint, watcher, site)))
+                due_at = recover_at + self.rng.uniform(0, RECOVERY_SPREAD_S)
+                script.append((due_at, partial(self._recover, endpoint, watcher, site_index)))
         watcher.run(
-            recover_at + RETURNS_S + RECOVERY_S_MAX,
+            recover_at + RECOVERY_SPREAD_S + RECOVERY_S_MAX,
             script,
             until=lambda: (
-                not any(o.is_waiting for observers in watcher.observers for o in observers)
+                not any(
+                    o.is_waiting for observers in watcher.observers_by_program for o in observers
+                )
             ),
             sparing=True,
         )
 
-    def _fail(self, endpoint: Endpoint, watcher: DnsWatcher, site: int) -> None:
+    def _fail(self, endpoint: Endpoint, watcher: DnsWatcher, site_index: int) -> None:
         failed_at = endpoint.fail()
-        for observers in watcher.observers:
-            observers[site].note_failure(last_octet(endpoint.address), failed_at)
+        for observers in watcher.observers_by_program:
+            observers[site_index].note_failure(last_octet(endpoint.address), failed_at)
 
-    def _recover(self, endpoint: Endpoint, watcher: DnsWatcher, site: int) -> None:
+    def _recover(self, endpoint: Endpoint, watcher: DnsWatcher, site_index: int) -> None:
         recovered_at = endpoint.recover()
-        for observers in watcher.observers:
-            observers[site].note_recovery(last_octet(endpoint.address), recovered_at)
+        for observers in watcher.observers_by_program:
+            observers[site_index].note_recovery(last_octet(endpoint.address), recovered_at)
 
-    def _restart(
-        self, watcher: DnsWatcher, programs: Sequence[Program], figures: Sequence[Measurements]
+    def _measure_restarts(
+        self, watcher: DnsWatcher, programs: Sequence[Program], measurements: Sequence[Measurements]
     ) -> None:
         """Restart each program in turn, while some endpoints are down."""
-        seconds = 0.0
+        elapsed_s = 0.0
         # The largest come last, because they still use the CPU when the next one starts.
         for program in reversed(programs):
             thread = threading.Thread(target=program.restart)
             thread.start()
             try:
-                seconds += watcher.run(RESTART_S)
+                elapsed_s += watcher.run(RESTART_S)
             finally:
                 thread.join()
-        seconds += watcher.run(RESTART_S)
-        for counts, result in zip(watcher.reset_counts(), figures, strict=True):
-            per_query_s = seconds / counts.queries
+        elapsed_s += watcher.run(RESTART_S)
+        for counts, result in zip(watcher.take_counts(), measurements, strict=True):
+            per_query_s = elapsed_s / counts.queries
             result.restart.append(
                 (
                     (counts.queries - counts.responses) * per_query_s,
@@ -233,13 +243,13 @@ def describe_machine() -> str:
         if line.startswith("model name")
     ]
     model = models[0] if models else platform.machine()
-    cores = len(os.sched_getaffinity(0))
+    n_cores = len(os.sched_getaffinity(0))
     return (
-        f"{cores} cores ({model}), Linux {platform.release()}, Python {platform.python_version()}"
+        f"{n_cores} cores ({model}), Linux {platform.release()}, Python {platform.python_version()}"
     )
 
 
-def find_installed(
+def find_installed_programs(
     programs: Sequence[type[Program]],
 ) -> tuple[list[type[Program]], list[str], list[str]]:
     """The programs that were found, their versions, and why others are left out."""
@@ -257,57 +267,62 @@ def find_installed(
 
 
 def run_round(
-    figures: dict[type[Program], Measurements],
+    results_by_program: dict[type[Program], Measurements],
     interval_s: int,
-    kinds: Sequence[str],
+    failure_kinds: Sequence[str],
     network: NetworkNamespace | None,
     seed: int,
 ) -> float:
     """Adds to the figures of each program; returns the longest pause between two queries."""
-    if not figures:
+    if not results_by_program:
         return 0.0
     with tempfile.TemporaryDirectory(prefix="dnslb-peers-") as name, ExitStack() as stack:
-        bench_round = Round(stack, kinds, network, seed)
+        bench_round = Round(stack, failure_kinds, network, seed)
         task = CheckTask(bench_round.sites, bench_round.port, interval_s)
-        programs = [c(Path(name) / f"program-{n}", task) for n, c in enumerate(figures)]
-        return bench_round.measure(stack, programs, list(figures.values()))
+        programs = [c(Path(name) / f"program-{n}", task) for n, c in enumerate(results_by_program)]
+        return bench_round.measure(stack, programs, list(results_by_program.values()))
 
 
 def measure(args: argparse.Namespace, programs: Sequence[type[Program]]) -> dict[str, Any]:
-    classes, versions, notes = find_installed(programs)
-    network, kinds = None, [KILLED_PROCESS, CLOSED_LISTENER]
+    program_classes, versions, notes = find_installed_programs(programs)
+    network, failure_kinds = None, [KILLED_PROCESS, CLOSED_LISTENER]
     try:
         network = NetworkNamespace()
-        kinds.append(UNREACHABLE_HOST)
+        failure_kinds.append(UNREACHABLE_HOST)
     except NetworkSetupError as exc:
         notes.append(f"silent hosts are left out: {exc}")
-    figures = {
-        i: {c: Measurements() for c in classes if c.interval_s_min <= i} for i in args.interval
+    results_by_interval = {
+        i: {c: Measurements() for c in program_classes if c.interval_s_min <= i}
+        for i in args.interval
     }
-    pause_s = 0.0
-    began_at, busy_s, used_s = time.monotonic(), machine_busy_s(), own_cpu_s()
+    longest_pause_s = 0.0
+    began_at, start_busy_s, start_cpu_s = time.monotonic(), machine_busy_s(), own_cpu_s()
     rounds = list(zip(range(args.rounds), cycle(args.interval)))
-    while rounds and any(figures.values()):
+    while rounds and any(results_by_interval.values()):
         index, interval_s = rounds[0]
         print_progress(f"round {index + 1} of {args.rounds}, checks every {interval_s} s")
         try:
             round_pause_s = run_round(
-                figures[interval_s], interval_s, kinds, network, args.seed + index
+                results_by_interval[interval_s],
+                interval_s,
+                failure_kinds,
+                network,
+                args.seed + index,
             )
         except ProgramError as failure:  # The round is repeated without that program.
             print_progress(f"{failure}:\n{failure.log}")
             notes.append(f"{failure}.")
-            figures = {
+            results_by_interval = {
                 i: {c: f for c, f in results.items() if c.title != failure.title}
-                for i, results in figures.items()
+                for i, results in results_by_interval.items()
             }
         else:
-            pause_s = max(pause_s, round_pause_s)
+            longest_pause_s = max(longest_pause_s, round_pause_s)
             rounds.pop(0)
-    if not any(figures.values()):
+    if not any(results_by_interval.values()):
         raise SystemExit("\n".join(["nothing was measured", *notes]))
-    seconds = time.monotonic() - began_at
-    other_load = (machine_busy_s() - busy_s - (own_cpu_s() - used_s)) / seconds
+    elapsed_s = time.monotonic() - began_at
+    other_load = (machine_busy_s() - start_busy_s - (own_cpu_s() - start_cpu_s)) / elapsed_s
     notes.append(
         f"Other programs used {max(0.0, other_load):.0%} of a core meanwhile.".replace("%", " %")
     )
@@ -319,17 +334,17 @@ def measure(args: argparse.Namespace, programs: Sequence[type[Program]]) -> dict
         "machine": describe_machine(),
         "versions": versions,
         "notes": notes,
-        "seconds": round(seconds),
+        "seconds": round(elapsed_s),
         "cores_used_by_others": round(max(0.0, other_load), 2),
-        "longest_pause_between_queries_s": round(pause_s, 3),
+        "longest_pause_between_queries_s": round(longest_pause_s, 3),
         "intervals": [
             {
                 "interval_s": interval_s,
-                "deaths_of_each_kind": max(result.failures for result in results.values()),
+                "deaths_of_each_kind": max(result.failures_per_kind for result in results.values()),
                 "programs": {c.title: result.to_json() for c, result in results.items()},
             }
-            for interval_s, results in figures.items()
-            if any(result.failures for result in results.values())
+            for interval_s, results in results_by_interval.items()
+            if any(result.failures_per_kind for result in results.values())
         ],
     }
 
@@ -338,15 +353,17 @@ def print_progress(message: str) -> None:
     print(message, file=sys.stderr, flush=True)
 
 
-def format_report(results: dict[str, Any], table: Callable[[Sequence[Sequence[str]]], str]) -> str:
+def format_report(
+    results: dict[str, Any], format_table: Callable[[Sequence[Sequence[str]]], str]
+) -> str:
     """Each interval's table, below what it needs to be understood."""
     parts = [f"{results['machine']}. {'; '.join(results['versions'])}."]
     parts += results["notes"]
     for interval in results["intervals"]:
-        seconds = interval["interval_s"]
-        cadence = "every second" if seconds == 1 else f"every {seconds} seconds"
+        interval_s = interval["interval_s"]
+        cadence = "every second" if interval_s == 1 else f"every {interval_s} seconds"
         parts.append(f"Checks {cadence}, {interval['deaths_of_each_kind']} failures of each kind:")
-        parts.append(table(list(rows(interval["programs"]))))
+        parts.append(format_table(list(table_rows(interval["programs"]))))
     return "\n\n".join(parts)
 
 
@@ -369,9 +386,9 @@ def main() -> None:
     parser.add_argument("--seed", type=int, default=1, help="which endpoints die when (default 1)")
     parser.add_argument("--cluster", action="store_true", help="also three members of dnslb")
     add_baseline_option(parser)
-    output = parser.add_mutually_exclusive_group()
-    output.add_argument("--json", action="store_true", help="for programs")
-    output.add_argument(
+    format_group = parser.add_mutually_exclusive_group()
+    format_group.add_argument("--json", action="store_true", help="for programs")
+    format_group.add_argument(
         "--markdown", action="store_true", help="as docs/reference/performance.md has it"
     )
     args = parser.parse_args()

@@ -15,14 +15,14 @@ KILLED_PROCESS, CLOSED_LISTENER, UNREACHABLE_HOST = (
     "closed listener",
     "silent host",
 )
-_PROGRAM = Path(__file__).with_name("web_server.py")
+_WEB_SERVER_SCRIPT = Path(__file__).with_name("web_server.py")
 
 
-class Server:
+class WebServerProcess:
     """A process that serves all of these addresses once it is opened."""
 
     def __init__(self, port: int, addresses: Sequence[str]) -> None:
-        command = [sys.executable, "-I", "-S", str(_PROGRAM), str(port), *addresses]
+        command = [sys.executable, "-I", "-S", str(_WEB_SERVER_SCRIPT), str(port), *addresses]
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE, start_new_session=True)
 
     def send_command(self, command: str) -> None:
@@ -39,18 +39,20 @@ class Server:
 
 
 class Endpoint:
-    """One address that fails in the way that ``kind`` names."""
+    """One address that fails in the way that ``failure_kind`` names."""
 
     def __init__(
-        self, address: str, port: int, kind: str, network: NetworkNamespace | None
+        self, address: str, port: int, failure_kind: str, network: NetworkNamespace | None
     ) -> None:
         self.address = address
-        self.kind = kind
+        self.failure_kind = failure_kind
         self._network = network
-        self._is_silent = False
-        self._server = Server(port, [address])
+        self._is_blackholed = False
+        self._server = WebServerProcess(port, [address])
         # Starting Python takes longer than the fastest failover, so it is done beforehand.
-        self._successor = Server(port, [address]) if kind == KILLED_PROCESS else None
+        self._standby_server = (
+            WebServerProcess(port, [address]) if failure_kind == KILLED_PROCESS else None
+        )
 
     def open(self) -> None:
         self._server.send_command("open")
@@ -58,32 +60,32 @@ class Endpoint:
     def fail(self) -> float:
         """Make the change, and return the monotonic time at which it began."""
         failed_at = time.monotonic()
-        if self.kind == KILLED_PROCESS:
+        if self.failure_kind == KILLED_PROCESS:
             self._server.kill()
-        elif self.kind == CLOSED_LISTENER:
+        elif self.failure_kind == CLOSED_LISTENER:
             self._server.send_command("close")
         else:
             assert self._network is not None
             self._network.blackhole(self.address)
-            self._is_silent = True
+            self._is_blackholed = True
         return failed_at
 
     def recover(self) -> float:
         """Make the change, and return the monotonic time at which it began."""
         recovered_at = time.monotonic()
-        if self.kind == UNREACHABLE_HOST:
+        if self.failure_kind == UNREACHABLE_HOST:
             self._restore_network()
         else:
-            (self._successor or self._server).send_command("open")
+            (self._standby_server or self._server).send_command("open")
         return recovered_at
 
     def _restore_network(self) -> None:
-        if self._network is not None and self._is_silent:
+        if self._network is not None and self._is_blackholed:
             self._network.restore(self.address)
-            self._is_silent = False
+            self._is_blackholed = False
 
     def clean_up(self) -> None:
         """Clean up, because the next round uses the same addresses."""
         self._restore_network()
-        for server in filter(None, (self._server, self._successor)):
+        for server in filter(None, (self._server, self._standby_server)):
             server.stop()

@@ -9,22 +9,22 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from tests.bench.side_by_side.endpoints import CLOSED_LISTENER, KILLED_PROCESS, UNREACHABLE_HOST
-from tests.bench.side_by_side.observer import Counts
+from tests.bench.side_by_side.observer import QueryCounts
 
 
 @dataclass(slots=True)
 class Measurements:
     """The results of one program at one interval, over all rounds. Times are in seconds.
 
-    ``failures`` has the failures of each kind. ``counts`` covers the time in which endpoints fail
+    ``failures_per_kind`` has the failures of each kind. ``counts`` covers the time in which endpoints fail
     and recover. ``restart`` is how long a restart caused unanswered queries, missing healthy
     addresses, and failed addresses in responses.
     """
 
     withdrawal_times_s: dict[str, list[float]] = field(default_factory=lambda: defaultdict(list))
     republish_times_s: list[float] = field(default_factory=list)
-    failures: int = 0
-    counts: Counts = field(default_factory=Counts)
+    failures_per_kind: int = 0
+    counts: QueryCounts = field(default_factory=QueryCounts)
     restart: list[tuple[float, float, float]] = field(default_factory=list)
     cores: list[float] = field(default_factory=list)
     resident_mb: list[float] = field(default_factory=list)
@@ -38,8 +38,8 @@ class Measurements:
                 kind: summarize(times) for kind, times in self.withdrawal_times_s.items()
             },
             "back_in_dns": summarize(self.republish_times_s),
-            "deaths": self.failures * len(self.withdrawal_times_s),
-            "never_left_dns": self.failures * len(self.withdrawal_times_s)
+            "deaths": self.failures_per_kind * len(self.withdrawal_times_s),
+            "never_left_dns": self.failures_per_kind * len(self.withdrawal_times_s)
             - sum(map(len, self.withdrawal_times_s.values())),
             "answers": self.counts.responses,
             "unanswered": self.counts.queries - self.counts.responses,
@@ -67,7 +67,7 @@ def summarize(durations_s: Sequence[float]) -> dict[str, float]:
     }
 
 
-def rows(programs: Mapping[str, Mapping[str, Any]]) -> Iterator[list[str]]:
+def table_rows(programs: Mapping[str, Mapping[str, Any]]) -> Iterator[list[str]]:
     """Return a table of `Figures.to_json` by title: the header, then one line for each figure.
 
     Ratios are relative to the first program.
@@ -94,13 +94,13 @@ def rows(programs: Mapping[str, Mapping[str, Any]]) -> Iterator[list[str]]:
         ("restart: healthy addresses missing for", "healthy_missing_s"),
         ("restart: failed addresses in answers for", "dead_again_s"),
     ):
-        yield [label, *(_seconds(result["restart"][key]) for result in results)]
-    cores, memory = [e["cores"] for e in results], [e["resident_mb"] for e in results]
+        yield [label, *(_format_seconds(result["restart"][key]) for result in results)]
+    cores, memory_mb = [e["cores"] for e in results], [e["resident_mb"] for e in results]
     yield [
         "idle CPU",
         *_with_ratios(cores, [f"{share * 100:.1f} % of a core" for share in cores]),
     ]
-    yield ["memory", *_with_ratios(memory, [f"{size_mb} MB" for size_mb in memory])]
+    yield ["memory", *_with_ratios(memory_mb, [f"{size_mb} MB" for size_mb in memory_mb])]
 
 
 def _time_cells(timings: Sequence[Mapping[str, float]]) -> list[str]:
@@ -108,8 +108,8 @@ def _time_cells(timings: Sequence[Mapping[str, float]]) -> list[str]:
     return _with_ratios(
         medians,
         [
-            f"{each['median_s']:.2f} s; 90 %: {each['p90_s']:.2f} s" if each.get("n") else "never"
-            for each in timings
+            f"{t['median_s']:.2f} s; 90 %: {t['p90_s']:.2f} s" if t.get("n") else "never"
+            for t in timings
         ],
     )
 
@@ -127,8 +127,8 @@ def _with_ratios(values: Sequence[float | None], texts: Sequence[str]) -> list[s
     return cells
 
 
-def _seconds(value: float) -> str:
-    return f"{value:.2f} s" if value >= 0.005 else "0"
+def _format_seconds(duration_s: float) -> str:
+    return f"{duration_s:.2f} s" if duration_s >= 0.005 else "0"
 
 
 def as_text(table: Sequence[Sequence[str]]) -> str:

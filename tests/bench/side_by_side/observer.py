@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-_RECORD = 16  # octets of an A record whose name is a pointer
+_A_RECORD_BYTES = 16  # octets of an A record whose name is a pointer
 _NOERROR, _NXDOMAIN = 0, 3
 
 
@@ -31,16 +31,18 @@ def parse_response(response: bytes, query: bytes) -> frozenset[int] | None:
     if rcode not in (_NOERROR, _NXDOMAIN):
         return None
     answer_offset = len(query) - 11  # The question comes back without the EDNS record.
-    records = response[answer_offset : answer_offset + _RECORD * int.from_bytes(response[6:8])]
-    if response[2] & 2 or records[::_RECORD].strip(b"\xc0"):
+    records = response[
+        answer_offset : answer_offset + _A_RECORD_BYTES * int.from_bytes(response[6:8])
+    ]
+    if response[2] & 2 or records[::_A_RECORD_BYTES].strip(b"\xc0"):
         raise MalformedResponse(
             f"an answer that was cut off, or with other records: {response.hex()}"
         )
-    return frozenset(records[_RECORD - 1 :: _RECORD])
+    return frozenset(records[_A_RECORD_BYTES - 1 :: _A_RECORD_BYTES])
 
 
 @dataclass(slots=True)
-class Counts:
+class QueryCounts:
     """Query counts.
 
     ``healthy_missing`` counts responses without a healthy address that was published before, and
@@ -52,7 +54,7 @@ class Counts:
     healthy_missing: int = 0
     down_republished: int = 0
 
-    def add(self, other: Counts) -> None:
+    def add(self, other: QueryCounts) -> None:
         self.queries += other.queries
         self.responses += other.responses
         self.healthy_missing += other.healthy_missing
@@ -67,7 +69,7 @@ class Observer:
     failure and a recovery.
     """
 
-    counts: Counts = field(default_factory=Counts)
+    counts: QueryCounts = field(default_factory=QueryCounts)
     withdrawal_times_s: list[float] = field(default_factory=list)
     republish_times_s: list[float] = field(default_factory=list)
     published_octets: frozenset[int] = frozenset()
@@ -76,7 +78,7 @@ class Observer:
     _up_octets: set[int] = field(default_factory=set)
     _down_octets: set[int] = field(default_factory=set)
 
-    def begin(self) -> None:
+    def mark_published_as_up(self) -> None:
         """Start with all published addresses healthy; they must stay published."""
         self._up_octets = set(self.published_octets)
 

@@ -23,8 +23,8 @@ from tests.system.ports import HOST, free_port
 TTL_S = 60
 STOP_S_MAX = 10.0
 BOOTSTRAP_ATTEMPTS_MAX = 50
-RUN_DNSLB = "from dnslb.cli.main import cli; cli()"
-_SBIN = "/usr/sbin:/usr/local/sbin"
+DNSLB_SCRIPT = "from dnslb.cli.main import cli; cli()"
+_SBIN_PATH = "/usr/sbin:/usr/local/sbin"
 _APPARMOR_PROFILE = Path("/etc/apparmor.d/usr.sbin.named")
 _ZONE_HEAD = f"$TTL {TTL_S}\n@ SOA ns1 hostmaster 1 3600 900 604800 60\n@ NS ns1\nns1 A 127.0.0.1\n"
 
@@ -34,7 +34,7 @@ class ProgramNotFound(Exception):
 
 
 def find_program(program: str, package: str) -> str:
-    path = shutil.which(program) or shutil.which(program, path=_SBIN)
+    path = shutil.which(program) or shutil.which(program, path=_SBIN_PATH)
     if path is None:
         raise ProgramNotFound(f"there is no `{program}` here (Debian: {package})")
     return path
@@ -144,7 +144,7 @@ def cpu_s(pid: int) -> float:
     return time.clock_gettime(~pid << 3 | 2)
 
 
-def _first_version(*command: str) -> str:
+def _read_version(*command: str) -> str:
     result = subprocess.run(command, capture_output=True, text=True, check=False, timeout=10)
     match = re.search(r"\d+\.\d+[\w.+~-]*", result.stdout + result.stderr)
     return match[0] if match else "unknown"
@@ -166,33 +166,35 @@ class Dnslb(Program):
     """dnslb with default settings, which writes to BIND."""
 
     title = "dnslb + BIND"
-    script = RUN_DNSLB
+    script = DNSLB_SCRIPT
     """The Python code that runs one instance."""
 
     @classmethod
     def version(cls) -> str:
         from dnslb import __version__
 
-        return f"dnslb {__version__}, BIND {_first_version(find_program('named', 'bind9'), '-v')}"
+        return f"dnslb {__version__}, BIND {_read_version(find_program('named', 'bind9'), '-v')}"
 
     def commands(self) -> list[list[str]]:
-        named = find_program("named", "bind9")
+        named_path = find_program("named", "bind9")
         if _APPARMOR_PROFILE.exists():
             # Debian's profile keeps the installed program out of our directory.
-            copy = self.directory / "named"
-            named = str(copy if copy.exists() else shutil.copy(named, copy))
+            named_copy = self.directory / "named"
+            named_path = str(
+                named_copy if named_copy.exists() else shutil.copy(named_path, named_copy)
+            )
         if not (self.directory / "named.conf").exists():
             self._write_zones()
-        dnslb = sys.executable, "-c", self.script
+        dnslb_argv = sys.executable, "-c", self.script
         return [
-            [named, "-g", "-c", str(self.directory / "named.conf")],
-            *([*dnslb, "-cfg", str(path)] for path in self._write_configurations()),
+            [named_path, "-g", "-c", str(self.directory / "named.conf")],
+            *([*dnslb_argv, "-cfg", str(path)] for path in self._write_configurations()),
         ]
 
     def _write_configurations(self) -> list[Path]:
         """Write a configuration for each instance."""
-        election = f'election = "singleton"\nstate-dir = "{self.directory}/state"\n'
-        return [self._write_configuration("dnslb", election)]
+        election_toml = f'election = "singleton"\nstate-dir = "{self.directory}/state"\n'
+        return [self._write_configuration("dnslb", election_toml)]
 
     def _write_zones(self) -> None:
         directory = self.directory
@@ -201,10 +203,10 @@ class Dnslb(Program):
             f'key "dnslb-key" {{ algorithm hmac-sha256; secret "{secret}"; }};\n'
         )
         (directory / "key").chmod(0o600)
-        zones = []
+        zone_statements = []
         for site in self.task.sites:
             (directory / f"{site.zone}.db").write_text(_ZONE_HEAD)
-            zones.append(f"""\
+            zone_statements.append(f"""\
 zone "{site.zone}" {{
     type primary;
     file "{site.zone}.db";
@@ -223,26 +225,26 @@ options {{
     recursion no; notify no; allow-transfer {{ none; }};
     dnssec-validation no; empty-zones-enable no;
 }};
-{"".join(zones)}""")
+{"".join(zone_statements)}""")
 
-    def _write_configuration(self, name: str, election: str) -> Path:
+    def _write_configuration(self, name: str, election_toml: str) -> Path:
         directory = self.directory
         path = directory / f"{name}.toml"
         path.write_text(f"""\
-{election}provider = "bind"
+{election_toml}provider = "bind"
 owner-id = "example"
 bind-server = "{HOST}:{self.port}"
 bind-key-file = "{directory}/key"
 verify-servers = "{HOST}:{self.port}"
 port = 0
 control-socket = "{directory}/{name}.sock"
-{"".join(map(self._balancer, self.task.sites))}""")
+{"".join(map(self._lb_table, self.task.sites))}""")
         return path
 
-    def _balancer(self, site: Site) -> str:
+    def _lb_table(self, site: Site) -> str:
         endpoints = ", ".join(f'"http://{address}:{self.task.port}"' for address in site.addresses)
-        interval = "" if self.task.interval_s == 1 else f"interval = {self.task.interval_s}\n"
-        return f'\n[lb."{site.name}"]\nendpoints = [{endpoints}]\n{interval}'
+        interval_line = "" if self.task.interval_s == 1 else f"interval = {self.task.interval_s}\n"
+        return f'\n[lb."{site.name}"]\nendpoints = [{endpoints}]\n{interval_line}'
 
 
 class Cluster(Dnslb):
@@ -252,7 +254,7 @@ class Cluster(Dnslb):
 
     def __init__(self, directory: Path, task: CheckTask) -> None:
         super().__init__(directory, task)
-        self._members = {f"m{i}": f"{HOST}:{free_port()}" for i in (1, 2, 3)}
+        self._member_addresses = {f"m{i}": f"{HOST}:{free_port()}" for i in (1, 2, 3)}
         self._is_formed = False
 
     def _write_configurations(self) -> list[Path]:
@@ -262,19 +264,19 @@ class Cluster(Dnslb):
                 f'election = "raft"\ninstance-identifier = "{name}"\nraft-address = "{address}"\n'
                 f'raft-dir = "{self.directory}"\nraft-bootstrap = {str(name == "m1").lower()}\n',
             )
-            for name, address in self._members.items()
+            for name, address in self._member_addresses.items()
         ]
 
     def start(self) -> None:
         super().start()
         if not self._is_formed:
             for name in ("m2", "m3"):
-                self._add(name)
+                self._add_voter(name)
             self._is_formed = True
 
-    def _add(self, name: str) -> None:
+    def _add_voter(self, name: str) -> None:
         command = [sys.executable, "-m", "dnslbctl", "--socket", str(self.directory / "m1.sock")]
-        command += ["raft", "add_voter", name, self._members[name]]
+        command += ["raft", "add_voter", name, self._member_addresses[name]]
         for _ in range(BOOTSTRAP_ATTEMPTS_MAX):
             result = subprocess.run(
                 command, capture_output=True, text=True, check=False, timeout=60
@@ -293,7 +295,7 @@ class PowerDns(Program):
     @classmethod
     def version(cls) -> str:
         cls._module_dir()
-        return f"PowerDNS {_first_version(find_program('pdns_server', 'pdns-server'), '--version')}"
+        return f"PowerDNS {_read_version(find_program('pdns_server', 'pdns-server'), '--version')}"
 
     @staticmethod
     def _module_dir() -> Path:
@@ -307,13 +309,13 @@ class PowerDns(Program):
 
     def commands(self) -> list[list[str]]:
         directory = self.directory
-        zones = []
+        zone_statements = []
         for site in self.task.sites:
-            (directory / f"{site.zone}.db").write_text(f"{_ZONE_HEAD}{self._record(site)}")
-            zones.append(
+            (directory / f"{site.zone}.db").write_text(f"{_ZONE_HEAD}{self._lua_record(site)}")
+            zone_statements.append(
                 f'zone "{site.zone}" {{ type native; file "{directory}/{site.zone}.db"; }};\n'
             )
-        (directory / "zones.conf").write_text("".join(zones))
+        (directory / "zones.conf").write_text("".join(zone_statements))
         (directory / "pdns.conf").write_text(f"""\
 launch=bind
 module-dir={self._module_dir()}
@@ -335,7 +337,7 @@ security-poll-suffix=
             ]
         ]
 
-    def _record(self, site: Site) -> str:
+    def _lua_record(self, site: Site) -> str:
         # A string of a zone file has at most 255 characters; PowerDNS joins them.
         parts = [
             f"ifurlup('http://{site.name}:{self.task.port}/healthz', {{{{",
@@ -354,7 +356,7 @@ class Gdnsd(Program):
 
     @classmethod
     def version(cls) -> str:
-        return f"gdnsd {_first_version(find_program('gdnsd', 'gdnsd'))}"
+        return f"gdnsd {_read_version(find_program('gdnsd', 'gdnsd'))}"
 
     def commands(self) -> list[list[str]]:
         directory = self.directory

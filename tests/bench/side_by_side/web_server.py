@@ -24,14 +24,14 @@ class WebServer:
         self.listeners: list[socket.socket] = []
         self.selector = selectors.DefaultSelector()
 
-    def open(self) -> None:
+    def open_listeners(self) -> None:
         for address in self.addresses:
             listener = socket.create_server((address, self.port), backlog=128)
             listener.setblocking(False)
             self.selector.register(listener, selectors.EVENT_READ, self.accept)
             self.listeners.append(listener)
 
-    def close(self) -> None:
+    def close_listeners(self) -> None:
         for listener in self.listeners:
             self.close_socket(listener)
         self.listeners.clear()
@@ -51,12 +51,12 @@ class WebServer:
             request = connection.recv(65536).lower()
             if request and not request.endswith(b"\r\n\r\n"):
                 return
-            is_last = b"http/1.0\r\n" in request or b"connection: close\r\n" in request
+            should_close = b"http/1.0\r\n" in request or b"connection: close\r\n" in request
             if request:
-                connection.sendall(CLOSE_RESPONSE if is_last else KEEPALIVE_RESPONSE)
+                connection.sendall(CLOSE_RESPONSE if should_close else KEEPALIVE_RESPONSE)
         except OSError:
-            is_last = True
-        if is_last or not request:
+            should_close = True
+        if should_close or not request:
             self.close_socket(connection)
 
     def serve(self) -> None:
@@ -66,7 +66,7 @@ class WebServer:
                 if key.fileobj is sys.stdin:
                     commands = os.read(sys.stdin.fileno(), 4096).split()
                     for command in commands:
-                        {b"open": self.open, b"close": self.close}[command]()
+                        {b"open": self.open_listeners, b"close": self.close_listeners}[command]()
                     if not commands:
                         return
                 elif key.fileobj.fileno() != -1:  # Not closed by an event of the same turn.

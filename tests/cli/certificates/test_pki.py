@@ -30,7 +30,7 @@ from tests.programs import require_program
 
 Capture = pytest.CaptureFixture[str]
 DAY_S = 86_400.0
-MEMBER = ("-role", "member", "-host", HOST, "--host=[2001:db8::1]", "-host", "192.0.2.1")
+MEMBER_FLAGS = ("-role", "member", "-host", HOST, "--host=[2001:db8::1]", "-host", "192.0.2.1")
 
 
 @pytest.fixture
@@ -50,7 +50,7 @@ def tls_files(pki: Path, name: str) -> TlsFiles:
     return TlsFiles(ca=pki / "ca.crt", cert=pki / f"{name}.crt", key=pki / f"{name}.key")
 
 
-def openssl(*args: object) -> subprocess.CompletedProcess[str]:
+def run_openssl(*args: object) -> subprocess.CompletedProcess[str]:
     program = require_program("openssl")
     return subprocess.run(
         [program, *map(str, args)],
@@ -67,7 +67,7 @@ def openssl(*args: object) -> subprocess.CompletedProcess[str]:
 @pytest.mark.parametrize(
     ("args", "purposes"),
     [
-        (("fra-1", *MEMBER), {"sslserver", "sslclient"}),
+        (("fra-1", *MEMBER_FLAGS), {"sslserver", "sslclient"}),
         (("alice", "-role", "operator"), {"sslclient"}),
         (("bob", "-role", "viewer"), {"sslclient"}),
         (("agent1", "-role", "agent"), {"sslclient"}),
@@ -78,14 +78,14 @@ def test_openssl_verifies_each_role_for_its_purposes(
 ) -> None:
     issue(*args)
     for purpose in ("sslserver", "sslclient"):
-        checks = ("verify", "-x509_strict", "-purpose", purpose, "-CAfile", pki / "ca.crt")
-        result = openssl(*checks, pki / f"{args[0]}.crt")
+        verify_args = ("verify", "-x509_strict", "-purpose", purpose, "-CAfile", pki / "ca.crt")
+        result = run_openssl(*verify_args, pki / f"{args[0]}.crt")
         assert (result.returncode == 0) is (purpose in purposes), result.stdout + result.stderr
 
 
 def test_certificates_have_the_expected_key_type_and_extensions(pki: Path) -> None:
-    issue("fra-1", *MEMBER)
-    output = openssl("x509", "-in", pki / "fra-1.crt", "-noout", "-text").stdout
+    issue("fra-1", *MEMBER_FLAGS)
+    output = run_openssl("x509", "-in", pki / "fra-1.crt", "-noout", "-text").stdout
     for text in (
         "ASN1 OID: prime256v1",
         "X509v3 Basic Constraints: critical\n                CA:FALSE\n",
@@ -97,40 +97,44 @@ def test_certificates_have_the_expected_key_type_and_extensions(pki: Path) -> No
         "X509v3 Authority Key Identifier",
     ):
         assert text in output
-    output = openssl("x509", "-in", pki / "ca.crt", "-noout", "-text").stdout
+    output = run_openssl("x509", "-in", pki / "ca.crt", "-noout", "-text").stdout
     assert "X509v3 Basic Constraints: critical\n                CA:TRUE, pathlen:0\n" in output
     assert "X509v3 Key Usage: critical\n                Certificate Sign, CRL Sign\n" in output
 
 
 async def test_member_certificates_complete_a_mutual_tls_handshake(pki: Path) -> None:
-    issue("fra-1", *MEMBER)
-    issue("fra-2", *MEMBER)
-    server, client = tls_files(pki, "fra-1"), tls_files(pki, "fra-2")
+    issue("fra-1", *MEMBER_FLAGS)
+    issue("fra-2", *MEMBER_FLAGS)
+    server_files, client_files = tls_files(pki, "fra-1"), tls_files(pki, "fra-2")
     for host in (HOST, "2001:db8::1", "192.0.2.1"):
-        peer, *errors = await run_handshake(server_context(server), client_context(client), host)
+        peer, *errors = await run_handshake(
+            server_context(server_files), client_context(client_files), host
+        )
         assert errors == ["", ""]
-    names = peer.certificate
-    assert names is not None
-    assert names.member_problem("fra-2") is None
-    assert names.member_problem("fra-1") == (
+    certificate = peer.certificate
+    assert certificate is not None
+    assert certificate.member_problem("fra-2") is None
+    assert certificate.member_problem("fra-1") == (
         "the certificate is for member 'fra-2', not for 'fra-1'"
     )
 
 
 @pytest.mark.parametrize("role", ["operator", "viewer", "agent"])
 async def test_other_roles_are_identified_and_cannot_act_as_members(pki: Path, role: str) -> None:
-    issue("fra-1", *MEMBER)
+    issue("fra-1", *MEMBER_FLAGS)
     issue("fra-2", "-role", role)
-    member, other_files = tls_files(pki, "fra-1"), tls_files(pki, "fra-2")
-    peer, *errors = await run_handshake(server_context(member), client_context(other_files))
+    member_files, other_files = tls_files(pki, "fra-1"), tls_files(pki, "fra-2")
+    peer, *errors = await run_handshake(server_context(member_files), client_context(other_files))
     assert errors == ["", ""]
-    names = peer.certificate
-    assert names is not None
-    assert names == CertificateNames("fra-2", (), (f"urn:dnslb:role:{role}",))
-    assert names.member_problem("fra-2") == (
+    certificate = peer.certificate
+    assert certificate is not None
+    assert certificate == CertificateNames("fra-2", (), (f"urn:dnslb:role:{role}",))
+    assert certificate.member_problem("fra-2") == (
         f"the certificate of 'fra-2' has role {role}, but the role member is required"
     )
-    _, _, client_error = await run_handshake(server_context(other_files), client_context(member))
+    _, _, client_error = await run_handshake(
+        server_context(other_files), client_context(member_files)
+    )
     assert "certificate is not valid for this purpose" in client_error
 
 
@@ -149,13 +153,13 @@ async def test_a_wrong_ca_and_a_wrong_time_are_refused(tmp_path: Path) -> None:
     own_dir, foreign_dir = tmp_path / "ours", tmp_path / "foreign"
     create_ca(own_dir, 30, now - 9 * DAY_S)
     create_ca(foreign_dir, 30, now)
-    server = issue_at(own_dir, "server", now)
+    server_files = issue_at(own_dir, "server", now)
     valid_files = issue_at(own_dir, "good", now)
-    assert (await run_handshake(server_context(server), client_context(valid_files)))[1:] == (
+    assert (await run_handshake(server_context(server_files), client_context(valid_files)))[1:] == (
         "",
         "",
     )
-    for client, reason in (
+    for client_files, reason in (
         (
             replace(issue_at(foreign_dir, "a", now), ca=own_dir / "ca.crt"),
             "comes from an unknown CA",
@@ -164,17 +168,18 @@ async def test_a_wrong_ca_and_a_wrong_time_are_refused(tmp_path: Path) -> None:
         (issue_at(own_dir, "c", now + 2 * DAY_S), "is not valid yet; check the clocks"),
     ):
         _, server_error, client_error = await run_handshake(
-            server_context(server), client_context(client)
+            server_context(server_files), client_context(client_files)
         )
         assert server_error == f"the peer's certificate {reason}"
         _, _, client_error = await run_handshake(
-            server_context(replace(client, ca=own_dir / "ca.crt")), client_context(valid_files)
+            server_context(replace(client_files, ca=own_dir / "ca.crt")),
+            client_context(valid_files),
         )
         assert client_error == f"the peer's certificate {reason}"
 
 
 async def test_a_host_that_was_not_named_is_refused(pki: Path) -> None:
-    issue("fra-1", *MEMBER)
+    issue("fra-1", *MEMBER_FLAGS)
     files = tls_files(pki, "fra-1")
     _, _, client_error = await run_handshake(
         server_context(files), client_context(files), "localhost"
@@ -197,8 +202,10 @@ def test_private_keys_are_readable_only_by_their_owner(tmp_path: Path) -> None:
     directory = tmp_path / "new" / "pki"
     assert run(["pki", "init", "-dir", str(directory)]) == 0
     issue("a", "-role", "agent", "-dir", str(directory))
-    modes = {path.name: stat.S_IMODE(path.stat().st_mode) for path in directory.iterdir()}
-    assert modes == {"ca.crt": 0o644, "ca.key": 0o600, "a.crt": 0o644, "a.key": 0o600}
+    mode_by_filename = {
+        path.name: stat.S_IMODE(path.stat().st_mode) for path in directory.iterdir()
+    }
+    assert mode_by_filename == {"ca.crt": 0o644, "ca.key": 0o600, "a.crt": 0o644, "a.key": 0o600}
     assert stat.S_IMODE(directory.stat().st_mode) == 0o700
 
 
@@ -229,13 +236,13 @@ def test_a_link_is_not_followed(pki: Path, capsys: Capture) -> None:
 def test_full_disk_leaves_neither_key_nor_certificate(
     pki: Path, monkeypatch: pytest.MonkeyPatch, capsys: Capture
 ) -> None:
-    files_before, synced_fds, fsync = read_files(pki), list[int](), os.fsync
+    files_before, synced_fds, real_fsync = read_files(pki), list[int](), os.fsync
 
     def fsync_until_full(descriptor: int) -> None:
         synced_fds.append(descriptor)
         if len(synced_fds) == 2:
             raise OSError(errno.ENOSPC, "No space left on device")
-        fsync(descriptor)
+        real_fsync(descriptor)
 
     monkeypatch.setattr(os, "fsync", fsync_until_full)
     assert run(["pki", "issue", "a", "-role", "agent"]) == 1
@@ -348,8 +355,8 @@ def corrupt_ca(pki: Path, corruption: str) -> None:
             (pki / "ca.crt").mkdir()
         case "no CA":
             issue("leaf", "-role", "agent")
-            for kind in ("crt", "key"):
-                shutil.copy(pki / f"leaf.{kind}", pki / f"ca.{kind}")
+            for extension in ("crt", "key"):
+                shutil.copy(pki / f"leaf.{extension}", pki / f"ca.{extension}")
 
 
 @pytest.mark.parametrize(
@@ -402,10 +409,10 @@ def test_world_readable_ca_key_gives_a_warning(pki: Path, capsys: Capture) -> No
 def test_issue_prints_the_flags_that_use_the_files(pki: Path, capsys: Capture) -> None:
     for args, expected_text in (
         (
-            ("fra-1", *MEMBER),
+            ("fra-1", *MEMBER_FLAGS),
             "--raft-ca pki/ca.crt --raft-crt pki/fra-1.crt --raft-key pki/fra-1.key",
         ),
-        (("fra-2", *MEMBER), "-healthd-key pki/fra-2.key"),
+        (("fra-2", *MEMBER_FLAGS), "-healthd-key pki/fra-2.key"),
         (("alice", "-role", "operator"), "--ca pki/ca.crt --crt pki/alice.crt --key pki/alice.key"),
         (("agent1", "-role", "agent"), "dnslb agent --name agent1 --upstream"),
     ):

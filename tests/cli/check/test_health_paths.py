@@ -18,26 +18,32 @@ from tests.config.loading import Loader
 from tests.sources.prober.endpoints import responder, run_endpoint, tls_context
 
 SET_HOST = 'set host-header = "www.example.org"'
-Check = Callable[[str, Callable[[Monitor], Reason | None]], list[str]]
+RunCheck = Callable[[str, Callable[[Monitor], Reason | None]], list[str]]
 
 
 @pytest.fixture
-def check(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Check:
-    def check(table: str, failure_of: Callable[[Monitor], Reason | None]) -> list[str]:
+def check(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> RunCheck:
+    def get_failures(
+        table_toml: str, get_failure_reason: Callable[[Monitor], Reason | None]
+    ) -> list[str]:
         async def check_once(monitor: Monitor, context: object) -> CheckResult:
-            return CheckResult(False, reason) if (reason := failure_of(monitor)) else PASS_RESULT
+            return (
+                CheckResult(False, reason)
+                if (reason := get_failure_reason(monitor))
+                else PASS_RESULT
+            )
 
         monkeypatch.setattr(endpoints, "check_once", check_once)
-        config = Loader(tmp_path).load(f'[lb."www.example.org"]\n{table}')
+        config = Loader(tmp_path).load(f'[lb."www.example.org"]\n{table_toml}')
         return list(
             map(str, trio.run(endpoints.check_endpoints_once, config.loadbalancers).failures)
         )
 
-    return check
+    return get_failures
 
 
 @pytest.mark.parametrize(
-    ("cert_name", "keys", "advice"),
+    ("cert_name", "extra_toml", "advice"),
     [
         ("www.example.org", "", SET_HOST),
         ("other.example.org", "", ""),
@@ -45,34 +51,34 @@ def check(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Check:
     ],
 )
 async def test_host_header_is_advised_only_if_the_certificate_is_for_the_published_name(
-    tmp_path: Path, cert_name: str, keys: str, advice: str
+    tmp_path: Path, cert_name: str, extra_toml: str, advice: str
 ) -> None:
     authority = trustme.CA()
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")
-    serve = responder(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
-    async with run_endpoint(serve, tls_context(authority.issue_cert(cert_name))) as port:
-        table = f'endpoints = ["https://127.0.0.1:{port}/health"]\nca = "{tmp_path}/ca.pem"\n{keys}'
+    handler = responder(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+    async with run_endpoint(handler, tls_context(authority.issue_cert(cert_name))) as port:
+        table = f'endpoints = ["https://127.0.0.1:{port}/health"]\nca = "{tmp_path}/ca.pem"\n{extra_toml}'
         config = Loader(tmp_path).load(f'[lb."www.example.org"]\n{table}')
         (failure,) = (await endpoints.check_endpoints_once(config.loadbalancers)).failures
     assert failure.sentence.partition("; ")[2] == advice
 
 
-def test_path_is_also_advised_on_the_default_port(check: Check) -> None:
-    def failure_of(monitor: Monitor) -> Reason | None:
+def test_path_is_also_advised_on_the_default_port(check: RunCheck) -> None:
+    def get_failure_reason(monitor: Monitor) -> Reason | None:
         return None if monitor.host_header else Reason("certificate", "it is for another address")
 
-    (failure,) = check('endpoints = ["https://127.0.0.1/health"]', failure_of)
+    (failure,) = check('endpoints = ["https://127.0.0.1/health"]', get_failure_reason)
     assert failure.endswith(f'as "127.0.0.1" and set path = "/health", or {SET_HOST}')
 
 
-def test_options_request_is_tried_over_the_detected_protocol(check: Check) -> None:
-    def failure_of(monitor: Monitor) -> Reason | None:
+def test_options_request_is_tried_over_the_detected_protocol(check: RunCheck) -> None:
+    def get_failure_reason(monitor: Monitor) -> Reason | None:
         if monitor.protocol == "https":
             return Reason("refused")
         should_fail = is_options_check(monitor) and monitor.host == "127.0.0.2"
         return Reason("status", status=502) if should_fail else None
 
     table = 'endpoints = ["127.0.0.1", "127.0.0.2"]\noptions-path = "/api/x"'
-    assert check(table, failure_of) == [
+    assert check(table, get_failure_reason) == [
         f"127.0.0.2: OPTIONS /api/x: {Reason('status', status=502)}"
     ]

@@ -10,27 +10,27 @@ from dnslb.cli.check import main
 from dnslb.net.kubernetes import session
 from tests.system.harness import ZONE
 
-TABLE = 'discover."apps.example.org"'
+TABLE_NAME = 'discover."apps.example.org"'
 
 
 @pytest.fixture
 def check(tmp_path, capsys):
-    def run(keys="", *flags, source=tmp_path / "names.json"):
-        file = tmp_path / "dnslb.toml"
-        file.write_text(
+    def run_check(keys="", *flags, source=tmp_path / "names.json"):
+        config_file = tmp_path / "dnslb.toml"
+        config_file.write_text(
             f'election = "singleton"\nprovider = "file"\nfile-dir = "{tmp_path}"\nport = 0\n'
             f'state-dir = "{tmp_path}/state"\ncontrol-socket = "{tmp_path}/s.sock"\n'
-            f'[{TABLE}]\nfrom = "{source}"\n{keys}'
+            f'[{TABLE_NAME}]\nfrom = "{source}"\n{keys}'
         )
-        main.run(["--config", str(file), "--json", *flags], {"SECRET": "hunter2"})
+        main.run(["--config", str(config_file), "--json", *flags], {"SECRET": "hunter2"})
         return json.loads(capsys.readouterr().out)
 
     (tmp_path / "example.org.zone").write_text(ZONE)
-    return run
+    return run_check
 
 
 @pytest.mark.parametrize(
-    ("keys", "is_secret"),
+    ("extra_toml", "is_secret"),
     [
         ('token = "env:SECRET"', True),
         ('user = "u"\npassword = "env:SECRET"', True),
@@ -38,8 +38,8 @@ def check(tmp_path, capsys):
         ('headers = { X-Check = "dnslb" }', False),
     ],
 )
-def test_credentials_in_a_table_are_a_warning(check, keys, is_secret):
-    result = check(keys, "--offline")
+def test_credentials_in_a_table_are_a_warning(check, extra_toml, is_secret):
+    result = check(extra_toml, "--offline")
     assert result["ok"]
     assert ["its credentials reach every team" in warning for warning in result["warnings"]] == (
         [True] if is_secret else []
@@ -50,12 +50,12 @@ def test_credentials_in_a_table_are_a_warning(check, keys, is_secret):
 def test_missing_zone_file_is_reported_for_the_table(check, tmp_path):
     (tmp_path / "example.org.zone").unlink()
     [warning] = check("", "--offline")["warnings"]
-    assert warning.startswith(f"{TABLE}: there is no zone file for it")
+    assert warning.startswith(f"{TABLE_NAME}: there is no zone file for it")
 
 
 def test_declared_name_that_named_would_reject_is_only_a_warning(check, tmp_path):
-    group = {"targets": ["192.0.2.1:80"], "labels": {"name": "a_b.apps.example.org"}}
-    (tmp_path / "names.json").write_text(json.dumps([group]))
+    target_group = {"targets": ["192.0.2.1:80"], "labels": {"name": "a_b.apps.example.org"}}
+    (tmp_path / "names.json").write_text(json.dumps([target_group]))
     result = check()
     assert result["ok"]
     [warning] = result["warnings"]
@@ -65,10 +65,10 @@ def test_declared_name_that_named_would_reject_is_only_a_warning(check, tmp_path
 def test_kubernetes_source_requires_the_package(check, monkeypatch):
     monkeypatch.setattr(session, "is_kubernetes_installed", lambda: False)
     result = check(source="k8s://*/ingresses?check=tcp:80")
-    assert [error["place"] for error in result["errors"]] == [TABLE]
+    assert [error["place"] for error in result["errors"]] == [TABLE_NAME]
     assert result["warnings"] == []
 
 
 def test_invalid_source_of_a_cname_table_is_one_error(check):
     [error] = check('record = "CNAME"', source="k8s://nodes")["errors"]
-    assert error["place"].endswith(f"{TABLE}.from")
+    assert error["place"].endswith(f"{TABLE_NAME}.from")

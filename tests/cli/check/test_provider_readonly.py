@@ -56,11 +56,13 @@ async def test_new_name_with_an_underscore_gets_a_warning(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize(
-    ("extra_records", "result"),
+    ("extra_records", "expected_prefix"),
     [("", "the zone file is valid"), ("mail A 192.0.2.300\n", "name servers cannot load")],
 )
-async def test_zone_file_is_validated(tmp_path: Path, extra_records: str, result: str) -> None:
+async def test_zone_file_is_validated(
+    tmp_path: Path, extra_records: str, expected_prefix: str
+) -> None:
     findings = await zone_file_findings(
         tmp_path, "www.example.org", has_canary=False, extra_records=extra_records
     )
-    assert sum(finding.startswith(result) for finding in findings) == 1
+    assert sum(finding.startswith(expected_prefix) for finding in findings) == 1

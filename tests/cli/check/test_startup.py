@@ -17,37 +17,38 @@ KUBECONFIG = "apiVersion: v1\nkind: Config\nclusters: []\ncontexts: []\nusers: [
 
 
 @pytest.fixture
-def problems(tmp_path: Path, capsys: Capture) -> Callable[..., list[str]]:
+def get_errors(tmp_path: Path, capsys: Capture) -> Callable[..., list[str]]:
     """Return the errors, given a usable socket path and state directory."""
 
-    def check(*argv: str) -> list[str]:
-        state = () if "-state-dir" in argv else ("-state-dir", str(tmp_path / "state"))
+    def run_check(*argv: str) -> list[str]:
+        state_flags = () if "-state-dir" in argv else ("-state-dir", str(tmp_path / "state"))
         files_before = sorted(tmp_path.rglob("*"))
-        code = run(
-            [*MINIMAL_ARGV, f"-control-socket={tmp_path}/x.sock", *state, *argv, "--offline"], {}
+        exit_code = run(
+            [*MINIMAL_ARGV, f"-control-socket={tmp_path}/x.sock", *state_flags, *argv, "--offline"],
+            {},
         )
         errors = [line for line in capsys.readouterr().err.splitlines() if "error: " in line]
-        assert code == (1 if errors else 0)
+        assert exit_code == (1 if errors else 0)
         assert sorted(tmp_path.rglob("*")) == files_before
         return errors
 
-    return check
+    return run_check
 
 
-Problems = Callable[..., list[str]]
+GetErrors = Callable[..., list[str]]
 
 
 @pytest.mark.parametrize("subpath", ["file", "file/state/one", "link"])
 def test_uncreatable_state_directory_is_an_error(
-    problems: Problems, tmp_path: Path, subpath: str
+    get_errors: GetErrors, tmp_path: Path, subpath: str
 ) -> None:
     (tmp_path / "file").touch()
     (tmp_path / "link").symlink_to("nowhere")
-    (error,) = problems("-state-dir", str(tmp_path / subpath))
+    (error,) = get_errors("-state-dir", str(tmp_path / subpath))
     assert error.startswith(
         f"error: --state-dir: The state directory {tmp_path / subpath} cannot be"
     )
-    assert problems("-state-dir", str(tmp_path / "a/b/c")) == []
+    assert get_errors("-state-dir", str(tmp_path / "a/b/c")) == []
 
 
 @pytest.mark.parametrize(
@@ -59,9 +60,9 @@ def test_uncreatable_state_directory_is_an_error(
     ],
 )
 def test_unavailable_startup_resource_is_an_error(
-    problems: Problems, argv: list[str], message: str
+    get_errors: GetErrors, argv: list[str], message: str
 ) -> None:
-    (problem,) = problems(*argv)
+    (problem,) = get_errors(*argv)
     assert problem.startswith(f"error: {message}")
 
 
@@ -75,36 +76,36 @@ def test_unavailable_startup_resource_is_an_error(
     ],
 )
 def test_valid_provider_settings_pass(
-    problems: Problems, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, argv: list[str]
+    get_errors: GetErrors, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, argv: list[str]
 ) -> None:
     monkeypatch.chdir(tmp_path)
     secret = "c2VjcmV0IG9mIG5vYm9keQ=="
     Path("key").write_text(f'key "k" {{ algorithm hmac-sha256; secret "{secret}"; }};')
-    assert problems("-owner-id=o", *argv) == []
+    assert get_errors("-owner-id=o", *argv) == []
 
 
 def test_mismatched_key_or_wrong_certificate_role_is_an_error(
-    problems: Problems, tmp_path: Path
+    get_errors: GetErrors, tmp_path: Path
 ) -> None:
     authority = Authority.make(tmp_path / "pki")
     own_files, other_files = (
         authority.issue("one", "localhost"),
         authority.issue("other", "localhost"),
     )
-    files = [f"-healthd-ca={own_files.ca}", f"-healthd-crt={own_files.cert}"]
-    healthd_flags = ["-agent=one", "-healthd-listen=127.0.0.1:1", *files]
-    assert problems(*healthd_flags, f"-healthd-key={own_files.key}") == []
-    (error,) = problems(*healthd_flags, f"-healthd-key={other_files.key}")
+    tls_flags = [f"-healthd-ca={own_files.ca}", f"-healthd-crt={own_files.cert}"]
+    healthd_flags = ["-agent=one", "-healthd-listen=127.0.0.1:1", *tls_flags]
+    assert get_errors(*healthd_flags, f"-healthd-key={own_files.key}") == []
+    (error,) = get_errors(*healthd_flags, f"-healthd-key={other_files.key}")
     assert "--healthd-key: " in error
     assert "the key does not belong to the certificate" in error
     joined_pem = tmp_path / "glued.pem"
     joined_pem.write_text(own_files.ca.read_text().strip() + own_files.ca.read_text())
-    (error,) = problems(
+    (error,) = get_errors(
         *healthd_flags, f"-healthd-ca={joined_pem}", f"-healthd-key={own_files.key}"
     )
     assert f"--healthd-ca: {joined_pem}: line " in error
     raft_flags = ["-election=raft", "-raft-address=localhost:1", f"-raft-dir={tmp_path}"]
-    (error,) = problems(
+    (error,) = get_errors(
         *raft_flags,
         f"-raft-ca={own_files.ca}",
         f"-raft-crt={own_files.cert}",
@@ -114,19 +115,19 @@ def test_mismatched_key_or_wrong_certificate_role_is_an_error(
     assert "has no role, but the role member is required" in error
 
 
-def test_kubeconfig_without_a_context_is_an_error(problems: Problems, tmp_path: Path) -> None:
+def test_kubeconfig_without_a_context_is_an_error(get_errors: GetErrors, tmp_path: Path) -> None:
     (tmp_path / "kubeconfig").write_text(KUBECONFIG)
     argv = ["-election=k8s", "-k8s-lock-namespace=dns", f"-k8s-kubeconfig={tmp_path}/kubeconfig"]
-    (error,) = problems(*argv)
+    (error,) = get_errors(*argv)
     assert error.startswith("error: --k8s-kubeconfig: ")
 
 
 def test_a_missing_library_is_named_with_its_package(
-    problems: Problems, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    get_errors: GetErrors, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(session, "find_spec", lambda name: None)
     (tmp_path / "kubeconfig").write_text(KUBECONFIG)
     argv = ["-election=k8s", "-k8s-lock-namespace=dns", f"-k8s-kubeconfig={tmp_path}/kubeconfig"]
-    (error,) = problems(*argv)
+    (error,) = get_errors(*argv)
     assert error.startswith("error: --election: ")
     assert "dnslb-kubernetes" in error

@@ -15,7 +15,9 @@ from dnslb.election.raft.storage.sqlite_store import SqliteStore
 from dnslb.net.clock import wall_s
 
 Capture = pytest.CaptureFixture[str]
-KEY = 'key "dnslb" {\n  algorithm hmac-sha256;\n  secret "c2VjcmV0c2VjcmV0c2VjcmV0c2VjcmV0";\n};\n'
+TSIG_KEY = (
+    'key "dnslb" {\n  algorithm hmac-sha256;\n  secret "c2VjcmV0c2VjcmV0c2VjcmV0c2VjcmV0";\n};\n'
+)
 COMMON_CONFIG = """\
 # ours
 election = "singleton"
@@ -35,14 +37,14 @@ def workdir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The directory in which the operator creates a cluster, with the shared configuration."""
     monkeypatch.chdir(tmp_path)
     (tmp_path / "keys").mkdir()
-    (tmp_path / "keys/tsig.key").write_text(KEY)
+    (tmp_path / "keys/tsig.key").write_text(TSIG_KEY)
     (tmp_path / "keys/tsig.key").chmod(0o600)
     (tmp_path / "dnslb.toml").write_text(COMMON_CONFIG)
     return tmp_path
 
 
-def run_cluster(*args: str, code: int = 0) -> None:
-    assert run(["cluster", *args]) == code
+def run_cluster(*args: str, exit_code: int = 0) -> None:
+    assert run(["cluster", *args]) == exit_code
 
 
 def new_cluster(*args: str) -> None:
@@ -61,7 +63,7 @@ def join_error(workdir: Path, name: str, capsys: Capture) -> str:
     """Assert that nothing was changed, and return the error message."""
     files_before = read_files(workdir)
     capsys.readouterr()
-    run_cluster("join", name, "-dir", "there", code=1)
+    run_cluster("join", name, "-dir", "there", exit_code=1)
     assert read_files(workdir) == files_before
     return capsys.readouterr().err
 

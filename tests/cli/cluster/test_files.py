@@ -18,7 +18,7 @@ from dnslb.election.state_directory import StateDirectory
 from dnslb.net.clock import wall_s
 from tests.cli.cluster.harness import (
     COMMON_CONFIG,
-    KEY,
+    TSIG_KEY,
     Capture,
     join_error,
     member,
@@ -48,15 +48,17 @@ def test_host_file_contains_everything_its_host_needs(workdir: Path, capsys: Cap
     assert "# of ns1" in text
     assert {path.stat().st_mode & 0o777 for path in (host_dir / "secrets").iterdir()} == {0o600}
     assert (host_dir / "dnslb.toml").stat().st_mode & 0o007 == 0
-    assert (host_dir / "secrets/tsig.key").read_text() == KEY
+    assert (host_dir / "secrets/tsig.key").read_text() == TSIG_KEY
     assert b"PRIVATE KEY" in (host_dir / "secrets/raft.key").read_bytes()
     assert (workdir / "pki/ca.key").read_bytes() not in b"".join(read_files(host_dir).values())
     config = load_config(["-cfg", str(host_dir / "dnslb.toml")], {})
     assert (config.election, config.instance_id, config.owner_id) == ("raft", "b", "example")
     assert config.raft is not None
     assert config.raft.profile == "wan"
-    members = {member_id: str(address) for member_id, address in config.raft.first_members}
-    assert members == {"a": "127.0.0.1:3648", "b": "127.0.0.2:9", "c": "192.0.2.3:3648"}
+    address_by_member = {
+        member_id: str(address) for member_id, address in config.raft.first_members
+    }
+    assert address_by_member == {"a": "127.0.0.1:3648", "b": "127.0.0.2:9", "c": "192.0.2.3:3648"}
 
 
 def test_host_file_includes_health_check_secrets_from_files_and_variables(
@@ -72,7 +74,7 @@ ca = "corp.pem"
 token = "file:token"
 headers = { X-Key = "env:INTERN_KEY" }
 """)
-    run_cluster("new", "a=127.0.0.1", "-cfg", "dnslb.toml", code=1)
+    run_cluster("new", "a=127.0.0.1", "-cfg", "dnslb.toml", exit_code=1)
     assert "the environment variable INTERN_KEY is unset or empty" in capsys.readouterr().err
     monkeypatch.setenv("INTERN_KEY", "k3y")
     run_cluster("new", "a=127.0.0.1", "-cfg", "dnslb.toml")
@@ -81,10 +83,10 @@ headers = { X-Key = "env:INTERN_KEY" }
         (workdir / name).unlink()
     run_cluster("join", "a.dnslb", "-dir", "there")
     config = load_config(["-cfg", str(workdir / "there/dnslb.toml")], {})
-    http = config.loadbalancers[1].configured_endpoints[0].monitor.http
-    assert http is not None
-    assert http.ca is not None
-    assert {value.value for _, value in http.headers} == {"Bearer t0ken", "k3y"}
+    http_options = config.loadbalancers[1].configured_endpoints[0].monitor.http
+    assert http_options is not None
+    assert http_options.ca is not None
+    assert {value.value for _, value in http_options.headers} == {"Bearer t0ken", "k3y"}
 
 
 def test_join_is_idempotent(workdir: Path, capsys: Capture) -> None:
@@ -102,13 +104,13 @@ def test_agents_get_host_files_and_are_listed_in_member_configuration(
 ) -> None:
     new_cluster("-agent", "waw-1=127.0.0.9", "-agent", "ams-1")
     run_cluster("join", "a.dnslb", "-dir", "member")
-    member = load_config(["-cfg", str(workdir / "member/dnslb.toml")], {})
-    assert member.agents == ("a", "b", "c", "waw-1", "ams-1")
-    assert member.healthd is not None
-    assert str(member.healthd.listen) == "127.0.0.1:8443"
+    member_config = load_config(["-cfg", str(workdir / "member/dnslb.toml")], {})
+    assert member_config.agents == ("a", "b", "c", "waw-1", "ams-1")
+    assert member_config.healthd is not None
+    assert str(member_config.healthd.listen) == "127.0.0.1:8443"
     run_cluster("join", "waw-1.dnslb", "-dir", "agent")
-    flags = (workdir / "agent/agent.env").read_text()
-    assert flags.startswith("AGENT_FLAGS=-name waw-1 -upstream https://127.0.0.1:8443 ")
+    agent_env = (workdir / "agent/agent.env").read_text()
+    assert agent_env.startswith("AGENT_FLAGS=-name waw-1 -upstream https://127.0.0.1:8443 ")
     assert (workdir / "agent/agent/agent.key").stat().st_mode & 0o077 == 0
     run_cluster("add", "-agent", "fra-9")
     assert "add fra-9 to `agents`" in capsys.readouterr().out
@@ -165,7 +167,7 @@ def test_invalid_input_gives_one_error_and_changes_nothing(
     workdir: Path, args: str, message: str, capsys: Capture
 ) -> None:
     files_before = read_files(workdir)
-    run_cluster(*args.split(), code=1)
+    run_cluster(*args.split(), exit_code=1)
     captured = capsys.readouterr()
     assert captured.out == ""
     assert message in captured.err
@@ -190,7 +192,7 @@ def test_command_that_would_overwrite_existing_files_is_refused(
     new_cluster()
     files_before = read_files(workdir)
     capsys.readouterr()
-    run_cluster(*args.split(), code=1)
+    run_cluster(*args.split(), exit_code=1)
     assert message in capsys.readouterr().err
     assert read_files(workdir) == files_before
 
@@ -212,8 +214,8 @@ def test_invalid_configuration_is_rejected_before_host_files_are_written(
     workdir: Path, invalid_config: str, message: str, capsys: Capture
 ) -> None:
     (workdir / "dnslb.toml").write_text(invalid_config)
-    (workdir / "raft.key").write_text(KEY)
-    run_cluster("new", "a=127.0.0.1", "-cfg", "dnslb.toml", code=1)
+    (workdir / "raft.key").write_text(TSIG_KEY)
+    run_cluster("new", "a=127.0.0.1", "-cfg", "dnslb.toml", exit_code=1)
     assert message in capsys.readouterr().err
     assert not list(workdir.glob("*.dnslb"))
 
@@ -246,7 +248,7 @@ def test_host_behind_nat_joins_with_the_listen_option(workdir: Path, capsys: Cap
     assert config.healthd is not None
     assert (str(config.raft.address), str(config.raft.bind)) == ("192.0.2.3:3648", "127.0.0.3:3648")
     assert str(config.healthd.listen) == "127.0.0.3:8443"
-    run_cluster("join", "c.dnslb", "-dir", "there", "-listen", "there:0:0", code=1)
+    run_cluster("join", "c.dnslb", "-dir", "there", "-listen", "there:0:0", exit_code=1)
     run_cluster("add", "-agent", "ams-1=192.0.2.9")
     assert "add --listen with its local address" in join_error(workdir, "ams-1.dnslb", capsys)
     run_cluster("join", "ams-1.dnslb", "-dir", "agent", "-listen", "127.0.0.4")
@@ -294,8 +296,8 @@ def test_join_refuses_a_corrupt_host_file(workdir: Path, corruption: str, capsys
             path.chmod(0o644)
             message = "chmod 600 a.dnslb"
         case _:
-            file = msgspec.structs.replace(host_file.read(path), files={"../x": b""})
-            path.write_bytes(host_file.to_bytes(file))
+            tampered_file = msgspec.structs.replace(host_file.read(path), files={"../x": b""})
+            path.write_bytes(host_file.to_bytes(tampered_file))
             message = "created by an incompatible release"
     assert message in join_error(workdir, "a.dnslb", capsys)
 

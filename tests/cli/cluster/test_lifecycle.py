@@ -14,7 +14,7 @@ import pytest
 from dnslb.cli.cluster import host_file
 from dnslb.config.load import load_config
 from tests.cli.cluster.harness import (
-    KEY,
+    TSIG_KEY,
     Capture,
     join_error,
     member,
@@ -27,15 +27,15 @@ from tests.cli.cluster.harness import (
 
 __all__ = ["member", "workdir"]
 
-ROTATED_KEY = KEY.replace("c2VjcmV0", "cm90YXRl")
+ROTATED_KEY = TSIG_KEY.replace("c2VjcmV0", "cm90YXRl")
 
 
-def edit_file(path: Path, old_text: str, text: str) -> None:
+def replace_in_file(path: Path, old_text: str, text: str) -> None:
     assert old_text in path.read_text()
     path.write_text(path.read_text().replace(old_text, text))
 
 
-def renew(host: Path, name: str = "a") -> set[str]:
+def renew_and_list_changes(host: Path, name: str = "a") -> set[str]:
     """Renew a host, and return the names of the files that changed."""
     files_before = read_files(host)
     run_cluster("renew", name)
@@ -45,7 +45,7 @@ def renew(host: Path, name: str = "a") -> set[str]:
     }
 
 
-def settings_in(path: Path) -> str:
+def read_embedded_config(path: Path) -> str:
     return host_file.read(path).files["dnslb.toml"].decode()
 
 
@@ -59,28 +59,28 @@ def test_renewal_keeps_a_rotated_key_a_ca_bundle_and_an_edited_configuration(
     if not has_state:
         (member / "state").rename(workdir / "lost")
     (member / "secrets/tsig.key").write_text(ROTATED_KEY)
-    bundle, path = member / "secrets/ca.crt", member / "dnslb.toml"
-    bundle.write_bytes(bundle.read_bytes().replace(b"\n", b"\r\n") * 2)
-    edit_file(path, "10.0.0.81", "10.0.0.82")
+    ca_bundle, path = member / "secrets/ca.crt", member / "dnslb.toml"
+    ca_bundle.write_bytes(ca_bundle.read_bytes().replace(b"\n", b"\r\n") * 2)
+    replace_in_file(path, "10.0.0.81", "10.0.0.82")
     path.write_bytes(codecs.BOM_UTF8 + path.read_bytes().replace(b"\n", b"\r\n"))
-    assert renew(member) == {"raft.crt", "raft.key"}
+    assert renew_and_list_changes(member) == {"raft.crt", "raft.key"}
     output = capsys.readouterr().out
     assert "were not replaced: dnslb.toml, secrets/tsig.key.\n" in output
     assert "Delete a.dnslb from this host" in output
     (member / "secrets/tsig.key").unlink()
-    assert renew(member) == {"raft.crt", "raft.key", "tsig.key"}
+    assert renew_and_list_changes(member) == {"raft.crt", "raft.key", "tsig.key"}
 
 
 def test_renewal_does_not_restore_a_retired_secret(member: Path) -> None:
     (member / "secrets/tsig.key").rename(member / "secrets/second.key")
-    edit_file(member / "dnslb.toml", "tsig.key", "second.key")
-    assert renew(member) == {"raft.crt", "raft.key"}
+    replace_in_file(member / "dnslb.toml", "tsig.key", "second.key")
+    assert renew_and_list_changes(member) == {"raft.crt", "raft.key"}
 
 
 def test_restoring_a_lost_configuration_keeps_a_rotated_key(member: Path) -> None:
     (member / "secrets/tsig.key").write_text(ROTATED_KEY)
     (member / "dnslb.toml").unlink()
-    assert renew(member) == {"raft.crt", "raft.key", "dnslb.toml"}
+    assert renew_and_list_changes(member) == {"raft.crt", "raft.key", "dnslb.toml"}
 
 
 def test_first_join_keeps_a_copy_of_a_secret_that_it_replaces(workdir: Path) -> None:
@@ -94,18 +94,23 @@ def test_first_join_keeps_a_copy_of_a_secret_that_it_replaces(workdir: Path) -> 
 def test_renewal_keeps_the_flags_of_an_agent(workdir: Path, capsys: Capture) -> None:
     new_cluster("-agent", "far")
     run_cluster("join", "far.dnslb", "-dir", "far")
-    edit_file(workdir / "far/agent.env", "-name far", "-name far -debug")
-    assert renew(workdir / "far", "far") == {"agent.crt", "agent.key"}
+    replace_in_file(workdir / "far/agent.env", "-name far", "-name far -debug")
+    assert renew_and_list_changes(workdir / "far", "far") == {"agent.crt", "agent.key"}
     assert "--name far --debug" in capsys.readouterr().out
 
 
 def test_renewal_keeps_an_agent_port_certificate_of_another_ca(workdir: Path) -> None:
     new_cluster("-agent", "far")
     run_cluster("join", "a.dnslb", "-dir", "a")
-    assert renew(workdir / "a") == {"raft.crt", "raft.key", "healthd.crt", "healthd.key"}
+    assert renew_and_list_changes(workdir / "a") == {
+        "raft.crt",
+        "raft.key",
+        "healthd.crt",
+        "healthd.key",
+    }
     run_cluster("new", "z=127.0.0.1", "-cfg", "dnslb.toml", "-dir", "other")
     (workdir / "a/secrets/healthd-ca.crt").write_bytes((workdir / "other/ca.crt").read_bytes())
-    assert renew(workdir / "a") == {"raft.crt", "raft.key"}
+    assert renew_and_list_changes(workdir / "a") == {"raft.crt", "raft.key"}
 
 
 @pytest.mark.parametrize(
@@ -126,7 +131,7 @@ def test_renewal_keeps_an_agent_port_certificate_of_another_ca(workdir: Path) ->
 def test_join_refuses_a_certificate_that_the_member_could_not_start_with(
     workdir: Path, member: Path, old_text: str, text: str, error: str, capsys: Capture
 ) -> None:
-    edit_file(member / "dnslb.toml", old_text, text)
+    replace_in_file(member / "dnslb.toml", old_text, text)
     run_cluster("renew", "a")
     assert error in join_error(workdir, "a.dnslb", capsys)
 
@@ -137,13 +142,13 @@ def test_full_disk_leaves_the_old_certificate_with_its_key(
     run_cluster("renew", "a")
     synced_fds: list[int] = []
 
-    def fsync(descriptor: int) -> None:
+    def fsync_until_full(descriptor: int) -> None:
         if os.readlink(f"/proc/self/fd/{descriptor}").endswith(".new"):
             synced_fds.append(descriptor)
             if len(synced_fds) > 1:
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
-    monkeypatch.setattr(os, "fsync", fsync)
+    monkeypatch.setattr(os, "fsync", fsync_until_full)
     assert "No space left on device" in join_error(workdir, "a.dnslb", capsys)
 
 
@@ -152,7 +157,7 @@ def test_files_in_the_format_of_release_0_3_0_still_work(workdir: Path, member: 
     document = json.loads(path.read_text())
     old_keys = ("members", "agents", "first", "voting", "settings")
     path.write_text(json.dumps({key: document[key] for key in old_keys}))
-    assert renew(member) == {"raft.crt", "raft.key"}
+    assert renew_and_list_changes(member) == {"raft.crt", "raft.key"}
     fields = msgspec.structs.asdict(host_file.read(workdir / "a.dnslb"))
     del fields["former_addresses"]
     (workdir / "a.dnslb").write_bytes(host_file.to_bytes(fields))
@@ -165,7 +170,7 @@ def test_files_in_the_format_of_release_0_3_0_still_work(workdir: Path, member: 
 def test_move_changes_only_the_address_and_outdates_the_old_file(
     workdir: Path, member: Path, capsys: Capture
 ) -> None:
-    edit_file(member / "dnslb.toml", "10.0.0.81", "10.0.0.82")
+    replace_in_file(member / "dnslb.toml", "10.0.0.81", "10.0.0.82")
     old_settings = settings(member / "dnslb.toml")
     (workdir / "a.dnslb").rename(workdir / "old.dnslb")
     run_cluster("move", "a=127.0.0.6")
@@ -175,13 +180,13 @@ def test_move_changes_only_the_address_and_outdates_the_old_file(
     del old_settings["raft-first-members"]
     assert settings(member / "dnslb.toml") == {**old_settings, "raft-address": "127.0.0.7:3648"}
     assert "is the newest host file of a" in join_error(workdir, "old.dnslb", capsys)
-    assert renew(member) == {"raft.crt", "raft.key"}
+    assert renew_and_list_changes(member) == {"raft.crt", "raft.key"}
 
 
 def test_member_moved_by_hand_is_renewed_after_move_records_it(member: Path) -> None:
-    edit_file(member / "dnslb.toml", 'address = "127.0.0.1', 'address = "127.0.0.7')
+    replace_in_file(member / "dnslb.toml", 'address = "127.0.0.1', 'address = "127.0.0.7')
     run_cluster("move", "a=127.0.0.7")
-    assert renew(member) == {"raft.crt", "raft.key"}
+    assert renew_and_list_changes(member) == {"raft.crt", "raft.key"}
 
 
 def test_move_updates_the_agent_port_and_explains_a_lost_quorum(
@@ -202,12 +207,12 @@ def test_no_file_can_bootstrap_a_second_cluster_after_the_members_changed(workdi
     new_cluster()
     run_cluster("remove", "b", "c")
     run_cluster("renew")
-    assert "raft-first-members" not in settings_in(workdir / "a.dnslb")
+    assert "raft-first-members" not in read_embedded_config(workdir / "a.dnslb")
     run_cluster("new", "x=127.0.0.1", "-cfg", "dnslb.toml", "-dir", "single")
-    assert "raft-first-members" in settings_in(workdir / "x.dnslb")
+    assert "raft-first-members" in read_embedded_config(workdir / "x.dnslb")
     run_cluster("add", "y=127.0.0.2", "-dir", "single")
     run_cluster("renew", "-dir", "single")
-    assert "raft-first-members" not in settings_in(workdir / "x.dnslb")
+    assert "raft-first-members" not in read_embedded_config(workdir / "x.dnslb")
 
 
 def test_agent_port_is_still_renewed_after_all_original_hosts_are_replaced(workdir: Path) -> None:
@@ -215,7 +220,7 @@ def test_agent_port_is_still_renewed_after_all_original_hosts_are_replaced(workd
     run_cluster("add", "d=127.0.0.4", "-agent", "near")
     run_cluster("join", "d.dnslb", "-dir", "d")
     run_cluster("remove", "a", "b", "c", "far")
-    assert "healthd.crt" in renew(workdir / "d", "d")
+    assert "healthd.crt" in renew_and_list_changes(workdir / "d", "d")
 
 
 @pytest.mark.parametrize(
@@ -236,7 +241,7 @@ def test_invalid_change_of_hosts_changes_nothing(
 ) -> None:
     new_cluster()
     files_before = read_files(workdir)
-    run_cluster(*args.split(), code=1)
+    run_cluster(*args.split(), exit_code=1)
     assert error in capsys.readouterr().err
     assert read_files(workdir) == files_before
 
@@ -255,7 +260,7 @@ def test_agent_port_at_the_members_host_name_listens_where_raft_does(
 ) -> None:
     new_cluster("-agent", "far")
     run_cluster("join", "a.dnslb", "-dir", "a")
-    edit_file(workdir / "a/dnslb.toml", '"127.0.0.1:', '"web-1:')
+    replace_in_file(workdir / "a/dnslb.toml", '"127.0.0.1:', '"web-1:')
     config = load_config(["-cfg", "a/dnslb.toml", *flags], {})
     assert config.healthd is not None
     assert (config.healthd.listen.host, config.healthd.listen.port) == (listen_host, 8443)

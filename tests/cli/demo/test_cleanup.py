@@ -9,20 +9,20 @@ from pathlib import Path
 from dnslb.cli.demo.main import temporary_directory
 
 
-def write_on(journal: Path, stop_event: threading.Event) -> None:
+def write_on(journal_dir: Path, stop_event: threading.Event) -> None:
     file_count = 0
     while not stop_event.is_set():
         file_count += 1
         with contextlib.suppress(FileNotFoundError):
-            (journal / str(file_count)).touch()
+            (journal_dir / str(file_count)).touch()
 
 
 def test_directory_is_removed_even_while_a_thread_writes_to_it() -> None:
     stop_event = threading.Event()
     with temporary_directory() as directory:
-        journal = directory / "journal"
-        journal.mkdir()
-        thread = threading.Thread(target=write_on, args=(journal, stop_event))
+        journal_dir = directory / "journal"
+        journal_dir.mkdir()
+        thread = threading.Thread(target=write_on, args=(journal_dir, stop_event))
         thread.start()
         timer = threading.Timer(0.1, stop_event.set)
         timer.start()

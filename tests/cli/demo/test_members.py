@@ -12,7 +12,7 @@ from dnslb.cli.demo.members import DemoMember
 from dnslb.errors import DnslbError
 
 
-def entry(level: str, message: str) -> str:
+def log_line(level: str, message: str) -> str:
     return json.dumps({"level": level, "msg": message})
 
 
@@ -20,10 +20,13 @@ def entry(level: str, message: str) -> str:
     ("lines", "cause"),
     [
         (["dnslb: invalid port", "dnslb: warning: short TTL"], "dnslb: invalid port"),
-        ([entry("critical", "port in use"), entry("warning", "short TTL")], "port in use"),
-        ([entry("critical", "port in use"), "x.py:1: RuntimeWarning: unawaited"], "port in use"),
-        (["Traceback:", "MemoryError", entry("warning", "short TTL"), ""], "MemoryError"),
-        ([entry("info", "starting"), entry("warning", "short TTL")], "it logged no fatal error"),
+        ([log_line("critical", "port in use"), log_line("warning", "short TTL")], "port in use"),
+        ([log_line("critical", "port in use"), "x.py:1: RuntimeWarning: unawaited"], "port in use"),
+        (["Traceback:", "MemoryError", log_line("warning", "short TTL"), ""], "MemoryError"),
+        (
+            [log_line("info", "starting"), log_line("warning", "short TTL")],
+            "it logged no fatal error",
+        ),
         ([], "it logged no fatal error"),
     ],
 )

@@ -40,7 +40,7 @@ from tests.patience import WAIT_TIMEOUT_S
 )
 def test_candidates_match_the_command_line(line: str, completions: str) -> None:
     assert [
-        item.partition("\t")[0] for item in completion_candidates(line.split(" "))
+        candidate.partition("\t")[0] for candidate in completion_candidates(line.split(" "))
     ] == completions.split()
 
 
@@ -49,7 +49,7 @@ def test_bash_completes_commands_values_and_files(
 ) -> None:
     (tmp_path / "my file.toml").touch()
     assert run(["completion", "bash"]) == 0
-    code = f"""
+    script = f"""
         {capsys.readouterr().out}
         dnslb() {{ {sys.executable} -c 'from dnslb.cli.main import cli; cli()' "$@"; }}
         for COMP_LINE in 'dnslb sim' 'dnslb run --election=r' 'dnslb check --config=my'; do
@@ -57,7 +57,7 @@ def test_bash_completes_commands_values_and_files(
         done
     """
     result = subprocess.run(
-        ["bash", "-c", code],
+        ["bash", "-c", script],
         cwd=tmp_path,
         capture_output=True,
         text=True,

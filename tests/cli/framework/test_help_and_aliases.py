@@ -65,8 +65,8 @@ def test_examples_use_only_flags_that_the_command_accepts(name: str) -> None:
 
 def test_run_help_lists_every_flag_with_two_dashes(capsys: Capture) -> None:
     assert run(["run", "--help"]) == 0
-    words = capsys.readouterr().out.split()
-    assert [flag.name for flag in FLAGS if format_flag(flag.name) not in words] == []
+    help_tokens = capsys.readouterr().out.split()
+    assert [flag.name for flag in FLAGS if format_flag(flag.name) not in help_tokens] == []
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from tests.cli.init.sample_data import LOCATION
 from tests.config.loading import Loader
 from tests.sources.prober import endpoints
 
-NAME, ALIAS = "www.example.org", "a.cdn.example"
+NAME, CNAME_TARGET = "www.example.org", "a.cdn.example"
 PORT_CLOSED = CheckResult(False, REFUSED)
 
 
@@ -24,7 +24,7 @@ def status(code: int) -> CheckResult:
     return CheckResult(False, Reason("status", status=code))
 
 
-async def generate_config(
+async def generate_lb_table(
     monkeypatch: pytest.MonkeyPatch, records: ExistingRecords, port: int = 0, **results: CheckResult
 ) -> str:
     """Return the [lb] table that init writes if the checks of each protocol give ``results``."""
@@ -38,27 +38,29 @@ async def generate_config(
 
 
 @pytest.mark.parametrize(
-    ("port", "results", "url", "expect"),
+    ("port", "results", "url", "expected_statuses"),
     [
-        (0, {"https": PASS_RESULT}, f"https://{ALIAS}.:443/", (200, 299)),
+        (0, {"https": PASS_RESULT}, f"https://{CNAME_TARGET}.:443/", (200, 299)),
         (
             0,
             {"https": PORT_CLOSED, "http": status(401)},
-            f"http://{ALIAS}.:80/",
+            f"http://{CNAME_TARGET}.:80/",
             (200, 299, 401, 401),
         ),
-        (5432, {"tcp": PASS_RESULT}, f"tcp://{ALIAS}.:5432", (200, 299)),
+        (5432, {"tcp": PASS_RESULT}, f"tcp://{CNAME_TARGET}.:5432", (200, 299)),
     ],
 )
 async def test_cname_becomes_a_load_balancer_with_its_current_target(
-    monkeypatch, tmp_path: Path, port, results, url, expect
+    monkeypatch, tmp_path: Path, port, results, url, expected_statuses
 ):
-    text = await generate_config(monkeypatch, ExistingRecords(cname=ALIAS), port, **results)
+    text = await generate_lb_table(
+        monkeypatch, ExistingRecords(cname=CNAME_TARGET), port, **results
+    )
     (lb,) = Loader(tmp_path).load(text).loadbalancers
-    assert ("warning" in text) == (401 in expect)
+    assert ("warning" in text) == (401 in expected_statuses)
     assert lb.rtypes == ("CNAME",)
     assert [(endpoint.label, endpoint.monitor.expect) for endpoint in lb.endpoints] == [
-        (url, expect)
+        (url, expected_statuses)
     ]
 
 
@@ -67,8 +69,8 @@ async def test_path_on_another_port_is_checked_over_http(monkeypatch):
         return PASS_RESULT if (monitor.protocol, monitor.port) == ("http", 8080) else status(400)
 
     monkeypatch.setattr(cname_probe, "check_once", check_once)
-    assert await cname_probe.probe_target(NAME, ALIAS, 8080, "/up") == (
-        f"http://{ALIAS}:8080/up",
+    assert await cname_probe.probe_target(NAME, CNAME_TARGET, 8080, "/up") == (
+        f"http://{CNAME_TARGET}:8080/up",
         {},
         "",
         "",
@@ -76,26 +78,31 @@ async def test_path_on_another_port_is_checked_over_http(monkeypatch):
 
 
 async def test_target_that_fails_its_check_is_commented_out(monkeypatch):
-    text = await generate_config(monkeypatch, ExistingRecords(cname=ALIAS), https=status(403))
+    text = await generate_lb_table(
+        monkeypatch, ExistingRecords(cname=CNAME_TARGET), https=status(403)
+    )
     assert '# record = "CNAME"' in text
     assert "403" in text
 
 
 @pytest.mark.parametrize(
     "records",
-    [ExistingRecords(cname="web.example.org"), ExistingRecords(cname=ALIAS, is_plain_cname=False)],
+    [
+        ExistingRecords(cname="web.example.org"),
+        ExistingRecords(cname=CNAME_TARGET, is_plain_cname=False),
+    ],
 )
 async def test_alias_in_the_zone_or_of_another_type_gets_no_load_balancer(monkeypatch, records):
-    assert "record =" not in await generate_config(monkeypatch, records)
+    assert "record =" not in await generate_lb_table(monkeypatch, records)
 
 
-@pytest.mark.parametrize("age", [0, 60])
-async def test_target_gets_a_warning_only_if_a_cache_responds(monkeypatch, age):
+@pytest.mark.parametrize("age_s", [0, 60])
+async def test_target_gets_a_warning_only_if_a_cache_responds(monkeypatch, age_s):
     async def serve(stream):
         await stream.receive_some()
-        await stream.send_all(b"HTTP/1.1 200 OK\r\nAge: %d\r\nContent-Length: 0\r\n\r\n" % age)
+        await stream.send_all(b"HTTP/1.1 200 OK\r\nAge: %d\r\nContent-Length: 0\r\n\r\n" % age_s)
 
     async with endpoints.run_endpoint(serve) as port:
         result = await http.check(Monitor("http", "127.0.0.1", port, "/"))
-    text = await generate_config(monkeypatch, ExistingRecords(cname=ALIAS), https=result)
-    assert ("warning" in text) == ("comes from a cache" in text) == bool(age)
+    text = await generate_lb_table(monkeypatch, ExistingRecords(cname=CNAME_TARGET), https=result)
+    assert ("warning" in text) == ("comes from a cache" in text) == bool(age_s)

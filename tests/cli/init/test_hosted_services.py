@@ -34,7 +34,7 @@ AWS_HOST, CLOUDFLARE_HOST = "ns-1.awsdns-01.com", "ada.ns.cloudflare.com"
 
 
 @pytest.fixture(autouse=True)
-def environment(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def isolated_environment(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     use_fake_aws_credentials(monkeypatch)
     for name in [name for name in os.environ if name.startswith(("CLOUDFLARE_", "ROUTE53_"))]:
         monkeypatch.delenv(name)
@@ -81,13 +81,13 @@ def add_zone(aws: MotoRoute53, host: str, address: str, *, private: bool = False
     return zone_id
 
 
-def look_up(flags: Mapping[str, str] = {}) -> list[survey.SurveyedName]:
+def look_up_www(flags: Mapping[str, str] = {}) -> list[survey.SurveyedName]:
     requested_names = [survey.RequestedName(WWW, 443)]
     return trio.run(survey.look_up_names, requested_names, LocalNameServers(), None, flags)
 
 
 def generate_config(flags: Mapping[str, str] = {}) -> dict[str, Any]:
-    return tomllib.loads(render_config(look_up(flags)))
+    return tomllib.loads(render_config(look_up_www(flags)))
 
 
 @pytest.mark.parametrize("variable", ["CLOUDFLARE_API_TOKEN", "CLOUDFLARE_TOKEN"])
@@ -127,25 +127,33 @@ def test_entered_credentials_are_saved_in_a_private_file_and_never_shown(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     if provider == "cloudflare":
-        api, replies, file = request.getfixturevalue(provider), [SECRET], "cloudflare-token"
+        api, user_inputs, file_name = (
+            request.getfixturevalue(provider),
+            [SECRET],
+            "cloudflare-token",
+        )
         api.add(WWW, LOOPBACK)
     else:
-        api, replies, file = request.getfixturevalue("aws"), [KEY_ID, SECRET], "aws-credentials"
+        api, user_inputs, file_name = (
+            request.getfixturevalue("aws"),
+            [KEY_ID, SECRET],
+            "aws-credentials",
+        )
         add_zone(api, AWS_HOST, LOOPBACK)
     for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"):
         monkeypatch.delenv(name)
     monkeypatch.setattr("dnslb.cli.init.credentials.is_interactive", lambda: True)
-    monkeypatch.setattr("getpass.getpass", lambda *_: replies.pop(0))
+    monkeypatch.setattr("getpass.getpass", lambda *_: user_inputs.pop(0))
     monkeypatch.setattr("dnslb.cli.init.main._run_plan", lambda *_: 0)
-    monkeypatch.setattr("dnslb.cli.init.main.choose_service_checks", passthrough)
+    monkeypatch.setattr("dnslb.cli.init.main.choose_service_checks", skip_service_checks)
     assert run(["init", f"{WWW}:443", "-o", "dnslb.toml"]) == 0
     assert SECRET not in "".join([*capsys.readouterr(), Path("dnslb.toml").read_text()])
     assert SECRET not in os.environ.values()
-    assert Path(file).stat().st_mode & 0o777 == 0o600
+    assert Path(file_name).stat().st_mode & 0o777 == 0o600
     assert trio.run(published_addresses, "dnslb.toml") == [(LOOPBACK,)]
 
 
-async def passthrough(sites: list[survey.SurveyedName]) -> list[survey.SurveyedName]:
+async def skip_service_checks(sites: list[survey.SurveyedName]) -> list[survey.SurveyedName]:
     return sites
 
 
@@ -182,16 +190,18 @@ def test_zone_that_dns_delegates_to_is_chosen_among_two_of_one_name(
 def test_zone_that_dns_does_not_delegate_to_is_used_only_with_its_id(aws: MotoRoute53) -> None:
     zone_id = add_zone(aws, "ns-2.awsdns-02.com", "192.0.2.2")
     with pytest.raises(DnslbError, match=f"clients would not see .* add --route53-zones {ZONE}=ID"):
-        look_up()
+        look_up_www()
     assert generate_config({"route53-zones": f"{ZONE}={zone_id}"})["route53-zones"] == {
         ZONE: zone_id
     }
 
 
 def test_provider_flag_with_two_zones_of_one_name_lists_both(aws: MotoRoute53) -> None:
-    ids = [add_zone(aws, AWS_HOST, "192.0.2.1", private=private) for private in (False, True)]
-    with pytest.raises(DnslbError, match=f"{ids[0]} .public.*{ids[1]} .private.*--route53-zones"):
-        look_up({"provider": "route53"})
+    zone_ids = [add_zone(aws, AWS_HOST, "192.0.2.1", private=private) for private in (False, True)]
+    with pytest.raises(
+        DnslbError, match=f"{zone_ids[0]} .public.*{zone_ids[1]} .private.*--route53-zones"
+    ):
+        look_up_www({"provider": "route53"})
 
 
 def test_policy_without_the_zone_list_gets_a_hint_about_the_zone_id_flag(
@@ -199,20 +209,24 @@ def test_policy_without_the_zone_list_gets_a_hint_about_the_zone_id_flag(
 ) -> None:
     aws.denied_actions.add("ListHostedZones")
     with pytest.raises(DnslbError, match="--route53-zones ZONE=ID"):
-        look_up()
+        look_up_www()
 
 
 def test_flag_of_another_provider_is_rejected(aws: MotoRoute53) -> None:
     with pytest.raises(DnslbError, match="--cloudflare-url cannot be used with"):
-        look_up({"cloudflare-url": aws.url})
+        look_up_www({"cloudflare-url": aws.url})
 
 
 def test_alias_record_is_reported_as_an_alias(aws: MotoRoute53) -> None:
     add_zone(aws, AWS_HOST, "192.0.2.1")
     aws.put(WWW, "A", 0, [])
-    target = {"DNSName": "lb.example.net.", "HostedZoneId": "Z1", "EvaluateTargetHealth": False}
-    aws.add(WWW, "A", 0, [], AliasTarget=target)
-    (site,) = look_up()
+    alias_target = {
+        "DNSName": "lb.example.net.",
+        "HostedZoneId": "Z1",
+        "EvaluateTargetHealth": False,
+    }
+    aws.add(WWW, "A", 0, [], AliasTarget=alias_target)
+    (site,) = look_up_www()
     assert "is an alias for lb.example.net and cannot fail over" in describe_findings(site)
     assert "replace its record sets with a simple one" in describe_findings(site)
 
@@ -221,19 +235,19 @@ def test_temporary_aws_credentials_are_not_copied_for_the_service(
     aws: MotoRoute53, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     add_zone(aws, AWS_HOST, "192.0.2.1")
-    aws.keys[KEY_ID] = (SECRET, "session-token")
+    aws.credentials_by_key_id[KEY_ID] = (SECRET, "session-token")
     monkeypatch.setenv("AWS_SESSION_TOKEN", "session-token")
     with pytest.raises(DnslbError, match="credentials of this shell are temporary"):
-        with_credentials_file(look_up(), {}, tmp_path, for_service=True)
+        with_credentials_file(look_up_www(), {}, tmp_path, for_service=True)
 
 
 def test_two_aws_accounts_use_their_own_credentials_files(aws: MotoRoute53) -> None:
-    other_account = MotoRoute53(keys={"AKIDOTHER": ("another-secret", "")})
+    other_account = MotoRoute53(credentials_by_key_id={"AKIDOTHER": ("another-secret", "")})
     text = 'election = "singleton"\nowner-id = "tests"\n'
     with other_account.serving():
         for index, api in enumerate((aws, other_account), 1):
             add_zone(api, AWS_HOST, f"192.0.2.{index}")
-            ((key_id, (secret, _)),) = api.keys.items()
+            ((key_id, (secret, _)),) = api.credentials_by_key_id.items()
             Path(f"key{index}").write_text(
                 f"[default]\naws_access_key_id = {key_id}\naws_secret_access_key = {secret}\n"
             )
@@ -248,9 +262,9 @@ def test_two_aws_accounts_use_their_own_credentials_files(aws: MotoRoute53) -> N
             ("", r"no section \[default"),
         ):
             Path("key1").write_text(content)
-            with pytest.raises(DnslbError, match=error) as raised:
+            with pytest.raises(DnslbError, match=error) as exc_info:
                 trio.run(published_addresses, "dnslb.toml")
-            assert SECRET not in str(raised.value)
+            assert SECRET not in str(exc_info.value)
 
 
 def test_two_cloudflare_accounts_at_one_url_use_their_own_tokens(cloudflare: Cloudflare) -> None:

@@ -29,7 +29,7 @@ from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.net.http.client import ClientResponse
 from tests.cli.init.sample_data import BIND_SETTINGS, LOCATION
 
-A, B = "192.0.2.1", "192.0.2.2"
+IP_A, IP_B = "192.0.2.1", "192.0.2.2"
 
 
 @pytest.mark.parametrize(
@@ -62,19 +62,19 @@ A, B = "192.0.2.1", "192.0.2.2"
     ],
 )
 def test_invalid_input_gives_a_clear_error(argv: list[str], message: str) -> None:
-    with pytest.raises(DnslbError) as raised:
+    with pytest.raises(DnslbError) as exc_info:
         run(argv)
-    assert message in str(raised.value)
+    assert message in str(exc_info.value)
 
 
 # ------------------------------------------------------------------------------- what it writes
 
 
 def surveyed_name(
-    name: str, *detections: DetectionResult, lost: tuple[str, ...] = ()
+    name: str, *detections: DetectionResult, stale_ips: tuple[str, ...] = ()
 ) -> SurveyedName:
     addresses = tuple(dict.fromkeys(result.host for result in detections))
-    probe_result = WebProbeResult(detections, detect_check(detections), lost)
+    probe_result = WebProbeResult(detections, detect_check(detections), stale_ips)
     return SurveyedName(name, LOCATION, ExistingRecords(addresses), web=probe_result)
 
 
@@ -88,16 +88,16 @@ def config_text(*sites: SurveyedName) -> str:
 def test_generated_file_reports_server_health_for_each_name() -> None:
     site = surveyed_name(
         "www.example.org",
-        DetectionResult("http", A, 200),
-        DetectionResult("http", B, problem=Reason("timeout")),
+        DetectionResult("http", IP_A, 200),
+        DetectionResult("http", IP_B, problem=Reason("timeout")),
     )
     text = config_text(site)
-    assert f"http://www.example.org/: 1 of 2 servers healthy; {B} failed" in text
-    assert f'"www.example.org" = ["{A}", "{B}"]' in text
+    assert f"http://www.example.org/: 1 of 2 servers healthy; {IP_B} failed" in text
+    assert f'"www.example.org" = ["{IP_A}", "{IP_B}"]' in text
 
 
 def test_name_with_paths_gets_a_table_after_the_plain_names() -> None:
-    plain_site = surveyed_name("www.example.org", DetectionResult("http", A, 200))
+    plain_site = surveyed_name("www.example.org", DetectionResult("http", IP_A, 200))
     assert plain_site.web is not None
     check = ApplicationCheck(
         Exchange("GET", "/up", ClientResponse(200, {}, b"")),
@@ -112,14 +112,14 @@ def test_name_with_paths_gets_a_table_after_the_plain_names() -> None:
     ]
     assert tomllib.loads(render_config(sites))["lb"] == {
         "app.example.org": {
-            "endpoints": [A],
+            "endpoints": [IP_A],
             "path": "/up",
             "options-path": "/",
             "rise": 1,
             "hold": False,
         },
-        "api.example.org": {"endpoints": [A], "path": "/ready"},
-        "www.example.org": [A],
+        "api.example.org": {"endpoints": [IP_A], "path": "/ready"},
+        "www.example.org": [IP_A],
     }
     assert "1 of 1 server healthy. The check sends GET /up (returns 200)" in config_text(*sites)
 
@@ -128,7 +128,7 @@ def test_names_that_need_manual_input_get_an_explanation() -> None:
     text = config_text(
         SurveyedName("old.example.org", LOCATION, ExistingRecords(cname="www.example.org")),
         SurveyedName("new.example.org", LOCATION, ExistingRecords()),
-        surveyed_name("gone.example.org", DetectionResult("http", A, problem=Reason("refused"))),
+        surveyed_name("gone.example.org", DetectionResult("http", IP_A, problem=Reason("refused"))),
     )
     assert "old.example.org is a CNAME for www.example.org, so it cannot have address" in text
     assert "new.example.org is not in DNS yet; add its servers' addresses" in text
@@ -136,18 +136,18 @@ def test_names_that_need_manual_input_get_an_explanation() -> None:
 
 
 def test_website_without_any_working_check_is_not_a_success() -> None:
-    assert surveyed_name("www.example.org", DetectionResult("http", A, 400)).is_uncheckable
-    assert not surveyed_name("www.example.org", DetectionResult("http", A, 404)).is_uncheckable
+    assert surveyed_name("www.example.org", DetectionResult("http", IP_A, 400)).is_uncheckable
+    assert not surveyed_name("www.example.org", DetectionResult("http", IP_A, 404)).is_uncheckable
 
 
 def test_non_http_service_gets_the_check_for_its_port() -> None:
-    site = SurveyedName("db.example.org", LOCATION, ExistingRecords((A, "2001:db8::1")), 5432)
-    assert f'["postgres://{A}:5432", "postgres://[2001:db8::1]:5432"]' in config_text(site)
+    site = SurveyedName("db.example.org", LOCATION, ExistingRecords((IP_A, "2001:db8::1")), 5432)
+    assert f'["postgres://{IP_A}:5432", "postgres://[2001:db8::1]:5432"]' in config_text(site)
 
 
 def test_zone_managed_by_another_dnslb_keeps_its_owner_id() -> None:
     site = replace(
-        surveyed_name("www.example.org", DetectionResult("http", A, 200)), owner_id="Others"
+        surveyed_name("www.example.org", DetectionResult("http", IP_A, 200)), owner_id="Others"
     )
     text = config_text(site)
     assert "example.org is or was managed by a dnslb with owner id 'Others" in text
@@ -159,32 +159,34 @@ def test_zones_that_need_different_providers_are_refused(monkeypatch: pytest.Mon
     async def fake_find_location(name: str, *arguments: object) -> ZoneLocation:
         zone = name.partition(".")[2]
         settings = {**BIND_SETTINGS, "bind-key-file": f"/{zone}"}
-        hosted_by = LOCATION.host_label if zone == "a.example" else "Cloudflare"
-        return ZoneLocation(zone, hosted_by, settings=settings)
+        host_label = LOCATION.host_label if zone == "a.example" else "Cloudflare"
+        return ZoneLocation(zone, host_label, settings=settings)
 
     monkeypatch.setattr(survey, "find_location", fake_find_location)
     requested_names = [survey.RequestedName("www.a.example"), survey.RequestedName("www.b.example")]
-    with pytest.raises(DnslbError) as raised:
+    with pytest.raises(DnslbError) as exc_info:
         trio.run(survey.look_up_names, requested_names, LocalNameServers(), None)
     message = (
         "a.example is hosted by named on this machine, and b.example by Cloudflare: run dnslb init"
     )
-    assert message in str(raised.value)
+    assert message in str(exc_info.value)
 
 
 def test_autodns_needs_a_user() -> None:
     location = hosted_service_location(
         "example.org", (), detect_hosted_service(["a.ns14.net"]) or DNS_SERVICES[0]
     )
-    text = config_text(SurveyedName("www.example.org", location, ExistingRecords((A,)), 443))
+    text = config_text(SurveyedName("www.example.org", location, ExistingRecords((IP_A,)), 443))
     assert "enter your user name below, and put the password in the environment" in text
     assert 'autodns-password = "env:AUTODNS_PASSWORD"' in text
 
 
 def test_zone_file_in_another_directory_is_listed_in_file_zones(tmp_path: Path) -> None:
-    def site_in_file(zone: str, file: str) -> SurveyedName:
-        location = replace(LOCATION, zone=zone, settings={"provider": "file"}, file=tmp_path / file)
-        return SurveyedName(f"www.{zone}", location, ExistingRecords((A,)), 443)
+    def site_in_file(zone: str, file_name: str) -> SurveyedName:
+        location = replace(
+            LOCATION, zone=zone, settings={"provider": "file"}, file=tmp_path / file_name
+        )
+        return SurveyedName(f"www.{zone}", location, ExistingRecords((IP_A,)), 443)
 
     text = render_config(
         [
@@ -227,7 +229,7 @@ def test_risky_write_behaviour_is_left_for_the_operator_to_accept() -> None:
         settings={"provider": "octodns"},
     )
     site = replace(
-        surveyed_name("www.example.org", DetectionResult("http", A, 200)), location=location
+        surveyed_name("www.example.org", DetectionResult("http", IP_A, 200)), location=location
     )
     assert 'dnslb-accept-writes = "gap"' in config_text(site)
     assert "dnslb-accept-writes" not in tomllib.loads(render_config([site]))["octodns"]
@@ -250,11 +252,11 @@ TypeLines = Callable[..., None]
 def test_prompt_for_addresses_repeats_after_invalid_input(
     type_lines: TypeLines, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    type_lines("192.0.2.300", f"{A}, {B}")
+    type_lines("192.0.2.300", f"{IP_A}, {IP_B}")
     site = prompts.prompt_for_addresses(
         SurveyedName("new.example.org", LOCATION, ExistingRecords())
     )
-    assert site.records.addresses == (A, B)
+    assert site.records.addresses == (IP_A, IP_B)
     output = capsys.readouterr()
     assert output.out == ""
     assert "192.0.2.300" in output.err
@@ -263,19 +265,19 @@ def test_prompt_for_addresses_repeats_after_invalid_input(
 def test_server_that_no_longer_hosts_the_site_is_dropped_on_confirmation(
     type_lines: TypeLines,
 ) -> None:
-    detections = (DetectionResult("http", A, 200), DetectionResult("http", B, 200))
-    site = surveyed_name("www.example.org", *detections, lost=(B,))
+    detections = (DetectionResult("http", IP_A, 200), DetectionResult("http", IP_B, 200))
+    site = surveyed_name("www.example.org", *detections, stale_ips=(IP_B,))
     assert "this site may no longer be hosted there" in config_text(site)
     type_lines("")
     assert prompts.confirm_probe_findings(site) == site
     type_lines("y")
     text = config_text(prompts.confirm_probe_findings(site))
-    assert f'"www.example.org" = ["{A}"]' in text
+    assert f'"www.example.org" = ["{IP_A}"]' in text
     assert "1 of 1 server healthy" in text
 
 
 def test_port_prompt_validates_input_and_has_a_default(type_lines: TypeLines) -> None:
-    site: Any = SurveyedName("db.example.org", LOCATION, ExistingRecords((A,)), 22, "open")
+    site: Any = SurveyedName("db.example.org", LOCATION, ExistingRecords((IP_A,)), 22, "open")
     type_lines("http", "5432")
     assert prompts.confirm_probe_findings(site).port == 5432
     type_lines("")

@@ -35,12 +35,12 @@ def raft_dir(tmp_path: Path) -> Path:
     (tmp_path / "raft" / "a").mkdir(parents=True)
     store = SqliteStore(tmp_path / "raft" / "a")
     log = RaftLog(store)
-    members = [
+    peers = [
         RaftServer(member_id, f"127.0.0.1:{port}", "voter", incarnation)
         for member_id, port, incarnation in (("b", 3650, "bb"), ("c", 3652, "cc"))
     ]
     local_member = RaftServer("a", "127.0.0.1:3648", "voter", log.incarnation)
-    log.append(bootstrap_entry(RaftConfiguration("c1", 1_700_000_000, (local_member, *members))))
+    log.append(bootstrap_entry(RaftConfiguration("c1", 1_700_000_000, (local_member, *peers))))
     log.append(*(RaftEntry(regular_command(b"%d" % index, 1), index, 4) for index in range(3, 8)))
     log.set_term(6, "b")
     log.set_commit(5)
@@ -59,9 +59,9 @@ class RaftCli:
         self._capsys.readouterr()
         member_flags = ["-election", "raft", "-instance-id", one, "-raft-dir", str(self.raft_dir)]
         address = ["-raft-address", f"127.0.0.1:{port}"]
-        code = run(["raft", "recover", *member_flags, *address, *argv])
+        exit_code = run(["raft", "recover", *member_flags, *address, *argv])
         self.out, self.err = self._capsys.readouterr()
-        return code
+        return exit_code
 
 
 @pytest.fixture

@@ -25,23 +25,23 @@ def kill_self() -> None:
 
 def recover_and_crash(raft_dir: Path, kill_step: int) -> int:
     """Recover, and kill the process before that statement, or after the last if there are fewer."""
-    commit = SqliteStore.commit
+    original_commit = SqliteStore.commit
 
-    def commit_and_die(self: SqliteStore, batch: WriteBatch) -> None:
+    def commit_and_crash(self: SqliteStore, batch: WriteBatch) -> None:
         statement_count = 0
 
-        def count(_: str) -> None:
+        def count_and_maybe_kill(_: str) -> None:
             nonlocal statement_count
             statement_count += 1
             if statement_count == kill_step:
                 kill_self()
 
-        self._database.set_trace_callback(count)
-        commit(self, batch)
+        self._database.set_trace_callback(count_and_maybe_kill)
+        original_commit(self, batch)
         if statement_count == kill_step - 1:
             kill_self()
 
-    SqliteStore.commit = commit_and_die  # type: ignore[method-assign]
+    SqliteStore.commit = commit_and_crash  # type: ignore[method-assign]
     argv = ["raft", "recover", "-election", "raft", "-instance-id", "a"]
     argv += ["-raft-address", "127.0.0.1:3648", "-raft-dir", str(raft_dir)]
     return run([*argv, "--dead", "b", "--dead", "c"])

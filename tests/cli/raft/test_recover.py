@@ -52,7 +52,7 @@ def read_member(raft_dir: Path, member_id: str = "a") -> StoredMember:
         store.close()
 
 
-class Terminal(io.StringIO):
+class FakeTerminal(io.StringIO):
     def isatty(self) -> bool:
         return True
 
@@ -87,8 +87,8 @@ def test_recover_creates_a_new_cluster_from_the_surviving_member(raft_cli: RaftC
 
 
 def test_dry_run_shows_the_plan_and_changes_nothing(raft_cli: RaftCli) -> None:
-    database = raft_cli.raft_dir / "a" / DATABASE_NAME
-    old_bytes = database.read_bytes()
+    database_path = raft_cli.raft_dir / "a" / DATABASE_NAME
+    old_bytes = database_path.read_bytes()
     assert raft_cli.run("-dry-run") == 0
     for line in (
         "  cluster     c1, epoch 1700000000, term 6",
@@ -104,7 +104,7 @@ def test_dry_run_shows_the_plan_and_changes_nothing(raft_cli: RaftCli) -> None:
     assert "use --dead b --dead c; nothing was changed" in raft_cli.err
     assert raft_cli.run("--dead", "b") == 1
     assert "use --dead c; nothing was changed" in raft_cli.err
-    assert database.read_bytes() == old_bytes
+    assert database_path.read_bytes() == old_bytes
 
 
 def test_lost_members_must_be_confirmed_by_name_at_a_terminal(
@@ -112,11 +112,11 @@ def test_lost_members_must_be_confirmed_by_name_at_a_terminal(
 ) -> None:
     old_state = read_member(raft_cli.raft_dir)
     for user_input in ("b\nyes\n", "b\n", "", "c\nb\n", "b\nB\n"):
-        monkeypatch.setattr("sys.stdin", Terminal(user_input))
+        monkeypatch.setattr("sys.stdin", FakeTerminal(user_input))
         assert raft_cli.run() == 1
         assert "nothing was changed" in raft_cli.err
     assert read_member(raft_cli.raft_dir) == old_state
-    monkeypatch.setattr("sys.stdin", Terminal("b\nc\n"))
+    monkeypatch.setattr("sys.stdin", FakeTerminal("b\nc\n"))
     assert raft_cli.run() == 0
     assert "If c at 127.0.0.1:3652 is permanently lost" in raft_cli.out
 
@@ -132,14 +132,14 @@ def test_changed_address_is_reported_and_applied(raft_cli: RaftCli) -> None:
 def test_unfenced_provider_gets_advice_to_shut_down_other_members(raft_cli: RaftCli) -> None:
     assert raft_cli.run("-dry-run") == 0
     assert "No --provider is configured, so DNS is not updated." in raft_cli.out
-    zones = ["-file-dir", str(raft_cli.raft_dir), "-file-shared"]
-    assert raft_cli.run("-dry-run", "-provider", "file", *zones) == 0
+    file_flags = ["-file-dir", str(raft_cli.raft_dir), "-file-shared"]
+    assert raft_cli.run("-dry-run", "-provider", "file", *file_flags) == 0
     assert "Provider file has no fencing" in raft_cli.out
     assert "shut the other members down first" in raft_cli.out
-    key = raft_cli.raft_dir / "key"
-    key.write_text('key "k" { algorithm hmac-sha256; secret "c2VjcmV0c2VjcmV0c2VjcmV0"; };')
-    key.chmod(0o600)
-    bind_flags = ["-provider", "bind", "-owner-id", "o", "-bind-key-file", str(key)]
+    key_file = raft_cli.raft_dir / "key"
+    key_file.write_text('key "k" { algorithm hmac-sha256; secret "c2VjcmV0c2VjcmV0c2VjcmV0"; };')
+    key_file.chmod(0o600)
+    bind_flags = ["-provider", "bind", "-owner-id", "o", "-bind-key-file", str(key_file)]
     bind_flags += ["-bind-server", "127.0.0.1"]
     assert raft_cli.run("-dry-run", *bind_flags) == 0
     assert "After that, the provider (bind) rejects their writes" in raft_cli.out
@@ -310,13 +310,13 @@ def test_full_disk_leaves_the_old_state_intact(raft_dir: Path) -> None:
     assert "cannot be written" in result.stderr
     assert "was not applied. Free up space" in result.stderr
     assert "the only member" not in result.stdout
-    assert state_of(raft_dir, old_state) == "old"
+    assert classify_state(raft_dir, old_state) == "old"
 
 
 # ----------------------------------------------------------------------------------- kill -9
 
 
-def state_of(raft_dir: Path, old_state: StoredMember) -> str:
+def classify_state(raft_dir: Path, old_state: StoredMember) -> str:
     """Return "old" or "new", and fail otherwise. In both cases a start must find a valid log."""
     stored_state = read_member(raft_dir)
     RaftLog(SqliteStore(raft_dir / "a")).close()
@@ -329,27 +329,29 @@ def state_of(raft_dir: Path, old_state: StoredMember) -> str:
 
 
 def test_kill_9_at_any_step_leaves_the_old_or_the_new_state(raft_dir: Path) -> None:
-    line = [sys.executable, "-m", "tests.cli.raft.killed_recovery", str(raft_dir)]
-    result = subprocess.run(line, cwd=ROOT, capture_output=True, text=True, check=True, timeout=120)
+    command = [sys.executable, "-m", "tests.cli.raft.killed_recovery", str(raft_dir)]
+    result = subprocess.run(
+        command, cwd=ROOT, capture_output=True, text=True, check=True, timeout=120
+    )
     old_state = read_member(raft_dir)
     *killed_lines, last_line = result.stdout.splitlines()
     assert last_line.endswith(" 0")
-    assert all(report.endswith(" killed") for report in killed_lines)
+    assert all(line.endswith(" killed") for line in killed_lines)
     # begin, delete, eight entries, facts, commit; and after them all.
     assert len(killed_lines) == 13
     committed_dir = raft_dir.with_name(f"raft-{len(killed_lines)}")
     torn_dir = raft_dir.with_name("torn")
     # A write that the power cut off: any beginning of what the transaction wrote, with a cut in
     # each of its frames (a page of 4096 bytes and a header).
-    wal = (committed_dir / "a" / f"{DATABASE_NAME}-wal").read_bytes()
+    wal_bytes = (committed_dir / "a" / f"{DATABASE_NAME}-wal").read_bytes()
     states = set()
-    for length in (*range(0, len(wal), 4096), len(wal) - 1, len(wal)):
+    for length in (*range(0, len(wal_bytes), 4096), len(wal_bytes) - 1, len(wal_bytes)):
         shutil.copytree(committed_dir, torn_dir, dirs_exist_ok=True)
-        (torn_dir / "a" / f"{DATABASE_NAME}-wal").write_bytes(wal[:length])
-        states.add(state_of(torn_dir, old_state))
+        (torn_dir / "a" / f"{DATABASE_NAME}-wal").write_bytes(wal_bytes[:length])
+        states.add(classify_state(torn_dir, old_state))
         shutil.rmtree(torn_dir)
     assert states == {"old", "new"}
     for kill_step in range(1, len(killed_lines)):
-        assert state_of(raft_dir.with_name(f"raft-{kill_step}"), old_state) == "old"
-    assert state_of(committed_dir, old_state) == "new"
-    assert state_of(raft_dir.with_name(f"raft-{len(killed_lines) + 1}"), old_state) == "new"
+        assert classify_state(raft_dir.with_name(f"raft-{kill_step}"), old_state) == "old"
+    assert classify_state(committed_dir, old_state) == "new"
+    assert classify_state(raft_dir.with_name(f"raft-{len(killed_lines) + 1}"), old_state) == "new"

@@ -21,20 +21,20 @@ pytestmark = pytest.mark.usefixtures("bare_environment")
 FUTURE_EPOCH = 4_102_444_800
 
 
-class Zones:
+class FakeMarkerStore:
     """A provider with two zones, whose markers can be read."""
 
     def __init__(self, markers: dict[str, FencingToken], error: ProviderError | None) -> None:
         self.provider = MemoryProvider({"example.org": (), "example.net": ()})
         self.markers, self.error = markers, error
-        self.reads: list[str] = []
+        self.zones_read: list[str] = []
 
     def make_bundle(self, *_: object, **__: object) -> ProviderBundle:
         return ProviderBundle(self.provider, self)
 
     async def read(self, zone: str) -> FencingToken | None:
         await trio.lowlevel.checkpoint()
-        self.reads.append(zone)
+        self.zones_read.append(zone)
         if zone == "example.net" and self.error is not None:
             raise self.error
         return self.markers.get(zone)
@@ -53,23 +53,23 @@ def test_the_epoch_is_above_every_marker_that_can_be_read(
     raft_cli: RaftCli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: ProviderError | None
 ) -> None:
     """The wall clock may be behind the one with which the old cluster was bootstrapped."""
-    lbs = "".join(
+    lb_tables = "".join(
         f'[lb."{name}"]\nendpoints = [{{ monitor = "http://127.0.0.1:80" }}]\n'
         for name in ("www.example.org", "api.example.org", "www.example.net", "www.example.com")
     )
-    (tmp_path / "c.toml").write_text(f'provider = "file"\nfile-dir = "{tmp_path}"\n{lbs}')
+    (tmp_path / "c.toml").write_text(f'provider = "file"\nfile-dir = "{tmp_path}"\n{lb_tables}')
     markers = {
         "example.org": FencingToken("a", FUTURE_EPOCH, 3, "n1"),
         "example.net": FencingToken("them", FUTURE_EPOCH + 7, 3, "n1"),
     }
-    zones = Zones(markers, error)
-    monkeypatch.setattr(factory, "make_provider_bundle", zones.make_bundle)
-    cfg = ("-cfg", str(tmp_path / "c.toml"), "-owner-id", "a", "-file-shared")
-    assert raft_cli.run("-dry-run", *cfg) == 0
+    marker_store = FakeMarkerStore(markers, error)
+    monkeypatch.setattr(factory, "make_provider_bundle", marker_store.make_bundle)
+    config_flags = ("-cfg", str(tmp_path / "c.toml"), "-owner-id", "a", "-file-shared")
+    assert raft_cli.run("-dry-run", *config_flags) == 0
     assert ("markers cannot be read: the server is away" in raft_cli.out) is (error is not None)
     assert ("restart dnslb with --raft-new-epoch" in raft_cli.out) is (error is not None)
-    assert zones.reads == ["example.org", "example.net"]
-    assert raft_cli.run(*BOTH_DEAD_FLAGS, *cfg) == 0
+    assert marker_store.zones_read == ["example.org", "example.net"]
+    assert raft_cli.run(*BOTH_DEAD_FLAGS, *config_flags) == 0
     log = RaftLog(SqliteStore(raft_cli.raft_dir / "a"))
     assert log.configuration.epoch == FUTURE_EPOCH + 1
     log.close()
@@ -80,8 +80,8 @@ def test_marker_of_a_discover_tables_zone_is_read(
 ) -> None:
     table = '[discover."apps.example.org"]\nfrom = "/names.json"\n'
     (tmp_path / "c.toml").write_text(f'provider = "file"\nfile-dir = "{tmp_path}"\n{table}')
-    zones = Zones({}, None)
-    monkeypatch.setattr(factory, "make_provider_bundle", zones.make_bundle)
-    cfg = ("-cfg", str(tmp_path / "c.toml"), "-owner-id", "a", "-file-shared")
-    assert raft_cli.run("-dry-run", *cfg) == 0
-    assert zones.reads == ["example.org"]
+    marker_store = FakeMarkerStore({}, None)
+    monkeypatch.setattr(factory, "make_provider_bundle", marker_store.make_bundle)
+    config_flags = ("-cfg", str(tmp_path / "c.toml"), "-owner-id", "a", "-file-shared")
+    assert raft_cli.run("-dry-run", *config_flags) == 0
+    assert marker_store.zones_read == ["example.org"]

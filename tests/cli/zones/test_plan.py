@@ -13,16 +13,16 @@ from dnslb.model.views.status import Status
 from tests.doubles.operations import ep, lb, make_status
 
 
-def status_with(*states: str) -> Status:
+def status_with_endpoint_states(*states: str) -> Status:
     """Build a status with one healthy endpoint, and another that is up and counts as given."""
     other_endpoints = [ep("tcp://192.0.2.2:80", counts_as=state) for state in states]
     return make_status(lb("www.example.org", ep("tcp://192.0.2.1:80"), *other_endpoints))
 
 
 def test_plan_waits_for_a_passing_endpoint_that_is_not_yet_up() -> None:
-    assert is_settled(status_with("living"))
-    assert not is_settled(status_with("dead"))
-    assert not is_settled(status_with("unknown"))
+    assert is_settled(status_with_endpoint_states("living"))
+    assert not is_settled(status_with_endpoint_states("dead"))
+    assert not is_settled(status_with_endpoint_states("unknown"))
 
 
 def test_plan_waits_while_a_new_name_waits_for_its_primary() -> None:
@@ -32,7 +32,7 @@ def test_plan_waits_while_a_new_name_waits_for_its_primary() -> None:
 
 
 def test_plan_waits_while_the_write_gate_is_closed() -> None:
-    assert not is_settled(replace(status_with("living"), gate="after a stall"))
+    assert not is_settled(replace(status_with_endpoint_states("living"), gate="after a stall"))
 
 
 def test_loopback_address_is_warned_about_once(

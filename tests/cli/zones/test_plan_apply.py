@@ -37,15 +37,15 @@ from tests.doubles.operations import (
     INSTANCE_INFO,
     NOW_WALL,
     FakeOperations,
-    change,
     ep,
     lb,
+    make_change,
     make_status,
 )
 from tests.patience import WAIT_TIMEOUT_S
 
-WWW = lb("www.example.org", ep("tcp://192.0.2.1:80"))
-HELD_CHANGE = change(state="held")
+WWW_LB = lb("www.example.org", ep("tcp://192.0.2.1:80"))
+HELD_CHANGE = make_change(state="held")
 
 
 @pytest.fixture(autouse=True)
@@ -65,20 +65,20 @@ class Daemon(FakeOperations):
         return await super().perform(command, timeout_s)
 
 
-def flags_of(socket: Path, endpoint: str = "tcp://192.0.2.1:80") -> list[str]:
-    flags = {
+def make_flags(socket_path: Path, endpoint: str = "tcp://192.0.2.1:80") -> list[str]:
+    values_by_flag = {
         "election": "singleton",
         "instance-id": "t1",
-        "control-socket": str(socket),
+        "control-socket": str(socket_path),
         "provider": "file",
-        "file-dir": str(socket.parent),
+        "file-dir": str(socket_path.parent),
         "lb": f"www.example.org={endpoint}",
     }
-    return [arg for name, value in flags.items() for arg in (f"-{name}", value)]
+    return [arg for name, value in values_by_flag.items() for arg in (f"-{name}", value)]
 
 
-def make_config(socket: Path, endpoint: str = "tcp://192.0.2.1:80") -> Config:
-    return load_config(flags_of(socket, endpoint), {"HOME": str(socket.parent)})
+def make_config(socket_path: Path, endpoint: str = "tcp://192.0.2.1:80") -> Config:
+    return load_config(make_flags(socket_path, endpoint), {"HOME": str(socket_path.parent)})
 
 
 @asynccontextmanager
@@ -107,17 +107,17 @@ async def test_held_changes_are_approved_in_batches(tmp_path: Path) -> None:
     held_changes = [
         replace(HELD_CHANGE, id=f"{i:08x}", key=RRsetKey(n, "A")) for i, n in enumerate(names)
     ]
-    async with running_daemon(tmp_path, make_status(WWW, changes=tuple(held_changes))) as daemon:
+    async with running_daemon(tmp_path, make_status(WWW_LB, changes=tuple(held_changes))) as daemon:
         assert await apply_plan(make_config(tmp_path / "s"), plan_id_of(*held_changes)) is None
     assert [command.kind for command, _ in daemon.commands] == ["approve", "approve"]
-    assert [id_ for command, _ in daemon.commands for id_ in command.subjects] == [
+    assert [change_id for command, _ in daemon.commands for change_id in command.subjects] == [
         view.id for view in held_changes
     ]
 
 
 async def test_mismatched_plan_id_changes_nothing(tmp_path: Path) -> None:
     other_change = replace(HELD_CHANGE, after=("192.0.2.3",))
-    async with running_daemon(tmp_path, make_status(WWW, changes=(HELD_CHANGE,))) as daemon:
+    async with running_daemon(tmp_path, make_status(WWW_LB, changes=(HELD_CHANGE,))) as daemon:
         daemon_changes = await apply_plan(make_config(tmp_path / "s"), plan_id_of(other_change))
         assert daemon_changes == net_changes([change_message(HELD_CHANGE)])
     assert daemon.commands == []
@@ -125,7 +125,7 @@ async def test_mismatched_plan_id_changes_nothing(tmp_path: Path) -> None:
 
 def test_plan_id_is_the_same_when_a_change_is_split_into_steps() -> None:
     """The daemon applies the additions, and holds the withdrawals."""
-    full_change = change(before=("192.0.2.1", "192.0.2.2"), after=("192.0.2.3",))
+    full_change = make_change(before=("192.0.2.1", "192.0.2.2"), after=("192.0.2.3",))
     first_step = replace(full_change, after=("192.0.2.1", "192.0.2.2", "192.0.2.3"))
     held_step = replace(full_change, state="held", before=first_step.after)
     assert (
@@ -139,15 +139,15 @@ def test_plan_id_is_the_same_when_a_change_is_split_into_steps() -> None:
 
 def test_held_configuration_change_has_the_id_of_its_a_and_aaaa_changes() -> None:
     key = RRsetKey("www.example.org", "A")
-    combined_change = change(
+    combined_change = make_change(
         state="held",
         cause="configuration",
         key=key,
         before=("192.0.2.1", "2001:db8::1"),
         after=("192.0.2.2", "2001:db8::2"),
     )
-    ipv4_change = change(before=("192.0.2.1",), after=("192.0.2.2",))
-    ipv6_change = change(
+    ipv4_change = make_change(before=("192.0.2.1",), after=("192.0.2.2",))
+    ipv6_change = make_change(
         key=RRsetKey(key.name, "AAAA"), before=("2001:db8::1",), after=("2001:db8::2",)
     )
     assert plan_id_of(combined_change) == plan_id_of(ipv4_change, ipv6_change)
@@ -163,7 +163,7 @@ def paused_state(scope: str) -> OperatorState:
 
 
 @pytest.mark.parametrize(
-    ("status", "cluster", "sentence"),
+    ("status", "cluster", "expected_message"),
     [
         (
             {"operator": paused_state("")},
@@ -186,27 +186,27 @@ def paused_state(scope: str) -> OperatorState:
     ],
 )
 async def test_apply_is_refused_when_the_leader_cannot_write(
-    tmp_path: Path, status: dict[str, object], cluster: ClusterView | None, sentence: str
+    tmp_path: Path, status: dict[str, object], cluster: ClusterView | None, expected_message: str
 ) -> None:
-    kwargs = {} if cluster is None else {"members": cluster}
+    daemon_kwargs = {} if cluster is None else {"members": cluster}
     async with running_daemon(
-        tmp_path, make_status(WWW, changes=(HELD_CHANGE,), **status), **kwargs
+        tmp_path, make_status(WWW_LB, changes=(HELD_CHANGE,), **status), **daemon_kwargs
     ) as daemon:
-        with pytest.raises(CommandRefused) as raised:
+        with pytest.raises(CommandRefused) as exc_info:
             await apply_plan(make_config(tmp_path / "s"), plan_id_of(HELD_CHANGE))
-    assert sentence in str(raised.value)
+    assert expected_message in str(exc_info.value)
     assert daemon.commands == []
 
 
 async def test_pause_of_another_zone_does_not_block_apply(tmp_path: Path) -> None:
-    status = make_status(WWW, changes=(HELD_CHANGE,), operator=paused_state("example.net"))
+    status = make_status(WWW_LB, changes=(HELD_CHANGE,), operator=paused_state("example.net"))
     async with running_daemon(tmp_path, status):
         assert await apply_plan(make_config(tmp_path / "s"), plan_id_of(HELD_CHANGE)) is None
 
 
 async def test_failing_change_is_reported(tmp_path: Path) -> None:
-    failing_change = change(error="the server refused it")
-    async with running_daemon(tmp_path, make_status(WWW, changes=(failing_change,))):
+    failing_change = make_change(error="the server refused it")
+    async with running_daemon(tmp_path, make_status(WWW_LB, changes=(failing_change,))):
         with pytest.raises(CommandRefused, match=r"www\.example\.org A .*\(the server refused it"):
             await apply_plan(make_config(tmp_path / "s"), plan_id_of(failing_change))
 
@@ -220,9 +220,9 @@ async def test_apply_without_a_running_daemon_is_an_error(tmp_path: Path) -> Non
 
 @pytest.mark.parametrize("text", ["", "c0ffee01", "C0FFEE01C0FF", "c0ffee01c0ff0"])
 def test_invalid_plan_id_is_refused(text: str) -> None:
-    with pytest.raises(CommandRefused, match="the ID that dnslb plan prints") as raised:
+    with pytest.raises(CommandRefused, match="the ID that dnslb plan prints") as exc_info:
         validate_plan_id(text)
-    assert ("dnslbctl approve c0ffee01" in str(raised.value)) == (text == "c0ffee01")
+    assert ("dnslbctl approve c0ffee01" in str(exc_info.value)) == (text == "c0ffee01")
 
 
 async def test_advice_depends_on_the_state_of_the_daemon(tmp_path: Path) -> None:
@@ -230,7 +230,7 @@ async def test_advice_depends_on_the_state_of_the_daemon(tmp_path: Path) -> None
     same_config, other_config = (
         make_config(tmp_path / "s", f"tcp://192.0.2.{i}:80") for i in (1, 2)
     )
-    async with running_daemon(tmp_path, make_status(WWW, changes=(HELD_CHANGE,))) as daemon:
+    async with running_daemon(tmp_path, make_status(WWW_LB, changes=(HELD_CHANGE,))) as daemon:
         assert f"with --apply {plan_id(local_changes)}" in (
             await fetch_apply_advice(same_config, local_changes) or ""
         )
@@ -239,7 +239,7 @@ async def test_advice_depends_on_the_state_of_the_daemon(tmp_path: Path) -> None
             await fetch_apply_advice(same_config, local_changes) or ""
         )
         pending_change = replace(HELD_CHANGE, state="pending")
-        daemon.set_status(make_status(WWW, changes=(pending_change,)))
+        daemon.set_status(make_status(WWW_LB, changes=(pending_change,)))
         assert "applies these changes automatically" in (
             await fetch_apply_advice(same_config, local_changes) or ""
         )
@@ -261,13 +261,13 @@ def test_plan_comes_from_the_running_daemon_when_agents_are_remote(
     started_event, stop_event = threading.Event(), threading.Event()
 
     async def serve() -> None:
-        async with running_daemon(tmp_path, make_status(WWW, changes=(HELD_CHANGE,))):
+        async with running_daemon(tmp_path, make_status(WWW_LB, changes=(HELD_CHANGE,))):
             started_event.set()
             await trio.to_thread.run_sync(stop_event.wait)
 
     thread = threading.Thread(target=trio.run, args=(serve,))
     thread.start()
-    flags = [*flags_of(tmp_path / "s"), "-agent", "fra-1", "-etcd", "http://127.0.0.1:1"]
+    flags = [*make_flags(tmp_path / "s"), "-agent", "fra-1", "-etcd", "http://127.0.0.1:1"]
     try:
         assert started_event.wait(WAIT_TIMEOUT_S)
         assert plan.run(flags) == 2
@@ -290,9 +290,11 @@ def test_plan_comes_from_the_running_daemon_when_agents_are_remote(
 async def test_discovered_name_that_the_daemon_lacks_is_a_configuration_difference(
     tmp_path: Path,
 ) -> None:
-    file = tmp_path / "dnslb.toml"
-    file.write_text(f'[lb."www.example.org"]\nendpoints-from = "{tmp_path}/web.json"\n')
-    config = load_config([f"-cfg={file}", *flags_of(tmp_path / "s")[:-2]], {"HOME": str(tmp_path)})
+    config_path = tmp_path / "dnslb.toml"
+    config_path.write_text(f'[lb."www.example.org"]\nendpoints-from = "{tmp_path}/web.json"\n')
+    config = load_config(
+        [f"-cfg={config_path}", *make_flags(tmp_path / "s")[:-2]], {"HOME": str(tmp_path)}
+    )
     local_changes = net_changes([change_message(HELD_CHANGE)])
     async with running_daemon(
         tmp_path, make_status(lb("api.example.org", ep("tcp://192.0.2.1:80")))
@@ -309,10 +311,12 @@ async def test_changes_that_an_earlier_batch_released_are_not_approved_again(
         replace(HELD_CHANGE, id=f"{i:08x}", key=RRsetKey(f"w{i}.example.org", "A")) for i in (1, 2)
     ]
     monkeypatch.setattr(plan_apply, "APPROVALS_MAX", 1)
-    perform, ids = Daemon.perform, tuple(view.id for view in held_changes)
+    original_perform, change_ids = Daemon.perform, tuple(view.id for view in held_changes)
     monkeypatch.setattr(
-        Daemon, "perform", lambda self, cmd, limit: perform(self, replace(cmd, subjects=ids), limit)
+        Daemon,
+        "perform",
+        lambda self, cmd, limit: original_perform(self, replace(cmd, subjects=change_ids), limit),
     )
-    async with running_daemon(tmp_path, make_status(WWW, changes=tuple(held_changes))) as daemon:
+    async with running_daemon(tmp_path, make_status(WWW_LB, changes=tuple(held_changes))) as daemon:
         assert await apply_plan(make_config(tmp_path / "s"), plan_id_of(*held_changes)) is None
     assert len(daemon.commands) == 1

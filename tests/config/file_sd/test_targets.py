@@ -63,7 +63,7 @@ def test_valid_target_lists_are_parsed(text: str, targets: list[ListedTarget]) -
 
 
 @pytest.mark.parametrize(
-    ("text", "sentence"),
+    ("text", "expected_prefixes"),
     [
         ("", "f:1: is empty"),
         ('[{"targets": ["10.1.0', "f:1: invalid YAML"),
@@ -91,14 +91,16 @@ def test_valid_target_lists_are_parsed(text: str, targets: list[ListedTarget]) -
         ),
     ],
 )
-def test_invalid_target_list_gives_one_error_with_its_line(text: str, sentence: str) -> None:
-    with pytest.raises(InvalidValue) as raised:
+def test_invalid_target_list_gives_one_error_with_its_line(
+    text: str, expected_prefixes: str
+) -> None:
+    with pytest.raises(InvalidValue) as exc_info:
         parse_targets("f", text)
-    assert any(str(raised.value).startswith(prefix) for prefix in sentence.split("|"))
+    assert any(str(exc_info.value).startswith(prefix) for prefix in expected_prefixes.split("|"))
 
 
 @pytest.mark.parametrize(
-    ("lines", "site", "warning"),
+    ("extra_yaml", "site", "warning"),
     [
         ("labels: {site: no, size: 1, suite: a, ip_address: b}", "no", ""),
         ("labels: {site: 'true'}", "true", ""),
@@ -119,13 +121,13 @@ def test_invalid_target_list_gives_one_error_with_its_line(text: str, sentence: 
     ],
 )
 def test_ignored_keys_and_converted_sites_warn_and_keep_the_targets(
-    lines: str, site: str, warning: str
+    extra_yaml: str, site: str, warning: str
 ) -> None:
-    texts: list[str] = []
-    text = f"- targets: ['10.1.0.2:8081']\n  {lines}"
-    [listed_target] = parse_targets("f", text, lambda w: texts.append(w.text))
+    warnings: list[str] = []
+    text = f"- targets: ['10.1.0.2:8081']\n  {extra_yaml}"
+    [listed_target] = parse_targets("f", text, lambda w: warnings.append(w.text))
     assert listed_target.target == PLAIN_TARGET.target._replace(site=site)
-    assert [message[: len(warning)] for message in texts] == ([warning] if warning else [])
+    assert [message[: len(warning)] for message in warnings] == ([warning] if warning else [])
 
 
 def test_encodings_give_the_same_targets_or_name_the_line(tmp_path: Path) -> None:

@@ -31,12 +31,12 @@ EMPTY_ENVIRON: dict[str, str] = {}
 
 
 def convert_text(text: str, owner_id: str | None = None) -> ConversionResult:
-    file = parse_yaml("dnslb.yaml", text)
-    assert not isinstance(file, Problem), file
-    return convert(file, owner_id)
+    yaml_file = parse_yaml("dnslb.yaml", text)
+    assert not isinstance(yaml_file, Problem), yaml_file
+    return convert(yaml_file, owner_id)
 
 
-def values(text: str, owner_id: str | None = None) -> dict[str, Any]:
+def converted_settings(text: str, owner_id: str | None = None) -> dict[str, Any]:
     return tomllib.loads(convert_text(text, owner_id).toml)
 
 
@@ -66,7 +66,7 @@ def test_converted_file_and_warnings_match_the_golden_files(
     assert empty_warning.startswith("34: old.example.org: has no endpoints; kept as a comment")
 
 
-ELECTIONS = {
+YAML_BY_ELECTION = {
     "singleton": "election: singleton\n",
     "k8s": "election: k8s\nk8s-lock-namespace: dns\nk8s-lock-name: dnslb\n",
     "k8s, by environment": "election: k8s\nk8s-kubeconfig: KUBECONFIG\n",
@@ -77,13 +77,13 @@ ELECTIONS = {
     ),
     "by flag": "",
 }
-PROVIDERS = {
+YAML_BY_PROVIDER = {
     "autodns": f"dnsProvider: autodns\nautodns-username: u\nautodns-password: {SECRET}\n",
     "autodns, by environment": "dnsProvider: autodns\n",
     "mock": "dnsProvider: mock\nmockZonePath: /etc/zones.yaml\n",
     "mockjson": "dnsProvider: mockjson\nmockZonePath: a\nmockZoneStatePath: b\n",
 }
-LISTS = {
+YAML_BY_LIST_STYLE = {
     "in blocks": (
         "lb:\n  www.example.org:\n    - http://192.0.2.1:80\n    - tcp://192.0.2.2:443\n"
         "  api.example.org:\n  - none://192.0.2.3:1\n"
@@ -109,7 +109,7 @@ LISTS = {
         "lb:\n  www.example.org: *shared\n  api.example.org: [none://192.0.2.3:1]\n"
     ),
 }
-GENERAL_SETTINGS = {
+YAML_BY_GENERAL_STYLE = {
     "plain": ("agents: [ams-1, fra-1, waw-1]\netcEndpoint:\n- http://10.0.0.1:2379\nport: 8080\n"),
     "as the old reader takes it": (
         "AGENTS: ams-1 fra-1 waw-1\netcendpoint: http://10.0.0.1:2379\nPort: '8080'\n"
@@ -129,17 +129,20 @@ def environment(tmp_path: Path) -> dict[str, str]:
 
 
 # The choice of writer is independent of how lists are written.
-ROUND_TRIPS = [
+ROUND_TRIP_CASES = [
     *(
         (election, provider, "in blocks", "plain")
-        for election in ELECTIONS
-        for provider in PROVIDERS
+        for election in YAML_BY_ELECTION
+        for provider in YAML_BY_PROVIDER
     ),
-    *(("singleton", "autodns", lists, "as the old reader takes it") for lists in LISTS),
+    *(
+        ("singleton", "autodns", list_style, "as the old reader takes it")
+        for list_style in YAML_BY_LIST_STYLE
+    ),
 ]
 
 
-@pytest.mark.parametrize(("election", "provider", "list_style", "general_style"), ROUND_TRIPS)
+@pytest.mark.parametrize(("election", "provider", "list_style", "general_style"), ROUND_TRIP_CASES)
 def test_converted_file_passes_dnslb_check(
     tmp_path: Path,
     capsys: Capture,
@@ -153,17 +156,17 @@ def test_converted_file_passes_dnslb_check(
     monkeypatch.setattr(main, "find_startup_problems", lambda config: ())
     (tmp_path / "kubeconfig").touch(0o600)
     text = (
-        GENERAL_SETTINGS[general_style]
-        + ELECTIONS[election]
-        + LISTS[list_style]
-        + PROVIDERS[provider]
+        YAML_BY_GENERAL_STYLE[general_style]
+        + YAML_BY_ELECTION[election]
+        + YAML_BY_LIST_STYLE[list_style]
+        + YAML_BY_PROVIDER[provider]
     )
     (tmp_path / "f.yaml").write_text(text.replace("KUBECONFIG", str(tmp_path / "kubeconfig")))
-    target = tmp_path / "f.toml"
-    assert run(["config", "convert", str(tmp_path / "f.yaml"), "-o", str(target)]) == 0
+    toml_path = tmp_path / "f.toml"
+    assert run(["config", "convert", str(tmp_path / "f.yaml"), "-o", str(toml_path)]) == 0
     assert SECRET not in capsys.readouterr().err
-    arguments = ["-cfg", str(target)]
-    if not ELECTIONS[election]:
+    arguments = ["-cfg", str(toml_path)]
+    if not YAML_BY_ELECTION[election]:
         arguments.append("-election=singleton")
     assert main.run([*arguments, "--offline"], environment(tmp_path)) == 0
     output = capsys.readouterr()
@@ -194,11 +197,11 @@ def check_parts(config: Config, election: str, provider: str) -> None:
         assert config.provider is None
     if config.election == "k8s":
         assert config.kubernetes is not None
-        lease = config.kubernetes
+        kubernetes_config = config.kubernetes
         # What the Go program has, with whom it may compete for the lock.
-        assert lease.lease_duration_s == 30
-        assert (lease.renew_deadline_s, lease.retry_period_s) == (15, 5)
-        assert (lease.lock_name, lease.lock_namespace) == ("dnslb", "dns")
+        assert kubernetes_config.lease_duration_s == 30
+        assert (kubernetes_config.renew_deadline_s, kubernetes_config.retry_period_s) == (15, 5)
+        assert (kubernetes_config.lock_name, kubernetes_config.lock_namespace) == ("dnslb", "dns")
     if config.raft is not None:
         assert config.raft.insecure is (election == "raft")
         assert config.raft.bootstrap is (election == "raft")
@@ -252,13 +255,13 @@ def test_instance_id_that_equals_an_agent_name_is_renamed() -> None:
 )
 def test_owner_id_is_derived_from_load_balancer_names(names: tuple[str, ...], owner: str) -> None:
     lb = json.dumps({name: ["http://192.0.2.1:80"] for name in names})
-    assert values(f"lb: {lb}\n")["owner-id"] == owner
+    assert converted_settings(f"lb: {lb}\n")["owner-id"] == owner
 
 
 def test_explicit_owner_id_is_used() -> None:
-    assert values("dnsProvider: autodns\n", "mine")["owner-id"] == "mine"
+    assert converted_settings("dnsProvider: autodns\n", "mine")["owner-id"] == "mine"
     # Nothing is published there, so nothing is owned.
-    assert "owner-id" not in values("dnsProvider: mock\n")
+    assert "owner-id" not in converted_settings("dnsProvider: mock\n")
 
 
 def test_flags_and_environment_of_the_go_program_need_no_conversion(tmp_path: Path) -> None:
@@ -278,9 +281,9 @@ def test_flags_and_environment_of_the_go_program_need_no_conversion(tmp_path: Pa
     assert config.upload_interval_s == 60
     assert isinstance(config.section, AutodnsConfig)
     assert config.section.password.reveal() == SECRET
-    with pytest.raises(ConfigProblems) as caught:
+    with pytest.raises(ConfigProblems) as exc_info:
         load_config(argv, environment(tmp_path))
-    assert [problem.place for problem in caught.value.problems] == ["--owner-id"]
+    assert [problem.place for problem in exc_info.value.problems] == ["--owner-id"]
 
 
 # --------------------------------------------------------------------------- nothing gets lost
@@ -341,14 +344,14 @@ def test_any_yaml_is_converted_or_rejected_with_a_printable_error(
     tree: object, flow: bool, before: str
 ) -> None:
     text = before + yaml.safe_dump(tree, default_flow_style=flow, allow_unicode=True)
-    file = parse_yaml("f", text)
-    if isinstance(file, Problem):
-        assert str(file).isprintable()
+    yaml_file = parse_yaml("f", text)
+    if isinstance(yaml_file, Problem):
+        assert str(yaml_file).isprintable()
         return
     try:
-        conversion = convert(file)
-    except ConfigProblems as problems:
-        for problem in problems.problems:
+        conversion = convert(yaml_file)
+    except ConfigProblems as error:
+        for problem in error.problems:
             assert str(problem).isprintable()
             assert problem.place.startswith("f:")
         return
@@ -381,28 +384,30 @@ def test_misspelled_key_gets_a_suggestion() -> None:
 
 
 def test_output_file_is_private_and_never_overwritten(tmp_path: Path, capsys: Capture) -> None:
-    source, target = tmp_path / "f.yaml", tmp_path / "f.toml"
-    source.write_text("dnsProvider: autodns\n")
+    yaml_path, toml_path = tmp_path / "f.yaml", tmp_path / "f.toml"
+    yaml_path.write_text("dnsProvider: autodns\n")
     old_umask = os.umask(0)
     try:
-        assert run(["config", "convert", str(source), f"--o={target}", "-owner-id", "me"]) == 0
+        assert (
+            run(["config", "convert", str(yaml_path), f"--o={toml_path}", "-owner-id", "me"]) == 0
+        )
     finally:
         os.umask(old_umask)
-    assert stat.S_IMODE(target.stat().st_mode) == 0o600
-    assert f"dnslb check --config {target}" in capsys.readouterr().out
-    old_text = target.read_text()
-    assert run(["config", "convert", str(source), "-o", str(target)]) == 1
+    assert stat.S_IMODE(toml_path.stat().st_mode) == 0o600
+    assert f"dnslb check --config {toml_path}" in capsys.readouterr().out
+    old_text = toml_path.read_text()
+    assert run(["config", "convert", str(yaml_path), "-o", str(toml_path)]) == 1
     assert "already exists; refusing to overwrite it" in capsys.readouterr().err
-    assert target.read_text() == old_text
-    assert run(["config", "convert", str(source), "-o", str(tmp_path / "no" / "f")]) == 1
+    assert toml_path.read_text() == old_text
+    assert run(["config", "convert", str(yaml_path), "-o", str(tmp_path / "no" / "f")]) == 1
     assert "cannot be written: No such file" in capsys.readouterr().err
 
 
 def test_nothing_is_written_if_the_input_has_an_error(tmp_path: Path, capsys: Capture) -> None:
-    source, target = tmp_path / "f.yaml", tmp_path / "f.toml"
-    source.write_text("port: x\n")
-    assert run(["config", "convert", str(source), "-o", str(target)]) == 1
-    assert not target.exists()
+    yaml_path, toml_path = tmp_path / "f.yaml", tmp_path / "f.toml"
+    yaml_path.write_text("port: x\n")
+    assert run(["config", "convert", str(yaml_path), "-o", str(toml_path)]) == 1
+    assert not toml_path.exists()
     assert capsys.readouterr().out == ""
 
 

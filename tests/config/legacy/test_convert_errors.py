@@ -18,12 +18,12 @@ SECRET = "hunter2secret"
 
 
 def conversion_errors(text: str) -> list[str]:
-    file = parse_yaml("dnslb.yaml", text)
-    if isinstance(file, Problem):
-        return [str(file)]
-    with pytest.raises(ConfigProblems) as caught:
-        convert(file)
-    return [str(problem) for problem in caught.value.problems]
+    yaml_file = parse_yaml("dnslb.yaml", text)
+    if isinstance(yaml_file, Problem):
+        return [str(yaml_file)]
+    with pytest.raises(ConfigProblems) as exc_info:
+        convert(yaml_file)
+    return [str(problem) for problem in exc_info.value.problems]
 
 
 @pytest.mark.parametrize(

@@ -17,9 +17,9 @@ from tests.tidy import ROOT
 
 
 def parse_argv(*argv: str) -> tuple[SettingValues, list[str], tuple[str, ...]]:
-    findings = ProblemCollector()
-    values = gather_values(argv, {}, findings)
-    return values, [str(problem) for problem in findings.problems], findings.warnings
+    collector = ProblemCollector()
+    values = gather_values(argv, {}, collector)
+    return values, [str(problem) for problem in collector.problems], collector.warnings
 
 
 @pytest.mark.parametrize(
@@ -227,14 +227,14 @@ def test_go_helm_chart_arguments_load_with_the_migration_guide_flags() -> None:
     added_flags = ("--listen 0.0.0.0", "--election k8s", "--owner-id")
     guide = (ROOT / "docs/migrating-from-go.md").read_text()
     assert [flag for flag in added_flags if f"`{flag}`" not in guide] == []
-    etcd = ("-etcd", "http://etcd-0:2379", "-etcd", "http://etcd-1:2379")
-    agents = ("-agent", "foo", "-agent", "bar", "-agent", "baz")
+    etcd_flags = ("-etcd", "http://etcd-0:2379", "-etcd", "http://etcd-1:2379")
+    agent_flags = ("-agent", "foo", "-agent", "bar", "-agent", "baz")
     lb = ("-lb", "www.example.org=http://192.0.2.1:80,tcp://192.0.2.2:81")
     config = load_config(
         (
             "-debug",
-            *etcd,
-            *agents,
+            *etcd_flags,
+            *agent_flags,
             "-provider",
             "autodns",
             *lb,
@@ -259,10 +259,10 @@ def test_go_helm_chart_arguments_load_with_the_migration_guide_flags() -> None:
 
 def test_error_in_a_pod_warns_that_kubectl_exec_does_not_inherit_arguments() -> None:
     for environ, should_warn in (({}, False), ({POD_MARKER_VARIABLE: "10.0.0.1"}, True)):
-        with pytest.raises(ConfigProblems) as raised:
+        with pytest.raises(ConfigProblems) as exc_info:
             load_config(["-lb=x.example=http://192.0.2.1:80"], environ)
         assert (
-            any("flags are not visible" in warning for warning in raised.value.warnings)
+            any("flags are not visible" in warning for warning in exc_info.value.warnings)
             is should_warn
         )
 

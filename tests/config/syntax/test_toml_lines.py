@@ -39,7 +39,7 @@ u = \'\'\'
 \'\'\'\'\'
 v = 1
 '''
-LINES: dict[KeyPath, int] = {
+LINES_BY_KEY_PATH: dict[KeyPath, int] = {
     ("a",): 2,
     ("b", "c"): 3,
     ("e.f",): 6,
@@ -64,12 +64,12 @@ LINES: dict[KeyPath, int] = {
 }
 
 
-def paths(value: object, path: KeyPath = ()) -> list[KeyPath]:
+def key_paths(value: object, path: KeyPath = ()) -> list[KeyPath]:
     """Every key and index of a document as tomllib reads it."""
     if isinstance(value, dict):
-        child_paths = [paths(child, (*path, key)) for key, child in value.items()]
+        child_paths = [key_paths(child, (*path, key)) for key, child in value.items()]
     elif isinstance(value, list):
-        child_paths = [paths(child, (*path, i)) for i, child in enumerate(value)]
+        child_paths = [key_paths(child, (*path, i)) for i, child in enumerate(value)]
     else:
         child_paths = []
     return [path, *(subpath for group in child_paths for subpath in group)]
@@ -77,13 +77,13 @@ def paths(value: object, path: KeyPath = ()) -> list[KeyPath]:
 
 def test_keys_are_located_at_their_lines() -> None:
     key_lines = locate_keys(DOCUMENT)
-    assert {path: key_lines.get(path) for path in LINES} == LINES
-    assert set(paths(tomllib.loads(DOCUMENT))) - set(key_lines) == {()}
+    assert {path: key_lines.get(path) for path in LINES_BY_KEY_PATH} == LINES_BY_KEY_PATH
+    assert set(key_paths(tomllib.loads(DOCUMENT))) - set(key_lines) == {()}
 
 
 def test_keys_are_located_with_crlf_line_endings() -> None:
     key_lines = locate_keys(DOCUMENT.replace("\n", "\r\n"))
-    assert {path: key_lines.get(path) for path in LINES} == LINES
+    assert {path: key_lines.get(path) for path in LINES_BY_KEY_PATH} == LINES_BY_KEY_PATH
 
 
 KEYS = st.one_of(
@@ -143,7 +143,7 @@ def test_every_key_has_the_line_of_its_statement(statements: list[str]) -> None:
     known_paths: set[KeyPath] = {()}
     lines_above = 0
     for i, statement in enumerate(valid_statements):
-        now = set(paths(tomllib.loads("\n".join(valid_statements[: i + 1]))))
+        now = set(key_paths(tomllib.loads("\n".join(valid_statements[: i + 1]))))
         line_count = statement.count("\n") + 1
         for path in now - known_paths:
             assert lines_above < key_lines[path] <= lines_above + line_count, (text, path)

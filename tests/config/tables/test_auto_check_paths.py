@@ -19,32 +19,44 @@ WWW = "www.example.org"
 LB = f'[lb."{WWW}"]\nendpoints = ["192.0.2.1"]\n'
 
 
-def monitors(loader: Loader, keys: str, auto_check: AutoCheck) -> list[Monitor]:
-    lbs = loader.load(LB + keys).loadbalancers
+def load_monitors(loader: Loader, extra_toml: str, auto_check: AutoCheck) -> list[Monitor]:
+    lbs = loader.load(LB + extra_toml).loadbalancers
     (lb,) = with_auto_checks(lbs, {WWW: StoredAutoCheck(auto_check)}, {})
     return [endpoint.monitor for endpoint in lb.endpoints]
 
 
 def test_path_keeps_the_published_name_and_the_interval(loader: Loader) -> None:
-    page, port = monitors(loader, 'path = "/health?full=1"', AutoCheck("https", 443))
-    assert page.url == "https://192.0.2.1:443/health?full=1"
-    assert (page.host_header, page.interval_s, port.url) == (WWW, 10, "tcp://192.0.2.1:443")
+    page_monitor, port = load_monitors(loader, 'path = "/health?full=1"', AutoCheck("https", 443))
+    assert page_monitor.url == "https://192.0.2.1:443/health?full=1"
+    assert (page_monitor.host_header, page_monitor.interval_s, port.url) == (
+        WWW,
+        10,
+        "tcp://192.0.2.1:443",
+    )
 
 
 def test_path_does_not_inherit_what_was_accepted_for_the_front_page(loader: Loader) -> None:
     auto_check = AutoCheck("https", 443, 404, "https://login.example.org")
-    assert monitors(loader, 'path = "/health"', auto_check)[0].expect == OK_RANGES
+    assert load_monitors(loader, 'path = "/health"', auto_check)[0].expect == OK_RANGES
 
 
 def test_options_request_has_the_headers_but_not_the_body_of_the_page_check(loader: Loader) -> None:
-    keys = 'options-path = "/api/x"\nbody = "Shop"\nheaders = { X-Probe = "1" }'
-    page, _, options = monitors(loader, keys, AutoCheck("https", 443))
-    assert page.http is not None
-    assert options.http is not None
-    assert (page.path, page.http.method, page.http.body) == ("/", "GET", "Shop")
-    assert (options.path, options.http.method, options.http.body) == ("/api/x", "OPTIONS", "")
-    assert (options.host_header, options.interval_s) == (WWW, 10)
-    assert options.http.headers == page.http.headers
+    extra_toml = 'options-path = "/api/x"\nbody = "Shop"\nheaders = { X-Probe = "1" }'
+    page_monitor, _, options_monitor = load_monitors(loader, extra_toml, AutoCheck("https", 443))
+    assert page_monitor.http is not None
+    assert options_monitor.http is not None
+    assert (page_monitor.path, page_monitor.http.method, page_monitor.http.body) == (
+        "/",
+        "GET",
+        "Shop",
+    )
+    assert (options_monitor.path, options_monitor.http.method, options_monitor.http.body) == (
+        "/api/x",
+        "OPTIONS",
+        "",
+    )
+    assert (options_monitor.host_header, options_monitor.interval_s) == (WWW, 10)
+    assert options_monitor.http.headers == page_monitor.http.headers
 
 
 def test_configuration_without_the_keys_keeps_the_ids_and_digest_of_0_3_0(loader: Loader) -> None:
@@ -58,7 +70,7 @@ def test_configuration_without_the_keys_keeps_the_ids_and_digest_of_0_3_0(loader
 
 def test_each_key_changes_the_digests_that_members_compare(loader: Loader) -> None:
     variants = ("", 'path = "/a"', 'options-path = "/a"', 'options-path = "/b"')
-    configs = [loader.load(LB + keys) for keys in variants]
+    configs = [loader.load(LB + variant) for variant in variants]
     assert len({config.digest for config in configs}) == len(variants)
     assert len({digest_parts(config)[WWW]["192.0.2.1"] for config in configs}) == len(variants)
     assert len({load_balancer_digests(cfg.loadbalancers[0]) for cfg in configs}) == len(variants)

@@ -17,12 +17,15 @@ def test_target_defaults_to_the_monitors_host_and_checks_send_the_published_name
         TABLE_HEADER + 'endpoints = ["https://A.cdn.example/", "tls://c.example:8443", '
         '{ monitor = "http://192.0.2.1:8080/", target = "b.cdn.example", priority = 1 }]'
     ).loadbalancers
-    https, tls, http = (endpoint.monitor for endpoint in lb.endpoints)
+    https_monitor, tls_monitor, http_monitor = (endpoint.monitor for endpoint in lb.endpoints)
     assert lb.addresses == ("a.cdn.example.", "c.example.", "b.cdn.example.")
     assert lb.sources == ()
-    assert (https.host_header, http.host_header) == ("www.example.org", "www.example.org:8080")
-    assert tls.http is not None
-    assert tls.http.server_name == "www.example.org"
+    assert (https_monitor.host_header, http_monitor.host_header) == (
+        "www.example.org",
+        "www.example.org:8080",
+    )
+    assert tls_monitor.http is not None
+    assert tls_monitor.http.server_name == "www.example.org"
 
 
 def test_host_name_without_record_is_still_a_discovery_source(loader: Loader):

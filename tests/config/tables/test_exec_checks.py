@@ -29,7 +29,7 @@ def test_example_in_the_health_check_guide_loads(loader: Loader) -> None:
 
 
 @pytest.mark.parametrize(
-    ("endpoint", "sentence"),
+    ("endpoint", "message"),
     [
         (
             '"exec:///bin/true"',
@@ -50,11 +50,9 @@ def test_example_in_the_health_check_guide_loads(loader: Loader) -> None:
         ('"exec://192.0.2.1/bin/x \\u0007 y"', "the command must be at most 1024 characters"),
     ],
 )
-def test_invalid_exec_endpoint_gives_one_error(
-    loader: Loader, endpoint: str, sentence: str
-) -> None:
+def test_invalid_exec_endpoint_gives_one_error(loader: Loader, endpoint: str, message: str) -> None:
     (problem,) = loader.problems(lb_toml(endpoint))
-    assert problem.startswith(f"{ERROR_PREFIX}{sentence}")
+    assert problem.startswith(f"{ERROR_PREFIX}{message}")
 
 
 def test_exec_check_that_cannot_run_gives_a_warning(loader: Loader) -> None:
@@ -62,12 +60,12 @@ def test_exec_check_that_cannot_run_gives_a_warning(loader: Loader) -> None:
     warnings = loader.warnings(
         toml, argv=[*MINIMAL_ARGV, "-agent", "one", "-agent", "a", "-agent", "b"]
     )
-    for sentence in (
+    for message in (
         "'/none/check' cannot be run: no such file",
         "'/etc/passwd' cannot be run: permission denied",
         "endpoints with exec checks will not fail over: their health will stay unknown",
     ):
-        assert any(sentence in line for line in warnings), warnings
+        assert any(message in line for line in warnings), warnings
     assert not any(
         "exec" in line for line in loader.warnings(lb_toml('"exec://192.0.2.1/bin/true"'))
     )
@@ -77,9 +75,9 @@ def test_exec_check_that_cannot_run_gives_a_warning(loader: Loader) -> None:
 def test_exec_endpoint_with_host_name_becomes_a_discovery_source(loader: Loader, port: str) -> None:
     toml = lb_toml(f'"exec://mail.example.org{port}/bin/true {{host}} -f a@example.org"')
     (lb,) = loader.load(toml).loadbalancers
-    (pattern,) = lb.configured_endpoints
+    (endpoint_template,) = lb.configured_endpoints
     assert lb.sources[0].place == "mail.example.org"
-    assert pattern.monitor.path == "/bin/true {host} -f a@example.org"
+    assert endpoint_template.monitor.path == "/bin/true {host} -f a@example.org"
 
 
 def test_dead_codes_apply_only_to_exec_checks(loader: Loader) -> None:

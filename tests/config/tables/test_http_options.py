@@ -14,7 +14,7 @@ from tests.tidy import ROOT
 
 LB = '[lb."www.example.org"]\nendpoints = ["https://192.0.2.1"]\n'
 ERROR_PREFIX = 'dnslb.toml:3: lb."www.example.org"'
-TOKEN = {"TOKEN": "Bearer 1234"}
+TOKEN_ENVIRON = {"TOKEN": "Bearer 1234"}
 
 
 def test_example_in_the_health_check_guide_loads(loader: Loader) -> None:
@@ -38,7 +38,7 @@ def test_example_in_the_health_check_guide_loads(loader: Loader) -> None:
 
 
 @pytest.mark.parametrize(
-    ("toml", "sentence"),
+    ("toml", "message"),
     [
         ('method = "PUT"', ".method: expected GET, HEAD, OPTIONS or POST, found 'PUT'"),
         (
@@ -91,9 +91,9 @@ def test_example_in_the_health_check_guide_loads(loader: Loader) -> None:
         ),
     ],
 )
-def test_invalid_http_option_gives_one_error(loader: Loader, toml: str, sentence: str) -> None:
-    (problem,) = loader.problems(f"{LB}{toml}", environ=TOKEN)
-    assert problem.replace("toml:1: ", "toml:3: ") == f"{ERROR_PREFIX}{sentence}"
+def test_invalid_http_option_gives_one_error(loader: Loader, toml: str, message: str) -> None:
+    (problem,) = loader.problems(f"{LB}{toml}", environ=TOKEN_ENVIRON)
+    assert problem.replace("toml:1: ", "toml:3: ") == f"{ERROR_PREFIX}{message}"
 
 
 @pytest.mark.parametrize(
@@ -123,7 +123,7 @@ def test_credentials_become_a_secret_authorization_header(
 
 
 @pytest.mark.parametrize(
-    ("toml", "sentence"),
+    ("toml", "message"),
     [
         ('user = "kim"', "user and password must be set together, but password is missing"),
         ('password = "s3cret"', "user and password must be set together, but user is missing"),
@@ -139,53 +139,57 @@ def test_credentials_become_a_secret_authorization_header(
     ],
 )
 def test_incomplete_or_conflicting_credentials_are_rejected(
-    loader: Loader, toml: str, sentence: str
+    loader: Loader, toml: str, message: str
 ) -> None:
-    [problem] = loader.problems(f"{LB}{toml}", environ=TOKEN)
-    assert problem.endswith(f': lb."www.example.org": {sentence}')
+    [problem] = loader.problems(f"{LB}{toml}", environ=TOKEN_ENVIRON)
+    assert problem.endswith(f': lb."www.example.org": {message}')
     [problem] = loader.problems(
         f'[notify]\nwebhook = "https://a"\n{toml}'.replace("headers", "webhook-headers"),
-        environ=TOKEN,
+        environ=TOKEN_ENVIRON,
     )
-    assert problem == f"dnslb.toml:1: notify: {sentence}"
+    assert problem == f"dnslb.toml:1: notify: {message}"
 
 
 def test_checks_are_shared_only_if_their_passwords_match(
     loader: Loader,
 ) -> None:
-    table = (
+    table_template = (
         '[lb."{}.example.org"]\nendpoints = ["https://192.0.2.1"]\nuser = "kim"\npassword = "{}"\n'
     )
-    config = loader.load("".join(map(table.format, "abc", ("s3cret-1", "s3cret-2", "s3cret-1"))))
+    config = loader.load(
+        "".join(map(table_template.format, "abc", ("s3cret-1", "s3cret-2", "s3cret-1")))
+    )
     monitor_a, monitor_b, monitor_c = (lb.endpoints[0].monitor for lb in config.loadbalancers)
     assert monitor_a == monitor_c
     assert monitor_a.id != monitor_b.id
 
 
 def test_world_readable_secret_file_gives_a_warning(loader: Loader) -> None:
-    token = loader.directory / "token"
-    token.write_text("Bearer 1234")
+    token_path = loader.directory / "token"
+    token_path.write_text("Bearer 1234")
     for mode, is_world_readable in ((0o644, True), (0o600, False)):
-        token.chmod(mode)
-        warnings = loader.warnings(f'{LB}headers = {{ A = "file:{token}" }}')
+        token_path.chmod(mode)
+        warnings = loader.warnings(f'{LB}headers = {{ A = "file:{token_path}" }}')
         assert any("is world-readable" in line for line in warnings) is is_world_readable
 
 
 def test_http_options_without_an_http_check_are_ignored_with_a_warning(loader: Loader) -> None:
     toml = LB.replace("https://192.0.2.1", "tcp://192.0.2.1:1") + 'headers = { A = "env:TOKEN" }'
     assert f"{ERROR_PREFIX}.headers: has no effect without an HTTP check" in loader.warnings(
-        toml, environ=TOKEN
+        toml, environ=TOKEN_ENVIRON
     )
-    assert loader.load(toml, environ=TOKEN).loadbalancers[0].endpoints[0].monitor.http is None
+    assert (
+        loader.load(toml, environ=TOKEN_ENVIRON).loadbalancers[0].endpoints[0].monitor.http is None
+    )
 
 
 def test_truncated_ca_certificate_is_skipped_with_a_warning(loader: Loader) -> None:
     pem = trustme.CA().cert_pem.bytes().decode()
-    file = loader.directory / "ca.pem"
-    file.write_text(pem + pem[:100])
-    toml = f'{LB}ca = "{file}"'
+    ca_path = loader.directory / "ca.pem"
+    ca_path.write_text(pem + pem[:100])
+    toml = f'{LB}ca = "{ca_path}"'
     monitor = loader.load(toml).loadbalancers[0].endpoints[0].monitor
     assert monitor.http is not None
-    assert monitor.http.ca == SourcedValue(str(file), pem.strip())
+    assert monitor.http.ca == SourcedValue(str(ca_path), pem.strip())
     [warning] = [text for text in loader.warnings(toml) if "ca.pem" in text]
     assert f"line {pem.count(chr(10)) + 1}: the certificate" in warning

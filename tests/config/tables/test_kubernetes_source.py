@@ -13,7 +13,7 @@ SECRET = "eyJhbGciOiJSUzI1NiJ9"
 
 
 @pytest.mark.parametrize(
-    ("url", "source", "monitor"),
+    ("url", "expected_source", "monitor"),
     [
         (
             "k8s://nodes?selector=edge%3Dyes&check=tcp:80",
@@ -48,10 +48,10 @@ SECRET = "eyJhbGciOiJSUzI1NiJ9"
     ],
 )
 def test_url_gives_the_objects_and_the_check(
-    url: str, source: KubernetesSource, monitor: str
+    url: str, expected_source: KubernetesSource, monitor: str
 ) -> None:
     (parsed_source,) = read_sources(url, {}, {})
-    assert parse_url(parsed_source.place) == source
+    assert parse_url(parsed_source.place) == expected_source
     assert [pattern.monitor.url for pattern in parsed_source.patterns] == [monitor]
 
 
@@ -61,8 +61,8 @@ def test_priority_applies_to_the_endpoints_and_keeps_what_was_discovered() -> No
 
 
 def test_spelling_and_check_do_not_change_which_watch_a_source_uses() -> None:
-    urls = ("selector=edge=yes&check=tcp:80", "check=https&publish=external&selector=edge%3dyes")
-    source_keys = {read_url(f"k8s://nodes?{query}")[0].place for query in urls}
+    queries = ("selector=edge=yes&check=tcp:80", "check=https&publish=external&selector=edge%3dyes")
+    source_keys = {read_url(f"k8s://nodes?{query}")[0].place for query in queries}
     assert source_keys == {"k8s://nodes?selector=edge%3Dyes"}
 
 
@@ -108,9 +108,9 @@ def test_invalid_url_is_refused_with_its_reason_and_without_a_secret(url: str, e
 
 
 def test_cname_accepts_objects_with_host_names_but_not_nodes() -> None:
-    def errors(url: str) -> list[str]:
+    def cname_errors(url: str) -> list[str]:
         return [text for _, text in find_errors("www.example.org", {"endpoints-from": [url]}, ())]
 
-    assert errors("k8s://nodes/services/front?check=tcp:80") == []
-    (error,) = errors("k8s://nodes?check=tcp:80")
+    assert cname_errors("k8s://nodes/services/front?check=tcp:80") == []
+    (error,) = cname_errors("k8s://nodes?check=tcp:80")
     assert "provides only IP addresses, but a CNAME needs a host name" in error

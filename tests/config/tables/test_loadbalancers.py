@@ -33,7 +33,7 @@ from dnslb.model.checks.monitor import Monitor
 from tests.config.loading import MINIMAL_ARGV, Loader
 
 LB = '[lb."www.example.org"]\n'
-ONE_ENDPOINT = 'endpoints = ["tcp://192.0.2.1:80"]\n'
+ONE_ENDPOINT_TOML = 'endpoints = ["tcp://192.0.2.1:80"]\n'
 TTL = 'whole seconds from 1 to 86400, such as 60, "30s" or "5m"'
 ERROR_PREFIX = 'dnslb.toml:3: lb."www.example.org".'
 
@@ -49,11 +49,11 @@ def test_flag_list_and_table_forms_are_equivalent(loader: Loader) -> None:
         (endpoint("http://192.0.2.1:80"), endpoint("tcp://[2001:db8::1]:443")),
         Policy(returns_at_once=True, keeps_ttl=True),
     )
-    urls = '["http://192.0.2.1:80", "tcp://[2001:db8:0::1]:443"]'
+    urls_toml = '["http://192.0.2.1:80", "tcp://[2001:db8:0::1]:443"]'
     flag_value = "www.example.org=http://192.0.2.1:80,tcp://[2001:db8:0::1]:443"
     for config in (
-        loader.load(f'[lb]\n"www.example.org" = {urls}'),
-        loader.load(f'[lb."WWW.example.org."]\nendpoints = {urls}'),
+        loader.load(f'[lb]\n"www.example.org" = {urls_toml}'),
+        loader.load(f'[lb."WWW.example.org."]\nendpoints = {urls_toml}'),
         loader.load(argv=[*MINIMAL_ARGV, "-lb", flag_value]),
         loader.load(environ={"LB": flag_value}),
     ):
@@ -68,12 +68,12 @@ def test_bare_address_gets_an_auto_detected_check(loader: Loader) -> None:
         Policy(returns_at_once=True, keeps_ttl=True),
         visits=checks_before_detection(servers),
     )
-    bare_addresses = '["192.0.2.1", "[2001:DB8::1]"]'
-    tables = '[{ address = "192.0.2.1" }, "2001:db8::1"]'
+    bare_addresses_toml = '["192.0.2.1", "[2001:DB8::1]"]'
+    mixed_endpoints_toml = '[{ address = "192.0.2.1" }, "2001:db8::1"]'
     for config in (
-        loader.load(f'[lb]\n"www.example.org" = {bare_addresses}'),
+        loader.load(f'[lb]\n"www.example.org" = {bare_addresses_toml}'),
         loader.load('[lb]\n"www.example.org" = "192.0.2.1,2001:db8::1"'),
-        loader.load(f"{LB}endpoints = {tables}"),
+        loader.load(f"{LB}endpoints = {mixed_endpoints_toml}"),
         loader.load(argv=[*MINIMAL_ARGV, "-lb", "www.example.org=192.0.2.1,2001:db8::1"]),
     ):
         assert config.loadbalancers == (expected_lb,)
@@ -120,12 +120,12 @@ def test_host_names_files_and_srv_records_become_discovery_sources(loader: Loade
     )
     (lb,) = loader.load(toml).loadbalancers
     assert [endpoint.address for endpoint in lb.endpoints] == ["192.0.2.9"]
-    targets = {
+    targets_by_source = {
         "lb.example": (Target("192.0.2.1", name="lb.example"),),
         "/etc/web.json": (Target("192.0.2.2", 82, "http", "/x"), Target("192.0.2.3", 83, "tcp")),
         "srv://_https._tcp.a.example": (Target("192.0.2.4", 84, name="b.example"),),
     }
-    (merged_lb,) = with_discovered_endpoints((lb,), targets)
+    (merged_lb,) = with_discovered_endpoints((lb,), targets_by_source)
     assert {(e.label, e.monitor.host_header, e.site) for e in merged_lb.found} == {
         ("https://192.0.2.1:443", "lb.example", "fra"),
         ("http://192.0.2.1:81", "lb.example:81", "fra"),
@@ -137,7 +137,7 @@ def test_host_names_files_and_srv_records_become_discovery_sources(loader: Loade
 
 
 @pytest.mark.parametrize(
-    ("value", "sentence"),
+    ("value", "message"),
     [
         ('"web.json"', "expected the absolute path of a file"),
         ("[]", "found an empty list"),
@@ -146,10 +146,10 @@ def test_host_names_files_and_srv_records_become_discovery_sources(loader: Loade
         ("7", "found 7"),
     ],
 )
-def test_invalid_endpoints_from_gives_one_error(loader: Loader, value: str, sentence: str) -> None:
+def test_invalid_endpoints_from_gives_one_error(loader: Loader, value: str, message: str) -> None:
     (problem,) = loader.problems(f"{LB}endpoints-from = {value}")
     assert "endpoints-from" in problem
-    assert sentence in problem
+    assert message in problem
 
 
 def test_name_cannot_be_its_own_endpoint(loader: Loader) -> None:
@@ -189,7 +189,7 @@ def test_whitespace_in_the_lb_flag_is_accepted(loader: Loader) -> None:
 
 def test_load_balancers_keep_their_file_order(loader: Loader) -> None:
     config = loader.load(
-        '[lb]\n"b.example" = ["tcp://192.0.2.1:1"]\n[lb."a.example"]\n' + ONE_ENDPOINT
+        '[lb]\n"b.example" = ["tcp://192.0.2.1:1"]\n[lb."a.example"]\n' + ONE_ENDPOINT_TOML
     )
     assert [lb.name for lb in config.loadbalancers] == ["b.example", "a.example"]
 
@@ -232,37 +232,42 @@ def test_every_option_reaches_the_load_balancer_model(loader: Loader) -> None:
         max-withdraw = "40%"
     """
     (lb,) = loader.load(toml).loadbalancers
-    timing = {"interval_s": 0.5, "timeout_s": 0.25, "rise": 3, "fall": 4, "hold": False}
-    https = Monitor.from_url(
-        "https://192.0.2.1:443/a,b", host_header="api.example.org", expect=(200, 204), **timing
+    check_options = {"interval_s": 0.5, "timeout_s": 0.25, "rise": 3, "fall": 4, "hold": False}
+    https_monitor = Monitor.from_url(
+        "https://192.0.2.1:443/a,b",
+        host_header="api.example.org",
+        expect=(200, 204),
+        **check_options,
     )
-    tcp = Monitor.from_url("tcp://10.1.0.2:8081", **timing)
+    tcp_monitor = Monitor.from_url("tcp://10.1.0.2:8081", **check_options)
     assert lb.endpoints == (
-        Endpoint(https, "192.0.2.1", site="fra"),
-        Endpoint(tcp, "2001:db8::2", 7, "b"),
+        Endpoint(https_monitor, "192.0.2.1", site="fra"),
+        Endpoint(tcp_monitor, "2001:db8::2", 7, "b"),
     )
     assert lb.policy == Policy(30, 60, 5, "fallback", ("192.0.2.9",), 2, 0.4)
 
 
-@pytest.mark.parametrize(("value", "version"), [("true", "v2"), ('"v1"', "v1"), ("false", "")])
-def test_proxy_protocol_applies_to_every_check_over_tcp(loader, value, version):
+@pytest.mark.parametrize(
+    ("value", "expected_version"), [("true", "v2"), ('"v1"', "v1"), ("false", "")]
+)
+def test_proxy_protocol_applies_to_every_check_over_tcp(loader, value, expected_version):
     schemes = ("tcp", "http", "https", "tls", "redis", "smtp", "dns")
     urls = [f"{scheme}://192.0.2.{i}:81" for i, scheme in enumerate(schemes, 1)]
     toml = f"endpoints = {[*urls, '192.0.2.99']}\nproxy-protocol = {value}"
     (lb,) = loader.load(LB + toml).loadbalancers
     versions = [endpoint.monitor.proxy_protocol for endpoint in lb.endpoints]
-    assert versions == [*[version] * 6, "", version, version]
+    assert versions == [*[expected_version] * 6, "", expected_version, expected_version]
 
 
 def test_client_certificate_applies_to_https_and_tls_checks(loader, tmp_path):
-    pem = tmp_path / "client.pem"
-    trustme.CA().issue_cert("a.example").private_key_and_cert_chain_pem.write_to_path(pem)
+    pem_path = tmp_path / "client.pem"
+    trustme.CA().issue_cert("a.example").private_key_and_cert_chain_pem.write_to_path(pem_path)
     urls = ["https://192.0.2.1", "tls://192.0.2.2:443", "tcp://192.0.2.3:443"]
-    (lb,) = loader.load(f'{LB}endpoints = {urls}\nclient-crt = "{pem}"').loadbalancers
-    paths = (str(pem), str(pem))
+    (lb,) = loader.load(f'{LB}endpoints = {urls}\nclient-crt = "{pem_path}"').loadbalancers
+    cert_and_key_paths = (str(pem_path), str(pem_path))
     assert [endpoint.monitor.client_certificate for endpoint in lb.endpoints] == [
-        paths,
-        paths,
+        cert_and_key_paths,
+        cert_and_key_paths,
         None,
     ]
 
@@ -308,7 +313,7 @@ def test_http_options_are_not_applied_to_tcp_checks(loader: Loader) -> None:
     ],
 )
 def test_invalid_option_gives_one_error(loader: Loader, toml: str, message: str) -> None:
-    (problem,) = loader.problems(LB + ONE_ENDPOINT + toml)
+    (problem,) = loader.problems(LB + ONE_ENDPOINT_TOML + toml)
     assert problem.startswith(ERROR_PREFIX + message)
 
 
@@ -329,17 +334,17 @@ def test_a_path_may_have_an_at_sign(loader: Loader) -> None:
 
 
 def test_min_published_is_a_number_or_a_share(loader: Loader) -> None:
-    def min_published(text: str) -> object:
-        (lb,) = loader.load(LB + ONE_ENDPOINT + text).loadbalancers
+    def load_min_published(text: str) -> object:
+        (lb,) = loader.load(LB + ONE_ENDPOINT_TOML + text).loadbalancers
         return lb.policy.min_published
 
-    assert repr(min_published("min-published = 1")) == "1"
-    assert repr(min_published('min-published = "50%"')) == "0.5"
-    assert repr(min_published('min-published = "100%"')) == "1.0"
+    assert repr(load_min_published("min-published = 1")) == "1"
+    assert repr(load_min_published('min-published = "50%"')) == "0.5"
+    assert repr(load_min_published('min-published = "100%"')) == "1.0"
 
 
 @pytest.mark.parametrize(
-    ("item", "message"),
+    ("endpoint_toml", "message"),
     [
         ('""', "invalid endpoint '': expected protocol://address:port"),
         ('"192.0.2.1:80"', "'192.0.2.1:80' has no protocol; write tcp://192.0.2.1:80"),
@@ -373,9 +378,9 @@ def test_min_published_is_a_number_or_a_share(loader: Loader) -> None:
     ],
 )
 def test_invalid_endpoint_gives_one_error_with_its_index(
-    loader: Loader, item: str, message: str
+    loader: Loader, endpoint_toml: str, message: str
 ) -> None:
-    toml = f'{LB}endpoints = ["tcp://192.0.2.9:1",\n{item}\n]\n'
+    toml = f'{LB}endpoints = ["tcp://192.0.2.9:1",\n{endpoint_toml}\n]\n'
     (problem,) = loader.problems(toml)
     assert problem.startswith(f"{ERROR_PREFIX}endpoints[1]: {message}")
     assert len(problem) < 400
@@ -396,7 +401,7 @@ def test_invalid_endpoint_gives_one_error_with_its_index(
         (f'[lb]\n{"x" * 2000} = ["tcp://192.0.2.1:1"]', "dnslb.toml:2: lb.xxx"),
         ('[lb]\n"_dnslb.example" = ["tcp://192.0.2.1:1"]', 'dnslb.toml:2: lb."_dnslb.example": _d'),
         (
-            LB + ONE_ENDPOINT + "when-all-down = 'fallback'",
+            LB + ONE_ENDPOINT_TOML + "when-all-down = 'fallback'",
             'dnslb.toml:1: lb."www.example.org": when-all-d',
         ),
     ],
@@ -426,12 +431,12 @@ def test_unquoted_dotted_name_gets_quoting_advice(loader: Loader, toml: str, adv
 
 @pytest.mark.parametrize("depth", [990, 3000])
 def test_deeply_nested_tables_are_reported(loader: Loader, depth: int) -> None:
-    toml, expected = "[lb]\n" + "x." * depth + "y = []", "unknown load balancer key"
+    toml, expected_message = "[lb]\n" + "x." * depth + "y = []", "unknown load balancer key"
     try:
         tomllib.loads(toml)
     except RecursionError:  # Newer Python versions limit the parts of a key.
-        expected = "nested too deeply"
-    assert expected in loader.problems(toml)[0]
+        expected_message = "nested too deeply"
+    assert expected_message in loader.problems(toml)[0]
 
 
 def test_invalid_name_does_not_hide_other_errors(loader: Loader) -> None:
@@ -440,10 +445,10 @@ def test_invalid_name_does_not_hide_other_errors(loader: Loader) -> None:
 
 
 @pytest.mark.parametrize(
-    "duplicate", ['"X.example." = ["tcp://192.0.2.2:1"]', '[lb."x.EXAMPLE"]\nendpoints = []']
+    "duplicate_toml", ['"X.example." = ["tcp://192.0.2.2:1"]', '[lb."x.EXAMPLE"]\nendpoints = []']
 )
-def test_same_name_in_two_spellings_is_a_duplicate(loader: Loader, duplicate: str) -> None:
-    problems = loader.problems(f'[lb]\n"x.example" = ["tcp://192.0.2.1:1"]\n{duplicate}')
+def test_same_name_in_two_spellings_is_a_duplicate(loader: Loader, duplicate_toml: str) -> None:
+    problems = loader.problems(f'[lb]\n"x.example" = ["tcp://192.0.2.1:1"]\n{duplicate_toml}')
     assert problems[0].endswith(
         'load balancer x.example is configured twice; first defined at dnslb.toml:2: lb."x.example"'
     )
@@ -498,7 +503,7 @@ def test_lb_flags_replace_all_load_balancers_of_the_file(loader: Loader) -> None
     ],
 )
 def test_questionable_options_give_warnings(loader: Loader, toml: str, message: str) -> None:
-    warnings = loader.warnings(LB + ONE_ENDPOINT + toml)
+    warnings = loader.warnings(LB + ONE_ENDPOINT_TOML + toml)
     assert [text for text in warnings if text.startswith(ERROR_PREFIX + message)]
 
 
@@ -507,37 +512,37 @@ def test_total_number_of_endpoints_is_limited(
 ) -> None:
     monkeypatch.setattr(loadbalancers, "ENDPOINTS_MAX", 100)
 
-    def table(count: int) -> str:
-        names = (f'"x{i}.example" = ["tcp://192.0.2.1:1"]' for i in range(count))
-        return "[lb]\n" + "\n".join(names)
+    def lb_table_toml(lb_count: int) -> str:
+        lb_lines = (f'"x{i}.example" = ["tcp://192.0.2.1:1"]' for i in range(lb_count))
+        return "[lb]\n" + "\n".join(lb_lines)
 
-    assert loader.load(table(100)).endpoints_total == 100
-    assert loader.problems(table(102)) == ["more than 100 endpoints are configured"]
+    assert loader.load(lb_table_toml(100)).endpoints_total == 100
+    assert loader.problems(lb_table_toml(102)) == ["more than 100 endpoints are configured"]
 
 
-@pytest.mark.parametrize("form", ["[{}]", "{{ endpoints = [{}] }}", "{}"])
+@pytest.mark.parametrize("value_template", ["[{}]", "{{ endpoints = [{}] }}", "{}"])
 def test_file_with_too_many_endpoints_is_refused_before_any_is_parsed(
-    loader: Loader, monkeypatch: pytest.MonkeyPatch, form: str
+    loader: Loader, monkeypatch: pytest.MonkeyPatch, value_template: str
 ) -> None:
     monkeypatch.setattr(loadbalancers, "ENDPOINTS_MAX", 2)
-    value = form.format('"invalid://192.0.2.1:1"')
+    value = value_template.format('"invalid://192.0.2.1:1"')
     toml = "[lb]\n" + "".join(f'"x{i}.example" = {value}\n' for i in range(3))
     assert loader.problems(toml) == ["more than 2 endpoints are configured"]
 
 
-@pytest.mark.parametrize("at_start", [False, True])
+@pytest.mark.parametrize("is_startup", [False, True])
 def test_flags_after_the_endpoint_limit_are_not_parsed(
-    monkeypatch: pytest.MonkeyPatch, at_start: bool
+    monkeypatch: pytest.MonkeyPatch, is_startup: bool
 ) -> None:
     monkeypatch.setattr(loadbalancers, "ENDPOINTS_MAX", 2)
     flags = [f"--lb=x{i}.example=tcp://192.0.2.1:1" for i in range(3)]
     with pytest.raises(ConfigProblems) as raised:
-        load_config(["--election=singleton", *flags, "--lb=invalid"], {}, is_startup=at_start)
+        load_config(["--election=singleton", *flags, "--lb=invalid"], {}, is_startup=is_startup)
     assert str(raised.value) == "more than 2 endpoints are configured"
 
 
-SAMPLES = [0, 1, 2, 59, 60, 61, 99, 100, 101, 1000, 1001, 3600, 3601, 86400, 86401]
-SAMPLES_S = [0.0, 0.009, 0.01, 0.099, 0.1, *map(float, SAMPLES)]
+BOUNDARY_INTEGERS = [0, 1, 2, 59, 60, 61, 99, 100, 101, 1000, 1001, 3600, 3601, 86400, 86401]
+BOUNDARY_DURATIONS_S = [0.0, 0.009, 0.01, 0.099, 0.1, *map(float, BOUNDARY_INTEGERS)]
 
 
 @pytest.mark.parametrize(
@@ -552,20 +557,28 @@ SAMPLES_S = [0.0, 0.009, 0.01, 0.099, 0.1, *map(float, SAMPLES)]
 )
 def test_option_bounds_match_those_of_the_model(key: str) -> None:
     """The table and the model accept exactly the same values."""
-    samples: list[tuple[str, object]] = [(str(n), n) for n in SAMPLES]
+    samples: list[tuple[str, object]] = [(str(n), n) for n in BOUNDARY_INTEGERS]
     if LB_KEYS[key].kind.placeholder == "D":
-        samples = [(f"{s:.3f}", s) for s in SAMPLES_S]
+        samples = [(f"{s:.3f}", s) for s in BOUNDARY_DURATIONS_S]
     elif key in ("when-all-down", "failback"):
-        samples = [(word, word) for word in ("keep", "all", "none", "auto", "manual", "panic", "")]
+        samples = [
+            (choice, choice) for choice in ("keep", "all", "none", "auto", "manual", "panic", "")
+        ]
     elif key == "record":
-        samples = [(word, word) for word in ("address", "CNAME", "MX", "")]
+        samples = [(record_type, record_type) for record_type in ("address", "CNAME", "MX", "")]
     elif LB_KEYS[key].owner is TcpKeys:
         samples = [(text, text) for text in ("x" * 1000, "x" * 1001)]
     elif key == "max-withdraw":
         samples = [("0%", 0.0), ("50%", 0.5), ("100%", 1.0), ("100.5%", 1.005)]
-    acceptance = {text: (table_accepts(key, text), model_accepts(key, v)) for text, v in samples}
-    assert all(table == model for table, model in acceptance.values()), acceptance
-    assert {table for table, _ in acceptance.values()} == {True, False}, acceptance
+    acceptance_by_text = {
+        text: (table_accepts(key, text), model_accepts(key, v)) for text, v in samples
+    }
+    assert all(
+        table_result == model_result for table_result, model_result in acceptance_by_text.values()
+    ), acceptance_by_text
+    assert {table_result for table_result, _ in acceptance_by_text.values()} == {True, False}, (
+        acceptance_by_text
+    )
 
 
 def table_accepts(key: str, text: str) -> bool:
@@ -599,10 +612,10 @@ def test_error_at_startup_disables_only_its_own_load_balancer(loader: Loader) ->
     loader.file.write_text("".join((invalid_tables[0], valid_table, *invalid_tables[1:])))
     argv = ["-cfg", str(loader.file), *MINIMAL_ARGV]
     config = load_config(argv, {}, is_startup=True)
-    faults = {lb.name: lb.fault for lb in config.loadbalancers if lb.fault}
-    assert list(faults) == [f"{name}.example.org" for name in "abcd"]
+    faults_by_name = {lb.name: lb.fault for lb in config.loadbalancers if lb.fault}
+    assert list(faults_by_name) == [f"{name}.example.org" for name in "abcd"]
     assert [lb.name for lb in config.loadbalancers if lb.endpoints] == ["www.example.org"]
-    assert faults["a.example.org"].endswith(f"ttl: expected {TTL}, found 0")
+    assert faults_by_name["a.example.org"].endswith(f"ttl: expected {TTL}, found 0")
     assert len(config.lb_errors) == len(loader.problems(argv=argv)) == 5
 
 
@@ -625,14 +638,14 @@ def test_errors_outside_load_balancers_prevent_startup(loader: Loader, toml: str
 
 
 def test_likely_unintended_endpoints_give_warnings_with_a_fix(loader: Loader) -> None:
-    www = '[lb."www.example.org"]\nendpoints = ["http://127.0.0.1:8080"]\n'
-    api = (
+    www_table = '[lb."www.example.org"]\nendpoints = ["http://127.0.0.1:8080"]\n'
+    api_table = (
         '[lb."api.example.org"]\n'
         'endpoints = [{ monitor = "http://www.example.org", address = "192.0.2.1" }]\n'
     )
     dependent_table = '[lb."shop.example.org"]\nendpoints = ["https://www.example.org"]\n'
-    warnings = loader.warnings(www + api + dependent_table)
-    name_warnings = sorted(line for line in warnings if "example.org" in line)
+    warnings = loader.warnings(www_table + api_table + dependent_table)
+    name_warnings = sorted(warning for warning in warnings if "example.org" in warning)
     assert len(name_warnings) == 2
     assert name_warnings[0].startswith("the health check of 192.0.2.1 for api.example.org")
     assert "instead of www.example.org" in name_warnings[0]
@@ -641,8 +654,8 @@ def test_likely_unintended_endpoints_give_warnings_with_a_fix(loader: Loader) ->
 
 
 def test_only_the_first_names_with_a_loopback_address_are_listed(loader: Loader) -> None:
-    names = "".join(f'"n{i}.example.org" = ["http://127.0.0.1:80"]\n' for i in range(26))
-    warnings = [w for w in loader.warnings(f"[lb]\n{names}") if "configured to publish" in w]
+    lb_lines = "".join(f'"n{i}.example.org" = ["http://127.0.0.1:80"]\n' for i in range(26))
+    warnings = [w for w in loader.warnings(f"[lb]\n{lb_lines}") if "configured to publish" in w]
     assert len(warnings) == 4
     assert warnings[-1].startswith("23 more names are configured to publish")
 

@@ -72,7 +72,8 @@ def test_error_at_startup_marks_only_its_table_as_faulty(loader):
 
 def test_members_compare_the_table(loader):
     config, other_config = (
-        loader.load(f"{TABLE_HEADER}{FROM_LINE}{extra}") for extra in ("", "max-names = 9")
+        loader.load(f"{TABLE_HEADER}{FROM_LINE}{extra_toml}")
+        for extra_toml in ("", "max-names = 9")
     )
     assert config.digest != other_config.digest
     assert digest_parts(config).keys() == digest_parts(other_config).keys()

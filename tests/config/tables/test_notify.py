@@ -13,7 +13,7 @@ URL = "expected a URL such as https://host/path"
 
 
 @pytest.mark.parametrize(
-    ("table", "problem"),
+    ("table", "expected_problem"),
     [
         ("notify = 1", "dnslb.toml:1: notify: expected a table [notify], found 1"),
         (
@@ -47,16 +47,16 @@ URL = "expected a URL such as https://host/path"
     ],
 )
 def test_invalid_setting_is_reported_without_secrets(
-    loader: Loader, table: str, problem: str
+    loader: Loader, table: str, expected_problem: str
 ) -> None:
     problems = loader.problems(table)
-    assert problem in problems
+    assert expected_problem in problems
     assert not any("s3cret" in text for text in problems)
 
 
 def test_header_error_does_not_show_its_value(loader: Loader) -> None:
-    table = '[notify]\nwebhook = "https://a"\nwebhook-headers = '
-    for value, sentence in (
+    toml_prefix = '[notify]\nwebhook = "https://a"\nwebhook-headers = '
+    for value, message in (
         (
             '{ Authorization = "Bearer s3cret" }',
             "the Authorization header must not be written in plain text; use env:NAME",
@@ -64,9 +64,9 @@ def test_header_error_does_not_show_its_value(loader: Loader) -> None:
         ('{ "X Y" = "s3cret" }', "'X Y' is not a valid header name"),
         ('{ Authorization = "env:TOKEN" }', "must be printable ASCII"),
     ):
-        problems = loader.problems(table + value, environ={"TOKEN": "s3cret\x01"})
+        problems = loader.problems(toml_prefix + value, environ={"TOKEN": "s3cret\x01"})
         assert any(
-            "notify.webhook-headers: " in problem and sentence in problem for problem in problems
+            "notify.webhook-headers: " in problem and message in problem for problem in problems
         )
         assert not any("s3cret" in problem for problem in problems)
 
@@ -107,7 +107,7 @@ def test_webhook_url_is_treated_as_a_secret(loader: Loader) -> None:
 
 
 @pytest.mark.parametrize(
-    ("table", "warning"),
+    ("table", "expected_warning"),
     [
         (
             'command = "/nowhere/x y"',
@@ -127,19 +127,19 @@ def test_webhook_url_is_treated_as_a_secret(loader: Loader) -> None:
     ],
 )
 def test_unusable_notification_target_is_only_a_warning(
-    loader: Loader, table: str, warning: str
+    loader: Loader, table: str, expected_warning: str
 ) -> None:
     loader.file.touch()
     os.chmod(loader.file, 0o600)
     (message,) = (text for text in loader.warnings(f"[notify]\n{table}") if "notify" in text)
-    assert message.endswith(warning)
+    assert message.endswith(expected_warning)
 
 
 def test_a_webhook_may_have_no_headers(loader: Loader) -> None:
     text = '[notify]\nwebhook = "https://alerts.example.org/x"\nwebhook-headers = {}\n'
-    notify = loader.load(text).notify
-    assert notify is not None
-    assert notify.webhook_headers == ()
+    notify_config = loader.load(text).notify
+    assert notify_config is not None
+    assert notify_config.webhook_headers == ()
 
 
 def test_optional_messages_are_off_unless_set(loader: Loader) -> None:
@@ -147,9 +147,12 @@ def test_optional_messages_are_off_unless_set(loader: Loader) -> None:
     defaults = loader.load(text).notify
     assert (defaults.remind_every_s, defaults.failovers, defaults.manual_url) == (None, False, None)
     text += 'remind-every = "4h"\nfailovers = true\nmanual-url = "https://example.org/docs/"\n'
-    notify = loader.load(f'{text}installation = "prod eu"').notify
-    assert (notify.remind_every_s, notify.failovers) == (4 * 3600, True)
-    assert (notify.installation, notify.manual_url) == ("prod eu", "https://example.org/docs")
+    notify_config = loader.load(f'{text}installation = "prod eu"').notify
+    assert (notify_config.remind_every_s, notify_config.failovers) == (4 * 3600, True)
+    assert (notify_config.installation, notify_config.manual_url) == (
+        "prod eu",
+        "https://example.org/docs",
+    )
 
 
 def test_message_settings_without_a_receiver_cause_a_warning(loader: Loader) -> None:

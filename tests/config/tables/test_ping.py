@@ -39,7 +39,7 @@ def test_invalid_ping_endpoint_is_one_error(loader: Loader, url: str, message: s
 
 
 @pytest.mark.parametrize(
-    ("command", "extra_toml", "is_warned"),
+    ("command", "extra_toml", "expects_warning"),
     [
         ("/bin/ping -c 1 {host}", "", True),
         ("/usr/bin/fping {host}", "dead-codes = [3]", True),
@@ -48,7 +48,7 @@ def test_invalid_ping_endpoint_is_one_error(loader: Loader, url: str, message: s
     ],
 )
 def test_exec_check_that_misreads_ping_is_a_warning(
-    loader: Loader, command: str, extra_toml: str, is_warned: bool
+    loader: Loader, command: str, extra_toml: str, expects_warning: bool
 ) -> None:
     warnings = loader.warnings(lb(f"exec://192.0.2.1{command}", extra_toml))
-    assert any("ping://" in text and "dead-codes" in text for text in warnings) == is_warned
+    assert any("ping://" in text and "dead-codes" in text for text in warnings) == expects_warning

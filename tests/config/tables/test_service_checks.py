@@ -41,22 +41,22 @@ def test_service_check_keeps_the_identity_of_the_tcp_check(loader: Loader, servi
 
 
 def test_older_agents_get_a_service_check_as_a_tcp_check(loader: Loader) -> None:
-    smtp, tcp = (
+    smtp_monitors, tcp_monitors = (
         wire_monitors(loader, f'endpoints = ["{scheme}://192.0.2.1:25"]')
         for scheme in ("smtp", "tcp")
     )
-    assert smtp.legacy_body == tcp.legacy_body
-    assert json.loads(smtp.rich_body) == [
-        {**json.loads(tcp.rich_body)[0], "service": "smtp", "greeting": 10}
+    assert smtp_monitors.legacy_body == tcp_monitors.legacy_body
+    assert json.loads(smtp_monitors.rich_body) == [
+        {**json.loads(tcp_monitors.rich_body)[0], "service": "smtp", "greeting": 10}
     ]
 
 
 def test_service_check_and_tcp_check_of_one_port_get_separate_votes(loader: Loader) -> None:
     other_table = '[lb."b.example.org"]\nendpoints = ["tcp://192.0.2.1:6379"]'
     monitors = wire_monitors(loader, f'endpoints = ["redis://192.0.2.1"]\n{other_table}')
-    fetched, votes = parse_monitors(monitors.rich_body, is_rich=True), bytes([DOWN, UP])
-    assert len(set(fetched.ids)) == 2
-    assert monitors.match(write_statuses(fetched, votes, {}), is_rich=True).votes == votes
+    fetched_monitors, votes = parse_monitors(monitors.rich_body, is_rich=True), bytes([DOWN, UP])
+    assert len(set(fetched_monitors.ids)) == 2
+    assert monitors.match(write_statuses(fetched_monitors, votes, {}), is_rich=True).votes == votes
 
 
 def test_service_check_and_tcp_check_in_one_load_balancer_are_duplicates(loader: Loader) -> None:
@@ -75,10 +75,10 @@ def test_dns_and_tls_checks_reach_agents_but_not_the_go_agent(loader: Loader) ->
     toml = 'endpoints = ["dns://192.0.2.1/A.example.", "tls://192.0.2.1:993"]\n'
     toml += 'server-name = "a.example"'
     monitors = wire_monitors(loader, toml)
-    query, handshake = parse_monitors(monitors.rich_body, is_rich=True).monitors.monitors
-    assert query.url == "dns://192.0.2.1:53/a.example"
-    assert handshake.http is not None
-    assert (handshake.http.server_name, monitors.legacy_body) == ("a.example", b"[]")
+    dns_monitor, tls_monitor = parse_monitors(monitors.rich_body, is_rich=True).monitors.monitors
+    assert dns_monitor.url == "dns://192.0.2.1:53/a.example"
+    assert tls_monitor.http is not None
+    assert (tls_monitor.http.server_name, monitors.legacy_body) == ("a.example", b"[]")
     assert "no effect" not in "".join(loader.load(LB + toml).warnings)
 
 
@@ -96,17 +96,17 @@ def test_send_without_a_tcp_check_is_reported(loader: Loader) -> None:
     assert "has no effect without a tcp:// or tls:// check" in "".join(warnings)
 
 
-ROLE = 'endpoints = ["redis://192.0.2.1"]\nrole = "primary"\npassword = "hunter2"\n'
+REDIS_PRIMARY_TOML = 'endpoints = ["redis://192.0.2.1"]\nrole = "primary"\npassword = "hunter2"\n'
 
 
 def test_redis_password_reaches_new_agents_but_not_the_journal(loader: Loader) -> None:
-    monitors = wire_monitors(loader, ROLE)
+    monitors = wire_monitors(loader, REDIS_PRIMARY_TOML)
     (entry,) = json.loads(monitors.rich_body)
     assert "url" not in entry
     assert (entry["role"], entry["password"], monitors.legacy_body) == ("primary", "hunter2", b"[]")
-    redacted = redact_monitors(monitors.monitors)
-    assert b"hunter2" not in msgspec.json.encode(redacted)
-    assert redacted.ids == monitors.monitors.ids
+    redacted_monitors = redact_monitors(monitors.monitors)
+    assert b"hunter2" not in msgspec.json.encode(redacted_monitors)
+    assert redacted_monitors.ids == monitors.monitors.ids
 
 
 def test_http_password_is_never_sent_to_redis(loader: Loader) -> None:
@@ -125,8 +125,10 @@ def test_send_and_expect_text_apply_to_tls_checks(loader: Loader) -> None:
 
 
 def test_only_smtp_without_a_timeout_waits_longer_for_the_greeting(loader: Loader) -> None:
-    smtp = 'endpoints = ["smtp://192.0.2.1"]\n'
-    monitor_list = wire_monitors(loader, f'{smtp}[lb."b.example.org"]\n{smtp}timeout = 1').monitors
+    smtp_toml = 'endpoints = ["smtp://192.0.2.1"]\n'
+    monitor_list = wire_monitors(
+        loader, f'{smtp_toml}[lb."b.example.org"]\n{smtp_toml}timeout = 1'
+    ).monitors
     assert [(monitor.timeout_s, monitor.time_limit_s) for monitor in monitor_list.monitors] == [
         (1, 10),
         (1, 1),
@@ -145,32 +147,34 @@ def test_redis_login_needs_no_role(loader: Loader) -> None:
 
 
 @pytest.mark.parametrize(
-    ("keys", "error"),
+    ("login_toml", "error"),
     [('user = "me"', "user is set without password"), ('role = "primary"\ntoken = "a"', "token")],
 )
-def test_incomplete_redis_login_gets_one_error(loader: Loader, keys: str, error: str) -> None:
-    (problem,) = loader.problems(f'{LB}endpoints = ["redis://192.0.2.1"]\n{keys}')
+def test_incomplete_redis_login_gets_one_error(loader: Loader, login_toml: str, error: str) -> None:
+    (problem,) = loader.problems(f'{LB}endpoints = ["redis://192.0.2.1"]\n{login_toml}')
     assert error in problem
 
 
 def test_role_applies_to_discovered_targets_or_is_reported(loader: Loader) -> None:
     toml = 'endpoints = ["tcp://192.0.2.1:6379"]\nendpoints-from = "/a.json"\nrole = "primary"\n'
-    targets = {"/a.json": (Target("192.0.2.2", 6379, "tcp"), Target("192.0.2.3", 80, "http"))}
+    targets_by_source = {
+        "/a.json": (Target("192.0.2.2", 6379, "tcp"), Target("192.0.2.3", 80, "http"))
+    }
     lbs = loader.load(f'{LB}{toml}password = "hunter2"').loadbalancers
-    (lb,) = with_discovered_endpoints(lbs, targets)
+    (lb,) = with_discovered_endpoints(lbs, targets_by_source)
     checks = [(endpoint.monitor.role, bool(endpoint.monitor.password)) for endpoint in lb.endpoints]
     assert checks == [(None, False), ("primary", True), (None, False)]
     (warning,) = find_config_warnings(lb, (), ())
     assert "no check verifies the role of 192.0.2.1 and 1 more" in warning.sentence
 
 
-REDIS_LOGIN = 'endpoints = ["redis://192.0.2.1"]\nuser = "me"\npassword = "hunter2"\n'
+REDIS_LOGIN_TOML = 'endpoints = ["redis://192.0.2.1"]\nuser = "me"\npassword = "hunter2"\n'
 
 
 @pytest.mark.parametrize(
     ("toml", "digest"),
     [
-        (REDIS_LOGIN, "71f8a70b56127caa"),
+        (REDIS_LOGIN_TOML, "71f8a70b56127caa"),
         ('endpoints-from = "/a.json"\nrole = "primary"', "e6d0191206204fc7"),
         (
             (
@@ -195,7 +199,7 @@ def test_settings_that_the_previous_release_ignored_keep_its_digest(
 
 
 def test_monitor_ids_match_those_of_the_previous_release(loader: Loader) -> None:
-    assert wire_monitors(loader, REDIS_LOGIN).monitors.ids == ("8037ba3795ed",)
+    assert wire_monitors(loader, REDIS_LOGIN_TOML).monitors.ids == ("8037ba3795ed",)
     other_table = '[lb."b.example.org"]\nendpoints = ["tcp://192.0.2.1:25"]'
     monitors = wire_monitors(loader, f'endpoints = ["smtp://192.0.2.1"]\n{other_table}')
     assert monitors.monitors.ids == ("7a79e35d6f05-smtp", "7a79e35d6f05")
@@ -204,7 +208,7 @@ def test_monitor_ids_match_those_of_the_previous_release(loader: Loader) -> None
 def test_redis_checks_that_differ_only_in_their_login_get_separate_votes(loader: Loader) -> None:
     other_tables = '[lb."b.example.org"]\nendpoints = ["redis://192.0.2.1"]\n[lb."c.example.org"]\n'
     monitors = wire_monitors(
-        loader, REDIS_LOGIN + other_tables + REDIS_LOGIN.replace('"me"', '"you"')
+        loader, REDIS_LOGIN_TOML + other_tables + REDIS_LOGIN_TOML.replace('"me"', '"you"')
     ).monitors
     assert len(set(monitors.ids)) == 3
     assert redact_monitors(monitors).ids == monitors.ids
@@ -212,12 +216,12 @@ def test_redis_checks_that_differ_only_in_their_login_get_separate_votes(loader:
 
 def test_older_agents_get_no_password_without_a_role(loader: Loader) -> None:
     """They would reject the entry, and so stop voting on an endpoint that they used to check."""
-    (entry,) = json.loads(wire_monitors(loader, REDIS_LOGIN).rich_body)
+    (entry,) = json.loads(wire_monitors(loader, REDIS_LOGIN_TOML).rich_body)
     assert (entry["url"], "password" in entry) == ("tcp://192.0.2.1:6379", False)
 
 
 def test_redis_user_from_the_environment_stays_out_of_the_journal(loader: Loader) -> None:
-    config = loader.load(LB + REDIS_LOGIN.replace('"me"', '"env:U"'), environ={"U": "tenant7"})
+    config = loader.load(LB + REDIS_LOGIN_TOML.replace('"me"', '"env:U"'), environ={"U": "tenant7"})
     monitors = MonitorList.of(config.loadbalancers)
     assert monitors.monitors[0].user == "tenant7"
     assert b"tenant7" not in msgspec.json.encode(redact_monitors(monitors))
@@ -225,5 +229,5 @@ def test_redis_user_from_the_environment_stays_out_of_the_journal(loader: Loader
 
 def test_journal_has_no_password_field_without_a_role(loader: Loader) -> None:
     """After a rollback, the previous release would reject the monitor, and so the settings."""
-    (monitor,) = redact_monitors(wire_monitors(loader, REDIS_LOGIN).monitors).monitors
+    (monitor,) = redact_monitors(wire_monitors(loader, REDIS_LOGIN_TOML).monitors).monitors
     assert monitor.password is None

@@ -13,14 +13,16 @@ from dnslb.errors import InvalidValue
 from dnslb.model.dns.records import Capabilities
 from tests.config.loading import MINIMAL_ARGV, Loader
 
-TABLE = '[provider.{0}]\ntype = "file"\nfile-dir = "{1}/{0}"\nzones = ["example.org"]\n'
+PROVIDER_TABLE_TEMPLATE = (
+    '[provider.{0}]\ntype = "file"\nfile-dir = "{1}/{0}"\nzones = ["example.org"]\n'
+)
 
 
 @pytest.fixture
-def tables(tmp_path: Path) -> str:
+def tables_toml(tmp_path: Path) -> str:
     for name in ("outside", "inside"):
         (tmp_path / name).mkdir()
-    return "".join(TABLE.format(name, tmp_path) for name in ("outside", "inside"))
+    return "".join(PROVIDER_TABLE_TEMPLATE.format(name, tmp_path) for name in ("outside", "inside"))
 
 
 def published_addresses(config: Config) -> dict[str, dict[str, tuple[str, ...]]]:
@@ -31,10 +33,10 @@ def published_addresses(config: Config) -> dict[str, dict[str, tuple[str, ...]]]
 
 
 def test_views_publish_different_addresses_but_share_health_checks(
-    loader: Loader, tables: str
+    loader: Loader, tables_toml: str
 ) -> None:
     config = loader.load(
-        f"""{tables}
+        f"""{tables_toml}
         [lb]
         "www.example.org" = [
           {{ monitor = "tcp://10.0.0.1:80", address = {{ inside = "10.0.0.1", outside = "::9" }} }},
@@ -51,22 +53,24 @@ def test_views_publish_different_addresses_but_share_health_checks(
         [provider.to_provider_settings(Capabilities()) for provider in config.provider_configs]
     )
     assert len(settings.monitors) == 3
-    providers = {n: settings.provider_of(n).name for n in ("example.org", "a.example.org@inside")}
-    assert providers == {"example.org": "", "a.example.org@inside": "inside"}
+    provider_by_dns_name = {
+        n: settings.provider_of(n).name for n in ("example.org", "a.example.org@inside")
+    }
+    assert provider_by_dns_name == {"example.org": "", "a.example.org@inside": "inside"}
 
 
-def test_a_view_without_an_address_does_not_have_the_name(loader: Loader, tables: str) -> None:
-    server = '{ monitor = "tcp://10.0.0.1:80", address = { inside = "10.0.0.1" } }'
-    config = loader.load(f'{tables}[lb]\n"www.example.org" = [{server}]\n')
+def test_a_view_without_an_address_does_not_have_the_name(loader: Loader, tables_toml: str) -> None:
+    endpoint_toml = '{ monitor = "tcp://10.0.0.1:80", address = { inside = "10.0.0.1" } }'
+    config = loader.load(f'{tables_toml}[lb]\n"www.example.org" = [{endpoint_toml}]\n')
     assert published_addresses(config) == {
         "outside": {},
         "inside": {"www.example.org@inside": ("10.0.0.1",)},
     }
 
 
-def test_two_services_without_zones_both_have_all_names(loader: Loader, tables: str) -> None:
+def test_two_services_without_zones_both_have_all_names(loader: Loader, tables_toml: str) -> None:
     config = loader.load(
-        tables.replace("zones =", "# ") + '[lb]\n"www.example.org" = ["tcp://192.0.2.1:80"]\n'
+        tables_toml.replace("zones =", "# ") + '[lb]\n"www.example.org" = ["tcp://192.0.2.1:80"]\n'
     )
     assert published_addresses(config) == {
         "outside": {"www.example.org@outside": ("192.0.2.1",)},
@@ -74,10 +78,12 @@ def test_two_services_without_zones_both_have_all_names(loader: Loader, tables: 
     }
 
 
-def test_checks_use_the_public_name_without_the_view_suffix(loader: Loader, tables: str) -> None:
-    config = loader.load(f'{tables}[lb]\n"www.example.org" = ["192.0.2.1"]\n')
-    hosts = {e.monitor.host_header for lb in config.loadbalancers for e in lb.endpoints}
-    assert hosts == {"www.example.org"}
+def test_checks_use_the_public_name_without_the_view_suffix(
+    loader: Loader, tables_toml: str
+) -> None:
+    config = loader.load(f'{tables_toml}[lb]\n"www.example.org" = ["192.0.2.1"]\n')
+    host_headers = {e.monitor.host_header for lb in config.loadbalancers for e in lb.endpoints}
+    assert host_headers == {"www.example.org"}
     assert {n for names in config.to_settings().monitors.names for n in names} == {
         "www.example.org"
     }
@@ -95,10 +101,10 @@ def test_checks_use_the_public_name_without_the_view_suffix(loader: Loader, tabl
     ],
 )
 def test_invalid_per_view_address_gives_one_error(
-    loader: Loader, tables: str, address: str, message: str
+    loader: Loader, tables_toml: str, address: str, message: str
 ) -> None:
     lb = f'[lb]\n"www.example.org" = [{{ monitor = "tcp://10.0.0.1:80", address = {address} }}]\n'
-    (problem,) = loader.problems(tables + lb)
+    (problem,) = loader.problems(tables_toml + lb)
     assert message in problem
 
 
@@ -109,18 +115,22 @@ def test_per_provider_addresses_require_provider_tables(loader: Loader) -> None:
     assert "per-provider addresses require a [provider.NAME] table" in problem
 
 
-def test_error_at_startup_freezes_the_name_in_every_view(loader: Loader, tables: str) -> None:
-    lbs = '[lb]\n"a.example.org" = ["tcp://192.0.2.1"]\n"b.example.org" = ["tcp://192.0.2.1:1"]\n'
-    loader.file.write_text(tables + lbs)
+def test_error_at_startup_freezes_the_name_in_every_view(loader: Loader, tables_toml: str) -> None:
+    lbs_toml = (
+        '[lb]\n"a.example.org" = ["tcp://192.0.2.1"]\n"b.example.org" = ["tcp://192.0.2.1:1"]\n'
+    )
+    loader.file.write_text(tables_toml + lbs_toml)
     config = load_config(["-cfg", str(loader.file), *MINIMAL_ARGV], {}, is_startup=True)
     faulty_names = [lb.name for lb in config.loadbalancers if lb.fault]
     assert faulty_names == ["a.example.org@inside", "a.example.org@outside"]
     assert len(config.lb_errors) == 1
 
 
-def test_each_view_may_have_a_fallback_of_its_own_also_by_name(loader: Loader, tables: str) -> None:
+def test_each_view_may_have_a_fallback_of_its_own_also_by_name(
+    loader: Loader, tables_toml: str
+) -> None:
     config = loader.load(
-        f"""{tables}
+        f"""{tables_toml}
         [lb."www.example.org"]
         endpoints = ["tcp://192.0.2.1:80"]
         when-all-down = "fallback"
@@ -134,26 +144,32 @@ def test_each_view_may_have_a_fallback_of_its_own_also_by_name(loader: Loader, t
     ]
 
 
-def test_order_of_provider_tables_does_not_affect_the_digest(loader: Loader, tables: str) -> None:
+def test_order_of_provider_tables_does_not_affect_the_digest(
+    loader: Loader, tables_toml: str
+) -> None:
     lb = '[lb]\n"www.example.org" = ["tcp://192.0.2.1:80"]\n'
-    outside_table, inside_table = (f"[provider.{part}" for part in tables.split("[provider.")[1:])
+    outside_table, inside_table = (
+        f"[provider.{part}" for part in tables_toml.split("[provider.")[1:]
+    )
     assert (
         loader.load(outside_table + inside_table + lb).digest
         == loader.load(inside_table + outside_table + lb).digest
     )
 
 
-def test_authenticated_check_is_not_duplicated_per_provider(loader: Loader, tables: str) -> None:
+def test_authenticated_check_is_not_duplicated_per_provider(
+    loader: Loader, tables_toml: str
+) -> None:
     lb = '[lb."www.example.org"]\nendpoints = ["http://192.0.2.1:80"]\ntoken = "secret"\n'
-    single_view_config = loader.load(tables.partition("[provider.inside]")[0] + lb)
-    assert loader.load(tables + lb).to_settings().monitors.monitors == (
+    single_view_config = loader.load(tables_toml.partition("[provider.inside]")[0] + lb)
+    assert loader.load(tables_toml + lb).to_settings().monitors.monitors == (
         single_view_config.to_settings().monitors.monitors
     )
 
 
-def test_each_view_may_have_a_file_of_its_own(loader: Loader, tables: str) -> None:
+def test_each_view_may_have_a_file_of_its_own(loader: Loader, tables_toml: str) -> None:
     config = loader.load(
-        f"""{tables}
+        f"""{tables_toml}
         [lb."www.example.org"]
         endpoints-from = {{ inside = "/in.json", outside = ["/out.json"] }}
         [lb."lan.example.org"]
@@ -163,12 +179,12 @@ def test_each_view_may_have_a_file_of_its_own(loader: Loader, tables: str) -> No
         endpoints-from = "/out.json"
         """
     )
-    group = '[{"targets": ["10.0.0.1:80"], "labels": {"address": "%s"}}]'
-    targets = {
-        file: tuple(entry.target for entry in parse_targets(file, group % address))
+    targets_template = '[{"targets": ["10.0.0.1:80"], "labels": {"address": "%s"}}]'
+    targets_by_file = {
+        file: tuple(entry.target for entry in parse_targets(file, targets_template % address))
         for file, address in (("/in.json", "10.0.0.1"), ("/out.json", "192.0.2.1"))
     }
-    settings = config.to_settings().with_discovery(targets, {})
+    settings = config.to_settings().with_discovery(targets_by_file, {})
     assert {lb.name: lb.addresses for lb in settings.loadbalancers} == {
         "www.example.org@inside": ("10.0.0.1",),
         "www.example.org@outside": ("192.0.2.1",),
@@ -180,7 +196,7 @@ def test_each_view_may_have_a_file_of_its_own(loader: Loader, tables: str) -> No
 
 
 @pytest.mark.parametrize(
-    ("sources", "message"),
+    ("sources_toml", "message"),
     [
         ('{ insid = "/a.json" }', "did you mean inside?"),
         ("{}", "expected per-provider discovery sources (inside, outside), found none"),
@@ -188,9 +204,11 @@ def test_each_view_may_have_a_file_of_its_own(loader: Loader, tables: str) -> No
     ],
 )
 def test_invalid_per_view_endpoints_from_gives_one_error(
-    loader: Loader, tables: str, sources: str, message: str
+    loader: Loader, tables_toml: str, sources_toml: str, message: str
 ) -> None:
-    (problem,) = loader.problems(f'{tables}[lb."www.example.org"]\nendpoints-from = {sources}\n')
+    (problem,) = loader.problems(
+        f'{tables_toml}[lb."www.example.org"]\nendpoints-from = {sources_toml}\n'
+    )
     assert message in problem
 
 

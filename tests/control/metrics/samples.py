@@ -11,7 +11,7 @@ BUILD_INFO = BuildInfo("0.1.0", "singleton", "file", "here", NOW.advanced_by(-60
 Samples = dict[str, dict[tuple[str, ...], float]]
 
 
-def samples_of(text: str) -> Samples:
+def parse_samples(text: str) -> Samples:
     samples: Samples = {}
     # The parser appends _total to what is called a counter; it is names that are looked at here.
     for family in text_string_to_metric_families(text.replace(" counter\n", " gauge\n")):

@@ -12,8 +12,8 @@ from dnslb.control.metrics.endpoint_availability import ENDPOINTS_MAX, Availabil
 from dnslb.control.metrics.families import Counters, collect_metrics
 from dnslb.daemon.observe.metrics_observer import MetricsObserver
 from dnslb.model.views.status import LoadBalancerView
-from tests.control.metrics.samples import BUILD_INFO, samples_of
-from tests.doubles.operations import NOW, SINGLETON_CLUSTER, change, ep, lb, make_status
+from tests.control.metrics.samples import BUILD_INFO, parse_samples
+from tests.doubles.operations import NOW, SINGLETON_CLUSTER, ep, lb, make_change, make_status
 
 NAME = "www.example.org"
 UP_ADDRESS, DOWN_ADDRESS = "192.0.2.1", "192.0.2.2"
@@ -27,46 +27,46 @@ class Daemon:
         self._observer = MetricsObserver(self.counters)
         self._now = NOW
 
-    async def publish_status(self, seconds: float, *views: LoadBalancerView, changes=()) -> None:
-        """``changes`` come with the status, ``seconds`` go by after it."""
+    async def publish_status(self, duration_s: float, *views: LoadBalancerView, changes=()) -> None:
+        """``changes`` come with the status, ``duration_s`` go by after it."""
         status = replace(make_status(*views), at=self._now, changes=changes)
         self._observer.record_status(status)
         await wait_all_tasks_blocked()
-        self._now = self._now.advanced_by(seconds)
+        self._now = self._now.advanced_by(duration_s)
         self.status = replace(status, at=self._now)
 
     def metric_values(self, metric: str) -> dict[str, float]:
         metrics = collect_metrics(
             self.status, SINGLETON_CLUSTER, self.counters, BUILD_INFO, self._now
         )
-        samples = samples_of("".join(family.text() for family in metrics))
+        samples = parse_samples("".join(family.text() for family in metrics))
         series = samples.get(f"dnslb_endpoint_{metric}", {})
         return {address: value for (_, _, address), value in series.items()}
 
 
 @pytest.fixture
 async def daemon(nursery) -> Daemon:
-    instance = Daemon()
-    nursery.start_soon(instance.counters.endpoint_tracker.run)
-    return instance
+    fake_daemon = Daemon()
+    nursery.start_soon(fake_daemon.counters.endpoint_tracker.run)
+    return fake_daemon
 
 
-def www(state="up", **kwargs) -> LoadBalancerView:
+def www_lb(state="up", **kwargs) -> LoadBalancerView:
     return lb(NAME, ep(f"tcp://{UP_ADDRESS}:80"), ep(f"tcp://{DOWN_ADDRESS}:80", state), **kwargs)
 
 
 async def test_outages_and_failover_time_are_counted(daemon) -> None:
     withdrawal = replace(
-        change("gone"), before=(UP_ADDRESS, DOWN_ADDRESS), after=(UP_ADDRESS,), cause="health"
+        make_change("gone"), before=(UP_ADDRESS, DOWN_ADDRESS), after=(UP_ADDRESS,), cause="health"
     )
     withdrawal = replace(withdrawal, applied_wall=NOW.wall + 13, state="applied")
-    await daemon.publish_status(10, www())
-    await daemon.publish_status(3, www("down"))
-    await daemon.publish_status(47, www("down"), changes=(withdrawal,))
-    await daemon.publish_status(5, www("unknown"), changes=(withdrawal,))
-    await daemon.publish_status(50, www("down"), changes=(withdrawal,))
-    await daemon.publish_status(10, www())
-    await daemon.publish_status(20, www("down"))
+    await daemon.publish_status(10, www_lb())
+    await daemon.publish_status(3, www_lb("down"))
+    await daemon.publish_status(47, www_lb("down"), changes=(withdrawal,))
+    await daemon.publish_status(5, www_lb("unknown"), changes=(withdrawal,))
+    await daemon.publish_status(50, www_lb("down"), changes=(withdrawal,))
+    await daemon.publish_status(10, www_lb())
+    await daemon.publish_status(20, www_lb("down"))
     assert daemon.metric_values("down_seconds_total") == {
         UP_ADDRESS: 0,
         DOWN_ADDRESS: 3 + 47 + 50 + 20,
@@ -78,25 +78,25 @@ async def test_outages_and_failover_time_are_counted(daemon) -> None:
 
 
 async def test_an_endpoint_that_left_the_configuration_has_no_metrics(daemon) -> None:
-    await daemon.publish_status(10, www("down"), replace(www(), name="mail.example.org"))
-    await daemon.publish_status(10, www("down", frozen="a defect"))
+    await daemon.publish_status(10, www_lb("down"), replace(www_lb(), name="mail.example.org"))
+    await daemon.publish_status(10, www_lb("down", frozen="a defect"))
     assert daemon.metric_values("down_seconds_total") == {UP_ADDRESS: 0, DOWN_ADDRESS: 10}
     await daemon.publish_status(10, lb(NAME, ep(f"tcp://{DOWN_ADDRESS}:80", "down")))
     assert daemon.metric_values("down_seconds_total") == {DOWN_ADDRESS: 20}
 
 
 async def test_counters_are_dropped_above_endpoint_limit(daemon) -> None:
-    await daemon.publish_status(10, www("down"))
-    await daemon.publish_status(10, www("down", total=ENDPOINTS_MAX + 1))
+    await daemon.publish_status(10, www_lb("down"))
+    await daemon.publish_status(10, www_lb("down", total=ENDPOINTS_MAX + 1))
     assert not daemon.metric_values("outages_total")
-    await daemon.publish_status(10, www("down"))
+    await daemon.publish_status(10, www_lb("down"))
     assert daemon.metric_values("down_seconds_total") == {UP_ADDRESS: 0, DOWN_ADDRESS: 10}
 
 
 async def test_a_scrape_between_two_statuses_counts_nothing_twice(daemon) -> None:
-    await daemon.publish_status(10, www("down"))
+    await daemon.publish_status(10, www_lb("down"))
     for _ in range(3):
         assert daemon.metric_values("down_seconds_total")[DOWN_ADDRESS] == 10
     await trio.lowlevel.checkpoint()
-    await daemon.publish_status(5, www())
+    await daemon.publish_status(5, www_lb())
     assert daemon.metric_values("down_seconds_total")[DOWN_ADDRESS] == 10

@@ -23,22 +23,22 @@ from dnslb.model.election.cluster import ClusterView
 from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.operator_commands import OperatorState, Pause
 from dnslb.model.views.status import Status, ZoneView
-from tests.control.metrics.samples import BUILD_INFO, samples_of
+from tests.control.metrics.samples import BUILD_INFO, parse_samples
 from tests.doubles.operations import (
     NOW,
     NOW_WALL,
     SINGLETON_CLUSTER,
-    change,
     ep,
     lb,
     make_alert,
+    make_change,
     make_status,
 )
 
 STATUS = make_status(
     lb("a.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down")),
     lb("b.example.org", ep("tcp://192.0.2.3:80", "unknown"), state="unknown", published=None),
-    changes=(change(), change("h", state="held"), change("done", state="applied")),
+    changes=(make_change(), make_change("h", state="held"), make_change("done", state="applied")),
     attention=(make_alert(), make_alert("info")),
     counters={
         "reports": 7.0,
@@ -90,16 +90,18 @@ def metrics_text(
 
 @pytest.mark.parametrize("name", LEGACY_METRICS)
 def test_legacy_metrics_keep_name_type_and_label(name: str) -> None:
-    kind, label = LEGACY_METRICS[name]
+    metric_type, label = LEGACY_METRICS[name]
     lines = metrics_text().splitlines()
-    assert f"# TYPE {name} {kind}" in lines
-    suffix = "_bucket" if kind == "histogram" else ""
-    samples = [line for line in lines if line.startswith((f"{name}{suffix}{{", f"{name}{suffix} "))]
-    assert samples
+    assert f"# TYPE {name} {metric_type}" in lines
+    suffix = "_bucket" if metric_type == "histogram" else ""
+    sample_lines = [
+        line for line in lines if line.startswith((f"{name}{suffix}{{", f"{name}{suffix} "))
+    ]
+    assert sample_lines
     if label is not None:
-        assert all(line.startswith(f'{name}{{{label}="') for line in samples)
-    elif kind != "histogram":
-        assert len(samples) == 1
+        assert all(line.startswith(f'{name}{{{label}="') for line in sample_lines)
+    elif metric_type != "histogram":
+        assert len(sample_lines) == 1
 
 
 def test_legacy_histogram_keeps_its_buckets() -> None:
@@ -113,7 +115,7 @@ def test_names_are_unique_and_new_metrics_have_dnslb_prefix() -> None:
 
 
 def test_legacy_metrics_have_expected_values() -> None:
-    samples = samples_of(metrics_text(etcd_errors=2, exception_count=1))
+    samples = parse_samples(metrics_text(etcd_errors=2, exception_count=1))
     assert samples["general_errors_total"] == {(): 3 + 1 + 5 + 2 + 1}
     assert samples["dnscontroller_errors_dns"] == {(): 4}
     assert samples["dnscontroller_lb_updates_total"] == {(): 6}
@@ -132,7 +134,9 @@ def test_agents_that_stop_reporting_count_as_down() -> None:
     agent_1, agent_2, agent_3 = STATUS.agents
     stale_agent = replace(agent_1, fresh=False, seen_mono=NOW.mono - 100)
     unseen_agent = replace(agent_2, fresh=False, seen_mono=None, report=None)
-    samples = samples_of(metrics_text(replace(STATUS, agents=(stale_agent, unseen_agent, agent_3))))
+    samples = parse_samples(
+        metrics_text(replace(STATUS, agents=(stale_agent, unseen_agent, agent_3)))
+    )
     assert samples["etcdcontroller_agents_total"] == {(): 3}
     assert samples["etcdcontroller_agents_up"] == {(): 1}
     assert samples["etcdcontroller_agents_down"] == {(): 2}
@@ -142,7 +146,7 @@ def test_agents_that_stop_reporting_count_as_down() -> None:
 
 
 def test_decision_metrics_reflect_status() -> None:
-    samples = samples_of(metrics_text())
+    samples = parse_samples(metrics_text())
     assert samples["dnslb_loadbalancers"] == {
         ("healthy",): 1,
         ("degraded",): 0,
@@ -169,9 +173,9 @@ def test_per_endpoint_series_appear_only_below_limit_or_if_enabled() -> None:
         ("www.example.org", "tcp://192.0.2.2:80", "192.0.2.2"): 0,
     }
     large_lbs = {name: replace(view, total=1001) for name, view in status.loadbalancers.items()}
-    no_lines = metrics_text(replace(status, loadbalancers=large_lbs))
-    assert "192.0.2.1" not in no_lines
-    for enabled, loadbalancers, expected in (
+    text_above_limit = metrics_text(replace(status, loadbalancers=large_lbs))
+    assert "192.0.2.1" not in text_above_limit
+    for enabled, loadbalancers, expected_series in (
         (None, status.loadbalancers, endpoint_series),
         (False, status.loadbalancers, None),
         (None, large_lbs, None),
@@ -185,14 +189,14 @@ def test_per_endpoint_series_appear_only_below_limit_or_if_enabled() -> None:
             BUILD_INFO,
             NOW,
         )
-        samples = samples_of("".join(family.text() for family in metrics))
-        assert samples.get("dnslb_endpoint_up") == expected
+        samples = parse_samples("".join(family.text() for family in metrics))
+        assert samples.get("dnslb_endpoint_up") == expected_series
 
 
 def test_what_is_not_known_is_absent_and_not_zero() -> None:
     zone = ZoneView("example.org", None, None, False, 3, "refused", "waiting")
     status = replace(STATUS, verdicts=None, zones={"example.org": zone}, lease=None)
-    samples = samples_of(metrics_text(status, ClusterView("follower", None, None, ())))
+    samples = parse_samples(metrics_text(status, ClusterView("follower", None, None, ())))
     for name in (
         *("dnslb_verdicts", "dnslb_zone_last_success_timestamp_seconds", "dnslb_term"),
         *("dnslb_lease_remaining_seconds", "dnslb_zone_last_read_timestamp_seconds"),
@@ -208,13 +212,13 @@ def test_only_lagging_servers_have_series() -> None:
     zone = ZoneView("example.org", NOW_WALL, NOW_WALL, False, 0, None, None, lagging=(lag,))
     unverified_zone = replace(zone, name="example.net", lagging=(), unverified="nobody is known")
     status = replace(STATUS, zones={zone.name: zone, unverified_zone.name: unverified_zone})
-    samples = samples_of(metrics_text(status))
+    samples = parse_samples(metrics_text(status))
     assert samples["dnslb_zone_server_lagging"] == {("example.org", "ns2 (192.0.2.53)"): 7}
     assert samples["dnslb_zone_server_lag_seconds"] == {("example.org", "ns2 (192.0.2.53)"): 12}
     assert samples["dnslb_zone_unverified"] == {("example.net",): 1}
     # An operator who switched it off does not want an alert.
     unverified_zone = replace(unverified_zone, is_verified=False)
-    samples = samples_of(
+    samples = parse_samples(
         metrics_text(replace(status, zones={unverified_zone.name: unverified_zone}))
     )
     assert "dnslb_zone_unverified" not in samples
@@ -225,7 +229,7 @@ def test_a_zone_is_down_when_all_of_its_names_fail() -> None:
     degraded_zone = replace(zone, name="example.net", refused=("www.example.net",))
     healthy_zone = replace(zone, name="example.com", failures=0, error=None)
     zones = {view.name: view for view in (zone, degraded_zone, healthy_zone)}
-    samples = samples_of(metrics_text(replace(STATUS, zones=zones)))
+    samples = parse_samples(metrics_text(replace(STATUS, zones=zones)))
     assert samples["dnslb_zone_down"] == {
         ("example.org",): 1,
         ("example.net",): 0,
@@ -234,13 +238,13 @@ def test_a_zone_is_down_when_all_of_its_names_fail() -> None:
 
 
 def test_rejected_change_is_not_counted_as_held() -> None:
-    held_change = change("h", state="held")
+    held_change = make_change("h", state="held")
     older_change = replace(held_change, id="older", created_wall=held_change.created_wall - 60)
-    rejected = replace(
+    rejected_change = replace(
         held_change, id="left", created_wall=held_change.created_wall - 90, dropped=True
     )
-    samples = samples_of(
-        metrics_text(replace(STATUS, changes=(held_change, older_change, rejected)))
+    samples = parse_samples(
+        metrics_text(replace(STATUS, changes=(held_change, older_change, rejected_change)))
     )
     assert samples["dnslb_held_changes"] == {(): 2}
     assert samples["dnslb_change_oldest_timestamp_seconds"] == {
@@ -249,12 +253,12 @@ def test_rejected_change_is_not_counted_as_held() -> None:
 
 
 def test_leader_lease_and_term_metrics_reflect_role() -> None:
-    samples = samples_of(metrics_text())
+    samples = parse_samples(metrics_text())
     assert samples["dnslb_leader"] == samples["dnslb_leader_known"] == {(): 1}
     assert samples["dnslb_lease_held"] == {(): 1}
     assert samples["dnslb_lease_remaining_seconds"] == {(): math.inf}
     expired_lease = Lease("here", FencingToken("o", 1, 1, "n"), good_until_boot=NOW.boot - 1)
-    samples = samples_of(
+    samples = parse_samples(
         metrics_text(
             replace(STATUS, lease=expired_lease), ClusterView("follower", 3, ("b", "x"), ())
         )
@@ -265,8 +269,10 @@ def test_leader_lease_and_term_metrics_reflect_role() -> None:
 
 
 def test_pause_and_closed_gate_are_exported() -> None:
-    operator = OperatorState(pauses={"": Pause("", "r", "kim", NOW_WALL)})
-    samples = samples_of(metrics_text(replace(STATUS, operator=operator, gate="cold start")))
+    operator_state = OperatorState(pauses={"": Pause("", "r", "kim", NOW_WALL)})
+    samples = parse_samples(
+        metrics_text(replace(STATUS, operator=operator_state, gate="cold start"))
+    )
     assert samples["dnslb_paused"] == samples["dnslb_gate_closed"] == {(): 1}
 
 
@@ -281,7 +287,7 @@ def test_daemon_counters_are_exported() -> None:
     text = "".join(
         f.text() for f in collect_metrics(STATUS, SINGLETON_CLUSTER, counters, BUILD_INFO, NOW)
     )
-    samples = samples_of(text)
+    samples = parse_samples(text)
     assert samples["dnslb_loop_stalls_total"] == {(): 4}
     assert samples["dnslb_loop_stall_seconds_max"] == {(): 0.5}
     assert samples["dnslb_held_connections"] == {(): 7}
@@ -302,14 +308,14 @@ def test_controller_counters_are_grouped_and_summed_by_label() -> None:
 
 def test_the_reference_lists_every_metric_with_its_type_and_labels() -> None:
     reference = (Path(__file__).resolve().parents[3] / "docs/reference/metrics.md").read_text()
-    rows = {}
+    documented_metrics = {}
     for line in reference.splitlines():
         cells = [cell.strip() for cell in line.strip("|").split("|")]
         if len(cells) == 4 and cells[0].startswith("`"):
-            rows[cells[0].strip("`")] = (cells[1], cells[2].replace("`", ""))
+            documented_metrics[cells[0].strip("`")] = (cells[1], cells[2].replace("`", ""))
     exported_metrics = {}
     for family in collect_metrics(STATUS, SINGLETON_CLUSTER, Counters(), BUILD_INFO, NOW):
-        kind = "histogram" if isinstance(family, Histogram) else family.kind
+        metric_type = "histogram" if isinstance(family, Histogram) else family.kind
         labels = () if isinstance(family, Histogram) else family.label_names
-        exported_metrics[family.name] = (kind, ", ".join(labels))
-    assert rows == exported_metrics
+        exported_metrics[family.name] = (metric_type, ", ".join(labels))
+    assert documented_metrics == exported_metrics

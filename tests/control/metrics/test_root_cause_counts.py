@@ -25,11 +25,16 @@ def test_second_alert_of_a_kind_does_not_start_a_new_series():
 
 
 def test_incident_series_are_bounded_and_only_a_critical_incident_displaces_another():
-    def incident(id_, severity, scope="cluster"):
-        return scope, Incident(id_, severity, 0.0, "x" * 1000, (("a", "b", severity),), kind="a")
+    def scoped_incident(incident_id, severity, scope="cluster"):
+        return scope, Incident(
+            incident_id, severity, 0.0, "x" * 1000, (("a", "b", severity),), kind="a"
+        )
 
-    warnings = [incident(str(n), "warning") for n in range(INCIDENTS_MAX + 5)]
-    other_incidents = [incident("page", "critical"), incident("own", "warning", "instance")]
+    warnings = [scoped_incident(str(n), "warning") for n in range(INCIDENTS_MAX + 5)]
+    other_incidents = [
+        scoped_incident("page", "critical"),
+        scoped_incident("own", "warning", "instance"),
+    ]
     series = incident_series(warnings + other_incidents)
     assert {labels[0] for labels in series} == {"page", "own", *map(str, range(INCIDENTS_MAX - 1))}
     assert {len(labels[-1]) for labels in series} == {300}

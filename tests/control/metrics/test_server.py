@@ -29,13 +29,13 @@ class Daemon:
         self.not_ready_reason: str | None = "the state is being read"
         self.operations = FakeOperations(STATUS)
         self.lease: Lease | None = None
-        build = BuildInfo("0.1.0", "singleton", "file", "here", NOW)
+        build_info = BuildInfo("0.1.0", "singleton", "file", "here", NOW)
         self.handler: Handler = make_handler(
             self.operations.status,
             lambda: self.lease,
             self.operations.view,
             Counters(),
-            build,
+            build_info,
             FakeClock(boot_at=0.0),
             lambda: self.not_ready_reason,
         )
@@ -94,9 +94,9 @@ async def test_lease_metrics_use_live_lease_instead_of_status_snapshot(
     ],
 )
 async def test_other_paths_and_methods_are_rejected(method: str, path: str, status: int) -> None:
-    with pytest.raises(HttpError) as raised:
+    with pytest.raises(HttpError) as exc_info:
         await Daemon().handler(ServerRequest(method, path))
-    assert raised.value.status == status
+    assert exc_info.value.status == status
 
 
 async def test_metrics_and_healthz_are_served_over_tcp() -> None:
@@ -106,11 +106,11 @@ async def test_metrics_and_healthz_are_served_over_tcp() -> None:
     listeners = await open_tcp_listeners(0)
     port = bound_port(listeners[0])
 
-    async def send_request(data: bytes) -> bytes:
+    async def send_request(raw_request: bytes) -> bytes:
         stream = await trio.open_tcp_stream("127.0.0.1", port)
         async with stream:
-            await stream.send_all(data)
-            return b"".join([bytes(part) async for part in stream])
+            await stream.send_all(raw_request)
+            return b"".join([bytes(chunk) async for chunk in stream])
 
     async with trio.open_nursery() as nursery:
         await nursery.start(lambda **kwargs: server.serve(listeners, **kwargs))

@@ -15,45 +15,47 @@ class FakeAlerts:
     """Implements `dnslb.ports.Alerts`."""
 
     def __init__(self) -> None:
-        self.messages: dict[str | None, str] = {}
+        self.messages_by_subject: dict[str | None, str] = {}
 
     def put(self, severity: str, kind: str, subject: str, sentence: str, next_step: str) -> None:
-        self.messages[subject] = sentence
+        self.messages_by_subject[subject] = sentence
 
     def clear(self, kind: str, subject: str | None = None) -> None:
-        del self.messages[subject]
+        del self.messages_by_subject[subject]
 
 
-def report(agent: str, expiring: dict[int, float], *, complete: bool = True) -> Report:
+def make_report(
+    agent: str, expiry_by_index: dict[int, float], *, is_complete: bool = True
+) -> Report:
     votes = bytes([UP]) * len(MONITORS)
-    return Report(agent, MONITORS, votes, 0.0, 0.0, complete=complete, expiring=expiring)
+    return Report(agent, MONITORS, votes, 0.0, 0.0, complete=is_complete, expiring=expiry_by_index)
 
 
 def test_expiry_alerts_are_grouped_by_day_and_resolve_on_renewal() -> None:
     alerts = FakeAlerts()
     certificates = ExpiringCertificates(alerts)
     agents = ["a", "b"]
-    certificates.add_report(report("a", {4: 2 * DAY_S, 0: DAY_S, 1: DAY_S + 9}), agents)
-    certificates.add_report(report("b", {0: DAY_S, 2: DAY_S, 3: DAY_S}), agents)
-    certificates.add_report(report("stranger", {0: 5 * DAY_S}), agents)
+    certificates.add_report(make_report("a", {4: 2 * DAY_S, 0: DAY_S, 1: DAY_S + 9}), agents)
+    certificates.add_report(make_report("b", {0: DAY_S, 2: DAY_S, 3: DAY_S}), agents)
+    certificates.add_report(make_report("stranger", {0: 5 * DAY_S}), agents)
     urls = [f"https://192.0.2.{i}:443" for i in (1, 3, 4, 2)]
     expected_alerts = {
         "1970-01-02": f"the certificate of {', '.join(urls)} expires on 1970-01-02",
         "1970-01-03": "the certificate of https://192.0.2.5:443 expires on 1970-01-03",
     }
-    assert alerts.messages == expected_alerts
-    certificates.add_report(report("a", {}, complete=False), agents)  # it has restarted
-    assert alerts.messages == expected_alerts
-    certificates.add_report(report("a", {}), agents)
-    assert list(alerts.messages) == ["1970-01-02"]
-    certificates.add_report(report("a", {}), ["a"])  # b has left the configuration
-    assert alerts.messages == {}
+    assert alerts.messages_by_subject == expected_alerts
+    certificates.add_report(make_report("a", {}, is_complete=False), agents)  # it has restarted
+    assert alerts.messages_by_subject == expected_alerts
+    certificates.add_report(make_report("a", {}), agents)
+    assert list(alerts.messages_by_subject) == ["1970-01-02"]
+    certificates.add_report(make_report("a", {}), ["a"])  # b has left the configuration
+    assert alerts.messages_by_subject == {}
 
 
 def test_own_client_certificate_has_an_alert_until_it_is_renewed() -> None:
     alerts = FakeAlerts()
     certificates = ExpiringCertificates(alerts)
     certificates.set_own_expiries({"/a.pem": DAY_S})
-    assert "/a.pem has the expiry date 1970-01-02 00:00Z" in alerts.messages["/a.pem"]
+    assert "/a.pem has the expiry date 1970-01-02 00:00Z" in alerts.messages_by_subject["/a.pem"]
     certificates.set_own_expiries({})
-    assert alerts.messages == {}
+    assert alerts.messages_by_subject == {}

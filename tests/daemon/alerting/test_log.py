@@ -65,18 +65,18 @@ class AlertLogHarness:
         self.status = replace(controller.status, **status)
         self._stream = io.StringIO()
         set_up_logging(as_json=True, stream=self._stream)
-        self.mono = 0.0
-        self.log = AlertLog(lambda: self.mono)
+        self.now_mono = 0.0
+        self.log = AlertLog(lambda: self.now_mono)
 
     def publish(
         self, *alerts: StatusAlert, after_s: float = 0.0, lease: Lease | None = None
     ) -> list[dict[str, Any]]:
         """Publish a status with these alerts, and return the new lines."""
-        self.mono += after_s
+        self.now_mono += after_s
         self.log.observe(replace(self.status, attention=alerts, lease=lease))
-        return self.lines()
+        return self.take_lines()
 
-    def lines(self) -> list[dict[str, Any]]:
+    def take_lines(self) -> list[dict[str, Any]]:
         lines = self._stream.getvalue().splitlines()
         self._stream.seek(0)
         self._stream.truncate()
@@ -94,12 +94,12 @@ def test_alert_is_logged_once_at_its_severity_and_when_it_resolves(
     alert_log, raft_alert = AlertLogHarness(), alert(severity, "raft-no-leader", "m1")
     (firing_line,) = alert_log.publish(raft_alert)
     assert summaries([firing_line]) == [f"{level} alert firing: it failed"]
-    identity = {"kind": "raft-no-leader", "subject": "m1", "severity": severity}
-    assert firing_line["fields"] == {**identity, "state": "firing", "next": "fix it"}
+    identity_fields = {"kind": "raft-no-leader", "subject": "m1", "severity": severity}
+    assert firing_line["fields"] == {**identity_fields, "state": "firing", "next": "fix it"}
     assert alert_log.publish(raft_alert, after_s=86400) == []
     (resolved_line,) = alert_log.publish()
     assert summaries([resolved_line]) == ["info alert resolved: no leader"]
-    assert resolved_line["fields"] == {**identity, "state": "resolved"}
+    assert resolved_line["fields"] == {**identity_fields, "state": "resolved"}
 
 
 def test_resolved_line_has_the_title_and_subject_instead_of_the_text() -> None:
@@ -116,7 +116,7 @@ def failing_lb(name: str, state: LoadBalancerState, *addresses: str) -> LoadBala
 
 
 @pytest.mark.parametrize(
-    ("www_down", "api_down", "label"),
+    ("www_down_ips", "api_down_ips", "label"),
     [
         (["192.0.2.1"], ["192.0.2.1"], f"192.0.2.1 in {API} and {WWW}"),
         (["192.0.2.1", "192.0.2.2"], ["192.0.2.1", "192.0.2.2"], f"192.0.2.2 in {API} and {WWW}"),
@@ -124,11 +124,11 @@ def failing_lb(name: str, state: LoadBalancerState, *addresses: str) -> LoadBala
     ],
 )
 def test_resolved_line_names_only_an_address_that_failed_in_all_its_names(
-    www_down: list[str], api_down: list[str], label: str
+    www_down_ips: list[str], api_down_ips: list[str], label: str
 ) -> None:
     views = {
-        WWW: failing_lb(WWW, "degraded", *www_down),
-        API: failing_lb(API, "degraded", *api_down),
+        WWW: failing_lb(WWW, "degraded", *www_down_ips),
+        API: failing_lb(API, "degraded", *api_down_ips),
     }
     alert_log = AlertLogHarness(loadbalancers=views)
     alert_log.publish(
@@ -166,8 +166,8 @@ def test_recovery_of_a_name_that_dns_does_not_serve_resolves_its_alert() -> None
 
 def test_alert_of_a_rejection_that_is_still_recorded_is_closed_not_resolved() -> None:
     alert_log = AlertLogHarness()
-    operator = replace(alert_log.status.operator, dropped={"c1": Approval("c1", "kim", 0.0)})
-    alert_log.status = replace(alert_log.status, operator=operator)
+    operator_state = replace(alert_log.status.operator, dropped={"c1": Approval("c1", "kim", 0.0)})
+    alert_log.status = replace(alert_log.status, operator=operator_state)
     alert_log.publish(alert("info", "dropped", "c1"))
     alert_log.publish(alert("info", "dropped", "c1"), after_s=INFO_DELAY_S)
     assert summaries(alert_log.publish()) == [
@@ -179,7 +179,7 @@ def test_resolved_line_reports_that_the_name_was_removed() -> None:
     alert_log = AlertLogHarness(loadbalancers={WWW: lb(WWW, ep("http://192.0.2.1:80"))})
     alert_log.publish(alert("critical", "all-down"))
     alert_log.log.observe(replace(alert_log.status, loadbalancers={}, attention=()))
-    (end_line,) = alert_log.lines()
+    (end_line,) = alert_log.take_lines()
     assert end_line["msg"].endswith(f"; {WWW} was removed from the configuration")
 
 
@@ -200,7 +200,7 @@ def test_alert_that_shutdown_clears_is_not_logged_as_resolved() -> None:
 
 
 @pytest.mark.parametrize(
-    ("old_alert", "new_alert", "text"),
+    ("old_alert_key", "new_alert_key", "text"),
     [
         (("no-zone", WWW), ("zone-unknown", WWW), f"zone not found ({WWW})|zone lookup failed"),
         (("degraded", WWW), ("all-down", WWW), f"degraded ({WWW})|all endpoints down"),
@@ -222,13 +222,13 @@ def test_alert_that_shutdown_clears_is_not_logged_as_resolved() -> None:
     ],
 )
 def test_alert_that_another_takes_over_is_logged_as_replaced(
-    old_alert: tuple[str, str], new_alert: tuple[str, str], text: str
+    old_alert_key: tuple[str, str], new_alert_key: tuple[str, str], text: str
 ) -> None:
     alert_log = AlertLogHarness(
         loadbalancers={WWW: replace(lb(WWW, ep("http://192.0.2.1:80")), zone=None)}
     )
-    alert_log.publish(alert("critical", *old_alert))
-    _, end_line = alert_log.publish(alert("critical", *new_alert, "it spread"))
+    alert_log.publish(alert("critical", *old_alert_key))
+    _, end_line = alert_log.publish(alert("critical", *new_alert_key, "it spread"))
     assert end_line["msg"] == "alert replaced: " + text.replace("|", ", now reported as: ")
 
 
@@ -258,14 +258,14 @@ def test_alert_that_cannot_be_evaluated_is_closed_not_resolved(
     kind: str, state: LoadBalancerState, obstacle: str
 ) -> None:
     view = lb(WWW, ep("http://192.0.2.1:80", "unknown"), state=state, zone=None)
-    alert_log, lookup = (
+    alert_log, lookup_alert = (
         AlertLogHarness(loadbalancers={WWW: view}),
         alert("warning", "zone-unknown", "a.org"),
     )
     critical_alert = alert("critical", kind, "192.0.2.1" if kind == "outage" else WWW)
     critical_alert = critical_alert._replace(facts=AlertFacts(names=(WWW,)))
-    alert_log.publish(lookup, critical_alert)
-    (closed_line,) = alert_log.publish(lookup)
+    alert_log.publish(lookup_alert, critical_alert)
+    (closed_line,) = alert_log.publish(lookup_alert)
     assert closed_line["msg"].startswith("alert closed: ")
     assert closed_line["msg"].endswith(f" ({WWW}); cannot be checked while {obstacle}")
     assert closed_line["fields"]["state"] == "resolved"
@@ -281,9 +281,12 @@ def test_lower_severity_is_reported_if_the_text_is_unchanged() -> None:
 
 def test_alert_that_ends_with_the_lease_is_logged_as_closed() -> None:
     alert_log, lease = AlertLogHarness(), Lease("here", FencingToken("owner", 1, 0, "n1"))
-    zone, agent = alert("critical", "zone-error", "example.org"), alert("warning", "agent-silent")
-    alert_log.publish(zone, agent, lease=lease)
-    (closed_line,) = alert_log.publish(agent)
+    zone, agent_alert = (
+        alert("critical", "zone-error", "example.org"),
+        alert("warning", "agent-silent"),
+    )
+    alert_log.publish(zone, agent_alert, lease=lease)
+    (closed_line,) = alert_log.publish(agent_alert)
     assert closed_line["msg"] == (
         "alert closed: zone error (example.org); "
         "the next leader raises it again if it still applies"
@@ -295,7 +298,7 @@ def test_alert_that_ends_with_the_lease_is_logged_as_closed() -> None:
 def test_former_leaders_alert_is_closed_and_its_return_is_not_flapping() -> None:
     alert_log, zone = AlertLogHarness(), alert("critical", "zone-error", "example.org")
     alert_log.log = AlertLog(
-        lambda: alert_log.mono, lambda kind, _: "the leader changed" * (kind == zone.kind)
+        lambda: alert_log.now_mono, lambda kind, _: "the leader changed" * (kind == zone.kind)
     )
     for _ in range(4):
         assert summaries(alert_log.publish(zone, after_s=5)) == ["error alert firing: it failed"]
@@ -308,10 +311,10 @@ def test_former_leaders_alert_is_closed_and_its_return_is_not_flapping() -> None
 def test_alert_of_a_rejected_change_is_closed_not_resolved() -> None:
     alert_log = AlertLogHarness()
     alert_log.publish(alert("warning", "held-first-contact", "4b3235b0"))
-    operator = replace(
+    operator_state = replace(
         alert_log.status.operator, dropped={"4b3235b0": Approval("4b3235b0", "kim", 0.0)}
     )
-    alert_log.status = replace(alert_log.status, operator=operator)
+    alert_log.status = replace(alert_log.status, operator=operator_state)
     assert summaries(alert_log.publish()) == [
         "info alert closed: unmanaged record (change 4b3235b0); the change was rejected"
     ]
@@ -329,22 +332,22 @@ def test_brief_info_alert_is_not_logged_unless_it_escalates() -> None:
 async def test_delayed_line_is_written_without_a_new_status(autojump_clock: MockClock) -> None:
     alert_log = AlertLogHarness()
     alert_log.publish(alert("info", "paused"))
-    alert_log.mono += INFO_DELAY_S
+    alert_log.now_mono += INFO_DELAY_S
     with trio.move_on_after(5):
         await alert_log.log.run()
-    assert summaries(alert_log.lines()) == ["info alert firing: it failed"]
+    assert summaries(alert_log.take_lines()) == ["info alert firing: it failed"]
 
 
 def test_changed_text_is_logged_at_growing_intervals() -> None:
     alert_log = AlertLogHarness()
-    logged_at = [
+    log_times_s = [
         second
         for second in range(1500)
         if alert_log.publish(
             alert("warning", "zone-error", text=f"failed {second} times"), after_s=1
         )
     ]
-    assert logged_at == [0, 10, 70, 370, 1270]
+    assert log_times_s == [0, 10, 70, 370, 1270]
 
 
 def test_flapping_alert_stays_firing_until_it_is_stable() -> None:
@@ -365,14 +368,17 @@ def test_flapping_alert_stays_firing_until_it_is_stable() -> None:
 
 def test_mass_failure_is_rate_limited_and_delays_no_other_kind_or_severity() -> None:
     alert_log = AlertLogHarness()
-    flood = [alert("warning", "zone-error", f"zone{n}") for n in range(100)]
-    lines = alert_log.publish(*flood, alert("warning", "zone-error", "more"))
+    flood_alerts = [alert("warning", "zone-error", f"zone{n}") for n in range(100)]
+    lines = alert_log.publish(*flood_alerts, alert("warning", "zone-error", "more"))
     assert [line["fields"].get("subject") for line in lines[BURST_LINES:]] == ["more", None]
     assert (lines[-1]["level"], lines[-1]["fields"]["delayed"]) == ("warning", 100 - BURST_LINES)
-    flood += [alert("warning", "zone-error", "more")]
-    flood += [alert("critical", "zone-error", "late"), alert("warning", "raft-silent", "m2")]
-    assert [line["fields"]["subject"] for line in alert_log.publish(*flood)] == ["late", "m2"]
-    later_lines = [alert_log.publish(*flood, after_s=1) for _ in range(100 - BURST_LINES)]
+    flood_alerts += [alert("warning", "zone-error", "more")]
+    flood_alerts += [alert("critical", "zone-error", "late"), alert("warning", "raft-silent", "m2")]
+    assert [line["fields"]["subject"] for line in alert_log.publish(*flood_alerts)] == [
+        "late",
+        "m2",
+    ]
+    later_lines = [alert_log.publish(*flood_alerts, after_s=1) for _ in range(100 - BURST_LINES)]
     subjects = [line["fields"].get("subject") for lines in later_lines for line in lines]
     assert [subject for subject in subjects if subject] == [
         f"zone{n}" for n in range(BURST_LINES, 100)
@@ -382,10 +388,10 @@ def test_mass_failure_is_rate_limited_and_delays_no_other_kind_or_severity() -> 
 def test_active_alert_is_not_resolved_when_more_than_100_change_their_order() -> None:
     # Held changes move to the end of their list whenever their zone is planned again.
     held_alerts = [alert("critical", "held-withdrawal", f"c{n}") for n in range(150)]
-    alert_log, alerts, history = AlertLogHarness(), AlertList(), ChangeHistory(lambda *_: None)
+    alert_log, alert_list, history = AlertLogHarness(), AlertList(), ChangeHistory(lambda *_: None)
     lines = []
     for ordering in (held_alerts, held_alerts[10:] + held_alerts[:10]):
-        listed_alerts = alerts.update(
+        listed_alerts = alert_list.update(
             ordering, history, {}, Settings(), Now(0, 0, 0), waits_for_agents=False
         )
         lines += alert_log.publish(*listed_alerts, after_s=1)
@@ -424,8 +430,8 @@ def test_held_change_has_the_fields_of_its_event_also_when_it_resolves() -> None
     alert_log = AlertLogHarness(changes=(held_change,))
     (firing_line,) = alert_log.publish(alert("critical", "held-withdrawal", "c1"))
     subject_fields = {"lb": WWW, "address": "192.0.2.2"}
-    event = {"event": "held", "id": "c1", "addresses": "192.0.2.2"}
-    assert firing_line["fields"].items() >= (subject_fields | event).items()
+    event_fields = {"event": "held", "id": "c1", "addresses": "192.0.2.2"}
+    assert firing_line["fields"].items() >= (subject_fields | event_fields).items()
     EventLog().append(LogEntry(0.0, "held", "held c1: it failed", {}))
     (resolved_line,) = alert_log.publish()
     assert resolved_line["fields"].items() >= subject_fields.items()

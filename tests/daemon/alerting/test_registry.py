@@ -23,15 +23,15 @@ def empty_status() -> Status:
 
 
 def test_active_alert_keeps_its_start_time() -> None:
-    wall, change_count = 100.0, 0
+    now_wall, change_count = 100.0, 0
 
     def on_change() -> None:
         nonlocal change_count
         change_count += 1
 
-    alerts = ActiveAlerts(lambda: wall, on_change)
+    alerts = ActiveAlerts(lambda: now_wall, on_change)
     alerts.put("info", "password", "autodns", "soon", "set a new one")
-    wall = 200.0
+    now_wall = 200.0
     alerts.put("critical", "calls", "autodns", "stopped", "reload")
     alerts.put("info", "password", "autodns", "soon", "set a new one")
     assert change_count == 2
@@ -61,8 +61,10 @@ def test_instance_local_alerts_are_not_shared_with_other_members() -> None:
     alerts = ActiveAlerts(lambda: 100.0, lambda: None)
     alerts.put("critical", "server-silent", "the DNS server", "it does not answer", "start it")
     alerts.put("warning", "config-refused", "fra-1", "a typing error", "correct it")
-    released = StatusAlert("warning", "released", "old.example.org", 50.0, "it left", "release it")
-    merged_status = alerts.merge_into(replace(empty_status(), attention=(released,)))
+    released_alert = StatusAlert(
+        "warning", "released", "old.example.org", 50.0, "it left", "release it"
+    )
+    merged_status = alerts.merge_into(replace(empty_status(), attention=(released_alert,)))
     kinds = {alert.kind for alert in alerts.without_local_alerts(merged_status.attention)}
     assert kinds == {"server-silent", "released"}
 

@@ -15,7 +15,7 @@ from dnslb.model.votes.health import DOWN, UP, Report
 MONITORS = MonitorList((Monitor("http", "192.0.2.1", 80, "/", host_header="example.org"),), (0,))
 
 
-class Warnings(dict[str, str]):
+class FakeAlerts(dict[str, str]):
     def put(self, severity: str, kind: str, subject: str, sentence: str, next_step: str) -> None:
         assert severity == ("warning" if kind.startswith("response-") else "info")
         self[kind] = sentence
@@ -24,12 +24,12 @@ class Warnings(dict[str, str]):
         self.pop(kind, None)
 
 
-def report(agent: str, note: OriginNote | None, vote: int = UP) -> Report:
+def make_report(agent: str, note: OriginNote | None, vote: int = UP) -> Report:
     return Report(agent, MONITORS, bytes([vote]), 0.0, 0.0, origins={0: note} if note else {})
 
 
 @pytest.mark.parametrize(
-    ("note", "kinds"),
+    ("note", "alert_kinds"),
     [
         ("stale", ["response-stale"]),
         ("became-file", ["response-static"]),
@@ -39,47 +39,51 @@ def report(agent: str, note: OriginNote | None, vote: int = UP) -> Report:
     ],
 )
 def test_signs_of_a_failed_application_are_warnings_and_other_signs_are_info(
-    note: OriginNote, kinds: list[str]
+    note: OriginNote, alert_kinds: list[str]
 ) -> None:
-    warnings = Warnings()
-    ResponseOriginAlerts(warnings).add_report(report("a", note), ["a"])
-    assert list(warnings) == kinds
-    assert all("http://example.org/ at 192.0.2.1" in text for text in warnings.values())
+    alerts = FakeAlerts()
+    ResponseOriginAlerts(alerts).add_report(make_report("a", note), ["a"])
+    assert list(alerts) == alert_kinds
+    assert all("http://example.org/ at 192.0.2.1" in text for text in alerts.values())
 
 
 @pytest.mark.parametrize(
     ("last_report", "agents"),
-    [(report("a", None), "ab"), (report("a", "stale", DOWN), "ab"), (report("b", None), "b")],
+    [
+        (make_report("a", None), "ab"),
+        (make_report("a", "stale", DOWN), "ab"),
+        (make_report("b", None), "b"),
+    ],
     ids=["recovered", "check-fails", "agent-removed"],
 )
 def test_warning_lasts_while_an_agent_reports_it(last_report: Report, agents: str) -> None:
-    warnings = Warnings()
-    alerts = ResponseOriginAlerts(warnings)
-    alerts.add_report(report("a", "stale"), "ab")
-    alerts.add_report(report("b", None), "ab")
-    assert list(warnings) == ["response-stale"]
-    alerts.add_report(last_report, agents)
-    assert not warnings
+    fake_alerts = FakeAlerts()
+    origin_alerts = ResponseOriginAlerts(fake_alerts)
+    origin_alerts.add_report(make_report("a", "stale"), "ab")
+    origin_alerts.add_report(make_report("b", None), "ab")
+    assert list(fake_alerts) == ["response-stale"]
+    origin_alerts.add_report(last_report, agents)
+    assert not fake_alerts
 
 
 def test_no_alert_for_a_site_whose_options_check_is_not_passing_yet() -> None:
     server = template_endpoint("example.org", "192.0.2.1")
     lb = LoadBalancer("example.org", (server,), visits=checks_before_detection([server], "/"))
-    warnings = Warnings()
-    ResponseOriginAlerts(warnings).add_report(report("a", "file"), ["a"], [lb])
-    assert not warnings
+    alerts = FakeAlerts()
+    ResponseOriginAlerts(alerts).add_report(make_report("a", "file"), ["a"], [lb])
+    assert not alerts
 
 
 @pytest.mark.parametrize(
-    ("host", "vote", "warns"),
+    ("host", "vote", "expects_warning"),
     [("example.org", UP, False), ("example.org", DOWN, True), ("example.net", UP, True)],
 )
 def test_no_warning_while_another_check_reaches_the_application(
-    host: str, vote: int, warns: bool
+    host: str, vote: int, expects_warning: bool
 ) -> None:
     other_monitor = Monitor("http", "192.0.2.1", 80, "/health", host_header=host)
     monitors = MonitorList((*MONITORS.monitors, other_monitor), (0, 1))
-    warnings = Warnings()
-    stale = Report("a", monitors, bytes([UP, vote]), 0.0, 0.0, origins={0: "stale"})
-    ResponseOriginAlerts(warnings).add_report(stale, ["a"])
-    assert bool(warnings) == warns
+    alerts = FakeAlerts()
+    stale_report = Report("a", monitors, bytes([UP, vote]), 0.0, 0.0, origins={0: "stale"})
+    ResponseOriginAlerts(alerts).add_report(stale_report, ["a"])
+    assert bool(alerts) == expects_warning

@@ -22,9 +22,9 @@ from tests.sources.prober.checks.services.scripted_servers import MYSQL_GREETING
 
 def test_notice_lasts_while_any_agent_only_connects() -> None:
     alerts = Mock(Alerts)
-    notices, agents = ServiceCheckAlerts(alerts), ("a", "b")
+    service_alerts, agents = ServiceCheckAlerts(alerts), ("a", "b")
     monitors = MonitorList((Monitor("tcp", "192.0.2.1", 6379, service="redis"),))
-    limited = Report(
+    connect_only_report = Report(
         agent="a",
         monitors=monitors,
         votes=bytes([UP]),
@@ -32,14 +32,14 @@ def test_notice_lasts_while_any_agent_only_connects() -> None:
         arrived_mono=0.0,
         arrived_wall=0.0,
     )
-    notices.add_report(limited, agents)
-    severity, kind, _, sentence, _ = alerts.put.call_args.args
+    service_alerts.add_report(connect_only_report, agents)
+    severity, kind, _, message, _ = alerts.put.call_args.args
     assert (severity, kind) == ("info", "connect-only")
-    assert "redis://192.0.2.1:6379" in sentence
+    assert "redis://192.0.2.1:6379" in message
     alerts.reset_mock()
-    notices.add_report(replace(limited, agent="b", reasons={}), agents)
+    service_alerts.add_report(replace(connect_only_report, agent="b", reasons={}), agents)
     assert not alerts.mock_calls
-    notices.add_report(replace(limited, reasons={}), agents)
+    service_alerts.add_report(replace(connect_only_report, reasons={}), agents)
     alerts.clear.assert_any_call("connect-only")
 
 

@@ -29,8 +29,10 @@ LONG_TTL_LB = balancer(API, IP_1, f"tcp://{IP_2}:443", ttl=3600)
 class DrainWaiter:
     """A controller, and the state of a ``drain --wait`` on it."""
 
-    def __init__(self, *lbs: LoadBalancer, unverified: str | None = "it is turned off") -> None:
-        self.sim = ControllerSim(settings(*lbs, unverified=unverified)).start()
+    def __init__(
+        self, *lbs: LoadBalancer, unverified_reason: str | None = "it is turned off"
+    ) -> None:
+        self.sim = ControllerSim(settings(*lbs, unverified=unverified_reason)).start()
         self.began_wall = self.sim.now.wall
         self.run(5000)
 
@@ -64,7 +66,7 @@ class DrainWaiter:
         self.response = self.sim.responses[-1]
         return self.response
 
-    def state(self) -> float | str | None:
+    def blocker_or_remaining_s(self) -> float | str | None:
         """Return why the wait fails, or else its remaining seconds if they are known."""
         status = self.sim.status
         wait_args = (status, self.command, with_wait_names(status, self.command, self.response))
@@ -80,7 +82,7 @@ def test_wait_continues_when_the_address_is_no_longer_configured(
     waiter = DrainWaiter(TWO_ADDRESS_LB)
     waiter.drain(subject, lb)
     waiter.reload(*lbs)
-    assert waiter.state() == 299
+    assert waiter.blocker_or_remaining_s() == 299
 
 
 @pytest.mark.parametrize("subject", [IP_2, f"{IP_2}:80"])
@@ -90,7 +92,7 @@ def test_retry_under_a_new_leader_still_waits_for_the_removed_address(subject: s
     waiter.reload(ONE_ADDRESS_LB)
     waiter.restart()
     assert waiter.send().sentence == f"drain {subject} was applied"
-    assert waiter.state() == 299
+    assert waiter.blocker_or_remaining_s() == 299
     assert waiter.drain(subject, WWW).ok, "the operator can also repeat the command"
 
 
@@ -99,17 +101,19 @@ def test_retry_that_finds_no_address_fails() -> None:
     waiter.drain("site:fra")
     waiter.reload(ONE_ADDRESS_LB)
     waiter.send()
-    assert "cannot tell which addresses to wait for" in str(waiter.state())
+    assert "cannot tell which addresses to wait for" in str(waiter.blocker_or_remaining_s())
 
 
-@pytest.mark.parametrize("restarts", [False, True])
-def test_wait_includes_a_name_that_dropped_the_address_before_the_drain(restarts: bool) -> None:
+@pytest.mark.parametrize("should_restart", [False, True])
+def test_wait_includes_a_name_that_dropped_the_address_before_the_drain(
+    should_restart: bool,
+) -> None:
     waiter = DrainWaiter(TWO_ADDRESS_LB, LONG_TTL_LB)
     waiter.reload(TWO_ADDRESS_LB, balancer(API, IP_1, ttl=3600))
-    if restarts:
+    if should_restart:
         waiter.restart()
     waiter.drain()
-    assert waiter.state() == 3599
+    assert waiter.blocker_or_remaining_s() == 3599
 
 
 def test_unrelated_name_with_a_long_ttl_does_not_delay_the_wait_after_a_restart() -> None:
@@ -118,36 +122,36 @@ def test_unrelated_name_with_a_long_ttl_does_not_delay_the_wait_after_a_restart(
     waiter.run(5000)
     waiter.restart()
     waiter.drain()
-    assert waiter.state() == 300
+    assert waiter.blocker_or_remaining_s() == 300
 
 
 def test_ttl_under_a_new_leader_runs_from_when_a_lagging_name_server_catches_up() -> None:
-    waiter = DrainWaiter(TWO_ADDRESS_LB, unverified=None)
+    waiter = DrainWaiter(TWO_ADDRESS_LB, unverified_reason=None)
     waiter.drain()
     waiter.restart()
     waiter.run(100)
-    assert waiter.state() is None
+    assert waiter.blocker_or_remaining_s() is None
     sim = waiter.sim
     confirmations = tuple(
-        ConfirmedRRset(one, 100.0) for one in sim.expected["example.org"].values()
+        ConfirmedRRset(rrset, 100.0) for rrset in sim.expected_rrsets["example.org"].values()
     )
     sim.feed(PublicationChecked(VerificationReport("example.org", confirmations, ())))
-    assert waiter.state() == 300
+    assert waiter.blocker_or_remaining_s() == 300
 
 
 def test_released_name_fails_the_wait_until_its_records_are_deleted() -> None:
     waiter = DrainWaiter(TWO_ADDRESS_LB, LONG_TTL_LB)
     waiter.reload(TWO_ADDRESS_LB)
     waiter.drain()
-    assert waiter.state() == (
+    assert waiter.blocker_or_remaining_s() == (
         f"{IP_2} is still in DNS for {API}, which is no longer configured or declared; restore "
         f"that name, or run dnslbctl release {API} --delete"
     )
     assert waiter.drain(f"{IP_2}:80").ok
-    assert waiter.state() == 300
+    assert waiter.blocker_or_remaining_s() == 300
     assert waiter.sim.command("release", API, delete=True).ok
     waiter.drain()
-    assert waiter.state() == 3600
+    assert waiter.blocker_or_remaining_s() == 3600
 
 
 def test_refusal_for_an_address_that_only_a_released_name_has_names_that_record() -> None:
@@ -160,7 +164,7 @@ def test_frozen_name_fails_the_wait() -> None:
     waiter = DrainWaiter(TWO_ADDRESS_LB, LONG_TTL_LB)
     waiter.reload(TWO_ADDRESS_LB, replace(LONG_TTL_LB, endpoints=(), fault="invalid endpoint"))
     waiter.drain()
-    assert waiter.state() == (
+    assert waiter.blocker_or_remaining_s() == (
         f"{IP_2} stays in DNS for {API}: the load balancer is frozen (invalid endpoint); fix that, "
         "then run dnslbctl reload"
     )
@@ -171,7 +175,7 @@ def test_paused_name_that_no_longer_lists_the_address_fails_the_wait() -> None:
     waiter.sim.command("pause", API)
     waiter.reload(TWO_ADDRESS_LB, balancer(API, IP_1))
     waiter.drain()
-    assert str(waiter.state()).endswith(f"to resume, run dnslbctl resume {API}")
+    assert str(waiter.blocker_or_remaining_s()).endswith(f"to resume, run dnslbctl resume {API}")
 
 
 def test_last_address_of_a_later_name_fails_the_wait() -> None:
@@ -179,8 +183,10 @@ def test_last_address_of_a_later_name_fails_the_wait() -> None:
     waiter.drain()
     waiter.reload(TWO_ADDRESS_LB, balancer(API, IP_2))
     waiter.run(10)
-    assert str(waiter.state()).startswith(f"{IP_2} stays in DNS for {API}: ")
-    assert str(waiter.state()).endswith("repair or add another endpoint, then repeat the command")
+    assert str(waiter.blocker_or_remaining_s()).startswith(f"{IP_2} stays in DNS for {API}: ")
+    assert str(waiter.blocker_or_remaining_s()).endswith(
+        "repair or add another endpoint, then repeat the command"
+    )
 
 
 def test_site_drain_fails_the_wait_where_the_address_has_no_site() -> None:
@@ -188,7 +194,7 @@ def test_site_drain_fails_the_wait_where_the_address_has_no_site() -> None:
         balancer(WWW, IP_1, replace(endpoint(f"tcp://{IP_2}:80"), site="fra")), LONG_TTL_LB
     )
     waiter.drain("site:fra")
-    assert waiter.state() == (
+    assert waiter.blocker_or_remaining_s() == (
         f"{IP_2} stays in DNS for {API}: it is not part of the site there; drain {IP_2} itself"
     )
 
@@ -196,8 +202,8 @@ def test_site_drain_fails_the_wait_where_the_address_has_no_site() -> None:
 def test_force_up_during_the_wait_fails_it() -> None:
     waiter = DrainWaiter(TWO_ADDRESS_LB)
     waiter.drain()
-    waiter.sim.command("force-up", IP_2, by="eve")
-    assert 'forced up by eve (reason "test"); clear that' in str(waiter.state())
+    waiter.sim.command("force-up", IP_2, user="eve")
+    assert 'forced up by eve (reason "test"); clear that' in str(waiter.blocker_or_remaining_s())
 
 
 @pytest.mark.parametrize(("subject", "lb"), [(f"{IP_2}:80", None), (IP_2, WWW)])
@@ -206,31 +212,33 @@ def test_names_that_the_command_does_not_select_are_only_listed(
 ) -> None:
     waiter = DrainWaiter(TWO_ADDRESS_LB, LONG_TTL_LB)
     waiter.drain(subject, lb)
-    assert waiter.state() == 300
+    assert waiter.blocker_or_remaining_s() == 300
     lines = waiting.describe_propagation(waiter.sim.status, waiter.command, waiter.response)
     assert lines[0] == f"{IP_2} is still in DNS for {API}, which this command does not cover"
 
 
-@pytest.mark.parametrize("remaining", [[IP_1], []], ids=["edited", "deleted"])
-def test_wait_counts_the_ttl_of_an_address_that_was_removed_by_hand(remaining: list[str]) -> None:
+@pytest.mark.parametrize("remaining_ips", [[IP_1], []], ids=["edited", "deleted"])
+def test_wait_counts_the_ttl_of_an_address_that_was_removed_by_hand(
+    remaining_ips: list[str],
+) -> None:
     waiter = DrainWaiter(TWO_ADDRESS_LB)
     waiter.sim.command("pause")
-    waiter.sim.publish(WWW, *remaining, ttl=60)
+    waiter.sim.publish(WWW, *remaining_ips, ttl=60)
     waiter.sim.command("sync")
     waiter.run(10)
     waiter.drain()
-    assert waiter.state() == pytest.approx(290, abs=2)
+    assert waiter.blocker_or_remaining_s() == pytest.approx(290, abs=2)
 
 
 @pytest.mark.parametrize("ttl", [3600, 60])
 def test_new_leader_waits_for_an_address_whose_rrset_was_deleted(ttl: int) -> None:
     ipv6 = "2001:db8::2"
-    www = balancer(WWW, IP_1, ipv6)
-    waiter = DrainWaiter(www, balancer(API, IP_1, ipv6, ttl=3600))
-    waiter.reload(www, balancer(API, IP_1, ttl=ttl))
+    www_lb = balancer(WWW, IP_1, ipv6)
+    waiter = DrainWaiter(www_lb, balancer(API, IP_1, ipv6, ttl=3600))
+    waiter.reload(www_lb, balancer(API, IP_1, ttl=ttl))
     waiter.restart()
     waiter.drain(ipv6)
-    assert waiter.state() == pytest.approx(3599, abs=1)
+    assert waiter.blocker_or_remaining_s() == pytest.approx(3599, abs=1)
 
 
 def test_name_that_gets_the_address_after_its_absence_fails_the_wait() -> None:
@@ -239,7 +247,7 @@ def test_name_that_gets_the_address_after_its_absence_fails_the_wait() -> None:
     waiter.reload(ONE_ADDRESS_LB)
     waiter.reload(ONE_ADDRESS_LB, LONG_TTL_LB)
     waiter.run(10)
-    assert waiter.state() == (
+    assert waiter.blocker_or_remaining_s() == (
         f"the drain of {IP_2} in {API} was cleared by another command, or never covered that name; "
         "see dnslbctl overrides"
     )
@@ -255,11 +263,11 @@ def waiter_after_deletion() -> DrainWaiter:
     return waiter
 
 
-def assert_outlasts(waiter: DrainWaiter, left_s: float) -> None:
-    """Assert that the wait outlasts ``left_s``, by at most the allowance for late name servers."""
-    state = waiter.state()
-    assert isinstance(state, float)
-    assert left_s <= state <= left_s + 660
+def assert_outlasts(waiter: DrainWaiter, ttl_left_s: float) -> None:
+    """Assert that the wait outlasts ``ttl_left_s``, by at most the allowance for late name servers."""
+    remaining_s = waiter.blocker_or_remaining_s()
+    assert isinstance(remaining_s, float)
+    assert ttl_left_s <= remaining_s <= ttl_left_s + 660
 
 
 def test_new_leaders_wait_for_the_ttl_of_a_deleted_name() -> None:
@@ -271,7 +279,7 @@ def test_new_leaders_wait_for_the_ttl_of_a_deleted_name() -> None:
     assert_outlasts(waiter, 3588)
     assert {key.name for key in waiter.sim.state.checkpoint.owned} == {WWW}
     waiter.drain(IP_2, WWW)
-    assert waiter.state() == 299, "the deleted name is not selected"
+    assert waiter.blocker_or_remaining_s() == 299, "the deleted name is not selected"
 
 
 def test_ttl_of_a_deleted_name_counts_when_it_is_configured_again_with_a_shorter_one() -> None:
@@ -294,13 +302,15 @@ def test_lowered_ttl_of_a_deleted_name_counts_under_a_new_leader() -> None:
     assert_outlasts(waiter, 3587)
 
 
-@pytest.mark.parametrize("delete", [False, True])
-def test_deleted_name_is_remembered_when_the_name_that_stores_it_is_released(delete: bool) -> None:
+@pytest.mark.parametrize("deletes_records", [False, True])
+def test_deleted_name_is_remembered_when_the_name_that_stores_it_is_released(
+    deletes_records: bool,
+) -> None:
     waiter = waiter_after_deletion()
     other_lb = balancer("other.example.org", IP_1, IP_2)
     waiter.reload(other_lb)
     waiter.run(10)
-    assert waiter.sim.command("release", WWW, delete=delete).ok
+    assert waiter.sim.command("release", WWW, delete=deletes_records).ok
     waiter.run(10)
     waiter.restart()
     waiter.drain()
@@ -312,5 +322,5 @@ def test_deleted_name_is_forgotten_after_its_ttl() -> None:
     waiter.run(5000)
     waiter.restart()
     waiter.drain()
-    assert waiter.state() == 300
-    assert not any(one.released for one in waiter.sim.state.checkpoint.owned.values())
+    assert waiter.blocker_or_remaining_s() == 300
+    assert not any(rrset.released for rrset in waiter.sim.state.checkpoint.owned.values())

@@ -21,10 +21,10 @@ from dnslb.model.views.status import ChangeView, Status, StatusAlert, ZoneView
 from tests.doubles.operations import (
     NOW_WALL,
     VERIFIED_ZONE,
-    change,
     ep,
     lb,
     make_alert,
+    make_change,
     make_status,
 )
 
@@ -32,7 +32,7 @@ FAILING_ZONE = ZoneView(
     "example.org", NOW_WALL - 60, None, False, 3, "it refused", None, failed_wall=NOW_WALL - 9
 )
 OTHER_ZONE = ZoneView("example.net", NOW_WALL - 60, NOW_WALL - 60, False, 0, None, None)
-A = "192.0.2.1"
+IP_A = "192.0.2.1"
 SYNC_RESPONSE = RespondToCommand(1, True, "being read")
 
 
@@ -40,7 +40,7 @@ def sync(*subjects: str) -> Command:
     return Command("sync", subjects, "kim")
 
 
-def settled(*zones: ZoneView, command: Command = sync()) -> bool:  # noqa: B008 - frozen
+def is_sync_settled(*zones: ZoneView, command: Command = sync()) -> bool:  # noqa: B008 - frozen
     return is_settled(
         make_status(zones={z.name: z for z in zones}), command, SYNC_RESPONSE, NOW_WALL
     )
@@ -53,93 +53,109 @@ def describe(*zones: ZoneView, command: Command = sync()) -> tuple[str, ...]:  #
 
 
 def test_sync_waits_for_result_newer_than_the_command() -> None:
-    assert not settled(FAILING_ZONE), "what failed before says nothing of what is asked now"
-    assert settled(replace(FAILING_ZONE, failed_wall=NOW_WALL + 1))
+    assert not is_sync_settled(FAILING_ZONE), "what failed before says nothing of what is asked now"
+    assert is_sync_settled(replace(FAILING_ZONE, failed_wall=NOW_WALL + 1))
     reread_zone = replace(FAILING_ZONE, last_read_wall=NOW_WALL + 1)
-    assert not settled(reread_zone), (
+    assert not is_sync_settled(reread_zone), (
         "it is read again, and the write that failed has not been tried"
     )
-    for blocked in TRANSIENT_BLOCK_TEXTS:
-        assert not settled(replace(reread_zone, blocked=blocked))
-    assert settled(replace(reread_zone, blocked="paused"))
-    assert settled(replace(reread_zone, error=None, failed_wall=None))
+    for block_reason in TRANSIENT_BLOCK_TEXTS:
+        assert not is_sync_settled(replace(reread_zone, blocked=block_reason))
+    assert is_sync_settled(replace(reread_zone, blocked="paused"))
+    assert is_sync_settled(replace(reread_zone, error=None, failed_wall=None))
 
 
 def test_sync_of_one_zone_reports_only_that_zone() -> None:
     reread_zone = replace(OTHER_ZONE, last_read_wall=NOW_WALL + 1)
-    expected = "zone example.net was re-read and is in sync"
-    assert settled(FAILING_ZONE, reread_zone, command=sync("example.net"))
-    assert describe(FAILING_ZONE, reread_zone, command=sync("example.net")) == (expected,)
+    expected_message = "zone example.net was re-read and is in sync"
+    assert is_sync_settled(FAILING_ZONE, reread_zone, command=sync("example.net"))
+    assert describe(FAILING_ZONE, reread_zone, command=sync("example.net")) == (expected_message,)
     assert describe(FAILING_ZONE, reread_zone) == (
-        expected,
+        expected_message,
         "the sync of zone example.org failed: it refused",
     )
 
 
 def test_error_of_another_name_is_not_given_as_reason() -> None:
     """A refusal for one name does not block the other names in its zone."""
-    pending_lb = lb("www.example.org", ep(f"tcp://{A}:80", "down"), published=(A,), desired=())
-    response = RespondToCommand(1, True, "forced down", lbs=(pending_lb.name,), addresses=(A,))
+    pending_lb = lb(
+        "www.example.org", ep(f"tcp://{IP_A}:80", "down"), published=(IP_A,), desired=()
+    )
+    response = RespondToCommand(1, True, "forced down", lbs=(pending_lb.name,), addresses=(IP_A,))
 
     def explain(zone: ZoneView) -> str:
         status = make_status(pending_lb, zones={zone.name: zone})
-        return " ".join(describe_result({}, status, Command("force-down", (A,), "kim"), response))
+        return " ".join(
+            describe_result({}, status, Command("force-down", (IP_A,), "kim"), response)
+        )
 
     assert "it refused" in explain(FAILING_ZONE)
     assert "it refused" in explain(replace(FAILING_ZONE, refused=(pending_lb.name,)))
     assert "it refused" not in explain(replace(FAILING_ZONE, refused=("api.example.org",)))
 
 
-@pytest.mark.parametrize("kind", ["drain", "clear"])
-def test_command_waits_for_its_own_address_despite_a_refused_one(kind: str) -> None:
-    stays, refused = "192.0.2.2", "192.0.2.3"
-    before, after = ((A, stays), (stays,))[:: 1 if kind == "drain" else -1]
-    response = RespondToCommand(1, True, "done", ("www.example.org",), (A,))
-    command = Command(kind, (A,), "kim")
+@pytest.mark.parametrize("command_kind", ["drain", "clear"])
+def test_command_waits_for_its_own_address_despite_a_refused_one(command_kind: str) -> None:
+    kept_ip, refused_ip = "192.0.2.2", "192.0.2.3"
+    ips_before, ips_after = ((IP_A, kept_ip), (kept_ip,))[:: 1 if command_kind == "drain" else -1]
+    response = RespondToCommand(1, True, "done", ("www.example.org",), (IP_A,))
+    command = Command(command_kind, (IP_A,), "kim")
 
-    def status(published: tuple[str, ...], *bad: str) -> Status:
-        endpoint = ep(f"tcp://{A}:80", "up")
-        view = lb("www.example.org", endpoint, published=published, desired=(*after, refused))
+    def status(published_ips: tuple[str, ...], *refused_ips: str) -> Status:
+        endpoint = ep(f"tcp://{IP_A}:80", "up")
+        view = lb(
+            "www.example.org", endpoint, published=published_ips, desired=(*ips_after, refused_ip)
+        )
         zone = replace(
-            FAILING_ZONE, refused=(view.name,), refused_addresses={view.name: frozenset(bad)}
+            FAILING_ZONE,
+            refused=(view.name,),
+            refused_addresses={view.name: frozenset(refused_ips)},
         )
         return make_status(view, zones={zone.name: zone})
 
-    assert not is_settled(status(before, refused), command, response, NOW_WALL)
-    assert is_settled(status(after, refused), command, response, NOW_WALL)
-    for published in (before, after):
+    assert not is_settled(status(ips_before, refused_ip), command, response, NOW_WALL)
+    assert is_settled(status(ips_after, refused_ip), command, response, NOW_WALL)
+    for published_ips in (ips_before, ips_after):
         assert (
-            "refused" not in describe_result({}, status(published, refused), command, response)[0]
+            "refused"
+            not in describe_result({}, status(published_ips, refused_ip), command, response)[0]
         )
-    assert "it refused" in describe_result({}, status(before, A, refused), command, response)[0]
+    assert (
+        "it refused"
+        in describe_result({}, status(ips_before, IP_A, refused_ip), command, response)[0]
+    )
 
 
 @pytest.mark.parametrize("subject", ["www.example.org", "www.example.org A"])
 def test_name_left_unchanged_due_to_drift_is_not_reported_as_changing(subject: str) -> None:
-    pending_lb = lb("www.example.org", ep(f"tcp://{A}:80", "down"), published=(A,), desired=())
+    pending_lb = lb(
+        "www.example.org", ep(f"tcp://{IP_A}:80", "down"), published=(IP_A,), desired=()
+    )
     alert = make_alert("warning", "drift", subject)
     status = make_status(pending_lb, attention=(alert,))
     response, drain = (
-        RespondToCommand(1, True, "drained", (pending_lb.name,), (A,)),
-        Command("drain", (A,), "kim"),
+        RespondToCommand(1, True, "drained", (pending_lb.name,), (IP_A,)),
+        Command("drain", (IP_A,), "kim"),
     )
     assert is_settled(status, drain, response, NOW_WALL)
     assert alert.sentence in describe_result({}, status, drain, response)[0]
-    other = make_status(pending_lb, attention=(alert._replace(subject="api.example.org A"),))
-    assert not is_settled(other, drain, response, NOW_WALL)
+    other_status = make_status(pending_lb, attention=(alert._replace(subject="api.example.org A"),))
+    assert not is_settled(other_status, drain, response, NOW_WALL)
 
 
 def test_release_with_delete_explains_why_records_remain() -> None:
     name, healthy_zone = "old.example.org", replace(FAILING_ZONE, error=None, failed_wall=None)
-    response, delete = (
+    response, release_command = (
         RespondToCommand(1, True, "", (name,)),
         Command("release", (name,), "kim", delete=True),
     )
 
     def explain(**fields: object) -> str:
         status = make_status(released=(name,), **fields)
-        (message,) = describe_result({}, status, delete, response)
-        assert is_settled(status, delete, response, NOW_WALL) == ("in progress" not in message)
+        (message,) = describe_result({}, status, release_command, response)
+        assert is_settled(status, release_command, response, NOW_WALL) == (
+            "in progress" not in message
+        )
         return message
 
     alert = make_alert("warning", "drift", f"{name} A")
@@ -152,84 +168,88 @@ def test_release_with_delete_explains_why_records_remain() -> None:
 def test_site_drain_reports_number_of_withdrawn_addresses() -> None:
     names = ("a.example.org", "b.example.org")
     settled_lb, pending_lb = (
-        lb(names[0], ep(f"tcp://{A}:80"), published=(), desired=()),
-        lb(names[1], ep(f"tcp://{A}:80"), published=(A,), desired=()),
+        lb(names[0], ep(f"tcp://{IP_A}:80"), published=(), desired=()),
+        lb(names[1], ep(f"tcp://{IP_A}:80"), published=(IP_A,), desired=()),
     )
     drain, response = (
         Command("drain", ("site:fra",), "kim"),
-        RespondToCommand(1, True, "", names, (A,)),
+        RespondToCommand(1, True, "", names, (IP_A,)),
     )
     messages = describe_result(
-        dict.fromkeys(names, (A,)), make_status(settled_lb, pending_lb), drain, response
+        dict.fromkeys(names, (IP_A,)), make_status(settled_lb, pending_lb), drain, response
     )
     assert messages[0] == "1 address withdrawn from DNS"
     assert messages[1].startswith(f"DNS has not been updated for {names[1]}: ")
 
 
 def test_site_drain_reports_changed_addresses_outside_the_site() -> None:
-    addresses = (A, "192.0.2.2")
-    www = lb("www.example.org", ep(f"tcp://{A}:80"), published=addresses, desired=addresses)
+    addresses = (IP_A, "192.0.2.2")
+    www_lb = lb("www.example.org", ep(f"tcp://{IP_A}:80"), published=addresses, desired=addresses)
     drain = Command("drain", ("site:fra",), "kim")
-    response = RespondToCommand(1, True, "", (www.name,), (A,))
-    messages = describe_result({www.name: (A,)}, make_status(www), drain, response)
+    response = RespondToCommand(1, True, "", (www_lb.name,), (IP_A,))
+    messages = describe_result({www_lb.name: (IP_A,)}, make_status(www_lb), drain, response)
     assert messages == ("1 address outside this site added to DNS",)
 
 
 def test_held_return_of_another_address_does_not_settle_drain() -> None:
     pending_lb = lb(
-        "www.example.org", ep(f"tcp://{A}:80"), published=(A, "192.0.2.2"), desired=(A,)
+        "www.example.org", ep(f"tcp://{IP_A}:80"), published=(IP_A, "192.0.2.2"), desired=(IP_A,)
     )
-    held_return = change("722ada1f", state="held", before=(A,), after=(A, "192.0.2.9"))
+    held_return = make_change("722ada1f", state="held", before=(IP_A,), after=(IP_A, "192.0.2.9"))
     status = make_status(pending_lb, changes=(held_return,))
     response = RespondToCommand(1, True, "drained", (pending_lb.name,), ("192.0.2.2",))
     drain = Command("drain", ("192.0.2.2",), "kim")
     assert not is_settled(status, drain, response, NOW_WALL)
-    wanted = replace(held_return, after=(A,), before=(A, "192.0.2.2"))
-    assert is_settled(make_status(pending_lb, changes=(wanted,)), drain, response, NOW_WALL)
+    held_withdrawal = replace(held_return, after=(IP_A,), before=(IP_A, "192.0.2.2"))
+    assert is_settled(
+        make_status(pending_lb, changes=(held_withdrawal,)), drain, response, NOW_WALL
+    )
 
 
 def test_unconfirmed_write_keeps_command_unsettled() -> None:
-    www = lb("www.example.org", ep(f"tcp://{A}:80"))
-    unconfirmed_zone = replace(VERIFIED_ZONE, unconfirmed_names=frozenset({www.name}))
-    clear, response = (
-        Command("clear", (A,), "kim"),
-        RespondToCommand(1, True, "done", (www.name,), (A,)),
+    www_lb = lb("www.example.org", ep(f"tcp://{IP_A}:80"))
+    unconfirmed_zone = replace(VERIFIED_ZONE, unconfirmed_names=frozenset({www_lb.name}))
+    clear_command, response = (
+        Command("clear", (IP_A,), "kim"),
+        RespondToCommand(1, True, "done", (www_lb.name,), (IP_A,)),
     )
-    before = {www.name: (A,)}
-    for zone, is_known in ((VERIFIED_ZONE, True), (unconfirmed_zone, False)):
-        status = make_status(www, zones={"example.org": zone})
-        assert is_settled(status, clear, response, NOW_WALL) is is_known
-        (message,) = describe_result(before, status, clear, response)
-        assert ("is still in DNS" in message) is is_known
+    previous_ips_by_name = {www_lb.name: (IP_A,)}
+    for zone, is_confirmed in ((VERIFIED_ZONE, True), (unconfirmed_zone, False)):
+        status = make_status(www_lb, zones={"example.org": zone})
+        assert is_settled(status, clear_command, response, NOW_WALL) is is_confirmed
+        (message,) = describe_result(previous_ips_by_name, status, clear_command, response)
+        assert ("is still in DNS" in message) is is_confirmed
 
 
 def test_override_that_leaves_the_address_in_dns_gives_the_reason() -> None:
-    www = lb("www.example.org", ep(f"tcp://{A}:80"))
-    response = RespondToCommand(1, True, "forced down", (www.name,), (A,))
-    command = Command("force-down", (A,), "kim")
-    assert describe_result({www.name: (A,)}, make_status(www), command, response) == (
-        f"{A} stays in DNS for {www.name} despite the force-down: {www.sentence}",
+    www_lb = lb("www.example.org", ep(f"tcp://{IP_A}:80"))
+    response = RespondToCommand(1, True, "forced down", (www_lb.name,), (IP_A,))
+    command = Command("force-down", (IP_A,), "kim")
+    assert describe_result({www_lb.name: (IP_A,)}, make_status(www_lb), command, response) == (
+        f"{IP_A} stays in DNS for {www_lb.name} despite the force-down: {www_lb.sentence}",
     )
 
 
 def test_drain_of_the_last_healthy_address_does_not_call_it_unhealthy() -> None:
-    www = replace(lb("www.example.org", ep(f"tcp://{A}:80")), rule="keep")
-    response = RespondToCommand(1, True, "drained", (www.name,), (A,))
-    (message,) = describe_result({}, make_status(www), Command("drain", (A,), "kim"), response)
+    www_lb = replace(lb("www.example.org", ep(f"tcp://{IP_A}:80")), rule="keep")
+    response = RespondToCommand(1, True, "drained", (www_lb.name,), (IP_A,))
+    (message,) = describe_result(
+        {}, make_status(www_lb), Command("drain", (IP_A,), "kim"), response
+    )
     assert message.endswith("drain: every endpoint is down or drained, so it is the last resort")
 
 
 def test_clear_does_not_report_a_down_address_as_recovered() -> None:
-    view = lb("www.example.org", ep(f"tcp://{A}:80", "down"), published=(A,), desired=(A,))
-    response = RespondToCommand(1, True, "cleared", (view.name,), (A,))
-    [line] = describe_result({}, make_status(view), Command("clear", (A,), "kim"), response)
-    assert line.startswith(f"{A} is now in DNS for www.example.org, although it is down")
+    view = lb("www.example.org", ep(f"tcp://{IP_A}:80", "down"), published=(IP_A,), desired=(IP_A,))
+    response = RespondToCommand(1, True, "cleared", (view.name,), (IP_A,))
+    [line] = describe_result({}, make_status(view), Command("clear", (IP_A,), "kim"), response)
+    assert line.startswith(f"{IP_A} is now in DNS for www.example.org, although it is down")
 
 
 def test_sync_does_not_call_a_zone_with_differing_records_in_sync() -> None:
-    stale = lb("www.example.org", ep(f"tcp://{A}:80"), published=(), desired=(A,))
+    stale_lb = lb("www.example.org", ep(f"tcp://{IP_A}:80"), published=(), desired=(IP_A,))
     assert describe_result(
-        {}, make_status(stale, zones={VERIFIED_ZONE.name: VERIFIED_ZONE}), sync(), SYNC_RESPONSE
+        {}, make_status(stale_lb, zones={VERIFIED_ZONE.name: VERIFIED_ZONE}), sync(), SYNC_RESPONSE
     ) == (
         "zone example.org was re-read",
         "dnslb is updating www.example.org to the desired records",
@@ -237,11 +257,11 @@ def test_sync_does_not_call_a_zone_with_differing_records_in_sync() -> None:
 
 
 def test_sync_reports_only_the_external_changes_that_it_reverted() -> None:
-    reverted = change(cause="drift", state="applied", applied_wall=NOW_WALL + 1)
-    earlier = replace(reverted, id="c0ffee02", applied_wall=NOW_WALL - 1)
-    failover = replace(reverted, id="c0ffee03", cause="health")
-    elsewhere = replace(reverted, id="c0ffee04", zone="example.net")
-    changes = (reverted, earlier, failover, elsewhere)
+    drift_repair = make_change(cause="drift", state="applied", applied_wall=NOW_WALL + 1)
+    earlier_repair = replace(drift_repair, id="c0ffee02", applied_wall=NOW_WALL - 1)
+    failover = replace(drift_repair, id="c0ffee03", cause="health")
+    other_zone_repair = replace(drift_repair, id="c0ffee04", zone="example.net")
+    changes = (drift_repair, earlier_repair, failover, other_zone_repair)
     status = make_status(zones={VERIFIED_ZONE.name: VERIFIED_ZONE}, changes=changes)
     assert describe_result({}, status, sync(), SYNC_RESPONSE, since_wall=NOW_WALL) == (
         "zone example.org was re-read and is now in sync",
@@ -250,9 +270,9 @@ def test_sync_reports_only_the_external_changes_that_it_reverted() -> None:
 
 
 def test_sync_reports_the_external_change_that_it_is_reverting() -> None:
-    repair = change(cause="drift", state="applying")
-    www = lb("www.example.org", ep(f"tcp://{A}:80"), published=repair.before, desired=(A,))
-    status = make_status(www, zones={VERIFIED_ZONE.name: VERIFIED_ZONE}, changes=(repair,))
+    repair = make_change(cause="drift", state="applying")
+    www_lb = lb("www.example.org", ep(f"tcp://{IP_A}:80"), published=repair.before, desired=(IP_A,))
+    status = make_status(www_lb, zones={VERIFIED_ZONE.name: VERIFIED_ZONE}, changes=(repair,))
     assert describe_result({}, status, sync(), SYNC_RESPONSE, since_wall=NOW_WALL) == (
         "zone example.org was re-read",
         "www.example.org A was changed outside dnslb; restoring it (withdrawing 192.0.2.2)",
@@ -270,7 +290,7 @@ def test_sync_of_many_zones_scans_the_changes_only_once() -> None:
             return super().__iter__()
 
     zones = {name: replace(VERIFIED_ZONE, name=name) for name in ("a.org", "b.org", "c.org")}
-    status = replace(make_status(zones=zones), changes=CountedChanges([change()]))
+    status = replace(make_status(zones=zones), changes=CountedChanges([make_change()]))
     assert len(describe_result({}, status, sync(), SYNC_RESPONSE, since_wall=NOW_WALL)) == len(
         zones
     )
@@ -278,14 +298,14 @@ def test_sync_of_many_zones_scans_the_changes_only_once() -> None:
 
 
 def test_resume_lists_the_changes_that_will_be_written() -> None:
-    pending = change(state="pending")
-    status = make_status(changes=(pending,))
+    pending_change = make_change(state="pending")
+    status = make_status(changes=(pending_change,))
     [line] = describe_result({}, status, Command("resume", (), "kim"), SYNC_RESPONSE)
-    assert line == f"{pending.key} will be set to {', '.join(pending.after)}"
+    assert line == f"{pending_change.key} will be set to {', '.join(pending_change.after)}"
 
 
 def test_rejected_change_is_not_described_as_held_for_approval() -> None:
-    held_change = change("722ada1f", state="held")
+    held_change = make_change("722ada1f", state="held")
     assert held_change_reason(held_change).startswith("change 722ada1f is held for approval")
     assert held_change_reason(replace(held_change, dropped=True)).startswith(
         "an operator rejected change 722ada1f"
@@ -293,18 +313,21 @@ def test_rejected_change_is_not_described_as_held_for_approval() -> None:
 
 
 def test_sync_waits_for_the_changes_that_it_causes() -> None:
-    stale = lb("www.example.org", ep(f"tcp://{A}:80"), published=(), desired=(A,))
+    stale_lb = lb("www.example.org", ep(f"tcp://{IP_A}:80"), published=(), desired=(IP_A,))
     status = make_status(
-        stale, zones={VERIFIED_ZONE.name: replace(VERIFIED_ZONE, last_read_wall=NOW_WALL + 1)}
+        stale_lb, zones={VERIFIED_ZONE.name: replace(VERIFIED_ZONE, last_read_wall=NOW_WALL + 1)}
     )
     assert not is_settled(status, sync(), SYNC_RESPONSE, NOW_WALL)
     assert not is_sync_clean(status, sync())
 
 
 def test_sync_reports_the_critical_problems_of_its_own_zones() -> None:
-    frozen = StatusAlert.new("critical", Kind.NOT_READY, "www.example.org", "it is frozen", "thaw")
+    frozen_alert = StatusAlert.new(
+        "critical", Kind.NOT_READY, "www.example.org", "it is frozen", "thaw"
+    )
     status = make_status(
-        zones={VERIFIED_ZONE.name: VERIFIED_ZONE, OTHER_ZONE.name: OTHER_ZONE}, attention=(frozen,)
+        zones={VERIFIED_ZONE.name: VERIFIED_ZONE, OTHER_ZONE.name: OTHER_ZONE},
+        attention=(frozen_alert,),
     )
     assert (
         describe_result({}, status, sync("example.org"), SYNC_RESPONSE)[-1]
@@ -315,15 +338,17 @@ def test_sync_reports_the_critical_problems_of_its_own_zones() -> None:
     assert not is_sync_clean(make_status(zones={FAILING_ZONE.name: FAILING_ZONE}), sync())
 
 
-@pytest.mark.parametrize(("settles_s", "waits"), [(3, True), (96, False), (None, False)])
+@pytest.mark.parametrize(("settle_delay_s", "should_wait"), [(3, True), (96, False), (None, False)])
 def test_clear_waits_only_for_an_endpoint_that_returns_before_the_timeout(
-    settles_s: float | None, waits: bool
+    settle_delay_s: float | None, should_wait: bool
 ) -> None:
-    damped = ep(f"tcp://{A}:80", counts_as="dead", published=False)
-    damped = damped._replace(settles_wall=settles_s and NOW_WALL + settles_s)
-    view = lb("www.example.org", damped, published=("192.0.2.2",), desired=("192.0.2.2",))
-    response = RespondToCommand(1, True, "cleared", (view.name,), (A,))
+    damped_endpoint = ep(f"tcp://{IP_A}:80", counts_as="dead", published=False)
+    damped_endpoint = damped_endpoint._replace(
+        settles_wall=settle_delay_s and NOW_WALL + settle_delay_s
+    )
+    view = lb("www.example.org", damped_endpoint, published=("192.0.2.2",), desired=("192.0.2.2",))
+    response = RespondToCommand(1, True, "cleared", (view.name,), (IP_A,))
     assert (
-        is_settled(make_status(view), Command("clear", (A,), "kim"), response, NOW_WALL, 30)
-        != waits
+        is_settled(make_status(view), Command("clear", (IP_A,), "kim"), response, NOW_WALL, 30)
+        != should_wait
     )

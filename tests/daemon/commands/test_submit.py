@@ -20,8 +20,8 @@ STARTUP_MESSAGE = "the first checks are under way"
 async def test_drain_waits_for_first_health_checks(
     autojump_clock: MockClock,
 ) -> None:
-    www = lb("www.example.org", ep("tcp://192.0.2.1:80"))
-    status = Watchable(make_status(www, gate=STARTUP_MESSAGE))
+    www_lb = lb("www.example.org", ep("tcp://192.0.2.1:80"))
+    status = Watchable(make_status(www_lb, gate=STARTUP_MESSAGE))
     events: list[Event] = []
 
     def put_event(event: Event) -> None:
@@ -37,9 +37,9 @@ async def test_drain_waits_for_first_health_checks(
         nursery.start_soon(operations.perform, DRAIN, 30.0)
         await wait_all_tasks_blocked()
         assert not events
-        status.set(make_status(www))
+        status.set(make_status(www_lb))
     assert len(events) == 1
-    status.set(make_status(www, gate=STARTUP_MESSAGE))
+    status.set(make_status(www_lb, gate=STARTUP_MESSAGE))
     start_time = trio.current_time()
     assert (await operations.perform(DRAIN, 30.0)).ok
     assert trio.current_time() - start_time == CHECK_S_MAX, "agents may be silent for long"
@@ -49,17 +49,17 @@ async def test_clear_of_an_earlier_check_first_checks_the_address(
     autojump_clock: MockClock,
 ) -> None:
     override = Override("www", "tcp://192.0.2.1:80", "drain", "disk", "kim", 0.0, match="address")
-    www = lb("www", ep("tcp://192.0.2.1:8080"))
-    status = Watchable(make_status(www, operator=OperatorState({override.key: override})))
-    checked: list[str] = []
+    www_lb = lb("www", ep("tcp://192.0.2.1:8080"))
+    status = Watchable(make_status(www_lb, operator=OperatorState({override.key: override})))
+    rechecked_selectors: list[str] = []
 
     def put_event(event: Event) -> None:
         assert isinstance(event, CommandReceived)
         operations.deliver_reply(RespondToCommand(event.ticket, True, "done"))
 
     async def recheck(selector: str) -> None:
-        checked.append(selector)
+        rechecked_selectors.append(selector)
 
     operations = DaemonOperations(status, EventLog(), Clock(), put_event, recheck)
     assert (await operations.perform(Command("clear", ("192.0.2.1:80",), "kim"), 30.0)).ok
-    assert checked == ["192.0.2.1"]
+    assert rechecked_selectors == ["192.0.2.1"]

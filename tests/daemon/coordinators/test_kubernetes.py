@@ -21,7 +21,7 @@ K8S_FLAGS = ["-election=k8s", "-instance-id=dnslb-0", "-k8s-lock-namespace=dns",
 DRAIN = Command("drain", ("192.0.2.1",), "root", reason="x")
 
 
-def coordinator_of(loader: Loader, alerts: AlertRecorder, *flags: str) -> KubernetesCoordinator:
+def make_coordinator(loader: Loader, alerts: AlertRecorder, *flags: str) -> KubernetesCoordinator:
     async def perform(command: Command, timeout_s: float) -> CommandReply:
         return CommandReply(True, (f"done: {command.kind}",))
 
@@ -46,8 +46,8 @@ async def test_timings_and_names_are_those_of_the_configuration(
     loader: Loader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(secrets, "token_hex", lambda size: "9f" * size)
-    timings = ("-k8s-lease-duration=30", "-k8s-renew-deadline=15", "-k8s-retry-period=5")
-    coordinator = coordinator_of(loader, AlertRecorder(), *timings)
+    timing_flags = ("-k8s-lease-duration=30", "-k8s-renew-deadline=15", "-k8s-retry-period=5")
+    coordinator = make_coordinator(loader, AlertRecorder(), *timing_flags)
     election = coordinator.elector._election
     assert election.identity == f"dnslb-0_{'9f' * 8}"
     assert (election.timing.duration_s, election.timing.deadline_s, election.timing.retry_s) == (
@@ -60,18 +60,18 @@ async def test_timings_and_names_are_those_of_the_configuration(
 
 
 async def test_replica_that_gave_up_the_lease_is_not_a_successor(loader: Loader) -> None:
-    coordinator = coordinator_of(loader, AlertRecorder())
+    coordinator = make_coordinator(loader, AlertRecorder())
     assert coordinator.could_lead
     await coordinator.leave(clean=True)
     assert not coordinator.could_lead
 
 
 async def test_dry_run_stays_standby_instead_of_candidate(loader: Loader) -> None:
-    assert coordinator_of(loader, AlertRecorder(), "-dry-run").cluster.view().role == "standby"
+    assert make_coordinator(loader, AlertRecorder(), "-dry-run").cluster.view().role == "standby"
 
 
 async def test_command_is_refused_with_name_of_other_lease_holder(loader: Loader) -> None:
-    coordinator = coordinator_of(loader, AlertRecorder())
+    coordinator = make_coordinator(loader, AlertRecorder())
     assert (await coordinator.perform(DRAIN, 1.0)).sentences == ("done: drain",)
     now = FakeClock().now()
     coordinator.elector._election.on_read(foreign_lease(holderIdentity="dnslb-1_77"), now)
@@ -80,20 +80,21 @@ async def test_command_is_refused_with_name_of_other_lease_holder(loader: Loader
 
 
 @pytest.mark.parametrize(
-    ("agents", "alone"), [((), True), (("-agent=dnslb-0",), True), (("-agent=a,b,c",), False)]
+    ("agent_flags", "is_only_agent"),
+    [((), True), (("-agent=dnslb-0",), True), (("-agent=a,b,c",), False)],
 )
 def test_replica_that_is_the_only_agent_raises_alert(
-    loader: Loader, agents: tuple[str, ...], alone: bool
+    loader: Loader, agent_flags: tuple[str, ...], is_only_agent: bool
 ) -> None:
     alerts = AlertRecorder()
-    coordinator = coordinator_of(loader, alerts, *agents)
+    coordinator = make_coordinator(loader, alerts, *agent_flags)
     coordinator.reload(coordinator._config)
-    assert ("decides-alone" in alerts.active_alerts) is alone
+    assert ("decides-alone" in alerts.active_alerts) is is_only_agent
 
 
 async def test_invalid_kubeconfig_fails_startup(loader: Loader, tmp_path: Path) -> None:
     (tmp_path / "kubeconfig").write_text("clusters: 7")
-    coordinator = coordinator_of(
+    coordinator = make_coordinator(
         loader, AlertRecorder(), f"-k8s-kubeconfig={tmp_path / 'kubeconfig'}"
     )
     with pytest.raises(ConfigError, match=r"kubeconfig .* cannot be used"):

@@ -11,36 +11,36 @@ from dnslb.model.votes.health import Report
 REPORT = Report("b", MonitorList(), b"", 0.0, 0.0)
 
 
-def names(voting: VotingAgents) -> str:
-    return "".join(voting.agents)
+def agent_names(voting_agents: VotingAgents) -> str:
+    return "".join(voting_agents.agents)
 
 
 def test_new_voter_counts_as_agent_after_complete_report() -> None:
-    voting = VotingAgents("a", ("a",))
-    voting.set_voters(("a", "b"))
-    assert names(voting) == "a"
-    assert not voting.add_report(replace(REPORT, complete=False))
-    assert not voting.add_report(replace(REPORT, agent="c"))
-    assert voting.add_report(REPORT)
-    assert names(voting) == "ab"
-    assert not voting.add_report(REPORT), "nothing new"
-    voting.set_voters(("a", "b", "c"))
-    voting.set_voters(("a", "c"))
-    voting.set_voters(("a", "c", "d"))
-    voting.set_voters(("a", "c"))
-    assert not voting.add_report(replace(REPORT, agent="d")), "it left before it counted"
-    assert names(voting) == "a"
-    assert not voting.add_report(REPORT), "it is no voter any more"
-    assert voting.add_report(replace(REPORT, agent="c"))
-    voting.set_voters(("a",))
-    voting.set_voters(("a", "c"))
-    assert names(voting) == "a", "it came anew"
+    voting_agents = VotingAgents("a", ("a",))
+    voting_agents.set_voters(("a", "b"))
+    assert agent_names(voting_agents) == "a"
+    assert not voting_agents.add_report(replace(REPORT, complete=False))
+    assert not voting_agents.add_report(replace(REPORT, agent="c"))
+    assert voting_agents.add_report(REPORT)
+    assert agent_names(voting_agents) == "ab"
+    assert not voting_agents.add_report(REPORT), "nothing new"
+    voting_agents.set_voters(("a", "b", "c"))
+    voting_agents.set_voters(("a", "c"))
+    voting_agents.set_voters(("a", "c", "d"))
+    voting_agents.set_voters(("a", "c"))
+    assert not voting_agents.add_report(replace(REPORT, agent="d")), "it left before it counted"
+    assert agent_names(voting_agents) == "a"
+    assert not voting_agents.add_report(REPORT), "it is no voter any more"
+    assert voting_agents.add_report(replace(REPORT, agent="c"))
+    voting_agents.set_voters(("a",))
+    voting_agents.set_voters(("a", "c"))
+    assert agent_names(voting_agents) == "a", "it came anew"
 
 
 def test_initial_voters_all_count_as_agents_immediately() -> None:
-    assert names(VotingAgents("a", ("a", "b", "c"))) == "abc"
-    waiting = VotingAgents("c", ())
-    waiting.set_voters(("a", "b"))
-    assert names(waiting) == "ab"
-    waiting.set_voters(("a", "b", "c"))
-    assert names(waiting) == "abc", "it knows what it sees itself"
+    assert agent_names(VotingAgents("a", ("a", "b", "c"))) == "abc"
+    voting_agents = VotingAgents("c", ())
+    voting_agents.set_voters(("a", "b"))
+    assert agent_names(voting_agents) == "ab"
+    voting_agents.set_voters(("a", "b", "c"))
+    assert agent_names(voting_agents) == "abc", "it knows what it sees itself"

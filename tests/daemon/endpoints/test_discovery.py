@@ -21,56 +21,56 @@ from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import LookupFailed, LookupResult, SrvRecord
 from tests.decide.controller_sim import ControllerSim, endpoint, settings
 
-A, B, C, D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::4"
+IP_A, IP_B, IP_C, IP_D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::4"
 NAME = "lb.provider.example"
 SRV_URL = "srv://_http._tcp.web.example"
 
 
-class Records:
+class FakeResolver:
     """A resolver in which a string entry makes the lookup fail."""
 
     def __init__(self) -> None:
-        self.addresses: dict[str, tuple[str, ...] | str] = {}
-        self.services: tuple[SrvRecord, ...] = ()
+        self.addresses_by_name: dict[str, tuple[str, ...] | str] = {}
+        self.srv_records: tuple[SrvRecord, ...] = ()
         self.failure = ""
 
     async def find_addresses(self, name: str) -> LookupResult[str]:
         await trio.lowlevel.checkpoint()
-        addresses = self.addresses.get(name.removesuffix("."), ())
+        addresses = self.addresses_by_name.get(name.removesuffix("."), ())
         if isinstance(addresses, str):
             raise LookupFailed(addresses)
         return LookupResult(addresses, 60.0, self.failure)
 
     async def find_services(self, name: str) -> LookupResult[SrvRecord]:
         await trio.lowlevel.checkpoint()
-        return LookupResult(self.services, 60.0)
+        return LookupResult(self.srv_records, 60.0)
 
 
 class DiscoveryHarness:
     """A discovery whose results take effect at once."""
 
-    def __init__(self, *places: str, name: str = "www.example") -> None:
-        self.records = Records()
+    def __init__(self, *locations: str, name: str = "www.example") -> None:
+        self.resolver = FakeResolver()
         self.alerts = ActiveAlerts(lambda: 0.0, lambda: None)
         self.down_addresses: set[str] = set()
         self.discovery = Discovery(
             Clock(),
             self.alerts,
             self._apply_result,
-            lambda: self.records,
+            lambda: self.resolver,
             lambda name: self.down_addresses,
         )
-        pattern = endpoint(f"tcp://{ANY_ADDRESS}:80")
-        sources = tuple(EndpointSource(place, (pattern,)) for place in places)
+        template = endpoint(f"tcp://{ANY_ADDRESS}:80")
+        sources = tuple(EndpointSource(location, (template,)) for location in locations)
         self.discovery.configure(Settings((LoadBalancer(name, (), sources=sources),)))
         self.results: list[DiscoveredTargets] = []
 
-    def _apply_result(self, discovered: DiscoveredTargets) -> None:
-        self.results.append(discovered)
-        self.discovery.set_stored_targets({**self.discovery.targets, **discovered})
+    def _apply_result(self, targets: DiscoveredTargets) -> None:
+        self.results.append(targets)
+        self.discovery.set_stored_targets({**self.discovery.targets, **targets})
 
-    def hosts(self, place: str = NAME) -> set[str]:
-        return {target.host for target in self.discovery.targets.get(place, ())}
+    def hosts(self, source: str = NAME) -> set[str]:
+        return {target.host for target in self.discovery.targets.get(source, ())}
 
     @property
     def alert_text(self) -> str:
@@ -89,41 +89,51 @@ async def discoverer(nursery: trio.Nursery) -> DiscoveryHarness:
 async def test_only_leader_resolves_name_and_tracks_its_changes(
     discoverer: DiscoveryHarness, autojump_clock: MockClock
 ) -> None:
-    discoverer.records.addresses[NAME] = (A, B)
+    discoverer.resolver.addresses_by_name[NAME] = (IP_A, IP_B)
     await trio.sleep(100)
     assert not discoverer.results
     discoverer.discovery.set_leading(True)
     await trio.sleep(2)
-    assert discoverer.results == [{NAME: (Target(A, name=NAME), Target(B, name=NAME))}]
+    assert discoverer.results == [{NAME: (Target(IP_A, name=NAME), Target(IP_B, name=NAME))}]
     await trio.sleep(6000)
-    discoverer.records.addresses[NAME] = (B, C)
+    discoverer.resolver.addresses_by_name[NAME] = (IP_B, IP_C)
     await trio.sleep(121)
-    assert discoverer.hosts() == {A, B, C}, (
+    assert discoverer.hosts() == {IP_A, IP_B, IP_C}, (
         "some servers give a part of their records in each answer"
     )
     await trio.sleep(60)
-    assert discoverer.hosts() == {B, C}
+    assert discoverer.hosts() == {IP_B, IP_C}
 
 
 @pytest.mark.parametrize(
-    ("below", "hosts", "alert"),
+    ("subdomain_response", "hosts", "alert"),
     [
-        ((), {A}, ""),
-        ((A,), {A, B}, f"{NAME} is skipped, because it resolves through dnslb's own wildcard"),
-        ((C,), {A, B}, f"cannot tell whether {NAME} resolves through"),
-        ("timed out", {A, B}, f"cannot tell whether {NAME} resolves through"),
+        ((), {IP_A}, ""),
+        (
+            (IP_A,),
+            {IP_A, IP_B},
+            f"{NAME} is skipped, because it resolves through dnslb's own wildcard",
+        ),
+        ((IP_C,), {IP_A, IP_B}, f"cannot tell whether {NAME} resolves through"),
+        ("timed out", {IP_A, IP_B}, f"cannot tell whether {NAME} resolves through"),
     ],
 )
 async def test_withdrawn_address_is_not_forgotten_if_our_wildcard_may_answer_for_its_host(
-    nursery: trio.Nursery, autojump_clock: MockClock, below, hosts: set[str], alert: str
+    nursery: trio.Nursery,
+    autojump_clock: MockClock,
+    subdomain_response,
+    hosts: set[str],
+    alert: str,
 ) -> None:
     discoverer = DiscoveryHarness(NAME, name="*.provider.example")
-    discoverer.discovery.set_stored_targets({NAME: (Target(A, name=NAME), Target(B, name=NAME))})
-    discoverer.down_addresses = {B}
-    discoverer.records.addresses = {
-        NAME: (A,),
-        "dnslb-wildcard-test.provider.example": (A,),
-        f"dnslb-wildcard-test.{NAME}": below,
+    discoverer.discovery.set_stored_targets(
+        {NAME: (Target(IP_A, name=NAME), Target(IP_B, name=NAME))}
+    )
+    discoverer.down_addresses = {IP_B}
+    discoverer.resolver.addresses_by_name = {
+        NAME: (IP_A,),
+        "dnslb-wildcard-test.provider.example": (IP_A,),
+        f"dnslb-wildcard-test.{NAME}": subdomain_response,
     }
     nursery.start_soon(discoverer.discovery.run)
     discoverer.discovery.set_leading(True)
@@ -136,36 +146,43 @@ async def test_withdrawn_address_is_not_forgotten_if_our_wildcard_may_answer_for
 async def test_address_missing_from_dns_is_dropped_sooner_if_unhealthy(
     discoverer: DiscoveryHarness, autojump_clock: MockClock
 ) -> None:
-    discoverer.records.addresses |= {NAME: (A, B), "web1.example": (C,), "web2.example": (D,)}
-    one, two = SrvRecord("web1.example", 81, 0), SrvRecord("web2.example", 82, 0)
-    discoverer.records.services = (one, two)
+    discoverer.resolver.addresses_by_name |= {
+        NAME: (IP_A, IP_B),
+        "web1.example": (IP_C,),
+        "web2.example": (IP_D,),
+    }
+    web1_record, web2_record = SrvRecord("web1.example", 81, 0), SrvRecord("web2.example", 82, 0)
+    discoverer.resolver.srv_records = (web1_record, web2_record)
     discoverer.discovery.set_leading(True)
     await trio.sleep(2)
-    discoverer.records.addresses[NAME], discoverer.records.services = (B,), (two,)
-    discoverer.down_addresses = {A, C}
+    discoverer.resolver.addresses_by_name[NAME], discoverer.resolver.srv_records = (
+        (IP_B,),
+        (web2_record,),
+    )
+    discoverer.down_addresses = {IP_A, IP_C}
     await trio.sleep(121)
-    assert (discoverer.hosts(), discoverer.hosts(SRV_URL)) == ({A, B}, {C, D})
+    assert (discoverer.hosts(), discoverer.hosts(SRV_URL)) == ({IP_A, IP_B}, {IP_C, IP_D})
     await trio.sleep(60)
-    assert (discoverer.hosts(), discoverer.hosts(SRV_URL)) == ({B}, {D})
+    assert (discoverer.hosts(), discoverer.hosts(SRV_URL)) == ({IP_B}, {IP_D})
 
 
 @pytest.mark.parametrize("response", ["cannot be looked up", ()])
 async def test_failed_or_empty_lookup_keeps_discovered_endpoints(
     discoverer: DiscoveryHarness, autojump_clock: MockClock, response: str | tuple[str, ...]
 ) -> None:
-    discoverer.records.addresses[NAME] = (A, B)
+    discoverer.resolver.addresses_by_name[NAME] = (IP_A, IP_B)
     discoverer.discovery.set_leading(True)
     await trio.sleep(2)
-    discoverer.records.addresses[NAME] = response
+    discoverer.resolver.addresses_by_name[NAME] = response
     await trio.sleep(1000)
-    assert discoverer.hosts() == {A, B}
+    assert discoverer.hosts() == {IP_A, IP_B}
     assert NAME in discoverer.alert_text
     assert (
         "keeps using and health-checking 2 previously discovered endpoints" in discoverer.alert_text
     )
-    discoverer.records.addresses[NAME] = (A, B)
-    discoverer.records.services = (SrvRecord("web1.example", 8081, 1),)
-    discoverer.records.addresses["web1.example"] = (C,)
+    discoverer.resolver.addresses_by_name[NAME] = (IP_A, IP_B)
+    discoverer.resolver.srv_records = (SrvRecord("web1.example", 8081, 1),)
+    discoverer.resolver.addresses_by_name["web1.example"] = (IP_C,)
     await trio.sleep(100)
     assert not discoverer.alert_text
     assert len(discoverer.results) == 2
@@ -174,59 +191,61 @@ async def test_failed_or_empty_lookup_keeps_discovered_endpoints(
 async def test_failed_lookup_of_one_address_family_keeps_its_endpoints(
     discoverer: DiscoveryHarness, autojump_clock: MockClock
 ) -> None:
-    discoverer.records.addresses[NAME] = (A, D)
+    discoverer.resolver.addresses_by_name[NAME] = (IP_A, IP_D)
     discoverer.discovery.set_leading(True)
     await trio.sleep(2)
-    discoverer.records.addresses[NAME], discoverer.records.failure = (A,), "AAAA"
+    discoverer.resolver.addresses_by_name[NAME], discoverer.resolver.failure = (IP_A,), "AAAA"
     await trio.sleep(1000)
-    assert discoverer.hosts() == {A, D}
+    assert discoverer.hosts() == {IP_A, IP_D}
 
 
 async def test_new_leader_starts_from_current_discovered_endpoints(
     discoverer: DiscoveryHarness, autojump_clock: MockClock
 ) -> None:
-    discoverer.discovery.set_stored_targets({NAME: (Target(A, name=NAME), Target(B, name=NAME))})
-    discoverer.records.addresses[NAME] = (B,)
+    discoverer.discovery.set_stored_targets(
+        {NAME: (Target(IP_A, name=NAME), Target(IP_B, name=NAME))}
+    )
+    discoverer.resolver.addresses_by_name[NAME] = (IP_B,)
     discoverer.discovery.set_leading(True)
     await trio.sleep(2)
-    assert discoverer.hosts() == {A, B}
+    assert discoverer.hosts() == {IP_A, IP_B}
 
 
 async def test_services_have_ports_and_priorities_of_their_own(
     discoverer: DiscoveryHarness, autojump_clock: MockClock
 ) -> None:
-    discoverer.records.services = (
+    discoverer.resolver.srv_records = (
         SrvRecord("web1.example", 8081, 1),
         SrvRecord("web2.example", 82, 70000),
     )
-    discoverer.records.addresses |= {"web1.example": (A, B), "web2.example": (C,)}
+    discoverer.resolver.addresses_by_name |= {"web1.example": (IP_A, IP_B), "web2.example": (IP_C,)}
     discoverer.discovery.set_leading(True)
     await trio.sleep(2)
     assert discoverer.discovery.targets[SRV_URL] == (
-        Target(A, 8081, name="web1.example", priority=1),
-        Target(B, 8081, name="web1.example", priority=1),
-        Target(C, 82, name="web2.example", priority=1000),
+        Target(IP_A, 8081, name="web1.example", priority=1),
+        Target(IP_B, 8081, name="web1.example", priority=1),
+        Target(IP_C, 82, name="web2.example", priority=1000),
     )
 
 
-async def run_lookups(file: TargetFile, count: int) -> list[str]:
+async def poll_hosts(file: TargetFile, count: int) -> list[str]:
     for _ in range(count):
-        targets = await file.poll_entries()
-    return [target.host for _, target in targets or ()]
+        entries = await file.poll_entries()
+    return [target.host for _, target in entries or ()]
 
 
 async def test_target_file_is_applied_once_it_stops_changing(tmp_path: Path) -> None:
     path = tmp_path / "web.json"
     file = TargetFile(str(path), read_endpoints)
     path.write_text('[{"targets": ["192.0.2.1:80"]}]')
-    assert not await run_lookups(file, 1)
-    assert await run_lookups(file, 1) == [A]
+    assert not await poll_hosts(file, 1)
+    assert await poll_hosts(file, 1) == [IP_A]
     path.write_text('[{"targets": ["192.0.2.2:80"]}]\n')
-    assert await run_lookups(file, 1) == [A]
-    assert await run_lookups(file, 1) == [B]
+    assert await poll_hosts(file, 1) == [IP_A]
+    assert await poll_hosts(file, 1) == [IP_B]
     path.write_text("[{")
     with pytest.raises(InvalidValue, match="invalid JSON"):
-        await run_lookups(file, 2)
+        await poll_hosts(file, 2)
 
 
 @pytest.mark.parametrize(
@@ -244,7 +263,7 @@ async def test_invalid_target_file_is_rejected_with_reason(
     if content is not None:
         path.write_bytes(content)
     with pytest.raises(InvalidValue, match=reason):
-        await run_lookups(TargetFile(str(path), read_endpoints), 2)
+        await poll_hosts(TargetFile(str(path), read_endpoints), 2)
 
 
 async def wait_until(condition: Callable[[], bool]) -> None:
@@ -260,18 +279,18 @@ async def test_warnings_of_a_file_raise_an_alert_until_it_is_corrected(
     discoverer = DiscoveryHarness(str(path))
     discoverer.discovery.set_leading(True)
     nursery.start_soon(discoverer.discovery.run)
-    group = f"- targets: ['{A}:80']\n  labels: {{site: New York}}\n"
-    for text, severity, expected in (
-        (f"{group}  address: {B}", "warning", "web.yml:3: key 'address' is ignored"),
-        (group, "info", "using 'new-york'"),
+    group_yaml = f"- targets: ['{IP_A}:80']\n  labels: {{site: New York}}\n"
+    for text, severity, expected_text in (
+        (f"{group_yaml}  address: {IP_B}", "warning", "web.yml:3: key 'address' is ignored"),
+        (group_yaml, "info", "using 'new-york'"),
     ):
         path.write_text(text)
-        await wait_until(lambda text=expected: text in discoverer.alert_text)
+        await wait_until(lambda text=expected_text: text in discoverer.alert_text)
         alerts = discoverer.alerts.merge_into(ControllerSim(settings()).start().status).attention
         assert [alert.severity for alert in alerts if alert.kind == "endpoints-from"] == [severity]
-        assert discoverer.hosts(str(path)) == {A}
-    path.write_text(f"- targets: ['{B}:80']")
-    await wait_until(lambda: discoverer.hosts(str(path)) == {B})
+        assert discoverer.hosts(str(path)) == {IP_A}
+    path.write_text(f"- targets: ['{IP_B}:80']")
+    await wait_until(lambda: discoverer.hosts(str(path)) == {IP_B})
     assert not discoverer.alert_text
 
 
@@ -279,12 +298,12 @@ async def test_too_many_addresses_change_nothing(
     discoverer: DiscoveryHarness, autojump_clock: MockClock
 ) -> None:
     addresses = tuple(f"198.18.{n // 250}.{n % 250}" for n in range(500))
-    discoverer.records.addresses |= {
-        NAME: (A,),
+    discoverer.resolver.addresses_by_name |= {
+        NAME: (IP_A,),
         "web1.example": addresses,
         "web2.example": addresses,
     }
-    discoverer.records.services = (
+    discoverer.resolver.srv_records = (
         SrvRecord("web1.example", 80, 0),
         SrvRecord("web2.example", 80, 0),
     )
@@ -292,7 +311,7 @@ async def test_too_many_addresses_change_nothing(
     await trio.sleep(2)
     assert len(discoverer.discovery.targets[SRV_URL]) == 1000
     assert not discoverer.alert_text
-    discoverer.records.addresses["web2.example"] = (*addresses, B)
+    discoverer.resolver.addresses_by_name["web2.example"] = (*addresses, IP_B)
     await trio.sleep(61)
     assert "1001 endpoints" in discoverer.alert_text
     assert discoverer.hosts(SRV_URL) == set(addresses)

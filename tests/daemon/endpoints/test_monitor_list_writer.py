@@ -48,14 +48,14 @@ class ListWriterHarness:
         self.worker.publish_nowait(PublishMonitorList(monitors, token))
 
     @property
-    def alert_texts(self) -> dict[str, str]:
+    def alert_texts_by_kind(self) -> dict[str, str]:
         return {kind: alert.sentence for (kind, _), alert in self.alerts._alerts.items()}
 
 
 @asynccontextmanager
-async def list_writer(closed: str | None = None) -> AsyncIterator[ListWriterHarness]:
+async def list_writer(closed_reason: str | None = None) -> AsyncIterator[ListWriterHarness]:
     clock, store = FakeClock(), MemoryListStore()
-    gate = WriteGate(clock, closed_reason=closed)
+    gate = WriteGate(clock, closed_reason=closed_reason)
     gate.set_lease(lease())
     alerts = ActiveAlerts(lambda: clock.now().wall, lambda: None)
     worker = MonitorListWorker(store, gate, clock, alerts, jitter=lambda: 0.5)
@@ -121,7 +121,7 @@ async def test_nothing_is_written_without_the_lease_or_by_another_term(
 
 
 async def test_a_dry_run_writes_nothing(autojump_clock: MockClock) -> None:
-    async with list_writer(closed="dry run: nothing is written") as harness:
+    async with list_writer(closed_reason="dry run: nothing is written") as harness:
         harness.submit_list()
         await trio.sleep(60)
         assert harness.store.sent_lists == []
@@ -136,7 +136,7 @@ async def test_a_lease_that_ended_while_it_was_prepared_sends_nothing(
         harness.submit_list()
         await trio.sleep(60)
         assert harness.store.prepare_count == 1
-        assert harness.store.started_count == 0
+        assert harness.store.started_send_count == 0
 
 
 async def test_a_write_ends_with_the_lease(autojump_clock: MockClock) -> None:
@@ -156,11 +156,11 @@ async def test_a_write_that_hangs_is_given_up_and_tried_again(autojump_clock: Mo
         harness.store.send_s = 10_000
         harness.submit_list()
         await trio.sleep(SEND_S_MAX + 0.1)
-        assert "interrupted" in harness.alert_texts[FAILED_KIND]
+        assert "interrupted" in harness.alert_texts_by_kind[FAILED_KIND]
         harness.store.send_s = 0.0
         await trio.sleep(60)
         assert harness.store.sent_lists == [OUR_LIST]
-        assert harness.alert_texts == {}
+        assert harness.alert_texts_by_kind == {}
 
 
 async def test_write_failures_raise_alert_and_back_off(autojump_clock: MockClock) -> None:
@@ -168,12 +168,15 @@ async def test_write_failures_raise_alert_and_back_off(autojump_clock: MockClock
         harness.store.prepare_errors.extend(SourceError("etcd is away") for _ in range(20))
         harness.submit_list()
         await trio.sleep(10)
-        assert "agents keep their current list: etcd is away" in harness.alert_texts[FAILED_KIND]
+        assert (
+            "agents keep their current list: etcd is away"
+            in harness.alert_texts_by_kind[FAILED_KIND]
+        )
         assert harness.store.prepare_count < 8
         harness.store.prepare_errors.clear()
         harness.store.stored_list.set(OUR_LIST)
         await trio.sleep(60)
-        assert harness.alert_texts == {}
+        assert harness.alert_texts_by_kind == {}
         assert harness.store.sent_lists == []
 
 
@@ -184,9 +187,9 @@ async def test_competing_writer_causes_backoff_and_alert(autojump_clock: MockClo
             await trio.sleep(0.5)
             harness.store.stored_list.set(FOREIGN_LIST)
         assert len(harness.store.sent_lists) < 12
-        assert "another program keeps overwriting" in harness.alert_texts[CONTESTED_KIND]
+        assert "another program keeps overwriting" in harness.alert_texts_by_kind[CONTESTED_KIND]
         await trio.sleep(1200)
-        assert harness.alert_texts == {}
+        assert harness.alert_texts_by_kind == {}
         assert harness.store.stored_list.value == OUR_LIST
 
 
@@ -195,8 +198,8 @@ async def test_alerts_resolve_when_lease_is_lost(autojump_clock: MockClock) -> N
         harness.store.prepare_errors.extend(SourceError("etcd is away") for _ in range(20))
         harness.submit_list()
         await trio.sleep(2)
-        assert FAILED_KIND in harness.alert_texts
+        assert FAILED_KIND in harness.alert_texts_by_kind
         harness.gate.set_lease(None)
         harness.submit_list(term=None)
         await trio.sleep(1)
-        assert harness.alert_texts == {}
+        assert harness.alert_texts_by_kind == {}

@@ -59,29 +59,32 @@ def text(rng, length, characters=ALPHANUMERICS):
     return "".join(rng.choices(characters, k=length))
 
 
-def addresses(count, first=0):
-    return [str(ipaddress.IPv4Address("10.0.0.0") + first + i) for i in range(count)]
+def addresses(count, offset=0):
+    return [str(ipaddress.IPv4Address("10.0.0.0") + offset + i) for i in range(count)]
 
 
 def typical_name(rng):
     team = text(rng, 10)
     return f"{text(rng, 16)}.{DOMAIN}", tuple(
-        declaration(place, address, namespace=team, name=text(rng, 20), path="/ready")
-        for place, address in ((FRA_SOURCE, "198.51.100.10"), (AMS_SOURCE, "203.0.113.10"))
+        declaration(source, address, namespace=team, name=text(rng, 20), path="/ready")
+        for source, address in ((FRA_SOURCE, "198.51.100.10"), (AMS_SOURCE, "203.0.113.10"))
     )
 
 
-def incompressible_name(rng, count=3, shared=False):
+def incompressible_name(rng, address_count=3, shares_addresses=False):
     name = ".".join([text(rng, 60), text(rng, 60), text(rng, 60), DOMAIN])
     hosts = [
-        str(ipaddress.IPv6Address((0x2001 << 112) + rng.getrandbits(112))) for _ in range(count)
+        str(ipaddress.IPv6Address((0x2001 << 112) + rng.getrandbits(112)))
+        for _ in range(address_count)
     ]
-    hosts = addresses(count) if shared else hosts
+    hosts = addresses(address_count) if shares_addresses else hosts
     path = "/" + text(rng, 900, PATH_CHARACTERS)
-    first = declaration(FRA_SOURCE, *hosts, namespace=text(rng, 63), name=text(rng, 200), path=path)
+    first_declaration = declaration(
+        FRA_SOURCE, *hosts, namespace=text(rng, 63), name=text(rng, 200), path=path
+    )
     return name, (
-        first,
-        first._replace(label=text(rng, 50), path="", targets=(Target("10.9.9.9"),)),
+        first_declaration,
+        first_declaration._replace(label=text(rng, 50), path="", targets=(Target("10.9.9.9"),)),
     )
 
 
@@ -90,51 +93,62 @@ def short_name(rng):
     return f"{text(rng, 5)}.{DOMAIN}", (declaration(FRA_SOURCE, *hosts),)
 
 
-def fill_to_capacity(make, count, capacity):
-    rng, discovered = random.Random(1), {}
-    for name, declarations in (make(rng) for _ in range(count)):
+def fill_to_capacity(make_name, count, capacity):
+    rng, discovered_targets = random.Random(1), {}
+    for name, declarations in (make_name(rng) for _ in range(count)):
         assert capacity.reserve(name, (), declarations) == ""
-        discovered |= stored_declarations(name, *declarations)
-    return discovered
+        discovered_targets |= stored_declarations(name, *declarations)
+    return discovered_targets
 
 
-def monitor_list_size(configured, discovered):
-    return len(codec.WireMonitors(configured.with_discovery(discovered, {}).monitors).rich_body)
+def monitor_list_size(base_settings, discovered_targets):
+    return len(
+        codec.WireMonitors(base_settings.with_discovery(discovered_targets, {}).monitors).rich_body
+    )
 
 
-def state_bytes(discovered):
+def state_bytes(discovered_targets):
     """Return the compressed size of a state in which every name is in the middle of a failover."""
-    rng, owned, lost = random.Random(2), {}, {}
-    for lb in SETTINGS.with_discovery(discovered, {}).loadbalancers:
+    rng, owned_rrsets, withdrawal_ages = random.Random(2), {}, {}
+    for lb in SETTINGS.with_discovery(discovered_targets, {}).loadbalancers:
         paths = tuple((a, rng.randbytes(4).hex()) for a in lb.addresses)
         for rtype in {*map(rtype_of, lb.addresses)}:
             values = tuple(sorted(a for a in lb.addresses if rtype_of(a) == rtype))
-            withdrawn = tuple((a, 1.7e9 + 60 * rng.randrange(20)) for a in values[1:])
-            owned[RRsetKey(lb.name, rtype)] = OwnedRRset(
-                "example.org", 30, values, values[:1], withdrawn=withdrawn, passed_paths=paths
+            withdrawal_times = tuple((a, 1.7e9 + 60 * rng.randrange(20)) for a in values[1:])
+            owned_rrsets[RRsetKey(lb.name, rtype)] = OwnedRRset(
+                "example.org",
+                30,
+                values,
+                values[:1],
+                withdrawn=withdrawal_times,
+                passed_paths=paths,
             )
-        lost |= {(lb.name, a): rng.uniform(0, 600) for a in lb.addresses}
-    window = WithdrawalWindow(1.0, {name: 2 for name, _ in lost}, frozenset(lost))
-    checkpoint = Checkpoint(owned, GuardMemory(window, lost=lost), found=discovered)
-    saved = configmap_codec._with_rounded_ages(SavedState(StoredState(checkpoint=checkpoint)))
-    return len(configmap_codec._compress(saved))
+        withdrawal_ages |= {(lb.name, a): rng.uniform(0, 600) for a in lb.addresses}
+    window = WithdrawalWindow(
+        1.0, {name: 2 for name, _ in withdrawal_ages}, frozenset(withdrawal_ages)
+    )
+    checkpoint = Checkpoint(
+        owned_rrsets, GuardMemory(window, lost=withdrawal_ages), found=discovered_targets
+    )
+    saved_state = configmap_codec._with_rounded_ages(SavedState(StoredState(checkpoint=checkpoint)))
+    return len(configmap_codec._compress(saved_state))
 
 
 @pytest.mark.parametrize(
-    ("make", "count"),
+    ("make_name", "count"),
     [
         (typical_name, 1000),
         (incompressible_name, 100),
-        (lambda rng: incompressible_name(rng, 30, shared=True), 20),
+        (lambda rng: incompressible_name(rng, 30, shares_addresses=True), 20),
         (short_name, 100),
     ],
 )
-def test_names_fit_and_the_estimates_are_upper_bounds(make, count):
+def test_names_fit_and_the_estimates_are_upper_bounds(make_name, count):
     capacity = NameCapacity(SETTINGS, {}, {})
-    discovered = fill_to_capacity(make, count, capacity)
-    assert monitor_list_size(SETTINGS, discovered) <= capacity.list_bytes
-    assert state_bytes(discovered) <= capacity.state_bytes
-    new_capacity = NameCapacity(SETTINGS, discovered, {})
+    discovered_targets = fill_to_capacity(make_name, count, capacity)
+    assert monitor_list_size(SETTINGS, discovered_targets) <= capacity.list_bytes
+    assert state_bytes(discovered_targets) <= capacity.state_bytes
+    new_capacity = NameCapacity(SETTINGS, discovered_targets, {})
     assert new_capacity.reserve(WEB, (), ()) == ""
     assert (new_capacity.list_bytes, new_capacity.state_bytes) == (
         capacity.list_bytes,
@@ -145,50 +159,61 @@ def test_names_fit_and_the_estimates_are_upper_bounds(make, count):
 @pytest.mark.parametrize("policy", [Policy(), Policy(record="CNAME")])
 def test_list_estimate_covers_the_options_of_the_table_and_configured_names(policy):
     secret = SourcedValue("", '"' * 500)
-    http = HttpOptions("POST", (("X-Key", secret),), "\n" * 900, SourcedValue("", "CA\n" * 9000))
+    http_options = HttpOptions(
+        "POST", (("X-Key", secret),), "\n" * 900, SourcedValue("", "CA\n" * 9000)
+    )
     source, *_ = TABLE.templates[0].sources
-    patterns = tuple(replace(p, monitor=replace(p.monitor, http=http)) for p in source.patterns)
+    patterns = tuple(
+        replace(p, monitor=replace(p.monitor, http=http_options)) for p in source.patterns
+    )
     template = replace(
         TABLE.templates[0], policy=policy, sources=(replace(source, patterns=patterns),)
     )
-    others = balancer("www.example.org", *(f"https://{a}:443/{'x' * 500}" for a in addresses(50)))
-    configured = settings(others, name_tables=(replace(TABLE, templates=(template,)),))
-    one = declaration(FRA_SOURCE)._replace(
+    other_lb = balancer("www.example.org", *(f"https://{a}:443/{'x' * 500}" for a in addresses(50)))
+    base_settings = settings(other_lb, name_tables=(replace(TABLE, templates=(template,)),))
+    host_declaration = declaration(FRA_SOURCE)._replace(
         targets=(Target("10.0.0.1", name=f"{'e' * 60}.example.net"),)
     )
-    capacity = NameCapacity(configured, {})
-    discovered = fill_to_capacity(lambda rng: (f"{text(rng, 60)}.{DOMAIN}", (one,)), 15, capacity)
-    assert monitor_list_size(configured, discovered) <= capacity.list_bytes
+    capacity = NameCapacity(base_settings, {})
+    discovered_targets = fill_to_capacity(
+        lambda rng: (f"{text(rng, 60)}.{DOMAIN}", (host_declaration,)), 15, capacity
+    )
+    assert monitor_list_size(base_settings, discovered_targets) <= capacity.list_bytes
 
 
 def test_limit_on_endpoints_bounds_the_other_messages():
-    def repeated(body, count):
+    def repeated_size(body, count):
         return (len(body) - 1) * count + 1
 
-    longest = Monitor("https", "2001:1db8:" + ":".join(["ffff"] * 6), 65535, "/")
-    wire = codec.WireMonitors(MonitorList((longest,), (0,)))
-    fetched = codec.parse_monitors(wire.rich_body, is_rich=True)
+    longest_monitor = Monitor("https", "2001:1db8:" + ":".join(["ffff"] * 6), 65535, "/")
+    wire_monitors = codec.WireMonitors(MonitorList((longest_monitor,), (0,)))
+    fetched_list = codec.parse_monitors(wire_monitors.rich_body, is_rich=True)
     report = codec.write_statuses(
-        fetched, bytes([DOWN]), {}, changed_indexes=[0], expiries={0: 2e9}
+        fetched_list, bytes([DOWN]), {}, changed_indexes=[0], expiries={0: 2e9}
     )
-    assert repeated(report, ENDPOINTS_MAX) < codec.BODY_BYTES_MAX
-    ids = peer_messages.MonitorIdsMessage(("x" * 64,) * ENDPOINTS_MAX)
-    assert len(peer_messages.to_bytes(ids)) < PEER_PAYLOAD_BYTES_MAX
-    wire = codec.WireMonitors(MonitorList((Monitor("tcp", "223.255.255.254", 65535),), (0,)))
-    fetched = codec.parse_monitors(wire.legacy_body, is_rich=False)
-    report = codec.write_statuses(fetched, bytes([UP]), {})
-    assert len(fetched.monitor_indexes) == 1
-    assert repeated(report, ETCD_ENDPOINTS_MAX) <= codec.STATUSES_BYTES_MAX
-    assert repeated(wire.legacy_body, ETCD_ENDPOINTS_MAX) < etcd_codec.MONITOR_LIST_BYTES_MAX
+    assert repeated_size(report, ENDPOINTS_MAX) < codec.BODY_BYTES_MAX
+    ids_message = peer_messages.MonitorIdsMessage(("x" * 64,) * ENDPOINTS_MAX)
+    assert len(peer_messages.to_bytes(ids_message)) < PEER_PAYLOAD_BYTES_MAX
+    wire_monitors = codec.WireMonitors(
+        MonitorList((Monitor("tcp", "223.255.255.254", 65535),), (0,))
+    )
+    fetched_list = codec.parse_monitors(wire_monitors.legacy_body, is_rich=False)
+    report = codec.write_statuses(fetched_list, bytes([UP]), {})
+    assert len(fetched_list.monitor_indexes) == 1
+    assert repeated_size(report, ETCD_ENDPOINTS_MAX) <= codec.STATUSES_BYTES_MAX
+    assert (
+        repeated_size(wire_monitors.legacy_body, ETCD_ENDPOINTS_MAX)
+        < etcd_codec.MONITOR_LIST_BYTES_MAX
+    )
     assert MONITOR_LIST_BYTES_MAX == RESPONSE_BYTES_MAX
 
 
-@pytest.mark.parametrize(("place", "limit"), [(FILE, 1000), (FRA_SOURCE, 4000)])
-def test_addresses_of_one_name_are_limited(place, limit):
+@pytest.mark.parametrize(("source", "limit"), [(FILE, 1000), (FRA_SOURCE, 4000)])
+def test_addresses_of_one_name_are_limited(source, limit):
     capacity, hosts = NameCapacity(SETTINGS, {}), addresses(limit + 1)
-    reason = capacity.reserve(WEB, (), (declaration(place, *hosts),))
+    reason = capacity.reserve(WEB, (), (declaration(source, *hosts),))
     assert reason == f"the name would have more than {limit} addresses"
-    assert capacity.reserve(WEB, (), (declaration(place, *hosts[1:]),)) == ""
+    assert capacity.reserve(WEB, (), (declaration(source, *hosts[1:]),)) == ""
 
 
 @pytest.mark.parametrize(
@@ -196,34 +221,50 @@ def test_addresses_of_one_name_are_limited(place, limit):
 )
 def test_endpoints_are_limited_together_with_all_others(has_etcd, limit):
     source = replace(TABLE.templates[0].sources[0], place="/endpoints.json")
-    other = replace(balancer("www.example.org", "192.0.2.1"), sources=(source,))
-    configured = settings(other, name_tables=(TABLE,), keeps_monitor_list=has_etcd)
-    capacity = NameCapacity(configured, {source.place: tuple(map(Target, addresses(limit - 3)))})
+    other_lb = replace(balancer("www.example.org", "192.0.2.1"), sources=(source,))
+    base_settings = settings(other_lb, name_tables=(TABLE,), keeps_monitor_list=has_etcd)
+    capacity = NameCapacity(base_settings, {source.place: tuple(map(Target, addresses(limit - 3)))})
     reason = capacity.reserve(WEB, (), (declaration(FRA_SOURCE, *addresses(3)),))
     assert reason == f"with it, dnslb would have more than {limit} endpoints"
     assert capacity.reserve(WEB, (), (declaration(FRA_SOURCE, *addresses(2)),)) == ""
 
 
 @pytest.mark.parametrize(
-    ("released", "count", "limit"), [({}, 3, "half of the ConfigMap"), (None, 900, "8 MiB")]
+    ("released_rrsets", "address_count", "limit_text"),
+    [({}, 3, "half of the ConfigMap"), (None, 900, "8 MiB")],
 )
-def test_only_growth_is_refused_beyond_a_limit(released, count, limit):
+def test_only_growth_is_refused_beyond_a_limit(released_rrsets, address_count, limit_text):
     rng = random.Random(3)
-    names = [incompressible_name(rng, count) for _ in range(400 if count == 3 else 6)]
-    discovered = {
-        key: rows for name, some in names for key, rows in stored_declarations(name, *some).items()
+    names_with_declarations = [
+        incompressible_name(rng, address_count) for _ in range(400 if address_count == 3 else 6)
+    ]
+    discovered_targets = {
+        key: targets
+        for name, declarations in names_with_declarations
+        for key, targets in stored_declarations(name, *declarations).items()
     }
-    capacity, (name, before) = NameCapacity(SETTINGS, discovered, released), names[0]
-    assert capacity.reserve(WEB, (), (declaration(FRA_SOURCE, "192.0.2.1"),)).endswith(limit)
-    after = (before[0]._replace(path=before[0].path[:-1] + "/"), before[1])
-    assert capacity.reserve(name, before, after) == ""
-    moved = (after[0], after[1]._replace(targets=(Target("2001:db8::1234:5678"),)))
-    assert capacity.reserve(name, after, moved) == ""
-    assert capacity.reserve(name, moved, moved[:1]) == ""
+    capacity, (name, old_declarations) = (
+        NameCapacity(SETTINGS, discovered_targets, released_rrsets),
+        names_with_declarations[0],
+    )
+    assert capacity.reserve(WEB, (), (declaration(FRA_SOURCE, "192.0.2.1"),)).endswith(limit_text)
+    new_declarations = (
+        old_declarations[0]._replace(path=old_declarations[0].path[:-1] + "/"),
+        old_declarations[1],
+    )
+    assert capacity.reserve(name, old_declarations, new_declarations) == ""
+    moved_declarations = (
+        new_declarations[0],
+        new_declarations[1]._replace(targets=(Target("2001:db8::1234:5678"),)),
+    )
+    assert capacity.reserve(name, new_declarations, moved_declarations) == ""
+    assert capacity.reserve(name, moved_declarations, moved_declarations[:1]) == ""
 
 
 def test_released_names_take_room_in_the_configmap():
     rrset = ReleasedRRset("example.org", 30, frozenset(addresses(2)))
-    released = {RRsetKey(f"old{i}.{DOMAIN}", "A"): rrset for i in range(5000)}
+    released_rrsets = {RRsetKey(f"old{i}.{DOMAIN}", "A"): rrset for i in range(5000)}
     name, declarations = typical_name(random.Random(1))
-    assert "ConfigMap" in NameCapacity(SETTINGS, {}, released).reserve(name, (), declarations)
+    assert "ConfigMap" in NameCapacity(SETTINGS, {}, released_rrsets).reserve(
+        name, (), declarations
+    )

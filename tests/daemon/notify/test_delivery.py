@@ -34,10 +34,10 @@ ALERT = StatusAlert("critical", "all-down", "www", 1000.0, "www is down: a & b",
 INCIDENT = Incident(
     "5f0c", "critical", 1000.0, "www is down: a & b", (), "outage (www)", "outage", others=2
 )
-FIRING = Notification(INCIDENT, "firing", (ALERT,))
-RESOLVED = Notification(INCIDENT, "resolved")
-KEY = "MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
-EXAMPLES = dict(
+FIRING_NOTIFICATION = Notification(INCIDENT, "firing", (ALERT,))
+RESOLVED_NOTIFICATION = Notification(INCIDENT, "resolved")
+SIGNING_KEY = "MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
+EXAMPLE_SCRIPTS = dict(
     re.findall(
         r"### (\w+)\n.*?```python\n(.*?)```",
         (ROOT / "docs/operations/alerting.md").read_text(),
@@ -54,8 +54,10 @@ EXAMPLES = dict(
 }
 
 
-async def deliver(config: NotifyConfig, message: Notification, wall: float = 1010.0) -> str | None:
-    failure = await Sender(config, "fra-1").deliver(message, wall)
+async def deliver(
+    config: NotifyConfig, notification: Notification, now_wall: float = 1010.0
+) -> str | None:
+    failure = await Sender(config, "fra-1").deliver(notification, now_wall)
     return None if failure is None else failure.reason
 
 
@@ -63,21 +65,23 @@ class RequestLog:
     """The requests that a server received. ``respond`` gives the status and text for each body."""
 
     def __init__(
-        self, answer: Callable[[dict[str, object]], tuple[int, str]], retry_after: str = ""
+        self, respond: Callable[[dict[str, object]], tuple[int, str]], retry_after: str = ""
     ) -> None:
-        self.respond = answer
+        self.respond = respond
         self.retry_after = retry_after
         self.bodies: list[bytes] = []
         self.headers: list[dict[str, str]] = []
 
 
-class WebServer(ThreadingHTTPServer):
+class QuietHttpServer(ThreadingHTTPServer):
     def handle_error(self, *args: object) -> None:
         """Clients that hang up are part of these tests."""
 
 
 @contextmanager
-def http_server(request_log: RequestLog, tls: ssl.SSLContext | None = None) -> Iterator[str]:
+def http_server(
+    request_log: RequestLog, tls_context: ssl.SSLContext | None = None
+) -> Iterator[str]:
     """The URL of a server on this machine."""
 
     class Handler(BaseHTTPRequestHandler):
@@ -97,11 +101,11 @@ def http_server(request_log: RequestLog, tls: ssl.SSLContext | None = None) -> I
         def log_message(self, *args: object) -> None:
             pass
 
-    server = WebServer(("127.0.0.1", 0), Handler)
-    if tls is not None:
-        server.socket = tls.wrap_socket(server.socket, server_side=True)
+    server = QuietHttpServer(("127.0.0.1", 0), Handler)
+    if tls_context is not None:
+        server.socket = tls_context.wrap_socket(server.socket, server_side=True)
     with serve_in_thread(server) as port:
-        yield f"http{'s' if tls else ''}://127.0.0.1:{port}/hook?token=s3cret"
+        yield f"http{'s' if tls_context else ''}://127.0.0.1:{port}/hook?token=s3cret"
 
 
 # ------------------------------------------------------------------------------------- webhooks
@@ -109,7 +113,9 @@ def http_server(request_log: RequestLog, tls: ssl.SSLContext | None = None) -> I
 
 def test_signatures_are_those_of_standard_webhooks() -> None:
     """The expected value is from the tests of Standard Webhooks."""
-    config = NotifyConfig(webhook=Secret("https://a"), webhook_secret=Secret(f"whsec_{KEY}"))
+    config = NotifyConfig(
+        webhook=Secret("https://a"), webhook_secret=Secret(f"whsec_{SIGNING_KEY}")
+    )
     assert config.key is not None
     body = b'{"test": 2432232314}'
     headers = signature_headers(config.key, "msg_p5jXN8AQM9LWM0D4loKWxJek", 1614265330, body)
@@ -118,10 +124,12 @@ def test_signatures_are_those_of_standard_webhooks() -> None:
 
 async def test_secret_files_are_reread_after_rejected_delivery(tmp_path: Path) -> None:
     url_file, key_file, token_file = (tmp_path / name for name in ("url", "key", "token"))
-    key_file.write_text(KEY)
+    key_file.write_text(SIGNING_KEY)
     token_file.write_text("old")
-    responses = {"old": (401, "who?"), "new": (204, "")}
-    request_log = RequestLog(lambda body: responses[request_log.headers[-1]["authorization"]])
+    responses_by_token = {"old": (401, "who?"), "new": (204, "")}
+    request_log = RequestLog(
+        lambda body: responses_by_token[request_log.headers[-1]["authorization"]]
+    )
     with http_server(request_log) as url:
         url_file.write_text(url)
         config = NotifyConfig(
@@ -131,18 +139,18 @@ async def test_secret_files_are_reread_after_rejected_delivery(tmp_path: Path) -
         )
         deliver = Sender(config, "fra-1").deliver
         key_file.write_text("no key")
-        assert await deliver(FIRING, 1010.0) is not None
+        assert await deliver(FIRING_NOTIFICATION, 1010.0) is not None
         url_file.write_text("https://[half")
         token_file.write_text("new")
-        key_file.write_text(KEY[::-1])
-        assert await deliver(FIRING, 1010.0) is not None
+        key_file.write_text(SIGNING_KEY[::-1])
+        assert await deliver(FIRING_NOTIFICATION, 1010.0) is not None
         url_file.write_text(url)
-        assert await deliver(FIRING, 1010.0) is not None
-        assert await deliver(FIRING, 1010.0) is None
+        assert await deliver(FIRING_NOTIFICATION, 1010.0) is not None
+        assert await deliver(FIRING_NOTIFICATION, 1010.0) is None
     last_headers, body = request_log.headers[-1], request_log.bodies[-1]
-    key = b64decode(KEY[::-1])
+    signing_key = b64decode(SIGNING_KEY[::-1])
     assert (
-        signature_headers(key, last_headers["webhook-id"], 1010, body).items()
+        signature_headers(signing_key, last_headers["webhook-id"], 1010, body).items()
         <= last_headers.items()
     )
 
@@ -157,8 +165,10 @@ async def test_invalid_url_is_reported_as_unreachable(url: str) -> None:
 
 def test_text_gives_the_impact_once_as_that_of_the_whole_installation() -> None:
     impact = "clients are affected: api has no healthy server in DNS"
-    rows = (ALERT, ALERT._replace(kind="frozen"))
-    payload = build_payload(replace(FIRING, alerts=rows, impact=impact), "fra-1", 1010.0)
+    alerts = (ALERT, ALERT._replace(kind="frozen"))
+    payload = build_payload(
+        replace(FIRING_NOTIFICATION, alerts=alerts, impact=impact), "fra-1", 1010.0
+    )
     assert payload["impact"] == impact
     lines = str(payload["text"]).splitlines()
     assert [line for line in lines if impact in line] == [f"  installation-wide impact: {impact}"]
@@ -167,17 +177,22 @@ def test_text_gives_the_impact_once_as_that_of_the_whole_installation() -> None:
 async def test_a_webhook_gets_a_signed_message() -> None:
     request_log = RequestLog(lambda body: (204, ""))
     with http_server(request_log) as url:
-        config = NotifyConfig(webhook=Secret(url), webhook_secret=Secret(KEY))
-        assert await deliver(config, FIRING) is None
-        assert await deliver(config, FIRING, 1012.0) is None
-    first, second = request_log.headers
+        config = NotifyConfig(webhook=Secret(url), webhook_secret=Secret(SIGNING_KEY))
+        assert await deliver(config, FIRING_NOTIFICATION) is None
+        assert await deliver(config, FIRING_NOTIFICATION, 1012.0) is None
+    first_headers, retry_headers = request_log.headers
     assert config.key is not None
-    expected = signature_headers(config.key, first["webhook-id"], 1010, request_log.bodies[0])
-    assert expected.items() <= first.items()
-    assert (first["webhook-id"], second["webhook-timestamp"]) == (second["webhook-id"], "1012")
+    expected_headers = signature_headers(
+        config.key, first_headers["webhook-id"], 1010, request_log.bodies[0]
+    )
+    assert expected_headers.items() <= first_headers.items()
+    assert (first_headers["webhook-id"], retry_headers["webhook-timestamp"]) == (
+        retry_headers["webhook-id"],
+        "1012",
+    )
     assert json.loads(request_log.bodies[0]) == {
         "id": "5f0c",
-        "message_id": first["webhook-id"],
+        "message_id": first_headers["webhook-id"],
         "state": "firing",
         "severity": "critical",
         "summary": "www is down: a & b",
@@ -206,7 +221,7 @@ async def test_a_webhook_gets_a_signed_message() -> None:
 
 
 @pytest.mark.parametrize(
-    ("response", "sentence"),
+    ("response", "reason"),
     [
         ((404, "no_service"), 'returned HTTP 404 (body "no_service")'),
         ((302, ""), "returned HTTP 302 Found"),
@@ -214,15 +229,15 @@ async def test_a_webhook_gets_a_signed_message() -> None:
     ],
 )
 async def test_rejected_delivery_reports_reason_without_secrets(
-    response: tuple[int, str], sentence: str
+    response: tuple[int, str], reason: str
 ) -> None:
     with http_server(RequestLog(lambda body: response)) as url:
-        error = await deliver(NotifyConfig(webhook=Secret(url)), FIRING)
-    assert error == f"the webhook at {url.split('/')[2]} {sentence}"
+        error = await deliver(NotifyConfig(webhook=Secret(url)), FIRING_NOTIFICATION)
+    assert error == f"the webhook at {url.split('/')[2]} {reason}"
 
 
 @pytest.mark.parametrize(
-    ("response", "sentence"),
+    ("response", "reason"),
     [
         (b"\xff\xfe\r\n\r\n", "sent no valid response (illegal status line"),
         (b"HTTP/1.1 200 OK\r\nContent-Length: x\r\n\r\n", "sent no valid response (bad Content-"),
@@ -236,20 +251,22 @@ async def test_rejected_delivery_reports_reason_without_secrets(
         ),
     ],
 )
-async def test_malformed_webhook_response_is_reported(response: bytes, sentence: str) -> None:
+async def test_malformed_webhook_response_is_reported(response: bytes, reason: str) -> None:
     class Handler(socketserver.BaseRequestHandler):
         def handle(self) -> None:
             self.request.recv(100_000)
             self.request.sendall(response)
 
     with serve_in_thread(socketserver.TCPServer(("127.0.0.1", 0), Handler)) as port:
-        error = await deliver(NotifyConfig(webhook=Secret(f"http://127.0.0.1:{port}/")), FIRING)
+        error = await deliver(
+            NotifyConfig(webhook=Secret(f"http://127.0.0.1:{port}/")), FIRING_NOTIFICATION
+        )
     assert error is not None
-    assert error.startswith(f"the webhook at 127.0.0.1:{port} {sentence}")
+    assert error.startswith(f"the webhook at 127.0.0.1:{port} {reason}")
 
 
 @pytest.mark.parametrize(
-    ("retry_after", "seconds"),
+    ("retry_after", "expected_delay_s"),
     [
         ("30", 30),
         ("Thu, 01 Jan 1970 00:17:10 GMT", 20),
@@ -258,12 +275,12 @@ async def test_malformed_webhook_response_is_reported(response: bytes, sentence:
         ("soon", 0),
     ],
 )
-async def test_retry_after_header_is_parsed(retry_after: str, seconds: float) -> None:
+async def test_retry_after_header_is_parsed(retry_after: str, expected_delay_s: float) -> None:
     with http_server(RequestLog(lambda body: (429, ""), retry_after)) as url:
-        delivery = Sender(NotifyConfig(webhook=Secret(url)), "fra-1")
-        failure = await delivery.deliver(FIRING, 1010.0)
+        sender = Sender(NotifyConfig(webhook=Secret(url)), "fra-1")
+        failure = await sender.deliver(FIRING_NOTIFICATION, 1010.0)
     assert failure is not None
-    assert failure.retry_after_s == seconds
+    assert failure.retry_after_s == expected_delay_s
 
 
 async def test_a_webhook_gets_password_and_headers() -> None:
@@ -273,37 +290,59 @@ async def test_a_webhook_gets_password_and_headers() -> None:
             ("X-Key", SourcedValue("env:KEY", "s3cret")),
             ("content-type", SourcedValue("x", "x/y")),
         )
-        webhook = Secret(url.replace("://", "://kim:p%40ss@"))
-        assert await deliver(NotifyConfig(webhook=webhook, webhook_headers=headers), FIRING) is None
+        webhook_url = Secret(url.replace("://", "://kim:p%40ss@"))
+        assert (
+            await deliver(
+                NotifyConfig(webhook=webhook_url, webhook_headers=headers), FIRING_NOTIFICATION
+            )
+            is None
+        )
     (sent_headers,) = request_log.headers
     assert sent_headers["authorization"] == f"Basic {b64encode(b'kim:p@ss').decode()}"
     assert (sent_headers["x-key"], sent_headers["content-type"]) == ("s3cret", "x/y")
 
 
 async def test_webhook_credentials_are_reread_after_401(tmp_path: Path) -> None:
-    file = tmp_path / "password"
-    file.write_text("old")
+    password_file = tmp_path / "password"
+    password_file.write_text("old")
     request_log = RequestLog(lambda body: (204 if len(request_log.bodies) > 1 else 401, "who?"))
     with http_server(request_log) as url:
-        password = read_secret(f"file:{file}", {})
+        password = read_secret(f"file:{password_file}", {})
         config = with_authorization_header(
             NotifyConfig(webhook=Secret(url), user="kim", password=password), {}
         )
         deliver = Sender(config, "fra-1").deliver
-        file.write_text("new")
-        assert await deliver(FIRING, 1010.0) is not None
-        assert await deliver(FIRING, 1010.0) is None
-    sent = [b64decode(one["authorization"].removeprefix("Basic ")) for one in request_log.headers]
-    assert sent == [b"kim:old", b"kim:new"]
+        password_file.write_text("new")
+        assert await deliver(FIRING_NOTIFICATION, 1010.0) is not None
+        assert await deliver(FIRING_NOTIFICATION, 1010.0) is None
+    sent_credentials = [
+        b64decode(headers["authorization"].removeprefix("Basic "))
+        for headers in request_log.headers
+    ]
+    assert sent_credentials == [b"kim:old", b"kim:new"]
 
 
 def test_message_id_changes_with_each_message_but_not_between_retries() -> None:
     changes = ({"severity": "warning"}, {"sent_wall": 1.0}, {"since_wall": 1.0})
-    later = [replace(FIRING, incident=replace(INCIDENT, **change)) for change in changes]
-    assert len({notification.id for notification in (FIRING, RESOLVED, *later)}) == 5
-    grown = replace(INCIDENT, problems=(("all-down", "api", "critical"),))
-    assert replace(FIRING, incident=grown).id == FIRING.id
-    assert Notification(INCIDENT, "firing").id == FIRING.id
+    later_notifications = [
+        replace(FIRING_NOTIFICATION, incident=replace(INCIDENT, **change)) for change in changes
+    ]
+    assert (
+        len(
+            {
+                notification.id
+                for notification in (
+                    FIRING_NOTIFICATION,
+                    RESOLVED_NOTIFICATION,
+                    *later_notifications,
+                )
+            }
+        )
+        == 5
+    )
+    grown_incident = replace(INCIDENT, problems=(("all-down", "api", "critical"),))
+    assert replace(FIRING_NOTIFICATION, incident=grown_incident).id == FIRING_NOTIFICATION.id
+    assert Notification(INCIDENT, "firing").id == FIRING_NOTIFICATION.id
 
 
 async def test_unreachable_webhook_is_reported() -> None:
@@ -312,16 +351,16 @@ async def test_unreachable_webhook_is_reported() -> None:
     ) as port:
         pass
     config = NotifyConfig(webhook=Secret(f"http://127.0.0.1:{port}/"))
-    error = await deliver(config, FIRING)
+    error = await deliver(config, FIRING_NOTIFICATION)
     assert error == f"the webhook at 127.0.0.1:{port} cannot be reached (connection refused)"
 
 
 async def test_unresponsive_webhook_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(delivery, "RESPONSE_S_MAX", 0.2)
-    release = threading.Event()
-    with http_server(RequestLog(lambda body: (200, str(release.wait(100))))) as url:
-        error = await deliver(NotifyConfig(webhook=Secret(url)), FIRING)
-        release.set()
+    may_respond = threading.Event()
+    with http_server(RequestLog(lambda body: (200, str(may_respond.wait(100))))) as url:
+        error = await deliver(NotifyConfig(webhook=Secret(url)), FIRING_NOTIFICATION)
+        may_respond.set()
     assert error == f"the webhook at {url.split('/')[2]} did not respond within 0.2 s"
 
 
@@ -329,46 +368,48 @@ async def test_webhook_with_untrusted_certificate_gets_no_message(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     authority = Authority(tmp_path)
-    files = authority.issue("127.0.0.1")
+    tls_files = authority.issue("127.0.0.1")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    assert files.cert is not None
-    context.load_cert_chain(files.cert, files.key)
+    assert tls_files.cert is not None
+    context.load_cert_chain(tls_files.cert, tls_files.key)
     request_log = RequestLog(lambda body: (200, ""))
     with http_server(request_log, context) as url:
-        error = await deliver(NotifyConfig(webhook=Secret(url)), FIRING)
+        error = await deliver(NotifyConfig(webhook=Secret(url)), FIRING_NOTIFICATION)
         assert error is not None
         assert "certificate comes from an unknown CA" in error
         assert request_log.bodies == []
         monkeypatch.setenv("SSL_CERT_FILE", str(authority.ca_file))
-        error = await deliver(NotifyConfig(webhook=Secret(url)), FIRING)
+        error = await deliver(NotifyConfig(webhook=Secret(url)), FIRING_NOTIFICATION)
         assert error is None
 
 
 def test_long_messages_are_cut() -> None:
-    rows = tuple(ALERT._replace(kind=f"kind-{index}") for index in range(50))
-    content = build_payload(Notification(INCIDENT, "firing", rows), "fra-1", 1010.0)
-    assert isinstance(content["problems"], list)
-    assert (len(content["problems"]), content["more_problems"]) == (20, 30)
-    assert str(content["text"]).endswith("and 30 more alerts; see dnslbctl status")
+    alerts = tuple(ALERT._replace(kind=f"kind-{index}") for index in range(50))
+    payload = build_payload(Notification(INCIDENT, "firing", alerts), "fra-1", 1010.0)
+    assert isinstance(payload["problems"], list)
+    assert (len(payload["problems"]), payload["more_problems"]) == (20, 30)
+    assert str(payload["text"]).endswith("and 30 more alerts; see dnslbctl status")
 
 
 def test_settings_name_the_installation_and_link_the_manual() -> None:
-    base = "https://wiki.example.org/dnslb/docs"
-    step = "see docs/providers/bind.md#keys, not /srv/docs/notes.md"
-    message = Notification(INCIDENT, "firing", (ALERT._replace(next=step),), is_reminder=True)
-    content = build_payload(message, "fra-1", 0.0, NotifyConfig(installation="eu", manual_url=base))
-    linked = f"see {base}/providers/bind.md#keys, not /srv/docs/notes.md"
-    assert str(content["text"]).splitlines() == [
+    manual_url = "https://wiki.example.org/dnslb/docs"
+    next_step = "see docs/providers/bind.md#keys, not /srv/docs/notes.md"
+    message = Notification(INCIDENT, "firing", (ALERT._replace(next=next_step),), is_reminder=True)
+    payload = build_payload(
+        message, "fra-1", 0.0, NotifyConfig(installation="eu", manual_url=manual_url)
+    )
+    linked_step = f"see {manual_url}/providers/bind.md#keys, not /srv/docs/notes.md"
+    assert str(payload["text"]).splitlines() == [
         "reminder: critical: all endpoints down (www) [eu]",
         "  www is down: a & b",
-        f"  next: {linked}",
-        f"manual: {base}/reference/alerts.md#outage",
+        f"  next: {linked_step}",
+        f"manual: {manual_url}/reference/alerts.md#outage",
     ]
-    assert content["problems"][0]["next"] == linked
-    assert (content["installation"], content["reminder"]) == ("eu", True)
-    assert content["manual"] == f"{base}/reference/alerts.md#outage"
-    plain = build_payload(message, "fra-1", 0.0)
-    assert (plain["manual"], plain["problems"][0]["next"]) == ("", step)
+    assert payload["problems"][0]["next"] == linked_step
+    assert (payload["installation"], payload["reminder"]) == ("eu", True)
+    assert payload["manual"] == f"{manual_url}/reference/alerts.md#outage"
+    default_payload = build_payload(message, "fra-1", 0.0)
+    assert (default_payload["manual"], default_payload["problems"][0]["next"]) == ("", next_step)
 
 
 # ------------------------------------------------------------------------------------- commands
@@ -381,19 +422,19 @@ async def test_a_command_gets_the_message_and_no_secrets(
     monkeypatch.setenv("https_proxy", "http://proxy.example.org:3128")
     script = f"cat > {tmp_path}/message; env > {tmp_path}/env"
     config = NotifyConfig(command=("sh", "-c", script))
-    assert await deliver(config, RESOLVED, 1762.0) is None
+    assert await deliver(config, RESOLVED_NOTIFICATION, 1762.0) is None
     message = json.loads((tmp_path / "message").read_text())
     assert message["text"] == (
         "resolved: outage (www) and 2 other alerts; first raised at 1970-01-01T00:16:40Z [fra-1]"
     )
-    variables = (tmp_path / "env").read_text()
-    assert "DNSLB_STATE=resolved\n" in variables
-    assert "https_proxy=http://proxy.example.org:3128\n" in variables
-    assert "s3cret" not in variables
+    env_output = (tmp_path / "env").read_text()
+    assert "DNSLB_STATE=resolved\n" in env_output
+    assert "https_proxy=http://proxy.example.org:3128\n" in env_output
+    assert "s3cret" not in env_output
 
 
 @pytest.mark.parametrize(
-    ("command", "sentence"),
+    ("command", "reason"),
     [
         (
             ("sh", "-c", "echo no route >&2; exit 3"),
@@ -402,10 +443,10 @@ async def test_a_command_gets_the_message_and_no_secrets(
         (("/nowhere/x",), "the command /nowhere/x cannot be started (no such file or directory)"),
     ],
 )
-async def test_failed_notify_command_is_reported(command: tuple[str, ...], sentence: str) -> None:
-    error = await deliver(NotifyConfig(command=command), FIRING)
+async def test_failed_notify_command_is_reported(command: tuple[str, ...], reason: str) -> None:
+    error = await deliver(NotifyConfig(command=command), FIRING_NOTIFICATION)
     assert error is not None
-    assert error.startswith(sentence)
+    assert error.startswith(reason)
 
 
 # ------------------------------------------------------------------------ the manual's examples
@@ -413,9 +454,9 @@ async def test_failed_notify_command_is_reported(command: tuple[str, ...], sente
 
 def example_config(name: str, tmp_path: Path, old: str, new: str) -> NotifyConfig:
     """The script of the manual, which has to reach ``new`` instead of ``old``."""
-    assert old in EXAMPLES[name]
+    assert old in EXAMPLE_SCRIPTS[name]
     script = tmp_path / "notify"
-    script.write_text(EXAMPLES[name].replace(old, new))
+    script.write_text(EXAMPLE_SCRIPTS[name].replace(old, new))
     return NotifyConfig(command=(sys.executable, str(script)))
 
 
@@ -427,10 +468,10 @@ def fake_slack(body: dict[str, object]) -> tuple[int, str]:
 async def test_documented_slack_example_delivers_message(tmp_path: Path) -> None:
     request_log = RequestLog(fake_slack)
     with http_server(request_log) as url:
-        url_match = re.search(r"https://hooks.slack.com[^\"]+", EXAMPLES["Slack"])
+        url_match = re.search(r"https://hooks.slack.com[^\"]+", EXAMPLE_SCRIPTS["Slack"])
         assert url_match is not None
         config = example_config("Slack", tmp_path, url_match[0], url)
-        assert await deliver(config, FIRING) is None
+        assert await deliver(config, FIRING_NOTIFICATION) is None
     text = json.loads(request_log.bodies[0])["text"]
     assert text.startswith("critical: all endpoints down (www) [fra-1]\n  www is down: a &amp; b\n")
 
@@ -457,13 +498,13 @@ async def test_documented_pagerduty_example_triggers_and_resolves(tmp_path: Path
             "PagerDuty", tmp_path, "https://events.pagerduty.com/v2/enqueue", url
         )
         warning = Notification(replace(INCIDENT, severity="warning"), "firing", (ALERT,))
-        for message in (warning, FIRING, RESOLVED):
+        for message in (warning, FIRING_NOTIFICATION, RESOLVED_NOTIFICATION):
             assert await deliver(config, message) is None
     events = [json.loads(body) for body in request_log.bodies]
     assert [event["event_action"] for event in events] == [*["trigger"] * 2, *["resolve"] * 2]
-    warned, fired, *ended = (event["dedup_key"] for event in events)
-    assert warned != fired
-    assert {warned, fired} == {*ended}
+    warning_key, critical_key, *resolved_keys = (event["dedup_key"] for event in events)
+    assert warning_key != critical_key
+    assert {warning_key, critical_key} == {*resolved_keys}
 
 
 def fake_teams(body: dict[str, object]) -> tuple[int, str]:
@@ -482,13 +523,16 @@ def fake_teams(body: dict[str, object]) -> tuple[int, str]:
 async def test_documented_teams_example_delivers_message(tmp_path: Path) -> None:
     request_log = RequestLog(fake_teams)
     with http_server(request_log) as url:
-        url_match = re.search(r"https://[^\"]+logic.azure.com[^\"]+", EXAMPLES["Teams"])
+        url_match = re.search(r"https://[^\"]+logic.azure.com[^\"]+", EXAMPLE_SCRIPTS["Teams"])
         assert url_match is not None
-        assert await deliver(example_config("Teams", tmp_path, url_match[0], url), FIRING) is None
+        assert (
+            await deliver(example_config("Teams", tmp_path, url_match[0], url), FIRING_NOTIFICATION)
+            is None
+        )
     blocks = json.loads(request_log.bodies[0])["attachments"][0]["content"]["body"]
-    title, sentence, _ = (block["inlines"][0]["text"] for block in blocks)
+    title, alert_text, _ = (block["inlines"][0]["text"] for block in blocks)
     assert title.startswith("critical: all endpoints down (www)")
-    assert sentence == "  www is down: a & b"
+    assert alert_text == "  www is down: a & b"
 
 
 async def test_documented_alertmanager_example_fires_and_resolves(tmp_path: Path) -> None:
@@ -497,16 +541,19 @@ async def test_documented_alertmanager_example_fires_and_resolves(tmp_path: Path
     with http_server(request_log) as url:
         example_url = "http://alertmanager.example.org:9093/api/v2/alerts"
         config = example_config("Alertmanager", tmp_path, example_url, url)
-        for message in (FIRING, RESOLVED):
+        for message in (FIRING_NOTIFICATION, RESOLVED_NOTIFICATION):
             assert await deliver(config, message) is None
-    (fired,), ended = map(json.loads, request_log.bodies)
-    times = [datetime.fromisoformat(one["endsAt"]).timestamp() for one in (fired, *ended)]
-    assert times == [1010.0 + 7 * 86400, 1010.0, 1010.0]
-    assert fired["labels"] in [one["labels"] for one in ended]
-    assert fired["labels"]["alertname"] == "dnslb"
+    (firing_alert,), resolved_alerts = map(json.loads, request_log.bodies)
+    end_times = [
+        datetime.fromisoformat(alert["endsAt"]).timestamp()
+        for alert in (firing_alert, *resolved_alerts)
+    ]
+    assert end_times == [1010.0 + 7 * 86400, 1010.0, 1010.0]
+    assert firing_alert["labels"] in [alert["labels"] for alert in resolved_alerts]
+    assert firing_alert["labels"]["alertname"] == "dnslb"
 
 
-class MailServer(socketserver.StreamRequestHandler):
+class SmtpHandler(socketserver.StreamRequestHandler):
     """An SMTP server (RFC 5321) that can receive one message."""
 
     emails: list[str]
@@ -527,12 +574,12 @@ class MailServer(socketserver.StreamRequestHandler):
 
 
 async def test_documented_mail_example_delivers_message(tmp_path: Path) -> None:
-    MailServer.emails = []
-    with serve_in_thread(socketserver.TCPServer(("127.0.0.1", 0), MailServer)) as port:
+    SmtpHandler.emails = []
+    with serve_in_thread(socketserver.TCPServer(("127.0.0.1", 0), SmtpHandler)) as port:
         config = example_config("Mail", tmp_path, '"localhost", 25', f'"127.0.0.1", {port}')
-        assert await deliver(config, FIRING) is None
-    (mail,) = MailServer.emails
+        assert await deliver(config, FIRING_NOTIFICATION) is None
+    (mail,) = SmtpHandler.emails
     assert "Subject: firing: www is down: a & b\r\n" in mail
-    assert f"Message-ID: <{FIRING.id}@dnslb.example.org>\r\n" in mail
+    assert f"Message-ID: <{FIRING_NOTIFICATION.id}@dnslb.example.org>\r\n" in mail
     assert "Date: " in mail
     assert "dnslbctl why www" in mail

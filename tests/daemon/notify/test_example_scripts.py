@@ -32,7 +32,7 @@ MESSAGE = {
 }
 
 
-def run(script: str, **fields: str) -> None:
+def run_script(script: str, **fields: str) -> None:
     if script == "slack":
         page = (ROOT / "docs/operations/alerting.md").read_text()
         (source,) = re.findall(r"### Slack\n.*?```python\n(.*?)```", page, re.DOTALL)
@@ -42,11 +42,13 @@ def run(script: str, **fields: str) -> None:
         exec(source, {})
 
 
-def posted_bodies(script: str, wait: Callable[[], object] = tuple, **fields: str) -> list[bytes]:
-    """Return the bodies of the script's requests; each is answered after ``wait`` returns."""
-    with patch("urllib.request.urlopen", side_effect=lambda *_, **__: wait()) as urlopen:
+def posted_bodies(
+    script: str, before_response: Callable[[], object] = tuple, **fields: str
+) -> list[bytes]:
+    """Return the bodies of the script's requests; each is answered after ``before_response`` returns."""
+    with patch("urllib.request.urlopen", side_effect=lambda *_, **__: before_response()) as urlopen:
         try:
-            run(script, **fields)
+            run_script(script, **fields)
         except SystemExit as exit_:
             if exit_.code:
                 raise
@@ -56,25 +58,25 @@ def posted_bodies(script: str, wait: Callable[[], object] = tuple, **fields: str
 def text_runs(body: bytes) -> list[dict[str, Any]]:
     blocks = json.loads(body)["attachments"][0]["content"]["body"]
     assert {block["type"] for block in blocks} == {"RichTextBlock"}
-    return [run for block in blocks for run in block["inlines"]]
+    return [text_run for block in blocks for text_run in block["inlines"]]
 
 
 def test_teams_gets_foreign_text_without_markdown_or_functions() -> None:
     (body,) = posted_bodies("teams", text=UNTRUSTED_TEXT)
-    (run,) = text_runs(body)
-    assert "{{" not in run["text"]
-    assert run["text"].replace("\u200b", "") == UNTRUSTED_TEXT
-    assert run.keys() == {"type", "text"}
+    (text_run,) = text_runs(body)
+    assert "{{" not in text_run["text"]
+    assert text_run["text"].replace("\u200b", "") == UNTRUSTED_TEXT
+    assert text_run.keys() == {"type", "text"}
 
 
 def test_teams_links_only_to_the_manual() -> None:
-    manual = "https://wiki.example.org"
-    text = f"see {manual}/alerts.md#all-down. Not {manual}.example.net/ or http://example.net/"
-    (body,) = posted_bodies("teams", text=text, manual=f"{manual}/reference/alerts.md#outage")
+    base_url = "https://wiki.example.org"
+    text = f"see {base_url}/alerts.md#all-down. Not {base_url}.example.net/ or http://example.net/"
+    (body,) = posted_bodies("teams", text=text, manual=f"{base_url}/reference/alerts.md#outage")
     runs = text_runs(body)
     assert "".join(run["text"] for run in runs) == text
     links = [run["selectAction"]["url"] for run in runs if "selectAction" in run]
-    assert links == [f"{manual}/alerts.md#all-down"]
+    assert links == [f"{base_url}/alerts.md#all-down"]
 
 
 @pytest.mark.parametrize(
@@ -83,8 +85,11 @@ def test_teams_links_only_to_the_manual() -> None:
 def test_teams_card_is_shortened_to_28_kb(text: str) -> None:
     (body,) = posted_bodies("teams", text=text)
     assert len(body.decode().encode("utf-16")) <= 28_000
-    first, *_, last = text_runs(body)
-    assert (first["text"], last["text"]) == ("critical: first", "(shortened; see dnslbctl status)")
+    first_run, *_, last_run = text_runs(body)
+    assert (first_run["text"], last_run["text"]) == (
+        "critical: first",
+        "(shortened; see dnslbctl status)",
+    )
 
 
 def test_slack_gets_foreign_text_without_formatting() -> None:
@@ -116,14 +121,15 @@ def test_pagerduty_resolutions_do_not_wait_for_each_other() -> None:
 
 def test_pagerduty_failure_fails_the_command() -> None:
     with patch("urllib.request.urlopen", side_effect=TimeoutError), pytest.raises(TimeoutError):
-        run("pagerduty", state="resolved")
+        run_script("pagerduty", state="resolved")
 
 
 @pytest.mark.parametrize(
-    ("script", "count"), [("pagerduty", 0), ("prometheus-alerts", 0), ("teams", 1), ("slack", 1)]
+    ("script", "request_count"),
+    [("pagerduty", 0), ("prometheus-alerts", 0), ("teams", 1), ("slack", 1)],
 )
-def test_failover_event_reaches_a_chat_but_no_pager(script: str, count: int) -> None:
-    assert len(posted_bodies(script, state="event", severity="info")) == count
+def test_failover_event_reaches_a_chat_but_no_pager(script: str, request_count: int) -> None:
+    assert len(posted_bodies(script, state="event", severity="info")) == request_count
 
 
 @pytest.mark.parametrize(
@@ -131,10 +137,10 @@ def test_failover_event_reaches_a_chat_but_no_pager(script: str, count: int) -> 
 )
 def test_mail_keeps_foreign_text_inside_its_subject_and_body(summary: str) -> None:
     with patch("smtplib.SMTP") as smtp:
-        run("mail", summary=summary, text=summary)
-    sent = smtp().__enter__().send_message.call_args.args[0].as_bytes()
-    mail = email.message_from_bytes(sent, policy=email.policy.default)
+        run_script("mail", summary=summary, text=summary)
+    sent_bytes = smtp().__enter__().send_message.call_args.args[0].as_bytes()
+    mail = email.message_from_bytes(sent_bytes, policy=email.policy.default)
     assert "Bcc" not in mail
     assert "".join(mail["Subject"].split())[:50] == "".join(f"firing:{summary}".split())[:50]
     assert mail.get_content() == f"{summary}\n"
-    assert max(map(len, sent.splitlines())) <= 998  # RFC 5322, section 2.1.1
+    assert max(map(len, sent_bytes.splitlines())) <= 998  # RFC 5322, section 2.1.1

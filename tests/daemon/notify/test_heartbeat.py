@@ -53,7 +53,7 @@ class HeartbeatHarness:
             self._status.set(self._status.value)
 
     async def _make_call(self, url: Secret) -> SendHeartbeat:
-        async def call(wall: float) -> DeliveryFailure | None:
+        async def call(now_wall: float) -> DeliveryFailure | None:
             await trio.lowlevel.checkpoint()
             self.calls.append((url.reveal(), trio.current_time()))
             return self.failure
@@ -61,7 +61,7 @@ class HeartbeatHarness:
         await trio.lowlevel.checkpoint()
         return call
 
-    async def count(self, seconds: float) -> int:
+    async def count_calls_during(self, seconds: float) -> int:
         """The calls within that time."""
         call_count = len(self.calls)
         await trio.sleep(seconds)
@@ -85,21 +85,21 @@ async def test_heartbeat_is_sent_every_minute_only_by_working_leader(
     autojump_clock: MockClock,
 ) -> None:
     async with running_heartbeat() as harness:
-        assert await harness.count(2 * POLL_INTERVAL_S) == 1
-        assert await harness.count(HOUR_S) == 60
+        assert await harness.count_calls_during(2 * POLL_INTERVAL_S) == 1
+        assert await harness.count_calls_during(HOUR_S) == 60
         harness.may_write = False  # another member leads, or none
-        assert await harness.count(HOUR_S) == 0
+        assert await harness.count_calls_during(HOUR_S) == 0
         harness.may_write = True
-        assert await harness.count(2 * POLL_INTERVAL_S) == 1
+        assert await harness.count_calls_during(2 * POLL_INTERVAL_S) == 1
         harness.is_responsive = False
-        assert await harness.count(HOUR_S) == 0
+        assert await harness.count_calls_during(HOUR_S) == 0
 
 
 async def test_failed_heartbeat_is_retried_and_raises_alert(autojump_clock: MockClock) -> None:
     async with running_heartbeat() as harness:
         harness.failure = DeliveryFailure("returned HTTP 404 not found")
-        calls = await harness.count(INTERVAL_S)
-        assert 3 <= calls <= 5
+        call_count = await harness.count_calls_during(INTERVAL_S)
+        assert 3 <= call_count <= 5
         (message,) = harness.alert_texts
         assert message.endswith("the heartbeat at a.example.org returned HTTP 404 not found")
         harness.failure = None
@@ -107,7 +107,7 @@ async def test_failed_heartbeat_is_retried_and_raises_alert(autojump_clock: Mock
         assert harness.alert_texts == []
         harness.failure = DeliveryFailure("returned HTTP 429", 300.0)
         await trio.sleep(INTERVAL_S + 1)
-        assert await harness.count(299 - INTERVAL_S) == 0
+        assert await harness.count_calls_during(299 - INTERVAL_S) == 0
         assert harness.alert_texts
         harness.may_write = False
         await trio.sleep(2 * POLL_INTERVAL_S)
@@ -121,7 +121,7 @@ async def test_a_reload_calls_the_new_url_at_once(autojump_clock: MockClock) -> 
         await trio.sleep(2 * POLL_INTERVAL_S)
         assert [url for url, _ in harness.calls] == [f"https://a.example.org/{n}" for n in (1, 2)]
         harness.heartbeat.reconfigure(None)
-        assert await harness.count(HOUR_S) == 0
+        assert await harness.count_calls_during(HOUR_S) == 0
 
 
 async def test_internal_error_raises_alert_without_stopping_daemon(

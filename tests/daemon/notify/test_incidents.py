@@ -19,7 +19,7 @@ from dnslb.model.views.status import DNS_SERVER, AlertFacts, Severity, StatusAle
 from tests.doubles.operations import make_status
 
 ALL_DOWN, AGENT_SILENT = ("all-down", "www"), ("agent-silent", "fra-1")
-ZONE, SERVER = ("zone-error", "example.org"), ("server-silent", DNS_SERVER)
+ZONE, SERVER_SILENT = ("zone-error", "example.org"), ("server-silent", DNS_SERVER)
 FAILOVER_BLOCKED = ("failover-blocked", "www")
 FROZEN_ZONE_FACTS = {"provider_error": "the zone is frozen", "is_refusal": True}
 
@@ -27,14 +27,14 @@ FROZEN_ZONE_FACTS = {"provider_error": "the zone is frozen", "is_refusal": True}
 class IncidentPoller:
     """Polls once a second, like the daemon, and delivers each message unless ``delivery_fails``."""
 
-    def __init__(self, stored: Iterable[Incident] = ()) -> None:
+    def __init__(self, stored_incidents: Iterable[Incident] = ()) -> None:
         self.mono = 1000.0
         self.alerts: dict[tuple[str, str], StatusAlert] = {}
         self.zones: dict[str, ZoneView] = {}
         self.messages: list[Notification] = []
         self.delivery_fails = False
-        self.remind_s: float | None = None
-        self.log = IncidentLog(stored, self.now)
+        self.remind_every_s: float | None = None
+        self.log = IncidentLog(stored_incidents, self.now)
 
     @property
     def now(self) -> Now:
@@ -42,20 +42,20 @@ class IncidentPoller:
 
     def fire(
         self,
-        *keys: tuple[str, str],
+        *alert_keys: tuple[str, str],
         severity: Severity = "critical",
         part_of: str | None = None,
         **facts: object,
     ) -> None:
-        for kind, subject in keys:
-            sentence, alert_facts = f"{subject}: {kind}", AlertFacts(**facts)
+        for kind, subject in alert_keys:
+            message, alert_facts = f"{subject}: {kind}", AlertFacts(**facts)
             alert = StatusAlert(
-                severity, kind, subject, self.mono, sentence, "look", part_of, alert_facts
+                severity, kind, subject, self.mono, message, "look", part_of, alert_facts
             )
             self.alerts[kind, subject] = alert
 
-    def resolve(self, *keys: tuple[str, str]) -> None:
-        for key in keys:
+    def resolve(self, *alert_keys: tuple[str, str]) -> None:
+        for key in alert_keys:
             del self.alerts[key]
 
     def wait(self, seconds: float) -> list[str]:
@@ -67,7 +67,9 @@ class IncidentPoller:
             self.mono += 1
             self.log.update(problems, self.now)
             for message in (
-                [] if self.delivery_fails else list(self.log.due_messages(self.now, self.remind_s))
+                []
+                if self.delivery_fails
+                else list(self.log.due_messages(self.now, self.remind_every_s))
             ):
                 self.log.record_delivery(message, self.now)
                 self.messages.append(message)
@@ -84,29 +86,29 @@ def poller() -> IncidentPoller:
     return poller
 
 
-@pytest.mark.parametrize("grouped_alike", [True, False])
-def test_outage_is_one_incident_and_not_renotified_by_next_leader(grouped_alike: bool) -> None:
-    def fail(poller: IncidentPoller, cause: str) -> None:
+@pytest.mark.parametrize("has_same_cause", [True, False])
+def test_outage_is_one_incident_and_not_renotified_by_next_leader(has_same_cause: bool) -> None:
+    def fire_outage(poller: IncidentPoller, cause: str) -> None:
         poller.fire(("outage", cause))
         poller.fire(ALL_DOWN, part_of=cause)
         poller.fire(("site-down", "fra"), severity="warning", part_of=cause)
 
     poller = IncidentPoller()
-    fail(poller, "192.0.2.1")
+    fire_outage(poller, "192.0.2.1")
     assert poller.wait(2 * WARNING_S) == ["firing 192.0.2.1: outage"]
     new_poller = IncidentPoller(poller.log.incidents)
-    fail(new_poller, "192.0.2.1" if grouped_alike else "192.0.2.7")
+    fire_outage(new_poller, "192.0.2.1" if has_same_cause else "192.0.2.7")
     assert new_poller.wait(2 * STARTUP_GRACE_S) == []
 
 
 @pytest.mark.parametrize(
-    ("severity", "lasts_s"), [("critical", CRITICAL_DELAY_S - 2), ("warning", WARNING_S - 2)]
+    ("severity", "duration_s"), [("critical", CRITICAL_DELAY_S - 2), ("warning", WARNING_S - 2)]
 )
 def test_short_lived_alert_is_not_notified(
-    poller: IncidentPoller, severity: Severity, lasts_s: float
+    poller: IncidentPoller, severity: Severity, duration_s: float
 ) -> None:
     poller.fire(ALL_DOWN, severity=severity)
-    poller.wait(lasts_s)
+    poller.wait(duration_s)
     poller.resolve(ALL_DOWN)
     assert poller.wait(2 * RESOLVE_S) == []
 
@@ -151,35 +153,37 @@ def test_alert_that_begins_after_the_overflow_has_ended_is_notified(poller: Inci
 def test_restart_neither_renotifies_nor_resolves_early(poller: IncidentPoller) -> None:
     poller.fire(ALL_DOWN)
     poller.wait(RESOLVE_S)
-    after = IncidentPoller(poller.log.incidents)
-    assert after.wait(RESOLVE_S + 5) == []  # nothing is known yet
-    after.fire(ALL_DOWN)
-    assert after.wait(2 * STARTUP_GRACE_S) == []
+    restarted_poller = IncidentPoller(poller.log.incidents)
+    assert restarted_poller.wait(RESOLVE_S + 5) == []  # nothing is known yet
+    restarted_poller.fire(ALL_DOWN)
+    assert restarted_poller.wait(2 * STARTUP_GRACE_S) == []
     new_poller = IncidentPoller(poller.log.incidents)
     assert new_poller.wait(STARTUP_GRACE_S + 5) == ["resolved www: all-down"]
 
 
 def test_critical_alerts_of_one_hold_down_share_an_incident_and_later_ones_do_not(poller) -> None:
-    names = [("all-down", f"www{n}") for n in range(15)]
-    for name in names:
+    alert_keys = [("all-down", f"www{n}") for n in range(15)]
+    for name in alert_keys:
         poller.fire(name)
         poller.wait(1)
     poller.wait(CRITICAL_DELAY_S)
     assert [len(message.alerts) for message in poller.messages] == [10, 5]
-    poller.resolve(*names[:10])
+    poller.resolve(*alert_keys[:10])
     assert poller.wait(RESOLVE_S - 1) == []
     assert poller.wait(1) == ["resolved www0: all-down (and 9 other alerts)"]
     assert poller.messages[0].incident.id == poller.messages[2].incident.id
 
 
-@pytest.mark.parametrize("released", ["old", "www"])
-def test_unrelated_warning_does_not_keep_a_page_open(poller: IncidentPoller, released: str) -> None:
-    poller.fire(("released", released), severity="warning")
+@pytest.mark.parametrize("released_name", ["old", "www"])
+def test_unrelated_warning_does_not_keep_a_page_open(
+    poller: IncidentPoller, released_name: str
+) -> None:
+    poller.fire(("released", released_name), severity="warning")
     poller.wait(3)
     poller.fire(ALL_DOWN)
     assert poller.wait(15) == ["firing www: all-down"]
     poller.resolve(ALL_DOWN)
-    assert poller.wait(RESOLVE_S) == [f"firing {released}: released", "resolved www: all-down"]
+    assert poller.wait(RESOLVE_S) == [f"firing {released_name}: released", "resolved www: all-down"]
 
 
 def test_warnings_share_an_incident_only_if_alike_and_simultaneous(poller: IncidentPoller) -> None:
@@ -194,15 +198,17 @@ def test_warnings_share_an_incident_only_if_alike_and_simultaneous(poller: Incid
 
 
 @pytest.mark.parametrize(
-    ("times", "pause_s", "pages"), [(2, 20, 0), (3, 20, 1), (10, 20, 1), (10, 30, 0)]
+    ("fire_count", "pause_s", "page_count"), [(2, 20, 0), (3, 20, 1), (10, 20, 1), (10, 30, 0)]
 )
-def test_hold_down_counts_the_total_time_within_a_minute(poller, times, pause_s, pages) -> None:
-    for _ in range(times):
+def test_hold_down_counts_the_total_time_within_a_minute(
+    poller, fire_count, pause_s, page_count
+) -> None:
+    for _ in range(fire_count):
         poller.fire(ALL_DOWN)
         poller.wait(4)
         poller.resolve(ALL_DOWN)
         poller.wait(pause_s)
-    assert [notification.state for notification in poller.messages] == ["firing"] * pages
+    assert [notification.state for notification in poller.messages] == ["firing"] * page_count
 
 
 def test_escalated_warning_is_sent_again_under_its_id_and_only_once(poller: IncidentPoller) -> None:
@@ -210,10 +216,13 @@ def test_escalated_warning_is_sent_again_under_its_id_and_only_once(poller: Inci
     poller.wait(WARNING_S)
     poller.fire(ZONE)
     assert poller.wait(CRITICAL_DELAY_S) == ["firing example.org: zone-error"]
-    first, second = poller.messages
-    assert first.id != second.id
-    assert first.incident.id == second.incident.id
-    assert (first.incident.severity, second.incident.severity) == ("warning", "critical")
+    warning_message, critical_message = poller.messages
+    assert warning_message.id != critical_message.id
+    assert warning_message.incident.id == critical_message.incident.id
+    assert (warning_message.incident.severity, critical_message.incident.severity) == (
+        "warning",
+        "critical",
+    )
     for severity in ("warning", "critical"):
         poller.fire(ZONE, severity=severity)
         assert poller.wait(2 * RESOLVE_S) == []
@@ -221,26 +230,26 @@ def test_escalated_warning_is_sent_again_under_its_id_and_only_once(poller: Inci
 
 @pytest.mark.parametrize("other_escalates", [True, False])
 def test_escalated_warning_leaves_the_other_warnings_of_its_kind(poller, other_escalates) -> None:
-    first, other = ("certificate-ends", "a"), ("certificate-ends", "b")
-    poller.fire(first, other, severity="warning")
+    first_key, other_key = ("certificate-ends", "a"), ("certificate-ends", "b")
+    poller.fire(first_key, other_key, severity="warning")
     poller.wait(WARNING_S)
-    poller.fire(first)
+    poller.fire(first_key)
     assert poller.wait(CRITICAL_DELAY_S) == ["firing a: certificate-ends"]
     assert poller.wait(WARNING_S) == ["firing b: certificate-ends"]
     if other_escalates:
-        poller.fire(other)
+        poller.fire(other_key)
         assert poller.wait(CRITICAL_DELAY_S) == ["firing b: certificate-ends"]
-    poller.resolve(first)
+    poller.resolve(first_key)
     assert poller.wait(RESOLVE_S) == ["resolved a: certificate-ends"]
 
 
 def test_cause_that_has_left_an_open_incident_pages_when_it_recurs(poller: IncidentPoller) -> None:
     poller.fire(ALL_DOWN)
-    poller.fire(SERVER, server="ns1:53")
+    poller.fire(SERVER_SILENT, server="ns1:53")
     poller.wait(CRITICAL_DELAY_S)
-    poller.resolve(SERVER)
+    poller.resolve(SERVER_SILENT)
     assert poller.wait(2 * RESOLVE_S) == []
-    poller.fire(SERVER, server="ns1:53")
+    poller.fire(SERVER_SILENT, server="ns1:53")
     assert poller.wait(CRITICAL_DELAY_S) == [f"firing {DNS_SERVER}: server-silent"]
 
 
@@ -252,14 +261,14 @@ def test_alert_more_severe_than_overflow_entry_is_notified(poller: IncidentPolle
 
 
 def test_later_effects_of_a_notified_cause_are_not_notified(poller: IncidentPoller) -> None:
-    poller.fire(SERVER, server="ns1:53")
+    poller.fire(SERVER_SILENT, server="ns1:53")
     assert len(poller.wait(CRITICAL_DELAY_S)) == 1
     for severity in ("warning", "critical"):
         poller.fire(ZONE, severity=severity, server="ns1:53", provider_error="timeout")
         assert poller.wait(100) == []
     poller.fire(FAILOVER_BLOCKED, causes=(ZONE,))
     assert poller.wait(100) == []
-    poller.resolve(SERVER)  # The zone still shows its last error.
+    poller.resolve(SERVER_SILENT)  # The zone still shows its last error.
     assert poller.wait(30) == []
     poller.resolve(ZONE, FAILOVER_BLOCKED)
     assert poller.wait(RESOLVE_S) == [f"resolved {DNS_SERVER}: server-silent"]
@@ -277,16 +286,16 @@ def test_new_cause_with_the_same_effects_is_a_new_incident(
         poller.wait(5)
     poller.fire(ZONE, severity="warning", server="ns1:53", provider_error="connection refused")
     poller.wait(1)
-    poller.fire(SERVER, server="ns1:53")
+    poller.fire(SERVER_SILENT, server="ns1:53")
     poller.fire(FAILOVER_BLOCKED, causes=(ZONE,))
     assert poller.wait(CRITICAL_DELAY_S) == [f"firing {DNS_SERVER}: server-silent"]
     assert poller.wait(RESOLVE_S) == ["resolved example.org: zone-error"] * is_thawed
 
 
 def test_effect_that_outlasts_its_cause_for_another_reason_is_a_new_incident(poller) -> None:
-    poller.fire(SERVER, ZONE, server="ns1:53")
+    poller.fire(SERVER_SILENT, ZONE, server="ns1:53")
     poller.wait(30)
-    poller.resolve(SERVER)
+    poller.resolve(SERVER_SILENT)
     poller.fire(ZONE, **FROZEN_ZONE_FACTS)
     assert poller.wait(RESOLVE_S) == [
         "firing example.org: zone-error",
@@ -316,7 +325,7 @@ def test_second_zone_has_its_own_incident_only_if_the_provider_refuses(poller, i
 
 
 @pytest.mark.parametrize(
-    ("count", "has_worked", "error", "sent"),
+    ("zone_count", "has_worked", "error", "expected_messages"),
     [
         (1, True, "error 2", ["firing zone0: zone-error"]),
         (5, True, "error 2", ["firing zones: zone-errors"]),
@@ -325,19 +334,19 @@ def test_second_zone_has_its_own_incident_only_if_the_provider_refuses(poller, i
     ],
 )
 def test_zone_that_worked_while_another_failed_pages(
-    poller, count, has_worked, error, sent
+    poller, zone_count, has_worked, error, expected_messages
 ) -> None:
-    def fail(zone: str, worked_wall: float, error: str) -> None:
-        poller.zones[zone] = ZoneView(zone, worked_wall, None, False, 1, error, None)
+    def fail_zone(zone: str, last_success_wall: float, error: str) -> None:
+        poller.zones[zone] = ZoneView(zone, last_success_wall, None, False, 1, error, None)
         poller.fire(("zone-error", zone), provider_error=error)
 
     start_time = poller.mono
-    fail("example.org", start_time, "error 1")
+    fail_zone("example.org", start_time, "error 1")
     poller.wait(300)
     poller.fire(("zone-errors", "zones"), provider_error="error 1")
-    for index in range(count):
-        fail(f"zone{index}", poller.mono if has_worked else start_time, error)
-    assert poller.wait(300) == sent
+    for index in range(zone_count):
+        fail_zone(f"zone{index}", poller.mono if has_worked else start_time, error)
+    assert poller.wait(300) == expected_messages
 
 
 def test_unexplained_blocked_failover_is_sent_again_once_its_cause_is_known(poller) -> None:
@@ -346,17 +355,17 @@ def test_unexplained_blocked_failover_is_sent_again_once_its_cause_is_known(poll
     poller.fire(ZONE, provider_error="timeout")
     poller.fire(FAILOVER_BLOCKED, causes=(ZONE,))
     poller.wait(300)
-    first, second = poller.messages
-    assert first.incident.id == second.incident.id
-    assert first.id != second.id
-    assert [alert.kind for alert in second.alerts] == ["zone-error"]
+    first_message, second_message = poller.messages
+    assert first_message.incident.id == second_message.incident.id
+    assert first_message.id != second_message.id
+    assert [alert.kind for alert in second_message.alerts] == ["zone-error"]
 
 
 def test_page_for_a_blocked_failover_does_not_wait_for_its_obstacle(poller: IncidentPoller) -> None:
-    paused = ("paused", "everything")
-    poller.fire(paused, severity="warning")
+    pause_key = ("paused", "everything")
+    poller.fire(pause_key, severity="warning")
     poller.wait(WARNING_S)
-    poller.fire(FAILOVER_BLOCKED, causes=(paused,))
+    poller.fire(FAILOVER_BLOCKED, causes=(pause_key,))
     assert poller.wait(300) == ["firing www: failover-blocked"]
     poller.resolve(FAILOVER_BLOCKED)
     assert poller.wait(300) == ["resolved www: failover-blocked"]
@@ -365,16 +374,16 @@ def test_page_for_a_blocked_failover_does_not_wait_for_its_obstacle(poller: Inci
 def test_names_blocked_later_share_a_page_whichever_has_the_obstacle(
     poller: IncidentPoller,
 ) -> None:
-    later = [("failover-blocked", name) for name in ("api", "shop")]
+    later_keys = [("failover-blocked", name) for name in ("api", "shop")]
     poller.fire(FAILOVER_BLOCKED)
     poller.fire(AGENT_SILENT, severity="warning", part_of="www")
     assert poller.wait(20) == ["firing www: failover-blocked"]
     poller.alerts.clear()
     poller.wait(30)
-    poller.fire(*later)
+    poller.fire(*later_keys)
     poller.fire(AGENT_SILENT, severity="warning", part_of="api")
     poller.wait(CRITICAL_DELAY_S)
-    assert [(alert.kind, alert.subject) for alert in poller.messages[-1].alerts] == later
+    assert [(alert.kind, alert.subject) for alert in poller.messages[-1].alerts] == later_keys
 
 
 def test_state_store_and_its_cause_are_one_problem(poller: IncidentPoller) -> None:
@@ -397,19 +406,19 @@ def test_delayed_notification_names_alerts_that_have_just_ended(poller: Incident
 
 @pytest.mark.parametrize("delay_s", [10, 2 * RESOLVE_S])
 def test_delayed_notification_names_an_ended_alert_beside_firing_ones(poller, delay_s) -> None:
-    poller.delivery_fails, poller.remind_s = True, 600
+    poller.delivery_fails, poller.remind_every_s = True, 600
     poller.fire(ZONE, ALL_DOWN)
     poller.wait(CRITICAL_DELAY_S)
     poller.resolve(ALL_DOWN)
-    ended = f"www: all-down (as of {format_time(poller.now.wall)})"
+    ended_alert_text = f"www: all-down (as of {format_time(poller.now.wall)})"
     poller.wait(delay_s)
     poller.delivery_fails = False
     poller.wait(700)
-    page, reminder = (
+    page_texts, reminder_texts = (
         [alert.sentence for alert in notification.alerts] for notification in poller.messages
     )
-    assert page == ["example.org: zone-error", ended]
-    assert reminder == ["example.org: zone-error"]
+    assert page_texts == ["example.org: zone-error", ended_alert_text]
+    assert reminder_texts == ["example.org: zone-error"]
 
 
 def test_delayed_page_shows_an_alert_at_the_severity_that_opened_it(poller: IncidentPoller) -> None:
@@ -472,31 +481,35 @@ def test_only_critical_incidents_are_repeated_and_only_on_request(poller: Incide
     poller.fire(ALL_DOWN)
     poller.fire(AGENT_SILENT, severity="warning")
     assert len(poller.wait(1000)) == 2
-    poller.remind_s = 600
+    poller.remind_every_s = 600
     assert poller.wait(700) == ["firing www: all-down"] * 2
-    first, _, *reminders = poller.messages
+    first_page, _, *reminders = poller.messages
     assert all(
-        notification.is_reminder and notification.incident.id == first.incident.id
+        notification.is_reminder and notification.incident.id == first_page.incident.id
         for notification in reminders
     )
     assert len({notification.id for notification in poller.messages}) == 4
 
 
 def test_incident_of_an_older_release_continues_and_resolves() -> None:
-    problems = ((*SERVER, "critical"), (*ZONE, "critical"))
+    problems = ((*SERVER_SILENT, "critical"), (*ZONE, "critical"))
     poller = IncidentPoller([Incident("5f0c", "critical", 900.0, "no response", problems)])
-    poller.fire(SERVER, ZONE)
+    poller.fire(SERVER_SILENT, ZONE)
     assert poller.wait(2 * STARTUP_GRACE_S) == []
     poller.alerts.clear()
     assert poller.wait(RESOLVE_S) == ["resolved no response"]
-    resolved = poller.messages[0].incident
-    assert (resolved.id, resolved.title, resolved.others) == ("5f0c", "DNS server unreachable", 1)
+    resolved_incident = poller.messages[0].incident
+    assert (resolved_incident.id, resolved_incident.title, resolved_incident.others) == (
+        "5f0c",
+        "DNS server unreachable",
+        1,
+    )
 
 
 @pytest.mark.parametrize("seed", range(4))
 def test_every_lasting_critical_alert_is_notified_in_random_sequences(seed: int) -> None:
     rng = random.Random(seed)
-    poller, since = IncidentPoller(), {}
+    poller, fired_at_by_key = IncidentPoller(), {}
     kinds, subjects = ("all-down", "zone-error"), ("a", "b", "c", "more")
     for _ in range(300):
         key = (rng.choice(kinds), rng.choice(subjects))
@@ -504,24 +517,31 @@ def test_every_lasting_critical_alert_is_notified_in_random_sequences(seed: int)
             poller.resolve(key)
         else:
             poller.fire(key, severity=rng.choice(("critical", "warning")))
-            since[key] = poller.mono
+            fired_at_by_key[key] = poller.mono
         poller.wait(rng.randint(1, 20))
         notified_severities = {
-            p[:2]: p[2] for incident in poller.log.incidents for p in incident.problems
+            problem[:2]: problem[2]
+            for incident in poller.log.incidents
+            for problem in incident.problems
         }
         assert len(notified_severities) == sum(
             len(incident.problems) for incident in poller.log.incidents
         )
         for key, alert in poller.alerts.items():
-            if alert.severity == "critical" and poller.mono - since[key] >= CRITICAL_DELAY_S:
+            if (
+                alert.severity == "critical"
+                and poller.mono - fired_at_by_key[key] >= CRITICAL_DELAY_S
+            ):
                 assert "critical" in (
                     notified_severities.get(key),
                     notified_severities.get((key[0], "more")),
                 )
     poller.alerts.clear()
     poller.wait(RESOLVE_S)
-    states = {notification.incident.id: notification.state for notification in poller.messages}
-    assert set(states.values()) == {"resolved"}
+    states_by_incident = {
+        notification.incident.id: notification.state for notification in poller.messages
+    }
+    assert set(states_by_incident.values()) == {"resolved"}
 
 
 @pytest.mark.parametrize("leader_changes", [True, False])
@@ -555,8 +575,10 @@ def test_blocked_failover_in_an_outage_keeps_its_page_unless_it_had_ended(
         poller.wait(30)
     poller.fire(("outage", "192.0.2.1"))
     poller.fire(("held-withdrawal", "www"), FAILOVER_BLOCKED, part_of="192.0.2.1")
-    separate = ["firing 192.0.2.1: outage", "resolved www: failover-blocked"]
-    assert poller.wait(300) == (separate if has_ended else ["firing www: failover-blocked"])
+    separate_messages = ["firing 192.0.2.1: outage", "resolved www: failover-blocked"]
+    assert poller.wait(300) == (
+        separate_messages if has_ended else ["firing www: failover-blocked"]
+    )
     assert poller.messages[1].alerts[0].kind == "outage"
     poller.alerts.clear()
     poller.wait(RESOLVE_S)

@@ -32,10 +32,10 @@ from tests.daemon.sample_data import empty_status
 
 CONFIG = NotifyConfig(command=("notify",))
 ALL_DOWN, NO_LEADER = ("all-down", "www"), ("raft-no-leader", "n1")
-LEASE = ("kubernetes", "dns/dnslb")
+LEASE_ALERT = ("kubernetes", "dns/dnslb")
 
 
-class Store:
+class FakeStore:
     def __init__(self) -> None:
         self.state = StoredState()
         self.error: str | None = None
@@ -60,9 +60,9 @@ class Member:
     """
 
     def __init__(
-        self, store: Store, own_store: Store, leads: bool, config: NotifyConfig | None
+        self, store: FakeStore, local_store: FakeStore, is_leader: bool, config: NotifyConfig | None
     ) -> None:
-        self.is_leader = leads
+        self.is_leader = is_leader
         self.term = 1
         self.delay_s = 0.0
         self.attempts: list[Notification] = []
@@ -80,7 +80,7 @@ class Member:
             self.status,
             coordinator,
             is_leader=lambda: self.is_leader,
-            local_store=own_store,
+            local_store=local_store,
             alerts=self.alerts,
             record_event=lambda kind, message, **fields: None,
             make_delivery=self._make_delivery,
@@ -94,7 +94,7 @@ class Member:
         await trio.lowlevel.checkpoint()
         return self._deliver
 
-    async def _deliver(self, message: Notification, wall: float) -> DeliveryFailure | None:
+    async def _deliver(self, message: Notification, now_wall: float) -> DeliveryFailure | None:
         self.attempts.append(message)
         await trio.sleep(self.delay_s)
         if self.error is not None:
@@ -106,16 +106,19 @@ class Member:
     def series(self) -> list[tuple[str, ...]]:
         return list(incident_series(self.notifier.tracker.open_incidents()))
 
-    def fire(self, *keys: tuple[str, str]) -> None:
-        for kind, subject in keys:
+    def fire(self, *alert_keys: tuple[str, str]) -> None:
+        for kind, subject in alert_keys:
             self.alerts.put("critical", kind, subject, kind, "look")
 
 
 @asynccontextmanager
 async def running_member(
-    store: Store, own_store: Store, leads: bool = True, config: NotifyConfig | None = CONFIG
+    store: FakeStore,
+    local_store: FakeStore,
+    is_leader: bool = True,
+    config: NotifyConfig | None = CONFIG,
 ) -> AsyncIterator[Member]:
-    member = Member(store, own_store, leads, config)
+    member = Member(store, local_store, is_leader, config)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(member.notifier.run)
         yield member
@@ -123,32 +126,32 @@ async def running_member(
 
 
 async def test_new_leader_does_not_repeat_notifications(autojump_clock: MockClock) -> None:
-    store, own_store = Store(), Store()
-    async with running_member(store, own_store) as first:
-        first.fire(ALL_DOWN)
+    store, local_store = FakeStore(), FakeStore()
+    async with running_member(store, local_store) as old_leader:
+        old_leader.fire(ALL_DOWN)
         await trio.sleep(2 * CRITICAL_DELAY_S)
-        assert first.notifications == ["firing all-down"]
-    async with running_member(store, own_store, leads=False) as second:
-        second.fire(ALL_DOWN, ("all-down", "api"))
+        assert old_leader.notifications == ["firing all-down"]
+    async with running_member(store, local_store, is_leader=False) as new_leader:
+        new_leader.fire(ALL_DOWN, ("all-down", "api"))
         await trio.sleep(2 * CRITICAL_DELAY_S)
-        assert second.notifications == []
-        second.is_leader = True
+        assert new_leader.notifications == []
+        new_leader.is_leader = True
         await trio.sleep(2 * CRITICAL_DELAY_S)
-        assert second.notifications == ["firing all-down"]
-        second.alerts.clear(*ALL_DOWN)
+        assert new_leader.notifications == ["firing all-down"]
+        new_leader.alerts.clear(*ALL_DOWN)
         await trio.sleep(STARTUP_GRACE_S + RESOLVE_S)
-        assert second.notifications[1:] == ["resolved all-down"]
+        assert new_leader.notifications[1:] == ["resolved all-down"]
 
 
 async def test_each_member_notifies_once_about_missing_leader(autojump_clock: MockClock) -> None:
-    store, own_store = Store(), Store()
+    store, local_store = FakeStore(), FakeStore()
     store.error = "no leader"
-    for expected in ["firing raft-no-leader"], []:
-        async with running_member(store, own_store, leads=False) as member:
+    for expected_notifications in ["firing raft-no-leader"], []:
+        async with running_member(store, local_store, is_leader=False) as member:
             member.fire(ALL_DOWN, NO_LEADER)
             await trio.sleep(STARTUP_GRACE_S)
-            assert member.notifications == expected
-    async with running_member(store, own_store) as member:
+            assert member.notifications == expected_notifications
+    async with running_member(store, local_store) as member:
         await trio.sleep(STARTUP_GRACE_S + RESOLVE_S)
         assert member.notifications == ["resolved raft-no-leader"]
 
@@ -156,7 +159,7 @@ async def test_each_member_notifies_once_about_missing_leader(autojump_clock: Mo
 async def test_failing_receiver_raises_alert_until_delivery_succeeds(
     autojump_clock: MockClock,
 ) -> None:
-    async with running_member(Store(), Store()) as member:
+    async with running_member(FakeStore(), FakeStore()) as member:
         member.error = "the command notify failed (1)"
         member.fire(ALL_DOWN)
         await trio.sleep(1000)
@@ -176,7 +179,7 @@ async def test_failing_receiver_raises_alert_until_delivery_succeeds(
 
 
 async def test_retry_after_delays_next_delivery(autojump_clock: MockClock) -> None:
-    async with running_member(Store(), Store()) as member:
+    async with running_member(FakeStore(), FakeStore()) as member:
         member.error, member.retry_after_s = "returned HTTP 429", 200.0
         member.fire(ALL_DOWN)
         await trio.sleep(2 * CRITICAL_DELAY_S)
@@ -190,7 +193,7 @@ async def test_retry_after_delays_next_delivery(autojump_clock: MockClock) -> No
 async def test_internal_error_raises_alert_without_stopping_daemon(
     autojump_clock: MockClock,
 ) -> None:
-    async with running_member(Store(), Store()) as member:
+    async with running_member(FakeStore(), FakeStore()) as member:
         member.notifier.tracker.set_stored_incidents(None)
         await trio.sleep(10)
         assert [alert.kind for alert in member.status.value.attention] == [FAILURE_KIND]
@@ -200,13 +203,13 @@ async def test_internal_error_raises_alert_without_stopping_daemon(
 async def test_series_keeps_its_labels_on_every_member_until_the_incident_resolves(
     autojump_clock: MockClock, config: NotifyConfig | None
 ) -> None:
-    store = Store()
-    async with running_member(store, Store(), config=config) as first:
-        first.fire(ALL_DOWN)
+    store = FakeStore()
+    async with running_member(store, FakeStore(), config=config) as old_leader:
+        old_leader.fire(ALL_DOWN)
         await trio.sleep(CRITICAL_DELAY_S - 2)
-        assert first.series == []
+        assert old_leader.series == []
         await trio.sleep(4)
-        (labels,) = first.series
+        (labels,) = old_leader.series
         assert labels[1:] == (
             "cluster",
             "critical",
@@ -215,20 +218,20 @@ async def test_series_keeps_its_labels_on_every_member_until_the_incident_resolv
             "www",
             ALL_DOWN[0],
         )
-    async with running_member(store, Store(), leads=False, config=config) as second:
-        assert second.series == [labels]
-        second.is_leader = True
-        second.alerts.put("critical", *ALL_DOWN, "other words", "look")
+    async with running_member(store, FakeStore(), is_leader=False, config=config) as new_leader:
+        assert new_leader.series == [labels]
+        new_leader.is_leader = True
+        new_leader.alerts.put("critical", *ALL_DOWN, "other words", "look")
         await trio.sleep(2 * STARTUP_GRACE_S)
-        assert second.series == [labels]
-        second.alerts.clear(*ALL_DOWN)
+        assert new_leader.series == [labels]
+        new_leader.alerts.clear(*ALL_DOWN)
         await trio.sleep(RESOLVE_S + 2)
-        assert second.series == []
+        assert new_leader.series == []
         assert store.state.incidents == ()
 
 
 async def test_slow_receiver_does_not_delay_incidents(autojump_clock: MockClock) -> None:
-    async with running_member(Store(), Store()) as member:
+    async with running_member(FakeStore(), FakeStore()) as member:
         member.delay_s = 30.0
         member.fire(ALL_DOWN)
         await trio.sleep(CRITICAL_DELAY_S + 2)
@@ -241,9 +244,9 @@ async def test_slow_receiver_does_not_delay_incidents(autojump_clock: MockClock)
 
 
 async def test_hanging_store_does_not_delay_notifications(autojump_clock: MockClock) -> None:
-    store = Store()
+    store = FakeStore()
     store.delay_s = 1000.0
-    async with running_member(store, Store()) as member:
+    async with running_member(store, FakeStore()) as member:
         for count, name in enumerate(("www", "api"), 1):
             member.fire(("all-down", name))
             await trio.sleep(CRITICAL_DELAY_S + 2)
@@ -251,9 +254,9 @@ async def test_hanging_store_does_not_delay_notifications(autojump_clock: MockCl
 
 
 async def test_failed_store_is_retried(autojump_clock: MockClock) -> None:
-    store = Store()
+    store = FakeStore()
     store.error = "disk full"
-    async with running_member(store, Store()) as member:
+    async with running_member(store, FakeStore()) as member:
         member.fire(ALL_DOWN)
         await trio.sleep(60)
         store.error = None
@@ -265,8 +268,8 @@ async def test_failed_store_is_retried(autojump_clock: MockClock) -> None:
 async def test_rejected_resolution_is_given_up_and_delays_no_page(
     autojump_clock: MockClock,
 ) -> None:
-    store = Store()
-    async with running_member(store, Store()) as member:
+    store = FakeStore()
+    async with running_member(store, FakeStore()) as member:
         member.fire(ALL_DOWN)
         await trio.sleep(STARTUP_GRACE_S)
         member.error = "returned HTTP 400"
@@ -286,7 +289,7 @@ async def test_rejected_resolution_is_given_up_and_delays_no_page(
 async def test_alert_is_notified_although_the_leader_keeps_changing(
     autojump_clock: MockClock,
 ) -> None:
-    async with running_member(Store(), Store()) as member:
+    async with running_member(FakeStore(), FakeStore()) as member:
         member.fire(ALL_DOWN)
         for _ in range(8):
             await trio.sleep(4)
@@ -294,20 +297,20 @@ async def test_alert_is_notified_although_the_leader_keeps_changing(
         assert member.notifications == ["firing all-down"]
 
 
-@pytest.mark.parametrize("leads", [True, False])
+@pytest.mark.parametrize("is_leader", [True, False])
 async def test_impact_is_qualified_unless_the_leader_sends_it(
-    autojump_clock: MockClock, leads: bool
+    autojump_clock: MockClock, is_leader: bool
 ) -> None:
-    async with running_member(Store(), Store(), leads=leads) as member:
-        member.fire(ALL_DOWN if leads else LEASE)
+    async with running_member(FakeStore(), FakeStore(), is_leader=is_leader) as member:
+        member.fire(ALL_DOWN if is_leader else LEASE_ALERT)
         await trio.sleep(CRITICAL_DELAY_S + 2)
     (message,) = member.attempts
     assert message.impact.startswith("none known: ")
-    assert message.impact.endswith("known to this instance)") != leads
+    assert message.impact.endswith("known to this instance)") != is_leader
 
 
 async def test_fenced_out_instance_notifies_without_the_lease(autojump_clock: MockClock) -> None:
-    async with running_member(Store(), Store(), leads=False) as member:
+    async with running_member(FakeStore(), FakeStore(), is_leader=False) as member:
         member.fire(("resigned", "dnslb"))
         await trio.sleep(CRITICAL_DELAY_S + 2)
         assert member.notifications == ["firing resigned"]
@@ -316,39 +319,39 @@ async def test_fenced_out_instance_notifies_without_the_lease(autojump_clock: Mo
 async def test_replicas_share_one_incident_which_only_the_leader_resolves(
     autojump_clock: MockClock,
 ) -> None:
-    store = Store()
+    store = FakeStore()
     async with (
-        running_member(store, Store(), leads=False) as first,
-        running_member(store, Store(), leads=False) as second,
+        running_member(store, FakeStore(), is_leader=False) as first_replica,
+        running_member(store, FakeStore(), is_leader=False) as second_replica,
     ):
         await trio.sleep(STARTUP_GRACE_S)
         for term in (1, 2):
-            first.is_leader = False
-            for member in (first, second):
+            first_replica.is_leader = False
+            for member in (first_replica, second_replica):
                 member.term = term
-                member.fire(LEASE)
+                member.fire(LEASE_ALERT)
                 await trio.sleep(CRITICAL_DELAY_S + 2)
-            assert first.attempts[-1].incident.id == second.attempts[-1].incident.id
-            first.is_leader = True
-            for member in (first, second):
-                member.alerts.clear(*LEASE)
+            assert first_replica.attempts[-1].incident.id == second_replica.attempts[-1].incident.id
+            first_replica.is_leader = True
+            for member in (first_replica, second_replica):
+                member.alerts.clear(*LEASE_ALERT)
             for _ in range(13):
                 await trio.sleep(5)
-                second.notifier.tracker.set_stored_incidents(store.state.incidents)
-            assert first.series == second.series == []
-        assert first.notifications == ["firing kubernetes", "resolved kubernetes"] * 2
-        assert second.notifications == ["firing kubernetes"] * 2
-        assert len({notification.id for notification in first.attempts}) == 4
+                second_replica.notifier.tracker.set_stored_incidents(store.state.incidents)
+            assert first_replica.series == second_replica.series == []
+        assert first_replica.notifications == ["firing kubernetes", "resolved kubernetes"] * 2
+        assert second_replica.notifications == ["firing kubernetes"] * 2
+        assert len({notification.id for notification in first_replica.attempts}) == 4
 
 
 async def test_replica_that_is_still_cut_off_pages_again_after_the_leader_resolves(
     autojump_clock: MockClock,
 ) -> None:
-    async with running_member(Store(), Store(), leads=False) as member:
-        member.fire(LEASE)
+    async with running_member(FakeStore(), FakeStore(), is_leader=False) as member:
+        member.fire(LEASE_ALERT)
         await trio.sleep(CRITICAL_DELAY_S + 2)
-        for known in (member.notifier.tracker.own.incidents, ()):
-            member.notifier.tracker.set_stored_incidents(known)
+        for stored_incidents in (member.notifier.tracker.own.incidents, ()):
+            member.notifier.tracker.set_stored_incidents(stored_incidents)
             await trio.sleep(CRITICAL_DELAY_S + 3)
         assert member.notifications == ["firing kubernetes"] * 2
 
@@ -356,27 +359,35 @@ async def test_replica_that_is_still_cut_off_pages_again_after_the_leader_resolv
 async def test_page_stays_open_while_replicas_restart_during_an_api_outage(
     autojump_clock: MockClock,
 ) -> None:
-    store = Store()
-    async with running_member(store, Store(), leads=False) as first:
-        first.fire(LEASE)
+    store = FakeStore()
+    async with running_member(store, FakeStore(), is_leader=False) as old_replica:
+        old_replica.fire(LEASE_ALERT)
         await trio.sleep(CRITICAL_DELAY_S + 2)
-        first.notifier.stop()
-        await first.notifier.resolve_orphaned_incidents()
-    async with running_member(store, Store(), leads=False) as second:
-        second.term = None  # It has never read the Lease.
-        second.fire(LEASE)
+        old_replica.notifier.stop()
+        await old_replica.notifier.resolve_orphaned_incidents()
+    async with running_member(store, FakeStore(), is_leader=False) as new_replica:
+        new_replica.term = None  # It has never read the Lease.
+        new_replica.fire(LEASE_ALERT)
         await trio.sleep(STARTUP_GRACE_S)
-        second.alerts.clear(*LEASE)
+        new_replica.alerts.clear(*LEASE_ALERT)
         await trio.sleep(RESOLVE_S + 3)
-    assert first.notifications == ["firing kubernetes"]
-    assert second.notifications == ["firing kubernetes", "resolved kubernetes"]
-    assert len({notification.incident.id for notification in first.attempts + second.attempts}) == 1
+    assert old_replica.notifications == ["firing kubernetes"]
+    assert new_replica.notifications == ["firing kubernetes", "resolved kubernetes"]
+    assert (
+        len(
+            {
+                notification.incident.id
+                for notification in old_replica.attempts + new_replica.attempts
+            }
+        )
+        == 1
+    )
 
 
 async def test_fenced_out_replica_resolves_its_page_when_it_stops(
     autojump_clock: MockClock,
 ) -> None:
-    async with running_member(Store(), Store(), leads=False) as member:
+    async with running_member(FakeStore(), FakeStore(), is_leader=False) as member:
         member.fire(("resigned", "dnslb"))
         await trio.sleep(CRITICAL_DELAY_S + 2)
         member.notifier.stop()
@@ -388,38 +399,46 @@ async def test_fenced_out_replica_resolves_its_page_when_it_stops(
 async def test_incident_resolves_once_after_its_pod_is_replaced(
     autojump_clock: MockClock, regains_lease: bool
 ) -> None:
-    store = Store()
-    async with running_member(store, Store(), leads=False) as first:
-        first.fire(LEASE)
+    store = FakeStore()
+    async with running_member(store, FakeStore(), is_leader=False) as old_replica:
+        old_replica.fire(LEASE_ALERT)
         await trio.sleep(CRITICAL_DELAY_S + 2)
-        first.alerts.clear(*LEASE)
-        first.is_leader = regains_lease
+        old_replica.alerts.clear(*LEASE_ALERT)
+        old_replica.is_leader = regains_lease
         await trio.sleep(2)
-        first.notifier.stop()
-        await first.notifier.resolve_orphaned_incidents()
-    async with running_member(store, Store()) as second:
+        old_replica.notifier.stop()
+        await old_replica.notifier.resolve_orphaned_incidents()
+    async with running_member(store, FakeStore()) as new_replica:
         await trio.sleep(STARTUP_GRACE_S + 3)
-    assert first.notifications + second.notifications == [
+    assert old_replica.notifications + new_replica.notifications == [
         "firing kubernetes",
         "resolved kubernetes",
     ]
-    assert len({notification.incident.id for notification in first.attempts + second.attempts}) == 1
-    assert bool(second.notifications) == regains_lease
+    assert (
+        len(
+            {
+                notification.incident.id
+                for notification in old_replica.attempts + new_replica.attempts
+            }
+        )
+        == 1
+    )
+    assert bool(new_replica.notifications) == regains_lease
 
 
 @pytest.mark.parametrize(
-    ("fails_for_s", "message_count"), [(3000, 2), (3 * DELIVERY_ATTEMPTS_MAX * 300, 0)]
+    ("outage_s", "message_count"), [(3000, 2), (3 * DELIVERY_ATTEMPTS_MAX * 300, 0)]
 )
 async def test_page_of_an_ended_incident_is_retried_for_a_limited_time(
-    autojump_clock: MockClock, fails_for_s: float, message_count: int
+    autojump_clock: MockClock, outage_s: float, message_count: int
 ) -> None:
-    store = Store()
-    async with running_member(store, Store()) as member:
+    store = FakeStore()
+    async with running_member(store, FakeStore()) as member:
         member.error = "returned HTTP 503"
         member.fire(ALL_DOWN)
         await trio.sleep(DELIVERY_ATTEMPTS_MAX * 20)
         member.alerts.clear(*ALL_DOWN)
-        await trio.sleep(fails_for_s)
+        await trio.sleep(outage_s)
         member.error = None
         await trio.sleep(310)
         assert member.notifications == ["firing all-down", "resolved all-down"][:message_count]

@@ -28,10 +28,10 @@ class NotifyingController:
         sim.vote_all("up")
         sim.wait(70)
         self.log = IncidentLog((), sim.now.advanced_by(-STARTUP_GRACE_S))
-        self.failovers = FailoverLog()
-        self.events = []
+        self.failover_log = FailoverLog()
+        self.failover_payloads = []
 
-    def collect_incidents(self, seconds, delivers=True):
+    def collect_incidents(self, seconds, should_deliver=True):
         """Return the state and title of each incident's message within ``seconds``."""
         sim, messages = self.sim, []
         for second in range(round(seconds)):
@@ -40,7 +40,7 @@ class NotifyingController:
             sim.wait(1)
             alerts = link_to_root_causes(sim.status.attention, sim.status.zones)
             self.log.update(problems_by_key(replace(sim.status, attention=tuple(alerts))), sim.now)
-            for message in list(self.log.due_messages(sim.now)) if delivers else ():
+            for message in list(self.log.due_messages(sim.now)) if should_deliver else ():
                 self.log.record_delivery(message, sim.now)
                 messages.append(f"{message.state} {message.incident.title}")
         return messages
@@ -50,12 +50,12 @@ class NotifyingController:
         messages = []
         self.sim.vote_all({})
         for _ in range(round(seconds)):
-            self.failovers.observe(self.sim.status, is_leader=leads)
+            self.failover_log.observe(self.sim.status, is_leader=leads)
             self.sim.wait(1)
-            if message := self.failovers.due_message(self.sim.now):
-                self.events.append(build_payload(message, "one", 0.0))
-                messages.append(self.events[-1]["text"])
-                self.failovers.finish_message(self.sim.now)
+            if message := self.failover_log.due_message(self.sim.now):
+                self.failover_payloads.append(build_payload(message, "one", 0.0))
+                messages.append(self.failover_payloads[-1]["text"])
+                self.failover_log.finish_message(self.sim.now)
         return messages
 
 
@@ -117,14 +117,14 @@ def test_wider_failure_after_a_brief_recovery_pages_for_the_further_names(site):
 @pytest.mark.parametrize("site", ["", "fra"])
 def test_failure_during_a_leader_change_does_not_join_a_stored_outage(site):
     # This name's warning joins the incident, and stays the same when more servers fail.
-    shop = balancer(
+    shop_lb = balancer(
         "shop.example.org",
         site_endpoint(site, A),
         site_endpoint(site, "[2001:db8::1]"),
         "2001:db8::2",
     )
-    www = balancer(WWW, site_endpoint(site, "[2001:db8::1]"))
-    notifier = NotifyingController(balancer(API, site_endpoint(site, A)), www, shop)
+    www_lb = balancer(WWW, site_endpoint(site, "[2001:db8::1]"))
+    notifier = NotifyingController(balancer(API, site_endpoint(site, A)), www_lb, shop_lb)
     notifier.sim.vote_all({A: "down"})
     assert notifier.collect_incidents(10) == [f"firing outage ({API})"]
     notifier.sim.vote_all({"2001:db8::1": "down"})
@@ -136,9 +136,9 @@ def test_failure_during_a_leader_change_does_not_join_a_stored_outage(site):
 def test_delayed_page_names_an_outage_that_has_become_a_warning():
     notifier = NotifyingController(balancer(WWW, site_endpoint("fra", A), site_endpoint("ams", B)))
     notifier.sim.vote_all({A: "down", B: "down"})
-    notifier.collect_incidents(20, delivers=False)
+    notifier.collect_incidents(20, should_deliver=False)
     notifier.sim.vote_all({B: "up"})
-    notifier.collect_incidents(20, delivers=False)
+    notifier.collect_incidents(20, should_deliver=False)
     (message,) = notifier.log.due_messages(notifier.sim.now)
     assert message.alerts[0].severity == "critical"
     assert message.alerts[0].sentence.startswith(f"{WWW} is down")
@@ -202,10 +202,10 @@ def test_title_omits_a_name_whose_withdrawal_is_not_held():
     assert notifier.collect_incidents(70) == [f"firing withdrawal held ({WWW})"]
 
 
-@pytest.mark.parametrize("kind", ["temporary", "refused"])
-def test_provider_error_and_the_failovers_that_it_blocks_are_one_incident(kind):
+@pytest.mark.parametrize("failure_kind", ["temporary", "refused"])
+def test_provider_error_and_the_failovers_that_it_blocks_are_one_incident(failure_kind):
     notifier = NotifyingController(balancer(WWW, A, B), balancer(API, C, D))
-    notifier.sim.refuse_writes(Failure(kind, "the server is busy"))
+    notifier.sim.refuse_writes(Failure(failure_kind, "the server is busy"))
     notifier.sim.vote_all({A: "down"})
     assert notifier.collect_incidents(70) == ["firing zone error (example.org)"]
     notifier.sim.vote_all({C: "down"})
@@ -220,20 +220,24 @@ def test_broken_staging_zone_does_not_hide_a_later_failure_of_another_zone(monke
     notifier = NotifyingController(
         balancer(WWW, A, B), balancer("www.staging.test", C), zones=zones
     )
-    sim, read, broken = notifier.sim, notifier.sim._read, {"staging.test"}
+    sim, original_read, broken_zones = notifier.sim, notifier.sim._read, {"staging.test"}
 
     def read_unless_broken(zone, names):
-        return Failure("temporary", f"get {zone} failed") if zone in broken else read(zone, names)
+        return (
+            Failure("temporary", f"get {zone} failed")
+            if zone in broken_zones
+            else original_read(zone, names)
+        )
 
     monkeypatch.setattr(sim, "_read", read_unless_broken)
     sim.command("sync")
     assert notifier.collect_incidents(90) == ["firing zone error (staging.test)"]
     sim.command("sync")
     notifier.collect_incidents(5)
-    broken.add("example.org")
+    broken_zones.add("example.org")
     sim.command("sync")
     assert notifier.collect_incidents(30) == ["firing zone error (example.org)"]
-    broken.remove("example.org")
+    broken_zones.remove("example.org")
     sim.command("sync")
     assert notifier.collect_incidents(RESOLVE_S + 10) == ["resolved zone error (example.org)"]
 
@@ -245,7 +249,9 @@ def test_failover_and_recovery_are_reported_but_not_drains_or_new_endpoints():
     assert notifier.watch(INTERVAL_S_MIN) == [f"failover of {WWW} A: withdrew {A} [one]"]
     notifier.sim.vote_all({A: "up"})
     assert notifier.watch(INTERVAL_S_MIN) == [f"recovery of {WWW} A: added {A} [one]"]
-    assert [(event["state"], event["severity"], event["title"]) for event in notifier.events] == [
+    assert [
+        (event["state"], event["severity"], event["title"]) for event in notifier.failover_payloads
+    ] == [
         ("event", "info", f"failover ({WWW})"),
         ("event", "info", f"recovery ({WWW})"),
     ]
@@ -261,9 +267,9 @@ def test_many_failovers_share_one_message():
     notifier.watch(1)
     notifier.sim.vote_all({A: "down"})
     (text,) = notifier.watch(2 * INTERVAL_S_MIN)
-    first, *listed, last = text.splitlines()
-    assert first == "failover (n00.example.org and other names): 30 DNS changes [one]"
-    assert (len(listed), last) == (20, "and 10 more; see dnslbctl changes")
+    title_line, *change_lines, last_line = text.splitlines()
+    assert title_line == "failover (n00.example.org and other names): 30 DNS changes [one]"
+    assert (len(change_lines), last_line) == (20, "and 10 more; see dnslbctl changes")
 
 
 def test_new_leader_reports_the_recovery_but_not_the_earlier_failover():
@@ -274,17 +280,17 @@ def test_new_leader_reports_the_recovery_but_not_the_earlier_failover():
     assert notifier.watch(INTERVAL_S_MIN) == [f"recovery of {WWW} A: added {A} [one]"]
 
 
-@pytest.mark.parametrize("restarts", [False, True])
-def test_removal_that_takes_a_name_down_pages_during_another_outage(restarts):
+@pytest.mark.parametrize("should_restart", [False, True])
+def test_removal_that_takes_a_name_down_pages_during_another_outage(should_restart):
     notifier = NotifyingController(balancer(API, A), balancer(WWW, A, B))
     notifier.sim.vote_all({A: "down"})
     assert notifier.collect_incidents(30) == [f"firing outage ({API})"]
-    without_b = (balancer(API, A), balancer(WWW, A))
-    if restarts:
-        stored, notifier = notifier.log.incidents, NotifyingController(*without_b)
+    lbs_without_b = (balancer(API, A), balancer(WWW, A))
+    if should_restart:
+        stored_incidents, notifier = notifier.log.incidents, NotifyingController(*lbs_without_b)
         notifier.sim.vote_all({A: "down"})
-        notifier.log = IncidentLog(stored, notifier.sim.now)
+        notifier.log = IncidentLog(stored_incidents, notifier.sim.now)
     else:
-        notifier.sim.feed(SettingsChanged(settings(*without_b)))
+        notifier.sim.feed(SettingsChanged(settings(*lbs_without_b)))
         notifier.sim.vote_all({A: "down"})
     assert notifier.collect_incidents(15) == [f"firing outage ({WWW})"]

@@ -17,7 +17,7 @@ from dnslb.daemon.observe.logs import LINE_LENGTH_MAX, set_up_logging
 log = logging.getLogger("dnslb.tests")
 
 
-def text_of(
+def capture_logs(
     *, debug: bool = False, as_json: bool = False, secrets: tuple[str, ...] = ()
 ) -> io.StringIO:
     stream = io.StringIO()
@@ -26,32 +26,34 @@ def text_of(
 
 
 def test_text_format_has_time_level_message_and_fields() -> None:
-    stream = text_of()
+    stream = capture_logs()
     log.warning("zone %s is held", "example.org", extra={"fields": {"held": 3, "by": "guard"}})
-    timestamp, _, rest = stream.getvalue().partition(" ")
+    timestamp, _, line_body = stream.getvalue().partition(" ")
     assert timestamp.endswith("Z")
     assert len(timestamp) == len("2026-01-31T12:00:00.000Z")
-    assert rest == "warning zone example.org is held held=3 by=guard\n"
+    assert line_body == "warning zone example.org is held held=3 by=guard\n"
 
 
 def test_user_supplied_text_cannot_forge_log_fields() -> None:
-    stream = text_of()
+    stream = capture_logs()
     fields = {"reason": 'x by=alice "y"', "by": "kim", "lb": "", "n": 1}
     log.info("drained: x by=alice event=held", extra={"fields": fields})
     log.info("http://192.0.2.1:80/?a=b is down", extra={"fields": {"kind": "a b"}})
-    first, second = (line.partition(" info ")[2] for line in stream.getvalue().splitlines())
-    assert shlex.split(first) == [
+    first_line, second_line = (
+        line.partition(" info ")[2] for line in stream.getvalue().splitlines()
+    )
+    assert shlex.split(first_line) == [
         "drained: x by=alice event=held",
         'reason=x by=alice "y"',
         "by=kim",
         "lb=",
         "n=1",
     ]
-    assert second == 'http://192.0.2.1:80/?a=b is down kind="a b"'
+    assert second_line == 'http://192.0.2.1:80/?a=b is down kind="a b"'
 
 
 def test_json_format_has_time_level_message_and_fields() -> None:
-    stream = text_of(as_json=True)
+    stream = capture_logs(as_json=True)
     log.info("a\nb", extra={"fields": {"n": 1, "f": 0.5, "ok": True, "none": None, "x": object}})
     entry = json.loads(stream.getvalue())
     assert entry.pop("time").endswith("Z")
@@ -65,7 +67,7 @@ def test_json_format_has_time_level_message_and_fields() -> None:
 
 @pytest.mark.parametrize("as_json", [False, True])
 def test_a_record_is_one_line_of_bounded_length(as_json: bool) -> None:
-    stream = text_of(as_json=as_json)
+    stream = capture_logs(as_json=as_json)
     log.info("\x1b[31m%s", "x\r\ny" * LINE_LENGTH_MAX, extra={"fields": {"a\nb": "c\u2028d"}})
     assert len(stream.getvalue().splitlines()) == 1
     assert "\x1b" not in stream.getvalue()
@@ -74,7 +76,7 @@ def test_a_record_is_one_line_of_bounded_length(as_json: bool) -> None:
 
 @pytest.mark.parametrize("as_json", [False, True])
 def test_secrets_are_masked_in_messages_fields_and_tracebacks(as_json: bool) -> None:
-    stream = text_of(as_json=as_json, secrets=("geheim1", "geheim1-long", "ab"))
+    stream = capture_logs(as_json=as_json, secrets=("geheim1", "geheim1-long", "ab"))
     try:
         raise ValueError("geheim1 in an error")
     except ValueError:
@@ -87,39 +89,39 @@ def test_secrets_are_masked_in_messages_fields_and_tracebacks(as_json: bool) -> 
 
 
 def test_a_traceback_is_indented() -> None:
-    stream = text_of()
+    stream = capture_logs()
     try:
         raise ValueError("x")
     except ValueError:
         log.exception("broken")
-    first, *traceback_lines = stream.getvalue().splitlines()
-    assert first.endswith("error broken")
+    first_line, *traceback_lines = stream.getvalue().splitlines()
+    assert first_line.endswith("error broken")
     assert traceback_lines
     assert all(line.startswith("    ") for line in traceback_lines)
 
 
 def test_debug_and_library_info_records_are_hidden_by_default() -> None:
-    stream = text_of()
+    stream = capture_logs()
     log.debug("no")
     logging.getLogger("httpx").info("no")
     logging.getLogger("httpcore").debug("no")
     logging.getLogger("elsewhere").info("no")
     assert stream.getvalue() == ""
-    stream = text_of(debug=True)
+    stream = capture_logs(debug=True)
     log.debug("yes")
     logging.getLogger("httpx").info("GET https://me:geheim@example.org")
     assert stream.getvalue().endswith("debug yes\n")
 
 
 def test_repeated_setup_does_not_duplicate_lines() -> None:
-    text_of()
-    stream = text_of()
+    capture_logs()
+    stream = capture_logs()
     log.info("once")
     assert stream.getvalue().count("once") == 1
 
 
 def test_closed_log_stream_causes_no_error(capsys: pytest.CaptureFixture[str]) -> None:
-    stream = text_of()
+    stream = capture_logs()
     stream.close()
     log.error("lost")
     assert capsys.readouterr().err == ""

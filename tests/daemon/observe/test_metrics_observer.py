@@ -10,12 +10,14 @@ from dnslb.model.dns.records import ConfirmedRRset, ExpectedRRset, RRsetKey, Ver
 
 def test_applied_to_published_time_is_recorded_per_change() -> None:
     counters = Counters()
-    expected = ExpectedRRset(RRsetKey("www.example.org", "A"), None, "plan", 0.0, 0.0)
-    confirmations = (ConfirmedRRset(expected, 0.5), ConfirmedRRset(expected, 1.5))
-    observations = MetricsObserver(counters)
-    observations.record_event(PublicationChecked(VerificationReport("example.org", confirmations)))
-    stood = (ConfirmedRRset(expected._replace(plan_id=None), 60.0),)
-    observations.record_event(PublicationChecked(VerificationReport("example.org", stood)))
+    expected_rrset = ExpectedRRset(RRsetKey("www.example.org", "A"), None, "plan", 0.0, 0.0)
+    confirmations = (ConfirmedRRset(expected_rrset, 0.5), ConfirmedRRset(expected_rrset, 1.5))
+    observer = MetricsObserver(counters)
+    observer.record_event(PublicationChecked(VerificationReport("example.org", confirmations)))
+    confirmations_without_plan = (ConfirmedRRset(expected_rrset._replace(plan_id=None), 60.0),)
+    observer.record_event(
+        PublicationChecked(VerificationReport("example.org", confirmations_without_plan))
+    )
     histogram = counters.applied_to_published_s
     assert histogram.count == 2
     assert "dnslb_applied_to_published_seconds_sum 2\n" in histogram.text()

@@ -12,10 +12,10 @@ OUR_TOKEN = FencingToken("owner", 100, 3, "n1")
 class FakeFence:
     """A fence with one marker."""
 
-    def __init__(self, held: FencingToken | None) -> None:
-        self.marker = held
+    def __init__(self, marker: FencingToken | None) -> None:
+        self.marker = marker
         self.read_count = 0
-        self.told: list[object] = []
+        self.recorded_arguments: list[object] = []
 
     async def read(self, zone: str) -> FencingToken | None:
         await trio.lowlevel.checkpoint()
@@ -27,10 +27,10 @@ class FakeFence:
     ) -> tuple[str, ...]:
         await trio.lowlevel.checkpoint()
         self.marker = token
-        self.told.append(how.previous_owner)
+        self.recorded_arguments.append(how.previous_owner)
         return ()
 
     async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:
         await trio.lowlevel.checkpoint()
         self.marker = None
-        self.told.append(only)
+        self.recorded_arguments.append(only)

@@ -14,23 +14,23 @@ from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.model.election.lease import FencingToken, Takeover
 from tests.doubles.zone_provider import ScriptedProvider
 
-NAMES = [f"{name}.{zone}" for zone in ("a.example", "b.example", "c.example") for name in "xyz"]
+LB_NAMES = [f"{name}.{zone}" for zone in ("a.example", "b.example", "c.example") for name in "xyz"]
 
 
 class ReadOnlyFence:
     """A fence that can only be read. ``delays_s``: by zone."""
 
-    def __init__(self, **held: FencingToken | None) -> None:
-        self.markers = {f"{name}.example": token for name, token in held.items()}
+    def __init__(self, **tokens_by_label: FencingToken | None) -> None:
+        self.tokens_by_zone = {f"{name}.example": token for name, token in tokens_by_label.items()}
         self.delays_s: dict[str, float] = {}
         self.read_zones: list[str] = []
 
     async def read(self, zone: str) -> FencingToken | None:
         self.read_zones.append(zone)
         await trio.sleep(self.delays_s.get(zone, 0.01))
-        if zone not in self.markers:
+        if zone not in self.tokens_by_zone:
             raise ProviderRefusal(f"what stands in {zone} is no marker")
-        return self.markers[zone]
+        return self.tokens_by_zone[zone]
 
     async def take(
         self, zone: str, token: FencingToken, how: Takeover = Takeover()
@@ -45,35 +45,35 @@ def token(epoch: int, owner_id: str = "ours") -> FencingToken:
     return FencingToken(owner_id, epoch, 3, "n")
 
 
-def bundle_with(markers: ReadOnlyFence) -> ProviderBundle:
-    return ProviderBundle(ScriptedProvider(zones=("a.example", "b.example", "c.example")), markers)
+def bundle_with_fence(fence: ReadOnlyFence) -> ProviderBundle:
+    return ProviderBundle(ScriptedProvider(zones=("a.example", "b.example", "c.example")), fence)
 
 
 async def test_highest_own_epoch_is_returned_and_each_zone_is_read_once(
     autojump_clock: MockClock,
 ) -> None:
-    markers = ReadOnlyFence(a=token(70), b=token(90, "theirs"), c=None)
-    assert await newest_epoch(bundle_with(markers), "ours", NAMES) == 70
-    assert sorted(markers.read_zones) == ["a.example", "b.example", "c.example"]
+    fence = ReadOnlyFence(a=token(70), b=token(90, "theirs"), c=None)
+    assert await newest_epoch(bundle_with_fence(fence), "ours", LB_NAMES) == 70
+    assert sorted(fence.read_zones) == ["a.example", "b.example", "c.example"]
 
 
 async def test_unreadable_marker_is_skipped(autojump_clock: MockClock) -> None:
-    markers = ReadOnlyFence(a=token(70), c=token(80))
-    bundle = bundle_with(markers)
-    assert await newest_epoch(bundle, "ours", NAMES) == 80
+    fence = ReadOnlyFence(a=token(70), c=token(80))
+    bundle = bundle_with_fence(fence)
+    assert await newest_epoch(bundle, "ours", LB_NAMES) == 80
     assert isinstance(bundle.provider, ScriptedProvider)
-    bundle.provider.find_errors.extend([ProviderTemporary("slow down")] * len(NAMES))
-    assert await newest_epoch(bundle, "ours", NAMES) == 0
+    bundle.provider.find_errors.extend([ProviderTemporary("slow down")] * len(LB_NAMES))
+    assert await newest_epoch(bundle, "ours", LB_NAMES) == 0
 
 
 async def test_slow_marker_read_is_abandoned_at_deadline(autojump_clock: MockClock) -> None:
-    markers = ReadOnlyFence(a=token(70), b=token(90))
-    markers.delays_s["b.example"] = math.inf
+    fence = ReadOnlyFence(a=token(70), b=token(90))
+    fence.delays_s["b.example"] = math.inf
     began_at = trio.current_time()
-    assert await newest_epoch(bundle_with(markers), "ours", NAMES) == 70
+    assert await newest_epoch(bundle_with_fence(fence), "ours", LB_NAMES) == 70
     assert trio.current_time() - began_at == pytest.approx(MARKER_READ_TIMEOUT_S)
 
 
 async def test_epoch_is_zero_for_provider_without_markers() -> None:
-    assert await newest_epoch(None, "ours", NAMES) == 0
-    assert await newest_epoch(ProviderBundle(ScriptedProvider()), "ours", NAMES) == 0
+    assert await newest_epoch(None, "ours", LB_NAMES) == 0
+    assert await newest_epoch(ProviderBundle(ScriptedProvider()), "ours", LB_NAMES) == 0

@@ -39,7 +39,7 @@ from dnslb.model.operator_commands import Pause
 from tests.daemon.publish.zone_worker_harness import (
     OTHER_ZONE_COUNT,
     ZoneWorkerHarness,
-    zone_worker,
+    running_zone_worker,
 )
 from tests.daemon.sample_data import ZONE, change, lease, plan
 from tests.doubles.zone_provider import ScriptedProvider
@@ -48,7 +48,7 @@ ONE_ZONE_AT_A_TIME = Capabilities(zones_at_once=1)
 
 
 async def test_read_request_yields_zone_read_event(autojump_clock: MockClock) -> None:
-    async with zone_worker() as harness:
+    async with running_zone_worker() as harness:
         harness.worker.read_nowait(ReadZone(ZONE, frozenset({"www.example.org"}), scan=True))
         await trio.sleep(1)
         (event,) = harness.events
@@ -64,7 +64,7 @@ async def test_a_failed_read_is_a_failure_with_jitter_and_never_empty(
 ) -> None:
     provider = ScriptedProvider(read_delay_s=2.0)
     provider.read_errors.append(ProviderTemporary("the server is busy", 7.0))
-    async with zone_worker(provider) as harness:
+    async with running_zone_worker(provider) as harness:
         harness.worker.read_nowait(ReadZone(ZONE, frozenset()))
         await trio.sleep(5)
         (event,) = harness.events
@@ -73,7 +73,7 @@ async def test_a_failed_read_is_a_failure_with_jitter_and_never_empty(
 
 
 async def test_hung_read_times_out(autojump_clock: MockClock) -> None:
-    async with zone_worker(ScriptedProvider(read_delay_s=10_000)) as harness:
+    async with running_zone_worker(ScriptedProvider(read_delay_s=10_000)) as harness:
         harness.worker.read_nowait(ReadZone(ZONE, frozenset()))
         await trio.sleep(READ_TIMEOUT_S + 1)
         (event,) = harness.events
@@ -89,15 +89,15 @@ async def test_waiting_for_rate_limit_does_not_count_as_timeout(
     provider = ScriptedProvider(
         Capabilities(calls_per_s=2.5), read_delay_s=1200.0, prepare_delay_s=1200.0
     )
-    async with zone_worker(provider) as harness:
+    async with running_zone_worker(provider) as harness:
         harness.worker.read_nowait(ReadZone(ZONE, frozenset()))
         harness.worker.apply_nowait(plan())
         await trio.sleep(2500)
-        read, written = harness.events
-        assert isinstance(read, ZoneRead)
-        assert not isinstance(read.outcome.result, Failure)
-        assert isinstance(written, WriteEnded)
-        assert isinstance(written.outcome.result, WriteReceipt)
+        read_event, write_event = harness.events
+        assert isinstance(read_event, ZoneRead)
+        assert not isinstance(read_event.outcome.result, Failure)
+        assert isinstance(write_event, WriteEnded)
+        assert isinstance(write_event.outcome.result, WriteReceipt)
 
 
 async def test_waiting_for_other_zones_does_not_count_as_timeout(autojump_clock: MockClock) -> None:
@@ -105,22 +105,28 @@ async def test_waiting_for_other_zones_does_not_count_as_timeout(autojump_clock:
     provider = ScriptedProvider(
         ONE_ZONE_AT_A_TIME, read_delay_s=READ_TIMEOUT_S / 2, prepare_delay_s=PREPARE_TIMEOUT_S / 2
     )
-    async with zone_worker(provider) as harness:
+    async with running_zone_worker(provider) as harness:
         for worker in harness.other_workers:
             worker.read_nowait(ReadZone(ZONE, frozenset()))
         await trio.sleep(OTHER_ZONE_COUNT * READ_TIMEOUT_S)
         for worker in harness.other_workers:
             worker.apply_nowait(plan())
         await trio.sleep(OTHER_ZONE_COUNT * PREPARE_TIMEOUT_S)
-        readings = [event.outcome.result for event in harness.events if isinstance(event, ZoneRead)]
-        assert len(readings) == len(harness.results) == OTHER_ZONE_COUNT
-        assert not any(isinstance(result, Failure) for result in (*readings, *harness.results))
+        read_results = [
+            event.outcome.result for event in harness.events if isinstance(event, ZoneRead)
+        ]
+        assert len(read_results) == len(harness.write_results) == OTHER_ZONE_COUNT
+        assert not any(
+            isinstance(result, Failure) for result in (*read_results, *harness.write_results)
+        )
 
 
 async def test_write_takes_priority_over_queued_reads(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker(ScriptedProvider(ONE_ZONE_AT_A_TIME, read_delay_s=5.0)) as harness:
+    async with running_zone_worker(
+        ScriptedProvider(ONE_ZONE_AT_A_TIME, read_delay_s=5.0)
+    ) as harness:
         for worker in harness.other_workers:
             worker.read_nowait(ReadZone(ZONE, frozenset()))
         await trio.sleep(1)
@@ -138,7 +144,7 @@ async def test_write_takes_priority_over_queued_reads(
 async def test_failover_does_not_wait_for_writes_in_other_zones(autojump_clock: MockClock) -> None:
     addition = change()
     failover = replace(addition, before=replace(addition.after, values=("198.51.100.9",)))
-    async with zone_worker(ScriptedProvider(ONE_ZONE_AT_A_TIME, send_s=5.0)) as harness:
+    async with running_zone_worker(ScriptedProvider(ONE_ZONE_AT_A_TIME, send_s=5.0)) as harness:
         for worker in harness.other_workers:
             worker.apply_nowait(plan(addition))
         await trio.sleep(1)
@@ -150,40 +156,40 @@ async def test_failover_does_not_wait_for_writes_in_other_zones(autojump_clock: 
 async def test_a_plan_that_waits_for_others_can_be_replaced_and_recalled(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker(ScriptedProvider(ONE_ZONE_AT_A_TIME, send_s=5.0)) as harness:
+    async with running_zone_worker(ScriptedProvider(ONE_ZONE_AT_A_TIME, send_s=5.0)) as harness:
         harness.other_workers[0].apply_nowait(plan())
         await trio.sleep(1)
-        newer, newest = plan(change("a.example.org")), plan(change("b.example.org"))
-        for one in (newer, newest):
-            harness.worker.apply_nowait(one)
+        newer_plan, newest_plan = plan(change("a.example.org")), plan(change("b.example.org"))
+        for queued_plan in (newer_plan, newest_plan):
+            harness.worker.apply_nowait(queued_plan)
             await trio.sleep(1)
-        harness.other_workers[1].apply_nowait(newer)
+        harness.other_workers[1].apply_nowait(newer_plan)
         await trio.sleep(1)
         harness.other_workers[1].cancel_plan_nowait()
         await trio.sleep(100)
-        assert harness.provider.sent_plans == [plan(), newest]
-        assert sum(isinstance(result, Failure) for result in harness.results) == 2
+        assert harness.provider.sent_plans == [plan(), newest_plan]
+        assert sum(isinstance(result, Failure) for result in harness.write_results) == 2
 
 
 async def test_a_plan_that_waited_long_gives_way_to_a_newer_one(autojump_clock: MockClock) -> None:
     provider = ScriptedProvider(
         Capabilities(calls_per_s=2.5), prepare_delay_s=PREPARE_TIMEOUT_S + 1
     )
-    async with zone_worker(provider) as harness:
+    async with running_zone_worker(provider) as harness:
         harness.worker.apply_nowait(plan())
         await trio.sleep(1)
         newer_plan = plan(change("api.example.org"))
         harness.worker.apply_nowait(newer_plan)
         await trio.sleep(200)
         assert harness.provider.sent_plans == [newer_plan]
-        assert isinstance(harness.results[0], Failure)
-        assert harness.results[0].kind == "gated"
+        assert isinstance(harness.write_results[0], Failure)
+        assert harness.write_results[0].kind == "gated"
 
 
 async def test_a_write_is_prepared_then_sent_under_the_token_of_the_lease(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker(ScriptedProvider(send_s=2.0)) as harness:
+    async with running_zone_worker(ScriptedProvider(send_s=2.0)) as harness:
         harness.worker.apply_nowait(plan())
         await trio.sleep(5)
         assert harness.provider.calls == ["prepare example.org", "send example.org"]
@@ -199,25 +205,25 @@ async def test_a_write_is_prepared_then_sent_under_the_token_of_the_lease(
 
 async def test_nothing_runs_between_the_gate_and_the_send(autojump_clock: MockClock) -> None:
     """Another task that is ready to run does not get its turn between them."""
-    order: list[str] = []
+    execution_order: list[str] = []
     provider = ScriptedProvider()
-    async with zone_worker(provider) as harness:
+    async with running_zone_worker(provider) as harness:
 
-        async def other() -> None:
-            order.append("another task")
+        async def other_task() -> None:
+            execution_order.append("another task")
 
         async with trio.open_nursery() as nursery:
-            provider.before_gate = lambda: nursery.start_soon(other)
-            provider.on_send = lambda: order.append("send")
+            provider.before_gate = lambda: nursery.start_soon(other_task)
+            provider.on_send = lambda: execution_order.append("send")
             harness.worker.apply_nowait(plan())
             await trio.sleep(1)
-        assert order == ["send", "another task"]
+        assert execution_order == ["send", "another task"]
 
 
 @pytest.mark.parametrize("prepare_s", [0.0, 5.0])
 async def test_a_recalled_plan_is_not_sent(autojump_clock: MockClock, prepare_s: float) -> None:
     """Whether it waits behind something else or is being prepared."""
-    async with zone_worker(
+    async with running_zone_worker(
         ScriptedProvider(prepare_delay_s=prepare_s, read_delay_s=2.0)
     ) as harness:
         if not prepare_s:
@@ -236,16 +242,16 @@ async def test_a_recalled_plan_is_not_sent(autojump_clock: MockClock, prepare_s:
 async def test_newer_plan_replaces_queued_plan_and_both_get_results(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker(ScriptedProvider(send_s=3.0)) as harness:
-        first, second, third = (plan(change(f"{n}.example.org")) for n in "abc")
-        harness.worker.apply_nowait(first)
+    async with running_zone_worker(ScriptedProvider(send_s=3.0)) as harness:
+        first_plan, second_plan, third_plan = (plan(change(f"{n}.example.org")) for n in "abc")
+        harness.worker.apply_nowait(first_plan)
         await trio.sleep(1)
-        harness.worker.apply_nowait(second)
-        harness.worker.apply_nowait(third)
+        harness.worker.apply_nowait(second_plan)
+        harness.worker.apply_nowait(third_plan)
         await trio.sleep(20)
-        assert harness.provider.sent_plans == [first, third]
+        assert harness.provider.sent_plans == [first_plan, third_plan]
         outcomes = [e.outcome for e in harness.events if isinstance(e, WriteEnded)]
-        assert [outcome.plan for outcome in outcomes] == [second, first, third]
+        assert [outcome.plan for outcome in outcomes] == [second_plan, first_plan, third_plan]
         assert outcomes[0].result == Failure("gated", "replaced by a newer plan")
         assert all(isinstance(outcome.result, WriteReceipt) for outcome in outcomes[1:])
 
@@ -253,7 +259,7 @@ async def test_newer_plan_replaces_queued_plan_and_both_get_results(
 async def test_plan_outdated_by_previous_write_is_not_sent(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker(ScriptedProvider(send_s=3.0)) as harness:
+    async with running_zone_worker(ScriptedProvider(send_s=3.0)) as harness:
         harness.worker.apply_nowait(plan(change("a.example.org", "192.0.2.1")))
         await trio.sleep(1)
         harness.worker.apply_nowait(
@@ -261,8 +267,8 @@ async def test_plan_outdated_by_previous_write_is_not_sent(
         )
         await trio.sleep(20)
         assert harness.provider.calls == ["prepare example.org", "send example.org"]
-        assert isinstance(harness.results[0], WriteReceipt)
-        assert harness.results[1] == Failure(
+        assert isinstance(harness.write_results[0], WriteReceipt)
+        assert harness.write_results[1] == Failure(
             "gated",
             "not sent: another write changed the records first, "
             "so this update will be planned again",
@@ -272,8 +278,8 @@ async def test_plan_outdated_by_previous_write_is_not_sent(
 async def test_plan_unaffected_by_previous_write_is_sent(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker(ScriptedProvider(send_s=3.0)) as harness:
-        outdated = plan(change("a.example.org", "192.0.2.2"))
+    async with running_zone_worker(ScriptedProvider(send_s=3.0)) as harness:
+        outdated_plan = plan(change("a.example.org", "192.0.2.2"))
         harness.worker.apply_nowait(plan(change("a.example.org", "192.0.2.1")))
         await trio.sleep(1)
         harness.worker.apply_nowait(plan(change("b.example.org")))
@@ -283,13 +289,13 @@ async def test_plan_unaffected_by_previous_write_is_sent(
         harness.provider.send_errors.append(ProviderTemporary("later"))
         harness.worker.apply_nowait(plan(change("a.example.org", "192.0.2.1")))
         await trio.sleep(1)
-        harness.worker.apply_nowait(outdated)
+        harness.worker.apply_nowait(outdated_plan)
         await trio.sleep(20)
-        assert harness.provider.sent_plans[-1] == outdated
+        assert harness.provider.sent_plans[-1] == outdated_plan
 
 
 async def test_reads_and_writes_happen_in_sequence(autojump_clock: MockClock) -> None:
-    async with zone_worker(ScriptedProvider(send_s=1.0, read_delay_s=1.0)) as harness:
+    async with running_zone_worker(ScriptedProvider(send_s=1.0, read_delay_s=1.0)) as harness:
         harness.worker.apply_nowait(plan())
         harness.worker.read_nowait(ReadZone(ZONE, frozenset()))
         harness.worker.apply_nowait(plan(change("b.example.org")))
@@ -300,7 +306,7 @@ async def test_reads_and_writes_happen_in_sequence(autojump_clock: MockClock) ->
 
 
 async def test_reads_wait_for_the_write_under_way(autojump_clock: MockClock) -> None:
-    async with zone_worker(ScriptedProvider(send_s=1.0)) as harness:
+    async with running_zone_worker(ScriptedProvider(send_s=1.0)) as harness:
         harness.worker.apply_nowait(plan())
         await trio.sleep(0.5)
         harness.worker.read_nowait(ReadZone(ZONE, frozenset()))
@@ -309,7 +315,7 @@ async def test_reads_wait_for_the_write_under_way(autojump_clock: MockClock) -> 
 
 
 @pytest.mark.parametrize(
-    ("error", "kind", "retry_after_s"),
+    ("error", "failure_kind", "retry_after_s"),
     [
         (ProviderTemporary("later", 30.0), "temporary", 30.0),
         (ProviderRefusal("never"), "refused", None),
@@ -318,30 +324,30 @@ async def test_reads_wait_for_the_write_under_way(autojump_clock: MockClock) -> 
         (FenceLost("another"), "fenced", None),
     ],
 )
-@pytest.mark.parametrize("step", ["prepare", "send"])
+@pytest.mark.parametrize("failing_step", ["prepare", "send"])
 async def test_provider_errors_map_to_failure_kinds(
     autojump_clock: MockClock,
-    step: str,
+    failing_step: str,
     error: ProviderError,
-    kind: str,
+    failure_kind: str,
     retry_after_s: float | None,
 ) -> None:
     provider = ScriptedProvider(Capabilities(refused_s_max=9.0))
-    getattr(provider, f"{step}_errors").append(error)
-    async with zone_worker(provider) as harness:
+    getattr(provider, f"{failing_step}_errors").append(error)
+    async with running_zone_worker(provider) as harness:
         harness.worker.apply_nowait(plan())
         await trio.sleep(1)
         assert harness.failure == Failure(
             harness.failure.kind, str(error), retry_after_s, 0.25, 9.0
         )
-        assert harness.failure.kind == kind
-        assert provider.close_count == (1 if step == "send" else 0)
+        assert harness.failure.kind == failure_kind
+        assert provider.close_count == (1 if failing_step == "send" else 0)
 
 
 async def test_preparing_that_hangs_ends_as_temporary_since_nothing_was_sent(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker(ScriptedProvider(prepare_delay_s=10_000)) as harness:
+    async with running_zone_worker(ScriptedProvider(prepare_delay_s=10_000)) as harness:
         harness.worker.apply_nowait(plan())
         await trio.sleep(PREPARE_TIMEOUT_S + 1)
         assert harness.failure.kind == "temporary"
@@ -350,7 +356,7 @@ async def test_preparing_that_hangs_ends_as_temporary_since_nothing_was_sent(
 
 async def test_a_write_that_hangs_ends_as_unknown(autojump_clock: MockClock) -> None:
     """The write may have been applied, however long its preparation took."""
-    async with zone_worker(
+    async with running_zone_worker(
         ScriptedProvider(prepare_delay_s=PREPARE_TIMEOUT_S - 1, send_s=10_000)
     ) as harness:
         harness.worker.apply_nowait(plan())
@@ -363,7 +369,7 @@ async def test_a_write_that_hangs_ends_as_unknown(autojump_clock: MockClock) -> 
 
 
 @pytest.mark.parametrize(
-    "close",
+    "close_gate",
     [
         lambda b: b.gate.set_lease(None),
         lambda b: b.gate.set_lease(lease(term=1)),
@@ -376,15 +382,15 @@ async def test_a_write_that_hangs_ends_as_unknown(autojump_clock: MockClock) -> 
     ],
     ids=["lost", "term", "nonce", "margin", "closed", "paused", "zone paused", "lb paused"],
 )
-@pytest.mark.parametrize("when", ["before it is prepared", "while it is prepared"])
+@pytest.mark.parametrize("close_phase", ["before it is prepared", "while it is prepared"])
 async def test_closed_gate_prevents_sending(
-    autojump_clock: MockClock, close: Callable[[ZoneWorkerHarness], None], when: str
+    autojump_clock: MockClock, close_gate: Callable[[ZoneWorkerHarness], None], close_phase: str
 ) -> None:
-    async with zone_worker() as harness:
-        if when.startswith("while"):
-            harness.provider.before_gate = lambda: close(harness)
+    async with running_zone_worker() as harness:
+        if close_phase.startswith("while"):
+            harness.provider.before_gate = lambda: close_gate(harness)
         else:
-            close(harness)
+            close_gate(harness)
             if harness.gate.lease is not None and harness.gate.lease.token.nonce == "n2":
                 # Taken before anything was prepared, the new token is simply the active one.
                 harness.worker.apply_nowait(plan())
@@ -396,13 +402,13 @@ async def test_closed_gate_prevents_sending(
         assert harness.provider.sent_plans == []
         assert harness.failure.kind == "gated"
         assert harness.failure.sentence
-        assert harness.provider.close_count == (1 if when.startswith("while") else 0)
+        assert harness.provider.close_count == (1 if close_phase.startswith("while") else 0)
 
 
 async def test_system_suspend_expires_lease_before_send(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker() as harness:
+    async with running_zone_worker() as harness:
         harness.gate.set_lease(lease(until_boot=harness.clock.now().boot + 5))
         harness.provider.before_gate = lambda: harness.clock.suspend(10)
         harness.worker.apply_nowait(plan())
@@ -412,7 +418,7 @@ async def test_system_suspend_expires_lease_before_send(
 
 
 async def test_pause_of_another_name_does_not_block_write(autojump_clock: MockClock) -> None:
-    async with zone_worker() as harness:
+    async with running_zone_worker() as harness:
         harness.pauses["api.example.org"] = Pause("api.example.org", "why", "me", 0.0)
         harness.worker.apply_nowait(plan())
         await trio.sleep(1)
@@ -422,7 +428,7 @@ async def test_pause_of_another_name_does_not_block_write(autojump_clock: MockCl
 async def test_a_write_under_way_ends_with_the_lease_less_the_margin(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker(ScriptedProvider(send_s=100)) as harness:
+    async with running_zone_worker(ScriptedProvider(send_s=100)) as harness:
         start = harness.clock.now()
         harness.gate.set_lease(lease(until_boot=start.boot + 4))
         harness.worker.apply_nowait(plan())
@@ -435,7 +441,7 @@ async def test_a_write_under_way_ends_with_the_lease_less_the_margin(
 async def test_a_prolonged_lease_prolongs_the_write_but_not_beyond_its_own_limit(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker(ScriptedProvider(send_s=10_000)) as harness:
+    async with running_zone_worker(ScriptedProvider(send_s=10_000)) as harness:
         start = harness.clock.now()
         harness.gate.set_lease(lease(until_boot=start.boot + 4))
         harness.worker.apply_nowait(plan())
@@ -451,7 +457,7 @@ async def test_a_prolonged_lease_prolongs_the_write_but_not_beyond_its_own_limit
 async def test_a_lost_lease_ends_the_write_at_once(
     autojump_clock: MockClock, new_lease: Lease | None
 ) -> None:
-    async with zone_worker(ScriptedProvider(send_s=10)) as harness:
+    async with running_zone_worker(ScriptedProvider(send_s=10)) as harness:
         harness.worker.apply_nowait(plan())
         await trio.sleep(1)
         assert harness.gate.in_flight_count == 1
@@ -462,7 +468,7 @@ async def test_a_lost_lease_ends_the_write_at_once(
 
 
 async def test_stopping_waits_for_the_write_or_cuts_it_off(autojump_clock: MockClock) -> None:
-    async with zone_worker(ScriptedProvider(send_s=10)) as harness:
+    async with running_zone_worker(ScriptedProvider(send_s=10)) as harness:
         harness.worker.apply_nowait(plan())
         await trio.sleep(1)
         harness.gate.close("stopping")
@@ -477,10 +483,10 @@ async def test_stopping_waits_for_the_write_or_cuts_it_off(autojump_clock: MockC
 # ------------------------------------------------------------------------------- in parts
 
 
-def small_batch_provider(**errors: list[ProviderError | None]) -> ScriptedProvider:
+def small_batch_provider(**errors_by_attribute: list[ProviderError | None]) -> ScriptedProvider:
     provider = ScriptedProvider(capabilities=Capabilities(batch_max=2))
-    for name, values in errors.items():
-        getattr(provider, name).extend(values)
+    for name, scripted_errors in errors_by_attribute.items():
+        getattr(provider, name).extend(scripted_errors)
     return provider
 
 
@@ -490,17 +496,17 @@ FIVE_CHANGES = tuple(change(f"{n}.example.org") for n in "abcde")
 async def test_large_plan_is_sent_in_batches_each_based_on_the_previous(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker(small_batch_provider()) as harness:
+    async with running_zone_worker(small_batch_provider()) as harness:
         harness.worker.apply_nowait(plan(*FIVE_CHANGES, basis="as read"))
         await trio.sleep(1)
-        assert [part.changes for part in harness.provider.sent_plans] == [
+        assert [batch.changes for batch in harness.provider.sent_plans] == [
             FIVE_CHANGES[:2],
             FIVE_CHANGES[2:4],
             FIVE_CHANGES[4:],
         ]
-        bases = [part.basis for part in harness.provider.sent_plans]
+        bases = [batch.basis for batch in harness.provider.sent_plans]
         assert bases == ["as read", "after write 1", "after write 2"]
-        (result,) = harness.results
+        (result,) = harness.write_results
         assert isinstance(result, WriteReceipt)
         assert [rrset.key.name[0] for rrset in result.rrsets] == list("abcde")
         assert result.basis == "after write 3"
@@ -509,15 +515,15 @@ async def test_large_plan_is_sent_in_batches_each_based_on_the_previous(
 async def test_name_that_changes_address_family_is_not_empty_between_batches(
     autojump_clock: MockClock,
 ) -> None:
-    first, name = FIVE_CHANGES[0], FIVE_CHANGES[1].key.name
+    first_change, name = FIVE_CHANGES[0], FIVE_CHANGES[1].key.name
     deletion = replace(FIVE_CHANGES[1], after=None, empties_because="it moves to IPv6")
     key = RRsetKey(name, "AAAA")
     addition = Change(key, None, RRset(key, 60, ("2001:db8::1",)), "a test", "health")
-    async with zone_worker(small_batch_provider()) as harness:
-        harness.worker.apply_nowait(plan(first, deletion, addition))
+    async with running_zone_worker(small_batch_provider()) as harness:
+        harness.worker.apply_nowait(plan(first_change, deletion, addition))
         await trio.sleep(1)
-        assert [part.changes for part in harness.provider.sent_plans] == [
-            (first, addition),
+        assert [batch.changes for batch in harness.provider.sent_plans] == [
+            (first_change, addition),
             (deletion,),
         ]
 
@@ -526,36 +532,39 @@ def results_by_label(harness: ZoneWorkerHarness) -> list[tuple[str, str]]:
     """Return the parts of the only write: the first labels of its names, and its result."""
     (event,) = harness.events
     assert isinstance(event, WriteEnded)
-    parts = event.outcome.split_by_result()
-    assert {part.plan.id for part in parts} == {event.outcome.plan.id}
+    outcomes = event.outcome.split_by_result()
+    assert {outcome.plan.id for outcome in outcomes} == {event.outcome.plan.id}
     return [
-        ("".join(c.key.name[0] for c in part.plan.changes), getattr(part.result, "kind", "written"))
-        for part in parts
+        (
+            "".join(c.key.name[0] for c in outcome.plan.changes),
+            getattr(outcome.result, "kind", "written"),
+        )
+        for outcome in outcomes
     ]
 
 
 @pytest.mark.parametrize(
-    ("accepted", "expected"),
+    ("accepted_batch_count", "expected_results"),
     [
         (0, [("ab", "refused"), ("cde", "gated")]),
         (1, [("ab", "written"), ("cd", "refused"), ("e", "gated")]),
     ],
 )
 async def test_failure_is_reported_only_for_the_batch_that_failed(
-    autojump_clock: MockClock, accepted: int, expected: list[tuple[str, str]]
+    autojump_clock: MockClock, accepted_batch_count: int, expected_results: list[tuple[str, str]]
 ) -> None:
-    errors = [*[None] * accepted, ProviderRefusal("too much")]
-    async with zone_worker(small_batch_provider(send_errors=errors)) as harness:
+    errors = [*[None] * accepted_batch_count, ProviderRefusal("too much")]
+    async with running_zone_worker(small_batch_provider(send_errors=errors)) as harness:
         harness.worker.apply_nowait(plan(*FIVE_CHANGES))
         await trio.sleep(1)
-        assert len(harness.provider.sent_plans) == accepted + 1
-        assert results_by_label(harness) == expected
+        assert len(harness.provider.sent_plans) == accepted_batch_count + 1
+        assert results_by_label(harness) == expected_results
 
 
 async def test_gate_closing_between_batches_reports_the_rest_as_not_sent(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker(small_batch_provider()) as harness:
+    async with running_zone_worker(small_batch_provider()) as harness:
         harness.provider.on_send = lambda: setattr(harness.gate, "closed_reason", "stopping")
         harness.worker.apply_nowait(plan(*FIVE_CHANGES))
         await trio.sleep(1)
@@ -563,16 +572,20 @@ async def test_gate_closing_between_batches_reports_the_rest_as_not_sent(
         assert results_by_label(harness) == [("ab", "written"), ("cd", "gated"), ("e", "gated")]
 
 
-def rejecting_loader(*names: str) -> Callable[[Plan], Awaitable[Rollback | None]]:
+def make_rejecting_review(*names: str) -> Callable[[Plan], Awaitable[Rollback | None]]:
     """Name servers that do not load a zone with one of ``names``."""
 
-    async def review(written: Plan) -> Rollback | None:
-        undo = [
+    async def review(written_plan: Plan) -> Rollback | None:
+        rollback_changes = [
             changed(c, before=c.after, after=None, empties_because="refused")
-            for c in written.changes
+            for c in written_plan.changes
             if c.key.name in names
         ]
-        return Rollback(changed(written, changes=tuple(undo)), "not loaded") if undo else None
+        return (
+            Rollback(changed(written_plan, changes=tuple(rollback_changes)), "not loaded")
+            if rollback_changes
+            else None
+        )
 
     return review
 
@@ -582,26 +595,26 @@ async def test_change_rejected_by_name_servers_is_rolled_back(
 ) -> None:
     """Rule 2.6 of `safety.md`."""
     good_plan, bad_plan = plan(change("a.example.org")), plan(change("b.example.org"))
-    async with zone_worker(review=rejecting_loader("b.example.org")) as harness:
+    async with running_zone_worker(review=make_rejecting_review("b.example.org")) as harness:
         harness.worker.apply_nowait(good_plan)
         await trio.sleep(1)
         harness.worker.apply_nowait(bad_plan)
         await trio.sleep(1)
-        assert isinstance(harness.results[0], WriteReceipt)
-        assert harness.results[1] == Failure("refused", "not loaded", jitter=0.25)
+        assert isinstance(harness.write_results[0], WriteReceipt)
+        assert harness.write_results[1] == Failure("refused", "not loaded", jitter=0.25)
         assert harness.provider.sent_plans[:2] == [good_plan, bad_plan]
-        (undo,) = harness.provider.sent_plans[2].changes
-        assert (undo.before, undo.after) == (bad_plan.changes[0].after, None)
+        (rollback_change,) = harness.provider.sent_plans[2].changes
+        assert (rollback_change.before, rollback_change.after) == (bad_plan.changes[0].after, None)
 
 
 async def test_rollback_is_not_sent_without_the_lease(autojump_clock: MockClock) -> None:
     """Rule 2.6 of `safety.md`."""
 
-    async def review(written: Plan) -> Rollback | None:
+    async def review(written_plan: Plan) -> Rollback | None:
         harness.gate.set_lease(None)
-        return await rejecting_loader("www.example.org")(written)
+        return await make_rejecting_review("www.example.org")(written_plan)
 
-    async with zone_worker(review=review) as harness:
+    async with running_zone_worker(review=review) as harness:
         harness.worker.apply_nowait(plan())
         await trio.sleep(1)
         assert len(harness.provider.sent_plans) == 1
@@ -612,10 +625,15 @@ async def test_plan_queued_behind_rejected_plan_is_discarded(
     autojump_clock: MockClock,
 ) -> None:
     provider = ScriptedProvider(send_s=1.0)
-    async with zone_worker(provider, review=rejecting_loader("www.example.org")) as harness:
+    async with running_zone_worker(
+        provider, review=make_rejecting_review("www.example.org")
+    ) as harness:
         harness.worker.apply_nowait(plan())
         await trio.sleep(0.5)
         harness.worker.apply_nowait(plan(change("www.example.org", "192.0.2.1", "192.0.2.2")))
         await trio.sleep(5)
-        assert [r.kind for r in harness.results if isinstance(r, Failure)] == ["refused", "gated"]
+        assert [r.kind for r in harness.write_results if isinstance(r, Failure)] == [
+            "refused",
+            "gated",
+        ]
         assert len(provider.sent_plans) == 2  # the first one, and its way back

@@ -22,7 +22,7 @@ from dnslb.errors import (
 )
 from dnslb.model.dns.records import Failure
 from dnslb.model.operator_commands import Pause
-from tests.daemon.publish.zone_worker_harness import zone_worker
+from tests.daemon.publish.zone_worker_harness import running_zone_worker
 from tests.daemon.sample_data import ZONE, lease
 
 
@@ -30,7 +30,7 @@ async def test_marker_is_taken_before_later_requests(
     autojump_clock: MockClock,
 ) -> None:
     token = lease().token
-    async with zone_worker() as harness:
+    async with running_zone_worker() as harness:
         harness.fence.take_delay_s = 2.0
         harness.worker.take_fence_nowait(token)
         harness.worker.read_nowait(ReadZone(ZONE, frozenset()))
@@ -55,8 +55,8 @@ async def test_marker_is_taken_before_later_requests(
 async def test_error_taking_marker_is_reported_as_failure(
     autojump_clock: MockClock, error: ProviderError, kind: str
 ) -> None:
-    async with zone_worker() as harness:
-        harness.fence.errors.append(error)
+    async with running_zone_worker() as harness:
+        harness.fence.take_errors.append(error)
         harness.worker.take_fence_nowait(lease().token)
         await trio.sleep(1)
         (event,) = harness.events
@@ -68,7 +68,7 @@ async def test_marker_can_be_read_without_lease_and_is_not_modified(
     autojump_clock: MockClock,
 ) -> None:
     foreign_token = lease(nonce="theirs").token
-    async with zone_worker() as harness:
+    async with running_zone_worker() as harness:
         harness.gate.set_lease(None)
         harness.fence.taken_tokens.append(foreign_token)
         harness.worker.read_nowait(ReadMarker(ZONE))
@@ -76,15 +76,18 @@ async def test_marker_can_be_read_without_lease_and_is_not_modified(
         harness.fence.read_errors.append(ProviderTemporary("busy"))
         harness.worker.read_nowait(ReadMarker(ZONE))
         await trio.sleep(1)
-        busy = Failure("temporary", "busy", jitter=0.25)
-        assert harness.events == [MarkerRead(ZONE, foreign_token), MarkerRead(ZONE, None, busy)]
+        busy_failure = Failure("temporary", "busy", jitter=0.25)
+        assert harness.events == [
+            MarkerRead(ZONE, foreign_token),
+            MarkerRead(ZONE, None, busy_failure),
+        ]
         assert harness.fence.taken_tokens == [foreign_token]
 
 
 async def test_no_marker_is_taken_without_the_lease_or_under_another(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker() as harness:
+    async with running_zone_worker() as harness:
         harness.gate.set_lease(lease(term=1))
         harness.worker.take_fence_nowait(lease().token)
         await trio.sleep(1)
@@ -96,14 +99,14 @@ async def test_no_marker_is_taken_without_the_lease_or_under_another(
         harness.worker.take_fence_nowait(lease().token)
         await trio.sleep(1)
         assert harness.fence.taken_tokens == []
-        kinds = [
+        failure_kinds = [
             e.failure.kind for e in harness.events if isinstance(e, MarkerClaimEnded) and e.failure
         ]
-        assert kinds == ["gated"] * 3
+        assert failure_kinds == ["gated"] * 3
 
 
 async def test_taking_a_marker_ends_with_the_lease(autojump_clock: MockClock) -> None:
-    async with zone_worker() as harness:
+    async with running_zone_worker() as harness:
         harness.fence.take_delay_s = 20.0
         harness.worker.take_fence_nowait(lease().token)
         await trio.sleep(1)
@@ -118,7 +121,7 @@ async def test_taking_a_marker_ends_with_the_lease(autojump_clock: MockClock) ->
 
 async def test_pause_does_not_block_taking_marker(autojump_clock: MockClock) -> None:
     """Taking the marker does not change what is published."""
-    async with zone_worker() as harness:
+    async with running_zone_worker() as harness:
         harness.pauses[""] = Pause("", "kim", "a test", 0.0, None)
         harness.worker.take_fence_nowait(lease().token)
         await trio.sleep(1)

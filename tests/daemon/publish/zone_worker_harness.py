@@ -34,18 +34,18 @@ class ZoneWorkerHarness:
     other_workers: tuple[ZoneWorker, ...] = ()
 
     @property
-    def results(self) -> list[WriteReceipt | Failure]:
+    def write_results(self) -> list[WriteReceipt | Failure]:
         return [e.outcome.result for e in self.events if isinstance(e, WriteEnded)]
 
     @property
     def failure(self) -> Failure:
-        (result,) = self.results
+        (result,) = self.write_results
         assert isinstance(result, Failure)
         return result
 
 
 @asynccontextmanager
-async def zone_worker(
+async def running_zone_worker(
     provider: ScriptedProvider | None = None, **options: Any
 ) -> AsyncIterator[ZoneWorkerHarness]:
     """Run a `ZoneWorkerHarness`. ``options`` has more arguments for the worker's dependencies."""
@@ -56,9 +56,9 @@ async def zone_worker(
     fence = ScriptedFence()
     context = WorkerContext(provider, gate, clock, events.append, lambda: 0.25, fence, **options)
     worker = ZoneWorker(ZONE, context)
-    others = tuple(ZoneWorker(f"example{i}.org", context) for i in range(OTHER_ZONE_COUNT))
+    other_workers = tuple(ZoneWorker(f"example{i}.org", context) for i in range(OTHER_ZONE_COUNT))
     async with trio.open_nursery() as nursery:
-        for one in (worker, *others):
-            nursery.start_soon(one.run)
-        yield ZoneWorkerHarness(provider, gate, clock, worker, pauses, fence, events, others)
+        for worker_to_start in (worker, *other_workers):
+            nursery.start_soon(worker_to_start.run)
+        yield ZoneWorkerHarness(provider, gate, clock, worker, pauses, fence, events, other_workers)
         nursery.cancel_scope.cancel()

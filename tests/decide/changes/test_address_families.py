@@ -18,6 +18,6 @@ def test_deletion_does_not_rely_on_an_rrset_that_a_write_in_flight_deletes() -> 
     for _ in range(3):
         sim.finish_writes()
         assert sim.dns(WWW) or sim.dns(WWW, "AAAA")
-        assert "would-empty" not in sim.kinds()
+        assert "would-empty" not in sim.alert_kinds()
         sim.wait(2)
     assert (sim.dns(WWW), sim.dns(WWW, "AAAA")) == ((), (V6,))

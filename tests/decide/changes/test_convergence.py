@@ -26,12 +26,16 @@ class MinimumTtlSim(ControllerSim):
             self.records[key] = (max(ttl, self.ttl_min), values)
         if not isinstance(event.outcome.result, WriteReceipt):
             return event
-        stored = tuple(RRset(key, *found) for key, found in self.records.items())
-        return WriteEnded(WriteOutcome(plan, WriteReceipt(stored)))
+        stored_rrsets = tuple(
+            RRset(key, *ttl_and_values) for key, ttl_and_values in self.records.items()
+        )
+        return WriteEnded(WriteOutcome(plan, WriteReceipt(stored_rrsets)))
 
 
-def make_settings(ttl: int = 60, drift: str = "restore", keeps_ttl: bool = False) -> Settings:
-    return settings(balancer(WWW, A, B, C, ttl=ttl, keeps_ttl=keeps_ttl), drift=drift)
+def make_settings(
+    ttl: int = 60, drift_policy: str = "restore", keeps_ttl: bool = False
+) -> Settings:
+    return settings(balancer(WWW, A, B, C, ttl=ttl, keeps_ttl=keeps_ttl), drift=drift_policy)
 
 
 def start_healthy(sim: ControllerSim) -> ControllerSim:
@@ -48,10 +52,10 @@ def restart(sim: ControllerSim, new_settings: Settings) -> ControllerSim:
 @pytest.mark.parametrize("keeps_ttl", [False, True])
 @pytest.mark.parametrize("drift", ["restore", "hold", "report"])
 def test_raised_ttl_is_not_drift_even_after_a_restart(drift: str, keeps_ttl: bool) -> None:
-    sim = start_healthy(MinimumTtlSim(make_settings(drift=drift, keeps_ttl=keeps_ttl)))
-    assert (len(sim.applied_plans), sim.kinds()) == (1, [])
+    sim = start_healthy(MinimumTtlSim(make_settings(drift_policy=drift, keeps_ttl=keeps_ttl)))
+    assert (len(sim.applied_plans), sim.alert_kinds()) == (1, [])
     sim = restart(sim, sim.settings)
-    assert (sim.applied_plans, sim.kinds()) == ([], [])
+    assert (sim.applied_plans, sim.alert_kinds()) == ([], [])
     sim.vote_all({A: "down"})
     sim.wait(700)
     assert (len(sim.applied_plans), sim.records[KEY]) == (1, (120, (B, C)))
@@ -68,18 +72,18 @@ def test_long_ttl_that_the_provider_imposes_is_reported_as_such(keeps_ttl: bool)
 
 
 def test_raised_ttl_is_not_drift_if_the_write_response_was_lost() -> None:
-    sim = MinimumTtlSim(make_settings(drift="hold"))
-    sim.lose_responses(landed=True)
+    sim = MinimumTtlSim(make_settings(drift_policy="hold"))
+    sim.lose_responses(is_applied=True)
     start_healthy(sim)
-    assert (len(sim.applied_plans), sim.kinds()) == (1, [])
+    assert (len(sim.applied_plans), sim.alert_kinds()) == (1, [])
 
 
 def test_raised_ttl_is_not_drift_if_the_leader_stopped_during_the_write() -> None:
-    sim = start_healthy(MinimumTtlSim(make_settings(drift="hold"), hold_writes=True))
+    sim = start_healthy(MinimumTtlSim(make_settings(drift_policy="hold"), hold_writes=True))
     sim._write(sim.queued_plans.pop())
     sim = restart(sim, sim.settings)
     assert len(sim.applied_plans) <= 1
-    assert sim.kinds() == []
+    assert sim.alert_kinds() == []
 
 
 def test_ttl_that_was_configured_during_a_restart_is_written() -> None:
@@ -104,10 +108,10 @@ def test_configuring_the_stored_ttl_writes_nothing() -> None:
 
 
 def test_externally_changed_ttl_is_still_drift() -> None:
-    sim = start_healthy(MinimumTtlSim(make_settings(drift="report")))
+    sim = start_healthy(MinimumTtlSim(make_settings(drift_policy="report")))
     sim.publish(WWW, A, B, C, ttl=3600)
     sim.wait(400)
-    assert sim.kinds() == ["drift"]
+    assert sim.alert_kinds() == ["drift"]
 
 
 def revert_repeatedly(sim: ControllerSim, *values: str, seconds: int) -> None:
@@ -124,9 +128,9 @@ def test_repeated_external_edit_backs_off_repairs_and_alerts_until_it_stops() ->
     assert len(sim.applied_plans) < 10
     sim.wait(400)
     assert sim.records[KEY] == (60, (A, B, C))
-    assert "rival-writer" in sim.kinds()
+    assert "rival-writer" in sim.alert_kinds()
     sim.wait(900)
-    assert "rival-writer" not in sim.kinds()
+    assert "rival-writer" not in sim.alert_kinds()
 
 
 def test_failure_and_recovery_do_not_wait_for_the_back_off() -> None:

@@ -24,38 +24,38 @@ from tests.doubles.name_tables import (
     stored_declarations,
 )
 
-NAMES = WEB, API, SHOP, BLOG = [f"{one}.{DOMAIN}" for one in ("web", "api", "shop", "blog")]
+NAMES = WEB, API, SHOP, BLOG = [f"{label}.{DOMAIN}" for label in ("web", "api", "shop", "blog")]
 A, B, V6 = "192.0.2.1", "192.0.2.2", "2001:db8::1"
 TABLE = name_table(FRA_SOURCE, AMS_SOURCE, delete_after_s=600.0)
 
 
-def report(sim, found=(), readable=(FRA_SOURCE, AMS_SOURCE)):
-    sim.feed(EndpointsDiscovered(dict(found), readable))
+def report_discovery(sim, declarations=(), readable_sources=(FRA_SOURCE, AMS_SOURCE)):
+    sim.feed(EndpointsDiscovered(dict(declarations), readable_sources))
     sim.vote_all("up")
     sim.wait(3)
 
 
 def undeclare(sim, *names):
-    report(sim, {key: () for name in names for key in stored_declarations(name)})
+    report_discovery(sim, {key: () for name in names for key in stored_declarations(name)})
 
 
-def start_sim(table=TABLE, adopted=(), **options):
+def start_sim(table=TABLE, adopted_names=(), **options):
     sim = ControllerSim(settings(name_tables=(table,), **options))
-    for name in adopted:
+    for name in adopted_names:
         sim.publish(name, A)
     sim.start()
     for name in NAMES:
-        report(sim, stored_declarations(name, declaration(FRA_SOURCE, A, V6)))
+        report_discovery(sim, stored_declarations(name, declaration(FRA_SOURCE, A, V6)))
     assert published_names(sim) == NAMES
     return sim
 
 
-def restart(old_sim, down_s=0.0, new_settings=None, readable=(FRA_SOURCE, AMS_SOURCE)):
-    now = Now(50.0, 50.0, old_sim.now.wall + down_s)
+def restart(old_sim, downtime_s=0.0, new_settings=None, readable_sources=(FRA_SOURCE, AMS_SOURCE)):
+    now = Now(50.0, 50.0, old_sim.now.wall + downtime_s)
     sim = ControllerSim(
         new_settings or old_sim.settings, records=old_sim.records, state=old_sim.state, now=now
     )
-    report(sim.start(), readable=readable)
+    report_discovery(sim.start(), readable_sources=readable_sources)
     return sim
 
 
@@ -81,7 +81,7 @@ def test_records_are_deleted_after_the_time_and_nothing_is_left():
     sim.wait(596)
     assert published_names(sim) == NAMES
     sim.wait(5)
-    assert (published_names(sim), sim.kinds()) == (NAMES[1:], [])
+    assert (published_names(sim), sim.alert_kinds()) == (NAMES[1:], [])
     assert not [key for key in sim.state.checkpoint.found if WEB in key]
     assert not [key for key in sim.state.checkpoint.owned if key.name == WEB]
 
@@ -96,7 +96,7 @@ def test_name_stays_without_delete_after_and_if_that_is_set_later():
 
 
 def test_name_with_an_adopted_rrset_is_kept_even_after_dnslb_restored_it():
-    sim = start_sim(adopted=[WEB])
+    sim = start_sim(adopted_names=[WEB])
     sim.publish(WEB)
     sim.command("sync")
     assert sim.dns(WEB) == (A,)
@@ -109,7 +109,7 @@ def test_name_with_an_adopted_rrset_is_kept_even_after_dnslb_restored_it():
 
 def test_origin_outlasts_a_failover_and_a_restart():
     sim = start_sim()
-    report(sim, stored_declarations(WEB, declaration(FRA_SOURCE, B)))
+    report_discovery(sim, stored_declarations(WEB, declaration(FRA_SOURCE, B)))
     sim = restart(sim)
     undeclare(sim, WEB)
     sim.wait(601)
@@ -121,7 +121,7 @@ def test_externally_edited_rrset_is_not_deleted():
     undeclare(sim, WEB)
     sim.publish(WEB, B)
     sim.wait(700)
-    assert (sim.dns(WEB), "drift" in sim.kinds()) == ((B,), True)
+    assert (sim.dns(WEB), "drift" in sim.alert_kinds()) == ((B,), True)
 
 
 @pytest.mark.parametrize("scope", [(), ("example.org",)])
@@ -140,7 +140,7 @@ def test_declaring_the_name_again_restarts_the_time():
     sim = start_sim()
     undeclare(sim, WEB)
     sim.wait(500)
-    report(sim, stored_declarations(WEB, declaration(FRA_SOURCE, A)))
+    report_discovery(sim, stored_declarations(WEB, declaration(FRA_SOURCE, A)))
     undeclare(sim, WEB)
     sim.wait(500)
     assert published_names(sim) == NAMES
@@ -149,7 +149,7 @@ def test_declaring_the_name_again_restarts_the_time():
 def test_time_survives_a_restart():
     sim = start_sim()
     undeclare(sim, WEB)
-    sim = restart(sim, down_s=400)
+    sim = restart(sim, downtime_s=400)
     sim.wait(190)
     assert published_names(sim) == NAMES
     sim.wait(10)
@@ -173,11 +173,11 @@ def test_wall_clock_does_not_shorten_the_time():
 def test_deletion_waits_for_every_source_which_may_declare_the_name_again():
     sim = start_sim()
     undeclare(sim, WEB)
-    sim = restart(sim, down_s=700, readable=(FRA_SOURCE,))
+    sim = restart(sim, downtime_s=700, readable_sources=(FRA_SOURCE,))
     sim.wait(100)
     assert "until all sources of its table have been read" in alert(sim)[1]
     plan_count = len(sim.applied_plans)
-    report(sim, stored_declarations(WEB, declaration(AMS_SOURCE, A, V6)))
+    report_discovery(sim, stored_declarations(WEB, declaration(AMS_SOURCE, A, V6)))
     assert (published_names(sim), sim.applied_plans[plan_count:]) == (NAMES, [])
 
 
@@ -186,10 +186,10 @@ def test_readings_of_an_earlier_lease_do_not_count():
     undeclare(sim, WEB)
     sim.feed(LeaseChanged(None))
     sim.wait(700)
-    sim.feed(LeaseChanged(sim.lease(term=1)))
+    sim.feed(LeaseChanged(sim.make_lease(term=1)))
     sim.wait(30)
     assert published_names(sim) == NAMES
-    report(sim)
+    report_discovery(sim)
     assert published_names(sim) == NAMES[1:]
 
 
@@ -197,7 +197,7 @@ FAULTY_TABLE = replace(TABLE, templates=(LoadBalancer(f"*.{DOMAIN}", (), fault="
 
 
 @pytest.mark.parametrize(
-    "changed",
+    "changed_settings",
     [
         settings(balancer("www.example.org", A), digest="ab"),
         settings(name_tables=(FAULTY_TABLE,), digest="ab"),
@@ -210,10 +210,10 @@ FAULTY_TABLE = replace(TABLE, templates=(LoadBalancer(f"*.{DOMAIN}", (), fault="
     ],
     ids=["removed", "faulty", "not active", "shorter", "another table", "dry run"],
 )
-def test_nothing_is_deleted_under_another_table(changed):
+def test_nothing_is_deleted_under_another_table(changed_settings):
     sim = start_sim(digest="ab")
     undeclare(sim, WEB)
-    sim = restart(sim, new_settings=changed)
+    sim = restart(sim, new_settings=changed_settings)
     sim.wait(700)
     assert published_names(sim) == NAMES
 
@@ -254,19 +254,21 @@ def test_deletion_of_more_than_half_stays_held_until_it_is_approved():
     sim.wait(5000)
     sim = restart(sim)
     sim.wait(70)
-    ids = {one.key.name: one.id for one in sim.status.changes if one.state == "held"}
-    assert (published_names(sim), ids.keys()) == (NAMES, {WEB, API, SHOP})
-    assert sim.kinds().count("held-deletion") == 3
-    assert sim.command("approve", ids[WEB]).ok
-    assert sim.command("drop", ids[API]).ok
+    held_ids_by_name = {
+        change.key.name: change.id for change in sim.status.changes if change.state == "held"
+    }
+    assert (published_names(sim), held_ids_by_name.keys()) == (NAMES, {WEB, API, SHOP})
+    assert sim.alert_kinds().count("held-deletion") == 3
+    assert sim.command("approve", held_ids_by_name[WEB]).ok
+    assert sim.command("drop", held_ids_by_name[API]).ok
     sim = restart(sim)
     sim.wait(700)
     assert published_names(sim) == NAMES[1:]
-    assert (sim.kinds().count("held-deletion"), sim.kinds().count("dropped")) == (1, 1)
+    assert (sim.alert_kinds().count("held-deletion"), sim.alert_kinds().count("dropped")) == (1, 1)
     assert sim.command("release", API).ok
     assert sim.command("release", SHOP, delete=True).ok
     sim.wait(5)
-    assert (published_names(sim), sim.kinds()) == ([API, BLOG], [])
+    assert (published_names(sim), sim.alert_kinds()) == ([API, BLOG], [])
     assert not sim.state.operator.dropped
 
 
@@ -276,27 +278,27 @@ def test_held_deletion_ends_when_the_names_return():
     sim.wait(700)
     assert len(sim.held_ids()) == 4
     for name in NAMES:
-        report(sim, stored_declarations(name, declaration(FRA_SOURCE, A, V6)))
-    assert (published_names(sim), sim.held_ids(), sim.kinds()) == (NAMES, [], [])
+        report_discovery(sim, stored_declarations(name, declaration(FRA_SOURCE, A, V6)))
+    assert (published_names(sim), sim.held_ids(), sim.alert_kinds()) == (NAMES, [], [])
 
 
 @pytest.mark.parametrize("absent_s", [0, 700])
 @pytest.mark.parametrize("scope", [None, WEB])
 def test_drain_holds_when_the_name_is_declared_again(absent_s, scope):
     sim = start_sim()
-    both = stored_declarations(WEB, declaration(FRA_SOURCE, A, B))
-    report(sim, both)
+    declarations = stored_declarations(WEB, declaration(FRA_SOURCE, A, B))
+    report_discovery(sim, declarations)
     assert sim.command("drain", B, lb=scope).ok
     undeclare(sim, WEB)
     sim.wait(absent_s)
     sim = restart(sim)
-    report(sim, stored_declarations(WEB, declaration(FRA_SOURCE, A, B, path="/ready")))
+    report_discovery(sim, stored_declarations(WEB, declaration(FRA_SOURCE, A, B, path="/ready")))
     assert sim.dns(WEB) == (A,)
 
 
 def test_drain_covers_a_name_that_is_declared_later():
     sim, new_name = start_sim(), f"new.{DOMAIN}"
-    report(sim, stored_declarations(WEB, declaration(FRA_SOURCE, A, B)))
+    report_discovery(sim, stored_declarations(WEB, declaration(FRA_SOURCE, A, B)))
     assert sim.command("drain", B).ok
-    report(sim, stored_declarations(new_name, declaration(FRA_SOURCE, A, B)))
+    report_discovery(sim, stored_declarations(new_name, declaration(FRA_SOURCE, A, B)))
     assert sim.dns(new_name) == (A,)

@@ -12,9 +12,9 @@ from tests.decide.changes.held_change_setup import API, WWW, A, B, C, D, sim_wit
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
 
 
-def assert_still_held(sim: ControllerSim, id_: str) -> None:
-    assert sim.held_ids() == [id_]
-    assert "held-withdrawal" in sim.kinds()
+def assert_still_held(sim: ControllerSim, held_id: str) -> None:
+    assert sim.held_ids() == [held_id]
+    assert "held-withdrawal" in sim.alert_kinds()
 
 
 def test_held_change_stays_visible_during_a_stall() -> None:
@@ -55,7 +55,7 @@ def test_held_change_stays_visible_while_agents_do_not_report(agents: tuple[str,
     sim = sim_with_held_change()
     (held_id,) = sim.held_ids()
     for agent in agents:
-        sim._votes.pop(agent)
+        sim._votes_by_agent.pop(agent)
     sim.wait(60)
     assert_still_held(sim, held_id)
     sim.vote_all({A: "down", B: "down", C: "up", D: "up"})
@@ -122,10 +122,10 @@ def test_held_unmanaged_record_stays_visible_while_agents_do_not_report() -> Non
     sim.vote_all("up")
     sim.wait(5)
     (held_id,) = sim.held_ids()
-    sim._votes.clear()
+    sim._votes_by_agent.clear()
     sim.wait(60)
     assert sim.held_ids() == [held_id]
-    assert "held-first-contact" in sim.kinds()
+    assert "held-first-contact" in sim.alert_kinds()
     assert sim.command("approve", held_id).ok
     assert sim.dns(WWW) == ("192.0.2.99",)
     sim.vote_all("up")
@@ -139,7 +139,7 @@ def test_external_edit_of_an_unmanaged_record_invalidates_its_held_change() -> N
     sim.vote_all("up")
     sim.wait(5)
     (held_id,) = sim.held_ids()
-    sim._votes.clear()
+    sim._votes_by_agent.clear()
     sim.wait(60)
     sim.publish(WWW, "192.0.2.98")
     assert sim.command("sync").ok

@@ -7,7 +7,7 @@ import re
 from dnslb.decide.changes import holds
 from tests.tidy import ROOT
 
-RULES = [
+RULE_NAMES = [
     rule.__name__
     for rule in (*holds.PRE_COMPARISON_RULES, *holds.PRE_GUARD_RULES, *holds.POST_GUARD_RULES)
 ]
@@ -17,13 +17,13 @@ SAFETY_PAGE = (ROOT / "docs/internals/safety.md").read_text()
 def test_table_of_obstacles_names_exactly_the_planners_rules() -> None:
     table = SAFETY_PAGE.partition("| obstacle | rule |")[2].partition("\n\n")[0]
     rule_column = " ".join(row.split("|")[2] for row in table.splitlines()[1:])
-    assert set(re.findall(r"`(\w+)`", rule_column)) == set(RULES)
+    assert set(re.findall(r"`(\w+)`", rule_column)) == set(RULE_NAMES)
 
 
 def test_safety_rules_give_the_order_in_which_the_rules_apply() -> None:
-    order = SAFETY_PAGE.partition("changes/holds.py`")[2].partition("\n\n")[0]
-    assert re.findall(r"`(\w+)`", order) == RULES
+    order_paragraph = SAFETY_PAGE.partition("changes/holds.py`")[2].partition("\n\n")[0]
+    assert re.findall(r"`(\w+)`", order_paragraph) == RULE_NAMES
 
 
 def test_module_summary_lists_the_rules_in_order() -> None:
-    assert re.findall(r"^    (\w+)  ", holds.__doc__ or "", re.MULTILINE) == ["rule", *RULES]
+    assert re.findall(r"^    (\w+)  ", holds.__doc__ or "", re.MULTILINE) == ["rule", *RULE_NAMES]

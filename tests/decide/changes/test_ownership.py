@@ -26,7 +26,7 @@ def test_unmanaged_record_is_not_adopted_while_health_is_unknown() -> None:
     assert not sim.held_ids()
     sim.wait(5)
     assert sim.dns(WWW) == (FOREIGN_IP,)
-    assert sim.kinds() == ["held-first-contact"]
+    assert sim.alert_kinds() == ["held-first-contact"]
     assert sim.command("approve", *sim.held_ids()).ok
     assert sim.dns(WWW) == (A, B)
 
@@ -40,22 +40,24 @@ def test_unmanaged_record_is_not_adopted_while_all_endpoints_are_down() -> None:
     sim.vote_all("up")
     sim.wait(5)
     assert sim.dns(WWW) == (FOREIGN_IP,)
-    assert sim.kinds() == ["held-first-contact"]
+    assert sim.alert_kinds() == ["held-first-contact"]
 
 
-@pytest.mark.parametrize("edit", [(A,), (FOREIGN_IP,), ()])
-def test_external_edit_while_health_is_unknown_is_still_drift(edit: tuple[str, ...]) -> None:
+@pytest.mark.parametrize("edited_addresses", [(A,), (FOREIGN_IP,), ()])
+def test_external_edit_while_health_is_unknown_is_still_drift(
+    edited_addresses: tuple[str, ...],
+) -> None:
     """The drift policy still applies when health is known again."""
     sim = ControllerSim(settings(balancer(WWW, A, B), drift="hold")).start()
     sim.vote_all("up")
     sim.wait(5)
     sim.wait(60, keep_fresh=False)
-    sim.publish(WWW, *edit)
+    sim.publish(WWW, *edited_addresses)
     sim.command("sync")
     sim.vote_all("up")
     sim.wait(5)
-    assert sim.dns(WWW) == edit
-    assert sim.kinds() == ["held-drift"]
+    assert sim.dns(WWW) == edited_addresses
+    assert sim.alert_kinds() == ["held-drift"]
 
 
 def drifted_sim(policy: str, **options: object) -> ControllerSim:
@@ -106,7 +108,7 @@ def test_an_older_serial_is_raised_though_no_address_differs() -> None:
     (change,) = plan.changes
     assert change.before == change.after
     assert "serial" in change.reason
-    assert sim.kinds() == []
+    assert sim.alert_kinds() == []
 
 
 @pytest.mark.parametrize("cause", ["report", "pause", "nothing of ours"])
@@ -149,7 +151,7 @@ def test_report_policy_alerts_on_drift_without_reverting_it() -> None:
     sim = drifted_sim("report")
     sim.wait(3600)
     assert sim.dns(WWW) == (A, FOREIGN_IP)
-    assert sim.kinds() == ["drift"]
+    assert sim.alert_kinds() == ["drift"]
 
 
 def test_drift_approval_is_valid_for_one_repair_only() -> None:
@@ -162,23 +164,23 @@ def test_drift_approval_is_valid_for_one_repair_only() -> None:
     sim.publish(WWW, A, FOREIGN_IP)
     sim.command("sync")
     assert sim.dns(WWW) == (A, FOREIGN_IP)
-    assert {*sim.kinds()} == {"held-drift", "drift-restored"}
+    assert {*sim.alert_kinds()} == {"held-drift", "drift-restored"}
 
 
 def test_adding_and_removing_the_same_address_have_different_change_ids() -> None:
     """An id stands for a change with its direction."""
 
-    def held_ids(b_state: str, *edit: str) -> list[str]:
+    def held_ids_after_edit(b_state: str, *edited_addresses: str) -> list[str]:
         sim = ControllerSim(settings(balancer(WWW, A, B), drift="hold")).start()
         sim.vote_all({A: "up", B: b_state})
         sim.wait(5)
-        sim.publish(WWW, *edit)
+        sim.publish(WWW, *edited_addresses)
         sim.command("sync")
         return sim.held_ids()
 
-    adding, removing = held_ids("up", A), held_ids("down", A, B)
-    assert len(adding) == len(removing) == 1
-    assert adding != removing
+    addition_ids, removal_ids = held_ids_after_edit("up", A), held_ids_after_edit("down", A, B)
+    assert len(addition_ids) == len(removal_ids) == 1
+    assert addition_ids != removal_ids
 
 
 def test_approved_adoption_bypasses_the_guard_and_consumes_the_approval() -> None:
@@ -188,7 +190,7 @@ def test_approved_adoption_bypasses_the_guard_and_consumes_the_approval() -> Non
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
-    assert sim.kinds() == ["held-first-contact"]
+    assert sim.alert_kinds() == ["held-first-contact"]
     assert sim.command("approve", *sim.held_ids()).ok
     assert sim.dns(WWW) == (A, B)
     assert not sim.state.operator.approvals
@@ -207,22 +209,22 @@ def test_change_reason_mentions_that_it_replaces_an_unmanaged_record() -> None:
 
 def test_a_write_whose_outcome_is_unknown_is_never_taken_for_drift() -> None:
     """This holds whether or not it was applied, and whatever is desired next."""
-    for landed in (True, False):
+    for is_applied in (True, False):
         sim = ControllerSim(settings(balancer(WWW, A, B), drift="report")).start()
         sim.vote_all("up")
         sim.wait(5)
-        sim.lose_responses(landed, 2)
+        sim.lose_responses(is_applied, 2)
         sim.vote_all({A: "down"})
         sim.vote_all({A: "up"})
         sim.wait(60)
         assert sim.dns(WWW) == (A, B)
-        assert sim.kinds() == []
+        assert sim.alert_kinds() == []
 
 
 @pytest.mark.parametrize("drift", ["restore", "report", "hold"])
-@pytest.mark.parametrize("landed", [True, False])
+@pytest.mark.parametrize("is_applied", [True, False])
 def test_desired_state_reverting_during_an_in_flight_write_is_not_drift(
-    landed: bool, drift: str
+    is_applied: bool, drift: str
 ) -> None:
     """Until the write has ended, DNS may already contain its result."""
     sim = ControllerSim(settings(balancer(WWW, A, B), drift=drift, upload_interval_s=1.0)).start()
@@ -233,19 +235,19 @@ def test_desired_state_reverting_during_an_in_flight_write_is_not_drift(
     (pending_plan,) = sim.queued_plans
     sim.command("force-up", A, lb=WWW)
     sim.queued_plans, sim.hold_writes = [], False
-    sim.lose_responses(landed)
+    sim.lose_responses(is_applied)
     sim.feed(sim._write(pending_plan))
     sim.wait(60)
     assert sim.dns(WWW) == (A, B)
-    assert "drift" not in " ".join(sim.kinds())
+    assert "drift" not in " ".join(sim.alert_kinds())
     assert not [text for kind, text in sim.log if "outside dnslb" in text]
 
 
 @pytest.mark.parametrize("drift", ["restore", "report", "hold"])
-@pytest.mark.parametrize("landed", [True, False])
+@pytest.mark.parametrize("is_applied", [True, False])
 @pytest.mark.parametrize("loses_lease", [True, False])
 def test_new_desired_state_during_an_in_flight_write_is_not_drift(
-    landed: bool, drift: str, loses_lease: bool
+    is_applied: bool, drift: str, loses_lease: bool
 ) -> None:
     """The later plan has its own write intent, and the first one's result is still ours."""
     sim = ControllerSim(settings(balancer(WWW, A, B, C), drift=drift)).start()
@@ -256,11 +258,11 @@ def test_new_desired_state_during_an_in_flight_write_is_not_drift(
     sim.wait(4)
     sim.vote_all({B: "down"})
     sim.hold_writes = False
-    sim.lose_responses(landed)
+    sim.lose_responses(is_applied)
     sim.finish_writes()
     if loses_lease:
         sim.feed(LeaseChanged(None))
-        sim.feed(LeaseChanged(sim.lease(1)))
+        sim.feed(LeaseChanged(sim.make_lease(1)))
     sim.wait(60)
     assert sim.dns(WWW) == (C,)
     assert not [text for kind, text in sim.log if "outside dnslb" in text]
@@ -296,20 +298,20 @@ def successor_of(sim: ControllerSim) -> ControllerSim:
     return successor
 
 
-@pytest.mark.parametrize("landed", [(A, B, C), (B, C), (C,)])
+@pytest.mark.parametrize("applied_addresses", [(A, B, C), (B, C), (C,)])
 @pytest.mark.parametrize("drift", ["restore", "report", "hold"])
 def test_new_leader_does_not_treat_in_flight_writes_of_the_old_leader_as_drift(
-    landed: tuple[str, ...], drift: str
+    applied_addresses: tuple[str, ...], drift: str
 ) -> None:
     """The leader fails with two writes of one RRset in flight, of which any may have been
     applied.
     """
     sim = overlapping_writes_sim(drift)
-    sim.publish(WWW, *landed)
+    sim.publish(WWW, *applied_addresses)
     successor = successor_of(sim)
     assert successor.dns(WWW) == (C,)
     assert not [text for kind, text in successor.log if "outside dnslb" in text]
-    assert "drift" not in " ".join(successor.kinds())
+    assert "drift" not in " ".join(successor.alert_kinds())
 
 
 @pytest.mark.parametrize("b_state", ["up", "down"])
@@ -319,11 +321,11 @@ def test_confirming_one_write_keeps_the_stored_intent_of_a_later_write(b_state: 
     The second may no longer be desired, because B has recovered.
     """
     sim = overlapping_writes_sim("report")
-    first, sim.queued_plans = sim.queued_plans[0], []
+    first_plan, sim.queued_plans = sim.queued_plans[0], []
     sim.vote_all({B: b_state})
     sim.wait(400)
-    sim.feed(sim._write(first))
-    assert first in sim.applied_plans
+    sim.feed(sim._write(first_plan))
+    assert first_plan in sim.applied_plans
     owned_rrset = sim.state.checkpoint.owned[RRsetKey(WWW, "A")]
     assert owned_rrset.values == (B, C)
     assert (C,) in owned_rrset.possible_values
@@ -332,7 +334,7 @@ def test_confirming_one_write_keeps_the_stored_intent_of_a_later_write(b_state: 
 def test_record_that_matches_no_in_flight_write_is_still_drift() -> None:
     sim = overlapping_writes_sim("report")
     sim.publish(WWW, A, FOREIGN_IP)
-    assert "drift" in successor_of(sim).kinds()
+    assert "drift" in successor_of(sim).alert_kinds()
 
 
 def test_write_intents_that_were_never_applied_are_forgotten() -> None:
@@ -344,11 +346,11 @@ def test_write_intents_that_were_never_applied_are_forgotten() -> None:
     sim.vote_all("up")
     sim.wait(5)
     sim.refuse_writes(Failure("unknown", "sent, and no answer came"))
-    for dead in (A, B, C) * 4:
-        sim.vote_all({A: "up", B: "up", C: "up"} | {dead: "down"})
+    for down_address in (A, B, C) * 4:
+        sim.vote_all({A: "up", B: "up", C: "up"} | {down_address: "down"})
         sim.wait(30)
-    [owned] = sim.state.checkpoint.owned.values()
-    assert len(owned.earlier) <= UNCONFIRMED_MAX
+    [owned_rrset] = sim.state.checkpoint.owned.values()
+    assert len(owned_rrset.earlier) <= UNCONFIRMED_MAX
     sim.refuse_writes(None)
     sim.vote_all("up")
     sim.wait(400)
@@ -360,10 +362,10 @@ def test_write_intents_that_were_never_applied_are_forgotten() -> None:
 def test_earlier_write_intents_are_bounded_and_have_no_duplicates() -> None:
     owned_rrset = OwnedRRset("example.org", 60, (A,))
     for octet in range(2, 20):
-        intended = (f"192.0.2.{octet}",)
-        earlier = earlier_possible_values(intended, owned_rrset.values, owned_rrset)
+        intended_values = (f"192.0.2.{octet}",)
+        earlier_values = earlier_possible_values(intended_values, owned_rrset.values, owned_rrset)
         assert len(set(owned_rrset.possible_values)) == len(owned_rrset.possible_values)
-        owned_rrset = replace(owned_rrset, intended=intended, earlier=earlier)
+        owned_rrset = replace(owned_rrset, intended=intended_values, earlier=earlier_values)
     assert owned_rrset.earlier == tuple((f"192.0.2.{octet}",) for octet in (18, 17, 16, 15))
 
 

@@ -46,7 +46,7 @@ def test_a_record_is_not_withdrawn_while_the_aaaa_record_is_unmanaged() -> None:
     sim.wait(1)
     assert sim.dns(WWW) == (A,)
     assert sim.dns(WWW, "AAAA") == ("2001:db8::bad",)
-    assert set(sim.kinds()) >= {"held-first-contact", "would-empty"}
+    assert set(sim.alert_kinds()) >= {"held-first-contact", "would-empty"}
     assert sim.command("approve", *sim.held_ids()).ok
     assert not sim.dns(WWW)
     assert sim.dns(WWW, "AAAA") == (ipv6,)
@@ -65,7 +65,7 @@ def test_new_reason_for_an_in_flight_change_causes_no_second_write() -> None:
     assert len(sim.queued_plans) == 1
     sim.finish_writes()
     assert sim.dns(WWW) == (B,)
-    assert "zone-error" not in sim.kinds()
+    assert "zone-error" not in sim.alert_kinds()
 
 
 def test_approval_stays_valid_when_one_held_address_is_forced_down() -> None:
@@ -78,9 +78,9 @@ def test_approval_stays_valid_when_one_held_address_is_forced_down() -> None:
     assert sim.command("force-down", B).ok
     assert sim.dns(WWW) == (B, C, D)
     assert sim.command("approve", *sim.held_ids()).ok
-    after = sim.queued_plans[-1].changes[0].after
-    assert after is not None
-    assert after.values == (D,)
+    planned_rrset = sim.queued_plans[-1].changes[0].after
+    assert planned_rrset is not None
+    assert planned_rrset.values == (D,)
 
 
 def test_a_plan_with_a_name_that_is_not_ours_is_never_sent(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -93,14 +93,14 @@ def test_a_plan_with_a_name_that_is_not_ours_is_never_sent(monkeypatch: pytest.M
 
     def foreign_change(*_: object) -> Change:
         key = RRsetKey("mail.example.org", "A")
-        old = RRset(key, 60, ("198.51.100.25",))
-        return Change(key, old, RRset(key, 60, ("192.0.2.1",)), "a defect", "health")
+        old_rrset = RRset(key, 60, ("198.51.100.25",))
+        return Change(key, old_rrset, RRset(key, 60, ("192.0.2.1",)), "a defect", "health")
 
     monkeypatch.setattr(ZoneDraft, "to_change", foreign_change)
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(60)
     assert sim.records == old_records
-    assert "plan-refused" in sim.kinds()
+    assert "plan-refused" in sim.alert_kinds()
 
 
 def test_a_dry_run_sends_nothing_even_with_a_lease() -> None:

@@ -19,17 +19,24 @@ TTL = 30
 pytestmark = pytest.mark.parametrize("has_name", [True, False], ids=["named", "only-id"])
 
 
-def upgraded_sim(has_name: bool, ttl: int, *published: str, **options: object) -> ControllerSim:
+def upgraded_sim(
+    has_name: bool, ttl: int, *published_addresses: str, **options: object
+) -> ControllerSim:
     """Start with the rejection that an earlier release stored for the change to ``WWW``."""
-    diff_lines = [*(f"- {one}" for one in published), f"+ {A}", f"+ {B}", f"ttl {TTL}"]
-    id_ = held_change_id("first-contact", "example.org", KEY, diff_lines, 0)
-    rejection = Approval(id_, "kim", 0.0)
+    diff_lines = [
+        *(f"- {address}" for address in published_addresses),
+        f"+ {A}",
+        f"+ {B}",
+        f"ttl {TTL}",
+    ]
+    change_id = held_change_id("first-contact", "example.org", KEY, diff_lines, 0)
+    rejection = Approval(change_id, "kim", 0.0)
     if has_name:
         rejection = replace(rejection, lb=WWW, kind="first-contact")
     lbs = (balancer(name, A, B, ttl=TTL) for name in (WWW, API))
-    state = StoredState(operator=OperatorState(dropped={id_: rejection}))
+    state = StoredState(operator=OperatorState(dropped={change_id: rejection}))
     sim = ControllerSim(settings(*lbs, **options), state=state)
-    sim.publish(WWW, *published, ttl=ttl)
+    sim.publish(WWW, *published_addresses, ttl=ttl)
     sim.publish(API, A, B, ttl=3600)
     sim.start().vote(next(iter(sim.settings.agents)), {A: "up"})
     sim.vote_all("up")
@@ -37,14 +44,16 @@ def upgraded_sim(has_name: bool, ttl: int, *published: str, **options: object) -
     return sim
 
 
-@pytest.mark.parametrize(("ttl", "published"), [(3600, (A, B)), (3600, (A,)), (TTL, (A,))])
+@pytest.mark.parametrize(
+    ("ttl", "published_addresses"), [(3600, (A, B)), (3600, (A,)), (TTL, (A,))]
+)
 def test_rejected_change_stays_rejected_until_it_is_approved(
-    has_name: bool, ttl: int, published: tuple[str, ...]
+    has_name: bool, ttl: int, published_addresses: tuple[str, ...]
 ) -> None:
-    sim = upgraded_sim(has_name, ttl, *published)
-    assert sim.records[KEY] == (ttl, published)
+    sim = upgraded_sim(has_name, ttl, *published_addresses)
+    assert sim.records[KEY] == (ttl, published_addresses)
     assert sim.records[RRsetKey(API, "A")] == (TTL, (A, B)), "other names are adopted"
-    assert sim.kinds() == ["dropped"]
+    assert sim.alert_kinds() == ["dropped"]
     assert sim.command("approve", *sim.state.operator.dropped).ok
     assert sim.records[KEY] == (TTL, (A, B))
 
@@ -53,11 +62,11 @@ def test_failure_and_recovery_do_not_apply_a_rejected_ttl(has_name: bool) -> Non
     sim = upgraded_sim(has_name, 3600, A, B)
     sim.vote_all({B: "down"})
     sim.wait(40)
-    assert {"held-first-contact", "failover-blocked"} <= {*sim.kinds()}
+    assert {"held-first-contact", "failover-blocked"} <= {*sim.alert_kinds()}
     sim.vote_all("up")
     sim.wait(40)
     assert sim.records[KEY] == (3600, (A, B))
-    assert sim.kinds() == ["dropped"]
+    assert sim.alert_kinds() == ["dropped"]
 
 
 def test_adopt_existing_applies_a_rejected_change(has_name: bool) -> None:

@@ -21,7 +21,7 @@ def test_released_records_stay_and_are_listed() -> None:
     assert sim.dns(OLD_NAME) == ("192.0.2.2",)
     assert sim.dns(OLD_NAME, "AAAA") == ("2001:db8::2",)
     assert sim.status.released == (OLD_NAME,)
-    assert sim.kinds() == ["released"]
+    assert sim.alert_kinds() == ["released"]
 
 
 def test_release_of_a_short_name_suggests_the_full_name() -> None:
@@ -88,8 +88,8 @@ def test_name_with_a_config_error_is_not_released() -> None:
     sim.vote_all("up")
     sim.wait(5)
     successor = ControllerSim(settings(KEPT_LB, invalid_lb), records=sim.records, state=sim.state)
-    stateless = ControllerSim(settings(KEPT_LB, invalid_lb), records=sim.records)
-    for new_sim in (successor, stateless):
+    stateless_sim = ControllerSim(settings(KEPT_LB, invalid_lb), records=sim.records)
+    for new_sim in (successor, stateless_sim):
         new_sim.start()
         new_sim.vote_all("up")
         new_sim.wait(1000)

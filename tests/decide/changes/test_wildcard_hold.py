@@ -17,7 +17,7 @@ def test_adopt_existing_creates_a_name_that_keeps_its_record_types(rtypes: tuple
 
 
 @pytest.mark.parametrize(
-    ("name", "rtypes", "adopt"),
+    ("name", "rtypes", "adopt_existing"),
     [
         pytest.param(SHOP, ("A",), False, id="without adopt-existing"),
         pytest.param(SHOP, ("A", "AAAA"), True, id="loses AAAA"),
@@ -25,8 +25,8 @@ def test_adopt_existing_creates_a_name_that_keeps_its_record_types(rtypes: tuple
         pytest.param(f"a.{SHOP}", ("A",), True, id="names beside it stop resolving"),
     ],
 )
-def test_creation_is_held(name: str, rtypes: tuple[str, ...], adopt: bool) -> None:
-    sim = start_sim(balancer(name, A), rtypes=rtypes, adopt=adopt)
+def test_creation_is_held(name: str, rtypes: tuple[str, ...], adopt_existing: bool) -> None:
+    sim = start_sim(balancer(name, A), rtypes=rtypes, adopt_existing=adopt_existing)
     assert ([alert.kind for alert in sim.status.attention], sim.records) == (["held-wildcard"], {})
 
 

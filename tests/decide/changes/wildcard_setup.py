@@ -24,9 +24,11 @@ class WildcardSim(ControllerSim):
 
 
 def start_sim(
-    *balancers: LoadBalancer, rtypes: tuple[str, ...] = WildcardSim.rtypes, adopt: bool = True
+    *balancers: LoadBalancer,
+    rtypes: tuple[str, ...] = WildcardSim.rtypes,
+    adopt_existing: bool = True,
 ) -> ControllerSim:
-    sim = WildcardSim(settings(*balancers, adopt_existing=adopt))
+    sim = WildcardSim(settings(*balancers, adopt_existing=adopt_existing))
     sim.rtypes = rtypes
     sim.start()
     sim.vote_all("up")

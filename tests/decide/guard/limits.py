@@ -13,11 +13,11 @@ HeldAddresses = dict[RRsetKey, frozenset[str]]
 def apply_limits(
     guard: WithdrawalGuard,
     withdrawals: list[Withdrawal],
-    published: dict[str, int],
+    published_counts: dict[str, int],
     limits: GuardSettings,
     now: Now,
 ) -> HeldAddresses:
-    held: HeldAddresses = {}
-    for _ in guard.apply_limits(withdrawals, published, limits, now, held):
+    held_addresses: HeldAddresses = {}
+    for _ in guard.apply_limits(withdrawals, published_counts, limits, now, held_addresses):
         pass
-    return held
+    return held_addresses

@@ -17,9 +17,9 @@ from tests.doubles.name_tables import (
 )
 
 NAMES = [f"app{i}.{DOMAIN}" for i in range(5)]
-A, B, C, D = ADDRESSES = tuple(f"192.0.2.{i}" for i in (1, 2, 3, 4))
-OTHER_NAME, X, Y = "www.example.org", "198.51.100.1", "198.51.100.2"
-ALL_DOWN = dict.fromkeys((A, B, C), "down")
+IP_A, IP_B, IP_C, IP_D = ADDRESSES = tuple(f"192.0.2.{i}" for i in (1, 2, 3, 4))
+OTHER_NAME, OTHER_IP_1, OTHER_IP_2 = "www.example.org", "198.51.100.1", "198.51.100.2"
+THREE_DOWN_VOTES = dict.fromkeys((IP_A, IP_B, IP_C), "down")
 
 
 def set_path(sim, path, votes):
@@ -35,7 +35,9 @@ def set_path(sim, path, votes):
 
 def start_sim(path="", policy=None, **options):
     tables = (name_table(policy=policy),)
-    sim = ControllerSim(settings(balancer(OTHER_NAME, X, Y), name_tables=tables, **options)).start()
+    sim = ControllerSim(
+        settings(balancer(OTHER_NAME, OTHER_IP_1, OTHER_IP_2), name_tables=tables, **options)
+    ).start()
     set_path(sim, path, "up")
     return sim
 
@@ -43,42 +45,46 @@ def start_sim(path="", policy=None, **options):
 @pytest.mark.parametrize(("old_path", "new_path"), [("", "/typo"), ("/ok", "/typo"), ("/ok", "")])
 def test_other_name_fails_over_after_a_bad_path(old_path, new_path):
     sim = start_sim(old_path)
-    set_path(sim, new_path, ALL_DOWN)
-    sim.vote_all({X: "down"})
-    assert (sim.dns(OTHER_NAME), sim.dns(NAMES[-1]), sim.held_ids()) == ((Y,), (D,), [])
+    set_path(sim, new_path, THREE_DOWN_VOTES)
+    sim.vote_all({OTHER_IP_1: "down"})
+    assert (sim.dns(OTHER_NAME), sim.dns(NAMES[-1]), sim.held_ids()) == ((OTHER_IP_2,), (IP_D,), [])
 
 
 def test_new_leader_knows_that_the_path_changed():
     old_sim = start_sim("/ok")
     set_path(old_sim, "/typo", "unknown")
     sim = ControllerSim(old_sim.settings, records=old_sim.records, state=old_sim.state).start()
-    sim.vote_all({**ALL_DOWN, D: "up", X: "up", Y: "up"})
-    sim.vote_all({X: "down"})
-    assert (sim.dns(OTHER_NAME), sim.dns(NAMES[-1]), sim.held_ids()) == ((Y,), (D,), [])
+    sim.vote_all({**THREE_DOWN_VOTES, IP_D: "up", OTHER_IP_1: "up", OTHER_IP_2: "up"})
+    sim.vote_all({OTHER_IP_1: "down"})
+    assert (sim.dns(OTHER_NAME), sim.dns(NAMES[-1]), sim.held_ids()) == ((OTHER_IP_2,), (IP_D,), [])
 
 
-@pytest.mark.parametrize("restarts", [False, True])
-def test_failures_count_again_once_the_path_has_passed(restarts):
+@pytest.mark.parametrize("should_restart", [False, True])
+def test_failures_count_again_once_the_path_has_passed(should_restart):
     sim = start_sim()
     set_path(sim, "/ok", "up")
-    if restarts:
+    if should_restart:
         sim = ControllerSim(sim.settings, records=sim.records, state=sim.state).start()
-    sim.vote_all({**ALL_DOWN, D: "up", X: "up", Y: "up"})
+    sim.vote_all({**THREE_DOWN_VOTES, IP_D: "up", OTHER_IP_1: "up", OTHER_IP_2: "up"})
     assert sum(len(sim.dns(name)) for name in NAMES) == 20 - 11
 
 
 def test_limit_of_the_name_still_holds_without_using_the_total():
     sim = start_sim(policy=Policy(max_withdraw=0.5), guard=GuardSettings(0.25))
-    set_path(sim, "/typo", ALL_DOWN)
-    sim.vote_all({X: "down"})
+    set_path(sim, "/typo", THREE_DOWN_VOTES)
+    sim.vote_all({OTHER_IP_1: "down"})
     sim.wait(100)
-    assert (sim.dns(OTHER_NAME), sim.dns(NAMES[0]), len(sim.held_ids())) == ((Y,), (C, D), 5)
+    assert (sim.dns(OTHER_NAME), sim.dns(NAMES[0]), len(sim.held_ids())) == (
+        (OTHER_IP_2,),
+        (IP_C, IP_D),
+        5,
+    )
     assert sim.command("approve", *sim.held_ids()).ok
     sim.wait(2)
-    assert sim.dns(NAMES[0]) == (D,)
+    assert sim.dns(NAMES[0]) == (IP_D,)
 
 
 def test_total_limit_of_zero_still_holds():
     sim = start_sim(guard=GuardSettings(0.0))
-    set_path(sim, "/typo", ALL_DOWN)
+    set_path(sim, "/typo", THREE_DOWN_VOTES)
     assert sim.dns(NAMES[0]) == ADDRESSES

@@ -8,7 +8,7 @@ from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged, State
 from dnslb.model.state.decision_settings import GuardSettings, Settings
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
 
-A, B, C, V6 = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::2"
+IP_A, IP_B, IP_C, IPV6 = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::2"
 NAMES = [f"n{i}.example.org" for i in range(10)]
 
 
@@ -26,7 +26,7 @@ def published_addresses(sim: ControllerSim) -> set[tuple[str, ...]]:
 
 def start_sim(config: Settings, **votes: str) -> ControllerSim:
     sim = ControllerSim(config).start()
-    sim.vote_all({**dict.fromkeys((A, B, C, V6), "up"), **votes})
+    sim.vote_all({**dict.fromkeys((IP_A, IP_B, IP_C, IPV6), "up"), **votes})
     sim.wait(70)
     return sim
 
@@ -34,140 +34,144 @@ def start_sim(config: Settings, **votes: str) -> ControllerSim:
 def failed_over_sim(config: Settings) -> ControllerSim:
     """Return a simulation in which A has failed, and the operator has approved the failover."""
     sim = start_sim(config)
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     assert sim.command("approve", *sim.held_ids()).ok
-    assert (A,) not in published_addresses(sim)
+    assert (IP_A,) not in published_addresses(sim)
     return sim
 
 
 @pytest.mark.parametrize("outage_s", [5, 1200])
-@pytest.mark.parametrize("standby", [B, V6])
+@pytest.mark.parametrize("standby", [IP_B, IPV6])
 def test_names_return_to_their_recovered_primary(outage_s: float, standby: str) -> None:
-    sim = failed_over_sim(tiered_settings(A, standby))
+    sim = failed_over_sim(tiered_settings(IP_A, standby))
     sim.wait(outage_s)
-    sim.vote_all({A: "up"})
-    assert (published_addresses(sim), sim.kinds()) == ({(A,)}, [])
+    sim.vote_all({IP_A: "up"})
+    assert (published_addresses(sim), sim.alert_kinds()) == ({(IP_A,)}, [])
 
 
 def test_failback_is_not_held_if_the_primary_recovers_while_the_failover_is_written() -> None:
-    endpoints = [endpoint(f"tcp://{one}:80", priority=int(one != A)) for one in (A, B, C)]
+    endpoints = [endpoint(f"tcp://{ip}:80", priority=int(ip != IP_A)) for ip in (IP_A, IP_B, IP_C)]
     sim = start_sim(settings(balancer(NAMES[0], *endpoints, max_withdraw=0.5)))
     sim.hold_writes = True
-    sim.vote_all({A: "down"})
-    sent, sim.queued_plans = sim.queued_plans, []  # It is too late to cancel this write.
-    sim.vote_all({A: "up"})
-    sim.queued_plans, sim.hold_writes = sent, False
+    sim.vote_all({IP_A: "down"})
+    sent_plans, sim.queued_plans = sim.queued_plans, []  # It is too late to cancel this write.
+    sim.vote_all({IP_A: "up"})
+    sim.queued_plans, sim.hold_writes = sent_plans, False
     sim.finish_writes()
     sim.wait(5)
-    assert (sim.dns(NAMES[0]), sim.kinds()) == ((A,), [])
+    assert (sim.dns(NAMES[0]), sim.alert_kinds()) == ((IP_A,), [])
 
 
 def test_failback_leaves_the_limit_to_the_next_failure() -> None:
-    sim = failed_over_sim(tiered_settings(A, B))
+    sim = failed_over_sim(tiered_settings(IP_A, IP_B))
     sim.wait(70)
-    sim.vote_all({A: "up"})
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "up"})
+    sim.vote_all({IP_A: "down"})
     assert len(sim.held_ids()) == 5
 
 
-@pytest.mark.parametrize("limit", [{"total": 0.0}, {"max_withdraw": 0.0}])
-def test_limit_of_zero_holds_a_failback(limit: dict[str, float]) -> None:
-    sim = failed_over_sim(tiered_settings(A, B, **limit))
-    sim.vote_all({A: "up"})
-    assert (published_addresses(sim), len(sim.held_ids())) == ({(A, B)}, 10)
+@pytest.mark.parametrize("limit_options", [{"total": 0.0}, {"max_withdraw": 0.0}])
+def test_limit_of_zero_holds_a_failback(limit_options: dict[str, float]) -> None:
+    sim = failed_over_sim(tiered_settings(IP_A, IP_B, **limit_options))
+    sim.vote_all({IP_A: "up"})
+    assert (published_addresses(sim), len(sim.held_ids())) == ({(IP_A, IP_B)}, 10)
 
 
 def test_standbys_count_if_the_primary_was_never_published() -> None:
-    sim = start_sim(tiered_settings(A, B), **{A: "down"})
-    sim.vote_all({A: "up"})
+    sim = start_sim(tiered_settings(IP_A, IP_B), **{IP_A: "down"})
+    sim.vote_all({IP_A: "up"})
     sim.wait(5)
     assert len(sim.held_ids()) == 5
 
 
 def test_standbys_count_if_the_primary_is_only_forced_up() -> None:
-    sim = failed_over_sim(tiered_settings(A, B))
+    sim = failed_over_sim(tiered_settings(IP_A, IP_B))
     sim.wait(70)
-    assert sim.command("force-up", A).ok
+    assert sim.command("force-up", IP_A).ok
     assert len(sim.held_ids()) == 5
 
 
 def test_standby_of_unknown_health_counts() -> None:
-    sim = failed_over_sim(tiered_settings(A, B))
+    sim = failed_over_sim(tiered_settings(IP_A, IP_B))
     sim.wait(70)
-    sim.vote_all({A: "up", B: "unknown"})
+    sim.vote_all({IP_A: "up", IP_B: "unknown"})
     assert len(sim.held_ids()) == 5
 
 
-@pytest.mark.parametrize("after", [(B, A), (C, A, B)])
+@pytest.mark.parametrize("new_address_order", [(IP_B, IP_A), (IP_C, IP_A, IP_B)])
 def test_change_of_priorities_counts_although_an_address_failed_earlier(
-    after: tuple[str, ...],
+    new_address_order: tuple[str, ...],
 ) -> None:
-    sim = failed_over_sim(tiered_settings(A, B))
-    sim.vote_all({A: "up"})
-    sim.vote_all({B: "down"})
-    sim.vote_all({B: "up"})
+    sim = failed_over_sim(tiered_settings(IP_A, IP_B))
+    sim.vote_all({IP_A: "up"})
+    sim.vote_all({IP_B: "down"})
+    sim.vote_all({IP_B: "up"})
     sim.wait(70)
-    sim.feed(SettingsChanged(tiered_settings(*after)))
+    sim.feed(SettingsChanged(tiered_settings(*new_address_order)))
     sim.vote_all("up")
     sim.wait(5)
     assert len(sim.held_ids()) == 5
 
 
 def test_failback_after_maintenance_under_a_drain_is_not_held() -> None:
-    sim = start_sim(tiered_settings(A, B))
-    assert sim.command("drain", A).ok
+    sim = start_sim(tiered_settings(IP_A, IP_B))
+    assert sim.command("drain", IP_A).ok
     for vote in ("down", "up"):
-        sim.vote_all({A: vote})
+        sim.vote_all({IP_A: vote})
         sim.wait(5)
-    assert sim.command("clear", A).ok
-    assert published_addresses(sim) == {(A,)}
+    assert sim.command("clear", IP_A).ok
+    assert published_addresses(sim) == {(IP_A,)}
 
 
 def test_new_leader_knows_the_failover_that_it_followed() -> None:
-    leader = start_sim(tiered_settings(A, B))
+    leader = start_sim(tiered_settings(IP_A, IP_B))
     follower = ControllerSim(leader.settings, records=leader.records, state=leader.state).start(
-        lease=False
+        with_lease=False
     )
     follower.vote_all("up")
-    leader.vote_all({A: "down"})
+    leader.vote_all({IP_A: "down"})
     assert leader.command("approve", *leader.held_ids()).ok
     follower.state = leader.state
     follower.feed(StateLoaded(leader.state, 0.0))
-    follower.vote_all({A: "down"})
+    follower.vote_all({IP_A: "down"})
     follower.wait(1200)
-    follower.feed(LeaseChanged(follower.lease(term=2)))
-    follower.vote_all({A: "up"})
-    assert published_addresses(follower) == {(A,)}
+    follower.feed(LeaseChanged(follower.make_lease(term=2)))
+    follower.vote_all({IP_A: "up"})
+    assert published_addresses(follower) == {(IP_A,)}
 
 
 def test_restarted_instance_knows_the_recent_failovers() -> None:
-    old_sim = start_sim(tiered_settings(A, B, total=1.0))
-    old_sim.vote_all({A: "down"})
-    sim = ControllerSim(tiered_settings(A, B), records=old_sim.records, state=old_sim.state).start()
+    old_sim = start_sim(tiered_settings(IP_A, IP_B, total=1.0))
+    old_sim.vote_all({IP_A: "down"})
+    sim = ControllerSim(
+        tiered_settings(IP_A, IP_B), records=old_sim.records, state=old_sim.state
+    ).start()
     sim.vote_all("up")
     sim.wait(5)
-    assert published_addresses(sim) == {(A,)}
+    assert published_addresses(sim) == {(IP_A,)}
 
 
 @pytest.mark.parametrize("outage_s", [5, 1200])
-@pytest.mark.parametrize("fallback", [(B,), (B, C), (V6,)])
+@pytest.mark.parametrize("fallback_ips", [(IP_B,), (IP_B, IP_C), (IPV6,)])
 def test_fallback_leaves_without_approval_when_an_endpoint_recovers(
-    outage_s: float, fallback: tuple[str, ...]
+    outage_s: float, fallback_ips: tuple[str, ...]
 ) -> None:
-    sim = failed_over_sim(tiered_settings(A, when_all_down="fallback", fallback=fallback))
+    sim = failed_over_sim(tiered_settings(IP_A, when_all_down="fallback", fallback=fallback_ips))
     sim.wait(outage_s)
-    sim.vote_all({A: "up"})
-    assert (published_addresses(sim), sim.kinds()) == ({(A,)}, [])
+    sim.vote_all({IP_A: "up"})
+    assert (published_addresses(sim), sim.alert_kinds()) == ({(IP_A,)}, [])
 
 
-@pytest.mark.parametrize("limit", [{"total": 0.0}, {"max_withdraw": 0.0}])
-def test_limit_of_zero_holds_the_fallback(limit: dict[str, float]) -> None:
-    sim = failed_over_sim(tiered_settings(A, when_all_down="fallback", fallback=(B,), **limit))
-    sim.vote_all({A: "up"})
-    assert (published_addresses(sim), len(sim.held_ids())) == ({(A, B)}, 10)
+@pytest.mark.parametrize("limit_options", [{"total": 0.0}, {"max_withdraw": 0.0}])
+def test_limit_of_zero_holds_the_fallback(limit_options: dict[str, float]) -> None:
+    sim = failed_over_sim(
+        tiered_settings(IP_A, when_all_down="fallback", fallback=(IP_B,), **limit_options)
+    )
+    sim.vote_all({IP_A: "up"})
+    assert (published_addresses(sim), len(sim.held_ids())) == ({(IP_A, IP_B)}, 10)
 
 
 def test_failed_endpoint_counts_although_it_is_also_the_fallback() -> None:
-    sim = start_sim(tiered_settings(A, B, when_all_down="fallback", fallback=(A,)))
-    sim.vote_all({A: "down"})
+    sim = start_sim(tiered_settings(IP_A, IP_B, when_all_down="fallback", fallback=(IP_A,)))
+    sim.vote_all({IP_A: "down"})
     assert len(sim.held_ids()) == 5

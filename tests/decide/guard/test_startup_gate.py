@@ -9,7 +9,7 @@ from dnslb.decide.status.alerts.root_causes import link_to_root_causes
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
 WWW = "www.example.org"
-A, B = "192.0.2.1", "192.0.2.2"
+IP_A, IP_B = "192.0.2.1", "192.0.2.2"
 
 
 def report_partial_rounds(sim: ControllerSim, seconds: int) -> None:
@@ -26,14 +26,14 @@ def report_partial_rounds(sim: ControllerSim, seconds: int) -> None:
 def test_agents_that_never_finish_a_round_raise_a_critical_alert(
     after_stall: bool, effect: str
 ) -> None:
-    sim = ControllerSim(settings(balancer(WWW, A, B))).start()
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B))).start()
     if after_stall:
         sim.vote_all("up")
         sim.wait(100)
         sim.now = sim.now.advanced_by(5.0)
         sim.feed(LoopStalled(5.0, sim.now.mono))
     report_partial_rounds(sim, 25)
-    assert "gate-closed" not in sim.kinds()
+    assert "gate-closed" not in sim.alert_kinds()
     report_partial_rounds(sim, 10)
     alert = sim.status.attention[0]
     assert (alert.kind, alert.severity) == ("gate-closed", "critical")
@@ -41,13 +41,15 @@ def test_agents_that_never_finish_a_round_raise_a_critical_alert(
     assert "a2" in alert.next
     assert "a1" not in alert.next
     sim.vote("a2", "up")
-    assert "gate-closed" not in sim.kinds()
+    assert "gate-closed" not in sim.alert_kinds()
 
 
 def test_missing_agents_raise_only_the_quorum_alert() -> None:
-    sim = ControllerSim(settings(balancer(WWW, A, B))).start()
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B))).start()
     sim.vote("a1", "up")
     sim.wait(120)
     alerts = link_to_root_causes(sim.status.attention, sim.status.zones)
-    critical = {alert.kind: alert.part_of for alert in alerts if alert.severity == "critical"}
-    assert critical == {"no-quorum-of-agents": None, "failover-blocked": "agents"}
+    parent_by_critical_kind = {
+        alert.kind: alert.part_of for alert in alerts if alert.severity == "critical"
+    }
+    assert parent_by_critical_kind == {"no-quorum-of-agents": None, "failover-blocked": "agents"}

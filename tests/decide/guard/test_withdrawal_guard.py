@@ -18,27 +18,31 @@ from tests.decide.guard.limits import apply_limits
 NOW = Now(1000.0, 1000.0, 1_700_000_000.0)
 
 
-def withdrawal(lb: str, count: int, share: float = 1.0, living: bool = True) -> Withdrawal:
+def withdrawal(
+    lb: str, count: int, max_withdraw: float = 1.0, has_healthy: bool = True
+) -> Withdrawal:
     key = RRsetKey(lb, "A")
     addresses = frozenset(f"{lb}-{i:03}" for i in range(count))
-    return Withdrawal(lb, key, addresses, frozenset(), living, share)
+    return Withdrawal(lb, key, addresses, frozenset(), has_healthy, max_withdraw)
 
 
-@pytest.mark.parametrize("base", [1, 3, 10, 100, 1000])
-def test_percentage_limit_is_rounded_up_without_floating_point_error(base: int) -> None:
+@pytest.mark.parametrize("published_count", [1, 3, 10, 100, 1000])
+def test_percentage_limit_is_rounded_up_without_floating_point_error(published_count: int) -> None:
     """7 % of 100 is 7, despite binary rounding."""
     for percent in range(100):
-        requests = [withdrawal("w", base, percent / 100)]
-        holds = apply_limits(WithdrawalGuard(), requests, {"w": base}, GuardSettings(1.0), NOW)
-        expected = -(-Fraction(percent, 100) * base // 1)
-        assert base - len(holds.get(RRsetKey("w", "A"), ())) == expected, percent
+        requests = [withdrawal("w", published_count, percent / 100)]
+        holds = apply_limits(
+            WithdrawalGuard(), requests, {"w": published_count}, GuardSettings(1.0), NOW
+        )
+        expected_count = -(-Fraction(percent, 100) * published_count // 1)
+        assert published_count - len(holds.get(RRsetKey("w", "A"), ())) == expected_count, percent
 
 
 def test_name_with_a_healthy_endpoint_gets_the_withdrawal_budget_first() -> None:
-    requests = [withdrawal("a", 6, living=False), withdrawal("b", 6, living=True)]
-    for order in (requests, requests[::-1]):
+    requests = [withdrawal("a", 6, has_healthy=False), withdrawal("b", 6, has_healthy=True)]
+    for ordered_requests in (requests, requests[::-1]):
         guard = WithdrawalGuard()
-        holds = apply_limits(guard, order, {"a": 6, "b": 6}, GuardSettings(0.5), NOW)
+        holds = apply_limits(guard, ordered_requests, {"a": 6, "b": 6}, GuardSettings(0.5), NOW)
         assert set(holds) == {RRsetKey("a", "A")}
         assert len(holds[RRsetKey("a", "A")]) == 6
 
@@ -46,25 +50,27 @@ def test_name_with_a_healthy_endpoint_gets_the_withdrawal_budget_first() -> None
 def test_repeated_withdrawal_of_one_address_counts_once() -> None:
     """An address that is withdrawn, republished and withdrawn again counts once."""
     guard = WithdrawalGuard()
-    once = [withdrawal("w", 1, 0.1)]
+    one_ip_requests = [withdrawal("w", 1, 0.1)]
     for elapsed_s in range(0, 60, 10):
         now = NOW.advanced_by(elapsed_s)
-        assert not apply_limits(guard, once, {"w": 10}, GuardSettings(1.0, 60.0), now)
-    both = [withdrawal("w", 2, 0.1)]
-    assert apply_limits(guard, both, {"w": 10}, GuardSettings(1.0, 60.0), NOW.advanced_by(59))
+        assert not apply_limits(guard, one_ip_requests, {"w": 10}, GuardSettings(1.0, 60.0), now)
+    two_ip_requests = [withdrawal("w", 2, 0.1)]
+    assert apply_limits(
+        guard, two_ip_requests, {"w": 10}, GuardSettings(1.0, 60.0), NOW.advanced_by(59)
+    )
 
 
 def test_held_withdrawal_stays_held_after_the_window_expires() -> None:
     guard = WithdrawalGuard()
     key = RRsetKey("w", "A")
     requests = [withdrawal("w", 4, 0.5)]
-    held = apply_limits(guard, requests, {"w": 4}, GuardSettings(1.0), NOW)[key]
+    held_ips = apply_limits(guard, requests, {"w": 4}, GuardSettings(1.0), NOW)[key]
     for elapsed_s in (61, 200, 10_000, 10_000_000):
-        rest = [requests[0]._replace(addresses=held)]
+        held_requests = [requests[0]._replace(addresses=held_ips)]
         assert apply_limits(
-            guard, rest, {"w": 2}, GuardSettings(1.0), NOW.advanced_by(elapsed_s)
-        ) == {key: held}
-    guard.release_held_addresses(key, held)
+            guard, held_requests, {"w": 2}, GuardSettings(1.0), NOW.advanced_by(elapsed_s)
+        ) == {key: held_ips}
+    guard.release_held_addresses(key, held_ips)
     assert guard.episode(key) is None
 
 
@@ -72,39 +78,43 @@ def test_restored_guard_keeps_its_remaining_window_and_held_withdrawals() -> Non
     """A successor has the same window, for the rest of it, and the same latch."""
     key = RRsetKey("w", "A")
     old_guard = WithdrawalGuard()
-    held = apply_limits(
+    held_ips = apply_limits(
         old_guard, [withdrawal("w", 3, 0.5)], {"w": 4}, GuardSettings(1.0, 60.0), NOW
     )[key]
     snapshot = old_guard.to_stored({}, NOW.advanced_by(10))
     for age_s, budget in ((20.0, 0), (60.0, 2)):
         new_guard = WithdrawalGuard()
         new_guard.restore(snapshot, age_s, Now(5.0, 5.0, NOW.wall + 10 + age_s))
-        assert new_guard.episodes[key].addresses == held
-        more = withdrawal("w", 4, 0.5)
-        more = more._replace(addresses=frozenset(a + "x" for a in more.addresses))
-        holds = apply_limits(
-            new_guard, [more], {"w": 4}, GuardSettings(1.0, 60.0), Now(5.0, 5.0, 0.0)
+        assert new_guard.episodes[key].addresses == held_ips
+        extra_request = withdrawal("w", 4, 0.5)
+        extra_request = extra_request._replace(
+            addresses=frozenset(a + "x" for a in extra_request.addresses)
         )
-        assert len(more.addresses - holds[key]) == budget
+        holds = apply_limits(
+            new_guard, [extra_request], {"w": 4}, GuardSettings(1.0, 60.0), Now(5.0, 5.0, 0.0)
+        )
+        assert len(extra_request.addresses - holds[key]) == budget
 
 
 def test_stored_guard_state_is_small_and_yields_the_same_decisions() -> None:
     """It is stored with every decision, however many load balancers there are."""
-    published = {f"w{number:03}": 4 for number in range(200)}
+    published_counts = {f"w{number:03}": 4 for number in range(200)}
     limits = GuardSettings(0.02)
     rng = random.Random(1)
     for _ in range(50):
         guard, now = WithdrawalGuard(), NOW
         for _ in range(6):
             requests = [
-                withdrawal(lb, rng.randint(1, 4), 0.5) for lb in rng.sample([*published], 3)
+                withdrawal(lb, rng.randint(1, 4), 0.5) for lb in rng.sample([*published_counts], 3)
             ]
             snapshot = guard.to_stored({}, now)
             successor = WithdrawalGuard()
             successor.restore(snapshot, 0.0, now)
             assert snapshot.window is None or len(snapshot.window.base) <= 16
-            expected = apply_limits(guard, requests, published, limits, now)
-            assert apply_limits(successor, requests, published, limits, now) == expected
+            expected_holds = apply_limits(guard, requests, published_counts, limits, now)
+            assert (
+                apply_limits(successor, requests, published_counts, limits, now) == expected_holds
+            )
             # A successor's successor, which never saw the whole window, too.
             guard, now = successor, now.advanced_by(5)
 
@@ -168,22 +178,22 @@ def test_storm_of_failing_checks_withdraws_at_most_half(recovery_rate: float) ->
     """This also holds if addresses recover meanwhile, so that they no longer count."""
     rng = random.Random(7)
     for _ in range(5):
-        sim, state = twenty_address_sim(), dict.fromkeys(TWENTY_IPS, "up")
-        fewest, withdrawn = 20, set()
+        sim, vote_by_address = twenty_address_sim(), dict.fromkeys(TWENTY_IPS, "up")
+        published_count_min, withdrawn_ips = 20, set()
         for _ in range(59):
             flips = {
                 address: "down" if vote == "up" else "up"
-                for address, vote in state.items()
+                for address, vote in vote_by_address.items()
                 if rng.random() < (0.2 if vote == "up" else recovery_rate)
             }
-            state |= flips
+            vote_by_address |= flips
             sim.vote_all(flips)
-            published = set(sim.dns(NAME))
-            withdrawn |= {*TWENTY_IPS} - published
-            fewest = min(fewest, len(published))
+            published_ips = set(sim.dns(NAME))
+            withdrawn_ips |= {*TWENTY_IPS} - published_ips
+            published_count_min = min(published_count_min, len(published_ips))
             sim.wait(1)
-        assert fewest == 10
-        assert recovery_rate == 0 or len(withdrawn) > 10
+        assert published_count_min == 10
+        assert recovery_rate == 0 or len(withdrawn_ips) > 10
 
 
 def test_the_total_limit_holds_for_addresses_that_came_after_the_window_opened() -> None:
@@ -201,12 +211,15 @@ def test_the_total_limit_holds_for_addresses_that_came_after_the_window_opened()
 
 
 def test_the_total_limit_holds_for_a_name_that_came_after_the_window_opened() -> None:
-    first, second = balancer("first.example.org", "198.51.100.1", "198.51.100.2"), "198.51.100.1"
-    sim = ControllerSim(settings(first)).start()
+    first_lb, failing_ip = (
+        balancer("first.example.org", "198.51.100.1", "198.51.100.2"),
+        "198.51.100.1",
+    )
+    sim = ControllerSim(settings(first_lb)).start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.vote_all({second: "down"})
-    sim.feed(SettingsChanged(settings(first, balancer(NAME, *TWENTY_IPS))))
+    sim.vote_all({failing_ip: "down"})
+    sim.feed(SettingsChanged(settings(first_lb, balancer(NAME, *TWENTY_IPS))))
     sim.vote_all(dict.fromkeys(TWENTY_IPS, "up"))
     sim.wait(5)
     assert len(sim.dns(NAME)) == 20
@@ -220,21 +233,21 @@ def test_server_withdrawn_at_two_providers_counts_as_one_withdrawal() -> None:
     guard = WithdrawalGuard()
     requests = [withdrawal(lb, 6) for lb in names]
     holds = apply_limits(guard, requests, dict.fromkeys(names, 10), limits, NOW)
-    assert {key.name: len(held) for key, held in holds.items()} == dict.fromkeys(names, 1)
+    assert {key.name: len(ips) for key, ips in holds.items()} == dict.fromkeys(names, 1)
     snapshot = guard.to_stored({}, NOW)
     new_guard = WithdrawalGuard()
     new_guard.restore(snapshot, 0.0, NOW)
     assert new_guard.to_stored({}, NOW) == snapshot
-    counts = dict.fromkeys(names, 9)
+    published_counts = dict.fromkeys(names, 9)
     assert not apply_limits(
-        WithdrawalGuard(), [withdrawal(lb, 6) for lb in names], counts, limits, NOW
+        WithdrawalGuard(), [withdrawal(lb, 6) for lb in names], published_counts, limits, NOW
     )
 
 
 def test_total_counts_names_that_were_published_after_the_window_opened() -> None:
     guard, limits = WithdrawalGuard(), GuardSettings(0.5)
     assert not apply_limits(guard, [withdrawal("w", 5)], {"w": 10}, limits, NOW)
-    sixth = [withdrawal("w", 6)]
-    assert guard.needs_published_counts(sixth, limits, NOW)
-    assert not apply_limits(guard, sixth, {"w": 5, "new": 2}, limits, NOW)
+    six_ip_requests = [withdrawal("w", 6)]
+    assert guard.needs_published_counts(six_ip_requests, limits, NOW)
+    assert not apply_limits(guard, six_ip_requests, {"w": 5, "new": 2}, limits, NOW)
     assert apply_limits(guard, [withdrawal("w", 7)], {"w": 4, "new": 2}, limits, NOW)

@@ -15,14 +15,14 @@ ANCHORS = ("192.0.2.201", "192.0.2.202")
 ENDPOINTS = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
 
 
-def with_anchors(*anchors: str, **options) -> object:
+def anchored_settings(*anchors: str, **options) -> object:
     monitors = tuple(Monitor.from_url(f"tcp://{anchor}:53") for anchor in anchors)
     return settings(balancer("www.example.org", *ENDPOINTS), anchors=monitors, **options)
 
 
 @pytest.fixture
 def sim() -> ControllerSim:
-    new_sim = ControllerSim(with_anchors(*ANCHORS)).start()
+    new_sim = ControllerSim(anchored_settings(*ANCHORS)).start()
     new_sim.vote_all("up")
     new_sim.wait(30)
     return new_sim
@@ -50,17 +50,17 @@ def test_network_loss_at_two_of_three_agents_loses_quorum_and_freezes_dns(sim) -
     isolate_agents(sim, "a1", "a2")
     sim.wait(60)
     assert sim.dns("www.example.org") == ENDPOINTS
-    assert "no-quorum-of-agents" in sim.kinds()
+    assert "no-quorum-of-agents" in sim.alert_kinds()
     sim.vote_all("up")
     sim.wait(5)
-    assert sim.kinds() == []
+    assert sim.alert_kinds() == []
 
 
 def test_alerts_advise_checking_the_anchors_when_no_agent_reaches_one(sim) -> None:
     for agent in ("a1", "a2", "a3"):
         sim.vote(agent, dict.fromkeys(ANCHORS, "down"))
     sim.wait(5)
-    assert sim.kinds().count("agent-silent") == 3
+    assert sim.alert_kinds().count("agent-silent") == 3
     for alert in sim.status.attention:
         if alert.kind in ("agent-silent", "no-quorum-of-agents"):
             assert "that the anchors are up" in alert.next
@@ -84,9 +84,9 @@ def test_alerts_name_the_sysctl_when_no_agent_reaches_a_ping_anchor() -> None:
     sim.vote_all(dict.fromkeys(ENDPOINTS, "up"))  # The anchor stays unknown.
     sim.wait(60)
     kinds = ("agent-silent", "no-quorum-of-agents")
-    steps = [alert.next for alert in sim.status.attention if alert.kind in kinds]
-    assert len(steps) == 4
-    assert all("net.ipv4.ping_group_range" in step for step in steps)
+    next_steps = [alert.next for alert in sim.status.attention if alert.kind in kinds]
+    assert len(next_steps) == 4
+    assert all("net.ipv4.ping_group_range" in step for step in next_steps)
 
 
 def test_agent_that_reaches_one_anchor_keeps_its_vote(sim) -> None:
@@ -102,17 +102,19 @@ def test_failed_endpoint_is_withdrawn_immediately_while_anchors_are_reachable(si
 
 
 def test_single_agent_withdraws_nothing_while_no_anchor_responds() -> None:
-    sim = ControllerSim(with_anchors(*ANCHORS, agents=("a1",))).start()
+    sim = ControllerSim(anchored_settings(*ANCHORS, agents=("a1",))).start()
     sim.vote_all("up")
     sim.wait(30)
-    silent = [m.host in (ENDPOINTS[0], *ANCHORS) for m in sim.status.monitors.monitors]
-    messages = {index: "no answer yet" for index, is_silent in enumerate(silent) if is_silent}
+    no_response_flags = [m.host in (ENDPOINTS[0], *ANCHORS) for m in sim.status.monitors.monitors]
+    messages = {
+        index: "no answer yet" for index, is_pending in enumerate(no_response_flags) if is_pending
+    }
     sim.vote("a1", {"192.0.2.1": "down"}, reasons=decode_reasons(messages))
     sim.wait(1)
     sim.vote("a1", "down")
     sim.wait(60)
-    for seen in (ANCHORS, ENDPOINTS[:1], ENDPOINTS):
-        sim.vote("a1", dict.fromkeys(seen, "up"))
+    for up_addresses in (ANCHORS, ENDPOINTS[:1], ENDPOINTS):
+        sim.vote("a1", dict.fromkeys(up_addresses, "up"))
         sim.wait(1)
     assert sim.dns("www.example.org") == ENDPOINTS
     sim.wait(30)
@@ -122,33 +124,33 @@ def test_single_agent_withdraws_nothing_while_no_anchor_responds() -> None:
 
 def test_endpoints_failing_before_and_recovering_after_anchors_are_not_withdrawn(sim) -> None:
     """Each is checked at its own time."""
-    for missing in (ENDPOINTS[:1], ENDPOINTS, ANCHORS):
+    for down_addresses in (ENDPOINTS[:1], ENDPOINTS, ANCHORS):
         for agent in ("a1", "a2"):
-            sim.vote(agent, dict.fromkeys(missing, "down"))
+            sim.vote(agent, dict.fromkeys(down_addresses, "down"))
         sim.wait(1)
-    assert "no-quorum-of-agents" in sim.kinds()
-    for seen in (ANCHORS, ENDPOINTS[:1], ENDPOINTS):
+    assert "no-quorum-of-agents" in sim.alert_kinds()
+    for up_addresses in (ANCHORS, ENDPOINTS[:1], ENDPOINTS):
         for agent in ("a1", "a2"):
-            sim.vote(agent, dict.fromkeys(seen, "up"))
+            sim.vote(agent, dict.fromkeys(up_addresses, "up"))
         sim.wait(1)
-    assert sim.kinds() == []
+    assert sim.alert_kinds() == []
     assert len(sim.applied_plans) == 1  # nothing has left since the beginning
 
 
 @pytest.mark.parametrize("is_disputed", [False, True])
 def test_later_failures_do_not_renew_the_wait_for_the_anchors(is_disputed: bool) -> None:
     """Rule 4.2 of `safety.md`: after a start, and while another agent sees the endpoints up."""
-    sim = ControllerSim(with_anchors(*ANCHORS)).start()
+    sim = ControllerSim(anchored_settings(*ANCHORS)).start()
     sim.publish("www.example.org", *ENDPOINTS)
     sim.vote_all("up")
     sim.wait(30 if is_disputed else 0)
     agents, start_mono = ("a1", "a2") if is_disputed else ("a1", "a2", "a3"), sim.now.mono
     (anchor, _) = sim.settings.anchors
     wait_s = anchor.interval_s + anchor.fall * anchor.timeout_s + 1
-    restarting = cycle(("down", "up"))
+    flapping_votes = cycle(("down", "up"))
     while sim.now.mono < start_mono + wait_s:
         assert ENDPOINTS[0] in sim.dns("www.example.org")
-        votes = {ENDPOINTS[0]: "down", ENDPOINTS[1]: next(restarting)}
+        votes = {ENDPOINTS[0]: "down", ENDPOINTS[1]: next(flapping_votes)}
         for agent in agents:
             sim.vote(agent, votes)
         sim.wait(0.5)
@@ -181,7 +183,7 @@ def test_watchdog_does_not_wait_for_slow_anchors() -> None:
     assert alert.sentence.endswith("once the agents have checked the anchors again")
     sim.wait(60)
     assert sim.dns("www.example.org") == ENDPOINTS[1:]
-    assert "failover-blocked" not in sim.kinds()
+    assert "failover-blocked" not in sim.alert_kinds()
 
 
 def test_anchors_are_not_counted_as_endpoints(sim) -> None:
@@ -190,17 +192,17 @@ def test_anchors_are_not_counted_as_endpoints(sim) -> None:
 
 
 def test_agents_keep_their_vote_while_new_anchors_are_unchecked() -> None:
-    sim = ControllerSim(with_anchors()).start()
+    sim = ControllerSim(anchored_settings()).start()
     sim.vote_all("up")
     sim.wait(30)
-    sim.settings = with_anchors(*ANCHORS)
+    sim.settings = anchored_settings(*ANCHORS)
     sim.feed(SettingsChanged(sim.settings))
     assert [agent.fresh for agent in sim.status.agents] == [True] * 3
 
 
 def test_anchors_can_be_added_before_an_agent_has_reported() -> None:
-    sim = ControllerSim(with_anchors()).start()
-    sim.settings = with_anchors(*ANCHORS)
+    sim = ControllerSim(anchored_settings()).start()
+    sim.settings = anchored_settings(*ANCHORS)
     sim.feed(SettingsChanged(sim.settings))
     sim.vote_all("up")
     sim.wait(30)
@@ -208,6 +210,6 @@ def test_anchors_can_be_added_before_an_agent_has_reported() -> None:
 
 
 def test_an_agent_that_starts_without_a_network_has_no_vote() -> None:
-    sim = ControllerSim(with_anchors(*ANCHORS)).start()
+    sim = ControllerSim(anchored_settings(*ANCHORS)).start()
     sim.vote_all(dict.fromkeys(ENDPOINTS, "down"))
     assert not any(agent.fresh for agent in sim.status.agents)

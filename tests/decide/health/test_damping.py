@@ -7,19 +7,19 @@ import pytest
 from dnslb.decide.health.damping import FAILURE_MEMORY_S, FLAP_WINDOW_S, UP_AFTER_S_MAX, FlapDamper
 from dnslb.model.balancers.loadbalancer import Policy
 from dnslb.model.current_time import Now
-from tests.bench.bench_flapping import PATTERNS, changes
+from tests.bench.bench_flapping import PATTERNS, count_dns_changes
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
 IMMEDIATE_RECOVERY = Policy(returns_at_once=True)
 START = Now(1000.0, 1000.0, 1_700_000_000.0)
 
 
-def damper_after_flaps(policy: Policy, times: int) -> tuple[FlapDamper, Now]:
-    """Return an address that was healthy, and then flapped ``times`` times as fast as it could."""
+def damper_after_flaps(policy: Policy, flap_count: int) -> tuple[FlapDamper, Now]:
+    """Return an address that was healthy, and then flapped ``flap_count`` times as fast as it could."""
     damper, now = FlapDamper(), START
     damper.set_state("up", now)
     damper.settle(policy, True, now)
-    for _ in range(times):
+    for _ in range(flap_count):
         now = now.advanced_by(1)
         damper.set_state("down", now)
         damper.settle(policy, True, now)
@@ -31,22 +31,22 @@ def damper_after_flaps(policy: Policy, times: int) -> tuple[FlapDamper, Now]:
     return damper, now
 
 
-@pytest.mark.parametrize("up_after", [0.5, 3.0, 60.0, 200.0])
-def test_recovery_delay_is_capped_and_halves_after_ten_stable_minutes(up_after: float) -> None:
+@pytest.mark.parametrize("up_after_s", [0.5, 3.0, 60.0, 200.0])
+def test_recovery_delay_is_capped_and_halves_after_ten_stable_minutes(up_after_s: float) -> None:
     """However often it flapped: ten quiet minutes halve the wait, from the ceiling as well."""
-    policy = Policy(up_after_s=up_after)
+    policy = Policy(up_after_s=up_after_s)
     damper, now = damper_after_flaps(policy, 40)
     assert damper.up_after_s(policy, now.mono) == UP_AFTER_S_MAX
-    halved = damper.up_after_s(policy, now.mono + FLAP_WINDOW_S)
-    assert UP_AFTER_S_MAX / 2 <= halved < UP_AFTER_S_MAX or halved == up_after
-    assert damper.up_after_s(policy, now.mono + 20 * FLAP_WINDOW_S) == up_after
+    halved_delay_s = damper.up_after_s(policy, now.mono + FLAP_WINDOW_S)
+    assert UP_AFTER_S_MAX / 2 <= halved_delay_s < UP_AFTER_S_MAX or halved_delay_s == up_after_s
+    assert damper.up_after_s(policy, now.mono + 20 * FLAP_WINDOW_S) == up_after_s
 
 
-@pytest.mark.parametrize("up_after", [0.0, 300.0, 3600.0])
-def test_delay_cap_does_not_shorten_a_longer_configured_up_after(up_after: float) -> None:
-    policy = Policy(up_after_s=up_after)
+@pytest.mark.parametrize("up_after_s", [0.0, 300.0, 3600.0])
+def test_delay_cap_does_not_shorten_a_longer_configured_up_after(up_after_s: float) -> None:
+    policy = Policy(up_after_s=up_after_s)
     damper, now = damper_after_flaps(policy, 40)
-    assert damper.up_after_s(policy, now.mono) == up_after
+    assert damper.up_after_s(policy, now.mono) == up_after_s
 
 
 def test_first_publication_is_not_counted_as_a_flap() -> None:
@@ -68,10 +68,10 @@ def test_a_follower_counts_a_flap_once(leader_is_first: bool) -> None:
     for damper in (leader, follower)[: 1 if leader_is_first else 2]:
         damper.set_state("down", now)
         damper.settle(policy, True, now)
-    stored = leader.to_flaps(now.mono)
-    assert stored is not None
+    stored_flaps = leader.to_flaps(now.mono)
+    assert stored_flaps is not None
     now = now.advanced_by(0.1)
-    follower.restore(stored, 0.1, now.mono)
+    follower.restore(stored_flaps, 0.1, now.mono)
     follower.set_state("down", now)
     follower.settle(policy, True, now)
     assert follower.flap_count(now.mono) == leader.flap_count(now.mono) == 1
@@ -95,16 +95,20 @@ def test_published_address_counts_as_healthy_without_recovery_delay() -> None:
 
 
 def test_status_shows_when_the_recovery_delay_of_an_address_ends() -> None:
-    name, returning = "www.example.org", "192.0.2.1"
-    sim = ControllerSim(settings(balancer(name, returning, "192.0.2.2", up_after_s=20.0))).start()
+    name, address = "www.example.org", "192.0.2.1"
+    sim = ControllerSim(settings(balancer(name, address, "192.0.2.2", up_after_s=20.0))).start()
     sim.vote_all("up")
     sim.wait(30)
-    sim.vote_all({returning: "down"})
+    sim.vote_all({address: "down"})
     sim.vote_all("up")
-    back_wall = sim.now.wall
+    recovered_wall = sim.now.wall
     sim.wait(10)
     view = sim.status.loadbalancers[name].endpoints[0]
-    assert (view.verdict.state, view.counts_as, view.settles_wall) == ("up", "dead", back_wall + 20)
+    assert (view.verdict.state, view.counts_as, view.settles_wall) == (
+        "up",
+        "dead",
+        recovered_wall + 20,
+    )
     sim.wait(11)
     view = sim.status.loadbalancers[name].endpoints[0]
     assert (view.counts_as, view.settles_wall) == ("living", None)
@@ -113,19 +117,19 @@ def test_status_shows_when_the_recovery_delay_of_an_address_ends() -> None:
 def recovery_delays(
     policy: Policy,
     uptime_s: float,
-    failures: int,
+    failure_count: int,
     *,
     is_overridden: bool = False,
-    restarts: bool = False,
+    should_restart: bool = False,
 ) -> list[float]:
     """Return the delay after each failure, if the address stays healthy for these durations.
 
-    With ``restarts``, dnslb restarts after each recovery.
+    With ``should_restart``, dnslb restarts after each recovery.
     """
     damper, now, delays = FlapDamper(), START, []
     damper.set_state("up", now)
     damper.settle(policy, True, now)
-    for _ in range(failures):
+    for _ in range(failure_count):
         now = now.advanced_by(uptime_s)
         damper.set_state("down", now, is_overridden=is_overridden)
         damper.settle(policy, True, now)
@@ -135,25 +139,32 @@ def recovery_delays(
         delays.append(0.0 if deadline is None else deadline - now.mono)
         now = now.advanced_by(delays[-1])
         damper.settle(policy, False, now)
-        if restarts:
-            stored, damper = damper.to_flaps(now.mono), FlapDamper()
-            assert stored is not None
+        if should_restart:
+            stored_flaps, damper = damper.to_flaps(now.mono), FlapDamper()
+            assert stored_flaps is not None
             now = now.advanced_by(1)
-            damper.restore(stored, 1, now.mono)
+            damper.restore(stored_flaps, 1, now.mono)
             damper.set_state("up", now)
             damper.settle(policy, True, now)
     return delays
 
 
-@pytest.mark.parametrize("restarts", [False, True])
-def test_stable_endpoint_recovers_immediately_and_flapping_one_is_delayed(restarts: bool) -> None:
-    assert recovery_delays(IMMEDIATE_RECOVERY, 7200, 4, restarts=restarts) == [0, 0, 0, 0]
-    assert recovery_delays(IMMEDIATE_RECOVERY, 360, 7, restarts=restarts) == pytest.approx(
-        [0, 0.5, 1, 2, 3, 3, 3]
-    )
-    assert recovery_delays(IMMEDIATE_RECOVERY, 20, 5, restarts=restarts) == pytest.approx(
-        [0, 6, 12, 24, 48]
-    )
+@pytest.mark.parametrize("should_restart", [False, True])
+def test_stable_endpoint_recovers_immediately_and_flapping_one_is_delayed(
+    should_restart: bool,
+) -> None:
+    assert recovery_delays(IMMEDIATE_RECOVERY, 7200, 4, should_restart=should_restart) == [
+        0,
+        0,
+        0,
+        0,
+    ]
+    assert recovery_delays(
+        IMMEDIATE_RECOVERY, 360, 7, should_restart=should_restart
+    ) == pytest.approx([0, 0.5, 1, 2, 3, 3, 3])
+    assert recovery_delays(
+        IMMEDIATE_RECOVERY, 20, 5, should_restart=should_restart
+    ) == pytest.approx([0, 6, 12, 24, 48])
 
 
 def test_explicit_up_after_applies_from_the_first_recovery() -> None:
@@ -190,14 +201,14 @@ def test_failure_during_the_recovery_delay_keeps_the_flap_count_from_decaying() 
     damper, now = damper_after_flaps(IMMEDIATE_RECOVERY, 3)
     damper.set_state("down", now.advanced_by(1))
     damper.settle(IMMEDIATE_RECOVERY, True, now.advanced_by(1))
-    flaps = damper.flap_count(now.mono + 1)
+    flap_count = damper.flap_count(now.mono + 1)
     for _ in range(1000):
         now = now.advanced_by(2)
         damper.set_state("up", now)
         assert damper.settle(IMMEDIATE_RECOVERY, False, now) is not None
         damper.set_state("down", now.advanced_by(1))
         damper.settle(IMMEDIATE_RECOVERY, False, now.advanced_by(1))
-    assert damper.flap_count(now.mono + 1) == flaps
+    assert damper.flap_count(now.mono + 1) == flap_count
 
 
 @pytest.mark.parametrize("leader_is_first", [True, False])
@@ -206,20 +217,20 @@ def test_follower_counts_a_failure_once(leader_is_first: bool) -> None:
     for damper in (leader, follower):
         damper.set_state("up", now)
         damper.settle(IMMEDIATE_RECOVERY, True, now)
-    for failures in range(1, 5):
+    for failure_count in range(1, 5):
         now = now.advanced_by(400)
         for damper in (leader, follower)[: 1 if leader_is_first else 2]:
             damper.set_state("down", now)
             damper.settle(IMMEDIATE_RECOVERY, True, now)
-        if (stored := leader.to_flaps(now.mono)) is not None:
-            follower.restore(stored, 0.1, now.mono + 0.1)
+        if (stored_flaps := leader.to_flaps(now.mono)) is not None:
+            follower.restore(stored_flaps, 0.1, now.mono + 0.1)
         now = now.advanced_by(0.1)
         follower.set_state("down", now)
         follower.settle(IMMEDIATE_RECOVERY, True, now)
         assert (
             follower.recent_failure_count(now.mono)
             == leader.recent_failure_count(now.mono)
-            == failures
+            == failure_count
         )
         now = now.advanced_by(2)
         for damper in (leader, follower):
@@ -230,4 +241,4 @@ def test_follower_counts_a_failure_once(leader_is_first: bool) -> None:
 
 def test_flapping_patterns_cause_at_most_130_dns_changes() -> None:
     """0.2.0 changed it 197 times, as this bench shows with its wheel."""
-    assert sum(map(changes, PATTERNS.values())) <= 130
+    assert sum(map(count_dns_changes, PATTERNS.values())) <= 130

@@ -26,7 +26,7 @@ EMPTY_SOURCE = "empty.example"
 
 
 def with_empty_source(lb: LoadBalancer) -> LoadBalancer:
-    return replace(lb, sources=(*lb.sources, *discovering_balancer(place=EMPTY_SOURCE).sources))
+    return replace(lb, sources=(*lb.sources, *discovering_balancer(source=EMPTY_SOURCE).sources))
 
 
 def serving_sim(lb: LoadBalancer, *addresses: str) -> ControllerSim:
@@ -84,7 +84,7 @@ def test_empty_source_does_not_keep_an_address_that_was_dropped_before_the_first
 def test_new_source_keeps_the_addresses_of_the_source_that_it_replaces() -> None:
     """Rule 4.10 of `safety.md`."""
     sim = serving_sim(discovering_balancer(C), A, B)
-    reload(sim, discovering_balancer(C, place=EMPTY_SOURCE))
+    reload(sim, discovering_balancer(C, source=EMPTY_SOURCE))
     sim.wait(100)
     assert sim.dns(WWW) == (A, B, C)
 
@@ -169,16 +169,16 @@ def test_after_a_restart_a_removed_address_borrows_the_check_of_another_endpoint
 def test_removed_address_never_borrows_the_check_of_a_standby() -> None:
     standby = endpoint(f"tcp://{D}:8080", priority=1)
     old_sim = serving_sim(balancer(WWW, A, standby))
-    new = settings(replace(discovering_balancer(), endpoints=(standby,)))
+    new_settings = settings(replace(discovering_balancer(), endpoints=(standby,)))
     assert checked_hosts(
-        ControllerSim(new, records=old_sim.records, state=old_sim.state).start()
+        ControllerSim(new_settings, records=old_sim.records, state=old_sim.state).start()
     ) == {D}
 
 
 def test_follower_checks_a_removed_address_while_the_leader_publishes_it() -> None:
     leader = serving_sim(discovering_balancer(), A, B)
-    follower = ControllerSim(leader.settings, state=leader.state).start(lease=False)
-    discover(leader, B, C, place=SOURCE)
+    follower = ControllerSim(leader.settings, state=leader.state).start(with_lease=False)
+    discover(leader, B, C, source=SOURCE)
     follower.feed(StateLoaded(leader.state, 0.0))
     assert checked_hosts(follower) == {A, B, C}
     leader.vote_all({A: "down"})
@@ -213,12 +213,12 @@ def test_new_source_still_keeps_the_replaced_addresses_after_restarts() -> None:
     """Rule 4.10 of `safety.md`."""
     sim, new_lb = (
         serving_sim(discovering_balancer(A, B)),
-        discovering_balancer(B, place=EMPTY_SOURCE),
+        discovering_balancer(B, source=EMPTY_SOURCE),
     )
     sim = restart(restart(sim, new_lb), new_lb)
     assert sim.dns(WWW) == (A, B)
-    sentence = sim.status.loadbalancers[WWW].sentence
-    assert f"stays in DNS until {EMPTY_SOURCE} provides endpoints" in sentence
+    message = sim.status.loadbalancers[WWW].sentence
+    assert f"stays in DNS until {EMPTY_SOURCE} provides endpoints" in message
 
 
 def test_source_keeps_its_own_addresses_if_its_stored_targets_are_lost() -> None:

@@ -13,10 +13,10 @@ from tests.decide.controller_sim import ControllerSim, balancer, settings
 from tests.reasons import decode_reasons
 
 DB = "db.example.org"
-A, B = "192.0.2.1", "192.0.2.2"
+IP_A, IP_B = "192.0.2.1", "192.0.2.2"
 REPLICA_ERROR = "the Redis server is a replica, not a primary"
-ROLE_CHECK = Endpoint(Monitor("tcp", A, 6379, service="redis", role="primary"), A)
-PORT_CHECKS = [Endpoint(Monitor("tcp", address, 80), address) for address in (A, B)]
+ROLE_CHECK = Endpoint(Monitor("tcp", IP_A, 6379, service="redis", role="primary"), IP_A)
+PORT_CHECKS = [Endpoint(Monitor("tcp", address, 80), address) for address in (IP_A, IP_B)]
 LB = replace(balancer(DB, ROLE_CHECK, *PORT_CHECKS), role="primary")
 
 
@@ -24,16 +24,16 @@ def test_address_without_a_role_check_is_never_added() -> None:
     sim = ControllerSim(settings(LB)).start()
     sim.vote_all("up")
     sim.wait(120)
-    assert sim.dns(DB) == (A,)
+    assert sim.dns(DB) == (IP_A,)
     *_, view = sim.status.loadbalancers[DB].endpoints
     assert view.verdict.state == "unknown"
     assert view.reason.endswith("no check verifies its role")
     assert [alert.kind for alert in sim.status.attention if alert.severity != "info"] == [
         "role-unchecked"
     ]
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     sim.wait(120)
-    assert B not in sim.dns(DB)
+    assert IP_B not in sim.dns(DB)
 
 
 def test_published_address_without_a_role_check_stays_until_its_check_fails() -> None:
@@ -42,38 +42,42 @@ def test_published_address_without_a_role_check_stays_until_its_check_fails() ->
     sim.wait(70)
     sim.feed(SettingsChanged(settings(LB)))
     sim.wait(70)
-    assert sim.dns(DB) == (A, B)
-    sim.vote_all({B: "down"})
+    assert sim.dns(DB) == (IP_A, IP_B)
+    sim.vote_all({IP_B: "down"})
     sim.wait(5)
-    assert sim.dns(DB) == (A,)
+    assert sim.dns(DB) == (IP_A,)
 
 
 @pytest.mark.parametrize(
-    ("failures", "expected"),
+    ("failures", "expected_ips"),
     [
-        (["connection refused"], (A, B)),
-        ([REPLICA_ERROR], (B,)),
-        ([REPLICA_ERROR, "connection refused"], (B,)),
-        (["connection refused", REPLICA_ERROR], (B,)),
-        ([REPLICA_ERROR, None, "connection refused"], (A, B)),
+        (["connection refused"], (IP_A, IP_B)),
+        ([REPLICA_ERROR], (IP_B,)),
+        ([REPLICA_ERROR, "connection refused"], (IP_B,)),
+        (["connection refused", REPLICA_ERROR], (IP_B,)),
+        ([REPLICA_ERROR, None, "connection refused"], (IP_A, IP_B)),
     ],
 )
 def test_total_outage_republishes_a_server_unless_its_last_known_role_is_wrong(
-    failures: list[str | None], expected: tuple[str, ...]
+    failures: list[str | None], expected_ips: tuple[str, ...]
 ) -> None:
-    other = Endpoint(replace(ROLE_CHECK.monitor, host=B), B)
-    sim = ControllerSim(settings(replace(balancer(DB, ROLE_CHECK, other), role="primary"))).start()
+    other_check = Endpoint(replace(ROLE_CHECK.monitor, host=IP_B), IP_B)
+    sim = ControllerSim(
+        settings(replace(balancer(DB, ROLE_CHECK, other_check), role="primary"))
+    ).start()
 
-    def report(first: str | None, second: str | None) -> None:
-        votes = {A: "down" if first else "up", B: "down" if second else "up"}
-        texts = {index: text for index, text in enumerate((first, second)) if text}
+    def report_failures(failure_a: str | None, failure_b: str | None) -> None:
+        votes = {IP_A: "down" if failure_a else "up", IP_B: "down" if failure_b else "up"}
+        failures_by_index = {
+            index: text for index, text in enumerate((failure_a, failure_b)) if text
+        }
         for agent in sim.settings.agents:
-            sim.vote(agent, votes, reasons=decode_reasons(texts))
+            sim.vote(agent, votes, reasons=decode_reasons(failures_by_index))
         sim.wait(15, keep_fresh=False)
 
-    report(None, None)
+    report_failures(None, None)
     for failure in failures:
-        report(failure, None)
-    assert sim.dns(DB) == (B,)
-    report(failures[-1], "connection refused")
-    assert sim.dns(DB) == expected
+        report_failures(failure, None)
+    assert sim.dns(DB) == (IP_B,)
+    report_failures(failures[-1], "connection refused")
+    assert sim.dns(DB) == expected_ips

@@ -9,10 +9,10 @@ from dnslb.model.votes.health import DOWN, UP, Report
 
 def test_down_vote_without_a_reason_is_not_taken_for_a_success():
     monitors = MonitorList((Monitor("https", "192.0.2.1", 443),), (0,))
-    not_found = Reason("status", status=404)
+    not_found_reason = Reason("status", status=404)
     reports = [
         Report("a", monitors, bytes([vote]), 0.0, 0.0, reasons)
-        for vote, reasons in ((UP, {}), (DOWN, {0: not_found}), (DOWN, {}))
+        for vote, reasons in ((UP, {}), (DOWN, {0: not_found_reason}), (DOWN, {}))
     ]
-    details = VoteDetails(monitors, tuple((one.votes, one) for one in reports))
-    assert details.agent_results(0) == [None, not_found]
+    vote_details = VoteDetails(monitors, tuple((report.votes, report) for report in reports))
+    assert vote_details.agent_results(0) == [None, not_found_reason]

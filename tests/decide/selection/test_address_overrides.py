@@ -26,39 +26,41 @@ from dnslb.model.views.status import StatusAlert
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
 
 WWW, IP_1, IP_2, IP_3 = "www.example.org", "192.0.2.1", "192.0.2.2", "192.0.2.3"
-OLD_URL, NEW_URL, TLS = f"http://{IP_2}:80/old", f"http://{IP_2}:8080/new", f"tcp://{IP_2}:443"
-CDN = "a.example.net."
+OLD_URL, NEW_URL, TLS_URL = f"http://{IP_2}:80/old", f"http://{IP_2}:8080/new", f"tcp://{IP_2}:443"
+CDN_HOST = "a.example.net."
 each_kind = pytest.mark.parametrize("kind", ["drain", "force-down"])
 
 
-def www(*checks: str | Endpoint) -> LoadBalancer:
+def www_lb(*checks: str | Endpoint) -> LoadBalancer:
     return balancer(WWW, IP_1, *checks)
 
 
 def auto_check_lb() -> LoadBalancer:
     """Return the load balancer with `IP_2` as a bare address, whose check is auto-detected."""
-    visits = checks_before_detection([template_endpoint(WWW, IP_2)])
-    return replace(www(*visits.checks), visits=visits)
+    auto_checks = checks_before_detection([template_endpoint(WWW, IP_2)])
+    return replace(www_lb(*auto_checks.checks), visits=auto_checks)
 
 
 def cname_lb(port: int | None) -> LoadBalancer:
-    """Return a CNAME load balancer that checks `CDN` on ``port``, or lacks it."""
-    urls = {CDN: f"tcp://{CDN}:{port}"} if port else {}
-    urls["b.example.net."] = "tcp://b.example.net.:80"
-    checks = {host: Monitor.from_url(url, may_resolve=True) for host, url in urls.items()}
-    targets = (cname_endpoint(WWW, Endpoint(m, host), host) for host, m in checks.items())
+    """Return a CNAME load balancer that checks `CDN_HOST` on ``port``, or lacks it."""
+    url_by_host = {CDN_HOST: f"tcp://{CDN_HOST}:{port}"} if port else {}
+    url_by_host["b.example.net."] = "tcp://b.example.net.:80"
+    monitor_by_host = {
+        host: Monitor.from_url(url, may_resolve=True) for host, url in url_by_host.items()
+    }
+    targets = (cname_endpoint(WWW, Endpoint(m, host), host) for host, m in monitor_by_host.items())
     return balancer(WWW, *targets, record="CNAME")
 
 
-def run(sim: ControllerSim, *down: str) -> ControllerSim:
+def settle(sim: ControllerSim, *down_ips: str) -> ControllerSim:
     for _ in range(3):
-        sim.vote_all({one: "down" if one in down else "up" for one in (IP_1, IP_2)})
+        sim.vote_all({ip: "down" if ip in down_ips else "up" for ip in (IP_1, IP_2)})
         sim.wait(10)
     return sim
 
 
 def start_sim(lb: LoadBalancer, *overrides: Override) -> ControllerSim:
-    return run(
+    return settle(
         ControllerSim(settings(lb), state=StoredState().apply(SetOverrides(overrides))).start()
     )
 
@@ -66,21 +68,21 @@ def start_sim(lb: LoadBalancer, *overrides: Override) -> ControllerSim:
 def reload(sim: ControllerSim, lb: LoadBalancer) -> ControllerSim:
     sim.settings = settings(lb)
     sim.feed(SettingsChanged(sim.settings))
-    return run(sim)
+    return settle(sim)
 
 
 def restart(sim: ControllerSim, lb: LoadBalancer) -> ControllerSim:
     state = from_bytes(to_bytes(SavedState(sim.state)), "the file").state
     new_sim = ControllerSim(settings(lb), records=sim.records, state=state, now=sim.now)
-    return run(new_sim.start())
+    return settle(new_sim.start())
 
 
 def alert(sim: ControllerSim, kind: str) -> StatusAlert:
-    (found,) = [alert for alert in sim.status.attention if alert.kind == kind]
-    return found
+    (matching_alert,) = [alert for alert in sim.status.attention if alert.kind == kind]
+    return matching_alert
 
 
-Change = Callable[[ControllerSim, LoadBalancer], ControllerSim]
+ApplyConfig = Callable[[ControllerSim, LoadBalancer], ControllerSim]
 each_change = pytest.mark.parametrize("change", [reload, restart])
 
 
@@ -90,124 +92,130 @@ each_change = pytest.mark.parametrize("change", [reload, restart])
     ("subject", "lb"), [(IP_2, None), (IP_2, WWW), (OLD_URL, None), (f"{IP_2}:80", None)]
 )
 def test_override_holds_under_a_new_check_until_it_is_cleared(
-    kind: CommandKind, change: Change, subject: str, lb: str | None
+    kind: CommandKind, change: ApplyConfig, subject: str, lb: str | None
 ) -> None:
-    sim = start_sim(www(OLD_URL))
+    sim = start_sim(www_lb(OLD_URL))
     assert sim.command(kind, subject, lb=lb).ok
-    sim = change(run(sim), www(NEW_URL))
+    sim = change(settle(sim), www_lb(NEW_URL))
     assert sim.dns(WWW) == (IP_1,)
     assert list(sim.state.operator.overrides) == [(WWW, OLD_URL)], "older releases know this key"
-    assert "address-reused" not in sim.kinds()
+    assert "address-reused" not in sim.alert_kinds()
     assert sim.command("clear", subject, lb=lb).ok
-    assert run(sim).dns(WWW) == (IP_1, IP_2)
+    assert settle(sim).dns(WWW) == (IP_1, IP_2)
 
 
 @each_kind
 def test_override_beats_a_force_up_of_the_site_that_the_address_moves_to(kind: CommandKind) -> None:
-    first = replace(endpoint(f"tcp://{IP_1}:80"), site="fra")
-    sim = start_sim(balancer(WWW, first, OLD_URL))
+    first_endpoint = replace(endpoint(f"tcp://{IP_1}:80"), site="fra")
+    sim = start_sim(balancer(WWW, first_endpoint, OLD_URL))
     assert sim.command(kind, IP_2).ok
     assert sim.command("force-up", "site:fra").ok
-    moved = replace(endpoint(NEW_URL), site="fra")
-    assert reload(sim, balancer(WWW, first, moved)).dns(WWW) == (IP_1,)
+    moved_endpoint = replace(endpoint(NEW_URL), site="fra")
+    assert reload(sim, balancer(WWW, first_endpoint, moved_endpoint)).dns(WWW) == (IP_1,)
 
 
 def test_force_up_stays_with_its_check() -> None:
-    sim = start_sim(www(OLD_URL))
+    sim = start_sim(www_lb(OLD_URL))
     assert sim.command("force-up", IP_2).ok
-    assert run(reload(sim, www(NEW_URL)), IP_2).dns(WWW) == (IP_1,)
+    assert settle(reload(sim, www_lb(NEW_URL)), IP_2).dns(WWW) == (IP_1,)
     assert active_command_messages(sim.status)[0]["unmatched"]
 
 
 @pytest.mark.parametrize("subject", [IP_2, NEW_URL])
 def test_later_force_up_replaces_the_drain_of_an_earlier_check(subject: str) -> None:
-    sim = start_sim(www(OLD_URL))
+    sim = start_sim(www_lb(OLD_URL))
     sim.command("drain", IP_2)
-    response = reload(sim, www(NEW_URL)).command("force-up", subject)
+    response = reload(sim, www_lb(NEW_URL)).command("force-up", subject)
     assert "this replaces the drain by kim" in response.sentence
-    assert run(sim, IP_2).dns(WWW) == (IP_1, IP_2)
+    assert settle(sim, IP_2).dns(WWW) == (IP_1, IP_2)
     assert list(sim.state.operator.overrides) == [(WWW, NEW_URL)]
 
 
 def test_drain_of_a_removed_check_beats_the_force_up_of_another_check() -> None:
-    sim = start_sim(www(OLD_URL, TLS))
+    sim = start_sim(www_lb(OLD_URL, TLS_URL))
     sim.command("drain", OLD_URL)
-    sim.command("force-up", TLS)
-    assert run(sim).dns(WWW) == reload(sim, www(TLS)).dns(WWW) == (IP_1,)
+    sim.command("force-up", TLS_URL)
+    assert settle(sim).dns(WWW) == reload(sim, www_lb(TLS_URL)).dns(WWW) == (IP_1,)
 
 
 def test_clear_of_a_url_ends_only_that_override() -> None:
-    sim = start_sim(www(OLD_URL, TLS))
-    sim.command("drain", OLD_URL, by="eve")
-    sim.command("drain", TLS)
-    assert reload(sim, www(TLS)).command("clear", TLS).ok
-    repeated = run(sim).command("clear", TLS)
-    assert (repeated.ok, run(sim).dns(WWW)) == (False, (IP_1,))
-    assert repeated.sentence == (
+    sim = start_sim(www_lb(OLD_URL, TLS_URL))
+    sim.command("drain", OLD_URL, user="eve")
+    sim.command("drain", TLS_URL)
+    assert reload(sim, www_lb(TLS_URL)).command("clear", TLS_URL).ok
+    repeat_response = settle(sim).command("clear", TLS_URL)
+    assert (repeat_response.ok, settle(sim).dns(WWW)) == (False, (IP_1,))
+    assert repeat_response.sentence == (
         f'{IP_2} is drained by eve (reason "test"), but under an earlier check; to end that, run '
         f"dnslbctl --lb {WWW} clear {OLD_URL}"
     )
     assert sim.command("clear", OLD_URL, lb=WWW).ok
-    assert run(sim).dns(WWW) == (IP_1, IP_2)
+    assert settle(sim).dns(WWW) == (IP_1, IP_2)
 
 
 def test_drain_of_an_address_can_be_cleared_through_its_new_check() -> None:
-    sim = start_sim(www(OLD_URL))
+    sim = start_sim(www_lb(OLD_URL))
     sim.command("drain", IP_2)
-    assert reload(sim, www(NEW_URL)).command("clear", NEW_URL, lb=WWW).ok
-    assert run(sim).dns(WWW) == (IP_1, IP_2)
+    assert reload(sim, www_lb(NEW_URL)).command("clear", NEW_URL, lb=WWW).ok
+    assert settle(sim).dns(WWW) == (IP_1, IP_2)
 
 
 def test_short_drain_of_the_new_check_does_not_end_the_earlier_one() -> None:
-    sim = start_sim(www(OLD_URL))
+    sim = start_sim(www_lb(OLD_URL))
     sim.command("drain", OLD_URL)
-    assert reload(sim, www(NEW_URL)).command("drain", NEW_URL, expires_wall=sim.now.wall + 5).ok
-    assert run(sim).dns(WWW) == (IP_1,)
+    assert reload(sim, www_lb(NEW_URL)).command("drain", NEW_URL, expires_wall=sim.now.wall + 5).ok
+    assert settle(sim).dns(WWW) == (IP_1,)
     assert list(sim.state.operator.overrides) == [(WWW, OLD_URL)]
 
 
-@pytest.mark.parametrize("lb", [www(OLD_URL), auto_check_lb()], ids=["explicit", "auto-detected"])
+@pytest.mark.parametrize(
+    "lb", [www_lb(OLD_URL), auto_check_lb()], ids=["explicit", "auto-detected"]
+)
 def test_repeated_drain_of_the_address_renews_the_override_of_the_earlier_check(
     lb: LoadBalancer,
 ) -> None:
     sim = start_sim(lb)
     sim.command("drain", IP_2)
-    assert reload(sim, www(NEW_URL)).command("drain", IP_2, expires_wall=sim.now.wall + 5).ok
-    assert run(sim).dns(WWW) == (IP_1, IP_2)
+    assert reload(sim, www_lb(NEW_URL)).command("drain", IP_2, expires_wall=sim.now.wall + 5).ok
+    assert settle(sim).dns(WWW) == (IP_1, IP_2)
 
 
 def test_only_an_endpoint_without_its_own_check_shows_the_override() -> None:
-    def shown() -> list[str | None]:
+    def shown_override_subjects() -> list[str | None]:
         views = sim.status.loadbalancers[WWW].endpoints[1:]
         messages = [override_message(view.override) for view in views]
-        return [None if one is None else one.get("subject", "its own") for one in messages]
+        return [
+            None if message is None else message.get("subject", "its own") for message in messages
+        ]
 
-    sim = start_sim(www(OLD_URL, TLS))
+    sim = start_sim(www_lb(OLD_URL, TLS_URL))
     sim.command("drain", OLD_URL)
-    assert shown() == ["its own", None]
-    reload(sim, www(NEW_URL, TLS))
-    assert shown() == [OLD_URL, OLD_URL]
+    assert shown_override_subjects() == ["its own", None]
+    reload(sim, www_lb(NEW_URL, TLS_URL))
+    assert shown_override_subjects() == [OLD_URL, OLD_URL]
 
 
-@pytest.mark.parametrize("steps", [[[NEW_URL]], [[], [OLD_URL]], [[], [NEW_URL], [OLD_URL]]])
-def test_drain_of_the_same_server_has_no_last_resort(steps: list[list[str]]) -> None:
-    sim = start_sim(www(OLD_URL))
+@pytest.mark.parametrize(
+    "checks_per_reload", [[[NEW_URL]], [[], [OLD_URL]], [[], [NEW_URL], [OLD_URL]]]
+)
+def test_drain_of_the_same_server_has_no_last_resort(checks_per_reload: list[list[str]]) -> None:
+    sim = start_sim(www_lb(OLD_URL))
     sim.command("drain", IP_2)
-    for checks in steps:
-        reload(sim, www(*checks))
-    assert run(sim, IP_1).dns(WWW) == (IP_1,)
-    assert "address-reused" not in sim.kinds()
+    for checks in checks_per_reload:
+        reload(sim, www_lb(*checks))
+    assert settle(sim, IP_1).dns(WWW) == (IP_1,)
+    assert "address-reused" not in sim.alert_kinds()
 
 
 @each_change
 def test_address_that_returns_with_another_check_has_a_last_resort_and_a_warning(
-    change: Change,
+    change: ApplyConfig,
 ) -> None:
-    sim = start_sim(www(OLD_URL))
+    sim = start_sim(www_lb(OLD_URL))
     sim.command("drain", IP_2)
     assert "unmatched" not in active_command_messages(sim.status)[0]
-    assert active_command_messages(reload(run(sim), www()).status)[0]["unmatched"]
-    sim = change(sim, www(NEW_URL))
+    assert active_command_messages(reload(settle(sim), www_lb()).status)[0]["unmatched"]
+    sim = change(sim, www_lb(NEW_URL))
     assert sim.dns(WWW) == (IP_1,)
     warning = alert(sim, "address-reused")
     assert warning.sentence == (
@@ -218,75 +226,75 @@ def test_address_that_returns_with_another_check_has_a_last_resort_and_a_warning
         f"if it is the same server, repeat the drain of {IP_2}; otherwise run dnslbctl --lb {WWW} "
         f"clear {OLD_URL}"
     )
-    assert run(sim, IP_1).dns(WWW) == (IP_2,)
+    assert settle(sim, IP_1).dns(WWW) == (IP_2,)
     assert f"{IP_2} is drained, but published" in alert(sim, "drain-ignored").sentence
-    assert run(run(sim)).command("drain", IP_2).ok
-    assert not {"address-reused", "drain-ignored"} & {*run(sim, IP_1).kinds()}
+    assert settle(settle(sim)).command("drain", IP_2).ok
+    assert not {"address-reused", "drain-ignored"} & {*settle(sim, IP_1).alert_kinds()}
     assert sim.dns(WWW) == (IP_1,)
 
 
 def test_configuration_error_is_not_an_absence() -> None:
-    sim = start_sim(www(OLD_URL))
+    sim = start_sim(www_lb(OLD_URL))
     sim.command("drain", IP_2)
-    reload(sim, replace(www(), endpoints=(), fault="invalid endpoint"))
-    assert run(reload(sim, www(NEW_URL)), IP_1).dns(WWW) == (IP_1,)
+    reload(sim, replace(www_lb(), endpoints=(), fault="invalid endpoint"))
+    assert settle(reload(sim, www_lb(NEW_URL)), IP_1).dns(WWW) == (IP_1,)
 
 
-@pytest.mark.parametrize(("at_upgrade", "expected"), [(OLD_URL, False), (NEW_URL, True)])
+@pytest.mark.parametrize(("url_at_upgrade", "expects_warning"), [(OLD_URL, False), (NEW_URL, True)])
 def test_override_of_an_earlier_release_follows_its_address(
-    at_upgrade: str, expected: bool
+    url_at_upgrade: str, expects_warning: bool
 ) -> None:
     sim = start_sim(
-        www(at_upgrade), Override(WWW, OLD_URL, "drain", "test", "kim", 1_700_000_000.0)
+        www_lb(url_at_upgrade), Override(WWW, OLD_URL, "drain", "test", "kim", 1_700_000_000.0)
     )
-    assert reload(sim, www(NEW_URL)).dns(WWW) == (IP_1,)
-    assert ("address-reused" in sim.kinds()) == expected
-    assert run(sim, IP_1).dns(WWW) == ((IP_2,) if expected else (IP_1,))
+    assert reload(sim, www_lb(NEW_URL)).dns(WWW) == (IP_1,)
+    assert ("address-reused" in sim.alert_kinds()) == expects_warning
+    assert settle(sim, IP_1).dns(WWW) == ((IP_2,) if expects_warning else (IP_1,))
 
 
 def test_force_up_that_followed_a_lapsed_drain_in_an_earlier_release_stays_in_effect() -> None:
     drain = Override(WWW, OLD_URL, "drain", "test", "kim", 1_699_999_000.0)
     force = Override(WWW, NEW_URL, "force-up", "test", "kim", 1_699_999_500.0)
-    assert start_sim(www(NEW_URL), drain, force).dns(WWW) == (IP_1, IP_2)
+    assert start_sim(www_lb(NEW_URL), drain, force).dns(WWW) == (IP_1, IP_2)
 
 
 @each_kind
 def test_address_that_awaits_its_replacement_can_be_taken_out(kind: CommandKind) -> None:
-    sim = reload(start_sim(www(OLD_URL)), www(IP_3))
+    sim = reload(start_sim(www_lb(OLD_URL)), www_lb(IP_3))
     assert sim.dns(WWW) == (IP_1, IP_2), "the health of its replacement is unknown"
     assert sim.command(kind, IP_2).ok
-    assert run(sim).dns(WWW) == (IP_1,)
+    assert settle(sim).dns(WWW) == (IP_1,)
 
 
 def test_drained_address_that_is_removed_during_downtime_awaits_no_replacement() -> None:
-    sim = start_sim(www(OLD_URL))
+    sim = start_sim(www_lb(OLD_URL))
     sim.command("pause")
     sim.command("drain", IP_2)
-    sim = restart(sim, www(IP_3))
+    sim = restart(sim, www_lb(IP_3))
     assert sim.command("resume").ok
-    assert run(sim).dns(WWW) == (IP_1,)
+    assert settle(sim).dns(WWW) == (IP_1,)
 
 
 def test_last_resort_of_a_drained_site_raises_a_warning() -> None:
-    sim = start_sim(www(replace(endpoint(OLD_URL), site="fra")))
+    sim = start_sim(www_lb(replace(endpoint(OLD_URL), site="fra")))
     assert sim.command("drain", "site:fra").ok
-    assert "drain-ignored" not in run(sim).kinds()
-    assert alert(run(sim, IP_1), "drain-ignored").severity == "warning"
-    assert active_command_messages(reload(sim, www(OLD_URL)).status)[0]["unmatched"]
+    assert "drain-ignored" not in settle(sim).alert_kinds()
+    assert alert(settle(sim, IP_1), "drain-ignored").severity == "warning"
+    assert active_command_messages(reload(sim, www_lb(OLD_URL)).status)[0]["unmatched"]
 
 
 def test_source_that_has_not_answered_yet_is_not_an_absence() -> None:
-    def discovering(location: str, port: int) -> LoadBalancer:
+    def discovering_lb(location: str, port: int) -> LoadBalancer:
         source = EndpointSource(location, (endpoint(f"tcp://{ANY_ADDRESS}:{port}"),))
-        return replace(www(), sources=(source,))
+        return replace(www_lb(), sources=(source,))
 
-    sim = start_sim(discovering("old.example.net.", 80))
+    sim = start_sim(discovering_lb("old.example.net.", 80))
     sim.feed(EndpointsDiscovered({"old.example.net.": (Target(IP_2),)}))
-    assert run(sim).command("drain", IP_2).ok
-    reload(sim, discovering("new.example.net.", 8080))
+    assert settle(sim).command("drain", IP_2).ok
+    reload(sim, discovering_lb("new.example.net.", 8080))
     sim.feed(EndpointsDiscovered({"new.example.net.": (Target(IP_2),)}))
     assert sim.status.loadbalancers[WWW].total == 2
-    assert run(sim).dns(WWW) == run(sim, IP_1).dns(WWW) == (IP_1,)
+    assert settle(sim).dns(WWW) == settle(sim, IP_1).dns(WWW) == (IP_1,)
 
 
 def test_url_of_an_earlier_check_still_selects_the_override_of_a_cname_target() -> None:
@@ -304,87 +312,91 @@ def override_of(sim: ControllerSim, address: str) -> Override | None:
     return next(view.override for view in views if view.endpoint.address == address)
 
 
-def is_doubted(sim: ControllerSim, address: str) -> bool:
+def is_flagged_as_reused(sim: ControllerSim, address: str) -> bool:
     """Return whether an address's override has both a last resort and the warning."""
     override = override_of(sim, address)
     assert override is not None
-    assert override.has_last_resort == ("address-reused" in sim.kinds())
+    assert override.has_last_resort == ("address-reused" in sim.alert_kinds())
     return override.has_last_resort
 
 
 @each_change
 @pytest.mark.parametrize(
-    ("address", "steps", "expected"),
+    ("address", "lb_versions", "expects_warning"),
     [
-        (IP_2, [auto_check_lb(), www(), auto_check_lb()], False),
-        (IP_2, [auto_check_lb(), www(NEW_URL)], False),
-        (IP_2, [www(OLD_URL), auto_check_lb()], False),
-        (IP_2, [auto_check_lb(), www(), www(NEW_URL)], True),
-        (IP_2, [www(OLD_URL), www(), auto_check_lb()], True),
-        (IP_2, [auto_check_lb(), www(), www(NEW_URL), auto_check_lb()], False),
-        (CDN, [cname_lb(80), cname_lb(None), cname_lb(80)], False),
-        (CDN, [cname_lb(80), cname_lb(8080)], False),
-        (CDN, [cname_lb(80), cname_lb(None), cname_lb(8080)], True),
+        (IP_2, [auto_check_lb(), www_lb(), auto_check_lb()], False),
+        (IP_2, [auto_check_lb(), www_lb(NEW_URL)], False),
+        (IP_2, [www_lb(OLD_URL), auto_check_lb()], False),
+        (IP_2, [auto_check_lb(), www_lb(), www_lb(NEW_URL)], True),
+        (IP_2, [www_lb(OLD_URL), www_lb(), auto_check_lb()], True),
+        (IP_2, [auto_check_lb(), www_lb(), www_lb(NEW_URL), auto_check_lb()], False),
+        (CDN_HOST, [cname_lb(80), cname_lb(None), cname_lb(80)], False),
+        (CDN_HOST, [cname_lb(80), cname_lb(8080)], False),
+        (CDN_HOST, [cname_lb(80), cname_lb(None), cname_lb(8080)], True),
     ],
 )
 def test_override_stored_by_address_is_doubted_if_it_returns_with_another_check(
-    change: Change, address: str, steps: list[LoadBalancer], expected: bool
+    change: ApplyConfig, address: str, lb_versions: list[LoadBalancer], expects_warning: bool
 ) -> None:
-    sim = start_sim(steps[0])
+    sim = start_sim(lb_versions[0])
     assert sim.command("force-down", address).ok
-    for lb in steps[1:]:
-        sim = change(run(sim), lb)
-    assert is_doubted(sim, address) == expected
+    for lb in lb_versions[1:]:
+        sim = change(settle(sim), lb)
+    assert is_flagged_as_reused(sim, address) == expects_warning
     # `clear` parses the key of an override that has lost its check as an endpoint id.
-    lost = [one for one in sim.state.operator.overrides.values() if one.has_lost_check]
-    assert all(Endpoint.from_id(one.endpoint).address == address for one in lost)
+    orphaned_overrides = [
+        override for override in sim.state.operator.overrides.values() if override.has_lost_check
+    ]
+    assert all(
+        Endpoint.from_id(override.endpoint).address == address for override in orphaned_overrides
+    )
 
 
 @pytest.mark.parametrize(
-    ("subject", "at_upgrade", "then", "expected"),
+    ("subject", "lb_at_upgrade", "later_lb", "expects_warning"),
     [
         (IP_2, auto_check_lb(), auto_check_lb(), False),
-        (IP_2, www(NEW_URL), www(NEW_URL), False),
-        (CDN, cname_lb(80), cname_lb(8080), False),
-        (IP_2, www(), auto_check_lb(), True),
-        (CDN, cname_lb(None), cname_lb(80), True),
-        (OLD_URL, www(), www(OLD_URL), True),
+        (IP_2, www_lb(NEW_URL), www_lb(NEW_URL), False),
+        (CDN_HOST, cname_lb(80), cname_lb(8080), False),
+        (IP_2, www_lb(), auto_check_lb(), True),
+        (CDN_HOST, cname_lb(None), cname_lb(80), True),
+        (OLD_URL, www_lb(), www_lb(OLD_URL), True),
     ],
 )
 def test_override_that_matched_nothing_at_the_upgrade_is_doubted_until_it_is_repeated(
-    subject: str, at_upgrade: LoadBalancer, then: LoadBalancer, expected: bool
+    subject: str, lb_at_upgrade: LoadBalancer, later_lb: LoadBalancer, expects_warning: bool
 ) -> None:
-    old = Override(WWW, subject, "force-down", "test", "kim", 1_700_000_000.0)
-    sim = restart(start_sim(at_upgrade, old), then)
-    assert is_doubted(sim, old.target) == expected
-    assert sim.command("force-down", old.target).ok
-    assert not is_doubted(run(sim), old.target)
+    old_override = Override(WWW, subject, "force-down", "test", "kim", 1_700_000_000.0)
+    sim = restart(start_sim(lb_at_upgrade, old_override), later_lb)
+    assert is_flagged_as_reused(sim, old_override.target) == expects_warning
+    assert sim.command("force-down", old_override.target).ok
+    assert not is_flagged_as_reused(settle(sim), old_override.target)
 
 
 def test_drain_of_a_bare_address_that_returns_with_a_check_has_a_last_resort() -> None:
     sim = start_sim(auto_check_lb())
     assert sim.command("drain", IP_2).ok
-    assert reload(reload(run(sim), www()), www(NEW_URL)).dns(WWW) == (IP_1,)
+    assert reload(reload(settle(sim), www_lb()), www_lb(NEW_URL)).dns(WWW) == (IP_1,)
     assert alert(sim, "address-reused").sentence.endswith("was set for an earlier endpoint")
-    assert run(sim, IP_1).dns(WWW) == (IP_2,)
+    assert settle(sim, IP_1).dns(WWW) == (IP_2,)
 
 
 @pytest.mark.parametrize(
     ("address", "old_lb", "new_lb"),
-    [(IP_2, auto_check_lb(), www(NEW_URL)), (CDN, cname_lb(80), cname_lb(8080))],
+    [(IP_2, auto_check_lb(), www_lb(NEW_URL)), (CDN_HOST, cname_lb(80), cname_lb(8080))],
 )
 def test_force_up_stored_by_address_stays_with_its_check(
     address: str, old_lb: LoadBalancer, new_lb: LoadBalancer
 ) -> None:
     sim = start_sim(old_lb)
     assert sim.command("force-up", address).ok
-    assert override_of(reload(run(sim), new_lb), address) is None
+    assert override_of(reload(settle(sim), new_lb), address) is None
     assert active_command_messages(sim.status)[0]["unmatched"]
     assert override_of(reload(sim, old_lb), address) is not None
 
 
 @pytest.mark.parametrize(
-    "initial_lb", [www(OLD_URL), auto_check_lb()], ids=["explicit", "auto-detected"]
+    "initial_lb", [www_lb(OLD_URL), auto_check_lb()], ids=["explicit", "auto-detected"]
 )
 @pytest.mark.parametrize("saw_change", [False, True])
 def test_force_up_under_a_leader_of_an_earlier_release_replaces_the_drain(
@@ -392,9 +404,9 @@ def test_force_up_under_a_leader_of_an_earlier_release_replaces_the_drain(
 ) -> None:
     sim = start_sim(initial_lb)
     assert sim.command("drain", IP_2).ok
-    reload(sim, www(NEW_URL) if saw_change else initial_lb)
+    reload(sim, www_lb(NEW_URL) if saw_change else initial_lb)
     force = Override(WWW, NEW_URL, "force-up", "test", "kim", sim.now.wall)
     sim.state = sim.state.apply(SetOverrides((force,)))
     for _ in range(2):
-        sim = restart(sim, www(NEW_URL))
+        sim = restart(sim, www_lb(NEW_URL))
         assert sim.dns(WWW) == (IP_1, IP_2)

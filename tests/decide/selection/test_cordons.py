@@ -20,9 +20,10 @@ def edge_lb(**policy: object) -> LoadBalancer:
     return LoadBalancer(WWW, (), Policy(**policy), sources)  # type: ignore[arg-type]
 
 
-def report(sim: ControllerSim, *addresses: str, cordoned: tuple[str, ...] = ()) -> None:
+def report_nodes(sim: ControllerSim, *addresses: str, cordoned_ips: tuple[str, ...] = ()) -> None:
     targets = (
-        Target(a).as_cordoned(f"node-{a[-1]}") if a in cordoned else Target(a) for a in addresses
+        Target(ip).as_cordoned(f"node-{ip[-1]}") if ip in cordoned_ips else Target(ip)
+        for ip in addresses
     )
     sim.feed(EndpointsDiscovered({SOURCE: tuple(targets)}))
 
@@ -33,7 +34,7 @@ def published_ips(sim: ControllerSim) -> tuple[str, ...]:
 
 def published_sim(*addresses: str, **policy: object) -> ControllerSim:
     sim = ControllerSim(settings(edge_lb(**policy))).start()
-    report(sim, *addresses)
+    report_nodes(sim, *addresses)
     sim.vote_all("up")
     sim.wait(5)
     assert published_ips(sim) == addresses
@@ -47,45 +48,45 @@ def endpoint_view(sim: ControllerSim, address: str) -> EndpointView:
 
 def test_cordon_withdraws_at_once_and_uncordon_publishes_again() -> None:
     sim = published_sim(A, B)
-    report(sim, A, B, cordoned=(B,))
+    report_nodes(sim, A, B, cordoned_ips=(B,))
     assert published_ips(sim) == (A,)
-    view = sim.status.loadbalancers[WWW]
-    assert (view.state, sim.kinds()) == ("healthy", [])
+    lb_view = sim.status.loadbalancers[WWW]
+    assert (lb_view.state, sim.alert_kinds()) == ("healthy", [])
     reason = "drained by Kubernetes (node node-2 is cordoned)"
     assert reason in sim.status.changes[0].reason
-    message = why_message(sim.status, view, sim.now)["endpoints"][1]
+    message = why_message(sim.status, lb_view, sim.now)["endpoints"][1]
     assert message["reason"].startswith(reason)
     assert message["override"]["node"] == "node-2"
-    report(sim, A, B)
+    report_nodes(sim, A, B)
     assert published_ips(sim) == (A, B)
     assert "no longer drained by Kubernetes (node node-2)" in sim.status.changes[0].reason
 
 
 def test_cordons_neither_need_nor_use_up_the_withdrawal_limit() -> None:
     sim = published_sim(A, B, C, D, max_withdraw=0.5)
-    report(sim, A, B, C, D, cordoned=(A, B))
+    report_nodes(sim, A, B, C, D, cordoned_ips=(A, B))
     sim.vote_all({C: "down"})
     sim.wait(1)
     assert (published_ips(sim), sim.held_ids()) == ((D,), [])
     sim = published_sim(A, B, C, D, max_withdraw=0.0)
-    report(sim, A, B, C, D, cordoned=(A, B, C))
+    report_nodes(sim, A, B, C, D, cordoned_ips=(A, B, C))
     assert (published_ips(sim), sim.held_ids()) == ((D,), [])
 
 
 def test_last_node_stays_without_bringing_back_those_drained_earlier() -> None:
     sim = published_sim(A, B)
-    report(sim, A, B, cordoned=(A,))
-    report(sim, A, B, cordoned=(A, B))
+    report_nodes(sim, A, B, cordoned_ips=(A,))
+    report_nodes(sim, A, B, cordoned_ips=(A, B))
     sim.wait(10)
     assert published_ips(sim) == (B,)
-    sentence = sim.status.loadbalancers[WWW].sentence
-    assert "node node-2 is cordoned in Kubernetes but not drained" in sentence
+    summary = sim.status.loadbalancers[WWW].sentence
+    assert "node node-2 is cordoned in Kubernetes but not drained" in summary
     assert (endpoint_view(sim, B).override, endpoint_view(sim, B).counts_as) == (None, "living")
 
 
 def test_last_node_stays_until_its_replacement_is_healthy() -> None:
     sim = published_sim(A)
-    report(sim, A, B, cordoned=(A,))
+    report_nodes(sim, A, B, cordoned_ips=(A,))
     sim.vote_all({A: "up", B: "down"})
     sim.wait(10)
     assert published_ips(sim) == (A,)
@@ -94,10 +95,10 @@ def test_last_node_stays_until_its_replacement_is_healthy() -> None:
     assert published_ips(sim) == (B,)
 
 
-@pytest.mark.parametrize("policy", ["keep", "none"])
-def test_last_node_stays_while_its_health_is_unknown(policy: str) -> None:
-    sim = published_sim(A, when_all_down=policy)
-    report(sim, A, cordoned=(A,))
+@pytest.mark.parametrize("when_all_down", ["keep", "none"])
+def test_last_node_stays_while_its_health_is_unknown(when_all_down: str) -> None:
+    sim = published_sim(A, when_all_down=when_all_down)
+    report_nodes(sim, A, cordoned_ips=(A,))
     sim.wait(120, keep_fresh=False)
     assert endpoint_view(sim, A).counts_as == "unknown"
     assert published_ips(sim) == (A,)
@@ -105,7 +106,7 @@ def test_last_node_stays_while_its_health_is_unknown(policy: str) -> None:
 
 def test_cordoned_node_returns_only_while_all_others_are_down() -> None:
     sim = published_sim(A, B)
-    report(sim, A, B, cordoned=(B,))
+    report_nodes(sim, A, B, cordoned_ips=(B,))
     sim.vote_all({A: "down"})
     sim.wait(1)
     assert published_ips(sim) == (B,)
@@ -116,17 +117,17 @@ def test_cordoned_node_returns_only_while_all_others_are_down() -> None:
 
 def test_reboot_of_a_cordoned_node_needs_no_failback_approval() -> None:
     sim = published_sim(A, B, failback="manual")
-    report(sim, A, B, cordoned=(B,))
+    report_nodes(sim, A, B, cordoned_ips=(B,))
     for state in ("down", "up"):
         sim.vote_all({B: state})
         sim.wait(5)
-    report(sim, A, B)
+    report_nodes(sim, A, B)
     assert (published_ips(sim), endpoint_view(sim, B).flaps) == ((A, B), 0)
 
 
 def test_force_up_overrules_a_cordon_and_clear_points_to_kubectl() -> None:
     sim = published_sim(A, B)
-    report(sim, A, B, cordoned=(B,))
+    report_nodes(sim, A, B, cordoned_ips=(B,))
     refusal = sim.command("clear", B)
     assert not refusal.ok
     assert "kubectl uncordon node-2" in refusal.sentence
@@ -136,27 +137,27 @@ def test_force_up_overrules_a_cordon_and_clear_points_to_kubectl() -> None:
     assert published_ips(sim) == (A,)
 
 
-@pytest.mark.parametrize("minimum", [2, 0.5])
-def test_cordons_stop_at_min_published_until_a_replacement_is_healthy(minimum: float) -> None:
-    sim = published_sim(A, B, C, D, min_published=minimum)
-    report(sim, A, B, C, D, cordoned=(A, B, C))
+@pytest.mark.parametrize("min_published", [2, 0.5])
+def test_cordons_stop_at_min_published_until_a_replacement_is_healthy(min_published: float) -> None:
+    sim = published_sim(A, B, C, D, min_published=min_published)
+    report_nodes(sim, A, B, C, D, cordoned_ips=(A, B, C))
     sim.wait(10)
     assert published_ips(sim) == (A, D)
-    sentence = sim.status.loadbalancers[WWW].sentence
-    assert "node node-1 is cordoned" in sentence
-    assert "min-published" in sentence
+    summary = sim.status.loadbalancers[WWW].sentence
+    assert "node node-1 is cordoned" in summary
+    assert "min-published" in summary
     (alert,) = sim.status.attention
     assert (alert.severity, alert.kind) == ("warning", "cordon-ignored")
     assert "node node-1 is cordoned" in alert.sentence
-    report(sim, A, B, C, D, cordoned=(A, C))
-    assert (published_ips(sim), sim.kinds()) == ((B, D), [])
+    report_nodes(sim, A, B, C, D, cordoned_ips=(A, C))
+    assert (published_ips(sim), sim.alert_kinds()) == ((B, D), [])
 
 
 def test_min_published_keeps_a_healthy_cordoned_node_instead_of_a_failed_one() -> None:
     sim = published_sim(A, B, C, min_published=2)
     sim.vote_all({A: "down"})
     sim.wait(1)
-    report(sim, A, B, C, cordoned=(C,))
+    report_nodes(sim, A, B, C, cordoned_ips=(C,))
     assert published_ips(sim) == (B, C)
     sim.vote_all({C: "down"})
     sim.wait(1)
@@ -164,24 +165,24 @@ def test_min_published_keeps_a_healthy_cordoned_node_instead_of_a_failed_one() -
 
 
 def test_cordon_does_not_remove_the_last_healthy_address_of_an_ip_version() -> None:
-    a6, b6 = "2001:db8::1", "2001:db8::2"
-    sim = published_sim(A, B, a6, b6)
+    ipv6_a, ipv6_b = "2001:db8::1", "2001:db8::2"
+    sim = published_sim(A, B, ipv6_a, ipv6_b)
     sim.vote_all({A: "down"})
     sim.wait(1)
-    report(sim, A, B, a6, b6, cordoned=(B, b6))
-    assert published_ips(sim) == (B, a6)
+    report_nodes(sim, A, B, ipv6_a, ipv6_b, cordoned_ips=(B, ipv6_b))
+    assert published_ips(sim) == (B, ipv6_a)
     assert "no uncordoned IPv4 endpoint" in sim.status.loadbalancers[WWW].sentence
     sim.vote_all("up")
     sim.wait(30)
-    assert published_ips(sim) == (A, a6)
+    assert published_ips(sim) == (A, ipv6_a)
     sim.vote_all({A: "down"})
     sim.wait(1)
-    assert published_ips(sim) == (B, a6)
+    assert published_ips(sim) == (B, ipv6_a)
 
 
 def test_node_that_joins_cordoned_does_not_add_an_ip_version() -> None:
     sim = published_sim(A)
-    report(sim, A, "2001:db8::2", cordoned=("2001:db8::2",))
+    report_nodes(sim, A, "2001:db8::2", cordoned_ips=("2001:db8::2",))
     sim.vote_all("up")
     sim.wait(10)
     assert published_ips(sim) == (A,)
@@ -193,8 +194,8 @@ def test_cordoned_primaries_do_not_prevent_a_failover_to_the_standby() -> None:
     sim.feed(EndpointsDiscovered({SOURCE: (*primaries, standby)}))
     sim.vote_all("up")
     sim.wait(5)
-    cordoned = (one.as_cordoned("node-1") for one in primaries)
-    sim.feed(EndpointsDiscovered({SOURCE: (*cordoned, standby)}))
+    cordoned_targets = (target.as_cordoned("node-1") for target in primaries)
+    sim.feed(EndpointsDiscovered({SOURCE: (*cordoned_targets, standby)}))
     assert published_ips(sim) == (B,)
 
 
@@ -203,14 +204,16 @@ def test_nodes_beyond_the_size_of_an_rrset_replace_cordoned_ones() -> None:
     old_addresses = [f"198.18.{i // 250}.{i % 250 + 1}" for i in range(1000)]
     old_addresses += [f"2001:db8::{i + 1:x}" for i in range(1000)]
     sim = ControllerSim(settings(edge_lb(up_after_s=0))).start()
-    report(sim, *old_addresses)
+    report_nodes(sim, *old_addresses)
     sim.vote_all("up")
-    report(sim, A, *old_addresses)
+    report_nodes(sim, A, *old_addresses)
     sim.vote_all("up")
     assert set(published_ips(sim)) == set(old_addresses)
     assert "1 more address is not published" in sim.status.loadbalancers[WWW].sentence
-    (omitted,) = (one for one in sim.status.loadbalancers[WWW].endpoints if not one.published)
-    assert omitted.reason.startswith("over the limit of 1000 addresses per IP version; ")
-    report(sim, A, *old_addresses, cordoned=(old_addresses[0],))
+    (omitted_view,) = (
+        view for view in sim.status.loadbalancers[WWW].endpoints if not view.published
+    )
+    assert omitted_view.reason.startswith("over the limit of 1000 addresses per IP version; ")
+    report_nodes(sim, A, *old_addresses, cordoned_ips=(old_addresses[0],))
     assert set(published_ips(sim)) == {A, *old_addresses[1:]}
-    assert sim.kinds() == []
+    assert sim.alert_kinds() == []

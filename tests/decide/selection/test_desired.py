@@ -31,64 +31,80 @@ def candidate(
     address: str,
     state: AddressState,
     *,
-    published: bool = True,
+    is_published: bool = True,
     priority: int = 0,
     healthy_mono: float = 0.0,
 ) -> AddressCandidate:
-    return AddressCandidate(address, priority, state, published, healthy_mono)
+    return AddressCandidate(address, priority, state, is_published, healthy_mono)
 
 
 def select(
     *candidates: AddressCandidate,
     also_in_dns: Sequence[str] = (),
     history: AddressHistory | None = None,
-    unchecked: Collection[str] = (),
+    unchecked_ips: Collection[str] = (),
     **policy: object,
 ) -> Selection:
-    published = (*(c.address for c in candidates if c.is_in_dns), *also_in_dns)
-    inputs = SelectionInput(Policy(**policy), candidates, published, history or AddressHistory())
-    desired = choose_addresses(inputs)
-    healthy = frozenset(c.address for c in candidates if c.state == "healthy")
-    explained = {a for a, why in desired.omission_reasons(healthy).items() if why in OMISSION_TEXTS}
-    assert explained == healthy.difference(desired.addresses), "OMISSION_TEXTS lacks a reason"
-    return Selection(desired.addresses, SelectionExplainer(inputs, desired, unchecked).sentence())
+    published_ips = (*(c.address for c in candidates if c.is_in_dns), *also_in_dns)
+    inputs = SelectionInput(
+        Policy(**policy), candidates, published_ips, history or AddressHistory()
+    )
+    desired_addresses = choose_addresses(inputs)
+    healthy_ips = frozenset(c.address for c in candidates if c.state == "healthy")
+    explained_ips = {
+        a
+        for a, reason in desired_addresses.omission_reasons(healthy_ips).items()
+        if reason in OMISSION_TEXTS
+    }
+    assert explained_ips == healthy_ips.difference(desired_addresses.addresses), (
+        "OMISSION_TEXTS lacks a reason"
+    )
+    return Selection(
+        desired_addresses.addresses,
+        SelectionExplainer(inputs, desired_addresses, unchecked_ips).sentence(),
+    )
 
 
 def test_safety_page_lists_the_rules_in_the_order_of_the_code() -> None:
     page = (ROOT / "docs/internals/safety.md").read_text()
-    documented = re.findall(r"^ +\| `(\w+)` \| ([a-z, -]+) \|", page, re.MULTILINE)
+    documented_rules = re.findall(r"^ +\| `(\w+)` \| ([a-z, -]+) \|", page, re.MULTILINE)
     rules = (*ADDRESS_RULES, *CNAME_RULES)
-    assert documented == [(rule.__name__, ", ".join(conditions)) for rule, conditions in rules]
+    assert documented_rules == [
+        (rule.__name__, ", ".join(conditions)) for rule, conditions in rules
+    ]
 
 
 def test_preferred_priority_in_unknown_state_does_not_displace_a_healthy_one() -> None:
     """This happens if the agents stop reporting while the standby's withdrawal is held."""
-    unknown, healthy = candidate(A, "unknown"), candidate(B, "healthy", priority=1)
-    selection = select(unknown, healthy)
+    unknown_primary, healthy_standby = candidate(A, "unknown"), candidate(B, "healthy", priority=1)
+    selection = select(unknown_primary, healthy_standby)
     assert selection.addresses == (A, B)
     assert "priority 0 endpoints is unknown" in selection.sentence
 
 
 def test_preferred_priority_in_unknown_state_stays_published() -> None:
     assert select(
-        candidate(A, "unknown"), candidate(B, "healthy", published=False, priority=1)
+        candidate(A, "unknown"), candidate(B, "healthy", is_published=False, priority=1)
     ).addresses == (A,)
 
 
 def test_omitted_address_has_the_reason_of_the_step_that_last_removed_it() -> None:
-    desired = DesiredAddresses((A,)).because(Why.BEST_PRIORITY)
-    desired = desired._replace(addresses=(A, B)).because(Why.MIN_PUBLISHED)
-    assert desired.omission_reasons(frozenset({A, B, C})) == {C: Why.BEST_PRIORITY}
-    desired = desired._replace(addresses=(A,)).because(Why.SIZE_LIMIT)
-    assert desired.omission_reasons(frozenset({A, B, C})) == {
+    desired_addresses = DesiredAddresses((A,)).because(Why.BEST_PRIORITY)
+    desired_addresses = desired_addresses._replace(addresses=(A, B)).because(Why.MIN_PUBLISHED)
+    assert desired_addresses.omission_reasons(frozenset({A, B, C})) == {C: Why.BEST_PRIORITY}
+    desired_addresses = desired_addresses._replace(addresses=(A,)).because(Why.SIZE_LIMIT)
+    assert desired_addresses.omission_reasons(frozenset({A, B, C})) == {
         B: Why.SIZE_LIMIT,
         C: Why.BEST_PRIORITY,
     }
 
 
 def test_healthy_preferred_priority_is_published_alone() -> None:
-    healthy, worse = candidate(A, "healthy", published=False), candidate(B, "healthy", priority=1)
-    assert select(healthy, worse).addresses == (A,)
+    primary, standby = (
+        candidate(A, "healthy", is_published=False),
+        candidate(B, "healthy", priority=1),
+    )
+    assert select(primary, standby).addresses == (A,)
 
 
 def test_force_down_and_drain_work_while_no_agent_reports() -> None:
@@ -99,8 +115,11 @@ def test_force_down_and_drain_work_while_no_agent_reports() -> None:
 
 def test_force_down_does_not_withdraw_the_last_published_address() -> None:
     """No other address is in DNS or known to be healthy."""
-    forced, other = candidate(A, "forced-down"), candidate(B, "unknown", published=False)
-    assert select(forced, other).addresses == (A,)
+    forced_candidate, unknown_candidate = (
+        candidate(A, "forced-down"),
+        candidate(B, "unknown", is_published=False),
+    )
+    assert select(forced_candidate, unknown_candidate).addresses == (A,)
 
 
 def test_explanation_names_a_published_address_of_unknown_health() -> None:
@@ -113,17 +132,17 @@ def test_explanation_names_a_published_address_of_unknown_health() -> None:
 
 def test_explanation_never_claims_dns_is_unchanged_when_an_address_is_withdrawn() -> None:
     states: list[AddressState] = ["healthy", "unhealthy", "unknown", "drained", "forced-down"]
-    of_each = [
+    variants_per_address = [
         [
-            candidate(address, state, published=published, priority=priority)
-            for state, published in product(states, (True, False))
+            candidate(address, state, is_published=is_published, priority=priority)
+            for state, is_published in product(states, (True, False))
         ]
         for priority, address in enumerate((A, B, C))
     ]
-    for candidates in product(*of_each):
-        published = [*(c.address for c in candidates if c.is_in_dns), "192.0.2.9"]
+    for candidates in product(*variants_per_address):
+        published_ips = [*(c.address for c in candidates if c.is_in_dns), "192.0.2.9"]
         selection = select(*candidates, also_in_dns=["192.0.2.9"])
-        if not {*published} <= {*selection.addresses}:
+        if not {*published_ips} <= {*selection.addresses}:
             assert "DNS is unchanged" not in selection.sentence, (candidates, selection)
             assert "records are kept" not in selection.sentence, (candidates, selection)
 
@@ -133,39 +152,52 @@ IPV6_A, IPV6_B = "2001:db8::6", "2001:db8::7"
 
 def test_min_published_percentage_applies_per_address_family() -> None:
     """The most recently healthy addresses stay; a number would count both families."""
-    ipv4 = [
+    ipv4_candidates = [
         candidate(A, "healthy"),
         candidate(B, "unhealthy", healthy_mono=1.0),
         candidate(C, "unhealthy", healthy_mono=2.0),
     ]
-    ipv6 = [
+    ipv6_candidates = [
         candidate(IPV6_A, "unhealthy", healthy_mono=3.0),
         candidate(IPV6_B, "unhealthy", healthy_mono=4.0),
     ]
-    selection = select(*ipv4, *ipv6, min_published=0.5)
+    selection = select(*ipv4_candidates, *ipv6_candidates, min_published=0.5)
     assert selection.addresses == (A, C, IPV6_B)
     assert selection.sentence.endswith(f"{C}, {IPV6_B} stay in DNS (min-published = 50%)")
-    assert select(*ipv4, *ipv6, min_published=1).addresses == (A,)
-    assert select(*ipv4, *ipv6, min_published=1.0).addresses == (A, B, C, IPV6_A, IPV6_B)
-    assert select(*ipv4, *ipv6, min_published=0.0).addresses == (A,)
+    assert select(*ipv4_candidates, *ipv6_candidates, min_published=1).addresses == (A,)
+    assert select(*ipv4_candidates, *ipv6_candidates, min_published=1.0).addresses == (
+        A,
+        B,
+        C,
+        IPV6_A,
+        IPV6_B,
+    )
+    assert select(*ipv4_candidates, *ipv6_candidates, min_published=0.0).addresses == (A,)
 
 
 def test_min_published_percentage_ignores_drained_and_standby_addresses() -> None:
-    healthy, down = candidate(A, "healthy"), candidate(B, "unhealthy", healthy_mono=1.0)
-    drained = candidate(C, "drained")
-    standby = candidate("192.0.2.4", "healthy", published=False, priority=1)
-    assert select(healthy, down, drained, standby, min_published=0.5).addresses == (A,)
-    assert select(healthy, down, drained, standby, min_published=0.6).addresses == (A, B)
+    healthy_candidate, down_candidate = (
+        candidate(A, "healthy"),
+        candidate(B, "unhealthy", healthy_mono=1.0),
+    )
+    drained_candidate = candidate(C, "drained")
+    standby = candidate("192.0.2.4", "healthy", is_published=False, priority=1)
+    assert select(
+        healthy_candidate, down_candidate, drained_candidate, standby, min_published=0.5
+    ).addresses == (A,)
+    assert select(
+        healthy_candidate, down_candidate, drained_candidate, standby, min_published=0.6
+    ).addresses == (A, B)
 
 
 def test_unchecked_address_is_counted_separately() -> None:
-    unchecked = candidate(B, "unknown", published=False)
-    selection = select(candidate(A, "healthy"), unchecked, unchecked=[B])
+    unchecked_candidate = candidate(B, "unknown", is_published=False)
+    selection = select(candidate(A, "healthy"), unchecked_candidate, unchecked_ips=[B])
     assert selection.sentence == "1 of 2 addresses healthy, 1 not checked yet"
 
 
 def test_kept_address_is_named_if_it_is_not_the_one_that_is_down() -> None:
-    selection = select(candidate(A, "unhealthy", published=False), also_in_dns=[B])
+    selection = select(candidate(A, "unhealthy", is_published=False), also_in_dns=[B])
     assert selection.sentence == (
         f"the only address is down, so DNS keeps {B}, which is not among the endpoints "
         "(when-all-down = keep)"
@@ -173,8 +205,8 @@ def test_kept_address_is_named_if_it_is_not_the_one_that_is_down() -> None:
 
 
 def test_restored_address_is_not_described_as_kept() -> None:
-    down = [candidate(A, "unhealthy"), candidate(B, "unhealthy")]
-    selection = select(*down, history=AddressHistory(withdrawn_s={A: 5.0}))
+    down_candidates = [candidate(A, "unhealthy"), candidate(B, "unhealthy")]
+    selection = select(*down_candidates, history=AddressHistory(withdrawn_s={A: 5.0}))
     assert selection.sentence == (
         "0 of 2 addresses healthy; they stay in DNS as a last resort (when-all-down = keep)"
     )

@@ -36,16 +36,18 @@ def test_ttl_of_an_unmanaged_record_is_unchanged_while_health_is_unknown() -> No
     assert not sim.applied_plans
 
 
-@pytest.mark.parametrize(("before", "is_adopted"), [("up", True), ("unknown", False)])
+@pytest.mark.parametrize(("initial_vote", "is_adopted"), [("up", True), ("unknown", False)])
 def test_record_is_adopted_if_it_was_desired_before_its_first_read(
-    before: str, is_adopted: bool
+    initial_vote: str, is_adopted: bool
 ) -> None:
     """Rule 3.3 of `safety.md`."""
     sim = ControllerSim(settings(balancer(WWW, A, B, C)))
     sim.publish(WWW, A, B, ttl=3600)
-    sim.start(lease=False).vote_all({A: "up", B: "up", C: "down" if is_adopted else before})
+    sim.start(with_lease=False).vote_all(
+        {A: "up", B: "up", C: "down" if is_adopted else initial_vote}
+    )
     sim.vote_all({B: "down"})
-    sim.feed(LeaseChanged(sim.lease()))
+    sim.feed(LeaseChanged(sim.make_lease()))
     assert sim.dns(WWW) == ((A,) if is_adopted else (A, B))
     assert bool(sim.held_ids()) != is_adopted
 
@@ -54,16 +56,16 @@ def test_record_is_adopted_if_an_address_fails_before_another_has_a_result() -> 
     """Rule 3.3 of `safety.md`."""
     sim = ControllerSim(settings(balancer(WWW, A, B)))
     sim.publish(WWW, A, B)
-    sim.start(lease=False).vote_all({A: "up"})
+    sim.start(with_lease=False).vote_all({A: "up"})
     sim.wait(1)
     sim.vote_all({A: "down"})
     sim.vote_all({B: "up"})
-    sim.feed(LeaseChanged(sim.lease()))
+    sim.feed(LeaseChanged(sim.make_lease()))
     assert (sim.dns(WWW), sim.held_ids()) == ((B,), [])
 
 
 @pytest.mark.parametrize(
-    ("results", "is_adopted"),
+    ("vote_rounds", "is_adopted"),
     [
         ([{B: "down"}], True),
         ([{B: "down", C: "down"}], True),
@@ -74,27 +76,29 @@ def test_record_is_adopted_if_an_address_fails_before_another_has_a_result() -> 
     ],
 )
 def test_address_with_a_check_pending_is_adopted_only_if_a_passing_check_fails(
-    results: list[dict[str, str]], is_adopted: bool
+    vote_rounds: list[dict[str, str]], is_adopted: bool
 ) -> None:
     """Rule 3.3 of `safety.md`."""
     second_check = endpoint(f"tcp://{C}:80", address=B)
     sim = ControllerSim(settings(balancer(WWW, A, B, second_check)))
     sim.publish(WWW, A, B)
     sim.start().vote_all({B: "up"})
-    for votes in (*results, {A: "up"}):
+    for votes in (*vote_rounds, {A: "up"}):
         sim.wait(1)
         sim.vote_all(votes)
     assert sim.dns(WWW) == ((A,) if is_adopted else (A, B))
     assert bool(sim.held_ids()) != is_adopted
     sim.wait(5)
-    is_from_start = any("since checks began" in alert.sentence for alert in sim.status.attention)
-    assert is_from_start != is_adopted
+    reports_never_healthy = any(
+        "since checks began" in alert.sentence for alert in sim.status.attention
+    )
+    assert reports_never_healthy != is_adopted
 
 
 def test_address_that_worked_only_as_a_standby_does_not_cause_adoption() -> None:
     """Rule 3.3 of `safety.md`."""
-    as_standby = endpoint(f"tcp://{C}:80", address=B, priority=1)
-    sim = ControllerSim(settings(balancer(WWW, A, B, as_standby)))
+    standby_endpoint = endpoint(f"tcp://{C}:80", address=B, priority=1)
+    sim = ControllerSim(settings(balancer(WWW, A, B, standby_endpoint)))
     sim.publish(WWW, A, B)
     sim.start().vote_all({A: "up", B: "down", C: "up"})
     sim.wait(1)
@@ -112,10 +116,10 @@ def test_record_that_is_edited_to_an_earlier_desired_set_is_not_adopted() -> Non
     sim.publish(WWW, A, B)
     sim.command("sync")
     assert sim.dns(WWW) == (A, B)
-    assert "held-first-contact" in sim.kinds()
+    assert "held-first-contact" in sim.alert_kinds()
 
 
-def with_new_name() -> ControllerSim:
+def sim_with_new_name() -> ControllerSim:
     """Return a running simulation whose new name has a standby already known to be healthy."""
     other_lb = balancer("other.example.org", D)
     sim = ControllerSim(settings(other_lb)).start()
@@ -126,18 +130,20 @@ def with_new_name() -> ControllerSim:
     return sim
 
 
-@pytest.mark.parametrize(("primary", "expected"), [("up", A), ("down", D)])
-def test_new_name_waits_for_the_first_result_of_its_primary(primary: str, expected: str) -> None:
+@pytest.mark.parametrize(("primary_vote", "expected_ip"), [("up", A), ("down", D)])
+def test_new_name_waits_for_the_first_result_of_its_primary(
+    primary_vote: str, expected_ip: str
+) -> None:
     """Rule 3.3 of `safety.md`."""
-    sim = with_new_name()
+    sim = sim_with_new_name()
     sim.wait(5)
-    sim.vote_all({A: primary})
+    sim.vote_all({A: primary_vote})
     sim.wait(5)
-    assert written_values(sim) == [(expected,)]
+    assert written_values(sim) == [(expected_ip,)]
 
 
 def test_new_name_publishes_its_standby_if_the_primary_stays_unknown() -> None:
-    sim = with_new_name()
+    sim = sim_with_new_name()
     sim.wait(12)
     assert not sim.applied_plans
     sim.wait(1)
@@ -146,11 +152,11 @@ def test_new_name_publishes_its_standby_if_the_primary_stays_unknown() -> None:
 
 def test_new_name_waits_for_discovery_even_if_the_lease_comes_late() -> None:
     sim = ControllerSim(settings(replace(discovering_balancer(), endpoints=(STANDBY,)))).start(
-        lease=False
+        with_lease=False
     )
     sim.vote_all("up")
     sim.wait(30)
-    sim.feed(LeaseChanged(sim.lease()))
+    sim.feed(LeaseChanged(sim.make_lease()))
     sim.wait(2)
     discover(sim, A)
     sim.vote_all("up")
@@ -158,7 +164,7 @@ def test_new_name_waits_for_discovery_even_if_the_lease_comes_late() -> None:
     assert written_values(sim) == [(A,)]
 
 
-def restarted_after_primary_failed() -> ControllerSim:
+def sim_restarted_with_primary_down() -> ControllerSim:
     """Return a new process whose published primary A is down, and whose standby is healthy.
 
     The standby serves another name, so it does not wait for `up-after`. B has no result yet.
@@ -174,20 +180,20 @@ def restarted_after_primary_failed() -> ControllerSim:
     return sim
 
 
-@pytest.mark.parametrize(("primary", "expected"), [("up", B), ("down", D)])
+@pytest.mark.parametrize(("primary_vote", "expected_ip"), [("up", B), ("down", D)])
 def test_existing_name_waits_for_its_other_primary_after_a_start(
-    primary: str, expected: str
+    primary_vote: str, expected_ip: str
 ) -> None:
     """Rule 3.3 of `safety.md`."""
-    sim = restarted_after_primary_failed()
+    sim = sim_restarted_with_primary_down()
     assert f"for the first health state of {B}" in sim.status.loadbalancers[WWW].sentence
-    sim.vote_all({B: primary})
+    sim.vote_all({B: primary_vote})
     sim.wait(3.1)
-    assert written_values(sim) == [(expected,)]
+    assert written_values(sim) == [(expected_ip,)]
 
 
 def test_wait_of_an_existing_name_ends_10_s_after_the_start() -> None:
-    sim = restarted_after_primary_failed()
+    sim = sim_restarted_with_primary_down()
     sim.wait(4.9)
     assert not sim.applied_plans
     sim.wait(0.2)
@@ -196,13 +202,13 @@ def test_wait_of_an_existing_name_ends_10_s_after_the_start() -> None:
 
 @pytest.mark.parametrize("command", [("drain", A), ("force-down", A), ("force-up", D)])
 def test_wait_after_a_start_does_not_delay_an_override(command: tuple[str, str]) -> None:
-    sim = restarted_after_primary_failed()
+    sim = sim_restarted_with_primary_down()
     assert sim.command(*command).ok
     assert sim.dns(WWW) == (D,)
 
 
 def test_new_name_publishes_a_standby_that_is_forced_up_at_once() -> None:
-    sim = with_new_name()
+    sim = sim_with_new_name()
     assert sim.command("force-up", D).ok
     assert sim.dns(WWW) == (D,)
 

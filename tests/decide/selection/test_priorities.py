@@ -8,151 +8,164 @@ from dnslb.decide.changes.active_config import load_balancer_digests
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
 
-DB = "db-read.example.org"
+DB_NAME = "db-read.example.org"
 A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
-HOSTS = {
+CHECK_HOSTS = {
     address: {"replica": f"10.0.0.{i}", "primary": f"10.0.1.{i}"}
     for i, address in enumerate((A, B, C))
 }
 
 
-def replicas_then_primary() -> LoadBalancer:
+def patroni_balancer() -> LoadBalancer:
     """Build the endpoints of Patroni, which returns 200 at /replica or at /primary.
 
     Each check has its own host here, because `ControllerSim.vote` distinguishes checks by host.
     """
     return balancer(
-        DB,
-        *(endpoint(f"http://{HOSTS[a]['replica']}:8008/replica", a) for a in HOSTS),
-        *(endpoint(f"http://{HOSTS[a]['primary']}:8008/primary", a, priority=1) for a in HOSTS),
+        DB_NAME,
+        *(endpoint(f"http://{CHECK_HOSTS[a]['replica']}:8008/replica", a) for a in CHECK_HOSTS),
+        *(
+            endpoint(f"http://{CHECK_HOSTS[a]['primary']}:8008/primary", a, priority=1)
+            for a in CHECK_HOSTS
+        ),
     )
 
 
 def role_votes(**states: str) -> dict[str, str]:
     """The votes on both endpoints of each server: "replica", "primary" or "down"."""
     return {
-        HOSTS[address][role]: "up" if states[key] == role else "down"
-        for key, address in (("a", A), ("b", B), ("c", C))
+        CHECK_HOSTS[address][role]: "up" if states[server] == role else "down"
+        for server, address in (("a", A), ("b", B), ("c", C))
         for role in ("replica", "primary")
     }
 
 
 def test_database_primary_is_the_standby_for_its_replicas() -> None:
-    sim = ControllerSim(settings(replicas_then_primary())).start()
+    sim = ControllerSim(settings(patroni_balancer())).start()
     sim.vote_all(role_votes(a="primary", b="replica", c="replica"))
     sim.wait(5)
-    assert sim.dns(DB) == (B, C)
-    view = sim.status.loadbalancers[DB]
+    assert sim.dns(DB_NAME) == (B, C)
+    view = sim.status.loadbalancers[DB_NAME]
     assert (view.state, view.down_addresses, view.down_since) == ("healthy", (), {})
     assert not [alert for alert in sim.status.attention if alert.severity != "info"]
-    texts = {one.endpoint.label: one.reason for one in view.endpoints if one.published}
-    assert texts[f"http://{HOSTS[B]['primary']}:8008/primary"].endswith(
+    reasons_by_label = {
+        endpoint_view.endpoint.label: endpoint_view.reason
+        for endpoint_view in view.endpoints
+        if endpoint_view.published
+    }
+    assert reasons_by_label[f"http://{CHECK_HOSTS[B]['primary']}:8008/primary"].endswith(
         "but the address counts as healthy because its check at another priority passes"
     )
 
     sim.vote_all(role_votes(a="primary", b="down", c="down"))
     sim.wait(5)
-    assert sim.dns(DB) == (A,)
-    assert sim.status.loadbalancers[DB].state == "degraded"
+    assert sim.dns(DB_NAME) == (A,)
+    assert sim.status.loadbalancers[DB_NAME].state == "degraded"
 
     sim.vote_all(role_votes(a="primary", b="replica", c="replica"))
     sim.wait(5)
-    assert sim.dns(DB) == (B, C)
-    assert sim.status.loadbalancers[DB].state == "healthy"
+    assert sim.dns(DB_NAME) == (B, C)
+    assert sim.status.loadbalancers[DB_NAME].state == "healthy"
 
 
 def test_dns_follows_the_new_roles_after_a_database_failover() -> None:
-    sim = ControllerSim(settings(replicas_then_primary())).start()
+    sim = ControllerSim(settings(patroni_balancer())).start()
     sim.vote_all(role_votes(a="primary", b="replica", c="replica"))
     sim.wait(5)
     sim.vote_all(role_votes(a="down", b="down", c="replica"))
     sim.wait(5)
     sim.vote_all(role_votes(a="replica", b="primary", c="replica"))
     sim.wait(60)
-    assert sim.dns(DB) == (A, C)
-    assert sim.status.loadbalancers[DB].state == "healthy"
+    assert sim.dns(DB_NAME) == (A, C)
+    assert sim.status.loadbalancers[DB_NAME].state == "healthy"
 
 
 def test_replicas_with_unknown_health_are_not_demoted_to_standby() -> None:
-    sim = ControllerSim(settings(replicas_then_primary())).start()
+    sim = ControllerSim(settings(patroni_balancer())).start()
     sim.vote_all(role_votes(a="primary", b="replica", c="replica"))
     sim.wait(5)
-    sim.vote_all({HOSTS[a]["replica"]: "unknown" for a in HOSTS})
+    sim.vote_all({CHECK_HOSTS[a]["replica"]: "unknown" for a in CHECK_HOSTS})
     sim.wait(60)
-    assert sim.dns(DB) == (B, C)
+    assert sim.dns(DB_NAME) == (B, C)
 
 
 def test_drain_of_an_address_applies_at_each_of_its_priorities() -> None:
-    sim = ControllerSim(settings(replicas_then_primary())).start()
+    sim = ControllerSim(settings(patroni_balancer())).start()
     sim.vote_all(role_votes(a="primary", b="replica", c="replica"))
     sim.wait(5)
     assert sim.command("drain", B).ok
-    assert sim.dns(DB) == (C,)
+    assert sim.dns(DB_NAME) == (C,)
     sim.vote_all(role_votes(a="primary", b="replica", c="down"))
     sim.wait(5)
-    assert sim.dns(DB) == (A,)
+    assert sim.dns(DB_NAME) == (A,)
 
 
-@pytest.mark.parametrize("swapped", [False, True])
+@pytest.mark.parametrize("is_swapped", [False, True])
 def test_swapping_the_priorities_of_two_checks_changes_the_config_fingerprint(
-    swapped: bool,
+    is_swapped: bool,
 ) -> None:
-    one, two = ("replica", "primary") if swapped else ("primary", "replica")
+    preferred_role, standby_role = ("replica", "primary") if is_swapped else ("primary", "replica")
     lb = balancer(
-        DB, endpoint(f"http://{A}:8008/{one}"), endpoint(f"http://{A}:8008/{two}", priority=1)
+        DB_NAME,
+        endpoint(f"http://{A}:8008/{preferred_role}"),
+        endpoint(f"http://{A}:8008/{standby_role}", priority=1),
     )
-    first = balancer(
-        DB, endpoint(f"http://{A}:8008/primary"), endpoint(f"http://{A}:8008/replica", priority=1)
+    original_lb = balancer(
+        DB_NAME,
+        endpoint(f"http://{A}:8008/primary"),
+        endpoint(f"http://{A}:8008/replica", priority=1),
     )
-    assert (load_balancer_digests(lb)[5:] == load_balancer_digests(first)[5:]) is not swapped
+    assert (
+        load_balancer_digests(lb)[5:] == load_balancer_digests(original_lb)[5:]
+    ) is not is_swapped
 
 
 def test_enough_1_reports_healthy_while_one_address_is_up() -> None:
     """Only a database's primary passes at /primary, and after a failover only the new one."""
-    lb = balancer(DB, A, B, C, enough=1)
+    lb = balancer(DB_NAME, A, B, C, enough=1)
     sim = ControllerSim(settings(lb)).start()
     sim.vote_all({A: "up", B: "down", C: "down"})
     sim.wait(5)
-    assert sim.dns(DB) == (A,)
-    view = sim.status.loadbalancers[DB]
+    assert sim.dns(DB_NAME) == (A,)
+    view = sim.status.loadbalancers[DB_NAME]
     assert (view.state, view.down_addresses, view.down_count) == ("healthy", (), 0)
     assert not sim.status.attention
 
     sim.vote_all("down")
     sim.wait(5)
-    assert sim.dns(DB) == (A,)
-    assert sim.status.loadbalancers[DB].state == "down"
+    assert sim.dns(DB_NAME) == (A,)
+    assert sim.status.loadbalancers[DB_NAME].state == "down"
     sim.vote_all({A: "down", B: "up", C: "down"})
     sim.wait(4)
-    assert sim.dns(DB) == (B,)
-    assert sim.status.loadbalancers[DB].state == "healthy"
+    assert sim.dns(DB_NAME) == (B,)
+    assert sim.status.loadbalancers[DB_NAME].state == "healthy"
 
 
 def test_without_enough_a_down_address_stays_published_briefly_after_an_outage() -> None:
-    sim = ControllerSim(settings(balancer(DB, A, B, C))).start()
+    sim = ControllerSim(settings(balancer(DB_NAME, A, B, C))).start()
     sim.vote_all({A: "up", B: "down", C: "down"})
     sim.wait(5)
     sim.vote_all("down")
     sim.wait(5)
     sim.vote_all({A: "down", B: "up", C: "down"})
     sim.wait(4)
-    assert sim.dns(DB) == (A, B)
+    assert sim.dns(DB_NAME) == (A, B)
 
 
 def test_healthy_standby_gives_its_priority_as_the_reason_until_it_takes_over() -> None:
     sim = ControllerSim(
-        settings(balancer(DB, A, endpoint(f"http://{B}:80/", B, priority=1)))
+        settings(balancer(DB_NAME, A, endpoint(f"http://{B}:80/", B, priority=1)))
     ).start()
 
-    def reasons() -> list[str]:
-        return [one.reason for one in sim.status.loadbalancers[DB].endpoints]
+    def endpoint_reasons() -> list[str]:
+        return [view.reason for view in sim.status.loadbalancers[DB_NAME].endpoints]
 
     sim.vote_all("up")
     sim.wait(5)
-    active, standby = reasons()
-    assert "standby" not in active
-    assert standby == f"standby (priority 1); {active}"
+    active_reason, standby_reason = endpoint_reasons()
+    assert "standby" not in active_reason
+    assert standby_reason == f"standby (priority 1); {active_reason}"
     sim.vote_all({A: "down", B: "up"})
     sim.wait(5)
-    assert sim.dns(DB) == (B,)
-    assert reasons()[1] == active
+    assert sim.dns(DB_NAME) == (B,)
+    assert endpoint_reasons()[1] == active_reason

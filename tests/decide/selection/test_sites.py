@@ -27,8 +27,8 @@ def start_sim(*loadbalancers: LoadBalancer) -> ControllerSim:
 
 
 def test_drained_site_is_withdrawn_from_all_names_including_later_ones() -> None:
-    www = balancer(WWW, site_endpoint("fra", FRA_1), site_endpoint("ams", AMS_1))
-    sim = start_sim(www, balancer(API, site_endpoint("fra", FRA_2), site_endpoint("ams", AMS_2)))
+    www_lb = balancer(WWW, site_endpoint("fra", FRA_1), site_endpoint("ams", AMS_1))
+    sim = start_sim(www_lb, balancer(API, site_endpoint("fra", FRA_2), site_endpoint("ams", AMS_2)))
     response = sim.command("drain", "site:FRA")
     assert response.sentence == "site fra (2 endpoints in 2 load balancers) is drained"
     assert (sim.dns(WWW), sim.dns(API)) == ((AMS_1,), (AMS_2,))
@@ -46,8 +46,8 @@ def test_drained_site_is_withdrawn_from_all_names_including_later_ones() -> None
 
 
 def test_drained_site_still_serves_names_with_no_other_healthy_address() -> None:
-    www = balancer(WWW, site_endpoint("fra", FRA_1), site_endpoint("ams", AMS_1))
-    sim = start_sim(www, balancer(API, site_endpoint("fra", FRA_2)))
+    www_lb = balancer(WWW, site_endpoint("fra", FRA_1), site_endpoint("ams", AMS_1))
+    sim = start_sim(www_lb, balancer(API, site_endpoint("fra", FRA_2)))
     response = sim.command("drain", "site:fra")
     assert response.sentence.endswith(f"stay in DNS for {API} as a last resort")
     assert (sim.dns(WWW), sim.dns(API)) == ((AMS_1,), (FRA_2,))
@@ -93,8 +93,8 @@ def test_endpoint_override_takes_precedence_over_its_site_override() -> None:
 
 
 def test_a_site_can_be_drained_in_one_name_alone() -> None:
-    www = balancer(WWW, site_endpoint("fra", FRA_1), site_endpoint("ams", AMS_1))
-    sim = start_sim(www, balancer(API, site_endpoint("fra", FRA_2), site_endpoint("ams", AMS_2)))
+    www_lb = balancer(WWW, site_endpoint("fra", FRA_1), site_endpoint("ams", AMS_1))
+    sim = start_sim(www_lb, balancer(API, site_endpoint("fra", FRA_2), site_endpoint("ams", AMS_2)))
     assert sim.command("drain", "site:fra", lb=WWW).ok
     assert (sim.dns(WWW), sim.dns(API)) == ((AMS_1,), (FRA_2, AMS_2))
     assert sim.command("clear", "site:fra", lb=API).ok
@@ -138,86 +138,91 @@ def test_site_drain_without_expiry_raises_an_alert_with_the_clear_command() -> N
     assert alert.next == "dnslbctl clear site:fra"
 
 
-def site_endpoints(site: str, network: str, count: int, priority: int = 0) -> list[Endpoint]:
-    return [site_endpoint(site, f"{network}.{i}", priority) for i in range(1, count + 1)]
+def site_endpoints(site: str, ip_prefix: str, count: int, priority: int = 0) -> list[Endpoint]:
+    return [site_endpoint(site, f"{ip_prefix}.{i}", priority) for i in range(1, count + 1)]
 
 
-FRA, AMS = site_endpoints("fra", "192.0.2", 8), site_endpoints("ams", "198.51.100", 4)
+FRA_ENDPOINTS, AMS_ENDPOINTS = (
+    site_endpoints("fra", "192.0.2", 8),
+    site_endpoints("ams", "198.51.100", 4),
+)
 
 
-def fail(sim: ControllerSim, endpoints: list[Endpoint]) -> None:
+def vote_down(sim: ControllerSim, endpoints: list[Endpoint]) -> None:
     sim.vote_all({e.address: "down" for e in endpoints})
 
 
 def test_failure_of_one_whole_site_is_exempt_from_the_withdrawal_limit() -> None:
     """Without sites, the guard would not allow withdrawing 8 of 12 addresses."""
-    sim = start_sim(balancer(WWW, *FRA, *AMS))
-    fail(sim, FRA)
-    assert sorted(sim.dns(WWW)) == [e.address for e in AMS]
+    sim = start_sim(balancer(WWW, *FRA_ENDPOINTS, *AMS_ENDPOINTS))
+    vote_down(sim, FRA_ENDPOINTS)
+    assert sorted(sim.dns(WWW)) == [e.address for e in AMS_ENDPOINTS]
     assert not sim.held_ids()
 
 
 @pytest.mark.parametrize("pause_s", [0, 10])
 def test_two_sites_that_fail_at_once_are_held(pause_s: float) -> None:
-    sim = start_sim(balancer(WWW, *FRA, *AMS))
+    sim = start_sim(balancer(WWW, *FRA_ENDPOINTS, *AMS_ENDPOINTS))
     if pause_s:
-        fail(sim, FRA)
+        vote_down(sim, FRA_ENDPOINTS)
         sim.wait(pause_s)
-        fail(sim, AMS[1:])
-        assert sorted(sim.dns(WWW)) == [e.address for e in AMS]
+        vote_down(sim, AMS_ENDPOINTS[1:])
+        assert sorted(sim.dns(WWW)) == [e.address for e in AMS_ENDPOINTS]
     else:
-        fail(sim, FRA + AMS[1:])
+        vote_down(sim, FRA_ENDPOINTS + AMS_ENDPOINTS[1:])
         assert len(sim.dns(WWW)) == 6
     assert len(sim.held_ids()) == 1
 
 
 def test_withdrawal_limit_applies_to_a_name_with_only_one_site() -> None:
-    sim = start_sim(balancer(WWW, *FRA, *site_endpoints("fra", "198.51.100", 4)))
-    fail(sim, FRA)
+    sim = start_sim(balancer(WWW, *FRA_ENDPOINTS, *site_endpoints("fra", "198.51.100", 4)))
+    vote_down(sim, FRA_ENDPOINTS)
     assert len(sim.dns(WWW)) == 6
     assert len(sim.held_ids()) == 1
 
 
 def test_failover_to_a_standby_site_and_back_in_one_window_needs_no_approval() -> None:
-    standby = site_endpoints("ams", "198.51.100", 8, priority=1)
-    sim = start_sim(balancer(WWW, *FRA, *standby))
-    fail(sim, FRA)
+    standbys = site_endpoints("ams", "198.51.100", 8, priority=1)
+    sim = start_sim(balancer(WWW, *FRA_ENDPOINTS, *standbys))
+    vote_down(sim, FRA_ENDPOINTS)
     sim.wait(5)
-    assert sorted(sim.dns(WWW)) == [e.address for e in standby]
+    assert sorted(sim.dns(WWW)) == [e.address for e in standbys]
     sim.vote_all("up")
     sim.wait(10)
-    assert sorted(sim.dns(WWW)) == [e.address for e in FRA]
+    assert sorted(sim.dns(WWW)) == [e.address for e in FRA_ENDPOINTS]
     assert not sim.held_ids()
 
 
 def test_zero_max_withdraw_also_applies_to_a_whole_site() -> None:
-    sim = start_sim(balancer(WWW, *FRA, *AMS, max_withdraw=0.0))
-    fail(sim, FRA)
+    sim = start_sim(balancer(WWW, *FRA_ENDPOINTS, *AMS_ENDPOINTS, max_withdraw=0.0))
+    vote_down(sim, FRA_ENDPOINTS)
     assert len(sim.dns(WWW)) == 12
 
 
 def test_zero_total_limit_also_applies_to_a_whole_site() -> None:
     """Rule 4.4 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(WWW, *FRA, *AMS), guard=GuardSettings(0.0))).start()
+    sim = ControllerSim(
+        settings(balancer(WWW, *FRA_ENDPOINTS, *AMS_ENDPOINTS), guard=GuardSettings(0.0))
+    ).start()
     sim.vote_all("up")
     sim.wait(5)
-    fail(sim, FRA)
+    vote_down(sim, FRA_ENDPOINTS)
     assert len(sim.dns(WWW)) == 12
 
 
 def test_status_counts_endpoints_per_site_and_a_down_site_raises_one_alert() -> None:
-    names = [balancer(name, *FRA[:2], *AMS[:1]) for name in (WWW, API)]
-    sim = start_sim(*names)
+    lbs = [balancer(name, *FRA_ENDPOINTS[:2], *AMS_ENDPOINTS[:1]) for name in (WWW, API)]
+    sim = start_sim(*lbs)
     assert [(s.name, s.names, *s.counts) for s in sim.status.sites] == [
         ("ams", 2, 2, 2, 0, 2),
         ("fra", 2, 4, 4, 0, 4),
     ]
-    fail(sim, FRA[:2])
+    vote_down(sim, FRA_ENDPOINTS[:2])
     assert [(s.name, *s.counts) for s in sim.status.sites][1] == ("fra", 4, 0, 4, 0)
-    outage, alert = [alert for alert in sim.status.attention if alert.severity == "warning"]
-    assert (alert.kind, alert.subject, alert.part_of) == ("site-down", "fra", outage.subject)
+    outage_alert, alert = [alert for alert in sim.status.attention if alert.severity == "warning"]
+    assert (alert.kind, alert.subject, alert.part_of) == ("site-down", "fra", outage_alert.subject)
 
-    sim.settings = settings(names[0])
+    sim.settings = settings(lbs[0])
     sim.feed(SettingsChanged(sim.settings))
     assert [(s.name, s.names) for s in sim.status.sites] == [("ams", 1), ("fra", 1)]
     assert sim.command("drain", "site:fra").ok

@@ -34,15 +34,15 @@ def fail_in_turn(sim: ControllerSim, *addresses: str, gap_s: float = 1.0) -> Non
         sim.wait(gap_s)
 
 
-def restart(old_sim: ControllerSim, *, down_s: float = 1.0, **options: object) -> ControllerSim:
+def restart(old_sim: ControllerSim, *, downtime_s: float = 1.0, **options: object) -> ControllerSim:
     """Another process that takes over what was stored."""
     new_sim = ControllerSim(
         replace(old_sim.settings, **options),  # type: ignore[arg-type]
         records=old_sim.records,
         state=old_sim.state,
-        now=old_sim.now.advanced_by(down_s),
+        now=old_sim.now.advanced_by(downtime_s),
     )
-    return new_sim.start(guard_age_s=down_s)
+    return new_sim.start(guard_age_s=downtime_s)
 
 
 @pytest.mark.parametrize("addresses", [(A, B, C), (A, B, IPV6_A), (IPV6_A, IPV6_B), (A, IPV6_A)])
@@ -50,8 +50,8 @@ def test_all_addresses_are_republished_when_the_last_one_fails(addresses: tuple[
     sim = healthy_sim(*addresses)
     fail_in_turn(sim, *addresses)
     assert published_ips(sim) == addresses
-    for first in addresses:
-        sim.vote_all({first: "up"})
+    for address in addresses:
+        sim.vote_all({address: "up"})
         sim.wait(0.5)
         assert published_ips(sim) == addresses, "the set is whole throughout the recovery"
     sim.wait(60)
@@ -67,12 +67,12 @@ def test_address_withdrawn_over_ten_minutes_ago_is_not_republished() -> None:
     assert published_ips(sim) == (B, C)
 
 
-@pytest.mark.parametrize("kind", ["drain", "force-down"])
-def test_address_withdrawn_by_an_override_is_not_republished(kind: CommandKind) -> None:
+@pytest.mark.parametrize("command_kind", ["drain", "force-down"])
+def test_address_withdrawn_by_an_override_is_not_republished(command_kind: CommandKind) -> None:
     """Rule 4.9 of `safety.md`."""
     sim = healthy_sim(A, B, C)
     fail_in_turn(sim, A)
-    assert sim.command(kind, A).ok
+    assert sim.command(command_kind, A).ok
     fail_in_turn(sim, B, C)
     assert published_ips(sim) == (B, C)
 
@@ -110,21 +110,21 @@ def test_total_outage_does_not_republish_a_long_withdrawn_address() -> None:
 
 
 def test_ten_minute_republish_window_keeps_running_across_a_restart() -> None:
-    for downtime_s, expected in ((300, (A, B, C)), (700, (B, C))):
+    for downtime_s, expected_ips in ((300, (A, B, C)), (700, (B, C))):
         sim = healthy_sim(A, B, C)
         fail_in_turn(sim, A, gap_s=100)
-        sim = restart(sim, down_s=downtime_s)
+        sim = restart(sim, downtime_s=downtime_s)
         sim.vote_all({A: "down", B: "up", C: "up"})
         sim.wait(5)
         fail_in_turn(sim, B, C)
-        assert published_ips(sim) == expected
+        assert published_ips(sim) == expected_ips
 
 
-@pytest.mark.parametrize("together", [True, False])
-def test_total_outage_state_survives_a_restart(together: bool) -> None:
+@pytest.mark.parametrize("is_simultaneous", [True, False])
+def test_total_outage_state_survives_a_restart(is_simultaneous: bool) -> None:
     """If all failed at one instant, DNS never changed, so the outage itself must be stored."""
     sim = healthy_sim(A, B, IPV6_A)
-    if together:
+    if is_simultaneous:
         sim.vote_all("down")
     else:
         fail_in_turn(sim, A, B, IPV6_A)
@@ -150,10 +150,10 @@ def test_new_leader_continues_the_recovery_grace_period() -> None:
     sim.vote_all({A: "up"})
     sim.wait(5)
     new_sim = ControllerSim(sim.settings, records=sim.records, state=sim.state, now=sim.now)
-    new_sim.start(lease=False)
+    new_sim.start(with_lease=False)
     new_sim.vote_all({A: "up", B: "down", C: "down"})
     new_sim.wait(1)
-    new_sim.feed(LeaseChanged(new_sim.lease()))
+    new_sim.feed(LeaseChanged(new_sim.make_lease()))
     new_sim.vote_all({})
     new_sim.wait(5)
     assert published_ips(new_sim) == (A, B, C)
@@ -182,7 +182,7 @@ def test_a_reload_during_the_outage_changes_nothing() -> None:
     fail_in_turn(sim, A, B, C)
     changed_lb = balancer(WWW, *(endpoint(f"http://{a}:80") for a in (A, B, C)))
     sim.settings = replace(sim.settings, loadbalancers=(changed_lb,))
-    sim._votes.clear()
+    sim._votes_by_agent.clear()
     sim.feed(SettingsChanged(sim.settings))
     assert published_ips(sim) == (A, B, C)
     sim.vote_all({A: "down", B: "up", C: "down"})
@@ -276,7 +276,7 @@ def alert_texts(status: Status, kind: str) -> list[str]:
     return [alert.sentence for alert in status.attention if alert.kind == kind]
 
 
-def alerts_of(sim: ControllerSim, kind: str) -> list[tuple[str, str]]:
+def alert_severities_and_texts(sim: ControllerSim, kind: str) -> list[tuple[str, str]]:
     return [
         (alert.severity, alert.sentence) for alert in sim.status.attention if alert.kind == kind
     ]
@@ -285,15 +285,15 @@ def alerts_of(sim: ControllerSim, kind: str) -> list[tuple[str, str]]:
 def test_losing_all_addresses_of_one_family_raises_a_warning() -> None:
     """The name is served and the status would be green, but clients without IPv6 get no address."""
     sim = healthy_sim(A, B, IPV6_A)
-    assert alerts_of(sim, "family-down") == []
+    assert alert_severities_and_texts(sim, "family-down") == []
     sim.vote_all({A: "down", B: "down"})
     assert published_ips(sim) == (IPV6_A,)
-    ((severity, sentence),) = alerts_of(sim, "family-down")
+    ((severity, message),) = alert_severities_and_texts(sim, "family-down")
     assert severity == "warning"
-    assert sentence == f"{WWW}: all IPv4 addresses are down, so it has no IPv4 record in DNS"
+    assert message == f"{WWW}: all IPv4 addresses are down, so it has no IPv4 record in DNS"
     sim.vote_all({A: "up"})
     sim.wait(20)
-    assert alerts_of(sim, "family-down") == []
+    assert alert_severities_and_texts(sim, "family-down") == []
 
 
 def test_removed_unhealthy_address_is_withdrawn_before_its_replacement_is_up() -> None:
@@ -314,33 +314,33 @@ def test_replacement_with_unknown_health_raises_a_warning_after_a_minute() -> No
     sim.feed(SettingsChanged(sim.settings))
     sim.vote_all({A: "up"})
     sim.wait(50)
-    assert alerts_of(sim, "awaited") == []
+    assert alert_severities_and_texts(sim, "awaited") == []
     sim.wait(20)
-    ((severity, sentence),) = alerts_of(sim, "awaited")
+    ((severity, message),) = alert_severities_and_texts(sim, "awaited")
     assert severity == "warning"
-    assert sentence.startswith(f"{WWW}: waiting for health check results for {C}; until then")
-    assert sentence.endswith("addresses that were removed from the configuration stay in DNS")
+    assert message.startswith(f"{WWW}: waiting for health check results for {C}; until then")
+    assert message.endswith("addresses that were removed from the configuration stay in DNS")
     assert published_ips(sim) == (A, B)
     sim.vote_all({C: "up"})
     sim.wait(5)
-    assert alerts_of(sim, "awaited") == []
+    assert alert_severities_and_texts(sim, "awaited") == []
     assert published_ips(sim) == (A, C)
 
 
 def test_losing_an_address_family_of_a_standby_priority_raises_an_alert() -> None:
     """Its addresses were published as the standby for a failed address of the other family."""
-    first, second, ipv4 = "2001:db8::1", "2001:db8::2", "192.0.2.2"
+    primary_ipv6, standby_ipv6, standby_ipv4 = "2001:db8::1", "2001:db8::2", "192.0.2.2"
     standbys = [
-        endpoint(f"tcp://[{second}]:80", priority=1),
-        endpoint(f"tcp://{ipv4}:80", priority=1),
+        endpoint(f"tcp://[{standby_ipv6}]:80", priority=1),
+        endpoint(f"tcp://{standby_ipv4}:80", priority=1),
     ]
-    lb = balancer(WWW, endpoint(f"tcp://[{first}]:80"), *standbys)
+    lb = balancer(WWW, endpoint(f"tcp://[{primary_ipv6}]:80"), *standbys)
     sim = ControllerSim(settings(lb)).start()
-    sim.vote_all({first: "down", second: "up", ipv4: "up"})
+    sim.vote_all({primary_ipv6: "down", standby_ipv6: "up", standby_ipv4: "up"})
     sim.wait(5)
-    assert sim.dns(WWW) == (ipv4,)
-    assert alerts_of(sim, "family-down") == []
-    sim.vote_all({ipv4: "down"})
+    assert sim.dns(WWW) == (standby_ipv4,)
+    assert alert_severities_and_texts(sim, "family-down") == []
+    sim.vote_all({standby_ipv4: "down"})
     sim.wait(5)
     assert sim.dns(WWW) == ()
-    assert len(alerts_of(sim, "family-down")) == 1
+    assert len(alert_severities_and_texts(sim, "family-down")) == 1

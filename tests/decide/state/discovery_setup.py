@@ -11,13 +11,13 @@ WWW, SOURCE = "www.example.org", "lb.provider.example"
 A, B, C, D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
 
 
-def discovering_balancer(*listed: str, place: str = SOURCE, **policy: object) -> LoadBalancer:
+def discovering_balancer(*static_ips: str, source: str = SOURCE, **policy: object) -> LoadBalancer:
     """Endpoints behind a host name, beside those that are listed."""
-    pattern = endpoint(f"tcp://{ANY_ADDRESS}:80")
-    plain = balancer(WWW, *listed).endpoints if listed else ()
-    sources = (EndpointSource(place, (pattern,)),)
-    return LoadBalancer(WWW, plain, Policy(**policy), sources)  # type: ignore[arg-type]
+    template = endpoint(f"tcp://{ANY_ADDRESS}:80")
+    static_endpoints = balancer(WWW, *static_ips).endpoints if static_ips else ()
+    sources = (EndpointSource(source, (template,)),)
+    return LoadBalancer(WWW, static_endpoints, Policy(**policy), sources)  # type: ignore[arg-type]
 
 
-def discover(sim: ControllerSim, *addresses: str, place: str = SOURCE) -> None:
-    sim.feed(EndpointsDiscovered({place: tuple(Target(address) for address in addresses)}))
+def discover(sim: ControllerSim, *addresses: str, source: str = SOURCE) -> None:
+    sim.feed(EndpointsDiscovered({source: tuple(Target(address) for address in addresses)}))

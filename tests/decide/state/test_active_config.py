@@ -26,7 +26,7 @@ from tests.decide.state.active_config_setup import (
     sim_with_active_config,
 )
 
-A6, B6 = "2001:db8::1", "2001:db8::2"
+IPV6_A, IPV6_B = "2001:db8::1", "2001:db8::2"
 
 
 def test_config_differences_of_a_new_leader_are_held() -> None:
@@ -44,41 +44,43 @@ def test_config_differences_of_a_new_leader_are_held() -> None:
     assert change.cause == "configuration"
 
 
-@pytest.mark.parametrize("end", ["reload", "agreement", "release"])
-def test_name_of_the_active_configuration_that_the_leader_lacks_is_critical(end: str) -> None:
+@pytest.mark.parametrize("resolution", ["reload", "agreement", "release"])
+def test_name_of_the_active_configuration_that_the_leader_lacks_is_critical(
+    resolution: str,
+) -> None:
     """Rule 3.5 of `safety.md`."""
-    api = balancer("api.example.org", A, B)
-    sim = next_leader(sim_with_active_config(lb(A, B), api), lb(A, B))
+    api_lb = balancer("api.example.org", A, B)
+    sim = next_leader(sim_with_active_config(lb(A, B), api_lb), lb(A, B))
     [alert] = sim.status.attention
     assert (alert.severity, alert.kind) == ("critical", "leader-lacks-name")
     assert alert.sentence.startswith("api.example.org is in the cluster's active configuration but")
-    if end == "reload":
-        reload(sim, lb(A, B), api, digest="old")
-    elif end == "agreement":
+    if resolution == "reload":
+        reload(sim, lb(A, B), api_lb, digest="old")
+    elif resolution == "agreement":
         sim.feed(MemberConfigsCompared("new"))
     else:
-        assert sim.command("release", api.name).ok
-    assert sim.kinds() == (["released"] if end == "agreement" else [])
+        assert sim.command("release", api_lb.name).ok
+    assert sim.alert_kinds() == (["released"] if resolution == "agreement" else [])
 
 
 def test_name_that_the_leader_lacks_is_critical_before_its_first_write() -> None:
-    old_sim, api = sim_with_active_config(lb(A, B)), balancer("api.example.org", C, D)
-    old_sim.feed(SettingsChanged(settings(lb(A, B), api, digest="newer")))
-    assert old_sim.dns(api.name) == ()
+    old_sim, api_lb = sim_with_active_config(lb(A, B)), balancer("api.example.org", C, D)
+    old_sim.feed(SettingsChanged(settings(lb(A, B), api_lb, digest="newer")))
+    assert old_sim.dns(api_lb.name) == ()
     sim = next_leader(old_sim, lb(A, B), digest="old")
-    assert sim.kinds() == ["leader-lacks-name"]
-    assert sim.command("release", api.name).ok
-    assert sim.kinds() == []
+    assert sim.alert_kinds() == ["leader-lacks-name"]
+    assert sim.command("release", api_lb.name).ok
+    assert sim.alert_kinds() == []
     assert sim.state.checkpoint.precedent.digest == "old"
-    assert sim.command("release", api.name).ok, "a repeated release succeeds"
+    assert sim.command("release", api_lb.name).ok, "a repeated release succeeds"
 
 
 def test_deleting_a_name_that_the_leader_lacks_removes_it_from_the_active_config() -> None:
-    api = balancer("api.example.org", A, B)
-    sim = next_leader(sim_with_active_config(lb(A, B), api), lb(A, B))
-    assert sim.command("release", api.name, delete=True).ok
+    api_lb = balancer("api.example.org", A, B)
+    sim = next_leader(sim_with_active_config(lb(A, B), api_lb), lb(A, B))
+    assert sim.command("release", api_lb.name, delete=True).ok
     sim.wait(5)
-    assert (sim.dns(api.name), sim.kinds()) == ((), [])
+    assert (sim.dns(api_lb.name), sim.alert_kinds()) == ((), [])
 
 
 def test_outdated_leader_does_not_undo_a_removal_whose_write_is_unconfirmed() -> None:
@@ -86,12 +88,14 @@ def test_outdated_leader_does_not_undo_a_removal_whose_write_is_unconfirmed() ->
     old_sim.hold_writes = True
     reload(old_sim, lb(A, B), digest="new")
     old_sim.publish(WWW, A, B)
-    outdated = settings(lb(A, B, C), digest="old")
-    sim = ControllerSim(outdated, records=old_sim.records, state=old_sim.state).start(lease=False)
+    outdated_settings = settings(lb(A, B, C), digest="old")
+    sim = ControllerSim(outdated_settings, records=old_sim.records, state=old_sim.state).start(
+        with_lease=False
+    )
     sim.vote_all("up")
     sim.wait(5)
-    sim.feed(LeaseChanged(sim.lease(term=1)))
-    assert (sim.dns(WWW), sim.kinds()) == ((A, B), ["held-configuration"])
+    sim.feed(LeaseChanged(sim.make_lease(term=1)))
+    assert (sim.dns(WWW), sim.alert_kinds()) == ((A, B), ["held-configuration"])
 
 
 def test_name_that_the_leader_removes_by_a_reload_is_only_a_warning() -> None:
@@ -110,7 +114,7 @@ def test_failover_continues_while_a_config_change_is_held() -> None:
     sim.wait(5)
     assert sim.dns(WWW) == (A, C)
     assert sim.records[next(iter(sim.records))][0] == 60
-    assert sim.kinds().count("held-configuration") == 1
+    assert sim.alert_kinds().count("held-configuration") == 1
     sim.vote_all({B: "up"})
     sim.wait(5)
     assert sim.dns(WWW) == (A, B, C)
@@ -149,7 +153,9 @@ def test_new_leader_with_the_active_config_needs_no_activation() -> None:
     sim.vote_all({A: "down"})
     sim.wait(5)
     assert sim.dns(WWW) == (B, C)
-    assert not [c for one in sim.commits for c in one.changes if isinstance(c, ActivateConfig)]
+    assert not [
+        c for commit in sim.commits for c in commit.changes if isinstance(c, ActivateConfig)
+    ]
     assert len(sim.commits) > commit_count
 
 
@@ -159,12 +165,12 @@ def test_single_instance_never_holds_a_config_change() -> None:
     assert sim.state.checkpoint.precedent == ConfigDigests()
 
 
-@pytest.mark.parametrize("agreed", [False, True])
-def test_active_config_is_stored_before_dns_is_written(agreed: bool) -> None:
+@pytest.mark.parametrize("voters_agree", [False, True])
+def test_active_config_is_stored_before_dns_is_written(voters_agree: bool) -> None:
     """A member that takes over midway must know which configuration the decisions were based on."""
     sim = next_leader(sim_with_active_config(lb(A, B)), lb(A, B, C))
     sim.hold_commits = True
-    if agreed:
+    if voters_agree:
         sim.feed(MemberConfigsCompared("new"))
     else:
         sim = sim_with_active_config(lb(A, B))
@@ -173,10 +179,10 @@ def test_active_config_is_stored_before_dns_is_written(agreed: bool) -> None:
     sim.wait(8)
     assert sim.dns(WWW) == (A, B)
     [commit] = sim.pending_commits
-    assert [type(one) for one in commit.changes] == [ActivateConfig]
+    assert [type(change) for change in commit.changes] == [ActivateConfig]
     sim.finish_commits()
     sim.wait(5)
-    assert sim.dns(WWW) == ((A, B, C) if agreed else (A, C))
+    assert sim.dns(WWW) == ((A, B, C) if voters_agree else (A, C))
 
 
 def test_config_activation_is_retried_after_a_store_failure() -> None:
@@ -196,12 +202,12 @@ def test_config_activation_is_retried_after_a_store_failure() -> None:
     assert sim.state.checkpoint.precedent.digest == "newer"
 
 
-@pytest.mark.parametrize("ruling", [True, False])
-def test_failover_continues_while_a_config_cannot_be_activated(ruling: bool) -> None:
+@pytest.mark.parametrize("has_active_config", [True, False])
+def test_failover_continues_while_a_config_cannot_be_activated(has_active_config: bool) -> None:
     """An older member that is down may not support it. The stored one, if any, applies
     meanwhile.
     """
-    old_sim = sim_with_active_config(lb(A, B, C), digest="old" if ruling else "")
+    old_sim = sim_with_active_config(lb(A, B, C), digest="old" if has_active_config else "")
     sim = ControllerSim(
         settings(lb(A, B), digest="new"), records=old_sim.records, state=old_sim.state
     )
@@ -210,10 +216,10 @@ def test_failover_continues_while_a_config_cannot_be_activated(ruling: bool) -> 
     sim.feed(MemberConfigsCompared("new"))
     sim.vote_all("up")
     sim.wait(5)
-    assert sim.dns(WWW) == ((A, B, C) if ruling else (A, B))
+    assert sim.dns(WWW) == ((A, B, C) if has_active_config else (A, B))
     sim.vote_all({B: "down"})
     sim.wait(200)
-    assert sim.dns(WWW) == ((A, C) if ruling else (A,))
+    assert sim.dns(WWW) == ((A, C) if has_active_config else (A,))
     sim.activation_error = None
     sim.wait(100)
     assert sim.dns(WWW) == (A,)
@@ -227,7 +233,7 @@ def test_pending_activation_is_dropped_if_voters_disagree_under_the_next_lease()
     sim.feed(MemberConfigsCompared("new"))
     sim.feed(LeaseChanged(None))
     sim.feed(MemberConfigsCompared(""))
-    sim.feed(LeaseChanged(sim.lease(1)))
+    sim.feed(LeaseChanged(sim.make_lease(1)))
     sim.wait(30)
     assert sim.dns(WWW) == (A, B)
     assert sim.state.checkpoint.precedent.digest == "old"
@@ -238,7 +244,7 @@ def test_pending_activation_completes_under_the_next_lease() -> None:
     sim.commit_errors.extend(["the disk is full"])
     sim.feed(MemberConfigsCompared("new"))
     sim.feed(LeaseChanged(None))
-    sim.feed(LeaseChanged(sim.lease(1)))
+    sim.feed(LeaseChanged(sim.make_lease(1)))
     sim.wait(30)
     assert sim.dns(WWW) == (A, B, C)
 
@@ -259,38 +265,47 @@ def test_name_removed_by_a_reload_leaves_the_active_config() -> None:
 
 def test_two_reloads_and_an_approval_during_a_pending_commit_all_take_effect() -> None:
     """None of them reverts what another one activated."""
-    api, mail = "api.example.org", "mail.example.org"
+    api_name, mail_name = "api.example.org", "mail.example.org"
     sim = next_leader(
-        sim_with_active_config(lb(A, B), balancer(api, A, B), balancer(mail, A, B)),
-        *(lb(A), balancer(api, A, B), balancer(mail, A, B)),
+        sim_with_active_config(lb(A, B), balancer(api_name, A, B), balancer(mail_name, A, B)),
+        *(lb(A), balancer(api_name, A, B), balancer(mail_name, A, B)),
     )
     sim.hold_commits = True
     held_ids = sim.held_ids()
-    reload(sim, lb(A), balancer(api, A), balancer(mail, A, B), digest="newer")
-    reload(sim, lb(A), balancer(api, A), balancer(mail, A), digest="newest")
+    reload(sim, lb(A), balancer(api_name, A), balancer(mail_name, A, B), digest="newer")
+    reload(sim, lb(A), balancer(api_name, A), balancer(mail_name, A), digest="newest")
     sim.feed(CommandReceived(7, Command("approve", tuple(held_ids), "kim", "test")))
-    assert {sim.dns(name) for name in (WWW, api, mail)} == {(A, B)}
+    assert {sim.dns(name) for name in (WWW, api_name, mail_name)} == {(A, B)}
     sim.finish_commits()
     sim.wait(5)
     assert sim.responses[7].ok
-    assert {sim.dns(name) for name in (WWW, api, mail)} == {(A,)}
+    assert {sim.dns(name) for name in (WWW, api_name, mail_name)} == {(A,)}
     assert sim.state.checkpoint.precedent.digest == "newest"
 
 
 def test_reload_activates_changes_only_for_names_that_were_not_held() -> None:
     """The leader's own change is applied, and changes that were already held stay held."""
-    other, changed = "api.example.org", "mail.example.org"
+    changed_name, unchanged_name = "api.example.org", "mail.example.org"
     sim = next_leader(
-        sim_with_active_config(lb(A, B, C), balancer(other, A, B), balancer(changed, A)),
+        sim_with_active_config(
+            lb(A, B, C), balancer(changed_name, A, B), balancer(unchanged_name, A)
+        ),
         lb(A, B),
-        balancer(other, A, B),
-        balancer(changed, A),
+        balancer(changed_name, A, B),
+        balancer(unchanged_name, A),
     )
     assert len(sim.held_ids()) == 1
     new_lb = balancer("new.example.org", D)
-    reload(sim, lb(A, B), balancer(other, A), balancer(changed, A), new_lb, digest="newer")
+    reload(
+        sim,
+        lb(A, B),
+        balancer(changed_name, A),
+        balancer(unchanged_name, A),
+        new_lb,
+        digest="newer",
+    )
     assert sim.dns(WWW) == (A, B, C)
-    assert sim.dns(other) == (A,)
+    assert sim.dns(changed_name) == (A,)
     assert sim.dns("new.example.org") == (D,)
     assert sim.state.checkpoint.precedent.digest not in ("", "old", "new", "newer")
     assert sim.command("approve", *sim.held_ids()).ok
@@ -302,8 +317,10 @@ def test_approval_activates_the_config_of_one_name_only() -> None:
     other_name = "api.example.org"
     old_sim = sim_with_active_config(lb(A, B), balancer(other_name, A, B))
     sim = next_leader(old_sim, lb(A), balancer(other_name, A))
-    ids = {view.key.name: view.id for view in sim.status.changes if view.state == "held"}
-    response = sim.command("approve", ids[WWW])
+    held_ids_by_name = {
+        view.key.name: view.id for view in sim.status.changes if view.state == "held"
+    }
+    response = sim.command("approve", held_ids_by_name[WWW])
     assert response.ok
     assert response.sentence == f"approved the configuration of {WWW}"
     assert (sim.dns(WWW), sim.dns(other_name)) == ((A,), (A, B))
@@ -311,7 +328,7 @@ def test_approval_activates_the_config_of_one_name_only() -> None:
     # A member with the old file needs approval to revert that.
     new_sim = next_leader(sim, lb(A, B), balancer(other_name, A, B), digest="old")
     assert (new_sim.dns(WWW), new_sim.dns(other_name)) == ((A,), (A, B))
-    assert new_sim.kinds().count("held-configuration") == 1
+    assert new_sim.alert_kinds().count("held-configuration") == 1
     new_sim.feed(MemberConfigsCompared("old"))
     new_sim.wait(5)
     assert new_sim.dns(WWW) == (A, B)
@@ -321,16 +338,16 @@ def test_an_approved_configuration_passes_the_guard_like_a_reload() -> None:
     sim = next_leader(sim_with_active_config(lb(A, B, C, D)), lb(A, max_withdraw=0.5))
     assert sim.command("approve", *sim.held_ids()).ok
     assert len(sim.dns(WWW)) == 2
-    assert "held-withdrawal" in sim.kinds()
+    assert "held-withdrawal" in sim.alert_kinds()
 
 
 def test_both_address_families_of_a_name_share_one_held_change() -> None:
-    sim = next_leader(sim_with_active_config(lb(A, B, A6, B6)), lb(A, A6))
-    [id_] = sim.held_ids()
+    sim = next_leader(sim_with_active_config(lb(A, B, IPV6_A, IPV6_B)), lb(A, IPV6_A))
+    [held_id] = sim.held_ids()
     [alert] = [alert for alert in sim.status.attention if alert.kind == "held-configuration"]
-    assert f"withdraw {B}, {B6}" in alert.sentence
-    assert sim.command("approve", id_).ok
-    assert (sim.dns(WWW), sim.dns(WWW, "AAAA")) == ((A,), (A6,))
+    assert f"withdraw {B}, {IPV6_B}" in alert.sentence
+    assert sim.command("approve", held_id).ok
+    assert (sim.dns(WWW), sim.dns(WWW, "AAAA")) == ((A,), (IPV6_A,))
 
 
 def test_name_missing_from_the_active_config_is_published_only_on_approval() -> None:
@@ -347,24 +364,27 @@ def test_name_missing_from_the_active_config_is_not_adopted_without_approval() -
     old_sim.publish(new_name, FOREIGN_IP)
     sim = next_leader(old_sim, lb(A), balancer(new_name, B), adopt_existing=True)
     assert sim.dns(new_name) == (FOREIGN_IP,)
-    assert sim.kinds().count("held-configuration") == 1
+    assert sim.alert_kinds().count("held-configuration") == 1
 
 
 def test_name_missing_from_the_config_of_a_new_leader_is_released() -> None:
     other_name = "api.example.org"
     sim = next_leader(sim_with_active_config(lb(A), balancer(other_name, B)), lb(A))
     assert sim.dns(other_name) == (B,)
-    assert (sim.status.released, sim.kinds()) == ((other_name,), ["leader-lacks-name"])
+    assert (sim.status.released, sim.alert_kinds()) == ((other_name,), ["leader-lacks-name"])
 
 
 def test_leader_with_an_invalid_config_for_a_name_keeps_its_active_config() -> None:
     """The member with the right file needs no approval when it takes over again."""
-    www, api = balancer(WWW, endpoint(f"tcp://{A}:80")), balancer("api.example.org", B)
-    first = sim_with_active_config(www, api)
+    www_lb, api_lb = balancer(WWW, endpoint(f"tcp://{A}:80")), balancer("api.example.org", B)
+    first_leader = sim_with_active_config(www_lb, api_lb)
     invalid_lb = LoadBalancer(WWW, (), fault="its configuration has a mistake: x")
-    second = next_leader(first, invalid_lb, api)
-    assert second.state.checkpoint.precedent.prints == first.state.checkpoint.precedent.prints
-    assert second.dns(WWW) == (A,)
-    third = next_leader(second, www, api, digest="old")
-    assert not third.held_ids()
-    assert third.dns(WWW) == (A,)
+    second_leader = next_leader(first_leader, invalid_lb, api_lb)
+    assert (
+        second_leader.state.checkpoint.precedent.prints
+        == first_leader.state.checkpoint.precedent.prints
+    )
+    assert second_leader.dns(WWW) == (A,)
+    third_leader = next_leader(second_leader, www_lb, api_lb, digest="old")
+    assert not third_leader.held_ids()
+    assert third_leader.dns(WWW) == (A,)

@@ -30,7 +30,7 @@ def test_endpoint_failing_a_check_that_is_not_yet_active_is_not_withdrawn() -> N
     sim.vote_all({B: "down"})
     sim.wait(5)
     assert sim.dns(WWW) == (A, B)
-    assert "held-configuration" in sim.kinds()
+    assert "held-configuration" in sim.alert_kinds()
     sim.vote_all({A: "down", B: "up"})
     sim.wait(5)
     assert sim.dns(WWW) == (B,)
@@ -46,7 +46,7 @@ def test_unapproved_priority_change_moves_no_traffic() -> None:
     sim.wait(5)
     # Its failure does not depend on priorities, but its replacement does: in doubt it stays.
     assert sim.dns(WWW) == (A,)
-    assert "held-configuration" in sim.kinds()
+    assert "held-configuration" in sim.alert_kinds()
 
 
 def test_priority_failover_works_if_both_configs_have_the_same_priorities() -> None:
@@ -115,16 +115,16 @@ def test_endpoint_order_does_not_affect_the_config_fingerprint() -> None:
 
 def test_active_config_is_stored_and_replicated() -> None:
     sim = sim_with_active_config(lb(A, B))
-    precedent = sim.state.checkpoint.precedent
-    saved = state_codec.SavedState(sim.state)
-    assert state_codec.from_bytes(state_codec.to_bytes(saved), "here").state == sim.state
-    change = ActivateConfig(precedent)
-    data = state_machine.to_bytes((change,), proposer="n1", now_wall=1.0)
-    applied = state_machine.ReplicatedStateMachine().apply(1, data)
-    assert applied.checkpoint.precedent == precedent
-    later = sim.commits[-1].changes[0]
-    assert isinstance(later, RecordDecisions)
-    assert later.apply(applied.checkpoint).precedent == precedent
+    active_config = sim.state.checkpoint.precedent
+    saved_state = state_codec.SavedState(sim.state)
+    assert state_codec.from_bytes(state_codec.to_bytes(saved_state), "here").state == sim.state
+    change = ActivateConfig(active_config)
+    entry_bytes = state_machine.to_bytes((change,), proposer="n1", now_wall=1.0)
+    apply_result = state_machine.ReplicatedStateMachine().apply(1, entry_bytes)
+    assert apply_result.checkpoint.precedent == active_config
+    last_change = sim.commits[-1].changes[0]
+    assert isinstance(last_change, RecordDecisions)
+    assert last_change.apply(apply_result.checkpoint).precedent == active_config
 
 
 def test_held_config_changes_do_not_use_the_withdrawal_budget() -> None:

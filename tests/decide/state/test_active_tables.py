@@ -15,11 +15,11 @@ from tests.doubles.name_tables import (
     stored_declarations,
 )
 
-WEB, API, TABLE = f"web.{DOMAIN}", f"api.{DOMAIN}", f'discover."{DOMAIN}"'
+WEB, API, TABLE_NAME = f"web.{DOMAIN}", f"api.{DOMAIN}", f'discover."{DOMAIN}"'
 A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 
 
-def settle(sim, *names):
+def declare_and_settle(sim, *names):
     for name in names:
         sim.feed(EndpointsDiscovered(stored_declarations(name, declaration(FRA_SOURCE, A, B))))
     sim.vote_all("up")
@@ -27,59 +27,63 @@ def settle(sim, *names):
     return sim
 
 
-def table(ttl=30):
+def make_name_tables(ttl=30):
     return (name_table(policy=Policy(ttl=ttl, returns_at_once=True)),)
 
 
 def first_leader(*lbs, names=(WEB, API)):
-    return settle(ControllerSim(settings(*lbs, digest="old", name_tables=table())).start(), *names)
+    return declare_and_settle(
+        ControllerSim(settings(*lbs, digest="old", name_tables=make_name_tables())).start(), *names
+    )
 
 
 def next_leader(old_sim, *lbs, tables=()):
     config = settings(*lbs, digest="new", name_tables=tables)
-    return settle(
+    return declare_and_settle(
         ControllerSim(config, records=old_sim.records, state=old_sim.state, now=old_sim.now).start()
     )
 
 
-def held_ids(sim):
-    return {one.key.name: one.id for one in sim.status.changes if one.state == "held"}
+def held_ids_by_name(sim):
+    return {view.key.name: view.id for view in sim.status.changes if view.state == "held"}
 
 
-@pytest.mark.parametrize("typed", [TABLE, TABLE.replace('"', "")])
-def test_missing_table_is_critical_until_its_removal_is_confirmed(typed):
+@pytest.mark.parametrize("subject", [TABLE_NAME, TABLE_NAME.replace('"', "")])
+def test_missing_table_is_critical_until_its_removal_is_confirmed(subject):
     sim = next_leader(first_leader())
     [alert] = sim.status.attention
     assert (alert.severity, alert.kind) == ("critical", "leader-lacks-name")
-    assert alert.sentence.startswith(f"{TABLE} is in the cluster's active configuration")
-    assert alert.next.endswith(f"dnslbctl release {TABLE}")
-    assert not sim.command("release", typed, delete=True).ok
-    assert sim.command("release", typed).ok
+    assert alert.sentence.startswith(f"{TABLE_NAME} is in the cluster's active configuration")
+    assert alert.next.endswith(f"dnslbctl release {TABLE_NAME}")
+    assert not sim.command("release", subject, delete=True).ok
+    assert sim.command("release", subject).ok
     sim.wait(5)
-    assert set(sim.kinds()) == {"released"}
+    assert set(sim.alert_kinds()) == {"released"}
     assert sim.dns(WEB) == sim.dns(API) == (A, B)
 
 
 def test_differing_table_fails_over_and_one_approval_covers_its_names():
-    sim = next_leader(first_leader(), tables=table(ttl=10))
-    assert held_ids(sim).keys() == {WEB, API}
-    assert all(f"any others that [{TABLE}] causes" in alert.next for alert in sim.status.attention)
+    sim = next_leader(first_leader(), tables=make_name_tables(ttl=10))
+    assert held_ids_by_name(sim).keys() == {WEB, API}
+    assert all(
+        f"any others that [{TABLE_NAME}] causes" in alert.next for alert in sim.status.attention
+    )
     sim.vote_all({A: "down"})
     sim.wait(1)
     assert sim.records[WEB, "A"] == (30, (B,))
-    reply = sim.command("approve", held_ids(sim)[WEB])
-    assert reply.sentence == f"approved the configuration of {TABLE}"
+    reply = sim.command("approve", held_ids_by_name(sim)[WEB])
+    assert reply.sentence == f"approved the configuration of {TABLE_NAME}"
     sim.wait(5)
     assert sim.records[WEB, "A"] == sim.records[API, "A"] == (10, (B,))
 
 
 def test_declaration_does_not_replace_a_name_that_the_active_configuration_has():
-    sim = next_leader(first_leader(balancer(WEB, C), names=()), tables=table())
-    settle(sim, WEB)
-    assert (sim.dns(WEB), sim.kinds()) == ((C,), ["held-configuration"])
-    assert sim.command("approve", held_ids(sim)[WEB]).ok
+    sim = next_leader(first_leader(balancer(WEB, C), names=()), tables=make_name_tables())
+    declare_and_settle(sim, WEB)
+    assert (sim.dns(WEB), sim.alert_kinds()) == ((C,), ["held-configuration"])
+    assert sim.command("approve", held_ids_by_name(sim)[WEB]).ok
     sim.wait(5)
-    assert (sim.dns(WEB), sim.kinds()) == ((A, B), [])
+    assert (sim.dns(WEB), sim.alert_kinds()) == ((A, B), [])
 
 
 def test_release_of_a_declared_name_names_its_object():

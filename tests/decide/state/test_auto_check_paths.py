@@ -12,17 +12,17 @@ from dnslb.model.balancers.auto_checks import (
 )
 from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
 from dnslb.model.votes.health import DOWN, UP, Report
-from tests.decide.auto_check_servers import WWW, result
+from tests.decide.auto_check_servers import WWW, check_message
 from tests.decide.controller_sim import ControllerSim, settings
 from tests.reasons import decode_reasons
 
 A, B = "192.0.2.1", "192.0.2.2"
 
 
-def site(path: str = "/", options_path: str = "") -> LoadBalancer:
+def website_lb(path: str = "/", options_path: str = "") -> LoadBalancer:
     servers = [template_endpoint(WWW, address, path) for address in (A, B)]
-    visits = checks_before_detection(servers, options_path)
-    return LoadBalancer(WWW, visits.checks, Policy(returns_at_once=True), visits=visits)
+    auto_checks = checks_before_detection(servers, options_path)
+    return LoadBalancer(WWW, auto_checks.checks, Policy(returns_at_once=True), visits=auto_checks)
 
 
 def published_sim(lb: LoadBalancer) -> ControllerSim:
@@ -31,13 +31,15 @@ def published_sim(lb: LoadBalancer) -> ControllerSim:
     return sim.start()
 
 
-def report_statuses(sim: ControllerSim, statuses: Mapping[str, tuple[str, str]]) -> None:
+def report_statuses(sim: ControllerSim, statuses_by_address: Mapping[str, tuple[str, str]]) -> None:
     """Report for 15 s each address's status codes for GET and for OPTIONS."""
     for _ in range(3):
         for agent in 3 * sim.settings.agents:
             monitors, now = sim.status.monitors, sim.now
             results = [
-                result(monitor, (statuses[monitor.host][is_options_check(monitor)],) * 2)
+                check_message(
+                    monitor, (statuses_by_address[monitor.host][is_options_check(monitor)],) * 2
+                )
                 for monitor in monitors.monitors
             ]
             votes = bytes(DOWN if text else UP for text in results)
@@ -49,37 +51,37 @@ def report_statuses(sim: ControllerSim, statuses: Mapping[str, tuple[str, str]])
 
 
 def test_failed_options_request_withdraws_a_server_whose_page_is_cached() -> None:
-    sim = published_sim(site(options_path="/api/x"))
+    sim = published_sim(website_lb(options_path="/api/x"))
     report_statuses(sim, {A: ("200", "404"), B: ("200", "501")})
     assert sim.dns(WWW) == (A, B)
     report_statuses(sim, {A: ("200", "405"), B: ("200", "502")})
     assert sim.dns(WWW) == (A,)
-    requests = [one.asks for one in sim.status.loadbalancers[WWW].endpoints]
+    requests = [view.asks for view in sim.status.loadbalancers[WWW].endpoints]
     assert requests == [f"https://{WWW}/", f"https://{WWW}/api/x"]
     assert sim.status.loadbalancers[WWW].endpoints[1].reason.startswith("OPTIONS request: ")
 
 
 def test_misspelled_path_is_reported_and_leaves_dns_unchanged() -> None:
-    sim = published_sim(site("/helth"))
+    sim = published_sim(website_lb("/helth"))
     report_statuses(sim, {A: ("404", ""), B: ("404", "")})
     assert sim.dns(WWW) == (A, B)
-    (alert,) = [one for one in sim.status.attention if one.kind == "visitors"]
+    (alert,) = [alert for alert in sim.status.attention if alert.kind == "visitors"]
     assert "404" in alert.sentence
     assert alert.next.startswith("set path to a page that works")
 
 
 def test_adding_a_path_keeps_drains_and_the_detected_check() -> None:
-    sim = published_sim(site())
+    sim = published_sim(website_lb())
     report_statuses(sim, {A: ("200", ""), B: ("200", "")})
     assert sim.command("drain", B, lb=WWW).ok
-    sim.feed(SettingsChanged(settings(site("/health", "/health"))))
+    sim.feed(SettingsChanged(settings(website_lb("/health", "/health"))))
     report_statuses(sim, {A: ("200", "405"), B: ("200", "405")})
-    assert f"https://{A}:443/health" in [one.url for one in sim.status.monitors.monitors]
+    assert f"https://{A}:443/health" in [monitor.url for monitor in sim.status.monitors.monitors]
     assert sim.dns(WWW) == (A,)
 
 
 def test_changed_front_page_still_advises_learn_while_options_succeeds() -> None:
-    sim = published_sim(site(options_path="/api/x"))
+    sim = published_sim(website_lb(options_path="/api/x"))
     report_statuses(sim, {A: ("200", "404"), B: ("200", "404")})
     report_statuses(sim, {A: ("404", "404"), B: ("404", "404")})
     assert any(f"dnslbctl learn {WWW}" in alert.next for alert in sim.status.attention)

@@ -11,7 +11,7 @@ from tests.decide.auto_check_servers import (
     WWW,
     Responses,
     auto_checked_balancer,
-    report,
+    report_responses,
 )
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
@@ -21,10 +21,10 @@ A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 def report_for(sim: ControllerSim, responses: Responses, seconds: float = 5.0) -> None:
     """Let all agents report these responses, also for the checks that are derived from them."""
     for _ in range(3):
-        report(sim, responses)
+        report_responses(sim, responses)
     for _ in range(int(seconds // 5)):
         sim.wait(5, keep_fresh=False)
-        report(sim, responses)
+        report_responses(sim, responses)
 
 
 def published_sim(*addresses: str, **options: object) -> ControllerSim:
@@ -33,26 +33,26 @@ def published_sim(*addresses: str, **options: object) -> ControllerSim:
     return sim.start()
 
 
-def urls(sim: ControllerSim) -> list[str]:
+def monitor_urls(sim: ControllerSim) -> list[str]:
     return [monitor.url for monitor in sim.status.monitors.monitors]
 
 
 def test_dns_is_unchanged_until_a_check_is_auto_detected_and_then_follows_health() -> None:
     sim = published_sim(A, B)
-    assert urls(sim)[:2] == [f"https://{A}:443/", f"http://{A}:80/"]
+    assert monitor_urls(sim)[:2] == [f"https://{A}:443/", f"http://{A}:80/"]
     report_for(sim, {A: (REFUSED, REFUSED), B: (REFUSED, REFUSED)}, 60)
     assert sim.dns(WWW) == (A, B)
     (alert,) = [alert for alert in sim.status.attention if alert.kind == "visitors"]
     assert "192.0.2.1: https connection refused" in alert.sentence
     assert "smtp://192.0.2.1" in alert.next
     report_for(sim, {A: ("200", "200"), B: ("200", "200")})
-    assert urls(sim) == [
+    assert monitor_urls(sim) == [
         f"https://{A}:443/",
         f"tcp://{A}:443",
         f"https://{B}:443/",
         f"tcp://{B}:443",
     ]
-    assert "visitors" not in sim.kinds()
+    assert "visitors" not in sim.alert_kinds()
     report_for(sim, {A: ("200", "200"), B: ("502", "200")})
     assert sim.dns(WWW) == (A,)
 
@@ -63,9 +63,14 @@ def test_status_shows_one_endpoint_per_address_regardless_of_its_checks() -> Non
 
     def endpoint_states() -> list[tuple[str, str, str]]:
         view = sim.status.loadbalancers[WWW]
-        living = [one for one in view.endpoints if one.counts_as == "living"]
-        assert (view.living, view.total) == (len(living), 2)
-        return [(one.endpoint.address, one.asks, one.verdict.state) for one in view.endpoints]
+        healthy_views = [
+            endpoint_view for endpoint_view in view.endpoints if endpoint_view.counts_as == "living"
+        ]
+        assert (view.living, view.total) == (len(healthy_views), 2)
+        return [
+            (endpoint_view.endpoint.address, endpoint_view.asks, endpoint_view.verdict.state)
+            for endpoint_view in view.endpoints
+        ]
 
     assert endpoint_states() == [(A, url, "unknown"), (B, url, "unknown")]
     for response, state in (("200", "up"), ("502", "down"), ("200", "up"), (CLOSED, "down")):
@@ -97,10 +102,10 @@ def test_once_healthy_server_that_fails_is_withdrawn_even_by_a_new_leader() -> N
 def test_one_agent_alone_cannot_determine_the_auto_detected_check() -> None:
     """Safety rule 4.14."""
     sim = published_sim(A)
-    report(sim, {A: ("200", "200")}, "a1")
-    assert f"http://{A}:80/" in urls(sim)
-    report(sim, {A: ("200", "200")}, "a2")
-    assert f"http://{A}:80/" not in urls(sim)
+    report_responses(sim, {A: ("200", "200")}, "a1")
+    assert f"http://{A}:80/" in monitor_urls(sim)
+    report_responses(sim, {A: ("200", "200")}, "a2")
+    assert f"http://{A}:80/" not in monitor_urls(sim)
 
 
 def test_status_404_from_all_servers_counts_as_down_until_the_learn_command() -> None:
@@ -119,31 +124,31 @@ def test_status_404_from_all_servers_counts_as_down_until_the_learn_command() ->
 def test_temporary_certbot_listener_does_not_change_the_auto_detected_check() -> None:
     """Certbot listens on port 80 of a mail server for a few seconds."""
     sim = published_sim(A, B)
-    mail, certbot = (REFUSED, REFUSED), (REFUSED, "200")
-    report_for(sim, {A: mail, B: mail})
-    report_for(sim, {A: certbot, B: mail}, 20)
+    mail_responses, certbot_responses = (REFUSED, REFUSED), (REFUSED, "200")
+    report_for(sim, {A: mail_responses, B: mail_responses})
+    report_for(sim, {A: certbot_responses, B: mail_responses}, 20)
     (alert,) = [alert for alert in sim.status.attention if alert.kind == "visitors"]
     assert "started to respond" in alert.sentence
-    report_for(sim, {A: mail, B: mail}, 60)
-    assert f"http://{A}:80/" in urls(sim)
+    report_for(sim, {A: mail_responses, B: mail_responses}, 60)
+    assert f"http://{A}:80/" in monitor_urls(sim)
     assert sim.dns(WWW) == (A, B)
-    report_for(sim, {A: certbot, B: certbot}, 40)
-    assert f"https://{A}:443/" in urls(sim)
-    assert "visitors" not in sim.kinds()
-    report_for(sim, {A: certbot, B: mail})
+    report_for(sim, {A: certbot_responses, B: certbot_responses}, 40)
+    assert f"https://{A}:443/" in monitor_urls(sim)
+    assert "visitors" not in sim.alert_kinds()
+    report_for(sim, {A: certbot_responses, B: mail_responses})
     assert sim.dns(WWW) == (A,)
 
 
 def test_check_moves_from_http_to_https_once_all_servers_serve_https() -> None:
     sim = published_sim(A, B)
     report_for(sim, {A: (REFUSED, "200"), B: (REFUSED, "200")})
-    assert f"tcp://{A}:80" in urls(sim)
+    assert f"tcp://{A}:80" in monitor_urls(sim)
     report_for(sim, {A: ("200", REFUSED), B: (REFUSED, "200")}, 60)
-    assert f"tcp://{A}:80" in urls(sim)
+    assert f"tcp://{A}:80" in monitor_urls(sim)
     report_for(sim, {A: ("200", REFUSED), B: ("200", REFUSED)}, 25)
-    assert f"tcp://{A}:80" in urls(sim)
+    assert f"tcp://{A}:80" in monitor_urls(sim)
     report_for(sim, {A: ("200", REFUSED), B: ("200", REFUSED)}, 15)
-    assert f"tcp://{A}:443" in urls(sim)
+    assert f"tcp://{A}:443" in monitor_urls(sim)
     assert sim.status.loadbalancers[WWW].state == "healthy"
 
 
@@ -174,7 +179,7 @@ def test_only_the_port_is_checked_if_agents_do_not_trust_the_certificate() -> No
     report_for(sim, {A: (tls_error, REFUSED), B: (REFUSED, REFUSED)})
     assert sim.dns(WWW) == (A,)
     report_for(sim, {A: ("200", REFUSED), B: (REFUSED, REFUSED)})
-    assert f"https://{A}:443/" in urls(sim)
+    assert f"https://{A}:443/" in monitor_urls(sim)
 
 
 def test_override_survives_a_change_of_the_auto_detected_check() -> None:
@@ -222,9 +227,9 @@ def test_failure_to_store_an_auto_detected_check_is_reported_and_retried() -> No
 def test_five_hundred_names_on_a_server_share_its_checks() -> None:
     names = [f"n{i}.example.org" for i in range(500)]
     sim = ControllerSim(settings(*(auto_checked_balancer(A, name=name) for name in names))).start()
-    report(sim, {A: ("200", "200")})
+    report_responses(sim, {A: ("200", "200")})
     monitors = sim.status.monitors.monitors
     assert [m.url for m in monitors if m.protocol == "tcp"] == [f"tcp://{A}:443"]
-    pages = [1 / m.interval_s for m in monitors if m.protocol == "https"]
-    assert len(pages) == 500
-    assert sum(pages) <= 1.0
+    https_check_rates = [1 / m.interval_s for m in monitors if m.protocol == "https"]
+    assert len(https_check_rates) == 500
+    assert sum(https_check_rates) <= 1.0

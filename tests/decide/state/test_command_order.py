@@ -31,8 +31,8 @@ _sequence_numbers = count(1000)
 
 @pytest.fixture
 def sim() -> ControllerSim:
-    at_site = replace(endpoint(f"tcp://{C}:80"), site="fra")
-    lbs = balancer(WWW, A, B, at_site), balancer(API, A, B, f"tcp://{B}:81", at_site)
+    site_endpoint = replace(endpoint(f"tcp://{C}:80"), site="fra")
+    lbs = balancer(WWW, A, B, site_endpoint), balancer(API, A, B, f"tcp://{B}:81", site_endpoint)
     new_sim = ControllerSim(settings(*lbs)).start()
     new_sim.vote_all("up")
     new_sim.wait(5)
@@ -44,34 +44,34 @@ def stamp_command(sim: ControllerSim, line: str, **fields: object) -> Command:
     kind, *args = line.split()
     sim.now = sim.now.advanced_by(0.001)
     stamp = Stamp.make(sim.state.operator.revision, sim.token, sim.now.boot)
-    id_, lb = str(next(_sequence_numbers)), args[1] if args[1:] else None
-    command = Command(kind, tuple(args[:1]), "kim", id_, lb, **fields)  # type: ignore[arg-type]
-    return replace(command, id=id_, stamp=stamp)
+    cmd_id, lb = str(next(_sequence_numbers)), args[1] if args[1:] else None
+    command = Command(kind, tuple(args[:1]), "kim", cmd_id, lb, **fields)  # type: ignore[arg-type]
+    return replace(command, id=cmd_id, stamp=stamp)
 
 
-def send(sim: ControllerSim, command: Command) -> int:
+def send_command(sim: ControllerSim, command: Command) -> int:
     ticket = next(_sequence_numbers)
     sim.feed(CommandReceived(ticket, command))
     return ticket
 
 
-def run(sim: ControllerSim, command: Command | str) -> RespondToCommand:
-    ticket = send(sim, stamp_command(sim, command) if isinstance(command, str) else command)
+def run_command(sim: ControllerSim, command: Command | str) -> RespondToCommand:
+    ticket = send_command(sim, stamp_command(sim, command) if isinstance(command, str) else command)
     return sim.responses[ticket]
 
 
 def restart(sim: ControllerSim) -> ControllerSim:
     state = from_bytes(to_bytes(SavedState(sim.state)), "the file").state
-    new_sim = ControllerSim(sim.settings, records=sim.records, state=state).start(lease=False)
-    new_sim.feed(LeaseChanged(new_sim.lease(term=sim.token.term + 1, nonce="n2")))
+    new_sim = ControllerSim(sim.settings, records=sim.records, state=state).start(with_lease=False)
+    new_sim.feed(LeaseChanged(new_sim.make_lease(term=sim.token.term + 1, nonce="n2")))
     new_sim.vote_all("up")
     new_sim.wait(5)
     return new_sim
 
 
-@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("should_restart", [False, True])
 @pytest.mark.parametrize(
-    ("earlier", "later"),
+    ("earlier_line", "later_line"),
     [
         (f"clear {B}", f"drain {B}"),
         (f"clear {B}", f"drain tcp://{B}:80 {WWW}"),
@@ -87,21 +87,24 @@ def restart(sim: ControllerSim) -> ControllerSim:
     ],
 )
 def test_late_command_is_refused_as_superseded(
-    sim: ControllerSim, earlier: str, later: str, restarts: bool
+    sim: ControllerSim, earlier_line: str, later_line: str, should_restart: bool
 ) -> None:
-    late_command = stamp_command(sim, earlier)
-    assert run(sim, later).ok
-    sim = restart(sim) if restarts else sim
+    late_command = stamp_command(sim, earlier_line)
+    assert run_command(sim, later_line).ok
+    sim = restart(sim) if should_restart else sim
     old_state = sim.state.operator
-    response = run(sim, late_command)
+    response = run_command(sim, late_command)
     assert not response.ok
-    assert f"superseded by a later command ({' '.join(later.split()[:2])}, by" in response.sentence
+    assert (
+        f"superseded by a later command ({' '.join(later_line.split()[:2])}, by"
+        in response.sentence
+    )
     assert sim.state.operator == old_state
-    assert run(sim, earlier).ok, "the same command succeeds if it is issued again"
+    assert run_command(sim, earlier_line).ok, "the same command succeeds if it is issued again"
 
 
 @pytest.mark.parametrize(
-    ("earlier", "later"),
+    ("earlier_line", "later_line"),
     [
         (f"drain {A}", f"clear {B}"),
         (f"drain {B} {WWW}", f"clear {B} {API}"),
@@ -112,35 +115,35 @@ def test_late_command_is_refused_as_superseded(
     ],
 )
 def test_late_command_on_another_subject_is_applied(
-    sim: ControllerSim, earlier: str, later: str
+    sim: ControllerSim, earlier_line: str, later_line: str
 ) -> None:
-    late_command = stamp_command(sim, earlier)
-    assert run(sim, later).ok
-    assert run(sim, late_command).ok
-    operator = sim.state.operator
-    entries = [*operator.overrides.values(), *operator.pauses.values()]
-    assert {one.reason for one in entries} == {late_command.reason}
+    late_command = stamp_command(sim, earlier_line)
+    assert run_command(sim, later_line).ok
+    assert run_command(sim, late_command).ok
+    operator_state = sim.state.operator
+    overrides_and_pauses = [*operator_state.overrides.values(), *operator_state.pauses.values()]
+    assert {entry.reason for entry in overrides_and_pauses} == {late_command.reason}
 
 
-@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("should_restart", [False, True])
 def test_later_command_wins_if_the_earlier_one_arrives_just_before_it(
-    sim: ControllerSim, restarts: bool
+    sim: ControllerSim, should_restart: bool
 ) -> None:
-    earlier = stamp_command(sim, f"force-up {B}")
-    sim = restart(sim) if restarts else sim
-    later = stamp_command(sim, f"force-down {B}")
-    assert run(sim, earlier).ok
-    assert run(sim, later).ok
+    earlier_command = stamp_command(sim, f"force-up {B}")
+    sim = restart(sim) if should_restart else sim
+    later_command = stamp_command(sim, f"force-down {B}")
+    assert run_command(sim, earlier_command).ok
+    assert run_command(sim, later_command).ok
     assert B not in sim.dns(WWW)
 
 
 def test_command_issued_after_an_acknowledgement_survives_a_leader_change(
     sim: ControllerSim,
 ) -> None:
-    run(sim, f"drain {B}")
-    clear = stamp_command(sim, f"clear {B}")
+    run_command(sim, f"drain {B}")
+    clear_command = stamp_command(sim, f"clear {B}")
     sim = restart(sim)
-    assert run(sim, clear).ok
+    assert run_command(sim, clear_command).ok
     assert not sim.state.operator.overrides
 
 
@@ -149,35 +152,35 @@ def test_command_of_a_former_lease_is_superseded_by_the_first_of_the_new_one(
 ) -> None:
     late_command = stamp_command(sim, f"clear {B}")
     sim = restart(sim)
-    assert run(sim, f"drain {B}").ok
-    assert "superseded" in run(sim, late_command).sentence
+    assert run_command(sim, f"drain {B}").ok
+    assert "superseded" in run_command(sim, late_command).sentence
     assert B not in sim.dns(WWW)
 
 
 def test_command_that_was_stored_before_a_stamp_never_supersedes_it(sim: ControllerSim) -> None:
-    run(sim, f"drain {B}")
+    run_command(sim, f"drain {B}")
     sim = restart(sim)
-    clear = stamp_command(sim, f"clear {B}")
+    clear_command = stamp_command(sim, f"clear {B}")
     sim = restart(sim)
-    assert run(sim, clear).ok
+    assert run_command(sim, clear_command).ok
     assert B in sim.dns(WWW)
 
 
-def delayed_across_a_leader_change(
-    sim: ControllerSim, line: str, meanwhile: str
+def delay_command_across_leader_change(
+    sim: ControllerSim, line: str, intervening_line: str
 ) -> tuple[ControllerSim, Command]:
-    """Issue a command that only the next leader stamps, after ``meanwhile`` was applied."""
-    applied, issued_boot = AppliedCommands(), sim.now.boot
-    applied.record(sim.state.operator, issued_boot - 1)
-    assert run(sim, meanwhile).ok
-    applied.record(sim.state.operator, sim.now.boot)
+    """Issue a command that only the next leader stamps, after ``intervening_line`` was applied."""
+    applied_commands, issued_boot = AppliedCommands(), sim.now.boot
+    applied_commands.record(sim.state.operator, issued_boot - 1)
+    assert run_command(sim, intervening_line).ok
+    applied_commands.record(sim.state.operator, sim.now.boot)
     sim = restart(sim)
     stamp = Stamp.make(sim.state.operator.revision, sim.token, issued_boot)
-    return sim, replace(stamp_command(sim, line), stamp=applied.backdate(stamp))
+    return sim, replace(stamp_command(sim, line), stamp=applied_commands.backdate(stamp))
 
 
 @pytest.mark.parametrize(
-    ("late", "meanwhile"),
+    ("late_line", "intervening_line"),
     [
         (f"clear {B}", f"drain {B}"),
         (f"force-up {B}", f"force-down {B}"),
@@ -186,46 +189,48 @@ def delayed_across_a_leader_change(
     ],
 )
 def test_command_of_unknown_order_does_not_put_an_address_back(
-    sim: ControllerSim, late: str, meanwhile: str
+    sim: ControllerSim, late_line: str, intervening_line: str
 ) -> None:
-    sim, command = delayed_across_a_leader_change(sim, late, meanwhile)
+    sim, command = delay_command_across_leader_change(sim, late_line, intervening_line)
     old_state = sim.state.operator
-    response = run(sim, command)
+    response = run_command(sim, command)
     assert not response.ok
-    assert f"could undo a command that may be newer ({meanwhile}, by kim)" in response.sentence
+    assert (
+        f"could undo a command that may be newer ({intervening_line}, by kim)" in response.sentence
+    )
     assert sim.state.operator == old_state
-    assert run(sim, late).ok, "the same command succeeds if it is issued again"
+    assert run_command(sim, late_line).ok, "the same command succeeds if it is issued again"
 
 
 @pytest.mark.parametrize(
-    ("late", "meanwhile", "is_published"),
+    ("late_line", "intervening_line", "is_published"),
     [
         (f"clear {A}", f"drain {B}", True),
         (f"force-down {A}", f"force-up {A}", False),
     ],
 )
 def test_other_commands_of_unknown_order_are_applied(
-    sim: ControllerSim, late: str, meanwhile: str, is_published: bool
+    sim: ControllerSim, late_line: str, intervening_line: str, is_published: bool
 ) -> None:
-    run(sim, f"drain {A}")
-    sim, command = delayed_across_a_leader_change(sim, late, meanwhile)
-    assert run(sim, command).ok
+    run_command(sim, f"drain {A}")
+    sim, command = delay_command_across_leader_change(sim, late_line, intervening_line)
+    assert run_command(sim, command).ok
     assert (A in sim.dns(WWW)) == is_published
 
 
 def test_stamp_is_not_backdated_for_commands_of_its_own_lease(sim: ControllerSim) -> None:
-    applied, issued_boot = AppliedCommands(), sim.now.boot
-    run(sim, f"drain {B}")
-    applied.record(sim.state.operator, sim.now.boot)
+    applied_commands, issued_boot = AppliedCommands(), sim.now.boot
+    run_command(sim, f"drain {B}")
+    applied_commands.record(sim.state.operator, sim.now.boot)
     stamp = Stamp.make(sim.state.operator.revision, sim.token, issued_boot)
-    assert applied.backdate(stamp) == stamp
+    assert applied_commands.backdate(stamp) == stamp
 
 
 def test_stamp_that_a_former_leader_made_late_gives_way_to_a_backdated_one() -> None:
-    late = Stamp(5, "1-a", 900)
-    assert earliest_stamp(late, Stamp(4, "2-b", 100)) == Stamp(4, "2-b", 100)
-    assert earliest_stamp(late, Stamp(5, "2-b", 100)) == late
-    assert earliest_stamp(late, Stamp(4, "1-a", 100)) == Stamp(4, "1-a", 100)
+    late_stamp = Stamp(5, "1-a", 900)
+    assert earliest_stamp(late_stamp, Stamp(4, "2-b", 100)) == Stamp(4, "2-b", 100)
+    assert earliest_stamp(late_stamp, Stamp(5, "2-b", 100)) == late_stamp
+    assert earliest_stamp(late_stamp, Stamp(4, "1-a", 100)) == Stamp(4, "1-a", 100)
 
 
 @pytest.mark.parametrize("line", [f"drain {B}", "pause", f"clear {B}"])
@@ -233,48 +238,60 @@ def test_late_command_for_the_same_state_keeps_the_later_expiry(
     sim: ControllerSim, line: str
 ) -> None:
     late_command = stamp_command(sim, line, expires_wall=sim.now.wall + 10)
-    run(sim, line)
+    run_command(sim, line)
     old_state = sim.state.operator
-    assert run(sim, late_command).ok
+    assert run_command(sim, late_command).ok
     new_state = sim.state.operator
     assert (new_state.overrides, new_state.pauses) == (old_state.overrides, old_state.pauses)
 
 
 def test_late_drain_applies_where_a_later_drain_did_not(sim: ControllerSim) -> None:
-    late, later = stamp_command(sim, f"drain {A}"), stamp_command(sim, f"drain {A} {API}")
-    run(sim, later)
-    assert run(sim, late).ok
+    late_drain, later_api_drain = (
+        stamp_command(sim, f"drain {A}"),
+        stamp_command(sim, f"drain {A} {API}"),
+    )
+    run_command(sim, later_api_drain)
+    assert run_command(sim, late_drain).ok
     overrides = sim.state.operator.overrides.values()
-    assert {o.lb: o.reason for o in overrides} == {WWW: late.reason, API: later.reason}
-    assert any(one.covered for one in overrides), "the late drain still covers later names"
+    assert {o.lb: o.reason for o in overrides} == {
+        WWW: late_drain.reason,
+        API: later_api_drain.reason,
+    }
+    assert any(override.covered for override in overrides), (
+        "the late drain still covers later names"
+    )
 
 
 def test_late_approval_does_not_write_a_rejected_change() -> None:
     sim = sim_with_held_change()
-    (held_id,), before = sim.held_ids(), sim.dns(WWW)
+    (held_id,), old_addresses = sim.held_ids(), sim.dns(WWW)
     late_command = stamp_command(sim, f"approve {held_id}")
-    assert run(sim, f"drop {held_id}").ok
-    assert "superseded" in run(sim, late_command).sentence
-    assert sim.dns(WWW) == before
+    assert run_command(sim, f"drop {held_id}").ok
+    assert "superseded" in run_command(sim, late_command).sentence
+    assert sim.dns(WWW) == old_addresses
 
 
 def test_late_release_does_not_cancel_a_requested_deletion() -> None:
     sim = sim_with_released_name()
-    run(sim, "pause")
+    run_command(sim, "pause")
     late_command = stamp_command(sim, f"release {OLD_NAME}")
-    assert run(sim, stamp_command(sim, f"release {OLD_NAME}", delete=True)).ok
-    assert "superseded" in run(sim, late_command).sentence
+    assert run_command(sim, stamp_command(sim, f"release {OLD_NAME}", delete=True)).ok
+    assert "superseded" in run_command(sim, late_command).sentence
     assert OLD_NAME in sim.state.operator.deletions
 
 
 def test_retry_gets_a_reply_but_is_not_applied_again(sim: ControllerSim) -> None:
-    run(sim, f"drain {B}")
-    clear = stamp_command(sim, f"clear {B}")
-    first = run(sim, clear)
-    run(sim, f"drain {B}")
+    run_command(sim, f"drain {B}")
+    clear_command = stamp_command(sim, f"clear {B}")
+    first_response = run_command(sim, clear_command)
+    run_command(sim, f"drain {B}")
     sim = restart(sim)
-    again = run(sim, clear)
-    assert (again.ok, again.lbs, again.addresses) == (True, first.lbs, first.addresses)
+    retry_response = run_command(sim, clear_command)
+    assert (retry_response.ok, retry_response.lbs, retry_response.addresses) == (
+        True,
+        first_response.lbs,
+        first_response.addresses,
+    )
     assert B not in sim.dns(WWW)
 
 
@@ -283,8 +300,8 @@ def test_command_waits_for_the_commit_of_the_one_before(
     sim: ControllerSim, kind: CommandKind
 ) -> None:
     sim.hold_commits = True
-    send(sim, stamp_command(sim, f"drain {B}"))
-    ticket = send(sim, stamp_command(sim, f"{kind} {B}"))
+    send_command(sim, stamp_command(sim, f"drain {B}"))
+    ticket = send_command(sim, stamp_command(sim, f"{kind} {B}"))
     assert ticket not in sim.responses
     sim.finish_commits()
     assert sim.responses[ticket].ok
@@ -294,7 +311,8 @@ def test_command_waits_for_the_commit_of_the_one_before(
 def test_concurrent_drains_cannot_remove_every_healthy_address(sim: ControllerSim) -> None:
     sim.hold_commits = True
     tickets = [
-        send(sim, stamp_command(sim, f"drain {one} {WWW}", insist=True)) for one in (A, B, C)
+        send_command(sim, stamp_command(sim, f"drain {address} {WWW}", insist=True))
+        for address in (A, B, C)
     ]
     sim.finish_commits()
     assert [sim.responses[ticket].ok for ticket in tickets] == [True, True, False]
@@ -303,21 +321,24 @@ def test_concurrent_drains_cannot_remove_every_healthy_address(sim: ControllerSi
 def test_command_older_than_the_history_is_refused_unless_it_changes_nothing(
     sim: ControllerSim,
 ) -> None:
-    clear, drain = stamp_command(sim, f"clear {B}"), stamp_command(sim, f"drain {B}")
-    run(sim, f"drain {B}")
+    clear_command, drain_command = (
+        stamp_command(sim, f"clear {B}"),
+        stamp_command(sim, f"drain {B}"),
+    )
+    run_command(sim, f"drain {B}")
     for _ in range(HISTORY_MAX):
-        run(sim, "resume")
+        run_command(sim, "resume")
     assert len(sim.state.operator.history) == HISTORY_MAX
-    assert "may be superseded" in run(sim, clear).sentence
-    assert run(sim, drain).ok
+    assert "may be superseded" in run_command(sim, clear_command).sentence
+    assert run_command(sim, drain_command).ok
 
 
 def test_drains_issued_while_all_members_restart_apply_despite_a_full_history(
     sim: ControllerSim,
 ) -> None:
-    run(sim, f"drain {B} {WWW}")
+    run_command(sim, f"drain {B} {WWW}")
     for _ in range(HISTORY_MAX):
-        run(sim, "resume")
+        run_command(sim, "resume")
     sim = restart(sim)
     lines = ("pause", f"clear {B}", f"drain {A} {API}", f"drain {B} {WWW}")
     commands = [replace(stamp_command(sim, line), reason="new") for line in lines]
@@ -325,7 +346,7 @@ def test_drains_issued_while_all_members_restart_apply_despite_a_full_history(
     applied_commands = AppliedCommands()
     applied_commands.record(sim.state.operator, sim.now.boot + 1)
     commands = [replace(c, stamp=applied_commands.backdate(c.stamp)) for c in commands]
-    assert [run(sim, command).ok for command in commands] == [True, False, True, True]
+    assert [run_command(sim, command).ok for command in commands] == [True, False, True, True]
     overrides = sim.state.operator.overrides.values()
     assert {(override.lb, override.reason) for override in overrides} == {
         (WWW, "new"),
@@ -334,10 +355,10 @@ def test_drains_issued_while_all_members_restart_apply_despite_a_full_history(
 
 
 def test_history_survives_the_raft_log_and_the_journal(sim: ControllerSim) -> None:
-    writer, reader = EventWriter(), EventReader(lambda zone, id_: sim.applied_plans[0])
-    sizes = []
+    writer, reader = EventWriter(), EventReader(lambda zone, plan_id: sim.applied_plans[0])
+    line_sizes = []
     for _ in range(10):
-        run(sim, "resume")
+        run_command(sim, "resume")
         changes = sim.commits[-1].changes
         assert (
             state_machine.from_bytes(state_machine.to_bytes(changes, proposer="", now_wall=0))[2]
@@ -345,6 +366,6 @@ def test_history_survives_the_raft_log_and_the_journal(sim: ControllerSim) -> No
         )
         assert state_machine.version_needed(changes) == 1, "every release can apply it"
         (line,) = writer.encode_event(Committed(1, sim.state), sim.now)
-        sizes.append(len(line_format.to_bytes(line)))
+        line_sizes.append(len(line_format.to_bytes(line)))
         assert reader.decode(line) == Committed(1, sim.state)
-    assert sizes[-1] < sizes[1] + 50, "the journal stores each command only once"
+    assert line_sizes[-1] < line_sizes[1] + 50, "the journal stores each command only once"

@@ -57,8 +57,8 @@ def test_second_drain_extends_the_expiry_of_the_first() -> None:
     assert [override.expires_wall for override in sim.state.operator.overrides.values()] == [
         start_wall + 600
     ]
-    for later_s, addresses in ((100, (B,)), (600, (A, B))):
-        sim.wait(later_s)
+    for wait_s, addresses in ((100, (B,)), (600, (A, B))):
+        sim.wait(wait_s)
         assert sim.dns(WWW) == addresses
 
 
@@ -85,19 +85,19 @@ def test_rejected_change_stays_listed_and_is_marked_as_dropped() -> None:
 
 
 @pytest.mark.parametrize("url", [f"tcp://{A}:80", f"{SHARED_URL}?a=b"])
-@pytest.mark.parametrize("leaves", ["endpoint", "load balancer"])
+@pytest.mark.parametrize("removed_part", ["endpoint", "load balancer"])
 def test_override_of_an_endpoint_removed_from_the_config_can_be_cleared(
-    url: str, leaves: str
+    url: str, removed_part: str
 ) -> None:
     """Otherwise its alert would stay forever, and recommend a command that is refused."""
-    both = balancer(WWW, endpoint(url, A), endpoint(f"tcp://{B}:80"))
-    other = balancer("api.example.org", "192.0.2.9")
-    sim = ControllerSim(settings(both, other, download_interval_s=86400.0)).start()
+    two_endpoint_lb = balancer(WWW, endpoint(url, A), endpoint(f"tcp://{B}:80"))
+    other_lb = balancer("api.example.org", "192.0.2.9")
+    sim = ControllerSim(settings(two_endpoint_lb, other_lb, download_interval_s=86400.0)).start()
     sim.vote_all("up")
     sim.wait(5)
     assert sim.command("drain", A).ok
-    rest = [balancer(WWW, B)] if leaves == "endpoint" else []
-    sim.settings = settings(*rest, other, download_interval_s=86400.0)
+    remaining_lbs = [balancer(WWW, B)] if removed_part == "endpoint" else []
+    sim.settings = settings(*remaining_lbs, other_lb, download_interval_s=86400.0)
     sim.feed(SettingsChanged(sim.settings))
     sim.now = sim.now.advanced_by(7 * 86400)
     sim.feed(DeadlineReached())
@@ -129,9 +129,9 @@ def test_commands_accept_every_spelling_of_an_endpoint(spelling: str) -> None:
 
 def test_repeated_clear_or_release_succeeds_but_an_unknown_name_fails() -> None:
     """A deployment can be repeated."""
-    first = replace(endpoint(f"tcp://{A}:80"), site="fra")
-    www, old = balancer(WWW, first, B), balancer("old.example.org", B)
-    sim = ControllerSim(settings(www, old)).start()
+    fra_endpoint = replace(endpoint(f"tcp://{A}:80"), site="fra")
+    www_lb, old_lb = balancer(WWW, fra_endpoint, B), balancer("old.example.org", B)
+    sim = ControllerSim(settings(www_lb, old_lb)).start()
     sim.vote_all("up")
     sim.wait(5)
     assert sim.command("drain", A).ok
@@ -141,7 +141,7 @@ def test_repeated_clear_or_release_succeeds_but_an_unknown_name_fails() -> None:
     for bad_subject in ("192.0.2.9", "site:ham", WWW):
         assert not sim.command("clear", bad_subject).ok
     assert not sim.command("clear", A, lb="api.example.org").ok
-    assert not sim.command("clear", A, lb=old.name).ok
+    assert not sim.command("clear", A, lb=old_lb.name).ok
 
     assert sim.command("drain", "site:fra").ok
     assert "dnslbctl clear site:fra" in sim.command("clear", A).sentence
@@ -157,8 +157,8 @@ def test_repeated_clear_or_release_succeeds_but_an_unknown_name_fails() -> None:
     assert response.ok
     assert "dnslbctl resume example.org" in response.sentence
 
-    sim.feed(SettingsChanged(settings(www)))
-    assert [sim.command("release", old.name).ok for _ in range(2)] == [True, True]
+    sim.feed(SettingsChanged(settings(www_lb)))
+    assert [sim.command("release", old_lb.name).ok for _ in range(2)] == [True, True]
     assert not sim.command("release", "odl.example.org").ok
 
 

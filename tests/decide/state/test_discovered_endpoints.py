@@ -54,17 +54,17 @@ def test_old_addresses_stay_published_until_discovered_ones_pass_their_checks() 
 
 def test_discovered_data_cannot_choose_the_command_to_execute() -> None:
     """Safety rule 4.13."""
-    evil = Target(A, 25, "exec", "/bin/evil {host}")
-    command = Monitor.from_url(f"exec://{ANY_ADDRESS}:1/bin/check {{host}}", may_run=True)
-    for pattern, url in (
+    malicious_target = Target(A, 25, "exec", "/bin/evil {host}")
+    exec_monitor = Monitor.from_url(f"exec://{ANY_ADDRESS}:1/bin/check {{host}}", may_run=True)
+    for template_monitor, url in (
         (Monitor("tcp", ANY_ADDRESS, 1), f"tcp://{A}:25"),
-        (command, f"exec://{A}:25/bin/check {{host}}"),
+        (exec_monitor, f"exec://{A}:25/bin/check {{host}}"),
     ):
-        source = EndpointSource(SOURCE, (Endpoint(pattern, ANY_ADDRESS),))
+        source = EndpointSource(SOURCE, (Endpoint(template_monitor, ANY_ADDRESS),))
         (lb,) = with_discovered_endpoints(
-            (LoadBalancer(WWW, (), sources=(source,)),), {SOURCE: (evil,)}
+            (LoadBalancer(WWW, (), sources=(source,)),), {SOURCE: (malicious_target,)}
         )
-        assert [one.label for one in lb.endpoints] == [url]
+        assert [lb_endpoint.label for lb_endpoint in lb.endpoints] == [url]
 
 
 def test_dns_is_unchanged_until_an_endpoint_is_discovered() -> None:
@@ -76,7 +76,7 @@ def test_dns_is_unchanged_until_an_endpoint_is_discovered() -> None:
     assert sim.dns(WWW) == (A,)
     assert not sim.applied_plans
     assert f"discovered yet from {SOURCE}" in sim.status.loadbalancers[WWW].sentence
-    assert "all-down" not in sim.kinds()
+    assert "all-down" not in sim.alert_kinds()
     view = sim.status.loadbalancers[WWW]
     assert why_message(sim.status, view, sim.now)["sources"] == [SOURCE]
 
@@ -87,7 +87,7 @@ def test_unstored_discovery_result_is_unused_and_failover_continues() -> None:
     sim.commit_errors.append("a member of an older release does not know this")
     discover(sim, A, B, C)
     assert len(sim.status.monitors) == 2
-    assert "state-store" not in sim.kinds()
+    assert "state-store" not in sim.alert_kinds()
     sim.vote_all({B: "down"})
     sim.wait(6)
     assert sim.dns(WWW) == (A,)
@@ -100,11 +100,11 @@ def test_new_leader_continues_with_the_stored_discovered_endpoints() -> None:
     sim = ControllerSim(
         old_sim.settings, records=old_sim.records, state=old_sim.state, now=old_sim.now
     )
-    sim.start(lease=False)
+    sim.start(with_lease=False)
     assert len(sim.status.monitors) == 2
     discover(sim, C)
     assert len(sim.status.monitors) == 2, "only the lease holder says what is found"
-    sim.feed(LeaseChanged(sim.lease(term=1)))
+    sim.feed(LeaseChanged(sim.make_lease(term=1)))
     sim.vote_all("up")
     sim.wait(5)
     assert sim.dns(WWW) == (A, B)
@@ -117,8 +117,8 @@ def test_switch_from_static_addresses_to_discovery_never_publishes_the_standby()
     sim.vote_all("up")
     sim.wait(5)
     plan_count = len(sim.applied_plans)
-    named = discovering_balancer()
-    sim.feed(SettingsChanged(settings(replace(named, endpoints=(standby,)))))
+    discovering_lb = discovering_balancer()
+    sim.feed(SettingsChanged(settings(replace(discovering_lb, endpoints=(standby,)))))
     sim.vote_all("up")
     sim.wait(5)
     assert sim.dns(WWW) == (A, B)
@@ -134,13 +134,13 @@ def test_rediscovered_endpoint_keeps_its_health_state_and_age() -> None:
     sim.log.clear()
     discover(sim, A, B, C)
     assert not [text for kind, text in sim.log if kind == "verdict"]
-    ages = [sim.now.wall - e.since_wall for e in sim.status.loadbalancers[WWW].endpoints]
-    assert [age > 50 for age in ages] == [True, True, False]
+    ages_s = [sim.now.wall - e.since_wall for e in sim.status.loadbalancers[WWW].endpoints]
+    assert [age > 50 for age in ages_s] == [True, True, False]
 
 
 def test_a_follower_uses_what_the_leader_stores() -> None:
     leader = published_sim(A)
-    follower = ControllerSim(leader.settings).start(lease=False)
+    follower = ControllerSim(leader.settings).start(with_lease=False)
     assert not follower.status.monitors.monitors
     follower.feed(StateLoaded(leader.state, 0.0))
     assert [monitor.host for monitor in follower.status.monitors.monitors] == [A]
@@ -170,14 +170,14 @@ def test_a_list_that_shrinks_is_held_like_a_mass_failure() -> None:
     discover(sim, addresses[0])
     sim.wait(100)
     assert len(sim.dns(WWW)) == 10
-    assert "held-withdrawal" in sim.kinds()
+    assert "held-withdrawal" in sim.alert_kinds()
 
 
 def test_replacing_the_only_ipv6_address_is_not_a_list_that_shrinks() -> None:
     """Rule 4.4 of `safety.md`."""
-    v6 = "2001:db8::4"
+    ipv6_address = "2001:db8::4"
     sim = ControllerSim(settings(discovering_balancer())).start()
-    discover(sim, A, B, v6)
+    discover(sim, A, B, ipv6_address)
     sim.vote_all("up")
     sim.wait(5)
     sim.vote_all({A: "down", B: "down"})
@@ -212,12 +212,12 @@ def test_discovery_result_is_not_held_as_a_configuration_change() -> None:
     sim.vote_all("up")
     sim.wait(5)
     assert sim.dns(WWW) == (A, B, C)
-    assert "held-configuration" not in sim.kinds()
+    assert "held-configuration" not in sim.alert_kinds()
 
 
 def test_discovery_source_removed_from_the_config_is_forgotten() -> None:
     sim = published_sim(A, B)
-    sim.feed(SettingsChanged(settings(discovering_balancer(C, place="other.example"))))
+    sim.feed(SettingsChanged(settings(discovering_balancer(C, source="other.example"))))
     assert not sim.state.checkpoint.found
     discover(sim, D)
     assert not sim.state.checkpoint.found, "an answer that comes late"
@@ -262,14 +262,17 @@ def test_failback_holds_are_forgotten_when_the_last_source_is_removed() -> None:
 
 def test_hostname_fallback_is_published_only_once_it_is_resolved() -> None:
     policy = Policy(when_all_down="fallback", fallback=(C,), fallback_names=("sorry.example",))
-    unknown = replace(policy, fallback=())
-    for one, before, after in ((policy, (C,), (C, D)), (unknown, (A, B), (D,))):
-        sim = ControllerSim(settings(replace(balancer(WWW, A, B), policy=one))).start()
+    unresolved_policy = replace(policy, fallback=())
+    for case_policy, ips_before, ips_after in (
+        (policy, (C,), (C, D)),
+        (unresolved_policy, (A, B), (D,)),
+    ):
+        sim = ControllerSim(settings(replace(balancer(WWW, A, B), policy=case_policy))).start()
         sim.vote_all("up")
         sim.wait(5)
         sim.vote_all("down")
         sim.wait(5)
-        assert sim.dns(WWW) == before
-        discover(sim, D, place="sorry.example")
+        assert sim.dns(WWW) == ips_before
+        discover(sim, D, source="sorry.example")
         sim.wait(5)
-        assert sim.dns(WWW) == after
+        assert sim.dns(WWW) == ips_after

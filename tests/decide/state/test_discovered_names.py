@@ -27,7 +27,7 @@ def declare(sim, *declarations, name=WEB):
     sim.wait(5)
 
 
-def two_clusters(**options):
+def two_cluster_sim(**options):
     sim = ControllerSim(
         settings(name_tables=(name_table(policy=Policy(ttl=30)),), **options)
     ).start()
@@ -37,18 +37,18 @@ def two_clusters(**options):
 
 
 def test_name_of_two_clusters_fails_over():
-    sim = two_clusters()
+    sim = two_cluster_sim()
     sim.vote_all({A: "down"})
     sim.wait(1)
     assert sim.records[WEB, "A"] == (30, (B,))
 
 
 def test_checks_send_the_name_and_the_declared_path():
-    sim = two_clusters()
-    with_path = declaration(FRA_SOURCE, A, name="other", path="/ready")
-    declare(sim, declaration(FRA_SOURCE, A), with_path, declaration(AMS_SOURCE, B))
+    sim = two_cluster_sim()
+    path_declaration = declaration(FRA_SOURCE, A, name="other", path="/ready")
+    declare(sim, declaration(FRA_SOURCE, A), path_declaration, declaration(AMS_SOURCE, B))
     monitors = sim.status.monitors.monitors
-    assert [(one.host, one.host_header, one.path) for one in monitors] == [
+    assert [(monitor.host, monitor.host_header, monitor.path) for monitor in monitors] == [
         (A, WEB, "/ready"),
         (B, WEB, "/"),
     ]
@@ -61,39 +61,43 @@ def test_path_is_ignored_by_a_tcp_check():
 
 
 def test_undeclared_name_is_released():
-    sim = two_clusters()
+    sim = two_cluster_sim()
     declare(sim)
     assert sim.dns(WEB) == (A, B)
     assert [(alert.kind, alert.subject) for alert in sim.status.attention] == [("released", WEB)]
 
 
 def test_configured_name_wins_at_once():
-    sim = two_clusters()
+    sim = two_cluster_sim()
     tables = sim.settings.name_tables
     sim.feed(SettingsChanged(settings(balancer(WEB, C), name_tables=tables)))
-    assert [one.host for one in sim.status.monitors.monitors if one.protocol == "tcp"] == [C]
+    assert [
+        monitor.host for monitor in sim.status.monitors.monitors if monitor.protocol == "tcp"
+    ] == [C]
 
 
 def test_edited_source_keeps_its_addresses_until_it_has_been_read():
-    sim, edited = two_clusters(), "k8s://*/ingresses?site=ber"
-    sim.feed(SettingsChanged(settings(name_tables=(name_table(edited, AMS_SOURCE),))))
+    sim, edited_source = two_cluster_sim(), "k8s://*/ingresses?site=ber"
+    sim.feed(SettingsChanged(settings(name_tables=(name_table(edited_source, AMS_SOURCE),))))
     sim.vote_all("up")
     sim.wait(30)
     assert sim.dns(WEB) == (A, B)
-    declare(sim, declaration(edited, C), declaration(AMS_SOURCE, B))
+    declare(sim, declaration(edited_source, C), declaration(AMS_SOURCE, B))
     assert sim.dns(WEB) == (B, C)
 
 
 def test_invalid_table_freezes_its_names():
-    sim = two_clusters()
-    faulty = replace(name_table(), templates=(LoadBalancer(f"*.{DOMAIN}", (), fault="a typo"),))
-    sim.feed(SettingsChanged(settings(name_tables=(faulty,))))
+    sim = two_cluster_sim()
+    faulty_table = replace(
+        name_table(), templates=(LoadBalancer(f"*.{DOMAIN}", (), fault="a typo"),)
+    )
+    sim.feed(SettingsChanged(settings(name_tables=(faulty_table,))))
     sim.wait(5)
     assert sim.status.loadbalancers[WEB].frozen == "a typo"
 
 
 def test_declarations_outlast_their_table_only_for_names_with_records():
-    sim = two_clusters()
+    sim = two_cluster_sim()
     sim.feed(EndpointsDiscovered(stored_declarations(f"new.{DOMAIN}", declaration(FRA_SOURCE, C))))
     sim.feed(SettingsChanged(settings(balancer("www.example.org", C))))
     sim.wait(5)
@@ -101,14 +105,14 @@ def test_declarations_outlast_their_table_only_for_names_with_records():
 
 
 def test_active_configuration_has_the_table_and_not_its_names():
-    sim = two_clusters(digest="ab")
+    sim = two_cluster_sim(digest="ab")
     assert list(sim.state.checkpoint.precedent.prints) == [f'discover."{DOMAIN}"']
     declare(sim, declaration(FRA_SOURCE, C), name=f"api.{DOMAIN}")
     assert sim.dns(f"api.{DOMAIN}") == (C,)
 
 
 def test_new_name_does_not_reevaluate_the_names_before_it():
-    sim = two_clusters()
+    sim = two_cluster_sim()
     sim.wait(60)
     old_view = sim.status.loadbalancers[WEB]
     # This name sorts last, so the other's checks keep their places in the monitor list.

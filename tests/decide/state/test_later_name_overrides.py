@@ -14,120 +14,126 @@ from dnslb.model.state.stored_state import StoredState
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
 IP_1, IP_2, IP_3 = "192.0.2.1", "192.0.2.2", "192.0.2.3"
-A, B, C = (balancer(f"{name}.example.org", IP_1, IP_2) for name in "abc")
+LB_A, LB_B, LB_C = (balancer(f"{name}.example.org", IP_1, IP_2) for name in "abc")
 
 
-def run(sim: ControllerSim, *down: str) -> ControllerSim:
-    sim.vote_all({one: "down" if one in down else "up" for one in (IP_1, IP_2, IP_3)})
+def vote_and_wait(sim: ControllerSim, *down_ips: str) -> ControllerSim:
+    sim.vote_all({ip: "down" if ip in down_ips else "up" for ip in (IP_1, IP_2, IP_3)})
     sim.wait(10)
     return sim
 
 
 def start_sim(*lbs: LoadBalancer, state: StoredState | None = None) -> ControllerSim:
-    return run(ControllerSim(settings(*lbs), state=state or StoredState()).start())
+    return vote_and_wait(ControllerSim(settings(*lbs), state=state or StoredState()).start())
 
 
 def reload(sim: ControllerSim, *lbs: LoadBalancer) -> ControllerSim:
     sim.settings = settings(*lbs)
     sim.feed(SettingsChanged(sim.settings))
-    return run(sim)
+    return vote_and_wait(sim)
 
 
 @pytest.mark.parametrize("kind", ["drain", "force-down"])
 def test_later_name_never_publishes_the_address_until_clear(kind: CommandKind) -> None:
-    sim = start_sim(A)
+    sim = start_sim(LB_A)
     assert sim.command(kind, IP_2).ok
-    run(sim).applied_plans.clear()
-    reload(sim, A, B)
-    assert sim.dns(B.name) == (IP_1,)
+    vote_and_wait(sim).applied_plans.clear()
+    reload(sim, LB_A, LB_B)
+    assert sim.dns(LB_B.name) == (IP_1,)
     assert len(sim.applied_plans) == 1
     assert sim.command("clear", IP_2).ok
-    assert run(sim).dns(A.name) == sim.dns(B.name) == (IP_1, IP_2)
+    assert vote_and_wait(sim).dns(LB_A.name) == sim.dns(LB_B.name) == (IP_1, IP_2)
     assert not sim.state.operator.overrides
-    assert reload(sim, A, B, C).dns(C.name) == (IP_1, IP_2)
+    assert reload(sim, LB_A, LB_B, LB_C).dns(LB_C.name) == (IP_1, IP_2)
 
 
 def test_existing_name_that_gets_the_address_is_covered() -> None:
-    sim = start_sim(A, balancer(B.name, IP_1))
+    sim = start_sim(LB_A, balancer(LB_B.name, IP_1))
     sim.command("drain", IP_2)
-    assert reload(sim, A, B).dns(B.name) == (IP_1,)
+    assert reload(sim, LB_A, LB_B).dns(LB_B.name) == (IP_1,)
 
 
 def test_name_added_during_downtime_is_covered_even_if_it_replaces_the_first() -> None:
-    sim = start_sim(A)
+    sim = start_sim(LB_A)
     sim.command("drain", IP_2)
     state = from_bytes(to_bytes(SavedState(sim.state)), "the file").state
-    new_sim = ControllerSim(settings(B), state=state, now=sim.now).start(lease=False)
-    new_sim.feed(LeaseChanged(new_sim.lease(term=1)))
-    assert run(new_sim).dns(B.name) == (IP_1,)
+    new_sim = ControllerSim(settings(LB_B), state=state, now=sim.now).start(with_lease=False)
+    new_sim.feed(LeaseChanged(new_sim.make_lease(term=1)))
+    assert vote_and_wait(new_sim).dns(LB_B.name) == (IP_1,)
 
 
-@pytest.mark.parametrize(("subject", "lb"), [(IP_2, A.name), (f"tcp://{IP_2}:80", None)])
+@pytest.mark.parametrize(("subject", "lb"), [(IP_2, LB_A.name), (f"tcp://{IP_2}:80", None)])
 def test_drain_of_one_name_or_one_check_does_not_spread(subject: str, lb: str | None) -> None:
-    sim = start_sim(A)
+    sim = start_sim(LB_A)
     assert sim.command("drain", subject, lb=lb).ok
-    assert reload(sim, A, B).dns(B.name) == (IP_1, IP_2)
+    assert reload(sim, LB_A, LB_B).dns(LB_B.name) == (IP_1, IP_2)
 
 
 def test_override_of_an_earlier_release_does_not_spread() -> None:
-    old_override = Override(A.name, A.endpoints[1].id, "drain", "test", "kim", 1_700_000_000.0)
-    sim = start_sim(A, B, state=StoredState().apply(SetOverrides((old_override,))))
-    assert (sim.dns(A.name), sim.dns(B.name)) == ((IP_1,), (IP_1, IP_2))
+    old_override = Override(
+        LB_A.name, LB_A.endpoints[1].id, "drain", "test", "kim", 1_700_000_000.0
+    )
+    sim = start_sim(LB_A, LB_B, state=StoredState().apply(SetOverrides((old_override,))))
+    assert (sim.dns(LB_A.name), sim.dns(LB_B.name)) == ((IP_1,), (IP_1, IP_2))
 
 
 def test_only_later_names_have_the_drained_address_as_a_last_resort() -> None:
-    sim = start_sim(A)
+    sim = start_sim(LB_A)
     sim.command("drain", IP_2)
-    run(reload(sim, A, B, balancer(C.name, IP_2)), IP_1)
-    assert IP_2 not in sim.dns(A.name)
-    assert sim.dns(B.name) == sim.dns(C.name) == (IP_2,)
-    assert run(run(run(sim))).dns(B.name) == (IP_1,)
+    vote_and_wait(reload(sim, LB_A, LB_B, balancer(LB_C.name, IP_2)), IP_1)
+    assert IP_2 not in sim.dns(LB_A.name)
+    assert sim.dns(LB_B.name) == sim.dns(LB_C.name) == (IP_2,)
+    assert vote_and_wait(vote_and_wait(vote_and_wait(sim))).dns(LB_B.name) == (IP_1,)
 
 
 def test_force_down_has_no_last_resort() -> None:
-    sim = start_sim(A)
+    sim = start_sim(LB_A)
     sim.command("force-down", IP_2)
-    assert IP_2 not in run(reload(sim, A, B), IP_1).dns(B.name)
+    assert IP_2 not in vote_and_wait(reload(sim, LB_A, LB_B), IP_1).dns(LB_B.name)
 
 
 @pytest.mark.parametrize("kind", ["clear", "force-up"])
-@pytest.mark.parametrize(("freed", "other"), [(A, B), (B, A)])
+@pytest.mark.parametrize(("target_lb", "other_lb"), [(LB_A, LB_B), (LB_B, LB_A)])
 def test_command_for_one_name_sticks_and_the_drain_still_spreads(
-    kind: CommandKind, freed: LoadBalancer, other: LoadBalancer
+    kind: CommandKind, target_lb: LoadBalancer, other_lb: LoadBalancer
 ) -> None:
-    sim = start_sim(A)
+    sim = start_sim(LB_A)
     sim.command("drain", IP_2)
-    assert reload(sim, A, B).command(kind, IP_2, lb=freed.name).ok
-    reload(sim, A, B, C)
-    assert [sim.dns(lb.name) for lb in (freed, other, C)] == [(IP_1, IP_2), (IP_1,), (IP_1,)]
+    assert reload(sim, LB_A, LB_B).command(kind, IP_2, lb=target_lb.name).ok
+    reload(sim, LB_A, LB_B, LB_C)
+    assert [sim.dns(lb.name) for lb in (target_lb, other_lb, LB_C)] == [
+        (IP_1, IP_2),
+        (IP_1,),
+        (IP_1,),
+    ]
 
 
 def test_drain_stops_spreading_once_no_name_has_the_address() -> None:
-    sim = start_sim(A)
+    sim = start_sim(LB_A)
     sim.command("drain", IP_2)
-    without = balancer(A.name, IP_1)
-    reload(sim, without)
-    assert reload(sim, without, B).dns(B.name) == (IP_1, IP_2)
+    lb_without_ip_2 = balancer(LB_A.name, IP_1)
+    reload(sim, lb_without_ip_2)
+    assert reload(sim, lb_without_ip_2, LB_B).dns(LB_B.name) == (IP_1, IP_2)
 
 
 def test_configuration_error_does_not_stop_the_spreading() -> None:
-    sim = start_sim(A)
+    sim = start_sim(LB_A)
     sim.command("drain", IP_2)
-    reload(sim, replace(A, endpoints=(), fault="invalid endpoint"))
-    assert reload(sim, A, B).dns(B.name) == (IP_1,)
+    reload(sim, replace(LB_A, endpoints=(), fault="invalid endpoint"))
+    assert reload(sim, LB_A, LB_B).dns(LB_B.name) == (IP_1,)
 
 
 def test_newer_force_up_stops_the_drain_left_in_a_removed_name() -> None:
-    sim = start_sim(A, B)
+    sim = start_sim(LB_A, LB_B)
     sim.command("drain", IP_2)
-    assert reload(sim, B).command("force-up", IP_2).ok
-    assert reload(sim, B, C).dns(C.name) == (IP_1, IP_2)
+    assert reload(sim, LB_B).command("force-up", IP_2).ok
+    assert reload(sim, LB_B, LB_C).dns(LB_C.name) == (IP_1, IP_2)
 
 
 def test_inherited_drain_expires_with_the_original() -> None:
-    sim = start_sim(A)
+    sim = start_sim(LB_A)
     sim.command("drain", IP_2, expires_wall=sim.now.wall + 100)
-    assert reload(sim, A, B).dns(B.name) == (IP_1,)
+    assert reload(sim, LB_A, LB_B).dns(LB_B.name) == (IP_1,)
     sim.wait(100)
-    assert sim.dns(B.name) == (IP_1, IP_2)
+    assert sim.dns(LB_B.name) == (IP_1, IP_2)
     assert not sim.state.operator.overrides

@@ -21,13 +21,13 @@ def start_sim(*endpoints: str) -> ControllerSim:
     return sim
 
 
-def set_clock(sim: ControllerSim, seconds: float) -> None:
-    sim.now = sim.now._replace(wall=sim.now.wall + seconds)
+def set_clock(sim: ControllerSim, offset_s: float) -> None:
+    sim.now = sim.now._replace(wall=sim.now.wall + offset_s)
 
 
-def reboot(old_sim: ControllerSim, *, after_s: float, ahead_s: float = 0.0) -> ControllerSim:
-    """Restart after ``after_s`` seconds of downtime, with a clock that is wrong by ``ahead_s``."""
-    now = old_sim.now._replace(wall=old_sim.now.wall + after_s + ahead_s)
+def reboot(old_sim: ControllerSim, *, downtime_s: float, ahead_s: float = 0.0) -> ControllerSim:
+    """Restart after ``downtime_s`` seconds of downtime, with a clock that is wrong by ``ahead_s``."""
+    now = old_sim.now._replace(wall=old_sim.now.wall + downtime_s + ahead_s)
     sim = ControllerSim(
         old_sim.settings, state=old_sim.state, records=dict(old_sim.records), now=now
     )
@@ -42,7 +42,7 @@ def test_override_does_not_expire_early_if_the_clock_is_ahead_after_boot(
     """Rule 5.6 of `safety.md`."""
     old_sim = start_sim()
     assert old_sim.command("drain", A, expires_wall=old_sim.now.wall + HOUR_S).ok
-    sim = reboot(old_sim, after_s=60, ahead_s=ahead_s)
+    sim = reboot(old_sim, downtime_s=60, ahead_s=ahead_s)
     sim.wait(30)
     set_clock(sim, -ahead_s)
     sim.wait(HOUR_S - 200)
@@ -54,7 +54,7 @@ def test_override_does_not_expire_early_if_the_clock_is_ahead_after_boot(
 def test_pause_does_not_expire_early_if_the_clock_is_ahead_after_boot() -> None:
     old_sim = start_sim()
     assert old_sim.command("pause", expires_wall=old_sim.now.wall + HOUR_S).ok
-    sim = reboot(old_sim, after_s=60, ahead_s=2 * HOUR_S)
+    sim = reboot(old_sim, downtime_s=60, ahead_s=2 * HOUR_S)
     sim.wait(30)
     set_clock(sim, -2 * HOUR_S)
     sim.vote_all({A: "down"})
@@ -67,7 +67,7 @@ def test_pause_does_not_expire_early_if_the_clock_is_ahead_after_boot() -> None:
 def test_override_that_expired_during_downtime_is_lifted_a_minute_after_startup() -> None:
     old_sim = start_sim()
     assert old_sim.command("drain", A, expires_wall=old_sim.now.wall + HOUR_S).ok
-    sim = reboot(old_sim, after_s=2 * HOUR_S)
+    sim = reboot(old_sim, downtime_s=2 * HOUR_S)
     sim.wait(50)
     assert sim.dns(WWW) == (B,)
     sim.wait(11)
@@ -78,7 +78,7 @@ def test_override_stays_active_until_a_clock_that_is_behind_is_corrected() -> No
     """Without a battery, a boot starts in 1970. What expired meanwhile is lifted a minute later."""
     old_sim = start_sim()
     assert old_sim.command("drain", A, expires_wall=old_sim.now.wall + HOUR_S).ok
-    sim = reboot(old_sim, after_s=2 * HOUR_S, ahead_s=-50 * YEAR_S)
+    sim = reboot(old_sim, downtime_s=2 * HOUR_S, ahead_s=-50 * YEAR_S)
     sim.wait(600)
     assert sim.dns(WWW) == (B,)
     set_clock(sim, 50 * YEAR_S)
@@ -90,7 +90,7 @@ def test_override_stays_active_until_a_clock_that_is_behind_is_corrected() -> No
 
 def test_override_created_while_the_clock_was_behind_keeps_its_duration() -> None:
     old_sim = start_sim()
-    sim = reboot(old_sim, after_s=60, ahead_s=-8 * HOUR_S)
+    sim = reboot(old_sim, downtime_s=60, ahead_s=-8 * HOUR_S)
     sim.wait(10)
     assert sim.command("drain", A, expires_wall=sim.now.wall + HOUR_S).ok
     sim.wait(60)
@@ -116,19 +116,19 @@ def test_temporary_forward_clock_jump_expires_no_override() -> None:
 
 def test_override_from_another_member_expires_on_time_despite_delay_or_skew() -> None:
     """It reaches a member that was down late, and one whose clock is wrong at a wrong time."""
-    for skew_s, lasts_s in ((0.0, HOUR_S - 600), (-8 * HOUR_S, HOUR_S)):
+    for skew_s, remaining_s in ((0.0, HOUR_S - 600), (-8 * HOUR_S, HOUR_S)):
         sim = start_sim()
         created_wall = sim.now.wall - 600 + skew_s
         endpoint = sim.settings.loadbalancers[0].endpoints[0]
         override = Override(
             WWW, endpoint.id, "drain", "disk", "kim", created_wall, created_wall + HOUR_S
         )
-        operator = sim.state.operator
+        operator_state = sim.state.operator
         sim.state = type(sim.state)(
-            type(operator)(overrides={override.key: override}), sim.state.checkpoint
+            type(operator_state)(overrides={override.key: override}), sim.state.checkpoint
         )
         sim.feed(StateLoaded(sim.state, 0.0))
-        sim.wait(lasts_s - 10)
+        sim.wait(remaining_s - 10)
         assert sim.dns(WWW) == (B,)
         sim.wait(20)
         assert sim.dns(WWW) == (A, B)

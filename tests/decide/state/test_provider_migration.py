@@ -22,47 +22,49 @@ WITHOUT_MARKER = Capabilities(shared=True)
 OUR_TOKEN = FencingToken("owner", 1, 0, "another run")
 
 
-def sim_at(place: str, state: StoredState, *names: str, **options: object) -> ControllerSim:
+def sim_at_location(
+    location: str, state: StoredState, *names: str, **options: object
+) -> ControllerSim:
     balancers = [balancer(name, *THREE_IPS) for name in names or (NAME,)]
-    config = settings(*balancers, place=place, owner_id="owner", **options)
+    config = settings(*balancers, place=location, owner_id="owner", **options)
     return ControllerSim(config, zones=ZONES, state=state)
 
 
 def state_published_at(
-    place: str, *names: str, capabilities: Capabilities = WITH_MARKER
+    location: str, *names: str, capabilities: Capabilities = WITH_MARKER
 ) -> StoredState:
     """Return the stored state of an instance that had published everything there."""
-    sim = sim_at(place, StoredState(), *names, capabilities=capabilities).start()
-    run(sim)
+    sim = sim_at_location(location, StoredState(), *names, capabilities=capabilities).start()
+    vote_and_wait(sim)
     assert sim.dns(NAME) == THREE_IPS
     return sim.state
 
 
-def run(sim: ControllerSim, *down: str) -> ControllerSim:
-    sim.vote_all({address: "down" if address in down else "up" for address in THREE_IPS})
+def vote_and_wait(sim: ControllerSim, *down_ips: str) -> ControllerSim:
+    sim.vote_all({address: "down" if address in down_ips else "up" for address in THREE_IPS})
     sim.wait(5)
     return sim
 
 
 def test_records_stay_owned_if_the_provider_location_is_unchanged() -> None:
-    sim = sim_at("a", state_published_at("a"), capabilities=WITH_MARKER)
+    sim = sim_at_location("a", state_published_at("a"), capabilities=WITH_MARKER)
     sim.publish(NAME, FOREIGN_IP)
-    run(sim.start())
+    vote_and_wait(sim.start())
     assert sim.dns(NAME) == THREE_IPS
 
 
 @pytest.mark.parametrize("capabilities", [Capabilities(), WITHOUT_MARKER, WITH_MARKER])
 def test_records_at_a_new_provider_location_are_unmanaged(capabilities: Capabilities) -> None:
-    sim = sim_at("b", state_published_at("a"), capabilities=capabilities)
+    sim = sim_at_location("b", state_published_at("a"), capabilities=capabilities)
     sim.publish(NAME, FOREIGN_IP)
-    run(sim.start())
+    vote_and_wait(sim.start())
     assert sim.dns(NAME) == (FOREIGN_IP,)
     assert len(sim.held_ids()) == 1
     assert sim.command("approve", *sim.held_ids()).ok
     assert sim.dns(NAME) == THREE_IPS
-    new_sim = sim_at("b", sim.state, capabilities=capabilities)
+    new_sim = sim_at_location("b", sim.state, capabilities=capabilities)
     new_sim.publish(NAME, FOREIGN_IP)
-    run(new_sim.start())
+    vote_and_wait(new_sim.start())
     assert new_sim.dns(NAME) == THREE_IPS
 
 
@@ -78,88 +80,90 @@ def test_records_stay_owned_at_a_new_server_that_has_our_ownership_marker(
     marker: FencingToken | None, expected: tuple[str, ...]
 ) -> None:
     """A standby primary, at a moment when an address has to go."""
-    sim = sim_at("b", state_published_at("a"), capabilities=WITH_MARKER)
+    sim = sim_at_location("b", state_published_at("a"), capabilities=WITH_MARKER)
     sim.publish(NAME, *THREE_IPS)
     if marker is not None:
         sim.markers["example.org"] = marker
-    run(sim.start(), THREE_IPS[0])
+    vote_and_wait(sim.start(), THREE_IPS[0])
     assert sim.dns(NAME) == expected
     assert len(sim.held_ids()) == (expected == THREE_IPS)
 
 
 def test_ownership_after_relocation_is_decided_per_zone() -> None:
-    sim = sim_at(
+    sim = sim_at_location(
         "b", state_published_at("a", NAME, OTHER_NAME), NAME, OTHER_NAME, capabilities=WITH_MARKER
     )
     sim.markers["example.net"] = OUR_TOKEN
     sim.publish(NAME, FOREIGN_IP)
     sim.publish(OTHER_NAME, FOREIGN_IP)
-    run(sim.start())
+    vote_and_wait(sim.start())
     assert (sim.dns(NAME), sim.dns(OTHER_NAME)) == ((FOREIGN_IP,), THREE_IPS)
     assert sim.state.checkpoint.places == {ALL_ZONES_KEY: "b"}
 
 
 def test_relocation_result_is_stored_before_the_ownership_marker_is_written() -> None:
     """A crash between the two must not turn unmanaged records into ours."""
-    sim = sim_at("b", state_published_at("a"), capabilities=WITH_MARKER)
+    sim = sim_at_location("b", state_published_at("a"), capabilities=WITH_MARKER)
     sim.publish(NAME, FOREIGN_IP)
     sim.hold_commits = True
-    run(sim.start())
+    vote_and_wait(sim.start())
     assert (sim.markers, sim.dns(NAME)) == ({}, (FOREIGN_IP,))
     sim.finish_commits()
-    run(sim)
+    vote_and_wait(sim)
     assert sim.markers["example.org"] == sim.token
-    new_sim = sim_at("b", sim.state, capabilities=WITH_MARKER)
+    new_sim = sim_at_location("b", sim.state, capabilities=WITH_MARKER)
     new_sim.markers.update(sim.markers)
     new_sim.publish(NAME, FOREIGN_IP)
-    run(new_sim.start())
+    vote_and_wait(new_sim.start())
     assert new_sim.dns(NAME) == (FOREIGN_IP,)
 
 
 def test_state_of_an_older_release_is_bound_to_the_first_provider_location() -> None:
     state = state_published_at("a")
     state = replace(state, checkpoint=replace(state.checkpoint, places={}))
-    upgraded = sim_at("a", state, capabilities=WITH_MARKER)
-    upgraded.publish(NAME, *THREE_IPS[:1])
-    run(upgraded.start())
-    assert upgraded.dns(NAME) == THREE_IPS
-    moved = sim_at("b", upgraded.state, capabilities=WITH_MARKER)
-    moved.publish(NAME, FOREIGN_IP)
-    run(moved.start())
-    assert moved.dns(NAME) == (FOREIGN_IP,)
+    upgraded_sim = sim_at_location("a", state, capabilities=WITH_MARKER)
+    upgraded_sim.publish(NAME, *THREE_IPS[:1])
+    vote_and_wait(upgraded_sim.start())
+    assert upgraded_sim.dns(NAME) == THREE_IPS
+    relocated_sim = sim_at_location("b", upgraded_sim.state, capabilities=WITH_MARKER)
+    relocated_sim.publish(NAME, FOREIGN_IP)
+    vote_and_wait(relocated_sim.start())
+    assert relocated_sim.dns(NAME) == (FOREIGN_IP,)
 
 
 def test_provider_location_is_stored_even_if_dns_needs_no_write() -> None:
     state = state_published_at("a")
     state = replace(state, checkpoint=replace(state.checkpoint, places={}))
-    upgraded = sim_at("a", state, capabilities=WITH_MARKER)
-    upgraded.publish(NAME, *THREE_IPS)
-    run(upgraded.start())
-    assert upgraded.applied_plans == []
-    assert upgraded.state.checkpoint.places == {ALL_ZONES_KEY: "a"}
+    upgraded_sim = sim_at_location("a", state, capabilities=WITH_MARKER)
+    upgraded_sim.publish(NAME, *THREE_IPS)
+    vote_and_wait(upgraded_sim.start())
+    assert upgraded_sim.applied_plans == []
+    assert upgraded_sim.state.checkpoint.places == {ALL_ZONES_KEY: "a"}
 
 
 @pytest.mark.parametrize("has_our_marker", [True, False])
 def test_released_names_stay_owned_only_if_the_relocated_zone_has_our_marker(
     has_our_marker: bool,
 ) -> None:
-    sim = sim_at("b", state_published_at("a", NAME, REMOVED_NAME), capabilities=WITH_MARKER)
+    sim = sim_at_location(
+        "b", state_published_at("a", NAME, REMOVED_NAME), capabilities=WITH_MARKER
+    )
     if has_our_marker:
         sim.markers["example.org"] = OUR_TOKEN
     sim.publish(REMOVED_NAME, *THREE_IPS)
-    run(sim.start())
+    vote_and_wait(sim.start())
     assert sim.status.released == ((REMOVED_NAME,) if has_our_marker else ())
     assert sim.command("release", REMOVED_NAME, delete=True).ok == has_our_marker
     assert sim.dns(REMOVED_NAME) == (() if has_our_marker else THREE_IPS)
 
 
 def test_relocated_zone_is_not_written_until_its_marker_is_readable() -> None:
-    sim = sim_at("b", state_published_at("a"), capabilities=WITH_MARKER)
+    sim = sim_at_location("b", state_published_at("a"), capabilities=WITH_MARKER)
     sim.markers["example.org"] = OUR_TOKEN
     sim.publish(NAME, FOREIGN_IP)
     sim.marker_failures.extend([Failure("temporary", "the server is away")] * 3)
-    run(sim.start(lease=False))
-    sim.feed(LeaseChanged(sim.lease()))
+    vote_and_wait(sim.start(with_lease=False))
+    sim.feed(LeaseChanged(sim.make_lease()))
     assert (sim.dns(NAME), sim.markers["example.org"]) == ((FOREIGN_IP,), OUR_TOKEN)
     assert sim.status.zones["example.org"].error == "the server is away"
     sim.wait(30)
@@ -171,11 +175,11 @@ def test_shared_directory_at_another_path_is_recognized_by_its_records(
     addresses: tuple[str, ...],
 ) -> None:
     """There is no marker, but the records match, so a failed address is withdrawn."""
-    sim = sim_at(
+    sim = sim_at_location(
         "b", state_published_at("a", capabilities=WITHOUT_MARKER), capabilities=WITHOUT_MARKER
     )
     sim.publish(NAME, *addresses)
-    run(sim.start(), THREE_IPS[0])
+    vote_and_wait(sim.start(), THREE_IPS[0])
     assert sim.dns(NAME) == (THREE_IPS[1:] if addresses == THREE_IPS else addresses)
 
 
@@ -183,37 +187,37 @@ def test_shared_directory_at_another_path_is_recognized_by_its_records(
 def test_without_a_marker_the_unconfirmed_first_write_of_the_last_leader_is_recognized(
     addresses: tuple[str, ...],
 ) -> None:
-    old_sim = sim_at("a", StoredState(), capabilities=WITHOUT_MARKER)
+    old_sim = sim_at_location("a", StoredState(), capabilities=WITHOUT_MARKER)
     old_sim.hold_writes = True
-    run(old_sim.start())
-    (owned,) = old_sim.state.checkpoint.owned.values()
-    assert (owned.values, owned.intended) == ((), THREE_IPS)
-    sim = sim_at("b", old_sim.state, capabilities=WITHOUT_MARKER)
+    vote_and_wait(old_sim.start())
+    (owned_rrset,) = old_sim.state.checkpoint.owned.values()
+    assert (owned_rrset.values, owned_rrset.intended) == ((), THREE_IPS)
+    sim = sim_at_location("b", old_sim.state, capabilities=WITHOUT_MARKER)
     sim.publish(NAME, *addresses)
-    run(sim.start(), THREE_IPS[0])
+    vote_and_wait(sim.start(), THREE_IPS[0])
     assert sim.dns(NAME) == (THREE_IPS[1:] if addresses == THREE_IPS else addresses)
 
 
 def test_follower_shows_records_published_by_a_member_with_another_location() -> None:
     """Members of one cluster may have keys and mount paths of their own."""
-    sim = sim_at("b", state_published_at("a"), capabilities=WITH_MARKER)
-    run(sim.start(lease=False))
+    sim = sim_at_location("b", state_published_at("a"), capabilities=WITH_MARKER)
+    vote_and_wait(sim.start(with_lease=False))
     assert sim.status.loadbalancers[NAME].published == THREE_IPS
     (provider,) = sim.settings.providers
-    rotated = replace(provider, place="c")
-    sim.feed(SettingsChanged(replace(sim.settings, providers=(rotated,))))
+    relocated_provider = replace(provider, place="c")
+    sim.feed(SettingsChanged(replace(sim.settings, providers=(relocated_provider,))))
     assert sim.status.loadbalancers[NAME].published == THREE_IPS
 
 
 def test_leader_change_between_different_provider_locations_needs_no_approval() -> None:
     state, markers = state_published_at("a", NAME, REMOVED_NAME), {"example.org": OUR_TOKEN}
-    for term, place in enumerate("bab", 1):
-        sim = sim_at(place, state, capabilities=WITH_MARKER)
+    for term, location in enumerate("bab", 1):
+        sim = sim_at_location(location, state, capabilities=WITH_MARKER)
         sim.markers.update(markers)
         sim.publish(NAME, *THREE_IPS)
         sim.publish(REMOVED_NAME, *THREE_IPS)
-        sim.start(lease=False).feed(LeaseChanged(sim.lease(term=term, nonce=f"n{term}")))
-        run(sim, THREE_IPS[0])
+        sim.start(with_lease=False).feed(LeaseChanged(sim.make_lease(term=term, nonce=f"n{term}")))
+        vote_and_wait(sim, THREE_IPS[0])
         assert (sim.dns(NAME), sim.held_ids()) == (THREE_IPS[1:], [])
         assert sim.status.released == (REMOVED_NAME,)
         state, markers = sim.state, sim.markers
@@ -223,33 +227,33 @@ def test_without_a_marker_only_the_manually_edited_name_becomes_unmanaged() -> N
     """A shared directory that is mounted elsewhere on this member."""
     other_name = "api.example.org"
     state = state_published_at("a", NAME, other_name, REMOVED_NAME, capabilities=WITHOUT_MARKER)
-    sim = sim_at("b", state, NAME, other_name, capabilities=WITHOUT_MARKER)
+    sim = sim_at_location("b", state, NAME, other_name, capabilities=WITHOUT_MARKER)
     sim.publish(NAME, *THREE_IPS)
     sim.publish(REMOVED_NAME, *THREE_IPS)
     sim.publish(other_name, FOREIGN_IP)
-    run(sim.start(), THREE_IPS[0])
+    vote_and_wait(sim.start(), THREE_IPS[0])
     assert (sim.dns(NAME), sim.dns(other_name)) == (THREE_IPS[1:], (FOREIGN_IP,))
     assert len(sim.held_ids()) == 1
     assert sim.status.released == (REMOVED_NAME,)
 
 
 def test_name_in_a_different_zone_at_the_new_location_is_unmanaged() -> None:
-    sim = sim_at("b", state_published_at("a"), capabilities=WITH_MARKER)
+    sim = sim_at_location("b", state_published_at("a"), capabilities=WITH_MARKER)
     sim.zones = ("www.example.org", "example.org")
     sim.markers["www.example.org"] = OUR_TOKEN
     sim.publish(NAME, FOREIGN_IP)
-    run(sim.start())
+    vote_and_wait(sim.start())
     assert sim.dns(NAME) == (FOREIGN_IP,)
 
 
 def test_location_change_at_runtime_makes_existing_records_unmanaged() -> None:
-    sim = sim_at("a", StoredState(), capabilities=WITH_MARKER).start()
-    run(sim)
+    sim = sim_at_location("a", StoredState(), capabilities=WITH_MARKER).start()
+    vote_and_wait(sim)
     sim.markers.clear()
     sim.publish(NAME, FOREIGN_IP)
     (provider,) = sim.settings.providers
     sim.feed(SettingsChanged(replace(sim.settings, providers=(replace(provider, place="b"),))))
-    run(sim)
+    vote_and_wait(sim)
     assert (sim.dns(NAME), sim.markers) == ((FOREIGN_IP,), {"example.org": sim.token})
     assert len(sim.held_ids()) == 1
     assert not sim.state.checkpoint.owned.keys() & {RRsetKey(NAME, "A")}
@@ -257,37 +261,39 @@ def test_location_change_at_runtime_makes_existing_records_unmanaged() -> None:
 
 def test_dry_run_shows_the_held_adoption_and_stores_nothing() -> None:
     state = state_published_at("a")
-    sim = sim_at("b", state, capabilities=WITH_MARKER, dry_run=True)
+    sim = sim_at_location("b", state, capabilities=WITH_MARKER, dry_run=True)
     sim.publish(NAME, FOREIGN_IP)
-    run(sim.start(lease=False))
+    vote_and_wait(sim.start(with_lease=False))
     assert len(sim.held_ids()) == 1
     assert (sim.state, sim.markers) == (state, {})
 
 
 def test_a_new_state_directory_finds_released_names_by_the_marker() -> None:
-    old_sim = sim_at("a", StoredState(), NAME, REMOVED_NAME, capabilities=WITH_MARKER).start()
-    run(old_sim)
-    sim = sim_at("a", StoredState(), capabilities=WITH_MARKER)
+    old_sim = sim_at_location(
+        "a", StoredState(), NAME, REMOVED_NAME, capabilities=WITH_MARKER
+    ).start()
+    vote_and_wait(old_sim)
+    sim = sim_at_location("a", StoredState(), capabilities=WITH_MARKER)
     sim.markers, sim.listed, sim.records = old_sim.markers, old_sim.listed, old_sim.records
-    sim.start(lease=False).feed(LeaseChanged(sim.lease(term=1, nonce="n2")))
-    run(sim)
+    sim.start(with_lease=False).feed(LeaseChanged(sim.make_lease(term=1, nonce="n2")))
+    vote_and_wait(sim)
     assert (sim.status.released, sim.dns(REMOVED_NAME)) == ((REMOVED_NAME,), THREE_IPS)
     assert sim.command("release", REMOVED_NAME).ok
     assert sim.status.released == ()
-    new_sim = sim_at("a", sim.state, capabilities=WITH_MARKER)
+    new_sim = sim_at_location("a", sim.state, capabilities=WITH_MARKER)
     new_sim.markers, new_sim.records = sim.markers, sim.records
     new_sim.listed = {"example.org": (NAME, REMOVED_NAME)}
-    new_sim.start(lease=False).feed(LeaseChanged(new_sim.lease(term=2, nonce="n3")))
-    run(new_sim)
+    new_sim.start(with_lease=False).feed(LeaseChanged(new_sim.make_lease(term=2, nonce="n3")))
+    vote_and_wait(new_sim)
     assert (new_sim.status.released, new_sim.dns(REMOVED_NAME)) == ((), THREE_IPS)
 
 
 def test_listing_in_the_marker_does_not_make_a_configured_name_owned() -> None:
-    old_sim = sim_at("a", StoredState(), capabilities=WITH_MARKER).start()
-    run(old_sim)
-    sim = sim_at("a", StoredState(), capabilities=WITH_MARKER)
+    old_sim = sim_at_location("a", StoredState(), capabilities=WITH_MARKER).start()
+    vote_and_wait(old_sim)
+    sim = sim_at_location("a", StoredState(), capabilities=WITH_MARKER)
     sim.markers, sim.listed = old_sim.markers, {"example.org": (NAME, "www.example.com")}
     sim.publish(NAME, FOREIGN_IP)
-    sim.start(lease=False).feed(LeaseChanged(sim.lease(term=1, nonce="n2")))
-    run(sim)
+    sim.start(with_lease=False).feed(LeaseChanged(sim.make_lease(term=1, nonce="n2")))
+    vote_and_wait(sim)
     assert (sim.dns(NAME), sim.status.released) == ((FOREIGN_IP,), ())

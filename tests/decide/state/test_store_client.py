@@ -33,7 +33,7 @@ def test_a_new_lease_does_not_reset_the_withdrawal_window() -> None:
     assert published_count(sim) == 10
     sim.wait(1)
     sim.feed(LeaseChanged(None))
-    sim.feed(LeaseChanged(sim.lease(term=1, nonce="n2")))
+    sim.feed(LeaseChanged(sim.make_lease(term=1, nonce="n2")))
     sim.vote_all(MORE_FAILURES)
     sim.wait(1)
     assert published_count(sim) == 10
@@ -49,13 +49,13 @@ def test_a_new_lease_does_not_reset_flaps() -> None:
         sim.wait(1)
         sim.vote_all({A: "up"})
         sim.wait(30)
-    flaps = sim.status.loadbalancers[WWW].endpoints[0].flaps
-    assert flaps == 2
+    flap_count = sim.status.loadbalancers[WWW].endpoints[0].flaps
+    assert flap_count == 2
     sim.feed(LeaseChanged(None))
-    sim.feed(LeaseChanged(sim.lease(term=1, nonce="n2")))
+    sim.feed(LeaseChanged(sim.make_lease(term=1, nonce="n2")))
     sim.vote_all({A: "down"})
     sim.wait(1)
-    assert sim.status.loadbalancers[WWW].endpoints[0].flaps == flaps + 1
+    assert sim.status.loadbalancers[WWW].endpoints[0].flaps == flap_count + 1
 
 
 def test_full_disk_blocks_writes_without_a_crash_until_space_is_available() -> None:
@@ -69,11 +69,11 @@ def test_full_disk_blocks_writes_without_a_crash_until_space_is_available() -> N
         assert not sim.command("pause").ok
     sim.wait(120)
     assert sim.dns(WWW) == (A, B)
-    assert "state-store" in sim.kinds()
+    assert "state-store" in sim.alert_kinds()
     sim.commit_errors.clear()
     sim.wait(60)
     assert sim.dns(WWW) == (B,)
-    assert "state-store" not in sim.kinds()
+    assert "state-store" not in sim.alert_kinds()
 
 
 def test_any_successful_commit_resolves_the_store_alert() -> None:
@@ -84,9 +84,9 @@ def test_any_successful_commit_resolves_the_store_alert() -> None:
     response = sim.command("drain", A)
     assert not response.ok
     assert "no space left on device" in response.sentence
-    assert "state-store" in sim.kinds()
+    assert "state-store" in sim.alert_kinds()
     assert sim.command("drain", A).ok
-    assert "state-store" not in sim.kinds()
+    assert "state-store" not in sim.alert_kinds()
 
 
 def test_commit_failure_under_an_old_lease_raises_no_alert_and_blocks_nothing() -> None:
@@ -97,39 +97,39 @@ def test_commit_failure_under_an_old_lease_raises_no_alert_and_blocks_nothing() 
     sim.commit_errors.extend(["Another leader decided otherwise"] * 6)
     sim.vote_all({A: "down"})
     sim.wait(40)
-    assert "state-store" in sim.kinds()
+    assert "state-store" in sim.alert_kinds()
     sim.hold_commits = True
     assert not sim.commit_errors
     sim.wait(40)
     sim.feed(LeaseChanged(None))
-    assert "state-store" not in sim.kinds()
+    assert "state-store" not in sim.alert_kinds()
     sim.commit_errors.append("Another leader decided otherwise")
     sim.finish_commits()
-    assert "state-store" not in sim.kinds()
-    sim.feed(LeaseChanged(sim.lease(term=1, nonce="n2")))
-    assert "state-store" not in sim.kinds()
+    assert "state-store" not in sim.alert_kinds()
+    sim.feed(LeaseChanged(sim.make_lease(term=1, nonce="n2")))
+    assert "state-store" not in sim.alert_kinds()
     assert sim.dns(WWW) == (B,)
 
 
 def test_new_lease_waits_for_the_pending_commit_of_this_instance() -> None:
     """A slow disk, and the lease lost and gained meanwhile: what was held stays held."""
-    c, d = "192.0.2.3", "192.0.2.4"
-    sim = ControllerSim(settings(balancer(WWW, A, B, c, d, max_withdraw=0.5))).start()
+    ip_c, ip_d = "192.0.2.3", "192.0.2.4"
+    sim = ControllerSim(settings(balancer(WWW, A, B, ip_c, ip_d, max_withdraw=0.5))).start()
     sim.vote_all("up")
     sim.wait(5)
     sim.vote_all({A: "down", B: "down"})
     sim.hold_commits = True
-    sim.vote_all({c: "down"})
+    sim.vote_all({ip_c: "down"})
     held_ids = sim.held_ids()
     assert len(held_ids) == len(sim.pending_commits) == 1
     sim.feed(LeaseChanged(None))
     sim.wait(61)
-    sim.feed(LeaseChanged(sim.lease(term=1, nonce="n2")))
+    sim.feed(LeaseChanged(sim.make_lease(term=1, nonce="n2")))
     sim.wait(1)
     assert len(sim.pending_commits) == 1
     sim.finish_commits()
     sim.wait(1)
-    assert sim.dns(WWW) == (c, d)
+    assert sim.dns(WWW) == (ip_c, ip_d)
     assert sim.held_ids() == held_ids
 
 
@@ -138,7 +138,7 @@ def test_command_with_an_uncertain_commit_reports_an_unknown_outcome() -> None:
     sim.vote_all("up")
     sim.wait(5)
     sim.commit_errors.append("it may or may not be in force")
-    sim.uncertain = True
+    sim.is_commit_uncertain = True
     response = sim.command("drain", A)
     assert (response.ok, response.sentence) == (False, "it may or may not be in force")
 
@@ -148,14 +148,14 @@ def test_commits_that_no_write_awaits_are_throttled_on_a_slow_store() -> None:
     store, now = StoreClient(), Now(1000.0, 1000.0, 1_700_000_000.0)
     store.load(StoredState(), 0.0, now, force=True)
 
-    def change(value: str) -> None:
-        store.decisions.set_owned(RRsetKey(WWW, "A"), OwnedRRset("example.org", 60, (value,)))
+    def set_owned_address(address: str) -> None:
+        store.decisions.set_owned(RRsetKey(WWW, "A"), OwnedRRset("example.org", 60, (address,)))
 
-    change(A)
+    set_owned_address(A)
     (commit,) = store.propose_decisions((), now, is_urgent=False)
     now = now.advanced_by(1.0)
     store.on_committed(commit.ticket, StoredState(), now)
-    change(B)
+    set_owned_address(B)
     assert store.propose_decisions((), now, is_urgent=False) == []
     deadline = store.next_due_mono(now)
     assert deadline is not None
@@ -166,8 +166,8 @@ def test_commits_that_no_write_awaits_are_throttled_on_a_slow_store() -> None:
 def test_commit_that_a_write_awaits_is_not_throttled() -> None:
     store, now = StoreClient(), Now(1000.0, 1000.0, 1_700_000_000.0)
     store.load(StoredState(), 0.0, now, force=True)
-    for value in (A, B):
-        store.decisions.set_owned(RRsetKey(WWW, "A"), OwnedRRset("example.org", 60, (value,)))
+    for address in (A, B):
+        store.decisions.set_owned(RRsetKey(WWW, "A"), OwnedRRset("example.org", 60, (address,)))
         (commit,) = store.propose_decisions((), now)
         now = now.advanced_by(1.0)
         store.on_committed(commit.ticket, StoredState(), now)

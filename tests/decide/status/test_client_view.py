@@ -7,28 +7,28 @@ import pytest
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 from tests.reasons import decode_reasons
 
-WWW, A, B = "www.example.org", "192.0.2.1", "192.0.2.2"
+WWW, IP_A, IP_B = "www.example.org", "192.0.2.1", "192.0.2.2"
 
 
 def healthy_sim(**policy: object) -> ControllerSim:
-    sim = ControllerSim(settings(balancer(WWW, A, B, **policy))).start()
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, **policy))).start()
     sim.vote_all("up")
     sim.wait(5)
     return sim
 
 
 def failover_times_s(sim: ControllerSim) -> list[float]:
-    return [one.failover_s for one in sim.status.changes if one.failover_s is not None]
+    return [change.failover_s for change in sim.status.changes if change.failover_s is not None]
 
 
 def test_failover_time_includes_the_time_a_change_was_held() -> None:
     sim = healthy_sim(max_withdraw=0.0)
-    sim.vote_all({B: "down"})
+    sim.vote_all({IP_B: "down"})
     sim.wait(12)
     sim.command("approve", *sim.held_ids())
     sim.vote_all("up")
     sim.wait(10)
-    assert sim.dns(WWW) == (A, B)
+    assert sim.dns(WWW) == (IP_A, IP_B)
     assert failover_times_s(sim) == [pytest.approx(12, abs=0.1)]
 
 
@@ -36,22 +36,22 @@ def test_failover_time_counts_from_the_first_failed_check() -> None:
     sim = healthy_sim()
     sim.vote(sim.settings.agents[0], {}, reasons=decode_reasons({1: "no answer"}))
     sim.wait(0.5, keep_fresh=False)
-    sim.vote_all({B: "down"})
+    sim.vote_all({IP_B: "down"})
     assert failover_times_s(sim) == [pytest.approx(0.5, abs=0.1)]
 
 
 def test_agent_that_failed_long_before_the_majority_does_not_start_the_clock() -> None:
     sim = healthy_sim()
-    sim.vote(sim.settings.agents[0], {B: "down"})
+    sim.vote(sim.settings.agents[0], {IP_B: "down"})
     sim.wait(600)
-    sim.vote_all({B: "down"})
+    sim.vote_all({IP_B: "down"})
     assert failover_times_s(sim) == [pytest.approx(0, abs=0.1)]
 
 
 def test_drain_is_not_counted_as_a_failover() -> None:
     sim = healthy_sim()
-    sim.command("drain", B)
-    assert (sim.dns(WWW), failover_times_s(sim)) == ((A,), [])
+    sim.command("drain", IP_B)
+    assert (sim.dns(WWW), failover_times_s(sim)) == ((IP_A,), [])
 
 
 @pytest.mark.parametrize(
@@ -66,8 +66,8 @@ def test_drain_is_not_counted_as_a_failover() -> None:
 def test_long_ttl_is_reported_unless_it_is_configured(
     ttl: int, policy: dict[str, object], is_reported: bool
 ) -> None:
-    sim = ControllerSim(settings(balancer(WWW, A, B, **policy)))
-    sim.publish(WWW, A, B, ttl=ttl)
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, **policy)))
+    sim.publish(WWW, IP_A, IP_B, ttl=ttl)
     sim.start().vote_all("up")
     sim.wait(5)
     alerts = [
@@ -76,38 +76,38 @@ def test_long_ttl_is_reported_unless_it_is_configured(
     assert alerts == [("info", "long-ttl", True)] * is_reported
 
 
-@pytest.mark.parametrize(("ttl", "edited"), [(600, 60), (60, 600)])
-def test_long_ttl_alert_ignores_an_edit_that_is_being_reverted(ttl: int, edited: int) -> None:
-    sim = ControllerSim(settings(balancer(WWW, A, B, keeps_ttl=True)))
-    sim.publish(WWW, A, B, ttl=ttl)
+@pytest.mark.parametrize(("ttl", "edited_ttl"), [(600, 60), (60, 600)])
+def test_long_ttl_alert_ignores_an_edit_that_is_being_reverted(ttl: int, edited_ttl: int) -> None:
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, keeps_ttl=True)))
+    sim.publish(WWW, IP_A, IP_B, ttl=ttl)
     sim.start().vote_all("up")
     sim.wait(5)
     assert sim.command("pause").ok
-    sim.publish(WWW, A, ttl=edited)
+    sim.publish(WWW, IP_A, ttl=edited_ttl)
     sim.command("sync")
-    assert sim.status.loadbalancers[WWW].ttl == edited
-    assert ("long-ttl" in sim.kinds()) == (ttl == 600)
+    assert sim.status.loadbalancers[WWW].ttl == edited_ttl
+    assert ("long-ttl" in sim.alert_kinds()) == (ttl == 600)
 
 
 def test_follower_reports_the_long_ttl_that_the_leader_stored() -> None:
-    leader = ControllerSim(settings(balancer(WWW, A, B, keeps_ttl=True)))
-    leader.publish(WWW, A, B, ttl=86400)
+    leader = ControllerSim(settings(balancer(WWW, IP_A, IP_B, keeps_ttl=True)))
+    leader.publish(WWW, IP_A, IP_B, ttl=86400)
     leader.start().vote_all("up")
     leader.wait(5)
-    follower = ControllerSim(leader.settings, state=leader.state).start(lease=False)
+    follower = ControllerSim(leader.settings, state=leader.state).start(with_lease=False)
     follower.vote_all("up")
     follower.wait(5)
     assert follower.status.loadbalancers[WWW].ttl == 86400
-    assert follower.kinds() == ["long-ttl"]
+    assert follower.alert_kinds() == ["long-ttl"]
 
 
 def test_outage_alert_claims_nothing_about_dns_if_the_zone_is_unreadable() -> None:
-    sim = ControllerSim(settings(balancer(WWW, A, B)))
-    sim.publish(WWW, A, B)
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B)))
+    sim.publish(WWW, IP_A, IP_B)
     sim.refuse_reads("connection refused")
-    sim.start().vote_all({A: "up", B: "down"})
+    sim.start().vote_all({IP_A: "up", IP_B: "down"})
     sim.wait(5)
-    (outage,) = [alert for alert in sim.status.attention if alert.kind == "outage"]
-    assert outage.sentence == (
-        f"{B} in {WWW} has been down since checks began; 1 of 2 endpoints healthy"
+    (outage_alert,) = [alert for alert in sim.status.attention if alert.kind == "outage"]
+    assert outage_alert.sentence == (
+        f"{IP_B} in {WWW} has been down since checks began; 1 of 2 endpoints healthy"
     )

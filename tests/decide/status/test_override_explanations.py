@@ -11,82 +11,88 @@ from dnslb.model.operator_commands import Override
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
 
 WWW = "www.example.org"
-A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 
 
 def start_sim() -> ControllerSim:
-    sim = ControllerSim(settings(balancer(WWW, A, B, C))).start()
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, IP_C))).start()
     sim.vote_all("up")
     sim.wait(5)
     return sim
 
 
-def last_change(sim: ControllerSim) -> str:
+def last_change_message(sim: ControllerSim) -> str:
     """Return the last applied change."""
-    texts = [text for kind, text in sim.log if kind == "applied"]
-    return texts[-1].removeprefix(f"{WWW} A: ")
+    messages = [text for kind, text in sim.log if kind == "applied"]
+    return messages[-1].removeprefix(f"{WWW} A: ")
 
 
 def test_change_reason_names_a_force_up_when_it_is_set_and_cleared() -> None:
     sim = start_sim()
-    sim.vote_all({A: "down"})
-    assert last_change(sim) == f"withdraws {A}: 2 of 3 addresses healthy"
-    assert sim.command("force-up", A).ok
+    sim.vote_all({IP_A: "down"})
+    assert last_change_message(sim) == f"withdraws {IP_A}: 2 of 3 addresses healthy"
+    assert sim.command("force-up", IP_A).ok
     assert (
-        last_change(sim) == f'adds {A}: forced up by kim (reason "test"); 3 of 3 addresses healthy'
+        last_change_message(sim)
+        == f'adds {IP_A}: forced up by kim (reason "test"); 3 of 3 addresses healthy'
     )
-    assert sim.command("clear", A).ok
-    assert last_change(sim) == f"withdraws {A}: no longer forced up; 2 of 3 addresses healthy"
+    assert sim.command("clear", IP_A).ok
+    assert (
+        last_change_message(sim)
+        == f"withdraws {IP_A}: no longer forced up; 2 of 3 addresses healthy"
+    )
 
 
 def test_recovery_after_a_cleared_override_is_not_attributed_to_the_override() -> None:
     sim = start_sim()
-    assert sim.command("drain", A).ok
-    sim.vote_all({A: "down"})
-    assert sim.command("clear", A).ok
+    assert sim.command("drain", IP_A).ok
+    sim.vote_all({IP_A: "down"})
+    assert sim.command("clear", IP_A).ok
     sim.wait(70)
-    sim.vote_all({A: "up"})
+    sim.vote_all({IP_A: "up"})
     sim.wait(70)
-    assert last_change(sim) == f"adds {A}: 3 of 3 addresses healthy"
+    assert last_change_message(sim) == f"adds {IP_A}: 3 of 3 addresses healthy"
 
 
 def test_only_the_drained_address_is_attributed_to_the_override() -> None:
     sim = start_sim()
     assert sim.command("pause").ok
-    sim.vote_all({B: "down"})
-    assert sim.command("drain", A).ok
+    sim.vote_all({IP_B: "down"})
+    assert sim.command("drain", IP_A).ok
     assert sim.command("resume").ok
-    assert last_change(sim) == (
-        f'withdraws {A}, {B}: {A} is drained by kim (reason "test"); '
+    assert last_change_message(sim) == (
+        f'withdraws {IP_A}, {IP_B}: {IP_A} is drained by kim (reason "test"); '
         "1 of 3 addresses healthy, 1 drained"
     )
 
 
 def test_failover_to_a_standby_is_not_attributed_to_its_cleared_drain() -> None:
-    standby = endpoint(f"http://{B}:80", priority=1)
-    sim = ControllerSim(settings(balancer(WWW, A, standby))).start()
+    standby = endpoint(f"http://{IP_B}:80", priority=1)
+    sim = ControllerSim(settings(balancer(WWW, IP_A, standby))).start()
     sim.vote_all("up")
     sim.wait(5)
-    assert sim.command("drain", B).ok
-    assert sim.command("clear", B).ok
-    sim.vote_all({A: "down"})
-    assert last_change(sim).startswith(f"adds {B}, withdraws {A}: 1 of 2 addresses healthy")
+    assert sim.command("drain", IP_B).ok
+    assert sim.command("clear", IP_B).ok
+    sim.vote_all({IP_A: "down"})
+    assert last_change_message(sim).startswith(
+        f"adds {IP_B}, withdraws {IP_A}: 1 of 2 addresses healthy"
+    )
 
 
 def test_health_count_that_changed_during_the_write_is_brought_up_to_date() -> None:
     sim = start_sim()
     sim.hold_writes = True
-    sim.vote_all({A: "down"})
-    sim.vote_all({A: "down", B: "down"})
+    sim.vote_all({IP_A: "down"})
+    sim.vote_all({IP_A: "down", IP_B: "down"})
     sim.finish_writes()
-    text = f"{WWW} A: withdraws {A}: 1 of 3 addresses healthy"
+    text = f"{WWW} A: withdraws {IP_A}: 1 of 3 addresses healthy"
     assert ("applied", text) in sim.log
 
 
 def _finish_sent_write_after_vote(sim: ControllerSim, vote: str) -> None:
     """Change the health of A when it is too late to recall the write, then finish the write."""
     sent_plans, sim.queued_plans = sim.queued_plans, []
-    sim.vote_all({A: vote})
+    sim.vote_all({IP_A: vote})
     sim.queued_plans = sent_plans
     sim.finish_writes()
 
@@ -94,20 +100,20 @@ def _finish_sent_write_after_vote(sim: ControllerSim, vote: str) -> None:
 def test_recovery_during_the_write_does_not_erase_the_reason_for_a_withdrawal() -> None:
     sim = start_sim()
     sim.hold_writes = True
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     _finish_sent_write_after_vote(sim, "up")
-    text = f"{WWW} A: withdraws {A}: 2 of 3 addresses healthy before the write (now 3)"
+    text = f"{WWW} A: withdraws {IP_A}: 2 of 3 addresses healthy before the write (now 3)"
     assert ("applied", text) in sim.log
 
 
 def test_failure_during_the_write_does_not_erase_the_reason_for_an_addition() -> None:
     sim = start_sim()
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     sim.wait(5)
     sim.hold_writes = True
     sim.vote_all("up")
     _finish_sent_write_after_vote(sim, "down")
-    text = f"{WWW} A: adds {A}: 3 of 3 addresses healthy before the write (now 2)"
+    text = f"{WWW} A: adds {IP_A}: 3 of 3 addresses healthy before the write (now 2)"
     assert ("applied", text) in sim.log
 
 
@@ -142,25 +148,25 @@ def test_outdated_health_count_stays_if_the_reason_follows_from_it() -> None:
     ],
 )
 def test_failed_check_is_logged_with_the_default_path(path: str, reason: Reason, text: str) -> None:
-    url = f"http://{A}:80{path}"
+    url = f"http://{IP_A}:80{path}"
     sim = ControllerSim(settings(balancer(WWW, url))).start()
     for agent in sim.settings.agents:
         sim.vote(agent, "down", reasons={0: reason})
-    logged = [line for kind, line in sim.log if kind == "verdict"]
-    assert logged[-1].startswith(f"{A}: ")
-    assert logged[-1].endswith(f"down (2 of 3 agents agree): {text}")
+    messages = [line for kind, line in sim.log if kind == "verdict"]
+    assert messages[-1].startswith(f"{IP_A}: ")
+    assert messages[-1].endswith(f"down (2 of 3 agents agree): {text}")
 
 
 def test_long_reason_is_truncated_and_extra_overrides_are_counted() -> None:
     description = explanations.describe_override_briefly(
-        Override(WWW, A, "drain", "x" * 200, "kim", 0.0)
+        Override(WWW, IP_A, "drain", "x" * 200, "kim", 0.0)
     )
     assert description == f'drained by kim (reason "{"x" * 99}…")'
-    many = {f"192.0.2.{i}": f"drained by kim: {i}" for i in range(1, 7)}
-    assert prefix_with_overrides(many, [], list(many), "why") == (
+    reasons_by_address = {f"192.0.2.{i}": f"drained by kim: {i}" for i in range(1, 7)}
+    assert prefix_with_overrides(reasons_by_address, [], list(reasons_by_address), "why") == (
         "192.0.2.1 is drained by kim: 1; 192.0.2.2 is drained by kim: 2; "
         "192.0.2.3 is drained by kim: 3; 3 more overrides; why"
     )
-    assert prefix_with_overrides({A: "o", B: "o"}, [], [A, B], "why") == "o; why"
-    assert prefix_with_overrides({A: "o"}, [], [A, B], "why") == f"{A} is o; why"
-    assert prefix_with_overrides({A: "o"}, [B], [A], "why") == f"{A} is o; why"
+    assert prefix_with_overrides({IP_A: "o", IP_B: "o"}, [], [IP_A, IP_B], "why") == "o; why"
+    assert prefix_with_overrides({IP_A: "o"}, [], [IP_A, IP_B], "why") == f"{IP_A} is o; why"
+    assert prefix_with_overrides({IP_A: "o"}, [IP_B], [IP_A], "why") == f"{IP_A} is o; why"

@@ -22,7 +22,7 @@ from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.dns.records import Capabilities, Failure, RRsetKey, ServerLag, VerificationReport
 from dnslb.model.state.decision_settings import GuardSettings
-from tests.decide.auto_check_servers import REFUSED, auto_checked_balancer, report
+from tests.decide.auto_check_servers import REFUSED, auto_checked_balancer, report_responses
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
 
 WWW = "www.example.org"
@@ -44,9 +44,9 @@ def blocked_alerts(sim):
     return [alert for alert in linked_alerts(sim) if alert.kind == "failover-blocked"]
 
 
-def assert_fires_after(sim, seconds):
+def assert_fires_after(sim, delay_s):
     """Assert that the alert fires exactly then, and return it."""
-    sim.wait(seconds - 0.1)
+    sim.wait(delay_s - 0.1)
     assert blocked_alerts(sim) == []
     sim.wait(0.2)
     (alert,) = blocked_alerts(sim)
@@ -96,11 +96,11 @@ def test_bug_in_the_planner_is_caught(monkeypatch):
     assert "report it as a bug" in assert_fires_after(sim, 30).sentence
 
 
-@pytest.mark.parametrize("zones", [1, 3])
-def test_update_that_resumes_after_a_read_failure_is_not_reported_as_a_bug(zones, monkeypatch):
+@pytest.mark.parametrize("zone_count", [1, 3])
+def test_update_that_resumes_after_a_read_failure_is_not_reported_as_a_bug(zone_count, monkeypatch):
     """It first waits for its turn to be planned, and in a cluster for its intent to be stored."""
     monkeypatch.setattr(plan_queue, "WORK_PER_PASS", 1)
-    names = [WWW, *(f"www.zone{i}.org" for i in range(1, zones))]
+    names = [WWW, *(f"www.zone{i}.org" for i in range(1, zone_count))]
     sim = ControllerSim(
         settings(
             *(balancer(name, A, B) for name in names), guard=GuardSettings(max_withdraw_total=1)
@@ -130,7 +130,7 @@ def test_update_that_resumes_after_a_read_failure_is_not_reported_as_a_bug(zones
     assert (sim.dns(WWW), blocked_alerts(sim)) == ((B,), [])
     assert "the update is planned, and will be sent once dnslb has stored its state" in causes
     assert not [text for text in causes if "bug" in text]
-    assert ("the update is being planned" in causes) == (zones > 1)
+    assert ("the update is being planned" in causes) == (zone_count > 1)
 
 
 def test_unmanaged_record_becomes_one_critical_alert_with_the_approve_command():
@@ -152,7 +152,7 @@ def test_address_that_never_passed_its_check_is_covered():
     sim.publish(WWW, A, B)
     sim.start()
     for _ in range(7):
-        report(sim, {A: (REFUSED, REFUSED), B: (REFUSED, "200")})
+        report_responses(sim, {A: (REFUSED, REFUSED), B: (REFUSED, "200")})
         sim.wait(5, keep_fresh=False)
     (alert,) = blocked_alerts(sim)
     assert f"{A} never passed the health check" in alert.sentence
@@ -179,7 +179,9 @@ def test_blocked_address_does_not_hide_one_that_a_name_server_still_returns():
     sim.publish(WWW, A, B, C)
     sim.start()
     for check_result in ("200", *[REFUSED] * 7):
-        report(sim, {A: (REFUSED, REFUSED), B: (REFUSED, "200"), C: (REFUSED, check_result)})
+        report_responses(
+            sim, {A: (REFUSED, REFUSED), B: (REFUSED, "200"), C: (REFUSED, check_result)}
+        )
         sim.wait(8, keep_fresh=False)
     key = RRsetKey(WWW, "A")
     lag = ServerLag("ns2", False, f"returns {C}", (str(key),), 1, sim.now.wall, True)
@@ -192,8 +194,8 @@ def test_blocked_address_does_not_hide_one_that_a_name_server_still_returns():
 
 @pytest.mark.parametrize(("interval_s", "limit_s"), [(1, 60), (40, 120)])
 def test_unknown_health_fires_after_a_minute_or_three_intervals(interval_s, limit_s):
-    checks = [Endpoint(Monitor("tcp", a, 80, interval_s=interval_s), a) for a in (A, B)]
-    sim = healthy_sim(balancer(WWW, *checks))
+    endpoints = [Endpoint(Monitor("tcp", a, 80, interval_s=interval_s), a) for a in (A, B)]
+    sim = healthy_sim(balancer(WWW, *endpoints))
     sim.vote_all("unknown")
     assert f"a failure of {A}, {B} would go unnoticed" in assert_fires_after(sim, limit_s).sentence
     sim.vote_all({A: "up"})
@@ -294,7 +296,7 @@ def test_dry_run_and_follower_raise_nothing():
     for options in ({"dry_run": True}, {}):
         sim = ControllerSim(settings(balancer(WWW, A, B), **options))
         sim.publish(WWW, A, B)
-        sim.start(lease=False).vote_all({A: "down", B: "up"})
+        sim.start(with_lease=False).vote_all({A: "down", B: "up"})
         assert_no_alert(sim)
 
 
@@ -303,7 +305,7 @@ def test_new_leaders_wait_is_excluded():
     sim.feed(LeaseChanged(None))
     sim.vote_all({A: "down"})
     sim.hold_writes = True
-    sim.feed(LeaseChanged(sim.lease(term=2, clean=False)))
+    sim.feed(LeaseChanged(sim.make_lease(term=2, clean_start=False)))
     assert_fires_after(sim, 50)
 
 
@@ -338,7 +340,7 @@ def sim_adding_c(write_state: str) -> ControllerSim:
     if write_state == "in flight":
         sim.hold_writes = True
     else:
-        sim.lose_responses(landed=True)
+        sim.lose_responses(is_applied=True)
         sim.refuse_reads("timed out")
     sim.vote_all({C: "up"})
     sim.wait(20)
@@ -352,8 +354,8 @@ def test_address_of_an_unconfirmed_write_counts_as_possibly_published(write_stat
     sent, sim.queued_plans = sim.queued_plans, []  # A write that has been sent cannot be cancelled.
     sim.vote_all({C: "down"})
     assert f"{C} is down but may still be in {WWW}" in assert_fires_after(sim, 30).sentence
-    (outage,) = (alert for alert in sim.status.attention if alert.subject == C)
-    assert "not in DNS" not in outage.sentence
+    (outage_alert,) = (alert for alert in sim.status.attention if alert.subject == C)
+    assert "not in DNS" not in outage_alert.sentence
     sim.hold_writes, sim.queued_plans = False, sent + sim.queued_plans
     sim.refuse_reads(None)
     sim.finish_writes()
@@ -377,7 +379,7 @@ def test_address_that_the_provider_refused_is_not_reported_as_published():
     sim.feed(SettingsChanged(sim.settings))
     sim.vote_all("up")
     sim.wait(10)
-    assert sim.refused_writes
+    assert sim.refused_write_count
     sim.vote_all({C: "down"})
     assert_no_alert(sim)
 
@@ -418,7 +420,7 @@ def test_stored_record_of_one_type_does_not_hide_an_unread_record_of_the_other()
     assert assert_fires_after(sim, 30).sentence.startswith(f"{A} is down but may still be in {WWW}")
 
 
-def with_disputed_standby(**policy) -> ControllerSim:
+def disputed_standby_sim(**policy) -> ControllerSim:
     """Simulate that A is published, and the agents have no majority on the standby B."""
     standby = endpoint(f"tcp://{B}:80", priority=1)
     # The other name keeps the agent that votes both addresses down from being suspect.
@@ -430,7 +432,7 @@ def with_disputed_standby(**policy) -> ControllerSim:
 
 @pytest.mark.parametrize("down_after_s", [0, 20])
 def test_name_whose_published_addresses_are_all_down_fires_without_an_alternative(down_after_s):
-    sim = with_disputed_standby(down_after_s=down_after_s)
+    sim = disputed_standby_sim(down_after_s=down_after_s)
     sim.vote_all({A: "down"})
     alert = assert_fires_after(sim, down_after_s + 30)
     assert alert.sentence == (
@@ -445,12 +447,12 @@ def test_name_whose_published_addresses_are_all_down_fires_without_an_alternativ
 
 
 def test_all_down_alert_replaces_the_watchdogs_only_while_it_fires():
-    sim = with_disputed_standby()
+    sim = disputed_standby_sim()
     sim.vote_all({A: "down", B: "down"})
     assert_no_alert(sim)
-    assert "all-down" in sim.kinds()
+    assert "all-down" in sim.alert_kinds()
     sim.vote_all({B: "unknown"})
-    assert "all-down" not in sim.kinds()
+    assert "all-down" not in sim.alert_kinds()
     assert len(blocked_alerts(sim)) == 1
 
 
@@ -463,14 +465,14 @@ def test_unknown_address_in_dns_keeps_the_name_from_counting_as_down():
 
 @pytest.mark.parametrize("command", [("force-up", A), ("pause",)])
 def test_name_that_is_down_by_the_operators_choice_raises_nothing(command):
-    sim = with_disputed_standby()
+    sim = disputed_standby_sim()
     assert sim.command(*command).ok
     sim.vote_all({A: "down"})
     assert_no_alert(sim)
 
 
 def test_forced_down_address_that_fails_and_cannot_be_replaced_fires():
-    sim = with_disputed_standby()
+    sim = disputed_standby_sim()
     assert sim.command("force-down", A).ok
     sim.vote_all({A: "down"})
     assert_fires_after(sim, 30)
@@ -503,7 +505,7 @@ def test_address_with_a_down_vote_but_no_majority_warns_after_a_minute(second_vo
     sim.wait(20)
     sim.vote("a1", {A: "down"})
     sim.wait(59.9)
-    assert "possibly-down" not in sim.kinds()
+    assert "possibly-down" not in sim.alert_kinds()
     sim.wait(0.2)
     (alert,) = (alert for alert in linked_alerts(sim) if alert.severity != "info")
     assert (alert.kind, alert.severity, alert.part_of) == ("possibly-down", "warning", None)
@@ -512,7 +514,7 @@ def test_address_with_a_down_vote_but_no_majority_warns_after_a_minute(second_vo
         assert sim.command("drain", A).ok
     else:
         sim.vote_all({A: resolution})
-    assert "possibly-down" not in sim.kinds()
+    assert "possibly-down" not in sim.alert_kinds()
 
 
 def test_outvoted_or_missing_down_vote_raises_no_warning():
@@ -520,15 +522,15 @@ def test_outvoted_or_missing_down_vote_raises_no_warning():
     sim.vote("a1", {A: "down"})
     sim.vote_all({B: "unknown"})
     sim.wait(120)
-    assert "possibly-down" not in sim.kinds()
+    assert "possibly-down" not in sim.alert_kinds()
 
 
 def test_watchdogs_alerts_end_with_the_lease():
-    sim = with_disputed_standby()
+    sim = disputed_standby_sim()
     sim.wait(61)
-    assert "possibly-down" in sim.kinds()
+    assert "possibly-down" in sim.alert_kinds()
     sim.feed(LeaseChanged(None))
-    assert "possibly-down" not in sim.kinds()
+    assert "possibly-down" not in sim.alert_kinds()
 
 
 def test_unread_record_stays_critical_when_another_address_recovers():
@@ -538,7 +540,9 @@ def test_unread_record_stays_critical_when_another_address_recovers():
     sim.wait(40)
     sim.vote_all({B: "up"})
     for _ in range(60):
-        assert "all-down" in sim.kinds() or [r.facts.failed for r in blocked_alerts(sim)] == [(A,)]
+        assert "all-down" in sim.alert_kinds() or [r.facts.failed for r in blocked_alerts(sim)] == [
+            (A,)
+        ]
         sim.wait(1)
 
 
@@ -549,7 +553,7 @@ def test_failed_address_may_be_the_only_one_in_an_unread_record():
     assert assert_fires_after(sim, 30).sentence.startswith(f"{A} is down but may still be in {WWW}")
 
 
-def with_blocked_withdrawal() -> ControllerSim:
+def blocked_withdrawal_sim() -> ControllerSim:
     sim = healthy_sim()
     sim.refuse_writes(Failure("temporary", "HTTP 500"))
     sim.vote_all({A: "down"})
@@ -559,7 +563,7 @@ def with_blocked_withdrawal() -> ControllerSim:
 
 @pytest.mark.parametrize("addresses", [(A,), (B,), (A, B)])
 def test_alert_keeps_firing_through_a_brief_loss_of_the_majority(addresses):
-    sim = with_blocked_withdrawal()
+    sim = blocked_withdrawal_sim()
     for votes in [dict.fromkeys(addresses, "unknown"), {A: "down", B: "up"}] * 2:
         sim.vote_all(votes)
         for _ in range(10):
@@ -568,7 +572,7 @@ def test_alert_keeps_firing_through_a_brief_loss_of_the_majority(addresses):
 
 
 def test_lasting_loss_of_the_majority_ends_the_alert_and_counts_as_unknown_from_its_start():
-    sim = with_blocked_withdrawal()
+    sim = blocked_withdrawal_sim()
     sim.vote_all("unknown")
     sim.wait(14.9)
     assert blocked_alerts(sim)

@@ -13,14 +13,14 @@ from dnslb.model.operator_commands import Command
 from dnslb.model.state.stored_state import OwnedRRset
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
-WWW, A, B, C = "www.example.org", "192.0.2.1", "192.0.2.2", "192.0.2.3"
+WWW, IP_A, IP_B, IP_C = "www.example.org", "192.0.2.1", "192.0.2.2", "192.0.2.3"
 KEY = RRsetKey(WWW, "A")
 
 
 def lowered_ttl_sim(**options: object) -> ControllerSim:
     """Return a simulation in which dnslb has just lowered the TTL from 3600 s to 2 s."""
-    sim = ControllerSim(settings(balancer(WWW, A, B, C, ttl=2), **options))
-    sim.publish(WWW, A, B, C, ttl=3600)
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, IP_C, ttl=2), **options))
+    sim.publish(WWW, IP_A, IP_B, IP_C, ttl=3600)
     sim.start().vote_all("up")
     assert sim.records[KEY][0] == 2
     return sim
@@ -37,21 +37,23 @@ def restart(old_sim: ControllerSim) -> ControllerSim:
 
 def drain_wait_s(sim: ControllerSim) -> float:
     """Drain an address, and return how long clients may still use it."""
-    response = sim.command("drain", B)
-    done_wall = effective_at_wall(sim.status, Command("drain", (B,), "kim"), response, sim.now.wall)
+    response = sim.command("drain", IP_B)
+    done_wall = effective_at_wall(
+        sim.status, Command("drain", (IP_B,), "kim"), response, sim.now.wall
+    )
     assert done_wall is not None
     return done_wall - sim.now.wall
 
 
-@pytest.mark.parametrize(("after_s", "remaining_s"), [(600, 3000), (3700, 2)])
+@pytest.mark.parametrize(("elapsed_s", "remaining_s"), [(600, 3000), (3700, 2)])
 def test_lowered_ttl_survives_other_changes_and_a_restart(
-    after_s: float, remaining_s: float
+    elapsed_s: float, remaining_s: float
 ) -> None:
     """Rule 5.7 of `safety.md`."""
     sim = lowered_ttl_sim()
     sim.wait(10)
-    sim.vote_all({C: "down"})
-    sim.wait(after_s - 10)
+    sim.vote_all({IP_C: "down"})
+    sim.wait(elapsed_s - 10)
     assert drain_wait_s(restart(sim)) == remaining_s
 
 
@@ -62,17 +64,17 @@ def test_old_ttl_does_not_run_out_before_the_name_servers_stop_serving_it() -> N
 
 
 def test_old_ttl_is_stored_before_the_write_is_sent() -> None:
-    sim = ControllerSim(settings(balancer(WWW, A, B, C, ttl=2)), hold_writes=True)
-    sim.publish(WWW, A, B, C, ttl=3600)
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, IP_C, ttl=2)), hold_writes=True)
+    sim.publish(WWW, IP_A, IP_B, IP_C, ttl=3600)
     sim.start().vote_all("up")
-    sim.publish(WWW, A, B, C, ttl=2)  # The write arrives, but its sender has been killed.
+    sim.publish(WWW, IP_A, IP_B, IP_C, ttl=2)  # The write arrives, but its sender has been killed.
     assert drain_wait_s(restart(sim)) == 3600
 
 
 def test_old_ttl_is_dropped_with_the_first_change_after_it_has_run_out() -> None:
     sim = lowered_ttl_sim()
     sim.wait(3700)
-    sim.vote_all({C: "down"})
+    sim.vote_all({IP_C: "down"})
     owned_rrset = replace(sim.state.checkpoint.owned[KEY], withdrawn=msgspec.UNSET)
-    assert owned_rrset == OwnedRRset("example.org", 2, (A, B))
+    assert owned_rrset == OwnedRRset("example.org", 2, (IP_A, IP_B))
     assert b"old_ttl" not in msgspec.json.encode(sim.state.checkpoint.owned[KEY])

@@ -20,11 +20,11 @@ from dnslb.model.state.decision_settings import ProviderSettings
 from dnslb.model.state.stored_state import StoredState
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
-WWW, CORP = "www.example.org", "db.corp.example"
+WWW, CORP_NAME = "www.example.org", "db.corp.example"
 TWO_IPS = ("192.0.2.1", "192.0.2.2")
-WITH_FENCING = Capabilities(fenced=True, marked=True, shared=True)
-PUBLIC = ProviderSettings("bind", "public", (), WITH_FENCING, place="p")
-INTERNAL = ProviderSettings("file", "internal", ("corp.example",), place="i")
+FENCING_CAPABILITIES = Capabilities(fenced=True, marked=True, shared=True)
+PUBLIC_PROVIDER = ProviderSettings("bind", "public", (), FENCING_CAPABILITIES, place="p")
+INTERNAL_PROVIDER = ProviderSettings("file", "internal", ("corp.example",), place="i")
 
 
 class MultiProviderSim(ControllerSim):
@@ -46,15 +46,17 @@ class MultiProviderSim(ControllerSim):
 def make_sim(
     *providers: ProviderSettings, state: StoredState | None = None, hung_zones: tuple[str, ...] = ()
 ) -> MultiProviderSim:
-    lbs = [balancer(name, *TWO_IPS) for name in (WWW, CORP)]
-    config = settings(*lbs, providers=providers or (PUBLIC, INTERNAL), owner_id="owner")
+    lbs = [balancer(name, *TWO_IPS) for name in (WWW, CORP_NAME)]
+    config = settings(
+        *lbs, providers=providers or (PUBLIC_PROVIDER, INTERNAL_PROVIDER), owner_id="owner"
+    )
     zones = ("example.org", "corp.example")
     sim = MultiProviderSim(config, zones=zones, state=state or StoredState())
     sim.hung_zones = hung_zones
     return sim
 
 
-def run(sim: MultiProviderSim, *down_ips: str) -> MultiProviderSim:
+def vote_and_wait(sim: MultiProviderSim, *down_ips: str) -> MultiProviderSim:
     sim.vote_all({address: "down" if address in down_ips else "up" for address in TWO_IPS})
     sim.wait(5)
     return sim
@@ -63,8 +65,8 @@ def run(sim: MultiProviderSim, *down_ips: str) -> MultiProviderSim:
 def test_each_zone_is_written_according_to_its_provider_capabilities() -> None:
     sim = make_sim()
     sim.start()
-    run(sim)
-    assert (sim.dns(WWW), sim.dns(CORP)) == (TWO_IPS, TWO_IPS)
+    vote_and_wait(sim)
+    assert (sim.dns(WWW), sim.dns(CORP_NAME)) == (TWO_IPS, TWO_IPS)
     assert sim.markers.keys() == {"example.org"}
     assert {n: z.provider for n, z in sim.status.zones.items()} == {
         "example.org": "public",
@@ -78,9 +80,9 @@ def test_unresponsive_provider_does_not_delay_other_providers() -> None:
     sim.vote_all("up")
     sim.wait(3)
     start_mono = sim.now.mono
-    assert sim.dns(CORP) == TWO_IPS
+    assert sim.dns(CORP_NAME) == TWO_IPS
     sim.vote_all({TWO_IPS[0]: "down"})
-    assert sim.dns(CORP) == TWO_IPS[1:]
+    assert sim.dns(CORP_NAME) == TWO_IPS[1:]
     assert sim.now.mono == start_mono
     assert sim.dns(WWW) == ()
 
@@ -88,14 +90,14 @@ def test_unresponsive_provider_does_not_delay_other_providers() -> None:
 def test_record_ownership_at_each_provider_survives_a_restart() -> None:
     sim = make_sim()
     sim.start()
-    state = run(sim).state
+    state = vote_and_wait(sim).state
     assert state.checkpoint.places.items() >= {ALL_ZONES_KEY: "p", "corp.example": "i"}.items()
     restarted_sim = make_sim(state=state)
     restarted_sim.records = dict(sim.records)
     restarted_sim.markers = dict(sim.markers)
     restarted_sim.start()
-    run(restarted_sim, TWO_IPS[0])
-    assert (restarted_sim.dns(WWW), restarted_sim.dns(CORP), restarted_sim.held_ids()) == (
+    vote_and_wait(restarted_sim, TWO_IPS[0])
+    assert (restarted_sim.dns(WWW), restarted_sim.dns(CORP_NAME), restarted_sim.held_ids()) == (
         TWO_IPS[1:],
         TWO_IPS[1:],
         [],
@@ -105,12 +107,12 @@ def test_record_ownership_at_each_provider_survives_a_restart() -> None:
 def test_changing_the_location_of_one_provider_makes_only_its_records_unmanaged() -> None:
     sim = make_sim()
     sim.start()
-    run(sim)
-    moved_provider = replace(INTERNAL, place="j")
-    sim.publish(CORP, "198.51.100.9")
-    sim.feed(SettingsChanged(replace(sim.settings, providers=(PUBLIC, moved_provider))))
-    run(sim, TWO_IPS[0])
-    assert (sim.dns(WWW), sim.dns(CORP)) == (TWO_IPS[1:], ("198.51.100.9",))
+    vote_and_wait(sim)
+    moved_provider = replace(INTERNAL_PROVIDER, place="j")
+    sim.publish(CORP_NAME, "198.51.100.9")
+    sim.feed(SettingsChanged(replace(sim.settings, providers=(PUBLIC_PROVIDER, moved_provider))))
+    vote_and_wait(sim, TWO_IPS[0])
+    assert (sim.dns(WWW), sim.dns(CORP_NAME)) == (TWO_IPS[1:], ("198.51.100.9",))
     assert len(sim.held_ids()) == 1
 
 
@@ -118,30 +120,32 @@ def test_a_zone_that_goes_to_another_provider_is_left_alone_at_the_old_one() -> 
     """These records represent those at the new provider, where another writer created them."""
     sim = make_sim()
     sim.start()
-    run(sim)
-    sim.publish(CORP, "198.51.100.9")
-    reassigned_provider = replace(INTERNAL, zones=("lab.example",))
-    sim.feed(SettingsChanged(replace(sim.settings, providers=(PUBLIC, reassigned_provider))))
-    run(sim)
+    vote_and_wait(sim)
+    sim.publish(CORP_NAME, "198.51.100.9")
+    reassigned_provider = replace(INTERNAL_PROVIDER, zones=("lab.example",))
+    sim.feed(
+        SettingsChanged(replace(sim.settings, providers=(PUBLIC_PROVIDER, reassigned_provider)))
+    )
+    vote_and_wait(sim)
     assert sim.status.zones["corp.example"].provider == "public"
-    assert sim.dns(CORP) == ("198.51.100.9",)
+    assert sim.dns(CORP_NAME) == ("198.51.100.9",)
     assert len(sim.held_ids()) == 1
 
 
 def test_provider_never_writes_to_a_zone_assigned_to_another_provider() -> None:
     """`internal` has all of corp.example, but is only to have a part of it."""
-    sim = make_sim(PUBLIC, replace(INTERNAL, zones=(CORP,)))
+    sim = make_sim(PUBLIC_PROVIDER, replace(INTERNAL_PROVIDER, zones=(CORP_NAME,)))
     sim.start()
-    run(sim)
-    assert (sim.dns(WWW), sim.dns(CORP)) == (TWO_IPS, ())
+    vote_and_wait(sim)
+    assert (sim.dns(WWW), sim.dns(CORP_NAME)) == (TWO_IPS, ())
     (alert,) = (alert for alert in sim.status.attention if alert.kind == "zone-unknown")
     assert alert.sentence.startswith(
-        f"cannot update {CORP}, because the zone lookup at internal failed: "
+        f"cannot update {CORP_NAME}, because the zone lookup at internal failed: "
     )
     assert (
         "corp.example, but the configuration assigns that zone to provider public" in alert.sentence
     )
-    view = sim.status.loadbalancers[CORP]
+    view = sim.status.loadbalancers[CORP_NAME]
     assert (view.state, view.living) == ("unknown", 2)
     assert view.sentence.startswith("not updated, because the zone lookup failed")
 
@@ -149,15 +153,17 @@ def test_provider_never_writes_to_a_zone_assigned_to_another_provider() -> None:
 def test_write_finishing_after_its_zone_changed_provider_grants_no_ownership() -> None:
     sim = make_sim()
     sim.start()
-    run(sim)
+    vote_and_wait(sim)
     sim.hold_writes = True
     sim.vote_all({TWO_IPS[0]: "down"})
     assert {plan.zone for plan in sim.queued_plans} == {"example.org", "corp.example"}
-    reassigned_provider = replace(INTERNAL, zones=("lab.example",))
-    sim.feed(SettingsChanged(replace(sim.settings, providers=(PUBLIC, reassigned_provider))))
+    reassigned_provider = replace(INTERNAL_PROVIDER, zones=("lab.example",))
+    sim.feed(
+        SettingsChanged(replace(sim.settings, providers=(PUBLIC_PROVIDER, reassigned_provider)))
+    )
     sim.finish_writes()
     owned_rrsets = sim.state.checkpoint.owned
-    assert (RRsetKey(WWW, "A") in owned_rrsets, RRsetKey(CORP, "A") in owned_rrsets) == (
+    assert (RRsetKey(WWW, "A") in owned_rrsets, RRsetKey(CORP_NAME, "A") in owned_rrsets) == (
         True,
         False,
     )

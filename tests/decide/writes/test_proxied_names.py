@@ -13,7 +13,7 @@ from dnslb.model.dns.records import Failure, Plan, WriteReceipt, ZoneReading
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
 ZONE, WWW, API = "example.org", "www.example.org", "api.example.org"
-A, B = "192.0.2.1", "192.0.2.2"
+IP_A, IP_B = "192.0.2.1", "192.0.2.2"
 
 
 class ProxyingSim(ControllerSim):
@@ -35,13 +35,13 @@ class ProxyingSim(ControllerSim):
         return WriteEnded(outcome)
 
     def verified_names(self) -> set[str]:
-        return {key.name for key in self.expected.get(ZONE, ())}
+        return {key.name for key in self.expected_rrsets.get(ZONE, ())}
 
 
-def start_sim(www: LoadBalancer) -> ProxyingSim:
-    sim = ProxyingSim(settings(www, balancer(API, A, B), unverified=None))
-    sim.publish(WWW, *www.addresses)
-    sim.publish(API, A, B)
+def start_sim(www_lb: LoadBalancer) -> ProxyingSim:
+    sim = ProxyingSim(settings(www_lb, balancer(API, IP_A, IP_B), unverified=None))
+    sim.publish(WWW, *www_lb.addresses)
+    sim.publish(API, IP_A, IP_B)
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
@@ -49,28 +49,30 @@ def start_sim(www: LoadBalancer) -> ProxyingSim:
 
 
 def test_proxied_name_is_not_verified_before_or_after_a_failover() -> None:
-    sim = start_sim(balancer(WWW, A, B))
+    sim = start_sim(balancer(WWW, IP_A, IP_B))
     assert sim.verified_names() == {API}
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     sim.wait(30)
-    assert sim.dns(WWW) == (B,)
+    assert sim.dns(WWW) == (IP_B,)
     assert sim.verified_names() == {API}
 
 
 def test_verification_ends_when_the_proxy_is_turned_on() -> None:
-    sim = start_sim(balancer(WWW, A, B))
+    sim = start_sim(balancer(WWW, IP_A, IP_B))
     sim.proxied_names = frozenset({WWW, API})
     sim.feed(ZonesPossiblyChanged((ZONE,)))
     sim.wait(5)
     assert sim.verified_names() == set()
 
 
-@pytest.mark.parametrize("last_proxied", [{WWW}, {API}, set()], ids=["always", "turned on", "off"])
-def test_proxy_setting_of_a_deleted_name_survives_a_restart(last_proxied: set[str]) -> None:
-    sim = start_sim(balancer(WWW, A, B))
-    sim.proxied_names = frozenset(last_proxied)
+@pytest.mark.parametrize(
+    "last_proxied_names", [{WWW}, {API}, set()], ids=["always", "turned on", "off"]
+)
+def test_proxy_setting_of_a_deleted_name_survives_a_restart(last_proxied_names: set[str]) -> None:
+    sim = start_sim(balancer(WWW, IP_A, IP_B))
+    sim.proxied_names = frozenset(last_proxied_names)
     sim.feed(ZonesPossiblyChanged((ZONE,)))
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     sim.wait(30)
     state = from_bytes(to_bytes(SavedState(sim.state)), "state.json").state
     sim = ProxyingSim(sim.settings, state=state)
@@ -81,22 +83,22 @@ def test_proxy_setting_of_a_deleted_name_survives_a_restart(last_proxied: set[st
         change for plan in sim.applied_plans for change in plan.changes if not change.before
     ]
     assert {c.key.name: bool(c.proxied) for c in creations} == {
-        n: n in last_proxied for n in (WWW, API)
+        n: n in last_proxied_names for n in (WWW, API)
     }
 
 
 @pytest.mark.parametrize(
-    ("www", "cause"),
+    ("www_lb", "cause"),
     [
-        (balancer(WWW, A, B), None),
-        (balancer(WWW, A, "10.0.0.2"), "does not accept the private address 10.0.0.2"),
-        (balancer(WWW, A, B, when_all_down="none"), "and expose the origin server"),
+        (balancer(WWW, IP_A, IP_B), None),
+        (balancer(WWW, IP_A, "10.0.0.2"), "does not accept the private address 10.0.0.2"),
+        (balancer(WWW, IP_A, IP_B, when_all_down="none"), "and expose the origin server"),
     ],
 )
 def test_config_incompatible_with_the_proxy_raises_a_critical_alert(
-    www: LoadBalancer, cause: str | None
+    www_lb: LoadBalancer, cause: str | None
 ) -> None:
-    alerts = [alert for alert in start_sim(www).status.attention if alert.kind == "not-ready"]
+    alerts = [alert for alert in start_sim(www_lb).status.attention if alert.kind == "not-ready"]
     assert [(alert.severity, alert.subject) for alert in alerts] == (
         [("critical", WWW)] if cause else []
     )

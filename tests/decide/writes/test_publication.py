@@ -44,15 +44,15 @@ def latest_change(sim: ControllerSim, name: str = WWW) -> ChangeView:
     return next(view for view in sim.status.changes if view.key.name == name)
 
 
-def confirm(sim: ControllerSim, *keys: RRsetKey, **fields: object) -> None:
+def confirm_rrsets(sim: ControllerSim, *keys: RRsetKey, **fields: object) -> None:
     """The verifier has seen what is expected at these keys, 0.25 s after it was applied."""
-    seen = tuple(ConfirmedRRset(sim.expected[ZONE][key], 0.25) for key in keys)
+    seen = tuple(ConfirmedRRset(sim.expected_rrsets[ZONE][key], 0.25) for key in keys)
     sim.feed(PublicationChecked(VerificationReport(ZONE, seen, **fields)))  # type: ignore[arg-type]
 
 
-def lag(server: str = "ns2", overdue: bool = True, unreachable: bool = False) -> ServerLag:
-    sentence = "does not answer" if unreachable else "answers 192.0.2.9 for it"
-    return ServerLag(server, unreachable, sentence, (str(KEY),), 1, 1_700_000_000.0, overdue)
+def server_lag(server: str = "ns2", overdue: bool = True, unreachable: bool = False) -> ServerLag:
+    message = "does not answer" if unreachable else "answers 192.0.2.9 for it"
+    return ServerLag(server, unreachable, message, (str(KEY),), 1, 1_700_000_000.0, overdue)
 
 
 # ------------------------------------------------------------------------ applied and published
@@ -60,19 +60,19 @@ def lag(server: str = "ns2", overdue: bool = True, unreachable: bool = False) ->
 
 def test_applied_change_is_queued_for_verification_on_the_name_servers() -> None:
     sim = applied_sim()
-    expected = sim.expected[ZONE][KEY]
-    assert expected.rrset == RRset(KEY, 60, (A, B))
+    expectation = sim.expected_rrsets[ZONE][KEY]
+    assert expectation.rrset == RRset(KEY, 60, (A, B))
     assert (latest_change(sim).state, latest_change(sim).published_wall) == ("applied", None)
     assert (latest_change(sim).plan_id, latest_change(sim).applied_wall) == (
-        expected.plan_id,
-        expected.applied_wall,
+        expectation.plan_id,
+        expectation.applied_wall,
     )
 
 
 def test_change_is_marked_published_once_all_name_servers_return_it() -> None:
     sim = applied_sim()
     sim.wait(1)
-    confirm(sim, KEY)
+    confirm_rrsets(sim, KEY)
     assert (latest_change(sim).state, latest_change(sim).published_wall) == (
         "published",
         sim.now.wall,
@@ -84,12 +84,12 @@ def test_change_is_marked_published_once_all_name_servers_return_it() -> None:
 def test_verification_of_an_earlier_change_does_not_publish_a_later_one() -> None:
     """The same set can be applied twice: only the second time counts, when it is wanted."""
     sim = applied_sim()
-    old_confirmation = ConfirmedRRset(sim.expected[ZONE][KEY], 0.5)
+    old_confirmation = ConfirmedRRset(sim.expected_rrsets[ZONE][KEY], 0.5)
     sim.vote_all({B: "down"})
-    assert sim.expected[ZONE][KEY].rrset == RRset(KEY, 60, (A,))
+    assert sim.expected_rrsets[ZONE][KEY].rrset == RRset(KEY, 60, (A,))
     sim.feed(PublicationChecked(VerificationReport(ZONE, (old_confirmation,))))
     assert {v.state for v in sim.status.changes if v.key == KEY} == {"applied"}
-    confirm(sim, KEY)
+    confirm_rrsets(sim, KEY)
     states = [v.state for v in sim.status.changes if v.key == KEY]
     assert states == ["published", "applied"]
 
@@ -99,9 +99,9 @@ def test_a_removed_rrset_is_expected_to_be_absent() -> None:
     sim.settings = replace(sim.settings, loadbalancers=sim.settings.loadbalancers[:1])
     sim.feed(SettingsChanged(sim.settings))
     sim.command("release", API, delete=True)
-    expected = sim.expected[ZONE][RRsetKey(API, "A")]
-    assert expected.rrset is None
-    confirm(sim, RRsetKey(API, "A"))
+    expectation = sim.expected_rrsets[ZONE][RRsetKey(API, "A")]
+    assert expectation.rrset is None
+    confirm_rrsets(sim, RRsetKey(API, "A"))
     assert latest_change(sim, API).state == "published"
 
 
@@ -109,7 +109,9 @@ def test_verification_changes_nothing_that_is_written() -> None:
     sim = applied_sim()
     write_count = len(sim.applied_plans)
     sim.feed(
-        PublicationChecked(VerificationReport(ZONE, lagging=(lag(), lag("ns3", unreachable=True))))
+        PublicationChecked(
+            VerificationReport(ZONE, lagging=(server_lag(), server_lag("ns3", unreachable=True)))
+        )
     )
     sim.wait(600)
     assert len(sim.applied_plans) == write_count
@@ -118,10 +120,10 @@ def test_verification_changes_nothing_that_is_written() -> None:
 
 def test_alert_mentions_views_only_for_a_server_that_may_serve_another_view() -> None:
     sim = applied_sim()
-    lags = replace(lag(), other_view=True), lag("ns3")
+    lags = replace(server_lag(), other_view=True), server_lag("ns3")
     sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=lags)))
-    alerts = {r.subject: r for r in sim.status.attention if r.kind == "not-published"}
-    view_alert, lag_alert = alerts[f"{ZONE} at ns2"], alerts[f"{ZONE} at ns3"]
+    alerts_by_subject = {r.subject: r for r in sim.status.attention if r.kind == "not-published"}
+    view_alert, lag_alert = alerts_by_subject[f"{ZONE} at ns2"], alerts_by_subject[f"{ZONE} at ns3"]
     assert "view" in view_alert.sentence
     assert "view" in view_alert.next
     assert "view" not in lag_alert.sentence + lag_alert.next
@@ -134,25 +136,27 @@ def test_externally_changed_record_is_not_verified() -> None:
     sim = applied_sim(drift="report")
     sim.publish(WWW, "192.0.2.99")
     sim.command("sync")
-    assert sim.expected[ZONE].keys() == {RRsetKey(API, "A")}
+    assert sim.expected_rrsets[ZONE].keys() == {RRsetKey(API, "A")}
 
 
 def test_names_removed_from_the_config_are_no_longer_verified() -> None:
     sim = applied_sim()
     sim.settings = replace(sim.settings, loadbalancers=sim.settings.loadbalancers[:1])
     sim.feed(SettingsChanged(sim.settings))
-    assert sim.expected[ZONE].keys() == {KEY}
+    assert sim.expected_rrsets[ZONE].keys() == {KEY}
 
 
 def test_verification_and_its_alerts_stop_when_the_lease_is_lost() -> None:
     sim = applied_sim()
-    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(),), unverified="why not")))
-    assert sim.kinds() == ["not-published", "not-verified"]
+    sim.feed(
+        PublicationChecked(VerificationReport(ZONE, lagging=(server_lag(),), unverified="why not"))
+    )
+    assert sim.alert_kinds() == ["not-published", "not-verified"]
     sim.feed(LeaseChanged(None))
-    assert sim.expected[ZONE] == {}
-    assert sim.kinds() == []
-    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(),))))
-    assert sim.kinds() == []
+    assert sim.expected_rrsets[ZONE] == {}
+    assert sim.alert_kinds() == []
+    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(server_lag(),))))
+    assert sim.alert_kinds() == []
 
 
 # ------------------------------------------------------------------------ what a lease begins with
@@ -168,56 +172,58 @@ def restart(sim: ControllerSim, **options: object) -> ControllerSim:
 def test_unchanged_owned_records_are_verified_when_a_lease_begins() -> None:
     """A server that lagged before a restart still lags after it, and that must be reported."""
     sim = restart(applied_sim())
-    assert sim.expected[ZONE].keys() == {KEY, RRsetKey(API, "A")}
-    expected = sim.expected[ZONE][KEY]
-    assert (expected.rrset, expected.plan_id) == (RRset(KEY, 60, (A, B)), None)
-    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(),))))
-    assert "not-published" in sim.kinds()
-    confirmations = tuple(ConfirmedRRset(rrset, 1.0) for rrset in sim.expected.pop(ZONE).values())
+    assert sim.expected_rrsets[ZONE].keys() == {KEY, RRsetKey(API, "A")}
+    expectation = sim.expected_rrsets[ZONE][KEY]
+    assert (expectation.rrset, expectation.plan_id) == (RRset(KEY, 60, (A, B)), None)
+    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(server_lag(),))))
+    assert "not-published" in sim.alert_kinds()
+    confirmations = tuple(
+        ConfirmedRRset(rrset, 1.0) for rrset in sim.expected_rrsets.pop(ZONE).values()
+    )
     sim.feed(PublicationChecked(VerificationReport(ZONE, confirmations)))
-    assert "not-published" not in sim.kinds()
+    assert "not-published" not in sim.alert_kinds()
     assert "published" not in [kind for kind, _ in sim.log]
     assert sim.status.counters.get("published") is None
     sim.command("sync")
     sim.wait(1000)
-    assert sim.expected == {}
+    assert sim.expected_rrsets == {}
 
 
 def test_records_already_correct_at_first_start_are_verified() -> None:
     """Nothing is written then, but the name servers may still return something else."""
     old_sim = applied_sim()
     sim = restart(ControllerSim(old_sim.settings, records=old_sim.records))
-    assert KEY in sim.expected[ZONE]
+    assert KEY in sim.expected_rrsets[ZONE]
     sim.vote_all("up")
     sim.wait(5)
     assert not sim.applied_plans
     assert not sim.status.zones[ZONE].is_answered
-    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(),))))
-    assert "not-published" in sim.kinds()
+    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(server_lag(),))))
+    assert "not-published" in sim.alert_kinds()
 
 
 def test_each_lease_restarts_verification_and_a_change_replaces_the_expectation() -> None:
     sim = restart(applied_sim())
-    old_expectation = sim.expected[ZONE][KEY]
+    old_expectation = sim.expected_rrsets[ZONE][KEY]
     sim.feed(LeaseChanged(None))
     sim.wait(5)
-    sim.feed(LeaseChanged(sim.lease(nonce="n2")))
-    assert sim.expected[ZONE][KEY].applied_mono > old_expectation.applied_mono
+    sim.feed(LeaseChanged(sim.make_lease(nonce="n2")))
+    assert sim.expected_rrsets[ZONE][KEY].applied_mono > old_expectation.applied_mono
     sim.vote_all("up")
     sim.wait(5)
     sim.vote_all({B: "down"})
     sim.wait(5)
-    expected = sim.expected[ZONE][KEY]
-    assert expected.plan_id is not None
-    assert expected.rrset == RRset(KEY, 60, (A,))
+    expectation = sim.expected_rrsets[ZONE][KEY]
+    assert expectation.plan_id is not None
+    assert expectation.rrset == RRset(KEY, 60, (A,))
 
 
 def test_nothing_is_verified_at_startup_for_drifted_records_or_when_disabled() -> None:
     sim = applied_sim()
     sim.publish(WWW, "192.0.2.99")
-    assert restart(sim, drift="report").expected[ZONE].keys() == {RRsetKey(API, "A")}
+    assert restart(sim, drift="report").expected_rrsets[ZONE].keys() == {RRsetKey(API, "A")}
     unverified_sim = restart(applied_sim(), unverified="-verify-servers is off")
-    assert unverified_sim.expected == {}
+    assert unverified_sim.expected_rrsets == {}
 
 
 # ---------------------------------------------------------------------- what the operator sees
@@ -225,10 +231,10 @@ def test_nothing_is_verified_at_startup_for_drifted_records_or_when_disabled() -
 
 def test_overdue_name_server_raises_an_alert_until_it_catches_up() -> None:
     sim = applied_sim()
-    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(overdue=False),))))
-    assert sim.status.zones[ZONE].lagging == (lag(overdue=False),)
-    assert sim.kinds() == []
-    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(),))))
+    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(server_lag(overdue=False),))))
+    assert sim.status.zones[ZONE].lagging == (server_lag(overdue=False),)
+    assert sim.alert_kinds() == []
+    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(server_lag(),))))
     (alert,) = sim.status.attention
     assert (alert.severity, alert.kind, alert.subject) == (
         "warning",
@@ -239,8 +245,8 @@ def test_overdue_name_server_raises_an_alert_until_it_catches_up() -> None:
         "name server ns2 has served outdated records for example.org since 2023-11-14T22:13:20Z. "
         "It answers 192.0.2.9 for it"
     )
-    confirm(sim, KEY)
-    assert sim.kinds() == []
+    confirm_rrsets(sim, KEY)
+    assert sim.alert_kinds() == []
     logged_kinds = [kind for kind, _ in sim.log if kind in ("not-published", "caught-up")]
     assert logged_kinds == ["not-published", "caught-up"]
 
@@ -248,8 +254,10 @@ def test_overdue_name_server_raises_an_alert_until_it_catches_up() -> None:
 def test_name_server_that_still_lags_is_not_logged_as_caught_up() -> None:
     """After another change it is not overdue for a moment."""
     sim = applied_sim()
-    for overdue in (True, False, True):
-        sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(overdue=overdue),))))
+    for is_overdue in (True, False, True):
+        sim.feed(
+            PublicationChecked(VerificationReport(ZONE, lagging=(server_lag(overdue=is_overdue),)))
+        )
     assert [kind for kind, _ in sim.log].count("not-published") == 1
     sim.feed(PublicationChecked(VerificationReport(ZONE)))
     assert [kind for kind, _ in sim.log][-1] == "caught-up"
@@ -258,7 +266,7 @@ def test_name_server_that_still_lags_is_not_logged_as_caught_up() -> None:
 def test_log_distinguishes_a_server_that_caught_up_from_one_no_longer_queried() -> None:
     sim = applied_sim()
     for queried_servers in (("ns1", "ns2"), ("ns1",)):
-        sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(),))))
+        sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(server_lag(),))))
         sim.feed(PublicationChecked(VerificationReport(ZONE, queried=queried_servers)))
     assert [text for kind, text in sim.log if kind == "caught-up"] == [
         "name server ns2 has caught up with the changes to example.org",
@@ -268,7 +276,7 @@ def test_log_distinguishes_a_server_that_caught_up_from_one_no_longer_queried() 
 
 def test_server_has_not_caught_up_when_the_name_servers_become_unknown() -> None:
     sim = applied_sim()
-    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(),))))
+    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(server_lag(),))))
     sim.feed(PublicationChecked(VerificationReport(ZONE, unverified="the NS lookup failed")))
     assert [text for kind, text in sim.log if kind == "caught-up"] == [
         "name server ns2 is no longer queried for example.org"
@@ -277,7 +285,7 @@ def test_server_has_not_caught_up_when_the_name_servers_become_unknown() -> None
 
 def test_unresponsive_name_server_is_not_reported_as_returning_wrong_data() -> None:
     sim = applied_sim()
-    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(unreachable=True),))))
+    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(server_lag(unreachable=True),))))
     (alert,) = sim.status.attention
     assert alert.sentence == (
         "name server ns2 does not answer, so changes to example.org cannot be verified there"
@@ -285,7 +293,7 @@ def test_unresponsive_name_server_is_not_reported_as_returning_wrong_data() -> N
 
 
 def test_advice_for_a_local_server_that_refuses_the_zone_omits_ns_records() -> None:
-    refusal = replace(lag(unreachable=True), rcode="REFUSED")
+    refusal = replace(server_lag(unreachable=True), rcode="REFUSED")
     remote_advice = explanations.lag_next_step(refusal, "file")
     local_advice = explanations.lag_next_step(replace(refusal, is_here=True), "file")
     assert ("NS records" in remote_advice, "NS records" in local_advice) == (True, False)
@@ -305,24 +313,24 @@ def test_unverifiable_change_stays_applied_and_an_alert_gives_the_reason() -> No
 
 def test_disabled_verification_is_shown_in_the_zone_status_without_an_alert() -> None:
     sim = applied_sim(unverified="-verify-servers is off")
-    assert sim.expected == {}
+    assert sim.expected_rrsets == {}
     assert sim.status.zones[ZONE].unverified == "-verify-servers is off"
     assert latest_change(sim).state == "applied"
-    assert sim.kinds() == []
+    assert sim.alert_kinds() == []
 
 
 # -------------------------------------------------------------------------------------- values
 
 
 def test_response_may_differ_from_the_expected_only_by_order_or_a_lower_ttl() -> None:
-    expected = ExpectedRRset(KEY, RRset(KEY, 60, (A, B)), "p", 0.0, 0.0)
-    assert expected.is_met_by((B, A), 60)
-    assert expected.is_met_by((A, B), 5)
-    assert not expected.is_met_by((A, B), 61)
-    assert not expected.is_met_by((A,), 60)
-    assert not expected.is_met_by((A, B, "192.0.2.3"), 60)
-    assert not expected.is_met_by((), 0)
-    expected_absence = expected._replace(rrset=None)
+    expectation = ExpectedRRset(KEY, RRset(KEY, 60, (A, B)), "p", 0.0, 0.0)
+    assert expectation.is_met_by((B, A), 60)
+    assert expectation.is_met_by((A, B), 5)
+    assert not expectation.is_met_by((A, B), 61)
+    assert not expectation.is_met_by((A,), 60)
+    assert not expectation.is_met_by((A, B, "192.0.2.3"), 60)
+    assert not expectation.is_met_by((), 0)
+    expected_absence = expectation._replace(rrset=None)
     assert expected_absence.is_met_by((), 0)
     assert not expected_absence.is_met_by((A,), 60)
 
@@ -330,23 +338,25 @@ def test_response_may_differ_from_the_expected_only_by_order_or_a_lower_ttl() ->
 # ------------------------------------------------------------------------------ many at once
 
 
-def many_zones_sim(count: int = 40) -> ControllerSim:
+def many_zones_sim(zone_count: int = 40) -> ControllerSim:
     """Return a simulation in which an address of this many zones has failed, and no write has
     finished.
     """
-    zones = tuple(f"z{i}.example" for i in range(count))
+    zones = tuple(f"z{i}.example" for i in range(zone_count))
     lbs = [balancer(f"www.{zone}", f"10.0.0.{i + 1}", B) for i, zone in enumerate(zones)]
     guard = GuardSettings(max_withdraw_total=1.0)
     sim = ControllerSim(settings(*lbs, guard=guard, unverified=None), zones=zones).start()
     sim.vote_all("up")
     sim.wait(5)
     for zone in zones:
-        confirmations = tuple(ConfirmedRRset(rrset, 0.1) for rrset in sim.expected[zone].values())
+        confirmations = tuple(
+            ConfirmedRRset(rrset, 0.1) for rrset in sim.expected_rrsets[zone].values()
+        )
         sim.feed(PublicationChecked(VerificationReport(zone, confirmations)))
-    sim.expected.clear()
+    sim.expected_rrsets.clear()
     sim.hold_writes = True
     sim.vote_all({B: "down"})
-    assert len(sim.queued_plans) == count
+    assert len(sim.queued_plans) == zone_count
     return sim
 
 
@@ -360,20 +370,20 @@ def finish_writes(sim: ControllerSim, count: int) -> None:
 def test_verification_is_deferred_while_many_writes_are_pending() -> None:
     sim = many_zones_sim()
     finish_writes(sim, 10)
-    assert sim.expected == {}
+    assert sim.expected_rrsets == {}
     finish_writes(sim, 20)
-    assert len(sim.expected) == 30
+    assert len(sim.expected_rrsets) == 30
     finish_writes(sim, 10)
-    assert len(sim.expected) == 40
+    assert len(sim.expected_rrsets) == 40
 
 
 def test_stuck_writes_defer_verification_for_only_five_seconds() -> None:
     sim = many_zones_sim()
     finish_writes(sim, 10)
     sim.wait(4.5)
-    assert sim.expected == {}
+    assert sim.expected_rrsets == {}
     sim.wait(1)
-    assert len(sim.expected) == 10
+    assert len(sim.expected_rrsets) == 10
 
 
 def test_verification_of_many_zones_starts_in_batches() -> None:
@@ -386,20 +396,20 @@ def test_verification_of_many_zones_starts_in_batches() -> None:
         for action in actions:
             sim._execute(action)
         actions = sim.controller.step(DeadlineReached(), sim.now)
-    assert len(sim.expected) == 120
+    assert len(sim.expected_rrsets) == 120
 
 
 def test_running_verification_is_updated_immediately_on_reload() -> None:
     sim = many_zones_sim()
     finish_writes(sim, 10)
     sim.wait(5.5)
-    (zone, *_) = sim.expected
+    (zone, *_) = sim.expected_rrsets
     sim.settings = replace(
         sim.settings,
         loadbalancers=tuple(lb for lb in sim.settings.loadbalancers if lb.name != f"www.{zone}"),
     )
     sim.feed(SettingsChanged(sim.settings))
-    assert sim.expected[zone] == {}
+    assert sim.expected_rrsets[zone] == {}
 
 
 def test_published_loopback_address_raises_a_warning() -> None:

@@ -54,7 +54,7 @@ class BlockingSim(ControllerSim):
             return WriteEnded(WriteOutcome(plan, self.failure))
         return super()._write(plan)
 
-    def alerts(self) -> list[tuple[str, str, str]]:
+    def readiness_alerts(self) -> list[tuple[str, str, str]]:
         alerts = (alert for alert in self.status.attention if alert.kind == "not-ready")
         return [(alert.severity, alert.sentence, alert.next) for alert in alerts]
 
@@ -69,13 +69,13 @@ def ip_pair(i: int) -> list[str]:
     return [f"192.0.2.{2 * i}", f"192.0.2.{2 * i + 1}"]
 
 
-def start_sim(blockers: dict[str, Blocker], **options: object) -> BlockingSim:
+def start_sim(blockers_by_name: dict[str, Blocker], **options: object) -> BlockingSim:
     """DNS is as configured, so nothing has to be written."""
     sim = BlockingSim(settings(*[balancer(n, *ip_pair(i)) for i, n in enumerate(NAMES)], **options))
-    sim.blockers = blockers
+    sim.blockers = blockers_by_name
     for i, name in enumerate(NAMES):
         sim.publish(name, *ip_pair(i))
-    sim.start(lease=not sim.settings.dry_run)
+    sim.start(with_lease=not sim.settings.dry_run)
     sim.vote_all("up")
     sim.wait(5)
     assert sim.write_attempts == 0
@@ -85,21 +85,21 @@ def start_sim(blockers: dict[str, Blocker], **options: object) -> BlockingSim:
 @pytest.mark.parametrize("dry_run", [False, True])
 def test_blocked_name_is_critical_before_any_failure(dry_run: bool) -> None:
     sim = start_sim({NAMES[3]: INCLUDE_BLOCKER}, dry_run=dry_run)
-    sentence = f"{NAMES[3]} cannot fail over: {INCLUDE_BLOCKER.cause}"
-    assert sim.alerts() == [("critical", sentence, INCLUDE_BLOCKER.fix)]
+    message = f"{NAMES[3]} cannot fail over: {INCLUDE_BLOCKER.cause}"
+    assert sim.readiness_alerts() == [("critical", message, INCLUDE_BLOCKER.fix)]
 
 
 def test_names_with_one_cause_share_one_alert() -> None:
-    ((_, sentence, _),) = start_sim(dict.fromkeys(NAMES, INCLUDE_BLOCKER)).alerts()
-    assert sentence.startswith(f"{', '.join(NAMES[:3])} and 17 more cannot fail over")
+    ((_, message, _),) = start_sim(dict.fromkeys(NAMES, INCLUDE_BLOCKER)).readiness_alerts()
+    assert message.startswith(f"{', '.join(NAMES[:3])} and 17 more cannot fail over")
 
 
 def test_number_of_alerts_for_a_zone_is_limited() -> None:
-    alerts = start_sim({name: Blocker(f"{name} is odd") for name in NAMES}).alerts()
+    alerts = start_sim({name: Blocker(f"{name} is odd") for name in NAMES}).readiness_alerts()
     assert len(alerts) == 11
     assert any(
-        sentence.startswith("more names in zone example.org") and sentence.endswith("and 7 more")
-        for _, sentence, _ in alerts
+        message.startswith("more names in zone example.org") and message.endswith("and 7 more")
+        for _, message, _ in alerts
     )
 
 
@@ -107,7 +107,7 @@ def test_alert_resolves_with_the_next_reading() -> None:
     sim = start_sim({NAMES[3]: INCLUDE_BLOCKER})
     sim.blockers = {}
     sim.command("sync")
-    assert sim.alerts() == []
+    assert sim.readiness_alerts() == []
 
 
 def test_alert_resolves_as_soon_as_the_name_has_failed_over() -> None:
@@ -116,7 +116,7 @@ def test_alert_resolves_as_soon_as_the_name_has_failed_over() -> None:
     sim.vote_all({ip_pair(3)[0]: "down"})
     sim.wait(3)
     assert len(sim.dns(NAMES[3])) == 1
-    assert sim.alerts() == []
+    assert sim.readiness_alerts() == []
 
 
 def test_wrong_result_of_the_readiness_check_costs_only_one_more_read() -> None:
@@ -135,13 +135,13 @@ def test_alert_resolves_when_the_name_leaves_the_configuration() -> None:
     sim = start_sim({NAMES[0]: INCLUDE_BLOCKER})
     new_settings = replace(sim.settings, loadbalancers=sim.settings.loadbalancers[1:])
     sim.feed(SettingsChanged(new_settings))
-    assert sim.alerts() == []
+    assert sim.readiness_alerts() == []
 
 
 def test_alert_ends_with_the_lease() -> None:
     sim = start_sim({NAMES[0]: INCLUDE_BLOCKER})
     sim.feed(LeaseChanged(None))
-    assert sim.alerts() == []
+    assert sim.readiness_alerts() == []
 
 
 def test_failed_readiness_check_is_retried_sooner_only_if_reads_are_cheap() -> None:
@@ -152,8 +152,8 @@ def test_failed_readiness_check_is_retried_sooner_only_if_reads_are_cheap() -> N
     for sim in (cheap_sim, costly_sim):
         sim.blockers = {}
         sim.wait(60)
-    assert (cheap_sim.alerts(), cheap_sim.read_count) == ([], 2)
-    assert (len(costly_sim.alerts()), costly_sim.read_count) == (1, 1)
+    assert (cheap_sim.readiness_alerts(), cheap_sim.read_count) == ([], 2)
+    assert (len(costly_sim.readiness_alerts()), costly_sim.read_count) == (1, 1)
 
 
 @pytest.mark.parametrize(
@@ -261,11 +261,15 @@ def test_refused_marker_is_critical_at_once(kind: str, severity: str) -> None:
     assert alert.severity == severity
 
 
-@pytest.mark.parametrize("step", ["fence_failures", "read_failures", "write_failures"])
-def test_zone_that_keeps_failing_is_critical_within_seconds(step: str) -> None:
+@pytest.mark.parametrize(
+    "failures_attribute", ["fence_failures", "read_failures", "write_failures"]
+)
+def test_zone_that_keeps_failing_is_critical_within_seconds(failures_attribute: str) -> None:
     capabilities = Capabilities(marked=True)
     sim = ControllerSim(settings(balancer(NAMES[0], *ip_pair(0)), capabilities=capabilities))
-    getattr(sim, step).extend([Failure("temporary", "the signed copy is lagging")] * 100)
+    getattr(sim, failures_attribute).extend(
+        [Failure("temporary", "the signed copy is lagging")] * 100
+    )
     sim.start()
     sim.vote_all("up")
     for wait_s, severity in [(5, "warning"), (15, "critical")]:
@@ -279,10 +283,10 @@ def test_marker_of_a_paused_zone_is_written_only_after_resume(scope: tuple[str, 
     sim = start_sim({NAMES[0]: INCLUDE_BLOCKER}, capabilities=Capabilities(marked=True))
     assert sim.command("pause", *scope).ok
     sim.feed(LeaseChanged(None))
-    sim.feed(LeaseChanged(sim.lease(term=1)))
+    sim.feed(LeaseChanged(sim.make_lease(term=1)))
     sim.fail_one_endpoint_of_each()
     sim.wait(30)
-    assert (sim.fence_count, sim.write_attempts, len(sim.alerts())) == (1, 0, 1)
+    assert (sim.fence_count, sim.write_attempts, len(sim.readiness_alerts())) == (1, 0, 1)
     assert sim.command("resume", *scope).ok
     sim.wait(3)
     assert (sim.fence_count, sim.names_not_failed_over()) == (2, NAMES[:1])
@@ -309,19 +313,19 @@ def test_why_gives_the_current_zone_error_before_an_earlier_blocker() -> None:
 
 
 @pytest.mark.parametrize(
-    ("options", "expected"),
+    ("options", "expected_message"),
     [
         ({}, "DNS updates enabled"),
         ({"providers": ()}, "running as a single instance; DNS is not updated (no provider)"),
     ],
 )
 def test_single_instance_logs_whether_it_updates_dns(
-    options: dict[str, Any], expected: str
+    options: dict[str, Any], expected_message: str
 ) -> None:
     sim = ControllerSim(replace(settings(balancer(NAMES[0], *ip_pair(0))), **options))
-    sim.start(lease=False)
-    sim.feed(LeaseChanged(replace(sim.lease(), runs=frozenset({"n1"}))))
-    assert [text for kind, text in sim.log if kind == "lease"] == [expected]
+    sim.start(with_lease=False)
+    sim.feed(LeaseChanged(replace(sim.make_lease(), runs=frozenset({"n1"}))))
+    assert [text for kind, text in sim.log if kind == "lease"] == [expected_message]
 
 
 def test_refused_write_of_a_blocked_name_is_grouped_under_its_readiness_alert() -> None:

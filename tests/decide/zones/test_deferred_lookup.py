@@ -33,10 +33,10 @@ def test_only_one_short_wait_goes_unreported(waits_s: list[float], is_reported: 
     sim.waits_s = list(waits_s)
     sim.start()
     sim.vote_all("up")
-    kinds = set(sim.kinds())
+    alert_kinds = set(sim.alert_kinds())
     for _ in range(12):
         sim.wait(0.5)
-        kinds.update(sim.kinds())
-    assert ("zone-unknown" in kinds) == is_reported
+        alert_kinds.update(sim.alert_kinds())
+    assert ("zone-unknown" in alert_kinds) == is_reported
     assert any("try again later" in message for _, message in sim.log) == is_reported
     assert sim.dns(WWW) == (ADDRESS,)

@@ -10,7 +10,7 @@ from dnslb.model.dns.records import Failure, FailureKind, ZoneReading
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
 WWW = "www.example.org"
-A, B = "192.0.2.1", "192.0.2.2"
+IP_A, IP_B = "192.0.2.1", "192.0.2.2"
 
 
 def published_sim(*addresses: str) -> ControllerSim:
@@ -21,82 +21,84 @@ def published_sim(*addresses: str) -> ControllerSim:
     return sim
 
 
-@pytest.mark.parametrize("kind", ["conflict", "temporary", "unknown", "refused"])
-def test_failing_writes_back_off_even_if_reads_succeed(kind: str) -> None:
-    sim = published_sim(A, B)
-    sim.refuse_writes(Failure(kind, "no"))  # type: ignore[arg-type]
-    sim.vote_all({A: "down"})
-    initial_refusals = sim.refused_writes
+@pytest.mark.parametrize("failure_kind", ["conflict", "temporary", "unknown", "refused"])
+def test_failing_writes_back_off_even_if_reads_succeed(failure_kind: str) -> None:
+    sim = published_sim(IP_A, IP_B)
+    sim.refuse_writes(Failure(failure_kind, "no"))  # type: ignore[arg-type]
+    sim.vote_all({IP_A: "down"})
+    initial_refusals = sim.refused_write_count
     assert initial_refusals <= 2
     sim.wait(60)
-    assert 1 <= sim.refused_writes - initial_refusals <= 8
+    assert 1 <= sim.refused_write_count - initial_refusals <= 8
     (alert,) = [alert for alert in sim.status.attention if alert.kind == "zone-error"]
-    assert f"failed {sim.refused_writes} times" in alert.next
+    assert f"failed {sim.refused_write_count} times" in alert.next
     sim.wait(600)
-    max_backoff_s = REFUSED_S_MAX if kind == "refused" else BACKOFF_S_MAX
-    assert sim.refused_writes <= initial_refusals + 8 + 600 / (max_backoff_s / 2)
+    max_backoff_s = REFUSED_S_MAX if failure_kind == "refused" else BACKOFF_S_MAX
+    assert sim.refused_write_count <= initial_refusals + 8 + 600 / (max_backoff_s / 2)
     sim.refuse_writes(None)
     sim.wait(max_backoff_s)
-    assert sim.dns(WWW) == (B,)
-    assert "zone-error" not in sim.kinds()
+    assert sim.dns(WWW) == (IP_B,)
+    assert "zone-error" not in sim.alert_kinds()
 
 
-@pytest.mark.parametrize("kind", ["conflict", "temporary", "unknown", "refused"])
+@pytest.mark.parametrize("failure_kind", ["conflict", "temporary", "unknown", "refused"])
 @pytest.mark.parametrize("fails_late", [False, True])
-def test_write_failure_alert_resolves_when_the_lease_is_lost(kind: str, fails_late: bool) -> None:
+def test_write_failure_alert_resolves_when_the_lease_is_lost(
+    failure_kind: str, fails_late: bool
+) -> None:
     """This also holds for a write that fails after the lease is lost, as a cancelled one does."""
-    sim = published_sim(A, B)
-    sim.refuse_writes(Failure(kind, "no"))  # type: ignore[arg-type]
+    sim = published_sim(IP_A, IP_B)
+    sim.refuse_writes(Failure(failure_kind, "no"))  # type: ignore[arg-type]
     sim.hold_writes = fails_late
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     sim.wait(5)
     sim.feed(LeaseChanged(None))
     sim.finish_writes()
-    assert "zone-error" not in sim.kinds()
+    assert "zone-error" not in sim.alert_kinds()
     assert sim.status.zones["example.org"].error is None
 
 
 def test_first_write_conflict_is_retried_immediately() -> None:
     """Another writer was faster, so the zone is read and planned again."""
-    sim = published_sim(A, B)
+    sim = published_sim(IP_A, IP_B)
     sim.write_failures.append(Failure("conflict", "the RRset is not as it was read"))
-    sim.vote_all({A: "down"})
-    assert sim.dns(WWW) == (B,)
-    assert "zone-error" not in sim.kinds()
+    sim.vote_all({IP_A: "down"})
+    assert sim.dns(WWW) == (IP_B,)
+    assert "zone-error" not in sim.alert_kinds()
 
 
 def test_reload_retries_a_failed_write_immediately() -> None:
     """The reload may have fixed the cause, such as a password or a policy."""
-    sim = published_sim(A, B)
+    sim = published_sim(IP_A, IP_B)
     sim.refuse_writes(Failure("refused", "not authorised"))
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     sim.wait(200)
     sim.refuse_writes(None)
     sim.wait(1)
-    assert sim.dns(WWW) == (A, B)
+    assert sim.dns(WWW) == (IP_A, IP_B)
     sim.feed(SettingsChanged(sim.settings))
-    assert sim.dns(WWW) == (B,)
+    assert sim.dns(WWW) == (IP_B,)
 
 
 def test_write_failure_alert_resolves_when_the_change_is_no_longer_needed() -> None:
-    sim = published_sim(A, B)
+    sim = published_sim(IP_A, IP_B)
     sim.refuse_writes(Failure("refused", "not authorised"))
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     sim.wait(5)
-    assert "zone-error" in sim.kinds()
-    sim.vote_all({A: "up"})
+    assert "zone-error" in sim.alert_kinds()
+    sim.vote_all({IP_A: "up"})
     sim.wait(60)
-    assert "zone-error" not in sim.kinds()
+    assert "zone-error" not in sim.alert_kinds()
 
 
 def test_write_retry_honors_retry_after() -> None:
-    sim = published_sim(A, B)
+    sim = published_sim(IP_A, IP_B)
     sim.write_failures.append(Failure("temporary", "429 Too Many Requests", retry_after_s=120.0))
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     sim.wait(119)
-    assert sim.dns(WWW) == (A, B)
+    assert sim.dns(WWW) == (IP_A, IP_B)
     sim.wait(2)
-    assert sim.dns(WWW) == (B,)
+    assert sim.dns(WWW) == (IP_B,)
 
 
 @pytest.mark.parametrize(
@@ -114,78 +116,78 @@ def test_back_off_grows_and_is_bounded(kind: FailureKind, max_backoff_s: float) 
 
 def test_zone_read_from_an_older_lease_is_not_used_for_writes() -> None:
     """It may show the zone before the other writer's last change."""
-    sim = published_sim(A, B)
+    sim = published_sim(IP_A, IP_B)
     sim.hold_reads = True
     sim.command("sync")
     stale_reading = sim._read("example.org", frozenset({WWW}))
     assert isinstance(stale_reading, ZoneReading)
     sim.feed(LeaseChanged(None))
-    sim.publish(WWW, B)
-    sim.feed(LeaseChanged(sim.lease(term=2, nonce="n2")))
-    sim.vote_all({A: "down"})
+    sim.publish(WWW, IP_B)
+    sim.feed(LeaseChanged(sim.make_lease(term=2, nonce="n2")))
+    sim.vote_all({IP_A: "down"})
     sim.hold_writes = True
     sim.finish_read(stale_reading)
     assert not sim.queued_plans
     sim.finish_read()
     assert not sim.queued_plans
-    assert sim.status.loadbalancers[WWW].published == (B,)
+    assert sim.status.loadbalancers[WWW].published == (IP_B,)
 
 
-@pytest.mark.parametrize("kind", ["conflict", "temporary", "refused"])
-def test_failure_of_an_obsolete_write_raises_no_alert(kind: str) -> None:
+@pytest.mark.parametrize("failure_kind", ["conflict", "temporary", "refused"])
+def test_failure_of_an_obsolete_write_raises_no_alert(failure_kind: str) -> None:
     """The endpoint recovered while the write was in flight, and the zone is as desired."""
-    sim = published_sim(A, B)
+    sim = published_sim(IP_A, IP_B)
     sim.hold_writes = True
-    sim.vote_all({A: "down"})
-    sim.vote_all({A: "up"})
-    sim.refuse_writes(Failure(kind, "no"))  # type: ignore[arg-type]
+    sim.vote_all({IP_A: "down"})
+    sim.vote_all({IP_A: "up"})
+    sim.refuse_writes(Failure(failure_kind, "no"))  # type: ignore[arg-type]
     sim.finish_writes()
     sim.wait(60)
-    assert sim.dns(WWW) == (A, B)
-    assert sim.kinds() == []
+    assert sim.dns(WWW) == (IP_A, IP_B)
+    assert sim.alert_kinds() == []
 
 
 def test_obsolete_queued_plan_is_cancelled() -> None:
     """A slow provider need not apply an obsolete change only to undo it."""
-    sim = published_sim(A, B)
+    sim = published_sim(IP_A, IP_B)
     sim.hold_writes = True
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     assert len(sim.queued_plans) == 1
-    sim.vote_all({A: "up"})
+    sim.vote_all({IP_A: "up"})
     sim.wait(10)
     assert sim.queued_plans == []
     sim.hold_writes = False
     sim.wait(60)
-    assert sim.dns(WWW) == (A, B)
+    assert sim.dns(WWW) == (IP_A, IP_B)
     assert len(sim.applied_plans) == 1
-    assert sim.kinds() == []
+    assert sim.alert_kinds() == []
 
 
 def test_stale_zone_data_is_not_used_for_writes_while_the_zone_is_unreadable() -> None:
-    sim = published_sim(A, B)
+    sim = published_sim(IP_A, IP_B)
     sim.refuse_reads("503")
     sim.wait(400)
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     sim.wait(400)
     assert len(sim.applied_plans) == 1
     sim.refuse_reads(None)
     sim.wait(BACKOFF_S_MAX)
-    assert sim.dns(WWW) == (B,)
+    assert sim.dns(WWW) == (IP_B,)
 
 
 def test_after_a_refusal_the_zone_is_read_again() -> None:
-    sim = published_sim(A, B)
+    sim = published_sim(IP_A, IP_B)
     sim.hold_reads = True
     sim.write_failures.append(Failure("refused", "422 not a valid record"))
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     assert len(sim.pending_reads) == 1
 
 
 def test_published_addresses_of_an_unread_name_are_unknown_not_empty() -> None:
     """Other names of its zone were read, which does not make this one empty."""
-    sim = published_sim(A, B)
+    sim = published_sim(IP_A, IP_B)
     sim.hold_reads = True
-    sim.settings = settings(balancer(WWW, A, B), balancer("api.example.org", "192.0.2.9"))
+    sim.settings = settings(balancer(WWW, IP_A, IP_B), balancer("api.example.org", "192.0.2.9"))
     sim.feed(SettingsChanged(sim.settings))
     assert sim.status.loadbalancers["api.example.org"].published is None
-    assert sim.status.loadbalancers[WWW].published == (A, B)
+    assert sim.status.loadbalancers[WWW].published == (IP_A, IP_B)

@@ -10,9 +10,9 @@ from dnslb.model.dns.rate_limit import CallLimits, RateLimit
 from dnslb.model.dns.records import Capabilities, Failure, Plan, ZoneReading
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
-A, B, C, D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
+IP_A, IP_B, IP_C, IP_D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
 LIMITS = CallLimits((RateLimit(600, 300.0),), reads_per_write=4, calls_per_record=2)
-READ_CALLS = 5
+CALLS_PER_READ = 5
 ZONES = tuple(f"zone{n}.example" for n in range(20))
 LAST_NAME = f"www.{ZONES[-1]}"
 
@@ -25,12 +25,12 @@ class MeteredSim(ControllerSim):
         self.calls = Counter[int]()
 
     def _read(self, zone: str, names: frozenset[str]) -> ZoneReading | Failure:
-        self.calls[int(self.now.mono)] += READ_CALLS
+        self.calls[int(self.now.mono)] += CALLS_PER_READ
         reading = super()._read(zone, names)
-        return reading if isinstance(reading, Failure) else replace(reading, calls=READ_CALLS)
+        return reading if isinstance(reading, Failure) else replace(reading, calls=CALLS_PER_READ)
 
     def _write(self, plan: Plan) -> WriteEnded:
-        self.calls[int(self.now.mono)] += 4 * READ_CALLS + 4 * len(plan.changes)
+        self.calls[int(self.now.mono)] += 4 * CALLS_PER_READ + 4 * len(plan.changes)
         return super()._write(plan)
 
     def peak_window_calls(self) -> int:
@@ -39,7 +39,9 @@ class MeteredSim(ControllerSim):
 
 def saturated_sim(names: list[str]) -> MeteredSim:
     """Return a simulation in which comparisons alone would exceed the limit several times."""
-    balancers = [balancer(name, *((C, D) if name == LAST_NAME else (A, B))) for name in names]
+    balancers = [
+        balancer(name, *((IP_C, IP_D) if name == LAST_NAME else (IP_A, IP_B))) for name in names
+    ]
     capabilities = Capabilities(call_limits=LIMITS)
     sim = MeteredSim(
         settings(*balancers, capabilities=capabilities, download_interval_s=5.0), ZONES
@@ -64,7 +66,7 @@ def test_large_repair_is_spread_over_several_writes() -> None:
     names = [f"host{n}.{ZONES[0]}" for n in range(80)]
     sim = saturated_sim(names)
     for name in names:
-        sim.publish(name, A, B, ttl=9)
+        sim.publish(name, IP_A, IP_B, ttl=9)
     sim.wait(1800)
     assert sim.peak_window_calls() <= 300
     assert all(ttl != 9 for ttl, _ in sim.records.values())
@@ -72,10 +74,10 @@ def test_large_repair_is_spread_over_several_writes() -> None:
 
 def test_withdrawal_does_not_wait_for_the_budget_even_after_a_conflict() -> None:
     sim = saturated_sim([f"www.{zone}" for zone in ZONES])
-    sim.publish(LAST_NAME, C, D, ttl=9)
-    sim.vote_all({C: "down"})
+    sim.publish(LAST_NAME, IP_C, IP_D, ttl=9)
+    sim.vote_all({IP_C: "down"})
     sim.wait(3)
-    assert sim.dns(LAST_NAME) == (D,)
+    assert sim.dns(LAST_NAME) == (IP_D,)
 
 
 def test_failed_comparisons_are_paced_until_a_withdrawal_needs_the_zone() -> None:
@@ -84,9 +86,9 @@ def test_failed_comparisons_are_paced_until_a_withdrawal_needs_the_zone() -> Non
     sim.wait(900)
     assert sim.peak_window_calls() <= 300
     sim.refuse_reads(None)
-    sim.vote_all({C: "down"})
+    sim.vote_all({IP_C: "down"})
     sim.wait(25)
-    assert sim.dns(LAST_NAME) == (D,)
+    assert sim.dns(LAST_NAME) == (IP_D,)
 
 
 def test_emptied_name_is_restored_ahead_of_waiting_comparisons() -> None:
@@ -94,16 +96,16 @@ def test_emptied_name_is_restored_ahead_of_waiting_comparisons() -> None:
     sim.publish(LAST_NAME)
     sim.feed(ZonesPossiblyChanged((ZONES[-1],)))
     sim.wait(8)
-    assert sim.dns(LAST_NAME) == (C, D)
+    assert sim.dns(LAST_NAME) == (IP_C, IP_D)
 
 
 def test_comparisons_leave_room_to_restore_a_name_under_a_daily_limit() -> None:
-    daily_limit = Capabilities(call_limits=CallLimits((RateLimit(500, 86_400.0),)))
-    sim = MeteredSim(settings(balancer(LAST_NAME, C, D), capabilities=daily_limit), ZONES)
+    capabilities = Capabilities(call_limits=CallLimits((RateLimit(500, 86_400.0),)))
+    sim = MeteredSim(settings(balancer(LAST_NAME, IP_C, IP_D), capabilities=capabilities), ZONES)
     sim.start().vote_all("up")
     sim.wait(3600)
     for _ in range(3):
         sim.publish(LAST_NAME)
         sim.feed(ZonesPossiblyChanged((ZONES[-1],)))
         sim.wait(8)
-        assert sim.dns(LAST_NAME) == (C, D)
+        assert sim.dns(LAST_NAME) == (IP_C, IP_D)

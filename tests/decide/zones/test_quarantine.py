@@ -20,8 +20,10 @@ def ip_pair(i: int) -> list[str]:
     return [f"192.0.2.{2 * i}", f"192.0.2.{2 * i + 1}"]
 
 
-def rejecting_sim(*refused_names: str, kind: type[RejectingSim] = RejectingSim) -> RejectingSim:
-    sim = kind(settings(*[balancer(name, *ip_pair(i)) for i, name in enumerate(NAMES)]))
+def rejecting_sim(
+    *refused_names: str, sim_class: type[RejectingSim] = RejectingSim
+) -> RejectingSim:
+    sim = sim_class(settings(*[balancer(name, *ip_pair(i)) for i, name in enumerate(NAMES)]))
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
@@ -52,7 +54,7 @@ def test_one_refused_name_does_not_hold_up_the_others(refused_name: str) -> None
     vote_first_endpoints(sim, "up")
     sim.wait(10)
     assert published_counts(sim) == [2] * 5
-    assert "zone-error" not in sim.kinds()
+    assert "zone-error" not in sim.alert_kinds()
 
 
 @pytest.mark.parametrize("refused_names", [NAMES[:1], NAMES[1:3], NAMES[2:]])
@@ -102,7 +104,7 @@ def test_retries_back_off_when_all_names_are_refused() -> None:
     sim.denylist = ()
     sim.wait(600)
     assert published_counts(sim) == [1] * 5
-    assert "zone-error" not in sim.kinds()
+    assert "zone-error" not in sim.alert_kinds()
 
 
 def test_sync_retries_a_refused_name_immediately() -> None:
@@ -113,7 +115,7 @@ def test_sync_retries_a_refused_name_immediately() -> None:
     sim.denylist = ()
     assert sim.command("sync").ok
     assert published_counts(sim) == [1] * 5
-    assert "zone-error" not in sim.kinds()
+    assert "zone-error" not in sim.alert_kinds()
 
 
 def test_two_refused_names_stay_quarantined_until_they_are_accepted() -> None:
@@ -141,33 +143,33 @@ def logged_failures(sim: ControllerSim) -> list[str]:
     return [message for kind, message in sim.log if kind == "write-failed"]
 
 
-def failed_changes(sim: ControllerSim) -> list[str]:
+def failed_change_ids(sim: ControllerSim) -> list[str]:
     """Changes that DNS lacks since they were refused; each was tried many times."""
     return [change.id for change in sim.status.changes if change.state == "failed"]
 
 
-@pytest.mark.parametrize("count", [1, 2, 5])
+@pytest.mark.parametrize("refused_count", [1, 2, 5])
 def test_refused_names_are_retried_within_seconds_if_provider_calls_are_cheap(
-    count: int,
+    refused_count: int,
 ) -> None:
     """No event shows that a zone was thawed, or that the server's policy changed."""
-    sim = rejecting_sim(*NAMES[:count], kind=CheapCallsSim)
+    sim = rejecting_sim(*NAMES[:refused_count], sim_class=CheapCallsSim)
     vote_first_endpoints(sim, "down")
     sim.wait(300)
     sim.refusals, logged_count = 0, len(logged_failures(sim))
     sim.wait(300)
     assert len(logged_failures(sim)) <= logged_count + 2
     assert 30 <= sim.refusals <= 65
-    assert len(failed_changes(sim)) == len(set(failed_changes(sim))) == count
+    assert len(failed_change_ids(sim)) == len(set(failed_change_ids(sim))) == refused_count
     sim.denylist = ()
     sim.wait(11)
     assert published_counts(sim) == [1] * 5
-    assert not failed_changes(sim)
-    assert "zone-error" not in sim.kinds()
+    assert not failed_change_ids(sim)
+    assert "zone-error" not in sim.alert_kinds()
 
 
 def test_every_refused_name_is_eventually_retried() -> None:
-    sim = rejecting_sim(*NAMES, kind=CheapCallsSim)
+    sim = rejecting_sim(*NAMES, sim_class=CheapCallsSim)
     vote_first_endpoints(sim, "down")
     sim.wait(900)
     sim.denylist = tuple(NAMES[:4])
@@ -207,7 +209,7 @@ def test_a_family_that_is_refused_does_not_hold_up_the_other(other_count: int) -
     sim.vote_all({first_ip: "up"})
     sim.wait(60)
     assert sim.dns(name) == (first_ip, second_ip)
-    assert "zone-error" in sim.kinds()
+    assert "zone-error" in sim.alert_kinds()
     sim.refusals = 0
     sim.wait(900)
     assert sim.refusals <= 200
@@ -236,7 +238,7 @@ def test_refusal_of_both_address_families_causes_no_retry_storm() -> None:
     sim.vote_all("up")
     sim.wait(5)
     assert sim.refusals <= 16  # The search for an accepted name slows down as it fails.
-    assert "zone-error" in sim.kinds()
+    assert "zone-error" in sim.alert_kinds()
     sim.wait(1200)
     assert sim.refusals <= 95
     sim.denylist = ()
@@ -260,7 +262,7 @@ def test_a_family_that_is_refused_for_many_names_prevents_no_failover() -> None:
     assert {sim.dns(name) for name in names} == {shared_ips[1:]}
 
 
-A, B, C, D, E = (f"198.51.100.{i}" for i in range(1, 6))
+IP_A, IP_B, IP_C, IP_D, IP_E = (f"198.51.100.{i}" for i in range(1, 6))
 WWW = NAMES[0]
 
 
@@ -294,57 +296,61 @@ def standby(address: str) -> Endpoint:
     return endpoint(f"tcp://{address}:80", priority=1)
 
 
-@pytest.mark.parametrize("after_s", [0, 5, 900])
-def test_withdrawal_and_recovery_do_not_wait_for_a_refused_addition(after_s: float) -> None:
-    sim = refusing_sim((C,), balancer(WWW, A, B, C), w0=(A, B))
-    sim.wait(after_s)
-    sim.vote_all({A: "down"})
+@pytest.mark.parametrize("elapsed_s", [0, 5, 900])
+def test_withdrawal_and_recovery_do_not_wait_for_a_refused_addition(elapsed_s: float) -> None:
+    sim = refusing_sim((IP_C,), balancer(WWW, IP_A, IP_B, IP_C), w0=(IP_A, IP_B))
+    sim.wait(elapsed_s)
+    sim.vote_all({IP_A: "down"})
     sim.wait(3)
-    assert sim.dns(WWW) == (B,)
+    assert sim.dns(WWW) == (IP_B,)
     applied_logs = [message for kind, message in sim.log if kind == "applied"]
-    assert f"withdraws {A}" in applied_logs[-1]
+    assert f"withdraws {IP_A}" in applied_logs[-1]
     assert "adds" not in applied_logs[-1]
-    assert "zone-error" in sim.kinds()
-    sim.vote_all({A: "up"})
+    assert "zone-error" in sim.alert_kinds()
+    sim.vote_all({IP_A: "up"})
     sim.wait(330)
-    assert sim.dns(WWW) == (A, B)
+    assert sim.dns(WWW) == (IP_A, IP_B)
     sim.denylist = ()
     sim.wait(330)
-    assert sim.dns(WWW) == (A, B, C)
-    assert "zone-error" not in sim.kinds()
+    assert sim.dns(WWW) == (IP_A, IP_B, IP_C)
+    assert "zone-error" not in sim.alert_kinds()
 
 
 def test_refused_addition_never_empties_a_name() -> None:
-    sim = refusing_sim((B,), balancer(WWW, A, standby(B)), w0=(A,))
-    sim.vote_all({A: "down"})
+    sim = refusing_sim((IP_B,), balancer(WWW, IP_A, standby(IP_B)), w0=(IP_A,))
+    sim.vote_all({IP_A: "down"})
     sim.wait(1800)
-    assert sim.dns(WWW) == (A,)
+    assert sim.dns(WWW) == (IP_A,)
     assert sim.refusals <= 15
 
 
-@pytest.mark.parametrize("accepted_ip", [B, C, D, E])
+@pytest.mark.parametrize("accepted_ip", [IP_B, IP_C, IP_D, IP_E])
 def test_failover_finds_the_one_standby_that_the_provider_accepts(accepted_ip: str) -> None:
-    refused_ips = tuple(ip for ip in (B, C, D, E) if ip != accepted_ip)
-    sim = refusing_sim(refused_ips, balancer(WWW, A, *map(standby, (B, C, D, E))), w0=(A,))
-    sim.vote_all({A: "down"})
+    refused_ips = tuple(ip for ip in (IP_B, IP_C, IP_D, IP_E) if ip != accepted_ip)
+    sim = refusing_sim(
+        refused_ips, balancer(WWW, IP_A, *map(standby, (IP_B, IP_C, IP_D, IP_E))), w0=(IP_A,)
+    )
+    sim.vote_all({IP_A: "down"})
     sim.wait(8)
     assert sim.dns(WWW) == (accepted_ip,)
 
 
 def test_partial_change_respects_min_published() -> None:
-    sim = refusing_sim((C,), balancer(WWW, A, B, C, min_published=2), w0=(A, B))
-    sim.vote_all({A: "down"})
+    sim = refusing_sim((IP_C,), balancer(WWW, IP_A, IP_B, IP_C, min_published=2), w0=(IP_A, IP_B))
+    sim.vote_all({IP_A: "down"})
     sim.wait(120)
-    assert sim.dns(WWW) == (A, B)
+    assert sim.dns(WWW) == (IP_A, IP_B)
 
 
 def test_withdrawal_does_not_wait_for_refused_additions_at_other_names() -> None:
-    other_lbs = [balancer(name, B, C) for name in NAMES[1:3]]
-    sim = refusing_sim((C,), balancer(WWW, A, B), *other_lbs, w0=(A, B), w1=(B,), w2=(B,))
+    other_lbs = [balancer(name, IP_B, IP_C) for name in NAMES[1:3]]
+    sim = refusing_sim(
+        (IP_C,), balancer(WWW, IP_A, IP_B), *other_lbs, w0=(IP_A, IP_B), w1=(IP_B,), w2=(IP_B,)
+    )
     sim.wait(3)
     assert sim.status.zones["example.org"].refused == tuple(NAMES[1:3])
-    sim.vote_all({A: "down"})
-    assert sim.dns(WWW) == (B,)
+    sim.vote_all({IP_A: "down"})
+    assert sim.dns(WWW) == (IP_B,)
 
 
 @pytest.mark.parametrize("accepted_name", NAMES)
@@ -365,4 +371,4 @@ def test_withdrawal_is_retried_promptly_after_a_brief_refusal(
     sim.vote_all({ip_pair(0)[0]: "down"})
     sim.wait(6)
     assert published_counts(sim) == [1, 2, 2, 2, 2]
-    assert "zone-error" not in sim.kinds()
+    assert "zone-error" not in sim.alert_kinds()

@@ -18,7 +18,7 @@ from dnslb.model.dns.records import (
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
 WWW, ZONE = "www.example.org", "example.org"
-A, B, V6 = "192.0.2.1", "192.0.2.2", "2001:db8::1"
+IP_A, IP_B, IPV6 = "192.0.2.1", "192.0.2.2", "2001:db8::1"
 
 
 class Provider(ControllerSim):
@@ -28,10 +28,10 @@ class Provider(ControllerSim):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        self.reads: list[str] = []
+        self.zones_read: list[str] = []
 
     def _read(self, zone: str, names: frozenset[str]) -> ZoneReading | Failure:
-        self.reads.append(zone)
+        self.zones_read.append(zone)
         reading = super()._read(zone, names)
         assert isinstance(reading, ZoneReading)
         return replace(reading, calls=1, proxied=self.proxied_names)
@@ -40,122 +40,126 @@ class Provider(ControllerSim):
         """Start with healthy addresses, and then withdraw ``address``."""
         self.start().vote_all("up")
         self.wait(70)
-        self.reads.clear()
+        self.zones_read.clear()
         self.vote_all({address: "down"})
         return self
 
     def confirm_at_name_servers(self) -> None:
-        confirmations = tuple(ConfirmedRRset(rrset, 0.0) for rrset in self.expected[ZONE].values())
+        confirmations = tuple(
+            ConfirmedRRset(rrset, 0.0) for rrset in self.expected_rrsets[ZONE].values()
+        )
         self.feed(PublicationChecked(VerificationReport(ZONE, seen=confirmations)))
 
 
 @pytest.mark.parametrize("is_drained", [False, True])
 def test_restored_address_is_withdrawn_again(is_drained: bool) -> None:
-    sim = Provider(settings(balancer(WWW, A, B))).start_and_fail(B)
+    sim = Provider(settings(balancer(WWW, IP_A, IP_B))).start_and_fail(IP_B)
     if is_drained:
-        assert sim.command("drain", B).ok
+        assert sim.command("drain", IP_B).ok
     for _ in range(5):
-        sim.publish(WWW, A, B)
+        sim.publish(WWW, IP_A, IP_B)
         sim.wait(20)
-        assert sim.dns(WWW) == (A,)
+        assert sim.dns(WWW) == (IP_A,)
 
 
 def test_restored_rrset_that_dnslb_had_deleted_is_unmanaged_and_raises_a_critical_alert() -> None:
-    sim = Provider(settings(balancer(WWW, A, V6))).start_and_fail(V6)
-    sim.publish(WWW, V6, rtype="AAAA")
+    sim = Provider(settings(balancer(WWW, IP_A, IPV6))).start_and_fail(IPV6)
+    sim.publish(WWW, IPV6, rtype="AAAA")
     sim.wait(50.1)
-    assert {"failover-blocked", "held-first-contact"} <= set(sim.kinds())
+    assert {"failover-blocked", "held-first-contact"} <= set(sim.alert_kinds())
 
 
 def test_restored_address_that_cannot_be_withdrawn_raises_a_critical_alert() -> None:
-    sim = Provider(settings(balancer(WWW, A, B))).start_and_fail(B)
-    sim.publish(WWW, A, B)
+    sim = Provider(settings(balancer(WWW, IP_A, IP_B))).start_and_fail(IP_B)
+    sim.publish(WWW, IP_A, IP_B)
     sim.hold_writes = True
     sim.wait(50.1)
-    assert "failover-blocked" in sim.kinds()
+    assert "failover-blocked" in sim.alert_kinds()
 
 
 @pytest.mark.parametrize("resolution", ["recovery", "removal"])
 def test_one_read_covers_a_zones_names_until_no_address_is_down(resolution: str) -> None:
-    other_lb = balancer("www.example.net", A)
-    lbs = [balancer(f"n{i}.{ZONE}", A, B) for i in range(5)]
-    sim = Provider(settings(other_lb, *lbs), (ZONE, "example.net")).start_and_fail(B)
+    other_lb = balancer("www.example.net", IP_A)
+    lbs = [balancer(f"n{i}.{ZONE}", IP_A, IP_B) for i in range(5)]
+    sim = Provider(settings(other_lb, *lbs), (ZONE, "example.net")).start_and_fail(IP_B)
     sim.wait(19)
-    assert sim.reads == []
+    assert sim.zones_read == []
     sim.wait(42)
-    assert sim.reads == [ZONE] * 3
+    assert sim.zones_read == [ZONE] * 3
     if resolution == "recovery":
         sim.vote_all("up")
     else:
-        sim.feed(SettingsChanged(settings(other_lb, balancer(WWW, A))))
-    sim.reads.clear()
+        sim.feed(SettingsChanged(settings(other_lb, balancer(WWW, IP_A))))
+    sim.zones_read.clear()
     sim.wait(150)
-    assert sim.reads == []
+    assert sim.zones_read == []
 
 
 @pytest.mark.parametrize("down_s", [5, 3600])
 def test_failed_address_is_watched_for_ten_minutes_after_its_removal(down_s: int) -> None:
-    sim = Provider(settings(balancer(WWW, A, B))).start_and_fail(B)
+    sim = Provider(settings(balancer(WWW, IP_A, IP_B))).start_and_fail(IP_B)
     sim.wait(down_s)
-    sim.feed(SettingsChanged(settings(balancer(WWW, A))))
+    sim.feed(SettingsChanged(settings(balancer(WWW, IP_A))))
     for _ in range(29):  # Unlike the repair of another edit, this one never backs off.
-        sim.publish(WWW, A, B)
+        sim.publish(WWW, IP_A, IP_B)
         sim.wait(20)
-        assert sim.dns(WWW) == (A,)
+        assert sim.dns(WWW) == (IP_A,)
     sim.wait(800)
-    sim.reads.clear()
+    sim.zones_read.clear()
     sim.wait(600)
-    assert len(sim.reads) == 600 / sim.settings.download_interval_s
+    assert len(sim.zones_read) == 600 / sim.settings.download_interval_s
 
 
 def test_removed_address_is_watched_after_a_restart() -> None:
-    old_sim = Provider(settings(balancer(WWW, A, B))).start_and_fail(B)
+    old_sim = Provider(settings(balancer(WWW, IP_A, IP_B))).start_and_fail(IP_B)
     old_sim.wait(5)
-    sim = Provider(settings(balancer(WWW, A)), records=old_sim.records, state=old_sim.state)
+    sim = Provider(settings(balancer(WWW, IP_A)), records=old_sim.records, state=old_sim.state)
     sim.now = old_sim.now
     sim.start().vote_all("up")
     sim.wait(500)
-    sim.publish(WWW, A, B)
+    sim.publish(WWW, IP_A, IP_B)
     sim.wait(20)
-    assert sim.dns(WWW) == (A,)
+    assert sim.dns(WWW) == (IP_A,)
 
 
 def test_zone_is_left_to_the_verifier_while_its_name_servers_respond() -> None:
-    sim = Provider(settings(balancer(WWW, A, B), unverified=None)).start_and_fail(B)
+    sim = Provider(settings(balancer(WWW, IP_A, IP_B), unverified=None)).start_and_fail(IP_B)
     sim.wait(21)
-    assert sim.reads == [ZONE], "the name servers have not confirmed the withdrawal"
+    assert sim.zones_read == [ZONE], "the name servers have not confirmed the withdrawal"
     sim.confirm_at_name_servers()
     sim.wait(100)
-    assert sim.reads == [ZONE]
+    assert sim.zones_read == [ZONE]
     sim.feed(PublicationChecked(VerificationReport(ZONE, silent=True)))
     sim.wait(21)
-    assert sim.reads == [ZONE] * 2
+    assert sim.zones_read == [ZONE] * 2
 
 
 def test_proxied_name_is_read_although_its_zone_is_verified() -> None:
-    sim = Provider(settings(balancer(WWW, A, B), balancer(f"api.{ZONE}", A), unverified=None))
+    sim = Provider(
+        settings(balancer(WWW, IP_A, IP_B), balancer(f"api.{ZONE}", IP_A), unverified=None)
+    )
     sim.proxied_names = frozenset({WWW})
-    sim.publish(WWW, A, B)
+    sim.publish(WWW, IP_A, IP_B)
     sim.start().vote_all("up")
     sim.wait(5)
     sim.confirm_at_name_servers()
-    sim.publish(WWW, A)
-    sim.vote_all({B: "down"})
+    sim.publish(WWW, IP_A)
+    sim.vote_all({IP_B: "down"})
     sim.confirm_at_name_servers()
     assert sim.status.zones[ZONE].is_answered
-    sim.reads.clear()
+    sim.zones_read.clear()
     sim.wait(41)
-    assert sim.reads == [ZONE] * 2
+    assert sim.zones_read == [ZONE] * 2
 
 
 def test_reads_stay_within_half_of_the_rate_limit_and_delay_no_withdrawal() -> None:
     """Rule 3.15 of `safety.md`."""
     zones = tuple(f"zone{n}.example" for n in range(8))
-    lbs = [balancer(f"www.{zone}", A, B, V6) for zone in zones]
-    limits = Capabilities(call_limits=CallLimits((RateLimit(30, 60.0),), 1, 1))
-    sim = Provider(settings(*lbs, capabilities=limits), zones).start_and_fail(B)
+    lbs = [balancer(f"www.{zone}", IP_A, IP_B, IPV6) for zone in zones]
+    capabilities = Capabilities(call_limits=CallLimits((RateLimit(30, 60.0),), 1, 1))
+    sim = Provider(settings(*lbs, capabilities=capabilities), zones).start_and_fail(IP_B)
     sim.wait(300)
-    assert len(sim.reads) <= 75
-    assert min(map(sim.reads.count, zones)) > 300 / sim.settings.download_interval_s
-    sim.vote_all({V6: "down"})
+    assert len(sim.zones_read) <= 75
+    assert min(map(sim.zones_read.count, zones)) > 300 / sim.settings.download_interval_s
+    sim.vote_all({IPV6: "down"})
     assert not any(sim.dns(lb.name, "AAAA") for lb in lbs)

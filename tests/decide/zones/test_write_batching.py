@@ -8,13 +8,13 @@ from dnslb.decide.zones.zone import ZoneState
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
 
-def write_pauses(upload_s, min_pause_s, *waits_s):
+def write_pauses(upload_interval_s, min_pause_s, *waits_s):
     """Return the pause after each write, which comes this long after the previous pause."""
     zone, now, pauses_s = ZoneState("example.org"), 1000.0, []
     for wait_s in (0.0, *waits_s):
-        now = max(now, zone.next_write_mono(upload_s)) + wait_s
+        now = max(now, zone.next_write_mono(upload_interval_s)) + wait_s
         zone.note_write(min_pause_s, now)
-        pauses_s.append(round(zone.next_write_mono(upload_s) - now, 6))
+        pauses_s.append(round(zone.next_write_mono(upload_interval_s) - now, 6))
     return pauses_s
 
 
@@ -34,9 +34,9 @@ def test_rate_limited_provider_has_no_write_interval():
     assert write_pauses(None, 0.0, 0.0, 0.0, 5.0) == [0.0] * 4
 
 
-@pytest.mark.parametrize("upload_s", [0.0, 60.0])
-def test_configured_write_interval_does_not_grow(upload_s):
-    assert write_pauses(upload_s, 0.05, 0.0, 0.0, 100.0) == [upload_s] * 4
+@pytest.mark.parametrize("upload_interval_s", [0.0, 60.0])
+def test_configured_write_interval_does_not_grow(upload_interval_s):
+    assert write_pauses(upload_interval_s, 0.05, 0.0, 0.0, 100.0) == [upload_interval_s] * 4
 
 
 def test_zone_is_shown_as_blocked_only_while_a_change_is_pending():

@@ -30,12 +30,12 @@ from dnslb.model.dns.records import (
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
 
 WWW = "www.example.org"
-A, B, C, D = (f"192.0.2.{octet}" for octet in range(1, 5))
-V6 = "2001:db8::1"
-REFUSED = Failure("refused", "not allowed")
+IP_A, IP_B, IP_C, IP_D = (f"192.0.2.{octet}" for octet in range(1, 5))
+IPV6 = "2001:db8::1"
+REFUSAL = Failure("refused", "not allowed")
 SERVFAIL = Failure("temporary", "SERVFAIL")
 FAILED_SET = Failure("unknown", "'set' exited with 1", is_isolated=True)
-POSTPONED = Failure("gated", "not sent")
+POSTPONEMENT = Failure("gated", "not sent")
 
 
 class Provider(ControllerSim):
@@ -45,7 +45,7 @@ class Provider(ControllerSim):
     """
 
     denylist: Sequence[str] = ()
-    failure = REFUSED
+    failure = REFUSAL
     failed_calls = 0
     sent_plans: tuple[Plan, ...] = ()
 
@@ -69,7 +69,7 @@ class Provider(ControllerSim):
             return WriteEnded(WriteOutcome(plan, self.failure))
         self.failed_calls += len(refused_keys)
         unsent_keys = tuple(change.key for change in plan.changes[10:])
-        exceptions = ((POSTPONED, unsent_keys),) if unsent_keys else ()
+        exceptions = ((POSTPONEMENT, unsent_keys),) if unsent_keys else ()
         if not (accepted_keys := {change.key for change in batch}.difference(refused_keys)):
             return WriteEnded(WriteOutcome(plan, self.failure, 0.0, exceptions))
         result = super()._write(plan.subset(accepted_keys)).outcome.result
@@ -102,49 +102,58 @@ def app_lbs(count: int, *addresses: str) -> list[LoadBalancer]:
 
 @pytest.mark.parametrize("cause", ["failure", "drain"])
 def test_failover_with_its_replacement_is_sent_ahead_of_new_names(cause: str) -> None:
-    www = balancer(WWW, A, endpoint(f"tcp://{B}:80", priority=1))
-    sim = running_sim(www)
+    www_lb = balancer(WWW, IP_A, endpoint(f"tcp://{IP_B}:80", priority=1))
+    sim = running_sim(www_lb)
     sim.hold_writes = True
-    sim.configure(www, *app_lbs(15, C), balancer("new.example.org", D))
-    sim.vote_all({D: "down"})
+    sim.configure(www_lb, *app_lbs(15, IP_C), balancer("new.example.org", IP_D))
+    sim.vote_all({IP_D: "down"})
     assert [plan.is_failover for plan in sim.queued_plans] == [False, False]
     if cause == "drain":
-        sim.command("drain", A)
+        sim.command("drain", IP_A)
     else:
-        sim.vote_all({A: "down"})
+        sim.vote_all({IP_A: "down"})
     (change,) = sim.queued_plans[-1].changes
     assert (change.withdrawals, change.added, sim.queued_plans[-1].is_failover) == (
-        (A,),
-        (B,),
+        (IP_A,),
+        (IP_B,),
         True,
     )
 
 
 def test_failovers_are_sent_in_the_order_in_which_they_became_due() -> None:
     keys = [RRsetKey(name, "A") for name in ("api.example.org", WWW)]
-    api, www = (Change(k, RRset(k, 60, (A, B)), RRset(k, 60, (A,)), "", "health") for k in keys)
+    api_change, www_change = (
+        Change(k, RRset(k, 60, (IP_A, IP_B)), RRset(k, 60, (IP_A,)), "", "health") for k in keys
+    )
     quarantine = RefusalQuarantine()
-    quarantine.set_pending([api], set(), Now(0, 0, 0))
-    quarantine.set_pending([api, www], {WWW}, Now(1, 1, 1))
-    quarantine.set_pending([api, www], {WWW, api.key.name}, now := Now(2, 2, 2))
-    assert quarantine.select_changes(now, lambda changes: True, batch_max=10) == [www, api]
+    quarantine.set_pending([api_change], set(), Now(0, 0, 0))
+    quarantine.set_pending([api_change, www_change], {WWW}, Now(1, 1, 1))
+    quarantine.set_pending(
+        [api_change, www_change], {WWW, api_change.key.name}, now := Now(2, 2, 2)
+    )
+    assert quarantine.select_changes(now, lambda changes: True, batch_max=10) == [
+        www_change,
+        api_change,
+    ]
 
 
 def test_moving_names_to_another_healthy_server_is_not_a_failover() -> None:
-    sim = running_sim(*app_lbs(3, A))
-    sim.configure(*app_lbs(3, B))
-    assert sim.dns("app000.example.org") == (B,)
+    sim = running_sim(*app_lbs(3, IP_A))
+    sim.configure(*app_lbs(3, IP_B))
+    assert sim.dns("app000.example.org") == (IP_B,)
     assert not any(plan.is_failover for plan in sim.applied_plans)
 
 
 def test_changes_that_a_write_left_out_are_sent_later_without_an_error() -> None:
-    sim = running_sim(balancer(WWW, A))
+    sim = running_sim(balancer(WWW, IP_A))
     sim.hold_writes = True
-    sim.configure(balancer(WWW, A), *app_lbs(3, C))
+    sim.configure(balancer(WWW, IP_A), *app_lbs(3, IP_C))
     (plan,), sim.hold_writes = sim.queued_plans, False
     first_key, *other_keys = sorted(plan.keys)
     sim._write(plan.subset({first_key}))
-    sim.feed(WriteEnded(WriteOutcome(plan, WriteReceipt(), 0.0, ((POSTPONED, tuple(other_keys)),))))
+    sim.feed(
+        WriteEnded(WriteOutcome(plan, WriteReceipt(), 0.0, ((POSTPONEMENT, tuple(other_keys)),)))
+    )
     sim.wait(1)
     assert sorted(sim.applied_plans[-1].keys) == other_keys
     assert [(change.state, change.attempts) for change in sim.status.changes] == [
@@ -156,48 +165,48 @@ def test_changes_that_a_write_left_out_are_sent_later_without_an_error() -> None
 def test_overdue_changes_join_the_failovers_if_those_never_end() -> None:
     def creation(name: str) -> Change:
         key = RRsetKey(name, "A")
-        return Change(key, None, RRset(key, 60, (A,)), "a test", "health")
+        return Change(key, None, RRset(key, 60, (IP_A,)), "a test", "health")
 
-    quarantine, pending_changes, sizes = (
+    quarantine, pending_changes, overdue_counts = (
         RefusalQuarantine(),
-        [creation(lb.name) for lb in app_lbs(3, A)],
+        [creation(lb.name) for lb in app_lbs(3, IP_A)],
         [],
     )
-    for second in range(int(OVERDUE_S) + 4):
-        now = Now(second, second, second)
+    for elapsed_s in range(int(OVERDUE_S) + 4):
+        now = Now(elapsed_s, elapsed_s, elapsed_s)
         quarantine.set_pending([*pending_changes, creation(WWW)], {WWW}, now)
-        first_batch, *other_batches = quarantine.select_changes(
+        first_change, *other_changes = quarantine.select_changes(
             now, lambda changes: True, batch_max=10
         )
-        assert first_batch.key.name == WWW
-        quarantine.record_success([first_batch, *other_batches])
-        pending_changes = [change for change in pending_changes if change not in other_batches]
-        sizes.append(len(other_batches))
-    assert sizes == [0] * int(OVERDUE_S) + [1, 1, 1, 0]
+        assert first_change.key.name == WWW
+        quarantine.record_success([first_change, *other_changes])
+        pending_changes = [change for change in pending_changes if change not in other_changes]
+        overdue_counts.append(len(other_changes))
+    assert overdue_counts == [0] * int(OVERDUE_S) + [1, 1, 1, 0]
 
 
 def test_overdue_changes_that_are_refused_fail_a_failover_only_once() -> None:
-    www, refused_lbs = balancer(WWW, A, B), app_lbs(60, C)
-    sim = running_sim(www)
+    www_lb, refused_lbs = balancer(WWW, IP_A, IP_B), app_lbs(60, IP_C)
+    sim = running_sim(www_lb)
     sim.hold_writes = True
-    sim.configure(www, *refused_lbs)
+    sim.configure(www_lb, *refused_lbs)
     sim.wait(OVERDUE_S)
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     (backlog, failover), sim.queued_plans = sim.queued_plans, []
     sim.denylist, sim.hold_writes = [lb.name for lb in refused_lbs], False
-    sim.feed(WriteEnded(WriteOutcome(backlog, POSTPONED)))
+    sim.feed(WriteEnded(WriteOutcome(backlog, POSTPONEMENT)))
     sim.feed(sim._write(failover))
     sim.wait(1)
     assert [len(plan.changes) for plan in sim.sent_plans if plan.is_failover] == [2, 1]
-    assert sim.dns(WWW) == (B,)
+    assert sim.dns(WWW) == (IP_B,)
 
 
 def test_rrset_is_deleted_although_the_set_of_its_names_other_rrset_fails() -> None:
-    sim = running_sim(balancer(WWW, A, V6))
-    sim.denylist, sim.failure = [C], FAILED_SET
-    sim.configure(balancer(WWW, A, C, V6))
-    sim.vote_all({V6: "down"})
-    assert (sim.dns(WWW), sim.dns(WWW, "AAAA")) == ((A,), ())
+    sim = running_sim(balancer(WWW, IP_A, IPV6))
+    sim.denylist, sim.failure = [IP_C], FAILED_SET
+    sim.configure(balancer(WWW, IP_A, IP_C, IPV6))
+    sim.vote_all({IPV6: "down"})
+    assert (sim.dns(WWW), sim.dns(WWW, "AAAA")) == ((IP_A,), ())
 
 
 class RecordingSim(ControllerSim):
@@ -211,7 +220,7 @@ class RecordingSim(ControllerSim):
 
 @pytest.mark.parametrize("has_state", [False, True], ids=["first start", "new leader"])
 def test_only_the_unread_zone_with_a_failed_address_is_expedited(has_state: bool) -> None:
-    lbs = (balancer(WWW, A, B), balancer("www.example.net", C, D))
+    lbs = (balancer(WWW, IP_A, IP_B), balancer("www.example.net", IP_C, IP_D))
     sim = RecordingSim(settings(*lbs), zones=("example.org", "example.net"))
     sim.hold_reads = not has_state
     sim.start()
@@ -219,9 +228,9 @@ def test_only_the_unread_zone_with_a_failed_address_is_expedited(has_state: bool
     sim.wait(5)
     if has_state:
         sim.hold_reads = True
-        sim.feed(LeaseChanged(sim.lease(term=2)))
+        sim.feed(LeaseChanged(sim.make_lease(term=2)))
     assert not sim.expedited_zones
-    sim.vote_all({D: "down"})
+    sim.vote_all({IP_D: "down"})
     assert sim.expedited_zones == {"example.net"}
 
 
@@ -229,59 +238,66 @@ def test_only_the_unread_zone_with_a_failed_address_is_expedited(has_state: bool
 
 
 @pytest.mark.parametrize(
-    "failure", [REFUSED, SERVFAIL, FAILED_SET], ids=lambda failure: failure.kind
+    "failure", [REFUSAL, SERVFAIL, FAILED_SET], ids=lambda failure: failure.kind
 )
-@pytest.mark.parametrize("after_s", [0, 90])
-def test_failing_names_delay_no_change_of_another_name(failure: Failure, after_s: float) -> None:
-    www, failing_lbs = balancer(WWW, A, B), app_lbs(20, C)
-    sim = running_sim(www)
+@pytest.mark.parametrize("elapsed_s", [0, 90])
+def test_failing_names_delay_no_change_of_another_name(failure: Failure, elapsed_s: float) -> None:
+    www_lb, failing_lbs = balancer(WWW, IP_A, IP_B), app_lbs(20, IP_C)
+    sim = running_sim(www_lb)
     sim.denylist, sim.failure = [lb.name for lb in failing_lbs], failure
-    sim.configure(www, *failing_lbs)
-    sim.wait(after_s)
+    sim.configure(www_lb, *failing_lbs)
+    sim.wait(elapsed_s)
     sim.write_failures.append(SERVFAIL)
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     sim.wait(1.5)
-    assert sim.dns(WWW) == (B,)
-    sim.vote_all({A: "up"})
+    assert sim.dns(WWW) == (IP_B,)
+    sim.vote_all({IP_A: "up"})
     sim.wait(4)
-    assert sim.dns(WWW) == (A, B)
-    assert "zone-error" in sim.kinds() or failure is SERVFAIL
+    assert sim.dns(WWW) == (IP_A, IP_B)
+    assert "zone-error" in sim.alert_kinds() or failure is SERVFAIL
 
 
 @pytest.mark.parametrize(
-    ("failure", "limit_s"), [(FAILED_SET, 1), (REFUSED, 240)], ids=["exec", "atomic batch"]
+    ("failure", "limit_s"), [(FAILED_SET, 1), (REFUSAL, 240)], ids=["exec", "atomic batch"]
 )
 def test_accepted_name_is_found_among_twenty_refused_ones(failure: Failure, limit_s: float) -> None:
-    sim, lbs = running_sim(balancer(WWW, A)), app_lbs(21, C)
+    sim, lbs = running_sim(balancer(WWW, IP_A)), app_lbs(21, IP_C)
     sim.denylist, sim.failure = [lb.name for lb in lbs[:20]], failure
-    sim.configure(balancer(WWW, A), *lbs)
+    sim.configure(balancer(WWW, IP_A), *lbs)
     sim.wait(limit_s)
-    assert sim.dns(lbs[20].name) == (C,)
+    assert sim.dns(lbs[20].name) == (IP_C,)
 
 
 def test_name_with_a_lasting_server_error_is_separated_from_its_batch() -> None:
-    sim = running_sim(*app_lbs(4, A, B))
+    sim = running_sim(*app_lbs(4, IP_A, IP_B))
     sim.denylist, sim.failure = ["app000.example.org"], SERVFAIL
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     sim.wait(30)
-    assert [sim.dns(lb.name) for lb in app_lbs(4, A)] == [(A, B), (B,), (B,), (B,)]
+    assert [sim.dns(lb.name) for lb in app_lbs(4, IP_A)] == [
+        (IP_A, IP_B),
+        (IP_B,),
+        (IP_B,),
+        (IP_B,),
+    ]
 
 
 @pytest.mark.parametrize("priority", [0, 1], ids=["new address", "standby"])
 def test_address_with_a_lasting_server_error_is_left_out_of_a_failover(priority: int) -> None:
-    other_endpoint = endpoint(f"tcp://{D}:80", priority=priority)
-    sim = running_sim(balancer(WWW, A, other_endpoint))
-    sim.denylist, sim.failure = [C], SERVFAIL
-    sim.configure(balancer(WWW, A, other_endpoint, endpoint(f"tcp://{C}:80", priority=priority)))
-    sim.vote_all({A: "down"})
+    other_endpoint = endpoint(f"tcp://{IP_D}:80", priority=priority)
+    sim = running_sim(balancer(WWW, IP_A, other_endpoint))
+    sim.denylist, sim.failure = [IP_C], SERVFAIL
+    sim.configure(
+        balancer(WWW, IP_A, other_endpoint, endpoint(f"tcp://{IP_C}:80", priority=priority))
+    )
+    sim.vote_all({IP_A: "down"})
     sim.wait(25)
-    assert sim.dns(WWW) == (D,)
+    assert sim.dns(WWW) == (IP_D,)
 
 
 def test_failed_set_stays_an_unknown_outcome_and_is_reported_for_its_name_only() -> None:
-    sim = running_sim(balancer(WWW, A))
+    sim = running_sim(balancer(WWW, IP_A))
     sim.denylist, sim.failure, sim.hold_reads = ["app001.example.org"], FAILED_SET, True
-    sim.configure(balancer(WWW, A), *app_lbs(3, C))
+    sim.configure(balancer(WWW, IP_A), *app_lbs(3, IP_C))
     sim.finish_read()
     zone = sim.status.zones["example.org"]
     assert zone.refused == tuple(zone.unconfirmed_names) == ("app001.example.org",)
@@ -290,28 +306,28 @@ def test_failed_set_stays_an_unknown_outcome_and_is_reported_for_its_name_only()
     ]
 
 
-@pytest.mark.parametrize("failure", [REFUSED, FAILED_SET], ids=lambda failure: failure.kind)
+@pytest.mark.parametrize("failure", [REFUSAL, FAILED_SET], ids=lambda failure: failure.kind)
 def test_server_returns_at_once_to_a_name_with_a_refused_address(failure: Failure) -> None:
-    sim = running_sim(balancer(WWW, A, B))
-    sim.denylist, sim.failure = [C], failure
-    sim.configure(balancer(WWW, A, B, C))
+    sim = running_sim(balancer(WWW, IP_A, IP_B))
+    sim.denylist, sim.failure = [IP_C], failure
+    sim.configure(balancer(WWW, IP_A, IP_B, IP_C))
     sim.wait(600)
-    calls = sim.failed_calls
-    sim.command("drain", B)
-    assert sim.dns(WWW) == (A,)
-    sim.command("clear", B)
-    assert sim.dns(WWW) == (A, B)
-    assert sim.failed_calls == calls
-    assert sim.status.zones["example.org"].refused_addresses == {WWW: {C}}
+    initial_failed_calls = sim.failed_calls
+    sim.command("drain", IP_B)
+    assert sim.dns(WWW) == (IP_A,)
+    sim.command("clear", IP_B)
+    assert sim.dns(WWW) == (IP_A, IP_B)
+    assert sim.failed_calls == initial_failed_calls
+    assert sim.status.zones["example.org"].refused_addresses == {WWW: {IP_C}}
 
 
 @pytest.mark.parametrize(
-    "failure", [REFUSED, SERVFAIL, FAILED_SET], ids=lambda failure: failure.kind
+    "failure", [REFUSAL, SERVFAIL, FAILED_SET], ids=lambda failure: failure.kind
 )
 def test_retries_do_not_grow_with_the_number_of_failing_names(failure: Failure) -> None:
-    sim, lbs = running_sim(*app_lbs(16, A, B)), app_lbs(16, A)
+    sim, lbs = running_sim(*app_lbs(16, IP_A, IP_B)), app_lbs(16, IP_A)
     sim.denylist, sim.failure = [lb.name for lb in lbs], failure
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     sim.wait(100)
     assert sim.failed_calls <= (160 if failure is FAILED_SET else 80)
     sim.failed_calls = 0
@@ -319,17 +335,17 @@ def test_retries_do_not_grow_with_the_number_of_failing_names(failure: Failure) 
     # One write in 34 s, which at most has a batch of calls.
     assert 0 < sim.failed_calls <= (60 if failure is FAILED_SET else 6)
     sim.denylist = ()
-    sim.wait(300 if failure is REFUSED else 45)
-    assert {sim.dns(lb.name) for lb in lbs} == {(B,)}
-    assert "zone-error" not in sim.kinds()
+    sim.wait(300 if failure is REFUSAL else 45)
+    assert {sim.dns(lb.name) for lb in lbs} == {(IP_B,)}
+    assert "zone-error" not in sim.alert_kinds()
 
 
 def test_new_failover_waits_while_the_zone_cannot_be_read() -> None:
-    sim = running_sim(balancer(WWW, A, B), balancer("api.example.org", C, D))
+    sim = running_sim(balancer(WWW, IP_A, IP_B), balancer("api.example.org", IP_C, IP_D))
     sim.refuse_writes(SERVFAIL)
     sim.refuse_reads("down")
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     sim.wait(100)
-    sim.vote_all({C: "down"})
+    sim.vote_all({IP_C: "down"})
     sim.wait(100)
-    assert sim.refused_writes == 1
+    assert sim.refused_write_count == 1

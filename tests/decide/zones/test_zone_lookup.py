@@ -18,7 +18,7 @@ from dnslb.decide.events_and_actions import (
 from dnslb.model.dns.records import Failure, ReadOutcome
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
-COUNT = 100
+NAME_COUNT = 100
 
 
 class SlowLookupSim(ControllerSim):
@@ -40,36 +40,36 @@ class SlowLookupSim(ControllerSim):
 
 
 def slow_lookup_sim() -> SlowLookupSim:
-    names = [balancer(f"n{i}.example.org", "192.0.2.1", "192.0.2.2") for i in range(COUNT)]
-    sim = SlowLookupSim(settings(*names))
+    lbs = [balancer(f"n{i}.example.org", "192.0.2.1", "192.0.2.2") for i in range(NAME_COUNT)]
+    sim = SlowLookupSim(settings(*lbs))
     sim.start()
     sim.vote_all("up")
     return sim
 
 
-def reads_in(actions: list[Action]) -> list[ReadZone]:
+def zone_reads(actions: list[Action]) -> list[ReadZone]:
     return [action for action in actions if isinstance(action, ReadZone)]
 
 
 def test_fast_zone_lookups_cause_one_zone_read() -> None:
     sim = slow_lookup_sim()
-    (read,) = reads_in(sim.finish_lookups(0.001))
-    assert len(read.names) == COUNT
+    (read,) = zone_reads(sim.finish_lookups(0.001))
+    assert len(read.names) == NAME_COUNT
     sim.wait(4)
     assert all(sim.dns(name) for name in sim.pending_names)
 
 
 def test_slow_zone_lookups_cause_at_most_one_zone_read_per_second() -> None:
     sim = slow_lookup_sim()
-    reads = reads_in(sim.finish_lookups(0.02))
-    assert 2 <= len(reads) <= COUNT * 0.02 + 1
-    assert len(reads[-1].names) == COUNT
+    reads = zone_reads(sim.finish_lookups(0.02))
+    assert 2 <= len(reads) <= NAME_COUNT * 0.02 + 1
+    assert len(reads[-1].names) == NAME_COUNT
 
 
 def test_stuck_zone_lookup_does_not_block_other_names() -> None:
     sim = slow_lookup_sim()
     stuck_name, sim.pending_names = sim.pending_names[-1], sim.pending_names[:-1]
-    assert reads_in(sim.finish_lookups(0.001)) == []
+    assert zone_reads(sim.finish_lookups(0.001)) == []
     sim.wait(6)
     assert all(sim.dns(name) for name in sim.pending_names)
     sim.feed(ZoneLookupEnded(stuck_name, Failure("temporary", "it took too long")))
@@ -107,7 +107,7 @@ def test_former_leader_shows_the_records_written_by_the_new_leader() -> None:
     assert reported_addresses() == ("192.0.2.2",)
     endpoints = old_leader.status.loadbalancers["www.example.org"].endpoints
     assert [view.published for view in endpoints] == [False, True]
-    old_leader.feed(LeaseChanged(old_leader.lease(term=2)))
+    old_leader.feed(LeaseChanged(old_leader.make_lease(term=2)))
     old_leader.wait(5)
     assert reported_addresses() == ("192.0.2.1", "192.0.2.2"), (
         "its own reading and writing count again"
@@ -157,11 +157,11 @@ def test_a_zone_that_could_not_be_read_is_tried_at_once_when_it_changes() -> Non
     sim = published_sim()
     sim.read_failures.extend([Failure("refused", "the server refuses queries for example.org")] * 2)
     sim.feed(ZonesPossiblyChanged(("example.org",)))
-    assert "zone-error" in sim.kinds()
+    assert "zone-error" in sim.alert_kinds()
     sim.wait(5)
-    assert "zone-error" in sim.kinds()
+    assert "zone-error" in sim.alert_kinds()
     sim.feed(ZonesPossiblyChanged(("example.org",)))
-    assert "zone-error" not in sim.kinds()
+    assert "zone-error" not in sim.alert_kinds()
 
 
 def test_refused_change_is_retried_at_once_when_the_zone_changes_externally() -> None:
@@ -184,19 +184,19 @@ def test_zone_read_back_off_ends_once_another_zone_reaches_the_server() -> None:
     sim.hold_reads = True
     sim.start()
 
-    def finish_reads(results: dict[str, Failure | None]) -> None:
+    def finish_reads(failure_by_zone: dict[str, Failure | None]) -> None:
         names_by_zone, sim.pending_reads = {read.zone: read.names for read in sim.pending_reads}, []
-        assert names_by_zone.keys() == results.keys()
-        for zone, result in results.items():
-            sim.feed(ZoneRead(ReadOutcome(zone, result or sim._read(zone, names_by_zone[zone]))))
+        assert names_by_zone.keys() == failure_by_zone.keys()
+        for zone, failure in failure_by_zone.items():
+            sim.feed(ZoneRead(ReadOutcome(zone, failure or sim._read(zone, names_by_zone[zone]))))
 
-    timeout = Failure("temporary", "no answer")
+    timeout_failure = Failure("temporary", "no answer")
     for _ in range(8):
-        finish_reads({zone_a: timeout, zone_b: timeout})
+        finish_reads({zone_a: timeout_failure, zone_b: timeout_failure})
         assert not sim.pending_reads
         sim.wait(45, keep_fresh=False)
-    finish_reads({zone_b: timeout, zone_a: None})
-    finish_reads({zone_b: timeout})  # retried at once
+    finish_reads({zone_b: timeout_failure, zone_a: None})
+    finish_reads({zone_b: timeout_failure})  # retried at once
 
     # One that fails while the server responds for others keeps waiting.
     sim.feed(ZonesPossiblyChanged((zone_a,)))

@@ -12,7 +12,7 @@ from tests.decide.controller_sim import ControllerSim, balancer, settings
 
 ORG, SUB = "example.org", "sub.example.org"
 WWW, ONE, CHILD_B = f"www.{ORG}", f"a.{SUB}", f"b.{SUB}"
-WITH_FENCING = Capabilities(fenced=True, marked=True, shared=True)
+FENCING_CAPABILITIES = Capabilities(fenced=True, marked=True, shared=True)
 
 
 class ZoneMoveSim(ControllerSim):
@@ -49,7 +49,7 @@ class ZoneMoveSim(ControllerSim):
 def zone_move_sim(*zones: str, **options: object) -> ZoneMoveSim:
     names = (WWW, ONE, CHILD_B)
     lbs = [balancer(n, f"192.0.2.{i}1", f"192.0.2.{i}2") for i, n in enumerate(names, 1)]
-    sim = ZoneMoveSim(settings(*lbs, capabilities=WITH_FENCING, **options), zones)
+    sim = ZoneMoveSim(settings(*lbs, capabilities=FENCING_CAPABILITIES, **options), zones)
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
@@ -62,7 +62,7 @@ def assert_healthy(sim: ZoneMoveSim) -> None:
     sim.wait(120)
     assert sim.dns(ONE) == ("192.0.2.22",)
     assert len(sim.dns(WWW)) == len(sim.dns(CHILD_B)) == 2
-    assert not {"zone-error", "drift", "no-zone"} & set(sim.kinds())
+    assert not {"zone-error", "drift", "no-zone"} & set(sim.alert_kinds())
     assert set(sim.status.zones) == set(sim.zones)
 
 
@@ -115,11 +115,11 @@ def test_name_shadowed_by_a_new_zone_is_not_reported_as_published() -> None:
     assert views[ONE].published is None
     assert not any(endpoint.published for endpoint in views[ONE].endpoints)
     assert views[ONE].sentence.startswith(f"not updated, because the name has moved to zone {SUB}")
-    assert sim.kinds() == ["zone-error"]
+    assert sim.alert_kinds() == ["zone-error"]
 
 
 @pytest.mark.parametrize(
-    ("sim_options", "sentence"),
+    ("sim_options", "reason"),
     [
         ({"hidden": frozenset({WWW})}, f"the name belongs to another zone, not to {ORG}"),
         ({"cnames": {WWW: "elsewhere.example"}}, "the name is a CNAME to elsewhere.example"),
@@ -127,7 +127,7 @@ def test_name_shadowed_by_a_new_zone_is_not_reported_as_published() -> None:
     ],
 )
 def test_a_name_that_cannot_be_published_is_not_healthy(
-    sim_options: dict[str, Any], sentence: str
+    sim_options: dict[str, Any], reason: str
 ) -> None:
     sim = ControllerSim(settings(balancer(WWW, "192.0.2.1")), **sim_options)
     sim.start()
@@ -135,7 +135,7 @@ def test_a_name_that_cannot_be_published_is_not_healthy(
     sim.wait(5)
     view = sim.status.loadbalancers[WWW]
     assert (view.state, view.published or ()) == ("unknown", ())
-    assert view.sentence == f"not updated, because {sentence}"
+    assert view.sentence == f"not updated, because {reason}"
 
 
 def test_temporarily_shadowed_names_fail_over_without_tripping_the_guard() -> None:
@@ -148,7 +148,7 @@ def test_temporarily_shadowed_names_fail_over_without_tripping_the_guard() -> No
     child_names = [f"n{i}.{SUB}" for i in range(8)]
     names = [*(f"n{i}.{ORG}" for i in range(4)), *child_names]
     lbs = [balancer(name, *shared_ips) for name in names]
-    sim = ZoneMoveSim(settings(*lbs, capabilities=WITH_FENCING), (ORG,))
+    sim = ZoneMoveSim(settings(*lbs, capabilities=FENCING_CAPABILITIES), (ORG,))
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
@@ -204,7 +204,7 @@ def test_names_in_a_zone_that_is_gone_do_not_count_as_served() -> None:
     assert unserved_lb.sentence.endswith(
         "because zone example.net no longer exists at the provider"
     )
-    assert sim.kinds() == ["zone-error"]
+    assert sim.alert_kinds() == ["zone-error"]
     sim.zones = (ORG, "example.net")
     sim.command("sync")
     sim.wait(5)
@@ -229,7 +229,7 @@ def test_existing_record_in_the_new_zone_is_unmanaged() -> None:
     sim.publish(ONE, "198.51.100.1")
     sim.wait(900)
     assert sim.dns(ONE) == ("198.51.100.1",)
-    assert [kind for kind in sim.kinds() if kind.startswith("held")] == ["held-first-contact"]
+    assert [kind for kind in sim.alert_kinds() if kind.startswith("held")] == ["held-first-contact"]
     assert len(sim.dns(CHILD_B)) == 2
 
 

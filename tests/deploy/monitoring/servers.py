@@ -25,7 +25,7 @@ from tests.tidy import ROOT
 
 RULES_FILE = ROOT / "docs/deploy/prometheus/dnslb.rules.yml"
 OLD_RULES_FILE = Path(__file__).with_name("dnslb-0.4.0.rules.yml")
-DASHBOARD = ROOT / "docs/deploy/grafana/dnslb.json"
+DASHBOARD_FILE = ROOT / "docs/deploy/grafana/dnslb.json"
 MANUAL = ROOT / "docs/install/README.md"
 
 
@@ -91,8 +91,8 @@ class _Server:
         try:
             with urllib.request.urlopen(
                 f"http://{self.address}{path}", timeout=WAIT_TIMEOUT_S
-            ) as body:
-                return body.read()
+            ) as response:
+                return response.read()
         except urllib.error.HTTPError as error:
             with error:
                 raise OSError(f"{path}: {error.read().decode()}") from None
@@ -122,7 +122,7 @@ class Prometheus(_Server):
         directory: Path,
         ports: Iterable[int],
         alertmanager: Alertmanager | None,
-        rules: Path = RULES_FILE,
+        rules_file: Path = RULES_FILE,
         **settings: object,
     ) -> None:
         config = example_from_manual("prometheus.yml") | settings
@@ -133,24 +133,24 @@ class Prometheus(_Server):
             [alertmanager.address] if alertmanager else []
         )
         directory.mkdir()
-        shutil.copy(rules, directory / config["rule_files"][0])
+        shutil.copy(rules_file, directory / config["rule_files"][0])
         super().__init__("prometheus", directory, config, "--storage.tsdb.path=data")
 
-    def api(self, path: str, **parameters: object) -> Any:
+    def call_api(self, path: str, **parameters: object) -> Any:
         reply = json.loads(self._get(f"/api/v1/{path}?{urllib.parse.urlencode(parameters)}"))
         assert not reply.get("warnings"), reply
         return reply["data"]
 
     def query(self, expr: str) -> list[dict[str, str]]:
         """Return the labels of the series that an expression has now."""
-        return [series["metric"] for series in self.api("query", query=expr)["result"]]
+        return [series["metric"] for series in self.call_api("query", query=expr)["result"]]
 
     def query_range(self, expr: str) -> list[dict[str, str]]:
         """Return the labels of the series that an expression had in the last ten minutes."""
         now = time.time()
-        data = self.api("query_range", query=expr, start=now - 600, end=now, step=5)
+        data = self.call_api("query_range", query=expr, start=now - 600, end=now, step=5)
         return [series["metric"] for series in data["result"]]
 
     def rule_errors(self) -> list[str]:
-        rules = (rule for group in self.api("rules")["groups"] for rule in group["rules"])
+        rules = (rule for group in self.call_api("rules")["groups"] for rule in group["rules"])
         return [f"{rule['name']}: {rule['lastError']}" for rule in rules if "lastError" in rule]

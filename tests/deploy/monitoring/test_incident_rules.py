@@ -21,36 +21,38 @@ from tests.programs import require_program
 STEP_S = 10
 FIRING_QUERY = 'ALERTS{alertstate="firing"}'
 NO_LEADER_KINDS = (Kind.RAFT_NO_LEADER, Kind.KUBERNETES, Kind.LEASE_STATE, Kind.LEASE_STUCK)
-Series = Mapping[str, str]
+TimelinesBySeries = Mapping[str, str]
 """The timeline of each series."""
 
 
-def series(name: str, instance: str = "a", job: str = "dnslb", **labels: str) -> str:
-    pairs = {"job": job, "instance": instance, **labels}.items()
-    return name + "{" + ", ".join(f'{key}="{value}"' for key, value in pairs) + "}"
+def series_name(name: str, instance: str = "a", job: str = "dnslb", **labels: str) -> str:
+    label_pairs = {"job": job, "instance": instance, **labels}.items()
+    return name + "{" + ", ".join(f'{key}="{value}"' for key, value in label_pairs) + "}"
 
 
-def incident(instance: str = "a", **labels: str) -> str:
+def incident_series_name(instance: str = "a", **labels: str) -> str:
     default_labels = {"id": "i1", "scope": "cluster", "severity": "critical", "kind": "outage"}
-    return series("dnslb_incident", instance, **default_labels | {"subject": "www"} | labels)
+    return series_name("dnslb_incident", instance, **default_labels | {"subject": "www"} | labels)
 
 
-def member(instance: str, lease: str, knows_leader: str = "", job: str = "dnslb") -> dict[str, str]:
-    """Return the series of a member that holds the lease as in the timeline ``lease``."""
-    zero_timeline = lease.replace("1", "0")
+def member_timelines(
+    instance: str, lease_timeline: str, leader_known_timeline: str = "", job: str = "dnslb"
+) -> dict[str, str]:
+    """Return the series of a member that holds the lease as in the timeline ``lease_timeline``."""
+    zero_timeline = lease_timeline.replace("1", "0")
     timelines = {
-        "up": lease.replace("0", "1").replace("-", "0"),
-        "dnslb_build_info": lease.replace("0", "1"),
-        "dnslb_lease_held": lease,
-        "dnslb_leader": lease,
-        "dnslb_leader_known": knows_leader or lease,
+        "up": lease_timeline.replace("0", "1").replace("-", "0"),
+        "dnslb_build_info": lease_timeline.replace("0", "1"),
+        "dnslb_lease_held": lease_timeline,
+        "dnslb_leader": lease_timeline,
+        "dnslb_leader_known": leader_known_timeline or lease_timeline,
         "dnslb_dry_run": zero_timeline,
         "dnslb_incidents": zero_timeline,
     }
-    return {series(name, instance, job): timeline for name, timeline in timelines.items()}
+    return {series_name(name, instance, job): timeline for name, timeline in timelines.items()}
 
 
-def run_promtool(directory: Path, inputs: Series, **checks: Any) -> None:
+def run_promtool(directory: Path, inputs: TimelinesBySeries, **checks: Any) -> None:
     require_program("promtool")
     input_series = [
         {"series": name, "values": " ".join(timeline).replace("-", "stale")}
@@ -73,41 +75,50 @@ def run_promtool(directory: Path, inputs: Series, **checks: Any) -> None:
     assert result.returncode == 0, result.stdout + result.stderr
 
 
-def assert_alerts(directory: Path, inputs: Series, alerts: Series) -> None:
-    """Require that exactly ``alerts``, given by their labels, fire as in their timelines."""
-    steps = len(next(iter(inputs.values())))
-    assert {len(timeline) for timeline in (*inputs.values(), *alerts.values())} == {steps}
+def assert_alerts(
+    directory: Path, inputs: TimelinesBySeries, expected_alerts: TimelinesBySeries
+) -> None:
+    """Require that exactly ``expected_alerts``, given by their labels, fire as in their timelines."""
+    step_count = len(next(iter(inputs.values())))
+    assert {len(timeline) for timeline in (*inputs.values(), *expected_alerts.values())} == {
+        step_count
+    }
     checks = [
         {
             "expr": f"group without (alertstate) ({FIRING_QUERY})",
             "eval_time": f"{step * STEP_S}s",
             "exp_samples": [
                 {"labels": labels, "value": 1}
-                for labels, timeline in alerts.items()
+                for labels, timeline in expected_alerts.items()
                 if timeline[step] == "1"
             ],
         }
-        for step in range(steps)
+        for step in range(step_count)
     ]
     run_promtool(directory, inputs, promql_expr_test=checks)
 
 
 def alert(name: str, severity: str = "critical", instance: str = "", **labels: str) -> str:
-    text = series("", instance, alertname=name, severity=severity, **labels)
+    text = series_name("", instance, alertname=name, severity=severity, **labels)
     return text.replace(' instance="",', "")
 
 
-OUTAGE = alert("DnslbOutage", incident="i1", kind="outage", subject="www")
-NO_LEADER = alert("DnslbNobodyMayWrite")
+OUTAGE_ALERT = alert("DnslbOutage", incident="i1", kind="outage", subject="www")
+NO_LEADER_ALERT = alert("DnslbNobodyMayWrite")
 
 
 def test_second_incident_of_the_same_kind_and_subject_is_another_alert(tmp_path: Path) -> None:
-    inputs = member("a", "111111") | {incident(): "-111--", incident(id="i2"): "--111-"}
-    assert_alerts(tmp_path, inputs, {OUTAGE: "-111--", OUTAGE.replace("i1", "i2"): "--111-"})
+    inputs = member_timelines("a", "111111") | {
+        incident_series_name(): "-111--",
+        incident_series_name(id="i2"): "--111-",
+    }
+    assert_alerts(
+        tmp_path, inputs, {OUTAGE_ALERT: "-111--", OUTAGE_ALERT.replace("i1", "i2"): "--111-"}
+    )
 
 
 @pytest.mark.parametrize(
-    ("old_leader", "new_leader"),
+    ("old_leader_timeline", "new_leader_timeline"),
     [
         ("1100000", "0011111"),
         ("1100000", "0000111"),
@@ -117,22 +128,26 @@ def test_second_incident_of_the_same_kind_and_subject_is_another_alert(tmp_path:
     ids=["transfer", "election", "crash", "scrapes overlap"],
 )
 def test_alert_keeps_firing_through_a_leader_change(
-    tmp_path: Path, old_leader: str, new_leader: str
+    tmp_path: Path, old_leader_timeline: str, new_leader_timeline: str
 ) -> None:
-    inputs = member("a", old_leader) | member("b", new_leader, "1111111")
-    inputs[incident("a")] = old_leader.replace("0", "-")
-    inputs[incident("b", subject="worded differently")] = new_leader[:-1].replace("0", "-") + "-"
-    assert_alerts(tmp_path, inputs, {OUTAGE: "111111-"})
+    inputs = member_timelines("a", old_leader_timeline) | member_timelines(
+        "b", new_leader_timeline, "1111111"
+    )
+    inputs[incident_series_name("a")] = old_leader_timeline.replace("0", "-")
+    inputs[incident_series_name("b", subject="worded differently")] = (
+        new_leader_timeline[:-1].replace("0", "-") + "-"
+    )
+    assert_alerts(tmp_path, inputs, {OUTAGE_ALERT: "111111-"})
 
 
 @pytest.mark.parametrize("scope", ["cluster", "instance"])
 def test_alert_keeps_firing_through_a_restart(tmp_path: Path, scope: str) -> None:
-    inputs = member("a", "11---111") | {incident(scope=scope): "11---11-"}
-    assert_alerts(tmp_path, inputs, {OUTAGE: "1111111-"})
+    inputs = member_timelines("a", "11---111") | {incident_series_name(scope=scope): "11---11-"}
+    assert_alerts(tmp_path, inputs, {OUTAGE_ALERT: "1111111-"})
 
 
 def test_alerts_of_a_removed_installation_end_after_an_hour(tmp_path: Path) -> None:
-    inputs = {series("dnslb_lease_held"): "1-", incident(): "1-"}
+    inputs = {series_name("dnslb_lease_held"): "1-", incident_series_name(): "1-"}
     checks = [
         {"expr": 'count(ALERTS{incident="i1"})', "eval_time": eval_time, "exp_samples": samples}
         for eval_time, samples in {"59m": [{"labels": "{}", "value": 1}], "61m": []}.items()
@@ -141,66 +156,87 @@ def test_alerts_of_a_removed_installation_end_after_an_hour(tmp_path: Path) -> N
 
 
 def test_outdated_incident_of_a_follower_never_fires(tmp_path: Path) -> None:
-    inputs = member("a", "11011") | member("b", "00000") | {incident("b"): "11111"}
+    inputs = (
+        member_timelines("a", "11011")
+        | member_timelines("b", "00000")
+        | {incident_series_name("b"): "11111"}
+    )
     assert_alerts(tmp_path, inputs, {})
 
 
 def test_followers_that_agree_with_the_leader_add_no_alert(tmp_path: Path) -> None:
-    always_on = "1" * 12
-    inputs = member("a", always_on) | member("b", "0" * 12, always_on)
+    ones_timeline = "1" * 12
+    inputs = member_timelines("a", ones_timeline) | member_timelines("b", "0" * 12, ones_timeline)
     for name in "ab":
-        inputs[incident(name)] = "-" + always_on[1:]
-        inputs[series("dnslb_alerts", name, kind="outage", severity="critical")] = always_on
-    assert_alerts(tmp_path, inputs, {OUTAGE: "-" + always_on[1:]})
+        inputs[incident_series_name(name)] = "-" + ones_timeline[1:]
+        inputs[series_name("dnslb_alerts", name, kind="outage", severity="critical")] = (
+            ones_timeline
+        )
+    assert_alerts(tmp_path, inputs, {OUTAGE_ALERT: "-" + ones_timeline[1:]})
 
 
 def test_warning_that_becomes_critical_pages(tmp_path: Path) -> None:
-    inputs = member("a", "1111") | {incident(severity="warning"): "11--", incident(): "--1-"}
+    inputs = member_timelines("a", "1111") | {
+        incident_series_name(severity="warning"): "11--",
+        incident_series_name(): "--1-",
+    }
     warning = alert("DnslbWarns", "warning", incident="i1", kind="outage", subject="www")
-    assert_alerts(tmp_path, inputs, {warning: "11--", OUTAGE: "--1-"})
+    assert_alerts(tmp_path, inputs, {warning: "11--", OUTAGE_ALERT: "--1-"})
 
 
 def test_incident_of_an_instance_is_one_alert_whether_it_leads_or_not(tmp_path: Path) -> None:
-    inputs = member("a", "1100") | member("b", "0011")
-    inputs[incident("a", scope="instance", kind="state-directory")] = "1111"
+    inputs = member_timelines("a", "1100") | member_timelines("b", "0011")
+    inputs[incident_series_name("a", scope="instance", kind="state-directory")] = "1111"
     page = alert("DnslbNeedsSomebody", incident="i1", kind="state-directory", subject="www")
     assert_alerts(tmp_path, inputs, {page: "1111"})
 
 
 @pytest.mark.parametrize("kind", NO_LEADER_KINDS)
 def test_missing_leader_is_one_page_until_its_incident_resolves(tmp_path: Path, kind: str) -> None:
-    inputs = member("a", "1000011111111") | member("b", "0000000000000", "1000011111111")
-    inputs[incident("a", scope="instance", kind=kind, cause="one")] = "--111111111--"
-    inputs[incident("b", scope="instance", kind=kind, cause="two")] = "---111111111-"
-    assert_alerts(tmp_path, inputs, {NO_LEADER: "--1111111111-"})
+    inputs = member_timelines("a", "1000011111111") | member_timelines(
+        "b", "0000000000000", "1000011111111"
+    )
+    inputs[incident_series_name("a", scope="instance", kind=kind, cause="one")] = "--111111111--"
+    inputs[incident_series_name("b", scope="instance", kind=kind, cause="two")] = "---111111111-"
+    assert_alerts(tmp_path, inputs, {NO_LEADER_ALERT: "--1111111111-"})
 
 
 def test_missing_leader_pages_after_a_minute_if_no_instance_reports_it(tmp_path: Path) -> None:
-    assert_alerts(tmp_path, member("a", "1000000001"), {NO_LEADER: "-------11-"})
+    assert_alerts(tmp_path, member_timelines("a", "1000000001"), {NO_LEADER_ALERT: "-------11-"})
 
 
 def test_missing_leader_does_not_page_again_for_a_reported_cause(tmp_path: Path) -> None:
-    inputs = member("a", "1000000000")
-    inputs[incident(scope="instance", kind="raft-slow")] = "--11111111"
+    inputs = member_timelines("a", "1000000000")
+    inputs[incident_series_name(scope="instance", kind="raft-slow")] = "--11111111"
     page = alert("DnslbNeedsSomebody", incident="i1", kind="raft-slow", subject="www")
     assert_alerts(tmp_path, inputs, {page: "--11111111"})
 
 
 def test_isolated_follower_warns_even_during_a_leader_change(tmp_path: Path) -> None:
-    inputs = member("a", "11000") | member("b", "00011", "11111") | member("c", "00000")
-    inputs[incident("c", scope="instance", kind="raft-no-leader")] = "-111-"
+    inputs = (
+        member_timelines("a", "11000")
+        | member_timelines("b", "00011", "11111")
+        | member_timelines("c", "00000")
+    )
+    inputs[incident_series_name("c", scope="instance", kind="raft-no-leader")] = "-111-"
     warning = alert("DnslbStandbyWarns", "warning", "c", kind="raft-no-leader")
     assert_alerts(tmp_path, inputs, {warning: "-111-"})
 
 
 def test_leader_of_release_040_pages_by_its_alerts(tmp_path: Path) -> None:
-    inputs = member("a", "1111111111")
-    del inputs[series("dnslb_incidents")]
-    inputs[series("dnslb_alerts", kind="outage", severity="critical", subject="www")] = "-1-111----"
-    inputs[series("dnslb_alerts", kind="journal", severity="warning", subject="j")] = "-11111111-"
+    inputs = member_timelines("a", "1111111111")
+    del inputs[series_name("dnslb_incidents")]
+    inputs[series_name("dnslb_alerts", kind="outage", severity="critical", subject="www")] = (
+        "-1-111----"
+    )
+    inputs[series_name("dnslb_alerts", kind="journal", severity="warning", subject="j")] = (
+        "-11111111-"
+    )
     warning = alert("DnslbWarns", "warning", incident="journal/j", kind="journal", subject="j")
     assert_alerts(
-        tmp_path, inputs, {OUTAGE.replace("i1", "outage/www"): "----11----", warning: "-------11-"}
+        tmp_path,
+        inputs,
+        {OUTAGE_ALERT.replace("i1", "outage/www"): "----11----", warning: "-------11-"},
     )
 
 
@@ -213,8 +249,8 @@ def test_every_kind_fires_one_rule_at_once(tmp_path: Path, severity: str) -> Non
     kinds = [str(k) for k in Kind if severity == "critical" or severity in k.entry.severities]
     inputs: dict[str, str] = {}
     for kind in kinds:
-        inputs |= member("a", "1", job=kind)
-        inputs[incident(job=kind, kind=kind, severity=severity)] = "1"
+        inputs |= member_timelines("a", "1", job=kind)
+        inputs[incident_series_name(job=kind, kind=kind, severity=severity)] = "1"
     firing_test = {
         "expr": f"count by (job, severity) ({FIRING_QUERY})",
         "eval_time": "0s",
@@ -226,7 +262,7 @@ def test_every_kind_fires_one_rule_at_once(tmp_path: Path, severity: str) -> Non
 
 
 @pytest.mark.parametrize(
-    ("name", "kind", "subject", "labels"),
+    ("name", "kind", "subject", "label_names"),
     [
         ("DnslbMayNotWriteYet", "gate-closed", "dnslb", "kind"),
         ("DnslbFailoverBlocked", "failover-blocked", "www", "kind subject"),
@@ -249,19 +285,19 @@ def test_every_kind_fires_one_rule_at_once(tmp_path: Path, severity: str) -> Non
     ],
 )
 def test_rule_keeps_its_labels_of_040_and_gives_the_cause(
-    tmp_path: Path, name: str, kind: str, subject: str, labels: str
+    tmp_path: Path, name: str, kind: str, subject: str, label_names: str
 ) -> None:
     rule = alerting_rules(RULES_FILE)[name]
     severity = rule["labels"]["severity"]
-    values = {"kind": kind, "title": "t", "subject": subject, "agent": "x", "lb": "www"}
-    values |= {"zone": "example.org", "server": "ns1"}
-    kept_labels = {label: values[label] for label in labels.split()}
-    incident_series = incident(
+    label_values = {"kind": kind, "title": "t", "subject": subject, "agent": "x", "lb": "www"}
+    label_values |= {"zone": "example.org", "server": "ns1"}
+    kept_labels = {label: label_values[label] for label in label_names.split()}
+    incident_series = incident_series_name(
         kind=kind, severity=severity, title="t", subject=subject, cause="refused"
     )
     assert_alerts(
         tmp_path,
-        member("a", "1") | {incident_series: "1"},
+        member_timelines("a", "1") | {incident_series: "1"},
         {alert(name, severity, incident="i1", **kept_labels): "1"},
     )
     assert "{{ . }}" in rule["annotations"]["description"].partition("with $labels.cause")[2]
@@ -279,12 +315,12 @@ def test_general_rule_shows_the_title_the_instance_and_the_cause(
         "description": "First reported by a. Cause: {{ text }}",
         "manual": "docs/reference/alerts.md#no-zone",
     }
-    expected = {
+    expected_alert = {
         "exp_labels": {"job": "dnslb", "severity": "critical", "incident": "i1", **labels},
         "exp_annotations": annotations,
     }
-    check = {"alertname": "DnslbNeedsSomebody", "eval_time": "0s", "exp_alerts": [expected]}
-    inputs = member("a", "1") | {incident(cause="{{ text }}", **labels): "1"}
+    check = {"alertname": "DnslbNeedsSomebody", "eval_time": "0s", "exp_alerts": [expected_alert]}
+    inputs = member_timelines("a", "1") | {incident_series_name(cause="{{ text }}", **labels): "1"}
     run_promtool(tmp_path, inputs, alert_rule_test=[check])
 
 

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from tests.deploy.monitoring.servers import (
-    DASHBOARD,
+    DASHBOARD_FILE,
     OLD_RULES_FILE,
     Alertmanager,
     Prometheus,
@@ -23,25 +23,25 @@ from tests.system.harness import ZONE, DaemonHarness, Endpoint
 from tests.system.ports import free_port
 from tests.system.raft.harness import Cluster
 
-RESOLUTION_S = 120
+RESOLUTION_DELAY_S = 120
 """An incident does not resolve for this long after a start or a leader change."""
 
 
 class MonitoringStack:
     """Prometheus, Alertmanager, and one receiver for both it and dnslb's own webhook."""
 
-    def __init__(self, directory: Path, stack: ExitStack) -> None:
-        self.directory, self.stack = directory, stack
-        self.receiver = stack.enter_context(closing(WebhookReceiver()))
+    def __init__(self, directory: Path, exit_stack: ExitStack) -> None:
+        self.directory, self.exit_stack = directory, exit_stack
+        self.receiver = exit_stack.enter_context(closing(WebhookReceiver()))
         self.notify_table = f'[notify]\nwebhook = "{self.receiver.url}/dnslb"\n'
-        self._alertmanager = stack.enter_context(
+        self._alertmanager = exit_stack.enter_context(
             closing(Alertmanager(directory / "alertmanager", self.receiver.url))
         )
         self.prometheus: Prometheus
 
     def start_prometheus(self, ports: Sequence[int]) -> None:
         prometheus = Prometheus(self.directory / "prometheus", ports, self._alertmanager)
-        self.prometheus = self.stack.enter_context(closing(prometheus))
+        self.prometheus = self.exit_stack.enter_context(closing(prometheus))
 
     def pages(self, state: str = "firing") -> list[Any]:
         """Return the alert in each of Alertmanager's pages."""
@@ -49,28 +49,31 @@ class MonitoringStack:
         assert all(len(body["alerts"]) == 1 for body in bodies)
         return [body["alerts"][0] for body in bodies]
 
-    def webhooks(self, state: str = "firing") -> list[Any]:
+    def critical_webhooks(self, state: str = "firing") -> list[Any]:
         bodies = self.receiver.bodies("/dnslb")
         return [body for body in bodies if (body["state"], body["severity"]) == (state, "critical")]
 
     def wait_until(self, condition: Callable[[], object]) -> None:
-        for in_time in poll_attempts(RESOLUTION_S + WAIT_TIMEOUT_S):
+        for in_time in poll_attempts(RESOLUTION_DELAY_S + WAIT_TIMEOUT_S):
             if condition():
                 return
             assert in_time, self.receiver.requests
 
     def wait_for_counts(self, firing_count: int, resolved_count: int = 0) -> None:
         """Wait until both ways have sent this many pages and resolutions, and allow no more."""
-        expected = [firing_count, firing_count, resolved_count, resolved_count]
+        expected_counts = [firing_count, firing_count, resolved_count, resolved_count]
 
-        def counts() -> list[int]:
-            channels = (self.pages, self.webhooks)
+        def notification_counts() -> list[int]:
+            channels = (self.pages, self.critical_webhooks)
             return [len(channel(state)) for state in ("firing", "resolved") for channel in channels]
 
         self.wait_until(
-            lambda: all(count >= minimum for count, minimum in zip(counts(), expected, strict=True))
+            lambda: all(
+                count >= minimum
+                for count, minimum in zip(notification_counts(), expected_counts, strict=True)
+            )
         )
-        assert counts() == expected, self.receiver.requests
+        assert notification_counts() == expected_counts, self.receiver.requests
         assert self.prometheus.rule_errors() == []
 
     def wait_until_evaluated(self, condition: str) -> None:
@@ -79,7 +82,7 @@ class MonitoringStack:
         evaluation_times: set[str] = set()
 
         def has_run_twice() -> bool:
-            evaluation_times.add(self.prometheus.api("rules")["groups"][0]["lastEvaluation"])
+            evaluation_times.add(self.prometheus.call_api("rules")["groups"][0]["lastEvaluation"])
             return len(evaluation_times) > 2
 
         self.wait_until(has_run_twice)
@@ -98,7 +101,7 @@ def name_table(name: str, endpoint: Endpoint, address: str) -> str:
 
 def start_instance(monitoring: MonitoringStack, tables: str = "") -> tuple[DaemonHarness, int]:
     instance, port = DaemonHarness(monitoring.directory), free_port()
-    monitoring.stack.callback(instance.close)
+    monitoring.exit_stack.callback(instance.close)
     instance.more = f"port = {port}\n{monitoring.notify_table}{tables}"
     instance.configure()
     instance.start()
@@ -106,26 +109,31 @@ def start_instance(monitoring: MonitoringStack, tables: str = "") -> tuple[Daemo
     return instance, port
 
 
-def start_cluster(monitoring: MonitoringStack, **names: Endpoint) -> Cluster:
-    zones = monitoring.directory / "zones"
-    zones.mkdir()
-    (zones / "example.org.zone").write_text(ZONE)
+def start_cluster(monitoring: MonitoringStack, **endpoints_by_label: Endpoint) -> Cluster:
+    zone_dir = monitoring.directory / "zones"
+    zone_dir.mkdir()
+    (zone_dir / "example.org.zone").write_text(ZONE)
     tables = [
-        name_table(n, server, f"192.0.2.{i}") for i, (n, server) in enumerate(names.items(), 1)
+        name_table(label, server, f"192.0.2.{i}")
+        for i, (label, server) in enumerate(endpoints_by_label.items(), 1)
     ]
     cluster = Cluster(
         monitoring.directory,
-        publisher=f'provider = "file"\nfile-dir = "{zones}"\nfile-shared = true',
-        tables=monitoring.notify_table + "".join(tables),
+        provider_toml=f'provider = "file"\nfile-dir = "{zone_dir}"\nfile-shared = true',
+        lb_toml=monitoring.notify_table + "".join(tables),
     )
-    monitoring.stack.callback(cluster.close)
-    for endpoint in names.values():
-        monitoring.stack.callback(endpoint.down)
+    monitoring.exit_stack.callback(cluster.close)
+    for endpoint in endpoints_by_label.values():
+        monitoring.exit_stack.callback(endpoint.down)
     cluster.bootstrap()
     monitoring.start_prometheus(
         [member_host.metrics_port for member_host in cluster.member_hosts.values()]
     )
-    cluster.wait(lambda: f"192.0.2.{len(names)}\n" in (zones / "example.org.zone").read_text())
+    cluster.wait(
+        lambda: (
+            f"192.0.2.{len(endpoints_by_label)}\n" in (zone_dir / "example.org.zone").read_text()
+        )
+    )
     monitoring.wait_until_evaluated("count(dnslb_leader_known == 1) == 3")
     return cluster
 
@@ -134,13 +142,13 @@ def dashboard_results(prometheus: Prometheus) -> dict[str, list[dict[str, str]]]
     """Run every query as Grafana would, and return the series of each panel, in order."""
     variables = {"$job": "dnslb", "$lb": ".*", "$__rate_interval": "1m"}
     results: dict[str, list[dict[str, str]]] = {}
-    for panel in json.loads(DASHBOARD.read_text())["panels"]:
+    for panel in json.loads(DASHBOARD_FILE.read_text())["panels"]:
         for target in panel.get("targets", ()):
             expr = target["expr"]
             for name, value in variables.items():
                 expr = expr.replace(name, value)
-            run = prometheus.query if target.get("instant") else prometheus.query_range
-            results.setdefault(panel["title"], []).extend(run(expr))
+            run_query = prometheus.query if target.get("instant") else prometheus.query_range
+            results.setdefault(panel["title"], []).extend(run_query(expr))
     return results
 
 
@@ -152,7 +160,7 @@ def test_outage_pages_with_its_cause_and_is_first_on_the_dashboard(
     instance.endpoints[1].down()
     monitoring.start_prometheus([port])
     monitoring.wait_for_counts(1)
-    (page,), (webhook,) = monitoring.pages(), monitoring.webhooks()
+    (page,), (webhook,) = monitoring.pages(), monitoring.critical_webhooks()
     assert page["labels"].keys() == {"alertname", "job", "severity", "incident", "kind", "subject"}
     assert page["labels"]["incident"] == webhook["id"]
     assert "www.example.org" in page["annotations"]["summary"]
@@ -160,12 +168,12 @@ def test_outage_pages_with_its_cause_and_is_first_on_the_dashboard(
 
     monitoring.wait_until(lambda: monitoring.prometheus.query("rate(general_errors_total[1m])"))
     results = dashboard_results(monitoring.prometheus)
-    incidents, names, servers = list(results.values())[:3]
-    assert [(labels["id"], labels["subject"]) for labels in incidents] == [
+    incident_series, name_series, server_series = list(results.values())[:3]
+    assert [(labels["id"], labels["subject"]) for labels in incident_series] == [
         (webhook["id"], "www.example.org")
     ]
-    assert names == [{"lb": "www.example.org"}] * 3
-    assert {(labels["server"], labels["state"]) for labels in servers} == {
+    assert name_series == [{"lb": "www.example.org"}] * 3
+    assert {(labels["server"], labels["state"]) for labels in server_series} == {
         ("192.0.2.1", "drain"),
         ("192.0.2.2", "down"),
     }
@@ -192,10 +200,12 @@ def test_copy_of_the_rules_of_040_still_pages(monitoring: MonitoringStack) -> No
 def test_overlapping_outages_page_and_resolve_separately_across_a_restart(
     monitoring: MonitoringStack,
 ) -> None:
-    staging = Endpoint()
-    instance, port = start_instance(monitoring, name_table("staging", staging, "192.0.2.9"))
+    staging_endpoint = Endpoint()
+    instance, port = start_instance(
+        monitoring, name_table("staging", staging_endpoint, "192.0.2.9")
+    )
     monitoring.start_prometheus([port])
-    staging.down()
+    staging_endpoint.down()
     monitoring.wait_for_counts(1)
     for endpoint in instance.endpoints:
         endpoint.down()
@@ -215,9 +225,9 @@ def test_overlapping_outages_page_and_resolve_separately_across_a_restart(
 def test_page_survives_leader_changes_and_followers_add_no_warning(
     monitoring: MonitoringStack,
 ) -> None:
-    www = Endpoint()
-    cluster = start_cluster(monitoring, www=www)
-    www.down()
+    www_endpoint = Endpoint()
+    cluster = start_cluster(monitoring, www=www_endpoint)
+    www_endpoint.down()
     monitoring.wait_for_counts(1)
     first_leader = cluster.leader()
     cluster.raft(first_leader, "leadership-transfer")
@@ -231,7 +241,7 @@ def test_page_survives_leader_changes_and_followers_add_no_warning(
     cluster.start(second_leader)
     monitoring.wait_until_evaluated("min_over_time(dnslb_alerts[70s]) and dnslb_alerts offset 70s")
     monitoring.wait_for_counts(1)
-    www.up()
+    www_endpoint.up()
     monitoring.wait_for_counts(1, resolved_count=1)
     assert monitoring.prometheus.query_range('ALERTS{alertname="DnslbStandbyWarns"}') == []
 

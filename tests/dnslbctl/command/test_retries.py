@@ -31,11 +31,11 @@ def member(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Member]:
 
 
 @pytest.mark.parametrize(
-    ("option", "flags", "attempts"),
+    ("connection_option", "flags", "attempt_count"),
     [("--address", ["--wait"], 2), ("--leader", [], 2), ("--address", [], 1)],
 )
 def test_retry_keeps_the_id_and_the_first_leaders_stamp(
-    member: Member, cli: CliRunner, option: str, flags: list[str], attempts: int
+    member: Member, cli: CliRunner, connection_option: str, flags: list[str], attempt_count: int
 ) -> None:
     commands: list[Command] = []
 
@@ -47,10 +47,12 @@ def test_retry_keeps_the_id_and_the_first_leaders_stamp(
         return CommandReply(True, ("done",))
 
     member.fake_ops.perform = perform  # type: ignore[method-assign]
-    target = member.address if option == "--address" else f"multi:///{member.address}"
-    assert cli.ctl(option, target, "clear", A, *flags)[0] == (0 if attempts == 2 else 4)
+    target = member.address if connection_option == "--address" else f"multi:///{member.address}"
+    assert cli.ctl(connection_option, target, "clear", A, *flags)[0] == (
+        0 if attempt_count == 2 else 4
+    )
     ids_and_leases = [(command.id, command.stamp and command.stamp.lease) for command in commands]
-    assert ids_and_leases == [(commands[0].id, "1-a")] * attempts
+    assert ids_and_leases == [(commands[0].id, "1-a")] * attempt_count
 
 
 def test_wait_for_several_endpoints_repeats_their_ids(member: Member, cli: CliRunner) -> None:

@@ -45,20 +45,20 @@ def test_all_are_drained_before_waiting_for_any(daemon: Daemon, capsys: Output) 
 
 
 @pytest.mark.parametrize(
-    ("args", "code"),
+    ("args", "exit_code"),
     [
         (["drain", A, "192.0.2.99", "--reason", "r"], 1),
         (["drain", A, "", "--reason", "r"], 2),
         (["clear", A, "www.example.org"], 1),
     ],
 )
-def test_one_bad_argument_changes_nothing(daemon: Daemon, args: list[str], code: int) -> None:
-    assert main(args) == code
+def test_one_bad_argument_changes_nothing(daemon: Daemon, args: list[str], exit_code: int) -> None:
+    assert main(args) == exit_code
     assert sent_commands(daemon) == []
 
 
 @pytest.mark.parametrize(
-    ("flags", "refused_call", "progress"),
+    ("flags", "refused_call", "progress_message"),
     [
         ([], (B, False), f"drain was applied to {A}; not attempted: {C}"),
         (["--wait"], (B, False), f"drain was applied to {A}; not attempted: {C}"),
@@ -66,7 +66,11 @@ def test_one_bad_argument_changes_nothing(daemon: Daemon, args: list[str], code:
     ],
 )
 def test_refusal_reports_what_was_applied(
-    daemon: Daemon, flags: list[str], refused_call: tuple[str, bool], progress: str, capsys: Output
+    daemon: Daemon,
+    flags: list[str],
+    refused_call: tuple[str, bool],
+    progress_message: str,
+    capsys: Output,
 ) -> None:
     async def perform(command: Command, timeout_s: float) -> CommandReply:
         if (*command.subjects, command.wait) == refused_call:
@@ -75,12 +79,12 @@ def test_refusal_reports_what_was_applied(
 
     daemon.fake_ops.perform = perform  # type: ignore[method-assign]
     assert main(["drain", A, B, C, "--reason", "r", *flags]) == 1
-    assert capsys.readouterr().err == f"dnslbctl: {refused_call[0]}: not now\n{progress}\n"
+    assert capsys.readouterr().err == f"dnslbctl: {refused_call[0]}: not now\n{progress_message}\n"
 
 
 @pytest.mark.parametrize("endpoints", [[A], [A, B]])
 @pytest.mark.parametrize(
-    ("is_terminal", "flags", "lines"),
+    ("is_terminal", "flags", "line_count"),
     [(True, ["--wait"], 1), (False, ["--wait"], 0), (True, [], 0)],
 )
 def test_drain_announces_its_wait_only_on_a_terminal(
@@ -88,7 +92,7 @@ def test_drain_announces_its_wait_only_on_a_terminal(
     endpoints: list[str],
     is_terminal: bool,
     flags: list[str],
-    lines: int,
+    line_count: int,
     capsys: Output,
 ) -> None:
     lines_before_reply: list[str] = []
@@ -101,5 +105,5 @@ def test_drain_announces_its_wait_only_on_a_terminal(
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("sys.stderr.isatty", lambda: is_terminal)
         assert main(["drain", *endpoints, "--reason", "r", *flags]) == 0
-    assert len(lines_before_reply) == lines
+    assert len(lines_before_reply) == line_count
     assert all("Ctrl-C does not undo the drain" in line for line in lines_before_reply)

@@ -17,7 +17,7 @@ from dnslbctl.command import watch_mode
 from dnslbctl.text import streams
 from tests.dnslbctl.daemon import Daemon, running_daemon
 from tests.dnslbctl.terminal import TerminalSession
-from tests.doubles.operations import entry, ep, lb, make_status
+from tests.doubles.operations import ep, lb, log_entry, make_status
 
 UP_STATUS = make_status(lb("www.example.org", ep("tcp://192.0.2.1:80")))
 DOWN_STATUS = make_status(lb("www.example.org", ep("tcp://192.0.2.1:80", "down")))
@@ -35,7 +35,7 @@ class ScriptedDaemon:
         monkeypatch.setenv("DNSLB_SOCKET", str(path))
 
     def start(self, status: Status = UP_STATUS, *events: str) -> None:
-        entries = [entry(event) for event in events]
+        entries = [log_entry(event) for event in events]
         self._daemon = self._exit_stack.enter_context(
             running_daemon(self.path, status, entries=entries)
         )
@@ -106,8 +106,8 @@ def test_json_has_a_line_for_each_change(
         )
         == 130
     )
-    values = map(json.loads, capsys.readouterr().out.splitlines())
-    assert [value[0]["state"] for value in values] == ["up", "down"]
+    json_pages = map(json.loads, capsys.readouterr().out.splitlines())
+    assert [page[0]["state"] for page in json_pages] == ["up", "down"]
 
 
 def test_a_restart_of_the_daemon_is_survived(
@@ -131,11 +131,11 @@ def test_events_resume_after_a_restart(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     scripted_daemon.start(UP_STATUS, "one", "one", "two")
-    print_lines = streams.print_lines
+    real_print_lines = streams.print_lines
 
     def print_and_stop(lines: Iterable[str]) -> None:
         (line,) = lines
-        print_lines([line])
+        real_print_lines([line])
         if line.endswith(("two", "three")):
             scripted_daemon.stop_soon()
 
@@ -148,12 +148,12 @@ def test_events_resume_after_a_restart(
 
 
 @pytest.mark.parametrize(
-    ("args", "code"), [("endpoints", 3), ("why x --at 5m", 2), ("availability --csv", 2)]
+    ("args", "exit_code"), [("endpoints", 3), ("why x --at 5m", 2), ("availability --csv", 2)]
 )
 def test_error_on_the_first_request_exits_immediately(
-    scripted_daemon: ScriptedDaemon, args: str, code: int
+    scripted_daemon: ScriptedDaemon, args: str, exit_code: int
 ) -> None:
-    assert scripted_daemon.run(*args.split(), "--watch", then=[]) == code
+    assert scripted_daemon.run(*args.split(), "--watch", then=[]) == exit_code
 
 
 def test_at_a_terminal_the_page_is_drawn_in_place(tmp_path: Path) -> None:
@@ -164,6 +164,6 @@ def test_at_a_terminal_the_page_is_drawn_in_place(tmp_path: Path) -> None:
         screen.wait_for("✗ down")
         daemon.stop()
         screen.wait_for("last updated 2026-01-01 00:00:00Z: cannot reach the daemon")
-        screen.type("q")
+        screen.type_text("q")
         assert screen.wait_exit() == 0
     assert screen.text.endswith("\x1b[?1049l"), "the shell has its own screen again"

@@ -18,12 +18,12 @@ from dnslb.model.election.cluster import ClusterReply
 from dnslb.net.tls import TlsFiles, server_context
 from dnslbctl.client import split_address
 from dnslbctl.connection.session import split_members
-from tests.dnslbctl.members import CliRunner, Member, Pki, options, running_members
+from tests.dnslbctl.members import CliRunner, Member, Pki, running_members, tls_flags
 from tests.doubles.operations import FakeOperations, ep, lb, make_status
 from tests.net.certificates import encrypt_key
 
 STATUS = make_status(lb("www.example.org", ep("tcp://192.0.2.1:80")))
-LEADER = ClusterReply(('id: "fra-1"',), {"id": "fra-1"})
+LEADER_REPLY = ClusterReply(('id: "fra-1"',), {"id": "fra-1"})
 
 
 @pytest.fixture(scope="module")
@@ -35,10 +35,10 @@ def pki(tmp_path_factory: pytest.TempPathFactory) -> Pki:
 def member(tmp_path: Path, pki: Pki) -> Iterator[Member]:
     """One member with TLS, which leads."""
     if not (pki.directory / "fra-1.crt").exists():
-        pki.member("fra-1", "127.0.0.1", "localhost")
-    files = TlsFiles(*(pki.directory / name for name in ("ca.crt", "fra-1.crt", "fra-1.key")))
+        pki.issue_member_certificate("fra-1", "127.0.0.1", "localhost")
+    tls_files = TlsFiles(*(pki.directory / name for name in ("ca.crt", "fra-1.crt", "fra-1.key")))
     new_member = Member(
-        tmp_path / "s", files, fake_ops=FakeOperations(STATUS, cluster_reply=LEADER)
+        tmp_path / "s", tls_files, fake_ops=FakeOperations(STATUS, cluster_reply=LEADER_REPLY)
     )
     with running_members(new_member):
         yield new_member
@@ -47,10 +47,10 @@ def member(tmp_path: Path, pki: Pki) -> Iterator[Member]:
 def cert_flags(pki: Pki, role: Role, name: str = "") -> list[str]:
     """Options with a certificate of that role."""
     name = name or f"a-{role}"
-    files = TlsFiles(*(pki.directory / f for f in ("ca.crt", f"{name}.crt", f"{name}.key")))
-    if files.cert is not None and not files.cert.exists():
+    tls_files = TlsFiles(*(pki.directory / f for f in ("ca.crt", f"{name}.crt", f"{name}.key")))
+    if tls_files.cert is not None and not tls_files.cert.exists():
         pki.issue(CertificateRequest(name, role, ("127.0.0.1",) if role == "member" else ()))
-    return options(files)
+    return tls_flags(tls_files)
 
 
 # ------------------------------------------------------------------------------ with certificates
@@ -105,7 +105,7 @@ def test_client_certificate_rejected_by_the_member_is_reported(
         (replace(expired_cert, ca=trusted_ca), "it rejected the client certificate: unknown CA"),
     ):
         for args in (["status"], ["sync"]):
-            code, err = cli.ctl_error("--address", member.address, *options(files), *args)
+            code, err = cli.ctl_error("--address", member.address, *tls_flags(files), *args)
             assert code == 3
             assert err.startswith(
                 f"dnslbctl: cannot reach the daemon at {member.address}: {reason}"
@@ -116,23 +116,25 @@ def test_client_certificate_rejected_by_the_member_is_reported(
 
 def test_expired_client_or_server_certificate_is_reported(cli: CliRunner, tmp_path: Path) -> None:
     old_pki = Pki(tmp_path / "old", age_days=9)
-    server = old_pki.issue(CertificateRequest("fra-1", "member", ("127.0.0.1",)))
-    expired_client = old_pki.issue(CertificateRequest("bob", "operator", valid_days=1))
-    expired_server = old_pki.issue(
+    server_cert = old_pki.issue(CertificateRequest("fra-1", "member", ("127.0.0.1",)))
+    expired_client_cert = old_pki.issue(CertificateRequest("bob", "operator", valid_days=1))
+    expired_server_cert = old_pki.issue(
         CertificateRequest("fra-2", "member", ("127.0.0.1",), valid_days=1)
     )
     with running_members(
-        valid_member := Member(tmp_path / "a", server),
-        expired_member := Member(tmp_path / "b", expired_server),
+        valid_member := Member(tmp_path / "a", server_cert),
+        expired_member := Member(tmp_path / "b", expired_server_cert),
     ):
         code, err = cli.ctl_error(
-            "--address", valid_member.address, *options(expired_client), "sync"
+            "--address", valid_member.address, *tls_flags(expired_client_cert), "sync"
         )
         assert code == 3
         assert err.endswith(
             f"at {valid_member.address}: it rejected the client certificate: expired\n"
         )
-        code, err = cli.ctl_error("--address", expired_member.address, *options(server), "status")
+        code, err = cli.ctl_error(
+            "--address", expired_member.address, *tls_flags(server_cert), "status"
+        )
         assert code == 3
         assert err.endswith(f"at {expired_member.address}: its certificate has expired\n")
 
@@ -141,17 +143,17 @@ def test_untrusted_member_certificate_is_rejected(
     member: Member, pki: Pki, cli: CliRunner, tmp_path: Path
 ) -> None:
     untrusted_pki = Pki(tmp_path / "foreign")
-    alice = untrusted_pki.issue(CertificateRequest("alice", "operator"))
-    code, err = cli.ctl_error("--address", member.address, *options(alice), "status")
+    operator_cert = untrusted_pki.issue(CertificateRequest("alice", "operator"))
+    code, err = cli.ctl_error("--address", member.address, *tls_flags(operator_cert), "status")
     assert code == 3
     assert "its certificate was not issued by the CA in --ca" in err
     wrong_host_cert = pki.issue(
         CertificateRequest("elsewhere", "member", ("192.0.2.1", "fra-9.example.org"))
     )
-    agent = pki.issue(CertificateRequest("stand-in", "agent"))
+    agent_cert = pki.issue(CertificateRequest("stand-in", "agent"))
     for files, reason in (
         (wrong_host_cert, "is not valid for that IP address"),
-        (agent, "is not a member certificate"),
+        (agent_cert, "is not a member certificate"),
     ):
         with running_members(other_member := Member(tmp_path / f"{files.cert}"[-9:], files)):
             flags = ["--address", other_member.address, *cert_flags(pki, "operator", "alice")]
@@ -162,7 +164,7 @@ def test_untrusted_member_certificate_is_rejected(
 
 
 def test_tls_close_without_close_notify_is_a_dropped_connection(pki: Pki, cli: CliRunner) -> None:
-    context = server_context(pki.member("cut-off"))
+    context = server_context(pki.issue_member_certificate("cut-off"))
     response = b"HTTP/1.1 200 OK\r\nDnslb-Version: 1\r\nDnslb-Time: 2026-01-01T00:00:00Z\r\n\r\n[]"
 
     def serve(listener: socket.socket) -> None:
@@ -220,19 +222,19 @@ def test_error_names_the_invalid_tls_file(pki: Pki, cli: CliRunner, tmp_path: Pa
         ),
         (replace(valid_files, key=encrypted_key), f"--key {encrypted_key}: the key is encrypted"),
     ):
-        code, err = cli.ctl_error("--address", "127.0.0.1:1", *options(files), "status")
+        code, err = cli.ctl_error("--address", "127.0.0.1:1", *tls_flags(files), "status")
         assert (code, err.count("\n")) == (1, 1)
         assert reason in err
 
 
 def test_world_readable_key_gives_one_warning(member: Member, pki: Pki, cli: CliRunner) -> None:
     flags = ["--address", member.address, *cert_flags(pki, "viewer", "erin")]
-    key = pki.directory / "erin.key"
-    key.chmod(0o644)
+    key_file = pki.directory / "erin.key"
+    key_file.chmod(0o644)
     code, _, err = cli.ctl(*flags, "endpoints")
     assert (code, err.count("\n")) == (0, 1)
-    assert f"--key: {key} is world-readable; fix it with chmod o-r" in err
-    key.chmod(0o640)
+    assert f"--key: {key_file} is world-readable; fix it with chmod o-r" in err
+    key_file.chmod(0o640)
     assert cli.ctl(*flags, "endpoints")[2] == ""
 
 
@@ -255,10 +257,10 @@ def test_without_tls_commands_are_redirected_to_the_control_socket(
 def test_without_tls_command_fails_if_the_control_socket_is_missing(
     plain: Member, cli: CliRunner
 ) -> None:
-    plain.socket.unlink()
+    plain.socket_path.unlink()
     code, err = cli.ctl_error("--address", plain.address, "sync")
     assert code == 3
-    assert f"socket {plain.socket} does not exist" in err
+    assert f"socket {plain.socket_path} does not exist" in err
     assert plain.fake_ops.commands == []
 
 

@@ -53,8 +53,8 @@ def test_only_sockets_in_trusted_directories_are_found(tmp_path: Path) -> None:
     make_stale_socket(tmp_path / "other")
     (tmp_path / "file.sock").touch()
     (tmp_path / "gone.sock").symlink_to(tmp_path / "nowhere")
-    expected = [str(tmp_path / "a.sock"), str(tmp_path / "b.sock")]
-    assert find_sockets([str(tmp_path), str(tmp_path / "none")], OWN_UID) == expected
+    expected_paths = [str(tmp_path / "a.sock"), str(tmp_path / "b.sock")]
+    assert find_sockets([str(tmp_path), str(tmp_path / "none")], OWN_UID) == expected_paths
     other_uid = OWN_UID + 1
     if OWN_UID != 0:  # all users trust what root created
         assert find_sockets([str(tmp_path)], other_uid) == []
@@ -68,9 +68,9 @@ def test_directory_owned_by_another_user_is_skipped(
 
     def stat_with_other_owner(path: str) -> object:
         stat_result = real_stat(path)
-        values = list(stat_result)
-        values[4] = OWN_UID + 4711
-        return os.stat_result(values) if path == str(tmp_path) else stat_result
+        stat_fields = list(stat_result)
+        stat_fields[4] = OWN_UID + 4711
+        return os.stat_result(stat_fields) if path == str(tmp_path) else stat_result
 
     monkeypatch.setattr(os, "stat", stat_with_other_owner)
     assert find_sockets([str(tmp_path)], OWN_UID) == []
@@ -104,15 +104,15 @@ def test_only_stale_sockets_are_reported_as_unreachable(tmp_path: Path) -> None:
 
 
 def test_two_running_instances_are_reported_as_ambiguous(tmp_path: Path) -> None:
-    a, b = tmp_path / "a.sock", tmp_path / "b.sock"
+    path_a, path_b = tmp_path / "a.sock", tmp_path / "b.sock"
     with (
-        running_daemon(a, make_status()),
-        running_daemon(b, make_status(), info=replace(INSTANCE_INFO, instance_id="there")),
+        running_daemon(path_a, make_status()),
+        running_daemon(path_b, make_status(), info=replace(INSTANCE_INFO, instance_id="there")),
         pytest.raises(Ambiguous) as exc_info,
     ):
-        choose_instance([str(a), str(b)], 5)
-    assert f"{a}  here (singleton)" in str(exc_info.value)
-    assert f"{b}  there (singleton)" in str(exc_info.value)
+        choose_instance([str(path_a), str(path_b)], 5)
+    assert f"{path_a}  here (singleton)" in str(exc_info.value)
+    assert f"{path_b}  there (singleton)" in str(exc_info.value)
     assert exc_info.value.exit_code == 2
 
 
@@ -125,27 +125,27 @@ def test_a_process_is_found_beside_members_of_its_cluster(
     )
     with pytest.raises(Unreached, match="no socket found in"):
         find_process({}, 1)
-    a, b = tmp_path / "a.sock", tmp_path / "b.sock"
-    make_stale_socket(a)
-    assert find_process({}, 5).path == str(a)
-    with running_daemon(b, make_status()):
-        assert find_process({}, 5).path == str(b)
+    path_a, path_b = tmp_path / "a.sock", tmp_path / "b.sock"
+    make_stale_socket(path_a)
+    assert find_process({}, 5).path == str(path_a)
+    with running_daemon(path_b, make_status()):
+        assert find_process({}, 5).path == str(path_b)
     (tmp_path / "b.sock").unlink(missing_ok=True)
-    code = (
+    listener_script = (
         "import socket, sys; s = socket.socket(socket.AF_UNIX); s.bind(sys.argv[1]); s.listen(); "
         "print(flush=True); sys.stdin.read()"
     )
     with (
-        running_daemon(b, make_status()),
+        running_daemon(path_b, make_status()),
         subprocess.Popen(
-            [sys.executable, "-c", code, str(tmp_path / "c.sock")],
+            [sys.executable, "-c", listener_script, str(tmp_path / "c.sock")],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
         ) as other_process,
     ):
         assert other_process.stdout is not None
         other_process.stdout.readline()
-        assert find_process({"MAINPID": str(os.getpid())}, 5).path == str(b)
+        assert find_process({"MAINPID": str(os.getpid())}, 5).path == str(path_b)
         assert find_process({"MAINPID": str(other_process.pid)}, 5).path == str(tmp_path / "c.sock")
         with pytest.raises(Ambiguous, match="several instances are running"):
             find_process({}, 5)
@@ -153,25 +153,32 @@ def test_a_process_is_found_beside_members_of_its_cluster(
 
 
 def test_unresponsive_instance_counts_toward_ambiguity(tmp_path: Path) -> None:
-    a, b = tmp_path / "a.sock", tmp_path / "b.sock"
+    live_path, hung_path = tmp_path / "a.sock", tmp_path / "b.sock"
     with socket.socket(socket.AF_UNIX) as hung_socket:
-        hung_socket.bind(str(b))
+        hung_socket.bind(str(hung_path))
         hung_socket.listen()
-        with running_daemon(a, make_status()), pytest.raises(Ambiguous, match="not responding"):
-            choose_instance([str(a), str(b)], 0.1)
+        with (
+            running_daemon(live_path, make_status()),
+            pytest.raises(Ambiguous, match="not responding"),
+        ):
+            choose_instance([str(live_path), str(hung_path)], 0.1)
 
 
 def test_members_of_one_cluster_are_not_ambiguous_and_leader_is_preferred(tmp_path: Path) -> None:
-    a, b, c = (tmp_path / f"{name}.sock" for name in "abc")
-    member = replace(INSTANCE_INFO, election="raft")
-    follower = ClusterView("follower", 1, ("b", "x"), (), cluster_id="c1")
-    leader = replace(SINGLETON_CLUSTER, cluster_id="c1")
+    follower_path, leader_path, waiting_path = (tmp_path / f"{name}.sock" for name in "abc")
+    member_info = replace(INSTANCE_INFO, election="raft")
+    follower_view = ClusterView("follower", 1, ("b", "x"), (), cluster_id="c1")
+    leader_view = replace(SINGLETON_CLUSTER, cluster_id="c1")
     waiting_view = ClusterView("waiting", None, None, ())
     with (
-        running_daemon(a, make_status(), info=member, members=follower),
-        running_daemon(b, make_status(), info=member, members=leader),
-        running_daemon(c, make_status(), info=member, members=waiting_view),
+        running_daemon(follower_path, make_status(), info=member_info, members=follower_view),
+        running_daemon(leader_path, make_status(), info=member_info, members=leader_view),
+        running_daemon(waiting_path, make_status(), info=member_info, members=waiting_view),
     ):
-        assert choose_instance([str(a), str(b), str(c)], 5).path == str(b), "the leader"
-        assert choose_instance([str(a), str(c)], 5).path == str(a)
-        assert choose_instance([str(c)], 5).path == str(c)
+        assert choose_instance(
+            [str(follower_path), str(leader_path), str(waiting_path)], 5
+        ).path == str(leader_path), "the leader"
+        assert choose_instance([str(follower_path), str(waiting_path)], 5).path == str(
+            follower_path
+        )
+        assert choose_instance([str(waiting_path)], 5).path == str(waiting_path)

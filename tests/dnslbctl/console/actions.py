@@ -22,7 +22,7 @@ async def to_endpoint(driver: ConsoleDriver, *search_terms: str) -> None:
     await driver.press("enter", "down")
 
 
-async def drain(driver: ConsoleDriver) -> None:
+async def fill_drain_form(driver: ConsoleDriver) -> None:
     await to_endpoint(driver, "www", "192.0.2.11")
     await driver.press("d")
     await driver.write("disk swap")

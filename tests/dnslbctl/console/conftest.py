@@ -11,8 +11,8 @@ from dnslbctl import client as control_api
 from tests.dnslbctl.console.fake_cluster import Cluster
 from tests.dnslbctl.console.sample_data import (
     BUSY_STATUS,
-    CLUSTERS,
-    ENTRIES,
+    CLUSTER_VIEWS,
+    LOG_ENTRIES,
     instance_info,
     round_trip_s,
 )
@@ -36,8 +36,8 @@ def daemon(tmp_path: Path, election: str) -> Iterator[Daemon]:
     """The real control server, serving the load balancers of `sample_data`."""
     path = tmp_path / "s"
     options = {
-        "entries": ENTRIES,
-        "members": CLUSTERS[election],
+        "entries": LOG_ENTRIES,
+        "members": CLUSTER_VIEWS[election],
         "info": instance_info(election),
         "round_trip_s": round_trip_s,
     }

@@ -47,7 +47,7 @@ def screen_rows(console: Console) -> list[str]:
     return [row.rstrip() for row in text.split("\n")[: console.size.height]]
 
 
-class Messages:
+class MessageCounter:
     """Counts the messages that Textual's widgets handle, to detect when the console is idle."""
 
     def __init__(self) -> None:
@@ -74,17 +74,17 @@ class ConsoleDriver:
 
     console: Console
     pilot: Pilot[None]
-    messages: Messages
+    message_counter: MessageCounter
     clock_s: list[float] = field(default_factory=lambda: [100.0])
     notifications: list[str] = field(default_factory=list)
     """Every notification so far; on a slow machine, one may disappear before a test sees it."""
 
     def __post_init__(self) -> None:
-        notify = self.console.notify
+        real_notify = self.console.notify
 
         def record_notification(message: str, **kwargs: Any) -> None:
             self.notifications.append(message)
-            notify(message, **kwargs)
+            real_notify(message, **kwargs)
 
         self.console.notify = record_notification  # type: ignore[method-assign]
 
@@ -112,14 +112,14 @@ class ConsoleDriver:
         deadline = time.monotonic() + WAIT_TIMEOUT_S
         while True:
             started_count, finished_count = (
-                self.messages.started_count,
-                self.messages.finished_count,
+                self.message_counter.started_count,
+                self.message_counter.finished_count,
             )
             # By itself it lays out sixty times a second, and on a busy machine later.
             self.console.screen._on_timer_update()
             for _ in range(SETTLE_ITERATIONS):
                 await asyncio.sleep(0)
-            if self.messages.started_count == started_count == finished_count:
+            if self.message_counter.started_count == started_count == finished_count:
                 return
             assert time.monotonic() < deadline, (
                 f"it never comes to rest; on the screen:\n{self.text}"
@@ -196,28 +196,28 @@ async def run_console_async(
     unicode: bool = True,
     colour: bool = True,
     wait_connected: bool = True,
-    still_s: float = 0.0,
+    row_freeze_s: float = 0.0,
     read_only: bool = False,
 ) -> None:
     """Like `run_console`, within the test's own event loop.
 
-    ``still_s`` is how long a list keeps its sort order after a key, on the test's clock.
+    ``row_freeze_s`` is how long a list keeps its sort order after a key, on the test's clock.
     """
     clock_s = [100.0]
     terminal = Terminal(width=None, colour=colour, unicode=unicode)
     client = DaemonConnection([Client(str(target), 10.0)]) if isinstance(target, Path) else target
     console = Console(client, terminal, clock=lambda: clock_s[0], read_only=read_only)
     # A terminal that nobody sees need not be drawn: a third of the time. `screen_rows` draws anew.
-    messages = Messages()
+    message_counter = MessageCounter()
     with (
-        messages.count_messages(),
+        message_counter.count_messages(),
         patch.object(Screen, "_compositor_refresh", lambda screen: None),
         # What is painted too late would be painted by them, and only a busy machine would show it.
         patch.multiple(app, AGE_REFRESH_S=NEVER_S, VOTES_REFRESH_S=NEVER_S),
-        patch.multiple(rowlist, ORDER_FREEZE_S=still_s, ROW_SHIFT_GUARD_S=still_s),
+        patch.multiple(rowlist, ORDER_FREEZE_S=row_freeze_s, ROW_SHIFT_GUARD_S=row_freeze_s),
     ):
         async with console.run_test(size=size, notifications=True) as pilot:
-            driver = ConsoleDriver(console, pilot, messages, clock_s)
+            driver = ConsoleDriver(console, pilot, message_counter, clock_s)
             if wait_connected:
                 await driver.wait_until(lambda: console.model.has_data and not console.feed.offline)
                 await driver.settle()

@@ -23,9 +23,9 @@ from tests.doubles.operations import FakeOperations
 _LOCAL_COMMANDS = frozenset({"get_configuration", "snapshot", "stats"})
 
 
-def _lines(**values: object) -> ClusterReply:
-    lines = (f'{k}: "{v}"' if isinstance(v, str) else f"{k}: {v}" for k, v in values.items())
-    return ClusterReply(tuple(lines), values)
+def _make_reply(**fields: object) -> ClusterReply:
+    lines = (f'{k}: "{v}"' if isinstance(v, str) else f"{k}: {v}" for k, v in fields.items())
+    return ClusterReply(tuple(lines), fields)
 
 
 class Cluster:
@@ -37,10 +37,10 @@ class Cluster:
 
     async def execute(self, command: ClusterCommand) -> ClusterReply:
         self._fake_ops.cluster_commands.append(command)
-        names = COMMANDS.get(command.name)
-        if names is None or len(names) != len(command.arguments):
+        argument_names = COMMANDS.get(command.name)
+        if argument_names is None or len(argument_names) != len(command.arguments):
             raise CommandRefused(f"{command.name}: wrong words {command.arguments}")
-        arguments = dict(zip(names, command.arguments, strict=True))
+        arguments = dict(zip(argument_names, command.arguments, strict=True))
         if self.view.leader is None and command.name not in _LOCAL_COMMANDS:
             raise CommandRefused("no leader is known")
         handler: Any = getattr(self, f"_{command.name}", None)
@@ -63,7 +63,7 @@ class Cluster:
     def _set_members(self, members: tuple[MemberView, ...]) -> ClusterReply:
         self.index += 300
         self._fake_ops.members = replace(self.view, members=members)
-        return _lines(index=self.index)
+        return _make_reply(index=self.index)
 
     def _check_index(self, previous_index: str) -> None:
         expected_index = int(previous_index)
@@ -72,7 +72,7 @@ class Cluster:
                 f"the configuration is at index {self.index}, not {expected_index}"
             )
 
-    def _add(
+    def _add_member(
         self,
         id: str,  # noqa: A002
         address: str,
@@ -92,10 +92,10 @@ class Cluster:
         return self._set_members((*other_members, new_member))
 
     def _add_voter(self, **kwargs: str) -> ClusterReply:
-        return self._add(**kwargs, suffrage="voter")
+        return self._add_member(**kwargs, suffrage="voter")
 
     def _add_nonvoter(self, **kwargs: str) -> ClusterReply:
-        return self._add(**kwargs, suffrage="nonvoter")
+        return self._add_member(**kwargs, suffrage="nonvoter")
 
     def _check_quorum_without(self, id: str) -> None:  # noqa: A002
         other_voters = [m for m in self.view.members if m.suffrage == "voter" and m.id != id]
@@ -140,10 +140,10 @@ class Cluster:
                 replace(m, role="leader" if m.id == id else "follower") for m in self.view.members
             ),
         )
-        return _lines(id=id, address=address, term=term)
+        return _make_reply(id=id, address=address, term=term)
 
     def _stats(self) -> ClusterReply:
-        return _lines(state="LEADER", latest_configuration="[]")
+        return _make_reply(state="LEADER", latest_configuration="[]")
 
     def _get_configuration(self) -> ClusterReply:
         servers = [

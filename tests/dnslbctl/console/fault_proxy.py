@@ -21,7 +21,7 @@ class FaultProxy:
         self._forwarding = asyncio.Event()
         self._forwarding.set()
         self._relay_tasks: set[asyncio.Task[None]] = set()
-        self.requests: list[str] = []
+        self.request_lines: list[str] = []
         """The first line of each request."""
         self.disconnect_on = ""
         """A request whose first line contains this reaches the daemon, but gets no response."""
@@ -53,15 +53,15 @@ class FaultProxy:
         to_daemon: asyncio.StreamWriter | None = None
         try:
             request_line = await reader.readline()
-            self.requests.append(request_line.decode())
-            from_daemon, to_daemon = await asyncio.open_unix_connection(self._upstream)
+            self.request_lines.append(request_line.decode())
+            daemon_reader, to_daemon = await asyncio.open_unix_connection(self._upstream)
             to_daemon.write(request_line)
             request_task = asyncio.create_task(self._forward(reader, to_daemon))
             if self.disconnect_on and self.disconnect_on.encode() in request_line:
-                await from_daemon.read(1)
+                await daemon_reader.read(1)
                 return
             try:
-                while data := await from_daemon.read(65536):
+                while data := await daemon_reader.read(65536):
                     await self._forwarding.wait()
                     writer.write(data)
                     await writer.drain()

@@ -23,11 +23,11 @@ from tests.system.servers.web_servers import WebServers
 
 ZONE = "example.org"
 SIZES = {"www": 12, "api": 8, "shop": 10, "img": 6, "mail": 4}
-NAMES = {
-    f"{name}.{ZONE}": [f"127.0.{n}.{i}" for i in range(1, size + 1)]
-    for n, (name, size) in enumerate(SIZES.items(), 2)  # 127.0.1.1 is a host's own name in Debian
+IPS_BY_NAME = {
+    f"{name}.{ZONE}": [f"127.0.{net}.{i}" for i in range(1, size + 1)]
+    for net, (name, size) in enumerate(SIZES.items(), 2)  # 127.0.1.1 is a host's own name in Debian
 }
-ADDRESSES = [address for addresses in NAMES.values() for address in addresses]
+ADDRESSES = [address for addresses in IPS_BY_NAME.values() for address in addresses]
 WINDOW_S = 10.0
 """The guard's window, in which twenty addresses may be withdrawn."""
 TOLERATED_WITHDRAWALS = 5
@@ -36,10 +36,10 @@ WATCHED_MEMBER = "m2"
 """The member that the console connects to; another member leads."""
 
 
-def _tables(port: int) -> str:
+def _config_tables(port: int) -> str:
     """Return the tables, in which ``max-withdraw-total`` (half of all addresses) is the limit."""
     tables = [f"[guard]\nwindow = {WINDOW_S}\n"]
-    for name, addresses in NAMES.items():
+    for name, addresses in IPS_BY_NAME.items():
         monitors = ", ".join(f'"http://{address}:{port}"' for address in addresses)
         tables.append(
             f'[lb."{name}"]\nendpoints = [{monitors}]\nup-after = 0.2\ninterval = 2\n'
@@ -54,11 +54,11 @@ class LiveCluster:
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         self.named = Named(directory / "named", NamedZone(ZONE))
-        self.servers = WebServers(free_port(), ADDRESSES)
+        self.web_servers = WebServers(free_port(), ADDRESSES)
         self.cluster = Cluster(
             directory,
-            publisher=bind_toml(self.named, directory),
-            tables=_tables(self.servers.port),
+            provider_toml=bind_toml(self.named, directory),
+            lb_toml=_config_tables(self.web_servers.port),
         )
         self.cluster.bootstrap()
         self.cluster.member_hosts["m4"] = MemberHost(directory, "m4", HOST_NETNS)
@@ -66,28 +66,28 @@ class LiveCluster:
     def close(self) -> None:
         self.cluster.close()
         self.named.stop()
-        self.servers.close(*ADDRESSES)
+        self.web_servers.close(*ADDRESSES)
 
     # ------------------------------------------------------------------------------- breaking
 
-    def kill(self, *members: str) -> None:
+    def kill_members(self, *members: str) -> None:
         for member in members:
             self.cluster.stop(member, signal.SIGKILL)
 
     def kill_leader(self) -> str:
         """Kill the leader and return it; on a busy machine, it may have changed since `repair`."""
-        self.cluster.wait(self._is_led_by_another)
+        self.cluster.wait(self._try_move_leadership)
         leader = self.cluster.leader()
-        self.kill(leader)
+        self.kill_members(leader)
         return leader
 
-    def edit(self, name: str, *addresses: str) -> None:
+    def replace_records(self, name: str, *addresses: str) -> None:
         """Change the records externally."""
 
-        def edit(update: dns.update.UpdateMessage) -> None:
+        def build_update(update: dns.update.UpdateMessage) -> None:
             update.replace(f"{name}.", 60, "A", *addresses)
 
-        self.named.change(ZONE, edit)
+        self.named.change(ZONE, build_update)
 
     def status(self) -> Any:
         return self.cluster.status(WATCHED_MEMBER)
@@ -98,8 +98,8 @@ class LiveCluster:
         """Restore all members and endpoints, and wait for DNS and for room in the guard's
         budget.
         """
-        self.servers.ignored_marker = b""
-        self.servers.reopen(ADDRESSES)
+        self.web_servers.ignored_marker = b""
+        self.web_servers.reopen(ADDRESSES)
         if not self.named.is_running:
             self.named.start()
         cluster = self.cluster
@@ -107,16 +107,16 @@ class LiveCluster:
             if cluster[name].process is None:
                 cluster.start(name)
         cluster.wait_ready("m1", "m2", "m3")
-        cluster.wait(self._is_led_by_another)
+        cluster.wait(self._try_move_leadership)
         if (new_member := cluster["m4"]).process is not None:
-            if any(member["id"] == "m4" for member in cluster.json("m1", "members")):
+            if any(member["id"] == "m4" for member in cluster.ctl_json("m1", "members")):
                 cluster.raft("m1", "--yes", "remove_server", "m4", "0")
             cluster.stop("m4")
             shutil.rmtree(self.directory / new_member.name)
         self._clear_overrides()
         cluster.wait(self._is_healthy)
 
-    def _is_led_by_another(self) -> bool:
+    def _try_move_leadership(self) -> bool:
         """Return whether another member leads. If not, request a transfer, which may be refused."""
         if self.cluster.leader() != WATCHED_MEMBER:
             return True
@@ -124,7 +124,7 @@ class LiveCluster:
         return False
 
     def _clear_overrides(self) -> None:
-        for override in self.cluster.json(WATCHED_MEMBER, "overrides"):
+        for override in self.cluster.ctl_json(WATCHED_MEMBER, "overrides"):
             args = ["resume"] if override["kind"] == "pause" else ["clear", override["endpoint"]]
             result = self.cluster.ctl(WATCHED_MEMBER, "--yes", *args)
             assert result.returncode == 0, result.stderr
@@ -132,7 +132,7 @@ class LiveCluster:
     def _is_healthy(self) -> bool:
         return (
             self.status()["endpoints"]["living"] == len(ADDRESSES)
-            and all(len(self.published_ips(name)) == len(ips) for name, ips in NAMES.items())
+            and all(len(self.published_ips(name)) == len(ips) for name, ips in IPS_BY_NAME.items())
             and self.withdrawal_count() <= TOLERATED_WITHDRAWALS
         )
 
@@ -141,7 +141,7 @@ class LiveCluster:
         window_start = time.time() - WINDOW_S
         return sum(
             len({*change["before"]} - {*change["after"]})
-            for change in self.cluster.json(WATCHED_MEMBER, "changes")
+            for change in self.cluster.ctl_json(WATCHED_MEMBER, "changes")
             if from_time(change["created_at"]) > window_start
         )
 

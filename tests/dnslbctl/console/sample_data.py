@@ -20,10 +20,10 @@ from tests.doubles.operations import (
     INSTANCE_INFO,
     NOW_WALL,
     SINGLETON_CLUSTER,
-    agent,
-    change,
     ep,
     lb,
+    make_agent_view,
+    make_change,
     make_status,
 )
 
@@ -46,8 +46,8 @@ def _endpoint_published_as(url: str, address: str) -> EndpointView:
     )
 
 
-api = endpoint_views("192.0.2", 4)
-api[2] = ep(
+api_endpoints = endpoint_views("192.0.2", 4)
+api_endpoints[2] = ep(
     "https://192.0.2.12:443",
     "down",
     since_wall=NOW_WALL - 42,
@@ -97,7 +97,7 @@ def round_trip_s(monitor: Monitor) -> float | None:
 BUSY_STATUS: Status = make_status(
     lb(
         "api.example.org",
-        *api,
+        *api_endpoints,
         state="degraded",
         min_published=2,
         sentence="3 of 4 endpoints are living",
@@ -118,7 +118,7 @@ BUSY_STATUS: Status = make_status(
         "www.example.org", *endpoint_views("192.0.2", 2, "http", 80), ep("http://[2001:db8::80]:80")
     ),
     changes=(
-        change(
+        make_change(
             "5f1c9a02",
             key=RRsetKey("shop.example.org", "A"),
             ttl=30,
@@ -128,7 +128,7 @@ BUSY_STATUS: Status = make_status(
             created_wall=NOW_WALL - 670,
             reason="2 of 3 addresses would be withdrawn within 60 s, and max-withdraw is 50%",
         ),
-        change(
+        make_change(
             "0b77d1e4",
             key=RRsetKey("api.example.org", "A"),
             state="pending",
@@ -138,7 +138,7 @@ BUSY_STATUS: Status = make_status(
             not_before_wall=NOW_WALL + 18,
             reason="192.0.2.12 is down: 3 of 3 agents say so",
         ),
-        change(
+        make_change(
             "c0ffee01",
             state="published",
             created_wall=NOW_WALL - 1840,
@@ -194,20 +194,20 @@ BUSY_STATUS: Status = make_status(
 
 def _with_agents(status: Status) -> Status:
     """Add three agents, of which one is not reporting and one disagrees on one endpoint."""
-    views = []
+    agent_views = []
     votes = bytearray(status.agents[0].report.votes)  # type: ignore[union-attr]
     for name in AGENTS:
-        view = agent(name, status.monitors, bytes(votes))
+        view = make_agent_view(name, status.monitors, bytes(votes))
         if name == "ams-3":
             view = replace(view, fresh=False, seen_mono=1000.0 - 94, sentence="silent for 94 s")
-        views.append(view)
+        agent_views.append(view)
     assert {*votes} <= {UP, DOWN, UNKNOWN}
-    return replace(status, agents=tuple(views), recent=_recent_votes(status))
+    return replace(status, agents=tuple(agent_views), recent=_recent_votes(status))
 
 
 def _recent_votes(status: Status) -> RecentVotes:
     """Build the recent votes: failed endpoints were up until their failure, and one flapped."""
-    down_since = {
+    down_since_by_index = {
         endpoint.monitor_index: endpoint.since_wall
         for view in status.loadbalancers.values()
         for endpoint in view.endpoints
@@ -216,15 +216,15 @@ def _recent_votes(status: Status) -> RecentVotes:
     flapping_index = status.monitors.index_of[Monitor.from_url("https://192.0.2.13:443")]
     recent_votes = RecentVotes()
     for ago_s in range(1200, -1, -10):
-        wall = NOW_WALL - ago_s
+        vote_wall = NOW_WALL - ago_s
         votes = bytearray([UP] * len(status.monitors))
-        for index, down_wall in down_since.items():
+        for index, down_wall in down_since_by_index.items():
             assert index is not None
-            votes[index] = DOWN if wall >= down_wall else UP
+            votes[index] = DOWN if vote_wall >= down_wall else UP
         votes[flapping_index] = DOWN if ago_s in (430, 440, 200) else UP
         votes_by_agent = {name: bytes(votes) for name in AGENTS[:2]}
         recent_votes = recent_votes.with_votes(
-            {**votes_by_agent, AGENTS[2]: b""}, status.monitors, wall
+            {**votes_by_agent, AGENTS[2]: b""}, status.monitors, vote_wall
         )
     return recent_votes
 
@@ -328,7 +328,12 @@ SINGLETON_VIEW = replace(
     leader=("fra-1", ""),
     members=(replace(SINGLETON_CLUSTER.members[0], id="fra-1"),),
 )
-CLUSTERS = {"raft": RAFT_VIEW, "long": LONG_IDS_VIEW, "k8s": K8S_VIEW, "singleton": SINGLETON_VIEW}
+CLUSTER_VIEWS = {
+    "raft": RAFT_VIEW,
+    "long": LONG_IDS_VIEW,
+    "k8s": K8S_VIEW,
+    "singleton": SINGLETON_VIEW,
+}
 
 
 def instance_info(election: str = "singleton") -> InstanceInfo:
@@ -345,22 +350,22 @@ def instance_info(election: str = "singleton") -> InstanceInfo:
     )
 
 
-def entry(kind: str, message: str, ago_s: float, **fields: object) -> LogEntry:
+def log_entry(kind: str, message: str, ago_s: float, **fields: object) -> LogEntry:
     return LogEntry(NOW_WALL - ago_s, kind, message, fields)
 
 
-ENTRIES = (
-    entry("role", "fra-1 leads, term 42", 3590),
-    entry("command", "kim drained http://203.0.113.13:80 in img.example.org", 5400 - 1800),
-    entry(
+LOG_ENTRIES = (
+    log_entry("role", "fra-1 leads, term 42", 3590),
+    log_entry("command", "kim drained http://203.0.113.13:80 in img.example.org", 5400 - 1800),
+    log_entry(
         "verdict",
         "https://198.51.100.10:443: health check failed",
         671,
         lb="shop.example.org",
     ),
-    entry(
+    log_entry(
         "held", "5f1c9a02 is held: shop.example.org A would lose 2 of 3", 670, lb="shop.example.org"
     ),
-    entry("agent", "ams-3 is silent: its votes do not count", 94),
-    entry("verdict", "https://192.0.2.12:443: health check failed", 42, lb="api.example.org"),
+    log_entry("agent", "ams-3 is silent: its votes do not count", 94),
+    log_entry("verdict", "https://192.0.2.12:443: health check failed", 42, lb="api.example.org"),
 )

@@ -34,11 +34,11 @@ from tests.system.servers.web_servers import WebServers
 
 DIRECTORY = Path(__file__).resolve().parents[3] / "docs" / "console"
 SMALL_SIZE, LARGE_SIZE = (80, 24), (160, 48)
-NAMES = {
+IPS_BY_NAME = {
     f"{name}.example.org": [f"127.0.{network}.{i}" for i in range(1, size + 1)]
     for name, network, size in (("api", 2, 3), ("shop", 3, 4), ("www", 4, 3))
 }
-ADDRESSES = [address for addresses in NAMES.values() for address in addresses]
+ADDRESSES = [address for addresses in IPS_BY_NAME.values() for address in addresses]
 
 
 @dataclass(frozen=True)
@@ -49,25 +49,27 @@ class Screenshot:
     size: tuple[int, int]
     keys: tuple[str, ...]
     expected_text: str
-    unicode: bool = True
-    write: str = ""
+    use_unicode: bool = True
+    typed_text: str = ""
 
 
 SCREENSHOTS = (
     Screenshot("all", LARGE_SIZE, ("2",), "s ago"),
     Screenshot("now", SMALL_SIZE, (), "x Review"),
     Screenshot("endpoints", SMALL_SIZE, ("2",), "in → held"),
-    Screenshot("drain", SMALL_SIZE, ("2", "G", "d"), "'disk swap' --for 2h", write="disk swap"),
+    Screenshot(
+        "drain", SMALL_SIZE, ("2", "G", "d"), "'disk swap' --for 2h", typed_text="disk swap"
+    ),
     Screenshot(
         "several",
         SMALL_SIZE,
         ("2", "G", "space", "up", "up", "up", "up", "space", "d"),
         "'rack move' --for 2h",
-        write="rack move",
+        typed_text="rack move",
     ),
     Screenshot("decide", SMALL_SIZE, ("4", "x", "right"), "type y to confirm"),
     Screenshot("add-voter", SMALL_SIZE, ("a",), "has changed since index"),
-    Screenshot("ascii", SMALL_SIZE, ("2",), "in -> held", unicode=False),
+    Screenshot("ascii", SMALL_SIZE, ("2",), "in -> held", use_unicode=False),
 )
 
 
@@ -89,9 +91,9 @@ def cluster_with_incident(directory: Path) -> Iterator[Path]:
         tables = "".join(
             f'[lb."{name}"]\nup-after = 0.2\nmax-withdraw = "50%"\n'
             f"endpoints = {json.dumps([f'http://{ip}:{servers.port}' for ip in addresses])}\n"
-            for name, addresses in NAMES.items()
+            for name, addresses in IPS_BY_NAME.items()
         )
-        cluster = Cluster(directory, publisher=bind_toml(named, directory), tables=tables)
+        cluster = Cluster(directory, provider_toml=bind_toml(named, directory), lb_toml=tables)
         stack.callback(cluster.close)
         cluster.bootstrap()
 
@@ -103,29 +105,29 @@ def cluster_with_incident(directory: Path) -> Iterator[Path]:
             votes = [vote["vote"] for endpoint in endpoints for vote in endpoint["votes"].values()]
             return votes == ["up"] * len(cluster.member_hosts) * len(ADDRESSES)
 
-        cluster.wait(lambda: sum(map(published_count, NAMES)) == len(ADDRESSES))
+        cluster.wait(lambda: sum(map(published_count, IPS_BY_NAME)) == len(ADDRESSES))
         leader = cluster.leader()
         cluster.wait(lambda: all_vote_up(leader))
         servers.close("127.0.2.2")
         cluster.wait(lambda: published_count("api.example.org") == 2)
-        servers.close(*NAMES["shop.example.org"][:3])
+        servers.close(*IPS_BY_NAME["shop.example.org"][:3])
         cluster.wait(lambda: cluster.status(leader)["held_changes"] > 0)
         time.sleep(BANNER_DELAY_S + 1)  # until the banner reports the failed address
         yield cluster[leader].socket
 
 
-def capture(screenshot: Screenshot, socket: Path) -> None:
+def capture(screenshot: Screenshot, socket_path: Path) -> None:
     async def scenario(driver: ConsoleDriver) -> None:
         await driver.press(*screenshot.keys)
-        if screenshot.write:
-            await driver.write(screenshot.write)
+        if screenshot.typed_text:
+            await driver.write(screenshot.typed_text)
         await driver.wait_text(screenshot.expected_text)
         await asyncio.sleep(1)  # the agents' votes are fetched after the first paint
         await driver.settle()
         svg = driver.console.export_screenshot(title="dnslbctl")
         (DIRECTORY / f"{screenshot.name}.svg").write_text(normalize_svg(svg))
 
-    run_console(socket, scenario, size=screenshot.size, unicode=screenshot.unicode)
+    run_console(socket_path, scenario, size=screenshot.size, unicode=screenshot.use_unicode)
 
 
 def capture_incidents(directory: Path) -> int:
@@ -139,8 +141,8 @@ def capture_incidents(directory: Path) -> int:
             THEME_VAR: theme,
         }
         command = [sys.executable, "-m", "pytest", "-v", str(tests)]
-        if code := subprocess.run(command, env=environ, check=False).returncode:
-            return code
+        if exit_code := subprocess.run(command, env=environ, check=False).returncode:
+            return exit_code
     return 0
 
 
@@ -149,9 +151,12 @@ def main() -> None:
     parser.add_argument("--incidents", type=Path, metavar="DIR")
     if (directory := parser.parse_args().incidents) is not None:
         sys.exit(capture_incidents(directory))
-    with tempfile.TemporaryDirectory() as temp_dir, cluster_with_incident(Path(temp_dir)) as socket:
+    with (
+        tempfile.TemporaryDirectory() as temp_dir,
+        cluster_with_incident(Path(temp_dir)) as socket_path,
+    ):
         for screenshot in SCREENSHOTS:
-            capture(screenshot, socket)
+            capture(screenshot, socket_path)
             print(f"docs/console/{screenshot.name}.svg")
 
 

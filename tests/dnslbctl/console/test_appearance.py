@@ -11,7 +11,7 @@ from dnslbctl.text.output import Terminal
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console
 from tests.dnslbctl.console.sample_data import BUSY_STATUS, DRAIN_OVERRIDE, endpoint_views
 from tests.dnslbctl.daemon import Daemon
-from tests.doubles.operations import NOW_WALL, change, ep, lb, make_status
+from tests.doubles.operations import NOW_WALL, ep, lb, make_change, make_status
 
 CONTRAST_MIN = 4.5
 """The contrast that the Web Content Accessibility Guidelines require for text."""
@@ -38,8 +38,8 @@ def test_healthy_screen_summarizes_managed_names_and_last_change(daemon: Daemon)
 
 
 def test_names_are_not_all_healthy_while_a_change_is_held(daemon: Daemon) -> None:
-    www = lb("www.example.org", *endpoint_views("192.0.2", 3))
-    daemon.fake_ops.set_status(make_status(www, changes=(change(state="held"),)))
+    www_lb = lb("www.example.org", *endpoint_views("192.0.2", 3))
+    daemon.fake_ops.set_status(make_status(www_lb, changes=(make_change(state="held"),)))
 
     async def scenario(driver: ConsoleDriver) -> None:
         await driver.wait_text("names       1 total, 1 with a change awaiting approval")
@@ -61,16 +61,18 @@ def test_an_endpoint_that_flaps_is_named(daemon: Daemon) -> None:
 
 
 def test_withdrawn_address_is_shown_as_cached_until_its_ttl_has_passed(daemon: Daemon) -> None:
-    www = lb("www.example.org", *endpoint_views("192.0.2", 1), ep("http://192.0.2.13:80", flaps=3))
-    recent_change = change(
+    www_lb = lb(
+        "www.example.org", *endpoint_views("192.0.2", 1), ep("http://192.0.2.13:80", flaps=3)
+    )
+    recent_change = make_change(
         state="applied", applied_wall=NOW_WALL - 5, ttl_before=600, failed_to_applied_s=1
     )
     expired_change = replace(recent_change, applied_wall=NOW_WALL - 601)
-    daemon.fake_ops.set_status(make_status(www, changes=(recent_change,)))
+    daemon.fake_ops.set_status(make_status(www_lb, changes=(recent_change,)))
 
     async def scenario(driver: ConsoleDriver) -> None:
         await driver.wait_text("impact      resolvers may still return 192.0.2.2")
-        daemon.fake_ops.set_status(make_status(www, changes=(expired_change,)))
+        daemon.fake_ops.set_status(make_status(www_lb, changes=(expired_change,)))
         await driver.wait_text("impact      none known: no failed address is in DNS")
 
     run_console(daemon.path, scenario)
@@ -82,9 +84,9 @@ def luminance(colour: str) -> float:
     return 0.2126 * linear_rgb[0] + 0.7152 * linear_rgb[1] + 0.0722 * linear_rgb[2]
 
 
-def contrast(colour_a: str, colour_b: str) -> float:
-    brighter, darker = sorted((luminance(colour_a), luminance(colour_b)), reverse=True)
-    return (brighter + 0.05) / (darker + 0.05)
+def contrast_ratio(colour_a: str, colour_b: str) -> float:
+    high_luminance, low_luminance = sorted((luminance(colour_a), luminance(colour_b)), reverse=True)
+    return (high_luminance + 0.05) / (low_luminance + 0.05)
 
 
 @pytest.mark.parametrize("palette", [DARK_PALETTE, LIGHT_PALETTE], ids=["dark", "light"])
@@ -93,10 +95,10 @@ def test_every_text_colour_has_enough_contrast_on_every_background(palette: Pale
     text_colours = {name: getattr(palette, name) for name in colour_names}
     backgrounds = {name: getattr(palette, name) for name in ("surface", "panel", "cursor", "field")}
     low_contrasts = {
-        (text, dns_setup): round(contrast(colour, background), 1)
+        (text, background_name): round(contrast_ratio(colour, background), 1)
         for text, colour in text_colours.items()
-        for dns_setup, background in backgrounds.items()
-        if contrast(colour, background) < CONTRAST_MIN
+        for background_name, background in backgrounds.items()
+        if contrast_ratio(colour, background) < CONTRAST_MIN
     }
     assert not low_contrasts
 

@@ -23,19 +23,22 @@ from tests.dnslbctl.console.driver import ConsoleDriver, run_console_async
 from tests.dnslbctl.console.tmux import CONSOLE_COMMAND, Tmux
 from tests.programs import require_program
 from tests.system.harness import ZONE
-from tests.system.raft.certificates import make_pki, pki
+from tests.system.raft.certificates import make_pki, run_pki
 from tests.system.raft.harness import Cluster
 
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
     """Three daemons, of which only m1 is a cluster member so far."""
-    zones = tmp_path / "zones"
-    zones.mkdir()
-    (zones / "example.org.zone").write_text(ZONE)
-    provider_toml = f'provider = "file"\nfile-dir = "{zones}"\nfile-shared = true\n'
+    zone_dir = tmp_path / "zones"
+    zone_dir.mkdir()
+    (zone_dir / "example.org.zone").write_text(ZONE)
+    provider_toml = f'provider = "file"\nfile-dir = "{zone_dir}"\nfile-shared = true\n'
     new_cluster = Cluster(
-        tmp_path, publisher=provider_toml, endpoints=3, lb='up-after = 0.2\nmax-withdraw = "30%"'
+        tmp_path,
+        provider_toml=provider_toml,
+        endpoints=3,
+        lb='up-after = 0.2\nmax-withdraw = "30%"',
     )
     yield new_cluster
     new_cluster.close()
@@ -57,12 +60,12 @@ def published_octets(cluster: Cluster) -> set[str]:
     return {r.to_text().rpartition(".")[2] for r in rdataset} if rdataset else set()
 
 
-async def in_thread(call: Callable[[], object]) -> None:
-    await asyncio.get_running_loop().run_in_executor(None, call)
+async def run_in_thread(function: Callable[[], object]) -> None:
+    await asyncio.get_running_loop().run_in_executor(None, function)
 
 
 def configuration_index(cluster: Cluster) -> str:
-    return str(cluster.json("m1", "raft", "get_configuration")["index"])
+    return str(cluster.ctl_json("m1", "raft", "get_configuration")["index"])
 
 
 async def wait_for_index(driver: ConsoleDriver, cluster: Cluster) -> None:
@@ -78,7 +81,7 @@ async def submit_and_expect(driver: ConsoleDriver, *texts: str) -> None:
     assert driver.form_count == 0
 
 
-async def add(driver: ConsoleDriver, cluster: Cluster, key: str, name: str) -> None:
+async def fill_add_form(driver: ConsoleDriver, cluster: Cluster, key: str, name: str) -> None:
     await driver.press(key)
     await driver.write(name)
     await driver.press("tab")
@@ -90,7 +93,7 @@ def member_roles(driver: ConsoleDriver) -> dict[str, tuple[str, str]]:
     return {m["id"]: (m["role"], m["suffrage"]) for m in driver.console.model.members}
 
 
-def leader(driver: ConsoleDriver) -> str | None:
+def leader_id(driver: ConsoleDriver) -> str | None:
     leader_info = driver.console.model.status["leader"]
     return leader_info["id"] if leader_info else None
 
@@ -100,10 +103,10 @@ LEADER, FOLLOWER, NONVOTER = ("leader", "voter"), ("follower", "voter"), ("follo
 
 async def change_members(driver: ConsoleDriver, cluster: Cluster) -> None:
     await driver.wait_text("leader m1 (here)", "voters 1/1")
-    await add(driver, cluster, "a", "m2")
+    await fill_add_form(driver, cluster, "a", "m2")
     await driver.wait_text("voters 1 → 2, quorum 1 → 2")
     await submit_and_expect(driver, "m2 is now a voter")
-    await add(driver, cluster, "n", "m3")
+    await fill_add_form(driver, cluster, "n", "m3")
     await submit_and_expect(driver, "m3 is now a non-voter")
     await driver.wait_until(
         lambda: member_roles(driver) == {"m1": LEADER, "m2": FOLLOWER, "m3": NONVOTER}
@@ -151,7 +154,7 @@ def test_members_are_added_removed_and_leadership_is_transferred(cluster: Cluste
     )
 
 
-async def decide_at_a_follower(driver: ConsoleDriver, cluster: Cluster) -> None:
+async def run_commands_at_follower(driver: ConsoleDriver, cluster: Cluster) -> None:
     """View and decide the leader's held change at a follower."""
     await driver.wait_text("leader m1", "voters 3/3")
     assert not driver.console.model.members[0]["self"]
@@ -169,9 +172,9 @@ async def decide_at_a_follower(driver: ConsoleDriver, cluster: Cluster) -> None:
     await submit(driver)
     await driver.wait_text("Close")
     await reset_view(driver)
-    head = driver.console.model.lbs["www.example.org"].head
+    lb_summary = driver.console.model.lbs["www.example.org"].head
     await driver.wait_until(
-        lambda: head["published"] == ["192.0.2.3"] or _published_count(driver) == 1
+        lambda: lb_summary["published"] == ["192.0.2.3"] or _published_count(driver) == 1
     )
     for endpoint in cluster.endpoints[:2]:
         endpoint.up()
@@ -181,12 +184,12 @@ async def decide_at_a_follower(driver: ConsoleDriver, cluster: Cluster) -> None:
     await driver.write("disk swap")
     # The reply may show the address still in DNS: a machine that stalled withdraws later.
     await submit_and_expect(driver, "drained")
-    await in_thread(lambda: cluster.wait(lambda: published_octets(cluster) == {"1", "2"}))
+    await run_in_thread(lambda: cluster.wait(lambda: published_octets(cluster) == {"1", "2"}))
     await driver.press("w")
     await driver.wait_text("Drained by root until", '(reason "disk swap")')
     await driver.press("escape", "c")
     await submit_and_expect(driver)
-    await in_thread(lambda: cluster.wait(lambda: published_octets(cluster) == {"1", "2", "3"}))
+    await run_in_thread(lambda: cluster.wait(lambda: published_octets(cluster) == {"1", "2", "3"}))
     await reset_view(driver)
     await driver.press("p")
     await driver.write("move")
@@ -223,12 +226,12 @@ async def pause_member(driver: ConsoleDriver, cluster: Cluster) -> None:
 
 async def stop_members(driver: ConsoleDriver, cluster: Cluster) -> None:
     """Kill the leader and another member; the survivor reports that, and accepts no commands."""
-    await in_thread(lambda: cluster.stop("m1", signal.SIGKILL))
+    await run_in_thread(lambda: cluster.stop("m1", signal.SIGKILL))
     await driver.wait_until(lambda: "leader m2" in driver.text or "leader m3" in driver.text)
     await driver.wait_text("voters 2/3", "failure tolerance 0")
     await driver.press("3")
     await driver.wait_text("✗ unreachable")
-    await in_thread(lambda: cluster.stop("m3", signal.SIGKILL))
+    await run_in_thread(lambda: cluster.stop("m3", signal.SIGKILL))
     await driver.wait_text("NO LEADER", "DNS is not being updated")
     await driver.wait_text("voters 1/3, no quorum")
     await driver.press("2", "g", "down", "d")
@@ -248,37 +251,37 @@ def test_console_on_follower_runs_commands_and_survives_leader_loss(
     cluster.leader()
 
     async def scenario(driver: ConsoleDriver) -> None:
-        await decide_at_a_follower(driver, cluster)
+        await run_commands_at_follower(driver, cluster)
         await pause_member(driver, cluster)
         await stop_members(driver, cluster)
 
-    client = DaemonConnection([Client(str(cluster["m2"].socket), 10.0)])
-    asyncio.run(run_console_async(client, scenario, size=(100, 30)))
+    connection = DaemonConnection([Client(str(cluster["m2"].socket), 10.0)])
+    asyncio.run(run_console_async(connection, scenario, size=(100, 30)))
 
 
 @pytest.mark.long
 def test_remote_console_fails_over_to_next_member(tmp_path: Path, cluster: Cluster) -> None:
-    cluster.certificates = make_pki(tmp_path / "pki", "m1", "m2", "m3")
-    pki("issue", "eve", "-role", "operator", "-dir", str(tmp_path / "pki"))
-    names = ("ca.crt", "eve.crt", "eve.key")
-    credentials = Credentials(*(str(tmp_path / "pki" / name) for name in names))
+    cluster.cert_paths_by_member = make_pki(tmp_path / "pki", "m1", "m2", "m3")
+    run_pki("issue", "eve", "-role", "operator", "-dir", str(tmp_path / "pki"))
+    file_names = ("ca.crt", "eve.crt", "eve.key")
+    credentials = Credentials(*(str(tmp_path / "pki" / name) for name in file_names))
     cluster.bootstrap()
     cluster.leader()
     clients = [RemoteClient(s.address, 5.0, credentials) for s in cluster.member_hosts.values()]
-    client = DaemonConnection(clients)
+    connection = DaemonConnection(clients)
 
     async def scenario(driver: ConsoleDriver) -> None:
         await driver.wait_text("leader m1 (here)")
         await driver.press("2", "g", "down", "d")
         await driver.write("disk swap")
-        await in_thread(lambda: cluster.stop("m1", signal.SIGKILL))
+        await run_in_thread(lambda: cluster.stop("m1", signal.SIGKILL))
         await driver.wait_until(lambda: driver.console.model.status["instance_id"] != "m1")
-        await driver.wait_until(lambda: leader(driver) in ("m2", "m3"))
+        await driver.wait_until(lambda: leader_id(driver) in ("m2", "m3"))
         await driver.wait_text("healthy endpoints drop from 3 to 2")
         await submit_and_expect(driver, "drained")
         assert driver.console.model.overrides[0]["by"] == "eve"
 
-    asyncio.run(run_console_async(client, scenario))
+    asyncio.run(run_console_async(connection, scenario))
 
 
 @pytest.fixture
@@ -297,20 +300,20 @@ def test_console_in_tmux_handles_sequence_of_incidents(tmux: Tmux, cluster: Clus
     tmux.wait_text("UNVERIFIED", "leader m1 (here)", "voters 2/2", "no alerts")
     cluster.wait(lambda: published_octets(cluster) == {"1", "2", "3"})
 
-    tmux.keys("a")
-    tmux.write("m3")
-    tmux.keys("Tab")
-    tmux.write(cluster["m3"].address)
+    tmux.send_keys("a")
+    tmux.type_text("m3")
+    tmux.send_keys("Tab")
+    tmux.type_text(cluster["m3"].address)
     tmux.wait_text("voters 2 → 3, quorum 2 → 2", f"add-voter m3 {cluster['m3'].address}")
-    tmux.keys("Tab", "Tab", "Tab", "Enter")
+    tmux.send_keys("Tab", "Tab", "Tab", "Enter")
     tmux.wait_text("m3 is now a voter")
-    tmux.keys("Enter", "3")
+    tmux.send_keys("Enter", "3")
     tmux.wait_text("voters 3/3", "3 of 3 voters up; quorum 2, failure tolerance 1")
-    tmux.keys("G", "t")
+    tmux.send_keys("G", "t")
     tmux.wait_text("Transfer leadership", "m1 steps down, and m3 becomes the leader")
-    tmux.keys("Enter", "Enter")
+    tmux.send_keys("Enter", "Enter")
     tmux.wait_text("m3 is now the leader (term")
-    tmux.keys("Enter", "2")
+    tmux.send_keys("Enter", "2")
     tmux.wait_text("leader m3", "www.example.org", "192.0.2.1", "✓ up", "✓ 3/3 up")
 
     cluster.endpoints[2].down()
@@ -322,18 +325,18 @@ def test_console_in_tmux_handles_sequence_of_incidents(tmux: Tmux, cluster: Clus
         lambda screen: "✓ 3/3 up" in screen and screen.find("192.0.2.1") < screen.find("192.0.2.3")
     )
 
-    tmux.keys("g")
+    tmux.send_keys("g")
     tmux.wait_until(lambda screen: ">   192.0.2.1 " in screen)
-    tmux.keys("d")
+    tmux.send_keys("d")
     tmux.wait_text("Drain", "healthy endpoints drop from 3 to 2", "enter a reason")
-    tmux.write("disk swap")
+    tmux.type_text("disk swap")
     tmux.wait_text("--reason 'disk swap' --for 2h")
-    tmux.keys("Down", "Down", "Down", "Enter")
+    tmux.send_keys("Down", "Down", "Down", "Enter")
     tmux.wait_text("drained", "Close")
     cluster.wait(lambda: published_octets(cluster) == {"2", "3"})
-    tmux.keys("Enter")
+    tmux.send_keys("Enter")
     tmux.wait_text("‖ drained", "out")
-    (override,) = cluster.json("m2", "overrides")
+    (override,) = cluster.ctl_json("m2", "overrides")
     assert (override["kind"], override["reason"]) == ("drain", "disk swap")
 
     tmux.resize(200, 60)
@@ -341,7 +344,7 @@ def test_console_in_tmux_handles_sequence_of_incidents(tmux: Tmux, cluster: Clus
     tmux.resize(80, 24)
     tmux.wait_until(lambda screen: "5 Events ─" not in screen)
     check_reconnect(tmux, cluster)
-    tmux.keys("q")
+    tmux.send_keys("q")
     assert "left with 0" in tmux.wait_text("left with")
 
 
@@ -349,15 +352,15 @@ def check_reconnect(tmux: Tmux, cluster: Cluster) -> None:
     """Kill the watched member, and restart it."""
     cluster.stop("m1")
     tmux.wait_text("STALE", "NO CONNECTION", "‖ drained")
-    tmux.keys("d")
+    tmux.send_keys("d")
     tmux.wait_text("commands are disabled: no connection")
     cluster.start("m1")
     tmux.wait_until(lambda screen: "NO CONNECTION" not in screen and "STALE" not in screen)
     tmux.wait_text("UNVERIFIED")
-    tmux.keys("d")
+    tmux.send_keys("d")
     tmux.wait_text("clear the drain", "health checks apply again")
-    tmux.keys("Enter", "Enter")
+    tmux.send_keys("Enter", "Enter")
     tmux.wait_text("Close")
     cluster.wait(lambda: published_octets(cluster) == {"1", "2", "3"})
-    tmux.keys("Enter")
+    tmux.send_keys("Enter")
     tmux.wait_until(lambda screen: "Close" not in screen)

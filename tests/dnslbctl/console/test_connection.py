@@ -17,7 +17,7 @@ from dnslbctl.client import Broken, Client, NoLeader, Refused, Unreached
 from dnslbctl.console.connection import DaemonConnection
 from tests.dnslbctl.console.fault_proxy import fault_proxy
 from tests.dnslbctl.daemon import running_daemon
-from tests.doubles.operations import entry, ep, lb, make_status
+from tests.doubles.operations import ep, lb, log_entry, make_status
 
 STATUS = make_status(lb("www.example.org", ep("tcp://192.0.2.1:80")))
 
@@ -29,23 +29,25 @@ async def consume_events(events: AsyncGenerator[object, None]) -> None:
 
 def test_requests_return_replies_or_raise_typed_errors(tmp_path: Path) -> None:
     with running_daemon(tmp_path / "s", STATUS) as daemon:
-        client = DaemonConnection([Client(str(daemon.path), 10.0)])
+        connection = DaemonConnection([Client(str(daemon.path), 10.0)])
 
         async def send_requests() -> None:
-            reply = await client.get("/status")
+            reply = await connection.get("/status")
             assert reply.value["instance_id"] == "here"
             assert reply.at == "2026-01-01T00:00:00Z"
-            assert len((await client.get("/endpoints")).value) == 1, "streamed, without a length"
-            command_reply = await client.post("/commands", {"kind": "sync"}, wait_s=5)
+            assert len((await connection.get("/endpoints")).value) == 1, (
+                "streamed, without a length"
+            )
+            command_reply = await connection.post("/commands", {"kind": "sync"}, wait_s=5)
             assert command_reply.value == {"ok": True, "sentences": ["done"]}
             with pytest.raises(Refused, match="unknown load balancer nobody"):
-                await client.get("/why/nobody")
+                await connection.get("/why/nobody")
             daemon.fake_ops.command_reply = CommandRefused("not now")
             with pytest.raises(Refused, match=r"^not now$"):
-                await client.post("/commands", {"kind": "sync"})
+                await connection.post("/commands", {"kind": "sync"})
             daemon.fake_ops.members = ClusterView("candidate", 1, None, ())
             with pytest.raises(NoLeader):
-                await client.post("/commands", {"kind": "sync"})
+                await connection.post("/commands", {"kind": "sync"})
 
         asyncio.run(send_requests())
 
@@ -54,11 +56,11 @@ def test_watch_yields_snapshot_then_events_until_shutdown(tmp_path: Path) -> Non
     with running_daemon(tmp_path / "s", STATUS) as daemon:
 
         async def watch() -> None:
-            client = DaemonConnection([Client(str(daemon.path), 10.0)])
-            async with aclosing(client.watch()) as events:
+            connection = DaemonConnection([Client(str(daemon.path), 10.0)])
+            async with aclosing(connection.watch()) as events:
                 first_event = await anext(events)
                 assert first_event["lbs"]["www.example.org"]["rows"]
-                daemon.emit_event_soon(entry("news"))
+                daemon.emit_event_soon(log_entry("news"))
                 while not (event := await anext(events)).get("events"):
                     pass
                 assert event["events"][0]["message"] == "news"
@@ -77,8 +79,8 @@ def test_interrupted_connection_is_reported(
 
         async def watch() -> None:
             async with fault_proxy(tmp_path / "w", daemon.path) as proxy:
-                client = DaemonConnection([Client(str(proxy.path), 10.0)])
-                async with aclosing(client.watch()) as events:
+                connection = DaemonConnection([Client(str(proxy.path), 10.0)])
+                async with aclosing(connection.watch()) as events:
                     await anext(events)
                     proxy.pause()
                     with pytest.raises(Broken, match=r"has not responded for 0\.3 s"):
@@ -86,23 +88,25 @@ def test_interrupted_connection_is_reported(
                 proxy.resume()
                 proxy.disconnect_on = "POST /v1/commands"
                 with pytest.raises(Unreached, match="may or may not have been executed"):
-                    await client.post("/commands", {"kind": "sync"})
+                    await connection.post("/commands", {"kind": "sync"})
                 assert len(daemon.fake_ops.commands) == 1
                 await proxy.disconnect()
                 with pytest.raises(Unreached, match="does not exist"):
-                    await client.get("/status")
+                    await connection.get("/status")
 
         asyncio.run(watch())
 
 
-Serve = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Coroutine[Any, Any, None]]
+ConnectionHandler = Callable[
+    [asyncio.StreamReader, asyncio.StreamWriter], Coroutine[Any, Any, None]
+]
 RESPONSE_HEAD = b"HTTP/1.1 200 OK\r\nDnslb-Version: 1\r\nDnslb-Time: 2026-01-01T00:00:00Z\r\n"
 
 
-def responding_with(data: bytes) -> Serve:
+def make_responder(response: bytes) -> ConnectionHandler:
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.readuntil(b"\r\n\r\n")
-        writer.write(data)
+        writer.write(response)
         await writer.drain()
         writer.close()
 
@@ -126,7 +130,7 @@ def test_malformed_response_raises_error(
 ) -> None:
     async def send_request() -> None:
         path = tmp_path / "s"
-        async with await asyncio.start_unix_server(responding_with(response), path):
+        async with await asyncio.start_unix_server(make_responder(response), path):
             with pytest.raises(Broken, match=error_pattern):
                 await DaemonConnection([Client(str(path), 10.0)]).get("/status")
 
@@ -150,7 +154,7 @@ def test_malformed_event_stream_raises_error(
     async def watch() -> None:
         path = tmp_path / "s"
         async with await asyncio.start_unix_server(
-            responding_with(RESPONSE_HEAD + b"\r\n" + body), path
+            make_responder(RESPONSE_HEAD + b"\r\n" + body), path
         ):
             with pytest.raises(Broken, match=error_pattern):
                 async for _ in DaemonConnection([Client(str(path), 10.0)]).watch():

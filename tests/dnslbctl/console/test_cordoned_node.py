@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from dnslb.advice.cordons import uncordon_advice
 from dnslb.model.operator_commands import Cordon
-from tests.control.previews import preview
+from tests.control.previews import build_preview
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console
 from tests.dnslbctl.console.sample_data import BUSY_STATUS
 from tests.dnslbctl.daemon import Daemon
@@ -24,7 +24,7 @@ STATUS = replace(
 def test_console_names_the_cordon_and_points_to_kubectl(daemon: Daemon) -> None:
     daemon.fake_ops.set_status(STATUS)
 
-    async def interact(driver: ConsoleDriver) -> None:
+    async def scenario(driver: ConsoleDriver) -> None:
         await driver.press("2", "slash")
         await driver.write("drained")
         await driver.press("enter", "down")
@@ -37,10 +37,10 @@ def test_console_names_the_cordon_and_points_to_kubectl(daemon: Daemon) -> None:
         )
         assert any("being removed" in notification for notification in driver.notifications)
 
-    run_console(daemon.path, interact, size=(200, 50))
+    run_console(daemon.path, scenario, size=(200, 50))
     assert daemon.fake_ops.commands == []
 
 
 def test_preview_forbids_clearing_a_cordon() -> None:
-    preview_result = preview(STATUS, {"kind": "clear", "subjects": ["192.0.2.77"]})
+    preview_result = build_preview(STATUS, {"kind": "clear", "subjects": ["192.0.2.77"]})
     assert preview_result["forbids"] == uncordon_advice(CORDON)

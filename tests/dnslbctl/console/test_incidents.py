@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from dnslb.api.codec import from_time
-from tests.dnslbctl.console.live_cluster import NAMES, WATCHED_MEMBER, LiveCluster
+from tests.dnslbctl.console.live_cluster import IPS_BY_NAME, WATCHED_MEMBER, LiveCluster
 from tests.dnslbctl.console.tmux import CONSOLE_COMMAND, Tmux
-from tests.dnslbctl.console.tmux_viewer import TmuxViewer, environ
+from tests.dnslbctl.console.tmux_viewer import TmuxViewer, theme_environ
 from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
 from tests.system.daemons import Process
@@ -43,14 +43,16 @@ def live_cluster(cluster: LiveCluster) -> LiveCluster:
 
 
 @pytest.fixture
-def open_viewer(live_cluster: LiveCluster, request: pytest.FixtureRequest) -> Iterator[TmuxViewer]:
+def viewer(live_cluster: LiveCluster, request: pytest.FixtureRequest) -> Iterator[TmuxViewer]:
     """Open a new console for each test.
 
     A shared one could still have a dialog open, which its screen does not reliably show while it
     is being resized.
     """
-    socket = live_cluster.cluster[WATCHED_MEMBER].socket
-    tmux = Tmux(live_cluster.directory, *CONSOLE_COMMAND, "--socket", str(socket), **environ())
+    socket_path = live_cluster.cluster[WATCHED_MEMBER].socket
+    tmux = Tmux(
+        live_cluster.directory, *CONSOLE_COMMAND, "--socket", str(socket_path), **theme_environ()
+    )
     try:
         tmux.wait_text("UNVERIFIED", "voters 3/3")
         yield TmuxViewer(tmux, request.node.name.removeprefix("test_").replace("_", "-"))
@@ -59,170 +61,168 @@ def open_viewer(live_cluster: LiveCluster, request: pytest.FixtureRequest) -> It
 
 
 def test_failed_endpoint_is_shown_with_explanation(
-    live_cluster: LiveCluster, open_viewer: TmuxViewer
+    live_cluster: LiveCluster, viewer: TmuxViewer
 ) -> None:
-    live_cluster.servers.close("127.0.2.3")
-    open_viewer.wait_for_text(
+    live_cluster.web_servers.close("127.0.2.3")
+    viewer.wait_for_text(
         "DEGRADED", "39/40", f"127.0.2.3 in {WWW} failed and was withdrawn", "11 of 12"
     )
-    open_viewer.press("w", f"dnslbctl why {WWW}", "127.0.2.3")
+    viewer.press("w", f"dnslbctl why {WWW}", "127.0.2.3")
 
 
 def test_agent_reporting_all_down_is_shown_with_repair_steps(
-    live_cluster: LiveCluster, open_viewer: TmuxViewer
+    live_cluster: LiveCluster, viewer: TmuxViewer
 ) -> None:
-    live_cluster.servers.ignored_marker = b"X-Member: m3\r\n"
-    open_viewer.wait_for_text(
-        "ACTION REQUIRED", "m3 reports all endpoints down", "the host of agent m3"
-    )
-    open_viewer.press(
+    live_cluster.web_servers.ignored_marker = b"X-Member: m3\r\n"
+    viewer.wait_for_text("ACTION REQUIRED", "m3 reports all endpoints down", "the host of agent m3")
+    viewer.press(
         "x", "on m3 (localhost): test an endpoint that other agents report as up", "> curl -vk"
     )
 
 
 def test_mass_outage_is_shown_with_held_changes(
-    live_cluster: LiveCluster, open_viewer: TmuxViewer
+    live_cluster: LiveCluster, viewer: TmuxViewer
 ) -> None:
     live_cluster.cluster.wait(lambda: live_cluster.withdrawal_count() == 0)
-    live_cluster.servers.close(
-        *(a for addresses in NAMES.values() for a in addresses[: len(addresses) * 2 // 3])
+    live_cluster.web_servers.close(
+        *(a for addresses in IPS_BY_NAME.values() for a in addresses[: len(addresses) * 2 // 3])
     )
-    open_viewer.wait_for_text(
+    viewer.wait_for_text(
         "ACTION REQUIRED",
         "15/40",
         "CRITICAL",
         "25 of 40 endpoints failed;",
         "5 withdrawals",
     )
-    open_viewer.tmux.wait_text("x Review")
-    open_viewer.press("x", "dnslbctl drop")
+    viewer.tmux.wait_text("x Review")
+    viewer.press("x", "dnslbctl drop")
 
 
-def test_external_record_edit_is_shown(live_cluster: LiveCluster, open_viewer: TmuxViewer) -> None:
-    live_cluster.edit(WWW, "127.0.2.1", "192.0.2.66")
-    live_cluster.cluster.wait(lambda: live_cluster.published_ips(WWW) == NAMES[WWW])
-    open_viewer.wait_for_text(f"{WWW} A was changed outside dnslb")
-    open_viewer.press("4", WWW, "-1 +11 addresses")
+def test_external_record_edit_is_shown(live_cluster: LiveCluster, viewer: TmuxViewer) -> None:
+    live_cluster.replace_records(WWW, "127.0.2.1", "192.0.2.66")
+    live_cluster.cluster.wait(lambda: live_cluster.published_ips(WWW) == IPS_BY_NAME[WWW])
+    viewer.wait_for_text(f"{WWW} A was changed outside dnslb")
+    viewer.press("4", WWW, "-1 +11 addresses")
 
 
 def test_killed_leader_is_shown_with_repair_steps(
-    live_cluster: LiveCluster, open_viewer: TmuxViewer
+    live_cluster: LiveCluster, viewer: TmuxViewer
 ) -> None:
     leader = live_cluster.kill_leader()
-    open_viewer.wait_for_text(
+    viewer.wait_for_text(
         "ACTION REQUIRED", "voters 2/3", "1 down", "is not responding to the leader"
     )
-    open_viewer.press("x", f"on {leader} (localhost): start it", "> systemctl start dnslb")
-    open_viewer.tmux.keys("Enter")
-    open_viewer.press("3", "✗ unreachable", "failure tolerance 0")
+    viewer.press("x", f"on {leader} (localhost): start it", "> systemctl start dnslb")
+    viewer.tmux.send_keys("Enter")
+    viewer.press("3", "✗ unreachable", "failure tolerance 0")
 
 
 def test_lost_quorum_is_shown_with_repair_steps(
-    live_cluster: LiveCluster, open_viewer: TmuxViewer
+    live_cluster: LiveCluster, viewer: TmuxViewer
 ) -> None:
-    live_cluster.kill("m1", "m3")
-    open_viewer.wait_for_text("NO LEADER", "no quorum", "DNS is not being updated")
-    open_viewer.tmux.wait_text("m2 cannot find a leader")
-    open_viewer.press("x", *(f"on {m} (localhost): start it" for m in ("m1", "m3")))
-    open_viewer.tmux.keys("Enter")
-    open_viewer.press("3", "✗ unreachable", "m1", "m3")
+    live_cluster.kill_members("m1", "m3")
+    viewer.wait_for_text("NO LEADER", "no quorum", "DNS is not being updated")
+    viewer.tmux.wait_text("m2 cannot find a leader")
+    viewer.press("x", *(f"on {m} (localhost): start it" for m in ("m1", "m3")))
+    viewer.tmux.send_keys("Enter")
+    viewer.press("3", "✗ unreachable", "m1", "m3")
 
 
 def test_dns_server_outage_is_shown_with_repair_steps(
-    live_cluster: LiveCluster, open_viewer: TmuxViewer
+    live_cluster: LiveCluster, viewer: TmuxViewer
 ) -> None:
     live_cluster.named.stop()
-    live_cluster.servers.close("127.0.4.4")
-    open_viewer.wait_for_text("CRITICAL", "DNS updates are not possible")
-    open_viewer.press("x", ": start BIND", "> systemctl start named")
+    live_cluster.web_servers.close("127.0.4.4")
+    viewer.wait_for_text("CRITICAL", "DNS updates are not possible")
+    viewer.press("x", ": start BIND", "> systemctl start named")
 
 
-def add(tmux: Tmux, address: str) -> str:
+def try_add_voter(tmux: Tmux, address: str) -> str:
     """Fill in and submit the form, and return the refusal if there is one."""
     tmux.wait_text("Add voter")
-    tmux.write("m4")
-    tmux.keys("Tab")
-    tmux.write(address)
+    tmux.type_text("m4")
+    tmux.send_keys("Tab")
+    tmux.type_text(address)
     tmux.wait_text(f"add-voter m4 {address}")
-    tmux.keys("Tab", "Tab", "Tab", "Enter")
+    tmux.send_keys("Tab", "Tab", "Tab", "Enter")
     screen = tmux.wait_until(lambda screen: "m4 is now a voter" in screen or " ✗ " in screen)
     return "" if "m4 is now a voter" in screen else " ".join(re.split(r"[\s│┃]+", screen))
 
 
-def test_a_fourth_member_is_added(live_cluster: LiveCluster, open_viewer: TmuxViewer) -> None:
+def test_a_fourth_member_is_added(live_cluster: LiveCluster, viewer: TmuxViewer) -> None:
     live_cluster.cluster.start("m4")
     live_cluster.cluster.wait_ready("m4")
-    open_viewer.press("a", "Add voter", "voters 3 → 4, quorum 2 → 3")
+    viewer.press("a", "Add voter", "voters 3 → 4, quorum 2 → 3")
     while (
-        screen := add(open_viewer.tmux, live_cluster.cluster["m4"].address)
-    ) and RETRYABLE_ERROR.search(screen):
-        open_viewer.close_overlay()
-        open_viewer.tmux.keys("a")
-    open_viewer.wait_for_text("m4 is now a voter")
-    open_viewer.tmux.keys("Enter")
-    open_viewer.press("3", "voters 4/4", "m4")
+        refusal := try_add_voter(viewer.tmux, live_cluster.cluster["m4"].address)
+    ) and RETRYABLE_ERROR.search(refusal):
+        viewer.close_overlay()
+        viewer.tmux.send_keys("a")
+    viewer.wait_for_text("m4 is now a voter")
+    viewer.tmux.send_keys("Enter")
+    viewer.press("3", "voters 4/4", "m4")
 
 
-def test_endpoint_is_found_by_filter(open_viewer: TmuxViewer) -> None:
-    open_viewer.tmux.keys("2", "/")
-    open_viewer.tmux.write("127.0.4.7")
-    open_viewer.tmux.keys("Enter")
-    open_viewer.wait_for_text("127.0.4.7 ", "filter: 127.0.4.7")
+def test_endpoint_is_found_by_filter(viewer: TmuxViewer) -> None:
+    viewer.tmux.send_keys("2", "/")
+    viewer.tmux.type_text("127.0.4.7")
+    viewer.tmux.send_keys("Enter")
+    viewer.wait_for_text("127.0.4.7 ", "filter: 127.0.4.7")
 
 
 def test_pause_is_shown_as_reason_for_unpublished_change(
-    live_cluster: LiveCluster, open_viewer: TmuxViewer
+    live_cluster: LiveCluster, viewer: TmuxViewer
 ) -> None:
     args = ("pause", "--reason", "move of the data centre", "--for", "1h")
     assert live_cluster.cluster.ctl(WATCHED_MEMBER, *args).returncode == 0
-    live_cluster.servers.close("127.0.2.5")
-    open_viewer.wait_for_text("PAUSED", "move of the data centre", "resume.", "127.0.2.5")
-    open_viewer.press("p", "Resume DNS updates", "-127.0.2.5")
+    live_cluster.web_servers.close("127.0.2.5")
+    viewer.wait_for_text("PAUSED", "move of the data centre", "resume.", "127.0.2.5")
+    viewer.press("p", "Resume DNS updates", "-127.0.2.5")
 
 
 def test_a_server_is_drained_and_the_drain_extended(
-    live_cluster: LiveCluster, open_viewer: TmuxViewer
+    live_cluster: LiveCluster, viewer: TmuxViewer
 ) -> None:
-    open_viewer.tmux.keys("2", "/")
-    open_viewer.tmux.write("127.0.5.2")
-    open_viewer.tmux.keys("Enter", "Down")
-    open_viewer.press("d", "Drain", "healthy endpoints drop from 6 to 5", "enter a reason")
-    open_viewer.tmux.write("disk swap")
-    open_viewer.tmux.wait_text("'disk swap' --for 2h")
-    open_viewer.tmux.keys("Tab", "Tab", "Tab", "Enter")
-    open_viewer.wait_for_text("drained", "Close")
-    open_viewer.tmux.keys("Enter")
-    open_viewer.wait_for_text("‖ drained", "out")
-    open_viewer.press("d", "Drained", "disk swap", "extend the drain")
-    open_viewer.tmux.keys("Right")
-    open_viewer.tmux.wait_text("'disk swap' --for 2h")
-    open_viewer.tmux.keys("Tab")
-    open_viewer.tmux.write("4h")
-    open_viewer.tmux.wait_text("'disk swap' --for 4h")
-    open_viewer.tmux.keys("Tab", "Tab", "Tab", "Enter")
-    open_viewer.wait_for_text("is drained until", "Close")
-    (override,) = live_cluster.cluster.json(WATCHED_MEMBER, "overrides")
+    viewer.tmux.send_keys("2", "/")
+    viewer.tmux.type_text("127.0.5.2")
+    viewer.tmux.send_keys("Enter", "Down")
+    viewer.press("d", "Drain", "healthy endpoints drop from 6 to 5", "enter a reason")
+    viewer.tmux.type_text("disk swap")
+    viewer.tmux.wait_text("'disk swap' --for 2h")
+    viewer.tmux.send_keys("Tab", "Tab", "Tab", "Enter")
+    viewer.wait_for_text("drained", "Close")
+    viewer.tmux.send_keys("Enter")
+    viewer.wait_for_text("‖ drained", "out")
+    viewer.press("d", "Drained", "disk swap", "extend the drain")
+    viewer.tmux.send_keys("Right")
+    viewer.tmux.wait_text("'disk swap' --for 2h")
+    viewer.tmux.send_keys("Tab")
+    viewer.tmux.type_text("4h")
+    viewer.tmux.wait_text("'disk swap' --for 4h")
+    viewer.tmux.send_keys("Tab", "Tab", "Tab", "Enter")
+    viewer.wait_for_text("is drained until", "Close")
+    (override,) = live_cluster.cluster.ctl_json(WATCHED_MEMBER, "overrides")
     assert from_time(override["expires_at"]) - time.time() > 3 * 3600
 
 
-def test_form_keeps_input_when_terminal_is_resized(open_viewer: TmuxViewer) -> None:
-    open_viewer.press("p", "Pause DNS updates")
-    open_viewer.tmux.write("disk swap")
-    open_viewer.resize(60, 15)
-    open_viewer.tmux.wait_text("disk swap")
-    open_viewer.wait_for_text("disk swap", "--for 30m")
+def test_form_keeps_input_when_terminal_is_resized(viewer: TmuxViewer) -> None:
+    viewer.press("p", "Pause DNS updates")
+    viewer.tmux.type_text("disk swap")
+    viewer.resize(60, 15)
+    viewer.tmux.wait_text("disk swap")
+    viewer.wait_for_text("disk swap", "--for 30m")
 
 
 def test_remote_console_shows_loss_of_a_member(
-    live_cluster: LiveCluster, open_viewer: TmuxViewer
+    live_cluster: LiveCluster, viewer: TmuxViewer
 ) -> None:
     argv = (*CONSOLE_COMMAND, "--leader", live_cluster.cluster.multi_address("m1", "m2", "m3"))
-    remote_console = Tmux(live_cluster.directory, *argv, **environ())
+    remote_console = Tmux(live_cluster.directory, *argv, **theme_environ())
     try:
         remote_console.wait_text("UNVERIFIED", "voters 3/3")
-        live_cluster.kill("m1")
+        live_cluster.kill_members("m1")
         TmuxViewer(remote_console, "a-member-from-elsewhere").wait_for_text("voters 2/3", "1 down")
-        remote_console.keys("q")
+        remote_console.send_keys("q")
         remote_console.wait_text("left with 0")
     finally:
         remote_console.close()
@@ -230,7 +230,7 @@ def test_remote_console_shows_loss_of_a_member(
 
 def test_monochrome_ascii_terminal_shows_failed_endpoint(live_cluster: LiveCluster) -> None:
     """Neither colours nor signs beyond ASCII."""
-    live_cluster.servers.close("127.0.3.5")
+    live_cluster.web_servers.close("127.0.3.5")
     argv = (*CONSOLE_COMMAND, "--socket", str(live_cluster.cluster[WATCHED_MEMBER].socket))
     ascii_console = Tmux(live_cluster.directory, *argv, TERM="vt100", NO_COLOR="1", DNSLB_ASCII="1")
     try:
@@ -248,9 +248,9 @@ def test_the_demo_is_watched_in_the_console(tmp_path: Path) -> None:
         demo = Process("demo", "--duration", str(2 * WAIT_TIMEOUT_S), stdout=output, stderr=output)
     try:
         wait_for(tuple, lambda: "Press Ctrl-C to stop" in output_path.read_text())
-        _, offer_line, command, *_ = output_path.read_text().splitlines()
-        assert offer_line == "To watch it in the console, run in another terminal:"
-        console = Tmux(tmp_path, *CONSOLE_COMMAND, *command.split()[1:], **environ())
+        _, hint_line, command, *_ = output_path.read_text().splitlines()
+        assert hint_line == "To watch it in the console, run in another terminal:"
+        console = Tmux(tmp_path, *CONSOLE_COMMAND, *command.split()[1:], **theme_environ())
         try:
             # The demo's failures last only seconds, so a slow machine could miss them.
             TmuxViewer(console, "demo").wait_for_text("www.demo.test", "voters 3/3")

@@ -34,9 +34,11 @@ def test_no_key_of_a_read_only_console_changes_anything(
                         assert "READ-ONLY" in driver.rows()[0]
                 assert any("read-only" in notification for notification in driver.notifications)
 
-            client = DaemonConnection([Client(str(proxy.path), 10.0)], read_only=True)
-            await run_console_async(client, interact, read_only=True)
-            assert not [request_line for request_line in proxy.requests if "POST" in request_line]
+            connection = DaemonConnection([Client(str(proxy.path), 10.0)], read_only=True)
+            await run_console_async(connection, interact, read_only=True)
+            assert not [
+                request_line for request_line in proxy.request_lines if "POST" in request_line
+            ]
 
     asyncio.run(main())
     assert [path.name for path in tmp_path.glob("*.txt")] == []
@@ -47,19 +49,19 @@ def test_the_screen_is_saved_as_text(
 ) -> None:
     monkeypatch.chdir(tmp_path)
 
-    def saved_text() -> str:
+    def consume_saved_text() -> str:
         (path,) = tmp_path.glob("dnslb-*.txt")
         return path.rename(tmp_path / "read").read_text()
 
     async def interact(driver: ConsoleDriver) -> None:
         await driver.press("e")
         assert f"saved as {tmp_path}/dnslb-" in driver.notifications[0]
-        text = saved_text()
+        text = consume_saved_text()
         assert "ACTION REQUIRED" in text
         assert "ams-3 has been silent" in text
         await driver.press("w")
         await driver.wait_text("in DNS   198.51.100.10")
         await driver.press("e")
-        assert "in DNS   198.51.100.10" in saved_text()
+        assert "in DNS   198.51.100.10" in consume_saved_text()
 
     run_console(daemon.path, interact)

@@ -46,7 +46,7 @@ def model_with_alert(alert: StatusAlert, cluster: ClusterView = RAFT_VIEW) -> Vi
 
 
 @pytest.mark.parametrize(
-    ("alert", "cluster", "expected"),
+    ("alert", "cluster", "expected_commands_by_purpose"),
     [
         (
             make_alert("warning", "raft-silent", "ams-3"),
@@ -130,7 +130,7 @@ def model_with_alert(alert: StatusAlert, cluster: ClusterView = RAFT_VIEW) -> Vi
     ],
 )
 def test_repair_steps_name_the_host_to_run_on(
-    alert: StatusAlert, cluster: ClusterView, expected: dict[str, str]
+    alert: StatusAlert, cluster: ClusterView, expected_commands_by_purpose: dict[str, str]
 ) -> None:
     model = model_with_alert(alert, cluster)
     [alert_message] = model.status["attention"]
@@ -141,7 +141,7 @@ def test_repair_steps_name_the_host_to_run_on(
         == REPAIR
     )
     steps = RecoveryAdvisor(model).steps_for(alert_message)
-    for purpose, command in expected.items():
+    for purpose, command in expected_commands_by_purpose.items():
         assert any(
             s.purpose.startswith(purpose) and s.command.startswith(command) for s in steps
         ), steps

@@ -17,9 +17,9 @@ from dnslbctl.client import Failed, RemoteClient, Unreached
 from dnslbctl.connection.session import CommandSession
 from dnslbctl.console.connection import DaemonConnection
 from dnslbctl.tls import Credentials
-from tests.dnslbctl.console.actions import drain, submit
+from tests.dnslbctl.console.actions import fill_drain_form, submit
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console_async
-from tests.dnslbctl.console.sample_data import BUSY_STATUS, ENTRIES, RAFT_VIEW
+from tests.dnslbctl.console.sample_data import BUSY_STATUS, LOG_ENTRIES, RAFT_VIEW
 from tests.dnslbctl.members import Member, Pki, running_members
 from tests.doubles.operations import FakeOperations
 
@@ -27,16 +27,16 @@ from tests.doubles.operations import FakeOperations
 @pytest.fixture(scope="module")
 def pki(tmp_path_factory: pytest.TempPathFactory) -> Pki:
     new_pki = Pki(tmp_path_factory.mktemp("pki"))
-    new_pki.member("fra-1", "127.0.0.1")
+    new_pki.issue_member_certificate("fra-1", "127.0.0.1")
     new_pki.issue(CertificateRequest("alice", "operator", ()))
     return new_pki
 
 
 @pytest.fixture
 def member(tmp_path: Path, pki: Pki) -> Iterator[Member]:
-    files = TlsFiles(*(pki.directory / name for name in ("ca.crt", "fra-1.crt", "fra-1.key")))
+    tls_files = TlsFiles(*(pki.directory / name for name in ("ca.crt", "fra-1.crt", "fra-1.key")))
     tls_member = Member(
-        tmp_path / "s", files, fake_ops=FakeOperations(BUSY_STATUS, ENTRIES, RAFT_VIEW)
+        tmp_path / "s", tls_files, fake_ops=FakeOperations(BUSY_STATUS, LOG_ENTRIES, RAFT_VIEW)
     )
     with running_members(tls_member):
         yield tls_member
@@ -47,31 +47,31 @@ def alice_credentials(pki: Pki) -> Credentials:
 
 
 def test_console_watches_and_sends_commands_over_tls(member: Member, pki: Pki) -> None:
-    client = DaemonConnection([RemoteClient(member.address, 10.0, alice_credentials(pki))])
+    connection = DaemonConnection([RemoteClient(member.address, 10.0, alice_credentials(pki))])
 
     async def interact(driver: ConsoleDriver) -> None:
-        await drain(driver)
+        await fill_drain_form(driver)
         await submit(driver)
         await driver.wait_text("done", "Close")
         await driver.press("enter", "w")
         await driver.wait_text("dnslbctl why www.example.org", "in DNS   192.0.2.10")
 
-    asyncio.run(run_console_async(client, interact))
+    asyncio.run(run_console_async(connection, interact))
     ((command, _),) = member.fake_ops.commands
     assert (command.kind, command.by) == ("drain", "alice")
 
 
 def test_without_tls_command_is_sent_through_control_socket(tmp_path: Path) -> None:
-    member = Member(tmp_path / "s", fake_ops=FakeOperations(BUSY_STATUS, ENTRIES, RAFT_VIEW))
+    member = Member(tmp_path / "s", fake_ops=FakeOperations(BUSY_STATUS, LOG_ENTRIES, RAFT_VIEW))
     with running_members(member):
-        client = DaemonConnection([RemoteClient(member.address, 10.0)])
+        connection = DaemonConnection([RemoteClient(member.address, 10.0)])
 
         async def interact(driver: ConsoleDriver) -> None:
-            await drain(driver)
+            await fill_drain_form(driver)
             await submit(driver)
             await driver.wait_text("done", "Close")
 
-        asyncio.run(run_console_async(client, interact))
+        asyncio.run(run_console_async(connection, interact))
     assert len(member.fake_ops.commands) == 1
 
 
@@ -91,38 +91,40 @@ def test_connection_errors_match_those_of_the_cli(member: Member, pki: Pki) -> N
 
 
 def test_a_thread_s_failure_is_raised_where_it_is_awaited(member: Member, pki: Pki) -> None:
-    client = DaemonConnection([RemoteClient(member.address, 10.0, alice_credentials(pki))])
+    connection = DaemonConnection([RemoteClient(member.address, 10.0, alice_credentials(pki))])
     with pytest.raises(Failed, match="unknown load balancer nobody"):
-        asyncio.run(client.get("/why/nobody"))
+        asyncio.run(connection.get("/why/nobody"))
 
 
 def test_console_fails_over_to_next_member_and_sends_commands_there(tmp_path: Path) -> None:
     """Commands go to that member too."""
     (tmp_path / "b").mkdir()
-    first_member = Member(tmp_path / "s", fake_ops=FakeOperations(BUSY_STATUS, ENTRIES, RAFT_VIEW))
+    first_member = Member(
+        tmp_path / "s", fake_ops=FakeOperations(BUSY_STATUS, LOG_ENTRIES, RAFT_VIEW)
+    )
     second_member = Member(
-        tmp_path / "b" / "s", fake_ops=FakeOperations(BUSY_STATUS, ENTRIES, RAFT_VIEW)
+        tmp_path / "b" / "s", fake_ops=FakeOperations(BUSY_STATUS, LOG_ENTRIES, RAFT_VIEW)
     )
     with running_members(second_member), ExitStack() as stack:
         stack.enter_context(running_members(first_member))
         first_client, second_client = (
             RemoteClient(member.address, 10.0) for member in (first_member, second_member)
         )
-        client = DaemonConnection([first_client, second_client])
+        connection = DaemonConnection([first_client, second_client])
 
         async def interact(driver: ConsoleDriver) -> None:
             assert driver.console.feed.client.path == first_member.address
-            await drain(driver)
+            await fill_drain_form(driver)
             await asyncio.to_thread(stack.close)
             await driver.wait_until(
-                lambda: client.path == second_member.address and not driver.console.feed.offline
+                lambda: connection.path == second_member.address and not driver.console.feed.offline
             )
             await driver.wait_text("healthy endpoints drop from 3 to 2")
             assert "disk swap" in driver.text, "the form is still there, with what was typed"
             await submit(driver)
             await driver.wait_text("done", "Close")
 
-        asyncio.run(run_console_async(client, interact))
+        asyncio.run(run_console_async(connection, interact))
     assert (len(first_member.fake_ops.commands), len(second_member.fake_ops.commands)) == (0, 1)
 
 
@@ -130,11 +132,11 @@ def test_console_connects_to_any_reachable_member_without_leader(tmp_path: Path)
     """Without a leader, the operator needs the cluster's status most."""
     leaderless_cluster = replace(RAFT_VIEW, role="candidate", leader=None)
     member = Member(
-        tmp_path / "s", fake_ops=FakeOperations(BUSY_STATUS, ENTRIES, leaderless_cluster)
+        tmp_path / "s", fake_ops=FakeOperations(BUSY_STATUS, LOG_ENTRIES, leaderless_cluster)
     )
     with running_members(member):
-        call = cli.parse(["--leader", f"multi:///127.0.0.1:1,{member.address}"])
-        connection = DaemonConnection(CommandSession(call).console_clients())
+        invocation = cli.parse(["--leader", f"multi:///127.0.0.1:1,{member.address}"])
+        connection = DaemonConnection(CommandSession(invocation).console_clients())
         assert connection.path == member.address
 
         async def interact(driver: ConsoleDriver) -> None:

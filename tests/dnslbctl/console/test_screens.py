@@ -103,7 +103,7 @@ def test_screen_matches_golden_with_delayed_message_handling(
 
 
 def test_forms_and_pages_match_golden_screens(daemon: Daemon) -> None:
-    steps: list[tuple[str, tuple[str, ...]]] = [
+    keys_per_screen: list[tuple[str, tuple[str, ...]]] = [
         ("drain", ("2", "down", "down", "d")),
         ("force", ("2", "f")),
         ("pause", ("2", "p")),
@@ -117,7 +117,7 @@ def test_forms_and_pages_match_golden_screens(daemon: Daemon) -> None:
     ]
 
     async def interact(driver: ConsoleDriver) -> None:
-        for name, keys in steps:
+        for name, keys in keys_per_screen:
             await driver.press(*keys)
             await driver.wait_until(lambda: "loading" not in driver.text)
             assert_matches_golden(driver, name)
@@ -192,9 +192,9 @@ def test_no_color_mode_renders_without_colour(
         fill_colours = {*re.findall(r"fill[:=] ?\"?(#[0-9a-f]{6})", svg)}
         fill_colours -= {"#ff5f57", "#febc2e", "#28c840"}
         assert len(fill_colours) > 2
-        for code in fill_colours:
-            red, green, blue = Color.parse(code).rgb
-            assert max(red, green, blue) - min(red, green, blue) <= 3, code
+        for hex_colour in fill_colours:
+            red, green, blue = Color.parse(hex_colour).rgb
+            assert max(red, green, blue) - min(red, green, blue) <= 3, hex_colour
         assert "[ACTION REQUIRED]" in driver.text
         assert "[2 Endpoints]" in driver.text
 
@@ -224,16 +224,18 @@ def test_paused_screen_matches_golden(daemon: Daemon) -> None:
 
 def test_failed_addresses_still_in_dns_are_shown_prominently(daemon: Daemon) -> None:
     """They appear with the other information that must not be overlooked."""
-    shop = BUSY_STATUS.loadbalancers["shop.example.org"]
+    shop_lb = BUSY_STATUS.loadbalancers["shop.example.org"]
     down_since = {"198.51.100.10": NOW_WALL - 671, "198.51.100.11": NOW_WALL - 2}
-    lbs = {**BUSY_STATUS.loadbalancers, shop.name: replace(shop, down_since=down_since)}
+    lbs = {**BUSY_STATUS.loadbalancers, shop_lb.name: replace(shop_lb, down_since=down_since)}
     daemon.fake_ops.set_status(replace(BUSY_STATUS, loadbalancers=lbs, gate="no full round yet"))
 
     async def interact(driver: ConsoleDriver) -> None:
         expected_text = "3 failed addresses are in DNS for shop.example.org and api.example.org."
         await driver.wait_text(expected_text, "no full round yet")
-        just_failed_lb = replace(shop, down_since={"198.51.100.11": NOW_WALL - 2})
-        daemon.fake_ops.set_status(replace(BUSY_STATUS, loadbalancers={shop.name: just_failed_lb}))
+        just_failed_lb = replace(shop_lb, down_since={"198.51.100.11": NOW_WALL - 2})
+        daemon.fake_ops.set_status(
+            replace(BUSY_STATUS, loadbalancers={shop_lb.name: just_failed_lb})
+        )
         await driver.wait_text("impact      clients are affected: some clients of shop")
         assert "in DNS for" not in driver.text
 
@@ -327,24 +329,24 @@ def test_uptime_advances_without_status_updates(daemon: Daemon) -> None:
 
 
 @pytest.mark.parametrize(
-    ("names", "expected_titles"),
+    ("agent_names", "expected_titles"),
     [
         (("identifier_1", "identifier_2"), ["…tifier_1", "…tifier_2"]),
         (("fra-1", "ams-3"), ["fra-1", "ams-3"]),
     ],
 )
 def test_agent_column_titles_are_distinct(
-    names: tuple[str, ...], expected_titles: list[str]
+    agent_names: tuple[str, ...], expected_titles: list[str]
 ) -> None:
     model = ViewModel()
-    model.agents = [{"name": name} for name in names]  # type: ignore[typeddict-item]
+    model.agents = [{"name": name} for name in agent_names]  # type: ignore[typeddict-item]
     titles = [
         column.title
         for column in pane_columns(
             "endpoints", RowFormatter(model, Terminal(width=120, colour=True, unicode=True)), 120
         )
     ]
-    assert titles[2 : 2 + len(names)] == expected_titles
+    assert titles[2 : 2 + len(agent_names)] == expected_titles
 
 
 def test_the_column_of_one_agent_s_votes_is_called_vote() -> None:
@@ -364,15 +366,15 @@ def test_the_column_of_one_agent_s_votes_is_called_vote() -> None:
 def test_waiting_member_shows_what_to_do(daemon: Daemon) -> None:
     local_member = MemberView("fra-1", "10.20.1.5:3648", "nonvoter", "waiting", True, "0.1.0")
     daemon.fake_ops.members = ClusterView("waiting", None, None, (local_member,))
-    step = "at a member: dnslbctl raft add_voter fra-1 10.20.1.5:3648 0"
+    advice = "at a member: dnslbctl raft add_voter fra-1 10.20.1.5:3648 0"
     waiting_alert = StatusAlert(
-        "info", "raft-waiting", "fra-1", NOW_WALL, "fra-1 waits to be added", step
+        "info", "raft-waiting", "fra-1", NOW_WALL, "fra-1 waits to be added", advice
     )
     daemon.fake_ops.set_status(replace(BUSY_STATUS, attention=(waiting_alert,)))
 
     async def interact(driver: ConsoleDriver) -> None:
         text = " ".join(driver.text.split())
-        assert f"fra-1 is waiting to be added to a cluster. At {step[3:]}" in text
+        assert f"fra-1 is waiting to be added to a cluster. At {advice[3:]}" in text
         assert "voters" not in driver.rows()[0]
 
     run_console(daemon.path, interact)

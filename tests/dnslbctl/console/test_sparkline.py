@@ -17,14 +17,14 @@ from dnslbctl.text import sparkline
 from dnslbctl.text.output import Terminal
 from tests.control.watch_streams import watch_state
 from tests.dnslbctl.console.watch_events import event_data
-from tests.doubles.operations import NOW_WALL, change, ep, lb, make_status
+from tests.doubles.operations import NOW_WALL, ep, lb, make_change, make_status
 
 NAME = "www.example.org"
 CURRENT_MINUTE = int(NOW_WALL // 60)
 
 
 @pytest.mark.parametrize(
-    ("values", "unicode_text", "ascii_text"),
+    ("up_fractions", "unicode_text", "ascii_text"),
     [
         ([], "", ""),
         ([None, 1, 1, 0, 0, 1], "·▁▁██▁", "?__DD_"),
@@ -33,33 +33,33 @@ CURRENT_MINUTE = int(NOW_WALL // 60)
     ],
 )
 def test_health_sparkline_marks_minutes_with_failures(
-    values: list[float | None], unicode_text: str, ascii_text: str
+    up_fractions: list[float | None], unicode_text: str, ascii_text: str
 ) -> None:
-    assert sparkline.health_sparkline(values, use_unicode=True) == unicode_text
-    assert sparkline.health_sparkline(values, use_unicode=False) == ascii_text
+    assert sparkline.health_sparkline(up_fractions, use_unicode=True) == unicode_text
+    assert sparkline.health_sparkline(up_fractions, use_unicode=False) == ascii_text
 
 
 def test_duration_sparkline_uses_fixed_scale() -> None:
-    seconds = [0, 0.4, 0.5, 1.2, 3, 7, 12, 45, 60, 4000]
-    assert sparkline.duration_sparkline(seconds, use_unicode=True) == "▁▁▂▃▄▅▆▇██"
-    assert sparkline.duration_sparkline(seconds, use_unicode=False) == "1123456788"
+    durations_s = [0, 0.4, 0.5, 1.2, 3, 7, 12, 45, 60, 4000]
+    assert sparkline.duration_sparkline(durations_s, use_unicode=True) == "▁▁▂▃▄▅▆▇██"
+    assert sparkline.duration_sparkline(durations_s, use_unicode=False) == "1123456788"
 
 
-def model_of(status: Status) -> ViewModel:
+def make_view_model(status: Status) -> ViewModel:
     model = ViewModel()
     model.apply_event(event_data(b"".join(snapshot_chunks(1, watch_state(status)))))
     return model
 
 
-def history(status: Status) -> RecentVotes:
+def make_vote_history(status: Status) -> RecentVotes:
     """Build a history in which the second endpoint failed three minutes ago, earlier for
     one agent.
     """
-    recent_votes, all_up, half_up = RecentVotes(), bytes([UP, UP]), bytes([UP, DOWN])
+    recent_votes, all_up_votes, half_up_votes = RecentVotes(), bytes([UP, UP]), bytes([UP, DOWN])
     for ago_s, votes in (
-        (600, (all_up, all_up, all_up)),
-        (420, (half_up, all_up, all_up)),
-        (180, (half_up, half_up, half_up)),
+        (600, (all_up_votes, all_up_votes, all_up_votes)),
+        (420, (half_up_votes, all_up_votes, all_up_votes)),
+        (180, (half_up_votes, half_up_votes, half_up_votes)),
     ):
         votes_by_agent = dict(zip(("a1", "a2", "a3"), votes, strict=True))
         recent_votes = recent_votes.with_votes(votes_by_agent, status.monitors, NOW_WALL - ago_s)
@@ -68,8 +68,8 @@ def history(status: Status) -> RecentVotes:
 
 def test_console_extrapolates_history_like_the_daemon() -> None:
     status = make_status(lb(NAME, ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down")))
-    recent_votes = history(status)
-    lb_model = model_of(replace(status, recent=recent_votes)).lbs[NAME]
+    recent_votes = make_vote_history(status)
+    lb_model = make_view_model(replace(status, recent=recent_votes)).lbs[NAME]
     for minutes_later in (0, 1, 7, 40):
         daemon_history = recent_votes.advanced_to(NOW_WALL + 60 * minutes_later)
         for index, row in enumerate(lb_model.rows):
@@ -84,7 +84,7 @@ def test_console_extrapolates_history_like_the_daemon() -> None:
 def test_sparkline_column_is_hidden_for_older_daemon() -> None:
     status = make_status(lb(NAME, ep("tcp://192.0.2.1:80")))
     for has_history in (True, False):
-        model = model_of(status)
+        model = make_view_model(status)
         model.has_history = has_history
         formatter = RowFormatter(model, Terminal(width=80, colour=True, unicode=True))
         titles = [column.title for column in pane_columns("endpoints", formatter, 78)]
@@ -96,19 +96,19 @@ def test_sparkline_column_is_hidden_for_older_daemon() -> None:
 def test_a_returning_endpoint_shows_when_it_counts_again() -> None:
     view = ep("tcp://192.0.2.1:80", counts_as="dead", published=False, settles_wall=NOW_WALL + 12)
     formatter = RowFormatter(
-        model_of(make_status(lb(NAME, view))), Terminal(width=80, colour=True, unicode=True)
+        make_view_model(make_status(lb(NAME, view))), Terminal(width=80, colour=True, unicode=True)
     )
     formatter.now_s = NOW_WALL + 2
     assert formatter.endpoint((NAME, "tcp://192.0.2.1:80"))[1] == ("✓ up in 10s", "ok")
 
 
 def test_strip_shows_the_failover_times_that_the_daemon_measured() -> None:
-    newer_change = change(
+    newer_change = make_change(
         "a", applied_wall=NOW_WALL - 22, published_wall=NOW_WALL - 20, failed_to_applied_s=8
     )
-    older_change = change("b", applied_wall=NOW_WALL - 90, failed_to_applied_s=3)
-    drain_change = change("c", cause="operator", applied_wall=NOW_WALL - 8)
-    model = model_of(
+    older_change = make_change("b", applied_wall=NOW_WALL - 90, failed_to_applied_s=3)
+    drain_change = make_change("c", cause="operator", applied_wall=NOW_WALL - 8)
+    model = make_view_model(
         make_status(
             lb(NAME, ep("tcp://192.0.2.1:80")), changes=(drain_change, newer_change, older_change)
         )

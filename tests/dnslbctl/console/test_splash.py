@@ -46,15 +46,15 @@ def test_splash_shows_status_and_restores_screen_if_console_does_not_start(
 def test_response_that_arrives_after_the_console_starts_is_not_shown(
     daemon: Daemon, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    may_respond, thread_count = threading.Event(), threading.active_count()
+    respond_event, thread_count = threading.Event(), threading.active_count()
 
     class SlowClient(Client):
         def get(self, target: str) -> Reply:
-            may_respond.wait()
+            respond_event.wait()
             return super().get(target)
 
     splash_screen = SplashScreen(SlowClient(str(daemon.path), 10.0), TERMINAL)
     splash_screen.stop_drawing()
-    may_respond.set()
+    respond_event.set()
     assert any(threading.active_count() <= thread_count for _ in poll_attempts())
     assert capsys.readouterr().out == ""

@@ -11,15 +11,15 @@ from textual.dom import DOMNode
 from dnslbctl.console import app
 
 
-def class_names(base: type) -> Iterator[str]:
+def class_tree_names(base: type) -> Iterator[str]:
     yield base.__name__
     for subclass in base.__subclasses__():
-        yield from class_names(subclass)
+        yield from class_tree_names(subclass)
 
 
 def test_every_type_selector_names_a_widget_class() -> None:
     text = Path(app.__file__).with_name("app.tcss").read_text()
-    selectors = re.sub(r"(?s)/\*.*?\*/|\{.*?\}", " ", text)
-    type_selectors = set(re.findall(r"\b[A-Z]\w+", selectors))
+    selector_text = re.sub(r"(?s)/\*.*?\*/|\{.*?\}", " ", text)
+    type_selectors = set(re.findall(r"\b[A-Z]\w+", selector_text))
     assert "FormScreen" in type_selectors
-    assert type_selectors - set(class_names(DOMNode)) == set()
+    assert type_selectors - set(class_tree_names(DOMNode)) == set()

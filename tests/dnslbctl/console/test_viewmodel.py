@@ -20,18 +20,18 @@ from dnslbctl.state.viewmodel import EndpointRow, ViewModel
 from dnslbctl.text.display_terms import RenderContext
 from dnslbctl.text.output import Terminal
 from tests.control.watch_streams import watch_state, with_votes
-from tests.dnslbctl.console.watch_events import event_data, request_preview, snapshot
-from tests.doubles.operations import NOW, NOW_WALL, change, ep, lb, make_status
+from tests.dnslbctl.console.watch_events import event_data, populate_previews, snapshot_event
+from tests.doubles.operations import NOW, NOW_WALL, ep, lb, make_change, make_status
 
 
-def balancer(index: int, rng: random.Random) -> LoadBalancerView:
+def random_lb_view(index: int, rng: random.Random) -> LoadBalancerView:
     state_choices: tuple[VerdictState, ...] = ("up", "up", "down", "unknown")
     states = [rng.choice(state_choices) for _ in range(rng.randrange(1, 4))]
     endpoints = [ep(f"tcp://10.0.{index}.{i}:80", state) for i, state in enumerate(states, 1)]
     return lb(f"n{index}", *endpoints, state="healthy" if {*states} == {"up"} else "degraded")
 
 
-def events(
+def watch_event_between(
     old_state: WatchState, new_state: WatchState, endpoint_index: EndpointIndex, seq: int
 ) -> dict[str, Any]:
     delta = delta_between(old_state, new_state, endpoint_index)
@@ -59,7 +59,7 @@ def model_contents(model: ViewModel) -> object:
 
 def test_applying_deltas_equals_fresh_snapshot() -> None:
     rng = random.Random(7)
-    status: Status = make_status(*(balancer(i, rng) for i in range(5)))
+    status: Status = make_status(*(random_lb_view(i, rng) for i in range(5)))
     endpoint_index = EndpointIndex()
     list(endpoint_index.rebuild(status))
     old_state = watch_state(status)
@@ -74,7 +74,7 @@ def test_applying_deltas_equals_fresh_snapshot() -> None:
             case 0:  # another configuration
                 name = rng.choice(names)
                 views = [v for v in lbs.values() if v.name != name or len(lbs) < 3]
-                views.append(balancer(rng.randrange(9, 15), rng))
+                views.append(random_lb_view(rng.randrange(9, 15), rng))
                 status = make_status(*{v.name: v for v in views}.values())
                 list(endpoint_index.rebuild(status))
             case 1:
@@ -88,7 +88,7 @@ def test_applying_deltas_equals_fresh_snapshot() -> None:
             case 3:
                 states = ("pending", "held", "applied", "published")
                 state = rng.choice(states)
-                status = replace(status, changes=(change(state=state),))
+                status = replace(status, changes=(make_change(state=state),))
             case 4:
                 view = lbs[rng.choice(names)]
                 rows = tuple(
@@ -98,7 +98,7 @@ def test_applying_deltas_equals_fresh_snapshot() -> None:
                 changed_view = replace(view, draw=lambda rows=rows: rows)  # type: ignore[misc]
                 status = with_votes(status, {}, **{view.name: changed_view})
         new_state = watch_state(status, step)
-        event = events(old_state, new_state, endpoint_index, step)
+        event = watch_event_between(old_state, new_state, endpoint_index, step)
         delta_count += "row" not in event
         model.apply_event(event)
         fresh_model = ViewModel()
@@ -111,7 +111,7 @@ def test_applying_deltas_equals_fresh_snapshot() -> None:
 def test_apply_returns_the_parts_that_changed() -> None:
     status = make_status(lb("a", ep("tcp://192.0.2.1:80")))
     model = ViewModel()
-    changed_parts = model.apply_event(snapshot(status))
+    changed_parts = model.apply_event(snapshot_event(status))
     assert changed_parts == {
         *("status", "agents", "members", "changes", "orders", "events", "rows", "names")
     }
@@ -127,12 +127,15 @@ def test_rows_are_read_by_the_names_of_their_fields() -> None:
     assert EndpointRow._fields == WATCH_ROW
     status = make_status(lb("a", ep("tcp://192.0.2.1:80", "down")))
     reference_model = ViewModel()
-    reference_model.apply_event(snapshot(status))
-    for names in ([*WATCH_ROW, "new"], ["new", *reversed(WATCH_ROW)]):
-        event = snapshot(status)
-        values = {**dict(zip(WATCH_ROW, event["lbs"]["a"]["rows"][0], strict=True)), "new": 1}
-        event["row"] = names
-        event["lbs"]["a"]["rows"] = [[values[name] for name in names]]
+    reference_model.apply_event(snapshot_event(status))
+    for field_names in ([*WATCH_ROW, "new"], ["new", *reversed(WATCH_ROW)]):
+        event = snapshot_event(status)
+        values_by_field = {
+            **dict(zip(WATCH_ROW, event["lbs"]["a"]["rows"][0], strict=True)),
+            "new": 1,
+        }
+        event["row"] = field_names
+        event["lbs"]["a"]["rows"] = [[values_by_field[name] for name in field_names]]
         model = ViewModel()
         model.apply_event(event)
         assert model.lbs["a"].rows == reference_model.lbs["a"].rows
@@ -144,7 +147,7 @@ def endpoint_at_site(url: str, site: str, state: VerdictState = "up") -> Endpoin
 
 
 def test_site_is_none_with_older_daemon() -> None:
-    event = snapshot(make_status(lb("a", endpoint_at_site("tcp://192.0.2.1:80", "fra"))))
+    event = snapshot_event(make_status(lb("a", endpoint_at_site("tcp://192.0.2.1:80", "fra"))))
     model = ViewModel()
     model.apply_event(event)
     assert [row.site for row in model.lbs["a"].rows] == ["fra"]
@@ -163,12 +166,12 @@ def test_a_whole_site_can_be_drained() -> None:
         lb("a", endpoint_at_site(first_url, "fra"), endpoint_at_site(shared_url, "ams")),
         lb("b", endpoint_at_site(first_url, "fra"), endpoint_at_site(shared_url, "ams", "down")),
     )
-    model.apply_event(snapshot(status))
+    model.apply_event(snapshot_event(status))
     row = model.lbs["a"].rows[0]
     form = drain_form(("a", row.id), row)
-    request_preview(form, model, status)
-    values = {"which": "site", "reason": "power", "for": "2h"}
-    evaluation = form.evaluate(values, model)
+    populate_previews(form, model, status)
+    form_values = {"which": "site", "reason": "power", "for": "2h"}
+    evaluation = form.evaluate(form_values, model)
     assert evaluation.request.body["subjects"] == ["site:fra"]
     assert "lb" not in evaluation.request.body
     assert evaluation.needs_confirmation
@@ -176,7 +179,7 @@ def test_a_whole_site_can_be_drained() -> None:
     effects_text = "\n".join(text for line in evaluation.effects for text, _ in line)
     assert "2 endpoints from 2 names" in effects_text
     assert "the site stays in DNS for b:" in effects_text
-    endpoint_evaluation = form.evaluate({**values, "which": "endpoint"}, model)
+    endpoint_evaluation = form.evaluate({**form_values, "which": "endpoint"}, model)
     assert endpoint_evaluation.request.body["subjects"] == [row.id]
 
 
@@ -185,8 +188,8 @@ def test_extending_site_drain_keeps_its_original_scope() -> None:
         override = Override(scope, "site:fra", "drain", "power", "kim", NOW_WALL, NOW_WALL + 60)
         view = endpoint_at_site("tcp://192.0.2.1:80", "fra")._replace(override=override)
         model = ViewModel()
-        operator = OperatorState(overrides={override.key: override})
-        model.apply_event(snapshot(make_status(lb("a", view), operator=operator)))
+        operator_state = OperatorState(overrides={override.key: override})
+        model.apply_event(snapshot_event(make_status(lb("a", view), operator=operator_state)))
         row = model.lbs["a"].rows[0]
         form = active_drain_form(("a", row.id), row.override, model)
         evaluation = form.evaluate({"act": "drain", "for": "2h", "reason": "power"}, model)
@@ -202,7 +205,7 @@ def test_forms_select_the_override_of_an_earlier_check() -> None:
     )
     view, model = ep("tcp://192.0.2.1:8080", override=override), ViewModel()
     model.apply_event(
-        snapshot(make_status(lb("a", view), operator=OperatorState({override.key: override})))
+        snapshot_event(make_status(lb("a", view), operator=OperatorState({override.key: override})))
     )
     row = model.lbs["a"].rows[0]
     form = active_drain_form(("a", row.id), row.override, model)
@@ -217,14 +220,14 @@ def test_override_that_matches_nothing_is_marked() -> None:
         "a", "tcp://192.0.2.9:80", "drain", "power", "kim", NOW_WALL, match="nothing"
     )
     matched_override = replace(unmatched_override, endpoint="tcp://192.0.2.1:80", match="check")
-    operator, model = (
+    operator_state, model = (
         OperatorState(
             {unmatched_override.key: unmatched_override, matched_override.key: matched_override}
         ),
         ViewModel(),
     )
     model.apply_event(
-        snapshot(make_status(lb("a", ep(matched_override.endpoint)), operator=operator))
+        snapshot_event(make_status(lb("a", ep(matched_override.endpoint)), operator=operator_state))
     )
     terminal = Terminal(width=None, colour=False, unicode=False)
     rows = overrides_page(model.overrides, model.timestamp, terminal)[1:]
@@ -241,12 +244,12 @@ def test_held_returns_of_a_site_are_approved_together() -> None:
     alert = StatusAlert("warning", "held-return", "site:fra", 0.0, "192.0.2.1 lives again", "")
     model = ViewModel()
     status = make_status(lb("a", ep("tcp://192.0.2.1:80")), attention=(alert,))
-    model.apply_event(snapshot(status))
+    model.apply_event(snapshot_event(status))
     form = republish_form(model.status["attention"][0])
-    request_preview(form, model, status)
+    populate_previews(form, model, status)
     body = form.evaluate({"act": "approve"}, model).request.body
     assert (body["kind"], body["subjects"]) == ("approve", ["site:fra"])
-    request_preview(form, model, replace(status, attention=()))
+    populate_previews(form, model, replace(status, attention=()))
     assert form.evaluate({"act": "approve"}, model).blocker
 
 
@@ -259,10 +262,10 @@ def test_the_most_urgent_comes_first() -> None:
     ]
     model = ViewModel()
     model.apply_event(
-        snapshot(make_status(lb("b", endpoints[0]), lb("a", *endpoints, state="degraded")))
+        snapshot_event(make_status(lb("b", endpoints[0]), lb("a", *endpoints, state="degraded")))
     )
     assert [b.name for b in model.sorted_balancers()] == ["a", "b"]
-    assert [id_[-4] for _, id_ in model.lbs["a"].ordered_keys] == [*"4321"]
+    assert [endpoint_id[-4] for _, endpoint_id in model.lbs["a"].ordered_keys] == [*"4321"]
     assert model.lbs["a"].up_count == 1
     assert model.find_endpoint(("a", "tcp://192.0.2.3:80")) == model.lbs["a"].rows[2]
 
@@ -273,26 +276,28 @@ def test_events_survive_snapshot_and_reset_after_daemon_restart() -> None:
 
     status = make_status(lb("a", ep("tcp://192.0.2.1:80")))
     model = ViewModel()
-    model.apply_event({**snapshot(status), "events": [event(1, "a"), event(2, "b")]})
+    model.apply_event({**snapshot_event(status), "events": [event(1, "a"), event(2, "b")]})
     model.apply_event({"seq": 2, "at": model.timestamp, "events": [event(3, "c")]})
-    model.apply_event({**snapshot(status), "events": [event(3, "c"), event(4, "d")]})
+    model.apply_event({**snapshot_event(status), "events": [event(3, "c"), event(4, "d")]})
     assert [entry["message"] for entry in model.events] == [*"abcd"]
-    model.apply_event({**snapshot(status), "events": [event(1, "e"), event(2, "f"), event(3, "g")]})
+    model.apply_event(
+        {**snapshot_event(status), "events": [event(1, "e"), event(2, "f"), event(3, "g")]}
+    )
     assert [entry["message"] for entry in model.events] == [*"efg"]
 
 
 def test_snapshot_of_same_endpoints_reuses_unchanged_objects() -> None:
     endpoints = [ep(f"tcp://192.0.2.{i}:80") for i in range(1, 4)]
     model = ViewModel()
-    model.apply_event(snapshot(make_status(lb("a", *endpoints), lb("b", endpoints[0]))))
+    model.apply_event(snapshot_event(make_status(lb("a", *endpoints), lb("b", endpoints[0]))))
     unchanged_row, balancer = model.lbs["a"].rows[1], model.lbs["a"]
     endpoints[2] = ep("tcp://192.0.2.3:80", "down")
     assert "names" not in model.apply_event(
-        snapshot(make_status(lb("a", *endpoints), lb("b", endpoints[0])))
+        snapshot_event(make_status(lb("a", *endpoints), lb("b", endpoints[0])))
     )
     assert model.lbs["a"] is balancer
     assert balancer.rows[1] is unchanged_row
     assert balancer.rows[2].state == "down"
     assert balancer.ordered_keys[0] == ("a", "tcp://192.0.2.3:80")
-    assert "names" in model.apply_event(snapshot(make_status(lb("a", *endpoints))))
+    assert "names" in model.apply_event(snapshot_event(make_status(lb("a", *endpoints))))
     assert [*model.lbs] == ["a"]

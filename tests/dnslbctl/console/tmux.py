@@ -26,7 +26,7 @@ class Tmux:
         size: tuple[int, int] = (80, 24),
         **environ: str,
     ) -> None:
-        self._socket = Path(tempfile.mkdtemp(dir=directory, prefix="tmux-")) / "s"
+        self._socket_path = Path(tempfile.mkdtemp(dir=directory, prefix="tmux-")) / "s"
         variables = {
             "PYTHONPATH": str(REPO_ROOT),
             "COLORTERM": "truecolor",
@@ -37,13 +37,15 @@ class Tmux:
         argv += [*(f"{name}={value}" for name, value in variables.items()), *command]
         width, height = map(str, size)
         shell_command = f"{shlex.join(argv)}; echo left with $?; sleep 600"
-        self._tmux("-f", "/dev/null", "new-session", "-d", "-x", width, "-y", height, shell_command)
+        self._run_tmux(
+            "-f", "/dev/null", "new-session", "-d", "-x", width, "-y", height, shell_command
+        )
 
-    def _tmux(self, *args: str) -> str:
+    def _run_tmux(self, *args: str) -> str:
         # Its locale decides whether it keeps what is not ASCII.
         environ = {**os.environ, "LC_ALL": "C.UTF-8", "TERM": "xterm-256color"}
         result = subprocess.run(
-            ["tmux", "-u", "-S", str(self._socket), *args],
+            ["tmux", "-u", "-S", str(self._socket_path), *args],
             env=environ,
             capture_output=True,
             text=True,
@@ -51,23 +53,23 @@ class Tmux:
         )
         return result.stdout
 
-    def keys(self, *keys: str) -> None:
-        self._tmux("send-keys", *keys)
+    def send_keys(self, *keys: str) -> None:
+        self._run_tmux("send-keys", *keys)
 
-    def write(self, text: str) -> None:
-        self._tmux("send-keys", "-l", text)
+    def type_text(self, text: str) -> None:
+        self._run_tmux("send-keys", "-l", text)
 
     def resize(self, width: int, height: int) -> None:
-        self._tmux("resize-window", "-x", str(width), "-y", str(height))
+        self._run_tmux("resize-window", "-x", str(width), "-y", str(height))
 
     @property
     def screen(self) -> str:
-        return self._tmux("capture-pane", "-p")
+        return self._run_tmux("capture-pane", "-p")
 
     @property
     def coloured_screen(self) -> str:
         """The screen with its colours, as escape sequences."""
-        return self._tmux("capture-pane", "-p", "-e")
+        return self._run_tmux("capture-pane", "-p", "-e")
 
     def wait_until(self, condition: Callable[[str], bool]) -> str:
         """Wait until the condition holds, and return the screen. The timeout only bounds
@@ -83,4 +85,4 @@ class Tmux:
         return self.wait_until(lambda screen: all(text in screen for text in texts))
 
     def close(self) -> None:
-        self._tmux("kill-server")
+        self._run_tmux("kill-server")

@@ -56,7 +56,7 @@ class TmuxViewer:
 
     def press(self, key: str, *texts: str) -> None:
         """Press one key, and assert that all these texts appear."""
-        self.tmux.keys(key)
+        self.tmux.send_keys(key)
         self.wait_for_text(*texts)
 
     def close_overlay(self) -> None:
@@ -67,7 +67,7 @@ class TmuxViewer:
         """
         self.tmux.wait_until(_has_overlay)
         for is_time_left in poll_attempts():
-            self.tmux.keys("Escape")
+            self.tmux.send_keys("Escape")
             self.tmux.wait_until(lambda screen: not _has_overlay(screen))
             time.sleep(ESCAPE_DELAY_S)
             if not _has_overlay(self.tmux.screen):
@@ -79,13 +79,13 @@ class TmuxViewer:
             return
         time.sleep(REPAINT_WAIT_S)
         width, height = size
-        screen = Console(width=width, height=height, record=True, file=io.StringIO())
-        screen.print(
+        recording_console = Console(width=width, height=height, record=True, file=io.StringIO())
+        recording_console.print(
             Text.from_ansi(self.tmux.coloured_screen.rstrip("\n")), no_wrap=True, crop=True
         )
         path = Path(directory, f"{self._name}-{self._screen_count}-{width}x{height}.svg")
         theme = DEFAULT_TERMINAL_THEME if _theme_name() == "light" else SVG_EXPORT_THEME
-        path.write_text(screen.export_svg(title=path.stem, theme=theme))
+        path.write_text(recording_console.export_svg(title=path.stem, theme=theme))
 
 
 def _has_overlay(screen: str) -> bool:
@@ -96,6 +96,6 @@ def _theme_name() -> str:
     return os.environ.get(THEME_VAR, "colour")
 
 
-def environ() -> dict[str, str]:
+def theme_environ() -> dict[str, str]:
     """Return the environment that selects the screenshots' theme."""
     return THEME_ENVIRONS[_theme_name()]

@@ -9,7 +9,7 @@ from dnslb.control.watch import snapshot_chunks
 from dnslb.model.views.status import Status
 from dnslbctl.console.forms.preview import commands_per_choice, preview_cache_key
 from dnslbctl.state.viewmodel import ViewModel
-from tests.control.previews import preview
+from tests.control.previews import build_preview
 from tests.control.watch_streams import watch_state
 
 
@@ -17,13 +17,13 @@ def event_data(event: bytes) -> dict[str, Any]:
     return json.loads(event.partition(b"data: ")[2])  # type: ignore[no-any-return]
 
 
-def snapshot(status: Status) -> dict[str, Any]:
+def snapshot_event(status: Status) -> dict[str, Any]:
     return event_data(b"".join(snapshot_chunks(1, watch_state(status))))
 
 
-def request_preview(form: Any, model: ViewModel, status: Status) -> None:
+def populate_previews(form: Any, model: ViewModel, status: Status) -> None:
     """Request a preview as the console does."""
     model.previews = {
-        preview_cache_key(commands): preview(status, *commands)
+        preview_cache_key(commands): build_preview(status, *commands)
         for commands in commands_per_choice(form)
     }

@@ -15,8 +15,8 @@ def linked_status(sim):
     return replace(sim.status, attention=tuple(alerts))
 
 
-def unmanaged_sim(count):
-    names = [f"n{i:04}.example.org" for i in range(count)]
+def unmanaged_sim(lb_count):
+    names = [f"n{i:04}.example.org" for i in range(lb_count)]
     sim = ControllerSim(settings(*(balancer(name, A) for name in names)))
     for name in names:
         sim.publish(name, B)

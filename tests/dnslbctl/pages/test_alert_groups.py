@@ -17,7 +17,7 @@ from dnslb.decide.status.explanations import RCODE_KEY_REFUSED
 from dnslb.model.dns.records import Failure, ServerLag, VerificationReport
 from dnslbctl.pages.alerts import alerts_page, root_cause_alerts
 from dnslbctl.text.output import Terminal
-from tests.decide.auto_check_servers import REFUSED, auto_checked_balancer, report
+from tests.decide.auto_check_servers import REFUSED, auto_checked_balancer, report_responses
 from tests.decide.controller_sim import ControllerSim, balancer, check_commands, endpoint, settings
 from tests.dnslbctl.pages.alert_setup import WWW, A, B, healthy_sim, linked_status, unmanaged_sim
 
@@ -28,37 +28,37 @@ def displayed_alerts(sim):
     return root_cause_alerts({"attention": alerts})
 
 
-def impact(sim):
+def impact_text(sim):
     return served_dns_message(linked_status(sim))["impact"]
 
 
-def firing_incidents(sim):
+def open_incident(sim):
     log = IncidentLog((), sim.now)
     problems = problems_by_key(linked_status(sim))
-    for seconds in range(60):
-        log.update(problems, sim.now.advanced_by(seconds))
+    for elapsed_s in range(60):
+        log.update(problems, sim.now.advanced_by(elapsed_s))
     (message,) = log.due_messages(sim.now)
     return log, message
 
 
-@pytest.mark.parametrize("count", [60, 1000])
-def test_alike_alerts_fit_on_one_screen_with_their_count(count):
-    sim = unmanaged_sim(count)
+@pytest.mark.parametrize("alert_count", [60, 1000])
+def test_alike_alerts_fit_on_one_screen_with_their_count(alert_count):
+    sim = unmanaged_sim(alert_count)
     (alert,) = displayed_alerts(sim)
     lines = alerts_page([alert], alert["since"], Terminal(width=80, colour=False, unicode=True))
     assert len(lines) <= 20
-    assert f"and {count - 3} more" in lines[0]
-    assert f"{count:,} alerts" in alert["sentence"]
+    assert f"and {alert_count - 3} more" in lines[0]
+    assert f"{alert_count:,} alerts" in alert["sentence"]
     check_commands(alert["next"])
-    text = build_payload(firing_incidents(sim)[1], "one", 0.0)["text"]
+    text = build_payload(open_incident(sim)[1], "one", 0.0)["text"]
     assert text.count("next:") == 1
-    assert f"{count:,} alerts" in text
+    assert f"{alert_count:,} alerts" in text
 
 
 def test_one_command_approves_the_whole_group():
     sim = unmanaged_sim(60)
-    ids = displayed_alerts(sim)[0]["next"].partition("dnslbctl approve ")[2].split()
-    assert sim.command("approve", *ids).ok
+    change_ids = displayed_alerts(sim)[0]["next"].partition("dnslbctl approve ")[2].split()
+    assert sim.command("approve", *change_ids).ok
     assert sim.held_ids() == []
 
 
@@ -99,13 +99,13 @@ def test_outage_advises_clearing_the_site_if_the_site_is_overridden():
 def test_incident_resolves_under_its_title_after_a_restart():
     sim = healthy_sim()
     sim.vote_all("down")
-    log, message = firing_incidents(sim)
+    log, message = open_incident(sim)
     log.record_delivery(message, sim.now)
     title = build_payload(message, "one", 0.0)["title"]
     assert title == f"outage ({WWW})"
     restarted_log = IncidentLog(log.incidents, sim.now)
-    for seconds in (0, 500):
-        restarted_log.update({}, sim.now.advanced_by(seconds))
+    for elapsed_s in (0, 500):
+        restarted_log.update({}, sim.now.advanced_by(elapsed_s))
     resolved_payload = build_payload(next(restarted_log.due_messages(sim.now)), "two", 0.0)
     assert (resolved_payload["state"], resolved_payload["title"]) == ("resolved", title)
     assert title in resolved_payload["text"]
@@ -118,7 +118,7 @@ def test_rejected_key_is_one_alert_although_verification_fails_too():
     sim.wait(20)
     lag = ServerLag("ns1", True, "rejects the key", (), 1, 0.0, True, rcode=RCODE_KEY_REFUSED)
     sim.feed(PublicationChecked(VerificationReport("example.org", lagging=(lag,))))
-    assert "not-published" in sim.kinds()
+    assert "not-published" in sim.alert_kinds()
     assert [alert["kind"] for alert in displayed_alerts(sim) if alert["severity"] != "info"] == [
         "zone-error"
     ]
@@ -126,18 +126,18 @@ def test_rejected_key_is_one_alert_although_verification_fails_too():
 
 def test_impact_follows_what_clients_get():
     sim = healthy_sim(unverified=None)
-    assert impact(sim)["level"] == "none"
+    assert impact_text(sim)["level"] == "none"
     sim.feed(PublicationChecked(VerificationReport("example.org", silent=True)))
-    assert "no name server of example.org gives" in impact(sim)["sentence"]
+    assert "no name server of example.org gives" in impact_text(sim)["sentence"]
     sim.feed(PublicationChecked(VerificationReport("example.org")))
     sim.refuse_writes(Failure("temporary", "busy"))
     sim.vote_all({A: "down"})
-    assert impact(sim) == {
+    assert impact_text(sim) == {
         "level": "affected",
         "sentence": f"clients are affected: some clients of {WWW} get the failed address {A}",
     }
     sim.vote_all("down")
-    assert f"{WWW} has no healthy server" in impact(sim)["sentence"]
+    assert f"{WWW} has no healthy server" in impact_text(sim)["sentence"]
 
 
 def test_impact_includes_a_published_address_that_never_passed_its_check():
@@ -145,28 +145,30 @@ def test_impact_includes_a_published_address_that_never_passed_its_check():
     sim.publish(WWW, A, B)
     sim.start()
     for _ in range(7):
-        report(sim, {A: (REFUSED, REFUSED), B: (REFUSED, "200")})
+        report_responses(sim, {A: (REFUSED, REFUSED), B: (REFUSED, "200")})
         sim.wait(5, keep_fresh=False)
-    assert impact(sim)["sentence"].endswith(f"clients of {WWW} get the failed address {A}")
+    assert impact_text(sim)["sentence"].endswith(f"clients of {WWW} get the failed address {A}")
 
 
 def test_impact_includes_a_failed_address_that_is_no_longer_configured():
     sim = healthy_sim()
     sim.hold_writes = True
     sim.feed(SettingsChanged(settings(balancer(WWW, B))))
-    assert impact(sim)["sentence"].endswith(f"{A}, which is not one of its endpoints")
+    assert impact_text(sim)["sentence"].endswith(f"{A}, which is not one of its endpoints")
     sim.vote_all({A: "down"})
     sim.wait(31)
-    assert impact(sim)["sentence"].endswith(f"clients of {WWW} get the failed address {A}")
+    assert impact_text(sim)["sentence"].endswith(f"clients of {WWW} get the failed address {A}")
 
 
 def test_without_a_majority_the_impact_reports_what_the_remaining_agent_sees():
     sim = healthy_sim()
     for agent in ("a2", "a3"):
         sim.vote(agent, {}, cut_off=True)
-    assert impact(sim)["sentence"].endswith("a1 reports that no check is failing")
+    assert impact_text(sim)["sentence"].endswith("a1 reports that no check is failing")
     sim.vote("a1", {A: "down"})
-    assert impact(sim)["sentence"].endswith(f"a1 reports failed checks of {A} (in DNS for {WWW})")
+    assert impact_text(sim)["sentence"].endswith(
+        f"a1 reports failed checks of {A} (in DNS for {WWW})"
+    )
 
 
 def test_flapping_address_is_reported():

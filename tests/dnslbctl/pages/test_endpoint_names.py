@@ -18,8 +18,8 @@ def test_check_is_added_only_for_an_address_that_a_name_lists_twice():
         {"lb": "db", "address": A, "endpoint": f"tcp://{A}:22"},
         {"lb": "db", "address": B, "endpoint": "tcp://10.0.0.2:22", "site": "fra"},
     ]
-    names = [A, f"{A} (mysql://{A}:3306)", f"{A} (tcp://{A}:22)", f"{B} (site fra)"]
-    assert [*map(namer(rows), rows)] == names
+    expected_names = [A, f"{A} (mysql://{A}:3306)", f"{A} (tcp://{A}:22)", f"{B} (site fra)"]
+    assert [*map(namer(rows), rows)] == expected_names
 
 
 def test_availability_omits_the_checks_that_auto_detection_discarded():

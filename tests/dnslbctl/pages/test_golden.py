@@ -24,58 +24,67 @@ from tests.doubles.operations import FakeOperations
 GOLDEN_DIR = Path(__file__).with_name("golden")
 
 
-class Page(NamedTuple):
+class GoldenPage(NamedTuple):
     """A page of output. If ``columns`` is None, it goes to a pipe instead of a terminal."""
 
-    sample: str
-    line: str
+    sample_name: str
+    command_line: str
     columns: int | None = 100
     theme: str = "plain"
-    code: int = 0
+    exit_code: int = 0
 
     @property
     def name(self) -> str:
-        command_slug = "-".join(self.line.replace("--", "").replace("/", "").split())
-        width = "pipe" if self.columns is None else str(self.columns)
+        command_slug = "-".join(self.command_line.replace("--", "").replace("/", "").split())
+        width_label = "pipe" if self.columns is None else str(self.columns)
         theme_suffix = "" if self.theme == "plain" else f"-{self.theme}"
-        return f"{self.sample}-{command_slug}-{width}{theme_suffix}"
+        return f"{self.sample_name}-{command_slug}-{width_label}{theme_suffix}"
 
 
-PAGES = (
-    *(Page("crowd", line) for line in ("status", "members", "endpoints", "changes", "overrides")),
-    *(Page("crowd", line, 60) for line in ("status", "members", "endpoints", "changes")),
-    *(Page("crowd", line, 80, "ascii") for line in ("status", "endpoints", "changes", "why api")),
-    *(Page("crowd", line, 130, "colour") for line in ("status", "members", "endpoints", "changes")),
-    *(Page("crowd", f"why {name}", 130, "colour") for name in ("api", "shop")),
-    *(Page("crowd", f"why {name}") for name in ("img", "192.0.2.12", "www --at 5m")),
-    *(Page("crowd", line, None) for line in ("status", "endpoints --state down", "changes")),
-    Page("crowd", "status --check", code=1),
-    Page("crowd", "endpoints --sort state", 140),
-    Page("crowd", "events"),
-    *(Page("trouble", line) for line in ("status", "endpoints", "overrides", "why www")),
-    Page("trouble", "changes", theme="ascii"),
-    Page("trouble", "status --check", theme="colour", code=1),
-    Page("outage", "status"),
-    Page("outage", "status --check", code=1),
-    *(Page("sites", line) for line in ("status", "endpoints", "changes --all", "why www")),
-    *(Page("sites", line, 130, "colour") for line in ("status", "endpoints api")),
-    Page("sites", "drain 192.0.2.1 --reason power"),
-    Page("sites", "why 192.0.2.1", 140),
-    *(Page("follower", line) for line in ("status", "members")),
-    Page("follower", "status --check", code=1),
-    Page("unread", "status"),
-    Page("unpublished", "status"),
-    *(Page("frozen", line) for line in ("status", "endpoints", "why www", "why new")),
-    *(Page("well", line, 60) for line in ("status", "status --check", "availability")),
-    *(Page("well", line) for line in ("overrides", "availability", "events", "why www")),
-    Page("well", "changes", theme="colour"),
-    Page("well", "events", theme="colour"),
-    *(Page("nothing", line) for line in ("status", "endpoints")),
-    Page("removed", "status", theme="colour"),
-    Page("removed", "status --check", code=4),
-    Page("dry-run", "status", theme="colour"),
-    Page("dry-run", "status --check", code=4),
-    Page("dry-run", "availability"),
+GOLDEN_PAGES = (
+    *(
+        GoldenPage("crowd", line)
+        for line in ("status", "members", "endpoints", "changes", "overrides")
+    ),
+    *(GoldenPage("crowd", line, 60) for line in ("status", "members", "endpoints", "changes")),
+    *(
+        GoldenPage("crowd", line, 80, "ascii")
+        for line in ("status", "endpoints", "changes", "why api")
+    ),
+    *(
+        GoldenPage("crowd", line, 130, "colour")
+        for line in ("status", "members", "endpoints", "changes")
+    ),
+    *(GoldenPage("crowd", f"why {name}", 130, "colour") for name in ("api", "shop")),
+    *(GoldenPage("crowd", f"why {name}") for name in ("img", "192.0.2.12", "www --at 5m")),
+    *(GoldenPage("crowd", line, None) for line in ("status", "endpoints --state down", "changes")),
+    GoldenPage("crowd", "status --check", exit_code=1),
+    GoldenPage("crowd", "endpoints --sort state", 140),
+    GoldenPage("crowd", "events"),
+    *(GoldenPage("trouble", line) for line in ("status", "endpoints", "overrides", "why www")),
+    GoldenPage("trouble", "changes", theme="ascii"),
+    GoldenPage("trouble", "status --check", theme="colour", exit_code=1),
+    GoldenPage("outage", "status"),
+    GoldenPage("outage", "status --check", exit_code=1),
+    *(GoldenPage("sites", line) for line in ("status", "endpoints", "changes --all", "why www")),
+    *(GoldenPage("sites", line, 130, "colour") for line in ("status", "endpoints api")),
+    GoldenPage("sites", "drain 192.0.2.1 --reason power"),
+    GoldenPage("sites", "why 192.0.2.1", 140),
+    *(GoldenPage("follower", line) for line in ("status", "members")),
+    GoldenPage("follower", "status --check", exit_code=1),
+    GoldenPage("unread", "status"),
+    GoldenPage("unpublished", "status"),
+    *(GoldenPage("frozen", line) for line in ("status", "endpoints", "why www", "why new")),
+    *(GoldenPage("well", line, 60) for line in ("status", "status --check", "availability")),
+    *(GoldenPage("well", line) for line in ("overrides", "availability", "events", "why www")),
+    GoldenPage("well", "changes", theme="colour"),
+    GoldenPage("well", "events", theme="colour"),
+    *(GoldenPage("nothing", line) for line in ("status", "endpoints")),
+    GoldenPage("removed", "status", theme="colour"),
+    GoldenPage("removed", "status --check", exit_code=4),
+    GoldenPage("dry-run", "status", theme="colour"),
+    GoldenPage("dry-run", "status --check", exit_code=4),
+    GoldenPage("dry-run", "availability"),
 )
 
 
@@ -90,54 +99,54 @@ class FakeJournal:
 
 
 @pytest.fixture(scope="module")
-def sockets(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[str], Path]]:
+def socket_for_sample(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[str], Path]]:
     """The control socket of the daemon of a scene. All end together, since each takes a second."""
-    daemons: dict[str, Daemon] = {}
+    daemons_by_sample: dict[str, Daemon] = {}
 
     def socket_of(name: str) -> Path:
-        if name not in daemons:
+        if name not in daemons_by_sample:
             sample = SAMPLES[name]
-            operations = FakeOperations(sample.status, sample.entries, sample.members)
+            operations = FakeOperations(sample.status, sample.log_entries, sample.members)
             journal = None if sample.availability is None else FakeJournal(sample.availability)
             path = tmp_path_factory.mktemp(name) / "s"
-            daemons[name] = Daemon(
+            daemons_by_sample[name] = Daemon(
                 path, operations, sample.info, sample.round_trip_s, sample.status_of, journal
             )
-            daemons[name].start()
-        return daemons[name].path
+            daemons_by_sample[name].start()
+        return daemons_by_sample[name].path
 
     yield socket_of
-    for daemon in daemons.values():
+    for daemon in daemons_by_sample.values():
         daemon.stop_soon()
-    for daemon in daemons.values():
+    for daemon in daemons_by_sample.values():
         daemon.stop()
         assert daemon.errors == []
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
+@pytest.mark.parametrize("page", GOLDEN_PAGES, ids=lambda page: page.name)
 def test_output_matches_the_golden_file(
-    page: Page,
-    sockets: Callable[[str], Path],
+    page: GoldenPage,
+    socket_for_sample: Callable[[str], Path],
     monkeypatch: pytest.MonkeyPatch,
     capfdbinary: pytest.CaptureFixture[bytes],
 ) -> None:
-    def size(_: int) -> os.terminal_size:
+    def fake_terminal_size(_: int) -> os.terminal_size:
         if page.columns is None:
             raise OSError
         return os.terminal_size((page.columns, 50))
 
-    monkeypatch.setattr(os, "get_terminal_size", size)
+    monkeypatch.setattr(os, "get_terminal_size", fake_terminal_size)
     for name, value in {
         "TERM": "xterm",
         "LC_ALL": "C.UTF-8",
         "NO_COLOR": "" if page.theme == "colour" else "1",
         "DNSLB_ASCII": str(int(page.theme == "ascii")),
-        "DNSLB_SOCKET": str(sockets(page.sample)),
+        "DNSLB_SOCKET": str(socket_for_sample(page.sample_name)),
     }.items():
         monkeypatch.setenv(name, value)
-    code = main(page.line.split())
+    exit_code = main(page.command_line.split())
     captured = capfdbinary.readouterr()
-    assert code == page.code
+    assert exit_code == page.exit_code
     assert re.fullmatch(rb"(dnslbctl: showing \S+, a partial match for \w+\n)?", captured.err)
     path = GOLDEN_DIR / f"{page.name}.txt"
     if os.environ.get("DNSLB_GOLDEN") == "write":
@@ -146,4 +155,4 @@ def test_output_matches_the_golden_file(
 
 
 def test_every_golden_file_has_a_test_case() -> None:
-    assert {path.stem for path in GOLDEN_DIR.iterdir()} == {page.name for page in PAGES}
+    assert {path.stem for path in GOLDEN_DIR.iterdir()} == {page.name for page in GOLDEN_PAGES}

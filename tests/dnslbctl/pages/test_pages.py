@@ -37,10 +37,10 @@ from tests.doubles.operations import (
     NOW_WALL,
     SINGLETON_CLUSTER,
     VERIFIED_ZONE,
-    change,
     ep,
     lb,
     make_alert,
+    make_change,
     make_status,
 )
 
@@ -53,7 +53,7 @@ UNVERIFIED_ZONE = replace(VERIFIED_ZONE, is_answered=False, unverified="-verify-
 WIDE_TERMINAL = Terminal(width=100, colour=False, unicode=True)
 
 
-def endpoints(source_status: Status = TROUBLED_STATUS) -> Any:
+def endpoint_rows(source_status: Status = TROUBLED_STATUS) -> Any:
     return json.loads(b"".join(endpoint_chunks(source_status, NOW)))
 
 
@@ -64,7 +64,7 @@ def endpoints(source_status: Status = TROUBLED_STATUS) -> Any:
         ((replace(VERIFIED_ZONE, is_answered=False),), {}, "UPDATING"),
         ((UNVERIFIED_ZONE,), {}, "UNVERIFIED"),
         ((UNVERIFIED_ZONE, VERIFIED_ZONE), {}, "UNVERIFIED"),
-        ((VERIFIED_ZONE,), {"changes": (change(),)}, "UPDATING"),
+        ((VERIFIED_ZONE,), {"changes": (make_change(),)}, "UPDATING"),
         ((VERIFIED_ZONE,), {"lease": None}, "UNVERIFIED"),
         ((), {"attention": (make_alert("info", NO_PROVIDER),)}, "UNVERIFIED"),
         ((FORCED_UP_ZONE,), {}, "DEGRADED"),
@@ -90,12 +90,16 @@ def test_headline_reflects_what_name_servers_serve(
 
 def test_down_addresses_still_served_are_reported_first() -> None:
     """ns2 still returns www's failed and withdrawn address, and api has no address."""
-    www = lb("www.example.org", ep("tcp://192.0.2.1:80"), down_since={"192.0.2.2": NOW_WALL - 90})
-    api = lb("api.example.org", ep("tcp://192.0.2.3:80"), down_since={"192.0.2.3": NOW_WALL - 30})
-    both_addresses = {RRsetKey("www.example.org", "A"): ("192.0.2.1", "192.0.2.2")}
-    served_records = {**both_addresses, RRsetKey("api.example.org", "A"): ()}
+    www_lb = lb(
+        "www.example.org", ep("tcp://192.0.2.1:80"), down_since={"192.0.2.2": NOW_WALL - 90}
+    )
+    api_lb = lb(
+        "api.example.org", ep("tcp://192.0.2.3:80"), down_since={"192.0.2.3": NOW_WALL - 30}
+    )
+    www_records = {RRsetKey("www.example.org", "A"): ("192.0.2.1", "192.0.2.2")}
+    served_records = {**www_records, RRsetKey("api.example.org", "A"): ()}
     zones = {"example.org": replace(VERIFIED_ZONE, served_ips=served_records)}
-    status_json = status(make_status(www, api, zones=zones))
+    status_json = status(make_status(www_lb, api_lb, zones=zones))
     assert status_json["dead_in_dns"]["of"] == [
         {"name": "www.example.org", "addresses": ["192.0.2.2"], "since": to_time(NOW_WALL - 90)}
     ]
@@ -103,7 +107,7 @@ def test_down_addresses_still_served_are_reported_first() -> None:
     assert status_page(status_json, WIDE_TERMINAL)[4] == expected_text
     expected_text = "192.0.2.3 has been down for 30s but is still published for api.example.org"
     for zone in (UNVERIFIED_ZONE, replace(VERIFIED_ZONE, silent=True)):
-        unknown_status = status(make_status(www, api, zones={"example.org": zone}))
+        unknown_status = status(make_status(www_lb, api_lb, zones={"example.org": zone}))
         assert status_page(unknown_status, WIDE_TERMINAL)[4] == expected_text
 
 
@@ -136,16 +140,18 @@ def test_headline_word_summarizes_the_state(
 
 
 @pytest.mark.parametrize(
-    ("desired", "label"),
+    ("desired_value", "label"),
     [("a.cdn.example.", "no CNAME record"), ("192.0.2.1", "no address records")],
 )
-def test_why_names_the_record_type_that_is_absent(desired: str, label: str) -> None:
+def test_why_names_the_record_type_that_is_absent(desired_value: str, label: str) -> None:
     explanation = why_message(
         TROUBLED_STATUS, TROUBLED_STATUS.loadbalancers["www.example.org"], NOW
     )
     assert label in str(
         why_page(
-            {**explanation, "published": [], "desired": [desired]}, NOW_TIMESTAMP, WIDE_TERMINAL
+            {**explanation, "published": [], "desired": [desired_value]},
+            NOW_TIMESTAMP,
+            WIDE_TERMINAL,
         )
     )
 
@@ -187,7 +193,7 @@ def test_control_characters_are_escaped_in_every_field() -> None:
     )
     lines = [
         *status_page(with_control_characters(status()), WIDE_TERMINAL),
-        *endpoints_page(with_control_characters(endpoints()), NOW_TIMESTAMP, WIDE_TERMINAL),
+        *endpoints_page(with_control_characters(endpoint_rows()), NOW_TIMESTAMP, WIDE_TERMINAL),
         *changes_page(
             with_control_characters(
                 [serializers.change_message(c) for c in TROUBLED_STATUS.changes]
@@ -274,7 +280,9 @@ def test_healthy_endpoint_outside_dns_shows_the_real_reason(
     primary_state: Any, reason: str
 ) -> None:
     primary_endpoint = ep("tcp://192.0.2.1:80", primary_state, published=True)
-    rows = endpoints(make_status(lb("www.example.org", primary_endpoint, ep("tcp://192.0.2.2:80"))))
+    rows = endpoint_rows(
+        make_status(lb("www.example.org", primary_endpoint, ep("tcp://192.0.2.2:80")))
+    )
     rows[1].update(priority=1, published_addrs=False)
     if primary_state == "up":
         rows[1]["omission"] = "standby (priority 1)"
@@ -287,7 +295,7 @@ def test_healthy_endpoint_outside_dns_shows_the_real_reason(
 
 def test_failing_check_sorts_first_while_health_is_unknown() -> None:
     endpoint_views = (ep(f"tcp://192.0.2.{n}:80", "unknown") for n in (1, 2))
-    rows = endpoints(make_status(lb("www.example.org", *endpoint_views)))
+    rows = endpoint_rows(make_status(lb("www.example.org", *endpoint_views)))
     rows[1]["votes"] = {"a1": {"vote": "down"}}
     assert [endpoint["address"] for endpoint in sort_endpoints(rows, ["state"])] == [
         "192.0.2.2",
@@ -301,10 +309,10 @@ def test_time_left_is_not_rounded_down_by_a_whole_unit(seconds: float, text: str
 
 
 @pytest.mark.parametrize(
-    ("blocked_name", "expected"),
+    ("blocked_name", "expected_lines"),
     [("www.example.org", ["CANNOT FAIL OVER: denied; grant it"]), ("api.example.org", [])],
 )
-def test_why_shows_the_blockers_of_its_name(blocked_name: str, expected: list[str]) -> None:
+def test_why_shows_the_blockers_of_its_name(blocked_name: str, expected_lines: list[str]) -> None:
     blockers = {
         RRsetKey(blocked_name, rtype): Blocker("denied", "grant it") for rtype in ("A", "AAAA")
     }
@@ -316,15 +324,15 @@ def test_why_shows_the_blockers_of_its_name(blocked_name: str, expected: list[st
         NOW_TIMESTAMP,
         WIDE_TERMINAL,
     )
-    assert [line for line in lines if "FAIL OVER" in line] == expected
+    assert [line for line in lines if "FAIL OVER" in line] == expected_lines
 
 
 @pytest.mark.parametrize(
     ("ttl_before", "expected_text"), [(60, "zone serial only"), (300, "ttl 60")]
 )
 def test_serial_increment_is_not_shown_as_a_ttl_change(ttl_before: int, expected_text: str) -> None:
-    view = change(before=("192.0.2.1",), cause="drift", ttl_before=ttl_before)
-    _, line = changes_page([serializers.change_message(view)], NOW_TIMESTAMP, WIDE_TERMINAL)
+    change_view = make_change(before=("192.0.2.1",), cause="drift", ttl_before=ttl_before)
+    _, line = changes_page([serializers.change_message(change_view)], NOW_TIMESTAMP, WIDE_TERMINAL)
     assert expected_text in line
 
 
@@ -333,13 +341,13 @@ def test_service_check_is_shown_with_its_scheme_only_on_request() -> None:
     monitor = replace(view.endpoint.monitor, service="mysql")
     view = view._replace(endpoint=replace(view.endpoint, monitor=monitor))
     status = make_status(lb("db.example.org", view))
-    without_service, with_service = (
+    row_without_service, row_with_service = (
         json.loads(b"".join(endpoint_chunks(status, NOW, with_services=include_services)))[0]
         for include_services in (False, True)
     )
-    assert with_service == {**without_service, "service": "mysql"}
-    assert "service" not in without_service
-    assert check_url(with_service) == "mysql://192.0.2.1:3306"
+    assert row_with_service == {**row_without_service, "service": "mysql"}
+    assert "service" not in row_without_service
+    assert check_url(row_with_service) == "mysql://192.0.2.1:3306"
 
 
 def test_override_target_is_the_label_or_the_subject_from_an_older_daemon() -> None:
@@ -396,10 +404,12 @@ def test_rejected_change_is_not_offered_for_rejection_again() -> None:
 
 
 @pytest.mark.parametrize(
-    ("cause", "ending"),
+    ("cause_kind", "expected_suffix"),
     [("server-silent", " (see the alert above)"), ("zone-errors", ": it refused")],
 )
-def test_zone_row_omits_an_error_that_its_root_cause_shows(cause: str, ending: str) -> None:
+def test_zone_row_omits_an_error_that_its_root_cause_shows(
+    cause_kind: str, expected_suffix: str
+) -> None:
     zone = replace(VERIFIED_ZONE, error="it refused", failures=2)
     status_json = status(make_status(zones={zone.name: zone}))
     root_cause = {
@@ -410,18 +420,18 @@ def test_zone_row_omits_an_error_that_its_root_cause_shows(cause: str, ending: s
         "about": {},
     }
     status_json["attention"] = [
-        {**root_cause, "kind": cause, "subject": "cause"},
+        {**root_cause, "kind": cause_kind, "subject": "cause"},
         {**root_cause, "kind": "zone-error", "subject": zone.name, "part_of": "cause"},
     ]
-    assert f"the last 2 attempts failed{ending}" in " ".join(
+    assert f"the last 2 attempts failed{expected_suffix}" in " ".join(
         " ".join(status_page(status_json, WIDE_TERMINAL)).split()
     )
 
 
 def test_withdrawal_blocked_by_a_zone_error_is_not_shown_as_none_pending() -> None:
-    www = lb("www.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80"))
-    www = replace(www, state="degraded", desired=("192.0.2.1",))
-    status_json = status(make_status(www, zones={www.zone: VERIFIED_ZONE}))
+    www_lb = lb("www.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80"))
+    www_lb = replace(www_lb, state="degraded", desired=("192.0.2.1",))
+    status_json = status(make_status(www_lb, zones={www_lb.zone: VERIFIED_ZONE}))
     assert "failover is blocked for 1 name" in _status_text(status_json)
     del status_json["withdrawing"]
     assert "none pending" in _status_text(status_json), "an older daemon"
@@ -436,7 +446,7 @@ def test_withdrawal_blocked_by_a_zone_error_is_not_shown_as_none_pending() -> No
     }
     status_json["attention"] = [
         {**alert, "kind": "server-silent", "subject": "the DNS server"},
-        {**alert, "kind": "zone-error", "subject": www.zone, "part_of": "the DNS server"},
+        {**alert, "kind": "zone-error", "subject": www_lb.zone, "part_of": "the DNS server"},
     ]
     assert "www.example.org because the DNS server is unreachable" in _status_text(status_json)
 
@@ -482,9 +492,9 @@ def _status_text(status_json: Any) -> str:
     return " ".join(" ".join(status_page(status_json, WIDE_TERMINAL)).split())
 
 
-@pytest.mark.parametrize("sample", SAMPLES)
-def test_status_of_an_older_daemon_is_shown_without_the_optional_keys(sample: str) -> None:
-    status_json = status(SAMPLES[sample].status)
+@pytest.mark.parametrize("sample_name", SAMPLES)
+def test_status_of_an_older_daemon_is_shown_without_the_optional_keys(sample_name: str) -> None:
+    status_json = status(SAMPLES[sample_name].status)
     for key in ("dns", "dead_in_dns", "asked_zones", "overrides", "overrides_total"):
         del status_json[key]
     for alert in status_json["attention"]:
@@ -495,7 +505,7 @@ def test_status_of_an_older_daemon_is_shown_without_the_optional_keys(sample: st
 
 
 def test_last_write_shows_the_propagation_time_without_earlier_delays() -> None:
-    delayed_change = change(
+    delayed_change = make_change(
         state="published",
         created_wall=NOW_WALL - 21,
         applied_wall=NOW_WALL - 1,
@@ -527,7 +537,7 @@ def test_health_event_names_its_load_balancer() -> None:
 
 def test_status_shows_that_a_healthy_name_has_other_addresses_in_dns() -> None:
     outdated_lb = lb("www.example.org", ep("tcp://192.0.2.1:80"), published=("192.0.2.9",))
-    held_change = change(state="held", before=("192.0.2.9",), after=("192.0.2.1",))
+    held_change = make_change(state="held", before=("192.0.2.9",), after=("192.0.2.1",))
     status_json = status(make_status(outdated_lb, changes=(held_change,)))
     page = status_page(
         status_json,
@@ -538,13 +548,13 @@ def test_status_shows_that_a_healthy_name_has_other_addresses_in_dns() -> None:
     rows = [" ".join(line.split()) for line in page]
     assert "names 1 healthy; www.example.org has a change awaiting approval" in rows
     assert "endpoints 1 of 1 up" in rows
-    (records,) = (row_text for row_text in rows if row_text.startswith("records "))
-    assert records.endswith("; approval would add 192.0.2.1 and withdraw 192.0.2.9")
+    (records_row,) = (row_text for row_text in rows if row_text.startswith("records "))
+    assert records_row.endswith("; approval would add 192.0.2.1 and withdraw 192.0.2.9")
 
 
 def test_status_calls_a_rejected_change_rejected() -> None:
-    www, held_change = lb("www.example.org", ep("tcp://192.0.2.1:80")), change(state="held")
-    status_json = status(make_status(www, changes=(held_change,)))
+    www_lb, held_change = lb("www.example.org", ep("tcp://192.0.2.1:80")), make_change(state="held")
+    status_json = status(make_status(www_lb, changes=(held_change,)))
     rejection = {**status()["attention"][0], "kind": "dropped", "subject": held_change.id}
     status_json["attention"] = [rejection]
     page = status_page(status_json, WIDE_TERMINAL, (), [serializers.change_message(held_change)])
@@ -552,15 +562,21 @@ def test_status_calls_a_rejected_change_rejected() -> None:
 
 
 @pytest.mark.parametrize(
-    ("state", "reason"),
+    ("change_state", "reason"),
     [
         ("pending", "up; the DNS update that adds it is pending"),
         ("held", "up but not published; see dnslbctl why www.example.org"),
     ],
 )
-def test_endpoint_about_to_be_published_is_not_shown_as_a_fault(state: str, reason: str) -> None:
-    rows = endpoints(make_status(lb("www.example.org", ep("tcp://192.0.2.1:80", published=False))))
-    adding_change = serializers.change_message(change(state=state, before=(), after=("192.0.2.1",)))
+def test_endpoint_about_to_be_published_is_not_shown_as_a_fault(
+    change_state: str, reason: str
+) -> None:
+    rows = endpoint_rows(
+        make_status(lb("www.example.org", ep("tcp://192.0.2.1:80", published=False)))
+    )
+    adding_change = serializers.change_message(
+        make_change(state=change_state, before=(), after=("192.0.2.1",))
+    )
     piped_terminal = Terminal(width=None, colour=False, unicode=True)
     assert endpoints_page(rows, NOW_TIMESTAMP, piped_terminal, changes=[adding_change])[
         -1

@@ -12,7 +12,7 @@ from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.output import Terminal
 from tests.decide.controller_sim import balancer, endpoint
 from tests.decide.status.alerts.outage_setup import WWW, healthy_sim
-from tests.dnslbctl.console.watch_events import snapshot
+from tests.dnslbctl.console.watch_events import snapshot_event
 
 PIPE_TERMINAL = Terminal(width=None, colour=False, unicode=True)
 STANDBY = endpoint("tcp://198.51.100.1:80", priority=1)
@@ -20,21 +20,24 @@ STANDBY = endpoint("tcp://198.51.100.1:80", priority=1)
 
 def standby_texts(status: Status, *, is_old_daemon: bool = False) -> tuple[str, str, str]:
     """Return what `why`, `endpoints` and the console show for `STANDBY`."""
-    why, event = why_message(status, status.loadbalancers[WWW], status.at), snapshot(status)
+    explanation, event = (
+        why_message(status, status.loadbalancers[WWW], status.at),
+        snapshot_event(status),
+    )
     if is_old_daemon:
-        del why["endpoints"][-1]["omission"]
-        column = event["row"].index("omission")
+        del explanation["endpoints"][-1]["omission"]
+        omission_index = event["row"].index("omission")
         for values in (event["row"], *event["lbs"][WWW]["rows"]):
-            del values[column:]
+            del values[omission_index:]
     model = ViewModel()
     model.apply_event(event)
     return (
         next(
             line
-            for line in why_page(why, why["at"], PIPE_TERMINAL)
+            for line in why_page(explanation, explanation["at"], PIPE_TERMINAL)
             if line.startswith(STANDBY.address)
         ),
-        endpoints_page(why["endpoints"], why["at"], PIPE_TERMINAL)[-1],
+        endpoints_page(explanation["endpoints"], explanation["at"], PIPE_TERMINAL)[-1],
         model.dns_state(WWW, model.lbs[WWW].rows[-1]),
     )
 
@@ -46,15 +49,15 @@ def test_standby_is_shown_as_one() -> None:
 
 def test_address_over_the_size_limit_is_not_a_standby(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("dnslb.decide.selection.desired.ADDRESSES_MAX", 1)
-    first = endpoint("tcp://192.0.2.1:80", priority=1)
-    for text in standby_texts(healthy_sim(balancer(WWW, first, STANDBY)).status):
+    other_endpoint = endpoint("tcp://192.0.2.1:80", priority=1)
+    for text in standby_texts(healthy_sim(balancer(WWW, other_endpoint, STANDBY)).status):
         assert "standby" not in text
         assert "over the limit" in text
 
 
 def test_address_that_awaits_failback_approval_is_not_a_standby() -> None:
-    worse = endpoint("tcp://192.0.2.1:80", priority=2)
-    sim = healthy_sim(balancer(WWW, worse, STANDBY, failback="manual"))
+    lower_priority_endpoint = endpoint("tcp://192.0.2.1:80", priority=2)
+    sim = healthy_sim(balancer(WWW, lower_priority_endpoint, STANDBY, failback="manual"))
     for vote in ("down", "up"):
         sim.vote_all({STANDBY.address: vote})
         sim.wait(10)
@@ -65,7 +68,7 @@ def test_address_that_awaits_failback_approval_is_not_a_standby() -> None:
 
 def test_no_reason_is_guessed_if_an_older_daemon_sends_none() -> None:
     status = healthy_sim(balancer(WWW, "192.0.2.1", STANDBY)).status
-    why, endpoints, console = standby_texts(status, is_old_daemon=True)
-    assert "  not in DNS  " in why
-    assert endpoints.endswith(f"up but not published; see dnslbctl why {WWW}")
-    assert console == "not in DNS"
+    why_line, endpoints_line, console_text = standby_texts(status, is_old_daemon=True)
+    assert "  not in DNS  " in why_line
+    assert endpoints_line.endswith(f"up but not published; see dnslbctl why {WWW}")
+    assert console_text == "not in DNS"

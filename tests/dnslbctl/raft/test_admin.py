@@ -17,7 +17,7 @@ from dnslb.errors import CommandRefused, NoLeader
 from dnslb.model.election.cluster import ClusterReply
 from dnslb.net.tls import TlsFiles
 from dnslbctl.raft.admin import canonical_command, quote
-from tests.dnslbctl.members import CliRunner, Member, Pki, options, running_members
+from tests.dnslbctl.members import CliRunner, Member, Pki, running_members, tls_flags
 from tests.doubles.operations import FakeOperations, make_status
 from tests.patience import WAIT_TIMEOUT_S
 from tests.system.ports import free_port
@@ -31,9 +31,9 @@ SERVERS = [
 
 def normalized_log(text: str) -> str:
     """Messages without their times, which each must have; tokens are replaced."""
-    parts = re.split(r"(?m)^\d{4}/\d\d/\d\d \d\d:\d\d:\d\d ", text)
-    assert parts[0] == ""
-    return re.sub(r'"[0-9a-f]{40}"', "TOKEN", "".join(parts))
+    messages = re.split(r"(?m)^\d{4}/\d\d/\d\d \d\d:\d\d:\d\d ", text)
+    assert messages[0] == ""
+    return re.sub(r'"[0-9a-f]{40}"', "TOKEN", "".join(messages))
 
 
 def set_cluster_reply(member: Member, **values: Any) -> None:
@@ -44,8 +44,8 @@ def test_membership_change_is_logged_as_two_calls_like_the_original(
     plain: Member, cli: CliRunner
 ) -> None:
     set_cluster_reply(plain, index=3)
-    code, out, err = cli.raftadmin(plain.address, "add_voter", "b", "b:3648", "0")
-    assert (code, out) == (0, "for people\n")
+    exit_code, out, err = cli.raftadmin(plain.address, "add_voter", "b", "b:3648", "0")
+    assert (exit_code, out) == (0, "for people\n")
     assert normalized_log(err) == (
         'Invoking AddVoter(id:  "b"\naddress:  "b:3648"\n)\n'
         "Response: operation_token:  TOKEN\n"
@@ -57,7 +57,7 @@ def test_membership_change_is_logged_as_two_calls_like_the_original(
 
 
 @pytest.mark.parametrize(
-    ("command", "values", "response"),
+    ("command", "reply_values", "response"),
     [
         ("leader", {"id": "a", "address": "a:3648"}, 'address:  "a:3648"\n'),
         ("state", {"state": "FOLLOWER"}, "\n"),
@@ -84,11 +84,11 @@ def test_membership_change_is_logged_as_two_calls_like_the_original(
     ],
 )
 def test_responses_are_logged_in_the_original_format(
-    plain: Member, cli: CliRunner, command: str, values: dict[str, Any], response: str
+    plain: Member, cli: CliRunner, command: str, reply_values: dict[str, Any], response: str
 ) -> None:
-    set_cluster_reply(plain, **values)
-    code, out, err = cli.raftadmin(plain.address, *command.split())
-    assert (code, out) == (0, "for people\n")
+    set_cluster_reply(plain, **reply_values)
+    exit_code, out, err = cli.raftadmin(plain.address, *command.split())
+    assert (exit_code, out) == (0, "for people\n")
     assert normalized_log(err).partition("Response: ")[2] == response
 
 
@@ -97,25 +97,25 @@ def test_refusal_is_logged_in_the_response_error_field(
     plain: Member, cli: CliRunner, refusal: CommandRefused
 ) -> None:
     plain.fake_ops.cluster_reply = refusal
-    code, out, err = cli.raftadmin(plain.address, "remove_server", "b", "0")
-    assert (code, out) == (0, "")
+    exit_code, out, err = cli.raftadmin(plain.address, "remove_server", "b", "0")
+    assert (exit_code, out) == (0, "")
     assert normalized_log(err).endswith(f'Response: error:  "{refusal}"\n')
     # There is no response that could report it.
-    code, out, err = cli.raftadmin(plain.address, "last_contact")
-    assert (code, out) == (1, "")
+    exit_code, out, err = cli.raftadmin(plain.address, "last_contact")
+    assert (exit_code, out) == (1, "")
     assert normalized_log(err).endswith(f"rpc error: {refusal}\n")
 
 
 def test_permission_denied_exits_with_1(tmp_path: Path, cli: CliRunner) -> None:
     pki = Pki(tmp_path / "pki")
-    viewer_options = options(pki.issue(CertificateRequest("eve", "viewer")))
-    files: TlsFiles = pki.member("fra-1")
-    member = Member(tmp_path / "s", files, fake_ops=FakeOperations(make_status()))
+    viewer_options = tls_flags(pki.issue(CertificateRequest("eve", "viewer")))
+    tls_files: TlsFiles = pki.issue_member_certificate("fra-1")
+    member = Member(tmp_path / "s", tls_files, fake_ops=FakeOperations(make_status()))
     with running_members(member):
         set_cluster_reply(member, id="fra-1", address="fra-1:3648")
         assert cli.raftadmin(*viewer_options, member.address, "leader")[0] == 0
-        code, _, err = cli.raftadmin(*viewer_options, member.address, "shutdown")
-        assert code == 1
+        exit_code, _, err = cli.raftadmin(*viewer_options, member.address, "shutdown")
+        assert exit_code == 1
         assert "rpc error: 'eve' at 127.0.0.1:" in err
         # Without a certificate nothing is waited for either.
         assert cli.raftadmin(member.address, "leader")[0] == 1
@@ -131,15 +131,15 @@ def test_leader_json_and_async_options_are_supported(plain: Member, cli: CliRunn
         ("-leader=false", "--", plain.address),
     ):
         assert cli.raftadmin(*args, "leader")[0] == 0
-    code, out, err = cli.raftadmin("-json", plain.address, "leader")
-    assert (code, json.loads(out), err) == (0, {"id": "a", "address": "a:3648"}, "")
+    exit_code, out, err = cli.raftadmin("-json", plain.address, "leader")
+    assert (exit_code, json.loads(out), err) == (0, {"id": "a", "address": "a:3648"}, "")
     set_cluster_reply(plain, operation_token="4a86")
     _, _, err = cli.raftadmin("-async", plain.address, "barrier")
     assert normalized_log(err) == 'Invoking Barrier()\nResponse: operation_token:  "4a86"\n'
 
 
 @pytest.mark.parametrize(
-    ("command_line", "code", "expected_error"),
+    ("command_line", "expected_code", "expected_error"),
     [
         ("", 1, "Usage: raftadmin <host:port> <command> <args...>\nCommands: add_nonvoter, "),
         ("a:1", 1, "Usage: raftadmin <host:port> <command> <args...>\nCommands: add_nonvoter, "),
@@ -155,10 +155,10 @@ def test_leader_json_and_async_options_are_supported(plain: Member, cli: CliRunn
     ],
 )
 def test_invalid_arguments_give_an_error_and_exit_code(
-    command_line: str, code: int, expected_error: str, cli: CliRunner
+    command_line: str, expected_code: int, expected_error: str, cli: CliRunner
 ) -> None:
     actual_code, out, err = cli.raftadmin(*command_line.split())
-    assert (actual_code, out) == (code, "")
+    assert (actual_code, out) == (expected_code, "")
     assert normalized_log(err).startswith(expected_error)
 
 
@@ -173,7 +173,7 @@ set -e
 raftadmin() { "$PYTHON" -c 'import sys; from dnslbctl.__main__ import raftadmin as run
 sys.exit(run())' "$@"; }
 """
-SCRIPT = f"""{RAFTADMIN_FUNCTION}
+README_SCRIPT = f"""{RAFTADMIN_FUNCTION}
 raftadmin $A add_voter nodeB $B 0 2>&1 | grep --line-buffered -o -e Waiting -e 'Response: index: *3'
 raftadmin --leader multi:///$A,$B AddVoter nodeC $C 0 2>&1 | grep -c Invoking
 """
@@ -183,23 +183,23 @@ def test_script_started_before_the_member_waits_for_it(tmp_path: Path) -> None:
     """The commands in the Go program's README."""
     member = Member(tmp_path / "s", fake_ops=FakeOperations(make_status()), port=free_port())
     set_cluster_reply(member, index=3)
-    variables = {
+    env_vars = {
         "A": member.address,
         "B": "127.0.0.1:2",
         "C": "127.0.0.1:3",
         "PYTHON": sys.executable,
     }
-    script = subprocess.Popen(
-        ["bash", "-c", SCRIPT],
-        env={**os.environ, **variables, "PYTHONPATH": str(REPO_ROOT)},
+    process = subprocess.Popen(
+        ["bash", "-c", README_SCRIPT],
+        env={**os.environ, **env_vars, "PYTHONPATH": str(REPO_ROOT)},
         stdout=subprocess.PIPE,
         text=True,
     )
-    assert script.stdout is not None
-    assert script.stdout.readline() == "Waiting\n"
+    assert process.stdout is not None
+    assert process.stdout.readline() == "Waiting\n"
     with running_members(member):
-        out, _ = script.communicate(timeout=WAIT_TIMEOUT_S)
-    assert (script.returncode, out) == (0, "Response: index:  3\n2\n")
+        out, _ = process.communicate(timeout=WAIT_TIMEOUT_S)
+    assert (process.returncode, out) == (0, "Response: index:  3\n2\n")
 
 
 @pytest.mark.parametrize(
@@ -232,8 +232,8 @@ def test_waiting_for_a_member_ends_at_the_timeout(cli: CliRunner) -> None:
             "their Raft addresses",
         ),
     ):
-        code, _, err = cli.raftadmin("-timeout", "1", *args, "leader")
-        assert code == 1
+        exit_code, _, err = cli.raftadmin("-timeout", "1", *args, "leader")
+        assert exit_code == 1
         assert normalized_log(err).startswith("Waiting: cannot reach ")
         assert expected_error in err
         assert err.count(advice) == 1
@@ -241,7 +241,7 @@ def test_waiting_for_a_member_ends_at_the_timeout(cli: CliRunner) -> None:
 
 @pytest.mark.parametrize("command_line", ["--help", "-leader -h"])
 def test_help_prints_the_usage_on_standard_error(command_line: str, cli: CliRunner) -> None:
-    code, out, err = cli.raftadmin(*command_line.split())
-    assert (code, out) == (2, "")
+    exit_code, out, err = cli.raftadmin(*command_line.split())
+    assert (exit_code, out) == (2, "")
     assert err.startswith("Usage: raftadmin [options] <host:port> <command> <args...>\n")
     assert "  add_voter ID ADDRESS PREVIOUS_INDEX\n" in err

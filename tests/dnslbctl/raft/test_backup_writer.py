@@ -21,45 +21,54 @@ PAUSED_SNAPSHOT = to_bytes(
 
 
 @pytest.fixture
-def file(tmp_path: Path) -> Path:
+def backup_file(tmp_path: Path) -> Path:
     (tmp_path / "backup").write_text("good")
     return tmp_path / "backup"
 
 
 @pytest.mark.parametrize("stale_reason", [None, "no leader is known"])
-def test_file_is_replaced_and_staleness_is_returned(file: Path, stale_reason: str | None) -> None:
+def test_file_is_replaced_and_staleness_is_returned(
+    backup_file: Path, stale_reason: str | None
+) -> None:
     assert (
         raft_backup_writer.save_snapshot(
-            str(file), {"snapshot": PAUSED_SNAPSHOT, "stale": stale_reason}
+            str(backup_file), {"snapshot": PAUSED_SNAPSHOT, "stale": stale_reason}
         )
         == stale_reason
     )
-    assert (file.read_text(), os.listdir(file.parent)) == (PAUSED_SNAPSHOT, ["backup"])
+    assert (backup_file.read_text(), os.listdir(backup_file.parent)) == (
+        PAUSED_SNAPSHOT,
+        ["backup"],
+    )
 
 
-def test_snapshot_of_an_older_release_may_be_stale(file: Path) -> None:
-    assert raft_backup_writer.save_snapshot(str(file), {"snapshot": PAUSED_SNAPSHOT})
+def test_snapshot_of_an_older_release_may_be_stale(backup_file: Path) -> None:
+    assert raft_backup_writer.save_snapshot(str(backup_file), {"snapshot": PAUSED_SNAPSHOT})
 
 
 @pytest.mark.parametrize("text", [EMPTY_SNAPSHOT, "", PAUSED_SNAPSHOT[:-20], None])
-def test_empty_or_damaged_snapshot_is_refused(file: Path, text: str | None) -> None:
+def test_empty_or_damaged_snapshot_is_refused(backup_file: Path, text: str | None) -> None:
     with pytest.raises(Failed, match="is unchanged"):
-        raft_backup_writer.save_snapshot(str(file), {"snapshot": text})
-    assert file.read_text() == "good"
+        raft_backup_writer.save_snapshot(str(backup_file), {"snapshot": text})
+    assert backup_file.read_text() == "good"
 
 
-def test_full_disk_leaves_only_the_old_file(file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_full_disk_leaves_only_the_old_file(
+    backup_file: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def raise_disk_full(descriptor: int) -> None:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     monkeypatch.setattr(os, "fsync", raise_disk_full)
     with pytest.raises(Failed, match="No space left"):
-        raft_backup_writer.save_snapshot(str(file), {"snapshot": PAUSED_SNAPSHOT, "stale": None})
-    assert (file.read_text(), os.listdir(file.parent)) == ("good", ["backup"])
+        raft_backup_writer.save_snapshot(
+            str(backup_file), {"snapshot": PAUSED_SNAPSHOT, "stale": None}
+        )
+    assert (backup_file.read_text(), os.listdir(backup_file.parent)) == ("good", ["backup"])
 
 
-def test_symbolic_link_stays_and_its_target_is_replaced(file: Path) -> None:
-    link = file.with_name("link")
-    link.symlink_to(file.name)
+def test_symbolic_link_stays_and_its_target_is_replaced(backup_file: Path) -> None:
+    link = backup_file.with_name("link")
+    link.symlink_to(backup_file.name)
     raft_backup_writer.save_snapshot(str(link), {"snapshot": PAUSED_SNAPSHOT, "stale": None})
-    assert (link.is_symlink(), file.read_text()) == (True, PAUSED_SNAPSHOT)
+    assert (link.is_symlink(), backup_file.read_text()) == (True, PAUSED_SNAPSHOT)

@@ -22,9 +22,19 @@ THREE_VOTERS = ClusterView(
     leader=("a", "127.0.0.1:1"),
     members=tuple(
         MemberView(
-            id_, f"127.0.0.1:{port}", "voter", role, id_ == "a", "0.1.0", "ab", 0.1, reached=True
+            member_id,
+            f"127.0.0.1:{port}",
+            "voter",
+            role,
+            member_id == "a",
+            "0.1.0",
+            "ab",
+            0.1,
+            reached=True,
         )
-        for port, (id_, role) in enumerate([("a", "leader"), ("b", "follower"), ("c", "follower")])
+        for port, (member_id, role) in enumerate(
+            [("a", "leader"), ("b", "follower"), ("c", "follower")]
+        )
     ),
 )
 STATUS = make_status(lb("www.example.org", ep("tcp://192.0.2.1:80")))
@@ -44,10 +54,10 @@ def test_help_describes_each_command(capsys: pytest.CaptureFixture[str]) -> None
         )
 
 
-@pytest.mark.parametrize(("answer", "code", "command_count"), [("n\n", 1, 0), ("y\n", 0, 1)])
+@pytest.mark.parametrize(("answer", "exit_code", "command_count"), [("n\n", 1, 0), ("y\n", 0, 1)])
 def test_effect_on_quorum_is_shown_before_the_removal_prompt(
     answer: str,
-    code: int,
+    exit_code: int,
     command_count: int,
     tmp_path: Path,
     capsys: pytest.CaptureFixture[str],
@@ -59,7 +69,7 @@ def test_effect_on_quorum_is_shown_before_the_removal_prompt(
     with running_daemon(
         tmp_path / "s", STATUS, members=THREE_VOTERS, cluster_reply=reply
     ) as daemon:
-        assert main(["--socket", str(daemon.path), "raft", "remove_server", "b"]) == code
+        assert main(["--socket", str(daemon.path), "raft", "remove_server", "b"]) == exit_code
         assert len(daemon.fake_ops.cluster_commands) == command_count
         assert main(["--socket", str(daemon.path), "raft", "remove_server", "x"]) == 1
     captured = capsys.readouterr()
@@ -89,7 +99,7 @@ DEMOTED_CLUSTER = replace(
 
 
 @pytest.mark.parametrize(
-    ("line", "cluster_before", "cluster_after", "summary"),
+    ("command_line", "cluster_before", "cluster_after", "summary"),
     [
         (
             "add-voter c 127.0.0.1:2",
@@ -138,7 +148,7 @@ DEMOTED_CLUSTER = replace(
     ],
 )
 def test_membership_change_is_summarized_on_a_terminal(
-    line: str,
+    command_line: str,
     cluster_before: ClusterView,
     cluster_after: ClusterView,
     summary: str,
@@ -154,11 +164,11 @@ def test_membership_change_is_summarized_on_a_terminal(
             return ClusterReply(("index: 9",), {"index": 9})
 
         monkeypatch.setattr(daemon.fake_ops, "execute", execute)
-        for is_terminal, expected in ((True, f"{summary}\n"), (False, "")):
+        for is_terminal, expected_stderr in ((True, f"{summary}\n"), (False, "")):
             daemon.fake_ops.members = cluster_before
             monkeypatch.setattr("sys.stderr.isatty", lambda answer=is_terminal: answer)
-            assert main(["--socket", str(daemon.path), "raft", *line.split()]) == 0
-            assert tuple(capsys.readouterr()) == ("index: 9\n", expected)
+            assert main(["--socket", str(daemon.path), "raft", *command_line.split()]) == 0
+            assert tuple(capsys.readouterr()) == ("index: 9\n", expected_stderr)
 
 
 @pytest.mark.parametrize("typed_command", ["add-voter", "add_voter"])

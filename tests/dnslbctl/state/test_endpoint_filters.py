@@ -15,7 +15,7 @@ from dnslbctl.errors import Refused
 from dnslbctl.state.endpoint_filters import filter_endpoints, sort_endpoints
 from dnslbctl.state.name_matching import is_endpoint, resolve_partial_name
 from dnslbctl.state.viewmodel import ViewModel
-from tests.dnslbctl.console.watch_events import snapshot
+from tests.dnslbctl.console.watch_events import snapshot_event
 from tests.doubles.operations import NOW, NOW_WALL, ep, lb, make_status
 
 DRAIN = Override("b.org", "tcp://192.0.2.3:80", "drain", "kernel", "kim", NOW_WALL, None)
@@ -46,7 +46,7 @@ def sample_status() -> Status:
     )
 
 
-def endpoints() -> Any:
+def sample_endpoint_rows() -> Any:
     return json.loads(b"".join(endpoint_chunks(sample_status(), NOW)))
 
 
@@ -55,7 +55,7 @@ def last_digits(endpoint_rows: Any) -> str:
 
 
 @pytest.mark.parametrize(
-    ("states", "sites", "expected"),
+    ("states", "sites", "expected_digits"),
     [
         ([], [], "123456"),
         (["down"], [], "23"),
@@ -68,20 +68,20 @@ def last_digits(endpoint_rows: Any) -> str:
     ],
 )
 def test_endpoints_are_filtered_by_state_and_site(
-    states: list[str], sites: list[str], expected: str
+    states: list[str], sites: list[str], expected_digits: str
 ) -> None:
-    assert last_digits(filter_endpoints(endpoints(), states, sites)) == expected
+    assert last_digits(filter_endpoints(sample_endpoint_rows(), states, sites)) == expected_digits
 
 
 def test_unknown_site_error_lists_the_known_sites() -> None:
     with pytest.raises(Refused, match="no endpoints at site 'frq'; the sites are fra, ham"):
-        filter_endpoints(endpoints(), [], ["frq"])
+        filter_endpoints(sample_endpoint_rows(), [], ["frq"])
     with pytest.raises(Refused, match="no endpoint has a site"):
         filter_endpoints([], [], ["fra"])
 
 
 @pytest.mark.parametrize(
-    ("keys", "expected"),
+    ("sort_keys", "expected_digits"),
     [
         ([], "123456"),
         (["name"], "345612"),
@@ -91,8 +91,8 @@ def test_unknown_site_error_lists_the_known_sites() -> None:
         (["site", "state"], "412365"),
     ],
 )
-def test_endpoints_are_sorted_by_the_given_keys(keys: list[str], expected: str) -> None:
-    assert last_digits(sort_endpoints(endpoints(), keys)) == expected
+def test_endpoints_are_sorted_by_the_given_keys(sort_keys: list[str], expected_digits: str) -> None:
+    assert last_digits(sort_endpoints(sample_endpoint_rows(), sort_keys)) == expected_digits
 
 
 def test_down_endpoints_still_in_dns_sort_first() -> None:
@@ -108,14 +108,14 @@ def test_down_endpoints_still_in_dns_sort_first() -> None:
 
 def test_the_console_has_the_same_order() -> None:
     model = ViewModel()
-    model.apply_event(snapshot(sample_status()))
+    model.apply_event(snapshot_event(sample_status()))
     for name, balancer in model.lbs.items():
-        lb_endpoints = [endpoint for endpoint in endpoints() if endpoint["lb"] == name]
+        lb_endpoints = [endpoint for endpoint in sample_endpoint_rows() if endpoint["lb"] == name]
         sorted_urls = [endpoint["endpoint"] for endpoint in sort_endpoints(lb_endpoints, ["state"])]
         assert [endpoint for _, endpoint in balancer.ordered_keys] == sorted_urls
 
 
-NAMES = ["www.example.org", "api.example.org", "www.example.net", "*.example.org", "webshop.org"]
+LB_NAMES = ["www.example.org", "api.example.org", "www.example.net", "*.example.org", "webshop.org"]
 
 
 @pytest.mark.parametrize(
@@ -130,7 +130,7 @@ NAMES = ["www.example.org", "api.example.org", "www.example.net", "*.example.org
     ],
 )
 def test_unique_substring_resolves_to_the_full_name(text: str, name: str | None) -> None:
-    assert resolve_partial_name(text, [*NAMES, *NAMES]) == name
+    assert resolve_partial_name(text, [*LB_NAMES, *LB_NAMES]) == name
 
 
 def test_a_name_at_several_providers_is_one_name() -> None:
@@ -143,7 +143,7 @@ def test_a_name_at_several_providers_is_one_name() -> None:
 
 def test_ambiguous_substring_error_lists_the_matches() -> None:
     with pytest.raises(Refused) as exc_info:
-        resolve_partial_name("www", NAMES)
+        resolve_partial_name("www", LB_NAMES)
     assert str(exc_info.value) == (
         "www is ambiguous; it matches 2 names:\n  www.example.net\n  www.example.org"
     )
@@ -152,11 +152,11 @@ def test_ambiguous_substring_error_lists_the_matches() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "expected"),
+    ("text", "expected_result"),
     [
         *[(t, True) for t in ("192.0.2.1", "192.0.2.1:80", "tcp://a:80", "2001:db8::1", "[::1]")],
         *[(t, False) for t in ("www", "www.example.org", "1.example.org", "www.example.org.")],
     ],
 )
-def test_argument_is_classified_as_endpoint_or_name(text: str, expected: bool) -> None:
-    assert is_endpoint(text) is expected
+def test_argument_is_classified_as_endpoint_or_name(text: str, expected_result: bool) -> None:
+    assert is_endpoint(text) is expected_result

@@ -30,7 +30,7 @@ TIMESTAMP = "2026-01-01T00:00:00Z"
 ANY_TEXT = st.text()
 
 
-def terminal(width: int | None = 80, colour: bool = False, unicode: bool = True) -> Terminal:
+def make_terminal(width: int | None = 80, colour: bool = False, unicode: bool = True) -> Terminal:
     return Terminal(width=width, colour=colour, unicode=unicode)
 
 
@@ -43,7 +43,7 @@ def test_plain_removes_all_control_characters(text: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "expected"),
+    ("text", "escaped_text"),
     [
         ("\x1b[2J", "\\x1b[2J"),
         ("a\nb", "a\\x0ab"),
@@ -54,8 +54,8 @@ def test_plain_removes_all_control_characters(text: str) -> None:
         (None, "None"),
     ],
 )
-def test_control_characters_are_shown_escaped(text: object, expected: str) -> None:
-    assert sanitize(text) == expected
+def test_control_characters_are_shown_escaped(text: object, escaped_text: str) -> None:
+    assert sanitize(text) == escaped_text
 
 
 @pytest.mark.parametrize(
@@ -114,29 +114,29 @@ CELLS = st.text("ab c日\x1b", max_size=12)
 
 @given(st.lists(st.tuples(CELLS, CELLS, st.text("ab c", max_size=80)), min_size=1), st.integers(60))
 def test_a_table_is_aligned_and_fits(rows: list[tuple[str, str, str]], width: int) -> None:
-    lines = table(("ONE", "TWO", "PROSE"), rows, terminal(width))
+    lines = table(("ONE", "TWO", "PROSE"), rows, make_terminal(width))
     assert all(display_width(line) <= width for line in lines if " " in line.strip())
     first_column = [sanitize(row[0]) for row in rows]
-    start = max(map(display_width, [*first_column, "ONE"])) + 2
+    column_offset = max(map(display_width, [*first_column, "ONE"])) + 2
     assert lines[0][:3] == "ONE"
-    assert lines[0].index("TWO") == start
+    assert lines[0].index("TWO") == column_offset
     assert all(without_joiners(line).isprintable() for line in lines)
 
 
 def test_long_last_column_moves_below_the_row_on_narrow_terminals() -> None:
     rows = [("tcp://192.0.2.1:80", "3 of 3 agents say down, since the connection is refused")]
-    assert table(("ENDPOINT", "WHY"), rows, terminal(40)) == [
+    assert table(("ENDPOINT", "WHY"), rows, make_terminal(40)) == [
         "ENDPOINT",
         "tcp://192.0.2.1:80",
         "    3 of 3 agents say down, since the",
         "    connection is refused",
     ]
-    assert table(("ENDPOINT", "WHY"), rows, terminal(60)) == [
+    assert table(("ENDPOINT", "WHY"), rows, make_terminal(60)) == [
         "ENDPOINT            WHY",
         "tcp://192.0.2.1:80  3 of 3 agents say down, since the",
         "                    connection is refused",
     ]
-    narrow_table = table(("NAME", "WHEN"), [("a" * 10, "now"), ("b", "")], terminal(18))
+    narrow_table = table(("NAME", "WHEN"), [("a" * 10, "now"), ("b", "")], make_terminal(18))
     assert narrow_table == ["NAME        WHEN", "aaaaaaaaaa  now", "b"], (
         "beside the others, as it has room there"
     )
@@ -149,9 +149,9 @@ def test_lines_are_not_wrapped_for_a_pipe() -> None:
 
 
 def test_colour_is_disabled_by_no_color_dumb_terminal_or_pipe() -> None:
-    assert terminal(colour=True).paint("x", "bad") == "\x1b[1;31mx\x1b[0m"
-    assert terminal().paint("x", "bad") == "x"
-    assert table(("A",), [(("x", "bad"),)], terminal()) == ["A", "x"]
+    assert make_terminal(colour=True).paint("x", "bad") == "\x1b[1;31mx\x1b[0m"
+    assert make_terminal().paint("x", "bad") == "x"
+    assert table(("A",), [(("x", "bad"),)], make_terminal()) == ["A", "x"]
     for environ in ({"NO_COLOR": "1"}, {"TERM": "dumb"}):
         assert not Terminal.detect(environ, columns=80, encoding="utf-8").has_colour
     assert Terminal.detect({"TERM": "xterm"}, columns=80, encoding="utf-8").has_colour
@@ -160,8 +160,8 @@ def test_colour_is_disabled_by_no_color_dumb_terminal_or_pipe() -> None:
 
 def test_colour_changes_no_widths() -> None:
     rows: list[tuple[Cell, Cell]] = [(("x", "bad"), "prose"), ("longer", "prose")]
-    plain_lines = table(("A", "B"), rows, terminal())
-    coloured_lines = table(("A", "B"), rows, terminal(colour=True))
+    plain_lines = table(("A", "B"), rows, make_terminal())
+    coloured_lines = table(("A", "B"), rows, make_terminal(colour=True))
     assert [re.sub(r"\x1b\[[0-9;]*m", "", line) for line in coloured_lines] == plain_lines
 
 

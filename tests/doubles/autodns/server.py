@@ -21,7 +21,7 @@ from typing import Any
 import h11
 import trio
 
-from tests.doubles.autodns.zones import RequestRefused, Zones
+from tests.doubles.autodns.zones import RequestRefused, ZoneStore
 
 REQUESTS_MAX, WINDOW_S = 3, 1.0
 USER, PASSWORD, CONTEXT = "robot", 'geheim"ß+/=&', 4
@@ -68,19 +68,19 @@ def _queue_delay_s(stream: trio.SocketStream) -> float:
 class AutoDns:
     """The AutoDNS double. It serves ``zones``, which tests may edit directly."""
 
-    limiter_at_start = True
+    starts_with_limiter = True
 
     def __init__(self) -> None:
-        self.zones = Zones()
+        self.zones = ZoneStore()
         self.requests: list[RecordedRequest] = []
         self.throttled_count = 0
-        self.is_limiter_on = self.limiter_at_start
+        self.is_limiter_on = self.starts_with_limiter
         self.faults: deque[Fault] = deque()
         self.password = PASSWORD
         self.login_data: dict[str, Any] = {"passwordExpired": False}
         self.login_status = 200
         self.sends_session = True
-        self.sessions_open = 0
+        self.open_session_count = 0
         self.includes_messages = True
         self.keep_alive = True
         self.clock: Callable[[], float] = time.time
@@ -91,7 +91,7 @@ class AutoDns:
         self.after_request: Callable[[RecordedRequest], None] = lambda seen: None
         """Called after a request has been executed, before its response is sent."""
         self.port = 0
-        self._grant_times: dict[str, list[float]] = {}
+        self._grant_times_by_peer: dict[str, list[float]] = {}
         self.is_in_real_time = False
         """If set, a request counts from its arrival in the kernel, since this process may
         be busy.
@@ -106,9 +106,9 @@ class AutoDns:
     def methods(self) -> list[str]:
         return [request.method for request in self.requests]
 
-    def fail_next(self, times: int = 1, **fault: Any) -> None:
+    def fail_next(self, times: int = 1, **fault_fields: Any) -> None:
         """The next requests (of ``method``, if given) meet this fault."""
-        self.faults.extend(Fault(**fault) for _ in range(times))
+        self.faults.extend(Fault(**fault_fields) for _ in range(times))
 
     async def serve(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
@@ -123,7 +123,7 @@ class AutoDns:
         connection = h11.Connection(h11.SERVER)
         try:
             async with stream:
-                while (request := await self._next_event(connection, stream)) is not None:
+                while (request := await self._read_request(connection, stream)) is not None:
                     if not await self._respond(connection, stream, *request):
                         return
                     if connection.our_state is not h11.DONE:
@@ -133,7 +133,7 @@ class AutoDns:
             # The client hung up, as it may at any time.
             return
 
-    async def _next_event(
+    async def _read_request(
         self, connection: h11.Connection, stream: trio.SocketStream
     ) -> tuple[h11.Request, bytes] | None:
         request, body = None, b""
@@ -160,7 +160,7 @@ class AutoDns:
     ) -> bool:
         """Send the response, and return False if the connection is closed."""
         method = request.method.decode()
-        fault = self._fault(method)
+        fault = self._take_fault(method)
         headers = {n.decode().lower(): v.decode() for n, v in request.headers}
         target = request.target.decode().removeprefix("/v1")
         peer = stream.socket.getpeername()[0]
@@ -168,15 +168,15 @@ class AutoDns:
             _queue_delay_s(stream) if self.is_in_real_time else 0.0
         )
         if fault is None or fault.takes_effect:
-            status, response_body, extra_headers = self._handle(
+            status, response_body, extra_headers = self._handle_request(
                 method, target, headers, body, peer, received_at
             )
         else:
             self._record_request(method, target, headers, body, received_at)
             status, response_body, extra_headers = 0, b"", {}
         if method == "PATCH" and self.zone_s and status == 200:
-            zones = len(self.requests[-1].body.get("objects", ())) or 1
-            await trio.sleep(zones * self.zone_s)
+            zone_count = len(self.requests[-1].body.get("objects", ())) or 1
+            await trio.sleep(zone_count * self.zone_s)
         if fault is not None:
             await trio.sleep(fault.delay_s)
             if fault.reset:
@@ -187,12 +187,12 @@ class AutoDns:
                 return False
             if fault.status:
                 status, response_body, extra_headers = fault.status, fault.body, fault.headers
-        await self._send(
+        await self._send_response(
             connection, stream, status, response_body, extra_headers, fault.drip_s if fault else 0.0
         )
         return True
 
-    async def _send(
+    async def _send_response(
         self,
         connection: h11.Connection,
         stream: trio.SocketStream,
@@ -201,11 +201,11 @@ class AutoDns:
         extra_headers: dict[str, str],
         drip_s: float,
     ) -> None:
-        kind = "application/json" if body[:1] == b"{" else "text/html"
+        content_type = "application/json" if body[:1] == b"{" else "text/html"
         date = formatdate(self.clock() + self.clock_ahead_s, usegmt=True)
         headers = {
             "Date": date,
-            "Content-Type": kind,
+            "Content-Type": content_type,
             "Content-Length": str(len(body)),
             **extra_headers,
         }
@@ -226,7 +226,7 @@ class AutoDns:
             await trio.sleep(drip_s)
         return None
 
-    def _fault(self, method: str) -> Fault | None:
+    def _take_fault(self, method: str) -> Fault | None:
         for fault in self.faults:
             if fault.method in (None, method):
                 self.faults.remove(fault)
@@ -244,7 +244,7 @@ class AutoDns:
 
     # ------------------------------------------------------------------------------------- API
 
-    def _handle(
+    def _handle_request(
         self,
         method: str,
         target: str,
@@ -262,18 +262,18 @@ class AutoDns:
         try:
             self._check_headers(request)
             if target == "/login":
-                data, code, summary = [self._login(request)], "S11", None
+                data, code, total_count = [self._login(request)], "S11", None
                 if self.sends_session:
                     extra_headers["X-Domainrobot-SessionId"] = SESSION
             elif target == "/logout":
-                self.sessions_open -= 1
-                data, code, summary = [], "S12", None
+                self.open_session_count -= 1
+                data, code, total_count = [], "S12", None
             else:
                 self._check_credentials(request)
-                data, code, summary = self.zones.handle_request(method, target, request.body)
+                data, code, total_count = self.zones.handle_request(method, target, request.body)
         except RequestRefused as refusal:
             self.after_request(request)
-            return refusal.status, self._refusal(refusal, request), extra_headers
+            return refusal.status, self._encode_refusal(refusal, request), extra_headers
         self.after_request(request)
         envelope: dict[str, Any] = {
             "stid": self._next_transaction_id(),
@@ -281,15 +281,15 @@ class AutoDns:
             "object": {"type": "Zone"},
             "neuesFeld": {"unbekannt": True},
         }
-        if summary is not None:
-            envelope["object"]["summary"] = summary
+        if total_count is not None:
+            envelope["object"]["summary"] = total_count
         if data:
             envelope["data"] = data
         if ctid := headers.get("x-domainrobot-ctid"):
             envelope["ctid"] = ctid
         return 200, json.dumps(envelope, ensure_ascii=False).encode(), extra_headers
 
-    def _refusal(self, refusal: RequestRefused, request: RecordedRequest) -> bytes:
+    def _encode_refusal(self, refusal: RequestRefused, request: RecordedRequest) -> bytes:
         envelope: dict[str, Any] = {
             "stid": self._next_transaction_id(),
             "status": {"code": refusal.code, "text": refusal.text, "type": "ERROR"},
@@ -312,7 +312,7 @@ class AutoDns:
 
     def _admit_request(self, peer: str, received_at: float) -> bool:
         """Allow three requests in any second, not counting refused ones."""
-        grant_times = self._grant_times.setdefault(peer, [])
+        grant_times = self._grant_times_by_peer.setdefault(peer, [])
         # A clock's rounding is no offence.
         if (
             sum(
@@ -348,5 +348,5 @@ class AutoDns:
         ):
             status = self.login_status if self.login_status != 200 else 401
             raise RequestRefused(status, "E11", "Anmeldung fehlgeschlagen", [("EF00000", "")])
-        self.sessions_open += 1
+        self.open_session_count += 1
         return {"user": USER, "context": CONTEXT, **self.login_data}

@@ -75,7 +75,7 @@ def record(name: str, rtype: str, value: str, **extra_fields: Any) -> dict[str, 
     return {"name": name, "type": rtype, "value": value, **extra_fields}
 
 
-class Zones:
+class ZoneStore:
     def __init__(self) -> None:
         self.by_key: dict[tuple[str, str], dict[str, Any]] = {}
         self.write_count = 0
@@ -132,9 +132,9 @@ class Zones:
             case "POST", ["zone", "_search"]:
                 return self._search(body)
             case "GET", ["zone", origin, name_server]:
-                return [copy.deepcopy(self._get(origin, name_server))], "S0205", None
+                return [copy.deepcopy(self._get_zone(origin, name_server))], "S0205", None
             case "PATCH", ["zone", origin, name_server]:
-                self._patch(self._get(origin, name_server), body)
+                self._patch(self._get_zone(origin, name_server), body)
                 return [{"origin": origin}], "S0202001", None
             case "PATCH", ["bulk", "zone"]:
                 return self._patch_zones(body), "S0202001", None
@@ -142,7 +142,7 @@ class Zones:
                 return [], "S00000", None
         raise RequestRefused(405, "E00000", f"{method} {target} gehört nicht zu den Tatsachen", [])
 
-    def _get(self, origin: str, name_server: str) -> dict[str, Any]:
+    def _get_zone(self, origin: str, name_server: str) -> dict[str, Any]:
         zone = self.by_key.get((origin, name_server))
         if zone is None:
             raise RequestRefused(404, "E0205", "Die Zone konnte nicht ermittelt werden.", [])
@@ -167,8 +167,8 @@ class Zones:
         limit = min(view.get("limit", PAGE_DEFAULT), self.page_max)
         offset = view.get("offset", 0)
         zones = [self.by_key[key] for key in sorted(self.by_key)]
-        page = [{k: v for k, v in zone.items() if k in SUMMARY_FIELDS} for zone in zones]
-        return copy.deepcopy(page[offset : offset + limit]), "S0205", len(zones)
+        summaries = [{k: v for k, v in zone.items() if k in SUMMARY_FIELDS} for zone in zones]
+        return copy.deepcopy(summaries[offset : offset + limit]), "S0205", len(zones)
 
     def _patch(self, zone: dict[str, Any], body: Any) -> None:
         if not isinstance(body, dict) or set(body) - PATCH_KEYS:
@@ -182,7 +182,11 @@ class Zones:
             records.remove(removed_record)
         for new_record in body.get("resourceRecordsAdd", []):
             self._check_new_record(zone, new_record)
-            duplicates = [r for r in records if _identity(r, zone) == _identity(new_record, zone)]
+            duplicates = [
+                r
+                for r in records
+                if _record_identity(r, zone) == _record_identity(new_record, zone)
+            ]
             if duplicates:
                 raise self._conflict_error(zone, "EF02022", new_record)
             records.append(dict(new_record))
@@ -202,11 +206,11 @@ class Zones:
             raise RequestRefused(
                 400, "E0202001", "nur ausdrückliche Objekte", [("EF01000", "objects")]
             )
-        keys = [
+        zone_keys = [
             (zone_patch.get("origin"), zone_patch.get("virtualNameServer"))
             for zone_patch in body["objects"]
         ]
-        if len(set(keys)) != len(keys):
+        if len(set(zone_keys)) != len(zone_keys):
             raise RequestRefused(400, "E0202001", "doppelte Zone", [("EF01000", "objects")])
         results = [self._apply_zone_patch(zone_patch) for zone_patch in body["objects"]]
         results.reverse()
@@ -220,7 +224,7 @@ class Zones:
             "object": {"type": "Zone", "value": origin},
         }
         try:
-            self._patch(self._get(origin, name_server), change)
+            self._patch(self._get_zone(origin, name_server), change)
         except RequestRefused as refusal:
             envelope["status"] = {"code": refusal.code, "text": refusal.text, "type": "ERROR"}
             envelope["messages"] = [
@@ -233,9 +237,9 @@ class Zones:
         return envelope
 
     def _check_new_record(self, zone: dict[str, Any], new_record: Any) -> None:
-        fields = {"name": str, "ttl": int, "type": str, "value": str, "pref": int}
+        field_types = {"name": str, "ttl": int, "type": str, "value": str, "pref": int}
         for name, value in new_record.items():
-            if not isinstance(value, fields.get(name, ())) or isinstance(value, bool):
+            if not isinstance(value, field_types.get(name, ())) or isinstance(value, bool):
                 raise RequestRefused(400, "E0202001", "Feld", [("EF01000", f"{name}={value!r}")])
         if (
             new_record.get("type") not in RECORD_TYPES
@@ -247,8 +251,8 @@ class Zones:
             raise RequestRefused(400, "E0202001", "Name", [("EF01000", new_record["name"])])
 
     def _check_zone_records(self, zone: dict[str, Any], records: list[dict[str, Any]]) -> None:
-        cname_owners = {_owner(r, zone) for r in records if r["type"] == "CNAME"}
-        other_owners = {_owner(r, zone) for r in records if r["type"] != "CNAME"}
+        cname_owners = {_owner_name(r, zone) for r in records if r["type"] == "CNAME"}
+        other_owners = {_owner_name(r, zone) for r in records if r["type"] != "CNAME"}
         if cname_owners & other_owners or len(records) > RECORDS_MAX:
             raise RequestRefused(
                 400, "E0202001", "CNAME neben anderem", [("EF02000", str(cname_owners))]
@@ -262,16 +266,16 @@ class Zones:
         return RequestRefused(400, "E0202001", text, [(code, value)])
 
 
-def _owner(zone_record: dict[str, Any], zone: dict[str, Any]) -> str:
+def _owner_name(zone_record: dict[str, Any], zone: dict[str, Any]) -> str:
     name = (zone_record.get("name") or "").lower()
     if name.endswith("."):
         return name[:-1]
     return f"{name}.{zone['origin']}" if name else str(zone["origin"])
 
 
-def _identity(zone_record: dict[str, Any], zone: dict[str, Any]) -> tuple[object, ...]:
+def _record_identity(zone_record: dict[str, Any], zone: dict[str, Any]) -> tuple[object, ...]:
     return (
-        _owner(zone_record, zone),
+        _owner_name(zone_record, zone),
         zone_record.get("type"),
         zone_record.get("value"),
         zone_record.get("pref"),

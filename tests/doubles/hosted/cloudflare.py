@@ -35,13 +35,13 @@ Record = dict[str, Any]
 ZONE_ID, INNER_ZONE_ID = "a" * 32, "b" * 32
 BATCH_MAX = 200
 """The number of operations in a batch on the Free plan."""
-_DEFAULTS: Record = {"ttl": 1, "proxied": False, "comment": None, "tags": [], "settings": {}}
-_FIELDS = {"id", "name", "type", "content", *_DEFAULTS}
+_RECORD_DEFAULTS: Record = {"ttl": 1, "proxied": False, "comment": None, "tags": [], "settings": {}}
+_RECORD_FIELDS = {"id", "name", "type", "content", *_RECORD_DEFAULTS}
 _PROXIABLE_TYPES = ("A", "AAAA", "CNAME")
 _PRIVATE_NETWORKS = tuple(
     map(ipaddress.ip_network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "127.0.0.0/8"))
 )
-_STEPS = {"deletes": "DELETE", "patches": "PATCH", "puts": "PUT", "posts": "POST"}
+_METHOD_BY_BATCH_KEY = {"deletes": "DELETE", "patches": "PATCH", "puts": "PUT", "posts": "POST"}
 _FILTERS: dict[str, Callable[[Record, str], bool]] = {
     "name": lambda record, text: record["name"] == text.lower(),
     "name.exact": lambda record, text: record["name"] == text.lower(),
@@ -100,15 +100,20 @@ class Cloudflare(HostedApi):
     """Called before each write, to let a test edit the zone between a read and a write."""
     snapshots: list[dict[str, Record]] = field(default_factory=list)
     """The records after each single operation, as the name servers may briefly see them."""
-    ids: Iterator[int] = field(default_factory=lambda: itertools.count(1))
+    id_counter: Iterator[int] = field(default_factory=lambda: itertools.count(1))
 
     # ------------------------------------------------------------------------------ for tests
 
     def add(self, name: str, content: str, **fields: Any) -> None:
         rtype = fields.pop("type", "AAAA" if ":" in content else "A")
-        id_ = self._new_id()
-        self.records[id_] = {**_DEFAULTS, "id": id_, "name": name, "type": rtype} | fields
-        self.records[id_]["content"] = content
+        record_id = self._new_id()
+        self.records[record_id] = {
+            **_RECORD_DEFAULTS,
+            "id": record_id,
+            "name": name,
+            "type": rtype,
+        } | fields
+        self.records[record_id]["content"] = content
 
     def edit(self, name: str, value: str, **fields: Any) -> None:
         """Change one record in place, as the dashboard does."""
@@ -135,7 +140,7 @@ class Cloudflare(HostedApi):
             values.append(record["content"])
         return rrsets
 
-    def responses(self, name: str) -> set[str]:
+    def served_outcomes(self, name: str) -> set[str]:
         """Return what DNS gave for ``name`` during all writes: "proxy", "origin" or "nothing"."""
         outcomes = set()
         for records in self.snapshots:
@@ -183,7 +188,7 @@ class Cloudflare(HostedApi):
         ]
         if int(call.query.get("per_page", 20)) > 50:
             _reject(1001, "per_page must be at most 50")
-        return _page(call, zones, ("name",), 50)
+        return _page_reply(call, zones, ("name",), 50)
 
     def _list_records(self, call: Call, zone_id: str) -> Reply:
         filters = [(_FILTERS[key], text) for key, text in call.query.items() if key in _FILTERS]
@@ -193,45 +198,47 @@ class Cloudflare(HostedApi):
             for record in (self.records.values() if zone_id == ZONE_ID else ())
             if combine(matches(record, text) for matches, text in filters)
         ]
-        return _page(call, records, ("match", *_FILTERS), self.page_size_max)
+        return _page_reply(call, records, ("match", *_FILTERS), self.page_size_max)
 
     def _write(self, call: Call, path: list[str]) -> Reply:
         """Apply all operations of ``call``, or none."""
         self.before_write()
         body = json.loads(call.body or "{}")
-        steps = [self.records]
+        snapshots = [self.records]
 
         def apply(method: str, fields: Record) -> Record:
-            steps.append(dict(steps[-1]))
-            return _record_json(self._apply(steps[-1], method, fields))
+            snapshots.append(dict(snapshots[-1]))
+            return _record_json(self._apply_operation(snapshots[-1], method, fields))
 
         match call.method, path:
             case "POST", ["batch"]:
-                if body.keys() - _STEPS.keys():
+                if body.keys() - _METHOD_BY_BATCH_KEY.keys():
                     _reject(9207, "Request body is invalid.")
                 if sum(map(len, body.values())) > BATCH_MAX:
                     _reject(81062, "The batch has too many operations.")
                 result: Record = {
-                    step: [
+                    batch_key: [
                         apply(method, operation)
-                        for operation in body.get(step, ())
-                        if self.checks_batch_ids or method == "POST" or operation["id"] in steps[-1]
+                        for operation in body.get(batch_key, ())
+                        if self.checks_batch_ids
+                        or method == "POST"
+                        or operation["id"] in snapshots[-1]
                     ]
-                    for step, method in _STEPS.items()
+                    for batch_key, method in _METHOD_BY_BATCH_KEY.items()
                 }
             case "POST", []:
                 result = apply("POST", body)
-            case "DELETE", [id_]:
-                result = {"id": apply("DELETE", {"id": id_})["id"]}
-            case "PUT" | "PATCH", [id_]:
-                result = apply(call.method, {**body, "id": id_})
+            case "DELETE", [record_id]:
+                result = {"id": apply("DELETE", {"id": record_id})["id"]}
+            case "PUT" | "PATCH", [record_id]:
+                result = apply(call.method, {**body, "id": record_id})
             case _:
                 return error(405, 10000, "Method not allowed")
-        self.records = steps[-1]
-        self.snapshots += steps[1:]
+        self.records = snapshots[-1]
+        self.snapshots += snapshots[1:]
         return _success_reply(result)
 
-    def _apply(self, records: dict[str, Record], method: str, fields: Record) -> Record:
+    def _apply_operation(self, records: dict[str, Record], method: str, fields: Record) -> Record:
         old_record = None if method == "POST" else records.get(fields.get("id", ""))
         if method != "POST" and old_record is None:
             raise CallRejected(NO_RECORD_REPLY)
@@ -241,7 +248,9 @@ class Cloudflare(HostedApi):
             )
         if old_record is not None and method == "DELETE":
             return records.pop(old_record["id"])
-        base_fields = old_record if old_record is not None and method == "PATCH" else _DEFAULTS
+        base_fields = (
+            old_record if old_record is not None and method == "PATCH" else _RECORD_DEFAULTS
+        )
         record = _validate_record(
             {**base_fields, **fields, "id": old_record["id"] if old_record else self._new_id()}
         )
@@ -265,12 +274,12 @@ class Cloudflare(HostedApi):
         return record
 
     def _new_id(self) -> str:
-        return f"{next(self.ids):032x}"
+        return f"{next(self.id_counter):032x}"
 
 
 def _validate_record(record: Record) -> Record:
     """Return ``record`` as Cloudflare stores it, or raise `Rejected`."""
-    if record.keys() - {"private_routing"} != _FIELDS:
+    if record.keys() - {"private_routing"} != _RECORD_FIELDS:
         _reject(9207, "Request body is invalid.")
     name = record["name"].lower().removesuffix(".")
     if name != ZONE and not name.endswith(f".{ZONE}"):
@@ -292,9 +301,9 @@ def _validate_record(record: Record) -> Record:
 
 
 def _validate_address(record: Record) -> None:
-    kind = ipaddress.IPv4Address if record["type"] == "A" else ipaddress.IPv6Address
+    address_class = ipaddress.IPv4Address if record["type"] == "A" else ipaddress.IPv6Address
     try:
-        address = kind(record["content"])
+        address = address_class(record["content"])
     except ValueError:
         _reject(9005, f"Content for {record['type']} record is invalid.")
     is_private = any(address in network for network in _PRIVATE_NETWORKS)
@@ -313,14 +322,16 @@ def _success_reply(result: object, **extra_fields: object) -> Reply:
     return Reply(200, body, {"Content-Type": "application/json"})
 
 
-def _page(call: Call, items: Sequence[object], filters: Sequence[str], size_max: int) -> Reply:
-    if unknown_params := call.query.keys() - {"page", "per_page", *filters}:
+def _page_reply(
+    call: Call, items: Sequence[object], filter_names: Sequence[str], size_max: int
+) -> Reply:
+    if unknown_params := call.query.keys() - {"page", "per_page", *filter_names}:
         _reject(1001, f"Invalid parameters: {sorted(unknown_params)}")
-    page = int(call.query.get("page", 1))
+    page_number = int(call.query.get("page", 1))
     size = min(int(call.query.get("per_page", 100)), size_max)
-    page_items = items[(page - 1) * size : page * size]
+    page_items = items[(page_number - 1) * size : page_number * size]
     page_info = {
-        "page": page,
+        "page": page_number,
         "per_page": size,
         "count": len(page_items),
         "total_count": len(items),

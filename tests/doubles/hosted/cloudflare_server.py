@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from tests.doubles.hosted.api import ZONE, Call, Reply, full_name
 from tests.doubles.hosted.cloudflare import THROTTLED_REPLY, ZONE_ID, Cloudflare
 
-CALLS_MAX, WINDOW_S = 1200, 300.0
+CALLS_MAX, RATE_LIMIT_WINDOW_S = 1200, 300.0
 
 
 @dataclass
@@ -32,12 +32,14 @@ class RateLimitedCloudflare(Cloudflare):
 
     def reply_to(self, call: Call) -> Reply:
         now = self.clock()
-        is_full = len(self.call_times) == CALLS_MAX and now - self.call_times[0] < WINDOW_S
-        if is_full and now >= self.blocked_until:
-            self.blocked_until = now + WINDOW_S
+        is_limit_reached = (
+            len(self.call_times) == CALLS_MAX and now - self.call_times[0] < RATE_LIMIT_WINDOW_S
+        )
+        if is_limit_reached and now >= self.blocked_until:
+            self.blocked_until = now + RATE_LIMIT_WINDOW_S
         if now < self.blocked_until:
-            wait_s = math.ceil(self.blocked_until - now)
-            reply = THROTTLED_REPLY._replace(headers={"Retry-After": str(wait_s)})
+            retry_after_s = math.ceil(self.blocked_until - now)
+            reply = THROTTLED_REPLY._replace(headers={"Retry-After": str(retry_after_s)})
         else:
             self.call_times.append(now)
             reply = super().reply_to(call)
@@ -47,15 +49,19 @@ class RateLimitedCloudflare(Cloudflare):
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    add = parser.add_argument
-    add("--port", type=int, default=8787)
-    add("--record", action="append", default=[], metavar="LABEL=ADDRESS", help="a DNS-only record")
-    add("--proxied", action="append", default=[], metavar="LABEL=ADDRESS", help="a proxied record")
-    add("--filler", type=int, default=0, help="the number of unrelated records to add")
-    add("--delay", type=float, default=0.0, help="the seconds that each call takes")
-    add("--read-only", action="store_true", help="the token lacks DNS:Edit")
-    add("--no-zone-list", action="store_true", help="the token lacks Zone:Read")
-    add("--seconds", type=float, default=3600.0, help="when to stop")
+    add_argument = parser.add_argument
+    add_argument("--port", type=int, default=8787)
+    add_argument(
+        "--record", action="append", default=[], metavar="LABEL=ADDRESS", help="a DNS-only record"
+    )
+    add_argument(
+        "--proxied", action="append", default=[], metavar="LABEL=ADDRESS", help="a proxied record"
+    )
+    add_argument("--filler", type=int, default=0, help="the number of unrelated records to add")
+    add_argument("--delay", type=float, default=0.0, help="the seconds that each call takes")
+    add_argument("--read-only", action="store_true", help="the token lacks DNS:Edit")
+    add_argument("--no-zone-list", action="store_true", help="the token lacks Zone:Read")
+    add_argument("--seconds", type=float, default=3600.0, help="when to stop")
     options = parser.parse_args()
     api = RateLimitedCloudflare(
         is_read_only=options.read_only,

@@ -24,7 +24,7 @@ from tests.doubles.hosted.api import (
     subname,
 )
 
-_ACTION = {"action": {"id": 1, "status": "success"}}
+_SUCCESSFUL_ACTION = {"action": {"id": 1, "status": "success"}}
 
 
 def error(status: int, code: str) -> Reply:
@@ -41,7 +41,7 @@ class Hetzner(HostedApi):
         key = subname(name) or "@", rtype
         self.record_sets.pop(key, None)
         if values:
-            self._store(key, {"ttl": ttl, "records": [{"value": value} for value in values]})
+            self._store_rrset(key, {"ttl": ttl, "records": [{"value": value} for value in values]})
 
     def rrsets(self) -> RRsets:
         return {
@@ -68,31 +68,33 @@ class Hetzner(HostedApi):
                 body = json.loads(call.body)
                 if (key := (body["name"], body["type"])) in self.record_sets:
                     return error(409, "uniqueness_error")
-                return Reply(201, {"rrset": self._store(key, body), **_ACTION})
-            case _, ["zones", "1", "rrsets", name, rtype, *action] if (
+                return Reply(201, {"rrset": self._store_rrset(key, body), **_SUCCESSFUL_ACTION})
+            case _, ["zones", "1", "rrsets", name, rtype, *action_path] if (
                 name,
                 rtype,
             ) in self.record_sets:
-                return self._change(call, (name, rtype), action)
+                return self._change_rrset(call, (name, rtype), action_path)
         return error(404, "not_found")
 
-    def _change(self, call: Call, key: tuple[str, str], action: list[str]) -> Reply:
+    def _change_rrset(self, call: Call, key: tuple[str, str], action: list[str]) -> Reply:
         if self.record_sets[key]["protection"]["change"]:
             return error(423, "protected")
         match call.method, action:
             case "DELETE", []:
                 del self.record_sets[key]
             case "POST", ["actions", "set_records"]:
-                self._store(
+                self._store_rrset(
                     key, self.record_sets[key] | {"records": json.loads(call.body)["records"]}
                 )
             case "POST", ["actions", "change_ttl"]:
-                self._store(key, self.record_sets[key] | {"ttl": json.loads(call.body)["ttl"]})
+                self._store_rrset(
+                    key, self.record_sets[key] | {"ttl": json.loads(call.body)["ttl"]}
+                )
             case _:
                 return error(404, "not_found")
-        return Reply(201, _ACTION)
+        return Reply(201, _SUCCESSFUL_ACTION)
 
-    def _store(self, key: tuple[str, str], fields: dict[str, Any]) -> dict[str, Any]:
+    def _store_rrset(self, key: tuple[str, str], fields: dict[str, Any]) -> dict[str, Any]:
         name, rtype = key
         values = [record["value"] for record in fields["records"]]
         is_unquoted = rtype == "TXT" and not all(value.startswith('"') for value in values)

@@ -17,9 +17,9 @@ from typing import Any, ClassVar
 
 from tests.doubles.hosted.api import SECRET, ZONE, Call, CallRejected, HostedApi, Reply, RRsets
 
-PAGE = 5
+PAGE_SIZE = 5
 """The number of records per page; small, so that every listing has several."""
-_NOT_FOUND = Reply(404, {"error": "not found"})
+_NOT_FOUND_REPLY = Reply(404, {"error": "not found"})
 
 
 def _require(is_valid: object, problem: str) -> None:
@@ -89,17 +89,17 @@ class RecordService(HostedApi):
         self.records.append(Record(self.last_id, name, rtype, value, ttl))
         return self.records[-1]
 
-    def remove(self, identifier: str) -> None:
-        remaining_records = [record for record in self.records if str(record.id) != identifier]
+    def remove(self, record_id: str) -> None:
+        remaining_records = [record for record in self.records if str(record.id) != record_id]
         if remaining_records == self.records:
-            raise CallRejected(_NOT_FOUND)
+            raise CallRejected(_NOT_FOUND_REPLY)
         self.records = remaining_records
 
-    def page(self, page_number: int) -> tuple[list[Record], bool]:
+    def records_page(self, page_number: int) -> tuple[list[Record], bool]:
         """Return the records on a page, counted from 1, and whether another page follows."""
-        return self.records[(page_number - 1) * PAGE : page_number * PAGE], len(
+        return self.records[(page_number - 1) * PAGE_SIZE : page_number * PAGE_SIZE], len(
             self.records
-        ) > page_number * PAGE
+        ) > page_number * PAGE_SIZE
 
 
 class Linode(RecordService):
@@ -111,17 +111,17 @@ class Linode(RecordService):
                 matches_zone = json.loads(call.headers["X-Filter"]) == {"domain": ZONE}
                 return Reply(200, {"data": [{"id": 7, "domain": ZONE}] * matches_zone, "pages": 1})
             case "GET", ["v4", "domains", "7", "records"]:
-                records, _ = self.page(int(call.query.get("page", 1)))
-                page_count = max(1, -(-len(self.records) // PAGE))
+                records, _ = self.records_page(int(call.query.get("page", 1)))
+                page_count = max(1, -(-len(self.records) // PAGE_SIZE))
                 return Reply(200, {"data": [*map(self._record_json, records)], "pages": page_count})
             case "POST", ["v4", "domains", "7", "records"]:
                 body = json.loads(call.body)
                 new_record = self.add(body["name"], body["type"], body["target"], body["ttl_sec"])
                 return Reply(200, self._record_json(new_record))
-            case "DELETE", ["v4", "domains", "7", "records", identifier]:
-                self.remove(identifier)
+            case "DELETE", ["v4", "domains", "7", "records", record_id]:
+                self.remove(record_id)
                 return Reply(200, {})
-        return _NOT_FOUND
+        return _NOT_FOUND_REPLY
 
     def _record_json(self, record: Record) -> dict[str, Any]:
         """A ``ttl_sec`` of 0 stands for the zone's default."""
@@ -147,7 +147,7 @@ class DigitalOcean(RecordService):
             case "GET", ["v2", "domains", "ZONE"]:
                 return Reply(200, {"domain": {"name": ZONE, "ttl": 1800}})
             case "GET", ["v2", "domains", "ZONE", "records"]:
-                records, has_more = self.page(page_number := int(call.query.get("page", 1)))
+                records, has_more = self.records_page(page_number := int(call.query.get("page", 1)))
                 next_link = {"next": f"https://{self.host}{call.path}?page={page_number + 1}"}
                 links = {"pages": next_link} if has_more else {}
                 return Reply(
@@ -158,10 +158,10 @@ class DigitalOcean(RecordService):
                 _require(body["ttl"] >= 30, "the TTL is too short")
                 new_record = self.add(body["name"], body["type"], body["data"], body["ttl"])
                 return Reply(201, {"domain_record": _record_json_with_data(new_record)})
-            case "DELETE", ["v2", "domains", "ZONE", "records", identifier]:
-                self.remove(identifier)
+            case "DELETE", ["v2", "domains", "ZONE", "records", record_id]:
+                self.remove(record_id)
                 return Reply(204, "")
-        return _NOT_FOUND
+        return _NOT_FOUND_REPLY
 
 
 class Vultr(RecordService):
@@ -172,7 +172,9 @@ class Vultr(RecordService):
             case "GET", ["v2", "domains"]:
                 return Reply(200, {"domains": [{"domain": ZONE}], "meta": {"links": {"next": ""}}})
             case "GET", ["v2", "domains", "ZONE", "records"]:
-                records, has_more = self.page(page_number := int(call.query.get("cursor", 1)))
+                records, has_more = self.records_page(
+                    page_number := int(call.query.get("cursor", 1))
+                )
                 meta = {"links": {"next": str(page_number + 1) if has_more else ""}}
                 return Reply(
                     200, {"records": [*map(_record_json_with_data, records)], "meta": meta}
@@ -182,10 +184,10 @@ class Vultr(RecordService):
                 _require(body["type"] != "TXT" or body["data"][0] == '"', "TXT needs quotes")
                 new_record = self.add(body["name"], body["type"], body["data"], body["ttl"])
                 return Reply(201, {"record": _record_json_with_data(new_record)})
-            case "DELETE", ["v2", "domains", "ZONE", "records", identifier]:
-                self.remove(identifier)
+            case "DELETE", ["v2", "domains", "ZONE", "records", record_id]:
+                self.remove(record_id)
                 return Reply(204, "")
-        return _NOT_FOUND
+        return _NOT_FOUND_REPLY
 
 
 class Hover(RecordService):
@@ -223,7 +225,7 @@ class Hover(RecordService):
                 )
                 return Reply(200, {"succeeded": True})
             case "DELETE", "/api/control_panel/dns":
-                for identifier in json.loads(call.body)["domains"][0]["dns_records"]:
-                    self.remove(str(identifier))
+                for record_id in json.loads(call.body)["domains"][0]["dns_records"]:
+                    self.remove(str(record_id))
                 return Reply(200, {"succeeded": True})
-        return _NOT_FOUND
+        return _NOT_FOUND_REPLY

@@ -15,14 +15,14 @@ from xml.sax.saxutils import escape
 from tests.doubles.hosted.api import INNER_ZONE, ZONE, Call, CallRejected, HostedApi, Reply, RRsets
 
 
-def _xml(value: object) -> str:
+def _to_xml(value: object) -> str:
     if isinstance(value, dict):
-        return "".join(f"<{key}>{_xml(child)}</{key}>" for key, child in value.items())
-    return "".join(map(_xml, value)) if isinstance(value, list) else escape(str(value))
+        return "".join(f"<{key}>{_to_xml(child)}</{key}>" for key, child in value.items())
+    return "".join(map(_to_xml, value)) if isinstance(value, list) else escape(str(value))
 
 
 def error(status: int, code: str, message: str) -> Reply:
-    return Reply(status, _xml({"ErrorResponse": {"Error": {"Code": code, "Message": message}}}))
+    return Reply(status, _to_xml({"ErrorResponse": {"Error": {"Code": code, "Message": message}}}))
 
 
 DENIED_REPLY = error(403, "AccessDenied", "not authorized to perform this action")
@@ -49,7 +49,8 @@ class Route53(HostedApi):
 
     def rrsets(self) -> RRsets:
         return {
-            (s["Name"][:-1], s["Type"]): (s["TTL"], sorted(s["values"])) for s in self.record_sets
+            (rrset["Name"][:-1], rrset["Type"]): (rrset["TTL"], sorted(rrset["values"]))
+            for rrset in self.record_sets
         }
 
     def handle(self, call: Call) -> Reply:
@@ -59,22 +60,22 @@ class Route53(HostedApi):
             case "GET", ["hostedzone"]:
                 zones = {"Z": ZONE, "Y": INNER_ZONE}.items()
                 zone_listing = [
-                    {"Id": f"/hostedzone/{id_}", "Name": f"{name}."} for id_, name in zones
+                    {"Id": f"/hostedzone/{zone_id}", "Name": f"{name}."} for zone_id, name in zones
                 ]
-                return _listing("HostedZone", zone_listing)
+                return _listing_reply("HostedZone", zone_listing)
             case "GET", ["hostedzone", "Z", "rrset"]:
-                return _listing("ResourceRecordSet", [*map(_rrset_fields, self.record_sets)])
+                return _listing_reply("ResourceRecordSet", [*map(_rrset_fields, self.record_sets)])
             case "POST", ["hostedzone", "Z", "rrset"] if not self.is_read_only:
                 record_sets = list(self.record_sets)
                 for change in ElementTree.fromstring(call.body).iterfind(".//{*}Change"):
-                    _change(record_sets, change)
+                    _apply_change(record_sets, change)
                 self.record_sets = record_sets
                 change_info = {"Id": "/change/C", "Status": "PENDING"}
-                return Reply(200, _xml({"Response": {"ChangeInfo": change_info}}))
+                return Reply(200, _to_xml({"Response": {"ChangeInfo": change_info}}))
         return DENIED_REPLY
 
 
-def _change(record_sets: list[dict[str, Any]], change: ElementTree.Element) -> None:
+def _apply_change(record_sets: list[dict[str, Any]], change: ElementTree.Element) -> None:
     action, name, rtype, ttl = (
         change.findtext(f".//{{*}}{tag}", "") for tag in ("Action", "Name", "Type", "TTL")
     )
@@ -83,12 +84,12 @@ def _change(record_sets: list[dict[str, Any]], change: ElementTree.Element) -> N
     existing_sets = [
         rrset for rrset in record_sets if (rrset["Name"], rrset["Type"]) == (name, rtype)
     ]
-    matches = [(rrset["TTL"], sorted(rrset["values"])) for rrset in existing_sets] == [
+    matches_existing = [(rrset["TTL"], sorted(rrset["values"])) for rrset in existing_sets] == [
         (int(ttl), values)
     ]
     if any("SetIdentifier" in rrset for rrset in existing_sets):
         raise CallRejected(error(400, "InvalidChangeBatch", "other RRSets have this name and type"))
-    if (action == "CREATE" and existing_sets) or (action == "DELETE" and not matches):
+    if (action == "CREATE" and existing_sets) or (action == "DELETE" and not matches_existing):
         raise CallRejected(error(400, "InvalidChangeBatch", f"cannot {action} {name} {rtype}"))
     record_sets[:] = [rrset for rrset in record_sets if rrset not in existing_sets]
     if action != "DELETE":
@@ -102,6 +103,6 @@ def _rrset_fields(rrset: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def _listing(tag: str, items: Sequence[object]) -> Reply:
+def _listing_reply(tag: str, items: Sequence[object]) -> Reply:
     content = {f"{tag}s": [{tag: item} for item in items], "IsTruncated": "false", "MaxItems": 300}
-    return Reply(200, _xml({"Response": content}))
+    return Reply(200, _to_xml({"Response": content}))

@@ -21,15 +21,17 @@ from tests.doubles.kubernetes_api.config_files import ClientFiles
 from tests.doubles.kubernetes_api.server import KubernetesApi
 
 
-async def _serve(directory: Path, port: int, framing: Framing, names: list[str]) -> None:
+async def _serve(directory: Path, port: int, framing: Framing, client_names: list[str]) -> None:
     api = KubernetesApi(framing=framing)
     client_files = ClientFiles(directory, api)
     api.reload_tokens = client_files.reread_tokens
     async with trio.open_nursery() as nursery:
         client_files.port = await nursery.start(
-            lambda task_status: api.serve(client_files.tls(), port=port, task_status=task_status)
+            lambda task_status: api.serve(
+                client_files.server_tls_context(), port=port, task_status=task_status
+            )
         )
-        for name in names:
+        for name in client_names:
             client_files.token_kubeconfig(name)
         sys.stdout.write(json.dumps({"url": client_files.url}) + "\n")
         sys.stdout.flush()

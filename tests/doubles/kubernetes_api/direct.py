@@ -33,7 +33,7 @@ from tests.doubles.kubernetes_api.kinds import (
     RequestRefused,
     Resource,
 )
-from tests.doubles.kubernetes_api.objects import ObjectStore, read_body
+from tests.doubles.kubernetes_api.objects import ObjectStore, parse_body
 
 RESOURCE_BY_KIND: dict[ObjectKind, Resource] = {
     ObjectKind.LEASE: LEASES,
@@ -58,7 +58,7 @@ class CallFault:
 
 
 @dataclass
-class DirectObjects:
+class DirectObjectClient:
     """One client's access to the objects, which several clients may share."""
 
     objects: ObjectStore
@@ -79,26 +79,28 @@ class DirectObjects:
         self.objects.on_change = on_change
 
     async def read(self, kind: ObjectKind, name: str) -> KubernetesObject | None:
-        call = self._call("get", kind, name)
+        request = self._record_request("get", kind, name)
         resource = RESOURCE_BY_KIND[kind]
-        return await self._execute(call, lambda: self.objects.get(resource, self.namespace, name))
+        return await self._execute(
+            request, lambda: self.objects.get(resource, self.namespace, name)
+        )
 
     async def create(self, kind: ObjectKind, name: str, payload: Payload) -> KubernetesObject:
-        call = self._call("create", kind, name)
-        body, resource = encode_create(call, payload), RESOURCE_BY_KIND[kind]
+        request = self._record_request("create", kind, name)
+        body, resource = encode_create(request, payload), RESOURCE_BY_KIND[kind]
         created_object = await self._execute(
-            call, lambda: self.objects.create(resource, self.namespace, read_body(body), 0)
+            request, lambda: self.objects.create(resource, self.namespace, parse_body(body), 0)
         )
         assert created_object is not None
         return created_object
 
     async def replace(self, existing: KubernetesObject, payload: Payload) -> KubernetesObject:
-        call = self._call("update", existing.kind, existing.name)
-        body, resource = encode_update(call, existing, payload), RESOURCE_BY_KIND[existing.kind]
+        request = self._record_request("update", existing.kind, existing.name)
+        body, resource = encode_update(request, existing, payload), RESOURCE_BY_KIND[existing.kind]
         updated_object = await self._execute(
-            call,
+            request,
             lambda: self.objects.replace(
-                resource, self.namespace, existing.name, read_body(body), 0
+                resource, self.namespace, existing.name, parse_body(body), 0
             ),
         )
         assert updated_object is not None
@@ -106,19 +108,19 @@ class DirectObjects:
 
     @asynccontextmanager
     async def watch(self, kind: ObjectKind, name: str) -> AsyncIterator[ObjectVersions]:
-        async with aclosing(self._changes(kind, name)) as changes:
+        async with aclosing(self._iter_versions(kind, name)) as changes:
             yield changes
 
-    async def _changes(
+    async def _iter_versions(
         self, kind: ObjectKind, name: str
     ) -> AsyncGenerator[KubernetesObject | None]:
         resource, seen_version = RESOURCE_BY_KIND[kind], -1
         while True:
             if seen_version != self.objects.version:
                 seen_version = self.objects.version
-                call = ApiRequest("get", kind, self.namespace, name)
-                get = partial(self.objects.get, resource, self.namespace, name)
-                yield self._respond(call, get)
+                request = ApiRequest("get", kind, self.namespace, name)
+                get_document = partial(self.objects.get, resource, self.namespace, name)
+                yield self._respond(request, get_document)
             else:
                 await self._change_event.wait()
 
@@ -131,16 +133,16 @@ class DirectObjects:
                 continue
         self.delayed_writes.clear()
 
-    def _call(self, verb: Verb, kind: ObjectKind, name: str) -> ApiRequest:
-        call = ApiRequest(verb, kind, self.namespace, name)
-        self.calls.append(call)
-        return call
+    def _record_request(self, verb: Verb, kind: ObjectKind, name: str) -> ApiRequest:
+        request = ApiRequest(verb, kind, self.namespace, name)
+        self.calls.append(request)
+        return request
 
     async def _execute(
-        self, call: ApiRequest, operation: Callable[[], Document]
+        self, request: ApiRequest, operation: Callable[[], Document]
     ) -> KubernetesObject | None:
         await trio.lowlevel.checkpoint()
-        call_fault = next((fault for fault in self.call_faults if fault.verb == call.verb), None)
+        call_fault = next((fault for fault in self.call_faults if fault.verb == request.verb), None)
         if call_fault is not None and call_fault.skip_calls:
             call_fault.skip_calls -= 1
         elif call_fault is not None:
@@ -152,14 +154,14 @@ class DirectObjects:
             if call_fault.error is None:
                 await trio.sleep_forever()
             raise call_fault.error
-        return self._respond(call, operation)
+        return self._respond(request, operation)
 
     def _respond(
-        self, call: ApiRequest, operation: Callable[[], Document]
+        self, request: ApiRequest, operation: Callable[[], Document]
     ) -> KubernetesObject | None:
         try:
-            return decode_response(call, ApiResponse(200, json.dumps(operation()).encode()))
+            return decode_response(request, ApiResponse(200, json.dumps(operation()).encode()))
         except RequestRefused as refusal:
             return decode_response(
-                call, ApiResponse(refusal.code, json.dumps(refusal.document).encode())
+                request, ApiResponse(refusal.code, json.dumps(refusal.document).encode())
             )

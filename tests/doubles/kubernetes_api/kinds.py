@@ -34,7 +34,7 @@ class Resource:
     kind: str
     group: str
     create_on_update: bool
-    unconditional_update: bool
+    allows_unconditional_update: bool
 
     @property
     def api_version(self) -> str:
@@ -60,4 +60,4 @@ class Resource:
 
 LEASES = Resource("leases", "Lease", "coordination.k8s.io", True, False)
 CONFIG_MAPS = Resource("configmaps", "ConfigMap", "", False, True)
-RESOURCES = {resource.name: resource for resource in (LEASES, CONFIG_MAPS)}
+RESOURCES_BY_NAME = {resource.name: resource for resource in (LEASES, CONFIG_MAPS)}

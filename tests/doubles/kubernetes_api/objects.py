@@ -26,10 +26,10 @@ from tests.doubles.kubernetes_api.kinds import (
 
 BODY_BYTES_MAX = 3 * 1024 * 1024
 CONFIG_MAP_BYTES_MAX = 1024 * 1024
-_SUBDOMAIN = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
+_SUBDOMAIN_PATTERN = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
 _DATA_KEY = re.compile(r"[-._a-zA-Z0-9]{1,253}")
-_MICRO_TIME = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}(Z|[+-]\d\d:\d\d)")
-_METADATA = {
+_MICRO_TIME_PATTERN = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}(Z|[+-]\d\d:\d\d)")
+_METADATA_FIELD_TYPES = {
     "name": str,
     "generateName": str,
     "namespace": str,
@@ -58,7 +58,7 @@ _SPEC_FIELD_TYPES = {
 
 
 @dataclass(frozen=True)
-class Event:
+class ChangeEvent:
     """A change. ``document`` is the new state or, for a deletion, the last state with a new
     version.
     """
@@ -82,7 +82,7 @@ class ObjectStore:
     version: int = 1000
     compacted_version: int = 0
     documents: dict[tuple[str, str, str], Document] = field(default_factory=dict)
-    events: list[Event] = field(default_factory=list)
+    events: list[ChangeEvent] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     on_change: Callable[[], None] = lambda: None
     # A server continues from where it was; a reinstalled one counts from another number.
@@ -90,7 +90,7 @@ class ObjectStore:
     def get(self, resource: Resource, namespace: str, name: str) -> Document:
         document = self.documents.get((resource.name, namespace, name))
         if document is None:
-            raise _not_found(resource, name)
+            raise _not_found_error(resource, name)
         return copy.deepcopy(document)
 
     def list(self, resource: Resource, namespace: str, name: str | None) -> Document:
@@ -125,7 +125,7 @@ class ObjectStore:
             raise RequestRefused(
                 500, None, "resourceVersion should not be set on objects to be created"
             )
-        _raise_invalid(resource, new_document)
+        _raise_if_invalid(resource, new_document)
         key = (resource.name, namespace, metadata["name"])
         if key in self.documents:
             raise RequestRefused(
@@ -150,24 +150,24 @@ class ObjectStore:
             )
         key = (resource.name, namespace, name)
         old_document = self.documents.get(key)
-        _raise_unless_uid(resource, name, metadata.get("uid"), old_document)
+        _raise_if_uid_differs(resource, name, metadata.get("uid"), old_document)
         if old_document is None:
             if not resource.create_on_update:
-                raise _not_found(resource, name)
-            _raise_invalid(resource, new_document)
+                raise _not_found_error(resource, name)
+            _raise_if_invalid(resource, new_document)
             return self._insert(key, new_document, now)
         version = metadata.get("resourceVersion")
-        if not version and not resource.unconditional_update:
+        if not version and not resource.allows_unconditional_update:
             reason = "metadata.resourceVersion: must be specified for an update"
             raise RequestRefused(422, "Invalid", reason, resource.details(name))
         if version and version != old_document["metadata"]["resourceVersion"]:
-            raise _conflict(
+            raise _conflict_error(
                 resource,
                 name,
                 "the object has been modified; please apply your changes to the latest version "
                 "and try again",
             )
-        _raise_invalid(resource, new_document)
+        _raise_if_invalid(resource, new_document)
         _raise_if_immutable(resource, name, old_document, new_document)
         kept_metadata = {
             k: old_document["metadata"][k] for k in ("uid", "creationTimestamp", "managedFields")
@@ -179,13 +179,13 @@ class ObjectStore:
         }
         if new_document == old_document:
             return copy.deepcopy(old_document)  # nothing is written, and the version stays
-        return self._record("MODIFIED", key, new_document)
+        return self._store_and_notify("MODIFIED", key, new_document)
 
     def delete(self, resource: Resource, namespace: str, name: str) -> None:
         key = (resource.name, namespace, name)
         if key not in self.documents:
-            raise _not_found(resource, name)
-        self._record("DELETED", key, self.documents[key])
+            raise _not_found_error(resource, name)
+        self._store_and_notify("DELETED", key, self.documents[key])
         del self.documents[key]
 
     def compact(self) -> None:
@@ -195,7 +195,7 @@ class ObjectStore:
 
     def events_since(
         self, resource: Resource, namespace: str, name: str | None, version: int
-    ) -> Iterator[Event]:
+    ) -> Iterator[ChangeEvent]:
         for event in self.events:
             *collection, object_name = event.key
             is_match = collection == [resource.name, namespace] and name in (None, object_name)
@@ -219,14 +219,18 @@ class ObjectStore:
                 }
             ],
         }
-        return self._record("ADDED", key, document)
+        return self._store_and_notify("ADDED", key, document)
 
-    def _record(self, type_: str, key: tuple[str, str, str], document: Document) -> Document:
+    def _store_and_notify(
+        self, event_type: str, key: tuple[str, str, str], document: Document
+    ) -> Document:
         self.version += 1
         stored_document = copy.deepcopy(document)
         stored_document["metadata"]["resourceVersion"] = str(self.version)
         self.documents[key] = stored_document
-        self.events.append(Event(self.version, type_, key, copy.deepcopy(stored_document)))
+        self.events.append(
+            ChangeEvent(self.version, event_type, key, copy.deepcopy(stored_document))
+        )
         self.on_change()
         return copy.deepcopy(stored_document)
 
@@ -245,22 +249,24 @@ class ObjectStore:
             top_level_types["spec"] = dict
         else:
             top_level_types |= {"data": dict, "binaryData": dict, "immutable": bool}
-        decoded_document = self._fields(document, top_level_types, "")
-        decoded_document["metadata"] = self._fields(
-            decoded_document.get("metadata", {}), _METADATA, "metadata."
+        decoded_document = self._decode_fields(document, top_level_types, "")
+        decoded_document["metadata"] = self._decode_fields(
+            decoded_document.get("metadata", {}), _METADATA_FIELD_TYPES, "metadata."
         )
         if resource is LEASES:
-            decoded_document["spec"] = self._fields(
+            decoded_document["spec"] = self._decode_fields(
                 decoded_document.get("spec", {}), _SPEC_FIELD_TYPES, "spec."
             )
             for key in ("acquireTime", "renewTime"):
                 if key in decoded_document["spec"]:
-                    decoded_document["spec"][key] = _micro_time(decoded_document["spec"][key])
-        for field_name, mapping in (
+                    decoded_document["spec"][key] = _normalize_micro_time(
+                        decoded_document["spec"][key]
+                    )
+        for field_name, metadata in (
             ("labels", decoded_document["metadata"]),
             ("annotations", decoded_document["metadata"]),
         ):
-            _require_strings(field_name, mapping.get(field_name, {}))
+            _require_strings(field_name, metadata.get(field_name, {}))
         _require_strings("data", decoded_document.get("data", {}))
         if decoded_document["metadata"].get("namespace", namespace) != namespace:
             raise RequestRefused(
@@ -272,7 +278,7 @@ class ObjectStore:
         decoded_document["metadata"]["namespace"] = namespace
         return decoded_document
 
-    def _fields(
+    def _decode_fields(
         self, document: Document, field_types: dict[str, type], path_prefix: str
     ) -> Document:
         known_fields = {}
@@ -291,7 +297,7 @@ class ObjectStore:
         return known_fields
 
 
-def read_body(body: bytes) -> Document:
+def parse_body(body: bytes) -> Document:
     if len(body) > BODY_BYTES_MAX:
         raise RequestRefused(
             413,
@@ -300,15 +306,17 @@ def read_body(body: bytes) -> Document:
         )
     try:
         document = json.loads(body)
-    except ValueError as e:
-        raise RequestRefused(400, "BadRequest", f"the object provided is unrecognized: {e}") from e
+    except ValueError as error:
+        raise RequestRefused(
+            400, "BadRequest", f"the object provided is unrecognized: {error}"
+        ) from error
     if not isinstance(document, dict):
         raise RequestRefused(400, "BadRequest", "the object provided is unrecognized")
     return document
 
 
-def _micro_time(text: str) -> str:
-    if not _MICRO_TIME.fullmatch(text):
+def _normalize_micro_time(text: str) -> str:
+    if not _MICRO_TIME_PATTERN.fullmatch(text):
         raise RequestRefused(
             400,
             "BadRequest",
@@ -325,13 +333,13 @@ def _require_strings(field_path: str, mapping: Document) -> None:
             )
 
 
-def _raise_invalid(resource: Resource, document: Document) -> None:
+def _raise_if_invalid(resource: Resource, document: Document) -> None:
     name = document["metadata"].get("name", "")
     if not name:
         raise _invalid_error(
             resource, "", "metadata.name: Required value: name or generateName is required"
         )
-    if len(name) > 253 or not _SUBDOMAIN.fullmatch(name):
+    if len(name) > 253 or not _SUBDOMAIN_PATTERN.fullmatch(name):
         raise _invalid_error(
             resource, name, "metadata.name: a lowercase RFC 1123 subdomain must consist of …"
         )
@@ -342,13 +350,13 @@ def _raise_invalid(resource: Resource, document: Document) -> None:
         raise _invalid_error(
             resource, name, "spec.leaseTransitions: must be greater than or equal to 0"
         )
-    size = 0
+    size_bytes = 0
     for key, value in {**document.get("data", {}), **document.get("binaryData", {})}.items():
         if not _DATA_KEY.fullmatch(key) or key == "." or key.startswith(".."):
             raise _invalid_error(
                 resource, name, f"data[{key}]: a valid config key must consist of …"
             )
-        size += len(value.encode())
+        size_bytes += len(value.encode())
     for key, value in document.get("binaryData", {}).items():
         if key in document.get("data", {}):
             raise _invalid_error(
@@ -356,41 +364,46 @@ def _raise_invalid(resource: Resource, document: Document) -> None:
             )
         try:
             base64.b64decode(value, validate=True)
-        except binascii.Error as e:
-            raise RequestRefused(400, "BadRequest", f"illegal base64 data in {key}: {e}") from e
-    if size > CONFIG_MAP_BYTES_MAX:
+        except binascii.Error as error:
+            raise RequestRefused(
+                400, "BadRequest", f"illegal base64 data in {key}: {error}"
+            ) from error
+    if size_bytes > CONFIG_MAP_BYTES_MAX:
         raise _invalid_error(
             resource, name, f"Too long: must have at most {CONFIG_MAP_BYTES_MAX} bytes"
         )
 
 
-def _raise_if_immutable(resource: Resource, name: str, old: Document, new: Document) -> None:
-    if old.get("immutable") and any(
-        old.get(key) != new.get(key) for key in ("immutable", "data", "binaryData")
+def _raise_if_immutable(
+    resource: Resource, name: str, old_document: Document, new_document: Document
+) -> None:
+    if old_document.get("immutable") and any(
+        old_document.get(key) != new_document.get(key)
+        for key in ("immutable", "data", "binaryData")
     ):
         raise _invalid_error(resource, name, "field is immutable when `immutable` is set")
 
 
-def _raise_unless_uid(
+def _raise_if_uid_differs(
     resource: Resource, name: str, uid: str | None, old_document: Document | None
 ) -> None:
     actual_uid = "" if old_document is None else old_document["metadata"]["uid"]
     # Checked before the lookup, which returns "not found" for a kind that no update creates.
     if uid and uid != actual_uid:
-        raise _conflict(
+        raise _conflict_error(
             resource,
             name,
             f"Precondition failed: UID in precondition: {uid}, UID in object meta: {actual_uid}",
         )
 
 
-def _not_found(resource: Resource, name: str) -> RequestRefused:
+def _not_found_error(resource: Resource, name: str) -> RequestRefused:
     return RequestRefused(
         404, "NotFound", f'{resource.qualified_name} "{name}" not found', resource.details(name)
     )
 
 
-def _conflict(resource: Resource, name: str, reason: str) -> RequestRefused:
+def _conflict_error(resource: Resource, name: str, reason: str) -> RequestRefused:
     message = f'Operation cannot be fulfilled on {resource.qualified_name} "{name}": {reason}'
     return RequestRefused(409, "Conflict", message, resource.details(name))
 

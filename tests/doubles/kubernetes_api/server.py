@@ -24,35 +24,35 @@ import h11
 import trio
 
 from tests.doubles.kubernetes_api.calls_and_faults import Fault, Framing, RecordedRequest
-from tests.doubles.kubernetes_api.kinds import RESOURCES, Document, RequestRefused, Resource
-from tests.doubles.kubernetes_api.objects import ObjectStore, read_body
+from tests.doubles.kubernetes_api.kinds import RESOURCES_BY_NAME, Document, RequestRefused, Resource
+from tests.doubles.kubernetes_api.objects import ObjectStore, parse_body
 
-_PATHS = (
+_PATH_PATTERNS = (
     re.compile(r"/apis/coordination\.k8s\.io/v1/namespaces/([^/]+)/(leases)(?:/([^/]+))?"),
     re.compile(r"/api/v1/namespaces/([^/]+)/(configmaps)(?:/([^/]+))?"),
 )
-_VERBS = {"POST": "create", "PUT": "update"}
+_VERB_BY_METHOD = {"POST": "create", "PUT": "update"}
 
 
 class _CloseConnection(Exception):
-    """Closes the connection; with ``reset``, by sending RST."""
+    """Closes the connection; with ``should_reset``, by sending RST."""
 
-    def __init__(self, reset: bool) -> None:
+    def __init__(self, should_reset: bool) -> None:
         super().__init__()
-        self.reset = reset
+        self.should_reset = should_reset
 
 
 @dataclass
 class KubernetesApi:
     """The API server double.
 
-    ``tokens`` maps bearer tokens to users, and ``reload_tokens`` refreshes it before each lookup.
+    ``users_by_token`` maps bearer tokens to users, and ``reload_tokens`` refreshes it before each lookup.
     A watch ends after ``watch_s_max``, and sends a bookmark every ``bookmark_interval_s``. If
     ``can_watch`` is False, only lists work. ``framing`` applies to every response.
     """
 
     objects: ObjectStore = field(default_factory=ObjectStore)
-    tokens: dict[str, str] = field(default_factory=dict)
+    users_by_token: dict[str, str] = field(default_factory=dict)
     faults: list[Fault] = field(default_factory=list)
     requests: list[RecordedRequest] = field(default_factory=list)
     watch_s_max: float = 300.0
@@ -64,34 +64,34 @@ class KubernetesApi:
     def __post_init__(self) -> None:
         self.is_online = True
         self.port = 0
-        self.counts: Counter[str] = Counter()
-        self._change_event, self._use_event = trio.Event(), trio.Event()
+        self.activity_counts: Counter[str] = Counter()
+        self._change_event, self._activity_event = trio.Event(), trio.Event()
         self._accept_scope = trio.CancelScope()
-        self._scopes: dict[trio.CancelScope, str] = {}
-        self.objects.on_change = self._wake
+        self._activity_by_scope: dict[trio.CancelScope, str] = {}
+        self.objects.on_change = self._signal_change
 
-    def allow(self, token: str, user: str) -> None:
-        self.tokens[token] = user
+    def allow_token(self, token: str, user: str) -> None:
+        self.users_by_token[token] = user
 
     def go_offline(self) -> None:
         """Connections are reset, and new ones refused, until `go_online`."""
         self.is_online = False
-        for scope in (*self._scopes, self._accept_scope):
+        for scope in (*self._activity_by_scope, self._accept_scope):
             scope.cancel()
 
     def go_online(self) -> None:
         self.is_online = True
-        self._wake()
+        self._signal_change()
 
     def abort_watches(self) -> None:
         """Break off each open watch in the middle of its response."""
-        for scope, activity in list(self._scopes.items()):
+        for scope, activity in list(self._activity_by_scope.items()):
             if activity == "watch":
                 scope.cancel()
 
     async def serve(
         self,
-        tls: ssl.SSLContext,
+        tls_context: ssl.SSLContext,
         *,
         host: str = "127.0.0.1",
         port: int = 0,
@@ -103,7 +103,7 @@ class KubernetesApi:
         async with trio.open_nursery() as nursery:
             while True:
                 with trio.CancelScope() as self._accept_scope:
-                    serve_connection = partial(self._serve_connection, tls)
+                    serve_connection = partial(self._serve_connection, tls_context)
                     await trio.serve_listeners(serve_connection, listeners, handler_nursery=nursery)
                 # Bound, but not listening, so that no other process takes the port meanwhile.
                 with trio.socket.socket() as port_holder:
@@ -113,45 +113,51 @@ class KubernetesApi:
                         await self._change_event.wait()
                 listeners = await trio.open_tcp_listeners(self.port, host=host)
 
-    async def _serve_connection(self, tls: ssl.SSLContext, stream: trio.SocketStream) -> None:
+    async def _serve_connection(
+        self, tls_context: ssl.SSLContext, stream: trio.SocketStream
+    ) -> None:
         with trio.CancelScope() as scope:
-            self._scopes[scope] = "idle"
+            self._activity_by_scope[scope] = "idle"
             try:
-                await self._serve_stream(stream, tls, scope)
-            except _CloseConnection as closure:
-                if closure.reset:
+                await self._serve_stream(stream, tls_context, scope)
+            except _CloseConnection as close_request:
+                if close_request.should_reset:
                     _reset_on_close(stream)
             finally:
-                del self._scopes[scope]
+                del self._activity_by_scope[scope]
         if scope.cancelled_caught:
             _reset_on_close(stream)
         await trio.aclose_forcefully(stream)
 
     async def _serve_stream(
-        self, socket: trio.SocketStream, tls: ssl.SSLContext, scope: trio.CancelScope
+        self, socket: trio.SocketStream, tls_context: ssl.SSLContext, scope: trio.CancelScope
     ) -> None:
-        stream = trio.SSLStream(socket, tls, server_side=True, https_compatible=True)
+        stream = trio.SSLStream(socket, tls_context, server_side=True, https_compatible=True)
         try:
             await stream.do_handshake()
             certificate: Any = stream.getpeercert()
-            names = [value for rdn in (certificate or {}).get("subject", ()) for _, value in rdn]
+            subject_names = [
+                value for rdn in (certificate or {}).get("subject", ()) for _, value in rdn
+            ]
             connection = h11.Connection(h11.SERVER, max_incomplete_event_size=64 * 1024)
             while connection.our_state is h11.IDLE:
-                exchange = _Exchange(self, stream, connection, names[-1] if names else "", scope)
+                exchange = _Exchange(
+                    self, stream, connection, subject_names[-1] if subject_names else "", scope
+                )
                 if not await exchange.run():
                     await stream.aclose()
                     break
                 connection.start_next_cycle()
         except (trio.BrokenResourceError, trio.ClosedResourceError, h11.RemoteProtocolError):
-            self.counts["broken"] += 1
+            self.activity_counts["broken"] += 1
 
-    def user_of(self, authorization: str, cert_user: str) -> str:
+    def authenticate(self, authorization: str, cert_user: str) -> str:
         scheme, _, token = authorization.partition(" ")
         if scheme.lower() == "bearer":
             self.reload_tokens()
-            if token not in self.tokens:
+            if token not in self.users_by_token:
                 raise RequestRefused(401, "Unauthorized", "Unauthorized")
-            return self.tokens[token]
+            return self.users_by_token[token]
         if not cert_user:
             raise RequestRefused(401, "Unauthorized", "Unauthorized")
         return cert_user
@@ -163,7 +169,7 @@ class KubernetesApi:
                 return fault
         return None
 
-    def _wake(self) -> None:
+    def _signal_change(self) -> None:
         self._change_event.set()
         self._change_event = trio.Event()
 
@@ -173,22 +179,22 @@ class KubernetesApi:
 
     @property
     def is_watched(self) -> bool:
-        return "watch" in self._scopes.values()
+        return "watch" in self._activity_by_scope.values()
 
-    async def wait_watched(self) -> None:
+    async def wait_for_watch(self) -> None:
         """Wait until a watch is open."""
         while not self.is_watched:
-            await self._use_event.wait()
+            await self._activity_event.wait()
 
     async def wait_for_request(self, verb: str) -> None:
-        """Wait until such a request has arrived since ``counts`` was cleared."""
-        while not self.counts[verb]:
-            await self._use_event.wait()
+        """Wait until such a request has arrived since ``activity_counts`` was cleared."""
+        while not self.activity_counts[verb]:
+            await self._activity_event.wait()
 
     def record_activity(self, scope: trio.CancelScope, activity: str) -> None:
-        self._scopes[scope] = activity
-        self._use_event.set()
-        self._use_event = trio.Event()
+        self._activity_by_scope[scope] = activity
+        self._activity_event.set()
+        self._activity_event = trio.Event()
 
 
 @dataclass
@@ -231,8 +237,8 @@ class _Exchange:
         query = {k: v[-1] for k, v in parse_qs(target.query).items()}
         fault: Fault | None = None
         try:
-            self.user = self.api.user_of(headers.get("authorization", ""), self.cert_user)
-            resource, namespace = self._read_target(request.method.decode(), target.path, query)
+            self.user = self.api.authenticate(headers.get("authorization", ""), self.cert_user)
+            resource, namespace = self._parse_target(request.method.decode(), target.path, query)
             fault = self.api.fault_for(self.verb, self.resource, self.user)
             if fault is not None and fault.delay_s:
                 await trio.sleep(fault.delay_s)
@@ -246,12 +252,14 @@ class _Exchange:
         except RequestRefused as refusal:
             response, status = refusal.document, refusal.code
         if fault is not None and _replaces_response(fault):
-            return await self._fail(fault)
-        drip_s = fault.drip_s if fault is not None else 0.0
-        return await self._send(status, json.dumps(response).encode() + b"\n", {}, drip_s)
+            return await self._apply_fault(fault)
+        byte_delay_s = fault.drip_s if fault is not None else 0.0
+        return await self._send_response(
+            status, json.dumps(response).encode() + b"\n", {}, byte_delay_s
+        )
 
-    def _read_target(self, method: str, path: str, query: dict[str, str]) -> tuple[Resource, str]:
-        for pattern in _PATHS:
+    def _parse_target(self, method: str, path: str, query: dict[str, str]) -> tuple[Resource, str]:
+        for pattern in _PATH_PATTERNS:
             if match := pattern.fullmatch(path):
                 namespace, self.resource, name = match.groups()
                 break
@@ -265,8 +273,8 @@ class _Exchange:
             is_watch = query.get("watch") in ("1", "true")
             self.verb = "get" if name else ("watch" if is_watch else "list")
         else:
-            self.verb = _VERBS.get(method, method.lower())
-        return RESOURCES[self.resource], namespace
+            self.verb = _VERB_BY_METHOD.get(method, method.lower())
+        return RESOURCES_BY_NAME[self.resource], namespace
 
     def _execute(
         self, resource: Resource, namespace: str, headers: dict[str, str], body: bytes
@@ -284,7 +292,7 @@ class _Exchange:
             raise RequestRefused(
                 415, "UnsupportedMediaType", "the body of the request was in an unknown format"
             )
-        self.body = read_body(body)
+        self.body = parse_body(body)
         if self.verb == "create":
             return objects.create(resource, namespace, self.body, time.time())
         return objects.replace(resource, namespace, self.name, self.body, time.time())
@@ -295,42 +303,44 @@ class _Exchange:
                 405, "MethodNotAllowed", "watch is not supported on resources of this kind"
             )
         since_version = int(query.get("resourceVersion") or 0)
-        ends_at = trio.current_time() + min(
+        deadline = trio.current_time() + min(
             float(query.get("timeoutSeconds", self.api.watch_s_max)), self.api.watch_s_max
         )
         await self._send_headers(200, {"content-type": "application/json"})
         self._record_request(200)
-        self.api.counts["watch"] += 1
+        self.api.activity_counts["watch"] += 1
         self.api.record_activity(self.scope, "watch")
         objects = self.api.objects
         if since_version == 0:
             for item in objects.list(resource, namespace, self.name or None)["items"]:
                 type_meta = {"kind": resource.kind, "apiVersion": resource.api_version}
-                await self._line("ADDED", type_meta | item)
+                await self._send_watch_event("ADDED", type_meta | item)
             since_version = objects.version
-        bookmark_at = trio.current_time() + self.api.bookmark_interval_s
-        while (now := trio.current_time()) < ends_at:
+        next_bookmark_at = trio.current_time() + self.api.bookmark_interval_s
+        while (now := trio.current_time()) < deadline:
             if since_version < objects.compacted_version:
                 message = f"too old resource version: {since_version} ({objects.compacted_version})"
-                await self._line("ERROR", RequestRefused(410, "Expired", message).document)
+                await self._send_watch_event(
+                    "ERROR", RequestRefused(410, "Expired", message).document
+                )
                 break
             for event in list(
                 objects.events_since(resource, namespace, self.name or None, since_version)
             ):
-                await self._line(event.type, event.watch_document())
+                await self._send_watch_event(event.type, event.watch_document())
             since_version = objects.version
-            if now >= bookmark_at and query.get("allowWatchBookmarks") == "true":
-                await self._line("BOOKMARK", resource.bookmark(since_version))
-                bookmark_at = now + self.api.bookmark_interval_s
-            await self.api.wait_for_change(min(ends_at, bookmark_at) - now)
-        await self._emit(h11.EndOfMessage())
+            if now >= next_bookmark_at and query.get("allowWatchBookmarks") == "true":
+                await self._send_watch_event("BOOKMARK", resource.bookmark(since_version))
+                next_bookmark_at = now + self.api.bookmark_interval_s
+            await self.api.wait_for_change(min(deadline, next_bookmark_at) - now)
+        await self._send_h11_event(h11.EndOfMessage())
         self.api.record_activity(self.scope, "idle")
 
-    async def _line(self, type_: str, document: Document) -> None:
-        line = json.dumps({"type": type_, "object": document}).encode() + b"\n"
-        await self._emit(h11.Data(data=line))
+    async def _send_watch_event(self, event_type: str, document: Document) -> None:
+        line = json.dumps({"type": event_type, "object": document}).encode() + b"\n"
+        await self._send_h11_event(h11.Data(data=line))
 
-    async def _fail(self, fault: Fault) -> None:
+    async def _apply_fault(self, fault: Fault) -> None:
         if fault.reset or fault.hangs_up:
             raise _CloseConnection(fault.reset)
         if fault.raw_response is not None:
@@ -342,10 +352,10 @@ class _Exchange:
             body = json.dumps(
                 RequestRefused(fault.status, "Fault", "it was told to fail").document
             ).encode()
-        return await self._send(fault.status, body, fault.headers, fault.drip_s)
+        return await self._send_response(fault.status, body, fault.headers, fault.drip_s)
 
-    async def _send(
-        self, status: int, body: bytes, headers: dict[str, str], drip_s: float = 0.0
+    async def _send_response(
+        self, status: int, body: bytes, headers: dict[str, str], byte_delay_s: float = 0.0
     ) -> None:
         all_headers = {
             "content-type": "application/json",
@@ -354,13 +364,13 @@ class _Exchange:
         }
         self._record_request(status)
         await self._send_headers(status, all_headers)
-        if not drip_s:
-            await self._emit(h11.Data(data=body))
+        if not byte_delay_s:
+            await self._send_h11_event(h11.Data(data=body))
         else:
             for offset in range(len(body)):
-                await self._emit(h11.Data(data=body[offset : offset + 1]))
-                await trio.sleep(drip_s)
-        await self._emit(h11.EndOfMessage())
+                await self._send_h11_event(h11.Data(data=body[offset : offset + 1]))
+                await trio.sleep(byte_delay_s)
+        await self._send_h11_event(h11.EndOfMessage())
 
     async def _send_headers(self, status: int, headers: dict[str, str]) -> None:
         headers = {"cache-control": "no-cache, private", "audit-id": "0", **headers}
@@ -369,15 +379,20 @@ class _Exchange:
             headers["connection"] = "close"
         if framing in ("kept", "closed"):
             response = h11.Response(status_code=status, headers=[*headers.items()])
-            return await self._emit(response)
+            return await self._send_h11_event(response)
         # h11 writes no such response to an HTTP/1.1 client.
         self.is_unframed = True
         headers.pop("content-length", None)
-        version = "HTTP/1.0" if framing == "http/1.0" else "HTTP/1.1"
-        lines = [f"{version} {status} Said", *(f"{k}: {v}" for k, v in headers.items()), "", ""]
+        http_version = "HTTP/1.0" if framing == "http/1.0" else "HTTP/1.1"
+        lines = [
+            f"{http_version} {status} Said",
+            *(f"{k}: {v}" for k, v in headers.items()),
+            "",
+            "",
+        ]
         return await self.stream.send_all("\r\n".join(lines).encode())
 
-    async def _emit(self, event: Any) -> None:
+    async def _send_h11_event(self, event: Any) -> None:
         if self.is_unframed:
             data = bytes(event.data) if isinstance(event, h11.Data) else b""
         else:

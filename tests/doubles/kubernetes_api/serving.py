@@ -26,13 +26,13 @@ class ApiServerHarness:
         self.nursery = nursery
         self.clients: list[KubernetesClient] = []
 
-    def client(self, kubeconfig: Path | None = None) -> KubernetesClient:
+    def make_client(self, kubeconfig: Path | None = None) -> KubernetesClient:
         path = kubeconfig or self.client_files.token_kubeconfig("a")
         client = KubernetesClient(NAMESPACE, make_connector(path))
         self.clients.append(client)
         return client
 
-    def statuses(self) -> list[tuple[str, int]]:
+    def verbs_and_statuses(self) -> list[tuple[str, int]]:
         return [(request.verb, request.status) for request in self.api.requests]
 
 
@@ -50,7 +50,9 @@ async def running_api(directory: Path) -> AsyncIterator[ApiServerHarness]:
     api = KubernetesApi()
     client_files = ClientFiles(directory, api)
     async with trio.open_nursery() as nursery:
-        client_files.port = await nursery.start(partial(api.serve, client_files.tls()))
+        client_files.port = await nursery.start(
+            partial(api.serve, client_files.server_tls_context())
+        )
         kube_api = ApiServerHarness(client_files, nursery)
         with trio.fail_after(WAIT_TIMEOUT_S):
             yield kube_api

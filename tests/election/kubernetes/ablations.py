@@ -47,7 +47,7 @@ class TrustsRecordedDuration(LeaseElection):
         return at if record is None else at + record.duration_s
 
 
-class EmptyIsReleased(LeaseElection):
+class TreatsEmptyHolderAsReleased(LeaseElection):
     """Removes the rule that a manually cleared holder has not released the Lease."""
 
     def _expiry_of(self, found, record: LeaseRecord | None, at: float) -> float:
@@ -61,14 +61,14 @@ class NeverRestartsWait(LeaseElection):
     def _observe(
         self, found: KubernetesObject | None, record: LeaseRecord | None, at: float
     ) -> None:
-        free_at, previous_record = self._acquirable_at, self.record
+        acquirable_at, previous_record = self._acquirable_at, self.record
         super()._observe(found, record, at)
         if (
             previous_record is not None
             and record is not None
             and record.holder == previous_record.holder != ""
         ):
-            self._acquirable_at = free_at
+            self._acquirable_at = acquirable_at
 
 
 class HoldsLeaseOnCreation(LeaseElection):
@@ -82,7 +82,7 @@ class HoldsLeaseOnCreation(LeaseElection):
             self._acquirable_at = now.boot
 
 
-class KnowsItselfByName(LeaseElection):
+class DetectsOwnWriteByName(LeaseElection):
     """Removes the rule that an earlier process of this instance counts as another holder."""
 
     def _is_own_write(self, found: KubernetesObject | None, record: LeaseRecord | None) -> bool:
@@ -91,7 +91,7 @@ class KnowsItselfByName(LeaseElection):
         return record.holder.rpartition("_")[0] == self.identity.rpartition("_")[0]
 
 
-class KnowsItselfByIdentity(LeaseElection):
+class DetectsOwnWriteByIdentity(LeaseElection):
     """Removes the rule that our identity in the Lease counts only if we wrote it."""
 
     def _is_own_write(self, found: KubernetesObject | None, record: LeaseRecord | None) -> bool:
@@ -106,8 +106,8 @@ class RenewsAfterGivingUp(LeaseElection):
         assert sent_write is not None
         super().on_write_succeeded(answer, now)
         if sent_write.write.op == "renew":
-            good_until = sent_write.sent_boot + self.timing.deadline_s
-            self._tenure = LeaseTenure(answer.uid, sent_write.write.record.transitions, good_until)
+            valid_until = sent_write.sent_boot + self.timing.deadline_s
+            self._tenure = LeaseTenure(answer.uid, sent_write.write.record.transitions, valid_until)
 
 
 class KeepsTenureAfterRelease(LeaseElection):
@@ -119,7 +119,7 @@ class KeepsTenureAfterRelease(LeaseElection):
             self._tenure = LeaseTenure("", write.record.transitions, now.boot + 5)
 
 
-class NoRoomForDrift(LeaseElection):
+class NoClockDriftMargin(LeaseElection):
     """Removes the rule that the renew deadline plus a tenth is less than the lease duration."""
 
     def __init__(self, identity: str, timing: LeaseTiming, jitter: Jitter) -> None:

@@ -29,7 +29,7 @@ class ClientGoMachine(Machine):
         self._record = LeaseRecord()
         self._observed_at = -math.inf
         self._leads_until = -math.inf
-        self._turn = 0
+        self._attempt_number = 0
 
     def kill(self) -> None:
         super().kill()
@@ -47,7 +47,7 @@ class ClientGoMachine(Machine):
         self.sim.add_trace(f"{self.identity} resigns")
         self._leads_until = -math.inf
         timestamp = format_micro_time(self.now().wall)
-        self._put(
+        self._write_lease(
             LeaseRecord("", 1, timestamp, timestamp, self._record.transitions), lambda stored: None
         )
         self.call_later(calm_s, self.step)
@@ -58,18 +58,18 @@ class ClientGoMachine(Machine):
     def _is_holder(self) -> bool:
         return self._record.holder == self.identity
 
-    def _is_valid(self) -> bool:
+    def _is_lease_valid(self) -> bool:
         return self._observed_at + self._record.duration_s > self._boot_time()
 
     def step(self) -> None:
-        self._turn += 1
-        if self._leads_until > self._boot_time() and self._is_holder() and self._is_valid():
-            self._renew(self._turn)
+        self._attempt_number += 1
+        if self._leads_until > self._boot_time() and self._is_holder() and self._is_lease_valid():
+            self._renew(self._attempt_number)
         else:
-            self._read_lease(self._turn)
+            self._read_lease(self._attempt_number)
 
-    def _schedule_retry(self, turn: int) -> None:
-        if turn != self._turn:
+    def _schedule_retry(self, attempt_number: int) -> None:
+        if attempt_number != self._attempt_number:
             return
         retry_s, rng = self.sim.plan.timing.retry_s, self.sim.rng
         if not self._is_holder():
@@ -82,10 +82,10 @@ class ClientGoMachine(Machine):
             return None
         return rng.choice((0.002, 0.03)), rng.choice((0.002, 0.03, 0.8))
 
-    def _read_lease(self, turn: int) -> None:
+    def _read_lease(self, attempt_number: int) -> None:
         # A read's response and the next step happen in one turn, which only loses time.
         latencies = self._sample_latencies()
-        self._schedule_retry(turn)
+        self._schedule_retry(attempt_number)
         if latencies is not None:
             lease_object = self.sim.server.lease
             self.call_later(sum(latencies), lambda: self._on_read(lease_object))
@@ -95,7 +95,7 @@ class ClientGoMachine(Machine):
         own_record = LeaseRecord(self.identity, duration_s, timestamp, timestamp, 0)
         if lease_object is None:
             self._observed_lease = None
-            self._put(own_record, self._on_write_succeeded)
+            self._write_lease(own_record, self._on_write_succeeded)
             return
         record = parse_lease_spec(lease_object.payload)
         assert record.acquire_time, "client-go before 0.17 ends with a panic"
@@ -103,7 +103,7 @@ class ClientGoMachine(Machine):
         if record != self._record:
             self._record, self._observed_at = record, self._boot_time()
         self._observed_lease = lease_object
-        if record.holder and self._is_valid() and not self._is_holder():
+        if record.holder and self._is_lease_valid() and not self._is_holder():
             return
         if self._is_holder():
             own_record = LeaseRecord(
@@ -113,19 +113,21 @@ class ClientGoMachine(Machine):
             own_record = LeaseRecord(
                 self.identity, duration_s, timestamp, timestamp, record.transitions + 1
             )
-        self._put(own_record, self._on_write_succeeded)
+        self._write_lease(own_record, self._on_write_succeeded)
 
-    def _renew(self, turn: int) -> None:
+    def _renew(self, attempt_number: int) -> None:
         record = self._record
         timestamp = format_micro_time(self.now().wall)
         duration_s = self.sim.plan.timing.duration_s
         own_record = LeaseRecord(
             self.identity, duration_s, record.acquire_time, timestamp, record.transitions
         )
-        self._schedule_retry(turn)
-        self._put(own_record, self._on_write_succeeded, on_failure=lambda: self._read_lease(0))
+        self._schedule_retry(attempt_number)
+        self._write_lease(
+            own_record, self._on_write_succeeded, on_failure=lambda: self._read_lease(0)
+        )
 
-    def _put(
+    def _write_lease(
         self,
         record: LeaseRecord,
         on_success: Callable[[KubernetesObject], None],

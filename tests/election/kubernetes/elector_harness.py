@@ -23,7 +23,7 @@ EPOCH = 1_767_225_600
 class FakeTermStore:
     def __init__(self) -> None:
         self.claims: list[tuple[str, int, str]] = []
-        self.ended_terms = 0
+        self.ended_term_count = 0
         self.is_broken = False
         self.delay_s = 0.001
 
@@ -36,18 +36,18 @@ class FakeTermStore:
         return EPOCH + (int(uid_suffix) if uid_suffix.isdigit() else 0)
 
     def end_term(self) -> None:
-        self.ended_terms += 1
+        self.ended_term_count += 1
 
 
 class FakeWorkers:
     def __init__(self) -> None:
         self.quiesced_tokens: list[FencingToken] = []
-        self.busy_s = 0.0
+        self.quiesce_delay_s = 0.0
         self.blocked_token: FencingToken | None = None
 
     async def quiesce(self, token: FencingToken) -> None:
         self.blocked_token = token
-        await trio.sleep(self.busy_s)
+        await trio.sleep(self.quiesce_delay_s)
         self.quiesced_tokens.append(token)
 
     def resume(self, token: FencingToken) -> None:
@@ -57,14 +57,14 @@ class FakeWorkers:
 class AlertRecorder:
     def __init__(self) -> None:
         self.active_alerts: dict[str, tuple[str, str]] = {}
-        self.steps: dict[str, str] = {}
+        self.next_steps_by_kind: dict[str, str] = {}
         self.raised_kinds: list[str] = []
 
     def put(
         self, severity: str, kind: str, subject: str, sentence: str, next_step: str, facts=None
     ) -> None:
         self.active_alerts[kind] = (severity, sentence)
-        self.steps[kind] = next_step
+        self.next_steps_by_kind[kind] = next_step
         self.raised_kinds.append(kind)
 
     def clear(self, kind: str, subject: str | None = None) -> None:
@@ -89,7 +89,7 @@ class Member:
         self.fake_clock = FakeClock()
         self.clock = clock or self.fake_clock
         self.log_lines: list[str] = []
-        self.errors = 0
+        self.error_count = 0
         self.lease: Lease | None = None
         self.loss_event, self.publish_event = trio.Event(), trio.Event()
         self.published_leases: list[Lease | None] = []
@@ -101,16 +101,16 @@ class Member:
 
     def use_objects(self, objects: KubernetesObjects) -> None:
         """Use these objects instead of the in-memory server. Call this before `run`."""
-        parts = ElectorContext(
+        context = ElectorContext(
             objects, self.store, self.workers, self._log_event, self.alerts, self._count_error
         )
-        self.elector = KubernetesElector(self.place, self.election, parts, self.clock)
+        self.elector = KubernetesElector(self.place, self.election, context, self.clock)
 
     def _log_event(self, kind: str, message: str, **fields: object) -> None:
         self.log_lines.append(f"{kind}: {message}")
 
     def _count_error(self) -> None:
-        self.errors += 1
+        self.error_count += 1
 
     def publish(self, lease: Lease | None) -> None:
         self.lease = lease
@@ -144,9 +144,9 @@ def lease_spec(server: MemoryServer) -> dict[str, object]:
     return dict(server.objects[ObjectKind.LEASE, "dnslb"].payload)
 
 
-async def wait_holder(*members: Member, within_s: float) -> Member:
+async def wait_holder(*members: Member, timeout_s: float) -> Member:
     """Return the first of these instances that may write, and assert that there are never two."""
-    with trio.fail_after(within_s):
+    with trio.fail_after(timeout_s):
         while True:
             holders = [member for member in members if member.holds_lease()]
             assert len(holders) < 2, "two may write at once"
@@ -167,7 +167,7 @@ async def running_members(*members: Member) -> AsyncIterator[None]:
 @asynccontextmanager
 async def running_holder(server: MemoryServer) -> AsyncIterator[Member]:
     """Run a single instance, and provide it as soon as it may write."""
-    a = Member(server, "a")
-    async with running_members(a):
-        await wait_holder(a, within_s=16)
-        yield a
+    member = Member(server, "a")
+    async with running_members(member):
+        await wait_holder(member, timeout_s=16)
+        yield member

@@ -14,24 +14,24 @@ if TYPE_CHECKING:
 class FaultInjector:
     def __init__(self, sim: LeaseSim) -> None:
         self.sim = sim
-        self.kinds: list[Callable[[Machine], None]] = [
+        self.fault_actions: list[Callable[[Machine], None]] = [
             self._isolate,
             self._kill,
             self._resign,
             self._stop,
             self._set_wall_clock,
-            self._annotate,
+            self._annotate_lease,
         ]
         if not sim.plan.has_client_go:
-            self.kinds.append(self._freeze)
+            self.fault_actions.append(self._freeze)
         if sim.plan.has_manual_edits and not sim.plan.has_client_go:
-            self.kinds += [
-                self._delete,
+            self.fault_actions += [
+                self._delete_lease,
                 self._clear_holder,
                 self._shorten_duration,
                 self._reset_transitions,
             ]
-            self.kinds += [self._restore, self._set_holder]
+            self.fault_actions += [self._restore_old_lease, self._set_holder]
 
     def begin(self) -> None:
         self.sim.call_after(self.sim.rng.expovariate(1 / 5), self._inject_fault)
@@ -41,7 +41,7 @@ class FaultInjector:
         if sim.faults_stopped:
             return
         machine = sim.rng.choice(sim.machines)
-        sim.rng.choice(self.kinds)(machine)
+        sim.rng.choice(self.fault_actions)(machine)
         sim.call_after(sim.rng.expovariate(1 / 5), self._inject_fault)
 
     def end(self) -> None:
@@ -95,33 +95,33 @@ class FaultInjector:
 
     # ------------------------------------------------------------------------- to the Lease
 
-    def _annotate(self, machine: Machine) -> None:
+    def _annotate_lease(self, machine: Machine) -> None:
         self.sim.server.edit({})
         self.sim.notify_watchers()
 
-    def _edit(self, **fields: JsonValue) -> None:
+    def _edit_lease(self, **fields: JsonValue) -> None:
         self.sim.add_trace(f"a person sets {fields}")
         self.sim.server.edit(fields)
         self.sim.notify_watchers()
 
-    def _delete(self, machine: Machine) -> None:
+    def _delete_lease(self, machine: Machine) -> None:
         self.sim.add_trace("a person deletes the Lease")
         self.sim.server.lease = None
         self.sim.notify_watchers()
 
     def _clear_holder(self, machine: Machine) -> None:
-        self._edit(holderIdentity=self.sim.rng.choice(("", None)))
+        self._edit_lease(holderIdentity=self.sim.rng.choice(("", None)))
 
     def _shorten_duration(self, machine: Machine) -> None:
-        self._edit(leaseDurationSeconds=1)
+        self._edit_lease(leaseDurationSeconds=1)
 
     def _reset_transitions(self, machine: Machine) -> None:
-        self._edit(leaseTransitions=self.sim.rng.choice((0, None)))
+        self._edit_lease(leaseTransitions=self.sim.rng.choice((0, None)))
 
     def _set_holder(self, machine: Machine) -> None:
-        self._edit(holderIdentity=machine.identity)
+        self._edit_lease(holderIdentity=machine.identity)
 
-    def _restore(self, machine: Machine) -> None:
-        older_versions = self.sim.server.older_versions
+    def _restore_old_lease(self, machine: Machine) -> None:
+        older_versions = self.sim.server.older_payloads
         if older_versions:
-            self._edit(**self.sim.rng.choice(older_versions))
+            self._edit_lease(**self.sim.rng.choice(older_versions))

@@ -33,7 +33,7 @@ def foreign_lease(version: int = 1, **fields: JsonValue) -> KubernetesObject:
     return KubernetesObject(ObjectKind.LEASE, "dnslb", "u1", str(version), spec)
 
 
-def election(jitter: float = 0.0) -> LeaseElection:
+def make_election(jitter: float = 0.0) -> LeaseElection:
     return LeaseElection("a_1", TIMING, lambda: jitter)
 
 
@@ -42,14 +42,14 @@ def write_response(candidate: LeaseElection, write: WriteLease, version: int) ->
     return KubernetesObject(ObjectKind.LEASE, "dnslb", uid, str(version), write.payload)
 
 
-def write(candidate: LeaseElection, seconds: float, step: str) -> WriteLease:
+def expect_write(candidate: LeaseElection, seconds: float, expected_op: str) -> WriteLease:
     next_call = candidate.next_call(now_at(seconds))
     assert isinstance(next_call, WriteLease), next_call
-    assert next_call.op == step
+    assert next_call.op == expected_op
     return next_call
 
 
-def wait_deadline(candidate: LeaseElection, seconds: float) -> float:
+def expect_wait_deadline(candidate: LeaseElection, seconds: float) -> float:
     next_call = candidate.next_call(now_at(seconds))
     assert isinstance(next_call, Wait), next_call
     return next_call.until_boot
@@ -61,15 +61,15 @@ def has_tenure(candidate: LeaseElection, seconds: float) -> bool:
 
 def holding_election(seconds: float = 0.0) -> LeaseElection:
     """Return an instance that acquired version 2 with a request sent at that time."""
-    candidate = election()
+    candidate = make_election()
     candidate.on_read(foreign_lease(), now_at(seconds - 15))
-    next_call = write(candidate, seconds, "acquire")
+    next_call = expect_write(candidate, seconds, "acquire")
     candidate.on_write_sent(next_call, now_at(seconds))
     candidate.on_write_succeeded(write_response(candidate, next_call, 2), now_at(seconds))
     return candidate
 
 
-def write_of(candidate: LeaseElection) -> WriteLease:
+def current_record_as_write(candidate: LeaseElection) -> WriteLease:
     """Return the instance's view of the Lease as a write."""
     record = candidate.record
     assert record is not None

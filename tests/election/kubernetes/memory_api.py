@@ -27,7 +27,7 @@ CallOutcome = Literal["done", "hangs", "refused", "unknown", "lost"]
 class MemoryServer:
     def __init__(self) -> None:
         self.objects: dict[tuple[ObjectKind, str], KubernetesObject] = {}
-        self.changed = trio.Event()
+        self.change_event = trio.Event()
         self._last_version = 0
 
     def put(self, kind: ObjectKind, name: str, uid: str, payload: Payload) -> KubernetesObject:
@@ -49,8 +49,8 @@ class MemoryServer:
         return f"uid-{self._last_version + 1}"
 
     def _notify_watchers(self) -> None:
-        self.changed.set()
-        self.changed = trio.Event()
+        self.change_event.set()
+        self.change_event = trio.Event()
 
 
 class MemoryClient:
@@ -62,28 +62,28 @@ class MemoryClient:
         self.server = server
         self.outcome_for = outcome_for
         self.delay_s = 0.002
-        self.cut_off = trio.Event()
+        self.cut_off_event = trio.Event()
         self.is_cut_off = False
         self.requested_verbs: list[str] = []
 
     async def read(self, kind: ObjectKind, name: str) -> KubernetesObject | None:
-        async with self._call("read"):
+        async with self._simulate_call("read"):
             return self.server.objects.get((kind, name))
 
     async def create(self, kind: ObjectKind, name: str, payload: Payload) -> KubernetesObject:
-        async with self._call("create"):
+        async with self._simulate_call("create"):
             if (kind, name) in self.server.objects:
                 raise KubernetesConflict("it is there already")
             return self.server.put(kind, name, self.server.new_uid(), payload)
 
     async def replace(self, existing: KubernetesObject, payload: Payload) -> KubernetesObject:
-        async with self._call("replace"):
+        async with self._simulate_call("replace"):
             if self.server.objects.get((existing.kind, existing.name)) != existing:
                 raise KubernetesConflict("it is another version")
             return self.server.put(existing.kind, existing.name, existing.uid, payload)
 
     @asynccontextmanager
-    async def _call(self, verb: str) -> AsyncIterator[None]:
+    async def _simulate_call(self, verb: str) -> AsyncIterator[None]:
         self.requested_verbs.append(verb)
         outcome = "hangs" if self.is_cut_off else self.outcome_for(verb)
         await trio.sleep(self.delay_s)
@@ -100,13 +100,15 @@ class MemoryClient:
 
     @asynccontextmanager
     async def watch(self, kind: ObjectKind, name: str) -> AsyncIterator[ObjectVersions]:
-        yield self._changes(kind, name)
+        yield self._stream_versions(kind, name)
 
-    async def _changes(self, kind: ObjectKind, name: str) -> AsyncIterator[KubernetesObject | None]:
+    async def _stream_versions(
+        self, kind: ObjectKind, name: str
+    ) -> AsyncIterator[KubernetesObject | None]:
         while True:
             await trio.sleep(self.delay_s)
             if self.is_cut_off:
                 raise KubernetesTemporary("no connection")
-            changed = self.server.changed
+            change_event = self.server.change_event
             yield self.server.objects.get((kind, name))
-            await changed.wait()
+            await change_event.wait()

@@ -29,22 +29,24 @@ class ConflictError(Exception):
 
 
 @dataclass
-class Server:
+class LeaseServer:
     """The server's copy of the Lease."""
 
     lease: KubernetesObject | None = None
     version: int = 0
     creation_count: int = 0
-    older_versions: list[Payload] = field(default_factory=list)
+    older_payloads: list[Payload] = field(default_factory=list)
 
-    def apply_write(self, existing: KubernetesObject | None, payload: Payload) -> KubernetesObject:
-        if existing is None:
+    def apply_write(
+        self, base_lease: KubernetesObject | None, payload: Payload
+    ) -> KubernetesObject:
+        if base_lease is None:
             if self.lease is not None:
                 raise ConflictError
             self.creation_count += 1
             return self._store(f"uid-{self.creation_count}", payload)
         current_lease = self.lease
-        expected_version = (existing.uid, existing.resource_version)
+        expected_version = (base_lease.uid, base_lease.resource_version)
         if (
             current_lease is None
             or (current_lease.uid, current_lease.resource_version) != expected_version
@@ -55,7 +57,7 @@ class Server:
     def _store(self, uid: str, payload: Payload) -> KubernetesObject:
         self.version += 1
         if self.lease is not None:
-            self.older_versions = [*self.older_versions[-5:], self.lease.payload]
+            self.older_payloads = [*self.older_payloads[-5:], self.lease.payload]
         version = str(self.version)
         self.lease = KubernetesObject(ObjectKind.LEASE, "dnslb", uid, version, dict(payload))
         return self.lease
@@ -67,7 +69,7 @@ class Server:
 
 
 @dataclass
-class Clocks:
+class MachineClocks:
     """One machine's clocks: their rate and their initial values."""
 
     rate: float
@@ -83,9 +85,9 @@ class Clocks:
 
 
 @dataclass
-class Plan:
+class SimPlan:
     seed: int
-    size: int = 3
+    machine_count: int = 3
     has_client_go: bool = False
     timing: LeaseTiming = SHORT_TIMING
     fault_phase_s: float = 75.0
@@ -94,25 +96,25 @@ class Plan:
 
 
 class LeaseSim:
-    election: type[LeaseElection] = LeaseElection
+    election_class: type[LeaseElection] = LeaseElection
 
-    def __init__(self, plan: Plan) -> None:
+    def __init__(self, plan: SimPlan) -> None:
         self.plan = plan
         self.rng = random.Random(plan.seed)
-        self.server = Server()
+        self.server = LeaseServer()
         self.true_s = 0.0
         self._queue: list[tuple[float, int, Callable[[], None]]] = []
         self._event_seq = 0
         self.trace: list[str] = []
-        self.machines = [self.make_machine(index) for index in range(plan.size)]
+        self.machines = [self.make_machine(index) for index in range(plan.machine_count)]
         self.tenures: set[tuple[str, str]] = set()
         self.faults_stopped = False
 
     def make_machine(self, index: int) -> Machine:
         from tests.election.kubernetes.client_go_model import ClientGoMachine
 
-        kind = ClientGoMachine if self.plan.has_client_go and index == 0 else Machine
-        return kind(self, index)
+        machine_class = ClientGoMachine if self.plan.has_client_go and index == 0 else Machine
+        return machine_class(self, index)
 
     # --------------------------------------------------------------------------- its course
 
@@ -120,8 +122,8 @@ class LeaseSim:
         self._event_seq += 1
         heapq.heappush(self._queue, (max(true_s, self.true_s), self._event_seq, callback))
 
-    def call_after(self, seconds: float, callback: Callable[[], None]) -> None:
-        self.call_at(self.true_s + seconds, callback)
+    def call_after(self, delay_s: float, callback: Callable[[], None]) -> None:
+        self.call_at(self.true_s + delay_s, callback)
 
     def run(self) -> None:
         from tests.election.kubernetes.faults import FaultInjector
@@ -175,7 +177,7 @@ class Machine:
         self.sim, self.index = sim, index
         rng = sim.rng
         initial_wall = 1_767_225_600 + rng.uniform(-300, 300)
-        self.clocks = Clocks(rng.uniform(0.955, 1.045), rng.uniform(100, 9999), initial_wall)
+        self.clocks = MachineClocks(rng.uniform(0.955, 1.045), rng.uniform(100, 9999), initial_wall)
         self.is_running = self.is_cut_off = self.is_paused = False
         self.run = 0
         self.is_busy = False
@@ -204,26 +206,26 @@ class Machine:
 
     def start_election(self) -> None:
         rng = self.sim.rng
-        self.election = self.sim.election(self.identity, self.sim.plan.timing, rng.random)
+        self.election = self.sim.election_class(self.identity, self.sim.plan.timing, rng.random)
 
     def kill(self) -> None:
         self.is_running = self.is_paused = False
         self.election, self._deferred_calls = None, []
         self.sim.add_trace(f"{self.identity} is killed")
 
-    def call_later(self, seconds: float, callback: Callable[[], None]) -> None:
+    def call_later(self, delay_s: float, callback: Callable[[], None]) -> None:
         """Schedule a call for this run of the instance, delayed while it is paused."""
-        run = self.run
+        incarnation = self.run
 
         def run_or_defer() -> None:
-            if self.run != run or not self.is_running:
+            if self.run != incarnation or not self.is_running:
                 return
             if self.is_paused:
                 self._deferred_calls.append(callback)
             else:
                 callback()
 
-        self.sim.call_after(seconds, run_or_defer)
+        self.sim.call_after(delay_s, run_or_defer)
 
     def resume(self) -> None:
         self.is_paused = False
@@ -269,7 +271,7 @@ class Machine:
                 )
             return
         self.is_busy = True
-        Call(self, next_call).begin(now)
+        InFlightRequest(self, next_call).begin(now)
 
     def resign(self, calm_s: float) -> None:
         """Give up the lease; writes in flight finish a little later."""
@@ -285,7 +287,7 @@ class Machine:
         self.step()
 
 
-class Call:
+class InFlightRequest:
     """One request in flight, its fate, and the result that its sender sees."""
 
     def __init__(self, machine: Machine, next_call: ReadLease | WriteLease) -> None:
@@ -298,7 +300,7 @@ class Call:
         assert machine.election is not None
         if isinstance(self.next_call, WriteLease):
             machine.election.on_write_sent(self.next_call, now)
-        machine.call_later(self.next_call.within_s / machine.clocks.rate, self.give_up)
+        machine.call_later(self.next_call.within_s / machine.clocks.rate, self.on_timeout)
         fault_roll = rng.random() if not self.sim.faults_stopped else 1.0
         if machine.is_cut_off or fault_roll < 0.03:
             return
@@ -311,31 +313,34 @@ class Call:
         response_delay_s = rng.choice((0.002, 0.01, 0.03))
         if 0.16 < fault_roll < 0.24:
             response_delay_s = rng.uniform(0.1, 0.9 if self.sim.plan.has_client_go else 12.0)
-        is_lost = 0.24 < fault_roll < 0.30
+        is_response_lost = 0.24 < fault_roll < 0.30
         self.sim.call_after(
-            request_delay_s, lambda: self.execute(response_delay_s, is_lost=is_lost)
+            request_delay_s,
+            lambda: self.execute(response_delay_s, is_response_lost=is_response_lost),
         )
 
-    def execute(self, response_delay_s: float, *, is_lost: bool) -> None:
+    def execute(self, response_delay_s: float, *, is_response_lost: bool) -> None:
         """Execute the request at the server, whether or not its sender is still waiting."""
         server = self.sim.server
         if isinstance(self.next_call, ReadLease):
             lease_object = server.lease
-            self._respond(response_delay_s, is_lost, lambda: self.on_read(lease_object))
+            self._respond(response_delay_s, is_response_lost, lambda: self.on_read(lease_object))
             return
         try:
             stored_lease = server.apply_write(self.next_call.base_lease, self.next_call.payload)
         except ConflictError:
-            self._respond(response_delay_s, is_lost, self.on_conflict)
+            self._respond(response_delay_s, is_response_lost, self.on_conflict)
             return
         self.sim.add_trace(f"{self.machine.identity} did {self.next_call.op}")
         self.sim.notify_watchers()
-        self._respond(response_delay_s, is_lost, lambda: self.on_written(stored_lease))
+        self._respond(response_delay_s, is_response_lost, lambda: self.on_written(stored_lease))
 
-    def _respond(self, seconds: float, is_lost: bool, callback: Callable[[], None]) -> None:
+    def _respond(
+        self, delay_s: float, is_response_lost: bool, callback: Callable[[], None]
+    ) -> None:
         # A response to a killed process must not reach the one that replaced it.
-        if not is_lost and not self.machine.is_cut_off and self.machine.run == self.run:
-            self.machine.call_later(seconds, callback)
+        if not is_response_lost and not self.machine.is_cut_off and self.machine.run == self.run:
+            self.machine.call_later(delay_s, callback)
 
     def _finish(self) -> LeaseElection | None:
         if self.is_finished:
@@ -363,7 +368,7 @@ class Call:
             election.on_failure(self.machine.now(), retry_after_s=retry_after_s)
             self.machine.step()
 
-    def give_up(self) -> None:
+    def on_timeout(self) -> None:
         if (election := self._finish()) is not None:
             election.on_failure(self.machine.now(), unknown=True)
             self.machine.step()

@@ -11,7 +11,7 @@ from dnslb.election.kubernetes.state_store import KubernetesStateStore
 from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.views.status import Severity
 from dnslb.net.clock import FakeClock
-from tests.doubles.kubernetes_api.direct import DirectObjects
+from tests.doubles.kubernetes_api.direct import DirectObjectClient
 from tests.doubles.kubernetes_api.kinds import LEASES, RequestRefused
 from tests.doubles.kubernetes_api.objects import ObjectStore
 
@@ -19,16 +19,16 @@ NAME, NAMESPACE = "dnslb", "dns"
 
 
 @dataclass
-class Alerts:
+class FakeAlerts:
     active_alerts: dict[str, tuple[Severity, str]] = field(default_factory=dict)
-    steps: dict[str, str] = field(default_factory=dict)
+    next_steps: dict[str, str] = field(default_factory=dict)
     raised_alerts: list[tuple[Severity, str]] = field(default_factory=list)
 
     def put(
         self, severity: Severity, kind: str, subject: str, sentence: str, next_step: str, facts=None
     ) -> None:
         self.active_alerts[kind] = (severity, sentence)
-        self.steps[kind] = next_step
+        self.next_steps[kind] = next_step
         self.raised_alerts.append((severity, kind))
 
     def clear(self, kind: str, subject: str | None = None) -> None:
@@ -38,17 +38,17 @@ class Alerts:
 class Holder:
     """One instance: holds the Lease from `take_lease` to `lose_lease`."""
 
-    def __init__(self, storage: ConfigMapStoreHarness, name: str) -> None:
-        self.storage = storage
+    def __init__(self, harness: ConfigMapStoreHarness, name: str) -> None:
+        self.harness = harness
         self.name = name
-        self.alerts = Alerts()
-        self.api_client = DirectObjects(storage.objects)
+        self.alerts = FakeAlerts()
+        self.api_client = DirectObjectClient(harness.objects)
         self.lease: Lease | None = None
         self.store = KubernetesStateStore(
             self.api_client,
             NAMESPACE,
             NAME,
-            storage.clock,
+            harness.clock,
             self.alerts,
             lambda: self.lease,
             self.newest_epoch,
@@ -58,16 +58,16 @@ class Holder:
         self.epoch = self.epoch_lookups = 0
 
     async def take_lease(self, *, for_s: float = math.inf) -> None:
-        storage = self.storage
-        storage.term += 1
-        term = storage.term
-        self.epoch = await self.store.begin_term(storage.give_lease(self.name), term, self.name)
+        harness = self.harness
+        harness.term += 1
+        term = harness.term
+        self.epoch = await self.store.begin_term(harness.give_lease(self.name), term, self.name)
         token = FencingToken("ours", self.epoch, term, self.name)
-        self.lease = Lease(self.name, token, storage.clock.now().boot + for_s)
+        self.lease = Lease(self.name, token, harness.clock.now().boot + for_s)
 
     async def newest_epoch(self) -> int:
         self.epoch_lookups += 1
-        return self.storage.newest_epoch
+        return self.harness.newest_epoch
 
     async def _hand_over(self, reason: str) -> None:
         self.handover_count += 1
@@ -98,7 +98,7 @@ class ConfigMapStoreHarness:
         self.objects.replace(LEASES, NAMESPACE, NAME, lease | {"spec": spec}, 0)
         return str(lease["metadata"]["uid"])
 
-    def holder(self, name: str) -> Holder:
+    def add_holder(self, name: str) -> Holder:
         self.holders.append(Holder(self, name))
         return self.holders[-1]
 

@@ -25,20 +25,20 @@ def server() -> MemoryServer:
 async def test_resigned_instance_yields_the_lease_and_competes_again_later(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    a, b = Member(server, "a"), Member(server, "b")
-    async with running_members(a):
-        await wait_holder(a, within_s=16)
-        async with running_members(b):
+    member_a, member_b = Member(server, "a"), Member(server, "b")
+    async with running_members(member_a):
+        await wait_holder(member_a, timeout_s=16)
+        async with running_members(member_b):
             await trio.sleep(1)
-            await a.elector.resign("another writer holds the fence")
-            assert not a.holds_lease()
-            await wait_holder(a, b, within_s=0.5)
-            assert b.holds_lease()
-            assert any("another writer holds the fence" in line for line in a.log_lines)
-            assert a.workers.quiesced_tokens
-        await wait_holder(a, within_s=16)
-        assert a.lease is not None
-        assert a.lease.term == 3
+            await member_a.elector.resign("another writer holds the fence")
+            assert not member_a.holds_lease()
+            await wait_holder(member_a, member_b, timeout_s=0.5)
+            assert member_b.holds_lease()
+            assert any("another writer holds the fence" in line for line in member_a.log_lines)
+            assert member_a.workers.quiesced_tokens
+        await wait_holder(member_a, timeout_s=16)
+        assert member_a.lease is not None
+        assert member_a.lease.term == 3
 
 
 async def test_lease_with_a_maxed_out_transition_counter_raises_an_alert(
@@ -46,103 +46,105 @@ async def test_lease_with_a_maxed_out_transition_counter_raises_an_alert(
 ) -> None:
     """The counter was manually set to its maximum."""
     server.put(ObjectKind.LEASE, "dnslb", "uid-1", {"leaseTransitions": 2**31 - 1})
-    a = Member(server, "a")
-    async with running_members(a):
+    member = Member(server, "a")
+    async with running_members(member):
         await trio.sleep(20)
-        assert not a.holds_lease()
+        assert not member.holds_lease()
         assert (
             "leaseTransitions counter has reached the maximum"
-            in a.alerts.active_alerts["lease-stuck"][1]
+            in member.alerts.active_alerts["lease-stuck"][1]
         )
         server.delete(ObjectKind.LEASE, "dnslb")
-        await wait_holder(a, within_s=20)
-        assert not a.alerts.active_alerts
+        await wait_holder(member, timeout_s=20)
+        assert not member.alerts.active_alerts
 
 
 async def test_single_instance_reacquires_the_lease_in_a_new_term_after_resigning(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    async with running_holder(server) as a:
+    async with running_holder(server) as holder:
         for term, backoff_s in ((2, 10), (3, 20), (4, 40)):
-            await a.elector.resign("refused")
+            await holder.elector.resign("refused")
             await trio.sleep(backoff_s - 0.5)
-            assert not a.holds_lease()
-            await wait_holder(a, within_s=3)
-            assert a.lease is not None
-            assert a.lease.term == term
+            assert not holder.holds_lease()
+            await wait_holder(holder, timeout_s=3)
+            assert holder.lease is not None
+            assert holder.lease.term == term
 
 
 async def test_resigning_just_after_lease_expiry_still_ends_the_term(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     """The right has just run out when it is given up: its term does not come back."""
-    async with running_holder(server) as a:
-        a.api_client.is_cut_off = True
+    async with running_holder(server) as holder:
+        holder.api_client.is_cut_off = True
         await trio.sleep(11)
-        assert a.published_leases[-1] is None
-        await a.elector.resign("refused")
-        a.api_client.is_cut_off = False
-        await wait_holder(a, within_s=40)
-        assert a.lease is not None
-        assert a.lease.term == 2
+        assert holder.published_leases[-1] is None
+        await holder.elector.resign("refused")
+        holder.api_client.is_cut_off = False
+        await wait_holder(holder, timeout_s=40)
+        assert holder.lease is not None
+        assert holder.lease.term == 2
 
 
 async def test_lease_is_not_published_before_the_state_is_claimed(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    a = Member(server, "a")
-    a.store.is_broken = True
-    async with running_members(a):
+    member = Member(server, "a")
+    member.store.is_broken = True
+    async with running_members(member):
         await trio.sleep(18)
         assert lease_spec(server)["holderIdentity"] == "a_n0"
-        assert a.published_leases == []
-        assert "ConfigMap dns/dnslb cannot be read" in a.alerts.active_alerts["lease-state"][1]
+        assert member.published_leases == []
+        assert "ConfigMap dns/dnslb cannot be read" in member.alerts.active_alerts["lease-state"][1]
         await trio.sleep(10)
         assert lease_spec(server)["holderIdentity"] == "", "another one may have more luck"
-        a.store.is_broken = False
-        await wait_holder(a, within_s=30)
-        assert not a.alerts.active_alerts
+        member.store.is_broken = False
+        await wait_holder(member, timeout_s=30)
+        assert not member.alerts.active_alerts
 
 
 async def test_state_claim_alert_resolves_once_another_instance_leads(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    a, b = Member(server, "a"), Member(server, "b")
-    a.store.is_broken = True
-    async with running_members(a):
+    member_a, member_b = Member(server, "a"), Member(server, "b")
+    member_a.store.is_broken = True
+    async with running_members(member_a):
         await trio.sleep(18)
-        assert "lease-state" in a.alerts.active_alerts
-        async with running_members(b):
-            await wait_holder(a, b, within_s=30)
+        assert "lease-state" in member_a.alerts.active_alerts
+        async with running_members(member_b):
+            await wait_holder(member_a, member_b, timeout_s=30)
             await trio.sleep(1)
-            assert b.holds_lease()
-            assert "lease-state" not in a.alerts.active_alerts
+            assert member_b.holds_lease()
+            assert "lease-state" not in member_a.alerts.active_alerts
 
 
 async def test_state_is_claimed_once_despite_concurrent_lease_updates(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    a = Member(server, "a")
-    a.store.delay_s = 3.0
-    async with running_members(a):
+    member = Member(server, "a")
+    member.store.delay_s = 3.0
+    async with running_members(member):
         await trio.sleep(16)
         server.edit(ObjectKind.LEASE, "dnslb")
-        await wait_holder(a, within_s=4)
+        await wait_holder(member, timeout_s=4)
         await trio.sleep(10)
-        assert len(a.store.claims) == 1
+        assert len(member.store.claims) == 1
 
 
 async def test_resignation_back_off_resets_after_a_stable_period(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    a = Member(server, "a")
-    async with running_members(a):
+    member = Member(server, "a")
+    async with running_members(member):
         for stable_s in (0, 0, 700):
-            await wait_holder(a, within_s=60)
+            await wait_holder(member, timeout_s=60)
             await trio.sleep(stable_s)
-            await a.elector.resign("tried")
+            await member.elector.resign("tried")
         backoffs = [
-            line.split(" for ")[1].split()[0] for line in a.log_lines if line.startswith("resigned")
+            line.split(" for ")[1].split()[0]
+            for line in member.log_lines
+            if line.startswith("resigned")
         ]
         assert backoffs == ["10", "20", "10"]
 
@@ -150,14 +152,14 @@ async def test_resignation_back_off_resets_after_a_stable_period(
 async def test_resigning_instance_releases_the_lease_only_after_its_writes_finish(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    a = Member(server, "a")
-    a.workers.busy_s = 5
-    async with running_members(a):
-        await wait_holder(a, within_s=16)
+    member = Member(server, "a")
+    member.workers.quiesce_delay_s = 5
+    async with running_members(member):
+        await wait_holder(member, timeout_s=16)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(a.elector.resign, "tried")
+            nursery.start_soon(member.elector.resign, "tried")
             await trio.sleep(4)
-            assert not a.holds_lease()
+            assert not member.holds_lease()
             assert lease_spec(server)["holderIdentity"] == "a_n0"
             await trio.sleep(2)
             assert lease_spec(server)["holderIdentity"] == ""

@@ -110,12 +110,12 @@ async def test_replace_of_a_deleted_or_recreated_object_is_a_conflict(
 
 async def test_status_429_raises_throttled_with_the_retry_after_time(tmp_path: Path) -> None:
     async with running_api(tmp_path) as kube_api:
-        client = kube_api.client()
+        client = kube_api.make_client()
         kube_api.api.faults.append(Fault(status=429, headers={"retry-after": "7"}))
         with pytest.raises(KubernetesThrottled, match="returned 429") as exc_info:
             await client.read(ObjectKind.LEASE, NAME)
         assert exc_info.value.retry_after_s == 7.0
-        assert kube_api.statuses() == [("get", 429)]
+        assert kube_api.verbs_and_statuses() == [("get", 429)]
 
 
 @pytest.mark.parametrize(
@@ -139,7 +139,7 @@ async def test_bad_response_makes_a_write_unknown_and_a_read_an_error(
 ) -> None:
     fault.times = 2
     async with running_api(tmp_path) as kube_api:
-        client = kube_api.client()
+        client = kube_api.make_client()
         new_lease = await client.create(ObjectKind.LEASE, NAME, LEASE_SPEC)
         kube_api.api.faults.append(fault)
         with pytest.raises(KubernetesOutcomeUnknown):
@@ -159,9 +159,9 @@ async def test_refused_connection_is_a_temporary_error_not_an_unknown_outcome(
     tmp_path: Path,
 ) -> None:
     async with running_api(tmp_path) as kube_api:
-        server = "https://127.0.0.1:1"
-        client = kube_api.client(
-            kube_api.client_files.kubeconfig("x", {"token": "t"}, server=server)
+        server_url = "https://127.0.0.1:1"
+        client = kube_api.make_client(
+            kube_api.client_files.write_kubeconfig("x", {"token": "t"}, server=server_url)
         )
         with pytest.raises(
             KubernetesTemporary, match=r"Cannot connect to .* request to get Lease dns/dnslb: Conn"
@@ -175,7 +175,9 @@ async def test_refused_connection_is_a_temporary_error_not_an_unknown_outcome(
 async def test_server_certificate_from_an_untrusted_ca_is_rejected(tmp_path: Path) -> None:
     async with running_api(tmp_path) as kube_api:
         other_ca = Authority(tmp_path / "other").ca_file
-        client = kube_api.client(kube_api.client_files.kubeconfig("x", {"token": "t"}, ca=other_ca))
+        client = kube_api.make_client(
+            kube_api.client_files.write_kubeconfig("x", {"token": "t"}, ca_file=other_ca)
+        )
         with pytest.raises(
             KubernetesTemporary, match="certificate failed verification"
         ) as exc_info:
@@ -214,7 +216,7 @@ async def test_unrelated_404_is_not_treated_as_a_missing_lease(tmp_path: Path, b
     async with running_api(tmp_path) as kube_api:
         kube_api.api.faults.append(Fault(status=404, body=body))
         with pytest.raises(KubernetesRefusal, match="returned 404"):
-            await kube_api.client().read(ObjectKind.LEASE, NAME)
+            await kube_api.make_client().read(ObjectKind.LEASE, NAME)
 
 
 async def test_a_config_map_that_is_too_large_is_refused(kube: Namespace) -> None:
@@ -225,7 +227,7 @@ async def test_a_config_map_that_is_too_large_is_refused(kube: Namespace) -> Non
             await client.create(ObjectKind.CONFIG_MAP, NAME, {"state": "x" * 4 * 1024 * 1024})
 
 
-def lease(**fields: object) -> bytes:
+def lease_json(**fields: object) -> bytes:
     """Build a valid Lease, with the given differences."""
     metadata = {"name": NAME, "namespace": NAMESPACE, "uid": "u", "resourceVersion": "1"}
     for key in {*metadata} & {*fields}:
@@ -242,14 +244,14 @@ def lease(**fields: object) -> bytes:
         b"{",
         b"\xff\xfe",
         b"[" * 100_000,
-        lease(kind="ConfigMap"),
-        lease(apiVersion="v1"),
-        lease(name="other"),
-        lease(namespace="other"),
-        lease(spec=[]),
-        lease(uid=""),
-        lease(resourceVersion=""),
-        lease(metadata=None),
+        lease_json(kind="ConfigMap"),
+        lease_json(apiVersion="v1"),
+        lease_json(name="other"),
+        lease_json(namespace="other"),
+        lease_json(spec=[]),
+        lease_json(uid=""),
+        lease_json(resourceVersion=""),
+        lease_json(metadata=None),
         b'{"x":"' + b"x" * 5 * 1024 * 1024 + b'"}',
     ],
     ids=itertools.count(),
@@ -260,4 +262,4 @@ async def test_unparsable_response_raises_an_invalid_response_error(
     async with running_api(tmp_path) as kube_api:
         kube_api.api.faults.append(Fault(status=200, body=body))
         with pytest.raises(KubernetesInvalidResponse):
-            await kube_api.client().read(ObjectKind.LEASE, NAME)
+            await kube_api.make_client().read(ObjectKind.LEASE, NAME)

@@ -21,11 +21,11 @@ from tests.election.kubernetes.memory_api import MemoryServer
 from tests.programs import needs_program
 from tests.system.kubernetes.kube_namespace import Namespace
 
-CONTENDER = "kube-scheduler"
+CONTENDER_PROGRAM = "kube-scheduler"
 TIMING = LeaseTiming(6, 4.0, 0.5)
 pytestmark = [
     pytest.mark.long,
-    needs_program(CONTENDER),
+    needs_program(CONTENDER_PROGRAM),
 ]
 
 
@@ -47,7 +47,7 @@ class GoContender:
             "--leader-elect-retry-period=500ms",
         ]
         with self._log.open("wb") as log:
-            command = ["setpriv", "--pdeathsig=KILL", CONTENDER, *flags]
+            command = ["setpriv", "--pdeathsig=KILL", CONTENDER_PROGRAM, *flags]
             self.process = subprocess.Popen(command, stdout=log, stderr=log)
 
     def has_led(self) -> bool:
@@ -58,7 +58,7 @@ class GoContender:
         self.process.wait()
 
 
-def holder(kube: Namespace) -> str:
+def holder_identity(kube: Namespace) -> str:
     return kube.get("Lease", "dnslb")["spec"]["holderIdentity"]
 
 
@@ -77,7 +77,7 @@ async def test_lease_passes_between_dnslb_and_client_go_in_both_directions(kube:
     member.use_objects(client)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(member.run)
-        await wait_for(lambda: member.election.holder == holder(kube))
+        await wait_for(lambda: member.election.holder == holder_identity(kube))
         await trio.sleep(TIMING.duration_s + 1)
         assert not member.holds_lease()
         first_contender.stop(signal.SIGTERM)
@@ -95,7 +95,7 @@ async def test_lease_passes_between_dnslb_and_client_go_in_both_directions(kube:
     successor.use_objects(client)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(successor.run)
-        await wait_for(lambda: successor.election.holder == holder(kube))
+        await wait_for(lambda: successor.election.holder == holder_identity(kube))
         second_contender.stop(signal.SIGKILL)
         await wait_for(successor.holds_lease)
         assert successor.lease is not None

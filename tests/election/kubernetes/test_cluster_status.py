@@ -14,14 +14,14 @@ from tests.election.kubernetes.elector_harness import Member, wait_holder
 from tests.election.kubernetes.memory_api import MemoryServer
 
 
-def cluster_of(member: Member, *, takes_part: bool = True) -> KubernetesCluster:
+def cluster_of(member: Member, *, is_participant: bool = True) -> KubernetesCluster:
     return KubernetesCluster(
         member.place,
         "1.0",
         member.election,
         member.clock,
         lambda: member.lease,
-        is_participant=takes_part,
+        is_participant=is_participant,
     )
 
 
@@ -29,17 +29,17 @@ async def test_cluster_view_shows_the_lease_holder_and_this_instance(
     autojump_clock: MockClock,
 ) -> None:
     server = MemoryServer()
-    a, b = Member(server, "a_1"), Member(server, "b")
-    cluster_a, cluster_b = cluster_of(a), cluster_of(b)
+    member_a, member_b = Member(server, "a_1"), Member(server, "b")
+    cluster_a, cluster_b = cluster_of(member_a), cluster_of(member_b)
     assert (cluster_a.view().role, cluster_a.view().leader, cluster_a.view().term) == (
         "candidate",
         None,
         None,
     )
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(a.run)
-        await wait_holder(a, within_s=16)
-        nursery.start_soon(b.run)
+        nursery.start_soon(member_a.run)
+        await wait_holder(member_a, timeout_s=16)
+        nursery.start_soon(member_b.run)
         await trio.sleep(1)
         assert cluster_a.view().role == "leader"
         assert [(m.id, m.role, m.is_self) for m in cluster_a.view().members] == [
@@ -52,8 +52,8 @@ async def test_cluster_view_shows_the_lease_holder_and_this_instance(
             ("a_1", "leader", False),
         ]
         assert view.members[1].reached
-        a.kill()
-        b.api_client.is_cut_off = True
+        member_a.kill()
+        member_b.api_client.is_cut_off = True
         await trio.sleep(16)
         assert cluster_b.view().leader is None, "its Lease has run out"
         assert cluster_b.view().role == "candidate"
@@ -64,27 +64,30 @@ async def test_resigned_or_non_participating_instance_is_shown_as_standby(
     autojump_clock: MockClock,
 ) -> None:
     server = MemoryServer()
-    a = Member(server, "a")
+    member = Member(server, "a")
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(a.run)
-        await wait_holder(a, within_s=16)
-        await a.elector.resign("tried")
-        view = cluster_of(a).view()
+        nursery.start_soon(member.run)
+        await wait_holder(member, timeout_s=16)
+        await member.elector.resign("tried")
+        view = cluster_of(member).view()
         assert (view.role, view.leader) == ("standby", None)
         nursery.cancel_scope.cancel()
-    assert cluster_of(Member(server, "c"), takes_part=False).view().role == "standby"
+    assert cluster_of(Member(server, "c"), is_participant=False).view().role == "standby"
 
 
 async def test_lease_holder_is_shown_as_candidate_until_it_claims_the_state(
     autojump_clock: MockClock,
 ) -> None:
-    a = Member(MemoryServer(), "a")
-    a.store.is_broken = True
+    member = Member(MemoryServer(), "a")
+    member.store.is_broken = True
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(a.run)
+        nursery.start_soon(member.run)
         await trio.sleep(17)
-        assert a.election.is_own_write
-        assert (cluster_of(a).view().role, cluster_of(a).view().leader) == ("candidate", None)
+        assert member.election.is_own_write
+        assert (cluster_of(member).view().role, cluster_of(member).view().leader) == (
+            "candidate",
+            None,
+        )
         nursery.cancel_scope.cancel()
 
 
@@ -96,11 +99,11 @@ async def test_lease_holder_that_is_not_dnslb_is_shown_as_leader(autojump_clock:
         "uid-1",
         {"holderIdentity": "dns-7f9c_0b8c2f3e-6c36", "leaseDurationSeconds": 30},
     )
-    a = Member(server, "a")
+    member = Member(server, "a")
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(a.run)
+        nursery.start_soon(member.run)
         await trio.sleep(1)
-        assert cluster_of(a).view().leader == ("dns-7f9c", "")
+        assert cluster_of(member).view().leader == ("dns-7f9c", "")
         nursery.cancel_scope.cancel()
 
 

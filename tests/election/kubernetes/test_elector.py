@@ -32,35 +32,35 @@ def server() -> MemoryServer:
 async def test_first_start_creates_the_lease_and_waits_one_lease_duration(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    a = Member(server, "a")
-    async with running_members(a):
-        await wait_holder(a, within_s=15.2)
+    member = Member(server, "a")
+    async with running_members(member):
+        await wait_holder(member, timeout_s=15.2)
         assert trio.current_time() > 15
-        assert a.lease is not None
-        assert a.lease.token == FencingToken("example", EPOCH + 1, 1, "n0")
+        assert member.lease is not None
+        assert member.lease.token == FencingToken("example", EPOCH + 1, 1, "n0")
         assert lease_spec(server)["holderIdentity"] == "a_n0"
         assert lease_spec(server)["leaseTransitions"] == 1
         await trio.sleep(60)
-        assert a.holds_lease()
-        assert a.store.claims == [("uid-1", 1, "n0")]
-        assert {lease.token for lease in a.published_leases if lease} == {a.lease.token}
-        assert "replace" in a.api_client.requested_verbs
+        assert member.holds_lease()
+        assert member.store.claims == [("uid-1", 1, "n0")]
+        assert {lease.token for lease in member.published_leases if lease} == {member.lease.token}
+        assert "replace" in member.api_client.requested_verbs
         # Renewed every two seconds, and read only at the start.
-        assert 28 <= a.api_client.requested_verbs.count("replace") <= 33
-        assert a.api_client.requested_verbs.count("read") == 1
+        assert 28 <= member.api_client.requested_verbs.count("replace") <= 33
+        assert member.api_client.requested_verbs.count("read") == 1
 
 
 async def test_follower_takes_over_when_the_lease_of_a_killed_leader_expires(
     server: MemoryServer,
     autojump_clock: MockClock,
 ) -> None:
-    a, b = Member(server, "a"), Member(server, "b")
-    async with running_members(a, b):
-        leader = await wait_holder(a, b, within_s=16)
+    member_a, member_b = Member(server, "a"), Member(server, "b")
+    async with running_members(member_a, member_b):
+        leader = await wait_holder(member_a, member_b, timeout_s=16)
         await trio.sleep(20)
-        successor = b if leader is a else a
+        successor = member_b if leader is member_a else member_a
         leader.kill()
-        assert await wait_holder(a, b, within_s=16) is successor
+        assert await wait_holder(member_a, member_b, timeout_s=16) is successor
         assert successor.lease is not None
         assert successor.lease.term == 2
         assert successor.api_client.requested_verbs.count("replace") == 1, "no slow polling"
@@ -69,37 +69,37 @@ async def test_follower_takes_over_when_the_lease_of_a_killed_leader_expires(
 async def test_follower_takes_over_immediately_after_a_graceful_shutdown(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    a, b = Member(server, "a"), Member(server, "b")
-    async with running_members(a):
-        await wait_holder(a, within_s=16)
-        async with running_members(b):
+    member_a, member_b = Member(server, "a"), Member(server, "b")
+    async with running_members(member_a):
+        await wait_holder(member_a, timeout_s=16)
+        async with running_members(member_b):
             await trio.sleep(5)
             shutdown_at = trio.current_time()
-            assert a.lease is not None
-            token = a.lease.token
-            await a.elector.leave()
-            assert not a.holds_lease()
-            assert a.workers.quiesced_tokens == [token]
+            assert member_a.lease is not None
+            token = member_a.lease.token
+            await member_a.elector.leave()
+            assert not member_a.holds_lease()
+            assert member_a.workers.quiesced_tokens == [token]
             assert trio.current_time() - shutdown_at < 0.1
-            await wait_holder(a, b, within_s=0.3)
-            assert b.lease is not None
-            assert b.lease.term == 2
+            await wait_holder(member_a, member_b, timeout_s=0.3)
+            assert member_b.lease is not None
+            assert member_b.lease.term == 2
             await trio.sleep(60)
-            assert b.holds_lease()
+            assert member_b.holds_lease()
 
 
 async def test_a_lease_is_not_released_while_a_write_may_be_under_way(
     server: MemoryServer,
     autojump_clock: MockClock,
 ) -> None:
-    a = Member(server, "a")
-    a.workers.busy_s = 60
-    async with running_members(a):
-        await wait_holder(a, within_s=16)
+    member = Member(server, "a")
+    member.workers.quiesce_delay_s = 60
+    async with running_members(member):
+        await wait_holder(member, timeout_s=16)
         shutdown_at = trio.current_time()
-        await a.elector.leave()
+        await member.elector.leave()
         assert trio.current_time() - shutdown_at < 3
-        assert not a.holds_lease()
+        assert not member.holds_lease()
         await trio.sleep(30)
         assert lease_spec(server)["holderIdentity"] == "a_n0"
 
@@ -108,11 +108,11 @@ async def test_shutdown_cancels_a_hanging_call_and_still_releases_the_lease(
     server: MemoryServer,
     autojump_clock: MockClock,
 ) -> None:
-    async with running_holder(server) as a:
-        a.api_client.outcome_for = lambda verb: "hangs"
+    async with running_holder(server) as holder:
+        holder.api_client.outcome_for = lambda verb: "hangs"
         await trio.sleep(3)
-        a.api_client.outcome_for = lambda verb: "done"
-        await a.elector.leave()
+        holder.api_client.outcome_for = lambda verb: "done"
+        await holder.elector.leave()
         assert lease_spec(server)["holderIdentity"] == ""
         assert lease_spec(server)["leaseDurationSeconds"] == 1
 
@@ -120,146 +120,152 @@ async def test_shutdown_cancels_a_hanging_call_and_still_releases_the_lease(
 async def test_shutdown_finishes_in_time_if_the_api_server_is_unreachable(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    async with running_holder(server) as a:
-        a.api_client.is_cut_off = True
+    async with running_holder(server) as holder:
+        holder.api_client.is_cut_off = True
         shutdown_at = trio.current_time()
-        await a.elector.leave()
+        await holder.elector.leave()
         assert trio.current_time() - shutdown_at < 1.5
 
 
 async def test_follower_shutdown_does_not_affect_the_leader(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    a, b = Member(server, "a"), Member(server, "b")
-    async with running_members(a):
-        await wait_holder(a, within_s=16)
-        async with running_members(b):
+    member_a, member_b = Member(server, "a"), Member(server, "b")
+    async with running_members(member_a):
+        await wait_holder(member_a, timeout_s=16)
+        async with running_members(member_b):
             await trio.sleep(1)
-            await b.elector.leave()
+            await member_b.elector.leave()
             await trio.sleep(30)
-        assert a.holds_lease()
+        assert member_a.holds_lease()
 
 
 async def test_lease_expires_during_an_api_server_outage_and_resumes_afterwards(
     server: MemoryServer,
     autojump_clock: MockClock,
 ) -> None:
-    async with running_holder(server) as a:
+    async with running_holder(server) as holder:
         await trio.sleep(10)
-        a.api_client.is_cut_off = True
+        holder.api_client.is_cut_off = True
         cut_at = trio.current_time()
-        await a.wait_loss()
+        await holder.wait_loss()
         assert 7.9 < trio.current_time() - cut_at < 10.1
-        assert "no response within" in a.alerts.active_alerts["kubernetes"][1]
-        assert a.errors > 2
-        assert a.store.ended_terms == 1
+        assert "no response within" in holder.alerts.active_alerts["kubernetes"][1]
+        assert holder.error_count > 2
+        assert holder.store.ended_term_count == 1
         await trio.sleep(60)
-        assert a.published_leases[-1] is None
-        a.api_client.is_cut_off = False
-        await wait_holder(a, within_s=10)
-        assert "kubernetes" not in a.alerts.active_alerts
-        assert a.lease is not None
-        assert a.lease.term == 1, "nobody else had it"
+        assert holder.published_leases[-1] is None
+        holder.api_client.is_cut_off = False
+        await wait_holder(holder, timeout_s=10)
+        assert "kubernetes" not in holder.alerts.active_alerts
+        assert holder.lease is not None
+        assert holder.lease.term == 1, "nobody else had it"
 
 
 async def test_single_failed_call_raises_no_alert(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    async with running_holder(server) as a:
-        a.api_client.outcome_for = lambda verb: "refused" if a.errors == 0 else "done"
+    async with running_holder(server) as holder:
+        holder.api_client.outcome_for = lambda verb: (
+            "refused" if holder.error_count == 0 else "done"
+        )
         await trio.sleep(10)
-        assert a.errors == 1
-        a.api_client.outcome_for = lambda verb: "refused" if a.errors == 1 else "done"
+        assert holder.error_count == 1
+        holder.api_client.outcome_for = lambda verb: (
+            "refused" if holder.error_count == 1 else "done"
+        )
         await trio.sleep(10)
-        assert a.errors == 2
-        assert not a.alerts.raised_kinds
-        assert a.holds_lease()
+        assert holder.error_count == 2
+        assert not holder.alerts.raised_kinds
+        assert holder.holds_lease()
 
 
 async def test_wall_clock_step_suspends_the_lease_until_the_next_renewal(
     server: MemoryServer,
     autojump_clock: MockClock,
 ) -> None:
-    async with running_holder(server) as a:
-        await a.wait_publication()
+    async with running_holder(server) as holder:
+        await holder.wait_publication()
         await trio.sleep(0.1)
-        a.fake_clock.jump_wall(-5)
+        holder.fake_clock.jump_wall(-5)
         with trio.fail_after(1.1):
-            await a.wait_loss()
-        await wait_holder(a, within_s=0.1)
-        assert a.holds_lease()
+            await holder.wait_loss()
+        await wait_holder(holder, timeout_s=0.1)
+        assert holder.holds_lease()
 
 
 async def test_manual_metadata_edit_does_not_interrupt_the_lease(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    async with running_holder(server) as a:
-        a.published_leases.clear()
+    async with running_holder(server) as holder:
+        holder.published_leases.clear()
         server.edit(ObjectKind.LEASE, "dnslb")
         await trio.sleep(15)
-        assert a.errors == 0
-        assert None not in a.published_leases
+        assert holder.error_count == 0
+        assert None not in holder.published_leases
 
 
 async def test_acquire_with_a_lost_response_is_confirmed_by_a_read(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    a, b = Member(server, "a"), Member(server, "b")
-    async with running_members(a):
-        await wait_holder(a, within_s=16)
-        async with running_members(b):
+    member_a, member_b = Member(server, "a"), Member(server, "b")
+    async with running_members(member_a):
+        await wait_holder(member_a, timeout_s=16)
+        async with running_members(member_b):
             await trio.sleep(1)
-            b.api_client.outcome_for = lambda verb: "unknown" if b.errors == 0 else "done"
-            a.kill()
-            await wait_holder(a, b, within_s=20)
-            assert b.errors == 1
-            assert any("is still the leader" in line for line in b.log_lines)
+            member_b.api_client.outcome_for = lambda verb: (
+                "unknown" if member_b.error_count == 0 else "done"
+            )
+            member_a.kill()
+            await wait_holder(member_a, member_b, timeout_s=20)
+            assert member_b.error_count == 1
+            assert any("is still the leader" in line for line in member_b.log_lines)
 
 
 async def test_throttled_elector_honors_retry_after(
     server: MemoryServer, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def throttle(kind: ObjectKind, name: str) -> None:
-        a.api_client.requested_verbs.append("read")
+    async def throttled_read(kind: ObjectKind, name: str) -> None:
+        member.api_client.requested_verbs.append("read")
         await trio.lowlevel.checkpoint()
         raise KubernetesThrottled("slow down", 7.0)
 
-    a = Member(server, "a")
-    monkeypatch.setattr(a.api_client, "read", throttle)
-    async with running_members(a):
+    member = Member(server, "a")
+    monkeypatch.setattr(member.api_client, "read", throttled_read)
+    async with running_members(member):
         await trio.sleep(20)
-        assert a.api_client.requested_verbs == ["read"] * 3
+        assert member.api_client.requested_verbs == ["read"] * 3
 
 
 async def test_lease_loss_is_published_at_expiry_not_at_the_next_retry(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    async with running_holder(server) as a:
+    async with running_holder(server) as holder:
         await trio.sleep(5)
-        a.api_client.outcome_for = lambda verb: "refused"
-        lease = a.lease
+        holder.api_client.outcome_for = lambda verb: "refused"
+        lease = holder.lease
         assert lease is not None
         await trio.sleep(0.5)
-        await a.wait_loss()
-        assert 0 <= a.clock.now().boot - lease.good_until_boot < 2.1
-        (*_, last_lease, _none) = a.published_leases
+        await holder.wait_loss()
+        assert 0 <= holder.clock.now().boot - lease.good_until_boot < 2.1
+        (*_, last_lease, _none) = holder.published_leases
         assert last_lease is not None
-        assert a.clock.now().boot - last_lease.good_until_boot < 0.01
+        assert holder.clock.now().boot - last_lease.good_until_boot < 0.01
 
 
 async def test_deleted_lease_ends_leadership_immediately_and_is_recreated(
     server: MemoryServer,
     autojump_clock: MockClock,
 ) -> None:
-    a, b = Member(server, "a"), Member(server, "b")
-    async with running_members(a, b):
-        first_holder = await wait_holder(a, b, within_s=16)
+    member_a, member_b = Member(server, "a"), Member(server, "b")
+    async with running_members(member_a, member_b):
+        first_holder = await wait_holder(member_a, member_b, timeout_s=16)
         await trio.sleep(5)
         server.delete(ObjectKind.LEASE, "dnslb")
         deleted_at = trio.current_time()
         await trio.sleep(0.1)
         assert not first_holder.holds_lease()
-        second_holder = await wait_holder(a, b, within_s=16)
+        second_holder = await wait_holder(member_a, member_b, timeout_s=16)
         assert trio.current_time() - deleted_at > 15
         assert second_holder.lease is not None
         assert second_holder.lease.token.epoch > EPOCH + 1
@@ -268,21 +274,21 @@ async def test_deleted_lease_ends_leadership_immediately_and_is_recreated(
 async def test_instance_without_watch_permission_alerts_and_still_takes_over(
     server: MemoryServer, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def refuse(kind: ObjectKind, name: str) -> None:
+    def refuse_watch(kind: ObjectKind, name: str) -> None:
         raise KubernetesRefusal("leases may not be watched")
 
-    a, b = Member(server, "a"), Member(server, "b")
-    monkeypatch.setattr(b.api_client, "watch", refuse)
-    async with running_members(a):
-        await wait_holder(a, within_s=16)
-        async with running_members(b):
+    member_a, member_b = Member(server, "a"), Member(server, "b")
+    monkeypatch.setattr(member_b.api_client, "watch", refuse_watch)
+    async with running_members(member_a):
+        await wait_holder(member_a, timeout_s=16)
+        async with running_members(member_b):
             await trio.sleep(3)
-            assert "may not be watched" in b.alerts.active_alerts["kubernetes-watch"][1]
-            a.kill()
-            await wait_holder(a, b, within_s=31)
+            assert "may not be watched" in member_b.alerts.active_alerts["kubernetes-watch"][1]
+            member_a.kill()
+            await wait_holder(member_a, member_b, timeout_s=31)
             monkeypatch.undo()
             await trio.sleep(5)
-            assert not b.alerts.active_alerts
+            assert not member_b.alerts.active_alerts
 
 
 @pytest.mark.parametrize("seed", range(8))
@@ -314,4 +320,4 @@ async def test_random_faults_never_produce_two_lease_holders(
         for member in members:
             member.api_client.is_cut_off, member.api_client.outcome_for = False, lambda verb: "done"
         await trio.sleep(1)
-        await wait_holder(*members, within_s=320)
+        await wait_holder(*members, timeout_s=320)

@@ -32,74 +32,77 @@ from tests.election.kubernetes.elector_harness import Member
 from tests.election.kubernetes.memory_api import MemoryServer
 from tests.election.kubernetes.state_store_harness import NAME, NAMESPACE, ConfigMapStoreHarness
 
-ROLE = "dnslb's Role"
-KINDS: list[tuple[DnslbError, str]] = [
+ROLE_ADVICE = "dnslb's Role"
+ADVICE_CASES: list[tuple[DnslbError, str]] = [
     (KubernetesTemporary("nothing listens there."), "network path to it, and TLS"),
     (KubernetesOutcomeUnknown("the line broke."), "network path to it, and TLS"),
     (KubernetesThrottled("429."), "load on the API server"),
     (KubernetesInvalidResponse("of no use."), "a proxy or another server may"),
     (KubernetesRefusal("no credentials."), "credentials in the kubeconfig"),
     (KubernetesRefusal("401.", 401), "credentials in the kubeconfig"),
-    (KubernetesRefusal("403.", 403), ROLE),
+    (KubernetesRefusal("403.", 403), ROLE_ADVICE),
     (KubernetesRefusal("404.", 404), "namespace dns"),
     (StoreError("damaged."), "kubectl get configmap -n dns"),
 ]
 
 
-@pytest.mark.parametrize(("error", "step"), KINDS)
+@pytest.mark.parametrize(("error", "expected_advice"), ADVICE_CASES)
 def test_advice_matches_the_error_and_mentions_the_role_only_if_forbidden(
-    error: DnslbError, step: str
+    error: DnslbError, expected_advice: str
 ) -> None:
     advice = next_step(error, NAMESPACE)
-    assert step in advice
-    assert (ROLE in advice) == (step == ROLE)
+    assert expected_advice in advice
+    assert (ROLE_ADVICE in advice) == (expected_advice == ROLE_ADVICE)
 
 
-@pytest.mark.parametrize(("error", "step"), KINDS[:-1])
+@pytest.mark.parametrize(("error", "expected_advice"), ADVICE_CASES[:-1])
 async def test_state_alert_includes_the_advice_for_the_api_error(
-    autojump_clock: MockClock, error: DnslbError, step: str
+    autojump_clock: MockClock, error: DnslbError, expected_advice: str
 ) -> None:
     assert isinstance(error, KubernetesError)
-    holder = ConfigMapStoreHarness().holder("a")
+    holder = ConfigMapStoreHarness().add_holder("a")
     holder.api_client.call_faults = [CallFault("get", error)]
     async with trio.open_nursery() as nursery:
         nursery.start_soon(holder.store.run, PublishedStates())
         await trio.sleep(0.1)
-        advice = holder.alerts.steps[STATE_ALERT]
-        assert step in advice
+        advice = holder.alerts.next_steps[STATE_ALERT]
+        assert expected_advice in advice
         assert advice.endswith("; until then, DNS is not updated by this instance")
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.parametrize(("error", "step"), KINDS[:-1])
+@pytest.mark.parametrize(("error", "expected_advice"), ADVICE_CASES[:-1])
 async def test_lease_and_watch_alerts_include_the_advice_for_the_api_error(
-    autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch, error: DnslbError, step: str
+    autojump_clock: MockClock,
+    monkeypatch: pytest.MonkeyPatch,
+    error: DnslbError,
+    expected_advice: str,
 ) -> None:
-    def watch(kind: ObjectKind, name: str) -> None:
+    def failing_watch(kind: ObjectKind, name: str) -> None:
         raise error
 
-    async def read(kind: ObjectKind, name: str) -> None:
+    async def failing_read(kind: ObjectKind, name: str) -> None:
         await trio.lowlevel.checkpoint()
         raise error
 
     member = Member(MemoryServer(), "a")
-    monkeypatch.setattr(member.api_client, "watch", watch)
-    monkeypatch.setattr(member.api_client, "read", read)
+    monkeypatch.setattr(member.api_client, "watch", failing_watch)
+    monkeypatch.setattr(member.api_client, "read", failing_read)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(member.run)
         await trio.sleep(60)
-        assert step in member.alerts.steps["kubernetes"]
-        assert "only if another instance holds it" in member.alerts.steps["kubernetes"]
+        assert expected_advice in member.alerts.next_steps_by_kind["kubernetes"]
+        assert "only if another instance holds it" in member.alerts.next_steps_by_kind["kubernetes"]
         if isinstance(error, KubernetesRefusal):
-            assert step in member.alerts.steps["kubernetes-watch"]
+            assert expected_advice in member.alerts.next_steps_by_kind["kubernetes-watch"]
         nursery.cancel_scope.cancel()
 
 
 def test_advice_for_an_unclaimed_state_follows_the_underlying_cause() -> None:
-    for cause, step in KINDS[:-1]:
+    for cause, expected_advice in ADVICE_CASES[:-1]:
         error = StoreError("is not claimed.")
         error.__cause__ = cause
-        assert step in next_step(error, NAMESPACE)
+        assert expected_advice in next_step(error, NAMESPACE)
 
 
 async def test_errors_from_real_client_calls_get_the_matching_advice(tmp_path: Path) -> None:
@@ -107,20 +110,22 @@ async def test_errors_from_real_client_calls_get_the_matching_advice(tmp_path: P
     permission.
     """
     async with running_api(tmp_path) as kube_api:
-        errors: dict[int | str, KubernetesError] = {}
+        errors_by_cause: dict[int | str, KubernetesError] = {}
         for status in (401, 403):
             kube_api.api.faults.append(Fault(status=status, body=b"", times=2))
             with pytest.raises(KubernetesRefusal) as refusal:
-                await kube_api.client().read(ObjectKind.LEASE, NAME)
-            errors[status] = refusal.value
+                await kube_api.make_client().read(ObjectKind.LEASE, NAME)
+            errors_by_cause[status] = refusal.value
             kube_api.api.faults.clear()
-        path = kube_api.client_files.kubeconfig(
+        path = kube_api.client_files.write_kubeconfig(
             "gone", {"token": "x"}, server="https://127.0.0.1:1"
         )
         with pytest.raises(KubernetesTemporary) as outage:
             await KubernetesClient(NAMESPACE, make_connector(path)).read(ObjectKind.LEASE, NAME)
-        errors["gone"] = outage.value
-        steps = {key: next_step(error, NAMESPACE) for key, error in errors.items()}
-        assert "credentials" in steps[401]
-        assert ROLE in steps[403]
-        assert "network" in steps["gone"]
+        errors_by_cause["gone"] = outage.value
+        advice_by_cause = {
+            key: next_step(error, NAMESPACE) for key, error in errors_by_cause.items()
+        }
+        assert "credentials" in advice_by_cause[401]
+        assert ROLE_ADVICE in advice_by_cause[403]
+        assert "network" in advice_by_cause["gone"]

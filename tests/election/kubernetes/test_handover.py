@@ -9,12 +9,12 @@ from tests.election.kubernetes.elector_harness import running_holder, wait_holde
 from tests.election.kubernetes.lease_steps import (
     START_WALL,
     TIMING,
-    election,
+    expect_write,
     foreign_lease,
     has_tenure,
     holding_election,
+    make_election,
     now_at,
-    write,
     write_response,
 )
 from tests.election.kubernetes.memory_api import MemoryServer
@@ -23,7 +23,7 @@ from tests.election.kubernetes.memory_api import MemoryServer
 def test_only_the_successor_takes_a_lease_that_was_handed_over():
     holder = holding_election()
     successor, bystander = (LeaseElection(name, TIMING, lambda: 0.0) for name in ("b_2", "c_3"))
-    renewal = write(holder, 2, "renew")
+    renewal = expect_write(holder, 2, "renew")
     holder.on_write_sent(renewal, now_at(2))
     renewed_lease = write_response(holder, renewal, 3)
     holder.on_write_succeeded(renewed_lease, now_at(2))
@@ -31,12 +31,12 @@ def test_only_the_successor_takes_a_lease_that_was_handed_over():
     assert not has_tenure(holder, 3)
     assert holder.next_call(now_at(3)) == Wait(1020.0), "writes may still be under way"
     holder.allow_release()
-    release = write(holder, 3, "release")
+    release = expect_write(holder, 3, "release")
     for candidate in (successor, bystander):
         candidate.on_read(renewed_lease, now_at(2))
         candidate.on_watch_event(write_response(holder, release, 4), now_at(3))
     assert not has_tenure(successor, 3), "it must acquire the Lease first"
-    assert write(successor, 3, "acquire").payload["leaseTransitions"] == 8
+    assert expect_write(successor, 3, "acquire").payload["leaseTransitions"] == 8
     assert bystander.next_call(now_at(3)) == Wait(1018.0)
 
 
@@ -58,18 +58,18 @@ def test_only_the_successor_takes_a_lease_that_was_handed_over():
     ],
 )
 def test_lease_that_names_us_without_a_valid_handover_must_expire_first(spec):
-    candidate = election()
+    candidate = make_election()
     candidate.on_read(foreign_lease(), now_at(0))
     candidate.on_watch_event(foreign_lease(2, holderIdentity="a_1", **spec), now_at(1))
     assert candidate.next_call(now_at(1)) == Wait(1016.0)
 
 
 async def test_holder_writes_again_after_the_lease_lapsed_during_a_handover(autojump_clock):
-    async with running_holder(MemoryServer()) as a:
-        a.api_client.is_cut_off, a.workers.busy_s = True, 3.0
+    async with running_holder(MemoryServer()) as holder:
+        holder.api_client.is_cut_off, holder.workers.quiesce_delay_s = True, 3.0
         await trio.sleep(8)
         with pytest.raises(CommandRefused, match="lost the Lease before"):
-            await a.elector.hand_over("b_n1")
-        a.api_client.is_cut_off = False
-        await wait_holder(a, within_s=10)
-        assert a.lease.token != a.workers.blocked_token
+            await holder.elector.hand_over("b_n1")
+        holder.api_client.is_cut_off = False
+        await wait_holder(holder, timeout_s=10)
+        assert holder.lease.token != holder.workers.blocked_token

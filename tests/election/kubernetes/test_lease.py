@@ -11,26 +11,26 @@ from dnslb.election.kubernetes.lease import ReadLease, Wait, format_micro_time
 from dnslb.errors import InvalidValue
 from tests.election.kubernetes.lease_steps import (
     START_WALL,
-    election,
+    current_record_as_write,
+    expect_wait_deadline,
+    expect_write,
     foreign_lease,
     has_tenure,
     holding_election,
+    make_election,
     now_at,
-    wait_deadline,
-    write,
-    write_of,
     write_response,
 )
 
 
 class TestStanding:
     def test_first_call_reads_the_lease(self) -> None:
-        assert isinstance(election().next_call(now_at(0)), ReadLease)
+        assert isinstance(make_election().next_call(now_at(0)), ReadLease)
 
     def test_missing_lease_is_created_without_a_holder_and_acquired_after_expiry(self) -> None:
-        candidate = election()
+        candidate = make_election()
         candidate.on_read(None, now_at(0))
-        creation = write(candidate, 0, "create")
+        creation = expect_write(candidate, 0, "create")
         assert creation.base_lease is None
         assert creation.payload == {
             "holderIdentity": "",
@@ -43,17 +43,17 @@ class TestStanding:
         candidate.on_write_succeeded(write_response(candidate, creation, 1), now_at(0.2))
         assert not has_tenure(candidate, 0.2)
         assert candidate.next_call(now_at(1)) == Wait(1015.2)
-        acquisition = write(candidate, 15.3, "acquire")
+        acquisition = expect_write(candidate, 15.3, "acquire")
         assert acquisition.payload["leaseTransitions"] == 1
 
     def test_foreign_lease_expires_relative_to_when_it_was_observed(self) -> None:
-        candidate = election()
+        candidate = make_election()
         # Its own times are hours off: they are of another clock.
         candidate.on_read(foreign_lease(renewTime="2020-01-01T00:00:00.000000Z"), now_at(5))
         assert candidate.next_call(now_at(6)) == Wait(1020.0)
         candidate.on_watch_event(foreign_lease(2), now_at(10))
         assert candidate.next_call(now_at(20)) == Wait(1025.0)
-        acquisition = write(candidate, 25, "acquire")
+        acquisition = expect_write(candidate, 25, "acquire")
         assert acquisition.base_lease == foreign_lease(2)
         assert acquisition.payload == {
             "holderIdentity": "a_1",
@@ -65,26 +65,26 @@ class TestStanding:
         }
 
     def test_recorded_lease_duration_is_used_if_longer_than_ours(self) -> None:
-        candidate = election()
+        candidate = make_election()
         candidate.on_read(foreign_lease(leaseDurationSeconds=30), now_at(0))
         assert candidate.next_call(now_at(0)) == Wait(1030.0)
         candidate.on_watch_event(foreign_lease(2, leaseDurationSeconds=1), now_at(1))
         assert candidate.next_call(now_at(1)) == Wait(1030.0)
 
     def test_seeing_the_same_version_again_does_not_extend_the_wait(self) -> None:
-        candidate = election()
+        candidate = make_election()
         candidate.on_read(foreign_lease(), now_at(0))
         candidate.on_watch_event(foreign_lease(), now_at(9))
         assert candidate.next_call(now_at(9)) == Wait(1015.0)
 
     def test_new_version_with_unchanged_renew_time_counts_as_a_renewal(self) -> None:
-        candidate = election()
+        candidate = make_election()
         candidate.on_read(foreign_lease(1, renewTime="x"), now_at(0))
         candidate.on_watch_event(foreign_lease(2, renewTime="x"), now_at(9))
         assert candidate.next_call(now_at(9)) == Wait(1024.0)
 
     def test_released_lease_is_acquired_immediately(self) -> None:
-        candidate = election()
+        candidate = make_election()
         candidate.on_read(foreign_lease(), now_at(0))
         timestamp = format_micro_time(START_WALL + 1)
         release_fields: dict[str, JsonValue] = {"holderIdentity": "", "leaseDurationSeconds": 1}
@@ -92,34 +92,34 @@ class TestStanding:
             foreign_lease(2, acquireTime=timestamp, renewTime=timestamp, **release_fields),
             now_at(1),
         )
-        assert write(candidate, 1, "acquire").payload["leaseTransitions"] == 7
+        assert expect_write(candidate, 1, "acquire").payload["leaseTransitions"] == 7
 
     @pytest.mark.parametrize("duration_s", [1, 15])
     def test_lease_with_cleared_holder_is_not_treated_as_released(self, duration_s: int) -> None:
-        candidate = election()
+        candidate = make_election()
         candidate.on_read(
             foreign_lease(2, holderIdentity="", leaseDurationSeconds=duration_s), now_at(0)
         )
         assert candidate.next_call(now_at(0)) == Wait(1015.0)
 
     def test_lease_of_an_earlier_process_of_this_instance_is_treated_as_foreign(self) -> None:
-        candidate = election()
+        candidate = make_election()
         candidate.on_read(foreign_lease(holderIdentity="a_0"), now_at(0))
         assert candidate.next_call(now_at(0)) == Wait(1015.0)
 
     def test_maxed_out_transition_counter_blocks_acquisition_and_is_reported(self) -> None:
-        candidate = election()
+        candidate = make_election()
         candidate.on_read(foreign_lease(leaseTransitions=2**31 - 1), now_at(0))
         assert candidate.next_call(now_at(16)) == Wait(math.inf)
         assert candidate.problem is not None
 
     def test_wait_before_acquiring_includes_jitter(self) -> None:
-        candidate = election(jitter=1.0)
+        candidate = make_election(jitter=1.0)
         candidate.on_read(foreign_lease(), now_at(0))
-        assert wait_deadline(candidate, 0) == pytest.approx(1015.1)
+        assert expect_wait_deadline(candidate, 0) == pytest.approx(1015.1)
 
     def test_malformed_lease_is_rejected_and_does_not_change_the_wait(self) -> None:
-        candidate = election()
+        candidate = make_election()
         candidate.on_read(foreign_lease(), now_at(0))
         with pytest.raises(InvalidValue, match="leaseTransitions of the Lease is not an integer"):
             candidate.on_watch_event(foreign_lease(2, leaseTransitions="seven"), now_at(3))
@@ -128,9 +128,9 @@ class TestStanding:
 
 class TestHolding:
     def test_lease_is_valid_from_send_time_until_the_renew_deadline(self) -> None:
-        candidate = election()
+        candidate = make_election()
         candidate.on_read(foreign_lease(), now_at(0))
-        next_call = write(candidate, 15, "acquire")
+        next_call = expect_write(candidate, 15, "acquire")
         candidate.on_write_sent(next_call, now_at(15))
         candidate.on_write_succeeded(write_response(candidate, next_call, 2), now_at(19))
         tenure = candidate.tenure_at(1019)
@@ -141,7 +141,7 @@ class TestHolding:
     def test_renewal_extends_the_lease_and_keeps_its_acquire_time(self) -> None:
         candidate = holding_election()
         assert candidate.next_call(now_at(0)) == Wait(1002.0)
-        next_call = write(candidate, 2, "renew")
+        next_call = expect_write(candidate, 2, "renew")
         assert next_call.base_lease is not None
         assert next_call.base_lease.resource_version == "2"
         assert next_call.payload == {
@@ -159,7 +159,7 @@ class TestHolding:
 
     def test_renewal_with_unknown_outcome_does_not_extend_the_lease(self) -> None:
         candidate = holding_election()
-        next_call = write(candidate, 2, "renew")
+        next_call = expect_write(candidate, 2, "renew")
         candidate.on_write_sent(next_call, now_at(2))
         candidate.on_failure(now_at(6), unknown=True)
         tenure = candidate.tenure_at(1006)
@@ -168,19 +168,21 @@ class TestHolding:
         assert candidate.next_call(now_at(6)) == Wait(1007.0)
         assert isinstance(candidate.next_call(now_at(7)), ReadLease)
         candidate.on_read(write_response(candidate, next_call, 3), now_at(7))
-        assert write(candidate, 7, "renew").base_lease == write_response(candidate, next_call, 3)
+        assert expect_write(candidate, 7, "renew").base_lease == write_response(
+            candidate, next_call, 3
+        )
         assert has_tenure(candidate, 9.9)
         assert not has_tenure(candidate, 10.0)
 
     def test_acquire_with_unknown_outcome_is_read_back_and_then_renewed(self) -> None:
-        candidate = election()
+        candidate = make_election()
         candidate.on_read(foreign_lease(), now_at(0))
-        next_call = write(candidate, 15, "acquire")
+        next_call = expect_write(candidate, 15, "acquire")
         candidate.on_write_sent(next_call, now_at(15))
         candidate.on_failure(now_at(20), unknown=True)
         candidate.on_read(write_response(candidate, next_call, 2), now_at(23))
         assert not has_tenure(candidate, 23)
-        renewal = write(candidate, 23, "renew")
+        renewal = expect_write(candidate, 23, "renew")
         assert renewal.record.transitions == 7
         candidate.on_write_sent(renewal, now_at(23))
         candidate.on_write_succeeded(write_response(candidate, renewal, 3), now_at(23))
@@ -188,26 +190,27 @@ class TestHolding:
 
     def test_renewal_timeout_leaves_time_for_a_retry(self) -> None:
         candidate = holding_election()
-        assert write(candidate, 2, "renew").within_s == 4.0
-        assert write(candidate, 8.5, "renew").within_s == 1.0
-        assert write(candidate, 9.5, "renew").within_s == 0.5
+        assert expect_write(candidate, 2, "renew").within_s == 4.0
+        assert expect_write(candidate, 8.5, "renew").within_s == 1.0
+        assert expect_write(candidate, 9.5, "renew").within_s == 0.5
 
     def test_conflict_triggers_an_immediate_read_and_a_metadata_edit_keeps_the_lease(self) -> None:
         candidate = holding_election()
-        next_call = write(candidate, 2, "renew")
+        next_call = expect_write(candidate, 2, "renew")
         candidate.on_write_sent(next_call, now_at(2))
         candidate.on_conflict(now_at(2))
         assert isinstance(candidate.next_call(now_at(2)), ReadLease)
-        annotated_lease = write_response(candidate, write_of(candidate), 9)
+        annotated_lease = write_response(candidate, current_record_as_write(candidate), 9)
         candidate.on_read(annotated_lease, now_at(2))
         assert has_tenure(candidate, 2)
-        assert write(candidate, 2, "renew").base_lease == annotated_lease
+        assert expect_write(candidate, 2, "renew").base_lease == annotated_lease
 
     def test_repeated_conflicts_back_off(self) -> None:
         candidate = holding_election()
         for attempt in range(40):
             candidate.on_read(
-                write_response(candidate, write_of(candidate), 10 + attempt), now_at(2)
+                write_response(candidate, current_record_as_write(candidate), 10 + attempt),
+                now_at(2),
             )
             candidate.on_conflict(now_at(2))
         assert candidate.next_call(now_at(2)) == Wait(1004.0)
@@ -225,7 +228,7 @@ class TestHolding:
         self, edited_fields: dict[str, JsonValue]
     ) -> None:
         candidate = holding_election()
-        own_lease = write_response(candidate, write_of(candidate), 3)
+        own_lease = write_response(candidate, current_record_as_write(candidate), 3)
         edited_lease = KubernetesObject(
             ObjectKind.LEASE, "dnslb", "u1", "3", {**own_lease.payload, **edited_fields}
         )
@@ -240,7 +243,7 @@ class TestHolding:
 
     def test_recreated_lease_object_ends_the_held_lease(self) -> None:
         candidate = holding_election()
-        old_lease = write_response(candidate, write_of(candidate), 3)
+        old_lease = write_response(candidate, current_record_as_write(candidate), 3)
         candidate.on_watch_event(None, now_at(1))
         candidate.on_read(
             KubernetesObject(ObjectKind.LEASE, "dnslb", "u2", "4", old_lease.payload), now_at(1)
@@ -250,7 +253,7 @@ class TestHolding:
 
     def test_response_with_another_uid_is_not_a_renewal(self) -> None:
         candidate = holding_election()
-        next_call = write(candidate, 2, "renew")
+        next_call = expect_write(candidate, 2, "renew")
         candidate.on_write_sent(next_call, now_at(2))
         recreated_lease = KubernetesObject(ObjectKind.LEASE, "dnslb", "u2", "4", next_call.payload)
         candidate.on_write_succeeded(recreated_lease, now_at(2))
@@ -263,16 +266,18 @@ class TestHolding:
 
     def test_stale_watch_event_is_ignored(self) -> None:
         candidate = holding_election()
-        next_call = write(candidate, 2, "renew")
+        next_call = expect_write(candidate, 2, "renew")
         candidate.on_write_sent(next_call, now_at(2))
         candidate.on_write_succeeded(write_response(candidate, next_call, 3), now_at(2))
-        candidate.on_watch_event(write_response(candidate, write_of(candidate), 2), now_at(3))
+        candidate.on_watch_event(
+            write_response(candidate, current_record_as_write(candidate), 2), now_at(3)
+        )
         assert candidate.next_call(now_at(3)) == Wait(1004.0)
 
     def test_restored_copy_of_our_old_lease_is_treated_as_foreign(self) -> None:
         """An operator restores an old copy of the Lease while another instance may write."""
         candidate = holding_election()
-        saved_write = write_of(candidate)
+        saved_write = current_record_as_write(candidate)
         candidate.on_failure(now_at(12))
         candidate.on_read(foreign_lease(20), now_at(20))
         restored_lease = KubernetesObject(
@@ -286,8 +291,10 @@ class TestHolding:
         candidate = holding_election()
         candidate.on_failure(now_at(9))
         assert not has_tenure(candidate, 11)
-        candidate.on_read(write_response(candidate, write_of(candidate), 2), now_at(13))
-        next_call = write(candidate, 13, "renew")
+        candidate.on_read(
+            write_response(candidate, current_record_as_write(candidate), 2), now_at(13)
+        )
+        next_call = expect_write(candidate, 13, "renew")
         candidate.on_write_sent(next_call, now_at(13))
         candidate.on_write_succeeded(write_response(candidate, next_call, 3), now_at(13))
         tenure = candidate.tenure_at(1013)

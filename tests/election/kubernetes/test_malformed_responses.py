@@ -78,7 +78,7 @@ async def test_idle_watch_stays_open_with_every_http_framing(
     """It survives an idle period longer than a call's timeout, without another request."""
     monkeypatch.setattr(threads, "CALL_S_MAX", 0.5)
     async with running_api(tmp_path) as kube_api:
-        client = kube_api.client()
+        client = kube_api.make_client()
         await client.load_config()
         kube_api.api.framing = framing
         put_lease(kube_api, 1)
@@ -97,7 +97,7 @@ async def test_idle_watch_stays_open_with_every_http_framing(
 async def test_calls_succeed_with_every_http_framing(tmp_path: Path, framing: Framing) -> None:
     async with running_api(tmp_path) as kube_api:
         kube_api.api.framing = framing
-        client = kube_api.client()
+        client = kube_api.make_client()
         assert await client.read(ObjectKind.LEASE, NAME) is None
         new_lease = await client.create(ObjectKind.LEASE, NAME, {"leaseTransitions": 1})
         updated_lease = await client.replace(new_lease, {"leaseTransitions": 2})
@@ -108,7 +108,7 @@ async def test_malformed_response_raises_a_kubernetes_error(
     tmp_path: Path, subtests: pytest.Subtests
 ) -> None:
     async with running_api(tmp_path) as kube_api:
-        client = kube_api.client()
+        client = kube_api.make_client()
         new_lease = await client.create(ObjectKind.LEASE, NAME, {"leaseTransitions": 1})
         for name, raw_response in MALFORMED_RESPONSES.items():
             with subtests.test(name):
@@ -128,7 +128,7 @@ async def test_watch_survives_malformed_responses(
 ) -> None:
     monkeypatch.setattr(kubernetes_client, "_RETRY_BACKOFF", Backoff(initial_s=0.01, max_s=0.01))
     async with running_api(tmp_path) as kube_api:
-        client = kube_api.client()
+        client = kube_api.make_client()
         put_lease(kube_api, 0)
         for transitions, (name, raw_response) in enumerate(MALFORMED_RESPONSES.items(), 1):
             with subtests.test(name):
@@ -148,7 +148,7 @@ async def test_throttled_watch_honors_retry_after(tmp_path: Path) -> None:
         throttle_fault = Fault(verb="watch", status=429, headers={"retry-after": "1"})
         kube_api.api.faults.append(throttle_fault)
         put_lease(kube_api, 1)
-        async with kube_api.client().watch(ObjectKind.LEASE, NAME) as changes:
+        async with kube_api.make_client().watch(ObjectKind.LEASE, NAME) as changes:
             for _ in range(2):
                 assert (await anext(changes)) is not None
         throttled_request, retry_request = kube_api.api.requests[1:]
@@ -159,6 +159,6 @@ async def test_throttled_watch_honors_retry_after(tmp_path: Path) -> None:
 async def _put_once_watched(
     kube_api: ApiServerHarness, transitions: int, after_s: float = 0.0
 ) -> None:
-    await kube_api.api.wait_watched()
+    await kube_api.api.wait_for_watch()
     await trio.sleep(after_s)
     put_lease(kube_api, transitions)

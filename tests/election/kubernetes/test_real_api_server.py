@@ -45,11 +45,11 @@ async def test_lease_can_be_created_replaced_and_watched(kube: Namespace) -> Non
 
 
 async def test_the_state_goes_from_one_holder_to_the_next(kube: Namespace) -> None:
-    storage = ConfigMapStoreHarness()
+    harness = ConfigMapStoreHarness()
     client = KubernetesClient(kube.name, make_connector(kube.kubeconfig()))
 
-    def holder(name: str) -> Holder:
-        new_holder = storage.holder(name)
+    def make_holder(name: str) -> Holder:
+        new_holder = harness.add_holder(name)
         new_holder.store = KubernetesStateStore(
             client,
             kube.name,
@@ -61,7 +61,7 @@ async def test_the_state_goes_from_one_holder_to_the_next(kube: Namespace) -> No
         )
         return new_holder
 
-    first_holder, second_holder = holder("a"), holder("b")
+    first_holder, second_holder = make_holder("a"), make_holder("b")
     async with (
         running_store(first_holder.store),
         running_store(second_holder.store) as published_states,
@@ -87,7 +87,7 @@ async def test_two_electors_hand_over_a_lease_with_correct_spec_fields(kube: Nam
         async with trio.open_nursery() as nursery:
             for member in members:
                 nursery.start_soon(member.run)
-            leader = await wait_holder(*members, within_s=30)
+            leader = await wait_holder(*members, timeout_s=30)
             (successor,) = (member for member in members if member is not leader)
             lease = await clients[0].read(ObjectKind.LEASE, NAME)
             assert lease is not None
@@ -95,10 +95,10 @@ async def test_two_electors_hand_over_a_lease_with_correct_spec_fields(kube: Nam
             assert (record.holder, record.duration_s) == (leader.place.holder, 2)
             assert record.transitions == 1
             await leader.elector.leave()
-            assert await wait_holder(*members, within_s=10) is successor
+            assert await wait_holder(*members, timeout_s=10) is successor
             assert successor.lease is not None
             assert successor.lease.term == 2
-            assert not [member.errors for member in members if member.errors]
+            assert not [member.error_count for member in members if member.error_count]
             nursery.cancel_scope.cancel()
     for client in clients:
         await client.aclose()

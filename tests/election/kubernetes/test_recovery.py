@@ -20,9 +20,9 @@ from dnslb.model.state.stored_state import StoredState
 from dnslb.net.clock import Clock
 from dnslb.net.kubernetes.session import make_connector
 from tests.conformance.state_store import DRAIN, PAUSE, PublishedStates, running_store, state_after
-from tests.election.kubernetes.state_store_harness import Alerts
+from tests.election.kubernetes.state_store_harness import FakeAlerts
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
-from tests.system.kubernetes.kube_namespace import Namespace, Object, shipped_rules
+from tests.system.kubernetes.kube_namespace import KubeObject, Namespace, shipped_rules
 
 NAME = "dnslb"
 
@@ -32,7 +32,7 @@ class Replica:
 
     def __init__(self, kube: Namespace, client: KubernetesClient, name: str) -> None:
         self.kube, self.name = kube, name
-        self.alerts, self.published_states = Alerts(), PublishedStates()
+        self.alerts, self.published_states = FakeAlerts(), PublishedStates()
         self.lease: Lease | None = None
         self.log_lines: list[str] = []
         self.marker_epoch = 0
@@ -64,8 +64,8 @@ def give_lease(kube: Namespace, name: str, term: int) -> str:
 
 
 @asynccontextmanager
-async def replica(
-    kube: Namespace, name: str, rules: list[Object] | None = None
+async def running_replica(
+    kube: Namespace, name: str, rules: list[KubeObject] | None = None
 ) -> AsyncIterator[Replica]:
     client = KubernetesClient(kube.name, make_connector(kube.kubeconfig(rules)))
     new_replica = Replica(kube, client, name)
@@ -81,23 +81,23 @@ async def wait_until(condition: Callable[[], object]) -> None:
 
 
 async def state_after_restart(kube: Namespace) -> StoredState:
-    async with replica(kube, "restarted") as new_replica:
+    async with running_replica(kube, "restarted") as new_replica:
         return new_replica.published_states[0][0]
 
 
-def configmap(kube: Namespace) -> Object:
+def read_configmap(kube: Namespace) -> KubeObject:
     document = kube.get("ConfigMap", NAME)
     assert document is not None
     return document
 
 
-def restore(kube: Namespace, data: Object) -> None:
-    kube.patch("ConfigMap", NAME, data=dict.fromkeys(configmap(kube)["data"]) | data)
+def restore_configmap(kube: Namespace, data: KubeObject) -> None:
+    kube.patch("ConfigMap", NAME, data=dict.fromkeys(read_configmap(kube)["data"]) | data)
 
 
-def set_quota(kube: Namespace, configmaps: int) -> None:
+def set_quota(kube: Namespace, configmap_limit: int) -> None:
     """Allow so many ConfigMaps, with the status that the controller manager would write."""
-    hard_limits = {"count/configmaps": str(configmaps)}
+    hard_limits = {"count/configmaps": str(configmap_limit)}
     quota = kube.get("ResourceQuota", "few") or kube.create(
         "ResourceQuota", "few", spec={"hard": hard_limits}
     )
@@ -107,29 +107,29 @@ def set_quota(kube: Namespace, configmaps: int) -> None:
     for _ in poll_attempts():
         # Admission reads quotas from a cache.
         response = kube.admin.post(kube.path("ConfigMap"), params={"dryRun": "All"}, json=body)
-        if response.is_success == (configmaps > 0):
+        if response.is_success == (configmap_limit > 0):
             return
     pytest.fail("the quota has no effect")
 
 
 @pytest.mark.parametrize(
-    "loss", ["deleted", "emptied", "damaged", "newer format", "earlier term", "same term"]
+    "loss_kind", ["deleted", "emptied", "damaged", "newer format", "earlier term", "same term"]
 )
-async def test_idle_holder_rewrites_a_lost_configmap(kube: Namespace, loss: str) -> None:
-    async with replica(kube, "a") as holder:
+async def test_idle_holder_rewrites_a_lost_configmap(kube: Namespace, loss_kind: str) -> None:
+    async with running_replica(kube, "a") as holder:
         await holder.take_lease(1)
-        copies = {"earlier term": configmap(kube)["data"]}
+        data_by_loss_kind = {"earlier term": read_configmap(kube)["data"]}
         await holder.take_lease(2)
-        copies["same term"] = configmap(kube)["data"]
+        data_by_loss_kind["same term"] = read_configmap(kube)["data"]
         await holder.store.propose((DRAIN,))
-        intact_data = configmap(kube)["data"]
-        copies["emptied"] = {}
-        copies["damaged"] = intact_data | {JSON_KEY: intact_data[JSON_KEY][:-10]}
-        copies["newer format"] = intact_data | {JSON_KEY: '{"format": 99}'}
-        if loss == "deleted":
+        intact_data = read_configmap(kube)["data"]
+        data_by_loss_kind["emptied"] = {}
+        data_by_loss_kind["damaged"] = intact_data | {JSON_KEY: intact_data[JSON_KEY][:-10]}
+        data_by_loss_kind["newer format"] = intact_data | {JSON_KEY: '{"format": 99}'}
+        if loss_kind == "deleted":
             kube.delete("ConfigMap", NAME)
         else:
-            restore(kube, copies[loss])
+            restore_configmap(kube, data_by_loss_kind[loss_kind])
         await wait_until(lambda: holder.log_lines)
         assert "rewritten from memory" in holder.log_lines[0]
         assert await state_after_restart(kube) == state_after(DRAIN)
@@ -140,7 +140,7 @@ async def test_idle_holder_rewrites_a_lost_configmap(kube: Namespace, loss: str)
 async def test_deleted_configmap_is_not_rewritten_if_another_instance_holds_the_lease(
     kube: Namespace,
 ) -> None:
-    async with replica(kube, "a") as old_holder:
+    async with running_replica(kube, "a") as old_holder:
         await old_holder.take_lease(1)
         give_lease(kube, "b", 2)
         kube.delete("ConfigMap", NAME)
@@ -150,12 +150,12 @@ async def test_deleted_configmap_is_not_rewritten_if_another_instance_holds_the_
 
 
 async def test_successor_writes_back_what_a_restored_backup_lacks(kube: Namespace) -> None:
-    async with replica(kube, "b") as successor:
-        async with replica(kube, "a") as holder:
+    async with running_replica(kube, "b") as successor:
+        async with running_replica(kube, "a") as holder:
             await holder.take_lease(1)
-            backup = configmap(kube)["data"]
+            backup = read_configmap(kube)["data"]
             await successor.published_states.wait_state(await holder.store.propose((DRAIN,)))
-        restore(kube, backup)
+        restore_configmap(kube, backup)
         await successor.take_lease(2)
     assert await state_after_restart(kube) == state_after(DRAIN)
 
@@ -164,13 +164,13 @@ async def test_successor_writes_back_what_a_restored_backup_lacks(kube: Namespac
 async def test_takeover_without_the_deleted_state_warns_that_overrides_are_lost(
     kube: Namespace, saw_state: bool
 ) -> None:
-    async with replica(kube, "a") as holder:
+    async with running_replica(kube, "a") as holder:
         epoch = await holder.take_lease(1)
         await holder.store.propose((DRAIN,))
         assert holder.alerts.raised_alerts == []
     if not saw_state:
         kube.delete("ConfigMap", NAME)
-    async with replica(kube, "b") as successor:
+    async with running_replica(kube, "b") as successor:
         if saw_state:
             kube.delete("ConfigMap", NAME)
         successor.marker_epoch = epoch
@@ -181,21 +181,24 @@ async def test_takeover_without_the_deleted_state_warns_that_overrides_are_lost(
         else:
             await wait_until(lambda: successor.alerts.raised_alerts)
             assert successor.alerts.raised_alerts == [("warning", "kubernetes-state-lost")]
-            assert "dnslbctl overrides" in successor.alerts.steps["kubernetes-state-lost"]
+            assert "dnslbctl overrides" in successor.alerts.next_steps["kubernetes-state-lost"]
 
 
 async def test_backup_restored_while_no_instance_runs_is_used(kube: Namespace) -> None:
-    async with replica(kube, "a") as holder:
+    async with running_replica(kube, "a") as holder:
         await holder.take_lease(1)
         await holder.store.propose((PAUSE,))
-        backup = configmap(kube)["data"]
+        backup = read_configmap(kube)["data"]
         await holder.store.propose((DRAIN,))
-    restore(kube, backup)
+    restore_configmap(kube, backup)
     assert await state_after_restart(kube) == state_after(PAUSE)
 
 
 async def test_lease_with_a_lowered_term_gets_a_new_epoch(kube: Namespace) -> None:
-    async with replica(kube, "a") as first_replica, replica(kube, "b") as second_replica:
+    async with (
+        running_replica(kube, "a") as first_replica,
+        running_replica(kube, "b") as second_replica,
+    ):
         epoch = await first_replica.take_lease(7)
         await first_replica.store.propose((DRAIN,))
         first_replica.store.end_term()
@@ -206,17 +209,17 @@ async def test_lease_with_a_lowered_term_gets_a_new_epoch(kube: Namespace) -> No
 async def test_quota_that_blocks_the_rewrite_is_critical_and_overrides_are_refused(
     kube: Namespace,
 ) -> None:
-    async with replica(kube, "a") as holder:
+    async with running_replica(kube, "a") as holder:
         await holder.take_lease(1)
         await holder.store.propose((DRAIN,))
         set_quota(kube, 0)
         kube.delete("ConfigMap", NAME)
         await wait_until(lambda: holder.alerts.active_alerts)
-        severity, sentence = holder.alerts.active_alerts[STATE_ALERT]
+        severity, message = holder.alerts.active_alerts[STATE_ALERT]
         assert severity == "critical"
-        assert "was deleted and cannot be rewritten" in sentence
-        assert "kubectl describe resourcequota" in holder.alerts.steps[STATE_ALERT]
-        assert "Role" not in sentence + holder.alerts.steps[STATE_ALERT]
+        assert "was deleted and cannot be rewritten" in message
+        assert "kubectl describe resourcequota" in holder.alerts.next_steps[STATE_ALERT]
+        assert "Role" not in message + holder.alerts.next_steps[STATE_ALERT]
         with pytest.raises(StoreError, match="exceeded quota"):
             await holder.store.propose((PAUSE,))
         set_quota(kube, 5)
@@ -231,19 +234,19 @@ async def test_write_denied_by_rbac_points_to_the_role(kube: Namespace, verb: st
     kube.create("ConfigMap", NAME)
     stored_configmap = await client.read(ObjectKind.CONFIG_MAP, NAME)
     assert stored_configmap is not None
-    write = (
+    pending_write = (
         client.replace(stored_configmap, {})
         if verb == "update"
         else client.create(stored_configmap.kind, "x", {})
     )
     with pytest.raises(KubernetesRefusal, match=f"must allow {verb} on configmaps") as exc_info:
-        await write
+        await pending_write
     assert "dnslb's Role" in next_step(exc_info.value, kube.name)
     await client.aclose()
 
 
 async def test_immutable_configmap_is_critical_until_it_is_deleted(kube: Namespace) -> None:
-    async with replica(kube, "a") as holder:
+    async with running_replica(kube, "a") as holder:
         await holder.take_lease(1)
         await holder.store.propose((DRAIN,))
         kube.patch("ConfigMap", NAME, immutable=True)
@@ -251,30 +254,33 @@ async def test_immutable_configmap_is_critical_until_it_is_deleted(kube: Namespa
         assert holder.alerts.active_alerts[STATE_ALERT][0] == "critical"
         with pytest.raises(StoreError, match="is immutable"):
             await holder.store.propose((PAUSE,))
-        assert f"kubectl delete configmap {NAME} -n {kube.name}" in holder.alerts.steps[STATE_ALERT]
+        assert (
+            f"kubectl delete configmap {NAME} -n {kube.name}"
+            in holder.alerts.next_steps[STATE_ALERT]
+        )
         kube.delete("ConfigMap", NAME)
         await wait_until(lambda: not holder.alerts.active_alerts)
     assert await state_after_restart(kube) == state_after(DRAIN)
 
 
 async def test_configmap_of_another_application_is_not_overwritten(kube: Namespace) -> None:
-    async with replica(kube, "a") as holder:
+    async with running_replica(kube, "a") as holder:
         await holder.take_lease(1)
-        restore(kube, {"dnslb.toml": "debug = true"})
+        restore_configmap(kube, {"dnslb.toml": "debug = true"})
         await wait_until(lambda: holder.alerts.active_alerts)
         assert holder.alerts.active_alerts[STATE_ALERT][0] == "critical"
-        assert configmap(kube)["data"] == {"dnslb.toml": "debug = true"}
+        assert read_configmap(kube)["data"] == {"dnslb.toml": "debug = true"}
 
 
 async def test_empty_configmap_made_by_hand_needs_no_create_permission(kube: Namespace) -> None:
     labels = {"team": "dns", "app.kubernetes.io/managed-by": "Helm"}
     kube.create("ConfigMap", NAME, metadata={"labels": labels})
     rules = [rule for rule in shipped_rules() if rule["verbs"] != ["create"]]
-    async with replica(kube, "a", rules) as holder:
+    async with running_replica(kube, "a", rules) as holder:
         await holder.take_lease(1)
         assert await holder.store.propose((DRAIN,)) == state_after(DRAIN)
     dnslb_labels = {"app.kubernetes.io/name": "dnslb", "app.kubernetes.io/component": "state"}
-    assert configmap(kube)["metadata"]["labels"] == labels | dnslb_labels
+    assert read_configmap(kube)["metadata"]["labels"] == labels | dnslb_labels
 
 
 @pytest.mark.parametrize(

@@ -14,28 +14,28 @@ from dnslb.election.kubernetes.lease import (
 from dnslb.errors import FenceLost
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.bind.provider import Rfc2136Provider
-from tests.conformance.provider import NAMES, TOKEN, WWW, ZONE, apply_plan, plan_for, rrset
+from tests.conformance.provider import MANAGED_NAMES, TOKEN, WWW, ZONE, apply_plan, plan_for, rrset
 from tests.election.kubernetes.lease_steps import (
     START_WALL,
     TIMING,
-    election,
+    current_record_as_write,
+    expect_wait_deadline,
+    expect_write,
     foreign_lease,
     holding_election,
+    make_election,
     now_at,
-    wait_deadline,
-    write,
-    write_of,
     write_response,
 )
-from tests.system.servers.named import KEY, POLICY, NamedZone, StartNamed, named
+from tests.system.servers.named import KEY, UPDATE_POLICY, NamedZone, StartNamed, named
 
 __all__ = ["named"]
 
 RELEASE_FIELDS: dict[str, JsonValue] = {"holderIdentity": "", "leaseDurationSeconds": 1}
 
 
-def released_lease(version: int, seconds: float, term: int) -> KubernetesObject:
-    timestamp = format_micro_time(START_WALL + seconds)
+def released_lease(version: int, elapsed_s: float, term: int) -> KubernetesObject:
+    timestamp = format_micro_time(START_WALL + elapsed_s)
     return foreign_lease(
         version, acquireTime=timestamp, renewTime=timestamp, leaseTransitions=term, **RELEASE_FIELDS
     )
@@ -48,23 +48,23 @@ def test_edits_of_a_lease_that_we_just_acquired_do_not_resemble_a_release() -> N
 
 
 def test_edits_of_a_lease_that_client_go_just_acquired_are_not_a_release() -> None:
-    candidate = election()
+    candidate = make_election()
     candidate.on_read(foreign_lease(1, renewTime=format_micro_time(START_WALL)), now_at(0))
     for version in (2, 3):  # The second edit changes only the metadata.
         candidate.on_watch_event(released_lease(version, 0, term=6), now_at(1))
-        assert wait_deadline(candidate, 1) == 1016
+        assert expect_wait_deadline(candidate, 1) == 1016
 
 
 def test_restored_release_of_an_earlier_term_is_not_a_release() -> None:
-    candidate = election()
+    candidate = make_election()
     candidate.on_read(foreign_lease(), now_at(0))
     candidate.on_watch_event(released_lease(2, -60, term=5), now_at(1))
-    assert wait_deadline(candidate, 1) == 1016
+    assert expect_wait_deadline(candidate, 1) == 1016
 
 
 @pytest.mark.parametrize("sees_deletion", [True, False])
 def test_release_restored_into_a_new_object_is_not_a_release(sees_deletion: bool) -> None:
-    candidate = election()
+    candidate = make_election()
     candidate.on_read(foreign_lease(), now_at(0))
     if sees_deletion:
         candidate.on_read(None, now_at(1))
@@ -72,36 +72,43 @@ def test_release_restored_into_a_new_object_is_not_a_release(sees_deletion: bool
     candidate.on_read(
         KubernetesObject(backup.kind, backup.name, "u2", "2", backup.payload), now_at(1)
     )
-    assert wait_deadline(candidate, 1) == 1016
+    assert expect_wait_deadline(candidate, 1) == 1016
 
 
 def test_annotation_does_not_cancel_a_release() -> None:
-    candidate = election()
+    candidate = make_election()
     candidate.on_read(foreign_lease(), now_at(0))
     for version in (2, 3):
         candidate.on_watch_event(released_lease(version, 1, term=6), now_at(1))
-    write(candidate, 1, "acquire")
+    expect_write(candidate, 1, "acquire")
 
 
 @pytest.mark.parametrize(
-    ("seconds", "version", "should_renew"), [(5, 9, True), (30, 2, True), (30, 9, False)]
+    ("elapsed_s", "version", "should_renew"), [(5, 9, True), (30, 2, True), (30, 9, False)]
 )
 def test_holder_distrusts_a_new_version_of_its_renewal_only_after_its_tenure(
-    seconds: float, version: int, should_renew: bool
+    elapsed_s: float, version: int, should_renew: bool
 ) -> None:
     candidate = holding_election()
-    candidate.on_read(write_response(candidate, write_of(candidate), version), now_at(seconds))
+    candidate.on_read(
+        write_response(candidate, current_record_as_write(candidate), version), now_at(elapsed_s)
+    )
     if should_renew:
-        write(candidate, seconds, "renew")
+        expect_write(candidate, elapsed_s, "renew")
     else:
-        assert wait_deadline(candidate, seconds) == now_at(seconds + TIMING.duration_s).boot
+        assert (
+            expect_wait_deadline(candidate, elapsed_s) == now_at(elapsed_s + TIMING.duration_s).boot
+        )
 
 
 def test_holder_keeps_trying_to_renew_while_frequent_edits_outlast_its_tenure() -> None:
     candidate = holding_election()
-    for seconds in range(3, 30):
-        candidate.on_read(write_response(candidate, write_of(candidate), seconds), now_at(seconds))
-    write(candidate, 30, "renew")
+    for elapsed_s in range(3, 30):
+        candidate.on_read(
+            write_response(candidate, current_record_as_write(candidate), elapsed_s),
+            now_at(elapsed_s),
+        )
+    expect_write(candidate, 30, "renew")
 
 
 async def test_fence_stops_the_holder_after_an_exact_imitation_of_a_release(
@@ -114,17 +121,19 @@ async def test_fence_stops_the_holder_after_an_exact_imitation_of_a_release(
 
     holder, rival = holding_election(), LeaseElection("c_3", TIMING, lambda: 0.0)
     rival.on_read(released_lease(3, 1, term=token_of(holder).term), now_at(1))
-    acquisition = write(rival, 1, "acquire")
+    acquisition = expect_write(rival, 1, "acquire")
     rival.on_write_sent(acquisition, now_at(1))
     rival.on_write_succeeded(write_response(rival, acquisition, 4), now_at(1))
     # Both now believe that they may write.
     old_token, new_token = token_of(holder), token_of(rival)
 
-    provider = Rfc2136Provider(named(NamedZone(ZONE, "", POLICY)).address, KEY, TOKEN.owner_id)
+    provider = Rfc2136Provider(
+        named(NamedZone(ZONE, "", UPDATE_POLICY)).address, KEY, TOKEN.owner_id
+    )
     assert provider.fence is not None
     await provider.fence.take(ZONE, old_token)
     desired_rrset = rrset(WWW, "192.0.2.1")
-    plan = plan_for(await provider.read(ZONE, NAMES), {desired_rrset.key: desired_rrset})
+    plan = plan_for(await provider.read(ZONE, MANAGED_NAMES), {desired_rrset.key: desired_rrset})
     await provider.fence.take(ZONE, new_token)
     with pytest.raises(FenceLost):
         await apply_plan(provider, plan, old_token)

@@ -8,17 +8,17 @@ import pytest
 
 from dnslb.election.kubernetes.lease import LeaseElection
 from tests.election.kubernetes import ablations
-from tests.election.kubernetes.simulation import LONG_TIMING, SHORT_TIMING, LeaseSim, Plan
+from tests.election.kubernetes.simulation import LONG_TIMING, SHORT_TIMING, LeaseSim, SimPlan
 
 
-def plan_of(seed: int) -> Plan:
+def plan_for_seed(seed: int) -> SimPlan:
     """Two or three instances; in every fourth run one of them is as client-go's."""
     timing = LONG_TIMING if seed % 8 == 7 else SHORT_TIMING
-    return Plan(seed, size=2 + seed % 2, has_client_go=seed % 4 == 3, timing=timing)
+    return SimPlan(seed, machine_count=2 + seed % 2, has_client_go=seed % 4 == 3, timing=timing)
 
 
-def run(plan: Plan, kind: type[LeaseSim] = LeaseSim) -> LeaseSim:
-    sim = kind(plan)
+def run_simulation(plan: SimPlan, sim_class: type[LeaseSim] = LeaseSim) -> LeaseSim:
+    sim = sim_class(plan)
     try:
         sim.run()
         assert sim.holders(), "nobody may write although all has been well for long"
@@ -31,22 +31,22 @@ def run(plan: Plan, kind: type[LeaseSim] = LeaseSim) -> LeaseSim:
 
 # The first run that fails without the rule. They were searched for, and `SEEDS` holds them all: a
 # rule that gets lost is noticed by the runs below, too.
-FAILING_SEEDS: dict[type[LeaseElection], int] = {
+FAILING_SEED_BY_ABLATION: dict[type[LeaseElection], int] = {
     ablations.CountsFromResponse: 1424,
     ablations.ExtendsOnUnknownOutcome: 315,
     ablations.TrustsRecordedDuration: 25,
-    ablations.EmptyIsReleased: 4,
+    ablations.TreatsEmptyHolderAsReleased: 4,
     ablations.NeverRestartsWait: 0,
     ablations.HoldsLeaseOnCreation: 13,
-    ablations.KnowsItselfByName: 2,
-    ablations.KnowsItselfByIdentity: 2,
+    ablations.DetectsOwnWriteByName: 2,
+    ablations.DetectsOwnWriteByIdentity: 2,
     ablations.RenewsAfterGivingUp: 125,
     ablations.KeepsTenureAfterRelease: 0,
-    ablations.NoRoomForDrift: 1533,
+    ablations.NoClockDriftMargin: 1533,
 }
-EDITED_TO_LOOK_RELEASED, RESTORED_AFTER_TAKEOVER = 546, 3809
+FAKE_RELEASE_SEED, RESTORED_LEASE_SEED = 546, 3809
 SEEDS = sorted(
-    {*range(100), *FAILING_SEEDS.values(), EDITED_TO_LOOK_RELEASED, RESTORED_AFTER_TAKEOVER}
+    {*range(100), *FAILING_SEED_BY_ABLATION.values(), FAKE_RELEASE_SEED, RESTORED_LEASE_SEED}
 )
 
 
@@ -56,20 +56,22 @@ SEEDS = sorted(
 def test_simulated_faults_never_yield_two_writers_and_one_leads_afterwards(
     seeds: Sequence[int],
 ) -> None:
-    tenure_count = sum(len(run(plan_of(seed)).tenures) for seed in seeds)
+    tenure_count = sum(len(run_simulation(plan_for_seed(seed)).tenures) for seed in seeds)
     # The runs are worth something: the Lease changed hands often.
     assert tenure_count > 2 * len(seeds)
 
 
 def test_a_run_repeats_exactly() -> None:
-    first_trace, second_trace = (run(Plan(7, size=3)).trace for _ in range(2))
+    first_trace, second_trace = (
+        run_simulation(SimPlan(7, machine_count=3)).trace for _ in range(2)
+    )
     assert first_trace == second_trace
 
 
-@pytest.mark.parametrize("ablation", FAILING_SEEDS, ids=lambda kind: kind.__name__)
+@pytest.mark.parametrize("ablation", FAILING_SEED_BY_ABLATION, ids=lambda kind: kind.__name__)
 def test_omitting_any_lease_rule_violates_write_safety(ablation: type[LeaseElection]) -> None:
     class AblatedSim(LeaseSim):
-        election = ablation
+        election_class = ablation
 
     with pytest.raises(AssertionError, match=r"may write (at once|again)"):
-        AblatedSim(plan_of(FAILING_SEEDS[ablation])).run()
+        AblatedSim(plan_for_seed(FAILING_SEED_BY_ABLATION[ablation])).run()

@@ -23,7 +23,7 @@ FORBIDDEN_ERROR = KubernetesRefusal("403.", 403)
 async def test_idle_holder_that_cannot_update_alerts_and_hands_over(
     autojump_clock: MockClock, error: KubernetesRefusal | None
 ) -> None:
-    holder = ConfigMapStoreHarness().holder("a")
+    holder = ConfigMapStoreHarness().add_holder("a")
     async with running_store(holder.store):
         await holder.take_lease()
         holder.api_client.call_faults = [CallFault("update", error) for _ in range(20)]
@@ -35,7 +35,7 @@ async def test_idle_holder_that_cannot_update_alerts_and_hands_over(
 async def test_one_failed_probe_raises_no_alert(
     autojump_clock: MockClock,
 ) -> None:
-    holder = ConfigMapStoreHarness().holder("a")
+    holder = ConfigMapStoreHarness().add_holder("a")
     async with running_store(holder.store):
         await holder.take_lease()
         holder.api_client.call_faults = [CallFault("update", KubernetesTemporary("503."))]
@@ -49,7 +49,7 @@ async def test_holder_with_the_only_copy_of_the_state_keeps_the_lease(
     autojump_clock: MockClock,
 ) -> None:
     storage = ConfigMapStoreHarness()
-    holder = storage.holder("a")
+    holder = storage.add_holder("a")
     async with running_store(holder.store):
         await holder.take_lease()
         await holder.store.propose((DRAIN,))
@@ -57,23 +57,23 @@ async def test_holder_with_the_only_copy_of_the_state_keeps_the_lease(
         storage.objects.delete(CONFIG_MAPS, NAMESPACE, NAME)
         await trio.sleep(300)
         assert holder.handover_count == 0
-        assert "do not restart this instance" in holder.alerts.steps[STATE_ALERT]
+        assert "do not restart this instance" in holder.alerts.next_steps[STATE_ALERT]
         holder.api_client.call_faults.clear()
         await trio.sleep(3)
         assert holder.alerts.active_alerts == {}
-    async with running_store(storage.holder("b").store) as published_states:
+    async with running_store(storage.add_holder("b").store) as published_states:
         assert published_states[0][0] == state_after(DRAIN)
 
 
 async def test_deletion_is_noticed_within_seconds_without_a_watch(
     autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def watch(kind: ObjectKind, name: str) -> None:
+    def deny_watch(kind: ObjectKind, name: str) -> None:
         raise FORBIDDEN_ERROR
 
     storage = ConfigMapStoreHarness()
-    holder = storage.holder("a")
-    monkeypatch.setattr(holder.api_client, "watch", watch)
+    holder = storage.add_holder("a")
+    monkeypatch.setattr(holder.api_client, "watch", deny_watch)
     async with running_store(holder.store):
         await holder.take_lease()
         await trio.sleep(100)
@@ -87,7 +87,7 @@ async def test_state_written_after_the_clock_was_set_back_is_not_taken_for_a_bac
     autojump_clock: MockClock,
 ) -> None:
     storage = ConfigMapStoreHarness()
-    holder, follower = storage.holder("a"), storage.holder("b")
+    holder, follower = storage.add_holder("a"), storage.add_holder("b")
     async with running_store(holder.store), running_store(follower.store) as published_states:
         await holder.take_lease()
         await published_states.wait_state(await holder.store.propose((DRAIN,)))
@@ -104,9 +104,9 @@ async def test_claim_that_gets_no_response_raises_a_critical_alert(
     member.store.delay_s = 1000.0
     async with elector_harness.running_members(member):
         await trio.sleep(30)
-        severity, sentence = member.alerts.active_alerts["lease-state"]
+        severity, message = member.alerts.active_alerts["lease-state"]
         assert severity == "critical"
-        assert "timed out after 10 s" in sentence
+        assert "timed out after 10 s" in message
 
 
 async def test_writing_resumes_soon_after_a_long_outage_of_the_configmap(
@@ -117,5 +117,5 @@ async def test_writing_resumes_soon_after_a_long_outage_of_the_configmap(
     async with elector_harness.running_members(member):
         await trio.sleep(500)
         member.store.is_broken = False
-        await elector_harness.wait_holder(member, within_s=12)
+        await elector_harness.wait_holder(member, timeout_s=12)
         assert not member.alerts.active_alerts

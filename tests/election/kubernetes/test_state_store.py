@@ -82,7 +82,7 @@ def edit_configmap(storage: ConfigMapStoreHarness, **data: str) -> None:
 
 
 async def test_instance_without_the_lease_writes_nothing(storage: ConfigMapStoreHarness) -> None:
-    holder = storage.holder("a")
+    holder = storage.add_holder("a")
     async with running_store(holder.store):
         with pytest.raises(StoreError, match="does not hold the Lease"):
             await holder.store.propose((DRAIN,))
@@ -93,7 +93,7 @@ async def test_instance_without_the_lease_writes_nothing(storage: ConfigMapStore
 async def test_instance_with_an_expired_lease_writes_nothing(
     storage: ConfigMapStoreHarness, autojump_clock: MockClock
 ) -> None:
-    holder = storage.holder("a")
+    holder = storage.add_holder("a")
     async with running_store(holder.store):
         await holder.take_lease(for_s=10.0)
         await holder.store.propose((DRAIN,))
@@ -108,7 +108,7 @@ async def test_new_holder_continues_from_the_newest_state(storage: ConfigMapStor
     """This also holds before its watch has delivered anything, because a takeover reads
     the state.
     """
-    first_holder, second_holder = storage.holder("a"), storage.holder("b")
+    first_holder, second_holder = storage.add_holder("a"), storage.add_holder("b")
     async with (
         running_store(first_holder.store),
         running_store(second_holder.store) as published_states,
@@ -123,7 +123,7 @@ async def test_new_holder_continues_from_the_newest_state(storage: ConfigMapStor
 async def test_follower_receives_the_state_that_the_holder_stores(
     storage: ConfigMapStoreHarness,
 ) -> None:
-    holder, follower = storage.holder("a"), storage.holder("b")
+    holder, follower = storage.add_holder("a"), storage.add_holder("b")
     async with running_store(holder.store), running_store(follower.store) as published_states:
         await holder.take_lease()
         await published_states.wait_state(await holder.store.propose((DRAIN,)))
@@ -131,7 +131,7 @@ async def test_follower_receives_the_state_that_the_holder_stores(
 
 
 async def test_own_writes_are_not_republished_to_the_holder(storage: ConfigMapStoreHarness) -> None:
-    holder = storage.holder("a")
+    holder = storage.add_holder("a")
     async with running_store(holder.store) as published_states:
         await holder.take_lease()
         await settle()
@@ -149,7 +149,7 @@ async def test_a_former_holder_can_change_nothing(storage: ConfigMapStoreHarness
     """It still believes that it holds the lease, because its clock stopped or it was
     partitioned.
     """
-    old_holder, now = storage.holder("a"), storage.holder("b")
+    old_holder, now = storage.add_holder("a"), storage.add_holder("b")
     async with running_store(old_holder.store), running_store(now.store):
         await old_holder.take_lease()
         await old_holder.store.propose((DRAIN,))
@@ -165,7 +165,7 @@ async def test_a_former_holder_can_change_nothing(storage: ConfigMapStoreHarness
 async def test_delayed_write_of_a_former_holder_is_not_applied(
     storage: ConfigMapStoreHarness,
 ) -> None:
-    old_holder, now = storage.holder("a"), storage.holder("b")
+    old_holder, now = storage.add_holder("a"), storage.add_holder("b")
     async with running_store(old_holder.store), running_store(now.store):
         await old_holder.take_lease()
         old_holder.api_client.call_faults = [
@@ -181,7 +181,7 @@ async def test_delayed_write_of_a_former_holder_is_not_applied(
 async def test_former_holder_adopts_the_successors_state_when_its_term_ends(
     storage: ConfigMapStoreHarness,
 ) -> None:
-    old_holder, now = storage.holder("a"), storage.holder("b")
+    old_holder, now = storage.add_holder("a"), storage.add_holder("b")
     async with running_store(old_holder.store) as published_states, running_store(now.store):
         await old_holder.take_lease()
         await now.take_lease()
@@ -192,14 +192,14 @@ async def test_former_holder_adopts_the_successors_state_when_its_term_ends(
 
 
 async def test_earlier_term_cannot_claim_the_state(storage: ConfigMapStoreHarness) -> None:
-    stale_holder, now = storage.holder("a"), storage.holder("b")
+    stale_holder, now = storage.add_holder("a"), storage.add_holder("b")
     async with running_store(stale_holder.store), running_store(now.store):
-        uid = storage.give_lease("a")
+        lease_uid = storage.give_lease("a")
         await now.take_lease()
         configmap_before = stored_configmap(storage)
         for term in (0, 1):
             with pytest.raises(StoreError, match="no longer holds the Lease"):
-                await stale_holder.store.begin_term(uid, term, "a")
+                await stale_holder.store.begin_term(lease_uid, term, "a")
         assert stored_configmap(storage) == configmap_before
 
 
@@ -209,7 +209,7 @@ async def test_earlier_term_cannot_claim_the_state(storage: ConfigMapStoreHarnes
 async def test_recreated_lease_raises_the_epoch_and_the_same_lease_keeps_it(
     storage: ConfigMapStoreHarness,
 ) -> None:
-    first_holder, second_holder, third_holder = (storage.holder(name) for name in "abc")
+    first_holder, second_holder, third_holder = (storage.add_holder(name) for name in "abc")
     async with (
         running_store(first_holder.store),
         running_store(second_holder.store),
@@ -234,7 +234,7 @@ async def test_a_new_epoch_is_newer_than_any_marker_of_ours(storage: ConfigMapSt
     """Raft or a singleton whose clock was ahead may have left one. Only creating an epoch
     reads it.
     """
-    holder = storage.holder("a")
+    holder = storage.add_holder("a")
     async with running_store(holder.store):
         storage.newest_epoch = int(storage.clock.now().wall) + 7000
         await holder.take_lease()
@@ -246,7 +246,7 @@ async def test_a_new_epoch_is_newer_than_any_marker_of_ours(storage: ConfigMapSt
 async def test_a_second_try_at_the_same_claim_changes_no_epoch(
     storage: ConfigMapStoreHarness,
 ) -> None:
-    holder = storage.holder("a")
+    holder = storage.add_holder("a")
     async with running_store(holder.store):
         holder.api_client.call_faults = [
             CallFault("create", UNKNOWN_OUTCOME_ERROR, takes_effect=True),
@@ -267,7 +267,7 @@ async def test_a_second_try_at_the_same_claim_changes_no_epoch(
 async def test_write_with_a_lost_response_is_confirmed_by_a_read(
     storage: ConfigMapStoreHarness,
 ) -> None:
-    holder = storage.holder("a")
+    holder = storage.add_holder("a")
     async with running_store(holder.store):
         await holder.take_lease()
         holder.api_client.call_faults = [
@@ -280,7 +280,7 @@ async def test_write_with_a_lost_response_is_confirmed_by_a_read(
 async def test_unconfirmed_write_is_uncertain_and_is_superseded_by_the_next_write(
     storage: ConfigMapStoreHarness,
 ) -> None:
-    holder = storage.holder("a")
+    holder = storage.add_holder("a")
     async with running_store(holder.store):
         await holder.take_lease()
         holder.api_client.call_faults = [
@@ -296,7 +296,7 @@ async def test_unconfirmed_write_is_uncertain_and_is_superseded_by_the_next_writ
 async def test_uncertain_write_that_is_applied_later_is_published(
     storage: ConfigMapStoreHarness,
 ) -> None:
-    holder = storage.holder("a")
+    holder = storage.add_holder("a")
     async with running_store(holder.store) as published_states:
         await holder.take_lease()
         holder.api_client.call_faults = [
@@ -312,7 +312,7 @@ async def test_uncertain_write_that_is_applied_later_is_published(
 async def test_write_without_a_response_before_lease_expiry_is_uncertain(
     storage: ConfigMapStoreHarness, autojump_clock: MockClock
 ) -> None:
-    holder = storage.holder("a")
+    holder = storage.add_holder("a")
     async with running_store(holder.store):
         await holder.take_lease(for_s=10.0)
         holder.api_client.call_faults = [CallFault("update", None)]
@@ -330,7 +330,7 @@ async def test_write_without_a_response_before_lease_expiry_is_uncertain(
 async def test_refused_write_has_no_effect(
     storage: ConfigMapStoreHarness, error: KubernetesTemporary
 ) -> None:
-    holder = storage.holder("a")
+    holder = storage.add_holder("a")
     async with running_store(holder.store):
         await holder.take_lease()
         holder.api_client.call_faults = [CallFault("update", error)]
@@ -346,7 +346,7 @@ async def test_refused_write_has_no_effect(
 async def test_manually_added_labels_are_kept_and_do_not_block_writes(
     storage: ConfigMapStoreHarness,
 ) -> None:
-    holder = storage.holder("a")
+    holder = storage.add_holder("a")
     async with running_store(holder.store):
         await holder.take_lease()
         document = stored_configmap(storage)
@@ -359,7 +359,7 @@ async def test_manually_added_labels_are_kept_and_do_not_block_writes(
 async def test_write_gives_up_after_five_consecutive_conflicts(
     storage: ConfigMapStoreHarness,
 ) -> None:
-    holder = storage.holder("a")
+    holder = storage.add_holder("a")
     async with running_store(holder.store):
         await holder.take_lease()
         conflict = KubernetesConflict("changed.")
@@ -373,7 +373,7 @@ async def test_write_gives_up_after_five_consecutive_conflicts(
 async def test_a_deleted_config_map_is_written_again_with_all_that_is_known(
     storage: ConfigMapStoreHarness,
 ) -> None:
-    holder, follower = storage.holder("a"), storage.holder("b")
+    holder, follower = storage.add_holder("a"), storage.add_holder("b")
     async with running_store(holder.store), running_store(follower.store) as published_states:
         await holder.take_lease()
         await published_states.wait_state(await holder.store.propose((DRAIN,)))
@@ -400,7 +400,7 @@ CORRUPTIONS: dict[str, dict[str, str]] = {
 async def test_corrupt_configmap_error_names_recovery_step(
     storage: ConfigMapStoreHarness, corruption: dict[str, str]
 ) -> None:
-    holder, follower = storage.holder("a"), storage.holder("b")
+    holder, follower = storage.add_holder("a"), storage.add_holder("b")
     async with running_store(holder.store), running_store(follower.store) as published_states:
         await holder.take_lease()
         await published_states.wait_state(await holder.store.propose((DRAIN, DECISIONS)))
@@ -412,10 +412,10 @@ async def test_corrupt_configmap_error_names_recovery_step(
             **(edited_data if corruption[next(iter(corruption))] == "edited" else corruption),
         )
         await settle()
-        severity, sentence = follower.alerts.active_alerts[STATE_ALERT]
+        severity, message = follower.alerts.active_alerts[STATE_ALERT]
         assert severity == "critical"
-        assert f"kubectl get -n {NAMESPACE} configmap {NAME} -o yaml" in sentence
-        assert f"kubectl delete -n {NAMESPACE} configmap {NAME}" in sentence
+        assert f"kubectl get -n {NAMESPACE} configmap {NAME} -o yaml" in message
+        assert f"kubectl delete -n {NAMESPACE} configmap {NAME}" in message
         assert published_states[-1][0] == state_after(DRAIN, DECISIONS), (
             "what was known stays in force"
         )
@@ -438,24 +438,26 @@ async def test_foreign_config_map_is_left_alone(storage: ConfigMapStoreHarness) 
     }
     storage.objects.create(CONFIG_MAPS, NAMESPACE, foreign_configmap, 0)
     with pytest.RaisesGroup(StoreError, flatten_subgroups=True, allow_unwrapped=True):
-        await storage.holder("a").store.run(PublishedStates())
+        await storage.add_holder("a").store.run(PublishedStates())
     assert stored_configmap(storage)["data"] == {"x": "y"}
 
 
 def test_state_of_20000_flapping_endpoints_fits_in_the_configmap() -> None:
-    rng, record = random.Random(2), mass_withdrawal(20_000)
-    flaps = {member: Flaps(3, None, rng.random() * 600) for member in record.guard.flaps}
-    loss_times = {member: rng.random() * 600 for member in record.guard.lost}
-    record = replace(record, guard=replace(record.guard, flaps=flaps, lost=loss_times))
-    data = encode_configmap(ClaimedState(SavedState(StoredState().apply(record)), None), "It")
+    rng, decisions = random.Random(2), mass_withdrawal(20_000)
+    flaps = {member: Flaps(3, None, rng.random() * 600) for member in decisions.guard.flaps}
+    withdrawal_ages = {member: rng.random() * 600 for member in decisions.guard.lost}
+    decisions = replace(
+        decisions, guard=replace(decisions.guard, flaps=flaps, lost=withdrawal_ages)
+    )
+    data = encode_configmap(ClaimedState(SavedState(StoredState().apply(decisions)), None), "It")
     configmap = KubernetesObject(ObjectKind.CONFIG_MAP, NAME, "u", "1", data)
     decoded_checkpoint = decode_configmap(configmap, "It", NAMESPACE).saved_state.state.checkpoint
-    assert decoded_checkpoint.owned == record.owned
-    assert decoded_checkpoint.guard.window == record.guard.window
+    assert decoded_checkpoint.owned == decisions.owned
+    assert decoded_checkpoint.guard.window == decisions.guard.window
     assert len(decoded_checkpoint.guard.flaps) == 20_000
     assert all(
         abs(decoded_checkpoint.guard.lost[member] - age_s) <= 0.5
-        for member, age_s in loss_times.items()
+        for member, age_s in withdrawal_ages.items()
     )
 
 
@@ -463,14 +465,14 @@ async def test_large_state_is_stored_packed_and_as_plain_json_again_once_small(
     storage: ConfigMapStoreHarness,
 ) -> None:
     """Releases that do not know the packed format refuse it, so it is used only while needed."""
-    record = mass_withdrawal(4_000)
-    guard = replace(record.guard, flaps={m: Flaps(3, None, 12.0) for m in record.guard.flaps})
-    record = replace(record, guard=guard)
-    holder, follower = storage.holder("a"), storage.holder("b")
+    decisions = mass_withdrawal(4_000)
+    guard = replace(decisions.guard, flaps={m: Flaps(3, None, 12.0) for m in decisions.guard.flaps})
+    decisions = replace(decisions, guard=guard)
+    holder, follower = storage.add_holder("a"), storage.add_holder("b")
     async with running_store(holder.store):
         await holder.take_lease()
-        state = await holder.store.propose((DRAIN, record))
-        assert state == state_after(DRAIN, record)
+        state = await holder.store.propose((DRAIN, decisions))
+        assert state == state_after(DRAIN, decisions)
         data = stored_configmap(storage)["data"]
         assert data.keys() == {XZ_KEY, CLAIM_KEY}
         assert sum(map(len, data.values())) < STATE_BYTES_MAX
@@ -479,30 +481,30 @@ async def test_large_state_is_stored_packed_and_as_plain_json_again_once_small(
         for corrupt_text in ("", "?", data[XZ_KEY][:-8], data[XZ_KEY][8:]):
             edit_configmap(storage, **{XZ_KEY: corrupt_text})
             with pytest.RaisesGroup(StoreError, flatten_subgroups=True, allow_unwrapped=True):
-                await storage.holder("c").store.run(PublishedStates())
+                await storage.add_holder("c").store.run(PublishedStates())
         edit_configmap(storage, **data)
         storage.term += 1
         await holder.take_lease()
-        shrink_command = RecordDecisions(dict.fromkeys(record.owned), GuardMemory())
+        shrink_command = RecordDecisions(dict.fromkeys(decisions.owned), GuardMemory())
         assert await holder.store.propose((shrink_command,)) == state_after(
-            DRAIN, record, shrink_command
+            DRAIN, decisions, shrink_command
         )
         assert stored_configmap(storage)["data"].keys() == {JSON_KEY, CLAIM_KEY, ADDITIONS_KEY}
 
 
 async def test_a_state_that_is_too_large_is_refused(storage: ConfigMapStoreHarness) -> None:
-    holder = storage.holder("a")
+    holder = storage.add_holder("a")
     async with running_store(holder.store):
         await holder.take_lease()
         rng = random.Random(1)
         values = tuple(rng.randbytes(16).hex() for _ in range(50_000))
         huge_rrsets = {RRsetKey("www.example.org", "A"): OwnedRRset("example.org", 60, values)}
-        calls = len(holder.api_client.calls)
+        call_count = len(holder.api_client.calls)
         with pytest.raises(
             StoreError, match=f"ConfigMap limit of {STATE_BYTES_MAX}; nothing was changed"
         ):
             await holder.store.propose((RecordDecisions(huge_rrsets, GuardMemory()),))
-        assert len(holder.api_client.calls) == calls, "nothing was sent"
+        assert len(holder.api_client.calls) == call_count, "nothing was sent"
         assert await holder.store.propose((DRAIN,)) == state_after(DRAIN)
 
 
@@ -512,11 +514,11 @@ async def test_a_state_that_is_too_large_is_refused(storage: ConfigMapStoreHarne
 async def test_startup_waits_until_the_state_can_be_read(
     storage: ConfigMapStoreHarness, autojump_clock: MockClock
 ) -> None:
-    first_holder = storage.holder("a")
+    first_holder = storage.add_holder("a")
     async with running_store(first_holder.store):
         await first_holder.take_lease()
         state = await first_holder.store.propose((DRAIN,))
-    second_holder, published_states = storage.holder("b"), PublishedStates()
+    second_holder, published_states = storage.add_holder("b"), PublishedStates()
     second_holder.api_client.call_faults = [
         CallFault("get", UNREACHABLE_ERROR),
         CallFault("get", KubernetesRefusal("403.")),
@@ -537,6 +539,6 @@ async def test_a_term_begins_only_once_the_state_is_loaded(
     storage: ConfigMapStoreHarness, autojump_clock: MockClock
 ) -> None:
     with trio.move_on_after(30.0) as scope:
-        await storage.holder("a").take_lease()
+        await storage.add_holder("a").take_lease()
     assert scope.cancelled_caught
     assert storage.holders[0].api_client.calls == []

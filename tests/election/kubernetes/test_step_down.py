@@ -9,14 +9,14 @@ import pytest
 from dnslb.election.kubernetes.lease import ReadLease, Wait, format_micro_time, parse_lease_spec
 from tests.election.kubernetes.lease_steps import (
     START_WALL,
-    election,
+    current_record_as_write,
+    expect_wait_deadline,
+    expect_write,
     foreign_lease,
     has_tenure,
     holding_election,
+    make_election,
     now_at,
-    wait_deadline,
-    write,
-    write_of,
     write_response,
 )
 
@@ -24,13 +24,13 @@ from tests.election.kubernetes.lease_steps import (
 class TestGivingUp:
     def test_wall_clock_jump_suspends_the_lease_until_a_renewal_sent_after_it(self) -> None:
         candidate = holding_election()
-        next_call = write(candidate, 2, "renew")
+        next_call = expect_write(candidate, 2, "renew")
         candidate.on_write_sent(next_call, now_at(2))
         candidate.invalidate_tenure(now_at(3))
         assert not has_tenure(candidate, 3)
         candidate.on_write_succeeded(write_response(candidate, next_call, 3), now_at(3))
         assert not has_tenure(candidate, 3), "it was sent before"
-        second_renewal = write(candidate, 4.1, "renew")
+        second_renewal = expect_write(candidate, 4.1, "renew")
         candidate.on_write_sent(second_renewal, now_at(4.1))
         candidate.on_write_succeeded(write_response(candidate, second_renewal, 4), now_at(4.2))
         assert has_tenure(candidate, 4.2)
@@ -41,7 +41,7 @@ class TestGivingUp:
         assert not has_tenure(candidate, 1)
         assert candidate.next_call(now_at(1)) == Wait(math.inf)
         candidate.allow_release()
-        next_call = write(candidate, 1, "release")
+        next_call = expect_write(candidate, 1, "release")
         assert next_call.payload == {
             **foreign_lease().payload,
             "holderIdentity": "",
@@ -61,13 +61,13 @@ class TestGivingUp:
         candidate = holding_election()
         candidate.give_up(math.inf)
         candidate.allow_release()
-        next_call = write(candidate, 1, "release")
+        next_call = expect_write(candidate, 1, "release")
         candidate.on_write_sent(next_call, now_at(1))
         candidate.on_conflict(now_at(1))
         assert isinstance(candidate.next_call(now_at(1)), ReadLease)
-        newer_lease = write_response(candidate, write_of(candidate), 9)
+        newer_lease = write_response(candidate, current_record_as_write(candidate), 9)
         candidate.on_read(newer_lease, now_at(1))
-        assert write(candidate, 1, "release").base_lease == newer_lease
+        assert expect_write(candidate, 1, "release").base_lease == newer_lease
 
     def test_lease_held_by_another_instance_is_not_released(self) -> None:
         candidate = holding_election()
@@ -80,13 +80,15 @@ class TestGivingUp:
 
     def test_in_flight_renewal_does_not_restore_a_given_up_lease(self) -> None:
         candidate = holding_election()
-        next_call = write(candidate, 2, "renew")
+        next_call = expect_write(candidate, 2, "renew")
         candidate.on_write_sent(next_call, now_at(2))
         candidate.give_up(1012.0)
         candidate.on_write_succeeded(write_response(candidate, next_call, 3), now_at(3))
         assert not has_tenure(candidate, 3)
         candidate.allow_release()
-        assert write(candidate, 3, "release").base_lease == write_response(candidate, next_call, 3)
+        assert expect_write(candidate, 3, "release").base_lease == write_response(
+            candidate, next_call, 3
+        )
 
     def test_instance_competes_for_a_new_term_after_the_resignation_back_off(self) -> None:
         """Even if the Lease could not be released, the term that was given up is over."""
@@ -94,14 +96,14 @@ class TestGivingUp:
         candidate.give_up(1012.0)
         assert candidate.next_call(now_at(11)) == Wait(1012.0)
         assert isinstance(candidate.next_call(now_at(12)), Wait)
-        acquisition = write(candidate, 15, "acquire")
+        acquisition = expect_write(candidate, 15, "acquire")
         assert acquisition.record.transitions == 8
 
     def test_giving_up_again_does_not_shorten_the_back_off(self) -> None:
         candidate = holding_election()
         candidate.give_up(1020.0)
         candidate.give_up(1012.0)
-        assert wait_deadline(candidate, 13) == 1020.0
+        assert expect_wait_deadline(candidate, 13) == 1020.0
 
     def test_retry_delay_does_not_postpone_a_release(self) -> None:
         candidate = holding_election()
@@ -114,8 +116,10 @@ class TestGivingUp:
         candidate = holding_election()
         for _ in range(5):
             candidate.on_conflict(now_at(2))
-        candidate.on_read(write_response(candidate, write_of(candidate), 9), now_at(4))
-        next_call = write(candidate, 4, "renew")
+        candidate.on_read(
+            write_response(candidate, current_record_as_write(candidate), 9), now_at(4)
+        )
+        next_call = expect_write(candidate, 4, "renew")
         candidate.on_write_sent(next_call, now_at(4))
         candidate.on_write_succeeded(write_response(candidate, next_call, 10), now_at(4))
         candidate.on_conflict(now_at(6))
@@ -128,17 +132,17 @@ class TestFailing:
         candidate.on_failure(now_at(2))
         assert candidate.next_call(now_at(2)) == Wait(1004.0)
         candidate.on_failure(now_at(9.9))
-        assert wait_deadline(candidate, 9.9) == pytest.approx(1010.0)
+        assert expect_wait_deadline(candidate, 9.9) == pytest.approx(1010.0)
 
     def test_non_holder_retries_with_the_same_jitter_as_client_go(self) -> None:
-        candidate = election(jitter=1.0)
+        candidate = make_election(jitter=1.0)
         candidate.on_failure(now_at(0))
-        assert wait_deadline(candidate, 0) == pytest.approx(1004.4)
+        assert expect_wait_deadline(candidate, 0) == pytest.approx(1004.4)
 
     @pytest.mark.parametrize(("retry_after_s", "expected_wait_s"), [(7.0, 7.0), (3600.0, 30.0)])
     def test_retry_delay_honors_retry_after(
         self, retry_after_s: float, expected_wait_s: float
     ) -> None:
-        candidate = election()
+        candidate = make_election()
         candidate.on_failure(now_at(0), retry_after_s=retry_after_s)
         assert candidate.next_call(now_at(0)) == Wait(1000 + expected_wait_s)

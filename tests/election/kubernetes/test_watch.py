@@ -82,7 +82,7 @@ async def test_watch_resumes_after_the_server_timeout_without_relisting(tmp_path
     """Nothing is lost between the two, and nothing is listed again."""
     async with running_api(tmp_path) as kube_api:
         kube_api.api.watch_s_max = 0.05
-        async with kube_api.client().watch(ObjectKind.LEASE, NAME) as changes:
+        async with kube_api.make_client().watch(ObjectKind.LEASE, NAME) as changes:
             assert await anext(changes) is None
             with trio.move_on_after(0.4):
                 await anext(changes)
@@ -95,7 +95,7 @@ async def test_watch_resumes_after_the_server_timeout_without_relisting(tmp_path
 async def test_watch_that_closes_immediately_is_reopened_with_a_delay(tmp_path: Path) -> None:
     async with running_api(tmp_path) as kube_api:
         kube_api.api.watch_s_max = 0.0
-        async with kube_api.client().watch(ObjectKind.LEASE, NAME) as changes:
+        async with kube_api.make_client().watch(ObjectKind.LEASE, NAME) as changes:
             assert await anext(changes) is None
             with trio.move_on_after(1.0):
                 await anext(changes)
@@ -106,17 +106,17 @@ async def test_bookmarks_advance_the_resume_version(tmp_path: Path) -> None:
     async with running_api(tmp_path) as kube_api:
         kube_api.api.bookmark_interval_s, kube_api.api.watch_s_max = 0.02, 0.5
         async with (
-            kube_api.client().watch(ObjectKind.LEASE, NAME) as changes,
+            kube_api.make_client().watch(ObjectKind.LEASE, NAME) as changes,
             trio.open_nursery() as nursery,
         ):
             assert await anext(changes) is None
             nursery.start_soon(wait_for_transitions, changes, 3)
-            await kube_api.api.wait_watched()
+            await kube_api.api.wait_for_watch()
             put_object(kube_api, CONFIG_MAPS, state="x")
             await trio.sleep(0.2)
             # What was before the bookmark is gone: without it the next watch would be too old.
             kube_api.api.objects.compact()
-            kube_api.api.counts.clear()
+            kube_api.api.activity_counts.clear()
             await kube_api.api.wait_for_request("watch")
             put_object(kube_api, LEASES, leaseTransitions=3)
         assert request_verbs(kube_api).count("list") == 1
@@ -125,7 +125,7 @@ async def test_bookmarks_advance_the_resume_version(tmp_path: Path) -> None:
 async def test_an_expired_version_lists_again(tmp_path: Path) -> None:
     async with running_api(tmp_path) as kube_api:
         put_object(kube_api, LEASES, leaseTransitions=1)
-        async with kube_api.client().watch(ObjectKind.LEASE, NAME) as changes:
+        async with kube_api.make_client().watch(ObjectKind.LEASE, NAME) as changes:
             await wait_for_transitions(changes, 1)
             put_object(kube_api, LEASES, leaseTransitions=2)
             kube_api.api.objects.compact()
@@ -140,7 +140,7 @@ async def test_a_watch_that_cannot_be_opened_lists_again(tmp_path: Path, status:
     async with running_api(tmp_path) as kube_api:
         put_object(kube_api, LEASES, leaseTransitions=1)
         kube_api.api.faults.append(Fault(verb="watch", status=status, times=2))
-        async with kube_api.client().watch(ObjectKind.LEASE, NAME) as changes:
+        async with kube_api.make_client().watch(ObjectKind.LEASE, NAME) as changes:
             for _ in range(3):
                 await wait_for_transitions(changes, 1)
             put_object(kube_api, LEASES, leaseTransitions=2)
@@ -151,11 +151,11 @@ async def test_a_watch_that_cannot_be_opened_lists_again(tmp_path: Path, status:
 async def test_a_connection_that_breaks_lists_again(tmp_path: Path) -> None:
     async with running_api(tmp_path) as kube_api:
         put_object(kube_api, LEASES, leaseTransitions=1)
-        async with kube_api.client().watch(ObjectKind.LEASE, NAME) as changes:
+        async with kube_api.make_client().watch(ObjectKind.LEASE, NAME) as changes:
             await wait_for_transitions(changes, 1)
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(wait_for_transitions, changes, 2)
-                await kube_api.api.wait_watched()
+                await kube_api.api.wait_for_watch()
                 kube_api.api.abort_watches()
                 put_object(kube_api, LEASES, leaseTransitions=2)
         assert request_verbs(kube_api)[:3] == ["list", "watch", "list"]
@@ -165,7 +165,7 @@ async def test_watch_fails_when_the_server_is_gone(tmp_path: Path) -> None:
     """The watcher must learn that its last state may be stale."""
     async with (
         running_api(tmp_path) as kube_api,
-        kube_api.client().watch(ObjectKind.LEASE, NAME) as changes,
+        kube_api.make_client().watch(ObjectKind.LEASE, NAME) as changes,
     ):
         assert await anext(changes) is None
         await watch_during_outage(kube_api, changes)
@@ -173,7 +173,7 @@ async def test_watch_fails_when_the_server_is_gone(tmp_path: Path) -> None:
 
 async def watch_during_outage(kube_api: ApiServerHarness, changes: ObjectVersions) -> None:
     async def take_api_offline() -> None:
-        await kube_api.api.wait_watched()
+        await kube_api.api.wait_for_watch()
         kube_api.api.go_offline()
 
     async with trio.open_nursery() as nursery:
@@ -187,7 +187,7 @@ async def test_lines_that_cannot_be_read_list_again(tmp_path: Path) -> None:
         put_object(kube_api, LEASES, leaseTransitions=1)
         for line in (b"{}\n", b"nonsense\n", b'{"type":"X","object":{}}\n'):
             kube_api.api.faults.append(Fault(verb="watch", status=200, body=line))
-        async with kube_api.client().watch(ObjectKind.LEASE, NAME) as changes:
+        async with kube_api.make_client().watch(ObjectKind.LEASE, NAME) as changes:
             for _ in range(4):
                 await wait_for_transitions(changes, 1)
         assert request_verbs(kube_api)[:7] == ["list", "watch"] * 3 + ["list"]
@@ -197,7 +197,7 @@ async def test_malformed_list_response_raises_an_invalid_response_error(tmp_path
     async with running_api(tmp_path) as kube_api:
         for body in (b"{}", b'{"kind":"LeaseList","metadata":{"resourceVersion":"1"}}'):
             kube_api.api.faults.append(Fault(verb="list", status=200, body=body))
-            async with kube_api.client().watch(ObjectKind.LEASE, NAME) as changes:
+            async with kube_api.make_client().watch(ObjectKind.LEASE, NAME) as changes:
                 with pytest.raises(KubernetesInvalidResponse):
                     await anext(changes)
 
@@ -205,9 +205,9 @@ async def test_malformed_list_response_raises_an_invalid_response_error(tmp_path
 async def test_watches_that_are_given_up_leave_no_thread_behind(tmp_path: Path) -> None:
     """The test abandons more watches, one after the other, than may be open at once."""
     async with running_api(tmp_path) as kube_api:
-        client = kube_api.client()
-        rounds = WATCHES_MAX * 2
-        for _ in range(rounds):
+        client = kube_api.make_client()
+        watch_count = WATCHES_MAX * 2
+        for _ in range(watch_count):
             async with client.watch(ObjectKind.LEASE, NAME) as changes:
                 assert await anext(changes) is None
                 with trio.move_on_after(0.05):
@@ -217,18 +217,18 @@ async def test_watches_that_are_given_up_leave_no_thread_behind(tmp_path: Path) 
                 break
             await trio.sleep(0.01)
         assert client.busy_thread_count == 0
-        assert request_verbs(kube_api).count("list") == rounds
+        assert request_verbs(kube_api).count("list") == watch_count
 
 
 async def test_a_watch_that_is_given_up_while_it_opens_is_closed(tmp_path: Path) -> None:
     async with running_api(tmp_path) as kube_api:
         kube_api.api.faults.append(Fault(verb="watch", delay_s=0.3))
-        async with kube_api.client().watch(ObjectKind.LEASE, NAME) as changes:
+        async with kube_api.make_client().watch(ObjectKind.LEASE, NAME) as changes:
             assert await anext(changes) is None
             with trio.move_on_after(0.1) as scope:
                 await anext(changes)
         assert scope.cancelled_caught
-        await kube_api.api.wait_watched()
+        await kube_api.api.wait_for_watch()
         for attempt in range(500):
             if not kube_api.api.is_watched:
                 break

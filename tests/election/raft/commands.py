@@ -10,11 +10,11 @@ from dnslb.model.operator_commands import Pause, SetPause
 from tests.election.raft.daemons import RaftDaemon
 
 
-def suffrages(daemon: RaftDaemon) -> dict[str, str]:
+def suffrage_by_member(daemon: RaftDaemon) -> dict[str, str]:
     return {member.id: member.suffrage for member in daemon.member.view().members}
 
 
-def index(reply: ClusterReply) -> int:
+def log_index_of(reply: ClusterReply) -> int:
     (line,) = reply.lines
     assert line == f"index: {reply.values['index']}"
     return int(str(reply.values["index"]))
@@ -22,7 +22,7 @@ def index(reply: ClusterReply) -> int:
 
 async def refusal_message(daemon: RaftDaemon, *args: str) -> str:
     with pytest.raises(CommandRefused) as exc_info:
-        await daemon.raft(*args)
+        await daemon.run_raft_command(*args)
     return str(exc_info.value)
 
 

@@ -42,11 +42,11 @@ class RaftDaemon:
     name: str
     directory: Path
     clock: FakeClock = field(default_factory=FakeClock)
-    profile: str = "lan"
+    timing_profile: str = "lan"
     version: str = "0.1.0"
     work_duration_s: float = 0.0
-    member_: RaftElection | None = None
-    scope: trio.CancelScope = field(default_factory=trio.CancelScope)
+    running_member: RaftElection | None = None
+    cancel_scope: trio.CancelScope = field(default_factory=trio.CancelScope)
     stream_scopes: list[trio.CancelScope] = field(default_factory=list)
     leases: list[Lease | None] = field(default_factory=list)
     states: list[tuple[StoredState, float]] = field(default_factory=list)
@@ -54,10 +54,10 @@ class RaftDaemon:
     alerts: dict[tuple[str, str], str] = field(default_factory=dict)
     severities: dict[tuple[str, str], str] = field(default_factory=dict)
     facts: dict[tuple[str, str], AlertFacts | None] = field(default_factory=dict)
-    steps: dict[tuple[str, str], str] = field(default_factory=dict)
-    voters: list[tuple[str, ...]] = field(default_factory=list)
+    advice: dict[tuple[str, str], str] = field(default_factory=dict)
+    voter_history: list[tuple[str, ...]] = field(default_factory=list)
     agreed_digests: list[str] = field(default_factory=list)
-    quiesced_tokens: list[str] = field(default_factory=list)
+    quiesce_log: list[str] = field(default_factory=list)
     performed_commands: list[Command] = field(default_factory=list)
     reports: list[Report] = field(default_factory=list)
     monitors: Watchable[MonitorList] = field(default_factory=lambda: Watchable(MonitorList()))
@@ -70,8 +70,8 @@ class RaftDaemon:
 
     @property
     def member(self) -> RaftElection:
-        assert self.member_ is not None
-        return self.member_
+        assert self.running_member is not None
+        return self.running_member
 
     @property
     def lease(self) -> Lease | None:
@@ -81,10 +81,10 @@ class RaftDaemon:
 
     async def quiesce(self, token: FencingToken) -> None:
         await trio.sleep(self.work_duration_s)
-        self.quiesced_tokens.append(f"rest {token.term}")
+        self.quiesce_log.append(f"rest {token.term}")
 
     def resume(self, token: FencingToken) -> None:
-        self.quiesced_tokens.append(f"resume {token.term}")
+        self.quiesce_log.append(f"resume {token.term}")
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
         await trio.lowlevel.checkpoint()
@@ -100,7 +100,7 @@ class RaftDaemon:
             return bytes(4_000_000)
         return f"{self.name} {path} {dict(parameters)}".encode()
 
-    def note(self, kind: str, message: str, **fields: object) -> None:
+    def record_event(self, kind: str, message: str, **fields: object) -> None:
         self.events.append((kind, message))
 
     def put(
@@ -117,7 +117,7 @@ class RaftDaemon:
             assert parsed_facts.get("command", "") == facts.command, "older consoles parse the step"
         self.alerts[kind, subject] = sentence
         self.severities[kind, subject] = severity
-        self.steps[kind, subject] = next_step
+        self.advice[kind, subject] = next_step
         self.facts[kind, subject] = facts
 
     def clear(self, kind: str, subject: str | None = None) -> None:
@@ -134,7 +134,9 @@ class RaftDaemon:
         await trio.lowlevel.checkpoint()
         self.reports.append(report)
 
-    async def raft(self, *args: str, author: str = "eve", background: bool = False) -> ClusterReply:
+    async def run_raft_command(
+        self, *args: str, author: str = "eve", background: bool = False
+    ) -> ClusterReply:
         name, *arguments = args
         return await self.member.execute(ClusterCommand(name, tuple(arguments), author, background))
 
@@ -184,24 +186,26 @@ class RaftCluster:
     latency_s: float = 0.0
     partitioned_pair: frozenset[str] = frozenset()
 
-    async def open(self, name: str, *, bootstrap: bool = False, publish: bool = True) -> RaftDaemon:
+    async def open(
+        self, name: str, *, bootstrap: bool = False, should_publish: bool = True
+    ) -> RaftDaemon:
         daemon = self.daemons.setdefault(name, RaftDaemon(name, self.directory / name))
-        daemon.scope, daemon.stream_scopes = trio.CancelScope(), []
-        await self.nursery.start(self._run, daemon, bootstrap, publish)
+        daemon.cancel_scope, daemon.stream_scopes = trio.CancelScope(), []
+        await self.nursery.start(self._run, daemon, bootstrap, should_publish)
         return daemon
 
     async def _run(
         self,
         daemon: RaftDaemon,
         bootstrap: bool,
-        publish: bool,
+        should_publish: bool,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
         options = MemberOptions(
             MemberInfo(daemon.name, daemon.address, daemon.version),
             "owner",
             daemon.directory,
-            daemon.profile,
+            daemon.timing_profile,
             bootstrap,
             self.initial_members,
         )
@@ -210,38 +214,39 @@ class RaftCluster:
             daemon.perform,
             daemon.read,
             daemon.stop,
-            daemon.note,
+            daemon.record_event,
             daemon,
-            daemon.voters.append,
-            lambda digest, _without_cname: daemon.agreed_digests.append(digest),
+            daemon.voter_history.append,
+            lambda digest, _digest_without_cname: daemon.agreed_digests.append(digest),
         )
         member = RaftElection(
             options,
             services,
             daemon.clock,
             random.Random(daemon.address),
-            dial=self._dial(daemon),
+            dial=self._make_dialer(daemon),
             verify_peer=accept_any_peer,
         )
-        daemon.member_ = member
+        daemon.running_member = member
         try:
-            with daemon.scope:
+            with daemon.cancel_scope:
                 async with trio.open_nursery() as nursery:
                     await nursery.start(member.run)
-                    if publish:
+                    if should_publish:
                         nursery.start_soon(
-                            member.store.run, lambda state, age: daemon.states.append((state, age))
+                            member.store.run,
+                            lambda state, age_s: daemon.states.append((state, age_s)),
                         )
                         nursery.start_soon(member.guarded_elector.run, daemon.leases.append)
                     nursery.start_soon(member.report_relay.run, daemon.deliver, daemon.monitors)
                     task_status.started()
         finally:
-            daemon.member_ = None
+            daemon.running_member = None
             for scope in daemon.stream_scopes:
                 scope.cancel()
             member.close()
 
-    def _dial(self, caller: RaftDaemon) -> Dial:
+    def _make_dialer(self, caller: RaftDaemon) -> Dial:
         async def dial(address: str) -> trio.abc.Stream:
             await trio.lowlevel.checkpoint()
             daemon = self.daemons.get(address.removesuffix(":1"))
@@ -253,7 +258,7 @@ class RaftCluster:
             )
             if (
                 daemon is None
-                or daemon.member_ is None
+                or daemon.running_member is None
                 or is_partitioned
                 or daemon.name in self.undialable_names
             ):
@@ -286,28 +291,28 @@ class RaftCluster:
 
     async def kill(self, daemon: RaftDaemon) -> None:
         """Stop the member as kill -9 would, without sending anything more."""
-        daemon.scope.cancel()
+        daemon.cancel_scope.cancel()
         await trio.sleep(0.01)
 
     def isolate(self, daemon: RaftDaemon) -> None:
         """Close the member's streams, and prevent new ones."""
         self.isolated_names.add(daemon.name)
         for peer_daemon in self.daemons.values():
-            if peer_daemon.member_ is not None:
+            if peer_daemon.running_member is not None:
                 for peer in peer_daemon.member.node.transport.peers:
                     if daemon.name in (peer_daemon.name, peer):
                         peer_daemon.member.node.transport.disconnect(peer)
 
-    async def wait_lease(self, *, ignore: str = "") -> RaftDaemon:
+    async def wait_for_lease_holder(self, *, excluded_name: str = "") -> RaftDaemon:
         """The member that may write."""
         with trio.fail_after(30):
             while True:
                 for daemon in self.daemons.values():
                     lease = daemon.lease
                     if (
-                        daemon.member_ is None
+                        daemon.running_member is None
                         or lease is None
-                        or daemon.name in (ignore, *self.isolated_names)
+                        or daemon.name in (excluded_name, *self.isolated_names)
                     ):
                         continue
                     if lease.is_valid_at(daemon.clock.now().boot):
@@ -323,9 +328,9 @@ async def raft_cluster(
     async with trio.open_nursery() as nursery:
         cluster = RaftCluster(directory, nursery)
         bootstrap_member = await cluster.open("a", bootstrap=True)
-        await cluster.wait_lease()
+        await cluster.wait_for_lease_holder()
         for name in peer_ids:
             daemon = await cluster.open(name)
-            await bootstrap_member.raft("add_voter", name, daemon.address, "0")
+            await bootstrap_member.run_raft_command("add_voter", name, daemon.address, "0")
         yield cluster, bootstrap_member
         nursery.cancel_scope.cancel()

@@ -40,30 +40,34 @@ class RecordingStateMachine:
     """A state machine that records the applied commands, and fails on ``failing_command``."""
 
     def __init__(self) -> None:
-        self.lines: list[bytes] = []
+        self.applied_commands: list[bytes] = []
         self.failing_command: bytes | None = None
 
     def apply(self, index: int, data: bytes) -> object:
         if data == self.failing_command:
             raise ValueError("choked")
-        self.lines.append(data)
+        self.applied_commands.append(data)
         return index
 
     def save(self) -> Callable[[], bytes]:
-        state = b"\n".join(self.lines)
+        state = b"\n".join(self.applied_commands)
         return lambda: state
 
     def load(self, state: bytes) -> None:
-        self.lines = state.split(b"\n") if state else []
+        self.applied_commands = state.split(b"\n") if state else []
 
 
-def member(member_id: str, suffrage: str = "voter", incarnation: str = INCARNATION) -> RaftServer:
+def raft_server(
+    member_id: str, suffrage: str = "voter", incarnation: str = INCARNATION
+) -> RaftServer:
     return RaftServer(member_id, f"{member_id}:1", suffrage, incarnation)  # type: ignore[arg-type]
 
 
 def configuration(voters: str, nonvoters: str = "") -> RaftConfiguration:
-    entries = [member(name) for name in voters] + [member(name, "nonvoter") for name in nonvoters]
-    return RaftConfiguration("c1", 7, tuple(sorted(entries)))
+    servers = [raft_server(name) for name in voters] + [
+        raft_server(name, "nonvoter") for name in nonvoters
+    ]
+    return RaftConfiguration("c1", 7, tuple(sorted(servers)))
 
 
 def entry(index: int, term: int, data: bytes | None = None) -> RaftEntry:
@@ -85,7 +89,7 @@ class MemberHarness:
         nonvoters: str = "",
     ) -> None:
         self.settings = settings or RaftSettings(LAN_TIMINGS)
-        self.mono = 100.0
+        self.now_mono = 100.0
         self.sent_messages: list[tuple[str, Message]] = []
         self.proposal_results: list[ProposalResult] = []
         self.store = store or MemoryStore(INCARNATION)
@@ -107,7 +111,7 @@ class MemberHarness:
 
     @property
     def now(self) -> Now:
-        return Now(mono=self.mono, boot=self.mono + 1000, wall=self.mono)
+        return Now(mono=self.now_mono, boot=self.now_mono + 1000, wall=self.now_mono)
 
     def record_effects(self, effects: Effects) -> list[tuple[str, Message]]:
         self.sent_messages += effects.messages
@@ -118,7 +122,7 @@ class MemberHarness:
         return self.record_effects(self.member.receive(peer, message, self.now))
 
     def wait(self, seconds: float) -> list[tuple[str, Message]]:
-        self.mono += seconds
+        self.now_mono += seconds
         return self.record_effects(self.member.tick(self.now))
 
     def propose(self, data: bytes) -> int:
@@ -126,12 +130,12 @@ class MemberHarness:
         self.record_effects(effects)
         return ticket
 
-    def sent_of_type(self, kind: type[Kind], peer: str | None = None) -> list[Kind]:
+    def sent_of_type(self, message_type: type[Kind], peer: str | None = None) -> list[Kind]:
         """Return all messages of a kind that the member has sent, to one peer or to all."""
         return [
             message
             for recipient, message in self.sent_messages
-            if isinstance(message, kind) and peer in (None, recipient)
+            if isinstance(message, message_type) and peer in (None, recipient)
         ]
 
     # ---------------------------------------------------------------------- what others would do
@@ -153,20 +157,20 @@ class MemberHarness:
         assert self.member.role == "leader"
         return term
 
-    def call(
+    def deliver_append(
         self,
         leader: str,
         term: int,
         prev_index: int,
         prev_term: int,
         *entries: RaftEntry,
-        commit: int = 1,
+        commit_index: int = 1,
         round_number: int = 1,
         lease_s: float = 0.4,
     ) -> AppendEntriesReply | None:
         """Deliver a leader's message, and return the reply."""
         message = AppendEntries(
-            term, round_number, lease_s, 1, commit, prev_index, prev_term, entries
+            term, round_number, lease_s, 1, commit_index, prev_index, prev_term, entries
         )
         replies = [
             reply
@@ -202,7 +206,9 @@ def fill_log(
 ) -> AppendEntriesReply:
     """A follower with entries up to ``last_index``, all acknowledged."""
     harness.connect(leader)
-    reply = harness.call(leader, term, 2, 0, *(entry(i, term) for i in range(3, last_index + 1)))
+    reply = harness.deliver_append(
+        leader, term, 2, 0, *(entry(i, term) for i in range(3, last_index + 1))
+    )
     assert reply is not None
     assert reply.next_index == last_index + 1
     return reply

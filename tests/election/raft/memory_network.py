@@ -25,11 +25,11 @@ from dnslb.election.raft.network.handshake import (
 from dnslb.election.raft.network.transport import Transport
 from tests.election.raft.member_harness import configuration
 
-SETTLED_S = 0.01
+SETTLE_S = 0.01
 
 
 @dataclass
-class Driver:
+class RecordingDriver:
     """Records the transport's callbacks."""
 
     local_identity: LocalIdentity
@@ -72,17 +72,17 @@ def identity(member_id: str) -> LocalIdentity:
 
 
 @dataclass
-class Network:
+class MemoryNetwork:
     """Transports by their listening address. Each dial creates a pair of streams."""
 
     nursery: trio.Nursery
     transports: dict[str, Transport] = field(default_factory=dict)
-    drivers: dict[str, Driver] = field(default_factory=dict)
+    drivers: dict[str, RecordingDriver] = field(default_factory=dict)
     dial_attempts: list[tuple[str, str]] = field(default_factory=list)
     streams: list[trio.abc.Stream] = field(default_factory=list)
 
-    async def add(self, member_id: str, **verify_peer: transport.VerifyPeer) -> Transport:
-        driver = Driver(identity(member_id))
+    async def add_transport(self, member_id: str, **options: transport.VerifyPeer) -> Transport:
+        driver = RecordingDriver(identity(member_id))
 
         async def dial(address: str) -> trio.abc.Stream:
             self.dial_attempts.append((member_id, address))
@@ -94,18 +94,18 @@ class Network:
             self.nursery.start_soon(self.transports[address].accept, remote_end)
             return local_end
 
-        new_transport = Transport(driver, dial=dial, rng=random.Random(1), **verify_peer)
+        new_transport = Transport(driver, dial=dial, rng=random.Random(1), **options)
         await self.nursery.start(new_transport.run)
         # From now on it takes part without the word of those who are not here.
-        await trio.sleep(ADMISSION_TIMEOUT_S + SETTLED_S)
+        await trio.sleep(ADMISSION_TIMEOUT_S + SETTLE_S)
         self.transports[member_id], self.drivers[member_id] = new_transport, driver
         return new_transport
 
 
 @asynccontextmanager
-async def network() -> AsyncIterator[Network]:
+async def network() -> AsyncIterator[MemoryNetwork]:
     async with trio.open_nursery() as nursery:
-        yield Network(nursery)
+        yield MemoryNetwork(nursery)
         nursery.cancel_scope.cancel()
 
 

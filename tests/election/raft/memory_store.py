@@ -23,7 +23,7 @@ class PowerLost(BaseException):
 class MemoryStore:
     """An in-memory store, with an ``incarnation`` like a directory's.
 
-    `lose_next` stops the machine before the next commit is durable (-1), or just after it but
+    `power_loss_timing` stops the machine before the next commit is durable (-1), or just after it but
     before the caller learns of it (+1). `unsynced_max` is the number of commits that are reported
     as synced but lost in a power cut. `is_full` makes all writes fail.
     """
@@ -32,8 +32,8 @@ class MemoryStore:
         self.durable_state = StoredMember(incarnation, HardState(), (), None)
         self.unsynced_states: list[StoredMember] = []
         self.batches: list[WriteBatch] = []
-        self.runs: set[str] = set()
-        self.lose_next = 0
+        self.run_ids: set[str] = set()
+        self.power_loss_timing = 0
         self.unsynced_max = 0
         self.is_full = False
         self.is_broken = False
@@ -49,18 +49,18 @@ class MemoryStore:
         if self.is_full or self.is_broken:
             self.is_broken = True
             raise StoreError("the disk of this double is full")
-        if self.lose_next < 0:
+        if self.power_loss_timing < 0:
             raise PowerLost
         self.batches.append(batch)
-        self.runs |= set(batch.run_ids)
+        self.run_ids |= set(batch.run_ids)
         self.unsynced_states.append(apply_batch(self.latest_state, batch))
         while len(self.unsynced_states) > self.unsynced_max:
             self.durable_state = self.unsynced_states.pop(0)
-        if self.lose_next > 0:
+        if self.power_loss_timing > 0:
             raise PowerLost
 
     def has_run(self, run: str) -> bool:
-        return run in self.runs
+        return run in self.run_ids
 
     def close(self) -> None:
         self.is_broken = True
@@ -69,7 +69,7 @@ class MemoryStore:
         """Return the store as a restart finds it after a power cut."""
         store = MemoryStore(self.durable_state.incarnation)
         store.durable_state, store.unsynced_max = self.durable_state, self.unsynced_max
-        store.runs = set(self.runs)
+        store.run_ids = set(self.run_ids)
         return store
 
 

@@ -34,7 +34,7 @@ class RunningNode:
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
     refusals: list[str] = field(default_factory=list)
     stream_scopes: list[trio.CancelScope] = field(default_factory=list)
-    lost_leases: int = 0
+    lost_lease_count: int = 0
     error: BaseException | None = None
 
     def role(self) -> str:
@@ -72,7 +72,7 @@ class NodeCluster:
         def on_change() -> None:
             nonlocal has_lease
             had_lease, has_lease = has_lease, member.lease() is not None
-            running_node.lost_leases += had_lease and not has_lease
+            running_node.lost_lease_count += had_lease and not has_lease
 
         running_node.node = RaftNode(
             member,
@@ -144,15 +144,17 @@ class NodeCluster:
                 await trio.sleep(0.01)
         return leader
 
-    async def join(self, leader: RunningNode, member_id: str, *, voter: bool = True) -> RunningNode:
+    async def join(
+        self, leader: RunningNode, member_id: str, *, is_voter: bool = True
+    ) -> RunningNode:
         running_node = await self.start(member_id)
         assert leader.node is not None
         hello = await leader.node.transport.probe(member_id, f"{member_id}:1")
-        suffrages = ("nonvoter", "voter") if voter else ("nonvoter",)
+        suffrages = ("nonvoter", "voter") if is_voter else ("nonvoter",)
         for suffrage in suffrages:
-            entry = RaftServer(member_id, f"{member_id}:1", suffrage, hello.incarnation)
+            server = RaftServer(member_id, f"{member_id}:1", suffrage, hello.incarnation)
             result = await leader.node.propose_configuration(
-                leader.member.configuration.with_member(entry)
+                leader.member.configuration.with_member(server)
             )
             assert result.outcome == "applied"
         return running_node

@@ -14,67 +14,71 @@ from dnslb.errors import CommandRefused
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
 
 Clock = trio.testing.MockClock
-COMMAND = re.compile(r"dnslbctl raft ([\w-]+) ([^;]+)")
+COMMAND_PATTERN = re.compile(r"dnslbctl raft ([\w-]+) ([^;]+)")
 
 
-async def follow_advice(daemon: RaftDaemon, step: str) -> None:
+async def follow_advice(daemon: RaftDaemon, advice: str) -> None:
     """Run the commands in an alert's advice."""
-    for name, arguments in COMMAND.findall(step):
-        await daemon.raft(name.replace("-", "_"), *arguments.split()[:2], "0")
+    for name, arguments in COMMAND_PATTERN.findall(advice):
+        await daemon.run_raft_command(name.replace("-", "_"), *arguments.split()[:2], "0")
 
 
 @pytest.mark.parametrize("suffrage", ["voter", "nonvoter"])
 async def test_advice_for_a_new_node_at_the_address_of_a_failed_member_works(
     autojump_clock: Clock, tmp_path: Path, suffrage: str
 ) -> None:
-    async with raft_cluster(tmp_path, "b") as (cluster, a):
+    async with raft_cluster(tmp_path, "b") as (cluster, daemon_a):
         await cluster.open("c")
-        await a.raft(f"add_{suffrage}", "c", "c:1", "0")
+        await daemon_a.run_raft_command(f"add_{suffrage}", "c", "c:1", "0")
         await cluster.kill(cluster.daemons["c"])
-        cluster.daemons["c"] = d = RaftDaemon("d", tmp_path / "d", place="c")
+        cluster.daemons["c"] = daemon_d = RaftDaemon("d", tmp_path / "d", place="c")
         await cluster.open("c")
         await trio.sleep(3)
-        assert "expected member c, but reached member d" in a.alerts["raft-refused", "c"]
+        assert "expected member c, but reached member d" in daemon_a.alerts["raft-refused", "c"]
         with pytest.raises(CommandRefused, match="remove-server c` first"):
-            await a.raft("add_voter", "d", "c:1", "0")
-        await follow_advice(a, a.steps["raft-refused", "c"])
+            await daemon_a.run_raft_command("add_voter", "d", "c:1", "0")
+        await follow_advice(daemon_a, daemon_a.advice["raft-refused", "c"])
         await trio.sleep(3)
-        assert {member.id: member.suffrage for member in a.member.view().members}["d"] == suffrage
-        assert d.member.view().leader == ("a", "a:1")
-        assert not a.alerts
+        assert {member.id: member.suffrage for member in daemon_a.member.view().members}[
+            "d"
+        ] == suffrage
+        assert daemon_d.member.view().leader == ("a", "a:1")
+        assert not daemon_a.alerts
 
 
 async def test_advice_for_a_member_restarted_with_an_empty_directory_works(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
-        c = cluster.daemons["c"]
-        await cluster.kill(c)
-        c.directory.rename(tmp_path / "lost")
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
+        daemon_c = cluster.daemons["c"]
+        await cluster.kill(daemon_c)
+        daemon_c.directory.rename(tmp_path / "lost")
         await cluster.open("c")
         await trio.sleep(10)
-        assert a.steps["raft-no-reserve", "cluster"] == "resolve the raft-refused alert for c"
-        await follow_advice(a, a.steps["raft-refused", "c"])
+        assert (
+            daemon_a.advice["raft-no-reserve", "cluster"] == "resolve the raft-refused alert for c"
+        )
+        await follow_advice(daemon_a, daemon_a.advice["raft-refused", "c"])
         await trio.sleep(3)
-        assert c.member.view().role == "follower"
-        assert not a.alerts
+        assert daemon_c.member.view().role == "follower"
+        assert not daemon_a.alerts
 
 
 def test_no_leader_advice_names_the_members_to_restart() -> None:
-    def step(reached_count: int, voters: int, *missing_ids: str) -> str:
-        quorum = voters // 2 + 1
+    def advice_for(reached_count: int, voter_count: int, *missing_ids: str) -> str:
+        quorum = voter_count // 2 + 1
         return alert_text.no_leader_alert(
-            "a", reached_count, voters, quorum, dict.fromkeys(missing_ids, "")
+            "a", reached_count, voter_count, quorum, dict.fromkeys(missing_ids, "")
         ).step
 
-    assert step(1, 3, "b", "c").startswith("start b or c")
-    assert step(1, 2, "b").startswith("start b,")
-    assert step(1, 5, "b", "c", "d", "e").startswith("start 2 of b, c, d, e,")
-    assert step(1, 4, "b", "c", "d").startswith("start 2 of b, c, d,")
-    assert "only if 2 voters are permanently lost" in step(1, 4, "b", "c", "d")
-    assert "raft recover" not in step(2, 3, "c")
-    assert step(2, 3, "c") == "fix the network between a and c, which may be the leader"
-    assert "raft-profile" in step(3, 3)
+    assert advice_for(1, 3, "b", "c").startswith("start b or c")
+    assert advice_for(1, 2, "b").startswith("start b,")
+    assert advice_for(1, 5, "b", "c", "d", "e").startswith("start 2 of b, c, d, e,")
+    assert advice_for(1, 4, "b", "c", "d").startswith("start 2 of b, c, d,")
+    assert "only if 2 voters are permanently lost" in advice_for(1, 4, "b", "c", "d")
+    assert "raft recover" not in advice_for(2, 3, "c")
+    assert advice_for(2, 3, "c") == "fix the network between a and c, which may be the leader"
+    assert "raft-profile" in advice_for(3, 3)
     recovery_step = alert_text.no_leader_alert(
         "a", 1, 3, 2, {"b": "", "c": ""}, replaced_ids=["b"]
     ).step
@@ -115,10 +119,10 @@ async def test_leader_with_slow_acknowledgements_alerts_that_it_cannot_keep_its_
         alert_key = "raft-slow", leader().name
         assert "keeps losing its lease" in leader().alerts[alert_key]
         assert leader().severities[alert_key] == "critical"
-        assert 'set raft-profile = "wan" on all members' in leader().steps[alert_key]
+        assert 'set raft-profile = "wan" on all members' in leader().advice[alert_key]
         for name, daemon in cluster.daemons.items():
             await cluster.kill(daemon)
-            daemon.profile = "wan"
+            daemon.timing_profile = "wan"
             await cluster.open(name)
         await trio.sleep(20)
         lease_losses = leader().leases.count(None)
@@ -131,7 +135,7 @@ async def test_frequent_elections_raise_an_alert_that_recommends_the_wan_profile
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     """There is a leader at most moments, but none that could write."""
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         cluster.latency_s = 0.5
         for daemon in cluster.daemons.values():
             daemon.member.node.transport.hang_up_all()
@@ -139,29 +143,29 @@ async def test_frequent_elections_raise_an_alert_that_recommends_the_wan_profile
         for daemon in cluster.daemons.values():
             alert_key = "raft-slow", daemon.name
             assert "elections within 30 s" in daemon.alerts[alert_key]
-            assert 'set raft-profile = "wan" on all members' in daemon.steps[alert_key]
+            assert 'set raft-profile = "wan" on all members' in daemon.advice[alert_key]
         cluster.latency_s = 0.0
         for daemon in cluster.daemons.values():
             daemon.member.node.transport.hang_up_all()
         await trio.sleep(40)
-        assert not a.alerts
+        assert not daemon_a.alerts
 
 
 async def test_advice_does_not_suggest_starting_a_member_that_others_can_reach(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
-        b = cluster.daemons["b"]
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
+        daemon_b = cluster.daemons["b"]
         cluster.partitioned_pair = frozenset(("a", "b"))
-        a.member.node.transport.disconnect("b")
+        daemon_a.member.node.transport.disconnect("b")
         await trio.sleep(12)
         alert_key = "raft-silent", "b"
-        assert a.steps[alert_key] == (
+        assert daemon_a.advice[alert_key] == (
             "fix the network between b and a; b is running and still connected to c"
         )
-        await cluster.kill(b)
+        await cluster.kill(daemon_b)
         await trio.sleep(5)
-        assert a.steps[alert_key].startswith(
+        assert daemon_a.advice[alert_key].startswith(
             "start b, or fix the network between it and a; only if"
         )
 
@@ -169,15 +173,15 @@ async def test_advice_does_not_suggest_starting_a_member_that_others_can_reach(
 async def test_leader_without_a_quorum_does_not_claim_that_the_others_have_one(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await cluster.kill(cluster.daemons["c"])
         await trio.sleep(12.5)
         alert_key = "raft-no-reserve", "cluster"
-        text_before = a.alerts[alert_key]
+        text_before = daemon_a.alerts[alert_key]
         await cluster.kill(cluster.daemons["b"])
         for _ in range(50):
             await trio.sleep(0.1)
-            assert a.alerts.get(alert_key, text_before) == text_before
+            assert daemon_a.alerts.get(alert_key, text_before) == text_before
 
 
 def test_advice_omits_the_wan_profile_if_it_is_already_set() -> None:
@@ -188,27 +192,27 @@ def test_advice_omits_the_wan_profile_if_it_is_already_set() -> None:
 async def test_no_leader_advice_warns_if_a_peer_belongs_to_another_cluster(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         for name in ("b", "c"):
             await cluster.kill(cluster.daemons[name])
             cluster.daemons[name].directory.rename(tmp_path / f"{name}.old")
         await cluster.open("b", bootstrap=True)
         await trio.sleep(10)
-        assert "belongs to cluster" in a.alerts["raft-no-leader", "a"]
-        assert a.steps["raft-no-leader", "a"].startswith(
+        assert "belongs to cluster" in daemon_a.alerts["raft-no-leader", "a"]
+        assert daemon_a.advice["raft-no-leader", "a"].startswith(
             "if b was recovered with dnslb raft recover, stop a, move its state directory away"
         )
-        assert a.steps["raft-refused", "b"] == alert_text.OTHER_CLUSTER_STEP
+        assert daemon_a.advice["raft-refused", "b"] == alert_text.OTHER_CLUSTER_STEP
 
 
 async def test_no_leader_alert_states_a_shared_cause_once(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         for name in ("b", "c"):
             await cluster.kill(cluster.daemons[name])
         await trio.sleep(10)
-        assert a.alerts["raft-no-leader", "a"] == (
+        assert daemon_a.alerts["raft-no-leader", "a"] == (
             "a cannot find a leader, so it cannot update DNS. Only 1 of 3 voters is reachable "
             "(quorum 2); b at b:1 and c at c:1 cannot be reached (connection refused)"
         )
@@ -231,6 +235,6 @@ async def test_stalled_leader_does_not_report_healthy_members_as_unresponsive(
 async def test_adding_an_unreachable_member_advises_starting_it(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b") as (_, a):
+    async with raft_cluster(tmp_path, "b") as (_, daemon_a):
         with pytest.raises(CommandRefused, match=r"refused\); start dnslb on d first"):
-            await a.raft("add_voter", "d", "d:1", "0")
+            await daemon_a.run_raft_command("add_voter", "d", "d:1", "0")

@@ -75,7 +75,7 @@ from dnslb.model.election.cluster import ClusterCommand, ClusterReply
 from dnslb.model.operator_commands import Command
 from dnslb.model.state.stored_state import RecordAutoChecks
 
-MEMBERS = RaftConfiguration("c1", 7, (RaftServer("a", "a:1", "voter", "ab"),))
+RAFT_CONFIGURATION = RaftConfiguration("c1", 7, (RaftServer("a", "a:1", "voter", "ab"),))
 RAFT_SAMPLES: list[tuple[Message, bytes]] = [
     (
         AppendEntries(3, 4, 0.5, 5, 6, 7, 2, (RaftEntry(b"\x00\x01x", 8, 3),)),
@@ -85,7 +85,7 @@ RAFT_SAMPLES: list[tuple[Message, bytes]] = [
         ),
     ),
     (
-        InstallSnapshot(3, 4, 0.5, 5, 6, 2, MEMBERS, 2, 9, 8, 0, b"state"),
+        InstallSnapshot(3, 4, 0.5, 5, 6, 2, RAFT_CONFIGURATION, 2, 9, 8, 0, b"state"),
         (
             b"\x9d\xa5chunk\x03\x04\xcb?\xe0\x00\x00\x00\x00\x00\x00\x05\x06\x02\x83\xaacluster_i"
             b"d\xa2c1\xa5epoch\x07\xa7members\x91\x84\xa2id\xa1a\xa7address\xa3a:1\xa8suffrage"
@@ -168,7 +168,7 @@ PEER_MESSAGE_SAMPLES: list[tuple[PeerMessage, bytes]] = [
     ),
     (LeaderReply(2, None, None, None, "no", True), b"\x97\xa8answered\x02\xc0\xc0\xc0\xa2no\xc3"),
 ]
-STORED_ROWS: dict[str, list[tuple[object, ...]]] = {
+STORED_ROWS_BY_TABLE: dict[str, list[tuple[object, ...]]] = {
     "log": [
         (1, 0, b"\x01", 961415784),
         (
@@ -208,21 +208,21 @@ STORED_ROWS: dict[str, list[tuple[object, ...]]] = {
     "accepted": [("b", "cd", "34", 28130600)],
 }
 
-LOST_MEMBER = ("www", "192.0.2.1")
-CHANGES = (
+LB_ADDRESS_KEY = ("www", "192.0.2.1")
+STATE_CHANGES = (
     RecordMarkers(("z",)),
     DecisionStep(
         *(5.0, 1.5, 2, 0.5, True, 3),
-        lost={LOST_MEMBER: 4.0},
+        lost={LB_ADDRESS_KEY: 4.0},
         places={"z": "p"},
-        kept_out={LOST_MEMBER: True},
+        kept_out={LB_ADDRESS_KEY: True},
     ),
     CommandPart(1, 2, b"x"),
     RecordAutoChecks(
         {"www": StoredAutoCheck(AutoCheck("https", 443, 404, "x"), ("192.0.2.1",)), "api": None}
     ),
 )
-COMMAND = (
+ENCODED_COMMAND = (
     b"\x93\xa2n1\xcb@\x1c\x00\x00\x00\x00\x00\x00\x94\x92\xa7markers\x81\xa5zones\x91\xa1"
     b"z\x92\xa7decided\x9e\xcb@\x14\x00\x00\x00\x00\x00\x00\xcb?\xf8\x00\x00\x00\x00\x00"
     b"\x00\x02\xcb?\xe0\x00\x00\x00\x00\x00\x00\xc3\x03\x80\x80\x80\x80\x81\x92\xa3www\xa9"
@@ -233,46 +233,46 @@ COMMAND = (
 )
 
 
-@pytest.mark.parametrize(("message", "data"), RAFT_SAMPLES)
-def test_raft_message_encoding_is_stable(message: Message, data: bytes) -> None:
-    assert messages.to_bytes(message) == data
-    assert messages.from_bytes(data) == message
+@pytest.mark.parametrize(("message", "wire_bytes"), RAFT_SAMPLES)
+def test_raft_message_encoding_is_stable(message: Message, wire_bytes: bytes) -> None:
+    assert messages.to_bytes(message) == wire_bytes
+    assert messages.from_bytes(wire_bytes) == message
 
 
-@pytest.mark.parametrize(("greeting", "data"), GREETING_SAMPLES)
-def test_greeting_encoding_is_stable(greeting: Greeting | RunCheck, data: bytes) -> None:
-    assert encode_greeting_frame(greeting) == data
+@pytest.mark.parametrize(("greeting", "wire_bytes"), GREETING_SAMPLES)
+def test_greeting_encoding_is_stable(greeting: Greeting | RunCheck, wire_bytes: bytes) -> None:
+    assert encode_greeting_frame(greeting) == wire_bytes
 
 
-@pytest.mark.parametrize(("message", "data"), PEER_MESSAGE_SAMPLES)
-def test_non_raft_peer_message_encoding_is_stable(message: PeerMessage, data: bytes) -> None:
-    assert peer_messages.to_bytes(message) == data
-    assert peer_messages.from_bytes(data) == message
+@pytest.mark.parametrize(("message", "wire_bytes"), PEER_MESSAGE_SAMPLES)
+def test_non_raft_peer_message_encoding_is_stable(message: PeerMessage, wire_bytes: bytes) -> None:
+    assert peer_messages.to_bytes(message) == wire_bytes
+    assert peer_messages.from_bytes(wire_bytes) == message
 
 
 def test_a_command_of_an_older_member_is_understood() -> None:
-    data = (
+    wire_bytes = (
         b"\x94\xabask-command\x02\x88\xa4kind\xa4drop\xa8subjects\x91\xa2h1\xa2by\xa3eve\xa6r"
         b"eason\xa0\xa2lb\xc0\xacexpires_wall\xc0\xa6insist\xc2\xa6delete\xc2\xcb?\xf8\x00"
         b"\x00\x00\x00\x00\x00"
     )
-    assert peer_messages.from_bytes(data) == OperatorCommandRequest(
+    assert peer_messages.from_bytes(wire_bytes) == OperatorCommandRequest(
         2, Command("drop", ("h1",), "eve"), 1.5
     )
 
 
 def test_every_message_type_has_an_encoding_sample() -> None:
-    for kinds, samples in (
+    for message_union, samples in (
         (Message, RAFT_SAMPLES),
         (Greeting | RunCheck, GREETING_SAMPLES),
         (PeerMessage, PEER_MESSAGE_SAMPLES),
     ):
-        assert set(get_args(kinds)) == {type(sample) for sample, _ in samples}
+        assert set(get_args(message_union)) == {type(sample) for sample, _ in samples}
 
 
 def test_state_machine_command_encoding_is_stable() -> None:
-    assert state_machine.to_bytes(CHANGES, proposer="n1", now_wall=7.0) == COMMAND
-    assert state_machine.from_bytes(COMMAND) == ("n1", 7.0, CHANGES)
+    assert state_machine.to_bytes(STATE_CHANGES, proposer="n1", now_wall=7.0) == ENCODED_COMMAND
+    assert state_machine.from_bytes(ENCODED_COMMAND) == ("n1", 7.0, STATE_CHANGES)
 
 
 def test_sqlite_store_format_is_stable(tmp_path: Path) -> None:
@@ -283,11 +283,11 @@ def test_sqlite_store_format_is_stable(tmp_path: Path) -> None:
             rewrite_from=1,
             entries=(
                 RaftEntry(b"\x01", 1, 0),
-                bootstrap_entry(MEMBERS),
+                bootstrap_entry(RAFT_CONFIGURATION),
                 RaftEntry(b"\x00\x01x", 3, 4),
             ),
             hard_state=HardState(4, "b", 2, 0.5, "c1"),
-            snapshot=RaftSnapshot(2, 0, MEMBERS, 2, b"state"),
+            snapshot=RaftSnapshot(2, 0, RAFT_CONFIGURATION, 2, b"state"),
             incarnation="ab",
             run_ids=("12",),
             accepted_runs={"b": AcceptedRun("cd", "34")},
@@ -300,4 +300,4 @@ def test_sqlite_store_format_is_stable(tmp_path: Path) -> None:
             for table in ("log", "facts", "snapshot", "runs", "accepted")
         }
     database.close()
-    assert rows_by_table == STORED_ROWS
+    assert rows_by_table == STORED_ROWS_BY_TABLE

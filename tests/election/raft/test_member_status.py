@@ -27,47 +27,49 @@ Clock = trio.testing.MockClock
 async def test_every_member_shows_the_reachability_and_lag_of_all_members(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
-        b = cluster.daemons["b"]
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
+        daemon_b = cluster.daemons["b"]
         await trio.sleep(1.5)
 
         def reachability_and_lag(daemon: RaftDaemon, name: str) -> tuple[bool | None, int | None]:
             member = next(m for m in daemon.member.view().members if m.id == name)
             return member.reached, member.lag
 
-        assert [reachability_and_lag(b, name) for name in "abc"] == [
+        assert [reachability_and_lag(daemon_b, name) for name in "abc"] == [
             (True, None),
             (True, 0),
             (True, 0),
         ]
-        last_contact_s = next(m for m in b.member.view().members if m.id == "c").last_contact_s
+        last_contact_s = next(
+            m for m in daemon_b.member.view().members if m.id == "c"
+        ).last_contact_s
         assert last_contact_s is not None
         assert last_contact_s < 2
         await cluster.kill(cluster.daemons["c"])
         await trio.sleep(1.0)
-        assert reachability_and_lag(a, "c")[0], "an election takes longer than this"
+        assert reachability_and_lag(daemon_a, "c")[0], "an election takes longer than this"
         await trio.sleep(2.0)
-        for daemon in (a, b):
+        for daemon in (daemon_a, daemon_b):
             assert reachability_and_lag(daemon, "c")[0] is False
-        await cluster.kill(a)
+        await cluster.kill(daemon_a)
         await trio.sleep(5.0)
-        assert b.member.view().leader is None
-        assert [reachability_and_lag(b, name)[0] for name in "abc"] == [False, True, False]
+        assert daemon_b.member.view().leader is None
+        assert [reachability_and_lag(daemon_b, name)[0] for name in "abc"] == [False, True, False]
 
 
 async def test_peer_with_an_open_but_silent_connection_is_not_shown_as_reachable(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A process that was stopped keeps its streams, and nothing comes from them."""
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
-        b = cluster.daemons["b"]
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
+        daemon_b = cluster.daemons["b"]
         await trio.sleep(1.5)
         await cluster.kill(cluster.daemons["c"])
-        monkeypatch.setattr(a.member.node.transport, "send", lambda *frame: None)
+        monkeypatch.setattr(daemon_a.member.node.transport, "send", lambda *frame: None)
         await trio.sleep(8.0)
-        assert b.member.view().leader is None
-        assert "a" in b.member.node.transport.peers
-        reachability = {member.id: member.reached for member in b.member.view().members}
+        assert daemon_b.member.view().leader is None
+        assert "a" in daemon_b.member.node.transport.peers
+        reachability = {member.id: member.reached for member in daemon_b.member.view().members}
         assert reachability == {"a": None, "b": True, "c": False}
 
 
@@ -75,13 +77,13 @@ async def test_without_a_leader_responding_peers_are_shown_as_reachable(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c", "d", "e") as (cluster, _):
-        b = cluster.daemons["b"]
+        daemon_b = cluster.daemons["b"]
         await trio.sleep(1.5)
         for name in "cde":
             await cluster.kill(cluster.daemons[name])
         await trio.sleep(8.0)
-        assert b.member.view().leader is None
-        reachability = {member.id: member.reached for member in b.member.view().members}
+        assert daemon_b.member.view().leader is None
+        reachability = {member.id: member.reached for member in daemon_b.member.view().members}
         assert reachability == {"a": True, "b": True, "c": False, "d": False, "e": False}
 
 
@@ -89,53 +91,59 @@ async def test_without_a_progress_report_from_the_leader_direct_contact_is_shown
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, _):
-        b = cluster.daemons["b"]
+        daemon_b = cluster.daemons["b"]
         await trio.sleep(1.5)
-        contacts = b.member.status.liveness
-        assert contacts.contact_of("c").lag == 0
-        contacts.receive("c", ClusterProgressMessage(9, (MemberProgress("c", 60.0, 1, False),)))
-        assert contacts.contact_of("c") == PeerContact(is_reachable=True), "c does not lead"
+        liveness = daemon_b.member.status.liveness
+        assert liveness.contact_of("c").lag == 0
+        liveness.receive("c", ClusterProgressMessage(9, (MemberProgress("c", 60.0, 1, False),)))
+        assert liveness.contact_of("c") == PeerContact(is_reachable=True), "c does not lead"
         await trio.sleep(1.5)
-        assert contacts.contact_of("c").lag == 0
-        contacts._progress_at -= REPORT_AGE_S_MAX
-        assert contacts.contact_of("c") == PeerContact(is_reachable=True), (
+        assert liveness.contact_of("c").lag == 0
+        liveness._progress_at -= REPORT_AGE_S_MAX
+        assert liveness.contact_of("c") == PeerContact(is_reachable=True), (
             "its word is old, and c speaks to b, too"
         )
 
 
 @pytest.mark.parametrize("age_s", [-1.0, math.nan, math.inf])
 def test_progress_message_with_an_invalid_age_is_rejected(age_s: float) -> None:
-    data = peer_messages.to_bytes(ClusterProgressMessage(1, (MemberProgress("a", age_s, 1, True),)))
+    wire_bytes = peer_messages.to_bytes(
+        ClusterProgressMessage(1, (MemberProgress("a", age_s, 1, True),))
+    )
     with pytest.raises(InvalidValue):
-        peer_messages.from_bytes(data)
+        peer_messages.from_bytes(wire_bytes)
 
 
 async def test_disconnected_followers_raise_a_zero_failure_tolerance_alert(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         alert_key = "raft-no-reserve", "cluster"
         await trio.sleep(15.0)
-        assert alert_key not in a.alerts
+        assert alert_key not in daemon_a.alerts
         cluster.undialable_names |= {"b", "c"}
         cluster.daemons["b"].member.node.transport.disconnect("c")
         await trio.sleep(5.0)
-        assert alert_key not in a.alerts, "a restart takes as long"
+        assert alert_key not in daemon_a.alerts, "a restart takes as long"
         await trio.sleep(10.0)
-        assert "If a fails, the cluster loses its quorum (2 of 3 voters)" in a.alerts[alert_key]
-        assert a.alerts[alert_key].startswith("failure tolerance 0: b is unreachable from c. ")
+        assert (
+            "If a fails, the cluster loses its quorum (2 of 3 voters)" in daemon_a.alerts[alert_key]
+        )
+        assert daemon_a.alerts[alert_key].startswith(
+            "failure tolerance 0: b is unreachable from c. "
+        )
         cluster.undialable_names.clear()
         await trio.sleep(5.0)
-        assert alert_key not in a.alerts
+        assert alert_key not in daemon_a.alerts
         await cluster.kill(cluster.daemons["c"])
         await trio.sleep(15.0)
-        assert a.alerts[alert_key].startswith(
+        assert daemon_a.alerts[alert_key].startswith(
             "failure tolerance 0: c is unreachable from a and b. If a or b fails"
         )
 
 
 @pytest.mark.parametrize(
-    ("voters", "broken_links", "expected"),
+    ("voters", "broken_links", "expected_voters"),
     [
         ("a", "", "a"),
         ("ab", "", "ab"),
@@ -152,10 +160,11 @@ async def test_disconnected_followers_raise_a_zero_failure_tolerance_alert(
     ],
 )
 def test_irreplaceable_voters_are_derived_from_pairwise_connectivity(
-    voters: str, broken_links: str, expected: str
+    voters: str, broken_links: str, expected_voters: str
 ) -> None:
     assert (
-        "".join(irreplaceable_voters(voters, [*map(frozenset, broken_links.split())])) == expected
+        "".join(irreplaceable_voters(voters, [*map(frozenset, broken_links.split())]))
+        == expected_voters
     )
 
 
@@ -169,15 +178,15 @@ def test_pair_is_disconnected_if_either_side_reports_it_but_not_without_reports(
 async def test_new_member_has_time_to_respond_before_it_is_reported(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(60)
-        node = a.member.node
+        node = daemon_a.member.node
         await node.propose_configuration(
             node.member.configuration.with_member(RaftServer("d", "d:1", "nonvoter", "dd"))
         )
         await trio.sleep(3)
-        assert ("raft-silent", "d") not in a.alerts
-        for daemon in (a, cluster.daemons["b"]):
+        assert ("raft-silent", "d") not in daemon_a.alerts
+        for daemon in (daemon_a, cluster.daemons["b"]):
             assert next(m for m in daemon.member.view().members if m.id == "d").lag is None
         await trio.sleep(10)
-        assert ("raft-silent", "d") in a.alerts
+        assert ("raft-silent", "d") in daemon_a.alerts

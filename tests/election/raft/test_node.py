@@ -34,7 +34,7 @@ async def test_members_join_replicate_and_survive_a_leader_failure(autojump_cloc
         await successor.node.propose(b"two")
         restarted_node = await cluster.start("a")
         await trio.sleep(1)
-        assert restarted_node.state_machine.lines == [b"one", b"two"]
+        assert restarted_node.state_machine.applied_commands == [b"one", b"two"]
         assert (restarted_node.member.role, restarted_node.member.leader) == (
             "follower",
             successor.id,
@@ -47,7 +47,9 @@ async def test_concurrent_proposals_cost_one_sync_per_member(autojump_clock: Clo
         assert node is not None
         await trio.sleep(1)
         stores = [running_node.store for running_node in cluster.nodes.values()]
-        batches_before = [len(store.batches) for store in stores if isinstance(store, MemoryStore)]
+        old_batch_counts = [
+            len(store.batches) for store in stores if isinstance(store, MemoryStore)
+        ]
         indexes = set[int]()
 
         async def propose(i: int) -> None:
@@ -56,40 +58,42 @@ async def test_concurrent_proposals_cost_one_sync_per_member(autojump_clock: Clo
         async with trio.open_nursery() as nursery:
             for i in range(100):
                 nursery.start_soon(propose, i)
-        batches_after = [len(store.batches) for store in stores if isinstance(store, MemoryStore)]
-        assert batches_after == [count + 1 for count in batches_before]
+        new_batch_counts = [
+            len(store.batches) for store in stores if isinstance(store, MemoryStore)
+        ]
+        assert new_batch_counts == [count + 1 for count in old_batch_counts]
         assert len(indexes) == 100
-        assert sorted(map(int, leader.state_machine.lines)) == list(range(100))
+        assert sorted(map(int, leader.state_machine.applied_commands)) == list(range(100))
 
 
 async def test_concurrent_proposals_are_refused_individually(autojump_clock: Clock) -> None:
     async with node_cluster("b", "c") as (_, leader):
         node = leader.node
         assert node is not None
-        refusals = dict[bytes, str]()
+        refusals_by_command = dict[bytes, str]()
 
-        async def propose(data: bytes) -> None:
+        async def propose(command: bytes) -> None:
             try:
-                await node.propose(data)
+                await node.propose(command)
             except CommandRefused as error:
-                refusals[data] = str(error)
+                refusals_by_command[command] = str(error)
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(propose, b"good")
             nursery.start_soon(propose, bytes(COMMAND_BYTES_MAX))
-        assert list(refusals) == [bytes(COMMAND_BYTES_MAX)]
+        assert list(refusals_by_command) == [bytes(COMMAND_BYTES_MAX)]
         leader.member.transfer.freeze_reason = "Not now."
         async with trio.open_nursery() as nursery:
-            for data in (b"x", b"y"):
-                nursery.start_soon(propose, data)
-        assert (refusals[b"x"], refusals[b"y"]) == ("Not now.", "Not now.")
+            for command in (b"x", b"y"):
+                nursery.start_soon(propose, command)
+        assert (refusals_by_command[b"x"], refusals_by_command[b"y"]) == ("Not now.", "Not now.")
         leader.member.transfer.freeze_reason = None
         # Enough wait for everybody's patience: the next one is told at once.
         async with trio.open_nursery() as nursery:
             for i in range(PENDING_MAX + 1):
                 nursery.start_soon(propose, b"%d" % i)
-        [sentence] = (text for data, text in refusals.items() if data.isdigit())
-        assert sentence == "1024 commands are already pending; try again later."
+        [refusal] = (text for command, text in refusals_by_command.items() if command.isdigit())
+        assert refusal == "1024 commands are already pending; try again later."
 
 
 async def test_a_leader_that_stops_is_succeeded_within_an_election_and_a_lease(
@@ -115,7 +119,7 @@ async def test_membership_and_state_survive_a_full_cluster_restart(autojump_cloc
             await cluster.start(member_id)
         new_leader = await cluster.wait_leader()
         assert new_leader.member.configuration.voters == {"a", "b", "c"}
-        assert new_leader.state_machine.lines == [b"kept"]
+        assert new_leader.state_machine.applied_commands == [b"kept"]
 
 
 async def test_leader_without_quorum_steps_down_and_fails_verification(
@@ -156,7 +160,7 @@ async def test_full_disk_stops_the_node_and_the_others_elect_a_new_leader(
         with pytest.raises(StoreError):
             await leader.node.propose(b"x")
         successor = await cluster.wait_leader(ignore="a")
-        assert successor.state_machine.lines == []
+        assert successor.state_machine.applied_commands == []
         assert isinstance(leader.error, BaseExceptionGroup)
 
 
@@ -166,13 +170,13 @@ async def test_a_wall_clock_that_is_set_drops_the_lease(autojump_clock: Clock) -
         lease = leader.member.lease()
         assert lease is not None
         leader.clock.jump_wall(3600)
-        losses_before = leader.lost_leases
+        losses_before = leader.lost_lease_count
         await trio.sleep(LAN_TIMINGS.heartbeat_s + 0.01)
-        assert leader.lost_leases == losses_before + 1
+        assert leader.lost_lease_count == losses_before + 1
         assert leader.member.lease() is not None
         leader.clock.jump_wall(0.5)
         await trio.sleep(1)
-        assert leader.lost_leases == losses_before + 1
+        assert leader.lost_lease_count == losses_before + 1
 
 
 async def test_removed_member_is_disconnected(autojump_clock: Clock) -> None:
@@ -208,8 +212,8 @@ async def test_member_that_lost_its_directory_is_refused_until_it_is_readded(
         assert cluster.nodes["c"].role() == "waiting"
         assert leader.node is not None
         await leader.node.propose_configuration(leader.member.configuration.without("c"))
-        entry = RaftServer("c", "c:1", "voter", "ee")
-        await leader.node.propose_configuration(leader.member.configuration.with_member(entry))
+        server = RaftServer("c", "c:1", "voter", "ee")
+        await leader.node.propose_configuration(leader.member.configuration.with_member(server))
         await trio.sleep(2)
         assert cluster.nodes["c"].role() == "follower"
 
@@ -243,16 +247,16 @@ async def test_node_waiting_to_be_added_starts_no_election(autojump_clock: Clock
 def test_only_an_unused_state_directory_can_bootstrap_a_cluster() -> None:
     store = MemoryStore("aa")
     log = RaftLog(store)
-    values = {"member_id": "a", "address": "a:1", "cluster_id": "c1"}
-    assert bootstrap_cluster(log, epoch=7, **values)
-    assert not bootstrap_cluster(log, epoch=8, **values)
+    bootstrap_options = {"member_id": "a", "address": "a:1", "cluster_id": "c1"}
+    assert bootstrap_cluster(log, epoch=7, **bootstrap_options)
+    assert not bootstrap_cluster(log, epoch=8, **bootstrap_options)
     reloaded_log = RaftLog(store)
     assert reloaded_log.hard_state.cluster_id == "c1"
     assert reloaded_log.configuration.epoch == 7
-    assert not bootstrap_cluster(reloaded_log, epoch=8, **values)
+    assert not bootstrap_cluster(reloaded_log, epoch=8, **bootstrap_options)
     log_with_vote = RaftLog(MemoryStore("bb"))
     log_with_vote.set_term(3, "x")
-    assert not bootstrap_cluster(log_with_vote, epoch=8, **values)
+    assert not bootstrap_cluster(log_with_vote, epoch=8, **bootstrap_options)
 
 
 async def test_node_with_a_sqlite_store_keeps_its_state_across_a_restart(
@@ -264,8 +268,8 @@ async def test_node_with_a_sqlite_store_keeps_its_state_across_a_restart(
         await cluster.start("a", bootstrap=True)
         leader = await cluster.wait_leader()
         assert leader.node is not None
-        for line in (b"one", b"two"):
-            await leader.node.propose(line)
+        for command in (b"one", b"two"):
+            await leader.node.propose(command)
         leader.node.take_snapshot()
         await leader.node.propose(b"three")
         await cluster.stop("a")
@@ -273,6 +277,6 @@ async def test_node_with_a_sqlite_store_keeps_its_state_across_a_restart(
         cluster.nodes["a"] = replace(leader, store=SqliteStore(tmp_path))
         restarted_node = await cluster.start("a")
         await cluster.wait_leader()
-        assert restarted_node.state_machine.lines == [b"one", b"two", b"three"]
+        assert restarted_node.state_machine.applied_commands == [b"one", b"two", b"three"]
         nursery.cancel_scope.cancel()
         restarted_node.store.close()

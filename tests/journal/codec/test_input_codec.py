@@ -156,7 +156,7 @@ EVENTS = (
 )
 def test_event_survives_encoding_round_trip(event) -> None:
     assert is_dataclass(event)
-    reader = EventReader(lambda zone, id_: PLAN)
+    reader = EventReader(lambda zone, plan_id: PLAN)
     lines = [from_bytes(to_bytes(line)) for line in EventWriter().encode_event(event, NOW)]
     *_, last_event = (reader.decode(line) for line in lines)
     assert last_event == event
@@ -168,7 +168,7 @@ def test_examples_cover_every_event_type() -> None:
 
 
 @pytest.mark.parametrize(
-    ("kind", "field_names"),
+    ("encoded_class", "field_names"),
     [
         (
             Report,
@@ -194,24 +194,24 @@ def test_examples_cover_every_event_type() -> None:
         ),
     ],
 )
-def test_codec_covers_every_field_of_manually_encoded_classes(kind, field_names) -> None:
+def test_codec_covers_every_field_of_manually_encoded_classes(encoded_class, field_names) -> None:
     """`journal/codec/input_codec.py` writes these field by field."""
-    assert [field.name for field in fields(kind)] == field_names.split()
+    assert [field.name for field in fields(encoded_class)] == field_names.split()
 
 
 def test_changed_state_is_written_as_delta_and_read_back_complete() -> None:
-    writer, reader = EventWriter(), EventReader(lambda zone, id_: PLAN)
+    writer, reader = EventWriter(), EventReader(lambda zone, plan_id: PLAN)
     owned_rrsets = {
         RRsetKey(f"w{i}.example.org", "A"): OwnedRRset(ZONE, 60, ("192.0.2.1",)) for i in range(50)
     }
-    lengths = []
+    line_lengths = []
     for i in range(3):
         owned_rrsets = {k: o for k, o in owned_rrsets.items() if k.name != f"w{i}.example.org"}
         owned_rrsets[KEY] = OwnedRRset(ZONE, 60 + i, ("192.0.2.2",))
         state = StoredState().apply(RecordDecisions(owned_rrsets, GuardMemory()))
         (line,) = writer.encode_event(events_and_actions.StateLoaded(state, 0.0), NOW)
-        lengths.append(len(to_bytes(line)))
+        line_lengths.append(len(to_bytes(line)))
         assert reader.decode(from_bytes(to_bytes(line))) == events_and_actions.StateLoaded(
             state, 0.0
         )
-    assert lengths[1] < lengths[0] / 3
+    assert line_lengths[1] < line_lengths[0] / 3

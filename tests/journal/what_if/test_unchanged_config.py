@@ -19,10 +19,10 @@ from dnslb.model.dns.records import Change, RRset, RRsetKey
 from dnslb.model.views.status import ChangeView
 from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.controller_sim import ControllerSim, balancer, settings
-from tests.journal.recorded import MemberPair, record
+from tests.journal.recorded import MemberPair, attach_recorder
 
 NAMES = [f"w{i}.example.org" for i in range(1, 5)]
-HOSTS = {name: [f"192.0.2.{name[1]}{i}" for i in (1, 2, 3)] for name in NAMES}
+HOSTS_BY_NAME = {name: [f"192.0.2.{name[1]}{i}" for i in (1, 2, 3)] for name in NAMES}
 KEY = RRsetKey(NAMES[0], "A")
 
 
@@ -40,27 +40,28 @@ def compare_replay(directory, settings) -> list[ChangeComparison]:
 def test_each_member_replays_the_changes_of_all_leaders(tmp_path) -> None:
     rng = random.Random(6)
     pair = MemberPair(
-        tmp_path, settings(*(balancer(name, *HOSTS[name]) for name in NAMES), digest="all alike")
+        tmp_path,
+        settings(*(balancer(name, *HOSTS_BY_NAME[name]) for name in NAMES), digest="all alike"),
     )
-    votes = {host: "up" for name in NAMES for host in HOSTS[name]}
+    votes = {host: "up" for name in NAMES for host in HOSTS_BY_NAME[name]}
     pair.vote_all(votes)
     pair.wait(10)
     for _ in range(20):
         votes |= dict.fromkeys(rng.sample([*votes], 2), rng.choice(["up", "down"]))
         if rng.random() < 0.3:
-            pair.leader.lose_responses(landed=True)
+            pair.leader.lose_responses(is_applied=True)
         pair.vote_all(votes)
         pair.wait(rng.randrange(20))
         if rng.random() < 0.3:
             pair.change_leader()
     pair.wait(10)
     for member in ("a", "b"):
-        rows = compare_replay(tmp_path / member, pair.leader.settings)
-        assert len(rows) > 10
-        assert [row for row in rows if row.delay_s is None] == []
+        comparisons = compare_replay(tmp_path / member, pair.leader.settings)
+        assert len(comparisons) > 10
+        assert [row for row in comparisons if row.delay_s is None] == []
 
 
-def with_header(name):
+def secret_header_options(name):
     return {"http": HttpOptions(headers=(("X-Key", SourcedValue(f"env:{name}", "secret")),))}
 
 
@@ -72,8 +73,8 @@ def with_header(name):
         (lambda name: {"host_header": name}, {"interval_s": 5.0}),
         (lambda name: {"host_header": name}, {"host_header": "new.example.org", "rise": 3}),
         (lambda name: {"expect": (200, 200 + NAMES.index(name))}, {"interval_s": 5.0}),
-        (with_header, {}),
-        (with_header, {"interval_s": 5.0}),
+        (secret_header_options, {}),
+        (secret_header_options, {"interval_s": 5.0}),
     ],
     ids=["host", "host, interval", "new host", "expect", "secret", "secret, interval"],
 )
@@ -91,7 +92,7 @@ def test_checks_that_share_a_url_keep_their_own_votes(
         return settings(*(balancer(name, *checks(name)) for name in NAMES[:2]))
 
     sim = ControllerSim(settings_with({}))
-    record(sim, tmp_path, "0").start()
+    attach_recorder(sim, tmp_path, "0").start()
     sim.vote_all("up")
     sim.wait(30)
     monitors, failed_monitor = (
@@ -102,17 +103,19 @@ def test_checks_that_share_a_url_keep_their_own_votes(
     for agent in sim.settings.agents:
         sim.feed(ReportArrived(Report(agent, monitors, votes, sim.now.mono, sim.now.wall)))
     sim.wait(5, keep_fresh=False)
-    rows = compare_replay(tmp_path, settings_with(changed_options))
-    assert [(row.key.name, row.after) for row in rows if row.before] == [(failing_name, hosts[1:])]
-    assert [row for row in rows if row.delay_s is None] == []
+    comparisons = compare_replay(tmp_path, settings_with(changed_options))
+    assert [(row.key.name, row.after) for row in comparisons if row.before] == [
+        (failing_name, hosts[1:])
+    ]
+    assert [row for row in comparisons if row.delay_s is None] == []
 
 
 def test_gaps_in_journal_are_not_compared(tmp_path) -> None:
-    sim = ControllerSim(settings(balancer(NAMES[0], *HOSTS[NAMES[0]])))
-    record(sim, tmp_path, "0").start()
+    sim = ControllerSim(settings(balancer(NAMES[0], *HOSTS_BY_NAME[NAMES[0]])))
+    attach_recorder(sim, tmp_path, "0").start()
     sim.vote_all("up")
     sim.wait(30)
-    sim.controller.is_lost = True
+    sim.controller.drops_records = True
     sim.wait(1)
     sim.vote_all({"192.0.2.11": "down"})
     sim.wait(20)
@@ -126,14 +129,14 @@ def test_gaps_in_journal_are_not_compared(tmp_path) -> None:
         JournalArchive(tmp_path).status_at(sim.now.wall - 70)
 
 
-@pytest.mark.parametrize("drift", ["restore", "report"])
-def test_manual_dns_edit_is_reproduced_in_replay(tmp_path, drift) -> None:
+@pytest.mark.parametrize("drift_policy", ["restore", "report"])
+def test_manual_dns_edit_is_reproduced_in_replay(tmp_path, drift_policy) -> None:
     """The same configuration repairs it again; another one does so only if its policy
     requires it.
     """
-    name, hosts = NAMES[0], HOSTS[NAMES[0]]
+    name, hosts = NAMES[0], HOSTS_BY_NAME[NAMES[0]]
     sim = ControllerSim(settings(balancer(name, *hosts)))
-    record(sim, tmp_path, "0").start()
+    attach_recorder(sim, tmp_path, "0").start()
     sim.vote_all("up")
     sim.wait(30)
     edits = [((hosts[0], "192.0.2.99"), 60), ((), 60), (tuple(hosts), 3600)]
@@ -141,16 +144,16 @@ def test_manual_dns_edit_is_reproduced_in_replay(tmp_path, drift) -> None:
         sim.publish(name, *values, ttl=ttl)
         sim.wait(400)
         assert set(sim.dns(name)) == set(hosts)
-    drift_settings = settings(balancer(name, *hosts), drift=drift)
+    drift_settings = settings(balancer(name, *hosts), drift=drift_policy)
     _, *restorations = compare_replay(tmp_path, drift_settings)
     assert len(restorations) == len(edits)
-    assert [row.delay_s is None for row in restorations] == [drift == "report"] * len(edits)
+    assert [row.delay_s is None for row in restorations] == [drift_policy == "report"] * len(edits)
 
 
 def test_serial_increment_is_replayed_as_such_and_not_as_a_ttl_edit(tmp_path) -> None:
     name = NAMES[0]
-    sim = ControllerSim(settings(balancer(name, *HOSTS[name])))
-    record(sim, tmp_path, "0").start()
+    sim = ControllerSim(settings(balancer(name, *HOSTS_BY_NAME[name])))
+    attach_recorder(sim, tmp_path, "0").start()
     sim.vote_all("up")
     sim.wait(30)
     sim.serial_decreased = True
@@ -164,14 +167,14 @@ def test_serial_increment_is_replayed_as_such_and_not_as_a_ttl_edit(tmp_path) ->
     assert replayed_change.change == real_change
 
 
-def change(at_wall: float, before: str, after: str) -> ChangeView:
+def make_change(at_wall: float, old_ips: str, new_ips: str) -> ChangeView:
     """Build a change with addresses as letters."""
     return ChangeView(
         "id",
         "example.org",
         KEY,
-        (*before,),
-        (*after,),
+        (*old_ips,),
+        (*new_ips,),
         60,
         "why",
         "health",
@@ -181,8 +184,8 @@ def change(at_wall: float, before: str, after: str) -> ChangeView:
     )
 
 
-def simulated_change(at_wall: float, before: str, after: str) -> SimulatedChange:
-    rrsets = (RRset(KEY, 60, (*addresses,)) for addresses in (before, after))
+def simulated_change(at_wall: float, old_ips: str, new_ips: str) -> SimulatedChange:
+    rrsets = (RRset(KEY, 60, (*addresses,)) for addresses in (old_ips, new_ips))
     return SimulatedChange(at_wall, Change(KEY, *rrsets, "why", "health"))
 
 
@@ -202,8 +205,8 @@ def simulated_change(at_wall: float, before: str, after: str) -> SimulatedChange
 def test_identical_changes_are_paired_by_nearest_time(
     real_changes, replayed_changes, differences
 ) -> None:
-    rows = compare_changes(
-        [change(*args) for args in real_changes],
+    comparisons = compare_changes(
+        [make_change(*args) for args in real_changes],
         [simulated_change(*args) for args in replayed_changes],
     )
-    assert [row.delay_s for row in rows] == differences
+    assert [row.delay_s for row in comparisons] == differences

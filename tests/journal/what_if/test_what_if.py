@@ -15,7 +15,7 @@ from dnslb.journal.files import DIRECTORY
 from dnslb.journal.queries import JournalArchive
 from dnslb.journal.what_if import outage as outage_module, simulated_controller as simulation_module
 from tests.decide.controller_sim import ControllerSim, balancer, settings
-from tests.journal.recorded import record, run_random_faults
+from tests.journal.recorded import attach_recorder, run_random_faults
 
 NAMES = [f"w{i}.example.org" for i in range(1, 5)]
 
@@ -30,7 +30,7 @@ def sim(tmp_path) -> ControllerSim:
     new_sim = ControllerSim(settings(*(balancer(name, *addresses(name)) for name in NAMES)))
     directory = tmp_path / "state" / DIRECTORY
     directory.parent.mkdir()
-    record(new_sim, directory).start()
+    attach_recorder(new_sim, directory).start()
     new_sim.vote_all("up")
     new_sim.wait(60)
     return new_sim
@@ -41,8 +41,8 @@ def run(tmp_path, sim, monkeypatch, capsys):
     """Runs a command on a configuration with these options in each load balancer, as if it were
     called now in that simulation; returns its exit code and what it printed."""
 
-    def run(command, *args: str, options: str = "") -> tuple[int, str]:
-        lbs = [
+    def run_command(command, *args: str, options: str = "") -> tuple[int, str]:
+        tables = [
             f'[lb."{name}"]\nendpoints = {[f"tcp://{a}:80" for a in addresses(name)]}\n{options}\n'
             for name in NAMES
         ]
@@ -50,16 +50,16 @@ def run(tmp_path, sim, monkeypatch, capsys):
         path.write_text(
             'election = "singleton"\ninstance-identifier = "fra-1"\nagents = ["a1", "a2", "a3"]\n'
             "zone-sync-interval-upload = 0\n"
-            f'etcd = ["http://127.0.0.1:1"]\nstate-dir = "{tmp_path / "state"}"\n' + "".join(lbs)
+            f'etcd = ["http://127.0.0.1:1"]\nstate-dir = "{tmp_path / "state"}"\n' + "".join(tables)
         )
         monkeypatch.setattr("time.time", lambda: sim.now.wall)
-        code = command.run(["-cfg", str(path), *args])
-        return code, capsys.readouterr().out
+        exit_code = command.run(["-cfg", str(path), *args])
+        return exit_code, capsys.readouterr().out
 
     logger = logging.getLogger("dnslb")
-    level = logger.level
-    yield run
-    logger.setLevel(level)  # commands silence it, and this process runs other tests, too
+    original_level = logger.level
+    yield run_command
+    logger.setLevel(original_level)  # commands silence it, and this process runs other tests, too
 
 
 def test_replay_with_same_configuration_yields_same_changes(tmp_path, sim, run) -> None:
@@ -72,11 +72,11 @@ def test_replay_with_same_configuration_yields_same_changes(tmp_path, sim, run) 
         > 3
     )
     sim.now = last_sim.now
-    code, text = run(replay, "--since", f"{last_sim.now.wall - began_wall:.0f}s", "--json")
+    exit_code, text = run(replay, "--since", f"{last_sim.now.wall - began_wall:.0f}s", "--json")
     rows = json.loads(text)
     assert len(rows) > 15
     assert [row for row in rows if row["real_at"] is None or row["replayed_at"] is None] == []
-    assert code == 0
+    assert exit_code == 0
 
 
 def test_replay_with_longer_down_after_skips_short_outage(sim, run) -> None:
@@ -84,8 +84,8 @@ def test_replay_with_longer_down_after_skips_short_outage(sim, run) -> None:
     sim.wait(5)
     sim.vote_all("up")
     sim.wait(60)
-    code, text = run(replay, "--since=2m", "--json", options="down-after = 10")
-    assert code == 2
+    exit_code, text = run(replay, "--since=2m", "--json", options="down-after = 10")
+    assert exit_code == 2
     withdrawal = next(
         row for row in json.loads(text) if row["after"] == ["192.0.2.12", "192.0.2.13"]
     )
@@ -101,12 +101,12 @@ def test_missing_journal_is_reported_with_its_directory(run, tmp_path) -> None:
 
 
 def test_simulated_outage_shows_withdrawals_and_held_changes(run) -> None:
-    code, text = run(simulate, "--down", "192.0.2.11")
-    assert code == 2
+    exit_code, text = run(simulate, "--down", "192.0.2.11")
+    assert exit_code == 2
     assert "after 0.05 to 2.05 s  192.0.2.11 would be withdrawn from w1.example.org A; 2" in text
     assert "held" not in text
     down_args = [arg for name in NAMES for a in addresses(name)[:2] for arg in ("--down", a)]
-    code, text = run(simulate, *down_args)
+    exit_code, text = run(simulate, *down_args)
     assert text.count("would be withdrawn") == 3
     assert text.count("\nheld for approval  ") == 1
 
@@ -123,19 +123,19 @@ def test_simulated_time_advances_even_if_deadline_is_always_due(sim, run, monkey
     monkeypatch.setattr(simulation_module, "Controller", RapidWakeController)
     monkeypatch.setattr(outage_module, "OUTAGE_DURATION_S", 0.5)
     monkeypatch.setattr(outage_module, "WARM_UP_S", 0.5)
-    code, _ = run(simulate, "--down", "agent:a1")
-    assert code == 0
+    exit_code, _ = run(simulate, "--down", "agent:a1")
+    assert exit_code == 0
 
 
 def test_simulated_agent_outage_does_not_change_dns(run) -> None:
-    code, text = run(simulate, "--down", "agent:a1", "--down=agent:a2")
-    assert code == 0
+    exit_code, text = run(simulate, "--down", "agent:a1", "--down=agent:a2")
+    assert exit_code == 0
     assert "DNS would not change" in text
     assert "1 of 3 agents reporting (quorum 2)" in text
 
 
 @pytest.mark.parametrize(
-    ("args", "sentence"),
+    ("args", "message"),
     [
         ([], "--down is required"),
         (["--down"], "down needs a value"),
@@ -144,16 +144,16 @@ def test_simulated_agent_outage_does_not_change_dns(run) -> None:
         (["--down", "site:x"], "unknown site x; none is configured"),
     ],
 )
-def test_invalid_simulate_arguments_give_one_error(run, args, sentence) -> None:
-    with pytest.raises(DnslbError, match=sentence):
+def test_invalid_simulate_arguments_give_one_error(run, args, message) -> None:
+    with pytest.raises(DnslbError, match=message):
         run(simulate, *args)
 
 
 def test_replay_start_is_clamped_to_journal_start(sim, run) -> None:
     sim.vote_all({"192.0.2.11": "down"})
     sim.wait(5)
-    code, text = run(replay, "--since", "30d")
-    assert code == 0
+    exit_code, text = run(replay, "--since", "30d")
+    assert exit_code == 0
     assert ": 5 identical, " in text
 
 

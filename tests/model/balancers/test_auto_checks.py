@@ -31,14 +31,14 @@ NAME = "www.example.org"
 EXTERNAL_REDIRECT = (
     "status code is `302`: it leads to https://login.example.com, which is not this endpoint"
 )
-REFUSED = "connection refused"
+REFUSAL = "connection refused"
 DEFAULT_PAGE = "it shows the first page of a new web server"
 BODY_MISMATCH = "the answer does not match the expression"
 """The message that agents of 0.2.0 send."""
-SELF_SIGNED = "certificate: it is self-signed, not issued by our CA"
+SELF_SIGNED_ERROR = "certificate: it is self-signed, not issued by our CA"
 
 
-def results_of(**responses: tuple[str, str]) -> list[DetectionResult]:
+def detection_results(**responses: tuple[str, str]) -> list[DetectionResult]:
     """Build the agents' results from ``a=(https, http)``. A bare number is a status code."""
     servers = [template_endpoint(NAME, f"192.0.2.{i}") for i, _ in enumerate(responses, 1)]
     messages = [message for pair in responses.values() for message in pair]
@@ -49,7 +49,7 @@ def results_of(**responses: tuple[str, str]) -> list[DetectionResult]:
     ]
 
 
-def checks(server: Endpoint, auto_check: AutoCheck) -> list[str]:
+def check_urls(server: Endpoint, auto_check: AutoCheck) -> list[str]:
     return [endpoint.monitor.url for endpoint in expand_check(server, auto_check)]
 
 
@@ -64,16 +64,16 @@ def test_detection_requests_use_https_and_http_with_host_header() -> None:
 
 
 @pytest.mark.parametrize(
-    ("responses", "expected"),
+    ("responses", "expected_check"),
     [
         ([("200", "200")], AutoCheck("https", 443)),
         (
             [("200", "redirected to https://www.example.org/: status code is `200`")],
             AutoCheck("https", 443),
         ),
-        ([(REFUSED, "200"), (REFUSED, "200")], AutoCheck("http", 80)),
+        ([(REFUSAL, "200"), (REFUSAL, "200")], AutoCheck("http", 80)),
         # https is being rolled out, which must not mark any server down
-        ([("200", "200"), (REFUSED, "200")], AutoCheck("http", 80)),
+        ([("200", "200"), (REFUSAL, "200")], AutoCheck("http", 80)),
         # a site behind a password returns what clients expect
         ([("401", "401")], AutoCheck("https", 443)),
         # an API without a page at /
@@ -92,32 +92,36 @@ def test_detection_requests_use_https_and_http_with_host_header() -> None:
         ([("421", "400")], None),
         ([("502", "503")], None),
         ([("304", "302")], None),
-        ([(REFUSED, "timed out after 10 s")], None),
+        ([(REFUSAL, "timed out after 10 s")], None),
         # browsers may know this certificate
-        ([(SELF_SIGNED, REFUSED)], AutoCheck("tcp", 443)),
-        ([(SELF_SIGNED, f"redirected to https://{NAME}/: {SELF_SIGNED}")], AutoCheck("tcp", 443)),
-        ([(SELF_SIGNED, "200")], AutoCheck("http", 80)),
-        ([("", REFUSED)], AutoCheck("https", 443)),
+        ([(SELF_SIGNED_ERROR, REFUSAL)], AutoCheck("tcp", 443)),
+        (
+            [(SELF_SIGNED_ERROR, f"redirected to https://{NAME}/: {SELF_SIGNED_ERROR}")],
+            AutoCheck("tcp", 443),
+        ),
+        ([(SELF_SIGNED_ERROR, "200")], AutoCheck("http", 80)),
+        ([("", REFUSAL)], AutoCheck("https", 443)),
         # the first page of a new web server is no site, but perhaps all that is to be there
-        ([(REFUSED, DEFAULT_PAGE), (REFUSED, "")], AutoCheck("http", 80)),
-        ([(REFUSED, DEFAULT_PAGE), (REFUSED, BODY_MISMATCH)], AutoCheck("http", 80, 404)),
+        ([(REFUSAL, DEFAULT_PAGE), (REFUSAL, "")], AutoCheck("http", 80)),
+        ([(REFUSAL, DEFAULT_PAGE), (REFUSAL, BODY_MISMATCH)], AutoCheck("http", 80, 404)),
     ],
 )
 def test_detected_check_is_the_one_most_servers_pass(
-    responses: list[tuple[str, str]], expected: AutoCheck | None
+    responses: list[tuple[str, str]], expected_check: AutoCheck | None
 ) -> None:
     assert (
-        detect_check(results_of(**{f"s{i}": pair for i, pair in enumerate(responses)})) == expected
+        detect_check(detection_results(**{f"s{i}": pair for i, pair in enumerate(responses)}))
+        == expected_check
     )
 
 
 def test_missing_page_fails_check_only_if_page_existed_at_detection() -> None:
     server = template_endpoint(NAME, "192.0.2.1")
-    page, port = expand_check(server, AutoCheck("https", 443))
-    assert page.monitor.expect == OK_RANGES
+    page_check, port = expand_check(server, AutoCheck("https", 443))
+    assert page_check.monitor.expect == OK_RANGES
     assert (port.monitor.url, port.monitor.interval_s) == ("tcp://192.0.2.1:443", 1.0)
-    api, _ = expand_check(server, AutoCheck("https", 443, 404))
-    assert api.monitor.expect == UP_RANGES
+    api_check, _ = expand_check(server, AutoCheck("https", 443, 404))
+    assert api_check.monitor.expect == UP_RANGES
     login_check, _ = expand_check(
         server, AutoCheck("http", 80, leads_to="https://login.example.com")
     )
@@ -143,19 +147,19 @@ def test_names_on_one_server_share_the_check_of_its_port() -> None:
 
 def test_configured_settings_override_detected_ones() -> None:
     server = template_endpoint(NAME, "192.0.2.1", expect=(200, 204), interval_s=5.0, timeout_s=3.0)
-    page, port = expand_check(server, AutoCheck("https", 443, 404))
-    assert (page.monitor.expect, page.monitor.interval_s) == ((200, 204), 5.0)
-    assert page.monitor.timeout_s == port.monitor.timeout_s == 3.0
+    page_check, port = expand_check(server, AutoCheck("https", 443, 404))
+    assert (page_check.monitor.expect, page_check.monitor.interval_s) == ((200, 204), 5.0)
+    assert page_check.monitor.timeout_s == port.monitor.timeout_s == 3.0
 
 
 def test_detected_tcp_check_probes_only_the_port() -> None:
-    assert checks(template_endpoint(NAME, "2001:db8::1"), AutoCheck("tcp", 443)) == [
+    assert check_urls(template_endpoint(NAME, "2001:db8::1"), AutoCheck("tcp", 443)) == [
         "tcp://[2001:db8::1]:443"
     ]
 
 
 @pytest.mark.parametrize(
-    ("new", "old", "expected"),
+    ("new_check", "old_check", "should_be_weaker"),
     [
         (AutoCheck("http", 80), AutoCheck("https", 443), True),
         (AutoCheck("https", 443, 404), AutoCheck("https", 443), True),
@@ -167,21 +171,23 @@ def test_detected_tcp_check_probes_only_the_port() -> None:
     ],
 )
 def test_check_that_accepts_a_former_failure_is_weaker(
-    new: AutoCheck, old: AutoCheck, expected: bool
+    new_check: AutoCheck, old_check: AutoCheck, should_be_weaker: bool
 ) -> None:
-    assert is_weaker(new, old) is expected
+    assert is_weaker(new_check, old_check) is should_be_weaker
 
 
 def test_check_is_common_if_most_servers_pass_it() -> None:
     https_check = AutoCheck("https", 443)
     assert works_for_majority(
-        https_check, results_of(a=("200", "200"), b=("200", "200"), c=(REFUSED, "200"))
+        https_check, detection_results(a=("200", "200"), b=("200", "200"), c=(REFUSAL, "200"))
     )
-    assert not works_for_majority(https_check, results_of(a=("200", "200"), b=(REFUSED, "200")))
+    assert not works_for_majority(
+        https_check, detection_results(a=("200", "200"), b=(REFUSAL, "200"))
+    )
 
 
 def test_detection_failure_lists_each_response_and_next_step() -> None:
-    failed_results = results_of(a=(REFUSED, REFUSED), b=("421", REFUSED))
+    failed_results = detection_results(a=(REFUSAL, REFUSAL), b=("421", REFUSAL))
     assert describe_detection_failure(NAME, failed_results) == (
         "cannot auto-detect a health check for www.example.org, "
         "because no server returns a usable HTTP response "
@@ -196,9 +202,9 @@ def test_detection_failure_lists_each_response_and_next_step() -> None:
 @pytest.mark.parametrize(
     ("response", "advice"),
     [
-        (REFUSED, "smtp://192.0.2.1"),
+        (REFUSAL, "smtp://192.0.2.1"),
         ("timed out after 10 s", "firewall"),
-        (SELF_SIGNED, "ca = "),
+        (SELF_SIGNED_ERROR, "ca = "),
         ("certificate: it is for another host name", "server-name"),
         ("certificate: it has expired", "renew"),
         ("502", "logs"),
@@ -206,7 +212,7 @@ def test_detection_failure_lists_each_response_and_next_step() -> None:
     ],
 )
 def test_each_problem_has_a_next_step(response: str, advice: str) -> None:
-    assert advice in detection_failure_advice(results_of(a=(response, REFUSED)))
+    assert advice in detection_failure_advice(detection_results(a=(response, REFUSAL)))
 
 
 def test_credentials_are_sent_only_over_https() -> None:

@@ -14,10 +14,10 @@ from dnslb.model.balancers.name_admission import DeclaringObject, admit
 from tests.doubles.name_tables import AMS_SOURCE, DOMAIN, FILE, FRA_SOURCE, name_table
 
 WEB, API = f"web.{DOMAIN}", f"api.{DOMAIN}"
-A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 
 
-def ingress(*hosts, addresses=A, namespace="shop", name="web", created="2026", **fields):
+def ingress(*hosts, addresses=IP_A, namespace="shop", name="web", created="2026", **fields):
     targets = tuple(map(Target, addresses.split()))
     label = f"Ingress {namespace}/{name}" if name else ""
     return DeclaringObject(namespace, label, hosts, targets, created=created, **fields)
@@ -31,13 +31,13 @@ class Leader:
         self.tables, self.configured_names = (self.table, *other_tables), configured_names
         self.stored_names, self.refusals, self.limit_error = {}, [], ""
 
-    def read(self, fra=(), ams=(), file=()):
+    def admit_and_get_addresses(self, fra_objects=(), ams_objects=(), file_objects=()):
         """Return each name's addresses; None is a source that cannot be read."""
-        objects_by_source = {FRA_SOURCE: fra, AMS_SOURCE: ams, FILE: file}
+        objects_by_source = {FRA_SOURCE: fra_objects, AMS_SOURCE: ams_objects, FILE: file_objects}
         readings = {
             source: objects for source, objects in objects_by_source.items() if objects is not None
         }
-        names, self.refusals = admit(
+        declarations_by_name, self.refusals = admit(
             self.table,
             self.tables,
             self.stored_names,
@@ -46,10 +46,13 @@ class Leader:
             self._reserve,
         )
         self.stored_names = {
-            n: decode_declarations(encode_declarations(d)) for n, d in names.items()
+            n: decode_declarations(encode_declarations(d)) for n, d in declarations_by_name.items()
         }
-        assert self.stored_names == names
-        return {n: " ".join(sorted(t.host for d in names[n] for t in d.targets)) for n in names}
+        assert self.stored_names == declarations_by_name
+        return {
+            n: " ".join(sorted(t.host for d in declarations_by_name[n] for t in d.targets))
+            for n in declarations_by_name
+        }
 
     def _reserve(self, name, old_declarations, new_declarations):
         return (
@@ -60,46 +63,50 @@ class Leader:
         )
 
     @property
-    def reasons(self):
+    def refusal_summaries(self):
         return [(refusal.label, refusal.reason, refusal.is_kept) for refusal in self.refusals]
 
 
 def test_sources_of_one_namespace_and_files_are_merged():
-    file_object = ingress(WEB, addresses=C, namespace="", name="")
-    assert Leader().read(
-        [ingress(WEB)], [ingress(WEB.upper() + ".", addresses=B)], [file_object]
-    ) == {WEB: f"{A} {B} {C}"}
+    file_object = ingress(WEB, addresses=IP_C, namespace="", name="")
+    assert Leader().admit_and_get_addresses(
+        [ingress(WEB)], [ingress(WEB.upper() + ".", addresses=IP_B)], [file_object]
+    ) == {WEB: f"{IP_A} {IP_B} {IP_C}"}
 
 
 def test_names_outside_the_domain_are_not_declared():
     leader = Leader(name_table(domain=f"eu.{DOMAIN}"))
     hosts = ("www.example.org", DOMAIN, f"x{DOMAIN}", "*.example.org", f"a.eu.{DOMAIN}", WEB)
-    assert leader.read([ingress(*hosts)]) == {WEB: A}
+    assert leader.admit_and_get_addresses([ingress(*hosts)]) == {WEB: IP_A}
     assert leader.refusals == []
 
 
 @pytest.mark.parametrize("is_first_stored", [True, False])
 def test_name_stays_with_the_first_namespace_and_age_only_breaks_ties(is_first_stored):
-    leader, older_ingress = Leader(), ingress(WEB, addresses=B, namespace="blog", created="2020")
+    leader, older_ingress = Leader(), ingress(WEB, addresses=IP_B, namespace="blog", created="2020")
     if is_first_stored:
-        leader.read([ingress(WEB)])
-    assert leader.read([ingress(WEB)], [older_ingress]) == {WEB: A if is_first_stored else B}
+        leader.admit_and_get_addresses([ingress(WEB)])
+    assert leader.admit_and_get_addresses([ingress(WEB)], [older_ingress]) == {
+        WEB: IP_A if is_first_stored else IP_B
+    }
     owner, rival = ("shop", "blog") if is_first_stored else ("blog", "shop")
     reason = f"that name belongs to the namespace {owner}"
-    assert leader.reasons == [(f"Ingress {rival}/web", reason, False)]
+    assert leader.refusal_summaries == [(f"Ingress {rival}/web", reason, False)]
 
 
 def test_name_passes_to_another_namespace_only_once_every_source_was_read():
-    leader, rival = Leader(), ingress(WEB, addresses=B, namespace="blog")
-    leader.read([ingress(WEB)])
-    assert leader.read([rival], None) == {WEB: A}
-    assert leader.read([rival]) == {WEB: B}
+    leader, rival = Leader(), ingress(WEB, addresses=IP_B, namespace="blog")
+    leader.admit_and_get_addresses([ingress(WEB)])
+    assert leader.admit_and_get_addresses([rival], None) == {WEB: IP_A}
+    assert leader.admit_and_get_addresses([rival]) == {WEB: IP_B}
 
 
 def test_configured_name_wins():
     leader = Leader(configured_names={WEB})
-    assert leader.read([ingress(WEB, API)]) == {API: A}
-    assert leader.reasons == [("Ingress shop/web", "that name is configured in [lb]", False)]
+    assert leader.admit_and_get_addresses([ingress(WEB, API)]) == {API: IP_A}
+    assert leader.refusal_summaries == [
+        ("Ingress shop/web", "that name is configured in [lb]", False)
+    ]
 
 
 @pytest.mark.parametrize(
@@ -114,8 +121,8 @@ def test_configured_name_wins():
 @pytest.mark.parametrize("was_valid", [True, False])
 def test_invalid_object_keeps_its_last_declaration_or_is_ignored(invalid_object, was_valid):
     leader = Leader()
-    names_before = leader.read([ingress(WEB)] * was_valid)
-    assert leader.read([invalid_object]) == names_before
+    names_before = leader.admit_and_get_addresses([ingress(WEB)] * was_valid)
+    assert leader.admit_and_get_addresses([invalid_object]) == names_before
     assert [(refusal.label, refusal.is_kept) for refusal in leader.refusals] == [
         (invalid_object.label, was_valid)
     ]
@@ -123,138 +130,166 @@ def test_invalid_object_keeps_its_last_declaration_or_is_ignored(invalid_object,
 
 def test_unreadable_source_and_empty_status_keep_their_endpoints():
     leader = Leader()
-    merged_names = leader.read([ingress(WEB)], [ingress(WEB, addresses=B)])
+    merged_names = leader.admit_and_get_addresses([ingress(WEB)], [ingress(WEB, addresses=IP_B)])
     assert (
-        leader.read([ingress(WEB, addresses=""), ingress(API, addresses="", name="api")], None)
+        leader.admit_and_get_addresses(
+            [ingress(WEB, addresses=""), ingress(API, addresses="", name="api")], None
+        )
         == merged_names
     )
 
 
 def test_name_is_undeclared_only_when_every_source_was_read():
     leader = Leader()
-    leader.read([ingress(WEB)], [ingress(WEB, addresses=B)])
-    assert leader.read([], [ingress(WEB, addresses=B)], None) == {WEB: B}
-    assert leader.read([], [], None) == {WEB: B}
-    assert leader.read() == {}
+    leader.admit_and_get_addresses([ingress(WEB)], [ingress(WEB, addresses=IP_B)])
+    assert leader.admit_and_get_addresses([], [ingress(WEB, addresses=IP_B)], None) == {WEB: IP_B}
+    assert leader.admit_and_get_addresses([], [], None) == {WEB: IP_B}
+    assert leader.admit_and_get_addresses() == {}
 
 
 @pytest.mark.parametrize("limits", [{"names_max": 1}, {"namespace_names_max": 1}])
 def test_limit_refuses_further_names_and_evicts_none(limits):
     leader, older_ingress = Leader(**limits), ingress(API, name="api", created="2020")
-    leader.read([ingress(WEB)])
-    assert leader.read([older_ingress, ingress(WEB, addresses=B)]) == {WEB: B}
+    leader.admit_and_get_addresses([ingress(WEB)])
+    assert leader.admit_and_get_addresses([older_ingress, ingress(WEB, addresses=IP_B)]) == {
+        WEB: IP_B
+    }
     assert "has reached max-names" in leader.refusals[0].reason
-    assert leader.read([older_ingress]) == {API: A}
+    assert leader.admit_and_get_addresses([older_ingress]) == {API: IP_A}
 
 
 def test_lowered_limit_evicts_nothing_and_spares_other_namespaces():
     leader = Leader()
-    leader.read([ingress(WEB, API)])
+    leader.admit_and_get_addresses([ingress(WEB, API)])
     leader.table = name_table(namespace_names_max=1)
     leader.tables = (leader.table,)
-    blog = ingress(f"blog.{DOMAIN}", namespace="blog")
-    assert len(leader.read([ingress(WEB, API), blog])) == 3
+    blog_ingress = ingress(f"blog.{DOMAIN}", namespace="blog")
+    assert len(leader.admit_and_get_addresses([ingress(WEB, API), blog_ingress])) == 3
 
 
 def test_growth_without_room_keeps_the_stored_declaration():
     leader = Leader()
-    leader.read([ingress(WEB)])
+    leader.admit_and_get_addresses([ingress(WEB)])
     leader.limit_error = "there is no room"
-    assert leader.read([ingress(WEB, addresses=f"{A} {B}"), ingress(API, name="api")]) == {WEB: A}
+    assert leader.admit_and_get_addresses(
+        [ingress(WEB, addresses=f"{IP_A} {IP_B}"), ingress(API, name="api")]
+    ) == {WEB: IP_A}
     assert [refusal.is_kept for refusal in leader.refusals] == [True, False]
-    assert leader.read([ingress(WEB, addresses=C)]) == {WEB: C}
+    assert leader.admit_and_get_addresses([ingress(WEB, addresses=IP_C)]) == {WEB: IP_C}
 
 
 def test_refused_replacement_does_not_undeclare_a_name():
     leader = Leader()
-    leader.read([ingress(WEB)])
+    leader.admit_and_get_addresses([ingress(WEB)])
     leader.limit_error = "there is no room"
-    assert leader.read([ingress(WEB, addresses=f"{A} {B}", name="renamed")]) == {WEB: A}
+    assert leader.admit_and_get_addresses(
+        [ingress(WEB, addresses=f"{IP_A} {IP_B}", name="renamed")]
+    ) == {WEB: IP_A}
 
 
 @pytest.mark.parametrize("changes_source", [False, True])
 def test_name_keeps_its_endpoints_and_namespace_when_its_object_is_replaced(changes_source):
-    leader, rival = Leader(), ingress(WEB, addresses=B, namespace="blog")
-    leader.read([ingress(WEB)])
-    successor = [ingress(WEB, addresses="", name="new")]
-    fra, ams = ([rival], successor) if changes_source else (successor, [rival])
-    assert leader.read(fra, ams) == leader.read(fra, ams) == {WEB: A}
+    leader, rival = Leader(), ingress(WEB, addresses=IP_B, namespace="blog")
+    leader.admit_and_get_addresses([ingress(WEB)])
+    successor_objects = [ingress(WEB, addresses="", name="new")]
+    fra_objects, ams_objects = (
+        ([rival], successor_objects) if changes_source else (successor_objects, [rival])
+    )
+    assert (
+        leader.admit_and_get_addresses(fra_objects, ams_objects)
+        == leader.admit_and_get_addresses(fra_objects, ams_objects)
+        == {WEB: IP_A}
+    )
     assert [declaration.label for declaration in leader.stored_names[WEB]] == ["Ingress shop/new"]
-    assert leader.read([ingress(WEB, addresses="", namespace="blog")]) == {}
+    assert leader.admit_and_get_addresses([ingress(WEB, addresses="", namespace="blog")]) == {}
 
 
 def test_invalid_object_keeps_its_declaration_when_the_url_of_its_source_is_edited():
     leader, edited_url = Leader(), f"{FRA_SOURCE}2"
-    leader.read([ingress(WEB)], [ingress(WEB, addresses=B)])
+    leader.admit_and_get_addresses([ingress(WEB)], [ingress(WEB, addresses=IP_B)])
     table = name_table(edited_url, AMS_SOURCE)
     readings = {
         edited_url: [ingress(WEB, error="its path is invalid")],
-        AMS_SOURCE: [ingress(WEB, addresses=B)],
+        AMS_SOURCE: [ingress(WEB, addresses=IP_B)],
     }
-    names, _ = admit(table, [table], leader.stored_names, readings, (), lambda *_: "")
-    assert {declaration.source: declaration.targets[0].host for declaration in names[WEB]} == {
-        source_id(edited_url): A,
-        source_id(AMS_SOURCE): B,
+    declarations_by_name, _ = admit(
+        table, [table], leader.stored_names, readings, (), lambda *_: ""
+    )
+    assert {
+        declaration.source: declaration.targets[0].host for declaration in declarations_by_name[WEB]
+    } == {
+        source_id(edited_url): IP_A,
+        source_id(AMS_SOURCE): IP_B,
     }
 
 
 LIMIT_REFUSAL = ("Ingress blog/web", "the namespace has reached max-names-per-namespace (1)", False)
 
 
-def with_full_namespace():
+def leader_with_full_namespace():
     """Return a leader, and the objects of a namespace at its limit that also wants `WEB`."""
     leader, blog_ingress = (
         Leader(namespace_names_max=1),
-        ingress(API, addresses=C, namespace="blog", name="api"),
+        ingress(API, addresses=IP_C, namespace="blog", name="api"),
     )
-    leader.read([blog_ingress])
-    return leader, [blog_ingress, ingress(WEB, addresses=C, namespace="blog", created="2020")]
+    leader.admit_and_get_addresses([blog_ingress])
+    return leader, [blog_ingress, ingress(WEB, addresses=IP_C, namespace="blog", created="2020")]
 
 
 def test_namespace_at_its_limit_does_not_block_a_name_for_another():
-    leader, blog_objects = with_full_namespace()
-    assert leader.read(blog_objects, [ingress(WEB)]) == {API: C, WEB: A}
-    assert leader.reasons == [LIMIT_REFUSAL]
+    leader, blog_objects = leader_with_full_namespace()
+    assert leader.admit_and_get_addresses(blog_objects, [ingress(WEB)]) == {API: IP_C, WEB: IP_A}
+    assert leader.refusal_summaries == [LIMIT_REFUSAL]
 
 
 def test_namespace_at_its_limit_does_not_keep_a_removed_declaration_in_effect():
-    leader, blog_objects = with_full_namespace()
-    leader.read(blog_objects[:1], [ingress(WEB)])
+    leader, blog_objects = leader_with_full_namespace()
+    leader.admit_and_get_addresses(blog_objects[:1], [ingress(WEB)])
     new_name = f"new.{DOMAIN}"
-    assert leader.read(blog_objects, [ingress(new_name)]) == {API: C, new_name: A}
-    assert leader.reasons == [LIMIT_REFUSAL]
+    assert leader.admit_and_get_addresses(blog_objects, [ingress(new_name)]) == {
+        API: IP_C,
+        new_name: IP_A,
+    }
+    assert leader.refusal_summaries == [LIMIT_REFUSAL]
 
 
 def test_namespace_at_its_limit_does_not_freeze_the_addresses_of_a_file():
-    leader, blog_objects = with_full_namespace()
-    for address in (A, B, B):
+    leader, blog_objects = leader_with_full_namespace()
+    for address in (IP_A, IP_B, IP_B):
         file_object = ingress(WEB, addresses=address, namespace="", name="")
-        assert leader.read(blog_objects, file=[file_object]) == {API: C, WEB: address}
-        assert leader.reasons == [LIMIT_REFUSAL]
+        assert leader.admit_and_get_addresses(blog_objects, file_objects=[file_object]) == {
+            API: IP_C,
+            WEB: address,
+        }
+        assert leader.refusal_summaries == [LIMIT_REFUSAL]
 
 
-@pytest.mark.parametrize("in_both", [False, True])
-def test_each_cluster_keeps_its_own_addresses_when_its_object_is_replaced(in_both):
+@pytest.mark.parametrize("is_replaced_in_both", [False, True])
+def test_each_cluster_keeps_its_own_addresses_when_its_object_is_replaced(is_replaced_in_both):
     leader, standby, successor = (
         Leader(),
-        ingress(WEB, addresses=B),
+        ingress(WEB, addresses=IP_B),
         ingress(WEB, addresses="", name="new"),
     )
-    leader.read([ingress(WEB)], [standby])
+    leader.admit_and_get_addresses([ingress(WEB)], [standby])
     for _ in range(2):
-        leader.read([successor], [successor if in_both else standby])
+        leader.admit_and_get_addresses([successor], [successor if is_replaced_in_both else standby])
         assert {
             declaration.source: declaration.targets for declaration in leader.stored_names[WEB]
         } == {
-            source_id(FRA_SOURCE): (Target(A),),
-            source_id(AMS_SOURCE): (Target(B),),
+            source_id(FRA_SOURCE): (Target(IP_A),),
+            source_id(AMS_SOURCE): (Target(IP_B),),
         }
 
 
 def test_name_stays_declared_when_its_object_is_replaced_by_an_invalid_one():
-    leader, rival = Leader(), ingress(WEB, addresses=B, namespace="blog")
-    leader.read([ingress(WEB, path="/ready")])
-    invalid_object = ingress(WEB, API, addresses=C, name="new", error="its path is invalid")
-    assert leader.read([invalid_object, rival]) == leader.read([invalid_object, rival]) == {WEB: A}
+    leader, rival = Leader(), ingress(WEB, addresses=IP_B, namespace="blog")
+    leader.admit_and_get_addresses([ingress(WEB, path="/ready")])
+    invalid_object = ingress(WEB, API, addresses=IP_C, name="new", error="its path is invalid")
+    assert (
+        leader.admit_and_get_addresses([invalid_object, rival])
+        == leader.admit_and_get_addresses([invalid_object, rival])
+        == {WEB: IP_A}
+    )
     assert [declaration.path for declaration in leader.stored_names[WEB]] == ["/ready"]
-    assert leader.read([rival._replace(error="its path is invalid")]) == {}
+    assert leader.admit_and_get_addresses([rival._replace(error="its path is invalid")]) == {}

@@ -16,12 +16,12 @@ def spend_greedily(
     budget: RoutineBudget, rng: random.Random, cost_max: int
 ) -> list[tuple[float, int]]:
     """Return when a caller with occasional breaks spends how much, as soon as it may."""
-    spending, mono = [], 0.0
-    while mono < 1500:
+    spending, now_mono = [], 0.0
+    while now_mono < 1500:
         cost = Cost(rng.choice((1, 2, 5, cost_max)))
-        mono = max(mono + (400 if rng.random() < 0.02 else 0), budget.ready_mono(cost))
-        budget.spend(cost, mono)
-        spending.append((mono, cost.calls))
+        now_mono = max(now_mono + (400 if rng.random() < 0.02 else 0), budget.ready_mono(cost))
+        budget.spend(cost, now_mono)
+        spending.append((now_mono, cost.calls))
     return spending
 
 

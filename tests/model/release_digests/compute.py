@@ -17,7 +17,7 @@ from typing import Any
 
 DIGESTS_DIR = Path(__file__).resolve().parent
 RAFT_ARGS = ("-election", "raft", "-raft-address", "127.0.0.1:1", "-raft-dir", "/")
-PROVIDERS = {
+SETTINGS_BY_PROVIDER = {
     "file": 'file-dir = "/"',
     "bind": 'bind-server = "[2001:db8::53]:5353"\nbind-key-file = "tsig.key"',
     "autodns": 'autodns-username = "u"\nautodns-password = "env:SECRET"\nautodns-context = 7',
@@ -29,7 +29,7 @@ PROVIDERS = {
 }
 
 
-NEW_NAMES = {
+NEW_NAME_BY_OLD = {
     "prints_of": "load_balancer_digests",
     "parts_of": "digest_parts",
     "held_id": "held_change_id",
@@ -40,7 +40,7 @@ NEW_NAMES = {
 def find_symbol(name: str, *modules: str) -> Any:
     """Return a function or class from the first module that has it; releases moved them."""
     for module in modules:
-        for candidate in (NEW_NAMES.get(name, name), name):
+        for candidate in (NEW_NAME_BY_OLD.get(name, name), name):
             with contextlib.suppress(ModuleNotFoundError, AttributeError):
                 return getattr(importlib.import_module(f"dnslb.{module}"), candidate)
     raise LookupError(name)
@@ -53,7 +53,7 @@ def load(path: Path, *flags: str) -> Any:
 
 def cluster_digests(path: Path, release: str) -> dict[str, object]:
     config = load(path, *RAFT_ARGS)
-    lb_digests = find_symbol(
+    digest_lb = find_symbol(
         "prints_of",
         "decide.changes.active_config",
         "decide.state.active_config",
@@ -64,7 +64,7 @@ def cluster_digests(path: Path, release: str) -> dict[str, object]:
     lbs = config.loadbalancers
     digests = {
         "digest": config.digest,
-        "stored": {lb.name: lb_digests(lb).hex() for lb in lbs},
+        "stored": {lb.name: digest_lb(lb).hex() for lb in lbs},
         "monitor ids": {lb.name: [endpoint.monitor.id for endpoint in lb.endpoints] for lb in lbs},
     }
     if release >= "0.3.0":
@@ -74,7 +74,7 @@ def cluster_digests(path: Path, release: str) -> dict[str, object]:
 
 def provider_digests(release: str) -> dict[str, str]:
     digests = {}
-    for provider, settings in PROVIDERS.items():
+    for provider, settings in SETTINGS_BY_PROVIDER.items():
         if release >= ("0.3.0" if provider == "powerdns" else "0.2.0"):
             path = Path("provider.toml")
             path.write_text(f'provider = "{provider}"\nowner-id = "o"\n{settings}\n')
@@ -85,15 +85,15 @@ def provider_digests(release: str) -> dict[str, str]:
 
 
 def change_ids(release: str) -> dict[str, str]:
-    rrset, rrset_key, change, plan = (
+    rrset, rrset_key, change_class, plan_class = (
         find_symbol(name, "model.dns.records", "model.records", "model.rrset", "model.plan")
         for name in ("RRset", "RRsetKey", "Change", "Plan")
     )
     zone, key = "example.org", rrset_key("www.example.org", "A")
     one_address, two_addresses = ("192.0.2.1",), ("192.0.2.1", "192.0.2.2")
     changes = (
-        change(key, rrset(key, 60, two_addresses), rrset(key, 30, one_address), "", "health"),
-        change(key, None, rrset(key, 30, two_addresses), "", "health"),
+        change_class(key, rrset(key, 60, two_addresses), rrset(key, 30, one_address), "", "health"),
+        change_class(key, None, rrset(key, 30, two_addresses), "", "health"),
     )
     change_id = find_symbol(
         "change_id",
@@ -106,7 +106,7 @@ def change_ids(release: str) -> dict[str, str]:
     guard_modules = "decide.guard.withdrawal_guard", "decide.withdrawal_guard", "decide.guard"
     apply_modules = "cli.zones.plan_apply", "cli.plan_apply", "cli.apply"
     ids = {
-        "plan": plan(zone, changes, 1).id,
+        "plan": plan_class(zone, changes, 1).id,
         "change": change_id(zone, changes[0]),
         "held change": find_symbol("held_id", *guard_modules)("guard", zone, key, two_addresses, 3),
     }

@@ -22,9 +22,9 @@ RENAMED_CLASSES = {
     "GuardSettings",
 }
 RENAMED_CLASSES |= {"HttpOptions", "Sourced", "Address", "Secret"}
-FIELDS = {"rise", "dead_codes", "priority", "patterns", "down_after_s", "policy"}
-FIELDS |= {"max_withdraw_total", "server_name", "rtype"}
-NAMES = RENAMED_CLASSES | FIELDS
+RENAMED_FIELDS = {"rise", "dead_codes", "priority", "patterns", "down_after_s", "policy"}
+RENAMED_FIELDS |= {"max_withdraw_total", "server_name", "rtype"}
+RENAMED_IDENTIFIERS = RENAMED_CLASSES | RENAMED_FIELDS
 original_get_code = SourceFileLoader.get_code
 
 
@@ -32,12 +32,12 @@ def get_renamed_code(loader: SourceFileLoader, fullname: str) -> CodeType | None
     if not fullname.startswith("dnslb."):
         return original_get_code(loader, fullname)
     source = loader.get_source(fullname) or ""
-    if not any(name in source for name in NAMES):
+    if not any(name in source for name in RENAMED_IDENTIFIERS):
         return original_get_code(loader, fullname)
     tree = ast.parse(source)
     for node in ast.walk(tree):
         for attribute in ("id", "attr", "name", "arg"):
-            if (name := getattr(node, attribute, None)) in NAMES:
+            if (name := getattr(node, attribute, None)) in RENAMED_IDENTIFIERS:
                 setattr(node, attribute, f"{name}_renamed")
     return compile(tree, loader.path, "exec", dont_inherit=True)
 

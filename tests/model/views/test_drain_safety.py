@@ -8,7 +8,13 @@ from dnslb.model.views.drain_safety import classify_remainder
 
 
 @pytest.mark.parametrize(
-    ("healthy_addresses", "drained_addresses", "desired", "min_published", "expected"),
+    (
+        "healthy_addresses",
+        "drained_addresses",
+        "desired_addresses",
+        "min_published",
+        "expected_remainder",
+    ),
     [
         ("ab", "a", "ab", 1, "enough"),
         ("ab", "a", "ab", 2, "few"),
@@ -22,9 +28,15 @@ from dnslb.model.views.drain_safety import classify_remainder
     ],
 )
 def test_addresses_remaining_after_drain_are_checked_against_minimum(
-    healthy_addresses: str, drained_addresses: str, desired: str, min_published: int, expected: str
+    healthy_addresses: str,
+    drained_addresses: str,
+    desired_addresses: str,
+    min_published: int,
+    expected_remainder: str,
 ) -> None:
     assert (
-        classify_remainder({*healthy_addresses}, {*drained_addresses}, desired, min_published)
-        == expected
+        classify_remainder(
+            {*healthy_addresses}, {*drained_addresses}, desired_addresses, min_published
+        )
+        == expected_remainder
     )

@@ -12,11 +12,13 @@ MONITOR_1, MONITOR_2, MONITOR_3 = (Monitor.from_url(f"tcp://192.0.2.{i}:80") for
 MONITORS = MonitorList((MONITOR_1, MONITOR_2))
 
 
-def record_minutes(*minutes: dict[str, bytes], start: float = HOUR_START) -> RecentVotes:
+def record_minutes(
+    *votes_per_minute: dict[str, bytes], start_wall: float = HOUR_START
+) -> RecentVotes:
     """Report one set of votes at the start of each minute."""
     history = RecentVotes()
-    for minute, votes in enumerate(minutes):
-        history = history.with_votes(votes, MONITORS, start + 60 * minute)
+    for minute, votes in enumerate(votes_per_minute):
+        history = history.with_votes(votes, MONITORS, start_wall + 60 * minute)
     return history
 
 

@@ -26,14 +26,14 @@ class LoopIterationCounter(trio.abc.Instrument):
     """Counts for each turn of the event loop how often `count_call` is called."""
 
     def __init__(self) -> None:
-        self.counts: Counter[int] = Counter()
+        self.calls_by_iteration: Counter[int] = Counter()
         self._iteration = 0
 
     def before_io_wait(self, timeout: float) -> None:
         self._iteration += 1
 
     def count_call(self) -> None:
-        self.counts[self._iteration] += 1
+        self.calls_by_iteration[self._iteration] += 1
 
     async def run_concurrently(self, work: Callable[[], Awaitable[None]]) -> None:
         trio.lowlevel.add_instrument(self)
@@ -42,7 +42,7 @@ class LoopIterationCounter(trio.abc.Instrument):
                 nursery.start_soon(work)
 
 
-async def resolver_of(nursery: trio.Nursery, *addresses: str) -> SystemResolver:
+async def start_resolver(nursery: trio.Nursery, *addresses: str) -> SystemResolver:
     record_header = struct.pack("!3HIH", 0xC00C, 1, 1, 60, 4)
     records = b"".join(
         record_header + ipaddress.ip_address(address).packed for address in addresses
@@ -63,16 +63,16 @@ async def test_large_responses_are_processed_across_event_loop_iterations(
     nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     resolver, parse_counter, convert_counter = (
-        await resolver_of(nursery, *MANY_ADDRESSES),
+        await start_resolver(nursery, *MANY_ADDRESSES),
         LoopIterationCounter(),
         LoopIterationCounter(),
     )
-    real_read, real_convert = client.parse_response, ipaddress.ip_address
+    real_parse, real_convert = client.parse_response, ipaddress.ip_address
 
     def counting_parse(wire: bytes, *arguments: object, **kwargs: object) -> object:
         if len(wire) > len(MANY_ADDRESSES):
             parse_counter.count_call()
-        return real_read(wire, *arguments, **kwargs)
+        return real_parse(wire, *arguments, **kwargs)
 
     def counting_convert(address: str | bytes) -> object:
         if isinstance(address, bytes):
@@ -89,12 +89,12 @@ async def test_large_responses_are_processed_across_event_loop_iterations(
 
     trio.lowlevel.add_instrument(parse_counter)
     await convert_counter.run_concurrently(resolve)
-    assert list(parse_counter.counts.values()) == [1] * CONCURRENCY
-    assert max(convert_counter.counts.values()) <= resolver_module.RECORDS_PER_SLICE
+    assert list(parse_counter.calls_by_iteration.values()) == [1] * CONCURRENCY
+    assert max(convert_counter.calls_by_iteration.values()) <= resolver_module.RECORDS_PER_SLICE
 
 
 async def test_unroutable_address_in_large_response_fails_lookup(nursery: trio.Nursery) -> None:
-    resolver = await resolver_of(nursery, *MANY_ADDRESSES, "0.0.0.0")
+    resolver = await start_resolver(nursery, *MANY_ADDRESSES, "0.0.0.0")
     with pytest.raises(LookupFailed, match=r"unroutable address 0\.0\.0\.0"):
         await resolver.find_addresses("many.test.")
 
@@ -115,4 +115,4 @@ async def test_only_large_responses_are_processed_sequentially(
         counter.count_call()
 
     await counter.run_concurrently(track_records)
-    assert len(counter.counts) == expected_iterations
+    assert len(counter.calls_by_iteration) == expected_iterations

@@ -8,7 +8,7 @@ import pytest
 
 from dnslb.net.dns.resolv_conf import ResolvConf, parse_resolv_conf, read_hosts, read_resolv_conf
 
-POD = """search shop.svc.cluster.local svc.cluster.local cluster.local
+POD_RESOLV_CONF = """search shop.svc.cluster.local svc.cluster.local cluster.local
 nameserver 10.96.0.10
 options ndots:5
 """
@@ -32,7 +32,7 @@ options use-vc unknown:7
         ("", ResolvConf(("127.0.0.1",), ("example.org",))),
         ("# nothing\nsearch a.example\nsearch b.example", ResolvConf(search_list=("b.example",))),
         (
-            POD,
+            POD_RESOLV_CONF,
             ResolvConf(
                 ("10.96.0.10",),
                 ("shop.svc.cluster.local", "svc.cluster.local", "cluster.local"),

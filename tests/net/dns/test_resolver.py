@@ -31,17 +31,17 @@ _http._tcp SRV 1 5 8081 lb
 _http._tcp SRV 2 5 8082 alias
 _ftp._tcp SRV 0 0 0 .
 """
-A, B, C = "192.0.2.1", "192.0.2.2", "2001:db8::1"
-C4 = "192.0.2.9"
+IP_A, IP_B, IPV6 = "192.0.2.1", "192.0.2.2", "2001:db8::1"
+IP_C = "192.0.2.9"
 
 
 async def test_records_are_resolved_and_errors_are_not_treated_as_empty(named: StartNamed) -> None:
     server = named(NamedZone("example.org", RECORDS))
     conf = ResolvConf((server.address[0],), timeout_s=WAIT_TIMEOUT_S)
     resolver = SystemResolver(conf, server.port)
-    assert await resolver.find_addresses("lb.example.org") == LookupResult((A, B, C), 60)
+    assert await resolver.find_addresses("lb.example.org") == LookupResult((IP_A, IP_B, IPV6), 60)
     assert await resolver.find_addresses("alias.example.org") == LookupResult(
-        (A, B, C), 30, aliases=("lb.example.org",)
+        (IP_A, IP_B, IPV6), 30, aliases=("lb.example.org",)
     )
     assert await resolver.find_addresses("none.example.org") == LookupResult(())
     assert await resolver.find_services("_http._tcp.example.org") == LookupResult(
@@ -55,7 +55,7 @@ async def test_records_are_resolved_and_errors_are_not_treated_as_empty(named: S
         with pytest.raises(LookupFailed, match=reason):
             await resolver.find_addresses(name)
     server.change("example.org", lambda update: update.replace("lb", 60, "A", "192.0.2.3"))
-    assert await resolver.find_addresses("lb.example.org") == LookupResult(("192.0.2.3", C), 60)
+    assert await resolver.find_addresses("lb.example.org") == LookupResult(("192.0.2.3", IPV6), 60)
 
 
 async def test_zone_lookup_does_not_follow_cname(named: StartNamed) -> None:
@@ -92,31 +92,35 @@ class FakeDnsServer:
             )
         return [reply.to_wire()]
 
-    async def resolver(self, nursery: trio.Nursery, *search: str, ndots: int = 1) -> SystemResolver:
+    async def start_resolver(
+        self, nursery: trio.Nursery, *search_domains: str, ndots: int = 1
+    ) -> SystemResolver:
         server = await ScriptedServer(self.reply).start(nursery)
-        conf = ResolvConf((server.address,), search, ndots, timeout_s=WAIT_TIMEOUT_S)
+        conf = ResolvConf((server.address,), search_domains, ndots, timeout_s=WAIT_TIMEOUT_S)
         return SystemResolver(conf, server.port)
 
 
 async def test_search_domains_are_tried_in_libc_order(nursery: trio.Nursery) -> None:
-    server = FakeDnsServer(web_shop=C4, web_shop_svc_local=A, db_shop=B)
-    pod = await server.resolver(nursery, "other.svc.local", "svc.local", ndots=5)
-    assert (await pod.find_addresses("web.shop")).records == (A,)
+    server = FakeDnsServer(web_shop=IP_C, web_shop_svc_local=IP_A, db_shop=IP_B)
+    pod_resolver = await server.start_resolver(nursery, "other.svc.local", "svc.local", ndots=5)
+    assert (await pod_resolver.find_addresses("web.shop")).records == (IP_A,)
     assert server.queried_names == ["web.shop.other.svc.local", "web.shop.svc.local"]
-    assert (await pod.find_addresses("web.shop.")).records == (C4,), "the name itself"
-    assert (await pod.find_addresses("db.shop")).records == (B,)
-    desktop_resolver = await server.resolver(nursery, "svc.local")
-    assert (await desktop_resolver.find_addresses("web.shop")).records == (C4,)
+    assert (await pod_resolver.find_addresses("web.shop.")).records == (IP_C,), "the name itself"
+    assert (await pod_resolver.find_addresses("db.shop")).records == (IP_B,)
+    desktop_resolver = await server.start_resolver(nursery, "svc.local")
+    assert (await desktop_resolver.find_addresses("web.shop")).records == (IP_C,)
     server.servfail_names.add("db.shop.other.svc.local")
-    assert (await pod.find_addresses("db.shop")).records == (B,), "that domain does not work"
+    assert (await pod_resolver.find_addresses("db.shop")).records == (IP_B,), (
+        "that domain does not work"
+    )
 
 
 async def test_servfail_does_not_fall_through_to_another_search_candidate(
     nursery: trio.Nursery,
 ) -> None:
-    server = FakeDnsServer(web_shop=C4, web_shop_svc_local=A)
-    resolver = await server.resolver(nursery, "svc.local", ndots=5)
-    assert (await resolver.find_addresses("web.shop")).records == (A,)
+    server = FakeDnsServer(web_shop=IP_C, web_shop_svc_local=IP_A)
+    resolver = await server.start_resolver(nursery, "svc.local", ndots=5)
+    assert (await resolver.find_addresses("web.shop")).records == (IP_A,)
     server.servfail_names.add("web.shop.svc.local")
     with pytest.raises(LookupFailed, match="SERVFAIL"):
         await resolver.find_addresses("web.shop")
@@ -124,7 +128,7 @@ async def test_servfail_does_not_fall_through_to_another_search_candidate(
 
 async def test_query_uses_edns_and_falls_back_if_refused(nursery: trio.Nursery) -> None:
     """Consul supports EDNS, and other servers refuse it (RFC 6891, 7)."""
-    fake_dns = FakeDnsServer(web=f"{A} {B} {C4}")
+    fake_dns = FakeDnsServer(web=f"{IP_A} {IP_B} {IP_C}")
     refuses_edns = False
 
     def reply(wire: bytes) -> list[bytes]:
@@ -134,14 +138,14 @@ async def test_query_uses_edns_and_falls_back_if_refused(nursery: trio.Nursery) 
             response.use_edns(False)
             response.set_rcode(dns.rcode.FORMERR)
             return [response.to_wire()]
-        fake_dns.records["web"] = f"{A} {B} {C4}" if has_edns else B
+        fake_dns.records["web"] = f"{IP_A} {IP_B} {IP_C}" if has_edns else IP_B
         return fake_dns.reply(wire)
 
     server = await ScriptedServer(reply).start(nursery)
     resolver = SystemResolver(ResolvConf((server.address,), timeout_s=WAIT_TIMEOUT_S), server.port)
-    assert (await resolver.find_addresses("web")).records == (A, B, C4)
+    assert (await resolver.find_addresses("web")).records == (IP_A, IP_B, IP_C)
     refuses_edns = True
-    assert (await resolver.find_addresses("web")).records == (B,)
+    assert (await resolver.find_addresses("web")).records == (IP_B,)
 
 
 def make_response(wire: bytes, *records: str, rcode: int = 0, flags: int = 0) -> bytes:
@@ -163,18 +167,20 @@ UNUSABLE_RESPONSES = {
         "no valid response from .*it closed",
     ),
     "other id": (
-        lambda wire: make_response(bytes([wire[0] ^ 1]) + wire[1:], f"A {A}"),
+        lambda wire: make_response(bytes([wire[0] ^ 1]) + wire[1:], f"A {IP_A}"),
         "timeout waiting for",
     ),
-    "damaged": (lambda wire: make_response(wire, f"A {A}")[:-1], "timeout waiting for"),
+    "damaged": (lambda wire: make_response(wire, f"A {IP_A}")[:-1], "timeout waiting for"),
 }
 
 
-@pytest.mark.parametrize(("reply", "reason"), UNUSABLE_RESPONSES.values(), ids=UNUSABLE_RESPONSES)
+@pytest.mark.parametrize(
+    ("make_reply", "reason"), UNUSABLE_RESPONSES.values(), ids=UNUSABLE_RESPONSES
+)
 async def test_unusable_response_is_not_treated_as_no_records(
-    nursery: trio.Nursery, reply: Callable[[bytes], bytes], reason: str
+    nursery: trio.Nursery, make_reply: Callable[[bytes], bytes], reason: str
 ) -> None:
-    server = await ScriptedServer(lambda wire: [reply(wire)], lambda wire: []).start(nursery)
+    server = await ScriptedServer(lambda wire: [make_reply(wire)], lambda wire: []).start(nursery)
     resolver = SystemResolver(ResolvConf((server.address,), timeout_s=0.2), server.port)
     with pytest.raises(LookupFailed, match=reason):
         await resolver.find_addresses("web.")
@@ -203,14 +209,14 @@ async def test_resolver_tries_next_server_and_retries_truncated_response_over_tc
 async def test_name_missing_from_dns_falls_back_to_etc_hosts(
     nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    hosts = {"web": (A, "127.0.1.1"), "both": (A,), "here": ("127.0.0.1",)}
-    monkeypatch.setattr(resolver_module, "read_hosts", lambda name: hosts.get(name, ()))
-    server = FakeDnsServer(both=B)
-    resolver = await server.resolver(nursery)
-    assert (await resolver.find_addresses("web")).records == (A,)
-    assert (await resolver.find_addresses("both")).records == (B,)
+    addresses_by_host = {"web": (IP_A, "127.0.1.1"), "both": (IP_A,), "here": ("127.0.0.1",)}
+    monkeypatch.setattr(resolver_module, "read_hosts", lambda name: addresses_by_host.get(name, ()))
+    server = FakeDnsServer(both=IP_B)
+    resolver = await server.start_resolver(nursery)
+    assert (await resolver.find_addresses("web")).records == (IP_A,)
+    assert (await resolver.find_addresses("both")).records == (IP_B,)
     assert not (await resolver.find_addresses("here")).records
     server.servfail_names.add("web")
     with pytest.raises(LookupFailed) as exc_info:
         await resolver.find_addresses("web")
-    assert exc_info.value.hosts_entries == (A,)
+    assert exc_info.value.hosts_entries == (IP_A,)

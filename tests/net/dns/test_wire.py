@@ -105,9 +105,11 @@ async def test_bind_responses_parse_the_same_as_with_dnspython(
         partial(encode_query, *question) for question in QUESTIONS
     ]
     request_builders += [update.to_dry_run_wire, update.to_wire]
-    request_builders.append(lambda id_: encode_query(WWW, "A", id_, edns=True, dnssec_ok=True))
-    for write in request_builders:
-        request = sign(write(7), key.signer if key else None, time.time())
+    request_builders.append(
+        lambda query_id: encode_query(WWW, "A", query_id, edns=True, dnssec_ok=True)
+    )
+    for build_request in request_builders:
+        request = sign(build_request(7), key.signer if key else None, time.time())
         wire = await send_query(server, request)
         assert parse_response(wire, request) == parse_with_dnspython(wire, request, key)
 
@@ -122,7 +124,7 @@ def response(request: DnsRequest, *rrsets: dns.rrset.RRset, key: TsigKey | None 
     return wire
 
 
-ADDRESSES = dns.rrset.from_text(f"{WWW}.", 60, "IN", "A", "192.0.2.1", "192.0.2.2")
+ADDRESS_RRSET = dns.rrset.from_text(f"{WWW}.", 60, "IN", "A", "192.0.2.1", "192.0.2.2")
 TEXT = dns.rrset.from_text(f"{WWW}.", 60, "IN", "TXT", '"some words" "more"')
 CNAME_RRSET = dns.rrset.from_text(f"{WWW}.", 60, "IN", "CNAME", f"a.{ZONE}.")
 UNSIGNED_REQUEST = DnsRequest(encode_query(WWW, "A", 7))
@@ -131,7 +133,7 @@ UNSIGNED_REQUEST = DnsRequest(encode_query(WWW, "A", 7))
 def test_tampering_with_any_byte_of_signed_response_is_detected() -> None:
     now = time.time()
     request = sign(encode_query(WWW, "A", 7), KEY.signer, now)
-    wire = response(request, ADDRESSES, TEXT, key=KEY)
+    wire = response(request, ADDRESS_RRSET, TEXT, key=KEY)
     valid_response = parse_response(wire, request)
     assert valid_response.signed_at is not None
     for offset in range(len(wire)):
@@ -152,22 +154,22 @@ def test_tampering_with_any_byte_of_signed_response_is_detected() -> None:
 def test_signature_is_valid_only_for_its_request_key_and_time() -> None:
     now = time.time()
     request = sign(encode_query(WWW, "A", 7), KEY.signer, now)
-    wire = response(request, ADDRESSES, key=KEY)
+    wire = response(request, ADDRESS_RRSET, key=KEY)
     other_request = sign(encode_query(WWW, "A", 7), KEY.signer, now - 1)
-    other_key = TsigKey(KEY.name, KEY.algorithm, b"another secret").signer
-    other_name = TsigKey("other-key", KEY.algorithm, KEY.secret).signer
+    wrong_secret_signer = TsigKey(KEY.name, KEY.algorithm, b"another secret").signer
+    wrong_name_signer = TsigKey("other-key", KEY.algorithm, KEY.secret).signer
     assert parse_response(wire, request)
     for wrong_request in (
         other_request,
-        replace(request, signer=other_key),
-        replace(request, signer=other_name),
+        replace(request, signer=wrong_secret_signer),
+        replace(request, signer=wrong_name_signer),
         replace(request, signer=None),
         replace(request, signed_wall=now + 400),
     ):
         with pytest.raises(BadMessage):
             parse_response(wire, wrong_request)
     with pytest.raises(NotSigned):
-        parse_response(response(UNSIGNED_REQUEST, ADDRESSES), request)
+        parse_response(response(UNSIGNED_REQUEST, ADDRESS_RRSET), request)
 
 
 def test_response_that_echoes_the_update_is_accepted() -> None:
@@ -222,7 +224,7 @@ OVERLONG_NAME = b"".join(b"\x3f" + bytes([97 + i]) * 63 for i in range(4)) + b"\
 def test_corrupt_or_mismatched_response_is_rejected(
     corrupt: Callable[[bytes], bytes],
 ) -> None:
-    wire = response(UNSIGNED_REQUEST, ADDRESSES)
+    wire = response(UNSIGNED_REQUEST, ADDRESS_RRSET)
     assert parse_response(wire, UNSIGNED_REQUEST).answer
     with pytest.raises(BadMessage):
         parse_response(corrupt(wire), UNSIGNED_REQUEST)
@@ -246,7 +248,7 @@ PARSED_TYPES = {1, 2, 5, 6, 15, 16, 28, 33, 39}
 
 def test_fuzzed_response_is_rejected_or_parsed_the_same_as_with_dnspython() -> None:
     rng = random.Random(1)
-    wire, match_count = response(UNSIGNED_REQUEST, ADDRESSES, TEXT, CNAME_RRSET), 0
+    wire, match_count = response(UNSIGNED_REQUEST, ADDRESS_RRSET, TEXT, CNAME_RRSET), 0
     for _ in range(5_000):
         corrupt_wire = bytearray(wire)
         for _ in range(rng.choice([1, 1, 2, 5])):
@@ -258,7 +260,7 @@ def test_fuzzed_response_is_rejected_or_parsed_the_same_as_with_dnspython() -> N
         except BadMessage:
             continue
         if {
-            rrs.rtype for rrs in parsed_response.answer + parsed_response.authority
+            rrset.rtype for rrset in parsed_response.answer + parsed_response.authority
         } <= PARSED_TYPES:
             match_count += 1
             assert parsed_response == parse_with_dnspython(bytes(corrupt_wire), UNSIGNED_REQUEST)
@@ -276,11 +278,12 @@ def test_every_name_is_written_as_dnspython_writes_it(labels: list[bytes]) -> No
 
 @pytest.mark.parametrize("rclass", [IN, CHAOS])
 def test_a_question_is_written_as_dnspython_writes_it(rclass: int) -> None:
-    for dnssec in (False, True):
+    for dnssec_ok in (False, True):
         message = dns.message.make_query(
-            WWW, "AAAA", rclass, want_dnssec=dnssec, payload=1232, flags=0, id=7
+            WWW, "AAAA", rclass, want_dnssec=dnssec_ok, payload=1232, flags=0, id=7
         )
-        message.use_edns(0, dns.flags.DO if dnssec else 0, payload=1232)
+        message.use_edns(0, dns.flags.DO if dnssec_ok else 0, payload=1232)
         assert (
-            encode_query(WWW, "AAAA", 7, rclass, edns=True, dnssec_ok=dnssec) == message.to_wire()
+            encode_query(WWW, "AAAA", 7, rclass, edns=True, dnssec_ok=dnssec_ok)
+            == message.to_wire()
         )

@@ -30,14 +30,16 @@ from tests.patience import WAIT_TIMEOUT_S
 
 
 async def call_etcd(url: str) -> None:
-    http = EtcdHttp([url], TlsFiles())
-    await http.reload_certificates()
-    await http.call(url, "GET", "/")
+    etcd_client = EtcdHttp([url], TlsFiles())
+    await etcd_client.reload_certificates()
+    await etcd_client.call(url, "GET", "/")
 
 
 async def call_autodns(url: str) -> None:
-    http = AutoDnsHttp(url, "user", str, 4, budget=AutoDnsRateLimiter(1000.0))
-    await http.connection().request(AutoDnsRequest("GET", "/", "a test"), RequestPriority.CHANGE)
+    autodns_client = AutoDnsHttp(url, "user", str, 4, budget=AutoDnsRateLimiter(1000.0))
+    await autodns_client.connection().request(
+        AutoDnsRequest("GET", "/", "a test"), RequestPriority.CHANGE
+    )
 
 
 async def call_upstream(url: str) -> None:
@@ -48,50 +50,50 @@ async def call_webhook(url: str) -> None:
     await WebhookClient(url).send("POST", 0.0)
 
 
-@pytest.mark.parametrize("call", [call_etcd, call_autodns, call_upstream, call_webhook])
+@pytest.mark.parametrize("call_service", [call_etcd, call_autodns, call_upstream, call_webhook])
 async def test_a_connection_is_closed_when_its_tls_handshake_is_cancelled(
-    nursery: trio.Nursery, call: Callable[[str], Awaitable[None]]
+    nursery: trio.Nursery, call_service: Callable[[str], Awaitable[None]]
 ) -> None:
     (listener,) = await open_tcp_listeners(0)
-    client = trio.CancelScope()
+    client_scope = trio.CancelScope()
 
-    async def run() -> None:
-        with client:
-            await call(f"https://127.0.0.1:{bound_port(listener)}")
+    async def run_client() -> None:
+        with client_scope:
+            await call_service(f"https://127.0.0.1:{bound_port(listener)}")
 
-    nursery.start_soon(run)
+    nursery.start_soon(run_client)
     with trio.fail_after(WAIT_TIMEOUT_S):
-        async with listener, await listener.accept() as server:
-            assert await server.receive_some()  # where the handshake begins
-            client.cancel()
-            assert await server.receive_some() == b""
+        async with listener, await listener.accept() as server_stream:
+            assert await server_stream.receive_some()  # where the handshake begins
+            client_scope.cancel()
+            assert await server_stream.receive_some() == b""
 
 
-@pytest.mark.parametrize("call", [call_autodns, call_webhook])
+@pytest.mark.parametrize("call_service", [call_autodns, call_webhook])
 @pytest.mark.parametrize("response", [b"", b"HTTP/1.1 200 OK\r\n\r\n"])
 async def test_stalled_proxy_connection_is_closed_on_cancellation(
     nursery: trio.Nursery,
     monkeypatch: pytest.MonkeyPatch,
-    call: Callable[[str], Awaitable[None]],
+    call_service: Callable[[str], Awaitable[None]],
     response: bytes,
 ) -> None:
     (listener,) = await open_tcp_listeners(0)
     monkeypatch.setenv("HTTPS_PROXY", f"http://127.0.0.1:{bound_port(listener)}")
-    client = trio.CancelScope()
+    client_scope = trio.CancelScope()
 
-    async def run() -> None:
-        with client:
-            await call("https://hooks.example.org")
+    async def run_client() -> None:
+        with client_scope:
+            await call_service("https://hooks.example.org")
 
-    nursery.start_soon(run)
+    nursery.start_soon(run_client)
     with trio.fail_after(WAIT_TIMEOUT_S):
-        async with listener, await listener.accept() as proxy:
-            assert (await proxy.receive_some()).startswith(b"CONNECT hooks.example.org:443 ")
+        async with listener, await listener.accept() as proxy_stream:
+            assert (await proxy_stream.receive_some()).startswith(b"CONNECT hooks.example.org:443 ")
             if response:
-                await proxy.send_all(response)
-                assert await proxy.receive_some()  # where the handshake begins
-            client.cancel()
-            assert await proxy.receive_some() == b""
+                await proxy_stream.send_all(response)
+                assert await proxy_stream.receive_some()  # where the handshake begins
+            client_scope.cancel()
+            assert await proxy_stream.receive_some() == b""
 
 
 async def test_invalid_proxy_url_is_a_temporary_autodns_error(
@@ -102,18 +104,18 @@ async def test_invalid_proxy_url_is_a_temporary_autodns_error(
         await call_autodns("https://api.example.org")
 
 
-@pytest.mark.parametrize("call", [call_etcd, call_autodns, call_upstream])
+@pytest.mark.parametrize("call_service", [call_etcd, call_autodns, call_upstream])
 async def test_unencodable_host_name_raises_source_or_provider_error(
-    call: Callable[[str], Awaitable[None]],
+    call_service: Callable[[str], Awaitable[None]],
 ) -> None:
     with pytest.raises((SourceError, ProviderTemporary), match="label"):
-        await call(f"https://{'a' * 64}.example.org")
+        await call_service(f"https://{'a' * 64}.example.org")
 
 
 OK_RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nhi"
 
 
-class Server:
+class ScriptedServer:
     """Responds to each request with the next of ``responses``, and closes when none is left."""
 
     def __init__(self, *responses: bytes) -> None:
@@ -158,7 +160,7 @@ async def test_client_reuses_connection_without_redirects_or_compression(
     nursery: trio.Nursery,
 ) -> None:
     redirect = b"HTTP/1.1 302 Found\r\nLocation: /b\r\nContent-Length: 0\r\n\r\n"
-    server = Server(OK_RESPONSE, redirect)
+    server = ScriptedServer(OK_RESPONSE, redirect)
     url, client = await server.start(nursery), HttpClient()
     assert await send_request(client, url) == ClientResponse(200, {"content-length": "2"}, b"hi")
     assert (await send_request(client, url, may_connect=False)).status == 302
@@ -170,7 +172,7 @@ async def test_client_reuses_connection_without_redirects_or_compression(
 
 async def test_response_is_freed_without_garbage_collection(nursery: trio.Nursery) -> None:
     """The daemon runs the garbage collector rarely, and responses can have megabytes."""
-    url, client = await Server(OK_RESPONSE).start(nursery), HttpClient()
+    url, client = await ScriptedServer(OK_RESPONSE).start(nursery), HttpClient()
     gc.disable()
     try:
         request = client.build_request("GET", url)
@@ -187,7 +189,7 @@ async def test_response_is_freed_without_garbage_collection(nursery: trio.Nurser
 async def test_closed_connection_is_reopened_only_if_allowed(
     nursery: trio.Nursery,
 ) -> None:
-    url, client = await Server(OK_RESPONSE, OK_RESPONSE).start(nursery), HttpClient()
+    url, client = await ScriptedServer(OK_RESPONSE, OK_RESPONSE).start(nursery), HttpClient()
     await send_request(client, url)
     await client.aclose()
     with pytest.raises(HttpFailure, match="closed the connection before") as exc_info:
@@ -201,7 +203,7 @@ async def test_closed_connection_is_reopened_only_if_allowed(
 async def test_request_on_closing_connection_is_retried_only_if_allowed(
     nursery: trio.Nursery, may_repeat: bool
 ) -> None:
-    server, client = Server(OK_RESPONSE, b"", OK_RESPONSE), HttpClient()
+    server, client = ScriptedServer(OK_RESPONSE, b"", OK_RESPONSE), HttpClient()
     url = await server.start(nursery)
     await send_request(client, url)
     if may_repeat:
@@ -217,8 +219,10 @@ async def test_request_on_closing_connection_is_retried_only_if_allowed(
 async def test_failure_reports_whether_request_was_sent_and_partial_response(
     nursery: trio.Nursery,
 ) -> None:
-    head = b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n"
-    url = await Server(head + b"half", head + b"half", b"SSH-2.0-x\r\n\r\n").start(nursery)
+    response_head = b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n"
+    url = await ScriptedServer(
+        response_head + b"half", response_head + b"half", b"SSH-2.0-x\r\n\r\n"
+    ).start(nursery)
     client = HttpClient()
     partial_response = ClientResponse(200, {"content-length": "9"}, b"half")
     with pytest.raises(
@@ -237,7 +241,7 @@ async def test_failure_reports_whether_request_was_sent_and_partial_response(
 
 async def test_proxy_refusal_marks_request_as_not_sent(nursery: trio.Nursery) -> None:
     refusal = b"HTTP/1.1 407 Who are you\r\nContent-Length: 0\r\n\r\n"
-    client = HttpClient(proxy=await Server(refusal).start(nursery))
+    client = HttpClient(proxy=await ScriptedServer(refusal).start(nursery))
     with pytest.raises(HttpFailure, match="the proxy returned 407 Who are you") as exc_info:
         await send_request(client, "https://api.example.org")
     assert (exc_info.value.was_sent, exc_info.value.by_proxy) == (False, True)

@@ -17,9 +17,11 @@ from tests.net.raw_clients import HOST, LONG_TIMEOUT_LIMITS
 from tests.patience import WAIT_TIMEOUT_S
 
 
-@pytest.mark.parametrize("client", ["open", "half-closed", "closed"])
+@pytest.mark.parametrize("client_state", ["open", "half-closed", "closed"])
 @pytest.mark.parametrize("transport", ["unix", "tcp", "tls"])
-async def test_only_a_closed_client_has_left(tmp_path: Path, transport: str, client: str) -> None:
+async def test_only_a_closed_client_has_left(
+    tmp_path: Path, transport: str, client_state: str
+) -> None:
     handler_entered, client_acted, presence_checked = trio.Event(), trio.Event(), trio.Event()
     has_left_results: list[bool] = []
 
@@ -43,21 +45,21 @@ async def test_only_a_closed_client_has_left(tmp_path: Path, transport: str, cli
         authority = Authority.make(tmp_path)
         tls_context = ReloadingContext(authority.issue("s", HOST), server_context, on_problem=print)
         listener = TlsListener(listener, tls_context.context)
-        context = client_context(authority.issue("c", "c.example.org"))
-        stream = trio.SSLStream(raw_stream, context, server_hostname=HOST, https_compatible=True)
+        client_tls = client_context(authority.issue("c", "c.example.org"))
+        stream = trio.SSLStream(raw_stream, client_tls, server_hostname=HOST, https_compatible=True)
     with trio.fail_after(WAIT_TIMEOUT_S):
         async with trio.open_nursery() as nursery, raw_stream:
             await nursery.start(server.serve, [listener])
             await stream.send_all(b"GET / HTTP/1.0\r\n\r\n")
             await handler_entered.wait()
-            if client == "closed":
+            if client_state == "closed":
                 await raw_stream.aclose()
-            elif client == "half-closed":
+            elif client_state == "half-closed":
                 raw_stream.socket.shutdown(socket.SHUT_WR)
             client_acted.set()
             await presence_checked.wait()
-            assert has_left_results == [client == "closed"] * 2
-            if client != "closed":
+            assert has_left_results == [client_state == "closed"] * 2
+            if client_state != "closed":
                 response = b"".join([bytes(chunk) async for chunk in stream])
                 assert response.startswith(b"HTTP/1.1 200 OK\r\n")
                 assert response.endswith(b"\r\n\r\ndone\n")

@@ -23,7 +23,7 @@ from tests.net.raw_clients import (
 )
 
 POST_HEAD = b"POST /echo HTTP/1.1\r\nHost: x\r\n"
-CLOSE = b"Connection: close\r\n\r\n"
+CLOSE_HEADER = b"Connection: close\r\n\r\n"
 
 
 @dataclass(frozen=True)
@@ -38,20 +38,20 @@ class Attack:
     closed_at: float = 0.0  # when the server has closed the connection
 
 
-def send_once(*chunks: bytes) -> Callable[[], Iterator[bytes]]:
+def fixed_chunks(*chunks: bytes) -> Callable[[], Iterator[bytes]]:
     return lambda: iter(chunks)
 
 
-def trickle(first_chunk: bytes, chunk: bytes) -> Callable[[], Iterator[bytes]]:
+def endless_chunks(first_chunk: bytes, chunk: bytes) -> Callable[[], Iterator[bytes]]:
     return lambda: chain([first_chunk], repeat(chunk))
 
 
 # A client that goes on sending keeps us listening for `linger_s` after the refusal, no longer.
 ATTACKS = [
-    Attack("silent", send_once(), b"", RejectionReason.HEADER_TIMEOUT, closed_at=10),
+    Attack("silent", fixed_chunks(), b"", RejectionReason.HEADER_TIMEOUT, closed_at=10),
     Attack(
         "header drip",
-        trickle(b"GET /fine HTTP/1.1\r\n", b"X-a: b\r\n"),
+        endless_chunks(b"GET /fine HTTP/1.1\r\n", b"X-a: b\r\n"),
         b"HTTP/1.1 408 ",
         RejectionReason.HEADER_TIMEOUT,
         pause_s=1,
@@ -59,7 +59,7 @@ ATTACKS = [
     ),
     Attack(
         "header drip, byte by byte",
-        trickle(b"G", b"E"),
+        endless_chunks(b"G", b"E"),
         b"HTTP/1.1 408 ",
         RejectionReason.HEADER_TIMEOUT,
         pause_s=1,
@@ -67,7 +67,7 @@ ATTACKS = [
     ),
     Attack(
         "body drip",
-        trickle(POST_HEAD + b"Content-Length: 1000\r\n\r\n", b"x"),
+        endless_chunks(POST_HEAD + b"Content-Length: 1000\r\n\r\n", b"x"),
         b"HTTP/1.1 408 ",
         RejectionReason.BODY_TIMEOUT,
         pause_s=1,
@@ -75,7 +75,7 @@ ATTACKS = [
     ),
     Attack(
         "chunked body drip",
-        trickle(POST_HEAD + b"Transfer-Encoding: chunked\r\n\r\n", b"1\r\nx\r\n"),
+        endless_chunks(POST_HEAD + b"Transfer-Encoding: chunked\r\n\r\n", b"1\r\nx\r\n"),
         b"HTTP/1.1 408 ",
         RejectionReason.BODY_TIMEOUT,
         pause_s=1,
@@ -83,26 +83,26 @@ ATTACKS = [
     ),
     Attack(
         "body that never comes",
-        send_once(POST_HEAD + b"Content-Length: 1000\r\n\r\n"),
+        fixed_chunks(POST_HEAD + b"Content-Length: 1000\r\n\r\n"),
         b"HTTP/1.1 408 ",
         RejectionReason.BODY_TIMEOUT,
         closed_at=30 + 2,
     ),
     Attack(
         "oversized length",
-        send_once(POST_HEAD + b"Content-Length: 100000000\r\n\r\n"),
+        fixed_chunks(POST_HEAD + b"Content-Length: 100000000\r\n\r\n"),
         b"HTTP/1.1 413 ",
         RejectionReason.BODY_SIZE,
     ),
     Attack(
         "absurd length",
-        send_once(POST_HEAD + b"Content-Length: " + b"9" * 19 + b"\r\n\r\n"),
+        fixed_chunks(POST_HEAD + b"Content-Length: " + b"9" * 19 + b"\r\n\r\n"),
         b"HTTP/1.1 413 ",
         RejectionReason.BODY_SIZE,
     ),
     Attack(
         "endless chunked body",
-        trickle(
+        endless_chunks(
             POST_HEAD + b"Transfer-Encoding: chunked\r\n\r\n", b"1000\r\n" + b"z" * 4096 + b"\r\n"
         ),
         b"HTTP/1.1 413 ",
@@ -110,55 +110,55 @@ ATTACKS = [
     ),
     Attack(
         "endless tiny chunks",
-        trickle(POST_HEAD + b"Transfer-Encoding: chunked\r\n\r\n", b"1\r\nz\r\n" * 1000),
+        endless_chunks(POST_HEAD + b"Transfer-Encoding: chunked\r\n\r\n", b"1\r\nz\r\n" * 1000),
         b"HTTP/1.1 413 ",
         RejectionReason.BODY_SIZE,
     ),
     Attack(
         "endless chunk extension",
-        trickle(POST_HEAD + b"Transfer-Encoding: chunked\r\n\r\n1;", b"x" * 1000),
+        endless_chunks(POST_HEAD + b"Transfer-Encoding: chunked\r\n\r\n1;", b"x" * 1000),
         b"HTTP/1.1 431 ",
         RejectionReason.HEADER_SIZE,
     ),
     Attack(
         "endless trailers",
-        trickle(POST_HEAD + b"Transfer-Encoding: chunked\r\n\r\n0\r\n", b"a: b\r\n" * 100),
+        endless_chunks(POST_HEAD + b"Transfer-Encoding: chunked\r\n\r\n0\r\n", b"a: b\r\n" * 100),
         b"HTTP/1.1 431 ",
         RejectionReason.HEADER_SIZE,
     ),
     Attack(
         "huge header",
-        trickle(b"GET /fine HTTP/1.1\r\nHost: x\r\nA: ", b"a" * 4096),
+        endless_chunks(b"GET /fine HTTP/1.1\r\nHost: x\r\nA: ", b"a" * 4096),
         b"HTTP/1.1 431 ",
         RejectionReason.HEADER_SIZE,
     ),
     Attack(
         "huge header in one piece",
-        send_once(b"GET /fine HTTP/1.1\r\nHost: x\r\nA: " + b"a" * 4096 + b"\r\n\r\n"),
+        fixed_chunks(b"GET /fine HTTP/1.1\r\nHost: x\r\nA: " + b"a" * 4096 + b"\r\n\r\n"),
         b"HTTP/1.1 431 ",
         RejectionReason.HEADER_SIZE,
     ),
     Attack(
         "huge target in one piece",
-        send_once(b"GET /" + b"a" * 4096 + b" HTTP/1.1\r\nHost: x\r\n\r\n"),
+        fixed_chunks(b"GET /" + b"a" * 4096 + b" HTTP/1.1\r\nHost: x\r\n\r\n"),
         b"HTTP/1.1 431 ",
         RejectionReason.HEADER_SIZE,
     ),
     Attack(
         "garbage",
-        send_once(b"\x00\x01\x02 hello\r\n\r\n"),
+        fixed_chunks(b"\x00\x01\x02 hello\r\n\r\n"),
         b"HTTP/1.1 400 ",
         RejectionReason.MALFORMED,
     ),
     Attack(
         "TLS to a plain port",
-        send_once(b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"),
+        fixed_chunks(b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"),
         b"HTTP/1.1 400 ",
         RejectionReason.MALFORMED,
     ),
     Attack(
         "length and chunked",
-        send_once(
+        fixed_chunks(
             POST_HEAD + b"Content-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\nGET /x"
         ),
         b"HTTP/1.1 400 ",
@@ -166,97 +166,97 @@ ATTACKS = [
     ),
     Attack(
         "chunked in HTTP/1.0",
-        send_once(b"POST /echo HTTP/1.0\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n"),
+        fixed_chunks(b"POST /echo HTTP/1.0\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n"),
         b"HTTP/1.1 400 ",
         RejectionReason.MALFORMED,
     ),
     Attack(
         "unknown coding",
-        send_once(POST_HEAD + b"Transfer-Encoding: xchunked\r\n\r\n0\r\n\r\n"),
+        fixed_chunks(POST_HEAD + b"Transfer-Encoding: xchunked\r\n\r\n0\r\n\r\n"),
         b"HTTP/1.1 501 ",
         RejectionReason.UNSUPPORTED,
     ),
     Attack(
         "two lengths",
-        send_once(POST_HEAD + b"Content-Length: 5\r\nContent-Length: 6\r\n\r\nhello!"),
+        fixed_chunks(POST_HEAD + b"Content-Length: 5\r\nContent-Length: 6\r\n\r\nhello!"),
         b"HTTP/1.1 400 ",
         RejectionReason.MALFORMED,
     ),
     Attack(
         "negative length",
-        send_once(POST_HEAD + b"Content-Length: -1\r\n\r\n"),
+        fixed_chunks(POST_HEAD + b"Content-Length: -1\r\n\r\n"),
         b"HTTP/1.1 400 ",
         RejectionReason.MALFORMED,
     ),
     Attack(
         "signed length",
-        send_once(POST_HEAD + b"Content-Length: +5\r\n\r\nhello"),
+        fixed_chunks(POST_HEAD + b"Content-Length: +5\r\n\r\nhello"),
         b"HTTP/1.1 400 ",
         RejectionReason.MALFORMED,
     ),
     Attack(
         "bad chunk length",
-        send_once(POST_HEAD + b"Transfer-Encoding: chunked\r\n\r\n0x5\r\nhello\r\n0\r\n\r\n"),
+        fixed_chunks(POST_HEAD + b"Transfer-Encoding: chunked\r\n\r\n0x5\r\nhello\r\n0\r\n\r\n"),
         b"HTTP/1.1 400 ",
         RejectionReason.MALFORMED,
     ),
     Attack(
         "space before the colon",
-        send_once(POST_HEAD + b"Content-Length : 5\r\n\r\nhello"),
+        fixed_chunks(POST_HEAD + b"Content-Length : 5\r\n\r\nhello"),
         b"HTTP/1.1 400 ",
         RejectionReason.MALFORMED,
     ),
     Attack(
         "no host",
-        send_once(b"GET /fine HTTP/1.1\r\n\r\n"),
+        fixed_chunks(b"GET /fine HTTP/1.1\r\n\r\n"),
         b"HTTP/1.1 400 ",
         RejectionReason.MALFORMED,
     ),
     Attack(
         "two hosts",
-        send_once(b"GET /fine HTTP/1.1\r\nHost: x\r\nHost: y\r\n\r\n"),
+        fixed_chunks(b"GET /fine HTTP/1.1\r\nHost: x\r\nHost: y\r\n\r\n"),
         b"HTTP/1.1 400 ",
         RejectionReason.MALFORMED,
     ),
     Attack(
         "non-ascii target",
-        send_once(b"GET /\xff\xfe HTTP/1.1\r\nHost: x\r\n\r\n"),
+        fixed_chunks(b"GET /\xff\xfe HTTP/1.1\r\nHost: x\r\n\r\n"),
         b"HTTP/1.1 400 ",
         RejectionReason.MALFORMED,
     ),
     Attack(
         "target that is not UTF-8",
-        send_once(b"GET /%ff%fe HTTP/1.1\r\nHost: x\r\n\r\n"),
+        fixed_chunks(b"GET /%ff%fe HTTP/1.1\r\nHost: x\r\n\r\n"),
         b"HTTP/1.1 400 ",
         RejectionReason.MALFORMED,
     ),
     Attack(
         "target that is no path",
-        send_once(b"GET fine HTTP/1.1\r\nHost: x\r\n\r\n"),
+        fixed_chunks(b"GET fine HTTP/1.1\r\nHost: x\r\n\r\n"),
         b"HTTP/1.1 400 ",
         RejectionReason.MALFORMED,
     ),
     Attack(
         "unknown expectation",
-        send_once(POST_HEAD + b"Expect: a miracle\r\nContent-Length: 1\r\n\r\n"),
+        fixed_chunks(POST_HEAD + b"Expect: a miracle\r\nContent-Length: 1\r\n\r\n"),
         b"HTTP/1.1 417 ",
         RejectionReason.UNSUPPORTED,
     ),
     Attack(
         "proxying",
-        send_once(b"CONNECT x:443 HTTP/1.1\r\nHost: x:443\r\n\r\n"),
+        fixed_chunks(b"CONNECT x:443 HTTP/1.1\r\nHost: x:443\r\n\r\n"),
         b"HTTP/1.1 501 ",
         RejectionReason.UNSUPPORTED,
     ),
     Attack(
         "HTTP/2 by prior knowledge",
-        send_once(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"),
+        fixed_chunks(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"),
         b"HTTP/1.1 505 ",
         RejectionReason.UNSUPPORTED,
     ),
     Attack(
         "websocket upgrade",
-        send_once(
+        fixed_chunks(
             b"GET /fine HTTP/1.1\r\nHost: x\r\nConnection: upgrade, close\r\nUpgrade: websocket\r\n"
             b"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
         ),
@@ -265,7 +265,7 @@ ATTACKS = [
     ),
     Attack(
         "h2c upgrade",
-        send_once(
+        fixed_chunks(
             b"GET /fine HTTP/1.1\r\nHost: x\r\nConnection: Upgrade, HTTP2-Settings, close\r\n"
             b"Upgrade: h2c\r\nHTTP2-Settings: AAMAAABkAAQCAAAAAAIAAAAA\r\n\r\n"
         ),
@@ -288,11 +288,11 @@ async def test_malicious_request_is_rejected_without_affecting_other_clients(
         )
         attacker = connect(httpd, nursery, PeerIdentity(address=("192.0.2.66", 1)))
 
-        async def read(*, task_status: trio.TaskStatus[None]) -> None:
+        async def read_response(*, task_status: trio.TaskStatus[None]) -> None:
             task_status.started()
             response.extend(await read_all(attacker))
 
-        await nursery.start(read)
+        await nursery.start(read_response)
         for chunk in attack.pieces():
             try:
                 await attacker.send_all(chunk)
@@ -318,7 +318,7 @@ async def test_malicious_request_is_rejected_without_affecting_other_clients(
     assert trio.current_time() <= attack.closed_at + attack.pause_s
     assert bytes(response).startswith(attack.response_prefix)
     assert bool(response) == bool(attack.response_prefix)
-    assert httpd.kinds == ([] if attack.kind is None else [attack.kind])
+    assert httpd.rejection_reasons == ([] if attack.kind is None else [attack.kind])
     assert httpd.errors == []
     assert httpd.server.stats.bodies_bytes == 0
     assert all(request.path == "/fine" for request in httpd.requests)
@@ -344,7 +344,7 @@ async def test_stalled_reader_is_disconnected_after_send_timeout(
         assert httpd.server.stats.open_conns == 2
         await trio.sleep(2)
         assert httpd.server.stats.open_conns == 1
-        assert httpd.kinds == [RejectionReason.SEND_TIMEOUT]
+        assert httpd.rejection_reasons == [RejectionReason.SEND_TIMEOUT]
         await good_client.stream.aclose()
 
 
@@ -362,7 +362,7 @@ async def test_a_stalled_reader_does_not_hold_up_the_shutdown(
         httpd.server.shutdown()
     assert trio.current_time() == SMALL_LIMITS.grace_s
     assert httpd.cleanups == [path[1:]]
-    assert httpd.kinds == [RejectionReason.GRACE_ENDED]
+    assert httpd.rejection_reasons == [RejectionReason.GRACE_ENDED]
 
 
 async def test_a_buffer_full_of_tiny_chunks_does_not_hold_up_the_loop(
@@ -379,8 +379,10 @@ async def test_a_buffer_full_of_tiny_chunks_does_not_hold_up_the_loop(
 
     async with trio.open_nursery() as nursery:
         stream = connect(httpd, nursery)
-        chunks = b"1\r\nx\r\n" * 5000 + b"0\r\n\r\n"
-        await stream.send_all(POST_HEAD + b"Transfer-Encoding: chunked\r\n" + CLOSE + chunks)
+        chunked_body = b"1\r\nx\r\n" * 5000 + b"0\r\n\r\n"
+        await stream.send_all(
+            POST_HEAD + b"Transfer-Encoding: chunked\r\n" + CLOSE_HEADER + chunked_body
+        )
         nursery.start_soon(count_iterations)
         assert (await read_all(stream)).endswith(b"x" * 5000)
         nursery.cancel_scope.cancel()

@@ -7,7 +7,7 @@ import pytest
 from dnslb.errors import ConfigError
 from dnslb.net.http.proxy import proxy_for
 
-PROXY = "http://proxy.example.org:3128"
+PROXY_URL = "http://proxy.example.org:3128"
 CONTAINER_NO_PROXY = "localhost,127.0.0.1,10.0.0.0/8,fd00::/8,.svc,.cluster.local"
 
 
@@ -54,31 +54,31 @@ def clear_proxy_env(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_no_proxy_matches_hosts_and_networks(
     monkeypatch: pytest.MonkeyPatch, no_proxy: str, host: str, is_direct: bool
 ) -> None:
-    monkeypatch.setenv("HTTPS_PROXY", PROXY)
+    monkeypatch.setenv("HTTPS_PROXY", PROXY_URL)
     monkeypatch.setenv("no_proxy", no_proxy)
-    assert proxy_for(f"https://{host}/hook") == (None if is_direct else PROXY)
+    assert proxy_for(f"https://{host}/hook") == (None if is_direct else PROXY_URL)
 
 
 @pytest.mark.parametrize(
-    ("variables", "expected"),
+    ("env_vars", "expected_proxy"),
     [
-        ({"HTTP_PROXY": PROXY}, None),
-        ({"HTTP_PROXY": PROXY, "ALL_PROXY": "socks5://b"}, "socks5://b"),
-        ({"https_proxy": "a:1", "HTTPS_PROXY": PROXY}, "http://a:1"),
-        ({"https_proxy": "", "HTTPS_PROXY": PROXY}, None),
+        ({"HTTP_PROXY": PROXY_URL}, None),
+        ({"HTTP_PROXY": PROXY_URL, "ALL_PROXY": "socks5://b"}, "socks5://b"),
+        ({"https_proxy": "a:1", "HTTPS_PROXY": PROXY_URL}, "http://a:1"),
+        ({"https_proxy": "", "HTTPS_PROXY": PROXY_URL}, None),
         ({"HTTPS_PROXY": " "}, None),
     ],
 )
 def test_proxy_variable_is_selected_by_url_scheme(
-    monkeypatch: pytest.MonkeyPatch, variables: dict[str, str], expected: str | None
+    monkeypatch: pytest.MonkeyPatch, env_vars: dict[str, str], expected_proxy: str | None
 ) -> None:
-    for name, value in variables.items():
+    for name, value in env_vars.items():
         monkeypatch.setenv(name, value)
-    assert proxy_for("https://a.example.org") == expected
+    assert proxy_for("https://a.example.org") == expected_proxy
 
 
 @pytest.mark.parametrize(
-    "value",
+    "proxy_url",
     [
         "http://",
         "socks://a:1",
@@ -90,8 +90,10 @@ def test_proxy_variable_is_selected_by_url_scheme(
         "a" * 64,
     ],
 )
-def test_invalid_proxy_error_omits_password(monkeypatch: pytest.MonkeyPatch, value: str) -> None:
-    monkeypatch.setenv("ALL_PROXY", value)
+def test_invalid_proxy_error_omits_password(
+    monkeypatch: pytest.MonkeyPatch, proxy_url: str
+) -> None:
+    monkeypatch.setenv("ALL_PROXY", proxy_url)
     with pytest.raises(ConfigError, match="ALL_PROXY: expected a URL") as exc_info:
         proxy_for("https://a.example.org")
     assert "s3cret" not in str(exc_info.value)

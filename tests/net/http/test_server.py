@@ -12,7 +12,7 @@ from dnslb.net.http.server import HttpServer
 from dnslb.net.http.server_connection import HttpLimits, RejectionReason
 from dnslb.net.listeners import PeerIdentity, UnixCredentials
 from tests.net.raw_clients import (
-    GET,
+    GET_REQUEST,
     SMALL_LIMITS,
     HttpServerHarness,
     KeepAliveClient,
@@ -41,7 +41,7 @@ async def test_connection_flood_from_one_peer_does_not_evict_another(
         flood_streams = [connect(httpd, nursery, peer_at("192.0.2.66")) for _ in range(100)]
         await wait_all_tasks_blocked()
         assert httpd.server.stats.open_conns == 1 + SMALL_LIMITS.connections_per_peer_max
-        assert httpd.kinds == [RejectionReason.EVICTED] * 90
+        assert httpd.rejection_reasons == [RejectionReason.EVICTED] * 90
         await assert_responds_promptly(good_client)
         assert await read_all(flood_streams[0]) == b""  # the longest idle had to go
         newcomer = KeepAliveClient(connect(httpd, nursery, peer_at("192.0.2.8")))
@@ -68,7 +68,7 @@ async def test_full_server_evicts_from_peer_with_most_connections(
         ]
         for client in newcomers + light_clients:
             await assert_responds_promptly(client)
-        assert [str(peer) for _kind, peer, _ in httpd.refusals] == ["192.0.2.66:50000"] * 2
+        assert [str(peer) for _reason, peer, _ in httpd.refusals] == ["192.0.2.66:50000"] * 2
         httpd.server.shutdown()
 
 
@@ -80,13 +80,13 @@ async def test_requests_under_way_are_never_evicted(autojump_clock: MockClock) -
         await wait_all_tasks_blocked()
         refused_stream = connect(httpd, nursery, peer_at("192.0.2.66"))
         assert (await read_all(refused_stream)).startswith(b"HTTP/1.1 503 ")
-        assert httpd.kinds == [RejectionReason.PEER_CONNECTIONS]
+        assert httpd.rejection_reasons == [RejectionReason.PEER_CONNECTIONS]
         for n in range(SMALL_LIMITS.connections_max - SMALL_LIMITS.connections_per_peer_max):
             await connect(httpd, nursery, peer_at(f"192.0.2.{n}")).send_all(STUCK_REQUEST)
         await wait_all_tasks_blocked()
         refused_stream = connect(httpd, nursery, peer_at("192.0.2.200"))
         assert (await read_all(refused_stream)).startswith(b"HTTP/1.1 503 ")
-        assert httpd.kinds[1:] == [RejectionReason.CONNECTIONS]
+        assert httpd.rejection_reasons[1:] == [RejectionReason.CONNECTIONS]
         nursery.cancel_scope.cancel()
 
 
@@ -122,11 +122,11 @@ async def test_throttled_peer_gets_429_with_retry_after(autojump_clock: MockCloc
     async with trio.open_nursery() as nursery:
         stream = connect(httpd, nursery, peer_at("192.0.2.1"))
         for _ in range(2):
-            await stream.send_all(GET)
+            await stream.send_all(GET_REQUEST)
             assert await stream.receive_some() == (
                 b"HTTP/1.1 204 No Content\r\ncontent-type: application/json\r\n\r\n"
             )
-        await stream.send_all(GET)
+        await stream.send_all(GET_REQUEST)
         response = await stream.receive_some()
         assert response.startswith(b"HTTP/1.1 429 ")
         assert b"\r\nretry-after: 2\r\n" in response
@@ -146,7 +146,7 @@ async def test_shutdown_closes_idle_connections_immediately(autojump_clock: Mock
         httpd.server.shutdown()
         assert (await read_all(idle_stream), await read_all(keepalive_stream)) == (b"", b"")
     assert trio.current_time() == 0
-    assert httpd.kinds == []
+    assert httpd.rejection_reasons == []
 
 
 async def test_request_in_flight_is_completed_at_shutdown(autojump_clock: MockClock) -> None:
@@ -179,7 +179,7 @@ async def test_shutdown_aborts_requests_that_exceed_grace_period(
         assert await read_all(stream) == b""
         assert await read_all(partial_stream) == b""
     assert trio.current_time() == SMALL_LIMITS.grace_s
-    assert httpd.kinds == [RejectionReason.GRACE_ENDED] * 2
+    assert httpd.rejection_reasons == [RejectionReason.GRACE_ENDED] * 2
 
 
 async def test_shutdown_signals_streams_to_finish(autojump_clock: MockClock) -> None:
@@ -198,11 +198,11 @@ async def test_connection_after_shutdown_is_closed(autojump_clock: MockClock) ->
     httpd.server.shutdown()
     async with trio.open_nursery() as nursery:
         assert await read_all(connect(httpd, nursery)) == b""
-        assert await read_all(connect(httpd, nursery, received=GET)) == b""
+        assert await read_all(connect(httpd, nursery, received_bytes=GET_REQUEST)) == b""
     assert trio.current_time() == 0
 
 
-class _Listener(trio.abc.Listener[trio.abc.Stream]):
+class _MemoryListener(trio.abc.Listener[trio.abc.Stream]):
     """Hands out memory streams."""
 
     def __init__(self) -> None:
@@ -218,7 +218,7 @@ class _Listener(trio.abc.Listener[trio.abc.Stream]):
 
 
 async def test_serves_its_listeners_until_the_shutdown(autojump_clock: MockClock) -> None:
-    httpd, listeners = HttpServerHarness(), [_Listener(), _Listener()]
+    httpd, listeners = HttpServerHarness(), [_MemoryListener(), _MemoryListener()]
     async with trio.open_nursery() as nursery:
         await nursery.start(httpd.server.serve, listeners)
         for listener in listeners:
@@ -238,7 +238,7 @@ async def test_serves_its_listeners_until_the_shutdown(autojump_clock: MockClock
 async def test_cancellation_stops_server_immediately(autojump_clock: MockClock) -> None:
     httpd = HttpServerHarness()
     async with trio.open_nursery() as nursery:
-        listener = _Listener()
+        listener = _MemoryListener()
         await nursery.start(httpd.server.serve, [listener])
         for request in (b"", STUCK_REQUEST, b"GET /events HTTP/1.1\r\nHost: x\r\n\r\n"):
             client_end, server_end = trio.testing.memory_stream_pair()
@@ -253,20 +253,20 @@ async def test_cancellation_stops_server_immediately(autojump_clock: MockClock) 
 
 # ----------------------------------------------------------------------- interruption, anywhere
 
-EXCHANGE = (
+PIPELINED_REQUESTS = (
     b"POST /echo HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"
     b"3\r\nabc\r\n0\r\n\r\nGET /three HTTP/1.1\r\nHost: x\r\n\r\n"
 )
 
 
-async def _exchange_until(httpd: HttpServerHarness, byte_count: int, interruption: str) -> None:
+async def _send_and_interrupt(httpd: HttpServerHarness, byte_count: int, interruption: str) -> None:
     """Sends ``byte_count`` bytes, one by one, lets the server see each; then something happens."""
     async with trio.open_nursery() as nursery:
         good_client = KeepAliveClient(connect(httpd, nursery, peer_at("192.0.2.7")))
         await assert_responds_promptly(good_client)
         stream = connect(httpd, nursery, peer_at("192.0.2.66"))
-        for n in range(byte_count):
-            await stream.send_all(EXCHANGE[n : n + 1])
+        for offset in range(byte_count):
+            await stream.send_all(PIPELINED_REQUESTS[offset : offset + 1])
             await wait_all_tasks_blocked()
         match interruption:
             case "closes":
@@ -292,14 +292,17 @@ async def _exchange_until(httpd: HttpServerHarness, byte_count: int, interruptio
 async def test_interruption_after_any_request_byte_leaks_nothing(
     interruption: str, autojump_clock: MockClock
 ) -> None:
-    for byte_count in range(len(EXCHANGE) + 1):
+    for byte_count in range(len(PIPELINED_REQUESTS) + 1):
         httpd = HttpServerHarness()
         began_at = trio.current_time()
-        await _exchange_until(httpd, byte_count, interruption)
+        await _send_and_interrupt(httpd, byte_count, interruption)
         assert httpd.errors == []
         assert httpd.server.stats.open_conns == 0
         assert httpd.server.stats.bodies_bytes == 0
-        assert set(httpd.kinds) <= {RejectionReason.DISCONNECTED, RejectionReason.GRACE_ENDED}
+        assert set(httpd.rejection_reasons) <= {
+            RejectionReason.DISCONNECTED,
+            RejectionReason.GRACE_ENDED,
+        }
         assert trio.current_time() - began_at <= SMALL_LIMITS.grace_s
 
 
@@ -326,7 +329,7 @@ async def test_interruption_at_any_point_of_response_leaks_nothing(
 async def test_error_in_handler_nursery_during_cancellation_is_reported(
     autojump_clock: MockClock,
 ) -> None:
-    async def fail_late() -> None:
+    async def raise_on_cancel() -> None:
         try:
             await trio.sleep_forever()
         finally:
@@ -334,7 +337,7 @@ async def test_error_in_handler_nursery_during_cancellation_is_reported(
 
     async def handle(request: ServerRequest) -> Response:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(fail_late)
+            nursery.start_soon(raise_on_cancel)
             nursery.start_soon(trio.sleep_forever)
         raise AssertionError("unreachable")
 
@@ -342,7 +345,7 @@ async def test_error_in_handler_nursery_during_cancellation_is_reported(
     httpd.server = HttpServer(handle, limits=SMALL_LIMITS, on_error=httpd.errors.append)
     async with trio.open_nursery() as nursery:
         stream = connect(httpd, nursery)
-        await stream.send_all(GET)
+        await stream.send_all(GET_REQUEST)
         await wait_all_tasks_blocked()
         httpd.server.shutdown()
     assert len(httpd.errors) == 1

@@ -10,8 +10,8 @@ from trio.testing import MockClock
 from dnslb.net.http.server_connection import RejectionReason
 from dnslb.net.listeners import PeerIdentity
 from tests.net.raw_clients import (
-    GET,
     GET_CLOSE,
+    GET_REQUEST,
     HttpServerHarness,
     KeepAliveClient,
     assert_responds_promptly,
@@ -30,7 +30,7 @@ async def test_response_has_content_length_and_keeps_connection_alive(
     httpd: HttpServerHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     stream = connect(httpd, nursery)
-    await stream.send_all(GET)
+    await stream.send_all(GET_REQUEST)
     assert await stream.receive_some() == (
         b"HTTP/1.1 200 OK\r\ncontent-type: text/plain\r\ncontent-length: 5\r\n\r\nfine\n"
     )
@@ -66,7 +66,7 @@ async def test_pipelined_requests_are_served_in_order(
     )
     assert response.count(b"HTTP/1.1 200 OK") == 3
     assert response.index(b"one") < response.index(b"two") < response.index(b"fine")
-    assert httpd.kinds == []
+    assert httpd.rejection_reasons == []
 
 
 async def test_http_1_0_closes_after_the_response(
@@ -132,10 +132,10 @@ async def test_expect_100_continue_with_oversized_body_returns_413(
 async def test_previously_received_bytes_are_part_of_the_request(
     httpd: HttpServerHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
-    stream = connect(httpd, nursery, received=GET_CLOSE[:7])
+    stream = connect(httpd, nursery, received_bytes=GET_CLOSE[:7])
     await stream.send_all(GET_CLOSE[7:])
     assert (await read_all(stream)).endswith(b"fine\n")
-    prefilled_stream = connect(httpd, nursery, received=GET_CLOSE)
+    prefilled_stream = connect(httpd, nursery, received_bytes=GET_CLOSE)
     assert (await read_all(prefilled_stream)).endswith(b"fine\n")
 
 
@@ -168,7 +168,7 @@ async def test_handler_timeout_returns_503(
     status, text = await client.request("/stuck")
     assert (status, trio.current_time()) == (503, httpd.limits.handler_s)
     assert b"may have taken effect" in text
-    assert httpd.kinds == [RejectionReason.HANDLER_TIMEOUT]
+    assert httpd.rejection_reasons == [RejectionReason.HANDLER_TIMEOUT]
     await assert_responds_promptly(client)
 
 
@@ -181,7 +181,7 @@ async def test_exception_in_stream_aborts_only_that_connection(
     )
     assert response.endswith(b"\r\n\r\n3\r\none\r\n")  # no final chunk: the client sees the cut
     assert [str(error) for error in httpd.errors] == ["boom in a stream"]
-    assert httpd.kinds == []
+    assert httpd.rejection_reasons == []
     assert httpd.server.stats.rejections[RejectionReason.STREAM_FAILED] == 1
     await assert_responds_promptly(good_client)
 
@@ -191,12 +191,12 @@ async def test_idle_stream_sends_heartbeats(
 ) -> None:
     stream = connect(httpd, nursery)
     await stream.send_all(b"GET /events HTTP/1.1\r\nHost: x\r\n\r\n")
-    head = await stream.receive_some()
-    assert b"content-type: text/event-stream\r\ncache-control: no-store" in head
+    response_head = await stream.receive_some()
+    assert b"content-type: text/event-stream\r\ncache-control: no-store" in response_head
     assert await stream.receive_some() == b"d\r\ndata: first\n\n\r\n"
-    for beat in (1, 2, 3):
+    for heartbeat_number in (1, 2, 3):
         assert await stream.receive_some() == b"3\r\n:\n\n\r\n"
-        assert trio.current_time() == 5 * beat
+        assert trio.current_time() == 5 * heartbeat_number
     await stream.aclose()
 
 
@@ -211,18 +211,18 @@ async def test_client_disconnect_releases_stream_immediately(
     await trio.testing.wait_all_tasks_blocked()
     assert httpd.cleanups == ["events"]
     assert httpd.server.stats.open_conns == 0
-    assert (trio.current_time(), httpd.errors, httpd.kinds) == (0, [], [])
+    assert (trio.current_time(), httpd.errors, httpd.rejection_reasons) == (0, [], [])
 
 
 async def test_idle_connection_is_closed_silently_after_timeout(
     httpd: HttpServerHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     stream = connect(httpd, nursery)
-    await stream.send_all(GET)
+    await stream.send_all(GET_REQUEST)
     await stream.receive_some()
     assert await read_all(stream) == b""
     assert trio.current_time() == httpd.limits.idle_s
-    assert httpd.kinds == []
+    assert httpd.rejection_reasons == []
 
 
 async def test_half_closed_client_still_receives_response(
@@ -253,15 +253,15 @@ async def test_buffered_body_bytes_are_counted_until_released(
 async def test_exceeding_total_body_size_limit_returns_503(
     httpd: HttpServerHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
-    head = b"POST /stuck HTTP/1.1\r\nHost: x\r\nContent-Length: 10000\r\n\r\n"
+    request_head = b"POST /stuck HTTP/1.1\r\nHost: x\r\nContent-Length: 10000\r\n\r\n"
     for _ in range(5):
         await connect(httpd, nursery, PeerIdentity(address=("192.0.2.1", 1))).send_all(
-            head + b"x" * 10_000
+            request_head + b"x" * 10_000
         )
     await trio.testing.wait_all_tasks_blocked()
-    response = await send_request(httpd, nursery, head + b"x")
+    response = await send_request(httpd, nursery, request_head + b"x")
     assert response.startswith(b"HTTP/1.1 503 ")
     assert b"retry-after: 1\r\n" in response
-    assert httpd.kinds[0] is RejectionReason.BODIES_SIZE
+    assert httpd.rejection_reasons[0] is RejectionReason.BODIES_SIZE
     await assert_responds_promptly(KeepAliveClient(connect(httpd, nursery)))
     nursery.cancel_scope.cancel()

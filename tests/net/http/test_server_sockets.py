@@ -59,18 +59,22 @@ async def running_server(
 
 
 @asynccontextmanager
-async def running_tls_server(httpd: HttpServerHarness, files: TlsFiles) -> AsyncIterator[int]:
-    context = ReloadingContext(files, server_context, on_problem=httpd.errors.append).context
+async def running_tls_server(httpd: HttpServerHarness, tls_files: TlsFiles) -> AsyncIterator[int]:
+    get_context = ReloadingContext(
+        tls_files, server_context, on_problem=httpd.errors.append
+    ).context
     listeners = await open_tcp_listeners(0)
-    async with running_server(httpd, [TlsListener(listener, context) for listener in listeners]):
+    async with running_server(
+        httpd, [TlsListener(listener, get_context) for listener in listeners]
+    ):
         yield bound_port(listeners[0])
 
 
 async def tls_stream(port: int, context: ssl.SSLContext) -> trio.SSLStream[trio.SocketStream]:
     stream = await trio.open_tcp_stream("127.0.0.1", port)
-    tls = trio.SSLStream(stream, context, server_hostname=HOST)
-    await tls.do_handshake()
-    return tls
+    ssl_stream = trio.SSLStream(stream, context, server_hostname=HOST)
+    await ssl_stream.do_handshake()
+    return ssl_stream
 
 
 async def read_to_end(stream: trio.abc.ReceiveStream) -> bytes:
@@ -112,7 +116,7 @@ async def test_status_413_is_delivered_while_client_is_still_sending(tmp_path: P
             await stream.send_eof()
             assert (await read_all(stream)).startswith(b"HTTP/1.1 413 ")
             await stream.aclose()
-    assert httpd.kinds == [RejectionReason.BODY_SIZE] * 2
+    assert httpd.rejection_reasons == [RejectionReason.BODY_SIZE] * 2
 
 
 async def test_tls_request_carries_client_certificate_names(
@@ -162,7 +166,7 @@ async def test_garbage_instead_of_tls_handshake_closes_connection(
         assert await KeepAliveClient(valid_stream).request() == (200, b"fine\n")
         assert httpd.server.stats.open_conns == 1
         await valid_stream.aclose()
-    assert httpd.kinds == [RejectionReason.HANDSHAKE_FAILED] * 20
+    assert httpd.rejection_reasons == [RejectionReason.HANDSHAKE_FAILED] * 20
     assert httpd.errors == []
 
 
@@ -172,16 +176,18 @@ async def test_client_without_valid_certificate_is_disconnected(
     httpd = HttpServerHarness(LONG_TIMEOUT_LIMITS)
     foreign_files = Authority.make(tmp_path / "foreign").issue("agent1", "agent1.example.org")
     anonymous_context = client_context(TlsFiles(ca=server_files.ca))
-    wrong_ca = client_context(TlsFiles(server_files.ca, foreign_files.cert, foreign_files.key))
+    wrong_ca_context = client_context(
+        TlsFiles(server_files.ca, foreign_files.cert, foreign_files.key)
+    )
     async with running_tls_server(httpd, server_files) as port:
-        for context in (anonymous_context, wrong_ca):
+        for context in (anonymous_context, wrong_ca_context):
             stream = await tls_stream(port, context)  # TLS 1.3: this succeeds
             assert await read_to_end(stream) == b""
             await trio.aclose_forcefully(stream)
         valid_stream = await tls_stream(port, agent_context)
         assert await KeepAliveClient(valid_stream).request() == (200, b"fine\n")
         await valid_stream.aclose()
-    assert [(kind, sentence) for kind, _peer, sentence in httpd.refusals] == [
+    assert [(reason, message) for reason, _peer, message in httpd.refusals] == [
         (RejectionReason.HANDSHAKE_FAILED, "the peer presented no certificate"),
         (
             RejectionReason.HANDSHAKE_FAILED,
@@ -202,8 +208,11 @@ async def test_many_idle_connections_do_not_block_valid_client(
         await valid_stream.aclose()
         for stream in idle_streams:
             await stream.aclose()
-    assert set(httpd.kinds) <= {RejectionReason.EVICTED, RejectionReason.HANDSHAKE_FAILED}
-    assert httpd.kinds.count(RejectionReason.EVICTED) >= 90
+    assert set(httpd.rejection_reasons) <= {
+        RejectionReason.EVICTED,
+        RejectionReason.HANDSHAKE_FAILED,
+    }
+    assert httpd.rejection_reasons.count(RejectionReason.EVICTED) >= 90
 
 
 async def test_tls_client_that_sends_nothing_times_out(
@@ -219,7 +228,7 @@ async def test_tls_client_that_sends_nothing_times_out(
         assert await read_all(client_end) == b""
         assert trio.current_time() == SMALL_LIMITS.handshake_s
         httpd.server.shutdown()
-    assert httpd.kinds == [RejectionReason.HANDSHAKE_TIMEOUT]
+    assert httpd.rejection_reasons == [RejectionReason.HANDSHAKE_TIMEOUT]
 
 
 async def test_shutdown_aborts_handshake_in_progress(
@@ -233,7 +242,7 @@ async def test_shutdown_aborts_handshake_in_progress(
         await trio.testing.wait_all_tasks_blocked()
         httpd.server.shutdown()
         assert await read_all(client_end) == b""
-    assert (trio.current_time(), httpd.kinds) == (0, [])
+    assert (trio.current_time(), httpd.rejection_reasons) == (0, [])
 
 
 async def test_client_disconnect_before_serving_causes_no_error() -> None:

@@ -40,10 +40,10 @@ def connect(*paths: Path | None) -> object:
     return ApiServerConnection(*paths)
 
 
-def in_cluster(
+def in_cluster_client(
     kube_api: ApiServerHarness, monkeypatch: pytest.MonkeyPatch
 ) -> tuple[KubernetesClient, Path]:
-    directory = kube_api.client_files.service_account()
+    directory = kube_api.client_files.write_service_account()
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
     monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(kube_api.client_files.port))
     client = KubernetesClient(NAMESPACE, partial(connect, None, directory))
@@ -58,7 +58,7 @@ async def test_in_a_pod_its_service_account_is_used(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with running_api(tmp_path) as kube_api:
-        client, _ = in_cluster(kube_api, monkeypatch)
+        client, _ = in_cluster_client(kube_api, monkeypatch)
         assert await client.load_config() == kube_api.client_files.url
         assert await client.read(ObjectKind.LEASE, NAME) is None
         assert kube_api.api.requests[0].user == USER
@@ -71,9 +71,9 @@ async def test_a_token_that_was_replaced_is_read_again_at_once(
     a lease.
     """
     async with running_api(tmp_path) as kube_api:
-        client, directory = in_cluster(kube_api, monkeypatch)
+        client, directory = in_cluster_client(kube_api, monkeypatch)
         lease = await client.create(ObjectKind.LEASE, NAME, {})
-        kube_api.api.tokens = {"another": USER}
+        kube_api.api.users_by_token = {"another": USER}
         (directory / "token").write_text("another")
         assert await client.replace(lease, {"leaseTransitions": 1}) is not None
         assert [request.status for request in kube_api.api.requests] == [201, 401, 200]
@@ -81,7 +81,7 @@ async def test_a_token_that_was_replaced_is_read_again_at_once(
 
 async def test_a_token_file_that_a_kubeconfig_names_is_read_again(tmp_path: Path) -> None:
     async with running_api(tmp_path) as kube_api:
-        client = kube_api.client()
+        client = kube_api.make_client()
         await client.read(ObjectKind.LEASE, NAME)
         kube_api.client_files.rotate_token("a", "another")
         assert await client.read(ObjectKind.LEASE, NAME) is None
@@ -90,9 +90,9 @@ async def test_a_token_file_that_a_kubeconfig_names_is_read_again(tmp_path: Path
 
 async def test_rejected_token_fails_after_one_reload_and_retry(tmp_path: Path) -> None:
     async with running_api(tmp_path) as kube_api:
-        client = kube_api.client()
+        client = kube_api.make_client()
         await client.load_config()
-        kube_api.api.tokens.clear()
+        kube_api.api.users_by_token.clear()
         for _ in range(2):
             with pytest.raises(KubernetesRefusal, match="rejected dnslb's token") as exc_info:
                 await client.read(ObjectKind.LEASE, NAME)
@@ -102,36 +102,38 @@ async def test_rejected_token_fails_after_one_reload_and_retry(tmp_path: Path) -
 
 async def test_client_certificate_authenticates_requests(tmp_path: Path) -> None:
     async with running_api(tmp_path) as kube_api:
-        files = kube_api.client_files.authority.issue("dns", common_name="robot")
-        assert files.cert is not None
-        assert files.key is not None
+        tls_files = kube_api.client_files.authority.issue("dns", common_name="robot")
+        assert tls_files.cert is not None
+        assert tls_files.key is not None
         inline_user = {
-            "client-certificate-data": base64.b64encode(files.cert.read_bytes()).decode(),
-            "client-key-data": base64.b64encode(files.key.read_bytes()).decode(),
+            "client-certificate-data": base64.b64encode(tls_files.cert.read_bytes()).decode(),
+            "client-key-data": base64.b64encode(tls_files.key.read_bytes()).decode(),
         }
-        by_path = {"client-certificate": str(files.cert), "client-key": str(files.key)}
+        by_path = {"client-certificate": str(tls_files.cert), "client-key": str(tls_files.key)}
         for name, user in (("inline", inline_user), ("path", by_path)):
-            client = kube_api.client(kube_api.client_files.kubeconfig(name, {**user}))
+            client = kube_api.make_client(kube_api.client_files.write_kubeconfig(name, {**user}))
             assert await client.read(ObjectKind.LEASE, NAME) is None
         assert [request.user for request in kube_api.api.requests] == ["robot", "robot"]
 
 
 async def test_token_from_a_credential_plugin_authenticates_requests(tmp_path: Path) -> None:
     async with running_api(tmp_path) as kube_api:
-        kube_api.api.allow("of-the-plug-in", "robot")
+        kube_api.api.allow_token("of-the-plug-in", "robot")
         credential = {
             "apiVersion": "client.authentication.k8s.io/v1",
             "kind": "ExecCredential",
             "status": {"token": "of-the-plug-in"},
         }
         (tmp_path / "credential.json").write_text(json.dumps(credential))
-        plug_in = {
+        exec_config = {
             "apiVersion": "client.authentication.k8s.io/v1",
             "command": "/bin/cat",
             "args": [str(tmp_path / "credential.json")],
             "interactiveMode": "Never",
         }
-        client = kube_api.client(kube_api.client_files.kubeconfig("plug-in", {"exec": plug_in}))
+        client = kube_api.make_client(
+            kube_api.client_files.write_kubeconfig("plug-in", {"exec": exec_config})
+        )
         assert await client.read(ObjectKind.LEASE, NAME) is None
         assert kube_api.api.requests[0].user == "robot"
 
@@ -143,16 +145,18 @@ async def test_a_ca_without_key_identifiers_is_trusted_on_each_python(
     from urllib3.util import ssl_
 
     monkeypatch.setattr(ssl_, "sys", SimpleNamespace(version_info=(3, 13)))
-    files = Authority.make(tmp_path / "eks").issue_with_uris("api", "localhost")
-    assert files.cert is not None
+    tls_files = Authority.make(tmp_path / "eks").issue_with_uris("api", "localhost")
+    assert tls_files.cert is not None
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(files.cert, files.key)
-    monkeypatch.setattr(ClientFiles, "tls", lambda place: context)
+    context.load_cert_chain(tls_files.cert, tls_files.key)
+    monkeypatch.setattr(ClientFiles, "server_tls_context", lambda place: context)
     async with running_api(tmp_path) as kube_api:
-        kube_api.api.allow("t", USER)
-        server = f"https://localhost:{kube_api.client_files.port}"
-        client = kube_api.client(
-            kube_api.client_files.kubeconfig("eks", {"token": "t"}, ca=files.ca, server=server)
+        kube_api.api.allow_token("t", USER)
+        server_url = f"https://localhost:{kube_api.client_files.port}"
+        client = kube_api.make_client(
+            kube_api.client_files.write_kubeconfig(
+                "eks", {"token": "t"}, ca_file=tls_files.ca, server=server_url
+            )
         )
         assert await client.read(ObjectKind.LEASE, NAME) is None
 
@@ -163,15 +167,15 @@ async def test_proxy_environment_variables_are_honored(
     monkeypatch.setenv("HTTPS_PROXY", "http://127.0.0.1:1")
     monkeypatch.setenv("NO_PROXY", "192.0.2.0/24,fd00::/8")
     async with running_api(tmp_path) as kube_api:
-        assert await kube_api.client().read(ObjectKind.LEASE, NAME) is None
-        remote_kubeconfig = kube_api.client_files.kubeconfig(
+        assert await kube_api.make_client().read(ObjectKind.LEASE, NAME) is None
+        remote_kubeconfig = kube_api.client_files.write_kubeconfig(
             "a", {"token": "t"}, server="https://k8s.example.org"
         )
         with pytest.raises(KubernetesTemporary, match=r"connect to the proxy at 127\.0\.0\.1:1 "):
-            await kube_api.client(remote_kubeconfig).read(ObjectKind.LEASE, NAME)
+            await kube_api.make_client(remote_kubeconfig).read(ObjectKind.LEASE, NAME)
         monkeypatch.setenv("HTTPS_PROXY", "http://kim:s3cret@a:b")
         with pytest.raises(ConfigError, match="HTTPS_PROXY: expected a URL"):
-            await kube_api.client(remote_kubeconfig).load_config()
+            await kube_api.make_client(remote_kubeconfig).load_config()
 
 
 @pytest.mark.parametrize(
@@ -215,7 +219,7 @@ async def test_error_outside_a_pod_asks_for_a_kubeconfig(monkeypatch: pytest.Mon
 
 async def test_slow_call_is_cancelled_with_the_cancel_scope_of_its_caller(tmp_path: Path) -> None:
     async with running_api(tmp_path) as kube_api:
-        client = kube_api.client()
+        client = kube_api.make_client()
         lease = await client.create(ObjectKind.LEASE, NAME, {})
         kube_api.api.faults.append(Fault(verb="update", delay_s=0.5, takes_effect=True))
         with trio.move_on_after(0.1) as scope:
@@ -230,7 +234,7 @@ async def test_slow_call_is_cancelled_with_the_cancel_scope_of_its_caller(tmp_pa
 async def test_threads_of_abandoned_calls_exit_at_the_deadline(tmp_path: Path) -> None:
     """Many more calls than there is room for: each ends in time, and so do the threads."""
     async with running_api(tmp_path) as kube_api:
-        client = kube_api.client()
+        client = kube_api.make_client()
         await client.load_config()
         kube_api.api.faults.append(Fault(times=1000, delay_s=30))
 
@@ -250,7 +254,7 @@ async def test_threads_of_abandoned_calls_exit_at_the_deadline(tmp_path: Path) -
 async def test_slowly_trickling_response_is_aborted_at_the_deadline(tmp_path: Path) -> None:
     """Each byte comes before the socket gives up; the whole has a deadline, too."""
     async with running_api(tmp_path) as kube_api:
-        client = kube_api.client()
+        client = kube_api.make_client()
         lease = await client.create(ObjectKind.LEASE, NAME, {})
         kube_api.api.faults.append(Fault(drip_s=0.05))
         with trio.move_on_after(0.3) as scope:
@@ -268,9 +272,9 @@ async def test_abandoned_or_expired_request_is_not_sent(tmp_path: Path, is_aband
         pending_call = CancellableCall(boot_s() + (60 if is_abandoned else -0.001))
         if is_abandoned:
             pending_call.abandon()
-        call = ApiRequest("get", ObjectKind.LEASE, kube_api.client().namespace, NAME)
+        request = ApiRequest("get", ObjectKind.LEASE, kube_api.make_client().namespace, NAME)
         with pytest.raises(KubernetesTemporary, match="timed out before it was sent") as exc_info:
-            await trio.to_thread.run_sync(connection.request, call, None, pending_call)
+            await trio.to_thread.run_sync(connection.request, request, None, pending_call)
         assert not isinstance(exc_info.value, KubernetesOutcomeUnknown)
         assert kube_api.api.requests == []
 

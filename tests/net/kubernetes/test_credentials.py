@@ -21,13 +21,15 @@ from tests.doubles.kubernetes_api.serving import ApiServerHarness, running_api
 from tests.patience import poll_attempts
 
 SECRET = "c2VjcmV0-very-secret"
-API = "client.authentication.k8s.io/v1"
+EXEC_API_VERSION = "client.authentication.k8s.io/v1"
 MANUAL_RUN_ADVICE = "Run it manually"
 
 
 def exec_plugin_user(command: str, *args: str) -> dict[str, object]:
     env = [{"name": "KEY", "value": SECRET}]
-    return {"exec": {"apiVersion": API, "command": command, "args": [*args], "env": env}}
+    return {
+        "exec": {"apiVersion": EXEC_API_VERSION, "command": command, "args": [*args], "env": env}
+    }
 
 
 def gcp_user(**config: str) -> dict[str, object]:
@@ -35,7 +37,7 @@ def gcp_user(**config: str) -> dict[str, object]:
 
 
 def write_credential(path: Path, **status: str) -> None:
-    document = {"apiVersion": API, "kind": "ExecCredential", "status": status}
+    document = {"apiVersion": EXEC_API_VERSION, "kind": "ExecCredential", "status": status}
     path.write_text(json.dumps(document))
 
 
@@ -78,18 +80,18 @@ async def test_missing_credentials_fail_at_startup_without_sending_a_request(
     for name in ("empty", "half"):
         user = json.loads(json.dumps(user).replace(f"{{{name}}}", str(tmp_path / f"{name}.json")))
     async with running_api(tmp_path) as kube_api:
-        path = kube_api.client_files.kubeconfig("bad", user)
+        path = kube_api.client_files.write_kubeconfig("bad", user)
         client = KubernetesClient(NAMESPACE, make_connector(path))
         with pytest.raises(ConfigError) as exc_info:
             await client.load_config()
-        sentence = str(exc_info.value)
-        assert sentence.startswith(f"The kubeconfig {path} provided no credentials. ")
-        assert expected_error in sentence
-        assert (MANUAL_RUN_ADVICE in sentence) == ("plugin /" in sentence)
+        message = str(exc_info.value)
+        assert message.startswith(f"The kubeconfig {path} provided no credentials. ")
+        assert expected_error in message
+        assert (MANUAL_RUN_ADVICE in message) == ("plugin /" in message)
         with pytest.raises(KubernetesRefusal, match="provided no credentials") as refusal:
             await client.read(ObjectKind.LEASE, NAME)
         assert refusal.value.status is None
-        assert SECRET not in f"{sentence} {refusal.value}"
+        assert SECRET not in f"{message} {refusal.value}"
         assert kube_api.api.requests == []
         assert caplog.records == []
 
@@ -97,7 +99,7 @@ async def test_missing_credentials_fail_at_startup_without_sending_a_request(
 @pytest.mark.parametrize("user", [{"username": "u", "password": "p"}, {"token": "t"}])
 async def test_kubeconfig_with_credentials_loads(tmp_path: Path, user: dict[str, object]) -> None:
     async with running_api(tmp_path) as kube_api:
-        client = kube_api.client(kube_api.client_files.kubeconfig("good", user))
+        client = kube_api.make_client(kube_api.client_files.write_kubeconfig("good", user))
         assert await client.load_config() == kube_api.client_files.url
 
 
@@ -111,41 +113,45 @@ async def test_hung_plugin_is_killed_with_its_children_and_blamed(
         user = exec_plugin_user("/bin/sh", "-c", f"sleep 60 >{pipe} & wait", SECRET)
         async with running_api(tmp_path) as kube_api:
             client = KubernetesClient(
-                NAMESPACE, make_connector(kube_api.client_files.kubeconfig("hung", user))
+                NAMESPACE, make_connector(kube_api.client_files.write_kubeconfig("hung", user))
             )
-            with pytest.raises(ConfigError, match="/bin/sh failed: it did not finish within") as e:
+            with pytest.raises(
+                ConfigError, match="/bin/sh failed: it did not finish within"
+            ) as exc_info:
                 await client.load_config()
-        assert SECRET not in str(e.value)
+        assert SECRET not in str(exc_info.value)
         assert any(reader.read(1) == b"" for _ in poll_attempts())
 
 
 async def test_plain_http_server_needs_no_credentials(tmp_path: Path) -> None:
     async with running_api(tmp_path) as kube_api:
-        server = "http://127.0.0.1:8001"
-        client = kube_api.client(kube_api.client_files.kubeconfig("proxy", {}, server=server))
-        assert await client.load_config() == server
+        server_url = "http://127.0.0.1:8001"
+        client = kube_api.make_client(
+            kube_api.client_files.write_kubeconfig("proxy", {}, server=server_url)
+        )
+        assert await client.load_config() == server_url
 
 
 async def test_client_certificate_is_used_with_a_warning_if_the_plugin_fails(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with running_api(tmp_path) as kube_api:
-        files = kube_api.client_files.authority.issue("dns", common_name="robot")
-        by_path = {"client-certificate": str(files.cert), "client-key": str(files.key)}
-        client = kube_api.client(
-            kube_api.client_files.kubeconfig("both", exec_plugin_user("/nope/aws") | by_path)
+        tls_files = kube_api.client_files.authority.issue("dns", common_name="robot")
+        by_path = {"client-certificate": str(tls_files.cert), "client-key": str(tls_files.key)}
+        client = kube_api.make_client(
+            kube_api.client_files.write_kubeconfig("both", exec_plugin_user("/nope/aws") | by_path)
         )
         assert await client.read(ObjectKind.LEASE, NAME) is None
-        (record,) = caplog.records
-        assert record.name == "dnslb.election.kubernetes.api_server"
-        assert "Its credential plugin /nope/aws failed" in record.getMessage()
+        (log_record,) = caplog.records
+        assert log_record.name == "dnslb.election.kubernetes.api_server"
+        assert "Its credential plugin /nope/aws failed" in log_record.getMessage()
 
 
 async def client_with_expired_token(
     kube_api: ApiServerHarness, directory: Path
 ) -> tuple[KubernetesClient, Path]:
     """Its token has already expired, so the plugin runs for each request."""
-    kube_api.api.allow("first", "robot")
+    kube_api.api.allow_token("first", "robot")
     credential_file = directory / "credential.json"
     expiry = datetime.now(UTC) - timedelta(days=1)
     write_credential(
@@ -153,7 +159,7 @@ async def client_with_expired_token(
     )
     script = f"cat {credential_file} || {{ echo {SECRET} >&2; exit 3; }}"
     user = exec_plugin_user("/bin/sh", "-c", script)
-    client = kube_api.client(kube_api.client_files.kubeconfig("expiring", user))
+    client = kube_api.make_client(kube_api.client_files.write_kubeconfig("expiring", user))
     assert await client.read(ObjectKind.LEASE, NAME) is None
     return client, credential_file
 
@@ -168,9 +174,9 @@ async def test_plugin_failure_during_refresh_is_reported_without_secrets(
         # The server decides whether the old token is still good; one warning is enough.
         for _ in range(2):
             assert await client.read(ObjectKind.LEASE, NAME) is None
-        (record,) = caplog.records
-        assert "fresh credentials, so dnslb is trying the existing ones" in record.getMessage()
-        kube_api.api.tokens.clear()
+        (log_record,) = caplog.records
+        assert "fresh credentials, so dnslb is trying the existing ones" in log_record.getMessage()
+        kube_api.api.users_by_token.clear()
         for _ in range(2):
             with pytest.raises(KubernetesRefusal) as exc_info:
                 await client.read(ObjectKind.LEASE, NAME)
@@ -178,7 +184,7 @@ async def test_plugin_failure_during_refresh_is_reported_without_secrets(
             assert exc_info.value.status is None
         assert SECRET not in caplog.text + str(exc_info.value)
         # Put right, it goes on by itself.
-        kube_api.api.allow("first", "robot")
+        kube_api.api.allow_token("first", "robot")
         credential_file.write_text(original_text)
         assert await client.read(ObjectKind.LEASE, NAME) is None
 
@@ -186,12 +192,12 @@ async def test_plugin_failure_during_refresh_is_reported_without_secrets(
 async def test_auth_provider_refresh_exception_becomes_a_readable_error(tmp_path: Path) -> None:
     """With `auth-provider`, the package raises errors instead of logging them."""
     async with running_api(tmp_path) as kube_api:
-        kube_api.api.allow("first", "robot")
+        kube_api.api.allow_token("first", "robot")
         token_file = tmp_path / "token.json"
         expired_token = {"access_token": "first", "token_expiry": "2001-01-01T00:00:00Z"}
         token_file.write_text(json.dumps({"credential": expired_token}))
         user = gcp_user(**{"cmd-path": "/bin/cat", "cmd-args": str(token_file)})
-        client = kube_api.client(kube_api.client_files.kubeconfig("gcp", user))
+        client = kube_api.make_client(kube_api.client_files.write_kubeconfig("gcp", user))
         assert await client.read(ObjectKind.LEASE, NAME) is None
         token_file.unlink()
         with pytest.raises(KubernetesRefusal, match="provided no credentials") as exc_info:
@@ -215,8 +221,8 @@ def test_log_capture_takes_only_root_logger_messages_within_its_scope(
 
 async def test_token_with_a_line_break_is_refused_without_being_quoted(tmp_path: Path) -> None:
     async with running_api(tmp_path) as kube_api:
-        client = kube_api.client(
-            kube_api.client_files.kubeconfig("two-lines", {"token": f"{SECRET}\nmore"})
+        client = kube_api.make_client(
+            kube_api.client_files.write_kubeconfig("two-lines", {"token": f"{SECRET}\nmore"})
         )
         with pytest.raises(KubernetesRefusal, match="token contains a line break") as exc_info:
             await client.read(ObjectKind.LEASE, NAME)

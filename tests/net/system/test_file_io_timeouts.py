@@ -25,9 +25,9 @@ def test_a_file_is_read_to_one_byte_beyond_its_limit(tmp_path: Path) -> None:
     assert read_file(str(path), 3) == b"1234"
 
 
-@pytest.mark.parametrize("prepare", [lambda path: None, os.mkdir])
-def test_read_error_is_propagated(tmp_path: Path, prepare: Callable[[Path], None]) -> None:
-    prepare(tmp_path / "x")
+@pytest.mark.parametrize("prepare_path", [lambda path: None, os.mkdir])
+def test_read_error_is_propagated(tmp_path: Path, prepare_path: Callable[[Path], None]) -> None:
+    prepare_path(tmp_path / "x")
     with pytest.raises(OSError, match=r"x'$"):
         read_file(tmp_path / "x", 5)
 

@@ -26,15 +26,15 @@ log = logging.getLogger("dnslb.tests")
 @pytest.fixture
 def full_pipe() -> Iterator[tuple[BinaryIO, int]]:
     """A blocking pipe that empty lines have filled."""
-    read_fd, write = os.pipe()
-    os.set_blocking(write, False)
+    read_fd, write_fd = os.pipe()
+    os.set_blocking(write_fd, False)
     with contextlib.suppress(BlockingIOError):
         while True:
-            os.write(write, b"\n" * 4096)
-    os.set_blocking(write, True)
+            os.write(write_fd, b"\n" * 4096)
+    os.set_blocking(write_fd, True)
     with open(read_fd, "rb") as reader:
-        yield reader, write
-    os.close(write)
+        yield reader, write_fd
+    os.close(write_fd)
 
 
 def next_line(reader: BinaryIO) -> str:
@@ -43,9 +43,9 @@ def next_line(reader: BinaryIO) -> str:
 
 @pytest.mark.parametrize("is_blocking", [True, False])
 def test_stalled_reader_gets_the_oldest_lines_and_the_number_dropped(full_pipe, is_blocking):
-    reader, write = full_pipe
-    os.set_blocking(write, is_blocking)
-    queue = LogQueue(write, "ascii", bytes_max=1000)
+    reader, write_fd = full_pipe
+    os.set_blocking(write_fd, is_blocking)
+    queue = LogQueue(write_fd, "ascii", bytes_max=1000)
     logging.getLogger().handlers[:] = [logging.StreamHandler(queue)]
     for i in range(500):
         log.warning("line %04d", i)
@@ -72,16 +72,16 @@ def test_program_runs_and_exits_while_its_log_is_stalled(full_pipe, monkeypatch,
     async def run(*_):
         log.warning("running")
 
-    reader, write = full_pipe
+    reader, write_fd = full_pipe
     monkeypatch.setattr(log_queue, "EXIT_WAIT_S", 0.0)
     monkeypatch.setattr(process, "_main", run)
     monkeypatch.setattr(agent_main, "_run", run)
     argv = ["run", "--election", "singleton", "--state-dir", str(tmp_path)]
     if program == "agent":
-        files = Authority(tmp_path).issue("agent")
-        argv = ["agent", "--upstream", "https://127.0.0.1:1", "--ca", str(files.ca)]
-        argv += ["--crt", str(files.cert), "--key", str(files.key)]
-    stderr = io.TextIOWrapper(io.FileIO(write, "w", closefd=False), "utf-8", write_through=True)
+        tls_files = Authority(tmp_path).issue("agent")
+        argv = ["agent", "--upstream", "https://127.0.0.1:1", "--ca", str(tls_files.ca)]
+        argv += ["--crt", str(tls_files.cert), "--key", str(tls_files.key)]
+    stderr = io.TextIOWrapper(io.FileIO(write_fd, "w", closefd=False), "utf-8", write_through=True)
     with stderr, contextlib.redirect_stderr(stderr):
         assert run_dnslb(argv) == 0
     while "running" not in next_line(reader):

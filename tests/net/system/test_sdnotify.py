@@ -34,70 +34,70 @@ trio.run(main)
 
 
 @pytest.fixture
-def supervisor(tmp_path: Path) -> Iterator[socket.socket]:
+def notify_socket(tmp_path: Path) -> Iterator[socket.socket]:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
         sock.bind(str(tmp_path / "notify"))
         sock.setblocking(False)
         yield sock
 
 
-def test_sends_ready_watchdog_and_stopping(supervisor: socket.socket) -> None:
-    notifier = SystemdNotifier.from_environment({"NOTIFY_SOCKET": supervisor.getsockname()})
+def test_sends_ready_watchdog_and_stopping(notify_socket: socket.socket) -> None:
+    notifier = SystemdNotifier.from_environment({"NOTIFY_SOCKET": notify_socket.getsockname()})
     assert notifier.ready("serving\ntwo zones")
-    assert supervisor.recv(100) == b"READY=1\nSTATUS=serving two zones"
+    assert notify_socket.recv(100) == b"READY=1\nSTATUS=serving two zones"
     assert notifier.ping_watchdog()
-    assert supervisor.recv(100) == b"WATCHDOG=1"
+    assert notify_socket.recv(100) == b"WATCHDOG=1"
     assert notifier.notify_stopping()
-    assert supervisor.recv(100) == b"STOPPING=1"
+    assert notify_socket.recv(100) == b"STOPPING=1"
 
 
-def test_reloading_includes_monotonic_timestamp(supervisor: socket.socket) -> None:
-    notifier = SystemdNotifier(supervisor.getsockname())
+def test_reloading_includes_monotonic_timestamp(notify_socket: socket.socket) -> None:
+    notifier = SystemdNotifier(notify_socket.getsockname())
     start_usec = time.monotonic_ns() // 1000
     assert notifier.notify_reloading()
-    head, usec = supervisor.recv(100).split(b"\nMONOTONIC_USEC=")
+    head, usec = notify_socket.recv(100).split(b"\nMONOTONIC_USEC=")
     assert head == b"RELOADING=1"
     assert start_usec <= int(usec) <= time.monotonic_ns() // 1000
 
 
-def test_long_status_is_truncated(supervisor: socket.socket) -> None:
-    assert SystemdNotifier(supervisor.getsockname()).notify_status("ü" * 5000)
-    message = supervisor.recv(10_000).decode()
+def test_long_status_is_truncated(notify_socket: socket.socket) -> None:
+    assert SystemdNotifier(notify_socket.getsockname()).notify_status("ü" * 5000)
+    message = notify_socket.recv(10_000).decode()
     assert message == f"STATUS={'ü' * (STATUS_CHARACTERS_MAX - 3)}..."
 
 
-def receive_all(supervisor: socket.socket) -> list[str]:
+def receive_all(notify_socket: socket.socket) -> list[str]:
     messages: list[str] = []
     while True:
         try:
-            messages.append(supervisor.recv(10_000).decode())
+            messages.append(notify_socket.recv(10_000).decode())
         except BlockingIOError:
             return messages
 
 
 async def test_watchdog_is_pinged_and_status_is_sent_only_on_change(
-    supervisor: socket.socket, autojump_clock: MockClock
+    notify_socket: socket.socket, autojump_clock: MockClock
 ) -> None:
-    sentence = "starting"
+    status_text = "starting"
     async with trio.open_nursery() as nursery:
-        notifier = SystemdNotifier(supervisor.getsockname(), watchdog_s=30.0)
-        nursery.start_soon(notifier.run, lambda: sentence)
+        notifier = SystemdNotifier(notify_socket.getsockname(), watchdog_s=30.0)
+        nursery.start_soon(notifier.run, lambda: status_text)
         await trio.sleep(0.5)
-        assert receive_all(supervisor) == ["WATCHDOG=1", "STATUS=starting"]
+        assert receive_all(notify_socket) == ["WATCHDOG=1", "STATUS=starting"]
         await trio.sleep(8)
-        assert receive_all(supervisor) == []
-        sentence = "serving"
+        assert receive_all(notify_socket) == []
+        status_text = "serving"
         await trio.sleep(20.1)
-        assert receive_all(supervisor) == ["STATUS=serving", "WATCHDOG=1", "WATCHDOG=1"]
+        assert receive_all(notify_socket) == ["STATUS=serving", "WATCHDOG=1", "WATCHDOG=1"]
         nursery.cancel_scope.cancel()
 
 
 async def test_a_short_watchdog_is_fed_in_time(
-    supervisor: socket.socket, autojump_clock: MockClock
+    notify_socket: socket.socket, autojump_clock: MockClock
 ) -> None:
     with trio.move_on_after(1.9):
-        await SystemdNotifier(supervisor.getsockname(), watchdog_s=0.6).run(str)
-    assert receive_all(supervisor) == ["WATCHDOG=1"] * 10
+        await SystemdNotifier(notify_socket.getsockname(), watchdog_s=0.6).run(str)
+    assert receive_all(notify_socket) == ["WATCHDOG=1"] * 10
 
 
 async def test_run_returns_immediately_without_notify_socket() -> None:
@@ -132,18 +132,18 @@ async def test_notification_is_retried_until_systemd_accepts_it(
         assert not await notify_with_retry(SystemdNotifier(str(tmp_path / "nobody")))
 
 
-def test_blocked_event_loop_stops_watchdog_pings(supervisor: socket.socket) -> None:
-    environ = {"NOTIFY_SOCKET": supervisor.getsockname(), "WATCHDOG_USEC": "30000"}
+def test_blocked_event_loop_stops_watchdog_pings(notify_socket: socket.socket) -> None:
+    environ = {"NOTIFY_SOCKET": notify_socket.getsockname(), "WATCHDOG_USEC": "30000"}
     process = subprocess.Popen(
         [sys.executable, "-c", HANGING_SCRIPT], env={**os.environ, **environ}
     )
     try:
-        supervisor.settimeout(20)
-        messages = list(iter(partial(supervisor.recv, 100), b"READY=1"))
+        notify_socket.settimeout(20)
+        messages = list(iter(partial(notify_socket.recv, 100), b"READY=1"))
         assert messages.count(b"WATCHDOG=1") > 1
-        supervisor.settimeout(0.3)
+        notify_socket.settimeout(0.3)
         with pytest.raises(TimeoutError):
-            supervisor.recv(100)
+            notify_socket.recv(100)
     finally:
         process.kill()
         process.wait()
@@ -169,7 +169,7 @@ def test_missing_notify_socket_does_not_raise(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("usec", "pid", "watchdog_s"),
+    ("watchdog_usec", "watchdog_pid", "watchdog_s"),
     [
         ("30000000", None, 30.0),
         ("30000000", "our own", 30.0),
@@ -179,9 +179,9 @@ def test_missing_notify_socket_does_not_raise(tmp_path: Path) -> None:
     ],
 )
 def test_watchdog_period_is_read_from_environment(
-    usec: str, pid: str | None, watchdog_s: float | None
+    watchdog_usec: str, watchdog_pid: str | None, watchdog_s: float | None
 ) -> None:
-    environ = {"NOTIFY_SOCKET": "/run/notify", "WATCHDOG_USEC": usec}
-    if pid is not None:
-        environ["WATCHDOG_PID"] = str(os.getpid()) if pid == "our own" else pid
+    environ = {"NOTIFY_SOCKET": "/run/notify", "WATCHDOG_USEC": watchdog_usec}
+    if watchdog_pid is not None:
+        environ["WATCHDOG_PID"] = str(os.getpid()) if watchdog_pid == "our own" else watchdog_pid
     assert SystemdNotifier.from_environment(environ).watchdog_s == watchdog_s

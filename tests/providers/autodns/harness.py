@@ -57,17 +57,17 @@ def foreign_records(count: int) -> list[dict[str, Any]]:
 
 @dataclass
 class AutoDnsHarness:
-    """A provider and the AutoDNS double. ``lines`` collects the HTTP dump."""
+    """A provider and the AutoDNS double. ``dump_lines`` collects the HTTP dump."""
 
     api: AutoDns
-    lines: list[str] = field(default_factory=list)
+    dump_lines: list[str] = field(default_factory=list)
     provider: AutoDnsProvider = field(init=False)
 
     def __post_init__(self) -> None:
         self.provider = self.make_provider()
 
     def make_provider(
-        self, *, name_server: str | None = None, bulk: bool = False, **options: Any
+        self, *, name_server: str | None = None, use_bulk: bool = False, **options: Any
     ) -> AutoDnsProvider:
         """Create another provider, which AutoDNS sees as another process."""
         defaults: dict[str, Any] = {
@@ -75,11 +75,13 @@ class AutoDnsHarness:
             "username": USER,
             "password": lambda: self.api.password,
             "context": CONTEXT,
-            "dump": self.lines.append,
+            "dump": self.dump_lines.append,
             "jitter": lambda: 0.5,
         }
-        http = AutoDnsHttp(**{**defaults, **options})
-        return AutoDnsProvider(http, TOKEN.owner_id, name_server=name_server, use_bulk=bulk)
+        http_client = AutoDnsHttp(**{**defaults, **options})
+        return AutoDnsProvider(
+            http_client, TOKEN.owner_id, name_server=name_server, use_bulk=use_bulk
+        )
 
     async def write(
         self, *rrsets: RRset, deleted_keys: Iterable[RRsetKey] = (), token: FencingToken = TOKEN

@@ -75,15 +75,15 @@ async def test_password_expiry_is_checked_daily_after_an_initial_delay(
     assert alerts.by_kind == {}
     await trio.sleep(3 * (CHECK_INTERVAL_S + FIRST_CHECK_DELAY_S + 5))
     assert len(login_times(autodns)) == 4
-    severity, sentence, next_step = alerts.by_kind["password-expiry"]
-    assert (severity, sentence.partition(";")[0]) == (
+    severity, message, next_step = alerts.by_kind["password-expiry"]
+    assert (severity, message.partition(";")[0]) == (
         "warning",
         "the AutoDNS password expires in 28 days",
     )
     assert "reload (SIGHUP)" in next_step
     await trio.sleep(23 * DAY_S)
     assert alerts.by_kind["password-expiry"][0] == "critical"
-    assert autodns.api.sessions_open == 0
+    assert autodns.api.open_session_count == 0
 
 
 async def test_password_expiry_is_rechecked_after_reload(
@@ -131,13 +131,13 @@ async def test_rejected_credentials_raise_critical_alert_until_reload(
     with pytest.raises(ProviderRefusal):
         await autodns.provider.read(ZONE, NAMES)
     await trio.testing.wait_all_tasks_blocked()
-    severity, sentence, next_step = alerts.by_kind["credentials-rejected"]
+    severity, message, next_step = alerts.by_kind["credentials-rejected"]
     assert severity == "critical"
-    assert "requests are suspended" in sentence
+    assert "requests are suspended" in message
     assert "SIGHUP" in next_step
-    calls = len(autodns.api.requests)
+    request_count = len(autodns.api.requests)
     await trio.sleep(3 * DAY_S)
-    assert len(autodns.api.requests) == calls, "the daily look does not call either"
+    assert len(autodns.api.requests) == request_count, "the daily look does not call either"
     autodns.api.password = PASSWORD
     autodns.provider.reload(None)
     await trio.testing.wait_all_tasks_blocked()
@@ -150,10 +150,10 @@ async def test_name_servers_come_from_the_last_read_without_extra_call(
 ) -> None:
     name_servers = ("a.ns14.net", "b.ns14.net", "c.ns14.net", "d.ns14.net")
     assert await autodns.provider.name_servers(ZONE) == name_servers
-    calls = len(autodns.api.requests)
+    request_count = len(autodns.api.requests)
     zone = autodns.api.zones.by_key[ZONE, "a.ns14.net"]
     assert await autodns.provider.name_servers(ZONE) == name_servers
-    assert len(autodns.api.requests) == calls
+    assert len(autodns.api.requests) == request_count
     zone["nameServers"] = [{"name": "A.ns14.net."}, {"name": "?"}, {"ttl": 5}, "x", {"name": None}]
     await autodns.provider.read(ZONE, NAMES)
     assert await autodns.provider.name_servers(ZONE) == ("a.ns14.net",)

@@ -37,11 +37,11 @@ NEWER_TOKEN = TOKEN._replace(term=2)
 class FakeZoneListener:
     """Implements `dnslb.ports.ZoneChangeListener`."""
 
-    names: Collection[str]
+    zone_names: Collection[str]
     changed_zones: list[str] = field(default_factory=list)
 
     def zones(self) -> Collection[str]:
-        return self.names
+        return self.zone_names
 
     def report_changed(self, zones: Collection[str]) -> None:
         self.changed_zones += zones
@@ -50,28 +50,28 @@ class FakeZoneListener:
 class MultiZoneHarness:
     """Zones that share two addresses, each read by the provider, which watches."""
 
-    def __init__(self, autodns: AutoDnsHarness, count: int) -> None:
+    def __init__(self, autodns: AutoDnsHarness, zone_count: int) -> None:
         self.api = autodns.api
-        self.zones = [f"z{n:04}.example" for n in range(count)]
+        self.zones = [f"z{n:04}.example" for n in range(zone_count)]
         for zone in self.zones:
             www_records = [record("www", "A", value, ttl=60) for value in (DOWN_IP, UP_IP)]
             self.api.zones.add(
                 zone, [*www_records, record("", "MX", "mail", pref=10), marker_record(TOKEN)]
             )
-        self.provider: AutoDnsProvider = autodns.make_provider(bulk=True)
+        self.provider: AutoDnsProvider = autodns.make_provider(use_bulk=True)
         self.listener = FakeZoneListener(self.zones)
 
-    async def read(self) -> None:
+    async def read_all_zones(self) -> None:
         for zone in self.zones:
             await self.provider.read(zone, frozenset({f"www.{zone}"}))
         self.api.requests.clear()
 
-    def plan(self, zone: str, *after: str, before: Collection[str] = (DOWN_IP, UP_IP)) -> Plan:
+    def plan(self, zone: str, *new_ips: str, old_ips: Collection[str] = (DOWN_IP, UP_IP)) -> Plan:
         key = RRsetKey(f"www.{zone}", "A")
         change = Change(
             key,
-            address_rrset(key.name, *before),
-            address_rrset(key.name, *after),
+            address_rrset(key.name, *old_ips),
+            address_rrset(key.name, *new_ips),
             "a test",
             "health",
             "a test",
@@ -84,7 +84,7 @@ class MultiZoneHarness:
         """Write all zones concurrently, as their workers do."""
         results: dict[str, WriteReceipt | ProviderError] = {}
 
-        async def write_one(zone: str) -> None:
+        async def write_zone(zone: str) -> None:
             try:
                 prepared_write = await self.provider.prepare(self.plan(zone, UP_IP), token)
                 try:
@@ -96,11 +96,11 @@ class MultiZoneHarness:
 
         async with trio.open_nursery() as nursery:
             for zone in zones or self.zones:
-                nursery.start_soon(write_one, zone)
+                nursery.start_soon(write_zone, zone)
                 await trio.lowlevel.checkpoint()  # in this order, whatever the scheduler likes
         return results
 
-    def values(self, zone: str) -> set[str]:
+    def stored_ips(self, zone: str) -> set[str]:
         return {r["value"] for r in self.api.zones.records(zone) if r["type"] == "A"}
 
     @property
@@ -122,7 +122,7 @@ class MultiZoneHarness:
 async def multi_zone(autodns: AutoDnsHarness, nursery: trio.Nursery) -> MultiZoneHarness:
     """Five zones that were read under this lease."""
     harness = MultiZoneHarness(autodns, 5)
-    await harness.read()
+    await harness.read_all_zones()
     nursery.start_soon(harness.provider.watch, harness.listener)
     await trio.testing.wait_all_tasks_blocked()
     return harness
@@ -137,7 +137,7 @@ async def test_zones_that_were_read_are_changed_in_one_call_and_read_back(
         receipt = results[zone]
         assert isinstance(receipt, WriteReceipt)
         assert receipt.rrsets == (address_rrset(f"www.{zone}", UP_IP),)
-        assert multi_zone.values(zone) == {UP_IP}
+        assert multi_zone.stored_ips(zone) == {UP_IP}
     await multi_zone.wait_confirmed()
     read_paths = [request.path for request in multi_zone.api.requests[2:]]
     assert sorted(read_paths) == [f"/zone/{zone}/a.ns14.net" for zone in multi_zone.zones]
@@ -149,9 +149,9 @@ async def test_bulk_request_lists_only_record_changes_per_zone(
     multi_zone: MultiZoneHarness,
 ) -> None:
     await multi_zone.write()
-    (patch,) = [request for request in multi_zone.api.requests if request.method == "PATCH"]
-    assert set(patch.body) == {"objects"}
-    assert sorted(patch.body["objects"], key=lambda entry: entry["origin"]) == [
+    (patch_request,) = [request for request in multi_zone.api.requests if request.method == "PATCH"]
+    assert set(patch_request.body) == {"objects"}
+    assert sorted(patch_request.body["objects"], key=lambda entry: entry["origin"]) == [
         {
             "origin": zone,
             "virtualNameServer": "a.ns14.net",
@@ -168,17 +168,17 @@ async def test_single_zone_is_written_without_bulk_call(multi_zone: MultiZoneHar
 
 
 async def test_without_watch_zones_are_written_one_by_one(autodns: AutoDnsHarness) -> None:
-    hoster = MultiZoneHarness(autodns, 2)
-    await hoster.read()
-    await hoster.write()
-    assert sorted(hoster.calls) == ["GET"] * 4 + ["PATCH"] * 2
+    harness = MultiZoneHarness(autodns, 2)
+    await harness.read_all_zones()
+    await harness.write()
+    assert sorted(harness.calls) == ["GET"] * 4 + ["PATCH"] * 2
 
 
-@pytest.mark.parametrize("nested", [False, True])
+@pytest.mark.parametrize("nests_results", [False, True])
 async def test_bulk_results_are_evaluated_per_zone(
-    multi_zone: MultiZoneHarness, nested: bool
+    multi_zone: MultiZoneHarness, nests_results: bool
 ) -> None:
-    multi_zone.api.zones.nests_results = nested
+    multi_zone.api.zones.nests_results = nests_results
     _, changed_zone, deleted_zone, *other_zones = multi_zone.zones
     multi_zone.api.zones.records(changed_zone).remove(record("www", "A", DOWN_IP, ttl=60))
     del multi_zone.api.zones.by_key[deleted_zone, "a.ns14.net"]
@@ -187,7 +187,7 @@ async def test_bulk_results_are_evaluated_per_zone(
     assert isinstance(results[deleted_zone], ProviderRefusal)
     for zone in other_zones:
         assert isinstance(results[zone], WriteReceipt)
-        assert multi_zone.values(zone) == {UP_IP}
+        assert multi_zone.stored_ips(zone) == {UP_IP}
 
 
 @pytest.mark.parametrize(
@@ -243,8 +243,8 @@ async def test_rejected_bulk_call_raises_warning_until_reload(
     multi_zone.api.fail_next(method="PATCH", status=405, body=b'{"status":{"type":"ERROR"}}')
     await multi_zone.write()
     await trio.testing.wait_all_tasks_blocked()
-    severity, sentence = recorder.alerts["bulk-refused", "autodns"]
-    assert (severity, "HTTP 405" in sentence) == ("warning", True)
+    severity, message = recorder.alerts["bulk-refused", "autodns"]
+    assert (severity, "HTTP 405" in message) == ("warning", True)
     multi_zone.provider.reload()
     await trio.testing.wait_all_tasks_blocked()
     assert not recorder.alerts
@@ -256,7 +256,7 @@ async def test_rejected_bulk_call_raises_warning_until_reload(
 async def test_domainsafe_zone_is_excluded_from_bulk_call(multi_zone: MultiZoneHarness) -> None:
     protected_zone = multi_zone.zones[0]
     multi_zone.api.zones.by_key[protected_zone, "a.ns14.net"]["domainsafe"] = True
-    await multi_zone.read()
+    await multi_zone.read_all_zones()
     await multi_zone.write()
     bulk_requests = [request for request in multi_zone.api.requests if request.path == "/bulk/zone"]
     assert (
@@ -318,7 +318,7 @@ async def test_own_write_during_read_back_is_not_reported_as_drift(
     await multi_zone.write()
 
     async def write_again(zone: str) -> None:
-        plan = multi_zone.plan(zone, DOWN_IP, before=(UP_IP,))
+        plan = multi_zone.plan(zone, DOWN_IP, old_ips=(UP_IP,))
         prepared_write = await multi_zone.provider.prepare(plan, TOKEN)
         await prepared_write.send()
         await prepared_write.aclose()
@@ -334,7 +334,7 @@ async def test_read_back_stops_when_zones_are_no_longer_watched(
     multi_zone: MultiZoneHarness,
 ) -> None:
     await multi_zone.write()
-    multi_zone.listener.names = ()
+    multi_zone.listener.zone_names = ()
     await multi_zone.wait_confirmed()
     assert len(multi_zone.calls) <= 3
 
@@ -345,7 +345,7 @@ async def test_zone_prepared_but_not_sent_is_excluded_from_bulk_call(
     unsent_zone, *other_zones = multi_zone.zones
     results: dict[str, WriteReceipt] = {}
 
-    async def write_one(zone: str) -> None:
+    async def write_zone(zone: str) -> None:
         prepared_write = await multi_zone.provider.prepare(multi_zone.plan(zone, UP_IP), TOKEN)
         if zone != unsent_zone:
             results[zone] = await prepared_write.send()
@@ -353,9 +353,9 @@ async def test_zone_prepared_but_not_sent_is_excluded_from_bulk_call(
 
     async with trio.open_nursery() as nursery:
         for zone in multi_zone.zones:
-            nursery.start_soon(write_one, zone)
+            nursery.start_soon(write_zone, zone)
     assert sorted(results) == other_zones
-    assert multi_zone.values(unsent_zone) == {DOWN_IP, UP_IP}
+    assert multi_zone.stored_ips(unsent_zone) == {DOWN_IP, UP_IP}
     assert multi_zone.calls[:2] == ["GET", "4"]
 
 
@@ -363,7 +363,7 @@ async def test_lease_loss_cancels_the_bulk_call_for_all_zones(multi_zone: MultiZ
     multi_zone.api.fail_next(method="PATCH", delay_s=5.0, takes_effect=True)
     results: dict[str, str] = {}
 
-    async def write_one(zone: str, scope: trio.CancelScope) -> None:
+    async def write_zone(zone: str, scope: trio.CancelScope) -> None:
         prepared_write = await multi_zone.provider.prepare(multi_zone.plan(zone, UP_IP), TOKEN)
         with scope:
             try:
@@ -376,7 +376,7 @@ async def test_lease_loss_cancels_the_bulk_call_for_all_zones(multi_zone: MultiZ
     async with trio.open_nursery() as nursery:
         scopes = [trio.CancelScope() for _ in multi_zone.zones]
         for zone, scope in zip(multi_zone.zones, scopes, strict=True):
-            nursery.start_soon(write_one, zone, scope)
+            nursery.start_soon(write_zone, zone, scope)
         while "PATCH" not in multi_zone.api.methods:  # noqa: ASYNC110 - the double has no event
             await trio.sleep(0.1)
         for scope in scopes:
@@ -390,7 +390,7 @@ async def test_bulk_call_is_sent_as_soon_as_all_zones_are_ready(
 ) -> None:
     ready_times: list[float] = []
 
-    async def write_one(zone: str) -> None:
+    async def write_zone(zone: str) -> None:
         prepared_write = await multi_zone.provider.prepare(multi_zone.plan(zone, UP_IP), TOKEN)
         ready_times.append(trio.current_time())
         await prepared_write.send()
@@ -398,22 +398,22 @@ async def test_bulk_call_is_sent_as_soon_as_all_zones_are_ready(
 
     async with trio.open_nursery() as nursery:
         for zone in multi_zone.zones:
-            nursery.start_soon(write_one, zone)
-    (patch,) = [request for request in multi_zone.api.requests if request.method == "PATCH"]
-    assert {patch.received_at} == set(ready_times)
+            nursery.start_soon(write_zone, zone)
+    (patch_request,) = [request for request in multi_zone.api.requests if request.method == "PATCH"]
+    assert {patch_request.received_at} == set(ready_times)
 
 
 async def test_batch_size_grows_while_calls_are_fast(
     autodns: AutoDnsHarness, nursery: trio.Nursery
 ) -> None:
     autodns.api.zone_s = 0.1
-    hoster = MultiZoneHarness(autodns, 100)
-    await hoster.read()
-    nursery.start_soon(hoster.provider.watch, hoster.listener)
+    harness = MultiZoneHarness(autodns, 100)
+    await harness.read_all_zones()
+    nursery.start_soon(harness.provider.watch, harness.listener)
     await trio.testing.wait_all_tasks_blocked()
-    results = await hoster.write()
+    results = await harness.write()
     assert {type(result) for result in results.values()} == {WriteReceipt}
-    batch_sizes = [int(call) for call in hoster.calls if call.isdigit()]
+    batch_sizes = [int(call) for call in harness.calls if call.isdigit()]
     assert sum(batch_sizes) == 100
     assert batch_sizes[0] == 10
     assert max(batch_sizes) <= 40
@@ -424,27 +424,27 @@ async def test_batch_size_grows_while_calls_are_fast(
 
 
 async def take_markers(
-    hoster: MultiZoneHarness, token: FencingToken
+    harness: MultiZoneHarness, token: FencingToken
 ) -> dict[str, ProviderError | None]:
     """The markers of all zones at once, as a new leader does."""
     results: dict[str, ProviderError | None] = {}
 
-    async def take_one(zone: str) -> None:
+    async def take_marker(zone: str) -> None:
         try:
-            await hoster.provider.fence.take(zone, token)
+            await harness.provider.fence.take(zone, token)
             results[zone] = None
         except ProviderError as error:
             results[zone] = error
 
     async with trio.open_nursery() as nursery:
-        for zone in hoster.zones:
-            nursery.start_soon(take_one, zone)
+        for zone in harness.zones:
+            nursery.start_soon(take_marker, zone)
             await trio.lowlevel.checkpoint()
     return results
 
 
-def markers(hoster: MultiZoneHarness, zone: str) -> list[str]:
-    return [r["value"] for r in hoster.api.zones.records(zone) if r["name"] == "_dnslb"]
+def markers(harness: MultiZoneHarness, zone: str) -> list[str]:
+    return [r["value"] for r in harness.api.zones.records(zone) if r["name"] == "_dnslb"]
 
 
 async def test_markers_are_taken_in_one_call(multi_zone: MultiZoneHarness) -> None:
@@ -502,12 +502,12 @@ async def test_concurrent_first_marker_is_detected_on_next_read(
 # ------------------------------------------------------------------------------- comparisons
 
 
-async def scan_zones(hoster: MultiZoneHarness) -> dict[str, set[str]]:
+async def scan_zones(harness: MultiZoneHarness) -> dict[str, set[str]]:
     """Read each name, as the daemon's periodic comparison does."""
     values_by_zone = {}
-    for zone in hoster.zones:
+    for zone in harness.zones:
         name = f"www.{zone}"
-        reading = await hoster.provider.read(zone, frozenset({name}), scan=True)
+        reading = await harness.provider.read(zone, frozenset({name}), scan=True)
         rrset = reading.rrsets.get(RRsetKey(name, "A"))
         values_by_zone[zone] = set(rrset.values if rrset else ())
     return values_by_zone

@@ -47,7 +47,7 @@ async def test_concurrent_callers_never_exceed_three_calls_per_second(
 ) -> None:
     rng, call_times = random.Random(7), []
 
-    async def caller() -> None:
+    async def make_call() -> None:
         await trio.sleep(rng.random() * 20)
         with await rate_limiter.acquire(rng.choice(list(RequestPriority))) as permit:
             await trio.sleep(rng.choice([0, 0, 0.1, 0.5]))
@@ -56,38 +56,38 @@ async def test_concurrent_callers_never_exceed_three_calls_per_second(
 
     async with trio.open_nursery() as nursery:
         for _ in range(100):
-            nursery.start_soon(caller)
+            nursery.start_soon(make_call)
     assert len(call_times) > 60
-    gaps = [later - earlier for earlier, later in itertools.pairwise(call_times)]
-    assert min(gaps) >= 0.4 - 1e-9
+    gaps_s = [next_time - prev_time for prev_time, next_time in itertools.pairwise(call_times)]
+    assert min(gaps_s) >= 0.4 - 1e-9
 
 
 async def test_permits_are_granted_in_order_of_urgency(
     rate_limiter: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
-    order: list[RequestPriority] = []
+    grant_order: list[RequestPriority] = []
 
-    async def caller(priority: RequestPriority) -> None:
+    async def make_call(priority: RequestPriority) -> None:
         await time_of_permit_use(rate_limiter, priority)
-        order.append(priority)
+        grant_order.append(priority)
 
     async with trio.open_nursery() as nursery:
         for priority in (RequestPriority.ROUTINE, RequestPriority.CHANGE, RequestPriority.FINISH):
-            nursery.start_soon(caller, priority)
-    assert order == [RequestPriority.FINISH, RequestPriority.CHANGE, RequestPriority.ROUTINE]
+            nursery.start_soon(make_call, priority)
+    assert grant_order == [RequestPriority.FINISH, RequestPriority.CHANGE, RequestPriority.ROUTINE]
 
 
 async def test_routine_calls_are_not_starved_by_changes(
     rate_limiter: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
-    async def changes() -> None:
+    async def request_changes_forever() -> None:
         while True:
             async with trio.open_nursery() as nursery:
                 for _ in range(4):
                     nursery.start_soon(time_of_permit_use, rate_limiter, RequestPriority.CHANGE)
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(changes)
+        nursery.start_soon(request_changes_forever)
         await trio.sleep(1)
         assert 10 < await time_of_permit_use(rate_limiter) < 14
         nursery.cancel_scope.cancel()

@@ -13,30 +13,30 @@ from dnslb.model.dns.records import Change, RRset, RRsetKey
 from dnslb.providers.autodns.responses import AutoDnsResponse
 from dnslb.providers.autodns.zone import PatchBody, parse_zone_contents, patch_body
 from dnslb.providers.common.service_zone import ZoneSnapshot, names_to_read
-from tests.doubles.autodns.zones import Zones, record
+from tests.doubles.autodns.zones import ZoneStore, record
 
-ZONE, SERVER = "example.org", "a.ns14.net"
+ZONE, NAME_SERVER = "example.org", "a.ns14.net"
 NAMES = ("example.org", "www.example.org", "*.example.org", "new.example.org")
 ADDRESSES = [f"192.0.2.{n}" for n in range(6)]
 
 
 def parse_snapshot(response: AutoDnsResponse, zone: str, names: Collection[str]) -> ZoneSnapshot:
-    contents = parse_zone_contents(response, zone, SERVER, names_to_read(zone, names))
+    contents = parse_zone_contents(response, zone, NAME_SERVER, names_to_read(zone, names))
     return ZoneSnapshot("AutoDNS", zone, frozenset(names), contents)
 
 
-def snapshot_of(zones: Zones) -> ZoneSnapshot:
+def snapshot_of(zones: ZoneStore) -> ZoneSnapshot:
     return parse_snapshot(
-        AutoDnsResponse(200, "SUCCESS", data=(zones.by_key[ZONE, SERVER],)), ZONE, NAMES
+        AutoDnsResponse(200, "SUCCESS", data=(zones.by_key[ZONE, NAME_SERVER],)), ZONE, NAMES
     )
 
 
-def body_of(view: ZoneSnapshot, changes: list[Change]) -> PatchBody:
-    return patch_body(ZONE, view.edits(changes))
+def patch_body_for(snapshot: ZoneSnapshot, changes: list[Change]) -> PatchBody:
+    return patch_body(ZONE, snapshot.edits(changes))
 
 
-def marker_body(view: ZoneSnapshot, *texts: str) -> PatchBody:
-    return patch_body(ZONE, [view.make_edit(view.marker, 300, texts)])
+def marker_body(snapshot: ZoneSnapshot, *texts: str) -> PatchBody:
+    return patch_body(ZONE, [snapshot.make_edit(snapshot.marker, 300, texts)])
 
 
 def name_spellings(name: str) -> st.SearchStrategy[str | None]:
@@ -89,7 +89,7 @@ DESIRED_RECORDS = st.dictionaries(
 def test_patch_yields_desired_records_and_changes_nothing_else(
     records: list[dict[str, Any]], wanted: dict[str, tuple[tuple[str, ...], int] | None]
 ) -> None:
-    zones = Zones()
+    zones = ZoneStore()
     zones.add(ZONE, records)
     old_snapshot = snapshot_of(zones)
     changes = []
@@ -99,9 +99,9 @@ def test_patch_yields_desired_records_and_changes_nothing_else(
         changes.append(
             Change(key, old_snapshot.rrsets.get(key), new_rrset, "a test", "health", "a test")
         )
-    body = body_of(old_snapshot, changes)
+    body = patch_body_for(old_snapshot, changes)
     untouched_records = [r for r in records if r not in body["resourceRecordsRem"]]
-    zones.handle_request("PATCH", f"/zone/{ZONE}/{SERVER}", body)
+    zones.handle_request("PATCH", f"/zone/{ZONE}/{NAME_SERVER}", body)
     new_snapshot = snapshot_of(zones)
     for change in changes:
         assert new_snapshot.rrsets.get(change.key) == change.after
@@ -113,21 +113,21 @@ def test_patch_yields_desired_records_and_changes_nothing_else(
 
 @given(zone_records())
 def test_no_op_change_produces_an_empty_patch(records: list[dict[str, Any]]) -> None:
-    zones = Zones()
+    zones = ZoneStore()
     zones.add(ZONE, [{**r, "ttl": 60} for r in records])
-    content = snapshot_of(zones)
-    changes = [Change(k, r, r, "a test", "health") for k, r in content.rrsets.items()]
-    assert body_of(content, changes) == {"resourceRecordsAdd": [], "resourceRecordsRem": []}
+    snapshot = snapshot_of(zones)
+    changes = [Change(k, r, r, "a test", "health") for k, r in snapshot.rrsets.items()]
+    assert patch_body_for(snapshot, changes) == {"resourceRecordsAdd": [], "resourceRecordsRem": []}
 
 
 def test_names_are_written_relative_and_the_apex_empty() -> None:
-    zones = Zones()
+    zones = ZoneStore()
     zones.add(ZONE)
     changes = []
     for name in NAMES:
         rrset = RRset(RRsetKey(name, "A"), 60, ("192.0.2.1",))
         changes.append(Change(rrset.key, None, rrset, "a test", "health"))
-    body = body_of(snapshot_of(zones), changes)
+    body = patch_body_for(snapshot_of(zones), changes)
     assert [addition["name"] for addition in body["resourceRecordsAdd"]] == ["", "www", "*", "new"]
 
 
@@ -145,27 +145,27 @@ def test_names_are_written_relative_and_the_apex_empty() -> None:
     ],
 )
 def test_names_in_the_free_text_are_refused(lines: list[str], refused_names: set[str]) -> None:
-    zones = Zones()
+    zones = ZoneStore()
     zones.add(ZONE, freeText=lines)
     assert snapshot_of(zones).refused.keys() == refused_names
 
 
 def test_free_text_of_wrong_type_is_a_temporary_error() -> None:
-    zones = Zones()
+    zones = ZoneStore()
     zones.add(ZONE, freeText="www A 192.0.2.1")
     with pytest.raises(ProviderTemporary, match="freeText field"):
         snapshot_of(zones)
 
 
 def test_secondary_zone_is_refused() -> None:
-    zones = Zones()
+    zones = ZoneStore()
     zones.add(ZONE, action="SECONDARY", soa=None)
     with pytest.raises(ProviderRefusal, match="point dnslb at its primary server"):
         snapshot_of(zones)
 
 
 def test_cname_target_is_returned_as_absolute_name() -> None:
-    zones = Zones()
+    zones = ZoneStore()
     zones.add(ZONE, [record("www", "CNAME", "host"), record("new", "CNAME", "x.example.net.")])
     assert snapshot_of(zones).cnames == {
         "www.example.org": "host.example.org",
@@ -177,19 +177,19 @@ def test_unicode_names_are_converted_to_punycode() -> None:
     zone = "xn--strae-oqa.example"
     names = (f"xn--gre-6ka8i.{zone}", f"www.{zone}")
     for origin in ("straße.example", zone):
-        zones = Zones()
+        zones = ZoneStore()
         records = [record("größe", "A", "192.0.2.1"), record(f"WWW.{origin}.", "A", "192.0.2.2")]
         records += [record("not a name é", "A", "192.0.2.3")]
         response = AutoDnsResponse(200, "SUCCESS", data=(zones.add(origin, records),))
-        content = parse_snapshot(response, zone, names)
-        assert {key.name: rrset.values for key, rrset in content.rrsets.items()} == {
+        snapshot = parse_snapshot(response, zone, names)
+        assert {key.name: rrset.values for key, rrset in snapshot.rrsets.items()} == {
             names[0]: ("192.0.2.1",),
             names[1]: ("192.0.2.2",),
         }
 
 
 def test_addresses_are_shown_in_canonical_form() -> None:
-    zones = Zones()
+    zones = ZoneStore()
     zones.add(
         ZONE, [record("www", "AAAA", "2001:DB8:0:0::1"), record("www", "AAAA", "2001:db8::2")]
     )
@@ -199,20 +199,20 @@ def test_addresses_are_shown_in_canonical_form() -> None:
 
 @pytest.mark.parametrize("value", ["192.0.2.1", "2001:db8::1%eth0", "x", ""])
 def test_invalid_aaaa_value_blocks_its_name(value: str) -> None:
-    zones = Zones()
+    zones = ZoneStore()
     zones.add(ZONE, [record("www", "AAAA", value)])
     assert set(snapshot_of(zones).refused) == {"www.example.org"}
 
 
 def test_new_marker_replaces_all_txt_records_at_the_marker_name() -> None:
-    zones = Zones()
+    zones = ZoneStore()
     old_markers = [
         record("_dnslb", "TXT", "one"),
         record("_DNSLB.example.org.", "TXT", "two", ttl=5),
     ]
     zones.add(ZONE, [*old_markers, record("_dnslb", "A", "192.0.2.1"), record("www", "TXT", "x")])
-    content = snapshot_of(zones)
-    body = marker_body(content, "three")
+    snapshot = snapshot_of(zones)
+    body = marker_body(snapshot, "three")
     assert body["resourceRecordsRem"] == old_markers
     assert body["resourceRecordsAdd"] == [record("_dnslb", "TXT", "three", ttl=300)]
-    assert marker_body(content)["resourceRecordsAdd"] == []
+    assert marker_body(snapshot)["resourceRecordsAdd"] == []

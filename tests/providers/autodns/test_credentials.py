@@ -30,12 +30,12 @@ async def test_rejected_credentials_stop_all_calls_until_a_reload(
     autodns.api.fail_next(status=status)
     with pytest.raises(ProviderRefusal, match="requests are suspended"):
         await autodns.provider.read(ZONE, NAMES)
-    calls = len(autodns.api.requests)
+    calls_before = len(autodns.api.requests)
     for _ in range(3):
         with pytest.raises(ProviderRefusal, match="autodns-context"):
             await autodns.provider.read(ZONE, NAMES)
         await trio.sleep(3600)
-    assert len(autodns.api.requests) == calls
+    assert len(autodns.api.requests) == calls_before
     assert "rejected the credentials" in str(autodns.provider.http.credentials_error.value)
     autodns.provider.reload()
     assert autodns.provider.http.credentials_error.value is None
@@ -75,13 +75,13 @@ async def test_queued_reads_are_not_sent_after_credentials_are_rejected(
 
     provider = autodns.provider
     await provider.read(ZONE, NAMES)
-    calls = len(autodns.api.requests)
+    calls_before = len(autodns.api.requests)
     autodns.api.fail_next(status=401)
     async with trio.open_nursery() as nursery:
         for _ in range(10):
             nursery.start_soon(read_zone)
     assert len(errors) == 10
-    assert len(autodns.api.requests) == calls + 1
+    assert len(autodns.api.requests) == calls_before + 1
 
 
 async def test_authentication_error_for_wrong_context_mentions_the_context_flag(
@@ -118,8 +118,8 @@ async def test_changed_password_file_is_picked_up_without_reload(autodns: AutoDn
         return password_cell[0] != old_password
 
     password_on_disk = ["old"]
-    file = SecretFile(Path("/etc/dnslb/password"), reload_password)
-    provider = autodns.make_provider(password=lambda: password_cell[0], password_file=file)
+    password_file = SecretFile(Path("/etc/dnslb/password"), reload_password)
+    provider = autodns.make_provider(password=lambda: password_cell[0], password_file=password_file)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(provider.run, recorder)
         nursery.start_soon(provider.watch, FakeZoneListener())
@@ -162,7 +162,7 @@ async def test_secrets_are_absent_from_dumps_logs_and_errors(
         with pytest.raises(ProviderError) as exc_info:
             await autodns.provider.read(ZONE, NAMES)
         error_messages.append(str(exc_info.value))
-    all_output = "\n".join([*autodns.lines, *error_messages, caplog.text])
+    all_output = "\n".join([*autodns.dump_lines, *error_messages, caplog.text])
     assert "PATCH" in all_output
     assert "resourceRecordsRem" in all_output
     assert "authorization: ***" in all_output
@@ -178,6 +178,6 @@ async def test_what_was_written_is_logged_with_both_transaction_ids(
     caplog.set_level(logging.INFO, logger="dnslb")
     plan = await autodns.plan(WWW_RRSET)
     await autodns.write(WWW_RRSET)
-    (fields,) = [record.fields for record in caplog.records if hasattr(record, "fields")]
-    assert fields["ctid"] == plan.id
-    assert fields["stid"].startswith("20261123-app1-")
+    (log_fields,) = [record.fields for record in caplog.records if hasattr(record, "fields")]
+    assert log_fields["ctid"] == plan.id
+    assert log_fields["stid"].startswith("20261123-app1-")

@@ -40,7 +40,10 @@ async def test_single_process_never_hits_the_rate_limit(autodns: AutoDnsHarness)
         nursery.start_soon(autodns.write, WWW_RRSET)
     assert autodns.api.throttled_count == 0
     call_times = [request.received_at for request in autodns.api.requests]
-    assert min(later - earlier for earlier, later in itertools.pairwise(call_times)) >= 0.4 - 1e-6
+    assert (
+        min(next_time - prev_time for prev_time, next_time in itertools.pairwise(call_times))
+        >= 0.4 - 1e-6
+    )
 
 
 async def test_a_restart_loop_stays_below_the_limit(autodns: AutoDnsHarness) -> None:
@@ -52,11 +55,11 @@ async def test_a_restart_loop_stays_below_the_limit(autodns: AutoDnsHarness) -> 
 async def test_slow_connect_does_not_shorten_the_gap_between_calls(
     autodns: AutoDnsHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    connect, delays_s = trio.open_tcp_stream, [0.7]
+    real_connect, delays_s = trio.open_tcp_stream, [0.7]
 
     async def delayed_connect(*arguments, **options):
         await trio.sleep(delays_s.pop() if delays_s else 0)
-        return await connect(*arguments, **options)
+        return await real_connect(*arguments, **options)
 
     monkeypatch.setattr(trio, "open_tcp_stream", delayed_connect)
     async with trio.open_nursery() as nursery:
@@ -64,7 +67,10 @@ async def test_slow_connect_does_not_shorten_the_gap_between_calls(
             nursery.start_soon(autodns.provider.read, ZONE, NAMES)
     assert not delays_s
     call_times = [request.received_at for request in autodns.api.requests]
-    assert min(later - earlier for earlier, later in itertools.pairwise(call_times)) >= 0.4 - 1e-6
+    assert (
+        min(next_time - prev_time for prev_time, next_time in itertools.pairwise(call_times))
+        >= 0.4 - 1e-6
+    )
 
 
 async def test_providers_sharing_a_budget_stay_below_the_rate_limit(
@@ -140,8 +146,8 @@ async def test_failed_read_is_a_temporary_error_not_an_empty_result(
 
 async def test_server_error_carries_a_retry_delay(autodns: AutoDnsHarness) -> None:
     await autodns.provider.read(ZONE, NAMES)
-    for fault, wait_s in (("bad-gateway", 5), ("unavailable", 9)):
-        autodns.api.fail_next(**READ_FAULTS[fault])
+    for fault_name, wait_s in (("bad-gateway", 5), ("unavailable", 9)):
+        autodns.api.fail_next(**READ_FAULTS[fault_name])
         with pytest.raises(ProviderTemporary) as exc_info:
             await autodns.provider.read(ZONE, NAMES)
         assert exc_info.value.retry_after_s == wait_s
@@ -153,22 +159,22 @@ async def test_failed_search_is_not_reported_as_missing_zone(
 ) -> None:
     if fault == READ_FAULTS["no-data"]:
         # Nothing at all: more likely the wrong context than an account without zones.
-        expected: type[ProviderError] = ProviderRefusal
+        expected_error: type[ProviderError] = ProviderRefusal
     else:
-        expected = ProviderTemporary
+        expected_error = ProviderTemporary
     autodns.api.fail_next(**fault)
-    with pytest.raises(expected):
+    with pytest.raises(expected_error):
         await autodns.provider.find_zone("www.example.net")
     assert await autodns.provider.find_zone("www.example.net") is None
 
 
 async def test_a_redirection_is_not_followed(autodns: AutoDnsHarness) -> None:
     await autodns.provider.read(ZONE, NAMES)
-    calls = len(autodns.api.requests)
+    calls_before = len(autodns.api.requests)
     autodns.api.fail_next(status=302, headers={"Location": f"{autodns.api.url}/elsewhere"})
     with pytest.raises(ProviderRefusal, match="autodns-url"):
         await autodns.provider.read(ZONE, NAMES)
-    assert len(autodns.api.requests) == calls + 1
+    assert len(autodns.api.requests) == calls_before + 1
 
 
 async def test_proxy_refusal_is_attributed_to_the_proxy(
@@ -259,11 +265,11 @@ async def test_send_does_not_reconnect_if_the_prepared_connection_closed(
     prepared_write = await autodns.provider.prepare(await autodns.plan(WWW_RRSET), TOKEN)
     connection = prepared_write.session._session._connection  # type: ignore[attr-defined]
     await connection._client._client._transport.aclose()
-    calls = len(autodns.api.requests)
+    calls_before = len(autodns.api.requests)
     with pytest.raises(ProviderTemporary, match="closed the connection before"):
         await prepared_write.send()
     await prepared_write.aclose()
-    assert len(autodns.api.requests) == calls
+    assert len(autodns.api.requests) == calls_before
     assert autodns.api.zones.write_count == 0
 
 

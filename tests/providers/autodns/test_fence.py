@@ -34,7 +34,7 @@ def fence_of(autodns: AutoDnsHarness) -> Fence:
     return autodns.provider.fence
 
 
-def markers(autodns: AutoDnsHarness) -> list[str]:
+def marker_values(autodns: AutoDnsHarness) -> list[str]:
     return autodns.values("_dnslb", "TXT")
 
 
@@ -64,7 +64,7 @@ async def test_take_reads_writes_and_reads_back_the_marker(
     records[-1:] = [marker_record(stored_token)] if stored_token else []
     await fence_of(autodns).take(ZONE, NEXT_TOKEN)
     assert autodns.api.methods == ["POST", "GET", "PATCH", "GET"]
-    assert markers(autodns) == [marker.format_marker(NEXT_TOKEN)]
+    assert marker_values(autodns) == [marker.format_marker(NEXT_TOKEN)]
     assert await fence_of(autodns).read(ZONE) == NEXT_TOKEN
 
 
@@ -96,7 +96,7 @@ async def test_take_fails_if_marker_has_newer_or_equal_term(
 ) -> None:
     with pytest.raises(FenceLost):
         await fence_of(autodns).take(ZONE, token)
-    assert markers(autodns) == [marker.format_marker(TOKEN)]
+    assert marker_values(autodns) == [marker.format_marker(TOKEN)]
 
 
 async def test_foreign_owner_is_refused_unless_named_in_takeover(autodns: AutoDnsHarness) -> None:
@@ -107,7 +107,7 @@ async def test_foreign_owner_is_refused_unless_named_in_takeover(autodns: AutoDn
     with pytest.raises(ProviderRefusal, match="'theirs'"):
         await fence_of(autodns).take(ZONE, TOKEN, Takeover(previous_owner="others"))
     await fence_of(autodns).take(ZONE, TOKEN, Takeover(previous_owner="theirs"))
-    assert markers(autodns) == [marker.format_marker(TOKEN)]
+    assert marker_values(autodns) == [marker.format_marker(TOKEN)]
 
 
 async def test_another_owners_token_is_not_written(autodns: AutoDnsHarness) -> None:
@@ -146,7 +146,7 @@ async def test_at_most_one_of_two_concurrent_takes_succeeds(
     assert len(winning_tokens) == (1 if has_marker else 0)
     assert len(errors) == 2 - len(winning_tokens)
     if not has_marker:
-        assert len(markers(autodns)) == 2
+        assert len(marker_values(autodns)) == 2
         assert all(isinstance(error, ProviderRefusal | FenceLost) for error in errors)
         with pytest.raises(ProviderRefusal, match="several writers"):
             await autodns.write(address_rrset(WWW, "192.0.2.1"), token=tokens[0])
@@ -161,7 +161,7 @@ async def test_newer_of_two_markers_wins_and_take_removes_the_older(
         await autodns.write(address_rrset(WWW, "192.0.2.1"), token=TOKEN)
     await autodns.write(address_rrset(WWW, "192.0.2.1"), token=NEXT_TOKEN)
     await fence_of(autodns).take(ZONE, NEXT_TOKEN)
-    assert markers(autodns) == [marker.format_marker(NEXT_TOKEN)]
+    assert marker_values(autodns) == [marker.format_marker(NEXT_TOKEN)]
 
 
 async def test_take_overwritten_by_newer_term_raises_fence_lost(autodns: AutoDnsHarness) -> None:
@@ -183,7 +183,7 @@ async def test_take_with_unknown_outcome_can_be_retried(
     with pytest.raises(OutcomeUnknown):
         await fence_of(autodns).take(ZONE, NEXT_TOKEN)
     await fence_of(autodns).take(ZONE, NEXT_TOKEN)
-    assert markers(autodns) == [marker.format_marker(NEXT_TOKEN)]
+    assert marker_values(autodns) == [marker.format_marker(NEXT_TOKEN)]
 
 
 async def test_a_take_that_cannot_be_read_back_is_unknown(autodns: AutoDnsHarness) -> None:
@@ -206,9 +206,9 @@ async def test_reset_removes_only_the_txt_records_at_the_marker_name(
     records.append(record("_dnslb", "TXT", "nonsense"))
     await fence_of(autodns).reset(ZONE)
     assert autodns.api.zones.records(ZONE) == other_records
-    calls = len(autodns.api.requests)
+    calls_before = len(autodns.api.requests)
     await fence_of(autodns).reset(ZONE)
-    assert len(autodns.api.requests) == calls + 1
+    assert len(autodns.api.requests) == calls_before + 1
 
 
 async def test_reset_reports_conflict_if_the_marker_reappears(autodns: AutoDnsHarness) -> None:

@@ -14,33 +14,33 @@ SECRETS = st.text(min_size=6, max_size=20).filter(lambda text: "*" not in text)
 
 
 def test_dump_shows_request_and_response_with_sensitive_headers_masked() -> None:
-    redactor = HttpDumpFormatter(["s3cret!"])
+    formatter = HttpDumpFormatter(["s3cret!"])
     headers = {"Authorization": "Basic x", "User-Agent": "dnslb/1", "X-New": "what"}
-    assert redactor.request("PATCH", "https://h/v1/zone", headers, b'{"a":1}').splitlines() == [
+    assert formatter.request("PATCH", "https://h/v1/zone", headers, b'{"a":1}').splitlines() == [
         "> PATCH https://h/v1/zone",
         "> authorization: ***",
         "> user-agent: dnslb/1",
         "> x-new: ***",
         '> {"a":1}',
     ]
-    response_dump = redactor.response(200, {"Content-Type": "text/html", "Set-Cookie": "a=b"}, b"")
+    response_dump = formatter.response(200, {"Content-Type": "text/html", "Set-Cookie": "a=b"}, b"")
     assert response_dump.splitlines() == ["< 200", "< content-type: text/html", "< set-cookie: ***"]
 
 
 def test_bodies_of_private_calls_are_hidden_whole() -> None:
-    redactor = HttpDumpFormatter(["s3cret!"], hide_body=True)
-    assert redactor.request("POST", "u", {}, b"anything").splitlines()[-1] == "> ***"
-    assert redactor.response(200, {}, b"anything").splitlines()[-1] == "< ***"
+    formatter = HttpDumpFormatter(["s3cret!"], hide_body=True)
+    assert formatter.request("POST", "u", {}, b"anything").splitlines()[-1] == "> ***"
+    assert formatter.response(200, {}, b"anything").splitlines()[-1] == "< ***"
 
 
 @given(SECRETS, st.text(max_size=10))
 def test_echoed_secret_is_redacted_in_every_encoding(secret: str, around: str) -> None:
-    redactor = HttpDumpFormatter([secret])
+    formatter = HttpDumpFormatter([secret])
     for encoded_secret in (secret, json.dumps(secret)[1:-1], quote(secret, safe="")):
         body = f"{around}<{encoded_secret}>".encode(errors="replace")
         if encoded_secret.encode(errors="replace").decode() != encoded_secret:
             continue
-        dump = redactor.response(500, {"server": encoded_secret, "date": encoded_secret}, body)
+        dump = formatter.response(500, {"server": encoded_secret, "date": encoded_secret}, body)
         assert f"<{REDACTED}>" in dump
 
 

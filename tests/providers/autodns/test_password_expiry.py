@@ -23,16 +23,16 @@ async def test_password_check_logs_in_reads_expiry_and_logs_out(autodns: AutoDns
     expiry = await fetch_password_expiry(autodns.provider.http)
     assert expiry.expires_wall == datetime(2027, 1, 31, 11, tzinfo=UTC).timestamp()
     assert not expiry.is_expired
-    login, logout = autodns.api.requests
-    assert (login.method, login.path) == ("POST", "/login")
-    assert login.body == {"user": USER, "password": PASSWORD, "context": CONTEXT}
-    assert (logout.method, logout.path) == ("DELETE", "/logout")
-    assert "authorization" not in login.headers | logout.headers
-    assert autodns.api.sessions_open == 0
+    login_request, logout_request = autodns.api.requests
+    assert (login_request.method, login_request.path) == ("POST", "/login")
+    assert login_request.body == {"user": USER, "password": PASSWORD, "context": CONTEXT}
+    assert (logout_request.method, logout_request.path) == ("DELETE", "/logout")
+    assert "authorization" not in login_request.headers | logout_request.headers
+    assert autodns.api.open_session_count == 0
 
 
 @pytest.mark.parametrize(
-    ("data", "expiry"),
+    ("login_data", "expiry"),
     [
         ({}, PasswordExpiry(None)),
         ({"passwordExpires": None}, PasswordExpiry(None)),
@@ -43,9 +43,9 @@ async def test_password_check_logs_in_reads_expiry_and_logs_out(autodns: AutoDns
     ],
 )
 async def test_missing_expiry_fields_are_treated_as_unknown(
-    autodns: AutoDnsHarness, data: dict[str, Any], expiry: PasswordExpiry
+    autodns: AutoDnsHarness, login_data: dict[str, Any], expiry: PasswordExpiry
 ) -> None:
-    autodns.api.login_data = data
+    autodns.api.login_data = login_data
     assert await fetch_password_expiry(autodns.provider.http) == expiry
 
 
@@ -74,7 +74,7 @@ async def test_a_refused_login_stops_no_other_call(autodns: AutoDnsHarness, stat
 
 
 @pytest.mark.parametrize(
-    ("expiry", "severity", "sentence"),
+    ("expiry", "severity", "message"),
     [
         (PasswordExpiry(None), None, "is unknown"),
         (PasswordExpiry(30.1 * DAY_S), None, "expires in 30 days;"),
@@ -88,7 +88,7 @@ async def test_a_refused_login_stops_no_other_call(autodns: AutoDnsHarness, stat
     ],
 )
 def test_severity_and_message_depend_on_time_to_expiry(
-    expiry: PasswordExpiry, severity: str | None, sentence: str
+    expiry: PasswordExpiry, severity: str | None, message: str
 ) -> None:
     assert expiry.severity(0.0) == severity
-    assert sentence in expiry.message(0.0)
+    assert message in expiry.message(0.0)

@@ -50,14 +50,14 @@ async def test_a_change_set_is_three_calls_on_one_connection(autodns: AutoDnsHar
     assert autodns.api.methods == ["GET", "PATCH", "GET"]
     assert autodns.api.connection_count == connections_before + 1
     assert set(receipt.rrsets) == {change.after for change in plan.changes}
-    get, patch, read_back = autodns.api.requests
+    get_request, patch_request, read_back = autodns.api.requests
     assert {request.path for request in autodns.api.requests} == {"/zone/example.org/a.ns14.net"}
-    assert patch.body == {
+    assert patch_request.body == {
         "resourceRecordsAdd": [record("api", "A", "192.0.2.8", ttl=300)],
         "resourceRecordsRem": [record("www", "A", "192.0.2.2", ttl=60)],
     }
-    assert read_back.received_at - patch.received_at == pytest.approx(0.4)
-    assert patch.received_at - get.received_at == pytest.approx(0.4)
+    assert read_back.received_at - patch_request.received_at == pytest.approx(0.4)
+    assert patch_request.received_at - get_request.received_at == pytest.approx(0.4)
 
 
 async def test_headers_are_as_documented(autodns: AutoDnsHarness) -> None:
@@ -67,8 +67,8 @@ async def test_headers_are_as_documented(autodns: AutoDnsHarness) -> None:
         assert request.headers["user-agent"] == f"dnslb/{__version__}"
         assert request.headers["x-domainrobot-context"] == "4"
         assert request.headers["authorization"].startswith("Basic ")
-    patch = next(request for request in autodns.api.requests if request.method == "PATCH")
-    assert patch.headers["x-domainrobot-ctid"] == plan.id
+    patch_request = next(request for request in autodns.api.requests if request.method == "PATCH")
+    assert patch_request.headers["x-domainrobot-ctid"] == plan.id
 
 
 async def test_prepared_write_is_sent_without_delay(autodns: AutoDnsHarness) -> None:
@@ -79,8 +79,8 @@ async def test_prepared_write_is_sent_without_delay(autodns: AutoDnsHarness) -> 
     sent_at = trio.current_time()
     await prepared_write.send()
     await prepared_write.aclose()
-    patch = next(request for request in autodns.api.requests if request.method == "PATCH")
-    assert patch.received_at == sent_at
+    patch_request = next(request for request in autodns.api.requests if request.method == "PATCH")
+    assert patch_request.received_at == sent_at
 
 
 async def test_removals_are_copied_exactly_as_they_were_read(autodns: AutoDnsHarness) -> None:
@@ -96,8 +96,8 @@ async def test_removals_are_copied_exactly_as_they_were_read(autodns: AutoDnsHar
         marker_record(TOKEN),
     ]
     await autodns.write(address_rrset(WWW, "192.0.2.1"))
-    patch = next(request for request in autodns.api.requests if request.method == "PATCH")
-    assert patch.body["resourceRecordsRem"] == [
+    patch_request = next(request for request in autodns.api.requests if request.method == "PATCH")
+    assert patch_request.body["resourceRecordsRem"] == [
         odd_record,
         {"name": "WWW", "ttl": 0, "type": "A", "value": "192.0.2.78"},
     ]
@@ -127,9 +127,9 @@ async def test_foreign_records_survive_repeated_failovers(autodns: AutoDnsHarnes
 
     records_before = copy.deepcopy(unmanaged_records())
     for n in range(12):
-        values = [f"192.0.2.{n * 7 % 5 + 1}", f"192.0.2.{n * 11 % 5 + 11}"]
+        addresses = [f"192.0.2.{n * 7 % 5 + 1}", f"192.0.2.{n * 11 % 5 + 11}"]
         await autodns.write(
-            address_rrset(WWW, *values), address_rrset("new.example.org", values[0])
+            address_rrset(WWW, *addresses), address_rrset("new.example.org", addresses[0])
         )
     assert unmanaged_records() == records_before
     assert "PUT" not in autodns.api.methods
@@ -172,12 +172,12 @@ async def test_concurrently_added_record_is_detected_on_read_back(autodns: AutoD
 async def test_ttl_that_the_service_stores_instead_is_accepted_and_reported(
     autodns: AutoDnsHarness,
 ) -> None:
-    def change(request: RecordedRequest) -> None:
+    def override_ttls(request: RecordedRequest) -> None:
         if request.method == "PATCH":
             for zone_record in autodns.api.zones.records(ZONE):
                 zone_record["ttl"] = 77
 
-    autodns.api.after_request = change
+    autodns.api.after_request = override_ttls
     receipt = await autodns.write(address_rrset(WWW, "192.0.2.1"))
     assert receipt.rrsets == (address_rrset(WWW, "192.0.2.1", ttl=77),)
     assert "with TTL 77" in receipt.notices[0]
@@ -251,7 +251,7 @@ async def test_invalid_marker_blocks_write_and_suggests_fence_reset(
 
 
 @pytest.mark.parametrize(
-    ("fields", "refused_names"),
+    ("zone_fields", "refused_names"),
     [
         ({"main": {"address": "198.51.100.1", "ttl": 300}, "wwwInclude": False}, {APEX}),
         ({"main": {"address": "198.51.100.1"}, "wwwInclude": True}, {APEX, WWW}),
@@ -263,13 +263,13 @@ async def test_invalid_marker_blocks_write_and_suggests_fence_reset(
     ],
 )
 async def test_legacy_main_address_is_read_but_blocks_writes_to_its_names(
-    autodns: AutoDnsHarness, fields: dict[str, Any], refused_names: set[str]
+    autodns: AutoDnsHarness, zone_fields: dict[str, Any], refused_names: set[str]
 ) -> None:
-    autodns.api.zones.by_key[ZONE, "a.ns14.net"].update(fields)
+    autodns.api.zones.by_key[ZONE, "a.ns14.net"].update(zone_fields)
     reading = await autodns.provider.read(ZONE, frozenset({APEX, WWW, API}))
     assert set(await autodns.refusal_reasons(APEX, WWW, API)) == refused_names
     for name in refused_names:
-        address = fields["main"]["address"]
+        address = zone_fields["main"]["address"]
         rtype = "AAAA" if ":" in address else "A"
         assert address in reading.rrsets[RRsetKey(name, rtype)].values
         with pytest.raises(ProviderRefusal, match=r"legacy 'main' setting .* wwwInclude to false"):
@@ -282,8 +282,8 @@ async def test_patch_omits_the_legacy_main_address(autodns: AutoDnsHarness) -> N
     zone = autodns.api.zones.by_key[ZONE, "a.ns14.net"]
     zone["main"] = {"address": "198.51.100.1", "ttl": 300}
     await autodns.write(address_rrset(API, "192.0.2.50"))
-    patch = next(request for request in autodns.api.requests if request.method == "PATCH")
-    assert set(patch.body) == {"resourceRecordsAdd", "resourceRecordsRem"}
+    patch_request = next(request for request in autodns.api.requests if request.method == "PATCH")
+    assert set(patch_request.body) == {"resourceRecordsAdd", "resourceRecordsRem"}
 
 
 @pytest.mark.parametrize("rtype", ["ALIAS", "PROCEED"])
@@ -318,11 +318,11 @@ async def test_read_reports_write_blockers_with_one_api_call(autodns: AutoDnsHar
     names, key = frozenset({WWW}), RRsetKey(WWW, "A")
     assert (await autodns.provider.read(ZONE, names)).blockers == {}
     autodns.api.zones.by_key[ZONE, "a.ns14.net"]["domainsafe"] = True
-    calls = len(autodns.api.methods)
+    calls_before = len(autodns.api.methods)
     assert (
         "protected by DomainSafe" in (await autodns.provider.read(ZONE, names)).blockers[key].cause
     )
-    assert autodns.api.methods[calls:] == ["GET"]
+    assert autodns.api.methods[calls_before:] == ["GET"]
     autodns.api.zones.records(ZONE).append(record("www", "ALIAS", "example.net."))
     assert "of type ALIAS" in (await autodns.provider.read(ZONE, names)).blockers[key].cause
 
@@ -397,7 +397,7 @@ async def test_invalid_address_at_managed_name_blocks_writes(autodns: AutoDnsHar
 
 
 @pytest.mark.parametrize(
-    ("url", "sentence"),
+    ("url", "message"),
     [
         ("http://api.autodns.com/v1", "unencrypted"),
         ("https://user:secret@api.autodns.com/v1", "must not contain credentials"),
@@ -407,8 +407,8 @@ async def test_invalid_address_at_managed_name_blocks_writes(autodns: AutoDnsHar
         ("https://[::1", "expected a URL"),
     ],
 )
-def test_url_that_would_leak_the_password_is_rejected(url: str, sentence: str) -> None:
-    with pytest.raises(ConfigError, match=sentence) as exc_info:
+def test_url_that_would_leak_the_password_is_rejected(url: str, message: str) -> None:
+    with pytest.raises(ConfigError, match=message) as exc_info:
         AutoDnsProvider(AutoDnsHttp(url, "robot", lambda: "secret", 4), "tests")
     assert "secret" not in str(exc_info.value)
 

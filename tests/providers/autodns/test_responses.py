@@ -27,13 +27,13 @@ JSON_VALUES = st.recursive(
     ),
     max_leaves=8,
 )
-KEYS = st.sampled_from(
+ENVELOPE_KEYS = st.sampled_from(
     ["stid", "status", "object", "data", "messages", "code", "type", "text", "summary"]
 )
 ENVELOPES = st.dictionaries(
-    KEYS,
+    ENVELOPE_KEYS,
     JSON_VALUES
-    | st.dictionaries(KEYS, JSON_VALUES, max_size=4)
+    | st.dictionaries(ENVELOPE_KEYS, JSON_VALUES, max_size=4)
     | st.lists(JSON_VALUES, max_size=4),
 )
 STATUSES = st.integers(200, 599)
@@ -146,7 +146,7 @@ def test_known_error_codes_include_advice() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "seconds"),
+    ("text", "expected_s"),
     [
         ("", None),
         ("7", 7),
@@ -157,8 +157,8 @@ def test_known_error_codes_include_advice() -> None:
         ("999999", RETRY_AFTER_S_MAX),
     ],
 )
-def test_retry_after_header_is_parsed(text: str, seconds: float | None) -> None:
-    assert parse_response(429, {"retry-after": text}, b"").retry_after_s == seconds
+def test_retry_after_header_is_parsed(text: str, expected_s: float | None) -> None:
+    assert parse_response(429, {"retry-after": text}, b"").retry_after_s == expected_s
 
 
 def test_connection_close_header_disables_keep_alive() -> None:

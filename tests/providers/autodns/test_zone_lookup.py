@@ -23,10 +23,10 @@ from tests.providers.autodns.harness import (
 OTHER_SERVER = "b.other.net"
 
 
-def listing(*zones: dict[str, Any], summary: int | None = None) -> dict[str, Any]:
+def listing_response(*zones: dict[str, Any], total_count: int | None = None) -> dict[str, Any]:
     metadata: dict[str, Any] = {"type": "Zone"}
-    if summary is not None:
-        metadata["summary"] = summary
+    if total_count is not None:
+        metadata["summary"] = total_count
     envelope = {
         "status": {"code": "S0205", "type": "SUCCESS"},
         "object": metadata,
@@ -43,9 +43,9 @@ async def test_all_pages_are_read(autodns: AutoDnsHarness) -> None:
     for n in range(2500):
         autodns.api.zones.add(f"zone{n:04}.example")
     assert await autodns.provider.find_zone("www.zone2499.example") == "zone2499.example"
-    views = [request.body["view"] for request in autodns.api.requests]
-    assert [view["offset"] for view in views] == [0, 1000, 2000]
-    assert {view["limit"] for view in views} == {1000}
+    page_views = [request.body["view"] for request in autodns.api.requests]
+    assert [view["offset"] for view in page_views] == [0, 1000, 2000]
+    assert {view["limit"] for view in page_views} == {1000}
 
 
 async def test_pages_may_be_shorter_than_requested(autodns: AutoDnsHarness) -> None:
@@ -104,19 +104,24 @@ async def test_unusual_zone_origins_do_not_break_lookups(autodns: AutoDnsHarness
 
 
 INCONSISTENT_LISTINGS: dict[str, list[dict[str, Any]]] = {
-    "short": [listing(zone_entry("a.example"), summary=3), listing(summary=3)],
+    "short": [
+        listing_response(zone_entry("a.example"), total_count=3),
+        listing_response(total_count=3),
+    ],
     "shifting": [
-        listing(zone_entry("a.example"), zone_entry("b.example"), summary=3),
-        listing(zone_entry("b.example"), summary=3),
+        listing_response(zone_entry("a.example"), zone_entry("b.example"), total_count=3),
+        listing_response(zone_entry("b.example"), total_count=3),
     ],
     "growing": [
-        listing(zone_entry("a.example"), summary=2),
-        listing(zone_entry("b.example"), summary=3),
+        listing_response(zone_entry("a.example"), total_count=2),
+        listing_response(zone_entry("b.example"), total_count=3),
     ],
-    "too-many": [listing(zone_entry("a.example"), zone_entry("b.example"), summary=1)],
-    "no-name": [listing({"virtualNameServer": "a.ns14.net"}, summary=1)],
-    "no-server": [listing({"origin": "a.example"}, summary=1)],
-    "no-object": [listing(summary=1) | {"body": b'{"status":{"type":"SUCCESS"},"data":[7]}'}],
+    "too-many": [listing_response(zone_entry("a.example"), zone_entry("b.example"), total_count=1)],
+    "no-name": [listing_response({"virtualNameServer": "a.ns14.net"}, total_count=1)],
+    "no-server": [listing_response({"origin": "a.example"}, total_count=1)],
+    "no-object": [
+        listing_response(total_count=1) | {"body": b'{"status":{"type":"SUCCESS"},"data":[7]}'}
+    ],
 }
 
 
@@ -135,11 +140,11 @@ async def test_inconsistent_listing_is_a_temporary_error(
 
 async def test_listing_without_total_is_read_until_an_empty_page(autodns: AutoDnsHarness) -> None:
     for page in ([zone_entry("a.example")], [zone_entry("b.example")], []):
-        autodns.api.fail_next(**listing(*page))
+        autodns.api.fail_next(**listing_response(*page))
     assert await autodns.provider.find_zone("www.b.example") == "b.example"
 
 
-@pytest.mark.parametrize("page", [listing(summary=0), listing()])
+@pytest.mark.parametrize("page", [listing_response(total_count=0), listing_response()])
 async def test_empty_zone_listing_is_refused_with_context_hint(
     autodns: AutoDnsHarness, page: dict[str, Any]
 ) -> None:
@@ -150,7 +155,7 @@ async def test_empty_zone_listing_is_refused_with_context_hint(
 
 async def test_listing_is_aborted_at_the_zone_limit(autodns: AutoDnsHarness) -> None:
     for n in range(100):
-        autodns.api.fail_next(**listing(zone_entry(f"zone{n}.example")))
+        autodns.api.fail_next(**listing_response(zone_entry(f"zone{n}.example")))
     with pytest.raises(ProviderRefusal, match="more than 100 zones"):
         await autodns.provider.find_zone(WWW)
 
@@ -175,8 +180,8 @@ async def test_configured_name_server_selects_among_duplicate_zones(
     autodns.provider = autodns.make_provider(name_server="B.other.net.")
     await autodns.write(address_rrset(WWW, "203.0.113.2"))
     assert autodns.values("www") == ["192.0.2.1", "192.0.2.2"]
-    (www,) = [r for r in autodns.api.zones.records(ZONE, OTHER_SERVER) if r["type"] == "A"]
-    assert www["value"] == "203.0.113.2"
+    (www_record,) = [r for r in autodns.api.zones.records(ZONE, OTHER_SERVER) if r["type"] == "A"]
+    assert www_record["value"] == "203.0.113.2"
 
 
 async def test_zone_moved_to_another_name_server_is_found_again(autodns: AutoDnsHarness) -> None:

@@ -20,7 +20,7 @@ from tests.system.servers.named import KEY, Named
 ZONE, WWW, API = "example.org", "www.example.org", "api.example.org"
 TOKEN = FencingToken("tests", 1, 1, "nonce")
 NEXT_TOKEN = TOKEN._replace(term=2, nonce="next")
-Edit = Callable[[dns.update.UpdateMessage], object]
+ZoneEdit = Callable[[dns.update.UpdateMessage], object]
 
 
 def address_rrset(name: str, *values: str, ttl: int = 60) -> RRset:
@@ -28,7 +28,9 @@ def address_rrset(name: str, *values: str, ttl: int = 60) -> RRset:
     return RRset(RRsetKey(name, rtype), ttl, tuple(sorted(values)))
 
 
-def plan(reading: ZoneReading, *rrsets: RRset, deleted_keys: tuple[RRsetKey, ...] = ()) -> Plan:
+def make_plan(
+    reading: ZoneReading, *rrsets: RRset, deleted_keys: tuple[RRsetKey, ...] = ()
+) -> Plan:
     desired_rrsets: dict[RRsetKey, RRset | None] = {r.key: r for r in rrsets} | dict.fromkeys(
         deleted_keys
     )
@@ -39,12 +41,12 @@ def plan(reading: ZoneReading, *rrsets: RRset, deleted_keys: tuple[RRsetKey, ...
     return Plan(reading.zone, changes, TOKEN.term)
 
 
-async def write(
+async def write_rrsets(
     provider: Rfc2136Provider, *rrsets: RRset, token: FencingToken = TOKEN
 ) -> WriteReceipt:
     """Reads, plans, prepares and sends, as the daemon does."""
     reading = await provider.read(ZONE, frozenset(rrset.key.name for rrset in rrsets))
-    return await apply_plan(provider, plan(reading, *rrsets), token)
+    return await apply_plan(provider, make_plan(reading, *rrsets), token)
 
 
 async def apply_plan(
@@ -57,12 +59,12 @@ async def apply_plan(
         await prepared_write.aclose()
 
 
-async def change(server: Named, edit: Edit, zone: str = ZONE) -> None:
+async def edit_zone(server: Named, edit: ZoneEdit, zone: str = ZONE) -> None:
     """Change the zone externally."""
     await trio.to_thread.run_sync(server.change, zone, edit)
 
 
-async def records(server: Named, zone: str = ZONE) -> list[str]:
+async def read_records(server: Named, zone: str = ZONE) -> list[str]:
     return await trio.to_thread.run_sync(server.records, zone)
 
 
@@ -90,12 +92,12 @@ async def provider_on(
     key: TsigKey | None = KEY,
     *,
     owner_id: str = TOKEN.owner_id,
-    ownership: bool = True,
+    uses_marker: bool = True,
     fence_token: FencingToken | None = None,
     clock: Clock | None = None,
 ) -> AsyncIterator[Rfc2136Provider]:
     """Create a provider for the server. It first writes ``fence_token`` into the zone's marker."""
-    provider = Rfc2136Provider(server.address, key, owner_id, ownership, clock=clock)
+    provider = Rfc2136Provider(server.address, key, owner_id, uses_marker, clock=clock)
     try:
         if fence_token is not None:
             await fence_of(provider).take(ZONE, fence_token)

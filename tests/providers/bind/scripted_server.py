@@ -24,7 +24,7 @@ from tests.system.servers.named import dns_key
 
 HOST, PORT = "ns.test", 53
 Stream = trio.abc.Stream
-MessageHandler = Callable[["Peer", Stream, bytes], Awaitable[None]]
+MessageHandler = Callable[["ScriptedServer", Stream, bytes], Awaitable[None]]
 
 
 def socket_stream_pair() -> tuple[Stream, Stream]:
@@ -33,7 +33,7 @@ def socket_stream_pair() -> tuple[Stream, Stream]:
 
 
 @dataclass
-class Peer:
+class ScriptedServer:
     """A scripted server that passes each message to ``handler``, and records it in ``requests``.
 
     ``open_connections`` tracks its connections, and ``make_stream_pair`` creates both ends of one.
@@ -72,9 +72,9 @@ class Peer:
                     if not data:
                         return
                     buffer += data
-                size = 2 + int.from_bytes(buffer[:2], "big")
-                message = bytes(buffer[2:size])
-                del buffer[:size]
+                frame_size = 2 + int.from_bytes(buffer[:2], "big")
+                message = bytes(buffer[2:frame_size])
+                del buffer[:frame_size]
                 self.requests.append(message)
                 await (self.handler or respond)(self, stream, message)
         except (trio.ClosedResourceError, trio.BrokenResourceError):
@@ -88,7 +88,7 @@ def response(
     wire: bytes,
     key: TsigKey | None = None,
     *,
-    signed_by: TsigKey | None = None,
+    signing_key: TsigKey | None = None,
     rcode: dns.rcode.Rcode = dns.rcode.NOERROR,
     tsig_error: int = 0,
     id_change: int = 0,
@@ -104,44 +104,44 @@ def response(
     if request.opcode() == dns.opcode.QUERY:
         reply.question = list(request.question)
     if key is not None:
-        reply.use_tsig(dns_key(signed_by or key), tsig_error=tsig_error)
+        reply.use_tsig(dns_key(signing_key or key), tsig_error=tsig_error)
         reply.request_mac = request.mac or b""
     data = reply.to_wire()
     assert data is not None
     return len(data).to_bytes(2, "big") + data
 
 
-async def respond(peer: Peer, stream: Stream, wire: bytes) -> None:
+async def respond(peer: ScriptedServer, stream: Stream, wire: bytes) -> None:
     await stream.send_all(response(wire, peer.key))
 
 
-async def respond_bytewise(peer: Peer, stream: Stream, wire: bytes) -> None:
+async def respond_bytewise(peer: ScriptedServer, stream: Stream, wire: bytes) -> None:
     for byte in response(wire, peer.key):
         await stream.send_all(bytes([byte]))
         await trio.sleep(0.001)
 
 
-async def respond_and_close(peer: Peer, stream: Stream, wire: bytes) -> None:
+async def respond_and_close(peer: ScriptedServer, stream: Stream, wire: bytes) -> None:
     await respond(peer, stream, wire)
     await stream.aclose()
 
 
-async def respond_twice(peer: Peer, stream: Stream, wire: bytes) -> None:
+async def respond_twice(peer: ScriptedServer, stream: Stream, wire: bytes) -> None:
     await stream.send_all(response(wire, peer.key) * 2)
 
 
-async def close(peer: Peer, stream: Stream, wire: bytes) -> None:
+async def close_connection(peer: ScriptedServer, stream: Stream, wire: bytes) -> None:
     await stream.aclose()
 
 
-async def never_respond(peer: Peer, stream: Stream, wire: bytes) -> None:
+async def never_respond(peer: ScriptedServer, stream: Stream, wire: bytes) -> None:
     return
 
 
 def respond_with(**options: Any) -> MessageHandler:
     """Return a behaviour that replies to each message with `response` and these options."""
 
-    async def handler(peer: Peer, stream: Stream, wire: bytes) -> None:
+    async def handler(peer: ScriptedServer, stream: Stream, wire: bytes) -> None:
         await stream.send_all(response(wire, peer.key, **options))
 
     return handler
@@ -150,7 +150,7 @@ def respond_with(**options: Any) -> MessageHandler:
 def only_for_opcode(opcode: dns.opcode.Opcode, opcode_handler: MessageHandler) -> MessageHandler:
     """Use ``opcode_handler`` for messages of this kind, and the normal response for the rest."""
 
-    async def dispatch(peer: Peer, stream: Stream, wire: bytes) -> None:
+    async def dispatch(peer: ScriptedServer, stream: Stream, wire: bytes) -> None:
         handler = opcode_handler if wire[2] >> 3 & 15 == opcode else respond
         await handler(peer, stream, wire)
 

@@ -25,8 +25,8 @@ from tests.providers.bind.scripted_server import (
     HOST,
     PORT,
     MessageHandler,
-    Peer,
-    close,
+    ScriptedServer,
+    close_connection,
     never_respond,
     respond,
     respond_and_close,
@@ -46,11 +46,11 @@ OTHER_KEY = TsigKey(KEY.name, KEY.algorithm, b"another secret, of anybody at all
 
 
 @pytest.fixture
-def peer(mock_time: None, nursery: trio.Nursery) -> Peer:
-    return Peer(nursery)
+def peer(mock_time: None, nursery: trio.Nursery) -> ScriptedServer:
+    return ScriptedServer(nursery)
 
 
-async def test_sequential_queries_reuse_one_connection(peer: Peer) -> None:
+async def test_sequential_queries_reuse_one_connection(peer: ScriptedServer) -> None:
     client = peer.make_client()
     for _ in range(5):
         assert (await client.query(SOA_QUERY)).rcode == dns.rcode.NOERROR
@@ -60,7 +60,7 @@ async def test_sequential_queries_reuse_one_connection(peer: Peer) -> None:
     assert (peer.open_connections, client.idle_count) == (0, 0)
 
 
-async def test_fragmented_response_is_reassembled(peer: Peer) -> None:
+async def test_fragmented_response_is_reassembled(peer: ScriptedServer) -> None:
     peer.handler = respond_bytewise
     client = peer.make_client()
     await client.query(SOA_QUERY)
@@ -69,7 +69,9 @@ async def test_fragmented_response_is_reassembled(peer: Peer) -> None:
     await client.aclose()
 
 
-async def test_query_is_retried_on_new_connection_if_server_closed_the_idle_one(peer: Peer) -> None:
+async def test_query_is_retried_on_new_connection_if_server_closed_the_idle_one(
+    peer: ScriptedServer,
+) -> None:
     peer.handler = respond_and_close
     client = peer.make_client()
     await client.query(SOA_QUERY)
@@ -83,7 +85,7 @@ async def test_query_is_retried_on_new_connection_if_server_closed_the_idle_one(
     [(respond, 0.0, True), (respond, ASSUME_ALIVE_S, False), (respond_and_close, 0.0, False)],
 )
 async def test_connection_is_assumed_alive_shortly_after_a_response(
-    peer: Peer, handler: MessageHandler, idle_s: float, is_assumed_alive: bool
+    peer: ScriptedServer, handler: MessageHandler, idle_s: float, is_assumed_alive: bool
 ) -> None:
     peer.handler, peer.make_stream_pair = handler, socket_stream_pair
     client = peer.make_client()
@@ -95,15 +97,15 @@ async def test_connection_is_assumed_alive_shortly_after_a_response(
     await client.aclose()
 
 
-async def test_query_that_fails_on_a_new_connection_is_not_retried(peer: Peer) -> None:
-    peer.handler = close
+async def test_query_that_fails_on_a_new_connection_is_not_retried(peer: ScriptedServer) -> None:
+    peer.handler = close_connection
     client = peer.make_client()
     with pytest.raises(ProviderTemporary, match=r"gave no answer \(it closed the connection"):
         await client.query(SOA_QUERY)
     assert (peer.connect_count, client.idle_count) == (1, 0)
 
 
-async def test_connection_idle_for_too_long_is_not_reused(peer: Peer) -> None:
+async def test_connection_idle_for_too_long_is_not_reused(peer: ScriptedServer) -> None:
     client = peer.make_client()
     await client.query(SOA_QUERY)
     await trio.sleep(IDLE_S_MAX - 1)
@@ -118,18 +120,18 @@ async def test_connection_idle_for_too_long_is_not_reused(peer: Peer) -> None:
 
 
 @pytest.mark.parametrize("is_reused", [False, True])
-async def test_an_update_is_never_sent_twice(peer: Peer, is_reused: bool) -> None:
+async def test_an_update_is_never_sent_twice(peer: ScriptedServer, is_reused: bool) -> None:
     client = peer.make_client()
     if is_reused:
         await client.query(SOA_QUERY)
-    peer.handler = close
+    peer.handler = close_connection
     async with client.checkout() as checkout:
         with pytest.raises(OutcomeUnknown, match="did not respond to an update"):
             await checkout.send_update(client.sign(UPDATE))
     assert (peer.update_count, peer.connect_count, client.idle_count) == (1, 1, 0)
 
 
-async def test_update_that_times_out_has_unknown_outcome(peer: Peer) -> None:
+async def test_update_that_times_out_has_unknown_outcome(peer: ScriptedServer) -> None:
     peer.handler = never_respond
     client = peer.make_client()
     start_time = trio.current_time()
@@ -140,7 +142,7 @@ async def test_update_that_times_out_has_unknown_outcome(peer: Peer) -> None:
     assert (peer.update_count, client.idle_count) == (1, 0)
 
 
-async def test_query_without_response_times_out(peer: Peer) -> None:
+async def test_query_without_response_times_out(peer: ScriptedServer) -> None:
     peer.handler = never_respond
     client = peer.make_client()
     start_time = trio.current_time()
@@ -151,7 +153,9 @@ async def test_query_without_response_times_out(peer: Peer) -> None:
 
 
 @pytest.mark.parametrize("method", ["ask", "send"])
-async def test_connection_of_a_cancelled_query_is_discarded(peer: Peer, method: str) -> None:
+async def test_connection_of_a_cancelled_query_is_discarded(
+    peer: ScriptedServer, method: str
+) -> None:
     client = peer.make_client()
     await client.query(SOA_QUERY)
     peer.handler = never_respond
@@ -169,7 +173,7 @@ async def test_connection_of_a_cancelled_query_is_discarded(peer: Peer, method: 
     await client.aclose()
 
 
-async def test_leftover_data_is_not_mistaken_for_the_next_response(peer: Peer) -> None:
+async def test_leftover_data_is_not_mistaken_for_the_next_response(peer: ScriptedServer) -> None:
     peer.handler = respond_twice
     client = peer.make_client()
     for _ in range(3):
@@ -185,7 +189,7 @@ MISMATCHED_RESPONDERS: list[MessageHandler] = [
 
 @pytest.mark.parametrize("handler", MISMATCHED_RESPONDERS, ids=["another id", "no response"])
 async def test_response_that_does_not_match_the_request_is_discarded(
-    peer: Peer, handler: MessageHandler
+    peer: ScriptedServer, handler: MessageHandler
 ) -> None:
     peer.handler = handler
     client = peer.make_client()
@@ -197,12 +201,14 @@ async def test_response_that_does_not_match_the_request_is_discarded(
     assert (client.idle_count, peer.update_count) == (0, 1)
 
 
-async def respond_raw(data: bytes, peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+async def respond_raw(
+    data: bytes, peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes
+) -> None:
     await stream.send_all(len(data).to_bytes(2, "big") + data)
 
 
 @pytest.mark.parametrize("data", [b"", b"x", b"\0" * 12, b"\xff" * 300])
-async def test_malformed_response_is_discarded(peer: Peer, data: bytes) -> None:
+async def test_malformed_response_is_discarded(peer: ScriptedServer, data: bytes) -> None:
     peer.handler = partial(respond_raw, data)
     client = peer.make_client()
     with pytest.raises(ProviderTemporary, match="discarded an untrusted response"):
@@ -212,15 +218,17 @@ async def test_malformed_response_is_discarded(peer: Peer, data: bytes) -> None:
             await checkout.send_update(client.sign(UPDATE))
 
 
-async def respond_unsigned(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+async def respond_unsigned(peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes) -> None:
     await stream.send_all(response(wire, rcode=dns.rcode.REFUSED))
 
 
-async def respond_like_nsd(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+async def respond_like_nsd(peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes) -> None:
     await stream.send_all(response(wire, rcode=dns.rcode.NOTIMP))
 
 
-async def signed_for_another_request(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+async def respond_with_stale_signature(
+    peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes
+) -> None:
     await stream.send_all(
         response(peer.requests[0], KEY, id_change=id_difference(wire, peer.requests[0]))
     )
@@ -230,8 +238,10 @@ def id_difference(wire: bytes, other_wire: bytes) -> int:
     return int.from_bytes(wire[:2], "big") - int.from_bytes(other_wire[:2], "big")
 
 
-async def test_unsigned_notauth_is_reported_as_a_rejected_key(peer: Peer) -> None:
-    async def respond_like_powerdns(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+async def test_unsigned_notauth_is_reported_as_a_rejected_key(peer: ScriptedServer) -> None:
+    async def respond_like_powerdns(
+        peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes
+    ) -> None:
         await stream.send_all(response(wire, rcode=dns.rcode.NOTAUTH))
 
     client, peer.handler = peer.make_client(KEY), respond_like_powerdns
@@ -239,13 +249,13 @@ async def test_unsigned_notauth_is_reported_as_a_rejected_key(peer: Peer) -> Non
         await client.query(SOA_QUERY)
 
 
-async def test_response_is_accepted_only_with_a_valid_signature(peer: Peer) -> None:
+async def test_response_is_accepted_only_with_a_valid_signature(peer: ScriptedServer) -> None:
     client, peer.key = peer.make_client(KEY), KEY
     assert (await client.query(SOA_QUERY)).signed_at
     for handler, reason in (
         (respond_unsigned, r"not signed \(rcode REFUSED"),
         (respond_like_nsd, r"rcode NOTIMP: .* provider = .file"),
-        (signed_for_another_request, "fails to verify|does not match the request"),
+        (respond_with_stale_signature, "fails to verify|does not match the request"),
     ):
         peer.handler = handler
         with pytest.raises(ProviderTemporary, match=reason):
@@ -256,16 +266,16 @@ async def test_response_is_accepted_only_with_a_valid_signature(peer: Peer) -> N
     assert client.idle_count == 0
 
 
-async def test_response_signed_with_another_secret_is_discarded(peer: Peer) -> None:
-    async def respond_forged(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
-        await stream.send_all(response(wire, KEY, signed_by=OTHER_KEY))
+async def test_response_signed_with_another_secret_is_discarded(peer: ScriptedServer) -> None:
+    async def respond_forged(peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes) -> None:
+        await stream.send_all(response(wire, KEY, signing_key=OTHER_KEY))
 
     peer.handler = respond_forged
     with pytest.raises(ProviderTemporary, match="discarded an untrusted response"):
         await peer.make_client(KEY).query(SOA_QUERY)
 
 
-async def test_badkey_response_to_an_update_has_unknown_outcome(peer: Peer) -> None:
+async def test_badkey_response_to_an_update_has_unknown_outcome(peer: ScriptedServer) -> None:
     """That refusal carries no signature, so it proves nothing about what was sent before."""
     client, peer.key = peer.make_client(KEY), KEY
     peer.handler = respond_with(tsig_error=dns.rcode.BADKEY)
@@ -277,11 +287,11 @@ async def test_badkey_response_to_an_update_has_unknown_outcome(peer: Peer) -> N
 
 
 async def test_connect_timeout_is_reported_as_unreachable(mock_time: None) -> None:
-    async def connect(host: str, port: int) -> trio.abc.Stream:
+    async def hanging_connect(host: str, port: int) -> trio.abc.Stream:
         await trio.sleep_forever()
         raise AssertionError
 
-    client = DnsServerClient(PrimaryServer(HOST, PORT, None), connect=connect)
+    client = DnsServerClient(PrimaryServer(HOST, PORT, None), connect=hanging_connect)
     start_time = trio.current_time()
     with pytest.raises(ProviderTemporary, match=r"ns\.test:53 cannot be reached.*after 3 s"):
         await client.query(SOA_QUERY)

@@ -34,22 +34,24 @@ from tests.providers.bind.harness import (
     ZONE,
     FrozenClock,
     address_rrset,
-    change,
+    edit_zone,
     fence_of,
     provider_on,
-    records,
-    write,
+    read_records,
+    write_rrsets,
 )
-from tests.providers.bind.scripted_server import Peer
-from tests.system.servers.named import KEY, POLICY, Named, NamedZone, StartNamed
+from tests.providers.bind.scripted_server import ScriptedServer
+from tests.system.servers.named import KEY, UPDATE_POLICY, Named, NamedZone, StartNamed
 
-MARKER = f"_dnslb.{ZONE}"
+MARKER_NAME = f"_dnslb.{ZONE}"
 FOREIGN_TOKEN = FencingToken("theirs", 9, 9, "their-nonce")
 
 
-async def markers(server: Named) -> list[str]:
+async def marker_records(server: Named) -> list[str]:
     """Return the records at the marker's name, of any type except signatures."""
-    marker_lines = (line for line in await records(server) if line.startswith(f"{MARKER}. "))
+    marker_lines = (
+        line for line in await read_records(server) if line.startswith(f"{MARKER_NAME}. ")
+    )
     return [" ".join(line.split()[3:]) for line in marker_lines if " RRSIG " not in line]
 
 
@@ -75,17 +77,17 @@ def marker_records_for(token: FencingToken) -> list[str]:
 
 async def test_a_marker_is_taken_read_and_reset(named: StartNamed) -> None:
     server = named(NamedZone(ZONE, "www A 192.0.2.1\n"))
-    records_before = await records(server)
+    records_before = await read_records(server)
     async with provider_on(server) as provider:
         fence = fence_of(provider)
         assert await fence.read(ZONE) is None
         await fence.take(ZONE, TOKEN)
-        assert await markers(server) == marker_records_for(TOKEN)
+        assert await marker_records(server) == marker_records_for(TOKEN)
         assert await fence.read(ZONE) == TOKEN
         await fence.reset(ZONE)
         await fence.reset(ZONE)
         assert await fence.read(ZONE) is None
-    assert await records(server) == records_before
+    assert await read_records(server) == records_before
 
 
 async def test_marker_already_owned_is_not_rewritten(named: StartNamed) -> None:
@@ -96,7 +98,7 @@ async def test_marker_already_owned_is_not_rewritten(named: StartNamed) -> None:
         assert server.serial(ZONE) == serial
 
 
-SUCCESSIONS = [
+SUCCESSION_CASES = [
     (TOKEN, NEXT_TOKEN, True),
     (TOKEN, TOKEN._replace(epoch=2, term=0), True),
     (TOKEN, TOKEN._replace(nonce="another"), False),
@@ -106,7 +108,7 @@ SUCCESSIONS = [
 ]
 
 
-@pytest.mark.parametrize(("stored_token", "token", "is_newer"), SUCCESSIONS)
+@pytest.mark.parametrize(("stored_token", "token", "is_newer"), SUCCESSION_CASES)
 async def test_marker_is_replaced_only_by_a_newer_token(
     named: StartNamed, stored_token: FencingToken, token: FencingToken, is_newer: bool
 ) -> None:
@@ -117,7 +119,9 @@ async def test_marker_is_replaced_only_by_a_newer_token(
         else:
             with pytest.raises(FenceLost):
                 await fence_of(provider).take(ZONE, token)
-        assert await markers(server) == marker_records_for(token if is_newer else stored_token)
+        assert await marker_records(server) == marker_records_for(
+            token if is_newer else stored_token
+        )
 
 
 async def test_foreign_owner_is_refused_unless_named_in_takeover(named: StartNamed) -> None:
@@ -128,11 +132,11 @@ async def test_foreign_owner_is_refused_unless_named_in_takeover(named: StartNam
             with pytest.raises(ProviderRefusal, match=r"'theirs'.*dnslb adopt example\.org"):
                 await fence.take(ZONE, TOKEN, Takeover(previous_owner=previous_owner))
         with pytest.raises(ProviderRefusal, match="'theirs'"):
-            await write(provider, address_rrset(WWW, "192.0.2.2"))
-        assert await markers(server) == marker_records_for(FOREIGN_TOKEN)
+            await write_rrsets(provider, address_rrset(WWW, "192.0.2.2"))
+        assert await marker_records(server) == marker_records_for(FOREIGN_TOKEN)
         await fence.take(ZONE, TOKEN, Takeover(previous_owner="theirs"))
-        assert await markers(server) == marker_records_for(TOKEN)
-        await write(provider, address_rrset(WWW, "192.0.2.2"))
+        assert await marker_records(server) == marker_records_for(TOKEN)
+        await write_rrsets(provider, address_rrset(WWW, "192.0.2.2"))
 
 
 @pytest.mark.parametrize("stored_token", [None, TOKEN])
@@ -158,7 +162,7 @@ async def test_exactly_one_of_many_concurrent_takes_succeeds(
         for token in tokens:
             nursery.start_soon(take_marker, token)
     assert len(winning_tokens) == 1
-    assert await markers(server) == marker_records_for(winning_tokens[0])
+    assert await marker_records(server) == marker_records_for(winning_tokens[0])
 
 
 AsyncAction = Callable[[], Awaitable[None]]
@@ -186,8 +190,11 @@ async def test_a_marker_that_changes_after_it_was_read_is_not_overwritten(
 ) -> None:
     server = named(NamedZone(ZONE))
     newest_token = NEXT_TOKEN._replace(term=3)
-    async with provider_on(server, fence_token=TOKEN) as rival, provider_on(server) as provider:
-        fence, rival_fence = fence_of(provider), fence_of(rival)
+    async with (
+        provider_on(server, fence_token=TOKEN) as rival_provider,
+        provider_on(server) as provider,
+    ):
+        fence, rival_fence = fence_of(provider), fence_of(rival_provider)
         with monkeypatch.context() as patch:
             inject_before_write(fence, partial(rival_fence.take, ZONE, NEXT_TOKEN), patch)
             with pytest.raises(FenceLost, match=r"acquired the ownership marker .* first"):
@@ -195,7 +202,7 @@ async def test_a_marker_that_changes_after_it_was_read_is_not_overwritten(
         inject_before_write(fence, partial(rival_fence.take, ZONE, newest_token), monkeypatch)
         with pytest.raises(ProviderConflict, match="was not removed"):
             await fence.reset(ZONE)
-    assert await markers(server) == marker_records_for(newest_token)
+    assert await marker_records(server) == marker_records_for(newest_token)
 
 
 @pytest.mark.parametrize("rival_token", [NEXT_TOKEN, NEXT_TOKEN._replace(term=5), FOREIGN_TOKEN])
@@ -205,12 +212,12 @@ async def test_marker_changed_between_query_and_update_is_reevaluated(
     """Another writer takes it between the query and the update, so the new marker is
     evaluated too.
     """
-    server, rival_takes = named(NamedZone(ZONE)), 0
+    server, rival_take_count = named(NamedZone(ZONE)), 0
 
-    async def handler(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
-        nonlocal rival_takes
-        if is_change(wire) and not rival_takes:
-            rival_takes += 1
+    async def handler(peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes) -> None:
+        nonlocal rival_take_count
+        if is_change(wire) and not rival_take_count:
+            rival_take_count += 1
             await fence_of(rival_provider).take(
                 ZONE, rival_token, Takeover(previous_owner=TOKEN.owner_id)
             )
@@ -220,7 +227,7 @@ async def test_marker_changed_between_query_and_update_is_reevaluated(
     async with provider_on(
         server, owner_id=rival_token.owner_id, fence_token=TOKEN
     ) as rival_provider:
-        client = Peer(nursery, handler).make_client(KEY)
+        client = ScriptedServer(nursery, handler).make_client(KEY)
         fence = Rfc2136Fence(client, PrimaryZoneReader(client))
         if rival_token == NEXT_TOKEN:
             await fence.take(ZONE, newest_token)
@@ -228,8 +235,8 @@ async def test_marker_changed_between_query_and_update_is_reevaluated(
             with pytest.raises((FenceLost, ProviderRefusal)):
                 await fence.take(ZONE, newest_token)
         await client.aclose()
-    assert rival_takes == 1
-    assert await markers(server) == marker_records_for(
+    assert rival_take_count == 1
+    assert await marker_records(server) == marker_records_for(
         newest_token if rival_token == NEXT_TOKEN else rival_token
     )
 
@@ -237,15 +244,15 @@ async def test_marker_changed_between_query_and_update_is_reevaluated(
 async def test_a_marker_is_taken_in_two_exchanges(nursery: trio.Nursery, named: StartNamed) -> None:
     server = named(NamedZone(ZONE))
 
-    async def handler(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+    async def handler(peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes) -> None:
         await forward(server, stream, wire)
 
-    peer = Peer(nursery, handler)
+    peer = ScriptedServer(nursery, handler)
     client = peer.make_client(KEY)
-    for count, token in ((2, TOKEN), (4, NEXT_TOKEN)):
+    for request_count, token in ((2, TOKEN), (4, NEXT_TOKEN)):
         await Rfc2136Fence(client, PrimaryZoneReader(client)).take(ZONE, token)
-        assert len(peer.requests) == count
-        assert await markers(server) == marker_records_for(token)
+        assert len(peer.requests) == request_count
+        assert await marker_records(server) == marker_records_for(token)
     await client.aclose()
 
 
@@ -259,23 +266,23 @@ async def test_records_are_read_along_with_the_marker(
     """They are used once, only for the requested names, and only while they are recent."""
     server = named(NamedZone(ZONE, "www A 192.0.2.1\nwww A 192.0.2.2\napi AAAA 2001:db8::1\n"))
 
-    async def handler(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+    async def handler(peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes) -> None:
         await forward(server, stream, wire)
 
-    peer, clock = Peer(nursery, handler), FrozenClock()
+    peer, clock = ScriptedServer(nursery, handler), FrozenClock()
     provider = Rfc2136Provider(("ns.test", 53), KEY, "tests", clock=clock, connect=peer.connect)
     for term, (names, delay_s, is_cached) in enumerate(
         ((BOTH_NAMES, 0, True), (frozenset({WWW}), 0, False), (BOTH_NAMES, 60, False))
     ):
         await fence_of(provider).take(ZONE, NEXT_TOKEN._replace(term=term + 1), TAKEOVER)
-        count = len(peer.requests)
+        request_count = len(peer.requests)
         clock.mono += delay_s
         first_reading = await provider.read(ZONE, names)
         # A kept reading needs only the permission probe.
-        assert (len(peer.requests) == count + 1) == is_cached
-        count = len(peer.requests)
+        assert (len(peer.requests) == request_count + 1) == is_cached
+        request_count = len(peer.requests)
         assert await provider.read(ZONE, names) == first_reading
-        assert len(peer.requests) > count + 1
+        assert len(peer.requests) > request_count + 1
         assert first_reading.rrsets[RRsetKey(WWW, "A")] == address_rrset(
             WWW, "192.0.2.1", "192.0.2.2"
         )
@@ -305,25 +312,25 @@ INVALID_MARKERS = [
 async def test_invalid_marker_is_not_treated_as_absent(named: StartNamed, texts: list[str]) -> None:
     server = named(NamedZone(ZONE, "www A 192.0.2.1\n"))
 
-    def edit(update: dns.update.UpdateMessage) -> None:
-        update.add(f"{MARKER}.", 60, "TXT", *(f'"{text}"' for text in texts))
+    def add_invalid_marker(update: dns.update.UpdateMessage) -> None:
+        update.add(f"{MARKER_NAME}.", 60, "TXT", *(f'"{text}"' for text in texts))
 
-    await change(server, edit)
-    records_before = await records(server)
+    await edit_zone(server, add_invalid_marker)
+    records_before = await read_records(server)
     async with provider_on(server) as provider:
         fence = fence_of(provider)
         for operation in (
             fence.read(ZONE),
             fence.take(ZONE, TOKEN),
             fence.take(ZONE, TOKEN, Takeover(previous_owner="theirs")),
-            write(provider, address_rrset(WWW, "192.0.2.2")),
+            write_rrsets(provider, address_rrset(WWW, "192.0.2.2")),
         ):
             with pytest.raises(ProviderRefusal, match=r"dnslb fence reset example\.org"):
                 await operation
-        assert await records(server) == records_before
+        assert await read_records(server) == records_before
         await fence.reset(ZONE)
         await fence.take(ZONE, TOKEN)
-    assert await markers(server) == marker_records_for(TOKEN)
+    assert await marker_records(server) == marker_records_for(TOKEN)
 
 
 async def test_cname_or_delegation_at_the_marker_name_is_refused(named: StartNamed) -> None:
@@ -356,7 +363,7 @@ async def test_policy_without_the_marker_reports_the_missing_grant(named: StartN
 
 
 async def test_marker_in_inline_signed_zone_is_never_read_stale(named: StartNamed) -> None:
-    options = POLICY + " dnssec-policy default; inline-signing yes;"
+    options = UPDATE_POLICY + " dnssec-policy default; inline-signing yes;"
     server = named(NamedZone(ZONE, "", options))
     async with provider_on(server) as provider:
         for term in range(1, 30):
@@ -371,17 +378,17 @@ async def test_lost_response_to_marker_update_has_unknown_outcome(
     """named applies the marker's update, but its response is lost."""
     server = named(NamedZone(ZONE))
 
-    async def handler(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+    async def handler(peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes) -> None:
         response_wire = await query_server(server, wire)
         if is_change(wire):
             await stream.aclose()
         else:
             await stream.send_all(response_wire)
 
-    client = Peer(nursery, handler).make_client(KEY)
+    client = ScriptedServer(nursery, handler).make_client(KEY)
     with pytest.raises(OutcomeUnknown, match="will be read again"):
         await Rfc2136Fence(client, PrimaryZoneReader(client)).take(ZONE, TOKEN)
-    assert await markers(server) == marker_records_for(TOKEN)
+    assert await marker_records(server) == marker_records_for(TOKEN)
 
 
 async def test_unreachable_server_is_an_error_not_an_absent_marker(named: StartNamed) -> None:

@@ -17,16 +17,16 @@ async def test_freeze_and_thaw_do_not_bypass_the_wildcard_approval(
 ) -> None:
     server = named(NamedZone(ZONE, f"{wildcard}\n"))
     server.rndc("freeze", ZONE)
-    async with provider_on(server, ownership=False) as provider:
+    async with provider_on(server, uses_marker=False) as provider:
         harness = await ControllerWithProvider(
             provider, balancer(WWW, A, ttl=60), adopt_existing=False
         ).start()
-        held_changes = harness.sim.held_ids()
+        held_ids = harness.sim.held_ids()
         server.rndc("thaw", ZONE)
         await harness.feed(ZonesPossiblyChanged((ZONE,)))
         await harness.wait(15)
     assert not harness.write_times
     assert [
         alert.subject for alert in harness.sim.status.attention if alert.kind == "held-wildcard"
-    ] == held_changes
-    assert len(held_changes) == 1
+    ] == held_ids
+    assert len(held_ids) == 1

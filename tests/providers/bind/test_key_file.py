@@ -32,10 +32,10 @@ def test_key_is_read_as_tsig_keygen_writes_it() -> None:
 @pytest.mark.parametrize("algorithm", ["hmac-sha256", "hmac-sha384", "hmac-sha512"])
 def test_real_tsig_keygen_is_understood(algorithm: str, tmp_path: Path) -> None:
     program = require_program("tsig-keygen")
-    file = tmp_path / "tsig.key"
+    key_file = tmp_path / "tsig.key"
     command = [program, "-a", algorithm, "DNSLB-key."]
-    file.write_bytes(subprocess.run(command, check=True, capture_output=True).stdout)
-    key = load_key(file)
+    key_file.write_bytes(subprocess.run(command, check=True, capture_output=True).stdout)
+    key = load_key(key_file)
     assert (key.name, key.algorithm) == ("dnslb-key", algorithm)
     assert len(key.secret) >= 32
 
@@ -63,7 +63,7 @@ def test_slashes_within_a_secret_are_no_comment() -> None:
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "expected"),
+    ("old_text", "new_text", "expected_error"),
     [
         (BIND_KEY_TEXT, "", "expected 'key NAME"),
         ("key ", "zone ", "expected 'key NAME"),
@@ -82,17 +82,17 @@ def test_slashes_within_a_secret_are_no_comment() -> None:
     ],
 )
 def test_malformed_key_error_names_the_file_but_not_the_secret(
-    old: str, new: str, expected: str, tmp_path: Path
+    old_text: str, new_text: str, expected_error: str, tmp_path: Path
 ) -> None:
-    file = tmp_path / "tsig.key"
-    file.write_text(BIND_KEY_TEXT.replace(old, new))
+    key_file = tmp_path / "tsig.key"
+    key_file.write_text(BIND_KEY_TEXT.replace(old_text, new_text))
     with pytest.raises(ConfigError) as exc_info:
-        load_key(file)
-    sentence = str(exc_info.value)
-    assert expected in sentence
-    assert str(file) in sentence
-    assert "\n" not in sentence
-    assert SECRET[:8] not in sentence
+        load_key(key_file)
+    message = str(exc_info.value)
+    assert expected_error in message
+    assert str(key_file) in message
+    assert "\n" not in message
+    assert SECRET[:8] not in message
     chained_error: BaseException | None = exc_info.value
     while chained_error is not None:
         assert SECRET[:8] not in str(chained_error)
@@ -114,9 +114,9 @@ def test_missing_or_unusable_key_file_is_a_config_error(tmp_path: Path) -> None:
 
 
 def test_comments_may_be_in_any_encoding(tmp_path: Path) -> None:
-    file = tmp_path / "tsig.key"
-    file.write_bytes(f"# der Schl\xfcssel\n{BIND_KEY_TEXT}".encode("latin-1"))
-    assert load_key(file).name == "dnslb-key"
+    key_file = tmp_path / "tsig.key"
+    key_file.write_bytes(f"# der Schl\xfcssel\n{BIND_KEY_TEXT}".encode("latin-1"))
+    assert load_key(key_file).name == "dnslb-key"
 
 
 def test_secret_is_in_no_repr() -> None:
@@ -146,7 +146,7 @@ def test_key_in_knot_format_is_loaded(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "message"),
+    ("old_text", "new_text", "message"),
     [
         ("acl:", "key:\n  - id: other\nacl:", "expected exactly one key"),
         ("    algorithm: hmac-sha512\n", "", "expected exactly one key"),
@@ -154,10 +154,10 @@ def test_key_in_knot_format_is_loaded(tmp_path: Path) -> None:
     ],
 )
 def test_invalid_knot_key_is_rejected_without_showing_the_secret(
-    tmp_path: Path, old: str, new: str, message: str
+    tmp_path: Path, old_text: str, new_text: str, message: str
 ) -> None:
     path = tmp_path / "knot.conf"
-    path.write_text(KNOT_KEY_TEXT.replace(old, new))
+    path.write_text(KNOT_KEY_TEXT.replace(old_text, new_text))
     with pytest.raises(ConfigError, match=message) as exc_info:
         load_key(path)
     assert SECRET not in str(exc_info.value)

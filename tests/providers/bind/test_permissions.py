@@ -13,7 +13,7 @@ from dnslb.errors import ProviderError, ProviderRefusal
 from dnslb.model.dns.records import RRsetKey
 from dnslb.providers.bind.provider import Rfc2136Provider
 from dnslb.providers.common.call_order import CURRENT_TURN, JobRank, Turn
-from tests.providers.bind.scripted_server import HOST, PORT, Peer, response
+from tests.providers.bind.scripted_server import HOST, PORT, ScriptedServer, response
 from tests.system.servers.named import KEY, NamedZone, StartNamed
 
 ZONE = "example.org"
@@ -29,8 +29,8 @@ async def test_permission_check_of_hundreds_of_names_changes_nothing(named: Star
     server = named(NamedZone(ZONE, "n7 A 192.0.2.7\n", GRANT_ALL))
     zone_before = server.serial(ZONE), server.records(ZONE)
     provider = Rfc2136Provider(server.address, KEY, "tests")
-    sentence = await provider.rehearse(ZONE, NAMES)
-    assert sentence == (
+    message = await provider.rehearse(ZONE, NAMES)
+    assert message == (
         "the server allows the key 'dnslb-key' to update the records of 450 names and the "
         "ownership marker"
     )
@@ -70,10 +70,10 @@ async def test_permission_check_is_a_no_op_even_if_server_ignores_prerequisites(
 ) -> None:
     """A server that ignores prerequisites changes nothing either, and is found out."""
 
-    async def handler(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+    async def handler(peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes) -> None:
         await stream.send_all(response(wire))
 
-    peer = Peer(nursery, handler)
+    peer = ScriptedServer(nursery, handler)
     provider = Rfc2136Provider((HOST, PORT), None, "tests", connect=peer.connect)
     with pytest.raises(ProviderError, match="not safe to use"):
         await provider.rehearse(ZONE, NAMES[:3])
@@ -126,7 +126,7 @@ async def test_acl_denial_in_the_form_of_an_unknown_key_is_a_blocker(
     """Knot 3.2 responds with BADKEY to an update that its ACL denies for one name."""
     server = named(NamedZone(ZONE, "n0 A 192.0.2.7\nn1 A 192.0.2.7\n", GRANT_ALL))
 
-    async def handler(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+    async def handler(peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes) -> None:
         message = dns.message.from_wire(wire, keyring=False)
         update_section = message.sections[2] if message.opcode() == dns.opcode.UPDATE else []
         if any(rrset.name.labels[0] == b"n1" for rrset in update_section):
@@ -134,12 +134,14 @@ async def test_acl_denial_in_the_form_of_an_unknown_key_is_a_blocker(
             return
         async with await trio.open_tcp_stream(*server.address) as upstream:
             await upstream.send_all(len(wire).to_bytes(2, "big") + wire)
-            data = b""
-            while len(data) < 2 + int.from_bytes(data[:2], "big"):
-                data += await upstream.receive_some()
-        await stream.send_all(data)
+            response_wire = b""
+            while len(response_wire) < 2 + int.from_bytes(response_wire[:2], "big"):
+                response_wire += await upstream.receive_some()
+        await stream.send_all(response_wire)
 
-    provider = Rfc2136Provider((HOST, PORT), KEY, "tests", connect=Peer(nursery, handler).connect)
+    provider = Rfc2136Provider(
+        (HOST, PORT), KEY, "tests", connect=ScriptedServer(nursery, handler).connect
+    )
     reading = await provider.read(ZONE, frozenset(NAMES[:2]))
     assert list(reading.blockers) == [(NAMES[1], "A")]
     await provider.aclose()

@@ -23,21 +23,21 @@ from dnslb.providers.bind.provider import PreparedUpdate, Rfc2136Provider
 from tests.providers.bind.harness import (
     ZONE,
     address_rrset,
-    change,
+    edit_zone,
     fence_of,
-    plan,
+    make_plan,
     provider_on,
-    records,
+    read_records,
 )
 from tests.system.servers.named import Named, NamedZone, StartNamed
 
 NAMES = tuple(f"n{i}.{ZONE}" for i in range(6))
-Stop = Literal["planned", "prepared", "sending"]
-Rival = Literal["successor", "next epoch", "stranger", "reset"]
+PausePoint = Literal["planned", "prepared", "sending"]
+RivalKind = Literal["successor", "next epoch", "stranger", "reset"]
 
 
 @dataclass
-class Run:
+class RaceScenario:
     """One run, determined by the random numbers from ``rng``."""
 
     rng: random.Random
@@ -49,24 +49,26 @@ class Run:
 
     async def execute(self) -> FencingToken | None:
         """The token that is held in the end; None when the marker was removed."""
-        stop: Stop = self.rng.choice(["planned", "prepared", "prepared", "sending"])
-        rival: Rival = self.rng.choice(
+        pause_point: PausePoint = self.rng.choice(["planned", "prepared", "prepared", "sending"])
+        rival_kind: RivalKind = self.rng.choice(
             ["successor", "successor", "next epoch", "stranger", "reset"]
         )
         reading = await self.old_leader.read(ZONE, frozenset(NAMES))
         stale_plan = self.random_plan(reading)
-        if stop == "sending":
+        if pause_point == "sending":
             return await self.race(stale_plan)
         prepared_write = (
-            await self.old_leader.prepare(stale_plan, self.token) if stop == "prepared" else None
+            await self.old_leader.prepare(stale_plan, self.token)
+            if pause_point == "prepared"
+            else None
         )
-        stored_token = await self.replace_leader(rival)
-        await self.edit(reading, stale_plan)
-        records_before, serial = await records(self.server), self.server.serial(ZONE)
-        kind = ProviderRefusal if rival == "stranger" else FenceLost
-        with pytest.raises(kind):
+        stored_token = await self.replace_leader(rival_kind)
+        await self.edit_zone_randomly(reading, stale_plan)
+        records_before, serial = await read_records(self.server), self.server.serial(ZONE)
+        error_type = ProviderRefusal if rival_kind == "stranger" else FenceLost
+        with pytest.raises(error_type):
             await self.resume(stale_plan, prepared_write)
-        assert await records(self.server) == records_before
+        assert await read_records(self.server) == records_before
         assert self.server.serial(ZONE) == serial
         return stored_token
 
@@ -84,7 +86,7 @@ class Run:
         afterwards.
         """
         prepared_write = await self.old_leader.prepare(stale_plan, self.token)
-        new_token, was_written = self.successor, False
+        new_token, was_written = self.successor_token, False
 
         async def send() -> None:
             nonlocal was_written
@@ -110,28 +112,28 @@ class Run:
             assert current_rrset == (planned_change.after if was_written else planned_change.before)
         return new_token
 
-    async def replace_leader(self, rival: Rival) -> FencingToken | None:
-        new_token = self.successor
-        if rival == "reset":
+    async def replace_leader(self, rival_kind: RivalKind) -> FencingToken | None:
+        new_token = self.successor_token
+        if rival_kind == "reset":
             await fence_of(self.new_leader).reset(ZONE)
             return None
-        if rival == "stranger":
+        if rival_kind == "stranger":
             new_token = new_token._replace(owner_id="x")
             await fence_of(self.foreign_owner).take(
                 ZONE, new_token, Takeover(previous_owner="tests")
             )
             return new_token
-        if rival == "next epoch":
+        if rival_kind == "next epoch":
             new_token = new_token._replace(epoch=new_token.epoch + 1, term=0)
         await fence_of(self.new_leader).take(ZONE, new_token)
         return new_token
 
     @property
-    def successor(self) -> FencingToken:
+    def successor_token(self) -> FencingToken:
         token = self.token
         return token._replace(term=token.term + 1, nonce=f"{self.rng.getrandbits(32):08x}")
 
-    async def edit(self, reading: ZoneReading, stale_plan: Plan) -> None:
+    async def edit_zone_randomly(self, reading: ZoneReading, stale_plan: Plan) -> None:
         """The new holder may write before the old one resumes: the same, something else, or what
         makes the old one's RRset prerequisites true or false."""
         for planned_change in stale_plan.changes:
@@ -142,7 +144,7 @@ class Run:
                     if choice == "their plan"
                     else self.random_rrset(planned_change.key)
                 )
-                await change(self.server, edit_of(planned_change.key, rrset))
+                await edit_zone(self.server, make_rrset_edit(planned_change.key, rrset))
 
     def random_plan(self, reading: ZoneReading) -> Plan:
         names = self.rng.sample(NAMES, self.rng.randint(1, len(NAMES)))
@@ -157,15 +159,17 @@ class Run:
         ]
         if not new_rrsets and not deleted_keys:
             return self.random_plan(reading)
-        return plan(reading, *new_rrsets, deleted_keys=deleted_keys)
+        return make_plan(reading, *new_rrsets, deleted_keys=deleted_keys)
 
     def random_rrset(self, key: RRsetKey) -> RRset:
         prefix = "192.0.2." if key.rtype == "A" else "2001:db8::"
-        values = self.rng.sample(range(1, 10), self.rng.randint(1, 4))
-        return address_rrset(key.name, *(f"{prefix}{value}" for value in values))
+        host_numbers = self.rng.sample(range(1, 10), self.rng.randint(1, 4))
+        return address_rrset(key.name, *(f"{prefix}{number}" for number in host_numbers))
 
 
-def edit_of(key: RRsetKey, rrset: RRset | None) -> Callable[[dns.update.UpdateMessage], None]:
+def make_rrset_edit(
+    key: RRsetKey, rrset: RRset | None
+) -> Callable[[dns.update.UpdateMessage], None]:
     def edit(update: dns.update.UpdateMessage) -> None:
         update.delete(f"{key.name}.", key.rtype)
         if rrset is not None:
@@ -176,11 +180,11 @@ def edit_of(key: RRsetKey, rrset: RRset | None) -> Callable[[dns.update.UpdateMe
 
 @pytest.mark.parametrize("skips_dry_run", [False, True], ids=["rehearsed", "hurried"])
 @pytest.mark.parametrize(
-    "runs",
+    "run_count",
     [20, pytest.param(300, marks=pytest.mark.long), pytest.param(1000, marks=pytest.mark.soak)],
 )
 async def test_a_deposed_writer_changes_nothing(
-    named: StartNamed, runs: int, skips_dry_run: bool, monkeypatch: pytest.MonkeyPatch
+    named: StartNamed, run_count: int, skips_dry_run: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(connections, "ASSUME_ALIVE_S", math.inf if skips_dry_run else 0.0)
     server = named(NamedZone(ZONE, "n0 A 192.0.2.1\nn1 AAAA 2001:db8::1\n"))
@@ -190,12 +194,14 @@ async def test_a_deposed_writer_changes_nothing(
         provider_on(server) as new_leader,
         provider_on(server, owner_id="x") as foreign_owner,
     ):
-        for seed in range(runs):
+        for seed in range(run_count):
             await fence_of(old_leader).reset(ZONE)
             await fence_of(old_leader).take(ZONE, token)
-            run = Run(random.Random(seed), server, old_leader, new_leader, foreign_owner, token)
+            scenario = RaceScenario(
+                random.Random(seed), server, old_leader, new_leader, foreign_owner, token
+            )
             try:
-                assert await run.execute() == await fence_of(new_leader).read(ZONE)
+                assert await scenario.execute() == await fence_of(new_leader).read(ZONE)
             except BaseException as e:
                 e.add_note(f"in the run of seed {seed}")
                 raise

@@ -13,8 +13,15 @@ from dnslb.providers.bind.connections import PARALLEL_QUERIES_MAX, DnsServerClie
 from dnslb.providers.bind.primary_server import PrimaryServer, TsigKey
 from dnslb.providers.bind.provider import TRANSFER_NAMES_MIN, Rfc2136Provider
 from dnslb.providers.bind.reader import PrimaryZoneReader
-from tests.providers.bind.harness import TOKEN, address_rrset, change, fence_of, plan, provider_on
-from tests.system.servers.named import ADMIN_KEY, KEY, POLICY, Named, NamedZone, StartNamed
+from tests.providers.bind.harness import (
+    TOKEN,
+    address_rrset,
+    edit_zone,
+    fence_of,
+    make_plan,
+    provider_on,
+)
+from tests.system.servers.named import ADMIN_KEY, KEY, UPDATE_POLICY, Named, NamedZone, StartNamed
 
 ZONE = "example.org"
 WWW, ABSENT_NAME, DELEGATED_NAME = f"www.{ZONE}", f"ghost.{ZONE}", f"a.cut.{ZONE}"
@@ -95,9 +102,11 @@ async def test_name_moved_to_another_zone_does_not_block_other_names(
     assert set(reading.rrsets) == {RRsetKey(WWW, "A")}
     records_before = server.records(ZONE)
     with pytest.raises(ProviderRefusal, match=moved_name.replace(".", r"\.")):
-        await provider.prepare(plan(reading, address_rrset(moved_name, "192.0.2.8")), TOKEN)
+        await provider.prepare(make_plan(reading, address_rrset(moved_name, "192.0.2.8")), TOKEN)
     assert server.records(ZONE) == records_before
-    prepared_write = await provider.prepare(plan(reading, address_rrset(WWW, "192.0.2.8")), TOKEN)
+    prepared_write = await provider.prepare(
+        make_plan(reading, address_rrset(WWW, "192.0.2.8")), TOKEN
+    )
     await prepared_write.send()
     await prepared_write.aclose()
     assert (await provider.read(ZONE, frozenset({WWW}))).rrsets[RRsetKey(WWW, "A")].values
@@ -109,10 +118,10 @@ async def test_name_is_writable_again_after_its_delegation_is_removed(named: Sta
     provider = provider_of(server)
     await fence_of(provider).take(ZONE, TOKEN)
     await provider.read(ZONE, frozenset({DELEGATED_NAME}))
-    await change(server, lambda update: update.delete(f"cut.{ZONE}."))
+    await edit_zone(server, lambda update: update.delete(f"cut.{ZONE}."))
     reading = await provider.read(ZONE, frozenset({DELEGATED_NAME}))
     prepared_write = await provider.prepare(
-        plan(reading, address_rrset(DELEGATED_NAME, "192.0.2.8")), TOKEN
+        make_plan(reading, address_rrset(DELEGATED_NAME, "192.0.2.8")), TOKEN
     )
     await prepared_write.send()
     await prepared_write.aclose()
@@ -142,7 +151,7 @@ async def test_zone_of_an_alias_is_that_of_its_own_name(named: StartNamed) -> No
 
 
 async def test_refused_query_is_an_error_not_a_missing_zone(named: StartNamed) -> None:
-    options = POLICY + ' allow-query { key "admin-key."; };'
+    options = UPDATE_POLICY + ' allow-query { key "admin-key."; };'
     provider = provider_of(named(NamedZone(ZONE, "", options)))
     with pytest.raises(ProviderRefusal, match="'allow-query'"):
         await provider.find_zone(WWW)
@@ -190,17 +199,21 @@ WILDCARD_NAMES = frozenset(
 ) | {ZONE}
 
 
-@pytest.mark.parametrize("refusal", ["frozen", "static", "other key"])
+@pytest.mark.parametrize("refusal_cause", ["frozen", "static", "other key"])
 @pytest.mark.parametrize("uses_transfer", [False, True])
 async def test_zone_that_refuses_updates_reads_like_one_that_accepts_them(
-    named: StartNamed, refusal: str, uses_transfer: bool
+    named: StartNamed, refusal_cause: str, uses_transfer: bool
 ) -> None:
-    options = {"frozen": POLICY, "static": "", "other key": "allow-update { 192.0.2.9; };"}
+    options_by_cause = {
+        "frozen": UPDATE_POLICY,
+        "static": "",
+        "other key": "allow-update { 192.0.2.9; };",
+    }
     servers = [
         named(NamedZone(ZONE, RECORDS + WILDCARD_RECORDS, policy))
-        for policy in (POLICY, options[refusal])
+        for policy in (UPDATE_POLICY, options_by_cause[refusal_cause])
     ]
-    if refusal == "frozen":
+    if refusal_cause == "frozen":
         servers[1].rndc("freeze", ZONE)
     assert len(WILDCARD_NAMES) >= TRANSFER_NAMES_MIN
     async with (
@@ -210,12 +223,18 @@ async def test_zone_that_refuses_updates_reads_like_one_that_accepts_them(
         for names in (
             [WILDCARD_NAMES] if uses_transfer else [frozenset({name}) for name in WILDCARD_NAMES]
         ):
-            expected, actual = (
+            expected_reading, actual_reading = (
                 await accepting_provider.read(ZONE, names),
                 await refusing_provider.read(ZONE, names),
             )
-            assert (actual.rrsets, actual.cnames) == (expected.rrsets, expected.cnames)
-            assert (actual.wildcards, actual.hidden) == (expected.wildcards, expected.hidden)
+            assert (actual_reading.rrsets, actual_reading.cnames) == (
+                expected_reading.rrsets,
+                expected_reading.cnames,
+            )
+            assert (actual_reading.wildcards, actual_reading.hidden) == (
+                expected_reading.wildcards,
+                expected_reading.hidden,
+            )
         assert await fence_of(refusing_provider).read(ZONE) is None
 
 
@@ -251,23 +270,23 @@ async def test_name_too_long_to_probe_in_a_frozen_zone_is_an_error(named: StartN
 
 
 async def test_inline_signed_zone_is_never_read_stale(named: StartNamed) -> None:
-    options = POLICY + " dnssec-policy default; inline-signing yes;"
+    options = UPDATE_POLICY + " dnssec-policy default; inline-signing yes;"
     server = named(NamedZone(ZONE, "www A 192.0.2.1\n", options))
     provider = provider_of(server)
     for host in range(1, 40):
-        value = f"192.0.2.{host}"
+        address = f"192.0.2.{host}"
 
-        def edit(update: dns.update.UpdateMessage, value: str = value) -> None:
+        def edit(update: dns.update.UpdateMessage, value: str = address) -> None:
             update.replace(f"{WWW}.", 60, "A", value)
 
         await trio.to_thread.run_sync(server.change, ZONE, edit)
         reading = await provider.read(ZONE, frozenset({WWW}))
-        assert reading.rrsets[RRsetKey(WWW, "A")].values == (value,)
+        assert reading.rrsets[RRsetKey(WWW, "A")].values == (address,)
     await provider.aclose()
 
 
 @pytest.mark.parametrize(
-    ("key", "error", "sentence"),
+    ("key", "error", "message"),
     [
         (TsigKey("dnslb-key", "hmac-sha256", b"wrong"), ProviderRefusal, "BADSIG"),
         (
@@ -279,11 +298,11 @@ async def test_inline_signed_zone_is_never_read_stale(named: StartNamed) -> None
     ],
 )
 async def test_error_for_wrong_key_names_the_cause(
-    named: StartNamed, key: TsigKey, error: type[ProviderError], sentence: str
+    named: StartNamed, key: TsigKey, error: type[ProviderError], message: str
 ) -> None:
     provider = Rfc2136Provider(named(NamedZone(ZONE)).address, key, "tests")
     for operation in (provider.find_zone(WWW), provider.read(ZONE, frozenset({WWW}))):
-        with pytest.raises(error, match=sentence):
+        with pytest.raises(error, match=message):
             await operation
     await provider.aclose()
 

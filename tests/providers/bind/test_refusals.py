@@ -32,34 +32,36 @@ from tests.providers.bind.harness import (
     apply_plan,
     fence_of,
     provider_on,
-    records,
-    write,
+    read_records,
+    write_rrsets,
 )
-from tests.providers.bind.scripted_server import Peer, respond_with
-from tests.system.servers.named import HOST, KEY, POLICY, Named, NamedZone, StartNamed
+from tests.providers.bind.scripted_server import ScriptedServer, respond_with
+from tests.system.servers.named import HOST, KEY, UPDATE_POLICY, Named, NamedZone, StartNamed
 
 OLD_RRSET, NEW_RRSET = address_rrset(WWW, "192.0.2.1"), address_rrset(WWW, "192.0.2.2")
 WWW_RECORD = "www A 192.0.2.1\n"
 
 
-def make_plan(zone: str = ZONE, after: RRset = NEW_RRSET, before: RRset | None = OLD_RRSET) -> Plan:
+def make_plan(
+    zone: str = ZONE, new_rrset: RRset = NEW_RRSET, old_rrset: RRset | None = OLD_RRSET
+) -> Plan:
     """Build a plan without reading the zone."""
-    change = Change(after.key, before, after, "a test", "health")
+    change = Change(new_rrset.key, old_rrset, new_rrset, "a test", "health")
     return Plan(zone, (change,), TOKEN.term)
 
 
 async def assert_refused(
-    server: Named, operation: Awaitable[object], kind: type[ProviderError], *parts: str
+    server: Named, operation: Awaitable[object], error_type: type[ProviderError], *fragments: str
 ) -> None:
-    records_before = await records(server)
-    with pytest.raises(kind) as exc_info:
+    records_before = await read_records(server)
+    with pytest.raises(error_type) as exc_info:
         await operation
-    sentence = str(exc_info.value)
-    assert [part for part in parts if part not in sentence] == [], sentence
-    assert f"{HOST}:{server.port}" in sentence
-    assert not sentence.endswith("."), "the error is nested in other messages"
-    assert "\n" not in sentence
-    assert await records(server) == records_before
+    message = str(exc_info.value)
+    assert [fragment for fragment in fragments if fragment not in message] == [], message
+    assert f"{HOST}:{server.port}" in message
+    assert not message.endswith("."), "the error is nested in other messages"
+    assert "\n" not in message
+    assert await read_records(server) == records_before
 
 
 @pytest.fixture(params=["rehearsed", "hurried"])
@@ -82,10 +84,10 @@ async def test_update_to_unserved_zone_is_refused_with_server_hint(named: StartN
 
 async def test_refused_unsigned_update_suggests_a_key_file(named: StartNamed) -> None:
     server = named(NamedZone(ZONE, WWW_RECORD))
-    async with provider_on(server, None, ownership=False) as provider:
+    async with provider_on(server, None, uses_marker=False) as provider:
         await assert_refused(
             server,
-            write(provider, NEW_RRSET),
+            write_rrsets(provider, NEW_RRSET),
             ProviderRefusal,
             "an unsigned update",
             "bind-key-file",
@@ -97,7 +99,7 @@ async def test_update_allowed_by_source_address_needs_no_key(named: StartNamed) 
     async with provider_on(
         named(NamedZone(ZONE, WWW_RECORD, options)), None, fence_token=TOKEN
     ) as provider:
-        await write(provider, NEW_RRSET)
+        await write_rrsets(provider, NEW_RRSET)
         assert (await provider.read(ZONE, frozenset({WWW}))).rrsets == {NEW_RRSET.key: NEW_RRSET}
 
 
@@ -105,26 +107,26 @@ async def test_update_allowed_by_source_address_needs_no_key(named: StartNamed) 
 async def test_refusal_by_static_zone_suggests_an_update_policy(named: StartNamed) -> None:
     server = named(NamedZone(ZONE, WWW_RECORD, ""))
     async with provider_on(server) as provider:
-        policy = 'update-policy includes \'grant "dnslb-key." zonesub A AAAA;'
+        policy_hint = 'update-policy includes \'grant "dnslb-key." zonesub A AAAA;'
         for operation in (apply_plan(provider, make_plan()), fence_of(provider).take(ZONE, TOKEN)):
-            await assert_refused(server, operation, ProviderRefusal, policy, "'dnslb-key'")
+            await assert_refused(server, operation, ProviderRefusal, policy_hint, "'dnslb-key'")
 
 
 @pytest.mark.usefixtures("manner")
 async def test_refusal_for_ungranted_name_suggests_the_missing_grant(named: StartNamed) -> None:
-    options = POLICY.replace("zonesub A AAAA", f"name api.{ZONE} A AAAA")
+    options = UPDATE_POLICY.replace("zonesub A AAAA", f"name api.{ZONE} A AAAA")
     server = named(NamedZone(ZONE, WWW_RECORD, options))
     async with provider_on(server, fence_token=TOKEN) as provider:
         await assert_refused(
             server,
-            write(provider, NEW_RRSET),
+            write_rrsets(provider, NEW_RRSET),
             ProviderRefusal,
             f"does not allow the key 'dnslb-key' to update {WWW}",
             "update-policy",
         )
         grant_hint = f"add 'grant \"dnslb-key.\" name {WWW}. A AAAA;' to the update-policy"
-        await assert_refused(server, write(provider, NEW_RRSET), ProviderRefusal, grant_hint)
-        await write(provider, address_rrset(f"api.{ZONE}", "192.0.2.1"))
+        await assert_refused(server, write_rrsets(provider, NEW_RRSET), ProviderRefusal, grant_hint)
+        await write_rrsets(provider, address_rrset(f"api.{ZONE}", "192.0.2.1"))
 
 
 @pytest.mark.usefixtures("manner")
@@ -132,18 +134,18 @@ async def test_refusal_for_ungranted_name_suggests_the_missing_grant(named: Star
 async def test_invalid_hostname_is_refused_unless_check_names_is_ignored(
     named: StartNamed, ignores: bool
 ) -> None:
-    options = POLICY + (" check-names ignore;" if ignores else "")
+    options = UPDATE_POLICY + (" check-names ignore;" if ignores else "")
     server, invalid_rrset = (
         named(NamedZone(ZONE, WWW_RECORD, options)),
         address_rrset(f"my_app.{ZONE}", "192.0.2.1"),
     )
     async with provider_on(server, fence_token=TOKEN) as provider:
         if ignores:
-            await write(provider, invalid_rrset)
+            await write_rrsets(provider, invalid_rrset)
             return
         await assert_refused(
             server,
-            write(provider, invalid_rrset),
+            write_rrsets(provider, invalid_rrset),
             ProviderRefusal,
             "allows the key",
             "'check-names ignore;'",
@@ -153,10 +155,10 @@ async def test_invalid_hostname_is_refused_unless_check_names_is_ignored(
 @pytest.mark.usefixtures("manner")
 async def test_missing_grant_is_not_misattributed_to_an_invalid_hostname(named: StartNamed) -> None:
     invalid_rrset = address_rrset(f"my_app.{ZONE}", "192.0.2.1")
-    options = POLICY.replace("zonesub A AAAA", f"name {invalid_rrset.key.name} A AAAA")
+    options = UPDATE_POLICY.replace("zonesub A AAAA", f"name {invalid_rrset.key.name} A AAAA")
     server = named(NamedZone(ZONE, "", f"{options} check-names ignore;"))
     async with provider_on(server, fence_token=TOKEN) as provider:
-        operation = write(provider, invalid_rrset, address_rrset(WWW, "192.0.2.1"))
+        operation = write_rrsets(provider, invalid_rrset, address_rrset(WWW, "192.0.2.1"))
         await assert_refused(server, operation, ProviderRefusal, f"name {WWW}. A AAAA;")
 
 
@@ -165,10 +167,13 @@ async def test_refusal_by_frozen_zone_suggests_rndc_thaw(named: StartNamed) -> N
     server = named(NamedZone(ZONE, WWW_RECORD))
     async with provider_on(server, fence_token=TOKEN) as provider:
         server.rndc("freeze", ZONE)
-        for operation in (write(provider, NEW_RRSET), fence_of(provider).take(ZONE, NEXT_TOKEN)):
+        for operation in (
+            write_rrsets(provider, NEW_RRSET),
+            fence_of(provider).take(ZONE, NEXT_TOKEN),
+        ):
             await assert_refused(server, operation, ProviderRefusal, f"'rndc thaw {ZONE}'")
         server.rndc("thaw", ZONE)
-        await write(provider, NEW_RRSET)
+        await write_rrsets(provider, NEW_RRSET)
 
 
 async def test_zone_frozen_after_prepare_suggests_rndc_thaw(named: StartNamed) -> None:
@@ -188,12 +193,12 @@ async def test_oversized_rrset_is_refused_with_max_records_per_type_hint(named: 
     async with provider_on(server, fence_token=TOKEN) as provider:
         await assert_refused(
             server,
-            write(provider, oversized_rrset),
+            write_rrsets(provider, oversized_rrset),
             ProviderRefusal,
             "SERVFAIL",
             "max-records-per-type",
         )
-        await write(provider, address_rrset(WWW, *oversized_rrset.values[:100]))
+        await write_rrsets(provider, address_rrset(WWW, *oversized_rrset.values[:100]))
 
 
 @pytest.mark.usefixtures("manner")
@@ -244,7 +249,7 @@ async def test_update_through_a_forwarding_secondary_succeeds(named: StartNamed)
     async with provider_on(server) as provider, provider_on(primary, fence_token=TOKEN):
         await wait_served(provider)
         await apply_plan(provider, make_plan())
-    assert "192.0.2.2" in " ".join(await records(primary))
+    assert "192.0.2.2" in " ".join(await read_records(primary))
 
 
 # ----------------------------------------------------------------------------- keys and clocks
@@ -256,7 +261,7 @@ OPERATIONS: dict[str, Operation] = {
     "fence": lambda provider: fence_of(provider).take(ZONE, NEXT_TOKEN),
     "write": lambda provider: apply_plan(provider, make_plan()),
 }
-KEYS = [
+WRONG_KEY_CASES = [
     (TsigKey("nobody", "hmac-sha256", KEY.secret), "rejected the TSIG key 'nobody' (BADKEY)"),
     (TsigKey(KEY.name, "hmac-sha512", KEY.secret), "of that name with algorithm hmac-sha512"),
     (
@@ -267,13 +272,13 @@ KEYS = [
 
 
 @pytest.mark.parametrize("operation", OPERATIONS.values(), ids=OPERATIONS)
-@pytest.mark.parametrize(("key", "sentence"), KEYS, ids=["name", "algorithm", "secret"])
+@pytest.mark.parametrize(("key", "message"), WRONG_KEY_CASES, ids=["name", "algorithm", "secret"])
 async def test_wrong_key_is_refused_with_its_cause(
-    named: StartNamed, key: TsigKey, sentence: str, operation: Operation
+    named: StartNamed, key: TsigKey, message: str, operation: Operation
 ) -> None:
     server = named(NamedZone(ZONE, WWW_RECORD))
     async with provider_on(server, key) as provider:
-        await assert_refused(server, operation(provider), ProviderRefusal, sentence, "same")
+        await assert_refused(server, operation(provider), ProviderRefusal, message, "same")
 
 
 @pytest.mark.parametrize("operation", OPERATIONS.values(), ids=OPERATIONS)
@@ -298,7 +303,7 @@ async def test_clock_jump_after_prepare_fails_only_later_requests(named: StartNa
         await prepared_write.send()
         await prepared_write.aclose()
         with pytest.raises(ProviderTemporary, match="BADTIME"):
-            await write(provider, OLD_RRSET)
+            await write_rrsets(provider, OLD_RRSET)
 
 
 # ---------------------------------------------------------------------------- every rcode there is
@@ -324,9 +329,11 @@ def test_error_for_every_rcode_names_the_server_and_zone(rcode: dns.rcode.Rcode)
 async def test_error_rcode_is_never_treated_as_success_or_empty_result(
     mock_time: None, nursery: trio.Nursery, rcode: dns.rcode.Rcode
 ) -> None:
-    peer = Peer(nursery, respond_with(rcode=rcode))
-    server = ("ns.test", 53)
-    provider = Rfc2136Provider(server, None, "tests", uses_marker=False, connect=peer.connect)
+    peer = ScriptedServer(nursery, respond_with(rcode=rcode))
+    server_address = ("ns.test", 53)
+    provider = Rfc2136Provider(
+        server_address, None, "tests", uses_marker=False, connect=peer.connect
+    )
     operations: list[Awaitable[object]] = [
         provider.read(ZONE, frozenset({WWW})),
         apply_plan(provider, make_plan()),
@@ -344,11 +351,11 @@ async def test_lost_update_response_has_unknown_outcome(
 ) -> None:
     respond_noerror = respond_with(rcode=dns.rcode.NOERROR)
 
-    async def handler(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+    async def handler(peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes) -> None:
         if wire[8:10] == b"\0\0":  # no changes: the rehearsal
             await respond_noerror(peer, stream, wire)
 
-    peer = Peer(nursery, handler)
+    peer = ScriptedServer(nursery, handler)
     provider = Rfc2136Provider(
         ("ns.test", 53), None, "tests", uses_marker=False, connect=peer.connect
     )

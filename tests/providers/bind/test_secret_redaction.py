@@ -23,12 +23,12 @@ from tests.providers.bind.harness import (
     address_rrset,
     fence_of,
     provider_on,
-    write,
+    write_rrsets,
 )
 from tests.providers.bind.scripted_server import (
     MessageHandler,
-    Peer,
-    close,
+    ScriptedServer,
+    close_connection,
     never_respond,
     respond_with,
 )
@@ -60,7 +60,7 @@ def test_secret_is_absent_from_reprs() -> None:
         f'key dnslb-key {{ algorithm {ALGORITHM}; secret "{base64.b64encode(SECRET).decode()}"; }};'
     )
     assert parsed_key == WRONG_KEY
-    values = (
+    key_holders = (
         WRONG_KEY,
         parsed_key,
         WRONG_KEY.signer,
@@ -70,8 +70,8 @@ def test_secret_is_absent_from_reprs() -> None:
         vars(client),
         vars(provider),
     )
-    for value in values:
-        assert_no_secret(f"{value!r} {value!s} {value}")
+    for holder in key_holders:
+        assert_no_secret(f"{holder!r} {holder!s} {holder}")
 
 
 def test_secret_is_absent_from_requests() -> None:
@@ -93,7 +93,7 @@ async def test_secret_is_absent_from_errors_and_logs(
                 provider.read(ZONE, names, scan=True),
                 fence_of(provider).take(ZONE, TOKEN),
                 fence_of(provider).take(ZONE, NEXT_TOKEN._replace(owner_id="others")),
-                write(provider, address_rrset(WWW, "192.0.2.2"), token=NEXT_TOKEN),
+                write_rrsets(provider, address_rrset(WWW, "192.0.2.2"), token=NEXT_TOKEN),
             ]
             for operation in operations:
                 try:
@@ -108,10 +108,10 @@ async def test_secret_is_absent_from_errors_and_logs(
 @pytest.mark.parametrize(
     "handler",
     [
-        close,
+        close_connection,
         never_respond,
         respond_with(id_change=1),
-        respond_with(signed_by=KEY),
+        respond_with(signing_key=KEY),
         respond_with(tsig_error=17),
     ],
     ids=["close", "silent", "id", "signature", "key"],
@@ -119,7 +119,7 @@ async def test_secret_is_absent_from_errors_and_logs(
 async def test_secret_is_absent_from_errors_of_failed_exchanges(
     mock_time: None, nursery: trio.Nursery, handler: MessageHandler
 ) -> None:
-    peer = Peer(nursery, handler, WRONG_KEY)
+    peer = ScriptedServer(nursery, handler, WRONG_KEY)
     client = peer.make_client(WRONG_KEY)
     async with client.checkout() as checkout:
         with pytest.raises(ProviderError) as query_error:

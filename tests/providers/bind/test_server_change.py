@@ -13,8 +13,8 @@ from dnslb.errors import OutcomeUnknown, ProviderRefusal, ProviderTemporary
 from dnslb.model.dns.records import ZoneReading
 from dnslb.providers.bind.primary_server import TsigKey, load_key
 from dnslb.providers.bind.provider import Rfc2136Provider
-from tests.providers.bind.harness import TOKEN, WWW, ZONE, address_rrset, plan
-from tests.providers.bind.scripted_server import HOST, PORT, Peer, respond
+from tests.providers.bind.harness import TOKEN, WWW, ZONE, address_rrset, make_plan
+from tests.providers.bind.scripted_server import HOST, PORT, ScriptedServer, respond
 from tests.system.servers.named import ADMIN_KEY, KEY, Named, NamedZone, StartNamed, key_statement
 
 Servers = tuple[Named, Named]
@@ -37,7 +37,7 @@ async def first_provider(servers: Servers) -> AsyncIterator[Rfc2136Provider]:
     await provider.aclose()
 
 
-async def values(provider: Rfc2136Provider) -> list[str]:
+async def read_www_addresses(provider: Rfc2136Provider) -> list[str]:
     reading = await provider.read(ZONE, frozenset({WWW}))
     return [value for rrset in reading.rrsets.values() for value in rrset.values]
 
@@ -45,9 +45,9 @@ async def values(provider: Rfc2136Provider) -> list[str]:
 async def test_reads_use_the_new_server_after_a_server_change(
     first_provider: Rfc2136Provider, servers: Servers
 ) -> None:
-    assert await values(first_provider) == ["192.0.2.1"]
+    assert await read_www_addresses(first_provider) == ["192.0.2.1"]
     first_provider.switch_server(servers[1].address, KEY)
-    assert await values(first_provider) == ["192.0.2.9"]
+    assert await read_www_addresses(first_provider) == ["192.0.2.9"]
     assert first_provider.server == servers[1].address
 
 
@@ -67,28 +67,28 @@ async def test_read_that_spans_a_server_or_key_change_is_a_temporary_error(
 
 async def test_rejected_key_is_reread_from_its_file(named: StartNamed, tmp_path: Path) -> None:
     """`named` has had another key since its restart."""
-    server, file = named(NamedZone(ZONE, "www A 192.0.2.1\n")), tmp_path / "key"
+    server, key_file = named(NamedZone(ZONE, "www A 192.0.2.1\n")), tmp_path / "key"
     old_key = replace(KEY, secret=b"the secret before")
 
-    file.write_text(key_statement(old_key))
+    key_file.write_text(key_statement(old_key))
     provider = Rfc2136Provider(
-        server.address, load_key(file), TOKEN.owner_id, read_key=lambda: load_key(file)
+        server.address, load_key(key_file), TOKEN.owner_id, read_key=lambda: load_key(key_file)
     )
-    error_pattern = rf"BADSIG.* the secret in {file} \(last changed "
+    error_pattern = rf"BADSIG.* the secret in {key_file} \(last changed "
     with pytest.raises(ProviderRefusal, match=error_pattern):
-        await values(provider)
-    file.write_text("half of a")
+        await read_www_addresses(provider)
+    key_file.write_text("half of a")
     with pytest.raises(
         ProviderRefusal, match=r"rereading the key file also failed: .* is not a TSIG key file"
     ):
-        await values(provider)
-    file.write_text(key_statement(replace(KEY, name="other-key")))
+        await read_www_addresses(provider)
+    key_file.write_text(key_statement(replace(KEY, name="other-key")))
     with pytest.raises(ProviderRefusal, match=r"different key, 'other-key'; run 'dnslbctl reload'"):
-        await values(provider)
-    file.write_text(key_statement(KEY))
+        await read_www_addresses(provider)
+    key_file.write_text(key_statement(KEY))
     with pytest.raises(ProviderTemporary, match="has changed, so all zones will be read again"):
-        await values(provider)
-    assert await values(provider) == ["192.0.2.1"]
+        await read_www_addresses(provider)
+    assert await read_www_addresses(provider) == ["192.0.2.1"]
     await provider.aclose()
 
 
@@ -96,23 +96,23 @@ async def test_denied_update_advises_reload_if_the_key_file_has_changed(
     named: StartNamed, tmp_path: Path
 ) -> None:
     """A rotation: the server still knows the old key, and takes addresses from the new one only."""
-    new_key, file = replace(ADMIN_KEY, name="new-key"), tmp_path / "key"
+    new_key, key_file = replace(ADMIN_KEY, name="new-key"), tmp_path / "key"
     policy = 'update-policy { grant "dnslb-key." name _dnslb.%(zone)s. TXT; };'
     server = named(NamedZone(ZONE, "www A 192.0.2.1\n", policy))
 
-    file.write_text(key_statement(KEY))
+    key_file.write_text(key_statement(KEY))
     provider = Rfc2136Provider(
-        server.address, load_key(file), TOKEN.owner_id, read_key=lambda: load_key(file)
+        server.address, load_key(key_file), TOKEN.owner_id, read_key=lambda: load_key(key_file)
     )
     assert provider.fence is not None
     await provider.fence.take(ZONE, TOKEN)
     reading = await provider.read(ZONE, frozenset({WWW}))
-    write = await provider.prepare(plan(reading, address_rrset(WWW, "192.0.2.2")), TOKEN)
+    write = await provider.prepare(make_plan(reading, address_rrset(WWW, "192.0.2.2")), TOKEN)
     with pytest.raises(ProviderRefusal, match=r"^the server .* does not allow .*[^.]$"):
         await write.send()
     await write.aclose()
-    file.write_text(key_statement(new_key))
-    write = await provider.prepare(plan(reading, address_rrset(WWW, "192.0.2.2")), TOKEN)
+    key_file.write_text(key_statement(new_key))
+    write = await provider.prepare(make_plan(reading, address_rrset(WWW, "192.0.2.2")), TOKEN)
     with pytest.raises(ProviderRefusal, match=r"different key, 'new-key'; run 'dnslbctl reload'"):
         await write.send()
     await write.aclose()
@@ -124,7 +124,7 @@ async def test_write_prepared_before_a_server_change_is_not_sent(
 ) -> None:
     reading = await first_provider.read(ZONE, frozenset({WWW}))
     prepared_write = await first_provider.prepare(
-        plan(reading, address_rrset(WWW, "192.0.2.2")), TOKEN
+        make_plan(reading, address_rrset(WWW, "192.0.2.2")), TOKEN
     )
     records_before = [server.records(ZONE) for server in servers]
     first_provider.switch_server(servers[1].address, KEY)
@@ -138,15 +138,17 @@ async def test_write_prepared_before_a_server_change_is_not_sent(
 async def test_update_that_spans_a_server_change_has_unknown_outcome(
     nursery: trio.Nursery,
 ) -> None:
-    async def handler(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+    async def handler(peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes) -> None:
         if peer.update_count == 2:  # the first one is the rehearsal
             provider.switch_server(("192.0.2.53", 53), None)
         await respond(peer, stream, wire)
 
-    peer = Peer(nursery, handler)
+    peer = ScriptedServer(nursery, handler)
     provider = Rfc2136Provider((HOST, PORT), None, "", uses_marker=False, connect=peer.connect)
     reading = ZoneReading(ZONE, frozenset({WWW}), {}, {})
-    prepared_write = await provider.prepare(plan(reading, address_rrset(WWW, "192.0.2.2")), TOKEN)
+    prepared_write = await provider.prepare(
+        make_plan(reading, address_rrset(WWW, "192.0.2.2")), TOKEN
+    )
     with pytest.raises(OutcomeUnknown, match=r"a reload changed the name server from .* to 192"):
         await prepared_write.send()
     await prepared_write.aclose()

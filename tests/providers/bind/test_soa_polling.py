@@ -39,10 +39,10 @@ from tests.providers.bind.harness import (
     ZONE,
     FrozenClock,
     address_rrset,
-    change,
+    edit_zone,
     fence_of,
     provider_on,
-    write,
+    write_rrsets,
 )
 from tests.system.servers.named import NamedZone, StartNamed
 
@@ -54,11 +54,11 @@ class FakeZoneListener:
 
     def __init__(self) -> None:
         self.changed_zones: list[str] = []
-        self.rounds = 0
+        self.round_count = 0
         self.outage_error: ProviderError | None = None
 
     def zones(self) -> list[str]:
-        self.rounds += 1
+        self.round_count += 1
         return [ZONE]
 
     def report_changed(self, zones: Collection[str]) -> None:
@@ -69,8 +69,8 @@ class FakeZoneListener:
 
     async def collect_changes(self) -> list[str]:
         """Run several rounds, and return the notifications since the last call."""
-        last_round = self.rounds + 5
-        while self.rounds < last_round:  # noqa: ASYNC110  # the provider has no event
+        last_round = self.round_count + 5
+        while self.round_count < last_round:  # noqa: ASYNC110  # the provider has no event
             await trio.sleep(0.01)
         changed_zones, self.changed_zones = self.changed_zones, []
         return changed_zones
@@ -97,21 +97,21 @@ async def test_external_changes_are_reported_and_own_changes_are_not(named: Star
         await read(provider)
         assert await listener.collect_changes() == []
 
-        await write(provider, address_rrset(WWW, "192.0.2.2"))
+        await write_rrsets(provider, address_rrset(WWW, "192.0.2.2"))
         assert await listener.collect_changes() == []
 
-        await change(server, lambda update: update.replace("www", 60, "A", "192.0.2.9"))
+        await edit_zone(server, lambda update: update.replace("www", 60, "A", "192.0.2.9"))
         assert await listener.collect_changes() == [ZONE]
         await read(provider)
         assert await listener.collect_changes() == []
 
         # A new zone below this one hides a name that stands in it.
-        await change(server, lambda update: update.add("api", 60, "NS", "ns1.example.net."))
+        await edit_zone(server, lambda update: update.add("api", 60, "NS", "ns1.example.net."))
         assert ZONE in await listener.collect_changes()
 
         # An update of ours does not hide a concurrent external one.
-        await write(provider, address_rrset(WWW, "192.0.2.3"))
-        await change(server, lambda update: update.replace("www", 60, "A", "192.0.2.4"))
+        await write_rrsets(provider, address_rrset(WWW, "192.0.2.3"))
+        await edit_zone(server, lambda update: update.replace("www", 60, "A", "192.0.2.4"))
         assert ZONE in await listener.collect_changes()
         nursery.cancel_scope.cancel()
 
@@ -119,15 +119,15 @@ async def test_external_changes_are_reported_and_own_changes_are_not(named: Star
 @pytest.mark.usefixtures("quick")
 async def test_zone_removed_from_the_server_is_reported(named: StartNamed) -> None:
     server, listener = named(NamedZone(ZONE)), FakeZoneListener()
-    conf = server.directory / "named.conf"
-    text = conf.read_text()
+    config_file = server.directory / "named.conf"
+    text = config_file.read_text()
     async with provider_on(server, fence_token=TOKEN) as provider, trio.open_nursery() as nursery:
         nursery.start_soon(provider.watch, listener)
         await listener.collect_changes()
         await provider.read(ZONE, frozenset({WWW}))
         assert await listener.collect_changes() == []
         for config_text in (text[: text.index('zone "')], text):
-            conf.write_text(config_text)
+            config_file.write_text(config_text)
             await trio.to_thread.run_sync(server.rndc, "reconfig")
             assert ZONE in await listener.collect_changes()
         nursery.cancel_scope.cancel()
@@ -151,7 +151,7 @@ async def test_unreachable_server_is_reported_as_outage_not_as_zone_change(
         assert listener.outage_error is not None
         assert listener.outage_error.silent_server == f"127.0.0.1:{server.port}"
         server.start()
-        await change(server, lambda update: update.replace("www", 60, "A", "192.0.2.9"))
+        await edit_zone(server, lambda update: update.replace("www", 60, "A", "192.0.2.9"))
         assert ZONE in await listener.collect_changes()
         assert listener.outage_error is None
         nursery.cancel_scope.cancel()
@@ -165,7 +165,7 @@ async def test_external_change_is_reported_if_every_name_is_a_cname(named: Start
         await listener.collect_changes()
         await provider.read(ZONE, frozenset({WWW}), configured=frozenset({RRsetKey(WWW, "CNAME")}))
         assert await listener.collect_changes() == []
-        await change(server, lambda update: update.add("www", 60, "CNAME", "theirs.example."))
+        await edit_zone(server, lambda update: update.add("www", 60, "CNAME", "theirs.example."))
         assert await listener.collect_changes() == [ZONE]
         nursery.cancel_scope.cancel()
 
@@ -177,7 +177,7 @@ async def test_what_others_change_after_the_marker_was_taken_is_read(named: Star
         await fence_of(provider).take(ZONE, TOKEN, Takeover(names=(API, WWW)))
         nursery.start_soon(provider.watch, listener)
         await listener.collect_changes()
-        await change(server, lambda update: update.replace("www", 60, "A", "192.0.2.9"))
+        await edit_zone(server, lambda update: update.replace("www", 60, "A", "192.0.2.9"))
         await listener.collect_changes()
         reading = await provider.read(ZONE, frozenset({API, WWW}))
         assert reading.rrsets == {RRsetKey(WWW, "A"): address_rrset(WWW, "192.0.2.9")}
@@ -193,8 +193,8 @@ async def test_polling_yields_to_pending_updates(mock_time: None, nursery: trio.
 
     client = DnsServerClient(PrimaryServer("ns.test", 53, None), connect=connect)
     start_time = trio.current_time()
-    for update in range(PARALLEL_UPDATES_MAX // 2):
-        await client.update_limiter.acquire_on_behalf_of(update)
+    for slot in range(PARALLEL_UPDATES_MAX // 2):
+        await client.update_limiter.acquire_on_behalf_of(slot)
     nursery.start_soon(SoaPoller(client, Clock()).run, FakeZoneListener())
     await trio.sleep(1)
     assert not query_times
@@ -206,13 +206,13 @@ async def test_polling_yields_to_pending_updates(mock_time: None, nursery: trio.
 # ------------------------------------------------------------------------------ which are ours
 
 
-def detect_changes(*steps: tuple[int, int, int]) -> list[bool]:
+def detect_changes(*polls: tuple[int, int, int]) -> list[bool]:
     """Return for each poll whether another writer changed the zone.
 
     A poll is (serial, our updates before the query, our updates at its response).
     """
     zone, change_flags = WatchedZone(APEX, (WWW,)), []
-    for serial, writes_before, now in steps:
+    for serial, writes_before, now in polls:
         zone.record_poll(WWW, SoaPollResult(APEX, serial), writes_before, now)
         change_flags.append(zone.records.is_pending)
         zone.records.is_pending = False
@@ -240,10 +240,10 @@ def test_constantly_changing_zone_is_reread_with_backoff() -> None:
         zone.record_poll(WWW, SoaPollResult(APEX, time_s), 0, 0)
         if zone.needs_reread(float(time_s)):
             report_times.append(time_s)
-    gaps = [after - before for before, after in itertools.pairwise(report_times)]
-    assert gaps[0] <= 2 * ROUND_S
-    assert gaps == sorted(gaps)
-    assert gaps[-1] <= PAUSE_S_MAX
+    gaps_s = [later_s - earlier_s for earlier_s, later_s in itertools.pairwise(report_times)]
+    assert gaps_s[0] <= 2 * ROUND_S
+    assert gaps_s == sorted(gaps_s)
+    assert gaps_s[-1] <= PAUSE_S_MAX
 
 
 # ----------------------------------------------------------------------------- parsing responses
@@ -257,16 +257,16 @@ def soa_response(edit: Callable[[dns.message.Message], object], rcode: str = "NO
     return message.to_wire()
 
 
-def soa(owner: str) -> dns.rrset.RRset:
+def soa_rrset(owner: str) -> dns.rrset.RRset:
     return dns.rrset.from_text(f"{owner}.", 60, "IN", "SOA", "ns1. host. 42 1 1 1 1")
 
 
 def test_zone_and_serial_are_extracted_from_soa_responses() -> None:
-    nxdomain_response = soa_response(lambda m: m.authority.append(soa(ZONE)), "NXDOMAIN")
+    nxdomain_response = soa_response(lambda m: m.authority.append(soa_rrset(ZONE)), "NXDOMAIN")
     assert parse_soa_response(nxdomain_response) == SoaPollResult(APEX, 42)
-    assert parse_soa_response(soa_response(lambda m: m.answer.append(soa(WWW)))) == SoaPollResult(
-        encode_name(WWW), 42
-    )
+    assert parse_soa_response(
+        soa_response(lambda m: m.answer.append(soa_rrset(WWW)))
+    ) == SoaPollResult(encode_name(WWW), 42)
     alias = dns.rrset.from_text(f"{WWW}.", 60, "IN", "CNAME", "elsewhere.example.net.")
     assert parse_soa_response(soa_response(lambda m: m.answer.append(alias))) == SoaPollResult()
     delegation = dns.rrset.from_text(f"{WWW}.", 60, "IN", "NS", "ns1.example.net.")
@@ -281,6 +281,6 @@ def test_zone_and_serial_are_extracted_from_soa_responses() -> None:
 
 @given(st.binary(max_size=80), st.integers(0, 80))
 def test_arbitrary_response_bytes_parse_without_error(noise: bytes, at: int) -> None:
-    wire = soa_response(lambda m: m.authority.append(soa(ZONE)))
+    wire = soa_response(lambda m: m.authority.append(soa_rrset(ZONE)))
     for payload in (noise, struct.pack("!6H", 1, 0x8400, 1, 1, 1, 0) + noise, wire[:at] + noise):
         assert isinstance(parse_soa_response(payload), SoaPollResult)

@@ -55,9 +55,9 @@ def test_update_is_equivalent_to_the_one_dnspython_builds(
     changes: list[tuple[str, list[str], list[str]]],
 ) -> None:
     update, reference_update = DynamicUpdate(ZONE), dns.update.UpdateMessage(ZONE, id=1)
-    for name, before, after in changes:
-        old_values = [a for a in before if rtype_of(a) == rtype_of(before[0])]
-        new_values = [a for a in after if rtype_of(a) == rtype_of(after[0])]
+    for name, old_addresses, new_addresses in changes:
+        old_values = [a for a in old_addresses if rtype_of(a) == rtype_of(old_addresses[0])]
+        new_values = [a for a in new_addresses if rtype_of(a) == rtype_of(new_addresses[0])]
         update.require(
             Prerequisite(name, rtype_of(old_values[0]), tuple(map(address_rdata, old_values)))
         )
@@ -66,13 +66,13 @@ def test_update_is_equivalent_to_the_one_dnspython_builds(
         reference_update.present(f"{name}.", rtype_of(old_values[0]), *old_values)
         reference_update.absent(f"{name}.", "CNAME")
         reference_update.replace(f"{name}.", 60, rtype_of(new_values[0]), *new_values)
-    actual = parse_update(update.to_wire(1))
-    expected = parse_update(reference_update.to_wire(max_size=65_535))
+    actual_message = parse_update(update.to_wire(1))
+    expected_message = parse_update(reference_update.to_wire(max_size=65_535))
     for section in range(3):
-        assert section_lines(actual, section) == section_lines(expected, section)
-    dry_run = parse_update(update.to_dry_run_wire(1))
-    assert section_lines(dry_run, 1) == section_lines(actual, 1)
-    assert dry_run.update == []
+        assert section_lines(actual_message, section) == section_lines(expected_message, section)
+    dry_run_message = parse_update(update.to_dry_run_wire(1))
+    assert section_lines(dry_run_message, 1) == section_lines(actual_message, 1)
+    assert dry_run_message.update == []
 
 
 def section_lines(message: dns.update.UpdateMessage, section: int) -> list[str]:

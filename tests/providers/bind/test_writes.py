@@ -26,47 +26,51 @@ from tests.providers.bind.harness import (
     ZONE,
     address_rrset,
     apply_plan,
-    change,
-    plan,
+    edit_zone,
+    make_plan,
     provider_on,
-    records,
-    write,
+    read_records,
+    write_rrsets,
 )
 from tests.providers.bind.scripted_server import (
     MessageHandler,
-    Peer,
-    close,
+    ScriptedServer,
+    close_connection,
     never_respond,
     only_for_opcode,
     respond,
 )
-from tests.system.servers.named import HOST, POLICY, Named, NamedZone, StartNamed
+from tests.system.servers.named import HOST, UPDATE_POLICY, Named, NamedZone, StartNamed
 
-SIGNED_OPTIONS = POLICY + " dnssec-policy default;"
+SIGNED_OPTIONS = UPDATE_POLICY + " dnssec-policy default;"
 INLINE_SIGNED_OPTIONS = SIGNED_OPTIONS + " inline-signing yes;"
 KEY_A = RRsetKey(WWW, "A")
 
 
-def names(count: int) -> list[str]:
+def make_names(count: int) -> list[str]:
     return [f"n{i}.{ZONE}" for i in range(count)]
 
 
 @pytest.mark.parametrize(
-    "options", [POLICY, SIGNED_OPTIONS, INLINE_SIGNED_OPTIONS], ids=["plain", "signed", "inline"]
+    "options",
+    [UPDATE_POLICY, SIGNED_OPTIONS, INLINE_SIGNED_OPTIONS],
+    ids=["plain", "signed", "inline"],
 )
 async def test_two_hundred_changes_are_one_update(named: StartNamed, options: str) -> None:
     server = named(NamedZone(ZONE, "n0 A 192.0.2.9\nother A 192.0.2.8\n", options))
-    rrsets = [address_rrset(name, f"192.0.2.{i}") for i, name in enumerate(names(BATCH_SIZE_MAX))]
+    rrsets = [
+        address_rrset(name, f"192.0.2.{i}") for i, name in enumerate(make_names(BATCH_SIZE_MAX))
+    ]
     async with provider_on(server, fence_token=TOKEN) as provider:
         serial = server.serial(ZONE)
-        receipt = await write(provider, *rrsets)
+        receipt = await write_rrsets(provider, *rrsets)
         assert set(receipt.rrsets) == set(rrsets)
-        reading = await provider.read(ZONE, frozenset(names(BATCH_SIZE_MAX)))
+        reading = await provider.read(ZONE, frozenset(make_names(BATCH_SIZE_MAX)))
     assert dict(reading.rrsets) == {rrset.key: rrset for rrset in rrsets}
-    if options == POLICY:
+    if options == UPDATE_POLICY:
         assert server.serial(ZONE) == serial + 1
     assert any(
-        line.startswith(f"other.{ZONE}. 60 IN A 192.0.2.8") for line in await records(server)
+        line.startswith(f"other.{ZONE}. 60 IN A 192.0.2.8") for line in await read_records(server)
     )
 
 
@@ -74,8 +78,9 @@ async def test_more_than_a_batch_is_refused_before_anything_is_sent(named: Start
     server = named(NamedZone(ZONE))
     async with provider_on(server, fence_token=TOKEN) as provider:
         with pytest.raises(ProviderRefusal, match="201 changes, and the limit is 200"):
-            await write(
-                provider, *(address_rrset(name, "192.0.2.1") for name in names(BATCH_SIZE_MAX + 1))
+            await write_rrsets(
+                provider,
+                *(address_rrset(name, "192.0.2.1") for name in make_names(BATCH_SIZE_MAX + 1)),
             )
 
 
@@ -85,12 +90,12 @@ def large_rrset(name: str, count: int = 100) -> RRset:
 
 async def test_plan_too_large_for_one_message_is_split(named: StartNamed) -> None:
     server = named(NamedZone(ZONE))
-    rrsets = [large_rrset(name) for name in names(40)]
+    rrsets = [large_rrset(name) for name in make_names(40)]
     async with provider_on(server, fence_token=TOKEN) as provider:
         serial = server.serial(ZONE)
-        receipt = await write(provider, *rrsets)
+        receipt = await write_rrsets(provider, *rrsets)
         assert set(receipt.rrsets) == set(rrsets)
-        reading = await provider.read(ZONE, frozenset(names(40)))
+        reading = await provider.read(ZONE, frozenset(make_names(40)))
     assert dict(reading.rrsets) == {rrset.key: rrset for rrset in rrsets}
     assert server.serial(ZONE) == serial + 2
 
@@ -99,15 +104,17 @@ async def test_failure_partway_through_a_split_update_has_unknown_outcome(
     named: StartNamed,
 ) -> None:
     server = named(NamedZone(ZONE))
-    rrsets = [large_rrset(name) for name in names(40)]
+    rrsets = [large_rrset(name) for name in make_names(40)]
     async with provider_on(server, fence_token=TOKEN) as provider:
-        reading = await provider.read(ZONE, frozenset(names(40)))
-        prepared_write = await provider.prepare(plan(reading, *rrsets), TOKEN)
-        await change(server, lambda update: update.add(f"n39.{ZONE}.", 60, "AAAA", "2001:db8::f"))
+        reading = await provider.read(ZONE, frozenset(make_names(40)))
+        prepared_write = await provider.prepare(make_plan(reading, *rrsets), TOKEN)
+        await edit_zone(
+            server, lambda update: update.add(f"n39.{ZONE}.", 60, "AAAA", "2001:db8::f")
+        )
         with pytest.raises(OutcomeUnknown, match=r"example\.org failed after 1 of 2 messages"):
             await prepared_write.send()
         await prepared_write.aclose()
-        reading_after = await provider.read(ZONE, frozenset(names(40)))
+        reading_after = await provider.read(ZONE, frozenset(make_names(40)))
     assert reading_after.rrsets[rrsets[0].key] == rrsets[0]
     assert reading_after.rrsets[rrsets[39].key].values == ("2001:db8::f",)
 
@@ -115,14 +122,14 @@ async def test_failure_partway_through_a_split_update_has_unknown_outcome(
 async def test_an_rrset_that_no_message_can_hold_is_refused(named: StartNamed) -> None:
     async with provider_on(named(NamedZone(ZONE)), fence_token=TOKEN) as provider:
         with pytest.raises(ProviderRefusal, match="too many addresses for one DNS message"):
-            await write(provider, large_rrset(WWW, 2500))
+            await write_rrsets(provider, large_rrset(WWW, 2500))
 
 
 async def test_a_write_is_sent_once(named: StartNamed) -> None:
     async with provider_on(named(NamedZone(ZONE)), fence_token=TOKEN) as provider:
         reading = await provider.read(ZONE, frozenset({WWW}))
         prepared_write = await provider.prepare(
-            plan(reading, address_rrset(WWW, "192.0.2.1")), TOKEN
+            make_plan(reading, address_rrset(WWW, "192.0.2.1")), TOKEN
         )
         await prepared_write.send()
         for _ in range(2):
@@ -139,11 +146,11 @@ async def test_cname_added_after_prepare_is_a_conflict(named: StartNamed) -> Non
     server = named(NamedZone(ZONE))
     async with provider_on(server, fence_token=TOKEN) as provider:
         reading = await provider.read(ZONE, frozenset({WWW}))
-        zone_plan = plan(
+        zone_plan = make_plan(
             reading, address_rrset(WWW, "192.0.2.1"), address_rrset(WWW, "2001:db8::1")
         )
         prepared_write = await provider.prepare(zone_plan, TOKEN)
-        await change(server, lambda update: update.add(f"{WWW}.", 60, "CNAME", "x.test."))
+        await edit_zone(server, lambda update: update.add(f"{WWW}.", 60, "CNAME", "x.test."))
         with pytest.raises(ProviderConflict, match="another writer modified it"):
             await prepared_write.send()
         await prepared_write.aclose()
@@ -156,9 +163,9 @@ async def test_removing_an_already_removed_rrset_is_a_conflict(named: StartNamed
     server = named(NamedZone(ZONE, "www A 192.0.2.1\n"))
     async with provider_on(server, fence_token=TOKEN) as provider:
         reading = await provider.read(ZONE, frozenset({WWW}))
-        delete_plan = plan(reading, deleted_keys=(KEY_A,))
+        delete_plan = make_plan(reading, deleted_keys=(KEY_A,))
         prepared_write = await provider.prepare(delete_plan, TOKEN)
-        await change(server, lambda update: update.delete(f"{WWW}.", "A"))
+        await edit_zone(server, lambda update: update.delete(f"{WWW}.", "A"))
         with pytest.raises(ProviderConflict):
             await prepared_write.send()
         await prepared_write.aclose()
@@ -166,31 +173,37 @@ async def test_removing_an_already_removed_rrset_is_a_conflict(named: StartNamed
 
 async def test_addresses_dropped_by_update_policy_limit_are_detected(named: StartNamed) -> None:
     """BIND would return NOERROR and keep only one."""
-    server = named(NamedZone(ZONE, "api A 192.0.2.1\n", POLICY.replace(" A AAAA;", " A(1) AAAA;")))
+    server = named(
+        NamedZone(ZONE, "api A 192.0.2.1\n", UPDATE_POLICY.replace(" A AAAA;", " A(1) AAAA;"))
+    )
     oversized_rrset = address_rrset(WWW, "192.0.2.1", "192.0.2.2", "192.0.2.3")
     async with provider_on(server, fence_token=TOKEN) as provider:
-        assert (await write(provider, address_rrset(WWW, "192.0.2.9"))).notices == ()
+        assert (await write_rrsets(provider, address_rrset(WWW, "192.0.2.9"))).notices == ()
         with pytest.raises(ProviderRefusal, match=rf"{WWW} A is missing addresses.* A\(1\)"):
-            await write(provider, oversized_rrset)
+            await write_rrsets(provider, oversized_rrset)
         with pytest.raises(ProviderRefusal, match="one of 2 RRsets is missing addresses"):
-            await write(
+            await write_rrsets(
                 provider,
                 oversized_rrset,
                 address_rrset(f"new.{ZONE}", "2001:db8::1", "2001:db8::2"),
             )
         assert (
-            await write(provider, address_rrset(WWW, "2001:db8::1", "2001:db8::2"))
+            await write_rrsets(provider, address_rrset(WWW, "2001:db8::1", "2001:db8::2"))
         ).notices == ()
 
 
 async def test_a_ttl_beyond_the_zones_limit_is_noticed(named: StartNamed) -> None:
     """BIND would return NOERROR and store a smaller TTL."""
-    options = POLICY + " max-zone-ttl 120;"
+    options = UPDATE_POLICY + " max-zone-ttl 120;"
     server = named(NamedZone(ZONE, "www A 192.0.2.1\n", options))
     async with provider_on(server, fence_token=TOKEN) as provider:
-        assert (await write(provider, address_rrset(WWW, "192.0.2.2", ttl=100))).notices == ()
-        api = address_rrset(f"api.{ZONE}", "192.0.2.3", ttl=119)
-        (notice,) = (await write(provider, address_rrset(WWW, "192.0.2.2", ttl=600), api)).notices
+        assert (
+            await write_rrsets(provider, address_rrset(WWW, "192.0.2.2", ttl=100))
+        ).notices == ()
+        api_rrset = address_rrset(f"api.{ZONE}", "192.0.2.3", ttl=119)
+        (notice,) = (
+            await write_rrsets(provider, address_rrset(WWW, "192.0.2.2", ttl=600), api_rrset)
+        ).notices
     assert "from 600 s to 120 s" in notice
     assert "'max-zone-ttl' of example.org" in notice
 
@@ -198,7 +211,9 @@ async def test_a_ttl_beyond_the_zones_limit_is_noticed(named: StartNamed) -> Non
 async def test_a_ttl_that_cannot_be_read_back_does_not_undo_the_write(
     mock_time: None, nursery: trio.Nursery
 ) -> None:
-    provider = provider_of(Peer(nursery, only_for_opcode(dns.opcode.QUERY, close)))
+    provider = provider_of(
+        ScriptedServer(nursery, only_for_opcode(dns.opcode.QUERY, close_connection))
+    )
     prepared_write = await provider.prepare(creation_plan(), TOKEN)
     receipt = await prepared_write.send()
     await prepared_write.aclose()
@@ -211,9 +226,9 @@ async def test_concurrent_ttl_change_is_not_a_conflict(named: StartNamed) -> Non
     server = named(NamedZone(ZONE, "www 60 A 192.0.2.1\n"))
     async with provider_on(server, fence_token=TOKEN) as provider:
         reading = await provider.read(ZONE, frozenset({WWW}))
-        await change(server, lambda update: update.replace(f"{WWW}.", 300, "A", "192.0.2.1"))
+        await edit_zone(server, lambda update: update.replace(f"{WWW}.", 300, "A", "192.0.2.1"))
         prepared_write = await provider.prepare(
-            plan(reading, address_rrset(WWW, "192.0.2.2")), TOKEN
+            make_plan(reading, address_rrset(WWW, "192.0.2.2")), TOKEN
         )
         await prepared_write.send()
         await prepared_write.aclose()
@@ -239,7 +254,7 @@ async def test_change_of_a_signed_zone_is_served_with_its_signature(
     server = named(NamedZone(ZONE, "www A 192.0.2.1\n", options))
     async with provider_on(server, fence_token=TOKEN) as provider:
         for host in range(2, 12):
-            await write(provider, address_rrset(WWW, f"192.0.2.{host}"))
+            await write_rrsets(provider, address_rrset(WWW, f"192.0.2.{host}"))
             for _ in range(500):
                 signed_response = await trio.to_thread.run_sync(query_with_dnssec, server, WWW)
                 address_rrsets = [
@@ -263,20 +278,20 @@ def creation_plan(name: str = WWW) -> Plan:
     return Plan(ZONE, (Change(rrset.key, None, rrset, "a test", "health"),), TOKEN.term)
 
 
-def provider_of(peer: Peer) -> Rfc2136Provider:
+def provider_of(peer: ScriptedServer) -> Rfc2136Provider:
     return Rfc2136Provider(("ns.test", 53), None, "tests", uses_marker=False, connect=peer.connect)
 
 
 async def test_number_of_concurrent_updates_is_limited(
     mock_time: None, nursery: trio.Nursery
 ) -> None:
-    provider = provider_of(Peer(nursery))
+    provider = provider_of(ScriptedServer(nursery))
     prepared_writes: list[PreparedUpdate] = []
 
     async def prepare(name: str) -> None:
         prepared_writes.append(await provider.prepare(creation_plan(name), TOKEN))
 
-    for name in names(PARALLEL_UPDATES_MAX + 4):
+    for name in make_names(PARALLEL_UPDATES_MAX + 4):
         nursery.start_soon(prepare, name)
     await trio.testing.wait_all_tasks_blocked()
     assert len(prepared_writes) == PARALLEL_UPDATES_MAX
@@ -299,7 +314,7 @@ async def test_number_of_concurrent_updates_is_limited(
 async def test_most_writes_in_a_burst_skip_the_preflight_update(
     mock_time: None, nursery: trio.Nursery
 ) -> None:
-    peer, count = Peer(nursery), 100
+    peer, write_count = ScriptedServer(nursery), 100
     provider = provider_of(peer)
 
     async def send(name: str) -> None:
@@ -308,10 +323,10 @@ async def test_most_writes_in_a_burst_skip_the_preflight_update(
         await prepared_write.aclose()
 
     async with trio.open_nursery() as writers:
-        for name in names(count):
+        for name in make_names(write_count):
             writers.start_soon(send, name)
     # The first ones find no connection that is alive.
-    assert peer.update_count == count + PARALLEL_UPDATES_MAX
+    assert peer.update_count == write_count + PARALLEL_UPDATES_MAX
     await provider.aclose()
 
 
@@ -328,9 +343,9 @@ async def assert_no_leaks(provider: Rfc2136Provider) -> None:
 async def test_cancelled_write_leaks_no_connection(
     mock_time: None, nursery: trio.Nursery, response_count: int
 ) -> None:
-    peer = Peer(nursery)
+    peer = ScriptedServer(nursery)
 
-    async def dispatch(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+    async def dispatch(peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes) -> None:
         handler: MessageHandler = respond if len(peer.requests) <= response_count else never_respond
         await handler(peer, stream, wire)
 
@@ -359,7 +374,7 @@ async def test_refused_write_releases_its_concurrency_slot(named: StartNamed) ->
         for _ in range(PARALLEL_UPDATES_MAX + 1):
             with pytest.raises(ProviderConflict):
                 await apply_plan(provider, stale_plan)
-        await write(provider, address_rrset(WWW, "192.0.2.1"))
+        await write_rrsets(provider, address_rrset(WWW, "192.0.2.1"))
         assert provider._client.idle_count >= 1
 
 
@@ -367,7 +382,7 @@ async def test_many_writers_of_one_rrset_never_lose_a_change(named: StartNamed) 
     """Each adds its own address to what it read, and retries after a conflict or a failed read."""
     server = named(NamedZone(ZONE, "www A 192.0.2.100\n"))
 
-    async def add(provider: Rfc2136Provider, address: str) -> None:
+    async def add_address(provider: Rfc2136Provider, address: str) -> None:
         while True:
             try:
                 reading = await provider.read(ZONE, frozenset({WWW}))
@@ -375,7 +390,7 @@ async def test_many_writers_of_one_rrset_never_lose_a_change(named: StartNamed) 
                 continue
             desired_rrset = address_rrset(WWW, address, *reading.rrsets[KEY_A].values)
             try:
-                prepared_write = await provider.prepare(plan(reading, desired_rrset), TOKEN)
+                prepared_write = await provider.prepare(make_plan(reading, desired_rrset), TOKEN)
             except ProviderConflict:
                 continue
             try:
@@ -389,6 +404,6 @@ async def test_many_writers_of_one_rrset_never_lose_a_change(named: StartNamed) 
     async with provider_on(server, fence_token=TOKEN) as provider:
         async with trio.open_nursery() as nursery:
             for host in range(20):
-                nursery.start_soon(partial(add, provider, f"192.0.2.{host}"))
+                nursery.start_soon(partial(add_address, provider, f"192.0.2.{host}"))
         reading = await provider.read(ZONE, frozenset({WWW}))
     assert len(reading.rrsets[KEY_A].values) == 21

@@ -29,28 +29,36 @@ from dnslb.providers.bind.provider import (
     TRANSFER_RETRY_S,
 )
 from dnslb.providers.bind.reader import ObservedRecords, TransferReader, read_by_axfr
-from tests.providers.bind.harness import WWW, ZONE, ShiftedClock, change, provider_on
-from tests.providers.bind.scripted_server import Peer
-from tests.system.servers.named import ADMIN_KEY, KEY, POLICY, Named, NamedZone, StartNamed, dns_key
+from tests.providers.bind.harness import WWW, ZONE, ShiftedClock, edit_zone, provider_on
+from tests.providers.bind.scripted_server import ScriptedServer
+from tests.system.servers.named import (
+    ADMIN_KEY,
+    KEY,
+    UPDATE_POLICY,
+    Named,
+    NamedZone,
+    StartNamed,
+    dns_key,
+)
 
 NAMES = tuple(f"n{i}.{ZONE}" for i in range(3000))
-RECORDS = "".join(
+LARGE_ZONE = "".join(
     f"n{i} {60 + i % 3} A 192.0.2.{i % 250}\nn{i} {60 + i % 3} A 198.51.100.{i % 250}\n"
     f"n{i} AAAA 2001:db8::{i:x}\nn{i} TXT x{'x' * (i % 200)}\nc{i} CNAME n{i}.Elsewhere.TEST.\n"
     for i in range(3000)
 )
 # Of the first thousand names: some twenty messages once it is signed.
-MEDIUM_ZONE = "".join(RECORDS.splitlines(keepends=True)[:5000])
-SMALL_ZONE = "".join(RECORDS.splitlines(keepends=True)[:300])
+MEDIUM_ZONE = "".join(LARGE_ZONE.splitlines(keepends=True)[:5000])
+SMALL_ZONE = "".join(LARGE_ZONE.splitlines(keepends=True)[:300])
 EXTRA_RECORDS = (
     "WWW A 192.0.2.1\n* A 192.0.2.9\ncut NS ns1\na.cut A 192.0.2.4\n@ A 192.0.2.5\n@ MX 1 www\n"
 )
 NAMES_BY_WIRE = {encode_name(name): name for name in NAMES}
-NO_TRANSFER = 'allow-transfer { key "admin-key."; };'
+DENY_TRANSFER_OPTIONS = 'allow-transfer { key "admin-key."; };'
 
 
 async def test_a_large_zone_is_read_as_dnspython_reads_it(named: StartNamed) -> None:
-    options = POLICY + " dnssec-policy default;"
+    options = UPDATE_POLICY + " dnssec-policy default;"
     server = named(NamedZone(ZONE, MEDIUM_ZONE + EXTRA_RECORDS, options))
     alias_names = [f"c{i}.{ZONE}" for i in range(1000)]
     names = frozenset([*NAMES[:1000], *alias_names, ZONE, WWW, f"*.{ZONE}"])
@@ -98,7 +106,7 @@ class RecordedTransfer:
     def __init__(self, request: DnsRequest, messages: list[bytes]) -> None:
         self.request, self.messages = request, messages
 
-    def read(self, messages: Iterable[bytes]) -> TransferReader:
+    def replay(self, messages: Iterable[bytes]) -> TransferReader:
         reader = TransferReader(ZONE, NAMES_BY_WIRE, self.request)
         for message in messages:
             for _ in reader.feed(message):
@@ -106,7 +114,7 @@ class RecordedTransfer:
         return reader
 
 
-async def record(server: Named, key: TsigKey | None = KEY) -> RecordedTransfer:
+async def record_transfer(server: Named, key: TsigKey | None = KEY) -> RecordedTransfer:
     client = DnsServerClient(PrimaryServer(*server.address, key))
     request = client.sign(partial(encode_query, ZONE, "AXFR"))
     connection = await client.connect()
@@ -121,11 +129,11 @@ async def record(server: Named, key: TsigKey | None = KEY) -> RecordedTransfer:
 
 
 async def test_partial_transfer_is_never_accepted_as_complete(named: StartNamed) -> None:
-    transfer = await record(named(NamedZone(ZONE, MEDIUM_ZONE)))
+    transfer = await record_transfer(named(NamedZone(ZONE, MEDIUM_ZONE)))
     messages = transfer.messages
     assert len(messages) > 3
-    assert transfer.read(messages).is_done
-    assert not transfer.read(messages[:-1]).is_done
+    assert transfer.replay(messages).is_done
+    assert not transfer.replay(messages[:-1]).is_done
     gapped_transfers = [messages[:i] + messages[i + 1 :] for i in range(len(messages) - 1)]
     reordered_messages = [messages[0], messages[2], messages[1], *messages[3:]]
     duplicated_messages = [messages[0], *messages]
@@ -136,11 +144,11 @@ async def test_partial_transfer_is_never_accepted_as_complete(named: StartNamed)
         [*messages, messages[-1]],
     ):
         with pytest.raises(BadMessage):
-            transfer.read(bad_messages)
+            transfer.replay(bad_messages)
 
 
 async def test_no_changed_byte_goes_unnoticed(named: StartNamed) -> None:
-    transfer = await record(named(NamedZone(ZONE, SMALL_ZONE)))
+    transfer = await record_transfer(named(NamedZone(ZONE, SMALL_ZONE)))
     rng = random.Random(1)
     for _ in range(300):
         index = rng.randrange(len(transfer.messages))
@@ -148,26 +156,26 @@ async def test_no_changed_byte_goes_unnoticed(named: StartNamed) -> None:
         message[rng.randrange(len(message))] ^= 1 << rng.randrange(8)
         bad_messages = [*transfer.messages[:index], bytes(message), *transfer.messages[index + 1 :]]
         with pytest.raises(BadMessage):
-            transfer.read(bad_messages)
+            transfer.replay(bad_messages)
 
 
 async def test_unsigned_transfer_is_rejected_when_a_key_is_configured(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE, RECORDS), zone_defaults="allow-transfer { any; };")
-    transfer = await record(server, key=None)
-    assert transfer.read(transfer.messages).is_done
+    server = named(NamedZone(ZONE, LARGE_ZONE), zone_defaults="allow-transfer { any; };")
+    transfer = await record_transfer(server, key=None)
+    assert transfer.replay(transfer.messages).is_done
     transfer.request = replace(transfer.request, signer=KEY.signer)
     with pytest.raises(BadMessage, match="the response is not signed"):
-        transfer.read(transfer.messages)
+        transfer.replay(transfer.messages)
 
 
 async def test_transfer_with_unsigned_last_message_is_rejected(named: StartNamed) -> None:
-    transfer = await record(named(NamedZone(ZONE, MEDIUM_ZONE)))
+    transfer = await record_transfer(named(NamedZone(ZONE, MEDIUM_ZONE)))
     *earlier_messages, last_message = transfer.messages
     unsigned_message = (
         last_message[:10] + b"\0\0" + last_message[12 : last_message.rindex(b"\x09dnslb-key\0")]
     )
     with pytest.raises(BadMessage, match="last message of the response is not signed"):
-        transfer.read([*earlier_messages, unsigned_message])
+        transfer.replay([*earlier_messages, unsigned_message])
 
 
 def make_messages(
@@ -176,22 +184,22 @@ def make_messages(
     """Messages with these records. ``signed_indexes``: those with a signature, which is then
     also about the messages before it (RFC 8945 5.3.1)."""
     messages = []
-    context: Any = None
+    tsig_context: Any = None
     for index, lines in enumerate(sections):
         message = dns.message.Message(id=request.id)
         message.flags = dns.flags.QR
         for line in lines:
-            name, rest = line.split(" ", 1)
-            rtype, data = rest.split(" ", 1)
-            message.answer.append(dns.rrset.from_text(name, 60, "IN", rtype, data))
+            name, type_and_rdata = line.split(" ", 1)
+            rtype, rdata = type_and_rdata.split(" ", 1)
+            message.answer.append(dns.rrset.from_text(name, 60, "IN", rtype, rdata))
         if index in signed_indexes:
             message.use_tsig(dns_key(KEY))
             message.request_mac = request.mac
-        messages.append(message.to_wire(multi=True, tsig_ctx=context))
+        messages.append(message.to_wire(multi=True, tsig_ctx=tsig_context))
         if index in signed_indexes:
-            context = message.tsig_ctx
-        elif context is not None:
-            context.update(messages[-1])
+            tsig_context = message.tsig_ctx
+        elif tsig_context is not None:
+            tsig_context.update(messages[-1])
     return messages
 
 
@@ -214,13 +222,13 @@ def test_transfer_of_invalid_structure_or_mixed_versions_is_rejected(
 ) -> None:
     request = DnsRequest(encode_query(ZONE, "AXFR", 7))
     with pytest.raises(BadMessage, match=reason):
-        RecordedTransfer(request, []).read(make_messages(*sections, request=request))
+        RecordedTransfer(request, []).replay(make_messages(*sections, request=request))
 
 
 def test_a_whole_transfer_may_come_in_one_message_or_in_many() -> None:
     request = DnsRequest(encode_query(ZONE, "AXFR", 7))
     for sections in ([[SOA, HOST, SOA]], [[SOA], [HOST], [SOA]]):
-        reader = RecordedTransfer(request, []).read(make_messages(*sections, request=request))
+        reader = RecordedTransfer(request, []).replay(make_messages(*sections, request=request))
         assert reader.is_done
         assert reader.records.addresses == {(f"n1.{ZONE}", "A"): (60, [b"\xc0\0\2\1"])}
 
@@ -230,7 +238,7 @@ def test_not_each_message_has_to_be_signed() -> None:
     sections = [[SOA], [HOST], [HOST], [HOST], [SOA]]
     for signed_indexes in ({0, 4}, {0, 2, 4}, {0, 1, 2, 3, 4}):
         messages = make_messages(*sections, request=request, signed_indexes=signed_indexes)
-        assert RecordedTransfer(request, []).read(messages).is_done
+        assert RecordedTransfer(request, []).replay(messages).is_done
         tampered_messages = [
             *messages[:1],
             messages[1].replace(b"\xc0\0\2\1", b"\xc0\0\2\2"),
@@ -238,19 +246,19 @@ def test_not_each_message_has_to_be_signed() -> None:
         ]
         for bad_messages in (tampered_messages, [messages[0], *messages[2:]]):
             with pytest.raises(BadMessage):
-                RecordedTransfer(request, []).read(bad_messages)
+                RecordedTransfer(request, []).replay(bad_messages)
     for signed_indexes, reason in (
         ({1, 4}, "the response is not signed"),
         ({0, 3}, "last message of the response is not signed"),
     ):
         with pytest.raises(BadMessage, match=reason):
-            RecordedTransfer(request, []).read(
+            RecordedTransfer(request, []).replay(
                 make_messages(*sections, request=request, signed_indexes=signed_indexes)
             )
 
 
 @pytest.mark.parametrize(
-    "damage",
+    "corrupt",
     [
         lambda wire: wire[:-1],
         lambda wire: wire[:14] + b"\xc0\xff" + wire[16:],
@@ -261,11 +269,11 @@ def test_not_each_message_has_to_be_signed() -> None:
     ],
     ids=["cut", "forward pointer", "own pointer", "long label", "more records", "empty"],
 )
-def test_a_malformed_message_is_dropped(damage: object) -> None:
+def test_a_malformed_message_is_dropped(corrupt: object) -> None:
     request = DnsRequest(encode_query(ZONE, "AXFR", 7))
     (wire,) = make_messages([SOA, HOST, SOA], request=request)
     with pytest.raises(BadMessage):
-        RecordedTransfer(request, []).read([damage(wire)])  # type: ignore[operator]
+        RecordedTransfer(request, []).replay([corrupt(wire)])  # type: ignore[operator]
 
 
 # ------------------------------------------------------------------------------- on the wire
@@ -274,31 +282,35 @@ def test_a_malformed_message_is_dropped(damage: object) -> None:
 async def test_truncated_transfer_reports_the_closed_connection(
     mock_time: None, nursery: trio.Nursery
 ) -> None:
-    async def handler(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+    async def send_truncated_transfer(
+        peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes
+    ) -> None:
         (message,) = make_messages([SOA, HOST], request=DnsRequest(wire))
         await stream.send_all(len(message).to_bytes(2, "big") + message)
         await stream.aclose()
 
-    client = Peer(nursery, handler).make_client()
+    client = ScriptedServer(nursery, send_truncated_transfer).make_client()
     with pytest.raises(ProviderTemporary, match="failed: it closed the connection"):
         await read_by_axfr(client, ZONE, query_types_for([NAMES[1]]))
 
 
 async def test_slow_transfer_times_out(mock_time: None, nursery: trio.Nursery) -> None:
-    async def handler(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+    async def send_slow_transfer(
+        peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes
+    ) -> None:
         soa_message, host_message = make_messages([SOA], [HOST], request=DnsRequest(wire))
         while True:
             await stream.send_all(len(soa_message).to_bytes(2, "big") + soa_message)
             soa_message = host_message
             await trio.sleep(3)
 
-    client = Peer(nursery, handler).make_client()
+    client = ScriptedServer(nursery, send_slow_transfer).make_client()
     with pytest.raises(ProviderTemporary, match="it took more than 20 s"):
         await read_by_axfr(client, ZONE, query_types_for([NAMES[1]]))
 
 
 @pytest.mark.parametrize(
-    ("key", "zone", "sentence"),
+    ("key", "zone", "message"),
     [
         (KEY, ZONE, """add 'allow-transfer { key "dnslb-key."; };'"""),
         (None, ZONE, "add 'allow-transfer { ADDRESS; };'"),
@@ -307,14 +319,14 @@ async def test_slow_transfer_times_out(mock_time: None, nursery: trio.Nursery) -
     ],
 )
 async def test_refused_transfer_reports_what_is_missing(
-    named: StartNamed, key: TsigKey | None, zone: str, sentence: str
+    named: StartNamed, key: TsigKey | None, zone: str, message: str
 ) -> None:
-    server = named(NamedZone(ZONE), zone_defaults=NO_TRANSFER)
+    server = named(NamedZone(ZONE), zone_defaults=DENY_TRANSFER_OPTIONS)
     with pytest.raises(ProviderRefusal) as exc_info:
         await read_by_axfr(
             DnsServerClient(PrimaryServer(*server.address, key)), zone, query_types_for([WWW])
         )
-    assert sentence in str(exc_info.value)
+    assert message in str(exc_info.value)
 
 
 # ---------------------------------------------------------------------------------- scanning
@@ -328,15 +340,17 @@ def transfer_count(server: Named) -> int:
 
 @pytest.mark.parametrize("scan", [False, True])
 async def test_reading_many_names_uses_one_transfer(named: StartNamed, scan: bool) -> None:
-    server = named(NamedZone(ZONE, RECORDS))
+    server = named(NamedZone(ZONE, LARGE_ZONE))
     async with provider_on(server) as provider:
         names = NAMES[:500]
         full_reading = await provider.read(ZONE, frozenset(names), scan=scan)
         assert transfer_count(server) == 1
-        parts = [await provider.read(ZONE, frozenset(names[i : i + 10])) for i in range(0, 500, 10)]
+        partial_readings = [
+            await provider.read(ZONE, frozenset(names[i : i + 10])) for i in range(0, 500, 10)
+        ]
         assert transfer_count(server) == 1
     assert full_reading.rrsets == {
-        key: rrset for part in parts for key, rrset in part.rrsets.items()
+        key: rrset for reading in partial_readings for key, rrset in reading.rrsets.items()
     }
 
 
@@ -348,8 +362,10 @@ async def test_stale_transfer_is_corrected(
     names = frozenset(NAMES[:50])
     async with provider_on(server) as provider:
         stale_records = await read_by_axfr(provider._client, ZONE, query_types_for(sorted(names)))
-        await change(server, lambda update: update.replace(NAMES[3] + ".", 60, "A", "192.0.2.77"))
-        await change(server, lambda update: update.delete(NAMES[4] + ".", "AAAA"))
+        await edit_zone(
+            server, lambda update: update.replace(NAMES[3] + ".", 60, "A", "192.0.2.77")
+        )
+        await edit_zone(server, lambda update: update.delete(NAMES[4] + ".", "AAAA"))
 
         async def stale_transfer(*_: object) -> ObservedRecords:
             return stale_records
@@ -364,17 +380,17 @@ async def test_stale_transfer_is_corrected(
 async def test_refused_transfer_is_logged_once_and_falls_back_to_queries(
     named: StartNamed, caplog: pytest.LogCaptureFixture
 ) -> None:
-    server = named(NamedZone(ZONE, RECORDS), zone_defaults=NO_TRANSFER)
+    server = named(NamedZone(ZONE, LARGE_ZONE), zone_defaults=DENY_TRANSFER_OPTIONS)
     clock = ShiftedClock()
     names = frozenset(NAMES[:50])
     async with provider_on(server, clock=clock) as provider:
-        expected = await provider.read(ZONE, names)
+        expected_reading = await provider.read(ZONE, names)
         with caplog.at_level(logging.INFO):
             for _ in range(3):
-                assert await provider.read(ZONE, names, scan=True) == expected
+                assert await provider.read(ZONE, names, scan=True) == expected_reading
             assert transfer_count(server) == 1
             clock.mono += TRANSFER_RETRY_S + 1
-            assert await provider.read(ZONE, names, scan=True) == expected
+            assert await provider.read(ZONE, names, scan=True) == expected_reading
             assert transfer_count(server) == 2
     (log_message,) = caplog.messages
     assert "allow-transfer" in log_message
@@ -385,9 +401,9 @@ async def test_few_names_in_a_large_zone_are_queried_instead_of_transferred(
     named: StartNamed,
 ) -> None:
     names = frozenset(NAMES[:TRANSFER_NAMES_MIN])
-    server = named(NamedZone(ZONE, RECORDS))
-    size = sum(map(len, (await record(server)).messages))
-    assert size > len(names) * TRANSFER_BYTES_PER_NAME
+    server = named(NamedZone(ZONE, LARGE_ZONE))
+    transfer_bytes = sum(map(len, (await record_transfer(server)).messages))
+    assert transfer_bytes > len(names) * TRANSFER_BYTES_PER_NAME
     count_before = transfer_count(server)
     async with provider_on(server) as provider:
         for _ in range(2):
@@ -401,6 +417,8 @@ async def test_scan_returns_current_records(named: StartNamed) -> None:
     async with provider_on(server) as provider:
         names = frozenset(NAMES[:50])
         await provider.read(ZONE, names, scan=True)
-        await change(server, lambda update: update.replace(NAMES[3] + ".", 60, "A", "192.0.2.77"))
+        await edit_zone(
+            server, lambda update: update.replace(NAMES[3] + ".", 60, "A", "192.0.2.77")
+        )
         reading = await provider.read(ZONE, names, scan=True)
         assert reading.rrsets[RRsetKey(NAMES[3], "A")].values == ("192.0.2.77",)

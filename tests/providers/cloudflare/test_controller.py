@@ -10,7 +10,7 @@ from dnslb.decide.events_and_actions import WriteEnded, ZonesPossiblyChanged
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.errors import ProviderConflict
 from dnslb.model.dns.records import Failure, WriteOutcome
-from tests.conformance.convergence import A, B, C, ControllerWithProvider
+from tests.conformance.convergence import IP_B, IP_C, A, ControllerWithProvider
 from tests.conformance.provider import WWW, ZONE
 from tests.decide.controller_sim import balancer, endpoint
 from tests.doubles.hosted.cloudflare import Cloudflare
@@ -18,7 +18,7 @@ from tests.providers.cloudflare.harness import CloudflareHarness, backend
 
 __all__ = ["backend"]
 IPV6, FOREIGN_IP = "2001:db8::2", "203.0.113.9"
-FIELDS = ("ttl", "proxied", "comment", "tags", "settings")
+PRESERVED_FIELDS = ("ttl", "proxied", "comment", "tags", "settings")
 
 
 @pytest.fixture
@@ -29,7 +29,7 @@ def api(backend: CloudflareHarness) -> Cloudflare:
     return backend.api
 
 
-async def start(
+async def start_controller(
     backend: CloudflareHarness, *addresses: str, **policy: Any
 ) -> ControllerWithProvider:
     harness = await ControllerWithProvider(
@@ -39,7 +39,7 @@ async def start(
     return harness
 
 
-async def restart(
+async def restart_controller(
     backend: CloudflareHarness, harness: ControllerWithProvider
 ) -> ControllerWithProvider:
     """Start a new controller and provider on the stored state, with all endpoints up."""
@@ -54,52 +54,57 @@ async def restart(
 
 
 @pytest.mark.parametrize(
-    ("proxied", "failed_addresses"), [(True, (A, IPV6)), (False, (A, IPV6)), (False, (A, B, IPV6))]
+    ("proxied", "failed_addresses"),
+    [(True, (A, IPV6)), (False, (A, IPV6)), (False, (A, IP_B, IPV6))],
 )
 async def test_attributes_survive_a_withdrawal_and_a_restart(
     backend: CloudflareHarness, api: Cloudflare, proxied: bool, failed_addresses: tuple[str, ...]
 ) -> None:
-    api.add(f"shop.{ZONE}", C, proxied=True)
+    api.add(f"shop.{ZONE}", IP_C, proxied=True)
     api.add(WWW, A, proxied=proxied, comment="first", settings={"ipv4_only": True})
-    api.add(WWW, B, proxied=proxied, tags=["site:b"])
+    api.add(WWW, IP_B, proxied=proxied, tags=["site:b"])
     api.add(WWW, IPV6, proxied=proxied, comment="six")
     policy = {} if proxied else {"when_all_down": "none"}
-    harness = await start(backend, A, B, IPV6, keeps_ttl=True, **policy)
+    harness = await start_controller(backend, A, IP_B, IPV6, keeps_ttl=True, **policy)
     api.edit(WWW, A, comment="edited since the last read")
-    records_before = api.fields_at(WWW, *FIELDS)
+    records_before = api.fields_at(WWW, *PRESERVED_FIELDS)
     for address in failed_addresses:
         await harness.vote(address, "down")
     assert api.fields_at(WWW).keys() == records_before.keys() - failed_addresses
-    await restart(backend, harness)
-    assert api.fields_at(WWW, *FIELDS) == records_before
+    await restart_controller(backend, harness)
+    assert api.fields_at(WWW, *PRESERVED_FIELDS) == records_before
 
 
 async def test_standby_and_primary_each_get_their_own_attributes_back(
     backend: CloudflareHarness, api: Cloudflare
 ) -> None:
     api.add(WWW, A, comment="primary")
-    harness = await start(backend, A, keeps_ttl=True, when_all_down="fallback", fallback=(B,))
+    harness = await start_controller(
+        backend, A, keeps_ttl=True, when_all_down="fallback", fallback=(IP_B,)
+    )
     await harness.vote(A, "down")
-    api.edit(WWW, B, comment="standby", tags=["spare"], settings={"ipv6_only": True})
-    await restart(backend, harness)
-    assert api.fields_at(WWW, *FIELDS) == {A: (1, False, "primary", [], {"ipv6_only": False})}
+    api.edit(WWW, IP_B, comment="standby", tags=["spare"], settings={"ipv6_only": True})
+    await restart_controller(backend, harness)
+    assert api.fields_at(WWW, *PRESERVED_FIELDS) == {
+        A: (1, False, "primary", [], {"ipv6_only": False})
+    }
 
 
-@pytest.mark.parametrize("replacement", [(), (FOREIGN_IP,)], ids=["deleted", "replaced"])
+@pytest.mark.parametrize("replacement_ips", [(), (FOREIGN_IP,)], ids=["deleted", "replaced"])
 async def test_proxied_name_is_restored_proxied_after_an_external_edit(
-    backend: CloudflareHarness, api: Cloudflare, replacement: tuple[str, ...]
+    backend: CloudflareHarness, api: Cloudflare, replacement_ips: tuple[str, ...]
 ) -> None:
     api.add(WWW, A, proxied=True)
-    api.add(WWW, B, proxied=True)
-    harness = await start(backend, A, B)
-    api.put(WWW, "A", 60, replacement)
-    await restart(backend, harness)
-    assert api.fields_at(WWW, "proxied") == {A: (True,), B: (True,)}
-    assert "origin" not in api.responses(WWW)
+    api.add(WWW, IP_B, proxied=True)
+    harness = await start_controller(backend, A, IP_B)
+    api.put(WWW, "A", 60, replacement_ips)
+    await restart_controller(backend, harness)
+    assert api.fields_at(WWW, "proxied") == {A: (True,), IP_B: (True,)}
+    assert "origin" not in api.served_outcomes(WWW)
 
 
 @pytest.mark.parametrize(
-    ("record_proxied", "config_proxied", "expected"),
+    ("record_proxied", "config_proxied", "expected_proxied"),
     [(None, True, True), (None, False, False), (False, True, False), (True, False, True)],
 )
 async def test_proxied_key_applies_only_to_a_name_without_records(
@@ -107,27 +112,27 @@ async def test_proxied_key_applies_only_to_a_name_without_records(
     api: Cloudflare,
     record_proxied: bool | None,
     config_proxied: bool,
-    expected: bool,
+    expected_proxied: bool,
 ) -> None:
-    api.add(f"shop.{ZONE}", C, proxied=True)
+    api.add(f"shop.{ZONE}", IP_C, proxied=True)
     if record_proxied is not None:
         api.add(WWW, A, proxied=record_proxied)
-    harness = await start(backend, A, IPV6, proxied=config_proxied)
+    harness = await start_controller(backend, A, IPV6, proxied=config_proxied)
     await harness.wait(5)
-    assert api.fields_at(WWW, "proxied") == {A: (expected,), IPV6: (expected,)}
-    await harness.assert_no_more_writes(writes=len(harness.write_times))
+    assert api.fields_at(WWW, "proxied") == {A: (expected_proxied,), IPV6: (expected_proxied,)}
+    await harness.assert_no_more_writes(write_count=len(harness.write_times))
 
 
 async def test_proxy_that_the_operator_turns_off_stays_off(
     backend: CloudflareHarness, api: Cloudflare
 ) -> None:
     api.add(WWW, A, proxied=True)
-    harness = await start(backend, A)
+    harness = await start_controller(backend, A)
     api.edit(WWW, A, proxied=False)
     await harness.feed(ZonesPossiblyChanged((ZONE,)))
     await harness.wait(5)
     api.put(WWW, "A", 0, ())
-    await restart(backend, harness)
+    await restart_controller(backend, harness)
     assert api.fields_at(WWW, "ttl", "proxied") == {A: (60, False)}
 
 
@@ -135,21 +140,23 @@ async def test_failover_does_not_undo_turning_the_proxy_off_since_the_last_read(
     backend: CloudflareHarness, api: Cloudflare
 ) -> None:
     api.add(WWW, A, proxied=True)
-    harness = await start(backend, A, keeps_ttl=True, when_all_down="fallback", fallback=(B,))
+    harness = await start_controller(
+        backend, A, keeps_ttl=True, when_all_down="fallback", fallback=(IP_B,)
+    )
     api.edit(WWW, A, proxied=False)
     await harness.vote(A, "down")
-    assert api.fields_at(WWW, "proxied") == {B: (False,)}
+    assert api.fields_at(WWW, "proxied") == {IP_B: (False,)}
 
 
 async def test_proxied_name_ignores_the_configured_ttl_and_is_verified_through_the_api(
     backend: CloudflareHarness, api: Cloudflare
 ) -> None:
     api.add(WWW, A, proxied=True)
-    api.add(WWW, B, proxied=True)
-    harness = await start(backend, A, B, ttl=3600)
+    api.add(WWW, IP_B, proxied=True)
+    harness = await start_controller(backend, A, IP_B, ttl=3600)
     assert api.writes == []
     await harness.vote(A, "down")
-    await harness.assert_no_more_writes(writes=1)
+    await harness.assert_no_more_writes(write_count=1)
     status = harness.sim.status
     assert [(change.state, change.cached_until_wall) for change in status.changes] == [
         ("published", None)
@@ -161,11 +168,11 @@ async def test_proxy_turned_on_since_the_last_read_is_noticed_by_the_write(
     backend: CloudflareHarness, api: Cloudflare
 ) -> None:
     api.add(WWW, A)
-    api.add(WWW, B)
-    harness = await start(backend, A, B, keeps_ttl=True)
+    api.add(WWW, IP_B)
+    harness = await start_controller(backend, A, IP_B, keeps_ttl=True)
     api.edit(WWW, A, proxied=True)
     await harness.vote(A, "down")
-    assert api.fields_at(WWW, "proxied") == {B: (True,)}
+    assert api.fields_at(WWW, "proxied") == {IP_B: (True,)}
     assert harness.sim.status.zones[ZONE].proxied_lbs == {WWW}
     assert [record.proxied for record in harness.sim.state.checkpoint.owned.values()] == [True]
 
@@ -175,23 +182,23 @@ async def test_ttl_applies_to_a_proxied_name_in_a_paused_zone(
 ) -> None:
     api.zones[0]["paused"] = True
     api.add(WWW, A, proxied=True)
-    api.add(WWW, B, proxied=True)
-    harness = await start(backend, A, B, ttl=60)
+    api.add(WWW, IP_B, proxied=True)
+    harness = await start_controller(backend, A, IP_B, ttl=60)
     await harness.vote(A, "down")
     status = harness.sim.status
     assert status.zones[ZONE].proxied_lbs == frozenset()
     assert [(change.state, change.ttl_before) for change in status.changes] == [("applied", 300)]
     await harness.vote(A, "up")
-    await harness.assert_no_more_writes(writes=2)
-    assert api.fields_at(WWW, "proxied") == {A: (True,), B: (True,)}
+    await harness.assert_no_more_writes(write_count=2)
+    assert api.fields_at(WWW, "proxied") == {A: (True,), IP_B: (True,)}
 
 
 async def test_drain_notices_that_the_zone_was_paused_since_the_last_read(
     backend: CloudflareHarness, api: Cloudflare
 ) -> None:
     api.add(WWW, A, proxied=True)
-    api.add(WWW, B, proxied=True)
-    harness = await start(backend, A, B)
+    api.add(WWW, IP_B, proxied=True)
+    harness = await start_controller(backend, A, IP_B)
     api.zones[0]["paused"] = True
     assert harness.sim.command("drain", A).ok
     plan = harness.sim.queued_plans[0]
@@ -199,7 +206,7 @@ async def test_drain_notices_that_the_zone_was_paused_since_the_last_read(
         await harness.run_pending_io()
     await harness.feed(WriteEnded(WriteOutcome(plan, Failure("conflict", "was paused"))))
     await harness.wait(2)
-    assert list(api.fields_at(WWW)) == [B]
+    assert list(api.fields_at(WWW)) == [IP_B]
     assert harness.sim.status.zones[ZONE].proxied_lbs == frozenset()
 
 
@@ -219,7 +226,10 @@ async def test_cname_at_the_apex_fails_over_only_if_it_is_proxied(
     if record_proxied is not None:
         api.add(ZONE, "one.example", type="CNAME", proxied=record_proxied)
     records_before = api.fields_at(ZONE, "proxied")
-    targets = (endpoint(f"tcp://{A}:80", "one.example."), endpoint(f"tcp://{B}:80", "two.example."))
+    targets = (
+        endpoint(f"tcp://{A}:80", "one.example."),
+        endpoint(f"tcp://{IP_B}:80", "two.example."),
+    )
     lb = balancer(ZONE, *targets, record="CNAME", proxied=config_proxied)
     harness = await ControllerWithProvider(backend.provider, lb).start()
     await harness.vote(A, "down")

@@ -63,11 +63,11 @@ def test_match_parameter_decides_how_filters_combine(client: Any) -> None:
 def test_patch_keeps_omitted_fields_and_put_resets_them(
     api: RateLimitedCloudflare, client: Any
 ) -> None:
-    fields = {"zone_id": ZONE_ID, "name": WWW, "type": "A", "ttl": 60, "content": IP_3}
+    record_fields = {"zone_id": ZONE_ID, "name": WWW, "type": "A", "ttl": 60, "content": IP_3}
     record_id = next(iter(api.records))
-    patch_result = client.dns.records.edit(record_id, **fields)
+    patch_result = client.dns.records.edit(record_id, **record_fields)
     assert (patch_result.proxied, patch_result.ttl, patch_result.comment) == (True, 1, "first")
-    put_result = client.dns.records.update(record_id, **fields)
+    put_result = client.dns.records.update(record_id, **record_fields)
     assert (put_result.proxied, put_result.ttl, put_result.comment, put_result.tags) == (
         False,
         60,
@@ -86,11 +86,11 @@ def test_batch_deletes_first_and_reaches_name_servers_in_steps(
         deletes=[{"id": first_id}, {"id": second_id}],
     )
     assert [(record.name, record.id == first_id) for record in result.posts] == [(WWW, False)]
-    assert api.responses(WWW) == {"proxy", "nothing", "origin"}
+    assert api.served_outcomes(WWW) == {"proxy", "nothing", "origin"}
 
 
 @pytest.mark.parametrize(
-    ("operations", "code"),
+    ("operations", "error_code"),
     [
         ({"patches": [{"id": "f" * 32, "ttl": 60}]}, 81044),
         ({"posts": [{"name": WWW, "type": "A", "content": IP_2}]}, 81058),
@@ -101,14 +101,18 @@ def test_batch_deletes_first_and_reaches_name_servers_in_steps(
     ],
 )
 def test_failed_batch_changes_nothing(
-    api: RateLimitedCloudflare, client: Any, sdk: Any, operations: dict[str, object], code: int
+    api: RateLimitedCloudflare,
+    client: Any,
+    sdk: Any,
+    operations: dict[str, object],
+    error_code: int,
 ) -> None:
     records_before = dict(api.records)
     with pytest.raises(sdk.APIStatusError) as exc_info:
         client.dns.records.batch(
             zone_id=ZONE_ID, deletes=[{"id": next(iter(records_before))}], **operations
         )
-    assert [api_error.code for api_error in exc_info.value.errors] == [code]
+    assert [api_error.code for api_error in exc_info.value.errors] == [error_code]
     assert (api.records, api.snapshots) == (records_before, [])
 
 

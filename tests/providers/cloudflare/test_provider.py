@@ -15,12 +15,12 @@ from tests.conformance.provider import API, NEW_NAME, TOKEN, WWW, ZONE, apply_pl
 from tests.doubles.hosted.api import SECRET, Fault, Reply
 from tests.doubles.hosted.cloudflare import THROTTLED_REPLY, ZONE_ID, Cloudflare, error
 from tests.providers.cloudflare.harness import CloudflareHarness, backend
-from tests.providers.octodns.hosted_harness import MARKER
+from tests.providers.octodns.hosted_harness import MARKER_NAME
 
 __all__ = ["backend"]
 IP_1, IP_2, IP_3, IPV6 = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::2"
-NEXT_TERM = TOKEN._replace(term=2)
-KEY = RRsetKey(WWW, "A")
+NEXT_TERM_TOKEN = TOKEN._replace(term=2)
+WWW_A_KEY = RRsetKey(WWW, "A")
 
 
 @pytest.fixture
@@ -31,7 +31,7 @@ def api(backend: CloudflareHarness) -> Cloudflare:
     return backend.api
 
 
-async def change(backend: CloudflareHarness, new_rrset: RRset, **fields: Any) -> None:
+async def apply_change(backend: CloudflareHarness, new_rrset: RRset, **fields: Any) -> None:
     old_rrset = (await backend.read()).rrsets.get(new_rrset.key)
     rrset_change = replace(
         Change(new_rrset.key, old_rrset, new_rrset, "a test", "health"), **fields
@@ -42,22 +42,22 @@ async def change(backend: CloudflareHarness, new_rrset: RRset, **fields: Any) ->
 # --------------------------------------------------------------------------------------- calls
 
 
-@pytest.mark.parametrize(("filler_count", "count"), [(0, 1), (2000, 1), (2000, 50)])
+@pytest.mark.parametrize(("filler_count", "name_count"), [(0, 1), (2000, 1), (2000, 50)])
 async def test_failover_takes_three_calls(
-    backend: CloudflareHarness, api: Cloudflare, filler_count: int, count: int
+    backend: CloudflareHarness, api: Cloudflare, filler_count: int, name_count: int
 ) -> None:
-    names = frozenset(f"www{i}.{ZONE}" for i in range(count))
+    names = frozenset(f"www{i}.{ZONE}" for i in range(name_count))
     for name in names:
         api.add(name, IP_1, proxied=True)
         api.add(name, IP_2, proxied=True)
     for i in range(filler_count):
         api.add(f"host{i}.{ZONE}", IP_1)
-    await backend.fence.take(ZONE, NEXT_TERM)
+    await backend.fence.take(ZONE, NEXT_TERM_TOKEN)
     api.calls.clear()
     reading = await backend.provider.read(ZONE, names)
     assert len(api.calls) == reading.calls == 1
     desired_rrsets = {RRsetKey(name, "A"): rrset(name, IP_2, ttl=300) for name in names}
-    await apply_plan(backend.provider, plan_for(reading, desired_rrsets), NEXT_TERM)
+    await apply_plan(backend.provider, plan_for(reading, desired_rrsets), NEXT_TERM_TOKEN)
     assert [call.method for call in api.calls[1:]] == ["GET", "POST", "GET"]
     assert all(list(api.fields_at(name)) == [IP_2] for name in names)
 
@@ -116,19 +116,21 @@ async def test_proxied_name_is_proxied_at_every_step_of_every_change(
         (IP_2, IP_3, IPV6),
         (*old_addresses, IP_3),
     ]:
-        api.records = {id_: record for id_, record in api.records.items() if record["name"] != WWW}
+        api.records = {
+            record_id: record for record_id, record in api.records.items() if record["name"] != WWW
+        }
         for address in old_addresses:
             api.add(WWW, address, proxied=address == old_addresses[0] or not is_partly_proxied)
         await backend.publish(WWW, *new_addresses, ttl=300)
         assert set(api.fields_at(WWW)) == set(new_addresses)
-    assert api.responses(WWW) == {"proxy"}
+    assert api.served_outcomes(WWW) == {"proxy"}
 
 
 async def test_name_always_has_an_address_while_it_moves_to_ipv6(
     backend: CloudflareHarness, api: Cloudflare
 ) -> None:
     await backend.publish(API, IPV6)
-    assert (list(api.fields_at(API)), api.responses(API)) == ([IPV6], {"origin"})
+    assert (list(api.fields_at(API)), api.served_outcomes(API)) == ([IPV6], {"origin"})
 
 
 @pytest.mark.parametrize("proxied", [True, False])
@@ -138,11 +140,11 @@ async def test_remaining_record_deleted_between_read_and_write_stops_the_withdra
     api.add(WWW, IP_1, proxied=proxied)
     api.add(WWW, IP_2, proxied=proxied)
     remaining_id = list(api.records)[-1]
-    await backend.fence.take(ZONE, NEXT_TERM)
+    await backend.fence.take(ZONE, NEXT_TERM_TOKEN)
     api.before_write = lambda: api.records.pop(remaining_id)
-    plan = plan_for(await backend.read(), {KEY: rrset(WWW, IP_2, ttl=300)})
+    plan = plan_for(await backend.read(), {WWW_A_KEY: rrset(WWW, IP_2, ttl=300)})
     with pytest.raises(ProviderConflict):
-        await apply_plan(backend.provider, plan, NEXT_TERM)
+        await apply_plan(backend.provider, plan, NEXT_TERM_TOKEN)
     assert api.fields_at(WWW, "proxied") == {IP_1: (proxied,)}
 
 
@@ -152,7 +154,7 @@ async def test_proxy_moves_to_a_record_of_the_edited_type(
     api.add(WWW, IPV6)
     api.add(WWW, IP_1, proxied=True)
     api.add(WWW, IP_2)
-    await change(backend, rrset(WWW, IP_2, ttl=300))
+    await apply_change(backend, rrset(WWW, IP_2, ttl=300))
     assert api.fields_at(WWW, "proxied") == {IPV6: (False,), IP_2: (True,)}
 
 
@@ -179,7 +181,7 @@ async def test_new_name_gets_the_proxy_setting_of_the_plan(
     backend: CloudflareHarness, api: Cloudflare, proxied: bool
 ) -> None:
     api.add(f"shop.{ZONE}", IP_1, proxied=True)
-    await change(backend, rrset(WWW, IP_1), proxied=proxied)
+    await apply_change(backend, rrset(WWW, IP_1), proxied=proxied)
     assert api.fields_at(WWW, "proxied") == {IP_1: (proxied,)}
 
 
@@ -188,16 +190,16 @@ async def test_name_with_unknown_proxy_setting_is_not_created_in_a_zone_that_use
     backend: CloudflareHarness, api: Cloudflare, evidence: str
 ) -> None:
     api.add(NEW_NAME, IP_1, proxied=True)
-    await backend.fence.take(ZONE, NEXT_TERM)
+    await backend.fence.take(ZONE, NEXT_TERM_TOKEN)
     if evidence == "another name":
         backend.write_marker(TOKEN)
     else:
         api.put(NEW_NAME, "A", 0, ())
     backend.restart()
-    await backend.fence.take(ZONE, NEXT_TERM._replace(term=3))
-    plan = plan_for(await backend.read(), {KEY: rrset(WWW, IP_1)})
+    await backend.fence.take(ZONE, NEXT_TERM_TOKEN._replace(term=3))
+    plan = plan_for(await backend.read(), {WWW_A_KEY: rrset(WWW, IP_1)})
     with pytest.raises(ProviderRefusal, match="set proxied = true or proxied = false"):
-        await apply_plan(backend.provider, plan, NEXT_TERM._replace(term=3))
+        await apply_plan(backend.provider, plan, NEXT_TERM_TOKEN._replace(term=3))
     assert api.fields_at(WWW) == {}
 
 
@@ -206,7 +208,7 @@ async def test_cname_is_switched_in_place_and_stays_proxied(
 ) -> None:
     api.add(NEW_NAME, TARGET_A.rstrip("."), type="CNAME", proxied=True, comment="cdn")
     records_before = api.fields_at(NEW_NAME, "id", "proxied", "comment")
-    await change(backend, cname(TARGET_B, ttl=300))
+    await apply_change(backend, cname(TARGET_B, ttl=300))
     assert api.fields_at(NEW_NAME, "id", "proxied", "comment") == {
         TARGET_B[:-1]: records_before[TARGET_A[:-1]]
     }
@@ -249,11 +251,11 @@ async def test_read_only_record_blocks_only_its_name(
 async def test_write_of_a_former_leader_fails_as_a_whole(
     backend: CloudflareHarness, api: Cloudflare
 ) -> None:
-    await backend.fence.take(ZONE, NEXT_TERM)
-    plan = plan_for(await backend.read(), {KEY: rrset(WWW, IP_1)})
-    api.before_write = lambda: backend.write_marker(NEXT_TERM._replace(term=3))
+    await backend.fence.take(ZONE, NEXT_TERM_TOKEN)
+    plan = plan_for(await backend.read(), {WWW_A_KEY: rrset(WWW, IP_1)})
+    api.before_write = lambda: backend.write_marker(NEXT_TERM_TOKEN._replace(term=3))
     with pytest.raises(ProviderConflict):
-        await apply_plan(backend.provider, plan, NEXT_TERM)
+        await apply_plan(backend.provider, plan, NEXT_TERM_TOKEN)
     assert api.fields_at(WWW) == {}
     assert not backend.provider.capabilities.fenced
 
@@ -261,9 +263,9 @@ async def test_write_of_a_former_leader_fails_as_a_whole(
 async def test_takeover_replaces_the_marker_and_updates_never_rewrite_its_text(
     backend: CloudflareHarness, api: Cloudflare
 ) -> None:
-    (old_marker_id,) = api.fields_at(MARKER, "id").values()
-    await backend.fence.take(ZONE, NEXT_TERM)
-    assert old_marker_id not in api.fields_at(MARKER, "id").values()
+    (old_marker_id,) = api.fields_at(MARKER_NAME, "id").values()
+    await backend.fence.take(ZONE, NEXT_TERM_TOKEN)
+    assert old_marker_id not in api.fields_at(MARKER_NAME, "id").values()
     assert "content" not in json.loads(api.writes[-1].body)["patches"][0]
 
 
@@ -317,11 +319,11 @@ async def test_internationalized_names_are_found_in_their_unicode_form(
     assert list((await backend.provider.read(zone, frozenset({name}))).rrsets) == [(name, "A")]
 
 
-@pytest.mark.parametrize("code", [6003, 9106, 10001])
+@pytest.mark.parametrize("error_code", [6003, 9106, 10001])
 async def test_token_that_is_rejected_with_status_400_is_not_taken_for_authorized(
-    backend: CloudflareHarness, api: Cloudflare, code: int
+    backend: CloudflareHarness, api: Cloudflare, error_code: int
 ) -> None:
-    api.faults.append(Fault("POST", "", error(400, code, "Unable to authenticate request")))
+    api.faults.append(Fault("POST", "", error(400, error_code, "Unable to authenticate request")))
     with pytest.raises(ProviderRefusal, match="cloudflare-token"):
         await backend.provider.rehearse(ZONE, [WWW])
 
@@ -330,7 +332,7 @@ async def test_rejected_token_is_not_taken_for_a_rejected_condition(
     backend: CloudflareHarness, api: Cloudflare
 ) -> None:
     api.before_write = lambda: setattr(api, "is_read_only", True)
-    await backend.fence.take(ZONE, NEXT_TERM)
+    await backend.fence.take(ZONE, NEXT_TERM_TOKEN)
     assert backend.provider.hosted.unconditional_zones.value == set()
 
 
@@ -355,7 +357,7 @@ async def test_only_one_active_primary_zone_of_a_name_is_usable(
         await backend.read()
     api.zones = [{"id": ZONE_ID, "name": ZONE, "status": "pending"}]
     backend.restart()
-    assert "has the status 'pending'" in (await backend.read()).blockers[KEY].cause
+    assert "has the status 'pending'" in (await backend.read()).blockers[WWW_A_KEY].cause
     api.zones[0]["type"] = "secondary"
     backend.restart()
     with pytest.raises(ProviderRefusal, match="is a secondary zone"):
@@ -395,13 +397,13 @@ async def test_failure_of_the_second_batch_has_an_unknown_outcome(
 
 
 async def test_token_is_in_no_dump_or_error(backend: CloudflareHarness, api: Cloudflare) -> None:
-    lines: list[str] = []
-    backend.restart(dump=lines.append)
+    dump_lines: list[str] = []
+    backend.restart(dump=dump_lines.append)
     api.faults.append(Fault("GET", "", Reply(400, {"errors": [{"code": 1, "message": SECRET}]})))
     with pytest.raises(ProviderRefusal) as exc_info:
         await backend.read()
-    assert len(lines) == 2
-    assert SECRET not in f"{exc_info.value} {lines}"
+    assert len(dump_lines) == 2
+    assert SECRET not in f"{exc_info.value} {dump_lines}"
 
 
 async def test_stale_zone_id_affects_only_its_own_zone(
@@ -427,12 +429,14 @@ async def test_zone_with_a_new_id_is_found_after_one_denied_request(
     assert (await backend.read()).marker == TOKEN
 
 
-@pytest.mark.parametrize(("status", "expected"), [("active", f"sub.{ZONE}"), ("pending", ZONE)])
+@pytest.mark.parametrize(
+    ("status", "expected_zone"), [("active", f"sub.{ZONE}"), ("pending", ZONE)]
+)
 async def test_subzone_is_chosen_only_if_it_is_active(
-    backend: CloudflareHarness, api: Cloudflare, status: str, expected: str
+    backend: CloudflareHarness, api: Cloudflare, status: str, expected_zone: str
 ) -> None:
     api.zones[1]["status"] = status
-    assert await backend.provider.find_zone(f"www.sub.{ZONE}") == expected
+    assert await backend.provider.find_zone(f"www.sub.{ZONE}") == expected_zone
 
 
 async def test_missing_record_is_a_conflict_and_not_a_wrong_url(
@@ -441,7 +445,7 @@ async def test_missing_record_is_a_conflict_and_not_a_wrong_url(
     api.put(WWW, "A", 60, (IP_1, IP_2))
     api.before_write = lambda: api.put(WWW, "A", 60, (IP_3,))
     with pytest.raises(ProviderConflict) as exc_info:
-        await change(backend, rrset(WWW, IP_1))
+        await apply_change(backend, rrset(WWW, IP_1))
     assert "cloudflare-url" not in f"{exc_info.value} {exc_info.value.__cause__}"
 
 
@@ -461,5 +465,5 @@ async def test_address_is_restored_proxied_and_without_tags_if_they_are_refused(
     api.add(WWW, IP_1, proxied=True)
     api.tags_max = 0
     saved_attributes = ((IP_2, json.dumps({"comment": "second", "tags": ["site:b"]})),)
-    await change(backend, rrset(WWW, IP_1, IP_2, ttl=300), attributes=saved_attributes)
+    await apply_change(backend, rrset(WWW, IP_1, IP_2, ttl=300), attributes=saved_attributes)
     assert api.fields_at(WWW, "proxied", "comment", "tags")[IP_2] == (True, "second", [])

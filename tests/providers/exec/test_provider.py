@@ -28,9 +28,18 @@ from dnslb.providers.exec import command as command_module, provider as provider
 from dnslb.providers.exec.command import DnsCommand
 from dnslb.providers.exec.provider import ExecProvider
 from tests.config.loading import MINIMAL_ARGV, Loader
-from tests.conformance.provider import API, NAMES, NEW_NAME, TOKEN, WWW, ZONE, rrset, write
+from tests.conformance.provider import (
+    API,
+    MANAGED_NAMES,
+    NEW_NAME,
+    TOKEN,
+    WWW,
+    ZONE,
+    rrset,
+    write_rrsets,
+)
 
-HOSTS = Path(__file__).parents[3] / "docs/deploy/exec/hosts"
+HOSTS_SCRIPT = Path(__file__).parents[3] / "docs/deploy/exec/hosts"
 SETTINGS = 'provider = "exec"\nowner-id = "x"\nexec-command = "x"\nexec-zones = ["example.org"]\n'
 ONLY_WWW = frozenset({WWW})
 
@@ -39,9 +48,9 @@ def shell_command(script: str) -> str:
     return shlex.join(["sh", "-c", script, "script"])
 
 
-def script_provider(script: str, *, ownership: bool = False) -> ExecProvider:
+def script_provider(script: str, *, uses_marker: bool = False) -> ExecProvider:
     return ExecProvider(
-        DnsCommand(shell_command(script)), [ZONE], TOKEN.owner_id, ownership=ownership
+        DnsCommand(shell_command(script)), [ZONE], TOKEN.owner_id, ownership=uses_marker
     )
 
 
@@ -49,8 +58,12 @@ def provider_printing(text: str) -> ExecProvider:
     return script_provider(f"printf %s {shlex.quote(text)}")
 
 
-def hosts(file: Path, *, ownership: bool = False, preamble: str = "") -> ExecProvider:
-    return script_provider(f'{preamble}\nexec {HOSTS} {file} "$@"', ownership=ownership)
+def hosts_provider(
+    hosts_file: Path, *, uses_marker: bool = False, preamble: str = ""
+) -> ExecProvider:
+    return script_provider(
+        f'{preamble}\nexec {HOSTS_SCRIPT} {hosts_file} "$@"', uses_marker=uses_marker
+    )
 
 
 # ------------------------------------------------------------------------------------------- get
@@ -136,7 +149,9 @@ async def test_wildcard_that_a_new_name_would_mask_is_reported() -> None:
 async def test_many_names_are_read_in_several_calls(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(provider_module, "NAMES_PER_CALL_MAX", 2)
     script = 'shift 2; [ $# -le 2 ] || exit 1; for name; do echo "$name 60 A 192.0.2.1"; done'
-    assert {key.name for key in (await script_provider(script).read(ZONE, NAMES)).rrsets} == NAMES
+    assert {
+        key.name for key in (await script_provider(script).read(ZONE, MANAGED_NAMES)).rrsets
+    } == MANAGED_NAMES
 
 
 # ------------------------------------------------------------------------------------------- set
@@ -144,9 +159,9 @@ async def test_many_names_are_read_in_several_calls(monkeypatch: pytest.MonkeyPa
 
 async def test_arguments_are_exact_and_deletions_come_last(tmp_path: Path) -> None:
     (tmp_path / "hosts").write_text(f"192.0.2.1 {WWW}\n")
-    provider = hosts(tmp_path / "hosts", preamble=f'IFS=,; echo "$*" >>{tmp_path}/calls')
+    provider = hosts_provider(tmp_path / "hosts", preamble=f'IFS=,; echo "$*" >>{tmp_path}/calls')
     new_rrset = rrset(WWW, "2001:db8::1", "2001:db8::2", ttl=5)
-    await write(provider, {RRsetKey(WWW, "A"): None, new_rrset.key: new_rrset}, ONLY_WWW)
+    await write_rrsets(provider, {RRsetKey(WWW, "A"): None, new_rrset.key: new_rrset}, ONLY_WWW)
     assert list(dict.fromkeys((tmp_path / "calls").read_text().splitlines())) == [
         f"get,{ZONE},*.{ZONE},{WWW}",
         f"set,{ZONE},{WWW},AAAA,5,2001:db8::1,2001:db8::2",
@@ -155,9 +170,11 @@ async def test_arguments_are_exact_and_deletions_come_last(tmp_path: Path) -> No
 
 
 async def test_rejected_name_keeps_its_records_and_other_names_are_written(tmp_path: Path) -> None:
-    file = tmp_path / "hosts"
-    file.write_text(f"192.0.2.1 {WWW}\n")
-    provider = hosts(file, preamble='[ "$1 $4" != "set AAAA" ] || { echo no IPv6 >&2; exit 1; }')
+    hosts_file = tmp_path / "hosts"
+    hosts_file.write_text(f"192.0.2.1 {WWW}\n")
+    provider = hosts_provider(
+        hosts_file, preamble='[ "$1 $4" != "set AAAA" ] || { echo no IPv6 >&2; exit 1; }'
+    )
     ipv6_rrset, other_rrset = rrset(WWW, "2001:db8::1"), rrset(NEW_NAME, "192.0.2.30")
     desired_rrsets = {
         RRsetKey(WWW, "A"): None,
@@ -165,8 +182,8 @@ async def test_rejected_name_keeps_its_records_and_other_names_are_written(tmp_p
         other_rrset.key: other_rrset,
     }
     with pytest.raises(OutcomeUnknown, match=f"'set {ZONE} {WWW} AAAA' exited with 1: no IPv6"):
-        await write(provider, desired_rrsets, NAMES)
-    assert file.read_text() == f"192.0.2.1 {WWW}\n192.0.2.30 {NEW_NAME} # 60\n"
+        await write_rrsets(provider, desired_rrsets, MANAGED_NAMES)
+    assert hosts_file.read_text() == f"192.0.2.1 {WWW}\n192.0.2.30 {NEW_NAME} # 60\n"
 
 
 @pytest.mark.parametrize(
@@ -187,14 +204,18 @@ async def test_failed_set_is_quoted(tmp_path: Path, script: str, message: str) -
         for record_set in (rrset(NEW_NAME, "192.0.2.30"), rrset(WWW, "192.0.2.1"))
     }
     with pytest.raises(OutcomeUnknown, match=f"'set {ZONE} {WWW} A' {message}"):
-        await write(hosts(tmp_path / "hosts", preamble=preamble), desired_rrsets, NAMES)
+        await write_rrsets(
+            hosts_provider(tmp_path / "hosts", preamble=preamble), desired_rrsets, MANAGED_NAMES
+        )
 
 
 async def test_value_of_another_writer_in_the_read_back_is_a_conflict(tmp_path: Path) -> None:
-    provider = hosts(tmp_path / "hosts", preamble='[ "$1" = get ] || set -- "$@" 192.0.2.200')
+    provider = hosts_provider(
+        tmp_path / "hosts", preamble='[ "$1" = get ] || set -- "$@" 192.0.2.200'
+    )
     new_rrset = rrset(WWW, "192.0.2.1")
     with pytest.raises(ProviderConflict, match="another writer"):
-        await write(provider, {new_rrset.key: new_rrset}, NAMES)
+        await write_rrsets(provider, {new_rrset.key: new_rrset}, MANAGED_NAMES)
 
 
 def test_server_that_a_set_starts_keeps_its_output_after_dnslb_has_exited(tmp_path: Path) -> None:
@@ -202,14 +223,14 @@ def test_server_that_a_set_starts_keeps_its_output_after_dnslb_has_exited(tmp_pa
     os.mkfifo(start_fifo := tmp_path / "go")
     os.mkfifo(done_fifo := tmp_path / "done")
     flood_command = "head -c 1000000 /dev/zero"  # more than a pipe holds
-    server = (
+    server_script = (
         f"(read _ <{start_fifo}; {flood_command} && {flood_command} >&2; echo $? >{done_fifo}) &"
     )
-    code = """if True:
+    python_script = """if True:
         import sys, trio
         from dnslb.providers.exec.command import DnsCommand
         sys.exit(trio.run(DnsCommand(sys.argv[1]).run, ["set"]).code != 0)"""
-    subprocess.run([sys.executable, "-c", code, shell_command(server)], check=True)
+    subprocess.run([sys.executable, "-c", python_script, shell_command(server_script)], check=True)
     start_fifo.write_text("\n")
     assert done_fifo.read_text() == "0\n"
 
@@ -220,9 +241,9 @@ async def test_argument_that_looks_like_an_option_is_refused(tmp_path: Path) -> 
     assert not (tmp_path / "ran").exists()
 
 
-@pytest.mark.parametrize("code", [0, 1], ids=["dropped", "rejected"])
-async def test_marker_that_cannot_be_stored_names_the_setting(code: int) -> None:
-    fence = script_provider(f'[ "$1" = get ] || exit {code}', ownership=True).fence
+@pytest.mark.parametrize("exit_code", [0, 1], ids=["dropped", "rejected"])
+async def test_marker_that_cannot_be_stored_names_the_setting(exit_code: int) -> None:
+    fence = script_provider(f'[ "$1" = get ] || exit {exit_code}', uses_marker=True).fence
     assert fence is not None
     with pytest.raises(ProviderError, match='exec-ownership = "off"'):
         await fence.take(ZONE, TOKEN)
@@ -232,12 +253,12 @@ async def test_cancellation_kills_the_command_and_its_children(tmp_path: Path) -
     """The write gate cancels a write when the lease is lost."""
     os.mkfifo(fifo := tmp_path / "fifo")
     # The child holds the only other end, so the end of this stream shows that it is gone.
-    reader = os.open(fifo, os.O_RDONLY | os.O_NONBLOCK)
+    read_fd = os.open(fifo, os.O_RDONLY | os.O_NONBLOCK)
     command = DnsCommand(shell_command(f"(echo started >&3; sleep 600) 3>{fifo} & wait"))
-    async with trio.lowlevel.FdStream(reader) as stream:
+    async with trio.lowlevel.FdStream(read_fd) as stream:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(command.run, ["set"])
-            await trio.lowlevel.wait_readable(reader)
+            await trio.lowlevel.wait_readable(read_fd)
             assert await stream.receive_some() == b"started\n"
             nursery.cancel_scope.cancel()
         assert await stream.receive_some() == b""
@@ -275,8 +296,8 @@ async def test_only_named_variables_are_passed(monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setenv("NAMED", "yes")
     monkeypatch.setenv("OTHER", "no")
     result = await DnsCommand("env", ["NAMED"]).run([])
-    names = {line.partition(b"=")[0] for line in result.stdout.splitlines()}
-    assert names - {b"PATH", b"HOME", b"LANG", b"LC_ALL", b"TZ"} == {b"NAMED"}
+    variable_names = {line.partition(b"=")[0] for line in result.stdout.splitlines()}
+    assert variable_names - {b"PATH", b"HOME", b"LANG", b"LC_ALL", b"TZ"} == {b"NAMED"}
     monkeypatch.delenv("NAMED")
     with pytest.raises(ProviderRefusal, match="exec-environment lists NAMED"):
         await DnsCommand("env", ["NAMED"]).run([])
@@ -368,7 +389,9 @@ def test_check_names_why_the_command_cannot_be_run(
     assert f"exec-command: '{script}' cannot be run: {reason}" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize("command", ["sh -c x", str(HOSTS), str(HOSTS.with_name("lexicon"))])
+@pytest.mark.parametrize(
+    "command", ["sh -c x", str(HOSTS_SCRIPT), str(HOSTS_SCRIPT.with_name("lexicon"))]
+)
 def test_command_that_can_be_run_gets_no_warning(loader: Loader, command: str) -> None:
     warnings = loader.warnings(SETTINGS, [*MINIMAL_ARGV, "--exec-command", command])
     assert not [warning for warning in warnings if "cannot be run" in warning]
@@ -383,12 +406,12 @@ def test_empty_list_of_zones_is_an_error(loader: Loader) -> None:
 
 
 async def test_hosts_example_changes_only_its_own_lines(tmp_path: Path) -> None:
-    file = tmp_path / "hosts"
+    hosts_file = tmp_path / "hosts"
     other_lines = f"# {WWW} is ours\n198.51.100.1 nas nas.{ZONE}\n2001:db8::1 {WWW} # 30\n"
-    file.write_text(f"192.0.2.1 {WWW.upper()}\n{other_lines}")
+    hosts_file.write_text(f"192.0.2.1 {WWW.upper()}\n{other_lines}")
     new_rrset = rrset(WWW, "192.0.2.2", ttl=5)
-    await write(hosts(file), {new_rrset.key: new_rrset}, NAMES)
-    assert file.read_text() == f"{other_lines}192.0.2.2 {WWW} # 5\n"
+    await write_rrsets(hosts_provider(hosts_file), {new_rrset.key: new_rrset}, MANAGED_NAMES)
+    assert hosts_file.read_text() == f"{other_lines}192.0.2.2 {WWW} # 5\n"
     assert os.listdir(tmp_path) == ["hosts"]
 
 
@@ -396,30 +419,30 @@ async def test_hosts_example_changes_only_its_own_lines(tmp_path: Path) -> None:
 async def test_hosts_example_withdraws_an_address_from_a_line_of_the_operator(
     tmp_path: Path, line_suffix: str
 ) -> None:
-    file = tmp_path / "hosts"
-    file.write_bytes(f"192.0.2.1 {WWW}{line_suffix}\n".encode())
+    hosts_file = tmp_path / "hosts"
+    hosts_file.write_bytes(f"192.0.2.1 {WWW}{line_suffix}\n".encode())
     new_rrset = rrset(WWW, "192.0.2.2")
-    reading = await hosts(file).read(ZONE, NAMES)
+    reading = await hosts_provider(hosts_file).read(ZONE, MANAGED_NAMES)
     assert reading.rrsets == {new_rrset.key: rrset(WWW, "192.0.2.1", ttl=86400)}
-    await write(hosts(file), {new_rrset.key: new_rrset}, NAMES)
-    assert file.read_text() == f"192.0.2.2 {WWW} # 60\n"
+    await write_rrsets(hosts_provider(hosts_file), {new_rrset.key: new_rrset}, MANAGED_NAMES)
+    assert hosts_file.read_text() == f"192.0.2.2 {WWW} # 60\n"
 
 
 async def test_hosts_example_does_not_delete_a_line_that_has_other_names(tmp_path: Path) -> None:
     """Such a line may be added between dnslb's read and its write."""
-    (file := tmp_path / "hosts").write_text(line := f"192.0.2.1 {WWW} nas\n")
-    result = await DnsCommand(f"{HOSTS} {file}").run(["set", ZONE, WWW, "A", "0"])
-    assert (result.exit_code, file.read_text()) == (1, line)
+    (hosts_file := tmp_path / "hosts").write_text(line := f"192.0.2.1 {WWW} nas\n")
+    result = await DnsCommand(f"{HOSTS_SCRIPT} {hosts_file}").run(["set", ZONE, WWW, "A", "0"])
+    assert (result.exit_code, hosts_file.read_text()) == (1, line)
     assert b"must be alone on its line" in result.stderr
 
 
 async def test_hosts_example_reports_setup_errors_on_read(tmp_path: Path) -> None:
-    file = tmp_path / "hosts"
-    assert (await hosts(file).read(ZONE, NAMES)).rrsets == {}
+    hosts_file = tmp_path / "hosts"
+    assert (await hosts_provider(hosts_file).read(ZONE, MANAGED_NAMES)).rrsets == {}
     with pytest.raises(ProviderError, match='exec-ownership = "off"'):
-        await hosts(file, ownership=True).read(ZONE, NAMES)
+        await hosts_provider(hosts_file, uses_marker=True).read(ZONE, MANAGED_NAMES)
     with pytest.raises(ProviderError, match="does not exist"):
-        await hosts(tmp_path / "no" / "hosts").read(ZONE, NAMES)
-    file.write_text(f"192.0.2.1 nas {WWW}\n")
+        await hosts_provider(tmp_path / "no" / "hosts").read(ZONE, MANAGED_NAMES)
+    hosts_file.write_text(f"192.0.2.1 nas {WWW}\n")
     with pytest.raises(ProviderError, match="must be alone on its line"):
-        await hosts(file).read(ZONE, NAMES)
+        await hosts_provider(hosts_file).read(ZONE, MANAGED_NAMES)

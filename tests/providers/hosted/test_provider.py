@@ -24,10 +24,10 @@ from tests.conformance.provider import (
     ALIAS,
     ALIAS_TARGET,
     API,
+    INITIAL_RRSETS,
     INNER_ZONE,
-    NAMES,
+    MANAGED_NAMES,
     NEW_NAME,
-    RECORDS,
     TOKEN,
     WWW,
     ZONE,
@@ -35,11 +35,11 @@ from tests.conformance.provider import (
     apply_plan,
     plan_for,
     rrset,
-    write,
+    write_rrsets,
 )
 from tests.doubles.memory_hosted_api import MemoryHostedApi
 
-MARKER = f"_dnslb.{ZONE}"
+MARKER_NAME = f"_dnslb.{ZONE}"
 NEWER_TOKEN = TOKEN._replace(term=2)
 FAILOVER_RRSET = rrset(WWW, "192.0.2.1")
 
@@ -47,7 +47,7 @@ FAILOVER_RRSET = rrset(WWW, "192.0.2.1")
 class MemoryApiHarness:
     def __init__(self, *, checks_condition: bool = True, filler_count: int = 200) -> None:
         self.api = api = MemoryHostedApi(ZONE, INNER_ZONE, compares=checks_condition)
-        for record_set in RECORDS:
+        for record_set in INITIAL_RRSETS:
             api.put(ZONE, *record_set.key, record_set.ttl, record_set.values)
         api.put(ZONE, ALIAS, "CNAME", 60, [ALIAS_TARGET])
         for i in range(filler_count):
@@ -56,7 +56,7 @@ class MemoryApiHarness:
         self.provider = HostedProvider(api, TOKEN.owner_id, RateLimit(5, 1.0))
 
     def write_marker(self, token: FencingToken) -> None:
-        self.api.put(ZONE, MARKER, "TXT", 300, [marker.format_marker(token)])
+        self.api.put(ZONE, MARKER_NAME, "TXT", 300, [marker.format_marker(token)])
 
     async def edit(self, key: RRsetKey, new: RRset | None) -> None:
         self.api.put(ZONE, *key, new.ttl if new else 0, new.values if new else ())
@@ -65,11 +65,13 @@ class MemoryApiHarness:
         self.api.put(ZONE, name, "CNAME", 60, [target])
 
     async def break_zone(self) -> None:
-        del self.api.records[ZONE]
+        del self.api.records_by_zone[ZONE]
 
     async def foreign(self) -> object:
         return {
-            record for record in self.api.records[ZONE] if record.name not in (WWW, API, NEW_NAME)
+            record
+            for record in self.api.records_by_zone[ZONE]
+            if record.name not in (WWW, API, NEW_NAME)
         }
 
     async def fail_over(self, *rrsets: RRset) -> list[str]:
@@ -95,28 +97,28 @@ class TestReadByName(ProviderSuite, FenceSuite):
 
 
 @pytest.mark.parametrize(
-    ("checks_condition", "filler_count", "calls"),
+    ("checks_condition", "filler_count", "expected_calls"),
     [
-        (True, 200, [MARKER, "batch", WWW]),
+        (True, 200, [MARKER_NAME, "batch", WWW]),
         (True, 0, ["page", "batch", "page"]),
         (False, 200, [WWW, "batch", WWW]),
     ],
 )
 async def test_failover_takes_three_calls(
-    checks_condition: bool, filler_count: int, calls: list[str]
+    checks_condition: bool, filler_count: int, expected_calls: list[str]
 ) -> None:
     assert (
         await MemoryApiHarness(
             checks_condition=checks_condition, filler_count=filler_count
         ).fail_over(FAILOVER_RRSET)
-        == calls
+        == expected_calls
     )
 
 
 async def test_names_share_a_batch_and_the_zone_is_read_if_that_takes_fewer_calls() -> None:
     rrsets = [rrset(f"host{i}.{ZONE}", "198.51.100.1") for i in range(50)]
     assert await MemoryApiHarness(filler_count=50).fail_over(*rrsets) == [
-        MARKER,
+        MARKER_NAME,
         "batch",
         *["page"] * 6,
     ]
@@ -163,7 +165,7 @@ async def test_read_by_name_reports_its_calls_and_finds_a_delegation() -> None:
 async def test_read_by_name_finds_the_wildcard_that_covers_an_absent_name() -> None:
     backend = MemoryApiHarness()
     backend.api.put(ZONE, f"*.{ZONE}", "MX", 60, ["10 mail.example.net."])
-    reading = await backend.provider.read(ZONE, NAMES)
+    reading = await backend.provider.read(ZONE, MANAGED_NAMES)
     assert {name: wildcard.owner for name, wildcard in reading.wildcards.items()} == {
         NEW_NAME: f"*.{ZONE}"
     }
@@ -171,28 +173,28 @@ async def test_read_by_name_finds_the_wildcard_that_covers_an_absent_name() -> N
 
 async def test_outdated_remembered_records_do_not_block_a_write() -> None:
     backend = MemoryApiHarness()
-    reading = await backend.provider.read(ZONE, NAMES)
+    reading = await backend.provider.read(ZONE, MANAGED_NAMES)
     await backend.edit(FAILOVER_RRSET.key, rrset(WWW, "192.0.2.77"))
-    await backend.provider.read(ZONE, NAMES)
-    await backend.edit(FAILOVER_RRSET.key, RECORDS[0])
+    await backend.provider.read(ZONE, MANAGED_NAMES)
+    await backend.edit(FAILOVER_RRSET.key, INITIAL_RRSETS[0])
     await apply_plan(backend.provider, plan_for(reading, {FAILOVER_RRSET.key: FAILOVER_RRSET}))
     assert backend.api.values(ZONE, WWW, "A") == ["192.0.2.1"]
 
 
 async def test_zone_that_suddenly_reads_as_empty_is_an_error() -> None:
     backend = MemoryApiHarness()
-    await backend.provider.read(ZONE, NAMES)
-    backend.api.records[ZONE] = []
+    await backend.provider.read(ZONE, MANAGED_NAMES)
+    backend.api.records_by_zone[ZONE] = []
     with pytest.raises(ProviderTemporary, match="returned no records"):
-        await backend.provider.read(ZONE, NAMES)
+        await backend.provider.read(ZONE, MANAGED_NAMES)
 
 
 async def test_zone_may_be_empty_after_its_last_record_is_removed() -> None:
     """The canary does this in a new zone."""
     backend = MemoryApiHarness()
-    await backend.provider.read(ZONE, NAMES)
-    backend.api.records[ZONE] = [
-        record for record in backend.api.records[ZONE] if record.name == MARKER
+    await backend.provider.read(ZONE, MANAGED_NAMES)
+    backend.api.records_by_zone[ZONE] = [
+        record for record in backend.api.records_by_zone[ZONE] if record.name == MARKER_NAME
     ]
     await fence_of(backend).reset(ZONE, only=TOKEN)
     assert await fence_of(backend).read(ZONE) is None
@@ -203,13 +205,13 @@ async def test_takeover_between_read_and_batch_fails_the_batch(
 ) -> None:
     backend = MemoryApiHarness()
     await fence_of(backend).take(ZONE, TOKEN)
-    send = backend.api.send
+    real_send = backend.api.send
 
-    async def take_over_first(batch: Batch) -> None:
+    async def take_over_then_send(batch: Batch) -> None:
         backend.write_marker(NEWER_TOKEN)
-        await send(batch)
+        await real_send(batch)
 
-    monkeypatch.setattr(backend.api, "send", take_over_first)
+    monkeypatch.setattr(backend.api, "send", take_over_then_send)
     with pytest.raises(ProviderConflict):
         await backend.fail_over(FAILOVER_RRSET)
     assert backend.api.values(ZONE, WWW, "A") == ["192.0.2.1", "192.0.2.2"]
@@ -219,7 +221,7 @@ async def test_takeover_between_read_and_batch_fails_the_batch(
 async def test_marker_is_read_before_a_write_even_if_the_service_ignores_the_condition() -> None:
     backend = MemoryApiHarness()
     backend.api.ignores_condition = True
-    reading = await backend.provider.read(ZONE, NAMES)
+    reading = await backend.provider.read(ZONE, MANAGED_NAMES)
     backend.write_marker(NEWER_TOKEN)
     with pytest.raises(FenceLost):
         await apply_plan(backend.provider, plan_for(reading, {FAILOVER_RRSET.key: FAILOVER_RRSET}))
@@ -234,7 +236,7 @@ async def test_rejected_condition_is_reported_and_left_out(
     backend.api.condition_error = error
     await fence_of(backend).take(ZONE, TOKEN)
     assert "will send unconditional updates" in caplog.text
-    assert await backend.fail_over(FAILOVER_RRSET) == [MARKER, "batch", WWW, MARKER]
+    assert await backend.fail_over(FAILOVER_RRSET) == [MARKER_NAME, "batch", WWW, MARKER_NAME]
 
 
 async def test_rejected_condition_is_an_alert_until_the_service_accepts_it() -> None:
@@ -259,7 +261,7 @@ async def test_condition_that_could_not_be_tried_is_settled_by_the_first_write()
     backend.api.condition_error = ProviderTemporary("busy")
     await fence_of(backend).take(ZONE, TOKEN)
     backend.api.condition_error = ProviderRefusal("no")
-    await write(backend.provider, {FAILOVER_RRSET.key: FAILOVER_RRSET}, NAMES)
+    await write_rrsets(backend.provider, {FAILOVER_RRSET.key: FAILOVER_RRSET}, MANAGED_NAMES)
     assert backend.api.values(ZONE, WWW, "A") == ["192.0.2.1"]
 
 
@@ -268,13 +270,13 @@ async def test_nothing_is_written_if_the_machine_was_suspended_during_the_read(
 ) -> None:
     backend, clock = MemoryApiHarness(), FakeClock()
     backend.provider = HostedProvider(backend.api, TOKEN.owner_id, RateLimit(5, 1.0), clock=clock)
-    read_name = backend.api.read_name
+    real_read_name = backend.api.read_name
 
-    async def suspend_first(zone: str, name: str) -> ZoneListing:
+    async def suspend_then_read(zone: str, name: str) -> ZoneListing:
         clock.suspend(60)
-        return await read_name(zone, name)
+        return await real_read_name(zone, name)
 
-    monkeypatch.setattr(backend.api, "read_name", suspend_first)
+    monkeypatch.setattr(backend.api, "read_name", suspend_then_read)
     with pytest.raises(ProviderTemporary, match="suspended"):
         await backend.fail_over(FAILOVER_RRSET)
     assert backend.api.batches == []
@@ -295,7 +297,10 @@ async def test_urgent_call_overtakes_waiting_reads(autojump_clock: trio.testing.
             await budget.spend()
         assert trio.current_time() == 0.5
     call_times = sorted([*call_times, 0.5])
-    assert all(late - early >= 1.0 for early, late in zip(call_times, call_times[5:], strict=False))
+    assert all(
+        later_time - earlier_time >= 1.0
+        for earlier_time, later_time in zip(call_times, call_times[5:], strict=False)
+    )
 
 
 async def test_long_throttling_fails_calls_at_once(autojump_clock: trio.testing.MockClock) -> None:

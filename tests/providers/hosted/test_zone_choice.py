@@ -8,19 +8,19 @@ from dnslb.errors import ProviderRefusal
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.election.lease import Takeover
 from dnslb.providers.common import marker
-from tests.conformance.provider import NAMES, TOKEN, WWW, ZONE, rrset, write
+from tests.conformance.provider import MANAGED_NAMES, TOKEN, WWW, ZONE, rrset, write_rrsets
 from tests.decide.controller_sim import balancer
 from tests.doubles.hosted.api import Fault
 from tests.doubles.route53_moto import error
-from tests.providers.route53.harness import MARKER, Route53Harness, backend
+from tests.providers.route53.harness import MARKER_NAME, Route53Harness, backend
 
 __all__ = ["backend"]
 EU_ZONE = f"eu.{ZONE}"
 NAME = f"www.{EU_ZONE}"
-KEY = RRsetKey(NAME, "A")
+RRSET_KEY = RRsetKey(NAME, "A")
 
 
-def add(
+def add_record(
     backend: Route53Harness, zone_id: str, name: str, rtype: str = "A", value: str = ""
 ) -> None:
     fields = {"Name": f"{name}.", "Type": rtype, "TTL": 60}
@@ -29,18 +29,21 @@ def add(
     )
 
 
-def add_subzone(backend: Route53Harness, kind: str, *record_zones: str) -> dict[str, str]:
+def add_subzone(backend: Route53Harness, subzone_kind: str, *record_zones: str) -> dict[str, str]:
     """Add the subzone `EU_ZONE`, add `NAME` to ``record_zones``, and return the zones' ids."""
-    ids = {ZONE: backend.zone_id, EU_ZONE: backend.aws.add_zone(EU_ZONE, private=kind == "private")}
-    if kind == "delegated":
-        add(backend, ids[ZONE], EU_ZONE, "NS", "ns-2048.awsdns-64.com.")
+    zone_ids = {
+        ZONE: backend.zone_id,
+        EU_ZONE: backend.aws.add_zone(EU_ZONE, private=subzone_kind == "private"),
+    }
+    if subzone_kind == "delegated":
+        add_record(backend, zone_ids[ZONE], EU_ZONE, "NS", "ns-2048.awsdns-64.com.")
     for zone in record_zones:
-        add(backend, ids[zone], NAME)
-    return ids
+        add_record(backend, zone_ids[zone], NAME)
+    return zone_ids
 
 
 @pytest.mark.parametrize(
-    ("kind", "record_zones", "expected", "is_reported"),
+    ("subzone_kind", "record_zones", "expected_zone", "is_reported"),
     [
         ("undelegated", (ZONE,), ZONE, False),
         ("undelegated", (), ZONE, False),
@@ -53,18 +56,21 @@ def add_subzone(backend: Route53Harness, kind: str, *record_zones: str) -> dict[
 )
 async def test_zone_with_the_records_wins_and_then_the_longest_that_is_served(
     backend: Route53Harness,
-    kind: str,
+    subzone_kind: str,
     record_zones: tuple[str, ...],
-    expected: str,
+    expected_zone: str,
     is_reported: bool,
 ) -> None:
-    add_subzone(backend, kind, *record_zones)
-    assert await backend.provider.find_zone(NAME) == expected
-    assert bool((await backend.provider.read(expected, frozenset({NAME}))).blockers) == is_reported
+    add_subzone(backend, subzone_kind, *record_zones)
+    assert await backend.provider.find_zone(NAME) == expected_zone
+    assert (
+        bool((await backend.provider.read(expected_zone, frozenset({NAME}))).blockers)
+        == is_reported
+    )
 
 
 @pytest.mark.parametrize(
-    ("public_ip", "private_ip", "expected"),
+    ("public_ip", "private_ip", "expected_zone"),
     [
         ("192.0.2.1", "10.0.0.1", ZONE),
         ("198.51.100.1", "192.0.2.2", EU_ZONE),
@@ -73,25 +79,25 @@ async def test_zone_with_the_records_wins_and_then_the_longest_that_is_served(
     ],
 )
 async def test_of_two_zones_with_records_the_one_with_the_endpoints_wins_or_neither(
-    backend: Route53Harness, public_ip: str, private_ip: str, expected: str | None
+    backend: Route53Harness, public_ip: str, private_ip: str, expected_zone: str | None
 ) -> None:
-    ids = add_subzone(backend, "private")
-    add(backend, ids[ZONE], NAME, value=public_ip)
-    add(backend, ids[EU_ZONE], NAME, value=private_ip)
+    zone_ids = add_subzone(backend, "private")
+    add_record(backend, zone_ids[ZONE], NAME, value=public_ip)
+    add_record(backend, zone_ids[EU_ZONE], NAME, value=private_ip)
     backend.provider.configure([balancer(NAME, "tcp://192.0.2.1:80", "tcp://192.0.2.2:80")])
-    if expected is None:
-        with pytest.raises(ProviderRefusal, match=rf"{ids[EU_ZONE]}, private.*route53-zones"):
+    if expected_zone is None:
+        with pytest.raises(ProviderRefusal, match=rf"{zone_ids[EU_ZONE]}, private.*route53-zones"):
             await backend.provider.find_zone(NAME)
-        backend.restart({ZONE: ids[ZONE]})
+        backend.restart({ZONE: zone_ids[ZONE]})
     zone = await backend.provider.find_zone(NAME)
-    assert zone == (expected or ZONE)
+    assert zone == (expected_zone or ZONE)
     assert (await backend.provider.caveat(zone) is not None) == (zone == EU_ZONE)
 
 
 async def test_managed_name_stays_in_a_private_zone_without_its_endpoints(
     backend: Route53Harness,
 ) -> None:
-    add(backend, add_subzone(backend, "private", ZONE)[EU_ZONE], NAME, value="10.0.0.1")
+    add_record(backend, add_subzone(backend, "private", ZONE)[EU_ZONE], NAME, value="10.0.0.1")
     backend.provider.configure([balancer(NAME, "tcp://192.0.2.1:80")])
     await backend.provider.read(EU_ZONE, frozenset({NAME}))
     assert await backend.provider.find_zone(NAME) == EU_ZONE
@@ -116,18 +122,20 @@ async def test_managed_name_stays_in_an_undelegated_zone_and_is_reported(
 ) -> None:
     add_subzone(backend, "undelegated", ZONE, EU_ZONE)
     reading = await backend.provider.read(EU_ZONE, frozenset({NAME}))
-    assert f"{EU_ZONE} is not delegated" in reading.blockers[KEY].cause
+    assert f"{EU_ZONE} is not delegated" in reading.blockers[RRSET_KEY].cause
     assert await backend.provider.find_zone(NAME) == EU_ZONE
 
 
-@pytest.mark.parametrize(("owner_id", "expected"), [(TOKEN.owner_id, EU_ZONE), ("other", ZONE)])
+@pytest.mark.parametrize(
+    ("owner_id", "expected_zone"), [(TOKEN.owner_id, EU_ZONE), ("other", ZONE)]
+)
 async def test_name_stays_in_the_zone_whose_marker_lists_it_as_ours(
-    backend: Route53Harness, owner_id: str, expected: str
+    backend: Route53Harness, owner_id: str, expected_zone: str
 ) -> None:
-    ids = add_subzone(backend, "undelegated", ZONE, EU_ZONE)
+    zone_ids = add_subzone(backend, "undelegated", ZONE, EU_ZONE)
     text = marker.format_marker(TOKEN._replace(owner_id=owner_id), EU_ZONE, (NAME,))
-    add(backend, ids[EU_ZONE], f"_dnslb.{EU_ZONE}", "TXT", f'"{text}"')
-    assert await backend.provider.find_zone(NAME) == expected
+    add_record(backend, zone_ids[EU_ZONE], f"_dnslb.{EU_ZONE}", "TXT", f'"{text}"')
+    assert await backend.provider.find_zone(NAME) == expected_zone
 
 
 async def test_name_stays_in_its_zone_if_the_first_claim_after_a_restart_is_denied(
@@ -155,8 +163,8 @@ async def test_of_two_zones_of_one_name_only_the_one_with_the_records_is_used(
     backend: Route53Harness,
 ) -> None:
     private_zone_id = backend.aws.add_zone(ZONE, private=True)
-    add(backend, private_zone_id, f"internal.{ZONE}")
-    backend.aws.put(MARKER, "TXT", 0, ())
+    add_record(backend, private_zone_id, f"internal.{ZONE}")
+    backend.aws.put(MARKER_NAME, "TXT", 0, ())
     assert await backend.provider.find_zone(WWW) == ZONE
     assert (await backend.api.hosted_zone(ZONE)).id == backend.zone_id
     with pytest.raises(ProviderRefusal, match="route53-zones"):
@@ -166,8 +174,8 @@ async def test_of_two_zones_of_one_name_only_the_one_with_the_records_is_used(
 async def test_of_two_zones_of_one_name_the_one_with_the_marker_is_used_after_a_restart(
     backend: Route53Harness,
 ) -> None:
-    add(backend, backend.aws.add_zone(ZONE, private=True), WWW)
-    await backend.provider.read(ZONE, NAMES)
+    add_record(backend, backend.aws.add_zone(ZONE, private=True), WWW)
+    await backend.provider.read(ZONE, MANAGED_NAMES)
     assert (await backend.api.hosted_zone(ZONE)).id == backend.zone_id
 
 
@@ -175,7 +183,7 @@ async def test_stale_zone_id_affects_only_its_own_zone(backend: Route53Harness) 
     backend.restart({"example.net": "ZGONE", "org": "ZGONE", ZONE: backend.zone_id})
     assert await backend.provider.find_zone(WWW) == ZONE
     new_rrset = rrset(WWW, "192.0.2.1")
-    await write(backend.provider, {new_rrset.key: new_rrset}, NAMES)
+    await write_rrsets(backend.provider, {new_rrset.key: new_rrset}, MANAGED_NAMES)
     assert backend.aws.rrsets()[WWW, "A"][1] == ["192.0.2.1"]
     with pytest.raises(ProviderRefusal, match="route53-zones"):
         await backend.provider.find_zone("www.example.net")

@@ -31,17 +31,17 @@ from tests.doubles.octodns_shelf import NAME, Zone, change_zone, read_zone
 
 ZONE = "example.org"
 TOKEN = FencingToken("tests", 1, 1, "nonce")
-MARKER = "dnslb owner=tests epoch=1 term=1 nonce=nonce"
+MARKER_TEXT = "dnslb owner=tests epoch=1 term=1 nonce=nonce"
 SECRET = "geheim-und-lang-genug"
-WWW = RRsetKey("www.example.org", "A")
-API = RRsetKey("api.example.org", "A")
+WWW_KEY = RRsetKey("www.example.org", "A")
+API_RRSET_KEY = RRsetKey("api.example.org", "A")
 NEW_KEY = RRsetKey("new.example.org", "A")
 
 
-def content() -> Zone:
+def initial_zone() -> Zone:
     return {
         "": {"NS": [3600, ["ns1.example.org."]]},
-        "_dnslb": {"TXT": [300, [MARKER]]},
+        "_dnslb": {"TXT": [300, [MARKER_TEXT]]},
         "www": {"A": [60, ["192.0.2.1", "192.0.2.2"]], "TXT": [60, ["not ours"]]},
         "api": {"A": [300, ["192.0.2.9"]]},
         "alias": {"CNAME": [60, ["elsewhere.example.net."]]},
@@ -52,8 +52,8 @@ def rrset(key: RRsetKey, *values: str, ttl: int = 60) -> RRset:
     return RRset(key, ttl, values)
 
 
-OLD_RRSET = rrset(WWW, "192.0.2.1", "192.0.2.2")
-NEW_RRSET = rrset(WWW, "192.0.2.1")
+OLD_RRSET = rrset(WWW_KEY, "192.0.2.1", "192.0.2.2")
+NEW_RRSET = rrset(WWW_KEY, "192.0.2.1")
 
 
 class OctodnsHarness:
@@ -61,12 +61,14 @@ class OctodnsHarness:
 
     def __init__(self, directory: Path, zone: Zone | None = None, **settings: Any) -> None:
         self.path = directory / "zone.json"
-        self.path.write_text(json.dumps(content() if zone is None else zone))
+        self.path.write_text(json.dumps(initial_zone() if zone is None else zone))
         self.settings = {"path": str(self.path), **settings}
 
-    def provider(self, *, accepted: WriteBehaviour = "zone", **options: Any) -> OctodnsProvider:
+    def provider(
+        self, *, accepted_behaviour: WriteBehaviour = "zone", **options: Any
+    ) -> OctodnsProvider:
         return OctodnsProvider(
-            NAME, self.settings, TOKEN.owner_id, accepted_behaviour=accepted, **options
+            NAME, self.settings, TOKEN.owner_id, accepted_behaviour=accepted_behaviour, **options
         )
 
     def in_process_provider(
@@ -91,16 +93,16 @@ class OctodnsHarness:
         **hooks: Callable[[], object],
     ) -> WriteReceipt:
         """Write a change. ``before_read`` is called after the write was prepared."""
-        zone_plan = plan(*(change(before, after) for before, after in changes))
+        zone_plan = plan(*(change(old_rrset, new_rrset) for old_rrset, new_rrset in changes))
 
-        async def write() -> WriteReceipt:
+        async def prepare_and_send() -> WriteReceipt:
             prepared_write = await self.in_process_provider(ownership=ownership, **hooks).prepare(
                 zone_plan, TOKEN
             )
             before_read()
             return await prepared_write.send()
 
-        return trio.run(write)
+        return trio.run(prepare_and_send)
 
     def fence(self, do: Callable[[ServiceFence], Any]) -> Any:
         """Run the operation ``do`` on the fence."""
@@ -121,8 +123,8 @@ class OctodnsHarness:
 
     @property
     def calls(self) -> list[str]:
-        file = self.path.with_suffix(".calls")
-        return file.read_text().splitlines() if file.exists() else []
+        calls_file = self.path.with_suffix(".calls")
+        return calls_file.read_text().splitlines() if calls_file.exists() else []
 
 
 class LocalJob:
@@ -171,9 +173,9 @@ class LocalService(OctodnsService):
         return OctodnsSession(job, self._metadata)
 
 
-def change(before: RRset | None, after: RRset | None) -> Change:
-    key = (before or after or NEW_RRSET).key
-    return Change(key, before, after, "a test", "health", "a test empties it")
+def change(old_rrset: RRset | None, new_rrset: RRset | None) -> Change:
+    key = (old_rrset or new_rrset or NEW_RRSET).key
+    return Change(key, old_rrset, new_rrset, "a test", "health", "a test empties it")
 
 
 def plan(*changes: Change) -> Plan:
@@ -182,8 +184,8 @@ def plan(*changes: Change) -> Plan:
 
 PLAN = plan(change(OLD_RRSET, NEW_RRSET))
 EDIT = RRsetEdit(
-    WWW,
-    tuple(ServiceRecord(WWW.name, "A", OLD_RRSET.ttl, value) for value in OLD_RRSET.values),
+    WWW_KEY,
+    tuple(ServiceRecord(WWW_KEY.name, "A", OLD_RRSET.ttl, value) for value in OLD_RRSET.values),
     NEW_RRSET.ttl,
     NEW_RRSET.values,
 )

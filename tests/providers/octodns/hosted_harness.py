@@ -20,12 +20,12 @@ from dnslb.providers.octodns.worker_protocol import ProviderClass
 from tests.conformance.provider import (
     ALIAS,
     ALIAS_TARGET,
-    NAMES,
-    RECORDS,
+    INITIAL_RRSETS,
+    MANAGED_NAMES,
     TOKEN,
     ZONE,
     rrset,
-    write,
+    write_rrsets,
 )
 from tests.doubles.hosted.api import SECRET, Fault, HostedApi, Reply
 from tests.doubles.hosted.cloudflare import Cloudflare
@@ -35,7 +35,7 @@ from tests.doubles.hosted.route53 import Route53
 from tests.providers.octodns.harness import LocalService
 
 A = TypeVar("A", bound=HostedApi)
-MARKER = f"_dnslb.{ZONE}"
+MARKER_NAME = f"_dnslb.{ZONE}"
 PROVIDER_CLASSES: dict[type[HostedApi], str] = {
     Cloudflare: "octodns_cloudflare.CloudflareProvider",
     Desec: "octodns_desec.DesecProvider",
@@ -52,7 +52,7 @@ class HostedHarness(Generic[A]):
         self.settings = settings
         self.sleeps_s = sleeps_s
         self.restart()
-        for record_set in RECORDS:
+        for record_set in INITIAL_RRSETS:
             api.put(*record_set.key, record_set.ttl, record_set.values)
         api.put(ALIAS, "CNAME", 300, [f"{ALIAS_TARGET}."])
         api.put(f"other.{ZONE}", "A", 300, ["198.51.100.2"])
@@ -67,10 +67,10 @@ class HostedHarness(Generic[A]):
         self.fence = self.provider.fence
 
     def write_marker(self, token: FencingToken) -> None:
-        self.api.put(MARKER, "TXT", 300, [f'"{marker.format_marker(token)}"'])
+        self.api.put(MARKER_NAME, "TXT", 300, [f'"{marker.format_marker(token)}"'])
 
     async def read(self) -> ZoneReading:
-        return await self.provider.read(ZONE, NAMES)
+        return await self.provider.read(ZONE, MANAGED_NAMES)
 
     async def publish(self, name: str, *addresses: str, ttl: int = 60) -> None:
         """Make ``addresses`` the only ones at ``name``, in one write."""
@@ -84,7 +84,7 @@ class HostedHarness(Generic[A]):
             )
             if new_rrset != current_rrsets.get(key):
                 desired_rrsets[key] = new_rrset
-        await write(self.provider, desired_rrsets, NAMES)
+        await write_rrsets(self.provider, desired_rrsets, MANAGED_NAMES)
 
     async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
         self.api.put(*key, *((rrset.ttl, rrset.values) if rrset else (0, ())))
@@ -97,7 +97,9 @@ class HostedHarness(Generic[A]):
 
     async def foreign(self) -> object:
         return {
-            key: record_set for key, record_set in self.api.rrsets().items() if key[0] not in NAMES
+            key: record_set
+            for key, record_set in self.api.rrsets().items()
+            if key[0] not in MANAGED_NAMES
         }
 
 
@@ -113,11 +115,11 @@ def host(monkeypatch: pytest.MonkeyPatch) -> Iterator[Host[Any]]:
     monkeypatch.setattr("time.sleep", sleeps_s.append)
     with ExitStack() as stack:
 
-        def start(api: A) -> HostedHarness[A]:
+        def start_harness(api: A) -> HostedHarness[A]:
             stack.enter_context(api.serving())
             return HostedHarness(api, _redirect_provider_to(api, monkeypatch, sleeps_s), sleeps_s)
 
-        yield start
+        yield start_harness
 
 
 def _redirect_provider_to(
@@ -134,8 +136,8 @@ def _redirect_provider_to(
             patch.setattr("octodns_desec.DesecAPI.API_DOMAINS_URL", api.url)
             return {"token": SECRET}
         case Hetzner():
-            client = importlib.import_module("hcloud").Client
-            patch.setattr("hcloud.Client", functools.partial(client, api_endpoint=api.url))
+            client_class = importlib.import_module("hcloud").Client
+            patch.setattr("hcloud.Client", functools.partial(client_class, api_endpoint=api.url))
             return {"token": SECRET, "backend": "hcloud"}
     patch.setenv("AWS_ENDPOINT_URL", api.url)
     patch.setenv("AWS_EC2_METADATA_DISABLED", "true")
@@ -143,10 +145,10 @@ def _redirect_provider_to(
     patch.setenv("AWS_CONFIG_FILE", os.devnull)
     patch.setenv("AWS_SHARED_CREDENTIALS_FILE", os.devnull)
     # Each client would parse the model of the API again.
-    patch.setattr("botocore.session.create_loader", _shared_loader())
+    patch.setattr("botocore.session.create_loader", _cached_loader_factory())
     return {"access_key_id": "not-a-key", "secret_access_key": SECRET}
 
 
 @functools.cache
-def _shared_loader() -> Callable[..., object]:
+def _cached_loader_factory() -> Callable[..., object]:
     return functools.cache(importlib.import_module("botocore.loaders").create_loader)

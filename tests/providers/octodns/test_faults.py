@@ -32,17 +32,17 @@ from tests.providers.octodns.harness import (
     PLAN,
     SECRET,
     TOKEN,
-    WWW,
+    WWW_KEY,
     ZONE,
     OctodnsHarness,
-    content,
     has_exited,
+    initial_zone,
     prepared_write,
     worker_of,
 )
 
 pytestmark = pytest.mark.usefixtures("loaded_workers")
-NAMES = frozenset({WWW.name})
+NAMES = frozenset({WWW_KEY.name})
 
 
 async def wait_until(condition: Callable[[], bool]) -> None:
@@ -111,7 +111,7 @@ async def test_output_printed_by_provider_class_does_not_corrupt_the_response(
     reading = (
         await OctodnsHarness(tmp_path, fault="prints at populate").provider().read(ZONE, NAMES)
     )
-    assert reading.rrsets == {WWW: OLD_RRSET}
+    assert reading.rrsets == {WWW_KEY: OLD_RRSET}
 
 
 async def test_hanging_read_is_killed_after_timeout(
@@ -164,7 +164,7 @@ async def test_a_write_that_hangs_is_killed_when_it_is_cancelled(
         await wait_until(lambda: "apply www.example.org." in harness.calls)
         nursery.cancel_scope.cancel()
     assert has_exited(worker._process)
-    assert harness.zone == content()
+    assert harness.zone == initial_zone()
 
 
 async def test_cancelled_write_in_progress_may_finish_within_the_grace_period(
@@ -213,7 +213,7 @@ async def test_nothing_is_written_when_host_was_suspended_before_commit(
     with pytest.raises(ProviderTemporary, match="was suspended"):
         await write.send()
     await write.aclose()
-    assert harness.zone == content()
+    assert harness.zone == initial_zone()
 
 
 async def test_closing_an_unsent_write_stops_its_worker(tmp_path: Path) -> None:
@@ -231,13 +231,13 @@ async def test_conflict_during_prepare_stops_the_worker(
     harness = OctodnsHarness(tmp_path)
     harness.change("www", "A", [60, ["192.0.2.2"]])
     closed_workers: list[Worker] = []
-    aclose = Worker.aclose
+    real_aclose = Worker.aclose
 
-    async def close(self: Worker) -> None:
+    async def recording_aclose(self: Worker) -> None:
         closed_workers.append(self)
-        await aclose(self)
+        await real_aclose(self)
 
-    monkeypatch.setattr(Worker, "aclose", close)
+    monkeypatch.setattr(Worker, "aclose", recording_aclose)
     with pytest.raises(ProviderConflict):
         await harness.provider().prepare(PLAN, TOKEN)
     assert [has_exited(worker._process) for worker in closed_workers] == [True]

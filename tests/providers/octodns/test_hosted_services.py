@@ -19,7 +19,7 @@ from tests.doubles.hosted.desec import Desec
 from tests.doubles.hosted.hetzner import Hetzner
 from tests.doubles.hosted.route53 import Route53
 from tests.providers.octodns.hosted_harness import (
-    MARKER,
+    MARKER_NAME,
     PROVIDER_CLASSES,
     Host,
     HostedHarness,
@@ -28,7 +28,7 @@ from tests.providers.octodns.hosted_harness import (
 
 __all__ = ["host"]
 IP_1, IP_2, IP_3, IPV6 = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::2"
-NEXT_TERM = TOKEN._replace(term=2)
+NEXT_TERM_TOKEN = TOKEN._replace(term=2)
 each_service = pytest.mark.parametrize(
     "double", PROVIDER_CLASSES, ids=lambda double: double.__name__
 )
@@ -46,237 +46,258 @@ def remove_records(api: HostedApi, *names: str) -> None:
 
 @each_service
 async def test_zone_without_records_works(host: Host[Any], double: type[HostedApi]) -> None:
-    backend = host(double())
-    remove_records(backend.api)
-    assert (await backend.read()).rrsets == {}
-    await backend.fence.take(ZONE, TOKEN)
-    assert list(backend.api.rrsets()) == [(MARKER, "TXT")]
-    await backend.fence.reset(ZONE)
-    assert await backend.fence.read(ZONE) is None
+    harness = host(double())
+    remove_records(harness.api)
+    assert (await harness.read()).rrsets == {}
+    await harness.fence.take(ZONE, TOKEN)
+    assert list(harness.api.rrsets()) == [(MARKER_NAME, "TXT")]
+    await harness.fence.reset(ZONE)
+    assert await harness.fence.read(ZONE) is None
 
 
 @each_service
 async def test_read_only_credentials_are_refused_at_the_marker(
     host: Host[Any], double: type[HostedApi]
 ) -> None:
-    backend = host(double(is_read_only=True))
-    assert (await backend.read()).blockers == {}
-    assert backend.api.writes == []
+    harness = host(double(is_read_only=True))
+    assert (await harness.read()).blockers == {}
+    assert harness.api.writes == []
     with pytest.raises(ProviderRefusal, match="returned HTTP 403"):
-        await backend.fence.take(ZONE, NEXT_TERM)
+        await harness.fence.take(ZONE, NEXT_TERM_TOKEN)
 
 
 @each_service
 async def test_name_is_never_empty_while_it_moves_to_ipv6(
     host: Host[Any], double: type[HostedApi]
 ) -> None:
-    backend = host(double())
-    await backend.publish(API, IPV6)
-    assert [key for key in backend.api.rrsets() if key[0] == API] == [(API, "AAAA")]
-    assert all((API, "A") in zone or (API, "AAAA") in zone for zone in backend.api.history)
+    harness = host(double())
+    await harness.publish(API, IPV6)
+    assert [key for key in harness.api.rrsets() if key[0] == API] == [(API, "AAAA")]
+    assert all((API, "A") in zone or (API, "AAAA") in zone for zone in harness.api.history)
 
 
 @each_service
 async def test_one_bad_gateway_delays_a_failover_by_a_second_at_most(
     host: Host[Any], double: type[HostedApi]
 ) -> None:
-    backend = host(double())
-    backend.api.faults.append(Fault("GET", "", Reply(502, "bad gateway")))
-    await backend.publish(WWW, IP_2)
-    assert backend.api.rrsets()[WWW, "A"] == (60, [IP_2])
-    assert 0 < sum(backend.sleeps_s) <= 1
+    harness = host(double())
+    harness.api.faults.append(Fault("GET", "", Reply(502, "bad gateway")))
+    await harness.publish(WWW, IP_2)
+    assert harness.api.rrsets()[WWW, "A"] == (60, [IP_2])
+    assert 0 < sum(harness.sleeps_s) <= 1
 
 
 @each_service
 async def test_readiness_check_makes_no_api_call(host: Host[Any], double: type[HostedApi]) -> None:
-    backend = host(double())
-    await backend.fence.read(ZONE)
-    calls_per_listing = len(backend.api.calls)
-    await backend.read()
-    assert len(backend.api.calls) == 2 * calls_per_listing
+    harness = host(double())
+    await harness.fence.read(ZONE)
+    calls_per_listing = len(harness.api.calls)
+    await harness.read()
+    assert len(harness.api.calls) == 2 * calls_per_listing
 
 
 @each_service
 async def test_apply_disabled_blocks_all_names(host: Host[Any], double: type[HostedApi]) -> None:
-    backend = host(double())
-    backend.restart(apply_disabled=True)
-    assert "apply_disabled" in (await backend.read()).blockers[RRsetKey(NEW_NAME, "A")].cause
+    harness = host(double())
+    harness.restart(apply_disabled=True)
+    assert "apply_disabled" in (await harness.read()).blockers[RRsetKey(NEW_NAME, "A")].cause
     with pytest.raises(ProviderRefusal, match="apply_disabled"):
-        await backend.publish(WWW, IP_2)
-    assert backend.api.writes == []
+        await harness.publish(WWW, IP_2)
+    assert harness.api.writes == []
 
 
 # ------------------------------------------------------------------------------ empty listings
 
 
 @pytest.mark.parametrize("uses_adapter", [True, False], ids=["with adapter", "general rule"])
-@pytest.mark.parametrize("failures", [2, float("inf")])
+@pytest.mark.parametrize("failure_count", [2, float("inf")])
 async def test_failed_listing_does_not_overwrite_a_foreign_marker(
-    host: Host[Hetzner], monkeypatch: pytest.MonkeyPatch, uses_adapter: bool, failures: float
+    host: Host[Hetzner], monkeypatch: pytest.MonkeyPatch, uses_adapter: bool, failure_count: float
 ) -> None:
     if not uses_adapter:
         monkeypatch.setattr("dnslb.providers.octodns.adapters.selection._ADAPTERS", {})
-    backend = host(Hetzner())
-    backend.write_marker(FencingToken("others", 1, 1, "abc"))
-    backend.api.faults.append(Fault("GET", "/rrsets", hetzner.error(500, "server_error"), failures))
+    harness = host(Hetzner())
+    harness.write_marker(FencingToken("others", 1, 1, "abc"))
+    harness.api.faults.append(
+        Fault("GET", "/rrsets", hetzner.error(500, "server_error"), failure_count)
+    )
     with pytest.raises(ProviderTemporary, match="GET /zones/1/rrsets returned HTTP 500"):
-        await backend.fence.take(ZONE, TOKEN)
-    assert backend.api.writes == []
+        await harness.fence.take(ZONE, TOKEN)
+    assert harness.api.writes == []
 
 
 async def test_empty_listing_is_confirmed_by_a_second_one(host: Host[Hetzner]) -> None:
-    backend = host(Hetzner())
-    backend.write_marker(FencingToken("others", 1, 1, "abc"))
-    backend.api.faults.append(Fault("GET", "/rrsets", Reply(200, {"rrsets": []})))
+    harness = host(Hetzner())
+    harness.write_marker(FencingToken("others", 1, 1, "abc"))
+    harness.api.faults.append(Fault("GET", "/rrsets", Reply(200, {"rrsets": []})))
     with pytest.raises(ProviderRefusal, match="belongs to the owner id 'others'"):
-        await backend.fence.take(ZONE, TOKEN)
+        await harness.fence.take(ZONE, TOKEN)
 
 
 # ---------------------------------------------------------------------------------- Cloudflare
 
 
 @pytest.fixture
-def cf(host: Host[Cloudflare]) -> HostedHarness[Cloudflare]:
+def cf_harness(host: Host[Cloudflare]) -> HostedHarness[Cloudflare]:
     """Cloudflare without records at WWW."""
-    backend = host(Cloudflare())
-    remove_records(backend.api, WWW)
-    return backend
+    harness = host(Cloudflare())
+    remove_records(harness.api, WWW)
+    return harness
 
 
-async def test_cloudflare_records_keep_their_own_attributes(cf: HostedHarness[Cloudflare]) -> None:
-    cf.api.add(WWW, IP_1, ttl=60, comment="first", settings={"ipv4_only": True})
-    cf.api.add(WWW, IP_2, ttl=60, comment="second", tags=["site:b"])
-    fields = ("ttl", "comment", "tags", "settings")
-    records_before = cf.api.fields_at(WWW, *fields)
-    await cf.publish(WWW, IP_2)
-    assert cf.api.fields_at(WWW, *fields) == {IP_2: records_before[IP_2]}
-    assert [call.method for call in cf.api.writes] == ["DELETE"]
-    await cf.publish(WWW, IP_1)
-    assert cf.api.fields_at(WWW, *fields) == {IP_1: records_before[IP_1]}
-    await cf.publish(WWW, IP_1, IP_2, IP_3)
-    assert cf.api.fields_at(WWW, *fields) == {**records_before, IP_3: (60, None, [], {})}
-
-
-async def test_cloudflare_standby_inherits_the_attributes(cf: HostedHarness[Cloudflare]) -> None:
-    cf.api.add(WWW, IP_1, ttl=60, comment="web")
-    await cf.publish(WWW, IP_2)
-    assert cf.api.fields_at(WWW, "comment") == {IP_2: ("web",)}
-
-
-@pytest.mark.parametrize("standby", [(IP_2,), (IPV6,), (IP_2, IP_3, IPV6)])
-async def test_proxied_name_stays_proxied_across_restarts(
-    cf: HostedHarness[Cloudflare], standby: tuple[str, ...]
+async def test_cloudflare_records_keep_their_own_attributes(
+    cf_harness: HostedHarness[Cloudflare],
 ) -> None:
-    cf.api.add(WWW, IP_1, proxied=True)
-    for addresses in (standby, (IP_1,)):
-        cf.restart()
-        await cf.publish(WWW, *addresses)
-        assert cf.api.fields_at(WWW, "proxied") == dict.fromkeys(addresses, (True,))
-        assert (await cf.read()).proxied == {WWW}
+    cf_harness.api.add(WWW, IP_1, ttl=60, comment="first", settings={"ipv4_only": True})
+    cf_harness.api.add(WWW, IP_2, ttl=60, comment="second", tags=["site:b"])
+    field_names = ("ttl", "comment", "tags", "settings")
+    records_before = cf_harness.api.fields_at(WWW, *field_names)
+    await cf_harness.publish(WWW, IP_2)
+    assert cf_harness.api.fields_at(WWW, *field_names) == {IP_2: records_before[IP_2]}
+    assert [call.method for call in cf_harness.api.writes] == ["DELETE"]
+    await cf_harness.publish(WWW, IP_1)
+    assert cf_harness.api.fields_at(WWW, *field_names) == {IP_1: records_before[IP_1]}
+    await cf_harness.publish(WWW, IP_1, IP_2, IP_3)
+    assert cf_harness.api.fields_at(WWW, *field_names) == {
+        **records_before,
+        IP_3: (60, None, [], {}),
+    }
+
+
+async def test_cloudflare_standby_inherits_the_attributes(
+    cf_harness: HostedHarness[Cloudflare],
+) -> None:
+    cf_harness.api.add(WWW, IP_1, ttl=60, comment="web")
+    await cf_harness.publish(WWW, IP_2)
+    assert cf_harness.api.fields_at(WWW, "comment") == {IP_2: ("web",)}
+
+
+@pytest.mark.parametrize("standby_ips", [(IP_2,), (IPV6,), (IP_2, IP_3, IPV6)])
+async def test_proxied_name_stays_proxied_across_restarts(
+    cf_harness: HostedHarness[Cloudflare], standby_ips: tuple[str, ...]
+) -> None:
+    cf_harness.api.add(WWW, IP_1, proxied=True)
+    for addresses in (standby_ips, (IP_1,)):
+        cf_harness.restart()
+        await cf_harness.publish(WWW, *addresses)
+        assert cf_harness.api.fields_at(WWW, "proxied") == dict.fromkeys(addresses, (True,))
+        assert (await cf_harness.read()).proxied == {WWW}
 
 
 async def test_withdrawing_the_only_proxied_record_keeps_the_proxy(
-    cf: HostedHarness[Cloudflare],
+    cf_harness: HostedHarness[Cloudflare],
 ) -> None:
-    cf.api.add(WWW, IP_1, proxied=True)
-    cf.api.add(WWW, IPV6, ttl=60)
-    await cf.publish(WWW, IPV6)
-    assert cf.api.fields_at(WWW, "proxied") == {IPV6: (True,)}
-    assert [call.method for call in cf.api.writes] == ["PATCH", "DELETE"]
+    cf_harness.api.add(WWW, IP_1, proxied=True)
+    cf_harness.api.add(WWW, IPV6, ttl=60)
+    await cf_harness.publish(WWW, IPV6)
+    assert cf_harness.api.fields_at(WWW, "proxied") == {IPV6: (True,)}
+    assert [call.method for call in cf_harness.api.writes] == ["PATCH", "DELETE"]
 
 
 async def test_proxied_name_that_others_deleted_is_restored_proxied(
-    cf: HostedHarness[Cloudflare],
+    cf_harness: HostedHarness[Cloudflare],
 ) -> None:
-    cf.api.add(WWW, IP_1, proxied=True)
-    await cf.read()
-    remove_records(cf.api, WWW)
-    await cf.publish(WWW, IP_1)
-    assert cf.api.fields_at(WWW, "proxied") == {IP_1: (True,)}
+    cf_harness.api.add(WWW, IP_1, proxied=True)
+    await cf_harness.read()
+    remove_records(cf_harness.api, WWW)
+    await cf_harness.publish(WWW, IP_1)
+    assert cf_harness.api.fields_at(WWW, "proxied") == {IP_1: (True,)}
 
 
 async def test_new_provider_creates_a_name_proxied_if_the_plan_requests_it(
-    cf: HostedHarness[Cloudflare],
+    cf_harness: HostedHarness[Cloudflare],
 ) -> None:
-    restore = Change(
+    restore_change = Change(
         RRsetKey(WWW, "A"), None, rrset(WWW, IP_1, IP_2), "test", "drift", proxied=True
     )
-    await apply_plan(cf.provider, Plan(ZONE, (restore,), TOKEN.term))
-    assert cf.api.fields_at(WWW, "proxied") == {IP_1: (True,), IP_2: (True,)}
-    assert [call.method for call in cf.api.writes] == ["POST", "POST"]
+    await apply_plan(cf_harness.provider, Plan(ZONE, (restore_change,), TOKEN.term))
+    assert cf_harness.api.fields_at(WWW, "proxied") == {IP_1: (True,), IP_2: (True,)}
+    assert [call.method for call in cf_harness.api.writes] == ["POST", "POST"]
 
 
 async def test_last_proxied_record_is_removed_only_by_a_release(
-    cf: HostedHarness[Cloudflare],
+    cf_harness: HostedHarness[Cloudflare],
 ) -> None:
-    cf.api.add(WWW, IP_1, proxied=True)
+    cf_harness.api.add(WWW, IP_1, proxied=True)
     with pytest.raises(ProviderRefusal, match="and expose the origin server"):
-        await cf.publish(WWW)
+        await cf_harness.publish(WWW)
     key = RRsetKey(WWW, "A")
-    release = Change(key, (await cf.read()).rrsets[key], None, "a test", "release", "released")
-    await apply_plan(cf.provider, Plan(ZONE, (release,), TOKEN.term))
-    assert cf.api.fields_at(WWW) == {}
+    release_change = Change(
+        key, (await cf_harness.read()).rrsets[key], None, "a test", "release", "released"
+    )
+    await apply_plan(cf_harness.provider, Plan(ZONE, (release_change,), TOKEN.term))
+    assert cf_harness.api.fields_at(WWW) == {}
 
 
 @pytest.mark.parametrize(("ttl", "stored_ttl"), [(300, 1), (60, 60), (30, 60)])
 async def test_auto_ttl_stays_unless_another_is_wanted(
-    cf: HostedHarness[Cloudflare], ttl: int, stored_ttl: int
+    cf_harness: HostedHarness[Cloudflare], ttl: int, stored_ttl: int
 ) -> None:
-    cf.api.add(WWW, IP_1)
-    cf.api.add(WWW, IP_2)
-    await cf.publish(WWW, IP_2, IP_3, ttl=ttl)
-    assert cf.api.fields_at(WWW, "ttl") == {IP_2: (stored_ttl,), IP_3: (stored_ttl,)}
+    cf_harness.api.add(WWW, IP_1)
+    cf_harness.api.add(WWW, IP_2)
+    await cf_harness.publish(WWW, IP_2, IP_3, ttl=ttl)
+    assert cf_harness.api.fields_at(WWW, "ttl") == {IP_2: (stored_ttl,), IP_3: (stored_ttl,)}
 
 
-async def test_page_rule_does_not_block_a_name(cf: HostedHarness[Cloudflare]) -> None:
-    cf.api.add(WWW, IP_1, proxied=True)
-    cf.restart(pagerules=True)
+async def test_page_rule_does_not_block_a_name(cf_harness: HostedHarness[Cloudflare]) -> None:
+    cf_harness.api.add(WWW, IP_1, proxied=True)
+    cf_harness.restart(pagerules=True)
     with pytest.raises(ProviderRefusal, match="/pagerules returned HTTP 403"):
-        await cf.read()
+        await cf_harness.read()
     target = {"target": "url", "constraint": {"operator": "matches", "value": f"{WWW}/old*"}}
     action = {"id": "forwarding_url", "value": {"url": f"https://{WWW}/", "status_code": 301}}
-    cf.api.page_rules = [{"id": "p", "targets": [target], "actions": [action]}]
-    assert (await cf.read()).blockers == {}
-    await cf.publish(WWW, IP_2)
-    assert cf.api.fields_at(WWW, "proxied") == {IP_2: (True,)}
+    cf_harness.api.page_rules = [{"id": "p", "targets": [target], "actions": [action]}]
+    assert (await cf_harness.read()).blockers == {}
+    await cf_harness.publish(WWW, IP_2)
+    assert cf_harness.api.fields_at(WWW, "proxied") == {IP_2: (True,)}
 
 
 async def test_foreign_record_that_the_class_cannot_write_blocks_nothing(
-    cf: HostedHarness[Cloudflare],
+    cf_harness: HostedHarness[Cloudflare],
 ) -> None:
-    cf.api.add(f"child.{ZONE}", f"1 13 2 {'ab' * 32}", type="DS")
-    await cf.publish(API, IP_1)
-    assert list(cf.api.fields_at(API)) == [IP_1]
+    cf_harness.api.add(f"child.{ZONE}", f"1 13 2 {'ab' * 32}", type="DS")
+    await cf_harness.publish(API, IP_1)
+    assert list(cf_harness.api.fields_at(API)) == [IP_1]
 
 
-async def test_rate_limit_is_temporary_and_names_the_wait(cf: HostedHarness[Cloudflare]) -> None:
+async def test_rate_limit_is_temporary_and_names_the_wait(
+    cf_harness: HostedHarness[Cloudflare],
+) -> None:
     rate_limit_reply = cloudflare.error(429, 971, "Please wait")._replace(
         headers={"Retry-After": "120"}
     )
-    cf.api.faults.append(Fault("POST", "", rate_limit_reply, float("inf")))
+    cf_harness.api.faults.append(Fault("POST", "", rate_limit_reply, float("inf")))
     with pytest.raises(ProviderTemporary) as exc_info:
-        await cf.publish(WWW, IP_1)
+        await cf_harness.publish(WWW, IP_1)
     assert exc_info.value.retry_after_s == 120
 
 
 async def test_rejection_is_a_refusal_only_if_nothing_was_written(
-    cf: HostedHarness[Cloudflare],
+    cf_harness: HostedHarness[Cloudflare],
 ) -> None:
-    cf.api.add(WWW, IP_1, proxied=True)
+    cf_harness.api.add(WWW, IP_1, proxied=True)
     with pytest.raises(ProviderRefusal, match="not allowed for a proxied record"):
-        await cf.publish(WWW, "10.0.0.1")
+        await cf_harness.publish(WWW, "10.0.0.1")
     with pytest.raises(OutcomeUnknown, match="not allowed for a proxied record"):
-        await cf.publish(WWW, IP_1, IP_2, "192.168.0.1")
+        await cf_harness.publish(WWW, IP_1, IP_2, "192.168.0.1")
 
 
 def test_defaults_apply_unless_the_user_or_a_subclass_sets_them() -> None:
-    kind = load_provider_class(PROVIDER_CLASSES[Cloudflare])
-    settings = with_default_settings(kind, {"min_ttl": 30})
-    expected = {"min_ttl": 30, "pagerules": False, "retry_period": 1, "records_per_page": 5000}
-    assert {key: settings[key] for key in expected} == expected
-    assert with_default_settings(type("Plain", (kind,), {}), {})["min_ttl"] == 60
+    provider_class = load_provider_class(PROVIDER_CLASSES[Cloudflare])
+    settings = with_default_settings(provider_class, {"min_ttl": 30})
+    expected_settings = {
+        "min_ttl": 30,
+        "pagerules": False,
+        "retry_period": 1,
+        "records_per_page": 5000,
+    }
+    assert {key: settings[key] for key in expected_settings} == expected_settings
+    assert with_default_settings(type("Plain", (provider_class,), {}), {})["min_ttl"] == 60
     assert (
-        with_default_settings(type("Own", (kind,), {"__init__": lambda self, name: None}), {}) == {}
+        with_default_settings(
+            type("Own", (provider_class,), {"__init__": lambda self, name: None}), {}
+        )
+        == {}
     )
     internal_class = load_provider_class("octodns_cloudflare.CloudflareInternalProvider")
     assert (
@@ -288,11 +309,11 @@ def test_defaults_apply_unless_the_user_or_a_subclass_sets_them() -> None:
 
 
 async def test_class_without_an_adapted_method_is_refused(
-    cf: HostedHarness[Cloudflare], monkeypatch: pytest.MonkeyPatch
+    cf_harness: HostedHarness[Cloudflare], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delattr("octodns_cloudflare.CloudflareProvider._change_keyer")
     with pytest.raises(ProviderRefusal, match="version of CloudflareProvider is not supported"):
-        await cf.read()
+        await cf_harness.read()
 
 
 # ------------------------------------------------------------------------------------ Route 53
@@ -310,58 +331,59 @@ async def test_class_without_an_adapted_method_is_refused(
 async def test_routing_policy_blocks_only_its_name(
     host: Host[Route53], name: str, fields: dict[str, str], cause: str
 ) -> None:
-    backend = host(Route53())
-    remove_records(backend.api, name)
-    backend.api.add(name, "A", 60, [IP_1], **fields)
-    backend.api.add(name, "A", 60, [IP_3], **fields | {"SetIdentifier": "b"})
-    reading = await backend.provider.read(ZONE, frozenset({name, API}))
+    harness = host(Route53())
+    remove_records(harness.api, name)
+    harness.api.add(name, "A", 60, [IP_1], **fields)
+    harness.api.add(name, "A", 60, [IP_3], **fields | {"SetIdentifier": "b"})
+    reading = await harness.provider.read(ZONE, frozenset({name, API}))
     assert reading.rrsets[RRsetKey(name, "A")].values == (IP_1, IP_3)
     blockers = reading.blockers
     assert {key.name for key in blockers} == {name}
     assert f"uses {cause}" in blockers[RRsetKey(name, "A")].cause
-    await backend.publish(API, IP_2)
-    assert backend.api.rrsets()[API, "A"] == (60, [IP_2])
+    await harness.publish(API, IP_2)
+    assert harness.api.rrsets()[API, "A"] == (60, [IP_2])
 
 
 @pytest.mark.parametrize(
-    ("code", "error"), [("Throttling", ProviderTemporary), ("InvalidChangeBatch", ProviderRefusal)]
+    ("error_code", "error"),
+    [("Throttling", ProviderTemporary), ("InvalidChangeBatch", ProviderRefusal)],
 )
 async def test_route53_throttling_is_not_a_refusal(
-    host: Host[Route53], code: str, error: type[Exception]
+    host: Host[Route53], error_code: str, error: type[Exception]
 ) -> None:
-    backend = host(Route53())
-    backend.api.faults.append(Fault("POST", "", route53.error(400, code, "no"), float("inf")))
-    with pytest.raises(error, match=code):
-        await backend.publish(WWW, IP_2)
+    harness = host(Route53())
+    harness.api.faults.append(Fault("POST", "", route53.error(400, error_code, "no"), float("inf")))
+    with pytest.raises(error, match=error_code):
+        await harness.publish(WWW, IP_2)
 
 
 # --------------------------------------------------------------------------- Hetzner and deSEC
 
 
 async def test_hetzner_records_keep_their_comments(host: Host[Hetzner]) -> None:
-    backend = host(Hetzner())
+    harness = host(Hetzner())
     records = [{"value": IP_1, "comment": "first"}, {"value": IP_2, "comment": "second"}]
-    backend.api.record_sets["www", "A"]["records"] = records
-    await backend.publish(WWW, IP_2, ttl=30)
-    assert backend.api.record_sets["www", "A"]["records"] == records[1:]
-    await backend.publish(WWW, IP_1, IP_2)
-    assert backend.api.record_sets["www", "A"]["records"] == records
+    harness.api.record_sets["www", "A"]["records"] = records
+    await harness.publish(WWW, IP_2, ttl=30)
+    assert harness.api.record_sets["www", "A"]["records"] == records[1:]
+    await harness.publish(WWW, IP_1, IP_2)
+    assert harness.api.record_sets["www", "A"]["records"] == records
 
 
 async def test_hetzner_protection_and_secondary_zone_show_on_reading(host: Host[Hetzner]) -> None:
-    backend = host(Hetzner())
-    backend.api.record_sets["www", "A"]["protection"] = {"change": True}
-    blockers = (await backend.read()).blockers
+    harness = host(Hetzner())
+    harness.api.record_sets["www", "A"]["protection"] = {"change": True}
+    blockers = (await harness.read()).blockers
     assert {key.name for key in blockers} == {WWW}
     assert "is protected" in blockers[RRsetKey(WWW, "A")].cause
-    backend.api.mode = "secondary"
+    harness.api.mode = "secondary"
     with pytest.raises(ProviderRefusal, match="is a secondary zone"):
-        await backend.read()
+        await harness.read()
 
 
 async def test_desec_minimum_ttl_applies_to_marker_and_addresses(host: Host[Desec]) -> None:
-    backend = host(Desec(minimum_ttl=3600))
-    await backend.publish(WWW, IP_2)
-    await backend.fence.take(ZONE, NEXT_TERM)
-    assert backend.api.rrsets()[WWW, "A"] == (3600, [IP_2])
-    assert backend.api.rrsets()[MARKER, "TXT"][0] == 3600
+    harness = host(Desec(minimum_ttl=3600))
+    await harness.publish(WWW, IP_2)
+    await harness.fence.take(ZONE, NEXT_TERM_TOKEN)
+    assert harness.api.rrsets()[WWW, "A"] == (3600, [IP_2])
+    assert harness.api.rrsets()[MARKER_NAME, "TXT"][0] == 3600

@@ -57,8 +57,8 @@ def test_numeric_secret_is_hidden() -> None:
 
 
 def test_each_line_of_a_multiline_secret_is_hidden() -> None:
-    key = "-----BEGIN KEY-----\nc2VjcmV0c2VjcmV0\nbW9yZXNlY3JldHM=\n-----END KEY-----"
-    scrubbed_text = SecretScrubber([key], {})(
+    pem_key = "-----BEGIN KEY-----\nc2VjcmV0c2VjcmV0\nbW9yZXNlY3JldHM=\n-----END KEY-----"
+    scrubbed_text = SecretScrubber([pem_key], {})(
         "bad line 2: c2VjcmV0c2VjcmV0, then 'bW9yZXNlY3JldHM='"
     )
     assert scrubbed_text == f"bad line 2: {REDACTED}, then '{REDACTED}'"

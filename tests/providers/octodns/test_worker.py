@@ -30,43 +30,43 @@ from dnslb.providers.octodns.worker_protocol import (
 from dnslb.providers.octodns.zone_conversion import to_zone_contents
 from tests.doubles.octodns_shelf import NAME
 from tests.providers.octodns.harness import (
-    API,
+    API_RRSET_KEY,
     EDIT,
-    MARKER,
+    MARKER_TEXT,
     NEW_KEY,
     NEW_RRSET,
     OLD_RRSET,
     TOKEN,
-    WWW,
+    WWW_KEY,
     ZONE,
     OctodnsHarness,
     change,
-    content,
+    initial_zone,
     rrset,
 )
 
-NAMES = (WWW.name, API.name, NEW_KEY.name)
+NAMES = (WWW_KEY.name, API_RRSET_KEY.name, NEW_KEY.name)
 
 
-def rrsets_in(view: ZoneSnapshot) -> set[Any]:
-    return set(view.rrsets.values())
+def rrsets_in(snapshot: ZoneSnapshot) -> set[Any]:
+    return set(snapshot.rrsets.values())
 
 
 # ------------------------------------------------------------------------------------- reading
 
 
 def test_read_returns_requested_names_and_total_record_count(tmp_path: Path) -> None:
-    view = OctodnsHarness(tmp_path).read_snapshot(*NAMES)
-    assert rrsets_in(view) == {OLD_RRSET, rrset(API, "192.0.2.9", ttl=300)}
-    assert (view.cnames, view.contents.record_count) == ({}, 6)
+    snapshot = OctodnsHarness(tmp_path).read_snapshot(*NAMES)
+    assert rrsets_in(snapshot) == {OLD_RRSET, rrset(API_RRSET_KEY, "192.0.2.9", ttl=300)}
+    assert (snapshot.cnames, snapshot.contents.record_count) == ({}, 6)
     assert OctodnsHarness(tmp_path).read_snapshot("alias.example.org").cnames == {
         "alias.example.org": "elsewhere.example.net"
     }
 
 
 def test_read_returns_the_marker_separately_from_rrsets(tmp_path: Path) -> None:
-    view = OctodnsHarness(tmp_path).read_snapshot("_dnslb.example.org")
-    assert (view.rrsets, view.marker_texts) == ({}, (MARKER,))
+    snapshot = OctodnsHarness(tmp_path).read_snapshot("_dnslb.example.org")
+    assert (snapshot.rrsets, snapshot.marker_texts) == ({}, (MARKER_TEXT,))
     assert OctodnsHarness(tmp_path).read_snapshot(NEW_KEY.name).rrsets == {}
 
 
@@ -102,10 +102,10 @@ def test_only_our_rrsets_change(tmp_path: Path) -> None:
     assert harness.write((OLD_RRSET, NEW_RRSET), (None, new_rrset)) == WriteReceipt(
         (NEW_RRSET, new_rrset)
     )
-    expected = content()
-    expected["www"]["A"] = [60, ["192.0.2.1"]]
-    expected["new"] = {"A": [60, ["192.0.2.30"]]}
-    assert harness.zone == expected
+    expected_zone = initial_zone()
+    expected_zone["www"]["A"] = [60, ["192.0.2.1"]]
+    expected_zone["new"] = {"A": [60, ["192.0.2.30"]]}
+    assert harness.zone == expected_zone
 
 
 def test_a_class_that_cannot_write_the_zones_name_servers_leaves_them(tmp_path: Path) -> None:
@@ -113,16 +113,18 @@ def test_a_class_that_cannot_write_the_zones_name_servers_leaves_them(tmp_path: 
     harness.write((OLD_RRSET, NEW_RRSET))
     newer_token = FencingToken("tests", 1, 2, "later")
     harness.fence(lambda fence: fence.take(ZONE, newer_token))
-    assert harness.zone[""] == content()[""]
+    assert harness.zone[""] == initial_zone()[""]
     assert harness.zone["www"]["A"] == [60, ["192.0.2.1"]]
     assert "nonce=later" in harness.zone["_dnslb"]["TXT"][1][0]
 
 
 def test_nothing_is_written_before_the_commit_step(tmp_path: Path) -> None:
     harness = OctodnsHarness(tmp_path)
-    calls: list[list[str]] = []
-    harness.write((OLD_RRSET, NEW_RRSET), before_write=lambda: calls.append(harness.calls))
-    assert calls == [["populate"] * 3]
+    calls_before_write: list[list[str]] = []
+    harness.write(
+        (OLD_RRSET, NEW_RRSET), before_write=lambda: calls_before_write.append(harness.calls)
+    )
+    assert calls_before_write == [["populate"] * 3]
 
 
 def test_write_reads_the_zone_three_times_before_apply_and_once_after(tmp_path: Path) -> None:
@@ -170,7 +172,7 @@ def test_record_changed_since_the_read_is_a_conflict(tmp_path: Path, fault: str)
 def test_ttl_mismatch_is_a_conflict(tmp_path: Path) -> None:
     harness = OctodnsHarness(tmp_path)
     with pytest.raises(ProviderConflict):
-        harness.write((rrset(WWW, *OLD_RRSET.values, ttl=61), NEW_RRSET))
+        harness.write((rrset(WWW_KEY, *OLD_RRSET.values, ttl=61), NEW_RRSET))
 
 
 def test_the_marker_is_compared_before_and_after(tmp_path: Path) -> None:
@@ -188,7 +190,7 @@ def test_the_marker_is_compared_before_and_after(tmp_path: Path) -> None:
 
 
 def test_marker_is_not_required_when_ownership_is_disabled(tmp_path: Path) -> None:
-    zone = content()
+    zone = initial_zone()
     del zone["_dnslb"]
     harness = OctodnsHarness(tmp_path, zone)
     with pytest.raises(FenceLost, match="is missing"):
@@ -209,17 +211,17 @@ def test_provider_class_deviating_from_the_plan_is_detected(
     tmp_path: Path, fault: str, error: type[Exception], message: str
 ) -> None:
     harness = OctodnsHarness(tmp_path, fault=fault)
-    desired_rrset = rrset(WWW, "192.0.2.1", "192.0.2.3")
+    desired_rrset = rrset(WWW_KEY, "192.0.2.1", "192.0.2.3")
     with pytest.raises(error, match=message):
         harness.write((OLD_RRSET, desired_rrset))
     if error is ProviderRefusal:
-        assert harness.zone == content()
+        assert harness.zone == initial_zone()
 
 
 def test_ttl_enforced_by_the_class_is_accepted_with_a_notice(tmp_path: Path) -> None:
     harness = OctodnsHarness(tmp_path, fault="keeps ttl")
     receipt = harness.write((OLD_RRSET, NEW_RRSET))
-    assert receipt.rrsets == (rrset(WWW, "192.0.2.1", ttl=300),)
+    assert receipt.rrsets == (rrset(WWW_KEY, "192.0.2.1", ttl=300),)
     (notice,) = receipt.notices
     assert notice == (
         "the provider stored www.example.org A with TTL 300 instead of 60; set ttl = 300 for this "
@@ -231,7 +233,7 @@ def test_ttl_enforced_by_the_class_is_accepted_with_a_notice(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize(
-    ("name", "record", "message"),
+    ("name", "rrsets_by_type", "message"),
     [
         (
             "www",
@@ -242,9 +244,9 @@ def test_ttl_enforced_by_the_class_is_accepted_with_a_notice(tmp_path: Path) -> 
     ],
 )
 def test_names_with_conflicting_record_types_are_refused(
-    tmp_path: Path, name: str, record: dict[str, Any], message: str
+    tmp_path: Path, name: str, rrsets_by_type: dict[str, Any], message: str
 ) -> None:
-    zone = {**content(), "b": {"NS": [60, ["ns.example.net."]]}, name: record}
+    zone = {**initial_zone(), "b": {"NS": [60, ["ns.example.net."]]}, name: rrsets_by_type}
     harness = OctodnsHarness(tmp_path, zone)
     key = RRsetKey(f"{name}.example.org", "A")
     old_rrset = harness.read_snapshot(key.name).rrsets.get(key)
@@ -258,11 +260,11 @@ def test_invalid_address_is_reported_and_not_overwritten() -> None:
     invalid_record = SimpleNamespace(
         name="WWW", _type="A", ttl=60, values=["192.0.2.1", "fe80::1%eth0"]
     )
-    contents = to_zone_contents(SimpleNamespace(records=[invalid_record]), ZONE, {WWW.name})
-    view = ZoneSnapshot(NAME, ZONE, frozenset({WWW.name}), contents)
-    assert view.rrsets[WWW].values == ("192.0.2.1", "fe80::1%eth0")
+    contents = to_zone_contents(SimpleNamespace(records=[invalid_record]), ZONE, {WWW_KEY.name})
+    snapshot = ZoneSnapshot(NAME, ZONE, frozenset({WWW_KEY.name}), contents)
+    assert snapshot.rrsets[WWW_KEY].values == ("192.0.2.1", "fe80::1%eth0")
     with pytest.raises(ProviderRefusal, match=r"invalid address .*; correct the record manually"):
-        view.edits([change(view.rrsets[WWW], NEW_RRSET)])
+        snapshot.edits([change(snapshot.rrsets[WWW_KEY], NEW_RRSET)])
 
 
 def test_a_dynamic_record_is_not_replaced(tmp_path: Path) -> None:
@@ -271,25 +273,25 @@ def test_a_dynamic_record_is_not_replaced(tmp_path: Path) -> None:
         "values": ["192.0.2.1"],
         "dynamic": {"pools": pools, "rules": [{"pool": "one"}]},
     }
-    harness = OctodnsHarness(tmp_path, {**content(), "www": {"A": [60, dynamic_record]}})
+    harness = OctodnsHarness(tmp_path, {**initial_zone(), "www": {"A": [60, dynamic_record]}})
     with pytest.raises(ProviderRefusal, match="is a dynamic record"):
-        harness.write((NEW_RRSET, rrset(WWW, "192.0.2.2")))
+        harness.write((NEW_RRSET, rrset(WWW_KEY, "192.0.2.2")))
 
 
 def test_provider_specific_record_settings_are_preserved(tmp_path: Path) -> None:
     proxied_record = {"values": ["192.0.2.1", "192.0.2.2"], "octodns": {"shelf": {"proxied": True}}}
-    harness = OctodnsHarness(tmp_path, {**content(), "www": {"A": [60, proxied_record]}})
+    harness = OctodnsHarness(tmp_path, {**initial_zone(), "www": {"A": [60, proxied_record]}})
     executor = TaskExecutor(ProviderClass(NAME, harness.settings, "zone"))
-    executor.run(ReadZoneTask(ZONE, frozenset({WWW.name})))
+    executor.run(ReadZoneTask(ZONE, frozenset({WWW_KEY.name})))
     executor.run(PlanEditsTask((EDIT,)))
     assert executor._plan.changes[0].new.octodns == {"shelf": {"proxied": True}}
 
 
-def zone_with_hosts(count: int) -> dict[str, dict[str, list[Any]]]:
+def zone_with_hosts(host_count: int) -> dict[str, dict[str, list[Any]]]:
     hosts: dict[str, dict[str, list[Any]]] = {
-        f"h{n}": {"A": [60, [f"192.0.2.{n}"]]} for n in range(count)
+        f"h{n}": {"A": [60, [f"192.0.2.{n}"]]} for n in range(host_count)
     }
-    return {**hosts, "_dnslb": {"TXT": [300, [MARKER]]}}
+    return {**hosts, "_dnslb": {"TXT": [300, [MARKER_TEXT]]}}
 
 
 def test_failover_of_all_names_is_not_blocked_by_default_thresholds(tmp_path: Path) -> None:
@@ -335,10 +337,10 @@ def blockers_of(harness: OctodnsHarness, *names: str) -> dict[RRsetKey, str]:
 def test_read_reports_blockers_for_records_the_class_would_not_change(
     tmp_path: Path, record: object, fault: str, message: str
 ) -> None:
-    harness = OctodnsHarness(tmp_path, {**content(), "www": {"A": [60, record]}}, fault=fault)
+    harness = OctodnsHarness(tmp_path, {**initial_zone(), "www": {"A": [60, record]}}, fault=fault)
     blockers = blockers_of(harness, *NAMES)
-    assert list(blockers) == [WWW]
-    assert message in blockers[WWW]
+    assert list(blockers) == [WWW_KEY]
+    assert message in blockers[WWW_KEY]
 
 
 @pytest.mark.parametrize("setting", ["update_pcent_threshold", "delete_pcent_threshold"])
@@ -361,7 +363,8 @@ def test_class_without_txt_records_is_not_ready_unless_ownership_is_off(
     monkeypatch.setattr(f"{NAME}.SUPPORTS", frozenset({"A", "AAAA", "CNAME", "NS"}))
     harness = OctodnsHarness(tmp_path, {"www": {"A": [60, list(OLD_RRSET.values)]}})
     assert (
-        "dnslb-ownership = false" in harness.read_snapshot(WWW.name).blockers([WWW.name])[WWW].fix
+        "dnslb-ownership = false"
+        in harness.read_snapshot(WWW_KEY.name).blockers([WWW_KEY.name])[WWW_KEY].fix
     )
     with pytest.raises(ProviderRefusal, match="dnslb-ownership = false"):
         harness.fence(lambda fence: fence.take(ZONE, TOKEN))
@@ -397,12 +400,14 @@ def test_the_marker_is_read_taken_and_removed(tmp_path: Path) -> None:
     harness.fence(lambda fence: fence.reset(ZONE))
     assert harness.fence(lambda fence: fence.read(ZONE)) is None
     harness.fence(lambda fence: fence.take(ZONE, TOKEN))
-    assert harness.zone == content()
+    assert harness.zone == initial_zone()
 
 
 def test_foreign_marker_is_taken_over_only_from_the_named_owner(tmp_path: Path) -> None:
     foreign_marker = "dnslb owner=theirs epoch=1 term=1 nonce=n"
-    harness = OctodnsHarness(tmp_path, {**content(), "_dnslb": {"TXT": [300, [foreign_marker]]}})
+    harness = OctodnsHarness(
+        tmp_path, {**initial_zone(), "_dnslb": {"TXT": [300, [foreign_marker]]}}
+    )
     with pytest.raises(ProviderRefusal, match="belongs to the owner id 'theirs'"):
         harness.fence(lambda fence: fence.take(ZONE, TOKEN))
     with pytest.raises(ProviderRefusal):
@@ -412,7 +417,9 @@ def test_foreign_marker_is_taken_over_only_from_the_named_owner(tmp_path: Path) 
 
 
 def test_invalid_marker_is_an_error_until_reset(tmp_path: Path) -> None:
-    harness = OctodnsHarness(tmp_path, {**content(), "_dnslb": {"TXT": [300, ["something else"]]}})
+    harness = OctodnsHarness(
+        tmp_path, {**initial_zone(), "_dnslb": {"TXT": [300, ["something else"]]}}
+    )
     with pytest.raises(ProviderRefusal, match=r"dnslb fence reset example\.org"):
         harness.fence(lambda fence: fence.read(ZONE))
     with pytest.raises(ProviderRefusal, match=r"dnslb fence reset example\.org"):

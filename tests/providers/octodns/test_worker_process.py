@@ -27,7 +27,7 @@ from tests.providers.octodns.harness import (
     NEW_RRSET,
     OLD_RRSET,
     SECRET,
-    WWW,
+    WWW_KEY,
     ZONE,
     OctodnsHarness,
     has_exited,
@@ -55,35 +55,35 @@ async def test_sigterm_and_sigint_do_not_interrupt_a_worker_write(tmp_path: Path
 
 async def test_secrets_are_absent_from_worker_command_line_and_environment(tmp_path: Path) -> None:
     async with prepared_write(OctodnsHarness(tmp_path, token=SECRET)) as write:
-        process = Path(f"/proc/{worker_of(write)._process.pid}")
+        proc_dir = Path(f"/proc/{worker_of(write)._process.pid}")
         for name in ("cmdline", "environ"):
-            assert SECRET.encode() not in (process / name).read_bytes()
+            assert SECRET.encode() not in (proc_dir / name).read_bytes()
 
 
 async def test_settings_files_are_reread_after_a_failure(tmp_path: Path) -> None:
     harness = OctodnsHarness(tmp_path)
     valid_settings, harness.settings = harness.settings, {"path": str(tmp_path / "missing")}
-    reads: list[object] = []
+    reload_calls: list[object] = []
 
     def reload_settings() -> tuple[dict[str, object], list[str]] | None:
-        reads.append(None)
-        return (valid_settings, [SECRET]) if len(reads) == 2 else None
+        reload_calls.append(None)
+        return (valid_settings, [SECRET]) if len(reload_calls) == 2 else None
 
     provider = harness.provider(reload_settings=reload_settings)
     with pytest.raises(ProviderError, match="missing"):
-        await provider.read(ZONE, frozenset({WWW.name}))
-    reading = await provider.read(ZONE, frozenset({WWW.name}))
-    assert reading.rrsets == {WWW: OLD_RRSET}
+        await provider.read(ZONE, frozenset({WWW_KEY.name}))
+    reading = await provider.read(ZONE, frozenset({WWW_KEY.name}))
+    assert reading.rrsets == {WWW_KEY: OLD_RRSET}
 
 
 # --------------------------------------------------------------------- processes of other kinds
 
 
 async def fake_worker_error(
-    monkeypatch: pytest.MonkeyPatch, code: str, deadline_s: float = WAIT_TIMEOUT_S
+    monkeypatch: pytest.MonkeyPatch, source_code: str, deadline_s: float = WAIT_TIMEOUT_S
 ) -> str:
     """Run this program as the worker, and return the resulting error."""
-    monkeypatch.setattr(process, "WORKER_COMMAND", (sys.executable, "-c", code))
+    monkeypatch.setattr(process, "WORKER_COMMAND", (sys.executable, "-c", source_code))
     worker = await Worker.start(SecretScrubber((), {}))
     try:
         with pytest.raises(ProviderError) as exc_info:
@@ -95,19 +95,19 @@ async def fake_worker_error(
 
 
 async def test_hanging_worker_is_killed_by_its_own_timer(monkeypatch: pytest.MonkeyPatch) -> None:
-    code = (
+    script = (
         "import signal\n"
         "from dnslb.providers.octodns.worker import DaemonChannel, configure_process\n"
         "signal.signal(signal.SIGALRM, signal.SIG_IGN)\n"
         "configure_process(); channel = DaemonChannel(); channel.set_kill_timer(1)\n"
         "while True: pass"
     )
-    assert "timed out and was killed" in await fake_worker_error(monkeypatch, code)
+    assert "timed out and was killed" in await fake_worker_error(monkeypatch, script)
 
 
 async def test_response_of_the_wrong_type_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    code = 'print(\'{"type": "Planned"}\')'
-    assert "a response of the wrong type" in await fake_worker_error(monkeypatch, code)
+    script = 'print(\'{"type": "Planned"}\')'
+    assert "a response of the wrong type" in await fake_worker_error(monkeypatch, script)
 
 
 async def test_output_without_newline_is_not_a_response(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -120,8 +120,8 @@ async def test_worker_that_closes_stdout_but_keeps_running_is_killed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(process, "EXIT_TIMEOUT_S", 0.1)
-    code = "import os, time; os.close(1); time.sleep(3600)"
-    assert "did not respond" in await fake_worker_error(monkeypatch, code)
+    script = "import os, time; os.close(1); time.sleep(3600)"
+    assert "did not respond" in await fake_worker_error(monkeypatch, script)
 
 
 async def test_failure_to_start_the_worker_is_a_temporary_error(
@@ -166,8 +166,8 @@ def test_non_utf8_setting_is_a_config_error_that_hides_the_value() -> None:
 
 
 def test_octodns_is_not_loaded_into_the_daemon() -> None:
-    code = "import sys, dnslb.providers.octodns.provider; print('octodns' in sys.modules)"
+    script = "import sys, dnslb.providers.octodns.provider; print('octodns' in sys.modules)"
     result = subprocess.run(
-        [sys.executable, "-c", code], capture_output=True, text=True, check=True
+        [sys.executable, "-c", script], capture_output=True, text=True, check=True
     )
     assert result.stdout == "False\n"

@@ -16,7 +16,7 @@ from dnslb.providers.octodns.write_behaviour import (
     check_write_behaviour,
 )
 
-DOCUMENT = Path(__file__).parents[3] / "docs" / "providers/octodns.md"
+DOC_PATH = Path(__file__).parents[3] / "docs" / "providers/octodns.md"
 ACCEPTING_BEHAVIOURS = {
     behaviour: WRITE_BEHAVIOURS[i:] for i, behaviour in enumerate(WRITE_BEHAVIOURS)
 }
@@ -52,10 +52,10 @@ def test_class_that_cannot_read_its_zone_is_always_refused() -> None:
 
 
 def test_hetzner_is_accepted_only_with_the_hcloud_backend() -> None:
-    hetzner = "octodns_hetzner.HetznerProvider"
-    check_write_behaviour(hetzner, hetzner, {"backend": "hcloud"}, "rrset")
+    class_name = "octodns_hetzner.HetznerProvider"
+    check_write_behaviour(class_name, class_name, {"backend": "hcloud"}, "rrset")
     with pytest.raises(ProviderRefusal, match=r'backend = "hcloud" in \[octodns\] avoids this'):
-        check_write_behaviour(hetzner, hetzner, {}, "rrset")
+        check_write_behaviour(class_name, class_name, {}, "rrset")
 
 
 def test_refusal_explains_the_risk_and_the_setting_that_accepts_it() -> None:
@@ -93,10 +93,10 @@ def test_subclass_that_overrides_apply_is_unknown() -> None:
 
 
 def test_documentation_lists_the_reviewed_package_versions() -> None:
-    text = DOCUMENT.read_text()
+    text = DOC_PATH.read_text()
     for writer_class, review in KNOWN_CLASSES.items():
         package = writer_class.partition(".")[0].replace("_", "-")
         suffix_pattern = re.escape(package.removeprefix("octodns"))
         version = re.escape(review.version)
         pattern = rf"octodns{suffix_pattern} \| {version} \||(octodns)?{suffix_pattern} {version}"
-        assert re.search(pattern, text), f"{package} {review.version} is not in {DOCUMENT.name}"
+        assert re.search(pattern, text), f"{package} {review.version} is not in {DOC_PATH.name}"

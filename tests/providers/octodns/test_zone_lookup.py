@@ -29,10 +29,10 @@ class ScriptedListingService(OctodnsService):
     def __init__(self, *responses: frozenset[str] | ProviderError) -> None:
         super().__init__(WorkerPool(ProviderClass("a.B", {}), SecretScrubber((), {})))
         self._responses = list(responses)
-        self.count = 0
+        self.listing_count = 0
 
     async def _list_zones_in_worker(self) -> frozenset[str]:
-        self.count += 1
+        self.listing_count += 1
         await trio.sleep(1)
         response = self._responses.pop(0) if len(self._responses) > 1 else self._responses[0]
         if isinstance(response, ProviderError):
@@ -51,69 +51,69 @@ BOTH_ZONES = frozenset({"example.org", "sub.example.org"})
 
 
 async def test_one_listing_serves_many_names(autojump_clock: trio.testing.MockClock) -> None:
-    zones, service = directory(BOTH_ZONES)
+    provider, service = directory(BOTH_ZONES)
     zone_by_name: dict[str, str | None] = {}
 
-    async def find(name: str) -> None:
-        zone_by_name[name] = await zones.find_zone(name)
+    async def look_up_zone(name: str) -> None:
+        zone_by_name[name] = await provider.find_zone(name)
 
     async with trio.open_nursery() as nursery:
         for name in ("www.example.org", "a.sub.example.org", "example.com"):
-            nursery.start_soon(find, name)
+            nursery.start_soon(look_up_zone, name)
     assert zone_by_name == {
         "www.example.org": "example.org",
         "a.sub.example.org": "sub.example.org",
         "example.com": None,
     }
-    assert service.count == 1
+    assert service.listing_count == 1
 
 
 async def test_cached_listing_expires_sooner_for_misses_than_for_hits(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    zones, service = directory(frozenset({"example.org"}), BOTH_ZONES)
-    assert await zones.find_zone("example.com") is None
+    provider, service = directory(frozenset({"example.org"}), BOTH_ZONES)
+    assert await provider.find_zone("example.com") is None
     await trio.sleep(ZONE_MISS_AGE_S_MAX - 2)
-    assert await zones.find_zone("example.com") is None
-    assert service.count == 1
+    assert await provider.find_zone("example.com") is None
+    assert service.listing_count == 1
     await trio.sleep(2)
-    assert await zones.find_zone("a.sub.example.org") == "example.org"
-    assert service.count == 1
-    assert await zones.find_zone("example.com") is None
-    assert service.count == 2
+    assert await provider.find_zone("a.sub.example.org") == "example.org"
+    assert service.listing_count == 1
+    assert await provider.find_zone("example.com") is None
+    assert service.listing_count == 2
     await trio.sleep(ZONE_HIT_AGE_S_MAX)
-    assert await zones.find_zone("a.sub.example.org") == "sub.example.org"
-    assert service.count == 3
+    assert await provider.find_zone("a.sub.example.org") == "sub.example.org"
+    assert service.listing_count == 3
 
 
 async def test_failed_or_empty_listing_is_an_error_not_a_missing_zone(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    zones, _ = directory(ProviderTemporary("no luck"), frozenset(), BOTH_ZONES)
+    provider, _ = directory(ProviderTemporary("no luck"), frozenset(), BOTH_ZONES)
     with pytest.raises(ProviderTemporary, match="no luck"):
-        await zones.find_zone("example.com")
+        await provider.find_zone("example.com")
     with pytest.raises(ProviderRefusal, match="lists no zones"):
-        await zones.find_zone("example.com")
-    assert await zones.find_zone("example.com") is None
+        await provider.find_zone("example.com")
+    assert await provider.find_zone("example.com") is None
 
 
 async def test_failed_listing_fails_all_waiters_without_retry(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    zones, service = directory(ProviderTemporary("no luck"), BOTH_ZONES)
+    provider, service = directory(ProviderTemporary("no luck"), BOTH_ZONES)
     failure_count = 0
 
-    async def find() -> None:
+    async def try_lookup() -> None:
         nonlocal failure_count
         try:
-            await zones.find_zone("example.org")
+            await provider.find_zone("example.org")
         except ProviderTemporary:
             failure_count += 1
 
     async with trio.open_nursery() as nursery:
         for _ in range(5):
-            nursery.start_soon(find)
-    assert (failure_count, service.count) == (5, 1)
+            nursery.start_soon(try_lookup)
+    assert (failure_count, service.listing_count) == (5, 1)
 
 
 async def test_configured_zones_are_resolved_without_listing(tmp_path: Any) -> None:

@@ -8,22 +8,28 @@ from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.common import marker
 from dnslb.providers.powerdns.provider import PowerDnsProvider, PowerDnsService
-from tests.system.servers.pdns import KEY, rrset
+from tests.system.servers.pdns import API_KEY, rrset
 
 ZONE, WWW = "example.org", "www.example.org"
 TOKEN = FencingToken("tests", 1, 1, "nonce")
-MARKER = rrset(f"_dnslb.{ZONE}", "TXT", f'"{marker.format_marker(TOKEN)}"', ttl=300)
+MARKER_RRSET = rrset(f"_dnslb.{ZONE}", "TXT", f'"{marker.format_marker(TOKEN)}"', ttl=300)
 OLD_RRSET = RRset(RRsetKey(WWW, "A"), 60, ("192.0.2.1", "192.0.2.2"))
 NEW_RRSET = RRset(OLD_RRSET.key, 60, ("192.0.2.1",))
 
 
 def provider(url: str, **options: Any) -> PowerDnsProvider:
-    return PowerDnsProvider(PowerDnsService(url, **{"key": lambda: KEY, **options}), TOKEN.owner_id)
+    return PowerDnsProvider(
+        PowerDnsService(url, **{"key": lambda: API_KEY, **options}), TOKEN.owner_id
+    )
 
 
-async def write(dns_provider: PowerDnsProvider, before: RRset | None, after: RRset | None) -> None:
-    key = (before or after or NEW_RRSET).key
-    plan = Plan(ZONE, (Change(key, before, after, "a test", "health", "a test"),), TOKEN.term)
+async def write(
+    dns_provider: PowerDnsProvider, old_rrset: RRset | None, new_rrset: RRset | None
+) -> None:
+    key = (old_rrset or new_rrset or NEW_RRSET).key
+    plan = Plan(
+        ZONE, (Change(key, old_rrset, new_rrset, "a test", "health", "a test"),), TOKEN.term
+    )
     prepared_write = await dns_provider.prepare(plan, TOKEN)
     try:
         await prepared_write.send()

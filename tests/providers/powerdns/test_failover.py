@@ -17,7 +17,7 @@ from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.model.dns.records import RRset, RRsetKey
 from tests.patience import WAIT_TIMEOUT_S
 from tests.providers.powerdns.harness import (
-    MARKER,
+    MARKER_RRSET,
     NEW_RRSET,
     OLD_RRSET,
     WWW,
@@ -31,24 +31,24 @@ from tests.system.servers.pdns import Pdns, pdns, pdns_server, rrset, start_pdns
 __all__ = ["pdns", "pdns_server"]
 API = f"api.{ZONE}"
 NAMES = frozenset({WWW})
-ADDRESSES = rrset(WWW, "A", *OLD_RRSET.values)
+WWW_RRSET = rrset(WWW, "A", *OLD_RRSET.values)
 
 
-def with_disabled(rrset: dict[str, Any], content: str) -> dict[str, Any]:
+def with_disabled_record(rrset: dict[str, Any], content: str) -> dict[str, Any]:
     return rrset | {"records": [*rrset["records"], {"content": content, "disabled": True}]}
 
 
 def store_invalid_record(pdns: Pdns, name: str, rtype: str) -> None:
-    pdns.store("records", ZONE, name=name, type=rtype, content="not valid", ttl=60, disabled=0)
+    pdns.insert_row("records", ZONE, name=name, type=rtype, content="not valid", ttl=60, disabled=0)
 
 
-class Proxy:
-    """Forwards requests to PowerDNS, except those whose path ends with a key of ``responses``."""
+class InterceptingProxy:
+    """Forwards requests to PowerDNS, except those whose path ends with a key of ``responses_by_suffix``."""
 
-    def __init__(self, pdns: Pdns, responses: dict[str, tuple[int, object]]) -> None:
+    def __init__(self, pdns: Pdns, responses_by_suffix: dict[str, tuple[int, object]]) -> None:
         self.requests: list[str] = []
         self._pdns = pdns
-        self._responses = responses
+        self._responses_by_suffix = responses_by_suffix
 
     async def start(self, nursery: trio.Nursery) -> str:
         (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
@@ -69,17 +69,17 @@ class Proxy:
     async def _respond(self, request: bytes) -> bytes:
         method, target = request.decode().split()[:2]
         self.requests.append(f"{method} {target}")
-        for suffix, (status, body) in self._responses.items():
+        for suffix, (status, body) in self._responses_by_suffix.items():
             if target.endswith(suffix):
                 return http_response(status, json.dumps(body).encode())
         url = httpx.URL(self._pdns.url)
-        async with await trio.open_tcp_stream(url.host, url.port or 80) as server:
-            await server.send_all(request)
-            return b"".join([chunk async for chunk in server])
+        async with await trio.open_tcp_stream(url.host, url.port or 80) as upstream:
+            await upstream.send_all(request)
+            return b"".join([chunk async for chunk in upstream])
 
 
 @pytest.fixture(scope="module")
-def other_pdns(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pdns]:
+def pdns_without_rectify_or_notify(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pdns]:
     """A server that neither rectifies nor notifies."""
     server = start_pdns(tmp_path_factory.mktemp("pdns"), "default-api-rectify=no", "primary=no")
     yield server
@@ -92,53 +92,59 @@ def other_pdns(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pdns]:
 async def test_write_to_primary_zone_sends_notify(pdns: Pdns) -> None:
     with trio.socket.socket(type=trio.socket.SOCK_DGRAM) as secondary:
         await secondary.bind(("127.0.0.1", 0))
-        pdns.add(ZONE, ADDRESSES, MARKER, kind="Master")
+        pdns.add_zone(ZONE, WWW_RRSET, MARKER_RRSET, kind="Master")
         address = f"127.0.0.1:{secondary.getsockname()[1]}"
-        pdns.store("domainmetadata", ZONE, kind="ALSO-NOTIFY", content=address)
-        lines: list[str] = []
-        await write(provider(pdns.url, dump=lines.append), OLD_RRSET, NEW_RRSET)
-        assert any("> PUT " in line and "/notify" in line for line in lines)
+        pdns.insert_row("domainmetadata", ZONE, kind="ALSO-NOTIFY", content=address)
+        dump_lines: list[str] = []
+        await write(provider(pdns.url, dump=dump_lines.append), OLD_RRSET, NEW_RRSET)
+        assert any("> PUT " in line and "/notify" in line for line in dump_lines)
         with trio.fail_after(WAIT_TIMEOUT_S):
             message = dns.message.from_wire(await secondary.recv(512))
     assert (message.opcode(), str(message.question[0].name)) == (dns.opcode.NOTIFY, f"{ZONE}.")
 
 
 async def test_write_to_native_zone_sends_no_notify(pdns: Pdns) -> None:
-    pdns.add(ZONE, ADDRESSES, MARKER)
-    lines: list[str] = []
-    await write(provider(pdns.url, dump=lines.append), OLD_RRSET, NEW_RRSET)
-    assert not any("/notify" in line for line in lines)
+    pdns.add_zone(ZONE, WWW_RRSET, MARKER_RRSET)
+    dump_lines: list[str] = []
+    await write(provider(pdns.url, dump=dump_lines.append), OLD_RRSET, NEW_RRSET)
+    assert not any("/notify" in line for line in dump_lines)
 
 
 async def test_failed_notify_is_logged_and_does_not_fail_the_write(
     pdns: Pdns, nursery: trio.Nursery, caplog: pytest.LogCaptureFixture
 ) -> None:
-    pdns.add(ZONE, ADDRESSES, MARKER, kind="Master")
+    pdns.add_zone(ZONE, WWW_RRSET, MARKER_RRSET, kind="Master")
     await write(
-        provider(await Proxy(pdns, {"/notify": (403, "no")}).start(nursery)), OLD_RRSET, NEW_RRSET
+        provider(await InterceptingProxy(pdns, {"/notify": (403, "no")}).start(nursery)),
+        OLD_RRSET,
+        NEW_RRSET,
     )
     assert pdns.records(ZONE)[WWW, "A"] == (60, list(NEW_RRSET.values))
     assert "xfr-cycle-interval" in caplog.text
 
 
 async def test_consecutive_writes_raise_an_epoch_serial(pdns: Pdns) -> None:
-    pdns.add(ZONE, ADDRESSES, MARKER, kind="Master", soa_edit_api="EPOCH")
+    pdns.add_zone(ZONE, WWW_RRSET, MARKER_RRSET, kind="Master", soa_edit_api="EPOCH")
     dns_provider = provider(pdns.url)
     await write(dns_provider, OLD_RRSET, NEW_RRSET)
     first_serial = pdns.call_api("GET", f"/{ZONE}.")["serial"]
-    pdns.change(ZONE, ADDRESSES)
+    pdns.change(ZONE, WWW_RRSET)
     assert pdns.call_api("GET", f"/{ZONE}.")["serial"] > first_serial
 
 
-async def test_primary_zone_on_server_that_never_notifies_is_not_ready(other_pdns: Pdns) -> None:
+async def test_primary_zone_on_server_that_never_notifies_is_not_ready(
+    pdns_without_rectify_or_notify: Pdns,
+) -> None:
     name = "www.example.net"
-    other_pdns.add("example.net", rrset(name, "A", "192.0.2.1"), kind="Master")
-    dns_provider = provider(other_pdns.url)
+    pdns_without_rectify_or_notify.add_zone(
+        "example.net", rrset(name, "A", "192.0.2.1"), kind="Master"
+    )
+    dns_provider = provider(pdns_without_rectify_or_notify.url)
     assert (
         "primary=yes"
         in (await dns_provider.read("example.net", frozenset({name}))).blockers[name, "A"].fix
     )
-    other_pdns.call_api("PUT", "/example.net.", {"kind": "Native"})
+    pdns_without_rectify_or_notify.call_api("PUT", "/example.net.", {"kind": "Native"})
     assert (await dns_provider.read("example.net", frozenset({name}))).blockers == {}
 
 
@@ -146,26 +152,28 @@ async def test_primary_zone_on_server_that_never_notifies_is_not_ready(other_pdn
 
 
 async def test_signed_zone_is_written_if_the_server_rectifies_by_default(pdns: Pdns) -> None:
-    pdns.add(ZONE, ADDRESSES, MARKER, dnssec=True)
+    pdns.add_zone(ZONE, WWW_RRSET, MARKER_RRSET, dnssec=True)
     assert (await provider(pdns.url).read(ZONE, NAMES)).blockers == {}
     await write(provider(pdns.url), OLD_RRSET, NEW_RRSET)
 
 
 async def test_signed_zone_with_api_rectify_off_is_not_written(pdns: Pdns) -> None:
-    pdns.add(ZONE, ADDRESSES, MARKER, dnssec=True, api_rectify=False)
+    pdns.add_zone(ZONE, WWW_RRSET, MARKER_RRSET, dnssec=True, api_rectify=False)
     with pytest.raises(ProviderRefusal, match=r"set-meta example\.org API-RECTIFY 1"):
         await write(provider(pdns.url), OLD_RRSET, NEW_RRSET)
     assert pdns.records(ZONE)[WWW, "A"] == (60, list(OLD_RRSET.values))
 
 
 async def test_server_default_without_rectify_is_refused_until_the_zone_overrides_it(
-    other_pdns: Pdns,
+    pdns_without_rectify_or_notify: Pdns,
 ) -> None:
-    other_pdns.add(ZONE, ADDRESSES, MARKER, dnssec=True)
-    dns_provider = provider(other_pdns.url)
+    pdns_without_rectify_or_notify.add_zone(ZONE, WWW_RRSET, MARKER_RRSET, dnssec=True)
+    dns_provider = provider(pdns_without_rectify_or_notify.url)
     with pytest.raises(ProviderRefusal, match="API-RECTIFY 1"):
         await dns_provider.read(ZONE, NAMES)
-    other_pdns.store("domainmetadata", ZONE, kind="API-RECTIFY", content="1")
+    pdns_without_rectify_or_notify.insert_row(
+        "domainmetadata", ZONE, kind="API-RECTIFY", content="1"
+    )
     await write(dns_provider, OLD_RRSET, NEW_RRSET)
 
 
@@ -174,10 +182,10 @@ async def test_presigned_zone_is_refused(
     pdns: Pdns, nursery: trio.Nursery, denied_paths: tuple[str, ...]
 ) -> None:
     signature = f"SOA 13 2 60 20300101000000 20200101000000 1 {ZONE}. AAAA"
-    pdns.add(ZONE, ADDRESSES, MARKER)
-    pdns.store("records", ZONE, name=ZONE, type="RRSIG", content=signature, ttl=60, disabled=0)
-    pdns.store("domainmetadata", ZONE, kind="PRESIGNED", content="1")
-    url = await Proxy(pdns, dict.fromkeys(denied_paths, (403, "no"))).start(nursery)
+    pdns.add_zone(ZONE, WWW_RRSET, MARKER_RRSET)
+    pdns.insert_row("records", ZONE, name=ZONE, type="RRSIG", content=signature, ttl=60, disabled=0)
+    pdns.insert_row("domainmetadata", ZONE, kind="PRESIGNED", content="1")
+    url = await InterceptingProxy(pdns, dict.fromkeys(denied_paths, (403, "no"))).start(nursery)
     with pytest.raises(ProviderRefusal, match="is presigned"):
         await provider(url).read(ZONE, NAMES)
 
@@ -185,9 +193,9 @@ async def test_presigned_zone_is_refused(
 async def test_key_limited_to_the_records_of_a_zone_can_fail_over(
     pdns: Pdns, nursery: trio.Nursery
 ) -> None:
-    pdns.add(ZONE, ADDRESSES, MARKER, kind="Master", dnssec=True)
+    pdns.add_zone(ZONE, WWW_RRSET, MARKER_RRSET, kind="Master", dnssec=True)
     denials = dict.fromkeys(("/metadata", "/config", "/localhost"), (403, "no"))
-    dns_provider = provider(await Proxy(pdns, dict(denials)).start(nursery))
+    dns_provider = provider(await InterceptingProxy(pdns, dict(denials)).start(nursery))
     assert (await dns_provider.read(ZONE, NAMES)).blockers == {}
     await write(dns_provider, OLD_RRSET, NEW_RRSET)
 
@@ -196,24 +204,27 @@ async def test_key_limited_to_the_records_of_a_zone_can_fail_over(
 
 
 @pytest.mark.parametrize(
-    ("rtype", "main", "standby"), [("A", "192.0.2.1", "192.0.2.2"), ("AAAA", "2001:db8::1", "::2")]
+    ("rtype", "primary_ip", "standby_ip"),
+    [("A", "192.0.2.1", "192.0.2.2"), ("AAAA", "2001:db8::1", "::2")],
 )
 async def test_disabled_standby_is_enabled_when_published(
-    pdns: Pdns, rtype: str, main: str, standby: str
+    pdns: Pdns, rtype: str, primary_ip: str, standby_ip: str
 ) -> None:
-    pdns.add(ZONE, with_disabled(rrset(WWW, rtype, main), standby), MARKER)
+    pdns.add_zone(
+        ZONE, with_disabled_record(rrset(WWW, rtype, primary_ip), standby_ip), MARKER_RRSET
+    )
     key = RRsetKey(WWW, rtype)
     dns_provider = provider(pdns.url)
     old_rrset = (await dns_provider.read(ZONE, NAMES)).rrsets[key]
-    await write(dns_provider, old_rrset, RRset(key, 60, (standby,)))
-    assert pdns.records(ZONE)[key] == (60, [standby])
+    await write(dns_provider, old_rrset, RRset(key, 60, (standby_ip,)))
+    assert pdns.records(ZONE)[key] == (60, [standby_ip])
 
 
 @pytest.mark.parametrize("corrupt_name", [f"other.{ZONE}", ZONE])
 async def test_malformed_record_at_another_name_blocks_nothing_and_disabled_records_stay(
     pdns: Pdns, corrupt_name: str
 ) -> None:
-    pdns.add(ZONE, with_disabled(ADDRESSES, "192.0.2.9"), MARKER)
+    pdns.add_zone(ZONE, with_disabled_record(WWW_RRSET, "192.0.2.9"), MARKER_RRSET)
     store_invalid_record(pdns, corrupt_name, "MX")
     dns_provider = provider(pdns.url)
     reading = await dns_provider.read(ZONE, NAMES)
@@ -225,7 +236,7 @@ async def test_malformed_record_at_another_name_blocks_nothing_and_disabled_reco
 
 
 async def test_malformed_address_blocks_only_its_name_and_is_not_read_as_absent(pdns: Pdns) -> None:
-    pdns.add(ZONE, ADDRESSES, MARKER)
+    pdns.add_zone(ZONE, WWW_RRSET, MARKER_RRSET)
     store_invalid_record(pdns, API, "A")
     dns_provider = provider(pdns.url)
     reading = await dns_provider.read(ZONE, NAMES | {API})
@@ -237,7 +248,7 @@ async def test_malformed_address_blocks_only_its_name_and_is_not_read_as_absent(
 
 async def test_reading_by_name_finds_wildcards_and_delegations(pdns: Pdns) -> None:
     wildcard = rrset(f"*.{ZONE}", "MX", "10 mail.example.net.")
-    pdns.add(ZONE, wildcard, rrset(f"sub.{ZONE}", "NS", "ns.example.net."), MARKER)
+    pdns.add_zone(ZONE, wildcard, rrset(f"sub.{ZONE}", "NS", "ns.example.net."), MARKER_RRSET)
     store_invalid_record(pdns, f"other.{ZONE}", "A")
     reading = await provider(pdns.url).read(ZONE, NAMES | {f"a.sub.{ZONE}"})
     assert {name: match.rtypes for name, match in reading.wildcards.items()} == {WWW: ("MX",)}
@@ -247,25 +258,27 @@ async def test_reading_by_name_finds_wildcards_and_delegations(pdns: Pdns) -> No
 async def test_version_4_zone_is_not_written_if_disabled_records_cannot_be_listed(
     pdns: Pdns, nursery: trio.Nursery
 ) -> None:
-    pdns.add(ZONE, with_disabled(ADDRESSES, "192.0.2.9"), MARKER)
+    pdns.add_zone(ZONE, with_disabled_record(WWW_RRSET, "192.0.2.9"), MARKER_RRSET)
     store_invalid_record(pdns, API, "A")
-    no_search = {"/localhost": (200, {"version": "4.9.0"}), "max=10000": (200, [])}
+    empty_search_responses = {"/localhost": (200, {"version": "4.9.0"}), "max=10000": (200, [])}
     with pytest.raises(ProviderTemporary, match="cannot list the disabled records"):
         await write(
-            provider(await Proxy(pdns, dict(no_search)).start(nursery)), OLD_RRSET, NEW_RRSET
+            provider(await InterceptingProxy(pdns, dict(empty_search_responses)).start(nursery)),
+            OLD_RRSET,
+            NEW_RRSET,
         )
 
 
 # ------------------------------------------------------------------------------------- PowerDNS 5
 
-VERSION_5: dict[str, tuple[int, object]] = {"/localhost": (200, {"version": "5.1.4"})}
+VERSION_5_RESPONSES: dict[str, tuple[int, object]] = {"/localhost": (200, {"version": "5.1.4"})}
 
 
 async def test_version_5_is_read_by_name_with_the_marker_last(
     pdns: Pdns, nursery: trio.Nursery
 ) -> None:
-    pdns.add(ZONE, ADDRESSES, MARKER)
-    proxy = Proxy(pdns, VERSION_5)
+    pdns.add_zone(ZONE, WWW_RRSET, MARKER_RRSET)
+    proxy = InterceptingProxy(pdns, VERSION_5_RESPONSES)
     assert (await provider(await proxy.start(nursery)).read(ZONE, NAMES)).rrsets
     queries = [
         request.partition("?")[2] for request in proxy.requests if f"/zones/{ZONE}" in request
@@ -278,18 +291,18 @@ async def test_name_in_a_zone_variant_is_not_ready_but_still_written(
     pdns: Pdns, nursery: trio.Nursery
 ) -> None:
     """The responses about variants have the form that PowerDNS 5.1.4 gives them."""
-    pdns.add(ZONE, ADDRESSES, rrset(API, "A", "192.0.2.1"), MARKER)
+    pdns.add_zone(ZONE, WWW_RRSET, rrset(API, "A", "192.0.2.1"), MARKER_RRSET)
     variant_id = f"{ZONE}..inside"
-    names = (f"{ZONE}.", variant_id, f"{ZONE}..deleted", "example.net..inside")
+    zone_names = (f"{ZONE}.", variant_id, f"{ZONE}..deleted", "example.net..inside")
     variant = {"id": variant_id, "name": variant_id}
-    responses = VERSION_5 | {
-        "/zones?dnssec=false": (200, [{"id": name, "name": name} for name in names]),
-        f"/{variant_id}?rrset_name={WWW}.": (200, variant | {"rrsets": [ADDRESSES]}),
+    responses = VERSION_5_RESPONSES | {
+        "/zones?dnssec=false": (200, [{"id": name, "name": name} for name in zone_names]),
+        f"/{variant_id}?rrset_name={WWW}.": (200, variant | {"rrsets": [WWW_RRSET]}),
         f"/{variant_id}?rrset_name={API}.": (200, variant | {"rrsets": []}),
         f"..deleted?rrset_name={WWW}.": (404, "Not Found"),
         f"..deleted?rrset_name={API}.": (404, "Not Found"),
     }
-    dns_provider = provider(await Proxy(pdns, responses).start(nursery))
+    dns_provider = provider(await InterceptingProxy(pdns, responses).start(nursery))
     blockers = (await dns_provider.read(ZONE, NAMES | {API})).blockers
     assert list(blockers) == [OLD_RRSET.key]
     assert f"({variant_id})" in blockers[OLD_RRSET.key].cause

@@ -21,7 +21,7 @@ from dnslb.net.system.file_io_timeouts import SecretFile
 from dnslb.providers.common.redaction import REDACTED
 from dnslb.providers.powerdns.provider import PowerDnsProvider, PowerDnsService
 from tests.providers.powerdns.harness import (
-    MARKER,
+    MARKER_RRSET,
     NEW_RRSET,
     OLD_RRSET,
     TOKEN,
@@ -31,7 +31,7 @@ from tests.providers.powerdns.harness import (
     provider,
     write,
 )
-from tests.system.servers.pdns import KEY, Pdns, pdns, pdns_server, rrset
+from tests.system.servers.pdns import API_KEY, Pdns, pdns, pdns_server, rrset
 
 __all__ = ["pdns", "pdns_server"]
 
@@ -40,16 +40,18 @@ __all__ = ["pdns", "pdns_server"]
 
 
 async def test_disabled_records_and_comments_are_preserved(pdns: Pdns) -> None:
-    www = rrset(WWW, "A", *OLD_RRSET.values, "192.0.2.9")
-    www["records"][2]["disabled"] = True
-    www["comments"] = [{"content": "do not touch", "account": "ops"}]
-    pdns.add(ZONE, www, MARKER)
+    www_rrset = rrset(WWW, "A", *OLD_RRSET.values, "192.0.2.9")
+    www_rrset["records"][2]["disabled"] = True
+    www_rrset["comments"] = [{"content": "do not touch", "account": "ops"}]
+    pdns.add_zone(ZONE, www_rrset, MARKER_RRSET)
     await write(provider(pdns.url), OLD_RRSET, NEW_RRSET)
     assert pdns.records(ZONE)[WWW, "A"] == (60, ["#192.0.2.9", "192.0.2.1"])
     await write(provider(pdns.url), NEW_RRSET, None)
     assert pdns.records(ZONE)[WWW, "A"] == (60, ["#192.0.2.9"])
     (stored_rrset,) = [
-        r for r in pdns.call_api("GET", f"/{ZONE}.")["rrsets"] if r["name"] == f"{WWW}."
+        api_rrset
+        for api_rrset in pdns.call_api("GET", f"/{ZONE}.")["rrsets"]
+        if api_rrset["name"] == f"{WWW}."
     ]
     assert [comment["content"] for comment in stored_rrset["comments"]] == ["do not touch"]
 
@@ -62,8 +64,8 @@ async def test_plan_is_applied_atomically(pdns: Pdns) -> None:
             pdns.change(ZONE, rrset("new.example.org", "CNAME", "elsewhere.example.net."))
             await super().change(*arguments)
 
-    pdns.add(ZONE, rrset(WWW, "A", *OLD_RRSET.values), MARKER)
-    dns_provider = PowerDnsProvider(RacingService(pdns.url, lambda: KEY), TOKEN.owner_id)
+    pdns.add_zone(ZONE, rrset(WWW, "A", *OLD_RRSET.values), MARKER_RRSET)
+    dns_provider = PowerDnsProvider(RacingService(pdns.url, lambda: API_KEY), TOKEN.owner_id)
     changes = (
         Change(OLD_RRSET.key, OLD_RRSET, NEW_RRSET, "t", "health"),
         Change(new_rrset.key, None, new_rrset, "t", "health"),
@@ -86,7 +88,7 @@ async def test_plan_is_applied_atomically(pdns: Pdns) -> None:
 async def test_names_with_conflicting_record_types_are_refused(
     pdns: Pdns, name: str, record: dict[str, Any], message: str
 ) -> None:
-    pdns.add(ZONE, record, MARKER)
+    pdns.add_zone(ZONE, record, MARKER_RRSET)
     dns_provider = provider(pdns.url)
     assert message in (await dns_provider.read(ZONE, frozenset({name}))).blockers[name, "A"].cause
     with pytest.raises(ProviderRefusal, match=message):
@@ -94,7 +96,7 @@ async def test_names_with_conflicting_record_types_are_refused(
 
 
 async def test_secondary_zone_is_refused(pdns: Pdns) -> None:
-    pdns.add(ZONE, kind="Slave", nameservers=[], masters=["127.0.0.9"])
+    pdns.add_zone(ZONE, kind="Slave", nameservers=[], masters=["127.0.0.9"])
     pdns.change(ZONE, rrset(WWW, "A", "192.0.2.1"))
     with pytest.raises(ProviderRefusal, match="point dnslb at its primary server"):
         await provider(pdns.url).read(ZONE, frozenset({WWW}))
@@ -117,7 +119,7 @@ async def test_secondary_zone_is_refused(pdns: Pdns) -> None:
 async def test_primary_zone_is_ready_only_if_a_write_increases_its_serial(
     pdns: Pdns, soa_edit_api: str, soa_edit: str, is_ready: bool
 ) -> None:
-    pdns.add(ZONE, MARKER, kind="Master")
+    pdns.add_zone(ZONE, MARKER_RRSET, kind="Master")
     pdns.call_api("PUT", f"/{ZONE}.", {"soa_edit_api": soa_edit_api, "soa_edit": soa_edit})
     dns_provider = provider(pdns.url)
     await write(dns_provider, None, OLD_RRSET)
@@ -131,7 +133,7 @@ async def test_primary_zone_is_ready_only_if_a_write_increases_its_serial(
 
 
 async def test_zone_with_underscore_and_mixed_case_is_found(pdns: Pdns) -> None:
-    pdns.add("_sites.Example.org")
+    pdns.add_zone("_sites.Example.org")
     dns_provider = provider(pdns.url)
     assert await dns_provider.find_zone("www._sites.example.org") == "_sites.example.org"
     assert (
@@ -141,11 +143,11 @@ async def test_zone_with_underscore_and_mixed_case_is_found(pdns: Pdns) -> None:
 
 
 async def test_created_and_deleted_zones_are_noticed(pdns: Pdns) -> None:
-    pdns.add("example.net")
+    pdns.add_zone("example.net")
     dns_provider = provider(pdns.url)
     with pytest.raises(ProviderRefusal, match=r"has no zone example\.org"):
         await dns_provider.read(ZONE, frozenset({WWW}))
-    pdns.add(ZONE)
+    pdns.add_zone(ZONE)
     assert (await dns_provider.read(ZONE, frozenset({WWW}))).rrsets == {}
     pdns.call_api("DELETE", f"/{ZONE}.")
     with pytest.raises(ProviderRefusal, match=r"has no zone example\.org"):
@@ -158,51 +160,53 @@ async def test_server_without_zones_is_refused_with_url_hint(pdns: Pdns) -> None
 
 
 async def test_rejected_api_key_is_reread_from_its_file(pdns: Pdns, tmp_path: Path) -> None:
-    pdns.add(ZONE, MARKER)
-    keys = ["an older key"]
+    pdns.add_zone(ZONE, MARKER_RRSET)
+    api_keys = ["an older key"]
     with pytest.raises(ProviderRefusal, match=r"HTTP 401 .*check that powerdns-key"):
-        await provider(pdns.url, key=lambda: keys[-1]).find_zone(WWW)
-    file = SecretFile(tmp_path / "key", lambda: keys.append(KEY) is None)
-    dns_provider = provider(pdns.url, key=lambda: keys[-1], key_file=file)
+        await provider(pdns.url, key=lambda: api_keys[-1]).find_zone(WWW)
+    key_file = SecretFile(tmp_path / "key", lambda: api_keys.append(API_KEY) is None)
+    dns_provider = provider(pdns.url, key=lambda: api_keys[-1], key_file=key_file)
     assert await dns_provider.find_zone(WWW) == ZONE
 
 
 async def test_dump_shows_requests_but_not_the_api_key(pdns: Pdns) -> None:
-    pdns.add(ZONE, rrset(WWW, "A", *OLD_RRSET.values), MARKER)
-    lines: list[str] = []
-    await write(provider(pdns.url, dump=lines.append), OLD_RRSET, NEW_RRSET)
-    dump = "\n".join(lines)
+    pdns.add_zone(ZONE, rrset(WWW, "A", *OLD_RRSET.values), MARKER_RRSET)
+    dump_lines: list[str] = []
+    await write(provider(pdns.url, dump=dump_lines.append), OLD_RRSET, NEW_RRSET)
+    dump = "\n".join(dump_lines)
     assert "> PATCH " in dump
     assert "192.0.2.2" in dump
-    assert KEY not in dump
+    assert API_KEY not in dump
 
 
 # ---------------------------------------------------------------------- a server that goes wrong
 
-ZONES = b'[{"id": "example.org.", "name": "example.org."}]'
-RECORDS = b"""{"id": "example.org.", "name": "example.org.", "rrsets": [
+ZONES_BODY = b'[{"id": "example.org.", "name": "example.org."}]'
+RECORDS_BODY = b"""{"id": "example.org.", "name": "example.org.", "rrsets": [
   {"name": "www.example.org.", "type": "A", "ttl": 60,
    "records": [{"content": "192.0.2.1"}, {"content": "192.0.2.2"}]},
   {"name": "_dnslb.example.org.", "type": "TXT", "ttl": 300,
    "records": [{"content": "\\"dnslb owner=tests epoch=1 term=1 nonce=nonce\\""}]}]}"""
 
 
-Serve = Callable[..., Any]
+ServerFactory = Callable[..., Any]
 
 
 @pytest.fixture
-async def serve(nursery: trio.Nursery) -> Serve:
+async def start_faulty_server(nursery: trio.Nursery) -> ServerFactory:
     """Run a server that responds as PowerDNS does, except to requests with this method."""
 
-    async def start(method: bytes, bad_response: bytes) -> str:
+    async def start(failing_method: bytes, bad_response: bytes) -> str:
         async def handle(stream: trio.SocketStream) -> None:
             async with stream:
                 request = await stream.receive_some(65_536)
-                valid_body = RECORDS if b"/zones/" in request else ZONES
+                valid_body = RECORDS_BODY if b"/zones/" in request else ZONES_BODY
                 if b"/zones" not in request:
                     valid_body = b'{"version": "4.7.3"}'
                 await stream.send_all(
-                    bad_response if request.startswith(method) else http_response(200, valid_body)
+                    bad_response
+                    if request.startswith(failing_method)
+                    else http_response(200, valid_body)
                 )
 
         (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
@@ -212,7 +216,7 @@ async def serve(nursery: trio.Nursery) -> Serve:
     return start
 
 
-KEY_ECHO_BODY = f'{{"error": "what is {KEY}?"}}'.encode()
+KEY_ECHO_BODY = f'{{"error": "what is {API_KEY}?"}}'.encode()
 HTML_BODY = b"<html>gateway</html>"
 
 
@@ -231,36 +235,51 @@ HTML_BODY = b"<html>gateway</html>"
     ids=["key", "nothing", "refused", "elsewhere", "trouble", "gateway", "hangs-up", "cut-off"],
 )
 async def test_api_failure_is_never_treated_as_empty_zone_or_successful_write(
-    serve: Serve, bad_response: bytes, read_error: type[DnslbError], write_error: type[DnslbError]
+    start_faulty_server: ServerFactory,
+    bad_response: bytes,
+    read_error: type[DnslbError],
+    write_error: type[DnslbError],
 ) -> None:
     with pytest.raises(read_error) as exc_info:
-        await provider(await serve(b"GET", bad_response)).find_zone(WWW)
+        await provider(await start_faulty_server(b"GET", bad_response)).find_zone(WWW)
     messages = [str(exc_info.value)]
     with pytest.raises(write_error) as exc_info:
-        await write(provider(await serve(b"PATCH", bad_response)), OLD_RRSET, NEW_RRSET)
+        await write(
+            provider(await start_faulty_server(b"PATCH", bad_response)), OLD_RRSET, NEW_RRSET
+        )
     messages.append(str(exc_info.value))
-    for sentence in messages:
-        assert sentence.removeprefix("request to ").startswith("PowerDNS at http://127.0.0.1:")
-        assert KEY not in sentence
-        assert (REDACTED in sentence) is (KEY_ECHO_BODY in bad_response)
+    for message in messages:
+        assert message.removeprefix("request to ").startswith("PowerDNS at http://127.0.0.1:")
+        assert API_KEY not in message
+        assert (REDACTED in message) is (KEY_ECHO_BODY in bad_response)
 
 
 @pytest.mark.parametrize("body", [b"", HTML_BODY, b"{}", b"[1]", b'[{"name": 1}]', b"[" * 10_000])
-async def test_invalid_response_body_is_a_temporary_error(serve: Serve, body: bytes) -> None:
+async def test_invalid_response_body_is_a_temporary_error(
+    start_faulty_server: ServerFactory, body: bytes
+) -> None:
     with pytest.raises(ProviderTemporary, match="invalid response"):
-        await provider(await serve(b"GET", http_response(200, body))).find_zone(WWW)
+        await provider(await start_faulty_server(b"GET", http_response(200, body))).find_zone(WWW)
 
 
-async def test_write_missing_from_read_back_has_unknown_outcome(serve: Serve) -> None:
+async def test_write_missing_from_read_back_has_unknown_outcome(
+    start_faulty_server: ServerFactory,
+) -> None:
     with pytest.raises(OutcomeUnknown, match="still returns the old records"):
-        await write(provider(await serve(b"PATCH", http_response(204))), OLD_RRSET, NEW_RRSET)
+        await write(
+            provider(await start_faulty_server(b"PATCH", http_response(204))), OLD_RRSET, NEW_RRSET
+        )
 
 
 def test_plain_http_to_a_remote_host_is_rejected() -> None:
     with pytest.raises(ConfigError, match="use https"):
-        PowerDnsService("http://192.0.2.53:8081", lambda: KEY)
+        PowerDnsService("http://192.0.2.53:8081", lambda: API_KEY)
 
 
-async def test_response_that_is_not_json_points_to_the_url(serve: Serve) -> None:
+async def test_response_that_is_not_json_points_to_the_url(
+    start_faulty_server: ServerFactory,
+) -> None:
     with pytest.raises(ProviderTemporary, match="the body is not JSON; check powerdns-url"):
-        await provider(await serve(b"GET", http_response(200, HTML_BODY))).find_zone(WWW)
+        await provider(await start_faulty_server(b"GET", http_response(200, HTML_BODY))).find_zone(
+            WWW
+        )

@@ -13,11 +13,19 @@ from dnslb.model.election.lease import FencingToken
 from dnslb.providers.common import marker
 from dnslb.providers.route53.credentials import AwsCredentials
 from dnslb.providers.route53.provider import Route53Api, Route53Provider
-from tests.conformance.provider import ALIAS, ALIAS_TARGET, INNER_ZONE, NAMES, RECORDS, TOKEN, ZONE
+from tests.conformance.provider import (
+    ALIAS,
+    ALIAS_TARGET,
+    INITIAL_RRSETS,
+    INNER_ZONE,
+    MANAGED_NAMES,
+    TOKEN,
+    ZONE,
+)
 from tests.doubles.hosted.api import SECRET
 from tests.doubles.route53_moto import KEY_ID, MotoRoute53
 
-MARKER = f"_dnslb.{ZONE}"
+MARKER_NAME = f"_dnslb.{ZONE}"
 AWS_ENVIRONMENT = {
     "AWS_EC2_METADATA_DISABLED": "true",
     "AWS_CONFIG_FILE": os.devnull,
@@ -36,7 +44,7 @@ class Route53Harness:
         self.zone_id = aws.add_zone(ZONE)
         aws.add_zone(INNER_ZONE)
         aws.put(INNER_ZONE, "NS", 300, ["ns-2048.awsdns-64.com."])
-        for record_set in RECORDS:
+        for record_set in INITIAL_RRSETS:
             aws.put(*record_set.key, record_set.ttl, record_set.values)
         aws.put(ALIAS, "CNAME", 300, [ALIAS_TARGET])
         aws.put(f"other.{ZONE}", "A", 300, ["198.51.100.2"])
@@ -56,7 +64,7 @@ class Route53Harness:
         self.started_providers.append(self.provider)
 
     def write_marker(self, token: FencingToken) -> None:
-        self.aws.put(MARKER, "TXT", 300, [f'"{marker.format_marker(token)}"'])
+        self.aws.put(MARKER_NAME, "TXT", 300, [f'"{marker.format_marker(token)}"'])
 
     def add_filler_names(self, count: int) -> None:
         """Add ``count`` names that sort between the ownership marker and www."""
@@ -74,7 +82,9 @@ class Route53Harness:
 
     async def foreign(self) -> object:
         return {
-            key: record_set for key, record_set in self.aws.rrsets().items() if key[0] not in NAMES
+            key: record_set
+            for key, record_set in self.aws.rrsets().items()
+            if key[0] not in MANAGED_NAMES
         }
 
 

@@ -16,7 +16,7 @@ import trio
 from botocore.credentials import ProcessProvider
 
 from dnslb.errors import ProviderRefusal, ProviderTemporary
-from tests.conformance.provider import NAMES, ZONE
+from tests.conformance.provider import MANAGED_NAMES, ZONE
 from tests.doubles.hosted.api import SECRET, Call, Reply
 from tests.doubles.route53_moto import KEY_ID, error
 from tests.providers.route53.harness import Route53Harness, backend
@@ -27,21 +27,27 @@ FAILING_SCRIPT = f"echo + key={UNUSED_SECRET} >&2; exit 1"
 
 
 @pytest.fixture
-def script(backend: Route53Harness, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
+def credential_script(
+    backend: Route53Harness, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> Path:
     """The profile's credential_process, which issues credentials that are due for a refresh."""
     expires_at = (datetime.now(UTC) + timedelta(minutes=5)).isoformat()
-    keys = {"AccessKeyId": KEY_ID, "SecretAccessKey": SECRET, "SessionToken": "session-token"}
-    credentials_json = json.dumps({"Version": 1, "Expiration": expires_at, **keys})
+    credentials = {
+        "AccessKeyId": KEY_ID,
+        "SecretAccessKey": SECRET,
+        "SessionToken": "session-token",
+    }
+    credentials_json = json.dumps({"Version": 1, "Expiration": expires_at, **credentials})
     (path := tmp_path / "issue").write_text(f"echo '{credentials_json}'")
     (tmp_path / "config").write_text(f"[profile dns]\ncredential_process = sh {path}\n")
     monkeypatch.setenv("AWS_CONFIG_FILE", str(tmp_path / "config"))
-    backend.aws.keys = {KEY_ID: (SECRET, "session-token")}
+    backend.aws.credentials_by_key_id = {KEY_ID: (SECRET, "session-token")}
     backend.restart(profile="dns")
     return path
 
 
 @pytest.fixture
-def unblock() -> Iterator[threading.Event]:
+def unblock_event() -> Iterator[threading.Event]:
     event = threading.Event()
     yield event
     event.set()
@@ -59,46 +65,52 @@ def hang_until(event: threading.Event, monkeypatch: pytest.MonkeyPatch) -> None:
 
 async def test_valid_credentials_stay_in_use_if_their_refresh_fails(
     backend: Route53Harness,
-    script: Path,
+    credential_script: Path,
     monkeypatch: pytest.MonkeyPatch,
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     monkeypatch.setattr("dnslb.providers.route53.credentials.REFRESH_WAIT_S_MAX", 60.0)
-    await backend.provider.read(ZONE, NAMES)
-    await trio.Path(script).write_text(FAILING_SCRIPT)
-    assert (await backend.provider.read(ZONE, NAMES)).rrsets
+    await backend.provider.read(ZONE, MANAGED_NAMES)
+    await trio.Path(credential_script).write_text(FAILING_SCRIPT)
+    assert (await backend.provider.read(ZONE, MANAGED_NAMES)).rrsets
     assert "credential_process" in caplog.text
     assert UNUSED_SECRET not in caplog.text
 
 
 async def test_valid_credentials_stay_in_use_if_their_refresh_hangs(
-    backend: Route53Harness, script: Path, monkeypatch: pytest.MonkeyPatch, unblock: threading.Event
+    backend: Route53Harness,
+    credential_script: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    unblock_event: threading.Event,
 ) -> None:
-    await backend.provider.read(ZONE, NAMES)
+    await backend.provider.read(ZONE, MANAGED_NAMES)
     monkeypatch.setattr("dnslb.providers.route53.credentials.REFRESH_WAIT_S_MAX", 0.01)
-    hang_until(unblock, monkeypatch)
-    assert (await backend.provider.read(ZONE, NAMES)).rrsets
+    hang_until(unblock_event, monkeypatch)
+    assert (await backend.provider.read(ZONE, MANAGED_NAMES)).rrsets
 
 
 async def test_rejection_is_reported_if_reloading_the_credentials_hangs(
-    backend: Route53Harness, script: Path, monkeypatch: pytest.MonkeyPatch, unblock: threading.Event
+    backend: Route53Harness,
+    credential_script: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    unblock_event: threading.Event,
 ) -> None:
-    text = await trio.Path(script).read_text()
-    await trio.Path(script).write_text(re.sub('"Expiration": "[^"]*", ', "", text))
-    await backend.provider.read(ZONE, NAMES)
+    text = await trio.Path(credential_script).read_text()
+    await trio.Path(credential_script).write_text(re.sub('"Expiration": "[^"]*", ', "", text))
+    await backend.provider.read(ZONE, MANAGED_NAMES)
     monkeypatch.setattr("dnslb.providers.common.http_api.CREDENTIAL_RELOAD_S_MAX", 0.01)
-    hang_until(unblock, monkeypatch)
-    backend.aws.keys = {}
+    hang_until(unblock_event, monkeypatch)
+    backend.aws.credentials_by_key_id = {}
     with pytest.raises(ProviderRefusal, match="InvalidClientTokenId"):
-        await backend.provider.read(ZONE, NAMES)
+        await backend.provider.read(ZONE, MANAGED_NAMES)
 
 
 async def test_output_of_a_failed_credential_process_is_not_shown(
-    backend: Route53Harness, script: Path
+    backend: Route53Harness, credential_script: Path
 ) -> None:
-    await trio.Path(script).write_text(FAILING_SCRIPT)
+    await trio.Path(credential_script).write_text(FAILING_SCRIPT)
     with pytest.raises(ProviderTemporary, match="credential_process") as exc_info:
-        await backend.provider.read(ZONE, NAMES)
+        await backend.provider.read(ZONE, MANAGED_NAMES)
     assert UNUSED_SECRET not in f"{exc_info.value} {exc_info.value.__cause__}"
 
 
@@ -108,19 +120,21 @@ async def test_credential_with_a_line_break_is_explained_and_not_shown(
 ) -> None:
     monkeypatch.setenv(variable, f"{UNUSED_SECRET}\n")
     with pytest.raises(ProviderRefusal, match="line break") as exc_info:
-        await backend.provider.read(ZONE, NAMES)
+        await backend.provider.read(ZONE, MANAGED_NAMES)
     assert UNUSED_SECRET not in f"{exc_info.value} {backend.dump_lines}"
 
 
 async def test_echoed_authorization_header_is_redacted(
     backend: Route53Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def echo(call: Call) -> Reply:
-        return error(400, "IncompleteSignature", f"Authorization={call.headers['Authorization']}")
+    def echo_authorization(request: Call) -> Reply:
+        return error(
+            400, "IncompleteSignature", f"Authorization={request.headers['Authorization']}"
+        )
 
-    monkeypatch.setattr(backend.aws, "handle", echo)
+    monkeypatch.setattr(backend.aws, "handle", echo_authorization)
     with pytest.raises(ProviderRefusal) as exc_info:
-        await backend.provider.read(ZONE, NAMES)
+        await backend.provider.read(ZONE, MANAGED_NAMES)
     signature = backend.aws.calls[0].headers["Authorization"].rpartition("=")[2]
     output = f"{exc_info.value} {backend.dump_lines}"
     assert KEY_ID not in output
@@ -134,24 +148,24 @@ async def test_web_identity_follows_a_rotated_token_and_survives_an_outage_of_st
     from moto.moto_server.werkzeug_app import create_backend_app
 
     sts, presented_tokens = create_backend_app("sts").test_client(), list[str]()
-    handle_route53, is_up = backend.aws.handle, True
+    handle_route53, is_sts_up = backend.aws.handle, True
 
-    def handle(call: Call) -> Reply:
-        if call.path != "/":
-            return handle_route53(call)
-        if not is_up:
+    def handle(req: Call) -> Reply:
+        if req.path != "/":
+            return handle_route53(req)
+        if not is_sts_up:
             return error(400, "InvalidIdentityToken", "The OIDC provider is unreachable")
-        presented_tokens.extend(parse_qs(call.body.decode())["WebIdentityToken"])
+        presented_tokens.extend(parse_qs(req.body.decode())["WebIdentityToken"])
         text = sts.post(
-            data=call.body + b"&DurationSeconds=55",  # So short that each use is due for a refresh.
-            content_type=call.headers["Content-Type"],
+            data=req.body + b"&DurationSeconds=55",  # So short that each use is due for a refresh.
+            content_type=req.headers["Content-Type"],
             base_url="https://sts.amazonaws.com",
         ).text
         key_id, secret, token = (
             re.findall(f"<{tag}>(.*?)<", text)[0]
             for tag in ("AccessKeyId", "SecretAccessKey", "SessionToken")
         )
-        backend.aws.keys[key_id] = (secret, token)
+        backend.aws.credentials_by_key_id[key_id] = (secret, token)
         return Reply(200, text)
 
     monkeypatch.setattr(backend.aws, "handle", handle)
@@ -162,10 +176,12 @@ async def test_web_identity_follows_a_rotated_token_and_survives_an_outage_of_st
     monkeypatch.setenv("AWS_WEB_IDENTITY_TOKEN_FILE", str(tmp_path / "token"))
     for token in ("first-web-token", "second-web-token"):
         (tmp_path / "token").write_text(token)
-        backend.aws.keys = {}
-        assert (await backend.provider.read(ZONE, NAMES)).rrsets
+        backend.aws.credentials_by_key_id = {}
+        assert (await backend.provider.read(ZONE, MANAGED_NAMES)).rrsets
         assert presented_tokens[-1] == token
-    is_up = False
-    assert (await backend.provider.read(ZONE, NAMES)).rrsets
+    is_sts_up = False
+    assert (await backend.provider.read(ZONE, MANAGED_NAMES)).rrsets
     dump = "\n".join(backend.dump_lines)
-    assert not any(secret in dump for pair in backend.aws.keys.values() for secret in pair)
+    assert not any(
+        secret in dump for pair in backend.aws.credentials_by_key_id.values() for secret in pair
+    )

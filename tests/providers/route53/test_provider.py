@@ -25,7 +25,7 @@ from dnslb.providers.route53.credentials import AwsCredentials
 from tests.conformance.fence import fence_of
 from tests.conformance.provider import (
     API,
-    NAMES,
+    MANAGED_NAMES,
     NEW_NAME,
     TOKEN,
     WWW,
@@ -33,12 +33,12 @@ from tests.conformance.provider import (
     apply_plan,
     plan_for,
     rrset,
-    write,
+    write_rrsets,
 )
 from tests.doubles.hosted.api import SECRET, Fault, Reply
 from tests.doubles.route53_moto import KEY_ID, error
 from tests.providers.route53.harness import (
-    MARKER,
+    MARKER_NAME,
     Route53Harness,
     backend,
     use_fake_aws_credentials,
@@ -46,14 +46,16 @@ from tests.providers.route53.harness import (
 
 __all__ = ["backend"]
 FAILOVER_RRSET = rrset(WWW, "192.0.2.1")
-SOA = (
+SOA_XML = (
     f"<ResourceRecordSet><Name>{ZONE}.</Name><Type>SOA</Type><TTL>1</TTL><ResourceRecords>"
     "<ResourceRecord><Value>ns. me. 1 1 1 1 1</Value></ResourceRecord></ResourceRecords>"
     "</ResourceRecordSet>"
 )
 
 
-def page(rrsets_xml: str = SOA, pagination_xml: str = "<IsTruncated>false</IsTruncated>") -> Reply:
+def page_reply(
+    rrsets_xml: str = SOA_XML, pagination_xml: str = "<IsTruncated>false</IsTruncated>"
+) -> Reply:
     xml = f"<ResourceRecordSets>{rrsets_xml}</ResourceRecordSets>{pagination_xml}"
     return Reply(200, f"<ListResourceRecordSetsResponse>{xml}</ListResourceRecordSetsResponse>")
 
@@ -70,20 +72,20 @@ async def fail_over(backend: Route53Harness, *rrsets: RRset) -> list[str]:
     return [f"{call.method} {call.query.get('name', '')}".strip() for call in backend.aws.calls]
 
 
-def addresses(backend: Route53Harness, name: str = WWW) -> list[str]:
+def stored_addresses(backend: Route53Harness, name: str = WWW) -> list[str]:
     return backend.aws.rrsets()[name, "A"][1]
 
 
 @pytest.mark.parametrize(
-    ("filler_count", "calls"),
-    [(0, ["GET", "POST", "GET"]), (2000, [f"GET {MARKER}.", "POST", f"GET {WWW}."])],
+    ("filler_count", "expected_calls"),
+    [(0, ["GET", "POST", "GET"]), (2000, [f"GET {MARKER_NAME}.", "POST", f"GET {WWW}."])],
 )
 async def test_failover_takes_three_calls(
-    backend: Route53Harness, filler_count: int, calls: list[str]
+    backend: Route53Harness, filler_count: int, expected_calls: list[str]
 ) -> None:
     backend.add_filler_names(filler_count)
-    assert await fail_over(backend, FAILOVER_RRSET) == calls
-    assert addresses(backend) == ["192.0.2.1"]
+    assert await fail_over(backend, FAILOVER_RRSET) == expected_calls
+    assert stored_addresses(backend) == ["192.0.2.1"]
 
 
 async def test_fifty_names_share_one_batch(backend: Route53Harness) -> None:
@@ -100,26 +102,26 @@ async def test_change_beyond_the_batch_limit_is_split_and_pages_are_followed(
     values = [f"192.0.2.{host}" for host in range(1, 9)]
     rrsets = [rrset(f"host{i}.{ZONE}", *values) for i in range(150)]
     assert await fail_over(backend, *rrsets) == [
-        *(f"GET {MARKER}.", "POST", "POST", "GET"),
+        *(f"GET {MARKER_NAME}.", "POST", "POST", "GET"),
         f"GET {backend.aws.calls[-1].query['name']}",
     ]
-    assert addresses(backend, f"host149.{ZONE}") == values
+    assert stored_addresses(backend, f"host149.{ZONE}") == values
 
 
 async def test_takeover_between_read_and_batch_changes_nothing(
     backend: Route53Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await fence_of(backend).take(ZONE, TOKEN)
-    send = backend.api.send
+    real_send = backend.api.send
 
     async def take_over_first(batch: Batch) -> None:
         backend.write_marker(TOKEN._replace(term=2))
-        await send(batch)
+        await real_send(batch)
 
     monkeypatch.setattr(backend.api, "send", take_over_first)
     with pytest.raises(ProviderConflict, match="another writer changed"):
         await fail_over(backend, FAILOVER_RRSET)
-    assert addresses(backend) == ["192.0.2.1", "192.0.2.2"]
+    assert stored_addresses(backend) == ["192.0.2.1", "192.0.2.2"]
 
 
 async def test_zone_is_updated_without_the_condition_if_route53_rejects_it(
@@ -132,15 +134,15 @@ async def test_zone_is_updated_without_the_condition_if_route53_rejects_it(
 
 
 @pytest.mark.parametrize(
-    ("behaviour", "verdict"),
+    ("behaviour", "expected_result"),
     [("checked", "holds"), ("rejected", "unsupported"), ("ignored", "ignored")],
 )
 async def test_condition_probe_reports_what_the_service_does_and_never_sends_the_marker(
-    backend: Route53Harness, behaviour: str, verdict: str
+    backend: Route53Harness, behaviour: str, expected_result: str
 ) -> None:
     vars(backend.aws)["unchanged_set"] = behaviour
     probe = BatchConditionProbe(backend.api)
-    assert (await probe.run(ZONE, API)).verdict == verdict
+    assert (await probe.run(ZONE, API)).verdict == expected_result
     await probe.clean(ZONE, API)
     assert (API, "TXT") not in backend.aws.rrsets()
     assert not any(b"_dnslb" in call.body for call in backend.aws.writes)
@@ -165,7 +167,7 @@ async def test_wildcard_is_created_and_withdrawn(
     backend.add_filler_names(filler_count)
     await fail_over(backend, rrset(f"*.{ZONE}", "192.0.2.1", "192.0.2.2"))
     await fail_over(backend, rrset(f"*.{ZONE}", "192.0.2.2"))
-    assert addresses(backend, rf"\052.{ZONE}") == ["192.0.2.2"]
+    assert stored_addresses(backend, rf"\052.{ZONE}") == ["192.0.2.2"]
 
 
 @pytest.mark.parametrize(
@@ -180,7 +182,7 @@ async def test_special_record_set_blocks_only_its_name(
     backend: Route53Harness, values: list[str], fields: dict[str, object], feature: str
 ) -> None:
     backend.aws.add(NEW_NAME, "A", 60, values, **fields)
-    reading = await backend.provider.read(ZONE, NAMES)
+    reading = await backend.provider.read(ZONE, MANAGED_NAMES)
     assert {key.name for key in reading.blockers} == {NEW_NAME}
     assert f"uses {feature}" in reading.blockers[RRsetKey(NEW_NAME, "A")].cause
     with pytest.raises(ProviderRefusal, match=feature):
@@ -193,9 +195,9 @@ async def test_ambiguous_zone_is_refused_until_its_id_is_configured(
     backend: Route53Harness,
 ) -> None:
     private_zone_id = backend.aws.add_zone(ZONE, private=True)
-    backend.aws.put(MARKER, "TXT", 0, ())
+    backend.aws.put(MARKER_NAME, "TXT", 0, ())
     with pytest.raises(ProviderRefusal, match=rf"{private_zone_id} \(private\).*route53-zones"):
-        await backend.provider.read(ZONE, NAMES)
+        await backend.provider.read(ZONE, MANAGED_NAMES)
     backend.aws.denied_actions = {"ListHostedZones"}
     backend.restart({ZONE: private_zone_id})
     public_rrsets = backend.aws.rrsets()
@@ -214,21 +216,21 @@ async def test_id_of_another_zone_is_refused(backend: Route53Harness) -> None:
 async def test_second_zone_of_the_same_name_does_not_stop_a_running_provider(
     backend: Route53Harness, caplog: pytest.LogCaptureFixture
 ) -> None:
-    await backend.provider.read(ZONE, NAMES)
+    await backend.provider.read(ZONE, MANAGED_NAMES)
     backend.aws.add_zone(ZONE, private=True)
     await backend.api.zones.get(0.0)
     await fail_over(backend, FAILOVER_RRSET)
-    assert addresses(backend) == ["192.0.2.1"]
+    assert stored_addresses(backend) == ["192.0.2.1"]
     assert "route53-zones" in caplog.text
 
 
 async def test_recreated_zone_is_found_at_the_second_attempt(backend: Route53Harness) -> None:
-    await backend.provider.read(ZONE, NAMES)
+    await backend.provider.read(ZONE, MANAGED_NAMES)
     await backend.break_zone()
     backend.aws.add_zone(ZONE)
     with pytest.raises(ProviderRefusal, match="NoSuchHostedZone"):
-        await backend.provider.read(ZONE, NAMES)
-    assert (await backend.provider.read(ZONE, NAMES)).rrsets == {}
+        await backend.provider.read(ZONE, MANAGED_NAMES)
+    assert (await backend.provider.read(ZONE, MANAGED_NAMES)).rrsets == {}
 
 
 async def test_name_servers_are_read_once(backend: Route53Harness) -> None:
@@ -243,8 +245,8 @@ async def test_next_page_starts_at_the_set_identifier(backend: Route53Harness) -
         f"<IsTruncated>true</IsTruncated><NextRecordName>{API}.</NextRecordName>"
         "<NextRecordType>A</NextRecordType><NextRecordIdentifier>a b+/</NextRecordIdentifier>"
     )
-    backend.aws.faults.append(Fault("GET", "/rrset", page(pagination_xml=pagination_xml)))
-    assert RRsetKey(WWW, "A") in (await backend.provider.read(ZONE, NAMES)).rrsets
+    backend.aws.faults.append(Fault("GET", "/rrset", page_reply(pagination_xml=pagination_xml)))
+    assert RRsetKey(WWW, "A") in (await backend.provider.read(ZONE, MANAGED_NAMES)).rrsets
     assert backend.aws.calls[-1].query == {"name": f"{API}.", "type": "A", "identifier": "a b+/"}
 
 
@@ -257,11 +259,13 @@ async def test_next_page_starts_at_the_set_identifier(backend: Route53Harness) -
         Reply(200, ""),
         Reply(200, "<html>Sign in</html>"),
         Reply(502, "Bad gateway"),
-        page(rrsets_xml=""),
-        page(pagination_xml=""),
-        page(pagination_xml="<IsTruncated>true</IsTruncated>"),
-        page(pagination_xml="<IsTruncated>true</IsTruncated><NextRecordName>a.</NextRecordName>"),
-        page(rrsets_xml=SOA.replace("<TTL>1", "<TTL>x")),
+        page_reply(rrsets_xml=""),
+        page_reply(pagination_xml=""),
+        page_reply(pagination_xml="<IsTruncated>true</IsTruncated>"),
+        page_reply(
+            pagination_xml="<IsTruncated>true</IsTruncated><NextRecordName>a.</NextRecordName>"
+        ),
+        page_reply(rrsets_xml=SOA_XML.replace("<TTL>1", "<TTL>x")),
     ],
     ids=["empty", "html", "502", "no SOA", "no end", "no next", "loop", "bad TTL"],
 )
@@ -270,11 +274,11 @@ async def test_unusable_listing_is_an_error_and_not_an_empty_zone(
 ) -> None:
     backend.aws.faults.append(Fault("GET", "/rrset", reply, times=3))
     with pytest.raises(ProviderTemporary):
-        await backend.provider.read(ZONE, NAMES)
+        await backend.provider.read(ZONE, MANAGED_NAMES)
 
 
 @pytest.mark.parametrize(
-    ("reply", "kind"),
+    ("reply", "error_type"),
     [
         (error(500, "InternalFailure", "sorry"), OutcomeUnknown),
         (Reply(200, "<html/>"), OutcomeUnknown),
@@ -286,21 +290,21 @@ async def test_failed_batch_is_classified(
     backend: Route53Harness,
     monkeypatch: pytest.MonkeyPatch,
     reply: Reply,
-    kind: type[ProviderError],
+    error_type: type[ProviderError],
 ) -> None:
     monkeypatch.setattr("dnslb.providers.common.http_api.THROTTLE_PAUSES_S", (0.001,))
     await fence_of(backend).take(ZONE, TOKEN)
     backend.aws.faults.append(Fault("POST", "/rrset/", reply, times=2))
-    with pytest.raises(kind):
+    with pytest.raises(error_type):
         await fail_over(backend, FAILOVER_RRSET)
 
 
-@pytest.mark.parametrize("code", ["Throttling", "PriorRequestNotComplete"])
+@pytest.mark.parametrize("error_code", ["Throttling", "PriorRequestNotComplete"])
 async def test_throttled_batch_is_repeated(
-    backend: Route53Harness, monkeypatch: pytest.MonkeyPatch, code: str
+    backend: Route53Harness, monkeypatch: pytest.MonkeyPatch, error_code: str
 ) -> None:
     monkeypatch.setattr("dnslb.providers.common.http_api.THROTTLE_PAUSES_S", (0.001, 0.001))
-    backend.aws.faults.append(Fault("POST", "/rrset/", error(400, code, "busy"), times=2))
+    backend.aws.faults.append(Fault("POST", "/rrset/", error(400, error_code, "busy"), times=2))
     assert await fail_over(backend, FAILOVER_RRSET) == ["GET", "POST", "POST", "POST", "GET"]
 
 
@@ -308,7 +312,7 @@ async def test_no_call_is_made_before_retry_after(backend: Route53Harness) -> No
     backend.aws.faults.append(Fault("GET", "", Reply(429, "slow down", {"Retry-After": "120"})))
     for _ in range(2):
         with pytest.raises(ProviderTemporary) as exc_info:
-            await backend.provider.read(ZONE, NAMES)
+            await backend.provider.read(ZONE, MANAGED_NAMES)
         assert 60 < (exc_info.value.retry_after_s or 0) <= 120
     assert len(backend.aws.calls) == 1
 
@@ -321,17 +325,17 @@ async def test_missing_permission_is_named(backend: Route53Harness, action: str)
     backend.aws.denied_actions = {action}
     backend.restart({ZONE: backend.zone_id} if action == "GetHostedZone" else {})
     with pytest.raises(ProviderRefusal, match=f"must allow route53:{action} on"):
-        await backend.provider.rehearse(ZONE, NAMES)
+        await backend.provider.rehearse(ZONE, MANAGED_NAMES)
 
 
 async def test_rehearsal_changes_nothing_and_finds_a_name_that_the_policy_omits(
     backend: Route53Harness,
 ) -> None:
     rrsets_before = backend.aws.rrsets()
-    backend.aws.writable_names = {MARKER, *NAMES}
-    assert "IAM allows" in await backend.provider.rehearse(ZONE, NAMES)
-    backend.aws.writable_names = {MARKER}
-    with pytest.raises(ProviderRefusal, match=f"for {MARKER} TXT, {API} A"):
+    backend.aws.writable_names = {MARKER_NAME, *MANAGED_NAMES}
+    assert "IAM allows" in await backend.provider.rehearse(ZONE, MANAGED_NAMES)
+    backend.aws.writable_names = {MARKER_NAME}
+    with pytest.raises(ProviderRefusal, match=f"for {MARKER_NAME} TXT, {API} A"):
         await backend.provider.rehearse(ZONE, [API])
     assert backend.aws.rrsets() == rrsets_before
 
@@ -342,28 +346,28 @@ async def test_rehearsal_changes_nothing_and_finds_a_name_that_the_policy_omits(
 async def test_rotated_key_is_read_from_the_profile_after_a_rejection(
     backend: Route53Harness, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    def rotate(key_id: str) -> None:
-        backend.aws.keys = {key_id: (f"secret-of-{key_id}", "")}
+    def rotate_key(key_id: str) -> None:
+        backend.aws.credentials_by_key_id = {key_id: (f"secret-of-{key_id}", "")}
         text = f"[dns]\naws_access_key_id={key_id}\naws_secret_access_key=secret-of-{key_id}\n"
         (tmp_path / "credentials").write_text(text)
 
     monkeypatch.setenv("AWS_SHARED_CREDENTIALS_FILE", str(tmp_path / "credentials"))
-    rotate("OLD")
+    rotate_key("OLD")
     backend.restart(profile="dns")
-    await backend.provider.read(ZONE, NAMES)
-    rotate("NEW")
-    await write(backend.provider, {FAILOVER_RRSET.key: FAILOVER_RRSET}, NAMES)
-    assert addresses(backend) == ["192.0.2.1"]
+    await backend.provider.read(ZONE, MANAGED_NAMES)
+    rotate_key("NEW")
+    await write_rrsets(backend.provider, {FAILOVER_RRSET.key: FAILOVER_RRSET}, MANAGED_NAMES)
+    assert stored_addresses(backend) == ["192.0.2.1"]
 
 
 async def test_expiring_credentials_are_refreshed(
     backend: Route53Harness, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     def issue_credentials(token: str, expires_at: str) -> None:
-        backend.aws.keys = {KEY_ID: (SECRET, token)}
-        keys = {"AccessKeyId": KEY_ID, "SecretAccessKey": SECRET, "SessionToken": token}
+        backend.aws.credentials_by_key_id = {KEY_ID: (SECRET, token)}
+        credentials = {"AccessKeyId": KEY_ID, "SecretAccessKey": SECRET, "SessionToken": token}
         (tmp_path / "issued").write_text(
-            json.dumps({"Version": 1, "Expiration": expires_at, **keys})
+            json.dumps({"Version": 1, "Expiration": expires_at, **credentials})
         )
 
     command = shlex.join(["cat", str(tmp_path / "issued")])
@@ -372,7 +376,7 @@ async def test_expiring_credentials_are_refreshed(
     monkeypatch.setattr("dnslb.providers.route53.credentials.REFRESH_WAIT_S_MAX", 60.0)
     issue_credentials("first-token", (datetime.now(UTC) + timedelta(minutes=5)).isoformat())
     backend.restart(profile="dns")
-    await backend.provider.read(ZONE, NAMES)
+    await backend.provider.read(ZONE, MANAGED_NAMES)
     issue_credentials("second-token", "2999-01-01T00:00:00Z")
     assert await fail_over(backend, FAILOVER_RRSET) == ["GET", "POST", "GET"]
     assert not any(text.startswith("< 403") for text in backend.dump_lines)
@@ -383,9 +387,9 @@ async def test_wrong_secret_is_explained_and_no_secret_is_shown(
 ) -> None:
     token = "session/token+value=="
     monkeypatch.setenv("AWS_SESSION_TOKEN", token)
-    backend.aws.keys = {KEY_ID: ("another secret", token)}
+    backend.aws.credentials_by_key_id = {KEY_ID: ("another secret", token)}
     with pytest.raises(ProviderRefusal, match="check the AWS secret access key") as exc_info:
-        await backend.provider.read(ZONE, NAMES)
+        await backend.provider.read(ZONE, MANAGED_NAMES)
     output = "\n".join([str(exc_info.value), *backend.dump_lines])
     assert "x-amz-security-token:***" in output
     assert not any(secret in output for secret in (token, SECRET, "Signature="))
@@ -401,7 +405,7 @@ async def test_missing_credentials_are_explained_without_a_call(
     monkeypatch.delenv("AWS_ACCESS_KEY_ID")
     backend.restart(profile=profile)
     with pytest.raises(ProviderError, match=text):
-        await backend.provider.read(ZONE, NAMES)
+        await backend.provider.read(ZONE, MANAGED_NAMES)
     assert backend.aws.calls == []
 
 

@@ -122,9 +122,9 @@ async def test_syntax_error_raises_alert_without_blocking_writes(zone_dir: ZoneD
     zone_dir.start()
     await zone_dir.write_externally(BROKEN_TEXT)
     await wait_until(lambda: bool(zone_dir.alerts()))
-    severity, sentence = zone_dir.alerts()[ZONE]
+    severity, message = zone_dir.alerts()[ZONE]
     assert severity == "critical"
-    assert f"cannot load {zone_dir.directory}/{ZONE}.zone: line 6: near '192.0.2.300'" in sentence
+    assert f"cannot load {zone_dir.directory}/{ZONE}.zone: line 6: near '192.0.2.300'" in message
     await zone_dir.replace_address(1, 2)
     assert "192.0.2.2\n" in (zone_dir.directory / f"{ZONE}.zone").read_text()
     await trio.sleep(0.1)
@@ -241,8 +241,8 @@ def test_name_above_the_type_limit_is_reported() -> None:
         )
         == []
     )
-    ((line, reason),) = find_limit_violations(TEXT + many_types, ZONE, "the file")
-    assert line == TEXT.count("\n") + 101
+    ((line_number, reason),) = find_limit_violations(TEXT + many_types, ZONE, "the file")
+    assert line_number == TEXT.count("\n") + 101
     assert reason == f"lots.{ZONE} has more than 100 record types (max-types-per-name)"
 
 
@@ -264,7 +264,7 @@ async def test_file_unreadable_by_named_raises_alert(
     await wait_until(lambda: not zone_dir.alerts())
 
 
-def servers(serial: int | None) -> QuerySerials:
+def serial_querier(serial: int | None) -> QuerySerials:
     async def query_serials(zone: str) -> list[ServerSerial]:
         await trio.lowlevel.checkpoint()
         return [ServerSerial("ns1", "127.0.0.1", serial, f"returns serial {serial}", True)]
@@ -278,13 +278,13 @@ def servers(serial: int | None) -> QuerySerials:
     [
         (UNDERSCORE_TEXT, None, "warning"),
         (f"{UNDERSCORE_TEXT}mail A 192.0.2.300\n", None, "critical"),
-        (UNDERSCORE_TEXT, servers(6), "critical"),
+        (UNDERSCORE_TEXT, serial_querier(6), "critical"),
         # Its server is configured to accept such names.
-        (UNDERSCORE_TEXT, servers(7), None),
+        (UNDERSCORE_TEXT, serial_querier(7), None),
         # No server accepts this, because the serial was not raised.
-        (BROKEN_TEXT, servers(7), "critical"),
-        (GDNSD_TEXT, servers(7), None),
-        (GDNSD_TEXT, servers(6), "critical"),
+        (BROKEN_TEXT, serial_querier(7), "critical"),
+        (GDNSD_TEXT, serial_querier(7), None),
+        (GDNSD_TEXT, serial_querier(6), "critical"),
     ],
 )
 async def test_alert_severity_depends_on_whether_the_server_loaded_the_file(
@@ -308,7 +308,7 @@ async def test_file_is_accepted_once_the_server_has_loaded_our_write(
     state_file, written_serials = tmp_path / "versions.json", list[int]()
 
     async def query_serials(zone: str) -> Collection[ServerSerial]:
-        return await servers(written_serials[0] if zone == ZONE else None)(zone)
+        return await serial_querier(written_serials[0] if zone == ZONE else None)(zone)
 
     zone_dir.provider = ZoneFileProvider(
         zone_dir.directory, query_serials=query_serials, state_file=state_file
@@ -350,7 +350,7 @@ async def test_alerts_for_many_broken_files_are_capped(zone_dir: ZoneDirectory) 
     assert len(zone_dir.alerts()) == ALERTS_MAX + 1
 
 
-class Program:
+class BlockingCheckconf:
     """A `named-checkconf` that blocks until the test releases it."""
 
     def __init__(self, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -372,49 +372,49 @@ class Program:
 
 
 @pytest.fixture
-def program(real: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Program:
-    return Program(tmp_path / "bin", monkeypatch)
+def checkconf(real: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> BlockingCheckconf:
+    return BlockingCheckconf(tmp_path / "bin", monkeypatch)
 
 
 async def test_file_changed_during_validation_is_validated_again(
-    zone_dir: ZoneDirectory, program: Program
+    zone_dir: ZoneDirectory, checkconf: BlockingCheckconf
 ) -> None:
     zone_dir.start()
     await zone_dir.write_externally(BROKEN_TEXT)
-    await wait_until(lambda: program.run_count == 1)
+    await wait_until(lambda: checkconf.run_count == 1)
     await zone_dir.write_externally(TEXT)
-    program.gate_file.touch()
-    await wait_until(lambda: program.run_count == 2)
+    checkconf.gate_file.touch()
+    await wait_until(lambda: checkconf.run_count == 2)
     await trio.sleep(0.1)
     assert not zone_dir.alerts()
 
 
 async def test_running_validation_does_not_delay_writes(
-    zone_dir: ZoneDirectory, program: Program
+    zone_dir: ZoneDirectory, checkconf: BlockingCheckconf
 ) -> None:
     zone_dir.start()
     await zone_dir.write_externally(BROKEN_TEXT)
-    await wait_until(lambda: program.run_count == 1)
+    await wait_until(lambda: checkconf.run_count == 1)
     await zone_dir.replace_address(1, 2)  # does not wait
-    await wait_until(lambda: program.run_count > 1)
-    program.gate_file.touch()
+    await wait_until(lambda: checkconf.run_count > 1)
+    checkconf.gate_file.touch()
     await wait_until(lambda: bool(zone_dir.alerts()))
 
 
 async def test_valid_file_is_not_revalidated_after_own_writes(
-    zone_dir: ZoneDirectory, program: Program, monkeypatch: pytest.MonkeyPatch
+    zone_dir: ZoneDirectory, checkconf: BlockingCheckconf, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(checkzone_module, "RECHECK_INTERVAL_S", 1000.0)
-    program.gate_file.touch()
+    checkconf.gate_file.touch()
     zone_dir.listener.kept = [ZONE, "broken.example"]
     zone_dir.start()
     await zone_dir.write_externally(TEXT)
     await zone_dir.write_externally(BROKEN_TEXT, "broken.example")
     await wait_until(lambda: bool(zone_dir.alerts()))
-    runs_before = program.run_count
+    runs_before = checkconf.run_count
     await zone_dir.replace_address(1, 2)
     await trio.sleep(0.2)
-    assert program.run_count == runs_before
+    assert checkconf.run_count == runs_before
 
 
 @pytest.mark.usefixtures("real")

@@ -75,8 +75,8 @@ async def test_failed_sync_fails_only_its_own_waiters(
     async def sync() -> None:
         try:
             await directory_sync.sync(tmp_path)
-        except OSError as e:
-            errnos.append(e.errno)
+        except OSError as error:
+            errnos.append(error.errno)
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(sync)

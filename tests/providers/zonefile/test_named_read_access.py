@@ -20,10 +20,10 @@ SELF = NamedProcess(OWN_UID, frozenset({OWN_GID}))
 
 
 @pytest.fixture
-def file(reachable: Path) -> Path:
-    file = reachable / "example.org.zone"
-    file.touch()
-    return file
+def zone_file(reachable: Path) -> Path:
+    path = reachable / "example.org.zone"
+    path.touch()
+    return path
 
 
 @pytest.mark.parametrize(
@@ -39,16 +39,16 @@ def file(reachable: Path) -> Path:
     ],
 )
 def test_file_mode_determines_which_server_cannot_read_it(
-    file: Path, mode: int, servers: list[NamedProcess], denied_process: NamedProcess | None
+    zone_file: Path, mode: int, servers: list[NamedProcess], denied_process: NamedProcess | None
 ) -> None:
-    file.chmod(mode)
-    assert find_denied_process(servers, file) == denied_process
+    zone_file.chmod(mode)
+    assert find_denied_process(servers, zone_file) == denied_process
 
 
-def test_server_without_access_to_the_directory_is_ignored(file: Path) -> None:
-    file.chmod(0o600)
-    file.parent.chmod(0o700)
-    assert find_denied_process([OTHER_USER], file) is None
+def test_server_without_access_to_the_directory_is_ignored(zone_file: Path) -> None:
+    zone_file.chmod(0o600)
+    zone_file.parent.chmod(0o700)
+    assert find_denied_process([OTHER_USER], zone_file) is None
 
 
 def test_missing_file_is_not_a_permission_problem(tmp_path: Path) -> None:
@@ -62,10 +62,10 @@ def test_containerized_and_privileged_named_processes_are_ignored(tmp_path: Path
         (3, "named", "3\t1", "0"),  # in a container
         (4, "knotd", "4", "0"),
     ):
-        process = tmp_path / str(pid)
-        process.mkdir()
-        (process / "comm").write_text(f"{name}\n")
-        (process / "status").write_text(
+        process_dir = tmp_path / str(pid)
+        process_dir.mkdir()
+        (process_dir / "comm").write_text(f"{name}\n")
+        (process_dir / "status").write_text(
             f"Name:\t{name}\nUid:\t0\t53\t53\t53\nGid:\t0\t54\t54\t54\nGroups:\t54 99 \n"
             f"NSpid:\t{namespace_pids}\nCapEff:\t{capabilities}\n"
         )

@@ -18,10 +18,15 @@ from dnslb.providers.zonefile.edit import apply_plan, locate_entries, rrsets_of
 from dnslb.providers.zonefile.lint import find_zone_errors
 from dnslb.providers.zonefile.parser import ZoneFileEntry, ZoneText, parse
 from tests.programs import needs_program, require_program
-from tests.providers.zonefile.zone_strategies import ADDRESSES, UNPARSABLE_RECORDS, ZONE, zone_texts
+from tests.providers.zonefile.zone_strategies import (
+    ADDRESSES_BY_RTYPE,
+    UNPARSABLE_RECORDS,
+    ZONE,
+    zone_texts,
+)
 
 NAMES = tuple(f"{label}{ZONE}" for label in ("www.", "api.", "new.", "deep.sub.", "www.sub.", ""))
-KEYS = tuple(RRsetKey(name, rtype) for name in NAMES for rtype in ADDRESSES)
+KEYS = tuple(RRsetKey(name, rtype) for name in NAMES for rtype in ADDRESSES_BY_RTYPE)
 
 
 @st.composite
@@ -29,7 +34,7 @@ def desired_states(draw: st.DrawFn) -> dict[RRsetKey, RRset | None]:
     keys = draw(st.lists(st.sampled_from(KEYS), min_size=1, max_size=4, unique=True))
     desired_rrsets: dict[RRsetKey, RRset | None] = {}
     for key in keys:
-        pool = ADDRESSES[key.rtype]
+        pool = ADDRESSES_BY_RTYPE[key.rtype]
         values = draw(st.lists(st.sampled_from(pool), max_size=len(pool), unique=True))
         ttl = draw(st.sampled_from((60, 60, 61)))
         desired_rrsets[key] = RRset(key, ttl, tuple(sorted(values))) if values else None
@@ -66,11 +71,13 @@ def parse_with_dnspython(text: str) -> ZoneRecords:
 def foreign_text(entries: Iterable[ZoneFileEntry]) -> str:
     """All that is not an address at one of NAMES; the last line end left out, and the SOA with its
     serial blanked."""
-    text = "".join(e.text for e in entries if not (e.owner in NAMES and e.rtype in ADDRESSES))
+    text = "".join(
+        e.text for e in entries if not (e.owner in NAMES and e.rtype in ADDRESSES_BY_RTYPE)
+    )
     return re.sub(r"\( \d+ ;", "( serial ;", text).rstrip("\r\n")
 
 
-def revise_or_refusal(zone: ZoneText, plan: Plan) -> ZoneText | str:
+def edited_zone_or_refusal(zone: ZoneText, plan: Plan) -> ZoneText | str:
     try:
         return apply_plan(zone, plan, "the zone")
     except ProviderRefusal as refusal:
@@ -84,7 +91,7 @@ def check_step(text: str, desired_rrsets: dict[RRsetKey, RRset | None]) -> str:
     if plan is None:
         event("nothing to do")
         return text
-    result = revise_or_refusal(zone, plan)
+    result = edited_zone_or_refusal(zone, plan)
     if isinstance(result, str):
         # Only if an unmanaged line would lose its name or TTL; the error names that line.
         assert re.search(r"line \d+: this (\w+ )?record inherits its (name|TTL)", result)
@@ -93,12 +100,12 @@ def check_step(text: str, desired_rrsets: dict[RRsetKey, RRset | None]) -> str:
     event("written")
     assert parse(result.text, ZONE, "the zone", NAMES).records == result.records
     assert foreign_text(result.entries) == foreign_text(zone.entries)
-    expected = parse_with_dnspython(text)
+    expected_records = parse_with_dnspython(text)
     for change in plan.changes:
-        expected.pop(change.key, None)
+        expected_records.pop(change.key, None)
         if change.after is not None:
-            expected[change.key] = (change.after.ttl, frozenset(change.after.values))
-    assert parse_with_dnspython(result.text) == expected
+            expected_records[change.key] = (change.after.ttl, frozenset(change.after.values))
+    assert parse_with_dnspython(result.text) == expected_records
     return result.text
 
 
@@ -121,19 +128,19 @@ def parse_with_dnslb(text: str) -> ZoneRecords:
 def test_our_names_are_read_as_dnspython_reads_them(text: str) -> None:
     # Without $TTL dnspython takes the SOA minimum even where the SOA record states a TTL.
     text = text if "$ttl" in text.lower() else f"$TTL 900\n{text}"
-    expected = {
+    expected_records = {
         key: record for key, record in parse_with_dnspython(text).items() if is_managed(*key)
     }
-    actual = parse_with_dnslb(text)
-    assert {key: values for key, (_, values) in actual.items()} == {
-        key: values for key, (_, values) in expected.items()
+    actual_records = parse_with_dnslb(text)
+    assert {key: values for key, (_, values) in actual_records.items()} == {
+        key: values for key, (_, values) in expected_records.items()
     }
     # Of several TTLs in one RRset dnspython takes the lowest, and named another one.
-    assert all(actual[key][0] >= ttl for key, (ttl, _) in expected.items())
+    assert all(actual_records[key][0] >= ttl for key, (ttl, _) in expected_records.items())
 
 
 def is_managed(name: str, rtype: str) -> bool:
-    return name in NAMES and rtype in ADDRESSES
+    return name in NAMES and rtype in ADDRESSES_BY_RTYPE
 
 
 @settings(max_examples=25)
@@ -188,12 +195,12 @@ def generate_directives(draw: st.DrawFn) -> str:
         | st.tuples(placeholders, placeholders).map("{0[0]}{0[1]}.deep".format)
     )
     ttl = draw(st.sampled_from(("", "60 ", "IN ", "5m IN ", "CLASS1 60 ")))
-    data = draw(
+    type_and_rdata = draw(
         st.sampled_from(
             ("A 10.0.0.$", 'A "10.0.0.$"', "TYPE1 10.0.${1,0}.$", "AAAA 2001:db8::${0,4,x}")
         )
     )
-    return f"$ORIGIN {origin}\n$GENERATE {range_text} {name} {ttl}{data}\n"
+    return f"$ORIGIN {origin}\n$GENERATE {range_text} {name} {ttl}{type_and_rdata}\n"
 
 
 @settings(max_examples=25)

@@ -61,8 +61,10 @@ def file(tmp_path: Path) -> Path:
     return file
 
 
-def provider_of(file: Path, reload: str | None = None, wall_at: float = 0.0) -> ZoneFileProvider:
-    return ZoneFileProvider(file.parent, reload, clock=FakeClock(wall_at=wall_at))
+def make_provider_for(
+    file: Path, reload_command: str | None = None, wall_at: float = 0.0
+) -> ZoneFileProvider:
+    return ZoneFileProvider(file.parent, reload_command, clock=FakeClock(wall_at=wall_at))
 
 
 @pytest.mark.parametrize(
@@ -103,11 +105,11 @@ def rrset(*values: str) -> RRset:
     return RRset(KEY, 60, tuple(sorted(values)))
 
 
-def plan_of(before: RRset, after: RRset) -> Plan:
-    return Plan(ZONE, (Change(KEY, before, after, "a test", "health"),), 0)
+def change_plan(old_rrset: RRset, new_rrset: RRset) -> Plan:
+    return Plan(ZONE, (Change(KEY, old_rrset, new_rrset, "a test", "health"),), 0)
 
 
-FAILOVER_PLAN = plan_of(rrset("192.0.2.1"), rrset("192.0.2.2"))
+FAILOVER_PLAN = change_plan(rrset("192.0.2.1"), rrset("192.0.2.2"))
 
 
 async def write(provider: ZoneFileProvider, plan: Plan = FAILOVER_PLAN) -> tuple[str, ...]:
@@ -120,7 +122,7 @@ async def write(provider: ZoneFileProvider, plan: Plan = FAILOVER_PLAN) -> tuple
     return notices
 
 
-def only_the_zone_is_left(file: Path) -> bool:
+def is_only_file_in_directory(file: Path) -> bool:
     return [entry.name for entry in file.parent.iterdir()] == [file.name]
 
 
@@ -129,20 +131,20 @@ async def test_write_preserves_mode_and_owner_and_leaves_no_temporary_file(file:
     if os.getuid() == 0:
         os.chown(file, 12345, 54321)
     old_stat = file.stat()
-    await write(provider_of(file))
+    await write(make_provider_for(file))
     new_stat = file.stat()
     assert file.read_text() == TEXT.replace("192.0.2.1\n", "192.0.2.2\n").replace(" 7 ", " 8 ")
     assert new_stat.st_ino != old_stat.st_ino
     assert stat.S_IMODE(new_stat.st_mode) == 0o640
     assert (new_stat.st_uid, new_stat.st_gid) == (old_stat.st_uid, old_stat.st_gid)
-    assert only_the_zone_is_left(file)
+    assert is_only_file_in_directory(file)
 
 
 async def test_write_through_symlink_preserves_the_link(file: Path, tmp_path: Path) -> None:
     target = tmp_path / "elsewhere"
     file.rename(target)
     file.symlink_to(target)
-    await write(provider_of(file))
+    await write(make_provider_for(file))
     assert file.is_symlink()
     assert "192.0.2.2" in target.read_text()
 
@@ -153,13 +155,13 @@ async def test_large_file_is_written_as_intended_without_reading_it_whole_again(
     filler = "".join(f"host{i} A 198.51.100.{i % 256}\n" for i in range(11_000))
     file.write_text(TEXT + filler)
     assert file.stat().st_size > FULL_CHECK_BYTES_MAX
-    await write(provider_of(file))
+    await write(make_provider_for(file))
     expected_text = TEXT.replace("192.0.2.1\n", "192.0.2.2\n").replace(" 7 ", " 8 ")
     assert file.read_text() == expected_text + filler
 
 
 async def test_serial_stays_ahead_of_what_was_served_before(file: Path) -> None:
-    provider = provider_of(file)
+    provider = make_provider_for(file)
     file.write_text(TEXT.replace(" 7 ", " 2025010203 "))
     await provider.read(ZONE, NAMES)
     file.write_text(TEXT)  # an old copy is put back
@@ -168,7 +170,7 @@ async def test_serial_stays_ahead_of_what_was_served_before(file: Path) -> None:
 
 
 async def test_address_in_an_included_file_is_read_and_never_duplicated(file: Path) -> None:
-    provider = provider_of(file)
+    provider = make_provider_for(file)
     file.write_text(TEXT.replace("www 60 A 192.0.2.1\n", "$INCLUDE common\n"))
     with pytest.raises(ProviderRefusal, match=r"'common', .* was not found .* an absolute path"):
         await provider.read(ZONE, NAMES)
@@ -181,7 +183,7 @@ async def test_address_in_an_included_file_is_read_and_never_duplicated(file: Pa
     assert (await provider.read(ZONE, NAMES)).rrsets == {}
     (file.parent / "common").write_text("www 60 A 192.0.2.1\n")
     with pytest.raises(ProviderRefusal, match="is ambiguous"):
-        await provider_of(file).read(ZONE, NAMES)
+        await make_provider_for(file).read(ZONE, NAMES)
 
 
 @pytest.mark.parametrize("file_kind", ["missing", "directory", "link to nothing", "pipe", "loop"])
@@ -195,7 +197,7 @@ async def test_unusable_zone_file_is_an_error(file: Path, file_kind: str) -> Non
         os.mkfifo(file)
     elif file_kind == "loop":
         file.symlink_to(file.name)
-    provider = provider_of(file)
+    provider = make_provider_for(file)
     with pytest.raises(ProviderRefusal, match=r"example\.org\.zone"):
         await provider.read(ZONE, NAMES)
     with pytest.raises(ProviderRefusal):
@@ -213,7 +215,7 @@ async def test_missing_directory_is_an_error_not_a_missing_zone(tmp_path: Path) 
 
 async def test_delegated_name_is_refused(file: Path) -> None:
     file.write_text(TEXT + "sub NS ns.example.net.\n")
-    provider = provider_of(file)
+    provider = make_provider_for(file)
     with pytest.raises(ProviderRefusal, match=r"below the NS record of sub\.example\.org"):
         await provider.find_zone("www.sub.example.org")
     assert await provider.find_zone(KEY.name) == ZONE
@@ -224,16 +226,16 @@ NAMED_DUMP_TEXT = TEXT.replace(
 )
 
 
-def put_journal(file: Path, serial: int) -> None:
+def write_bind_journal(file: Path, serial: int) -> None:
     """Write a journal beside the zone file as `named` does, with changes up to ``serial``."""
     header = struct.pack(">16sIIII", b";BIND LOG V9.2\n", 1, 512, serial, 990)
     Path(f"{file}.jnl").write_bytes(header.ljust(64, b"\0"))
 
 
 async def test_journal_with_newer_changes_means_that_named_owns_the_file(file: Path) -> None:
-    provider = provider_of(file)
+    provider = make_provider_for(file)
     prepared_write = await provider.prepare(FAILOVER_PLAN, TOKEN)
-    put_journal(file, 8)
+    write_bind_journal(file, 8)
     with pytest.raises(ProviderRefusal, match=r"up to serial 8.* serial 7.* serial above 8"):
         await provider.read(ZONE, NAMES)
     with pytest.raises(ProviderRefusal, match="has a BIND journal"):
@@ -247,27 +249,27 @@ async def test_journal_with_newer_changes_means_that_named_owns_the_file(file: P
 )
 async def test_file_written_by_named_is_refused_if_it_has_a_journal(file: Path, text: str) -> None:
     file.write_text(text)
-    await provider_of(file).read(ZONE, NAMES)  # without a journal, an operator put it here
-    put_journal(file, 7)
+    await make_provider_for(file).read(ZONE, NAMES)  # without a journal, an operator put it here
+    write_bind_journal(file, 7)
     with pytest.raises(
         ProviderRefusal, match=r"named rewrites this file itself.* provider = .bind"
     ):
-        await provider_of(file).read(ZONE, NAMES)
+        await make_provider_for(file).read(ZONE, NAMES)
 
 
 async def test_file_with_unparsable_journal_is_refused(file: Path) -> None:
     for header in (b"", b"something else".ljust(64)):
         Path(f"{file}.jnl").write_bytes(header)
         with pytest.raises(ProviderRefusal, match="named rewrites this file itself"):
-            await provider_of(file).read(ZONE, NAMES)
+            await make_provider_for(file).read(ZONE, NAMES)
 
 
 async def test_static_zone_may_have_a_journal(file: Path) -> None:
     """`named` keeps one with inline-signing and ixfr-from-differences."""
-    put_journal(file, 7)
-    provider = provider_of(file)
+    write_bind_journal(file, 7)
+    provider = make_provider_for(file)
     await write(provider)
-    put_journal(file, 8)
+    write_bind_journal(file, 8)
     file.write_text(TEXT)  # a template with an older serial is put back
     await write(provider)
     assert "192.0.2.2" in file.read_text()
@@ -276,9 +278,9 @@ async def test_static_zone_may_have_a_journal(file: Path) -> None:
 
 async def test_older_serial_is_noticed_and_raised(file: Path) -> None:
     """An operator deploys their own version of the file, in which our addresses are correct."""
-    provider = provider_of(file)
+    provider = make_provider_for(file)
     await write(provider)
-    await write(provider, plan_of(rrset("192.0.2.2"), rrset("192.0.2.1")))
+    await write(provider, change_plan(rrset("192.0.2.2"), rrset("192.0.2.1")))
     assert not (await provider.read(ZONE, NAMES)).serial_fell
     file.write_text(TEXT.replace(" 7 ", " 8 ").replace("192.0.2.99", "192.0.2.98"))
     reading = await provider.read(ZONE, NAMES)
@@ -321,7 +323,7 @@ async def test_included_file_change_without_serial_increase_is_detected(file: Pa
     included_file = file.parent / "more"
     included_file.write_text("mail A 192.0.2.99\n")
     file.write_text(TEXT.replace("mail A 192.0.2.99\n", "$INCLUDE more\n"))
-    provider = provider_of(file)
+    provider = make_provider_for(file)
     assert not (await provider.read(ZONE, NAMES)).serial_fell
     included_file.write_text("mail A 192.0.2.98\n")
     assert (await provider.read(ZONE, NAMES)).serial_fell
@@ -348,9 +350,9 @@ async def test_serial_that_was_not_increased_raises_a_warning(
         await trio.sleep(12)
         assert recorder.alerts == {}
         await trio.sleep(10)
-        ((severity, sentence),) = recorder.alerts.values()
+        ((severity, message),) = recorder.alerts.values()
         assert severity == "warning"
-        assert "its SOA serial was not increased above 7" in sentence
+        assert "its SOA serial was not increased above 7" in message
         stale_serials.clear()
         await trio.sleep(10)
         assert recorder.alerts == {}
@@ -362,20 +364,20 @@ async def test_read_only_or_hard_linked_file_is_refused(
 ) -> None:
     os.link(file, tmp_path / "twin")
     with pytest.raises(ProviderRefusal, match="2 hard links"):
-        await write(provider_of(file))
+        await write(make_provider_for(file))
     monkeypatch.setattr(os, "access", lambda path, mode: False)
-    for user, advice in (
+    for uid, advice in (
         (0, "make it writable"),
         (file.stat().st_uid + 1, "make the dnslb user its owner"),
     ):
-        monkeypatch.setattr(os, "geteuid", lambda user=user: user)
+        monkeypatch.setattr(os, "geteuid", lambda user=uid: user)
         with pytest.raises(ProviderRefusal, match=f"read-only for the dnslb user; {advice}"):
-            await write(provider_of(file))
+            await write(make_provider_for(file))
     assert file.read_text() == TEXT
 
 
 async def test_edit_of_other_records_between_reading_and_writing_is_kept(file: Path) -> None:
-    provider = provider_of(file)
+    provider = make_provider_for(file)
     await provider.read(ZONE, NAMES)
     edited_text = TEXT.replace("192.0.2.99", "192.0.2.98")
     file.write_text(edited_text)
@@ -386,7 +388,7 @@ async def test_edit_of_other_records_between_reading_and_writing_is_kept(file: P
 
 
 async def test_any_edit_after_the_preparation_is_a_conflict(file: Path) -> None:
-    provider = provider_of(file)
+    provider = make_provider_for(file)
     prepared_write = await provider.prepare(FAILOVER_PLAN, TOKEN)
     status = file.stat()
     file.write_text(TEXT.replace("192.0.2.99", "192.0.2.98"))
@@ -395,7 +397,7 @@ async def test_any_edit_after_the_preparation_is_a_conflict(file: Path) -> None:
         await prepared_write.send()
     await prepared_write.aclose()
     assert "192.0.2.98" in file.read_text()
-    assert only_the_zone_is_left(file)
+    assert is_only_file_in_directory(file)
 
 
 async def test_recently_modified_file_is_not_read_until_it_is_stable(
@@ -433,27 +435,27 @@ def failing_stub(error: int, calls: list[str], name: str) -> Callable[..., objec
     return fail
 
 
-@pytest.mark.parametrize("step", ["open", "fsync", "fchmod", "rename"])
+@pytest.mark.parametrize("syscall", ["open", "fsync", "fchmod", "rename"])
 @pytest.mark.parametrize("error", [errno.ENOSPC, errno.EIO, errno.EROFS])
 async def test_failure_at_any_step_leaves_the_old_file(
-    file: Path, monkeypatch: pytest.MonkeyPatch, step: str, error: int
+    file: Path, monkeypatch: pytest.MonkeyPatch, syscall: str, error: int
 ) -> None:
-    provider = provider_of(file)
+    provider = make_provider_for(file)
     await provider.read(ZONE, NAMES)
     calls: list[str] = []
-    real_open, fail = os.open, failing_stub(error, calls, step)
+    real_open, fail = os.open, failing_stub(error, calls, syscall)
 
     def open_or_fail(path: Path, flags: int, mode: int = 0o777) -> object:
         return fail() if flags & os.O_CREAT else real_open(path, flags, mode)
 
     with monkeypatch.context() as patch:
-        patch.setattr(os, step, open_or_fail if step == "open" else fail)
-        kind = ProviderRefusal if error == errno.EROFS else ProviderTemporary
-        with pytest.raises(kind, match=os.strerror(error)):
+        patch.setattr(os, syscall, open_or_fail if syscall == "open" else fail)
+        error_class = ProviderRefusal if error == errno.EROFS else ProviderTemporary
+        with pytest.raises(error_class, match=os.strerror(error)):
             await write(provider)
-    assert calls == [step]
+    assert calls == [syscall]
     assert file.read_text() == TEXT
-    assert only_the_zone_is_left(file)
+    assert is_only_file_in_directory(file)
     await write(provider)
     assert "192.0.2.2" in file.read_text()
 
@@ -461,7 +463,7 @@ async def test_failure_at_any_step_leaves_the_old_file(
 async def test_directory_that_cannot_be_synced_is_an_unknown_outcome(
     file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    provider = provider_of(file)
+    provider = make_provider_for(file)
     prepared_write = await provider.prepare(FAILOVER_PLAN, TOKEN)
     with monkeypatch.context() as patch:
         patch.setattr(os, "fsync", failing_stub(errno.EIO, [], "fsync"))
@@ -478,7 +480,7 @@ async def test_every_error_of_reading_is_a_provider_error(
         with monkeypatch.context() as patch:
             patch.setattr(os, "read", failing_stub(error, [], "read"))
             with pytest.raises(ProviderError, match=os.strerror(error)):
-                await provider_of(file).read(ZONE, NAMES)
+                await make_provider_for(file).read(ZONE, NAMES)
 
 
 async def test_stale_temporary_files_are_removed(file: Path) -> None:
@@ -488,24 +490,24 @@ async def test_stale_temporary_files_are_removed(file: Path) -> None:
     for temp_file in (stale_file, recent_file):
         temp_file.touch()
     os.utime(stale_file, (1, 1))
-    await write(provider_of(file))
+    await write(make_provider_for(file))
     assert not stale_file.exists()
     assert recent_file.exists()
 
 
-def command(code: str) -> str:
-    return f"{sys.executable} -c '{code}' {{zone}} {{file}}"
+def python_command(script: str) -> str:
+    return f"{sys.executable} -c '{script}' {{zone}} {{file}}"
 
 
 async def test_reload_command_runs_after_the_write(file: Path, tmp_path: Path) -> None:
     output_file = tmp_path / "said"
-    code = f'import sys; open("{output_file}", "w").write(sys.argv[1] + open(sys.argv[2]).read())'
-    assert await write(provider_of(file, command(code))) == ()
+    script = f'import sys; open("{output_file}", "w").write(sys.argv[1] + open(sys.argv[2]).read())'
+    assert await write(make_provider_for(file, python_command(script))) == ()
     assert output_file.read_text() == ZONE + file.read_text()
     assert "192.0.2.2" in file.read_text()
 
 
-def changes(name: str, count: int, old_count: int = 0) -> Plan:
+def resize_plan(name: str, count: int, old_count: int = 0) -> Plan:
     """``name`` from ``old_count`` to ``count`` addresses."""
     key = RRsetKey(f"{name}.{ZONE}", "A")
     old_rrset, new_rrset = (
@@ -516,27 +518,27 @@ def changes(name: str, count: int, old_count: int = 0) -> Plan:
 
 
 async def test_name_that_makes_servers_refuse_the_zone_is_not_written(file: Path) -> None:
-    provider = provider_of(file)
+    provider = make_provider_for(file)
     with pytest.raises(
         ProviderRefusal, match=r"my_app\.example\.org contains an underscore.*by hand"
     ):
-        await write(provider, changes("my_app", 1))
+        await write(provider, resize_plan("my_app", 1))
     assert file.read_text() == TEXT
     file.write_text(TEXT + "their_app 60 IN A 192.0.2.9\n")  # so their server loads such names
-    await write(provider, changes("my_app", 1))
+    await write(provider, resize_plan("my_app", 1))
     assert "my_app" in file.read_text()
 
 
 async def test_more_records_than_servers_load_are_not_written(file: Path) -> None:
-    provider = provider_of(file)
-    await write(provider, changes("many", 100))
+    provider = make_provider_for(file)
+    await write(provider, resize_plan("many", 100))
     with pytest.raises(
         ProviderRefusal, match=r"would have 101 records.* more than 100 in one RRset"
     ):
-        await write(provider, changes("many", 101, old_count=100))
+        await write(provider, resize_plan("many", 101, old_count=100))
     many_records = "".join(f"lots 60 A 198.51.100.{i}\n" for i in range(150))
     file.write_text(TEXT + many_records)  # so their server loads that many
-    await write(provider, changes("lots", 120, old_count=150))
+    await write(provider, resize_plan("lots", 120, old_count=150))
     assert file.read_text().count("lots") == 120
 
 
@@ -544,15 +546,15 @@ async def test_previously_loaded_records_can_be_restored_despite_server_limits(f
     """The file itself records this, so it survives time, restarts and a change of writer."""
     many_records = "".join(f"many 60 A 198.51.100.{i}\n" for i in range(101))
     file.write_text(f"{TEXT}my_app 60 A 198.51.100.0\n{many_records}")
-    await write(provider_of(file), changes("my_app", 0, old_count=1))
-    await write(provider_of(file), changes("many", 100, old_count=101))
+    await write(make_provider_for(file), resize_plan("my_app", 0, old_count=1))
+    await write(make_provider_for(file), resize_plan("many", 100, old_count=101))
     withdrawn_text = file.read_text()
     assert "my_app" not in withdrawn_text
     for _ in range(2):
-        await write(provider_of(file), changes("my_app", 1))
-        await write(provider_of(file), changes("many", 101, old_count=100))
-        await write(provider_of(file), changes("my_app", 0, old_count=1))
-        await write(provider_of(file), changes("many", 100, old_count=101))
+        await write(make_provider_for(file), resize_plan("my_app", 1))
+        await write(make_provider_for(file), resize_plan("many", 101, old_count=100))
+        await write(make_provider_for(file), resize_plan("my_app", 0, old_count=1))
+        await write(make_provider_for(file), resize_plan("many", 100, old_count=101))
     assert len(file.read_text().splitlines()) == len(withdrawn_text.splitlines())
 
 
@@ -563,27 +565,27 @@ async def test_previously_loaded_record_can_be_restored_after_file_redeployment(
     state_file = tmp_path / "memory"
     file.write_text(f"{TEXT}my_app 60 A 198.51.100.0\n")
     provider = ZoneFileProvider(file.parent, clock=FakeClock(), state_file=state_file)
-    await write(provider, changes("my_app", 0, old_count=1))
+    await write(provider, resize_plan("my_app", 0, old_count=1))
     await provider.aclose()
     file.write_text(TEXT)
     provider = ZoneFileProvider(file.parent, clock=FakeClock(), state_file=state_file)
-    await write(provider, changes("my_app", 1))
+    await write(provider, resize_plan("my_app", 1))
     assert "my_app" in file.read_text()
 
 
 async def test_drift_repair_can_restore_a_name_with_an_underscore(file: Path) -> None:
-    (change,) = changes("my_app", 1).changes
-    await write(provider_of(file), Plan(ZONE, (replace(change, cause="drift"),), 0))
+    (change,) = resize_plan("my_app", 1).changes
+    await write(make_provider_for(file), Plan(ZONE, (replace(change, cause="drift"),), 0))
     assert "my_app" in file.read_text()
 
 
 async def test_more_types_than_servers_load_are_not_written(file: Path) -> None:
-    provider = provider_of(file)
+    provider = make_provider_for(file)
     other_records = [f"full 60 TYPE{65300 + i} \\# 1 00\n" for i in range(101)]
     file.write_text(TEXT + "".join(other_records[:99]))
-    await write(provider, changes("full", 1))
-    aaaa = RRset(RRsetKey(f"full.{ZONE}", "AAAA"), 60, ("2001:db8::1",))
-    plan = Plan(ZONE, (Change(aaaa.key, None, aaaa, "a test", "health"),), 0)
+    await write(provider, resize_plan("full", 1))
+    aaaa_rrset = RRset(RRsetKey(f"full.{ZONE}", "AAAA"), 60, ("2001:db8::1",))
+    plan = Plan(ZONE, (Change(aaaa_rrset.key, None, aaaa_rrset, "a test", "health"),), 0)
     with pytest.raises(ProviderRefusal, match=r"full\.example\.org would have 101 record types"):
         await write(provider, plan)
     file.write_text(TEXT + "".join(other_records))  # so their server loads that many
@@ -616,30 +618,30 @@ def checkzone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 async def test_file_with_a_new_name_is_validated_before_it_is_installed(
     file: Path, checkzone: Path
 ) -> None:
-    provider = provider_of(file)
+    provider = make_provider_for(file)
     await write(provider)  # other addresses in place of some: no server can refuse that
     assert checkzone.read_text() == ""
-    await write(provider, changes("good", 1))  # what was wrong before does not stand in the way
+    await write(provider, resize_plan("good", 1))  # what was wrong before does not stand in the way
     first_calls = checkzone.read_text().splitlines()
     assert [line.split()[:5] for line in first_calls] == [["-k", "fail", "-i", "local", ZONE]] * 2
     written_text = file.read_text()
     with pytest.raises(ProviderRefusal, match=r"this change, .*: bad\.example\.org: a new fault"):
-        await write(provider, changes("bad", 1))
+        await write(provider, resize_plan("bad", 1))
     assert file.read_text() == written_text
-    assert only_the_zone_is_left(file)
+    assert is_only_file_in_directory(file)
 
 
 async def test_validation_is_cached_until_the_file_is_edited_externally(
     file: Path, checkzone: Path
 ) -> None:
     file.write_text(TEXT.replace("192.0.2.99", "192.0.2.98"))
-    provider = provider_of(file)
+    provider = make_provider_for(file)
     for _ in range(3):
-        await write(provider, changes("good", 1))
-        await write(provider, changes("good", 0, old_count=1))
+        await write(provider, resize_plan("good", 1))
+        await write(provider, resize_plan("good", 0, old_count=1))
     assert len(checkzone.read_text().splitlines()) == 2  # once for its coming, once for its going
     file.write_text(file.read_text() + "more A 192.0.2.97\n")
-    await write(provider, changes("good", 1))
+    await write(provider, resize_plan("good", 1))
     assert len(checkzone.read_text().splitlines()) == 3
 
 
@@ -648,10 +650,10 @@ async def test_real_named_checkzone_is_understood(file: Path) -> None:
     file.write_text(
         TEXT.replace("@ NS ns1\n", "@ NS good\ngood 60 A 198.51.100.0\n@ MX 5 missing\n")
     )
-    provider = provider_of(file)
-    await write(provider, changes("other", 1))
+    provider = make_provider_for(file)
+    await write(provider, resize_plan("other", 1))
     with pytest.raises(ProviderRefusal, match=r"written: NS 'good\.example\.org' has no address"):
-        await write(provider, changes("good", 0, old_count=1))
+        await write(provider, resize_plan("good", 0, old_count=1))
 
 
 async def wait_until(condition: Callable[[], bool]) -> None:
@@ -664,11 +666,11 @@ async def test_failed_reload_raises_critical_alert_until_it_succeeds(
     file: Path, tmp_path: Path
 ) -> None:
     gate_file, run_log = tmp_path / "door", tmp_path / "runs"
-    code = (
+    script = (
         f'import os, sys; open("{run_log}", "a").write("x"); '
         f'sys.exit(0 if os.path.exists("{gate_file}") else "the door is shut")'
     )
-    provider, recorder = provider_of(file, command(code)), AlertRecorder()
+    provider, recorder = make_provider_for(file, python_command(script)), AlertRecorder()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(provider.run, recorder)
         await trio.testing.wait_all_tasks_blocked()
@@ -688,7 +690,10 @@ async def test_failed_reload_raises_critical_alert_until_it_succeeds(
 
 async def test_failed_reload_alert_clears_when_the_zone_file_is_removed(file: Path) -> None:
     """The advice could not be followed for a zone that no longer exists."""
-    provider, recorder = provider_of(file, command("import sys; sys.exit(1)")), AlertRecorder()
+    provider, recorder = (
+        make_provider_for(file, python_command("import sys; sys.exit(1)")),
+        AlertRecorder(),
+    )
     async with trio.open_nursery() as nursery:
         nursery.start_soon(provider.run, recorder)
         await trio.testing.wait_all_tasks_blocked()
@@ -702,14 +707,14 @@ async def test_failed_reload_alert_clears_when_the_zone_file_is_removed(file: Pa
 
 async def test_zones_that_are_written_together_share_a_reload(tmp_path: Path) -> None:
     run_log, gate_file = tmp_path / "runs", tmp_path / "door"
-    code = (
+    script = (
         f'import os, time; open("{run_log}", "a").write("x")\n'
         f'while not os.path.exists("{gate_file}"): time.sleep(0.01)'
     )
     zones = [f"z{i}.example" for i in range(50)]
     for zone in zones:
         (tmp_path / f"{zone}.zone").write_text(TEXT)
-    provider = ZoneFileProvider(tmp_path, f"{sys.executable} -c '{code}'", clock=FakeClock())
+    provider = ZoneFileProvider(tmp_path, f"{sys.executable} -c '{script}'", clock=FakeClock())
     finished_zones: list[str] = []
 
     async def write_zone(zone: str) -> None:
@@ -735,13 +740,13 @@ async def test_reload_still_runs_after_its_waiter_has_given_up(
     file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     gate_file, run_log = tmp_path / "door", tmp_path / "runs"
-    code = (
+    script = (
         f'import os, time; open("{run_log}", "a").write("x")\n'
         f'while not os.path.exists("{gate_file}"): time.sleep(0.01)\n'
         f'open("{run_log}", "a").write("y")'
     )
     monkeypatch.setattr(provider_module, "RELOAD_S_MAX", 0.5)
-    provider = provider_of(file, command(code))
+    provider = make_provider_for(file, python_command(script))
     async with trio.open_nursery() as nursery:
         nursery.start_soon(provider.run, AlertRecorder())
         assert await write(provider) == ()  # a command that is busy holds up no other write
@@ -752,7 +757,7 @@ async def test_reload_still_runs_after_its_waiter_has_given_up(
 
 async def test_cancelled_reload_runs_at_shutdown(file: Path, tmp_path: Path) -> None:
     run_log = tmp_path / "runs"
-    provider = provider_of(file, f"sh -c 'echo $1 >> {run_log}' - {{zone}}")
+    provider = make_provider_for(file, f"sh -c 'echo $1 >> {run_log}' - {{zone}}")
     prepared_write = await provider.prepare(FAILOVER_PLAN, TOKEN)
     with trio.CancelScope() as scope:
         scope.cancel()
@@ -766,16 +771,18 @@ def logged_runs(log: Path) -> list[str]:
     return log.read_text().split() if log.exists() else []
 
 
-async def wait_for_reloads(provider: ZoneFileProvider, log: Path, *, runs: int) -> None:
-    """Lets ``provider`` begin, as at a start, until the command has run ``runs`` times."""
+async def wait_for_reloads(provider: ZoneFileProvider, log: Path, *, run_count: int) -> None:
+    """Lets ``provider`` begin, as at a start, until the command has run ``run_count`` times."""
     await provider.read(ZONE, NAMES)
     async with trio.open_nursery() as nursery:
         listener = FakeZoneListener()
         nursery.start_soon(provider.watch, listener)
-        last_poll = listener.poll_count + 6
-        await wait_until(lambda: listener.poll_count >= last_poll and len(logged_runs(log)) >= runs)
+        target_polls = listener.poll_count + 6
+        await wait_until(
+            lambda: listener.poll_count >= target_polls and len(logged_runs(log)) >= run_count
+        )
         nursery.cancel_scope.cancel()
-    assert len(logged_runs(log)) == runs
+    assert len(logged_runs(log)) == run_count
     await provider.aclose()
 
 
@@ -790,15 +797,15 @@ async def test_unconfirmed_reload_is_repeated_at_startup(
 
     first_command, second_command = (f"sh -c 'echo $1 >> {log}' {name} {{zone}}" for name in "ab")
     await write(make_provider(None))  # without a command, and then killed
-    await wait_for_reloads(make_provider(first_command), log, runs=1)
-    await wait_for_reloads(make_provider(first_command), log, runs=1)  # nothing is left to do
-    await wait_for_reloads(make_provider(second_command), log, runs=2)
+    await wait_for_reloads(make_provider(first_command), log, run_count=1)
+    await wait_for_reloads(make_provider(first_command), log, run_count=1)  # nothing is left to do
+    await wait_for_reloads(make_provider(second_command), log, run_count=2)
     file.write_text(file.read_text().replace(" 8 ", " 9 "))  # by another member
-    await wait_for_reloads(make_provider(second_command), log, runs=3)
+    await wait_for_reloads(make_provider(second_command), log, run_count=3)
     provider = make_provider(None)
     await provider.read(ZONE, NAMES)
     provider.set_reload_command(first_command)
-    await wait_for_reloads(provider, log, runs=4)
+    await wait_for_reloads(provider, log, run_count=4)
     assert logged_runs(log) == [ZONE] * 4
 
 
@@ -843,12 +850,12 @@ async def test_external_change_is_detected_once(
     file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(disk_module, "POLL_INTERVAL_S", 0.01)
-    provider, listener = provider_of(file), FakeZoneListener()
+    provider, listener = make_provider_for(file), FakeZoneListener()
 
     async def collect_changes() -> list[str]:
         """Poll several times, and return the resulting notifications."""
-        start_index, last_poll = len(listener.changed_zones), listener.poll_count + 6
-        await wait_until(lambda: listener.poll_count >= last_poll)
+        start_index, target_polls = len(listener.changed_zones), listener.poll_count + 6
+        await wait_until(lambda: listener.poll_count >= target_polls)
         return listener.changed_zones[start_index:]
 
     file.write_text(TEXT.replace("mail A 192.0.2.99\n", "$INCLUDE more\n"))
@@ -859,12 +866,12 @@ async def test_external_change_is_detected_once(
         assert await collect_changes() == []
         await write(provider)
         assert await collect_changes() == []
-        for change in (
+        for change_file in (
             lambda: (file.parent / "more").write_text("mail A 192.0.2.98\n"),
             lambda: file.write_text(TEXT),
             file.unlink,
         ):
-            change()
+            change_file()
             assert await collect_changes() == [ZONE]
             assert await collect_changes() == []
         file.write_text(TEXT)
@@ -879,7 +886,7 @@ async def test_change_is_reported_although_a_zone_lookup_saw_it_first(
 ) -> None:
     """The leader of a cluster probes the provider with such lookups every few seconds."""
     monkeypatch.setattr(disk_module, "POLL_INTERVAL_S", 0.01)
-    provider, listener = provider_of(file), FakeZoneListener()
+    provider, listener = make_provider_for(file), FakeZoneListener()
     await provider.read(ZONE, NAMES)
     file.write_text(TEXT.replace("192.0.2.99", "192.0.2.198"))
     os.utime(file, (1, 1))
@@ -890,8 +897,8 @@ async def test_change_is_reported_although_a_zone_lookup_saw_it_first(
         assert listener.changed_zones == [ZONE]
         await provider.read(ZONE, NAMES)
         await write(provider)
-        last_poll = listener.poll_count + 6
-        await wait_until(lambda: listener.poll_count >= last_poll)
+        target_polls = listener.poll_count + 6
+        await wait_until(lambda: listener.poll_count >= target_polls)
         assert listener.changed_zones == [ZONE]
         nursery.cancel_scope.cancel()
 
@@ -899,7 +906,7 @@ async def test_change_is_reported_although_a_zone_lookup_saw_it_first(
 async def test_the_name_servers_are_read_from_the_zone_files(file: Path) -> None:
     file.write_text(TEXT + "@ NS ns.example.net.\n NS ns.elsewhere.test.\nns1 A 10.0.0.1\n")
     file.with_name("example.net.zone").write_text(TEXT + "ns AAAA fd00::1\nns A 10.0.0.2\n")
-    provider = provider_of(file)
+    provider = make_provider_for(file)
     servers = await provider.name_servers(ZONE)
     assert servers == ("ns1.example.org", "ns.example.net", "ns.elsewhere.test")
     addresses = [await provider.addresses(server) for server in (*servers, "gone.example.org")]
@@ -908,7 +915,7 @@ async def test_the_name_servers_are_read_from_the_zone_files(file: Path) -> None
 
 async def test_the_first_serial_of_a_file_is_remembered(file: Path, tmp_path: Path) -> None:
     """A server with an old version can then be recognized as having one of ours."""
-    failback_plan = plan_of(rrset("192.0.2.2"), rrset("192.0.2.1"))
+    failback_plan = change_plan(rrset("192.0.2.2"), rrset("192.0.2.1"))
     for plan, serials in ((FAILOVER_PLAN, (7, 8)), (failback_plan, (7, 9))):
         provider = ZoneFileProvider(file.parent, state_file=tmp_path / "memory")
         await write(provider, plan)
@@ -918,14 +925,14 @@ async def test_the_first_serial_of_a_file_is_remembered(file: Path, tmp_path: Pa
 
 
 async def test_reload_command_that_is_missing_is_a_notice(file: Path) -> None:
-    (notice,) = await write(provider_of(file, "/nonexistent/rndc reload"))
+    (notice,) = await write(make_provider_for(file, "/nonexistent/rndc reload"))
     assert notice.startswith("cannot run the reload command ")
     assert notice.endswith("for example.org (no such file or directory)")
 
 
 async def test_reload_command_has_a_time_limit(file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(reload_module, "TIMEOUT_S", 0.05)
-    (notice,) = await write(provider_of(file, "sleep 60"))
+    (notice,) = await write(make_provider_for(file, "sleep 60"))
     assert "timed out after 0.05 s" in notice
 
 
@@ -948,7 +955,7 @@ async def test_concurrent_zone_lookups_get_independent_results(tmp_path: Path) -
     provider = ZoneFileProvider(tmp_path)
     zone_by_name: dict[str, object] = {}
 
-    async def find(name: str) -> None:
+    async def record_zone(name: str) -> None:
         try:
             zone_by_name[name] = await provider.find_zone(name)
         except ProviderRefusal as refusal:
@@ -957,9 +964,9 @@ async def test_concurrent_zone_lookups_get_independent_results(tmp_path: Path) -
     async with trio.open_nursery() as nursery:
         with trio.CancelScope() as first_scope:
             first_scope.cancel()  # the caller that requested all may give up
-            await find("a.example.org")
+            await record_zone("a.example.org")
         for name in ("a.example.org", "b.example.org", "c.example.net", "www.sub.example.org"):
-            nursery.start_soon(find, name)
+            nursery.start_soon(record_zone, name)
     assert zone_by_name == {
         "a.example.org": "example.org",
         "b.example.org": "example.org",

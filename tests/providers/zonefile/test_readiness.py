@@ -44,11 +44,11 @@ async def test_blocked_name_is_reported_and_the_other_one_fails_over(
     key = RRsetKey(WWW, rtype)
     assert list(reading.blockers) == [key]
     assert cause in reading.blockers[key].cause
-    with pytest.raises(ProviderRefusal) as refusal:
+    with pytest.raises(ProviderRefusal) as exc_info:
         await apply_plan(
             provider, plan_for(reading, {key: rrset(WWW, remaining_ip) if remaining_ip else None})
         )
-    assert reading.blockers[key].fix in str(refusal.value)
+    assert reading.blockers[key].fix in str(exc_info.value)
     api_rrset = rrset(API, "192.0.2.9")
     await apply_plan(provider, plan_for(reading, {api_rrset.key: api_rrset}))
     assert (await provider.read(ZONE, NAMES)).rrsets[api_rrset.key] == api_rrset

@@ -62,25 +62,30 @@ class SimulatedClock(Clock):
         return super().now()._replace(mono=trio.current_time(), wall=1e9 + trio.current_time())
 
 
-class Site:
+class ReloadHarness:
     """A zone file, a server that loads it on reload, and a controller that writes on request."""
 
     def __init__(self, *, dry_run: bool = False, timeout_s: float = 60.0) -> None:
         self.clock, self.alerts = SimulatedClock(), AlertRecorder()
         self.marker: ReloadMarker | None = None
-        self.server: ServedText | None = ServedText(1, (), is_guessed=False)
+        self.served_text: ServedText | None = ServedText(1, (), is_guessed=False)
         self.loads_at_once = False
         self.is_paused = False
         self.write_count = 0
         self.probe = ReloadProbe(
-            self._query_servers, self._file, None, self.clock, timeout_s=timeout_s, dry_run=dry_run
+            self._query_servers,
+            self._get_probed_file,
+            None,
+            self.clock,
+            timeout_s=timeout_s,
+            dry_run=dry_run,
         )
         self.probe.set_listener(self)
 
     async def _query_servers(self, zone: str, name: str) -> list[ServedText]:
-        return [self.server] if self.server else []
+        return [self.served_text] if self.served_text else []
 
-    def _file(self, zone: str) -> ProbedFile:
+    def _get_probed_file(self, zone: str) -> ProbedFile:
         return ProbedFile(Path("db"), self.marker, (1, 1 + self.write_count))
 
     def zones(self) -> Collection[str]:
@@ -94,14 +99,14 @@ class Site:
             )
             self.probe.note_written(ZONE, self.marker)
             if self.loads_at_once:
-                self.load()
+                self.load_zone()
 
     def report_unresponsive(self, why: str | None) -> None:
         raise AssertionError("the probe reports no outages")
 
-    def load(self) -> None:
+    def load_zone(self) -> None:
         assert self.marker is not None
-        self.server = ServedText(1 + self.write_count, (self.marker.text,), is_guessed=False)
+        self.served_text = ServedText(1 + self.write_count, (self.marker.text,), is_guessed=False)
 
     async def run(self, seconds: float) -> None:
         with trio.move_on_after(seconds):
@@ -113,112 +118,112 @@ class Site:
 
     @property
     def untested_message(self) -> str:
-        severity, sentence = self.alerts.alerts.get(("reload-untested", "zone files"), ("info", ""))
+        severity, message = self.alerts.alerts.get(("reload-untested", "zone files"), ("info", ""))
         assert severity == "info"
-        return sentence
+        return message
 
 
 @pytest.mark.parametrize(("timeout_s", "delay_s"), [(60, 80), (600, 590)])
 async def test_server_that_reloads_by_itself_raises_no_alarm(
     autojump_clock: MockClock, timeout_s: float, delay_s: float
 ) -> None:
-    site = Site(timeout_s=timeout_s)
-    await site.run(delay_s)
-    assert not site.is_blocked
-    assert "waiting for the test record" in site.untested_message
-    site.load()
-    await site.run(600)
-    assert (site.is_blocked, site.untested_message, site.write_count) == (False, "", 1)
+    harness = ReloadHarness(timeout_s=timeout_s)
+    await harness.run(delay_s)
+    assert not harness.is_blocked
+    assert "waiting for the test record" in harness.untested_message
+    harness.load_zone()
+    await harness.run(600)
+    assert (harness.is_blocked, harness.untested_message, harness.write_count) == (False, "", 1)
 
 
 async def test_manual_reload_does_not_end_the_blocker_but_a_command_does(
     autojump_clock: MockClock,
 ) -> None:
-    site = Site()
-    await site.run(100)
-    assert "no file-reload-command is set" in str(site.probe.blocker(ZONE))
-    site.load()
-    await site.run(300)
-    assert (site.is_blocked, site.write_count) == (True, 2)
-    site.loads_at_once = True
-    site.load()
-    site.probe.set_command(ReloadCommand("true"))
-    await site.run(300)
-    assert (site.is_blocked, site.untested_message, site.write_count) == (False, "", 3)
+    harness = ReloadHarness()
+    await harness.run(100)
+    assert "no file-reload-command is set" in str(harness.probe.blocker(ZONE))
+    harness.load_zone()
+    await harness.run(300)
+    assert (harness.is_blocked, harness.write_count) == (True, 2)
+    harness.loads_at_once = True
+    harness.load_zone()
+    harness.probe.set_command(ReloadCommand("true"))
+    await harness.run(300)
+    assert (harness.is_blocked, harness.untested_message, harness.write_count) == (False, "", 3)
 
 
 async def test_blocker_ends_when_the_server_starts_to_reload_in_time(
     autojump_clock: MockClock,
 ) -> None:
-    site = Site()
-    await site.run(100)
-    site.loads_at_once = True
-    site.load()
-    await site.run(20)
-    assert (site.is_blocked, site.write_count) == (False, 2)
+    harness = ReloadHarness()
+    await harness.run(100)
+    harness.loads_at_once = True
+    harness.load_zone()
+    await harness.run(20)
+    assert (harness.is_blocked, harness.write_count) == (False, 2)
 
 
 async def test_unserved_marker_of_an_earlier_run_shows_without_a_write(
     autojump_clock: MockClock,
 ) -> None:
-    site = Site(dry_run=True)
-    site.marker = ReloadMarker.for_time(site.clock.now().wall - 100)
+    harness = ReloadHarness(dry_run=True)
+    harness.marker = ReloadMarker.for_time(harness.clock.now().wall - 100)
     with pytest.raises(WriteBlocked, match="no name server served the test record"):
-        await site.probe.caveat(ZONE)
-    await site.run(5)
-    assert (site.is_blocked, site.write_count) == (True, 0)
-    site.load()
-    assert "no file-reload-command is set" in (await site.probe.caveat(ZONE)).text
+        await harness.probe.caveat(ZONE)
+    await harness.run(5)
+    assert (harness.is_blocked, harness.write_count) == (True, 0)
+    harness.load_zone()
+    assert "no file-reload-command is set" in (await harness.probe.caveat(ZONE)).text
 
 
 @pytest.mark.parametrize(("dry_run", "reason"), [(True, "dry run"), (False, "paused")])
 async def test_zone_that_may_not_be_written_is_reported_as_untested(
     autojump_clock: MockClock, dry_run: bool, reason: str
 ) -> None:
-    site = Site(dry_run=dry_run)
-    site.is_paused = not dry_run
-    await site.run(200)
-    assert (site.is_blocked, site.write_count) == (False, 0)
-    assert reason in site.untested_message
+    harness = ReloadHarness(dry_run=dry_run)
+    harness.is_paused = not dry_run
+    await harness.run(200)
+    assert (harness.is_blocked, harness.write_count) == (False, 0)
+    assert reason in harness.untested_message
 
 
-@pytest.mark.parametrize("server", [None, ServedText(77, (), is_guessed=True)])
+@pytest.mark.parametrize("served_text", [None, ServedText(77, (), is_guessed=True)])
 async def test_nothing_is_written_if_no_server_has_this_zone(
-    autojump_clock: MockClock, server: ServedText | None
+    autojump_clock: MockClock, served_text: ServedText | None
 ) -> None:
-    site = Site()
-    site.server = server
-    await site.run(200)
-    assert (site.is_blocked, site.write_count) == (False, 0)
-    assert "no server was found" in site.untested_message
+    harness = ReloadHarness()
+    harness.served_text = served_text
+    await harness.run(200)
+    assert (harness.is_blocked, harness.write_count) == (False, 0)
+    assert "no server was found" in harness.untested_message
 
 
 async def test_marker_that_others_remove_is_written_again_without_an_alarm(
     autojump_clock: MockClock,
 ) -> None:
-    site = Site()
-    await site.run(5)
-    site.marker, site.loads_at_once = None, True
-    await site.run(200)
-    assert (site.is_blocked, site.untested_message, site.write_count) == (False, "", 2)
+    harness = ReloadHarness()
+    await harness.run(5)
+    harness.marker, harness.loads_at_once = None, True
+    await harness.run(200)
+    assert (harness.is_blocked, harness.untested_message, harness.write_count) == (False, "", 2)
 
 
 @pytest.mark.parametrize("loads_at_once", [True, False])
 async def test_pending_test_is_reported_within_seconds_unless_the_server_reloads(
     autojump_clock: MockClock, loads_at_once: bool
 ) -> None:
-    site = Site()
-    site.loads_at_once = loads_at_once
+    harness = ReloadHarness()
+    harness.loads_at_once = loads_at_once
     for elapsed_s in (2, 4, 6):
-        await site.run(2.001)
-        assert bool(site.untested_message) == (elapsed_s == 6 and not loads_at_once)
+        await harness.run(2.001)
+        assert bool(harness.untested_message) == (elapsed_s == 6 and not loads_at_once)
 
 
 async def test_zone_is_reported_as_untested_until_its_removed_marker_is_written_again(
     autojump_clock: MockClock,
 ) -> None:
-    site = Site()
-    await site.run(3)
-    site.marker = None
-    await site.run(30)
-    assert "has not run yet" in site.untested_message
+    harness = ReloadHarness()
+    await harness.run(3)
+    harness.marker = None
+    await harness.run(30)
+    assert "has not run yet" in harness.untested_message

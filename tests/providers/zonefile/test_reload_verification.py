@@ -33,11 +33,11 @@ www 60 A 192.0.2.1
 
 
 def server_serial(address: str, serial: int | None, *, responds: bool = True) -> ServerSerial:
-    sentence = f"returns serial {serial}" if serial else "returns SERVFAIL"
-    return ServerSerial(address, address, serial, sentence, responds)
+    message = f"returns serial {serial}" if serial else "returns SERVFAIL"
+    return ServerSerial(address, address, serial, message, responds)
 
 
-class Servers:
+class ScriptedServers:
     """Servers that return the next scripted responses for each query, repeating the last."""
 
     def __init__(self, *responses: list[ServerSerial]) -> None:
@@ -52,7 +52,7 @@ class Servers:
 
 async def rejection_reason(*responses: list[ServerSerial]) -> str | None:
     """Return the result of verifying serial 8 after 7."""
-    check = ZoneLoadCheck(Servers(*responses).query_serials, Clock())
+    check = ZoneLoadCheck(ScriptedServers(*responses).query_serials, Clock())
     return await check.wait_until_loaded(ZONE, 8, 0, await check.up_to_date_local_servers(ZONE, 7))
 
 
@@ -86,7 +86,7 @@ async def test_loaded_or_inconclusive_serial_is_not_a_rejection(
 
 
 @pytest.mark.parametrize(
-    ("responses", "expected"),
+    ("responses", "expected_reason"),
     [
         ([[server_serial(LOCAL_IP, 7)]], "127.0.0.1 returns serial 7 instead of 8"),
         ([[server_serial(LOCAL_IP, 30)]], "127.0.0.1 returns serial 30 instead of 8"),
@@ -97,21 +97,23 @@ async def test_loaded_or_inconclusive_serial_is_not_a_rejection(
     ],
 )
 async def test_server_that_does_not_load_the_new_serial_is_reported(
-    responses: list[list[ServerSerial]], expected: str, autojump_clock: trio.testing.MockClock
+    responses: list[list[ServerSerial]],
+    expected_reason: str,
+    autojump_clock: trio.testing.MockClock,
 ) -> None:
-    assert await rejection_reason(*responses) == expected
+    assert await rejection_reason(*responses) == expected_reason
 
 
-def change(label: str, before: RRset | None, after: RRset | None) -> Change:
+def change(label: str, old_rrset: RRset | None, new_rrset: RRset | None) -> Change:
     key = RRsetKey(f"{label}.{ZONE}", "A")
-    return Change(key, before, after, "a test", "health", "a test")
+    return Change(key, old_rrset, new_rrset, "a test", "health", "a test")
 
 
 def rrset(label: str, *values: str, ttl: int = 60) -> RRset:
     return RRset(RRsetKey(f"{label}.{ZONE}", "A"), ttl, values)
 
 
-WWW = rrset("www", "192.0.2.1")
+WWW_RRSET = rrset("www", "192.0.2.1")
 
 
 @pytest.fixture
@@ -119,7 +121,7 @@ def no_delays(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(served_module, "LOAD_S_MAX", 0.0)
 
 
-async def verify_reload(file: Path, servers: Servers, *changes: Change) -> Rollback | None:
+async def verify_reload(file: Path, servers: ScriptedServers, *changes: Change) -> Rollback | None:
     provider = ZoneFileProvider(file.parent, "true", query_serials=servers.query_serials)
     token, plan = FencingToken("tests", 1, 0, "nonce"), Plan(ZONE, changes, 0)
     prepared_write = await provider.prepare(plan, token)
@@ -140,8 +142,8 @@ async def test_rejected_zone_rolls_back_new_names_and_ttls_but_not_failovers(
     file.write_text(TEXT + "ttl 60 A 192.0.2.3\n")
     rollback = await verify_reload(
         file,
-        Servers([server_serial(LOCAL_IP, 7)]),
-        change("www", WWW, rrset("www", "192.0.2.9")),
+        ScriptedServers([server_serial(LOCAL_IP, 7)]),
+        change("www", WWW_RRSET, rrset("www", "192.0.2.9")),
         change("new", None, rrset("new", "192.0.2.2")),
         change("ttl", rrset("ttl", "192.0.2.3"), rrset("ttl", "192.0.2.4", ttl=999)),
     )
@@ -150,15 +152,18 @@ async def test_rejected_zone_rolls_back_new_names_and_ttls_but_not_failovers(
         "after the change to new.example.org, ttl.example.org, so dnslb is rolling back that "
         "change: 127.0.0.1 returns serial 7 instead of 8"
     )
-    expected = TEXT.replace("192.0.2.1\n", "192.0.2.9\n").replace(" 7 ", " 9 ")
-    assert file.read_text() == expected + "ttl\t60\tIN\tA\t192.0.2.4\n"
+    expected_text = TEXT.replace("192.0.2.1\n", "192.0.2.9\n").replace(" 7 ", " 9 ")
+    assert file.read_text() == expected_text + "ttl\t60\tIN\tA\t192.0.2.4\n"
 
 
 async def test_failover_waits_for_no_server(tmp_path: Path) -> None:
     file = tmp_path / f"{ZONE}.zone"
     file.write_text(TEXT)
-    servers = Servers([server_serial(LOCAL_IP, 7)])
-    assert await verify_reload(file, servers, change("www", WWW, rrset("www", "192.0.2.9"))) is None
+    servers = ScriptedServers([server_serial(LOCAL_IP, 7)])
+    assert (
+        await verify_reload(file, servers, change("www", WWW_RRSET, rrset("www", "192.0.2.9")))
+        is None
+    )
     assert servers.query_count == 0
 
 
@@ -169,10 +174,10 @@ async def test_rejection_alert_lasts_until_the_name_is_loaded_with_any_ttl(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(rollback_alerts.run, recorder)
         await trio.testing.wait_all_tasks_blocked()
-        rollback_alerts.put(ZONE, frozenset({(WWW.key, 600)}), "it refuses a TTL of 600")
+        rollback_alerts.put(ZONE, frozenset({(WWW_RRSET.key, 600)}), "it refuses a TTL of 600")
         rollback_alerts.clear(ZONE, frozenset({(RRsetKey(f"api.{ZONE}", "A"), 60)}))
         assert recorder.alerts
-        rollback_alerts.clear(ZONE, frozenset({(WWW.key, 120)}))
+        rollback_alerts.clear(ZONE, frozenset({(WWW_RRSET.key, 120)}))
         assert recorder.alerts == {}
         nursery.cancel_scope.cancel()
 
@@ -181,14 +186,14 @@ async def test_file_not_loaded_by_the_server_raises_alert_whoever_changed_it(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     servers, recorder, pending_zones = (
-        Servers([server_serial(LOCAL_IP, 7), server_serial(REMOTE_IP, 7)]),
+        ScriptedServers([server_serial(LOCAL_IP, 7), server_serial(REMOTE_IP, 7)]),
         AlertRecorder(),
         {"late.example"},
     )
     zones = {ZONE, "good.example", "late.example"}
-    file_of = "/zones/{}".format
+    zone_path = "/zones/{}".format
     monitor = LoadedSerialMonitor(
-        lambda: zones, servers.query_serials, file_of, pending_zones.__contains__, Clock()
+        lambda: zones, servers.query_serials, zone_path, pending_zones.__contains__, Clock()
     )
     async with trio.open_nursery() as nursery:
         nursery.start_soon(monitor.run, recorder)
@@ -200,9 +205,9 @@ async def test_file_not_loaded_by_the_server_raises_alert_whoever_changed_it(
         await trio.sleep(10)
         ((kind, subject),) = recorder.alerts
         assert (kind, subject) == ("old-zone-served", ZONE)
-        severity, sentence = recorder.alerts[kind, subject]
+        severity, message = recorder.alerts[kind, subject]
         assert severity == "critical"
-        assert "127.0.0.1 returns serial 7, but /zones/example.org has serial 8" in sentence
+        assert "127.0.0.1 returns serial 7, but /zones/example.org has serial 8" in message
         servers.responses = [[server_serial(LOCAL_IP, 8), server_serial(REMOTE_IP, 7)]]
         await trio.sleep(40)
         assert recorder.alerts == {}
@@ -219,12 +224,12 @@ async def test_alert_clears_when_the_zone_is_no_longer_managed(
 ) -> None:
     """The domain was sold: its zone leaves the server, then its file or our names in it go."""
     recorder, managed_zones, unreadable_zones = AlertRecorder(), {ZONE}, set()
-    servers = Servers([server_serial(LOCAL_IP, None)])
-    file_of = "/zones/{}".format
+    servers = ScriptedServers([server_serial(LOCAL_IP, None)])
+    zone_path = "/zones/{}".format
     monitor = LoadedSerialMonitor(
         lambda: managed_zones,
         servers.query_serials,
-        file_of,
+        zone_path,
         unreadable_zones.__contains__,
         Clock(),
     )

@@ -21,7 +21,7 @@ UNPARSABLE_RECORDS = (
     '"quoted" TXT www',
 )
 """Records that `named` loads, and dnspython or a simple reader does not."""
-ADDRESSES = {
+ADDRESSES_BY_RTYPE = {
     "A": tuple(f"192.0.2.{n}" for n in range(1, 6)),
     "AAAA": ("2001:db8::1", "2001:db8::2", "2001:db8::ffff"),
 }
@@ -29,7 +29,7 @@ _ADDRESS_SPELLINGS = {
     "2001:db8::1": ("2001:db8::1", "2001:DB8:0::0001"),
     "2001:db8::ffff": ("2001:DB8::FFFF",),
 }
-FOREIGN_DATA = (
+FOREIGN_RDATA = (
     'TXT "plain"',
     'TXT "semi;colon" "and (paren" "quote\\" inside"',
     'TXT ( "on"\n   "two" ; with a comment (\n   "lines" )',
@@ -40,7 +40,7 @@ FOREIGN_DATA = (
     "TYPE65280 \\# 4 0a000001",
 )
 FILLER_LINES = ("\n", "; a comment\n", "   \n", '\t; indented ( " comment\n', ";\n\n;;\n")
-SPACES = (" ", "\t", "   ", " \t ")
+SEPARATORS = (" ", "\t", "   ", " \t ")
 
 
 @dataclass(frozen=True)
@@ -67,13 +67,13 @@ def records(draw: st.DrawFn, owner: str, data: str, *, may_inherit: bool) -> str
     """Generate one record of ``owner``, with its name in one of two forms and its TTL in one of
     three.
     """
-    space = draw(st.sampled_from(SPACES))
+    space = draw(st.sampled_from(SEPARATORS))
     inherits_owner = may_inherit and draw(st.booleans())
     ttl = draw(st.sampled_from(("", "60 ", "60 ", "5m ")))
-    field_order = draw(st.sampled_from(("{ttl}IN ", "IN {ttl}", "{ttl}", "{ttl}in ")))
+    ttl_class_template = draw(st.sampled_from(("{ttl}IN ", "IN {ttl}", "{ttl}", "{ttl}in ")))
     comment = draw(st.sampled_from(("", "", " ; why", "\t;")))
     name = "" if inherits_owner else owner
-    return f"{name}{space}{field_order.format(ttl=ttl)}{data}{comment}\n"
+    return f"{name}{space}{ttl_class_template.format(ttl=ttl)}{data}{comment}\n"
 
 
 @st.composite
@@ -86,9 +86,9 @@ def blocks(draw: st.DrawFn) -> str:
     text = ""
     for record_kind in record_kinds:
         if record_kind == "other":
-            data = draw(st.sampled_from(FOREIGN_DATA))
+            data = draw(st.sampled_from(FOREIGN_RDATA))
         else:
-            address = draw(st.sampled_from(ADDRESSES[record_kind]))
+            address = draw(st.sampled_from(ADDRESSES_BY_RTYPE[record_kind]))
             spellings = _ADDRESS_SPELLINGS.get(address, (address,))
             data = f"{record_kind} {draw(st.sampled_from(spellings))}"
         text += draw(records(owner, data, may_inherit=bool(text)))

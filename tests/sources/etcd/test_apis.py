@@ -27,21 +27,21 @@ from tests.sources.statuses import HTTP_MONITOR, READY_MONITOR
 
 URL = "http://192.0.2.53:2379"
 V2_HEADERS = {"x-etcd-index": "9", "x-etcd-cluster-id": "c"}
-Call = Callable[[str, str, bytes | None], ClientResponse]
+CallHandler = Callable[[str, str, bytes | None], ClientResponse]
 
 
 class FakeStreamingResponse:
-    """A response whose headers have arrived; its body is the result of ``wait``, or a failure."""
+    """A response whose headers have arrived; its body is the result of ``get_body``, or a failure."""
 
-    def __init__(self, index: int, wait: Callable[[], Any]) -> None:
+    def __init__(self, index: int, get_body: Callable[[], Any]) -> None:
         self.status, self.headers = 200, {**V2_HEADERS, "x-etcd-index": str(index)}
-        self._wait = wait
+        self._get_body = get_body
 
     async def read_line(self) -> bytes | None:
-        return cast("bytes | None", await self._wait())
+        return cast("bytes | None", await self._get_body())
 
     async def read_all(self) -> ClientResponse:
-        return cast("ClientResponse", await self._wait())
+        return cast("ClientResponse", await self._get_body())
 
 
 class ScriptedEtcdHttp:
@@ -50,10 +50,12 @@ class ScriptedEtcdHttp:
     The store advances by one change for each poll.
     """
 
-    def __init__(self, on_call: Call, on_open: Callable[[], Any] = trio.sleep_forever) -> None:
+    def __init__(
+        self, on_call: CallHandler, on_open: Callable[[], Any] = trio.sleep_forever
+    ) -> None:
         self._on_call, self._on_open = on_call, on_open
         self.opened_paths: list[str] = []
-        self.headers: list[Mapping[str, str]] = []
+        self.opened_headers: list[Mapping[str, str]] = []
         self.last_headers: Mapping[str, str] = {}
 
     async def call(
@@ -80,7 +82,7 @@ class ScriptedEtcdHttp:
         headers: Mapping[str, str] | None = None,
     ) -> AsyncIterator[FakeStreamingResponse]:
         self.opened_paths.append(path)
-        self.headers.append(headers or {})
+        self.opened_headers.append(headers or {})
         yield FakeStreamingResponse(8 + len(self.opened_paths), self._on_open)
 
 
@@ -91,7 +93,7 @@ def as_http(fake_http: ScriptedEtcdHttp) -> EtcdHttp:
 # ------------------------------------------------------------------------------------------ v2
 
 
-def v2_value(value: str, index: int = 9) -> ClientResponse:
+def v2_value_response(value: str, index: int = 9) -> ClientResponse:
     body = {"action": "set", "node": {"key": "/k", "value": value, "modifiedIndex": index}}
     return ClientResponse(200, V2_HEADERS, json.dumps(body).encode())
 
@@ -99,11 +101,11 @@ def v2_value(value: str, index: int = 9) -> ClientResponse:
 async def test_long_poll_returns_value_only_for_change_during_the_poll() -> None:
     async def poll() -> ClientResponse:
         await trio.lowlevel.checkpoint()
-        return v2_value("new", changed_at)
+        return v2_value_response("new", change_index)
 
-    http = ScriptedEtcdHttp(lambda method, path, content: v2_value("old"), poll)
+    http = ScriptedEtcdHttp(lambda method, path, content: v2_value_response("old"), poll)
     api = EtcdV2(as_http(http), NO_LOGIN)
-    changed_at = 10
+    change_index = 10
     assert await api.wait(URL, "ams", 7) == KeyVersion("ams", b"new", 10)
     assert http.opened_paths == ["/v2/keys/ams?wait=true&waitIndex=8"]
     # It had changed before the second poll began, so it may have changed again.
@@ -129,7 +131,7 @@ async def test_a_poll_that_ends_without_an_event_is_a_failure() -> None:
         await trio.lowlevel.checkpoint()
         return ClientResponse(200, V2_HEADERS, b"")
 
-    http = ScriptedEtcdHttp(lambda method, path, content: v2_value("old"), poll)
+    http = ScriptedEtcdHttp(lambda method, path, content: v2_value_response("old"), poll)
     with pytest.raises(SourceError, match="without reporting a change"):
         await EtcdV2(as_http(http), NO_LOGIN).wait(URL, "ams", 7)
 
@@ -139,7 +141,7 @@ async def test_v2_reads_request_quorum() -> None:
 
     def respond(method: str, path: str, content: bytes | None) -> ClientResponse:
         paths.append(path)
-        return v2_value("fine")
+        return v2_value_response("fine")
 
     await EtcdV2(as_http(ScriptedEtcdHttp(respond)), NO_LOGIN).read(URL, "a/b")
     assert paths == ["/v2/keys/a%2Fb?quorum=true"]
@@ -180,9 +182,9 @@ class Stream:
 
     def __init__(self, *lines: Mapping[str, Any] | Exception) -> None:
         self._lines = iter(lines)
-        self.http = ScriptedEtcdHttp(OversizedValueStore(), self._line)
+        self.http = ScriptedEtcdHttp(OversizedValueStore(), self._next_line)
 
-    async def _line(self) -> bytes:
+    async def _next_line(self) -> bytes:
         await trio.lowlevel.checkpoint()
         line = next(self._lines, None)
         if line is None:
@@ -231,7 +233,7 @@ async def test_watch_delivers_changes_per_key(autojump_clock: MockClock) -> None
     versions = await watch_results(api, ams=9, fra=10, waw=10)
     assert versions == {"ams": KeyVersion("ams", b"x", 11), "fra": KeyVersion("fra", b"x", 12)}
     # Ends a watch at a member that has lost its peers, which would otherwise hang forever.
-    assert stream.http.headers[0]["Grpc-Metadata-hasleader"] == "true"
+    assert stream.http.opened_headers[0]["Grpc-Metadata-hasleader"] == "true"
     # The next connection may lead to another store, whose revisions are lower.
     assert await watch_results(api, ams=0) == {}
 
@@ -270,15 +272,15 @@ async def test_after_a_message_that_is_too_large_every_key_has_to_be_read(
 
 
 class AuthenticatedStore:
-    """A v3 store that accepts only ``token``, and refuses others with ``sentence`` as old gateways
+    """A v3 store that accepts only ``token``, and refuses others with ``error_message`` as old gateways
     do.
 
     Without a token, it requires no login.
     """
 
-    def __init__(self, sentence: str) -> None:
+    def __init__(self, error_message: str) -> None:
         self.http = ScriptedEtcdHttp(self)
-        self.sentence, self.token = sentence, "first"
+        self.sentence, self.token = error_message, "first"
 
     def __call__(self, method: str, path: str, content: bytes | None) -> ClientResponse:
         if path == "/v3/auth/authenticate":
@@ -290,13 +292,13 @@ class AuthenticatedStore:
         body = {"header": {"cluster_id": "7", "revision": "9"}}
         return ClientResponse(200, {}, json.dumps(body).encode())
 
-    def _error_response(self, sentence: str, code: int) -> ClientResponse:
-        return ClientResponse(400, {}, json.dumps({"error": sentence, "code": code}).encode())
+    def _error_response(self, message: str, code: int) -> ClientResponse:
+        return ClientResponse(400, {}, json.dumps({"error": message, "code": code}).encode())
 
 
-@pytest.mark.parametrize("sentence", REAUTHENTICATION_ERRORS)
-async def test_client_logs_in_again_when_token_is_rejected(sentence: str) -> None:
-    etcd = AuthenticatedStore(sentence)
+@pytest.mark.parametrize("message", REAUTHENTICATION_ERRORS)
+async def test_client_logs_in_again_when_token_is_rejected(message: str) -> None:
+    etcd = AuthenticatedStore(message)
     api = EtcdV3(as_http(etcd.http), Credentials("dnslb", lambda: "geheim-1"))
     for token in ("first", "after a change of users", "", "login needed again"):
         etcd.token = token
@@ -312,7 +314,7 @@ async def test_monitor_list_above_etcd_size_limit_is_not_sent(
     alerts = ActiveAlerts(float, lambda: None)
     etcd_list = EtcdMonitorList(FakeClock(), alerts, "warning")
     await etcd_list.set_desired(OWN_MONITORS)
-    http = ScriptedEtcdHttp(lambda method, path, content: v2_value("another"))
+    http = ScriptedEtcdHttp(lambda method, path, content: v2_value_response("another"))
     etcd_list.set_connection(EtcdV2(as_http(http), NO_LOGIN), URL)
     assert await etcd_list.prepare(OWN_MONITORS) is not None
     monkeypatch.setattr(source, "MONITOR_LIST_BYTES_MAX", 10)

@@ -32,7 +32,7 @@ from dnslb.sources.etcd.codec import (
 from tests.sources.etcd.sample_data import REAUTHENTICATION_ERRORS
 
 V2_HEADERS = {"x-etcd-index": "9", "x-etcd-cluster-id": "c"}
-HEADER = {"cluster_id": "77", "member_id": "1", "revision": "9", "raft_term": "2"}
+V3_HEADER = {"cluster_id": "77", "member_id": "1", "revision": "9", "raft_term": "2"}
 
 # Of etcd's api/v3rpc/rpctypes/error.go.
 AUTH_DISABLED_ERROR = "etcdserver: authentication is not enabled"
@@ -75,7 +75,7 @@ class TestV2:
         )
 
     @pytest.mark.parametrize(
-        ("code", "status", "kind"),
+        ("code", "status", "error_type"),
         [
             (101, 412, CompareFailed),
             (105, 412, CompareFailed),
@@ -85,9 +85,9 @@ class TestV2:
         ],
     )
     def test_v2_error_codes_map_to_exceptions(
-        self, code: int, status: int, kind: type[SourceError]
+        self, code: int, status: int, error_type: type[SourceError]
     ) -> None:
-        with pytest.raises(kind, match="that is why"):
+        with pytest.raises(error_type, match="that is why"):
             parse_v2_reading(
                 v2_response({"errorCode": code, "message": "that is why"}, status), "a"
             )
@@ -119,26 +119,30 @@ class TestV2:
         assert not v2_is_supported(
             ClientResponse(404, {"content-type": "text/plain"}, b"404 page not found")
         )
-        for status, kind in ((502, "text/html"), (200, "text/html"), (404, "application/json")):
+        for status, content_type in (
+            (502, "text/html"),
+            (200, "text/html"),
+            (404, "application/json"),
+        ):
             with pytest.raises(SourceError):
-                v2_is_supported(ClientResponse(status, {"content-type": kind}, b""))
+                v2_is_supported(ClientResponse(status, {"content-type": content_type}, b""))
 
 
 class TestV3:
     def test_v3_value_is_decoded(self) -> None:
         kv = {"key": b64("a"), "mod_revision": "4", "value": b64("x"), "version": "1"}
-        response = v3_response(header=HEADER, kvs=[kv], count="1")
+        response = v3_response(header=V3_HEADER, kvs=[kv], count="1")
         assert parse_v3_reading(response, "a") == KeyReading(KeyVersion("a", b"x", 4), 9, "77")
 
     def test_v3_omitted_value_decodes_as_empty(self) -> None:
         kv = {"key": b64("a"), "mod_revision": "4"}
         assert (
-            parse_v3_reading(v3_response(header=HEADER, kvs=[kv], count="1"), "a").version.value
+            parse_v3_reading(v3_response(header=V3_HEADER, kvs=[kv], count="1"), "a").version.value
             == b""
         )
 
     def test_v3_missing_key_decodes_as_absent(self) -> None:
-        assert parse_v3_reading(v3_response(header=HEADER), "a") == KeyReading(
+        assert parse_v3_reading(v3_response(header=V3_HEADER), "a") == KeyReading(
             KeyVersion("a", None, 0), 9, "77"
         )
 
@@ -149,11 +153,11 @@ class TestV3:
             v3_response(header={}),
             v3_response(header={"cluster_id": "77"}),
             v3_response(header={"revision": "9"}),
-            v3_response(header=HEADER, count="1"),
-            v3_response(header=HEADER, kvs=[{"key": b64("b"), "mod_revision": "4"}]),
-            v3_response(header=HEADER, kvs=[{"key": b64("a"), "mod_revision": "4"}] * 2),
-            v3_response(header=HEADER, kvs=[{"key": "~", "mod_revision": "4"}]),
-            v3_response(404, header=HEADER),
+            v3_response(header=V3_HEADER, count="1"),
+            v3_response(header=V3_HEADER, kvs=[{"key": b64("b"), "mod_revision": "4"}]),
+            v3_response(header=V3_HEADER, kvs=[{"key": b64("a"), "mod_revision": "4"}] * 2),
+            v3_response(header=V3_HEADER, kvs=[{"key": "~", "mod_revision": "4"}]),
+            v3_response(404, header=V3_HEADER),
             v3_response(
                 503, error="etcdserver: no leader", code=14, message="etcdserver: no leader"
             ),
@@ -173,9 +177,9 @@ class TestV3:
         ):
             (compare,) = json.loads(v3_txn_body(old_version, b"y"))["compare"]
             assert compare["mod_revision"] == revision
-        assert v3_revision(v3_response(header=HEADER, succeeded=True)) == 9
+        assert v3_revision(v3_response(header=V3_HEADER, succeeded=True)) == 9
         with pytest.raises(CompareFailed):
-            v3_revision(v3_response(header=HEADER))
+            v3_revision(v3_response(header=V3_HEADER))
 
     def test_watch_request_creates_one_watch_per_key(self) -> None:
         requests = [
@@ -188,35 +192,40 @@ class TestV3:
             {"kv": {"key": b64("a"), "mod_revision": "8", "value": b64("x")}},
             {"type": "DELETE", "kv": {"key": b64("b"), "mod_revision": "9"}},
         ]
-        line = json.dumps({"result": {"header": HEADER, "events": events}}).encode()
+        line = json.dumps({"result": {"header": V3_HEADER, "events": events}}).encode()
         assert parse_v3_watch_message(line).versions() == [
             KeyVersion("a", b"x", 8),
             KeyVersion("b", None, 9),
         ]
 
     @pytest.mark.parametrize(
-        ("line", "kind"),
+        ("line", "error_type"),
         [
             (
-                {"result": {"header": HEADER, "canceled": True, "compact_revision": "5"}},
+                {"result": {"header": V3_HEADER, "canceled": True, "compact_revision": "5"}},
                 EtcdRefused,
             ),
-            ({"result": {"header": HEADER, "canceled": True, "cancel_reason": "no"}}, EtcdRefused),
+            (
+                {"result": {"header": V3_HEADER, "canceled": True, "cancel_reason": "no"}},
+                EtcdRefused,
+            ),
             ({"error": {"grpc_code": 14, "message": "no leader"}}, EtcdRefused),
             ({"result": {}}, SourceError),
             ({}, SourceError),
             ([], SourceError),
         ],
     )
-    def test_terminated_watch_raises_error(self, line: object, kind: type[SourceError]) -> None:
-        with pytest.raises(kind):
+    def test_terminated_watch_raises_error(
+        self, line: object, error_type: type[SourceError]
+    ) -> None:
+        with pytest.raises(error_type):
             parse_v3_watch_message(json.dumps(line).encode())
 
-    @pytest.mark.parametrize("sentence", REAUTHENTICATION_ERRORS)
-    def test_watch_cancelled_for_authentication_is_marked_unauthorized(self, sentence: str) -> None:
-        reason = f"rpc error: code = InvalidArgument desc = {sentence}"
-        line = {"result": {"header": HEADER, "canceled": True, "cancel_reason": reason}}
-        with pytest.raises(EtcdRefused, match=sentence) as exc_info:
+    @pytest.mark.parametrize("message", REAUTHENTICATION_ERRORS)
+    def test_watch_cancelled_for_authentication_is_marked_unauthorized(self, message: str) -> None:
+        reason = f"rpc error: code = InvalidArgument desc = {message}"
+        line = {"result": {"header": V3_HEADER, "canceled": True, "cancel_reason": reason}}
+        with pytest.raises(EtcdRefused, match=message) as exc_info:
             parse_v3_watch_message(json.dumps(line).encode())
         assert exc_info.value.is_unauthorized
 
@@ -271,9 +280,9 @@ def test_value_stored_by_healthd_is_decoded() -> None:
     for value in (b"", b"[]", b'{"Time":5}', b'{"Status":[]}', b'{"Status":[],"Time":"5"}'):
         with pytest.raises(SourceError):
             parse_stored_report(value)
-    for time in ("0", "-1", "1e12", "null", "true"):
+    for time_text in ("0", "-1", "1e12", "null", "true"):
         with pytest.raises(SourceError):
-            parse_stored_report(b'{"Status":[],"Time":' + time.encode() + b"}")
+            parse_stored_report(b'{"Status":[],"Time":' + time_text.encode() + b"}")
 
 
 STATUSES = st.sampled_from([b"[]", b'[{"IP":"a"}]', b'[{"IP":"]}"},{"IP":"b"}]', b"null", b"{}"])
@@ -302,12 +311,15 @@ def test_unchanged_value_shortcut_agrees_with_full_parse(
     except SourceError:
         return
     prefix, _ = split_time(value)
-    other_prefix, time = split_time(other_value)
-    if other_prefix == prefix and time is not None:
+    other_prefix, sent_wall = split_time(other_value)
+    if other_prefix == prefix and sent_wall is not None:
         other_report = parse_stored_report(other_value)
-        assert (other_report.sent_wall, other_report.statuses_json) == (time, report.statuses_json)
+        assert (other_report.sent_wall, other_report.statuses_json) == (
+            sent_wall,
+            report.statuses_json,
+        )
     if then == b',"Time":1700000000}':
-        assert time == 1_700_000_000
+        assert sent_wall == 1_700_000_000
 
 
 def test_monitor_lists_are_compared_by_parsed_content() -> None:

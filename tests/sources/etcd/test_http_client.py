@@ -14,8 +14,8 @@ from dnslb.sources.etcd import client
 from dnslb.sources.etcd.client import EtcdHttp, EtcdResponseTooLarge
 from tests.patience import WAIT_TIMEOUT_S
 
-SECRET = {"Authorization": "Basic c2VjcmV0"}
-Serve = Callable[[bytes], Awaitable["CannedServer"]]
+AUTH_HEADERS = {"Authorization": "Basic c2VjcmV0"}
+StartServer = Callable[[bytes], Awaitable["CannedServer"]]
 
 
 class CannedServer:
@@ -27,8 +27,8 @@ class CannedServer:
 
 
 @pytest.fixture
-def serve(nursery: trio.Nursery) -> Serve:
-    async def start(response: bytes) -> CannedServer:
+def start_server(nursery: trio.Nursery) -> StartServer:
+    async def start_canned_server(response: bytes) -> CannedServer:
         (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
         server = CannedServer(listener.socket.getsockname()[1])
 
@@ -44,7 +44,7 @@ def serve(nursery: trio.Nursery) -> Serve:
         nursery.start_soon(trio.serve_listeners, handle_client, [listener])
         return server
 
-    return start
+    return start_canned_server
 
 
 @pytest.fixture
@@ -55,55 +55,57 @@ async def http() -> AsyncIterator[EtcdHttp]:
     await etcd_http.aclose()
 
 
-async def test_redirect_is_not_followed_with_credentials(http: EtcdHttp, serve: Serve) -> None:
-    other_server = await serve(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}")
+async def test_redirect_is_not_followed_with_credentials(
+    http: EtcdHttp, start_server: StartServer
+) -> None:
+    other_server = await start_server(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}")
     redirect = f"HTTP/1.1 302 Found\r\nLocation: {other_server.url}/\r\nContent-Length: 0\r\n\r\n"
-    server = await serve(redirect.encode())
-    response = await http.call(server.url, "GET", "/v2/keys/ams", headers=SECRET)
+    server = await start_server(redirect.encode())
+    response = await http.call(server.url, "GET", "/v2/keys/ams", headers=AUTH_HEADERS)
     assert response.status == 302
     assert b"Basic c2VjcmV0" in server.requests[0]
     assert other_server.requests == []
 
 
 async def test_environment_proxy_is_not_used(
-    http: EtcdHttp, serve: Serve, monkeypatch: pytest.MonkeyPatch
+    http: EtcdHttp, start_server: StartServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    proxy = await serve(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}")
-    server = await serve(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}")
+    proxy = await start_server(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}")
+    server = await start_server(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}")
     for name in ("HTTP_PROXY", "http_proxy", "ALL_PROXY", "all_proxy"):
         monkeypatch.setenv(name, proxy.url)
     monkeypatch.delenv("NO_PROXY", raising=False)
     monkeypatch.delenv("no_proxy", raising=False)
     await http.aclose()
     await http.reload_certificates()
-    await http.call(server.url, "GET", "/v2/keys/ams", headers=SECRET)
+    await http.call(server.url, "GET", "/v2/keys/ams", headers=AUTH_HEADERS)
     assert len(server.requests) == 1
     assert proxy.requests == []
 
 
 async def test_oversized_response_is_aborted(
-    http: EtcdHttp, serve: Serve, monkeypatch: pytest.MonkeyPatch
+    http: EtcdHttp, start_server: StartServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(client, "BODY_BYTES_MAX", 100_000)
-    server = await serve(b"HTTP/1.1 200 OK\r\nX-Etcd-Index: 9\r\n\r\n" + b" " * 1_000_000)
+    server = await start_server(b"HTTP/1.1 200 OK\r\nX-Etcd-Index: 9\r\n\r\n" + b" " * 1_000_000)
     with pytest.raises(EtcdResponseTooLarge, match="the response exceeds 100000 bytes") as exc_info:
         await http.call(server.url, "GET", "/v2/keys/ams")
     assert exc_info.value.headers["x-etcd-index"] == "9"
     with pytest.raises(EtcdResponseTooLarge):
-        async with http.open(server.url, "POST", "/v3/watch", content=b"{}") as watch:
-            await watch.read_line()
+        async with http.open(server.url, "POST", "/v3/watch", content=b"{}") as watch_stream:
+            await watch_stream.read_line()
 
 
 async def test_stream_is_read_by_line_and_partial_line_is_dropped(
-    http: EtcdHttp, serve: Serve
+    http: EtcdHttp, start_server: StartServer
 ) -> None:
-    server = await serve(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\none\n\ntwo\n")
-    async with http.open(server.url, "POST", "/v3/watch", content=b"{}") as watch:
-        assert [await watch.read_line() for _ in range(3)] == [b"one", b"", b"two"]
-        assert await watch.read_line() is None
-    server = await serve(b"HTTP/1.1 200 OK\r\nContent-Length: 7\r\n\r\none\nhal")
-    async with http.open(server.url, "POST", "/v3/watch", content=b"{}") as watch:
-        assert [await watch.read_line() for _ in range(2)] == [b"one", None]
+    server = await start_server(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\none\n\ntwo\n")
+    async with http.open(server.url, "POST", "/v3/watch", content=b"{}") as watch_stream:
+        assert [await watch_stream.read_line() for _ in range(3)] == [b"one", b"", b"two"]
+        assert await watch_stream.read_line() is None
+    server = await start_server(b"HTTP/1.1 200 OK\r\nContent-Length: 7\r\n\r\none\nhal")
+    async with http.open(server.url, "POST", "/v3/watch", content=b"{}") as watch_stream:
+        assert [await watch_stream.read_line() for _ in range(2)] == [b"one", None]
 
 
 @pytest.mark.parametrize(
@@ -114,12 +116,16 @@ async def test_stream_is_read_by_line_and_partial_line_is_dropped(
     ],
 )
 async def test_unresponsive_server_times_out_without_leaking_credentials(
-    http: EtcdHttp, serve: Serve, response: bytes, message: str, autojump_clock: MockClock
+    http: EtcdHttp,
+    start_server: StartServer,
+    response: bytes,
+    message: str,
+    autojump_clock: MockClock,
 ) -> None:
     autojump_clock.autojump_threshold = 0.2  # sockets take their time
-    server = await serve(response)
+    server = await start_server(response)
     with pytest.raises(SourceError, match=message) as exc_info:
-        await http.call(server.url, "GET", "/v2/keys/ams", headers=SECRET)
+        await http.call(server.url, "GET", "/v2/keys/ams", headers=AUTH_HEADERS)
     assert trio.current_time() < 11
     assert server.url in str(exc_info.value)
     assert "c2VjcmV0" not in str(exc_info.value)
@@ -129,30 +135,30 @@ async def test_concurrent_requests_are_limited(http: EtcdHttp, nursery: trio.Nur
     """With a handshake for each of a hundred agents at once, all were too late on a busy host."""
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
     url = f"http://127.0.0.1:{listener.socket.getsockname()[1]}"
-    in_flight = peak_in_flight = 0
+    in_flight_count = peak_in_flight = 0
     requests_left, all_done = 6 * client.PARALLEL_REQUESTS_MAX, trio.Event()
 
     async def respond(stream: trio.SocketStream) -> None:
-        nonlocal in_flight, peak_in_flight, requests_left
+        nonlocal in_flight_count, peak_in_flight, requests_left
         async with stream:
             while await stream.receive_some(65536):
-                in_flight += 1
-                peak_in_flight = max(peak_in_flight, in_flight)
+                in_flight_count += 1
+                peak_in_flight = max(peak_in_flight, in_flight_count)
                 await trio.sleep(0.01)
-                in_flight -= 1
+                in_flight_count -= 1
                 await stream.send_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}")
                 requests_left -= 1
                 if not requests_left:
                     all_done.set()
 
-    async def read_key() -> None:
+    async def read_and_watch_key() -> None:
         await http.call(url, "GET", "/v2/keys/ams")
         async with http.open(url, "GET", "/v2/keys/ams?wait=true"):
             await trio.sleep_forever()
 
     nursery.start_soon(trio.serve_listeners, respond, [listener])
     for _ in range(3 * client.PARALLEL_REQUESTS_MAX):
-        nursery.start_soon(read_key)
+        nursery.start_soon(read_and_watch_key)
     with trio.fail_after(WAIT_TIMEOUT_S):
         await all_done.wait()
     assert peak_in_flight <= client.PARALLEL_REQUESTS_MAX

@@ -11,7 +11,7 @@ from dnslb.sources.etcd.codec import KeyVersion
 from dnslb.sources.etcd.source import LIST_PROPAGATION_S, EtcdMonitorList
 from tests.sources.etcd.sample_data import OWN_MONITORS, monitor_list
 
-BODY = b'["http://192.0.2.1:80","tcp://192.0.2.1:80"]'
+MONITORS_BODY = b'["http://192.0.2.1:80","tcp://192.0.2.1:80"]'
 REORDERED_BODY = b'["tcp://192.0.2.1:80","http://192.0.2.1:80"]'
 
 
@@ -30,9 +30,9 @@ async def test_positions_are_trusted_after_list_is_stable_for_settle_time(
     etcd_list = await make_etcd_list()
     await trio.sleep(LIST_PROPAGATION_S * 2)
     assert not etcd_list.wire_monitors()[1], "nobody has seen yet what stands there"
-    etcd_list.set_stored_version(KeyVersion("monitors", BODY, 1))
+    etcd_list.set_stored_version(KeyVersion("monitors", MONITORS_BODY, 1))
     await trio.sleep(LIST_PROPAGATION_S - 1)
-    etcd_list.set_stored_version(KeyVersion("monitors", BODY, 1))
+    etcd_list.set_stored_version(KeyVersion("monitors", MONITORS_BODY, 1))
     assert not etcd_list.wire_monitors()[1]
     await trio.sleep(1)
     assert etcd_list.wire_monitors()[1]
@@ -40,12 +40,12 @@ async def test_positions_are_trusted_after_list_is_stable_for_settle_time(
 
 async def test_intervening_list_restarts_settle_time(autojump_clock: MockClock) -> None:
     etcd_list = await make_etcd_list()
-    etcd_list.set_stored_version(KeyVersion("monitors", BODY, 1))
+    etcd_list.set_stored_version(KeyVersion("monitors", MONITORS_BODY, 1))
     await trio.sleep(LIST_PROPAGATION_S)
     assert etcd_list.wire_monitors()[1]
     etcd_list.set_stored_version(KeyVersion("monitors", REORDERED_BODY, 2))
     assert not etcd_list.wire_monitors()[1]
-    etcd_list.set_stored_version(KeyVersion("monitors", BODY, 3))
+    etcd_list.set_stored_version(KeyVersion("monitors", MONITORS_BODY, 3))
     await trio.sleep(LIST_PROPAGATION_S - 1)
     assert not etcd_list.wire_monitors()[1]
     await trio.sleep(1)
@@ -54,10 +54,10 @@ async def test_intervening_list_restarts_settle_time(autojump_clock: MockClock) 
 
 async def test_reload_restarts_settle_time(autojump_clock: MockClock) -> None:
     etcd_list = await make_etcd_list()
-    etcd_list.set_stored_version(KeyVersion("monitors", BODY, 1))
+    etcd_list.set_stored_version(KeyVersion("monitors", MONITORS_BODY, 1))
     await trio.sleep(LIST_PROPAGATION_S)
     new_monitors = monitor_list("http://192.0.2.2:80", "tcp://192.0.2.2:80")
     await etcd_list.set_desired(new_monitors)
-    wire, is_trusted = etcd_list.wire_monitors()
-    assert wire.monitors == new_monitors
+    wire_monitors, is_trusted = etcd_list.wire_monitors()
+    assert wire_monitors.monitors == new_monitors
     assert not is_trusted

@@ -28,10 +28,12 @@ from dnslb.sources.etcd.source import (
     ReceivedValue,
 )
 from dnslb.sources.receiver.codec import WireMonitors
-from tests.system.servers.etcd import report_json, stored_list
+from tests.system.servers.etcd import report_json, report_json_from_list
 
-A, B = "192.0.2.1:80", "192.0.2.2:80"
-MONITOR_LIST = MonitorList((Monitor.from_url(f"tcp://{A}"), Monitor.from_url(f"tcp://{B}")), (0, 1))
+ADDRESS_A, ADDRESS_B = "192.0.2.1:80", "192.0.2.2:80"
+MONITOR_LIST = MonitorList(
+    (Monitor.from_url(f"tcp://{ADDRESS_A}"), Monitor.from_url(f"tcp://{ADDRESS_B}")), (0, 1)
+)
 WIRE_MONITORS = WireMonitors(MONITOR_LIST)
 
 
@@ -43,8 +45,10 @@ class AgentKeyHarness:
         self.counts: Counter[str] = Counter()
         self.reports: list[Report] = []
         self.errors: list[str | None] = []
-        self.wire = (WIRE_MONITORS, True)
-        self.key = AgentKeyReader("ams", self.counts, lambda: self.wire, self._record_error)
+        self.monitors_and_trust = (WIRE_MONITORS, True)
+        self.key_reader = AgentKeyReader(
+            "ams", self.counts, lambda: self.monitors_and_trust, self._record_error
+        )
 
     def _record_error(self, agent: str, error: SourceError | None) -> None:
         self.errors.append(None if error is None else str(error))
@@ -58,10 +62,10 @@ class AgentKeyHarness:
     ) -> bool:
         version = KeyVersion("ams", None if value is None else value.encode(), index)
         received_value = ReceivedValue(version, self.clock.now(), was_stored, age_s)
-        return await self.key.handle_value(self.deliver, received_value)
+        return await self.key_reader.handle_value(self.deliver, received_value)
 
-    def value(self, a_is_up: bool, b_is_up: bool) -> str:
-        return report_json({A: a_is_up, B: b_is_up}, at=self.clock.now().wall)
+    def make_report_json(self, a_is_up: bool, b_is_up: bool) -> str:
+        return report_json({ADDRESS_A: a_is_up, ADDRESS_B: b_is_up}, at=self.clock.now().wall)
 
     @property
     def votes(self) -> list[bytes]:
@@ -72,9 +76,9 @@ async def test_report_records_source_age_and_whether_it_was_stored(
     autojump_clock: MockClock,
 ) -> None:
     harness = AgentKeyHarness()
-    assert await harness.feed_value(harness.value(True, False), 1, was_stored=True)
+    assert await harness.feed_value(harness.make_report_json(True, False), 1, was_stored=True)
     await trio.sleep(1)
-    assert await harness.feed_value(harness.value(True, False), 2, age_s=0.2)
+    assert await harness.feed_value(harness.make_report_json(True, False), 2, age_s=0.2)
     stored_report, live_report = harness.reports
     assert (stored_report.stored, stored_report.age_s, stored_report.via, stored_report.agent) == (
         True,
@@ -94,21 +98,21 @@ async def test_unchanged_statuses_are_parsed_once_but_timestamp_is_updated(
 ) -> None:
     harness = AgentKeyHarness()
     for index in range(1, 4):
-        await harness.feed_value(harness.value(True, False), index)
+        await harness.feed_value(harness.make_report_json(True, False), index)
         await trio.sleep(10)
     assert harness.counts["unchanged"] == 2
-    times = [report.sent_wall for report in harness.reports]
-    assert times == [int(report.arrived_wall) for report in harness.reports]
-    assert len(set(times)) == 3
+    sent_times = [report.sent_wall for report in harness.reports]
+    assert sent_times == [int(report.arrived_wall) for report in harness.reports]
+    assert len(set(sent_times)) == 3
 
 
 async def test_repeatedly_read_value_is_delivered_once() -> None:
     harness = AgentKeyHarness()
     assert not await harness.feed_value(None, 0)
-    value = harness.value(True, False)
+    value = harness.make_report_json(True, False)
     assert [await harness.feed_value(value, 7) for _ in range(3)] == [True, False, False]
     # Another store may be as far as the last one was.
-    assert await harness.feed_value(harness.value(False, False), 7)
+    assert await harness.feed_value(harness.make_report_json(False, False), 7)
     assert harness.votes == [b"\x01\x02", b"\x02\x02"]
 
 
@@ -116,13 +120,19 @@ async def test_value_is_reinterpreted_when_position_trust_changes(
     autojump_clock: MockClock,
 ) -> None:
     wire_monitors = WireMonitors(
-        MonitorList((Monitor.from_url(f"tcp://{A}"), Monitor.from_url(f"http://{A}")), (0, 1))
+        MonitorList(
+            (Monitor.from_url(f"tcp://{ADDRESS_A}"), Monitor.from_url(f"http://{ADDRESS_A}")),
+            (0, 1),
+        )
     )
     harness = AgentKeyHarness()
     for index, is_trusted in enumerate((False, True, False)):
-        harness.wire = (wire_monitors, is_trusted)
+        harness.monitors_and_trust = (wire_monitors, is_trusted)
         await harness.feed_value(
-            stored_list([(A, True), (A, False)], at=harness.clock.now().wall), index
+            report_json_from_list(
+                [(ADDRESS_A, True), (ADDRESS_A, False)], at=harness.clock.now().wall
+            ),
+            index,
         )
         await trio.sleep(1)
     assert harness.votes == [b"\x00\x00", b"\x01\x02", b"\x00\x00"]
@@ -130,9 +140,12 @@ async def test_value_is_reinterpreted_when_position_trust_changes(
 
 async def test_value_is_reinterpreted_when_monitor_list_changes(autojump_clock: MockClock) -> None:
     harness = AgentKeyHarness()
-    await harness.feed_value(harness.value(True, False), 1)
-    harness.wire = (WireMonitors(MonitorList((Monitor.from_url(f"tcp://{B}"),), (0,))), True)
-    await harness.feed_value(harness.value(True, False), 2)
+    await harness.feed_value(harness.make_report_json(True, False), 1)
+    harness.monitors_and_trust = (
+        WireMonitors(MonitorList((Monitor.from_url(f"tcp://{ADDRESS_B}"),), (0,))),
+        True,
+    )
+    await harness.feed_value(harness.make_report_json(True, False), 2)
     assert harness.votes == [b"\x01\x02", b"\x02"]
 
 
@@ -141,7 +154,7 @@ async def test_malformed_value_is_reported_and_next_valid_value_is_delivered() -
     await harness.feed_value("<html>", 1)
     await harness.feed_value(None, 0)
     assert harness.reports == []
-    await harness.feed_value(harness.value(True, True), 3)
+    await harness.feed_value(harness.make_report_json(True, True), 3)
     assert harness.votes == [b"\x01\x01"]
     assert [error is None for error in harness.errors] == [False, True]
     assert harness.counts == {"malformed": 1, "removed": 1, "reports": 1}
@@ -150,7 +163,7 @@ async def test_malformed_value_is_reported_and_next_valid_value_is_delivered() -
 # ------------------------------------------------------------------------- when a key is read
 
 
-class Store:
+class FakeEtcdApi:
     """An etcd API in this process.
 
     ``delay_s`` delays each read and the start of each watch. With ``is_watch_muted``, it reports no
@@ -168,20 +181,25 @@ class Store:
         )
         self.index = 5
         self.read_counts: Counter[str] = Counter()
-        self._versions: dict[str, KeyVersion] = {}
+        self._versions_by_key: dict[str, KeyVersion] = {}
         self._changed = trio.Event()
 
-    def report(self, a_is_up: bool, b_is_up: bool) -> None:
-        self._put("ams", report_json({A: a_is_up, B: b_is_up}, at=self.clock.now().wall).encode())
+    def put_report(self, a_is_up: bool, b_is_up: bool) -> None:
+        self._put(
+            "ams",
+            report_json(
+                {ADDRESS_A: a_is_up, ADDRESS_B: b_is_up}, at=self.clock.now().wall
+            ).encode(),
+        )
 
     def _put(self, key: str, value: bytes) -> None:
         self.index += 1
-        self._versions[key] = KeyVersion(key, value, self.index)
+        self._versions_by_key[key] = KeyVersion(key, value, self.index)
         self._changed.set()
         self._changed = trio.Event()
 
     def _get(self, key: str) -> KeyVersion:
-        return self._versions.get(key, KeyVersion(key, None, 0))
+        return self._versions_by_key.get(key, KeyVersion(key, None, 0))
 
     async def speaks(self, url: str, key: str) -> bool:
         await trio.lowlevel.checkpoint()
@@ -213,7 +231,7 @@ class Store:
 class SourceHarness:
     """The source's reports for one agent while ``act`` runs, and until ``seconds`` have passed."""
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: FakeEtcdApi) -> None:
         self.reports: list[Report] = []
         self.start_mono = 0.0
         self.alerts = ActiveAlerts(float, lambda: None)
@@ -245,13 +263,13 @@ class SourceHarness:
 async def test_watched_change_is_delivered_as_fresh_without_a_read(
     autojump_clock: MockClock,
 ) -> None:
-    store = Store()
-    store.report(True, False)
+    store = FakeEtcdApi()
+    store.put_report(True, False)
 
     async def scenario() -> None:
         await trio.sleep(KEY_IDLE_S_MAX - 5)
         for b_is_up in (True, False):
-            store.report(True, b_is_up)
+            store.put_report(True, b_is_up)
             await trio.sleep(1)
 
     harness = SourceHarness(store)
@@ -269,12 +287,12 @@ async def test_watched_change_is_delivered_as_fresh_without_a_read(
 async def test_change_before_watch_starts_is_read_and_aged_by_the_gap(
     autojump_clock: MockClock, delay_s: float
 ) -> None:
-    store = Store(delay_s)
-    store.report(True, False)
+    store = FakeEtcdApi(delay_s)
+    store.put_report(True, False)
 
     async def scenario() -> None:
         await trio.sleep(2.5 * delay_s)  # the list and it were read, and no watch is open yet
-        store.report(False, False)
+        store.put_report(False, False)
 
     harness = SourceHarness(store)
     await harness.run(scenario, 20)
@@ -293,12 +311,12 @@ async def test_change_before_watch_starts_is_read_and_aged_by_the_gap(
 async def test_watch_that_delivers_no_changes_raises_alert(
     autojump_clock: MockClock,
 ) -> None:
-    store = Store()
+    store = FakeEtcdApi()
     store.is_watch_muted = True
 
     async def scenario() -> None:
         await trio.sleep(1)
-        store.report(False, False)
+        store.put_report(False, False)
 
     harness = SourceHarness(store)
     await harness.run(scenario, KEY_IDLE_S_MAX + 1)
@@ -314,7 +332,7 @@ async def test_watch_that_delivers_no_changes_raises_alert(
 async def test_address_serving_several_etcd_clusters_raises_alert(
     autojump_clock: MockClock,
 ) -> None:
-    store = Store()
+    store = FakeEtcdApi()
 
     async def scenario() -> None:
         await trio.sleep(1)
@@ -329,11 +347,11 @@ async def test_address_serving_several_etcd_clusters_raises_alert(
 async def test_rapid_changes_are_coalesced_and_latest_is_delivered(
     autojump_clock: MockClock,
 ) -> None:
-    store = Store(delay_s=0.0001)
+    store = FakeEtcdApi(delay_s=0.0001)
 
     async def scenario() -> None:
         for i in range(1000):
-            store.report(True, i % 2 == 0)
+            store.put_report(True, i % 2 == 0)
             await trio.sleep(0.001)
 
     harness = SourceHarness(store)

@@ -40,21 +40,23 @@ def tls_context(certificate: trustme.LeafCert) -> ssl.SSLContext:
     return context
 
 
-def responder(*chunks: bytes, requests: list[bytes] | None = None, closing: bool = False) -> Serve:
-    """Read a request and write the pieces, then close (``closing``) or wait for the client to."""
+def responder(
+    *chunks: bytes, requests: list[bytes] | None = None, should_close: bool = False
+) -> Serve:
+    """Read a request and write the pieces, then close (``should_close``) or wait for the client to."""
 
     async def serve(stream: trio.abc.Stream) -> None:
         request = b""
         while b"\r\n\r\n" not in request:
-            data = await stream.receive_some(4096)
-            if not data:
+            received_bytes = await stream.receive_some(4096)
+            if not received_bytes:
                 return
-            request += bytes(data)
+            request += bytes(received_bytes)
         if requests is not None:
             requests.append(request)
         for chunk in chunks:
             await stream.send_all(chunk)
-        if not closing:
+        if not should_close:
             await stream.receive_some(1)
 
     return serve

@@ -19,7 +19,7 @@ from dnslb.sources.prober.prober import Prober
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult, RunningCheck
 from dnslb.sources.prober.scheduling.probe import Check
 
-REFUSED = CheckResult(False, decode_reason("connection refused"))
+REFUSED_RESULT = CheckResult(False, decode_reason("connection refused"))
 NO_RESPONSE = None
 
 
@@ -33,7 +33,7 @@ class ProberHarness:
 
     def __init__(self, *monitors: Monitor) -> None:
         self.monitors = Watchable(MonitorList(monitors))
-        self.results: dict[Monitor, CheckResult | None] = {}
+        self.results_by_monitor: dict[Monitor, CheckResult | None] = {}
         self.duration_s = 0.0
         self.check_starts: list[tuple[float, Monitor]] = []
         self.cancel_count = 0
@@ -55,7 +55,7 @@ class ProberHarness:
         prober = Prober(
             "fra-1",
             clock=FakeClock(),
-            open_backend=lambda nursery, _, wake: FakeChecks(self, nursery, wake),
+            open_backend=lambda nursery, _, wake: FakeCheckRunner(self, nursery, wake),
             concurrency=1000,
             **options,  # type: ignore[arg-type]
         )
@@ -68,17 +68,17 @@ class ProberHarness:
 class FakeRunningCheck:
     def __init__(self, harness: ProberHarness) -> None:
         self.harness = harness
-        self.is_over = False
+        self.is_finished = False
         self.delayed_s = 0.0
         self.failure_so_far = None
         self.is_connected = False
 
     def cancel(self) -> None:
-        self.harness.cancel_count += not self.is_over
-        self.is_over = True
+        self.harness.cancel_count += not self.is_finished
+        self.is_finished = True
 
 
-class FakeChecks:
+class FakeCheckRunner:
     """A fake `CheckRunner` that takes its results from a `ProberHarness`."""
 
     idle_count = backlog = 0
@@ -97,7 +97,7 @@ class FakeChecks:
 
     def __exit__(
         self,
-        kind: type[BaseException] | None,
+        exc_type: type[BaseException] | None,
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
@@ -107,7 +107,7 @@ class FakeChecks:
         self, key: Check, monitor: Monitor, names: Collection[str] = ()
     ) -> RunningCheck | CheckResult:
         self._harness.check_starts.append((trio.current_time(), monitor))
-        result = self._harness.results.get(monitor, PASS_RESULT)
+        result = self._harness.results_by_monitor.get(monitor, PASS_RESULT)
         if result is not None and self._harness.duration_s == 0:
             return result
         handle = FakeRunningCheck(self._harness)
@@ -132,8 +132,8 @@ class FakeChecks:
         pass
 
     def collect(self) -> list[tuple[Check, CheckResult]]:
-        results = [(key, result) for key, handle, result in self._results if not handle.is_over]
+        results = [(key, result) for key, handle, result in self._results if not handle.is_finished]
         for _, handle, _ in self._results:
-            handle.is_over = True
+            handle.is_finished = True
         self._results.clear()
         return results

@@ -34,7 +34,7 @@ def monitor_list(*monitors: Monitor) -> MonitorList:
 class ScheduleSim:
     """Runs a schedule in simulated time.
 
-    ``responder`` gives a check's result and duration, or None if it never responds. ``connects`` is
+    ``responder`` gives a check's result and duration, or None if it never responds. ``is_connected`` is
     whether the endpoints accept connections meanwhile.
     """
 
@@ -45,10 +45,10 @@ class ScheduleSim:
         *,
         concurrency: int = 1000,
         start_at: float = 0.0,
-        connects: bool = False,
+        is_connected: bool = False,
     ) -> None:
         self.now = start_at
-        self.connects = connects
+        self.is_connected = is_connected
         self.schedule = Schedule(concurrency)
         self.start_times: dict[Monitor, list[float]] = {}
         self.reports: list[tuple[float, bytes, bool]] = []
@@ -59,11 +59,11 @@ class ScheduleSim:
         self.schedule.set_monitors(monitors, start_at)
         self._record_report()
 
-    def run_until(self, end: float) -> None:
-        while (due_at := self._next_event_at()) <= end:
+    def run_until(self, end_at: float) -> None:
+        while (due_at := self._next_event_at()) <= end_at:
             self.now = max(self.now, due_at)
             self.step()
-        self.now = end
+        self.now = end_at
 
     def step(self) -> None:
         schedule = self.schedule
@@ -85,7 +85,7 @@ class ScheduleSim:
     def _start(self, check: Check) -> None:
         self.start_times.setdefault(check.probe.monitor, []).append(self.now)
         outcome = self._responder(check.probe.monitor, self.now)
-        handle = FakeRunningCheck(self.connects)
+        handle = FakeRunningCheck(self.is_connected)
         self.handles.append(handle)
         if outcome is None:
             check.handle = handle

@@ -51,10 +51,10 @@ def test_next_run_is_always_in_the_future_and_within_one_interval(
 ) -> None:
     cadence, now = Cadence(origin, interval), origin
     slots_used = 0
-    for wait in waits:
-        now += wait
+    for wait_s in waits:
+        now += wait_s
         due_at = cadence.next_slot_at
-        skipped = cadence.advance(now)
-        slots_used += skipped + (due_at <= now)
+        skipped_count = cadence.advance(now)
+        slots_used += skipped_count + (due_at <= now)
         assert now < cadence.next_slot_at <= now + interval * (1 + 1e-9) or due_at > now
         assert cadence.next_slot_at == origin + slots_used * interval

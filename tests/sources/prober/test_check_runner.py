@@ -27,11 +27,11 @@ from dnslb.sources.prober.result import (
     not_checked,
 )
 from tests.patience import WAIT_TIMEOUT_S
-from tests.reasons import outcome
+from tests.reasons import health_and_message
 from tests.sources.prober import endpoints
 
 OK_RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
-REDIRECT = b"HTTP/1.1 302 Found\r\nLocation: /again\r\n\r\n"
+REDIRECT_RESPONSE = b"HTTP/1.1 302 Found\r\nLocation: /again\r\n\r\n"
 
 
 def monitor(protocol: str, port: int, **options: object) -> Monitor:
@@ -42,26 +42,26 @@ class Waker:
     """Stands for the loop that collects results."""
 
     def __init__(self) -> None:
-        self.woken = trio.Event()
+        self.wake_event = trio.Event()
 
     def wake(self) -> None:
-        self.woken.set()
+        self.wake_event.set()
 
 
 @contextlib.asynccontextmanager
 async def open_runner() -> AsyncIterator[tuple[CheckRunner[str], Waker]]:
     waker = Waker()
     async with trio.open_nursery() as nursery:
-        with CheckRunner[str](nursery, TrustStore(), waker.wake) as checker:
-            yield checker, waker
+        with CheckRunner[str](nursery, TrustStore(), waker.wake) as runner:
+            yield runner, waker
 
 
-async def collect_results(checker: CheckRunner[str], count: int) -> dict[str, CheckResult]:
+async def collect_results(runner: CheckRunner[str], count: int) -> dict[str, CheckResult]:
     results: dict[str, CheckResult] = {}
     with trio.fail_after(WAIT_TIMEOUT_S):
         while len(results) < count:
-            await checker.wait()
-            results.update(checker.collect())
+            await runner.wait()
+            results.update(runner.collect())
     return results
 
 
@@ -71,12 +71,12 @@ def open_fds() -> set[str]:
 
 async def test_tcp_checks_are_collected_by_key() -> None:
     with endpoints.listening_port() as port, endpoints.refusing_port() as closed_port:
-        async with open_runner() as (checker, _):
+        async with open_runner() as (runner, _):
             fds_before = open_fds()
             for i in range(10):
-                checker.start(f"good {i}", monitor("tcp", port))
-                checker.start(f"bad {i}", monitor("tcp", closed_port))
-            results = await collect_results(checker, 20)
+                runner.start(f"good {i}", monitor("tcp", port))
+                runner.start(f"bad {i}", monitor("tcp", closed_port))
+            results = await collect_results(runner, 20)
             assert open_fds() == fds_before
     assert {key.partition(" ")[0]: result.message for key, result in results.items()} == {
         "good": "success",
@@ -88,114 +88,116 @@ async def test_tcp_checks_are_collected_by_key() -> None:
 async def test_http_checks_are_collected_by_key() -> None:
     async with (
         endpoints.run_endpoint(endpoints.responder(OK_RESPONSE)) as port,
-        open_runner() as (checker, _),
+        open_runner() as (runner, _),
     ):
         for i in range(5):
-            checker.start(f"good {i}", monitor("http", port, hold=False))
-            checker.start(f"bad {i}", monitor("http", port, hold=False, expect=(300, 300)))
-        results = await collect_results(checker, 10)
+            runner.start(f"good {i}", monitor("http", port, hold=False))
+            runner.start(f"bad {i}", monitor("http", port, hold=False, expect=(300, 300)))
+        results = await collect_results(runner, 10)
     for key, result in results.items():
-        expected = (True, "success") if key.startswith("good") else (False, "HTTP 200")
-        assert outcome(result) == expected
+        expected_outcome = (True, "success") if key.startswith("good") else (False, "HTTP 200")
+        assert health_and_message(result) == expected_outcome
 
 
 async def test_passing_http_check_is_repeated_once_while_its_connection_is_kept() -> None:
     async with (
         endpoints.run_endpoint(endpoints.responder(OK_RESPONSE)) as port,
-        open_runner() as (checker, _),
+        open_runner() as (runner, _),
     ):
         results: list[tuple[str, CheckResult | None]] = []
-        checker.start("a", monitor("http", port))
+        runner.start("a", monitor("http", port))
         with trio.fail_after(WAIT_TIMEOUT_S):
             while not results:
-                await checker.wait()
-                results = checker.collect()
+                await runner.wait()
+                results = runner.collect()
         assert results == [("a", PASS_RESULT), ("a", None)]
-        assert checker.collect() == []
+        assert runner.collect() == []
 
 
 async def test_checks_that_are_redirected_wake_their_collector() -> None:
-    server = endpoints.run_endpoint(endpoints.responder(REDIRECT))
-    async with server as port, open_runner() as (checker, waker):
-        checker.start("a", monitor("http", port))
-        await wait_for_wake(checker, waker)
-        assert checker.collect() == [("a", failed("stopped after 10 redirects"))]
-        assert checker.collect() == []
+    server = endpoints.run_endpoint(endpoints.responder(REDIRECT_RESPONSE))
+    async with server as port, open_runner() as (runner, waker):
+        runner.start("a", monitor("http", port))
+        await wait_for_wake(runner, waker)
+        assert runner.collect() == [("a", failed("stopped after 10 redirects"))]
+        assert runner.collect() == []
 
 
 async def test_redirects_to_https_load_the_cas_in_a_thread_until_that_succeeds(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    unreadable = not_checked("too many open files")
+    ca_load_failure = not_checked("too many open files")
     threads: list[threading.Thread] = []
 
-    def build(_: TrustStore) -> ssl.SSLContext | CheckResult:
+    def build_context(_: TrustStore) -> ssl.SSLContext | CheckResult:
         threads.append(threading.current_thread())
-        return unreadable if len(threads) == 1 else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        return ca_load_failure if len(threads) == 1 else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 
-    monkeypatch.setattr(TrustStore, "_build_context", build)
-    with endpoints.refusing_port() as closed:
-        redirect = REDIRECT.replace(b"/again", b"https://127.0.0.1:%d/" % closed)
-        serving = endpoints.run_endpoint(endpoints.responder(redirect))
-        async with serving as port, open_runner() as (checker, waker):
-            for expected in (None, False, False):
-                waker.woken = trio.Event()
-                checker.start("a", monitor("http", port))
-                await wait_for_wake(checker, waker)
-                ((_, result),) = checker.collect()
+    monkeypatch.setattr(TrustStore, "_build_context", build_context)
+    with endpoints.refusing_port() as closed_port:
+        redirect_response = REDIRECT_RESPONSE.replace(
+            b"/again", b"https://127.0.0.1:%d/" % closed_port
+        )
+        server = endpoints.run_endpoint(endpoints.responder(redirect_response))
+        async with server as port, open_runner() as (runner, waker):
+            for expected_health in (None, False, False):
+                waker.wake_event = trio.Event()
+                runner.start("a", monitor("http", port))
+                await wait_for_wake(runner, waker)
+                ((_, result),) = runner.collect()
                 assert result is not None
-                assert result.healthy is expected
+                assert result.healthy is expected_health
     assert len(threads) == 2
     assert threading.current_thread() not in threads
 
 
-async def wait_for_wake(checker: CheckRunner[str], waker: Waker) -> None:
+async def wait_for_wake(runner: CheckRunner[str], waker: Waker) -> None:
     """Wait until a check that runs as a task has ended."""
 
     async def collect() -> None:
         while True:
-            await checker.wait()
-            assert checker.collect() == []
+            await runner.wait()
+            assert runner.collect() == []
 
     with trio.fail_after(WAIT_TIMEOUT_S):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(collect)
-            await waker.woken.wait()
+            await waker.wake_event.wait()
             nursery.cancel_scope.cancel()
 
 
 async def test_protocol_none_passes_immediately() -> None:
-    async with open_runner() as (checker, _):
-        assert checker.start("a", monitor("none", 80)) == ALWAYS_HEALTHY_RESULT
-    assert outcome(ALWAYS_HEALTHY_RESULT) == (True, "unknown")
+    async with open_runner() as (runner, _):
+        assert runner.start("a", monitor("none", 80)) == ALWAYS_HEALTHY_RESULT
+    assert health_and_message(ALWAYS_HEALTHY_RESULT) == (True, "unknown")
 
 
 async def test_cancelled_tcp_check_yields_no_result() -> None:
     with endpoints.listening_port() as port:
-        async with open_runner() as (checker, _):
+        async with open_runner() as (runner, _):
             fds_before = open_fds()
-            handle = checker.start("a", monitor("tcp", port))
+            handle = runner.start("a", monitor("tcp", port))
             assert not isinstance(handle, CheckResult)
-            await checker.wait()
+            await runner.wait()
             handle.cancel()
             handle.cancel()
-            assert checker.collect() == []
+            assert runner.collect() == []
             assert open_fds() == fds_before
 
 
 async def test_check_completes_while_forked_child_holds_its_socket() -> None:
     """Between fork and exec a child process has a copy of each descriptor."""
     with endpoints.listening_port() as port:
-        async with open_runner() as (checker, _):
+        async with open_runner() as (runner, _):
             fds_before = socket_fds()
-            handle = checker.start("cancelled", monitor("tcp", port))
+            handle = runner.start("cancelled", monitor("tcp", port))
             (new_fd,) = socket_fds() - fds_before
             duplicate_fd = os.dup(new_fd)
             assert not isinstance(handle, CheckResult)
             handle.cancel()
-            checker.start("a", monitor("tcp", port))
-            assert list(await collect_results(checker, 1)) == ["a"]
-            assert checker.collect() == []
+            runner.start("a", monitor("tcp", port))
+            assert list(await collect_results(runner, 1)) == ["a"]
+            assert runner.collect() == []
             os.close(duplicate_fd)
 
 
@@ -210,30 +212,30 @@ def socket_fds() -> set[int]:
 
 
 async def test_cancelled_http_check_yields_no_result() -> None:
-    async with endpoints.run_endpoint(endpoints.responder(REDIRECT)) as port:
-        async with open_runner() as (checker, waker):
+    async with endpoints.run_endpoint(endpoints.responder(REDIRECT_RESPONSE)) as port:
+        async with open_runner() as (runner, waker):
             fds_before = open_fds()
-            handles = [checker.start("early", monitor("http", port))]
-            handles.append(checker.start("late", monitor("http", port)))
+            handles = [runner.start("early", monitor("http", port))]
+            handles.append(runner.start("late", monitor("http", port)))
             cancel_twice(handles.pop(0))
-            await wait_for_wake(checker, waker)
+            await wait_for_wake(runner, waker)
             cancel_twice(handles.pop())
-            assert checker.collect() == []
+            assert runner.collect() == []
             assert open_fds() == fds_before
-        assert checker.ended_checks == []
+        assert runner.ended_checks == []
 
 
 async def test_http_check_is_cancelled_while_it_waits_for_a_response() -> None:
     requests: list[bytes] = []
     server = endpoints.run_endpoint(endpoints.responder(requests=requests))
-    async with server as port, open_runner() as (checker, _):
-        handle = checker.start("a", monitor("http", port))
+    async with server as port, open_runner() as (runner, _):
+        handle = runner.start("a", monitor("http", port))
         with trio.fail_after(WAIT_TIMEOUT_S):
             while not requests:
-                assert checker.collect() == []
+                assert runner.collect() == []
                 await trio.lowlevel.checkpoint()
         cancel_twice(handle)
-        assert checker.collect() == []
+        assert runner.collect() == []
 
 
 def cancel_twice(handle: RunningCheck | CheckResult) -> None:
@@ -246,9 +248,9 @@ def cancel_twice(handle: RunningCheck | CheckResult) -> None:
 async def test_nothing_is_left_open_at_the_end() -> None:
     with endpoints.timeout_port() as port:
         fds_before = open_fds()
-        async with open_runner() as (checker, _):
+        async with open_runner() as (runner, _):
             for i in range(5):
-                checker.start(str(i), monitor("tcp", port))
+                runner.start(str(i), monitor("tcp", port))
             assert len(open_fds()) > len(fds_before)
         assert open_fds() == fds_before
 
@@ -261,21 +263,21 @@ async def test_full_epoll_set_yields_unknown_instead_of_down(
             raise OSError(28, "No space left on device")
 
     with endpoints.listening_port() as port:
-        async with open_runner() as (checker, _):
+        async with open_runner() as (runner, _):
             fds_before = open_fds()
             with monkeypatch.context() as patch:
-                patch.setattr(checker, "epoll", FullEpoll())
-                result = checker.start("a", monitor("tcp", port))
+                patch.setattr(runner, "epoll", FullEpoll())
+                result = runner.start("a", monitor("tcp", port))
             assert isinstance(result, CheckResult)
             assert result.healthy is None
             assert open_fds() == fds_before
 
 
 async def test_epoll_creation_failure_raises_local_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    def refuse() -> None:
+    def failing_epoll() -> None:
         raise OSError(24, "Too many open files")
 
-    monkeypatch.setattr(select, "epoll", refuse)
+    monkeypatch.setattr(select, "epoll", failing_epoll)
     async with trio.open_nursery() as nursery:
         with pytest.raises(LocalError, match="cannot start: Too many open files"):
             CheckRunner[str](nursery, TrustStore(), Waker().wake)
@@ -289,7 +291,7 @@ async def test_a_whole_check_is_bounded_by_its_time_out(
         result = await check_once(
             monitor(protocol, port, timeout_s=0.5), CheckContext(TrustStore())
         )
-    assert outcome(result) == (False, "timed out after 0.5 s")
+    assert health_and_message(result) == (False, "timed out after 0.5 s")
     assert trio.current_time() == pytest.approx(0.5)
 
 
@@ -301,7 +303,7 @@ async def test_endpoint_that_accepts_and_hangs_times_out(
         result = await check_once(
             monitor(protocol, port, timeout_s=2.0), CheckContext(TrustStore())
         )
-    assert outcome(result) == (False, "timed out after 2 s")
+    assert health_and_message(result) == (False, "timed out after 2 s")
     assert trio.current_time() == pytest.approx(2.0)
 
 
@@ -316,7 +318,7 @@ async def test_an_endpoint_that_trickles_cannot_outlast_the_time_out(
 
     async with endpoints.run_endpoint(trickle) as port:
         result = await check_once(monitor("http", port, timeout_s=1.0), CheckContext(TrustStore()))
-    assert outcome(result) == (False, "timed out after 1 s")
+    assert health_and_message(result) == (False, "timed out after 1 s")
 
 
 async def test_check_once_passes_for_tcp_http_and_none() -> None:

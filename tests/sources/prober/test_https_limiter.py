@@ -13,44 +13,44 @@ CLIENT_COUNT = 2000
 ADDRESS = ("192.0.2.1", 443)
 
 
-class Server:
-    """Serves requests one at a time, each of which takes ``busy_s``."""
+class SerialServer:
+    """Serves requests one at a time, each of which takes ``service_time_s``."""
 
-    def __init__(self, busy_s: float) -> None:
-        self.busy_s = busy_s
+    def __init__(self, service_time_s: float) -> None:
+        self.service_time_s = service_time_s
         self.response_count = 0
-        self.late_count = 0
+        self.timeout_count = 0
         self._cpu = trio.Lock()
 
     async def respond(self) -> None:
         async with self._cpu:
-            await trio.sleep(self.busy_s)
+            await trio.sleep(self.service_time_s)
 
 
-async def request_forever(limiter: HandshakeLimiter, server: Server) -> None:
+async def request_forever(limiter: HandshakeLimiter, server: SerialServer) -> None:
     while True:
         owner = object()
         request = await limiter.admit(owner, ADDRESS, TIMEOUT_S)
         with trio.move_on_after(TIMEOUT_S) as scope:
             await server.respond()
         server.response_count += not scope.cancelled_caught
-        server.late_count += scope.cancelled_caught
+        server.timeout_count += scope.cancelled_caught
         limiter.release(owner, request, 0.0)
 
 
-@pytest.mark.parametrize("rate", [80, 200, pytest.param(1000, marks=pytest.mark.long)])
+@pytest.mark.parametrize("requests_per_s", [80, 200, pytest.param(1000, marks=pytest.mark.long)])
 async def test_pacing_prevents_timeouts_on_overloaded_server(
-    rate: int, autojump_clock: MockClock
+    requests_per_s: int, autojump_clock: MockClock
 ) -> None:
     """All at once would wait for 2 to 25 s, and time out."""
-    limiter, server = HandshakeLimiter(), Server(1 / rate)
+    limiter, server = HandshakeLimiter(), SerialServer(1 / requests_per_s)
     async with trio.open_nursery() as nursery:
         for _ in range(CLIENT_COUNT):
             nursery.start_soon(request_forever, limiter, server)
         await trio.sleep(10)
         nursery.cancel_scope.cancel()
-    assert server.late_count == 0
-    assert server.response_count > 0.95 * 10 * rate
+    assert server.timeout_count == 0
+    assert server.response_count > 0.95 * 10 * requests_per_s
     assert limiter.backlog == 0
 
 

@@ -42,8 +42,8 @@ from dnslb.sources.prober.prober import Prober
 from tests.patience import WAIT_TIMEOUT_S as TEST_S
 from tests.sources.prober import endpoints
 
-NEVER_S = 3600.0
-SERVER = """
+LONG_INTERVAL_S = 3600.0
+SERVER_SCRIPT = """
 import http.server, sys
 
 class Handler(http.server.BaseHTTPRequestHandler):
@@ -65,9 +65,9 @@ server.serve_forever()
 
 
 @contextlib.contextmanager
-def process(kind: str) -> Iterator[tuple[subprocess.Popen[str], int]]:
+def server_process(server_class_name: str) -> Iterator[tuple[subprocess.Popen[str], int]]:
     """A web server in a process of its own, and its port."""
-    command = [sys.executable, "-S", "-c", SERVER, kind]
+    command = [sys.executable, "-S", "-c", SERVER_SCRIPT, server_class_name]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as server:
         assert server.stdout is not None
         try:
@@ -87,18 +87,18 @@ class ProberRun:
 
     def __init__(self, prober: Prober) -> None:
         self.prober = prober
-        self.votes: list[bytes] = []
+        self.vote_history: list[bytes] = []
         self.report_event = trio.Event()
 
     async def deliver(self, report: Report) -> None:
         await trio.lowlevel.checkpoint()
-        self.votes.append(report.votes)
+        self.vote_history.append(report.votes)
         self.report_event.set()
         self.report_event = trio.Event()
 
     async def wait_votes(self, *votes: int) -> None:
         with trio.fail_after(TEST_S):
-            while not self.votes or self.votes[-1] != bytes(votes):
+            while not self.vote_history or self.vote_history[-1] != bytes(votes):
                 await self.report_event.wait()
 
     async def wait_idle_count(self, count: int) -> None:
@@ -107,10 +107,10 @@ class ProberRun:
 
 @contextlib.asynccontextmanager
 async def run_prober(
-    *monitors: Monitor, trust: TrustStore | None = None, timeout_s: float = TEST_S
+    *monitors: Monitor, trust_store: TrustStore | None = None, timeout_s: float = TEST_S
 ) -> AsyncIterator[ProberRun]:
     """Run a prober. ``timeout_s`` is long, because these servers are slow on a busy machine."""
-    run = ProberRun(Prober("fra-1", trust=trust))
+    run = ProberRun(Prober("fra-1", trust=trust_store))
     with mock.patch.multiple(idle_connections, SLOW_CHECK_S=timeout_s, TRIAL_S=timeout_s):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(run.prober.run, run.deliver, Watchable(MonitorList(monitors)))
@@ -119,14 +119,16 @@ async def run_prober(
 
 
 def http_monitor(port: int, **options: object) -> Monitor:
-    options = {"interval_s": NEVER_S, "timeout_s": 60.0, **options}
+    options = {"interval_s": LONG_INTERVAL_S, "timeout_s": 60.0, **options}
     return Monitor("http", "127.0.0.1", port, **options)  # type: ignore[arg-type]
 
 
 async def test_server_process_exit_is_detected_immediately() -> None:
-    with process("ThreadingHTTPServer") as (server, port):
-        names = [http_monitor(port, host_header=f"{n}.example.org") for n in range(5)]
-        async with run_prober(*names, Monitor("tcp", "127.0.0.1", port, interval_s=NEVER_S)) as run:
+    with server_process("ThreadingHTTPServer") as (server, port):
+        monitors = [http_monitor(port, host_header=f"{n}.example.org") for n in range(5)]
+        async with run_prober(
+            *monitors, Monitor("tcp", "127.0.0.1", port, interval_s=LONG_INTERVAL_S)
+        ) as run:
             await run.wait_votes(*[UP] * 6)
             await run.wait_idle_count(1)
             server.send_signal(signal.SIGKILL)
@@ -135,8 +137,8 @@ async def test_server_process_exit_is_detected_immediately() -> None:
 
 
 async def test_tcp_connection_is_kept_open_if_hold_is_set() -> None:
-    with process("ThreadingHTTPServer") as (server, port):
-        monitor = Monitor("tcp", "127.0.0.1", port, interval_s=NEVER_S, hold=True)
+    with server_process("ThreadingHTTPServer") as (server, port):
+        monitor = Monitor("tcp", "127.0.0.1", port, interval_s=LONG_INTERVAL_S, hold=True)
         async with run_prober(monitor) as run:
             await run.wait_votes(UP)
             await run.wait_idle_count(1)
@@ -146,7 +148,7 @@ async def test_tcp_connection_is_kept_open_if_hold_is_set() -> None:
 
 async def test_no_connection_is_kept_to_single_threaded_server() -> None:
     """It serves no other client while an idle connection is open."""
-    with process("HTTPServer") as (_, port):
+    with server_process("HTTPServer") as (_, port):
         monitors = [http_monitor(port, fall=1, path=path) for path in ("/one", "/other")]
         async with run_prober(*monitors, timeout_s=SLOW_CHECK_S) as run:
             await run.wait_votes(UP, UP)
@@ -156,28 +158,28 @@ async def test_no_connection_is_kept_to_single_threaded_server() -> None:
                 async with stream:
                     await stream.send_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
                     assert await stream.receive_some(100)
-            assert DOWN not in b"".join(run.votes)
+            assert DOWN not in b"".join(run.vote_history)
 
 
-class Server:
-    """Responds to each request and, with ``closes``, then closes the connection."""
+class KeepAliveServer:
+    """Responds to each request and, with ``closes_after_response``, then closes the connection."""
 
-    def __init__(self, response: bytes, *, closes: bool = False) -> None:
+    def __init__(self, response: bytes, *, closes_after_response: bool = False) -> None:
         self.response = response
-        self.closes = closes
+        self.closes_after_response = closes_after_response
         self.requests: list[bytes] = []
         self.open_streams: dict[int, trio.abc.Stream] = {}
 
     async def serve(self, stream: trio.abc.Stream) -> None:
         request = b""
         while not request.endswith(b"\r\n\r\n"):
-            if not (data := await stream.receive_some(4096)):
+            if not (chunk := await stream.receive_some(4096)):
                 return
-            request += bytes(data)
+            request += bytes(chunk)
         self.requests.append(request)
         request_id = len(self.requests)
         await stream.send_all(self.response)
-        if not self.closes and b"Connection: close" not in request:
+        if not self.closes_after_response and b"Connection: close" not in request:
             self.open_streams[request_id] = stream
             try:
                 await stream.receive_some(1)
@@ -192,7 +194,7 @@ OK_RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 
 
 async def test_graceful_restart_triggers_recheck_but_no_down_vote() -> None:
-    server = Server(OK_RESPONSE)
+    server = KeepAliveServer(OK_RESPONSE)
     # With `fall=1`, no other check begins beside one that a busy machine makes slow.
     async with (
         endpoints.run_endpoint(server.serve) as port,
@@ -204,12 +206,12 @@ async def test_graceful_restart_triggers_recheck_but_no_down_vote() -> None:
         await server.open_streams[2].aclose()
         await server.wait_requests(3)
         await run.wait_idle_count(1)
-        assert set(run.votes) <= {b"\0", bytes([UP])}
+        assert set(run.vote_history) <= {b"\0", bytes([UP])}
 
 
 async def test_a_gateway_that_drops_all_connections_costs_one_check_each() -> None:
     """Safety rule 4.11. How many checks are made at once is limited by the schedule."""
-    server = Server(OK_RESPONSE)
+    server = KeepAliveServer(OK_RESPONSE)
     async with contextlib.AsyncExitStack() as stack:
         ports = [
             await stack.enter_async_context(endpoints.run_endpoint(server.serve)) for _ in range(50)
@@ -223,24 +225,24 @@ async def test_a_gateway_that_drops_all_connections_costs_one_check_each() -> No
         await wait_until(lambda: run.prober.counts.passed == 150)
         await run.wait_idle_count(50)
         assert len(server.requests) == 150
-        assert DOWN not in b"".join(run.votes)
+        assert DOWN not in b"".join(run.vote_history)
 
 
-class ConnectionLimitedServer(Server):
-    """Disconnects clients beyond ``slots``, as Node does (server.maxConnections)."""
+class ConnectionLimitedServer(KeepAliveServer):
+    """Disconnects clients beyond ``connections_max``, as Node does (server.maxConnections)."""
 
-    def __init__(self, slots: int) -> None:
+    def __init__(self, connections_max: int) -> None:
         super().__init__(OK_RESPONSE)
-        self.slots = slots
-        self.client_count = self.refusals = 0
+        self.connections_max = connections_max
+        self.client_count = self.refusal_count = 0
 
     async def serve(self, stream: trio.abc.Stream) -> None:
         self.client_count += 1
         try:
-            if self.client_count <= self.slots:
+            if self.client_count <= self.connections_max:
                 await super().serve(stream)
             else:
-                self.refusals += 1
+                self.refusal_count += 1
         finally:
             self.client_count -= 1
 
@@ -250,45 +252,47 @@ async def test_connection_is_not_kept_if_it_takes_last_server_slot(
     protocol: str, tmp_path: Path
 ) -> None:
     server = ConnectionLimitedServer(1)
-    context, trust = make_tls(tmp_path)
+    context, trust_store = make_tls(tmp_path)
     async with endpoints.run_endpoint(
         server.serve, context if protocol == "https" else None
     ) as port:
         monitor = Monitor(protocol, "127.0.0.1", port, interval_s=0.1, timeout_s=60.0, fall=1)
-        async with run_prober(monitor, trust=trust) as run:
-            await wait_until(lambda: server.refusals > 0)
+        async with run_prober(monitor, trust_store=trust_store) as run:
+            await wait_until(lambda: server.refusal_count > 0)
             # The first, the one that is made again, and one that came after all that was refused.
             await server.wait_requests(3)
-            refusals = server.refusals
+            refusals_before = server.refusal_count
             await server.wait_requests(5)
             await wait_until(lambda: not server.client_count)
-            assert (server.refusals, run.prober.counts.idle_count) == (refusals, 0)
-            assert DOWN not in b"".join(run.votes)
+            assert (server.refusal_count, run.prober.counts.idle_count) == (refusals_before, 0)
+            assert DOWN not in b"".join(run.vote_history)
 
 
 @pytest.mark.parametrize(
-    ("slots", "is_kept"), [(SPARE_CONNECTIONS + 1, False), (SPARE_CONNECTIONS + 2, True)]
+    ("connections_max", "is_kept"), [(SPARE_CONNECTIONS + 1, False), (SPARE_CONNECTIONS + 2, True)]
 )
-async def test_connection_is_kept_only_if_server_has_spare_slots(slots: int, is_kept: bool) -> None:
-    server = ConnectionLimitedServer(slots)
+async def test_connection_is_kept_only_if_server_has_spare_slots(
+    connections_max: int, is_kept: bool
+) -> None:
+    server = ConnectionLimitedServer(connections_max)
     async with endpoints.run_endpoint(server.serve) as port, run_prober(http_monitor(port)) as run:
         await server.wait_requests(2)
         await wait_until(lambda: server.client_count == is_kept)
         assert run.prober.counts.idle_count == is_kept
-        assert set(run.votes) <= {b"\0", bytes([UP])}
+        assert set(run.vote_history) <= {b"\0", bytes([UP])}
 
 
 async def test_idle_connection_does_not_block_graceful_server_shutdown() -> None:
     """The server accepts no more connections, and exits when its clients have disconnected."""
-    server, accept_scope = Server(OK_RESPONSE), trio.CancelScope()
+    server, accept_scope = KeepAliveServer(OK_RESPONSE), trio.CancelScope()
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
 
-    async def accept(clients: trio.Nursery) -> None:
+    async def accept(handler_nursery: trio.Nursery) -> None:
         with accept_scope:
-            await trio.serve_listeners(server.serve, [listener], handler_nursery=clients)
+            await trio.serve_listeners(server.serve, [listener], handler_nursery=handler_nursery)
 
-    async with trio.open_nursery() as clients:
-        clients.start_soon(accept, clients)
+    async with trio.open_nursery() as handler_nursery:
+        handler_nursery.start_soon(accept, handler_nursery)
         monitor = http_monitor(listener.socket.getsockname()[1], interval_s=0.1)
         async with run_prober(monitor) as run:
             await run.wait_votes(UP)
@@ -299,15 +303,17 @@ async def test_idle_connection_does_not_block_graceful_server_shutdown() -> None
 
 
 async def test_a_server_that_closes_idle_connections_is_recognised() -> None:
-    server = Server(OK_RESPONSE, closes=True)
+    server = KeepAliveServer(OK_RESPONSE, closes_after_response=True)
     listener = endpoints.run_endpoint(server.serve)
     async with listener as port, run_prober(http_monitor(port, interval_s=0.1)) as run:
         await wait_until(
             lambda: bool(server.requests) and b"Connection: close" in server.requests[-1]
         )
-        assert DOWN not in b"".join(run.votes)
-    keep_alives = [request for request in server.requests if b"Connection: keep-alive" in request]
-    assert len(keep_alives) <= EARLY_CLOSES_MAX + 1
+        assert DOWN not in b"".join(run.vote_history)
+    keep_alive_requests = [
+        request for request in server.requests if b"Connection: keep-alive" in request
+    ]
+    assert len(keep_alive_requests) <= EARLY_CLOSES_MAX + 1
 
 
 @pytest.mark.parametrize("protocol", ["http", "https"])
@@ -321,16 +327,16 @@ async def test_server_can_finish_response_after_check_is_decided(
     async def serve(stream: trio.abc.Stream) -> None:
         await stream.receive_some(4096)
         await stream.send_all(b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n")
-        await wait_until(lambda: run.votes[-1:] == [bytes([UP])])
+        await wait_until(lambda: run.vote_history[-1:] == [bytes([UP])])
         for _ in range(10):
             await stream.send_all(b"x" * 1000)
             await trio.sleep(0.001)
         response_sent.set()
 
-    context, trust = make_tls(tmp_path)
+    context, trust_store = make_tls(tmp_path)
     async with endpoints.run_endpoint(serve, context if protocol == "https" else None) as port:
-        monitor = Monitor(protocol, "127.0.0.1", port, interval_s=NEVER_S, hold=False)
-        async with run_prober(monitor, trust=trust) as run:
+        monitor = Monitor(protocol, "127.0.0.1", port, interval_s=LONG_INTERVAL_S, hold=False)
+        async with run_prober(monitor, trust_store=trust_store) as run:
             with trio.fail_after(TEST_S):
                 await response_sent.wait()
 
@@ -361,7 +367,7 @@ def make_tls(directory: Path) -> tuple[ssl.SSLContext, TrustStore]:
 async def test_response_determines_whether_connection_is_kept(
     response: bytes, is_kept: bool
 ) -> None:
-    server = Server(response)
+    server = KeepAliveServer(response)
     async with endpoints.run_endpoint(server.serve) as port, run_prober(http_monitor(port)) as run:
         await run.wait_votes(UP)
         if is_kept:
@@ -372,15 +378,15 @@ async def test_response_determines_whether_connection_is_kept(
 
 
 async def test_https_connection_is_kept_open(tmp_path: Path) -> None:
-    context, trust = make_tls(tmp_path)
-    server = Server(OK_RESPONSE)
+    context, trust_store = make_tls(tmp_path)
+    server = KeepAliveServer(OK_RESPONSE)
     async with endpoints.run_endpoint(server.serve, context) as port:
-        monitor = Monitor("https", "127.0.0.1", port, interval_s=NEVER_S)
-        async with run_prober(monitor, trust=trust) as run:
+        monitor = Monitor("https", "127.0.0.1", port, interval_s=LONG_INTERVAL_S)
+        async with run_prober(monitor, trust_store=trust_store) as run:
             await run.wait_votes(UP)
             await server.wait_requests(2)
             await run.wait_idle_count(1)
-            assert run.votes[-1] == bytes([UP])
+            assert run.vote_history[-1] == bytes([UP])
 
 
 # ------------------------------------------------------------------------- alone, on a fake clock
@@ -399,7 +405,9 @@ class IdlePoolHarness:
         self.connections = IdleConnections[str](self.epoll, count_max)
         self.peer_sockets: list[socket.socket] = []
 
-    def check(self, monitor: Monitor, key: str = "a", healthy: bool = True) -> socket.socket | None:
+    def simulate_check(
+        self, monitor: Monitor, key: str = "a", healthy: bool = True
+    ) -> socket.socket | None:
         """Run a check that completes at once; return the server's end if the connection is kept."""
         attempt = self.connections.begin(key, monitor, monitor.port)
         peer_socket = None
@@ -417,7 +425,7 @@ class IdlePoolHarness:
             self.now += seconds / 10
             self.connections.close_blocking_connections()
 
-    def poll(self) -> list[str]:
+    def poll_recheck_keys(self) -> list[str]:
         keys = [self.connections.handle_readable(fd) for fd, _ in self.epoll.poll(0)]
         return [key for key in keys if key is not None]
 
@@ -435,29 +443,29 @@ def pool(monkeypatch: pytest.MonkeyPatch) -> Iterator[IdlePoolHarness]:
 
 
 def test_the_next_check_replaces_the_connection(pool: IdlePoolHarness) -> None:
-    first_socket = pool.check(http_monitor(80))
+    first_socket = pool.simulate_check(http_monitor(80))
     pool.now = 1.0
-    second_socket = pool.check(http_monitor(80))
+    second_socket = pool.simulate_check(http_monitor(80))
     assert first_socket is not None
     assert second_socket is not None
     assert first_socket.recv(1) == b""
     assert len(pool.connections) == 1
-    assert pool.poll() == []
+    assert pool.poll_recheck_keys() == []
     second_socket.close()
-    assert pool.poll() == ["a"]
+    assert pool.poll_recheck_keys() == ["a"]
     assert len(pool.connections) == 0
 
 
 def test_checks_of_same_address_and_port_share_one_idle_connection(pool: IdlePoolHarness) -> None:
     monitor = http_monitor(80, interval_s=1.0)
-    assert pool.check(monitor, "a")
-    assert pool.check(monitor, "b") is None
+    assert pool.simulate_check(monitor, "a")
+    assert pool.simulate_check(monitor, "b") is None
     pool.now = 0.9
-    assert pool.check(monitor, "b") is None
+    assert pool.simulate_check(monitor, "b") is None
     pool.now = 1.1  # "a" is not checked any more
-    assert pool.check(monitor, "b")
+    assert pool.simulate_check(monitor, "b")
     assert len(pool.connections) == 1
-    assert pool.check(http_monitor(81), "c")
+    assert pool.simulate_check(http_monitor(81), "c")
     pool.connections.retain({("127.0.0.1", 81)}, lambda key: True)
     assert len(pool.connections) == 1
 
@@ -465,34 +473,34 @@ def test_checks_of_same_address_and_port_share_one_idle_connection(pool: IdlePoo
 def test_reload_closes_idle_connection_of_changed_check(pool: IdlePoolHarness) -> None:
     """No check would react to its closing, and `hold` may be off now."""
     changed_socket, kept_socket = (
-        pool.check(http_monitor(80), "old"),
-        pool.check(http_monitor(81), "same"),
+        pool.simulate_check(http_monitor(80), "old"),
+        pool.simulate_check(http_monitor(81), "same"),
     )
     assert changed_socket is not None
     assert kept_socket is not None
     pool.connections.retain({("127.0.0.1", 80), ("127.0.0.1", 81)}, lambda key: key != "old")
     assert changed_socket.recv(1) == b""
     assert len(pool.connections) == 1
-    assert pool.check(http_monitor(80), "new")
+    assert pool.simulate_check(http_monitor(80), "new")
 
 
 def test_number_of_idle_connections_is_limited(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     with contextlib.closing(IdlePoolHarness(monkeypatch, count_max=3)) as pool:
-        held_ports = [port for port in range(1, 10) if pool.check(http_monitor(port))]
-        assert held_ports == [1, 2, 3]
+        kept_ports = [port for port in range(1, 10) if pool.simulate_check(http_monitor(port))]
+        assert kept_ports == [1, 2, 3]
         assert [record.args for record in caplog.records] == [(3,)]
-        assert pool.check(http_monitor(2))
+        assert pool.simulate_check(http_monitor(2))
 
 
 def test_backoff_grows_while_healthy_server_closes_idle_connections(pool: IdlePoolHarness) -> None:
     attempt_times = []
     while pool.now < 50_000:
-        if peer_socket := pool.check(http_monitor(80)):
+        if peer_socket := pool.simulate_check(http_monitor(80)):
             attempt_times.append(pool.now)
             peer_socket.close()
-            assert pool.poll() == ["a"]
+            assert pool.poll_recheck_keys() == ["a"]
         pool.now += 10
     gaps = [later - earlier for earlier, later in itertools.pairwise(attempt_times)]
     assert gaps[:4] == [10, BACKOFF_S, 2 * BACKOFF_S, 4 * BACKOFF_S]
@@ -501,34 +509,34 @@ def test_backoff_grows_while_healthy_server_closes_idle_connections(pool: IdlePo
 
 def test_connection_is_kept_again_after_server_recovers(pool: IdlePoolHarness) -> None:
     for _ in range(10):
-        peer_socket = pool.check(http_monitor(80))
+        peer_socket = pool.simulate_check(http_monitor(80))
         assert peer_socket is not None
         peer_socket.close()
-        assert pool.poll() == ["a"]
-        pool.check(http_monitor(80), healthy=False)
+        assert pool.poll_recheck_keys() == ["a"]
+        pool.simulate_check(http_monitor(80), healthy=False)
         pool.now += 1
 
 
 def test_data_on_idle_connection_is_discarded_up_to_a_limit(pool: IdlePoolHarness) -> None:
-    peer_socket = pool.check(http_monitor(80))
+    peer_socket = pool.simulate_check(http_monitor(80))
     assert peer_socket is not None
     peer_socket.setblocking(False)
     peer_socket.sendall(b"x" * 10_000)
-    assert pool.poll() == []
-    assert pool.poll() == []
+    assert pool.poll_recheck_keys() == []
+    assert pool.poll_recheck_keys() == []
     assert len(pool.connections) == 1
     sent_bytes = 0
     with contextlib.suppress(BrokenPipeError, ConnectionResetError):
         while sent_bytes <= 2 * DROPPED_BYTES_MAX:
             sent_bytes += peer_socket.send(b"x" * 10_000)
-            assert pool.poll() == []
+            assert pool.poll_recheck_keys() == []
     assert len(pool.connections) == 0
     assert sent_bytes <= DROPPED_BYTES_MAX + 10_000
 
 
 def test_idle_connection_is_closed_to_unblock_waiting_check(pool: IdlePoolHarness) -> None:
     monitor = http_monitor(80)
-    peer_socket = pool.check(monitor)
+    peer_socket = pool.simulate_check(monitor)
     assert peer_socket is not None
     attempt = pool.connections.begin("b", monitor, 80)
     pool.run(TRIAL_S / 2)
@@ -537,14 +545,14 @@ def test_idle_connection_is_closed_to_unblock_waiting_check(pool: IdlePoolHarnes
     assert len(pool.connections) == 0
     pool.connections.end(attempt, True)
     pool.now += 1
-    assert pool.check(monitor) is None
+    assert pool.simulate_check(monitor) is None
     pool.now += BACKOFF_S
-    assert pool.check(monitor)
+    assert pool.simulate_check(monitor)
 
 
 def test_connection_is_kept_to_occasionally_slow_server(pool: IdlePoolHarness) -> None:
     """Several monitors check it, and it has served others while an idle connection was open."""
-    monitor, held_s = http_monitor(80, interval_s=1.0), 0
+    monitor, kept_open_s = http_monitor(80, interval_s=1.0), 0
     for second in range(1000):
         pool.now = float(second)
         if second % 50 == 49:
@@ -553,9 +561,9 @@ def test_connection_is_kept_to_occasionally_slow_server(pool: IdlePoolHarness) -
             for attempt in attempts:
                 pool.connections.end(attempt, True)
         else:
-            pool.check(monitor)
-        held_s += len(pool.connections)
-    assert held_s > 900
+            pool.simulate_check(monitor)
+        kept_open_s += len(pool.connections)
+    assert kept_open_s > 900
 
 
 def test_no_connection_is_kept_to_server_with_all_slots_busy(pool: IdlePoolHarness) -> None:
@@ -563,13 +571,13 @@ def test_no_connection_is_kept_to_server_with_all_slots_busy(pool: IdlePoolHarne
     monitor = http_monitor(80, interval_s=1.0)
     for second in range(10):
         pool.now = float(second)
-        pool.check(monitor)
+        pool.simulate_check(monitor)
     while pool.now < 20:
         attempt = pool.connections.begin("a", monitor, 80)
         pool.run(2 * SLOW_CHECK_S)
         pool.connections.end(attempt, True)
         pool.now += 0.5
-        pool.check(monitor)
+        pool.simulate_check(monitor)
         pool.now += 1
     assert len(pool.connections) == 0
 
@@ -578,7 +586,7 @@ def test_simultaneously_waiting_checks_do_not_prove_server_concurrency(
     pool: IdlePoolHarness,
 ) -> None:
     monitor = http_monitor(80)
-    assert pool.check(monitor)
+    assert pool.simulate_check(monitor)
     attempts = [pool.connections.begin(key, monitor, 80) for key in "ab"]
     pool.run(2 * SLOW_CHECK_S)
     assert len(pool.connections) == 0
@@ -593,35 +601,37 @@ def test_simultaneously_waiting_checks_do_not_prove_server_concurrency(
 
 def test_failure_counts_only_if_no_idle_connection_was_open(pool: IdlePoolHarness) -> None:
     monitor = http_monitor(80)
-    peer_socket = pool.check(monitor)
+    peer_socket = pool.simulate_check(monitor)
     assert peer_socket is not None
     other_attempt = pool.connections.begin("b", http_monitor(80, path="/b"), 80)
     assert pool.connections.end(pool.connections.begin("a", monitor, 80), healthy=False)
     assert peer_socket.recv(1) == b""
     assert pool.connections.end(other_attempt, healthy=False), "it began beside the same connection"
-    assert pool.check(http_monitor(80, path="/c")) is None, "the repeated check must be alone"
+    assert pool.simulate_check(http_monitor(80, path="/c")) is None, (
+        "the repeated check must be alone"
+    )
     assert not pool.connections.end(pool.connections.begin("a", monitor, 80), healthy=False)
 
 
 def test_refusal_caused_by_idle_connection_suspends_keeping_one(pool: IdlePoolHarness) -> None:
     monitor = http_monitor(80)
     for _ in range(20):
-        assert pool.check(monitor)
+        assert pool.simulate_check(monitor)
         pool.now += 1
     assert pool.connections.end(pool.connections.begin("a", monitor, 80), healthy=False)
-    assert pool.check(monitor) is None
+    assert pool.simulate_check(monitor) is None
     pool.now += 3500
-    assert pool.check(monitor) is None
+    assert pool.simulate_check(monitor) is None
     pool.now += 500
-    assert pool.check(monitor)
+    assert pool.simulate_check(monitor)
 
 
 def test_always_failing_monitor_does_not_close_shared_idle_connection(
     pool: IdlePoolHarness,
 ) -> None:
     monitor, failing_monitor = http_monitor(80), http_monitor(80, path="/404")
-    pool.check(failing_monitor, "b", healthy=False)
-    assert pool.check(monitor)
+    pool.simulate_check(failing_monitor, "b", healthy=False)
+    assert pool.simulate_check(monitor)
     for _ in range(10):
         pool.now += 1
         assert not pool.connections.end(
@@ -634,7 +644,7 @@ def test_backoff_grows_when_second_check_is_cancelled(pool: IdlePoolHarness) -> 
     """It started while the first one waited, whose response decides for both."""
     monitor, attempt_times = http_monitor(80), []
     while pool.now < 50_000:
-        if pool.check(monitor):
+        if pool.simulate_check(monitor):
             attempt_times.append(pool.now)
             first_attempt, second_attempt = (
                 pool.connections.begin("a", monitor, 80) for _ in range(2)
@@ -648,7 +658,7 @@ def test_backoff_grows_when_second_check_is_cancelled(pool: IdlePoolHarness) -> 
 
 def test_local_stall_does_not_close_idle_connection(pool: IdlePoolHarness) -> None:
     monitor = http_monitor(80)
-    assert pool.check(monitor)
+    assert pool.simulate_check(monitor)
     pool.connections.close_blocking_connections()
     attempt = pool.connections.begin("a", monitor, 80)
     pool.now += 3 * SLOW_CHECK_S
@@ -661,7 +671,7 @@ def test_local_stall_does_not_close_idle_connection(pool: IdlePoolHarness) -> No
 
 def test_local_stall_does_not_prove_that_server_has_spare_slots(pool: IdlePoolHarness) -> None:
     monitor = http_monitor(80)
-    assert pool.check(monitor)
+    assert pool.simulate_check(monitor)
     pool.connections.close_blocking_connections()
     attempt = pool.connections.begin("a", monitor, 80)
     pool.now += 3 * TRIAL_S
@@ -670,12 +680,12 @@ def test_local_stall_does_not_prove_that_server_has_spare_slots(pool: IdlePoolHa
     attempt = pool.connections.begin("a", monitor, 80)
     pool.run(TRIAL_S * 2)
     pool.connections.end(attempt, True)
-    assert pool.check(monitor) is None
+    assert pool.simulate_check(monitor) is None
 
 
 def test_stalls_do_not_keep_a_check_waiting_until_it_fails(pool: IdlePoolHarness) -> None:
     monitor = http_monitor(80)
-    peer_socket = pool.check(monitor)
+    peer_socket = pool.simulate_check(monitor)
     assert peer_socket is not None
     pool.connections.begin("a", monitor, 80)
     for _ in range(2):

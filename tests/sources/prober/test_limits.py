@@ -10,13 +10,13 @@ from dnslb.sources.prober.prober import default_concurrency
 
 
 @pytest.mark.parametrize(
-    ("soft_limit", "expected"), [(1024, 512), (20_000, 10_000), (10**6, 10_000), (1, 1)]
+    ("soft_limit", "expected_concurrency"), [(1024, 512), (20_000, 10_000), (10**6, 10_000), (1, 1)]
 )
 def test_default_concurrency_uses_at_most_half_of_file_descriptors(
-    soft_limit: int, expected: int, monkeypatch: pytest.MonkeyPatch
+    soft_limit: int, expected_concurrency: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(resource, "getrlimit", lambda _: (soft_limit, 10**9))
-    assert default_concurrency() == expected
+    assert default_concurrency() == expected_concurrency
 
 
 def test_concurrency_is_capped_if_file_descriptors_are_unlimited(

@@ -18,33 +18,33 @@ FAILURE = CheckResult(False, decode_reason("connection reset"))
 LOCAL_ERROR = not_checked("no file descriptor left")
 
 
-def probe(**options: float) -> Probe:
+def make_probe(**options: float) -> Probe:
     return Probe(Monitor("tcp", "192.0.2.1", 80, **options), 0.5, 100.0)  # type: ignore[arg-type]
 
 
 def make_schedule(**options: float) -> tuple[Schedule, Probe]:
     """Return a schedule with one monitor, and that monitor's probe."""
-    monitor, schedule = probe(**options).monitor, Schedule(10)
+    monitor, schedule = make_probe(**options).monitor, Schedule(10)
     schedule.set_monitors(MonitorList((monitor,), ()), 100.0)
     return schedule, schedule.probes[monitor]
 
 
-def run_check(schedule: Schedule, result: CheckResult, now: float, took_s: float = 0.0) -> None:
+def run_check(schedule: Schedule, result: CheckResult, now: float, duration_s: float = 0.0) -> None:
     schedule.recheck(schedule.monitors.monitors[0], now)
     _, (check,) = schedule.process_due(now)
-    schedule.record_result(check, result, now + took_s)
+    schedule.record_result(check, result, now + duration_s)
 
 
 def test_first_check_is_scheduled_at_its_phase_in_the_interval() -> None:
     """The time is rounded to the grid on which checks start together."""
-    assert 105.0 - GRID_STEP_S <= probe(interval_s=10).due_at <= 105.0
+    assert 105.0 - GRID_STEP_S <= make_probe(interval_s=10).due_at <= 105.0
 
 
 @pytest.mark.parametrize("interval_s", [0.1, 1.0, 10.0])
 def test_the_check_after_a_failure_follows_at_once(interval_s: float) -> None:
     schedule, probe = make_schedule(interval_s=interval_s)
     due_at = probe.due_at
-    run_check(schedule, FAILURE, due_at, took_s=0.01)
+    run_check(schedule, FAILURE, due_at, duration_s=0.01)
     assert probe.due_at == pytest.approx(due_at + 0.01 + FOLLOW_UP_DELAY_S)
     run_check(schedule, FAILURE, probe.due_at)
     assert probe.vote.value == DOWN
@@ -91,7 +91,7 @@ def test_passing_checks_after_down_keep_regular_interval() -> None:
 def test_follow_up_is_never_later_than_next_regular_check() -> None:
     schedule, probe = make_schedule(timeout_s=0.95)
     due_at = probe.due_at
-    run_check(schedule, FAILURE, due_at, took_s=0.95)
+    run_check(schedule, FAILURE, due_at, duration_s=0.95)
     assert probe.due_at == pytest.approx(due_at + 1.0)
 
 
@@ -107,7 +107,7 @@ def test_inconclusive_check_gets_no_follow_up() -> None:
 
 
 def test_check_due_during_running_check_starts_when_that_ends() -> None:
-    slow_probe = probe(timeout_s=3.0)
+    slow_probe = make_probe(timeout_s=3.0)
     due_at = slow_probe.due_at
     slow_probe.start(due_at, 0.0)
     assert slow_probe.defer_slot(due_at + 1.0) == 0
@@ -119,7 +119,7 @@ def test_check_due_during_running_check_starts_when_that_ends() -> None:
 
 
 def test_probe_is_in_flight_with_deadline_until_result() -> None:
-    slow_probe = probe(timeout_s=2.0)
+    slow_probe = make_probe(timeout_s=2.0)
     states = [(slow_probe.state, slow_probe.check.deadline_at)]
     slow_probe.start(100.5, 0.0)
     states.append((slow_probe.state, slow_probe.check.deadline_at))
@@ -132,8 +132,8 @@ def test_messages_explain_why_the_vote_is_not_up_or_may_soon_not_be() -> None:
     schedule, probe = make_schedule()
     assert probe.vote.reason == NOT_CHECKED_YET
     votes = []
-    timed_out = CheckResult(False, decode_reason("timed out after 1 s"))
-    for result in (FAILURE, PASS_RESULT, FAILURE, timed_out, PASS_RESULT, PASS_RESULT):
+    timeout_result = CheckResult(False, decode_reason("timed out after 1 s"))
+    for result in (FAILURE, PASS_RESULT, FAILURE, timeout_result, PASS_RESULT, PASS_RESULT):
         run_check(schedule, result, probe.due_at)
         votes.append((probe.vote.value, str(probe.vote.reason or "")))
     assert votes == [

@@ -29,7 +29,7 @@ from dnslb.sources.prober.checks.diagnosis.proxy_protocol_detection import expec
 from dnslb.sources.prober.checks.registry import CheckContext
 from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.prober import Prober
-from tests.doubles.nginx import free_ports, nginx
+from tests.doubles.nginx import free_ports, running_nginx
 from tests.patience import WAIT_TIMEOUT_S
 
 PORT_NAMES = ("web", "app", "client", "leaf", "chain", "proxied", "proxied_tls")
@@ -62,53 +62,57 @@ server {{ listen 127.0.0.1:{proxied_tls} ssl proxy_protocol; }}
 """
 
 
-class Site(NamedTuple):
+class NginxSite(NamedTuple):
     directory: Path
-    ports: dict[str, int]
+    ports_by_name: dict[str, int]
 
     def monitor(self, port: str, path: str = "/index.html", protocol: Protocol = "http") -> Monitor:
         ca = SourcedValue("", (self.directory / "ca.pem").read_text())
         options = HttpOptions(ca=ca) if protocol == "https" else None
         timing = {"interval_s": 0.1, "timeout_s": 10.0}
-        return Monitor(protocol, "127.0.0.1", self.ports[port], path, http=options, **timing)
+        return Monitor(
+            protocol, "127.0.0.1", self.ports_by_name[port], path, http=options, **timing
+        )
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NginxSite]:
     directory = tmp_path_factory.mktemp("nginx")
     ports = dict(zip(PORT_NAMES, free_ports(len(PORT_NAMES)), strict=True))
-    root = trustme.CA()
-    leaf = root.create_child_ca().issue_cert("127.0.0.1")
-    root.cert_pem.write_to_path(directory / "ca.pem")
-    leaf.private_key_pem.write_to_path(directory / "key.pem")
-    leaf.cert_chain_pems[0].write_to_path(directory / "leaf.pem")
-    (directory / "chain.pem").write_bytes(b"".join(pem.bytes() for pem in leaf.cert_chain_pems))
+    root_ca = trustme.CA()
+    leaf_cert = root_ca.create_child_ca().issue_cert("127.0.0.1")
+    root_ca.cert_pem.write_to_path(directory / "ca.pem")
+    leaf_cert.private_key_pem.write_to_path(directory / "key.pem")
+    leaf_cert.cert_chain_pems[0].write_to_path(directory / "leaf.pem")
+    (directory / "chain.pem").write_bytes(
+        b"".join(pem.bytes() for pem in leaf_cert.cert_chain_pems)
+    )
     (directory / "index.html").write_text("static")
     (directory / "down").mkdir()
-    with nginx(directory, CONFIG.format(**ports)):
-        yield Site(directory, ports)
+    with running_nginx(directory, CONFIG.format(**ports)):
+        yield NginxSite(directory, ports)
 
 
-def balancer(monitor: Monitor) -> list[LoadBalancer]:
+def balancers_for(monitor: Monitor) -> list[LoadBalancer]:
     return [LoadBalancer("www.example.org", (Endpoint(monitor, "192.0.2.1"),))]
 
 
-class Reports:
+class ReportQueue:
     """The reports of a running prober."""
 
     def __init__(self) -> None:
-        self.send, self._receive = trio.open_memory_channel[Report](0)
+        self.send, self._receive_channel = trio.open_memory_channel[Report](0)
 
     async def wait_for(self, is_wanted: Callable[[Report], object]) -> Report:
         with trio.fail_after(WAIT_TIMEOUT_S):
-            while not is_wanted(report := await self._receive.receive()):
+            while not is_wanted(report := await self._receive_channel.receive()):
                 pass
         return report
 
 
 @asynccontextmanager
-async def run_prober(monitor: Monitor) -> AsyncIterator[tuple[Prober, Reports]]:
-    prober, reports = Prober("a", keep_alive_s=0.1), Reports()
+async def run_prober(monitor: Monitor) -> AsyncIterator[tuple[Prober, ReportQueue]]:
+    prober, reports = Prober("a", keep_alive_s=0.1), ReportQueue()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(prober.run, reports.send.send, Watchable(MonitorList((monitor,), (0,))))
         yield prober, reports
@@ -119,14 +123,14 @@ async def run_prober(monitor: Monitor) -> AsyncIterator[tuple[Prober, Reports]]:
     ("path", "notes"), [("/app", []), ("/index.html", ["file"]), ("/missing", ["proxy"])]
 )
 async def test_check_notes_what_responds_in_place_of_the_application(
-    site: Site, path: str, notes: list[str]
+    site: NginxSite, path: str, notes: list[str]
 ) -> None:
     monitor = replace(site.monitor("web", path), expect=(200, 404))
-    summary = await check_endpoints_once(balancer(monitor))
+    summary = await check_endpoints_once(balancers_for(monitor))
     assert (summary.failures, [note for _, note, _ in summary.origin_findings]) == ((), notes)
 
 
-async def test_check_looks_at_a_404_that_auto_detection_accepts(site: Site) -> None:
+async def test_check_looks_at_a_404_that_auto_detection_accepts(site: NginxSite) -> None:
     monitor = replace(site.monitor("web", "/missing"), expect=OK_RANGES)
     context = CheckContext(http.TrustStore())
     response = await accepted_response(monitor, await http.check(monitor), context)
@@ -134,18 +138,18 @@ async def test_check_looks_at_a_404_that_auto_detection_accepts(site: Site) -> N
     assert (response.status, response.origin_sign) == (404, "proxy")
 
 
-async def test_cached_page_is_reported_as_stale_once_the_application_fails(site: Site) -> None:
+async def test_cached_page_is_reported_as_stale_once_the_application_fails(site: NginxSite) -> None:
     monitor = site.monitor("web", "/cached")
     async with run_prober(monitor) as (_, reports):
         await reports.wait_for(lambda report: report.origins == {0: "cache"})
         (site.directory / "down/cached").touch()
         report = await reports.wait_for(lambda report: report.origins == {0: "stale"})
     assert not report.reasons
-    ((_, _, sentence),) = (await check_endpoints_once(balancer(monitor))).origin_findings
-    assert "is a stale copy from a cache" in sentence
+    ((_, _, message),) = (await check_endpoints_once(balancers_for(monitor))).origin_findings
+    assert "is a stale copy from a cache" in message
 
 
-async def test_page_that_turns_into_a_file_is_reported(site: Site) -> None:
+async def test_page_that_turns_into_a_file_is_reported(site: NginxSite) -> None:
     async with run_prober(site.monitor("web", "/maintained")) as (prober, reports):
         assert not (await reports.wait_for(lambda _: prober.counts.passed >= 2)).origins
         (site.directory / "maintenance.html").write_text("back soon")
@@ -163,10 +167,10 @@ async def test_page_that_turns_into_a_file_is_reported(site: Site) -> None:
     ],
 )
 async def test_failure_names_its_cause_and_the_fix(
-    site: Site, port: str, protocol: Protocol, cause: str, advice: str
+    site: NginxSite, port: str, protocol: Protocol, cause: str, advice: str
 ) -> None:
     monitor = site.monitor(port, "/", protocol)
-    (failure,) = (await check_endpoints_once(balancer(monitor))).failures
+    (failure,) = (await check_endpoints_once(balancers_for(monitor))).failures
     assert cause in failure.sentence
     assert advice in failure.sentence
     async with run_prober(monitor) as (_, reports):
@@ -182,7 +186,7 @@ async def test_failure_names_its_cause_and_the_fix(
 
 
 async def test_full_chain_passes_and_a_foreign_ca_is_not_reported_as_a_missing_intermediate(
-    site: Site,
+    site: NginxSite,
 ) -> None:
     monitor = site.monitor("chain", protocol="https")
     assert (await http.check(monitor)).healthy
@@ -193,12 +197,14 @@ async def test_full_chain_passes_and_a_foreign_ca_is_not_reported_as_a_missing_i
 
 @pytest.mark.parametrize(("port", "protocol"), [("web", "http"), ("chain", "https")])
 async def test_other_hang_ups_are_not_blamed_on_the_proxy_protocol(
-    site: Site, port: str, protocol: Protocol
+    site: NginxSite, port: str, protocol: Protocol
 ) -> None:
     assert not await expects_proxy_protocol(site.monitor(port, "/hang-up", protocol))
 
 
-async def test_idle_connection_trial_does_not_fail_a_server_with_a_rate_limit(site: Site) -> None:
+async def test_idle_connection_trial_does_not_fail_a_server_with_a_rate_limit(
+    site: NginxSite,
+) -> None:
     monitor = replace(site.monitor("web", "/limited"), interval_s=3600)
     async with run_prober(monitor) as (prober, reports):
         await reports.wait_for(lambda _: prober.counts.started >= 3)

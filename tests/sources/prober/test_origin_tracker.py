@@ -79,11 +79,11 @@ def test_note_is_dropped_if_another_check_of_the_address_shows_no_sign() -> None
 
 
 def test_agent_sends_its_notes_and_unknown_ones_are_ignored() -> None:
-    wire = WireMonitors(MONITORS)
-    fetched_list = parse_monitors(wire.rich_body, is_rich=True)
+    wire_monitors = WireMonitors(MONITORS)
+    fetched_list = parse_monitors(wire_monitors.rich_body, is_rich=True)
     body = write_statuses(fetched_list, bytes([UP]), {}, origins={0: "stale"})
-    assert wire.match(body, is_rich=True).origins == {0: "stale"}
-    newer_report = wire.match(body.replace(b"stale", b"other"), is_rich=True)
+    assert wire_monitors.match(body, is_rich=True).origins == {0: "stale"}
+    newer_report = wire_monitors.match(body.replace(b"stale", b"other"), is_rich=True)
     assert (newer_report.votes, newer_report.origins) == (bytes([UP]), {})
 
 

@@ -25,13 +25,19 @@ from dnslb.sources.prober.prober import Prober
 from tests.sources.prober import endpoints
 
 OK_RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
-COUNT = 60
+MONITOR_COUNT = 60
 HANDSHAKE_S = 0.05
 
 
-@pytest.mark.parametrize(("servers", "hold"), [(COUNT, True), (COUNT, False), (1, True)])
+@pytest.mark.parametrize(
+    ("server_count", "keep_connections"), [(MONITOR_COUNT, True), (MONITOR_COUNT, False), (1, True)]
+)
 async def test_cpu_overload_from_https_checks_causes_no_down_votes(
-    servers: int, hold: bool, tmp_path: Path, mock_clock: MockClock, monkeypatch: pytest.MonkeyPatch
+    server_count: int,
+    keep_connections: bool,
+    tmp_path: Path,
+    mock_clock: MockClock,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Rule 3.2: the checks need 3 s of CPU per second, so they run in turn instead of
     timing out.
@@ -49,27 +55,34 @@ async def test_cpu_overload_from_https_checks_causes_no_down_votes(
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")
     context = endpoints.tls_context(authority.issue_cert("www.example.org"))
     prober = Prober("fra-1", trust=TrustStore(TlsFiles(ca=tmp_path / "ca.pem")))
-    all_healthy = trio.Event()
+    all_healthy_event = trio.Event()
 
     async def deliver(report: Report) -> None:
         await trio.lowlevel.checkpoint()
         assert DOWN not in report.votes
-        if report.votes == bytes([UP]) * COUNT:
-            all_healthy.set()
+        if report.votes == bytes([UP]) * MONITOR_COUNT:
+            all_healthy_event.set()
 
     async with contextlib.AsyncExitStack() as stack:
         listeners = [
             endpoints.run_endpoint(endpoints.responder(OK_RESPONSE), context)
-            for _ in range(servers)
+            for _ in range(server_count)
         ]
         ports = [await stack.enter_async_context(listener) for listener in listeners]
         monitors = [
-            Monitor("https", "127.0.0.1", port, f"/{n}", host_header="www.example.org", hold=hold)
-            for n, port in zip(range(COUNT), itertools.cycle(ports), strict=False)
+            Monitor(
+                "https",
+                "127.0.0.1",
+                port,
+                f"/{n}",
+                host_header="www.example.org",
+                hold=keep_connections,
+            )
+            for n, port in zip(range(MONITOR_COUNT), itertools.cycle(ports), strict=False)
         ]
         async with trio.open_nursery() as nursery:
             nursery.start_soon(prober.run, deliver, Watchable(MonitorList(tuple(monitors))))
-            with trio.fail_after(4 * COUNT * HANDSHAKE_S):
-                await all_healthy.wait()
+            with trio.fail_after(4 * MONITOR_COUNT * HANDSHAKE_S):
+                await all_healthy_event.wait()
             nursery.cancel_scope.cancel()
     assert prober.counts.failed == 0

@@ -26,8 +26,8 @@ from tests.reasons import reason_texts
 from tests.sources.prober import endpoints
 from tests.sources.prober.prober_harness import (
     NO_RESPONSE,
-    REFUSED,
-    FakeChecks,
+    REFUSED_RESULT,
+    FakeCheckRunner,
     ProberHarness,
     tcp_monitor,
 )
@@ -38,7 +38,7 @@ async def test_reports_are_incomplete_until_every_monitor_is_checked(
 ) -> None:
     harness = ProberHarness(tcp_monitor(1), tcp_monitor(2), tcp_monitor(3))
     harness.duration_s = 0.01
-    harness.results[tcp_monitor(3)] = REFUSED
+    harness.results_by_monitor[tcp_monitor(3)] = REFUSED_RESULT
     async with harness.run_prober():
         await trio.sleep(5)
     first_report, *_, last_report = harness.reports
@@ -58,9 +58,9 @@ async def test_reports_are_stamped_by_the_clock(autojump_clock: MockClock) -> No
     harness = ProberHarness(tcp_monitor(1))
     async with harness.run_prober():
         await trio.sleep(12)
-    started = FakeClock(wall_at=0).now().wall
+    elapsed_s = FakeClock(wall_at=0).now().wall
     for report in harness.reports:
-        assert 0 <= report.arrived_mono <= started
+        assert 0 <= report.arrived_mono <= elapsed_s
         assert report.arrived_wall - report.arrived_mono == pytest.approx(1_767_225_600.0)
 
 
@@ -74,8 +74,8 @@ async def test_unchanged_votes_are_reported_every_keep_alive_interval(
         await trio.sleep(60)
     report_times = [report.arrived_mono for report in harness.reports]
     assert len(report_times) in (5, 6)
-    for before, after in itertools.pairwise(report_times):
-        assert after - before == pytest.approx(KEEP_ALIVE_S, abs=0.1)
+    for prev_time, next_time in itertools.pairwise(report_times):
+        assert next_time - prev_time == pytest.approx(KEEP_ALIVE_S, abs=0.1)
     assert {report.votes for report in harness.reports} == {bytes([UP])}
 
 
@@ -91,7 +91,9 @@ async def test_reports_are_renewed_before_they_expire(
             harness.reports.clear()
             await trio.sleep(20)
             report_times = [report.arrived_mono for report in harness.reports]
-            gaps = [after - before for before, after in itertools.pairwise(report_times)]
+            gaps = [
+                next_time - prev_time for prev_time, next_time in itertools.pairwise(report_times)
+            ]
             assert max(gaps) < age_s_max / 2
 
 
@@ -101,18 +103,18 @@ async def test_changed_vote_or_first_failure_triggers_report(autojump_clock: Moc
     async with harness.run_prober(keep_alive_s=1000, age_s_max=3000):
         await trio.sleep(5.5)
         harness.reports.clear()
-        harness.results[monitor] = REFUSED
+        harness.results_by_monitor[monitor] = REFUSED_RESULT
         await trio.sleep(0.55)  # one failure, its first follow-up
-        harness.results[monitor] = PASS_RESULT
+        harness.results_by_monitor[monitor] = PASS_RESULT
         await trio.sleep(5)
         (early_report,) = harness.reports
         assert (early_report.votes, reason_texts(early_report.reasons)) == (
             bytes([UP]),
             {0: "connection refused"},
         )
-        harness.results[monitor] = REFUSED
+        harness.results_by_monitor[monitor] = REFUSED_RESULT
         await trio.sleep(2)
-        harness.results[monitor] = NO_RESPONSE
+        harness.results_by_monitor[monitor] = NO_RESPONSE
         await trio.sleep(5)
     assert [report.votes for report in harness.reports[1:]] == [bytes([UP]), bytes([DOWN])]
 
@@ -124,9 +126,11 @@ async def test_lost_packets_cost_few_reports(autojump_clock: MockClock) -> None:
         await trio.sleep(5)
         harness.reports.clear()
         for offset in range(0, len(monitors), 25):
-            harness.results = dict.fromkeys(monitors[offset : offset + 25], REFUSED)
+            harness.results_by_monitor = dict.fromkeys(
+                monitors[offset : offset + 25], REFUSED_RESULT
+            )
             await trio.sleep(1.0)
-            harness.results = {}
+            harness.results_by_monitor = {}
             await trio.sleep(0.02)
     early_reports = [report for report in harness.reports if DOWN not in report.votes]
     assert len(early_reports) <= EARLY_REPORT_BURST + 41 * EARLY_VOTES_RATE / len(monitors)
@@ -145,7 +149,7 @@ async def test_failure_seen_by_other_agent_triggers_immediate_recheck(
         assert RECHECK_BURST <= len(harness.check_starts) < RECHECK_BURST * 1.2
         await trio.sleep(0.99)
         assert len(harness.check_starts) < RECHECK_BURST + RECHECK_RATE * 1.2
-        harness.results = dict.fromkeys(monitors, REFUSED)
+        harness.results_by_monitor = dict.fromkeys(monitors, REFUSED_RESULT)
         await trio.sleep(70)
         harness.check_starts.clear()
         prober.recheck_if_up(monitors)
@@ -153,17 +157,17 @@ async def test_failure_seen_by_other_agent_triggers_immediate_recheck(
         assert len(harness.check_starts) < 10, "it knows by itself"
 
 
-@pytest.mark.parametrize(("vote", "result"), [(UP, REFUSED), (DOWN, PASS_RESULT)])
+@pytest.mark.parametrize(("vote", "result"), [(UP, REFUSED_RESULT), (DOWN, PASS_RESULT)])
 async def test_requested_recheck_returns_when_new_checks_have_decided(
     vote: int, result: CheckResult, autojump_clock: MockClock
 ) -> None:
     monitor = tcp_monitor(1, interval_s=60)
     harness = ProberHarness(monitor)
-    harness.results[monitor] = PASS_RESULT if vote == UP else REFUSED
+    harness.results_by_monitor[monitor] = PASS_RESULT if vote == UP else REFUSED_RESULT
     async with harness.run_prober() as prober:
         await trio.sleep(590)
         assert harness.last_report.votes == bytes([vote])
-        harness.results[monitor] = result
+        harness.results_by_monitor[monitor] = result
         began_at = trio.current_time()
         await prober.recheck_and_wait([monitor, tcp_monitor(5000)])
         assert trio.current_time() - began_at < 0.2
@@ -178,7 +182,7 @@ async def test_mass_failure_is_reported_at_limited_rate(autojump_clock: MockCloc
     async with harness.run_prober():
         await trio.sleep(5)
         harness.reports.clear()
-        harness.results = dict.fromkeys(monitors, REFUSED)
+        harness.results_by_monitor = dict.fromkeys(monitors, REFUSED_RESULT)
         await trio.sleep(1.1)
     assert harness.last_report.votes == bytes([DOWN]) * 1000
     assert 10 < len(harness.reports) <= REPORT_RATE * 1.1
@@ -211,7 +215,7 @@ async def test_a_hanging_endpoint_is_down_after_two_time_outs(autojump_clock: Mo
     harness.duration_s = 0.01
     async with harness.run_prober() as prober:
         await trio.sleep(10)
-        harness.results[tcp_monitor(2, timeout_s=2)] = NO_RESPONSE
+        harness.results_by_monitor[tcp_monitor(2, timeout_s=2)] = NO_RESPONSE
         failed_at = trio.current_time()
         while harness.last_report.votes != bytes([UP, DOWN]):
             await harness.report_event.wait()
@@ -226,12 +230,12 @@ async def test_local_error_yields_unknown_instead_of_down(autojump_clock: MockCl
     async with harness.run_prober():
         await trio.sleep(5)
         local_error = not_checked("this process has too many open files")
-        harness.results = dict.fromkeys((tcp_monitor(1), tcp_monitor(2)), local_error)
+        harness.results_by_monitor = dict.fromkeys((tcp_monitor(1), tcp_monitor(2)), local_error)
         await trio.sleep(20)
         assert harness.last_report.votes == bytes([UNKNOWN, UNKNOWN])
         assert harness.last_report.reasons == dict.fromkeys((0, 1), local_error.reason)
         assert DOWN not in b"".join(report.votes for report in harness.reports)
-        harness.results = {}
+        harness.results_by_monitor = {}
         await trio.sleep(1.1)
         assert harness.last_report.votes == bytes([UP, UP])
 
@@ -245,7 +249,7 @@ async def test_reported_stall_discards_checks_in_flight(autojump_clock: MockCloc
         assert harness.last_report.complete
         assert prober.in_flight_count == 1
         harness.reports.clear()
-        harness.results[monitor] = REFUSED
+        harness.results_by_monitor[monitor] = REFUSED_RESULT
         prober.discard_in_flight()
         await trio.sleep(0.01)
         assert monitor in [target for start, target in harness.check_starts if start >= 20.5]
@@ -254,8 +258,8 @@ async def test_reported_stall_discards_checks_in_flight(autojump_clock: MockCloc
         assert [report for report in harness.reports if report.complete] == []
         await trio.sleep(1.0)
         assert harness.last_report.complete
-        since_stall = [monitor for start, monitor in harness.check_starts if start >= 20.5]
-        assert set(since_stall) == set(harness.monitors.value.monitors)
+        rechecked_monitors = [monitor for start, monitor in harness.check_starts if start >= 20.5]
+        assert set(rechecked_monitors) == set(harness.monitors.value.monitors)
 
 
 async def test_unreported_stall_is_detected(mock_clock: MockClock) -> None:
@@ -265,10 +269,10 @@ async def test_unreported_stall_is_detected(mock_clock: MockClock) -> None:
     harness.duration_s = 0.01
     async with harness.run_prober() as prober:
         await trio.sleep(5.5)
-        harness.results[monitor] = NO_RESPONSE
+        harness.results_by_monitor[monitor] = NO_RESPONSE
         await trio.sleep(1.0)
         assert prober.in_flight_count == 1
-        harness.results[monitor] = PASS_RESULT
+        harness.results_by_monitor[monitor] = PASS_RESULT
         mock_clock.jump(60.0)
         await trio.sleep(0.5)
         assert prober.counts.discarded == 1
@@ -282,7 +286,7 @@ async def test_a_stall_within_a_long_time_out_is_noticed(mock_clock: MockClock) 
     mock_clock.autojump_threshold = 0
     monitor = tcp_monitor(1, interval_s=10, timeout_s=8, fall=1)
     harness = ProberHarness(monitor)
-    harness.results[monitor] = NO_RESPONSE
+    harness.results_by_monitor[monitor] = NO_RESPONSE
     async with harness.run_prober() as prober:
         await trio.sleep(2)
         assert (prober.in_flight_count, prober.counts.discarded) == (1, 0)
@@ -297,14 +301,14 @@ async def test_a_stall_while_checks_are_started_is_noticed(mock_clock: MockClock
     mock_clock.autojump_threshold = 0
     hung_monitor, other_monitor = tcp_monitor(1, fall=1), tcp_monitor(2)
     harness = ProberHarness(hung_monitor, other_monitor)
-    stalls: list[float] = []
+    stall_times: list[float] = []
 
-    class StallingChecks(FakeChecks):
+    class StallingChecks(FakeCheckRunner):
         def start(
             self, key: Check, monitor: Monitor, names: Collection[str] = ()
         ) -> RunningCheck | CheckResult:
-            if monitor is other_monitor and harness.results and not stalls:
-                stalls.append(trio.current_time())
+            if monitor is other_monitor and harness.results_by_monitor and not stall_times:
+                stall_times.append(trio.current_time())
                 mock_clock.jump(1.5)
             return super().start(key, monitor, names)
 
@@ -317,9 +321,9 @@ async def test_a_stall_while_checks_are_started_is_noticed(mock_clock: MockClock
     async with trio.open_nursery() as nursery:
         nursery.start_soon(prober.run, harness.deliver, harness.monitors)
         await trio.sleep(4.9)
-        harness.results[hung_monitor] = NO_RESPONSE
+        harness.results_by_monitor[hung_monitor] = NO_RESPONSE
         await trio.sleep(2.5)
-        assert stalls
+        assert stall_times
         assert (prober.in_flight_count, prober.counts.timed_out) == (1, 0)
         nursery.cancel_scope.cancel()
 
@@ -330,13 +334,13 @@ async def test_votes_become_unknown_without_recent_check(autojump_clock: MockClo
         "fra-1",
         clock=FakeClock(),
         concurrency=1,
-        open_backend=lambda nursery, _, wake: FakeChecks(harness, nursery, wake),
+        open_backend=lambda nursery, _, wake: FakeCheckRunner(harness, nursery, wake),
     )
     async with trio.open_nursery() as nursery:
         nursery.start_soon(prober.run, harness.deliver, harness.monitors)
         await trio.sleep(5)
         assert harness.last_report.votes == bytes([UP] * 3)
-        harness.results = dict.fromkeys(harness.monitors.value.monitors, NO_RESPONSE)
+        harness.results_by_monitor = dict.fromkeys(harness.monitors.value.monitors, NO_RESPONSE)
         await trio.sleep(120)
         # The second's turn came last: it has waited for both others to time out.
         assert harness.last_report.votes[1] == UNKNOWN
@@ -347,21 +351,23 @@ async def test_votes_become_unknown_without_recent_check(autojump_clock: MockClo
 async def test_certificates_are_read_when_https_is_in_the_list(
     autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    prepare_calls: list[int] = []
+    check_counts_at_reload: list[int] = []
 
-    async def prepare(_: TrustStore) -> None:
+    async def record_ca_reload(_: TrustStore) -> None:
         await trio.lowlevel.checkpoint()
-        prepare_calls.append(len(harness.check_starts))
+        check_counts_at_reload.append(len(harness.check_starts))
 
-    monkeypatch.setattr(TrustStore, "reload_cas", prepare)
+    monkeypatch.setattr(TrustStore, "reload_cas", record_ca_reload)
     harness = ProberHarness(tcp_monitor(1), Monitor("http", "192.0.2.1", 80))
     async with harness.run_prober():
         await trio.sleep(1)
-        assert prepare_calls == []
+        assert check_counts_at_reload == []
         harness.monitors.set(MonitorList((Monitor("https", "192.0.2.1", 443),)))
         await trio.sleep(0.1)
-        assert [m.protocol for _, m in harness.check_starts[: prepare_calls[0]]].count("https") == 0
-        assert len(prepare_calls) == 1
+        assert [m.protocol for _, m in harness.check_starts[: check_counts_at_reload[0]]].count(
+            "https"
+        ) == 0
+        assert len(check_counts_at_reload) == 1
 
 
 async def test_failure_and_recovery_are_detected_on_real_sockets() -> None:

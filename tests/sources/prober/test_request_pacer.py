@@ -16,7 +16,7 @@ from dnslb.model.votes.health import Report
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.prober import Prober
 from dnslb.sources.prober.request_pacer import PACING_DURATION_S, REQUEST_GAP_S, RequestPacer
-from tests.doubles.nginx import free_ports, nginx
+from tests.doubles.nginx import free_ports, running_nginx
 from tests.patience import WAIT_TIMEOUT_S
 
 MONITOR = Monitor("http", "192.0.2.1", 80)
@@ -55,10 +55,10 @@ def test_refused_connection_is_confirmed_without_a_wait() -> None:
     assert pacer.reserve_slot(MONITOR, 0.06) == 0
 
 
-@pytest.mark.parametrize(("requests", "is_paced"), [(1, False), (2, True)])
-def test_pacing_lasts_while_it_is_needed(requests: int, is_paced: bool) -> None:
+@pytest.mark.parametrize(("request_count", "is_paced"), [(1, False), (2, True)])
+def test_pacing_lasts_while_it_is_needed(request_count: int, is_paced: bool) -> None:
     pacer = active_pacer()
-    for _ in range(requests):
+    for _ in range(request_count):
         pacer.reserve_slot(MONITOR, PACING_DURATION_S - 1)
     assert pacer.is_paced(MONITOR, PACING_DURATION_S + 1) == is_paced
     pacer.forget_expired(PACING_DURATION_S + 1)
@@ -74,7 +74,7 @@ async def test_redirect_passes_nginx_limit_without_a_burst(tmp_path: Path) -> No
         if prober.counts.passed:
             scope.cancel()
 
-    with nginx(tmp_path, CONFIG.format(port=port)), trio.fail_after(WAIT_TIMEOUT_S):
+    with running_nginx(tmp_path, CONFIG.format(port=port)), trio.fail_after(WAIT_TIMEOUT_S):
         lb = LoadBalancer("www.example.org", (Endpoint(monitor, monitor.host),))
         assert (await check_endpoints_once([lb])).failures == ()
         with trio.CancelScope() as scope:

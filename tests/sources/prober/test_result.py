@@ -13,27 +13,29 @@ from dnslb.sources.prober.result import (
     not_checked,
     timed_out,
 )
-from tests.reasons import outcome
+from tests.reasons import health_and_message
 
 
 @pytest.mark.parametrize(
-    ("code", "message"),
+    ("error_code", "message"),
     [
         (errno.ECONNREFUSED, "connection refused"),
         (errno.ETIMEDOUT, "timed out"),
         (errno.ECONNRESET, "connection reset"),
     ],
 )
-def test_endpoint_error_means_down_whether_immediate_or_later(code: int, message: str) -> None:
+def test_endpoint_error_means_down_whether_immediate_or_later(
+    error_code: int, message: str
+) -> None:
     assert (
-        outcome(immediate_error_result(code))
-        == outcome(delayed_error_result(code))
+        health_and_message(immediate_error_result(error_code))
+        == health_and_message(delayed_error_result(error_code))
         == (False, message)
     )
 
 
 @pytest.mark.parametrize(
-    "code",
+    "error_code",
     [
         errno.EMFILE,
         errno.ENFILE,
@@ -43,14 +45,14 @@ def test_endpoint_error_means_down_whether_immediate_or_later(code: int, message
         errno.ENETDOWN,
     ],
 )
-def test_local_resource_shortage_yields_unknown(code: int) -> None:
-    for result in (immediate_error_result(code), delayed_error_result(code)):
+def test_local_resource_shortage_yields_unknown(error_code: int) -> None:
+    for result in (immediate_error_result(error_code), delayed_error_result(error_code)):
         assert result.healthy is None
         assert result.message.startswith("not checked: this ")
 
 
 @pytest.mark.parametrize(
-    ("code", "message"),
+    ("error_code", "message"),
     [
         (errno.EHOSTUNREACH, "no route to host"),
         (errno.ENETUNREACH, "network is unreachable"),
@@ -58,20 +60,21 @@ def test_local_resource_shortage_yields_unknown(code: int) -> None:
         (errno.EACCES, "rejected by a firewall on the network path"),
     ],
 )
-def test_no_route_is_down_if_remote_and_unknown_if_local(code: int, message: str) -> None:
-    assert outcome(delayed_error_result(code)) == (False, message)
-    assert immediate_error_result(code).healthy is None
+def test_no_route_is_down_if_remote_and_unknown_if_local(error_code: int, message: str) -> None:
+    assert health_and_message(delayed_error_result(error_code)) == (False, message)
+    assert immediate_error_result(error_code).healthy is None
 
 
 @pytest.mark.parametrize(
-    "code", [errno.EAFNOSUPPORT, errno.EPERM, errno.EINVAL, errno.EAGAIN, errno.EADDRINUSE, 9999]
+    "error_code",
+    [errno.EAFNOSUPPORT, errno.EPERM, errno.EINVAL, errno.EAGAIN, errno.EADDRINUSE, 9999],
 )
-def test_error_before_sending_yields_unknown(code: int) -> None:
-    assert immediate_error_result(code).healthy is None
+def test_error_before_sending_yields_unknown(error_code: int) -> None:
+    assert immediate_error_result(error_code).healthy is None
 
 
 def test_unrecognized_error_after_sending_means_down() -> None:
-    assert outcome(delayed_error_result(errno.EPROTO)) == (False, "protocol error")
+    assert health_and_message(delayed_error_result(errno.EPROTO)) == (False, "protocol error")
 
 
 def test_messages_are_stable_and_limited_in_length() -> None:

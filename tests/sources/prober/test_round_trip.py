@@ -9,7 +9,7 @@ from trio.testing import MockClock
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult, not_checked
 from dnslb.sources.prober.scheduling.schedule import Schedule
-from tests.sources.prober.prober_harness import REFUSED, ProberHarness, tcp_monitor
+from tests.sources.prober.prober_harness import REFUSED_RESULT, ProberHarness, tcp_monitor
 from tests.sources.prober.schedule_sim import ScheduleSim, always_up, monitor_list
 
 
@@ -17,7 +17,7 @@ def test_round_trip_is_that_of_last_response_and_none_after_timeout() -> None:
     slow_monitor, refused_monitor, hung_monitor = tcp_monitor(1), tcp_monitor(2), tcp_monitor(3)
     results: dict[Monitor, tuple[CheckResult, float] | None] = {
         slow_monitor: (PASS_RESULT, 0.3),
-        refused_monitor: (REFUSED, 0.02),
+        refused_monitor: (REFUSED_RESULT, 0.02),
         hung_monitor: None,
     }
     sim = ScheduleSim(monitor_list(*results), lambda monitor, at: results[monitor])

@@ -81,12 +81,12 @@ def start_histogram(sim: ScheduleSim, since_s: float) -> Counter[float]:
     return Counter(round(start, 2) for start in all_starts if since_s <= start < since_s + 1.0)
 
 
-@pytest.mark.parametrize("share", [None, 0.0, 1 / 2, 1 / 3, 2 / 3, 3 / 5])
-def test_few_endpoints_wake_the_event_loop_twice_a_second(share: float | None) -> None:
+@pytest.mark.parametrize("stagger_fraction", [None, 0.0, 1 / 2, 1 / 3, 2 / 3, 3 / 5])
+def test_few_endpoints_wake_the_event_loop_twice_a_second(stagger_fraction: float | None) -> None:
     monitors = [tcp_monitor(n) for n in range(1, 67)]
     sim = ScheduleSim(monitor_list(*monitors), always_up, start_at=0.03)
-    if share is not None:
-        sim.schedule.stagger(share, 0.0, sim.now)
+    if stagger_fraction is not None:
+        sim.schedule.stagger(stagger_fraction, 0.0, sim.now)
     wakeups = start_histogram(sim, 10.015)
     assert len(wakeups) == 2
     assert max(wakeups.values()) < 36
@@ -118,24 +118,26 @@ def test_few_checks_of_one_server_stay_spread() -> None:
 def test_agents_stagger_their_checks_of_each_endpoint(interval_s: float) -> None:
     """Their own clocks have nothing in common, and one of them began alone."""
     monitors = [tcp_monitor(n, interval_s=interval_s) for n in range(1, 21)]
-    starts: dict[Monitor, list[float]] = {monitor: [] for monitor in monitors}
+    phases_by_monitor: dict[Monitor, list[float]] = {monitor: [] for monitor in monitors}
     grid_slots: list[set[int]] = []
-    for index, ahead_s in enumerate((1_767_225_600.3, 1_767_225_000.71, 1_767_000_000.0)):
-        sim = ScheduleSim(monitor_list(*monitors), always_up, start_at=1_767_225_700.0 - ahead_s)
+    for index, clock_offset_s in enumerate((1_767_225_600.3, 1_767_225_000.71, 1_767_000_000.0)):
+        sim = ScheduleSim(
+            monitor_list(*monitors), always_up, start_at=1_767_225_700.0 - clock_offset_s
+        )
         sim.run_until(sim.now + 1.4 * interval_s)
-        sim.schedule.stagger(index / 3, ahead_s, sim.now)
+        sim.schedule.stagger(index / 3, clock_offset_s, sim.now)
         sim.run_until(sim.now + 3 * interval_s)
         for monitor, times in sim.start_times.items():
             assert max(b - a for a, b in itertools.pairwise(times)) <= interval_s + EARLY_MARGIN_S
-            starts[monitor].append((times[-1] + ahead_s) % interval_s)
-        last_starts = [times[-1] + ahead_s for times in sim.start_times.values()]
+            phases_by_monitor[monitor].append((times[-1] + clock_offset_s) % interval_s)
+        last_starts = [times[-1] + clock_offset_s for times in sim.start_times.values()]
         grid_slots.append(
             {round(start % GRID_STEP_S / GRID_STEP_S * 3) % 3 for start in last_starts}
         )
     assert grid_slots == [{0}, {1}, {2}]  # never two agents at once
-    for times in starts.values():
-        a, b, c = sorted(times)
-        gaps = b - a, c - b, interval_s + a - c
+    for times in phases_by_monitor.values():
+        first_s, second_s, third_s = sorted(times)
+        gaps = second_s - first_s, third_s - second_s, interval_s + first_s - third_s
         assert max(gaps) - min(gaps) < 2.5 * GRID_STEP_S
 
 
@@ -148,8 +150,8 @@ def test_a_hanging_endpoint_delays_no_other() -> None:
     sim.run_until(30.0)
     for monitor in monitors:
         gaps = [b - a for a, b in itertools.pairwise(sim.start_times[monitor])]
-        expected = 5.0 if monitor is hung_monitor else 1.0
-        assert all(gap == pytest.approx(expected, abs=2 * EARLY_MARGIN_S) for gap in gaps)
+        expected_gap_s = 5.0 if monitor is hung_monitor else 1.0
+        assert all(gap == pytest.approx(expected_gap_s, abs=2 * EARLY_MARGIN_S) for gap in gaps)
 
 
 def test_hanging_endpoint_with_the_default_times_is_checked_every_second() -> None:
@@ -185,10 +187,10 @@ def test_unresponsive_endpoint_is_down_in_time(timeout_s: float, phase: float) -
     assert sim.reports[-1][0] - failed_at <= 1.1 * 1.0 + 0.2 + 2 * timeout_s
 
 
-@pytest.mark.parametrize("reset_first", [False, True])
+@pytest.mark.parametrize("resets_first_check", [False, True])
 @pytest.mark.parametrize("phase", PHASES)
 def test_server_that_pauses_for_application_reload_stays_up(
-    phase: float, reset_first: bool
+    phase: float, resets_first_check: bool
 ) -> None:
     """Its clients wait for 2.5 s, and none fails. The first of them may lose its connection."""
     began_at, ends_at = 60.0 + phase, 62.5 + phase
@@ -196,16 +198,16 @@ def test_server_that_pauses_for_application_reload_stays_up(
     def respond(monitor: Monitor, now: float) -> tuple[CheckResult, float]:
         if now < began_at or now >= ends_at:
             return PASS_RESULT, 0.001
-        if reset_first and len(sim.start_times[monitor]) == count + 1:
+        if resets_first_check and len(sim.start_times[monitor]) == checks_before + 1:
             return REFUSED, 0.001
         return PASS_RESULT, ends_at - now
 
-    sim = ScheduleSim(monitor_list(tcp_monitor(1)), respond, connects=True)
+    sim = ScheduleSim(monitor_list(tcp_monitor(1)), respond, is_connected=True)
     sim.run_until(began_at)
-    count = len(sim.start_times[tcp_monitor(1)])
+    checks_before = len(sim.start_times[tcp_monitor(1)])
     sim.run_until(100.0)
     assert {votes for _, votes, _ in sim.reports[1:]} == {bytes([UP])}
-    assert sim.schedule.counts.failed == reset_first
+    assert sim.schedule.counts.failed == resets_first_check
 
 
 @pytest.mark.parametrize("timeout_s", [0.2, 1.0, 3.0])
@@ -218,19 +220,19 @@ def test_a_server_that_takes_connections_and_hangs_is_down_in_time(
     sim = ScheduleSim(
         monitor_list(monitor),
         lambda m, at: (PASS_RESULT, 0.001) if at < failed_at else None,
-        connects=True,
+        is_connected=True,
     )
     sim.run_until(100.0)
     assert sim.reports[-1][1] == bytes([DOWN])
-    waits_s = max(timeout_s, min(RELOAD_TIMEOUTS * timeout_s, RELOAD_S_MAX))
-    assert sim.reports[-1][0] - failed_at <= 1.1 * 1.0 + 0.2 + waits_s
+    grace_s = max(timeout_s, min(RELOAD_TIMEOUTS * timeout_s, RELOAD_S_MAX))
+    assert sim.reports[-1][0] - failed_at <= 1.1 * 1.0 + 0.2 + grace_s
 
 
 def test_server_that_always_responds_too_late_is_down() -> None:
     sim = ScheduleSim(
         monitor_list(tcp_monitor(1)),
         lambda m, at: (PASS_RESULT, 0.001 if at < 60.0 else 1.2),
-        connects=True,
+        is_connected=True,
     )
     sim.run_until(64.0)
     assert sim.schedule.report.votes == bytes([DOWN])
@@ -244,16 +246,16 @@ def test_retried_check_is_repeated_soon_and_not_counted_as_failure(
     def respond(monitor: Monitor, now: float) -> tuple[CheckResult, float]:
         if now < 60.0:
             return PASS_RESULT, 0.001
-        if len(sim.start_times[monitor]) == count + 1:
+        if len(sim.start_times[monitor]) == checks_before + 1:
             return RETRY_RESULT, 0.001
         return (REFUSED if is_down else PASS_RESULT), 0.001
 
     monitor = tcp_monitor(1, interval_s=30.0)
     sim = ScheduleSim(monitor_list(monitor), respond)
     sim.run_until(59.9)
-    count = len(sim.start_times[monitor])
+    checks_before = len(sim.start_times[monitor])
     sim.run_until(60.25)
-    first_at, second_at, *later_starts = sim.start_times[monitor][count:]
+    first_at, second_at, *later_starts = sim.start_times[monitor][checks_before:]
     assert second_at - first_at < 0.1
     assert len(later_starts) == is_down
     assert sim.schedule.report.votes == bytes([vote])
@@ -309,8 +311,10 @@ def test_first_round_of_many_monitors_is_rate_limited() -> None:
 
 def test_first_round_is_rate_limited_per_server() -> None:
     names = [f"n{n}.example.org" for n in range(500)]
-    pages = [Monitor("http", "192.0.2.1", 80, "/", 640.0, host_header=name) for name in names]
-    sim = ScheduleSim(monitor_list(*pages), always_up)
+    page_monitors = [
+        Monitor("http", "192.0.2.1", 80, "/", 640.0, host_header=name) for name in names
+    ]
+    sim = ScheduleSim(monitor_list(*page_monitors), always_up)
     for second in range(1, 51):
         sim.run_until(second)
         assert sim.schedule.counts.started <= second * 11
@@ -319,10 +323,12 @@ def test_first_round_is_rate_limited_per_server() -> None:
 
 def test_added_monitors_do_not_wait_for_those_that_were_already_checked() -> None:
     names = [f"n{n}.example.org" for n in range(105)]
-    pages = [Monitor("http", "192.0.2.1", 80, "/", 640.0, host_header=name) for name in names]
-    sim = ScheduleSim(monitor_list(*pages[:100]), always_up)
+    page_monitors = [
+        Monitor("http", "192.0.2.1", 80, "/", 640.0, host_header=name) for name in names
+    ]
+    sim = ScheduleSim(monitor_list(*page_monitors[:100]), always_up)
     sim.run_until(20.0)
-    sim.schedule.set_monitors(monitor_list(*pages), sim.now)
+    sim.schedule.set_monitors(monitor_list(*page_monitors), sim.now)
     assert not sim.is_complete()
     sim.run_until(21.1)
     assert sim.is_complete()
@@ -342,14 +348,16 @@ def test_concurrency_has_a_limit_and_waiting_is_counted() -> None:
 
 
 def test_hanging_https_and_tcp_checks_share_concurrency_limit_fairly() -> None:
-    kinds = (
+    monitor_groups = (
         [Monitor("https", f"192.0.2.{n}", 443) for n in range(1, 11)],
         [*map(tcp_monitor, range(1, 11))],
     )
-    sim = ScheduleSim(monitor_list(*kinds[0], *kinds[1]), no_response, concurrency=3)
+    sim = ScheduleSim(
+        monitor_list(*monitor_groups[0], *monitor_groups[1]), no_response, concurrency=3
+    )
     sim.run_until(60.0)
-    for kind in kinds:
-        start_counts = [len(sim.start_times[monitor]) for monitor in kind]
+    for group in monitor_groups:
+        start_counts = [len(sim.start_times[monitor]) for monitor in group]
         assert min(start_counts) >= 3
         assert max(start_counts) - min(start_counts) <= 3
 
@@ -393,14 +401,14 @@ def test_starts_come_in_bounded_batches() -> None:
     monitors = [tcp_monitor(n) for n in range(1, 501)]
     sim = ScheduleSim(monitor_list(*monitors), no_response)
     sim.now = 5.0
-    sizes = []
+    batch_sizes = []
     while sim.schedule.next_due_at() <= sim.now:
         _, due_checks = sim.schedule.process_due(sim.now)
         for check in due_checks:
             check.handle = FakeRunningCheck()
-        sizes.append(len(due_checks))
-    assert max(sizes) == STARTS_MAX
-    assert sum(sizes) == 500
+        batch_sizes.append(len(due_checks))
+    assert max(batch_sizes) == STARTS_MAX
+    assert sum(batch_sizes) == 500
     assert sim.schedule.counts.missed >= 500 * 4
 
 
@@ -412,10 +420,10 @@ def test_checks_skipped_for_slow_endpoint_are_not_counted_as_missed() -> None:
 
 
 def test_missed_checks_are_reported_only_if_sustained() -> None:
-    lateness = LatenessDetector()
+    detector = LatenessDetector()
     warnings = [
-        lateness.lateness_warning(ProberCounts(started=started, missed=missed))
-        for started, missed in [
+        detector.lateness_warning(ProberCounts(started=start_count, missed=miss_count))
+        for start_count, miss_count in [
             (0, 0),
             (300, 100),
             (600, 100),
@@ -424,7 +432,7 @@ def test_missed_checks_are_reported_only_if_sustained() -> None:
             (1500, 610),
         ]
     ]
-    assert [sentence is None for sentence in warnings] == [True, True, True, True, False, True]
+    assert [warning is None for warning in warnings] == [True, True, True, True, False, True]
     assert "57%" in str(warnings[4])
 
 
@@ -472,11 +480,11 @@ def test_preparing_monitors_in_advance_does_not_change_schedule() -> None:
     prepared_schedule.prepare_probes(monitors.monitors[:30], 0.0)
     for schedule in (plain_schedule, prepared_schedule):
         schedule.set_monitors(monitors, 0.0)
-    starts = []
+    started_monitors = []
     for schedule in (plain_schedule, prepared_schedule):
         _, due_checks = schedule.process_due(0.1)
-        starts.append([check.probe.monitor for check in due_checks])
-    assert starts[0] == starts[1] != []
+        started_monitors.append([check.probe.monitor for check in due_checks])
+    assert started_monitors[0] == started_monitors[1] != []
 
 
 def test_an_empty_list_is_complete_and_never_due() -> None:
@@ -645,32 +653,34 @@ def test_rechecks_are_limited_in_number() -> None:
     monitors = [tcp_monitor(n, interval_s=10.0) for n in range(1, 3001)]
     sim = ScheduleSim(monitor_list(*monitors), always_up)
     sim.run_until(20.0)
-    baseline = sim.schedule.counts.started
+    starts_before = sim.schedule.counts.started
     for monitor in monitors:
         sim.schedule.recheck(monitor, 20.0)
     sim.run_until(20.001)
-    assert sim.schedule.counts.started - baseline <= RECHECK_BURST + 5
+    assert sim.schedule.counts.started - starts_before <= RECHECK_BURST + 5
     sim.run_until(21.0)
     regular_rate = len(monitors) / 10
     assert (
-        sim.schedule.counts.started - baseline <= RECHECK_BURST + RECHECK_RATE + 1.1 * regular_rate
+        sim.schedule.counts.started - starts_before
+        <= RECHECK_BURST + RECHECK_RATE + 1.1 * regular_rate
     )
     assert sim.schedule.report.votes == bytes([UP]) * 3000
 
 
 def test_failed_recheck_triggers_rechecks_of_same_address() -> None:
     """Safety rule 4.11: the suspicion itself counts for nothing."""
-    names = [tcp_monitor(1, interval_s=100.0 + n) for n in range(5)]
-    other_host = tcp_monitor(2, interval_s=100.0)
+    monitors = [tcp_monitor(1, interval_s=100.0 + n) for n in range(5)]
+    other_monitor = tcp_monitor(2, interval_s=100.0)
     is_up = True
     sim = ScheduleSim(
-        monitor_list(*names, other_host), lambda m, at: (PASS_RESULT if is_up else REFUSED, 0.001)
+        monitor_list(*monitors, other_monitor),
+        lambda m, at: (PASS_RESULT if is_up else REFUSED, 0.001),
     )
     sim.run_until(5.0)
-    probe = sim.schedule.probes[names[0]]
+    probe = sim.schedule.probes[monitors[0]]
     sim.schedule.recheck_suspect(probe, 5.0)
     sim.run_until(6.0)
-    assert [len(sim.start_times[monitor]) for monitor in names] == [2, 1, 1, 1, 1]
+    assert [len(sim.start_times[monitor]) for monitor in monitors] == [2, 1, 1, 1, 1]
     is_up = False
     sim.schedule.recheck_suspect(probe, 6.0)
     sim.run_until(6.2)
@@ -679,23 +689,28 @@ def test_failed_recheck_triggers_rechecks_of_same_address() -> None:
 
 def test_refused_connection_triggers_rechecks_of_same_address() -> None:
     """A closed listener served all of them. Each still needs two failed checks."""
-    names = [
+    monitors = [
         Monitor("tcp", "192.0.2.1", 80, interval_s=10.0, host_header=f"n{n}") for n in range(9)
     ]
-    other_host = Monitor("tcp", "192.0.2.2", 80, interval_s=10.0)
+    other_monitor = Monitor("tcp", "192.0.2.2", 80, interval_s=10.0)
     closed_at = 22.0
     sim = ScheduleSim(
-        monitor_list(*names, other_host),
-        lambda m, at: (REFUSED if m is not other_host and at >= closed_at else PASS_RESULT, 0.001),
+        monitor_list(*monitors, other_monitor),
+        lambda m, at: (
+            REFUSED if m is not other_monitor and at >= closed_at else PASS_RESULT,
+            0.001,
+        ),
     )
     sim.run_until(closed_at)
-    starts_before = sim.start_times[other_host].copy()
+    starts_before = sim.start_times[other_monitor].copy()
     sim.run_until(closed_at + 2.0)
-    first_at = min(start for name in names for start in sim.start_times[name] if start >= closed_at)
+    first_at = min(
+        start for name in monitors for start in sim.start_times[name] if start >= closed_at
+    )
     down_at = min(time_s for time_s, votes, _ in sim.reports if votes == bytes([DOWN] * 9 + [UP]))
     assert FAILURE_GAP_S < down_at - first_at < 3 * FAILURE_GAP_S
-    assert sim.schedule.counts.rechecks == len(names) - 1
-    assert sim.start_times[other_host] == starts_before
+    assert sim.schedule.counts.rechecks == len(monitors) - 1
+    assert sim.start_times[other_monitor] == starts_before
 
 
 @pytest.mark.parametrize("hint", ["the end of a held connection", "another agent"])
@@ -719,8 +734,8 @@ def test_recheck_hint_does_not_count_as_failure(hint: str) -> None:
 def test_brief_interruption_causes_no_down_vote(outage_s: float) -> None:
     """Safety rule 4.11. Whenever it begins, however it falls among the regular checks."""
     monitor = tcp_monitor(1)
-    for tenth in range(20):
-        began_at = 10.0 + tenth / 20
+    for step in range(20):
+        began_at = 10.0 + step / 20
         sim = ScheduleSim(
             monitor_list(monitor),
             lambda m, at, began_at=began_at: (
@@ -770,28 +785,28 @@ def test_failure_suspected_by_other_agent_is_not_reported_early_again(responder:
 
 
 @pytest.mark.parametrize(
-    ("monitors", "reports_min", "reports_max"), [(100, 40, 40), (5000, 10, 20)]
+    ("monitor_count", "reports_min", "reports_max"), [(100, 40, 40), (5000, 10, 20)]
 )
 def test_early_reports_of_lost_packets_decrease_with_monitor_count(
-    monitors: int, reports_min: int, reports_max: int
+    monitor_count: int, reports_min: int, reports_max: int
 ) -> None:
     lossy_monitors = [tcp_monitor(n) for n in range(1, 41)]
-    other_monitors = [tcp_monitor(n, interval_s=100.0) for n in range(41, monitors + 1)]
-    lost_at = {monitor: 10.0 + i / 4 for i, monitor in enumerate(lossy_monitors)}
+    other_monitors = [tcp_monitor(n, interval_s=100.0) for n in range(41, monitor_count + 1)]
+    loss_times = {monitor: 10.0 + i / 4 for i, monitor in enumerate(lossy_monitors)}
 
     def respond(monitor: Monitor, now: float) -> tuple[CheckResult, float]:
-        if now < lost_at.get(monitor, math.inf):
+        if now < loss_times.get(monitor, math.inf):
             return PASS_RESULT, 0.001
-        del lost_at[monitor]
+        del loss_times[monitor]
         return REFUSED, 0.001
 
     sim = ScheduleSim(monitor_list(*lossy_monitors, *other_monitors), respond)
     sim.run_until(30.0)
-    assert not lost_at
+    assert not loss_times
     assert (
         reports_min <= len([time_s for time_s, *_ in sim.reports if time_s > 10.0]) <= reports_max
     )
-    assert sim.schedule.report.votes == bytes([UP]) * monitors
+    assert sim.schedule.report.votes == bytes([UP]) * monitor_count
 
 
 def test_one_lost_response_is_not_a_failure() -> None:
@@ -816,10 +831,10 @@ def test_a_second_check_that_is_refused_ends_the_first() -> None:
 @pytest.mark.timeout(10)
 def test_scheduler_step_just_before_timeout_terminates() -> None:
     """Near a power of two, adding `EARLY_MARGIN_S` makes the two instants equal."""
-    began_at, just_before = 6.999999897652189, 7.999999897652188
+    began_at, near_timeout_at = 6.999999897652189, 7.999999897652188
     schedule = Schedule(10)
     schedule.set_monitors(monitor_list(tcp_monitor(1)), began_at)
-    for now in (began_at, began_at + 0.5, just_before, just_before + EARLY_MARGIN_S):
+    for now in (began_at, began_at + 0.5, near_timeout_at, near_timeout_at + EARLY_MARGIN_S):
         schedule.process_due(now)
     assert schedule.counts.timed_out == 1
 
@@ -843,10 +858,10 @@ def test_every_check_that_began_is_ended_or_cancelled(seed: int) -> None:
         return None if rng.random() < 0.2 else (result, rng.choice((0.0, 0.001, 0.07, 0.5)))
 
     sim = ScheduleSim(monitor_list(*monitors), respond, concurrency=20)
-    start = sim._start
+    original_start = sim._start
 
     def record_start(check: Check) -> None:
-        start(check)
+        original_start(check)
         if check.handle is not None:
             handles.append(check.handle)  # type: ignore[arg-type]
 
@@ -871,25 +886,25 @@ def measure_recovery(outage_s: float, protocol: str = "tcp", **options: float) -
     """
     path = "/check" if protocol == "exec" else ""
     monitor = Monitor(protocol, "192.0.2.1", 80, path, **options)  # type: ignore[arg-type]
-    outage = range(100, 100 + round(outage_s))
+    outage_seconds = range(100, 100 + round(outage_s))
     failure = failed("connection refused") if protocol == "exec" else REFUSED
 
     def respond(_: Monitor, now: float) -> tuple[CheckResult, float]:
-        return (failure if int(now) in outage else PASS_RESULT, 0.001)
+        return (failure if int(now) in outage_seconds else PASS_RESULT, 0.001)
 
     sim = ScheduleSim(monitor_list(monitor), respond)
     sim.run_until(100.0 + outage_s + 100.0)
     up_at, votes, _ = sim.reports[-1]
     assert votes == bytes([UP])
-    refusals = [start for start in sim.start_times[monitor] if int(start) in outage]
-    return up_at - (100.0 + outage_s), len(refusals)
+    refusal_times = [start for start in sim.start_times[monitor] if int(start) in outage_seconds]
+    return up_at - (100.0 + outage_s), len(refusal_times)
 
 
 def test_recovery_from_refused_connections_is_detected_quickly() -> None:
     for interval_s in (1.0, 10.0):
-        delay_s, refusals = measure_recovery(30.0, interval_s=interval_s)
+        delay_s, refusal_count = measure_recovery(30.0, interval_s=interval_s)
         assert delay_s < 0.3
-        assert refusals < 30 * 6.1
+        assert refusal_count < 30 * 6.1
 
 
 def test_recovery_polling_slows_down_as_outage_lasts() -> None:
@@ -908,14 +923,14 @@ def test_recovery_polling_of_refusing_hosts_is_capped_at_100_per_second() -> Non
     sim = ScheduleSim(monitor_list(*monitors), lambda m, at: (REFUSED, 0.001))
     sim.run_until(100.0)
     starts = [start for times in sim.start_times.values() for start in times]
-    per_second = Counter(int(start) for start in starts if start >= 10.0)
-    assert max(per_second.values()) <= 100 + 1000 / 20 + 10
+    starts_per_second = Counter(int(start) for start in starts if start >= 10.0)
+    assert max(starts_per_second.values()) <= 100 + 1000 / 20 + 10
     assert all(len(times) >= 8 for times in sim.start_times.values())
 
 
 def test_recovery_of_unresponsive_host_is_detected_quickly() -> None:
     """Each check that started before the recovery fails."""
-    waits = []
+    delays_s = []
     for tenth in range(20):
         for interval_s in (1.0, 10.0):
             recovers_at = 130.0 + tenth / 10
@@ -929,18 +944,18 @@ def test_recovery_of_unresponsive_host_is_detected_quickly() -> None:
             up_at, votes, _ = sim.reports[-1]
             assert votes == bytes([UP])
             assert sim.schedule.concurrency.in_flight_count == 0
-            waits.append(up_at - recovers_at)
-    assert max(waits) < 0.6
-    assert sum(waits) / len(waits) < 0.35
+            delays_s.append(up_at - recovers_at)
+    assert max(delays_s) < 0.6
+    assert sum(delays_s) / len(delays_s) < 0.35
 
 
-@pytest.mark.parametrize("back_at", [130.0, 130.25, 130.5, 130.75])
-def test_recovery_of_many_unresponsive_hosts_is_detected_quickly(back_at: float) -> None:
+@pytest.mark.parametrize("recovers_at", [130.0, 130.25, 130.5, 130.75])
+def test_recovery_of_many_unresponsive_hosts_is_detected_quickly(recovers_at: float) -> None:
     monitors = monitor_list(*map(tcp_monitor, range(1, 21)))
     sim = ScheduleSim(
-        monitors, lambda m, at: None if 100.0 <= at < back_at else (PASS_RESULT, 0.001)
+        monitors, lambda m, at: None if 100.0 <= at < recovers_at else (PASS_RESULT, 0.001)
     )
-    sim.run_until(back_at + 0.6)
+    sim.run_until(recovers_at + 0.6)
     assert sim.schedule.report.votes == bytes([UP]) * 20
 
 
@@ -950,20 +965,20 @@ def test_recovery_polling_of_unresponsive_hosts_is_capped_at_100_per_second() ->
         monitor_list(*monitors), lambda m, at: (PASS_RESULT, 0.001) if at < 20 else None
     )
     sim.run_until(60.0)
-    starts = Counter(
+    starts_per_second = Counter(
         int(start) for times in sim.start_times.values() for start in times if start >= 35.0
     )
-    assert max(starts.values()) <= 1000 / 10 + 100 + 10
+    assert max(starts_per_second.values()) <= 1000 / 10 + 100 + 10
     assert sim.schedule.report.votes == bytes([DOWN]) * 1000
 
 
 def test_hanging_server_and_exec_check_get_no_overlapping_checks() -> None:
-    command = Monitor("exec", "192.0.2.1", 80, "/check")
-    for monitor, connects in ((tcp_monitor(1), True), (command, False)):
+    exec_monitor = Monitor("exec", "192.0.2.1", 80, "/check")
+    for monitor, connects in ((tcp_monitor(1), True), (exec_monitor, False)):
         sim = ScheduleSim(
             monitor_list(monitor),
             lambda m, at: (PASS_RESULT, 0.001) if at < 20 else None,
-            connects=connects,
+            is_connected=connects,
         )
         sim.run_until(60.0)
         assert len([start for start in sim.start_times[monitor] if start >= 30]) <= 31
@@ -981,7 +996,7 @@ def test_server_recovers_although_its_rate_limit_refuses_the_follow_up_check(sta
         return PASS_RESULT, 0.001
 
     monitor = Monitor("http", "192.0.2.1", 80, interval_s=10)
-    sim = ScheduleSim(MonitorList((monitor,), (0,)), respond, connects=True)
+    sim = ScheduleSim(MonitorList((monitor,), (0,)), respond, is_connected=True)
     sim.run_until(60)
     votes = [votes[0] for _, votes, _ in sim.reports if votes[0] != UNKNOWN]
     assert [vote for vote, _ in itertools.groupby(votes)] == [UP, DOWN, UP]
@@ -996,7 +1011,7 @@ def first_vote_at(sim: ScheduleSim, index: int, vote: int, since_s: float) -> fl
 @pytest.mark.parametrize(("connects", "down_at"), [(True, 10.0), (False, 1.0)])
 def test_greeting_time_applies_only_once_connected(connects: bool, down_at: float) -> None:
     monitor = Monitor("tcp", "192.0.2.1", 25, service="smtp", greeting_s=10, fall=1)
-    sim = ScheduleSim(monitor_list(monitor), no_response, connects=connects)
+    sim = ScheduleSim(monitor_list(monitor), no_response, is_connected=connects)
     sim.run_until(30)
     assert first_vote_at(sim, 0, DOWN, 0) == pytest.approx(down_at, abs=0.1)
     assert reason_texts(sim.schedule.report.reasons) == {0: f"timed out after {down_at:g} s"}
@@ -1005,14 +1020,14 @@ def test_greeting_time_applies_only_once_connected(connects: bool, down_at: floa
 def test_server_that_greets_after_the_timeout_stays_up() -> None:
     monitor = Monitor("tcp", "192.0.2.1", 25, service="smtp", greeting_s=10)
     sim = ScheduleSim(
-        monitor_list(monitor), lambda _, at: (PASS_RESULT, 6.0 * (at > 5)), connects=True
+        monitor_list(monitor), lambda _, at: (PASS_RESULT, 6.0 * (at > 5)), is_connected=True
     )
     sim.run_until(60)
     assert (sim.schedule.report.votes, sim.schedule.counts.failed) == (bytes([UP]), 0)
 
 
 def test_wrong_response_is_reported_instead_of_the_timeout() -> None:
-    sim = ScheduleSim(monitor_list(tcp_monitor(1)), no_response, connects=True)
+    sim = ScheduleSim(monitor_list(tcp_monitor(1)), no_response, is_connected=True)
     sim.run_until(0.5)
     sim.handles[0].failure_so_far = failed("wrong")
     sim.run_until(1.02)
@@ -1040,7 +1055,7 @@ def test_failed_page_is_noticed_to_recover_within_a_second(recovers_at: float) -
     def respond(_: Monitor, now: float) -> TimedResult:
         return BAD_GATEWAY if 15 < now < recovers_at else PASS_RESULT, 0.01
 
-    sim = ScheduleSim(monitor_list(PAGE_MONITOR), respond, connects=True)
+    sim = ScheduleSim(monitor_list(PAGE_MONITOR), respond, is_connected=True)
     sim.run_until(80)
     assert first_vote_at(sim, 0, DOWN, 0) < recovers_at
     assert first_vote_at(sim, 0, UP, recovers_at) < recovers_at + 1.2
@@ -1050,7 +1065,7 @@ def test_page_that_stays_down_returns_to_its_interval() -> None:
     sim = ScheduleSim(
         monitor_list(PAGE_MONITOR),
         lambda _, at: (BAD_GATEWAY if at > 15 else PASS_RESULT, 0.01),
-        connects=True,
+        is_connected=True,
     )
     sim.run_until(800)
     assert len([start for start in sim.start_times[PAGE_MONITOR] if 695 < start < 795]) == 10

@@ -57,25 +57,27 @@ STALL_PATTERNS = {
 
 @dataclass(eq=False)
 class FakeRunningCheck:
-    is_over: bool = False
+    is_cancelled: bool = False
     delayed_s: float = 0.0
     failure_so_far: None = None
     is_connected: bool = False
 
     def cancel(self) -> None:
-        self.is_over = True
+        self.is_cancelled = True
 
 
-class Endpoints:
+class MultiStepChecks:
     """Checks that, like http, have several steps, each of which needs the process to be running."""
 
     idle_count = backlog = 0
     is_busy = False
 
-    def __init__(self, nursery: trio.Nursery, wake: Callable[[], None], site: Site) -> None:
+    def __init__(
+        self, nursery: trio.Nursery, wake: Callable[[], None], instance: StallingInstance
+    ) -> None:
         self._nursery = nursery
         self._wake = wake
-        self._site = site
+        self._instance = instance
         self._results: list[tuple[Check, FakeRunningCheck, CheckResult]] = []
 
     def __enter__(self) -> Self:
@@ -83,7 +85,7 @@ class Endpoints:
 
     def __exit__(
         self,
-        kind: type[BaseException] | None,
+        exc_type: type[BaseException] | None,
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
@@ -93,7 +95,7 @@ class Endpoints:
         self, key: Check, monitor: Monitor, names: Collection[str]
     ) -> RunningCheck | CheckResult:
         handle = FakeRunningCheck()
-        is_down = self._site.has_failed and monitor.host in FAILING_IPS
+        is_down = self._instance.has_failed and monitor.host in FAILING_IPS
         if not (is_down and monitor.host == HUNG_IP):
             result = REFUSED if is_down else PASS_RESULT
             self._nursery.start_soon(self._finish_check, key, handle, result)
@@ -102,14 +104,14 @@ class Endpoints:
     async def _finish_check(
         self, key: Check, handle: FakeRunningCheck, result: CheckResult
     ) -> None:
-        steps, step_s = (4, 0.15) if key.probe.monitor.host == SLOW_IP else (1, 0.002)
-        for _ in range(steps):
+        step_count, step_s = (4, 0.15) if key.probe.monitor.host == SLOW_IP else (1, 0.002)
+        for _ in range(step_count):
             sent_at = trio.current_time()
-            losses = -1
-            while losses != self._site.losses:
-                losses = self._site.losses
+            loss_count = -1
+            while loss_count != self._instance.loss_count:
+                loss_count = self._instance.loss_count
                 await trio.sleep(step_s)
-                if losses != self._site.losses:
+                if loss_count != self._instance.loss_count:
                     await trio.sleep_until(sent_at + RETRANSMIT_S)
         self._results.append((key, handle, result))
         self._wake()
@@ -124,19 +126,21 @@ class Endpoints:
         pass
 
     def collect(self) -> list[tuple[Check, CheckResult]]:
-        results = [(key, result) for key, handle, result in self._results if not handle.is_over]
+        results = [
+            (key, result) for key, handle, result in self._results if not handle.is_cancelled
+        ]
         self._results.clear()
         return results
 
 
-class Site:
+class StallingInstance:
     """One instance with its own checks, on a machine that stalls.
 
     ``run_time_s`` is its running time since the endpoints failed, plus a little for each stall.
     """
 
-    def __init__(self, machine: StallPattern, seed: int, clock: MockClock) -> None:
-        self._stall_pattern = machine
+    def __init__(self, stall_pattern: StallPattern, seed: int, clock: MockClock) -> None:
+        self._stall_pattern = stall_pattern
         self._rng = random.Random(seed)
         self._mock_clock = clock
         self._clock = FakeClock()
@@ -144,13 +148,13 @@ class Site:
             settings(balancer(NAME, *HEALTHY_IPS, *FAILING_IPS), agents=("a1",))
         )
         self.has_failed = False
-        self.losses = 0
+        self.loss_count = 0
         self.run_time_s = 0.0
         self._prober = Prober(
             "a1",
             clock=self._clock,
             concurrency=100,
-            open_backend=lambda nursery, _, wake: Endpoints(nursery, wake, self),
+            open_backend=lambda nursery, _, wake: MultiStepChecks(nursery, wake, self),
         )
 
     async def run(self) -> None:
@@ -161,30 +165,30 @@ class Site:
             nursery.start_soon(self._prober.run, self._deliver, monitors)
             nursery.start_soon(self._fire_deadlines)
             while self.sim.dns(NAME) != (*HEALTHY_IPS, *FAILING_IPS):
-                await self._inject_stalls()
+                await self._run_then_stall()
             self.has_failed = True
             while self.sim.dns(NAME) != HEALTHY_IPS:
                 assert self.run_time_s < RUN_TIME_S_MAX, (
                     f"{self.sim.dns(NAME)} after {self.run_time_s} s"
                 )
-                await self._inject_stalls()
+                await self._run_then_stall()
             for _ in range(20):
-                await self._inject_stalls()
+                await self._run_then_stall()
                 assert self.sim.dns(NAME) == HEALTHY_IPS
             nursery.cancel_scope.cancel()
 
-    async def _inject_stalls(self) -> None:
+    async def _run_then_stall(self) -> None:
         """Alternate between running and stalling."""
-        runs_s = self._rng.uniform(*self._stall_pattern.run_range_s)
-        await trio.sleep(runs_s)
+        run_s = self._rng.uniform(*self._stall_pattern.run_range_s)
+        await trio.sleep(run_s)
         stalled_s = self._rng.uniform(*self._stall_pattern.stall_range_s)
         self._mock_clock.jump(stalled_s)
-        self.losses += self._stall_pattern.loses_packets
+        self.loss_count += self._stall_pattern.loses_packets
         if stalled_s > STALL_THRESHOLD_S:
             if stalled_s >= LONG_STALL_S:
                 self._prober.discard_in_flight()
             self._feed(LoopStalled(stalled_s, self._clock.now().mono))
-        self.run_time_s += (runs_s + min(stalled_s, 0.05)) * self.has_failed
+        self.run_time_s += (run_s + min(stalled_s, 0.05)) * self.has_failed
         assert set(HEALTHY_IPS) <= set(self.sim.dns(NAME)) or not self.has_failed
 
     async def _deliver(self, report: Report) -> None:
@@ -209,10 +213,10 @@ class Site:
 @pytest.mark.parametrize(
     "seed", [*range(2), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 10))]
 )
-@pytest.mark.parametrize("machine", STALL_PATTERNS)
+@pytest.mark.parametrize("pattern_name", STALL_PATTERNS)
 async def test_stalls_neither_cause_nor_indefinitely_delay_withdrawals(
-    machine: str, seed: int, mock_clock: MockClock
+    pattern_name: str, seed: int, mock_clock: MockClock
 ) -> None:
     """Rule 3.2 of `safety.md`."""
     mock_clock.autojump_threshold = 0
-    await Site(STALL_PATTERNS[machine], seed, mock_clock).run()
+    await StallingInstance(STALL_PATTERNS[pattern_name], seed, mock_clock).run()

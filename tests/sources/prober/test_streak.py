@@ -11,17 +11,17 @@ from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from dnslb.sources.prober.result import PASS_RESULT, failed, not_checked
 from dnslb.sources.prober.scheduling.vote import FAILING_STATES, Vote
 
-RESULTS = {"+": PASS_RESULT, "-": failed("bad response"), "?": not_checked("no memory")}
+RESULTS_BY_SYMBOL = {"+": PASS_RESULT, "-": failed("bad response"), "?": not_checked("no memory")}
 
 
 def votes_after_each(results: str, rise: int, fall: int) -> Iterator[Vote]:
     vote = Vote(Monitor("tcp", "192.0.2.1", 80, rise=rise, fall=fall), 0.0)
-    for now, result in enumerate(results):
-        vote.record_result(RESULTS[result], now, now)
+    for now, symbol in enumerate(results):
+        vote.record_result(RESULTS_BY_SYMBOL[symbol], now, now)
         yield vote
 
 
-def votes(results: str, *, rise: int = 2, fall: int = 2) -> str:
+def vote_symbols(results: str, *, rise: int = 2, fall: int = 2) -> str:
     """Return the vote after each result: u(p), d(own) or ``?``.
 
     A result is ``+`` (passed), ``-`` (failed) or ``?`` (inconclusive).
@@ -31,7 +31,7 @@ def votes(results: str, *, rise: int = 2, fall: int = 2) -> str:
 
 
 @pytest.mark.parametrize(
-    ("results", "expected"),
+    ("results", "expected_votes"),
     [
         ("+", "u"),  # the very first good check votes up at once
         ("-", "?"),  # the very first bad one does not vote down
@@ -56,18 +56,18 @@ def votes(results: str, *, rise: int = 2, fall: int = 2) -> str:
     ],
 )
 def test_rise_2_fall_2_needs_two_consecutive_results_to_change_vote(
-    results: str, expected: str
+    results: str, expected_votes: str
 ) -> None:
-    assert votes(results) == expected
+    assert vote_symbols(results) == expected_votes
 
 
 def test_rise_and_fall_of_one_change_vote_immediately() -> None:
-    assert votes("-+-+", rise=1, fall=1) == "dudu"
+    assert vote_symbols("-+-+", rise=1, fall=1) == "dudu"
 
 
 def test_rise_or_fall_of_four_needs_four_consecutive_results() -> None:
-    assert votes("+----", fall=4) == "uuuud"
-    assert votes("--++++", rise=4) == "?ddddu"
+    assert vote_symbols("+----", fall=4) == "uuuud"
+    assert vote_symbols("--++++", rise=4) == "?ddddu"
 
 
 def test_is_failing_while_the_next_check_may_tip_the_vote() -> None:

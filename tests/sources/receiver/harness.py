@@ -24,7 +24,7 @@ from tests.patience import WAIT_TIMEOUT_S
 
 HTTP_MONITOR = Monitor("http", "10.0.0.1", 80)
 TCP_MONITOR = Monitor("tcp", "10.0.0.1", 80)
-IPV6 = Monitor("tcp", "2001:db8::1", 443)
+IPV6_MONITOR = Monitor("tcp", "2001:db8::1", 443)
 EMPTY_STATUS = {"IP": "", "Port": 0, "Healthy": False, "Message": "", "DidChange": False}
 
 
@@ -49,8 +49,8 @@ class ReceiverHarness:
         self.agents = {"fra-1", "ams-1.example.org"}
         self.monitors = Watchable(monitor_list(*monitors))
         self.reports: list[Report] = []
-        self.may_deliver = trio.Event()
-        self.may_deliver.set()
+        self.delivery_gate = trio.Event()
+        self.delivery_gate.set()
         self.clock = Clock()
         self.alerts = ActiveAlerts(lambda: 0.0, lambda: None)
         self.receiver = HealthdReceiver(
@@ -65,7 +65,7 @@ class ReceiverHarness:
 
     async def deliver(self, report: Report) -> None:
         self.reports.append(report)
-        await self.may_deliver.wait()
+        await self.delivery_gate.wait()
 
     @property
     def url(self) -> str:
@@ -84,16 +84,16 @@ class ReceiverHarness:
             timeout=60,
         )
 
-    async def wait_refused(self, kind: RejectionReason) -> None:
-        while not self.receiver.http.rejections[kind]:  # noqa: ASYNC110  # a counter has no event
+    async def wait_refused(self, reason: RejectionReason) -> None:
+        while not self.receiver.http.rejections[reason]:  # noqa: ASYNC110  # a counter has no event
             await trio.sleep(0.001)
 
 
 @asynccontextmanager
-async def running_receiver(server: ReceiverHarness) -> AsyncIterator[ReceiverHarness]:
-    await server.receiver.open()
+async def running_receiver(harness: ReceiverHarness) -> AsyncIterator[ReceiverHarness]:
+    await harness.receiver.open()
     with trio.fail_after(WAIT_TIMEOUT_S):
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(server.receiver.run, server.deliver, server.monitors)
-            yield server
+            nursery.start_soon(harness.receiver.run, harness.deliver, harness.monitors)
+            yield harness
             nursery.cancel_scope.cancel()

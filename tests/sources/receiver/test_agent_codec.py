@@ -26,22 +26,22 @@ from tests.sources.statuses import (
     BODIES,
     EMPTY_STATUS,
     HTTP_MONITOR,
-    IPV6,
-    OTHER_TCP,
+    IPV6_MONITOR,
+    OTHER_TCP_MONITOR,
     TCP_MONITOR,
     to_wire,
 )
 
 
-def round_trip(monitors: WireMonitors, *, rich: bool) -> FetchedMonitorList:
-    return parse_monitors(monitors.rich_body if rich else monitors.legacy_body, is_rich=rich)
+def round_trip(monitors: WireMonitors, *, is_rich: bool) -> FetchedMonitorList:
+    return parse_monitors(monitors.rich_body if is_rich else monitors.legacy_body, is_rich=is_rich)
 
 
 @pytest.mark.parametrize("is_rich", [True, False])
 def test_monitor_list_and_statuses_survive_round_trip(is_rich: bool) -> None:
-    monitors = to_wire(HTTP_MONITOR, TCP_MONITOR, OTHER_TCP, slots=(0, 1, 0, 2))
-    agent_list = round_trip(monitors, rich=is_rich)
-    assert agent_list.monitors.monitors == (HTTP_MONITOR, TCP_MONITOR, OTHER_TCP)
+    monitors = to_wire(HTTP_MONITOR, TCP_MONITOR, OTHER_TCP_MONITOR, slots=(0, 1, 0, 2))
+    agent_list = round_trip(monitors, is_rich=is_rich)
+    assert agent_list.monitors.monitors == (HTTP_MONITOR, TCP_MONITOR, OTHER_TCP_MONITOR)
     body = write_statuses(
         agent_list, bytes([DOWN, UP, UNKNOWN]), decode_reasons({0: "refused"}), changed_indexes={0}
     )
@@ -53,23 +53,23 @@ def test_monitor_list_and_statuses_survive_round_trip(is_rich: bool) -> None:
 
 def test_rich_monitor_survives_round_trip() -> None:
     monitor = Monitor("https", "2001:db8::1", 443, "/r", 2.0, 0.3, "example.org", (204, 204), 1, 5)
-    assert round_trip(to_wire(monitor), rich=True).monitors.monitors == (monitor,)
+    assert round_trip(to_wire(monitor), is_rich=True).monitors.monitors == (monitor,)
 
 
 def test_hold_setting_survives_round_trip_and_default_keeps_digests() -> None:
     """The default adds nothing to the wire format or to digests."""
-    defaults = to_wire(Monitor("http", "192.0.2.1", 80), Monitor("tcp", "192.0.2.1", 80))
-    assert b"hold" not in defaults.rich_body
-    assert [monitor.id for monitor in defaults.monitors.monitors] == [
+    default_list = to_wire(Monitor("http", "192.0.2.1", 80), Monitor("tcp", "192.0.2.1", 80))
+    assert b"hold" not in default_list.rich_body
+    assert [monitor.id for monitor in default_list.monitors.monitors] == [
         "cab12274a25b",
         "0dc9dd364767",
     ]
-    assert not any("hold" in monitor.fingerprint() for monitor in defaults.monitors.monitors)
+    assert not any("hold" in monitor.fingerprint() for monitor in default_list.monitors.monitors)
     explicit_list = to_wire(
         Monitor("http", "192.0.2.1", 80, hold=False), Monitor("tcp", "192.0.2.1", 80, hold=True)
     )
-    assert round_trip(explicit_list, rich=True).monitors == explicit_list.monitors
-    assert not explicit_list.monitors.index_by_id.keys() & defaults.monitors.index_by_id.keys()
+    assert round_trip(explicit_list, is_rich=True).monitors == explicit_list.monitors
+    assert not explicit_list.monitors.index_by_id.keys() & default_list.monitors.index_by_id.keys()
 
 
 def test_http_options_survive_round_trip_and_older_agents_skip_such_checks() -> None:
@@ -84,22 +84,22 @@ def test_http_options_survive_round_trip_and_older_agents_skip_such_checks() -> 
         )
         for host in ("192.0.2.1", "192.0.2.2")
     )
-    ranges = Monitor("http", "192.0.2.3", 80, expect=(200, 299, 401, 401))
-    sent_list = to_wire(HTTP_MONITOR, monitor_a, monitor_b, ranges)
-    agent_list = round_trip(sent_list, rich=True)
+    ranges_monitor = Monitor("http", "192.0.2.3", 80, expect=(200, 299, 401, 401))
+    sent_list = to_wire(HTTP_MONITOR, monitor_a, monitor_b, ranges_monitor)
+    agent_list = round_trip(sent_list, is_rich=True)
     assert agent_list.problems == ()
     assert agent_list.ids == tuple(
-        monitor.id for monitor in (HTTP_MONITOR, monitor_a, monitor_b, ranges)
+        monitor.id for monitor in (HTTP_MONITOR, monitor_a, monitor_b, ranges_monitor)
     )
-    for actual, expected in zip(
+    for received_monitor, sent_monitor in zip(
         agent_list.monitors.monitors[1:3], (monitor_a, monitor_b), strict=True
     ):
-        assert actual.url == expected.url
-        assert actual.http is not None
-        assert actual.http.ca == SourcedValue("", ca.value)
-        assert actual.http.headers == (("Authorization", SourcedValue("", "1234")),)
-        assert actual.http.body == "regex:ok"
-    assert agent_list.monitors.monitors[3] == ranges
+        assert received_monitor.url == sent_monitor.url
+        assert received_monitor.http is not None
+        assert received_monitor.http.ca == SourcedValue("", ca.value)
+        assert received_monitor.http.headers == (("Authorization", SourcedValue("", "1234")),)
+        assert received_monitor.http.body == "regex:ok"
+    assert agent_list.monitors.monitors[3] == ranges_monitor
     assert sent_list.rich_body.count(b"BEGIN CERTIFICATE") == 1
     # Older agents need a URL, and two status codes.
     entries = json.loads(sent_list.rich_body)
@@ -112,8 +112,8 @@ def test_http_options_survive_round_trip_and_older_agents_skip_such_checks() -> 
 
 
 def test_certificate_expiry_survives_round_trip() -> None:
-    monitors = to_wire(HTTP_MONITOR, TCP_MONITOR, OTHER_TCP)
-    agent_list = round_trip(monitors, rich=True)
+    monitors = to_wire(HTTP_MONITOR, TCP_MONITOR, OTHER_TCP_MONITOR)
+    agent_list = round_trip(monitors, is_rich=True)
     body = write_statuses(agent_list, bytes([UP] * 3), {}, is_complete=True, expiries={1: 1.8e9})
     assert monitors.match(body, is_rich=True).cert_expiries == {1: 1.8e9}
     assert body.count(b"Expires") == 1
@@ -126,13 +126,15 @@ def test_certificate_expiry_survives_round_trip() -> None:
 def test_published_names_survive_round_trip() -> None:
     names = (("www.example.org", "192.0.2.1"), ())
     listing = MonitorList((HTTP_MONITOR, TCP_MONITOR), (0, 1), names)
-    assert round_trip(WireMonitors(listing), rich=True).monitors == listing
-    assert round_trip(to_wire(HTTP_MONITOR, TCP_MONITOR), rich=True).monitors.names == ()
+    assert round_trip(WireMonitors(listing), is_rich=True).monitors == listing
+    assert round_trip(to_wire(HTTP_MONITOR, TCP_MONITOR), is_rich=True).monitors.names == ()
 
 
 def test_legacy_statuses_have_exactly_the_form_of_the_go_agent() -> None:
     none_monitor = Monitor("none", "10.0.0.3", 1)
-    agent_list = round_trip(to_wire(HTTP_MONITOR, OTHER_TCP, none_monitor, TCP_MONITOR), rich=False)
+    agent_list = round_trip(
+        to_wire(HTTP_MONITOR, OTHER_TCP_MONITOR, none_monitor, TCP_MONITOR), is_rich=False
+    )
     body = write_statuses(
         agent_list,
         bytes([UP, DOWN, UP, UNKNOWN]),
@@ -149,8 +151,8 @@ def test_legacy_statuses_have_exactly_the_form_of_the_go_agent() -> None:
 
 def test_inconclusive_check_is_distinguished_from_pending_check() -> None:
     """An agent without IPv6 never knows of SIX; its reports are complete all the same."""
-    monitors = to_wire(HTTP_MONITOR, IPV6)
-    agent_list = round_trip(monitors, rich=True)
+    monitors = to_wire(HTTP_MONITOR, IPV6_MONITOR)
+    agent_list = round_trip(monitors, is_rich=True)
     votes = bytes([UP, UNKNOWN])
     report = monitors.match(write_statuses(agent_list, votes, {}, is_complete=True), is_rich=True)
     assert (report.votes, report.is_complete) == (votes, True)
@@ -159,8 +161,8 @@ def test_inconclusive_check_is_distinguished_from_pending_check() -> None:
 
 
 def test_reason_for_unknown_is_sent_only_if_receiver_supports_it() -> None:
-    monitors = to_wire(HTTP_MONITOR, IPV6, TCP_MONITOR)
-    agent_list = round_trip(monitors, rich=True)
+    monitors = to_wire(HTTP_MONITOR, IPV6_MONITOR, TCP_MONITOR)
+    agent_list = round_trip(monitors, is_rich=True)
     votes, reasons = bytes([UP, UNKNOWN, UNKNOWN]), decode_reasons({1: "no route"})
     body = write_statuses(agent_list, votes, reasons, is_complete=True, has_reasons=True)
     report = monitors.match(body, is_rich=True)
@@ -199,7 +201,7 @@ def test_unsupported_entry_does_not_affect_other_entries() -> None:
 
 
 @pytest.mark.parametrize(
-    ("body", "is_rich", "sentence"),
+    ("body", "is_rich", "message"),
     [
         (b"<html>", False, "the list of monitor entries: JSON is malformed"),
         (b'["a", 1]', False, "monitor 2: expected str, got int"),
@@ -207,28 +209,28 @@ def test_unsupported_entry_does_not_affect_other_entries() -> None:
     ],
 )
 def test_malformed_monitor_list_is_rejected_entirely(
-    body: bytes, is_rich: bool, sentence: str
+    body: bytes, is_rich: bool, message: str
 ) -> None:
     with pytest.raises(SourceError) as exc_info:
         parse_monitors(body, is_rich=is_rich)
-    assert str(exc_info.value).lower().startswith(sentence.lower())
+    assert str(exc_info.value).lower().startswith(message.lower())
 
 
 @given(BODIES, st.booleans())
 def test_arbitrary_bytes_yield_list_or_printable_error(body: bytes, is_rich: bool) -> None:
-    sentence = ""
+    message = ""
     try:
         agent_list = parse_monitors(body, is_rich=is_rich)
         assert agent_list.monitor_indexes.count(None) == len(agent_list.problems)
     except SourceError as error:
-        sentence = str(error)
-    assert sentence.isprintable()
+        message = str(error)
+    assert message.isprintable()
 
 
 def test_mass_failure_report_fits_size_limit() -> None:
     monitors = to_wire(*(Monitor("tcp", f"10.0.{n // 250}.{n % 250}", 80) for n in range(9000)))
-    agent_list = round_trip(monitors, rich=False)
-    messages = dict.fromkeys(range(9000), Reason("other", "m" * MESSAGE_LENGTH_MAX))
-    body = write_statuses(agent_list, bytes([DOWN]) * 9000, messages)
+    agent_list = round_trip(monitors, is_rich=False)
+    reasons = dict.fromkeys(range(9000), Reason("other", "m" * MESSAGE_LENGTH_MAX))
+    body = write_statuses(agent_list, bytes([DOWN]) * 9000, reasons)
     assert len(body) <= STATUSES_BYTES_MAX
     assert monitors.match(body, is_rich=False).votes == bytes([DOWN]) * 9000

@@ -23,7 +23,7 @@ from dnslb.sources.receiver import refusals
 from tests.patience import WAIT_TIMEOUT_S
 from tests.sources.receiver.harness import (
     HTTP_MONITOR,
-    IPV6,
+    IPV6_MONITOR,
     TCP_MONITOR,
     ReceiverHarness,
     running_receiver,
@@ -34,7 +34,7 @@ from tests.sources.receiver.harness import (
 @pytest.fixture
 async def server(tmp_path: Path) -> AsyncIterator[ReceiverHarness]:
     async with running_receiver(
-        ReceiverHarness(tmp_path, HTTP_MONITOR, TCP_MONITOR, IPV6)
+        ReceiverHarness(tmp_path, HTTP_MONITOR, TCP_MONITOR, IPV6_MONITOR)
     ) as harness:
         yield harness
 
@@ -43,8 +43,8 @@ async def server(tmp_path: Path) -> AsyncIterator[ReceiverHarness]:
 
 
 async def test_agent_name_may_match_certificate_dns_name(server: ReceiverHarness) -> None:
-    files = server.authority.issue("ams-1.example.org", common_name="something else")
-    async with server.client(files, "ams-1.example.org") as client:
+    tls_files = server.authority.issue("ams-1.example.org", common_name="something else")
+    async with server.client(tls_files, "ams-1.example.org") as client:
         assert (await client.post("", json=[])).status_code == 200
     assert server.reports[0].agent == "ams-1.example.org"
 
@@ -52,8 +52,8 @@ async def test_agent_name_may_match_certificate_dns_name(server: ReceiverHarness
 async def test_agent_cannot_report_under_another_name(
     server: ReceiverHarness, caplog: pytest.LogCaptureFixture
 ) -> None:
-    files = server.authority.issue(common_name="ams-1.example.org")
-    async with server.client(files, "fra-1") as client:
+    tls_files = server.authority.issue(common_name="ams-1.example.org")
+    async with server.client(tls_files, "fra-1") as client:
         for _ in range(2):
             response = await client.post("", json=[])
             assert response.status_code == 403
@@ -69,28 +69,28 @@ async def test_agent_cannot_report_under_another_name(
 async def test_rejected_agent_raises_alert_with_reason(
     server: ReceiverHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def alerts() -> dict[str, str]:
+    def alert_texts() -> dict[str, str]:
         return {subject: alert.sentence for (_, subject), alert in server.alerts._alerts.items()}
 
     monkeypatch.setattr(refusals, "POLL_S", 0.01)
     wrong_name_cert = server.authority.issue(common_name="ams-1.example.org")
     async with server.client(wrong_name_cert, "fra-1") as client:
         await client.post("", json=[])
-    assert alerts() == {
+    assert alert_texts() == {
         "fra-1": "refused reports from 127.0.0.1, which identifies as agent fra-1, but its "
         "certificate is for ams-1.example.org"
     }
     async with server.client() as client:
         await client.post("", json=[])
-    assert alerts() == {}, "the same machine has the right certificate now"
-    untrusted_cert = server.authority.issue(common_name="waw-1")
-    async with server.client(untrusted_cert, "waw-1") as client:
+    assert alert_texts() == {}, "the same machine has the right certificate now"
+    unlisted_agent_cert = server.authority.issue(common_name="waw-1")
+    async with server.client(unlisted_agent_cert, "waw-1") as client:
         await client.post("", json=[])
-    assert "that is not listed in `agents`" in alerts()["waw-1"]
+    assert "that is not listed in `agents`" in alert_texts()["waw-1"]
     monkeypatch.setattr(refusals, "ALERT_S", 0.0)
-    ends_at = time.monotonic() + WAIT_TIMEOUT_S
-    while alerts():
-        assert time.monotonic() < ends_at, alerts()
+    deadline = time.monotonic() + WAIT_TIMEOUT_S
+    while alert_texts():
+        assert time.monotonic() < deadline, alert_texts()
         await trio.sleep(0.01)
 
 
@@ -139,7 +139,7 @@ async def test_certificate_from_dnslb_ca_needs_agent_role_to_vote(
     ca_file.write_bytes(ca_file.read_bytes() + (tmp_path / "pki" / "ca.crt").read_bytes())
     authority = OwnAuthority(tmp_path / "pki", time.time())
     cert_files = authority.issue_to_files(CertificateRequest("fra-1", role, ("127.0.0.1",)))
-    agent = authority.issue_to_files(CertificateRequest("ams-1.example.org", "agent"))
+    agent_cert = authority.issue_to_files(CertificateRequest("ams-1.example.org", "agent"))
     async with running_receiver(server):
         async with server.client(
             TlsFiles(ca_file, cert_files.cert, cert_files.key), "fra-1"
@@ -152,8 +152,8 @@ async def test_certificate_from_dnslb_ca_needs_agent_role_to_vote(
         (alert,) = server.alerts._alerts.values()
         assert f"the certificate of 'fra-1' has role {role}, but" in alert.sentence
         assert alert.next == "issue an agent certificate (dnslb pki issue fra-1 --role agent)"
-        files = TlsFiles(ca_file, agent.cert, agent.key)
-        async with server.client(files, "ams-1.example.org") as client:
+        tls_files = TlsFiles(ca_file, agent_cert.cert, agent_cert.key)
+        async with server.client(tls_files, "ams-1.example.org") as client:
             assert (await client.post("", json=[])).status_code == 200
     assert [report.agent for report in server.reports] == ["ams-1.example.org"]
 
@@ -174,7 +174,7 @@ def expired_certificate(server: ReceiverHarness) -> TlsFiles:
 
 
 @pytest.mark.parametrize(
-    ("files", "sentence"),
+    ("make_tls_files", "message"),
     [
         (no_certificate, "the peer presented no certificate"),
         (foreign_certificate, "the client's certificate comes from an unknown CA"),
@@ -184,20 +184,20 @@ def expired_certificate(server: ReceiverHarness) -> TlsFiles:
 async def test_invalid_client_certificate_fails_handshake(
     server: ReceiverHarness,
     caplog: pytest.LogCaptureFixture,
-    files: Callable[[ReceiverHarness], TlsFiles],
-    sentence: str,
+    make_tls_files: Callable[[ReceiverHarness], TlsFiles],
+    message: str,
 ) -> None:
-    async with server.client(files(server)) as client:
+    async with server.client(make_tls_files(server)) as client:
         with pytest.raises(httpx.TransportError):
             await client.get("")
     await server.wait_refused(RejectionReason.HANDSHAKE_FAILED)
     assert server.receiver.http.requests == 0
     (record,) = caplog.records
-    assert record.getMessage().endswith(f": {sentence}")
+    assert record.getMessage().endswith(f": {message}")
 
 
 async def test_a_renewed_certificate_is_picked_up(server: ReceiverHarness) -> None:
-    async def serial() -> object:
+    async def fetch_cert_serial() -> object:
         context = client_context(server.authority.issue(common_name="fra-1"))
         address = ("127.0.0.1", server.receiver.port)
         stream = await trio.open_ssl_over_tcp_stream(*address, ssl_context=context)
@@ -207,7 +207,7 @@ async def test_a_renewed_certificate_is_picked_up(server: ReceiverHarness) -> No
         assert isinstance(certificate, dict)
         return certificate["serialNumber"]
 
-    first_serial = await serial()
-    assert await serial() == first_serial
+    first_serial = await fetch_cert_serial()
+    assert await fetch_cert_serial() == first_serial
     server.authority.issue("127.0.0.1", "localhost", name="server")
-    assert await serial() != first_serial
+    assert await fetch_cert_serial() != first_serial

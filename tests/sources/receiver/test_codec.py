@@ -17,8 +17,8 @@ from tests.sources.statuses import (
     BODIES,
     EMPTY_STATUS,
     HTTP_MONITOR,
-    IPV6,
-    OTHER_TCP,
+    IPV6_MONITOR,
+    OTHER_TCP_MONITOR,
     READY_MONITOR,
     TCP_MONITOR,
     match_legacy,
@@ -31,7 +31,7 @@ from tests.sources.statuses import (
 
 
 def test_the_legacy_list_has_one_entry_per_endpoint_in_order() -> None:
-    monitors = to_wire(HTTP_MONITOR, OTHER_TCP, slots=(0, 1, 0))
+    monitors = to_wire(HTTP_MONITOR, OTHER_TCP_MONITOR, slots=(0, 1, 0))
     assert json.loads(monitors.legacy_body) == [
         "http://10.0.0.1:80",
         "tcp://10.0.0.2:443",
@@ -42,7 +42,7 @@ def test_the_legacy_list_has_one_entry_per_endpoint_in_order() -> None:
 @pytest.mark.parametrize(
     "monitor",
     [
-        IPV6,
+        IPV6_MONITOR,
         READY_MONITOR,
         Monitor("http", "10.0.0.1", 80, host_header="www.example.org"),
         Monitor("http", "10.0.0.1", 80, expect=(200, 399)),
@@ -50,7 +50,7 @@ def test_the_legacy_list_has_one_entry_per_endpoint_in_order() -> None:
     ids=["IPv6", "path", "host header", "expected codes"],
 )
 def test_monitors_unsupported_by_legacy_agents_are_omitted_and_listed(monitor: Monitor) -> None:
-    monitors = to_wire(HTTP_MONITOR, monitor, OTHER_TCP)
+    monitors = to_wire(HTTP_MONITOR, monitor, OTHER_TCP_MONITOR)
     assert json.loads(monitors.legacy_body) == ["http://10.0.0.1:80", "tcp://10.0.0.2:443"]
     assert monitors.omitted_urls == (monitor.url,)
 
@@ -97,9 +97,9 @@ def test_an_empty_configuration_is_an_empty_list() -> None:
 
 def test_report_in_list_order_is_matched_by_position() -> None:
     report = match_legacy(
-        to_wire(HTTP_MONITOR, OTHER_TCP),
+        to_wire(HTTP_MONITOR, OTHER_TCP_MONITOR),
         status(HTTP_MONITOR, True, "success"),
-        status(OTHER_TCP, False, "no"),
+        status(OTHER_TCP_MONITOR, False, "no"),
     )
     assert report == MatchedVotes(bytes([UP, DOWN]), decode_reasons({1: "no"}), True, "position")
 
@@ -115,30 +115,34 @@ def test_position_distinguishes_two_monitors_of_one_address() -> None:
 
 
 def test_position_means_nothing_to_an_agent_that_did_not_fetch_this_list() -> None:
-    monitors = to_wire(HTTP_MONITOR, TCP_MONITOR, OTHER_TCP)
-    statuses = (status(HTTP_MONITOR, False), status(TCP_MONITOR, True), status(OTHER_TCP, False))
+    monitors = to_wire(HTTP_MONITOR, TCP_MONITOR, OTHER_TCP_MONITOR)
+    statuses = (
+        status(HTTP_MONITOR, False),
+        status(TCP_MONITOR, True),
+        status(OTHER_TCP_MONITOR, False),
+    )
     report = match_legacy(monitors, *statuses, trust_position=False)
     assert report.votes == bytes([UNKNOWN, UNKNOWN, DOWN])
     assert report.reasons == {0: CONTRADICTION_REASON, 1: CONTRADICTION_REASON}
     assert report.is_complete
 
 
-@pytest.mark.parametrize("healthy", [True, False])
-def test_without_position_statuses_of_one_address_count_where_they_agree(healthy: bool) -> None:
+@pytest.mark.parametrize("is_healthy", [True, False])
+def test_without_position_statuses_of_one_address_count_where_they_agree(is_healthy: bool) -> None:
     report = match_legacy(
-        to_wire(HTTP_MONITOR, TCP_MONITOR, OTHER_TCP),
-        status(HTTP_MONITOR, healthy),
-        status(TCP_MONITOR, healthy),
+        to_wire(HTTP_MONITOR, TCP_MONITOR, OTHER_TCP_MONITOR),
+        status(HTTP_MONITOR, is_healthy),
+        status(TCP_MONITOR, is_healthy),
     )
-    vote = UP if healthy else DOWN
+    vote = UP if is_healthy else DOWN
     assert report == MatchedVotes(bytes([vote, vote, UNKNOWN]), {}, True, "address")
 
 
 def test_one_misplaced_status_falls_back_to_matching_by_address() -> None:
     report = match_legacy(
-        to_wire(HTTP_MONITOR, TCP_MONITOR, OTHER_TCP),
+        to_wire(HTTP_MONITOR, TCP_MONITOR, OTHER_TCP_MONITOR),
         status(HTTP_MONITOR, False),
-        status(OTHER_TCP, True),
+        status(OTHER_TCP_MONITOR, True),
         status(TCP_MONITOR, True),
     )
     assert report.votes == bytes([UNKNOWN, UNKNOWN, UP])
@@ -146,13 +150,18 @@ def test_one_misplaced_status_falls_back_to_matching_by_address() -> None:
 
 
 def test_a_blank_status_is_no_vote_and_makes_the_report_incomplete() -> None:
-    report = match_legacy(to_wire(HTTP_MONITOR, OTHER_TCP), EMPTY_STATUS, status(OTHER_TCP, True))
+    report = match_legacy(
+        to_wire(HTTP_MONITOR, OTHER_TCP_MONITOR), EMPTY_STATUS, status(OTHER_TCP_MONITOR, True)
+    )
     assert report == MatchedVotes(bytes([UNKNOWN, UP]), {}, False, "position")
 
 
 def test_a_blank_status_out_of_place_is_no_vote_either() -> None:
     report = match_legacy(
-        to_wire(HTTP_MONITOR, OTHER_TCP), status(OTHER_TCP, True), EMPTY_STATUS, EMPTY_STATUS
+        to_wire(HTTP_MONITOR, OTHER_TCP_MONITOR),
+        status(OTHER_TCP_MONITOR, True),
+        EMPTY_STATUS,
+        EMPTY_STATUS,
     )
     assert report == MatchedVotes(bytes([UNKNOWN, UP]), {}, False, "address")
 
@@ -163,35 +172,40 @@ def test_blank_status_marked_healthy_is_no_vote() -> None:
 
 
 def test_monitors_that_the_agents_list_lacked_are_unknown_but_leave_the_report_complete() -> None:
-    report = match_legacy(to_wire(HTTP_MONITOR, OTHER_TCP, IPV6), status(HTTP_MONITOR, True))
+    report = match_legacy(
+        to_wire(HTTP_MONITOR, OTHER_TCP_MONITOR, IPV6_MONITOR), status(HTTP_MONITOR, True)
+    )
     assert report == MatchedVotes(bytes([UP, UNKNOWN, UNKNOWN]), {}, True, "address")
 
 
 def test_statuses_of_what_we_do_not_monitor_are_counted_and_dropped() -> None:
     report = match_legacy(
-        to_wire(HTTP_MONITOR), status(OTHER_TCP, False), status(HTTP_MONITOR, True)
+        to_wire(HTTP_MONITOR), status(OTHER_TCP_MONITOR, False), status(HTTP_MONITOR, True)
     )
     assert report == MatchedVotes(bytes([UP]), {}, True, "address", unmatched_count=1)
 
 
 def test_legacy_status_is_never_matched_to_rich_only_monitor() -> None:
     """READY has the ip:port of OTHER, but an old agent never requested its path."""
-    monitors = to_wire(OTHER_TCP, READY_MONITOR)
-    assert match_legacy(monitors, status(OTHER_TCP, False)).votes == bytes([DOWN, UNKNOWN])
-    report = match_legacy(monitors, status(OTHER_TCP, True), status(READY_MONITOR, True))
+    monitors = to_wire(OTHER_TCP_MONITOR, READY_MONITOR)
+    assert match_legacy(monitors, status(OTHER_TCP_MONITOR, False)).votes == bytes([DOWN, UNKNOWN])
+    report = match_legacy(monitors, status(OTHER_TCP_MONITOR, True), status(READY_MONITOR, True))
     assert report.votes == bytes([UP, UNKNOWN])
 
 
 def test_a_monitor_in_several_slots_has_one_vote_when_they_agree() -> None:
-    monitors = to_wire(HTTP_MONITOR, OTHER_TCP, slots=(0, 1, 0))
+    monitors = to_wire(HTTP_MONITOR, OTHER_TCP_MONITOR, slots=(0, 1, 0))
     report = match_legacy(
-        monitors, status(HTTP_MONITOR, True), status(OTHER_TCP, True), status(HTTP_MONITOR, True)
+        monitors,
+        status(HTTP_MONITOR, True),
+        status(OTHER_TCP_MONITOR, True),
+        status(HTTP_MONITOR, True),
     )
     assert report == MatchedVotes(bytes([UP, UP]), {}, True, "position")
 
 
 def test_a_monitor_in_several_slots_is_unknown_when_they_disagree() -> None:
-    monitors = to_wire(HTTP_MONITOR, OTHER_TCP, slots=(0, 1, 0, 0))
+    monitors = to_wire(HTTP_MONITOR, OTHER_TCP_MONITOR, slots=(0, 1, 0, 0))
     up_status, down_status = status(HTTP_MONITOR, True), status(HTTP_MONITOR, False, "refused")
     for statuses in (
         (up_status, down_status, down_status),
@@ -200,7 +214,9 @@ def test_a_monitor_in_several_slots_is_unknown_when_they_disagree() -> None:
         (down_status, up_status, down_status),
     ):
         status_a, status_b, status_c = statuses
-        report = match_legacy(monitors, status_a, status(OTHER_TCP, True), status_b, status_c)
+        report = match_legacy(
+            monitors, status_a, status(OTHER_TCP_MONITOR, True), status_b, status_c
+        )
         assert report == MatchedVotes(
             bytes([UNKNOWN, UP]), {0: CONTRADICTION_REASON}, True, "position"
         )
@@ -217,40 +233,46 @@ def test_position_and_address_agree_wherever_every_address_has_one_monitor(
     data: st.DataObject,
 ) -> None:
     monitors = [Monitor("tcp", f"10.0.0.{n}", 80) for n in range(1, 6)]
-    views = data.draw(st.lists(st.sampled_from([None, True, False]), min_size=5, max_size=5))
+    health_states = data.draw(
+        st.lists(st.sampled_from([None, True, False]), min_size=5, max_size=5)
+    )
     statuses = [
-        EMPTY_STATUS if healthy is None else status(monitor, healthy)
-        for monitor, healthy in zip(monitors, views, strict=True)
+        EMPTY_STATUS if is_healthy is None else status(monitor, is_healthy)
+        for monitor, is_healthy in zip(monitors, health_states, strict=True)
     ]
     report = match_legacy(to_wire(*monitors), *statuses)
-    shuffled = data.draw(st.permutations(statuses))
-    shuffled_report = match_legacy(to_wire(*monitors), *shuffled, trust_position=False)
+    shuffled_statuses = data.draw(st.permutations(statuses))
+    shuffled_report = match_legacy(to_wire(*monitors), *shuffled_statuses, trust_position=False)
     assert (report.votes, report.is_complete) == (
         shuffled_report.votes,
         shuffled_report.is_complete,
     )
-    assert list(report.votes) == [{None: UNKNOWN, True: UP, False: DOWN}[view] for view in views]
+    assert list(report.votes) == [
+        {None: UNKNOWN, True: UP, False: DOWN}[state] for state in health_states
+    ]
 
 
 # ---------------------------------------------------------------------------- rich statuses
 
 
 def test_rich_statuses_are_matched_by_id_in_any_order() -> None:
-    monitors = to_wire(HTTP_MONITOR, TCP_MONITOR, IPV6)
+    monitors = to_wire(HTTP_MONITOR, TCP_MONITOR, IPV6_MONITOR)
     statuses = [
-        status(IPV6, False, "refused", id=IPV6.id),
+        status(IPV6_MONITOR, False, "refused", id=IPV6_MONITOR.id),
         status(HTTP_MONITOR, True, id=HTTP_MONITOR.id),
         status(TCP_MONITOR, False, id=TCP_MONITOR.id),
     ]
-    expected = MatchedVotes(bytes([UP, DOWN, DOWN]), decode_reasons({2: "refused"}), True, "id")
-    assert match_rich(monitors, *statuses) == expected
-    assert match_rich(monitors, statuses[1], statuses[2], statuses[0]) == expected
+    expected_votes = MatchedVotes(
+        bytes([UP, DOWN, DOWN]), decode_reasons({2: "refused"}), True, "id"
+    )
+    assert match_rich(monitors, *statuses) == expected_votes
+    assert match_rich(monitors, statuses[1], statuses[2], statuses[0]) == expected_votes
 
 
 def test_rich_statuses_of_removed_monitors_are_ignored() -> None:
     report = match_rich(
         to_wire(HTTP_MONITOR),
-        status(OTHER_TCP, False, id=OTHER_TCP.id),
+        status(OTHER_TCP_MONITOR, False, id=OTHER_TCP_MONITOR.id),
         status(HTTP_MONITOR, True, id=HTTP_MONITOR.id),
     )
     assert report == MatchedVotes(bytes([UP]), {}, True, "id", unmatched_count=1)
@@ -264,27 +286,29 @@ def test_status_for_old_monitor_id_does_not_match_changed_monitor() -> None:
 
 
 def test_rich_blank_statuses_make_the_report_incomplete() -> None:
-    monitors = to_wire(HTTP_MONITOR, OTHER_TCP)
+    monitors = to_wire(HTTP_MONITOR, OTHER_TCP_MONITOR)
     report = match_rich(
-        monitors, {**EMPTY_STATUS, "id": HTTP_MONITOR.id}, status(OTHER_TCP, True, id=OTHER_TCP.id)
+        monitors,
+        {**EMPTY_STATUS, "id": HTTP_MONITOR.id},
+        status(OTHER_TCP_MONITOR, True, id=OTHER_TCP_MONITOR.id),
     )
     assert report == MatchedVotes(bytes([UNKNOWN, UP]), {}, False, "id")
 
 
 def test_duplicate_id_is_one_vote_if_consistent_and_otherwise_unknown() -> None:
-    up, down = (
+    up_status, down_status = (
         status(HTTP_MONITOR, True, id=HTTP_MONITOR.id),
         status(HTTP_MONITOR, False, id=HTTP_MONITOR.id),
     )
-    assert match_rich(to_wire(HTTP_MONITOR), up, up).votes == bytes([UP])
-    assert match_rich(to_wire(HTTP_MONITOR), up, down).votes == bytes([UNKNOWN])
+    assert match_rich(to_wire(HTTP_MONITOR), up_status, up_status).votes == bytes([UP])
+    assert match_rich(to_wire(HTTP_MONITOR), up_status, down_status).votes == bytes([UNKNOWN])
 
 
 # ------------------------------------------------------------------------- messages, limits
 
 
 @pytest.mark.parametrize(
-    ("message", "expected"),
+    ("message", "expected_text"),
     [
         ("connection refused", "connection refused"),
         ("", None),
@@ -292,9 +316,9 @@ def test_duplicate_id_is_one_vote_if_consistent_and_otherwise_unknown() -> None:
         ("x" * 5000, "x" * (MESSAGE_LENGTH_MAX - 1) + "…"),
     ],
 )
-def test_messages_are_bounded_and_printable(message: str, expected: str | None) -> None:
+def test_messages_are_bounded_and_printable(message: str, expected_text: str | None) -> None:
     report = match_legacy(to_wire(HTTP_MONITOR), status(HTTP_MONITOR, False, message))
-    assert reason_texts(report.reasons).get(0) == expected
+    assert reason_texts(report.reasons).get(0) == expected_text
 
 
 def test_healthy_status_keeps_no_message() -> None:
@@ -312,7 +336,7 @@ def test_number_of_sanitized_messages_is_limited() -> None:
 
 
 @pytest.mark.parametrize(
-    ("body", "sentence"),
+    ("body", "message"),
     [
         (b"", "the list of status entries: input data was truncated"),
         (b"null", "the list of status entries: expected array, got null"),
@@ -333,10 +357,10 @@ def test_number_of_sanitized_messages_is_limited() -> None:
         ),
     ],
 )
-def test_malformed_status_error_names_its_location(body: bytes, sentence: str) -> None:
+def test_malformed_status_error_names_its_location(body: bytes, message: str) -> None:
     with pytest.raises(SourceError) as exc_info:
         to_wire(HTTP_MONITOR).match(body, is_rich=False)
-    assert str(exc_info.value) == sentence
+    assert str(exc_info.value) == message
 
 
 def test_invalid_utf8_is_refused() -> None:
@@ -352,9 +376,9 @@ def test_rich_statuses_without_ids_are_refused() -> None:
 
 @given(BODIES, st.booleans())
 def test_arbitrary_bytes_yield_votes_or_printable_error(body: bytes, is_rich: bool) -> None:
-    sentence = ""
+    message = ""
     try:
         assert len(to_wire(HTTP_MONITOR, TCP_MONITOR).match(body, is_rich=is_rich).votes) == 2
     except SourceError as error:
-        sentence = str(error)
-    assert sentence.isprintable()
+        message = str(error)
+    assert message.isprintable()

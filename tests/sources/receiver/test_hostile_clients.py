@@ -65,12 +65,12 @@ HOSTILE_REQUESTS = {
 }
 
 
-@pytest.mark.parametrize("kind", HOSTILE_REQUESTS)
+@pytest.mark.parametrize("case_name", HOSTILE_REQUESTS)
 async def test_malicious_agent_does_not_affect_other_agents(
-    tmp_path: Path, kind: str, mock_clock: MockClock
+    tmp_path: Path, case_name: str, mock_clock: MockClock
 ) -> None:
     # Time stands still until the honest agent is served: its handshake may take long here.
-    payload, expected = HOSTILE_REQUESTS[kind]
+    payload, expected_status = HOSTILE_REQUESTS[case_name]
     async with running_receiver(
         ReceiverHarness(tmp_path, HTTP_MONITOR, limits=STRICT_LIMITS)
     ) as server:
@@ -78,13 +78,15 @@ async def test_malicious_agent_does_not_affect_other_agents(
         await stream.send_all(payload)
         async with server.client() as client:
             assert (await client.post("", json=[status(HTTP_MONITOR, True)])).status_code == 200
-        if kind in {"silent", "half a head", "half a body"}:
+        if case_name in {"silent", "half a head", "half a body"}:
             mock_clock.rate = 1.0
             response = await read_all(stream)
         else:  # before any time is over: then the server closes, whatever it has not read yet
             response = bytes(await stream.receive_some(10_000))
             mock_clock.rate = 1.0
-        assert response.partition(b"\r\n")[0].split(b" ")[1:2] == ([expected] if expected else [])
+        assert response.partition(b"\r\n")[0].split(b" ")[1:2] == (
+            [expected_status] if expected_status else []
+        )
         await trio.aclose_forcefully(stream)
         assert [report.votes for report in server.reports] == [bytes([UP])]
         assert server.receiver.counters["errors"] == 0

@@ -30,7 +30,7 @@ from dnslb.sources.receiver.receiver import (
 TCP_A = Monitor("tcp", "10.0.0.1", 80)
 TCP_B = Monitor("tcp", "10.0.0.2", 80)
 WIRE_LIST = WireMonitors(MonitorList((TCP_A, TCP_B), (0, 1)))
-BURST = int(POSTS_BURST)
+BURST_SIZE = int(POSTS_BURST)
 
 
 class IntakeHarness:
@@ -40,10 +40,14 @@ class IntakeHarness:
         self.reports: list[Report] = []
         self.delivery_times: list[float] = []
         self.wire_list = WIRE_LIST
-        self.is_trusted = True
+        self.trusts_position = True
         self.delay_s = 0.0
         self.handler = AgentPostHandler(
-            "fra-1", self.deliver, self.clock, self.counts, lambda fetched: self.is_trusted
+            "fra-1",
+            self.deliver,
+            self.clock,
+            self.counts,
+            lambda fetched_list: self.trusts_position,
         )
 
     async def deliver(self, report: Report) -> None:
@@ -51,10 +55,10 @@ class IntakeHarness:
         self.reports.append(report)
         self.delivery_times.append(self.clock.now().mono)
 
-    def post(self, *healthy: bool) -> Post:
+    def make_post(self, *health_states: bool) -> Post:
         statuses = [
             {"IP": monitor.host, "Port": 80, "Healthy": is_up}
-            for monitor, is_up in zip((TCP_A, TCP_B), healthy, strict=False)
+            for monitor, is_up in zip((TCP_A, TCP_B), health_states, strict=False)
         ]
         return Post(json.dumps(statuses).encode(), False, self.clock.now())
 
@@ -63,114 +67,124 @@ class IntakeHarness:
 
 
 @pytest.fixture
-def receiver() -> IntakeHarness:
+def intake_harness() -> IntakeHarness:
     return IntakeHarness()
 
 
 async def test_posts_within_rate_limit_are_delivered_immediately(
-    receiver: IntakeHarness, nursery: trio.Nursery, autojump_clock: MockClock
+    intake_harness: IntakeHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
-    for _ in range(BURST):
-        await receiver.submit(nursery, receiver.post(True, True))
-    assert len(receiver.reports) == BURST
-    assert receiver.delivery_times == [0.0] * BURST
+    for _ in range(BURST_SIZE):
+        await intake_harness.submit(nursery, intake_harness.make_post(True, True))
+    assert len(intake_harness.reports) == BURST_SIZE
+    assert intake_harness.delivery_times == [0.0] * BURST_SIZE
 
 
 async def test_posts_above_rate_limit_are_coalesced_to_latest(
-    receiver: IntakeHarness, nursery: trio.Nursery, autojump_clock: MockClock
+    intake_harness: IntakeHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
-    for _ in range(BURST):
-        await receiver.submit(nursery, receiver.post(True, True))
+    for _ in range(BURST_SIZE):
+        await intake_harness.submit(nursery, intake_harness.make_post(True, True))
     async with trio.open_nursery() as senders:
-        for healthy in (True, True, False):
-            senders.start_soon(receiver.submit, nursery, receiver.post(healthy, True))
+        for is_healthy in (True, True, False):
+            senders.start_soon(
+                intake_harness.submit, nursery, intake_harness.make_post(is_healthy, True)
+            )
             await trio.testing.wait_all_tasks_blocked()
-        assert len(receiver.reports) == BURST
-    assert len(receiver.reports) == BURST + 1
-    assert receiver.reports[-1].votes == bytes([DOWN, UP])
-    assert receiver.delivery_times[-1] == pytest.approx(1 / POSTS_PER_S)
-    assert receiver.counts["coalesced"] == 2
+        assert len(intake_harness.reports) == BURST_SIZE
+    assert len(intake_harness.reports) == BURST_SIZE + 1
+    assert intake_harness.reports[-1].votes == bytes([DOWN, UP])
+    assert intake_harness.delivery_times[-1] == pytest.approx(1 / POSTS_PER_S)
+    assert intake_harness.counts["coalesced"] == 2
 
 
 async def test_a_post_that_waited_keeps_the_instant_of_its_arrival(
-    receiver: IntakeHarness, nursery: trio.Nursery, autojump_clock: MockClock
+    intake_harness: IntakeHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
-    for _ in range(BURST):
-        await receiver.submit(nursery, receiver.post(True, True))
-    await receiver.submit(nursery, receiver.post(True, False))
-    assert receiver.reports[-1].arrived_mono == 0.0
-    assert receiver.delivery_times[-1] > 0.0
+    for _ in range(BURST_SIZE):
+        await intake_harness.submit(nursery, intake_harness.make_post(True, True))
+    await intake_harness.submit(nursery, intake_harness.make_post(True, False))
+    assert intake_harness.reports[-1].arrived_mono == 0.0
+    assert intake_harness.delivery_times[-1] > 0.0
 
 
 async def test_latest_post_is_delivered_after_sender_disconnects(
-    receiver: IntakeHarness, nursery: trio.Nursery, autojump_clock: MockClock
+    intake_harness: IntakeHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
-    for _ in range(BURST):
-        await receiver.submit(nursery, receiver.post(True, True))
+    for _ in range(BURST_SIZE):
+        await intake_harness.submit(nursery, intake_harness.make_post(True, True))
     with trio.move_on_after(0.001):
-        await receiver.submit(nursery, receiver.post(False, False))
-    assert len(receiver.reports) == BURST
+        await intake_harness.submit(nursery, intake_harness.make_post(False, False))
+    assert len(intake_harness.reports) == BURST_SIZE
     await trio.sleep(1)
-    assert receiver.reports[-1].votes == bytes([DOWN, DOWN])
+    assert intake_harness.reports[-1].votes == bytes([DOWN, DOWN])
 
 
 async def test_post_beyond_queue_limit_is_throttled_but_latest_is_kept(
-    receiver: IntakeHarness, nursery: trio.Nursery, autojump_clock: MockClock
+    intake_harness: IntakeHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
-    for _ in range(BURST):
-        await receiver.submit(nursery, receiver.post(True, True))
+    for _ in range(BURST_SIZE):
+        await intake_harness.submit(nursery, intake_harness.make_post(True, True))
     async with trio.open_nursery() as senders:
         for _ in range(WAITING_POSTS_MAX):
-            senders.start_soon(receiver.submit, nursery, receiver.post(True, True))
+            senders.start_soon(intake_harness.submit, nursery, intake_harness.make_post(True, True))
         await trio.testing.wait_all_tasks_blocked()
         with pytest.raises(PostRateExceeded):
-            await receiver.submit(nursery, receiver.post(False, True))
-    assert receiver.reports[-1].votes == bytes([DOWN, UP])
-    assert len(receiver.reports) == BURST + 1
+            await intake_harness.submit(nursery, intake_harness.make_post(False, True))
+    assert intake_harness.reports[-1].votes == bytes([DOWN, UP])
+    assert len(intake_harness.reports) == BURST_SIZE + 1
 
 
 async def test_sustained_flood_is_delivered_at_allowed_rate(
-    receiver: IntakeHarness, nursery: trio.Nursery, autojump_clock: MockClock
+    intake_harness: IntakeHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     async with trio.open_nursery() as flood:
         for n in range(1000):
-            flood.start_soon(receiver.submit, nursery, receiver.post(n % 2 == 0, True))
+            flood.start_soon(
+                intake_harness.submit, nursery, intake_harness.make_post(n % 2 == 0, True)
+            )
             await trio.sleep(0.004)
-    assert BURST + 4 * POSTS_PER_S - 2 <= len(receiver.reports) <= BURST + 4 * POSTS_PER_S + 2
-    assert receiver.reports[-1].votes == bytes([DOWN, UP])
-    arrivals = [report.arrived_mono for report in receiver.reports]
-    assert arrivals == sorted(arrivals)
+    assert (
+        BURST_SIZE + 4 * POSTS_PER_S - 2
+        <= len(intake_harness.reports)
+        <= BURST_SIZE + 4 * POSTS_PER_S + 2
+    )
+    assert intake_harness.reports[-1].votes == bytes([DOWN, UP])
+    arrival_times = [report.arrived_mono for report in intake_harness.reports]
+    assert arrival_times == sorted(arrival_times)
 
 
 async def test_a_newer_post_never_overtakes_an_older_one(
-    receiver: IntakeHarness, nursery: trio.Nursery, autojump_clock: MockClock
+    intake_harness: IntakeHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
-    receiver.delay_s = 0.5
+    intake_harness.delay_s = 0.5
     async with trio.open_nursery() as senders:
-        for healthy in (True, False, True, False):
-            senders.start_soon(receiver.submit, nursery, receiver.post(healthy, True))
+        for is_healthy in (True, False, True, False):
+            senders.start_soon(
+                intake_harness.submit, nursery, intake_harness.make_post(is_healthy, True)
+            )
             await trio.testing.wait_all_tasks_blocked()
-    assert [report.votes[0] for report in receiver.reports] == [UP, DOWN, UP, DOWN]
+    assert [report.votes[0] for report in intake_harness.reports] == [UP, DOWN, UP, DOWN]
 
 
 async def test_a_malformed_post_that_waited_is_refused_too(
-    receiver: IntakeHarness, nursery: trio.Nursery, autojump_clock: MockClock
+    intake_harness: IntakeHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
-    for _ in range(BURST):
-        await receiver.submit(nursery, receiver.post(True, True))
+    for _ in range(BURST_SIZE):
+        await intake_harness.submit(nursery, intake_harness.make_post(True, True))
     with pytest.raises(SourceError, match="truncated"):
-        await receiver.submit(nursery, Post(b"[", False, receiver.clock.now()))
-    await receiver.submit(nursery, receiver.post(False, True))
-    assert receiver.reports[-1].votes == bytes([DOWN, UP])
+        await intake_harness.submit(nursery, Post(b"[", False, intake_harness.clock.now()))
+    await intake_harness.submit(nursery, intake_harness.make_post(False, True))
+    assert intake_harness.reports[-1].votes == bytes([DOWN, UP])
 
 
 async def test_unchanged_body_reuses_votes_with_new_timestamp(
-    receiver: IntakeHarness, nursery: trio.Nursery, autojump_clock: MockClock
+    intake_harness: IntakeHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
-    await receiver.submit(nursery, receiver.post(True, False))
+    await intake_harness.submit(nursery, intake_harness.make_post(True, False))
     await trio.sleep(30)
-    await receiver.submit(nursery, receiver.post(True, False))
-    first_report, second_report = receiver.reports
+    await intake_harness.submit(nursery, intake_harness.make_post(True, False))
+    first_report, second_report = intake_harness.reports
     assert second_report.votes is first_report.votes
     assert second_report.reasons is first_report.reasons
     assert (first_report.arrived_mono, second_report.arrived_mono) == (0.0, 30.0)
@@ -178,28 +192,28 @@ async def test_unchanged_body_reuses_votes_with_new_timestamp(
 
 
 async def test_unchanged_body_is_reinterpreted_when_monitor_list_changes(
-    receiver: IntakeHarness, nursery: trio.Nursery, autojump_clock: MockClock
+    intake_harness: IntakeHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
-    await receiver.submit(nursery, receiver.post(True, False))
-    receiver.wire_list = WireMonitors(
+    await intake_harness.submit(nursery, intake_harness.make_post(True, False))
+    intake_harness.wire_list = WireMonitors(
         MonitorList((TCP_B, TCP_A, Monitor("tcp", "10.0.0.3", 80)), (0, 1, 2))
     )
-    await receiver.submit(nursery, receiver.post(True, False))
-    assert receiver.reports[-1].votes == bytes([DOWN, UP, UNKNOWN])
-    assert receiver.reports[-1].monitors is receiver.wire_list.monitors
+    await intake_harness.submit(nursery, intake_harness.make_post(True, False))
+    assert intake_harness.reports[-1].votes == bytes([DOWN, UP, UNKNOWN])
+    assert intake_harness.reports[-1].monitors is intake_harness.wire_list.monitors
 
 
 async def test_an_unchanged_body_is_read_again_when_its_order_is_no_longer_trusted(
-    receiver: IntakeHarness, nursery: trio.Nursery, autojump_clock: MockClock
+    intake_harness: IntakeHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
-    http = Monitor("http", "10.0.0.1", 80)
-    receiver.wire_list = WireMonitors(MonitorList((TCP_A, http), (0, 1)))
+    http_monitor = Monitor("http", "10.0.0.1", 80)
+    intake_harness.wire_list = WireMonitors(MonitorList((TCP_A, http_monitor), (0, 1)))
     entry = {"IP": "10.0.0.1", "Port": 80}
     body = json.dumps([{**entry, "Healthy": True}, {**entry, "Healthy": False}]).encode()
-    await receiver.submit(nursery, Post(body, False, receiver.clock.now()))
-    receiver.is_trusted = False
-    await receiver.submit(nursery, Post(body, False, receiver.clock.now()))
-    assert [report.votes for report in receiver.reports] == [
+    await intake_harness.submit(nursery, Post(body, False, intake_harness.clock.now()))
+    intake_harness.trusts_position = False
+    await intake_harness.submit(nursery, Post(body, False, intake_harness.clock.now()))
+    assert [report.votes for report in intake_harness.reports] == [
         bytes([UP, DOWN]),
         bytes([UNKNOWN, UNKNOWN]),
     ]

@@ -36,7 +36,7 @@ from tests.reasons import reason_texts
 from tests.sources.receiver.harness import (
     EMPTY_STATUS,
     HTTP_MONITOR,
-    IPV6,
+    IPV6_MONITOR,
     TCP_MONITOR,
     ReceiverHarness,
     monitor_list,
@@ -48,7 +48,7 @@ from tests.sources.receiver.harness import (
 @pytest.fixture
 async def server(tmp_path: Path) -> AsyncIterator[ReceiverHarness]:
     async with running_receiver(
-        ReceiverHarness(tmp_path, HTTP_MONITOR, TCP_MONITOR, IPV6)
+        ReceiverHarness(tmp_path, HTTP_MONITOR, TCP_MONITOR, IPV6_MONITOR)
     ) as harness:
         yield harness
 
@@ -58,23 +58,27 @@ async def server(tmp_path: Path) -> AsyncIterator[ReceiverHarness]:
 
 async def test_legacy_monitor_list_is_served_by_default(server: ReceiverHarness) -> None:
     async with server.client() as client:
-        for accept in ("*/*", "application/json", ""):
-            response = await client.get("any/path", headers={"Accept": accept})
+        for accept_header in ("*/*", "application/json", ""):
+            response = await client.get("any/path", headers={"Accept": accept_header})
             assert response.status_code == 200
             assert response.json() == ["http://10.0.0.1:80", "tcp://10.0.0.1:80"]
 
 
 async def test_rich_monitor_list_is_served_if_accepted(server: ReceiverHarness) -> None:
     async with server.client() as client:
-        accept = f"application/json;q=0.5, {MONITORS_MEDIA_TYPE}"
-        response = await client.get("", headers={"Accept": accept})
+        accept_header = f"application/json;q=0.5, {MONITORS_MEDIA_TYPE}"
+        response = await client.get("", headers={"Accept": accept_header})
     assert response.headers["content-type"] == MONITORS_MEDIA_TYPE
     assert [entry["url"] for entry in response.json()] == [
         HTTP_MONITOR.url,
         TCP_MONITOR.url,
-        IPV6.url,
+        IPV6_MONITOR.url,
     ]
-    assert [entry["id"] for entry in response.json()] == [HTTP_MONITOR.id, TCP_MONITOR.id, IPV6.id]
+    assert [entry["id"] for entry in response.json()] == [
+        HTTP_MONITOR.id,
+        TCP_MONITOR.id,
+        IPV6_MONITOR.id,
+    ]
 
 
 async def test_agent_receives_failures_seen_by_other_agents(server: ReceiverHarness) -> None:
@@ -82,7 +86,7 @@ async def test_agent_receives_failures_seen_by_other_agents(server: ReceiverHarn
         list_response = await client.get("", headers={"Accept": MONITORS_MEDIA_TYPE})
         assert RECHECK_HEADER in list_response.headers
         await client.post("", json=[])
-        server.receiver.recheck_if_up([IPV6], "fra-1")
+        server.receiver.recheck_if_up([IPV6_MONITOR], "fra-1")
         server.receiver.recheck_if_up([HTTP_MONITOR, TCP_MONITOR], "ams-1.example.org")
         response = await client.get("", headers={"Accept": RECHECK_MEDIA_TYPE})
     assert response.headers["content-type"] == RECHECK_MEDIA_TYPE
@@ -161,7 +165,10 @@ async def test_a_post_becomes_a_report_stamped_when_it_arrived(server: ReceiverH
 
 async def test_rich_post_is_matched_by_monitor_id(server: ReceiverHarness) -> None:
     async with server.client() as client:
-        body = [status(IPV6, True, id=IPV6.id), {**EMPTY_STATUS, "id": HTTP_MONITOR.id}]
+        body = [
+            status(IPV6_MONITOR, True, id=IPV6_MONITOR.id),
+            {**EMPTY_STATUS, "id": HTTP_MONITOR.id},
+        ]
         headers = {"Content-Type": f"{MONITORS_MEDIA_TYPE}; charset=utf-8"}
         response = await client.post("", content=json.dumps(body), headers=headers)
     assert response.status_code == 200
@@ -176,9 +183,14 @@ async def test_an_unchanged_post_is_a_fresh_report_with_the_same_votes(
         for _ in range(3):
             await client.post("", json=[status(HTTP_MONITOR, True)])
         await client.post("", json=[status(HTTP_MONITOR, True, DidChange=True)])
-    first, second, third, fourth = server.reports
-    assert first.arrived_mono < second.arrived_mono < third.arrived_mono < fourth.arrived_mono
-    assert first.votes is second.votes is third.votes is fourth.votes
+    first_report, second_report, third_report, fourth_report = server.reports
+    assert (
+        first_report.arrived_mono
+        < second_report.arrived_mono
+        < third_report.arrived_mono
+        < fourth_report.arrived_mono
+    )
+    assert first_report.votes is second_report.votes is third_report.votes is fourth_report.votes
     assert server.receiver.counters["posts"] == 4
     assert server.receiver.counters["unchanged"] == 2
 
@@ -209,7 +221,7 @@ async def test_positions_are_trusted_only_from_agents_that_fetched_current_list(
 async def test_reload_with_same_list_keeps_position_trust(server: ReceiverHarness) -> None:
     async with server.client() as client:
         await client.get("")
-        server.monitors.set(monitor_list(HTTP_MONITOR, TCP_MONITOR, IPV6))
+        server.monitors.set(monitor_list(HTTP_MONITOR, TCP_MONITOR, IPV6_MONITOR))
         await trio.testing.wait_all_tasks_blocked()
         await client.post("", json=[status(HTTP_MONITOR, False), status(TCP_MONITOR, True)])
     assert server.reports[-1].votes == bytes([DOWN, UP, UNKNOWN])
@@ -225,10 +237,12 @@ async def test_other_methods_get_400(server: ReceiverHarness, method: str) -> No
     assert server.receiver.counters["refused_method"] == 1
 
 
-@pytest.mark.parametrize("size", [0, BODY_BYTES_MAX + 1])
-async def test_empty_or_oversized_body_returns_400(server: ReceiverHarness, size: int) -> None:
+@pytest.mark.parametrize("body_size", [0, BODY_BYTES_MAX + 1])
+async def test_empty_or_oversized_body_returns_400(server: ReceiverHarness, body_size: int) -> None:
     async with server.client() as client:
-        response = await client.post("", content=b"[" + b" " * (size - 2) + b"]" if size else b"")
+        response = await client.post(
+            "", content=b"[" + b" " * (body_size - 2) + b"]" if body_size else b""
+        )
     assert response.status_code == 400
     assert response.text == f"Expected a body of 1 to {BODY_BYTES_MAX} bytes.\n"
 
@@ -288,12 +302,14 @@ async def test_agent_that_fetches_too_often_gets_429(server: ReceiverHarness) ->
 
 async def test_a_burst_of_posts_ends_with_the_newest(server: ReceiverHarness) -> None:
     """In a mass failure, a Go agent sends one POST per endpoint, all at once."""
-    server.may_deliver = trio.Event()
+    server.delivery_gate = trio.Event()
     started_at = trio.current_time()
     async with server.client() as client, trio.open_nursery() as nursery:
 
-        async def post(healthy: bool) -> None:
-            assert (await client.post("", json=[status(HTTP_MONITOR, healthy)])).status_code == 200
+        async def post(is_healthy: bool) -> None:
+            assert (
+                await client.post("", json=[status(HTTP_MONITOR, is_healthy)])
+            ).status_code == 200
 
         for _ in range(100):
             nursery.start_soon(post, True)
@@ -301,14 +317,14 @@ async def test_a_burst_of_posts_ends_with_the_newest(server: ReceiverHarness) ->
             await trio.sleep(0.001)
         # A post is counted when it comes, and joins the others a little later.
         await trio.testing.wait_all_tasks_blocked(0.1)
-        arrived_s = trio.current_time() - started_at
-        server.may_deliver.set()
+        burst_duration_s = trio.current_time() - started_at
+        server.delivery_gate.set()
     async with server.client() as client:
         assert (await client.post("", json=[status(HTTP_MONITOR, False)])).status_code == 200
     assert server.reports[-1].votes[0] == DOWN
-    assert len(server.reports) <= POSTS_BURST + POSTS_PER_S * arrived_s + 2
-    arrivals = [report.arrived_mono for report in server.reports]
-    assert arrivals == sorted(arrivals)
+    assert len(server.reports) <= POSTS_BURST + POSTS_PER_S * burst_duration_s + 2
+    arrival_times = [report.arrived_mono for report in server.reports]
+    assert arrival_times == sorted(arrival_times)
 
 
 # ------------------------------------------------------------------------------- start and end

@@ -22,21 +22,21 @@ class Fleet:
         self.pki = Authority(directory / "pki")
         self.port = free_port()
         self.agents: dict[str, Process] = {}
-        server = self.pki.issue("127.0.0.1", name="server")
+        server_files = self.pki.issue("127.0.0.1", name="server")
         self.instance.more = (
             f'agents = ["t1", "ams", "waw"]\nhealthd-listen = "127.0.0.1:{self.port}"\n'
-            f'healthd-ca = "{server.ca}"\nhealthd-crt = "{server.cert}"\n'
-            f'healthd-key = "{server.key}"\n'
+            f'healthd-ca = "{server_files.ca}"\nhealthd-crt = "{server_files.cert}"\n'
+            f'healthd-key = "{server_files.key}"\n'
         )
         self.instance.configure()
 
-    def start_agent(self, name: str, certificate_of: str | None = None) -> None:
-        files = self.pki.issue(
-            f"{certificate_of or name}.agents.test", common_name=certificate_of or name
+    def start_agent(self, name: str, certificate_name: str | None = None) -> None:
+        tls_files = self.pki.issue(
+            f"{certificate_name or name}.agents.test", common_name=certificate_name or name
         )
         upstream = f"https://127.0.0.1:{self.port}/"
-        flags = ["-name", name, "-upstream", upstream, "-ca", files.ca, "-crt", files.cert]
-        flags += ["-key", files.key, "-keep-alive", "1"]
+        flags = ["-name", name, "-upstream", upstream, "-ca", tls_files.ca, "-crt", tls_files.cert]
+        flags += ["-key", tls_files.key, "-keep-alive", "1"]
         with (self.instance.directory / f"{name}.log").open("ab") as log:
             self.agents[name] = Process("agent", *map(str, flags), stderr=log)
 
@@ -79,7 +79,7 @@ def test_agents_vote_and_the_majority_moves_dns(fleet: Fleet) -> None:
 def test_agent_with_a_mismatched_certificate_is_refused_and_logs_it(fleet: Fleet) -> None:
     instance = fleet.instance
     instance.start()
-    fleet.start_agent("ams", certificate_of="waw")
+    fleet.start_agent("ams", certificate_name="waw")
     log = instance.directory / "ams.log"
     instance.wait(lambda: log.exists() and "403" in log.read_text())
     assert "Traceback" not in log.read_text()

@@ -19,8 +19,8 @@ __all__ = ["network"]
 ROUTE = ("agent", "server")
 
 
-def allow_ping(hosts: Network, groups: str) -> None:
-    script = f"echo {groups} >/proc/sys/net/ipv4/ping_group_range"
+def allow_ping(hosts: Network, group_range: str) -> None:
+    script = f"echo {group_range} >/proc/sys/net/ipv4/ping_group_range"
     subprocess.run([*hosts.hosts["agent"].command, "sh", "-c", script], check=True)
 
 
@@ -31,7 +31,7 @@ def hosts(network: MakeNetwork) -> Network:
     return test_network
 
 
-def check(hosts: Network, url: str, clock: MockClock | None = None) -> CheckResult:
+def check_from_agent(hosts: Network, url: str, clock: MockClock | None = None) -> CheckResult:
     """Run one check from the agent's host. By default, time stands still."""
     with hosts.hosts["agent"].inside():
         context = CheckContext(TrustStore())
@@ -40,12 +40,14 @@ def check(hosts: Network, url: str, clock: MockClock | None = None) -> CheckResu
 
 @pytest.mark.parametrize("url", ["ping://10.0.2.2", "ping://[::1]"])
 def test_host_that_replies_is_healthy(hosts: Network, url: str) -> None:
-    assert check(hosts, url) == PASS_RESULT
+    assert check_from_agent(hosts, url) == PASS_RESULT
 
 
 def test_unreachable_host_times_out(hosts: Network) -> None:
     hosts.partition(ROUTE)
-    assert check(hosts, "ping://10.0.2.2", MockClock(autojump_threshold=0.01)) == timed_out(1)
+    assert check_from_agent(
+        hosts, "ping://10.0.2.2", MockClock(autojump_threshold=0.01)
+    ) == timed_out(1)
 
 
 def test_lost_packet_is_repeated_within_the_timeout(hosts: Network) -> None:
@@ -72,11 +74,11 @@ def test_lost_packet_is_repeated_within_the_timeout(hosts: Network) -> None:
 @pytest.mark.parametrize("url", ["ping://10.0.2.2", "ping://[::1]"])
 def test_forbidden_ping_gives_no_vote_and_names_the_sysctl(hosts: Network, url: str) -> None:
     allow_ping(hosts, "1 0")
-    result = check(hosts, url)
+    result = check_from_agent(hosts, url)
     assert result == ping.PING_NOT_ALLOWED
     assert result.healthy is None
     assert "net.ipv4.ping_group_range" in result.message
 
 
 def test_missing_route_on_the_agent_gives_no_vote(hosts: Network) -> None:
-    assert check(hosts, "ping://[2001:db8::1]").healthy is None
+    assert check_from_agent(hosts, "ping://[2001:db8::1]").healthy is None

@@ -19,9 +19,9 @@ from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import PASS_RESULT, REFUSED, CheckResult
 from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
-from tests.system.servers.service_servers import Server, running_server
+from tests.system.servers.service_servers import ServiceServer, running_server
 
-CHECKS = 20
+CHECK_COUNT = 20
 LOG_LINES_PER_CHECK = {
     "redis": 0,
     "postgres": 0,
@@ -39,7 +39,7 @@ LOG_LINES_PER_CHECK = {
 class Checker:
     """Runs checks of one server, and remembers their state as the prober does."""
 
-    def __init__(self, scheme: str, server: Server) -> None:
+    def __init__(self, scheme: str, server: ServiceServer) -> None:
         self._scheme, self._port = scheme, server.port
         self.states = ServerStates()
         self.proxy_protocol = ""
@@ -55,13 +55,13 @@ class Checker:
         )
         return await check_once(monitor, CheckContext(TrustStore(), server_states=self.states))
 
-    async def wait_for(self, expected: CheckResult) -> None:
+    async def wait_for(self, expected_result: CheckResult) -> None:
         with trio.fail_after(WAIT_TIMEOUT_S):
-            while await self.check() != expected:  # noqa: ASYNC110 - polls another process
+            while await self.check() != expected_result:  # noqa: ASYNC110 - polls another process
                 await trio.sleep(0.1)
 
 
-async def settled_log(server: Server) -> list[str]:
+async def settled_log(server: ServiceServer) -> list[str]:
     """Return the server's log once it has stopped growing."""
     previous_lines = None
     while (lines := server.log_lines()) != previous_lines:
@@ -75,9 +75,9 @@ async def test_check_follows_the_state_of_the_server(scheme: str) -> None:
     with running_server(scheme) as server, closing(Checker(scheme, server)) as checker:
         await checker.wait_for(PASS_RESULT)
         line_count = len(await settled_log(server))
-        assert [await checker.check() for _ in range(CHECKS)] == [PASS_RESULT] * CHECKS
+        assert [await checker.check() for _ in range(CHECK_COUNT)] == [PASS_RESULT] * CHECK_COUNT
         new_lines = (await settled_log(server))[line_count:]
-        assert len(new_lines) == CHECKS * LOG_LINES_PER_CHECK[scheme], new_lines[:6]
+        assert len(new_lines) == CHECK_COUNT * LOG_LINES_PER_CHECK[scheme], new_lines[:6]
 
         server.freeze()
         assert (await checker.check(0.5)).reason.kind == "timeout"
@@ -97,9 +97,11 @@ async def test_server_accepts_both_versions_of_the_proxy_header(scheme: str) -> 
         await checker.wait_for(PASS_RESULT)
         for checker.proxy_protocol in ("v1", "v2"):
             line_count = len(await settled_log(server))
-            assert [await checker.check() for _ in range(CHECKS)] == [PASS_RESULT] * CHECKS
+            assert [await checker.check() for _ in range(CHECK_COUNT)] == [
+                PASS_RESULT
+            ] * CHECK_COUNT
             new_lines = (await settled_log(server))[line_count:]
-            assert len(new_lines) == CHECKS * LOG_LINES_PER_CHECK.get(scheme, 0), new_lines[:6]
+            assert len(new_lines) == CHECK_COUNT * LOG_LINES_PER_CHECK.get(scheme, 0), new_lines[:6]
 
 
 async def test_role_check_follows_a_redis_failover() -> None:
@@ -126,7 +128,7 @@ async def test_role_check_follows_a_redis_failover() -> None:
         assert await checker.check() == PASS_RESULT
 
 
-async def redis_cli(server: Server, *args: str) -> None:
+async def redis_cli(server: ServiceServer, *args: str) -> None:
     await trio.run_process(
         [require_program("redis-cli"), "-p", str(server.port), *args], capture_stdout=True
     )
@@ -181,7 +183,7 @@ async def test_hung_mariadb_finds_no_aborted_handshakes_when_it_resumes() -> Non
         await checker.wait_for(PASS_RESULT)
         log_before = await settled_log(server)
         server.send_signal(signal.SIGSTOP)
-        assert not any([(await checker.check(0.05)).healthy for _ in range(CHECKS)])
+        assert not any([(await checker.check(0.05)).healthy for _ in range(CHECK_COUNT)])
         server.send_signal(signal.SIGCONT)
         await checker.wait_for(PASS_RESULT)
         assert await settled_log(server) == log_before
@@ -194,9 +196,9 @@ async def test_mariadb_sees_nothing_between_refused_logins(monkeypatch: pytest.M
     ):
         await checker.wait_for(mysql.LOGIN_REFUSED_RESULT)
         log_before = await settled_log(server)
-        assert [await checker.check() for _ in range(CHECKS)] == [
+        assert [await checker.check() for _ in range(CHECK_COUNT)] == [
             mysql.LOGIN_REFUSED_RESULT
-        ] * CHECKS
+        ] * CHECK_COUNT
         assert await settled_log(server) == log_before
 
         with monkeypatch.context() as patch:

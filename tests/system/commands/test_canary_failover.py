@@ -9,7 +9,7 @@ import pytest
 
 from dnslb.cli.main import run
 from tests.system.ports import HOST
-from tests.system.servers.pdns import KEY, Pdns, pdns, pdns_server
+from tests.system.servers.pdns import API_KEY, Pdns, pdns, pdns_server
 
 __all__ = ["pdns", "pdns_server"]
 ZONE, CANARY = "example.org", "canary.example.org"
@@ -26,40 +26,40 @@ def canary_errors(directory: Path, capsys, provider: str) -> list[str]:
     config = directory / "dnslb.toml"
     config.touch(0o600)
     config.write_text(f'election = "singleton"\nowner-id = "tests"\nverify-timeout = 1\n{provider}')
-    code = run(["check", "provider", "-cfg", str(config), "--json", "--canary", CANARY])
+    exit_code = run(["check", "provider", "-cfg", str(config), "--json", "--canary", CANARY])
     findings = json.loads(capsys.readouterr().out)["findings"]
     assert findings[-1]["sentence"] == "the canary test left nothing behind"
     errors = [finding["sentence"] for finding in findings if finding["level"] == "error"]
-    assert code == bool(errors)
+    assert exit_code == bool(errors)
     return errors
 
 
 def test_script_that_cannot_withdraw_an_address_fails(tmp_path: Path, capsys) -> None:
-    script, records = tmp_path / "adds", tmp_path / "adds.records"
+    script, records_file = tmp_path / "adds", tmp_path / "adds.records"
     script.write_text(ADD_ONLY_SCRIPT)
     script.chmod(0o700)
-    records.touch()
+    records_file.touch()
     provider = f'provider = "exec"\nexec-command = "{script}"\nexec-zones = ["{ZONE}"]\n'
     provider += 'exec-ownership = "off"\nverify-servers = "off"\n'
     (error,) = canary_errors(tmp_path, capsys, provider)
     assert error.startswith("withdrawing 192.0.2.3 from the test record failed")
-    assert records.read_text() == ""
+    assert records_file.read_text() == ""
 
 
 @pytest.mark.parametrize(
-    ("kind", "soa_edit_api", "fails"),
+    ("zone_kind", "soa_edit_api", "should_fail"),
     [("Master", "DEFAULT", False), ("Master", "INCEPTION-INCREMENT", True), ("Native", "", False)],
 )
 def test_serial_must_increase_where_secondaries_depend_on_it(
-    pdns: Pdns, tmp_path: Path, capsys, kind: str, soa_edit_api: str, fails: bool
+    pdns: Pdns, tmp_path: Path, capsys, zone_kind: str, soa_edit_api: str, should_fail: bool
 ) -> None:
-    pdns.add(ZONE, kind=kind, soa_edit_api=soa_edit_api)
+    pdns.add_zone(ZONE, kind=zone_kind, soa_edit_api=soa_edit_api)
     provider = (
-        f'provider = "powerdns"\npowerdns-url = "{pdns.url}"\npowerdns-key = "{KEY}"\n'
+        f'provider = "powerdns"\npowerdns-url = "{pdns.url}"\npowerdns-key = "{API_KEY}"\n'
         f'verify-servers = "{HOST}:{pdns.port}"\n'
     )
     errors = canary_errors(tmp_path, capsys, provider)
     assert ["the serial of example.org did not increase" in error for error in errors] == [
         True
-    ] * fails
+    ] * should_fail
     assert (CANARY, "A") not in pdns.records(ZONE)

@@ -21,7 +21,7 @@ from dnslb.model.election.lease import FencingToken
 from dnslb.providers.common import marker
 from tests.system import harness
 from tests.system.provider_setups import ZONE, AutoDnsSetup, BindSetup, ProviderSetup
-from tests.system.servers.named import POLICY, StartNamed
+from tests.system.servers.named import UPDATE_POLICY, StartNamed
 
 pytestmark = pytest.mark.usefixtures("unhurried")
 Capture = pytest.CaptureFixture[str]
@@ -30,72 +30,76 @@ OWN_MARKER = marker.format_marker(FencingToken("tests", 1_700_000_000, 0, "n1"))
 OTHER_MARKER = marker.format_marker(FencingToken("them", 1_700_000_000, 3, "n0"))
 
 
-class Check:
+class ProviderCheckRunner:
     """Runs the command with the configuration of a provider setup."""
 
     def __init__(
         self, dns_setup: ProviderSetup, directory: Path, capsys: Capture, *names: str
     ) -> None:
         self.dns_setup = dns_setup
-        self._cfg = directory / "dnslb.toml"
+        self._config_path = directory / "dnslb.toml"
         self._capsys = capsys
         verify_servers = "off"
         if isinstance(dns_setup, BindSetup):
             verify_servers = f"127.0.0.1:{dns_setup.named.port}"
-        lbs = "\n".join(f'"{name}" = ["tcp://192.0.2.9:80"]' for name in names or (WWW,))
-        self._cfg.touch(0o600)
-        self._cfg.write_text(
+        lb_lines = "\n".join(f'"{name}" = ["tcp://192.0.2.9:80"]' for name in names or (WWW,))
+        self._config_path.touch(0o600)
+        self._config_path.write_text(
             f'election = "singleton"\n{dns_setup.toml}verify-servers = "{verify_servers}"\n'
-            f"verify-timeout = 1\n[lb]\n{lbs}\n"
+            f"verify-timeout = 1\n[lb]\n{lb_lines}\n"
         )
-        self.err = ""
+        self.stderr = ""
 
     def text(self, *argv: str) -> tuple[int, str]:
         self._capsys.readouterr()
-        code = run(["check", "provider", "-cfg", str(self._cfg), *argv])
-        out, self.err = self._capsys.readouterr()
-        return code, out
+        exit_code = run(["check", "provider", "-cfg", str(self._config_path), *argv])
+        stdout, self.stderr = self._capsys.readouterr()
+        return exit_code, stdout
 
     def run_json(self, *argv: str) -> tuple[int, Any]:
-        code, out = self.text("--json", *argv)
-        return code, json.loads(out)
+        exit_code, stdout = self.text("--json", *argv)
+        return exit_code, json.loads(stdout)
 
     def errors(self, *argv: str) -> list[str]:
-        code, report = self.run_json(*argv)
+        exit_code, report = self.run_json(*argv)
         errors = (f for f in report["findings"] if f["level"] == "error")
         messages = [f"{f['subject']}: {f['sentence']}" for f in errors]
-        assert (code, report["ok"]) == ((1, False) if messages else (0, True))
+        assert (exit_code, report["ok"]) == ((1, False) if messages else (0, True))
         return messages
 
 
 @pytest.fixture
-def check(dns_setup: ProviderSetup, tmp_path: Path, capsys: Capture) -> Check:
-    return Check(dns_setup, tmp_path, capsys)
+def check(dns_setup: ProviderSetup, tmp_path: Path, capsys: Capture) -> ProviderCheckRunner:
+    return ProviderCheckRunner(dns_setup, tmp_path, capsys)
 
 
-def test_healthy_provider_passes_and_is_not_modified(check: Check) -> None:
+def test_healthy_provider_passes_and_is_not_modified(check: ProviderCheckRunner) -> None:
     dns_setup = check.dns_setup
     dns_setup.set_values(WWW, "192.0.2.1", "192.0.2.2")
     dns_setup.set_marker(OWN_MARKER)
-    version = dns_setup.version()
-    code, out = check.text()
-    assert code == 0, out + check.err
-    assert re.search(rf"ok +{WWW}: has A 192.0.2.1, 192.0.2.2 \(TTL 60\) in zone {ZONE}", out)
-    assert re.search(rf"ok +{ZONE}: the ownership marker is ours \(epoch 1700000000, term 0\)", out)
-    assert re.search(r"clock skew is within 2 s", out)
+    zone_version = dns_setup.version()
+    exit_code, stdout = check.text()
+    assert exit_code == 0, stdout + check.stderr
+    assert re.search(rf"ok +{WWW}: has A 192.0.2.1, 192.0.2.2 \(TTL 60\) in zone {ZONE}", stdout)
+    assert re.search(
+        rf"ok +{ZONE}: the ownership marker is ours \(epoch 1700000000, term 0\)", stdout
+    )
+    assert re.search(r"clock skew is within 2 s", stdout)
     is_bind = isinstance(dns_setup, BindSetup)
-    assert ("the server allows the key 'dnslb-key' to update" in out) == is_bind
-    assert "add --canary NAME" in out
-    assert ("unfenced" in out) != is_bind
-    assert dns_setup.version() == version
+    assert ("the server allows the key 'dnslb-key' to update" in stdout) == is_bind
+    assert "add --canary NAME" in stdout
+    assert ("unfenced" in stdout) != is_bind
+    assert dns_setup.version() == zone_version
 
 
 def test_all_problems_are_reported_at_once(
     dns_setup: ProviderSetup, tmp_path: Path, capsys: Capture
 ) -> None:
-    check = Check(dns_setup, tmp_path, capsys, f"ftp.{ZONE}", "www.example.com", "a.example.net")
+    check = ProviderCheckRunner(
+        dns_setup, tmp_path, capsys, f"ftp.{ZONE}", "www.example.com", "a.example.net"
+    )
     dns_setup.set_marker(OTHER_MARKER)
-    version = dns_setup.version()
+    zone_version = dns_setup.version()
     errors = check.errors()
     assert len(errors) == 3
     assert any(
@@ -105,11 +109,11 @@ def test_all_problems_are_reported_at_once(
     assert f"ftp.{ZONE}: is a CNAME to mail.{ZONE}, so" in errors[1]
     assert "belongs to owner id 'them'" in errors[2]
     assert f"'dnslb adopt {ZONE} --config FILE'" in errors[2]
-    assert dns_setup.version() == version
+    assert dns_setup.version() == zone_version
 
 
 def test_wrong_credentials_and_unreachable_server_are_errors(
-    check: Check, capsys: Capture, monkeypatch: pytest.MonkeyPatch
+    check: ProviderCheckRunner, capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if isinstance(check.dns_setup, AutoDnsSetup):
         monkeypatch.setenv("DNSLB_TEST_PASSWORD", "falsch")
@@ -126,22 +130,22 @@ def test_wrong_credentials_and_unreachable_server_are_errors(
 def test_a_policy_that_would_refuse_is_seen_without_writing(
     named: StartNamed, tmp_path: Path, capsys: Capture
 ) -> None:
-    policy = POLICY.replace("zonesub A AAAA", "name www.%(zone)s. A AAAA")
+    policy = UPDATE_POLICY.replace("zonesub A AAAA", "name www.%(zone)s. A AAAA")
     dns_setup = BindSetup(tmp_path, named, policy)
-    check = Check(dns_setup, tmp_path, capsys, WWW, f"api.{ZONE}")
-    version = dns_setup.version()
+    check = ProviderCheckRunner(dns_setup, tmp_path, capsys, WWW, f"api.{ZONE}")
+    zone_version = dns_setup.version()
     (error,) = check.errors()
     assert error.startswith(f"api.{ZONE}: cannot fail over: ")
     assert f"to update the A records of api.{ZONE}" in error
     assert f'grant "dnslb-key." name api.{ZONE}. A AAAA;' in error
-    assert dns_setup.version() == version
+    assert dns_setup.version() == zone_version
 
 
 def test_policy_without_a_marker_grant_is_an_error(
     named: StartNamed, tmp_path: Path, capsys: Capture
 ) -> None:
     policy = 'update-policy { grant "admin-key." zonesub ANY; grant "dnslb-key." zonesub A AAAA; };'
-    check = Check(BindSetup(tmp_path, named, policy), tmp_path, capsys)
+    check = ProviderCheckRunner(BindSetup(tmp_path, named, policy), tmp_path, capsys)
     (error,) = check.errors()
     assert f"add 'grant \"dnslb-key.\" name _dnslb.{ZONE}. TXT;'" in error
     assert check.errors("-bind-ownership=off") == []
@@ -152,33 +156,33 @@ def test_summary_counts_warnings_too(
     tmp_path: Path, capsys: Capture, dns_setup: ProviderSetup
 ) -> None:
     dns_setup.set_marker(OTHER_MARKER)
-    check = Check(dns_setup, tmp_path, capsys)
-    warnings = len(re.findall(r"^warning ", check.text()[1], re.MULTILINE))
-    assert re.search(rf"^1 error, {warnings} warnings?$", check.err, re.MULTILINE)
+    check = ProviderCheckRunner(dns_setup, tmp_path, capsys)
+    warning_count = len(re.findall(r"^warning ", check.text()[1], re.MULTILINE))
+    assert re.search(rf"^1 error, {warning_count} warnings?$", check.stderr, re.MULTILINE)
 
 
 def test_provider_is_checked_even_without_load_balancers(
     dns_setup: ProviderSetup, tmp_path: Path, capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    check = Check(dns_setup, tmp_path, capsys)
-    text = check._cfg.read_text()
-    check._cfg.write_text(text.partition("[lb]")[0])
+    check = ProviderCheckRunner(dns_setup, tmp_path, capsys)
+    text = check._config_path.read_text()
+    check._config_path.write_text(text.partition("[lb]")[0])
     assert check.errors() == []
     monkeypatch.setenv("DNSLB_TEST_PASSWORD", "falsch")
     bad_flags = ["-bind-server=127.0.0.1:9"] if isinstance(dns_setup, BindSetup) else []
     assert len(check.errors(*bad_flags)) == 1
 
 
-def test_clock_skew_gives_a_warning(check: Check) -> None:
+def test_clock_skew_gives_a_warning(check: ProviderCheckRunner) -> None:
     if not isinstance(check.dns_setup, AutoDnsSetup):
         return
     check.dns_setup.api.clock_ahead_s = -90.0
-    code, out = check.text()
-    assert code == 0
+    exit_code, stdout = check.text()
+    assert exit_code == 0
     assert re.search(
         r"warning +autodns: the provider's clock is (89|90|91) s behind this machine's; "
         r"synchronize both with NTP",
-        out,
+        stdout,
     )
 
 
@@ -186,12 +190,14 @@ def test_clock_skew_gives_a_warning(check: Check) -> None:
 
 
 @pytest.mark.parametrize("marker_text", [None, OWN_MARKER])
-def test_a_canary_is_written_measured_and_removed(check: Check, marker_text: str | None) -> None:
+def test_a_canary_is_written_measured_and_removed(
+    check: ProviderCheckRunner, marker_text: str | None
+) -> None:
     dns_setup = check.dns_setup
     dns_setup.set_marker(marker_text)
     foreign_records = dns_setup.foreign()
-    code, report = check.run_json("--canary", CANARY)
-    assert code == 0, report
+    exit_code, report = check.run_json("--canary", CANARY)
+    assert exit_code == 0, report
     canary_result = report["canary"]
     assert (canary_result["zone"], canary_result["left"]) == (ZONE, None)
     for key in ("write_seconds", "readable_seconds", "withdraw_seconds", "delete_seconds"):
@@ -204,10 +210,13 @@ def test_a_canary_is_written_measured_and_removed(check: Check, marker_text: str
             assert server["seconds"] < 10
     else:
         assert canary_result["fence"] == "compared"
-        (fencing,) = (
+        (fencing_finding,) = (
             finding for finding in report["findings"] if "former leader" in finding["sentence"]
         )
-        assert (fencing["level"], fencing["sentence"].partition(":")[0]) == ("warning", "unfenced")
+        assert (fencing_finding["level"], fencing_finding["sentence"].partition(":")[0]) == (
+            "warning",
+            "unfenced",
+        )
     assert dns_setup.values(CANARY) == set()
     assert dns_setup.foreign() == foreign_records
     assert dns_setup.markers() == ([marker_text] if marker_text else [])
@@ -227,36 +236,38 @@ def test_a_canary_is_written_measured_and_removed(check: Check, marker_text: str
         ("a..b", "is not a valid DNS name"),
     ],
 )
-def test_canary_name_that_may_be_in_use_is_refused(check: Check, name: str, message: str) -> None:
-    version = check.dns_setup.version()
-    code, _ = check.text("--canary", name)
-    assert code == 1
-    assert message in check.err
-    assert check.dns_setup.version() == version
+def test_canary_name_that_may_be_in_use_is_refused(
+    check: ProviderCheckRunner, name: str, message: str
+) -> None:
+    zone_version = check.dns_setup.version()
+    exit_code, _ = check.text("--canary", name)
+    assert exit_code == 1
+    assert message in check.stderr
+    assert check.dns_setup.version() == zone_version
 
 
-def test_leftover_of_a_killed_canary_is_reported(check: Check) -> None:
+def test_leftover_of_a_killed_canary_is_reported(check: ProviderCheckRunner) -> None:
     check.dns_setup.set_values(CANARY, "192.0.2.1")
-    code, _ = check.text("--canary", CANARY)
-    assert code == 1
-    assert "left over from a killed canary test; remove it manually" in check.err
+    exit_code, _ = check.text("--canary", CANARY)
+    assert exit_code == 1
+    assert "left over from a killed canary test; remove it manually" in check.stderr
     check.dns_setup.set_values(CANARY, "192.0.2.9")
     check.text("--canary", CANARY)
-    assert "remove it" not in check.err
+    assert "remove it" not in check.stderr
 
 
-def test_a_foreign_zone_and_a_dry_run_get_no_canary(check: Check) -> None:
+def test_a_foreign_zone_and_a_dry_run_get_no_canary(check: ProviderCheckRunner) -> None:
     dns_setup = check.dns_setup
     dns_setup.set_marker(OTHER_MARKER)
-    version = dns_setup.version()
+    zone_version = dns_setup.version()
     errors = check.errors("--canary", CANARY)
     assert "belongs to owner id 'them' (another installation), so the test record" in errors[-1]
-    code, _ = check.text("--canary", CANARY, "-dry-run")
-    assert code == 1
-    assert "cannot be combined with --dry-run" in check.err
+    exit_code, _ = check.text("--canary", CANARY, "-dry-run")
+    assert exit_code == 1
+    assert "cannot be combined with --dry-run" in check.stderr
     (error,) = check.errors("--canary", CANARY, "-dry-run", "-owner-id=them")
     assert error.startswith(f"{CANARY}: --canary writes a test record")
-    assert dns_setup.version() == version
+    assert dns_setup.version() == zone_version
 
 
 # ------------------------------------------------------------------------- when things go wrong
@@ -273,7 +284,7 @@ def test_a_foreign_zone_and_a_dry_run_get_no_canary(check: Check) -> None:
     ],
 )
 def test_an_interrupted_canary_is_removed(
-    check: Check, monkeypatch: pytest.MonkeyPatch, step: str
+    check: ProviderCheckRunner, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
     """After Ctrl-C at any step, nothing is left behind, and the exit code reports a failure."""
     foreign_records = check.dns_setup.foreign()
@@ -293,18 +304,18 @@ def test_an_interrupted_canary_is_removed(
 
 
 def test_refused_canary_ttl_is_reported_and_a_higher_one_is_tried(
-    check: Check, monkeypatch: pytest.MonkeyPatch
+    check: ProviderCheckRunner, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    write = CanaryTest._write
+    real_write = CanaryTest._write
 
-    async def refuse(canary: CanaryTest, wanted: RRset | None, token: Any = None) -> float:
+    async def refuse_low_ttl(canary: CanaryTest, wanted: RRset | None, token: Any = None) -> float:
         if wanted is not None and wanted.ttl < 30:
             raise ProviderRefusal("at least 30 s")
-        return await write(canary, wanted, token)
+        return await real_write(canary, wanted, token)
 
-    monkeypatch.setattr(CanaryTest, "_write", refuse)
-    code, report = check.run_json("--canary", CANARY)
-    assert code == 0
+    monkeypatch.setattr(CanaryTest, "_write", refuse_low_ttl)
+    exit_code, report = check.run_json("--canary", CANARY)
+    assert exit_code == 0
     assert report["canary"]["ttl_stands"] == 60
     refusal_text = "; a TTL of 1 s was refused: at least 30 s"
     assert any(f["sentence"].endswith(refusal_text) for f in report["findings"])
@@ -313,10 +324,10 @@ def test_refused_canary_ttl_is_reported_and_a_higher_one_is_tried(
 def test_canary_that_the_policy_refuses_is_reported_once(
     named: StartNamed, tmp_path: Path, capsys: Capture
 ) -> None:
-    policy = POLICY.replace("zonesub A AAAA", "name www.%(zone)s. A AAAA")
-    check = Check(BindSetup(tmp_path, named, policy), tmp_path, capsys)
-    code, report = check.run_json("--canary", CANARY)
-    assert code == 1
+    policy = UPDATE_POLICY.replace("zonesub A AAAA", "name www.%(zone)s. A AAAA")
+    check = ProviderCheckRunner(BindSetup(tmp_path, named, policy), tmp_path, capsys)
+    exit_code, report = check.run_json("--canary", CANARY)
+    assert exit_code == 1
     problems = [f for f in report["findings"] if f["level"] != "ok"]
     assert [f["subject"] for f in problems] == [CANARY]
     assert f"to update {CANARY} (REFUSED)" in problems[0]["sentence"]
@@ -326,42 +337,42 @@ def test_canary_that_the_policy_refuses_is_reported_once(
 
 
 def test_a_canary_that_takes_too_long_is_removed(
-    check: Check, monkeypatch: pytest.MonkeyPatch
+    check: ProviderCheckRunner, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def hang(canary: CanaryTest) -> None:
         await trio.sleep_forever()
 
     monkeypatch.setattr(CanaryTest, "_test_fencing", hang)
     monkeypatch.setattr(provider, "CHECK_S_MAX", 1.0)
-    code, out = check.text("--canary", CANARY)
-    assert code == 1
-    assert "took longer than 1 s" in check.err
-    assert "the canary test left nothing behind" in out
+    exit_code, stdout = check.text("--canary", CANARY)
+    assert exit_code == 1
+    assert "took longer than 1 s" in check.stderr
+    assert "the canary test left nothing behind" in stdout
     assert check.dns_setup.values(CANARY) == set()
     assert check.dns_setup.markers() == []
 
 
 def test_failed_canary_cleanup_reports_the_leftover_records(
-    check: Check, monkeypatch: pytest.MonkeyPatch
+    check: ProviderCheckRunner, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def fail(canary: CanaryTest) -> float:
         raise ProviderTemporary("the disk is full")
 
     monkeypatch.setattr(CanaryTest, "_delete_canary", fail)
     monkeypatch.setattr(canary, "CLEANUP_S_MAX", 0.5)
-    code, report = check.run_json("--canary", CANARY)
-    assert (code, report["canary"]["left"]) == (1, CANARY)
-    sentences = [f["sentence"] for f in report["findings"] if f["level"] == "error"]
-    assert sentences[0] == "the disk is full"
-    assert f"{CANARY} A 192.0.2.1 may be left in {ZONE}" in sentences[1]
-    assert "could not be removed (the disk is full)" in sentences[1]
-    assert sentences[1].endswith("remove it manually")
-    assert f"'dnslb fence reset {ZONE} --config FILE'" in sentences[2]
+    exit_code, report = check.run_json("--canary", CANARY)
+    assert (exit_code, report["canary"]["left"]) == (1, CANARY)
+    messages = [f["sentence"] for f in report["findings"] if f["level"] == "error"]
+    assert messages[0] == "the disk is full"
+    assert f"{CANARY} A 192.0.2.1 may be left in {ZONE}" in messages[1]
+    assert "could not be removed (the disk is full)" in messages[1]
+    assert messages[1].endswith("remove it manually")
+    assert f"'dnslb fence reset {ZONE} --config FILE'" in messages[2]
     assert check.dns_setup.values(CANARY) == {"192.0.2.1"}
 
 
 def test_canary_cleanup_keeps_an_address_written_by_another_writer(
-    check: Check, monkeypatch: pytest.MonkeyPatch
+    check: ProviderCheckRunner, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def write_externally(canary: CanaryTest) -> None:
         await trio.to_thread.run_sync(check.dns_setup.set_values, CANARY, "198.51.100.9")
@@ -374,24 +385,26 @@ def test_canary_cleanup_keeps_an_address_written_by_another_writer(
 
 
 def test_an_instance_that_takes_the_zone_meanwhile_keeps_it(
-    check: Check, monkeypatch: pytest.MonkeyPatch
+    check: ProviderCheckRunner, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def claim_zone(canary: CanaryTest) -> None:
         await trio.to_thread.run_sync(check.dns_setup.set_marker, OWN_MARKER)
 
     monkeypatch.setattr(CanaryTest, "_test_fencing", claim_zone)
-    code, report = check.run_json("--canary", CANARY)
-    assert (code, report["canary"]["left"]) == (1, None)
+    exit_code, report = check.run_json("--canary", CANARY)
+    assert (exit_code, report["canary"]["left"]) == (1, None)
     assert "a running dnslb has claimed the zone" in report["findings"][-2]["sentence"]
     assert check.dns_setup.markers() == [OWN_MARKER]
     assert check.dns_setup.values(CANARY) == set()
 
 
-def test_ineffective_fencing_is_an_error(check: Check, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ineffective_fencing_is_an_error(
+    check: ProviderCheckRunner, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The provider behaves as if it compared nothing, and accepts a foreign token as ours."""
     monkeypatch.setattr(FencingToken, "_replace", lambda token, **changes: token)
-    code, report = check.run_json("--canary", CANARY)
-    assert (code, report["canary"]["fence"]) == (1, "broken")
+    exit_code, report = check.run_json("--canary", CANARY)
+    assert (exit_code, report["canary"]["fence"]) == (1, "broken")
     assert check.dns_setup.values(CANARY) == set()
     assert check.dns_setup.markers() == []
 
@@ -399,29 +412,32 @@ def test_ineffective_fencing_is_an_error(check: Check, monkeypatch: pytest.Monke
 def test_wildcard_answer_after_the_deletion_is_correct(
     named: StartNamed, tmp_path: Path, capsys: Capture
 ) -> None:
-    check = Check(BindSetup(tmp_path, named), tmp_path, capsys)
+    check = ProviderCheckRunner(BindSetup(tmp_path, named), tmp_path, capsys)
     check.dns_setup.set_values(f"*.{ZONE}", canary.ADDRESS)
-    code, report = check.run_json("--canary", CANARY)
-    assert (code, report["canary"]["deleted"][0]["sentence"]) == (0, "returns 192.0.2.1 (TTL 60)")
+    exit_code, report = check.run_json("--canary", CANARY)
+    assert (exit_code, report["canary"]["deleted"][0]["sentence"]) == (
+        0,
+        "returns 192.0.2.1 (TTL 60)",
+    )
 
 
 @pytest.mark.parametrize(
-    ("more_changes", "level", "text"),
+    ("extra_change_count", "level", "text"),
     [(0, "warning", "lags behind"), (9, "error", "did not drop the withdrawn address 192.0.2.3")],
 )
 def test_server_that_keeps_the_withdrawn_address_is_an_error_unless_its_serial_lags(
     named: StartNamed,
     tmp_path: Path,
     capsys: Capture,
-    more_changes: int,
+    extra_change_count: int,
     level: str,
     text: str,
 ) -> None:
-    check = Check(BindSetup(tmp_path, named), tmp_path, capsys)
+    check = ProviderCheckRunner(BindSetup(tmp_path, named), tmp_path, capsys)
     (tmp_path / "copy").mkdir()
     replica = BindSetup(tmp_path / "copy", named)
     replica.set_values(CANARY, canary.ADDRESS, canary.REMOVED_IP, ttl=1)
-    for i in range(more_changes):
+    for i in range(extra_change_count):
         replica.set_values(f"other{i}.{ZONE}", "198.51.100.1")
     servers = [f"127.0.0.1:{setup.named.port}" for setup in (check.dns_setup, replica)]
     _, report = check.run_json("--canary", CANARY, f"-verify-servers={','.join(servers)}")
@@ -444,8 +460,8 @@ def test_canary_works_with_zone_files_and_is_cleaned_up(tmp_path: Path, capsys: 
         f'[lb]\n"{WWW}" = ["tcp://192.0.2.9:80"]\n'
     )
     assert run(["check", "provider", "-cfg", str(config), "--canary", CANARY]) == 0
-    out = capsys.readouterr().out
-    assert "no ownership marker is used" in out
-    assert "the canary test left nothing behind" in out
+    stdout = capsys.readouterr().out
+    assert "no ownership marker is used" in stdout
+    assert "the canary test left nothing behind" in stdout
     assert CANARY not in zone.read_text()
     assert "; nobody touches this\n" in zone.read_text()

@@ -25,12 +25,16 @@ from tests.system.ports import free_port
 
 
 @contextmanager
-def demo(*arguments: str, tmp: Path, stderr: Path) -> Iterator[tuple[Process, IO[str]]]:
+def running_demo(
+    *arguments: str, temp_dir: Path, stderr_path: Path
+) -> Iterator[tuple[Process, IO[str]]]:
     """Start the demo, and return it with its output."""
-    read_fd, write = os.pipe()
-    environ = {**os.environ, "TMPDIR": str(tmp)}
-    with os.fdopen(write, "wb") as pipe_writer, stderr.open("wb") as errors:
-        process = Process("demo", *arguments, stdout=pipe_writer, stderr=errors, environ=environ)
+    read_fd, write_fd = os.pipe()
+    environ = {**os.environ, "TMPDIR": str(temp_dir)}
+    with os.fdopen(write_fd, "wb") as pipe_writer, stderr_path.open("wb") as stderr_file:
+        process = Process(
+            "demo", *arguments, stdout=pipe_writer, stderr=stderr_file, environ=environ
+        )
     try:
         with os.fdopen(read_fd) as stdout:
             yield process, stdout
@@ -41,12 +45,15 @@ def demo(*arguments: str, tmp: Path, stderr: Path) -> Iterator[tuple[Process, IO
 
 def watch_demo(*arguments: str, tmp_path: Path, is_done: Callable[[str], bool]) -> None:
     """Interrupt the demo once it has printed enough, and check that it cleans up."""
-    errors = tmp_path / "stderr"
+    stderr_path = tmp_path / "stderr"
     options = ("--plain", "--duration", str(2 * WAIT_TIMEOUT_S), *arguments)
     # A short path: that of a control socket has at most 107 bytes.
     with (
         tempfile.TemporaryDirectory() as short_dir,
-        demo(*options, tmp=Path(short_dir), stderr=errors) as (process, stdout),
+        running_demo(*options, temp_dir=Path(short_dir), stderr_path=stderr_path) as (
+            process,
+            stdout,
+        ),
     ):
         output = ""
         for line in stdout:
@@ -54,12 +61,12 @@ def watch_demo(*arguments: str, tmp_path: Path, is_done: Callable[[str], bool]) 
             if is_done(output):
                 break
         process.send_signal(signal.SIGINT)
-        assert is_done(output), output + errors.read_text()
+        assert is_done(output), output + stderr_path.read_text()
         assert "\033" not in output
         stdout.read()
         assert process.wait() == 0
         assert list(Path(short_dir).iterdir()) == []
-    assert errors.read_text() == ""
+    assert stderr_path.read_text() == ""
 
 
 def test_endpoint_failure_and_recovery_show_in_the_zone(tmp_path: Path) -> None:
@@ -72,7 +79,8 @@ def test_endpoint_failure_and_recovery_show_in_the_zone(tmp_path: Path) -> None:
         address_sets = iter([set(answer.split()) for answer in answers])
         # One after the other; what came before is gone from `sets`.
         saw_sequence = all(
-            expected in address_sets for expected in (all_ips, all_ips - {"192.0.2.2"}, all_ips)
+            expected_ips in address_sets
+            for expected_ips in (all_ips, all_ips - {"192.0.2.2"}, all_ips)
         )
         return saw_sequence and "connection refused" in output
 
@@ -81,7 +89,7 @@ def test_endpoint_failure_and_recovery_show_in_the_zone(tmp_path: Path) -> None:
 
 def test_failover_continues_after_the_leader_is_killed(tmp_path: Path) -> None:
     # In whichever round of the demo it comes in time.
-    pattern = re.compile(
+    failover_pattern = re.compile(
         r"""->\ zone\ file:\ www\.demo\.test\ A\ \ 192\.0\.2\.1\ \ 192\.0\.2\.3\ \ 192\.0\.2\.4
         .*the\ leader,\ (\w+),\ is\ killed\ \(kill\ -9\),\ and\ 192\.0\.2\.3\ crashes
         .*?\b(?!\1\b)(\w+)\ is\ the\ new\ leader""",
@@ -89,7 +97,7 @@ def test_failover_continues_after_the_leader_is_killed(tmp_path: Path) -> None:
     )
 
     def is_done(output: str) -> bool:
-        if (match := pattern.search(output)) is None:
+        if (match := failover_pattern.search(output)) is None:
             return False
         later_output, new_leader = output[match.end() :], match[2]
         return (
@@ -114,43 +122,49 @@ def test_console_address_accepts_connections_as_soon_as_it_is_printed(tmp_path: 
 def test_signal_stops_the_demo_and_removes_its_directory(
     tmp_path: Path, tmp_path_factory: pytest.TempPathFactory, signum: int
 ) -> None:
-    tmp = tmp_path_factory.mktemp("demo")  # Short enough for the control sockets below it.
-    with demo("--plain", tmp=tmp, stderr=tmp_path / "stderr") as (process, stdout):
+    temp_dir = tmp_path_factory.mktemp("demo")  # Short enough for the control sockets below it.
+    with running_demo("--plain", temp_dir=temp_dir, stderr_path=tmp_path / "stderr") as (
+        process,
+        stdout,
+    ):
         for line in stdout:
             if "endpoints are up" in line:
                 break
-        assert [path.name.startswith("dnslb-demo-") for path in tmp.iterdir()] == [True]
+        assert [path.name.startswith("dnslb-demo-") for path in temp_dir.iterdir()] == [True]
         process.send_signal(signum)
         assert process.wait() == 0
-    assert list(tmp.iterdir()) == []
+    assert list(temp_dir.iterdir()) == []
 
 
 def test_a_killed_demo_leaves_no_process(tmp_path: Path) -> None:
     """This includes a member that the demo has paused."""
-    with demo("--plain", tmp=tmp_path, stderr=tmp_path / "stderr") as (process, stdout):
+    with running_demo("--plain", temp_dir=tmp_path, stderr_path=tmp_path / "stderr") as (
+        process,
+        stdout,
+    ):
         for line in stdout:
             if "-> zone file: www.demo.test A" in line:
                 break
         pids = (int(entry.name) for entry in Path("/proc").iterdir() if entry.name.isdecimal())
-        members = [pid for pid in pids if process_state(pid)[1] == process.pid]
-        assert len(members) == 3
-        os.kill(members[0], signal.SIGSTOP)
+        member_pids = [pid for pid in pids if process_state(pid)[1] == process.pid]
+        assert len(member_pids) == 3
+        os.kill(member_pids[0], signal.SIGSTOP)
         process.kill()
         process.wait()
-    assert any(all(process_state(pid)[0] in "ZX" for pid in members) for _ in poll_attempts())
+    assert any(all(process_state(pid)[0] in "ZX" for pid in member_pids) for _ in poll_attempts())
 
 
 def process_state(pid: int) -> tuple[str, int]:
     """Return a process's state as in proc(5), and its parent. Z is a zombie."""
     try:
-        state, parent = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[:2]
+        state, parent_pid = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[:2]
     except (FileNotFoundError, ProcessLookupError):
         return "X", 0
-    return state, int(parent)
+    return state, int(parent_pid)
 
 
 @pytest.mark.parametrize(
-    ("arguments", "expected"),
+    ("arguments", "expected_error"),
     [
         (["--duration", "soon"], "expected a duration"),
         (["--pl", "-c", "--dur", "soon"], "expected a duration"),
@@ -158,10 +172,10 @@ def process_state(pid: int) -> tuple[str, int]:
         (["--nonsense"], "usage: dnslb demo"),
     ],
 )
-def test_invalid_usage_gives_one_error(arguments: list[str], expected: str) -> None:
+def test_invalid_usage_gives_one_error(arguments: list[str], expected_error: str) -> None:
     result = daemons.run("demo", *arguments)
     assert result.returncode == 1
-    assert expected in result.stderr
+    assert expected_error in result.stderr
     assert result.stderr.replace("\nusage: ", "").count("\n") == 1
     assert "Traceback" not in result.stderr
 
@@ -177,9 +191,9 @@ async def test_member_startup_failure_is_reported_immediately_with_its_cause(
 
 
 async def test_endpoint_can_be_made_unreachable_for_a_single_agent(nursery: trio.Nursery) -> None:
-    async def response_to(agent: int) -> bytes:
+    async def response_to(agent_number: int) -> bytes:
         async with await trio.open_tcp_stream("127.0.0.1", endpoint.port) as stream:
-            await stream.send_all(b"GET / HTTP/1.1\r\nX-Agent: %d\r\n\r\n" % agent)
+            await stream.send_all(b"GET / HTTP/1.1\r\nX-Agent: %d\r\n\r\n" % agent_number)
             return b"".join([chunk async for chunk in stream])
 
     endpoint = DemoWebServer("192.0.2.1", free_port(), {3})

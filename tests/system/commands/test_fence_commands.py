@@ -12,11 +12,11 @@ from dnslb.cli.main import run
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.common import marker
 from tests.system.provider_setups import ZONE, BindSetup, ProviderSetup
-from tests.system.servers.named import POLICY, NamedZone, StartNamed
+from tests.system.servers.named import UPDATE_POLICY, NamedZone, StartNamed
 
 pytestmark = pytest.mark.usefixtures("unhurried")
 Capture = pytest.CaptureFixture[str]
-OTHER_MARKER = marker.format_marker(FencingToken("them", 1_700_000_000, 3, "n0"))
+FOREIGN_MARKER = marker.format_marker(FencingToken("them", 1_700_000_000, 3, "n0"))
 OWN_MARKER = marker.format_marker(FencingToken("tests", 1_700_000_000, 0, "n1"))
 
 
@@ -27,17 +27,17 @@ class CliRunner:
 
     def __init__(self, dns_setup: ProviderSetup, directory: Path, capsys: Capture) -> None:
         self.dns_setup = dns_setup
-        self.cfg = directory / "dnslb.toml"
-        self.cfg.write_text(f'election = "singleton"\n{dns_setup.toml}')
-        self.cfg.chmod(0o600)
+        self.config_path = directory / "dnslb.toml"
+        self.config_path.write_text(f'election = "singleton"\n{dns_setup.toml}')
+        self.config_path.chmod(0o600)
         self._capsys = capsys
         self.out = self.err = ""
 
     def run(self, *argv: str) -> int:
         self._capsys.readouterr()
-        code = run([*argv, "-cfg", str(self.cfg)])
+        exit_code = run([*argv, "-cfg", str(self.config_path)])
         self.out, self.err = self._capsys.readouterr()
-        return code
+        return exit_code
 
 
 @pytest.fixture
@@ -45,33 +45,33 @@ def cli(dns_setup: ProviderSetup, tmp_path: Path, capsys: Capture) -> CliRunner:
     return CliRunner(dns_setup, tmp_path, capsys)
 
 
-class Terminal(io.StringIO):
+class FakeTerminal(io.StringIO):
     def isatty(self) -> bool:
         return True
 
 
 def set_stdin(text: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("sys.stdin", Terminal(text))
+    monkeypatch.setattr("sys.stdin", FakeTerminal(text))
 
 
-def token(dns_setup: ProviderSetup) -> FencingToken:
+def marker_token(dns_setup: ProviderSetup) -> FencingToken:
     (text,) = dns_setup.markers()
     return marker.parse_marker(text)
 
 
 def test_adopt_requires_the_current_owner_in_from(cli: CliRunner) -> None:
     dns_setup = cli.dns_setup
-    dns_setup.set_marker(OTHER_MARKER)
-    foreign_records, version = dns_setup.foreign(), dns_setup.version()
+    dns_setup.set_marker(FOREIGN_MARKER)
+    foreign_records, zone_version = dns_setup.foreign(), dns_setup.version()
     assert cli.run("adopt", ZONE) == 1
     assert "has owner id 'them', epoch 1700000000, term 3" in cli.out
     assert "without a terminal: use --from OWNER; nothing was changed" in cli.err
     assert cli.run("adopt", ZONE, "--from", "someone") == 1
     assert "'someone' is not the zone's current owner id; nothing was changed" in cli.err
-    assert dns_setup.version() == version
+    assert dns_setup.version() == zone_version
     assert cli.run("adopt", ZONE, "--from=them") == 0
     assert "example.org now belongs to owner id 'tests'." in cli.out
-    assert token(dns_setup)[:3] == ("tests", 0, 0)
+    assert marker_token(dns_setup)[:3] == ("tests", 0, 0)
     assert dns_setup.foreign() == foreign_records
     assert cli.run("adopt", ZONE) == 0
     assert "example.org already belongs to this configuration's owner id" in cli.out
@@ -80,16 +80,16 @@ def test_adopt_requires_the_current_owner_in_from(cli: CliRunner) -> None:
 def test_adopt_prompts_for_the_owner_at_a_terminal(
     cli: CliRunner, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    cli.dns_setup.set_marker(OTHER_MARKER)
+    cli.dns_setup.set_marker(FOREIGN_MARKER)
     set_stdin("then\n", monkeypatch)
     assert cli.run("adopt", ZONE) == 1
     set_stdin("", monkeypatch)
     assert cli.run("adopt", ZONE) == 1
     assert "aborted; nothing was changed" in cli.err
-    assert cli.dns_setup.markers() == [OTHER_MARKER]
+    assert cli.dns_setup.markers() == [FOREIGN_MARKER]
     set_stdin("them\n", monkeypatch)
     assert cli.run("adopt", ZONE) == 0
-    assert token(cli.dns_setup).owner_id == "tests"
+    assert marker_token(cli.dns_setup).owner_id == "tests"
 
 
 def test_zone_without_a_marker_needs_no_adoption(cli: CliRunner) -> None:
@@ -103,14 +103,14 @@ def test_fence_reset_removes_the_marker_only_after_confirmation(
 ) -> None:
     dns_setup = cli.dns_setup
     dns_setup.set_marker(OWN_MARKER)
-    foreign_records, version = dns_setup.foreign(), dns_setup.version()
+    foreign_records, zone_version = dns_setup.foreign(), dns_setup.version()
     assert cli.run("fence", "reset", ZONE) == 1
     assert "has owner id 'tests'" in cli.out
     assert "Make sure that only the intended installation is running" in cli.out
     assert "use --yes; nothing was changed" in cli.err
     set_stdin("example.com\n", monkeypatch)
     assert cli.run("fence", "reset", ZONE) == 1
-    assert dns_setup.version() == version
+    assert dns_setup.version() == zone_version
     set_stdin("Example.org.\n", monkeypatch)
     assert cli.run("fence", "reset", "Example.ORG.") == 0
     assert "Removed the ownership marker of example.org." in cli.out
@@ -151,21 +151,21 @@ def test_invalid_marker_can_be_reset_but_not_adopted(cli: CliRunner) -> None:
 def test_invalid_input_gives_one_error_and_changes_nothing(
     cli: CliRunner, argv: list[str], message: str
 ) -> None:
-    version = cli.dns_setup.version()
+    zone_version = cli.dns_setup.version()
     assert cli.run(*argv) == 1
     assert message in cli.err
     assert cli.err.replace("\nusage: ", "").count("\n") == 1
-    assert cli.dns_setup.version() == version
+    assert cli.dns_setup.version() == zone_version
 
 
 def test_commands_fail_for_a_provider_without_ownership_markers(
     named: StartNamed, tmp_path: Path, capsys: Capture
 ) -> None:
-    cli = CliRunner(BindSetup(tmp_path, named, POLICY), tmp_path, capsys)
+    cli = CliRunner(BindSetup(tmp_path, named, UPDATE_POLICY), tmp_path, capsys)
     assert cli.run("adopt", ZONE, "-bind-ownership=off") == 1
     assert "provider bind uses no ownership marker with --bind-ownership off" in cli.err
-    files = ["-provider=file", f"-file-dir={tmp_path}"]
-    assert cli.run("fence", "reset", ZONE, *files) == 1
+    file_provider_flags = ["-provider=file", f"-file-dir={tmp_path}"]
+    assert cli.run("fence", "reset", ZONE, *file_provider_flags) == 1
     assert "provider file uses no ownership marker, so there is no marker" in cli.err
 
 
@@ -173,15 +173,15 @@ ZONES = (ZONE, "example.net", "example.com")
 
 
 @pytest.fixture
-def multi_zone(named: StartNamed, tmp_path: Path, capsys: Capture) -> CliRunner:
+def multi_zone_cli(named: StartNamed, tmp_path: Path, capsys: Capture) -> CliRunner:
     """Three zones, each with a configured name, and a name that has none."""
     other_zones = [NamedZone(zone) for zone in ZONES[1:]]
     dns_setup = BindSetup(tmp_path, lambda zone, place: named(zone, *other_zones, place=place))
     cli = CliRunner(dns_setup, tmp_path, capsys)
-    names = [
+    lb_lines = [
         f'"{host}.{zone}" = ["tcp://192.0.2.1:80"]\n' for zone in ZONES for host in ("www", "api")
     ]
-    cli.cfg.write_text(f"{cli.cfg.read_text()}[lb]\n{''.join(names)}")
+    cli.config_path.write_text(f"{cli.config_path.read_text()}[lb]\n{''.join(lb_lines)}")
     return cli
 
 
@@ -194,68 +194,72 @@ def set_markers(cli: CliRunner, **markers: str | None) -> dict[str, str | None]:
         if label in markers:
             text = markers[label]
 
-            def edit(update: Any, zone: str = zone, text: str | None = text) -> None:
+            def replace_marker(update: Any, zone: str = zone, text: str | None = text) -> None:
                 update.delete(f"_dnslb.{zone}.", "TXT")
                 if text is not None:
                     update.add(f"_dnslb.{zone}.", 60, "TXT", f'"{text}"')
 
-            named.change(zone, edit)
-        lines = [line for line in named.records(zone) if line.startswith("_dnslb.")]
-        current_markers[label] = lines[0].partition('"')[2].rstrip('"') if lines else None
+            named.change(zone, replace_marker)
+        marker_lines = [line for line in named.records(zone) if line.startswith("_dnslb.")]
+        current_markers[label] = (
+            marker_lines[0].partition('"')[2].rstrip('"') if marker_lines else None
+        )
     return current_markers
 
 
-def test_all_zones_of_one_owner_are_adopted_at_once(multi_zone: CliRunner) -> None:
-    third_marker = OTHER_MARKER.replace("them", "others")
-    markers = set_markers(multi_zone, org=OTHER_MARKER, net=OTHER_MARKER, com=third_marker)
-    assert multi_zone.run("adopt", "--all") == 1
-    assert "Owner id 'them' holds 2 zones: example.net, example.org" in multi_zone.out
-    assert "use --from OWNER; nothing was changed" in multi_zone.err
-    assert set_markers(multi_zone) == markers
-    assert multi_zone.run("adopt", "--all", "--from", "them") == 1
-    assert "Zones that still belong to other owner ids: 1." in multi_zone.out
-    assert multi_zone.run("adopt", "--all", "--from", "others") == 0
-    assert {str(text).split()[1] for text in set_markers(multi_zone).values()} == {"owner=tests"}
-    assert multi_zone.run("adopt", "--all") == 0
-    assert "No zone belongs to another owner id (3 zones checked)." in multi_zone.out
+def test_all_zones_of_one_owner_are_adopted_at_once(multi_zone_cli: CliRunner) -> None:
+    third_marker = FOREIGN_MARKER.replace("them", "others")
+    markers = set_markers(multi_zone_cli, org=FOREIGN_MARKER, net=FOREIGN_MARKER, com=third_marker)
+    assert multi_zone_cli.run("adopt", "--all") == 1
+    assert "Owner id 'them' holds 2 zones: example.net, example.org" in multi_zone_cli.out
+    assert "use --from OWNER; nothing was changed" in multi_zone_cli.err
+    assert set_markers(multi_zone_cli) == markers
+    assert multi_zone_cli.run("adopt", "--all", "--from", "them") == 1
+    assert "Zones that still belong to other owner ids: 1." in multi_zone_cli.out
+    assert multi_zone_cli.run("adopt", "--all", "--from", "others") == 0
+    assert {str(text).split()[1] for text in set_markers(multi_zone_cli).values()} == {
+        "owner=tests"
+    }
+    assert multi_zone_cli.run("adopt", "--all") == 0
+    assert "No zone belongs to another owner id (3 zones checked)." in multi_zone_cli.out
 
 
 def test_fence_reset_all_removes_only_our_markers(
-    multi_zone: CliRunner, monkeypatch: pytest.MonkeyPatch
+    multi_zone_cli: CliRunner, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    markers = set_markers(multi_zone, org=OWN_MARKER, net=OTHER_MARKER, com=OWN_MARKER)
+    markers = set_markers(multi_zone_cli, org=OWN_MARKER, net=FOREIGN_MARKER, com=OWN_MARKER)
     set_stdin("3\n", monkeypatch)
-    assert multi_zone.run("fence", "reset", "--all") == 1
-    assert "you typed '3' instead of 2; nothing was changed" in multi_zone.err
-    assert set_markers(multi_zone) == markers
+    assert multi_zone_cli.run("fence", "reset", "--all") == 1
+    assert "you typed '3' instead of 2; nothing was changed" in multi_zone_cli.err
+    assert set_markers(multi_zone_cli) == markers
     set_stdin("2\n", monkeypatch)
-    assert multi_zone.run("fence", "reset", "--all") == 0
-    assert set_markers(multi_zone) == {"org": None, "net": OTHER_MARKER, "com": None}
-    assert multi_zone.run("fence", "reset", "--all", "--yes") == 0
-    assert "there is nothing to reset" in multi_zone.out
+    assert multi_zone_cli.run("fence", "reset", "--all") == 0
+    assert set_markers(multi_zone_cli) == {"org": None, "net": FOREIGN_MARKER, "com": None}
+    assert multi_zone_cli.run("fence", "reset", "--all", "--yes") == 0
+    assert "there is nothing to reset" in multi_zone_cli.out
 
 
-def test_unreadable_zone_does_not_block_resetting_the_others(multi_zone: CliRunner) -> None:
-    set_markers(multi_zone, org="hands off", net=OWN_MARKER)
-    multi_zone.cfg.write_text(
-        f'{multi_zone.cfg.read_text()}"www.example.edu" = ["tcp://192.0.2.1:80"]\n'
+def test_unreadable_zone_does_not_block_resetting_the_others(multi_zone_cli: CliRunner) -> None:
+    set_markers(multi_zone_cli, org="hands off", net=OWN_MARKER)
+    multi_zone_cli.config_path.write_text(
+        f'{multi_zone_cli.config_path.read_text()}"www.example.edu" = ["tcp://192.0.2.1:80"]\n'
     )
-    assert multi_zone.run("fence", "reset", "--all", "--yes") == 1
-    assert "www.example.edu: the provider has no zone that contains this name" in multi_zone.out
-    assert "'dnslb fence reset example.org --config FILE'" in multi_zone.out
-    assert set_markers(multi_zone) == {"org": "hands off", "net": None, "com": None}
+    assert multi_zone_cli.run("fence", "reset", "--all", "--yes") == 1
+    assert "www.example.edu: the provider has no zone that contains this name" in multi_zone_cli.out
+    assert "'dnslb fence reset example.org --config FILE'" in multi_zone_cli.out
+    assert set_markers(multi_zone_cli) == {"org": "hands off", "net": None, "com": None}
 
 
 @pytest.mark.parametrize("command", [("adopt",), ("fence", "reset")])
 def test_unread_zones_are_not_reported_as_needing_no_change(
-    multi_zone: CliRunner, command: tuple[str, ...]
+    multi_zone_cli: CliRunner, command: tuple[str, ...]
 ) -> None:
-    multi_zone.cfg.write_text(
-        f'{multi_zone.cfg.read_text()}"www.example.edu" = ["tcp://192.0.2.1:80"]\n'
+    multi_zone_cli.config_path.write_text(
+        f'{multi_zone_cli.config_path.read_text()}"www.example.edu" = ["tcp://192.0.2.1:80"]\n'
     )
-    assert multi_zone.run(*command, "--all") == 1
-    assert "No zone" not in multi_zone.out
-    assert "not all markers could be read, so nothing was changed" in multi_zone.err
+    assert multi_zone_cli.run(*command, "--all") == 1
+    assert "No zone" not in multi_zone_cli.out
+    assert "not all markers could be read, so nothing was changed" in multi_zone_cli.err
 
 
 def test_help_prints_usage(capsys: Capture) -> None:

@@ -19,7 +19,7 @@ from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.programs import require_program
 from tests.system.faults.network import MakeNetwork, NetNamespace
-from tests.system.harness import CLI
+from tests.system.harness import DAEMON_COMMAND
 from tests.system.servers.named import KEY, key_statement
 from tests.system.servers.web_servers import WebServers
 
@@ -63,14 +63,22 @@ class Site:
         self._named: subprocess.Popen[bytes] | None = None
         self._web_servers: list[tuple[WebServers, tuple[str, ...]]] = []
 
-    def serve(self, options: str, *zones: str, ns: str = "ns", chroot: bool = False) -> None:
-        """Start named on the default port. ``zones`` are further zones."""
+    def start_named(
+        self,
+        zone_options: str,
+        *extra_zones: str,
+        name_server: str = "ns",
+        use_chroot: bool = False,
+    ) -> None:
+        """Start named on the default port. ``extra_zones`` are further zones."""
         directory = self.directory
-        root = "" if chroot else directory
+        root = "" if use_chroot else directory
         (directory / "dnslb.key").write_text(key_statement(KEY))
         (directory / "dnslb.key").chmod(0o600)
-        (directory / "example.org.zone").write_text(ZONE.format(ns=ns, address=self.netns.address))
-        for zone in zones:
+        (directory / "example.org.zone").write_text(
+            ZONE.format(ns=name_server, address=self.netns.address)
+        )
+        for zone in extra_zones:
             (directory / zone).write_text(
                 f"$TTL 60\n@ SOA n h 1 1 1 1 1\n@ NS n\n* A {self.netns.address}"
             )
@@ -78,19 +86,19 @@ class Site:
             f'options {{ directory "{root}/"; pid-file none; session-keyfile none; recursion no;'
             " notify no; dnssec-validation no; empty-zones-enable no; listen-on-v6 { none; }; };"
             f'controls {{ }}; include "{root}/dnslb.key";'
-            f'zone "example.org" {{ type primary; file "example.org.zone"; {options} }};'
-            + "".join(f'zone "{zone}" {{ type primary; file "{zone}"; }};' for zone in zones)
+            f'zone "example.org" {{ type primary; file "example.org.zone"; {zone_options} }};'
+            + "".join(f'zone "{zone}" {{ type primary; file "{zone}"; }};' for zone in extra_zones)
         )
         # The profile of the packaged program keeps it out of our directory.
         program = shutil.copy(shutil.which("named") or "/usr/sbin/named", directory / "named")
         command = [str(program), "-g", "-n", "1", "-c", f"{root}/named.conf"]
-        command += ["-t", str(directory)] if chroot else []
+        command += ["-t", str(directory)] if use_chroot else []
         with (directory / "log").open("wb") as log:
             self._named = subprocess.Popen([*self.netns.command, *command], stderr=log)
-        for in_time in poll_attempts(WAIT_TIMEOUT_S):
+        for is_in_time in poll_attempts(WAIT_TIMEOUT_S):
             if "\x20running\n" in (directory / "log").read_text():
                 break
-            assert in_time, (directory / "log").read_text()
+            assert is_in_time, (directory / "log").read_text()
 
     def start_web_servers(self, port: int, *addresses: str) -> None:
         for address in addresses:
@@ -101,7 +109,7 @@ class Site:
         with self.netns.inside():
             self._web_servers.append((WebServers(port, addresses), addresses))
 
-    def init(self, *args: str) -> subprocess.CompletedProcess[str]:
+    def run_init(self, *args: str) -> subprocess.CompletedProcess[str]:
         return self.run("init", *args)
 
     def run(self, *args: str) -> subprocess.CompletedProcess[str]:
@@ -116,7 +124,7 @@ class Site:
                 "-c",
                 script,
                 "-",
-                *CLI,
+                *DAEMON_COMMAND,
                 *args,
             ],
             capture_output=True,
@@ -128,12 +136,12 @@ class Site:
         )
 
     def stop_web_servers(self, address: str) -> None:
-        for web, _ in self._web_servers:
-            web.close(address)
+        for web_servers, _ in self._web_servers:
+            web_servers.close(address)
 
     def close(self) -> None:
-        for web, addresses in self._web_servers:
-            web.close(*addresses)
+        for web_servers, addresses in self._web_servers:
+            web_servers.close(*addresses)
         if self._named is not None:
             self._named.kill()
             self._named.wait()
@@ -153,15 +161,15 @@ def parse_config(result: subprocess.CompletedProcess[str]) -> dict[str, Any]:
     return tomllib.loads(result.stdout)
 
 
-@pytest.mark.parametrize("chroot", [False, True])
+@pytest.mark.parametrize("use_chroot", [False, True])
 def test_init_generates_configuration_for_a_dynamic_zone(
-    sites: tuple[Site, Site], chroot: bool
+    sites: tuple[Site, Site], use_chroot: bool
 ) -> None:
     site, _ = sites
-    site.serve(UPDATE_POLICY, chroot=chroot)
+    site.start_named(UPDATE_POLICY, use_chroot=use_chroot)
     site.start_web_servers(80, "192.0.2.1", "192.0.2.2")
     site.start_web_servers(25, "192.0.2.3")
-    result = site.init("www.example.org", "api.example.org", "mail.example.org")
+    result = site.run_init("www.example.org", "api.example.org", "mail.example.org")
     assert parse_config(result) == {
         "election": "singleton",
         "provider": "bind",
@@ -183,11 +191,11 @@ def test_init_generates_configuration_for_a_dynamic_zone(
 
 def test_init_generates_configuration_for_a_static_zone_file(sites: tuple[Site, Site]) -> None:
     site, _ = sites
-    site.serve("")
+    site.start_named("")
     site.start_web_servers(80, "192.0.2.1", "192.0.2.2")
     path = site.directory / "dnslb.toml"
     path.write_text("# Nothing but comments, as from the Debian package.\n")
-    result = site.init("www.example.org", "-o", str(path))
+    result = site.run_init("www.example.org", "-o", str(path))
     assert result.stdout == ""
     assert f"Next: dnslb run --config {path}\nOnce dnslb runs, test the check" in result.stderr
     config = tomllib.loads(path.read_text())
@@ -198,22 +206,22 @@ def test_init_generates_configuration_for_a_static_zone_file(sites: tuple[Site, 
     check_result = site.run("check", str(path))
     assert check_result.returncode == 0
     assert '"www.example.org": 192.0.2.2 failed its health check: http' in check_result.stderr
-    rerun = site.init("www.example.org", "-o", str(path))
-    assert rerun.returncode == 1
-    assert f"{path} already exists; refusing to overwrite it" in rerun.stderr
+    rerun_result = site.run_init("www.example.org", "-o", str(path))
+    assert rerun_result.returncode == 1
+    assert f"{path} already exists; refusing to overwrite it" in rerun_result.stderr
 
 
 def test_init_generates_octodns_configuration_for_a_hosted_zone(sites: tuple[Site, Site]) -> None:
     """The zone's name servers identify the service, and provide its records."""
     site, remote_site = sites
-    remote_site.serve("", "ns.hetzner.com", ns="helium.ns.hetzner.com.")
+    remote_site.start_named("", "ns.hetzner.com", name_server="helium.ns.hetzner.com.")
     (site.directory / "resolv.conf").write_text(f"nameserver {remote_site.netns.address}\n")
     site.start_web_servers(80, "192.0.2.1", "192.0.2.2")
     site.stop_web_servers("192.0.2.1")
     with site.netns.inside():
         vhost_server = HTTPServer(("192.0.2.1", 80), SingleHostHandler)
     threading.Thread(target=vhost_server.serve_forever, daemon=True).start()
-    result = site.init("www.example.org")
+    result = site.run_init("www.example.org")
     vhost_server.shutdown()
     vhost_server.server_close()
     config = parse_config(result)
@@ -233,7 +241,7 @@ def test_init_recognizes_cloudflare_and_reads_the_origins_from_its_api(
     sites: tuple[Site, Site], uses_resolver: bool
 ) -> None:
     site, remote_site = sites
-    remote_site.serve("", "ns.cloudflare.com", ns="ada.ns.cloudflare.com.")
+    remote_site.start_named("", "ns.cloudflare.com", name_server="ada.ns.cloudflare.com.")
     flags = [f"--verify-servers={remote_site.netns.address}"]
     if uses_resolver:
         (site.directory / "resolv.conf").write_text(f"nameserver {remote_site.netns.address}\n")
@@ -241,12 +249,12 @@ def test_init_recognizes_cloudflare_and_reads_the_origins_from_its_api(
     site.start_web_servers(80, "192.0.2.3")
     api = Cloudflare()
     api.add("www.example.org", "192.0.2.3", proxied=True)
-    (token := site.directory / "token").write_text(api.token)
+    (token_file := site.directory / "token").write_text(api.token)
     with ExitStack() as stack:
         with site.netns.inside():
             stack.enter_context(api.serving())
-        flags += [f"--cloudflare-url={api.url}", f"--cloudflare-token=file:{token}"]
-        result = site.init("www.example.org", *flags)
+        flags += [f"--cloudflare-url={api.url}", f"--cloudflare-token=file:{token_file}"]
+        result = site.run_init("www.example.org", *flags)
     config = parse_config(result)
     assert config["provider"] == "cloudflare"
     assert config["lb"]["www.example.org"]["endpoints"] == ["192.0.2.3"]
@@ -258,10 +266,10 @@ def test_init_needs_provider_settings_for_unrecognized_name_servers(
     sites: tuple[Site, Site],
 ) -> None:
     site, remote_site = sites
-    remote_site.serve(UPDATE_POLICY)
+    remote_site.start_named(UPDATE_POLICY)
     (site.directory / "resolv.conf").write_text(f"nameserver {remote_site.netns.address}\n")
     site.start_web_servers(80, "192.0.2.1", "192.0.2.2")
-    result = site.init("www.example.org")
+    result = site.run_init("www.example.org")
     assert "provider" not in parse_config(result)
     assert (
         "the name servers of example.org are ns.example.org: run dnslb init on the primary"
@@ -270,9 +278,9 @@ def test_init_needs_provider_settings_for_unrecognized_name_servers(
     assert "use --provider exec" in result.stderr
     assert result.returncode == 1
     # Follow the message's advice.
-    key = f"-bind-key-file={remote_site.directory}/dnslb.key"
-    result = site.init(
-        "www.example.org", "-provider=bind", f"-bind-server={remote_site.netns.address}", key
+    key_flag = f"-bind-key-file={remote_site.directory}/dnslb.key"
+    result = site.run_init(
+        "www.example.org", "-provider=bind", f"-bind-server={remote_site.netns.address}", key_flag
     )
     assert parse_config(result).get("bind-server") == remote_site.netns.address, result
     assert "nothing would change" in result.stderr

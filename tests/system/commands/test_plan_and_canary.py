@@ -23,15 +23,15 @@ WWW = f"www.{ZONE}"
 OWN_MARKER = marker.format_marker(FencingToken("tests", 1_700_000_000, 0, "n1"))
 STALL_TEXT = "(event loop stall)"
 """A busy machine can stall, and the plan then reports that health is unknown."""
-OTHER_MARKER = marker.format_marker(FencingToken("them", 1_700_000_000, 3, "n0"))
+FOREIGN_MARKER = marker.format_marker(FencingToken("them", 1_700_000_000, 3, "n0"))
 
 
-def run(instance: DaemonHarness, *argv: str) -> subprocess.CompletedProcess[str]:
+def run_dnslb(instance: DaemonHarness, *argv: str) -> subprocess.CompletedProcess[str]:
     return daemons.run(*argv, "-cfg", str(instance.config))
 
 
-def plan(instance: DaemonHarness, *argv: str) -> subprocess.CompletedProcess[str]:
-    while STALL_TEXT in (result := run(instance, "plan", *argv)).stderr:
+def run_plan(instance: DaemonHarness, *argv: str) -> subprocess.CompletedProcess[str]:
+    while STALL_TEXT in (result := run_dnslb(instance, "plan", *argv)).stderr:
         pass
     return result
 
@@ -43,17 +43,17 @@ def instance(dns_setup: ProviderSetup, tmp_path: Path) -> Iterator[DaemonHarness
     harness.close()
 
 
-@pytest.mark.parametrize("marker_text", [OWN_MARKER, OTHER_MARKER])
+@pytest.mark.parametrize("marker_text", [OWN_MARKER, FOREIGN_MARKER])
 def test_a_plan_takes_no_marker_and_writes_nothing(
     dns_setup: ProviderSetup, instance: DaemonHarness, marker_text: str | None
 ) -> None:
     dns_setup.set_marker(marker_text)
     dns_setup.set_values(WWW, "192.0.2.1", "192.0.2.9")
-    version = dns_setup.version()
+    zone_version = dns_setup.version()
     has_stalled = True
     while has_stalled:
-        calls = [*dns_setup.api.methods] if isinstance(dns_setup, AutoDnsSetup) else []
-        result = run(instance, "plan")
+        earlier_calls = [*dns_setup.api.methods] if isinstance(dns_setup, AutoDnsSetup) else []
+        result = run_dnslb(instance, "plan")
         has_stalled = STALL_TEXT in result.stderr
     assert result.returncode == 2, result.stdout + result.stderr
     assert f"{WWW} A  (zone {ZONE})" in result.stdout
@@ -61,12 +61,12 @@ def test_a_plan_takes_no_marker_and_writes_nothing(
     assert "  + 192.0.2.2\n" in result.stdout
     assert "held for approval" in result.stdout
     owner_alert = f"critical: {ZONE} belongs to owner id 'them'"
-    assert (owner_alert in result.stdout) == (marker_text == OTHER_MARKER)
-    assert dns_setup.version() == version
+    assert (owner_alert in result.stdout) == (marker_text == FOREIGN_MARKER)
+    assert dns_setup.version() == zone_version
     assert dns_setup.markers() == ([marker_text] if marker_text else [])
     if isinstance(dns_setup, AutoDnsSetup):
         assert "PATCH" not in dns_setup.api.methods
-        assert dns_setup.api.methods[len(calls) :] == ["POST", "GET", "GET"]
+        assert dns_setup.api.methods[len(earlier_calls) :] == ["POST", "GET", "GET"]
         request_times = [request.received_at for request in dns_setup.api.requests]
         # Two pauses of 2 s, of which a busy machine sees less; alone it would take 0.8 s.
         assert request_times[-1] - request_times[0] > 2, (
@@ -74,19 +74,19 @@ def test_a_plan_takes_no_marker_and_writes_nothing(
         )
 
 
-@pytest.mark.parametrize("is_known", [False, True], ids=["never read", "read before"])
+@pytest.mark.parametrize("has_run_before", [False, True], ids=["never read", "read before"])
 def test_plan_with_unreachable_provider_fails_instead_of_showing_no_changes(
-    named: StartNamed, tmp_path: Path, is_known: bool
+    named: StartNamed, tmp_path: Path, has_run_before: bool
 ) -> None:
     dns_setup = BindSetup(tmp_path, named)
     instance = DaemonHarness(tmp_path, publisher=dns_setup.toml)
     try:
-        if is_known:
+        if has_run_before:
             instance.start()
             instance.wait(lambda: dns_setup.values(WWW) == {"192.0.2.1", "192.0.2.2"})
             assert instance.stop() == 0
         dns_setup.named.stop()
-        result = run(instance, "plan")
+        result = run_dnslb(instance, "plan")
         assert result.returncode == 1, result.stdout + result.stderr
         assert f"cannot determine what would change for {WWW}" in result.stderr
         assert "nothing would change" not in result.stdout
@@ -106,7 +106,7 @@ def test_plan_reports_problems_that_would_block_the_write(tmp_path: Path) -> Non
                 (tmp_path / "second-name").unlink()
                 with instance.zone.open("a") as zone:
                     zone.write("www IN NSEC www A NSEC\n")
-            result = plan(instance, "--json")
+            result = run_plan(instance, "--json")
             assert result.returncode == 2, result.stdout + result.stderr
             plan_json = json.loads(result.stdout)
             (change,) = plan_json["changes"]
@@ -128,9 +128,9 @@ def test_a_plan_is_applied_as_it_was_shown(tmp_path: Path) -> None:
     try:
         instance.start()
         instance.wait(lambda: instance.json("status")["held_changes"] == 1)
-        plan_json = json.loads(plan(instance, "--json").stdout)
+        plan_json = json.loads(run_plan(instance, "--json").stdout)
         assert instance.zone_octets() == {"9"}
-        result = run(instance, "plan", "--apply", plan_json["id"])
+        result = run_dnslb(instance, "plan", "--apply", plan_json["id"])
         assert result.returncode == 0, result.stdout + result.stderr
         assert result.stdout == f"{WWW} A is now 192.0.2.1, 192.0.2.2\n"
         assert instance.zone_octets() == {"1", "2"}
@@ -148,7 +148,7 @@ def test_canary_does_not_disturb_a_running_daemon(named: StartNamed, tmp_path: P
         instance.start()
         instance.wait(lambda: dns_setup.values(WWW) == {"192.0.2.1", "192.0.2.2"})
         markers = dns_setup.markers()
-        result = run(instance, "check", "provider", "--canary", f"canary.{ZONE}")
+        result = run_dnslb(instance, "check", "provider", "--canary", f"canary.{ZONE}")
         assert result.returncode == 0, result.stdout + result.stderr
         assert "a test write that imitated a former leader was refused" in result.stdout
         assert re.search(r"127.0.0.1:\d+ returned the test record", result.stdout)
@@ -171,7 +171,7 @@ def test_plan_on_a_raft_member_honours_its_stored_overrides(
 ) -> None:
     """Without the drain it would show the address coming back."""
     dns_setup = BindSetup(tmp_path, named)
-    cluster = Cluster(tmp_path, publisher=dns_setup.toml, size=1, endpoints=2)
+    cluster = Cluster(tmp_path, provider_toml=dns_setup.toml, size=1, endpoints=2)
     try:
         cluster.bootstrap()
         cluster.wait(lambda: dns_setup.values(WWW) == {"192.0.2.1", "192.0.2.2"})

@@ -15,7 +15,7 @@ ZONE = "$TTL 60\n@ SOA ns h 1 3600 600 86400 300\n@ NS ns.example.net.\napi A 19
 
 
 @pytest.fixture
-def flags(tmp_path: Path) -> list[str]:
+def config_flags(tmp_path: Path) -> list[str]:
     (tmp_path / "example.org.zone").write_text(f"{ZONE}$INCLUDE hosts\n")
     (tmp_path / "hosts").write_text("www A 192.0.2.1\n")
     (tmp_path / "dnslb.toml").write_text(
@@ -28,21 +28,23 @@ def flags(tmp_path: Path) -> list[str]:
 
 
 def test_check_provider_fails_for_the_blocked_name_only(
-    flags: list[str], capsys: pytest.CaptureFixture[str]
+    config_flags: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert run(["check", "provider", *flags, "--json"]) == 1
+    assert run(["check", "provider", *config_flags, "--json"]) == 1
     findings = json.loads(capsys.readouterr().out)["findings"]
     (error,) = [finding for finding in findings if finding["level"] == "error"]
     assert error["subject"] == "www.example.org"
-    expected = "comes from the included file hosts, which dnslb cannot edit; remove the address"
-    assert expected in error["sentence"]
+    expected_error = (
+        "comes from the included file hosts, which dnslb cannot edit; remove the address"
+    )
+    assert expected_error in error["sentence"]
 
 
 def test_plan_shows_the_blocked_name_and_the_plan_of_init_fails(
-    flags: list[str], capsys: pytest.CaptureFixture[str]
+    config_flags: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
     with pytest.raises(DnslbError, match=r"^www\.example\.org cannot fail over \(see above\)"):
-        plan.run(flags, requires_readiness=True)
+        plan.run(config_flags, requires_readiness=True)
     output = capsys.readouterr().out
     assert "critical: www.example.org cannot fail over" in output
     assert "included file" in output

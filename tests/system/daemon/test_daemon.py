@@ -61,9 +61,9 @@ def test_addresses_stay_published_when_all_endpoints_fail(instance: DaemonHarnes
         endpoint.down()
     instance.wait(lambda: instance.json("status")["loadbalancers"]["down"] == 1)
     assert instance.zone_octets()
-    check = instance.ctl("status", "--check")
-    assert check.returncode == 1
-    assert "www.example.org is down" in check.stdout
+    check_result = instance.ctl("status", "--check")
+    assert check_result.returncode == 1
+    assert "www.example.org is down" in check_result.stdout
 
 
 @pytest.mark.parametrize("signum", [signal.SIGKILL, signal.SIGTERM])
@@ -90,21 +90,21 @@ def test_clear_from_before_a_restart_does_not_end_a_later_drain(instance: Daemon
     """Rule 5.9 of `safety.md`."""
     instance.start()
     instance.wait_octets("1", "2")
-    late_command, clear = IssuedCommand(), {"kind": "clear", "subjects": ["192.0.2.2"]}
+    late_command, clear_request = IssuedCommand(), {"kind": "clear", "subjects": ["192.0.2.2"]}
     assert instance.ctl("drain", "192.0.2.2", "--reason", "new disk").returncode == 0
     instance.stop()
     instance.start()
     instance.wait(lambda: instance.json("status")["role"] == "leader")
     client = Client(str(instance.socket), WAIT_TIMEOUT_S)
     with pytest.raises(Refused, match="could undo a command that may be newer"):
-        late_command.post(client, clear, WAIT_TIMEOUT_S)
+        late_command.post(client, clear_request, WAIT_TIMEOUT_S)
     assert instance.zone_octets() == {"1"}
-    IssuedCommand().post(client, clear, WAIT_TIMEOUT_S)
+    IssuedCommand().post(client, clear_request, WAIT_TIMEOUT_S)
     instance.wait_octets("1", "2")
 
 
 def test_drain_wait_returns_only_after_withdrawal_and_ttl_expiry(instance: DaemonHarness) -> None:
-    instance.options["ttl"] = 1
+    instance.lb_options["ttl"] = 1
     instance.configure()
     instance.start()
     instance.wait_octets("1", "2")
@@ -228,14 +228,14 @@ def test_an_unknown_rrset_is_held_until_approved(instance: DaemonHarness) -> Non
     instance.zone.write_text(ZONE + "www IN A 192.0.2.200\n")
     instance.start()
 
-    def held_changes() -> list[str]:
+    def held_change_ids() -> list[str]:
         """The change to both addresses; it is another one while only the first is up."""
         changes = [change for change in instance.json("changes") if change["state"] == "held"]
         return [change["id"] for change in changes if len(change["after"]) == 2]
 
-    instance.wait(lambda: len(held_changes()) == 1)
+    instance.wait(lambda: len(held_change_ids()) == 1)
     assert instance.zone_octets() == {"200"}
-    assert instance.ctl("approve", *held_changes()).returncode == 0
+    assert instance.ctl("approve", *held_change_ids()).returncode == 0
     instance.wait_octets("1", "2")
 
 
@@ -266,19 +266,19 @@ def test_a_dry_run_writes_nothing_and_shows_what_it_would(instance: DaemonHarnes
 
 
 def test_plan_shows_changes_without_applying_them(instance: DaemonHarness) -> None:
-    def plan() -> subprocess.CompletedProcess[str]:
+    def run_plan() -> subprocess.CompletedProcess[str]:
         return daemons.run("plan", "-cfg", str(instance.config))
 
     zone_before = instance.zone.read_bytes()
-    result = plan()
+    result = run_plan()
     assert result.returncode == 2, result.stdout + result.stderr
     assert "+ 192.0.2.1" in result.stdout
     assert instance.zone.read_bytes() == zone_before
     instance.start()
     instance.wait_octets("1", "2")
-    assert plan().returncode == 0
+    assert run_plan().returncode == 0
     instance.endpoints[0].down()
-    assert "connection refused" in plan().stdout, "a plan says what the checks said"
+    assert "connection refused" in run_plan().stdout, "a plan says what the checks said"
 
 
 def test_sigterm_exits_with_0_and_removes_the_socket(instance: DaemonHarness) -> None:

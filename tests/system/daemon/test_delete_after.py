@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.system import daemons
-from tests.system.daemon.names_file import DOMAIN, WEB, declare
+from tests.system.daemon.names_file import DOMAIN, WEB, declare_names
 from tests.system.harness import DaemonHarness
 from tests.system.provider_setups import BindSetup
 from tests.system.servers.named import StartNamed
@@ -18,37 +18,40 @@ API, BOTH_IPS = f"api.{DOMAIN}", {"192.0.2.1", "192.0.2.2"}
 
 
 @pytest.fixture
-def bind(named: StartNamed, tmp_path: Path) -> BindSetup:
+def bind_setup(named: StartNamed, tmp_path: Path) -> BindSetup:
     return BindSetup(tmp_path, named)
 
 
 @pytest.fixture
-def instance(bind: BindSetup, tmp_path: Path) -> Iterator[DaemonHarness]:
-    harness = DaemonHarness(tmp_path, endpoints=2, publisher=bind.toml)
-    head, table = harness.config.read_text().partition("[lb.")[0], declare(tmp_path, ())
-    harness.config.write_text(f"port = 0\n{head}{table}delete-after = 10\n")
+def instance(bind_setup: BindSetup, tmp_path: Path) -> Iterator[DaemonHarness]:
+    harness = DaemonHarness(tmp_path, endpoints=2, publisher=bind_setup.toml)
+    top_level_toml, discover_table = (
+        harness.config.read_text().partition("[lb.")[0],
+        declare_names(tmp_path, ()),
+    )
+    harness.config.write_text(f"port = 0\n{top_level_toml}{discover_table}delete-after = 10\n")
     yield harness
     harness.close()
 
 
 @pytest.mark.long
 def test_one_name_is_deleted_and_the_last_one_needs_approval(
-    instance: DaemonHarness, bind: BindSetup
+    instance: DaemonHarness, bind_setup: BindSetup
 ) -> None:
-    declare(instance.directory, instance.endpoints, WEB, API)
+    declare_names(instance.directory, instance.endpoints, WEB, API)
     instance.start()
-    instance.wait(lambda: bind.values(WEB) == bind.values(API) == BOTH_IPS)
-    declare(instance.directory, instance.endpoints, API)
-    instance.wait(lambda: not bind.values(WEB))
+    instance.wait(lambda: bind_setup.values(WEB) == bind_setup.values(API) == BOTH_IPS)
+    declare_names(instance.directory, instance.endpoints, API)
+    instance.wait(lambda: not bind_setup.values(WEB))
 
-    declare(instance.directory, ())
+    declare_names(instance.directory, ())
     instance.wait_alert("held-deletion")
-    assert bind.values(API) == BOTH_IPS
+    assert bind_setup.values(API) == BOTH_IPS
     alerts = json.loads(instance.ctl("--json", "status").stdout)["attention"]
-    (id_,) = (alert["subject"] for alert in alerts if alert["kind"] == "held-deletion")
-    approval = instance.ctl("approve", id_)
+    (held_id,) = (alert["subject"] for alert in alerts if alert["kind"] == "held-deletion")
+    approval = instance.ctl("approve", held_id)
     assert approval.returncode == 0, approval.stderr
-    instance.wait(lambda: not bind.values(API))
+    instance.wait(lambda: not bind_setup.values(API))
     assert instance.stop() == 0
     replay_result = daemons.run("replay", "--exact", "-cfg", str(instance.config))
     assert replay_result.returncode == 0, replay_result.stdout + replay_result.stderr

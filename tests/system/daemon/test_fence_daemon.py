@@ -19,7 +19,7 @@ from tests.system.servers.named import StartNamed
 
 WWW = f"www.{ZONE}"
 BOTH_IPS = {"192.0.2.1", "192.0.2.2"}
-OTHER_MARKER = marker.format_marker(FencingToken("them", 9_000_000_000, 3, "n0"))
+FOREIGN_MARKER = marker.format_marker(FencingToken("them", 9_000_000_000, 3, "n0"))
 
 
 class FencedDeployment:
@@ -38,8 +38,8 @@ class FencedDeployment:
         alerts = self.instance.json("status")["attention"]
         return next((alert for alert in alerts if alert["kind"] == kind), None)
 
-    def wait_values(self, values: set[str]) -> None:
-        self.instance.wait(lambda: self.dns_setup.values(WWW) == values)
+    def wait_for_addresses(self, addresses: set[str]) -> None:
+        self.instance.wait(lambda: self.dns_setup.values(WWW) == addresses)
 
 
 @pytest.fixture
@@ -52,7 +52,7 @@ def deployment(named: StartNamed, tmp_path: Path) -> Iterator[FencedDeployment]:
 def test_an_adopted_zone_is_taken_by_the_instance_that_waits_for_it(
     deployment: FencedDeployment,
 ) -> None:
-    deployment.dns_setup.set_marker(OTHER_MARKER)
+    deployment.dns_setup.set_marker(FOREIGN_MARKER)
     foreign_records = deployment.dns_setup.foreign()
     instance = deployment.instance
     instance.start()
@@ -61,7 +61,7 @@ def test_an_adopted_zone_is_taken_by_the_instance_that_waits_for_it(
     assert deployment.dns_setup.values(WWW) == set()
     deployment.run_command("adopt", ZONE, "--from", "them")
     assert instance.ctl("sync").returncode == 0
-    deployment.wait_values(BOTH_IPS)
+    deployment.wait_for_addresses(BOTH_IPS)
     (text,) = deployment.dns_setup.markers()
     token = marker.parse_marker(text)
     assert token.owner_id == "tests"
@@ -73,11 +73,11 @@ def test_an_adopted_zone_is_taken_by_the_instance_that_waits_for_it(
 def test_a_marker_that_is_removed_is_taken_again(deployment: FencedDeployment) -> None:
     instance = deployment.instance
     instance.start()
-    deployment.wait_values(BOTH_IPS)
+    deployment.wait_for_addresses(BOTH_IPS)
     markers = deployment.dns_setup.markers()
     deployment.run_command("fence", "reset", ZONE, "--yes")
     instance.endpoints[0].down()
-    deployment.wait_values({"192.0.2.2"})
+    deployment.wait_for_addresses({"192.0.2.2"})
     assert deployment.dns_setup.markers() == markers
     assert deployment.alert("resigned") is None
     assert instance.stop() == 0
@@ -88,33 +88,33 @@ def test_zone_recreated_without_marker_is_reclaimed_and_republished(
 ) -> None:
     """The recreated zone has neither our marker nor our addresses."""
     instance, named = deployment.instance, deployment.dns_setup.named
-    conf, (zone,) = named.directory / "named.conf", named.directory.glob(f"{ZONE}*")
-    original_conf, original_zone = conf.read_text(), zone.read_bytes()
+    conf_path, (zone,) = named.directory / "named.conf", named.directory.glob(f"{ZONE}*")
+    original_conf, original_zone = conf_path.read_text(), zone.read_bytes()
     instance.start()
-    deployment.wait_values(BOTH_IPS)
-    conf.write_text(original_conf[: original_conf.index(f'zone "{ZONE}"')])
+    deployment.wait_for_addresses(BOTH_IPS)
+    conf_path.write_text(original_conf[: original_conf.index(f'zone "{ZONE}"')])
     named.rndc("reconfig")
     for file in named.directory.glob(f"{ZONE}*"):
         file.unlink()
     zone.write_bytes(original_zone)
-    conf.write_text(original_conf)
+    conf_path.write_text(original_conf)
     named.rndc("reconfig")
     instance.endpoints[0].down()
-    deployment.wait_values({"192.0.2.2"})
+    deployment.wait_for_addresses({"192.0.2.2"})
     assert len(deployment.dns_setup.markers()) == 1
     assert deployment.alert("resigned") is None
     assert instance.stop() == 0
 
 
-@pytest.mark.parametrize("is_copied", [False, True])
+@pytest.mark.parametrize("is_state_copied", [False, True])
 def test_marker_fences_out_one_of_two_singletons_until_fence_reset(
-    deployment: FencedDeployment, tmp_path: Path, is_copied: bool
+    deployment: FencedDeployment, tmp_path: Path, is_state_copied: bool
 ) -> None:
     """The second one has a state directory of its own, or a copy of the first one's."""
     instance, other_dir = deployment.instance, tmp_path / "other"
     instance.start()
-    deployment.wait_values(BOTH_IPS)
-    if is_copied:
+    deployment.wait_for_addresses(BOTH_IPS)
+    if is_state_copied:
         shutil.copytree(tmp_path / "state", other_dir, ignore=shutil.ignore_patterns("*.lock"))
     else:
         other_dir.mkdir()
@@ -139,16 +139,16 @@ def test_marker_fences_out_one_of_two_singletons_until_fence_reset(
     deployment.run_command("fence", "reset", ZONE, "--yes")
     assert instance.stop() == 0
     instance.start()
-    deployment.wait_values({"192.0.2.2"})
+    deployment.wait_for_addresses({"192.0.2.2"})
     assert instance.stop() == 0
 
 
 @contextmanager
-def second_daemon(instance: DaemonHarness, state: Path) -> Iterator[None]:
+def second_daemon(instance: DaemonHarness, state_dir: Path) -> Iterator[None]:
     """A second process of the same configuration, with another state directory."""
-    config = state.with_suffix(".toml")
-    text = instance.config.read_text().replace(str(instance.directory / "state"), str(state))
-    config.write_text(text.replace(str(instance.socket), str(state.with_suffix(".sock"))))
+    config = state_dir.with_suffix(".toml")
+    text = instance.config.read_text().replace(str(instance.directory / "state"), str(state_dir))
+    config.write_text(text.replace(str(instance.socket), str(state_dir.with_suffix(".sock"))))
     with config.with_suffix(".log").open("wb") as log:
         process = daemons.Process("-cfg", str(config), stderr=log)
     try:
@@ -158,12 +158,12 @@ def second_daemon(instance: DaemonHarness, state: Path) -> Iterator[None]:
         process.wait()
 
 
-@pytest.mark.parametrize("is_copied", [False, True])
+@pytest.mark.parametrize("is_marker_copied", [False, True])
 def test_records_at_a_new_provider_are_unmanaged_without_our_marker(
-    deployment: FencedDeployment, is_copied: bool
+    deployment: FencedDeployment, is_marker_copied: bool
 ) -> None:
     instance = deployment.instance
-    bind, instance.provider_toml = (
+    bind_toml, instance.provider_toml = (
         instance.provider_toml,
         f'provider = "file"\nfile-dir = "{instance.zone.parent}"\n',
     )
@@ -172,13 +172,13 @@ def test_records_at_a_new_provider_are_unmanaged_without_our_marker(
     instance.wait(lambda: "192.0.2.2" in instance.zone.read_text())
     assert instance.stop() == 0
     deployment.dns_setup.set_values(WWW, "192.0.2.99")
-    if is_copied:
+    if is_marker_copied:
         deployment.dns_setup.set_marker(marker.format_marker(FencingToken("tests", 1, 0, "n0")))
-    instance.provider_toml = bind
+    instance.provider_toml = bind_toml
     instance.configure()
     instance.start()
-    if is_copied:
-        deployment.wait_values(BOTH_IPS)
+    if is_marker_copied:
+        deployment.wait_for_addresses(BOTH_IPS)
     else:
         instance.wait(lambda: deployment.alert("held-first-contact") is not None)
         assert "that dnslb does not manage yet" in str(deployment.alert("held-first-contact"))
@@ -195,7 +195,7 @@ def test_released_name_is_reported_after_losing_the_state_directory(
     text = instance.config.read_text()
     instance.config.write_text(f'{text}[lb."{old_name}"]\nendpoints = ["none://192.0.2.7:80"]\n')
     instance.start()
-    deployment.wait_values(BOTH_IPS)
+    deployment.wait_for_addresses(BOTH_IPS)
     instance.wait(lambda: deployment.dns_setup.values(old_name) == {"192.0.2.7"})
     assert instance.stop() == 0
     shutil.rmtree(instance.directory / "state")

@@ -27,13 +27,14 @@ def test_an_outage_before_a_crash_is_explained_after_it(instance) -> None:
     instance.wait_octets("1")
     instance.wait(lambda: "withdrew 192.0.2.2" in instance.ctl("events").stdout)
 
-    def changes() -> list[dict]:
+    def recent_changes() -> list[dict]:
         return json.loads(instance.ctl("--json", "changes", "--since", "1h").stdout)
 
-    instance.wait(lambda: bool(changes()[1:]))
+    instance.wait(lambda: bool(recent_changes()[1:]))
     # Not the present time: the journal only covers a short while after its last line.
     outage_at = (
-        max(from_time(change["applied_at"]) for change in changes() if change["applied_at"]) + 0.01
+        max(from_time(change["applied_at"]) for change in recent_changes() if change["applied_at"])
+        + 0.01
     )
     instance.endpoints[1].up()
     instance.stop(signal.SIGKILL)
@@ -48,8 +49,8 @@ def test_an_outage_before_a_crash_is_explained_after_it(instance) -> None:
         "up",
         "down",
     ]
-    events = instance.ctl("events", "--since", "1h").stdout
-    assert events.count("DNS updates enabled") == 2
+    events_output = instance.ctl("events", "--since", "1h").stdout
+    assert events_output.count("DNS updates enabled") == 2
     rows = json.loads(instance.ctl("--json", "availability", "www.example.org").stdout)
     assert [row["outages"] for row in rows] == [0, 0, 1]
     assert rows[2]["withdrawal_seconds"] < 60

@@ -40,23 +40,28 @@ FOREIGN_RECORD = "old A 192.0.2.200\n"
 class Installation:
     """All names have the same endpoints: address → what is checked there."""
 
-    def __init__(self, directory: Path, start: StartNamed) -> None:
-        self.named = start(*(NamedZone(zone, FOREIGN_RECORD) for zone in ZONES))
+    def __init__(self, directory: Path, start_named: StartNamed) -> None:
+        self.named = start_named(*(NamedZone(zone, FOREIGN_RECORD) for zone in ZONES))
         self.key_file = directory / "tsig.key"
         self.key_file.write_text(key_statement(KEY))
         self.key_file.chmod(0o600)
         self.instance = DaemonHarness(directory, endpoints=0)
-        self.endpoints = {f"192.0.2.{i}": Endpoint() for i in (1, 2)}
-        self.options: dict[str, object] = {"up-after": 0.2, "ttl": 30}
+        self.endpoints_by_address = {f"192.0.2.{i}": Endpoint() for i in (1, 2)}
+        self.lb_options: dict[str, object] = {"up-after": 0.2, "ttl": 30}
         self.configure()
 
     def configure(self) -> None:
-        entries = [
+        endpoint_tables = [
             f'{{ monitor = "http://127.0.0.1:{endpoint.port}", address = "{address}" }}'
-            for address, endpoint in self.endpoints.items()
+            for address, endpoint in self.endpoints_by_address.items()
         ]
-        options = "\n".join(f"{key} = {json.dumps(value)}" for key, value in self.options.items())
-        lbs = [f'[lb."{name}"]\nendpoints = [{", ".join(entries)}]\n{options}\n' for name in NAMES]
+        options_toml = "\n".join(
+            f"{key} = {json.dumps(value)}" for key, value in self.lb_options.items()
+        )
+        lb_tables = [
+            f'[lb."{name}"]\nendpoints = [{", ".join(endpoint_tables)}]\n{options_toml}\n'
+            for name in NAMES
+        ]
         self.instance.config.write_text(
             'election = "singleton"\ninstance-identifier = "t1"\nprovider = "bind"\n'
             f'owner-id = "tests"\nbind-server = "{HOST}:{self.named.port}"\n'
@@ -64,24 +69,24 @@ class Installation:
             f'state-dir = "{self.instance.directory / "state"}"\n'
             f'control-socket = "{self.instance.socket}"\nverify-servers = "off"\n'
             # A year within a minute would be too much for the guard.
-            '[guard]\nmax-withdraw-total = "100%"\n' + "".join(lbs)
+            '[guard]\nmax-withdraw-total = "100%"\n' + "".join(lb_tables)
         )
 
     def reload(self) -> None:
         self.configure()
-        self.signal()
+        self.send_sighup()
 
-    def signal(self) -> None:
+    def send_sighup(self) -> None:
         assert self.instance.process is not None
         self.instance.process.send_signal(signal.SIGHUP)
 
     def reconfigure_named(self, replacements: dict[str, str]) -> None:
-        conf = self.named.directory / "named.conf"
-        text = conf.read_text()
-        for old, new in replacements.items():
-            assert old in text
-            text = text.replace(old, new)
-        conf.write_text(text)
+        conf_path = self.named.directory / "named.conf"
+        text = conf_path.read_text()
+        for old_text, new_text in replacements.items():
+            assert old_text in text
+            text = text.replace(old_text, new_text)
+        conf_path.write_text(text)
         self.named.rndc("reconfig")
 
     def resolve(self, name: str) -> frozenset[str]:
@@ -94,12 +99,12 @@ class Installation:
             return frozenset({dns.rcode.to_text(response.rcode())})
         return frozenset(r.to_text() for rrset in response.answer for r in rrset)
 
-    def wait_all(self, *addresses: str, exclude: str = "-") -> None:
-        """Names that contain ``exclude`` are left out."""
-        names = [name for name in NAMES if exclude not in name]
+    def wait_until_all_resolve_to(self, *addresses: str, excluded_substring: str = "-") -> None:
+        """Names that contain ``excluded_substring`` are left out."""
+        names = [name for name in NAMES if excluded_substring not in name]
         self.instance.wait(lambda: all(self.resolve(name) == set(addresses) for name in names))
 
-    def alerts(self) -> dict[str, str]:
+    def alert_texts_by_kind(self) -> dict[str, str]:
         """Return the alerts that need attention, by kind."""
         return {r["kind"]: r["sentence"] for r in self.instance.json("status")["attention"]}
 
@@ -112,7 +117,7 @@ class DnsWatcher:
         self._stop_event = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
         self.size_counts: Counter[int] = Counter()
-        self.exempt_name = ""
+        self.exempt_substring = ""
         self.bad_responses: list[tuple[str, list[str]]] = []
 
     def __enter__(self) -> Self:
@@ -128,7 +133,7 @@ class DnsWatcher:
             for name in NAMES:
                 addresses = self._installation.resolve(name)
                 self.size_counts[len(addresses)] += 1
-                if not addresses and not (self.exempt_name and self.exempt_name in name):
+                if not addresses and not (self.exempt_substring and self.exempt_substring in name):
                     self.bad_responses.append((name, sorted(addresses)))
 
 
@@ -138,7 +143,7 @@ def installation(tmp_path: Path, named: StartNamed) -> Iterator[Installation]:
     harness.instance.start()
     yield harness
     harness.instance.close()
-    for endpoint in harness.endpoints.values():
+    for endpoint in harness.endpoints_by_address.values():
         endpoint.down()
 
 
@@ -153,8 +158,8 @@ def foreign_records(server: Named) -> list[list[str]]:
 def test_names_always_resolve_through_a_year_of_operational_events(
     installation: Installation,
 ) -> None:
-    instance, endpoints = installation.instance, installation.endpoints
-    installation.wait_all("192.0.2.1", "192.0.2.2")
+    instance, endpoints = installation.instance, installation.endpoints_by_address
+    installation.wait_until_all_resolve_to("192.0.2.1", "192.0.2.2")
     records_before = foreign_records(installation.named)
     pid = instance.process and instance.process.pid
     with DnsWatcher(installation) as watcher:
@@ -164,9 +169,9 @@ def test_names_always_resolve_through_a_year_of_operational_events(
         shadow_a_name(installation, watcher)
         change_the_policy(installation, watcher)
         endpoints["192.0.2.3"].down()
-        installation.wait_all("192.0.2.2")
+        installation.wait_until_all_resolve_to("192.0.2.2")
         endpoints["192.0.2.3"].up()
-        installation.wait_all("192.0.2.2", "192.0.2.3")
+        installation.wait_until_all_resolve_to("192.0.2.2", "192.0.2.3")
     assert watcher.bad_responses == []
     assert sum(watcher.size_counts.values()) > len(NAMES)
     instance.wait(lambda: instance.ctl("status", "--check").returncode == 0)
@@ -178,10 +183,10 @@ def test_names_always_resolve_through_a_year_of_operational_events(
 def replace_an_address(installation: Installation, watcher: DnsWatcher) -> None:
     """The new one comes before the old one goes."""
     watcher.size_counts.clear()
-    endpoints = installation.endpoints
+    endpoints = installation.endpoints_by_address
     old_endpoint, endpoints["192.0.2.3"] = endpoints.pop("192.0.2.1"), Endpoint()
     installation.reload()
-    installation.wait_all("192.0.2.2", "192.0.2.3")
+    installation.wait_until_all_resolve_to("192.0.2.2", "192.0.2.3")
     old_endpoint.down()
     assert watcher.size_counts[1] == 0
 
@@ -189,19 +194,19 @@ def replace_an_address(installation: Installation, watcher: DnsWatcher) -> None:
 def recreate_zone(installation: Installation, watcher: DnsWatcher) -> None:
     """Recreate a zone from its initial file, without its journal. Other zones are not affected."""
     zone, server = ZONES[3], installation.named
-    watcher.exempt_name = zone
+    watcher.exempt_substring = zone
     installation.reconfigure_named({f'zone "{zone}"': f'zone "not-{zone}"'})
-    installation.instance.wait(lambda: zone in str(installation.alerts()))
-    installation.endpoints["192.0.2.2"].down()
-    installation.wait_all("192.0.2.3", exclude=zone)
+    installation.instance.wait(lambda: zone in str(installation.alert_texts_by_kind()))
+    installation.endpoints_by_address["192.0.2.2"].down()
+    installation.wait_until_all_resolve_to("192.0.2.3", excluded_substring=zone)
     for file in (server.directory / f"{zone}.db", server.directory / f"{zone}.db.jnl"):
         file.unlink(missing_ok=True)
     (server.directory / f"{zone}.db").write_text(ZONE_HEAD + FOREIGN_RECORD)
     installation.reconfigure_named({f'zone "not-{zone}"': f'zone "{zone}"'})
-    installation.wait_all("192.0.2.3")
-    installation.endpoints["192.0.2.2"].up()
-    installation.wait_all("192.0.2.2", "192.0.2.3")
-    watcher.exempt_name = ""
+    installation.wait_until_all_resolve_to("192.0.2.3")
+    installation.endpoints_by_address["192.0.2.2"].up()
+    installation.wait_until_all_resolve_to("192.0.2.2", "192.0.2.3")
+    watcher.exempt_substring = ""
 
 
 def rotate_the_key(installation: Installation) -> None:
@@ -209,43 +214,43 @@ def rotate_the_key(installation: Installation) -> None:
     old_secret, new_secret = (base64.b64encode(key.secret).decode() for key in (KEY, new_key))
     installation.reconfigure_named({old_secret: new_secret})
     installation.key_file.write_text(key_statement(new_key))
-    installation.signal()
-    installation.endpoints["192.0.2.2"].down()
-    installation.wait_all("192.0.2.3")
-    installation.endpoints["192.0.2.2"].up()
-    installation.wait_all("192.0.2.2", "192.0.2.3")
+    installation.send_sighup()
+    installation.endpoints_by_address["192.0.2.2"].down()
+    installation.wait_until_all_resolve_to("192.0.2.3")
+    installation.endpoints_by_address["192.0.2.2"].up()
+    installation.wait_until_all_resolve_to("192.0.2.2", "192.0.2.3")
 
 
 def shadow_a_name(installation: Installation, watcher: DnsWatcher) -> None:
     """Create a subzone of one of our zones, which does not contain the name."""
     name, server = f"shop.{ZONES[5]}", installation.named
-    watcher.exempt_name = name
+    watcher.exempt_substring = name
     (server.directory / "new.db").write_text(ZONE_HEAD.replace("60\n", "60\n", 1))
-    conf = server.directory / "named.conf"
-    original_conf = conf.read_text()
+    conf_path = server.directory / "named.conf"
+    original_conf = conf_path.read_text()
     zone_block = f'zone "{name}" {{ type primary; file "{server.directory}/new.db"; }};\n'
-    conf.write_text(original_conf + zone_block)
+    conf_path.write_text(original_conf + zone_block)
     server.rndc("reconfig")
-    installation.instance.wait(lambda: name in str(installation.alerts()))
-    conf.write_text(original_conf)
+    installation.instance.wait(lambda: name in str(installation.alert_texts_by_kind()))
+    conf_path.write_text(original_conf)
     server.rndc("reconfig")
-    installation.wait_all("192.0.2.2", "192.0.2.3")
-    watcher.exempt_name = ""
+    installation.wait_until_all_resolve_to("192.0.2.2", "192.0.2.3")
+    watcher.exempt_substring = ""
 
 
 def change_the_policy(installation: Installation, watcher: DnsWatcher) -> None:
     """An outage with `none` empties all names; `keep` restores their addresses, even
     failed ones.
     """
-    watcher.exempt_name = ".example"
-    installation.options["when-all-down"] = "none"
+    watcher.exempt_substring = ".example"
+    installation.lb_options["when-all-down"] = "none"
     installation.reload()
-    for endpoint in installation.endpoints.values():
+    for endpoint in installation.endpoints_by_address.values():
         endpoint.down()
-    installation.wait_all()
-    installation.options["when-all-down"] = "keep"
+    installation.wait_until_all_resolve_to()
+    installation.lb_options["when-all-down"] = "keep"
     installation.reload()
-    installation.wait_all("192.0.2.2", "192.0.2.3")
-    watcher.exempt_name = ""
-    for endpoint in installation.endpoints.values():
+    installation.wait_until_all_resolve_to("192.0.2.2", "192.0.2.3")
+    watcher.exempt_substring = ""
+    for endpoint in installation.endpoints_by_address.values():
         endpoint.up()

@@ -16,11 +16,11 @@ from tests.system.harness import DaemonHarness
 @pytest.fixture
 def heartbeat_server() -> Iterator[tuple[str, list[str]]]:
     """Provide the URL of a server, and the paths that were requested."""
-    paths: list[str] = []
+    requested_paths: list[str] = []
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
-            paths.append(self.path)
+            requested_paths.append(self.path)
             self.send_response(200)
             self.end_headers()
 
@@ -29,7 +29,7 @@ def heartbeat_server() -> Iterator[tuple[str, list[str]]]:
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
-        yield f"http://127.0.0.1:{server.server_port}/s3cret", paths
+        yield f"http://127.0.0.1:{server.server_port}/s3cret", requested_paths
         server.shutdown()
 
 
@@ -37,7 +37,7 @@ def test_outage_runs_the_notify_command(
     tmp_path: Path, heartbeat_server: tuple[str, list[str]]
 ) -> None:
     instance = DaemonHarness(tmp_path)
-    url, paths = heartbeat_server
+    url, requested_paths = heartbeat_server
     output_file = tmp_path / "heard"
     command = f"sh -c 'cat > {output_file}.new; mv {output_file}.new {output_file}'"
     with instance.config.open("a") as file:
@@ -51,7 +51,7 @@ def test_outage_runs_the_notify_command(
         assert (message["state"], message["severity"]) == ("firing", "critical")
         assert message["problems"][0]["kind"] == "outage"
         instance.wait(lambda: "notification sent (firing): outage (" in instance.log)
-        instance.wait(lambda: "/s3cret" in paths)
+        instance.wait(lambda: "/s3cret" in requested_paths)
         assert "s3cret" not in instance.log
     finally:
         instance.close()

@@ -26,16 +26,16 @@ def instance(tmp_path: Path) -> Iterator[DaemonHarness]:
     harness.close()
 
 
-def serve(instance: DaemonHarness, start: StartNamed) -> Named:
+def serve_zone_file(instance: DaemonHarness, start_named: StartNamed) -> Named:
     """Start a server that reads dnslb's zone files, and is reloaded after each write."""
-    server = start(NamedZone("example.org", "", ""))
-    file = server.directory / "example.org.db"
-    file.unlink()
-    file.symlink_to(instance.zone)
+    server = start_named(NamedZone("example.org", "", ""))
+    zone_link = server.directory / "example.org.db"
+    zone_link.unlink()
+    zone_link.symlink_to(instance.zone)
     server.rndc("reload", "example.org")
-    command = shlex.join(server.rndc_command("reload", "example.org"))
+    reload_command = shlex.join(server.rndc_command("reload", "example.org"))
     instance.more = (
-        f"file-reload-command = '{command}'\nverify-servers = \"127.0.0.1:{server.port}\"\n"
+        f"file-reload-command = '{reload_command}'\nverify-servers = \"127.0.0.1:{server.port}\"\n"
         "verify-timeout = 1\n"
     )
     instance.configure()
@@ -49,7 +49,7 @@ def served_octets(server: Named) -> set[str]:
     return {r.to_text().rpartition(".")[2] for rrset in response.answer for r in rrset}
 
 
-def changes(instance: DaemonHarness) -> list[Any]:
+def address_changes(instance: DaemonHarness) -> list[Any]:
     """Return the changes of addresses, without the reload test, which may start at any time."""
     return [change for change in instance.json("changes?all=1") if not change.get("serial_only")]
 
@@ -57,10 +57,10 @@ def changes(instance: DaemonHarness) -> list[Any]:
 def last_change(instance: DaemonHarness) -> Any:
     """The newest change; one without a state while there is none."""
     placeholder = {"state": None, "after": None}
-    return max(changes(instance), key=lambda c: c["created_at"], default=placeholder)
+    return max(address_changes(instance), key=lambda c: c["created_at"], default=placeholder)
 
 
-def kinds(instance: DaemonHarness) -> list[str]:
+def alert_kinds(instance: DaemonHarness) -> list[str]:
     return [alert["kind"] for alert in instance.json("status")["attention"]]
 
 
@@ -70,7 +70,7 @@ def lagging_servers(instance: DaemonHarness) -> list[tuple[str, bool, bool]]:
     return [(lag["server"], lag["silent"], lag["overdue"]) for lag in zone["lagging"]]
 
 
-def metrics(instance: DaemonHarness) -> str:
+def fetch_metrics(instance: DaemonHarness) -> str:
     port = instance.json("status")["port"]
     with urllib.request.urlopen(
         f"http://127.0.0.1:{port}/metrics", timeout=WAIT_TIMEOUT_S
@@ -81,7 +81,7 @@ def metrics(instance: DaemonHarness) -> str:
 def test_withdrawal_is_marked_published_once_the_server_serves_it(
     instance: DaemonHarness, named: StartNamed
 ) -> None:
-    server = serve(instance, named)
+    server = serve_zone_file(instance, named)
     instance.start()
     instance.wait_octets("1", "2")
     instance.wait(lambda: last_change(instance)["state"] == "published")
@@ -91,13 +91,13 @@ def test_withdrawal_is_marked_published_once_the_server_serves_it(
     assert served_octets(server) == {"1"}
     change = last_change(instance)
     assert change["created_at"] <= change["applied_at"] <= change["published_at"]
-    instance.wait(lambda: "degraded" in kinds(instance))
+    instance.wait(lambda: "degraded" in alert_kinds(instance))
 
 
 def test_server_that_is_down_delays_no_change_and_is_named_until_it_responds(
     instance: DaemonHarness, named: StartNamed
 ) -> None:
-    server = serve(instance, named)
+    server = serve_zone_file(instance, named)
     instance.start()
     instance.wait_octets("1", "2")
     instance.wait(lambda: last_change(instance)["state"] == "published")
@@ -113,11 +113,11 @@ def test_server_that_is_down_delays_no_change_and_is_named_until_it_responds(
     assert f"127.0.0.1:{server.port} does not respond (connection refused)" in alert["sentence"]
     assert "changes to example.org cannot be verified" in alert["sentence"]
     instance.wait(lambda: last_change(instance)["state"] == "applied")
-    states = [change["state"] for change in changes(instance)]
+    states = [change["state"] for change in address_changes(instance)]
     assert states[:2] == ["applied", "applied"]
     assert "published" in states[2:]
     server.start()
-    instance.wait(lambda: "not-published" not in kinds(instance))
+    instance.wait(lambda: "not-published" not in alert_kinds(instance))
     assert last_change(instance)["state"] == "published"
     assert served_octets(server) == {"1", "2"}
 
@@ -134,8 +134,10 @@ def test_changes_are_written_while_a_server_never_responds(instance: DaemonHarne
         instance.wait_octets("1")
         instance.endpoints[1].up()
         instance.wait_octets("1", "2")
-        assert len(changes(instance)) >= 3
-        instance.wait(lambda: {change["state"] for change in changes(instance)} == {"applied"})
+        assert len(address_changes(instance)) >= 3
+        instance.wait(
+            lambda: {change["state"] for change in address_changes(instance)} == {"applied"}
+        )
         assert instance.stop() == 0
 
 
@@ -143,14 +145,14 @@ def test_change_stays_applied_without_verification_servers(instance: DaemonHarne
     instance.start()
     instance.wait_octets("1", "2")
     instance.wait(lambda: last_change(instance)["state"] == "applied")
-    assert "not-published" not in kinds(instance)
+    assert "not-published" not in alert_kinds(instance)
 
 
 def test_a_secondary_of_bind_lags_until_it_transfers(tmp_path: Path, named: StartNamed) -> None:
     """The primary has the change, but it is published only when every server returns it."""
     dns_setup = BindSetup(tmp_path, named)
-    primaries = f'primaries port {dns_setup.named.port} {{ 127.0.0.1 key "admin-key."; }};'
-    options = f"{primaries} masterfile-format text;"
+    primaries_clause = f'primaries port {dns_setup.named.port} {{ 127.0.0.1 key "admin-key."; }};'
+    options = f"{primaries_clause} masterfile-format text;"
     secondary = named(NamedZone("example.org", "", options, "secondary"))
     secondary.rndc("retransfer", "example.org")
     (tmp_path / "instance").mkdir()
@@ -162,16 +164,16 @@ def test_a_secondary_of_bind_lags_until_it_transfers(tmp_path: Path, named: Star
     instance.configure()
     try:
         instance.start()
-        instance.wait(lambda: "not-published" in kinds(instance))
+        instance.wait(lambda: "not-published" in alert_kinds(instance))
         instance.wait(lambda: dns_setup.values("www.example.org") == {"192.0.2.1", "192.0.2.2"})
         expected_lags = [(f"127.0.0.1:{secondary.port}", False, True)]
         instance.wait(lambda: lagging_servers(instance) == expected_lags)
         assert f"127.0.0.1:{secondary.port} returns" in instance.ctl("changes").stdout
-        assert "dnslb_zone_server_lagging{" in metrics(instance)
+        assert "dnslb_zone_server_lagging{" in fetch_metrics(instance)
         secondary.rndc("retransfer", "example.org")
         instance.wait(lambda: last_change(instance)["state"] == "published")
-        instance.wait(lambda: "not-published" not in kinds(instance))
-        instance.wait(lambda: "dnslb_zone_server_lagging{" not in metrics(instance))
+        instance.wait(lambda: "not-published" not in alert_kinds(instance))
+        instance.wait(lambda: "dnslb_zone_server_lagging{" not in fetch_metrics(instance))
         drain_args = ("drain", "192.0.2.2", "--reason", "new disk", "--wait")
 
         def timeout_names_the_secondary() -> bool:

@@ -25,17 +25,17 @@ from dnslb.sources.etcd.client import Credentials, EtcdHttp
 from dnslb.sources.etcd.source import EtcdSource
 from tests.patience import WAIT_TIMEOUT_S
 
-A, B = "192.0.2.1:80", "192.0.2.2:80"
+ADDR_A, ADDR_B = "192.0.2.1:80", "192.0.2.2:80"
 AGENTS = ("ams", "fra", "waw")
 
 
 def monitor_list(*urls: str) -> MonitorList:
     monitors = tuple(Monitor.from_url(url) for url in dict.fromkeys(urls))
-    index = {monitor.url: i for i, monitor in enumerate(monitors)}
-    return MonitorList(monitors, tuple(index[url] for url in urls))
+    index_by_url = {monitor.url: i for i, monitor in enumerate(monitors)}
+    return MonitorList(monitors, tuple(index_by_url[url] for url in urls))
 
 
-MONITORS = monitor_list(f"http://{A}", f"http://{B}")
+MONITORS = monitor_list(f"http://{ADDR_A}", f"http://{ADDR_B}")
 
 
 @dataclass
@@ -47,7 +47,7 @@ class EtcdSourceHarness:
     reports: list[Report] = field(default_factory=list)
 
     @property
-    def alert_texts(self) -> dict[str, str]:
+    def alert_texts_by_kind(self) -> dict[str, str]:
         return {kind: alert.sentence for (kind, _), alert in self.alerts._alerts.items()}
 
     def last_report(self, agent: str) -> Report | None:
@@ -57,30 +57,30 @@ class EtcdSourceHarness:
         report = self.last_report(agent)
         return " ".join(VOTE_STATES[vote] for vote in report.votes) if report else "-"
 
-    def has_counted(self, counter: str, count: int) -> bool:
+    def counter_equals(self, counter: str, count: int) -> bool:
         return self.source.counters[counter] == count
 
-    async def wait(self, condition: Callable[[], bool]) -> None:
+    async def wait_until(self, condition: Callable[[], bool]) -> None:
         """Wait until the condition holds. The timeout only bounds a failing test."""
         deadline = time.monotonic() + WAIT_TIMEOUT_S
         while not condition():
             assert time.monotonic() < deadline, (
-                self.alert_texts,
+                self.alert_texts_by_kind,
                 self.source.counters,
                 self.reports[-2:],
             )
             await trio.sleep(0.01)
 
     async def wait_votes(self, agent: str, votes: str) -> None:
-        await self.wait(lambda: self.votes(agent) == votes)
+        await self.wait_until(lambda: self.votes(agent) == votes)
 
     async def wait_alert(self, kind: str) -> None:
-        await self.wait(lambda: kind in self.alert_texts)
+        await self.wait_until(lambda: kind in self.alert_texts_by_kind)
 
-    async def wait_live(self) -> None:
-        await self.wait(lambda: self.source._connected_at_mono is not None)
+    async def wait_connected(self) -> None:
+        await self.wait_until(lambda: self.source._connected_at_mono is not None)
 
-    async def put_list(self) -> None:
+    async def put_monitor_list(self) -> None:
         """Write the monitor list as the lease holder's worker does."""
         with trio.fail_after(WAIT_TIMEOUT_S):
             list_write = await self.source.prepare(self.monitors.value)
@@ -96,10 +96,10 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @asynccontextmanager
-async def reader(
+async def running_source(
     *urls: str,
     api: str = "auto",
-    files: TlsFiles | None = None,
+    tls_files: TlsFiles | None = None,
     monitors: MonitorList = MONITORS,
     user: str | None = None,
     password: str | Secret = "",
@@ -110,7 +110,7 @@ async def reader(
     alerts = ActiveAlerts(lambda: clock.now().wall, lambda: None)
     agents: Watchable[tuple[str, ...]] = Watchable(AGENTS)
     source = EtcdSource(
-        EtcdHttp(urls, files or TlsFiles()),
+        EtcdHttp(urls, tls_files or TlsFiles()),
         api=api,
         poll_interval_s=poll_interval_s,
         agents=agents,

@@ -6,9 +6,9 @@ import pytest
 import trio
 
 from dnslb.sources.etcd import client
-from tests.system.etcd.harness import A, B, quick, reader
+from tests.system.etcd.harness import ADDR_A, ADDR_B, quick, running_source
 from tests.system.ports import free_port
-from tests.system.servers.etcd import StartEtcd, Store
+from tests.system.servers.etcd import EtcdStore, StartEtcd
 
 __all__ = ["quick"]
 pytestmark = pytest.mark.usefixtures("quick")
@@ -19,22 +19,22 @@ async def test_one_member_may_fail_but_no_reports_are_accepted_without_quorum(
     etcd: StartEtcd, monkeypatch: pytest.MonkeyPatch, api: str
 ) -> None:
     monkeypatch.setattr(client, "HEAD_S_MAX", 1.0)
-    peers = [free_port() for _ in range(3)]
-    members = [etcd(v2=api == "v2", peers=peers, index=i) for i in range(3)]
+    peer_ports = [free_port() for _ in range(3)]
+    members = [etcd(v2=api == "v2", peer_ports=peer_ports, index=i) for i in range(3)]
     for member in members:
         await trio.to_thread.run_sync(member.wait_ready)
-    stores = [Store(member, api) for member in members]
-    async with reader(*(member.url for member in members)) as harness:
-        await harness.wait_live()
-        await harness.put_list()
+    stores = [EtcdStore(member, api) for member in members]
+    async with running_source(*(member.url for member in members)) as harness:
+        await harness.wait_connected()
+        await harness.put_monitor_list()
         # Written at one member, seen at another.
-        stores[1].report("ams", {A: True, B: True})
+        stores[1].put_report("ams", {ADDR_A: True, ADDR_B: True})
         await harness.wait_votes("ams", "up up")
         await trio.to_thread.run_sync(members[0].stop)
         await trio.to_thread.run_sync(members[1].wait_ready)
-        stores[1].report("ams", {A: True, B: False})
+        stores[1].put_report("ams", {ADDR_A: True, ADDR_B: False})
         await harness.wait_votes("ams", "up down")
-        await harness.wait(lambda: harness.alert_texts == {})
+        await harness.wait_until(lambda: harness.alert_texts_by_kind == {})
         report_count = len(harness.reports)
         active_member = next(
             member for member in members[1:] if member.url == harness.source._http.url
@@ -46,6 +46,6 @@ async def test_one_member_may_fail_but_no_reports_are_accepted_without_quorum(
         assert len(harness.reports) == report_count
         await trio.to_thread.run_sync(other_member.start)
         await trio.to_thread.run_sync(active_member.wait_ready)
-        Store(active_member, api).report("ams", {A: False, B: False})
+        EtcdStore(active_member, api).put_report("ams", {ADDR_A: False, ADDR_B: False})
         await harness.wait_votes("ams", "down down")
-        await harness.wait(lambda: harness.alert_texts == {})
+        await harness.wait_until(lambda: harness.alert_texts_by_kind == {})

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.system.harness import DaemonHarness
-from tests.system.servers.etcd import Etcd, StartEtcd, Store, report_json
+from tests.system.servers.etcd import Etcd, EtcdStore, StartEtcd, report_json
 
 AGENTS = ("ams", "fra", "waw")
 # Which API is spoken makes no difference to a daemon; that both are alike is tried at the source.
@@ -26,12 +26,12 @@ class Installation:
     def __init__(self, directory: Path, server: Etcd, api: str) -> None:
         self.instance = DaemonHarness(directory)
         self.server = server
-        self.store = Store(server, api)
+        self.store = EtcdStore(server, api)
         self.configure()
 
     def configure(self, *extra_lines: str) -> None:
-        agents = json.dumps(AGENTS)
-        lines = (f"agents = {agents}", f'etcd = "{self.server.url}"', *extra_lines)
+        agents_json = json.dumps(AGENTS)
+        lines = (f"agents = {agents_json}", f'etcd = "{self.server.url}"', *extra_lines)
         self.instance.more = "\n".join(lines)
         self.instance.configure()
 
@@ -40,26 +40,28 @@ class Installation:
         return [f"127.0.0.1:{endpoint.port}" for endpoint in self.instance.endpoints]
 
     @property
-    def list_json(self) -> str:
+    def monitor_list_json(self) -> str:
         return json.dumps([f"http://{a}" for a in self.addresses], separators=(",", ":"))
 
-    def vote(self, *health: bool, agents: tuple[str, ...] = AGENTS, age_s: float = 0.0) -> None:
+    def vote(
+        self, *health_flags: bool, agents: tuple[str, ...] = AGENTS, age_s: float = 0.0
+    ) -> None:
         for agent in agents:
-            votes = dict(zip(self.addresses, health, strict=True))
-            self.store.report(agent, votes, age_s=age_s)
+            votes = dict(zip(self.addresses, health_flags, strict=True))
+            self.store.put_report(agent, votes, age_s=age_s)
 
-    def assert_stable(self, *octets: str, seconds: float = 1.0) -> None:
-        deadline = time.monotonic() + seconds
+    def assert_stable(self, *octets: str, duration_s: float = 1.0) -> None:
+        deadline = time.monotonic() + duration_s
         while time.monotonic() < deadline:
             assert self.instance.zone_octets() == set(octets)
             time.sleep(0.02)
 
-    def alerts(self) -> dict[str, str]:
+    def alert_texts_by_kind(self) -> dict[str, str]:
         alerts = self.instance.json("status")["attention"]
         return {alert["kind"]: alert["sentence"] for alert in alerts}
 
-    def wait_list(self) -> None:
-        self.instance.wait(lambda: self.store.get("monitors") == self.list_json)
+    def wait_monitor_list(self) -> None:
+        self.instance.wait(lambda: self.store.get("monitors") == self.monitor_list_json)
 
     def close(self) -> None:
         self.instance.close()
@@ -90,16 +92,16 @@ def installed(
 def test_monitor_list_is_written_and_restored_after_an_edit(installed: Installation) -> None:
     instance, store = installed.instance, installed.store
     instance.start()
-    installed.wait_list()
+    installed.wait_monitor_list()
     store.put("monitors", '["tcp://203.0.113.1:22"]')
-    installed.wait_list()
+    installed.wait_monitor_list()
     store.delete("monitors")
-    installed.wait_list()
+    installed.wait_monitor_list()
     removed_endpoint = instance.endpoints.pop()
     installed.configure()
     assert instance.process is not None
     instance.process.send_signal(signal.SIGHUP)
-    installed.wait_list()
+    installed.wait_monitor_list()
     removed_endpoint.down()
 
 
@@ -150,7 +152,7 @@ def test_etcd_outage_raises_an_alert_and_leaves_dns_unchanged(installed: Install
     installed.vote(True, True)
     instance.start()
     instance.wait_octets("1", "2")
-    installed.wait_list()
+    installed.wait_monitor_list()
     server.wipe()
     alert = instance.wait_alert("etcd")
     assert "DNS is left unchanged" in alert["sentence"]
@@ -158,7 +160,7 @@ def test_etcd_outage_raises_an_alert_and_leaves_dns_unchanged(installed: Install
     installed.assert_stable("1", "2")
     server.start()
     # An empty etcd: the list is written again, and nothing is concluded from missing keys.
-    installed.wait_list()
+    installed.wait_monitor_list()
     installed.assert_stable("1", "2")
     installed.vote(True, False)
     instance.wait_octets("1")
@@ -181,28 +183,30 @@ def test_agent_with_wrong_clock_is_reported_and_its_votes_are_ignored(
     installed.vote(True, True)
     instance.start()
     instance.wait_octets("1", "2")
-    stop = threading.Event()
+    stop_event = threading.Event()
 
     def keep_posting() -> None:
-        while not stop.wait(0.1):
+        while not stop_event.wait(0.1):
             installed.vote(True, False, agents=("ams", "fra"), age_s=-60)
 
-    poster = threading.Thread(target=keep_posting)
-    poster.start()
+    post_thread = threading.Thread(target=keep_posting)
+    post_thread.start()
     try:
         instance.wait(lambda: instance.json("endpoints")[1]["votes"]["fra"]["vote"] == "unknown")
 
-        def is_reported() -> bool:
+        def is_skew_reported() -> bool:
             """A Time has whole seconds."""
-            (ams,) = [a for a in instance.json("status")["agents"] if a["name"] == "ams"]
-            skew_match = re.search("is ignored, .* (59|60) s ahead of this host's", ams["sentence"])
-            return bool(skew_match) and -61.5 < ams["skew_seconds"] < -58.5
+            (ams_agent,) = [a for a in instance.json("status")["agents"] if a["name"] == "ams"]
+            skew_match = re.search(
+                "is ignored, .* (59|60) s ahead of this host's", ams_agent["sentence"]
+            )
+            return bool(skew_match) and -61.5 < ams_agent["skew_seconds"] < -58.5
 
-        instance.wait(is_reported)
+        instance.wait(is_skew_reported)
         installed.assert_stable("1", "2")
     finally:
-        stop.set()
-        poster.join()
+        stop_event.set()
+        post_thread.join()
 
 
 def test_daemon_starts_while_etcd_is_unreachable(
@@ -211,12 +215,12 @@ def test_daemon_starts_while_etcd_is_unreachable(
     instance = installed.instance
     installed.server.stop()
     instance.start()
-    instance.wait(lambda: "etcd" in installed.alerts())
-    assert "connection refused" in installed.alerts()["etcd"]
+    instance.wait(lambda: "etcd" in installed.alert_texts_by_kind())
+    assert "connection refused" in installed.alert_texts_by_kind()["etcd"]
     installed.server.start()
     installed.vote(True, True)
     instance.wait_octets("1", "2")
-    installed.wait_list()
+    installed.wait_monitor_list()
 
 
 def test_simulated_go_reports_match_the_documented_format() -> None:

@@ -29,8 +29,8 @@ from tests.system.servers.etcd import Etcd, StartEtcd
 class StoringHealthd(GoHealthd):
     """A healthd double that stores reports in etcd by the v2 API, as Go's does."""
 
-    def __init__(self, files: TlsFiles, server: Etcd) -> None:
-        super().__init__(files, [])
+    def __init__(self, tls_files: TlsFiles, server: Etcd) -> None:
+        super().__init__(tls_files, [])
         self._server = server
 
     async def _handle(self, request: ServerRequest) -> Response:
@@ -40,8 +40,8 @@ class StoringHealthd(GoHealthd):
         post_count = len(self.posts_by_agent.get(agent, []))
         response = await super()._handle(request)
         if len(posts := self.posts_by_agent.get(agent, [])) > post_count:
-            value = {"Status": posts[-1], "Time": int(time.time())}
-            text = json.dumps(value, separators=(",", ":"), ensure_ascii=False, sort_keys=True)
+            report = {"Status": posts[-1], "Time": int(time.time())}
+            text = json.dumps(report, separators=(",", ":"), ensure_ascii=False, sort_keys=True)
             await trio.to_thread.run_sync(self._server.put, agent, text)
         return response
 
@@ -49,21 +49,21 @@ class StoringHealthd(GoHealthd):
 class GoHealthagent:
     """Fetches the list, splits each entry at "://" and ":", and posts scripted statuses."""
 
-    def __init__(self, name: str, url: str, files: TlsFiles) -> None:
+    def __init__(self, name: str, url: str, tls_files: TlsFiles) -> None:
         self._url, self._headers = url, {"X-Agent-Name": name}
-        self._context = client_context(files)
+        self._context = client_context(tls_files)
 
-    def post(self, *healthy: bool) -> None:
+    def post(self, *health_flags: bool) -> None:
         with httpx.Client(
             verify=self._context, trust_env=False, headers=self._headers, timeout=WAIT_TIMEOUT_S
         ) as client:
             monitors = client.get(self._url).json()
-            response = client.post(self._url, content=self._body(monitors, healthy))
+            response = client.post(self._url, content=self._encode_statuses(monitors, health_flags))
         assert response.status_code == 200
 
-    def _body(self, monitors: list[str], healthy: tuple[bool, ...]) -> bytes:
+    def _encode_statuses(self, monitors: list[str], health_flags: tuple[bool, ...]) -> bytes:
         statuses = []
-        for monitor, is_up in zip(monitors, healthy, strict=True):
+        for monitor, is_up in zip(monitors, health_flags, strict=True):
             ip, port = monitor.split("://")[1].split(":")
             message = "success" if is_up else "dial tcp: connect: connection refused"
             status = {"IP": ip, "Port": int(port), "Healthy": is_up, "Message": message}
@@ -86,17 +86,17 @@ class Fleet:
         )
         self.instance.configure()
 
-    def certificate(self, name: str) -> TlsFiles:
+    def issue_certificate(self, name: str) -> TlsFiles:
         return self.pki.issue(f"{name}.agents.test", common_name=name)
 
-    def start_agent(self, name: str, upstream: str) -> None:
-        files = self.certificate(name)
-        flags = ["-name", name, "-upstream", upstream, "-ca", files.ca, "-crt", files.cert]
+    def start_agent(self, name: str, upstream_url: str) -> None:
+        files = self.issue_certificate(name)
+        flags = ["-name", name, "-upstream", upstream_url, "-ca", files.ca, "-crt", files.cert]
         flags += ["-key", files.key, "-keep-alive", "1"]
         with (self.instance.directory / f"{name}.log").open("ab") as log:
             self.processes.append(Process("agent", *map(str, flags), stderr=log))
 
-    def votes(self, endpoint: int) -> dict[str, str]:
+    def votes_by_agent(self, endpoint: int) -> dict[str, str]:
         agent_votes = self.instance.json("endpoints")[endpoint]["votes"]
         return {agent: vote["vote"] for agent, vote in agent_votes.items()}
 
@@ -126,13 +126,13 @@ def run_scenario(fleet: Fleet) -> None:
     instance.wait(lambda: fleet.healthd._server.get("monitors") is not None)
     fleet.start_agent("ams", fleet.healthd.url)  # ours → Go's healthd → etcd
     fleet.start_agent("fra", f"https://127.0.0.1:{fleet.port}/")  # ours → straight
-    go_agent = GoHealthagent("waw", fleet.healthd.url, fleet.certificate("waw"))
+    go_agent = GoHealthagent("waw", fleet.healthd.url, fleet.issue_certificate("waw"))
     instance.wait_octets("1", "2")
     go_agent.post(True, True)
-    instance.wait(lambda: fleet.votes(1) == {"ams": "up", "fra": "up", "waw": "up"})
+    instance.wait(lambda: fleet.votes_by_agent(1) == {"ams": "up", "fra": "up", "waw": "up"})
     # One of them alone is not believed; with one of ours it decides.
     go_agent.post(True, False)
-    instance.wait(lambda: fleet.votes(1)["waw"] == "down")
+    instance.wait(lambda: fleet.votes_by_agent(1)["waw"] == "down")
     assert instance.zone_octets() == {"1", "2"}
     go_agent.post(True, True)
     instance.endpoints[1].down()
@@ -141,7 +141,7 @@ def run_scenario(fleet: Fleet) -> None:
     instance.wait_octets("1", "2")
     # A Go healthagent's direct report to the daemon supersedes its report through etcd.
     direct_agent = GoHealthagent(
-        "waw", f"https://127.0.0.1:{fleet.port}/", fleet.certificate("waw")
+        "waw", f"https://127.0.0.1:{fleet.port}/", fleet.issue_certificate("waw")
     )
     direct_agent.post(False, True)
-    instance.wait(lambda: fleet.votes(0)["waw"] == "down")
+    instance.wait(lambda: fleet.votes_by_agent(0)["waw"] == "down")

@@ -13,21 +13,21 @@ from dnslb.errors import SourceError
 from dnslb.model.balancers.monitor_list import MonitorList
 from tests.doubles.pki import Authority
 from tests.system.etcd.harness import (
+    ADDR_A,
+    ADDR_B,
     AGENTS,
     MONITORS,
-    A,
-    B,
     EtcdSourceHarness,
     monitor_list,
     quick,
-    reader,
+    running_source,
 )
-from tests.system.servers.etcd import Etcd, StartEtcd, Store
+from tests.system.servers.etcd import Etcd, EtcdStore, StartEtcd
 
 __all__ = ["quick"]
 pytestmark = pytest.mark.usefixtures("quick")
 both_apis = pytest.mark.parametrize("api", ["v2", "v3"])
-OWN_LIST = f'["http://{A}","http://{B}"]'
+OWN_LIST_JSON = f'["http://{ADDR_A}","http://{ADDR_B}"]'
 
 
 async def list_differs(harness: EtcdSourceHarness) -> bool:
@@ -42,16 +42,16 @@ async def test_list_is_written_if_missing_or_different_ignoring_whitespace(
     etcd: StartEtcd, api: str
 ) -> None:
     server = etcd(v2=api == "v2")
-    store = Store(server, api)
-    async with reader(server.url) as harness:
-        await harness.wait_live()
+    store = EtcdStore(server, api)
+    async with running_source(server.url) as harness:
+        await harness.wait_connected()
         for stored_list in (None, "", "[]", "no json", '{"a":1}', '["tcp://203.0.113.1:22"]'):
             if stored_list is not None:
                 store.put("monitors", stored_list)
             await harness.source.wait_differs(MONITORS)
-            await harness.put_list()
-            assert store.get("monitors") == OWN_LIST
-        store.put("monitors", f'[ "http://{A}",\n "http://{B}" ]')
+            await harness.put_monitor_list()
+            assert store.get("monitors") == OWN_LIST_JSON
+        store.put("monitors", f'[ "http://{ADDR_A}",\n "http://{ADDR_B}" ]')
         assert not await list_differs(harness)
         assert await harness.source.prepare(MONITORS) is None
         store.delete("monitors")
@@ -61,9 +61,9 @@ async def test_list_is_written_if_missing_or_different_ignoring_whitespace(
 @both_apis
 async def test_concurrently_changed_list_is_not_overwritten(etcd: StartEtcd, api: str) -> None:
     server = etcd(v2=api == "v2")
-    store = Store(server, api)
-    async with reader(server.url) as harness:
-        await harness.wait_live()
+    store = EtcdStore(server, api)
+    async with running_source(server.url) as harness:
+        await harness.wait_connected()
         for stored_list in (None, '["tcp://203.0.113.1:22"]'):
             if stored_list is not None:
                 store.put("monitors", stored_list)
@@ -79,88 +79,94 @@ async def test_concurrently_changed_list_is_not_overwritten(etcd: StartEtcd, api
 
 async def test_an_empty_list_is_never_written(etcd: StartEtcd) -> None:
     server = etcd()
-    server.put("monitors", OWN_LIST)
+    server.put("monitors", OWN_LIST_JSON)
     for monitors in (MonitorList(), monitor_list("http://[2001:db8::1]:80")):
-        async with reader(server.url, monitors=monitors) as harness:
-            await harness.wait_live()
+        async with running_source(server.url, monitors=monitors) as harness:
+            await harness.wait_connected()
             assert not await list_differs(harness)
             assert await harness.source.prepare(monitors) is None
-    assert server.get("monitors") == OWN_LIST
+    assert server.get("monitors") == OWN_LIST_JSON
 
 
 async def test_monitors_that_go_agents_cannot_parse_are_omitted_and_reported(
     etcd: StartEtcd, caplog: pytest.LogCaptureFixture
 ) -> None:
     server = etcd()
-    monitors = monitor_list(f"http://{A}", "http://[2001:db8::1]:80", f"http://{B}/ready")
-    async with reader(server.url, monitors=monitors) as harness:
-        await harness.wait_live()
-        await harness.put_list()
-        assert server.get("monitors") == f'["http://{A}"]'
-        alert = harness.alert_texts["etcd-left-out"]
+    monitors = monitor_list(f"http://{ADDR_A}", "http://[2001:db8::1]:80", f"http://{ADDR_B}/ready")
+    async with running_source(server.url, monitors=monitors) as harness:
+        await harness.wait_connected()
+        await harness.put_monitor_list()
+        assert server.get("monitors") == f'["http://{ADDR_A}"]'
+        alert = harness.alert_texts_by_kind["etcd-left-out"]
         assert "http://[2001:db8::1]:80, http://192.0.2.2:80/ready" in alert
         assert alert not in caplog.text, "the alert log writes it"
-        Store(server, "v2").report("ams", {A: True})
+        EtcdStore(server, "v2").put_report("ams", {ADDR_A: True})
         await harness.wait_votes("ams", "up unknown unknown")
         report = harness.last_report("ams")
         assert report is not None
         assert report.complete
         harness.monitors.set(MONITORS)
         await harness.source.wait_differs(MONITORS)
-        assert "etcd-left-out" not in harness.alert_texts
+        assert "etcd-left-out" not in harness.alert_texts_by_kind
 
 
 async def test_v2_is_preferred_and_keys_in_both_stores_raise_an_alert(etcd: StartEtcd) -> None:
     server = etcd()
-    Store(server, "v2").report("ams", {A: True, B: True})
-    Store(server, "v3").report("ams", {A: False, B: False})
-    Store(server, "v3").report("fra", {A: False, B: False})
-    async with reader(server.url, poll_interval_s=0.05) as harness:
-        await harness.wait_live()
+    EtcdStore(server, "v2").put_report("ams", {ADDR_A: True, ADDR_B: True})
+    EtcdStore(server, "v3").put_report("ams", {ADDR_A: False, ADDR_B: False})
+    EtcdStore(server, "v3").put_report("fra", {ADDR_A: False, ADDR_B: False})
+    async with running_source(server.url, poll_interval_s=0.05) as harness:
+        await harness.wait_connected()
         assert harness.source.api == "v2"
-        await harness.wait(lambda: "etcd-both" in harness.alert_texts)
+        await harness.wait_until(lambda: "etcd-both" in harness.alert_texts_by_kind)
         assert (
             "reports from ams, fra in etcd's v3 store are ignored"
-            in harness.alert_texts["etcd-both"]
+            in harness.alert_texts_by_kind["etcd-both"]
         )
-        assert "dnslb reads only the v2 store" in harness.alert_texts["etcd-both"]
+        assert "dnslb reads only the v2 store" in harness.alert_texts_by_kind["etcd-both"]
         assert harness.votes("ams") == "up up"
         assert harness.votes("fra") == "-"
-        await harness.put_list()
-        assert server.get("monitors") == OWN_LIST
+        await harness.put_monitor_list()
+        assert server.get("monitors") == OWN_LIST_JSON
         assert server.get_v3("monitors") is None
         server.delete_v3("ams")
         server.delete_v3("fra")
-        await harness.wait(lambda: harness.alert_texts == {})
+        await harness.wait_until(lambda: harness.alert_texts_by_kind == {})
 
 
 async def test_explicit_v3_is_used_and_v2_only_keys_raise_an_alert(etcd: StartEtcd) -> None:
     server = etcd()
-    Store(server, "v2").report("ams", {A: True, B: True})
-    Store(server, "v3").report("ams", {A: False, B: False})
-    Store(server, "v2").report("fra", {A: True, B: True})
-    async with reader(server.url, api="v3", poll_interval_s=0.05) as harness:
+    EtcdStore(server, "v2").put_report("ams", {ADDR_A: True, ADDR_B: True})
+    EtcdStore(server, "v3").put_report("ams", {ADDR_A: False, ADDR_B: False})
+    EtcdStore(server, "v2").put_report("fra", {ADDR_A: True, ADDR_B: True})
+    async with running_source(server.url, api="v3", poll_interval_s=0.05) as harness:
         await harness.wait_votes("ams", "down down")
-        await harness.wait(lambda: "etcd-both" in harness.alert_texts)
+        await harness.wait_until(lambda: "etcd-both" in harness.alert_texts_by_kind)
         # The statuses of ams in both are no news to whoever has chosen.
-        assert "reports from fra in etcd's v2 store are ignored" in harness.alert_texts["etcd-both"]
+        assert (
+            "reports from fra in etcd's v2 store are ignored"
+            in harness.alert_texts_by_kind["etcd-both"]
+        )
 
 
 async def test_v2_without_a_gateway_is_enough(etcd: StartEtcd) -> None:
     server = etcd(gateway=False)
-    async with reader(server.url, poll_interval_s=0.05) as harness:
-        await harness.wait_live()
-        Store(server, "v2").report("ams", {A: True, B: True})
+    async with running_source(server.url, poll_interval_s=0.05) as harness:
+        await harness.wait_connected()
+        EtcdStore(server, "v2").put_report("ams", {ADDR_A: True, ADDR_B: True})
         await harness.wait_votes("ams", "up up")
         await trio.sleep(0.3)
-        assert harness.alert_texts == {}
+        assert harness.alert_texts_by_kind == {}
 
 
 async def test_etcd_without_v2_or_v3_gateway_raises_an_alert(etcd: StartEtcd) -> None:
     server = etcd(v2=False, gateway=False)
-    async with reader(server.url) as harness:
-        await harness.wait(
-            lambda: "the v3 JSON gateway is not available" in harness.alert_texts.get("etcd", "")
+    async with running_source(server.url) as harness:
+        await harness.wait_until(
+            lambda: (
+                "the v3 JSON gateway is not available"
+                in harness.alert_texts_by_kind.get("etcd", "")
+            )
         )
         assert not await list_differs(harness)
 
@@ -168,38 +174,38 @@ async def test_etcd_without_v2_or_v3_gateway_raises_an_alert(etcd: StartEtcd) ->
 async def test_v3_is_used_only_when_no_endpoint_serves_v2(etcd: StartEtcd) -> None:
     """Endpoints of one cluster may be of several versions while it is upgraded."""
     v3_server, v2_server = etcd(v2=False), etcd()
-    Store(v2_server, "v2").report("ams", {A: True, B: True})
-    Store(v3_server, "v3").report("ams", {A: False, B: False})
-    async with reader(v3_server.url, v2_server.url) as harness:
+    EtcdStore(v2_server, "v2").put_report("ams", {ADDR_A: True, ADDR_B: True})
+    EtcdStore(v3_server, "v3").put_report("ams", {ADDR_A: False, ADDR_B: False})
+    async with running_source(v3_server.url, v2_server.url) as harness:
         await harness.wait_votes("ams", "up up")
         assert harness.source.api == "v2"
         await trio.to_thread.run_sync(v2_server.stop)
-        await harness.wait(lambda: "etcd" in harness.alert_texts)
-        assert "querying another etcd endpoint failed" in harness.alert_texts["etcd"]
+        await harness.wait_until(lambda: "etcd" in harness.alert_texts_by_kind)
+        assert "querying another etcd endpoint failed" in harness.alert_texts_by_kind["etcd"]
         assert harness.votes("ams") == "up up"
 
 
 @both_apis
 async def test_user_and_password_authentication_works(etcd: StartEtcd, api: str) -> None:
     server = etcd(v2=api == "v2")
-    _lock(server, api)
-    store = Store(server, api)
-    async with reader(server.url, user="root", password="geheim-1") as harness:
-        await harness.wait_live()
-        store.report("ams", {A: True, B: True})
+    _enable_auth(server, api)
+    store = EtcdStore(server, api)
+    async with running_source(server.url, user="root", password="geheim-1") as harness:
+        await harness.wait_connected()
+        store.put_report("ams", {ADDR_A: True, ADDR_B: True})
         await harness.wait_votes("ams", "up up")
-        await harness.put_list()
-        assert store.get("monitors") == OWN_LIST
-        failures = harness.source.counters["failures"]
+        await harness.put_monitor_list()
+        assert store.get("monitors") == OWN_LIST_JSON
+        failure_count = harness.source.counters["failures"]
         harness.source._v3_api._token = "expired.7"
         assert await harness.source.prepare(MONITORS) is None
-        assert harness.source.counters["failures"] == failures
+        assert harness.source.counters["failures"] == failure_count
         # What a restart forgets are the tokens.
         await trio.to_thread.run_sync(server.stop)
         await trio.to_thread.run_sync(server.start)
         if api == "v3":
-            _fetch_token(server)
-        store.report("ams", {A: False, B: True})
+            _log_in_as_root(server)
+        store.put_report("ams", {ADDR_A: False, ADDR_B: True})
         await harness.wait_votes("ams", "down up")
 
 
@@ -209,50 +215,52 @@ async def test_wrong_password_raises_an_alert_without_showing_it(
     etcd: StartEtcd, caplog: pytest.LogCaptureFixture, api: str, user: str | None
 ) -> None:
     server = etcd(v2=api == "v2")
-    _lock(server, api)
-    async with reader(server.url, user=user, password="geheim-2") as harness:
-        await harness.wait(
-            lambda: "etcd rejected the request: 40" in harness.alert_texts.get("etcd", "")
+    _enable_auth(server, api)
+    async with running_source(server.url, user=user, password="geheim-2") as harness:
+        await harness.wait_until(
+            lambda: "etcd rejected the request: 40" in harness.alert_texts_by_kind.get("etcd", "")
         )
-        assert "geheim" not in caplog.text + str(harness.alert_texts)
+        assert "geheim" not in caplog.text + str(harness.alert_texts_by_kind)
         (alert,) = harness.alerts._alerts.values()
-        step = "etcd requires authentication" if user is None else "check the etcd user, password"
-        assert alert.next.startswith(step)
+        next_step = (
+            "etcd requires authentication" if user is None else "check the etcd user, password"
+        )
+        assert alert.next.startswith(next_step)
 
 
 async def test_permission_denied_alert_names_the_missing_permission(etcd: StartEtcd) -> None:
     server = etcd(v2=False)
     server.call_v3("auth/user/add", name="dnslb", password="geheim-2")
-    _lock(server, "v3")
-    async with reader(server.url, user="dnslb", password="geheim-2") as harness:
+    _enable_auth(server, "v3")
+    async with running_source(server.url, user="dnslb", password="geheim-2") as harness:
         await harness.wait_alert("etcd")
         (alert,) = harness.alerts._alerts.values()
         assert "permission denied (key monitors)). " in alert.sentence
         assert alert.next.startswith("grant the etcd user dnslb read access to each agent's key")
         server.call_v3("auth/role/add", name="few")
-        kinds = {"monitors": "READWRITE", **dict.fromkeys(AGENTS, "READ")}
-        for key, kind in kinds.items():
-            permission = {"permType": kind, "key": b64encode(key.encode()).decode()}
+        access_by_key = {"monitors": "READWRITE", **dict.fromkeys(AGENTS, "READ")}
+        for key, access in access_by_key.items():
+            permission = {"permType": access, "key": b64encode(key.encode()).decode()}
             server.call_v3("auth/role/grant", name="few", perm=permission)
         server.call_v3("auth/user/grant", user="dnslb", role="few")
-        _fetch_token(server)
-        Store(server, "v3").report("ams", {A: True, B: True})
+        _log_in_as_root(server)
+        EtcdStore(server, "v3").put_report("ams", {ADDR_A: True, ADDR_B: True})
         await harness.wait_votes("ams", "up up")
-        await harness.put_list()
-        await harness.wait(lambda: harness.alert_texts == {})
+        await harness.put_monitor_list()
+        await harness.wait_until(lambda: harness.alert_texts_by_kind == {})
 
 
 async def test_source_logs_in_when_authentication_is_enabled_later(etcd: StartEtcd) -> None:
     server = etcd(v2=False)
-    store = Store(server, "v3")
-    async with reader(server.url, user="root", password="geheim-1") as harness:
-        await harness.wait_live()
-        store.report("ams", {A: True, B: True})
+    store = EtcdStore(server, "v3")
+    async with running_source(server.url, user="root", password="geheim-1") as harness:
+        await harness.wait_connected()
+        store.put_report("ams", {ADDR_A: True, ADDR_B: True})
         await harness.wait_votes("ams", "up up")
-        _lock(server, "v3")
-        await harness.put_list()
-        assert store.get("monitors") == OWN_LIST
-        store.report("ams", {A: False, B: True})
+        _enable_auth(server, "v3")
+        await harness.put_monitor_list()
+        assert store.get("monitors") == OWN_LIST_JSON
+        store.put_report("ams", {ADDR_A: False, ADDR_B: True})
         await harness.wait_votes("ams", "down up")
 
 
@@ -261,26 +269,26 @@ async def test_changed_password_file_is_picked_up_without_reload(
     etcd: StartEtcd, tmp_path: Path, api: str
 ) -> None:
     server = etcd(v2=api == "v2")
-    _lock(server, api)
-    store, file = Store(server, api), tmp_path / "password"
-    store.report("ams", {A: True, B: True})
-    file.write_text("the one before")
-    secret = read_secret(f"file:{file}", {})
-    async with reader(server.url, api=api, user="root", password=secret) as harness:
+    _enable_auth(server, api)
+    store, password_file = EtcdStore(server, api), tmp_path / "password"
+    store.put_report("ams", {ADDR_A: True, ADDR_B: True})
+    password_file.write_text("the one before")
+    secret = read_secret(f"file:{password_file}", {})
+    async with running_source(server.url, api=api, user="root", password=secret) as harness:
         await harness.wait_alert("etcd")
         assert harness.votes("ams") == "-"
-        file.write_text("geheim-1")
-        await harness.wait_live()
-        await harness.wait(lambda: harness.alert_texts == {})
+        password_file.write_text("geheim-1")
+        await harness.wait_connected()
+        await harness.wait_until(lambda: harness.alert_texts_by_kind == {})
 
 
-def _lock(server: Etcd, api: str) -> None:
+def _enable_auth(server: Etcd, api: str) -> None:
     if api == "v2":
-        http, root_auth = server._http, ("root", "geheim-1")
+        client, root_auth = server._http, ("root", "geheim-1")
         user = {"user": "root", "password": "geheim-1", "roles": ["root"]}
-        assert http.put("/v2/auth/users/root", json=user).is_success
-        assert http.put("/v2/auth/enable", auth=root_auth).is_success
-        assert http.delete("/v2/auth/roles/guest", auth=root_auth).is_success
+        assert client.put("/v2/auth/users/root", json=user).is_success
+        assert client.put("/v2/auth/enable", auth=root_auth).is_success
+        assert client.delete("/v2/auth/roles/guest", auth=root_auth).is_success
         credentials = b64encode(b"root:geheim-1").decode()
         server.authorization = {"Authorization": f"Basic {credentials}"}
         return
@@ -288,10 +296,10 @@ def _lock(server: Etcd, api: str) -> None:
     server.call_v3("auth/role/add", name="root")
     server.call_v3("auth/user/grant", user="root", role="root")
     server.call_v3("auth/enable")
-    _fetch_token(server)
+    _log_in_as_root(server)
 
 
-def _fetch_token(server: Etcd) -> None:
+def _log_in_as_root(server: Etcd) -> None:
     server.authorization = {}
     token = server.call_v3("auth/authenticate", name="root", password="geheim-1")["token"]
     server.authorization = {"Authorization": token}
@@ -304,18 +312,18 @@ async def test_mutual_tls_works_and_certificate_errors_raise_an_alert(
     ca, other_ca = Authority(tmp_path / "pki"), Authority(tmp_path / "other")
     client_cert = ca.issue("dnslb.test", name="client")
     server = etcd(v2=api == "v2", tls=ca.issue("127.0.0.1", name="server"), client=client_cert)
-    store = Store(server, api)
-    async with reader(server.url, files=client_cert) as harness:
-        await harness.wait_live()
-        store.report("ams", {A: True, B: True})
+    store = EtcdStore(server, api)
+    async with running_source(server.url, tls_files=client_cert) as harness:
+        await harness.wait_connected()
+        store.put_report("ams", {ADDR_A: True, ADDR_B: True})
         await harness.wait_votes("ams", "up up")
-    bad_certs = {
+    tls_files_by_error = {
         "certificate comes from an unknown CA": other_ca.issue("dnslb.test", name="stranger"),
         "the peer rejected our certificate": other_ca.issue(
             "dnslb.test", name="unknown", trusted_ca=ca
         ),
     }
-    for sentence, files in bad_certs.items():
-        async with reader(server.url, files=files) as harness:
+    for message, files in tls_files_by_error.items():
+        async with running_source(server.url, tls_files=files) as harness:
             await harness.wait_alert("etcd")
-            assert sentence in harness.alert_texts["etcd"]
+            assert message in harness.alert_texts_by_kind["etcd"]

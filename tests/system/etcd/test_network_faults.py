@@ -11,8 +11,8 @@ import trio
 from dnslb.errors import SourceError
 from dnslb.sources.etcd import client, source
 from tests.doubles.proxy import BOGUS_RESPONSES, Proxy
-from tests.system.etcd.harness import A, B, quick, reader
-from tests.system.servers.etcd import Etcd, StartEtcd, Store
+from tests.system.etcd.harness import ADDR_A, ADDR_B, quick, running_source
+from tests.system.servers.etcd import Etcd, EtcdStore, StartEtcd
 
 __all__ = ["quick"]
 
@@ -38,24 +38,24 @@ async def test_watch_resumes_after_a_dropped_connection(
     etcd: StartEtcd, start_proxy: StartProxy, api: str
 ) -> None:
     server = etcd(v2=api == "v2")
-    store, proxy = Store(server, api), await start_proxy(server)
-    async with reader(proxy.url) as harness:
-        await harness.wait_live()
-        store.report("ams", {A: True, B: True})
+    store, proxy = EtcdStore(server, api), await start_proxy(server)
+    async with running_source(proxy.url) as harness:
+        await harness.wait_connected()
+        store.put_report("ams", {ADDR_A: True, ADDR_B: True})
         await harness.wait_votes("ams", "up up")
         await proxy.set_mode("refuse")
-        await harness.wait(lambda: "etcd" in harness.alert_texts)
+        await harness.wait_until(lambda: "etcd" in harness.alert_texts_by_kind)
         # The list that was read is no longer valid.
         with pytest.raises(SourceError, match="etcd cannot be reached"):
             await harness.source.prepare(harness.monitors.value)
-        store.report("ams", {A: True, B: False})
+        store.put_report("ams", {ADDR_A: True, ADDR_B: False})
         await proxy.set_mode("pass")
         await harness.wait_votes("ams", "up down")
         missed_report = harness.last_report("ams")
         assert missed_report is not None
         # Its arrival was not observed, so only its own timestamp gives its age.
         assert missed_report.stored
-        store.report("ams", {A: False, B: False})
+        store.put_report("ams", {ADDR_A: False, ADDR_B: False})
         await harness.wait_votes("ams", "down down")
         live_report = harness.last_report("ams")
         assert live_report is not None
@@ -67,45 +67,45 @@ async def test_alert_clears_only_after_the_new_connection_is_stable(
 ) -> None:
     monkeypatch.setattr(source, "STABLE_CONNECTION_S", 3600)
     server = etcd()
-    store, proxy = Store(server, "v2"), await start_proxy(server)
-    async with reader(proxy.url) as harness:
-        await harness.wait_live()
-        await harness.wait(lambda: harness.alert_texts == {})
+    store, proxy = EtcdStore(server, "v2"), await start_proxy(server)
+    async with running_source(proxy.url) as harness:
+        await harness.wait_connected()
+        await harness.wait_until(lambda: harness.alert_texts_by_kind == {})
         await proxy.set_mode("refuse")
-        await harness.wait(lambda: "etcd" in harness.alert_texts)
+        await harness.wait_until(lambda: "etcd" in harness.alert_texts_by_kind)
         await proxy.set_mode("pass")
-        store.report("ams", {A: True, B: False})
+        store.put_report("ams", {ADDR_A: True, ADDR_B: False})
         await harness.wait_votes("ams", "up down")
         await trio.sleep(0.1)
-        assert "etcd" in harness.alert_texts
+        assert "etcd" in harness.alert_texts_by_kind
 
 
 async def test_keys_are_reread_after_v3_history_compaction(
     etcd: StartEtcd, start_proxy: StartProxy
 ) -> None:
     server = etcd(v2=False)
-    store, proxy = Store(server, "v3"), await start_proxy(server)
-    async with reader(proxy.url) as harness:
-        await harness.wait_live()
-        store.report("ams", {A: True, B: True})
+    store, proxy = EtcdStore(server, "v3"), await start_proxy(server)
+    async with running_source(proxy.url) as harness:
+        await harness.wait_connected()
+        store.put_report("ams", {ADDR_A: True, ADDR_B: True})
         await harness.wait_votes("ams", "up up")
         await proxy.set_mode("refuse")
-        await harness.wait(lambda: "etcd" in harness.alert_texts)
+        await harness.wait_until(lambda: "etcd" in harness.alert_texts_by_kind)
         for _ in range(3):
-            store.report("ams", {A: True, B: False})
+            store.put_report("ams", {ADDR_A: True, ADDR_B: False})
         server.compact(server.put_v3("other", "x"))
-        read = harness.source._v3_api.read
+        real_read = harness.source._v3_api.read
         read_keys: list[str] = []
 
         async def record_read(url: str, key: str) -> object:
             read_keys.append(key)
-            return await read(url, key)
+            return await real_read(url, key)
 
         harness.source._v3_api.read = record_read  # type: ignore[assignment, method-assign]
         await proxy.set_mode("pass")
         await harness.wait_votes("ams", "up down")
         assert "ams" in read_keys
-        store.report("ams", {A: True, B: True})
+        store.put_report("ams", {ADDR_A: True, ADDR_B: True})
         await harness.wait_votes("ams", "up up")
 
 
@@ -113,19 +113,19 @@ async def test_keys_are_reread_after_v2_event_history_overflows(
     etcd: StartEtcd, start_proxy: StartProxy
 ) -> None:
     server = etcd()
-    store, proxy = Store(server, "v2"), await start_proxy(server)
-    async with reader(proxy.url) as harness:
-        await harness.wait_live()
-        store.report("ams", {A: True, B: True})
+    store, proxy = EtcdStore(server, "v2"), await start_proxy(server)
+    async with running_source(proxy.url) as harness:
+        await harness.wait_connected()
+        store.put_report("ams", {ADDR_A: True, ADDR_B: True})
         await harness.wait_votes("ams", "up up")
         await proxy.set_mode("refuse")
-        await harness.wait(lambda: "etcd" in harness.alert_texts)
-        store.report("ams", {A: True, B: False})
+        await harness.wait_until(lambda: "etcd" in harness.alert_texts_by_kind)
+        store.put_report("ams", {ADDR_A: True, ADDR_B: False})
         for _ in range(1001):
             store.put("other", "x")
         await proxy.set_mode("pass")
         await harness.wait_votes("ams", "up down")
-        store.report("ams", {A: True, B: True})
+        store.put_report("ams", {ADDR_A: True, ADDR_B: True})
         await harness.wait_votes("ams", "up up")
 
 
@@ -134,17 +134,19 @@ async def test_bogus_responses_yield_neither_votes_nor_an_empty_monitor_list(
     etcd: StartEtcd, start_proxy: StartProxy, api: str
 ) -> None:
     server = etcd(v2=api == "v2")
-    store, proxy = Store(server, api), await start_proxy(server)
-    async with reader(proxy.url) as harness:
-        await harness.wait_live()
-        await harness.put_list()
-        store.report("ams", {A: True, B: True})
+    store, proxy = EtcdStore(server, api), await start_proxy(server)
+    async with running_source(proxy.url) as harness:
+        await harness.wait_connected()
+        await harness.put_monitor_list()
+        store.put_report("ams", {ADDR_A: True, ADDR_B: True})
         await harness.wait_votes("ams", "up up")
         report_count = len(harness.reports)
         await proxy.set_mode("lie")
-        connections = proxy.connection_count
-        await harness.wait(lambda: proxy.connection_count > connections + len(BOGUS_RESPONSES))
-        assert "cannot read reports from etcd" in harness.alert_texts["etcd"]
+        initial_count = proxy.connection_count
+        await harness.wait_until(
+            lambda: proxy.connection_count > initial_count + len(BOGUS_RESPONSES)
+        )
+        assert "cannot read reports from etcd" in harness.alert_texts_by_kind["etcd"]
         assert len(harness.reports) == report_count
         list_differs = False
         with trio.move_on_after(0.2):
@@ -152,9 +154,9 @@ async def test_bogus_responses_yield_neither_votes_nor_an_empty_monitor_list(
             list_differs = True
         assert not list_differs
         await proxy.set_mode("pass")
-        store.report("ams", {A: False, B: True})
+        store.put_report("ams", {ADDR_A: False, ADDR_B: True})
         await harness.wait_votes("ams", "down up")
-        await harness.wait(lambda: harness.alert_texts == {})
+        await harness.wait_until(lambda: harness.alert_texts_by_kind == {})
 
 
 @both_apis
@@ -163,24 +165,24 @@ async def test_unresponsive_endpoint_is_detected_and_another_is_used(
 ) -> None:
     server = etcd(v2=api == "v2")
     store, proxy_a, proxy_b = (
-        Store(server, api),
+        EtcdStore(server, api),
         await start_proxy(server),
         await start_proxy(server),
     )
-    async with reader(proxy_a.url, proxy_b.url) as harness:
-        await harness.wait_live()
+    async with running_source(proxy_a.url, proxy_b.url) as harness:
+        await harness.wait_connected()
         assert harness.source._http.url == proxy_a.url
-        store.report("ams", {A: True, B: True})
+        store.put_report("ams", {ADDR_A: True, ADDR_B: True})
         await harness.wait_votes("ams", "up up")
         monkeypatch.setattr(client, "HEAD_S_MAX", 0.5)
         await proxy_a.set_mode("hold")
-        store.report("ams", {A: True, B: False})
+        store.put_report("ams", {ADDR_A: True, ADDR_B: False})
         await harness.wait_votes("ams", "up down")
-        await harness.wait(lambda: harness.source._http.url == proxy_b.url)
-        await harness.wait(lambda: harness.alert_texts == {})
+        await harness.wait_until(lambda: harness.source._http.url == proxy_b.url)
+        await harness.wait_until(lambda: harness.alert_texts_by_kind == {})
         await proxy_b.set_mode("refuse")
         await proxy_a.set_mode("pass")
-        store.report("ams", {A: False, B: False})
+        store.put_report("ams", {ADDR_A: False, ADDR_B: False})
         await harness.wait_votes("ams", "down down")
 
 
@@ -189,15 +191,15 @@ async def test_slow_connection_only_delays_reports(
     etcd: StartEtcd, start_proxy: StartProxy, api: str
 ) -> None:
     server = etcd(v2=api == "v2")
-    store, proxy = Store(server, api), await start_proxy(server)
+    store, proxy = EtcdStore(server, api), await start_proxy(server)
     proxy.delay_s = 0.3
-    async with reader(proxy.url) as harness:
-        await harness.wait_live()
+    async with running_source(proxy.url) as harness:
+        await harness.wait_connected()
         put_at = time.time()
-        store.report("ams", {A: True, B: True})
+        store.put_report("ams", {ADDR_A: True, ADDR_B: True})
         await harness.wait_votes("ams", "up up")
         assert time.time() - put_at >= 0.25
-        await harness.wait(lambda: harness.alert_texts == {})
+        await harness.wait_until(lambda: harness.alert_texts_by_kind == {})
 
 
 @both_apis
@@ -206,15 +208,17 @@ async def test_paused_etcd_raises_an_alert_until_it_resumes(
 ) -> None:
     monkeypatch.setattr(client, "HEAD_S_MAX", 0.5)
     server = etcd(v2=api == "v2")
-    store = Store(server, api)
-    async with reader(server.url) as harness:
-        await harness.wait_live()
+    store = EtcdStore(server, api)
+    async with running_source(server.url) as harness:
+        await harness.wait_connected()
         server.pause(True)
-        await harness.wait(lambda: "no response within" in harness.alert_texts.get("etcd", ""))
+        await harness.wait_until(
+            lambda: "no response within" in harness.alert_texts_by_kind.get("etcd", "")
+        )
         server.pause(False)
-        store.report("ams", {A: True, B: True})
+        store.put_report("ams", {ADDR_A: True, ADDR_B: True})
         await harness.wait_votes("ams", "up up")
-        await harness.wait(lambda: harness.alert_texts == {})
+        await harness.wait_until(lambda: harness.alert_texts_by_kind == {})
 
 
 @both_apis
@@ -224,13 +228,13 @@ async def test_watch_position_is_not_reused_across_different_clusters(
     """This is a configuration error; a position in one cluster means nothing in the other."""
     server_a, server_b = etcd(v2=api == "v2"), etcd(v2=api == "v2")
     proxy = await start_proxy(server_a)
-    Store(server_b, api).report("ams", {A: False, B: False})
+    EtcdStore(server_b, api).put_report("ams", {ADDR_A: False, ADDR_B: False})
     for _ in range(50):
-        Store(server_b, api).put("other", "x")
-    async with reader(proxy.url, server_b.url) as harness:
-        await harness.wait_live()
+        EtcdStore(server_b, api).put("other", "x")
+    async with running_source(proxy.url, server_b.url) as harness:
+        await harness.wait_connected()
         for _ in range(10):
-            Store(server_a, api).report("ams", {A: True, B: True})
+            EtcdStore(server_a, api).put_report("ams", {ADDR_A: True, ADDR_B: True})
         await harness.wait_votes("ams", "up up")
         await proxy.set_mode("refuse")
         await harness.wait_votes("ams", "down down")

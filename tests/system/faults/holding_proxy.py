@@ -10,7 +10,7 @@ import socket
 import threading
 
 HOST = "127.0.0.1"
-_UPDATE = 5
+_UPDATE_OPCODE = 5
 
 
 class HoldingProxy:
@@ -22,26 +22,26 @@ class HoldingProxy:
         self._upstream = upstream
         self._listener = socket.create_server((HOST, 0))
         self.port: int = self._listener.getsockname()[1]
-        self._armed = threading.Event()
-        self._is_cut = False
+        self._hold_requested = threading.Event()
+        self._drops_messages = False
         self.message_held = threading.Event()
-        self._released = threading.Event()
-        self._released.set()
+        self._release_event = threading.Event()
+        self._release_event.set()
         threading.Thread(target=self._accept, daemon=True).start()
 
-    def hold_next(self) -> None:
+    def hold_next_update(self) -> None:
         """The next update that changes something is held until `release`."""
         self.message_held.clear()
-        self._released.clear()
-        self._armed.set()
+        self._release_event.clear()
+        self._hold_requested.set()
 
     def drop_all(self) -> None:
         """Drop every message from now on."""
-        self._is_cut = True
+        self._drops_messages = True
 
     def release(self) -> None:
-        self._armed.clear()
-        self._released.set()
+        self._hold_requested.clear()
+        self._release_event.set()
 
     def close(self) -> None:
         self.release()
@@ -70,15 +70,17 @@ class HoldingProxy:
         """Forward to the server message by message (RFC 1035 4.2.2)."""
         with client, server:
             try:
-                while size := _read_exactly(client, 2):
-                    message = _read_exactly(client, int.from_bytes(size, "big"))
-                    changes = message[2] >> 3 & 15 == _UPDATE and message[8:10] != b"\0\0"
-                    if changes and self._armed.is_set():
-                        self._armed.clear()
+                while length_prefix := _read_exactly(client, 2):
+                    message = _read_exactly(client, int.from_bytes(length_prefix, "big"))
+                    has_changes = (
+                        message[2] >> 3 & 15 == _UPDATE_OPCODE and message[8:10] != b"\0\0"
+                    )
+                    if has_changes and self._hold_requested.is_set():
+                        self._hold_requested.clear()
                         self.message_held.set()
-                        self._released.wait()
-                    if not self._is_cut:
-                        server.sendall(size + message)
+                        self._release_event.wait()
+                    if not self._drops_messages:
+                        server.sendall(length_prefix + message)
             except OSError:
                 return
 

@@ -51,9 +51,11 @@ def stall_greeting(cert_path: Path) -> StallStrategy:
 class IdleClients:
     """Keeps as many connections of one kind from one address as allowed, and reconnects."""
 
-    def __init__(self, port: int, source: str, strategy: StallStrategy, target_count: int) -> None:
+    def __init__(
+        self, port: int, source_ip: str, strategy: StallStrategy, target_count: int
+    ) -> None:
         self.opened_count = 0
-        self._port, self._source, self._strategy = port, source, strategy
+        self._port, self._source_ip, self._strategy = port, source_ip, strategy
         self._target_count = target_count
         self._stop_event = threading.Event()
         self._thread = threading.Thread(target=self._run)
@@ -76,7 +78,7 @@ class IdleClients:
 
     def _connect(self) -> socket.socket:
         tcp_socket = socket.create_connection(
-            ("127.0.0.1", self._port), timeout=2, source_address=(self._source, 0)
+            ("127.0.0.1", self._port), timeout=2, source_address=(self._source_ip, 0)
         )
         try:
             idle_socket = self._strategy(tcp_socket, self.opened_count)

@@ -100,13 +100,13 @@ class Network:
 
     def partition(self, *routes: tuple[str, str]) -> None:
         """Drop the packets from the first host to the second, for each of ``routes``."""
-        self._change("add", routes)
+        self._change_drop_rules("add", routes)
 
     def heal(self, *routes: tuple[str, str]) -> None:
         """Undo the same cuts."""
-        self._change("delete", routes)
+        self._change_drop_rules("delete", routes)
 
-    def _change(self, verb: str, routes: tuple[tuple[str, str], ...]) -> None:
+    def _change_drop_rules(self, verb: str, routes: tuple[tuple[str, str], ...]) -> None:
         _run_ip(
             self._router,
             *(
@@ -181,11 +181,11 @@ def network() -> Iterator[MakeNetwork]:
     _require_namespaces()
     networks: list[Network] = []
 
-    def make(*hosts: str) -> Network:
+    def make_network(*hosts: str) -> Network:
         networks.append(Network())
         networks[-1].build(*hosts)
         return networks[-1]
 
-    yield make
+    yield make_network
     for test_network in networks:
         test_network.close()

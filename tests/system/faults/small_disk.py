@@ -33,13 +33,13 @@ class SmallDisk(NetNamespace):
         return nullcontext()
 
     @property
-    def files(self) -> Path:
+    def external_path(self) -> Path:
         """Return the path at which this process can reach its files."""
         return Path(f"/proc/{self.pid}/root") / self.directory.relative_to("/")
 
     def fill(self) -> None:
         """Fill the disk to the last byte."""
-        with (self.files / "filler").open("wb", buffering=0) as filler:
+        with (self.external_path / "filler").open("wb", buffering=0) as filler:
             for size in (65_536, 4096, 1):
                 try:
                     while filler.write(bytes(size)):
@@ -47,8 +47,8 @@ class SmallDisk(NetNamespace):
                 except OSError:
                     continue
 
-    def free_space(self) -> None:
-        (self.files / "filler").unlink()
+    def remove_filler(self) -> None:
+        (self.external_path / "filler").unlink()
 
 
 MakeDisk = Callable[[Path, str], SmallDisk]
@@ -61,7 +61,7 @@ def small_disk() -> Iterator[MakeDisk]:
     """
     holders: list[subprocess.Popen[bytes]] = []
 
-    def make(directory: Path, size: str) -> SmallDisk:
+    def make_disk(directory: Path, size: str) -> SmallDisk:
         directory.mkdir(parents=True)
         command = ["unshare", "--mount", "sh", "-c", _HOLDER_SCRIPT, "sh", str(directory), size]
         pipe = subprocess.PIPE
@@ -73,7 +73,7 @@ def small_disk() -> Iterator[MakeDisk]:
             pytest.skip(f"cannot mount ({stderr.decode().strip()}): run as root with CAP_SYS_ADMIN")
         return SmallDisk(pid=holder.pid, directory=directory)
 
-    yield make
+    yield make_disk
     for holder in holders:
         holder.kill()
         holder.communicate()

@@ -19,23 +19,23 @@ class TcpRelay:
         with netns.inside():
             self._listener = socket.create_server((netns.address, 0))
         self.port: int = self._listener.getsockname()[1]
-        self._forwarding = threading.Event()
-        self._forwarding.set()
+        self._forwarding_enabled = threading.Event()
+        self._forwarding_enabled.set()
         self._sockets: list[socket.socket] = []
         self._threads: list[threading.Thread] = []
-        self._acceptor = _start(self._accept)
+        self._accept_thread = _start_thread(self._accept)
 
     def pause(self) -> None:
         """Keep accepting connections but forward nothing, like a server that hangs."""
-        self._forwarding.clear()
+        self._forwarding_enabled.clear()
 
     def resume(self) -> None:
-        self._forwarding.set()
+        self._forwarding_enabled.set()
 
     def drop_all(self) -> None:
         """Drop all connections and refuse new ones, like a server that has stopped."""
         _shut_down(self._listener)
-        self._acceptor.join()
+        self._accept_thread.join()
         for connection in self._sockets:
             _shut_down(connection)
         self.resume()
@@ -57,17 +57,17 @@ class TcpRelay:
             self._sockets += client, server
             for source, sink in ((client, server), (server, client)):
                 sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                self._threads.append(_start(self._forward, source, sink))
+                self._threads.append(_start_thread(self._forward, source, sink))
 
     def _forward(self, source: socket.socket, sink: socket.socket) -> None:
         with suppress(OSError):  # a reset is passed on as the end of the connection
             while data := source.recv(65536):
-                self._forwarding.wait()
+                self._forwarding_enabled.wait()
                 sink.sendall(data)
         _shut_down(sink)
 
 
-def _start(target: Callable[..., None], *arguments: object) -> threading.Thread:
+def _start_thread(target: Callable[..., None], *arguments: object) -> threading.Thread:
     thread = threading.Thread(target=target, args=arguments, daemon=True)
     thread.start()
     return thread

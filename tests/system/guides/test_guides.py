@@ -27,7 +27,7 @@ from dnslbctl.pages.headline import headline
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.system.faults.network import HOST_NETNS, MakeNetwork, NetNamespace
 from tests.system.guides.code_blocks import code_blocks
-from tests.system.harness import CLI, DaemonHarness
+from tests.system.harness import DAEMON_COMMAND, DaemonHarness
 from tests.system.provider_setups import ZONE, BindSetup
 from tests.system.servers.named import StartNamed
 from tests.tidy import ROOT
@@ -51,12 +51,12 @@ class TutorialUser:
 
     def __init__(self, tmp_path: Path, script: str, netns: NetNamespace = HOST_NETNS) -> None:
         bin_dir, self.cwd, self.log = tmp_path / "bin", tmp_path / "here", tmp_path / "log"
-        self.socket, self._netns = tmp_path / "s.sock", netns
+        self.socket_path, self._netns = tmp_path / "s.sock", netns
         for directory in (bin_dir, self.cwd):
             directory.mkdir()
         for name, command in (
-            ("dnslb", f"{CLI[0]} {CLI[1]} '{CLI[2]}'"),
-            ("dnslbctl", f"{CLI[0]} -m dnslbctl --socket '{self.socket}'"),
+            ("dnslb", f"{DAEMON_COMMAND[0]} {DAEMON_COMMAND[1]} '{DAEMON_COMMAND[2]}'"),
+            ("dnslbctl", f"{DAEMON_COMMAND[0]} -m dnslbctl --socket '{self.socket_path}'"),
         ):
             (bin_dir / name).write_text(f'#!/bin/sh\nexec {command} "$@"\n')
             (bin_dir / name).chmod(0o755)
@@ -65,7 +65,7 @@ class TutorialUser:
             "PATH": f"{bin_dir}:{os.environ['PATH']}",
             "PYTHONPATH": str(ROOT),
             "STATE_DIR": str(tmp_path / "state"),
-            "CONTROL_SOCKET": str(self.socket),
+            "CONTROL_SOCKET": str(self.socket_path),
         }
         with self.log.open("wb") as log:
             self._shell = subprocess.Popen(
@@ -91,12 +91,15 @@ class TutorialUser:
         assert result.returncode == 0, result
         return result.stdout
 
-    def wait_for(self, *last_bytes: int) -> None:
+    def wait_for_octets(self, *last_octets: int) -> None:
         """Wait until the zone file has these addresses."""
         deadline = time.monotonic() + WAIT_TIMEOUT_S
-        expected = [f"192.0.2.{octet}" for octet in last_bytes]
+        expected_ips = [f"192.0.2.{octet}" for octet in last_octets]
         zone = self.cwd / "zones/example.org.zone"
-        while sorted(re.findall(r"^www.*\s(\S+)$", read_if_exists(zone), re.MULTILINE)) != expected:
+        while (
+            sorted(re.findall(r"^www.*\s(\S+)$", read_if_exists(zone), re.MULTILINE))
+            != expected_ips
+        ):
             assert time.monotonic() < deadline, read_if_exists(self.log)
             time.sleep(0.05)
 
@@ -113,10 +116,10 @@ def test_tutorial_and_discovery_guide_publish_the_documented_addresses(tmp_path:
         script, *steps = (text.replace(port, test_port) for text in (script, *steps))
     user = TutorialUser(tmp_path, script)
     try:
-        user.wait_for(1, 2)
+        user.wait_for_octets(1, 2)
         for step, octets in zip(steps, [(1, 2, 3), (1, 3, 4)], strict=True):
             user.run_step(step)
-            user.wait_for(*octets)
+            user.wait_for_octets(*octets)
     finally:
         user.close()
     assert "0 errors" in read_if_exists(user.log)
@@ -127,13 +130,13 @@ def test_tutorial_shows_the_output_of_its_commands(network: MakeNetwork, tmp_pat
     steps = [step for step in code_blocks(page, "sh") if re.search("dnslbctl (status|why)", step)]
     user = TutorialUser(tmp_path, FIRST_ZONE_SCRIPT, network("host").hosts["host"])
     try:
-        user.wait_for(1, 2)
-        for step, expected in zip(steps, code_blocks(page, "text"), strict=True):
-            *preparation, command = step.splitlines()
-            setup_output = user.run_step("\n".join(preparation))
+        user.wait_for_octets(1, 2)
+        for step, expected_output in zip(steps, code_blocks(page, "text"), strict=True):
+            *setup_commands, command = step.splitlines()
+            setup_output = user.run_step("\n".join(setup_commands))
             for in_time in poll_attempts(WAIT_TIMEOUT_S):
                 output = setup_output + user.run_step(command)
-                if re.fullmatch(output_pattern(expected), output):
+                if re.fullmatch(output_pattern(expected_output), output):
                     break
                 assert in_time, output
     finally:
@@ -168,15 +171,15 @@ def test_status_is_not_healthy_while_named_serves_a_different_zone_file(
         return headlines[-1]
 
     def api_get(path: str) -> Any:
-        return Client(str(user.socket), WAIT_TIMEOUT_S).get(path).value
+        return Client(str(user.socket_path), WAIT_TIMEOUT_S).get(path).value
 
     try:
-        user.wait_for(1, 2)
+        user.wait_for_octets(1, 2)
         wait_until(lambda: read_headline() == "UPDATING")
-        (second_step,) = [
+        (add_api_step,) = [
             step for step in code_blocks("docs/getting-started.md", "sh") if "echo 'api" in step
         ]
-        user.run_step(second_step)
+        user.run_step(add_api_step)
         wait_until(
             lambda: read_headline() == "ACTION REQUIRED" and api_get("/status")["held_changes"] == 1
         )
@@ -194,18 +197,18 @@ def test_status_is_not_healthy_while_named_serves_a_different_zone_file(
 
 
 class DefaultPortNamed:
-    """named at the usual port of a host, with ``file`` as example.org."""
+    """named at the usual port of a host, with ``zone_file`` as example.org."""
 
-    def __init__(self, host: NetNamespace, file: Path) -> None:
-        conf = file.with_suffix(".conf")
+    def __init__(self, host: NetNamespace, zone_file: Path) -> None:
+        conf = zone_file.with_suffix(".conf")
         conf.write_text(
-            f'options {{ directory "{file.parent}"; pid-file none; session-keyfile none;'
+            f'options {{ directory "{zone_file.parent}"; pid-file none; session-keyfile none;'
             " listen-on { 127.0.0.1; }; listen-on-v6 { none; }; recursion no; notify no;"
             " dnssec-validation no; empty-zones-enable no; }; controls { };"
-            f'zone "example.org" {{ type primary; file "{file}"; }};'
+            f'zone "example.org" {{ type primary; file "{zone_file}"; }};'
         )
         # The profile of the packaged program keeps it out of our directory.
-        program = shutil.copy(shutil.which("named") or "", file.parent / "named")
+        program = shutil.copy(shutil.which("named") or "", zone_file.parent / "named")
         command = [*host.command, str(program), "-g", "-n", "1", "-c", str(conf)]
         self._process = subprocess.Popen(command, stderr=subprocess.DEVNULL)
 
@@ -232,8 +235,10 @@ def test_rolling_deploy_stops_at_a_server_that_does_not_recover(tmp_path: Path) 
     script = script.replace("--timeout 60", "--timeout 1")
     instance = DaemonHarness(tmp_path, endpoints=3, ttl=1)
     restart_flag = tmp_path / "restarting"
-    ctl = f"#!/bin/sh\nexec {CLI[0]} -m dnslbctl --socket '{instance.socket}' \"$@\"\n"
-    for name, text in (("ssh", FAKE_SSH_SCRIPT), ("dnslbctl", ctl)):
+    ctl_script = (
+        f"#!/bin/sh\nexec {DAEMON_COMMAND[0]} -m dnslbctl --socket '{instance.socket}' \"$@\"\n"
+    )
+    for name, text in (("ssh", FAKE_SSH_SCRIPT), ("dnslbctl", ctl_script)):
         (tmp_path / name).write_text(text)
         (tmp_path / name).chmod(0o755)
     path = f"{tmp_path}:{os.environ['PATH']}"
@@ -266,22 +271,22 @@ def test_rolling_deploy_stops_at_a_server_that_does_not_recover(tmp_path: Path) 
 
 
 def test_pod_hooks_drain_within_the_grace_period_and_clear_on_start() -> None:
-    pod = yaml.safe_load(code_blocks("docs/guides/rolling-deploys.md", "yaml")[1])["spec"]
-    (container,) = pod["containers"]
+    pod_spec = yaml.safe_load(code_blocks("docs/guides/rolling-deploys.md", "yaml")[1])["spec"]
+    (container,) = pod_spec["containers"]
     variables = {entry["name"]: entry.get("value", "192.0.2.1") for entry in container["env"]}
-    calls = {}
+    invocation_by_hook = {}
     for hook, action in container["lifecycle"].items():
         *shell, command = action["exec"]["command"]
         assert shell == ["sh", "-c"]
         argv = shlex.split(Template(command).substitute(variables).partition("||")[0])
-        calls[hook] = cli.parse(argv[1:])
-    pre_stop, start = calls["preStop"], calls["postStart"]
+        invocation_by_hook[hook] = cli.parse(argv[1:])
+    pre_stop, post_start = invocation_by_hook["preStop"], invocation_by_hook["postStart"]
     assert (pre_stop.command, pre_stop.arguments) == ("drain", ["192.0.2.1"])
-    assert (start.command, start.arguments) == ("clear", ["192.0.2.1"])
+    assert (post_start.command, post_start.arguments) == ("clear", ["192.0.2.1"])
     assert pre_stop.has("--wait")
-    assert start.has("--wait")
+    assert post_start.has("--wait")
     response_s = pre_stop.get_seconds("--timeout", 0.0) + READ_TIMEOUT_S
-    assert response_s < pod["terminationGracePeriodSeconds"]
+    assert response_s < pod_spec["terminationGracePeriodSeconds"]
 
 
 def wait_until(condition: Callable[[], bool]) -> None:
@@ -297,21 +302,21 @@ def read_if_exists(path: Path) -> str:
 
 def test_bind_guide_publishes_to_a_real_named(named: StartNamed, tmp_path: Path) -> None:
     (conf,) = code_blocks(BIND_GUIDE, "")
-    policy = re.search(r"update-policy \{.*?\};\n", conf, re.DOTALL)
-    assert policy is not None
+    policy_match = re.search(r"update-policy \{.*?\};\n", conf, re.DOTALL)
+    assert policy_match is not None
     # Any other change to the zone in these tests is external.
-    options = policy[0].replace("{", '{ grant "admin-key." zonesub ANY;', 1)
+    options = policy_match[0].replace("{", '{ grant "admin-key." zonesub ANY;', 1)
     dns_setup = BindSetup(tmp_path, named, options)
     foreign_records = dns_setup.foreign()
     (toml,) = code_blocks(BIND_GUIDE, "toml")
     config = tomllib.loads(toml)
     assert config["provider"] == "bind"
     instance = DaemonHarness(tmp_path)
-    publisher = toml.partition("[lb]")[0].replace('election = "singleton"\n', "")
-    publisher = publisher.replace(
+    provider_toml = toml.partition("[lb]")[0].replace('election = "singleton"\n', "")
+    provider_toml = provider_toml.replace(
         f'"{config["bind-server"]}"', f'"127.0.0.1:{dns_setup.named.port}"'
     ).replace(f'"{config["bind-key-file"]}"', f'"{dns_setup.key_file}"')
-    instance.provider_toml = publisher
+    instance.provider_toml = provider_toml
     instance.configure()
     commands = [
         line.split("#")[0].split() for line in code_blocks(BIND_GUIDE, "sh")[1].splitlines()
@@ -321,7 +326,12 @@ def test_bind_guide_publishes_to_a_real_named(named: StartNamed, tmp_path: Path)
         if command[0] == "dnslb" and command[1] in ("check", "plan"):
             arguments = [str(instance.config) if a == "dnslb.toml" else a for a in command[1:]]
             result = subprocess.run(
-                [*CLI, *arguments, "-verify-servers", f"127.0.0.1:{dns_setup.named.port}"],
+                [
+                    *DAEMON_COMMAND,
+                    *arguments,
+                    "-verify-servers",
+                    f"127.0.0.1:{dns_setup.named.port}",
+                ],
                 capture_output=True,
                 text=True,
                 check=False,
@@ -347,7 +357,7 @@ def test_readme_configuration_fails_over_with_a_real_named(
 ) -> None:
     """The example's addresses exist in a private network, so only BIND's port and key differ."""
     host = NetNamespace(pid=network("host").hosts["host"].pid)
-    dns_setup = BindSetup(tmp_path, named, place=host)
+    dns_setup = BindSetup(tmp_path, named, netns=host)
     (toml,) = code_blocks("README.md", "toml")
     config = tomllib.loads(toml)
     toml = toml.replace(f'"{config["bind-server"]}"', f'"127.0.0.1:{dns_setup.named.port}"')
@@ -355,12 +365,14 @@ def test_readme_configuration_fails_over_with_a_real_named(
     ((name, (endpoint_a, endpoint_b)),) = config["lb"].items()
     command = "dnslb run --config dnslb.toml"
     assert f"`{command}`" in (ROOT / "README.md").read_text()
-    servers = "".join(
+    servers_script = "".join(
         f"ip address add {address}/32 dev lo\n"
         f"python3 -m http.server 80 --bind {address} & echo $! >{address}.pid\n"
         for address in (endpoint_a, endpoint_b)
     )
-    user = TutorialUser(tmp_path, f"{servers}cat >dnslb.toml <<'END'\n{toml}END\n{command}", host)
+    user = TutorialUser(
+        tmp_path, f"{servers_script}cat >dnslb.toml <<'END'\n{toml}END\n{command}", host
+    )
     try:
         wait_until(lambda: dns_setup.values(name) == {endpoint_a, endpoint_b})
         user.run_step(f"kill $(cat {endpoint_a}.pid)")

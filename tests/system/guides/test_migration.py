@@ -31,25 +31,25 @@ from tests.system.servers.etcd import Etcd, StartEtcd, report_json
 GUIDE = Path(__file__).resolve().parents[3] / "docs" / "migrating-from-go.md"
 AGENTS = ("ams-1", "fra-1", "waw-1")
 A, B, STALE_IP = "192.0.2.1", "192.0.2.2", "192.0.2.9"
-LIST_JSON = f'["http://{A}:80","http://{B}:80"]'
+MONITOR_LIST_JSON = f'["http://{A}:80","http://{B}:80"]'
 HOST_COMMANDS = ("python3", "export", "systemctl")
 """Commands of the guide that are the machine's business, not this program's."""
 
 
-def blocks(step: str, language: str) -> list[str]:
+def section_blocks(heading: str, language: str) -> list[str]:
     """The fenced blocks of one section, by the words of its heading."""
-    section = re.split(rf"(?m)^## {re.escape(step)}.*$", GUIDE.read_text())[1]
+    section = re.split(rf"(?m)^## {re.escape(heading)}.*$", GUIDE.read_text())[1]
     section = re.split(r"(?m)^## ", section)[0]
     return re.findall(rf"(?ms)^```{language}\n(.*?)^```$", section)
 
 
-def commands(step: str) -> list[list[str]]:
-    lines = [line for block in blocks(step, "sh") for line in block.splitlines()]
+def section_commands(heading: str) -> list[list[str]]:
+    lines = [line for block in section_blocks(heading, "sh") for line in block.splitlines()]
     argvs = [shlex.split(line, comments=True) for line in lines]
     return [argv for argv in argvs if argv[0] not in HOST_COMMANDS]
 
 
-class Migration:
+class MigrationHarness:
     """A directory with the guide's `dnslb.yaml`, and the services around it."""
 
     def __init__(self, directory: Path, server: Etcd) -> None:
@@ -75,25 +75,25 @@ class Migration:
             "environ": environment,
             "preset": "unhurried",
         }
-        (text,) = blocks("2. Convert the file", "yaml")
+        (text,) = section_blocks("2. Convert the file", "yaml")
         config = yaml.safe_load(text)
         assert (config["etcEndpoint"], config["port"]) == (["http://10.0.0.1:2379"], 8080)
         text = text.replace("http://10.0.0.1:2379", server.url).replace("port: 8080", "port: 0")
         (directory / "dnslb.yaml").write_text(text.replace("robot", USER))
-        server.put("monitors", LIST_JSON)
-        self.vote(a=True, b=True)
-        self.agent_thread = threading.Thread(target=self.keep_alive)
+        server.put("monitors", MONITOR_LIST_JSON)
+        self.vote(a_is_up=True, b_is_up=True)
+        self.agent_thread = threading.Thread(target=self.repeat_votes)
         self.agent_thread.start()
 
-    def vote(self, *, a: bool, b: bool) -> None:
-        self.votes = {f"{A}:80": a, f"{B}:80": b}
+    def vote(self, *, a_is_up: bool, b_is_up: bool) -> None:
+        self.votes = {f"{A}:80": a_is_up, f"{B}:80": b_is_up}
         for agent in AGENTS:
             self.server.put(agent, report_json(self.votes, at=time.time()))
 
-    def keep_alive(self) -> None:
+    def repeat_votes(self) -> None:
         """Post unchanged statuses periodically, as agents do."""
         while not self.stop_event.wait(10):
-            self.vote(a=self.votes[f"{A}:80"], b=self.votes[f"{B}:80"])
+            self.vote(a_is_up=self.votes[f"{A}:80"], b_is_up=self.votes[f"{B}:80"])
 
     def run(self, words: list[str]) -> subprocess.CompletedProcess[str]:
         return daemons.run(*words[1:], program=words[0], **self.where)
@@ -109,10 +109,10 @@ class Migration:
         assert daemon.wait(timeout=WAIT_TIMEOUT_S) == 0
 
     def wait(self, condition: Callable[[], object]) -> None:
-        for in_time in poll_attempts():
+        for is_in_time in poll_attempts():
             if condition():
                 return
-            assert in_time, (self.directory / "log").read_text()[-3000:]
+            assert is_in_time, (self.directory / "log").read_text()[-3000:]
 
     def ctl_output(self, *args: str) -> str:
         result = self.run(["dnslbctl", *args])
@@ -129,56 +129,56 @@ class Migration:
 
 
 @pytest.fixture
-def migration(tmp_path: Path, etcd: StartEtcd) -> Iterator[Migration]:
-    harness = Migration(tmp_path, etcd())
+def migration(tmp_path: Path, etcd: StartEtcd) -> Iterator[MigrationHarness]:
+    harness = MigrationHarness(tmp_path, etcd())
     yield harness
     harness.close()
 
 
-def test_a_reader_of_the_guide_reaches_a_running_dnslb(migration: Migration) -> None:
-    m = migration
+def test_a_reader_of_the_guide_reaches_a_running_dnslb(migration: MigrationHarness) -> None:
+    harness = migration
     # The Go program published both, and one more that has failed since.
-    m.autodns.set_values(f"www.{ZONE}", A, B, STALE_IP)
-    foreign_records, version = m.autodns.foreign(), m.autodns.version()
-    convert_cmd, check = commands("2. Convert the file")
-    result = m.run(convert_cmd)
+    harness.autodns.set_values(f"www.{ZONE}", A, B, STALE_IP)
+    foreign_records, version = harness.autodns.foreign(), harness.autodns.version()
+    convert_cmd, check_cmd = section_commands("2. Convert the file")
+    result = harness.run(convert_cmd)
     assert result.returncode == 0, result.stderr
-    (m.directory / "dnslb.toml").chmod(0o600)
-    result = m.run(check)
+    (harness.directory / "dnslb.toml").chmod(0o600)
+    result = harness.run(check_cmd)
     assert result.returncode == 0, result.stderr
     assert "0 errors" in result.stdout
     assert "built-in agent:  off" in result.stdout
-    (provider_cmd,) = commands("3. Check the provider")
-    result = m.run(provider_cmd)
+    (provider_cmd,) = section_commands("3. Check the provider")
+    result = harness.run(provider_cmd)
     assert result.returncode == 0, result.stdout + result.stderr
     assert ZONE in result.stdout
-    do_dry_run(m)
+    do_dry_run(harness)
     # So far nothing at all was written.
-    assert m.autodns.version() == version
-    assert m.server.get("monitors") == LIST_JSON
-    switch_over(m)
-    assert m.autodns.foreign() == foreign_records
-    roll_back(m)
-    assert m.autodns.foreign() == foreign_records
+    assert harness.autodns.version() == version
+    assert harness.server.get("monitors") == MONITOR_LIST_JSON
+    switch_over(harness)
+    assert harness.autodns.foreign() == foreign_records
+    roll_back(harness)
+    assert harness.autodns.foreign() == foreign_records
 
 
-def do_dry_run(migration: Migration) -> None:
-    dry_run_cmd, *inspect_cmds = commands("4. Do a dry run")
+def do_dry_run(migration: MigrationHarness) -> None:
+    dry_run_cmd, *inspect_cmds = section_commands("4. Do a dry run")
     migration.start(dry_run_cmd)
     migration.wait(lambda: STALE_IP in migration.ctl_output("changes"))
     for argv in inspect_cmds:
         result = migration.run(argv)
         assert result.returncode == 0, (argv, result.stderr)
-    votes = migration.ctl_output("--json", "why", f"www.{ZONE}")
-    assert all(agent in votes for agent in AGENTS)
+    why_output = migration.ctl_output("--json", "why", f"www.{ZONE}")
+    assert all(agent in why_output for agent in AGENTS)
     assert "(-192.0.2.9)" in migration.ctl_output("why", f"www.{ZONE}")
     assert "DRY RUN" in migration.run(["dnslbctl", "status"]).stdout
     migration.stop()
 
 
-def switch_over(migration: Migration) -> None:
-    start, inspect_cmd, approve_cmd = commands("5. Switch")
-    migration.start(start)
+def switch_over(migration: MigrationHarness) -> None:
+    start_cmd, inspect_cmd, approve_cmd = section_commands("5. Switch")
+    migration.start(start_cmd)
     migration.wait(lambda: re.search(r"\bheld\b", migration.ctl_output("changes")))
     (marker,) = migration.autodns.markers()
     assert "owner=example-eu " in marker
@@ -187,14 +187,14 @@ def switch_over(migration: Migration) -> None:
     (held_line,) = [line for line in output.splitlines() if "held" in line]
     migration.ctl_output(approve_cmd[1], held_line.split()[0])
     migration.wait(lambda: migration.autodns.values(f"www.{ZONE}") == {A, B})
-    migration.vote(a=True, b=False)
+    migration.vote(a_is_up=True, b_is_up=False)
     migration.wait(lambda: migration.autodns.values(f"www.{ZONE}") == {A})
-    assert migration.server.get("monitors") == LIST_JSON
+    assert migration.server.get("monitors") == MONITOR_LIST_JSON
     migration.stop()
 
 
-def roll_back(migration: Migration) -> None:
-    (reset_cmd,) = commands("Rolling back")
+def roll_back(migration: MigrationHarness) -> None:
+    (reset_cmd,) = section_commands("Rolling back")
     assert migration.autodns.markers()
     result = migration.run(reset_cmd)
     assert result.returncode == 0, result.stderr
@@ -204,19 +204,19 @@ def roll_back(migration: Migration) -> None:
 
 @pytest.mark.long
 def test_correct_records_of_the_go_program_are_adopted_without_approval(
-    migration: Migration,
+    migration: MigrationHarness,
 ) -> None:
-    m = migration
-    m.autodns.set_values(f"www.{ZONE}", A, B)
-    convert_cmd, _ = commands("2. Convert the file")
-    assert m.run(convert_cmd).returncode == 0
-    m.start(commands("5. Switch")[0])
-    m.wait(lambda: "  yes  " in m.ctl_output("endpoints"))
-    assert m.autodns.markers()
-    assert m.autodns.api.zones.write_count == 1
-    m.vote(a=False, b=True)
-    m.wait(lambda: m.autodns.values(f"www.{ZONE}") == {B})
-    m.stop()
+    harness = migration
+    harness.autodns.set_values(f"www.{ZONE}", A, B)
+    convert_cmd, _ = section_commands("2. Convert the file")
+    assert harness.run(convert_cmd).returncode == 0
+    harness.start(section_commands("5. Switch")[0])
+    harness.wait(lambda: "  yes  " in harness.ctl_output("endpoints"))
+    assert harness.autodns.markers()
+    assert harness.autodns.api.zones.write_count == 1
+    harness.vote(a_is_up=False, b_is_up=True)
+    harness.wait(lambda: harness.autodns.values(f"www.{ZONE}") == {B})
+    harness.stop()
 
 
 def test_only_host_specific_guide_commands_are_not_run() -> None:

@@ -29,7 +29,7 @@ from tests.system.harness import DaemonHarness
 from tests.system.ports import HOST
 from tests.system.servers import geoip
 from tests.system.servers.named import KEY, ZONE_HEAD, StartNamed, key_statement, named
-from tests.system.servers.pdns import KEY as API_KEY, Pdns, rrset, start_pdns, start_pdns_49
+from tests.system.servers.pdns import API_KEY as API_KEY, Pdns, rrset, start_pdns, start_pdns_49
 
 __all__ = ["named"]
 
@@ -40,13 +40,13 @@ LUA_SETTINGS, GEOIP_SETTINGS = code_blocks(GUIDE, "ini")
     WEIGHTED_RECORD,
     NEAREST_RECORD,
     ORDERED_RECORD,
-    BY_WEIGHT,
+    WEIGHTED_POOL_RECORD,
     BY_NETWORK,
-    BY_CONTINENT,
+    CONTINENT_POOL_RECORD,
     VIEW_RECORDS,
 ) = code_blocks(GUIDE, "dns")
-CANARY_SHIFT, _ = code_blocks(GUIDE, "sh")
-(VIEWS,) = code_blocks(GUIDE, "text")
+CANARY_SHIFT_SCRIPT, _ = code_blocks(GUIDE, "sh")
+(VIEWS_CONFIG,) = code_blocks(GUIDE, "text")
 (WEIGHTED_BATCH,) = code_blocks(GUIDE, "json")
 ROUTE53_BATCHES = {
     "weight": WEIGHTED_BATCH,
@@ -55,13 +55,17 @@ ROUTE53_BATCHES = {
     ),
 }
 ZONE, WWW = "example.org", "www.example.org"
-FRA, IAD = "192.0.2.1", "198.51.100.1"
-MADRID, CHICAGO, UNLISTED_NETWORK = "203.0.113.0/24", "198.18.1.0/24", "198.18.0.0/24"
+FRA_IP, IAD_IP = "192.0.2.1", "198.51.100.1"
+MADRID_NETWORK, CHICAGO_NETWORK, UNLISTED_NETWORK = (
+    "203.0.113.0/24",
+    "198.18.1.0/24",
+    "198.18.0.0/24",
+)
 LOCATIONS = {
-    FRA: geoip.Location("EU", 50.1, 8.7),
-    IAD: geoip.Location("NA", 38.9, -77.5),
-    MADRID: geoip.Location("EU", 40.4, -3.7),
-    CHICAGO: geoip.Location("NA", 41.9, -87.6),
+    FRA_IP: geoip.Location("EU", 50.1, 8.7),
+    IAD_IP: geoip.Location("NA", 38.9, -77.5),
+    MADRID_NETWORK: geoip.Location("EU", 40.4, -3.7),
+    CHICAGO_NETWORK: geoip.Location("NA", 41.9, -87.6),
 }
 StartPdns = Callable[..., Pdns]
 
@@ -71,25 +75,25 @@ class PoolsHarness(DaemonHarness):
 
     def configure(self) -> None:
         super().configure()
-        pools = POOLS_TOML.replace("endpoints =", "up-after = 0\nendpoints =")
-        for address, server in zip((FRA, IAD), self.endpoints, strict=True):
+        pools_toml = POOLS_TOML.replace("endpoints =", "up-after = 0\nendpoints =")
+        for address, server in zip((FRA_IP, IAD_IP), self.endpoints, strict=True):
             local_monitor = f'"http://{HOST}:{server.port}/healthz", address = "{address}"'
-            pools = pools.replace(f'"http://{address}/healthz"', local_monitor)
-        self.config.write_text(self.config.read_text().partition("[lb.")[0] + pools)
+            pools_toml = pools_toml.replace(f'"http://{address}/healthz"', local_monitor)
+        self.config.write_text(self.config.read_text().partition("[lb.")[0] + pools_toml)
 
-    def run_with(self, publisher: str) -> None:
+    def start_with_provider(self, provider_toml: str) -> None:
         """Start the daemon with these provider settings, and wait until both pools exist."""
-        self.provider_toml = f'owner-id = "tests"\n{publisher}'
+        self.provider_toml = f'owner-id = "tests"\n{provider_toml}'
         self.configure()
         # After a clean stop, the second run need not wait for a predecessor's write.
         self.start()
         assert self.stop() == 0
         self.start()
-        self.wait_published(FRA, IAD)
+        self.wait_published(FRA_IP, IAD_IP)
 
     def fail_fra(self) -> None:
         self.endpoints[0].down()
-        self.wait_published(IAD, IAD)
+        self.wait_published(IAD_IP, IAD_IP)
 
     def wait_published(self, *addresses: str) -> None:
         def published_ips() -> list[object]:
@@ -100,9 +104,9 @@ class PoolsHarness(DaemonHarness):
 
 @pytest.fixture
 def pools(tmp_path: Path) -> Iterator[PoolsHarness]:
-    instance = PoolsHarness(tmp_path)
-    yield instance
-    instance.close()
+    harness = PoolsHarness(tmp_path)
+    yield harness
+    harness.close()
 
 
 def resolve(port: int, *, source: str = HOST, subnet: str = "", name: str = WWW) -> str:
@@ -129,13 +133,15 @@ class ApexHarness(DaemonHarness):
 
     def __init__(self, directory: Path) -> None:
         self.server = start_pdns_49(directory / "pdns", LUA_SETTINGS, geoip_settings(directory))
-        self.server.add(ZONE)
-        super().__init__(directory, publisher=f'owner-id = "t"\n{powerdns_provider(self.server)}')
+        self.server.add_zone(ZONE)
+        super().__init__(
+            directory, publisher=f'owner-id = "t"\n{powerdns_provider_toml(self.server)}'
+        )
 
     def configure(self) -> None:
         super().configure()
         table = f"{PLAIN_NAME_TOML}up-after = 0\n"
-        for address, server in zip((FRA, IAD), self.endpoints, strict=True):
+        for address, server in zip((FRA_IP, IAD_IP), self.endpoints, strict=True):
             local_monitor = (
                 f'{{ monitor = "http://{HOST}:{server.port}/healthz", address = "{address}" }}'
             )
@@ -144,22 +150,22 @@ class ApexHarness(DaemonHarness):
 
     def start_with_records(self, records: str) -> None:
         """Add the records, and start the daemon. Its first write clears PowerDNS's caches."""
-        self.server.edit(ZONE, records)
+        self.server.append_zone_lines(ZONE, records)
         # After a clean stop, the second run need not wait for a predecessor's write.
         self.start()
         assert self.stop() == 0
         self.start()
-        self.wait_published(FRA, IAD)
+        self.wait_published(FRA_IP, IAD_IP)
 
     def wait_published(self, *addresses: str) -> None:
         self.wait(lambda: set(self.json(f"why/up.{ZONE}")["published"] or ()) == set(addresses))
 
     def shift_weights(self, fra: object = 95, iad: object = 5) -> None:
         """Run the guide's command for a canary shift, with these weights."""
-        (key := self.directory / "key").write_text(f"{API_KEY}\n")
-        command = CANARY_SHIFT.replace("/etc/dnslb/powerdns-key", str(key))
+        (key_file := self.directory / "key").write_text(f"{API_KEY}\n")
+        command = CANARY_SHIFT_SCRIPT.replace("/etc/dnslb/powerdns-key", str(key_file))
         command = command.replace("http://127.0.0.1:8081", self.server.url)
-        command = command.replace(f"{FRA}=95 {IAD}=5", f"{FRA}={fra} {IAD}={iad}")
+        command = command.replace(f"{FRA_IP}=95 {IAD_IP}=5", f"{FRA_IP}={fra} {IAD_IP}={iad}")
         subprocess.run(["sh", "-c", command], check=True, timeout=WAIT_TIMEOUT_S)
 
     def query(self, rtype: str = "A", subnet: str = UNLISTED_NETWORK) -> set[str]:
@@ -170,28 +176,28 @@ class ApexHarness(DaemonHarness):
         assert response.rcode() == dns.rcode.NOERROR
         return {record.to_text() for answer_rrset in response.answer for record in answer_rrset}
 
-    def count(self, queries: int) -> Counter[str]:
-        return Counter(address for _ in range(queries) for address in self.query())
+    def count_addresses(self, query_count: int) -> Counter[str]:
+        return Counter(address for _ in range(query_count) for address in self.query())
 
 
 @pytest.fixture
 def apex(tmp_path: Path) -> Iterator[ApexHarness]:
-    instance = ApexHarness(tmp_path)
-    yield instance
-    instance.close()
-    instance.server.stop()
+    harness = ApexHarness(tmp_path)
+    yield harness
+    harness.close()
+    harness.server.stop()
 
 
 @pytest.mark.long
 def test_apex_is_split_by_weight_among_healthy_servers(apex: ApexHarness) -> None:
     apex.start_with_records(WEIGHTED_RECORD)
-    counts = apex.count(400)
+    counts = apex.count_addresses(400)
     # The mean is 300 and the standard deviation 8.7, so chance fails this once in 10**11 runs.
-    assert 240 < counts[FRA] < 360
-    assert counts[FRA] + counts[IAD] == 400
+    assert 240 < counts[FRA_IP] < 360
+    assert counts[FRA_IP] + counts[IAD_IP] == 400
     apex.endpoints[0].down()
-    apex.wait_published(IAD)
-    assert apex.count(50) == {IAD: 50}
+    apex.wait_published(IAD_IP)
+    assert apex.count_addresses(50) == {IAD_IP: 50}
 
 
 @pytest.mark.long
@@ -199,52 +205,55 @@ def test_canary_gets_its_share_and_weight_zero_is_a_last_resort(apex: ApexHarnes
     apex.start_with_records(WEIGHTED_RECORD)
     apex.shift_weights()
     # The mean is 50; chance fails this less than once in 10**13 runs. The old weights give 250.
-    assert 0 < apex.count(1000)[IAD] < 120
+    assert 0 < apex.count_addresses(1000)[IAD_IP] < 120
     apex.shift_weights(0, 100)
-    assert apex.count(50) == {IAD: 50}
+    assert apex.count_addresses(50) == {IAD_IP: 50}
     apex.endpoints[1].down()
-    apex.wait_published(FRA)
-    assert apex.count(50) == {FRA: 50}
+    apex.wait_published(FRA_IP)
+    assert apex.count_addresses(50) == {FRA_IP: 50}
 
 
 @pytest.mark.long
 def test_malformed_or_missing_weights_leave_the_apex_resolvable(apex: ApexHarness) -> None:
-    apex.server.edit(ZONE, WEIGHTED_RECORD)
-    apex.server.change(ZONE, rrset(f"up.{ZONE}", "A", FRA, IAD))
+    apex.server.append_zone_lines(ZONE, WEIGHTED_RECORD)
+    apex.server.change(ZONE, rrset(f"up.{ZONE}", "A", FRA_IP, IAD_IP))
     for weight in ("0.5", "-1", "", "3,", "five", "9" * 30):
         apex.shift_weights(weight, weight)
-        assert apex.query() in ({FRA}, {IAD}, {FRA, IAD})
+        assert apex.query() in ({FRA_IP}, {IAD_IP}, {FRA_IP, IAD_IP})
     apex.server.change(ZONE, rrset(f"weights.{ZONE}", "TXT"))
-    assert apex.query() in ({FRA}, {IAD})
+    assert apex.query() in ({FRA_IP}, {IAD_IP})
 
 
 def test_drained_server_leaves_the_apex(apex: ApexHarness) -> None:
     apex.start_with_records(WEIGHTED_RECORD)
-    assert apex.ctl("drain", FRA, "--reason", "maintenance").returncode == 0
-    apex.wait_published(IAD)
-    assert apex.count(50) == {IAD: 50}
+    assert apex.ctl("drain", FRA_IP, "--reason", "maintenance").returncode == 0
+    apex.wait_published(IAD_IP)
+    assert apex.count_addresses(50) == {IAD_IP: 50}
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("records", "fallback_ip"),
-    [(NEAREST_RECORD, FRA), (ORDERED_RECORD, IAD)],
+    [(NEAREST_RECORD, FRA_IP), (ORDERED_RECORD, IAD_IP)],
     ids=["nearest", "order"],
 )
 def test_apex_is_steered_by_location_among_healthy_servers(
     apex: ApexHarness, records: str, fallback_ip: str
 ) -> None:
-    def answers() -> list[set[str]]:
-        return [apex.query(subnet=subnet) for subnet in (MADRID, CHICAGO, UNLISTED_NETWORK)]
+    def query_each_subnet() -> list[set[str]]:
+        return [
+            apex.query(subnet=subnet)
+            for subnet in (MADRID_NETWORK, CHICAGO_NETWORK, UNLISTED_NETWORK)
+        ]
 
     apex.start_with_records(records)
-    assert answers() == [{FRA}, {IAD}, {fallback_ip}]
+    assert query_each_subnet() == [{FRA_IP}, {IAD_IP}, {fallback_ip}]
     apex.endpoints[0].down()
-    apex.wait_published(IAD)
-    assert answers() == [{IAD}] * 3
+    apex.wait_published(IAD_IP)
+    assert query_each_subnet() == [{IAD_IP}] * 3
     apex.endpoints[0].up()
-    apex.wait_published(FRA, IAD)
-    assert answers() == [{FRA}, {IAD}, {fallback_ip}]
+    apex.wait_published(FRA_IP, IAD_IP)
+    assert query_each_subnet() == [{FRA_IP}, {IAD_IP}, {fallback_ip}]
 
 
 @pytest.mark.long
@@ -255,9 +264,9 @@ def test_apex_is_steered_by_location_among_healthy_servers(
 )
 def test_ipv6_copy_returns_no_address_or_an_unlisted_one(apex: ApexHarness, records: str) -> None:
     steering_record = records[records.index(f"{ZONE}. 30 IN LUA A ") :]
-    apex.server.edit(ZONE, records + re.sub(r"\bA\b", "AAAA", steering_record))
-    apex.server.change(ZONE, rrset(f"up.{ZONE}", "A", FRA))
-    assert (apex.query("A"), apex.query("AAAA")) == ({FRA}, set())
+    apex.server.append_zone_lines(ZONE, records + re.sub(r"\bA\b", "AAAA", steering_record))
+    apex.server.change(ZONE, rrset(f"up.{ZONE}", "A", FRA_IP))
+    assert (apex.query("A"), apex.query("AAAA")) == ({FRA_IP}, set())
     apex.server.change(ZONE, rrset(f"up.{ZONE}", "A"), rrset(f"up.{ZONE}", "AAAA", "2001:db8::1"))
     assert (apex.query("A"), apex.query("AAAA")) == (set(), {"2001:db8::1"})
 
@@ -273,7 +282,7 @@ def powerdns(tmp_path: Path) -> Iterator[StartPdns]:
     def start(record: str, *settings: str) -> Pdns:
         servers.append(start_pdns(tmp_path / "pdns", LUA_SETTINGS, *settings))
         name, ttl, _, rtype, content = record.strip().split(None, 4)
-        servers[0].add(ZONE, rrset(name.removesuffix("."), rtype, content, ttl=int(ttl)))
+        servers[0].add_zone(ZONE, rrset(name.removesuffix("."), rtype, content, ttl=int(ttl)))
         return servers[0]
 
     yield start
@@ -281,7 +290,7 @@ def powerdns(tmp_path: Path) -> Iterator[StartPdns]:
         server.stop()
 
 
-def powerdns_provider(server: Pdns) -> str:
+def powerdns_provider_toml(server: Pdns) -> str:
     return f'provider = "powerdns"\npowerdns-url = "{server.url}"\npowerdns-key = "{API_KEY}"\n'
 
 
@@ -289,14 +298,14 @@ def powerdns_provider(server: Pdns) -> str:
 def test_powerdns_splits_responses_by_weight_until_a_pool_fails(
     pools: PoolsHarness, powerdns: StartPdns
 ) -> None:
-    server = powerdns(BY_WEIGHT)
-    pools.run_with(powerdns_provider(server))
+    server = powerdns(WEIGHTED_POOL_RECORD)
+    pools.start_with_provider(powerdns_provider_toml(server))
     counts = Counter(resolve(server.port) for _ in range(400))
     # The mean is 300 and the standard deviation 8.7, so chance fails this once in 10**11 runs.
-    assert 240 < counts[FRA] < 360
-    assert counts[FRA] + counts[IAD] == 400
+    assert 240 < counts[FRA_IP] < 360
+    assert counts[FRA_IP] + counts[IAD_IP] == 400
     pools.fail_fra()
-    assert {resolve(server.port) for _ in range(50)} == {IAD}
+    assert {resolve(server.port) for _ in range(50)} == {IAD_IP}
 
 
 @pytest.mark.long
@@ -304,11 +313,11 @@ def test_powerdns_steers_by_network_and_a_site_can_be_drained(
     pools: PoolsHarness, powerdns: StartPdns
 ) -> None:
     server = powerdns(BY_NETWORK)
-    pools.run_with(powerdns_provider(server))
+    pools.start_with_provider(powerdns_provider_toml(server))
     subnets = ("10.1.2.0/24", "10.2.2.0/24")
-    assert [resolve(server.port, subnet=subnet) for subnet in subnets] == [FRA, IAD]
+    assert [resolve(server.port, subnet=subnet) for subnet in subnets] == [FRA_IP, IAD_IP]
     assert pools.ctl("drain", "site:fra", "--reason", "maintenance").returncode == 0
-    assert [resolve(server.port, subnet=subnet) for subnet in subnets] == [IAD, IAD]
+    assert [resolve(server.port, subnet=subnet) for subnet in subnets] == [IAD_IP, IAD_IP]
 
 
 @pytest.mark.long
@@ -316,16 +325,20 @@ def test_powerdns_steers_by_continent_until_a_pool_fails(
     pools: PoolsHarness, powerdns: StartPdns, tmp_path: Path
 ) -> None:
     require_program("libgeoipbackend.so")
-    server = powerdns(BY_CONTINENT, geoip_settings(tmp_path))
-    pools.run_with(powerdns_provider(server))
-    assert [resolve(server.port, subnet=subnet) for subnet in (MADRID, UNLISTED_NETWORK)] == [
-        FRA,
-        IAD,
+    server = powerdns(CONTINENT_POOL_RECORD, geoip_settings(tmp_path))
+    pools.start_with_provider(powerdns_provider_toml(server))
+    assert [
+        resolve(server.port, subnet=subnet) for subnet in (MADRID_NETWORK, UNLISTED_NETWORK)
+    ] == [
+        FRA_IP,
+        IAD_IP,
     ]
     pools.fail_fra()
-    assert [resolve(server.port, subnet=subnet) for subnet in (MADRID, UNLISTED_NETWORK)] == [
-        IAD,
-        IAD,
+    assert [
+        resolve(server.port, subnet=subnet) for subnet in (MADRID_NETWORK, UNLISTED_NETWORK)
+    ] == [
+        IAD_IP,
+        IAD_IP,
     ]
 
 
@@ -333,30 +346,32 @@ def test_powerdns_steers_by_continent_until_a_pool_fails(
 def test_bind_secondary_returns_an_empty_answer_for_a_lua_record(
     powerdns: StartPdns, named: StartNamed
 ) -> None:
-    primary, secondary = powerdns(BY_WEIGHT), named()
-    primary.change(ZONE, *(rrset(f"{site}.pool.{ZONE}", "A", FRA) for site in ("fra", "iad")))
+    primary, secondary = powerdns(WEIGHTED_POOL_RECORD), named()
+    primary.change(ZONE, *(rrset(f"{site}.pool.{ZONE}", "A", FRA_IP) for site in ("fra", "iad")))
     with (secondary.directory / "named.conf").open("a") as conf:
-        source = f"primaries port {primary.port} {{ {HOST}; }};"
-        print(f'zone "{ZONE}" {{ type secondary; {source} }};', file=conf)
+        primaries_clause = f"primaries port {primary.port} {{ {HOST}; }};"
+        print(f'zone "{ZONE}" {{ type secondary; {primaries_clause} }};', file=conf)
     secondary.rndc("reconfig")
     query = dns.message.make_query(WWW, "A")
-    for in_time in poll_attempts():
+    for is_in_time in poll_attempts():
         response = dns.query.udp(query, HOST, WAIT_TIMEOUT_S, secondary.port)
         if response.rcode() == dns.rcode.NOERROR:
             break
-        assert in_time, secondary.log
+        assert is_in_time, secondary.log
     assert response.answer == []
-    assert resolve(secondary.port, name=f"fra.pool.{ZONE}") == resolve(primary.port) == FRA
+    assert resolve(secondary.port, name=f"fra.pool.{ZONE}") == resolve(primary.port) == FRA_IP
 
 
 @pytest.mark.long
 def test_steering_name_in_the_configuration_is_refused(tmp_path: Path, powerdns: StartPdns) -> None:
-    server = powerdns(BY_WEIGHT)
-    instance = DaemonHarness(tmp_path, publisher=f'owner-id = "tests"\n{powerdns_provider(server)}')
+    server = powerdns(WEIGHTED_POOL_RECORD)
+    harness = DaemonHarness(
+        tmp_path, publisher=f'owner-id = "tests"\n{powerdns_provider_toml(server)}'
+    )
     try:
-        result = daemons.run("check", "provider", "-cfg", str(instance.config))
+        result = daemons.run("check", "provider", "-cfg", str(harness.config))
     finally:
-        instance.close()
+        harness.close()
     assert result.returncode == 1
     assert f"{WWW} has a record of type LUA at PowerDNS" in " ".join(result.stdout.split())
 
@@ -373,23 +388,27 @@ def test_bind_views_steer_by_network_until_a_pool_fails(
     pools: PoolsHarness, named: StartNamed, fra_network: str
 ) -> None:
     server = named()
-    server_dir, head = server.directory, re.sub(r"\bns1\b", "ns", ZONE_HEAD)
-    (server_dir / f"pool.{ZONE}.db").write_text(head)
+    server_dir, zone_head = server.directory, re.sub(r"\bns1\b", "ns", ZONE_HEAD)
+    (server_dir / f"pool.{ZONE}.db").write_text(zone_head)
     for view in ("fra", "iad"):
-        (server_dir / f"{ZONE}.{view}.db").write_text(head + VIEW_RECORDS.replace("fra", view))
+        (server_dir / f"{ZONE}.{view}.db").write_text(zone_head + VIEW_RECORDS.replace("fra", view))
     with (server_dir / "named.conf").open("a") as conf:
         conf.write(
-            VIEWS.replace("10.1.0.0/16", fra_network).replace("/var/lib/bind", str(server_dir))
+            VIEWS_CONFIG.replace("10.1.0.0/16", fra_network).replace(
+                "/var/lib/bind", str(server_dir)
+            )
         )
     server.rndc("reconfig")
-    (key := server_dir / "dnslb.key").write_text(key_statement(KEY))
-    key.chmod(0o600)
+    (key_file := server_dir / "dnslb.key").write_text(key_statement(KEY))
+    key_file.chmod(0o600)
     address = f"{HOST}:{server.port}"
-    pools.run_with(f'provider = "bind"\nbind-server = "{address}"\nbind-key-file = "{key}"\n')
+    pools.start_with_provider(
+        f'provider = "bind"\nbind-server = "{address}"\nbind-key-file = "{key_file}"\n'
+    )
     resolvers = ("127.1.0.53", "127.2.0.53")
-    assert [resolve(server.port, source=resolver) for resolver in resolvers] == [FRA, IAD]
+    assert [resolve(server.port, source=resolver) for resolver in resolvers] == [FRA_IP, IAD_IP]
     pools.fail_fra()
-    assert [resolve(server.port, source=resolver) for resolver in resolvers] == [IAD, IAD]
+    assert [resolve(server.port, source=resolver) for resolver in resolvers] == [IAD_IP, IAD_IP]
 
 
 # ------------------------------------------------------------------------------------ Route 53
@@ -410,7 +429,7 @@ def test_route53_pools_fail_over_and_the_steering_records_stay(
 ) -> None:
     """Follow the aliases in the stored records, because moto serves no DNS queries."""
     zone_id = aws.add_zone(ZONE)
-    pools.run_with(f'provider = "route53"\nroute53-url = "{aws.url}"\n')
+    pools.start_with_provider(f'provider = "route53"\nroute53-url = "{aws.url}"\n')
     batch = json.loads(ROUTE53_BATCHES[routing].replace("Z0EXAMPLE", zone_id))
     # The double's front accepts only simple record sets. Validate the batch against AWS's API
     # model, as the aws command does, and store it in moto directly.
@@ -430,14 +449,14 @@ def test_route53_pools_fail_over_and_the_steering_records_stay(
             if record.name == f"{WWW}."
         }
 
-    def addresses() -> dict[str, list[str]]:
+    def addresses_by_pool() -> dict[str, list[str]]:
         aliases = {
             pool: record["alias_target"]["DNSName"] for pool, record in steering_records().items()
         }
         return {pool: aws.rrsets()[name, "A"][1] for pool, name in aliases.items()}
 
     records_before = steering_records()
-    assert addresses() == {"fra": [FRA], "iad": [IAD]}
+    assert addresses_by_pool() == {"fra": [FRA_IP], "iad": [IAD_IP]}
     pools.fail_fra()
-    assert addresses() == {"fra": [IAD], "iad": [IAD]}
+    assert addresses_by_pool() == {"fra": [IAD_IP], "iad": [IAD_IP]}
     assert steering_records() == records_before

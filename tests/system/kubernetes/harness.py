@@ -32,7 +32,7 @@ from tests.system.waiting import find_leader, wait_for
 LEASE_S, DEADLINE_S, RETRY_S = 6, 4.0, 0.5
 
 
-class Server:
+class RelayedApiServer:
     """The real API server behind a relay, so that one test can make it hang or become
     unreachable.
     """
@@ -120,7 +120,7 @@ class Fleet:
     def __init__(
         self,
         directory: Path,
-        server: Server | FakeApiServer,
+        server: RelayedApiServer | FakeApiServer,
         *,
         publisher: str,
         endpoints: int = 2,
@@ -137,7 +137,7 @@ class Fleet:
         return self.replicas[name]
 
     def configure(self, replica: Replica) -> Path:
-        entries = ", ".join(
+        endpoints_toml = ", ".join(
             f'{{ monitor = "http://127.0.0.1:{endpoint.port}", address = "192.0.2.{i}" }}'
             for i, endpoint in enumerate(self.endpoints, 1)
         )
@@ -151,7 +151,7 @@ class Fleet:
             f'control-socket = "{replica.socket}"\nverify-servers = "off"\nport = {free_port()}\n'
             f"zone-sync-interval-upload = 0.05\n"
             f"{self.provider_toml.replace('{member}', replica.name)}\n{self.extra_toml}\n"
-            f'[lb."www.example.org"]\nup-after = 0.2\nendpoints = [{entries}]\n'
+            f'[lb."www.example.org"]\nup-after = 0.2\nendpoints = [{endpoints_toml}]\n'
         )
         return path
 
@@ -159,8 +159,10 @@ class Fleet:
         for name in names:
             replica = self.replicas[name]
             with replica.log_file.open("ab") as log:
-                start = replica.release.start if replica.release else Process
-                replica.process = start("-cfg", str(self.configure(replica)), *flags, stderr=log)
+                start_process = replica.release.start if replica.release else Process
+                replica.process = start_process(
+                    "-cfg", str(self.configure(replica)), *flags, stderr=log
+                )
         for name in names:
             self.wait(partial(self._responds, name))
 
@@ -180,9 +182,9 @@ class Fleet:
         replica = self.replicas[name]
         assert replica.process is not None
         replica.process.send_signal(signum)
-        code = replica.process.wait(timeout=WAIT_TIMEOUT_S)
+        exit_code = replica.process.wait(timeout=WAIT_TIMEOUT_S)
         replica.process = None
-        return code
+        return exit_code
 
     def close(self) -> None:
         for replica in self.replicas.values():
@@ -207,7 +209,7 @@ class Fleet:
         alerts = self.status(name)["attention"]
         return next((alert["sentence"] for alert in alerts if alert["kind"] == kind), "")
 
-    def holder(self, *, exclude: str = "") -> str:
+    def wait_for_holder(self, *, exclude: str = "") -> str:
         """Wait for a replica whose status shows that it may write, and return it."""
         holders: list[str] = []
 
@@ -229,13 +231,13 @@ def make_fleet(kube: Namespace, tmp_path: Path) -> Iterator[Callable[..., Fleet]
     """Makes fleets, and ends them all with the test."""
     fleets: list[Fleet] = []
 
-    def make(framing: Framing | None = None, **options: Any) -> Fleet:
+    def create_fleet(framing: Framing | None = None, **options: Any) -> Fleet:
         directory = tmp_path / f"fleet-{len(fleets)}"
         directory.mkdir()
-        server = FakeApiServer(directory / "api", framing) if framing else Server(kube)
+        server = FakeApiServer(directory / "api", framing) if framing else RelayedApiServer(kube)
         fleets.append(Fleet(directory, server, **options))
         return fleets[-1]
 
-    yield make
+    yield create_fleet
     for fleet in fleets:
         fleet.close()

@@ -22,7 +22,7 @@ from tests.programs import require_program
 from tests.system.servers.kube_apiserver import KubeApiServer
 from tests.tidy import ROOT
 
-Object = dict[str, Any]
+KubeObject = dict[str, Any]
 ACCOUNT = "dnslb"
 _RBAC_GROUP = "rbac.authorization.k8s.io"
 _API_VERSIONS = {
@@ -39,7 +39,7 @@ _API_VERSIONS = {
 """Kinds that are not listed belong to the core group."""
 
 
-def shipped_rules() -> list[Object]:
+def shipped_rules() -> list[KubeObject]:
     """Return the rules of the Role in docs/deploy, which covers objects named "dnslb"."""
     text = (ROOT / "docs/deploy/kubernetes/lease/rbac.yaml").read_text()
     (role,) = (manifest for manifest in yaml.safe_load_all(text) if manifest["kind"] == "Role")
@@ -60,7 +60,7 @@ class Namespace:
             f"pod-security.kubernetes.io/{mode}": "restricted" for mode in ("enforce", "warn")
         }
         metadata = {"name": self.name, "labels": labels}
-        _body(admin.post("/api/v1/namespaces", json={"metadata": metadata}))
+        _success_json(admin.post("/api/v1/namespaces", json={"metadata": metadata}))
 
     def path(self, kind: str, name: str = "") -> str:
         """Return the URL path of an object, or of its collection if there is no ``name``."""
@@ -69,38 +69,43 @@ class Namespace:
         plural = f"{kind[:-1]}ies" if kind.endswith("y") else f"{kind}s"
         return f"{root}/namespaces/{self.name}/{plural.lower()}/{name}".rstrip("/")
 
-    def get(self, kind: str, name: str) -> Object | None:
+    def get(self, kind: str, name: str) -> KubeObject | None:
         response = self.admin.get(self.path(kind, name))
-        return None if response.status_code == 404 else _body(response)
+        return None if response.status_code == 404 else _success_json(response)
 
-    def list_objects(self, kind: str) -> list[Object]:
-        return [{**item, "kind": kind} for item in _body(self.admin.get(self.path(kind)))["items"]]
+    def list_objects(self, kind: str) -> list[KubeObject]:
+        return [
+            {**item, "kind": kind}
+            for item in _success_json(self.admin.get(self.path(kind)))["items"]
+        ]
 
-    def create(self, kind: str, name: str, **fields: Any) -> Object:
+    def create(self, kind: str, name: str, **fields: Any) -> KubeObject:
         """Create an object from its top-level fields, such as ``spec``, ``data``, ``metadata``."""
         metadata = {**fields.pop("metadata", {}), "name": name}
-        return _body(self.admin.post(self.path(kind), json={"metadata": metadata, **fields}))
+        return _success_json(
+            self.admin.post(self.path(kind), json={"metadata": metadata, **fields})
+        )
 
-    def patch(self, kind: str, name: str, **fields: Any) -> Object:
+    def patch(self, kind: str, name: str, **fields: Any) -> KubeObject:
         """Apply a JSON merge patch, in which None removes a key."""
         headers = {"Content-Type": "application/merge-patch+json"}
-        return _body(self.admin.patch(self.path(kind, name), json=fields, headers=headers))
+        return _success_json(self.admin.patch(self.path(kind, name), json=fields, headers=headers))
 
     def delete(self, kind: str, name: str) -> None:
-        _body(self.admin.delete(self.path(kind, name)))
+        _success_json(self.admin.delete(self.path(kind, name)))
 
     def token(self, account: str = ACCOUNT) -> str:
         """Issue a token for an existing service account."""
         path = f"{self.path('ServiceAccount', account)}/token"
-        return _body(self.admin.post(path, json={"spec": {}}))["status"]["token"]
+        return _success_json(self.admin.post(path, json={"spec": {}}))["status"]["token"]
 
-    def kubeconfig(self, rules: Sequence[Object] | None = None, account: str = ACCOUNT) -> Path:
+    def kubeconfig(self, rules: Sequence[KubeObject] | None = None, account: str = ACCOUNT) -> Path:
         """Return the kubeconfig of a service account with ``rules`` (default: `shipped_rules`)."""
         self.grant(shipped_rules() if rules is None else rules, account)
         path = self.directory / f"{account}.kubeconfig"
         return self.server.write_kubeconfig(path, self.token(account), self.name)
 
-    def grant(self, rules: Sequence[Object], account: str = ACCOUNT) -> None:
+    def grant(self, rules: Sequence[KubeObject], account: str = ACCOUNT) -> None:
         """Replace the permissions of a service account, and wait until they are in effect."""
         # The authorizer reads Roles from a cache. A unique rule shows when it has this version.
         marker = secrets.token_hex(4)
@@ -123,7 +128,7 @@ class Namespace:
         }
         path = "/apis/authorization.k8s.io/v1/subjectaccessreviews"
         for _ in poll_attempts():
-            if _body(self.admin.post(path, json={"spec": spec}))["status"]["allowed"]:
+            if _success_json(self.admin.post(path, json={"spec": spec}))["status"]["allowed"]:
                 return
         pytest.fail(f"the service account {account} is not allowed {attributes}")
 
@@ -152,7 +157,7 @@ class Namespace:
         )
 
 
-def _body(response: httpx.Response) -> Object:
+def _success_json(response: httpx.Response) -> KubeObject:
     assert response.is_success, response.text
     return response.json()
 

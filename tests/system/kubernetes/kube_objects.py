@@ -12,11 +12,11 @@ from typing import Any
 import httpx
 
 from tests.patience import poll_attempts
-from tests.system.kubernetes.kube_namespace import Namespace, Object
+from tests.system.kubernetes.kube_namespace import KubeObject, Namespace
 from tests.system.ports import HOST
 
 GATEWAY_GROUP = "gateway.networking.k8s.io"
-NODES = "/api/v1/nodes"
+NODES_PATH = "/api/v1/nodes"
 RBAC_PATH = "/apis/rbac.authorization.k8s.io/v1"
 _API_PATHS = {
     "services": "/api/v1",
@@ -26,7 +26,7 @@ _API_PATHS = {
 }
 _BACKEND = {"service": {"name": "web", "port": {"number": 80}}}
 _LISTENER = {"name": "http", "port": 80, "protocol": "HTTP"}
-_BODIES: dict[str, Object] = {
+_BODY_BY_RESOURCE: dict[str, KubeObject] = {
     "services": {
         "spec": {
             "type": "LoadBalancer",
@@ -43,17 +43,17 @@ _BODIES: dict[str, Object] = {
 }
 
 
-def _success_json(response: httpx.Response) -> Object:
+def _success_json(response: httpx.Response) -> KubeObject:
     assert response.is_success, response.text
     return response.json()
 
 
-def _merge_patch(admin: httpx.Client, path: str, patch: Object) -> Object:
+def _merge_patch(admin: httpx.Client, path: str, patch: KubeObject) -> KubeObject:
     headers = {"Content-Type": "application/merge-patch+json"}
     return _success_json(admin.patch(path, json=patch, headers=headers))
 
 
-def node_status(addresses: list[tuple[str, str]], images: int = 0) -> Object:
+def node_status(addresses: list[tuple[str, str]], images: int = 0) -> KubeObject:
     """Return a status as a kubelet reports it. By default, a kubelet lists up to 50 images."""
     timestamp = "2026-01-01T00:00:00Z"
     times = {"lastHeartbeatTime": timestamp, "lastTransitionTime": timestamp}
@@ -86,7 +86,7 @@ class Nodes:
     def __init__(self, kube: Namespace) -> None:
         self._kube = kube
         self.url = f"k8s://nodes?selector=test%3D{kube.name}"
-        self._heartbeats = 0
+        self._heartbeat_count = 0
 
     def name(self, index: int) -> str:
         return f"{self._kube.name}-{index}"
@@ -105,23 +105,23 @@ class Nodes:
             "labels": {"test": self._kube.name, **(labels or {})},
         }
         node = {"metadata": metadata, "status": node_status(addresses)}
-        _success_json(self._kube.admin.post(NODES, json=node))
+        _success_json(self._kube.admin.post(NODES_PATH, json=node))
 
     def patch(self, index: int, **fields: Any) -> None:
-        _merge_patch(self._kube.admin, f"{NODES}/{self.name(index)}", fields)
+        _merge_patch(self._kube.admin, f"{NODES_PATH}/{self.name(index)}", fields)
 
     def cordon(self, index: int, *, is_cordoned: bool = True) -> None:
         self.patch(index, spec={"unschedulable": is_cordoned})
 
     def heartbeat(self, index: int) -> None:
-        self._heartbeats += 1
-        timestamp = f"2026-01-02T00:00:{self._heartbeats % 60:02}Z"
+        self._heartbeat_count += 1
+        timestamp = f"2026-01-02T00:00:{self._heartbeat_count % 60:02}Z"
         conditions = [{"type": "Ready", "status": "True", "lastHeartbeatTime": timestamp}]
-        path = f"{NODES}/{self.name(index)}/status"
+        path = f"{NODES_PATH}/{self.name(index)}/status"
         _merge_patch(self._kube.admin, path, {"status": {"conditions": conditions}})
 
     def delete(self, index: int) -> None:
-        _success_json(self._kube.admin.delete(f"{NODES}/{self.name(index)}"))
+        _success_json(self._kube.admin.delete(f"{NODES_PATH}/{self.name(index)}"))
 
     def allow(self, *verbs: str, account: str = "dnslb") -> None:
         """Let an existing service account use exactly ``verbs`` on nodes."""
@@ -158,13 +158,13 @@ def create_object(kube: Namespace, resource: str, name: str) -> None:
     """Create a Service, Ingress or Gateway that has no address yet."""
     if resource == "gateways":
         define_gateways(kube)
-    body = {"metadata": {"name": name}, **_BODIES[resource]}
+    body = {"metadata": {"name": name}, **_BODY_BY_RESOURCE[resource]}
     _success_json(kube.admin.post(object_path(kube, resource), json=body))
 
 
 def set_addresses(kube: Namespace, resource: str, name: str, *values: str) -> None:
     """Put IP addresses and host names, which end with a letter, into an object's status."""
-    status: Object
+    status: KubeObject
     if resource == "gateways":
         # An IP address gets no type, which leaves it to the schema's default.
         entries = [
@@ -200,26 +200,30 @@ def define_routes(kube: Namespace) -> None:
     """Register a minimal HTTPRoute CRD, with the defaults of the Gateway API's ParentReference."""
     define_gateways(kube)
 
-    def fields(**properties: Object) -> Object:
+    def object_schema(**properties: KubeObject) -> KubeObject:
         return {"type": "object", "properties": properties}
 
-    def array(items: Object) -> Object:
+    def array_schema(items: KubeObject) -> KubeObject:
         return {"type": "array", "items": items}
 
     text = {"type": "string"}
-    parent = fields(
+    parent = object_schema(
         group={**text, "default": GATEWAY_GROUP},
         kind={**text, "default": "Gateway"},
         namespace=text,
         name=text,
     )
-    condition = fields(type=text, status=text, reason=text, observedGeneration={"type": "integer"})
-    entry = fields(parentRef=parent, controllerName=text, conditions=array(condition))
-    spec = fields(hostnames=array(text), parentRefs=array(parent))
-    _define_crd(kube, "HTTPRoute", {"spec": spec, "status": fields(parents=array(entry))})
+    condition = object_schema(
+        type=text, status=text, reason=text, observedGeneration={"type": "integer"}
+    )
+    entry = object_schema(parentRef=parent, controllerName=text, conditions=array_schema(condition))
+    spec = object_schema(hostnames=array_schema(text), parentRefs=array_schema(parent))
+    _define_crd(
+        kube, "HTTPRoute", {"spec": spec, "status": object_schema(parents=array_schema(entry))}
+    )
 
 
-def _define_crd(kube: Namespace, kind: str, properties: Object) -> None:
+def _define_crd(kube: Namespace, kind: str, properties: KubeObject) -> None:
     plural = f"{kind.lower()}s"
     version = {
         "name": "v1",
@@ -265,7 +269,7 @@ def create_ingress(
 
 
 def create_route(
-    kube: Namespace, name: str, hosts: Sequence[str], *parents: Object, **metadata: Any
+    kube: Namespace, name: str, hosts: Sequence[str], *parents: KubeObject, **metadata: Any
 ) -> None:
     """Create an HTTPRoute that no parent has accepted yet; see `define_routes`."""
     body = {
@@ -278,7 +282,7 @@ def create_route(
 
 
 def accept_route(
-    kube: Namespace, name: str, *parents: Object, refused: Sequence[Object] = ()
+    kube: Namespace, name: str, *parents: KubeObject, refusing_parents: Sequence[KubeObject] = ()
 ) -> None:
     """Write a route's status for its first generation."""
     entries = [
@@ -296,6 +300,6 @@ def accept_route(
                 }
             ],
         }
-        for parent in (*parents, *refused)
+        for parent in (*parents, *refusing_parents)
     ]
     patch_object(kube, "httproutes", f"{name}/status", status={"parents": entries})

@@ -17,9 +17,9 @@ from tests.system.providers.signed_zones import (
     CnameDaemon,
     dynamic_zone,
     host,
-    records,
-    resolve,
+    resolve_www,
     trust_anchors,
+    zone_records_text,
 )
 from tests.system.servers.knot import StartKnot, knot
 from tests.system.servers.kube_apiserver import KubeApiServer
@@ -32,7 +32,7 @@ pytestmark = pytest.mark.long
 def test_host_names_in_a_kubernetes_status_are_cname_targets(
     host: NetNamespace, knot: StartKnot, tmp_path: Path
 ) -> None:
-    server = knot(ZONE, records(host))
+    server = knot(ZONE, zone_records_text(host))
     daemon = CnameDaemon(tmp_path, host, dynamic_zone(server.port, tmp_path))
     with contextlib.ExitStack() as stack:
         # The API server that other tests share cannot be reached from this network.
@@ -56,7 +56,7 @@ def test_host_names_in_a_kubernetes_status_are_cname_targets(
         stack.enter_context(daemon.running())
         daemon.wait(lambda: len(daemon.json("endpoints")) == 2 and daemon.is_settled())
         daemon.endpoints[0].down()
-        daemon.wait(lambda: resolve() == TARGETS[1])
+        daemon.wait(lambda: resolve_www() == TARGETS[1])
         set_addresses(kube, "gateways", "front", TARGETS[0][:-1])
         daemon.endpoints[0].up()
-        daemon.wait(lambda: resolve() == TARGETS[0])
+        daemon.wait(lambda: resolve_www() == TARGETS[0])

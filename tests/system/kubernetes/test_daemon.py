@@ -12,10 +12,10 @@ from pathlib import Path
 
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.common import marker
-from tests.system.harness import metric
+from tests.system.harness import read_metric
 from tests.system.kubernetes.harness import DEADLINE_S, Fleet
 from tests.system.provider_setups import ZONE, BindSetup
-from tests.system.raft.observer import Observer
+from tests.system.raft.observer import DnsObserver
 from tests.system.servers.named import StartNamed
 
 WWW = f"www.{ZONE}"
@@ -29,13 +29,13 @@ class ReplicaDeployment:
         self.foreign_records = dns_setup.foreign()
         fleet.start(*fleet.replicas)
         self.wait_values(IP_A, IP_B)
-        self._observer: Observer | None = None
+        self._observer: DnsObserver | None = None
 
     @property
-    def observer(self) -> Observer:
+    def observer(self) -> DnsObserver:
         """The observer of all responses since this was first used."""
         if self._observer is None:
-            self._observer = Observer(self.dns_setup.named, WWW, ZONE, self.fleet.endpoints)
+            self._observer = DnsObserver(self.dns_setup.named, WWW, ZONE, self.fleet.endpoints)
         return self._observer
 
     def wait_values(self, *values: str) -> None:
@@ -46,12 +46,12 @@ class ReplicaDeployment:
         self.observer.fail_endpoint(address)
 
     def recover_endpoint(self, address: str) -> None:
-        self.fleet.wait(lambda: not self.observer.states[address].published)
-        self.observer.recover(address)
+        self.fleet.wait(lambda: not self.observer.states_by_ip[address].published)
+        self.observer.recover_endpoint(address)
         self.wait_values(IP_A, IP_B)
         self.fleet.wait(lambda: self.observer.is_settled)
 
-    def token(self) -> FencingToken:
+    def marker_token(self) -> FencingToken:
         (text,) = self.dns_setup.markers()
         return marker.parse_marker(text)
 
@@ -76,7 +76,7 @@ def test_dns_stays_correct_while_the_lease_changes_holders(
         terminate_holder(deployment)
         suspend_holder(deployment)
         pause_api_server(deployment)
-        deployment.observer.check()
+        deployment.observer.assert_no_violations()
         assert dns_setup.foreign() == deployment.foreign_records
     finally:
         if deployment._observer is not None:
@@ -85,20 +85,20 @@ def test_dns_stays_correct_while_the_lease_changes_holders(
 
 def check_status_output(deployment: ReplicaDeployment) -> None:
     fleet = deployment.fleet
-    holder = fleet.holder()
+    holder = fleet.wait_for_holder()
     follower = deployment.other_replica(holder)
-    assert deployment.token()[1:3] == (LEFTOVER_EPOCH + 1, 1)
+    assert deployment.marker_token()[1:3] == (LEFTOVER_EPOCH + 1, 1)
     status = fleet.status(follower)
     assert (status["role"], status["leader"], status["term"]) == (
         "follower",
         {"id": holder, "address": ""},
-        deployment.token().term,
+        deployment.marker_token().term,
     )
     assert "relies only on its own health checks" in fleet.alert_text(follower, "decides-alone")
-    assert fleet.server.lease()["holderIdentity"] == f"{holder}_{deployment.token().nonce}"
+    assert fleet.server.lease()["holderIdentity"] == f"{holder}_{deployment.marker_token().nonce}"
     port = fleet.status(holder)["port"]
-    fleet.wait(lambda: 0 < (metric(port, "dnslb_lease_remaining_seconds") or 0) <= DEADLINE_S)
-    assert metric(status["port"], "dnslb_lease_remaining_seconds") is None
+    fleet.wait(lambda: 0 < (read_metric(port, "dnslb_lease_remaining_seconds") or 0) <= DEADLINE_S)
+    assert read_metric(status["port"], "dnslb_lease_remaining_seconds") is None
     replica_names = {holder, follower}
     fleet.wait(lambda: replica_names <= set(fleet.ctl(follower, "members").stdout.split()))
     result = fleet.ctl(follower, "drain", IP_A, "--reason", "a new disk")
@@ -116,12 +116,12 @@ def check_status_output(deployment: ReplicaDeployment) -> None:
 def kill_holder(deployment: ReplicaDeployment) -> None:
     """Another replica takes the marker, and the overrides set at the killed one stay in effect."""
     fleet = deployment.fleet
-    holder, old_token = fleet.holder(), deployment.token()
+    holder, old_token = fleet.wait_for_holder(), deployment.marker_token()
     successor = deployment.other_replica(holder)
     fleet.stop(holder, signal.SIGKILL)
-    assert fleet.holder() == successor
-    fleet.wait(lambda: deployment.token().term > old_token.term)
-    assert deployment.token()[:2] == old_token[:2]
+    assert fleet.wait_for_holder() == successor
+    fleet.wait(lambda: deployment.marker_token().term > old_token.term)
+    assert deployment.marker_token()[:2] == old_token[:2]
     assert deployment.dns_setup.values(WWW) == {IP_B}
     result = fleet.ctl(successor, "clear", IP_A)
     assert result.returncode == 0, result.stderr
@@ -133,13 +133,13 @@ def kill_holder(deployment: ReplicaDeployment) -> None:
 def terminate_holder(deployment: ReplicaDeployment) -> None:
     """A released Lease is taken over without a wait."""
     fleet = deployment.fleet
-    holder, term = fleet.holder(), deployment.token().term
+    holder, term = fleet.wait_for_holder(), deployment.marker_token().term
     assert fleet.stop(holder) == 0
     assert "released the Lease" in fleet[holder].log
-    assert fleet.holder() == deployment.other_replica(holder)
+    assert fleet.wait_for_holder() == deployment.other_replica(holder)
     deployment.fail_endpoint(IP_A)
     deployment.wait_values(IP_B)
-    assert deployment.token().term > term
+    assert deployment.marker_token().term > term
     fleet.start(holder)
     deployment.recover_endpoint(IP_A)
 
@@ -147,18 +147,18 @@ def terminate_holder(deployment: ReplicaDeployment) -> None:
 def suspend_holder(deployment: ReplicaDeployment) -> None:
     """A holder that resumes after a pause, still believing that it may write, writes nothing."""
     fleet = deployment.fleet
-    holder = fleet.holder()
+    holder = fleet.wait_for_holder()
     fleet.send_signal(holder, signal.SIGSTOP)
-    successor = fleet.holder(exclude=holder)
+    successor = fleet.wait_for_holder(exclude=holder)
     deployment.fail_endpoint(IP_A)
     deployment.wait_values(IP_B)
-    token, serial = deployment.token(), deployment.serial()
+    token, serial = deployment.marker_token(), deployment.serial()
     fleet.send_signal(holder, signal.SIGCONT)
     fleet.wait(lambda: (fleet.status(holder)["leader"] or {}).get("id") == successor)
     assert fleet.status(holder)["role"] == "follower"
-    assert (deployment.token(), deployment.serial()) == (token, serial)
+    assert (deployment.marker_token(), deployment.serial()) == (token, serial)
     deployment.recover_endpoint(IP_A)
-    assert deployment.token() == token
+    assert deployment.marker_token() == token
 
 
 def pause_api_server(deployment: ReplicaDeployment) -> None:

@@ -27,7 +27,7 @@ from tests.system.servers.web_servers import WebServers
 
 DOMAIN = "apps.example.org"
 WEB, API = f"web.{DOMAIN}", f"api.{DOMAIN}"
-FRA, AMS, HIJACK_IP = "127.0.0.11", "127.0.0.12", "127.0.0.13"
+FRA_IP, AMS_IP, HIJACK_IP = "127.0.0.11", "127.0.0.12", "127.0.0.13"
 LABELS = {"dnslb": "yes"}
 
 
@@ -40,39 +40,42 @@ class TwoClusterDeployment:
             (tmp_path / site).mkdir()
             servers.append(KubeApiServer(tmp_path / site))
             stack.callback(servers[-1].stop)
-        self.web = WebServers(free_port(), (FRA, AMS, HIJACK_IP))
-        stack.callback(self.web.close, FRA, AMS, HIJACK_IP)
+        self.web_servers = WebServers(free_port(), (FRA_IP, AMS_IP, HIJACK_IP))
+        stack.callback(self.web_servers.close, FRA_IP, AMS_IP, HIJACK_IP)
         namespaces, urls = [], []
-        kinds = (("networking.k8s.io", "ingresses"), (GATEWAY_GROUP, "httproutes", "gateways"))
-        for server, (group, *resources) in zip(servers, kinds, strict=True):
+        api_resources = (
+            ("networking.k8s.io", "ingresses"),
+            (GATEWAY_GROUP, "httproutes", "gateways"),
+        )
+        for server, (group, *resources) in zip(servers, api_resources, strict=True):
             server.wait_ready()
             admin = stack.enter_context(server.client(server.admin_token))
             namespaces.append(shop := Namespace(server, admin, server.directory, "shop"))
             urls.append(
-                f"k8s://*/{resources[0]}?selector=dnslb%3Dyes&check=http:{self.web.port}/"
+                f"k8s://*/{resources[0]}?selector=dnslb%3Dyes&check=http:{self.web_servers.port}/"
                 f"&kubeconfig={shop.kubeconfig([])}&site={server.directory.name}"
             )
             grant_cluster_role(shop, group, resources)
         self.fra, self.ams = namespaces
         self.dns_setup = BindSetup(tmp_path, named)
         table = f'[discover."{DOMAIN}"]\nfrom = {urls}\nup-after = 0.2\n'
-        self.cluster = make_cluster(publisher=self.dns_setup.toml, tables=table)
+        self.cluster = make_cluster(provider_toml=self.dns_setup.toml, lb_toml=table)
         self.cluster.bootstrap()
 
     def wait_dns(self, name, *addresses):
         self.cluster.wait(lambda: self.dns_setup.values(name) == set(addresses))
 
-    def alerts(self, kind):
+    def alert_text(self, kind):
         alerts = self.cluster.status(self.cluster.leader())["attention"]
         return "\n".join(f"{r['sentence']} | {r['next']}" for r in alerts if r["kind"] == kind)
 
     def wait_alert(self, kind, text):
-        self.cluster.wait(lambda: text in self.alerts(kind))
+        self.cluster.wait(lambda: text in self.alert_text(kind))
 
     def fail_over(self, failing_ip, healthy_ip):
-        self.web.close(failing_ip)
+        self.web_servers.close(failing_ip)
         self.wait_dns(WEB, healthy_ip)
-        self.web.open(failing_ip)
+        self.web_servers.open(failing_ip)
         self.wait_dns(WEB, failing_ip, healthy_ip)
 
 
@@ -93,24 +96,26 @@ def test_two_clusters_declare_one_name(tmp_path, named, make_cluster):
 
 
 def declare_in_both_clusters(deployment):
-    create_ingress(deployment.fra, "web", [WEB, "www.example.org"], FRA, labels=LABELS)
-    deployment.wait_dns(WEB, FRA)
+    create_ingress(deployment.fra, "web", [WEB, "www.example.org"], FRA_IP, labels=LABELS)
+    deployment.wait_dns(WEB, FRA_IP)
     deployment.wait_alert("endpoints-from", "install the Gateway API's CRDs")
     define_routes(deployment.ams)
-    infra = Namespace(deployment.ams.server, deployment.ams.admin, deployment.ams.directory)
-    create_object(infra, "gateways", "edge")
-    set_addresses(infra, "gateways", "edge", AMS)
-    parent = {"name": "edge", "namespace": infra.name}
+    infra_namespace = Namespace(
+        deployment.ams.server, deployment.ams.admin, deployment.ams.directory
+    )
+    create_object(infra_namespace, "gateways", "edge")
+    set_addresses(infra_namespace, "gateways", "edge", AMS_IP)
+    parent = {"name": "edge", "namespace": infra_namespace.name}
     create_route(deployment.ams, "web", [WEB], parent, labels=LABELS)
     accept_route(deployment.ams, "web", parent)
-    deployment.wait_dns(WEB, FRA, AMS)
-    assert not deployment.alerts("endpoints-from")
+    deployment.wait_dns(WEB, FRA_IP, AMS_IP)
+    assert not deployment.alert_text("endpoints-from")
     assert not deployment.dns_setup.values("www.example.org")
     # Only checks that send the name as Host fail now.
-    deployment.web.ignored_marker = f"Host: {WEB}".encode()
+    deployment.web_servers.ignored_marker = f"Host: {WEB}".encode()
     deployment.wait_alert("all-down", WEB)
-    deployment.web.ignored_marker = b""
-    deployment.fail_over(FRA, AMS)
+    deployment.web_servers.ignored_marker = b""
+    deployment.fail_over(FRA_IP, AMS_IP)
 
 
 def claim_from_another_namespace(deployment):
@@ -124,7 +129,7 @@ def claim_from_another_namespace(deployment):
     leader = deployment.cluster.leader()
     deployment.cluster.stop(leader, signal.SIGKILL)
     deployment.wait_alert("declaration-refused", "Ingress other/web")
-    deployment.fail_over(AMS, FRA)
+    deployment.fail_over(AMS_IP, FRA_IP)
     deployment.cluster.start(leader)
     deployment.other = other_namespace
 
@@ -134,17 +139,17 @@ def break_the_annotation(deployment):
         deployment.fra, "ingresses", "web", metadata={"annotations": {"dnslb/path": "ready"}}
     )
     deployment.wait_alert("declaration-refused", "dnslb/path has an invalid path 'ready'")
-    deployment.fail_over(FRA, AMS)
+    deployment.fail_over(FRA_IP, AMS_IP)
     patch_object(
         deployment.fra, "ingresses", "web", metadata={"annotations": {"dnslb/path": "/ready"}}
     )
-    deployment.cluster.wait(lambda: "shop/web" not in deployment.alerts("declaration-refused"))
+    deployment.cluster.wait(lambda: "shop/web" not in deployment.alert_text("declaration-refused"))
 
 
 def undeclare(deployment):
     delete_object(deployment.other, "ingresses", "web")
     deployment.wait_alert("released", API)
-    assert not deployment.alerts("declaration-refused")
+    assert not deployment.alert_text("declaration-refused")
     assert deployment.dns_setup.values(API) == {HIJACK_IP}
 
 
@@ -157,6 +162,6 @@ def restart_without_an_api_server(deployment):
     deployment.wait_alert(
         "endpoints-from", "keeps health-checking the 1 name that it last declared"
     )
-    deployment.fail_over(FRA, AMS)
+    deployment.fail_over(FRA_IP, AMS_IP)
     delete_object(deployment.fra, "ingresses", "web")
-    deployment.wait_dns(WEB, AMS)
+    deployment.wait_dns(WEB, AMS_IP)

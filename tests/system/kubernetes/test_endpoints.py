@@ -32,10 +32,10 @@ class NodeDaemonHarness(DaemonHarness):
 
     def use_source(self, url: str) -> None:
         query = f"kubeconfig={self.kubeconfig}&check=http:{self.endpoints[0].port}/"
-        options = {"endpoints-from": f"{url}{'&' if '?' in url else '?'}{query}", **self.options}
+        options = {"endpoints-from": f"{url}{'&' if '?' in url else '?'}{query}", **self.lb_options}
         option_lines = "".join(f"{key} = {json.dumps(value)}\n" for key, value in options.items())
-        head = self.config.read_text().partition("[lb.")[0]
-        self.config.write_text(f'{head}[lb."{WWW}"]\n{option_lines}')
+        config_head = self.config.read_text().partition("[lb.")[0]
+        self.config.write_text(f'{config_head}[lb."{WWW}"]\n{option_lines}')
 
 
 @pytest.fixture
@@ -108,18 +108,18 @@ def test_two_clusters_feed_one_name_and_the_outage_of_one_does_not_affect_the_ot
         instance.nodes.add(1)
         instance.nodes.add(2)
         kube.grant(shipped_rules())
-        check = f"check=http:{instance.endpoints[0].port}"
+        check_parameter = f"check=http:{instance.endpoints[0].port}"
         urls = [
-            f"{instance.nodes.url}&{check}",
-            f"{remote_nodes.url}&{check}&kubeconfig={kubeconfig}&site=ams",
+            f"{instance.nodes.url}&{check_parameter}",
+            f"{remote_nodes.url}&{check_parameter}&kubeconfig={kubeconfig}&site=ams",
         ]
-        election = (
+        election_toml = (
             f'election = "k8s"\nowner-id = "tests"\nfile-shared = true\n'
             f'k8s-lock-namespace = "{kube.name}"\nk8s-kubeconfig = "{instance.kubeconfig}"'
         )
-        head = instance.config.read_text().partition("endpoints-from")[0]
-        head = head.replace('election = "singleton"', election)
-        instance.config.write_text(f"{head}endpoints-from = {urls}\nup-after = 0\n")
+        config_head = instance.config.read_text().partition("endpoints-from")[0]
+        config_head = config_head.replace('election = "singleton"', election_toml)
+        instance.config.write_text(f"{config_head}endpoints-from = {urls}\nup-after = 0\n")
         instance.start()
         instance.wait_octets("1", "2", "3")
 

@@ -50,22 +50,22 @@ class Administrator:
     @contextmanager
     def keep_relabelling(self, kind: str) -> Iterator[list[int]]:
         """Sets another label all the time; the outcomes."""
-        stop, outcomes = threading.Event(), list[int]()
+        stop_event, status_codes = threading.Event(), list[int]()
 
-        def label() -> None:
+        def relabel_repeatedly() -> None:
             for i in range(EDITS_MAX):
                 document = self.get(kind)
                 document["metadata"]["labels"] = {"edit": str(i)}
-                outcomes.append(self.put(kind, document))
-                if stop.wait(0.01):
+                status_codes.append(self.put(kind, document))
+                if stop_event.wait(0.01):
                     return
 
-        thread = threading.Thread(target=label)
+        thread = threading.Thread(target=relabel_repeatedly)
         thread.start()
         try:
-            yield outcomes
+            yield status_codes
         finally:
-            stop.set()
+            stop_event.set()
             thread.join()
 
 
@@ -75,7 +75,7 @@ class ReplicaDeployment:
         self.admin = Administrator(kube)
         fleet.start(*fleet.replicas)
         self.wait_values(IP_A, IP_B)
-        self.holder = fleet.holder()
+        self.holder = fleet.wait_for_holder()
 
     def wait_values(self, *values: str) -> None:
         self.fleet.wait(lambda: self.dns_setup.values(WWW) == set(values))
@@ -104,17 +104,17 @@ def test_leader_survives_token_rotation_and_edits_of_lease_and_state(
     dns_setup = BindSetup(tmp_path, named)
     deployment = ReplicaDeployment(make_fleet(publisher=dns_setup.toml), dns_setup, kube)
     term = deployment.lease_spec()["leaseTransitions"]
-    replace_the_tokens(deployment)
-    edit_the_lease_all_the_time(deployment)
-    edit_the_state_all_the_time(deployment)
-    assert (deployment.fleet.holder(), deployment.lease_spec()["leaseTransitions"]) == (
+    rotate_tokens(deployment)
+    edit_lease_continuously(deployment)
+    edit_state_continuously(deployment)
+    assert (deployment.fleet.wait_for_holder(), deployment.lease_spec()["leaseTransitions"]) == (
         deployment.holder,
         term,
     )
     corrupt_state(deployment)
 
 
-def replace_the_tokens(deployment: ReplicaDeployment) -> None:
+def rotate_tokens(deployment: ReplicaDeployment) -> None:
     """The Lease is kept when the old tokens are revoked."""
     kube = deployment.admin.kube
     for name in deployment.fleet.replicas:
@@ -133,14 +133,14 @@ def replace_the_tokens(deployment: ReplicaDeployment) -> None:
     deployment.check_failover(IP_A)
 
 
-def edit_the_lease_all_the_time(deployment: ReplicaDeployment) -> None:
-    with deployment.admin.keep_relabelling(LEASE) as outcomes:
+def edit_lease_continuously(deployment: ReplicaDeployment) -> None:
+    with deployment.admin.keep_relabelling(LEASE) as status_codes:
         for _ in range(5):
             deployment.wait_renewed()
-    assert 409 in outcomes or len(outcomes) > 5
+    assert 409 in status_codes or len(status_codes) > 5
 
 
-def edit_the_state_all_the_time(deployment: ReplicaDeployment) -> None:
+def edit_state_continuously(deployment: ReplicaDeployment) -> None:
     with deployment.admin.keep_relabelling(STATE_MAP):
         deployment.check_failover(IP_B)
     assert deployment.admin.get(STATE_MAP)["metadata"]["labels"]["edit"]
@@ -163,8 +163,8 @@ def test_start_without_api_server_raises_an_alert_and_stops_cleanly(
     tmp_path: Path, make_fleet: Callable[..., Fleet]
 ) -> None:
     (tmp_path / "zones").mkdir()
-    publisher = f'provider = "file"\nfile-dir = "{tmp_path / "zones"}"\nfile-shared = true\n'
-    fleet = make_fleet(publisher=publisher, size=1)
+    provider_toml = f'provider = "file"\nfile-dir = "{tmp_path / "zones"}"\nfile-shared = true\n'
+    fleet = make_fleet(publisher=provider_toml, size=1)
     fleet.server.close()
     fleet.start("r1")
     fleet.wait(
@@ -179,14 +179,14 @@ def test_daemon_works_through_a_proxy_that_closes_each_connection(
     tmp_path: Path, make_fleet: Callable[..., Fleet]
 ) -> None:
     """The proxy delimits every response, including a watch, by closing the connection."""
-    zones = tmp_path / "zones"
-    zones.mkdir()
-    zone = zones / f"{ZONE}.zone"
+    zone_dir = tmp_path / "zones"
+    zone_dir.mkdir()
+    zone = zone_dir / f"{ZONE}.zone"
     zone.write_text(f"$ORIGIN {ZONE}.\n$TTL 60\n@ SOA ns hostmaster 1 3600 600 86400 60\n@ NS ns\n")
-    publisher = f'provider = "file"\nfile-dir = "{zones}"\nfile-shared = true\n'
-    fleet = make_fleet(publisher=publisher, size=1, framing="http/1.0")
+    provider_toml = f'provider = "file"\nfile-dir = "{zone_dir}"\nfile-shared = true\n'
+    fleet = make_fleet(publisher=provider_toml, size=1, framing="http/1.0")
     fleet.start("r1")
-    fleet.holder()
+    fleet.wait_for_holder()
     fleet.wait(lambda: IP_A in zone.read_text())
     fleet.endpoints[0].down()
     fleet.wait(lambda: IP_A not in zone.read_text())

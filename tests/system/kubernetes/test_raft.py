@@ -26,10 +26,10 @@ def test_new_leader_keeps_a_cordon_without_the_api_server_and_then_follows_the_u
     nodes.add(1)
     nodes.add(2)
     (zone := tmp_path / "example.org.zone").write_text(ZONE)
-    publisher = f'provider = "file"\nfile-shared = true\nfile-dir = "{tmp_path}"'
-    cluster = make_cluster(endpoints=1, publisher=publisher)
-    source = f"{nodes.url}&kubeconfig={kubeconfig}&check=tcp:{cluster.endpoints[0].port}"
-    cluster.tables = f'[lb."{WWW}"]\nup-after = 0\nendpoints-from = "{source}"\n'
+    provider_toml = f'provider = "file"\nfile-shared = true\nfile-dir = "{tmp_path}"'
+    cluster = make_cluster(endpoints=1, provider_toml=provider_toml)
+    source_url = f"{nodes.url}&kubeconfig={kubeconfig}&check=tcp:{cluster.endpoints[0].port}"
+    cluster.lb_toml = f'[lb."{WWW}"]\nup-after = 0\nendpoints-from = "{source_url}"\n'
 
     def published_octets() -> list[int]:
         text = zone.read_text()
@@ -43,11 +43,14 @@ def test_new_leader_keeps_a_cordon_without_the_api_server_and_then_follows_the_u
     cluster.stop(old_leader := cluster.leader(), signal.SIGKILL)
     new_leader = cluster.leader(exclude=old_leader)
     cluster.wait(lambda: "2 previously discovered endpoints" in str(cluster.status(new_leader)))
-    get_why = partial(cluster.client(new_leader).get, f"/why/{WWW}")
+    fetch_explanation = partial(cluster.client(new_leader).get, f"/why/{WWW}")
     cluster.wait(
-        lambda: [endpoint["state"] for endpoint in get_why().value["endpoints"]] == ["up", "up"]
+        lambda: (
+            [endpoint["state"] for endpoint in fetch_explanation().value["endpoints"]]
+            == ["up", "up"]
+        )
     )
-    assert (get_why().value["desired"], published_octets()) == (["192.0.2.1"], [1])
+    assert (fetch_explanation().value["desired"], published_octets()) == (["192.0.2.1"], [1])
     nodes.patch(2, spec={"unschedulable": False})
     hidden_path.rename(kubeconfig)
     cluster.wait(lambda: published_octets() == [1, 2])

@@ -18,20 +18,20 @@ WWW = "www.example.org"
 
 def bind_toml(server: Named, directory: Path, port: int = 0) -> str:
     """Return the configuration. ``port`` is that of a proxy in front of the server."""
-    key = directory / "tsig.key"
-    key.write_text(key_statement(KEY))
-    key.chmod(0o600)
+    key_path = directory / "tsig.key"
+    key_path.write_text(key_statement(KEY))
+    key_path.chmod(0o600)
     return (
         f'provider = "bind"\nowner-id = "tests"\nbind-server = "{HOST}:{port or server.port}"\n'
-        f'bind-key-file = "{key}"\n'
+        f'bind-key-file = "{key_path}"\n'
     )
 
 
 class BindDeployment:
     """A daemon, its endpoints, and named with a proxy before it."""
 
-    def __init__(self, directory: Path, start: StartNamed) -> None:
-        self.dns_setup = BindSetup(directory, start)
+    def __init__(self, directory: Path, start_named: StartNamed) -> None:
+        self.dns_setup = BindSetup(directory, start_named)
         self.named = self.dns_setup.named
         self.proxy = HoldingProxy(self.named.address)
         toml = bind_toml(self.named, directory, self.proxy.port)
@@ -52,9 +52,9 @@ class BindDeployment:
     def wait_octets(self, *octets: str) -> None:
         self.instance.wait(lambda: self.served_octets() == set(octets))
 
-    def kinds(self) -> list[str]:
+    def alert_kinds(self) -> list[str]:
         return [alert["kind"] for alert in self.instance.json("status")["attention"]]
 
-    def signal(self, signum: int) -> None:
+    def send_signal(self, signum: int) -> None:
         assert self.instance.process is not None
         self.instance.process.send_signal(signum)

@@ -22,7 +22,7 @@ class ForkedProcess:
         pipes = [os.pipe() for _ in range(3)]
         child_files = [
             os.fdopen(pipes[0][0], "rb"),
-            *(os.fdopen(end, "wb") for _, end in pipes[1:]),
+            *(os.fdopen(write_fd, "wb") for _, write_fd in pipes[1:]),
         ]
         stdin, stdout, stderr = child_files
         self._process = daemons.Process(

@@ -19,7 +19,7 @@ import pytest
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.system import daemons
 from tests.system.faults.network import MakeNetwork, NetNamespace
-from tests.system.harness import CLI, DaemonHarness, Endpoint
+from tests.system.harness import DAEMON_COMMAND, DaemonHarness, Endpoint
 from tests.system.ports import HOST, free_port
 from tests.system.servers.named import KEY, key_statement
 
@@ -45,7 +45,7 @@ def host(network: MakeNetwork) -> Iterator[NetNamespace]:
         yield netns
 
 
-def records(host: NetNamespace) -> str:
+def zone_records_text(host: NetNamespace) -> str:
     return f"{WWW} CNAME {TARGETS[0]}\n" + "".join(
         f"{target} A {host.address}\n" for target in TARGETS
     )
@@ -53,10 +53,10 @@ def records(host: NetNamespace) -> str:
 
 def dynamic_zone(port: int, directory: Path) -> SignedZone:
     """Return the settings for dynamic updates, with a key file in ``directory``."""
-    (key := directory / "tsig.key").write_text(key_statement(KEY))
-    key.chmod(0o600)
-    server = f'bind-server = "{HOST}:{port}"\n'
-    return SignedZone(port, f'provider = "bind"\n{server}bind-key-file = "{key}"\n')
+    (key_path := directory / "tsig.key").write_text(key_statement(KEY))
+    key_path.chmod(0o600)
+    server_setting = f'bind-server = "{HOST}:{port}"\n'
+    return SignedZone(port, f'provider = "bind"\n{server_setting}bind-key-file = "{key_path}"\n')
 
 
 def trust_anchors(port: int) -> list[str]:
@@ -75,7 +75,7 @@ def trust_anchors(port: int) -> list[str]:
     return lookup(ZONE, "DNSKEY")[dns.rdatatype.DNSKEY]
 
 
-def resolve() -> str:
+def resolve_www() -> str:
     """Query Unbound for www; return the CNAME's target, or else what is wrong with the response."""
     response = dns.query.udp(
         dns.message.make_query(WWW, "A", want_dnssec=True), HOST, WAIT_TIMEOUT_S
@@ -95,8 +95,10 @@ class CnameDaemon(DaemonHarness):
         extra_toml = f'verify-servers = "{HOST}:{zone.port}"\nadopt-existing = true\n'
         super().__init__(directory, 0, f'owner-id = "tests"\n{zone.provider}{extra_toml}')
         self.endpoints = [Endpoint(host) for _ in TARGETS]
-        ports = zip(TARGETS, (endpoint.port for endpoint in self.endpoints), strict=True)
-        urls = ", ".join(f'"http://{target[:-1]}:{port}/"' for target, port in ports)
+        targets_and_ports = zip(
+            TARGETS, (endpoint.port for endpoint in self.endpoints), strict=True
+        )
+        urls = ", ".join(f'"http://{target[:-1]}:{port}/"' for target, port in targets_and_ports)
         self.config.write_text(
             self.config.read_text().partition("[lb.")[0]
             + f'[lb."{WWW[:-1]}"]\nrecord = "CNAME"\nendpoints = [{urls}]\n'
@@ -107,7 +109,17 @@ class CnameDaemon(DaemonHarness):
     def running(self) -> Iterator[None]:
         (resolv_conf := self.directory / "resolv.conf").write_text(f"nameserver {HOST}\n")
         script = f'mount --bind {resolv_conf} /etc/resolv.conf && exec "$@"'
-        command = ["unshare", "--mount", "sh", "-c", script, "sh", *CLI, "-cfg", str(self.config)]
+        command = [
+            "unshare",
+            "--mount",
+            "sh",
+            "-c",
+            script,
+            "sh",
+            *DAEMON_COMMAND,
+            "-cfg",
+            str(self.config),
+        ]
         with (self.directory / "log").open("wb") as log:
             process = subprocess.Popen(command, stderr=log)
         try:

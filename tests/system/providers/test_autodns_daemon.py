@@ -51,7 +51,7 @@ class AutoDnsDeployment:
         self.instance.close()
         self.autodns.close()
 
-    def stop_cleanly(self) -> None:
+    def start_and_stop_cleanly(self) -> None:
         self.instance.start()
         while (
             self.instance.stop() != 0
@@ -59,29 +59,29 @@ class AutoDnsDeployment:
             self.instance.start()
         self.api.requests.clear()
 
-    def wait_values(self, *octets: str) -> None:
-        expected = {f"192.0.2.{octet}" for octet in octets}
-        self.instance.wait(lambda: self.autodns.values(WWW) == expected)
+    def wait_octets(self, *octets: str) -> None:
+        expected_ips = {f"192.0.2.{octet}" for octet in octets}
+        self.instance.wait(lambda: self.autodns.values(WWW) == expected_ips)
 
     def wait_applied(self) -> None:
         """Wait until no change is pending."""
         self.instance.wait(lambda: self.instance.json("status")["pending_changes"] == 0)
 
-    def methods_of(self, action: Callable[[], object]) -> list[str]:
+    def request_methods_during(self, action: Callable[[], object]) -> list[str]:
         """The calls that came while ``action`` happened."""
         call_count = len(self.api.requests)
         action()
         return self.api.methods[call_count:]
 
-    def alerts(self) -> dict[str, dict[str, Any]]:
+    def alerts_by_kind(self) -> dict[str, dict[str, Any]]:
         return {alert["kind"]: alert for alert in self.instance.json("status")["attention"]}
 
     def check_rate_limit(self) -> None:
         """Check that the calls never exceed AutoDNS's limit, nor our own rate for long."""
-        times = sorted(call.received_at for call in self.api.requests)
-        for first_at, last_at in zip(times, times[REQUESTS_MAX:], strict=False):
+        request_times = sorted(request.received_at for request in self.api.requests)
+        for first_at, last_at in zip(request_times, request_times[REQUESTS_MAX:], strict=False):
             assert last_at - first_at > 1.0
-        assert len(times) <= CALLS_PER_S * (times[-1] - times[0]) + 2
+        assert len(request_times) <= CALLS_PER_S * (request_times[-1] - request_times[0]) + 2
         assert self.api.throttled_count == 0
 
 
@@ -94,9 +94,9 @@ def deployment(tmp_path: Path) -> Iterator[AutoDnsDeployment]:
 
 def test_failover_takes_one_patch_and_three_calls(deployment: AutoDnsDeployment) -> None:
     foreign_records = deployment.autodns.foreign()
-    deployment.stop_cleanly()
+    deployment.start_and_stop_cleanly()
     deployment.instance.start()
-    deployment.wait_values("1", "2")
+    deployment.wait_octets("1", "2")
     deployment.wait_applied()
     status = deployment.instance.json("status")
     assert (status["provider"], status["fenced"]) == ("autodns", False)
@@ -104,16 +104,16 @@ def test_failover_takes_one_patch_and_three_calls(deployment: AutoDnsDeployment)
 
     def fail_endpoint() -> None:
         deployment.instance.endpoints[0].down()
-        deployment.wait_values("2")
+        deployment.wait_octets("2")
         deployment.wait_applied()
 
-    assert deployment.methods_of(fail_endpoint) == ["GET", "PATCH", "GET"]
-    (patch,) = [call for call in deployment.api.requests if call.method == "PATCH"][-1:]
+    assert deployment.request_methods_during(fail_endpoint) == ["GET", "PATCH", "GET"]
+    (patch,) = [request for request in deployment.api.requests if request.method == "PATCH"][-1:]
     (removed_record,) = patch.body["resourceRecordsRem"]
     assert (removed_record["value"], patch.body["resourceRecordsAdd"]) == ("192.0.2.1", [])
     changes = deployment.instance.json("changes?all=1")
-    plans = [change["plan_id"] for change in changes if change["state"] == "applied"]
-    assert patch.headers["x-domainrobot-ctid"] in plans
+    plan_ids = [change["plan_id"] for change in changes if change["state"] == "applied"]
+    assert patch.headers["x-domainrobot-ctid"] in plan_ids
     assert deployment.instance.stop() == 0
     assert deployment.autodns.foreign() == foreign_records
     deployment.check_rate_limit()
@@ -130,24 +130,26 @@ def test_address_shared_by_zones_is_withdrawn_in_one_bulk_call(
     for zone in zones[1:]:
         deployment.api.zones.add(zone, [])
 
-    def wait_everywhere(*values: str) -> None:
+    def wait_octets_in_all_zones(*octets: str) -> None:
         def zone_addresses(zone: str) -> set[str]:
             return {r["value"] for r in deployment.api.zones.records(zone) if r["type"] == "A"}
 
-        expected = {f"192.0.2.{value}" for value in values}
+        expected_ips = {f"192.0.2.{octet}" for octet in octets}
         deployment.instance.wait(
-            lambda: all(zone_addresses(z) - {"198.51.100.25"} == expected for z in zones)
+            lambda: all(zone_addresses(z) - {"198.51.100.25"} == expected_ips for z in zones)
         )
         deployment.wait_applied()
 
-    deployment.stop_cleanly()
+    deployment.start_and_stop_cleanly()
     deployment.instance.start()
-    wait_everywhere("1", "2")
+    wait_octets_in_all_zones("1", "2")
     call_count = len(deployment.api.requests)
     deployment.instance.endpoints[0].down()
-    wait_everywhere("2")
-    patches = [call for call in deployment.api.requests[call_count:] if call.method == "PATCH"]
-    assert [call.path for call in patches] == ["/bulk/zone"]
+    wait_octets_in_all_zones("2")
+    patches = [
+        request for request in deployment.api.requests[call_count:] if request.method == "PATCH"
+    ]
+    assert [request.path for request in patches] == ["/bulk/zone"]
     assert {entry["origin"] for entry in patches[0].body["objects"]} == set(zones)
     assert deployment.instance.stop() == 0
     deployment.check_rate_limit()
@@ -159,16 +161,16 @@ BAD_RESPONSES = [
     Fault(status=200, body=b"{}"),
     Fault(status=204),
 ]
-THROTTLED = Fault(status=429, headers={"Retry-After": "1"})
+THROTTLED_RESPONSE = Fault(status=429, headers={"Retry-After": "1"})
 BAD_GATEWAY = Fault(status=502, body=BAD_GATEWAY_HTML)
 LOST_RESPONSE = Fault(method="PATCH", reset=True, takes_effect=True)
 SHORT_STORMS = [
-    [THROTTLED, Fault(reset=True), BAD_RESPONSES[0], Fault(hangs_up=True)],
+    [THROTTLED_RESPONSE, Fault(reset=True), BAD_RESPONSES[0], Fault(hangs_up=True)],
     [LOST_RESPONSE],
     [BAD_GATEWAY],
 ]
 LONG_STORMS = [
-    [THROTTLED] * 3,
+    [THROTTLED_RESPONSE] * 3,
     [BAD_GATEWAY] * 3,
     [Fault(reset=True), Fault(reset=True, takes_effect=True), Fault(reset=True)],
     [LATE_RESPONSE, Fault(hangs_up=True), Fault(drip_s=0.002, takes_effect=True)],
@@ -184,27 +186,29 @@ def test_zone_converges_despite_repeated_api_faults(
     deployment: AutoDnsDeployment, storms: list[list[Fault]]
 ) -> None:
     foreign_records = deployment.autodns.foreign()
-    deployment.stop_cleanly()
+    deployment.start_and_stop_cleanly()
     deployment.instance.start()
-    deployment.wait_values("1", "2")
+    deployment.wait_octets("1", "2")
     endpoint = deployment.instance.endpoints[0]
     for i, faults in enumerate(storms):
         deployment.api.faults.extend(map(copy, faults))
         endpoint.up() if i % 2 else endpoint.down()
         deployment.instance.wait(lambda: not deployment.api.faults)
         if BAD_GATEWAY in faults:
-            deployment.instance.wait(lambda: "AutoDNS server error" in str(deployment.alerts()))
-        deployment.wait_values(*("12" if i % 2 else "2"))
+            deployment.instance.wait(
+                lambda: "AutoDNS server error" in str(deployment.alerts_by_kind())
+            )
+        deployment.wait_octets(*("12" if i % 2 else "2"))
         deployment.wait_applied()
     assert deployment.instance.stop() == 0
     assert deployment.autodns.foreign() == foreign_records
-    times = [call.received_at for call in deployment.api.requests]
-    assert len(times) <= CALLS_PER_S * (times[-1] - times[0]) + 2
+    request_times = [request.received_at for request in deployment.api.requests]
+    assert len(request_times) <= CALLS_PER_S * (request_times[-1] - request_times[0]) + 2
     assert deployment.api.throttled_count == 0
 
 
 def test_restarts_in_a_loop_stay_within_the_budget(deployment: AutoDnsDeployment) -> None:
-    deployment.stop_cleanly()
+    deployment.start_and_stop_cleanly()
     for _ in range(4):
         call_count = len(deployment.api.requests)
         deployment.instance.start()
@@ -217,25 +221,25 @@ def test_rejected_password_suspends_calls_until_reload_and_is_never_shown(
     deployment: AutoDnsDeployment,
 ) -> None:
     instance, api = deployment.instance, deployment.api
-    deployment.stop_cleanly()
+    deployment.start_and_stop_cleanly()
     instance.start("-dump-http", "-debug")
-    deployment.wait_values("1", "2")
+    deployment.wait_octets("1", "2")
     api.password = NEW_PASSWORD
     instance.endpoints[0].down()
-    instance.wait(lambda: "credentials-rejected" in deployment.alerts())
-    alert = deployment.alerts()["credentials-rejected"]
+    instance.wait(lambda: "credentials-rejected" in deployment.alerts_by_kind())
+    alert = deployment.alerts_by_kind()["credentials-rejected"]
     assert alert["severity"] == "critical"
     assert "SIGHUP" in alert["next"]
     assert instance.ctl("status", "--check").returncode == 1
-    calls = len(api.requests)
+    request_count = len(api.requests)
     instance.ctl("sync")
     time.sleep(1.5)
-    assert len(api.requests) == calls
+    assert len(api.requests) == request_count
     deployment.password_file.write_text(f"{NEW_PASSWORD}\n")
     assert instance.process is not None
     instance.process.send_signal(signal.SIGHUP)
-    deployment.wait_values("2")
-    instance.wait(lambda: "credentials-rejected" not in deployment.alerts())
+    deployment.wait_octets("2")
+    instance.wait(lambda: "credentials-rejected" not in deployment.alerts_by_kind())
     port = instance.json("status")["port"]
     with urllib.request.urlopen(
         f"http://127.0.0.1:{port}/metrics", timeout=WAIT_TIMEOUT_S
@@ -245,15 +249,15 @@ def test_rejected_password_suspends_calls_until_reload_and_is_never_shown(
         instance.ctl(*args).stdout for args in (["--json", "status"], ["status"], ["events"])
     ]
     assert instance.stop() == 0
-    files = [path for path in (instance.directory / "state").rglob("*") if path.is_file()]
-    unzipped = [
-        gzip.decompress(path.read_bytes()).decode() for path in files if path.suffix == ".gz"
+    state_files = [path for path in (instance.directory / "state").rglob("*") if path.is_file()]
+    decompressed_texts = [
+        gzip.decompress(path.read_bytes()).decode() for path in state_files if path.suffix == ".gz"
     ]
-    state = [
-        *unzipped,
-        *(path.read_text(errors="replace") for path in files if path.suffix != ".gz"),
+    state_texts = [
+        *decompressed_texts,
+        *(path.read_text(errors="replace") for path in state_files if path.suffix != ".gz"),
     ]
-    all_output = "\n".join([instance.log, metrics, *outputs, *state])
+    all_output = "\n".join([instance.log, metrics, *outputs, *state_texts])
     assert "PATCH http://127.0.0.1" in instance.log
     assert "authorization: ***" in instance.log
     for password in (PASSWORD, NEW_PASSWORD):

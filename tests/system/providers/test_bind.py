@@ -105,15 +105,15 @@ def test_a_daemon_that_sleeps_between_plan_and_write_changes_nothing(
 ) -> None:
     deployment.instance.start()
     deployment.wait_octets("1", "2")
-    deployment.signal(signal.SIGSTOP)
+    deployment.send_signal(signal.SIGSTOP)
     deployment.instance.endpoints[0].down()
     deployment.dns_setup.set_marker(RIVAL_MARKER)
     version = deployment.dns_setup.version()
-    deployment.signal(signal.SIGCONT)
+    deployment.send_signal(signal.SIGCONT)
     deployment.instance.wait(lambda: "DNS updates stopped" in deployment.instance.log)
     assert_unchanged(deployment, version)
     assert deployment.served_octets() == {"1", "2"}
-    assert deployment.kinds()
+    assert deployment.alert_kinds()
 
 
 @pytest.mark.parametrize("is_stopped", [False, True])
@@ -125,17 +125,17 @@ def test_an_update_that_arrives_after_another_took_over_changes_nothing(
     """
     deployment.instance.start()
     deployment.wait_octets("1", "2")
-    deployment.proxy.hold_next()
+    deployment.proxy.hold_next_update()
     deployment.instance.endpoints[0].down()
     assert deployment.proxy.message_held.wait(timeout=WAIT_TIMEOUT_S)
     if is_stopped:
-        deployment.signal(signal.SIGSTOP)
+        deployment.send_signal(signal.SIGSTOP)
     deployment.dns_setup.set_marker(RIVAL_MARKER)
     version = deployment.dns_setup.version()
     deployment.proxy.release()
     if is_stopped:
         time.sleep(0.2)
-        deployment.signal(signal.SIGCONT)
+        deployment.send_signal(signal.SIGCONT)
     deployment.instance.wait(lambda: "DNS updates stopped" in deployment.instance.log)
     assert_unchanged(deployment, version)
     assert deployment.served_octets() == {"1", "2"}
@@ -154,74 +154,84 @@ FOREIGN_RECORDS = "".join(
 )
 
 
-def flip_configuration(instance: DaemonHarness) -> str:
+def override_only_config(instance: DaemonHarness) -> str:
     """Return a configuration whose endpoints are unchecked, so that only overrides decide."""
-    head = instance.config.read_text().partition("[lb.")[0]
+    config_prefix = instance.config.read_text().partition("[lb.")[0]
     lb_lines = "\n".join(
         f'"{name}" = [' + ", ".join(f'"none://10.0.{i}.{j}:80"' for j in range(1, 5)) + "]"
         for i, name in enumerate(NAMES)
     )
-    return f"{head}[lb]\n{lb_lines}\n".replace("= 0.05", "= 0.001")
+    return f"{config_prefix}[lb]\n{lb_lines}\n".replace("= 0.05", "= 0.001")
 
 
 @pytest.mark.parametrize(
-    "flips",
+    "flip_count",
     [150, pytest.param(1000, marks=pytest.mark.long), pytest.param(3000, marks=pytest.mark.soak)],
 )
 def test_foreign_records_are_equal_after_many_random_flips(
-    tmp_path: Path, named: StartNamed, flips: int
+    tmp_path: Path, named: StartNamed, flip_count: int
 ) -> None:
     """Sixteen clients send overrides at once, so that changes to many names share one update."""
     server = named(NamedZone("example.org", FOREIGN_RECORDS))
     instance = DaemonHarness(tmp_path, publisher=bind_toml(server, tmp_path))
-    instance.config.write_text(flip_configuration(instance))
+    instance.config.write_text(override_only_config(instance))
 
-    def lines(managed: bool) -> list[str]:
+    def record_lines(is_managed: bool) -> list[str]:
         prefixes = tuple(f"{name}. " for name in NAMES)
         return [
             line
             for line in server.records("example.org")
-            if line.startswith(prefixes) == managed and not line.startswith("_dnslb.")
+            if line.startswith(prefixes) == is_managed and not line.startswith("_dnslb.")
         ]
 
-    foreign_records = lines(managed=False)
+    foreign_records = record_lines(is_managed=False)
     assert len(foreign_records) >= 500
     serial = server.serial("example.org")
     instance.start()
     instance.wait(lambda: instance.json("status")["role"] == "leader")
     try:
-        up_ips = flip_endpoints(instance, random.Random(7), flips)
-        expected = {f"{name}. 60 IN A {address}" for name, ips in up_ips.items() for address in ips}
-        instance.wait(lambda: {" ".join(line.split()) for line in lines(managed=True)} == expected)
+        up_ips_by_name = flip_endpoints(instance, random.Random(7), flip_count)
+        expected_lines = {
+            f"{name}. 60 IN A {address}" for name, ips in up_ips_by_name.items() for address in ips
+        }
+        instance.wait(
+            lambda: (
+                {" ".join(line.split()) for line in record_lines(is_managed=True)} == expected_lines
+            )
+        )
         assert instance.stop() == 0
     finally:
         instance.close()
-    assert lines(managed=False) == foreign_records
+    assert record_lines(is_managed=False) == foreign_records
     # How many flips meet in one update is a matter of the machine; they were many updates.
     assert server.serial("example.org") - serial > 10
 
 
-def flip_endpoints(instance: DaemonHarness, rng: random.Random, count: int) -> dict[str, set[str]]:
+def flip_endpoints(
+    instance: DaemonHarness, rng: random.Random, flip_count: int
+) -> dict[str, set[str]]:
     """Force endpoints up and down, and return those that are up in the end, by name."""
-    up_ips: dict[str, set[str]] = {name: set() for name in NAMES}
+    up_ips_by_name: dict[str, set[str]] = {name: set() for name in NAMES}
     flips = [(name, j) for name in NAMES for j in range(1, 5)]
-    flips += [(rng.choice(NAMES), rng.randint(1, 4)) for _ in range(count)]
+    flips += [(rng.choice(NAMES), rng.randint(1, 4)) for _ in range(flip_count)]
 
     def apply_flips(batch: list[tuple[str, int]]) -> None:
         client = Client(str(instance.socket), 30.0)
-        for name, j in batch:
-            address = f"10.0.{NAMES.index(name)}.{j}"
+        for name, last_octet in batch:
+            address = f"10.0.{NAMES.index(name)}.{last_octet}"
             # The last one stays: what happens without it is not what is tried here.
-            kind = "force-down" if up_ips[name] > {address} else "force-up"
-            up_ips[name] = (
-                up_ips[name] - {address} if kind == "force-down" else up_ips[name] | {address}
+            kind = "force-down" if up_ips_by_name[name] > {address} else "force-up"
+            up_ips_by_name[name] = (
+                up_ips_by_name[name] - {address}
+                if kind == "force-down"
+                else up_ips_by_name[name] | {address}
             )
             body = {"kind": kind, "subjects": [address], "lb": name, "reason": "a test"}
             client.post("/commands", body, 30.0)
 
     with ThreadPoolExecutor(CLIENT_COUNT) as pool:
-        parts = [
+        batches = [
             [f for f in flips if NAMES.index(f[0]) % CLIENT_COUNT == n] for n in range(CLIENT_COUNT)
         ]
-        list(pool.map(apply_flips, parts))
-    return up_ips
+        list(pool.map(apply_flips, batches))
+    return up_ips_by_name

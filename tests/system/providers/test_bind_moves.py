@@ -25,26 +25,30 @@ def deployment(tmp_path: Path, named: StartNamed) -> Iterator[BindDeployment]:
     harness.close()
 
 
-def reload(deployment: BindDeployment, directory: Path, server: Named, port: int) -> None:
+def reload_with_rotated_key(
+    deployment: BindDeployment, directory: Path, server: Named, port: int
+) -> None:
     """The configuration names ``server`` by its port from now on."""
     (directory / "tsig.key").write_text(key_statement(ROTATED_KEY))
     config = deployment.instance.config
     config.write_text(config.read_text().replace(f':{port}"', f':{server.port}"'))
-    deployment.signal(signal.SIGHUP)
+    deployment.send_signal(signal.SIGHUP)
 
 
 def assert_healthy(deployment: BindDeployment) -> None:
     """Assert that nothing waits for a restart, and that no instance was fenced out."""
-    deployment.instance.wait(lambda: not {"config-restart", "zone-error"} & set(deployment.kinds()))
-    assert "resigned" not in deployment.kinds()
+    deployment.instance.wait(
+        lambda: not {"config-restart", "zone-error"} & set(deployment.alert_kinds())
+    )
+    assert "resigned" not in deployment.alert_kinds()
 
 
 def test_a_rotated_key_needs_no_restart(deployment: BindDeployment, tmp_path: Path) -> None:
-    conf = deployment.named.directory / "named.conf"
+    named_conf = deployment.named.directory / "named.conf"
     old_secret, new_secret = (base64.b64encode(key.secret).decode() for key in (KEY, ROTATED_KEY))
-    conf.write_text(conf.read_text().replace(old_secret, new_secret))
+    named_conf.write_text(named_conf.read_text().replace(old_secret, new_secret))
     deployment.named.rndc("reconfig")
-    reload(deployment, tmp_path, deployment.named, deployment.named.port)
+    reload_with_rotated_key(deployment, tmp_path, deployment.named, deployment.named.port)
     deployment.instance.endpoints[0].down()
     deployment.wait_octets("2")
     assert_healthy(deployment)
@@ -56,7 +60,7 @@ def test_a_moved_server_needs_no_restart(
     """The new server has the initial zone, in which nothing is known to be ours."""
     old_server = deployment.named
     deployment.named = named(NamedZone("example.org"), keys=(ROTATED_KEY, ADMIN_KEY))
-    reload(deployment, tmp_path, deployment.named, deployment.proxy.port)
+    reload_with_rotated_key(deployment, tmp_path, deployment.named, deployment.proxy.port)
     deployment.wait_octets("1", "2")
     assert_healthy(deployment)
     old_records = old_server.records("example.org")

@@ -13,7 +13,7 @@ from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.system.raft.harness import Cluster
 
 WWW, IP_A, IP_B = f"www.{ZONE}", "192.0.2.1", "192.0.2.2"
-FIELDS = ("ttl", "proxied", "comment", "tags", "settings")
+PRESERVED_FIELDS = ("ttl", "proxied", "comment", "tags", "settings")
 
 
 @pytest.mark.long
@@ -23,17 +23,17 @@ def test_new_leader_restores_deleted_records_with_their_proxy_and_attributes(
     api = Cloudflare()
     api.add(WWW, IP_A, proxied=True, comment="first", settings={"ipv4_only": True})
     api.add(WWW, IP_B, proxied=True, comment="second", tags=["site:b"])
-    old_records = api.fields_at(WWW, *FIELDS)
+    old_records = api.fields_at(WWW, *PRESERVED_FIELDS)
     (tmp_path / "token").write_text(SECRET)
     with api.serving():
-        publisher = (
+        provider_toml = (
             f'provider = "cloudflare"\nowner-id = "tests"\ncloudflare-url = "{api.url}"\n'
             f'cloudflare-token = "file:{tmp_path}/token"\n'
         )
-        cluster = make_cluster(publisher=publisher, endpoints=2)
+        cluster = make_cluster(provider_toml=provider_toml, endpoints=2)
         cluster.bootstrap()
         leader = cluster.leader()
-        cluster.wait(lambda: cluster.json(leader, "why", WWW)["published"] is not None)
+        cluster.wait(lambda: cluster.ctl_json(leader, "why", WWW)["published"] is not None)
         cluster.endpoints[1].down()
         cluster.wait(lambda: "verified through the provider's API" in cluster[leader].log)
         cluster.stop(leader, signal.SIGKILL)
@@ -41,7 +41,7 @@ def test_new_leader_restores_deleted_records_with_their_proxy_and_attributes(
         cluster.endpoints[1].up()
         cluster.wait(lambda: len(api.fields_at(WWW)) == 2)
         cluster.close()
-    assert api.fields_at(WWW, *FIELDS) == old_records
-    assert "origin" not in api.responses(WWW)
+    assert api.fields_at(WWW, *PRESERVED_FIELDS) == old_records
+    assert "origin" not in api.served_outcomes(WWW)
     state_files = (path for path in cluster.directory.rglob("*") if path.is_file())
     assert [path for path in state_files if SECRET.encode() in path.read_bytes()] == []

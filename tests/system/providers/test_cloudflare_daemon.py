@@ -13,7 +13,7 @@ from tests.system import daemons
 from tests.system.harness import DaemonHarness
 
 WWW, IP_A, IP_B = f"www.{ZONE}", "192.0.2.1", "192.0.2.2"
-FIELDS = ("ttl", "proxied", "comment", "tags")
+PRESERVED_FIELDS = ("ttl", "proxied", "comment", "tags")
 
 
 @pytest.fixture
@@ -28,11 +28,11 @@ def api() -> Iterator[Cloudflare]:
 @pytest.fixture
 def instance(tmp_path: Path, api: Cloudflare) -> Iterator[DaemonHarness]:
     (tmp_path / "token").write_text(f"{SECRET}\n")
-    publisher = (
+    provider_toml = (
         f'provider = "cloudflare"\nowner-id = "tests"\ncloudflare-url = "{api.url}/client/v4"\n'
         f'cloudflare-token = "file:{tmp_path}/token"\n'
     )
-    harness = DaemonHarness(tmp_path, publisher=publisher)
+    harness = DaemonHarness(tmp_path, publisher=provider_toml)
     yield harness
     harness.close()
 
@@ -43,8 +43,8 @@ def start_and_adopt(instance: DaemonHarness, *flags: str) -> None:
     # After a clean stop, the next run need not wait for a predecessor's write.
     assert instance.stop() == 0
     instance.start(*flags)
-    state = instance.directory / "state" / "state.json"
-    instance.wait(lambda: IP_B in state.read_text())
+    state_path = instance.directory / "state" / "state.json"
+    instance.wait(lambda: IP_B in state_path.read_text())
 
 
 def check_provider(instance: DaemonHarness, *flags: str) -> tuple[int, str]:
@@ -57,8 +57,8 @@ def test_check_provider_names_the_missing_write_permission(
     instance: DaemonHarness, api: Cloudflare
 ) -> None:
     api.is_read_only = True
-    code, output = check_provider(instance)
-    assert code == 1
+    exit_code, output = check_provider(instance)
+    assert exit_code == 1
     assert f"Zone:DNS:Edit for {ZONE}" in output
     assert "a failover does not wait for a TTL" in output
     assert SECRET not in output
@@ -70,8 +70,8 @@ def test_canary_reports_whether_a_stale_batch_is_rejected(
     instance: DaemonHarness, api: Cloudflare, checks_batch_ids: bool
 ) -> None:
     api.checks_batch_ids, old_records = checks_batch_ids, dict(api.records)
-    code, output = check_provider(instance, "--canary", f"canary.{ZONE}")
-    assert code == 0
+    exit_code, output = check_provider(instance, "--canary", f"canary.{ZONE}")
+    assert exit_code == 0
     assert ("Cloudflare itself also refused a stale write" in output) == checks_batch_ids
     assert "instead of" not in output
     assert api.records == old_records
@@ -80,7 +80,7 @@ def test_canary_reports_whether_a_stale_batch_is_rejected(
 def test_provider_table_with_zone_ids_survives_a_restart_and_a_rotated_token(
     instance: DaemonHarness, api: Cloudflare
 ) -> None:
-    api.may_list_zones, old_records = False, api.fields_at(WWW, *FIELDS)
+    api.may_list_zones, old_records = False, api.fields_at(WWW, *PRESERVED_FIELDS)
     instance.provider_toml = 'owner-id = "tests"\n'
     instance.more = (
         f'[provider.edge]\ntype = "cloudflare"\ncloudflare-url = "{api.url}"\n'
@@ -98,8 +98,8 @@ def test_provider_table_with_zone_ids_survives_a_restart_and_a_rotated_token(
     instance.endpoints[1].up()
     instance.start()
     instance.wait(lambda: IP_B in api.fields_at(WWW))
-    assert api.fields_at(WWW, *FIELDS) == old_records
-    assert api.responses(WWW) == {"proxy"}
+    assert api.fields_at(WWW, *PRESERVED_FIELDS) == old_records
+    assert api.served_outcomes(WWW) == {"proxy"}
     assert SECRET not in instance.log
     assert api.token not in instance.log
 
@@ -125,7 +125,7 @@ def test_switch_from_octodns_changes_no_record_and_holds_no_change(
     instance.endpoints[1].down()
     instance.wait(lambda: "event=applied" in instance.log)
     assert instance.stop() == 0
-    old_records, api.snapshots = api.fields_at(WWW, "id", *FIELDS), []
+    old_records, api.snapshots = api.fields_at(WWW, "id", *PRESERVED_FIELDS), []
 
     instance.provider_toml, instance.more = native_toml, ""
     instance.configure()
@@ -133,9 +133,11 @@ def test_switch_from_octodns_changes_no_record_and_holds_no_change(
     instance.wait(lambda: len(api.snapshots) >= 3)  # The marker is deleted, posted and patched.
     instance.endpoints[1].up()
     instance.wait(lambda: IP_B in api.fields_at(WWW))
-    assert api.fields_at(WWW, "id", *FIELDS)[IP_A] == old_records[IP_A]
+    assert api.fields_at(WWW, "id", *PRESERVED_FIELDS)[IP_A] == old_records[IP_A]
     assert api.fields_at(WWW, "ttl", "proxied") == {IP_A: (1, proxied), IP_B: (1, proxied)}
-    assert all(IP_A in {record["content"] for record in step.values()} for step in api.snapshots)
+    assert all(
+        IP_A in {record["content"] for record in snapshot.values()} for snapshot in api.snapshots
+    )
     assert len(api.snapshots) == 5  # The recovery adds one record, and patches the marker.
     assert "event=held" not in instance.log
     assert "unmanaged" not in instance.log

@@ -35,13 +35,13 @@ from tests.system.providers.signed_zones import (
     SignedZone,
     dynamic_zone,
     host,
-    records,
-    resolve,
+    resolve_www,
     trust_anchors,
+    zone_records_text,
 )
 from tests.system.servers.knot import Knot, StartKnot, knot
 from tests.system.servers.named import CNAME_POLICY, KEY, NamedZone, StartNamed, named
-from tests.system.servers.pdns import KEY as API_KEY, rrset, start_pdns
+from tests.system.servers.pdns import API_KEY as API_KEY, rrset, start_pdns
 from tests.system.servers.unbound import validating_unbound
 
 __all__ = ["host", "knot", "named", "network"]
@@ -69,22 +69,24 @@ def signed_zone(
     tmp_path: Path,
 ) -> Iterator[SignedZone]:
     if request.param == "knot":
-        yield dynamic_zone(knot(ZONE, records(host)).port, tmp_path)
+        yield dynamic_zone(knot(ZONE, zone_records_text(host)).port, tmp_path)
     elif request.param.startswith("bind"):
         inline_option = "inline-signing yes;" if request.param == "bind-inline-signing" else ""
         options = f"{CNAME_POLICY} dnssec-policy default; {inline_option}"
-        yield dynamic_zone(named(NamedZone(ZONE, records(host), options)).port, tmp_path)
+        yield dynamic_zone(named(NamedZone(ZONE, zone_records_text(host), options)).port, tmp_path)
     else:
         server = start_pdns(tmp_path / "pdns", "dnsupdate=yes")
         try:
-            lines = (line.split() for line in records(host).splitlines())
+            lines = (line.split() for line in zone_records_text(host).splitlines())
             rrsets = [rrset(name[:-1], rtype, value) for name, rtype, value in lines]
-            server.add(ZONE, *rrsets, dnssec=True, api_rectify=True)
-            api = f'provider = "powerdns"\npowerdns-url = "{server.url}"\n'
-            api += f'powerdns-key = "{API_KEY}"\n'
+            server.add_zone(ZONE, *rrsets, dnssec=True, api_rectify=True)
+            api_toml = f'provider = "powerdns"\npowerdns-url = "{server.url}"\n'
+            api_toml += f'powerdns-key = "{API_KEY}"\n'
             allow_updates(tmp_path / "pdns")
             is_api = request.param == "powerdns"
-            yield SignedZone(server.port, api) if is_api else dynamic_zone(server.port, tmp_path)
+            yield (
+                SignedZone(server.port, api_toml) if is_api else dynamic_zone(server.port, tmp_path)
+            )
         finally:
             server.stop()
 
@@ -92,14 +94,14 @@ def signed_zone(
 @contextlib.contextmanager
 def continuous_queries() -> Iterator[list[str]]:
     """Call `resolve` in a thread without a pause, and collect its results."""
-    results, stop_event = [resolve()], threading.Event()
+    results, stop_event = [resolve_www()], threading.Event()
 
-    def run() -> None:
+    def query_until_stopped() -> None:
         while not stop_event.is_set():
-            results.append(resolve())
+            results.append(resolve_www())
 
     with ThreadPoolExecutor(1) as pool:
-        future = pool.submit(run)
+        future = pool.submit(query_until_stopped)
         try:
             yield results
         finally:
@@ -116,33 +118,33 @@ def test_no_empty_or_bogus_response_during_100_failovers(
         continuous_queries() as results,
         daemon.running(),
     ):
-        for switch in range(SWITCH_COUNT):
+        for switch_index in range(SWITCH_COUNT):
             daemon.wait(daemon.is_settled)
-            endpoint = daemon.endpoints[switch % 2]
+            endpoint = daemon.endpoints[switch_index % 2]
             endpoint.down()
-            daemon.wait(lambda old_target=TARGETS[switch % 2]: results[-1] != old_target)
+            daemon.wait(lambda old_target=TARGETS[switch_index % 2]: results[-1] != old_target)
             endpoint.up()
             assert set(results) == set(TARGETS), Counter(results)
         daemon.wait(daemon.is_settled)
-    changes = sum(old != new for old, new in pairwise(results))
-    print(f"\n{len(results)} queries, {changes} changes: {dict(Counter(results))}")
+    change_count = sum(previous_result != result for previous_result, result in pairwise(results))
+    print(f"\n{len(results)} queries, {change_count} changes: {dict(Counter(results))}")
     assert set(results) == set(TARGETS), Counter(results)
-    assert changes == SWITCH_COUNT
+    assert change_count == SWITCH_COUNT
 
 
 def test_record_that_displaces_the_cname_is_reported_and_blocks_only_that_name(
     host: NetNamespace, knot: StartKnot, tmp_path: Path
 ) -> None:
-    server = knot(ZONE, records(host))
+    server = knot(ZONE, zone_records_text(host))
     daemon = CnameDaemon(tmp_path, host, dynamic_zone(server.port, tmp_path))
     urls = [f"http://{host.address}:{endpoint.port}/" for endpoint in daemon.endpoints]
-    apis = ", ".join(
+    api_endpoints_toml = ", ".join(
         f'{{ monitor = "{url}", address = "192.0.2.{i}" }}' for i, url in enumerate(urls)
     )
     with daemon.config.open("a") as config:
-        config.write(f'[lb."api.{ZONE}"]\nendpoints = [{apis}]\n')
+        config.write(f'[lb."api.{ZONE}"]\nendpoints = [{api_endpoints_toml}]\n')
 
-    def values(name: str) -> list[str]:
+    def record_values(name: str) -> list[str]:
         lines = (line.split() for line in server.records(ZONE))
         return [
             fields[4]
@@ -151,29 +153,29 @@ def test_record_that_displaces_the_cname_is_reported_and_blocks_only_that_name(
         ]
 
     def check_provider() -> tuple[int, str]:
-        result = daemons.run("check", "provider", "-cfg", str(daemon.config), place=host)
+        result = daemons.run("check", "provider", "-cfg", str(daemon.config), netns=host)
         return result.returncode, " ".join(result.stdout.split())
 
     with (
         validating_unbound(tmp_path, ZONE, server.port, trust_anchors(server.port)),
         daemon.running(),
     ):
-        daemon.wait(lambda: len(values(f"api.{ZONE}.")) == 2 and daemon.is_settled())
-        code, output = check_provider()
-        assert (code, f"CNAME {TARGETS[0]}" in output) == (0, True), output
-        server.change(ZONE, delete_then_add_text)
+        daemon.wait(lambda: len(record_values(f"api.{ZONE}.")) == 2 and daemon.is_settled())
+        exit_code, output = check_provider()
+        assert (exit_code, f"CNAME {TARGETS[0]}" in output) == (0, True), output
+        server.change(ZONE, replace_cname_with_txt)
         cause = f"{WWW[:-1]} has TXT records, and a CNAME cannot coexist with other records"
         assert cause in daemon.wait_alert("not-ready")["sentence"]
-        code, output = check_provider()
-        assert (code, cause in output) == (1, True), output
+        exit_code, output = check_provider()
+        assert (exit_code, cause in output) == (1, True), output
         daemon.endpoints[0].down()
-        daemon.wait(lambda: values(f"api.{ZONE}.") == ["192.0.2.1"])
-        assert values(WWW) == ['"theirs"']
+        daemon.wait(lambda: record_values(f"api.{ZONE}.") == ["192.0.2.1"])
+        assert record_values(WWW) == ['"theirs"']
         server.change(ZONE, lambda update: update.delete(WWW, "TXT"))
-        daemon.wait(lambda: resolve() == TARGETS[1])
+        daemon.wait(lambda: resolve_www() == TARGETS[1])
 
 
-def delete_then_add_text(update: dns.update.UpdateMessage) -> None:
+def replace_cname_with_txt(update: dns.update.UpdateMessage) -> None:
     update.delete(WWW)
     update.add(WWW, 60, "TXT", "theirs")
 
@@ -185,36 +187,38 @@ def delete_cname(update: dns.update.UpdateMessage) -> None:
     update.delete(WWW, "CNAME")
 
 
-def add(target: str) -> Callable[[dns.update.UpdateMessage], None]:
+def make_cname_adder(target: str) -> Callable[[dns.update.UpdateMessage], None]:
     return lambda update: update.add(WWW, 60, "CNAME", target)
 
 
 @pytest.fixture
 def knot_behind_unbound(host: NetNamespace, knot: StartKnot, tmp_path: Path) -> Iterator[Knot]:
-    server = knot(ZONE, records(host))
+    server = knot(ZONE, zone_records_text(host))
     with validating_unbound(tmp_path, ZONE, server.port, trust_anchors(server.port)):
-        assert resolve() == TARGETS[0]
+        assert resolve_www() == TARGETS[0]
         yield server
 
 
 def test_resolver_cache_hides_no_gap(knot_behind_unbound: Knot) -> None:
-    for switch in range(SWITCH_COUNT):
+    for switch_index in range(SWITCH_COUNT):
         knot_behind_unbound.change(ZONE, delete_cname)
-        assert resolve() == "NXDOMAIN"
-        knot_behind_unbound.change(ZONE, add(TARGETS[switch % 2]))
-        assert resolve() == TARGETS[switch % 2]
+        assert resolve_www() == "NXDOMAIN"
+        knot_behind_unbound.change(ZONE, make_cname_adder(TARGETS[switch_index % 2]))
+        assert resolve_www() == TARGETS[switch_index % 2]
 
 
 def test_knot_loses_a_signed_cname_that_one_update_deletes_and_adds(
     knot_behind_unbound: Knot,
 ) -> None:
-    knot_behind_unbound.change(ZONE, lambda update: (delete_cname(update), add(TARGETS[1])(update)))
-    assert resolve() == "NXDOMAIN"
+    knot_behind_unbound.change(
+        ZONE, lambda update: (delete_cname(update), make_cname_adder(TARGETS[1])(update))
+    )
+    assert resolve_www() == "NXDOMAIN"
 
 
 def test_resolver_rejects_signatures_of_an_untrusted_key(
     host: NetNamespace, knot: StartKnot, tmp_path: Path
 ) -> None:
-    server, other_server = knot(ZONE, records(host)), knot(ZONE, records(host))
+    server, other_server = knot(ZONE, zone_records_text(host)), knot(ZONE, zone_records_text(host))
     with validating_unbound(tmp_path, ZONE, server.port, trust_anchors(other_server.port)):
-        assert resolve() == "SERVFAIL"
+        assert resolve_www() == "SERVFAIL"

@@ -18,7 +18,7 @@ from tests.system import daemons
 from tests.system.harness import DaemonHarness
 from tests.system.ports import HOST, free_port
 
-HOSTS = Path(__file__).parents[3] / "docs/deploy/exec/hosts"
+SCRIPT = Path(__file__).parents[3] / "docs/deploy/exec/hosts"
 
 
 @pytest.fixture
@@ -39,12 +39,12 @@ def dnsmasq(tmp_path: Path) -> Iterator[int]:
 
 @pytest.fixture
 def instance(tmp_path: Path, dnsmasq: int) -> Iterator[DaemonHarness]:
-    publisher = (
-        f'provider = "exec"\nowner-id = "tests"\nexec-command = "{HOSTS} {tmp_path}/hosts.d/x"\n'
+    provider_toml = (
+        f'provider = "exec"\nowner-id = "tests"\nexec-command = "{SCRIPT} {tmp_path}/hosts.d/x"\n'
         f'exec-zones = ["example.org"]\nexec-ownership = "off"\n'
         f'verify-servers = "{HOST}:{dnsmasq}"\n'
     )
-    harness = DaemonHarness(tmp_path, publisher=publisher)
+    harness = DaemonHarness(tmp_path, publisher=provider_toml)
     yield harness
     harness.close()
 

@@ -22,18 +22,18 @@ FOREIGN_RECORDS = {
 
 class OctodnsDeployment:
     def __init__(self, directory: Path) -> None:
-        zones = directory / "yaml"
-        zones.mkdir()
-        self.file = zones / "example.org.yaml"
+        zone_dir = directory / "yaml"
+        zone_dir.mkdir()
+        self.file = zone_dir / "example.org.yaml"
         self.file.write_text(yaml.safe_dump(FOREIGN_RECORDS))
-        publisher = (
+        provider_toml = (
             'provider = "octodns"\nowner-id = "tests"\nverify-servers = "off"\n'
             'octodns-class = "octodns.provider.yaml.YamlProvider"\n'
         )
-        self.instance = DaemonHarness(directory, publisher=publisher)
+        self.instance = DaemonHarness(directory, publisher=provider_toml)
         with self.instance.config.open("a") as config:
             config.write(
-                f'[octodns]\ndirectory = "{zones}"\nenforce_order = false\n'
+                f'[octodns]\ndirectory = "{zone_dir}"\nenforce_order = false\n'
                 'escaped_semicolons = false\ndnslb-accept-writes = "zone"\n'
             )
 
@@ -42,12 +42,12 @@ class OctodnsDeployment:
         zone: dict[str, Any] = yaml.safe_load(self.file.read_text())
         return zone
 
-    def wait_values(self, *octets: str) -> None:
-        expected = {f"192.0.2.{octet}" for octet in octets}
+    def wait_octets(self, *octets: str) -> None:
+        expected_ips = {f"192.0.2.{octet}" for octet in octets}
 
         def is_published() -> bool:
-            www = (self.zone or {}).get("www", {})
-            return {*www.get("values", []), www.get("value")} - {None} == expected
+            www_record = (self.zone or {}).get("www", {})
+            return {*www_record.get("values", []), www_record.get("value")} - {None} == expected_ips
 
         self.instance.wait(is_published)
 
@@ -67,12 +67,12 @@ def test_failover_and_recovery_leave_foreign_records_unchanged(
     instance.start()
     assert instance.stop() == 0
     instance.start()
-    deployment.wait_values("1", "2")
+    deployment.wait_octets("1", "2")
     assert deployment.zone["_dnslb"]["value"].startswith("dnslb owner=tests epoch=")
     instance.endpoints[1].down()
-    deployment.wait_values("1")
+    deployment.wait_octets("1")
     instance.endpoints[1].up()
-    deployment.wait_values("1", "2")
+    deployment.wait_octets("1", "2")
     status = instance.json("status")
     assert (status["provider"], status["fenced"]) == ("octodns", False)
     assert {name: deployment.zone[name] for name in FOREIGN_RECORDS} == {
@@ -80,19 +80,19 @@ def test_failover_and_recovery_leave_foreign_records_unchanged(
         "mail": {"type": "A", "value": "198.51.100.25"},
     }
     assert instance.stop(signal.SIGTERM) == 0
-    deployment.wait_values("1", "2")
+    deployment.wait_octets("1", "2")
 
 
 def test_externally_removed_records_are_detected_by_querying_name_servers(
     tmp_path: Path, named: StartNamed
 ) -> None:
     server = named(NamedZone("example.org"))
-    publisher = (
+    provider_toml = (
         'provider = "octodns"\nowner-id = "tests"\n'
         f'verify-servers = "127.0.0.1:{server.port}"\n'
         'octodns-class = "octodns_bind.Rfc2136Provider"\n'
     )
-    instance = DaemonHarness(tmp_path, publisher=publisher)
+    instance = DaemonHarness(tmp_path, publisher=provider_toml)
     with instance.config.open("a") as config:
         config.write(
             f'[octodns]\nhost = "127.0.0.1"\nport = {server.port}\ndnslb-zones = "example.org"\n'

@@ -9,21 +9,21 @@ import pytest
 
 from tests.system import daemons
 from tests.system.harness import DaemonHarness
-from tests.system.servers.pdns import KEY, Pdns, pdns, pdns_server, rrset
+from tests.system.servers.pdns import API_KEY, Pdns, pdns, pdns_server, rrset
 
 __all__ = ["pdns", "pdns_server"]
-ZONE, WWW = "example.org", ("www.example.org", "A")
+ZONE, WWW_A_KEY = "example.org", ("www.example.org", "A")
 
 
 @pytest.fixture
 def instance(tmp_path: Path, pdns: Pdns) -> Iterator[DaemonHarness]:
-    pdns.add(ZONE, rrset("mail.example.org", "A", "198.51.100.25"))
-    (tmp_path / "key").write_text(f"{KEY}\n")
-    publisher = (
+    pdns.add_zone(ZONE, rrset("mail.example.org", "A", "198.51.100.25"))
+    (tmp_path / "key").write_text(f"{API_KEY}\n")
+    provider_toml = (
         f'provider = "powerdns"\nowner-id = "tests"\npowerdns-url = "{pdns.url}"\n'
         f'powerdns-key = "file:{tmp_path}/key"\nverify-servers = "127.0.0.1:{pdns.port}"\n'
     )
-    harness = DaemonHarness(tmp_path, publisher=publisher)
+    harness = DaemonHarness(tmp_path, publisher=provider_toml)
     yield harness
     harness.close()
 
@@ -31,30 +31,30 @@ def instance(tmp_path: Path, pdns: Pdns) -> Iterator[DaemonHarness]:
 def test_failover_and_recovery_leave_foreign_records_unchanged(
     instance: DaemonHarness, pdns: Pdns
 ) -> None:
-    def wait_values(*octets: int) -> None:
-        expected = [f"192.0.2.{octet}" for octet in octets]
-        instance.wait(lambda: pdns.records(ZONE).get(WWW, (0, []))[1] == expected)
+    def wait_octets(*octets: int) -> None:
+        expected_ips = [f"192.0.2.{octet}" for octet in octets]
+        instance.wait(lambda: pdns.records(ZONE).get(WWW_A_KEY, (0, []))[1] == expected_ips)
 
     foreign_records = pdns.records(ZONE)
     # A first run that ends cleanly, so that the second need not wait for a predecessor's write.
     instance.start()
     assert instance.stop() == 0
     instance.start()
-    wait_values(1, 2)
+    wait_octets(1, 2)
     # The name server itself was queried.
     instance.wait(lambda: "event=published" in instance.log)
     instance.endpoints[1].down()
-    wait_values(1)
+    wait_octets(1)
     instance.endpoints[1].up()
-    wait_values(1, 2)
+    wait_octets(1, 2)
     status = instance.json("status")
     assert (status["provider"], status["fenced"]) == ("powerdns", False)
     assert foreign_records.items() <= pdns.records(ZONE).items()
-    assert KEY not in instance.log
+    assert API_KEY not in instance.log
 
 
 def test_check_provider_reports_write_permission_as_untested(instance: DaemonHarness) -> None:
     result = daemons.run("check", "provider", "-cfg", str(instance.config))
     assert result.returncode == 0, result.stdout + result.stderr
     assert "write permission was not tested" in result.stdout
-    assert KEY not in result.stdout + result.stderr
+    assert API_KEY not in result.stdout + result.stderr

@@ -9,7 +9,7 @@ from tests.system.harness import DaemonHarness
 from tests.system.servers.named import KEY, NamedZone, StartNamed, key_statement, named
 
 __all__ = ["named"]
-DB = "db.corp.example"
+DB_FQDN = "db.corp.example"
 
 
 def test_a_provider_that_is_down_delays_nothing_at_the_other(
@@ -17,9 +17,9 @@ def test_a_provider_that_is_down_delays_nothing_at_the_other(
 ) -> None:
     server = named(NamedZone("corp.example"))
     server.stop()
-    key = tmp_path / "tsig.key"
-    key.write_text(key_statement(KEY))
-    key.chmod(0o600)
+    key_path = tmp_path / "tsig.key"
+    key_path.write_text(key_statement(KEY))
+    key_path.chmod(0o600)
     instance = DaemonHarness(tmp_path, publisher='owner-id = "tests"\n')
     instance.more = f"""
         [provider.public]
@@ -30,10 +30,10 @@ def test_a_provider_that_is_down_delays_nothing_at_the_other(
         type = "bind"
         zones = ["corp.example"]
         bind-server = "127.0.0.1:{server.port}"
-        bind-key-file = "{key}"
+        bind-key-file = "{key_path}"
         verify-servers = "127.0.0.1:{server.port}"
         [lb]
-        "{DB}" = ["http://127.0.0.1:{instance.endpoints[0].port}"]
+        "{DB_FQDN}" = ["http://127.0.0.1:{instance.endpoints[0].port}"]
     """
     instance.configure()
     try:
@@ -42,19 +42,25 @@ def test_a_provider_that_is_down_delays_nothing_at_the_other(
         instance.endpoints[1].down()
         instance.wait_octets("1")
         alert = instance.wait_alert("zone-unknown")
-        assert DB in alert["sentence"]
+        assert DB_FQDN in alert["sentence"]
         server.start()
         instance.wait(
             lambda: any(
-                record.startswith(f"{DB}. 60 IN A") for record in server.records("corp.example")
+                record.startswith(f"{DB_FQDN}. 60 IN A")
+                for record in server.records("corp.example")
             )
         )
-        instance.wait(lambda: instance.json(f"why/{DB}")["changes"][0]["state"] == "published")
-        zones = {zone["name"]: zone["provider"] for zone in instance.json("status")["zones"]}
-        assert zones == {"example.org": "public", "corp.example": "internal"}
-        assert "corp.example at internal" in instance.ctl("why", DB).stdout
-        plan = run("plan", "-cfg", str(instance.config))
-        assert (plan.returncode, plan.stdout.splitlines()[-1]) == (0, "nothing would change"), plan
+        instance.wait(lambda: instance.json(f"why/{DB_FQDN}")["changes"][0]["state"] == "published")
+        providers_by_zone = {
+            zone["name"]: zone["provider"] for zone in instance.json("status")["zones"]
+        }
+        assert providers_by_zone == {"example.org": "public", "corp.example": "internal"}
+        assert "corp.example at internal" in instance.ctl("why", DB_FQDN).stdout
+        plan_result = run("plan", "-cfg", str(instance.config))
+        assert (plan_result.returncode, plan_result.stdout.splitlines()[-1]) == (
+            0,
+            "nothing would change",
+        ), plan_result
         result = run("check", "provider", "-cfg", str(instance.config))
         assert result.returncode == 0, result
         assert "internal (bind)" in result.stdout

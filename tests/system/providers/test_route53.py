@@ -16,12 +16,12 @@ from dnslb.errors import ConfigError, NameServersUnknown
 from dnslb.net.clock import Clock
 from tests.doubles.hosted.api import ZONE
 from tests.doubles.route53_moto import MotoRoute53
-from tests.providers.route53.harness import MARKER, use_fake_aws_credentials
-from tests.system.daemon.names_file import DOMAIN, WEB, declare
+from tests.providers.route53.harness import MARKER_NAME, use_fake_aws_credentials
+from tests.system.daemon.names_file import DOMAIN, WEB, declare_names
 from tests.system.harness import DaemonHarness, Endpoint
 
 WWW, CANARY = f"www.{ZONE}", f"canary.{ZONE}"
-TOP_TOML = 'election = "singleton"\nowner-id = "tests"\n'
+TOP_LEVEL_TOML = 'election = "singleton"\nowner-id = "tests"\n'
 LB = f'[lb]\n"{WWW}" = ["tcp://192.0.2.1:80"]\n'
 
 
@@ -45,30 +45,34 @@ def check_provider(
     aws: MotoRoute53, directory: Path, capsys: pytest.CaptureFixture[str], *flags: str
 ) -> tuple[int, Any]:
     path = directory / "dnslb.toml"
-    path.write_text(f'{TOP_TOML}[provider.aws]\ntype = "route53"\n{provider_keys(aws)}{LB}')
-    code = run(["check", "provider", "--config", str(path), "--json", *flags])
-    return code, json.loads(capsys.readouterr().out)
+    path.write_text(f'{TOP_LEVEL_TOML}[provider.aws]\ntype = "route53"\n{provider_keys(aws)}{LB}')
+    exit_code = run(["check", "provider", "--config", str(path), "--json", *flags])
+    return exit_code, json.loads(capsys.readouterr().out)
 
 
 def test_canary_tests_the_condition_and_leaves_nothing_behind(
     aws: MotoRoute53, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     old_records = aws.rrsets()
-    code, report = check_provider(aws, tmp_path, capsys, "--canary", CANARY)
-    assert (code, report["canary"]["condition"], report["canary"]["left"]) == (0, "holds", None)
-    sentences = [finding["sentence"] for finding in report["findings"]]
-    assert sum("also refused a stale write" in sentence for sentence in sentences) == 1
-    assert not any(sentence.startswith("unfenced") for sentence in sentences)
+    exit_code, report = check_provider(aws, tmp_path, capsys, "--canary", CANARY)
+    assert (exit_code, report["canary"]["condition"], report["canary"]["left"]) == (
+        0,
+        "holds",
+        None,
+    )
+    messages = [finding["sentence"] for finding in report["findings"]]
+    assert sum("also refused a stale write" in message for message in messages) == 1
+    assert not any(message.startswith("unfenced") for message in messages)
     assert aws.rrsets() == old_records
 
 
 def test_check_provider_names_the_missing_write_permission(
     aws: MotoRoute53, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    aws.writable_names = {MARKER}
-    code, report = check_provider(aws, tmp_path, capsys)
+    aws.writable_names = {MARKER_NAME}
+    exit_code, report = check_provider(aws, tmp_path, capsys)
     (error,) = (finding for finding in report["findings"] if finding["level"] == "error")
-    assert code == 1
+    assert exit_code == 1
     assert "must allow route53:ChangeResourceRecordSets" in error["sentence"]
 
 
@@ -76,13 +80,13 @@ async def test_tables_select_the_public_and_the_private_zone_of_one_name(
     aws: MotoRoute53, tmp_path: Path
 ) -> None:
     (public_id,) = aws.backend.zones
-    ids = {"public": public_id, "private": aws.add_zone(ZONE, private=True)}
+    zone_ids = {"public": public_id, "private": aws.add_zone(ZONE, private=True)}
     tables = (
         f'[provider.{name}]\ntype = "route53"\nzones = ["{ZONE}"]\nroute53-url = "{aws.url}"\n'
         f'route53-zones = {{ "{ZONE}" = "/hostedzone/{zone_id}" }}\n'
-        for name, zone_id in ids.items()
+        for name, zone_id in zone_ids.items()
     )
-    (path := tmp_path / "dnslb.toml").write_text(TOP_TOML + "".join(tables) + LB)
+    (path := tmp_path / "dnslb.toml").write_text(TOP_LEVEL_TOML + "".join(tables) + LB)
     rrset_counts = {}
     for config in load_config(["--config", str(path)], {"HOME": str(tmp_path)}).providers:
         bundle = make_provider_bundle(config, Clock())
@@ -117,23 +121,24 @@ def test_switch_from_octodns_changes_no_record_and_holds_no_change(
     def served_addresses() -> list[str]:
         return aws.rrsets().get((WWW, "A"), (0, []))[1]
 
-    def records() -> list[object]:
+    def record_history() -> list[object]:
         return [
-            {key: rrset for key, rrset in zone.items() if key[0] != MARKER} for zone in aws.history
+            {key: rrset for key, rrset in zone.items() if key[0] != MARKER_NAME}
+            for zone in aws.history
         ]
 
     monkeypatch.setenv("AWS_ENDPOINT_URL", aws.url)
     monkeypatch.setenv("AWS_DEFAULT_REGION", "us-east-1")
     aws.put(WWW, "A", 60, [])
-    octodns = 'provider = "octodns"\noctodns-class = "octodns_route53.Route53Provider"\n'
-    instance = DaemonHarness(tmp_path, endpoints=3, publisher=f'owner-id = "tests"\n{octodns}')
+    octodns_toml = 'provider = "octodns"\noctodns-class = "octodns_route53.Route53Provider"\n'
+    instance = DaemonHarness(tmp_path, endpoints=3, publisher=f'owner-id = "tests"\n{octodns_toml}')
     try:
         instance.start()
         instance.wait(lambda: len(served_addresses()) == 3)
         instance.endpoints[2].down()
         instance.wait(lambda: len(instance.json(f"why/{WWW}")["published"] or ()) == 2)
         assert instance.stop() == 0
-        old_records = records()[-1]
+        old_records = record_history()[-1]
         aws.history.clear()
         instance.provider_toml = f'owner-id = "tests"\nprovider = "route53"\n{provider_keys(aws)}'
         instance.configure()
@@ -141,7 +146,7 @@ def test_switch_from_octodns_changes_no_record_and_holds_no_change(
         instance.wait(
             lambda: aws.history != [] and instance.json(f"why/{WWW}")["published"] is not None
         )
-        assert all(zone == old_records for zone in records())
+        assert all(zone == old_records for zone in record_history())
         assert instance.json("status")["held_changes"] == 0
         instance.endpoints[2].up()
         instance.wait(lambda: len(served_addresses()) == 3)
@@ -162,8 +167,8 @@ def test_addresses_of_a_discovered_name_choose_among_its_zones(
     )
     aws.put(WEB, "A", 60, ["192.0.2.1", "192.0.2.9"])
     (path := tmp_path / "dnslb.toml").write_text(
-        f'{TOP_TOML}provider = "route53"\nstate-dir = "{tmp_path}"\n{provider_keys(aws)}'
-        + declare(tmp_path, [endpoint := Endpoint()], WEB)
+        f'{TOP_LEVEL_TOML}provider = "route53"\nstate-dir = "{tmp_path}"\n{provider_keys(aws)}'
+        + declare_names(tmp_path, [endpoint := Endpoint()], WEB)
     )
     run(["plan", "--config", str(path), "--json"])
     endpoint.down()

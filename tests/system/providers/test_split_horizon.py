@@ -27,12 +27,12 @@ __all__ = ["named"]
 INTRANET_NAME = "intranet.example.org"
 
 
-def instance_of(tmp_path: Path, server: Named) -> DaemonHarness:
-    key = tmp_path / "tsig.key"
-    key.write_text(key_statement(KEY))
-    key.chmod(0o600)
+def make_split_horizon_instance(tmp_path: Path, server: Named) -> DaemonHarness:
+    key_path = tmp_path / "tsig.key"
+    key_path.write_text(key_statement(KEY))
+    key_path.chmod(0o600)
     instance = DaemonHarness(tmp_path, publisher='owner-id = "tests"\n')
-    servers = ", ".join(
+    endpoints_toml = ", ".join(
         f'{{ monitor = "http://127.0.0.1:{endpoint.port}", '
         f'address = {{ outside = "192.0.2.{i}", inside = "10.0.0.{i}" }} }}'
         for i, endpoint in enumerate(instance.endpoints, 1)
@@ -45,10 +45,10 @@ def instance_of(tmp_path: Path, server: Named) -> DaemonHarness:
         [provider.inside]
         type = "bind"
         bind-server = "127.0.0.1:{server.port}"
-        bind-key-file = "{key}"
+        bind-key-file = "{key_path}"
         verify-servers = "127.0.0.1:{server.port}"
         [lb]
-        "{INTRANET_NAME}" = [{servers}]
+        "{INTRANET_NAME}" = [{endpoints_toml}]
     """
     instance.configure()
     return instance
@@ -58,10 +58,12 @@ def test_both_views_follow_one_health_while_one_of_them_is_down(
     tmp_path: Path, named: StartNamed
 ) -> None:
     server = named(NamedZone("example.org"))
-    instance = instance_of(tmp_path, server)
+    instance = make_split_horizon_instance(tmp_path, server)
     full_config = instance.config.read_text()
-    config_prefix, rest = full_config.split("[provider.inside]")
-    outside_config = re.sub(', inside = "[^"]*"', "", config_prefix + rest[rest.index("[lb]") :])
+    config_prefix, config_suffix = full_config.split("[provider.inside]")
+    outside_config = re.sub(
+        ', inside = "[^"]*"', "", config_prefix + config_suffix[config_suffix.index("[lb]") :]
+    )
 
     def inside_ips() -> set[str]:
         records = (line.split() for line in server.records("example.org"))
@@ -117,28 +119,28 @@ def test_both_views_follow_one_health_while_one_of_them_is_down(
         instance.close()
 
 
-VIEWS = {"outside": KEY, "inside": ADMIN_KEY}
+KEYS_BY_VIEW = {"outside": KEY, "inside": ADMIN_KEY}
 
 
 def serve_views(server: Named) -> None:
     """The key chooses the view."""
-    conf = server.directory / "named.conf"
-    for view, key in VIEWS.items():
-        (file := server.directory / f"{view}.db").write_text(ZONE_HEAD)
-        (secret := server.directory / f"{view}.key").write_text(key_statement(key))
-        secret.chmod(0o600)
+    named_conf = server.directory / "named.conf"
+    for view, key in KEYS_BY_VIEW.items():
+        (zone_path := server.directory / f"{view}.db").write_text(ZONE_HEAD)
+        (key_path := server.directory / f"{view}.key").write_text(key_statement(key))
+        key_path.chmod(0o600)
         acl = f'{{ key "{key.name}."; }};'
-        zone = f'type primary; file "{file}"; allow-update {acl} allow-transfer {acl}'
-        with conf.open("a") as out:
-            print(f'view "{view}" {{ match-clients {acl}', file=out)
-            print(f'zone "example.org" {{ {zone} }}; }};', file=out)
+        zone = f'type primary; file "{zone_path}"; allow-update {acl} allow-transfer {acl}'
+        with named_conf.open("a") as conf_file:
+            print(f'view "{view}" {{ match-clients {acl}', file=conf_file)
+            print(f'zone "example.org" {{ {zone} }}; }};', file=conf_file)
     server.rndc("reconfig")
 
 
 def served_octets(server: Named, view: str) -> set[str]:
     """Return the last octets of www's addresses."""
     query = dns.message.make_query("www.example.org", "A")
-    query.use_tsig(dns_key(VIEWS[view]))
+    query.use_tsig(dns_key(KEYS_BY_VIEW[view]))
     response = dns.query.tcp(query, server.address[0], port=server.port, timeout=WAIT_TIMEOUT_S)
     return {rdata.to_text().rpartition(".")[2] for rrset in response.answer for rdata in rrset}
 
@@ -162,39 +164,41 @@ def test_drains_stay_with_their_view_while_tables_come_go_and_change_places(
         reply = instance.ctl(*arguments)
         assert reply.returncode == 0, reply
 
-    def wait(outside: str, inside: str) -> None:
+    def wait_octets(outside: str, inside: str) -> None:
         instance.wait(
-            lambda: [served_octets(server, view) for view in VIEWS] == [{*outside}, {*inside}]
+            lambda: (
+                [served_octets(server, view) for view in KEYS_BY_VIEW] == [{*outside}, {*inside}]
+            )
         )
 
     try:
         configure("outside")
         instance.start()
-        wait("1234", "")
+        wait_octets("1234", "")
         configure("inside", "outside")
         ctl("reload")
-        wait("1234", "1234")
+        wait_octets("1234", "1234")
         ctl("drain", "192.0.2.1", "--lb", "www.example.org@outside", "--reason", "x")
         ctl("drain", "192.0.2.2", "--lb", "www.example.org@inside", "--reason", "x")
-        wait("234", "134")
-        for view in VIEWS:
+        wait_octets("234", "134")
+        for view in KEYS_BY_VIEW:
             name = f"www.example.org@{view}"
             assert f"--lb {name} clear " in " ".join(instance.ctl("why", name).stdout.split())
         configure("inside")
         ctl("reload")
         instance.wait(lambda: "provider outside was removed" in instance.log)
         instance.endpoints[2].down()
-        wait("234", "14")
+        wait_octets("234", "14")
         configure("outside", "inside")
         ctl("reload")
-        wait("24", "14")
+        wait_octets("24", "14")
         instance.stop()
         configure("inside")
         instance.start()
         instance.endpoints[2].up()
-        wait("24", "134")
+        wait_octets("24", "134")
         ctl("clear", "192.0.2.2", "--lb", "www.example.org")
-        wait("24", "1234")
+        wait_octets("24", "1234")
         assert instance.json("why/www.example.org")["name"] == "www.example.org@inside"
         configure("outside", "inside")
         refusal = run("fence", "reset", "example.org", "--yes", "-cfg", str(instance.config))

@@ -24,17 +24,17 @@ def instance(tmp_path: Path) -> Iterator[DaemonHarness]:
     harness.close()
 
 
-def serve(instance: DaemonHarness, start: StartNamed, options: str = "") -> Named:
+def serve_zone_file(instance: DaemonHarness, start_named: StartNamed, options: str = "") -> Named:
     """Start a server for the zone file, which is reloaded after each write."""
-    server = start(NamedZone("example.org", options=options))
-    file = server.directory / "example.org.db"
-    file.write_text(instance.zone.read_text())
+    server = start_named(NamedZone("example.org", options=options))
+    zone_path = server.directory / "example.org.db"
+    zone_path.write_text(instance.zone.read_text())
     instance.zone.unlink()
-    instance.zone.symlink_to(file)
+    instance.zone.symlink_to(zone_path)
     server.rndc("reload", "example.org")
     command = shlex.join(server.rndc_command("reload", "{zone}"))
-    servers = f'verify-servers = "127.0.0.1:{server.port}"\n'
-    instance.more = f"file-reload-command = {json.dumps(command)}\n{servers}"
+    verify_setting = f'verify-servers = "127.0.0.1:{server.port}"\n'
+    instance.more = f"file-reload-command = {json.dumps(command)}\n{verify_setting}"
     instance.configure()
     return server
 
@@ -52,7 +52,7 @@ def served_octets(server: Named, name: str = "www.example.org") -> set[str]:
 def test_failover_works_in_a_static_zone_with_a_journal(
     instance: DaemonHarness, named: StartNamed, options: str
 ) -> None:
-    server = serve(instance, named, options)
+    server = serve_zone_file(instance, named, options)
     instance.start()
     instance.wait(lambda: served_octets(server) == {"1", "2"})
     instance.endpoints[1].down()
@@ -65,7 +65,7 @@ def test_failover_works_in_a_static_zone_with_a_journal(
 def test_records_are_restored_after_the_zone_template_is_redeployed(
     instance: DaemonHarness, named: StartNamed
 ) -> None:
-    server = serve(instance, named)
+    server = serve_zone_file(instance, named)
     template = instance.zone.read_text()
     instance.start()
     instance.wait(lambda: served_octets(server) == {"1", "2"})
@@ -81,21 +81,21 @@ def test_records_are_restored_after_the_zone_template_is_redeployed(
 def test_reload_command_that_fails_is_critical_until_it_works(
     instance: DaemonHarness, named: StartNamed
 ) -> None:
-    server = serve(instance, named)
+    server = serve_zone_file(instance, named)
     server.stop()
     instance.start()
     instance.wait_octets("1", "2")
-    instance.wait(lambda: severities(instance, "reload-failed") == ["critical"])
+    instance.wait(lambda: alert_severities(instance, "reload-failed") == ["critical"])
     assert instance.ctl("status", "--check").returncode != 0
     server.start()
-    instance.wait(lambda: severities(instance, "reload-failed") == [])
+    instance.wait(lambda: alert_severities(instance, "reload-failed") == [])
     assert served_octets(server) == {"1", "2"}
 
 
 def test_reload_command_that_is_added_loads_what_was_written_before(
     instance: DaemonHarness, named: StartNamed
 ) -> None:
-    server = serve(instance, named)
+    server = serve_zone_file(instance, named)
     settings, instance.more = instance.more, ""
     instance.configure()
     instance.start()
@@ -111,12 +111,12 @@ def test_change_that_named_refuses_is_rolled_back(
     instance: DaemonHarness, named: StartNamed
 ) -> None:
     """The file has a TTL that this zone may not have, which only this server knows."""
-    server = serve(instance, named, "max-zone-ttl 300;")
+    server = serve_zone_file(instance, named, "max-zone-ttl 300;")
     zone_before = instance.zone.read_text()
-    instance.options["ttl"] = 600
+    instance.lb_options["ttl"] = 600
     instance.configure()
     instance.start()
-    instance.wait(lambda: severities(instance, "not-loaded") == ["critical"])
+    instance.wait(lambda: alert_severities(instance, "not-loaded") == ["critical"])
     alert = instance.wait_alert("not-loaded")
     assert "the change to www.example.org" in alert["sentence"]
     assert "returns serial 7 instead of 8" in alert["sentence"]
@@ -125,7 +125,7 @@ def test_change_that_named_refuses_is_rolled_back(
     server.stop()
     server.start()
     assert served_octets(server, "mail.example.org") == {"77"}
-    instance.options["ttl"] = 60
+    instance.lb_options["ttl"] = 60
     instance.configure()
     instance.start()
     instance.wait(lambda: served_octets(server) == {"1", "2"})
@@ -146,7 +146,7 @@ def test_broken_zone_file_raises_an_alert_without_verification_servers(
     server = named(NamedZone("example.org"))
     instance.zone.write_text(f"{instance.zone.read_text()}shop IN A 192.0.2.300\n")
     instance.start()
-    instance.wait(lambda: severities(instance, "broken-zone-file") == ["critical"])
+    instance.wait(lambda: alert_severities(instance, "broken-zone-file") == ["critical"])
     assert instance.ctl("status", "--check").returncode != 0
     instance.wait(lambda: "192.0.2.2\n" in instance.zone.read_text())
     instance.endpoints[1].down()
@@ -161,10 +161,10 @@ def test_broken_zone_file_raises_an_alert_without_verification_servers(
     response = dns.query.udp(query, "127.0.0.1", port=server.port, timeout=WAIT_TIMEOUT_S)
     assert response.rcode() == dns.rcode.SERVFAIL
     instance.zone.write_text(instance.zone.read_text().replace("192.0.2.300", "192.0.2.30"))
-    instance.wait(lambda: severities(instance, "broken-zone-file") == [])
+    instance.wait(lambda: alert_severities(instance, "broken-zone-file") == [])
 
 
-def severities(instance: DaemonHarness, kind: str) -> list[str]:
+def alert_severities(instance: DaemonHarness, kind: str) -> list[str]:
     """Return the severities of the alerts of this kind."""
     return [r["severity"] for r in instance.json("status")["attention"] if r["kind"] == kind]
 

@@ -7,24 +7,24 @@ from pathlib import Path
 from tests.system import daemons
 
 
-def pki(*args: str) -> None:
+def run_pki(*args: str) -> None:
     result = daemons.run("pki", *args)
     assert result.returncode == 0, result.stderr
 
 
-def make_pki(directory: Path, *members: str, **hosts: str) -> dict[str, Path]:
-    """Create the certificates with the documented commands. ``hosts`` are the members'
+def make_pki(directory: Path, *members: str, **hosts_by_member: str) -> dict[str, Path]:
+    """Create the certificates with the documented commands. ``hosts_by_member`` are the members'
     addresses.
     """
-    pki("init", "-dir", str(directory))
+    run_pki("init", "-dir", str(directory))
     for name in members:
-        pki(
+        run_pki(
             "issue",
             name,
             "-role",
             "member",
             "-host",
-            hosts.get(name, "localhost"),
+            hosts_by_member.get(name, "localhost"),
             "-dir",
             str(directory),
         )

@@ -17,12 +17,12 @@ class RaftDeployment:
         self.cluster, self.dns_setup = cluster, dns_setup
         self.foreign_records = dns_setup.foreign()
         cluster.bootstrap()
-        octets = range(1, len(cluster.endpoints) + 1)
-        self.wait_values(*(f"192.0.2.{i}" for i in octets))
+        last_octets = range(1, len(cluster.endpoints) + 1)
+        self.wait_for_addresses(*(f"192.0.2.{i}" for i in last_octets))
 
-    def wait_values(self, *values: str) -> None:
-        self.cluster.wait(lambda: self.dns_setup.values(WWW) == set(values))
+    def wait_for_addresses(self, *addresses: str) -> None:
+        self.cluster.wait(lambda: self.dns_setup.values(WWW) == set(addresses))
 
-    def token(self) -> FencingToken:
+    def fencing_token(self) -> FencingToken:
         (text,) = self.dns_setup.markers()
         return marker.parse_marker(text)

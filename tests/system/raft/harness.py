@@ -28,7 +28,7 @@ from tests.system.ports import free_port
 from tests.system.upgrades.releases import Release
 from tests.system.waiting import find_leader, wait_for
 
-PAGES = {("status",), ("members",), ("changes",), ("overrides",)}
+SIMPLE_PAGE_ARGS = {("status",), ("members",), ("changes",), ("overrides",)}
 RETRYABLE_ERROR = re.compile(
     "no new leader is elected yet|did not catch up|cannot change the membership yet"
     "|before it could transfer|knows of no leader|cannot find a leader|no leader is known"
@@ -44,7 +44,7 @@ class MemberHost:
     def __init__(self, directory: Path, name: str, netns: NetNamespace) -> None:
         self.name = name
         self.place = netns
-        self.home = directory
+        self.directory = directory
         self.address = f"{netns.host}:{free_port()}"
         # Chosen once: `free_port` cycles, and would in time return a stopped member's Raft port.
         self.metrics_port = free_port()
@@ -63,12 +63,12 @@ class Cluster:
     """A real cluster, whose members all run once `bootstrap` was called.
 
     - ``lb``: further keys of the load balancer.
-    - ``certificates``: each member's key pair, as a path without extension, with ca.crt beside it.
+    - ``cert_paths_by_member``: each member's key pair, as a path without extension, with ca.crt beside it.
     - ``namespaces``, ``web``: the namespaces of the members, by name, and of the endpoints.
     - ``profile``: one of dnslb's, which lose leaders on a busy machine, or
       `daemons.relax_leader_timeout`.
     - ``omitted_endpoints``: for each member, the endpoints (from 1) that its configuration omits.
-    - ``tables``: TOML that replaces the load balancer with ``endpoints``. Each member has its name
+    - ``lb_toml``: TOML that replaces the load balancer with ``endpoints``. Each member has its name
       in the environment variable ``MEMBER``.
     """
 
@@ -76,21 +76,21 @@ class Cluster:
         self,
         directory: Path,
         *,
-        publisher: str = "",
+        provider_toml: str = "",
         endpoints: int = 0,
         size: int = 3,
         lb: str = "up-after = 0.2",
         profile: str = "steady",
         namespaces: Mapping[str, NetNamespace] = {},
         web: NetNamespace = HOST_NETNS,
-        tables: str = "",
+        lb_toml: str = "",
     ) -> None:
         self.directory = directory
-        self.provider_toml = publisher
-        self.certificates: dict[str, Path] = {}
+        self.provider_toml = provider_toml
+        self.cert_paths_by_member: dict[str, Path] = {}
         self.omitted_endpoints: dict[str, set[int]] = {}
         self.lb = lb
-        self.tables = tables
+        self.lb_toml = lb_toml
         self.profile = profile
         self.endpoints = [Endpoint(web) for _ in range(endpoints)]
         names = [f"m{i}" for i in range(1, size + 1)]
@@ -110,10 +110,10 @@ class Cluster:
             if i not in self.omitted_endpoints.get(member_host.name, ())
         )
         lb = f'[lb."www.example.org"]\n{self.lb}\nendpoints = [{entries}]\n'
-        tls = ""
-        if (cert_path := self.certificates.get(member_host.name)) is not None:
-            tls = f'raft-ca = "{cert_path.parent / "ca.crt"}"\nraft-crt = "{cert_path}.crt"\n'
-            tls += f'raft-key = "{cert_path}.key"\n'
+        tls_toml = ""
+        if (cert_path := self.cert_paths_by_member.get(member_host.name)) is not None:
+            tls_toml = f'raft-ca = "{cert_path.parent / "ca.crt"}"\nraft-crt = "{cert_path}.crt"\n'
+            tls_toml += f'raft-key = "{cert_path}.key"\n'
         path = self.directory / f"{member_host.name}.toml"
         profile = "wan" if self.profile == "steady" else self.profile
         path.write_text(
@@ -122,9 +122,9 @@ class Cluster:
             f'raft-address = "{member_host.address}"\nraft-dir = "{self.directory}"\n'
             f'control-socket = "{member_host.socket}"\nverify-servers = "off"\n'
             f"port = {member_host.metrics_port}\n"
-            f"zone-sync-interval-upload = 0.05\n{tls}"
+            f"zone-sync-interval-upload = 0.05\n{tls_toml}"
             f"{self.provider_toml.replace('{member}', member_host.name)}\n"
-            f"{self.tables or (lb if self.endpoints else '')}"
+            f"{self.lb_toml or (lb if self.endpoints else '')}"
         )
         return path
 
@@ -138,15 +138,15 @@ class Cluster:
                 member_host.process = member_host.release.start(*args, stderr=log, environ=environ)
                 return member_host
             member_host.process = Process(
-                *args, stderr=log, preset=preset, place=member_host.place, environ=environ
+                *args, stderr=log, preset=preset, netns=member_host.place, environ=environ
             )
         return member_host
 
     def wait_ready(self, *names: str) -> None:
         for name in names:
-            self.wait(partial(self._responds, name))
+            self.wait(partial(self._is_responding, name))
 
-    def _responds(self, name: str) -> bool:
+    def _is_responding(self, name: str) -> bool:
         try:
             self.status(name)
         except Failed:
@@ -162,9 +162,9 @@ class Cluster:
         member_host = self.member_hosts[name]
         assert member_host.process is not None
         member_host.process.send_signal(signum)
-        code = member_host.process.wait(timeout=WAIT_TIMEOUT_S)
+        exit_code = member_host.process.wait(timeout=WAIT_TIMEOUT_S)
         member_host.process = None
-        return code
+        return exit_code
 
     def bootstrap(self) -> None:
         """Bootstrap the cluster on the first member, and add all others as voters."""
@@ -206,9 +206,9 @@ class Cluster:
             assert RETRYABLE_ERROR.search(result.stderr), result.stderr
         raise AssertionError
 
-    def json(self, name: str, *arguments: str) -> Any:
+    def ctl_json(self, name: str, *arguments: str) -> Any:
         """Return the output of ``dnslbctl --json``; a simple page is fetched without a process."""
-        if arguments in PAGES:
+        if arguments in SIMPLE_PAGE_ARGS:
             return self.client(name, 30.0).get(f"/{arguments[0]}").value
         result = self.ctl(name, "--json", *arguments)
         assert result.returncode == 0, result.stderr

@@ -29,14 +29,14 @@ RESPONSE_S_MAX = 10.0
 class EndpointState:
     """An endpoint's state.
 
-    ``seen`` is whether it was in a response since it became healthy. ``changed_at`` is the time of
+    ``is_confirmed_up`` is whether it was in a response since it became healthy. ``changed_at`` is the time of
     its last failure or recovery.
     """
 
     endpoint: Endpoint
     address: str
     is_up: bool = True
-    seen: bool = False
+    is_confirmed_up: bool = False
     published: bool = False
     changed_at: float | None = None
 
@@ -45,18 +45,18 @@ class EndpointState:
 class Statistics:
     """The figures of a whole observation for its report, in seconds."""
 
-    responses: int = 0
+    response_count: int = 0
     terms: list[int] = field(default_factory=list)
-    failover_s: list[float] = field(default_factory=list)
-    recovery_s: list[float] = field(default_factory=list)
+    failover_times_s: list[float] = field(default_factory=list)
+    recovery_times_s: list[float] = field(default_factory=list)
 
 
-class Observer:
-    """Queries until `close`; `check` raises any violation. Endpoints must be changed through it."""
+class DnsObserver:
+    """Queries until `close`; `assert_no_violations` raises any violation. Endpoints must be changed through it."""
 
     def __init__(self, named: Named, name: str, zone: str, endpoints: list[Endpoint]) -> None:
         self.stats = Statistics()
-        self.states = {
+        self.states_by_ip = {
             f"192.0.2.{i}": EndpointState(e, f"192.0.2.{i}") for i, e in enumerate(endpoints, 1)
         }
         self._queries = [
@@ -79,37 +79,39 @@ class Observer:
         self._thread.join()
         self._socket.close()
 
-    def check(self) -> None:
+    def assert_no_violations(self) -> None:
         assert not self._violations, "\n".join(self._violations)
         assert self._thread.is_alive(), "the observer fell"
 
     def fail_endpoint(self, address: str) -> None:
         """Make an endpoint refuse connections. Another healthy endpoint must be published."""
         with self._lock:
-            state = self.states[address]
+            state = self.states_by_ip[address]
             assert self.may_fail(address)
             state.endpoint.down()
-            state.is_up = state.seen = False
+            state.is_up = state.is_confirmed_up = False
             state.changed_at = time.monotonic()
 
-    def recover(self, address: str) -> None:
+    def recover_endpoint(self, address: str) -> None:
         """Restore an endpoint. It must be withdrawn first, so that its next failure is a
         new one.
         """
         with self._lock:
-            state = self.states[address]
+            state = self.states_by_ip[address]
             assert not state.published
             state.endpoint.up()
             state.is_up, state.changed_at = True, time.monotonic()
 
     def may_fail(self, address: str) -> bool:
-        other_states = [state for state in self.states.values() if state.address != address]
-        return self.states[address].seen and any(state.seen for state in other_states)
+        other_states = [state for state in self.states_by_ip.values() if state.address != address]
+        return self.states_by_ip[address].is_confirmed_up and any(
+            state.is_confirmed_up for state in other_states
+        )
 
     @property
     def is_settled(self) -> bool:
         """Return whether exactly the healthy endpoints are published."""
-        return all(state.published == state.is_up for state in self.states.values())
+        return all(state.published == state.is_up for state in self.states_by_ip.values())
 
     def _watch(self) -> None:
         while not self._stop_event.wait(POLL_INTERVAL_S):
@@ -127,7 +129,7 @@ class Observer:
         return dns.message.from_wire(self._socket.recv(4096))
 
     def _check_response(self, response: dns.message.Message) -> None:
-        self.stats.responses += 1
+        self.stats.response_count += 1
         rdatas = [rdata for rrset in response.answer for rdata in rrset]
         if response.question[0].rdtype == dns.rdatatype.A:
             self._check_addresses({rdata.to_text() for rdata in rdatas})
@@ -136,17 +138,19 @@ class Observer:
 
     def _check_addresses(self, addresses: set[str]) -> None:
         now = time.monotonic()
-        if not any(self.states[address].is_up for address in addresses):
+        if not any(self.states_by_ip[address].is_up for address in addresses):
             self._violations.append(f"only dead endpoints are answered: {sorted(addresses)}")
-        for state in self.states.values():
+        for state in self.states_by_ip.values():
             was_published, state.published = state.published, state.address in addresses
             if state.published == was_published:
                 continue
             if state.published == state.is_up:
-                durations = self.stats.recovery_s if state.is_up else self.stats.failover_s
+                durations = (
+                    self.stats.recovery_times_s if state.is_up else self.stats.failover_times_s
+                )
                 if state.changed_at is not None:
                     durations.append(now - state.changed_at)
-            elif state.seen:
+            elif state.is_confirmed_up:
                 self._violations.append(
                     f"{state.address} lives and was withdrawn: {sorted(addresses)}"
                 )
@@ -154,7 +158,7 @@ class Observer:
                 self._violations.append(
                     f"{state.address} is dead and came back: {sorted(addresses)}"
                 )
-            state.seen = state.published and state.is_up
+            state.is_confirmed_up = state.published and state.is_up
 
     def _check_marker(self, token: FencingToken) -> None:
         old_token, self.token = self.token, token

@@ -19,11 +19,11 @@ from tests.patience import WAIT_TIMEOUT_S
 from tests.system.faults.holding_proxy import HoldingProxy
 from tests.system.provider_setups import ZONE, BindSetup
 from tests.system.raft.harness import Cluster
-from tests.system.raft.observer import Observer
+from tests.system.raft.observer import DnsObserver
 from tests.system.servers.named import StartNamed
 
 WWW = f"www.{ZONE}"
-ENDPOINTS = 4
+ENDPOINT_COUNT = 4
 # No cooldown, or after a few failures no address would return during the test. Only a refused
 # connection is a failure, so that machine load does not count as one.
 LB = "up-after = 0\ninterval = 0.2\ntimeout = 5"
@@ -39,14 +39,14 @@ class ObservedDeployment:
         self.cluster, self.dns_setup, self.proxy = cluster, dns_setup, proxy
         self.foreign_records = dns_setup.foreign()
         cluster.bootstrap()
-        all_ips = {f"192.0.2.{i}" for i in range(1, ENDPOINTS + 1)}
+        all_ips = {f"192.0.2.{i}" for i in range(1, ENDPOINT_COUNT + 1)}
         cluster.wait(lambda: dns_setup.values(WWW) == all_ips)
-        self.observer = Observer(dns_setup.named, WWW, ZONE, cluster.endpoints)
+        self.observer = DnsObserver(dns_setup.named, WWW, ZONE, cluster.endpoints)
         self.wait(lambda: self.observer.is_settled)
 
     def wait(self, condition: Callable[[], bool]) -> None:
         def check_and_test() -> bool:
-            self.observer.check()
+            self.observer.assert_no_violations()
             return condition()
 
         self.cluster.wait(check_and_test)
@@ -59,10 +59,10 @@ class ObservedDeployment:
             if member_host.process is None:
                 self.cluster.start(name)
         self.cluster.wait_ready(*self.cluster.member_hosts)
-        for address, state in self.observer.states.items():
+        for address, state in self.observer.states_by_ip.items():
             if not state.is_up:
                 self.wait(lambda state=state: not state.published)  # type: ignore[misc]
-                self.observer.recover(address)
+                self.observer.recover_endpoint(address)
         self.wait(lambda: self.observer.is_settled)
         self.wait(self.members_agree)
         assert self.dns_setup.foreign() == self.foreign_records
@@ -98,7 +98,7 @@ def deployment(
     proxy = HoldingProxy(dns_setup.named.address)
     toml = dns_setup.toml.replace(f":{dns_setup.named.port}", f":{proxy.port}")
     # A leader only has to be correct, so leaders may change any number of times.
-    cluster = make_cluster(publisher=toml, endpoints=ENDPOINTS, lb=LB, profile="wan")
+    cluster = make_cluster(provider_toml=toml, endpoints=ENDPOINT_COUNT, lb=LB, profile="wan")
     harness = ObservedDeployment(cluster, dns_setup, proxy)
     yield harness
     harness.observer.close()
@@ -111,64 +111,69 @@ class FaultInjector:
     def __init__(self, deployment: ObservedDeployment, seed: int) -> None:
         self.deployment, self.cluster = deployment, deployment.cluster
         self.rng = random.Random(seed)
-        self.recoveries: dict[str, tuple[float, Callable[[], object]]] = {}
+        self.recoveries_by_member: dict[str, tuple[float, Callable[[], object]]] = {}
         self.history: list[str] = []
 
     def step(self) -> None:
-        self.deployment.observer.check()
-        for name, (due_at, recover) in list(self.recoveries.items()):
+        self.deployment.observer.assert_no_violations()
+        for name, (due_at, recover) in list(self.recoveries_by_member.items()):
             if time.monotonic() >= due_at:
-                del self.recoveries[name]
+                del self.recoveries_by_member[name]
                 recover()
         self.rng.choice((self.stop_members, self.endpoint, self.endpoint))()
         time.sleep(self.rng.uniform(0, STEP_S_MAX))
 
-    def finish(self) -> None:
-        for _, recover in self.recoveries.values():
+    def recover_members(self) -> None:
+        for _, recover in self.recoveries_by_member.values():
             recover()
-        self.recoveries.clear()
+        self.recoveries_by_member.clear()
 
     def endpoint(self) -> None:
         observer = self.deployment.observer
-        address = self.rng.choice(sorted(observer.states))
-        state = observer.states[address]
+        address = self.rng.choice(sorted(observer.states_by_ip))
+        state = observer.states_by_ip[address]
         if observer.may_fail(address):
             self.history.append(f"{address} dies")
             observer.fail_endpoint(address)
         elif not state.is_up and not state.published:
             self.history.append(f"{address} rises")
-            observer.recover(address)
+            observer.recover_endpoint(address)
 
     def stop_members(self) -> None:
         """Stop one member, or occasionally two, so that none may write."""
-        if len(self.recoveries) >= (2 if self.rng.random() < 0.2 else 1):
+        if len(self.recoveries_by_member) >= (2 if self.rng.random() < 0.2 else 1):
             return
         name = self.pick_victim()
         signum = self.rng.choice((signal.SIGKILL, signal.SIGSTOP, signal.SIGTERM))
-        if signum is signal.SIGTERM and not self.responds(name):
+        if signum is signal.SIGTERM and not self.is_responding(name):
             signum = signal.SIGKILL  # who is just starting has no handler yet
         self.history.append(f"{name}: {signum.name}")
         due_at = time.monotonic() + self.rng.uniform(0, OUTAGE_S_MAX)
         if signum is signal.SIGSTOP:
             self.cluster.send_signal(name, signum)
-            self.recoveries[name] = due_at, lambda: self.cluster.send_signal(name, signal.SIGCONT)
+            self.recoveries_by_member[name] = (
+                due_at,
+                lambda: self.cluster.send_signal(name, signal.SIGCONT),
+            )
         else:
-            code = self.cluster.stop(name, signum)
-            assert code == (0 if signum is signal.SIGTERM else -signum), self.cluster[name].log[
-                -3000:
-            ]
-            self.recoveries[name] = due_at, lambda: self.cluster.start(name)
+            exit_code = self.cluster.stop(name, signum)
+            assert exit_code == (0 if signum is signal.SIGTERM else -signum), self.cluster[
+                name
+            ].log[-3000:]
+            self.recoveries_by_member[name] = due_at, lambda: self.cluster.start(name)
 
     def pick_victim(self) -> str:
         """The leader as often as any other."""
-        up_members = [name for name in self.cluster.member_hosts if name not in self.recoveries]
+        up_members = [
+            name for name in self.cluster.member_hosts if name not in self.recoveries_by_member
+        ]
         if self.rng.random() < 0.5:
             for name in up_members:
-                if self.responds(name, "leader"):
+                if self.is_responding(name, "leader"):
                     return name
         return self.rng.choice(up_members)
 
-    def responds(self, name: str, role: str = "") -> bool:
+    def is_responding(self, name: str, role: str = "") -> bool:
         try:
             actual_role = self.cluster.status(name)["role"]
         except Failed:
@@ -176,26 +181,31 @@ class FaultInjector:
         return role in ("", actual_role)
 
 
-def print_stats(deployment: ObservedDeployment, chaos: FaultInjector) -> None:
+def print_stats(deployment: ObservedDeployment, injector: FaultInjector) -> None:
     """Print the figures, which pytest -rP shows."""
     stats = deployment.observer.stats
-    failovers, recoveries = sorted(stats.failover_s), sorted(stats.recovery_s)
-    print(f"{len(chaos.history)} blows, {stats.responses} answers, terms {stats.terms}")
-    for label, times in (
-        ("dead until withdrawn", failovers),
-        ("risen until published", recoveries),
+    failover_times_s, recovery_times_s = (
+        sorted(stats.failover_times_s),
+        sorted(stats.recovery_times_s),
+    )
+    print(f"{len(injector.history)} blows, {stats.response_count} answers, terms {stats.terms}")
+    for label, durations_s in (
+        ("dead until withdrawn", failover_times_s),
+        ("risen until published", recovery_times_s),
     ):
-        if times:
-            median = times[len(times) // 2]
-            print(f"{label}: n {len(times)} median {median:.2f} s max {times[-1]:.2f} s")
+        if durations_s:
+            median = durations_s[len(durations_s) // 2]
+            print(
+                f"{label}: n {len(durations_s)} median {median:.2f} s max {durations_s[-1]:.2f} s"
+            )
 
 
 def test_dns_responses_stay_correct_under_random_failures(deployment: ObservedDeployment) -> None:
     """Finally, a leader is paused with a write in flight, which arrives under another leader."""
-    chaos = FaultInjector(deployment, 3)
+    injector = FaultInjector(deployment, 3)
     for _ in range(60):
-        chaos.step()
-    check_recovery(chaos)
+        injector.step()
+    check_recovery(injector)
 
 
 @pytest.mark.soak
@@ -205,19 +215,19 @@ def test_dns_responses_stay_correct_under_ten_minutes_of_random_failures(
     """Each run uses another seed, and prints it."""
     seed = time.time_ns()
     print(f"seed {seed}")
-    chaos, deadline = FaultInjector(deployment, seed), time.monotonic() + LONG_RUN_S
+    injector, deadline = FaultInjector(deployment, seed), time.monotonic() + LONG_RUN_S
     while time.monotonic() < deadline:
-        chaos.step()
-    check_recovery(chaos)
+        injector.step()
+    check_recovery(injector)
 
 
-def check_recovery(chaos: FaultInjector) -> None:
-    deployment = chaos.deployment
-    chaos.finish()
+def check_recovery(injector: FaultInjector) -> None:
+    deployment = injector.deployment
+    injector.recover_members()
     deployment.assert_converged()
     check_stale_write(deployment)
     deployment.assert_converged()
-    print_stats(deployment, chaos)
+    print_stats(deployment, injector)
 
 
 def check_stale_write(deployment: ObservedDeployment) -> None:
@@ -225,17 +235,20 @@ def check_stale_write(deployment: ObservedDeployment) -> None:
     cluster, observer, dns_setup = deployment.cluster, deployment.observer, deployment.dns_setup
     leader = cluster.leader()
     old_token = observer.token
-    deployment.proxy.hold_next()
+    deployment.proxy.hold_next_update()
     observer.fail_endpoint("192.0.2.1")
     assert deployment.proxy.message_held.wait(timeout=WAIT_TIMEOUT_S)
     cluster.send_signal(leader, signal.SIGSTOP)
-    deployment.wait(lambda: not observer.states["192.0.2.1"].published)
+    deployment.wait(lambda: not observer.states_by_ip["192.0.2.1"].published)
     assert observer.token != old_token
-    observer.recover("192.0.2.1")
+    observer.recover_endpoint("192.0.2.1")
     deployment.wait(lambda: observer.is_settled)
-    version, refusals = dns_setup.version(), dns_setup.named.log.count("update unsuccessful")
+    zone_version, refusal_count = (
+        dns_setup.version(),
+        dns_setup.named.log.count("update unsuccessful"),
+    )
     deployment.proxy.release()
-    deployment.wait(lambda: dns_setup.named.log.count("update unsuccessful") > refusals)
+    deployment.wait(lambda: dns_setup.named.log.count("update unsuccessful") > refusal_count)
     cluster.send_signal(leader, signal.SIGCONT)
     cluster.wait(lambda: cluster.status(leader)["role"] == "follower")
-    assert dns_setup.version() == version
+    assert dns_setup.version() == zone_version

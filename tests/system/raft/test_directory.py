@@ -11,13 +11,17 @@ from tests.system.raft.harness import Cluster
 
 def test_pause_survives_removed_directories_and_snapshots_are_checked(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, size=2, endpoints=2)
-    snapshot = tmp_path / "saved"
-    save_args = ("raft", "snapshot", "save", str(snapshot))
+    snapshot_path = tmp_path / "saved"
+    save_args = ("raft", "snapshot", "save", str(snapshot_path))
     try:
         cluster.bootstrap()
         assert cluster.ctl("m1", "pause", "--reason", "kept").returncode == 0
         result = cluster.ctl("m2", *save_args)
-        assert (result.returncode, result.stderr, "kept" in snapshot.read_text()) == (0, "", True)
+        assert (result.returncode, result.stderr, "kept" in snapshot_path.read_text()) == (
+            0,
+            "",
+            True,
+        )
 
         for name in ("m1", "m2"):
             (tmp_path / name).rename(tmp_path / f"moved-{name}")
@@ -38,11 +42,11 @@ def test_pause_survives_removed_directories_and_snapshots_are_checked(tmp_path: 
 
         cluster.stop("m2", signal.SIGKILL)
         assert "may be stale" in cluster.ctl("m1", *save_args).stderr
-        old_snapshot = snapshot.read_text()
+        old_snapshot = snapshot_path.read_text()
         shutil.rmtree(tmp_path / "m2")
         cluster.start("m2")
         cluster.wait_ready("m2")
         assert "has no records or overrides" in cluster.ctl("m2", *save_args).stderr
-        assert snapshot.read_text() == old_snapshot
+        assert snapshot_path.read_text() == old_snapshot
     finally:
         cluster.close()

@@ -16,7 +16,7 @@ def test_dry_run_member_does_not_participate_and_reports_that(
     named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
 ) -> None:
     dns_setup = BindSetup(tmp_path, named)
-    cluster = make_cluster(publisher=dns_setup.toml, endpoints=2)
+    cluster = make_cluster(provider_toml=dns_setup.toml, endpoints=2)
     deployment = RaftDeployment(cluster, dns_setup)
     result = cluster.ctl("m1", "force-up", "192.0.2.2", "--reason", "kept", "--for", "forever")
     assert result.returncode == 0, result.stderr
@@ -32,21 +32,21 @@ def test_dry_run_member_does_not_participate_and_reports_that(
     # Even with no other member running, it does nothing for several election timeouts.
     for name in ("m1", "m2"):
         cluster.stop(name, signal.SIGKILL)
-    dns_before, term = (
-        (deployment.token(), dns_setup.version()),
-        cluster.json("m3", "status")["term"],
+    old_dns_state, term = (
+        (deployment.fencing_token(), dns_setup.version()),
+        cluster.ctl_json("m3", "status")["term"],
     )
     cluster.endpoints[0].down()
-    target_uptime_s = cluster.json("m3", "status")["uptime_seconds"] + 3
-    cluster.wait(lambda: cluster.json("m3", "status")["uptime_seconds"] > target_uptime_s)
-    assert (deployment.token(), dns_setup.version()) == dns_before
-    assert cluster.json("m3", "status")["term"] == term
-    assert cluster.json("m3", "status")["role"] == "dry-run"
+    target_uptime_s = cluster.ctl_json("m3", "status")["uptime_seconds"] + 3
+    cluster.wait(lambda: cluster.ctl_json("m3", "status")["uptime_seconds"] > target_uptime_s)
+    assert (deployment.fencing_token(), dns_setup.version()) == old_dns_state
+    assert cluster.ctl_json("m3", "status")["term"] == term
+    assert cluster.ctl_json("m3", "status")["role"] == "dry-run"
     assert cluster.stop("m3") == 0
     # Without the flag it is the member that it was.
     cluster.start("m1")
     cluster.start("m3")
-    deployment.wait_values("192.0.2.2")
+    deployment.wait_for_addresses("192.0.2.2")
     assert dns_setup.foreign() == deployment.foreign_records
 
 
@@ -54,9 +54,9 @@ def check_own_status(cluster: Cluster) -> None:
     output = cluster.ctl("m3", "status").stdout
     assert output.startswith("dnslb m3  [DRY RUN]")
     assert "m3 is a Raft voter but does not vote during a dry run" in " ".join(output.split())
-    members = {member["id"]: member for member in cluster.json("m3", "members")}
-    assert members["m3"]["role"] == "dry-run"
-    assert {members[name]["reached"] for name in ("m1", "m2")} == {None}
+    members_by_id = {member["id"]: member for member in cluster.ctl_json("m3", "members")}
+    assert members_by_id["m3"]["role"] == "dry-run"
+    assert {members_by_id[name]["reached"] for name in ("m1", "m2")} == {None}
     # It knows what was decided up to its last run.
     assert "kept" in cluster.ctl("m3", "overrides").stdout
     for command in ("leader", "barrier", "snapshot", "shutdown"):
@@ -75,7 +75,7 @@ def check_peer_status(cluster: Cluster) -> None:
 
     def both_report_down() -> bool:
         members = [
-            member for name in (leader, follower) for member in cluster.json(name, "members")
+            member for name in (leader, follower) for member in cluster.ctl_json(name, "members")
         ]
         return [member["reached"] for member in members if member["id"] == "m3"] == [False, False]
 

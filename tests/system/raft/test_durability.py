@@ -43,11 +43,13 @@ class Operator:
     def send_command(self) -> None:
         self.sent_count += 1
         reason = None if self.sent_count % 3 == 0 else f"n{self.sent_count}"
-        kind = {"kind": "clear"} if reason is None else {"kind": "drain", "reason": reason}
+        command_fields = (
+            {"kind": "clear"} if reason is None else {"kind": "drain", "reason": reason}
+        )
         self.valid_reasons.add(reason)
         member_host = self.rng.choice(sorted(self.cluster.member_hosts))
         try:
-            post_command(self.cluster, member_host, self.address, **kind)
+            post_command(self.cluster, member_host, self.address, **command_fields)
         except Failed:
             return
         self.ack_count += 1
@@ -63,15 +65,15 @@ def post_command(cluster: Cluster, name: str, address: str, **fields: str) -> No
     client.post("/commands", {"subjects": [address], "lb": LB, **fields})
 
 
-def endpoints(cluster: Cluster, name: str) -> dict[str, Any]:
+def endpoints_by_address(cluster: Cluster, name: str) -> dict[str, Any]:
     """Return the endpoints by address. Raises `Failed`."""
     return {
         endpoint["address"]: endpoint for endpoint in cluster.client(name).get("/endpoints").value
     }
 
 
-def reasons(cluster: Cluster, name: str) -> dict[str, str | None]:
-    by_address = endpoints(cluster, name)
+def override_reasons(cluster: Cluster, name: str) -> dict[str, str | None]:
+    by_address = endpoints_by_address(cluster, name)
     return {a: (endpoint["override"] or {}).get("reason") for a, endpoint in by_address.items()}
 
 
@@ -86,12 +88,14 @@ def cluster(make_cluster: MakeCluster) -> Cluster:
 
 def all_up(cluster: Cluster, name: str) -> bool:
     try:
-        return all(endpoint["state"] == "up" for endpoint in endpoints(cluster, name).values())
+        return all(
+            endpoint["state"] == "up" for endpoint in endpoints_by_address(cluster, name).values()
+        )
     except Failed:
         return False
 
 
-def wait_consistent(cluster: Cluster) -> dict[str, str | None]:
+def wait_for_agreed_reasons(cluster: Cluster) -> dict[str, str | None]:
     """Return the reasons that all members report, once each of them knows a final override.
 
     Before that, they may agree on something older than what was acknowledged.
@@ -114,7 +118,7 @@ def wait_consistent(cluster: Cluster) -> dict[str, str | None]:
 
     cluster.wait(try_pause)
     cluster.wait(lambda: all(map(has_pause, cluster.member_hosts)))
-    views = [reasons(cluster, name) for name in cluster.member_hosts]
+    views = [override_reasons(cluster, name) for name in cluster.member_hosts]
     assert all(view == views[0] for view in views), views
     return views[0]
 
@@ -122,7 +126,7 @@ def wait_consistent(cluster: Cluster) -> dict[str, str | None]:
 # ----------------------------------------------------------------------------- kill -9, at work
 
 
-def _have_reached(operators: list[Operator], counts: list[int]) -> bool:
+def _have_reached_ack_counts(operators: list[Operator], counts: list[int]) -> bool:
     return all(
         operator.ack_count >= count for operator, count in zip(operators, counts, strict=True)
     )
@@ -145,8 +149,10 @@ def test_acknowledged_commands_survive_kill_9(cluster: Cluster, rounds: int) -> 
             futures = [pool.submit(operator.send_until, stop_event) for operator in operators]
             try:
                 # On a busy machine a fixed time would pass without a decision.
-                targets = [operator.ack_count + 2 for operator in operators]
-                cluster.wait(lambda targets=targets: _have_reached(operators, targets))
+                target_counts = [operator.ack_count + 2 for operator in operators]
+                cluster.wait(
+                    lambda targets=target_counts: _have_reached_ack_counts(operators, targets)
+                )
                 time.sleep(rng.uniform(0, 0.05))
                 for name in victims:
                     process = cluster[name].process
@@ -162,7 +168,7 @@ def test_acknowledged_commands_survive_kill_9(cluster: Cluster, rounds: int) -> 
                 stop_event.set()
             for future in futures:
                 future.result()
-        final_reasons = wait_consistent(cluster)
+        final_reasons = wait_for_agreed_reasons(cluster)
         for operator in operators:
             assert final_reasons[operator.address] in operator.valid_reasons, (
                 f"{operator}: {final_reasons}"

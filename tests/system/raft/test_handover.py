@@ -16,10 +16,10 @@ def proxy_flags(proxy):
 
 
 def leader_of(members):
-    return members.leader() if isinstance(members, Cluster) else members.holder()
+    return members.leader() if isinstance(members, Cluster) else members.wait_for_holder()
 
 
-def alerts(status):
+def alert_keys(status):
     return {(alert["kind"], alert["subject"]) for alert in status["attention"]}
 
 
@@ -30,13 +30,13 @@ def fail_over_without_the_leader(members, dns_setup, proxy, leader, successor):
     members.endpoints[1].down()
     members.wait(lambda: dns_setup.values(WWW) == {IP_A})
     assert leader_of(members) == successor
-    members.wait(lambda: ("provider-unreachable", leader) in alerts(members.status(leader)))
+    members.wait(lambda: ("provider-unreachable", leader) in alert_keys(members.status(leader)))
     assert f"{leader} handed the leadership over to {successor}" in members[leader].log
 
 
 def test_raft_leader_hands_over_to_the_member_that_reaches_bind(named, tmp_path, make_cluster):
     dns_setup = BindSetup(tmp_path, named)
-    cluster = make_cluster(publisher=dns_setup.toml, endpoints=2)
+    cluster = make_cluster(provider_toml=dns_setup.toml, endpoints=2)
     with closing(HoldingProxy((HOST, dns_setup.named.port))) as proxy:
         cluster.start("m1", "-raft-bootstrap", *proxy_flags(proxy))
         cluster.start("m2", *proxy_flags(proxy))
@@ -45,7 +45,7 @@ def test_raft_leader_hands_over_to_the_member_that_reaches_bind(named, tmp_path,
         for name in ("m2", "m3"):
             cluster.raft("m1", "add_voter", name, cluster[name].address, "0")
         fail_over_without_the_leader(cluster, dns_setup, proxy, "m1", "m3")
-        cluster.wait(lambda: ("provider-unreachable", "m1") in alerts(cluster.status("m3")))
+        cluster.wait(lambda: ("provider-unreachable", "m1") in alert_keys(cluster.status("m3")))
         assert "m2 handed the leadership" not in cluster["m2"].log, "m2 is cut off too"
 
 

@@ -24,13 +24,13 @@ from tests.system.raft.harness import Cluster
 MakeCluster = Callable[..., Cluster]
 FLOOD_BYTES = 4 * 1024 * 1024
 GROWTH_KB_MAX = 16 * 1024
-HANDSHAKE = b"\x16\x03\x01\x40\x00\x01\x00\x3f\xfc\x03\x03"
+TLS_HANDSHAKE_PREFIX = b"\x16\x03\x01\x40\x00\x01\x00\x3f\xfc\x03\x03"
 FOREIGN_HELLO = encode_greeting_frame(Hello("zz", "m1", "c0ffee", "ab", 1))
 Attack = Callable[[str, random.Random], None]
 
 
 @contextlib.contextmanager
-def connection(address: str) -> Iterator[socket.socket]:
+def connect(address: str) -> Iterator[socket.socket]:
     host, _, port = address.rpartition(":")
     try:
         with socket.create_connection((host, int(port)), timeout=2) as sock:
@@ -39,38 +39,38 @@ def connection(address: str) -> Iterator[socket.socket]:
         return  # it hung up on us, as it may
 
 
-def send(*parts: bytes, flood: bytes = b"") -> Attack:
+def make_send_attack(*parts: bytes, flood_chunk: bytes = b"") -> Attack:
     def attack(address: str, rng: random.Random) -> None:
-        with connection(address) as sock:
+        with connect(address) as sock:
             for part in parts:
                 sock.sendall(part)
             sent_bytes = 0
-            while flood and sent_bytes < FLOOD_BYTES:
-                sock.sendall(flood)
-                sent_bytes += len(flood)
+            while flood_chunk and sent_bytes < FLOOD_BYTES:
+                sock.sendall(flood_chunk)
+                sent_bytes += len(flood_chunk)
             while sock.recv(65_536):
                 pass
 
     return attack
 
 
-def send_truncated(*parts: bytes) -> Attack:
+def make_truncation_attack(*parts: bytes) -> Attack:
     """Close the connection at a random point in the middle of a message."""
 
     def attack(address: str, rng: random.Random) -> None:
         message = b"".join(parts)
         for _ in range(20):
-            with connection(address) as sock:
+            with connect(address) as sock:
                 sock.sendall(message[: rng.randrange(1, len(message))])
 
     return attack
 
 
-def send_slowly(data: bytes) -> Attack:
+def make_slow_attack(data: bytes) -> Attack:
     """Send a byte now and then, until the server closes the connection."""
 
     def attack(address: str, rng: random.Random) -> None:
-        with connection(address) as sock:
+        with connect(address) as sock:
             for byte in data:
                 sock.sendall(bytes([byte]))
                 time.sleep(0.03)
@@ -80,7 +80,7 @@ def send_slowly(data: bytes) -> Attack:
 
 def send_noise(address: str, rng: random.Random) -> None:
     for _ in range(20):
-        send(rng.randbytes(rng.randrange(1, 5000)))(address, rng)
+        make_send_attack(rng.randbytes(rng.randrange(1, 5000)))(address, rng)
 
 
 def exhaust_slots(address: str, rng: random.Random) -> None:
@@ -101,24 +101,30 @@ def _split_address(address: str) -> tuple[str, int]:
 
 
 ATTACKS: dict[str, Attack] = {
-    "a huge length": send(MAGIC, b"\xff\xff\xff\xff", flood=bytes(65_536)),
-    "no length": send(MAGIC, bytes(4), flood=bytes(65_536)),
-    "a greeting of garbage": send(MAGIC, encode_frame(b"\xc1" * 2000)),
-    "a greeting nested deeply": send(MAGIC, encode_frame(b"\x91" * 2000)),
-    "a stranger that goes on": send(MAGIC, FOREIGN_HELLO, flood=encode_frame(bytes(60_000))),
-    "half a greeting": send_truncated(MAGIC, FOREIGN_HELLO),
-    "a dripping greeting": send_slowly(MAGIC + FOREIGN_HELLO),
-    "a dripping request": send_slowly(b"GET /v1/status HTTP/1.1\r\nHost: x\r\nA: " + b"y" * 30),
-    "a request without end": send(b"GET /v1/status HTTP/1.1\r\n", flood=b"A: " + b"x" * 60_000),
-    "headers without end": send(b"GET / HTTP/1.1\r\n", flood=b"A: b\r\n" * 1000),
-    "a body without end": send(
-        b"POST /v1/raft HTTP/1.1\r\nHost: x\r\nContent-Length: 99999999999\r\n\r\n",
-        flood=bytes(65_536),
+    "a huge length": make_send_attack(MAGIC, b"\xff\xff\xff\xff", flood_chunk=bytes(65_536)),
+    "no length": make_send_attack(MAGIC, bytes(4), flood_chunk=bytes(65_536)),
+    "a greeting of garbage": make_send_attack(MAGIC, encode_frame(b"\xc1" * 2000)),
+    "a greeting nested deeply": make_send_attack(MAGIC, encode_frame(b"\x91" * 2000)),
+    "a stranger that goes on": make_send_attack(
+        MAGIC, FOREIGN_HELLO, flood_chunk=encode_frame(bytes(60_000))
     ),
-    "half a request": send_truncated(
+    "half a greeting": make_truncation_attack(MAGIC, FOREIGN_HELLO),
+    "a dripping greeting": make_slow_attack(MAGIC + FOREIGN_HELLO),
+    "a dripping request": make_slow_attack(
+        b"GET /v1/status HTTP/1.1\r\nHost: x\r\nA: " + b"y" * 30
+    ),
+    "a request without end": make_send_attack(
+        b"GET /v1/status HTTP/1.1\r\n", flood_chunk=b"A: " + b"x" * 60_000
+    ),
+    "headers without end": make_send_attack(b"GET / HTTP/1.1\r\n", flood_chunk=b"A: b\r\n" * 1000),
+    "a body without end": make_send_attack(
+        b"POST /v1/raft HTTP/1.1\r\nHost: x\r\nContent-Length: 99999999999\r\n\r\n",
+        flood_chunk=bytes(65_536),
+    ),
+    "half a request": make_truncation_attack(
         b"POST /v1/raft HTTP/1.1\r\nHost: x\r\nContent-Length: 30\r\n\r\n{"
     ),
-    "a handshake without TLS": send(HANDSHAKE, flood=bytes(65_536)),
+    "a handshake without TLS": make_send_attack(TLS_HANDSHAKE_PREFIX, flood_chunk=bytes(65_536)),
     "noise": send_noise,
     "silence": exhaust_slots,
 }
@@ -144,7 +150,7 @@ def run_attacks(cluster: Cluster, name: str) -> None:
             with contextlib.suppress(Failed):
                 outcomes.append(cluster.client(name).post("/commands", body).value["ok"])
 
-    rss_kb = []
+    rss_samples_kb = []
     with ThreadPoolExecutor(len(ATTACKS) + 1) as pool:
         drain_future = pool.submit(send_drains)
         try:
@@ -152,19 +158,19 @@ def run_attacks(cluster: Cluster, name: str) -> None:
             for seed, in_time in enumerate(poll_attempts(), 1):
                 if seed > 2 and (len(outcomes) > 10 or not in_time):
                     break
-                attacks = [
+                attack_futures = [
                     pool.submit(attack, cluster[name].address, random.Random(seed))
                     for attack in ATTACKS.values()
                 ]
-                for attack in attacks:
-                    attack.result(timeout=WAIT_TIMEOUT_S)
-                rss_kb.append(resident_kb(cluster, name))
+                for attack_future in attack_futures:
+                    attack_future.result(timeout=WAIT_TIMEOUT_S)
+                rss_samples_kb.append(resident_kb(cluster, name))
         finally:
             stop_event.set()
         drain_future.result()
     assert len(outcomes) > 10
     assert all(outcomes)
-    assert rss_kb[1] - rss_kb[0] < GROWTH_KB_MAX
+    assert rss_samples_kb[1] - rss_samples_kb[0] < GROWTH_KB_MAX
 
 
 @pytest.mark.skipif(not Path("/proc/self/status").exists(), reason="/proc not found: run on Linux")

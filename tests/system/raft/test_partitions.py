@@ -19,7 +19,7 @@ from tests.system.faults.network import MakeNetwork, routes_between
 from tests.system.provider_setups import ZONE, BindSetup
 from tests.system.raft.certificates import make_pki
 from tests.system.raft.harness import Cluster
-from tests.system.raft.observer import Observer
+from tests.system.raft.observer import DnsObserver
 from tests.system.servers.named import StartNamed
 
 WWW = f"www.{ZONE}"
@@ -35,26 +35,26 @@ _UPDATE_LOG_PATTERN = re.compile(rf"client \S+ (\S+)#\d+/key \S+: updating zone 
 class MultiHostDeployment:
     """Three members on three hosts; close it."""
 
-    def __init__(self, tmp_path: Path, named: StartNamed, network: MakeNetwork) -> None:
-        self.network = network(*MEMBERS, DNS_HOST, WEB_HOST)
+    def __init__(self, tmp_path: Path, named: StartNamed, make_network: MakeNetwork) -> None:
+        self.network = make_network(*MEMBERS, DNS_HOST, WEB_HOST)
         namespaces = self.network.hosts
-        self.dns_setup = BindSetup(tmp_path, named, place=namespaces[DNS_HOST])
+        self.dns_setup = BindSetup(tmp_path, named, netns=namespaces[DNS_HOST])
         directory = tmp_path / "members"
         directory.mkdir()
         self.cluster = Cluster(
             directory,
-            publisher=self.dns_setup.toml,
+            provider_toml=self.dns_setup.toml,
             endpoints=3,
             lb=LB,
             namespaces={name: namespaces[name] for name in MEMBERS},
             web=namespaces[WEB_HOST],
         )
-        hosts = {name: namespaces[name].host for name in MEMBERS}
-        self.cluster.certificates = make_pki(tmp_path / "pki", *MEMBERS, **hosts)
+        hosts_by_member = {name: namespaces[name].host for name in MEMBERS}
+        self.cluster.cert_paths_by_member = make_pki(tmp_path / "pki", *MEMBERS, **hosts_by_member)
         self.foreign_records = self.dns_setup.foreign()
         self.cluster.bootstrap()
         self.cluster.wait(lambda: len(self.dns_setup.values(WWW)) == 3)
-        self.observer = Observer(self.dns_setup.named, WWW, ZONE, self.cluster.endpoints)
+        self.observer = DnsObserver(self.dns_setup.named, WWW, ZONE, self.cluster.endpoints)
         self.wait(lambda: self.observer.is_settled)
 
     def close(self) -> None:
@@ -63,7 +63,7 @@ class MultiHostDeployment:
 
     def wait(self, condition: Callable[[], bool]) -> None:
         def check_and_test() -> bool:
-            self.observer.check()
+            self.observer.assert_no_violations()
             return condition()
 
         self.cluster.wait(check_and_test)
@@ -74,20 +74,23 @@ class MultiHostDeployment:
     def role(self, name: str) -> str:
         return str(self.cluster.status(name)["role"])
 
-    def kinds(self, name: str) -> set[str]:
+    def alert_kinds(self, name: str) -> set[str]:
         return {alert["kind"] for alert in self.cluster.status(name)["attention"]}
 
     def writers(self) -> list[str]:
         """Return the sender of each update that the server accepted, in order."""
-        hosts = {netns.address: name for name, netns in self.network.hosts.items()}
-        return [hosts[address] for address in _UPDATE_LOG_PATTERN.findall(self.dns_setup.named.log)]
+        hosts_by_address = {netns.address: name for name, netns in self.network.hosts.items()}
+        return [
+            hosts_by_address[address]
+            for address in _UPDATE_LOG_PATTERN.findall(self.dns_setup.named.log)
+        ]
 
     def fail_endpoint(self, address: str) -> None:
         self.observer.fail_endpoint(address)
-        self.wait(lambda: not self.observer.states[address].published)
+        self.wait(lambda: not self.observer.states_by_ip[address].published)
 
     def recover_endpoint(self, address: str) -> None:
-        self.observer.recover(address)
+        self.observer.recover_endpoint(address)
         self.wait(lambda: self.observer.is_settled)
 
     def print_state(self) -> None:
@@ -134,38 +137,38 @@ def deployment(
 # --------------------------------------------------------------------- the leader and the others
 
 
-def cut_peers(leader: str, peers: list[str]) -> Routes:
+def peer_routes(leader: str, peers: list[str]) -> Routes:
     return routes_between(leader, *peers)
 
 
-def cut_outbound(leader: str, peers: list[str]) -> Routes:
+def outbound_routes(leader: str, peers: list[str]) -> Routes:
     return tuple((leader, peer) for peer in peers)
 
 
-def cut_inbound(leader: str, peers: list[str]) -> Routes:
+def inbound_routes(leader: str, peers: list[str]) -> Routes:
     return tuple((peer, leader) for peer in peers)
 
 
-def cut_all(leader: str, peers: list[str]) -> Routes:
+def all_leader_routes(leader: str, peers: list[str]) -> Routes:
     return routes_between(leader, *peers, DNS_HOST, WEB_HOST)
 
 
 @pytest.mark.parametrize(
-    "ways",
+    "select_routes",
     [
-        cut_peers,
+        peer_routes,
         *(
-            pytest.param(fault, marks=pytest.mark.long)
-            for fault in (cut_outbound, cut_inbound, cut_all)
+            pytest.param(select_routes, marks=pytest.mark.long)
+            for select_routes in (outbound_routes, inbound_routes, all_leader_routes)
         ),
     ],
 )
 def test_a_leader_that_is_cut_off_writes_nothing_any_more(
-    deployment: MultiHostDeployment, ways: Callable[[str, list[str]], Routes]
+    deployment: MultiHostDeployment, select_routes: Callable[[str, list[str]], Routes]
 ) -> None:
     """Another member writes instead, and continues after the partition heals."""
     old_leader = deployment.cluster.leader()
-    routes = ways(old_leader, deployment.peers_of(old_leader))
+    routes = select_routes(old_leader, deployment.peers_of(old_leader))
     deployment.network.partition(*routes)
     successor = deployment.cluster.leader(exclude=old_leader)
     deployment.wait(lambda: deployment.role(old_leader) != "leader")
@@ -174,7 +177,7 @@ def test_a_leader_that_is_cut_off_writes_nothing_any_more(
     deployment.recover_endpoint("192.0.2.1")
     message = f"{old_leader} (this member) is no longer the leader"
     deployment.wait(lambda: message in deployment.cluster.ctl(old_leader, "events").stdout)
-    deployment.wait(lambda: NO_LEADER_ALERT in deployment.kinds(old_leader))
+    deployment.wait(lambda: NO_LEADER_ALERT in deployment.alert_kinds(old_leader))
     assert (
         f"error alert firing: {old_leader} cannot find a leader"
         in deployment.cluster[old_leader].log
@@ -194,15 +197,15 @@ def test_nothing_is_written_if_no_member_reaches_a_majority(
     routes = tuple((member, peer) for member in MEMBERS for peer in deployment.peers_of(member))
     deployment.network.partition(*routes)
     for name in MEMBERS:
-        deployment.wait(lambda name=name: NO_LEADER_ALERT in deployment.kinds(name))
-    version = deployment.dns_setup.version()
+        deployment.wait(lambda name=name: NO_LEADER_ALERT in deployment.alert_kinds(name))
+    zone_version = deployment.dns_setup.version()
     deployment.observer.fail_endpoint("192.0.2.1")
     for name in MEMBERS:
         deployment.wait(lambda name=name: dead(deployment, name, "192.0.2.1"))  # type: ignore[misc]
-    assert deployment.dns_setup.version() == version
-    assert deployment.observer.states["192.0.2.1"].published
+    assert deployment.dns_setup.version() == zone_version
+    assert deployment.observer.states_by_ip["192.0.2.1"].published
     deployment.network.heal(*routes)
-    deployment.wait(lambda: not deployment.observer.states["192.0.2.1"].published)
+    deployment.wait(lambda: not deployment.observer.states_by_ip["192.0.2.1"].published)
     deployment.recover_endpoint("192.0.2.1")
     deployment.assert_converged()
 
@@ -244,9 +247,9 @@ def test_leader_that_cannot_reach_the_server_hands_over(
     routes = routes_between(leader, DNS_HOST) if direction == "both" else ((DNS_HOST, leader),)
     deployment.network.partition(*routes)
     deployment.observer.fail_endpoint("192.0.2.1")
-    deployment.wait(lambda: "provider-unreachable" in deployment.kinds(leader))
+    deployment.wait(lambda: "provider-unreachable" in deployment.alert_kinds(leader))
     deployment.wait(lambda: deployment.role(leader) == "follower")
-    deployment.wait(lambda: not deployment.observer.states["192.0.2.1"].published)
+    deployment.wait(lambda: not deployment.observer.states_by_ip["192.0.2.1"].published)
     deployment.network.heal(*routes)
     deployment.recover_endpoint("192.0.2.1")
     deployment.assert_converged()
@@ -270,7 +273,7 @@ def test_dns_responses_stay_correct_under_random_partitions(
     heal_times: dict[tuple[str, str], float] = {}
     fault_count = 0
     while time.monotonic() < deadline:
-        deployment.observer.check()
+        deployment.observer.assert_no_violations()
         for route, heal_at in list(heal_times.items()):
             if time.monotonic() >= heal_at:
                 deployment.network.heal(route)
@@ -282,22 +285,22 @@ def test_dns_responses_stay_correct_under_random_partitions(
         fault_count += toggle_endpoint(deployment, rng)
         time.sleep(rng.uniform(0, 0.1))
     deployment.network.heal(*heal_times)
-    for address, state in deployment.observer.states.items():
+    for address, state in deployment.observer.states_by_ip.items():
         if not state.is_up:
             deployment.wait(lambda state=state: not state.published)  # type: ignore[misc]
-            deployment.observer.recover(address)
+            deployment.observer.recover_endpoint(address)
     deployment.assert_converged()
     stats = deployment.observer.stats
-    print(f"{fault_count} blows, {stats.responses} answers, terms {stats.terms}")
+    print(f"{fault_count} blows, {stats.response_count} answers, terms {stats.terms}")
 
 
 def toggle_endpoint(deployment: MultiHostDeployment, rng: random.Random) -> bool:
-    address = rng.choice(sorted(deployment.observer.states))
-    state = deployment.observer.states[address]
+    address = rng.choice(sorted(deployment.observer.states_by_ip))
+    state = deployment.observer.states_by_ip[address]
     if deployment.observer.may_fail(address):
         deployment.observer.fail_endpoint(address)
         return True
     if not state.is_up and not state.published:
-        deployment.observer.recover(address)
+        deployment.observer.recover_endpoint(address)
         return True
     return False

@@ -16,7 +16,7 @@ from tests.system.servers.named import StartNamed
 MakeCluster = Callable[..., Cluster]
 WWW = f"www.{ZONE}"
 DRAINED_IP = "192.0.2.4"
-SMALL_MEMBER = "m2"
+SMALL_DISK_MEMBER = "m2"
 """The member whose disk fills up."""
 DECISIONS_MAX = 500
 
@@ -26,7 +26,7 @@ def drain(cluster: Cluster, name: str, reason: str) -> None:
     cluster.client(name, 20).post("/commands", body)
 
 
-def reason(cluster: Cluster, name: str) -> str | None:
+def get_drain_reason(cluster: Cluster, name: str) -> str | None:
     """Return the reason for the endpoint's drain, as this member knows it. Raises `Failed`."""
     for endpoint in cluster.client(name).get("/endpoints").value:
         if endpoint["address"] == DRAINED_IP and endpoint["override"] is not None:
@@ -34,17 +34,17 @@ def reason(cluster: Cluster, name: str) -> str | None:
     return None
 
 
-def wait_reason(cluster: Cluster, expected: str, *names: str) -> None:
+def wait_for_drain_reason(cluster: Cluster, expected_reason: str, *names: str) -> None:
     def has_reason() -> bool:
         try:
-            return all(reason(cluster, name) == expected for name in names)
+            return all(get_drain_reason(cluster, name) == expected_reason for name in names)
         except Failed:
             return False
 
     cluster.wait(has_reason)
 
 
-def held_ids(cluster: Cluster) -> set[str]:
+def held_change_ids(cluster: Cluster) -> set[str]:
     """Return the IDs of the changes that the leader holds for approval."""
     try:
         changes = cluster.client(cluster.leader()).get("/changes").value
@@ -57,7 +57,7 @@ def test_start_transfers_and_rolling_restart_raise_no_critical_alert(
     tmp_path: Path, named: StartNamed, make_cluster: MakeCluster
 ) -> None:
     dns_setup = BindSetup(tmp_path, named)
-    cluster = make_cluster(publisher=dns_setup.toml, endpoints=2)
+    cluster = make_cluster(provider_toml=dns_setup.toml, endpoints=2)
     cluster.bootstrap()
     cluster.wait(lambda: len(dns_setup.values(WWW)) == 2)
     for _ in range(7):
@@ -87,7 +87,7 @@ def test_a_rolling_restart_loses_no_decision(
     """
     dns_setup = BindSetup(tmp_path, named)
     cluster = make_cluster(
-        publisher=dns_setup.toml, endpoints=4, lb='up-after = 0.2\nmax-withdraw = "25%"'
+        provider_toml=dns_setup.toml, endpoints=4, lb='up-after = 0.2\nmax-withdraw = "25%"'
     )
     cluster.bootstrap()
     cluster.wait(lambda: len(dns_setup.values(WWW)) == 4)
@@ -96,9 +96,9 @@ def test_a_rolling_restart_loses_no_decision(
     cluster.endpoints[0].down()
     cluster.wait(lambda: "192.0.2.1" not in dns_setup.values(WWW))
     cluster.endpoints[1].down()
-    cluster.wait(lambda: bool(held_ids(cluster)))
-    held_before, addresses, foreign_records = (
-        held_ids(cluster),
+    cluster.wait(lambda: bool(held_change_ids(cluster)))
+    initial_held_ids, addresses, foreign_records = (
+        held_change_ids(cluster),
         dns_setup.values(WWW),
         dns_setup.foreign(),
     )
@@ -109,27 +109,27 @@ def test_a_rolling_restart_loses_no_decision(
         assert cluster.stop(name) == 0
         cluster.start(name)
         cluster.wait_ready(name)
-        wait_reason(cluster, "a new disk", *cluster.member_hosts)
-        cluster.wait(lambda: held_ids(cluster) == held_before)
+        wait_for_drain_reason(cluster, "a new disk", *cluster.member_hosts)
+        cluster.wait(lambda: held_change_ids(cluster) == initial_held_ids)
         assert dns_setup.values(WWW) == addresses
-    (change,) = held_before
-    cluster.client(cluster.leader()).post("/commands", {"kind": "approve", "subjects": [change]})
+    (change_id,) = initial_held_ids
+    cluster.client(cluster.leader()).post("/commands", {"kind": "approve", "subjects": [change_id]})
     cluster.wait(lambda: dns_setup.values(WWW) == {"192.0.2.3"})
-    corrupt_database(cluster)
+    check_corrupt_database_recovery(cluster)
     assert dns_setup.values(WWW) == {"192.0.2.3"}
     assert dns_setup.foreign() == foreign_records
 
 
 def test_full_disk_affects_only_one_member(make_cluster: MakeCluster, small_disk: MakeDisk) -> None:
     cluster = make_cluster(endpoints=4)
-    disk = small_disk(cluster.directory / SMALL_MEMBER, "6m")
-    cluster[SMALL_MEMBER].place = disk
+    disk = small_disk(cluster.directory / SMALL_DISK_MEMBER, "6m")
+    cluster[SMALL_DISK_MEMBER].place = disk
     cluster.bootstrap()
-    cluster.wait(lambda: all_up(cluster))
-    fill_disk(cluster, disk)
+    cluster.wait(lambda: all_endpoints_up(cluster))
+    check_full_disk_recovery(cluster, disk)
 
 
-def all_up(cluster: Cluster) -> bool:
+def all_endpoints_up(cluster: Cluster) -> bool:
     endpoints = [
         endpoint
         for name in cluster.member_hosts
@@ -138,30 +138,33 @@ def all_up(cluster: Cluster) -> bool:
     return all(endpoint["state"] == "up" for endpoint in endpoints)
 
 
-def fill_disk(cluster: Cluster, disk: SmallDisk) -> None:
+def check_full_disk_recovery(cluster: Cluster, disk: SmallDisk) -> None:
     """The leader stops with a reason, and resumes when there is space. No decision is lost."""
-    peers = [name for name in cluster.member_hosts if name != SMALL_MEMBER]
-    if cluster.leader() != SMALL_MEMBER:
+    peers = [name for name in cluster.member_hosts if name != SMALL_DISK_MEMBER]
+    if cluster.leader() != SMALL_DISK_MEMBER:
         cluster.raft(
-            "m1", "leadership_transfer_to_server", SMALL_MEMBER, cluster[SMALL_MEMBER].address
+            "m1",
+            "leadership_transfer_to_server",
+            SMALL_DISK_MEMBER,
+            cluster[SMALL_DISK_MEMBER].address,
         )
-    drain(cluster, SMALL_MEMBER, "before")
+    drain(cluster, SMALL_DISK_MEMBER, "before")
     disk.fill()
     valid_reasons = drain_until_exit(cluster)
     assert_exited(cluster)
     cluster.leader()
-    assert {reason(cluster, name) for name in peers} <= valid_reasons
-    cluster.start(SMALL_MEMBER)
+    assert {get_drain_reason(cluster, name) for name in peers} <= valid_reasons
+    cluster.start(SMALL_DISK_MEMBER)
     assert_exited(cluster)
     # A new leader accepts commands once its predecessor's lease has expired.
-    cluster.wait(lambda: is_drained(cluster, peers[0], "after"))
-    disk.free_space()
-    cluster.start(SMALL_MEMBER)
-    cluster.wait_ready(SMALL_MEMBER)
-    wait_reason(cluster, "after", *cluster.member_hosts)
+    cluster.wait(lambda: try_drain(cluster, peers[0], "after"))
+    disk.remove_filler()
+    cluster.start(SMALL_DISK_MEMBER)
+    cluster.wait_ready(SMALL_DISK_MEMBER)
+    wait_for_drain_reason(cluster, "after", *cluster.member_hosts)
 
 
-def is_drained(cluster: Cluster, name: str, drain_reason: str) -> bool:
+def try_drain(cluster: Cluster, name: str, drain_reason: str) -> bool:
     try:
         drain(cluster, name, drain_reason)
     except Refused:
@@ -175,7 +178,7 @@ def drain_until_exit(cluster: Cluster) -> set[str]:
     for i in range(DECISIONS_MAX):
         drain_reason = f"at the end of the disk {i}"
         try:
-            drain(cluster, SMALL_MEMBER, drain_reason)
+            drain(cluster, SMALL_DISK_MEMBER, drain_reason)
         except Failed:
             return valid_reasons | {drain_reason}
         valid_reasons = {drain_reason}
@@ -184,7 +187,7 @@ def drain_until_exit(cluster: Cluster) -> set[str]:
 
 def assert_exited(cluster: Cluster) -> None:
     """Check that the member exited by itself, with a reason and advice."""
-    member_host = cluster[SMALL_MEMBER]
+    member_host = cluster[SMALL_DISK_MEMBER]
     process, member_host.process = member_host.process, None
     assert process is not None
     try:
@@ -196,29 +199,29 @@ def assert_exited(cluster: Cluster) -> None:
     member_host.log_file.write_text("")
 
 
-def corrupt_database(cluster: Cluster) -> None:
+def check_corrupt_database_recovery(cluster: Cluster) -> None:
     """The member refuses to start, and its advice works. The others continue meanwhile."""
     leader = cluster.leader()
     name = next(member for member in cluster.member_hosts if member != leader)
     member_host = cluster[name]
     assert cluster.stop(name) == 0
-    store = member_host.home / name / "raft.sqlite"
-    content = bytearray(store.read_bytes())
+    database_path = member_host.directory / name / "raft.sqlite"
+    content = bytearray(database_path.read_bytes())
     middle = len(content) // 2
     content[4096:middle] = bytes(byte ^ 0x5A for byte in content[4096:middle])
-    store.write_bytes(content)
+    database_path.write_bytes(content)
     process = cluster.start(name).process
     assert process is not None
     member_host.process = None
     assert process.wait(timeout=WAIT_TIMEOUT_S) == 1
     assert "is damaged" in member_host.log
     assert "'dnslbctl raft remove-server NAME' on one of them" in member_host.log
-    assert store.read_bytes() == bytes(content)
+    assert database_path.read_bytes() == bytes(content)
     drain(cluster, leader, "while it is broken")
     cluster.raft(leader, "--yes", "remove_server", name, "0")
-    (member_host.home / name).rename(member_host.home / f"{name}.damaged")
+    (member_host.directory / name).rename(member_host.directory / f"{name}.damaged")
     cluster.start(name)
     cluster.wait_ready(name)
     cluster.raft(leader, "add_voter", name, member_host.address, "0")
-    wait_reason(cluster, "while it is broken", *cluster.member_hosts)
+    wait_for_drain_reason(cluster, "while it is broken", *cluster.member_hosts)
     assert cluster.stop(name, signal.SIGTERM) == 0

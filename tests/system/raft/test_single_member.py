@@ -30,9 +30,9 @@ def cluster_pair(dns_setup: BindSetup, tmp_path: Path) -> Iterator[tuple[Cluster
     clusters = []
     for name in ("first", "copy"):
         (tmp_path / name).mkdir()
-        endpoints = 0 if clusters else 2
+        endpoint_count = 0 if clusters else 2
         clusters.append(
-            Cluster(tmp_path / name, publisher=dns_setup.toml, size=1, endpoints=endpoints)
+            Cluster(tmp_path / name, provider_toml=dns_setup.toml, size=1, endpoints=endpoint_count)
         )
     original, copy = clusters
     copy.endpoints = original.endpoints
@@ -65,15 +65,15 @@ def test_a_cluster_of_one_does_not_take_its_zone_back_from_a_copy(
 
 
 def test_snapshot_restores_a_cluster_after_total_loss(dns_setup: BindSetup, tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path, publisher=dns_setup.toml, size=1, endpoints=2)
+    cluster = Cluster(tmp_path, provider_toml=dns_setup.toml, size=1, endpoints=2)
     try:
         cluster.bootstrap()
         cluster.wait(lambda: dns_setup.values(WWW) == BOTH_IPS)
         drain_result = cluster.ctl("m1", "drain", "192.0.2.1", "--reason", "kept")
         assert drain_result.returncode == 0, drain_result.stderr
-        snapshot = tmp_path / "saved"
-        assert "saved" in cluster.ctl("m1", "raft", "snapshot", "save", str(snapshot)).stdout
-        assert snapshot.stat().st_mode & 0o777 == 0o600
+        snapshot_path = tmp_path / "saved"
+        assert "saved" in cluster.ctl("m1", "raft", "snapshot", "save", str(snapshot_path)).stdout
+        assert snapshot_path.stat().st_mode & 0o777 == 0o600
         assert cluster.stop("m1") == 0
 
         restore_args = (
@@ -82,7 +82,7 @@ def test_snapshot_restores_a_cluster_after_total_loss(dns_setup: BindSetup, tmp_
             "-cfg",
             str(tmp_path / "m1.toml"),
             "--from",
-            str(snapshot),
+            str(snapshot_path),
         )
         refusal = daemons.run(*restore_args)
         assert "already contains a member's Raft state" in refusal.stderr

@@ -27,34 +27,34 @@ def test_dns_stays_correct_across_leader_changes(
     Each member has its own key (`safety.md` 3.8).
     """
     dns_setup = BindSetup(tmp_path, named, members=("m1", "m2", "m3"))
-    deployment = RaftDeployment(make_cluster(publisher=dns_setup.toml, endpoints=2), dns_setup)
+    deployment = RaftDeployment(make_cluster(provider_toml=dns_setup.toml, endpoints=2), dns_setup)
     for name in deployment.cluster.member_hosts:
-        deployment.cluster.wait(partial(knows_what_is_published, deployment.cluster, name))
+        deployment.cluster.wait(partial(reports_all_published, deployment.cluster, name))
     kill_leader(deployment)
     command_at_follower(deployment)
     suspend_leader(deployment)
     kill_all_members(deployment)
     old_leader = hand_over_at_sigterm(deployment)
-    lose_a_directory(deployment, old_leader)
+    restart_without_directory(deployment, old_leader)
     assert deployment.dns_setup.foreign() == deployment.foreign_records
 
 
-def knows_what_is_published(cluster: Cluster, name: str) -> bool:
-    return all(endpoint["published"] for endpoint in cluster.json(name, "endpoints"))
+def reports_all_published(cluster: Cluster, name: str) -> bool:
+    return all(endpoint["published"] for endpoint in cluster.ctl_json(name, "endpoints"))
 
 
 def kill_leader(deployment: RaftDeployment) -> None:
     """Another one takes the marker, and publishes what its agents saw in between."""
     cluster = deployment.cluster
-    leader, old_token = cluster.leader(), deployment.token()
+    leader, old_token = cluster.leader(), deployment.fencing_token()
     # When idle, a journal records only a gap for the last seconds before a kill.
-    (last_change, *_) = cluster.json(leader, "changes")
-    led_wall = from_time(last_change["applied_at"]) + 0.5
-    cluster.wait(lambda: len(plan_at(cluster, leader, led_wall)["published"]) == 2)
+    (last_change, *_) = cluster.ctl_json(leader, "changes")
+    after_change_wall = from_time(last_change["applied_at"]) + 0.5
+    cluster.wait(lambda: len(explanation_at(cluster, leader, after_change_wall)["published"]) == 2)
     cluster.stop(leader, signal.SIGKILL)
     cluster.endpoints[0].down()
-    deployment.wait_values("192.0.2.2")
-    new_token = deployment.token()
+    deployment.wait_for_addresses("192.0.2.2")
+    new_token = deployment.fencing_token()
     assert (new_token.owner_id, new_token.epoch) == (old_token.owner_id, old_token.epoch)
     assert new_token.term > old_token.term
     successor = cluster.leader()
@@ -62,17 +62,17 @@ def kill_leader(deployment: RaftDeployment) -> None:
     cluster.start(leader)
     cluster.wait_ready(leader)
     leader_info = {"id": successor, "address": cluster[successor].address}
-    cluster.wait(lambda: cluster.json(leader, "status")["leader"] == leader_info)
-    assert cluster.json(leader, "status")["role"] == "follower"
-    explain_what_an_earlier_leader_did(deployment, successor, led_wall, old_token.term)
+    cluster.wait(lambda: cluster.ctl_json(leader, "status")["leader"] == leader_info)
+    assert cluster.ctl_json(leader, "status")["role"] == "follower"
+    check_previous_leader_history(deployment, successor, after_change_wall, old_token.term)
     # It was not running when the endpoint failed, and the other one wrote.
-    cluster.wait(lambda: failover_time_s(cluster.json(leader, "availability")) is not None)
+    cluster.wait(lambda: failover_time_s(cluster.ctl_json(leader, "availability")) is not None)
     cluster.endpoints[0].up()
-    deployment.wait_values("192.0.2.1", "192.0.2.2")
+    deployment.wait_for_addresses("192.0.2.1", "192.0.2.2")
 
 
-def plan_at(cluster: Cluster, member: str, wall: float) -> dict[str, Any]:
-    return cluster.json(member, "why", WWW, "--at", to_time(wall))
+def explanation_at(cluster: Cluster, member: str, wall_time: float) -> dict[str, Any]:
+    return cluster.ctl_json(member, "why", WWW, "--at", to_time(wall_time))
 
 
 def failover_time_s(rows: list[dict[str, Any]]) -> float | None:
@@ -80,8 +80,8 @@ def failover_time_s(rows: list[dict[str, Any]]) -> float | None:
     return failed_row["withdrawal_seconds"]
 
 
-def explain_what_an_earlier_leader_did(
-    deployment: RaftDeployment, successor: str, led_wall: float, term: int
+def check_previous_leader_history(
+    deployment: RaftDeployment, successor: str, after_change_wall: float, term: int
 ) -> None:
     """The new leader queries the member that made the change."""
     cluster = deployment.cluster
@@ -91,8 +91,8 @@ def explain_what_an_earlier_leader_did(
 
     def is_explained() -> bool:
         """On a busy machine, the other member may not respond in time."""
-        explanation.update(plan_at(cluster, successor, led_wall))
-        changes[:] = cluster.json(successor, "changes", "--since", "1h")
+        explanation.update(explanation_at(cluster, successor, after_change_wall))
+        changes[:] = cluster.ctl_json(successor, "changes", "--since", "1h")
         return any(change["plan_id"] == explanation["plan_id"] is not None for change in changes)
 
     cluster.wait(is_explained)
@@ -104,7 +104,9 @@ def explain_what_an_earlier_leader_did(
     assert {*changes[-1]["after"]} & {"192.0.2.1", "192.0.2.2"}
     # This also holds without a history query.
     cluster.wait(
-        lambda: changes[-1]["id"] in {change["id"] for change in cluster.json(successor, "changes")}
+        lambda: (
+            changes[-1]["id"] in {change["id"] for change in cluster.ctl_json(successor, "changes")}
+        )
     )
 
 
@@ -115,15 +117,17 @@ def suspend_leader(deployment: RaftDeployment) -> None:
     cluster.send_signal(leader, signal.SIGSTOP)
     successor = cluster.leader(exclude=leader)
     cluster.endpoints[0].down()
-    deployment.wait_values("192.0.2.2")
-    token, serial = deployment.token(), deployment.dns_setup.version()
+    deployment.wait_for_addresses("192.0.2.2")
+    token, serial = deployment.fencing_token(), deployment.dns_setup.version()
     cluster.send_signal(leader, signal.SIGCONT)
-    cluster.wait(lambda: (cluster.json(leader, "status")["leader"] or {}).get("id") == successor)
-    assert cluster.json(leader, "status")["role"] == "follower"
-    assert (deployment.token(), deployment.dns_setup.version()) == (token, serial)
+    cluster.wait(
+        lambda: (cluster.ctl_json(leader, "status")["leader"] or {}).get("id") == successor
+    )
+    assert cluster.ctl_json(leader, "status")["role"] == "follower"
+    assert (deployment.fencing_token(), deployment.dns_setup.version()) == (token, serial)
     cluster.endpoints[0].up()
-    deployment.wait_values("192.0.2.1", "192.0.2.2")
-    assert deployment.token() == token
+    deployment.wait_for_addresses("192.0.2.1", "192.0.2.2")
+    assert deployment.fencing_token() == token
 
 
 def command_at_follower(deployment: RaftDeployment) -> None:
@@ -135,16 +139,16 @@ def command_at_follower(deployment: RaftDeployment) -> None:
     assert result.returncode == 0, result.stderr
     assert deployment.dns_setup.values(WWW) == {"192.0.2.2"}
     for name in cluster.member_hosts:
-        cluster.wait(partial(newest_is_applied, cluster, name, "192.0.2.2"))
+        cluster.wait(partial(is_newest_change_applied, cluster, name, "192.0.2.2"))
     cluster.raft(other_follower, "leadership_transfer")
     result = cluster.ctl(leader, "clear", "192.0.2.1")
     assert result.returncode == 0, result.stderr
-    deployment.wait_values("192.0.2.1", "192.0.2.2")
+    deployment.wait_for_addresses("192.0.2.1", "192.0.2.2")
 
 
-def newest_is_applied(cluster: Cluster, name: str, *addresses: str) -> bool:
+def is_newest_change_applied(cluster: Cluster, name: str, *addresses: str) -> bool:
     """Return whether this member knows the change; the leader informs the others a moment later."""
-    (change, *_) = cluster.json(name, "changes")
+    (change, *_) = cluster.ctl_json(name, "changes")
     return (change["after"], change["state"]) == ([*addresses], "applied")
 
 
@@ -158,31 +162,35 @@ def kill_all_members(deployment: RaftDeployment) -> None:
         cluster.start(name)
     cluster.wait_ready(*cluster.member_hosts)
     cluster.endpoints[1].down()
-    deployment.wait_values("192.0.2.1")
+    deployment.wait_for_addresses("192.0.2.1")
     assert deployment.dns_setup.version() != serial
     cluster.endpoints[1].up()
-    deployment.wait_values("192.0.2.1", "192.0.2.2")
+    deployment.wait_for_addresses("192.0.2.1", "192.0.2.2")
 
 
-def lose_a_directory(deployment: RaftDeployment, name: str) -> None:
+def restart_without_directory(deployment: RaftDeployment, name: str) -> None:
     """Its unit still has -raft-bootstrap, but it takes over nothing, and prints what to do."""
-    cluster, token, serial = deployment.cluster, deployment.token(), deployment.dns_setup.version()
+    cluster, token, serial = (
+        deployment.cluster,
+        deployment.fencing_token(),
+        deployment.dns_setup.version(),
+    )
     shutil.rmtree(cluster.directory / name)
     cluster.start(name, "-raft-bootstrap")
     cluster.wait_ready(name)
     cluster.wait(lambda: "If this member lost its data" in cluster.ctl(name, "status").stdout)
-    assert (deployment.token(), deployment.dns_setup.version()) == (token, serial)
+    assert (deployment.fencing_token(), deployment.dns_setup.version()) == (token, serial)
 
 
 def hand_over_at_sigterm(deployment: RaftDeployment) -> str:
     cluster = deployment.cluster
     leader = cluster.leader()
-    term = cluster.json(leader, "status")["term"]
+    term = cluster.ctl_json(leader, "status")["term"]
     assert cluster.stop(leader) == 0
     successor = cluster.leader()
-    assert cluster.json(successor, "status")["term"] > term
+    assert cluster.ctl_json(successor, "status")["term"] > term
     cluster.endpoints[1].down()
-    deployment.wait_values("192.0.2.1")
+    deployment.wait_for_addresses("192.0.2.1")
     cluster.endpoints[1].up()
-    deployment.wait_values("192.0.2.1", "192.0.2.2")
+    deployment.wait_for_addresses("192.0.2.1", "192.0.2.2")
     return leader

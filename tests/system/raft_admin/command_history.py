@@ -14,7 +14,7 @@ Outcome = Literal["acknowledged", "superseded", "unordered", "refused", "unknown
 """How a command ended. "unordered" is a refusal because a leader change left its order open."""
 
 
-class Call(NamedTuple):
+class CommandRecord(NamedTuple):
     """One command as its client saw it."""
 
     subject: str
@@ -26,8 +26,8 @@ class Call(NamedTuple):
     note: str = ""
 
 
-def violations(
-    calls: Sequence[Call], final_value: str | None, *, is_leader_lost: bool = False
+def find_violations(
+    calls: Sequence[CommandRecord], final_value: str | None, *, is_leader_lost: bool = False
 ) -> Iterator[str]:
     """Yield what no order of one subject's ``calls`` can explain, given its ``final_value`` value.
 
@@ -41,13 +41,13 @@ def violations(
     ):
         yield f"no command that can have been the last one leaves {final_value!r}"
     for call in calls:
-        rivals = (
-            rival
-            for rival in effective_calls
-            if rival.outcome == "unknown" or rival.ended_at >= call.began_at
+        competing_calls = (
+            other_call
+            for other_call in effective_calls
+            if other_call.outcome == "unknown" or other_call.ended_at >= call.began_at
         )
-        needs_rival = call.outcome == "superseded" or (
+        needs_competitor = call.outcome == "superseded" or (
             call.outcome == "unordered" and not is_leader_lost
         )
-        if needs_rival and not any(rivals):
+        if needs_competitor and not any(competing_calls):
             yield f"refused although it began after all others were acknowledged: {call}"

@@ -42,18 +42,20 @@ def test_async_command_result_can_be_awaited_later(make_cluster: Callable[..., C
     cluster.wait_ready("m1", "m2", "m3")
     cluster.leader()
     add_token = cli.token("m1", "--async", "add_voter", "m2", m2.address, "0")
-    index = cli.run("m1", "await", add_token)
-    assert re.fullmatch(r"index: \d+\n", index)
-    assert cluster.json("m1", "raft", "await", add_token) == {"index": int(index.split()[1])}
+    await_output = cli.run("m1", "await", add_token)
+    assert re.fullmatch(r"index: \d+\n", await_output)
+    assert cluster.ctl_json("m1", "raft", "await", add_token) == {
+        "index": int(await_output.split()[1])
+    }
     # From any member, and until it is forgotten.
-    assert cli.run("m2", "await", add_token) == index
+    assert cli.run("m2", "await", add_token) == await_output
     assert cli.run("m2", "forget", add_token) == "ok\n"
     for args in (("await", add_token), ("forget", add_token)):
         assert f"unknown operation token '{add_token}'" in cli.refused("m1", *args)
     result = cluster.raftadmin("--async", m1.address, "add_voter", "m3", m3.address, "0")
     (m3_token,) = re.findall(r'operation_token:  "([0-9a-f]{16})"', result.stderr)
     assert cluster.raftadmin(m2.address, "await", m3_token).returncode == 0
-    assert {m["suffrage"] for m in cluster.json("m1", "members")} == {"voter"}
+    assert {m["suffrage"] for m in cluster.ctl_json("m1", "members")} == {"voter"}
     check_failed_operation(cli)
     check_usage_errors(cli)
     check_after_transfer(cli)
@@ -92,13 +94,13 @@ def check_after_transfer(cli: RaftCli) -> None:
     leader, old_token = commit_command(cli)
     successor, follower = sorted(cluster.member_hosts.keys() - {leader})
     args = ("--async", "leadership_transfer_to_server", successor, cluster[successor].address)
-    move_token = cli.token(leader, *args)
-    assert cli.run(leader, "await", move_token).startswith(f'id: "{successor}"\n')
-    assert cluster.json(leader, "raft", "leader")["id"] == successor
+    transfer_token = cli.token(leader, *args)
+    assert cli.run(leader, "await", transfer_token).startswith(f'id: "{successor}"\n')
+    assert cluster.ctl_json(leader, "raft", "leader")["id"] == successor
     assert cli.run(leader, "await", old_token).startswith("index: ")
     for name in (successor, follower):
         assert UNKNOWN_TOKEN_HINT in cli.refused(name, "await", old_token)
-    result = cluster.raftadmin("--leader", cluster.multi_address(), "await", move_token)
+    result = cluster.raftadmin("--leader", cluster.multi_address(), "await", transfer_token)
     assert result.returncode == 1
     assert UNKNOWN_TOKEN_HINT in result.stderr
     assert cli.run(leader, "forget", old_token) == "ok\n"

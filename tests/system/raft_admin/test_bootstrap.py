@@ -36,7 +36,7 @@ def test_three_hosts_bootstrap_a_cluster_in_any_start_order(
     for name in cluster.member_hosts:
         result = daemons.run("cluster", "join", f"{name}.dnslb", "-dir", name)
         assert result.returncode == 0, result.stderr
-        cluster.certificates[name] = tmp_path / name / "secrets/raft"
+        cluster.cert_paths_by_member[name] = tmp_path / name / "secrets/raft"
     members_flag = f"-raft-first-members={','.join(member_specs)}"
     cluster.start("m3", members_flag)
     cluster.start("m1", members_flag)
@@ -44,5 +44,5 @@ def test_three_hosts_bootstrap_a_cluster_in_any_start_order(
     cluster.start("m2", members_flag)
     leader = cluster.leader()
     cluster.wait(lambda: len(cluster.status(leader)["agents"]) == 3)
-    members = cluster.json(leader, "members")
+    members = cluster.ctl_json(leader, "members")
     assert {member["suffrage"] for member in members} == {"voter"}

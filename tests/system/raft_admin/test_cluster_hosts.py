@@ -42,10 +42,10 @@ class Host:
             self.process.wait()
             self.process = None
 
-    def raft(self, *args: str) -> bool:
+    def try_raft_command(self, *args: str) -> bool:
         return daemons.ctl(self.directory / "s", "raft", *args).returncode == 0
 
-    def voters(self) -> dict[str, str]:
+    def voter_addresses(self) -> dict[str, str]:
         """Return the voters' addresses as this member knows them."""
         members = json.loads(daemons.ctl(self.directory / "s", "members", "--json").stdout or "[]")
         if not isinstance(members, list):
@@ -72,40 +72,42 @@ def hosts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[Host
 
 
 def test_renewal_works_after_a_move_and_a_replacement(hosts: list[Host]) -> None:
-    a, b, c, d = hosts
+    host_a, host_b, host_c, host_d = hosts
     addresses = {name: f"127.0.0.1:{free_port()}" for name in "abc"}
 
-    def change(*args: str) -> None:
-        wait_for(lambda: hosts, lambda: a.raft(*args))
+    def change_membership(*args: str) -> None:
+        wait_for(lambda: hosts, lambda: host_a.try_raft_command(*args))
 
     Path("all.toml").write_text('owner-id = "tests"\nport = 0\n')
     cluster(
         "new", *(f"{name}={address}" for name, address in addresses.items()), "-cfg", "all.toml"
     )
-    for host in (a, b, c):
+    for host in (host_a, host_b, host_c):
         host.join_and_start()
-    wait_for(lambda: hosts, lambda: b.voters() == c.voters() == addresses)
+    wait_for(
+        lambda: hosts, lambda: host_b.voter_addresses() == host_c.voter_addresses() == addresses
+    )
 
-    b.stop()
+    host_b.stop()
     addresses["b"] = f"127.0.0.2:{free_port()}"
     cluster("move", f"b={addresses['b']}")
-    b.join_and_start()
-    change("add_voter", "b", addresses["b"])
-    wait_for(lambda: hosts, lambda: b.voters() == addresses)
+    host_b.join_and_start()
+    change_membership("add_voter", "b", addresses["b"])
+    wait_for(lambda: hosts, lambda: host_b.voter_addresses() == addresses)
 
-    c.stop()
+    host_c.stop()
     addresses["d"] = addresses.pop("c")
     cluster("remove", "c")
     cluster("add", f"d={addresses['d']}")
-    change("remove_server", "c", "--yes")
-    d.join_and_start()
-    change("add_voter", "d", addresses["d"])
-    wait_for(lambda: hosts, lambda: d.voters() == addresses)
+    change_membership("remove_server", "c", "--yes")
+    host_d.join_and_start()
+    change_membership("add_voter", "d", addresses["d"])
+    wait_for(lambda: hosts, lambda: host_d.voter_addresses() == addresses)
 
     cluster("renew")
-    for host in (b, d):
+    for host in (host_b, host_d):
         host.stop()
         host.join_and_start()
-    a.stop()
+    host_a.stop()
     # This needs a quorum, which only the two renewed members can form.
-    wait_for(lambda: hosts, lambda: b.raft("barrier"))
+    wait_for(lambda: hosts, lambda: host_b.try_raft_command("barrier"))

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from tests.system.raft_admin.command_history import Call, Outcome, violations
+from tests.system.raft_admin.command_history import CommandRecord, Outcome, find_violations
 
-DRAIN = Call("a", "drain", 2, 3, "acknowledged")
+DRAIN = CommandRecord("a", "drain", 2, 3, "acknowledged")
 
 
 @pytest.mark.parametrize(
-    ("began", "ended", "outcome", "explained"),
+    ("began_at", "ended_at", "outcome", "valid_final_values"),
     [
         (0, 1, "unknown", {"drain"}),
         (0, 1, "acknowledged", {"drain"}),
@@ -26,9 +26,9 @@ DRAIN = Call("a", "drain", 2, 3, "acknowledged")
     ],
 )
 def test_final_values_that_a_clear_around_a_drain_explains(
-    began: float, ended: float, outcome: Outcome, explained: set[str | None]
+    began_at: float, ended_at: float, outcome: Outcome, valid_final_values: set[str | None]
 ) -> None:
-    calls = [DRAIN, Call("a", None, began, ended, outcome)]
+    calls = [DRAIN, CommandRecord("a", None, began_at, ended_at, outcome)]
     assert {
-        value for value in ("drain", None, "other") if not any(violations(calls, value))
-    } == explained
+        value for value in ("drain", None, "other") if not any(find_violations(calls, value))
+    } == valid_final_values

@@ -18,16 +18,16 @@ from dnslbctl.client import Client, Failed, Refused
 from dnslbctl.connection.issued_command import IssuedCommand
 from tests.patience import WAIT_TIMEOUT_S
 from tests.system.raft.harness import Cluster
-from tests.system.raft_admin.command_history import Call, Outcome, violations
+from tests.system.raft_admin.command_history import CommandRecord, Outcome, find_violations
 
 MakeCluster = Callable[..., Cluster]
-WWW, SPARE = "www.example.org", "spare.example.org"
+WWW, SPARE_NAME = "www.example.org", "spare.example.org"
 ADDRESSES = [f"192.0.2.{i}" for i in range(1, 4)]
 SUBJECTS = [*ADDRESSES, WWW]
 BARRIER_IP = "192.0.2.9"
-TABLES = f"""[lb]
+LB_TABLES = f"""[lb]
 "{WWW}" = {[f"none://{ip}:80" for ip in (*ADDRESSES, "192.0.2.8")]}
-"{SPARE}" = ["none://{BARRIER_IP}:80"]
+"{SPARE_NAME}" = ["none://{BARRIER_IP}:80"]
 """
 FAULTS = ("stall follower", "transfer", "kill leader", "stall leader", "kill follower")
 FAULT_SCHEDULE = (*FAULTS, *3 * ("stall follower", "transfer"), "none")
@@ -35,13 +35,15 @@ FAULT_SCHEDULE = (*FAULTS, *3 * ("stall follower", "transfer"), "none")
 
 
 def start_cluster(make_cluster: MakeCluster, profile: str) -> Cluster:
-    cluster = make_cluster(tables=TABLES, profile=profile)
+    cluster = make_cluster(lb_toml=LB_TABLES, profile=profile)
     cluster.bootstrap()
-    settle(cluster, "formed")
+    settle_and_read_reasons(cluster, "formed")
     return cluster
 
 
-def send(client: Client, rng: random.Random, subject: str, reason: str) -> Call:
+def send_random_command(
+    client: Client, rng: random.Random, subject: str, reason: str
+) -> CommandRecord:
     """Send a random command, and record how it ended."""
     kinds = ("pause", "resume") if subject == WWW else ("drain", "force-up", "clear", "clear")
     kind = rng.choice(kinds)
@@ -59,10 +61,10 @@ def send(client: Client, rng: random.Random, subject: str, reason: str) -> Call:
             outcome = "superseded" if "superseded" in note else "refused"
             outcome = "unordered" if "across a leader change" in note else outcome
     value = None if kind in ("clear", "resume") else reason
-    return Call(subject, value, began_at, time.monotonic(), outcome, note)
+    return CommandRecord(subject, value, began_at, time.monotonic(), outcome, note)
 
 
-def send_commands(cluster: Cluster, subject: str, victim: str, seed: str) -> list[Call]:
+def send_commands(cluster: Cluster, subject: str, victim: str, seed: str) -> list[CommandRecord]:
     """Send commands with little patience, and then one to a healthy member until it responds."""
     rng, names = random.Random(seed), sorted(cluster.member_hosts)
     clients = [
@@ -70,10 +72,13 @@ def send_commands(cluster: Cluster, subject: str, victim: str, seed: str) -> lis
         for _ in range(rng.randint(1, 2))
     ]
     clients.append(cluster.client(rng.choice([n for n in names if n != victim]), WAIT_TIMEOUT_S))
-    return [send(client, rng, subject, f"{seed} #{i}") for i, client in enumerate(clients)]
+    return [
+        send_random_command(client, rng, subject, f"{seed} #{i}")
+        for i, client in enumerate(clients)
+    ]
 
 
-def transfer(cluster: Cluster, name: str) -> bool:
+def try_transfer(cluster: Cluster, name: str) -> bool:
     with suppress(Failed):
         cluster.client(name).post("/raft", {"command": "leadership_transfer"})
         return True
@@ -81,11 +86,11 @@ def transfer(cluster: Cluster, name: str) -> bool:
 
 
 @contextmanager
-def fault(cluster: Cluster, kind: str, victim: str, rng: random.Random) -> Iterator[None]:
+def injected_fault(cluster: Cluster, kind: str, victim: str, rng: random.Random) -> Iterator[None]:
     """Inject a fault, and repair it when the clients are done."""
     time.sleep(rng.uniform(0, 0.03))
     if kind == "transfer":
-        transfer(cluster, victim)
+        try_transfer(cluster, victim)
     elif kind.startswith("kill"):
         cluster.stop(victim, signal.SIGKILL)
         cluster.start(victim)
@@ -99,10 +104,10 @@ def fault(cluster: Cluster, kind: str, victim: str, rng: random.Random) -> Itera
     cluster.wait_ready(victim)
 
 
-def settle(cluster: Cluster, barrier_reason: str) -> dict[str, str]:
+def settle_and_read_reasons(cluster: Cluster, barrier_reason: str) -> dict[str, str]:
     """Let delayed commands arrive, and return each subject's reason."""
 
-    def is_accepted(name: str, **request: object) -> bool:
+    def try_command(name: str, **request: object) -> bool:
         with suppress(Failed):
             cluster.client(name).post("/commands", request, WAIT_TIMEOUT_S)
             return True
@@ -111,22 +116,24 @@ def settle(cluster: Cluster, barrier_reason: str) -> dict[str, str]:
     # A clear checks its endpoint first, so it does not overtake earlier commands.
     with ThreadPoolExecutor(len(cluster.member_hosts)) as pool:
         clears = (
-            partial(is_accepted, name, kind="clear", subjects=[BARRIER_IP])
+            partial(try_command, name, kind="clear", subjects=[BARRIER_IP])
             for name in cluster.member_hosts
         )
         [*pool.map(cluster.wait, clears)]
-    cluster.wait(lambda: is_accepted("m1", kind="pause", subjects=[SPARE], reason=barrier_reason))
+    cluster.wait(
+        lambda: try_command("m1", kind="pause", subjects=[SPARE_NAME], reason=barrier_reason)
+    )
     reasons: dict[str, str] = {}
 
-    def is_current() -> bool:
+    def try_refresh_reasons() -> bool:
         reasons.clear()
-        for override in cluster.json(cluster.leader(), "overrides"):
+        for override in cluster.ctl_json(cluster.leader(), "overrides"):
             reasons[override["subject"].removeprefix("none://").partition(":")[0]] = override[
                 "reason"
             ]
-        return reasons.get(SPARE) == barrier_reason
+        return reasons.get(SPARE_NAME) == barrier_reason
 
-    cluster.wait(is_current)
+    cluster.wait(try_refresh_reasons)
     return reasons
 
 
@@ -138,8 +145,8 @@ def test_some_order_of_the_commands_explains_the_final_state(
     make_cluster: MakeCluster, rounds: int
 ) -> None:
     cluster = start_cluster(make_cluster, "lan")
-    rng, outcomes = random.Random(rounds), Counter[str]()
-    state: dict[str, str] = {}
+    rng, outcome_counts = random.Random(rounds), Counter[str]()
+    reasons_by_subject: dict[str, str] = {}
     for round_no in range(rounds):
         fault_kind, leader = FAULT_SCHEDULE[round_no % len(FAULT_SCHEDULE)], cluster.leader()
         followers = sorted(cluster.member_hosts.keys() - {leader})
@@ -147,53 +154,62 @@ def test_some_order_of_the_commands_explains_the_final_state(
         # Some subjects have two clients, whose commands overlap.
         subjects = [*SUBJECTS, *rng.sample(SUBJECTS, 2)]
         calls = [
-            Call(subject, state.get(subject), 0.0, 0.0, "acknowledged") for subject in SUBJECTS
+            CommandRecord(subject, reasons_by_subject.get(subject), 0.0, 0.0, "acknowledged")
+            for subject in SUBJECTS
         ]
         with ThreadPoolExecutor(len(subjects)) as pool:
-            clients = [
+            futures = [
                 pool.submit(send_commands, cluster, subject, victim, f"round {round_no} client {i}")
                 for i, subject in enumerate(subjects)
             ]
-            with fault(cluster, fault_kind, victim, rng):
-                calls += [call for client in clients for call in client.result()]
-        state = settle(cluster, f"after round {round_no}")
+            with injected_fault(cluster, fault_kind, victim, rng):
+                calls += [call for future in futures for call in future.result()]
+        reasons_by_subject = settle_and_read_reasons(cluster, f"after round {round_no}")
         for subject in SUBJECTS:
             subject_calls = sorted(
                 (call for call in calls if call.subject == subject), key=lambda c: c.began_at
             )
             errors = [
-                *violations(
-                    subject_calls, state.get(subject), is_leader_lost=fault_kind.endswith("leader")
+                *find_violations(
+                    subject_calls,
+                    reasons_by_subject.get(subject),
+                    is_leader_lost=fault_kind.endswith("leader"),
                 )
             ]
             assert not errors, "\n".join(
                 map(str, (f"round {round_no}, {fault_kind}", *errors, *subject_calls))
             )
-        outcomes.update(call.outcome for call in calls[len(SUBJECTS) :])
-    print(f"{rounds} rounds: {dict(outcomes)}")
-    assert outcomes["acknowledged"] >= rounds * len(SUBJECTS)
-    assert outcomes["unknown"], "no client gave up"
+        outcome_counts.update(call.outcome for call in calls[len(SUBJECTS) :])
+    print(f"{rounds} rounds: {dict(outcome_counts)}")
+    assert outcome_counts["acknowledged"] >= rounds * len(SUBJECTS)
+    assert outcome_counts["unknown"], "no client gave up"
 
 
-@pytest.mark.parametrize("drains", [5, pytest.param(200, marks=pytest.mark.long)])
-def test_no_command_fails_during_planned_transfers(make_cluster: MakeCluster, drains: int) -> None:
+@pytest.mark.parametrize("drain_count", [5, pytest.param(200, marks=pytest.mark.long)])
+def test_no_command_fails_during_planned_transfers(
+    make_cluster: MakeCluster, drain_count: int
+) -> None:
     """Each clear also goes to another member than its drain, which may not have applied it yet."""
-    cluster, rng, transfers = start_cluster(make_cluster, "steady"), random.Random(drains), 0
+    cluster, rng, transfer_count = (
+        start_cluster(make_cluster, "steady"),
+        random.Random(drain_count),
+        0,
+    )
 
-    def deploy(names: list[str], delay_s: float) -> None:
+    def drain_and_clear(names: list[str], delay_s: float) -> None:
         time.sleep(delay_s)
         for kind, name in zip(("drain", "clear"), names, strict=True):
             request = {"kind": kind, "subjects": ADDRESSES[:1], "reason": "deploy"}
             IssuedCommand().post(cluster.client(name, WAIT_TIMEOUT_S), request, WAIT_TIMEOUT_S)
 
     with ThreadPoolExecutor(1) as pool:
-        for _ in range(drains):
+        for _ in range(drain_count):
             future = pool.submit(
-                deploy, rng.sample([*cluster.member_hosts], 2), rng.uniform(0, 0.03)
+                drain_and_clear, rng.sample([*cluster.member_hosts], 2), rng.uniform(0, 0.03)
             )
             time.sleep(rng.uniform(0, 0.03))
-            transfers += transfer(cluster, "m1")
+            transfer_count += try_transfer(cluster, "m1")
             future.result()
-    print(f"{drains} drains and clears during {transfers} transfers")
-    assert transfers > drains / 2
-    assert ADDRESSES[0] not in settle(cluster, "done")
+    print(f"{drain_count} drains and clears during {transfer_count} transfers")
+    assert transfer_count > drain_count / 2
+    assert ADDRESSES[0] not in settle_and_read_reasons(cluster, "done")

@@ -22,7 +22,7 @@ from dnslb.net.clock import wall_s
 from dnslbctl.client import Failed
 from tests.patience import WAIT_TIMEOUT_S
 from tests.system.faults.idle_raft_clients import CONNECTION_COUNT, idle_clients
-from tests.system.raft.certificates import make_pki, pki
+from tests.system.raft.certificates import make_pki, run_pki
 from tests.system.raft.harness import Cluster
 
 MakeCluster = Callable[..., Cluster]
@@ -52,20 +52,27 @@ def test_tls_cluster_works_and_rejects_invalid_certificates(
 ) -> None:
     """The steps share one cluster, because starting processes is slow."""
     cluster = make_cluster(endpoints=2)
-    cluster.certificates = valid_certs = make_pki(tmp_path / "pki", "m1", "m2", "m3")
+    cluster.cert_paths_by_member = valid_certs = make_pki(tmp_path / "pki", "m1", "m2", "m3")
     cluster.bootstrap()
     leader = cluster.leader()
-    pki("issue", "eve", "-role", "operator", "-dir", str(tmp_path / "pki"))
-    eve = valid_certs["m1"].with_name("eve")
-    admin_flags = ("--ca", f"{eve.parent / 'ca.crt'}", "--crt", f"{eve}.crt", "--key", f"{eve}.key")
-    transfer = cluster.raftadmin(
+    run_pki("issue", "eve", "-role", "operator", "-dir", str(tmp_path / "pki"))
+    operator_cert = valid_certs["m1"].with_name("eve")
+    admin_flags = (
+        "--ca",
+        f"{operator_cert.parent / 'ca.crt'}",
+        "--crt",
+        f"{operator_cert}.crt",
+        "--key",
+        f"{operator_cert}.key",
+    )
+    transfer_result = cluster.raftadmin(
         *admin_flags, "--leader", cluster.multi_address(), "leadership_transfer"
     )
-    assert transfer.returncode == 0, transfer.stderr
+    assert transfer_result.returncode == 0, transfer_result.stderr
     assert cluster.leader(exclude=leader) != leader
-    check_idle_flood(cluster, eve)
-    another_members_certificate(cluster, valid_certs)
-    without_certificate(cluster)
+    check_idle_flood(cluster, operator_cert)
+    check_other_members_certificate(cluster, valid_certs)
+    check_missing_certificate(cluster)
     check_rejected(cluster, make_pki(tmp_path / "other", "m3"), "unknown CA")
     expired_dir = tmp_path / "expired"
     expired_dir.mkdir()
@@ -109,13 +116,13 @@ def accepts_command(cluster: Cluster) -> bool:
 
 def match_index(cluster: Cluster, name: str) -> int | None:
     """Up to where the leader knows that the member has its log."""
-    members = {
+    members_by_id = {
         member["id"]: member for member in cluster.client(cluster.leader()).get("/members").value
     }
-    return members[name]["match_index"] or None
+    return members_by_id[name]["match_index"] or None
 
 
-def another_members_certificate(cluster: Cluster, valid_certs: dict[str, Path]) -> None:
+def check_other_members_certificate(cluster: Cluster, valid_certs: dict[str, Path]) -> None:
     """A certificate from the right CA is detected by its owner at startup, and by its peers."""
     false_hello = Hello("m3", "m1", "", "ab", 1)
     response = send_hello(cluster["m1"].address, valid_certs["m2"], false_hello)
@@ -123,7 +130,7 @@ def another_members_certificate(cluster: Cluster, valid_certs: dict[str, Path]) 
     assert "m2" in response.sentence
     assert "m3" in response.sentence
     assert cluster.stop("m3") == 0
-    cluster.certificates = {**valid_certs, "m3": valid_certs["m2"]}
+    cluster.cert_paths_by_member = {**valid_certs, "m3": valid_certs["m2"]}
     process = cluster.start("m3").process
     assert process is not None
     assert process.wait(timeout=WAIT_TIMEOUT_S) == 1
@@ -131,26 +138,28 @@ def another_members_certificate(cluster: Cluster, valid_certs: dict[str, Path]) 
     assert "dnslb pki issue m3 --role member" in cluster["m3"].log
 
 
-def without_certificate(cluster: Cluster) -> None:
+def check_missing_certificate(cluster: Cluster) -> None:
     """The member is running, so advice to start it or to repair the network would not help."""
-    del cluster.certificates["m3"]
+    del cluster.cert_paths_by_member["m3"]
     cluster.start("m3")
     cluster.wait_ready("m3")
 
-    def steps(name: str) -> str:
+    def advice_text(name: str) -> str:
         return " ".join(alert["next"] for alert in cluster.status(name)["attention"])
 
     cluster.wait(
-        lambda: any("if it is m3, it needs raft-ca" in steps(member) for member in ("m1", "m2"))
+        lambda: any(
+            "if it is m3, it needs raft-ca" in advice_text(member) for member in ("m1", "m2")
+        )
     )
-    cluster.wait(lambda: "this member needs raft-ca" in steps("m3"))
+    cluster.wait(lambda: "this member needs raft-ca" in advice_text("m3"))
 
 
 def check_rejected(cluster: Cluster, bad_certs: dict[str, Path], text: str) -> None:
     """Start m3 with a certificate that the others reject; they report that, and continue."""
     if cluster["m3"].process is not None:
         assert cluster.stop("m3") == 0
-    cluster.certificates = {**cluster.certificates, **bad_certs}
+    cluster.cert_paths_by_member = {**cluster.cert_paths_by_member, **bad_certs}
     cluster.start("m3")
     cluster.wait_ready("m3")
 
@@ -168,7 +177,7 @@ def check_rejected(cluster: Cluster, bad_certs: dict[str, Path], text: str) -> N
 def check_rejoins(cluster: Cluster, valid_certs: dict[str, Path]) -> None:
     """After its certificate is replaced, the member rejoins without a restart."""
     for suffix in ("crt", "key"):
-        cert_file = cluster.certificates["m3"].with_suffix(f".{suffix}")
+        cert_file = cluster.cert_paths_by_member["m3"].with_suffix(f".{suffix}")
         cert_file.write_bytes(valid_certs["m3"].with_suffix(f".{suffix}").read_bytes())
     cluster.wait(lambda: cluster.status("m3")["leader"] is not None)
     alert_kinds = {alert["kind"] for alert in cluster.status("m3")["attention"]}

@@ -31,7 +31,7 @@ class Etcd:
     """An etcd process, started by the constructor and ended by `stop`.
 
     ``v2`` and ``gateway`` select its APIs. ``tls`` has its certificate and the CA for client
-    certificates. ``peers`` are the peer ports of a cluster in which it is member ``index``; the
+    certificates. ``peer_ports`` are the peer ports of a cluster in which it is member ``index``; the
     constructor then does not wait for the others.
     """
 
@@ -43,23 +43,23 @@ class Etcd:
         gateway: bool = True,
         tls: TlsFiles | None = None,
         client: TlsFiles | None = None,
-        peers: Sequence[int] = (),
+        peer_ports: Sequence[int] = (),
         index: int = 0,
     ) -> None:
         directory.mkdir(parents=True, exist_ok=True)
         self.directory = directory
-        peers = peers or (free_port(),)
+        peer_ports = peer_ports or (free_port(),)
         self._port = free_port()
         self.url = f"{'http' if tls is None else 'https'}://{HOST}:{self._port}"
-        members = [f"http://{HOST}:{port}" for port in peers]
-        peer = members[index]
+        peer_urls = [f"http://{HOST}:{port}" for port in peer_ports]
+        peer_url = peer_urls[index]
         self._flags = [
             *("--data-dir", str(directory / "data"), "--log-level", "error"),
             *("--listen-client-urls", self.url, "--advertise-client-urls", self.url),
-            *("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer),
+            *("--listen-peer-urls", peer_url, "--initial-advertise-peer-urls", peer_url),
             *("--name", f"m{index}", "--unsafe-no-fsync"),
             *("--bcrypt-cost", "4"),
-            *("--initial-cluster", ",".join(f"m{i}={url}" for i, url in enumerate(members))),
+            *("--initial-cluster", ",".join(f"m{i}={url}" for i, url in enumerate(peer_urls))),
             f"--enable-v2={str(v2).lower()}",
             f"--enable-grpc-gateway={str(gateway).lower()}",
         ]
@@ -73,7 +73,7 @@ class Etcd:
         self._process: subprocess.Popen[bytes] | None = None
         self.authorization: dict[str, str] = {}
         self._launch()
-        if len(peers) == 1:
+        if len(peer_ports) == 1:
             self.wait_ready()
 
     @property
@@ -166,7 +166,7 @@ class Etcd:
         self.call_v3("kv/compaction", revision=str(revision), physical=True)
 
 
-class Store:
+class EtcdStore:
     """One of the APIs of an etcd, as a healthd uses it."""
 
     def __init__(self, server: Etcd, api: str) -> None:
@@ -182,18 +182,20 @@ class Store:
     def delete(self, key: str) -> None:
         (self.server.delete if self.api == "v2" else self.server.delete_v3)(key)
 
-    def report(self, agent: str, health: Mapping[str, bool | None], *, age_s: float = 0.0) -> None:
+    def put_report(
+        self, agent: str, health_by_address: Mapping[str, bool | None], *, age_s: float = 0.0
+    ) -> None:
         """Write what Go's healthd writes for an agent's POST; see `report_json`."""
-        self.put(agent, report_json(health, at=time.time() - age_s))
+        self.put(agent, report_json(health_by_address, at=time.time() - age_s))
 
 
-def report_json(health: Mapping[str, bool | None], *, at: float) -> str:
+def report_json(health_by_address: Mapping[str, bool | None], *, at: float) -> str:
     """Return the bytes that Go's healthd stores for ip:port → up, down, or None (not checked yet).
 
     Statuses are maps with sorted keys, without spaces, and with times in whole seconds.
     """
     statuses: list[Mapping[str, object]] = []
-    for address, healthy in health.items():
+    for address, healthy in health_by_address.items():
         host, _, port = address.rpartition(":")
         message = "success" if healthy else "dial tcp: connection refused"
         statuses.append(
@@ -208,10 +210,10 @@ def report_json(health: Mapping[str, bool | None], *, at: float) -> str:
     return json.dumps({"Status": statuses, "Time": int(at)}, separators=(",", ":"))
 
 
-def stored_list(statuses: Sequence[tuple[str, bool]], *, at: float) -> str:
+def report_json_from_list(statuses: Sequence[tuple[str, bool]], *, at: float) -> str:
     """Like `report_json`, for a list in which one ip:port occurs several times."""
-    parts = [json.loads(report_json({a: is_up}, at=at))["Status"][0] for a, is_up in statuses]
-    return json.dumps({"Status": parts, "Time": int(at)}, separators=(",", ":"))
+    entries = [json.loads(report_json({a: is_up}, at=at))["Status"][0] for a, is_up in statuses]
+    return json.dumps({"Status": entries, "Time": int(at)}, separators=(",", ":"))
 
 
 def _path(key: str) -> str:

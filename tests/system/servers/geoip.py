@@ -16,31 +16,33 @@ class Location(NamedTuple):
     longitude: float
 
 
-def _field(kind: int, size: int, data: bytes = b"") -> bytes:
+def _encode_field(type_code: int, size: int, data: bytes = b"") -> bytes:
     assert size < 29
-    return (bytes([kind << 5 | size]) if kind <= _MAP else bytes([size, kind - 7])) + data
+    return (
+        bytes([type_code << 5 | size]) if type_code <= _MAP else bytes([size, type_code - 7])
+    ) + data
 
 
 def _encode_string(text: str) -> bytes:
-    return _field(_STRING, len(text), text.encode())
+    return _encode_field(_STRING, len(text), text.encode())
 
 
-def _encode_number(kind: int, value: int) -> bytes:
-    return _field(kind, 1, bytes([value]))
+def _encode_number(type_code: int, value: int) -> bytes:
+    return _encode_field(type_code, 1, bytes([value]))
 
 
 def _encode_map(**fields: bytes) -> bytes:
-    return _field(
+    return _encode_field(
         _MAP, len(fields), b"".join(_encode_string(key) + value for key, value in fields.items())
     )
 
 
-def _entry(location: Location) -> bytes:
+def _encode_location(location: Location) -> bytes:
     return _encode_map(
         continent=_encode_map(code=_encode_string(location.continent)),
         location=_encode_map(
-            latitude=_field(_DOUBLE, 8, struct.pack(">d", location.latitude)),
-            longitude=_field(_DOUBLE, 8, struct.pack(">d", location.longitude)),
+            latitude=_encode_field(_DOUBLE, 8, struct.pack(">d", location.latitude)),
+            longitude=_encode_field(_DOUBLE, 8, struct.pack(">d", location.longitude)),
             accuracy_radius=_encode_number(_UINT16, 1),
         ),
     )
@@ -49,25 +51,27 @@ def _entry(location: Location) -> bytes:
 def build_database(locations: dict[str, Location]) -> bytes:
     """Return a database that locates these disjoint IPv4 networks, and lists no other address."""
     # Networks and the tree's nodes are identified by their leading bits.
-    offsets, data = {}, b""
+    offsets_by_prefix, data = {}, b""
     for text, location in locations.items():
         network = IPv4Network(text)
-        offsets[f"{int(network.network_address):032b}"[: network.prefixlen]] = len(data)
-        data += _entry(location)
-    prefixes = sorted({bits[:length] for bits in offsets for length in range(len(bits))})
-    nodes = len(prefixes)
+        offsets_by_prefix[f"{int(network.network_address):032b}"[: network.prefixlen]] = len(data)
+        data += _encode_location(location)
+    prefixes = sorted({bits[:length] for bits in offsets_by_prefix for length in range(len(bits))})
+    node_count = len(prefixes)
     # A record holds the next node; the node count, for no data; or more, for a data offset.
     records = {bits: index for index, bits in enumerate(prefixes)}
-    records |= {bits: nodes + len(_SEPARATOR) + offset for bits, offset in offsets.items()}
+    records |= {
+        bits: node_count + len(_SEPARATOR) + offset for bits, offset in offsets_by_prefix.items()
+    }
     tree = b"".join(
-        records.get(bits + bit, nodes).to_bytes(3, "big") for bits in prefixes for bit in "01"
+        records.get(bits + bit, node_count).to_bytes(3, "big") for bits in prefixes for bit in "01"
     )
     metadata = _encode_map(
-        node_count=_encode_number(_UINT32, nodes),
+        node_count=_encode_number(_UINT32, node_count),
         record_size=_encode_number(_UINT16, 24),
         ip_version=_encode_number(_UINT16, 4),
         database_type=_encode_string("tests"),
-        languages=_field(_ARRAY, 0),
+        languages=_encode_field(_ARRAY, 0),
         binary_format_major_version=_encode_number(_UINT16, 2),
         binary_format_minor_version=_encode_number(_UINT16, 0),
         build_epoch=_encode_number(_UINT64, 1),

@@ -27,7 +27,7 @@ class Knot:
         self.port = free_port()
         self.address = (HOST, self.port)
         (directory / f"{zone}.zone").write_text(ZONE_HEAD + records)
-        keys = "".join(
+        keys_yaml = "".join(
             f"  - id: {key.name}\n    algorithm: {key.algorithm}\n"
             f"    secret: {base64.b64encode(key.secret).decode()}\n"
             for key in (KEY, ADMIN_KEY)
@@ -42,7 +42,7 @@ log:
 database:
     storage: {directory}
 key:
-{keys}acl:
+{keys_yaml}acl:
   - id: writers
     key: [{KEY.name}, {ADMIN_KEY.name}]
     action: [update, transfer]

@@ -55,18 +55,18 @@ class KubeApiServer:
         }
         self._processes = [
             self._start("etcd", etcd_flags),
-            self._start("kube-apiserver", self._flags(authority, etcd_url)),
+            self._start("kube-apiserver", self._apiserver_flags(authority, etcd_url)),
         ]
 
     def __getstate__(self) -> dict[str, object]:
         """Leave out the processes, which only their parent can stop."""
         return {**vars(self), "_processes": []}
 
-    def _flags(self, authority: Authority, etcd_url: str) -> dict[str, object]:
+    def _apiserver_flags(self, authority: Authority, etcd_url: str) -> dict[str, object]:
         server_cert = authority.issue(HOST, IN_CLUSTER_NAME, name="server")
         signing_key = authority.issue(name="service-accounts").key
-        users = self.directory / "users.csv"
-        users.write_text(f"{self.admin_token},admin,1,system:masters\n")
+        users_file = self.directory / "users.csv"
+        users_file.write_text(f"{self.admin_token},admin,1,system:masters\n")
         return {
             "etcd-servers": etcd_url,
             "bind-address": HOST,
@@ -74,7 +74,7 @@ class KubeApiServer:
             "secure-port": self.port,
             "tls-cert-file": server_cert.cert,
             "tls-private-key-file": server_cert.key,
-            "token-auth-file": users,
+            "token-auth-file": users_file,
             "authorization-mode": "RBAC",
             "service-account-issuer": f"https://{IN_CLUSTER_NAME}",
             "service-account-key-file": signing_key,

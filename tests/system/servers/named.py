@@ -33,12 +33,12 @@ ZONE_HEAD = "$TTL 60\n@ SOA ns1 hostmaster 1 3600 900 604800 60\n@ NS ns1\nns1 A
 # The key under test has the documented permissions; the other one represents other writers.
 KEY = TsigKey("dnslb-key", "hmac-sha256", b"a secret of thirty-two characters")
 ADMIN_KEY = TsigKey("admin-key", "hmac-sha512", b"another secret, for all the others")
-POLICY = """update-policy {
+UPDATE_POLICY = """update-policy {
     grant "admin-key." zonesub ANY;
     grant "dnslb-key." zonesub A AAAA;
     grant "dnslb-key." name _dnslb.%(zone)s. TXT;
 };"""
-CNAME_POLICY = POLICY.replace("A AAAA", "A AAAA CNAME")
+CNAME_POLICY = UPDATE_POLICY.replace("A AAAA", "A AAAA CNAME")
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +50,7 @@ class NamedZone:
 
     name: str
     records: str = ""
-    options: str = POLICY
+    options: str = UPDATE_POLICY
     kind: str = "primary"
 
 
@@ -81,12 +81,12 @@ class Named:
             f" listen-on port {self.port} {{ {place.address}; }}; listen-on-v6 {{ none; }};"
             f" allow-transfer {{ none; }}; {options}"
         )
-        control = (
+        controls_clause = (
             f"inet {HOST} port {self._control_port} allow {{ {HOST}; }}"
             f' keys {{ "{ADMIN_KEY.name}."; }};'
         )
         statements = [key_statement(key) for key in keys]
-        statements += [f"options {{ {options} }};", f"controls {{ {control} }};"]
+        statements += [f"options {{ {options} }};", f"controls {{ {controls_clause} }};"]
         for zone in zones:
             statements.append(
                 f'zone "{zone.name}" {{ type {zone.kind}; file "{self._zone_file(zone)}";'
@@ -143,7 +143,7 @@ class Named:
 
     def rndc_command(self, *arguments: str) -> list[str]:
         program = require_program("rndc")
-        key = str(self.directory / "rndc.key")
+        key_file = str(self.directory / "rndc.key")
         return [
             *self.netns.command,
             program,
@@ -152,7 +152,7 @@ class Named:
             "-p",
             str(self._control_port),
             "-k",
-            key,
+            key_file,
             *arguments,
         ]
 
@@ -160,7 +160,9 @@ class Named:
         """Every record of the zone by transfer, sorted; the SOA without its serial."""
         text = self.transfer(zone).to_text(relativize=False, sorted=True)
         lines = text.splitlines()
-        return [" ".join(w for i, w in enumerate(_fields(line)) if i != 6) for line in lines]
+        return [
+            " ".join(w for i, w in enumerate(_aligned_fields(line)) if i != 6) for line in lines
+        ]
 
     def serial(self, zone: str) -> int:
         return self.transfer(zone).get_soa().serial
@@ -189,7 +191,7 @@ class Named:
         return self.directory / f"{zone.name}.db"
 
 
-def _fields(line: str) -> list[str]:
+def _aligned_fields(line: str) -> list[str]:
     fields = line.split()
     return fields if fields[3:4] == ["SOA"] else [*fields[:6], "", *fields[6:]]
 

@@ -25,8 +25,8 @@ from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
 from tests.system.ports import HOST, free_port
 
-SCHEMA = Path("/usr/share/pdns-backend-sqlite3/schema/schema.sqlite3.sql")
-KEY = "the-key-of-the-api"
+SCHEMA_PATH = Path("/usr/share/pdns-backend-sqlite3/schema/schema.sqlite3.sql")
+API_KEY = "the-key-of-the-api"
 RRset = dict[str, Any]
 
 
@@ -40,14 +40,14 @@ class Pdns:
     """Started by its constructor, ended by `stop`. ``settings``: more lines for pdns.conf."""
 
     def __init__(
-        self, directory: Path, program: str, *settings: str, schema: Path = SCHEMA
+        self, directory: Path, program: str, *settings: str, schema: Path = SCHEMA_PATH
     ) -> None:
         directory.mkdir(parents=True, exist_ok=True)
         self._directory, self._program = directory, Path(program)
         self.port, web_port = free_port(), free_port()
         self.url = f"http://{HOST}:{web_port}"
-        self._database = directory / "zones"
-        with sqlite3.connect(self._database) as database:
+        self._database_path = directory / "zones"
+        with sqlite3.connect(self._database_path) as database:
             database.executescript(schema.read_text())
         database.close()
         extra_settings = "\n".join(settings)
@@ -59,7 +59,7 @@ local-address={HOST}
 local-port={self.port}
 socket-dir={directory}
 api=yes
-api-key={KEY}
+api-key={API_KEY}
 webserver-address={HOST}
 webserver-port={web_port}
 webserver-loglevel=none
@@ -92,7 +92,7 @@ zone-metadata-cache-ttl=0
         for zone in self.call_api("GET", ""):
             self.call_api("DELETE", f"/{zone['id']}")
 
-    def add(self, zone: str, *rrsets: RRset, **fields: Any) -> None:
+    def add_zone(self, zone: str, *rrsets: RRset, **fields: Any) -> None:
         """Add a zone. ``fields`` are its further fields, such as its kind."""
         zone_json = {"name": f"{zone}.", "kind": "Native", "nameservers": ["ns.example.net."]}
         self.call_api("POST", "", zone_json | {"rrsets": rrsets} | fields)
@@ -102,7 +102,7 @@ zone-metadata-cache-ttl=0
         changes = [{**entry, "changetype": "REPLACE"} for entry in rrsets]
         self.call_api("PATCH", f"/{zone}.", {"rrsets": changes})
 
-    def edit(self, zone: str, lines: str) -> None:
+    def append_zone_lines(self, zone: str, lines: str) -> None:
         """Append lines in zone file format with ``pdnsutil edit-zone``, and increase the serial."""
         (self._directory / "lines").write_text(lines)
         (editor := self._directory / "editor").write_text(
@@ -122,9 +122,9 @@ zone-metadata-cache-ttl=0
         )
         assert self.records(zone) != old_records, result
 
-    def store(self, table: str, zone: str, **columns: object) -> None:
+    def insert_row(self, table: str, zone: str, **columns: object) -> None:
         """Insert a row for ``zone`` into the database, bypassing the API's validation."""
-        with closing(sqlite3.connect(self._database)) as database, database:
+        with closing(sqlite3.connect(self._database_path)) as database, database:
             database.execute(
                 f"INSERT INTO {table} (domain_id, {', '.join(columns)}) "
                 f"SELECT id{', ?' * len(columns)} FROM domains WHERE name = ?",
@@ -147,7 +147,7 @@ zone-metadata-cache-ttl=0
         request = urllib.request.Request(
             f"{self.url}/api/v1/servers/localhost/zones{path}",
             None if body is None else json.dumps(body).encode(),
-            {"X-API-Key": KEY, "Content-Type": "application/json"},
+            {"X-API-Key": API_KEY, "Content-Type": "application/json"},
             method=method,
         )
         with urllib.request.urlopen(request, timeout=WAIT_TIMEOUT_S) as response:
@@ -173,8 +173,8 @@ def start_pdns_49(directory: Path, *settings: str) -> Pdns:
     program, root = Path(sys.prefix, "bin/pdns_server-4.9"), Path(sys.prefix, "powerdns")
     if not program.exists():
         pytest.skip(f"PowerDNS 4.9 not found: run tests/unpack-powerdns {sys.prefix}")
-    modules, schema = f"module-dir={root}/modules", root / SCHEMA.relative_to("/")
-    return Pdns(directory, str(program), modules, *settings, schema=schema)
+    module_setting, schema = f"module-dir={root}/modules", root / SCHEMA_PATH.relative_to("/")
+    return Pdns(directory, str(program), module_setting, *settings, schema=schema)
 
 
 @pytest.fixture(scope="module")

@@ -29,25 +29,30 @@ def _run(*command: str) -> None:
     subprocess.run(command, check=True, capture_output=True, timeout=120)
 
 
-def _redis(home: Path, port: int) -> Command:
+def _prepare_redis(home: Path, port: int) -> Command:
     config = _write_file(
         home / "redis.conf", "bind 127.0.0.1", f"port {port}", 'save ""', f"dir {home}"
     )
     return [require_program("redis-server"), config]
 
 
-def _postgres(home: Path, port: int) -> Command:
-    initdb, data = require_program("initdb"), home / "data"
+def _prepare_postgres(home: Path, port: int) -> Command:
+    initdb, data_dir = require_program("initdb"), home / "data"
     nobody = pwd.getpwnam("nobody")
     os.chown(home, nobody.pw_uid, nobody.pw_gid)
-    user = ["setpriv", f"--reuid={nobody.pw_uid}", f"--regid={nobody.pw_gid}", "--clear-groups"]
-    _run(*user, initdb, "--no-sync", "--locale=C", "--auth=trust", str(data))
-    _write_file(data / "pg_hba.conf", "host all all 127.0.0.1/32 scram-sha-256")
+    setpriv_prefix = [
+        "setpriv",
+        f"--reuid={nobody.pw_uid}",
+        f"--regid={nobody.pw_gid}",
+        "--clear-groups",
+    ]
+    _run(*setpriv_prefix, initdb, "--no-sync", "--locale=C", "--auth=trust", str(data_dir))
+    _write_file(data_dir / "pg_hba.conf", "host all all 127.0.0.1/32 scram-sha-256")
     postgres = require_program("postgres")
-    return [*user, postgres, f"-D{data}", "-h127.0.0.1", f"-p{port}", f"-k{home}"]
+    return [*setpriv_prefix, postgres, f"-D{data_dir}", "-h127.0.0.1", f"-p{port}", f"-k{home}"]
 
 
-def _mariadb(home: Path, port: int, account: str, *options: str) -> Command:
+def _prepare_mariadb(home: Path, port: int, account: str, *options: str) -> Command:
     base_flags = [
         "--no-defaults",
         "--user=root",
@@ -57,19 +62,19 @@ def _mariadb(home: Path, port: int, account: str, *options: str) -> Command:
     # A starting server deletes all temporary tables in its tmpdir, also those of other servers.
     base_flags.append(f"--tmpdir={home}")
     _run(require_program("mariadb-install-db"), *base_flags, "--skip-test-db")
-    setup = _write_file(home / "setup.sql", f"CREATE USER IF NOT EXISTS {account};")
+    init_file = _write_file(home / "setup.sql", f"CREATE USER IF NOT EXISTS {account};")
     return [
         *(
             require_program("mariadbd"),
             *base_flags,
             f"--socket={home}/socket",
-            f"--init-file={setup}",
+            f"--init-file={init_file}",
         ),
         *("--bind-address=127.0.0.1", f"--port={port}", *options),
     ]
 
 
-def _pgbouncer(home: Path, port: int) -> Command:
+def _prepare_pgbouncer(home: Path, port: int) -> Command:
     """Return the command of a pooler whose database is down."""
     config = _write_file(
         home / "pgbouncer.ini",
@@ -80,7 +85,9 @@ def _pgbouncer(home: Path, port: int) -> Command:
     return [require_program("pgbouncer"), "-u", "nobody", config]
 
 
-def _postfix(home: Path, port: int, *settings: str, front: str = "- smtpd") -> Command:
+def _prepare_postfix(
+    home: Path, port: int, *settings: str, listener_spec: str = "- smtpd"
+) -> Command:
     postfix = require_program("postfix")
     (home / "queue").mkdir()
     _write_file(
@@ -98,7 +105,7 @@ def _postfix(home: Path, port: int, *settings: str, front: str = "- smtpd") -> C
     )
     _write_file(
         home / "master.cf",
-        f"127.0.0.1:{port} inet n - n - {front}",
+        f"127.0.0.1:{port} inet n - n - {listener_spec}",
         "smtpd pass - - n - - smtpd",
         "proxymap unix - - n - - proxymap",
         "postlog unix-dgram n - n - 1 postlogd",
@@ -107,7 +114,7 @@ def _postfix(home: Path, port: int, *settings: str, front: str = "- smtpd") -> C
     return ["/usr/lib/postfix/sbin/master", "-c", str(home), "-d"]
 
 
-def _dovecot(home: Path, port: int, haproxy: str = "no") -> Command:
+def _prepare_dovecot(home: Path, port: int, haproxy: str = "no") -> Command:
     config = _write_file(
         home / "dovecot.conf",
         f"base_dir = {home}/run\nstate_dir = {home}/state\nlog_path = {home}/log",
@@ -118,7 +125,7 @@ def _dovecot(home: Path, port: int, haproxy: str = "no") -> Command:
     return [require_program("dovecot"), "-F", "-c", config]
 
 
-def _sshd(home: Path, port: int) -> Command:
+def _prepare_sshd(home: Path, port: int) -> Command:
     sshd = require_program("sshd")
     Path("/run/sshd").mkdir(exist_ok=True)  # its privilege separation directory
     _run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", f"{home}/key")
@@ -129,17 +136,17 @@ def _sshd(home: Path, port: int) -> Command:
     return [sshd, "-D", "-e", "-f", config]
 
 
-def _slapd(home: Path, port: int) -> Command:
+def _prepare_slapd(home: Path, port: int) -> Command:
     config = _write_file(home / "slapd.conf", f"pidfile {home}/pid")
     return [require_program("slapd"), "-d", "none", "-f", config, "-h", f"ldap://127.0.0.1:{port}"]
 
 
-def _mosquitto(home: Path, port: int) -> Command:
+def _prepare_mosquitto(home: Path, port: int) -> Command:
     config = _write_file(home / "broker.conf", f"listener {port} 127.0.0.1", "allow_anonymous true")
     return [require_program("mosquitto"), "-c", config]
 
 
-def _unbound(home: Path, port: int) -> Command:
+def _prepare_unbound(home: Path, port: int) -> Command:
     config = _write_file(
         home / "unbound.conf",
         f'server:\ninterface: 127.0.0.1@{port}\nusername: ""\nchroot: ""\npidfile: ""',
@@ -149,7 +156,7 @@ def _unbound(home: Path, port: int) -> Command:
     return [require_program("unbound"), "-d", "-c", config]
 
 
-def _haproxy(home: Path, port: int) -> Command:
+def _prepare_haproxy(home: Path, port: int) -> Command:
     config = _write_file(
         home / "haproxy.cfg",
         "global\nmaxconn 100\nfrontend web\nmode http\ntimeout client 9s\nmonitor-uri /healthz",
@@ -158,44 +165,46 @@ def _haproxy(home: Path, port: int) -> Command:
     return [require_program("haproxy"), "-db", "-f", config]
 
 
-COMMANDS: Mapping[str, Callable[[Path, int], Command]] = {
-    "redis": _redis,
-    "postgres": _postgres,
-    "mysql": lambda home, port: _mariadb(home, port, "dnslb@'%'"),
-    "mysql-without-account": lambda home, port: _mariadb(home, port, "app@'%' IDENTIFIED BY 'pw'"),
-    "smtp": _postfix,
-    "postscreen": lambda home, port: _postfix(
+COMMAND_BUILDERS: Mapping[str, Callable[[Path, int], Command]] = {
+    "redis": _prepare_redis,
+    "postgres": _prepare_postgres,
+    "mysql": lambda home, port: _prepare_mariadb(home, port, "dnslb@'%'"),
+    "mysql-without-account": lambda home, port: _prepare_mariadb(
+        home, port, "app@'%' IDENTIFIED BY 'pw'"
+    ),
+    "smtp": _prepare_postfix,
+    "postscreen": lambda home, port: _prepare_postfix(
         home,
         port,
         "mynetworks = 192.0.2.1",
         "postscreen_greet_action = enforce",
-        front="1 postscreen",
+        listener_spec="1 postscreen",
     ),
-    "pgbouncer": _pgbouncer,
-    "imap": _dovecot,
-    "ssh": _sshd,
-    "ldap": _slapd,
-    "mqtt": _mosquitto,
-    "dns": _unbound,
-    "proxied-smtp": lambda home, port: _postfix(
+    "pgbouncer": _prepare_pgbouncer,
+    "imap": _prepare_dovecot,
+    "ssh": _prepare_sshd,
+    "ldap": _prepare_slapd,
+    "mqtt": _prepare_mosquitto,
+    "dns": _prepare_unbound,
+    "proxied-smtp": lambda home, port: _prepare_postfix(
         home, port, "smtpd_upstream_proxy_protocol=haproxy"
     ),
-    "proxied-imap": lambda home, port: _dovecot(home, port, haproxy="yes"),
-    "proxied-mysql": lambda home, port: _mariadb(
+    "proxied-imap": lambda home, port: _prepare_dovecot(home, port, haproxy="yes"),
+    "proxied-mysql": lambda home, port: _prepare_mariadb(
         home, port, "dnslb@'%'", "--proxy-protocol-networks=127.0.0.1"
     ),
-    "proxied-http": _haproxy,
+    "proxied-http": _prepare_haproxy,
 }
 """For each server, a function that prepares a directory and returns the command line."""
 
 
-class Server:
+class ServiceServer:
     """A server process, with all its children."""
 
     def __init__(self, name: str, home: Path) -> None:
         self.port = free_port()
         self._log = home / "log"
-        self._command = COMMANDS[name](home, self.port)
+        self._command = COMMAND_BUILDERS[name](home, self.port)
         self._process: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:
@@ -227,14 +236,14 @@ class Server:
 
 
 @contextlib.contextmanager
-def running_server(name: str) -> Iterator[Server]:
-    """Start one of the servers in `COMMANDS`. It may not be listening yet."""
+def running_server(name: str) -> Iterator[ServiceServer]:
+    """Start one of the servers in `COMMAND_BUILDERS`. It may not be listening yet."""
     if os.geteuid() != 0:
         pytest.skip("the servers cannot switch to their own users: run as root")
     # Those users cannot enter pytest's own temporary directory.
     with tempfile.TemporaryDirectory(prefix="dnslb-service-") as directory:
         Path(directory).chmod(0o755)
-        server = Server(name, Path(directory))
+        server = ServiceServer(name, Path(directory))
         server.start()
         try:
             yield server

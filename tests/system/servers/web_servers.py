@@ -22,7 +22,7 @@ class WebServers:
         self.port = port
         self.ignored_marker = b""
         self._selector = selectors.DefaultSelector()
-        self._sockets: dict[str, set[socket.socket]] = {}
+        self._sockets_by_address: dict[str, set[socket.socket]] = {}
         self._lock = threading.Lock()
         for address in addresses:
             self.open(address)
@@ -32,20 +32,20 @@ class WebServers:
         listener = socket.create_server((address, self.port), backlog=64)
         listener.setblocking(False)
         with self._lock:
-            self._sockets[address] = {listener}
+            self._sockets_by_address[address] = {listener}
             self._selector.register(listener, selectors.EVENT_READ, address)
 
     def close(self, *addresses: str) -> None:
         """Close the listener and all connections at once, as a process's exit does."""
         with self._lock:
             for address in addresses:
-                for sock in self._sockets.pop(address, ()):
+                for sock in self._sockets_by_address.pop(address, ()):
                     self._drop_socket(sock)
 
     def reopen(self, addresses: Iterable[str]) -> None:
         """Reopen those that are closed."""
         for address in addresses:
-            if address not in self._sockets:
+            if address not in self._sockets_by_address:
                 self.open(address)
 
     def _drop_socket(self, sock: socket.socket) -> None:
@@ -59,15 +59,15 @@ class WebServers:
                 for key, _ in events:
                     sock, address = key.fileobj, key.data
                     assert isinstance(sock, socket.socket)
-                    if sock in self._sockets.get(address, ()):
+                    if sock in self._sockets_by_address.get(address, ()):
                         with contextlib.suppress(OSError):
-                            self._respond(sock, address)
+                            self._handle_readable(sock, address)
 
-    def _respond(self, sock: socket.socket, address: str) -> None:
+    def _handle_readable(self, sock: socket.socket, address: str) -> None:
         if sock.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):
             connection, _ = sock.accept()
             connection.setblocking(False)
-            self._sockets[address].add(connection)
+            self._sockets_by_address[address].add(connection)
             self._selector.register(connection, selectors.EVENT_READ, address)
             return
         try:
@@ -79,5 +79,5 @@ class WebServers:
         except OSError:
             request = b""
         if not request:
-            self._sockets[address].discard(sock)
+            self._sockets_by_address[address].discard(sock)
             self._drop_socket(sock)

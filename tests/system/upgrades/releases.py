@@ -85,11 +85,11 @@ class Release:
         )
 
 
-def extract(name: str, parent: Path) -> Release:
+def extract_release(name: str, parent: Path) -> Release:
     """Extract a release below ``parent``, once; skip the test if the history does not have it."""
     directory = parent / f"release-{name}"
     if not directory.exists():
-        git = [
+        git_command = [
             "git",
             "-c",
             "safe.directory=*",
@@ -98,7 +98,7 @@ def extract(name: str, parent: Path) -> Release:
             "dnslb",
             "dnslbctl",
         ]
-        result = subprocess.run(git, cwd=ROOT, capture_output=True, check=False)
+        result = subprocess.run(git_command, cwd=ROOT, capture_output=True, check=False)
         if result.returncode:
             pytest.skip(
                 f"release {name} not found ({result.stderr.decode().strip()}): "

@@ -13,22 +13,27 @@ import pytest
 
 from dnslb import __version__
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
-from tests.system.daemon.names_file import WEB, declare
+from tests.system.daemon.names_file import WEB, declare_names
 from tests.system.harness import DaemonHarness
 from tests.system.kubernetes.harness import Fleet
 from tests.system.provider_setups import BindSetup
 from tests.system.raft.harness import Cluster
 from tests.system.servers.named import StartNamed
-from tests.system.upgrades.releases import PREVIOUS_RELEASE, RELEASE_COMMITS, Release, extract
+from tests.system.upgrades.releases import (
+    PREVIOUS_RELEASE,
+    RELEASE_COMMITS,
+    Release,
+    extract_release,
+)
 
 WWW = "www.example.org"
-USAGE_ERROR = 2
+USAGE_EXIT_CODE = 2
 Ctl = Callable[..., subprocess.CompletedProcess[str]]
 
 
 @pytest.fixture
 def release(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Release:
-    return extract(request.param, tmp_path_factory.getbasetemp())
+    return extract_release(request.param, tmp_path_factory.getbasetemp())
 
 
 @pytest.fixture
@@ -40,12 +45,12 @@ def instance(tmp_path: Path) -> Iterator[DaemonHarness]:
     harness.close()
 
 
-def command(ctl: Ctl, *argv: str) -> None:
+def run_ctl(ctl: Ctl, *argv: str) -> None:
     """Run a command, retrying while there is no lease or the members are still connecting."""
     for in_time in poll_attempts():
         if (result := ctl(*argv)).returncode == 0:
             return
-        assert result.returncode != USAGE_ERROR, result.stderr
+        assert result.returncode != USAGE_EXIT_CODE, result.stderr
         assert in_time, result.stderr
 
 
@@ -84,20 +89,20 @@ def test_single_instance_keeps_its_state_through_upgrade_and_rollback(
 
     instance.start(release=release)
     instance.wait_octets(*"123456")
-    command(old_ctl, "drain", "192.0.2.1", "--reason", "kernel", "--for", "2h")
-    command(old_ctl, "force-up", "192.0.2.6", "--reason", "broken check", "--for", "1h")
+    run_ctl(old_ctl, "drain", "192.0.2.1", "--reason", "kernel", "--for", "2h")
+    run_ctl(old_ctl, "force-up", "192.0.2.6", "--reason", "broken check", "--for", "1h")
     instance.endpoints[5].down()
     instance.wait_octets(*"23456")
-    command(old_ctl, "pause", WWW, "--reason", "dns work")
+    run_ctl(old_ctl, "pause", WWW, "--reason", "dns work")
 
     restart(None)
     assert f"dnslb {__version__} starting" in instance.log
     assert "dns work" in instance.ctl("overrides").stdout
-    command(old_ctl, "resume", WWW)
+    run_ctl(old_ctl, "resume", WWW)
     # The records are still ours, so neither change needs an approval.
     instance.endpoints[1].down()
     instance.wait_octets(*"3456")
-    command(instance.ctl, "drain", "192.0.2.3", "--reason", "disk")
+    run_ctl(instance.ctl, "drain", "192.0.2.3", "--reason", "disk")
     instance.wait_octets(*"456")
 
     if release.name == "0.1.0":
@@ -112,7 +117,7 @@ def test_single_instance_keeps_its_state_through_upgrade_and_rollback(
         return
     restart(release)
     instance.endpoints[1].up()
-    command(instance.ctl, "clear", "192.0.2.3")
+    run_ctl(instance.ctl, "clear", "192.0.2.3")
     instance.wait_octets(*"23456")
 
 
@@ -122,17 +127,17 @@ def test_cluster_keeps_its_state_through_rolling_upgrade_and_rollback(
     make_cluster: Callable[..., Cluster], named: StartNamed, tmp_path: Path, release: Release
 ) -> None:
     dns_setup = BindSetup(tmp_path, named)
-    cluster = make_cluster(publisher=dns_setup.toml, endpoints=6)
-    ctl_at = partial(ctl_of, cluster)
+    cluster = make_cluster(provider_toml=dns_setup.toml, endpoints=6)
+    ctl_for = partial(ctl_of, cluster)
 
     def wait_dns(*last_octets: int) -> None:
         cluster.wait(lambda: dns_setup.values(WWW) == ips_from_octets(*last_octets))
 
     def make_leader(name: str) -> None:
-        command(ctl_at("m2"), "raft", "leadership_transfer_to_server", name, cluster[name].address)
+        run_ctl(ctl_for("m2"), "raft", "leadership_transfer_to_server", name, cluster[name].address)
         cluster.wait(lambda: cluster.status(name)["role"] == "leader")
 
-    def fail_over(*last_octets: int) -> None:
+    def check_failover(*last_octets: int) -> None:
         """Check that the leader withdraws a failed endpoint, and publishes it again."""
         cluster.endpoints[5].down()
         wait_dns(*last_octets)
@@ -141,7 +146,7 @@ def test_cluster_keeps_its_state_through_rolling_upgrade_and_rollback(
 
     def restart(name: str, version: Release | None) -> None:
         """Restart a member with another release; all members must then have the same overrides."""
-        overrides = stable_fields(cluster.json(cluster.leader(), "overrides"))
+        overrides = stable_fields(cluster.ctl_json(cluster.leader(), "overrides"))
         assert overrides
         assert cluster.stop(name) == 0
         cluster[name].release = version
@@ -150,7 +155,9 @@ def test_cluster_keeps_its_state_through_rolling_upgrade_and_rollback(
         cluster.wait(lambda: cluster.status(name)["leader"] is not None)
         for member in cluster.member_hosts:
             cluster.wait(
-                lambda member=member: stable_fields(cluster.json(member, "overrides")) == overrides
+                lambda member=member: (
+                    stable_fields(cluster.ctl_json(member, "overrides")) == overrides
+                )
             )
 
     for member_host in cluster.member_hosts.values():
@@ -158,33 +165,33 @@ def test_cluster_keeps_its_state_through_rolling_upgrade_and_rollback(
     cluster.bootstrap()
     wait_dns(1, 2, 3, 4, 5, 6)
     foreign_records = dns_setup.foreign()
-    command(ctl_at("m2"), "drain", "192.0.2.1", "--reason", "kernel", "--for", "2h")
+    run_ctl(ctl_for("m2"), "drain", "192.0.2.1", "--reason", "kernel", "--for", "2h")
     wait_dns(2, 3, 4, 5, 6)
 
     # An old leader with a new follower.
     restart("m3", None)
     make_leader("m1")
-    expected = [release.version, release.version, __version__]
-    cluster.wait(lambda: versions(cluster, "m3") == expected)
-    command(ctl_at("m3"), "drain", "192.0.2.2", "--reason", "disk")
-    fail_over(3, 4, 5)
+    expected_versions = [release.version, release.version, __version__]
+    cluster.wait(lambda: member_versions(cluster, "m3") == expected_versions)
+    run_ctl(ctl_for("m3"), "drain", "192.0.2.2", "--reason", "disk")
+    check_failover(3, 4, 5)
 
     # A new leader with old followers.
     make_leader("m3")
-    command(ctl_at("m1"), "clear", "192.0.2.2")
-    command(ctl_at("m3"), "force-down", "192.0.2.3", "--reason", "corrupt", "--for", "1h")
-    fail_over(2, 4, 5)
+    run_ctl(ctl_for("m1"), "clear", "192.0.2.2")
+    run_ctl(ctl_for("m3"), "force-down", "192.0.2.3", "--reason", "corrupt", "--for", "1h")
+    check_failover(2, 4, 5)
 
     restart("m2", None)
     # Members can roll back to 0.1.0 individually only while one of them still runs it.
     if release.name != "0.1.0":
         restart("m1", None)
-        command(ctl_at("m1"), "force-up", "192.0.2.4", "--reason", "broken check", "--for", "1h")
-        fail_over(2, 4, 5)
+        run_ctl(ctl_for("m1"), "force-up", "192.0.2.4", "--reason", "broken check", "--for", "1h")
+        check_failover(2, 4, 5)
     for name in ("m3", "m2", "m1"):
         restart(name, release)
-    command(ctl_at("m1"), "clear", "192.0.2.3")
-    fail_over(2, 3, 4, 5)
+    run_ctl(ctl_for("m1"), "clear", "192.0.2.3")
+    check_failover(2, 3, 4, 5)
     assert dns_setup.foreign() == foreign_records
 
 
@@ -197,7 +204,7 @@ def test_lease_replicas_keep_their_state_through_rolling_upgrade_and_rollback(
     fleet = make_fleet(publisher=dns_setup.toml, endpoints=6)
 
     def on_holder(*argv: str) -> subprocess.CompletedProcess[str]:
-        return ctl_of(fleet, fleet.holder())(*argv)
+        return ctl_of(fleet, fleet.wait_for_holder())(*argv)
 
     def overrides() -> set[tuple[object, ...]]:
         return stable_fields(json.loads(on_holder("--json", "overrides").stdout))
@@ -205,7 +212,7 @@ def test_lease_replicas_keep_their_state_through_rolling_upgrade_and_rollback(
     def wait_dns(*last_octets: int) -> None:
         fleet.wait(lambda: dns_setup.values(WWW) == ips_from_octets(*last_octets))
 
-    def fail_over(*last_octets: int) -> None:
+    def check_failover(*last_octets: int) -> None:
         """Check that the holder withdraws a failed endpoint, and publishes it again."""
         fleet.endpoints[5].down()
         wait_dns(*last_octets)
@@ -217,7 +224,7 @@ def test_lease_replicas_keep_their_state_through_rolling_upgrade_and_rollback(
         old_overrides, addresses = overrides(), dns_setup.values(WWW)
         assert old_overrides
         assert fleet.stop(name) == 0
-        fleet.holder(exclude=name)
+        fleet.wait_for_holder(exclude=name)
         fleet[name].release = version
         fleet.start(name)
         assert fleet.status(name)["version"] == (version.version if version else __version__)
@@ -229,29 +236,29 @@ def test_lease_replicas_keep_their_state_through_rolling_upgrade_and_rollback(
     wait_dns(1, 2, 3, 4, 5, 6)
     fleet.start("r2")
     foreign_records = dns_setup.foreign()
-    command(on_holder, "drain", "192.0.2.1", "--reason", "kernel", "--for", "2h")
+    run_ctl(on_holder, "drain", "192.0.2.1", "--reason", "kernel", "--for", "2h")
     wait_dns(2, 3, 4, 5, 6)
 
     # An old holder with a new follower.
     restart("r2", None)
-    fail_over(2, 3, 4, 5)
+    check_failover(2, 3, 4, 5)
 
     # A new holder with an old follower.
     restart("r1", release)
-    assert fleet.holder() == "r2"
-    command(on_holder, "force-down", "192.0.2.2", "--reason", "corrupt", "--for", "1h")
-    fail_over(3, 4, 5)
+    assert fleet.wait_for_holder() == "r2"
+    run_ctl(on_holder, "force-down", "192.0.2.2", "--reason", "corrupt", "--for", "1h")
+    check_failover(3, 4, 5)
 
     restart("r1", None)
     restart("r2", None)
-    fail_over(3, 4, 5)
+    check_failover(3, 4, 5)
 
     # An old holder with the state that a new one wrote.
     restart("r1", release)
     restart("r2", release)
-    assert fleet.holder() == "r1"
-    command(on_holder, "clear", "192.0.2.2")
-    fail_over(2, 3, 4, 5)
+    assert fleet.wait_for_holder() == "r1"
+    run_ctl(on_holder, "clear", "192.0.2.2")
+    check_failover(2, 3, 4, 5)
     assert dns_setup.foreign() == foreign_records
 
 
@@ -265,8 +272,8 @@ def ctl_of(cluster: Cluster | Fleet, name: str) -> Ctl:
     )
 
 
-def versions(cluster: Cluster, name: str) -> list[str]:
-    members = cluster.json(name, "members")
+def member_versions(cluster: Cluster, name: str) -> list[str]:
+    members = cluster.ctl_json(name, "members")
     return [member["version"] for member in sorted(members, key=lambda member: member["id"])]
 
 
@@ -280,23 +287,23 @@ def test_single_instance_rollback_leaves_discovered_names_unchanged(
         instance.configure()
         instance.start(release=version)
 
-    def records() -> set[str]:
+    def published_ips() -> set[str]:
         lines = instance.zone.read_text().splitlines()
         return {line.split()[-1] for line in lines if line.startswith("web.apps")}
 
-    table = declare(instance.directory, instance.endpoints[:2], WEB)
-    start(table, None)
-    instance.wait(lambda: records() == ips_from_octets(1, 2))
+    discover_toml = declare_names(instance.directory, instance.endpoints[:2], WEB)
+    start(discover_toml, None)
+    instance.wait(lambda: published_ips() == ips_from_octets(1, 2))
     instance.wait_octets(*"123456")
     assert instance.stop() == 0
     instance.endpoints[0].down()
     start("", release)
     instance.wait_octets(*"23456")
-    assert (instance.json("status")["released"], records()) == ([WEB], ips_from_octets(1, 2))
+    assert (instance.json("status")["released"], published_ips()) == ([WEB], ips_from_octets(1, 2))
     assert instance.stop() == 0
     # The records are still ours, so the failover needs no approval.
-    start(table, None)
-    instance.wait(lambda: records() == ips_from_octets(2))
+    start(discover_toml, None)
+    instance.wait(lambda: published_ips() == ips_from_octets(2))
 
 
 @pytest.mark.long
@@ -306,28 +313,30 @@ def test_older_member_and_cluster_rollback_leave_discovered_names_unchanged(
 ) -> None:
     dns_setup = BindSetup(tmp_path, named)
     cluster = make_cluster(endpoints=3)
-    table = declare(tmp_path, cluster.endpoints, WEB)
+    discover_toml = declare_names(tmp_path, cluster.endpoints, WEB)
 
     def restart(name: str, version: Release | None) -> None:
         assert cluster.stop(name) == 0
         cluster[name].release, cluster.provider_toml = (
             version,
-            dns_setup.toml + ("" if version else table),
+            dns_setup.toml + ("" if version else discover_toml),
         )
         cluster.start(name)
         cluster.wait_ready(name)
 
     def make_leader(name: str) -> None:
         m2_ctl = ctl_of(cluster, "m2")
-        command(m2_ctl, "raft", "leadership_transfer_to_server", name, cluster[name].address)
+        run_ctl(m2_ctl, "raft", "leadership_transfer_to_server", name, cluster[name].address)
         cluster.wait(lambda: cluster.status(name)["role"] == "leader")
 
-    def wait_dns(configured: set[str], discovered: set[str]) -> None:
+    def wait_dns(configured_ips: set[str], discovered_ips: set[str]) -> None:
         cluster.wait(
-            lambda: (dns_setup.values(WWW), dns_setup.values(WEB)) == (configured, discovered)
+            lambda: (
+                (dns_setup.values(WWW), dns_setup.values(WEB)) == (configured_ips, discovered_ips)
+            )
         )
 
-    cluster.provider_toml = dns_setup.toml + table
+    cluster.provider_toml = dns_setup.toml + discover_toml
     cluster.bootstrap()
     wait_dns(ips_from_octets(1, 2, 3), ips_from_octets(1, 2, 3))
 
@@ -355,7 +364,7 @@ def test_older_lease_holder_leaves_discovered_names_unchanged(
 ) -> None:
     dns_setup = BindSetup(tmp_path, named)
     fleet = make_fleet(publisher=dns_setup.toml, endpoints=3)
-    fleet.extra_toml = table = declare(tmp_path, fleet.endpoints, WEB)
+    fleet.extra_toml = discover_toml = declare_names(tmp_path, fleet.endpoints, WEB)
     fleet.start("r1")
     fleet.wait(lambda: dns_setup.values(WWW) == dns_setup.values(WEB) == ips_from_octets(1, 2, 3))
     fleet.extra_toml, fleet["r2"].release = "", release
@@ -367,7 +376,7 @@ def test_older_lease_holder_leaves_discovered_names_unchanged(
         [WEB],
         ips_from_octets(1, 2, 3),
     )
-    fleet.extra_toml = table
+    fleet.extra_toml = discover_toml
     fleet.start("r1")
     assert fleet.stop("r2") == 0
     fleet.wait(lambda: dns_setup.values(WEB) == ips_from_octets(2, 3))

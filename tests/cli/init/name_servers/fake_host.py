@@ -9,25 +9,25 @@ from pathlib import Path
 import pytest
 
 SECRET = "bm9ib2R5IG1heSBzZWUgdGhpcw=="
-KEY = f'key "dnslb-key." {{ algorithm hmac-sha256; secret "{SECRET}"; }};\n'
-Write = Callable[..., Path]
+KEY_STATEMENT = f'key "dnslb-key." {{ algorithm hmac-sha256; secret "{SECRET}"; }};\n'
+WriteFile = Callable[..., Path]
 
 
 @pytest.fixture
-def write(tmp_path: Path) -> Write:
-    def write(text: str, name: str = "conf") -> Path:
+def write(tmp_path: Path) -> WriteFile:
+    def write_file(text: str, name: str = "conf") -> Path:
         path = tmp_path / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text.replace("HERE", str(tmp_path)))
         return path
 
-    return write
+    return write_file
 
 
-def process(proc: Path, pid: int, *argv: str, network: str = "ours") -> None:
-    (proc / str(pid) / "ns").mkdir(parents=True)
-    (proc / str(pid) / "cmdline").write_bytes(b"\0".join(map(os.fsencode, argv)) + b"\0")
-    (proc / str(pid) / "ns/net").symlink_to(network)
+def add_process(proc_dir: Path, pid: int, *argv: str, network_namespace: str = "ours") -> None:
+    (proc_dir / str(pid) / "ns").mkdir(parents=True)
+    (proc_dir / str(pid) / "cmdline").write_bytes(b"\0".join(map(os.fsencode, argv)) + b"\0")
+    (proc_dir / str(pid) / "ns/net").symlink_to(network_namespace)
 
 
 @pytest.fixture

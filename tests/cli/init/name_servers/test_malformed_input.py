@@ -17,19 +17,26 @@ from dnslb.cli.init.name_servers.nsd_knot_conf import knot_zones, nsd_zones
 from dnslb.cli.init.name_servers.powerdns_conf import read_powerdns_conf
 from dnslb.config.file_sd.targets import parse_targets
 from dnslb.errors import DnslbError, InvalidValue
-from tests.cli.init.name_servers.fake_host import KEY, SECRET, Write, proc, process, write
+from tests.cli.init.name_servers.fake_host import (
+    KEY_STATEMENT,
+    SECRET,
+    WriteFile,
+    add_process,
+    proc,
+    write,
+)
 
 __all__ = ["proc", "write"]
 
-READERS: dict[str, Callable[[Path], Iterable[LocalZone]]] = {
+ZONE_READERS_BY_SERVER: dict[str, Callable[[Path], Iterable[LocalZone]]] = {
     "named": bind_zones,
     "nsd": nsd_zones,
     "knot": knot_zones,
     "pdns": lambda path: read_powerdns_conf(path).file_zones,
 }
 ZONE = 'zone "a.example" { type primary; file "/z/a"; };\n'
-SAMPLES = {
-    "named": f"{KEY}acl friends {{ key dnslb-key; }};\n"
+CONFIGS_BY_SERVER = {
+    "named": f"{KEY_STATEMENT}acl friends {{ key dnslb-key; }};\n"
     'options {\n directory "/z";\n port 54;\n listen-on port 5300 { 10.0.0.1; any; };\n};\n'
     'view v {\n zone "a.example" { type primary; file "a"; allow-update { friends; }; };\n};\n',
     "nsd": 'server:\n ip-address: 127.0.0.1@5300\n port: 54\n zonesdir: "/z"\n zonelistfile: list\n'
@@ -66,22 +73,22 @@ FUZZ_SETTINGS = settings(
 
 def apply_edits(text: str, edits: list[tuple[int, str]]) -> str:
     """Replace some words and punctuation marks of a valid file."""
-    parts = re.findall(r"[\w.=]{20,}|[\w.]+|\s+|.", text)
+    tokens = re.findall(r"[\w.=]{20,}|[\w.]+|\s+|.", text)
     for index, token in edits:
-        parts[index % len(parts)] = token
-    return "".join(parts)
+        tokens[index % len(tokens)] = token
+    return "".join(tokens)
 
 
-@pytest.mark.parametrize("server", READERS)
+@pytest.mark.parametrize("server", ZONE_READERS_BY_SERVER)
 @FUZZ_SETTINGS
 @given(edits=EDITS)
 def test_damaged_configuration_gives_usable_zones_or_one_error(
-    write: Write, server: str, edits: list[tuple[int, str]]
+    write: WriteFile, server: str, edits: list[tuple[int, str]]
 ) -> None:
     write(ZONE, "zones")
-    path = write(apply_edits(SAMPLES[server], edits))
+    path = write(apply_edits(CONFIGS_BY_SERVER[server], edits))
     try:
-        zones = list(READERS[server](path))
+        zones = list(ZONE_READERS_BY_SERVER[server](path))
     except DnslbError as error:
         output = str(error)
     else:
@@ -110,21 +117,21 @@ def test_no_site_label_rejects_a_targets_file(site: str) -> None:
     assert target.target.address == "192.0.2.1"
 
 
-@pytest.mark.parametrize("server", READERS)
+@pytest.mark.parametrize("server", ZONE_READERS_BY_SERVER)
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
 def test_encoding_line_ends_and_keyword_case_do_not_change_the_result(
-    write: Write, server: str, encoding: str
+    write: WriteFile, server: str, encoding: str
 ) -> None:
     write(ZONE, "zones")
-    path = write(SAMPLES[server])
-    [original_zone] = READERS[server](path)
+    path = write(CONFIGS_BY_SERVER[server])
+    [original_zone] = ZONE_READERS_BY_SERVER[server](path)
     assert (original_zone.zone, original_zone.file) == ("a.example", Path("/z/a"))
     assert original_zone.address == ("127.0.0.1", 5300)
-    keywords = r"\b(zone|type|primary|port|any|friends|key|update|file|launch|server|acl)\b"
-    text = re.sub(keywords, lambda found: found[0].upper(), path.read_text())
+    keyword_pattern = r"\b(zone|type|primary|port|any|friends|key|update|file|launch|server|acl)\b"
+    text = re.sub(keyword_pattern, lambda found: found[0].upper(), path.read_text())
     # In code page 1252, the ellipsis is a byte that Latin-1 reads as a line break.
     path.write_bytes(f'{text}# Zürich… "\n'.replace("\n", "\r\n").encode(encoding))
-    assert list(READERS[server](path)) == [original_zone]
+    assert list(ZONE_READERS_BY_SERVER[server](path)) == [original_zone]
 
 
 @pytest.mark.parametrize(
@@ -153,14 +160,14 @@ def test_encoding_line_ends_and_keyword_case_do_not_change_the_result(
     ids=lambda value: value[:30],
 )
 def test_malformed_configuration_error_names_file_and_cause(
-    write: Write, server: str, text: str, error: str
+    write: WriteFile, server: str, text: str, error: str
 ) -> None:
     path = write(text)
     with pytest.raises(DnslbError, match=re.escape(f"{path}{error}")):
-        list(READERS[server](path))
+        list(ZONE_READERS_BY_SERVER[server](path))
 
 
-def test_named_includes_start_at_its_directory_and_may_have_accents(write: Write) -> None:
+def test_named_includes_start_at_its_directory_and_may_have_accents(write: WriteFile) -> None:
     write('zone a.example { type primary; file "ü"; };', "zürich/zones")
     path = write(
         'options { directory "HERE/zürich"; port 54# comment\n;\n'
@@ -171,7 +178,7 @@ def test_named_includes_start_at_its_directory_and_may_have_accents(write: Write
     assert (zone.file, zone.address) == (path.parent / "zürich/ü", ("127.0.0.1", 54))
 
 
-def test_knot_skips_sockets_and_uses_the_last_file_with_its_formatters(write: Write) -> None:
+def test_knot_skips_sockets_and_uses_the_last_file_with_its_formatters(write: WriteFile) -> None:
     [zone] = knot_zones(
         write(
             "server:\n listen: [ /run/knot.sock, ::@54 ]\n"
@@ -182,17 +189,17 @@ def test_knot_skips_sockets_and_uses_the_last_file_with_its_formatters(write: Wr
     assert (zone.file, zone.address) == (Path("/example/ab/%ab.example"), ("::1", 54))
 
 
-def test_powerdns_reads_continued_lines_and_ports_of_addresses(write: Write) -> None:
+def test_powerdns_reads_continued_lines_and_ports_of_addresses(write: WriteFile) -> None:
     config = read_powerdns_conf(write("local-address=192.0.2.1,\\\n 127.0.0.1:54 # here\n"))
     assert config.address == ("127.0.0.1", 54)
 
 
 @pytest.mark.parametrize("args", ["-u bind -t JAIL", "-ftJAIL -c/etc/named.conf", "-D -c -gt JAIL"])
 def test_paths_of_a_chrooted_named_are_below_its_root(
-    write: Write, proc: Path, tmp_path: Path, args: str
+    write: WriteFile, proc: Path, tmp_path: Path, args: str
 ) -> None:
     jail = tmp_path / "jail"
-    key = write(KEY, "jail/keys/dnslb.key")
+    key_file = write(KEY_STATEMENT, "jail/keys/dnslb.key")
     write(
         'options { directory "/var/named"; }; include "../../../etc/keys/*.key";\n'
         'zone a.example { type primary; file "a"; allow-update { key dnslb-key; }; };\n'
@@ -200,17 +207,17 @@ def test_paths_of_a_chrooted_named_are_below_its_root(
         "jail/etc/named.conf",
     )
     (jail / "etc/keys").symlink_to("/keys")
-    process(proc, 7, "named", *args.replace("JAIL", str(jail)).split())
-    a, b = discover_local_servers(proc, tmp_path).zones
-    assert (a.file, a.key_files) == (jail / "var/named/a", (key,))
-    assert (b.file, b.key_files) == (jail / "b", (jail / "run/named/session.key",))
+    add_process(proc, 7, "named", *args.replace("JAIL", str(jail)).split())
+    zone_a, zone_b = discover_local_servers(proc, tmp_path).zones
+    assert (zone_a.file, zone_a.key_files) == (jail / "var/named/a", (key_file,))
+    assert (zone_b.file, zone_b.key_files) == (jail / "b", (jail / "run/named/session.key",))
 
 
 def test_no_zone_of_a_malformed_configuration_is_used(
-    write: Write, proc: Path, tmp_path: Path
+    write: WriteFile, proc: Path, tmp_path: Path
 ) -> None:
     path = write(f"{ZONE}zone b {{ type; }};")
-    process(proc, 7, "named", "-c", str(path))
-    machine = discover_local_servers(proc, tmp_path)
-    assert machine.zones == []
-    assert machine.problems == [f"{path}:2: expected one value and ';' after type"]
+    add_process(proc, 7, "named", "-c", str(path))
+    local_servers = discover_local_servers(proc, tmp_path)
+    assert local_servers.zones == []
+    assert local_servers.problems == [f"{path}:2: expected one value and ';' after type"]

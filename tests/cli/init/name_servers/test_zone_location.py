@@ -14,12 +14,19 @@ from dnslb.cli.init.name_servers.named_conf import bind_zones
 from dnslb.cli.init.name_servers.nsd_knot_conf import knot_zones, nsd_zones
 from dnslb.cli.init.name_servers.powerdns_conf import read_powerdns_conf
 from dnslb.errors import DnslbError
-from tests.cli.init.name_servers.fake_host import KEY, SECRET, Write, proc, process, write
+from tests.cli.init.name_servers.fake_host import (
+    KEY_STATEMENT,
+    SECRET,
+    WriteFile,
+    add_process,
+    proc,
+    write,
+)
 
 __all__ = ["proc", "write"]
 
 
-def zone_of(path: Path) -> LocalZone:
+def read_single_zone(path: Path) -> LocalZone:
     (zone,) = bind_zones(path)
     assert SECRET not in repr(zone)
     return zone
@@ -36,8 +43,8 @@ def zone_of(path: Path) -> LocalZone:
         "allow-update { !192.0.2.1; friends; };",
     ],
 )
-def test_named_zone_is_found_with_its_update_key_file(write: Write, policy: str) -> None:
-    key = write(KEY, "keys/dnslb.key")
+def test_named_zone_is_found_with_its_update_key_file(write: WriteFile, policy: str) -> None:
+    key_file = write(KEY_STATEMENT, "keys/dnslb.key")
     path = write(
         'include "HERE/keys/*.key"; // keys\n# more\n'
         'acl friends { { key "DNSLB-key."; }; };\n'
@@ -45,19 +52,19 @@ def test_named_zone_is_found_with_its_update_key_file(write: Write, policy: str)
         'zone "." { type hint; file "x"; };\n'
         f'zone "Example.org." IN {{ type /* or master */ primary; file "db.example"; {policy} }};'
     )
-    zone = zone_of(path)
+    zone = read_single_zone(path)
     assert (zone.zone, zone.server, zone.address) == ("example.org", "named", ("127.0.0.1", 5353))
-    assert zone.key_files == (key,)
+    assert zone.key_files == (key_file,)
     assert zone.file == Path("/var/cache/bind/db.example")
 
 
-def test_named_update_policy_local_uses_the_session_key(write: Write) -> None:
+def test_named_update_policy_local_uses_the_session_key(write: WriteFile) -> None:
     path = write('zone a.example { type master; file "/x/a"; update-policy local; };')
-    assert zone_of(path).key_files == (Path("/run/named/session.key"),)
+    assert read_single_zone(path).key_files == (Path("/run/named/session.key"),)
 
 
-def test_static_named_zone_uses_rndc_reload(write: Write) -> None:
-    zone = zone_of(
+def test_static_named_zone_uses_rndc_reload(write: WriteFile) -> None:
+    zone = read_single_zone(
         write(
             "options { port 54; listen-on { 192.0.2.53; }; };"
             'zone a.example { type master; file "a"; };'
@@ -71,24 +78,24 @@ def test_static_named_zone_uses_rndc_reload(write: Write) -> None:
     assert not zone.is_dynamic
 
 
-def test_named_zone_with_address_based_updates_is_dynamic_without_keys(write: Write) -> None:
+def test_named_zone_with_address_based_updates_is_dynamic_without_keys(write: WriteFile) -> None:
     text = "zone a.example { type master; file a; allow-update { 127.0.0.1; }; };"
-    zone = zone_of(write(text))
+    zone = read_single_zone(write(text))
     assert (zone.key_files, zone.is_dynamic) == ((), True)
-    assert not zone_of(write(text.replace("127.0.0.1", "none"))).is_dynamic
+    assert not read_single_zone(write(text.replace("127.0.0.1", "none"))).is_dynamic
 
 
-def test_secondary_zone_lists_its_primaries(write: Write) -> None:
+def test_secondary_zone_lists_its_primaries(write: WriteFile) -> None:
     path = write(
         "primaries ours { 192.0.2.7 port 54; 2001:db8::7; };\n"
         "zone a.example { type secondary; masters { ours; 192.0.2.8; }; };"
     )
-    assert zone_of(path).primaries == ("192.0.2.7", "2001:db8::7", "192.0.2.8")
+    assert read_single_zone(path).primaries == ("192.0.2.7", "2001:db8::7", "192.0.2.8")
 
 
-def test_named_views_yield_one_zone_each_with_their_own_keys(write: Write) -> None:
+def test_named_views_yield_one_zone_each_with_their_own_keys(write: WriteFile) -> None:
     path = write(
-        f"view inside {{ {KEY}"
+        f"view inside {{ {KEY_STATEMENT}"
         "zone a.example { type master; allow-update { key dnslb-key; }; }; };"
         'view outside { allow-update { none; }; zone a.example { type master; file "a"; }; };'
     )
@@ -98,7 +105,7 @@ def test_named_views_yield_one_zone_each_with_their_own_keys(write: Write) -> No
 
 
 def test_missing_recursive_or_malformed_configuration_is_an_error(
-    write: Write, tmp_path: Path
+    write: WriteFile, tmp_path: Path
 ) -> None:
     with pytest.raises(DnslbError, match=r"cannot read .*none \(no such file"):
         list(bind_zones(write('include "none";')))
@@ -111,7 +118,7 @@ def test_missing_recursive_or_malformed_configuration_is_an_error(
 # ------------------------------------------------------------------------ NSD, Knot and PowerDNS
 
 
-def test_nsd_zones_are_read_from_configuration_includes_and_zone_list(write: Write) -> None:
+def test_nsd_zones_are_read_from_configuration_includes_and_zone_list(write: WriteFile) -> None:
     write("zone:\n  name: b.example.\n  include-pattern: copies\n", "more/b.conf")
     write("# NSD zone list\nadd c.example dynamic\n", "zones/list")
     path = write(
@@ -123,22 +130,28 @@ def test_nsd_zones_are_read_from_configuration_includes_and_zone_list(write: Wri
         "zone:\n  name: a.example\n  zonefile: a\n"
         "include: more/*.conf\n"
     )
-    a, b, c = sorted(nsd_zones(path), key=lambda zone: zone.zone)
-    zones = path.parent / "zones"
-    assert (a.zone, a.file, a.address) == ("a.example", zones / "a", ("127.0.0.1", 5300))
-    assert a.reload_command == f"nsd-control -c {path} reload {{zone}}"
-    assert (b.zone, b.primaries) == ("b.example", ("192.0.2.9",))
-    assert (c.zone, c.file) == ("c.example", zones / "c/c.example.zone")
+    zone_a, zone_b, zone_c = sorted(nsd_zones(path), key=lambda zone: zone.zone)
+    zones_dir = path.parent / "zones"
+    assert (zone_a.zone, zone_a.file, zone_a.address) == (
+        "a.example",
+        zones_dir / "a",
+        ("127.0.0.1", 5300),
+    )
+    assert zone_a.reload_command == f"nsd-control -c {path} reload {{zone}}"
+    assert (zone_b.zone, zone_b.primaries) == ("b.example", ("192.0.2.9",))
+    assert (zone_c.zone, zone_c.file) == ("c.example", zones_dir / "c/c.example.zone")
 
 
-def test_nsd_without_remote_control_is_reloaded_by_systemctl(write: Write) -> None:
+def test_nsd_without_remote_control_is_reloaded_by_systemctl(write: WriteFile) -> None:
     path = write("remote-control:\n  control-enable: no\nzone:\n  name: a.b\n  zonefile: a\n")
     (zone,) = nsd_zones(path)
     assert zone.reload_command == "systemctl reload nsd"
 
 
-def test_knot_zones_are_read_with_keys_files_and_primaries(write: Write) -> None:
-    key = write(f"key:\n  - id: k\n    algorithm: hmac-sha256\n    secret: {SECRET}\n", "key.conf")
+def test_knot_zones_are_read_with_keys_files_and_primaries(write: WriteFile) -> None:
+    key_file = write(
+        f"key:\n  - id: k\n    algorithm: hmac-sha256\n    secret: {SECRET}\n", "key.conf"
+    )
     path = write(
         "server:\n    listen: [ 0.0.0.0@5300, ::@5300 ]\n"
         "include: key.conf\n"
@@ -150,23 +163,27 @@ def test_knot_zones_are_read_with_keys_files_and_primaries(write: Write) -> None
         "  - domain: b.example.\n    acl: copy\n    file: b\n"
         "  - domain: c.example\n    master: first\n"
     )
-    a, b, c = knot_zones(path)
-    assert (a.zone, a.key_files, a.address) == ("a.example", (key,), ("127.0.0.1", 5300))
-    assert SECRET not in repr(a)
-    assert (b.zone, b.key_files, b.file) == ("b.example", (), Path("/zones/b"))
-    assert b.reload_command == f"knotc -c {path} zone-reload {{zone}}"
-    assert c.primaries == ("192.0.2.9",)
+    zone_a, zone_b, zone_c = knot_zones(path)
+    assert (zone_a.zone, zone_a.key_files, zone_a.address) == (
+        "a.example",
+        (key_file,),
+        ("127.0.0.1", 5300),
+    )
+    assert SECRET not in repr(zone_a)
+    assert (zone_b.zone, zone_b.key_files, zone_b.file) == ("b.example", (), Path("/zones/b"))
+    assert zone_b.reload_command == f"knotc -c {path} zone-reload {{zone}}"
+    assert zone_c.primaries == ("192.0.2.9",)
 
 
-def test_powerdns_database_and_bind_backend_zones_are_detected(write: Write) -> None:
+def test_powerdns_database_and_bind_backend_zones_are_detected(write: WriteFile) -> None:
     write('zone "a.example" { type native; file "/x"; };', "none.conf")
     write('zone "a.example" { type master; file "/zones/a"; };', "named.conf")
     write("launch+=bind\nbind-config=HERE/named.conf\n", "more/bind.conf")
     path = write("launch=gmysql:main\ninclude-dir=HERE/more\nlocal-port=5300\n", "pdns.conf")
-    powerdns = read_powerdns_conf(path)
-    assert (powerdns.address, powerdns.has_database) == (("127.0.0.1", 5300), True)
-    assert not powerdns.accepts_updates
-    (zone,) = powerdns.file_zones
+    powerdns_config = read_powerdns_conf(path)
+    assert (powerdns_config.address, powerdns_config.has_database) == (("127.0.0.1", 5300), True)
+    assert not powerdns_config.accepts_updates
+    (zone,) = powerdns_config.file_zones
     assert (zone.server, zone.file) == ("PowerDNS", Path("/zones/a"))
     assert (
         zone.reload_command == f"pdns_control --config-dir={path.parent} bind-reload-now {{zone}}"
@@ -177,13 +194,15 @@ def test_powerdns_database_and_bind_backend_zones_are_detected(write: Write) -> 
 
 
 def test_configuration_path_is_taken_from_running_server_processes(
-    write: Write, proc: Path, tmp_path: Path
+    write: WriteFile, proc: Path, tmp_path: Path
 ) -> None:
     first_config = write('zone a.example { type master; file "/a"; };', "first")
     other_config = write('zone b.example { type master; file "/b"; };', "other")
-    process(proc, 7, "/usr/sbin/named", "-f", "-c", str(first_config))
-    process(proc, 8, "/usr/sbin/named", "-c", str(other_config), network="that of a container")
-    process(proc, 9, "bash", "-c", "named")
+    add_process(proc, 7, "/usr/sbin/named", "-f", "-c", str(first_config))
+    add_process(
+        proc, 8, "/usr/sbin/named", "-c", str(other_config), network_namespace="that of a container"
+    )
+    add_process(proc, 9, "bash", "-c", "named")
     local_servers = discover_local_servers(proc, tmp_path)
     assert [zone.zone for zone in local_servers.zones] == ["a.example"]
     assert local_servers.zones_for("www.a.example") == local_servers.zones
@@ -191,21 +210,21 @@ def test_configuration_path_is_taken_from_running_server_processes(
 
 
 def test_installed_configuration_is_used_if_no_server_is_running(
-    write: Write, proc: Path, tmp_path: Path
+    write: WriteFile, proc: Path, tmp_path: Path
 ) -> None:
     write("zone:\n  name: a.example\n  zonefile: a\n", "etc/nsd/nsd.conf")
     assert [zone.zone for zone in discover_local_servers(proc, tmp_path).zones] == ["a.example"]
 
 
 def test_unreadable_configuration_is_reported_with_sudo_advice(
-    write: Write, proc: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    write: WriteFile, proc: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = write("")
 
     def deny_access(*arguments: object) -> bytes:
         raise PermissionError(13, "Permission denied")
 
-    process(proc, 7, "named", "-c", str(path))
+    add_process(proc, 7, "named", "-c", str(path))
     monkeypatch.setattr(kept_module, "read_file", deny_access)
     with pytest.raises(ConfigPermissionError):
         list(bind_zones(path))

@@ -29,24 +29,26 @@ from dnslb.sources.prober.checks.web import http
 A, B = "127.0.0.1", "127.0.0.2"
 
 
-class Keys(NamedTuple):
+class CheckPaths(NamedTuple):
     path: str = ""
     options_path: str = ""
 
 
-def keys_of(check: ApplicationCheck) -> Keys:
-    return Keys(*(evidence.path if evidence else "" for evidence in (check.health, check.options)))
+def paths_of(check: ApplicationCheck) -> CheckPaths:
+    return CheckPaths(
+        *(evidence.path if evidence else "" for evidence in (check.health, check.options))
+    )
 
 
 def find_check(auto_check: AutoCheck, layout: str, path: str = "") -> ApplicationCheck:
     return trio.run(WebProber({}).find_application, layout, auto_check, [A, B], path)
 
 
-def is_healthy(auto_check: AutoCheck, layout: str, keys: Keys) -> bool:
-    """Run the HTTP checks that the daemon derives from ``keys``."""
-    server = template_endpoint(layout, B, keys.path or "/")
+def is_healthy(auto_check: AutoCheck, layout: str, paths: CheckPaths) -> bool:
+    """Run the HTTP checks that the daemon derives from ``paths``."""
+    template = template_endpoint(layout, B, paths.path or "/")
     monitors = [
-        endpoint.monitor for endpoint in expand_check(server, auto_check, keys.options_path)
+        endpoint.monitor for endpoint in expand_check(template, auto_check, paths.options_path)
     ]
     http_monitors = [
         replace(monitor, port=auto_check.port) for monitor in monitors if monitor.protocol == "http"
@@ -62,7 +64,7 @@ def simulate_search(send: RequestSender, *servers: str) -> ApplicationCheck:
 ADDRESS = "192.0.2.1"
 
 
-def website(check: ApplicationCheck, name: str = "www.example.org") -> SurveyedName:
+def make_site(check: ApplicationCheck, name: str = "www.example.org") -> SurveyedName:
     detections = (DetectionResult("http", ADDRESS, 200),)
     location = ZoneLocation("example.org", "", (), {"provider": "file"})
     probe_result = WebProbeResult(detections, AutoCheck("http", 80), app_check=check)
@@ -70,7 +72,7 @@ def website(check: ApplicationCheck, name: str = "www.example.org") -> SurveyedN
 
 
 def describe_application_check(check: ApplicationCheck) -> str:
-    return describe_findings(website(check))
+    return describe_findings(make_site(check))
 
 
 def warnings_of(site: SurveyedName) -> list[str]:

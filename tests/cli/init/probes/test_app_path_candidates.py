@@ -19,14 +19,14 @@ from dnslb.cli.init.probes.proxied_paths import read_local_proxy, unchecked_path
 HOST = "www.example.org"
 
 
-def prefixes(page: str) -> list[str]:
+def page_prefixes(page: str) -> list[str]:
     return ranked_prefixes(referenced_paths(page.encode(), HOST, "/"))
 
 
 def test_prefixes_of_an_api_come_before_pages_and_assets() -> None:
     page = """<img src=/img/a.png><a href="forum/">x</a><form action="/search.php">
     <script>fetch("https://www.example.org/api/v1/items?all")</script>"""
-    assert prefixes(page) == ["/api/", "/api/v1/", "/forum/", "/search.php", "/img/"]
+    assert page_prefixes(page) == ["/api/", "/api/v1/", "/forum/", "/search.php", "/img/"]
 
 
 @pytest.mark.parametrize(
@@ -46,11 +46,11 @@ def test_prefixes_of_an_api_come_before_pages_and_assets() -> None:
     ],
 )
 def test_link_that_acts_may_change_or_leaves_the_site_gives_no_prefix(link: str) -> None:
-    assert prefixes(f'<a href="{link}">') == []
+    assert page_prefixes(f'<a href="{link}">') == []
 
 
 def test_single_article_or_operation_is_not_a_prefix() -> None:
-    assert prefixes('<a href="/blog/hello"><a href="/user/leave">') == ["/blog/", "/user/"]
+    assert page_prefixes('<a href="/blog/hello"><a href="/user/leave">') == ["/blog/", "/user/"]
 
 
 def test_own_scripts_are_read_before_libraries() -> None:
@@ -60,8 +60,8 @@ def test_own_scripts_are_read_before_libraries() -> None:
 
 def test_only_scripts_of_this_site_that_seem_to_read_are_candidates() -> None:
     body = b"""["contact.php", "reset/status.php", "//example.net/ping.php", 'getIP.php?a']"""
-    files = quoted_file_paths(body, HOST, ["/", "/js/worker.js"])
-    assert read_only_scripts(files) == ["/getIP.php", "/js/getIP.php"]
+    file_paths = quoted_file_paths(body, HOST, ["/", "/js/worker.js"])
+    assert read_only_scripts(file_paths) == ["/getIP.php", "/js/getIP.php"]
 
 
 def test_proxied_script_or_action_is_not_requested() -> None:
@@ -80,7 +80,7 @@ APACHE_CONFIG = 'ProxyPass /files/ !\nProxyPass "/one/" http://a/\n<Location /tw
 
 
 @pytest.mark.parametrize(
-    ("command", "include", "text"),
+    ("command", "include_directive", "text"),
     [
         ("nginx: master process nginx -c ", "http { include sites/*; }", NGINX_CONFIG),
         ("/usr/bin/caddy\0run\0--config\0", "import sites/*", CADDY_CONFIG),
@@ -90,12 +90,12 @@ APACHE_CONFIG = 'ProxyPass /files/ !\nProxyPass "/one/" http://a/\n<Location /tw
     ids=["nginx", "caddy", "apache", "haproxy"],
 )
 def test_proxied_paths_come_from_the_configuration_of_the_running_server(
-    tmp_path: Path, command: str, include: str, text: str
+    tmp_path: Path, command: str, include_directive: str, text: str
 ) -> None:
     for directory in ("proc/7", "sites"):
         (tmp_path / directory).mkdir(parents=True)
     (tmp_path / "proc/7/cmdline").write_text(f"{command}{tmp_path}/main\0")
-    (tmp_path / "main").write_text(f"{include}\ninclude main\ninclude missing")
+    (tmp_path / "main").write_text(f"{include_directive}\ninclude main\ninclude missing")
     (tmp_path / "sites/www").write_text(text)
     assert list(read_local_proxy(HOST, tmp_path / "proc").routes) == ["/one/", "/two/"]
 

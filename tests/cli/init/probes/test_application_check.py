@@ -30,16 +30,16 @@ from dnslb.net.http.client import ClientResponse
 from tests.cli.init.probes.application_search import (
     A,
     B,
-    Keys,
+    CheckPaths,
     describe_application_check,
     find_check,
     is_healthy,
-    keys_of,
+    make_site,
+    paths_of,
     simulate_search,
     warnings_of,
-    website,
 )
-from tests.doubles.nginx import free_ports, nginx
+from tests.doubles.nginx import free_ports, running_nginx
 
 PROXY = "proxy_pass http://app; proxy_set_header Host $host;"
 CACHE_CONFIG = f"{PROXY} proxy_cache pages; proxy_cache_key $host$uri; proxy_cache_valid any 1h;"
@@ -100,7 +100,7 @@ LAYOUTS = {
 }
 
 
-class Application(BaseHTTPRequestHandler):
+class ApplicationHandler(BaseHTTPRequestHandler):
     """Has a front page and a health path. It hangs up for the hosts in ``stopped_hosts``."""
 
     stopped_hosts: frozenset[str] = frozenset()
@@ -143,52 +143,54 @@ def auto_check(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AutoCheck]:
     (directory / "html/meter.js").write_text('new Worker("worker.js?r=" + r)')
     (directory / "html/worker.js").write_text('urls = ["mail.php", "backend/empty.php"]')
     (port,) = free_ports(1)
-    with ThreadingHTTPServer((A, 0), Application) as application:
-        threading.Thread(target=application.serve_forever, args=(0.01,)).start()
+    with ThreadingHTTPServer((A, 0), ApplicationHandler) as app_server:
+        threading.Thread(target=app_server.serve_forever, args=(0.01,)).start()
         config = (
-            f"upstream app {{ server {A}:{application.server_port} max_fails=0; }}"
+            f"upstream app {{ server {A}:{app_server.server_port} max_fails=0; }}"
             "proxy_cache_path cache keys_zone=pages:1m; root html; absolute_redirect off;"
         ) + "".join(
             f"server {{ listen {A}:{port}; listen {B}:{port}; server_name {name}; {locations} }}"
             for name, (locations, _) in LAYOUTS.items()
         )
         try:
-            with nginx(directory, config):
+            with running_nginx(directory, config):
                 yield AutoCheck("http", port)
         finally:
-            application.shutdown()
+            app_server.shutdown()
 
 
 @pytest.mark.parametrize(
-    ("layout", "keys"),
+    ("layout", "paths"),
     [
-        ("proxy", Keys("/healthz", "/healthz")),
-        ("cache", Keys("/health", "/health")),
-        ("cache-without-health", Keys("", "/")),
-        ("front-page-file", Keys("/up", "/up")),
-        ("single-page", Keys("/api/health", "/api/health")),
-        ("single-page-without-health", Keys("", "/api/dnslb-check")),
-        ("fixed-health", Keys("", "/")),
-        ("prefix-in-page", Keys("", "/comments/")),
-        ("prefix-in-script", Keys("/shop/v3/health", "/shop/v3/health")),
-        ("script-in-worker", Keys("", "/backend/empty.php")),
-        ("well-known", Keys("", "/dav/")),
-        ("cors-with-query-cache", Keys("/?dnslb-unique")),
-        ("login-with-exempt-path", Keys("/up", "/up")),
-        ("file-without-etag", Keys("/readyz")),
+        ("proxy", CheckPaths("/healthz", "/healthz")),
+        ("cache", CheckPaths("/health", "/health")),
+        ("cache-without-health", CheckPaths("", "/")),
+        ("front-page-file", CheckPaths("/up", "/up")),
+        ("single-page", CheckPaths("/api/health", "/api/health")),
+        ("single-page-without-health", CheckPaths("", "/api/dnslb-check")),
+        ("fixed-health", CheckPaths("", "/")),
+        ("prefix-in-page", CheckPaths("", "/comments/")),
+        ("prefix-in-script", CheckPaths("/shop/v3/health", "/shop/v3/health")),
+        ("script-in-worker", CheckPaths("", "/backend/empty.php")),
+        ("well-known", CheckPaths("", "/dav/")),
+        ("cors-with-query-cache", CheckPaths("/?dnslb-unique")),
+        ("login-with-exempt-path", CheckPaths("/up", "/up")),
+        ("file-without-etag", CheckPaths("/readyz")),
     ],
 )
 def test_chosen_check_passes_until_the_application_stops(
-    auto_check: AutoCheck, monkeypatch: pytest.MonkeyPatch, layout: str, keys: Keys
+    auto_check: AutoCheck, monkeypatch: pytest.MonkeyPatch, layout: str, paths: CheckPaths
 ) -> None:
     check = find_check(auto_check, layout)
-    assert keys_of(check) == keys
+    assert paths_of(check) == paths
     # In that layout, the only forwarded page ignores the method, as a fixed response does.
-    assert bool(warnings_of(website(check))) == (layout == "file-without-etag")
-    assert is_healthy(auto_check, layout, keys)
-    monkeypatch.setattr(Application, "stopped_hosts", {layout})
-    assert not is_healthy(auto_check, layout, keys)
-    assert is_healthy(auto_check, layout, Keys()) == (layout != "proxy"), "GET / alone misses it"
+    assert bool(warnings_of(make_site(check))) == (layout == "file-without-etag")
+    assert is_healthy(auto_check, layout, paths)
+    monkeypatch.setattr(ApplicationHandler, "stopped_hosts", {layout})
+    assert not is_healthy(auto_check, layout, paths)
+    assert is_healthy(auto_check, layout, CheckPaths()) == (layout != "proxy"), (
+        "GET / alone misses it"
+    )
 
 
 @pytest.mark.parametrize(
@@ -198,10 +200,10 @@ def test_without_such_a_check_init_reports_that_only_the_web_server_is_checked(
     auto_check: AutoCheck, layout: str
 ) -> None:
     check = find_check(auto_check, layout)
-    assert keys_of(check) == Keys()
+    assert paths_of(check) == CheckPaths()
     text = describe_application_check(check)
     assert ("Only the web server is checked" in text) == (layout not in ("fixed-response", "login"))
-    assert len(warnings_of(website(check))) == 1
+    assert len(warnings_of(make_site(check))) == 1
     assert ("set user and password" in text) == (layout == "login")
 
 
@@ -209,7 +211,7 @@ EXPECT_400 = [200, 299, 400, 400, 401, 401, 429, 429]
 
 
 @pytest.mark.parametrize(
-    ("layout", "path", "keys"),
+    ("layout", "path", "expected_settings"),
     [
         ("bad-request", "", {"path": "/healthcheck", "options-path": "/healthcheck"}),
         ("default-page", "", {"path": "/api/health", "options-path": "/api/health"}),
@@ -223,7 +225,7 @@ def test_search_continues_if_the_requested_page_does_not_work(
     monkeypatch: pytest.MonkeyPatch,
     layout: str,
     path: str,
-    keys: dict[str, object],
+    expected_settings: dict[str, object],
 ) -> None:
     monkeypatch.setitem(HTTP_PORTS, "http", auto_check.port)
     monkeypatch.setitem(HTTP_PORTS, "https", free_ports(1)[0])
@@ -234,8 +236,8 @@ def test_search_continues_if_the_requested_page_does_not_work(
         return await prober.probe(layout, [A, B], path)
 
     result = trio.run(probe)
-    assert result.settings == keys
-    assert (result.auto_check is not None) == bool(keys)
+    assert result.settings == expected_settings
+    assert (result.auto_check is not None) == bool(expected_settings)
     assert not result.lost
 
 
@@ -302,80 +304,89 @@ def test_given_path_that_misses_the_application_is_reported(
 # ----------------------------------------------------------- servers that differ, in simulated time
 
 
-def respond(status: int, body: str = "") -> ClientResponse:
+def make_response(status: int, body: str = "") -> ClientResponse:
     return ClientResponse(status, {"content-type": "text/plain"}, body.encode())
 
 
-def application(method: Method, path: str) -> ClientResponse:
+def app_response(method: Method, path: str) -> ClientResponse:
     if path not in ("/", "/health"):
-        return respond(404, "unknown")
-    return respond(200, path) if method == "GET" else respond(405)
+        return make_response(404, "unknown")
+    return make_response(200, path) if method == "GET" else make_response(405)
 
 
 @pytest.mark.parametrize("status", [404, 403, 500, 503])
 def test_health_path_that_fails_on_one_working_server_is_not_chosen(status: int) -> None:
     async def send(server: str, method: Method, path: str) -> ClientResponse:
         should_fail = (server, method, path) == (B, "GET", "/health")
-        return respond(status) if should_fail else application(method, path)
+        return make_response(status) if should_fail else app_response(method, path)
 
-    assert keys_of(simulate_search(send, A, B)) == Keys("", "/")
+    assert paths_of(simulate_search(send, A, B)) == CheckPaths("", "/")
 
 
-@pytest.mark.parametrize("response", [respond(500), respond(503), "error", "timeout"])
+@pytest.mark.parametrize("response", [make_response(500), make_response(503), "error", "timeout"])
 def test_options_is_not_chosen_if_one_working_server_rejects_it(
     response: ClientResponse | SendError,
 ) -> None:
     async def send(server: str, method: Method, path: str) -> ClientResponse | SendError:
-        return response if (server, method) == (B, "OPTIONS") else application(method, path)
+        return response if (server, method) == (B, "OPTIONS") else app_response(method, path)
 
     check = simulate_search(send, A, B)
-    assert keys_of(check) == Keys("/health")
+    assert paths_of(check) == CheckPaths("/health")
     assert "no cache stores /health" in describe_application_check(check)
 
 
-@pytest.mark.parametrize("outage", [respond(502), respond(503), "timeout"])
+@pytest.mark.parametrize("outage_response", [make_response(502), make_response(503), "timeout"])
 @pytest.mark.parametrize("down_server", [A, B])
 def test_application_that_is_down_on_one_server_is_named_and_does_not_weaken_the_check(
-    outage: ClientResponse | SendError, down_server: str
+    outage_response: ClientResponse | SendError, down_server: str
 ) -> None:
     request_counts: Counter[str] = Counter()
 
     async def send(server: str, method: Method, path: str) -> ClientResponse | SendError:
         request_counts[server] += 1
-        await trio.sleep(5 if server == down_server and outage == "timeout" else 0)
+        await trio.sleep(5 if server == down_server and outage_response == "timeout" else 0)
         is_cached = (method, path) == ("GET", "/")
-        return outage if server == down_server and not is_cached else application(method, path)
+        return (
+            outage_response
+            if server == down_server and not is_cached
+            else app_response(method, path)
+        )
 
     check = simulate_search(send, A, B)
-    assert keys_of(check) == Keys("/health", "/health")
+    assert paths_of(check) == CheckPaths("/health", "/health")
     assert f"not responding on {down_server}" in describe_application_check(check)
     assert max(request_counts.values()) <= REQUESTS_MAX
 
 
 @pytest.mark.parametrize(
-    ("status", "keys"), [(503, Keys("/health")), (429, Keys("/health", "/health"))]
+    ("status", "paths"), [(503, CheckPaths("/health")), (429, CheckPaths("/health", "/health"))]
 )
-def test_second_request_is_left_out_if_a_rate_limit_would_fail_it(status: int, keys: Keys) -> None:
+def test_second_request_is_left_out_if_a_rate_limit_would_fail_it(
+    status: int, paths: CheckPaths
+) -> None:
     accept_times = [-1.0e9]
 
     async def send(server: str, method: Method, path: str) -> ClientResponse:
         if trio.current_time() < accept_times[-1] + 1:
-            return respond(status)
+            return make_response(status)
         accept_times.append(trio.current_time())
-        return application(method, path)
+        return app_response(method, path)
 
     check = simulate_search(send, A)
-    assert keys_of(check) == keys
+    assert paths_of(check) == paths
     assert check.is_rate_limited == (status == 503)
     assert ("would then return status 503" in describe_application_check(check)) == (status == 503)
 
 
 @pytest.mark.parametrize(
-    ("health_path", "keys", "unchecked_path"),
-    [("/api/health", Keys("/api/health", "/"), "/api"), ("", Keys("", "/api/dnslb-check"), "/")],
+    ("health_path", "paths", "unchecked_path"),
+    [
+        ("/api/health", CheckPaths("/api/health", "/"), "/api"),
+        ("", CheckPaths("", "/api/dnslb-check"), "/"),
+    ],
 )
 def test_pages_and_api_of_separate_upstreams_are_both_checked(
-    health_path: str, keys: Keys, unchecked_path: str
+    health_path: str, paths: CheckPaths, unchecked_path: str
 ) -> None:
     async def send(server: str, method: Method, path: str) -> ClientResponse:
         status = 404 if path not in ("/", health_path) else 405 if method == "OPTIONS" else 200
@@ -384,14 +395,14 @@ def test_pages_and_api_of_separate_upstreams_are_both_checked(
     check = trio.run(
         find_application_check, send, [A], "", "", ProxyConfig({"/": "pages", "/api": "api"})
     )
-    assert (keys_of(check), check.unchecked_routes) == (keys, ())
+    assert (paths_of(check), check.unchecked_routes) == (paths, ())
     assert check.as_single_request().unchecked_routes == (unchecked_path,)
 
 
 def test_search_ends_in_time_when_every_response_is_slow() -> None:
     async def send(server: str, method: Method, path: str) -> ClientResponse:
         await trio.sleep(4.9)
-        return respond(404)
+        return make_response(404)
 
     assert simulate_search(send, A) == ApplicationCheck(obstacle="unfinished", front_status=404)
 
@@ -400,20 +411,22 @@ def test_cache_that_serves_options_is_bypassed_with_a_unique_query() -> None:
     cached_urls: set[str] = set()
 
     async def send(server: str, method: Method, path: str) -> ClientResponse:
-        page = application("GET", path.partition("?")[0])
-        ids = "2 1" if server + path in cached_urls else "1"
+        page = app_response("GET", path.partition("?")[0])
+        varnish_ids = "2 1" if server + path in cached_urls else "1"
         cached_urls.add(server + path)
-        return replace(page, headers={"x-varnish": ids})
+        return replace(page, headers={"x-varnish": varnish_ids})
 
     assert simulate_search(send, A, B).keys == {"path": "/?dnslb-unique"}
 
 
 def test_response_that_may_be_fixed_is_checked_but_reported_as_uncertain() -> None:
     async def send(server: str, method: Method, path: str) -> ClientResponse:
-        return respond(404, "no" if path.startswith("/api/") else "<hr><center>nginx</center>")
+        return make_response(
+            404, "no" if path.startswith("/api/") else "<hr><center>nginx</center>"
+        )
 
     check = simulate_search(send, A)
-    assert keys_of(check) == Keys("", "/api/dnslb-check")
+    assert paths_of(check) == CheckPaths("", "/api/dnslb-check")
     assert "may be a fixed one of the web server" in describe_application_check(check)
 
 
@@ -421,7 +434,7 @@ def test_given_path_is_never_followed_by_advice_to_set_it() -> None:
     async def send(server: str, method: Method, path: str) -> ClientResponse:
         if (method, path) == ("GET", "/dav/"):
             return ClientResponse(302, {"location": ".web"}, b"")
-        return respond(204 if method == "OPTIONS" else 200, path * (method == "GET"))
+        return make_response(204 if method == "OPTIONS" else 200, path * (method == "GET"))
 
     check = trio.run(find_application_check, send, [A], "/dav/", "example.org")
     text = describe_application_check(check)
@@ -443,6 +456,10 @@ def test_search_sends_the_proxy_header_if_the_server_expects_it(
         await prober.load_ca_certificates()
         return (await prober.probe("example.org", [A])).settings
 
-    with nginx(tmp_path, config):
-        keys = trio.run(probe)
-    assert keys == {"path": "/healthz", "options-path": "/healthz", "proxy-protocol": True}
+    with running_nginx(tmp_path, config):
+        check_settings = trio.run(probe)
+    assert check_settings == {
+        "path": "/healthz",
+        "options-path": "/healthz",
+        "proxy-protocol": True,
+    }

@@ -14,27 +14,29 @@ from dnslb.model.checks.http_options import Method
 from dnslb.net.http.client import ClientResponse
 from tests.cli.init.probes.application_search import (
     describe_application_check,
+    make_site,
     warnings_of,
-    website,
 )
 
 PHP_HEADERS = {"x-powered-by": "PHP/8.2"}
 
 
-def evidence(method: Method, headers: dict[str, str]) -> Exchange:
+def make_exchange(method: Method, headers: dict[str, str]) -> Exchange:
     return Exchange(method, "/", ClientResponse(200, headers, b""))
 
 
 def test_report_notes_that_a_missing_front_page_counts_as_healthy():
-    options = evidence("OPTIONS", {})
+    options_exchange = make_exchange("OPTIONS", {})
     for status in (200, 404):
-        report = describe_application_check(ApplicationCheck(options=options, front_status=status))
+        report = describe_application_check(
+            ApplicationCheck(options=options_exchange, front_status=status)
+        )
         assert ("The front page returns 404" in report) == (status == 404)
 
 
 @pytest.mark.parametrize("headers", [PHP_HEADERS, {}])
 def test_check_without_a_known_weakness_is_only_described(capsys, headers):
-    print_findings([website(ApplicationCheck(options=evidence("OPTIONS", headers)))])
+    print_findings([make_site(ApplicationCheck(options=make_exchange("OPTIONS", headers)))])
     assert capsys.readouterr().err == (
         "http://www.example.org/: 1 of 1 server healthy. The check sends OPTIONS / (returns 200)\n"
     )
@@ -42,20 +44,20 @@ def test_check_without_a_known_weakness_is_only_described(capsys, headers):
 
 @pytest.mark.parametrize("status", [204, 404, 405])
 def test_report_explains_an_error_status_in_response_to_options(status):
-    options = Exchange("OPTIONS", "/", ClientResponse(status, {}, b""))
-    report = describe_application_check(ApplicationCheck(options=options))
+    options_exchange = Exchange("OPTIONS", "/", ClientResponse(status, {}, b""))
+    report = describe_application_check(ApplicationCheck(options=options_exchange))
     assert (f"(returns {status}; this status counts as healthy)" in report) == (status != 204)
 
 
 def test_unchecked_upstream_is_named():
     check = ApplicationCheck(
-        options=evidence("OPTIONS", {}), proxy=ProxyConfig({"/": "a", "/api": "b"})
+        options=make_exchange("OPTIONS", {}), proxy=ProxyConfig({"/": "a", "/api": "b"})
     )
     assert "forwards /api, which dnslb does not check" in describe_application_check(check)
 
 
 def test_paragraph_for_several_names_appears_once(capsys):
-    sites = [website(ApplicationCheck(), f"{label}.example.org") for label in "ab"]
+    sites = [make_site(ApplicationCheck(), f"{label}.example.org") for label in "ab"]
     (warning,) = warnings_of(sites[0])
     print_findings(sites)
     comments = " ".join(line.removeprefix("# ") for line in render_config(sites).splitlines())
@@ -69,7 +71,7 @@ def test_warning_is_coloured_on_a_terminal(capsys, monkeypatch, no_color):
     monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
     monkeypatch.setenv("TERM", "xterm")
     monkeypatch.setenv("NO_COLOR", no_color)
-    print_findings([website(ApplicationCheck())])
-    summary, _, rest = capsys.readouterr().err.partition("\n")
+    print_findings([make_site(ApplicationCheck())])
+    summary, _, remaining_output = capsys.readouterr().err.partition("\n")
     assert summary.startswith("http://www.example.org/: 1 of 1")
-    assert rest.startswith("warning:" if no_color else "\x1b[1;33mwarning:")
+    assert remaining_output.startswith("warning:" if no_color else "\x1b[1;33mwarning:")

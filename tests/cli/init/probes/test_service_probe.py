@@ -24,7 +24,7 @@ from tests.sources.prober.checks.services.scripted_servers import (
     MYSQL_DENIED,
     MYSQL_LOGIN,
     RECORDED_EXCHANGES,
-    Script,
+    ScriptedServer,
     postgres_server,
 )
 
@@ -44,7 +44,7 @@ def no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(service_probe, "LATE_GREETING_WAIT_S", 0.0)
 
 
-def responder(request: bytes, response: bytes, requests: list[bytes]) -> endpoints.Serve:
+def make_responder(request: bytes, response: bytes, requests: list[bytes]) -> endpoints.Serve:
     """Return a server that responds only to data that starts with ``request``."""
 
     async def serve(stream: trio.abc.Stream) -> None:
@@ -58,9 +58,9 @@ def responder(request: bytes, response: bytes, requests: list[bytes]) -> endpoin
 def generated_check(site: SurveyedName) -> tuple[str, dict[str, object]]:
     """Return the scheme and the keys that init writes for a name."""
     table = tomllib.loads(render_config([site]))["lb"][site.name]
-    keys = table if isinstance(table, dict) else {"endpoints": table}
-    (url,) = keys.pop("endpoints")
-    return url.partition(f"://127.0.0.1:{site.port}")[0], keys
+    settings = table if isinstance(table, dict) else {"endpoints": table}
+    (url,) = settings.pop("endpoints")
+    return url.partition(f"://127.0.0.1:{site.port}")[0], settings
 
 
 @pytest.mark.parametrize(
@@ -113,7 +113,7 @@ async def test_response_selects_the_check_on_any_port_without_alarming_redis(
     asked: bytes, response: bytes, scheme: str, keys: dict[str, object]
 ) -> None:
     requests: list[bytes] = []
-    async with endpoints.run_endpoint(responder(asked, response, requests)) as port:
+    async with endpoints.run_endpoint(make_responder(asked, response, requests)) as port:
         assert generated_check(await survey_port(port)) == (scheme, keys)
     assert not any(b"Host:" in data or b"POST" in data for data in requests)
     assert any(b"HTTP/" in data for data in requests) == (scheme == "tcp"), "HTTP is tried last"
@@ -124,8 +124,8 @@ async def test_python_http_server_gets_an_http_check(tmp_path: Path) -> None:
     """It responds to a malformed request with an HTML page that has no status line."""
     handler = partial(SimpleHTTPRequestHandler, directory=str(tmp_path))
     with serve_in_thread(ThreadingHTTPServer(("127.0.0.1", 0), handler)) as port:
-        keys = {**INFREQUENT_CHECK, "host-header": f"a.example.org:{port}"}
-        assert generated_check(await survey_port(port)) == ("http", keys)
+        settings = {**INFREQUENT_CHECK, "host-header": f"a.example.org:{port}"}
+        assert generated_check(await survey_port(port)) == ("http", settings)
 
 
 @pytest.mark.parametrize("rejection", [b"", b"Bad Request\n", b"<html>"])
@@ -143,19 +143,19 @@ async def test_web_server_that_rejects_junk_without_a_status_line_gets_an_http_c
 
 @pytest.mark.usefixtures("no_waiting")
 async def test_html_without_any_http_response_gets_no_http_check() -> None:
-    async with endpoints.run_endpoint(responder(b"", b"<html>", [])) as port:
+    async with endpoints.run_endpoint(make_responder(b"", b"<html>", [])) as port:
         assert generated_check(await survey_port(port))[0] == "tcp"
 
 
 @pytest.mark.usefixtures("no_waiting")
 async def test_web_server_on_another_port_gets_an_http_check() -> None:
-    async with endpoints.run_endpoint(responder(b"", b"HTTP/1.1 401 No\r\n\r\n", [])) as port:
-        keys = {
+    async with endpoints.run_endpoint(make_responder(b"", b"HTTP/1.1 401 No\r\n\r\n", [])) as port:
+        settings = {
             **INFREQUENT_CHECK,
             "host-header": f"a.example.org:{port}",
             "expect": [200, 299, 401, 401],
         }
-        assert generated_check(await survey_port(port)) == ("http", keys)
+        assert generated_check(await survey_port(port)) == ("http", settings)
 
 
 @pytest.mark.parametrize("is_ping", [True, False])
@@ -166,15 +166,15 @@ async def test_service_inside_tls_is_checked_or_reported_as_unseen(
     ca = trustme.CA()
     ca.cert_pem.write_to_path(tmp_path / "ca.pem")
     monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
-    serve = responder(b"PING" if is_ping else b"never", b"+PONG\r\n", [])
+    serve = make_responder(b"PING" if is_ping else b"never", b"+PONG\r\n", [])
     async with endpoints.run_endpoint(
         serve, endpoints.tls_context(ca.issue_cert("a.example.org"))
     ) as port:
         site = await survey_port(port)
-    texts = {"send": "PING\r\n", "expect-text": "+PONG"} if is_ping else {}
+    ping_settings = {"send": "PING\r\n", "expect-text": "+PONG"} if is_ping else {}
     assert generated_check(site) == (
         "tls",
-        {**INFREQUENT_CHECK, **texts, "server-name": "a.example.org"},
+        {**INFREQUENT_CHECK, **ping_settings, "server-name": "a.example.org"},
     )
     assert ("behind it would stay in DNS" in describe_findings(site)) != is_ping
 
@@ -199,7 +199,7 @@ async def test_postgres_pooler_is_reported_and_checked_less_often(is_pooler: boo
     ],
 )
 async def test_mysql_handshake_is_finished_and_decides_the_note(response: bytes, note: str) -> None:
-    script = Script(b"", b"", MYSQL_LOGIN, response)
+    script = ScriptedServer(b"", b"", MYSQL_LOGIN, response)
 
     async def serve(stream: trio.abc.Stream) -> None:
         await stream.send_all(RECORDED_EXCHANGES["mysql"][1])
@@ -217,10 +217,10 @@ async def test_unresponsive_service_gets_no_check_because_it_may_be_a_hung_mysql
     monkeypatch.setattr(service_probe, "RESPONSE_S", 0.0)
     monkeypatch.setattr(service_probe, "TIMEOUT_S", 0.01)
 
-    async def ignore(_: trio.abc.Stream) -> None:
+    async def never_respond(_: trio.abc.Stream) -> None:
         await trio.sleep_forever()
 
-    async with endpoints.run_endpoint(ignore) as port:
+    async with endpoints.run_endpoint(never_respond) as port:
         site = await survey_port(port)
     assert site.is_uncheckable
     assert "may be hung" in describe_findings(site)

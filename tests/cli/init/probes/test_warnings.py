@@ -20,16 +20,16 @@ from tests.cli.init.probes.application_search import (
     B,
     find_check,
     is_healthy,
-    keys_of,
+    make_site,
+    paths_of,
     simulate_search,
     warnings_of,
-    website,
 )
-from tests.doubles.nginx import free_ports, nginx
+from tests.doubles.nginx import free_ports, running_nginx
 from tests.doubles.threaded_server import serve_in_thread
 
 LOGIN_FORM = '<input type="password">'
-APPLICATIONS = {
+PAGES_BY_APPLICATION = {
     # name: the status and the body or redirect target of each path; "" is any other path
     "plain": {"/": (200, "home"), "/api/health": (200, "ok"), "": (404, "missing")},
     "login": {"/": (302, "/login"), "/login": (200, LOGIN_FORM), "": (404, "missing")},
@@ -46,8 +46,8 @@ APPLICATIONS = {
 }
 
 
-class Application(BaseHTTPRequestHandler):
-    """Acts as one of `APPLICATIONS`. Those named "other" keep running when it is stopped."""
+class ApplicationHandler(BaseHTTPRequestHandler):
+    """Acts as one of `PAGES_BY_APPLICATION`. Those named "other" keep running when it is stopped."""
 
     is_stopped = False
 
@@ -55,8 +55,8 @@ class Application(BaseHTTPRequestHandler):
         name = self.headers["Host"]
         if self.is_stopped and not name.startswith("other"):
             return
-        pages = APPLICATIONS[name]
-        status, text = pages.get(self.path.partition("?")[0], pages[""])
+        pages_by_path = PAGES_BY_APPLICATION[name]
+        status, text = pages_by_path.get(self.path.partition("?")[0], pages_by_path[""])
         if (self.command, status) == ("OPTIONS", 200) and "any-method" not in name:
             status, text = 405, "wrong method"
         self.send_response(status)
@@ -75,7 +75,7 @@ class Application(BaseHTTPRequestHandler):
         pass
 
 
-def route(name: str, path: str = "/", directives: str = "") -> str:
+def proxy_route(name: str, path: str = "/", directives: str = "") -> str:
     upstream = "other" if name.startswith("other") else "app"
     proxy_pass = f"proxy_pass http://{upstream}; proxy_set_header Host {name};"
     return f"location {path} {{ {proxy_pass} {directives} }}"
@@ -92,38 +92,46 @@ class Layout(NamedTuple):
 CACHE_CONFIG = "proxy_cache pages; proxy_cache_key $host$uri; proxy_cache_valid any 1h;"
 CORS_CONFIG = "if ($request_method = OPTIONS) { return 204; }"
 GATEWAY_CONFIG = (
-    route("other-portal", "/auth/")
-    + route("plain", "/", "auth_request /auth/verify; error_page 401 = @login;")
+    proxy_route("other-portal", "/auth/")
+    + proxy_route("plain", "/", "auth_request /auth/verify; error_page 401 = @login;")
     + "location @login { return 302 /auth/; }"
 )
 LAYOUTS = {
-    **{name: Layout(route(name)) for name in APPLICATIONS if not name.startswith("other")},
-    "redirect-to-own-login": Layout("location = / { return 302 /login; }" + route("login")),
-    "given-constant": Layout(route("any-method"), path="/live"),
-    "constant-api": Layout(route("any-method", "/api/")),
-    "cached-api": Layout(route("plain", "/api/", CACHE_CONFIG)),
-    "pages-and-api": Layout(route("other-pages") + route("any-method", "/api/")),
-    "given-pages": Layout(route("other-pages") + route("plain", "/api/"), "/api/", "/health"),
+    **{
+        name: Layout(proxy_route(name))
+        for name in PAGES_BY_APPLICATION
+        if not name.startswith("other")
+    },
+    "redirect-to-own-login": Layout("location = / { return 302 /login; }" + proxy_route("login")),
+    "given-constant": Layout(proxy_route("any-method"), path="/live"),
+    "constant-api": Layout(proxy_route("any-method", "/api/")),
+    "cached-api": Layout(proxy_route("plain", "/api/", CACHE_CONFIG)),
+    "pages-and-api": Layout(proxy_route("other-pages") + proxy_route("any-method", "/api/")),
+    "given-pages": Layout(
+        proxy_route("other-pages") + proxy_route("plain", "/api/"), "/api/", "/health"
+    ),
     "gateway": Layout(GATEWAY_CONFIG, "a gateway asks for a login"),
     "given-gateway": Layout(GATEWAY_CONFIG, "a gateway asks for a login", "/api/health"),
-    "proxying-gateway": Layout(route("other-gateway-any-method"), "asks for a login"),
-    "given-gateway-ping": Layout(route("other-gateway-any-method"), "web server", "/ping"),
-    "sso": Layout(route("other-sso"), "asks for a login"),
-    "form-everywhere": Layout(route("other-form"), "asks for a login"),
+    "proxying-gateway": Layout(proxy_route("other-gateway-any-method"), "asks for a login"),
+    "given-gateway-ping": Layout(proxy_route("other-gateway-any-method"), "web server", "/ping"),
+    "sso": Layout(proxy_route("other-sso"), "asks for a login"),
+    "form-everywhere": Layout(proxy_route("other-form"), "asks for a login"),
     "fixed": Layout("add_header Content-Type text/html; return 200 ok;", "may be a fixed one"),
     "fixed-error-page": Layout(
         "error_page 404 405 /missing; location = /missing { return 404 no; }", "may be a fixed one"
     ),
     "cached-api-with-cors": Layout(
-        route("plain", "/api/", CACHE_CONFIG + CORS_CONFIG), "cache", needs_configuration=True
+        proxy_route("plain", "/api/", CACHE_CONFIG + CORS_CONFIG), "cache", needs_configuration=True
     ),
     "hidden-error": Layout(
-        "error_page 502 504 =200 /index.html; location = /index.html {}" + route("plain"),
+        "error_page 502 504 =200 /index.html; location = /index.html {}" + proxy_route("plain"),
         "replaces status 502",
         needs_configuration=True,
     ),
     "other-upstream": Layout(
-        route("other-pages") + route("plain", "/shop/"), "forwards /shop/", needs_configuration=True
+        proxy_route("other-pages") + proxy_route("plain", "/shop/"),
+        "forwards /shop/",
+        needs_configuration=True,
     ),
 }
 
@@ -136,14 +144,14 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[AutoCheck
     (directory / "7").mkdir()
     (directory / "7/cmdline").write_text(f"nginx: master process nginx -c {directory}/nginx.conf")
     (port,) = free_ports(1)
-    with serve_in_thread(ThreadingHTTPServer((A, 0), Application)) as upstream:
+    with serve_in_thread(ThreadingHTTPServer((A, 0), ApplicationHandler)) as upstream_port:
         config = "proxy_cache_path cache keys_zone=pages:1m; root .; absolute_redirect off;"
         for name in ("app", "other"):
-            config += f"upstream {name} {{ server {A}:{upstream} max_fails=0; }}"
-        listen = f"listen {A}:{port}; listen {B}:{port};"
+            config += f"upstream {name} {{ server {A}:{upstream_port} max_fails=0; }}"
+        listen_directives = f"listen {A}:{port}; listen {B}:{port};"
         for name, layout in LAYOUTS.items():
-            config += f"server {{ {listen} server_name {name}; {layout.locations} }}"
-        with nginx(directory, config):
+            config += f"server {{ {listen_directives} server_name {name}; {layout.locations} }}"
+        with running_nginx(directory, config):
             yield AutoCheck("http", port), directory
 
 
@@ -159,13 +167,15 @@ def test_init_warns_exactly_if_the_check_misses_a_stopped_application(
     proc_dir = directory if proxy_location == "local" else directory / "none"
     monkeypatch.setattr(web_probe, "read_local_proxy", partial(read_local_proxy, proc_dir=proc_dir))
     check = find_check(auto_check, name, layout.path)
-    warnings = " ".join(warnings_of(website(check)))
+    warnings = " ".join(warnings_of(make_site(check)))
     assert layout.warning in warnings
-    keys = keys_of(check)
-    keys = keys._replace(path=keys.path or layout.path)
-    assert is_healthy(auto_check, name, keys)
-    monkeypatch.setattr(Application, "is_stopped", True)
-    assert is_healthy(auto_check, name, keys) == bool(warnings) == bool(layout.warning), warnings
+    check_paths = paths_of(check)
+    check_paths = check_paths._replace(path=check_paths.path or layout.path)
+    assert is_healthy(auto_check, name, check_paths)
+    monkeypatch.setattr(ApplicationHandler, "is_stopped", True)
+    assert is_healthy(auto_check, name, check_paths) == bool(warnings) == bool(layout.warning), (
+        warnings
+    )
 
 
 @pytest.mark.parametrize(
@@ -185,7 +195,7 @@ def test_constant_response_gets_a_warning_only_with_the_headers_of_a_proxy(
 
     app_check = simulate_search(send, A)
     for check in (app_check, app_check.as_single_request()):
-        assert bool(warnings_of(website(check))) == may_be_fixed
+        assert bool(warnings_of(make_site(check))) == may_be_fixed
 
 
 def test_files_and_error_pages_of_lighttpd_are_recognized() -> None:

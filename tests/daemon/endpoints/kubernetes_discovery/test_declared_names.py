@@ -42,7 +42,7 @@ from tests.system.kubernetes.kube_objects import (
     set_addresses,
 )
 
-A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 WEB, API = f"web.{DOMAIN}", f"api.{DOMAIN}"
 READ_ALL_RULE = {"apiGroups": ["*"], "resources": ["*"], "verbs": ["list", "watch"]}
 
@@ -53,7 +53,7 @@ def fast_retries(monkeypatch):
     monkeypatch.setattr(name_discovery, "BATCH_INTERVAL_S", 0.01)
 
 
-def leader_of(kube, source):
+def make_leader(kube, source):
     return NameLeader([name_table(f"k8s://{kube.name}/{source}")], kube.kubeconfig([READ_ALL_RULE]))
 
 
@@ -62,112 +62,129 @@ def set_path(kube, name, path):
 
 
 async def test_ingress_declares_its_hosts_until_it_is_deleted(kube):
-    create_ingress(kube, "web", [WEB, API, "other.example.net"], A, "10.0.0.1")
-    async with leader_of(kube, "ingresses?site=fra&publish=external").run_as_leader() as leader:
+    create_ingress(kube, "web", [WEB, API, "other.example.net"], IP_A, "10.0.0.1")
+    async with make_leader(kube, "ingresses?site=fra&publish=external").run_as_leader() as leader:
         await leader.discovery.wait_for_sources()
-        assert leader.names == {"web": [A], "api": [A]}
-        (one,) = leader.declarations("web")
-        assert (one.label, one.targets) == (f"Ingress {kube.name}/web", (Target(A, site="fra"),))
+        assert leader.addresses_by_label == {"web": [IP_A], "api": [IP_A]}
+        (web_declaration,) = leader.declarations("web")
+        assert (web_declaration.label, web_declaration.targets) == (
+            f"Ingress {kube.name}/web",
+            (Target(IP_A, site="fra"),),
+        )
         set_addresses(kube, "ingresses", "web")
         set_path(kube, "web", "/ready")
         await leader.wait_until(lambda: leader.declarations("web")[0].path == "/ready")
-        assert leader.names == {"web": [A], "api": [A]}
+        assert leader.addresses_by_label == {"web": [IP_A], "api": [IP_A]}
         delete_object(kube, "ingresses", "web")
-        await leader.wait_until(lambda: not leader.names)
-        assert not leader.alerts()
+        await leader.wait_until(lambda: not leader.addresses_by_label)
+        assert not leader.alert_texts()
 
 
 async def test_equally_named_objects_of_two_namespaces_are_kept_apart(kube):
-    other, labels = Namespace(kube.server, kube.admin, kube.directory), {"test": kube.name}
-    create_ingress(kube, "web", [WEB], A, labels=labels)
-    create_ingress(kube, "unselected", [f"no.{DOMAIN}"], A)
+    other_namespace, labels = (
+        Namespace(kube.server, kube.admin, kube.directory),
+        {"test": kube.name},
+    )
+    create_ingress(kube, "web", [WEB], IP_A, labels=labels)
+    create_ingress(kube, "unselected", [f"no.{DOMAIN}"], IP_A)
     table = name_table(f"k8s://*/ingresses?selector=test%3D{kube.name}")
     leader = NameLeader([table], kube.kubeconfig([]))
     async with leader.run_as_leader():
-        await leader.wait_until(leader.alerts)
-        assert "kubectl create clusterrole dnslb-ingresses --verb=list,watch" in leader.alerts()[0]
+        await leader.wait_until(leader.alert_texts)
+        assert (
+            "kubectl create clusterrole dnslb-ingresses --verb=list,watch"
+            in leader.alert_texts()[0]
+        )
         grant_cluster_role(kube, "networking.k8s.io", ["ingresses"])
-        await leader.wait_until(lambda: leader.names)
-        create_ingress(other, "web", [WEB, API], B, labels=labels)
-        await leader.wait_until(lambda: leader.names == {"web": [A], "api": [B]})
-        (alert,) = leader.alerts()
-        assert alert.startswith(f"Ingress {other.name}/web ")
+        await leader.wait_until(lambda: leader.addresses_by_label)
+        create_ingress(other_namespace, "web", [WEB, API], IP_B, labels=labels)
+        await leader.wait_until(lambda: leader.addresses_by_label == {"web": [IP_A], "api": [IP_B]})
+        (alert,) = leader.alert_texts()
+        assert alert.startswith(f"Ingress {other_namespace.name}/web ")
         assert f"cannot declare {WEB}: that name belongs to the namespace {kube.name}" in alert
 
 
 async def test_invalid_annotation_keeps_the_last_declaration_and_warns_until_fixed(kube):
-    create_ingress(kube, "web", [WEB], A, annotations={"dnslb/path": "/ready"})
-    async with leader_of(kube, "ingresses?site=fra").run_as_leader() as leader:
-        await leader.wait_until(lambda: leader.names)
+    create_ingress(kube, "web", [WEB], IP_A, annotations={"dnslb/path": "/ready"})
+    async with make_leader(kube, "ingresses?site=fra").run_as_leader() as leader:
+        await leader.wait_until(lambda: leader.addresses_by_label)
         set_path(kube, "web", "/ HTTP/1.1\r\nHost: other\x1b[2J")
-        await leader.wait_until(leader.alerts)
-        (alert,) = leader.alerts("declaration-refused")
+        await leader.wait_until(leader.alert_texts)
+        (alert,) = leader.alert_texts("declaration-refused")
         assert alert.isprintable()
         assert "dnslb/path has an invalid path" in alert
         assert "its previous declaration stays in effect" in alert
         assert leader.declarations("web")[0].path == "/ready"
         set_path(kube, "web", None)
         await leader.wait_until(
-            lambda: not leader.alerts() and not leader.declarations("web")[0].path
+            lambda: not leader.alert_texts() and not leader.declarations("web")[0].path
         )
 
 
 async def test_huge_objects_do_not_fail_the_list(kube, monkeypatch):
     monkeypatch.setattr(connection, "BYTES_MAX", 100_000)
     for index in range(3):
-        create_ingress(kube, f"big{index}", [API], B, annotations={"dnslb/path": "/" * 60_000})
-    create_ingress(kube, "web", [WEB], A)
-    async with leader_of(kube, "ingresses?site=fra").run_as_leader() as leader:
+        create_ingress(kube, f"big{index}", [API], IP_B, annotations={"dnslb/path": "/" * 60_000})
+    create_ingress(kube, "web", [WEB], IP_A)
+    async with make_leader(kube, "ingresses?site=fra").run_as_leader() as leader:
         await leader.discovery.wait_for_sources()
-        assert leader.names == {"web": [A]}
-        assert len(leader.alerts("declaration-refused")) == len(leader.alerts()) == 3
+        assert leader.addresses_by_label == {"web": [IP_A]}
+        assert len(leader.alert_texts("declaration-refused")) == len(leader.alert_texts()) == 3
 
 
 @pytest.mark.long
 async def test_object_that_json_inflates_sixfold_does_not_fail_the_watch(kube):
-    create_ingress(kube, "big", [API], B)
-    async with leader_of(kube, "ingresses?site=fra").run_as_leader() as leader:
-        await leader.wait_until(lambda: leader.names)
+    create_ingress(kube, "big", [API], IP_B)
+    async with make_leader(kube, "ingresses?site=fra").run_as_leader() as leader:
+        await leader.wait_until(lambda: leader.addresses_by_label)
         backend = {"service": {"name": "web", "port": {"number": 80}}}
         path = {"path": "/" + "<" * 1_500_000, "pathType": "Prefix", "backend": backend}
         rules = [{"host": WEB, "http": {"paths": [path]}}]
         patch_object(kube, "ingresses", "big", spec={"rules": rules})
-        await leader.wait_until(lambda: leader.names == {"web": [B]})
-        assert not leader.alerts()
+        await leader.wait_until(lambda: leader.addresses_by_label == {"web": [IP_B]})
+        assert not leader.alert_texts()
 
 
 async def test_route_has_the_addresses_of_the_gateways_that_accepted_it(kube):
     define_routes(kube)
-    infra = Namespace(kube.server, kube.admin, kube.directory)
-    for namespace, name, address in ((kube, "own", A), (infra, "shared", B), (infra, "no", C)):
+    infra_namespace = Namespace(kube.server, kube.admin, kube.directory)
+    for namespace, name, address in (
+        (kube, "own", IP_A),
+        (infra_namespace, "shared", IP_B),
+        (infra_namespace, "no", IP_C),
+    ):
         create_object(namespace, "gateways", name)
         set_addresses(namespace, "gateways", name, address)
-    own, shared = {"name": "own"}, {"name": "shared", "namespace": infra.name}
-    refusing = {"name": "no", "namespace": infra.name}
-    service = {**refusing, "group": "", "kind": "Service"}
-    create_route(kube, "web", [WEB], own, shared, refusing, service, labels={"dnslb": "yes"})
-    create_route(kube, "nameless", [], own, labels={"dnslb": "yes"})
-    accept_route(kube, "nameless", own)
-    accept_route(kube, "web", own, shared, service, refused=[refusing])
-    leader = leader_of(kube, "httproutes?selector=dnslb%3Dyes")
+    own_ref, shared_ref = {"name": "own"}, {"name": "shared", "namespace": infra_namespace.name}
+    refusing_ref = {"name": "no", "namespace": infra_namespace.name}
+    service_ref = {**refusing_ref, "group": "", "kind": "Service"}
+    create_route(
+        kube, "web", [WEB], own_ref, shared_ref, refusing_ref, service_ref, labels={"dnslb": "yes"}
+    )
+    create_route(kube, "nameless", [], own_ref, labels={"dnslb": "yes"})
+    accept_route(kube, "nameless", own_ref)
+    accept_route(kube, "web", own_ref, shared_ref, service_ref, refusing_parents=[refusing_ref])
+    leader = make_leader(kube, "httproutes?selector=dnslb%3Dyes")
     leader.store(
         stored_declarations(
-            API, declaration(f"k8s://{kube.name}/httproutes?selector=dnslb%3Dyes", C)
+            API, declaration(f"k8s://{kube.name}/httproutes?selector=dnslb%3Dyes", IP_C)
         )
     )
     async with leader.run_as_leader():
         await leader.discovery.wait_for_sources()
-        (alert,) = leader.alerts()
+        (alert,) = leader.alert_texts()
         assert "kubectl create clusterrole dnslb-gateways" in alert
         assert "keeps health-checking the 1 name that it last declared" in alert
-        assert leader.names == {"api": [C]}
+        assert leader.addresses_by_label == {"api": [IP_C]}
         grant_cluster_role(kube, GATEWAY_GROUP, ["gateways"])
-        await leader.wait_until(lambda: leader.names == {"web": [A, B]} and not leader.alerts())
-        set_addresses(infra, "gateways", "shared", C)
-        await leader.wait_until(lambda: leader.names == {"web": [A, C]})
+        await leader.wait_until(
+            lambda: leader.addresses_by_label == {"web": [IP_A, IP_B]} and not leader.alert_texts()
+        )
+        set_addresses(infra_namespace, "gateways", "shared", IP_C)
+        await leader.wait_until(lambda: leader.addresses_by_label == {"web": [IP_A, IP_C]})
         # The status is now of an earlier generation, and lists a parent that the route has left.
-        patch_object(kube, "httproutes", "web", spec={"parentRefs": [shared]})
-        await leader.wait_until(lambda: leader.names == {"web": [C]})
+        patch_object(kube, "httproutes", "web", spec={"parentRefs": [shared_ref]})
+        await leader.wait_until(lambda: leader.addresses_by_label == {"web": [IP_C]})
 
 
 async def test_single_reading_resolves_host_names_except_those_in_the_domain(kube):
@@ -175,14 +192,19 @@ async def test_single_reading_resolves_host_names_except_those_in_the_domain(kub
     create_ingress(kube, "api", [API], API)
     create_ingress(kube, "private", [f"private.{DOMAIN}"], "inside.cloud.example")
     resolver = NameLeader([])
-    resolver.hosts = {"lb.cloud.example.": (A, "10.0.0.1"), "inside.cloud.example.": ("10.0.0.2",)}
+    resolver.lookup_results_by_host = {
+        "lb.cloud.example.": (IP_A, "10.0.0.1"),
+        "inside.cloud.example.": ("10.0.0.2",),
+    }
     settings = Settings(
         (), name_tables=(name_table(f"k8s://{kube.name}/ingresses?publish=external"),)
     )
-    kubeconfigs = KubeconfigSelector(kube.kubeconfig([READ_ALL_RULE]))
-    discovered, problems = await read_names_once(settings, lambda: resolver, kubeconfigs)
-    assert {key: rows[1:] for key, rows in discovered.items()} == {
-        DECLARED + WEB: (Target(A, name="lb.cloud.example"),)
+    kubeconfig_selector = KubeconfigSelector(kube.kubeconfig([READ_ALL_RULE]))
+    discovered_targets, problems = await read_names_once(
+        settings, lambda: resolver, kubeconfig_selector
+    )
+    assert {key: targets[1:] for key, targets in discovered_targets.items()} == {
+        DECLARED + WEB: (Target(IP_A, name="lb.cloud.example"),)
     }
     assert f"its address {API} is itself within {DOMAIN}" in problems[0].sentence
     assert "inside.cloud.example has no address for publish=external" in problems[1].sentence
@@ -197,13 +219,13 @@ async def test_single_reading_resolves_host_names_except_those_in_the_domain(kub
     ],
 )
 def test_malformed_object_keeps_its_last_declaration(fields):
-    raw = json.dumps({"metadata": {"namespace": "shop", "name": "web"}, **fields}).encode()
-    call = SourceRequest("list", KubernetesSource("ingresses", "*"))
-    _, decoded = parse_object(call, msgspec.Raw(raw))
-    table, stored = name_table(FRA_SOURCE), {WEB: (declaration(FRA_SOURCE, A),)}
-    names, (refusal,) = admit(
-        table, [table], stored, {FRA_SOURCE: [decoded.declaration]}, (), lambda *_: ""
+    raw_json = json.dumps({"metadata": {"namespace": "shop", "name": "web"}, **fields}).encode()
+    request = SourceRequest("list", KubernetesSource("ingresses", "*"))
+    _, parsed_object = parse_object(request, msgspec.Raw(raw_json))
+    table, stored_by_name = name_table(FRA_SOURCE), {WEB: (declaration(FRA_SOURCE, IP_A),)}
+    admitted_by_name, (refusal,) = admit(
+        table, [table], stored_by_name, {FRA_SOURCE: [parsed_object.declaration]}, (), lambda *_: ""
     )
-    assert names == stored
+    assert admitted_by_name == stored_by_name
     assert refusal.is_kept
     assert refusal.reason.startswith("it is malformed")

@@ -38,19 +38,19 @@ from tests.system.kubernetes.kube_namespace import Namespace
 from tests.system.kubernetes.kube_objects import Nodes, create_object, object_path, set_addresses
 from tests.system.ports import HOST
 
-A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 CLOUD_NAME = "lb.cloud.example"
 READ_ALL_RULE = {"apiGroups": ["*"], "resources": ["*"], "verbs": ["list", "watch"]}
 
 
-class Resolver:
+class FakeResolver:
     async def find_addresses(self, name: str) -> LookupResult[str]:
-        known = {
-            f"{CLOUD_NAME}.": (C,),
-            "both.cloud.example.": (C, "10.0.0.3"),
-            "www.example.": (B,),
+        addresses_by_name = {
+            f"{CLOUD_NAME}.": (IP_C,),
+            "both.cloud.example.": (IP_C, "10.0.0.3"),
+            "www.example.": (IP_B,),
         }
-        return LookupResult(known.get(name, ()), 60.0)
+        return LookupResult(addresses_by_name.get(name, ()), 60.0)
 
 
 class Leader:
@@ -60,16 +60,18 @@ class Leader:
         self._alerts = ActiveAlerts(lambda: 0.0, lambda: None)
         self._status = ControllerSim(settings()).start().status
         self.discovery = Discovery(
-            Clock(), self._alerts, self._store, Resolver, kubeconfig=kubeconfig
+            Clock(), self._alerts, self._store, FakeResolver, kubeconfig=kubeconfig
         )
-        urls = [f"{one}{'&' if '?' in one else '?'}check=tcp:80" for one in url.split()]
+        urls = [
+            f"{base_url}{'&' if '?' in base_url else '?'}check=tcp:80" for base_url in url.split()
+        ]
         lb = LoadBalancer("www.example", (), policy, read_sources(urls, {}, {}))
         self.discovery.configure(Settings((lb,)))
         self.results: list[DiscoveredTargets] = []
 
-    def _store(self, discovered: DiscoveredTargets) -> None:
-        self.results.append(discovered)
-        self.discovery.set_stored_targets(discovered)
+    def _store(self, targets: DiscoveredTargets) -> None:
+        self.results.append(targets)
+        self.discovery.set_stored_targets(targets)
 
     @property
     def targets(self) -> list[Target]:
@@ -83,7 +85,7 @@ class Leader:
     def alert(self) -> str:
         alerts = self._alerts.merge_into(self._status).attention
         return "".join(
-            f"{r.severity}: {r.sentence} | {r.next}" for r in alerts if r.kind == "endpoints-from"
+            f"{a.severity}: {a.sentence} | {a.next}" for a in alerts if a.kind == "endpoints-from"
         )
 
     async def wait_until(self, condition: Callable[[], object]) -> None:
@@ -117,12 +119,12 @@ def fast_retries(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture
 def verbs(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """The API verbs of the requests that have been sent."""
-    sent: list[str] = []
-    target = SourceRequest.target.fget
+    sent_verbs: list[str] = []
+    get_target = SourceRequest.target.fget
     monkeypatch.setattr(
-        SourceRequest, "target", property(lambda r: sent.append(r.verb) or target(r))
+        SourceRequest, "target", property(lambda r: sent_verbs.append(r.verb) or get_target(r))
     )
-    return sent
+    return sent_verbs
 
 
 def readable_nodes(kube: Namespace, count: int) -> tuple[Nodes, Path]:
@@ -135,18 +137,22 @@ def readable_nodes(kube: Namespace, count: int) -> tuple[Nodes, Path]:
 
 async def test_nodes_are_checked_internally_and_published_externally(kube: Namespace) -> None:
     nodes, kubeconfig = readable_nodes(kube, 0)
-    internal = [("InternalIP", "10.0.0.1"), ("InternalIP", "10.0.9.1"), ("InternalIP", "fd00::1")]
-    external = [("ExternalIP", A), ("ExternalIP", "2001:db8::1"), ("Hostname", "one")]
-    nodes.add(1, internal + external, {"topology.kubernetes.io/zone": "Fra-1a"})
-    nodes.add(2, [("ExternalIP", B)])
+    internal_addresses = [
+        ("InternalIP", "10.0.0.1"),
+        ("InternalIP", "10.0.9.1"),
+        ("InternalIP", "fd00::1"),
+    ]
+    external_addresses = [("ExternalIP", IP_A), ("ExternalIP", "2001:db8::1"), ("Hostname", "one")]
+    nodes.add(1, internal_addresses + external_addresses, {"topology.kubernetes.io/zone": "Fra-1a"})
+    nodes.add(2, [("ExternalIP", IP_B)])
     nodes.add(3, [("InternalIP", "10.0.0.3"), ("ExternalIP", "pending")])
     nodes.add(4, labels={"test": "not-selected"})
     async with running_leader(nodes.url, kubeconfig) as leader:
         await leader.wait_until(lambda: leader.targets)
         assert leader.targets == [
-            Target("10.0.0.1", address=A, site="fra-1a"),
+            Target("10.0.0.1", address=IP_A, site="fra-1a"),
             Target("fd00::1", address="2001:db8::1", site="fra-1a"),
-            Target(B),
+            Target(IP_B),
         ]
         assert f"node {nodes.name(3)} is skipped, because it has no ExternalIP" in leader.alert
         assert leader.alert.startswith("info: ")
@@ -164,25 +170,25 @@ async def test_one_paged_list_and_one_watch_report_changes_but_no_heartbeats(
     nodes, kubeconfig = readable_nodes(kube, 3)
     async with running_leader(nodes.url, kubeconfig) as leader:
         await leader.wait_until(lambda: "watch" in verbs and leader.targets)
-        listed = verbs.copy()
+        initial_verbs = verbs.copy()
         for number in (1, 2, 3):
             nodes.heartbeat(number)
         nodes.cordon(2)
         await leader.wait_until(lambda: leader.targets[1].cordoned_node == nodes.name(2))
-        assert leader.addresses == [A, B, C]
+        assert leader.addresses == [IP_A, IP_B, IP_C]
         assert len(leader.results) == 2
         nodes.patch(3, metadata={"labels": {"test": None}})
-        await leader.wait_until(lambda: leader.addresses == [A, B])
-    assert verbs == listed
+        await leader.wait_until(lambda: leader.addresses == [IP_A, IP_B])
+    assert verbs == initial_verbs
     assert (verbs[:2], verbs.count("watch")) == (["list", "list"], 1)
 
 
 async def test_address_that_moved_from_a_cordoned_node_is_not_drained(kube: Namespace) -> None:
     nodes, kubeconfig = readable_nodes(kube, 1)
     nodes.cordon(1)
-    nodes.add(2, [("InternalIP", "10.0.0.2"), ("ExternalIP", A)])
+    nodes.add(2, [("InternalIP", "10.0.0.2"), ("ExternalIP", IP_A)])
     async with running_leader(nodes.url, kubeconfig) as leader:
-        await leader.wait_until(lambda: leader.targets == [Target("10.0.0.2", address=A)])
+        await leader.wait_until(lambda: leader.targets == [Target("10.0.0.2", address=IP_A)])
 
 
 @pytest.mark.parametrize("resource", ["services", "ingresses", "gateways"])
@@ -191,18 +197,20 @@ async def test_status_addresses_are_followed_and_outlive_their_object(
 ) -> None:
     create_object(kube, resource, "front")
     create_object(kube, resource, "other")
-    set_addresses(kube, resource, "other", B)
+    set_addresses(kube, resource, "other", IP_B)
     url = f"k8s://{kube.name}/{resource}/front?kubeconfig={kube.kubeconfig([READ_ALL_RULE])}"
     async with running_leader(url, None) as leader:
         await leader.wait_until(
             lambda: "has no load balancer address in its status" in leader.alert
         )
-        set_addresses(kube, resource, "front", A, CLOUD_NAME)
-        await leader.wait_until(lambda: leader.targets == [Target(A), Target(C, name=CLOUD_NAME)])
+        set_addresses(kube, resource, "front", IP_A, CLOUD_NAME)
+        await leader.wait_until(
+            lambda: leader.targets == [Target(IP_A), Target(IP_C, name=CLOUD_NAME)]
+        )
         assert not leader.alert
         kube.admin.delete(object_path(kube, resource, "front"))
         await leader.wait_until(lambda: f"{kube.name}/front does not exist" in leader.alert)
-        assert leader.addresses == [A, C]
+        assert leader.addresses == [IP_A, IP_C]
 
 
 async def test_empty_result_keeps_the_last_nodes(kube: Namespace) -> None:
@@ -212,7 +220,7 @@ async def test_empty_result_keeps_the_last_nodes(kube: Namespace) -> None:
         nodes.delete(1)
         await leader.wait_until(lambda: "no node matches the selector" in leader.alert)
         assert "keeps using and health-checking 1 previously discovered endpoint" in leader.alert
-        assert leader.addresses == [A]
+        assert leader.addresses == [IP_A]
 
 
 async def test_cordons_of_known_nodes_apply_while_the_list_is_too_long(
@@ -226,7 +234,7 @@ async def test_cordons_of_known_nodes_apply_while_the_list_is_too_long(
         await leader.wait_until(lambda: "above the limit of 2" in leader.alert)
         nodes.cordon(1)
         await leader.wait_until(lambda: leader.targets[0].cordoned_node)
-        assert leader.addresses == [A, B]
+        assert leader.addresses == [IP_A, IP_B]
         assert "select fewer nodes" in leader.alert
 
 
@@ -240,25 +248,25 @@ async def test_reload_that_adds_a_source_keeps_the_watch_and_the_alert_of_anothe
         sources = read_sources(f"{nodes.url}&check=tcp:80", {}, {})
         sources += (EndpointSource(f"{CLOUD_NAME}.", sources[0].patterns),)
         leader.discovery.configure(Settings((LoadBalancer("www.example", (), sources=sources),)))
-        await leader.wait_until(lambda: leader.addresses == [C])
+        await leader.wait_until(lambda: leader.addresses == [IP_C])
         assert "no node matches" in leader.alert
         nodes.add(1)
-        await leader.wait_until(lambda: leader.addresses == [A])
+        await leader.wait_until(lambda: leader.addresses == [IP_A])
     assert verbs == old_verbs
 
 
 async def test_missing_permission_is_named_and_the_advised_role_fixes_it(kube: Namespace) -> None:
     create_object(kube, "ingresses", "front")
-    set_addresses(kube, "ingresses", "front", A)
+    set_addresses(kube, "ingresses", "front", IP_A)
     async with running_leader(f"k8s://{kube.name}/ingresses/front", kube.kubeconfig([])) as leader:
-        leader.discovery.set_stored_targets({f"k8s://{kube.name}/ingresses/front": (Target(B),)})
+        leader.discovery.set_stored_targets({f"k8s://{kube.name}/ingresses/front": (Target(IP_B),)})
         await leader.wait_until(lambda: 'cannot list resource "ingresses"' in leader.alert)
         assert f"system:serviceaccount:{kube.name}:dnslb" in leader.alert
-        assert leader.addresses == [B]
+        assert leader.addresses == [IP_B]
         (command,) = re.findall("`(.*)`", leader.alert)
-        role = kube.run(*shlex.split(command), "-o", "json")
-        kube.grant(json.loads(role.stdout)["rules"])
-        await leader.wait_until(lambda: leader.addresses == [A] and not leader.alert)
+        role_result = kube.run(*shlex.split(command), "-o", "json")
+        kube.grant(json.loads(role_result.stdout)["rules"])
+        await leader.wait_until(lambda: leader.addresses == [IP_A] and not leader.alert)
 
 
 async def test_missing_watch_permission_is_reported_while_lists_keep_working(
@@ -271,7 +279,7 @@ async def test_missing_watch_permission_is_reported_while_lists_keep_working(
         assert "kubectl create clusterrole dnslb-nodes" in leader.alert
         assert "Helm" not in leader.alert, "the chart's values do not affect a kubeconfig's user"
         nodes.add(1)
-        await leader.wait_until(lambda: leader.addresses == [A])
+        await leader.wait_until(lambda: leader.addresses == [IP_A])
         nodes.allow("list", "watch")
         await leader.wait_until(lambda: not leader.alert)
 
@@ -281,7 +289,7 @@ async def test_expired_version_causes_a_new_list_and_no_alert(
 ) -> None:
     """The server's history of Gateways begins with their CRD, so version 1 is always too old."""
     create_object(kube, "gateways", "front")
-    set_addresses(kube, "gateways", "front", A)
+    set_addresses(kube, "gateways", "front", IP_A)
     kubeconfig = kube.kubeconfig([READ_ALL_RULE])
     real_list, real_raise = SourceWatch._relist, SourceRequest.raise_failure
     statuses: list[int] = []
@@ -291,20 +299,20 @@ async def test_expired_version_causes_a_new_list_and_no_alert(
         version = await real_list(self)
         if statuses:
             return version
-        set_addresses(kube, "gateways", "front", A, B)
+        set_addresses(kube, "gateways", "front", IP_A, IP_B)
         return "1"
 
-    def record(self: SourceRequest, response: ApiResponse) -> None:
+    def record_and_raise(self: SourceRequest, response: ApiResponse) -> None:
         statuses.append(response.status)
         real_raise(self, response)
 
     monkeypatch.setattr(SourceWatch, "_relist", list_with_old_version)
-    monkeypatch.setattr(SourceRequest, "raise_failure", record)
+    monkeypatch.setattr(SourceRequest, "raise_failure", record_and_raise)
     monkeypatch.setattr(SourceWatch, "_set_failure", lambda _, failure: failures.append(failure))
     async with running_leader(f"k8s://{kube.name}/gateways/front", kubeconfig) as leader:
-        await leader.wait_until(lambda: leader.addresses == [A, B])
-        set_addresses(kube, "gateways", "front", A, B, C)
-        await leader.wait_until(lambda: leader.addresses == [A, B, C])
+        await leader.wait_until(lambda: leader.addresses == [IP_A, IP_B])
+        set_addresses(kube, "gateways", "front", IP_A, IP_B, IP_C)
+        await leader.wait_until(lambda: leader.addresses == [IP_A, IP_B, IP_C])
     assert (statuses, any(failures)) == ([410], False)
 
 
@@ -319,23 +327,23 @@ async def test_outage_keeps_the_nodes_and_missed_changes_arrive_afterwards(kube:
             nodes.delete(1)
             relay.drop_all()
             await leader.wait_until(lambda: "cannot connect to the API server at" in leader.alert)
-            assert leader.addresses == [A, B]
+            assert leader.addresses == [IP_A, IP_B]
             kube.server.write_kubeconfig(kubeconfig, token, kube.name)
-            await leader.wait_until(lambda: leader.addresses == [B] and not leader.alert)
+            await leader.wait_until(lambda: leader.addresses == [IP_B] and not leader.alert)
 
 
 async def test_rejected_token_is_never_shown_and_a_new_one_is_used_without_a_restart(
     kube: Namespace, caplog: pytest.LogCaptureFixture
 ) -> None:
     nodes, kubeconfig = readable_nodes(kube, 1)
-    token_file, revoked = kubeconfig.with_suffix(".token"), kube.token()[:-8]
-    token_file.write_text(revoked)
+    token_file, revoked_token = kubeconfig.with_suffix(".token"), kube.token()[:-8]
+    token_file.write_text(revoked_token)
     with caplog.at_level("DEBUG"):
         async with running_leader(nodes.url, kubeconfig) as leader:
             await leader.wait_until(lambda: "returned 401" in leader.alert)
-            assert revoked[-40:] not in leader.alert + caplog.text
+            assert revoked_token[-40:] not in leader.alert + caplog.text
             token_file.write_text(kube.token())
-            await leader.wait_until(lambda: leader.addresses == [A] and not leader.alert)
+            await leader.wait_until(lambda: leader.addresses == [IP_A] and not leader.alert)
 
 
 @pytest.mark.long
@@ -354,7 +362,7 @@ async def test_watch_resumes_with_a_rotated_token_and_without_a_new_list(
         kube.delete("ServiceAccount", "dnslb")
         await leader.wait_until(lambda: verbs.count("watch") >= 4)
         nodes.add(2)
-        await leader.wait_until(lambda: leader.addresses == [A, B])
+        await leader.wait_until(lambda: leader.addresses == [IP_A, IP_B])
         assert (verbs.count("list"), leader.alert) == (list_count, "")
 
 
@@ -365,8 +373,8 @@ async def test_source_in_a_pod_uses_the_service_account_once_it_is_mounted(
     nodes.add(1)
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", HOST)
     monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(kube.server.port))
-    in_pod = partial(connection.ApiServerConnection, service_account_dir=tmp_path)
-    monkeypatch.setattr(connection, "ApiServerConnection", in_pod)
+    connect_in_pod = partial(connection.ApiServerConnection, service_account_dir=tmp_path)
+    monkeypatch.setattr(connection, "ApiServerConnection", connect_in_pod)
     async with running_leader(nodes.url, None) as leader:
         await leader.wait_until(lambda: "in a pod, mount the service account token" in leader.alert)
         (tmp_path / "ca.crt").write_bytes(kube.server.ca_file.read_bytes())
@@ -374,7 +382,7 @@ async def test_source_in_a_pod_uses_the_service_account_once_it_is_mounted(
         (tmp_path / "token").write_text(kube.token())
         await leader.wait_until(lambda: "discovery.nodes=true" in leader.alert)
         nodes.allow("list", "watch")
-        await leader.wait_until(lambda: leader.addresses == [A] and not leader.alert)
+        await leader.wait_until(lambda: leader.addresses == [IP_A] and not leader.alert)
         nodes.cordon(1)
         await leader.wait_until(lambda: leader.targets[0].cordoned_node)
 
@@ -401,24 +409,28 @@ async def test_variable_is_used_outside_a_pod_and_its_first_context_is_kept(
     monkeypatch.setenv("KUBECONFIG", f"{kube.directory}/missing:{kubeconfig}")
     caplog.set_level("INFO")
     async with running_leader(nodes.url, None) as leader:
-        await leader.wait_until(lambda: leader.addresses == [A])
+        await leader.wait_until(lambda: leader.addresses == [IP_A])
         assert f"uses the context {first_context!r} of {kubeconfig}" in caplog.text
         kubeconfig.write_text(json.dumps({**document, "current-context": "other"}))
         leader.discovery.set_leading(False)
         await trio.testing.wait_all_tasks_blocked()
         nodes.add(2)
         leader.discovery.set_leading(True)
-        await leader.wait_until(lambda: leader.addresses == [A, B])
+        await leader.wait_until(lambda: leader.addresses == [IP_A, IP_B])
     async with running_leader(f"{nodes.url}&context={first_context}", None) as leader:
-        await leader.wait_until(lambda: leader.addresses == [A, B])
+        await leader.wait_until(lambda: leader.addresses == [IP_A, IP_B])
     async with running_leader(f"{nodes.url}&context=typo", None) as leader:
         await leader.wait_until(lambda: "has no context 'typo'" in leader.alert)
 
 
 async def test_node_that_is_being_removed_counts_as_cordoned(kube: Namespace) -> None:
     nodes, kubeconfig = readable_nodes(kube, 4)
-    keys = ("ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted", "example.org/dedicated")
-    for number, key in enumerate(keys, 1):
+    taint_keys = (
+        "ToBeDeletedByClusterAutoscaler",
+        "karpenter.sh/disrupted",
+        "example.org/dedicated",
+    )
+    for number, key in enumerate(taint_keys, 1):
         nodes.patch(number, spec={"taints": [{"key": key, "effect": "NoSchedule"}]})
     nodes.patch(4, metadata={"finalizers": ["example.org/termination"]})
     nodes.delete(4)
@@ -436,32 +448,37 @@ async def test_internal_address_of_two_nodes_is_reported_unless_one_is_checked_e
     kube: Namespace,
 ) -> None:
     nodes, kubeconfig = readable_nodes(kube, 0)
-    for number, address in enumerate((A, B), 1):
+    for number, address in enumerate((IP_A, IP_B), 1):
         nodes.add(number, [("InternalIP", "10.0.0.1"), ("ExternalIP", address)], {"n": str(number)})
-    first, second = f"{nodes.url},n=1", f"{nodes.url},n=2"
-    async with running_leader(f"{first} {second}", kubeconfig) as leader:
+    first_url, second_url = f"{nodes.url},n=1", f"{nodes.url},n=2"
+    async with running_leader(f"{first_url} {second_url}", kubeconfig) as leader:
         await leader.wait_until(
             lambda: "is checked at 10.0.0.1, but so is another node" in leader.alert
         )
-    urls = f"{first} {first}&publish=internal {second}&check-address=external"
+    urls = f"{first_url} {first_url}&publish=internal {second_url}&check-address=external"
     async with running_leader(urls, kubeconfig) as leader:
         await leader.wait_until(lambda: len(leader.results) >= 3)
-        assert (Target(B),) in [v for one in leader.results for v in one.values()]
+        assert (Target(IP_B),) in [v for result in leader.results for v in result.values()]
         assert not leader.alert
 
 
 @pytest.mark.parametrize(
     ("query", "status", "addresses", "alert"),
     [
-        ("", (A, "10.0.0.1"), [A, "10.0.0.1"], "warning: .* both public and private addresses"),
+        (
+            "",
+            (IP_A, "10.0.0.1"),
+            [IP_A, "10.0.0.1"],
+            "warning: .* both public and private addresses",
+        ),
         ("", ("10.0.0.1", "fd00::1"), ["10.0.0.1", "fd00::1"], "$"),
-        ("?publish=external", (A, "10.0.0.1"), [A], "info: .* 10.0.0.1 is skipped"),
-        ("?publish=internal", (A,), [], f"warning: .* {A} is skipped"),
+        ("?publish=external", (IP_A, "10.0.0.1"), [IP_A], "info: .* 10.0.0.1 is skipped"),
+        ("?publish=internal", (IP_A,), [], f"warning: .* {IP_A} is skipped"),
         ("?publish=internal", ("both.cloud.example",), ["10.0.0.3"], "$"),
         ("?publish=internal", (CLOUD_NAME,), [], "warning: .* no address for publish=internal"),
-        ("", (A, "fe80::1", "169.254.0.1"), [A], "info: .* 'fe80::1' is skipped"),
+        ("", (IP_A, "fe80::1", "169.254.0.1"), [IP_A], "info: .* 'fe80::1' is skipped"),
         ("", ("224.0.0.1", "ff02::1", "::", "127.0.0.1"), ["127.0.0.1"], "info: .* is skipped"),
-        ("", (A, "www.example"), [A], "info: .* dnslb publishes that name"),
+        ("", (IP_A, "www.example"), [IP_A], "info: .* dnslb publishes that name"),
         ("", ("www.example",), [], "warning: .* dnslb publishes that name"),
     ],
 )
@@ -479,13 +496,13 @@ async def test_status_entries_that_are_ignored_or_doubtful_are_reported(
 
 async def test_address_without_a_host_name_is_reported_for_a_cname(kube: Namespace) -> None:
     create_object(kube, "services", "front")
-    set_addresses(kube, "services", "front", A)
+    set_addresses(kube, "services", "front", IP_A)
     url, policy = f"k8s://{kube.name}/services/front", Policy(record="CNAME")
     async with running_leader(url, kube.kubeconfig([READ_ALL_RULE]), policy) as leader:
         await leader.wait_until(
             lambda: re.match("warning: .* a CNAME needs a host name", leader.alert)
         )
-        set_addresses(kube, "services", "front", A, CLOUD_NAME)
+        set_addresses(kube, "services", "front", IP_A, CLOUD_NAME)
         await leader.wait_until(
             lambda: re.match("info: .* a CNAME needs a host name", leader.alert)
         )

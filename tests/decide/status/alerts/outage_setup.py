@@ -16,12 +16,12 @@ def healthy_sim(*lbs: LoadBalancer, **options: object) -> ControllerSim:
     return sim
 
 
-def many_balancers(names: int = 10, each: int = 4) -> ControllerSim:
+def sim_with_many_lbs(name_count: int = 10, endpoints_per_name: int = 4) -> ControllerSim:
     """Build names whose addresses are ``192.0.NAME.ENDPOINT``."""
     return healthy_sim(
         *(
-            balancer(f"lb{i}.example.org", *[f"192.0.{i}.{j}" for j in range(each)])
-            for i in range(names)
+            balancer(f"lb{i}.example.org", *[f"192.0.{i}.{j}" for j in range(endpoints_per_name)])
+            for i in range(name_count)
         )
     )
 
@@ -30,9 +30,9 @@ def fail_endpoints(sim: ControllerSim, *addresses: str) -> None:
     sim.vote_all(dict.fromkeys(addresses, "down"))
 
 
-def outages(sim: ControllerSim) -> list[StatusAlert]:
+def outage_alerts(sim: ControllerSim) -> list[StatusAlert]:
     return [alert for alert in sim.status.attention if alert.kind == "outage"]
 
 
 def outage_texts(sim: ControllerSim) -> list[str]:
-    return [alert.sentence for alert in outages(sim)]
+    return [alert.sentence for alert in outage_alerts(sim)]

@@ -17,9 +17,9 @@ from tests.decide.status.alerts.outage_setup import (
     WWW,
     fail_endpoints,
     healthy_sim,
-    many_balancers,
+    outage_alerts,
     outage_texts,
-    outages,
+    sim_with_many_lbs,
 )
 
 LAST_RESORT_TEXT = "their addresses stay in DNS as a last resort"
@@ -27,7 +27,7 @@ LISTED_NAMES = "lb0.example.org, lb1.example.org, lb2.example.org"
 
 
 @pytest.mark.parametrize(
-    ("policy", "down_count", "sentence"),
+    ("policy", "down_count", "message"),
     [
         (
             {},
@@ -61,12 +61,12 @@ LISTED_NAMES = "lb0.example.org, lb1.example.org, lb2.example.org"
     ],
 )
 def test_outage_alert_states_what_failed_and_the_effect_on_dns(
-    policy: dict[str, object], down_count: int, sentence: str
+    policy: dict[str, object], down_count: int, message: str
 ) -> None:
     sim = healthy_sim(balancer(WWW, *[f"192.0.2.{i}" for i in range(1, 5)], **policy))
     fail_endpoints(sim, *[f"192.0.2.{i}" for i in range(1, down_count + 1)])
-    assert outage_texts(sim) == [sentence]
-    assert outages(sim)[0].next == f"dnslbctl why {WWW}"
+    assert outage_texts(sim) == [message]
+    assert outage_alerts(sim)[0].next == f"dnslbctl why {WWW}"
     sim.vote_all("up")
     sim.wait(60)
     assert sim.status.attention == ()
@@ -89,28 +89,28 @@ def test_warn_below_sets_when_an_outage_becomes_a_warning(
     sim.command("drain", "192.0.2.4")  # is not down
     fail_endpoints(sim, "192.0.2.1")
     sim.feed(SettingsChanged(replace(sim.settings, warn_below=warn_below)))
-    seen = [outages(sim)[0].severity]
+    initial_severities = [outage_alerts(sim)[0].severity]
     fail_endpoints(sim, "192.0.2.2")
-    assert [*seen, outages(sim)[0].severity] == severities
+    assert [*initial_severities, outage_alerts(sim)[0].severity] == severities
 
 
 def test_outage_alert_names_an_address_family_with_no_healthy_address() -> None:
     sim = healthy_sim(balancer(WWW, "192.0.2.1", "2001:db8::1", "2001:db8::2"))
     fail_endpoints(sim, "2001:db8::1", "2001:db8::2")
-    (sentence,) = outage_texts(sim)
-    assert sentence == (
+    (message,) = outage_texts(sim)
+    assert message == (
         "2 of 3 endpoints in www.example.org failed and were withdrawn from DNS; "
         "1 of 3 endpoints healthy; no healthy IPv6 address for www.example.org"
     )
-    assert outages(sim)[0].severity == "warning"
+    assert outage_alerts(sim)[0].severity == "warning"
 
 
 def test_outage_alert_names_the_published_fallback_address() -> None:
     options = {"when_all_down": "fallback", "fallback": ("203.0.113.9",)}
     sim = healthy_sim(balancer(WWW, "192.0.2.1", "192.0.2.2", **options))
     fail_endpoints(sim, "192.0.2.1", "192.0.2.2")
-    (sentence,) = outage_texts(sim)
-    assert sentence == (
+    (message,) = outage_texts(sim)
+    assert message == (
         "www.example.org is down: both endpoints failed and were withdrawn from DNS; "
         "DNS now has 203.0.113.9"
         ". Last check of 192.0.2.1: connection refused"
@@ -118,19 +118,19 @@ def test_outage_alert_names_the_published_fallback_address() -> None:
 
 
 def test_title_of_a_hold_names_only_held_names_and_no_outage() -> None:
-    sim = many_balancers()
+    sim = sim_with_many_lbs()
     fail_endpoints(sim, *[f"192.0.{i}.{j}" for i in range(7) for j in range(3)])
-    (outage,) = outages(sim)
+    (outage,) = outage_alerts(sim)
     assert label_of(with_shown_subject(outage, sim.status)) == "withdrawal held (lb6.example.org)"
     fail_endpoints(sim, "192.0.0.3")
-    (outage,) = outages(sim)
+    (outage,) = outage_alerts(sim)
     assert label_of(with_shown_subject(outage, sim.status)) == "outage (lb0.example.org)"
 
 
 def test_mass_failure_raises_one_alert_with_one_approve_command() -> None:
-    sim = many_balancers()
+    sim = sim_with_many_lbs()
     fail_endpoints(sim, *[f"192.0.{i}.{j}" for i in range(10) for j in range(3)][:26])
-    (outage,) = outages(sim)
+    (outage,) = outage_alerts(sim)
     held_ids = sim.held_ids()
     assert outage.severity == "critical"
     assert outage.sentence == (
@@ -149,14 +149,14 @@ def test_mass_failure_raises_one_alert_with_one_approve_command() -> None:
             "and 6 other names"
         )
     ]
-    assert outages(sim)[0].severity == "info"
+    assert outage_alerts(sim)[0].severity == "info"
 
 
 def test_outage_alert_lists_names_with_no_healthy_endpoint() -> None:
-    sim = many_balancers()
+    sim = sim_with_many_lbs()
     fail_endpoints(sim, *[f"192.0.{i}.{j}" for i in range(3) for j in range(4)])
-    (sentence,) = outage_texts(sim)
-    assert sentence == (
+    (message,) = outage_texts(sim)
+    assert message == (
         "lb0.example.org, lb1.example.org and lb2.example.org are down: "
         f"all 12 endpoints failed; {LAST_RESORT_TEXT}"
         ". Last check of 192.0.0.0: connection refused"
@@ -166,10 +166,10 @@ def test_outage_alert_lists_names_with_no_healthy_endpoint() -> None:
 
 
 def test_outage_alert_mentions_a_single_down_name_in_its_first_clause() -> None:
-    sim = many_balancers()
+    sim = sim_with_many_lbs()
     fail_endpoints(sim, *[f"192.0.0.{j}" for j in range(4)], "192.0.1.1")
-    (sentence,) = outage_texts(sim)
-    assert sentence == (
+    (message,) = outage_texts(sim)
+    assert message == (
         f"lb0.example.org is down: all 4 endpoints failed; {LAST_RESORT_TEXT}. "
         "lb1.example.org is degraded (192.0.1.1 was withdrawn)"
         ". Last check of 192.0.0.0: connection refused"
@@ -185,7 +185,7 @@ def test_outage_alert_mentions_a_single_down_name_in_its_first_clause() -> None:
 
 
 def test_outage_of_a_few_names_has_one_sentence_for_each() -> None:
-    sim = many_balancers()
+    sim = sim_with_many_lbs()
     fail_endpoints(sim, "192.0.0.1", "192.0.1.1", "192.0.1.2")
     assert outage_texts(sim) == [
         (
@@ -196,11 +196,11 @@ def test_outage_of_a_few_names_has_one_sentence_for_each() -> None:
 
 
 def test_outage_of_a_few_names_starts_with_the_one_that_needs_approval() -> None:
-    www = balancer(WWW, *[f"192.0.2.{i}" for i in range(1, 5)], max_withdraw=0.5)
-    sim = healthy_sim(balancer(API, "192.0.3.1", "192.0.3.2"), www)
+    www_lb = balancer(WWW, *[f"192.0.2.{i}" for i in range(1, 5)], max_withdraw=0.5)
+    sim = healthy_sim(balancer(API, "192.0.3.1", "192.0.3.2"), www_lb)
     fail_endpoints(sim, "192.0.3.1", "192.0.2.1", "192.0.2.2", "192.0.2.3")
-    (sentence,) = outage_texts(sim)
-    assert sentence.startswith(f"in {WWW}, 3 of 4 endpoints failed; 1 withdrawal is held")
+    (message,) = outage_texts(sim)
+    assert message.startswith(f"in {WWW}, 3 of 4 endpoints failed; 1 withdrawal is held")
 
 
 def test_outage_of_one_address_in_many_names_lists_only_three() -> None:
@@ -220,33 +220,36 @@ def test_outage_alert_names_a_pause_only_while_it_delays_the_withdrawal() -> Non
     sim = healthy_sim(balancer(WWW, "192.0.2.1", "192.0.2.2"))
     assert sim.command("pause").ok
     fail_endpoints(sim, "192.0.2.1")
-    failed, rest = f"192.0.2.1 in {WWW} failed but is still in DNS", "; 1 of 2 endpoints healthy"
-    assert outage_texts(sim) == [f"{failed}, because DNS updates are paused{rest}"]
+    failure_text, health_suffix = (
+        f"192.0.2.1 in {WWW} failed but is still in DNS",
+        "; 1 of 2 endpoints healthy",
+    )
+    assert outage_texts(sim) == [f"{failure_text}, because DNS updates are paused{health_suffix}"]
     sim.hold_writes = True
     assert sim.command("resume").ok
-    assert outage_texts(sim) == [failed + rest]
+    assert outage_texts(sim) == [failure_text + health_suffix]
 
 
 def test_pause_is_not_blamed_for_an_address_that_would_stay_anyway() -> None:
     sim = healthy_sim(balancer(WWW, "192.0.2.1", "192.0.2.2"))
     assert sim.command("pause").ok
     sim.vote_all({"192.0.2.1": "down", "192.0.2.2": "unknown"})
-    (sentence,) = outage_texts(sim)
-    assert "still in DNS;" in sentence
+    (message,) = outage_texts(sim)
+    assert "still in DNS;" in message
 
 
 def test_outage_alert_names_a_failing_zone_that_delays_the_withdrawal() -> None:
     sim = healthy_sim(balancer(WWW, "192.0.2.1", "192.0.2.2"))
     sim.refuse_writes(Failure("temporary", "connection refused"))
     fail_endpoints(sim, "192.0.2.1")
-    (sentence,) = outage_texts(sim)
-    assert "still in DNS, because dnslb cannot update the zone;" in sentence
+    (message,) = outage_texts(sim)
+    assert "still in DNS, because dnslb cannot update the zone;" in message
 
 
 def test_outage_of_one_address_lists_the_names_for_each_dns_status() -> None:
     sim = healthy_sim(balancer(WWW, "192.0.2.1"), balancer(API, "192.0.2.1", "192.0.2.2"))
     fail_endpoints(sim, "192.0.2.1")
-    (alert,) = outages(sim)
+    (alert,) = outage_alerts(sim)
     assert alert.sentence == (
         f"{WWW} is down: 192.0.2.1 failed but is still in DNS as a last resort. "
         f"{API} is degraded (192.0.2.1 was withdrawn)"
@@ -263,17 +266,17 @@ def test_outage_that_takes_a_name_down_includes_its_earlier_failures() -> None:
     fail_endpoints(sim, "192.0.2.2")
     sim.wait(OUTAGE_GAP_S + 5)
     fail_endpoints(sim, "192.0.2.1")
-    later, earlier = outages(sim)
-    assert later.sentence == (
+    later_outage, earlier_outage = outage_alerts(sim)
+    assert later_outage.sentence == (
         f"{WWW} is down: both endpoints failed; {LAST_RESORT_TEXT}. "
         f"{API} is degraded (192.0.2.1 was withdrawn)"
         ". Last check of 192.0.2.1: connection refused"
     )
-    assert earlier.sentence.startswith(f"192.0.2.2 in {WWW} failed but is still in DNS")
-    assert [alert for alert in sim.status.attention if alert.part_of is None] == [later]
+    assert earlier_outage.sentence.startswith(f"192.0.2.2 in {WWW} failed but is still in DNS")
+    assert [alert for alert in sim.status.attention if alert.part_of is None] == [later_outage]
     sim.vote_all({"192.0.2.1": "up"})
     sim.wait(60)
-    assert [(alert.subject, alert.part_of) for alert in outages(sim)] == [("192.0.2.2", None)]
+    assert [(alert.subject, alert.part_of) for alert in outage_alerts(sim)] == [("192.0.2.2", None)]
 
 
 def test_earlier_outage_stays_separate_if_it_affects_another_name() -> None:
@@ -283,31 +286,31 @@ def test_earlier_outage_stays_separate_if_it_affects_another_name() -> None:
     fail_endpoints(sim, "192.0.2.2")
     sim.wait(OUTAGE_GAP_S + 5)
     fail_endpoints(sim, "192.0.2.1")
-    later, earlier = outages(sim)
+    later_outage, earlier_outage = outage_alerts(sim)
     assert (
-        later.sentence == f"{WWW} is down: both endpoints failed; {LAST_RESORT_TEXT}"
+        later_outage.sentence == f"{WWW} is down: both endpoints failed; {LAST_RESORT_TEXT}"
         ". Last check of 192.0.2.1: connection refused"
     )
-    assert earlier.part_of is None
-    assert "down" not in earlier.sentence
+    assert earlier_outage.part_of is None
+    assert "down" not in earlier_outage.sentence
 
 
 def test_outage_alert_keeps_its_subject_as_endpoints_fail_and_recover() -> None:
-    sim = many_balancers()
+    sim = sim_with_many_lbs()
     for i in range(5):
         fail_endpoints(sim, f"192.0.{i}.1")
         sim.wait(OUTAGE_GAP_S / 2)
-    (alert,) = outages(sim)
+    (alert,) = outage_alerts(sim)
     assert "5 of 40 endpoints failed" in alert.sentence
     sim.vote_all({"192.0.0.1": "up"})
     sim.wait(10)
-    (later,) = outages(sim)
-    assert later.sentence.startswith("4 of 40 endpoints failed and were withdrawn from DNS")
-    assert later[:4] == alert[:4]
+    (later_alert,) = outage_alerts(sim)
+    assert later_alert.sentence.startswith("4 of 40 endpoints failed and were withdrawn from DNS")
+    assert later_alert[:4] == alert[:4]
 
 
 def test_outage_of_one_name_states_how_long_the_failures_took() -> None:
-    sim = many_balancers(each=10)
+    sim = sim_with_many_lbs(endpoints_per_name=10)
     for i in range(5):
         fail_endpoints(sim, f"192.0.0.{i}")
         sim.wait(OUTAGE_GAP_S / 2)
@@ -317,13 +320,15 @@ def test_outage_of_one_name_states_how_long_the_failures_took() -> None:
 
 
 def test_failure_after_the_grouping_window_is_a_separate_outage() -> None:
-    sim = many_balancers()
+    sim = sim_with_many_lbs()
     fail_endpoints(sim, "192.0.0.1")
     sim.wait(OUTAGE_GAP_S + 1)
     fail_endpoints(sim, "192.0.1.1", "192.0.2.1")
-    assert [alert.subject for alert in outages(sim)] == ["192.0.0.1", "192.0.1.1"]
-    parts = {alert.subject: alert.part_of for alert in sim.status.attention if alert.part_of}
-    assert parts == {
+    assert [alert.subject for alert in outage_alerts(sim)] == ["192.0.0.1", "192.0.1.1"]
+    parent_by_subject = {
+        alert.subject: alert.part_of for alert in sim.status.attention if alert.part_of
+    }
+    assert parent_by_subject == {
         "lb0.example.org": "192.0.0.1",
         "lb1.example.org": "192.0.1.1",
         "lb2.example.org": "192.0.1.1",
@@ -331,20 +336,20 @@ def test_failure_after_the_grouping_window_is_a_separate_outage() -> None:
 
 
 def test_continuous_failures_start_a_new_outage_after_the_maximum_duration() -> None:
-    sim = many_balancers()
+    sim = sim_with_many_lbs()
     for i in range(20):
         fail_endpoints(sim, f"192.0.{i // 2}.{i % 2}")
         sim.wait(OUTAGE_SPAN_S_MAX / 10)
-    assert len(outages(sim)) == 2
+    assert len(outage_alerts(sim)) == 2
 
 
 def test_outages_are_unchanged_after_agents_briefly_stop_reporting() -> None:
-    sim = many_balancers()
+    sim = sim_with_many_lbs()
     fail_endpoints(sim, "192.0.1.1")
     sim.wait(100)
     fail_endpoints(sim, "192.0.2.1")
     sim.wait(60, keep_fresh=False)
-    assert outages(sim) == []
+    assert outage_alerts(sim) == []
     sim.vote_all({})
     assert sorted(outage_texts(sim)) == [
         "192.0.1.1 in lb1.example.org failed and is not in DNS; 3 of 4 endpoints healthy",
@@ -356,33 +361,34 @@ def test_endpoints_down_at_startup_are_not_reported_as_failing_together() -> Non
     sim = ControllerSim(settings(balancer(WWW, "192.0.2.1", "192.0.2.2", "192.0.2.3"))).start()
     sim.vote_all({"192.0.2.1": "up", "192.0.2.2": "down", "192.0.2.3": "down"})
     sim.wait(10)
-    (sentence,) = outage_texts(sim)
-    assert sentence == (
+    (message,) = outage_texts(sim)
+    assert message == (
         "2 of 3 endpoints in www.example.org have been down since checks began and are not "
         "in DNS; 1 of 3 endpoints healthy"
     )
 
 
 def test_outage_alert_names_the_shared_server_or_site() -> None:
-    def named(name: str) -> LoadBalancer:
+    def lb_with_sites(name: str) -> LoadBalancer:
         lb = balancer(name, "192.0.2.1", "192.0.2.2", "192.0.2.3")
         sites = ("fra", "fra", "ber")
         return replace(
             lb,
             endpoints=tuple(
-                replace(one, site=site) for one, site in zip(lb.endpoints, sites, strict=True)
+                replace(endpoint, site=site)
+                for endpoint, site in zip(lb.endpoints, sites, strict=True)
             ),
         )
 
-    sim = healthy_sim(named(WWW), named(API))
+    sim = healthy_sim(lb_with_sites(WWW), lb_with_sites(API))
     fail_endpoints(sim, "192.0.2.1")
     cause = "Last check of 192.0.2.1: connection refused"
     assert outage_texts(sim) == [
         f"192.0.2.1 in {API} and {WWW} failed and was withdrawn from DNS. {cause}"
     ]
     fail_endpoints(sim, "192.0.2.2")
-    failed = f"4 of 6 endpoints in {API} and {WWW} (all at site fra) failed"
-    assert outage_texts(sim) == [f"{failed} and were withdrawn from DNS. {cause}"]
+    failure_text = f"4 of 6 endpoints in {API} and {WWW} (all at site fra) failed"
+    assert outage_texts(sim) == [f"{failure_text} and were withdrawn from DNS. {cause}"]
     assert {alert.kind for alert in sim.status.attention if alert.part_of} == {
         "degraded",
         "site-down",
@@ -398,4 +404,4 @@ def test_two_outages_started_by_one_address_have_distinct_subjects() -> None:
     assert sim.command("force-up", "192.0.2.1", lb=WWW).ok
     sim.wait(100)
     assert sim.command("clear", "192.0.2.1", lb=WWW).ok
-    assert len({alert.subject for alert in outages(sim)}) == len(outages(sim)) == 2
+    assert len({alert.subject for alert in outage_alerts(sim)}) == len(outage_alerts(sim)) == 2

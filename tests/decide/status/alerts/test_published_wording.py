@@ -9,8 +9,8 @@ from tests.decide.status.alerts.outage_setup import (
     WWW,
     fail_endpoints,
     healthy_sim,
-    many_balancers,
     outage_texts,
+    sim_with_many_lbs,
 )
 
 
@@ -21,7 +21,7 @@ def test_unread_records_are_not_reported_as_missing() -> None:
 
 
 def test_restore_is_reported_as_partial_while_a_foreign_address_awaits_approval() -> None:
-    sim = many_balancers()
+    sim = sim_with_many_lbs()
     fail_endpoints(sim, *[f"192.0.{i}.{j}" for i in range(1, 10) for j in range(3)])
     sim.publish("lb0.example.org", "198.51.100.1")
     sim.command("sync")
@@ -32,12 +32,12 @@ def test_restore_is_reported_as_partial_while_a_foreign_address_awaits_approval(
 
 
 def test_outage_alert_reports_rejected_withdrawals() -> None:
-    sim = many_balancers()
+    sim = sim_with_many_lbs()
     fail_endpoints(sim, *[f"192.0.{i}.{j}" for i in range(10) for j in range(3)][:26])
-    for id_ in list(sim.held_ids()):
-        sim.command("drop", id_)
-    (sentence,) = outage_texts(sim)
-    assert "; 6 withdrawals were rejected by an operator. " in sentence
+    for held_id in list(sim.held_ids()):
+        sim.command("drop", held_id)
+    (message,) = outage_texts(sim)
+    assert "; 6 withdrawals were rejected by an operator. " in message
 
 
 def test_outage_alert_reports_a_flapping_address() -> None:
@@ -45,15 +45,15 @@ def test_outage_alert_reports_a_flapping_address() -> None:
     for state in ("down", "up", "down"):
         sim.vote_all({"192.0.2.1": state})
         sim.wait(4)
-    (sentence,) = outage_texts(sim)
-    assert sentence.startswith(f"192.0.2.1 in {WWW} failed again and was withdrawn from DNS")
+    (message,) = outage_texts(sim)
+    assert message.startswith(f"192.0.2.1 in {WWW} failed again and was withdrawn from DNS")
 
 
 def test_unknown_health_raises_no_alert_during_a_normal_start() -> None:
     sim = ControllerSim(settings(balancer(WWW, "192.0.2.1"))).start()
-    assert "unknown" not in sim.kinds()
+    assert "unknown" not in sim.alert_kinds()
     sim.wait(20)
-    assert "unknown" in sim.kinds()
+    assert "unknown" in sim.alert_kinds()
 
 
 def test_address_that_several_names_never_published_is_reported_with_the_names() -> None:
@@ -70,21 +70,21 @@ def test_address_that_several_names_never_published_is_reported_with_the_names()
 
 
 def test_name_added_by_a_reload_raises_a_warning_only_if_its_checks_are_overdue() -> None:
-    www, api = balancer(WWW, "192.0.2.1"), balancer("api.example.org", "192.0.2.2")
+    www_lb, api_lb = balancer(WWW, "192.0.2.1"), balancer("api.example.org", "192.0.2.2")
 
-    def severities() -> list[str]:
+    def unknown_alert_severities() -> list[str]:
         return [alert.severity for alert in sim.status.attention if alert.kind == "unknown"]
 
-    sim = healthy_sim(www)
+    sim = healthy_sim(www_lb)
     sim.wait(30)
-    sim.settings = settings(www, api)
+    sim.settings = settings(www_lb, api_lb)
     sim.feed(SettingsChanged(sim.settings))
-    assert severities() == ["info"]
+    assert unknown_alert_severities() == ["info"]
     sim.wait(11)
-    assert severities() == ["warning"]
+    assert unknown_alert_severities() == ["warning"]
     sim.vote_all("up")
-    assert "(up-after)" in sim.status.loadbalancers[api.name].sentence
-    assert severities() == ["info"]
+    assert "(up-after)" in sim.status.loadbalancers[api_lb.name].sentence
+    assert unknown_alert_severities() == ["info"]
 
 
 def test_wait_for_a_new_address_is_a_warning_while_a_published_address_is_down() -> None:

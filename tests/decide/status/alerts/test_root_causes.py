@@ -11,7 +11,7 @@ from dnslb.model.views.status import AlertFacts, ZoneView
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 from tests.doubles.operations import make_alert
 
-ONE_OF_TWO = {
+FAILING_ZONE_VIEWS = {
     "a.org": ZoneView("a.org", None, None, False, 1, "fails", None, provider="x"),
     "b.org": ZoneView("b.org", None, None, False, 1, "fails", None, provider="y"),
 }
@@ -63,38 +63,49 @@ def test_alerts_explained_by_a_root_cause_are_grouped_under_it(
         make_alert("info", kind, subject)
         for kind, _, subject in (text.partition(" ") for text in alert_specs.split(", "))
     ]
-    roots = [
-        alert.subject for alert in link_to_root_causes(alerts, ONE_OF_TWO) if alert.part_of is None
+    root_subjects = [
+        alert.subject
+        for alert in link_to_root_causes(alerts, FAILING_ZONE_VIEWS)
+        if alert.part_of is None
     ]
-    assert " ".join(roots) == expected
+    assert " ".join(root_subjects) == expected
 
 
 def test_rejected_credentials_explain_the_zones_with_the_same_error() -> None:
     facts = AlertFacts(provider_error="no such user")
-    rejected = make_alert(kind="credentials-rejected", subject="autodns")._replace(facts=facts)
-    zones = [make_alert(kind="zone-error", subject=name) for name in ("a.org", "b.org")]
-    zones[0] = zones[0]._replace(facts=facts)
-    alerts = link_to_root_causes([rejected, *zones], ONE_OF_TWO)
+    credentials_alert = make_alert(kind="credentials-rejected", subject="autodns")._replace(
+        facts=facts
+    )
+    zone_alerts = [make_alert(kind="zone-error", subject=name) for name in ("a.org", "b.org")]
+    zone_alerts[0] = zone_alerts[0]._replace(facts=facts)
+    alerts = link_to_root_causes([credentials_alert, *zone_alerts], FAILING_ZONE_VIEWS)
     assert [alert.part_of for alert in alerts] == [None, "autodns", None]
 
 
 def test_readiness_alert_explains_the_zone_alert_with_the_same_error() -> None:
-    blocked = make_alert(kind="not-ready", subject="www.a.org")
-    blocked = blocked._replace(facts=AlertFacts(provider_error="a.org is frozen"))
-    zones = [
+    readiness_alert = make_alert(kind="not-ready", subject="www.a.org")
+    readiness_alert = readiness_alert._replace(facts=AlertFacts(provider_error="a.org is frozen"))
+    zone_alerts = [
         make_alert(kind="zone-error", subject=name)._replace(facts=AlertFacts(provider_error=error))
         for name, error in (("a.org", "www.a.org: a.org is frozen"), ("b.org", "timeout"))
     ]
-    alerts = link_to_root_causes([blocked, *zones], ONE_OF_TWO)
+    alerts = link_to_root_causes([readiness_alert, *zone_alerts], FAILING_ZONE_VIEWS)
     assert [alert.part_of for alert in alerts] == [None, "www.a.org", None]
 
 
 def test_unreachable_name_server_alert_groups_only_its_own_zones() -> None:
-    silent = make_alert(kind="server-silent", subject="the DNS server (x)")
-    zones = [make_alert(kind="zone-error", subject=name) for name in ("a.org", "b.org")]
-    late = make_alert(kind="not-published", subject="a.org at ns2.example.org")
-    alerts = link_to_root_causes([silent, *zones, late], ONE_OF_TWO)
-    assert [alert.part_of for alert in alerts] == [None, silent.subject, None, silent.subject]
+    server_alert = make_alert(kind="server-silent", subject="the DNS server (x)")
+    zone_alerts = [make_alert(kind="zone-error", subject=name) for name in ("a.org", "b.org")]
+    propagation_alert = make_alert(kind="not-published", subject="a.org at ns2.example.org")
+    alerts = link_to_root_causes(
+        [server_alert, *zone_alerts, propagation_alert], FAILING_ZONE_VIEWS
+    )
+    assert [alert.part_of for alert in alerts] == [
+        None,
+        server_alert.subject,
+        None,
+        server_alert.subject,
+    ]
 
 
 def test_several_failing_zones_of_one_provider_raise_one_alert() -> None:
@@ -105,12 +116,12 @@ def test_several_failing_zones_of_one_provider_raise_one_alert() -> None:
     sim.refuse_reads("the provider answered 503")
     sim.feed(SettingsChanged(settings(*lbs)))
     sim.command("sync")
-    (one,) = [alert for alert in sim.status.attention if alert.kind == "zone-errors"]
-    assert one.sentence == "3 zones cannot be read or written: the provider answered 503"
+    (group_alert,) = [alert for alert in sim.status.attention if alert.kind == "zone-errors"]
+    assert group_alert.sentence == "3 zones cannot be read or written: the provider answered 503"
     assert {alert.severity for alert in sim.status.attention} == {"warning"}
     sim.wait(400)
-    (one,) = [alert for alert in sim.status.attention if alert.kind == "zone-errors"]
-    assert one.severity == "critical"
+    (group_alert,) = [alert for alert in sim.status.attention if alert.kind == "zone-errors"]
+    assert group_alert.severity == "critical"
     sim.refuse_reads(None)
     sim.command("sync")
     assert sim.status.attention == ()
@@ -120,5 +131,5 @@ def test_zone_alert_carries_the_server_that_does_not_respond() -> None:
     sim = ControllerSim(settings(balancer("www.example.org", "192.0.2.1")))
     sim.read_failures.append(Failure("temporary", "any text", silent_server="192.0.2.53:53"))
     sim.start()
-    (alert,) = (one for one in sim.status.attention if one.kind == "zone-error")
+    (alert,) = (candidate for candidate in sim.status.attention if candidate.kind == "zone-error")
     assert alert.facts == AlertFacts(server="192.0.2.53:53", provider_error="any text")

@@ -21,82 +21,84 @@ from tests.dnslbctl.daemon import Daemon
 from tests.doubles.operations import make_alert
 
 
-def members(driver: ConsoleDriver) -> list[tuple[str, str]]:
+def member_roles(driver: ConsoleDriver) -> list[tuple[str, str]]:
     return [(m["id"], m["role"]) for m in driver.console.model.members]
 
 
-async def add_voter(driver: ConsoleDriver) -> None:
+async def fill_add_voter_form(driver: ConsoleDriver) -> None:
     """Promotes the non-voter, which the form proposes."""
     await driver.press("a")
 
 
-async def add_nonvoter(driver: ConsoleDriver) -> None:
+async def fill_add_nonvoter_form(driver: ConsoleDriver) -> None:
     await driver.press("n")
     await driver.write("ber-5")
     await driver.press("tab")
     await driver.write("10.20.5.5:3648")
 
 
-async def demote(driver: ConsoleDriver) -> None:
+async def fill_demote_form(driver: ConsoleDriver) -> None:
     await driver.press("3", "g", "m")
     await driver.write("y")
 
 
-async def remove(driver: ConsoleDriver) -> None:
+async def fill_remove_form(driver: ConsoleDriver) -> None:
     await driver.press("3", "g", "r")
     await driver.write("y")
 
 
-async def transfer(driver: ConsoleDriver) -> None:
+async def open_transfer_form(driver: ConsoleDriver) -> None:
     await driver.press("t")
 
 
-async def snapshot(driver: ConsoleDriver) -> None:
+async def open_snapshot_form(driver: ConsoleDriver) -> None:
     await driver.console.commands.action_snapshot()
     await driver.settle()
 
 
-INDEX = "183911"
+CONFIG_INDEX = "183911"
 INITIAL_ROLES = [(m.id, m.role) for m in RAFT_VIEW.members]
 
 
 async def wait_for_index(driver: ConsoleDriver) -> None:
     """Wait until the form has fetched the index from the daemon."""
-    await driver.wait_until(lambda: driver.form.query_one("#previous_index", Input).value == INDEX)
+    await driver.wait_until(
+        lambda: driver.form.query_one("#previous_index", Input).value == CONFIG_INDEX
+    )
 
 
 COMMAND_CASES = [
     (
-        add_voter,
+        fill_add_voter_form,
         "add_voter",
-        ("waw-4", "10.20.4.5:3648", INDEX),
+        ("waw-4", "10.20.4.5:3648", CONFIG_INDEX),
         "waw-4 is now a voter (configuration index 184211)",
     ),
     (
-        add_nonvoter,
+        fill_add_nonvoter_form,
         "add_nonvoter",
-        ("ber-5", "10.20.5.5:3648", INDEX),
+        ("ber-5", "10.20.5.5:3648", CONFIG_INDEX),
         "ber-5 is now a non-voter (configuration index 184211)",
     ),
     (
-        demote,
+        fill_demote_form,
         "demote_voter",
-        ("ams-3", INDEX),
+        ("ams-3", CONFIG_INDEX),
         "ams-3 was demoted to non-voter (configuration index 184211)",
     ),
     (
-        remove,
+        fill_remove_form,
         "remove_server",
-        ("ams-3", INDEX),
+        ("ams-3", CONFIG_INDEX),
         "ams-3 was removed from the cluster (configuration index 184211)",
     ),
     (
-        transfer,
+        open_transfer_form,
         "leadership_transfer_to_server",
         ("fra-2", "10.20.2.5:3648"),
         "fra-2 is now the leader (term 43",
     ),
-    (snapshot, "snapshot", (), "snapshot written and log compacted"),
+    (open_snapshot_form, "snapshot", (), "snapshot written and log compacted"),
 ]
 EACH_CASE_SET = pytest.mark.parametrize(
     "orders",
@@ -111,14 +113,14 @@ def test_membership_command_is_sent_and_result_is_shown(daemon: Daemon) -> None:
     async def scenario(driver: ConsoleDriver) -> None:
         for fill_form, name, arguments, expected_text in COMMAND_CASES:
             await fill_form(driver)
-            if INDEX in arguments:
+            if CONFIG_INDEX in arguments:
                 await wait_for_index(driver)
             await driver.wait_text(f"dnslbctl raft {name.replace('_', '-')}")
             await submit(driver)
             await driver.wait_text(expected_text, "Close")
             cluster.members = RAFT_VIEW
             cluster.execute = Cluster(cluster).execute  # type: ignore[method-assign]
-            await driver.wait_until(lambda: members(driver) == INITIAL_ROLES)
+            await driver.wait_until(lambda: member_roles(driver) == INITIAL_ROLES)
             await reset_view(driver)
 
     run_console(daemon.path, scenario)
@@ -159,7 +161,7 @@ def test_refused_command_keeps_form_open_for_correction(daemon: Daemon, orders: 
             await driver.wait_text(f"✗ no {name} now", "Cancel")
             assert not driver.form.query_one("#do", Button).disabled
             await reset_view(driver)
-        assert members(driver) == INITIAL_ROLES
+        assert member_roles(driver) == INITIAL_ROLES
 
     run_console(daemon.path, scenario)
 
@@ -181,7 +183,7 @@ def test_lost_response_is_not_reported_as_success(
                     await driver.wait_text("the command may or may", "been executed", "Close")
                     fake_ops.members = RAFT_VIEW
                     fake_ops.execute = Cluster(fake_ops).execute  # type: ignore[method-assign]
-                    await driver.wait_until(lambda: members(driver) == INITIAL_ROLES)
+                    await driver.wait_until(lambda: member_roles(driver) == INITIAL_ROLES)
                     await reset_view(driver)
 
             await run_console_async(proxy.path, scenario)
@@ -193,7 +195,7 @@ def test_lost_response_is_not_reported_as_success(
 
 def test_concurrent_configuration_change_causes_refusal(daemon: Daemon) -> None:
     async def scenario(driver: ConsoleDriver) -> None:
-        await add_voter(driver)
+        await fill_add_voter_form(driver)
         await wait_for_index(driver)
         await driver.press("tab", "tab")
         await driver.press(*["backspace"] * 6)
@@ -207,7 +209,7 @@ def test_concurrent_configuration_change_causes_refusal(daemon: Daemon) -> None:
 
 def test_form_shows_resulting_voter_count_and_quorum(daemon: Daemon) -> None:
     async def scenario(driver: ConsoleDriver) -> None:
-        await add_voter(driver)
+        await fill_add_voter_form(driver)
         await driver.wait_text(
             "voters 3 → 4, quorum 2 → 3",
             "failure tolerance 0 → 0 (3 of 4 voters up once it has joined)",
@@ -261,7 +263,7 @@ def test_member_alert_navigates_to_that_member(daemon: Daemon) -> None:
 
 def test_remove_form_explains_how_to_add_member_back(daemon: Daemon) -> None:
     async def scenario(driver: ConsoleDriver) -> None:
-        await remove(driver)
+        await fill_remove_form(driver)
         await driver.wait_text("stop the member afterwards; add-voter can re-add it with its data")
         assert not driver.form.query_one("#do", Button).disabled
 

@@ -9,44 +9,44 @@ from dnslb.model.operator_commands import Command, CommandReply
 from dnslbctl.console.forms.approvals import bulk_approval_form
 from dnslbctl.state.viewmodel import ViewModel
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console
-from tests.dnslbctl.console.watch_events import request_preview, snapshot
+from tests.dnslbctl.console.watch_events import populate_previews, snapshot_event
 from tests.dnslbctl.daemon import Daemon
-from tests.doubles.operations import change, ep, lb, make_alert, make_status
+from tests.doubles.operations import ep, lb, make_alert, make_change, make_status
 
 NAMES = ("api", "img", "www")
-IDS = tuple(f"0000000{i}" for i in range(len(NAMES)))
+CHANGE_IDS = tuple(f"0000000{i}" for i in range(len(NAMES)))
 HELD_CHANGES = tuple(
-    change(
-        id_,
+    make_change(
+        change_id,
         key=RRsetKey(name, "A"),
         state="held",
         before=(f"192.0.{i}.1", f"192.0.{i}.2", f"192.0.{i}.3"),
         after=(f"192.0.{i}.3",),
     )
-    for i, (id_, name) in enumerate(zip(IDS, NAMES, strict=True))
+    for i, (change_id, name) in enumerate(zip(CHANGE_IDS, NAMES, strict=True))
 )
 OUTAGE_TEXT = "26 of 40 endpoints died at once: 20 withdrawn, 6 held"
-OUTAGE = make_alert(kind="outage", subject="192.0.0.1")._replace(
-    sentence=OUTAGE_TEXT, next=f"dnslbctl approve {' '.join(IDS)}, or drop to leave them"
+OUTAGE_ALERT = make_alert(kind="outage", subject="192.0.0.1")._replace(
+    sentence=OUTAGE_TEXT, next=f"dnslbctl approve {' '.join(CHANGE_IDS)}, or drop to leave them"
 )
-EFFECTS = tuple(
-    make_alert(kind="held-withdrawal", subject=i)._replace(part_of="192.0.0.1") for i in IDS
+HELD_ALERTS = tuple(
+    make_alert(kind="held-withdrawal", subject=i)._replace(part_of="192.0.0.1") for i in CHANGE_IDS
 )
 STATUS = make_status(
     *(lb(name, ep(f"tcp://192.0.{i}.1:80")) for i, name in enumerate(NAMES)),
     changes=HELD_CHANGES,
-    attention=(OUTAGE, *EFFECTS),
+    attention=(OUTAGE_ALERT, *HELD_ALERTS),
 )
 
 
 def test_every_address_is_listed_and_only_these_are_approved() -> None:
     model = ViewModel()
-    model.apply_event(snapshot(STATUS))
+    model.apply_event(snapshot_event(STATUS))
     alert = model.status["attention"][0]
     form = bulk_approval_form(alert["sentence"], model.held_changes_of_alert(alert))
-    request_preview(form, model, STATUS)
+    populate_previews(form, model, STATUS)
     evaluation = form.evaluate({"act": "approve"}, model)
-    assert evaluation.request.body["subjects"] == [*IDS]
+    assert evaluation.request.body["subjects"] == [*CHANGE_IDS]
     assert evaluation.needs_confirmation
     effect_lines = ["".join(text for text, _ in line) for line in evaluation.effects]
     assert effect_lines[-3:] == [
@@ -54,24 +54,24 @@ def test_every_address_is_listed_and_only_these_are_approved() -> None:
     ]
     # One recovers meanwhile, and another change is held instead, which was not shown.
     other_change = replace(HELD_CHANGES[0], id="ffffffff")
-    request_preview(form, model, replace(STATUS, changes=(other_change, *HELD_CHANGES[1:])))
+    populate_previews(form, model, replace(STATUS, changes=(other_change, *HELD_CHANGES[1:])))
     evaluation = form.evaluate({"act": "approve"}, model)
-    assert evaluation.request.body["subjects"] == [*IDS[1:]]
+    assert evaluation.request.body["subjects"] == [*CHANGE_IDS[1:]]
     assert evaluation.needs_confirmation
-    request_preview(form, model, replace(STATUS, changes=(other_change,)))
+    populate_previews(form, model, replace(STATUS, changes=(other_change,)))
     assert form.evaluate({"act": "approve"}, model).blocker
 
 
 def test_held_changes_of_outage_are_found_with_older_daemon() -> None:
     """That daemon does not report what its alerts are about."""
-    event = snapshot(STATUS)
+    event = snapshot_event(STATUS)
     for alert in event["status"]["attention"]:
         del alert["about"]
     model = ViewModel()
     model.apply_event(event)
     assert [
         change["id"] for change in model.held_changes_of_alert(model.status["attention"][0])
-    ] == [*IDS]
+    ] == [*CHANGE_IDS]
 
 
 def test_one_form_approves_all_held_changes_of_an_outage(daemon: Daemon) -> None:
@@ -88,7 +88,7 @@ def test_one_form_approves_all_held_changes_of_an_outage(daemon: Daemon) -> None
 
     run_console(daemon.path, scenario, size=(80, 40))
     assert [replace(c, by="", id="") for c, _ in daemon.fake_ops.commands] == [
-        Command("approve", IDS, "")
+        Command("approve", CHANGE_IDS, "")
     ]
 
 

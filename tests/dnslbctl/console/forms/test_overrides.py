@@ -12,7 +12,7 @@ from textual.widgets import Button
 
 from dnslb.errors import CommandRefused
 from dnslb.model.operator_commands import Command, CommandReply
-from tests.dnslbctl.console.actions import drain, reset_view, submit, to_endpoint
+from tests.dnslbctl.console.actions import fill_drain_form, reset_view, submit, to_endpoint
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console, run_console_async
 from tests.dnslbctl.console.fault_proxy import FaultProxy, fault_proxy
 from tests.dnslbctl.console.sample_data import BUSY_STATUS, PAUSED_STATUS, RAFT_VIEW
@@ -20,56 +20,62 @@ from tests.dnslbctl.daemon import Daemon
 from tests.doubles.operations import NOW_WALL, ep, lb, make_status
 
 
-async def force(driver: ConsoleDriver) -> None:
+async def fill_force_form(driver: ConsoleDriver) -> None:
     await to_endpoint(driver, "www", "192.0.2.11")
     await driver.press("f", "tab")
     await driver.write("it lies")
 
 
-async def clear(driver: ConsoleDriver) -> None:
+async def fill_clear_form(driver: ConsoleDriver) -> None:
     await to_endpoint(driver, "drained")
     await driver.press("c")
 
 
-async def pause(driver: ConsoleDriver) -> None:
+async def fill_pause_form(driver: ConsoleDriver) -> None:
     await to_endpoint(driver, "www", "192.0.2.11")
     await driver.press("p", "right", "tab")
     await driver.write("move")
 
 
-async def decide(driver: ConsoleDriver) -> None:
+async def fill_approve_form(driver: ConsoleDriver) -> None:
     await driver.press("4", "x", "right", "tab")
     await driver.write("y")
 
 
-async def drop(driver: ConsoleDriver) -> None:
+async def fill_drop_form(driver: ConsoleDriver) -> None:
     await driver.press("x")
 
 
-async def release(driver: ConsoleDriver) -> None:
+async def fill_release_form(driver: ConsoleDriver) -> None:
     await driver.press("down", "down", "x")
 
 
-async def delete(driver: ConsoleDriver) -> None:
+async def fill_delete_form(driver: ConsoleDriver) -> None:
     await driver.press("down", "down", "x", "right", "tab")
     await driver.write("y")
 
 
-async def sync(driver: ConsoleDriver) -> None:
+async def fill_sync_form(driver: ConsoleDriver) -> None:
     await driver.press("S", "right")
 
 
-WWW = "http://192.0.2.11:80"
+WWW_URL = "http://192.0.2.11:80"
 COMMAND_CASES = [
-    (drain, Command("drain", (WWW,), "", "disk swap", "www.example.org", NOW_WALL + 7200)),
-    (force, Command("force-down", (WWW,), "", "it lies", "www.example.org", NOW_WALL + 3600)),
-    (clear, Command("clear", ("http://203.0.113.13:80",), "", lb="img.example.org")),
-    (pause, Command("pause", ("www.example.org",), "", "move", None, NOW_WALL + 1800)),
-    (decide, Command("approve", ("5f1c9a02",), "")),
-    (drop, Command("drop", ("5f1c9a02",), "")),
-    (release, Command("release", ("old.example.org",), "")),
-    (delete, Command("release", ("old.example.org",), "", delete=True)),
-    (sync, Command("sync", ("example.org",), "")),
+    (
+        fill_drain_form,
+        Command("drain", (WWW_URL,), "", "disk swap", "www.example.org", NOW_WALL + 7200),
+    ),
+    (
+        fill_force_form,
+        Command("force-down", (WWW_URL,), "", "it lies", "www.example.org", NOW_WALL + 3600),
+    ),
+    (fill_clear_form, Command("clear", ("http://203.0.113.13:80",), "", lb="img.example.org")),
+    (fill_pause_form, Command("pause", ("www.example.org",), "", "move", None, NOW_WALL + 1800)),
+    (fill_approve_form, Command("approve", ("5f1c9a02",), "")),
+    (fill_drop_form, Command("drop", ("5f1c9a02",), "")),
+    (fill_release_form, Command("release", ("old.example.org",), "")),
+    (fill_delete_form, Command("release", ("old.example.org",), "", delete=True)),
+    (fill_sync_form, Command("sync", ("example.org",), "")),
 ]
 
 # The form handles a command's outcome in the same way for all commands.
@@ -157,7 +163,7 @@ def test_lost_response_is_not_reported_as_success(
                     await driver.wait_text("the command may or may", "been executed", "Close")
                     await reset_view(driver)
                 sent_requests = [
-                    line.partition("?")[0] for line in proxy.requests if "/commands" in line
+                    line.partition("?")[0] for line in proxy.request_lines if "/commands" in line
                 ]
                 assert sent_requests == ["POST /v1/commands"] * len(orders), "each once"
 
@@ -270,16 +276,16 @@ def test_form_keeps_its_subject_when_rows_change(daemon: Daemon) -> None:
     """The list changes beneath the form, and the endpoint may fail or leave the configuration."""
 
     async def scenario(driver: ConsoleDriver) -> None:
-        await drain(driver)
+        await fill_drain_form(driver)
         await driver.wait_text("www.example.org, now up, in DNS")
-        lbs = {n: v for n, v in BUSY_STATUS.loadbalancers.items() if n != "www.example.org"}
-        down_lb = lb("www.example.org", ep(WWW, "down"))
+        other_lbs = {n: v for n, v in BUSY_STATUS.loadbalancers.items() if n != "www.example.org"}
+        down_lb = lb("www.example.org", ep(WWW_URL, "down"))
         daemon.fake_ops.set_status(
-            replace(BUSY_STATUS, loadbalancers={**lbs, down_lb.name: down_lb})
+            replace(BUSY_STATUS, loadbalancers={**other_lbs, down_lb.name: down_lb})
         )
         await driver.wait_text("www.example.org, now down, not in DNS")
-        daemon.fake_ops.set_status(replace(BUSY_STATUS, loadbalancers=lbs))
-        await driver.wait_text(f"{WWW} is not an endpoint of")
+        daemon.fake_ops.set_status(replace(BUSY_STATUS, loadbalancers=other_lbs))
+        await driver.wait_text(f"{WWW_URL} is not an endpoint of")
         assert driver.form.query_one("#do", Button).disabled
 
     run_console(daemon.path, scenario)
@@ -297,7 +303,7 @@ def test_no_command_is_sent_while_daemon_is_unreachable(tmp_path: Path, daemon: 
 
 
 async def _disconnect_with_open_form(driver: ConsoleDriver, proxy: FaultProxy) -> None:
-    await drain(driver)
+    await fill_drain_form(driver)
     await proxy.disconnect()
     await driver.wait_text("commands are disabled: no connection")
     assert driver.form.query_one("#do", Button).disabled
@@ -316,7 +322,7 @@ def test_command_result_is_shown_after_form_is_closed(daemon: Daemon) -> None:
         async with fault_proxy(path, daemon.path) as proxy:
 
             async def scenario(driver: ConsoleDriver) -> None:
-                await drain(driver)
+                await fill_drain_form(driver)
                 proxy.pause()
                 await submit(driver)
                 await driver.wait_text("waiting for the command to take effect", "Hide")

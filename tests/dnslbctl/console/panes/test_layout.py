@@ -6,13 +6,13 @@ from dataclasses import replace
 
 from dnslbctl.console.panes.pane_heights import HeightDemand, allocate_heights
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console
-from tests.dnslbctl.console.sample_data import BUSY_STATUS, RAFT_VIEW, entry
+from tests.dnslbctl.console.sample_data import BUSY_STATUS, RAFT_VIEW, log_entry
 from tests.dnslbctl.daemon import Daemon
 
-SIZE = (160, 48)
+TERMINAL_SIZE = (160, 48)
 
 
-def text_in(driver: ConsoleDriver, selector: str) -> str:
+def widget_text(driver: ConsoleDriver, selector: str) -> str:
     """Return the words inside one widget, with its lines joined."""
     region = driver.console.screen.query_one(selector).region
     lines = [row[region.x : region.right] for row in driver.rows()[region.y : region.bottom]]
@@ -26,21 +26,23 @@ def test_alerts_events_and_members_are_shown_in_full(daemon: Daemon) -> None:
         # Without a quorum, the summary below the members takes two lines.
         members = tuple(replace(m, reached=m.is_self or None) for m in RAFT_VIEW.members)
         daemon.fake_ops.members = replace(RAFT_VIEW, role="candidate", leader=None, members=members)
-        daemon.emit_event_soon(entry("verdict", message, 0))
+        daemon.emit_event_soon(log_entry("verdict", message, 0))
         await driver.wait_text("word39", "NO LEADER")
-        assert message in text_in(driver, "#events")
-        assert BUSY_STATUS.attention[0].sentence in text_in(driver, "#now").replace(" 11m ", " ")
+        assert message in widget_text(driver, "#events")
+        assert BUSY_STATUS.attention[0].sentence in widget_text(driver, "#now").replace(
+            " 11m ", " "
+        )
         for member in members:
-            assert member.id in text_in(driver, "#members")
-        assert " votes " in text_in(driver, "#endpoints")
+            assert member.id in widget_text(driver, "#members")
+        assert " votes " in widget_text(driver, "#endpoints")
 
-    run_console(daemon.path, scenario, size=SIZE)
+    run_console(daemon.path, scenario, size=TERMINAL_SIZE)
 
 
 def test_wrapped_rows_scroll_and_are_clicked_as_a_whole(daemon: Daemon) -> None:
     async def scenario(driver: ConsoleDriver) -> None:
         for i in range(12):
-            daemon.emit_event_soon(entry("verdict", f"first{i}. {'filler ' * 14}last{i}.", 0))
+            daemon.emit_event_soon(log_entry("verdict", f"first{i}. {'filler ' * 14}last{i}.", 0))
         await driver.press("5")
         await driver.wait_text("last11.")
         await driver.pilot.click("#events", offset=(30, 5))
@@ -71,7 +73,7 @@ def test_repaint_after_shutdown_does_nothing(daemon: Daemon) -> None:
     async def scenario(driver: ConsoleDriver) -> None:
         consoles.append(driver.console)
 
-    run_console(daemon.path, scenario, size=SIZE)
+    run_console(daemon.path, scenario, size=TERMINAL_SIZE)
     (console,) = consoles
     console._changed_parts = {"members"}
     console.paint()

@@ -13,9 +13,9 @@ from tests.dnslbctl.console.actions import submit
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console
 from tests.dnslbctl.console.sample_data import BUSY_STATUS
 from tests.dnslbctl.daemon import Daemon
-from tests.doubles.operations import NOW_WALL, change, ep, lb, make_alert
+from tests.doubles.operations import NOW_WALL, ep, lb, make_alert, make_change
 
-WWW, MAIL = "http://192.0.2.11:80", "tcp://203.0.113.11:25"
+WWW_URL, MAIL_URL = "http://192.0.2.11:80", "tcp://203.0.113.11:25"
 
 
 async def mark_endpoint(driver: ConsoleDriver, *search_terms: str) -> None:
@@ -30,7 +30,7 @@ def test_failed_row_is_reported_and_other_marked_rows_are_processed(daemon: Daem
 
     async def perform(command: Command, timeout_s: float) -> CommandReply:
         daemon.fake_ops.commands.append((command, timeout_s))
-        if command.subjects == (MAIL,):
+        if command.subjects == (MAIL_URL,):
             raise CommandRefused("no, not this one")
         return CommandReply(True, (f"{command.subjects[0]} is drained",))
 
@@ -45,11 +45,11 @@ def test_failed_row_is_reported_and_other_marked_rows_are_processed(daemon: Daem
             "2 endpoints of 2 names",
             "www.example.org  healthy endpoints drop from 3 to 2",
             "mail.example.org  healthy endpoints drop from 3 to 2",
-            WWW,
-            MAIL,
+            WWW_URL,
+            MAIL_URL,
         )
         await submit(driver)
-        await driver.wait_text("1 of 2 succeeded", "no, not this one", f"{WWW} is drained")
+        await driver.wait_text("1 of 2 succeeded", "no, not this one", f"{WWW_URL} is drained")
         await driver.press("enter")
         assert "1 marked" in driver.text
         await driver.press("escape")
@@ -60,7 +60,7 @@ def test_failed_row_is_reported_and_other_marked_rows_are_processed(daemon: Daem
     commands = sorted((replace(cmd, by="", id="") for cmd, _ in daemon.fake_ops.commands), key=str)
     assert commands == [
         Command("drain", (subject,), "", "disk swap", lb, NOW_WALL + 7200, for_s=7200)
-        for subject, lb in ((WWW, "www.example.org"), (MAIL, "mail.example.org"))
+        for subject, lb in ((WWW_URL, "www.example.org"), (MAIL_URL, "mail.example.org"))
     ]
 
 
@@ -71,13 +71,13 @@ def test_range_selection_excludes_rows_added_later(daemon: Daemon) -> None:
         await driver.press("enter", "down", "space", "down", "v", "escape")
         assert "3 marked" in driver.text
         remaining_lbs = dict(BUSY_STATUS.loadbalancers)
-        api = remaining_lbs.pop("api.example.org")
+        api_lb = remaining_lbs.pop("api.example.org")
         daemon.fake_ops.set_status(replace(BUSY_STATUS, loadbalancers=remaining_lbs))
         await driver.wait_until(lambda: " marked" not in driver.text)
         daemon.fake_ops.set_status(
-            replace(BUSY_STATUS, loadbalancers={**remaining_lbs, api.name: api})
+            replace(BUSY_STATUS, loadbalancers={**remaining_lbs, api_lb.name: api_lb})
         )
-        await driver.wait_text(api.name)
+        await driver.wait_text(api_lb.name)
         assert " marked" not in driver.text, "it is not the row that somebody marked"
 
     run_console(daemon.path, scenario, size=(100, 40))
@@ -102,7 +102,9 @@ def test_drain_of_all_endpoints_of_a_name_is_disabled(daemon: Daemon) -> None:
 
 
 def test_marked_changes_are_approved_together(daemon: Daemon) -> None:
-    held_changes = [change(f"{i}eld", state="held", created_wall=NOW_WALL - i) for i in range(3)]
+    held_changes = [
+        make_change(f"{i}eld", state="held", created_wall=NOW_WALL - i) for i in range(3)
+    ]
     daemon.fake_ops.set_status(replace(BUSY_STATUS, changes=tuple(held_changes)))
 
     async def scenario(driver: ConsoleDriver) -> None:

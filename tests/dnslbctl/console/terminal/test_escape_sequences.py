@@ -11,7 +11,7 @@ from tests.patience import poll_attempts
 
 
 @pytest.mark.parametrize(
-    ("input_text", "expected"),
+    ("input_text", "expected_keys"),
     [
         ("\x1b[B", ["down"]),
         ("\x1bOA", ["up"]),
@@ -23,11 +23,11 @@ from tests.patience import poll_attempts
     ],
 )
 def test_split_escape_sequence_is_reassembled_into_one_key(
-    input_text: str, expected: list[str]
+    input_text: str, expected_keys: list[str]
 ) -> None:
     messages: list[Message] = []
     buffer = EscapeSequenceBuffer(messages.append)
     for character in input_text:
         buffer.feed(Key("escape" if character == "\x1b" else character, character))
-    assert any(len(messages) == len(expected) for _ in poll_attempts())
-    assert [key.key for key in messages if isinstance(key, Key)] == expected
+    assert any(len(messages) == len(expected_keys) for _ in poll_attempts())
+    assert [key.key for key in messages if isinstance(key, Key)] == expected_keys

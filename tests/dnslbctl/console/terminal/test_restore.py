@@ -20,14 +20,14 @@ from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 ROOT = Path(__file__).resolve().parents[4]
 
 
-class Terminal:
-    """A process at a terminal of its own; ``code`` runs before the program begins."""
+class PtyConsole:
+    """A process at a terminal of its own; ``prelude`` runs before the program begins."""
 
-    def __init__(self, daemon: Daemon, code: str = "", **environ: str) -> None:
+    def __init__(self, daemon: Daemon, prelude: str = "", **environ: str) -> None:
         base_env = {k: v for k, v in os.environ.items() if k != "NO_COLOR"}
-        program = f"import sys; {code}\nfrom dnslbctl.__main__ import main\nsys.exit(main([]))"
-        self.master, slave = pty.openpty()
-        termios.tcsetwinsize(slave, (24, 80))
+        program = f"import sys; {prelude}\nfrom dnslbctl.__main__ import main\nsys.exit(main([]))"
+        self.master_fd, slave_fd = pty.openpty()
+        termios.tcsetwinsize(slave_fd, (24, 80))
         self.process = subprocess.Popen(
             [sys.executable, "-c", program],
             env={
@@ -39,24 +39,24 @@ class Terminal:
                 "LINES": "24",
                 **environ,
             },
-            stdin=slave,
-            stdout=slave,
-            stderr=slave,
+            stdin=slave_fd,
+            stdout=slave_fd,
+            stderr=slave_fd,
             start_new_session=True,
         )
-        os.close(slave)
+        os.close(slave_fd)
         self.output = b""
 
     def wait_for(self, text: bytes) -> None:
         deadline = time.monotonic() + WAIT_TIMEOUT_S
         while text not in self.output:
             assert time.monotonic() < deadline, self.output[-2000:]
-            if select.select([self.master], [], [], 0.1)[0]:
+            if select.select([self.master_fd], [], [], 0.1)[0]:
                 self._read()
 
     def _read(self) -> bool:
         try:
-            data = os.read(self.master, 65536)
+            data = os.read(self.master_fd, 65536)
         except OSError:  # the other end is closed
             return False
         self.output += data
@@ -64,11 +64,11 @@ class Terminal:
 
     def wait_exit(self) -> int:
         deadline = time.monotonic() + WAIT_TIMEOUT_S
-        while not select.select([self.master], [], [], 0.1)[0] or self._read():
+        while not select.select([self.master_fd], [], [], 0.1)[0] or self._read():
             if time.monotonic() > deadline:
                 self.process.kill()
                 raise AssertionError(f"it did not end: {self.output[-500:]!r}")
-        os.close(self.master)
+        os.close(self.master_fd)
         return self.process.wait(WAIT_TIMEOUT_S)
 
 
@@ -84,13 +84,13 @@ def is_restored(output: bytes) -> bool:
 
 
 def test_a_crash_restores_the_terminal_and_shows_no_secret(daemon: Daemon) -> None:
-    code = """
+    setup_code = """
 import dnslbctl.console.rows as rows
 def fail(self, key):
     password = "swordfish-" + str(len(key))
     raise ValueError(password)
 rows.RowFormatter.alert_cells = fail"""
-    terminal = Terminal(daemon, code)
+    terminal = PtyConsole(daemon, setup_code)
     assert terminal.wait_exit() == 1
     assert is_restored(terminal.output)
     final_output = terminal.output[terminal.output.rfind(LEAVE_ALT_SCREEN) :]
@@ -102,7 +102,7 @@ rows.RowFormatter.alert_cells = fail"""
 
 @pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGHUP])
 def test_signal_exits_with_0_and_restores_terminal(daemon: Daemon, signum: int) -> None:
-    terminal = Terminal(daemon)
+    terminal = PtyConsole(daemon)
     terminal.wait_for(b"ACTION REQUIRED")
     terminal.process.send_signal(signum)
     assert terminal.wait_exit() == 0
@@ -110,36 +110,36 @@ def test_signal_exits_with_0_and_restores_terminal(daemon: Daemon, signum: int) 
 
 
 def test_q_exits_with_0_and_restores_terminal(daemon: Daemon) -> None:
-    terminal = Terminal(daemon)
+    terminal = PtyConsole(daemon)
     terminal.wait_for(b"ACTION REQUIRED")
-    os.write(terminal.master, b"q")
+    os.write(terminal.master_fd, b"q")
     assert terminal.wait_exit() == 0
     assert is_restored(terminal.output)
     assert b"Traceback" not in terminal.output
 
 
 def test_screen_is_fully_redrawn_after_ctrl_z(daemon: Daemon) -> None:
-    terminal = Terminal(daemon, "import dnslbctl.client; dnslbctl.client.QUIET_S = 60.0")
+    terminal = PtyConsole(daemon, "import dnslbctl.client; dnslbctl.client.QUIET_S = 60.0")
     expected_texts = (b"Endpoints", b"ACTION REQUIRED", b"Quit")
     for text in expected_texts:
         terminal.wait_for(text)
-    state = Path(f"/proc/{terminal.process.pid}/stat")
-    os.write(terminal.master, b"\x1a")
-    assert any(state.read_text().rpartition(") ")[2].startswith("T") for _ in poll_attempts())
+    stat_path = Path(f"/proc/{terminal.process.pid}/stat")
+    os.write(terminal.master_fd, b"\x1a")
+    assert any(stat_path.read_text().rpartition(") ")[2].startswith("T") for _ in poll_attempts())
     terminal.wait_for(LEAVE_ALT_SCREEN)
     terminal.output = b""
     terminal.process.send_signal(signal.SIGCONT)
     for text in expected_texts:
         terminal.wait_for(text)
-    os.write(terminal.master, b"q")
+    os.write(terminal.master_fd, b"q")
     assert terminal.wait_exit() == 0
 
 
 def test_console_exits_when_terminal_is_closed(daemon: Daemon) -> None:
     """It would otherwise keep running unseen, noticeable only by its load."""
-    terminal = Terminal(daemon)
+    terminal = PtyConsole(daemon)
     terminal.wait_for(b"ACTION REQUIRED")
-    os.close(terminal.master)
+    os.close(terminal.master_fd)
     try:
         assert terminal.process.wait(WAIT_TIMEOUT_S) == 128 + signal.SIGHUP
     finally:
@@ -147,7 +147,7 @@ def test_console_exits_when_terminal_is_closed(daemon: Daemon) -> None:
 
 
 def test_dumb_terminal_is_rejected(daemon: Daemon) -> None:
-    terminal = Terminal(daemon, TERM="dumb")
+    terminal = PtyConsole(daemon, TERM="dumb")
     assert terminal.wait_exit() == 1
     assert b"\x1b" not in terminal.output
     assert b"requires a terminal" in terminal.output
@@ -155,16 +155,16 @@ def test_dumb_terminal_is_rejected(daemon: Daemon) -> None:
 
 
 def test_console_exits_with_3_if_socket_is_missing(daemon: Daemon) -> None:
-    terminal = Terminal(daemon, DNSLB_SOCKET="/nonexistent/s")
+    terminal = PtyConsole(daemon, DNSLB_SOCKET="/nonexistent/s")
     assert terminal.wait_exit() == 3
     assert b"socket /nonexistent/s does not exist" in terminal.output
     assert ENTER_ALT_SCREEN not in terminal.output
 
 
 def test_dnslb_ascii_variable_forces_ascii_output(daemon: Daemon) -> None:
-    terminal = Terminal(daemon, DNSLB_ASCII="1")
+    terminal = PtyConsole(daemon, DNSLB_ASCII="1")
     terminal.wait_for(b"ACTION REQUIRED")
     terminal.wait_for(b"x CRITICAL")
-    os.write(terminal.master, b"q")
+    os.write(terminal.master_fd, b"q")
     assert terminal.wait_exit() == 0
     assert terminal.output.isascii()

@@ -32,14 +32,14 @@ def test_list_keeps_its_order_while_the_operator_chooses_a_row(daemon: Daemon) -
         driver.console.paint()
         assert row_list(driver).keys == keys_before, "a form is open"
         await driver.press("escape")
-        row = cursor_line(driver)
+        line_before = cursor_line(driver)
         driver.clock_s[0] += 5
         driver.console.paint()
         await driver.settle()
         assert row_list(driver).keys[0] == "www.example.org"
-        assert cursor_line(driver) == row
+        assert cursor_line(driver) == line_before
 
-    asyncio.run(run_console_async(daemon.path, interact, still_s=3.0))
+    asyncio.run(run_console_async(daemon.path, interact, row_freeze_s=3.0))
 
 
 def test_key_is_ignored_if_row_under_cursor_just_changed(daemon: Daemon) -> None:
@@ -55,4 +55,4 @@ def test_key_is_ignored_if_row_under_cursor_just_changed(daemon: Daemon) -> None
         await driver.press("d")
         await driver.wait_text("192.0.2.10 of www.example.org")
 
-    asyncio.run(run_console_async(daemon.path, interact, still_s=3.0))
+    asyncio.run(run_console_async(daemon.path, interact, row_freeze_s=3.0))

@@ -8,7 +8,7 @@ from textual.events import MouseScrollDown, MouseScrollUp
 from textual.widgets import Input
 
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console
-from tests.dnslbctl.console.sample_data import BUSY_STATUS, endpoint_views, entry
+from tests.dnslbctl.console.sample_data import BUSY_STATUS, endpoint_views, log_entry
 from tests.dnslbctl.console.widgets.row_lists import cursor_line, row_list, with_balancer_down
 from tests.dnslbctl.daemon import Daemon
 from tests.doubles.operations import lb, make_alert, make_status
@@ -90,11 +90,11 @@ def test_cursor_stays_on_same_line_when_its_row_is_removed(daemon: Daemon) -> No
 def test_events_follow_while_the_cursor_is_on_the_first(daemon: Daemon) -> None:
     async def interact(driver: ConsoleDriver) -> None:
         await driver.press("5")
-        daemon.emit_event_soon(entry("verdict", "something new", 0))
+        daemon.emit_event_soon(log_entry("verdict", "something new", 0))
         await driver.wait_until(lambda: "something new" in cursor_line(driver))
         await driver.press("down")
         line_before = cursor_line(driver)
-        daemon.emit_event_soon(entry("verdict", "newer still", 0))
+        daemon.emit_event_soon(log_entry("verdict", "newer still", 0))
         await driver.wait_text("newer still")
         assert cursor_line(driver) == line_before
 
@@ -117,19 +117,19 @@ def test_long_lists_are_scrolled(daemon: Daemon) -> None:
         await driver.press("pagedown", "pagedown", "down")
         line_before = driver.rows()[5]
         region = row_list(driver).region
-        for kind in (MouseScrollDown, MouseScrollUp):
-            event = kind(None, region.x + 5, region.y + 5, 0, 0, 0, False, False, False)
+        for event_class in (MouseScrollDown, MouseScrollUp):
+            event = event_class(None, region.x + 5, region.y + 5, 0, 0, 0, False, False, False)
             driver.console.screen._forward_event(event)
             await driver.settle()
-            assert (driver.rows()[5] == line_before) is (kind is MouseScrollUp)
+            assert (driver.rows()[5] == line_before) is (event_class is MouseScrollUp)
 
     run_console(daemon.path, interact)
 
 
 def test_mouse_clicks_select_tabs_and_rows(daemon: Daemon) -> None:
     async def interact(driver: ConsoleDriver) -> None:
-        tabs = driver.rows()[1]
-        await driver.pilot.click("#tabs", offset=(tabs.index("Endpoints"), 0))
+        tab_line = driver.rows()[1]
+        await driver.pilot.click("#tabs", offset=(tab_line.index("Endpoints"), 0))
         await driver.settle()
         assert driver.console.lists.active == "endpoints"
         await driver.pilot.click("#endpoints", offset=(5, 3))
@@ -140,8 +140,8 @@ def test_mouse_clicks_select_tabs_and_rows(daemon: Daemon) -> None:
         await driver.pilot.click("#endpoints", offset=(5, 3), times=2)
         await driver.wait_text("esc closes", "2.0s ago")
         await driver.press("escape")
-        keys = driver.rows()[-1]
-        await driver.pilot.click("#keys", offset=(keys.index("Force"), 0))
+        key_hint_line = driver.rows()[-1]
+        await driver.pilot.click("#keys", offset=(key_hint_line.index("Force"), 0))
         await driver.settle()
         await driver.wait_text("it is treated as down")
         await driver.pilot.click("#kind", offset=(30, 0))
@@ -179,7 +179,7 @@ def test_filter_fold_sort_and_zoom(daemon: Daemon) -> None:
         assert row_list(driver).keys[1:3] == [
             ("api.example.org", f"https://192.0.2.{last_octet}:443") for last_octet in (12, 10)
         ]
-        for pane, filter_text, count in (
+        for pane, filter_text, expected_row_count in (
             ("3", "fra", 2),
             ("4", "held", 1),
             ("5", "health", 2),
@@ -188,7 +188,9 @@ def test_filter_fold_sort_and_zoom(daemon: Daemon) -> None:
             await driver.press(pane, "slash")
             await driver.write(filter_text)
             await driver.press("enter")
-            assert len(row_list(driver, driver.console.lists.active).keys) == count, filter_text
+            assert len(row_list(driver, driver.console.lists.active).keys) == expected_row_count, (
+                filter_text
+            )
             await driver.press("escape")
 
     run_console(daemon.path, interact)

@@ -17,7 +17,7 @@ from tests.election.raft.consensus.lease_model import LeaseModel
 class MixedLeases(LeaseModel):
     """Members with short and long leases, as during a rolling change of the timing profile."""
 
-    leases_s = (0.4, 1.0)
+    lease_durations_s = (0.4, 1.0)
 
 
 class StaticMembership(LeaseModel):
@@ -95,8 +95,8 @@ class KeepsLeaseWithoutOwnPromise(StaticMembership):
     Stepping down drops the lease, and a leader makes the promise that it requests of the others.
     """
 
-    def __init__(self, seed: int, nodes: int = 3) -> None:
-        super().__init__(seed, nodes)
+    def __init__(self, seed: int, node_count: int = 3) -> None:
+        super().__init__(seed, node_count)
         self.kept_intervals: dict[str, LeaseInterval] = {}
 
     def begin_round(self, one: Member) -> None:
@@ -114,6 +114,6 @@ class KeepsLeaseWithoutOwnPromise(StaticMembership):
         kept_interval = None if one.lease_state.leading else self.kept_intervals.get(one.id)
         if kept_interval is None:
             return super().interval(one)
-        return max(one.true_s(kept_interval.begins_at), self.true_s), one.true_s(
+        return max(one.to_true_s(kept_interval.begins_at), self.true_s), one.to_true_s(
             kept_interval.ends_at
         )

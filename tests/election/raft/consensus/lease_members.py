@@ -38,7 +38,7 @@ class Member:
     term: int = 0
     voted_for: str | None = None
     votes: set[str] = field(default_factory=set)
-    match: dict[str, int] = field(default_factory=dict)
+    match_length_by_member: dict[str, int] = field(default_factory=dict)
     commit_index: int = 0
     largest_lease_s: float = 0.0
     campaigned_at: float = 0.0
@@ -46,7 +46,7 @@ class Member:
     def clock(self, true_s: float) -> float:
         return self.clock_offset + self.clock_rate * true_s
 
-    def true_s(self, clock: float) -> float:
+    def to_true_s(self, clock: float) -> float:
         return (clock - self.clock_offset) / self.clock_rate
 
     def config(self, log_length: int | None = None) -> Config:

@@ -22,32 +22,36 @@ MESSAGES_MAX = 40
 class LeaseModel:
     """The model. At each start, a member's lease duration is drawn from ``leases_s``."""
 
-    leases_s: tuple[float, ...] = (1.0,)
+    lease_durations_s: tuple[float, ...] = (1.0,)
     members_change = True
     compares_logs = True
 
-    def __init__(self, seed: int, nodes: int = 3) -> None:
+    def __init__(self, seed: int, node_count: int = 3) -> None:
         self.rng = rng = random.Random(seed)
         self.true_s = 0.0
         self.messages: list[Message] = []
         self.trace: list[str] = []
         self.lease_count = 0
-        ids = [chr(ord("a") + i) for i in range(nodes)]
-        voters = rng.choice([1, 2, nodes, nodes, nodes]) if self.members_change else nodes
-        initial_voters = frozenset(ids[:voters])
+        ids = [chr(ord("a") + i) for i in range(node_count)]
+        voter_count = (
+            rng.choice([1, 2, node_count, node_count, node_count])
+            if self.members_change
+            else node_count
+        )
+        initial_voters = frozenset(ids[:voter_count])
         self.members: dict[str, Member] = {}
         for member_id in ids:
-            rate = rng.choice(
+            clock_rate = rng.choice(
                 [1.0, 1 + CLOCK_DRIFT_MAX, 1 + CLOCK_DRIFT_MAX, 1 + rng.random() * CLOCK_DRIFT_MAX]
             )
-            lease_s = rng.choice(self.leases_s)
+            lease_s = rng.choice(self.lease_durations_s)
             # All have been running for long: what a start owes is tried by restarts.
             lease_state = LeaseState(member_id, lease_s, promised_until=-math.inf)
-            offset = rng.uniform(-50, 50)
+            clock_offset = rng.uniform(-50, 50)
             self.members[member_id] = Member(
                 member_id,
-                rate,
-                offset,
+                clock_rate,
+                clock_offset,
                 lease_state,
                 ((0, initial_voters),),
                 largest_lease_s=lease_s,
@@ -134,9 +138,9 @@ class LeaseModel:
         span = one.lease_state.lease_interval(self.lease_voters(one))
         if span is None:
             return None
-        return max(one.true_s(span.begins_at), self.true_s), one.true_s(span.ends_at)
+        return max(one.to_true_s(span.begins_at), self.true_s), one.to_true_s(span.ends_at)
 
-    def check(self) -> None:
+    def check_no_overlap(self) -> None:
         intervals = [
             (member.id, *span)
             for member in self.members.values()
@@ -153,7 +157,7 @@ class LeaseModel:
 
     # ------------------------------------------------------------------------------- actions
 
-    def note(self, text: str) -> None:
+    def log(self, text: str) -> None:
         self.trace.append(f"{self.true_s:.3f} {text}")
 
     def send(self, message: Message) -> None:
@@ -163,7 +167,7 @@ class LeaseModel:
         if term > member.term:
             member.term, member.voted_for = term, None
         self.become_follower(member)
-        member.votes, member.match = set(), {}
+        member.votes, member.match_length_by_member = set(), {}
 
     def campaign(self, member: Member, release: LeaseRelease | None = None) -> None:
         if member.id not in member.config():
@@ -172,8 +176,8 @@ class LeaseModel:
         member.voted_for, member.votes = member.id, {member.id}
         member.campaigned_at = member.clock(self.true_s)
         member.lease_state = self.candidate_lease_state(member, release)
-        self.note(f"{member.id} stands in {member.term}{' by release' if release else ''}")
-        index, last_term = len(member.log), member.log[-1][0]
+        self.log(f"{member.id} stands in {member.term}{' by release' if release else ''}")
+        log_length, last_term = len(member.log), member.log[-1][0]
         for voter in sorted(member.config() - {member.id}):
             self.send(
                 Message(
@@ -182,7 +186,7 @@ class LeaseModel:
                     voter,
                     self.true_s,
                     member.term,
-                    log_length=index,
+                    log_length=log_length,
                     last_term=last_term,
                 )
             )
@@ -192,10 +196,10 @@ class LeaseModel:
         config = member.config()
         if member.lease_state.campaigning and len(member.votes & config) > len(config) // 2:
             member.lease_state = member.lease_state.become_leader()
-            member.match = {member.id: len(member.log) + 1}
+            member.match_length_by_member = {member.id: len(member.log) + 1}
             member.commit_index = 0
             member.log = (*member.log, (member.term, None))
-            self.note(f"{member.id} leads {member.term} by {sorted(member.votes)}")
+            self.log(f"{member.id} leads {member.term} by {sorted(member.votes)}")
             self.append(member, heartbeat=True)
 
     def append(self, member: Member, *, heartbeat: bool) -> None:
@@ -203,8 +207,8 @@ class LeaseModel:
             return
         if heartbeat:
             self.begin_round(member)
-        member.match[member.id] = len(member.log)
-        number = member.lease_state.newest_round if heartbeat else 0
+        member.match_length_by_member[member.id] = len(member.log)
+        round_number = member.lease_state.newest_round if heartbeat else 0
         for peer_id in self.members:
             if peer_id != member.id:
                 self.send(
@@ -214,7 +218,7 @@ class LeaseModel:
                         peer_id,
                         self.true_s,
                         member.term,
-                        number,
+                        round_number,
                         value_s=member.lease_state.lease_s,
                         log=member.log,
                     )
@@ -223,36 +227,40 @@ class LeaseModel:
 
     def commit(self, member: Member) -> None:
         config = member.config()
-        match_lengths = sorted((member.match.get(voter, 0) for voter in config), reverse=True)
+        match_lengths = sorted(
+            (member.match_length_by_member.get(voter, 0) for voter in config), reverse=True
+        )
         index = match_lengths[len(config) // 2] - 1
         if index > member.commit_index and member.log[index][0] == member.term:
             member.commit_index = index
 
-    def change(self, member: Member) -> None:
+    def change_membership(self, member: Member) -> None:
         if not member.lease_state.leading or not self.may_change_membership(member):
             return
         toggled_id = self.rng.choice(sorted(self.members))
         config = member.config() ^ {toggled_id}
         if config:
             member.log = (*member.log, (member.term, frozenset(config)))
-            self.note(f"{member.id} changes to {sorted(config)}")
+            self.log(f"{member.id} changes to {sorted(config)}")
             self.append(member, heartbeat=self.rng.random() < 0.5)
 
-    def transfer(self, member: Member) -> None:
+    def transfer_leadership(self, member: Member) -> None:
         if not member.lease_state.leading or member.lease_state.released:
             return
         target = self.rng.choice(sorted(member.config() | {member.id}))
         if target != member.id:
             release = self.release(member)
-            self.note(f"{member.id} releases {release.term} to {target}, owes {release.wait_s:.3f}")
+            self.log(f"{member.id} releases {release.term} to {target}, owes {release.wait_s:.3f}")
             message = Message("release", member.id, target, self.true_s, member.term)
             self.send(message._replace(value_s=release.wait_s))
 
     def crash(self, member: Member) -> None:
-        self.note(f"{member.id} restarts")
+        self.log(f"{member.id} restarts")
         self.step_down(member, member.term)
         member.commit_index = 0
-        member.lease_state = self.startup_lease_state(member, self.rng.choice(self.leases_s))
+        member.lease_state = self.startup_lease_state(
+            member, self.rng.choice(self.lease_durations_s)
+        )
 
     def deliver(self, message: Message) -> None:
         member = self.members[message.target]
@@ -273,13 +281,15 @@ class LeaseModel:
                     self.read_vote(member, message)
                     self.count_votes(member)
             case "append":
-                self.accept(member, message)
+                self.handle_append(member, message)
             case "answer":
                 if message.accepted:
                     self.read_acknowledgement(member, message)
                     if member.lease_state.leading and message.term == member.term:
-                        match_length = max(member.match.get(message.source, 0), message.log_length)
-                        member.match[message.source] = match_length
+                        match_length = max(
+                            member.match_length_by_member.get(message.source, 0), message.log_length
+                        )
+                        member.match_length_by_member[message.source] = match_length
                         self.commit(member)
 
     def vote(self, member: Member, message: Message) -> None:
@@ -296,7 +306,7 @@ class LeaseModel:
             response = Message("vote", member.id, message.source, self.true_s, member.term)
             self.send(response._replace(value_s=remaining_s))
 
-    def accept(self, member: Member, message: Message) -> None:
+    def handle_append(self, member: Member, message: Message) -> None:
         response = Message("answer", member.id, message.source, self.true_s, member.term)
         if message.term < member.term:
             self.send(response._replace(accepted=False))
@@ -322,7 +332,7 @@ class LeaseModel:
             boundaries: list[float] = []
             for member in self.members.values():
                 boundaries += self.interval(member) or ()
-                boundaries.append(member.true_s(member.lease_state.promised_until))
+                boundaries.append(member.to_true_s(member.lease_state.promised_until))
             future_boundaries = [
                 boundary for boundary in boundaries if self.true_s < boundary < math.inf
             ]
@@ -330,14 +340,14 @@ class LeaseModel:
                 target_s = rng.choice(future_boundaries) + rng.choice([-0.05, -0.01, 0.0001])
                 self.true_s = max(self.true_s, target_s)
 
-    def flush(self, start_index: int, probability: float) -> None:
+    def deliver_new_messages(self, start_index: int, delivery_probability: float) -> None:
         """Deliver some of the messages that were just sent, and some of their replies, at once."""
         for _ in range(2):
             new_messages = self.messages[start_index:]
             del self.messages[start_index:]
             delayed_messages = []
             for message in new_messages:
-                if self.rng.random() < probability:
+                if self.rng.random() < delivery_probability:
                     if self.rng.random() < 0.1:
                         self.true_s += self.rng.random() * 0.1
                     self.deliver(message)
@@ -353,7 +363,7 @@ class LeaseModel:
             rng.choice(list(self.members.values())),
             len(self.messages),
         )
-        probability = rng.choice([0, 0.5, 0.5, 0.8, 1, 1])
+        delivery_probability = rng.choice([0, 0.5, 0.5, 0.8, 1, 1])
         self.pass_time()
         leaders = [member for member in self.members.values() if member.lease_state.leading]
         if roll < 0.36 and self.messages:
@@ -370,17 +380,17 @@ class LeaseModel:
         elif roll < 0.76 and leaders:
             self.append(rng.choice(leaders), heartbeat=rng.random() < 0.8)
         elif roll < 0.84 and leaders and self.members_change:
-            self.change(rng.choice(leaders))
+            self.change_membership(rng.choice(leaders))
         elif roll < 0.9 and leaders:
-            self.transfer(rng.choice(leaders))
+            self.transfer_leadership(rng.choice(leaders))
         elif roll < 0.95:
             self.crash(chosen_member)
         elif roll < 0.98:
             self.lose_contact(chosen_member)
         if roll >= 0.36:
-            self.flush(start_index, probability)
+            self.deliver_new_messages(start_index, delivery_probability)
         del self.messages[:-MESSAGES_MAX]
-        self.check()
+        self.check_no_overlap()
 
     def run(self, steps: int) -> None:
         for _ in range(steps):

@@ -57,19 +57,21 @@ class LeaseRules:
         member_id, now=at, lease_s=LEASE_S, longest_s=LEASE_S
     )
     campaign: Callable[[LeaseState, int, int, LeaseRelease | None], LeaseState] = (
-        lambda book, term, at, release: book.become_candidate(term, now=at, release=release)
+        lambda lease_state, term, at, release: lease_state.become_candidate(
+            term, now=at, release=release
+        )
     )
-    vote: Callable[[LeaseState, Message, int], LeaseState] = lambda book, note, at: (
-        book.record_vote(note.term, wait_s=note.value_s, now_boot=at)
+    vote: Callable[[LeaseState, Message, int], LeaseState] = lambda lease_state, note, at: (
+        lease_state.record_vote(note.term, wait_s=note.value_s, now_boot=at)
     )
-    acknowledge: Callable[[LeaseState, Message, int], LeaseState] = lambda book, note, at: (
-        book.acknowledge(note.source, term=note.term, round_number=note.round_number)
+    acknowledge: Callable[[LeaseState, Message, int], LeaseState] = lambda lease_state, note, at: (
+        lease_state.acknowledge(note.source, term=note.term, round_number=note.round_number)
     )
-    promise: Callable[[LeaseState, int], LeaseState] = lambda book, at: book.promise(
+    promise: Callable[[LeaseState, int], LeaseState] = lambda lease_state, at: lease_state.promise(
         now_boot=at, lease_s=LEASE_S
     )
-    release: Callable[[LeaseState, int], tuple[LeaseState, LeaseRelease]] = lambda book, at: (
-        book.release(now_boot=at)
+    release: Callable[[LeaseState, int], tuple[LeaseState, LeaseRelease]] = lambda lease_state, at: (
+        lease_state.release(now_boot=at)
     )
     allows_release: bool = True
     allows_late_release: bool = False
@@ -78,44 +80,51 @@ class LeaseRules:
 
 @dataclass(frozen=True, slots=True)
 class SearchResult:
-    states: int
+    state_count: int
     depth: int
     is_exhausted: bool
-    violation: tuple[str, ...] | None
+    violation_steps: tuple[str, ...] | None
 
 
-def initial_state(crashes: int) -> ClusterState:
+def initial_state(crashes_max: int) -> ClusterState:
     """Return the initial state: ``b`` elected ``a``, and received its first round.
 
     ``a`` has no reply yet. All members have run for long enough that no startup promise remains.
     """
-    a, b, c = (LeaseState(voter, LEASE_S, promised_until=-math.inf) for voter in VOTERS)
-    leader = (
-        a.become_candidate(1, now=0)
+    state_a, state_b, state_c = (
+        LeaseState(voter, LEASE_S, promised_until=-math.inf) for voter in VOTERS
+    )
+    leader_state = (
+        state_a.become_candidate(1, now=0)
         .record_vote(1, wait_s=0.0, now_boot=0)
         .become_leader()
         .begin_heartbeat_round(now_boot=0)
     )
     nodes = (
-        Node(1, "a", frozenset("ab"), leader),
-        Node(1, "a", frozenset(), b.promise(now_boot=0, lease_s=LEASE_S)),
-        Node(0, "", frozenset(), c),
+        Node(1, "a", frozenset("ab"), leader_state),
+        Node(1, "a", frozenset(), state_b.promise(now_boot=0, lease_s=LEASE_S)),
+        Node(0, "", frozenset(), state_c),
     )
-    return ClusterState(nodes, frozenset({Message("answer", "b", "a", 1, 1)}), 0, crashes)
+    return ClusterState(nodes, frozenset({Message("answer", "b", "a", 1, 1)}), 0, crashes_max)
 
 
 def search(
-    rules: LeaseRules, *, states_max: int, ticks: int = 3, terms: int = 3, crashes: int = 0
+    rules: LeaseRules,
+    *,
+    states_max: int,
+    ticks_max: int = 3,
+    term_max: int = 3,
+    crashes_max: int = 0,
 ) -> SearchResult:
     """Search until the first violation, and return the steps that lead to it."""
-    start_state = initial_state(crashes)
+    start_state = initial_state(crashes_max)
     predecessors: dict[ClusterState, tuple[ClusterState, str] | None] = {start_state: None}
     frontier, depth = [start_state], 0
     while frontier:
         depth += 1
         next_frontier = []
         for state in frontier:
-            for label, next_state in _steps(rules, state, ticks, terms):
+            for label, next_state in _next_steps(rules, state, ticks_max, term_max):
                 pruned_state, known_count = _prune(next_state, state), len(predecessors)
                 predecessors.setdefault(pruned_state, (state, label))  # which hashes it once
                 if len(predecessors) == known_count:
@@ -152,15 +161,15 @@ def _has_two_writers(state: ClusterState) -> bool:
     return any(max(a[0], b[0]) < min(a[1], b[1]) for i, a in enumerate(spans) for b in spans[:i])
 
 
-def _steps(
-    rules: LeaseRules, state: ClusterState, ticks: int, terms: int
+def _next_steps(
+    rules: LeaseRules, state: ClusterState, ticks_max: int, term_max: int
 ) -> Iterator[tuple[str, ClusterState]]:
-    if state.at < ticks:
+    if state.at < ticks_max:
         yield "tick", state._replace(at=state.at + 1)
     for i, node in enumerate(state.nodes):
-        yield from _own_steps(rules, state, i, node, terms)
+        yield from _node_steps(rules, state, i, node, term_max)
     for message in state.notes:
-        yield from _delivery(rules, state, message, terms)
+        yield from _delivery_steps(rules, state, message, term_max)
 
 
 def _with_node(state: ClusterState, i: int, node: Node, *messages: Message) -> ClusterState:
@@ -168,12 +177,12 @@ def _with_node(state: ClusterState, i: int, node: Node, *messages: Message) -> C
     return ClusterState(nodes, state.notes.union(messages), state.at, state.crashes_left)
 
 
-def _own_steps(
-    rules: LeaseRules, state: ClusterState, i: int, node: Node, terms: int
+def _node_steps(
+    rules: LeaseRules, state: ClusterState, i: int, node: Node, term_max: int
 ) -> Iterator[tuple[str, ClusterState]]:
     own_id, now, lease_state = VOTERS[i], state.at, node.lease_state
-    if node.term < terms and not lease_state.leading:
-        yield _candidacy(rules, state, i, node, None)
+    if node.term < term_max and not lease_state.leading:
+        yield _campaign_step(rules, state, i, node, None)
     if lease_state.leading:
         if not any(heartbeat.sent_at == now for heartbeat in lease_state.rounds):
             state_with_round = lease_state.begin_heartbeat_round(now_boot=now)
@@ -184,7 +193,7 @@ def _own_steps(
                 f"{own_id} round {state_with_round.newest_round}",
                 _with_node(state, i, node._replace(lease_state=state_with_round), message),
             )
-        if rules.allows_release and not lease_state.released and node.term < terms:
+        if rules.allows_release and not lease_state.released and node.term < term_max:
             released_state, release = rules.release(lease_state, now)
             for peer_id in VOTERS:
                 if peer_id != own_id:
@@ -204,7 +213,7 @@ def _own_steps(
         )
 
 
-def _candidacy(
+def _campaign_step(
     rules: LeaseRules, state: ClusterState, i: int, node: Node, release: LeaseRelease | None
 ) -> tuple[str, ClusterState]:
     own_id, term = VOTERS[i], node.term + 1
@@ -215,8 +224,8 @@ def _candidacy(
     )
 
 
-def _delivery(
-    rules: LeaseRules, state: ClusterState, message: Message, terms: int
+def _delivery_steps(
+    rules: LeaseRules, state: ClusterState, message: Message, term_max: int
 ) -> Iterator[tuple[str, ClusterState]]:
     now = state.at
     for i, node in enumerate(state.nodes):
@@ -278,11 +287,11 @@ def _delivery(
                     f"{own_id} is heard by {message.source}",
                     _with_node(state, i, acknowledged_node),
                 )
-            case "release" if not lease_state.leading and node.term < terms:
+            case "release" if not lease_state.leading and node.term < term_max:
                 if message.term >= node.term or rules.allows_late_release:
                     advanced_node = node._replace(term=max(node.term, message.term))
                     term = advanced_node.term if rules.allows_late_release else message.term
-                    yield _candidacy(
+                    yield _campaign_step(
                         rules, state, i, advanced_node, LeaseRelease(term, message.value_s)
                     )
 
@@ -323,32 +332,33 @@ def _prune_node(node: Node, now: int) -> Node:
     return Node(node.term, node.voted, node.votes, pruned_state)
 
 
-def _can_have_effect(message: Message, nodes: dict[str, Node], now: int) -> bool:
+def _can_have_effect(message: Message, nodes_by_id: dict[str, Node], now: int) -> bool:
     match message.kind:
         case "vote":
-            node = nodes[message.target]
+            node = nodes_by_id[message.target]
             return node.term < message.term or (
                 node.term == message.term and node.lease_state.campaigning
             )
         case "round":
-            leader = nodes[message.source]
+            leader = nodes_by_id[message.source]
             return leader.term == message.term and message.sent_at + LEASE_S > now
         case "answer":
-            node = nodes[message.target]
-            is_fresh = message.sent_at + LEASE_S > now and message.source not in _acknowledged_by(
-                node, message.round_number
+            node = nodes_by_id[message.target]
+            is_fresh = (
+                message.sent_at + LEASE_S > now
+                and message.source not in _acknowledging_voters(node, message.round_number)
             )
             return node.term == message.term and node.lease_state.leading and is_fresh
         case "ask":
             return any(
                 n.term < message.term or not n.voted
-                for node_id, n in nodes.items()
+                for node_id, n in nodes_by_id.items()
                 if node_id != message.source
             )
     return True
 
 
-def _acknowledged_by(node: Node, round_number: int) -> frozenset[str]:
+def _acknowledging_voters(node: Node, round_number: int) -> frozenset[str]:
     return frozenset(
         voter
         for voter, newest_round in node.lease_state.acknowledged

@@ -21,23 +21,26 @@ from dnslb.election.raft.consensus.log import (
 )
 from dnslb.errors import InvalidValue
 
-A = RaftServer("a", "localhost:1", "voter", "aa")
-B = RaftServer("b", "localhost:2", "voter", "bb")
-C = RaftServer("c", "[::1]:3", "nonvoter", "cc")
-THREE_MEMBERS = RaftConfiguration("cd", 7, (A, B, C))
+SERVER_A = RaftServer("a", "localhost:1", "voter", "aa")
+SERVER_B = RaftServer("b", "localhost:2", "voter", "bb")
+SERVER_C = RaftServer("c", "[::1]:3", "nonvoter", "cc")
+THREE_MEMBERS = RaftConfiguration("cd", 7, (SERVER_A, SERVER_B, SERVER_C))
 
 
 def test_configuration_lists_voters_finds_members_and_computes_majorities() -> None:
     assert THREE_MEMBERS.voters == {"a", "b"}
-    assert THREE_MEMBERS.member("c") == C
+    assert THREE_MEMBERS.member("c") == SERVER_C
     assert THREE_MEMBERS.member("d") is None
     assert [majority(count) for count in (1, 2, 3, 4, 5)] == [1, 2, 2, 3, 3]
 
 
 def test_members_stay_sorted_and_ids_unique() -> None:
-    assert RaftConfiguration("cd", 7, (B,)).with_member(A).members == (A, B)
-    assert THREE_MEMBERS.with_member(replace(C, suffrage="voter")).voters == {"a", "b", "c"}
-    assert THREE_MEMBERS.without("b").members == (A, C)
+    assert RaftConfiguration("cd", 7, (SERVER_B,)).with_member(SERVER_A).members == (
+        SERVER_A,
+        SERVER_B,
+    )
+    assert THREE_MEMBERS.with_member(replace(SERVER_C, suffrage="voter")).voters == {"a", "b", "c"}
+    assert THREE_MEMBERS.without("b").members == (SERVER_A, SERVER_C)
 
 
 @pytest.mark.parametrize(
@@ -56,9 +59,9 @@ def test_members_stay_sorted_and_ids_unique() -> None:
     ],
 )
 def test_member_with_an_invalid_field_is_rejected(field: str, value: str) -> None:
-    values: dict[str, Any] = {field: value}
+    changes: dict[str, Any] = {field: value}
     with pytest.raises(InvalidValue):
-        replace(A, **values)
+        replace(SERVER_A, **changes)
 
 
 TOO_MANY_SERVERS = tuple(
@@ -70,12 +73,12 @@ TOO_MANY_SERVERS = tuple(
     ("cluster_id", "epoch", "members"),
     [
         ("cd", 7, ()),
-        ("", 7, (A,)),
-        ("cd", 0, (A,)),
-        ("cd", 7, (C,)),
-        ("cd", 7, (B, A)),
-        ("cd", 7, (A, replace(B, id="a"))),
-        ("cd", 7, (A, replace(B, address=A.address))),
+        ("", 7, (SERVER_A,)),
+        ("cd", 0, (SERVER_A,)),
+        ("cd", 7, (SERVER_C,)),
+        ("cd", 7, (SERVER_B, SERVER_A)),
+        ("cd", 7, (SERVER_A, replace(SERVER_B, id="a"))),
+        ("cd", 7, (SERVER_A, replace(SERVER_B, address=SERVER_A.address))),
         ("cd", 7, TOO_MANY_SERVERS),
     ],
 )
@@ -87,35 +90,35 @@ def test_invalid_cluster_configuration_is_rejected(
 
 
 @pytest.mark.parametrize(
-    ("new_config", "sentence"),
+    ("new_config", "reason"),
     [
         (THREE_MEMBERS, "already has this membership"),
         (replace(THREE_MEMBERS, cluster_id="ef"), "cluster id cannot be changed"),
         (replace(THREE_MEMBERS, epoch=6), "cannot be lowered from 7"),
         (
-            THREE_MEMBERS.with_member(replace(C, suffrage="voter")).without("b"),
+            THREE_MEMBERS.with_member(replace(SERVER_C, suffrage="voter")).without("b"),
             "Only one voter can be added or removed at a time",
         ),
         (THREE_MEMBERS.without("a"), "must remain a voter"),
-        (THREE_MEMBERS.with_member(replace(A, suffrage="nonvoter")), "must remain a voter"),
-        (THREE_MEMBERS.with_member(replace(C, incarnation="dd")), "Remove it first"),
+        (THREE_MEMBERS.with_member(replace(SERVER_A, suffrage="nonvoter")), "must remain a voter"),
+        (THREE_MEMBERS.with_member(replace(SERVER_C, incarnation="dd")), "Remove it first"),
     ],
 )
 def test_disallowed_membership_change_is_refused_with_a_reason(
-    new_config: RaftConfiguration, sentence: str
+    new_config: RaftConfiguration, reason: str
 ) -> None:
     refusal = change_refusal_reason(ConfigurationChange(THREE_MEMBERS, new_config), leader="a")
     assert refusal is not None
-    assert sentence in refusal
+    assert reason in refusal
 
 
 @pytest.mark.parametrize(
     "new_config",
     [
-        THREE_MEMBERS.with_member(replace(C, suffrage="voter")),
+        THREE_MEMBERS.with_member(replace(SERVER_C, suffrage="voter")),
         THREE_MEMBERS.without("c"),
         THREE_MEMBERS.without("b"),
-        THREE_MEMBERS.with_member(replace(B, address="other:9")),
+        THREE_MEMBERS.with_member(replace(SERVER_B, address="other:9")),
         THREE_MEMBERS.with_member(RaftServer("d", "h:4", "nonvoter", "dd")).without("c"),
         replace(THREE_MEMBERS, epoch=8),
     ],
@@ -144,11 +147,11 @@ def test_decoded_membership_change_is_validated() -> None:
     )
     with pytest.raises(InvalidValue):
         decode_change(data)
-    same_address = to_bytes(ConfigurationChange(RaftConfiguration(), THREE_MEMBERS)).replace(
-        b"localhost:2", b"localhost:1"
-    )
+    duplicate_address_data = to_bytes(
+        ConfigurationChange(RaftConfiguration(), THREE_MEMBERS)
+    ).replace(b"localhost:2", b"localhost:1")
     with pytest.raises(InvalidValue, match="the same address"):
-        decode_change(same_address)
+        decode_change(duplicate_address_data)
 
 
 @given(st.binary(max_size=80))

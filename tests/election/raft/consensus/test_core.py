@@ -22,18 +22,18 @@ from dnslb.election.raft.consensus.messages import (
 )
 from dnslb.election.raft.consensus.proposals import PENDING_MAX
 from dnslb.errors import CommandRefused, StoreError
-from tests.election.raft.member_harness import MemberHarness, configuration, fill_log, member
+from tests.election.raft.member_harness import MemberHarness, configuration, fill_log, raft_server
 
 PROMISE_S = promise_duration_s(LAN_TIMINGS.lease_s)
 
 
-def elected_leader(*, left_s: float = 0.0) -> MemberHarness:
+def elected_leader(*, promise_left_s: float = 0.0) -> MemberHarness:
     """A leader of three, long after its start, elected by ``b``."""
     harness = MemberHarness("abc")
     harness.connect("b", "c")
     harness.wait(10)
     harness.receive("b", PreVoteReply(1, 0, granted=True))
-    harness.receive("b", RequestVoteReply(1, left_s))
+    harness.receive("b", RequestVoteReply(1, promise_left_s))
     assert harness.role() == "leader"
     return harness
 
@@ -45,29 +45,29 @@ def test_lease_starts_at_the_send_time_of_the_round_a_majority_acknowledged() ->
     harness = elected_leader()
     assert harness.member.lease() is None
     sent_at = harness.now.boot
-    harness.mono += 0.05
+    harness.now_mono += 0.05
     harness.acknowledge("b")
-    span = harness.member.lease()
-    assert span is not None
-    assert span.ends_at == pytest.approx(sent_at + LAN_TIMINGS.lease_s)
-    assert span.contains(harness.now.boot)
+    lease_interval = harness.member.lease()
+    assert lease_interval is not None
+    assert lease_interval.ends_at == pytest.approx(sent_at + LAN_TIMINGS.lease_s)
+    assert lease_interval.contains(harness.now.boot)
 
 
 def test_a_new_leader_waits_for_what_its_voter_promised() -> None:
     """Rule 1.4 of `safety.md`."""
-    harness = elected_leader(left_s=0.3)
+    harness = elected_leader(promise_left_s=0.3)
     harness.acknowledge("b")
-    span = harness.member.lease()
-    assert span is not None
-    assert span.begins_at == pytest.approx(harness.now.boot + 0.3)
-    assert not span.contains(harness.now.boot)
+    lease_interval = harness.member.lease()
+    assert lease_interval is not None
+    assert lease_interval.begins_at == pytest.approx(harness.now.boot + 0.3)
+    assert not lease_interval.contains(harness.now.boot)
 
 
 def test_vote_reports_the_lease_promise_implied_by_startup() -> None:
     """Rule 1.3 of `safety.md`."""
     harness = MemberHarness("abc")
     harness.connect("b")
-    harness.mono += 0.1
+    harness.now_mono += 0.1
     harness.receive("b", RequestVote(1, 9, 1))
     assert harness.sent_of_type(RequestVoteReply)[-1].left_s == pytest.approx(PROMISE_S - 0.1)
 
@@ -75,9 +75,9 @@ def test_vote_reports_the_lease_promise_implied_by_startup() -> None:
 def test_vote_reports_the_lease_promise_of_an_acknowledged_append() -> None:
     """Rule 1.3 of `safety.md`."""
     harness = MemberHarness("abc", nonvoters="")
-    harness.mono += 50
+    harness.now_mono += 50
     harness.connect("b", "c")
-    harness.call("b", 1, 2, 0, lease_s=2.0)
+    harness.deliver_append("b", 1, 2, 0, lease_s=2.0)
     harness.receive("c", RequestVote(2, 9, 1))
     assert harness.sent_of_type(RequestVoteReply)[-1].left_s == pytest.approx(
         promise_duration_s(2.0)
@@ -87,9 +87,9 @@ def test_vote_reports_the_lease_promise_of_an_acknowledged_append() -> None:
 def test_rejected_append_also_counts_as_a_lease_promise() -> None:
     """Rule 1.3 of `safety.md`."""
     harness = MemberHarness("abc")
-    harness.mono += 50
+    harness.now_mono += 50
     harness.connect("b", "c")
-    response = harness.call("b", 1, 99, 1)
+    response = harness.deliver_append("b", 1, 99, 1)
     assert response is not None
     assert not response.matches
     harness.receive("c", RequestVote(2, 9, 1))
@@ -99,9 +99,9 @@ def test_rejected_append_also_counts_as_a_lease_promise() -> None:
 def test_node_waiting_to_be_added_also_makes_lease_promises() -> None:
     """Rule 1.3 of `safety.md`."""
     harness = MemberHarness("")
-    harness.mono += 50
+    harness.now_mono += 50
     harness.connect("b", "c")
-    harness.call("b", 1, 1, 0)
+    harness.deliver_append("b", 1, 1, 0)
     harness.receive("c", RequestVote(2, 9, 1))
     assert harness.sent_of_type(RequestVoteReply)[-1].left_s == pytest.approx(PROMISE_S)
 
@@ -161,15 +161,15 @@ def test_stepping_down_with_a_frozen_log_ends_the_lease() -> None:
 
 def test_transfer_releases_the_lease_and_sends_the_remaining_wait() -> None:
     """Rule 1.5 of `safety.md`."""
-    harness = elected_leader(left_s=0.3)
+    harness = elected_leader(promise_left_s=0.3)
     harness.acknowledge("b")
-    harness.mono += 0.1
+    harness.now_mono += 0.1
     successor, effects = harness.member.transfer_leadership(None, harness.now)
     harness.record_effects(effects)
     assert successor == "b"
-    [call] = harness.sent_of_type(TimeoutNow, "b")
-    assert call.term == 1
-    assert call.wait_s == pytest.approx(0.2)
+    [timeout_now] = harness.sent_of_type(TimeoutNow, "b")
+    assert timeout_now.term == 1
+    assert timeout_now.wait_s == pytest.approx(0.2)
     assert harness.member.lease() is None
     harness.wait(0.1)
     harness.acknowledge("b")
@@ -190,17 +190,17 @@ def test_leader_steps_down_if_its_transfer_does_not_complete() -> None:
 
 
 @pytest.mark.parametrize(
-    ("target", "sentence"),
+    ("target", "message"),
     [
         ("c", "not confirmed any log entry"),
         ("d", "must be another voter"),
         ("a", "must be another voter"),
     ],
 )
-def test_transfer_to_an_ineligible_member_is_refused(target: str, sentence: str) -> None:
+def test_transfer_to_an_ineligible_member_is_refused(target: str, message: str) -> None:
     harness = elected_leader()
     harness.acknowledge("b")
-    with pytest.raises(CommandRefused, match=sentence):
+    with pytest.raises(CommandRefused, match=message):
         harness.member.transfer_leadership(target, harness.now)
     assert harness.member.lease() is not None
 
@@ -216,16 +216,16 @@ def test_transfer_to_a_lagging_member_is_refused() -> None:
 def test_transfer_target_campaigns_at_once_and_waits_only_the_passed_time() -> None:
     """Rule 1.5 of `safety.md`."""
     harness = MemberHarness("abc")
-    harness.mono += 50
+    harness.now_mono += 50
     fill_log(harness, 5)
     harness.receive("b", TimeoutNow(1, 0.2))
     assert (harness.role(), harness.member.term) == ("candidate", 2)
     harness.connect("c")
     harness.receive("b", RequestVoteReply(2, PROMISE_S))
     harness.acknowledge("b")
-    span = harness.member.lease()
-    assert span is not None
-    assert span.begins_at == pytest.approx(harness.now.boot + 0.2)
+    lease_interval = harness.member.lease()
+    assert lease_interval is not None
+    assert lease_interval.begins_at == pytest.approx(harness.now.boot + 0.2)
 
 
 @pytest.mark.parametrize(("peer", "term"), [("c", 1), ("b", 0), ("b", 2)])
@@ -233,7 +233,7 @@ def test_timeout_now_is_accepted_only_from_the_current_leader(peer: str, term: i
     """Rule 1.5 of `safety.md`."""
     harness = MemberHarness("abc")
     harness.connect("b", "c")
-    harness.call("b", 1, 2, 0)
+    harness.deliver_append("b", 1, 2, 0)
     harness.receive(peer, TimeoutNow(term, 0.0))
     assert (harness.role(), harness.member.term) == ("follower", 1)
 
@@ -241,7 +241,7 @@ def test_timeout_now_is_accepted_only_from_the_current_leader(peer: str, term: i
 def test_lease_release_does_not_apply_to_a_later_election() -> None:
     """Rule 1.5 of `safety.md`."""
     harness = MemberHarness("abc")
-    harness.mono += 50
+    harness.now_mono += 50
     fill_log(harness, 5)
     harness.receive("b", TimeoutNow(1, 0.0))
     harness.wait(3)
@@ -252,9 +252,9 @@ def test_lease_release_does_not_apply_to_a_later_election() -> None:
     harness.connect("c")
     harness.wait(0.2)
     harness.acknowledge("c")
-    span = harness.member.lease()
-    assert span is not None
-    assert span.begins_at > harness.now.boot
+    lease_interval = harness.member.lease()
+    assert lease_interval is not None
+    assert lease_interval.begins_at > harness.now.boot
 
 
 def test_frozen_log_refuses_proposals_until_it_is_unfrozen() -> None:
@@ -272,9 +272,9 @@ def test_frozen_log_refuses_proposals_until_it_is_unfrozen() -> None:
 def test_leader_disconnect_triggers_an_early_election_but_keeps_promises() -> None:
     """Rule 1.6 of `safety.md`."""
     harness = MemberHarness("abc")
-    harness.mono += 50
+    harness.now_mono += 50
     harness.connect("b", "c")
-    harness.call("b", 1, 2, 0)
+    harness.deliver_append("b", 1, 2, 0)
     harness.record_effects(harness.member.on_disconnected("b", harness.now))
     harness.wait(LAN_TIMINGS.heartbeat_s)
     assert harness.sent_of_type(PreVote, "c")[-1] == PreVote(2, 2, 0)
@@ -289,7 +289,7 @@ def test_leader_disconnect_triggers_an_early_election_but_keeps_promises() -> No
 def test_follower_disconnect_does_not_change_the_election_deadline() -> None:
     harness = MemberHarness("abc")
     harness.connect("b", "c")
-    harness.call("b", 1, 2, 0)
+    harness.deliver_append("b", 1, 2, 0)
     due_at = harness.member.next_tick()
     harness.record_effects(harness.member.on_disconnected("c", harness.now))
     assert harness.member.next_tick() == due_at
@@ -324,14 +324,17 @@ def test_member_reports_the_leader_and_the_last_contact_time() -> None:
     harness = MemberHarness("abc")
     assert (harness.member.leader, harness.member.elections.last_contact_at) == (None, None)
     harness.connect("b")
-    harness.mono += 1
-    harness.call("b", 1, 2, 0)
-    assert (harness.member.leader, harness.member.elections.last_contact_at) == ("b", harness.mono)
+    harness.now_mono += 1
+    harness.deliver_append("b", 1, 2, 0)
+    assert (harness.member.leader, harness.member.elections.last_contact_at) == (
+        "b",
+        harness.now_mono,
+    )
     leader = elected_leader()
     assert leader.member.replication.replied_at("b") is None
     leader.acknowledge("b")
     assert (leader.member.replication.replied_at("b"), leader.member.match_of("b")) == (
-        leader.mono,
+        leader.now_mono,
         3,
     )
 
@@ -345,7 +348,7 @@ def test_opaque_command_is_logged_but_not_applied_to_the_state_machine() -> None
         ticket,
         None,
     )
-    assert harness.state_machine.lines == []
+    assert harness.state_machine.applied_commands == []
     assert harness.member.log.entries[-1].command[1:] == b"anything"
 
 
@@ -366,13 +369,13 @@ def test_batched_proposals_share_one_write_and_have_separate_outcomes() -> None:
     harness.acknowledge("b")
     outcomes = [(result.ticket, result.outcome) for result in harness.proposal_results[-3:]]
     assert outcomes == [(ticket, "applied") for ticket in tickets]
-    assert harness.state_machine.lines == [b"0", b"1", b"2"]
+    assert harness.state_machine.applied_commands == [b"0", b"1", b"2"]
 
 
 def test_batched_proposals_are_refused_all_or_nothing() -> None:
     harness = elected_leader()
     harness.acknowledge("b")
-    last_before = harness.member.log.last
+    last_index_before = harness.member.log.last
     with pytest.raises(CommandRefused, match="exceeds the limit of 1048576 bytes"):
         harness.member.propose_all(
             (opaque_command(b"x"), opaque_command(bytes(COMMAND_BYTES_MAX))), harness.now
@@ -380,18 +383,18 @@ def test_batched_proposals_are_refused_all_or_nothing() -> None:
     with pytest.raises(CommandRefused, match="1024 commands are already pending"):
         harness.member.propose_all([opaque_command(b"x")] * (PENDING_MAX + 1), harness.now)
     assert (harness.member.log.last, len(harness.member.proposals.open_by_index)) == (
-        last_before,
+        last_index_before,
         0,
     )
 
 
 def test_deadlines_are_heartbeats_for_a_leader_and_elections_for_others() -> None:
     harness = elected_leader()
-    assert harness.member.next_tick() == pytest.approx(harness.mono + LAN_TIMINGS.heartbeat_s)
+    assert harness.member.next_tick() == pytest.approx(harness.now_mono + LAN_TIMINGS.heartbeat_s)
     follower = MemberHarness("abc")
     assert (
         LAN_TIMINGS.election_s_min
-        <= follower.member.next_tick() - follower.mono
+        <= follower.member.next_tick() - follower.now_mono
         <= LAN_TIMINGS.election_s_max
     )
     nonvoter = MemberHarness("bc", nonvoters="a")
@@ -405,7 +408,7 @@ def test_removing_the_other_of_two_leaves_a_leader_that_decides_alone() -> None:
     harness.record_effects(harness.member.propose_configuration(configuration("a"), harness.now)[1])
     assert harness.member.commit == harness.member.log.last
     harness.propose(b"alone")
-    assert harness.state_machine.lines == [b"alone"]
+    assert harness.state_machine.applied_commands == [b"alone"]
 
 
 def test_nonvoter_is_replicated_to_but_does_not_count_toward_commit() -> None:
@@ -416,15 +419,15 @@ def test_nonvoter_is_replicated_to_but_does_not_count_toward_commit() -> None:
     harness.acknowledge("c")
     assert harness.member.commit == commit_before
     assert harness.member.match_of("c") == harness.member.log.last
-    assert member("c", "nonvoter") in harness.member.configuration.members
+    assert raft_server("c", "nonvoter") in harness.member.configuration.members
 
 
 def test_nonvoter_forgets_a_leader_that_stops_sending_heartbeats() -> None:
     harness = MemberHarness("bc", nonvoters="a")
     harness.connect("b")
-    harness.call("b", 1, 2, 0)
+    harness.deliver_append("b", 1, 2, 0)
     assert harness.member.leader == "b"
-    assert harness.member.next_tick() - harness.mono <= LAN_TIMINGS.election_s_max
+    assert harness.member.next_tick() - harness.now_mono <= LAN_TIMINGS.election_s_max
     harness.wait(0.1)
     assert harness.member.leader == "b"
     harness.wait(LAN_TIMINGS.election_s_max)
@@ -434,7 +437,7 @@ def test_nonvoter_forgets_a_leader_that_stops_sending_heartbeats() -> None:
     assert harness.member.next_tick() == float("inf")
     assert not harness.sent_of_type(RequestVote)
     assert not harness.sent_of_type(PreVote)
-    harness.call("b", 1, 2, 0)
+    harness.deliver_append("b", 1, 2, 0)
     known_leader = harness.member.leader
     assert known_leader == "b"
 
@@ -445,15 +448,15 @@ def test_downgraded_member_stops_at_an_unsupported_command_version() -> None:
     harness.connect("b")
     supported_entry = RaftEntry(regular_command(b"known", 2), 3, 1)
     unsupported_entry = RaftEntry(regular_command(b"newer", 3), 4, 1)
-    harness.call("b", 1, 2, 0, supported_entry, unsupported_entry, commit=3)
+    harness.deliver_append("b", 1, 2, 0, supported_entry, unsupported_entry, commit_index=3)
     with pytest.raises(StoreError, match="version 3; this dnslb supports only up to 2"):
-        harness.call("b", 1, 4, 1, commit=4)
-    assert harness.state_machine.lines == [b"known"]
+        harness.deliver_append("b", 1, 4, 1, commit_index=4)
+    assert harness.state_machine.applied_commands == [b"known"]
     with pytest.raises(StoreError, match="This member has stopped"):
         harness.wait(1)
     # The newer release goes on where it stopped.
     harness.settings = RaftSettings(LAN_TIMINGS, command_version=3)
     harness.restart()
     harness.connect("b")
-    harness.call("b", 1, 4, 1, commit=4)
-    assert harness.state_machine.lines == [b"known", b"newer"]
+    harness.deliver_append("b", 1, 4, 1, commit_index=4)
+    assert harness.state_machine.applied_commands == [b"known", b"newer"]

@@ -25,15 +25,17 @@ VOTERS = ("a", "b", "c")
 LEASE_S = 1.0
 
 
-def new_state(member: str = "a", **values: float) -> LeaseState:
-    return LeaseState(member, LEASE_S, promised_until=values.get("promised_until", -math.inf))
+def new_state(member: str = "a", **overrides: float) -> LeaseState:
+    return LeaseState(member, LEASE_S, promised_until=overrides.get("promised_until", -math.inf))
 
 
-def leader(*, at: float = 0.0, term: int = 1, left_s: float = 0.0) -> LeaseState:
+def leader_state(
+    *, elected_at: float = 0.0, term: int = 1, promise_left_s: float = 0.0
+) -> LeaseState:
     return (
         new_state()
-        .become_candidate(term, now=at)
-        .record_vote(term, wait_s=left_s, now_boot=at)
+        .become_candidate(term, now=elected_at)
+        .record_vote(term, wait_s=promise_left_s, now_boot=elected_at)
         .become_leader()
     )
 
@@ -47,9 +49,9 @@ def acknowledged_by(state: LeaseState, *voters: str, round_number: int | None = 
 
 
 def lease_end(state: LeaseState) -> float:
-    span = state.lease_interval(VOTERS)
-    assert span is not None
-    return span.ends_at
+    lease_interval = state.lease_interval(VOTERS)
+    assert lease_interval is not None
+    return lease_interval.ends_at
 
 
 # ------------------------------------------------------------------------------------- 1.1, 1.2
@@ -57,7 +59,7 @@ def lease_end(state: LeaseState) -> float:
 
 def test_a_jump_of_the_wall_clock_ends_the_lease_until_a_later_round() -> None:
     """Rule 1.1 of `safety.md`."""
-    state = acknowledged_by(leader().begin_heartbeat_round(now_boot=5.0), "b")
+    state = acknowledged_by(leader_state().begin_heartbeat_round(now_boot=5.0), "b")
     cleared_state = state.forget_rounds()
     assert cleared_state.lease_interval(VOTERS) is None
     assert acknowledged_by(cleared_state, "c").lease_interval(VOTERS) is None
@@ -66,7 +68,7 @@ def test_a_jump_of_the_wall_clock_ends_the_lease_until_a_later_round() -> None:
 
 def test_lease_runs_from_send_time_and_needs_a_majority() -> None:
     """Rule 1.2 of `safety.md`."""
-    state = leader().begin_heartbeat_round(now_boot=5.0)
+    state = leader_state().begin_heartbeat_round(now_boot=5.0)
     assert state.lease_interval(VOTERS) is None
     assert lease_end(acknowledged_by(state, "b")) == 5.0 + LEASE_S
     later_state = acknowledged_by(state, "b").begin_heartbeat_round(now_boot=5.4)
@@ -78,14 +80,14 @@ def test_lease_runs_from_send_time_and_needs_a_majority() -> None:
 def test_lease_needs_three_of_five_voters() -> None:
     """Rule 1.2 of `safety.md`."""
     five_voters = ("a", "b", "c", "d", "e")
-    state = acknowledged_by(leader().begin_heartbeat_round(now_boot=0.0), "b")
+    state = acknowledged_by(leader_state().begin_heartbeat_round(now_boot=0.0), "b")
     assert state.lease_interval(five_voters) is None
     assert acknowledged_by(state, "e").lease_interval(five_voters) is not None
 
 
 def test_only_voters_count_and_the_leader_only_if_it_is_one() -> None:
     """Rule 1.2 of `safety.md`."""
-    state = acknowledged_by(leader().begin_heartbeat_round(now_boot=0.0), "x", "y")
+    state = acknowledged_by(leader_state().begin_heartbeat_round(now_boot=0.0), "x", "y")
     assert state.lease_interval(VOTERS) is None
     assert acknowledged_by(state, "b").lease_interval(("b", "c")) is None
     assert acknowledged_by(state, "b", "c").lease_interval(("b", "c")) is not None
@@ -96,11 +98,11 @@ def test_single_voter_holds_the_lease_without_acknowledgements() -> None:
     sole_voter = (
         new_state().become_candidate(1, now=0.0).become_leader().begin_heartbeat_round(now_boot=2.0)
     )
-    span = sole_voter.lease_interval(("a",))
-    assert span is not None
-    assert span.contains(2.0)
-    assert span.contains(2.99)
-    assert not span.contains(3.0)
+    lease_interval = sole_voter.lease_interval(("a",))
+    assert lease_interval is not None
+    assert lease_interval.contains(2.0)
+    assert lease_interval.contains(2.99)
+    assert not lease_interval.contains(3.0)
 
 
 @pytest.mark.parametrize(("term", "round_number"), [(1, 1), (3, 1), (2, 2)])
@@ -108,26 +110,28 @@ def test_an_acknowledgement_counts_only_for_its_term_and_round(
     term: int, round_number: int
 ) -> None:
     """Rule 1.2 of `safety.md`."""
-    state = leader(term=2).begin_heartbeat_round(now_boot=0.0)
+    state = leader_state(term=2).begin_heartbeat_round(now_boot=0.0)
     assert state.acknowledge("b", term=term, round_number=round_number) == state
 
 
 def test_heartbeat_round_carries_the_lease_duration() -> None:
     """Rule 1.2 of `safety.md`."""
-    state = leader().begin_heartbeat_round(now_boot=0.0)
+    state = leader_state().begin_heartbeat_round(now_boot=0.0)
     assert state.rounds[-1].lease_s == LEASE_S
 
 
 def test_stepping_down_ends_the_lease_at_once() -> None:
     """Rule 1.2 of `safety.md`."""
-    state = acknowledged_by(leader().begin_heartbeat_round(now_boot=0.0), "b").become_follower()
+    state = acknowledged_by(
+        leader_state().begin_heartbeat_round(now_boot=0.0), "b"
+    ).become_follower()
     assert state.lease_interval(VOTERS) is None
     assert state.confirmed_round(VOTERS) == 0
 
 
 def test_a_new_term_starts_with_nothing_acknowledged() -> None:
     """Rule 1.2 of `safety.md`."""
-    state = acknowledged_by(leader().begin_heartbeat_round(now_boot=0.0), "b", "c")
+    state = acknowledged_by(leader_state().begin_heartbeat_round(now_boot=0.0), "b", "c")
     reelected_state = (
         state.become_candidate(2, now=5.0)
         .record_vote(2, wait_s=0.0, now_boot=5.0)
@@ -160,9 +164,9 @@ def test_the_longest_promise_stays() -> None:
 
 def test_leader_is_bound_by_the_promise_that_it_requests() -> None:
     """Rule 1.3 of `safety.md`."""
-    assert leader().begin_heartbeat_round(now_boot=4.0).promised_until == 4.0 + promise_duration_s(
-        LEASE_S
-    )
+    assert leader_state().begin_heartbeat_round(
+        now_boot=4.0
+    ).promised_until == 4.0 + promise_duration_s(LEASE_S)
 
 
 def test_restart_promises_the_longest_lease_ever_acknowledged() -> None:
@@ -187,12 +191,12 @@ def test_promise_with_an_invalid_duration_is_rejected(lease_s: float) -> None:
 # ------------------------------------------------------------------------------------------ 1.4
 
 
-def lease_start(state: LeaseState, *, at: float) -> float:
-    span = acknowledged_by(
-        state.become_leader().begin_heartbeat_round(now_boot=at), "b"
+def lease_start(state: LeaseState, *, elected_at: float) -> float:
+    lease_interval = acknowledged_by(
+        state.become_leader().begin_heartbeat_round(now_boot=elected_at), "b"
     ).lease_interval(VOTERS)
-    assert span is not None
-    return span.begins_at
+    assert lease_interval is not None
+    return lease_interval.begins_at
 
 
 def test_remaining_promise_time_decreases_to_zero() -> None:
@@ -206,7 +210,7 @@ def test_new_leader_waits_for_the_longest_promise_among_its_votes() -> None:
     """Rule 1.4 of `safety.md`."""
     state = new_state().become_candidate(1, now=0.0)
     state = state.record_vote(1, wait_s=0.9, now_boot=0.1).record_vote(1, wait_s=0.2, now_boot=0.2)
-    assert lease_start(state, at=0.2) == 1.0
+    assert lease_start(state, elected_at=0.2) == 1.0
 
 
 def test_new_leader_also_waits_for_its_own_promise() -> None:
@@ -216,13 +220,13 @@ def test_new_leader_also_waits_for_its_own_promise() -> None:
         .become_candidate(1, now=0.0)
         .record_vote(1, wait_s=0.1, now_boot=0.0)
     )
-    assert lease_start(state, at=0.0) == 3.0
+    assert lease_start(state, elected_at=0.0) == 3.0
 
 
 def test_wait_starts_when_the_vote_is_received() -> None:
     """Rule 1.4 of `safety.md`."""
     state = new_state().become_candidate(1, now=0.0).record_vote(1, wait_s=0.9, now_boot=0.5)
-    assert lease_start(state, at=0.5) == 1.4
+    assert lease_start(state, elected_at=0.5) == 1.4
 
 
 def test_a_vote_of_another_term_or_after_the_election_changes_nothing() -> None:
@@ -232,11 +236,11 @@ def test_a_vote_of_another_term_or_after_the_election_changes_nothing() -> None:
     assert state.become_leader().record_vote(2, wait_s=1.0, now_boot=0.0) == state.become_leader()
 
 
-@pytest.mark.parametrize("left_s", [-0.1, math.nan, math.inf, PROMISE_S_MAX * 1.01])
-def test_vote_with_an_out_of_range_promise_is_rejected(left_s: float) -> None:
+@pytest.mark.parametrize("promise_left_s", [-0.1, math.nan, math.inf, PROMISE_S_MAX * 1.01])
+def test_vote_with_an_out_of_range_promise_is_rejected(promise_left_s: float) -> None:
     """Rule 1.4 of `safety.md`."""
     with pytest.raises(InvalidValue):
-        new_state().become_candidate(1, now=0.0).record_vote(1, wait_s=left_s, now_boot=0.0)
+        new_state().become_candidate(1, now=0.0).record_vote(1, wait_s=promise_left_s, now_boot=0.0)
 
 
 def test_a_new_candidacy_forgets_the_waits_of_the_one_before() -> None:
@@ -247,7 +251,7 @@ def test_a_new_candidacy_forgets_the_waits_of_the_one_before() -> None:
         .record_vote(1, wait_s=5.0, now_boot=0.0)
         .become_candidate(2, now=1.0)
     )
-    assert lease_start(state, at=1.0) == -math.inf
+    assert lease_start(state, elected_at=1.0) == -math.inf
 
 
 # ------------------------------------------------------------------------------------------ 1.5
@@ -255,9 +259,9 @@ def test_a_new_candidacy_forgets_the_waits_of_the_one_before() -> None:
 
 def test_a_released_lease_is_over_for_the_rest_of_the_term() -> None:
     """Rule 1.5 of `safety.md`."""
-    state, release = acknowledged_by(leader().begin_heartbeat_round(now_boot=0.0), "b").release(
-        now_boot=0.1
-    )
+    state, release = acknowledged_by(
+        leader_state().begin_heartbeat_round(now_boot=0.0), "b"
+    ).release(now_boot=0.1)
     assert release == LeaseRelease(term=1, wait_s=0.0)
     assert state.lease_interval(VOTERS) is None
     assert (
@@ -275,7 +279,9 @@ def test_a_released_lease_is_over_for_the_rest_of_the_term() -> None:
 
 def test_release_passes_the_remaining_wait_to_the_successor() -> None:
     """Rule 1.5 of `safety.md`."""
-    _, release = leader(left_s=0.8).begin_heartbeat_round(now_boot=0.0).release(now_boot=0.3)
+    _, release = (
+        leader_state(promise_left_s=0.8).begin_heartbeat_round(now_boot=0.0).release(now_boot=0.3)
+    )
     assert release.wait_s == pytest.approx(0.5)
     successor = new_state("b", promised_until=9.0).become_candidate(2, now=4.0, release=release)
     successor = (
@@ -283,9 +289,9 @@ def test_release_passes_the_remaining_wait_to_the_successor() -> None:
         .become_leader()
         .begin_heartbeat_round(now_boot=4.0)
     )
-    span = acknowledged_by(successor, "a").lease_interval(VOTERS)
-    assert span is not None
-    assert span.begins_at == pytest.approx(4.5)
+    lease_interval = acknowledged_by(successor, "a").lease_interval(VOTERS)
+    assert lease_interval is not None
+    assert lease_interval.begins_at == pytest.approx(4.5)
 
 
 def test_a_release_serves_only_the_candidacy_of_the_next_term() -> None:
@@ -293,12 +299,17 @@ def test_a_release_serves_only_the_candidacy_of_the_next_term() -> None:
     late_candidate = new_state(promised_until=9.0).become_candidate(
         3, now=4.0, release=LeaseRelease(1, 0.0)
     )
-    assert lease_start(late_candidate.record_vote(3, wait_s=0.0, now_boot=4.0), at=4.0) == 9.0
+    assert (
+        lease_start(late_candidate.record_vote(3, wait_s=0.0, now_boot=4.0), elected_at=4.0) == 9.0
+    )
     successor = new_state(promised_until=9.0).become_candidate(
         2, now=4.0, release=LeaseRelease(1, 0.0)
     )
     second_candidacy = successor.become_candidate(3, now=5.0)
-    assert lease_start(second_candidacy.record_vote(3, wait_s=0.0, now_boot=5.0), at=5.0) == 9.0
+    assert (
+        lease_start(second_candidacy.record_vote(3, wait_s=0.0, now_boot=5.0), elected_at=5.0)
+        == 9.0
+    )
 
 
 # --------------------------------------------------------------------------- misuse and limits
@@ -306,7 +317,7 @@ def test_a_release_serves_only_the_candidacy_of_the_next_term() -> None:
 
 def test_lower_term_and_invalid_role_transitions_are_rejected() -> None:
     with pytest.raises(InvalidValue):
-        leader(term=2).become_candidate(2, now=0.0)
+        leader_state(term=2).become_candidate(2, now=0.0)
     with pytest.raises(InvalidValue):
         new_state().become_leader()
     with pytest.raises(InvalidValue):
@@ -316,7 +327,7 @@ def test_lower_term_and_invalid_role_transitions_are_rejected() -> None:
 
 
 def test_round_history_is_bounded_and_dropped_rounds_grant_no_lease() -> None:
-    state = leader()
+    state = leader_state()
     for _ in range(ROUNDS_MAX + 10):
         state = state.begin_heartbeat_round(now_boot=1.0)
     assert len(state.rounds) == ROUNDS_MAX
@@ -334,7 +345,7 @@ def test_lan_and_wan_profiles_have_the_documented_timings() -> None:
 
 
 @pytest.mark.parametrize(
-    ("values", "reason"),
+    ("durations_s", "reason"),
     [
         ((0.4, 0.8, 0.1, LEASE_S_MAX + 1), "exceeds the maximum"),
         ((0.4, 0.8, 0.1, 0.29), "three heartbeats"),
@@ -346,6 +357,6 @@ def test_lan_and_wan_profiles_have_the_documented_timings() -> None:
         ((0.4, 0.8, 0.1, math.nan), "lease_s"),
     ],
 )
-def test_unsound_timings_are_refused(values: tuple[float, ...], reason: str) -> None:
+def test_unsound_timings_are_refused(durations_s: tuple[float, ...], reason: str) -> None:
     with pytest.raises(InvalidValue, match=reason):
-        RaftTimings(*values)
+        RaftTimings(*durations_s)

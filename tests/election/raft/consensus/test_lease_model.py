@@ -1,6 +1,6 @@
 """Random histories with clock drift, membership changes and mixed leases have a single writer.
 
-A failure prints its seed and its events; `run(Model, seed, nodes)` repeats it.
+A failure prints its seed and its events; `run_simulation(Model, seed, nodes)` repeats it.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from tests.election.raft.consensus import lease_ablations as ablations
 from tests.election.raft.consensus.lease_members import LeaseOverlapError
 from tests.election.raft.consensus.lease_model import LeaseModel
 
-STEPS = {3: 70, 5: 140, 6: 160}
+STEPS_BY_NODE_COUNT = {3: 70, 5: 140, 6: 160}
 MODELS = (
     LeaseModel,
     ablations.MixedLeases,
@@ -32,38 +32,42 @@ FAILING_RUNS: dict[type[LeaseModel], tuple[int, int]] = {
 }
 
 
-def run(model: type[LeaseModel], seed: int, nodes: int) -> LeaseModel:
-    simulation = model(seed, nodes)
+def run_simulation(model_class: type[LeaseModel], seed: int, node_count: int) -> LeaseModel:
+    simulation = model_class(seed, node_count)
     try:
-        simulation.run(STEPS[nodes])
-    except LeaseOverlapError as overlap:
-        overlap.add_note(f"{model.__name__}, seed {seed}, {nodes} nodes")
-        overlap.add_note("; ".join(simulation.trace[-20:]))
+        simulation.run(STEPS_BY_NODE_COUNT[node_count])
+    except LeaseOverlapError as error:
+        error.add_note(f"{model_class.__name__}, seed {seed}, {node_count} nodes")
+        error.add_note("; ".join(simulation.trace[-20:]))
         raise
     return simulation
 
 
 @pytest.mark.parametrize("model", MODELS)
 def test_random_histories_never_have_two_writers(model: type[LeaseModel]) -> None:
-    lease_count = sum(run(model, seed, nodes).lease_count for nodes in STEPS for seed in range(60))
+    lease_count = sum(
+        run_simulation(model, seed, node_count).lease_count
+        for node_count in STEPS_BY_NODE_COUNT
+        for seed in range(60)
+    )
     assert lease_count > 1000
 
 
 @pytest.mark.parametrize("model", FAILING_RUNS)
 def test_omitting_any_lease_rule_allows_two_writers(model: type[LeaseModel]) -> None:
-    nodes, seed = FAILING_RUNS[model]
+    node_count, seed = FAILING_RUNS[model]
     with pytest.raises(LeaseOverlapError):
-        run(model, seed, nodes)
+        run_simulation(model, seed, node_count)
 
 
 @pytest.mark.parametrize(
-    "count",
+    "seed_count",
     [pytest.param(1000, marks=pytest.mark.long), pytest.param(6000, marks=pytest.mark.soak)],
 )
 @pytest.mark.parametrize("model", MODELS)
-@pytest.mark.parametrize("nodes", STEPS)
+@pytest.mark.parametrize("node_count", STEPS_BY_NODE_COUNT)
 def test_thousands_of_random_histories_never_have_two_writers(
-    model: type[LeaseModel], nodes: int, count: int
+    model: type[LeaseModel], node_count: int, seed_count: int
 ) -> None:
-    for seed in range(10_000, 10_000 + count):
-        run(model, seed, nodes)
+    for seed in range(10_000, 10_000 + seed_count):
+        run_simulation(model, seed, node_count)

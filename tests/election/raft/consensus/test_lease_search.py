@@ -41,7 +41,7 @@ def waits_for_the_last_vote(lease_state: LeaseState, message: Message, now: int)
     return state_without_wait.record_vote(message.term, wait_s=message.value_s, now_boot=now)
 
 
-def owes_nothing_at_start(member: str, now: int) -> LeaseState:
+def promises_nothing_at_startup(member: str, now: int) -> LeaseState:
     initial_state = LeaseState.at_startup(member, now=now, lease_s=LEASE_S, longest_s=LEASE_S)
     return replace(initial_state, promised_until=-math.inf)
 
@@ -52,13 +52,13 @@ def clears_its_promise(lease_state: LeaseState) -> LeaseState:
 
 ABLATIONS = {
     "1.2 counts from the answer": LeaseRules(acknowledge=counts_from_the_response),
-    "1.3 promises nothing": LeaseRules(promise=lambda book, at: book, allows_release=False),
-    "1.3 a start owes nothing": LeaseRules(start=owes_nothing_at_start, allows_release=False),
-    "1.4 waits for nobody else": LeaseRules(vote=lambda book, note, at: book),
+    "1.3 promises nothing": LeaseRules(promise=lambda state, at: state, allows_release=False),
+    "1.3 a start owes nothing": LeaseRules(start=promises_nothing_at_startup, allows_release=False),
+    "1.4 waits for nobody else": LeaseRules(vote=lambda state, note, at: state),
     "1.4 waits for the others only": LeaseRules(campaign=waits_for_others_only),
     "1.4 waits for the last vote": LeaseRules(vote=waits_for_the_last_vote),
     "1.5 writes on after a release": LeaseRules(
-        release=lambda book, at: (book, book.release(now_boot=at)[1])
+        release=lambda state, at: (state, state.release(now_boot=at)[1])
     ),
     "1.6 a closed stream clears": LeaseRules(
         on_disconnect=clears_its_promise, allows_release=False
@@ -68,32 +68,43 @@ ABLATIONS = {
 
 @pytest.mark.parametrize("rule", ABLATIONS)
 def test_omitting_any_lease_rule_allows_two_writers(rule: str) -> None:
-    result = search(ABLATIONS[rule], states_max=30_000, terms=2, crashes=int("start" in rule))
-    assert result.violation is not None, f"{result.states} states to depth {result.depth}"
-
-
-@pytest.mark.parametrize(("releases", "crashes"), [(True, 0), (False, 1)])
-def test_no_short_history_has_two_writers(releases: bool, crashes: int) -> None:
-    result = search(LeaseRules(allows_release=releases), states_max=10_000, crashes=crashes)
-    assert result.violation is None
-    assert result.states == 10_000
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("releases", [True, False])
-@pytest.mark.parametrize("crashes", [0, 1])
-def test_no_longer_history_has_two_writers(releases: bool, crashes: int) -> None:
     result = search(
-        LeaseRules(allows_release=releases), states_max=300_000, ticks=4, crashes=crashes
+        ABLATIONS[rule], states_max=30_000, term_max=2, crashes_max=int("start" in rule)
     )
-    assert result.violation is None
+    assert result.violation_steps is not None, (
+        f"{result.state_count} states to depth {result.depth}"
+    )
+
+
+@pytest.mark.parametrize(("allows_release", "crashes_max"), [(True, 0), (False, 1)])
+def test_no_short_history_has_two_writers(allows_release: bool, crashes_max: int) -> None:
+    result = search(
+        LeaseRules(allows_release=allows_release), states_max=10_000, crashes_max=crashes_max
+    )
+    assert result.violation_steps is None
+    assert result.state_count == 10_000
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("releases", [True, False])
+@pytest.mark.parametrize("allows_release", [True, False])
+@pytest.mark.parametrize("crashes_max", [0, 1])
+def test_no_longer_history_has_two_writers(allows_release: bool, crashes_max: int) -> None:
+    result = search(
+        LeaseRules(allows_release=allows_release),
+        states_max=300_000,
+        ticks_max=4,
+        crashes_max=crashes_max,
+    )
+    assert result.violation_steps is None
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("allows_release", [True, False])
 def test_exhaustive_search_of_two_terms_and_two_ticks_never_finds_two_writers(
-    releases: bool,
+    allows_release: bool,
 ) -> None:
-    result = search(LeaseRules(allows_release=releases), states_max=200_000, ticks=2, terms=2)
+    result = search(
+        LeaseRules(allows_release=allows_release), states_max=200_000, ticks_max=2, term_max=2
+    )
     assert result.is_exhausted
-    assert result.violation is None
+    assert result.violation_steps is None

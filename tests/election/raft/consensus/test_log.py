@@ -25,22 +25,24 @@ from dnslb.election.raft.storage.sqlite_store import _find_inconsistency
 from dnslb.errors import InvalidValue, StoreError
 from tests.election.raft.memory_store import MemoryStore
 
-A = RaftServer("a", "localhost:1", "voter", "aa")
-B = RaftServer("b", "localhost:2", "voter", "bb")
-ONE_MEMBER = RaftConfiguration("cc", 7, (A,))
-TWO_MEMBERS = ONE_MEMBER.with_member(B)
+SERVER_A = RaftServer("a", "localhost:1", "voter", "aa")
+SERVER_B = RaftServer("b", "localhost:2", "voter", "bb")
+ONE_MEMBER_CONFIG = RaftConfiguration("cc", 7, (SERVER_A,))
+TWO_MEMBER_CONFIG = ONE_MEMBER_CONFIG.with_member(SERVER_B)
 
 
 def entry(index: int, term: int = 1) -> RaftEntry:
     return RaftEntry(regular_command(b"%d" % index, 1), index, term)
 
 
-def make_log(last_index: int = 5, commit: int = 3) -> tuple[RaftLog, MemoryStore]:
+def make_log(last_index: int = 5, commit_index: int = 3) -> tuple[RaftLog, MemoryStore]:
     store = MemoryStore()
     log = RaftLog(store)
     log.set_term(1, "a")
-    log.append(bootstrap_entry(ONE_MEMBER), *(entry(index) for index in range(3, last_index + 1)))
-    log.set_commit(commit)
+    log.append(
+        bootstrap_entry(ONE_MEMBER_CONFIG), *(entry(index) for index in range(3, last_index + 1))
+    )
+    log.set_commit(commit_index)
     log.sync()
     return log, store
 
@@ -104,7 +106,7 @@ def test_any_sequence_is_read_back_as_it_was() -> None:
             elif roll < 0.85:
                 commit_index = log.hard_state.commit + rng.randrange(1, 9)
                 term = log.term_at(commit_index) or log.last_term + 1
-                log.install_snapshot(RaftSnapshot(commit_index, term, ONE_MEMBER, 2, b"i"))
+                log.install_snapshot(RaftSnapshot(commit_index, term, ONE_MEMBER_CONFIG, 2, b"i"))
             log.set_term(max(log.hard_state.term, log.last_term), log.hard_state.voted)
             if rng.random() < 0.5:
                 log.sync()
@@ -165,22 +167,28 @@ def test_a_longer_lease_is_remembered_a_shorter_one_is_not() -> None:
 
 def test_the_newest_configuration_counts_committed_or_not() -> None:
     log, store = make_log()
-    log.append(RaftEntry(configuration_command(ConfigurationChange(ONE_MEMBER, TWO_MEMBERS)), 6, 1))
-    assert (log.configuration, log.configuration_index) == (TWO_MEMBERS, 6)
-    assert log.configuration_at(5) == (2, ONE_MEMBER)
+    log.append(
+        RaftEntry(
+            configuration_command(ConfigurationChange(ONE_MEMBER_CONFIG, TWO_MEMBER_CONFIG)), 6, 1
+        )
+    )
+    assert (log.configuration, log.configuration_index) == (TWO_MEMBER_CONFIG, 6)
+    assert log.configuration_at(5) == (2, ONE_MEMBER_CONFIG)
     log.sync()
-    assert RaftLog(store).configuration == TWO_MEMBERS
+    assert RaftLog(store).configuration == TWO_MEMBER_CONFIG
     log.truncate_from(6)
-    assert (log.configuration, log.configuration_index) == (ONE_MEMBER, 2)
+    assert (log.configuration, log.configuration_index) == (ONE_MEMBER_CONFIG, 2)
 
 
 def test_configuration_of_another_cluster_is_refused() -> None:
     log, store = make_log()
     assert store.durable_state.hard_state.cluster_id == "cc"
-    foreign_config = RaftConfiguration("dd", 7, (A,))
+    foreign_config = RaftConfiguration("dd", 7, (SERVER_A,))
     with pytest.raises(RaftInvariantError, match="belongs to cluster cc"):
         log.append(
-            RaftEntry(configuration_command(ConfigurationChange(ONE_MEMBER, foreign_config)), 6, 1)
+            RaftEntry(
+                configuration_command(ConfigurationChange(ONE_MEMBER_CONFIG, foreign_config)), 6, 1
+            )
         )
     log, _ = make_log()
     with pytest.raises(RaftInvariantError, match="belongs to cluster cc"):
@@ -192,36 +200,36 @@ def test_configuration_of_another_cluster_is_refused() -> None:
 
 def test_snapshot_and_log_compaction_are_written_in_one_batch() -> None:
     log, store = make_log(9, 8)
-    log.compact(RaftSnapshot(8, 1, ONE_MEMBER, 2, b"state"), keep_entries=2)
+    log.compact(RaftSnapshot(8, 1, ONE_MEMBER_CONFIG, 2, b"state"), keep_entries=2)
     log.sync()
     [batch] = store.batches[1:]
-    assert (batch.first, batch.snapshot) == (6, RaftSnapshot(8, 1, ONE_MEMBER, 2, b"state"))
+    assert (batch.first, batch.snapshot) == (6, RaftSnapshot(8, 1, ONE_MEMBER_CONFIG, 2, b"state"))
     assert [log_entry.position for log_entry in store.durable_state.entries] == [6, 7, 8, 9]
-    assert log.configuration == ONE_MEMBER
+    assert log.configuration == ONE_MEMBER_CONFIG
 
 
 def test_a_snapshot_of_what_is_not_committed_here_is_refused() -> None:
     log, _ = make_log(9, 5)
     for index, term in ((6, 1), (5, 2)):
         with pytest.raises(RaftInvariantError, match="not committed"):
-            log.compact(RaftSnapshot(index, term, ONE_MEMBER, 2, b""), keep_entries=0)
+            log.compact(RaftSnapshot(index, term, ONE_MEMBER_CONFIG, 2, b""), keep_entries=0)
 
 
 def test_an_installed_snapshot_replaces_what_contradicts_it() -> None:
     log, store = make_log(9, 5)
     log.set_term(2, "")
-    log.install_snapshot(RaftSnapshot(8, 2, TWO_MEMBERS, 7, b"theirs"))
+    log.install_snapshot(RaftSnapshot(8, 2, TWO_MEMBER_CONFIG, 7, b"theirs"))
     log.sync()
     assert [(log_entry.position, log_entry.term) for log_entry in store.durable_state.entries] == [
         (8, 2)
     ]
-    assert (log.configuration, log.configuration_index) == (TWO_MEMBERS, 7)
+    assert (log.configuration, log.configuration_index) == (TWO_MEMBER_CONFIG, 7)
     assert log.hard_state.commit == 8
 
 
 def test_installed_snapshot_keeps_later_entries() -> None:
     log, store = make_log(9, 5)
-    log.install_snapshot(RaftSnapshot(8, 1, TWO_MEMBERS, 7, b"theirs"))
+    log.install_snapshot(RaftSnapshot(8, 1, TWO_MEMBER_CONFIG, 7, b"theirs"))
     log.sync()
     assert [log_entry.position for log_entry in store.durable_state.entries] == [8, 9]
 
@@ -229,14 +237,14 @@ def test_installed_snapshot_keeps_later_entries() -> None:
 def test_an_old_snapshot_is_refused() -> None:
     log, _ = make_log(9, 5)
     with pytest.raises(RaftInvariantError, match="outdated snapshot"):
-        log.install_snapshot(RaftSnapshot(5, 1, ONE_MEMBER, 2, b""))
+        log.install_snapshot(RaftSnapshot(5, 1, ONE_MEMBER_CONFIG, 2, b""))
 
 
 def test_reading_is_bounded_but_gives_one_entry_at_least() -> None:
     log, _ = make_log(9)
-    size = len(entry(4).command)
+    command_size = len(entry(4).command)
     assert len(log.read_from(4, bytes_max=0, count_max=9)) == 1
-    assert len(log.read_from(4, bytes_max=3 * size, count_max=9)) == 3
+    assert len(log.read_from(4, bytes_max=3 * command_size, count_max=9)) == 3
     assert len(log.read_from(4, bytes_max=10**6, count_max=2)) == 2
     assert log.read_from(10, bytes_max=10**6, count_max=2) == ()
 

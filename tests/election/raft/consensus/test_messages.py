@@ -86,7 +86,7 @@ def test_invalid_frame_length_is_rejected_before_the_body_arrives(length: int) -
 
 
 def test_first_magic_byte_differs_from_tls_and_text_protocols() -> None:
-    assert MAGIC[:1] not in {b"\x16", *(bytes((letter,)) for letter in range(0x20, 0x7F))}
+    assert MAGIC[:1] not in {b"\x16", *(bytes((byte,)) for byte in range(0x20, 0x7F))}
 
 
 # ----------------------------------------------------------------------------------- messages
@@ -181,9 +181,9 @@ LOCAL_IDENTITY = LocalIdentity("a", "ab", "c1", 1, configuration("abc"))
 WAITING_IDENTITY = LocalIdentity("d", "dd", "", 1, RaftConfiguration())
 
 
-def hello(**values: Any) -> Hello:
+def hello(**overrides: Any) -> Hello:
     default_hello = Hello("b", "a", "c1", "ab", 1)
-    return msgspec.structs.replace(default_hello, **values)
+    return msgspec.structs.replace(default_hello, **overrides)
 
 
 def test_greetings_round_trip_within_their_size_limit() -> None:
@@ -196,8 +196,8 @@ def test_greetings_round_trip_within_their_size_limit() -> None:
     ):
         reader = FrameReader(HELLO_BYTES_MAX)
         reader.feed(encode_greeting_frame(greeting))
-        [data] = reader.frames()
-        assert greeting_from_bytes(data) == greeting
+        [payload] = reader.frames()
+        assert greeting_from_bytes(payload) == greeting
 
 
 @given(st.binary(max_size=100))
@@ -207,7 +207,7 @@ def test_arbitrary_bytes_decode_to_a_greeting_or_raise_invalid_value(data: bytes
 
 
 @pytest.mark.parametrize(
-    "values",
+    "hello_fields",
     [
         {"id": ""},
         {"id": "a b"},
@@ -219,9 +219,9 @@ def test_arbitrary_bytes_decode_to_a_greeting_or_raise_invalid_value(data: bytes
         {"purpose": "other"},
     ],
 )
-def test_greeting_with_an_invalid_field_is_rejected(values: dict[str, Any]) -> None:
+def test_greeting_with_an_invalid_field_is_rejected(hello_fields: dict[str, Any]) -> None:
     with pytest.raises(InvalidValue):
-        greeting_from_bytes(encode_greeting_frame(hello(**values))[4:])
+        greeting_from_bytes(encode_greeting_frame(hello(**hello_fields))[4:])
 
 
 LEADER_AFTER_REMOVAL = replace(
@@ -230,7 +230,7 @@ LEADER_AFTER_REMOVAL = replace(
 
 
 @pytest.mark.parametrize(
-    ("identity", "values", "expected"),
+    ("identity", "hello_fields", "is_reported_removed"),
     [
         (LEADER_AFTER_REMOVAL, {"id": "z"}, True),
         (LEADER_AFTER_REMOVAL, {"id": "z", "cluster_id": ""}, False),
@@ -241,13 +241,13 @@ LEADER_AFTER_REMOVAL = replace(
     ],
 )
 def test_only_the_leader_of_its_cluster_reports_a_peer_as_removed(
-    identity: LocalIdentity, values: dict[str, Any], expected: bool
+    identity: LocalIdentity, hello_fields: dict[str, Any], is_reported_removed: bool
 ) -> None:
-    assert is_removed(identity, hello(**values)) is expected
+    assert is_removed(identity, hello(**hello_fields)) is is_reported_removed
 
 
 @pytest.mark.parametrize(
-    ("identity", "values", "sentence"),
+    ("identity", "hello_fields", "expected_reason"),
     [
         (LOCAL_IDENTITY, {"to": "z"}, "expected member z, but reached member a"),
         (LOCAL_IDENTITY, {"id": "a"}, "two instances have the id a"),
@@ -286,15 +286,15 @@ def test_only_the_leader_of_its_cluster_reports_a_peer_as_removed(
     ],
 )
 def test_mismatched_peer_is_refused_with_advice(
-    identity: LocalIdentity, values: dict[str, Any], sentence: str
+    identity: LocalIdentity, hello_fields: dict[str, Any], expected_reason: str
 ) -> None:
-    refusal = refusal_reason(identity, hello(**values))
+    refusal = refusal_reason(identity, hello(**hello_fields))
     assert refusal is not None
-    assert sentence in refusal
+    assert expected_reason in refusal
 
 
 @pytest.mark.parametrize(
-    ("identity", "values"),
+    ("identity", "hello_fields"),
     [
         (LOCAL_IDENTITY, {}),
         (LOCAL_IDENTITY, {"cluster_id": ""}),
@@ -305,6 +305,6 @@ def test_mismatched_peer_is_refused_with_advice(
     ],
 )
 def test_member_new_node_and_probe_are_accepted(
-    identity: LocalIdentity, values: dict[str, Any]
+    identity: LocalIdentity, hello_fields: dict[str, Any]
 ) -> None:
-    assert refusal_reason(identity, hello(**values)) is None
+    assert refusal_reason(identity, hello(**hello_fields)) is None

@@ -29,18 +29,18 @@ from tests.election.raft.member_harness import MemberHarness, entry, fill_log
 def test_append_that_conflicts_with_a_committed_entry_stops_the_member() -> None:
     harness = MemberHarness("abc")
     fill_log(harness, 5)
-    harness.call("b", 1, 5, 1, commit=5)
+    harness.deliver_append("b", 1, 5, 1, commit_index=5)
     harness.connect("c")
     with pytest.raises(RaftInvariantError):
-        harness.call("c", 2, 3, 1, entry(4, 2))
+        harness.deliver_append("c", 2, 3, 1, entry(4, 2))
 
 
 def test_two_leaders_of_one_term_stop_the_member() -> None:
     harness = MemberHarness("abc")
     harness.connect("b", "c")
-    harness.call("b", 1, 2, 0)
+    harness.deliver_append("b", 1, 2, 0)
     with pytest.raises(RaftInvariantError, match="c and b are both the leader of term 1"):
-        harness.call("c", 1, 2, 0)
+        harness.deliver_append("c", 1, 2, 0)
 
 
 @pytest.mark.parametrize("name", pysyncobj_adapter.OVERRIDDEN_METHODS)
@@ -67,11 +67,11 @@ def test_missing_private_pysyncobj_attribute_fails_member_creation(
 
 
 def test_adapter_starts_no_thread_and_opens_no_file() -> None:
-    thread_count, files = threading.active_count(), len(os.listdir("/proc/self/fd"))
+    thread_count, open_fd_count = threading.active_count(), len(os.listdir("/proc/self/fd"))
     harnesses = [MemberHarness("abc") for _ in range(3)]
     harnesses[0].become_leader("b")
     assert threading.active_count() == thread_count
-    assert len(os.listdir("/proc/self/fd")) == files
+    assert len(os.listdir("/proc/self/fd")) == open_fd_count
 
 
 # ------------------------------------------------------------------- pysyncobj without the box

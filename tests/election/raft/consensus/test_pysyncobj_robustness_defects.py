@@ -48,7 +48,9 @@ def test_nonvoter_never_starts_an_election(new_config: object) -> None:
     harness = MemberHarness("abc")
     harness.connect("b", "c")
     change = ConfigurationChange(configuration("abc"), new_config)  # type: ignore[arg-type]
-    harness.call("b", 1, 2, 0, RaftEntry(configuration_command(change), 3, 1), commit=3)
+    harness.deliver_append(
+        "b", 1, 2, 0, RaftEntry(configuration_command(change), 3, 1), commit_index=3
+    )
     for _ in range(10):
         harness.wait(2)
     assert harness.member.term == 1
@@ -81,11 +83,11 @@ def test_an_old_snapshot_overwrites_nothing() -> None:
     """Defect 11 of pysyncobj."""
     harness = MemberHarness("abc")
     fill_log(harness, 9)
-    harness.call("b", 1, 9, 1, commit=9)
-    lines = list(harness.state_machine.lines)
+    harness.deliver_append("b", 1, 9, 1, commit_index=9)
+    lines_before = list(harness.state_machine.applied_commands)
     [chunk] = snapshot_chunks(b"old", 5, 1)
     harness.receive("b", chunk)
-    assert harness.state_machine.lines == lines
+    assert harness.state_machine.applied_commands == lines_before
     assert harness.member.log.last == 9
     assert harness.sent_of_type(AppendEntriesReply)[-1].next_index == 6
 
@@ -94,8 +96,8 @@ def test_chunked_snapshot_is_installed_atomically() -> None:
     """Defect 11 of pysyncobj."""
     harness = MemberHarness("abc")
     harness.connect("b")
-    state = b"one\ntwo\nthree"
-    first_chunk, second_chunk, third_chunk = snapshot_chunks(state, 40, 1, 5, 9)
+    snapshot_data = b"one\ntwo\nthree"
+    first_chunk, second_chunk, third_chunk = snapshot_chunks(snapshot_data, 40, 1, 5, 9)
     harness.receive("b", first_chunk)
     assert (
         harness.sent_of_type(AppendEntriesReply)[-1].snapshot,
@@ -106,14 +108,14 @@ def test_chunked_snapshot_is_installed_atomically() -> None:
     harness.receive("b", second_chunk)
     harness.receive("b", msgspec.structs.replace(third_chunk, data=b"XXXX"))
     assert harness.sent_of_type(AppendEntriesReply)[-1].offset == 0
-    assert harness.state_machine.lines == []
+    assert harness.state_machine.applied_commands == []
     for chunk in (first_chunk, second_chunk, third_chunk):
         harness.receive("b", chunk)
-    assert harness.state_machine.lines == [b"one", b"two", b"three"]
+    assert harness.state_machine.applied_commands == [b"one", b"two", b"three"]
     assert harness.sent_of_type(AppendEntriesReply)[-1].next_index == 41
     assert (harness.member.applied_index, harness.member.commit) == (40, 40)
     harness.restart()
-    assert harness.state_machine.lines == [b"one", b"two", b"three"]
+    assert harness.state_machine.applied_commands == [b"one", b"two", b"three"]
 
 
 def test_pieces_of_two_snapshots_do_not_mix() -> None:
@@ -249,8 +251,11 @@ def test_in_flight_limit_applies_when_a_lagging_member_starts_responding(
         harness.propose(b"%d" % i)
         harness.acknowledge("b")
     harness.connect("c")
-    [call] = harness.sent_of_type(AppendEntries, "c")
-    harness.receive("c", AppendEntriesReply(term, call.round, call.sequence, 3, matches=False))
+    [append_message] = harness.sent_of_type(AppendEntries, "c")
+    harness.receive(
+        "c",
+        AppendEntriesReply(term, append_message.round, append_message.sequence, 3, matches=False),
+    )
     assert len(harness.sent_of_type(AppendEntries, "c")) == 1 + INFLIGHT_MAX
 
 
@@ -272,7 +277,7 @@ def test_log_conflict_reply_skips_back_a_whole_term() -> None:
     fill_log(harness, 90, term=1)
     harness.connect("c")
     # What the leader has: entry 3 of term 1, and then its own.
-    reply = harness.call("c", 3, 60, 2)
+    reply = harness.deliver_append("c", 3, 60, 2)
     assert reply is not None
     assert not reply.matches
     assert reply.next_index == 3
@@ -328,7 +333,7 @@ def test_command_that_raises_returns_its_error_and_later_commands_apply() -> Non
         (good_ticket, "applied"),
     ]
     assert isinstance(harness.proposal_results[0].result, ValueError)
-    assert harness.state_machine.lines == [b"fine"]
+    assert harness.state_machine.applied_commands == [b"fine"]
 
 
 def test_a_command_of_an_unknown_version_stops_the_member() -> None:
@@ -337,7 +342,7 @@ def test_a_command_of_an_unknown_version_stops_the_member() -> None:
     harness.connect("b")
     unsupported_entry = RaftEntry(b"\x00\x09data", 3, 1)
     with pytest.raises(StoreError, match="version 9; this dnslb supports only up to 1"):
-        harness.call("b", 1, 2, 0, unsupported_entry, commit=3)
+        harness.deliver_append("b", 1, 2, 0, unsupported_entry, commit_index=3)
 
 
 # ------------------------------------------------------------------------------------------ 16
@@ -363,11 +368,11 @@ def test_pickle_is_never_called(monkeypatch: pytest.MonkeyPatch) -> None:
     """Defect 16 of pysyncobj."""
     import pysyncobj.pickle as upstream
 
-    def refuse(*_: Any, **__: Any) -> None:
+    def fail_on_pickle(*_: Any, **__: Any) -> None:
         raise AssertionError("pickle")
 
     for name in ("load", "loads", "dump", "dumps"):
-        monkeypatch.setattr(upstream, name, refuse)
+        monkeypatch.setattr(upstream, name, fail_on_pickle)
     harness = MemberHarness(
         "abc", settings=RaftSettings(LAN_TIMINGS, compact_every=5, keep_entries=2)
     )
@@ -412,13 +417,13 @@ def test_each_proposal_gets_exactly_one_outcome() -> None:
     first_term = harness.member.term
     harness.connect("c")
     log = harness.member.log.entries
-    harness.call(
+    harness.deliver_append(
         "c",
         first_term + 1,
         index - 1,
         first_term,
         RaftEntry(b"\x01", index, first_term + 1),
-        commit=index,
+        commit_index=index,
     )
     assert log
     assert [(result.ticket, result.outcome) for result in harness.proposal_results] == [
@@ -444,6 +449,6 @@ def test_a_follower_forwards_nothing() -> None:
     """Defect 18 of pysyncobj."""
     harness = MemberHarness("abc")
     harness.connect("b")
-    harness.call("b", 1, 2, 0)
+    harness.deliver_append("b", 1, 2, 0)
     with pytest.raises(CommandRefused, match="a is not the leader; the leader is b"):
         harness.propose(b"x")

@@ -22,7 +22,13 @@ from dnslb.election.raft.consensus.messages import (
     StaleTermMessage,
 )
 from dnslb.errors import CommandRefused, StoreError
-from tests.election.raft.member_harness import MemberHarness, configuration, entry, fill_log, member
+from tests.election.raft.member_harness import (
+    MemberHarness,
+    configuration,
+    entry,
+    fill_log,
+    raft_server,
+)
 
 # ------------------------------------------------------------------------------------------- 1
 
@@ -31,15 +37,15 @@ def test_only_one_membership_change_can_be_in_progress() -> None:
     """Defect 1 of pysyncobj."""
     harness = MemberHarness("abc")
     harness.become_leader("b")
-    change = harness.member.propose_configuration
+    propose_configuration = harness.member.propose_configuration
     with pytest.raises(CommandRefused, match="cannot change the membership yet"):
-        change(configuration("abc", "d"), harness.now)
+        propose_configuration(configuration("abc", "d"), harness.now)
     harness.acknowledge("b")
-    harness.record_effects(change(configuration("abc", "d"), harness.now)[1])
+    harness.record_effects(propose_configuration(configuration("abc", "d"), harness.now)[1])
     with pytest.raises(CommandRefused, match="not committed yet"):
-        change(configuration("abc", "de"), harness.now)
+        propose_configuration(configuration("abc", "de"), harness.now)
     harness.acknowledge("b")
-    harness.record_effects(change(configuration("abcd"), harness.now)[1])
+    harness.record_effects(propose_configuration(configuration("abcd"), harness.now)[1])
 
 
 def test_membership_change_may_differ_by_only_one_voter() -> None:
@@ -49,7 +55,7 @@ def test_membership_change_may_differ_by_only_one_voter() -> None:
     harness.acknowledge("b")
     with pytest.raises(CommandRefused, match="Only one voter can be added or removed at a time"):
         harness.member.propose_configuration(
-            configuration("ab", "").with_member(member("d")), harness.now
+            configuration("ab", "").with_member(raft_server("d")), harness.now
         )
     assert harness.member.configuration == configuration("abc")
 
@@ -61,7 +67,9 @@ def test_resent_shorter_append_does_not_truncate_the_log() -> None:
     """Defect 2 of pysyncobj."""
     harness = MemberHarness("abcde")
     fill_log(harness, 20)
-    reply = harness.call("b", 1, 2, 0, *(entry(i, 1) for i in range(3, 6)), commit=20)
+    reply = harness.deliver_append(
+        "b", 1, 2, 0, *(entry(i, 1) for i in range(3, 6)), commit_index=20
+    )
     assert harness.member.log.last == 20
     assert reply is not None
     assert reply.next_index == 6
@@ -73,7 +81,7 @@ def test_only_conflicting_entries_are_truncated() -> None:
     harness = MemberHarness("abcde")
     fill_log(harness, 8)
     harness.connect("c")
-    harness.call("c", 2, 4, 1, entry(5, 1), entry(6, 2), entry(7, 2))
+    harness.deliver_append("c", 2, 4, 1, entry(5, 1), entry(6, 2), entry(7, 2))
     assert harness.log == [(1, 0), (2, 0), (3, 1), (4, 1), (5, 1), (6, 2), (7, 2)]
 
 
@@ -84,8 +92,8 @@ def test_noncontiguous_entries_are_ignored() -> None:
     """Defect 2 of pysyncobj."""
     harness = MemberHarness("abc")
     fill_log(harness, 4)
-    assert harness.call("b", 1, 4, 1, entry(5, 1), entry(7, 1)) is None
-    assert harness.call("b", 1, 4, 1, entry(6, 1)) is None
+    assert harness.deliver_append("b", 1, 4, 1, entry(5, 1), entry(7, 1)) is None
+    assert harness.deliver_append("b", 1, 4, 1, entry(6, 1)) is None
     assert harness.log[-1] == (4, 1)
     assert fill_log(harness, 6).next_index == 7
 
@@ -127,7 +135,7 @@ def test_snapshot_and_log_compaction_are_written_in_one_batch() -> None:
     assert batch.snapshot is not None
     assert batch.first == batch.snapshot.index - 2
     harness.restart()
-    assert harness.state_machine.lines == [b"%d" % i for i in range(9)]
+    assert harness.state_machine.applied_commands == [b"%d" % i for i in range(9)]
     assert harness.member.applied_index == batch.snapshot.index
 
 
@@ -136,7 +144,7 @@ def request_vote(harness: MemberHarness) -> None:
 
 
 def send_an_entry(harness: MemberHarness) -> None:
-    harness.call("b", 1, 2, 0, entry(3, 1))
+    harness.deliver_append("b", 1, 2, 0, entry(3, 1))
 
 
 def propose_alone(harness: MemberHarness) -> None:
@@ -181,7 +189,7 @@ def test_longest_acknowledged_lease_duration_survives_a_crash() -> None:
     """Defect 5 of pysyncobj."""
     harness = MemberHarness("abc")
     harness.connect("b")
-    harness.call("b", 1, 2, 0, lease_s=5.0)
+    harness.deliver_append("b", 1, 2, 0, lease_s=5.0)
     harness.restart()
     harness.receive("c", RequestVote(2, 9, 5))
     assert harness.sent_of_type(RequestVoteReply, "c")[-1].left_s == pytest.approx(5.5)
@@ -207,12 +215,12 @@ def test_entries_not_matched_against_the_leader_are_not_committed() -> None:
     harness = MemberHarness("abcde")
     fill_log(harness, 6)
     harness.connect("c")
-    harness.call("c", 3, 2, 0, commit=120)
+    harness.deliver_append("c", 3, 2, 0, commit_index=120)
     assert harness.member.commit == 2
     chunk = InstallSnapshot(3, 2, 0.4, 2, 50, 2, configuration("abcde"), 2, 99, 0, 0, b"begin")
     harness.receive("c", chunk)
     assert harness.member.commit == 2
-    assert harness.state_machine.lines == []
+    assert harness.state_machine.applied_commands == []
 
 
 # ------------------------------------------------------------------------------------------- 7
@@ -245,9 +253,9 @@ def test_truncated_membership_change_is_reverted() -> None:
     harness = MemberHarness("abc")
     harness.connect("b", "c")
     change = ConfigurationChange(configuration("abc"), configuration("abcd"))
-    harness.call("b", 1, 2, 0, RaftEntry(configuration_command(change), 3, 1))
+    harness.deliver_append("b", 1, 2, 0, RaftEntry(configuration_command(change), 3, 1))
     assert harness.member.configuration == configuration("abcd")
-    harness.call("c", 2, 2, 0, entry(3, 2))
+    harness.deliver_append("c", 2, 2, 0, entry(3, 2))
     assert harness.member.configuration == configuration("abc")
 
 
@@ -308,10 +316,10 @@ def test_pre_vote_is_denied_while_the_leader_is_active() -> None:
     """Defect 9 of pysyncobj."""
     harness = MemberHarness("abc")
     harness.connect("b", "c")
-    harness.call("b", 1, 2, 0)
+    harness.deliver_append("b", 1, 2, 0)
     harness.receive("c", PreVote(2, 9, 1))
     assert harness.sent_of_type(PreVoteReply, "c")[-1] == PreVoteReply(2, 1, granted=False)
-    harness.mono += 0.3
+    harness.now_mono += 0.3
     harness.receive("c", PreVote(2, 9, 1))
     assert harness.sent_of_type(PreVoteReply, "c")[-1] == PreVoteReply(2, 1, granted=True)
     harness.receive("c", PreVote(2, 1, 0))
@@ -324,7 +332,7 @@ def test_leader_denies_pre_votes() -> None:
     """Defect 9 of pysyncobj."""
     harness = MemberHarness("abc")
     term = harness.become_leader("b")
-    harness.mono += 0.3
+    harness.now_mono += 0.3
     harness.receive("c", PreVote(term + 1, 99, term))
     assert harness.sent_of_type(PreVoteReply, "c") == [PreVoteReply(term + 1, term, granted=False)]
 
@@ -346,8 +354,8 @@ def test_stale_leader_gets_a_stale_term_reply_and_steps_down() -> None:
     """Defect 9 of pysyncobj."""
     harness = MemberHarness("abc")
     harness.connect("b", "c")
-    harness.call("b", 5, 2, 0)
-    harness.call("c", 4, 2, 0)
+    harness.deliver_append("b", 5, 2, 0)
+    harness.deliver_append("c", 4, 2, 0)
     assert harness.sent_of_type(StaleTermMessage, "c") == [StaleTermMessage(5)]
     leader = MemberHarness("abc")
     term = leader.become_leader("b")

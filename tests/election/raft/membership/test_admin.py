@@ -20,19 +20,21 @@ def membership_changes(leader: RunningNode) -> MembershipChanges:
     return MembershipChanges(leader.node)
 
 
-async def add(cluster: NodeCluster, leader: RunningNode, member_id: str, **values: float) -> int:
+async def add_voter(
+    cluster: NodeCluster, leader: RunningNode, member_id: str, **kwargs: float
+) -> int:
     if member_id not in cluster.nodes:
         await cluster.start(member_id)
     admin = membership_changes(leader)
-    return await admin.add(member_id, f"{member_id}:1", "voter", **values)  # type: ignore[arg-type]
+    return await admin.add(member_id, f"{member_id}:1", "voter", **kwargs)  # type: ignore[arg-type]
 
 
 async def test_a_voter_is_added_once_it_has_the_log(autojump_clock: Clock) -> None:
     async with node_cluster() as (cluster, leader):
         assert leader.node is not None
-        for line in range(50):
-            await leader.node.propose(b"%d" % line)
-        index = await add(cluster, leader, "b")
+        for number in range(50):
+            await leader.node.propose(b"%d" % number)
+        index = await add_voter(cluster, leader, "b")
         assert index == leader.member.log.configuration_index
         assert leader.member.configuration.voters == {"a", "b"}
         assert cluster.nodes["b"].member.log.last >= 50
@@ -40,9 +42,9 @@ async def test_a_voter_is_added_once_it_has_the_log(autojump_clock: Clock) -> No
 
 async def test_adding_an_existing_voter_changes_nothing(autojump_clock: Clock) -> None:
     async with node_cluster() as (cluster, leader):
-        index = await add(cluster, leader, "b")
+        index = await add_voter(cluster, leader, "b")
         last_index = leader.member.log.last
-        assert await add(cluster, leader, "b") == index
+        assert await add_voter(cluster, leader, "b") == index
         assert await membership_changes(leader).add("a", "a:1", "voter") == index
         assert leader.member.log.last == last_index
 
@@ -73,7 +75,7 @@ async def test_node_that_does_not_catch_up_is_removed_again(
 
 
 @pytest.mark.parametrize(
-    ("member_id", "address", "sentence"),
+    ("member_id", "address", "message"),
     [
         ("c", "b:1", "b:1 is already the address of the member b"),
         ("a", "z:1", "a is the leader, so it cannot change its own membership"),
@@ -81,11 +83,11 @@ async def test_node_that_does_not_catch_up_is_removed_again(
     ],
 )
 async def test_add_with_a_mismatched_id_or_address_is_refused(
-    member_id: str, address: str, sentence: str, autojump_clock: Clock
+    member_id: str, address: str, message: str, autojump_clock: Clock
 ) -> None:
     async with node_cluster("b") as (cluster, leader):
         await cluster.start("c")
-        with pytest.raises(CommandRefused, match=sentence):
+        with pytest.raises(CommandRefused, match=message):
             await membership_changes(leader).add(member_id, address, "voter")
 
 
@@ -97,9 +99,9 @@ async def test_add_of_an_existing_member_id_with_a_new_state_directory_is_refuse
         cluster.nodes["c"] = RunningNode("c", MemoryStore("ee"))
         await cluster.start("c")
         with pytest.raises(CommandRefused, match="remove-server c` first"):
-            await add(cluster, leader, "c")
+            await add_voter(cluster, leader, "c")
         await membership_changes(leader).remove("c")
-        await add(cluster, leader, "c")
+        await add_voter(cluster, leader, "c")
         assert leader.member.configuration.voters == {"a", "b", "c"}
 
 
@@ -126,7 +128,7 @@ async def test_older_member_that_reads_all_commands_may_join_and_is_listed(
         cluster.nodes["a"].version = 2
         await cluster.start("a")
         leader = await cluster.wait_leader()
-        await add(cluster, leader, "z")
+        await add_voter(cluster, leader, "z")
         assert leader.node is not None
         assert leader.node.members_lacking_version(2) == ["z"]
 

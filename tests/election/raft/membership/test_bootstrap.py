@@ -23,7 +23,7 @@ WAITING_ALERT = "raft-waiting"
 
 
 @asynccontextmanager
-async def hosts(directory: Path, names: str = "abc") -> AsyncIterator[RaftCluster]:
+async def unstarted_cluster(directory: Path, names: str = "abc") -> AsyncIterator[RaftCluster]:
     async with trio.open_nursery() as nursery:
         yield RaftCluster(
             directory, nursery, initial_members={member_id: f"{member_id}:1" for member_id in names}
@@ -42,22 +42,22 @@ def lease_holders(cluster: RaftCluster) -> set[str]:
     return {daemon.name for daemon in cluster.daemons.values() if any(daemon.leases)}
 
 
-@pytest.mark.parametrize("order", list(permutations("abc")))
+@pytest.mark.parametrize("start_order", list(permutations("abc")))
 async def test_bootstrap_waits_until_all_members_are_reachable(
-    autojump_clock: Clock, tmp_path: Path, order: tuple[str, ...]
+    autojump_clock: Clock, tmp_path: Path, start_order: tuple[str, ...]
 ) -> None:
-    async with hosts(tmp_path) as cluster:
-        for name in order[:2]:
+    async with unstarted_cluster(tmp_path) as cluster:
+        for name in start_order[:2]:
             await cluster.open(name)
             await trio.sleep(10)
             assert not lease_holders(cluster)
-        first_name, last_name = order[0], order[2]
+        first_name, last_name = start_order[0], start_order[2]
         alert_text = cluster.daemons[first_name].alerts[WAITING_ALERT, first_name]
         assert alert_text.startswith(f"bootstrap is waiting for {last_name},")
         assert "connection refused" in alert_text
         await cluster.open(last_name)
         started_at = trio.current_time()
-        leader = await cluster.wait_lease()
+        leader = await cluster.wait_for_lease_holder()
         assert trio.current_time() - started_at < 5
         assert {lease.token.epoch for lease in leader.leases if lease} == {
             int(leader.clock.now().wall)
@@ -67,26 +67,26 @@ async def test_bootstrap_waits_until_all_members_are_reachable(
             assert daemon.member.node.member.configuration.voters == set("abc")
             assert (WAITING_ALERT, daemon.name) not in daemon.alerts
         # From now on two are enough, also after a start.
-        for name in order:
+        for name in start_order:
             await cluster.kill(cluster.daemons[name])
             cluster.daemons[name].leases.clear()
-        for name in order[1:]:
+        for name in start_order[1:]:
             await cluster.open(name)
-        await cluster.wait_lease()
+        await cluster.wait_for_lease_holder()
 
 
 async def test_the_first_lease_begins_after_any_of_an_older_cluster(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     """Rule 5.3: members may have lost directories in which they had just acknowledged a lease."""
-    async with hosts(tmp_path) as cluster:
+    async with unstarted_cluster(tmp_path) as cluster:
         for name in "abc":
             await cluster.open(name)
         bootstrap_member = cluster.daemons["a"].member.node.member
         while bootstrap_member.configuration.voters != set("abc"):  # noqa: ASYNC110 (mock)
             await trio.sleep(0.01)
         completed_at = trio.current_time()
-        await cluster.wait_lease()
+        await cluster.wait_for_lease_holder()
         assert trio.current_time() > completed_at + WAN_TIMINGS.lease_s
 
 
@@ -94,20 +94,26 @@ async def test_member_that_lost_its_disk_waits_to_be_added(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     """This includes the bootstrap member, which would create a cluster if the others were new."""
-    async with hosts(tmp_path) as harness:
+    async with unstarted_cluster(tmp_path) as harness:
         for name in "abc":
             await harness.open(name)
-        await harness.wait_lease()
+        await harness.wait_for_lease_holder()
         await trio.sleep(2)
         cluster = harness.daemons["b"].member.view().cluster_id
         await lose_disk(harness, "a")
         await harness.open("a")
         await trio.sleep(30)
-        a = harness.daemons["a"]
-        assert a.member.view().leader is None
-        assert f"the cluster {cluster}, to which b already belongs" in a.alerts[WAITING_ALERT, "a"]
-        assert "remove-server a; then dnslbctl raft add-voter a a:1" in a.steps[WAITING_ALERT, "a"]
-        leader = await harness.wait_lease(ignore="a")
+        daemon_a = harness.daemons["a"]
+        assert daemon_a.member.view().leader is None
+        assert (
+            f"the cluster {cluster}, to which b already belongs"
+            in daemon_a.alerts[WAITING_ALERT, "a"]
+        )
+        assert (
+            "remove-server a; then dnslbctl raft add-voter a a:1"
+            in daemon_a.advice[WAITING_ALERT, "a"]
+        )
+        leader = await harness.wait_for_lease_holder(excluded_name="a")
         # One of three, and a knows nothing any more.
         follower_name = "c" if leader.name == "b" else "b"
         await harness.kill(harness.daemons[follower_name])
@@ -115,23 +121,26 @@ async def test_member_that_lost_its_disk_waits_to_be_added(
         await trio.sleep(30)
         assert not lease_holders(harness) - {follower_name}
         await harness.open(follower_name)
-        leader = await harness.wait_lease()
-        await leader.raft("remove_server", "a", "0")
-        await leader.raft("add_voter", "a", "a:1", "0")
+        leader = await harness.wait_for_lease_holder()
+        await leader.run_raft_command("remove_server", "a", "0")
+        await leader.run_raft_command("add_voter", "a", "a:1", "0")
         await trio.sleep(2)
-        assert a.member.view().cluster_id == cluster
-        assert (WAITING_ALERT, "a") not in a.alerts
+        assert daemon_a.member.view().cluster_id == cluster
+        assert (WAITING_ALERT, "a") not in daemon_a.alerts
 
 
-@pytest.mark.parametrize("waits", [True, False])
+@pytest.mark.parametrize("waits_for_bootstrap", [True, False])
 async def test_at_most_one_of_two_duplicate_bootstrap_members_writes(
-    autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, waits: bool
+    autojump_clock: Clock,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    waits_for_bootstrap: bool,
 ) -> None:
     """The same configuration runs on two machines, and both find the others new. Without the wait
     for all votes, both would write."""
-    if not waits:
+    if not waits_for_bootstrap:
         monkeypatch.setattr(RaftMember, "is_bootstrapped", True)
-    async with hosts(tmp_path) as cluster:
+    async with unstarted_cluster(tmp_path) as cluster:
         cluster.daemons["copy"] = RaftDaemon("a", tmp_path / "elsewhere" / "a", place="copy")
         for name in ("b", "c"):
             await cluster.open(name)
@@ -142,41 +151,41 @@ async def test_at_most_one_of_two_duplicate_bootstrap_members_writes(
         bootstrap_members = [cluster.daemons[member_id] for member_id in ("a", "copy")]
         assert len({daemon.member.view().cluster_id for daemon in bootstrap_members}) == 2
         lease_holders = [daemon for daemon in bootstrap_members if any(daemon.leases)]
-        assert len(lease_holders) <= 1 if waits else len(lease_holders) == 2
+        assert len(lease_holders) <= 1 if waits_for_bootstrap else len(lease_holders) == 2
 
 
 async def test_host_that_fails_during_bootstrap_can_be_left_out(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with hosts(tmp_path) as cluster:
+    async with unstarted_cluster(tmp_path) as cluster:
         for name in "bca":
             await cluster.open(name)
-        a = cluster.daemons["a"]
-        while not a.member.view().cluster_id:
-            await a.member.node.wait_event()
+        daemon_a = cluster.daemons["a"]
+        while not daemon_a.member.view().cluster_id:
+            await daemon_a.member.node.wait_event()
         cluster.isolate(cluster.daemons["c"])
         await trio.sleep(10)
         assert not lease_holders(cluster)
-        assert a.alerts[WAITING_ALERT, "a"].startswith(
+        assert daemon_a.alerts[WAITING_ALERT, "a"].startswith(
             "bootstrap is waiting for c to catch up with the leader"
         )
         leader = next(
             daemon for daemon in cluster.daemons.values() if daemon.member.view().role == "leader"
         )
-        await leader.raft("remove_server", "c", "0")
-        assert (await cluster.wait_lease()).name in {"a", "b"}
+        await leader.run_raft_command("remove_server", "c", "0")
+        assert (await cluster.wait_for_lease_holder()).name in {"a", "b"}
 
 
 async def test_bootstrap_after_losing_all_disks_creates_a_new_epoch(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     """The first cluster's markers therefore refuse the second one (`safety.md` 5.3)."""
-    async with hosts(tmp_path) as cluster:
+    async with unstarted_cluster(tmp_path) as cluster:
         epochs = set()
         for _ in range(2):
             for name in "abc":
                 await cluster.open(name)
-            lease = (await cluster.wait_lease()).lease
+            lease = (await cluster.wait_for_lease_holder()).lease
             assert lease is not None
             epochs.add(lease.token.epoch)
             await trio.sleep(5)
@@ -220,8 +229,8 @@ class FaultInjector:
                 cluster.isolated_names.discard(daemon.name)
             await cluster.kill(daemon)
             daemon.leases.clear()
-            may_lose = name in self.names and len(self.wiped_hosts | {name}) <= self.wiped_max
-            if fault == "lose" and may_lose:
+            may_lose_disk = name in self.names and len(self.wiped_hosts | {name}) <= self.wiped_max
+            if fault == "lose" and may_lose_disk:
                 self.wiped_hosts.add(name)
                 shutil.rmtree(daemon.directory)
 
@@ -232,7 +241,7 @@ class FaultInjector:
             for daemon in self.cluster.daemons.values():
                 lease = daemon.lease
                 if (
-                    daemon.member_ is not None
+                    daemon.running_member is not None
                     and lease
                     and lease.is_valid_at(daemon.clock.now().boot)
                 ):
@@ -244,7 +253,7 @@ class FaultInjector:
 
 
 async def bootstrap_with_faults(directory: Path, seed: int) -> None:
-    async with hosts(directory, "abcde"[: 2 + seed % 4]) as cluster:
+    async with unstarted_cluster(directory, "abcde"[: 2 + seed % 4]) as cluster:
         has_copy = seed % 3 == 2
         if has_copy:
             cluster.daemons["copy"] = RaftDaemon("a", directory / "elsewhere" / "a", place="copy")
@@ -267,24 +276,24 @@ async def test_member_closes_connections_to_other_clusters_after_joining_one(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     """Two clusters add the same host. Its vote and its log are those of one of them only."""
-    async with raft_cluster(tmp_path) as (cluster, a):
+    async with raft_cluster(tmp_path) as (cluster, daemon_a):
         for name in "xy":
             cluster.daemons[name] = RaftDaemon(name, tmp_path / "elsewhere" / name)
-        x = await cluster.open("x", bootstrap=True)
-        y = await cluster.open("y")
-        await x.raft("add_voter", "y", "y:1", "0")
-        b = await cluster.open("b")
+        daemon_x = await cluster.open("x", bootstrap=True)
+        daemon_y = await cluster.open("y")
+        await daemon_x.run_raft_command("add_voter", "y", "y:1", "0")
+        daemon_b = await cluster.open("b")
         # Of the other cluster, only the follower reaches b.
         cluster.isolated_names.add("x")
-        node, local_identity = x.member.node, b.member.node.identity()
-        new_server = RaftServer("b", b.address, "nonvoter", local_identity.incarnation)
+        node, local_identity = daemon_x.member.node, daemon_b.member.node.identity()
+        new_server = RaftServer("b", daemon_b.address, "nonvoter", local_identity.incarnation)
         await node.propose_configuration(node.member.configuration.with_member(new_server))
-        while "b" not in y.member.node.transport.peers:
-            await y.member.node.wait_event()
-        await a.raft("add_voter", "b", "b:1", "0")
+        while "b" not in daemon_y.member.node.transport.peers:
+            await daemon_y.member.node.wait_event()
+        await daemon_a.run_raft_command("add_voter", "b", "b:1", "0")
         await trio.sleep(3)
-        assert b.member.node.transport.peers == {"a"}
-        assert "b" not in y.member.node.transport.peers
+        assert daemon_b.member.node.transport.peers == {"a"}
+        assert "b" not in daemon_y.member.node.transport.peers
 
 
 async def test_bootstrap_alert_gives_the_step_for_the_actual_failure(
@@ -293,8 +302,8 @@ async def test_bootstrap_alert_gives_the_step_for_the_actual_failure(
     async with trio.open_nursery() as nursery:
         cluster = RaftCluster(tmp_path, nursery, initial_members={"a": "a:1", "b": "c:1"})
         await cluster.open("c")
-        a = await cluster.open("a")
+        daemon_a = await cluster.open("a")
         await trio.sleep(5)
-        assert "a expected member b, but reached member c" in a.alerts[WAITING_ALERT, "a"]
-        assert a.steps[WAITING_ALERT, "a"] == "check the id and address given for b"
+        assert "a expected member b, but reached member c" in daemon_a.alerts[WAITING_ALERT, "a"]
+        assert daemon_a.advice[WAITING_ALERT, "a"] == "check the id and address given for b"
         nursery.cancel_scope.cancel()

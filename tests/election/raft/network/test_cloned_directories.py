@@ -30,46 +30,48 @@ def clone_member(cluster: RaftCluster) -> RaftDaemon:
 
 
 def is_participating(daemon: RaftDaemon) -> bool:
-    return daemon.member_ is not None and daemon.member.view().leader is not None
+    return daemon.running_member is not None and daemon.member.view().leader is not None
 
 
 async def test_directory_clone_from_before_the_last_start_is_rejected(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
-        b, c = cluster.daemons["b"], cluster.daemons["c"]
-        await cluster.kill(b)
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
+        daemon_b, daemon_c = cluster.daemons["b"], cluster.daemons["c"]
+        await cluster.kill(daemon_b)
         clone = clone_member(cluster)
         await cluster.open("b")
         await trio.sleep(2)
         await cluster.open("copy")
         await trio.sleep(3)
-        assert is_participating(b)
+        assert is_participating(daemon_b)
         assert not is_participating(clone)
-        assert a.alerts[CLONE_ALERT_KEY].startswith("rejected a clone of b running at copy:1")
+        assert daemon_a.alerts[CLONE_ALERT_KEY].startswith(
+            "rejected a clone of b running at copy:1"
+        )
         assert clone.severities[CLONE_ALERT_KEY] == "critical"
         assert {kind for kind, _ in clone.alerts} == {"raft-copy"}
-        for daemon in (b, c):
+        for daemon in (daemon_b, daemon_c):
             await cluster.kill(daemon)
         await trio.sleep(4)
-        assert a.member.view().leader is None, "one of three, and the copy is nobody"
-        assert "raft-no-leader" in {kind for kind, _ in a.alerts}, "no election can succeed"
+        assert daemon_a.member.view().leader is None, "one of three, and the copy is nobody"
+        assert "raft-no-leader" in {kind for kind, _ in daemon_a.alerts}, "no election can succeed"
         await cluster.open("b")
         await cluster.kill(clone)
-        await cluster.wait_lease()
+        await cluster.wait_for_lease_holder()
         await trio.sleep(20)
-        assert CLONE_ALERT_KEY not in a.alerts
+        assert CLONE_ALERT_KEY not in daemon_a.alerts
 
 
 async def test_clone_of_a_running_member_is_rejected(autojump_clock: Clock, tmp_path: Path) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(2)
         clone = clone_member(cluster)
         await cluster.open("copy")
         await trio.sleep(5)
         assert not is_participating(clone)
         assert is_participating(cluster.daemons["b"])
-        assert a.member.node.transport.peers == {"b", "c"}
+        assert daemon_a.member.node.transport.peers == {"b", "c"}
         # Nor once the member has ended.
         await cluster.kill(cluster.daemons["b"])
         await cluster.kill(clone)
@@ -77,7 +79,7 @@ async def test_clone_of_a_running_member_is_rejected(autojump_clock: Clock, tmp_
         await trio.sleep(5)
         assert not is_participating(clone)
         with pytest.raises(CommandRefused, match="the process at copy:1 is a clone of b"):
-            await a.raft("add_voter", "b", "copy:1", "0")
+            await daemon_a.run_raft_command("add_voter", "b", "copy:1", "0")
 
 
 async def test_process_is_not_admitted_while_one_voter_objects(
@@ -101,7 +103,7 @@ async def test_process_is_not_admitted_while_one_voter_objects(
 async def test_exactly_one_of_two_clones_started_together_is_admitted(
     autojump_clock: Clock, tmp_path: Path, delay_s: float
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await cluster.kill(cluster.daemons["b"])
         clone = clone_member(cluster)
         async with trio.open_nursery() as nursery:
@@ -110,29 +112,29 @@ async def test_exactly_one_of_two_clones_started_together_is_admitted(
             nursery.start_soon(cluster.open, "copy")
         await trio.sleep(10)
         assert is_participating(cluster.daemons["b"]) != is_participating(clone)
-        assert CLONE_ALERT_KEY in a.alerts
+        assert CLONE_ALERT_KEY in daemon_a.alerts
 
 
 async def test_moved_directory_is_accepted_as_the_same_member(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await cluster.kill(cluster.daemons["b"])
         clone = clone_member(cluster)
         await cluster.open("copy")
         await trio.sleep(2)
         assert is_participating(clone)
-        assert CLONE_ALERT_KEY not in a.alerts
-        await a.raft("add_voter", "b", "copy:1", "0")
+        assert CLONE_ALERT_KEY not in daemon_a.alerts
+        await daemon_a.run_raft_command("add_voter", "b", "copy:1", "0")
 
 
 async def test_backup_of_a_running_member_is_rejected_after_an_hour_of_activity(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(2)
         clone = clone_member(cluster)
-        await a.member.record_marker("example.org")
+        await daemon_a.member.record_marker("example.org")
         autojump_clock.jump(RUN_ID_RENEWAL_S)
         await trio.sleep(2)
         await cluster.kill(cluster.daemons["b"])
@@ -144,12 +146,12 @@ async def test_backup_of_a_running_member_is_rejected_after_an_hour_of_activity(
 async def test_startup_does_not_wait_for_unreachable_members(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         for name in "bc":
             await cluster.kill(cluster.daemons[name])
         await trio.sleep(5)
-        assert a.member.view().leader is None
+        assert daemon_a.member.view().leader is None
         await cluster.open("b")
         started_at = trio.current_time()
-        await cluster.wait_lease()
+        await cluster.wait_for_lease_holder()
         assert trio.current_time() - started_at < ADMISSION_TIMEOUT_S + CHALLENGE_TIMEOUT_S

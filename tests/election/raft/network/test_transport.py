@@ -37,8 +37,8 @@ from dnslb.election.raft.network.transport import (
 )
 from tests.election.raft.member_harness import configuration
 from tests.election.raft.memory_network import (
-    SETTLED_S,
-    Driver,
+    SETTLE_S,
+    RecordingDriver,
     identity,
     network,
     open_raw_stream,
@@ -53,41 +53,41 @@ async def test_two_members_connect_and_exchange_messages(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     async with network() as net:
-        a, b = await net.add("a"), await net.add("b")
-        b.set_peers({"a": "a"})
-        await trio.sleep(SETTLED_S)
+        transport_a, transport_b = await net.add_transport("a"), await net.add_transport("b")
+        transport_b.set_peers({"a": "a"})
+        await trio.sleep(SETTLE_S)
         assert net.drivers["a"].events == [("connected", "b")]
         assert net.drivers["b"].events == [("connected", "a")]
-        a.send("b", StaleTermMessage(3))
-        b.send("a", RequestVote(4, 5, 6))
-        await trio.sleep(SETTLED_S)
+        transport_a.send("b", StaleTermMessage(3))
+        transport_b.send("a", RequestVote(4, 5, 6))
+        await trio.sleep(SETTLE_S)
         assert net.drivers["b"].events[-1] == ("a", StaleTermMessage(3))
         assert net.drivers["a"].events[-1] == ("b", RequestVote(4, 5, 6))
-        assert a.peers == {"b"}
+        assert transport_a.peers == {"b"}
 
 
 async def test_the_greater_id_dials_and_the_other_only_where_that_fails(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     async with network() as net:
-        a, b = await net.add("a"), await net.add("b")
-        a.set_peers({"b": "b"})
-        b.set_peers({"a": "a"})
+        transport_a, transport_b = await net.add_transport("a"), await net.add_transport("b")
+        transport_a.set_peers({"b": "b"})
+        transport_b.set_peers({"a": "a"})
         await trio.sleep(2)
         assert net.dial_attempts == [("b", "a")]
     async with network() as net:
-        a, _ = await net.add("a"), await net.add("b")
-        a.set_peers({"b": "b"})
+        transport_a, _ = await net.add_transport("a"), await net.add_transport("b")
+        transport_a.set_peers({"b": "b"})
         await trio.sleep(2)
         assert net.dial_attempts == [("a", "b")]
 
 
 async def test_a_stream_that_ends_is_dialled_again(autojump_clock: trio.testing.MockClock) -> None:
     async with network() as net:
-        await net.add("a")
-        b = await net.add("b")
-        b.set_peers({"a": "a"})
-        await trio.sleep(SETTLED_S)
+        await net.add_transport("a")
+        transport_b = await net.add_transport("b")
+        transport_b.set_peers({"a": "a"})
+        await trio.sleep(SETTLE_S)
         await net.streams[0].aclose()
         await trio.sleep(0.5)
         expected_events = [("connected", "b"), ("disconnected", "b"), ("connected", "b")]
@@ -98,11 +98,11 @@ async def test_removed_peer_is_disconnected_and_not_redialled(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     async with network() as net:
-        await net.add("a")
-        b = await net.add("b")
-        b.set_peers({"a": "a"})
-        await trio.sleep(SETTLED_S)
-        b.set_peers({})
+        await net.add_transport("a")
+        transport_b = await net.add_transport("b")
+        transport_b.set_peers({"a": "a"})
+        await trio.sleep(SETTLE_S)
+        transport_b.set_peers({})
         await trio.sleep(2)
         assert net.drivers["b"].events == [("connected", "a"), ("disconnected", "a")]
         assert len(net.dial_attempts) == 1
@@ -112,8 +112,8 @@ async def test_dial_attempts_back_off_and_never_stop(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     async with network() as net:
-        b = await net.add("b")
-        b.set_peers({"a": "nowhere"})
+        transport_b = await net.add_transport("b")
+        transport_b.set_peers({"a": "nowhere"})
         await trio.sleep(60)
         assert 55 < len(net.dial_attempts) < 130
         assert (
@@ -129,16 +129,16 @@ async def test_newer_stream_from_a_peer_replaces_the_older_one(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     async with network() as net:
-        a = await net.add("a")
-        old_stream = await open_raw_stream(a, net.nursery, "b")
+        transport_a = await net.add_transport("a")
+        old_stream = await open_raw_stream(transport_a, net.nursery, "b")
         await read_frame(old_stream)
-        new_stream = await open_raw_stream(a, net.nursery, "b")
+        new_stream = await open_raw_stream(transport_a, net.nursery, "b")
         await read_frame(new_stream)
-        await trio.sleep(SETTLED_S)
+        await trio.sleep(SETTLE_S)
         with pytest.raises(trio.BrokenResourceError):
             await old_stream.send_all(encode_frame(to_bytes(StaleTermMessage(1))))
         await new_stream.send_all(encode_frame(to_bytes(StaleTermMessage(2))))
-        await trio.sleep(SETTLED_S)
+        await trio.sleep(SETTLE_S)
         assert net.drivers["a"].events == [
             ("connected", "b"),
             ("disconnected", "b"),
@@ -152,22 +152,22 @@ async def test_bytes_that_wait_on_an_older_stream_are_dropped(
 ) -> None:
     """The older stream ends in the middle of what it just delivered."""
     async with network() as net:
-        a = await net.add("a")
+        transport_a = await net.add_transport("a")
         driver = net.drivers["a"]
-        old_stream = await open_raw_stream(a, net.nursery, "b")
+        old_stream = await open_raw_stream(transport_a, net.nursery, "b")
         await read_frame(old_stream)
         real_receive = driver.receive
 
         def receive(peer: str, message: Message) -> None:
             real_receive(peer, message)
-            a.disconnect(peer)
+            transport_a.disconnect(peer)
 
         monkeypatch.setattr(driver, "receive", receive)
         await old_stream.send_all(
             encode_frame(to_bytes(StaleTermMessage(1)))
             + encode_frame(to_bytes(StaleTermMessage(2)))
         )
-        await trio.sleep(SETTLED_S)
+        await trio.sleep(SETTLE_S)
         assert driver.events == [
             ("connected", "b"),
             ("b", StaleTermMessage(1)),
@@ -180,15 +180,15 @@ async def test_bytes_that_wait_on_an_older_stream_are_dropped(
 
 async def test_full_send_queue_closes_the_stream(autojump_clock: trio.testing.MockClock) -> None:
     async with network() as net:
-        a = await net.add("a")
-        await read_frame(await open_raw_stream(a, net.nursery, "b"))
-        await trio.sleep(SETTLED_S)
+        transport_a = await net.add_transport("a")
+        await read_frame(await open_raw_stream(transport_a, net.nursery, "b"))
+        await trio.sleep(SETTLE_S)
         for _ in range(QUEUE_FRAMES_MAX):
-            a.send("b", StaleTermMessage(1))
-        assert a.peers == {"b"}
-        a.send("b", StaleTermMessage(1))
-        await trio.sleep(SETTLED_S)
-        assert a.peers == frozenset()
+            transport_a.send("b", StaleTermMessage(1))
+        assert transport_a.peers == {"b"}
+        transport_a.send("b", StaleTermMessage(1))
+        await trio.sleep(SETTLE_S)
+        assert transport_a.peers == frozenset()
         assert net.drivers["a"].events[-1] == ("disconnected", "b")
 
 
@@ -197,12 +197,12 @@ async def test_a_queue_is_bounded_in_bytes_too(
 ) -> None:
     monkeypatch.setattr(transport, "QUEUE_BYTES_MAX", 100)
     async with network() as net:
-        a = await net.add("a")
-        await read_frame(await open_raw_stream(a, net.nursery, "b"))
+        transport_a = await net.add_transport("a")
+        await read_frame(await open_raw_stream(transport_a, net.nursery, "b"))
         for _ in range(20):
-            a.send("b", StaleTermMessage(1))
-        await trio.sleep(SETTLED_S)
-        assert a.peers == frozenset()
+            transport_a.send("b", StaleTermMessage(1))
+        await trio.sleep(SETTLE_S)
+        assert transport_a.peers == frozenset()
 
 
 async def test_after_the_greeting_messages_may_be_large(
@@ -212,12 +212,12 @@ async def test_after_the_greeting_messages_may_be_large(
         1, 1, 0.4, 1, 1, 1, 1, (RaftEntry(bytes(COMMAND_BYTES_MAX), 2, 1),)
     )
     async with network() as net:
-        a, b = await net.add("a"), await net.add("b")
-        b.set_peers({"a": "a"})
-        await trio.sleep(SETTLED_S)
-        b.send("a", large_append)
-        a.send("b", large_append)
-        await trio.sleep(SETTLED_S)
+        transport_a, transport_b = await net.add_transport("a"), await net.add_transport("b")
+        transport_b.set_peers({"a": "a"})
+        await trio.sleep(SETTLE_S)
+        transport_b.send("a", large_append)
+        transport_a.send("b", large_append)
+        await trio.sleep(SETTLE_S)
         assert net.drivers["a"].events[-1] == ("b", large_append)
         assert net.drivers["b"].events[-1] == ("a", large_append)
 
@@ -226,11 +226,11 @@ async def test_messages_to_a_disconnected_peer_are_dropped(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     async with network() as net:
-        a = await net.add("a")
-        a.send("b", StaleTermMessage(1))
-        stream = await open_raw_stream(a, net.nursery, "b")
+        transport_a = await net.add_transport("a")
+        transport_a.send("b", StaleTermMessage(1))
+        stream = await open_raw_stream(transport_a, net.nursery, "b")
         await read_frame(stream)
-        a.send("b", StaleTermMessage(2))
+        transport_a.send("b", StaleTermMessage(2))
         assert await read_frame(stream) == to_bytes(StaleTermMessage(2))
 
 
@@ -252,9 +252,9 @@ async def test_invalid_greeting_closes_the_stream(
     data: bytes, autojump_clock: trio.testing.MockClock
 ) -> None:
     async with network() as net:
-        a = await net.add("a")
+        transport_a = await net.add_transport("a")
         local_end, remote_end = trio.testing.memory_stream_pair()
-        net.nursery.start_soon(a.accept, remote_end)
+        net.nursery.start_soon(transport_a.accept, remote_end)
         await local_end.send_all(data)
         with trio.fail_after(GREETING_TIMEOUT_S + 1):
             assert await local_end.receive_some() == b""
@@ -265,11 +265,11 @@ async def test_accept_treats_bytes_already_read_as_the_start_of_the_greeting(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     async with network() as net:
-        a = await net.add("a")
+        transport_a = await net.add_transport("a")
         greeting = MAGIC + encode_greeting_frame(Hello("b", "a", "c1", "ab", 1))
         for offset in (1, len(MAGIC), len(MAGIC) + 3, len(greeting)):
             local_end, remote_end = trio.testing.memory_stream_pair()
-            net.nursery.start_soon(a.accept, remote_end, greeting[:offset])
+            net.nursery.start_soon(transport_a.accept, remote_end, greeting[:offset])
             if greeting[offset:]:
                 await local_end.send_all(greeting[offset:])
             assert greeting_from_bytes(await read_frame(local_end)) == identity("a").hello("b")
@@ -279,14 +279,14 @@ async def test_pending_greetings_are_limited_by_closing_the_oldest(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     async with network() as net:
-        a = await net.add("a")
+        transport_a = await net.add_transport("a")
         idle_streams = []
         for _ in range(GREETINGS_PER_HOST_MAX):
             local_end, remote_end = trio.testing.memory_stream_pair()
-            net.nursery.start_soon(a.accept, remote_end)
+            net.nursery.start_soon(transport_a.accept, remote_end)
             idle_streams.append(local_end)
             await trio.testing.wait_all_tasks_blocked()
-        await read_frame(await open_raw_stream(a, net.nursery, "b"))
+        await read_frame(await open_raw_stream(transport_a, net.nursery, "b"))
         assert await idle_streams[0].receive_some() == b""
         for stream in idle_streams[1:]:
             await stream.send_all(MAGIC + encode_greeting_frame(Hello("c", "a", "c1", "ab", 1)))
@@ -299,13 +299,13 @@ async def test_streams_from_unknown_peers_are_limited_by_closing_the_oldest(
 ) -> None:
     """A node that waits to be added does not know yet which peer will add it."""
     async with network() as net:
-        a = await net.add("a")
+        transport_a = await net.add_transport("a")
         net.drivers["a"].local_identity = LocalIdentity("a", "ab", "", 1, configuration("bc"))
         for member_id in ("b", "c", *(f"x{i}" for i in range(2 * UNKNOWN_PEERS_MAX))):
-            await read_frame(await open_raw_stream(a, net.nursery, member_id))
+            await read_frame(await open_raw_stream(transport_a, net.nursery, member_id))
             await trio.testing.wait_all_tasks_blocked()
         newest_peers = {f"x{i}" for i in range(UNKNOWN_PEERS_MAX, 2 * UNKNOWN_PEERS_MAX)}
-        assert a.peers == {"b", "c"} | newest_peers
+        assert transport_a.peers == {"b", "c"} | newest_peers
 
 
 @pytest.mark.parametrize(
@@ -316,13 +316,13 @@ async def test_invalid_message_closes_the_stream_and_is_reported(
     data: bytes, autojump_clock: trio.testing.MockClock
 ) -> None:
     async with network() as net:
-        a = await net.add("a")
-        stream = await open_raw_stream(a, net.nursery, "b")
+        transport_a = await net.add_transport("a")
+        stream = await open_raw_stream(transport_a, net.nursery, "b")
         await read_frame(stream)
         await stream.send_all(data)
         assert await stream.receive_some() == b""
-        [sentence] = net.drivers["a"].refusal_messages()
-        assert sentence.startswith("b violated the Raft protocol")
+        [message] = net.drivers["a"].refusal_messages()
+        assert message.startswith("b violated the Raft protocol")
         assert net.drivers["a"].events[-1] == ("disconnected", "b")
 
 
@@ -331,19 +331,19 @@ async def test_invalid_message_closes_the_stream_and_is_reported(
 
 async def test_members_connect_over_real_sockets() -> None:
     async with trio.open_nursery() as nursery:
-        a = Transport(driver_a := Driver(identity("a")), rng=random.Random(1))
-        b = Transport(Driver(identity("b")), rng=random.Random(1))
-        await nursery.start(a.run)
-        await nursery.start(b.run)
+        transport_a = Transport(driver_a := RecordingDriver(identity("a")), rng=random.Random(1))
+        transport_b = Transport(RecordingDriver(identity("b")), rng=random.Random(1))
+        await nursery.start(transport_a.run)
+        await nursery.start(transport_b.run)
         [listener] = await trio.open_tcp_listeners(0, host="127.0.0.1")
-        nursery.start_soon(trio.serve_listeners, a.accept, [listener])
+        nursery.start_soon(trio.serve_listeners, transport_a.accept, [listener])
         port = listener.socket.getsockname()[1]
-        b.set_peers({"a": f"127.0.0.1:{port}"})
+        transport_b.set_peers({"a": f"127.0.0.1:{port}"})
         with trio.fail_after(WAIT_TIMEOUT_S):
-            while not b.peers or not a.peers:
+            while not transport_b.peers or not transport_a.peers:
                 await trio.testing.wait_all_tasks_blocked()
-            b.send("a", RequestVote(1, 2, 3))
+            transport_b.send("a", RequestVote(1, 2, 3))
             while ("b", RequestVote(1, 2, 3)) not in driver_a.events:
                 await trio.testing.wait_all_tasks_blocked()
-        assert (set(a.peers), set(b.peers)) == ({"b"}, {"a"})
+        assert (set(transport_a.peers), set(transport_b.peers)) == ({"b"}, {"a"})
         nursery.cancel_scope.cancel()

@@ -19,7 +19,7 @@ from tests.election.raft.daemons import RaftDaemon, raft_cluster
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 
 
-async def issue_drain(daemon: RaftDaemon) -> Command:
+async def stamped_drain(daemon: RaftDaemon) -> Command:
     return Command("drain", ("x",), "eve", id="1", stamp=await daemon.member.router.stamp(0.0, 5))
 
 
@@ -48,20 +48,20 @@ async def store_drain(leader: RaftDaemon) -> None:
 async def test_new_leader_stamps_with_the_revision_at_the_time_of_issue(
     tmp_path: Path, peer_release: str
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
-        await store_drain(a)
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
+        await store_drain(daemon_a)
         await trio.sleep(1)
         issued_at = trio.current_time()
         await trio.sleep(1)
-        await store_drain(a)
-        await a.member.elector.hand_over("b")
+        await store_drain(daemon_a)
+        await daemon_a.member.elector.hand_over("b")
         await trio.sleep(1)
-        c = cluster.daemons["c"]
+        daemon_c = cluster.daemons["c"]
         if peer_release == "older":
-            emulate_older_release(a)
-            emulate_older_release(c)
-        delayed_stamp = await c.member.router.stamp(trio.current_time() - issued_at, 5)
-        fresh_stamp = await c.member.router.stamp(0.0, 5)
+            emulate_older_release(daemon_a)
+            emulate_older_release(daemon_c)
+        delayed_stamp = await daemon_c.member.router.stamp(trio.current_time() - issued_at, 5)
+        fresh_stamp = await daemon_c.member.router.stamp(0.0, 5)
         assert (delayed_stamp and delayed_stamp.revision, fresh_stamp and fresh_stamp.revision) == (
             1,
             2,
@@ -71,17 +71,17 @@ async def test_new_leader_stamps_with_the_revision_at_the_time_of_issue(
 async def test_command_issued_after_an_acknowledgement_is_ordered_by_a_lagging_successor(
     tmp_path: Path,
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
-        b = cluster.daemons["b"]
-        cluster.isolate(b)
-        await store_drain(a)
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
+        daemon_b = cluster.daemons["b"]
+        cluster.isolate(daemon_b)
+        await store_drain(daemon_a)
         await trio.sleep(0.001)
         issued_at = trio.current_time()
         await trio.sleep(0.1)
         cluster.isolated_names.clear()
         await trio.sleep(5)
-        await a.member.elector.hand_over("b")
-        stamp = await b.member.router.stamp(trio.current_time() - issued_at, 5)
+        await daemon_a.member.elector.hand_over("b")
+        stamp = await daemon_b.member.router.stamp(trio.current_time() - issued_at, 5)
         assert stamp is not None
         assert stamp.revision == 1
 
@@ -90,50 +90,54 @@ async def test_command_issued_after_an_acknowledgement_is_ordered_by_a_lagging_s
 async def test_leader_drops_a_forwarded_command_whose_client_has_gone(
     tmp_path: Path, disconnected_party: str
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(0.5)
-        b, c, a.work_duration_s = cluster.daemons["b"], cluster.daemons["c"], 5.0
-        kept_commands = [(c, Command("clear", ("y",), "kim"))]
+        daemon_b, daemon_c, daemon_a.work_duration_s = (
+            cluster.daemons["b"],
+            cluster.daemons["c"],
+            5.0,
+        )
+        kept_commands = [(daemon_c, Command("clear", ("y",), "kim"))]
         if disconnected_party == "client":
-            kept_commands.append((b, Command("clear", ("z",), "kim")))
+            kept_commands.append((daemon_b, Command("clear", ("z",), "kim")))
         async with trio.open_nursery() as nursery:
             for daemon, command in kept_commands:
                 nursery.start_soon(daemon.member.router.perform, command, 30)
             if disconnected_party == "follower":
-                b.member.forwarding.notify = lambda *_: None  # type: ignore[method-assign]
+                daemon_b.member.forwarding.notify = lambda *_: None  # type: ignore[method-assign]
             with trio.move_on_after(2):
-                await b.member.router.perform(Command("clear", ("x",), "eve"), 30)
+                await daemon_b.member.router.perform(Command("clear", ("x",), "eve"), 30)
             if disconnected_party == "follower":
-                cluster.isolate(b)
+                cluster.isolate(daemon_b)
         await trio.sleep(10)
-        assert set(a.performed_commands) == {command for _, command in kept_commands}
+        assert set(daemon_a.performed_commands) == {command for _, command in kept_commands}
 
 
 async def test_stamp_from_a_slow_link_is_within_one_trip_of_the_true_time(tmp_path: Path) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(0.5)
-        b = cluster.daemons["b"].member
-        forward_query, delays_s = b.forwarding.forward_query, [3.0]
+        member_b = cluster.daemons["b"].member
+        forward_query, delays_s = member_b.forwarding.forward_query, [3.0]
 
         async def stall_once(leader: str, path: str, parameters: dict[str, str]) -> bytes:
             await trio.sleep(delays_s.pop() if delays_s else 0.0)
             return await forward_query(leader, path, parameters)
 
-        b.forwarding.forward_query = stall_once  # type: ignore[method-assign,assignment]
-        started_at = a.clock.now().boot
-        stamp = await b.router.stamp(7.0, 60)
-        round_trips_s = a.clock.now().boot - started_at - 3.0
+        member_b.forwarding.forward_query = stall_once  # type: ignore[method-assign,assignment]
+        start_boot = daemon_a.clock.now().boot
+        stamp = await member_b.router.stamp(7.0, 60)
+        round_trips_s = daemon_a.clock.now().boot - start_boot - 3.0
         assert stamp is not None
-        error_s = stamp.issued_us / 1e6 - (started_at - 7.0)
+        error_s = stamp.issued_us / 1e6 - (start_boot - 7.0)
         assert -1e-5 <= error_s <= round_trips_s  # The stall of 3 s does not count.
 
 
 async def test_command_waits_out_a_transfer_and_runs_once(tmp_path: Path) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(0.5)
-        command, a.work_duration_s = await issue_drain(a), 5.0
+        command, daemon_a.work_duration_s = await stamped_drain(daemon_a), 5.0
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(a.member.elector.hand_over, "b")
+            nursery.start_soon(daemon_a.member.elector.hand_over, "b")
             await trio.sleep(0.1)
             for daemon in cluster.daemons.values():
                 nursery.start_soon(daemon.member.router.perform, command, 30)
@@ -147,57 +151,57 @@ async def test_refusal_is_not_retried_under_a_stable_leader(tmp_path: Path) -> N
             await cluster.daemons["b"].member.router.perform(Command("drop", ("x",), "eve"), 30)
 
 
-@pytest.mark.parametrize("successor", ["current", "older", "none"])
+@pytest.mark.parametrize("successor_release", ["current", "older", "none"])
 async def test_unanswered_command_goes_only_to_a_leader_that_recognizes_retries(
-    tmp_path: Path, successor: str
+    tmp_path: Path, successor_release: str
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(0.5)
-        b, c = cluster.daemons["b"], cluster.daemons["c"]
-        command = await issue_drain(b)
-        a.member.node.transport.send = lambda *_: None  # type: ignore[method-assign]
-        if successor == "current":
-            assert (await b.member.router.perform(command, 30)).ok
-            assert b.performed_commands + c.performed_commands == [command]
+        daemon_b, daemon_c = cluster.daemons["b"], cluster.daemons["c"]
+        command = await stamped_drain(daemon_b)
+        daemon_a.member.node.transport.send = lambda *_: None  # type: ignore[method-assign]
+        if successor_release == "current":
+            assert (await daemon_b.member.router.perform(command, 30)).ok
+            assert daemon_b.performed_commands + daemon_c.performed_commands == [command]
             return
-        if successor == "older":
-            emulate_older_release(b)
-            emulate_older_release(c)
+        if successor_release == "older":
+            emulate_older_release(daemon_b)
+            emulate_older_release(daemon_c)
         else:
-            await cluster.kill(c)
+            await cluster.kill(daemon_c)
         with pytest.raises(CommandInDoubt, match="may or may not have been applied"):
-            await b.member.router.perform(command, 10)
-        assert b.performed_commands + c.performed_commands == []
+            await daemon_b.member.router.perform(command, 10)
+        assert daemon_b.performed_commands + daemon_c.performed_commands == []
 
 
 async def test_command_without_a_leader_fails_at_its_timeout(tmp_path: Path) -> None:
-    async with raft_cluster(tmp_path, "b") as (cluster, a):
-        await cluster.kill(a)
+    async with raft_cluster(tmp_path, "b") as (cluster, daemon_a):
+        await cluster.kill(daemon_a)
         await trio.sleep(3)
-        b, started_at = cluster.daemons["b"].member, trio.current_time()
+        member_b, started_at = cluster.daemons["b"].member, trio.current_time()
         with pytest.raises(NoLeader, match="nothing was changed"):
-            await b.router.perform(Command("sync", (), "eve"), 20)
+            await member_b.router.perform(Command("sync", (), "eve"), 20)
         assert 20 <= trio.current_time() - started_at < 22
-        assert await b.router.stamp(0.0, 1) is None
+        assert await member_b.router.stamp(0.0, 1) is None
 
 
 async def test_command_validated_before_another_was_stored_is_not_proposed(tmp_path: Path) -> None:
-    async with raft_cluster(tmp_path) as (_, a):
+    async with raft_cluster(tmp_path) as (_, daemon_a):
         record = CommandRecord(1, Stamp(0, "1-a", 0), "1", "resume", (), None, "eve")
-        await a.member.store.propose((record,))
+        await daemon_a.member.store.propose((record,))
         with pytest.raises(StoreError, match="nothing was changed"):
-            await a.member.store.propose((record._replace(id="2"),))
+            await daemon_a.member.store.propose((record._replace(id="2"),))
 
 
 async def test_every_member_names_the_one_whose_clock_is_off(tmp_path: Path) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         clocks = cluster.daemons["b"].member.status.clocks
-        clocks._clock = FakeClock(wall_at=a.clock.now().wall - trio.current_time() - 3585)
+        clocks._clock = FakeClock(wall_at=daemon_a.clock.now().wall - trio.current_time() - 3585)
         await trio.sleep(8)
         for daemon in cluster.daemons.values():
             assert [key for key in daemon.alerts if key[0] == "raft-clock"] == [("raft-clock", "b")]
-        assert "the clock of b is 3585 s behind that of a" in a.alerts["raft-clock", "b"]
-        clocks._clock = a.clock
+        assert "the clock of b is 3585 s behind that of a" in daemon_a.alerts["raft-clock", "b"]
+        clocks._clock = daemon_a.clock
         await trio.sleep(8)
         assert not any(("raft-clock", "b") in daemon.alerts for daemon in cluster.daemons.values())
 

@@ -21,7 +21,7 @@ from tests.election.raft.daemons import RaftCluster, RaftDaemon, raft_cluster
 Clock = trio.testing.MockClock
 
 
-def index(reply: ClusterReply) -> int:
+def checked_reply_index(reply: ClusterReply) -> int:
     (line,) = reply.lines
     assert line == f"index: {reply.values['index']}"
     return int(str(reply.values["index"]))
@@ -30,60 +30,62 @@ def index(reply: ClusterReply) -> int:
 async def test_commands_reach_the_leader_from_any_member(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(0.5)
-        b = cluster.daemons["b"]
+        daemon_b = cluster.daemons["b"]
         await cluster.open("d")
-        index(await b.raft("add_voter", "d", "d:1", "0", author="mallory"))
-        assert a.events[-1][1].endswith("by mallory")
-        assert index(await b.raft("barrier")) > 0
-        assert (await b.raft("verify_leader")).lines == ("ok",)
-        assert (await b.raft("leader")).lines == ('id: "a"', 'address: "a:1"')
-        reply = await b.member.router.perform(Command("drain", ("x",), "eve"), 5)
+        checked_reply_index(
+            await daemon_b.run_raft_command("add_voter", "d", "d:1", "0", author="mallory")
+        )
+        assert daemon_a.events[-1][1].endswith("by mallory")
+        assert checked_reply_index(await daemon_b.run_raft_command("barrier")) > 0
+        assert (await daemon_b.run_raft_command("verify_leader")).lines == ("ok",)
+        assert (await daemon_b.run_raft_command("leader")).lines == ('id: "a"', 'address: "a:1"')
+        reply = await daemon_b.member.router.perform(Command("drain", ("x",), "eve"), 5)
         assert reply.sentences == ("done by a",)
-        assert a.performed_commands == [Command("drain", ("x",), "eve")]
+        assert daemon_a.performed_commands == [Command("drain", ("x",), "eve")]
         with pytest.raises(CommandRefused, match="not this one"):
-            await b.member.router.perform(Command("drop", ("x",), "eve"), 5)
+            await daemon_b.member.router.perform(Command("drop", ("x",), "eve"), 5)
 
 
 async def test_read_requests_reach_the_leader_from_any_member(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(0.5)
-        b = cluster.daemons["b"].member
-        assert await b.read("/v1/changes", {"all": "1"}) == b"a /v1/changes {'all': '1'}"
-        assert await a.member.read("/v1/changes", {}) is None
+        member_b = cluster.daemons["b"].member
+        assert await member_b.read("/v1/changes", {"all": "1"}) == b"a /v1/changes {'all': '1'}"
+        assert await daemon_a.member.read("/v1/changes", {}) is None
         with pytest.raises(CommandRefused, match=r"too large to forward.*directly on a"):
-            await b.read("huge", {})
+            await member_b.read("huge", {})
         for name in "ac":
             await cluster.kill(cluster.daemons[name])
         await trio.sleep(3)
         with pytest.raises(NoLeader):
-            await b.read("/v1/changes", {})
+            await member_b.read("/v1/changes", {})
 
 
 async def test_alerts_of_the_leader_are_shown_by_all_members(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(0.5)
-        b = cluster.daemons["b"]
+        daemon_b = cluster.daemons["b"]
         held_alert = StatusAlert(
-            "critical", "held", "h1", a.clock.now().wall, "held by the guard", "approve"
+            "critical", "held", "h1", daemon_a.clock.now().wall, "held by the guard", "approve"
         )
         info_alert = StatusAlert("info", "config-restart", "x", 0.0, "nothing to do", "")
-        a.member.set_alerts((held_alert, info_alert))
-        b.member.set_alerts((held_alert._replace(subject="h2"),))
+        daemon_a.member.set_alerts((held_alert, info_alert))
+        daemon_b.member.set_alerts((held_alert._replace(subject="h2"),))
         await trio.sleep(2.5)
-        assert b.alerts == {("held", "h1"): "held by the guard"}
-        assert a.alerts == {}, "what a follower sees is its own"
-        a.member.set_alerts(())
+        assert daemon_b.alerts == {("held", "h1"): "held by the guard"}
+        assert daemon_a.alerts == {}, "what a follower sees is its own"
+        daemon_a.member.set_alerts(())
         await trio.sleep(2.5)
-        assert b.alerts == {}
-        a.member.set_alerts((held_alert,))
+        assert daemon_b.alerts == {}
+        daemon_a.member.set_alerts((held_alert,))
         await trio.sleep(2.5)
-        await a.member.elector.hand_over(None)
+        await daemon_a.member.elector.hand_over(None)
         await trio.sleep(2.5)
         follower = next(h for h in cluster.daemons.values() if h.member.view().role != "leader")
         assert ("held", "h1") not in follower.alerts
@@ -92,119 +94,121 @@ async def test_alerts_of_the_leader_are_shown_by_all_members(
 async def test_follower_distinguishes_a_resolved_alert_from_one_that_ends_with_the_leader(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
-        b, key = cluster.daemons["b"], ("held", "h1")
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
+        daemon_b, key = cluster.daemons["b"], ("held", "h1")
         for hands_over in (False, True):
-            a.member.set_alerts((StatusAlert("critical", *key, 0.0, "held", "approve"),))
+            daemon_a.member.set_alerts((StatusAlert("critical", *key, 0.0, "held", "approve"),))
             await trio.sleep(2.5)
-            assert key in b.alerts
+            assert key in daemon_b.alerts
             if hands_over:
-                await a.member.elector.hand_over(None)
+                await daemon_a.member.elector.hand_over(None)
             else:
-                a.member.set_alerts(())
+                daemon_a.member.set_alerts(())
             with trio.fail_after(5):
-                while key in b.alerts:  # noqa: ASYNC110
+                while key in daemon_b.alerts:  # noqa: ASYNC110
                     await trio.sleep(0.1)
-            assert bool(b.member.status.unchecked_alert_reason(*key)) == hands_over
+            assert bool(daemon_b.member.status.unchecked_alert_reason(*key)) == hands_over
 
 
 async def test_alerts_from_an_earlier_term_of_the_same_leader_are_not_shown_again(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
-        b, key = cluster.daemons["b"], ("held", "h1")
-        a.member.set_alerts((StatusAlert("critical", *key, 0.0, "held", "approve"),))
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
+        daemon_b, key = cluster.daemons["b"], ("held", "h1")
+        daemon_a.member.set_alerts((StatusAlert("critical", *key, 0.0, "held", "approve"),))
         await trio.sleep(2.5)
-        assert key in b.alerts
-        await a.raft("leadership_transfer_to_server", "b", "b:1")
+        assert key in daemon_b.alerts
+        await daemon_a.run_raft_command("leadership_transfer_to_server", "b", "b:1")
         await trio.sleep(2.5)
         # Stop the messages, to hold the moment before the new leader's first one.
-        a.member.status.shared_alerts._send_to_peer = lambda peer, message: True
-        await b.raft("leadership_transfer_to_server", "a", "a:1")
+        daemon_a.member.status.shared_alerts._send_to_peer = lambda peer, message: True
+        await daemon_b.run_raft_command("leadership_transfer_to_server", "a", "a:1")
         await trio.sleep(2.5)
-        assert key not in b.alerts
+        assert key not in daemon_b.alerts
 
 
 async def test_alerts_return_if_a_reelected_leader_does_not_send_them_again(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     """Releases up to 0.3.0 do not notice a re-election between two of their alert updates."""
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
-        b, c, key = cluster.daemons["b"], cluster.daemons["c"], ("held", "h1")
-        a.member.set_alerts((StatusAlert("critical", *key, 0.0, "held", "approve"),))
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
+        daemon_b, daemon_c, key = cluster.daemons["b"], cluster.daemons["c"], ("held", "h1")
+        daemon_a.member.set_alerts((StatusAlert("critical", *key, 0.0, "held", "approve"),))
         await trio.sleep(2.5)
-        assert key in c.alerts
-        for daemon in (a, b):
+        assert key in daemon_c.alerts
+        for daemon in (daemon_a, daemon_b):
             daemon.member.status.shared_alerts._send_to_peer = lambda peer, message: True
-        await a.raft("leadership_transfer_to_server", "b", "b:1")
+        await daemon_a.run_raft_command("leadership_transfer_to_server", "b", "b:1")
         await trio.sleep(2.5)
-        await b.raft("leadership_transfer_to_server", "a", "a:1")
+        await daemon_b.run_raft_command("leadership_transfer_to_server", "a", "a:1")
         await trio.sleep(7.5)
-        assert key in c.alerts
+        assert key in daemon_c.alerts
 
 
 async def test_alerts_of_a_new_leader_about_agents_are_shown_only_if_they_last(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     """After a restart, the reports reach the leader just after its election."""
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         key = ("no-quorum-of-agents", "agents")
         cluster.daemons["b"].member.set_alerts(
             (StatusAlert("critical", *key, 0.0, "1 of 3", "go"),)
         )
-        await a.raft("leadership_transfer_to_server", "b", "b:1")
+        await daemon_a.run_raft_command("leadership_transfer_to_server", "b", "b:1")
         await trio.sleep(2.5)
-        assert key not in a.alerts
+        assert key not in daemon_a.alerts
         await trio.sleep(5)
-        assert key in a.alerts
+        assert key in daemon_a.alerts
 
 
 async def test_facts_of_alerts_reach_only_the_members_that_announce_the_feature(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
-        new_member, old_member = cluster.daemons["b"], cluster.daemons["c"]
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
+        new_daemon, old_daemon = cluster.daemons["b"], cluster.daemons["c"]
         await trio.sleep(0.5)
 
         async def refuse(path: str, alerts: object) -> bytes:
             raise CommandRefused(f"unknown question {path}")
 
-        monkeypatch.setattr(old_member.member.status.poller, "handle_query", refuse)
-        a.member.status.poller.on_disconnected("c")
+        monkeypatch.setattr(old_daemon.member.status.poller, "handle_query", refuse)
+        daemon_a.member.status.poller.on_disconnected("c")
         facts = AlertFacts(("h1", "h2"), "a.example", ("b.example",), "192.0.2.53:53", "a command")
-        a.member.set_alerts((StatusAlert.new("critical", "outage", "x", "text", "step", facts),))
+        daemon_a.member.set_alerts(
+            (StatusAlert.new("critical", "outage", "x", "text", "step", facts),)
+        )
         await trio.sleep(POLL_INTERVAL_S + 2.5)
-        assert new_member.alerts == old_member.alerts == {("outage", "x"): "text"}
-        assert (new_member.facts["outage", "x"], old_member.facts["outage", "x"]) == (facts, None)
+        assert new_daemon.alerts == old_daemon.alerts == {("outage", "x"): "text"}
+        assert (new_daemon.facts["outage", "x"], old_daemon.facts["outage", "x"]) == (facts, None)
 
 
 async def test_follower_drops_a_name_from_an_outage_as_soon_as_the_leader_does(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    def outage(*names: str) -> list[StatusAlert]:
+    def outage_alerts(*names: str) -> list[StatusAlert]:
         facts = AlertFacts(names=names)
         return [StatusAlert.new("critical", "outage", "x", " ".join(names), "step", facts)]
 
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
-        b = made.daemons["b"]
-        a.member.set_alerts(outage("api", "www"))
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
+        daemon_b = cluster.daemons["b"]
+        daemon_a.member.set_alerts(outage_alerts("api", "www"))
         await trio.sleep(POLL_INTERVAL_S + 2.5)
-        assert b.alerts == {("outage", "x"): "api www"}
-        a.member.set_alerts(outage("www"))
+        assert daemon_b.alerts == {("outage", "x"): "api www"}
+        daemon_a.member.set_alerts(outage_alerts("www"))
         await trio.sleep(0.05)
-        assert b.alerts == {("outage", "x"): "www"}
-        a.member.set_alerts(())
+        assert daemon_b.alerts == {("outage", "x"): "www"}
+        daemon_a.member.set_alerts(())
         await trio.sleep(0.05)
-        assert b.alerts == {}
+        assert daemon_b.alerts == {}
 
 
 async def test_forwarded_command_is_served_only_by_its_addressee_while_it_leads(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(0.5)
-        b, forwarder = cluster.daemons["b"], cluster.daemons["b"].member.forwarding
-        a.work_duration_s = 1.0
+        daemon_b, forwarder = cluster.daemons["b"], cluster.daemons["b"].member.forwarding
+        daemon_a.work_duration_s = 1.0
         async with trio.open_nursery() as nursery:
 
             async def forge_replies() -> None:
@@ -213,15 +217,15 @@ async def test_forwarded_command_is_served_only_by_its_addressee_while_it_leads(
                     forwarder.receive("c", LeaderReply(ticket, refusal="forged"))
 
             nursery.start_soon(forge_replies)
-            reply = await b.member.router.perform(Command("sync", (), "eve"), 5)
+            reply = await daemon_b.member.router.perform(Command("sync", (), "eve"), 5)
         assert reply.sentences == ("done by a",)
         with pytest.raises(NoLeader, match="c is no longer the leader"):
             await forwarder.forward_raft_command("c", ClusterCommand("barrier", (), "eve"))
-        a.work_duration_s = 30.0
+        daemon_a.work_duration_s = 30.0
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(_kill_later, cluster, a)
+            nursery.start_soon(_kill_later, cluster, daemon_a)
             with pytest.raises(CommandRefused, match="may or may not have been applied"):
-                await b.member.router.perform(Command("sync", (), "eve"), 60)
+                await daemon_b.member.router.perform(Command("sync", (), "eve"), 60)
 
 
 async def _kill_later(cluster: RaftCluster, daemon: RaftDaemon) -> None:
@@ -235,55 +239,57 @@ async def test_request_to_a_stalled_leader_fails_soon_after_a_new_leader_is_elec
     """Its streams stay open and the request may have been executed, which the error reports
     promptly.
     """
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(0.5)
-        b, started_at = cluster.daemons["b"].member, trio.current_time()
-        a.member.node.transport.send = lambda *_: None  # type: ignore[method-assign]
+        member_b, started_at = cluster.daemons["b"].member, trio.current_time()
+        daemon_a.member.node.transport.send = lambda *_: None  # type: ignore[method-assign]
         durations_s: list[float] = []
 
         async def read() -> None:
             with pytest.raises(CommandRefused, match="no response from a, the last known leader"):
-                await b.read("/v1/changes", {})
+                await member_b.read("/v1/changes", {})
             durations_s.append(trio.current_time() - started_at)
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(read)
             with pytest.raises(CommandRefused, match="may or may not have been applied"):
-                await b.router.perform(Command("sync", (), "eve"), 60)
+                await member_b.router.perform(Command("sync", (), "eve"), 60)
         assert durations_s[0] <= 1
         assert trio.current_time() - started_at < 5
-        assert len(a.performed_commands) == 1
+        assert len(daemon_a.performed_commands) == 1
 
 
 async def test_concurrent_forwarded_commands_are_limited(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(forwarding, "IN_FLIGHT_MAX", 2)
-    async with raft_cluster(tmp_path, "b") as (cluster, a):
+    async with raft_cluster(tmp_path, "b") as (cluster, daemon_a):
         await trio.sleep(0.5)
-        b = cluster.daemons["b"].member
-        a.work_duration_s = 1.0
+        member_b = cluster.daemons["b"].member
+        daemon_a.work_duration_s = 1.0
         async with trio.open_nursery() as nursery:
             for _ in range(2):
-                nursery.start_soon(b.router.perform, Command("sync", (), "eve"), 5)
+                nursery.start_soon(member_b.router.perform, Command("sync", (), "eve"), 5)
             await trio.sleep(0.5)
             with pytest.raises(CommandRefused, match="2 commands are already in progress"):
-                await b.router.perform(Command("sync", (), "eve"), 5)
-        assert len(a.performed_commands) == 2
-        assert (await b.router.perform(Command("sync", (), "eve"), 5)).sentences == ("done by a",)
+                await member_b.router.perform(Command("sync", (), "eve"), 5)
+        assert len(daemon_a.performed_commands) == 2
+        assert (await member_b.router.perform(Command("sync", (), "eve"), 5)).sentences == (
+            "done by a",
+        )
 
 
 async def test_nothing_is_forwarded_without_a_leader(autojump_clock: Clock, tmp_path: Path) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
-        b = cluster.daemons["b"]
-        for daemon in (a, cluster.daemons["c"]):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
+        daemon_b = cluster.daemons["b"]
+        for daemon in (daemon_a, cluster.daemons["c"]):
             await cluster.kill(daemon)
         await trio.sleep(3)
         with pytest.raises(NoLeader, match="b cannot find a leader"):
-            await b.raft("barrier")
+            await daemon_b.run_raft_command("barrier")
         with pytest.raises(NoLeader):
-            await b.member.router.perform(Command("sync", (), "eve"), 5)
-        assert (await b.raft("get_configuration")).lines[1] == (
+            await daemon_b.member.router.perform(Command("sync", (), "eve"), 5)
+        assert (await daemon_b.run_raft_command("get_configuration")).lines[1] == (
             'suffrage: VOTER id: "b" address: "b:1"'
         )
 
@@ -291,14 +297,14 @@ async def test_nothing_is_forwarded_without_a_leader(autojump_clock: Clock, tmp_
 async def test_error_names_the_leader_if_there_is_no_connection_to_it(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(0.5)
-        b = cluster.daemons["b"]
-        cluster.isolate(b)
-        while b.member.node.transport.peers:
+        daemon_b = cluster.daemons["b"]
+        cluster.isolate(daemon_b)
+        while daemon_b.member.node.transport.peers:
             await trio.lowlevel.checkpoint()
-        b.member.node.member._engine.leader = "a"
+        daemon_b.member.node.member._engine.leader = "a"
         with pytest.raises(NotLeader) as exc_info:
-            await b.member.router.perform(Command("sync", (), "eve"), 0)
+            await daemon_b.member.router.perform(Command("sync", (), "eve"), 0)
         assert (exc_info.value.leader_id, exc_info.value.leader_address) == ("a", "a:1")
-        assert a.performed_commands == []
+        assert daemon_a.performed_commands == []

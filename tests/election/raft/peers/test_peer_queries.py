@@ -30,22 +30,22 @@ async def config_difference(tmp_path: Path, peer_text: str) -> str:
     peer_config, local_config = (
         loader.load(text, MINIMAL_ARGV) for text in (peer_text, LOCAL_CONFIG)
     )
-    alerts, b = OwnAlerts(AlertRecorder()), PeerPoller("b", refuse)
-    b.get_item_digests = lambda: digest_parts(peer_config)
-    a = PeerPoller("a", lambda peer, path: b.handle_query(path, alerts))
-    a.get_item_digests = lambda: digest_parts(local_config)
-    await a.poll({"b": peer_config.digest}, local_config.digest)
-    assert a.describe_difference("b", "another", local_config.digest) == ""
-    return a.describe_difference("b", peer_config.digest, local_config.digest)
+    alerts, poller_b = OwnAlerts(AlertRecorder()), PeerPoller("b", refuse_query)
+    poller_b.get_item_digests = lambda: digest_parts(peer_config)
+    poller_a = PeerPoller("a", lambda peer, path: poller_b.handle_query(path, alerts))
+    poller_a.get_item_digests = lambda: digest_parts(local_config)
+    await poller_a.poll({"b": peer_config.digest}, local_config.digest)
+    assert poller_a.describe_difference("b", "another", local_config.digest) == ""
+    return poller_a.describe_difference("b", peer_config.digest, local_config.digest)
 
 
-async def refuse(peer: str, path: str) -> bytes:
+async def refuse_query(peer: str, path: str) -> bytes:
     await trio.lowlevel.checkpoint()
     raise CommandRefused("unknown load balancer of that name")
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "expected"),
+    ("old_text", "new_text", "expected_text"),
     [
         (', "http://192.0.2.2:80"', "", "only a has 192.0.2.2 in www.example.org"),
         ('"tcp://192.0.2.1:443"', '"tcp://192.0.2.1:444"', "192.0.2.1 in api.example.org differ"),
@@ -58,44 +58,49 @@ async def refuse(peer: str, path: str) -> bytes:
     ],
 )
 async def test_two_members_find_out_in_what_their_configurations_differ(
-    tmp_path: Path, old: str, new: str, expected: str
+    tmp_path: Path, old_text: str, new_text: str, expected_text: str
 ) -> None:
-    peer_text = LOCAL_CONFIG.replace(old, new)
+    peer_text = LOCAL_CONFIG.replace(old_text, new_text)
     assert peer_text != LOCAL_CONFIG
-    assert expected in await config_difference(tmp_path, peer_text)
+    assert expected_text in await config_difference(tmp_path, peer_text)
 
 
 async def test_many_differences_are_counted(tmp_path: Path) -> None:
-    names = "".join(
+    lb_tables = "".join(
         f'[lb."n{i}.example.org"]\nendpoints = ["tcp://192.0.2.1:1"]\n' for i in range(9)
     )
-    assert (await config_difference(tmp_path, LOCAL_CONFIG + names)).endswith(
+    assert (await config_difference(tmp_path, LOCAL_CONFIG + lb_tables)).endswith(
         "; there are 6 more differences"
     )
 
 
 async def test_refused_or_malformed_peer_response_raises_no_alert() -> None:
-    async def respond(peer: str, path: str) -> bytes:
+    async def respond_with_html(peer: str, path: str) -> bytes:
         await trio.lowlevel.checkpoint()
         return b"<html>"
 
-    for query_peer in (refuse, respond):
-        a = PeerPoller("a", query_peer)
-        await a.poll({"b": "other"}, "ours")
-        assert (a.alerts_by_peer, a.describe_difference("b", "other", "ours")) == ({}, "")
+    for query_peer in (refuse_query, respond_with_html):
+        poller_a = PeerPoller("a", query_peer)
+        await poller_a.poll({"b": "other"}, "ours")
+        assert (poller_a.alerts_by_peer, poller_a.describe_difference("b", "other", "ours")) == (
+            {},
+            "",
+        )
 
 
 async def test_certificate_alert_of_one_member_is_shown_by_all_members(
     autojump_clock: trio.testing.MockClock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
-        b, c = cluster.daemons["b"], cluster.daemons["c"]
-        b.member.own_alerts.put("warning", "certificate-ends", "b", "valid until noon", "renew it")
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
+        daemon_b, daemon_c = cluster.daemons["b"], cluster.daemons["c"]
+        daemon_b.member.own_alerts.put(
+            "warning", "certificate-ends", "b", "valid until noon", "renew it"
+        )
         await trio.sleep(8)
-        for daemon in (a, c):
+        for daemon in (daemon_a, daemon_c):
             assert daemon.alerts["certificate-ends", "b"] == "b: valid until noon"
-        assert b.alerts["certificate-ends", "b"] == "valid until noon"
-        b.member.own_alerts.clear("certificate-ends", "b")
+        assert daemon_b.alerts["certificate-ends", "b"] == "valid until noon"
+        daemon_b.member.own_alerts.clear("certificate-ends", "b")
         await trio.sleep(8)
-        for daemon in (a, b, c):
+        for daemon in (daemon_a, daemon_b, daemon_c):
             assert ("certificate-ends", "b") not in daemon.alerts

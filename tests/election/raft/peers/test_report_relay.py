@@ -35,7 +35,7 @@ MONITOR_1, MONITOR_2, MONITOR_3 = (Monitor.from_url(f"tcp://192.0.2.{i}:80") for
 MONITORS = MonitorList((MONITOR_1, MONITOR_2), (0, 1))
 
 
-def report(agent: str, votes: bytes = bytes((UP, DOWN)), **overrides: object) -> Report:
+def make_report(agent: str, votes: bytes = bytes((UP, DOWN)), **overrides: object) -> Report:
     now = FakeClock().now()
     fields: dict[str, object] = {
         "monitors": MONITORS,
@@ -78,7 +78,7 @@ async def relay_report(
 
 
 async def test_a_report_arrives_with_its_age(autojump_clock: Clock) -> None:
-    (received_report,) = await relay_report(report("a", age_s=2.0), MONITORS, delay_s=3.0)
+    (received_report,) = await relay_report(make_report("a", age_s=2.0), MONITORS, delay_s=3.0)
     assert (
         received_report.agent,
         received_report.votes,
@@ -96,7 +96,7 @@ async def test_a_report_arrives_with_its_age(autojump_clock: Clock) -> None:
 async def test_agent_timestamp_is_relayed_as_an_age(autojump_clock: Clock) -> None:
     now_wall = FakeClock().now().wall
     (received_report,) = await relay_report(
-        report("a", sent_wall=now_wall - 7), MONITORS, delay_s=1.0
+        make_report("a", sent_wall=now_wall - 7), MONITORS, delay_s=1.0
     )
     assert received_report.sent_wall is not None
     assert received_report.arrived_wall - received_report.sent_wall == pytest.approx(8.0)
@@ -106,35 +106,35 @@ async def test_votes_are_matched_by_monitor_id_if_the_monitor_lists_differ(
     autojump_clock: Clock,
 ) -> None:
     (received_report,) = await relay_report(
-        report("a"), MonitorList((MONITOR_3, MONITOR_2, MONITOR_1), (0, 1, 2))
+        make_report("a"), MonitorList((MONITOR_3, MONITOR_2, MONITOR_1), (0, 1, 2))
     )
     assert received_report.votes == bytes((UNKNOWN, DOWN, UP))
     assert reason_texts(received_report.reasons) == {1: "refused"}
     assert not received_report.complete, "it says nothing about one of ours"
 
 
-@pytest.mark.parametrize("is_gone", [False, True])
+@pytest.mark.parametrize("is_disconnected", [False, True])
 async def test_votes_that_arrived_before_a_reload_count_for_the_checks_that_it_adds(
-    autojump_clock: Clock, is_gone: bool
+    autojump_clock: Clock, is_disconnected: bool
 ) -> None:
     relay = ReportRelay(FakeClock(), lambda peer, message: None)
     monitors = Watchable(MonitorList((MONITOR_1,), (0,)))
-    send, deliveries = trio.open_memory_channel[Report](10)
+    send_channel, deliveries = trio.open_memory_channel[Report](10)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(relay.run, send.send, monitors)
+        nursery.start_soon(relay.run, send_channel.send, monitors)
         await trio.testing.wait_all_tasks_blocked()
         relay.on_connected("a")
         relay.receive("a", MonitorIdsMessage(MONITORS.ids))
         relay.receive("a", RelayedReport("a", bytes((UP, DOWN)), 1.0, None, True, {}))
         relay.receive("a", MonitorIdsMessage((MONITOR_3.id,)))  # For another agent's report.
         first_report = await deliveries.receive()
-        if is_gone:
+        if is_disconnected:
             relay.on_disconnected("a")
             assert (await deliveries.receive()).cut_off
         await trio.sleep(3)
         monitors.set(MONITORS)
         await trio.testing.wait_all_tasks_blocked()
-        if not is_gone:
+        if not is_disconnected:
             second_report = deliveries.receive_nowait()
             assert (second_report.votes, second_report.seen_mono) == (
                 bytes((UP, DOWN)),
@@ -145,23 +145,23 @@ async def test_votes_that_arrived_before_a_reload_count_for_the_checks_that_it_a
 
 
 async def test_unrecognized_vote_value_is_treated_as_unknown(autojump_clock: Clock) -> None:
-    (received_report,) = await relay_report(report("a", bytes((9, UP))), MONITORS)
+    (received_report,) = await relay_report(make_report("a", bytes((9, UP))), MONITORS)
     assert received_report.votes == bytes((UNKNOWN, UP))
 
 
 async def test_relayed_and_stored_reports_are_not_relayed_again(
     autojump_clock: Clock,
 ) -> None:
-    assert await relay_report(report("a", via="member c"), MONITORS) == []
-    assert await relay_report(report("a", stored=True), MONITORS) == []
+    assert await relay_report(make_report("a", via="member c"), MONITORS) == []
+    assert await relay_report(make_report("a", stored=True), MONITORS) == []
 
 
 async def test_monitor_list_is_sent_once_and_a_new_peer_gets_the_latest_report() -> None:
     sent_messages: list[tuple[str, PeerMessage]] = []
     relay = ReportRelay(FakeClock(), lambda peer, message: sent_messages.append((peer, message)))
     relay.on_connected("b")
-    relay.relay(report("a"))
-    relay.relay(report("a", bytes((UP, UP))))
+    relay.relay(make_report("a"))
+    relay.relay(make_report("a", bytes((UP, UP))))
     assert [type(message) for _, message in sent_messages] == [
         MonitorIdsMessage,
         RelayedReport,
@@ -176,7 +176,7 @@ async def test_monitor_list_is_sent_once_and_a_new_peer_gets_the_latest_report()
     relay.on_disconnected("b")
     relay.on_disconnected("c")
     sent_messages.clear()
-    relay.relay(report("a"))
+    relay.relay(make_report("a"))
     assert sent_messages == []
 
 
@@ -214,13 +214,13 @@ def test_malformed_peer_message_is_rejected(data: bytes) -> None:
 async def test_members_relay_reports_and_alert_on_differing_configs(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
-        b = cluster.daemons["b"]
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
+        daemon_b = cluster.daemons["b"]
         for daemon in cluster.daemons.values():
             daemon.monitors.set(MONITORS)
             daemon.member.announce_config_digest("d1")
         await trio.sleep(0.5)
-        a.member.report_relay.relay(report("a"))
+        daemon_a.member.report_relay.relay(make_report("a"))
         await trio.sleep(0.1)
         for name in "bc":
             (received_report,) = cluster.daemons[name].reports
@@ -229,85 +229,90 @@ async def test_members_relay_reports_and_alert_on_differing_configs(
                 bytes((UP, DOWN)),
                 "member a",
             )
-        assert "config-differs" not in str(a.alerts)
-        b.member.announce_config_digest("d2")
+        assert "config-differs" not in str(daemon_a.alerts)
+        daemon_b.member.announce_config_digest("d2")
         await trio.sleep(1.5)
-        assert a.alerts["config-differs", "b"].startswith(
+        assert daemon_a.alerts["config-differs", "b"].startswith(
             "the configuration of b differs from that of a"
         )
-        assert a.steps["config-differs", "b"].endswith("; a is the leader")
-        assert {key: text for key, text in b.alerts.items() if key[0] == "config-differs"} == {
-            ("config-differs", "a"): "the configuration of b differs from that of a and c"
-        }
+        assert daemon_a.advice["config-differs", "b"].endswith("; a is the leader")
+        assert {
+            key: text for key, text in daemon_b.alerts.items() if key[0] == "config-differs"
+        } == {("config-differs", "a"): "the configuration of b differs from that of a and c"}
         assert (
-            cluster.daemons["c"].steps["config-differs", "b"].endswith("; c matches the leader a")
+            cluster.daemons["c"].advice["config-differs", "b"].endswith("; c matches the leader a")
         )
-        views = {server.id: server for server in a.member.view().members}
-        assert [views[name].config_digest for name in "abc"] == ["d1", "d2", "d1"]
-        assert [views[name].lag for name in "abc"] == [0, 0, 0]
-        last_contact_s = views["b"].last_contact_s
+        views_by_id = {server.id: server for server in daemon_a.member.view().members}
+        assert [views_by_id[name].config_digest for name in "abc"] == ["d1", "d2", "d1"]
+        assert [views_by_id[name].lag for name in "abc"] == [0, 0, 0]
+        last_contact_s = views_by_id["b"].last_contact_s
         assert last_contact_s is not None
         assert last_contact_s < 0.2
-        b.member.announce_config_digest("d1")
+        daemon_b.member.announce_config_digest("d1")
         await trio.sleep(1.5)
-        assert ("config-differs", "b") not in a.alerts
-        why_unchecked = a.member.status.unchecked_alert_reason
-        assert why_unchecked("config-differs", "b") == ""
-        b.member.announce_config_digest("d3")
+        assert ("config-differs", "b") not in daemon_a.alerts
+        unchecked_reason = daemon_a.member.status.unchecked_alert_reason
+        assert unchecked_reason("config-differs", "b") == ""
+        daemon_b.member.announce_config_digest("d3")
         await trio.sleep(1.5)
-        assert ("config-differs", "b") in a.alerts
-        await cluster.kill(b)
+        assert ("config-differs", "b") in daemon_a.alerts
+        await cluster.kill(daemon_b)
         await trio.sleep(1.5)
-        assert ("config-differs", "b") not in a.alerts
-        assert why_unchecked("config-differs", "b") == "cannot be checked while b is disconnected"
+        assert ("config-differs", "b") not in daemon_a.alerts
+        assert (
+            unchecked_reason("config-differs", "b") == "cannot be checked while b is disconnected"
+        )
 
 
 async def test_config_is_agreed_only_while_all_voters_announce_the_same_digest(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     """A voter that is unreachable, or has not announced a digest on this stream, does not agree."""
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
-        b = cluster.daemons["b"]
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
+        daemon_b = cluster.daemons["b"]
         for daemon in cluster.daemons.values():
             daemon.member.announce_config_digest("d1")
             await trio.sleep(0.1)
         assert [daemon.agreed_digests for daemon in cluster.daemons.values()] == [["d1"]] * 3
-        b.member.announce_config_digest("d2")
+        daemon_b.member.announce_config_digest("d2")
         await trio.sleep(0.1)
         assert [daemon.agreed_digests for daemon in cluster.daemons.values()] == [["d1", ""]] * 3
-        b.member.announce_config_digest("d1")
+        daemon_b.member.announce_config_digest("d1")
         await trio.sleep(0.1)
         assert [daemon.agreed_digests[-1] for daemon in cluster.daemons.values()] == ["d1"] * 3
-        await cluster.kill(b)
-        assert a.agreed_digests == ["d1", "", "d1", ""]
+        await cluster.kill(daemon_b)
+        assert daemon_a.agreed_digests == ["d1", "", "d1", ""]
         await cluster.open("b")
         await trio.sleep(3)
-        assert a.agreed_digests == ["d1", "", "d1", ""]
-        b.member.announce_config_digest("d1")
+        assert daemon_a.agreed_digests == ["d1", "", "d1", ""]
+        daemon_b.member.announce_config_digest("d1")
         await trio.sleep(0.1)
-        assert a.agreed_digests[4:] == ["d1"]
-        await a.raft("demote_voter", "b", "0")
-        b.member.announce_config_digest("d3")
+        assert daemon_a.agreed_digests[4:] == ["d1"]
+        await daemon_a.run_raft_command("demote_voter", "b", "0")
+        daemon_b.member.announce_config_digest("d3")
         await trio.sleep(0.1)
-        assert a.agreed_digests[4:] == ["d1"]
-        assert b.agreed_digests[-1] == ""
+        assert daemon_a.agreed_digests[4:] == ["d1"]
+        assert daemon_b.agreed_digests[-1] == ""
 
 
 async def test_leader_with_a_config_error_transfers_to_a_member_with_another_config(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a), trio.open_nursery() as nursery:
+    async with (
+        raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a),
+        trio.open_nursery() as nursery,
+    ):
         for daemon in cluster.daemons.values():
             daemon.member.announce_config_digest("bad")
-        nursery.start_soon(a.member.yield_to_other_config)
+        nursery.start_soon(daemon_a.member.yield_to_other_config)
         await trio.sleep(10)
-        assert a.member.node.member.role == "leader"  # the others are no better
+        assert daemon_a.member.node.member.role == "leader"  # the others are no better
         cluster.daemons["c"].member.announce_config_digest("good")
         await trio.sleep(5)
-        assert a.member.node.member.leader == "c"
-        await cluster.daemons["c"].raft("leadership_transfer_to_server", "a", "a:1")
+        assert daemon_a.member.node.member.leader == "c"
+        await cluster.daemons["c"].run_raft_command("leadership_transfer_to_server", "a", "a:1")
         await trio.sleep(10)
-        assert a.member.node.member.role == "leader"  # only once
+        assert daemon_a.member.node.member.role == "leader"  # only once
         nursery.cancel_scope.cancel()
 
 
@@ -318,10 +323,10 @@ def test_the_largest_report_of_the_largest_configuration_fits() -> None:
     """Nothing needs truncating, even with a message of four-byte characters for each possible
     check.
     """
-    ids = MonitorIdsMessage((MONITOR_1.id,) * ENDPOINTS_MAX)
-    messages = dict.fromkeys(range(9_000, 9_000 + REPORT_MESSAGES_MAX), "\U0001f600" * 200)
-    largest_report = RelayedReport("a" * 300, bytes(ENDPOINTS_MAX), 1.5, 1.5, True, messages)
-    for message in (ids, largest_report):
+    ids_message = MonitorIdsMessage((MONITOR_1.id,) * ENDPOINTS_MAX)
+    reasons = dict.fromkeys(range(9_000, 9_000 + REPORT_MESSAGES_MAX), "\U0001f600" * 200)
+    largest_report = RelayedReport("a" * 300, bytes(ENDPOINTS_MAX), 1.5, 1.5, True, reasons)
+    for message in (ids_message, largest_report):
         data = peer_messages.to_bytes(message)
         assert peer_messages.from_bytes(data) == message
         assert len(data) < PEER_PAYLOAD_BYTES_MAX / 2
@@ -330,10 +335,10 @@ def test_the_largest_report_of_the_largest_configuration_fits() -> None:
 async def test_oversized_peer_message_is_dropped_and_logged_once(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b") as (_, a):
+    async with raft_cluster(tmp_path, "b") as (_, daemon_a):
         for _ in range(2):
-            a.member.forwarding.send("b", LeaderReply(1, read=bytes(PEER_PAYLOAD_BYTES_MAX)))
-        (notice,) = [text for kind, text in a.events if kind == "notice"]
+            daemon_a.member.forwarding.send("b", LeaderReply(1, read=bytes(PEER_PAYLOAD_BYTES_MAX)))
+        (notice,) = [text for kind, text in daemon_a.events if kind == "notice"]
         assert notice.startswith("dropped a message of type answered to another member: 2097")
 
 
@@ -341,20 +346,20 @@ async def test_own_report_of_a_disconnected_member_is_marked_as_cut_off(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     """Reports that it only relayed for other agents expire by themselves."""
-    async with raft_cluster(tmp_path, "b") as (cluster, a):
-        b = cluster.daemons["b"]
-        for daemon in (a, b):
+    async with raft_cluster(tmp_path, "b") as (cluster, daemon_a):
+        daemon_b = cluster.daemons["b"]
+        for daemon in (daemon_a, daemon_b):
             daemon.monitors.set(MONITORS)
         for agent in ("b", "x"):
-            b.member.report_relay.relay(report(agent))
+            daemon_b.member.report_relay.relay(make_report(agent))
         await trio.sleep(0.5)
-        assert [peer_report.agent for peer_report in a.reports] == ["b", "x"]
+        assert [peer_report.agent for peer_report in daemon_a.reports] == ["b", "x"]
         for duration_s, cut_off_count in ((9.0, 0), (12.0, 1)):
-            await cluster.kill(b)
+            await cluster.kill(daemon_b)
             await trio.sleep(duration_s)
-            assert [peer_report.agent for peer_report in a.reports if peer_report.cut_off] == [
-                "b"
-            ] * cut_off_count
+            assert [
+                peer_report.agent for peer_report in daemon_a.reports if peer_report.cut_off
+            ] == ["b"] * cut_off_count
             await cluster.open("b")
-            b.monitors.set(MONITORS)
+            daemon_b.monitors.set(MONITORS)
             await trio.sleep(2.0)

@@ -29,18 +29,18 @@ async def test_transfer_avoids_a_member_that_has_just_reported_a_fault(
     severity: Severity,
     kind: str,
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(1)
         cluster.daemons[impaired_id].member.own_alerts.put(
             severity, kind, impaired_id, "broken", "fix it"
         )
         if trigger == "shutdown":
-            await a.member.elector.hand_over_before_shutdown()
+            await daemon_a.member.elector.hand_over_before_shutdown()
         elif trigger == "command":
-            await a.raft("leadership_transfer")
+            await daemon_a.run_raft_command("leadership_transfer")
         else:
-            await a.raft("remove_server", "a", "0")
-        assert (await cluster.wait_lease(ignore="a")).name == healthy_id
+            await daemon_a.run_raft_command("remove_server", "a", "0")
+        assert (await cluster.wait_for_lease_holder(excluded_name="a")).name == healthy_id
 
 
 @pytest.mark.parametrize(("current_id", "outdated_id"), ["bc", "cb"])
@@ -48,16 +48,16 @@ async def test_transfer_avoids_a_member_that_has_just_reported_a_fault(
 async def test_transfer_prefers_a_working_member_with_the_active_configuration(
     autojump_clock: Clock, tmp_path: Path, current_id: str, outdated_id: str, is_impaired: bool
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         for name, daemon in cluster.daemons.items():
             daemon.member.announce_config_digest("old" if name == outdated_id else "new")
-        await a.member.store.propose((ActivateConfig(ConfigDigests("new")),))
+        await daemon_a.member.store.propose((ActivateConfig(ConfigDigests("new")),))
         if is_impaired:
             alerts = cluster.daemons[current_id].member.own_alerts
             alerts.put("warning", "provider-unreachable", current_id, "", "")
         await trio.sleep(1)
-        await a.member.elector.hand_over_before_shutdown()
-        assert (await cluster.wait_lease(ignore="a")).name == (
+        await daemon_a.member.elector.hand_over_before_shutdown()
+        assert (await cluster.wait_for_lease_holder(excluded_name="a")).name == (
             outdated_id if is_impaired else current_id
         )
 
@@ -66,10 +66,12 @@ async def test_transfer_prefers_a_working_member_with_the_active_configuration(
 async def test_leader_knows_whether_an_operator_named_it(
     autojump_clock: Clock, tmp_path: Path, target_id: str | None
 ) -> None:
-    async with raft_cluster(tmp_path, "b") as (cluster, a):
+    async with raft_cluster(tmp_path, "b") as (cluster, daemon_a):
         command = ("leadership_transfer_to_server", target_id, f"{target_id}:1")
-        await a.raft(*(command if target_id else ("leadership_transfer",)))
-        leader = (await cluster.wait_lease(ignore="" if target_id == "a" else "a")).member
+        await daemon_a.run_raft_command(*(command if target_id else ("leadership_transfer",)))
+        leader = (
+            await cluster.wait_for_lease_holder(excluded_name="" if target_id == "a" else "a")
+        ).member
         assert (leader.elector.designated_term == leader.node.member.term) == (
             target_id is not None
         )
@@ -78,11 +80,11 @@ async def test_leader_knows_whether_an_operator_named_it(
 async def test_impaired_member_takes_over_if_no_other_is_connected(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         cluster.daemons["b"].member.own_alerts.put("warning", "provider-unreachable", "b", "", "")
         await cluster.kill(cluster.daemons["c"])
         await trio.sleep(1)
-        assert await a.member.elector.hand_over(None) == ("b", 2)
+        assert await daemon_a.member.elector.hand_over(None) == ("b", 2)
 
 
 @pytest.mark.parametrize("pause_s", [0.05, 1.0])
@@ -92,6 +94,6 @@ async def test_many_planned_transfers_raise_no_alert(
     async with raft_cluster(tmp_path, "b", "c") as (cluster, _):
         await trio.sleep(2)  # The alerts of members that wait to be added end.
         for _ in range(24):
-            await (await cluster.wait_lease()).raft("leadership_transfer")
+            await (await cluster.wait_for_lease_holder()).run_raft_command("leadership_transfer")
             await trio.sleep(pause_s)
             assert not [alert for daemon in cluster.daemons.values() for alert in daemon.alerts]

@@ -13,7 +13,7 @@ from tests.election.raft.commands import pause
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
 
 
-async def backup(daemon: RaftDaemon) -> tuple[set[str], str | None]:
+async def take_backup(daemon: RaftDaemon) -> tuple[set[str], str | None]:
     data, stale_reason = await daemon.member.take_backup()
     return set(from_bytes(data, "backup").state.operator.pauses), stale_reason
 
@@ -21,31 +21,31 @@ async def backup(daemon: RaftDaemon) -> tuple[set[str], str | None]:
 async def test_backup_on_a_follower_includes_the_latest_acknowledged_command(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
-        await pause(a, "newest")
-        assert await backup(cluster.daemons["c"]) == ({"newest"}, None)
-        assert await backup(a) == ({"newest"}, None)
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
+        await pause(daemon_a, "newest")
+        assert await take_backup(cluster.daemons["c"]) == ({"newest"}, None)
+        assert await take_backup(daemon_a) == ({"newest"}, None)
 
 
 @pytest.mark.parametrize("name", ["a", "c"], ids=["leader", "follower"])
 async def test_isolated_member_reports_that_it_may_be_stale(
     autojump_clock: MockClock, tmp_path: Path, name: str
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
-        await pause(a, "old")
-        await backup(cluster.daemons[name])
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
+        await pause(daemon_a, "old")
+        await take_backup(cluster.daemons[name])
         cluster.isolate(cluster.daemons[name])
-        content, stale_reason = await backup(cluster.daemons[name])
-        assert content == {"old"}
+        paused_scopes, stale_reason = await take_backup(cluster.daemons[name])
+        assert paused_scopes == {"old"}
         assert stale_reason
 
 
 async def test_empty_state_is_refused(autojump_clock: MockClock, tmp_path: Path) -> None:
-    async with raft_cluster(tmp_path) as (cluster, a):
+    async with raft_cluster(tmp_path) as (cluster, daemon_a):
         with pytest.raises(CommandRefused, match="the cluster has stored nothing yet"):
-            await backup(a)
-        await pause(a, "old")
+            await take_backup(daemon_a)
+        await pause(daemon_a, "old")
         with pytest.raises(
             CommandRefused, match=r"not part of a cluster yet.*take the snapshot on another member"
         ):
-            await backup(await cluster.open("b"))
+            await take_backup(await cluster.open("b"))

@@ -29,18 +29,18 @@ from tests.election.large_decision import mass_withdrawal
 
 NAMES = [f"www{n}.example.org" for n in range(200)]
 KEY, OTHER_KEY = RRsetKey(NAMES[0], "A"), RRsetKey(NAMES[1], "A")
-A: LbAddress = (NAMES[0], "192.0.2.1")
-B: LbAddress = (NAMES[1], "192.0.2.1")
+LB_ADDRESS_A: LbAddress = (NAMES[0], "192.0.2.1")
+LB_ADDRESS_B: LbAddress = (NAMES[1], "192.0.2.1")
 
 
 def guard_memory(elapsed_s: float = 0.0) -> GuardMemory:
     """The same one, so much later."""
     return GuardMemory(
-        WithdrawalWindow(1.0 + elapsed_s, {NAMES[0]: 3, "": 500}, frozenset({A})),
+        WithdrawalWindow(1.0 + elapsed_s, {NAMES[0]: 3, "": 500}, frozenset({LB_ADDRESS_A})),
         {KEY: HeldWithdrawals(4, 2.0 + elapsed_s, frozenset({"192.0.2.1"}))},
         {(name, "192.0.2.1"): Flaps(2, 4.0 + elapsed_s, 3.0 + elapsed_s) for name in NAMES},
         4,
-        {A: 5.0 + elapsed_s},
+        {LB_ADDRESS_A: 5.0 + elapsed_s},
     )
 
 
@@ -52,15 +52,15 @@ def now(machine: ReplicatedStateMachine) -> GuardMemory:
         window and replace(window, age_s=window.age_s + elapsed_s),
         {key: replace(hold, age_s=hold.age_s + elapsed_s) for key, hold in guard.held.items()},
         {
-            member: Flaps(
+            lb_address: Flaps(
                 flaps.count,
                 None if flaps.returned_age_s is None else flaps.returned_age_s + elapsed_s,
                 flaps.changed_age_s + elapsed_s,
             )
-            for member, flaps in guard.flaps.items()
+            for lb_address, flaps in guard.flaps.items()
         },
         guard.episodes,
-        {member: age_s + elapsed_s for member, age_s in guard.lost.items()},
+        {lb_address: age_s + elapsed_s for lb_address, age_s in guard.lost.items()},
         guard.kept_out,
     )
 
@@ -77,7 +77,7 @@ def record_in_steps(
     return [len(step) for step in steps]
 
 
-def machine_with(guard: GuardMemory) -> ReplicatedStateMachine:
+def machine_with_guard(guard: GuardMemory) -> ReplicatedStateMachine:
     machine = ReplicatedStateMachine()
     record_in_steps(machine, RecordDecisions({}, guard), 50.0)
     assert now(machine) == guard
@@ -85,9 +85,9 @@ def machine_with(guard: GuardMemory) -> ReplicatedStateMachine:
 
 
 def test_delta_for_elapsed_time_alone_is_under_100_bytes() -> None:
-    machine = machine_with(guard_memory())
-    step = machine.as_diff(RecordDecisions({}, guard_memory(7.0)))
-    assert step == DecisionStep(50.0, 7.0, 4, 8.0, published=503)
+    machine = machine_with_guard(guard_memory())
+    diff = machine.as_diff(RecordDecisions({}, guard_memory(7.0)))
+    assert diff == DecisionStep(50.0, 7.0, 4, 8.0, published=503)
     assert sum(record_in_steps(machine, RecordDecisions({}, guard_memory(7.0)), 57.25)) < 100
     assert now(machine) == guard_memory(7.0)
 
@@ -98,12 +98,15 @@ def test_delta_for_elapsed_time_alone_is_under_100_bytes() -> None:
         GuardMemory(),
         replace(guard_memory(7), window=None, episodes=9),
         replace(
-            guard_memory(7), window=WithdrawalWindow(0.0, {NAMES[1]: 2, "": 9}, frozenset({B}))
+            guard_memory(7),
+            window=WithdrawalWindow(0.0, {NAMES[1]: 2, "": 9}, frozenset({LB_ADDRESS_B})),
         ),
         replace(guard_memory(7), window=WithdrawalWindow(8.0, {NAMES[0]: 3}, frozenset())),
         replace(
             guard_memory(7),
-            window=WithdrawalWindow(8.0, {NAMES[0]: 3, NAMES[1]: 500}, frozenset({A, B})),
+            window=WithdrawalWindow(
+                8.0, {NAMES[0]: 3, NAMES[1]: 500}, frozenset({LB_ADDRESS_A, LB_ADDRESS_B})
+            ),
         ),
         replace(
             guard_memory(7), held={OTHER_KEY: HeldWithdrawals(5, 0.0, frozenset({"192.0.2.9"}))}
@@ -112,18 +115,21 @@ def test_delta_for_elapsed_time_alone_is_under_100_bytes() -> None:
             guard_memory(7),
             held={KEY: HeldWithdrawals(4, 9.0, frozenset({"192.0.2.1", "192.0.2.2"}))},
         ),
-        replace(guard_memory(7), flaps={A: Flaps(3, 1.0, 0.0), B: Flaps(2, None, 10.0)}),
-        replace(guard_memory(7), lost={B: 0.0}),
-        replace(guard_memory(7), lost={A: 12.0 + 2 * AGE_TOLERANCE_S}),
-        replace(guard_memory(7), kept_out=frozenset({A, B})),
+        replace(
+            guard_memory(7),
+            flaps={LB_ADDRESS_A: Flaps(3, 1.0, 0.0), LB_ADDRESS_B: Flaps(2, None, 10.0)},
+        ),
+        replace(guard_memory(7), lost={LB_ADDRESS_B: 0.0}),
+        replace(guard_memory(7), lost={LB_ADDRESS_A: 12.0 + 2 * AGE_TOLERANCE_S}),
+        replace(guard_memory(7), kept_out=frozenset({LB_ADDRESS_A, LB_ADDRESS_B})),
     ],
 )
-@pytest.mark.parametrize("rows_max", [1, 7, 2000])
+@pytest.mark.parametrize("step_items_max", [1, 7, 2000])
 def test_applying_the_delta_yields_the_new_guard_state(
-    monkeypatch: pytest.MonkeyPatch, new_memory: GuardMemory, rows_max: int
+    monkeypatch: pytest.MonkeyPatch, new_memory: GuardMemory, step_items_max: int
 ) -> None:
-    monkeypatch.setattr(decision_diff, "STEP_ITEMS_MAX", rows_max)
-    machine = machine_with(guard_memory())
+    monkeypatch.setattr(decision_diff, "STEP_ITEMS_MAX", step_items_max)
+    machine = machine_with_guard(guard_memory())
     record_in_steps(machine, RecordDecisions({}, new_memory), 57.0)
     assert now(machine) == new_memory
     record_in_steps(machine, RecordDecisions({}, guard_memory(9.0)), 59.0)
@@ -131,8 +137,8 @@ def test_applying_the_delta_yields_the_new_guard_state(
 
 
 def test_delta_size_depends_on_the_change_not_on_the_stored_state() -> None:
-    machine = machine_with(guard_memory())
-    new_memory = replace(guard_memory(7), lost={A: 12.0, B: 0.0})
+    machine = machine_with_guard(guard_memory())
+    new_memory = replace(guard_memory(7), lost={LB_ADDRESS_A: 12.0, LB_ADDRESS_B: 0.0})
     owned_rrsets = {KEY: OwnedRRset("example.org", 60, ("192.0.2.1", "192.0.2.2"), ("192.0.2.2",))}
     assert sum(record_in_steps(machine, RecordDecisions(owned_rrsets, new_memory), 57.0)) < 250
     assert (
@@ -143,25 +149,27 @@ def test_delta_size_depends_on_the_change_not_on_the_stored_state() -> None:
 
 def test_largest_decision_is_split_into_steps_below_the_command_size_limit() -> None:
     machine, record = ReplicatedStateMachine(), mass_withdrawal(20_000)
-    sizes = record_in_steps(machine, record, 50.0)
-    assert sum(sizes) > 4 * COMMAND_BYTES_MAX
-    assert max(sizes) < COMMAND_BYTES_MAX / 2
+    step_sizes = record_in_steps(machine, record, 50.0)
+    assert sum(step_sizes) > 4 * COMMAND_BYTES_MAX
+    assert max(step_sizes) < COMMAND_BYTES_MAX / 2
     assert now(machine) == record.guard
     assert machine.state.checkpoint.owned == record.owned
 
 
 def test_delta_gives_the_same_state_after_a_snapshot_restore() -> None:
-    machine, restored_machine = machine_with(guard_memory()), ReplicatedStateMachine()
+    machine, restored_machine = machine_with_guard(guard_memory()), ReplicatedStateMachine()
     record_in_steps(machine, RecordDecisions({}, guard_memory(7)), 57.0)
     restored_machine.load(machine.save()())
     assert (restored_machine.composed_wall, now(restored_machine)) == (57.0, guard_memory(7))
     for replica in (machine, restored_machine):
-        record_in_steps(replica, RecordDecisions({}, replace(guard_memory(9), lost={B: 1.0})), 59.0)
+        record_in_steps(
+            replica, RecordDecisions({}, replace(guard_memory(9), lost={LB_ADDRESS_B: 1.0})), 59.0
+        )
     assert restored_machine.save()() == machine.save()()
 
 
 def test_delta_based_on_an_outdated_decision_is_refused() -> None:
-    machine = machine_with(guard_memory())
+    machine = machine_with_guard(guard_memory())
     stale_diff = machine.as_diff(RecordDecisions({}, guard_memory(9)))
     record_in_steps(machine, RecordDecisions({}, guard_memory(8)), 58.0)
     with pytest.raises(InvalidValue, match="computed from an outdated version"):
@@ -205,22 +213,22 @@ def test_new_leader_has_the_same_withdrawal_budget_after_any_partial_step(
     only once.
     """
     monkeypatch.setattr(decision_diff, "STEP_ITEMS_MAX", 7)
-    lbs = [f"www{n}.example.org" for n in range(60)]
+    lb_names = [f"www{n}.example.org" for n in range(60)]
     shared_addresses, settings = frozenset({"192.0.2.1"}), GuardSettings(max_withdraw_total=0.5)
     withdrawals = [
         Withdrawal(
             lb, RRsetKey(lb, "A"), shared_addresses, frozenset(), True, 0.5, shared_addresses
         )
-        for lb in lbs
+        for lb in lb_names
     ]
     extra_withdrawal = Withdrawal(
-        lbs[0], RRsetKey(lbs[0], "AAAA"), frozenset("x"), frozenset(), True, 1.0
+        lb_names[0], RRsetKey(lb_names[0], "AAAA"), frozenset("x"), frozenset(), True, 1.0
     )
-    published_counts, start_time = dict.fromkeys(lbs, 2), Now(100.0, 100.0, 100.0)
+    published_counts, start_time = dict.fromkeys(lb_names, 2), Now(100.0, 100.0, 100.0)
     leader = WithdrawalGuard()
     assert not apply_limits(leader, withdrawals, published_counts, settings, start_time)
     record = RecordDecisions({}, leader.to_stored({}, start_time))
-    machine = machine_with(replace(guard_memory(), held={}))
+    machine = machine_with_guard(replace(guard_memory(), held={}))
     steps = list(machine.as_diff(record).split(60.0))
     assert len(steps) > 20
     for step in steps:

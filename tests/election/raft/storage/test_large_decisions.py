@@ -21,12 +21,12 @@ async def test_a_decision_for_all_names_is_recorded_by_all_members(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     record = mass_withdrawal(10_000)
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
-        state = await a.member.store.propose((record,))
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
+        state = await daemon_a.member.store.propose((record,))
         assert state.checkpoint.guard == record.guard
         assert state.checkpoint.owned == record.owned
         # A member taken back to 0.1.0 stops here, and misses nothing.
-        assert a.member.node.member.log.entries[-1].command[1] == DELTA_VERSION
+        assert daemon_a.member.node.member.log.entries[-1].command[1] == DELTA_VERSION
         await trio.sleep(1)
         for name in "bc":
             assert cluster.daemons[name].states[-1][0] == state
@@ -38,18 +38,18 @@ async def test_large_decision_is_stored_despite_a_member_of_an_older_release(
     """It configures 10,000 endpoints at most, and knows neither steps nor parts. Flaps are left
     out, and are recorded once it is upgraded."""
     record = mass_withdrawal(7_000)
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
-        monkeypatch.setitem(a.member.node._versions, "b", 2)
-        assert await a.member.store.propose((record,))
-        machine = a.member.machine
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
+        monkeypatch.setitem(daemon_a.member.node._versions, "b", 2)
+        assert await daemon_a.member.store.propose((record,))
+        machine = daemon_a.member.machine
         checkpoint = machine.state.checkpoint
         assert machine.version_in_use == 1
         assert checkpoint.owned == record.owned
         assert checkpoint.guard == replace(record.guard, flaps={}, lost={})
-        entries = a.member.node.member.log.entries
+        entries = daemon_a.member.node.member.log.entries
         assert {e.command[1] for e in entries if e.command[:1] == COMMAND_TYPE} == {1}
         monkeypatch.undo()
-        assert await a.member.store.propose((record,))
+        assert await daemon_a.member.store.propose((record,))
         await trio.sleep(1)
         for daemon in cluster.daemons.values():
             assert daemon.member.machine.state.checkpoint == replace(

@@ -55,34 +55,34 @@ DATA_LOSS_CASES: dict[str, Callable[[Path, Path], object]] = {
 }
 
 
-@pytest.mark.parametrize("loss", DATA_LOSS_CASES)
+@pytest.mark.parametrize("loss_case", DATA_LOSS_CASES)
 async def test_restart_finds_all_that_was_acknowledged(
-    autojump_clock: MockClock, tmp_path: Path, loss: str
+    autojump_clock: MockClock, tmp_path: Path, loss_case: str
 ) -> None:
-    async with raft_cluster(tmp_path / "raft") as (cluster, a):
-        await pause(a, "in the snapshot")
-        await a.raft("snapshot")
-        shutil.copytree(a.directory, tmp_path / "backup")
-        await pause(a, "in the log")
-        DATA_LOSS_CASES[loss](a.directory, tmp_path / "backup")
-        if loss != "overwritten":
-            await pause(a, "in the log")
+    async with raft_cluster(tmp_path / "raft") as (cluster, daemon_a):
+        await pause(daemon_a, "in the snapshot")
+        await daemon_a.run_raft_command("snapshot")
+        shutil.copytree(daemon_a.directory, tmp_path / "backup")
+        await pause(daemon_a, "in the log")
+        DATA_LOSS_CASES[loss_case](daemon_a.directory, tmp_path / "backup")
+        if loss_case != "overwritten":
+            await pause(daemon_a, "in the log")
         await trio.sleep(3)
-        assert [kind for kind, _ in a.events].count("state-store") == 1
-        await pause(a, "afterwards")
-        await cluster.kill(a)
+        assert [kind for kind, _ in daemon_a.events].count("state-store") == 1
+        await pause(daemon_a, "afterwards")
+        await cluster.kill(daemon_a)
         await cluster.open("a")
         await trio.sleep(3)
-        assert paused_scopes(a) == {"in the snapshot", "in the log", "afterwards"}
-        is_kept = (a.directory / "raft.sqlite.replaced").exists()
-        assert is_kept == (loss not in ("removed", "moved"))
+        assert paused_scopes(daemon_a) == {"in the snapshot", "in the log", "afterwards"}
+        is_kept = (daemon_a.directory / "raft.sqlite.replaced").exists()
+        assert is_kept == (loss_case not in ("removed", "moved"))
 
 
 async def test_cluster_restarts_after_all_directories_were_removed(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path / "raft", "b", "c") as (cluster, a):
-        await pause(a, "kept")
+    async with raft_cluster(tmp_path / "raft", "b", "c") as (cluster, daemon_a):
+        await pause(daemon_a, "kept")
         shutil.rmtree(tmp_path / "raft")
         await trio.sleep(2)
         for daemon in cluster.daemons.values():
@@ -90,7 +90,7 @@ async def test_cluster_restarts_after_all_directories_were_removed(
         for name in "abc":
             await cluster.open(name)
         await trio.sleep(5)
-        await pause(await cluster.wait_lease(), "new")
+        await pause(await cluster.wait_for_lease_holder(), "new")
         await trio.sleep(1)
         assert [paused_scopes(daemon) for daemon in cluster.daemons.values()] == [
             {"kept", "new"}
@@ -100,38 +100,38 @@ async def test_cluster_restarts_after_all_directories_were_removed(
 async def test_leader_refuses_commands_until_it_can_recreate_its_state_directory(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path) as (_, a):
-        shutil.rmtree(a.directory)
-        a.directory.write_text("a file is in the way")
+    async with raft_cluster(tmp_path) as (_, daemon_a):
+        shutil.rmtree(daemon_a.directory)
+        daemon_a.directory.write_text("a file is in the way")
         with pytest.raises(CommandRefused, match="a restart would lose it"):
-            await a.member.router.perform(DRAIN, 5)
-        assert a.severities["state-directory", str(a.directory)] == "critical"
-        assert a.lease is not None
-        a.directory.unlink()
-        assert (await a.member.router.perform(DRAIN, 5)).ok
-        assert a.performed_commands == [DRAIN]
-        assert ("state-directory", str(a.directory)) not in a.alerts
+            await daemon_a.member.router.perform(DRAIN, 5)
+        assert daemon_a.severities["state-directory", str(daemon_a.directory)] == "critical"
+        assert daemon_a.lease is not None
+        daemon_a.directory.unlink()
+        assert (await daemon_a.member.router.perform(DRAIN, 5)).ok
+        assert daemon_a.performed_commands == [DRAIN]
+        assert ("state-directory", str(daemon_a.directory)) not in daemon_a.alerts
 
 
 async def test_leader_hands_over_if_another_process_has_its_directory(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
-        shutil.rmtree(a.directory)
-        with StateDirectory(a.directory):
-            await cluster.wait_lease(ignore="a")
-            assert a.lease is None
-            assert not (a.directory / "raft.sqlite").exists()
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
+        shutil.rmtree(daemon_a.directory)
+        with StateDirectory(daemon_a.directory):
+            await cluster.wait_for_lease_holder(excluded_name="a")
+            assert daemon_a.lease is None
+            assert not (daemon_a.directory / "raft.sqlite").exists()
 
 
 async def test_single_member_has_no_lease_while_another_process_locks_its_directory(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path) as (cluster, a):
-        shutil.rmtree(a.directory)
-        with StateDirectory(a.directory):
+    async with raft_cluster(tmp_path) as (cluster, daemon_a):
+        shutil.rmtree(daemon_a.directory)
+        with StateDirectory(daemon_a.directory):
             await trio.sleep(2)
-            a.leases.clear()
+            daemon_a.leases.clear()
             await trio.sleep(3)
-            assert not any(a.leases)
-        assert await cluster.wait_lease() is a
+            assert not any(daemon_a.leases)
+        assert await cluster.wait_for_lease_holder() is daemon_a

@@ -46,14 +46,14 @@ def recover(store: RaftStorage, member_id: str, log: RaftLog | None = None) -> N
     store.commit(recover_cluster(log, member, cluster_id="c2", incarnation="ff", epoch=epoch))
 
 
-def survivor_log(store: RaftStorage, *, compacted: bool = False) -> RaftLog:
+def survivor_log(store: RaftStorage, *, is_compacted: bool = False) -> RaftLog:
     """``a`` of a, b, c: entries 3 to 6 are known to be committed, 7 and 8 only logged."""
     log = RaftLog(store)
     log.append(bootstrap_entry(configuration("abc")), *(entry(index, 4) for index in range(3, 9)))
     log.set_term(4, "b")
     log.set_commit(6)
     log.record_lease_duration(0.4)
-    if compacted:
+    if is_compacted:
         state = b"\n".join(b"%d" % index for index in range(3, 6))
         log.compact(RaftSnapshot(5, 4, configuration("abc"), 2, state), keep_entries=2)
     log.sync()
@@ -86,7 +86,7 @@ async def test_recovered_cluster_and_surviving_old_cluster_refuse_each_other(
                 await trio.sleep(0.01)
         await trio.sleep(20)
         assert recovered_node.node is not None
-        assert recovered_node.state_machine.lines == [b"both know it"]
+        assert recovered_node.state_machine.applied_commands == [b"both know it"]
         assert (recovered_node.member.role, leader.member.role) == ("leader", "leader")
         assert recovered_node.member.configuration.voters == {"c"}
         assert leader.member.configuration.voters == {"a", "b", "c"}
@@ -100,8 +100,8 @@ async def test_recovered_cluster_and_surviving_old_cluster_refuse_each_other(
         await recovered_node.node.propose(b"the new one alone knows it")
         await leader.node.propose(b"again the old ones alone")
         await trio.sleep(5)
-        assert b"the new one alone knows it" not in leader.state_machine.lines
-        assert b"again the old ones alone" not in recovered_node.state_machine.lines
+        assert b"the new one alone knows it" not in leader.state_machine.applied_commands
+        assert b"again the old ones alone" not in recovered_node.state_machine.applied_commands
         # The old ones dial the new one; made to dial them, it is refused as well.
         assert "a belongs to cluster c1, but c belongs to cluster c2; stop" in " ".join(
             leader.refusals
@@ -161,7 +161,7 @@ async def test_other_members_rejoin_a_recovered_cluster_with_new_directories(
         assert recovered_node.node is not None
         await recovered_node.node.propose(b"new")
         await trio.sleep(1)
-        assert [cluster.nodes[member_id].state_machine.lines for member_id in "abc"] == [
+        assert [cluster.nodes[member_id].state_machine.applied_commands for member_id in "abc"] == [
             [b"kept", b"new"]
         ] * 3
         assert recovered_node.member.configuration.voters == {"a", "b", "c"}
@@ -170,10 +170,12 @@ async def test_other_members_rejoin_a_recovered_cluster_with_new_directories(
 # ------------------------------------------------------------------------------ what is written
 
 
-@pytest.mark.parametrize("compacted", [False, True])
-def test_recovery_keeps_all_log_entries_at_their_indexes(tmp_path: Path, compacted: bool) -> None:
+@pytest.mark.parametrize("is_compacted", [False, True])
+def test_recovery_keeps_all_log_entries_at_their_indexes(
+    tmp_path: Path, is_compacted: bool
+) -> None:
     store = SqliteStore(tmp_path)
-    old_log = survivor_log(store, compacted=compacted)
+    old_log = survivor_log(store, is_compacted=is_compacted)
     recover(store, "a", old_log)
     store.close()
     store = SqliteStore(tmp_path)
@@ -189,7 +191,7 @@ def test_recovery_keeps_all_log_entries_at_their_indexes(tmp_path: Path, compact
     assert [log_entry.position for log_entry in log.entries] == [*range(old_log.first, 10)]
     kept_entries = [log_entry for log_entry in old_log.entries if log_entry.position > 2]
     assert [log_entry for log_entry in log.entries if 2 < log_entry.position < 9] == kept_entries
-    if not compacted:
+    if not is_compacted:
         assert log.entries[:2] == [FIRST_ENTRY, RaftEntry(NO_OP, 2, 0)]
     machine = RecordingStateMachine()
     now = Now(mono=0.0, boot=0.0, wall=0.0)
@@ -197,7 +199,7 @@ def test_recovery_keeps_all_log_entries_at_their_indexes(tmp_path: Path, compact
     while not member.is_ready:
         now = now._replace(mono=now.mono + 1.0, boot=now.boot + 1.0)
         member.tick(now)
-    assert machine.lines == [b"%d" % index for index in range(3, 9)]
+    assert machine.applied_commands == [b"%d" % index for index in range(3, 9)]
     assert member.configuration == log.configuration_at(9)[1]
     assert [(server.id, server.suffrage) for server in member.configuration.members] == [
         ("a", "voter")

@@ -25,7 +25,7 @@ OWN_ADDRESS = "127.0.0.1:7648"
 
 
 @pytest.fixture(autouse=True)
-def _new_process() -> None:
+def _clear_member_id_cache() -> None:
     sibling_directories.previous_member_id.cache_clear()
 
 
@@ -123,7 +123,7 @@ async def test_bootstrap_is_refused_next_to_the_directory_of_a_stopped_member(
         assert c.severities[Kind.RAFT_WAITING, "c"] == "critical"
         # Both ended in the same moment, so either may count as the last one that ran.
         assert any(
-            f'instance-identifier = "{name}"' in c.steps[Kind.RAFT_WAITING, "c"] for name in "ab"
+            f'instance-identifier = "{name}"' in c.advice[Kind.RAFT_WAITING, "c"] for name in "ab"
         )
         await cluster.kill(c)
         for name in "ab":
@@ -136,15 +136,15 @@ async def test_bootstrap_is_refused_next_to_the_directory_of_a_stopped_member(
 async def test_waiting_node_suggests_the_id_of_a_stopped_sibling_member(
     autojump_clock: trio.testing.MockClock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path) as (cluster, a):
-        b = await cluster.open("b")
+    async with raft_cluster(tmp_path) as (cluster, daemon_a):
+        daemon_b = await cluster.open("b")
         await trio.sleep(2)
-        assert b.steps[Kind.RAFT_WAITING, "b"].startswith(
+        assert daemon_b.advice[Kind.RAFT_WAITING, "b"].startswith(
             "run on a current member: dnslbctl raft add-voter b b:1 0"
         )
-        await cluster.kill(a)
-        c = await cluster.open("c")
+        await cluster.kill(daemon_a)
+        daemon_c = await cluster.open("c")
         await trio.sleep(2)
-        assert 'instance-identifier = "a"' in c.steps[Kind.RAFT_WAITING, "c"]
-        assert "add-voter c c:1" in c.steps[Kind.RAFT_WAITING, "c"]
-        assert c.severities[Kind.RAFT_WAITING, "c"] == "info"
+        assert 'instance-identifier = "a"' in daemon_c.advice[Kind.RAFT_WAITING, "c"]
+        assert "add-voter c c:1" in daemon_c.advice[Kind.RAFT_WAITING, "c"]
+        assert daemon_c.severities[Kind.RAFT_WAITING, "c"] == "info"

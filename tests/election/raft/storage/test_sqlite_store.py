@@ -34,7 +34,7 @@ from dnslb.election.raft.storage.sqlite_store import (
     copy_store,
 )
 from dnslb.errors import StoreError
-from tests.election.raft.storage.writer_process import COMPACT_EVERY, ENTRIES_KEPT, command
+from tests.election.raft.storage.writer_process import COMPACT_EVERY, ENTRIES_KEPT, make_command
 
 REPO_ROOT = Path(__file__).resolve().parents[4]
 
@@ -47,16 +47,18 @@ def read_store(directory: Path) -> StoredMember:
         store.close()
 
 
-def write_store(directory: Path, count: int = 12) -> StoredMember:
+def write_store(directory: Path, end_index: int = 12) -> StoredMember:
     """A store with some entries and a snapshot, cleanly closed."""
     store = SqliteStore(directory)
     log = RaftLog(store)
     log.set_term(3, "b")
-    for index in range(2, count):
-        log.append(RaftEntry(command(index), index, 3))
-    log.set_commit(count - 3)
+    for index in range(2, end_index):
+        log.append(RaftEntry(make_command(index), index, 3))
+    log.set_commit(end_index - 3)
     log.record_lease_duration(0.4)
-    log.compact(RaftSnapshot(count - 4, 3, RaftConfiguration(), 0, b"the state"), keep_entries=2)
+    log.compact(
+        RaftSnapshot(end_index - 4, 3, RaftConfiguration(), 0, b"the state"), keep_entries=2
+    )
     log.begin_run("0a")
     log.sync()
     log.close()
@@ -82,15 +84,18 @@ def test_first_start_creates_a_unique_persistent_incarnation_id(tmp_path: Path) 
 
 def test_a_store_that_is_in_use_can_be_copied(tmp_path: Path) -> None:
     """The copy includes the content of its write-ahead log."""
-    stored_member, clone = write_store(tmp_path), tmp_path / "copy"
-    clone.mkdir()
+    stored_member, copy_dir = write_store(tmp_path), tmp_path / "copy"
+    copy_dir.mkdir()
     store = SqliteStore(tmp_path)
     log = RaftLog(store)
-    log.append(RaftEntry(command(12), 12, 3))
+    log.append(RaftEntry(make_command(12), 12, 3))
     log.sync()
-    copy_store(tmp_path, clone)
+    copy_store(tmp_path, copy_dir)
     store.close()
-    assert read_store(clone).entries == (*stored_member.entries, RaftEntry(command(12), 12, 3))
+    assert read_store(copy_dir).entries == (
+        *stored_member.entries,
+        RaftEntry(make_command(12), 12, 3),
+    )
 
 
 def test_copying_a_missing_store_creates_nothing(tmp_path: Path) -> None:
@@ -102,20 +107,20 @@ def test_what_was_committed_is_read_back(tmp_path: Path) -> None:
     stored_member = write_store(tmp_path)
     assert stored_member.hard_state == HardState(3, "b", 9, 0.4, "")
     assert [entry.position for entry in stored_member.entries] == [6, 7, 8, 9, 10, 11]
-    assert stored_member.entries[-1] == RaftEntry(command(11), 11, 3)
+    assert stored_member.entries[-1] == RaftEntry(make_command(11), 11, 3)
     assert stored_member.snapshot == RaftSnapshot(8, 3, RaftConfiguration(), 0, b"the state")
 
 
-def _add(log: RaftLog, member: RaftServer) -> None:
-    old = log.configuration
-    change = ConfigurationChange(old, RaftConfiguration("c1", 1, (member,)))
+def _set_sole_member(log: RaftLog, member: RaftServer) -> None:
+    old_config = log.configuration
+    change = ConfigurationChange(old_config, RaftConfiguration("c1", 1, (member,)))
     log.append(RaftEntry(configuration_command(change), log.last + 1, 3))
 
 
 def test_run_ids_of_this_directory_and_of_members_are_persisted(tmp_path: Path) -> None:
     write_store(tmp_path)
     log = RaftLog(SqliteStore(tmp_path))
-    _add(log, RaftServer("b", "b:1", "voter", "bb"))
+    _set_sole_member(log, RaftServer("b", "b:1", "voter", "bb"))
     log.begin_run("0b")
     log.accept_run("b", AcceptedRun("bb", "01"))
     log.accept_run("b", AcceptedRun("bb", "02"))
@@ -125,28 +130,28 @@ def test_run_ids_of_this_directory_and_of_members_are_persisted(tmp_path: Path) 
     log = RaftLog(SqliteStore(tmp_path))
     assert [log.has_run(run_id) for run_id in ("0a", "0b", "0c")] == [True, True, False]
     assert [log.accepted_run(member_id) for member_id in "bc"] == ["02", ""]
-    _add(log, RaftServer("b", "b:1", "voter", "b2"))
+    _set_sole_member(log, RaftServer("b", "b:1", "voter", "b2"))
     assert log.accepted_run("b") == "", "it lost its state directory, and what ran there"
     log.close()
 
 
-@pytest.mark.parametrize(("commits", "remaining_entries"), [(1, 2 * DELETE_ENTRIES_MAX), (3, 6)])
+@pytest.mark.parametrize(("commit_count", "remaining_count"), [(1, 2 * DELETE_ENTRIES_MAX), (3, 6)])
 def test_long_log_is_deleted_in_batches(
-    tmp_path: Path, commits: int, remaining_entries: int
+    tmp_path: Path, commit_count: int, remaining_count: int
 ) -> None:
     """A commit that deleted all of it at once would hold up heartbeats."""
     log = RaftLog(SqliteStore(tmp_path))
     log.set_term(3, "b")
     for index in range(2, 3 * DELETE_ENTRIES_MAX):
-        log.append(RaftEntry(command(index), index, 3))
+        log.append(RaftEntry(make_command(index), index, 3))
     log.set_commit(log.last)
     log.sync()
     log.compact(RaftSnapshot(log.last, 3, RaftConfiguration(), 0, b"the state"), keep_entries=2)
-    for _ in range(commits):
-        log.append(RaftEntry(command(log.last + 1), log.last + 1, 3))
+    for _ in range(commit_count):
+        log.append(RaftEntry(make_command(log.last + 1), log.last + 1, 3))
         log.sync()
     log.close()
-    assert len(read_store(tmp_path).entries) == remaining_entries
+    assert len(read_store(tmp_path).entries) == remaining_count
 
 
 def test_database_uses_wal_with_full_sync_and_exclusive_locking(tmp_path: Path) -> None:
@@ -182,14 +187,14 @@ def test_closed_store_refuses_writes(tmp_path: Path) -> None:
 
 
 def start_writer(directory: Path, *arguments: str) -> subprocess.Popen[str]:
-    line = [
+    argv = [
         sys.executable,
         "-m",
         "tests.election.raft.storage.writer_process",
         str(directory),
         *arguments,
     ]
-    return subprocess.Popen(line, cwd=REPO_ROOT, stdout=subprocess.PIPE, text=True)
+    return subprocess.Popen(argv, cwd=REPO_ROOT, stdout=subprocess.PIPE, text=True)
 
 
 def check_written(stored_member: StoredMember, index: int, term: int) -> None:
@@ -199,7 +204,7 @@ def check_written(stored_member: StoredMember, index: int, term: int) -> None:
     for entry in stored_member.entries:
         assert entry in (
             FIRST_ENTRY,
-            RaftEntry(command(entry.position), entry.position, entry.term),
+            RaftEntry(make_command(entry.position), entry.position, entry.term),
         )
     if index >= COMPACT_EVERY:
         assert stored_member.snapshot is not None
@@ -207,10 +212,10 @@ def check_written(stored_member: StoredMember, index: int, term: int) -> None:
         assert stored_member.entries[0].position == stored_member.snapshot.index - ENTRIES_KEPT
 
 
-def kill_and_verify(directory: Path, lines: int) -> None:
+def kill_and_verify(directory: Path, line_count: int) -> None:
     with start_writer(directory) as process:
         assert process.stdout is not None
-        output_lines = [process.stdout.readline() for _ in range(lines)]
+        output_lines = [process.stdout.readline() for _ in range(line_count)]
         process.send_signal(signal.SIGKILL)
         output_lines += process.stdout.readlines()
     index, term = map(int, [line for line in output_lines if line.endswith("\n")][-1].split())
@@ -218,8 +223,8 @@ def kill_and_verify(directory: Path, lines: int) -> None:
 
 
 def test_kill_9_loses_nothing_that_was_durable(tmp_path: Path) -> None:
-    for lines in (1, 13, 39, 64):
-        kill_and_verify(tmp_path, lines)
+    for line_count in (1, 13, 39, 64):
+        kill_and_verify(tmp_path, line_count)
 
 
 @pytest.mark.long
@@ -255,15 +260,17 @@ def test_wal_truncated_at_any_point_recovers_to_an_earlier_commit(tmp_path: Path
         log.append(RaftEntry(regular_command(b"x" * 700, index), index, 0))
         log.sync()
         log_versions.append(tuple(log.entries))
-    wal = tmp_path / f"{DATABASE_NAME}-wal"
-    database_path, length = tmp_path / DATABASE_NAME, wal.stat().st_size
+    wal_path = tmp_path / f"{DATABASE_NAME}-wal"
+    database_path, wal_size = tmp_path / DATABASE_NAME, wal_path.stat().st_size
     recovered_versions = set()
-    for truncated_size in range(length, 0, -1499):
+    for truncated_size in range(wal_size, 0, -1499):
         torn_directory = tmp_path / "torn"
         shutil.rmtree(torn_directory, ignore_errors=True)
         torn_directory.mkdir()
         shutil.copy(database_path, torn_directory / DATABASE_NAME)
-        (torn_directory / f"{DATABASE_NAME}-wal").write_bytes(wal.read_bytes()[:truncated_size])
+        (torn_directory / f"{DATABASE_NAME}-wal").write_bytes(
+            wal_path.read_bytes()[:truncated_size]
+        )
         recovered_versions.add(log_versions.index(read_store(torn_directory).entries))
     log.close()
     assert len(recovered_versions) > 5
@@ -293,7 +300,7 @@ def test_flipped_bit_is_detected_or_harmless(tmp_path: Path) -> None:
     assert refusal_count > 5
 
 
-CORRUPTIONS = {
+ERRORS_BY_STATEMENT = {
     "update log set command = x'0001' where position = 9": "checksum mismatch in entry 9",
     "delete from log where position = 8": "entry 9 of term 3 follows 7",
     "delete from log where position > 8": "entries up to 9 are committed, but its log ends at 8",
@@ -307,7 +314,7 @@ CORRUPTIONS = {
 }
 
 
-@pytest.mark.parametrize("statement", CORRUPTIONS)
+@pytest.mark.parametrize("statement", ERRORS_BY_STATEMENT)
 def test_damage_is_refused_with_advice(tmp_path: Path, statement: str) -> None:
     write_store(tmp_path)
     with sqlite3.connect(tmp_path / DATABASE_NAME) as database:
@@ -315,8 +322,8 @@ def test_damage_is_refused_with_advice(tmp_path: Path, statement: str) -> None:
     database.close()
     with pytest.raises(StoreError) as exc_info:
         read_store(tmp_path)
-    assert CORRUPTIONS[statement] in str(exc_info.value)
-    if "no such table" not in CORRUPTIONS[statement]:
+    assert ERRORS_BY_STATEMENT[statement] in str(exc_info.value)
+    if "no such table" not in ERRORS_BY_STATEMENT[statement]:
         assert "remove-server" in str(exc_info.value)
 
 

@@ -135,8 +135,8 @@ def test_highest_applied_command_version_is_kept_in_snapshots() -> None:
 
 
 def test_decisions_can_be_encoded_for_members_with_command_version_1() -> None:
-    lost_member = ("www.example.org", "192.0.2.2")
-    guard = replace(RECORD.guard, lost={lost_member: 4.0}, kept_out=frozenset({lost_member}))
+    lost_address = ("www.example.org", "192.0.2.2")
+    guard = replace(RECORD.guard, lost={lost_address: 4.0}, kept_out=frozenset({lost_address}))
     extended_record = replace(RECORD, guard=guard, places={"example.org": "p1"})
     assert version_needed((extended_record,)) == DELTA_VERSION
     legacy_changes = without_new_fields((extended_record, *CHANGES))
@@ -213,13 +213,13 @@ async def test_auto_detected_checks_are_stored_only_once_all_members_support_the
     auto_checks = RecordAutoChecks(
         {"www.example.org": StoredAutoCheck(AutoCheck("https", 443), ("192.0.2.1",))}
     )
-    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
-        monkeypatch.setitem(a.member.node._versions, "b", DELTA_VERSION)
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
+        monkeypatch.setitem(daemon_a.member.node._versions, "b", DELTA_VERSION)
         with pytest.raises(StoreError, match="the dnslb version on b is too old"):
-            await a.member.store.propose((auto_checks,))
-        await a.member.store.propose((RecordAutoChecks({"www.example.org": None}),))
+            await daemon_a.member.store.propose((auto_checks,))
+        await daemon_a.member.store.propose((RecordAutoChecks({"www.example.org": None}),))
         monkeypatch.undo()
-        await a.member.store.propose((auto_checks,))
+        await daemon_a.member.store.propose((auto_checks,))
         await trio.sleep(1)
         for daemon in cluster.daemons.values():
             assert daemon.member.machine.state.checkpoint.ways == auto_checks.ways

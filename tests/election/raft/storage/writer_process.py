@@ -24,7 +24,7 @@ COMPACT_EVERY = 40
 ENTRIES_KEPT = 7
 
 
-def command(index: int) -> bytes:
+def make_command(index: int) -> bytes:
     return regular_command(b"%d " % index * 30, 1)
 
 
@@ -36,27 +36,27 @@ def main(directory: Path, bytes_max: int) -> None:
     while True:
         index = log.last + 1
         log.set_term(log.hard_state.term + 1, "a")
-        log.append(RaftEntry(command(index), index, log.hard_state.term))
+        log.append(RaftEntry(make_command(index), index, log.hard_state.term))
         if index % 5 == 0:
             # A new leader's word for it: the tail is taken back and written again.
             log.truncate_from(index - 1)
             for entry_index in (index - 1, index):
-                log.append(RaftEntry(command(entry_index), entry_index, log.hard_state.term))
+                log.append(RaftEntry(make_command(entry_index), entry_index, log.hard_state.term))
         if index > 3:
             log.set_commit(index - 3)
         if index % COMPACT_EVERY == 0:
             commit_index = log.hard_state.commit
             term = log.term_at(commit_index)
             assert term is not None
-            state = RaftSnapshot(
+            snapshot = RaftSnapshot(
                 commit_index, term, RaftConfiguration(), 0, b"state of %d" % commit_index
             )
-            log.compact(state, keep_entries=ENTRIES_KEPT)
+            log.compact(snapshot, keep_entries=ENTRIES_KEPT)
         try:
             log.sync()
         except StoreError as e:
             print(f"failed: {e}", flush=True)
-            log.append(RaftEntry(command(index + 1), index + 1, log.hard_state.term))
+            log.append(RaftEntry(make_command(index + 1), index + 1, log.hard_state.term))
             try:
                 log.sync()
             except StoreError as second_error:

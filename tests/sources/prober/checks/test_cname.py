@@ -38,8 +38,8 @@ alias.any CNAME up
 *.own.any CNAME closed
 via CNAME typo.any
 """
-V4, OTHER_V4, V6 = "192.0.2.1", "192.0.2.2", "2001:db8::1"
-DOWN, UNCHECKED = failed("refused"), not_checked("no route")
+IPV4, OTHER_IPV4, IPV6 = "192.0.2.1", "192.0.2.2", "2001:db8::1"
+DOWN_RESULT, UNCHECKED_RESULT = failed("refused"), not_checked("no route")
 
 
 def monitor_of(target: str, port: int = 80, host: str = "", name: str = WWW) -> Monitor:
@@ -95,26 +95,26 @@ async def test_target_is_checked_at_its_addresses_and_must_resolve(
 
 
 @pytest.mark.parametrize(
-    ("results", "healthy"),
+    ("results_by_ip", "healthy"),
     [
-        ({V4: DOWN, OTHER_V4: None, V6: PASS_RESULT}, True),
-        ({V4: DOWN, OTHER_V4: DOWN}, False),
-        ({V4: DOWN, V6: UNCHECKED}, False),
-        ({V4: DOWN, OTHER_V4: UNCHECKED}, None),
-        ({V6: UNCHECKED}, None),
+        ({IPV4: DOWN_RESULT, OTHER_IPV4: None, IPV6: PASS_RESULT}, True),
+        ({IPV4: DOWN_RESULT, OTHER_IPV4: DOWN_RESULT}, False),
+        ({IPV4: DOWN_RESULT, IPV6: UNCHECKED_RESULT}, False),
+        ({IPV4: DOWN_RESULT, OTHER_IPV4: UNCHECKED_RESULT}, None),
+        ({IPV6: UNCHECKED_RESULT}, None),
     ],
 )
-async def test_target_is_up_if_any_address_is(autojump_clock, results, healthy):
+async def test_target_is_up_if_any_address_is(autojump_clock, results_by_ip, healthy):
     async def check(monitor: Monitor) -> CheckResult:
-        return results[monitor.host] or await trio.sleep_forever()
+        return results_by_ip[monitor.host] or await trio.sleep_forever()
 
-    host = HostAddresses(tuple(results))
+    host = HostAddresses(tuple(results_by_ip))
     assert (await check_any_address(monitor_of("a.example."), host, check)).healthy is healthy
 
 
 async def test_address_that_passed_is_checked_alone_until_it_hangs(autojump_clock):
     checked_hosts: list[str] = []
-    healthy_ip, host, monitor = V4, HostAddresses((V4, OTHER_V4)), monitor_of("a.example.")
+    healthy_ip, host, monitor = IPV4, HostAddresses((IPV4, OTHER_IPV4)), monitor_of("a.example.")
 
     async def check(ip_monitor: Monitor) -> CheckResult:
         checked_hosts.append(ip_monitor.host)
@@ -124,11 +124,11 @@ async def test_address_that_passed_is_checked_alone_until_it_hangs(autojump_cloc
     await check_any_address(monitor, host, check)
     checked_hosts.clear()
     await check_any_address(monitor, host, check)
-    assert checked_hosts == [V4]
-    healthy_ip = OTHER_V4
+    assert checked_hosts == [IPV4]
+    healthy_ip = OTHER_IPV4
     with trio.fail_after(monitor.timeout_s):
         await check_any_address(monitor, host, check)
-    assert host.passing_address == {monitor: OTHER_V4}
+    assert host.passing_address == {monitor: OTHER_IPV4}
 
 
 async def test_slow_lookup_is_inconclusive_at_first_and_later_leaves_the_last_result_in_use(
@@ -137,99 +137,101 @@ async def test_slow_lookup_is_inconclusive_at_first_and_later_leaves_the_last_re
     class SlowResolver(SystemResolver):
         async def find_public_addresses(self, name: str) -> LookupResult[str]:
             await trio.sleep(4)
-            return LookupResult((V4,))
+            return LookupResult((IPV4,))
 
-    targets, monitor = TargetResolver(nursery, SlowResolver()), monitor_of("a.example.")
-    first_result = await targets.lookup(monitor)
+    target_resolver, monitor = TargetResolver(nursery, SlowResolver()), monitor_of("a.example.")
+    first_result = await target_resolver.lookup(monitor)
     assert isinstance(first_result, CheckResult)
     assert first_result.healthy is None
     await trio.sleep(4 + TTL_S_MIN)
     with trio.fail_after(2):
-        assert await targets.lookup(monitor) == HostAddresses((V4,))
+        assert await target_resolver.lookup(monitor) == HostAddresses((IPV4,))
 
 
 async def test_monitor_list_may_change_while_a_lookup_is_in_flight(
     autojump_clock, nursery: trio.Nursery
 ):
-    resolver = FailingResolver(failure_takes_s=4)
+    resolver = FailingResolver(failure_delay_s=4)
     resolver.failing_names = {"a.example."}
-    targets, monitor = TargetResolver(nursery, resolver), monitor_of("a.example.")
-    await targets.lookup(monitor)
-    assert targets.retain({(monitor.host, monitor.port)}) == set()
+    target_resolver, monitor = TargetResolver(nursery, resolver), monitor_of("a.example.")
+    await target_resolver.lookup(monitor)
+    assert target_resolver.retain({(monitor.host, monitor.port)}) == set()
     await trio.sleep(4)
-    assert "SERVFAIL" in (await targets.lookup(monitor)).message
+    assert "SERVFAIL" in (await target_resolver.lookup(monitor)).message
 
 
 class FailingResolver(SystemResolver):
     """Resolves every name, except that lookups of the names in ``failing_names`` fail."""
 
-    def __init__(self, failure_takes_s: float = 0.0) -> None:
+    def __init__(self, failure_delay_s: float = 0.0) -> None:
         super().__init__()
         self.failing_names: set[str] = set()
-        self._failure_delay_s = failure_takes_s
+        self._failure_delay_s = failure_delay_s
 
     async def find_public_addresses(self, name: str) -> LookupResult[str]:
         if name in self.failing_names:
             await trio.sleep(self._failure_delay_s)
             raise LookupFailed("cannot be looked up (A): SERVFAIL")
-        return LookupResult((V4,), 300 if name == "b.example." else 1)
+        return LookupResult((IPV4,), 300 if name == "b.example." else 1)
 
     async def find_aliases(self, name: str) -> tuple[str, ...]:
         return ()
 
 
-async def votes_on_first_target(targets: TargetResolver, seconds: int) -> list[bool | None]:
+async def votes_on_first_target(
+    target_resolver: TargetResolver, duration_s: int
+) -> list[bool | None]:
     """Look up two targets of one name every second, and return the results for the first."""
     votes: list[bool | None] = []
-    for _ in range(seconds):
-        result = await targets.lookup(monitor_of("a.example."))
+    for _ in range(duration_s):
+        result = await target_resolver.lookup(monitor_of("a.example."))
         votes.append(result.healthy if isinstance(result, CheckResult) else True)
-        await targets.lookup(monitor_of("b.example."))
+        await target_resolver.lookup(monitor_of("b.example."))
         await trio.sleep(1)
     return votes
 
 
-@pytest.mark.parametrize("failure_takes_s", [0, 10])
+@pytest.mark.parametrize("failure_delay_s", [0, 10])
 async def test_target_whose_lookups_keep_failing_is_down_while_another_target_resolves(
-    autojump_clock, nursery: trio.Nursery, failure_takes_s: float
+    autojump_clock, nursery: trio.Nursery, failure_delay_s: float
 ):
-    resolver = FailingResolver(failure_takes_s)
-    targets = TargetResolver(nursery, resolver)
-    await votes_on_first_target(targets, 1)
+    resolver = FailingResolver(failure_delay_s)
+    target_resolver = TargetResolver(nursery, resolver)
+    await votes_on_first_target(target_resolver, 1)
     resolver.failing_names = {"a.example."}
-    votes = await votes_on_first_target(targets, 40)
+    votes = await votes_on_first_target(target_resolver, 40)
     assert set(votes[votes.index(False) :]) == {False}
-    assert votes.index(False) <= 2 * (TTL_S_MIN + failure_takes_s) + 1
+    assert votes.index(False) <= 2 * (TTL_S_MIN + failure_delay_s) + 1
     resolver.failing_names = set()
-    assert (await votes_on_first_target(targets, 20))[-1] is True
+    assert (await votes_on_first_target(target_resolver, 20))[-1] is True
 
 
 async def test_single_failed_lookup_is_inconclusive(autojump_clock, nursery: trio.Nursery):
     resolver = FailingResolver()
-    targets = TargetResolver(nursery, resolver)
+    target_resolver = TargetResolver(nursery, resolver)
     resolver.failing_names = {"a.example."}
-    votes = await votes_on_first_target(targets, 2)
+    votes = await votes_on_first_target(target_resolver, 2)
     resolver.failing_names = set()
-    assert {*votes, *await votes_on_first_target(targets, 10)} == {None, True}
+    assert {*votes, *await votes_on_first_target(target_resolver, 10)} == {None, True}
 
 
-@pytest.mark.parametrize("failure_takes_s", [0, 10])
+@pytest.mark.parametrize("failure_delay_s", [0, 10])
 async def test_resolver_outage_is_inconclusive_although_another_target_is_still_cached(
-    autojump_clock, nursery: trio.Nursery, failure_takes_s: float
+    autojump_clock, nursery: trio.Nursery, failure_delay_s: float
 ):
-    resolver = FailingResolver(failure_takes_s)
-    targets = TargetResolver(nursery, resolver)
-    await votes_on_first_target(targets, 1)
+    resolver = FailingResolver(failure_delay_s)
+    target_resolver = TargetResolver(nursery, resolver)
+    await votes_on_first_target(target_resolver, 1)
     resolver.failing_names = {"a.example.", "b.example."}
-    assert set(await votes_on_first_target(targets, 60)) == {True, None}
+    assert set(await votes_on_first_target(target_resolver, 60)) == {True, None}
     resolver.failing_names = set()
-    assert False not in await votes_on_first_target(targets, 30)
+    assert False not in await votes_on_first_target(target_resolver, 30)
 
 
 def test_older_agents_get_no_url_for_the_check_of_a_target():
-    monitor = monitor_of("a.example.", host=V4)
-    wire = WireMonitors(MonitorList((monitor,), (0,)))
-    (entry,) = json.loads(wire.rich_body)
+    monitor = monitor_of("a.example.", host=IPV4)
+    wire_monitors = WireMonitors(MonitorList((monitor,), (0,)))
+    (entry,) = json.loads(wire_monitors.rich_body)
     assert entry.keys().isdisjoint(("url", "check"))
-    assert json.loads(wire.legacy_body) == []
-    assert parse_monitors(wire.rich_body, is_rich=True).monitors.monitors == (monitor,)
+    assert json.loads(wire_monitors.legacy_body) == []
+    assert parse_monitors(wire_monitors.rich_body, is_rich=True).monitors.monitors == (monitor,)

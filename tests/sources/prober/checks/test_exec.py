@@ -17,7 +17,7 @@ from dnslb.sources.prober.checks import exec as exec_check
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.receiver.codec import parse_monitors
-from tests.reasons import outcome
+from tests.reasons import health_and_message
 from tests.sources.prober import http_check_paths
 from tests.sources.statuses import HTTP_MONITOR, to_wire
 
@@ -36,7 +36,7 @@ def monitor(text: str) -> Monitor:
 
 
 @pytest.mark.parametrize(
-    ("code", "healthy", "message"),
+    ("exit_code", "healthy", "message"),
     [
         (0, True, "success"),
         (1, True, "exit 1 (warning)"),
@@ -46,18 +46,24 @@ def monitor(text: str) -> Monitor:
     ],
 )
 async def test_exit_code_determines_health_and_message(
-    plugin: Path, code: int, healthy: bool | None, message: str, monkeypatch: pytest.MonkeyPatch
+    plugin: Path,
+    exit_code: int,
+    healthy: bool | None,
+    message: str,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setenv("TOKEN", "s3cret")
-    exec_monitor = monitor(f"exec://192.0.2.1:25{plugin} {{host}} '{{port}} a' {code}")
+    exec_monitor = monitor(f"exec://192.0.2.1:25{plugin} {{host}} '{{port}} a' {exit_code}")
     result = await http_check_paths.check_without_task(exec_monitor)
-    assert outcome(result) == (healthy, message.format(plugin))
+    assert health_and_message(result) == (healthy, message.format(plugin))
 
 
 async def test_additional_exit_codes_can_be_configured_as_down(plugin: Path) -> None:
     """Without a response, Debian's check_dig reports WARNING and its check_time UNKNOWN."""
-    for code, healthy in ((0, True), (1, False), (2, False), (3, False), (4, None)):
-        exec_monitor = replace(monitor(f"exec://192.0.2.1{plugin} a b {code}"), dead_codes=(1, 3))
+    for exit_code, healthy in ((0, True), (1, False), (2, False), (3, False), (4, None)):
+        exec_monitor = replace(
+            monitor(f"exec://192.0.2.1{plugin} a b {exit_code}"), dead_codes=(1, 3)
+        )
         assert (await check_once(exec_monitor, CheckContext(TrustStore()))).healthy is healthy
 
 
@@ -79,7 +85,7 @@ async def test_concurrent_commands_are_limited(
 ) -> None:
     running_count = peak_count = 0
 
-    async def run(_: Monitor) -> exec_check.CheckResult:
+    async def fake_check(_: Monitor) -> exec_check.CheckResult:
         nonlocal running_count, peak_count
         running_count += 1
         peak_count = max(peak_count, running_count)
@@ -87,7 +93,7 @@ async def test_concurrent_commands_are_limited(
         running_count -= 1
         return exec_check.CheckResult(True, decode_reason("success"))
 
-    monkeypatch.setattr(exec_check, "check", run)
+    monkeypatch.setattr(exec_check, "check", fake_check)
     monitors = [
         monitor(f"exec://192.0.2.1{plugin} {n}") for n in range(3 * exec_check.CONCURRENCY_MAX)
     ]

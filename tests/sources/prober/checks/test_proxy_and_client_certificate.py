@@ -30,7 +30,7 @@ from dnslb.sources.prober.checks.registry import CheckContext, check_once, check
 from dnslb.sources.prober.checks.web import client_identity
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.receiver.codec import WireMonitors, parse_monitors
-from tests.doubles.nginx import free_ports, nginx
+from tests.doubles.nginx import free_ports, running_nginx
 from tests.patience import WAIT_TIMEOUT_S
 from tests.sources.prober import endpoints
 
@@ -49,29 +49,29 @@ server {{
 """
 
 
-class Site(NamedTuple):
+class NginxSite(NamedTuple):
     directory: Path
-    ports: dict[str, int]
+    ports_by_name: dict[str, int]
     ca: trustme.CA
 
     def monitor(self, protocol, port, path="", *, body="", certificate=None, **fields):
         ca = SourcedValue("", self.ca.cert_pem.bytes().decode())
         options = HttpOptions(ca=ca, body=body, client_certificate=certificate)
-        http = None if protocol == "tcp" else options
-        port = self.ports.get(port, port)
-        return Monitor(protocol, "127.0.0.1", port, path, timeout_s=30, http=http, **fields)
+        http_options = None if protocol == "tcp" else options
+        port = self.ports_by_name.get(port, port)
+        return Monitor(protocol, "127.0.0.1", port, path, timeout_s=30, http=http_options, **fields)
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory) -> Iterator[Site]:
+def site(tmp_path_factory) -> Iterator[NginxSite]:
     directory, ca = tmp_path_factory.mktemp("nginx"), trustme.CA()
-    ports = dict(zip(PORT_NAMES, free_ports(len(PORT_NAMES)), strict=True))
+    ports_by_name = dict(zip(PORT_NAMES, free_ports(len(PORT_NAMES)), strict=True))
     ca.cert_pem.write_to_path(directory / "ca.pem")
     ca.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(
         directory / "server.pem"
     )
-    with nginx(directory, CONFIG.format(**ports)):
-        yield Site(directory, ports, ca)
+    with running_nginx(directory, CONFIG.format(**ports_by_name)):
+        yield NginxSite(directory, ports_by_name, ca)
 
 
 def issue_client_cert(ca, directory, name="checker", **options):
@@ -81,8 +81,8 @@ def issue_client_cert(ca, directory, name="checker", **options):
     return str(directory / "client.crt"), str(directory / "client.key")
 
 
-async def check(monitor, trust=None):
-    return await check_once(monitor, CheckContext(trust or TrustStore()))
+async def check(monitor, trust_store=None):
+    return await check_once(monitor, CheckContext(trust_store or TrustStore()))
 
 
 def as_received_by_agent(monitor):
@@ -90,19 +90,21 @@ def as_received_by_agent(monitor):
     return json.loads(body)[0], parse_monitors(body, is_rich=True).monitors.monitors[0]
 
 
-@pytest.mark.parametrize(("version", "address"), [("v1", "127.0.0.1"), ("v2", "")])
+@pytest.mark.parametrize(("proxy_version", "address"), [("v1", "127.0.0.1"), ("v2", "")])
 @pytest.mark.parametrize(
     ("protocol", "path"), [("http", "/page"), ("https", "/page"), ("http", "/moved")]
 )
-async def test_every_http_connection_begins_with_the_header(site, protocol, path, version, address):
+async def test_every_http_connection_begins_with_the_header(
+    site, protocol, path, proxy_version, address
+):
     monitor = site.monitor(protocol, protocol, path, body=f"from [{address}]")
     assert (await check(monitor)).healthy is False
-    assert (await check(replace(monitor, proxy_protocol=version))).healthy
+    assert (await check(replace(monitor, proxy_protocol=proxy_version))).healthy
 
 
 async def test_tls_and_scripted_checks_send_the_header(site):
-    script = {"send": "GET /page HTTP/1.0\r\n\r\n", "expect_text": "200 OK"}
-    for monitor in site.monitor("tls", "https"), site.monitor("tcp", "http", **script):
+    script_fields = {"send": "GET /page HTTP/1.0\r\n\r\n", "expect_text": "200 OK"}
+    for monitor in site.monitor("tls", "https"), site.monitor("tcp", "http", **script_fields):
         assert (await check(monitor)).healthy is False
         assert (await check(replace(monitor, proxy_protocol="v2"))).healthy
 
@@ -115,8 +117,8 @@ async def test_tcp_and_service_checks_send_the_header_first(service):
     async with listener, trio.open_nursery() as nursery:
         nursery.start_soon(check, monitor)
         async with await listener.accept() as stream:
-            own_port = stream.socket.getpeername()[1]
-            header = f"PROXY TCP4 127.0.0.1 127.0.0.1 {own_port} {port}\r\n".encode()
+            client_port = stream.socket.getpeername()[1]
+            header = f"PROXY TCP4 127.0.0.1 127.0.0.1 {client_port} {port}\r\n".encode()
             assert (await stream.receive_some()).startswith(header)
 
 
@@ -126,21 +128,21 @@ def test_checks_with_a_header_avoid_the_fast_paths_which_send_none(protocol):
 
 
 def test_every_auto_detected_check_keeps_the_header():
-    server = template_endpoint("www.example.org", "192.0.2.1", proxy_protocol="v2")
-    checks = expand_check(server, AutoCheck("https", 443), "/up")
-    assert [candidate.monitor.proxy_protocol for candidate in checks] == ["v2"] * 3
+    template = template_endpoint("www.example.org", "192.0.2.1", proxy_protocol="v2")
+    candidates = expand_check(template, AutoCheck("https", 443), "/up")
+    assert [candidate.monitor.proxy_protocol for candidate in candidates] == ["v2"] * 3
 
 
 async def test_renewed_client_certificate_is_used_without_a_restart(site, tmp_path):
-    trust, certificate = TrustStore(), issue_client_cert(site.ca, tmp_path, "first")
+    trust_store, certificate = TrustStore(), issue_client_cert(site.ca, tmp_path, "first")
     old_monitor, new_monitor = (
         site.monitor("https", "mutual", "/", body=f"CN={name}", certificate=certificate)
         for name in ("first", "second")
     )
-    assert (await check(old_monitor, trust)).healthy
+    assert (await check(old_monitor, trust_store)).healthy
     issue_client_cert(site.ca, tmp_path, "second")
     with trio.fail_after(WAIT_TIMEOUT_S):
-        while not (await check(new_monitor, trust)).healthy:
+        while not (await check(new_monitor, trust_store)).healthy:
             pass  # The files are reloaded in the background.
 
 
@@ -160,17 +162,20 @@ async def test_rejected_client_certificate_gives_no_vote(site, tmp_path, problem
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
 
     def reject_one_client():
-        with listener.socket.dup() as duplicate, socket.socket(fileno=duplicate.detach()) as server:
+        with (
+            listener.socket.dup() as listener_copy,
+            socket.socket(fileno=listener_copy.detach()) as server,
+        ):
             server.settimeout(WAIT_TIMEOUT_S)
             tcp_socket, _ = server.accept()
         with (
             tcp_socket,
             context.wrap_socket(
                 tcp_socket.dup(), server_side=True, do_handshake_on_connect=False
-            ) as tls,
+            ) as tls_socket,
         ):
             with pytest.raises(ssl.SSLCertVerificationError):
-                tls.do_handshake()
+                tls_socket.do_handshake()
             with contextlib.suppress(ConnectionResetError):
                 while tcp_socket.recv(4096):
                     pass
@@ -189,16 +194,16 @@ async def test_hang_up_fails_only_if_the_client_certificate_is_known_to_be_good(
 ):
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(site.directory / "server.pem")
-    trust, certificate, responses = TrustStore(), issue_client_cert(site.ca, tmp_path), [b""]
+    trust_store, certificate, responses = TrustStore(), issue_client_cert(site.ca, tmp_path), [b""]
 
     async def serve(stream):
         await stream.receive_some()
         await stream.send_all(responses[0])
 
     async def is_healthy(port):
-        script = {"send": "GET\r\n"} if protocol == "tls" else {}
-        monitor = site.monitor(protocol, port, certificate=certificate, **script)
-        return (await check(monitor, trust)).healthy
+        script_fields = {"send": "GET\r\n"} if protocol == "tls" else {}
+        monitor = site.monitor(protocol, port, certificate=certificate, **script_fields)
+        return (await check(monitor, trust_store)).healthy
 
     async with endpoints.run_endpoint(serve, context) as port:
         assert await is_healthy(port) is None
@@ -218,17 +223,17 @@ async def test_alert_is_read_although_the_server_has_reset_the_connection(site, 
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(site.directory / "server.pem")
     context.verify_mode = ssl.CERT_REQUIRED
-    is_reset = trio.Event()
+    reset_sent = trio.Event()
 
     def reject_one_client():
         tcp_socket, _ = server.accept()
         tcp_socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         with pytest.raises(ssl.SSLCertVerificationError):
             context.wrap_socket(tcp_socket, server_side=True)
-        trio.from_thread.run_sync(is_reset.set)
+        trio.from_thread.run_sync(reset_sent.set)
 
     async def exchange(connection):
-        await is_reset.wait()
+        await reset_sent.wait()
         await connection.send(b"PING")
         return await connection.read(1)
 
@@ -244,17 +249,17 @@ async def test_alert_is_read_although_the_server_has_reset_the_connection(site, 
     assert "the server rejects the check's client certificate" in result.message
 
 
-@pytest.mark.parametrize(("days", "warnings"), [(3, 1), (30, 0), (30 * 365, 0)])
+@pytest.mark.parametrize(("days_to_expiry", "warning_count"), [(3, 1), (30, 0), (30 * 365, 0)])
 async def test_dnslb_check_warns_before_the_client_certificate_expires(
-    site, tmp_path, days, warnings
+    site, tmp_path, days_to_expiry, warning_count
 ):
-    not_after = datetime.now(UTC) + timedelta(days)
+    not_after = datetime.now(UTC) + timedelta(days_to_expiry)
     certificate = issue_client_cert(site.ca, tmp_path, not_after=not_after)
     monitor = site.monitor("https", "mutual", "/", certificate=certificate)
     lb = LoadBalancer("www.example.org", (Endpoint(monitor, monitor.host),))
     notices = (await check_endpoints_once([lb])).notices
     text = f"{certificate[0]} has the expiry date {not_after:%Y-%m-%d %H:%M}Z"
-    assert [text in notice.sentence for notice in notices] == [True] * warnings
+    assert [text in notice.sentence for notice in notices] == [True] * warning_count
 
 
 async def test_agent_gets_no_paths_and_presents_its_own_certificate(site, tmp_path):
@@ -267,8 +272,8 @@ async def test_agent_gets_no_paths_and_presents_its_own_certificate(site, tmp_pa
     no_cert_result = await check(agent_monitor)
     assert no_cert_result.healthy is None
     assert "--client-crt" in no_cert_result.message
-    trust = TrustStore(agent_certificate=issue_client_cert(site.ca, tmp_path, "agent"))
-    assert (await check(agent_monitor, trust)).healthy
+    trust_store = TrustStore(agent_certificate=issue_client_cert(site.ca, tmp_path, "agent"))
+    assert (await check(agent_monitor, trust_store)).healthy
 
 
 async def test_missing_certificate_file_gives_no_vote(site, tmp_path):
@@ -294,15 +299,15 @@ def test_older_agents_find_no_url_for_these_checks(site):
 
 def test_unusable_certificate_files_are_refused_with_the_cause(tmp_path):
     (tmp_path / "other").mkdir()
-    crt, key = map(Path, issue_client_cert(trustme.CA(), tmp_path))
-    _, other_key = map(Path, issue_client_cert(trustme.CA(), tmp_path / "other"))
-    assert read_client_certificate(crt, key) == (str(crt), str(key))
+    cert_path, key_path = map(Path, issue_client_cert(trustme.CA(), tmp_path))
+    _, other_key_path = map(Path, issue_client_cert(trustme.CA(), tmp_path / "other"))
+    assert read_client_certificate(cert_path, key_path) == (str(cert_path), str(key_path))
     for files, cause in (
-        ((None, key), "client-key is set without client-crt"),
-        ((crt, None), "contains no PEM private key; set client-key"),
-        ((key, crt), "contains no PEM certificate"),
-        ((crt, tmp_path / "gone"), "cannot read .*no such file"),
-        ((crt, other_key), "does not belong to the certificate"),
+        ((None, key_path), "client-key is set without client-crt"),
+        ((cert_path, None), "contains no PEM private key; set client-key"),
+        ((key_path, cert_path), "contains no PEM certificate"),
+        ((cert_path, tmp_path / "gone"), "cannot read .*no such file"),
+        ((cert_path, other_key_path), "does not belong to the certificate"),
     ):
         with pytest.raises(InvalidValue, match=cause):
             read_client_certificate(*files)

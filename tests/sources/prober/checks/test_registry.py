@@ -25,11 +25,13 @@ def checked_monitors(monkeypatch: pytest.MonkeyPatch) -> list[Monitor]:
     """Register a check under the name ``tcp`` that fails; return the monitors that it gets."""
     monitors = []
 
-    async def run(monitor: Monitor, _: CheckContext) -> CheckResult:
+    async def record_and_fail(monitor: Monitor, _: CheckContext) -> CheckResult:
         monitors.append(monitor)
         return FAILURE
 
-    monkeypatch.setitem(CHECK_TYPES, "tcp", replace(CHECK_TYPES["tcp"], run=run, runner="task"))
+    monkeypatch.setitem(
+        CHECK_TYPES, "tcp", replace(CHECK_TYPES["tcp"], run=record_and_fail, runner="task")
+    )
     return monitors
 
 
@@ -51,6 +53,6 @@ async def test_dnslb_check_runs_the_registered_check(checked_monitors: list[Moni
 
 async def test_type_without_a_diagnosis_gets_no_http_diagnosis() -> None:
     async with endpoints.run_endpoint(endpoints.hang) as port, trio.open_nursery() as nursery:
-        with CheckRunner[str](nursery, TrustStore(), lambda: None) as checker:
+        with CheckRunner[str](nursery, TrustStore(), lambda: None) as runner:
             monitor = Monitor("tcp", "127.0.0.1", port)
-            assert await checker.explain(monitor, (), FAILURE.reason, has_passed=True) == ""
+            assert await runner.explain(monitor, (), FAILURE.reason, has_passed=True) == ""

@@ -16,14 +16,14 @@ import trio
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks import tcp
 from dnslb.sources.prober.result import CheckFailed
-from tests.reasons import outcome
+from tests.reasons import health_and_message
 from tests.sources.prober import endpoints
 
 LOOPBACK = "127.0.0.1"
 
 
 @contextlib.contextmanager
-def no_descriptor_left() -> Iterator[None]:
+def exhaust_file_descriptors() -> Iterator[None]:
     soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     lowest_free_fd = os.open(os.devnull, os.O_RDONLY)
     os.close(lowest_free_fd)
@@ -36,13 +36,16 @@ def no_descriptor_left() -> Iterator[None]:
 
 async def test_a_listener_is_healthy() -> None:
     async with endpoints.run_endpoint(endpoints.hang) as port:
-        assert outcome(await tcp.check_tcp(Monitor("tcp", LOOPBACK, port))) == (True, "success")
+        assert health_and_message(await tcp.check_tcp(Monitor("tcp", LOOPBACK, port))) == (
+            True,
+            "success",
+        )
 
 
 async def test_a_closed_port_is_refused() -> None:
     with endpoints.refusing_port() as port:
         result = await tcp.check_tcp(Monitor("tcp", LOOPBACK, port))
-    assert outcome(result) == (False, "connection refused")
+    assert health_and_message(result) == (False, "connection refused")
 
 
 async def test_ipv6_listener_is_healthy() -> None:
@@ -69,20 +72,22 @@ async def test_connection_is_closed_gracefully_without_reset() -> None:
             assert connection.recv(1) == b""
 
 
-@pytest.mark.parametrize("leaves_port", [True, False])
-def test_checks_at_high_volume_leave_no_port_in_time_wait(leaves_port: bool) -> None:
-    with socket.socket() as listener, socket.socket() as sock, socket.socket() as successor:
+@pytest.mark.parametrize("allow_time_wait", [True, False])
+def test_checks_at_high_volume_leave_no_port_in_time_wait(allow_time_wait: bool) -> None:
+    with socket.socket() as listener, socket.socket() as sock, socket.socket() as rebind_socket:
         listener.bind((LOOPBACK, 0))
         listener.listen()
         sock.bind((LOOPBACK, 0))  # connect() may choose a port that other connections have, too
         sock.connect(listener.getsockname())
         local_address = sock.getsockname()
         connection, _ = listener.accept()
-        tcp.close_gracefully(sock, allow_time_wait=leaves_port)
+        tcp.close_gracefully(sock, allow_time_wait=allow_time_wait)
         assert connection.recv(1) == b""
         connection.close()
-        with pytest.raises(OSError, match="in use") if leaves_port else contextlib.nullcontext():
-            successor.bind(local_address)
+        with (
+            pytest.raises(OSError, match="in use") if allow_time_wait else contextlib.nullcontext()
+        ):
+            rebind_socket.bind(local_address)
 
 
 async def test_a_cancelled_check_closes_its_socket() -> None:
@@ -97,9 +102,9 @@ async def test_a_cancelled_check_closes_its_socket() -> None:
 
 
 async def test_file_descriptor_exhaustion_yields_unknown() -> None:
-    with no_descriptor_left():
+    with exhaust_file_descriptors():
         result = await tcp.check_tcp(Monitor("tcp", LOOPBACK, 80))
-    assert outcome(result) == (None, "not checked: this process has too many open files")
+    assert health_and_message(result) == (None, "not checked: this process has too many open files")
 
 
 async def test_local_routing_error_yields_unknown() -> None:
@@ -113,7 +118,7 @@ def test_self_connected_socket_counts_as_refused() -> None:
         sock.bind((LOOPBACK, 0))
         port = sock.getsockname()[1]
         sock.connect((LOOPBACK, port))
-        assert outcome(tcp.finish_connect(sock, port)) == (False, "connection refused")
+        assert health_and_message(tcp.finish_connect(sock, port)) == (False, "connection refused")
 
 
 def test_connection_reset_after_accept_counts_as_success() -> None:
@@ -125,11 +130,11 @@ def test_connection_reset_after_accept_counts_as_success() -> None:
             connection, _ = listener.accept()
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
             connection.close()
-            assert outcome(tcp.finish_connect(sock, port)) == (True, "success")
+            assert health_and_message(tcp.finish_connect(sock, port)) == (True, "success")
 
 
 def test_immediate_connection_refusal_means_down(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(socket.socket, "connect_ex", lambda *_: errno.ECONNREFUSED)
     with pytest.raises(CheckFailed) as exc_info:
         tcp.start_connect(LOOPBACK, 80)
-    assert outcome(exc_info.value.result) == (False, "connection refused")
+    assert health_and_message(exc_info.value.result) == (False, "connection refused")

@@ -27,8 +27,8 @@ from tests.patience import WAIT_TIMEOUT_S
 from tests.sources.prober import endpoints, http_check_paths
 from tests.sources.prober.checks.diagnosis.sample_data import SETTINGS
 
-NAMES = ("*.example.org", "www.example.org", "192.0.2.1")
-TLS = b"\x16"
+LB_NAMES = ("*.example.org", "www.example.org", "192.0.2.1")
+TLS_HANDSHAKE_BYTE = b"\x16"
 OK_RESPONSE = b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2\r\n\r\nok"
 
 
@@ -44,7 +44,7 @@ def make_handler(respond: Callable[[str, str], bytes]) -> endpoints.Serve:
     async def serve(stream: trio.abc.Stream) -> None:
         request = b""
         while b"\r\n\r\n" not in request:
-            if not (data := await stream.receive_some(4096)) or data.startswith(TLS):
+            if not (data := await stream.receive_some(4096)) or data.startswith(TLS_HANDSHAKE_BYTE):
                 return
             request += bytes(data)
         lines = request.decode().split("\r\n")
@@ -54,17 +54,19 @@ def make_handler(respond: Callable[[str, str], bytes]) -> endpoints.Serve:
     return serve
 
 
-async def diagnosis_of(monitor: Monitor, trust: TrustStore | None = None, **options: bool) -> str:
+async def diagnosis_of(
+    monitor: Monitor, trust_store: TrustStore | None = None, **options: bool
+) -> str:
     diagnose_options = {"has_passed": False, **options}
     with trio.fail_after(WAIT_TIMEOUT_S):
-        reason = (await http.check(monitor, trust, NAMES)).reason
+        reason = (await http.check(monitor, trust_store, LB_NAMES)).reason
         return str(reason) + await http_diagnosis.explain(
-            monitor, NAMES, trust or TrustStore(), reason, **diagnose_options
+            monitor, LB_NAMES, trust_store or TrustStore(), reason, **diagnose_options
         )
 
 
 @pytest.mark.parametrize(
-    ("is_good", "advice"),
+    ("accepts_request", "advice"),
     [
         (lambda path, _: path == "/", "http://127.0.0.1:{port}/"),
         (lambda _, host: host == "www.example.org", 'host-header = "www.example.org"'),
@@ -75,12 +77,14 @@ async def diagnosis_of(monitor: Monitor, trust: TrustStore | None = None, **opti
     ],
 )
 async def test_advice_names_setting_that_makes_check_pass(
-    is_good: Callable[[str, str], bool], advice: str
+    accepts_request: Callable[[str, str], bool], advice: str
 ) -> None:
-    serve = make_handler(
-        lambda *request: OK_RESPONSE if is_good(*request) else http_response("404 Not Found")
+    handler = make_handler(
+        lambda *request: (
+            OK_RESPONSE if accepts_request(*request) else http_response("404 Not Found")
+        )
     )
-    async with endpoints.run_endpoint(serve) as port:
+    async with endpoints.run_endpoint(handler) as port:
         monitor = Monitor("http", "127.0.0.1", port)
         assert await diagnosis_of(monitor) == (
             "HTTP 404 for the default path /healthz; "
@@ -95,9 +99,9 @@ async def test_advice_suggests_https_and_host_header_from_certificate(
     authority = trustme.CA()
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")
     context = endpoints.tls_context(authority.issue_cert("www.example.org"))
-    trust = TrustStore(TlsFiles(ca=tmp_path / "ca.pem"))
+    trust_store = TrustStore(TlsFiles(ca=tmp_path / "ca.pem"))
     async with endpoints.run_endpoint(make_handler(lambda *_: OK_RESPONSE), context) as port:
-        diagnosis = await diagnosis_of(Monitor(protocol, "127.0.0.1", port, "/"), trust)
+        diagnosis = await diagnosis_of(Monitor(protocol, "127.0.0.1", port, "/"), trust_store)
     url_hint = "" if protocol == "https" else f"https://127.0.0.1:{port}/ and "
     assert diagnosis.endswith(f'; the check passes with {url_hint}host-header = "www.example.org"')
 
@@ -138,8 +142,8 @@ async def test_failure_message_quotes_start_of_response_body(body: str, excerpt:
         make_handler(lambda *_: http_response("400 Bad Request", body))
     ) as port:
         diagnosis = await diagnosis_of(Monitor("http", "127.0.0.1", port))
-        expected = "HTTP 400 for the default path /healthz"
-        assert diagnosis == expected + (f', body "{excerpt}"' if excerpt else "")
+        expected_prefix = "HTTP 400 for the default path /healthz"
+        assert diagnosis == expected_prefix + (f', body "{excerpt}"' if excerpt else "")
 
 
 async def test_failure_message_omits_a_path_that_the_url_shows() -> None:
@@ -151,8 +155,8 @@ async def test_failure_message_omits_a_path_that_the_url_shows() -> None:
 
 
 async def test_advice_for_401_suggests_credentials_or_expected_status() -> None:
-    serve = make_handler(lambda *_: http_response("401 Unauthorized"))
-    async with endpoints.run_endpoint(serve) as port:
+    handler = make_handler(lambda *_: http_response("401 Unauthorized"))
+    async with endpoints.run_endpoint(handler) as port:
         monitor = Monitor("http", "127.0.0.1", port)
         diagnosis = await diagnosis_of(monitor)
         assert diagnosis.endswith("; set user and password, or add 401 to expect")
@@ -176,25 +180,25 @@ async def test_previously_healthy_server_gets_only_one_diagnostic_request() -> N
 
 
 async def test_advice_is_included_in_report_and_repeated_unchanged() -> None:
-    serve = make_handler(
+    handler = make_handler(
         lambda path, _: OK_RESPONSE if path == "/" else http_response("404 Not Found")
     )
     messages: list[str] = []
-    is_repeated = trio.Event()
+    advice_repeated = trio.Event()
 
     async def deliver(report: Report) -> None:
         await trio.lowlevel.checkpoint()
         messages.extend(map(str, report.reasons.values()))
         if "check passes" in "".join(messages[-1:]) and prober.counts.failed > 5:
             assert report.votes == bytes([DOWN])
-            is_repeated.set()
+            advice_repeated.set()
 
-    async with endpoints.run_endpoint(serve) as port, trio.open_nursery() as nursery:
+    async with endpoints.run_endpoint(handler) as port, trio.open_nursery() as nursery:
         monitors = MonitorList((Monitor("http", "127.0.0.1", port, interval_s=0.1),))
         prober = Prober("fra-1", keep_alive_s=0.1)
         nursery.start_soon(prober.run, deliver, Watchable(monitors))
         with trio.fail_after(WAIT_TIMEOUT_S):
-            await is_repeated.wait()
+            await advice_repeated.wait()
         nursery.cancel_scope.cancel()
     advice_index = next(i for i, message in enumerate(messages) if "check passes" in message)
     assert len(set(messages[advice_index:])) == 1
@@ -219,22 +223,26 @@ def test_excerpt_of_unclosed_markup_takes_linear_time(unclosed_markup: bytes) ->
     assert excerpt_of(b"down " + unclosed_markup * 1_000_000).startswith("down")
 
 
-@pytest.mark.parametrize("expect", [(200, 299), OK_RANGES], ids=["explicit", "auto-detected"])
-@pytest.mark.parametrize("body", ["ready", "regex:ready"])
+@pytest.mark.parametrize(
+    "expected_statuses", [(200, 299), OK_RANGES], ids=["explicit", "auto-detected"]
+)
+@pytest.mark.parametrize("expected_text", ["ready", "regex:ready"])
 async def test_body_mismatch_shows_the_response_after_a_redirect(
-    expect: tuple[int, ...], body: str
+    expected_statuses: tuple[int, ...], expected_text: str
 ) -> None:
     redirect = b"HTTP/1.1 302 Found\r\nLocation: /new\r\n\r\n"
-    serve = make_handler(
+    handler = make_handler(
         lambda path, _: http_response("200 OK", "<b>starting</b>") if path == "/new" else redirect
     )
-    async with endpoints.run_endpoint(serve) as port:
-        options = HttpOptions(body=body)
-        monitor = Monitor("http", "127.0.0.1", port, "/", timeout_s=30, expect=expect, http=options)
+    async with endpoints.run_endpoint(handler) as port:
+        options = HttpOptions(body=expected_text)
+        monitor = Monitor(
+            "http", "127.0.0.1", port, "/", timeout_s=30, expect=expected_statuses, http=options
+        )
         reason = (await http_check_paths.check_without_task(monitor)).reason
         assert http_diagnosis.is_worth_diagnosing(monitor, reason, has_passed=True)
         diagnosis = await http_diagnosis.diagnose(
-            monitor, NAMES, TrustStore(), reason, has_passed=True
+            monitor, LB_NAMES, TrustStore(), reason, has_passed=True
         )
     assert diagnosis == '; received "starting"'
 
@@ -243,7 +251,7 @@ async def test_http2_server_is_named_as_the_cause() -> None:
     async with endpoints.run_endpoint(endpoints.responder(SETTINGS)) as port:
         monitor = Monitor("http", "127.0.0.1", port, timeout_s=30)
         diagnosis = await http_diagnosis.diagnose(
-            monitor, NAMES, TrustStore(), NOT_HTTP.reason, has_passed=False
+            monitor, LB_NAMES, TrustStore(), NOT_HTTP.reason, has_passed=False
         )
     assert "speaks only HTTP/2" in str(diagnosis)
     assert str(diagnosis).endswith("or an exec check")

@@ -20,31 +20,35 @@ HOST = "127.0.0.1"
 
 
 async def diagnose_mismatch(monitor: Monitor) -> Reason | None:
-    trust = TrustStore()
-    return await find_mismatch(monitor, trust, (await http.check(monitor, trust)).reason)
+    trust_store = TrustStore()
+    return await find_mismatch(
+        monitor, trust_store, (await http.check(monitor, trust_store)).reason
+    )
 
 
 @pytest.mark.parametrize(
-    ("response", "expected"),
+    ("response", "expected_reason"),
     [(SETTINGS, Reason("not-http", cause="http2")), (b"SSH-2.0-OpenSSH\r\n", None)],
 )
-async def test_clear_text_http2_is_recognized(response: bytes, expected: Reason | None) -> None:
+async def test_clear_text_http2_is_recognized(
+    response: bytes, expected_reason: Reason | None
+) -> None:
     async def serve(stream: trio.abc.Stream) -> None:
         await stream.receive_some()
         await stream.send_all(response)
 
     async with endpoints.run_endpoint(serve) as port:
-        assert await diagnose_mismatch(Monitor("http", HOST, port, timeout_s=30)) == expected
+        assert await diagnose_mismatch(Monitor("http", HOST, port, timeout_s=30)) == expected_reason
 
 
 @pytest.mark.parametrize(
-    ("protocols", "cause"), [(["h2"], "http2"), (["h2", "http/1.1"], None), ([], None)]
+    ("alpn_protocols", "cause"), [(["h2"], "http2"), (["h2", "http/1.1"], None), ([], None)]
 )
-async def test_http2_over_tls_is_recognized(protocols: list[str], cause: str | None) -> None:
+async def test_http2_over_tls_is_recognized(alpn_protocols: list[str], cause: str | None) -> None:
     ca = trustme.CA()
     context = endpoints.tls_context(ca.issue_cert(HOST))
-    if protocols:
-        context.set_alpn_protocols(protocols)
+    if alpn_protocols:
+        context.set_alpn_protocols(alpn_protocols)
     options = HttpOptions(ca=SourcedValue("", ca.cert_pem.bytes().decode()))
 
     async def hang_up_after_handshake(stream: trio.abc.Stream) -> None:

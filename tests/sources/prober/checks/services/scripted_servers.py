@@ -41,14 +41,14 @@ RECORDED_EXCHANGES: dict[Service, tuple[bytes, ...]] = {
 """The messages of each exchange, alternating between the check and the server."""
 
 
-class Script:
+class ScriptedServer:
     """A server that plays its side of ``messages``, a byte at a time, and records the other."""
 
     def __init__(self, *messages: bytes) -> None:
         self.messages = messages
         self.connection_count = 0
         self.received_bytes = b""
-        self.saw_fin = trio.Event()
+        self.fin_received = trio.Event()
 
     async def __call__(self, stream: trio.abc.Stream) -> None:
         self.connection_count += 1
@@ -59,13 +59,15 @@ class Script:
                 await stream.send_all(bytes([byte]))
         async for data in stream:
             self.received_bytes += data
-        self.saw_fin.set()
+        self.fin_received.set()
 
 
 def postgres_server(*, is_pooler: bool) -> endpoints.Serve:
     """Return a server that responds to startup messages as PgBouncer or PostgreSQL does."""
-    fields = b"C08P01\0Mno username supplied\0" if is_pooler else b"C28000\0RProcessStartupPacket\0"
-    error = b"SFATAL\0" + fields + b"\0"
+    error_fields = (
+        b"C08P01\0Mno username supplied\0" if is_pooler else b"C28000\0RProcessStartupPacket\0"
+    )
+    error = b"SFATAL\0" + error_fields + b"\0"
 
     async def serve(stream: trio.abc.Stream) -> None:
         request = await stream.receive_some()

@@ -36,36 +36,36 @@ from tests.sources.prober.checks.services.scripted_servers import (
     MYSQL_LOGIN,
     RECORDED_EXCHANGES,
     TIMEOUT_S,
-    Script,
+    ScriptedServer,
 )
 
 
 @pytest.fixture
-def states() -> Iterator[ServerStates]:
-    with closing(ServerStates()) as states:
-        yield states
+def server_states() -> Iterator[ServerStates]:
+    with closing(ServerStates()) as server_states:
+        yield server_states
 
 
-async def check(
-    service: Service, port: int, states: ServerStates, timeout_s: float = TIMEOUT_S
+async def check_service(
+    service: Service, port: int, server_states: ServerStates, timeout_s: float = TIMEOUT_S
 ) -> CheckResult:
     monitor = Monitor("tcp", HOST, port, service=service, timeout_s=timeout_s)
-    return await check_once(monitor, CheckContext(TrustStore(), server_states=states))
+    return await check_once(monitor, CheckContext(TrustStore(), server_states=server_states))
 
 
-def mark_protocol_seen(states: ServerStates, service: Service, port: int) -> None:
-    states.seen_protocols.add(server_key(Monitor("tcp", HOST, port, service=service)))
+def mark_protocol_seen(server_states: ServerStates, service: Service, port: int) -> None:
+    server_states.seen_protocols.add(server_key(Monitor("tcp", HOST, port, service=service)))
 
 
 @pytest.mark.parametrize("service", SERVICES)
 async def test_prober_repeats_the_recorded_exchange_and_closes_with_fin(service: Service) -> None:
-    script = Script(*RECORDED_EXCHANGES[service])
-    async with endpoints.run_endpoint(script) as port:
+    server = ScriptedServer(*RECORDED_EXCHANGES[service])
+    async with endpoints.run_endpoint(server) as port:
         monitor = Monitor("tcp", HOST, port, service=service, timeout_s=TIMEOUT_S)
         assert await http_check_paths.check_without_task(monitor) == PASS_RESULT
         with trio.fail_after(WAIT_TIMEOUT_S):
-            await script.saw_fin.wait()
-    assert script.received_bytes == b"".join(RECORDED_EXCHANGES[service][::2])
+            await server.fin_received.wait()
+    assert server.received_bytes == b"".join(RECORDED_EXCHANGES[service][::2])
 
 
 def postgres_error(code: str, message: str) -> bytes:
@@ -131,20 +131,23 @@ def mysql_error(code: int, message: str, sequence_id: int = 0) -> bytes:
     ids=lambda value: value[:24] if isinstance(value, str) else value[:6].hex(),
 )
 async def test_first_reply_decides_the_result_and_proves_the_protocol(
-    states: ServerStates, service: Service, response: bytes, message: str
+    server_states: ServerStates, service: Service, response: bytes, message: str
 ) -> None:
-    script = Script(RECORDED_EXCHANGES[service][0], response)
-    async with endpoints.run_endpoint(script) as port:
-        result = await check(service, port, states)
-        script.messages = RECORDED_EXCHANGES[service][0], b"hi\r\n" * 50
-        foreign_result = await check(service, port, states)
+    server = ScriptedServer(RECORDED_EXCHANGES[service][0], response)
+    async with endpoints.run_endpoint(server) as port:
+        result = await check_service(service, port, server_states)
+        server.messages = RECORDED_EXCHANGES[service][0], b"hi\r\n" * 50
+        wrong_protocol_result = await check_service(service, port, server_states)
     assert message in result.message
     assert result.healthy == message.startswith(("success", "despite"))
-    assert (foreign_result.healthy, foreign_result.message[:19]) == (False, "the response is not")
+    assert (wrong_protocol_result.healthy, wrong_protocol_result.message[:19]) == (
+        False,
+        "the response is not",
+    )
 
 
 @pytest.mark.parametrize(
-    ("code", "message", "healthy", "kind"),
+    ("code", "message", "healthy", "reason_kind"),
     [
         (3032, "The server is currently in offline mode", False, "other"),
         (9999, "The server is currently in offline mode since 03:00", False, "other"),
@@ -152,29 +155,33 @@ async def test_first_reply_decides_the_result_and_proves_the_protocol(
     ],
 )
 async def test_mysql_error_after_the_login_is_not_taken_for_a_missing_account(
-    states: ServerStates, code: int, message: str, healthy: bool, kind: str
+    server_states: ServerStates, code: int, message: str, healthy: bool, reason_kind: str
 ) -> None:
-    script = Script(b"", MYSQL_GREETING, MYSQL_LOGIN, mysql_error(code, f"#HY000{message}", 2))
-    async with endpoints.run_endpoint(script) as port:
-        result = await check("mysql", port, states)
-        assert await check("mysql", port, states) == result
-    assert (result.healthy, result.reason.kind) == (healthy, kind)
+    server = ScriptedServer(
+        b"", MYSQL_GREETING, MYSQL_LOGIN, mysql_error(code, f"#HY000{message}", 2)
+    )
+    async with endpoints.run_endpoint(server) as port:
+        result = await check_service("mysql", port, server_states)
+        assert await check_service("mysql", port, server_states) == result
+    assert (result.healthy, result.reason.kind) == (healthy, reason_kind)
     assert (f'"{message}"' if healthy else "offline mode") in result.message
 
 
-async def test_unfinished_smtp_greeting_passes_without_a_command(states: ServerStates) -> None:
-    script = Script(b"", b"220-mx.example.org\r\n")
-    async with endpoints.run_endpoint(script) as port:
-        mark_protocol_seen(states, "smtp", port)
+async def test_unfinished_smtp_greeting_passes_without_a_command(
+    server_states: ServerStates,
+) -> None:
+    server = ScriptedServer(b"", b"220-mx.example.org\r\n")
+    async with endpoints.run_endpoint(server) as port:
+        mark_protocol_seen(server_states, "smtp", port)
         with trio.fail_after(WAIT_TIMEOUT_S):
             # A loaded machine may miss the short timeout.
-            while await check("smtp", port, states, 0.3) != PASS_RESULT:
+            while await check_service("smtp", port, server_states, 0.3) != PASS_RESULT:
                 pass
-            await script.saw_fin.wait()
-    assert script.received_bytes == b""
+            await server.fin_received.wait()
+    assert server.received_bytes == b""
 
 
-async def test_late_greeting_passes_within_the_greeting_time(states: ServerStates) -> None:
+async def test_late_greeting_passes_within_the_greeting_time(server_states: ServerStates) -> None:
     async def serve(stream: trio.abc.Stream) -> None:
         await trio.sleep(0.1)
         await stream.send_all(RECORDED_EXCHANGES["smtp"][1])
@@ -186,28 +193,30 @@ async def test_late_greeting_passes_within_the_greeting_time(states: ServerState
 
 @pytest.mark.parametrize("service", ["redis", "mysql"])
 async def test_server_that_never_completed_the_exchange_stays_up_until_it_refuses(
-    states: ServerStates, service: Service
+    server_states: ServerStates, service: Service
 ) -> None:
-    async with endpoints.run_endpoint(Script(b"", b"\x15\x03\x03\0\x02\x02\x46\n")) as port:
-        result = await check(service, port, states)
+    async with endpoints.run_endpoint(ScriptedServer(b"", b"\x15\x03\x03\0\x02\x02\x46\n")) as port:
+        result = await check_service(service, port, server_states)
     assert (result.healthy, result.reason.kind) == (True, "connect-only")
     assert decode_reason(encode_reason(result.reason)) == result.reason
     with endpoints.refusing_port() as port:
-        assert await check(service, port, states) == CheckResult(False, REFUSED)
+        assert await check_service(service, port, server_states) == CheckResult(False, REFUSED)
 
 
-async def test_silence_fails_only_after_a_completed_exchange(states: ServerStates) -> None:
-    script = Script()
-    async with endpoints.run_endpoint(script) as port:
-        assert (await check("redis", port, states, 1.0)).reason.kind == "connect-only"
-        script.messages = RECORDED_EXCHANGES["redis"]
-        assert await check("redis", port, states) == PASS_RESULT
-        script.messages = ()
-        assert (await check("redis", port, states, 0.05)).reason.kind == "timeout"
+async def test_silence_fails_only_after_a_completed_exchange(server_states: ServerStates) -> None:
+    server = ScriptedServer()
+    async with endpoints.run_endpoint(server) as port:
+        assert (
+            await check_service("redis", port, server_states, 1.0)
+        ).reason.kind == "connect-only"
+        server.messages = RECORDED_EXCHANGES["redis"]
+        assert await check_service("redis", port, server_states) == PASS_RESULT
+        server.messages = ()
+        assert (await check_service("redis", port, server_states, 0.05)).reason.kind == "timeout"
 
 
 REDIS_AUTH = b"*3\r\n$4\r\nAUTH\r\n$2\r\nme\r\n$7\r\nhunter2\r\n"
-REDIS_PING, ROLE = RECORDED_EXCHANGES["redis"][0], b"*1\r\n$4\r\nROLE\r\n"
+REDIS_PING, REDIS_ROLE = RECORDED_EXCHANGES["redis"][0], b"*1\r\n$4\r\nROLE\r\n"
 REDIS_INFO = b"*2\r\n$4\r\nINFO\r\n$11\r\nreplication\r\n"
 LOGIN_EXCHANGE = (REDIS_AUTH, b"+OK\r\n", REDIS_PING, b"+PONG\r\n")
 REJECTED_LOGIN = (
@@ -216,17 +225,21 @@ REJECTED_LOGIN = (
     REDIS_PING,
     b"-NOAUTH no\r\n",
 )
-PRIMARY_EXCHANGE = (ROLE, b"*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n")
+PRIMARY_EXCHANGE = (REDIS_ROLE, b"*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n")
 
 
-def replica_exchange(link_state: bytes, down_s: int | None = None) -> tuple[bytes, ...]:
-    role = b"*5\r\n$5\r\nslave\r\n$1\r\na\r\n:1\r\n$%d\r\n%b\r\n:-1\r\n" % (
+def replica_exchange(link_state: bytes, link_down_s: int | None = None) -> tuple[bytes, ...]:
+    role_reply = b"*5\r\n$5\r\nslave\r\n$1\r\na\r\n:1\r\n$%d\r\n%b\r\n:-1\r\n" % (
         len(link_state),
         link_state,
     )
-    info = f"role:slave\r\nmaster_link_down_since_seconds:{down_s}\r\n".encode()
-    info_exchange = () if down_s is None else (REDIS_INFO, b"$%d\r\n%b\r\n" % (len(info), info))
-    return (*LOGIN_EXCHANGE, ROLE, role, *info_exchange)
+    info_reply = f"role:slave\r\nmaster_link_down_since_seconds:{link_down_s}\r\n".encode()
+    info_exchange = (
+        ()
+        if link_down_s is None
+        else (REDIS_INFO, b"$%d\r\n%b\r\n" % (len(info_reply), info_reply))
+    )
+    return (*LOGIN_EXCHANGE, REDIS_ROLE, role_reply, *info_exchange)
 
 
 @pytest.mark.parametrize(
@@ -236,7 +249,7 @@ def replica_exchange(link_state: bytes, down_s: int | None = None) -> tuple[byte
         pytest.param("primary", replica_exchange(b"connected"), False, id="wrong-role"),
         pytest.param("primary", (*LOGIN_EXCHANGE[:3], b"-LOADING\r\n"), False, id="loading"),
         pytest.param(
-            "primary", (*REJECTED_LOGIN, ROLE, b"-NOAUTH no\r\n"), None, id="wrong-password"
+            "primary", (*REJECTED_LOGIN, REDIS_ROLE, b"-NOAUTH no\r\n"), None, id="wrong-password"
         ),
         pytest.param(
             "primary", (REDIS_AUTH, b"hi\r\n", REDIS_PING, b"hi\r\n"), None, id="not-redis"
@@ -254,54 +267,59 @@ def replica_exchange(link_state: bytes, down_s: int | None = None) -> tuple[byte
 async def test_redis_login_and_role_add_to_the_check(
     role: Role | None, messages: tuple[bytes, ...], healthy: bool | None
 ) -> None:
-    script, login = Script(*messages), {"user": "me", "password": SourcedValue("", "hunter2")}
-    async with endpoints.run_endpoint(script) as port:
+    server, credentials = (
+        ScriptedServer(*messages),
+        {"user": "me", "password": SourcedValue("", "hunter2")},
+    )
+    async with endpoints.run_endpoint(server) as port:
         monitor = Monitor(
-            "tcp", HOST, port, service="redis", role=role, timeout_s=TIMEOUT_S, **login
+            "tcp", HOST, port, service="redis", role=role, timeout_s=TIMEOUT_S, **credentials
         )
         result = await http_check_paths.check_without_task(monitor)
     assert result.healthy is healthy
     assert "hunter2" not in result.message
-    assert script.received_bytes == b"".join(messages[::2])
+    assert server.received_bytes == b"".join(messages[::2])
 
 
-async def test_refused_mysql_login_is_not_repeated_until_its_time(states: ServerStates) -> None:
-    script = Script(b"", MYSQL_GREETING, MYSQL_LOGIN, MYSQL_DENIED)
-    async with endpoints.run_endpoint(script) as port:
-        assert [await check("mysql", port, states) for _ in range(5)] == [
+async def test_refused_mysql_login_is_not_repeated_until_its_time(
+    server_states: ServerStates,
+) -> None:
+    server = ScriptedServer(b"", MYSQL_GREETING, MYSQL_LOGIN, MYSQL_DENIED)
+    async with endpoints.run_endpoint(server) as port:
+        assert [await check_service("mysql", port, server_states) for _ in range(5)] == [
             mysql.LOGIN_REFUSED_RESULT
         ] * 5
-        assert script.connection_count == 1
-        states.state_for(
+        assert server.connection_count == 1
+        server_states.state_for(
             Monitor("tcp", HOST, port, service="mysql")
         ).login_refused_mono -= mysql.REFUSED_RETRY_S
-        script.messages = RECORDED_EXCHANGES["mysql"]
-        assert await check("mysql", port, states) == PASS_RESULT
+        server.messages = RECORDED_EXCHANGES["mysql"]
+        assert await check_service("mysql", port, server_states) == PASS_RESULT
 
 
 async def test_mysql_checks_share_one_connection_while_the_server_hangs(
-    states: ServerStates,
+    server_states: ServerStates,
 ) -> None:
-    script, resumed = Script(*RECORDED_EXCHANGES["mysql"]), trio.Event()
+    server, resume_event = ScriptedServer(*RECORDED_EXCHANGES["mysql"]), trio.Event()
 
     async def serve(stream: trio.abc.Stream) -> None:
-        await resumed.wait()
-        await script(stream)
+        await resume_event.wait()
+        await server(stream)
 
     async with endpoints.run_endpoint(serve) as port:
-        mark_protocol_seen(states, "mysql", port)
+        mark_protocol_seen(server_states, "mysql", port)
         for _ in range(3):
-            assert (await check("mysql", port, states, 0.2)).reason.kind == "timeout"
-        resumed.set()
-        assert await check("mysql", port, states) == PASS_RESULT
-    assert script.connection_count == 1
+            assert (await check_service("mysql", port, server_states, 0.2)).reason.kind == "timeout"
+        resume_event.set()
+        assert await check_service("mysql", port, server_states) == PASS_RESULT
+    assert server.connection_count == 1
 
 
 MISMATCH_MESSAGE = "the response does not contain 'OK'; received \"VERSION 1.6\""
 
 
 async def test_wrong_response_on_an_open_connection_is_not_called_a_timeout() -> None:
-    async with endpoints.run_endpoint(Script(b"", b"VERSION 1.6\r\n")) as port:
+    async with endpoints.run_endpoint(ScriptedServer(b"", b"VERSION 1.6\r\n")) as port:
         monitor = Monitor("tcp", HOST, port, expect_text="OK", timeout_s=0.2)
         with trio.fail_after(WAIT_TIMEOUT_S):
             # A loaded machine may miss the short timeout.
@@ -317,24 +335,24 @@ async def test_wrong_response_on_an_open_connection_is_not_called_a_timeout() ->
 )
 async def test_tcp_check_sends_and_expects_text(expect_text: str, message: str) -> None:
     requests: list[bytes] = []
-    serve = endpoints.responder(b"VER", b"SION 1.6\r\n", requests=requests, closing=True)
-    async with endpoints.run_endpoint(serve) as port:
+    handler = endpoints.responder(b"VER", b"SION 1.6\r\n", requests=requests, should_close=True)
+    async with endpoints.run_endpoint(handler) as port:
         monitor = Monitor("tcp", HOST, port, send="version\r\n\r\n", expect_text=expect_text)
         assert (await http_check_paths.check_without_task(monitor)).message == message
     assert requests == [b"version\r\n\r\n"]
 
 
 @pytest.mark.parametrize(
-    ("name", "kind"), [("a.example", "other"), ("b.example", "certificate-name")]
+    ("name", "reason_kind"), [("a.example", "other"), ("b.example", "certificate-name")]
 )
-async def test_tls_check_verifies_the_certificate(name: str, kind: str) -> None:
+async def test_tls_check_verifies_the_certificate(name: str, reason_kind: str) -> None:
     ca = trustme.CA()
     options = HttpOptions(ca=SourcedValue("", ca.cert_pem.bytes().decode()), server_name=name)
     async with endpoints.run_endpoint(
         endpoints.hang, endpoints.tls_context(ca.issue_cert("a.example"))
     ) as port:
         result = await http_check_paths.check_without_task(Monitor("tls", HOST, port, http=options))
-    assert (result.healthy, result.reason.kind) == (name == "a.example", kind)
+    assert (result.healthy, result.reason.kind) == (name == "a.example", reason_kind)
 
 
 @pytest.mark.parametrize(
@@ -356,15 +374,15 @@ async def test_dns_check_needs_an_answer_only_for_a_name(
     path: str, rcode: dns.rcode.Rcode, flags: int, message: str
 ) -> None:
     async def serve() -> None:
-        data, client = await sock.recvfrom(512)
-        response = dns.message.make_response(dns.message.from_wire(data))
+        query, client_addr = await sock.recvfrom(512)
+        response = dns.message.make_response(dns.message.from_wire(query))
         name = f"{path[1:]}." if path else r"dnslb-[0-9a-f]{12}\.localhost\."
         assert re.fullmatch(name, response.question[0].name.to_text())
         assert bool(response.flags & dns.flags.RD) == bool(path)
         response.set_rcode(rcode)
         response.flags |= flags
-        await sock.sendto(bytes([data[0] ^ 1]) + data[1:], client)  # another id is ignored
-        await sock.sendto(response.to_wire(), client)
+        await sock.sendto(bytes([query[0] ^ 1]) + query[1:], client_addr)  # another id is ignored
+        await sock.sendto(response.to_wire(), client_addr)
 
     with trio.socket.socket(type=trio.socket.SOCK_DGRAM) as sock:
         await sock.bind((HOST, 0))
@@ -386,41 +404,41 @@ async def test_dns_check_needs_an_answer_only_for_a_name(
 async def test_tls_check_reaches_the_service_behind_a_proxy_and_says_goodbye(
     messages: tuple[bytes, ...], expect_text: str
 ) -> None:
-    ca, script = trustme.CA(), Script(*messages)
+    ca, server = trustme.CA(), ScriptedServer(*messages)
     options = HttpOptions(ca=SourcedValue("", ca.cert_pem.bytes().decode()))
-    certificate = endpoints.tls_context(ca.issue_cert(HOST))
+    tls_context = endpoints.tls_context(ca.issue_cert(HOST))
 
     async def serve(stream: trio.abc.Stream) -> None:
         # Send each response in one piece, as the real servers do.
-        script.received_bytes = await stream.receive_some() if messages[0] else b""
+        server.received_bytes = await stream.receive_some() if messages[0] else b""
         await stream.send_all(messages[1])
-        script.messages = ()
-        await script(stream)
+        server.messages = ()
+        await server(stream)
 
-    async def run(port: int) -> CheckResult:
-        texts = {"send": messages[0].decode(), "expect_text": expect_text}
+    async def run_check(port: int) -> CheckResult:
+        script_fields = {"send": messages[0].decode(), "expect_text": expect_text}
         url = f"tls://{HOST}:{port}"
-        monitor = Monitor.from_url(url, http=options, timeout_s=TIMEOUT_S, **texts)
+        monitor = Monitor.from_url(url, http=options, timeout_s=TIMEOUT_S, **script_fields)
         return await http_check_paths.check_without_task(monitor)
 
-    async def without_backend(stream: trio.abc.Stream) -> None:
+    async def serve_without_backend(stream: trio.abc.Stream) -> None:
         await stream.send_all(b"")  # completes the handshake
 
-    async with endpoints.run_endpoint(serve, certificate) as port:
-        assert await run(port) == PASS_RESULT
+    async with endpoints.run_endpoint(serve, tls_context) as port:
+        assert await run_check(port) == PASS_RESULT
         with trio.fail_after(WAIT_TIMEOUT_S):
-            await script.saw_fin.wait()
-    assert script.received_bytes == messages[0] + messages[2]
-    async with endpoints.run_endpoint(without_backend, certificate) as port:
-        assert (await run(port)).healthy is False
+            await server.fin_received.wait()
+    assert server.received_bytes == messages[0] + messages[2]
+    async with endpoints.run_endpoint(serve_without_backend, tls_context) as port:
+        assert (await run_check(port)).healthy is False
 
 
 async def test_half_close_passes_only_if_the_server_reacts() -> None:
-    script = Script()
-    async with endpoints.run_endpoint(script) as port:
+    server = ScriptedServer()
+    async with endpoints.run_endpoint(server) as port:
         monitor = Monitor("tcp", HOST, port, send=END_OF_INPUT, timeout_s=TIMEOUT_S)
         assert await http_check_paths.check_without_task(monitor) == PASS_RESULT
-    assert (script.received_bytes, script.saw_fin.is_set()) == (b"", True)
+    assert (server.received_bytes, server.fin_received.is_set()) == (b"", True)
     with endpoints.listening_port() as port:
         monitor = Monitor("tcp", HOST, port, send=END_OF_INPUT, timeout_s=0.05)
         assert (await check_once(monitor, CheckContext(TrustStore()))).reason.kind == "timeout"

@@ -20,10 +20,10 @@ from tests.sources.prober.checks.services.scripted_servers import (
     HOST,
     RECORDED_EXCHANGES,
     TIMEOUT_S,
-    Script,
+    ScriptedServer,
 )
 
-SERVER = ("192.0.2.1", 6379, "redis")
+SERVER_KEY = ("192.0.2.1", 6379, "redis")
 
 
 async def first_vote(port: int, state_dir: Path | None) -> int:
@@ -49,10 +49,10 @@ async def first_vote(port: int, state_dir: Path | None) -> int:
 
 
 async def test_server_that_spoke_before_a_restart_is_not_connect_only(tmp_path: Path) -> None:
-    script = Script(*RECORDED_EXCHANGES["redis"])
-    async with endpoints.run_endpoint(script) as port:
+    server = ScriptedServer(*RECORDED_EXCHANGES["redis"])
+    async with endpoints.run_endpoint(server) as port:
         assert await first_vote(port, tmp_path) == UP
-        script.messages = RECORDED_EXCHANGES["redis"][0], b"garbage\r\n"
+        server.messages = RECORDED_EXCHANGES["redis"][0], b"garbage\r\n"
         assert await first_vote(port, tmp_path) == DOWN
         assert await first_vote(port, None) == UP
 
@@ -62,7 +62,7 @@ def test_corrupt_file_is_reported_and_ignored(
     tmp_path: Path, content: bytes, caplog: pytest.LogCaptureFixture
 ) -> None:
     (tmp_path / FILE_NAME).write_bytes(content)
-    assert SERVER not in SeenProtocols(tmp_path)
+    assert SERVER_KEY not in SeenProtocols(tmp_path)
     assert "is corrupt" in caplog.text
 
 
@@ -71,12 +71,12 @@ async def test_failed_write_is_logged_once_and_retried(
 ) -> None:
     monkeypatch.setattr(spoken_protocols, "RETRY_S", 0.001)
     directory = tmp_path / "later"
-    protocols = SeenProtocols(directory)
-    protocols.add(SERVER)
+    seen_protocols = SeenProtocols(directory)
+    seen_protocols.add(SERVER_KEY)
     with trio.fail_after(WAIT_TIMEOUT_S):
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(protocols.run)
-            while SERVER not in SeenProtocols(directory):
+            nursery.start_soon(seen_protocols.run)
+            while SERVER_KEY not in SeenProtocols(directory):
                 await trio.sleep(0.02)
                 if caplog.records:
                     directory.mkdir(exist_ok=True)

@@ -15,10 +15,10 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks.web.body_decoding import decompress, to_utf8
 from dnslb.sources.prober.checks.web.codec import SEARCHED_BYTES_MAX, CheckExchange
 from dnslb.sources.prober.checks.web.cookies import COOKIES_MAX, cookie_header, store_cookies
-from tests.doubles.nginx import free_ports, nginx
-from tests.sources.prober.http_check_paths import check
+from tests.doubles.nginx import free_ports, running_nginx
+from tests.sources.prober.http_check_paths import check_both_ways
 
-SITE = """
+NGINX_CONFIG_TEMPLATE = """
 server {
   listen 127.0.0.1:%(port)d default_server; root .;
   location = /login {
@@ -40,42 +40,46 @@ server {
 def port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
     directory, (port,) = tmp_path_factory.mktemp("nginx"), free_ports(1)
     (directory / "latin.html.gz").write_bytes(gzip.compress("Grüße".encode("latin-1") * 20))
-    with nginx(directory, SITE % {"port": port}):
+    with running_nginx(directory, NGINX_CONFIG_TEMPLATE % {"port": port}):
         yield port
 
 
 async def test_cookies_are_returned_within_the_redirects_of_a_check(port: int) -> None:
-    assert (await check(Monitor("http", "127.0.0.1", port, "/login"))).healthy
+    assert (await check_both_ways(Monitor("http", "127.0.0.1", port, "/login"))).healthy
 
 
 async def test_cookies_are_added_to_a_configured_cookie_header(port: int) -> None:
     options = HttpOptions(headers=(("cookie", SourcedValue("", "a=1")),), body="a=1; seen=ü")
-    assert (await check(Monitor("http", "127.0.0.1", port, "/login", http=options))).healthy
+    assert (
+        await check_both_ways(Monitor("http", "127.0.0.1", port, "/login", http=options))
+    ).healthy
 
 
 @pytest.mark.parametrize(("text", "is_healthy"), [("Grüße", True), ("Größe", False)])
 async def test_body_is_decompressed_and_decoded(port: int, text: str, is_healthy: bool) -> None:
     monitor = Monitor("http", "127.0.0.1", port, "/latin.html", http=HttpOptions(body=text))
-    assert (await check(monitor)).healthy is is_healthy
+    assert (await check_both_ways(monitor)).healthy is is_healthy
 
 
 @pytest.mark.parametrize(("address", "is_followed"), [("192.0.2.1", True), ("192.0.2.2", False)])
 async def test_redirect_is_followed_to_a_name_with_the_same_address(
     port: int, address: str, is_followed: bool
 ) -> None:
-    apex = Monitor("http", "127.0.0.1", port, "/", host_header="example.org")
-    www = Monitor("tcp", "127.0.0.1", port)
+    apex_monitor = Monitor("http", "127.0.0.1", port, "/", host_header="example.org")
+    www_monitor = Monitor("tcp", "127.0.0.1", port)
     monitors = MonitorList.of(
         [
-            LoadBalancer("example.org", (Endpoint(apex, "192.0.2.1"),)),
-            LoadBalancer("www.example.org", (Endpoint(www, address),)),
+            LoadBalancer("example.org", (Endpoint(apex_monitor, "192.0.2.1"),)),
+            LoadBalancer("www.example.org", (Endpoint(www_monitor, address),)),
         ]
     )
-    assert (await check(apex, names=monitors.names_of(0))).healthy is is_followed
+    assert (
+        await check_both_ways(apex_monitor, published_names=monitors.names_of(0))
+    ).healthy is is_followed
 
 
 @pytest.mark.parametrize(
-    ("line", "url", "is_sent"),
+    ("set_cookie_value", "url", "is_sent"),
     [
         ("a=1", "http://example.org/app/next", True),
         ("a=1", "http://example.org/application", False),
@@ -91,16 +95,18 @@ async def test_redirect_is_followed_to_a_name_with_the_same_address(
         pytest.param(f"a={'1' * 5000}; Path=/", "http://example.org/", False, id="too-large"),
     ],
 )
-def test_cookie_is_sent_only_within_its_scope(line: str, url: str, is_sent: bool) -> None:
+def test_cookie_is_sent_only_within_its_scope(
+    set_cookie_value: str, url: str, is_sent: bool
+) -> None:
     scheme, _, host, path = url.split("/", 3)
-    jar = store_cookies((), [line], "example.org", "/app/login?next=/a/b")
+    jar = store_cookies((), [set_cookie_value], "example.org", "/app/login?next=/a/b")
     header = cookie_header(jar, host, f"/{path}", is_https=scheme == "https:")
     assert header == ("a=1" if is_sent else "")
 
 
 def test_number_of_cookies_is_limited() -> None:
-    lines = (f"c{i}=1" for i in range(1000))
-    assert len(store_cookies((), lines, "example.org", "/")) == COOKIES_MAX
+    set_cookie_values = (f"c{i}=1" for i in range(1000))
+    assert len(store_cookies((), set_cookie_values, "example.org", "/")) == COOKIES_MAX
 
 
 @pytest.mark.parametrize(
@@ -135,10 +141,10 @@ def test_truncated_or_mislabelled_compression_is_tolerated(body: bytes, encoding
 
 def test_decompressed_size_is_limited() -> None:
     monitor = Monitor("http", "127.0.0.1", 80, http=HttpOptions(body="ready"))
-    compressed = gzip.compress(b"x" * 5_000_000)
+    gzip_body = gzip.compress(b"x" * 5_000_000)
     head = b"HTTP/1.1 200 OK\r\nContent-Encoding: gzip\r\nContent-Length: %d\r\n\r\n" % len(
-        compressed
+        gzip_body
     )
-    response = CheckExchange("/", "example.org", monitor, False).receive(head + compressed)
+    response = CheckExchange("/", "example.org", monitor, False).receive(head + gzip_body)
     assert response is not None
     assert response.body == b"x" * SEARCHED_BYTES_MAX

@@ -13,7 +13,7 @@ from dnslb.compat.reasons import decode_reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks.web.http import first_target, server_name
 from dnslb.sources.prober.result import CheckResult
-from tests.reasons import outcome
+from tests.reasons import health_and_message
 from tests.sources.prober import endpoints, http_check_paths
 
 OK_RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
@@ -22,18 +22,21 @@ OK_RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 async def check_response(*chunks: bytes, **options: object) -> CheckResult:
     async with endpoints.run_endpoint(endpoints.responder(*chunks)) as port:
         monitor = Monitor("http", "127.0.0.1", port, **options)  # type: ignore[arg-type]
-        return await http_check_paths.check(monitor)
+        return await http_check_paths.check_both_ways(monitor)
 
 
 @pytest.mark.parametrize("status", [200, 204, 299])
 async def test_an_expected_code_is_healthy(status: int) -> None:
-    assert outcome(await check_response(b"HTTP/1.1 %d Fine\r\n\r\n" % status)) == (True, "success")
+    assert health_and_message(await check_response(b"HTTP/1.1 %d Fine\r\n\r\n" % status)) == (
+        True,
+        "success",
+    )
 
 
 @pytest.mark.parametrize("status", [300, 301, 304, 404, 503, 999])
 async def test_unexpected_status_is_reported_in_healthagent_wording(status: int) -> None:
     head = b"HTTP/1.1 %d Bad\r\nContent-Length: 0\r\n\r\n" % status
-    assert outcome(await check_response(head)) == (False, f"HTTP {status}")
+    assert health_and_message(await check_response(head)) == (False, f"HTTP {status}")
 
 
 async def test_expected_status_codes_come_from_monitor() -> None:
@@ -42,7 +45,7 @@ async def test_expected_status_codes_come_from_monitor() -> None:
 
 
 @pytest.mark.parametrize(
-    ("options", "line", "host"),
+    ("options", "request_line", "host"),
     [
         ({}, b"GET /healthz HTTP/1.1", None),
         ({"path": "/ready?deep=1"}, b"GET /ready?deep=1 HTTP/1.1", None),
@@ -50,15 +53,15 @@ async def test_expected_status_codes_come_from_monitor() -> None:
     ],
 )
 async def test_request_line_and_headers_follow_monitor_settings(
-    options: dict[str, str], line: bytes, host: bytes | None
+    options: dict[str, str], request_line: bytes, host: bytes | None
 ) -> None:
     requests: list[bytes] = []
     async with endpoints.run_endpoint(endpoints.responder(OK_RESPONSE, requests=requests)) as port:
         monitor = Monitor("http", "127.0.0.1", port, **options)  # type: ignore[arg-type]
-        assert (await http_check_paths.check(monitor)).healthy
+        assert (await http_check_paths.check_both_ways(monitor)).healthy
         host = host or b"127.0.0.1:%d" % port
     request, *headers = requests[0].rstrip(b"\r\n").split(b"\r\n")
-    assert request == line
+    assert request == request_line
     assert dict(header.split(b": ", 1) for header in headers) | {b"User-Agent": b""} == {
         b"Host": host,
         b"User-Agent": b"",
@@ -108,16 +111,19 @@ async def test_interim_responses_are_skipped() -> None:
 )
 async def test_status_line_decides_despite_malformed_headers(head: bytes) -> None:
     """curl takes most of these for 200 as well."""
-    assert outcome(await check_response(head)) == (True, "success")
-    assert outcome(await check_response(head.replace(b"200", b"503"))) == (False, "HTTP 503")
+    assert health_and_message(await check_response(head)) == (True, "success")
+    assert health_and_message(await check_response(head.replace(b"200", b"503"))) == (
+        False,
+        "HTTP 503",
+    )
     early_hints = b"HTTP/1.1 103 Early Hints\r\nServer : app\r\nno colon\r\n\r\n"
-    assert outcome(await check_response(early_hints, head)) == (True, "success")
+    assert health_and_message(await check_response(early_hints, head)) == (True, "success")
 
 
 async def test_response_headers_may_end_at_connection_close() -> None:
-    serve = endpoints.responder(b"HTTP/1.0 200 OK\r\n", closing=True)
+    serve = endpoints.responder(b"HTTP/1.0 200 OK\r\n", should_close=True)
     async with endpoints.run_endpoint(serve) as port:
-        assert (await http_check_paths.check(Monitor("http", "127.0.0.1", port))).healthy
+        assert (await http_check_paths.check_both_ways(Monitor("http", "127.0.0.1", port))).healthy
 
 
 @pytest.mark.parametrize(
@@ -138,7 +144,7 @@ async def test_response_headers_may_end_at_connection_close() -> None:
     ],
 )
 async def test_what_is_not_http_is_a_failed_check(response: bytes) -> None:
-    assert outcome(await check_response(response)) == (False, "the response is not HTTP")
+    assert health_and_message(await check_response(response)) == (False, "the response is not HTTP")
 
 
 @pytest.mark.parametrize(
@@ -152,7 +158,7 @@ async def test_what_is_not_http_is_a_failed_check(response: bytes) -> None:
 )
 async def test_oversized_response_head_fails_check(response: bytes) -> None:
     result = await check_response(response)
-    assert outcome(result) == (False, "the response headers exceed 307200 bytes")
+    assert health_and_message(result) == (False, "the response headers exceed 307200 bytes")
 
 
 @pytest.mark.parametrize(
@@ -165,25 +171,31 @@ async def test_oversized_response_head_fails_check(response: bytes) -> None:
     ],
 )
 async def test_disconnect_before_complete_status_line_fails_check(prefix: bytes) -> None:
-    assert outcome(await check_truncated(prefix)) == (False, "connection closed without a response")
+    assert health_and_message(await check_truncated_response(prefix)) == (
+        False,
+        "connection closed without a response",
+    )
 
 
-async def check_truncated(prefix: bytes) -> CheckResult:
-    async with endpoints.run_endpoint(endpoints.responder(prefix, closing=True)) as port:
-        return await http_check_paths.check(Monitor("http", "127.0.0.1", port))
+async def check_truncated_response(prefix: bytes) -> CheckResult:
+    async with endpoints.run_endpoint(endpoints.responder(prefix, should_close=True)) as port:
+        return await http_check_paths.check_both_ways(Monitor("http", "127.0.0.1", port))
 
 
 @pytest.mark.parametrize("suffix", [b"", b"Content-", b"Content-Length: 9\r\n", b"\r\nbo"])
 async def test_complete_status_line_decides_the_result(suffix: bytes) -> None:
-    assert outcome(await check_truncated(b"HTTP/1.1 200 OK\r\n" + suffix)) == (True, "success")
+    assert health_and_message(await check_truncated_response(b"HTTP/1.1 200 OK\r\n" + suffix)) == (
+        True,
+        "success",
+    )
     failure = CheckResult(False, decode_reason("status code is `503`"))
-    assert await check_truncated(b"HTTP/1.1 503 No\r\n" + suffix) == failure
+    assert await check_truncated_response(b"HTTP/1.1 503 No\r\n" + suffix) == failure
 
 
 async def test_truncated_location_header_is_not_followed() -> None:
     for suffix in (b"", b"Loca", b"Location: /hea"):
-        result = await check_truncated(b"HTTP/1.1 302 Found\r\n" + suffix)
-        assert outcome(result) == (False, "HTTP 302")
+        result = await check_truncated_response(b"HTTP/1.1 302 Found\r\n" + suffix)
+        assert health_and_message(result) == (False, "HTTP 302")
 
 
 async def test_connection_reset_fails_check() -> None:
@@ -193,14 +205,14 @@ async def test_connection_reset_fails_check() -> None:
         stream.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 
     async with endpoints.run_endpoint(serve) as port:
-        result = await http_check_paths.check(Monitor("http", "127.0.0.1", port))
-    assert outcome(result) == (False, "connection closed without a response")
+        result = await http_check_paths.check_both_ways(Monitor("http", "127.0.0.1", port))
+    assert health_and_message(result) == (False, "connection closed without a response")
 
 
 async def test_closed_port_fails_with_connection_refused() -> None:
     with endpoints.refusing_port() as port:
-        result = await http_check_paths.check(Monitor("http", "127.0.0.1", port))
-    assert outcome(result) == (False, "connection refused")
+        result = await http_check_paths.check_both_ways(Monitor("http", "127.0.0.1", port))
+    assert health_and_message(result) == (False, "connection refused")
 
 
 @given(
@@ -213,9 +225,9 @@ async def test_closed_port_fails_with_connection_refused() -> None:
 )
 def test_arbitrary_response_yields_up_or_down(answer: bytes) -> None:
     async def run_check() -> None:
-        async with endpoints.run_endpoint(endpoints.responder(answer, closing=True)) as port:
+        async with endpoints.run_endpoint(endpoints.responder(answer, should_close=True)) as port:
             outcomes.append(
-                (await http_check_paths.check(Monitor("http", "127.0.0.1", port))).healthy
+                (await http_check_paths.check_both_ways(Monitor("http", "127.0.0.1", port))).healthy
             )
 
     outcomes: list[bool | None] = []
@@ -224,7 +236,7 @@ def test_arbitrary_response_yields_up_or_down(answer: bytes) -> None:
 
 
 @pytest.mark.parametrize(
-    ("header", "name"),
+    ("host_header", "name"),
     [
         (None, "2001:db8::1"),
         ("www.example.org", "www.example.org"),
@@ -237,9 +249,9 @@ def test_arbitrary_response_yields_up_or_down(answer: bytes) -> None:
     ],
 )
 def test_tls_server_name_is_derived_from_host_header_or_address(
-    header: str | None, name: str
+    host_header: str | None, name: str
 ) -> None:
-    monitor = Monitor("https", "2001:db8::1", 443, host_header=header)
+    monitor = Monitor("https", "2001:db8::1", 443, host_header=host_header)
     assert server_name(monitor) == name
 
 

@@ -14,12 +14,12 @@ from dnslb.net.tls import TlsFiles
 from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import CheckFailed, CheckResult
-from tests.reasons import outcome
+from tests.reasons import health_and_message
 from tests.sources.prober import endpoints
 
 OK_RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 REJECTED_PREFIX = "the certificate was rejected: "
-AUTHORITY = trustme.CA()
+TRUSTED_CA = trustme.CA()
 UNTRUSTED_CA = trustme.CA()
 SERVE_OK = endpoints.responder(OK_RESPONSE)
 
@@ -27,58 +27,58 @@ SERVE_OK = endpoints.responder(OK_RESPONSE)
 @pytest.fixture(scope="module")
 def trust(tmp_path_factory: pytest.TempPathFactory) -> TrustStore:
     path = tmp_path_factory.mktemp("trust") / "ca.pem"
-    AUTHORITY.cert_pem.write_to_path(path)
+    TRUSTED_CA.cert_pem.write_to_path(path)
     return TrustStore(TlsFiles(ca=path))
 
 
 async def run_check(
-    trust: TrustStore,
+    trust_store: TrustStore,
     certificate: trustme.LeafCert,
     host_header: str | None = None,
     serve: endpoints.Serve = SERVE_OK,
 ) -> CheckResult:
     async with endpoints.run_endpoint(serve, endpoints.tls_context(certificate)) as port:
         monitor = Monitor("https", "127.0.0.1", port, host_header=host_header)
-        return await http.check(monitor, trust)
+        return await http.check(monitor, trust_store)
 
 
 async def test_certificate_for_ip_address_is_accepted(trust: TrustStore) -> None:
-    result = await run_check(trust, AUTHORITY.issue_cert("127.0.0.1"))
-    assert outcome(result) == (True, "success")
+    result = await run_check(trust, TRUSTED_CA.issue_cert("127.0.0.1"))
+    assert health_and_message(result) == (True, "success")
 
 
 async def test_certificate_for_host_header_is_accepted(trust: TrustStore) -> None:
-    certificate = AUTHORITY.issue_cert("www.example.org")
+    certificate = TRUSTED_CA.issue_cert("www.example.org")
     assert (await run_check(trust, certificate, "www.example.org")).healthy
     assert (await run_check(trust, certificate, "www.example.org:8443")).healthy
 
 
 async def test_the_host_header_is_the_server_name_sent(trust: TrustStore) -> None:
-    context = endpoints.tls_context(AUTHORITY.issue_cert("www.example.org", "127.0.0.1"))
-    names: list[str | None] = []
-    context.sni_callback = lambda _, name, __: names.append(name)
+    context = endpoints.tls_context(TRUSTED_CA.issue_cert("www.example.org", "127.0.0.1"))
+    server_names: list[str | None] = []
+    context.sni_callback = lambda _, name, __: server_names.append(name)
     async with endpoints.run_endpoint(endpoints.responder(OK_RESPONSE), context) as port:
         for host_header in ("www.example.org", None):
             monitor = Monitor("https", "127.0.0.1", port, host_header=host_header)
             assert (await http.check(monitor, trust)).healthy
-    assert names == ["www.example.org", None]
+    assert server_names == ["www.example.org", None]
 
 
 @pytest.mark.parametrize(
     ("certificate", "host_header", "reason"),
     [
         (
-            AUTHORITY.issue_cert("127.0.0.2"),
+            TRUSTED_CA.issue_cert("127.0.0.2"),
             None,
             REJECTED_PREFIX + "it is not valid for the server's IP address",
         ),
         (
-            AUTHORITY.issue_cert("www.example.org"),
+            TRUSTED_CA.issue_cert("www.example.org"),
             None,
             REJECTED_PREFIX + "it is not valid for the server's IP address",
         ),
         (
-            AUTHORITY.issue_cert("127.0.0.1"),
+            TRUSTED_CA.issue_cert("127.0.0.1"),
             "www.example.org",
             "the certificate is for another host name",
         ),
@@ -88,7 +88,7 @@ async def test_the_host_header_is_the_server_name_sent(trust: TrustStore) -> Non
             REJECTED_PREFIX + "it comes from an unknown CA",
         ),
         (
-            AUTHORITY.issue_cert(
+            TRUSTED_CA.issue_cert(
                 "127.0.0.1", not_after=datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)
             ),
             None,
@@ -99,34 +99,34 @@ async def test_the_host_header_is_the_server_name_sent(trust: TrustStore) -> Non
 async def test_invalid_certificate_fails_check_with_reason(
     trust: TrustStore, certificate: trustme.LeafCert, host_header: str | None, reason: str
 ) -> None:
-    assert outcome(await run_check(trust, certificate, host_header)) == (False, reason)
+    assert health_and_message(await run_check(trust, certificate, host_header)) == (False, reason)
 
 
-@pytest.mark.parametrize("wall", [0.0, 2e9])
+@pytest.mark.parametrize("now_wall", [0.0, 2e9])
 async def test_certificate_error_with_clock_years_behind_yields_unknown(
-    trust: TrustStore, wall: float, monkeypatch: pytest.MonkeyPatch
+    trust: TrustStore, now_wall: float, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """After a boot with an empty clock battery, every https endpoint would otherwise be down."""
-    monkeypatch.setattr(http, "wall_s", lambda: wall)
+    monkeypatch.setattr(http, "wall_s", lambda: now_wall)
     not_before = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=9)
-    certificate = AUTHORITY.issue_cert("127.0.0.1", not_before=not_before)
-    assert (await run_check(trust, certificate)).healthy is (None if wall == 0 else False)
+    certificate = TRUSTED_CA.issue_cert("127.0.0.1", not_before=not_before)
+    assert (await run_check(trust, certificate)).healthy is (None if now_wall == 0 else False)
 
 
 @pytest.mark.parametrize(
-    ("age_days", "left_days", "is_soon"),
+    ("age_days", "days_until_expiry", "expires_soon"),
     [(60, 30, False), (80, 10, True), (3, 3, False), (5.5, 0.5, True)],
 )
 async def test_certificate_that_expires_soon_is_recorded(
-    trust: TrustStore, age_days: float, left_days: float, is_soon: bool
+    trust: TrustStore, age_days: float, days_until_expiry: float, expires_soon: bool
 ) -> None:
     now = datetime.datetime.now(datetime.UTC)
-    not_after = now + datetime.timedelta(days=left_days)
-    certificate = AUTHORITY.issue_cert(
+    not_after = now + datetime.timedelta(days=days_until_expiry)
+    certificate = TRUSTED_CA.issue_cert(
         "127.0.0.1", not_before=now - datetime.timedelta(days=age_days), not_after=not_after
     )
     assert (await run_check(trust, certificate)).healthy
-    assert list(trust.expiries.values()) == [int(not_after.timestamp())] * is_soon
+    assert list(trust.expiries.values()) == [int(not_after.timestamp())] * expires_soon
     trust.retain_expiries(())
     assert not trust.expiries
 
@@ -138,25 +138,25 @@ async def test_endpoint_without_tls_fails_check(trust: TrustStore) -> None:
 
     async with endpoints.run_endpoint(serve) as port:
         result = await http.check(Monitor("https", "127.0.0.1", port), trust)
-    assert outcome(result) == (False, "the peer does not speak TLS")
+    assert health_and_message(result) == (False, "the peer does not speak TLS")
 
 
-@pytest.mark.parametrize("before_handshake", [True, False])
+@pytest.mark.parametrize("closes_before_handshake", [True, False])
 async def test_disconnect_before_response_fails_check(
-    trust: TrustStore, before_handshake: bool
+    trust: TrustStore, closes_before_handshake: bool
 ) -> None:
-    certificate = AUTHORITY.issue_cert("127.0.0.1")
+    certificate = TRUSTED_CA.issue_cert("127.0.0.1")
 
     async def disconnect(stream: trio.abc.Stream) -> None:
-        if not before_handshake:
+        if not closes_before_handshake:
             await stream.receive_some(4096)
 
     result = await run_check(trust, certificate, serve=disconnect)
-    assert outcome(result) == (False, "connection closed without a response")
+    assert health_and_message(result) == (False, "connection closed without a response")
 
 
 async def test_host_header_invalid_as_server_name_yields_unknown(trust: TrustStore) -> None:
-    result = await run_check(trust, AUTHORITY.issue_cert("127.0.0.1"), ".example.org")
+    result = await run_check(trust, TRUSTED_CA.issue_cert("127.0.0.1"), ".example.org")
     assert result.healthy is None
     assert result.message == "not checked: '.example.org' is not a valid TLS server name"
 
@@ -175,7 +175,7 @@ def test_empty_system_trust_store_yields_unknown(
     monkeypatch.setenv("SSL_CERT_DIR", str(tmp_path))
     with pytest.raises(CheckFailed) as exc_info:
         TrustStore().context()
-    assert outcome(exc_info.value.result) == (
+    assert health_and_message(exc_info.value.result) == (
         None,
         "not checked: this machine has no CA certificates",
     )
@@ -183,12 +183,12 @@ def test_empty_system_trust_store_yields_unknown(
 
 async def test_prepare_reloads_ca_files(tmp_path: Path) -> None:
     path = tmp_path / "ca.pem"
-    trust = TrustStore(TlsFiles(ca=path))
-    await trust.reload_cas()
+    trust_store = TrustStore(TlsFiles(ca=path))
+    await trust_store.reload_cas()
     with pytest.raises(CheckFailed):
-        trust.context()
-    AUTHORITY.cert_pem.write_to_path(path)
+        trust_store.context()
+    TRUSTED_CA.cert_pem.write_to_path(path)
     with pytest.raises(CheckFailed):
-        trust.context()
-    await trust.reload_cas()
-    assert trust.context().cert_store_stats()["x509_ca"] == 1
+        trust_store.context()
+    await trust_store.reload_cas()
+    assert trust_store.context().cert_store_stats()["x509_ca"] == 1

@@ -28,7 +28,7 @@ async def test_configured_method_and_headers_are_sent() -> None:
         endpoints.responder(OK_LINE + b"\r\n", requests=requests)
     ) as port:
         monitor = Monitor("http", "127.0.0.1", port, host_header="h", hold=False, http=options)
-        assert (await http_check_paths.check(monitor)).healthy
+        assert (await http_check_paths.check_both_ways(monitor)).healthy
     assert requests[0].split(b"\r\n") == [
         b"POST /healthz HTTP/1.1",
         b"Host: h",
@@ -47,7 +47,7 @@ async def test_status_may_match_any_of_several_ranges() -> None:
         serve = endpoints.responder(b"HTTP/1.1 %d X\r\n\r\n" % status)
         async with endpoints.run_endpoint(serve) as port:
             monitor = Monitor("http", "127.0.0.1", port, expect=(200, 299, 401, 401))
-            assert (await http_check_paths.check(monitor)).healthy is is_healthy
+            assert (await http_check_paths.check_both_ways(monitor)).healthy is is_healthy
 
 
 @pytest.mark.parametrize(
@@ -68,7 +68,7 @@ async def test_expected_text_must_appear_in_first_64_kib(
 ) -> None:
     async with endpoints.run_endpoint(endpoints.responder(*chunks)) as port:
         monitor = Monitor("http", "127.0.0.1", port, http=HttpOptions(body="all ok"))
-        result = await http_check_paths.check(monitor)
+        result = await http_check_paths.check_both_ways(monitor)
     assert result.healthy is is_healthy
     assert result.message == (
         "success" if is_healthy else "the response body does not contain 'all ok'"
@@ -76,10 +76,10 @@ async def test_expected_text_must_appear_in_first_64_kib(
 
 
 async def test_body_delimited_by_connection_close_is_matched() -> None:
-    serve = endpoints.responder(OK_LINE + b"\r\nall", b" ok", closing=True)
+    serve = endpoints.responder(OK_LINE + b"\r\nall", b" ok", should_close=True)
     async with endpoints.run_endpoint(serve) as port:
         monitor = Monitor("http", "127.0.0.1", port, http=HttpOptions(body="all ok"))
-        assert (await http_check_paths.check(monitor)).healthy
+        assert (await http_check_paths.check_both_ways(monitor)).healthy
 
 
 @pytest.mark.parametrize(
@@ -137,10 +137,10 @@ async def test_headers_are_not_sent_after_redirect_to_plain_http() -> None:
     async with endpoints.run_endpoint(
         endpoints.responder(OK_LINE + b"\r\n", requests=requests)
     ) as http_port:
-        redirect = b"HTTP/1.1 302 X\r\nLocation: http://127.0.0.1:%d/\r\n\r\n" % http_port
+        redirect_response = b"HTTP/1.1 302 X\r\nLocation: http://127.0.0.1:%d/\r\n\r\n" % http_port
         context = endpoints.tls_context(authority.issue_cert("127.0.0.1"))
         async with endpoints.run_endpoint(
-            endpoints.responder(redirect, requests=requests), context
+            endpoints.responder(redirect_response, requests=requests), context
         ) as port:
             ca = SourcedValue("ca.pem", authority.cert_pem.bytes().decode())
             options = HttpOptions(headers=(("Authorization", TOKEN),), ca=ca)
@@ -149,14 +149,17 @@ async def test_headers_are_not_sent_after_redirect_to_plain_http() -> None:
 
 
 def test_id_fingerprint_and_repr_exclude_secret_values() -> None:
-    original, rotated = (
+    original_monitor, rotated_monitor = (
         Monitor(
-            "http", "192.0.2.1", 80, http=HttpOptions(headers=(("A", SourcedValue("env:T", v)),))
+            "http",
+            "192.0.2.1",
+            80,
+            http=HttpOptions(headers=(("A", SourcedValue("env:T", secret)),)),
         )
-        for v in ("1234", "5678")
+        for secret in ("1234", "5678")
     )
-    assert original != rotated  # so that a new secret is used
-    assert original.id == rotated.id
-    assert original.fingerprint() == rotated.fingerprint()
-    assert repr(original) == repr(rotated)
-    assert "env:T" in repr(original)
+    assert original_monitor != rotated_monitor  # so that a new secret is used
+    assert original_monitor.id == rotated_monitor.id
+    assert original_monitor.fingerprint() == rotated_monitor.fingerprint()
+    assert repr(original_monitor) == repr(rotated_monitor)
+    assert "env:T" in repr(original_monitor)

@@ -18,19 +18,21 @@ from dnslb.net.tls import TlsFiles
 from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import CheckResult
-from tests.reasons import outcome
+from tests.reasons import health_and_message
 from tests.sources.prober import endpoints, http_check_paths
 
-AUTHORITY = trustme.CA()
-NAMES = ("www.example.org", "*.apps.example.org", "xn--strae-oqa.example", "192.0.2.1")
+TRUSTED_CA = trustme.CA()
+PUBLISHED_NAMES = ("www.example.org", "*.apps.example.org", "xn--strae-oqa.example", "192.0.2.1")
 
 
 class Site:
     """A server that responds to each path with a status, or with a redirect."""
 
-    def __init__(self, paths: Mapping[str, int | str], redirect: int = 301) -> None:
-        self.paths = paths
-        self.redirect_status = redirect
+    def __init__(
+        self, responses_by_path: Mapping[str, int | str], redirect_status: int = 301
+    ) -> None:
+        self.responses_by_path = responses_by_path
+        self.redirect_status = redirect_status
         self.port = 0
         self.requests: list[tuple[str, str]] = []
         self.methods: list[str] = []
@@ -43,23 +45,23 @@ class Site:
         method, path, _ = request_line.split()
         self.methods.append(method)
         self.requests.append((path, host.removeprefix("Host: ")))
-        response = self.paths.get(path, 404)
+        response = self.responses_by_path.get(path, 404)
         if isinstance(response, int):
             await stream.send_all(b"HTTP/1.1 %d x\r\n\r\n" % response)
         else:
             location = response.replace("PORT", str(self.port)).encode("utf-8", "surrogateescape")
-            head = b"HTTP/1.1 %d x\r\nX : y\r\nlocation :%b\r\n\r\n"
-            await stream.send_all(head % (self.redirect_status, location))
+            head_template = b"HTTP/1.1 %d x\r\nX : y\r\nlocation :%b\r\n\r\n"
+            await stream.send_all(head_template % (self.redirect_status, location))
 
 
 @contextlib.asynccontextmanager
 async def open_site(
-    paths: Mapping[str, int | str], *cert_names: str, redirect: int = 301
+    responses_by_path: Mapping[str, int | str], *cert_names: str, redirect_status: int = 301
 ) -> AsyncIterator[Site]:
-    site = Site(paths, redirect)
+    site = Site(responses_by_path, redirect_status)
     context = None
     if cert_names:
-        context = endpoints.tls_context(AUTHORITY.issue_cert(*cert_names))
+        context = endpoints.tls_context(TRUSTED_CA.issue_cert(*cert_names))
     async with endpoints.run_endpoint(site.serve, context) as site.port:
         yield site
 
@@ -67,34 +69,40 @@ async def open_site(
 @pytest.fixture(scope="module")
 def trust(tmp_path_factory: pytest.TempPathFactory) -> TrustStore:
     path = tmp_path_factory.mktemp("trust") / "ca.pem"
-    AUTHORITY.cert_pem.write_to_path(path)
+    TRUSTED_CA.cert_pem.write_to_path(path)
     return TrustStore(TlsFiles(ca=path))
 
 
-async def run_check(site: Site, trust: TrustStore | None = None, **options: object) -> CheckResult:
+async def run_check(
+    site: Site, trust_store: TrustStore | None = None, **options: object
+) -> CheckResult:
     monitor = Monitor("http", "127.0.0.1", site.port, **options)  # type: ignore[arg-type]
     earlier_requests, site.requests = site.requests, []
-    result = await http.check(monitor, trust, NAMES)
+    result = await http.check(monitor, trust_store, PUBLISHED_NAMES)
     requests, site.requests = site.requests, []
-    assert await http_check_paths.check_without_task(monitor, trust, NAMES) == result
+    assert (
+        await http_check_paths.check_without_task(monitor, trust_store, PUBLISHED_NAMES) == result
+    )
     assert site.requests == requests
     site.requests = earlier_requests + requests
     return result
 
 
-@pytest.mark.parametrize("redirect", [301, 302, 303, 307, 308])
-async def test_redirect_target_determines_result(redirect: int) -> None:
-    async with open_site({"/healthz": "/ready", "/ready": 204}, redirect=redirect) as site:
+@pytest.mark.parametrize("redirect_status", [301, 302, 303, 307, 308])
+async def test_redirect_target_determines_result(redirect_status: int) -> None:
+    async with open_site(
+        {"/healthz": "/ready", "/ready": 204}, redirect_status=redirect_status
+    ) as site:
         assert (await run_check(site)).healthy
-        site.paths = {"/healthz": "/ready?token=1", "/ready?token=1": 503}
-        assert outcome(await run_check(site)) == (
+        site.responses_by_path = {"/healthz": "/ready?token=1", "/ready?token=1": 503}
+        assert health_and_message(await run_check(site)) == (
             False,
             f"redirected to http://127.0.0.1:{site.port}/ready: HTTP 503",
         )
 
 
 @pytest.mark.parametrize(
-    ("method", "redirect", "next_method"),
+    ("method", "redirect_status", "next_method"),
     [
         ("POST", 301, "GET"),
         ("POST", 302, "GET"),
@@ -107,18 +115,20 @@ async def test_redirect_target_determines_result(redirect: int) -> None:
     ],
 )
 async def test_method_after_redirect_follows_rfc_9110(
-    method: Method, redirect: int, next_method: str
+    method: Method, redirect_status: int, next_method: str
 ) -> None:
     """RFC 9110, 15.4."""
-    async with open_site({"/healthz": "/ready", "/ready": 204}, redirect=redirect) as site:
+    async with open_site(
+        {"/healthz": "/ready", "/ready": 204}, redirect_status=redirect_status
+    ) as site:
         assert (await run_check(site, http=HttpOptions(method=method))).healthy
         assert site.methods == [method, next_method] * 2
 
 
-@pytest.mark.parametrize("redirect", [300, 304, 305])
-async def test_other_codes_are_no_redirects(redirect: int) -> None:
-    async with open_site({"/healthz": "/ready", "/ready": 204}, redirect=redirect) as site:
-        assert (await run_check(site)).message == f"HTTP {redirect}"
+@pytest.mark.parametrize("status", [300, 304, 305])
+async def test_other_codes_are_no_redirects(status: int) -> None:
+    async with open_site({"/healthz": "/ready", "/ready": 204}, redirect_status=status) as site:
+        assert (await run_check(site)).message == f"HTTP {status}"
 
 
 async def test_redirect_with_expected_status_is_not_followed() -> None:
@@ -145,7 +155,7 @@ async def test_redirect_with_expected_status_is_not_followed() -> None:
 )
 async def test_relative_and_absolute_locations_are_followed(location: str, target: str) -> None:
     async with open_site({"/a/healthz": location, target: 200}) as site:
-        assert outcome(await run_check(site, path="/a/healthz")) == (True, "success")
+        assert health_and_message(await run_check(site, path="/a/healthz")) == (True, "success")
         assert site.requests[1] == (target, f"127.0.0.1:{site.port}")
 
 
@@ -168,8 +178,8 @@ async def test_redirect_to_published_name_is_requested_from_same_endpoint(host: 
 
 async def test_trailing_slash_redirect_is_followed_behind_port_forwarding() -> None:
     """The server knows itself as www.example.net at port 80, whichever port is forwarded to it."""
-    paths = {"/ready": "http://www.example.net/ready/", "/ready/": 200}
-    async with open_site(paths) as site:
+    responses_by_path = {"/ready": "http://www.example.net/ready/", "/ready/": 200}
+    async with open_site(responses_by_path) as site:
         assert (await run_check(site, path="/ready", host_header="www.example.net")).healthy
         assert [host for _, host in site.requests] == ["www.example.net"] * 2
 
@@ -198,18 +208,21 @@ async def test_a_redirect_elsewhere_is_not_followed(location: str, reported_url:
 async def test_unparsable_location_fails_check(location: str) -> None:
     async with open_site({"/healthz": location}) as site:
         result = await run_check(site)
-    assert outcome(result) == (False, "HTTP 301: invalid Location header")
+    assert health_and_message(result) == (False, "HTTP 301: invalid Location header")
 
 
 async def test_redirect_limit_matches_go_http_client() -> None:
     """net/http stops when the tenth response is another redirect."""
-    chain: dict[str, int | str] = {f"/{i}": f"/{i + 1}" for i in range(12)}
-    async with open_site({**chain, "/9": 200}) as site:
+    redirect_chain: dict[str, int | str] = {f"/{i}": f"/{i + 1}" for i in range(12)}
+    async with open_site({**redirect_chain, "/9": 200}) as site:
         assert (await run_check(site, path="/0")).healthy
-    async with open_site({**chain, "/10": 200}) as site:
-        assert outcome(await run_check(site, path="/0")) == (False, "stopped after 10 redirects")
+    async with open_site({**redirect_chain, "/10": 200}) as site:
+        assert health_and_message(await run_check(site, path="/0")) == (
+            False,
+            "stopped after 10 redirects",
+        )
     async with open_site({"/healthz": "/healthz"}) as site:
-        assert outcome(await run_check(site)) == (False, "stopped after 10 redirects")
+        assert health_and_message(await run_check(site)) == (False, "stopped after 10 redirects")
         assert len(site.requests) == 10
 
 
@@ -218,11 +231,11 @@ async def test_redirect_to_https_verifies_certificate_for_target_host(trust: Tru
     async with open_site({"/": 200}, "www.example.org", "127.0.0.1") as https_site:
         for host in ("127.0.0.1", "www.example.org"):
             async with open_site({"/healthz": f"https://{host}:{https_site.port}/"}) as site:
-                assert outcome(await run_check(site, trust)) == (True, "success")
+                assert health_and_message(await run_check(site, trust)) == (True, "success")
     async with open_site({"/": 200}, "other.example.org") as https_site:
         location = f"https://127.0.0.1:{https_site.port}/"
         async with open_site({"/healthz": location}) as site:
-            assert outcome(await run_check(site, trust)) == (
+            assert health_and_message(await run_check(site, trust)) == (
                 False,
                 (
                     f"redirected to {location}: the certificate was rejected: "
@@ -244,24 +257,31 @@ async def test_redirect_to_https_without_ca_certificates_yields_unknown(
 async def test_redirect_to_closed_port_fails_check() -> None:
     with endpoints.refusing_port() as port:
         async with open_site({"/healthz": f"http://127.0.0.1:{port}/"}) as site:
-            assert outcome(await run_check(site)) == (
+            assert health_and_message(await run_check(site)) == (
                 False,
                 f"redirected to http://127.0.0.1:{port}/: connection refused",
             )
 
 
 def test_monitor_list_records_published_names_and_addresses() -> None:
-    web, mail = Monitor("http", "10.0.0.1", 80), Monitor("tcp", "10.0.0.1", 25)
+    web_monitor, mail_monitor = Monitor("http", "10.0.0.1", 80), Monitor("tcp", "10.0.0.1", 25)
     monitors = MonitorList.of(
         [
-            LoadBalancer("a.example", (Endpoint(web, "192.0.2.1"), Endpoint(mail, "10.0.0.1"))),
-            LoadBalancer("b.example", (Endpoint(web, "192.0.2.1"), Endpoint(web, "10.0.0.1"))),
+            LoadBalancer(
+                "a.example",
+                (Endpoint(web_monitor, "192.0.2.1"), Endpoint(mail_monitor, "10.0.0.1")),
+            ),
+            LoadBalancer(
+                "b.example", (Endpoint(web_monitor, "192.0.2.1"), Endpoint(web_monitor, "10.0.0.1"))
+            ),
         ]
     )
-    assert monitors.monitors == (web, mail)
+    assert monitors.monitors == (web_monitor, mail_monitor)
     assert monitors.names_of(0) == ("a.example", "192.0.2.1", "b.example")
     assert monitors.names_of(1) == ()
-    assert MonitorList((web,)).names_of(0) == ()
-    union = MonitorList.union([MonitorList((mail,)), monitors, MonitorList((web,), (), (("c",),))])
-    assert union.monitors == (mail, web)
+    assert MonitorList((web_monitor,)).names_of(0) == ()
+    union = MonitorList.union(
+        [MonitorList((mail_monitor,)), monitors, MonitorList((web_monitor,), (), (("c",),))]
+    )
+    assert union.monitors == (mail_monitor, web_monitor)
     assert union.names_of(1) == ("a.example", "192.0.2.1", "b.example", "c")
