@@ -159,7 +159,7 @@ def has_vague_name(path: str) -> bool:
 
 
 def clock_reads(source: Source, allowed_names: frozenset[str] = frozenset()) -> Iterator[str]:
-    """Names that read a clock, however they were imported; `allowed_names` as in ``time.monotonic``."""
+    """Names that read a clock, however imported; `allowed_names` as in ``time.monotonic``."""
     if not _CLOCK_WORD.search(source.text):
         return
     imports = _imported_names(source.tree)

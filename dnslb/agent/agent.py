@@ -1,4 +1,4 @@
-"""The agent's main loops: fetch the monitor list, check it with a `Source`, and post the results.
+"""The agent's main loops: fetch the monitors, check them with a `ReportSource`, and post results.
 
 A network failure never stops the agent; it keeps checking the last list that it received. It always
 posts the newest results, so a report never queues behind an older one.

@@ -59,7 +59,7 @@ _FINAL = "+"
 def encode_places(
     destinations: Mapping[str, str], holders_by_zone: Mapping[str, ZoneHolder | None]
 ) -> dict[str, str]:
-    """Merge ``holders_by_zone`` into a copy of ``destinations``, so that both can be stored in one field.
+    """Merge ``holders_by_zone`` into a copy of ``destinations``, to store both in one field.
 
     Each `ZoneHolder` in ``holders_by_zone`` is stored under its zone's name with a prefix. None,
     which removes a zone's entry, is stored as "".

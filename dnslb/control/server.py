@@ -1,6 +1,6 @@
 """The HTTP servers of the control API: one on the control socket and one for remote clients.
 
-The socket's file mode determines who may connect (`dnslb.net.listeners.open_unix`).
+The socket's file mode determines who may connect (`dnslb.net.listeners.open_unix_listener`).
 """
 
 from __future__ import annotations

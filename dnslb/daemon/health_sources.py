@@ -143,7 +143,7 @@ class HealthSources:
             self._receiver.recheck(monitors)
 
     def _request_rechecks(self, monitors: Sequence[Monitor], reporting_agent: str) -> None:
-        """Ask all other agents to immediately recheck the monitors that agent ``reporting_agent`` saw fail.
+        """Have all other agents immediately recheck the monitors that ``reporting_agent`` saw fail.
 
         Every agent also rechecks its anchors, in case its own network is what failed.
         """

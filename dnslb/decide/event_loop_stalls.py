@@ -20,7 +20,7 @@ class StallTracker:
         self._deducted_s = 0.0
 
     def check_deadline(self, deadline_mono: float | None, now: Now) -> float:
-        """Return the seconds to deduct if a stall made the controller miss ``deadline_mono``, or 0."""
+        """Return the seconds to deduct if a stall made the controller miss the deadline, or 0."""
         if deadline_mono is None or now.mono - deadline_mono <= STALL_THRESHOLD_S:
             return 0.0
         self._deducted_s = now.mono - deadline_mono + STALL_THRESHOLD_S

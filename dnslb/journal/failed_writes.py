@@ -93,8 +93,7 @@ class FailedWrites:
         return SimulatedWriteOutcome(None, at_wall)
 
     def _pop_unconfirmed(self, zone: str, at_wall: float) -> float | None:
-        """Find a write to ``zone`` whose outcome was unknown at time ``at_wall``, but that turned out
-        to be applied.
+        """Find a write to ``zone`` that was applied, but whose outcome was unknown at ``at_wall``.
 
         Returns the time at which it was confirmed, or None if there is no such write. Each write is
         returned only once.

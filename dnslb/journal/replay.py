@@ -32,9 +32,7 @@ _CACHED_PLANS_MAX = 10_000
 
 
 class ReplayedStep(NamedTuple):
-    """The output lines of the event at ``wall``, as ``recorded`` and as produced ``actual`` by the
-    replay.
-    """
+    """The ``recorded`` and replayed (``actual``) output lines of the event at ``wall``."""
 
     wall: float
     recorded: list[bytes]

@@ -102,7 +102,7 @@ def most_specific_zone(name: str, zones: Iterable[str]) -> str | None:
 
 
 def lookup_by_zone(name: str, values_by_zone: Mapping[str, T]) -> T | None:
-    """Look up the most specific zone of ``name`` in ``values_by_zone``; the key "" is the default."""
+    """Return the value for the most specific zone of ``name``; the key "" is the default."""
     while name and name not in values_by_zone:
         name = name.partition(".")[2]
     return values_by_zone.get(name)

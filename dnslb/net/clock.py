@@ -76,7 +76,7 @@ def next_tick(period_s: float) -> float:
 
 
 def move_deadline(scope: trio.CancelScope, deadline: float, tolerance_s: float = 0.000_1) -> None:
-    """Set the deadline of ``scope``, which is slow, unless it is already that close to ``deadline``."""
+    """Set the deadline of ``scope``, which is slow, unless it is already close enough."""
     if abs(deadline - scope.deadline) > tolerance_s:  # False if both are infinite.
         scope.deadline = deadline
 

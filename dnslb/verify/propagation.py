@@ -212,7 +212,7 @@ class ServerWatch:
                 self._apply_answer(*pair)
 
     def _apply_answer(self, expected_rrset: ExpectedRRset, answer: Answer) -> bool:
-        """Record the server's response to a query for the RRset ``expected_rrset``.
+        """Record the server's response to a query for ``expected_rrset``.
 
         Returns True if the response matches, or if it is irrelevant because the expected records
         changed while the query was in flight.

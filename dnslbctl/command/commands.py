@@ -90,7 +90,7 @@ def forward_command(session: CommandSession) -> int:
 
 
 def run_sync(session: CommandSession) -> int:
-    """Run `run_sync`. With --check, fail unless the daemon confirms that nothing is wrong."""
+    """Run `sync`. With --check, fail unless the daemon confirms that nothing is wrong."""
     reply = send_command(session, "sync", session.call.arguments)
     show_reply(session, reply)
     if not session.call.has("--check") or reply.get("clean"):

@@ -1,6 +1,6 @@
 """The console application: assembles the console's parts, and routes keys and events to them.
 
-`Feed` holds the daemon's state, `PaneLists` the listed rows, `PaneLayout` the main screen, and
+`StateFeed` holds the daemon's state, `PaneLists` the listed rows, `PaneLayout` the main screen, and
 `CommandActions` the forms.
 
 The console repaints at most a few times per second. While disconnected, it marks the data as stale

@@ -150,7 +150,7 @@ def _endpoint_rows(
 ) -> list[Sequence[Cell]]:
     """Return the endpoints' health and the addresses in DNS, in two rows if they may not match.
 
-    The effect of the `holds` changes is omitted if each has an alert of its own in `alerts`.
+    The effect of the held changes is omitted if each has an alert of its own in `alerts`.
     """
     if not status["endpoints"]["total"]:
         return []

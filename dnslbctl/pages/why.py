@@ -58,7 +58,7 @@ def why_page(
 ) -> list[str]:
     """Render the explanation of one name.
 
-    `now` is the daemon's clock, while `why["at"]` may lie in the past. `in_past` is set for --at:
+    `now` is the daemon's clock, while `resp["at"]` may lie in the past. `in_past` is set for --at:
     every vote is then listed, and no change is shown as in progress. `rejected` has the ids of
     the held changes that an operator rejected.
     """

@@ -61,8 +61,9 @@ class EndpointRow(NamedTuple):
         return f"{self.endpoint}={self.address}"
 
     def recent_history(self, end_minute: int, minute_count: int) -> str:
-        """Return the endpoint's health during the `minute_count` minutes up to `end_minute`, as one character
-        per minute in the format of `Endpoint.history`.
+        """Return the endpoint's health during the `minute_count` minutes up to `end_minute`.
+
+        The result has one character per minute, in the format of `Endpoint.history`.
         """
         return _levels(self.history_from, self.history, end_minute, minute_count)
 
@@ -412,7 +413,7 @@ class ViewModel:
 
 
 def _levels(first_minute: int, history: str, end_minute: int, minute_count: int) -> str:
-    """Return the part of a health history that covers the `minute_count` minutes up to `end_minute`.
+    """Return the part of a health history that covers `minute_count` minutes up to `end_minute`.
 
     `history` has one character per minute, starting at `first_minute`. Its last character
     applies to all later minutes too, and earlier minutes are "?".

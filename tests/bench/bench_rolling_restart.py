@@ -74,8 +74,8 @@ class Resolver:
 class Restart:
     """One server's restart.
 
-    ``began_wall`` is the wall time at which it was drained or stopped. ``last_missing_at`` is when it
-    was last missing from DNS; this and the other times are monotonic.
+    ``began_wall`` is the wall time at which it was drained or stopped. ``last_missing_at`` is when
+    it was last missing from DNS; this and the other times are monotonic.
     """
 
     site: Site

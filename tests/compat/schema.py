@@ -173,7 +173,7 @@ def published_facts(name: str) -> set[str]:
 
 
 def breaking_changes(old_facts: set[str], new_facts: set[str]) -> list[str]:
-    """Return why data with the ``old_facts`` facts would be misread by code with the ``new_facts`` ones."""
+    """Return why data with ``old_facts`` would be misread by code with ``new_facts``."""
     array_fields = {_parse_position_fact(fact) for fact in new_facts if POSITION_SEPARATOR in fact}
     problems = []
     for fact in sorted(old_facts - new_facts):

@@ -137,7 +137,7 @@ class HostsFileHarness:
         lines += [f"{value} {key.name} # {new.ttl}\n" for value in new.values] if new else []
         self.file.write_text("".join(lines))
 
-    async def set_rrset(self, key: RRsetKey, rrset: RRset | None) -> None:
+    async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
         self._store(key, rrset)
 
     async def foreign(self) -> object:

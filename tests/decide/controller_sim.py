@@ -121,8 +121,8 @@ class ControllerSim:
 
     - ``records``: the content of DNS, as (name, type) → (ttl, values).
     - ``write_failures``, ``read_failures``, ``fence_failures``, ``marker_failures``,
-      ``commit_errors``: the errors that the next such operations return. ``is_commit_uncertain``: whether a
-      commit's outcome is in doubt.
+      ``commit_errors``: the errors that the next such operations return. ``is_commit_uncertain``:
+      whether a commit's outcome is in doubt.
     - ``serial_decreased``: the serial has decreased until the next write, as can happen with a zone
       file.
     - ``lookup_error``: the error for every zone lookup, until it is set to None.

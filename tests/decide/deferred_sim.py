@@ -114,8 +114,8 @@ class _ZoneWorker:
 class DeferredControllerSim:
     """A `ControllerSim` with deferred actions.
 
-    With ``detects_conflicts``, the provider rejects a write if its RRset changed since it was read. With
-    ``is_fenced``, it also compares the marker.
+    With ``detects_conflicts``, the provider rejects a write if its RRset changed since it was read.
+    With ``is_fenced``, it also compares the marker.
     """
 
     def __init__(self, detects_conflicts: bool = True, is_fenced: bool = False) -> None:
@@ -241,7 +241,7 @@ class DeferredControllerSim:
     def run_next_job(
         self, zone: str, failure: Failure | None = None, is_applied: bool = False
     ) -> None:
-        """Run the zone worker's next job. With ``is_applied``, it succeeds but reports a failure."""
+        """Run the worker's next job. With ``is_applied``, it succeeds but reports a failure."""
         worker = self.workers.get(zone)
         if worker is None or not worker.jobs:
             return

@@ -32,7 +32,8 @@ class RunningPod:
     """A running pod and its volumes.
 
     ``secrets`` has each Secret's files. ``extra_files`` is what a kubelet mounts implicitly.
-    ``addresses_by_hostname`` stands for the cluster's DNS. ``persistent_dirs`` has existing volumes, by mount path.
+    ``addresses_by_hostname`` stands for the cluster's DNS. ``persistent_dirs`` has existing
+    volumes, by mount path.
     """
 
     def __init__(

@@ -57,7 +57,7 @@ def daemon(tmp_path: Path) -> Iterator[Daemon]:
 
 
 def run_ctl(daemon: Daemon | None, *args: str) -> subprocess.CompletedProcess[str]:
-    """Like `run_ctl_process`, but in this process, because starting one takes far longer than the test."""
+    """Like `run_ctl_process`, but in this process, because starting one is slow."""
     streams = [io.TextIOWrapper(io.BytesIO(), "utf-8") for _ in range(3)]
     with pytest.MonkeyPatch.context() as patch:
         patch.delenv("DNSLB_SOCKET", raising=False)

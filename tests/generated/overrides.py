@@ -21,7 +21,7 @@ class Override:
     """What the operator typed: the target, a URL or a port."""
     lb: str
     revisions_by_fqdn: dict[str, int]
-    """The names in which the command certainly selected an endpoint, with its `Entry.check_revision`."""
+    """Names where the command certainly selected an endpoint, and its `Entry.check_revision`."""
     acknowledged_at: float = math.inf
     absent_from_fqdns: set[str] = field(default_factory=set)
     """The names from which the address has been absent since."""

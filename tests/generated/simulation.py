@@ -1,6 +1,7 @@
 """Runs real `Instance` objects from TOML files in simulated time, on an in-memory network.
 
-`run_scenario` patches the process-wide clock, threads and random sources, so it needs a process of its own.
+`run_scenario` patches the process-wide clock, threads and random sources, so it needs a process of
+its own.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Each field of a check, an endpoint or a policy reaches every place that must know it.
 
-After adding a field, give it a value in `EXAMPLE_BY_FIELD`. The tests then name each place that loses it.
-Pass it on there, or list it in `EXEMPTIONS` with the reason.
+After adding a field, give it a value in `EXAMPLE_BY_FIELD`. The tests then name each place that
+loses it. Pass it on there, or list it in `EXEMPTIONS` with the reason.
 """
 
 from __future__ import annotations

@@ -100,8 +100,9 @@ class NetworkState:
 class Cluster:
     """A simulated cluster, whose first member was bootstrapped with ``voter_count``.
 
-    Ablations set ``member_class``, ``log``, ``unsynced_max``, ``reuses_incarnations`` (a lost directory keeps
-    its old incarnation) and ``accepts_clones`` (a cloned disk counts as the member).
+    Ablations set ``member_class``, ``log``, ``unsynced_max``, ``reuses_incarnations`` (a lost
+    directory keeps its old incarnation) and ``accepts_clones`` (a cloned disk counts as the
+    member).
     """
 
     def __init__(

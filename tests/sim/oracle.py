@@ -29,8 +29,8 @@ class Oracle:
     """Checks the invariants.
 
     ``committed_entries`` maps each index to the (term, command) first committed there, and the term
-    of that commit. ``observed_entries`` maps every (index, term) that any log held to its command and
-    preceding term.
+    of that commit. ``observed_entries`` maps every (index, term) that any log held to its command
+    and preceding term.
     """
 
     def __init__(self) -> None:

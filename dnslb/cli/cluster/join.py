@@ -113,7 +113,7 @@ def _check_writable(etc_dir: Path) -> None:
 
 
 def _with_listen_address(file: HostFile, address: str) -> HostFile:
-    """Return the host file adjusted to the local address ``address``.
+    """Return the host file adjusted to the local ``address``.
 
     Raises `DnslbError` if invalid.
     """

@@ -1,4 +1,4 @@
-"""``dnslb cluster new``, ``add_hosts``, ``renew_certificates``, ``move_hosts`` and ``remove_hosts``: manage the host files.
+"""``dnslb cluster new``, ``add``, ``renew``, ``move`` and ``remove``: manage the host files.
 
 These commands work offline. The CA's key and the host inventory stay in a directory on the
 operator's machine.

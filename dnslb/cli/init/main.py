@@ -124,7 +124,7 @@ def _parse_names(arguments: Sequence[str]) -> tuple[RequestedName, ...]:
 
 
 def _require_complete(surveyed_names: Sequence[SurveyedName]) -> None:
-    """Raise `DnslbError` if the configuration for ``surveyed_names`` needs editing before it can run."""
+    """Raise `DnslbError` if the configuration for these names needs editing before it can run."""
     if missing_text := surveyed_names[0].location.advice:
         raise DnslbError(f"the configuration is incomplete: {missing_text}")
     if not any(surveyed_name.has_endpoints for surveyed_name in surveyed_names):

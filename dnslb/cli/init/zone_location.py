@@ -156,8 +156,7 @@ async def _local_zone_location(name: str, local_zones: Sequence[LocalZone]) -> Z
 async def _with_working_key(
     name: str, location: ZoneLocation, key_files: Sequence[Path]
 ) -> ZoneLocation:
-    """Return ``location`` configured with the first of ``key_files`` that may update the addresses of
-    ``name``.
+    """Return ``location`` with the first of ``key_files`` that may update ``name``'s addresses.
 
     Each TSIG key has to be tried, because some may be meant only for ACME or DHCP. Raises
     `DnslbError` if no key works.

@@ -83,7 +83,7 @@ class GroupReader:
         return self._by_key(group, _GROUP_KEYS)
 
     def read_labels(self, node: Node | None) -> Labels:
-        """Read the value of a group's key ``read_labels``."""
+        """Read the value of a group's key ``labels``."""
         if node is None or node.is_null:
             return Labels("", 0, "")
         if node.entries is None:
@@ -112,7 +112,7 @@ class GroupReader:
         return ""
 
     def read_namespace(self, labels: Node) -> str:
-        """Return the label ``read_namespace``, or ""."""
+        """Return the label ``namespace``, or ""."""
         node = self._scalar_label(self._by_key(labels, ("namespace",)), "namespace")
         return self.parse_value(node, _read_namespace) if node else ""
 

@@ -29,9 +29,7 @@ log = logging.getLogger("dnslb.daemon.monitor_list")
 PREPARE_TIMEOUT_S = 10.0
 SEND_S_MAX = 5.0
 CONFLICT_WINDOW_S = 600.0
-"""If the monitor list has to be rewritten `CONFLICT_WRITES_MIN` times within this many seconds, another
-program is assumed to be overwriting it.
-"""
+"""`CONFLICT_WRITES_MIN` rewrites within this time suggest that another program writes the list."""
 CONFLICT_WRITES_MIN = 3
 WRITE_HISTORY_MAX = 32
 FAILED_KIND, CONTESTED_KIND = Kind.MONITOR_LIST, Kind.MONITOR_LIST_CONTESTED

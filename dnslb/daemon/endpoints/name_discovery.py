@@ -130,7 +130,7 @@ class NameDiscovery:
 def _update_tasks(
     nursery: trio.Nursery, scopes: dict[_Watcher, trio.CancelScope], watchers: Iterable[_Watcher]
 ) -> None:
-    """Start the ``watchers`` followers that are not in ``scopes``, and cancel all others."""
+    """Start the ``watchers`` that are not in ``scopes``, and cancel all others."""
     needed_watchers = dict.fromkeys(watchers)
     for watcher in [watcher for watcher in scopes if watcher not in needed_watchers]:
         scopes.pop(watcher).cancel()

@@ -66,7 +66,7 @@ class NameReader:
     def read_changes(
         self, settings: Settings, stored_targets: DiscoveredTargets, released: ReleasedRRsets = None
     ) -> dict[str, tuple[Target, ...]]:
-        """Return the changes to the stored names in ``declared``, and update `problems`."""
+        """Return the changes to the names in ``stored_targets``, and update `problems`."""
         tables = settings.name_tables
         source_keys = (key for table in tables for key in table.sources)
         self._sources = {key: self._sources.get(key) or self._open(key) for key in source_keys}

@@ -26,7 +26,7 @@ WILDCARD_ADVICE = (
 
 
 def covering_wildcard(host: str, lb_names: Iterable[str]) -> str | None:
-    """Return the closest wildcard among the load balancers ``lb_names`` that may answer for a host."""
+    """Return the closest wildcard among ``lb_names`` that may answer for a host."""
     wildcards = (plain_name(name) for name in lb_names if name.startswith("*."))
     matches = (wildcard for wildcard in wildcards if host.removesuffix(".").endswith(wildcard[1:]))
     return max(matches, key=len, default=None)

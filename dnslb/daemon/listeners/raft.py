@@ -102,7 +102,7 @@ class RaftListener:
     def stop_serving(self) -> None:
         """Stop accepting connections and close the HTTP ones.
 
-        Member connections are closed by ``accept``.
+        Member connections are closed by ``accept_peer``.
         """
         for server in self._servers or ():
             server.shutdown()

@@ -50,7 +50,7 @@ _PAGE_BACKOFF = Backoff(initial_s=2.0, max_s=15.0)
 log = logging.getLogger("dnslb.daemon.notifier")
 
 DeliverFn = Callable[[Notification, float], Awaitable["DeliveryFailure | None"]]
-"""Sends one notification; see `dnslb.daemon.notify.delivery.Delivery.deliver`."""
+"""Sends one notification; see `dnslb.daemon.notify.delivery.Sender.deliver`."""
 
 
 class Store(Protocol):

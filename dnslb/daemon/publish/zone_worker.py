@@ -350,9 +350,7 @@ class ZoneWorker:
         self._on_jobs_changed()
 
     def take_fence_nowait(self, token: FencingToken, marker_names: tuple[str, ...] = ()) -> None:
-        """Queue a job that writes ``token`` and the list of ``marker_names`` into the zone's ownership
-        marker.
-        """
+        """Queue a job to write ``token`` and ``marker_names`` into the zone's ownership marker."""
         self._marker_names = marker_names
         self._jobs.append(token)
         self._on_jobs_changed()

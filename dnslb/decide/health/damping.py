@@ -212,8 +212,7 @@ class FlapDamper:
         return Flaps(0, recovery_age_s, max(0.0, mono - self.failures_mono[-1]), failures=failures)
 
     def restore(self, flaps: Flaps, snapshot_age_s: float, now_mono: float) -> None:
-        """Merge stored flap history, which is ``snapshot_age_s`` seconds old, into this address's current
-        history.
+        """Merge stored flap history, ``snapshot_age_s`` seconds old, into this address's history.
 
         Where the stored and the current flap or failure counts differ, the higher one is kept.
         """

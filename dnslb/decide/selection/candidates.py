@@ -108,7 +108,7 @@ def _build_candidates(
 def _state_for(
     health: DampedState, active_kind: str | None, overrides: EndpointOverrides, needs_approval: bool
 ) -> tuple[AddressState, LastResortReason | None]:
-    """Apply the ``active_kind`` of override in effect for an address; ``overrides`` has all of its overrides."""
+    """Apply the kind of override in effect for an address, given all of its ``overrides``."""
     if active_kind == "force-down":
         return "forced-down", None
     if active_kind == "force-up":

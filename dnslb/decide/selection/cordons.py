@@ -75,7 +75,7 @@ def _last_resort(candidates: Sequence[AddressCandidate], cordoned: Collection[st
 def _addresses_for_minimum(
     group: Sequence[AddressCandidate], draining_addresses: Collection[str], minimum: int
 ) -> list[str]:
-    """Return the addresses in ``draining_addresses`` that stay in DNS so that ``minimum`` addresses serve.
+    """Return the draining addresses that stay in DNS so that ``minimum`` addresses serve.
 
     Healthy addresses are kept before those of unknown health.
     """

@@ -164,7 +164,7 @@ class Replacements:
         )
 
     def is_overdue(self, awaited_addresses: Collection[str], context: EvaluationContext) -> bool:
-        """Time the wait for the ``awaited_addresses`` replacements, and return whether it is too long."""
+        """Time the wait for the replacement addresses, and return whether it is too long."""
         overdue_mono = min(self._overdue_mono, context.now.mono + _REPLACEMENT_WAIT_S_MAX)
         self._overdue_mono = overdue_mono if awaited_addresses else math.inf
         context.schedule_evaluation(self._overdue_mono)

@@ -46,7 +46,7 @@ def find_override(operator_state: OperatorState, lb: str, endpoint: Endpoint) ->
 
 
 def _outranks(orphan: Override, override: Override) -> bool:
-    """Return whether a drain or force-down whose check is gone takes precedence over ``override``."""
+    """Return whether a drain or force-down whose check is gone outranks ``override``."""
     if override.kind == "force-up":
         # Releases up to 0.4.0 left the drain stored when a force-up of the new check followed it.
         # Such a drain is stale, and therefore "returned".

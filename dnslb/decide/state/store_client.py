@@ -354,7 +354,7 @@ class WriteAheadState:
         self._refresh_metadata(self.metadata.note_empty_sources(lb, published_addresses))
 
     def remember_paths(self, lb: LoadBalancer, passing_addresses: Container[str]) -> None:
-        """Record the paths with which the ``passing_addresses`` addresses of ``lb`` are checked."""
+        """Record the paths with which the passing addresses of ``lb`` are checked."""
         self._refresh_metadata(self.metadata.record_paths(lb, passing_addresses))
 
     def _refresh_metadata(self, keys: Iterable[RRsetKey]) -> None:

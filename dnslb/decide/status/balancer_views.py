@@ -241,8 +241,8 @@ def _missing_families(
 ) -> tuple[str, ...]:
     """Return the address family that is missing from DNS because all its addresses are down.
 
-    The result has at most one entry, and is empty unless the other family is ``addresses_in_use``,
-    which means desired or published.
+    The result has at most one entry, and is empty unless the other family is in
+    ``addresses_in_use``, which means desired or published.
     """
     if len({rtype_of(c.address) for c in candidates}) < 2:
         return ()

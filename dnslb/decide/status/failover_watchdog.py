@@ -337,7 +337,7 @@ class FailoverWatchdog:
     def _addresses_to_withdraw(
         self, balancer: Balancer, health: _LbHealth, failing_addrs: list[str], mono: float
     ) -> list[str]:
-        """Return the ``failing_addrs`` addresses, unless `min-published` keeps them."""
+        """Return ``failing_addrs``, unless `min-published` keeps them."""
         if not (failing_addrs and health.up_ips):
             return failing_addrs
         ready_priorities = {
@@ -404,7 +404,7 @@ def _lb_health(lb: LoadBalancer, votes: list[int], operator: OperatorState) -> _
 def _minority_down_addresses(
     lb: LoadBalancer, indexes: Iterable[int], votes: VoteCount, unknown_addrs: Collection[str]
 ) -> list[str]:
-    """Return those of the ``unknown_addrs`` addresses that have a down vote, but no majority for it."""
+    """Return those of ``unknown_addrs`` that have a down vote, but no majority for it."""
     pairs = zip(lb.endpoints, indexes, strict=True) if unknown_addrs else ()
     addrs = {e.address for e, i in pairs if votes.downs[i] and votes.states[i] == UNKNOWN}
     return [address for address in unknown_addrs if address in addrs]

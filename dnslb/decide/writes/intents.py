@@ -100,7 +100,7 @@ class WriteIntents:
     def pop_durable(self, unevaluated_names: WorkQueue) -> list[Intent]:
         """Remove and return up to `WORK_PER_PASS` plans whose intent is durable.
 
-        A plan stays if one of its names is ``unevaluated_names``, because it may be outdated.
+        A plan stays if one of its names is in ``unevaluated_names``, because it may be outdated.
         """
         durable_zones = [
             name

@@ -154,7 +154,7 @@ class PlanQueue:
         return list(self._awaited_zones(changed_zones))
 
     def is_any_out_of_service(self, name: str, withdrawn_addresses: Iterable[str]) -> bool:
-        """Return whether any of a name's ``withdrawn_addresses`` addresses is down or drained."""
+        """Return whether any of a name's withdrawn addresses is down or drained."""
         balancer = self._balancers.by_name.get(name)
         return balancer is not None and any(map(balancer.is_out_of_service, withdrawn_addresses))
 

@@ -156,7 +156,7 @@ class RateLimitPacer:
             provider_budget.cancel_requests(zone, *RoutineWork)
 
     def may_read(self, zone: str, work_kind: RoutineWork | None, now_mono: float) -> bool:
-        """Return whether a read may begin now. ``work_kind`` is None for one that is not routine."""
+        """Return whether a read may begin now. ``work_kind`` is None for a non-routine read."""
         provider_budget = self._budget_for(zone)
         if provider_budget is None:
             return True
@@ -178,7 +178,7 @@ class RateLimitPacer:
         self._estimated_calls.pop(zone, None)
 
     def record_read(self, zone: str, call_count: int, now_mono: float) -> None:
-        """Correct the budget after a successful read, using the ``call_count`` that it actually made."""
+        """Correct the budget after a successful read, using its actual ``call_count``."""
         estimated_calls = self._estimated_calls.pop(zone, None)
         if (provider_budget := self._budget_for(zone)) is None:
             return

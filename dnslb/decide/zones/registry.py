@@ -237,7 +237,7 @@ class ZoneRegistry:
         return frozenset(self.names_by_zone.get(zone, ()))
 
     def has_queued_name(self, zone: str, queue: WorkQueue) -> bool:
-        """Return whether any of ``queue`` is in ``zone``."""
+        """Return whether any name in ``queue`` is in ``zone``."""
         return queue.has_any(self.names_by_zone.get(zone, frozenset()))
 
     def has_addresses(self, name: str) -> bool:

@@ -74,7 +74,7 @@ class ClaimedState(NamedTuple):
     """
 
     def predates(self, other_state: ClaimedState) -> bool:
-        """Return whether this state is an older version of ``other_state``, such as a restored backup.
+        """Return whether this is an older version of ``other_state``, such as a restored backup.
 
         That requires both an earlier save time and a term that is not higher. Neither is enough
         alone, because both clocks and terms can go backwards. Returns False for states that were

@@ -315,8 +315,8 @@ def expand_check(
     status_ranges: tuple[int, ...] = OK_RANGES if check.status == 200 else UP_RANGES
     if check.leads_to:
         status_ranges = (*_REDIRECT_RANGE, *status_ranges)
-    # Detection stores the status HTTP_NOT_FOUND for servers that only ever showed a web server's default
-    # page. For those servers, the default page must count as healthy.
+    # Detection stores the status HTTP_NOT_FOUND for servers that only ever showed a web server's
+    # default page. For those servers, the default page must count as healthy.
     has_site = check.status != HTTP_NOT_FOUND
     page_monitor = _page_monitor(server.monitor, check.protocol, status_ranges, has_site=has_site)
     extra_checks = (options_endpoint(server, check.protocol, options_path),) if options_path else ()

@@ -81,7 +81,7 @@ class _StaleConnection(HttpFailure):
 class HttpClient:
     """An HTTP client with a connection pool for one service.
 
-    Without a TLS ``tls_context``, no CA is trusted, which suffices for plain HTTP. Set
+    Without ``tls_context``, no CA is trusted, which suffices for plain HTTP. Set
     ``has_client_cert`` if the context has a client certificate, so that errors can mention it.
     ``proxy`` is the result of `proxy_for`. Idle connections are kept for ``idle_s_max`` seconds or,
     if that is None, until the server closes them.

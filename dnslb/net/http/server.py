@@ -82,7 +82,7 @@ class HttpServer:
     def shutdown(self) -> None:
         """Stop accepting connections, close idle ones, and give running requests the grace period.
 
-        Streaming handlers are notified through their request's ``closing`` event. Repeated calls
+        Streaming handlers are notified through their request's ``stop_event``. Repeated calls
         have no effect.
         """
         if self._state.stop_event.is_set():

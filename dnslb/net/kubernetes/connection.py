@@ -158,8 +158,8 @@ def _kubeconfig_client(kubeconfig: Path, context: str) -> _Client:
 class ApiServerConnection:
     """A connection pool for one API server, using the configuration loaded at construction.
 
-    ``kubeconfig`` is None inside a pod, where the environment gives the server's address and the
-    ``service_account_dir`` directory holds the token and CA certificate. Raises `ConfigError` if
+    ``kubeconfig`` is None inside a pod, where the environment gives the server's address and
+    ``service_account_dir`` holds the token and CA certificate. Raises `ConfigError` if
     the configuration is unusable; ``outside_pod_advice`` is that error's advice if no service
     account exists. ``context`` defaults to the kubeconfig's current one.
     """

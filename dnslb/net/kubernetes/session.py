@@ -79,7 +79,7 @@ class ApiSession:
         return response
 
     async def open_watch(self, request: Request, resource_version: str) -> WatchStream:
-        """Open a watch from the resource ``resource_version``. Raises `KubernetesError`."""
+        """Open a watch from ``resource_version``. Raises `KubernetesError`."""
         connection = await self._connect_or_refuse()
         try:
             return await self._open_watch(connection, request, resource_version)

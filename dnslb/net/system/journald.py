@@ -31,7 +31,7 @@ def print_error(text: str, stream: TextIO) -> None:
 
 
 class JournaldFormatter(logging.Formatter):
-    """Adds journald priorities to the output of ``base_formatter``, a formatter without timestamps."""
+    """Adds journald priorities to the output of ``base_formatter``, which has no timestamps."""
 
     def __init__(self, base_formatter: logging.Formatter) -> None:
         super().__init__()

@@ -72,7 +72,7 @@ class SystemdNotifier:
         return await self._retry(lambda: self.ready(status))
 
     async def notify_reloading_with_retry(self) -> bool:
-        """Send `notify_reloading`, retrying briefly if systemd is busy.
+        """Call `notify_reloading`, retrying briefly if systemd is busy.
 
         Without it, a Type=notify-reload unit does not accept `ready` as the end of the reload, and
         ``systemctl reload`` waits until it times out.

@@ -48,7 +48,7 @@ class ListedZone:
 
 @dataclass(frozen=True, slots=True)
 class ZoneMetadata:
-    """The metadata of an AutoDNS zone, stored as the ``basis`` of its `ZoneContents`."""
+    """The metadata of an AutoDNS zone, stored as the ``service_data`` of its `ZoneContents`."""
 
     origin: str
     """The zone name as AutoDNS spells it."""

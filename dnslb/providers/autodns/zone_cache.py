@@ -109,7 +109,7 @@ class ZoneCache:
         names: frozenset[str],
         read_snapshot: Callable[[str, frozenset[str]], Awaitable[ZoneSnapshot]],
     ) -> ZoneSnapshot:
-        """Read the zone with ``read_snapshot`` and cache the result, unless a write overlapped the read."""
+        """Call ``read_snapshot`` and cache the result, unless a write overlapped the read."""
         write_count = self._write_counts.get(zone, 0)
         snapshot = await read_snapshot(zone, names | self._names_by_zone.get(zone, frozenset()))
         self.name_servers[zone] = metadata_of(snapshot.contents).name_servers

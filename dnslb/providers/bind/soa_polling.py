@@ -210,7 +210,7 @@ class SoaPoller:
         return self._with_update_count(SoaPoll(zone, zone_state, zone_state.next_name() or zone))
 
     def cache_records(self, poll: SoaPoll, response: bytes, records: ObservedRecords) -> None:
-        """Cache the records ``records``, which were read together with the SOA response
+        """Cache ``records``, which were read together with the SOA response
         ``response``.
 
         The next read of the zone can use them instead of querying the server, if it comes soon and

@@ -138,7 +138,7 @@ def newest_token_or_none(zone: str, texts: Iterable[str]) -> FencingToken | None
 
 
 def check_can_write(zone: str, marker: FencingToken | None, token: FencingToken) -> None:
-    """Raise unless the zone's ownership marker (``marker``) contains exactly our ``token``.
+    """Raise unless the zone's ownership ``marker`` contains exactly our ``token``.
 
     Raises `ProviderRefusal` if the marker has another owner id, `FenceLost` if a newer writer with
     our owner id holds it, and `MarkerChanged` for any other difference. In that last case
@@ -224,7 +224,7 @@ def _describe_terms(zone_token: FencingToken, token: FencingToken) -> str:
 
 
 def check_can_reset(zone: str, marker: FencingToken | None, old_token: FencingToken | None) -> None:
-    """Raise `ProviderConflict` if the marker to remove (``marker``) is not the expected one.
+    """Raise `ProviderConflict` if the ``marker`` to remove is not the expected one.
 
     ``old_token`` is the token that the caller expects; None allows removing any marker.
     """

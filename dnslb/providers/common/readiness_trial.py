@@ -36,7 +36,7 @@ def trial_withdrawal(rrset: RRset) -> Change:
 def find_blockers(
     changes: Iterable[Change], plan_change: Callable[[Change], object]
 ) -> dict[RRsetKey, Blocker]:
-    """Pass each change to ``plan_change`` separately, and return a blocker for each refused change."""
+    """Pass each change to ``plan_change`` separately, and return a blocker for each refusal."""
     blockers = {}
     for change in changes:
         try:

@@ -155,12 +155,12 @@ def load_provider_class(name: str) -> Any:
 
 
 def class_defining_apply(provider_class: type) -> str:
-    """Return the package and name of the class that implements ``_apply`` for ``provider_class``."""
+    """Return the package and name of the class that implements the provider's ``_apply``."""
     return class_defining_method(provider_class, "_apply")
 
 
 def class_defining_method(provider_class: type, method_name: str) -> str:
-    """Return the package and name of the class that implements ``method_name`` for ``provider_class``."""
+    """Return the package and name of the class that implements a method of ``provider_class``."""
     return class_label(next(base for base in provider_class.__mro__ if method_name in vars(base)))
 
 
@@ -170,7 +170,7 @@ def class_label(cls: type) -> str:
 
 
 def create_provider(cls: Any, name: str, instance_id: str, settings: Mapping[str, Any]) -> Any:
-    """Instantiate the provider class ``cls`` with ``settings``.
+    """Instantiate the provider class with ``settings``.
 
     Raises `ProviderClassError`, of kind "refused" if the constructor rejects the settings.
     """

@@ -162,6 +162,6 @@ def to_line(message: object) -> bytes:
 
 
 def decode_line(line: bytes, message_type: type[M] | Any) -> M:
-    """Decode one protocol line as ``message_type``. Raises `msgspec.DecodeError` if it is invalid."""
+    """Decode one protocol line as ``message_type``. Raises `msgspec.DecodeError` if invalid."""
     message: M = msgspec.json.decode(line, type=message_type)
     return message

@@ -275,7 +275,7 @@ class ReloadProbe:
         alerts.put("info", RELOAD_UNTESTED, "zone files", *self._alert_texts(zones, tests[zone]))
 
     def _alert_texts(self, zone_text: str, test: _Test) -> tuple[str, str]:
-        """Return the alert's sentence and next step for ``zone_text``; ``test`` is that of one."""
+        """Return the alert's sentence and next step, given the ``test`` of one affected zone."""
         if test.lacks_server:
             message = (
                 f"cannot confirm that name servers reload {zone_text} after a change: no "

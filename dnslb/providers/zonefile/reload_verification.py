@@ -70,7 +70,7 @@ class ZoneLoadCheck:
     async def wait_until_loaded(
         self, zone: str, serial: int, size_bytes: int, serials_before: SerialsByServer
     ) -> str | None:
-        """Wait until a server has loaded the new file, which has ``serial`` and ``size_bytes`` bytes.
+        """Wait until a server has loaded the new file, which has the given serial and size.
 
         Returns an error message if the servers in ``serials_before`` do not load it in time.
         Returns None on success, and also if they stop responding, which says nothing about the

@@ -21,7 +21,7 @@ class _LookupBatch:
 
 
 class BatchedZoneLookup:
-    """Batches concurrent name-to-zone lookups. ``run_in_thread`` runs a function in a worker thread."""
+    """Batches concurrent name-to-zone lookups, and runs them with ``run_in_thread``."""
 
     def __init__(
         self,
@@ -33,7 +33,7 @@ class BatchedZoneLookup:
         self._next_batch: _LookupBatch | None = None
 
     async def find(self, name: str, find_zone: FindZone) -> str | None:
-        """Return ``find_zone(name)``, batched with other lookups from the same event loop iteration."""
+        """Return ``find_zone(name)``, batched with other lookups of this event loop iteration."""
         batch = self._next_batch
         if batch is not None:
             batch.names[name] = None

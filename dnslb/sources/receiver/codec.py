@@ -611,8 +611,8 @@ def write_statuses(
 ) -> bytes:
     """Encode an agent's votes as a POST body, in the format and order of the fetched list.
 
-    ``votes`` and ``reasons`` are indexed like ``announced.monitors``. ``changed_indexes`` holds the
-    indexes whose vote differs from the last POST.
+    ``votes`` and ``reasons`` are indexed like ``monitor_list.monitors``. ``changed_indexes`` holds
+    the indexes whose vote differs from the last POST.
 
     An unknown vote is sent as a blank status, which means "not checked yet". Once all monitors have
     been checked (``is_complete``), the rich format omits unknown votes instead, or gives their

@@ -267,7 +267,7 @@ GetAgentNames = Callable[[], Collection[str]]
 
 
 class HealthdReceiver:
-    """A `Source` that receives reports from remote agents over HTTPS with mutual TLS.
+    """A `ReportSource` that receives reports from remote agents over HTTPS with mutual TLS.
 
     ``get_agents`` returns the configured agent names, and is called for each request.
     """

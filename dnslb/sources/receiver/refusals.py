@@ -32,7 +32,7 @@ class RefusedAgents:
     """Raises an alert for each agent whose requests are rejected, and clears it once the agent is
     accepted or stops trying.
 
-    Each alert remembers which client was rejected (``account``, a `PeerIdentity.limit_key`).
+    Each alert remembers which client was rejected (its `PeerIdentity.limit_key`).
     Another machine that is accepted under the same agent name therefore does not clear it.
     """
 

@@ -21,7 +21,7 @@ FetchPage = Callable[[int], Awaitable[Text]]
 
 
 class TextPageScreen(OverlayScreen):
-    """A scrollable modal page. `fetch_text` returns its text for a given width, or raises `Failed`."""
+    """A scrollable modal page. `fetch_text` returns its text for a width, or raises `Failed`."""
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("escape,q,question_mark,enter", "dismiss", priority=True),

@@ -16,9 +16,9 @@ from tests.bench.side_by_side.observer import QueryCounts
 class Measurements:
     """The results of one program at one interval, over all rounds. Times are in seconds.
 
-    ``failures_per_kind`` has the failures of each kind. ``counts`` covers the time in which endpoints fail
-    and recover. ``restart`` is how long a restart caused unanswered queries, missing healthy
-    addresses, and failed addresses in responses.
+    ``failures_per_kind`` has the failures of each kind. ``counts`` covers the time in which
+    endpoints fail and recover. ``restart`` is how long a restart caused unanswered queries, missing
+    healthy addresses, and failed addresses in responses.
     """
 
     withdrawal_times_s: dict[str, list[float]] = field(default_factory=lambda: defaultdict(list))

@@ -57,7 +57,8 @@ async def test_host_header_is_advised_only_if_the_certificate_is_for_the_publish
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")
     handler = responder(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
     async with run_endpoint(handler, tls_context(authority.issue_cert(cert_name))) as port:
-        table = f'endpoints = ["https://127.0.0.1:{port}/health"]\nca = "{tmp_path}/ca.pem"\n{extra_toml}'
+        url = f"https://127.0.0.1:{port}/health"
+        table = f'endpoints = ["{url}"]\nca = "{tmp_path}/ca.pem"\n{extra_toml}'
         config = Loader(tmp_path).load(f'[lb."www.example.org"]\n{table}')
         (failure,) = (await endpoints.check_endpoints_once(config.loadbalancers)).failures
     assert failure.sentence.partition("; ")[2] == advice

@@ -264,7 +264,7 @@ def waiter_after_deletion() -> DrainWaiter:
 
 
 def assert_outlasts(waiter: DrainWaiter, ttl_left_s: float) -> None:
-    """Assert that the wait outlasts ``ttl_left_s``, by at most the allowance for late name servers."""
+    """Assert that the wait outlasts ``ttl_left_s``, by at most the margin for late name servers."""
     remaining_s = waiter.blocker_or_remaining_s()
     assert isinstance(remaining_s, float)
     assert ttl_left_s <= remaining_s <= ttl_left_s + 660

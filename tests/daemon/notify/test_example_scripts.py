@@ -45,7 +45,7 @@ def run_script(script: str, **fields: str) -> None:
 def posted_bodies(
     script: str, before_response: Callable[[], object] = tuple, **fields: str
 ) -> list[bytes]:
-    """Return the bodies of the script's requests; each is answered after ``before_response`` returns."""
+    """Return the script's request bodies; each is answered after ``before_response`` returns."""
     with patch("urllib.request.urlopen", side_effect=lambda *_, **__: before_response()) as urlopen:
         try:
             run_script(script, **fields)

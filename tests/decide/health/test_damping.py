@@ -15,7 +15,7 @@ START = Now(1000.0, 1000.0, 1_700_000_000.0)
 
 
 def damper_after_flaps(policy: Policy, flap_count: int) -> tuple[FlapDamper, Now]:
-    """Return an address that was healthy, and then flapped ``flap_count`` times as fast as it could."""
+    """Return a healthy address that then flapped ``flap_count`` times as fast as it could."""
     damper, now = FlapDamper(), START
     damper.set_state("up", now)
     damper.settle(policy, True, now)

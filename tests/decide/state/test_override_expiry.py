@@ -26,7 +26,7 @@ def set_clock(sim: ControllerSim, offset_s: float) -> None:
 
 
 def reboot(old_sim: ControllerSim, *, downtime_s: float, ahead_s: float = 0.0) -> ControllerSim:
-    """Restart after ``downtime_s`` seconds of downtime, with a clock that is wrong by ``ahead_s``."""
+    """Restart after ``downtime_s``, with a clock that is wrong by ``ahead_s``."""
     now = old_sim.now._replace(wall=old_sim.now.wall + downtime_s + ahead_s)
     sim = ControllerSim(
         old_sim.settings, state=old_sim.state, records=dict(old_sim.records), now=now

@@ -78,7 +78,7 @@ def run_promtool(directory: Path, inputs: TimelinesBySeries, **checks: Any) -> N
 def assert_alerts(
     directory: Path, inputs: TimelinesBySeries, expected_alerts: TimelinesBySeries
 ) -> None:
-    """Require that exactly ``expected_alerts``, given by their labels, fire as in their timelines."""
+    """Require that exactly ``expected_alerts``, given by labels, fire as in their timelines."""
     step_count = len(next(iter(inputs.values())))
     assert {len(timeline) for timeline in (*inputs.values(), *expected_alerts.values())} == {
         step_count

@@ -46,9 +46,9 @@ class _CloseConnection(Exception):
 class KubernetesApi:
     """The API server double.
 
-    ``users_by_token`` maps bearer tokens to users, and ``reload_tokens`` refreshes it before each lookup.
-    A watch ends after ``watch_s_max``, and sends a bookmark every ``bookmark_interval_s``. If
-    ``can_watch`` is False, only lists work. ``framing`` applies to every response.
+    ``users_by_token`` maps bearer tokens to users, and ``reload_tokens`` refreshes it before each
+    lookup. A watch ends after ``watch_s_max``, and sends a bookmark every ``bookmark_interval_s``.
+    If ``can_watch`` is False, only lists work. ``framing`` applies to every response.
     """
 
     objects: ObjectStore = field(default_factory=ObjectStore)

@@ -23,9 +23,9 @@ class PowerLost(BaseException):
 class MemoryStore:
     """An in-memory store, with an ``incarnation`` like a directory's.
 
-    `power_loss_timing` stops the machine before the next commit is durable (-1), or just after it but
-    before the caller learns of it (+1). `unsynced_max` is the number of commits that are reported
-    as synced but lost in a power cut. `is_full` makes all writes fail.
+    `power_loss_timing` stops the machine before the next commit is durable (-1), or just after it
+    but before the caller learns of it (+1). `unsynced_max` is the number of commits that are
+    reported as synced but lost in a power cut. `is_full` makes all writes fail.
     """
 
     def __init__(self, incarnation: str = "ab") -> None:

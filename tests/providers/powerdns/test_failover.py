@@ -43,7 +43,7 @@ def store_invalid_record(pdns: Pdns, name: str, rtype: str) -> None:
 
 
 class InterceptingProxy:
-    """Forwards requests to PowerDNS, except those whose path ends with a key of ``responses_by_suffix``."""
+    """Forwards requests to PowerDNS, unless the path ends in a key of ``responses_by_suffix``."""
 
     def __init__(self, pdns: Pdns, responses_by_suffix: dict[str, tuple[int, object]]) -> None:
         self.requests: list[str] = []

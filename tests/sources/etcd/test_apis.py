@@ -31,7 +31,7 @@ CallHandler = Callable[[str, str, bytes | None], ClientResponse]
 
 
 class FakeStreamingResponse:
-    """A response whose headers have arrived; its body is the result of ``get_body``, or a failure."""
+    """A response whose headers have arrived; its body comes from ``get_body``, or a failure."""
 
     def __init__(self, index: int, get_body: Callable[[], Any]) -> None:
         self.status, self.headers = 200, {**V2_HEADERS, "x-etcd-index": str(index)}
@@ -272,7 +272,7 @@ async def test_after_a_message_that_is_too_large_every_key_has_to_be_read(
 
 
 class AuthenticatedStore:
-    """A v3 store that accepts only ``token``, and refuses others with ``error_message`` as old gateways
+    """A v3 store accepting only ``token``, refusing others with ``error_message`` as old gateways
     do.
 
     Without a token, it requires no login.

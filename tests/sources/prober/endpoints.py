@@ -43,7 +43,7 @@ def tls_context(certificate: trustme.LeafCert) -> ssl.SSLContext:
 def responder(
     *chunks: bytes, requests: list[bytes] | None = None, should_close: bool = False
 ) -> Serve:
-    """Read a request and write the pieces, then close (``should_close``) or wait for the client to."""
+    """Read a request, write the pieces, then close (``should_close``) or wait for the client to."""
 
     async def serve(stream: trio.abc.Stream) -> None:
         request = b""

@@ -34,8 +34,8 @@ def monitor_list(*monitors: Monitor) -> MonitorList:
 class ScheduleSim:
     """Runs a schedule in simulated time.
 
-    ``responder`` gives a check's result and duration, or None if it never responds. ``is_connected`` is
-    whether the endpoints accept connections meanwhile.
+    ``responder`` gives a check's result and duration, or None if it never responds.
+    ``is_connected`` is whether the endpoints accept connections meanwhile.
     """
 
     def __init__(

@@ -29,7 +29,7 @@ from tests.system.harness import DaemonHarness
 from tests.system.ports import HOST
 from tests.system.servers import geoip
 from tests.system.servers.named import KEY, ZONE_HEAD, StartNamed, key_statement, named
-from tests.system.servers.pdns import API_KEY as API_KEY, Pdns, rrset, start_pdns, start_pdns_49
+from tests.system.servers.pdns import API_KEY, Pdns, rrset, start_pdns, start_pdns_49
 
 __all__ = ["named"]
 

@@ -41,7 +41,7 @@ from tests.system.providers.signed_zones import (
 )
 from tests.system.servers.knot import Knot, StartKnot, knot
 from tests.system.servers.named import CNAME_POLICY, KEY, NamedZone, StartNamed, named
-from tests.system.servers.pdns import API_KEY as API_KEY, rrset, start_pdns
+from tests.system.servers.pdns import API_KEY, rrset, start_pdns
 from tests.system.servers.unbound import validating_unbound
 
 __all__ = ["host", "knot", "named", "network"]

@@ -63,7 +63,8 @@ class Cluster:
     """A real cluster, whose members all run once `bootstrap` was called.
 
     - ``lb``: further keys of the load balancer.
-    - ``cert_paths_by_member``: each member's key pair, as a path without extension, with ca.crt beside it.
+    - ``cert_paths_by_member``: each member's key pair, as a path without extension, with ca.crt
+      beside it.
     - ``namespaces``, ``web``: the namespaces of the members, by name, and of the endpoints.
     - ``profile``: one of dnslb's, which lose leaders on a busy machine, or
       `daemons.relax_leader_timeout`.

@@ -29,8 +29,8 @@ RESPONSE_S_MAX = 10.0
 class EndpointState:
     """An endpoint's state.
 
-    ``is_confirmed_up`` is whether it was in a response since it became healthy. ``changed_at`` is the time of
-    its last failure or recovery.
+    ``is_confirmed_up`` is whether it was in a response since it became healthy. ``changed_at`` is
+    the time of its last failure or recovery.
     """
 
     endpoint: Endpoint
@@ -52,7 +52,7 @@ class Statistics:
 
 
 class DnsObserver:
-    """Queries until `close`; `assert_no_violations` raises any violation. Endpoints must be changed through it."""
+    """Queries until `close`, and records violations. Endpoints must be changed through it."""
 
     def __init__(self, named: Named, name: str, zone: str, endpoints: list[Endpoint]) -> None:
         self.stats = Statistics()

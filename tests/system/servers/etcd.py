@@ -31,8 +31,8 @@ class Etcd:
     """An etcd process, started by the constructor and ended by `stop`.
 
     ``v2`` and ``gateway`` select its APIs. ``tls`` has its certificate and the CA for client
-    certificates. ``peer_ports`` are the peer ports of a cluster in which it is member ``index``; the
-    constructor then does not wait for the others.
+    certificates. ``peer_ports`` are the peer ports of a cluster in which it is member ``index``;
+    the constructor then does not wait for the others.
     """
 
     def __init__(

@@ -118,9 +118,7 @@ class _Parser:
         parents: tuple[Statement, ...],
         opening_statement: Statement | None,
     ) -> list[Statement]:
-        """Parse statements up to the brace that closes the block ``opening_statement``, or to the end of the
-        file if ``opening_statement`` is None.
-        """
+        """Parse up to the closing brace of ``opening_statement``, or to end of file if None."""
         path, statements = self._include_stack[-1], list[Statement]()
         words: list[str] = []
         block: list[Statement] | None = None

@@ -54,8 +54,9 @@ _ASSET_DIRECTORY_PATTERN = re.compile(
 
 
 def same_origin_path(reference: str, host: str, base_path: str = "/") -> str | None:
-    """Return the path of a reference on the page ``base_path``; None if it leads away from ``host``,
-    which may include a port.
+    """Return the path of a reference on the page at ``base_path``.
+
+    Returns None if it leads away from ``host``, which may include a port.
     """
     try:
         site_url = urlsplit(f"http://{host}")

@@ -480,7 +480,7 @@ class _ApplicationSearch:
         )
 
     async def _find_login(self, server: str, redirect_chain: _RedirectChain) -> LoginSource | None:
-        """Return what demands a login on the way through ``redirect_chain``, unless requests get past it.
+        """Return what demands a login along ``redirect_chain``, unless requests get past it.
 
         A gateway does not know which pages exist, so it also demands a login for a missing one.
         """

@@ -36,7 +36,7 @@ class TargetCheck(NamedTuple):
 
 
 async def probe_target(name: str, cname_target: str, port: int, path: str) -> TargetCheck:
-    """Return a check that the target ``cname_target`` of ``name`` passes, or else the first one tried.
+    """Return a check that the CNAME target of ``name`` passes, or else the first one tried.
 
     ``port`` is 0 for a website, which is tried with https and then with http.
     """

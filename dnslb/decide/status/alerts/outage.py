@@ -89,7 +89,7 @@ class Outage:
         return partial_outage
 
     def covers_time(self, failure_mono: float) -> bool:
-        """Return whether a failure at time ``failure_mono`` is close enough to belong to this outage."""
+        """Return whether a failure is close enough in time to belong to this outage."""
         latest_mono = min(self.newest_mono + OUTAGE_GAP_S, self.first_mono + OUTAGE_SPAN_S_MAX)
         return self.first_mono - OUTAGE_GAP_S <= failure_mono <= latest_mono
 

@@ -79,7 +79,7 @@ class RaftMember:
 
     - `Elections`: pre-votes, votes and the election timer.
     - `Replication` (on the leader) and `Follower`: entries, snapshot chunks and heartbeats.
-    - `Proposals`: pending commands, and applying the committed ones.
+    - `ProposalTracker`: pending commands, and applying the committed ones.
     - `LogCompaction`: snapshots of this member's own state.
     - `LeadershipTransfer`: the handover to a successor.
 

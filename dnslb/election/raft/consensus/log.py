@@ -506,7 +506,7 @@ class RaftLog:
         self._new_run_ids.append(run_id)
 
     def has_run(self, run_id: str) -> bool:
-        """Return whether this member's state directory has a record of the run id ``run_id``."""
+        """Return whether this member's state directory has a record of ``run_id``."""
         return run_id in self._new_run_ids or self._store.has_run(run_id)
 
     def accepted_run(self, member_id: str) -> str:

@@ -337,7 +337,7 @@ class SyncObjEngine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     # ------------------------------------------------------------- pysyncobj's methods, replaced
 
     def _checkCommandsToApply(self) -> None:  # noqa: N802 (its name)
-        """Do nothing; `Proposals` appends proposals to the log itself."""
+        """Do nothing; `ProposalTracker` appends proposals to the log itself."""
 
     def _SyncObj__connectedToAnyone(self) -> bool:  # noqa: N802 (its name)
         return self._hooks.elections.may_campaign()

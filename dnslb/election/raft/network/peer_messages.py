@@ -121,7 +121,7 @@ class SharedFacts(Struct, frozen=True, omit_defaults=True):
 class LeaderAlertsWithFacts(_PeerMessage, frozen=True, tag="alerts"):
     """All of the leader's alerts, each with its facts if they are known.
 
-    Replaces `LeaderAlerts` for peers that have announced the feature `ALERT_FACTS_FEATURE`.
+    Replaces `LeaderAlerts` for peers that have announced `ALERT_FACTS_FEATURE`.
     Releases up to 0.3.0 report an unknown message as a connection failure.
     """
 

@@ -105,7 +105,7 @@ class PeerPoller:
         return feature in self._features.get(peer, ())
 
     async def poll(self, digests_by_peer: Mapping[str, str], own_digest: str) -> None:
-        """Query the peers in ``digests_by_peer``, which maps each one to its configuration digest."""
+        """Query the peers in ``digests_by_peer``, which has their configuration digests."""
         async with trio.open_nursery() as nursery:
             for peer, peer_digest in digests_by_peer.items():
                 nursery.start_soon(self._poll_peer, peer, peer_digest, own_digest)

@@ -193,8 +193,7 @@ def _with_window(
 
 
 def _anchor_age_s(old_guard: GuardMemory, new_guard: GuardMemory) -> float:
-    """Estimate the seconds since the reference time (the anchor) at which the ages in ``old_guard`` were
-    measured.
+    """Estimate the seconds since the ages in ``old_guard`` were measured (the anchor time).
 
     The estimate is the median increase of the ages that appear in both ``old_guard`` and
     ``new_guard``. A clock would be less accurate, because decisions wait for varying times before

@@ -284,7 +284,7 @@ def _fits_in_entry(value: RecordDecisions | GuardMemory, reserved_bytes: int = 1
 
 
 def to_bytes(changes: tuple[ReplicatedChange, ...], *, proposer: str, now_wall: float) -> bytes:
-    """Encode changes as a command from the process with nonce ``proposer``, at wall time ``now_wall``.
+    """Encode changes as a command from the process with nonce ``proposer``, at ``now_wall``.
 
     Raises `StoreError` if the command would not decode to the same changes.
     """

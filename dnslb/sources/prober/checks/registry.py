@@ -78,7 +78,7 @@ class CheckContext(NamedTuple):
 class Diagnose(typing.Protocol):
     """A function that diagnoses a failed check.
 
-    It returns either text to append to the failure reason ``why``, or a new reason to replace it.
+    It returns either text to append to the failure reason ``err``, or a new reason to replace it.
     """
 
     async def __call__(

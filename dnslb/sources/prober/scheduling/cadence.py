@@ -14,8 +14,9 @@ GRID_STEP_S = 0.1
 A wake-up of the event loop costs more than a check.
 """
 COALESCED_GRID_S = 0.25
-"""With fewer than `COALESCE_THRESHOLD`, phases are rounded to this longer step, as waking up the
-event loop then accounts for most of dnslb's CPU use.
+"""The longer step to which phases are rounded with fewer than `COALESCE_THRESHOLD` monitors.
+
+Waking up the event loop then accounts for most of dnslb's CPU use.
 """
 LONE_CHECK_GRID_S = 0.5
 """The step for a plain tcp or http check that is the only one of its address and port.

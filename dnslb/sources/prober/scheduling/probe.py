@@ -144,7 +144,7 @@ class Probe:
     second_at: float = NEVER
     """When to start a second check if the first is still running."""
     timer_at: float = NEVER
-    """When the schedule must next handle this probe; see `Timers`."""
+    """When the schedule must next handle this probe; see `ProbeTimers`."""
     suspected_at: float = NEVER
     """When a sign of failure, such as a closed idle connection, prompted a recheck."""
     is_unreachable: bool = False
@@ -216,7 +216,7 @@ class Probe:
         self.extra_check_at = min(self.extra_check_at, due_at)
 
     def stagger(self, interval_fraction: float, ahead_s: float, now: float) -> None:
-        """Shift the regular slots by ``interval_fraction`` of the interval; see `Schedule.stagger`."""
+        """Shift the regular slots by a fraction of the interval; see `Schedule.stagger`."""
         interval_s, due_at = self.monitor.interval_s, self.cadence.next_slot_at
         phase_s = (self.phase + interval_fraction) % 1.0 * interval_s
         # Start times are rounded to multiples of `GRID_STEP_S`. Give each agent its own offset

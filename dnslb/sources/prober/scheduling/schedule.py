@@ -4,18 +4,19 @@ An idle probe is next checked at its regular slot, or at an extra check if that 
 checks never move the slots, and starting a check clears the request for one. These request one:
 
     event                                         extra check                     see
-    a result leaves the vote failing              `FOLLOW_UP_DELAY_S` after the last
-    `_plan_next_check`
-                                                  failure that counted
-    a pass leaves it rising, with default rise    after `FOLLOW_UP_DELAY_S`
-    `_plan_next_check` down, and the connection is refused           after `Probe.retry_s`
-    `_plan_next_check` down, and the host is unreachable             after `Probe.retry_s`
-    `_handle_timeout` down, and an auto-detected page is bad        after `Probe.page_retry_s`
-    `record_result` `AGAIN`, or a first late pass                 after `FOLLOW_UP_DELAY_S`
-    `record_result` a check ends that overran a slot              at once `Probe.end_check` another
-    agent reports a failure               at once `recheck_if_up` the idle connection is closed
-    at once `suspect` a monitor on the same port fails or recovers  at once `_apply_result` startup,
-    a new monitor or a long stall        within about `ROUND_DURATION_S` `_check_soon`
+    a result leaves the vote failing              `FOLLOW_UP_DELAY_S` after the   `_plan_next_check`
+                                                  last failure that counted
+    a pass leaves it rising, with default rise    after `FOLLOW_UP_DELAY_S`       `_plan_next_check`
+    down, and the connection is refused           after `Probe.retry_s`           `_plan_next_check`
+    down, and the host is unreachable             after `Probe.retry_s`           `_handle_timeout`
+    down, and an auto-detected page is bad        after `Probe.page_retry_s`      `record_result`
+    `RETRY_RESULT`, or a first late pass          after `FOLLOW_UP_DELAY_S`       `record_result`
+    a check ends that overran a slot              at once                         `Probe.end_check`
+    another agent reports a failure               at once                         `recheck_if_up`
+    the idle connection is closed                 at once                         `recheck_suspect`
+    a monitor on the same port fails or recovers  at once                         `_apply_result`
+    startup, a new monitor or a long stall        within about                    `_schedule_round`
+                                                  `ROUND_DURATION_S`
 
 Every result and timeout goes to the probe's `Vote`, except those that `record_result` ignores. Time
 during which the event loop was stalled extends the deadlines, and never counts against an endpoint.
@@ -133,7 +134,7 @@ class Schedule:
         return checks_to_cancel
 
     def stagger(self, interval_fraction: float, ahead_s: float, now: float) -> None:
-        """Shift all checks by ``interval_fraction`` (0 to 1) of their interval, so that the agents take turns.
+        """Shift all checks by a fraction (0 to 1) of their interval, so that the agents take turns.
 
         If each agent uses a different share, some agent checks soon after any failure, which is
         then detected sooner. ``ahead_s`` is how far the wall clock, which the agents have in
@@ -275,9 +276,9 @@ class Schedule:
     def record_result(self, check: Check, result: CheckResult, now: float) -> None:
         """Handle the result of a check that `process_due` started.
 
-        The vote ignores `AGAIN` and a rate-limited failure. A pass that arrives after the timeout
-        counts as `AGAIN`, because the server may have reloaded, or as a timeout if there has been
-        a timeout or a late pass since the last timely one.
+        The vote ignores `RETRY_RESULT` and a rate-limited failure. A pass that arrives after the
+        timeout counts as `RETRY_RESULT`, because the server may have reloaded, or as a timeout if
+        there has been a timeout or a late pass since the last timely one.
         """
         probe, first_check = check.probe, check.probe.check
         if probe.state in ("queued", "removed"):  # The check was abandoned.

@@ -47,7 +47,7 @@ PAGES_BY_APPLICATION = {
 
 
 class ApplicationHandler(BaseHTTPRequestHandler):
-    """Acts as one of `PAGES_BY_APPLICATION`. Those named "other" keep running when it is stopped."""
+    """Acts as one of `PAGES_BY_APPLICATION`. Those named "other" keep running when it stops."""
 
     is_stopped = False
 

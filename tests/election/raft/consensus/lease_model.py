@@ -20,7 +20,7 @@ MESSAGES_MAX = 40
 
 
 class LeaseModel:
-    """The model. At each start, a member's lease duration is drawn from ``leases_s``."""
+    """The model. At each start, a member's lease duration is drawn from ``lease_durations_s``."""
 
     lease_durations_s: tuple[float, ...] = (1.0,)
     members_change = True

@@ -70,8 +70,8 @@ class LeaseRules:
     promise: Callable[[LeaseState, int], LeaseState] = lambda lease_state, at: lease_state.promise(
         now_boot=at, lease_s=LEASE_S
     )
-    release: Callable[[LeaseState, int], tuple[LeaseState, LeaseRelease]] = lambda lease_state, at: (
-        lease_state.release(now_boot=at)
+    release: Callable[[LeaseState, int], tuple[LeaseState, LeaseRelease]] = lambda state, at: (
+        state.release(now_boot=at)
     )
     allows_release: bool = True
     allows_late_release: bool = False
