@@ -110,6 +110,25 @@ def test_an_option_that_pytest_does_not_know_is_refused_before_anything_is_insta
     assert machine.calls.read_text() == ""
 
 
+@pytest.mark.parametrize(
+    ("arguments", "expected_options"),
+    [
+        ([], "-q"),
+        (["--slow"], "-m not long and not soak -q"),
+        (["tests/sim"], "-m not long and not soak -q"),
+        (["--slow", "--long"], "-m not soak "),
+    ],
+)
+def test_slow_tests_are_selected_by_their_option_or_a_path(
+    machine: FakeMachine, arguments: list[str], expected_options: str
+) -> None:
+    # This Python refuses pytest's options, so the run ends with a message that quotes them.
+    refusal = 'case "$*" in *--markers*) echo "pytest: error: $*"; exit;; esac'
+    machine.add_program("refusing", f"{refusal}\n{BARE_PYTHON_SCRIPT}")
+    result = machine.run("-q", *arguments, DNSLB_TEST_PYTHON="refusing")
+    assert f"--markers {expected_options}" in result.stderr
+
+
 def test_installed_packages_are_not_upgraded(machine: FakeMachine) -> None:
     machine.upgrades_file.write_text(SIMULATED_APT_OUTPUT)
     result = machine.run("tests/test_run.py")

@@ -7,6 +7,7 @@ import statistics
 from collections.abc import Sequence
 from dataclasses import replace
 
+import pytest
 import trio
 from trio.testing import MockClock
 
@@ -144,6 +145,7 @@ async def measure_detection_times(result: CheckResult | None, rng: random.Random
     return delays_s
 
 
+@pytest.mark.slow
 async def test_refusing_endpoint_is_detected_within_half_a_second(
     autojump_clock: MockClock,
 ) -> None:
@@ -152,6 +154,7 @@ async def test_refusing_endpoint_is_detected_within_half_a_second(
     assert max(delays_s) <= 0.5
 
 
+@pytest.mark.slow
 async def test_unresponsive_host_is_detected_soon_after_timeout(
     autojump_clock: MockClock,
 ) -> None:

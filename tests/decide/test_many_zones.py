@@ -52,6 +52,7 @@ def report_event(sim: ControllerSim, vote: int = DOWN) -> ReportArrived:
     return ReportArrived(Report("a1", monitors, votes, now.mono, now.wall))
 
 
+@pytest.mark.slow
 def test_withdrawals_complete_despite_repeated_stalls() -> None:
     """If planning restarted after each stall, nothing would ever be written."""
     sim = many_zones_sim()
@@ -74,6 +75,7 @@ def test_withdrawal_limit_covers_a_mass_failure_that_spans_many_steps(
     assert ZONE_COUNT - published_count(sim) == round(withdrawal_limit * 2 * ZONE_COUNT)
 
 
+@pytest.mark.slow
 def test_nothing_is_withdrawn_after_a_stall_that_comes_between_two_steps() -> None:
     sim = many_zones_sim()
     sim.controller.step(report_event(sim), sim.now)
@@ -86,6 +88,7 @@ def test_nothing_is_withdrawn_after_a_stall_that_comes_between_two_steps() -> No
     assert published_count(sim) == 0
 
 
+@pytest.mark.slow
 def test_planned_withdrawal_is_cancelled_if_the_endpoint_recovers_first() -> None:
     """The writes are planned and wait for the store. When it responds, only some of the names have
     been evaluated again.
@@ -101,6 +104,7 @@ def test_planned_withdrawal_is_cancelled_if_the_endpoint_recovers_first() -> Non
     assert not [change for change in sim.status.changes if change.state == "pending"]
 
 
+@pytest.mark.slow
 def test_many_writes_are_batched_into_few_state_store_records() -> None:
     """Each record carries the whole memory of the guard."""
     sim = many_zones_sim()
@@ -112,6 +116,7 @@ def test_many_writes_are_batched_into_few_state_store_records() -> None:
     assert sum(any(o and o.intended for o in r.owned.values()) for r in records) == 2
 
 
+@pytest.mark.slow
 def test_name_server_responses_do_not_delay_writes() -> None:
     """After a failure the servers of all zones are queried, and the address may recover soon."""
     sim = many_zones_sim()

@@ -229,6 +229,7 @@ def test_result_is_independent_of_the_order_of_agents_and_addresses(
     assert outcomes[0] == outcomes[1]
 
 
+@pytest.mark.slow
 @WALK_SETTINGS
 @given(st.sets(st.integers(1, 20)), st.sampled_from([0.0, 0.25, 0.5, 0.9]))
 def test_withdrawals_per_window_never_exceed_the_limit(dead: set[int], share: float) -> None:

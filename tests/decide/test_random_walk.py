@@ -27,6 +27,7 @@ def run_walk(seed: int, step_count: int) -> RandomWalk:
 
 
 # Six seeds are all kinds of walks once.
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "shard", [*range(2), *(pytest.param(shard, marks=pytest.mark.long) for shard in range(2, 9))]
 )

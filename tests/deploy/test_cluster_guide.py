@@ -69,6 +69,7 @@ class AdminHost:
         return ProgramResult(0, self._hosts[host].run(f"cd /root; {' '.join(args)}"))
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(550)  # everything in it starts from nothing
 def test_cluster_guide_sets_up_three_hosts_from_host_files(
     boot: HostFactory, network: Switch, web: list[Endpoint], named: StartNamed, tmp_path: Path

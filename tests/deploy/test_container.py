@@ -182,6 +182,7 @@ class FakePodman:
         wait_until(lambda: "ready: " in self.log.read_text(), self.process, self.log)
 
 
+@pytest.mark.slow
 def test_container_guide_runs_a_single_instance(seal: SandboxFactory, tmp_path: Path) -> None:
     podman = FakePodman(seal, tmp_path / "log", {"dnslb.toml": CONFIG}, set())
     shell = Shell(ROOT, {"podman": podman}, tmp_path)
@@ -203,6 +204,7 @@ def test_container_guide_runs_a_single_instance(seal: SandboxFactory, tmp_path: 
     shell.close()
 
 
+@pytest.mark.slow
 def test_container_guide_runs_a_three_member_cluster(
     seal: SandboxFactory, switch: Switch, tmp_path: Path
 ) -> None:

@@ -52,6 +52,7 @@ def package(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return build_package(tmp_path_factory.mktemp("debian"))
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(550)  # includes the build of the package
 def test_package_includes_the_manual_and_examples(package: Path, tmp_path: Path) -> None:
     subprocess.run(["dpkg-deb", "--extract", package, tmp_path], check=True)
@@ -106,6 +107,7 @@ def solo(package: Path, boot: HostFactory, named: StartNamed, tmp_path: Path) ->
     return SingleHost(host, dns_setup)
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(550)  # everything in it starts from nothing
 def test_package_installs_refuses_an_incompatible_upgrade_and_uninstalls(
     solo: SingleHost, package: Path

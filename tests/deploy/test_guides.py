@@ -146,6 +146,7 @@ def has_agent_report(pod: RunningPod) -> bool:
     return any(agent["fresh"] for agent in pod.status()["agents"] if agent["name"] == "fra-1")
 
 
+@pytest.mark.slow
 def test_kubernetes_guide_runs_three_members_and_an_agent(
     workstation: Workstation, seal: SandboxFactory, switch: Switch
 ) -> None:
@@ -176,6 +177,7 @@ def test_kubernetes_guide_runs_three_members_and_an_agent(
         assert "secret" not in pod.log
 
 
+@pytest.mark.slow
 def test_kubernetes_guide_recovers_from_a_lost_quorum(
     workstation: Workstation, tmp_path: Path
 ) -> None:
@@ -203,6 +205,7 @@ def test_kubernetes_guide_recovers_from_a_lost_quorum(
     cluster.pods["dnslb-0"].wait(workstation.is_published)
 
 
+@pytest.mark.slow
 def test_kubernetes_guide_runs_two_replicas_with_a_lease(workstation: Workstation) -> None:
     workstation.run_section(K8S_GUIDE, PREREQUISITES_HEADING)
     workstation.run_section(K8S_GUIDE, "Two replicas with a Lease")
@@ -233,6 +236,7 @@ def leader_first(pods: list[RunningPod]) -> list[RunningPod]:
     return sorted(pods, key=lambda pod: pod is not leaders[0])
 
 
+@pytest.mark.slow
 def test_helm_guide_commands_run_as_written(workstation: Workstation) -> None:
     """Its pods are those of the plain manifests, so they are not run again."""
     workstation.cluster.runs_pods = False

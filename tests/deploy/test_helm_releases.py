@@ -141,6 +141,7 @@ def test_aliases_with_components_select_only_their_own_pods(
             assert [n for n in names if selector.items() <= pod_labels[n].items()] == [name]
 
 
+@pytest.mark.slow
 def test_scaling_up_from_zero_bootstraps_only_without_volumes(kube: Namespace) -> None:
     notes = deploy(kube, "--set", "replicaCount=0")
     assert kube.get("StatefulSet", "dnslb")["spec"]["replicas"] == 0

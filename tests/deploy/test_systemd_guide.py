@@ -97,6 +97,7 @@ class GuideDeployment:
         return are_voters(ADDRESSES_BY_MEMBER, self.hosts["fra-1"].run("dnslbctl members || true"))
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(550)  # everything in it starts from nothing
 def test_systemd_guide_sets_up_and_upgrades_three_members(
     boot: HostFactory, network: Switch, web: list[Endpoint], named: StartNamed, tmp_path: Path

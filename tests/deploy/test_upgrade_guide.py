@@ -26,6 +26,7 @@ A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 INSTALL_GUIDE = "docs/deploy/systemd/by-hand.md"
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(550)  # everything in it starts from nothing
 def test_backup_restore_upgrade_and_rollback_commands_work(
     boot: HostFactory, named: StartNamed, tmp_path: Path

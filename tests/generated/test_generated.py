@@ -20,7 +20,7 @@ from tests.generated.scenario import parse_scenario
 from tests.programs import require_program
 
 TEST_DIR = Path(__file__).parent
-DEFAULT_SEEDS, LONG_SEEDS = range(1, 41), range(41, 121)
+DEFAULT_SEEDS, SLOW_SEEDS, LONG_SEEDS = range(1, 11), range(11, 41), range(41, 121)
 SEEDS_PER_TEST = 20
 ORACLE_MODULES = (
     "oracle",
@@ -43,10 +43,12 @@ def selected_seeds() -> list[object]:
     if seed_range := os.environ.get("DNSLB_SEEDS"):
         first_seed, _, last_seed = seed_range.partition("-")
         return split_seed_range(range(int(first_seed), int(last_seed or first_seed) + 1))
-    long_params = (
-        pytest.param(chunk, marks=pytest.mark.long) for chunk in split_seed_range(LONG_SEEDS)
+    marked_params = (
+        pytest.param(chunk, marks=mark)
+        for seeds, mark in ((SLOW_SEEDS, pytest.mark.slow), (LONG_SEEDS, pytest.mark.long))
+        for chunk in split_seed_range(seeds)
     )
-    return [*split_seed_range(DEFAULT_SEEDS), *long_params]
+    return [*split_seed_range(DEFAULT_SEEDS), *marked_params]
 
 
 def assert_passes(*arguments: str, module: str = "tests.generated") -> None:

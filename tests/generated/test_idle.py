@@ -11,6 +11,8 @@ import subprocess
 import sys
 from operator import itemgetter
 
+import pytest
+
 from tests.tidy import ROOT
 
 
@@ -30,6 +32,7 @@ def test_idle_instance_wakes_up_rarely() -> None:
     assert rates["controller_deadlines"] == 0
 
 
+@pytest.mark.slow
 def test_idle_cluster_wakes_up_little_more_often_than_its_heartbeat() -> None:
     leader_rates, *follower_rates = rates_per_second(3)
     assert 10 < leader_rates["wake_ups"] < 18.8

@@ -36,6 +36,7 @@ CONFIGURATIONS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_discovered", [False, True])
 def test_history_queries_work_after_every_pair_of_configurations(tmp_path, is_discovered) -> None:
     sim = attach_recorder(ControllerSim(CONFIGURATIONS["listed"]), tmp_path).start()

@@ -32,6 +32,7 @@ def sim() -> ControllerSim:
     return ControllerSim(settings(*lbs))
 
 
+@pytest.mark.slow
 def test_replay_of_ten_minutes_of_chaos_is_byte_identical(tmp_path) -> None:
     """The replay runs in another process, in which sets have another iteration order."""
     run = attach_recorder(sim(), tmp_path).start()

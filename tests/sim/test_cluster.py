@@ -50,6 +50,7 @@ def run(plan: Plan) -> FaultInjector:
 
 # With one of the rules of CAUGHT left out, the first plan to fail is among the first 52 for nearly
 # all of them; the long run has more.
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "shard", [*range(2), *(pytest.param(shard, marks=pytest.mark.long) for shard in range(2, 26))]
 )
@@ -101,6 +102,7 @@ def test_five_member_cluster_survives_the_loss_of_two_disks() -> None:
         assert len(injector.wiped_nodes) == 2
 
 
+@pytest.mark.slow
 def test_cloned_state_directories_are_rejected() -> None:
     refusal_count = 0
     for seed in range(12):

@@ -328,6 +328,7 @@ def classify_state(raft_dir: Path, old_state: StoredMember) -> str:
     return "new"
 
 
+@pytest.mark.slow
 def test_kill_9_at_any_step_leaves_the_old_or_the_new_state(raft_dir: Path) -> None:
     command = [sys.executable, "-m", "tests.cli.raft.killed_recovery", str(raft_dir)]
     result = subprocess.run(

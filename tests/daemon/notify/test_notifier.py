@@ -426,6 +426,7 @@ async def test_incident_resolves_once_after_its_pod_is_replaced(
     assert bool(new_replica.notifications) == regains_lease
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("outage_s", "message_count"), [(3000, 2), (3 * DELIVERY_ATTEMPTS_MAX * 300, 0)]
 )

@@ -175,6 +175,7 @@ def test_page_does_not_wait_for_a_site_that_failed_earlier():
     assert notifier.collect_incidents(RESOLVE_S + 10) == [f"resolved outage ({WWW})"]
 
 
+@pytest.mark.slow
 def test_new_outage_pages_while_more_names_are_down_than_are_listed():
     lbs = [balancer(f"n{i:03}.example.org", A if i < 120 else B) for i in range(150)]
     notifier = NotifyingController(*lbs, balancer(WWW, C))

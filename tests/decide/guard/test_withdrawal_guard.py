@@ -173,6 +173,7 @@ def test_a_rolling_restart_is_not_held() -> None:
         sim.wait(1.5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("recovery_rate", [0.0, 0.1, 0.5])
 def test_storm_of_failing_checks_withdraws_at_most_half(recovery_rate: float) -> None:
     """This also holds if addresses recover meanwhile, so that they no longer count."""

@@ -239,6 +239,7 @@ def test_follower_counts_a_failure_once(leader_is_first: bool) -> None:
     assert follower.recent_failure_count(now.mono + FAILURE_MEMORY_S) == 0
 
 
+@pytest.mark.slow
 def test_flapping_patterns_cause_at_most_130_dns_changes() -> None:
     """0.2.0 changed it 197 times, as this bench shows with its wheel."""
     assert sum(map(count_dns_changes, PATTERNS.values())) <= 130

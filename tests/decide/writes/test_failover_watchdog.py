@@ -222,6 +222,7 @@ def test_obstacle_with_its_own_critical_alert_is_the_only_notification(obstacle)
     assert ("failover-blocked", WWW) not in critical_alerts
 
 
+@pytest.mark.slow
 def test_more_names_than_are_listed_still_share_one_cause():
     sim = healthy_sim(*(balancer(f"n{i}.example.org", A, B, C) for i in range(300)))
     sim.refuse_writes(Failure("temporary", "the server is busy"))

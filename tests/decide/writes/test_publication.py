@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
+
 from dnslb.decide.events_and_actions import (
     DeadlineReached,
     LeaseChanged,
@@ -386,6 +388,7 @@ def test_stuck_writes_defer_verification_for_only_five_seconds() -> None:
     assert len(sim.expected_rrsets) == 10
 
 
+@pytest.mark.slow
 def test_verification_of_many_zones_starts_in_batches() -> None:
     """Each begins tasks in the event loop."""
     sim = many_zones_sim(120)

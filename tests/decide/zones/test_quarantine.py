@@ -68,6 +68,7 @@ def test_accepted_names_fail_over_within_seconds_despite_refused_names(
     assert published_counts(sim) == [2 if name in refused_names else 1 for name in NAMES]
 
 
+@pytest.mark.slow
 def test_one_refused_name_among_many_is_isolated_by_bisection() -> None:
     names = [f"w{i}.example.org" for i in range(250)]
     sim = RejectingSim(settings(*[balancer(name, "192.0.2.1") for name in names]))
@@ -246,6 +247,7 @@ def test_refusal_of_both_address_families_causes_no_retry_storm() -> None:
     assert published_counts(sim) == [2] * 5
 
 
+@pytest.mark.slow
 def test_a_family_that_is_refused_for_many_names_prevents_no_failover() -> None:
     """Each name gets IPv6, and all share the endpoint that fails."""
     names = [f"w{i}.example.org" for i in range(50)]

@@ -146,6 +146,7 @@ def test_alert_keeps_firing_through_a_restart(tmp_path: Path, scope: str) -> Non
     assert_alerts(tmp_path, inputs, {OUTAGE_ALERT: "1111111-"})
 
 
+@pytest.mark.slow
 def test_alerts_of_a_removed_installation_end_after_an_hour(tmp_path: Path) -> None:
     inputs = {series_name("dnslb_lease_held"): "1-", incident_series_name(): "1-"}
     checks = [

@@ -128,6 +128,7 @@ def test_lost_quorum_is_shown_with_repair_steps(
     viewer.press("3", "✗ unreachable", "m1", "m3")
 
 
+@pytest.mark.slow
 def test_dns_server_outage_is_shown_with_repair_steps(
     live_cluster: LiveCluster, viewer: TmuxViewer
 ) -> None:

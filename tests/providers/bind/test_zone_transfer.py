@@ -57,6 +57,7 @@ NAMES_BY_WIRE = {encode_name(name): name for name in NAMES}
 DENY_TRANSFER_OPTIONS = 'allow-transfer { key "admin-key."; };'
 
 
+@pytest.mark.slow
 async def test_a_large_zone_is_read_as_dnspython_reads_it(named: StartNamed) -> None:
     options = UPDATE_POLICY + " dnssec-policy default;"
     server = named(NamedZone(ZONE, MEDIUM_ZONE + EXTRA_RECORDS, options))

@@ -189,6 +189,7 @@ def test_init_generates_configuration_for_a_dynamic_zone(
     assert result.returncode == 0
 
 
+@pytest.mark.slow
 def test_init_generates_configuration_for_a_static_zone_file(sites: tuple[Site, Site]) -> None:
     site, _ = sites
     site.start_named("")
@@ -236,6 +237,7 @@ def test_init_generates_octodns_configuration_for_a_hosted_zone(sites: tuple[Sit
     assert result.returncode == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("uses_resolver", [True, pytest.param(False, marks=pytest.mark.long)])
 def test_init_recognizes_cloudflare_and_reads_the_origins_from_its_api(
     sites: tuple[Site, Site], uses_resolver: bool
@@ -262,6 +264,7 @@ def test_init_recognizes_cloudflare_and_reads_the_origins_from_its_api(
     assert result.returncode == 0
 
 
+@pytest.mark.slow
 def test_init_needs_provider_settings_for_unrecognized_name_servers(
     sites: tuple[Site, Site],
 ) -> None:

@@ -155,6 +155,7 @@ def foreign_records(server: Named) -> list[list[str]]:
     ]
 
 
+@pytest.mark.slow
 def test_names_always_resolve_through_a_year_of_operational_events(
     installation: Installation,
 ) -> None:

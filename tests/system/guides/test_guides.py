@@ -17,6 +17,7 @@ from pathlib import Path
 from string import Template
 from typing import Any
 
+import pytest
 import yaml
 
 from dnslb.providers.bind.primary_server import load_key
@@ -108,6 +109,7 @@ class TutorialUser:
         self._shell.wait()
 
 
+@pytest.mark.slow
 def test_tutorial_and_discovery_guide_publish_the_documented_addresses(tmp_path: Path) -> None:
     script, steps = FIRST_ZONE_SCRIPT, code_blocks("docs/guides/discovery.md", "sh")
     for port in ("8001", "8002", "8003", "8004"):
@@ -125,6 +127,7 @@ def test_tutorial_and_discovery_guide_publish_the_documented_addresses(tmp_path:
     assert "0 errors" in read_if_exists(user.log)
 
 
+@pytest.mark.slow
 def test_tutorial_shows_the_output_of_its_commands(network: MakeNetwork, tmp_path: Path) -> None:
     page = "docs/getting-started.md"
     steps = [step for step in code_blocks(page, "sh") if re.search("dnslbctl (status|why)", step)]
@@ -153,6 +156,7 @@ def output_pattern(sample: str) -> str:
     )
 
 
+@pytest.mark.slow
 def test_status_is_not_healthy_while_named_serves_a_different_zone_file(
     named: StartNamed, network: MakeNetwork, tmp_path: Path
 ) -> None:

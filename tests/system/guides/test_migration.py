@@ -135,6 +135,7 @@ def migration(tmp_path: Path, etcd: StartEtcd) -> Iterator[MigrationHarness]:
     harness.close()
 
 
+@pytest.mark.slow
 def test_a_reader_of_the_guide_reaches_a_running_dnslb(migration: MigrationHarness) -> None:
     harness = migration
     # The Go program published both, and one more that has failed since.

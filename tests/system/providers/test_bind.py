@@ -164,6 +164,7 @@ def override_only_config(instance: DaemonHarness) -> str:
     return f"{config_prefix}[lb]\n{lb_lines}\n".replace("= 0.05", "= 0.001")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "flip_count",
     [150, pytest.param(1000, marks=pytest.mark.long), pytest.param(3000, marks=pytest.mark.soak)],

@@ -59,6 +59,7 @@ def deployment(tmp_path: Path) -> Iterator[OctodnsDeployment]:
     harness.instance.close()
 
 
+@pytest.mark.slow
 def test_failover_and_recovery_leave_foreign_records_unchanged(
     deployment: OctodnsDeployment,
 ) -> None:

@@ -200,6 +200,7 @@ def print_stats(deployment: ObservedDeployment, injector: FaultInjector) -> None
             )
 
 
+@pytest.mark.slow
 def test_dns_responses_stay_correct_under_random_failures(deployment: ObservedDeployment) -> None:
     """Finally, a leader is paused with a write in flight, which arrives under another leader."""
     injector = FaultInjector(deployment, 3)

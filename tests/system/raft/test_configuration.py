@@ -107,6 +107,7 @@ def test_membership_change_keeps_the_reloaded_agent_list(
     cluster.wait(lambda: agent_names(cluster, "m1") == {"m1", "m2"})
 
 
+@pytest.mark.slow
 def test_leadership_returns_to_the_only_member_with_the_active_configuration(
     named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
 ) -> None:

@@ -6,12 +6,15 @@ import signal
 from collections.abc import Callable
 from pathlib import Path
 
+import pytest
+
 from tests.system.provider_setups import BindSetup
 from tests.system.raft.deployment import RaftDeployment
 from tests.system.raft.harness import Cluster
 from tests.system.servers.named import StartNamed
 
 
+@pytest.mark.slow
 def test_dry_run_member_does_not_participate_and_reports_that(
     named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
 ) -> None:

@@ -132,6 +132,7 @@ def _have_reached_ack_counts(operators: list[Operator], counts: list[int]) -> bo
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "rounds",
     [5, pytest.param(30, marks=pytest.mark.long), pytest.param(300, marks=pytest.mark.soak)],

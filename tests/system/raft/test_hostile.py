@@ -173,6 +173,7 @@ def run_attacks(cluster: Cluster, name: str) -> None:
     assert rss_samples_kb[1] - rss_samples_kb[0] < GROWTH_KB_MAX
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not Path("/proc/self/status").exists(), reason="/proc not found: run on Linux")
 def test_leader_flooded_with_garbage_keeps_working_with_bounded_resources(
     make_cluster: MakeCluster,

@@ -6,6 +6,8 @@ import signal
 from collections.abc import Callable
 from pathlib import Path
 
+import pytest
+
 from dnslbctl.client import Failed, Refused
 from tests.patience import WAIT_TIMEOUT_S
 from tests.system.faults.small_disk import MakeDisk, SmallDisk
@@ -53,6 +55,7 @@ def held_change_ids(cluster: Cluster) -> set[str]:
     return {change["id"] for change in changes if change["state"] == "held"}
 
 
+@pytest.mark.slow
 def test_start_transfers_and_rolling_restart_raise_no_critical_alert(
     tmp_path: Path, named: StartNamed, make_cluster: MakeCluster
 ) -> None:
@@ -78,6 +81,7 @@ def test_start_transfers_and_rolling_restart_raise_no_critical_alert(
     assert [line for line in lines if "severity=critical" in line] == []
 
 
+@pytest.mark.slow
 def test_a_rolling_restart_loses_no_decision(
     tmp_path: Path, named: StartNamed, make_cluster: MakeCluster
 ) -> None:

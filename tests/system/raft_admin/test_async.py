@@ -6,6 +6,8 @@ import json
 import re
 from collections.abc import Callable
 
+import pytest
+
 from tests.patience import poll_attempts
 from tests.system.raft.harness import Cluster
 
@@ -33,6 +35,7 @@ class RaftCli:
         return match[1]
 
 
+@pytest.mark.slow
 def test_async_command_result_can_be_awaited_later(make_cluster: Callable[..., Cluster]) -> None:
     cluster = make_cluster()
     cli, (m1, m2, m3) = RaftCli(cluster), cluster.member_hosts.values()

@@ -71,6 +71,7 @@ def hosts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[Host
             host.process.wait()
 
 
+@pytest.mark.slow
 def test_renewal_works_after_a_move_and_a_replacement(hosts: list[Host]) -> None:
     host_a, host_b, host_c, host_d = hosts
     addresses = {name: f"127.0.0.1:{free_port()}" for name in "abc"}

@@ -140,6 +140,7 @@ def settle_and_read_reasons(cluster: Cluster, barrier_reason: str) -> dict[str, 
 ALL_ROUNDS = pytest.param(300, marks=[pytest.mark.long, pytest.mark.timeout(2400)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rounds", [len(FAULTS), ALL_ROUNDS])
 def test_some_order_of_the_commands_explains_the_final_state(
     make_cluster: MakeCluster, rounds: int

@@ -6,6 +6,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+import pytest
+
 from tests.system.ports import free_port
 from tests.system.raft.harness import Cluster
 
@@ -33,6 +35,7 @@ def try_record_address(cluster: Cluster, name: str) -> bool:
     return f'id: "{name}" address: "{cluster[name].address}"' in configuration
 
 
+@pytest.mark.slow
 def test_members_that_all_moved_find_each_other(make_cluster: Callable[..., Cluster]) -> None:
     cluster = make_cluster()
     cluster.bootstrap()

@@ -10,6 +10,8 @@ import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
+import pytest
+
 from dnslb.election import state_codec
 from dnslb.election.singleton import STATE_NAME
 from dnslb.model.election.lease import FencingToken
@@ -42,6 +44,7 @@ def events_json(cluster: Cluster, name: str) -> str:
     return cluster.ctl(name, "--json", "events").stdout
 
 
+@pytest.mark.slow
 def test_recovered_member_fences_out_the_surviving_old_cluster(
     named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
 ) -> None:

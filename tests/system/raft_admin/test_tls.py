@@ -8,6 +8,8 @@ import ssl
 from collections.abc import Callable
 from pathlib import Path
 
+import pytest
+
 from dnslb.cli.certificates.ca import CertificateAuthority, CertificateRequest
 from dnslb.election.raft.network.handshake import (
     HELLO_BYTES_MAX,
@@ -47,6 +49,7 @@ def send_hello(address: str, cert_path: Path, hello: Hello) -> HandshakeRefusal 
     return greeting_from_bytes(frame)
 
 
+@pytest.mark.slow
 def test_tls_cluster_works_and_rejects_invalid_certificates(
     tmp_path: Path, make_cluster: MakeCluster
 ) -> None:
