@@ -47,27 +47,22 @@ def test_backup_restore_upgrade_and_rollback_commands_work(
 
     scripts = [block.script for block in read_command_blocks(GUIDE)]
     # Snapshots are for clusters: test_systemd_guide.py. This host has no Kubernetes.
-    (
-        backup_script,
-        restore_script,
-        fence_reset_script,
-        upgrade_script,
-        switch_script,
-        rollback_script,
-    ) = (script for script in scripts if not re.search("snapshot|kubectl", script))
+    backup_script, restore_script, fence_script, upgrade_script, switch_script, rollback_script = (
+        script for script in scripts if not re.search("snapshot|kubectl", script)
+    )
     (install_script,) = section_commands(INSTALL_GUIDE, "1. Install")
     # The release that the page starts from.
     host.run(install_script.replace(f"dnslb-{__version__}", "dnslb-0.4.0"))
-    copy_script, to_start = section_commands(INSTALL_GUIDE, "A single instance")
+    copy_script, start_script = section_commands(INSTALL_GUIDE, "A single instance")
     host.run(copy_script)
     endpoint_list = ", ".join(f'"none://{address}:80"' for address in (A, B, C))
     for old_text, new_text in {
         '"10.0.0.53"': f'"127.0.0.1:{dns_setup.named.port}"',
         '["10.0.0.81", "10.0.0.82"]': f"[{endpoint_list}]",
     }.items():
-        assert old_text in to_start
-        to_start = to_start.replace(old_text, new_text)
-    host.run(to_start)
+        assert old_text in start_script
+        start_script = start_script.replace(old_text, new_text)
+    host.run(start_script)
     wait_published(A, B, C)
     run_ctl(f"drain {A} --reason disk")
     wait_published(B, C)
@@ -79,7 +74,7 @@ def test_backup_restore_upgrade_and_rollback_commands_work(
     assert re.search(rf"{A}.*disk", output)
     assert B not in output
     wait_published(B, C)
-    host.run(fence_reset_script)
+    host.run(fence_script)
     run_ctl(f"clear {A}")
     wait_published(A, B, C)
 
