@@ -81,8 +81,8 @@ def complete_words(words: Sequence[str], connect: Callable[[Mapping[str, str]], 
         return connect(command_line.option_values)(target)
 
     if option is None:
-        candidates = _arg_candidates(command_line, word, api_get)
-        return [FILES] if FILES in candidates else _lines(candidates, word)
+        help_by_candidate = _arg_candidates(command_line, word, api_get)
+        return [FILES] if FILES in help_by_candidate else _lines(help_by_candidate, word)
     # These options take a comma-separated list, so complete only its last item.
     if option.choices or option.completion == "sites":
         prefix += word.removeprefix(prefix).rpartition(",")[0]
@@ -93,10 +93,10 @@ def complete_words(words: Sequence[str], connect: Callable[[Mapping[str, str]], 
     )
 
 
-def _lines(candidates: Mapping[str, str], word: str) -> list[str]:
+def _lines(help_by_candidate: Mapping[str, str], word: str) -> list[str]:
     return [
         f"{candidate}\t{sanitize(text)}" if text else candidate
-        for candidate, text in candidates.items()
+        for candidate, text in help_by_candidate.items()
         if candidate.startswith(word)
     ]
 
@@ -120,10 +120,10 @@ def _arg_candidates(cmdline: _PartialCommandLine, word: str, api_get: Get) -> Ma
         return {FILES: ""}
     if len(cmdline.arguments) >= spec.args_max:
         return _option_candidates(cmdline.options, "--")
-    candidates = candidates_of_kind(spec.completion, api_get)
+    help_by_candidate = candidates_of_kind(spec.completion, api_get)
     if word[:1].isdigit() and spec.completion in ("endpoints", "names"):
-        candidates |= candidates_of_kind("addresses", api_get)
-    return {name: text for name, text in candidates.items() if name not in cmdline.arguments}
+        help_by_candidate |= candidates_of_kind("addresses", api_get)
+    return {name: text for name, text in help_by_candidate.items() if name not in cmdline.arguments}
 
 
 def _raft_candidates(arguments: Sequence[str], get: Get, *, dashed: bool = False) -> dict[str, str]:
@@ -148,11 +148,11 @@ def candidates_of_kind(kind: str, api_get: Get) -> dict[str, str]:
         return dict.fromkeys(SHELLS, "")
     if kind == "raft":
         return dict.fromkeys(_raft_candidates((), api_get), "")
-    candidates = _DAEMON_QUERIES[kind](api_get) if kind in _DAEMON_QUERIES else {}
+    help_by_candidate = _DAEMON_QUERIES[kind](api_get) if kind in _DAEMON_QUERIES else {}
     # Omit candidates with characters that are special to the shell.
     return {
-        word: candidates[word]
-        for word in sorted(candidates)
+        word: help_by_candidate[word]
+        for word in sorted(help_by_candidate)
         if word and not set(word) & set(" \t\n$`\\\"'();|&<>")
     }
 

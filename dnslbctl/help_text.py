@@ -61,11 +61,11 @@ def help_for(spec: CommandSpec) -> str:
 
 
 def _option_lines(options: Sequence[Option]) -> list[str]:
-    short_prefixes = {name: f"{letter}, " for letter, name in cli.SHORT_OPTIONS.items()}
+    prefixes_by_option = {name: f"{letter}, " for letter, name in cli.SHORT_OPTIONS.items()}
     lines = []
     for option in options:
         first_line, *extra_lines = textwrap.wrap(option.text, 52, break_on_hyphens=False)
-        spelling = f"{short_prefixes.get(option.name, '')}{option.name} {option.value}".strip()
+        spelling = f"{prefixes_by_option.get(option.name, '')}{option.name} {option.value}".strip()
         lines.append(f"  {spelling:<26}{first_line}")
         lines += [f"{'':28}{line}" for line in extra_lines]
     return lines

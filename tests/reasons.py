@@ -9,9 +9,9 @@ from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.sources.prober.result import CheckResult
 
 
-def decode_reasons(messages: Mapping[int, str]) -> dict[int, Reason]:
+def decode_reasons(messages_by_index: Mapping[int, str]) -> dict[int, Reason]:
     """Return the reasons of an agent that sends these messages."""
-    return {index: decode_reason(message) for index, message in messages.items()}
+    return {index: decode_reason(message) for index, message in messages_by_index.items()}
 
 
 def reason_texts(reasons: Mapping[int, Reason]) -> dict[int, str]:

@@ -61,11 +61,13 @@ class SkipLedger:
     nodeids: list[str] = field(default_factory=list)
 
     def record_skip(self, nodeid: str, reason: str) -> None:
-        matches = [allowance for allowance in self.allowances if allowance.covers(nodeid)]
-        self.used_allowances.update(matches)
+        matching_allowances = [
+            allowance for allowance in self.allowances if allowance.covers(nodeid)
+        ]
+        self.used_allowances.update(matching_allowances)
         if DEFAULT_REASON.fullmatch(reason):
             self.unexplained_skips.append(nodeid)
-        elif self.requires_allowance and not matches:
+        elif self.requires_allowance and not matching_allowances:
             self.disallowed_skips.append(f"{nodeid}: {reason}")
 
     def unused_allowances(self) -> list[str]:
@@ -133,9 +135,9 @@ def _skip_reason(report: pytest.TestReport | pytest.CollectReport) -> str:
 def pytest_configure(config: pytest.Config) -> None:
     if hasattr(config, "workerinput"):
         return  # The xdist controller receives all reports.
-    require_real = os.environ.get("DNSLB_REQUIRE_REAL") == "1"
+    requires_real = os.environ.get("DNSLB_REQUIRE_REAL") == "1"
     try:
-        allowances = parse_allowances(ALLOWED_SKIPS_FILE.read_text()) if require_real else ()
+        allowances = parse_allowances(ALLOWED_SKIPS_FILE.read_text()) if requires_real else ()
     except MalformedAllowance as error:
         raise pytest.UsageError(f"{ALLOWED_SKIPS_FILE}: {error}") from error
-    config.pluginmanager.register(SkipLedger(allowances, require_real), "skip-ledger")
+    config.pluginmanager.register(SkipLedger(allowances, requires_real), "skip-ledger")

@@ -48,13 +48,13 @@ def path_suffixes() -> set[str]:
 @cache
 def class_sources() -> dict[str, str]:
     """Return the source text of the source's classes and type aliases, by name."""
-    sources = defaultdict(str)
+    source_by_class = defaultdict(str)
     for path in SOURCES:
         for match in re.finditer(
             r"(?m)^(?:class )?([A-Z]\w+)[(: ].*\n(?:[ )\]].*\n|\n)*", path.read_text()
         ):
-            sources[match[1]] += match[0]
-    return sources
+            source_by_class[match[1]] += match[0]
+    return source_by_class
 
 
 def class_exists(name: str, member: str | None) -> bool:

@@ -67,7 +67,7 @@ def test_wrong_responses_are_counted() -> None:
     observer.mark_published_as_up()
     observer.record_response(frozenset({1, 2}), 1.0)
     observer.record_response(None, 1.1)
-    assert (observer.counts.responses, observer.counts.healthy_missing) == (2, 1)
+    assert (observer.counts.response_count, observer.counts.healthy_missing) == (2, 1)
     observer.note_failure(2, 2.0)
     observer.record_response(frozenset({1, 3}), 2.1)
     observer.record_response(frozenset({1, 2, 3}), 2.2)
@@ -93,7 +93,7 @@ def test_performance_page_has_every_row_of_the_benchmark_table() -> None:
         failures_per_kind=1, restart=[(0.0, 0.0, 0.0)], cores=[0.1], resident_mb=[80]
     )
     for kind in (KILLED_PROCESS, CLOSED_LISTENER, UNREACHABLE_HOST):
-        measurements.withdrawal_times_s[kind].append(0.5)
+        measurements.withdrawal_times_s_by_kind[kind].append(0.5)
     table = as_markdown(list(table_rows({"dnslb + BIND": measurements.to_json()})))
     page = (ROOT / "docs/reference/performance.md").read_text()
     labels = [line.split(" | ")[0] for line in table.splitlines()[2:]]

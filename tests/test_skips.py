@@ -59,7 +59,7 @@ def tests(tmp_path: Path) -> Path:
 
 
 def run_pytest(
-    tests: Path, allowlist: str, *options: str, require_real: bool = True
+    tests: Path, allowlist: str, *options: str, requires_real: bool = True
 ) -> tuple[int, str]:
     (tests / "allowed-skips").write_text(allowlist)
     result = subprocess.run(
@@ -67,7 +67,7 @@ def run_pytest(
         cwd=tests.parent,
         env={
             **os.environ,
-            "DNSLB_REQUIRE_REAL": "1" if require_real else "0",
+            "DNSLB_REQUIRE_REAL": "1" if requires_real else "0",
             # To load them all takes most of the time.
             "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
         },
@@ -95,14 +95,14 @@ def test_skip_fails_the_run_when_require_real_is_set(tests: Path, worker_count: 
 
 def test_skip_passes_when_require_real_is_unset(tests: Path) -> None:
     (tests / "test_some.py").write_text(SKIPPING_TESTS)
-    exit_code, output = run_pytest(tests, "", require_real=False)
+    exit_code, output = run_pytest(tests, "", requires_real=False)
     assert exit_code == pytest.ExitCode.OK, output
 
 
 @pytest.mark.parametrize("require_real", [False, True])
 def test_skip_without_a_reason_fails_the_run(tests: Path, require_real: bool) -> None:
     (tests / "test_some.py").write_text(REASONLESS_SKIP)
-    exit_code, output = run_pytest(tests, "*  # all are allowed", require_real=require_real)
+    exit_code, output = run_pytest(tests, "*  # all are allowed", requires_real=require_real)
     assert exit_code == pytest.ExitCode.TESTS_FAILED
     assert output.partition("skipped without a reason")[2].count("test_some.py::") == 4
 

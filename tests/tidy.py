@@ -162,12 +162,12 @@ def clock_reads(source: Source, allowed_names: frozenset[str] = frozenset()) -> 
     """Names that read a clock, however imported; `allowed_names` as in ``time.monotonic``."""
     if not _CLOCK_WORD.search(source.text):
         return
-    imports = _imported_names(source.tree)
+    imports_by_alias = _imported_names(source.tree)
     for node in ast.walk(source.tree):
         if isinstance(node, ast.ImportFrom) and node.module == "time":
             names = [f"time.{alias.name}" for alias in node.names]
         elif isinstance(node, ast.Attribute | ast.Name):
-            names = [_qualified_name(node, imports)]
+            names = [_qualified_name(node, imports_by_alias)]
         else:
             continue
         for name in names:
@@ -206,15 +206,15 @@ def _imported_names(tree: ast.Module) -> dict[str, str]:
     return names_by_alias
 
 
-def _qualified_name(node: ast.expr, imports: dict[str, str]) -> str:
+def _qualified_name(node: ast.expr, imports_by_alias: dict[str, str]) -> str:
     match node:
         case ast.Name(name):
-            return imports.get(name, "")
+            return imports_by_alias.get(name, "")
         case ast.Attribute(value, attr):
-            base = _qualified_name(value, imports)
+            base = _qualified_name(value, imports_by_alias)
             return f"{base}.{attr}" if base else ""
         case ast.Call(func, [], []):
-            base = _qualified_name(func, imports)
+            base = _qualified_name(func, imports_by_alias)
             return f"{base}()" if base else ""
     return ""
 

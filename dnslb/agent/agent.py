@@ -187,8 +187,8 @@ class UpstreamSession:
             _reindex(report.reasons, indices) if report else {},
             changed_indexes=changes,
             is_complete=snapshot.complete,
-            expiries=_reindex(report.expiring, indices) if report else {},
-            origins=_reindex(report.origins, indices) if report else {},
+            expiries_by_index=_reindex(report.cert_expiries, indices) if report else {},
+            origins_by_index=_reindex(report.origins, indices) if report else {},
             has_reasons=self._list_response is not None and self._list_response.accepts_reasons,
         )
         with self._logging_failures("send reports to"):
@@ -285,16 +285,16 @@ class ResolvedUpstream:
         open_session: Callable[[str], UpstreamSession],
         *,
         resolve: HostResolver = resolve_host,
-        jitter: Callable[[], float] = random.random,
+        get_jitter: Callable[[], float] = random.random,
     ) -> None:
         self.url = url
         self._host = urlsplit(url).hostname or ""
         self._open_session = open_session
         self._resolve = resolve
-        self._jitter = jitter
+        self._get_jitter = get_jitter
         self._sessions: dict[str, UpstreamSession] = {}
-        self._cancel_scopes: dict[str, trio.CancelScope] = {}
-        self._missed_lookups: dict[str, int] = {}
+        self._cancel_scopes_by_ip: dict[str, trio.CancelScope] = {}
+        self._missed_lookups_by_ip: dict[str, int] = {}
         self._skipped_count = 0
         self._lookup_error: str | None = None
         self._lookup_requested = trio.Event()
@@ -339,7 +339,7 @@ class ResolvedUpstream:
                     for address in self._update_sessions(addresses):
                         nursery.start_soon(self._run_session, address, serve)
                 if failure_count and not self._sessions:
-                    await trio.sleep(BACKOFF.delay_s(failure_count, self._jitter()))
+                    await trio.sleep(BACKOFF.delay_s(failure_count, self._get_jitter()))
                     continue
                 await trio.sleep(LOOKUP_INTERVAL_S_MIN)
                 with trio.move_on_after(RESOLVE_INTERVAL_S - LOOKUP_INTERVAL_S_MIN):
@@ -350,7 +350,7 @@ class ResolvedUpstream:
     ) -> None:
         session = self._sessions[address]
         try:
-            with self._cancel_scopes[address]:
+            with self._cancel_scopes_by_ip[address]:
                 await serve(session)
         finally:
             await session.upstream.aclose()
@@ -359,21 +359,21 @@ class ResolvedUpstream:
         """Close the sessions of vanished addresses, open sessions to new ones, and return the new
         ones.
         """
-        self._missed_lookups = {
-            address: 0 if address in addresses else self._missed_lookups.get(address, 0) + 1
+        self._missed_lookups_by_ip = {
+            address: 0 if address in addresses else self._missed_lookups_by_ip.get(address, 0) + 1
             for address in self._sessions
         }
-        for address, miss_count in self._missed_lookups.items():
+        for address, miss_count in self._missed_lookups_by_ip.items():
             if miss_count >= (MISSED_LOOKUPS_MAX if self._sessions[address].is_working else 2):
                 log.info("%s: %s is no longer in DNS; stopped reporting to it", self.url, address)
                 del self._sessions[address]
-                self._cancel_scopes.pop(address).cancel()
+                self._cancel_scopes_by_ip.pop(address).cancel()
         new_ips = [address for address in dict.fromkeys(addresses) if address not in self._sessions]
         added_ips = new_ips[: max(0, ADDRESSES_MAX - len(self._sessions))]
         for address in added_ips:
             log.info("%s: reporting to %s", self.url, address)
             self._sessions[address] = self._open_session(address)
-            self._cancel_scopes[address] = trio.CancelScope()
+            self._cancel_scopes_by_ip[address] = trio.CancelScope()
         previous_count, self._skipped_count = self._skipped_count, len(new_ips) - len(added_ips)
         if self._skipped_count and self._skipped_count != previous_count:
             log.warning("%s", self._skipped_message())
@@ -431,7 +431,7 @@ class HealthAgent:
         groups: Sequence[ResolvedUpstream] = (),
         sync_interval_s: float = 30.0,
         keep_alive_s: float = 30.0,
-        jitter: Callable[[], float] = random.random,
+        get_jitter: Callable[[], float] = random.random,
         recheck_if_up: Callable[[Sequence[Monitor]], None] = lambda _: None,
         recheck: Callable[[Sequence[Monitor]], None] = lambda _: None,
     ) -> None:
@@ -443,7 +443,7 @@ class HealthAgent:
         self._resolved_upstreams = tuple(groups)
         self._sync_interval_s = sync_interval_s
         self._keep_alive_s = keep_alive_s
-        self._jitter = jitter
+        self._get_jitter = get_jitter
         self._monitors: Watchable[MonitorList] = Watchable(MonitorList())
         self._active_monitor_lists: list[MonitorList] = []
         self._latest_report: Watchable[Report | None] = Watchable(None)
@@ -485,7 +485,7 @@ class HealthAgent:
                     await self._serve(session)
                 group.request_lookup()
                 failure_count = failure_count + 1 if session.post_count == posts_before else 1
-                await trio.sleep(BACKOFF.delay_s(failure_count, self._jitter()))
+                await trio.sleep(BACKOFF.delay_s(failure_count, self._get_jitter()))
 
     async def _serve_with_failover(self) -> None:
         """Report to the first working upstream, and fail over to the next (mode "first")."""
@@ -500,9 +500,9 @@ class HealthAgent:
                 continue
             failure_count = failure_count + 1 if session.post_count == posts_before else 1
             index = (index + 1) % len(sessions)
-            rounds, remainder = divmod(failure_count, len(sessions))
-            if rounds and not remainder:
-                await trio.sleep(BACKOFF.delay_s(rounds, self._jitter()))
+            round_count, remainder = divmod(failure_count, len(sessions))
+            if round_count and not remainder:
+                await trio.sleep(BACKOFF.delay_s(round_count, self._get_jitter()))
 
     async def _serve_until_failback(
         self, session: UpstreamSession, preferred_sessions: Sequence[UpstreamSession]
@@ -568,7 +568,7 @@ class HealthAgent:
                 except UpstreamError as error:
                     log.debug("%s", error)
                     failure_count += 1
-                    await trio.sleep(BACKOFF.delay_s(failure_count, self._jitter()))
+                    await trio.sleep(BACKOFF.delay_s(failure_count, self._get_jitter()))
                     continue
                 failure_count = 0
                 if SEND_REPORT in ids:

@@ -122,8 +122,8 @@ async def _run(options: Options, tls_context: ReloadingContext, trust: TrustStor
     )
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         async with trio.open_nursery() as nursery:
-            if options.metrics is not None:
-                await nursery.start(_serve_metrics, options.metrics, prober)
+            if options.metrics_address is not None:
+                await nursery.start(_serve_metrics, options.metrics_address, prober)
             nursery.start_soon(agent.run)
             nursery.start_soon(warn_of_expiry, prober)
             log.info("agent %s started", options.name)
@@ -140,9 +140,9 @@ async def _run(options: Options, tls_context: ReloadingContext, trust: TrustStor
 async def warn_of_expiry(prober: Prober) -> None:
     """Log a daily warning while the checks' client certificate expires soon or has expired."""
     while True:
-        for path, expires_wall in (expiries := prober.expiring_client_certificates).items():
+        for path, expires_wall in (expiry_by_path := prober.expiring_client_certificates).items():
             log.warning("%s", client_cert_expiry_warning(path, expires_wall))
-        await trio.sleep(DAY_S if expiries else EXPIRY_CHECK_INTERVAL_S)
+        await trio.sleep(DAY_S if expiry_by_path else EXPIRY_CHECK_INTERVAL_S)
 
 
 async def _serve_metrics(

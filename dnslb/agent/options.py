@@ -140,7 +140,7 @@ class Options:
         30.0,
         "seconds after which an unchanged report is resent (default 30)",
     )
-    metrics: Flag[tuple[str, int] | None] = Flag(
+    metrics_address: Flag[tuple[str, int] | None] = Flag(
         "metrics",
         HOST_PORT,
         None,
@@ -157,7 +157,7 @@ class Options:
 
 
 FLAGS = {flag.name: flag for flag in flags_of(Options)}
-FLAGS_ALLOWING_EMPTY = {flag.name for flag in (Options.mode, Options.metrics)}
+FLAGS_ALLOWING_EMPTY = {flag.name for flag in (Options.mode, Options.metrics_address)}
 """The flags for which an empty value means the default, so that scripts can pass unset variables.
 """
 _FILE_FLAGS = ((Options.ca, "CA"), (Options.crt, "client certificate"), (Options.key, "client key"))
@@ -187,19 +187,19 @@ def read_options(arguments: Sequence[str], host_name: str, problems: ProblemColl
 
     Invalid options keep their defaults.
     """
-    parsed_flags = read_arguments(arguments, {**FLAGS, **_IGNORED_FLAGS}, problems)
+    flags_by_name = read_arguments(arguments, {**FLAGS, **_IGNORED_FLAGS}, problems)
     # A mistyped flag must not also be reported as missing.
     should_report_missing = not problems.has_errors
-    parsed_flags.setdefault(Options.name.name, RawValue((host_name,), FromFlag(Options.name.name)))
-    raw_upstreams = parsed_flags.get(Options.upstreams.name)
+    flags_by_name.setdefault(Options.name.name, RawValue((host_name,), FromFlag(Options.name.name)))
+    raw_upstreams = flags_by_name.get(Options.upstreams.name)
     if raw_upstreams is None and should_report_missing:
         problems.error("", "missing upstream: expected --upstream https://host[:port]")
     elif raw_upstreams is not None and (url_count := len(set(raw_upstreams.items))) > UPSTREAMS_MAX:
         problems.error("", f"too many upstreams: got {url_count}, expected at most {UPSTREAMS_MAX}")
     values = SettingValues()
-    for name, argument in parsed_flags.items():
-        if name in FLAGS and (argument.items[-1] or name not in FLAGS_ALLOWING_EMPTY):
-            read_value(FLAGS[name], argument, values, {}, problems)
+    for name, raw_value in flags_by_name.items():
+        if name in FLAGS and (raw_value.items[-1] or name not in FLAGS_ALLOWING_EMPTY):
+            read_value(FLAGS[name], raw_value, values, {}, problems)
     for flag, description in _FILE_FLAGS:
         if should_report_missing and not values.is_given(flag):
             problems.error("", f"missing {description}: expected --{flag.name} FILE")

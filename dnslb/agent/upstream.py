@@ -89,7 +89,7 @@ class Upstream:
         self.name = url if address in (None, parsed_url.host) else f"{url} at {address}"
         """The upstream's name in log messages."""
         self._url = parsed_url if address is None else parsed_url.copy_with(host=address)
-        self._host = {"Host": parsed_url.netloc.decode("ascii")}
+        self._host_header = {"Host": parsed_url.netloc.decode("ascii")}
         self._server_name = parsed_url.raw_host.decode("ascii")
         self._address = address
         self._agent_name = agent_name
@@ -150,7 +150,7 @@ class Upstream:
             request = self._http_client.build_request(
                 method,
                 self._url,
-                headers={**self._host, "X-Agent-Name": self._agent_name, **headers},
+                headers={**self._host_header, "X-Agent-Name": self._agent_name, **headers},
                 content=body,
                 server_name=self._server_name,
             )

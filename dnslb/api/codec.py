@@ -53,10 +53,10 @@ def to_time(wall_s: float) -> str:
 
     Whole seconds are written without a fraction.
     """
-    cycles, milliseconds = divmod(round(wall_s * 1000), _CYCLE_S * 1000)
+    cycle_count, milliseconds = divmod(round(wall_s * 1000), _CYCLE_S * 1000)
     utc_time = _EPOCH + timedelta(milliseconds=milliseconds)
     text_after_year = utc_time.isoformat(timespec="milliseconds")[4:].removesuffix("+00:00")
-    return f"{utc_time.year + cycles * _CYCLE_YEARS:04}{text_after_year.removesuffix('.000')}Z"
+    return f"{utc_time.year + cycle_count * _CYCLE_YEARS:04}{text_after_year.removesuffix('.000')}Z"
 
 
 def from_time(text: str) -> float:
@@ -65,10 +65,10 @@ def from_time(text: str) -> float:
         if (match := re.fullmatch(_TIME, text)) is None:
             raise ValueError
         year, month, day, clock, sign, hours, minutes = match.groups("0")
-        cycles, years_into_cycle = divmod(int(year) - _EPOCH.year, _CYCLE_YEARS)
+        cycle_count, years_into_cycle = divmod(int(year) - _EPOCH.year, _CYCLE_YEARS)
         date = datetime(_EPOCH.year + years_into_cycle, int(month), int(day), tzinfo=UTC)
         offset_s = (int(hours) * 3600 + int(minutes) * 60) * (-1 if sign == "-" else 1)
-        return date.timestamp() + cycles * _CYCLE_S + to_second_of_day(clock) - offset_s
+        return date.timestamp() + cycle_count * _CYCLE_S + to_second_of_day(clock) - offset_s
     except ValueError:
         raise Malformed(
             f"{text[:40]!r} is not an RFC 3339 time like 2026-01-31T03:12:00Z"

@@ -186,7 +186,7 @@ def _run_daemon(argv: Sequence[str]) -> int:
 
     config = load_config(argv, os.environ, is_startup=True)
     with queued_stderr():
-        set_up_logging(debug=config.debug, as_json=config.json_logging, secrets=config.secrets)
+        set_up_logging(is_debug=config.debug, as_json=config.json_logging, secrets=config.secrets)
         logging.getLogger(__name__).info(
             "dnslb %s starting", __version__, extra={"fields": {"version": __version__}}
         )

@@ -65,7 +65,7 @@ async def _send_test_alert(config: Config) -> None:
 
     assert config.notify is not None
     notify_cfg = replace(config.notify, installation=config.notify.installation or config.owner_id)
-    delivery, now_wall = Sender(notify_cfg, config.instance_id), wall_s()
+    sender, now_wall = Sender(notify_cfg, config.instance_id), wall_s()
     summary = f"test alert from {config.instance_id}: nothing is wrong"
     alert = StatusAlert(
         "warning", Kind.TEST, config.instance_id, now_wall, summary, "no action is needed"
@@ -75,5 +75,5 @@ async def _send_test_alert(config: Config) -> None:
     )
     resolution = Notification(incident, "resolved")
     for notification in (Notification(incident, "firing", (alert,)), resolution):
-        if (failure := await delivery.deliver(notification, now_wall)) is not None:
+        if (failure := await sender.deliver(notification, now_wall)) is not None:
             raise DnslbError(f"notify test: {failure.reason}")

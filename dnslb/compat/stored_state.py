@@ -121,9 +121,9 @@ def encode_decisions(decisions: RecordDecisions) -> StoredDecisions:
 
 def decode_decisions(decisions: StoredDecisions) -> RecordDecisions:
     guard = decisions.guard
-    flaps = {member: decode_flaps(history) for member, history in guard.flaps.items()}
+    flaps_by_member = {member: decode_flaps(history) for member, history in guard.flaps.items()}
     guard_memory = GuardMemory(
-        guard.window, guard.held, flaps, guard.episodes, guard.lost, guard.kept_out
+        guard.window, guard.held, flaps_by_member, guard.episodes, guard.lost, guard.kept_out
     )
     return RecordDecisions(decisions.owned, guard_memory, *decode_places(decisions.places))
 
@@ -161,7 +161,7 @@ _TargetsBySource = Mapping[str, tuple[Target, ...] | None]
 
 
 def encode_auto_checks(
-    checks: Mapping[str, StoredAutoCheck | None],
+    checks_by_name: Mapping[str, StoredAutoCheck | None],
 ) -> dict[str, tuple[Target, ...] | None]:
     """Encode auto-detected checks as if they were discovered endpoints, which older releases
     preserve.
@@ -171,7 +171,7 @@ def encode_auto_checks(
     """
     return {
         _AUTO_CHECK_PREFIX + name: None if check is None else _to_targets(check)
-        for name, check in checks.items()
+        for name, check in checks_by_name.items()
     }
 
 
@@ -185,13 +185,13 @@ def decode_auto_checks(targets_by_source: _TargetsBySource) -> dict[str, StoredA
     """Return the auto-detected checks that `encode_auto_checks` put among the
     discovered endpoints.
     """
-    auto_checks: dict[str, StoredAutoCheck | None] = {}
+    auto_checks_by_name: dict[str, StoredAutoCheck | None] = {}
     for source, targets in targets_by_source.items():
         if is_auto_check_source(source):
-            auto_checks[source.removeprefix(_AUTO_CHECK_PREFIX)] = (
+            auto_checks_by_name[source.removeprefix(_AUTO_CHECK_PREFIX)] = (
                 _to_auto_check(*targets) if targets else None
             )
-    return auto_checks
+    return auto_checks_by_name
 
 
 def _to_auto_check(header: Target, *passed_targets: Target) -> StoredAutoCheck:

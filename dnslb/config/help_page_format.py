@@ -29,7 +29,7 @@ class HelpPage(NamedTuple):
     examples: tuple[str, ...]
     options: tuple[Flag[Any], ...] = ()
     takes_daemon_flags: bool = False
-    positionals: Literal["none", "names", "files"] = "none"
+    arg_kind: Literal["none", "names", "files"] = "none"
     """The kind of positional arguments that the command takes."""
 
     @property
@@ -39,8 +39,8 @@ class HelpPage(NamedTuple):
     @property
     def flags(self) -> dict[str, Flag[Any]]:
         """All flags that the command accepts, by name."""
-        own_flags = {option.name: option for option in self.options}
-        return {**FLAGS_BY_NAME, **own_flags} if self.takes_daemon_flags else own_flags
+        flags_by_name = {flag.name: flag for flag in self.options}
+        return {**FLAGS_BY_NAME, **flags_by_name} if self.takes_daemon_flags else flags_by_name
 
     def render(self, extra_lines: Sequence[str] = ()) -> str:
         """Return the help text.
@@ -53,18 +53,18 @@ class HelpPage(NamedTuple):
         for paragraph in self.description.split("\n\n"):
             lines += ["", *wrap(paragraph)]
         if self.options:
-            rows = [(format_option(option), option.help) for option in self.options]
+            rows = [(format_option(flag), flag.help) for flag in self.options]
             lines += ["", "Options:", *format_two_columns(rows)]
         lines += extra_lines
         lines += ["", "Examples:" if len(self.examples) > 1 else "Example:"]
         return "\n".join([*lines, *(textwrap.indent(example, "  ") for example in self.examples)])
 
 
-def format_option(option: Flag[Any]) -> str:
+def format_option(flag: Flag[Any]) -> str:
     """Return the spellings of an option with its placeholder, such as ``--since TIME``."""
-    if option.name == CONFIG_FLAG:
+    if flag.name == CONFIG_FLAG:
         return "-c, --config FILE"
-    return f"{format_flag(option.name)} {option.kind.placeholder}".rstrip()
+    return f"{format_flag(flag.name)} {flag.kind.placeholder}".rstrip()
 
 
 def wrap(text: str, indent: str = "", next_indent: str = "") -> list[str]:

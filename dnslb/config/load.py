@@ -89,8 +89,8 @@ def load_config(
 def _check_proxy_is_available(config: Config, problems: ProblemCollector) -> None:
     """Reject ``proxied = true`` without Cloudflare, because the origin would be published."""
     name = next((lb.table or lb.name for lb in config.lbs_and_templates if lb.policy.proxied), None)
-    providers = [provider for provider in config.providers or (config,) if provider.provider]
-    if name is not None and providers and not any(provider.has_proxy for provider in providers):
+    configs = [cfg for cfg in config.providers or (config,) if cfg.provider]
+    if name is not None and configs and not any(cfg.has_proxy for cfg in configs):
         problems.error(
             "proxied",
             f"is true for {name}, but the provider is not Cloudflare, so there is no proxy and "
@@ -144,9 +144,9 @@ def _read_names(
     values: SettingValues, environ: Mapping[str, str], problems: ProblemCollector, *, tolerant: bool
 ) -> tuple[tuple[LoadBalancer, ...], tuple[NameTable, ...], tuple[Problem, ...]]:
     """Return the load balancers, the ``[discover]`` tables, and the errors of the faulty ones."""
-    defaults, providers = _read_defaults(values, problems), providers_by_zone(values)
+    defaults, provider_names_by_zone = _read_defaults(values, problems), providers_by_zone(values)
     make_reader = partial(
-        LoadBalancerReader, problems, environ, tolerant, providers, defaults=defaults
+        LoadBalancerReader, problems, environ, tolerant, provider_names_by_zone, defaults=defaults
     )
     reader, domain_reader = make_reader(), make_reader(declares=True)
     lb_tables = values.document.values.get("lb") if values.document else None
@@ -160,7 +160,7 @@ def _read_names(
             problems.warn(
                 values.where(Config.lb), f"replaces all load balancers in {values.document.name}"
             )
-    if (origin := values.origins.get(Config.lb.name)) is not None:
+    if (origin := values.origin_by_flag.get(Config.lb.name)) is not None:
         lb_specs: tuple[str, ...] = values[Config.lb]
         reader.add_inline_specs(lb_specs, origin)
     tables: tuple[NameTable, ...] = ()

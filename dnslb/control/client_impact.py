@@ -97,8 +97,8 @@ def _record_uncertainties(status: Status) -> Iterator[str]:
             )
         yield f"{_phrase([*wildcard_lbs], 'is', 'are')} still answered by a wildcard"
     for view in views:
-        surplus = view.published != view.desired and {*(view.published or ())} - {*view.desired}
-        if surplus and (strays := surplus.difference(e.endpoint.address for e in view.endpoints)):
+        extras = view.published != view.desired and {*(view.published or ())} - {*view.desired}
+        if extras and (strays := extras.difference(e.endpoint.address for e in view.endpoints)):
             address = join_limited([min(strays)])
             yield f"{view.name} points to {address}, which is not one of its endpoints"
     if unread_count := sum(view.published is None for view in views):
@@ -116,16 +116,16 @@ def _minority_votes_text(status: Status, unknown_lbs: Sequence[LoadBalancerView]
     if not any(DOWN in agent.votes for agent in agents):
         return f"{prefix} that no check is failing"
     failures = (
-        f"{entry.endpoint.address.removesuffix('.')} "
-        f"({'in' if entry.published else 'may be in' if view.published is None else 'not in'} "
+        f"{endpoint.endpoint.address.removesuffix('.')} "
+        f"({'in' if endpoint.published else 'may be in' if view.published is None else 'not in'} "
         f"DNS for {view.name})"
         for view in unknown_lbs
-        for entry in view.endpoints
-        if entry.verdict.downs
+        for endpoint in view.endpoints
+        if endpoint.verdict.downs
     )
-    sample = [*islice(dict.fromkeys(islice(failures, 100)), _SHOWN_MAX + 1)]
-    tail = " and more" if len(sample) > _SHOWN_MAX else ""
-    return f"{prefix} failed checks of {', '.join(sample[:_SHOWN_MAX])}{tail}" if sample else ""
+    examples = [*islice(dict.fromkeys(islice(failures, 100)), _SHOWN_MAX + 1)]
+    tail = " and more" if len(examples) > _SHOWN_MAX else ""
+    return f"{prefix} failed checks of {', '.join(examples[:_SHOWN_MAX])}{tail}" if examples else ""
 
 
 def flapping_message(status: Status) -> messages.Flapping | None:

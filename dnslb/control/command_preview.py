@@ -99,9 +99,9 @@ def _match_targets(
     indexes = tuple(i for i, selector in selectors if by_name[selector])
     if not indexes:
         return None
-    targets = dict.fromkeys(entry for _, selector in selectors for entry in by_name[selector])
+    targets = dict.fromkeys(endpoint for _, selector in selectors for endpoint in by_name[selector])
     down_addrs = {entry.endpoint.address for entry in view.endpoints if entry.counts_as != "living"}
-    up_addresses = frozenset(entry.endpoint.address for entry in view.endpoints) - down_addrs
+    up_addresses = frozenset(endpoint.endpoint.address for endpoint in view.endpoints) - down_addrs
     target_ips = {endpoint_view.endpoint.address for endpoint_view in targets}
     return TargetedEndpoints(view, tuple(targets), indexes, up_addresses, up_addresses - target_ips)
 
@@ -310,10 +310,10 @@ class PreviewBuilder:
         configured.
         """
         lb, subject = command.lb or "", command.subjects[0]
-        overrides = self._status.operator.overrides
-        if (lb, subject) in overrides:
+        overrides_by_key = self._status.operator.overrides
+        if (lb, subject) in overrides_by_key:
             return True
-        return (lb, decode_subject(normalize_selector(subject))) in overrides
+        return (lb, decode_subject(normalize_selector(subject))) in overrides_by_key
 
     def _vote_letters(self, endpoint_view: EndpointView) -> str:
         return VoteLookup(self._status, self._now).vote_letters(endpoint_view)
@@ -361,7 +361,7 @@ class PreviewBuilder:
 
     def _preview_batch_force(self, match: TargetedEndpoints, command_kind: str) -> None:
         if command_kind == "force-up":
-            n_down = sum(entry.verdict.state != "up" for entry in match.endpoints)
+            n_down = sum(endpoint_view.verdict.state != "up" for endpoint_view in match.endpoints)
             self._add_effect(
                 f"{_plural(len(match.endpoints), 'endpoint')} forced into DNS", match.name
             )
@@ -508,7 +508,7 @@ class PreviewBuilder:
 
     def _preview_release(self, command: Command) -> None:
         name = command.subjects[0]
-        if name not in self._status.released:
+        if name not in self._status.released_names:
             self._preview["forbids"] = (
                 f"nothing to release: {name} was already released or is configured again"
             )

@@ -326,7 +326,7 @@ class ControlHandlers:
     async def get_events(self, request: ServerRequest) -> Response:
         parameters = request.parameters
         after_seq = parse_count_parameter(parameters, "after")
-        follow = parse_flag_parameter(parameters, "follow")
+        should_follow = parse_flag_parameter(parameters, "follow")
         tail = parse_count_parameter(parameters, "last") if "last" in parameters else None
         log = self._operations.log
         entries, revision = log.value, log.revision
@@ -347,11 +347,11 @@ class ControlHandlers:
         elif tail is not None:
             after_seq = max(after_seq, revision - tail)
         backlog = result.value if tail is None else result.value[max(0, len(result.value) - tail) :]
-        body = self._event_lines(after_seq, follow, request.stop_event, backlog)
+        body = self._event_lines(after_seq, should_follow, request.stop_event, backlog)
         return _with_gap_warning(Response(200, body, JSON_LINES, self._headers()), result.missing)
 
     async def _event_lines(
-        self, after_seq: int, follow: bool, closing: trio.Event, backlog: Sequence[LogEntry] = ()
+        self, after_seq: int, follow: bool, stop_event: trio.Event, backlog: Sequence[LogEntry] = ()
     ) -> AsyncIterator[bytes]:
         """Yield one JSON line for each event whose sequence number is greater than ``after_seq``.
 
@@ -367,7 +367,7 @@ class ControlHandlers:
             # beginning.
             after_seq = 0
         while True:
-            is_last_round = closing.is_set() or not follow
+            is_last_round = stop_event.is_set() or not follow
             entries, revision = log.value, log.revision
             first_seq = revision - len(entries) + 1
             start_index = max(after_seq + 1 - first_seq, 0)
@@ -511,8 +511,8 @@ class ControlHandlers:
             return self._error(409, str(error))
         if isinstance(error, NoLeader):
             return self._error(503, str(error), kind="no-leader")
-        leader = {"id": error.leader_id, "address": error.leader_address}
-        return self._error(421, str(error), kind="not-leader", extra_fields={"leader": leader})
+        leader_info = {"id": error.leader_id, "address": error.leader_address}
+        return self._error(421, str(error), kind="not-leader", extra_fields={"leader": leader_info})
 
     def _error(
         self,
@@ -535,7 +535,7 @@ def _event_chunks(entries: Sequence[LogEntry], first_seq: int) -> Iterator[bytes
 
 def _unknown_name_error(name: str, status: Status) -> ObjectNotFound:
     """Return the error for an unknown name, which may be a released name or only a first label."""
-    if released_names := [lb for lb in status.released if f"{lb}.".startswith(f"{name}.")]:
+    if released_names := [lb for lb in status.released_names if f"{lb}.".startswith(f"{name}.")]:
         origin = "declared" if table_of(released_names[0], status.name_tables) else "configured"
         return ObjectNotFound(
             f"{released_names[0]} is no longer {origin}, but its records are still in DNS; "

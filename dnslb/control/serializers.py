@@ -55,7 +55,7 @@ _OPEN_STATES = frozenset({"pending", "held", "applying", "failed"})
 class InstanceInfo:
     """Facts about the running daemon that the control API reports.
 
-    Only ``provider`` and ``fenced`` can change, when a reload adds a provider.
+    Only ``provider`` and ``is_fenced`` can change, when a reload adds a provider.
     """
 
     instance_id: str
@@ -67,7 +67,7 @@ class InstanceInfo:
     socket: str = ""
     owner_id: str | None = None
     provider: str | None = None
-    fenced: bool = False
+    is_fenced: bool = False
     address: str = ""
     """The address at which other members and remote clients reach this instance, or ""."""
 
@@ -99,7 +99,7 @@ def status_message(
         "leader": None if leader is None else {"id": leader[0], "address": leader[1]},
         "term": cluster.term,
         "provider": instance_info.provider,
-        "fenced": instance_info.fenced,
+        "fenced": instance_info.is_fenced,
         "paused": status.is_paused,
         "dry_run": status.dry_run,
         "uptime_seconds": round(now.boot - instance_info.start_time.boot, 3),
@@ -127,7 +127,7 @@ def status_message(
         "zones": [zone_message(zone) for zone in status.zones.values()],
         "pauses": [pause_message(pause) for pause in status.operator.pauses.values()],
         "gate": status.gate,
-        "released": list(status.released),
+        "released": list(status.released_names),
         "sites": [site_message(site) for site in status.sites],
         **served_dns_message(status),
         "overrides": [override_list_entry(entry, status) for entry in overrides[:OVERRIDES_MAX]],
@@ -180,7 +180,7 @@ def agent_message(agent: AgentView, now: Now) -> messages.Agent:
     return {
         "name": agent.name,
         "fresh": agent.fresh,
-        "suspect": agent.suspect,
+        "suspect": agent.is_suspect,
         "age_seconds": None if age_s is None else round(age_s, 3),
         "seen_at": None if age_s is None else to_time(now.wall - age_s),
         "healthy": agent.healthy,
@@ -194,7 +194,7 @@ def zone_message(zone: ZoneView) -> messages.Zone:
         "name": zone.name,
         "last_read_at": time_or_none(zone.last_read_wall),
         "last_success_at": time_or_none(zone.last_success_wall),
-        "in_flight": zone.in_flight,
+        "in_flight": zone.is_in_flight,
         "failures": zone.failures,
         "error": zone.error,
         "blocked": zone.blocked,
@@ -210,7 +210,7 @@ def zone_message(zone: ZoneView) -> messages.Zone:
             }
             for lag in zone.lagging
         ],
-        "unasked": list(zone.unasked),
+        "unasked": list(zone.unqueried_servers),
         "unverified": zone.unverified,
         "provider": zone.provider,
         "not_serving": list(zone.not_serving),
@@ -263,7 +263,7 @@ def endpoint_message(lb: str, view: EndpointView, vote_lookup: VoteLookup) -> me
         "reason": view.reason,
         "counts_as": view.counts_as,
         "priority": view.endpoint.priority,
-        "flaps": view.flaps,
+        "flaps": view.flap_count,
         "site": view.endpoint.site or None,
         "history": vote_lookup.recent_results.levels(view.monitor_index).combined_levels,
         "settles_at": time_or_none(view.settles_wall),
@@ -523,7 +523,7 @@ class VoteLookup:
     def for_endpoint(self, view: EndpointView) -> dict[str, AgentVote]:
         """Return each agent's vote on the endpoint, with the vote's age and message."""
         votes: dict[str, AgentVote] = {}
-        recent_levels = self.recent_results.levels(view.monitor_index).by_agent
+        levels_by_agent = self.recent_results.levels(view.monitor_index).by_agent
         for agent, age_s in zip(self._agents, self._report_ages, strict=True):
             vote, message = self._latest_vote(agent, view.monitor_index)
             vote_name = VOTE_NAMES[vote or 0]
@@ -534,8 +534,8 @@ class VoteLookup:
                 message = f"{reason}; its last vote was {vote_name}"
                 vote_name = "unknown"
             votes[agent.name] = {"vote": vote_name, "age_seconds": age_s, "message": message}
-            if agent.name in recent_levels:
-                votes[agent.name]["history"] = recent_levels[agent.name]
+            if agent.name in levels_by_agent:
+                votes[agent.name]["history"] = levels_by_agent[agent.name]
         built_in = self._built_in_agent
         if built_in is not None and built_in.name in votes:
             rtt_s = built_in.round_trip_s_of(view.endpoint.monitor)
@@ -600,7 +600,7 @@ def endpoint_chunks(
     selector = None if selector is None else normalize_selector(selector)
     chunk_size = endpoints_per_chunk(status)
     separator = b"["
-    chunk: list[bytes] = []
+    parts: list[bytes] = []
     for view in status.loadbalancers.values():
         if lb_names is not None and view.name not in lb_names:
             continue
@@ -611,27 +611,27 @@ def endpoint_chunks(
                     message["unread"] = True
                 if with_services:
                     add_service(message, endpoint)
-                chunk.append(to_json(message))
-            if len(chunk) >= chunk_size:
-                yield separator + b",\n".join(chunk)
+                parts.append(to_json(message))
+            if len(parts) >= chunk_size:
+                yield separator + b",\n".join(parts)
                 separator = b",\n"
-                chunk = []
-        if not chunk and selector is not None:
+                parts = []
+        if not parts and selector is not None:
             # No endpoint has matched yet, so yield an empty chunk to let other tasks run.
             yield b""
-    yield (separator if chunk or separator == b"[" else b"") + b",\n".join(chunk) + b"]\n"
+    yield (separator if parts or separator == b"[" else b"") + b",\n".join(parts) + b"]\n"
 
 
 def json_list_chunks(items: Iterable[object], chunk_size: int = 200) -> Iterator[bytes]:
     """Yield a JSON list of small objects in chunks of ``chunk_size`` items."""
     separator = b"["
-    chunk: list[bytes] = []
+    parts: list[bytes] = []
     for item in items:
-        chunk.append(to_json(item))
-        if len(chunk) >= chunk_size:
-            yield separator + b",\n".join(chunk)
-            separator, chunk = b",\n", []
-    yield (separator if chunk or separator == b"[" else b"") + b",\n".join(chunk) + b"]\n"
+        parts.append(to_json(item))
+        if len(parts) >= chunk_size:
+            yield separator + b",\n".join(parts)
+            separator, parts = b",\n", []
+    yield (separator if parts or separator == b"[" else b"") + b",\n".join(parts) + b"]\n"
 
 
 # ------------------------------------------------------------------------------ the watch stream
@@ -649,7 +649,7 @@ def watch_row(view: EndpointView, vote_lookup: VoteLookup) -> messages.WatchRow:
         vote_lookup.vote_letters(view),
         override_message(view.override),
         view.endpoint.priority,
-        view.flaps,
+        view.flap_count,
         view.reason,
         view.endpoint.site or None,
         *vote_lookup.recent_results.levels(view.monitor_index).run,
@@ -685,17 +685,17 @@ def declared_by_message(view: LoadBalancerView) -> list[messages.DeclaredBy]:
 def watch_lb_chunks(status: Status, vote_lookup: VoteLookup) -> Iterator[bytes]:
     """Yield all load balancers as JSON, ``{"name":{...,"rows":[...]},...}``, in chunks."""
     chunk_size = endpoints_per_chunk(status)
-    chunk: list[bytes] = [b"{"]
+    parts: list[bytes] = [b"{"]
     row_count = 0
     for lb_index, view in enumerate(status.loadbalancers.values()):
         header = to_json(watch_lb_fields(view))[:-1] + b',"rows":['
-        chunk.append((b"," if lb_index else b"") + to_json(view.name) + b":" + header)
+        parts.append((b"," if lb_index else b"") + to_json(view.name) + b":" + header)
         for index, endpoint in enumerate(view.endpoints):
-            chunk.append((b"," if index else b"") + to_json(watch_row(endpoint, vote_lookup)))
+            parts.append((b"," if index else b"") + to_json(watch_row(endpoint, vote_lookup)))
             row_count += 1
             if row_count >= chunk_size:
-                yield b"".join(chunk)
-                chunk, row_count = [], 0
-        chunk.append(b"]}")
-    chunk.append(b"}")
-    yield b"".join(chunk)
+                yield b"".join(parts)
+                parts, row_count = [], 0
+        parts.append(b"]}")
+    parts.append(b"}")
+    yield b"".join(parts)

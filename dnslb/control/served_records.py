@@ -72,9 +72,9 @@ def _failed_addresses_in_dns(status: Status) -> Iterator[_FailedAddresses]:
 
 def served_addresses(view: LoadBalancerView, rtype: str, zone: ZoneView | None) -> tuple[str, ...]:
     """Return the addresses that clients get: the provider's, unless a name server differs."""
-    served_rrsets: Mapping[RRsetKey, tuple[str, ...]] = {} if zone is None else zone.served_ips
+    ips_by_rrset: Mapping[RRsetKey, tuple[str, ...]] = {} if zone is None else zone.served_ips
     written_values = (address for address in view.published or () if rtype_of(address) == rtype)
-    return served_rrsets.get(RRsetKey(view.name, rtype), tuple(written_values))
+    return ips_by_rrset.get(RRsetKey(view.name, rtype), tuple(written_values))
 
 
 def _to_message(failures: list[_FailedAddresses]) -> messages.DeadInDns:

@@ -160,25 +160,25 @@ class Delta:
         Load balancers that must be sent whole are appended to ``encoded_lbs`` instead.
         """
         chunk_size = serializers.endpoints_per_chunk(self.new_status)
-        chunk: list[bytes] = []
+        chunk_parts: list[bytes] = []
         separator, compared_count = b',"rows":{', 0
         for view in self._changed_views():
             changed_indexes = self._diff_rows(view, lookup, encoded_lbs)
             for position, row_index in enumerate(changed_indexes):
                 prefix = b"," if position else separator + serializers.to_json(view.name) + b":{"
                 row = serializers.to_json(serializers.watch_row(view.endpoints[row_index], lookup))
-                chunk.append(prefix + b'"%d":' % row_index + row)
-                if len(chunk) >= chunk_size:
-                    yield b"".join(chunk)
-                    chunk, compared_count = [], 0
+                chunk_parts.append(prefix + b'"%d":' % row_index + row)
+                if len(chunk_parts) >= chunk_size:
+                    yield b"".join(chunk_parts)
+                    chunk_parts, compared_count = [], 0
             if changed_indexes:
-                chunk.append(b"}")
+                chunk_parts.append(b"}")
                 separator = b","
             compared_count += view.total
             if compared_count >= COMPARED_PER_SENT_ROW * chunk_size:
-                yield b"".join(chunk)
-                chunk, compared_count = [], 0
-        yield b"".join(chunk) + (b"}" if separator == b"," else b"")
+                yield b"".join(chunk_parts)
+                chunk_parts, compared_count = [], 0
+        yield b"".join(chunk_parts) + (b"}" if separator == b"," else b"")
 
     def _changed_views(self) -> Iterator[LoadBalancerView]:
         yield from self.changed_lbs
@@ -210,7 +210,7 @@ class Delta:
 
 
 def delta_between(
-    old: WatchState, new: WatchState, endpoint_index: EndpointIndex, *, ages: bool = True
+    old: WatchState, new: WatchState, endpoint_index: EndpointIndex, *, with_ages: bool = True
 ) -> Delta | None:
     """Return the delta from ``old`` to ``new``, or None if a new snapshot is needed.
 
@@ -219,9 +219,10 @@ def delta_between(
 
     Views are compared by identity, because the controller reuses a view until it changes. Votes are
     compared as bytes, because agents can change their votes without changing the health state.
-    ``ages`` selects whether to compare the members' last-contact times, which change constantly.
+    ``with_ages`` selects whether to compare the members' last-contact times, which change
+    constantly.
     """
-    changed_fields = _changed_fields(old, new, compare_ages=ages)
+    changed_fields = _changed_fields(old, new, compare_ages=with_ages)
     if old.status is new.status:
         return Delta(old.status, new.status, new.now, changed_fields)
     changed_monitors = _monitors_with_changed_votes(old.status, new.status)
@@ -232,13 +233,13 @@ def delta_between(
         changed_fields["gone"] = removed_names
     # The controller reuses a view until it changes, so comparing identities is enough.
     changed_lbs = tuple(view for name, view in new_views.items() if old_views.get(name) is not view)
-    vote_changes: dict[str, set[int]] = {}
+    changed_rows_by_lb: dict[str, set[int]] = {}
     for monitor in changed_monitors:
         for name, index in endpoint_index.endpoints_of(monitor):
             if name in new_views:
-                vote_changes.setdefault(name, set()).add(index)
-    frozen_changes = {name: frozenset(indexes) for name, indexes in vote_changes.items()}
-    return Delta(old.status, new.status, new.now, changed_fields, changed_lbs, frozen_changes)
+                changed_rows_by_lb.setdefault(name, set()).add(index)
+    frozen_rows_by_lb = {name: frozenset(indexes) for name, indexes in changed_rows_by_lb.items()}
+    return Delta(old.status, new.status, new.now, changed_fields, changed_lbs, frozen_rows_by_lb)
 
 
 def _changed_fields(old: WatchState, new: WatchState, *, compare_ages: bool) -> dict[str, object]:
@@ -532,7 +533,9 @@ class WatchStreams:
                 is_late = consumed_at - sent_at > CLIENT_LAG_S_MAX
                 ages = state.now.mono >= ages_sent_at + HEARTBEAT_S
                 delta = (
-                    None if is_late else delta_between(prev, state, self._endpoint_index, ages=ages)
+                    None
+                    if is_late
+                    else delta_between(prev, state, self._endpoint_index, with_ages=ages)
                 )
                 prev = state
                 if delta and delta.is_empty and state.now.mono < sent_at + HEARTBEAT_S:

@@ -137,7 +137,7 @@ def why_message_at(
         "gate": None,
         "pauses": [],
         "changes": [change_message(c) for c in past_changes][:CHANGES_MAX],
-        "history": [decision_message(entry) for entry in past_decisions[:-1]],
+        "history": [decision_message(past_decision) for past_decision in past_decisions[:-1]],
         "sources": [],
     }
 

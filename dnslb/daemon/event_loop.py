@@ -67,15 +67,15 @@ class ZoneDispatcher:
     Each provider has its own zone workers, zone finder and verifier, so that an outage of one
     provider does not delay the others.
 
-    ``verifiers`` is keyed by provider name; providers without an entry are not verified.
-    ``settings`` are the settings that the controller currently uses.
+    ``verifiers_by_provider`` is keyed by provider name; providers without an entry are not
+    verified. ``settings`` are the settings that the controller currently uses.
     """
 
-    def __init__(self, settings: Settings, verifiers: Mapping[str, Verifier]) -> None:
+    def __init__(self, settings: Settings, verifiers_by_provider: Mapping[str, Verifier]) -> None:
         self.settings = settings
-        self._contexts: dict[str, WorkerContext] = {}
-        self._verifiers = verifiers
-        self._zone_finders: dict[str, ZoneFinder] = {}
+        self._contexts_by_provider: dict[str, WorkerContext] = {}
+        self._verifiers_by_provider = verifiers_by_provider
+        self._finders_by_provider: dict[str, ZoneFinder] = {}
         self._workers: dict[tuple[str, str], ZoneWorker] = {}
         self._verifier_by_zone: dict[str, Verifier] = {}
         self._nursery: trio.Nursery | None = None
@@ -86,8 +86,8 @@ class ZoneDispatcher:
         It may replace one that a reload removed.
         """
         self._workers = {key: worker for key, worker in self._workers.items() if key[0] != provider}
-        self._contexts[provider] = context
-        finder = self._zone_finders[provider] = ZoneFinder(context)
+        self._contexts_by_provider[provider] = context
+        finder = self._finders_by_provider[provider] = ZoneFinder(context)
         if self._nursery is not None:
             self._nursery.start_soon(finder.run)
 
@@ -95,7 +95,7 @@ class ZoneDispatcher:
         """Run the zone finders, and a worker for each zone requested so far, until cancelled."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
-            for finder in self._zone_finders.values():
+            for finder in self._finders_by_provider.values():
                 nursery.start_soon(finder.run)
             task_status.started()
             await trio.sleep_forever()
@@ -105,7 +105,7 @@ class ZoneDispatcher:
         worker = self._workers.get((provider, zone))
         if worker is None:
             assert self._nursery is not None
-            worker = ZoneWorker(zone, self._contexts[provider])
+            worker = ZoneWorker(zone, self._contexts_by_provider[provider])
             self._workers[provider, zone] = worker
             self._nursery.start_soon(worker.run)
         return worker
@@ -116,7 +116,7 @@ class ZoneDispatcher:
         Every provider is asked, because a reload may have moved the zone to another provider since
         the plan was made.
         """
-        for provider in self._contexts:
+        for provider in self._contexts_by_provider:
             if (worker := self._workers.get((provider, zone))) is not None:
                 worker.cancel_plan_nowait()
 
@@ -125,13 +125,13 @@ class ZoneDispatcher:
         for name in names:
             by_provider.setdefault(self.settings.provider_of(name).name, []).append(name)
         for provider, provider_names in by_provider.items():
-            self._zone_finders[provider].find_zones_nowait(provider_names)
+            self._finders_by_provider[provider].find_zones_nowait(provider_names)
 
     def expect_nowait(self, zone: str, expected: Mapping[RRsetKey, ExpectedRRset]) -> None:
         """Pass the zone's expected records to its provider's verifier
         (`dnslb.ports.Verifier.expect_nowait`).
         """
-        verifier = self._verifiers.get(self.settings.provider_of(zone).name)
+        verifier = self._verifiers_by_provider.get(self.settings.provider_of(zone).name)
         old_verifier = self._verifier_by_zone.pop(zone, None)
         if old_verifier is not None and old_verifier is not verifier:
             old_verifier.expect_nowait(zone, {})
@@ -497,8 +497,8 @@ class Reconciler:
             case PublishMonitorList():
                 assert self._monitor_list_worker is not None
                 self._monitor_list_worker.publish_nowait(action)
-            case UseEndpoints(settings, targets):
-                self._use_endpoints(settings, targets)
+            case UseEndpoints(settings, targets_by_source):
+                self._use_endpoints(settings, targets_by_source)
             case UseNames(settings):
                 self._dispatcher.settings = settings
                 self._use_names(settings.naming)

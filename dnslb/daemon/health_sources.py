@@ -36,8 +36,8 @@ class HealthSources:
     """The health sources of one instance: the built-in prober, the agent receiver and etcd.
 
     The prober only runs while this instance is one of the agents. Each report goes to
-    ``share_report``, for the other members, and to ``deliver``, for the controller. When a report
-    contains a new failure, all other agents check that endpoint immediately.
+    ``share_report``, for the other members, and to ``deliver_report``, for the controller. When a
+    report contains a new failure, all other agents check that endpoint immediately.
     """
 
     def __init__(
@@ -45,7 +45,7 @@ class HealthSources:
         config: Config,
         clock: Clock,
         settings: Settings,
-        deliver: DeliverReport,
+        deliver_report: DeliverReport,
         share_report: Callable[[Report], None],
         alerts: Alerts,
         counters: Counters,
@@ -54,12 +54,12 @@ class HealthSources:
         self._config = config
         self._clock = clock
         self._settings = settings
-        self._deliver_report = deliver
+        self._deliver_report = deliver_report
         self._share_report = share_report
         self._failure_detector = NewFailureDetector()
         self._certificate_alerts = ExpiringCertificates(alerts)
         self._origin_alerts = ResponseOriginAlerts(alerts)
-        self._notices = ServiceCheckAlerts(alerts)
+        self._check_alerts = ServiceCheckAlerts(alerts)
         self._extra_sources = extra_sources
         self._monitors: Watchable[MonitorList] = Watchable(settings.monitors)
         self._agents: Watchable[tuple[str, ...]] = Watchable(settings.agents)
@@ -125,15 +125,15 @@ class HealthSources:
         if self._prober is not None:
             self._certificate_alerts.set_own_expiries(self._prober.expiring_client_certificates)
         self._origin_alerts.add_report(report, self._settings.agents, self._settings.loadbalancers)
-        self._notices.add_report(report, self._settings.agents)
-        if new_failures := self._failure_detector.add_report(report):
-            self._request_rechecks(new_failures, report.agent)
+        self._check_alerts.add_report(report, self._settings.agents)
+        if newly_failed_monitors := self._failure_detector.add_report(report):
+            self._request_rechecks(newly_failed_monitors, report.agent)
         # Yield, so that the report is sent to the other members before the local controller spends
         # time on it.
         await trio.lowlevel.checkpoint()
         await self._deliver_report(report)
-        if new_failures:
-            self._recheck(_down_siblings(new_failures, report, self._settings))
+        if newly_failed_monitors:
+            self._recheck(_down_siblings(newly_failed_monitors, report, self._settings))
 
     def _recheck(self, monitors: Sequence[Monitor]) -> None:
         """Make the built-in prober and the connected agents check the monitors immediately."""
@@ -289,18 +289,18 @@ class NewFailureDetector:
     """
 
     def __init__(self) -> None:
-        self._last_reports: dict[str, tuple[Report, frozenset[int]]] = {}
+        self._last_report_by_agent: dict[str, tuple[Report, frozenset[int]]] = {}
 
     def add_report(self, report: Report) -> list[Monitor]:
         """Record a report, and return the monitors that have started failing since the agent's
         previous one.
         """
-        prev = self._last_reports.get(report.agent)
+        prev = self._last_report_by_agent.get(report.agent)
         if prev is not None and _has_same_votes(report, prev[0]):
-            self._last_reports[report.agent] = report, prev[1]
+            self._last_report_by_agent[report.agent] = report, prev[1]
             return []
         failures = _failing_indexes(report)
-        self._last_reports[report.agent] = report, failures
+        self._last_report_by_agent[report.agent] = report, failures
         if prev is None or prev[0].monitors is not report.monitors:
             return []
         monitors: MonitorList = report.monitors

@@ -59,10 +59,10 @@ def run_process(config: Config, load_config: ConfigLoader) -> int:
         return 1
     except BaseExceptionGroup as error_group:
         errors = tuple(leaf_exceptions(error_group))
-        if any(not isinstance(leaf, DnslbError) for leaf in errors):
+        if any(not isinstance(error, DnslbError) for error in errors):
             log.critical("dnslb cannot continue: this is a bug in dnslb", exc_info=error_group)
             return 1
-        for message in dict.fromkeys(_fatal_message(leaf, config) for leaf in errors):
+        for message in dict.fromkeys(_fatal_message(error, config) for error in errors):
             log.critical("%s", message)
         return 1
     return 0

@@ -29,14 +29,14 @@ class ProviderSet:
         self._clock = clock
         self._may_share = may_share_with_daemon
         self._configs: dict[str, Config] = {}
-        self._zone_locks = defaultdict[str, trio.Lock](trio.Lock)
+        self._locks_by_zone = defaultdict[str, trio.Lock](trio.Lock)
         self._separate_zone_cache = defaultdict[str, dict[str, bool]](dict)
         self._unclosed_bundles: list[ProviderBundle] = []
         # For each provider, an event that is set when a reload removes the provider. Whoever waits
         # for the event must then call `close` for that provider.
         self.removal_events: dict[str, trio.Event] = {}
         self.bundles: dict[str, ProviderBundle] = {}
-        self.verifiers: dict[str, Verifier] = {}
+        self.verifiers_by_provider: dict[str, Verifier] = {}
 
     def open(self, config: Config) -> list[str]:
         """Open the providers that are new in ``config``, and return their names.
@@ -53,7 +53,7 @@ class ProviderSet:
             self._configs[name], self.bundles[name] = provider_cfg, bundle
             self.removal_events[name] = trio.Event()
             if (verifier := factory.make_verifier(provider_cfg, bundle, self._clock)) is not None:
-                self.verifiers[name] = verifier
+                self.verifiers_by_provider[name] = verifier
         return [cfg.provider_name for cfg in cfgs]
 
     def wrap_fence(
@@ -69,7 +69,7 @@ class ProviderSet:
             fence = add_checks(bundle.fence)
             if name:
                 separate_zones = self._separate_zone_cache[self._configs[name].destination_digest]
-                fence = DuplicateZoneFence(fence, self._zone_locks, is_shared, separate_zones)
+                fence = DuplicateZoneFence(fence, self._locks_by_zone, is_shared, separate_zones)
             self.bundles[name] = replace(bundle, fence=fence)
 
     def settings(self, config: Config) -> tuple[ProviderSettings, ...]:
@@ -94,7 +94,7 @@ class ProviderSet:
         """
         for name in self._configs.keys() - {cfg.provider_name for cfg in config.provider_configs}:
             del self._configs[name]
-            self.verifiers.pop(name, None)
+            self.verifiers_by_provider.pop(name, None)
             self._unclosed_bundles.append(self.bundles.pop(name))
             self.removal_events.pop(name).set()
         for provider_config in config.provider_configs:

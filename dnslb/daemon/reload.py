@@ -37,11 +37,11 @@ def differences_needing_restart(old_config: Config, new_config: Config) -> dict[
     Changes to the file's tables apply immediately, except for the provider tables.
     """
     messages = dict(_diff_config(old_config, new_config, "-"))
-    new_providers = {provider.provider_name: provider for provider in new_config.providers}
+    new_by_provider = {provider.provider_name: provider for provider in new_config.providers}
     for provider in old_config.providers:
-        if provider.provider_name in new_providers:
+        if provider.provider_name in new_by_provider:
             prefix = f"provider.{provider.provider_name}."
-            messages.update(_diff_config(provider, new_providers[provider.provider_name], prefix))
+            messages.update(_diff_config(provider, new_by_provider[provider.provider_name], prefix))
     return messages
 
 
@@ -194,9 +194,9 @@ async def reload(instance: Instance, load_config: Callable[[], Config]) -> Comma
     try:
         # Parse in a thread: thousands of endpoints would block the event loop for too long.
         config = await trio.to_thread.run_sync(load_config, abandon_on_cancel=True)
-    except ConfigProblems as problems:
-        _reject_reload(instance, problems)
-        return CommandReply(False, (f"{_REJECTED_MESSAGE}:", *map(str, problems.problems)))
+    except ConfigProblems as config_error:
+        _reject_reload(instance, config_error)
+        return CommandReply(False, (f"{_REJECTED_MESSAGE}:", *map(str, config_error.problems)))
     _reconfigure_logging(config, running_config)
     reason = provider_change_error(running_config, config)
     if reason is not None:
@@ -215,13 +215,13 @@ async def reload(instance: Instance, load_config: Callable[[], Config]) -> Comma
     instance.alerts.clear(RESTART_KIND)
     for warning in config.warnings:
         log.warning("%s", warning)
-    restart_notes = differences_needing_restart(running_config, config)
-    for setting, problem in restart_notes.items():
+    restart_notes_by_setting = differences_needing_restart(running_config, config)
+    for setting, problem in restart_notes_by_setting.items():
         instance.alerts.put(
             "info", RESTART_KIND, setting, problem, "restart this instance when convenient"
         )
-    instance.counters.reloads += 1
-    restart_count = len(restart_notes)
+    instance.counters.reload_count += 1
+    restart_count = len(restart_notes_by_setting)
     message = f"the configuration was reloaded: {config.names_text}"
     if leader_id := leader_with_other_config(instance.cluster_view(), config.digest):
         message += f"; it takes effect when the leader ({leader_id}) reloads the same configuration"
@@ -229,7 +229,7 @@ async def reload(instance: Instance, load_config: Callable[[], Config]) -> Comma
     restart_note = f"; a restart is required to apply {plural(restart_count, 'setting')}"
     instance.record_event("config-reloaded", message + (restart_note if restart_count else ""))
     warnings = (f"warning: {warning}" for warning in config.warnings)
-    return CommandReply(True, (message, *restart_notes.values(), *warnings))
+    return CommandReply(True, (message, *restart_notes_by_setting.values(), *warnings))
 
 
 def leader_with_other_config(cluster: ClusterView, digest: str) -> str | None:
@@ -262,7 +262,7 @@ def _report_rejected(instance: Instance, message: str, next_step: str) -> None:
 def _reconfigure_logging(config: Config, running_config: Config) -> None:
     """Apply the new --debug setting, and mask both the old and the new secrets in the log."""
     set_up_logging(
-        debug=config.debug,
+        is_debug=config.debug,
         as_json=running_config.json_logging,
         secrets=(*running_config.secrets, *config.secrets),
     )

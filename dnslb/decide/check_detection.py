@@ -91,18 +91,18 @@ class CheckDetector:
         # The names whose entry in ``problems_by_name`` changed; the status builder clears this set.
         self.changed_problem_names: set[str] = set()
         # The load balancers whose detection is incomplete.
-        self._incomplete_lbs: dict[str, LoadBalancer] = {}
+        self._incomplete_lbs_by_name: dict[str, LoadBalancer] = {}
         self._configured_names: frozenset[str] = frozenset()
         # The path that the page check of each configured name requests.
         self._paths_by_name: dict[str, str] = {}
         self._quorum = 1
         # Detected checks that are not stored yet.
-        self._unstored_checks: dict[str, StoredAutoCheck] = {}
+        self._unstored_by_name: dict[str, StoredAutoCheck] = {}
         # The candidate check of each name whose responses changed, and when it was first seen.
-        self._candidate_checks: dict[str, tuple[AutoCheck, float]] = {}
+        self._candidates_by_name: dict[str, tuple[AutoCheck, float]] = {}
         self._commit_ticket: int | None = None
         self._next_commit_mono = float("-inf")
-        self._proposed_checks: dict[str, StoredAutoCheck | None] = {}
+        self._proposed_checks_by_name: dict[str, StoredAutoCheck | None] = {}
         # Why the last commit failed; "" if it succeeded.
         self._commit_error = ""
         self._last_results: list[tuple[bytes, Mapping[int, Reason]]] = []
@@ -112,28 +112,28 @@ class CheckDetector:
         lbs = [lb for lb in settings.loadbalancers if lb.visits.servers]
         self._paths_by_name = {lb.name: lb.visits.servers[0].monitor.path for lb in lbs}
         self._configured_names = frozenset(self._paths_by_name)
-        self._incomplete_lbs = {
+        self._incomplete_lbs_by_name = {
             lb.name: lb
             for lb in lbs
             if lb.name not in self.checks or lb.visits.asked or lb.visits.unseen
         }
         self._quorum = settings.quorum
         self._last_results = []
-        self._candidate_checks = {
-            n: check for n, check in self._candidate_checks.items() if n in self._configured_names
+        self._candidates_by_name = {
+            n: check for n, check in self._candidates_by_name.items() if n in self._configured_names
         }
-        self._unstored_checks.clear()
+        self._unstored_by_name.clear()
         for name in self.problems_by_name.keys() - self._configured_names:
             self._set_problem(name, None)
 
     def apply(self, checks: AutoChecks) -> bool:
         """Put the stored checks into effect, and return whether they changed."""
-        old_checks, self.checks = self.checks, checks
-        return checks != old_checks
+        old_checks_by_name, self.checks = self.checks, checks
+        return checks != old_checks_by_name
 
     def detect(
         self,
-        balancers: Mapping[str, Balancer],
+        balancers_by_name: Mapping[str, Balancer],
         evaluated_names: Iterable[str],
         vote_details: VoteDetails,
         now: Now,
@@ -149,10 +149,10 @@ class CheckDetector:
         results = [(votes, report.reasons) for votes, report in vote_details.ballots]
         if results != self._last_results:
             self._last_results = results
-            names = names.union(self._incomplete_lbs)
-        for name in sorted(names.union(self._candidate_checks)):
-            problem = self._detect_lb_check(balancers[name], vote_details, now)
-            if name in self._unstored_checks and self._commit_error:
+            names = names.union(self._incomplete_lbs_by_name)
+        for name in sorted(names.union(self._candidates_by_name)):
+            problem = self._detect_lb_check(balancers_by_name[name], vote_details, now)
+            if name in self._unstored_by_name and self._commit_error:
                 problem = CheckNotSaved(self._commit_error)
             self._set_problem(name, problem)
 
@@ -182,13 +182,13 @@ class CheckDetector:
             if not self._is_stable(lb.name, check if may_be_brief else None, now) and may_be_brief:
                 return RecentHttpResponse()
             if check is not None and (stored_check is None or check.protocol != "tcp"):
-                self._unstored_checks[lb.name] = _to_detected_check(check, results)
+                self._unstored_by_name[lb.name] = _to_detected_check(check, results)
             elif stored_check is not None:
                 self._record_first_pass(balancer, stored_check)
             has_page = check is not None and check.protocol != "tcp"
             return NoPage(results, stored_check is not None) if results and not has_page else None
         if balancer.healthy:
-            self._candidate_checks.pop(lb.name, None)
+            self._candidates_by_name.pop(lb.name, None)
             self._record_first_pass(balancer, stored_check)
             return _never_passed_problem(balancer, vote_details)
         if lb.visits.asked:
@@ -200,7 +200,7 @@ class CheckDetector:
         up_addresses = [a for a in balancer.lb.visits.unseen if balancer.dampers[a].state == "up"]
         if up_addresses:
             passed_hosts = tuple(sorted({*stored_check.lived, *up_addresses}))
-            self._unstored_checks[balancer.lb.name] = stored_check._replace(lived=passed_hosts)
+            self._unstored_by_name[balancer.lb.name] = stored_check._replace(lived=passed_hosts)
 
     def _agreed_responses(self, lb: LoadBalancer, votes: VoteDetails) -> list[DetectionResult]:
         """Return the majority's result for each HTTP check of the load balancer's servers.
@@ -210,9 +210,9 @@ class CheckDetector:
         results = []
         for check in (*lb.visits.checks, *lb.visits.asked):
             if check.monitor.protocol in HTTP_PROTOCOLS and not is_options_check(check.monitor):
-                failures = votes.agent_results(votes.monitors.index_of[check.monitor])
+                failure_reasons = votes.agent_results(votes.monitors.index_of[check.monitor])
                 result = majority_result(
-                    [detection_result(check, reason) for reason in failures], self._quorum
+                    [detection_result(check, reason) for reason in failure_reasons], self._quorum
                 )
                 if result is None:
                     return []
@@ -228,19 +228,19 @@ class CheckDetector:
         """
         check = detect_check(results)
         if check is None or is_weaker(check, old_check) or not works_for_majority(check, results):
-            self._candidate_checks.pop(lb.name, None)
+            self._candidates_by_name.pop(lb.name, None)
             return
         if self._is_stable(lb.name, check, now):
-            self._unstored_checks[lb.name] = _to_detected_check(check, results)
+            self._unstored_by_name[lb.name] = _to_detected_check(check, results)
 
     def _is_stable(self, name: str, check: AutoCheck | None, now: Now) -> bool:
         """Return whether detection has given the same new check for at least `REDETECT_S`."""
         if check is None:
-            self._candidate_checks.pop(name, None)
+            self._candidates_by_name.pop(name, None)
             return False
-        if self._candidate_checks.get(name, (None, 0.0))[0] != check:
-            self._candidate_checks[name] = check, now.mono
-        return now.mono >= self._candidate_checks[name][1] + REDETECT_S
+        if self._candidates_by_name.get(name, (None, 0.0))[0] != check:
+            self._candidates_by_name[name] = check, now.mono
+        return now.mono >= self._candidates_by_name[name][1] + REDETECT_S
 
     def next_due_mono(self, now: Now) -> float | None:
         """Return the next time at which a changed check becomes stable or a failed commit may be
@@ -248,7 +248,7 @@ class CheckDetector:
 
         A newly detected check is stable once it has stayed the same for `REDETECT_S`.
         """
-        deadlines = [since_mono + REDETECT_S for _, since_mono in self._candidate_checks.values()]
+        deadlines = [since_mono + REDETECT_S for _, since_mono in self._candidates_by_name.values()]
         deadlines.append(self._next_commit_mono)
         return min((deadline for deadline in deadlines if deadline > now.mono), default=None)
 
@@ -257,8 +257,8 @@ class CheckDetector:
 
         A dry run uses this to apply new checks without storing them.
         """
-        checks, self._unstored_checks = self._unstored_checks, {}
-        return {**self.checks, **checks}
+        checks_by_name, self._unstored_by_name = self._unstored_by_name, {}
+        return {**self.checks, **checks_by_name}
 
     def propose(self, store: StoreClient, now: Now) -> list[Commit]:
         """Return a state commit with the newly auto-detected checks, or [] if none is needed now.
@@ -267,18 +267,18 @@ class CheckDetector:
         """
         if self._commit_ticket is not None or now.mono < self._next_commit_mono:
             return []
-        changes: dict[str, StoredAutoCheck | None] = {
+        changes_by_name: dict[str, StoredAutoCheck | None] = {
             name: check
-            for name, check in self._unstored_checks.items()
+            for name, check in self._unstored_by_name.items()
             if self.checks.get(name) != check
         }
         if store.may_delete_unused:
-            changes |= dict.fromkeys(self.checks.keys() - self._configured_names)
-        self._unstored_checks.clear()
-        if not changes:
+            changes_by_name |= dict.fromkeys(self.checks.keys() - self._configured_names)
+        self._unstored_by_name.clear()
+        if not changes_by_name:
             return []
-        commit = store.propose(RecordAutoChecks(changes))
-        self._commit_ticket, self._proposed_checks = commit.ticket, changes
+        commit = store.propose(RecordAutoChecks(changes_by_name))
+        self._commit_ticket, self._proposed_checks_by_name = commit.ticket, changes_by_name
         # Limit the rate: each commit rebuilds the settings, which is slow with thousands of names.
         excess_names = max(0, len(self._configured_names) - _NAMES_PER_BATCH)
         self._next_commit_mono = now.mono + excess_names / _NAMES_PER_S
@@ -292,10 +292,10 @@ class CheckDetector:
         if self._commit_ticket != ticket:
             return []
         self._commit_ticket, self._commit_error = None, ""
-        changes, self._proposed_checks = self._proposed_checks, {}
+        changes_by_name, self._proposed_checks_by_name = self._proposed_checks_by_name, {}
         return [
             (name, check.way, self._paths_by_name.get(name, "/"))
-            for name, check in changes.items()
+            for name, check in changes_by_name.items()
             if check is not None and (name not in self.checks or self.checks[name].way != check.way)
         ]
 
@@ -320,23 +320,23 @@ def _to_detected_check(check: AutoCheck, results: Iterable[DetectionResult]) -> 
 def _never_passed_problem(balancer: Balancer, vote_details: VoteDetails) -> DetectionProblem | None:
     """Return the problem for a name where some servers have never passed their check."""
     lb = balancer.lb
-    failures: dict[str, Reason] = {}
+    reasons_by_address: dict[str, Reason] = {}
     for check in lb.visits.checks:
         reason = vote_details.down_reason(vote_details.monitors.index_of[check.monitor])
         if reason and check.address in lb.visits.unseen and check.address not in balancer.healthy:
-            failures.setdefault(check.address, reason)
-    return CheckNeverPassed(list(failures.items())) if failures else None
+            reasons_by_address.setdefault(check.address, reason)
+    return CheckNeverPassed(list(reasons_by_address.items())) if reasons_by_address else None
 
 
 def _changed_response_problem(
     lb: LoadBalancer, check: AutoCheck, votes: VoteDetails
 ) -> DetectionProblem | None:
     """Return the problem for a name whose servers all respond but fail their check."""
-    page_checks = [
+    page_endpoints = [
         endpoint
         for endpoint in lb.visits.checks
         if endpoint.monitor.protocol == check.protocol and not is_options_check(endpoint.monitor)
     ]
-    reasons = [votes.down_reason(votes.monitors.index_of[page.monitor]) for page in page_checks]
-    results = list(map(detection_result, page_checks, reasons))
+    reasons = [votes.down_reason(votes.monitors.index_of[page.monitor]) for page in page_endpoints]
+    results = list(map(detection_result, page_endpoints, reasons))
     return ChangedResponse(results) if all(reasons) and all(r.is_working for r in results) else None

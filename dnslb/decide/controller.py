@@ -243,7 +243,7 @@ class Controller:
                 self._provider_results.on_write_ended(event, now)
             case PublicationChecked(verification):
                 self._verifier_reported_zones.add(verification.zone)
-                self._writer.verification.record_report(verification, now)
+                self._writer.tracker.record_report(verification, now)
             case ZonesPossiblyChanged(zones):
                 self._zones.mark_possibly_changed(zones)
                 self._request_marker_reads(zones)
@@ -272,8 +272,8 @@ class Controller:
         ticket, state = event.ticket, event.state
         before = self._store.operator.overrides
         result = self._store.on_committed(ticket, state, now)
-        after = self._store.operator.overrides
-        changed_keys = {k for k in {*before, *after} if before.get(k) != after.get(k)}
+        overrides = self._store.operator.overrides
+        changed_keys = {k for k in {*before, *overrides} if before.get(k) != overrides.get(k)}
         lbs = {lb for lb, _ in changed_keys}
         self._balancers.evaluate_soon(self._balancers.by_name if ANY_SCOPE in lbs else lbs)
         self._on_commit_ended(result, now)
@@ -307,8 +307,8 @@ class Controller:
         if self._reads_zones:
             self._store.undeclared.note_discovery(event.found, event.readable)
         if self._settings.dry_run:
-            targets = {**self._discovery.targets, **event.found}
-            self._apply_stored_discovery(targets, self._check_detector.checks, now)
+            targets_by_source = {**self._discovery.targets, **event.found}
+            self._apply_stored_discovery(targets_by_source, self._check_detector.checks, now)
         elif self._lease is not None:
             self._discovery.queue_targets(event.found)
 
@@ -401,7 +401,7 @@ class Controller:
             balancers=self._balancers.by_name,
             zones=frozenset(self._zones.by_name),
             operator=self._store.operator,
-            held_changes=self._writer.queue.held_changes,
+            held_changes_by_id=self._writer.queue.held_changes,
             own_rrsets=self._store.decisions.owned,
             active_config_with=self._writer.active_configuration.digests_after_approving,
             missing_names=self._writer.active_configuration.missing_names,
@@ -602,7 +602,7 @@ class Controller:
             self._status_builder.next_due_mono(now),
         ]
         if self._lease is not None:
-            due += [self._writer.queue.due_times.earliest_due, self._writer.verification.due_mono]
+            due += [self._writer.queue.due_times.earliest_due, self._writer.tracker.due_mono]
             due.append(self._store.next_due_mono(now))
         # Ignore due times that are not in the future. This pass has already handled them, so waking
         # up again at once would achieve nothing.

@@ -107,22 +107,34 @@ class HandoverPolicy:
         return {provider for provider, outage in self.outages.items() if outage.rounds > threshold}
 
     def choose_successor(
-        self, is_limited: Mapping[str, bool], replies: Mapping[str, ProbeReply], now: float
+        self,
+        is_limited_by_provider: Mapping[str, bool],
+        replies_by_peer: Mapping[str, ProbeReply],
+        now: float,
     ) -> str | None:
         """Return the member to hand over to, or None if no member qualifies.
 
         If several qualify, the one that reaches the most providers wins. Tied members take turns
-        in the order of ``replies``, so that one that cannot take over does not block the others.
-        ``is_limited`` maps each provider to whether it has a rate limit; a provider missing from it
-        was removed during the round.
+        in the order of ``replies_by_peer``, so that one that cannot take over does not block the
+        others. ``is_limited_by_provider`` maps each provider to whether it has a rate limit; a
+        provider missing from it was removed during the round.
         """
         if self.is_backing_off(now):
             return None
-        lost, minimum = self.failed_providers(now) & is_limited.keys(), self.successes_needed(now)
+        lost, minimum = (
+            self.failed_providers(now) & is_limited_by_provider.keys(),
+            self.successes_needed(now),
+        )
         gains = {
-            member: sum(reply.successes.get(name, 0) >= minimum - is_limited[name] for name in lost)
-            for member, reply in replies.items()
-            if all(provider in lost or reply.successes.get(provider) for provider in is_limited)
+            member: sum(
+                reply.successes.get(name, 0) >= minimum - is_limited_by_provider[name]
+                for name in lost
+            )
+            for member, reply in replies_by_peer.items()
+            if all(
+                provider in lost or reply.successes.get(provider)
+                for provider in is_limited_by_provider
+            )
         }
         times = self._tried_mono
         pick = max(gains, key=lambda peer: (gains[peer], -times.get(peer, -math.inf)), default=None)

@@ -80,11 +80,11 @@ def newest_slot(data: bytes) -> Slot | None:
 
 
 def _read_slot(data: bytes, capacity: int, slot_index: int) -> Slot | None:
-    header = _HEADER_PATTERN.match(data, slot_index * capacity)
-    if header is None:
+    header_match = _HEADER_PATTERN.match(data, slot_index * capacity)
+    if header_match is None:
         return None
-    sequence, length = int(header[2]), int(header[3])
-    value = data[header.end() : header.end() + length]
+    sequence, length = int(header_match[2]), int(header_match[3])
+    value = data[header_match.end() : header_match.end() + length]
     slot_bytes = encode_slot(capacity, sequence, value)
     is_intact = data.startswith(slot_bytes, slot_index * capacity) and len(value) == length
     return Slot(sequence, slot_index, value) if is_intact and len(slot_bytes) <= capacity else None

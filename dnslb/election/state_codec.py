@@ -219,9 +219,9 @@ def split_by_format(saved_state: SavedState) -> tuple[SavedState, SavedState]:
     return join_formats(saved_state, SavedState()), join_formats(SavedState(), saved_state)
 
 
-def join_formats(base: SavedState, additions: SavedState) -> SavedState:
-    """Return ``base`` with the fields that format 2 added replaced by those of ``additions``."""
-    checkpoint, extras = base.state.checkpoint, additions.state.checkpoint
+def join_formats(base_state: SavedState, extra_state: SavedState) -> SavedState:
+    """Return ``base_state`` with the fields that format 2 added taken from ``extra_state``."""
+    checkpoint, extras = base_state.state.checkpoint, extra_state.state.checkpoint
     guard = replace(checkpoint.guard, lost=extras.guard.lost, kept_out=extras.guard.kept_out)
     merged_checkpoint = replace(
         checkpoint,
@@ -231,8 +231,8 @@ def join_formats(base: SavedState, additions: SavedState) -> SavedState:
         ways=extras.ways,
         naming=extras.naming,
     )
-    state = StoredState(base.state.operator, merged_checkpoint, additions.state.incidents)
-    return replace(base, state=state, runs=additions.runs)
+    state = StoredState(base_state.state.operator, merged_checkpoint, extra_state.state.incidents)
+    return replace(base_state, state=state, runs=extra_state.runs)
 
 
 def _digest(content: bytes) -> str:
@@ -314,8 +314,8 @@ def _from_content(document: _StateDocument, rrsets: Mapping[RRsetKey, OwnedRRset
     )
     targets = {p: entry for p, entry in additions.found.items() if not is_auto_check_source(p)}
     checks = {name: check for name, check in decode_auto_checks(additions.found).items() if check}
-    locations, holders = decode_places(additions.places)
-    known_holders = {zone: holder for zone, holder in holders.items() if holder is not None}
+    locations, holders_by_zone = decode_places(additions.places)
+    known_holders = {zone: holder for zone, holder in holders_by_zone.items() if holder is not None}
     active_config = ConfigDigests(document.precedent.digest, document.precedent.prints)
     checkpoint = Checkpoint(rrsets, guard, active_config, locations, targets, checks, known_holders)
     return SavedState(

@@ -30,7 +30,7 @@ class DecisionFilter:
     """
 
     def __init__(self) -> None:
-        self._last_lines: dict[tuple[str, str], AnyLine] = {}
+        self._lines_by_key: dict[tuple[str, str], AnyLine] = {}
         """The latest state, keyed by line kind and by the name or id that the line describes."""
         self._endpoints_by_lb: dict[str, dict[str, EndpointLine]] = {}
 
@@ -50,7 +50,7 @@ class DecisionFilter:
             case LoadBalancerLine():
                 return self._reduce_loadbalancer(line)
             case LoadBalancerRemovedLine(name=name):
-                self._last_lines.pop(("lb", name), None)
+                self._lines_by_key.pop(("lb", name), None)
                 self._endpoints_by_lb.pop(name, None)
             case DnsChangeLine(change=change):
                 stripped_change = replace(change, reason="", error=_blank_out(change.error))
@@ -74,12 +74,12 @@ class DecisionFilter:
         for endpoint_id in line.gone:
             lines_by_id.pop(endpoint_id, None)
         copy = structs.replace(line, sentence="", frozen=_blank_out(line.frozen), endpoints=updates)
-        state = structs.replace(copy, wall=0.0, endpoints=[], gone=[])
-        is_new = self._line_if_changed("lb", line.name, state) is not None
+        state_line = structs.replace(copy, wall=0.0, endpoints=[], gone=[])
+        is_new = self._line_if_changed("lb", line.name, state_line) is not None
         return copy if is_new or updates or line.gone else None
 
     def _line_if_changed(self, kind: str, key: str, line: AnyLine) -> AnyLine | None:
-        previous_line, self._last_lines[kind, key] = self._last_lines.get((kind, key)), line
+        previous_line, self._lines_by_key[kind, key] = self._lines_by_key.get((kind, key)), line
         return None if line == previous_line else line
 
 

@@ -36,7 +36,7 @@ class ChangeCollector:
         self._leader = ""
         self._is_behind = self._has_members = False
         self._last_values: dict[RRsetKey, tuple[str, ...]] = {}
-        self._in_flight_changes: dict[RRsetKey, ChangeView] = {}
+        self._in_flight_changes_by_key: dict[RRsetKey, ChangeView] = {}
 
     @property
     def list_changes(self) -> list[ChangeView]:
@@ -56,8 +56,8 @@ class ChangeCollector:
                 self._supersede_unfinished()
             case LogEntryLine(kind="election", fields={"leader": str(leader)}):
                 self._leader, self._is_behind = leader, False
-            case SettingsLine(settings=settings):
-                self._has_members = is_cluster_settings(settings)
+            case SettingsLine(settings=raw_settings):
+                self._has_members = is_cluster_settings(raw_settings)
             case DnsChangeLine(change=change):
                 self._add_change(change)
                 self._track_write(change)
@@ -104,16 +104,16 @@ class ChangeCollector:
         This includes failed writes, because those may still have taken effect. Their assumed time
         of application is the time of the failure.
         """
-        sent_change = self._in_flight_changes.pop(change.key, None)
+        sent_change = self._in_flight_changes_by_key.pop(change.key, None)
         if change.applied_wall is not None:
             return
         now_wall = max(change.created_wall, self._last_line_wall)
         if change.state == "applying":
-            self._in_flight_changes[change.key] = replace(change, applied_wall=now_wall)
+            self._in_flight_changes_by_key[change.key] = replace(change, applied_wall=now_wall)
         elif sent_change is not None and change.attempts > sent_change.attempts:
             if change.state == "pending":
                 sent_change = replace(sent_change, applied_wall=now_wall)
-            self._in_flight_changes[change.key] = sent_change
+            self._in_flight_changes_by_key[change.key] = sent_change
 
     def _resolve_in_flight_writes(self, checkpoint: Checkpoint) -> None:
         """Resolve in-flight writes whose outcome was never recorded.
@@ -121,9 +121,9 @@ class ChangeCollector:
         This happens if dnslb was killed or lost the lease during a write. The write counts as
         applied if the stored state later shows its records.
         """
-        for key, change in [*self._in_flight_changes.items()]:
+        for key, change in [*self._in_flight_changes_by_key.items()]:
             owned_rrset = checkpoint.owned.get(key)
             if owned_rrset is None or owned_rrset.intended is None:
-                del self._in_flight_changes[key]
+                del self._in_flight_changes_by_key[key]
                 if sorted(change.after) == sorted(owned_rrset.values if owned_rrset else ()):
                     self._add_change(replace(change, state="applied"))

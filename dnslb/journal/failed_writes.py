@@ -69,7 +69,7 @@ class FailedWrites:
     def __init__(self, files: Sequence[JournalFile]) -> None:
         self._periods_by_zone: dict[str, list[FailurePeriod]] = {}
         builder = _FailurePeriodBuilder()
-        self._unconfirmed_writes = builder.unconfirmed_writes
+        self._unconfirmed_writes_by_zone = builder.unconfirmed_by_zone
         for file in files:
             for line in read_lines(file.path, ("began", "event", "events", "change")):
                 builder.add_line(line)
@@ -98,10 +98,10 @@ class FailedWrites:
         Returns the time at which it was confirmed, or None if there is no such write. Each write is
         returned only once.
         """
-        writes = self._unconfirmed_writes.get(zone, {})
-        for sent_wall, confirmed_wall in writes.items():
+        confirmed_wall_by_sent = self._unconfirmed_writes_by_zone.get(zone, {})
+        for sent_wall, confirmed_wall in confirmed_wall_by_sent.items():
             if sent_wall <= at_wall < confirmed_wall:
-                del writes[sent_wall]
+                del confirmed_wall_by_sent[sent_wall]
                 return confirmed_wall
         return None
 
@@ -122,9 +122,9 @@ class _FailurePeriodBuilder:
     def __init__(self) -> None:
         # The writes that got no response but that a later read showed to be applied. For each zone,
         # this maps the time a write was sent to the time it was confirmed.
-        self.unconfirmed_writes: dict[str, dict[float, float]] = {}
+        self.unconfirmed_by_zone: dict[str, dict[float, float]] = {}
         self._ended_periods: list[FailurePeriod] = []
-        self._ongoing_failures: dict[str, _OngoingFailure] = {}
+        self._ongoing_failures_by_zone: dict[str, _OngoingFailure] = {}
         self._refusal_periods: dict[RRsetKey, FailurePeriod] = {}
         self._last_write_wall_by_zone: dict[str, float] = {}
         self._keys: dict[str, set[RRsetKey]] = {}
@@ -138,10 +138,10 @@ class _FailurePeriodBuilder:
                 if period is not None and period.began_wall < change.applied_wall:
                     del self._refusal_periods[change.key]
                     self._ended_periods.append(period._replace(ended_wall=change.applied_wall))
-                ongoing_failure = self._ongoing_failures.get(change.zone)
+                ongoing_failure = self._ongoing_failures_by_zone.get(change.zone)
                 if ongoing_failure is not None and ongoing_failure.read_wall == change.applied_wall:
-                    writes = self.unconfirmed_writes.setdefault(change.zone, {})
-                    writes[ongoing_failure.sent_wall] = ongoing_failure.read_wall
+                    confirmed_wall_by_sent = self.unconfirmed_by_zone.setdefault(change.zone, {})
+                    confirmed_wall_by_sent[ongoing_failure.sent_wall] = ongoing_failure.read_wall
             case HeaderLine(first=True, wall=wall):
                 self._end_open_periods(wall)
             case GenericEventLine(name="lease", at=now, value=value) if bytes(value) == _LEASE_LOST:
@@ -154,11 +154,11 @@ class _FailurePeriodBuilder:
                 pass
 
     def _add_outcomes(self, line: InputLine, events: Sequence[tuple[str, msgspec.Raw]]) -> None:
-        for name, value in events:
+        for name, raw_value in events:
             if name not in _OUTCOME_EVENTS:
                 continue
             try:
-                outcome = msgspec.json.decode(value, type=_Outcome)
+                outcome = msgspec.json.decode(raw_value, type=_Outcome)
             except msgspec.MsgspecError as error:
                 log.debug("skipping an invalid provider response in the journal: %s", error)
             else:
@@ -166,7 +166,7 @@ class _FailurePeriodBuilder:
 
     def _add_outcome(self, name: str, outcome: _Outcome, at_wall: float) -> None:
         zone, failure = outcome.zone, outcome.failure
-        ongoing_failure = self._ongoing_failures.get(zone)
+        ongoing_failure = self._ongoing_failures_by_zone.get(zone)
         sent_wall = at_wall - outcome.took_s - (_WRITE_DELAY_S if name == "written" else 0.0)
         sent_wall = max(sent_wall, self._last_write_wall_by_zone.get(zone, 0.0))
         for part_failure, keys in outcome.exceptions:
@@ -186,7 +186,7 @@ class _FailurePeriodBuilder:
                 return
             if ongoing_failure is not None and ongoing_failure.read_wall < sent_wall:
                 self._end_period(zone, at_wall)
-            period = self._ongoing_failures.setdefault(zone, _OngoingFailure(sent_wall))
+            period = self._ongoing_failures_by_zone.setdefault(zone, _OngoingFailure(sent_wall))
             period.sent_wall, period.read_wall = sent_wall, math.inf
 
     def _refuse(self, zone: str, keys: Iterable[RRsetKey], sent_wall: float, wall: float) -> None:
@@ -195,13 +195,13 @@ class _FailurePeriodBuilder:
             self._refusal_periods[key] = period._replace(ended_wall=wall + REFUSED_S_MAX)
 
     def _end_period(self, zone: str, end_wall: float) -> None:
-        if (period := self._ongoing_failures.pop(zone, None)) is not None:
+        if (period := self._ongoing_failures_by_zone.pop(zone, None)) is not None:
             ended_wall = min(period.read_wall, end_wall)
             self._ended_periods.append(FailurePeriod(zone, None, period.began_wall, ended_wall))
 
     def _end_open_periods(self, end_wall: float) -> None:
         """End all open periods, because this instance stopped writing and another may take over."""
-        for zone in list(self._ongoing_failures):
+        for zone in list(self._ongoing_failures_by_zone):
             self._end_period(zone, end_wall)
 
     def all_periods(self) -> Iterator[FailurePeriod]:

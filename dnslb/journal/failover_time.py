@@ -59,12 +59,12 @@ def estimate_detection_time(monitors: Collection[Monitor]) -> DetectionTime:
     """
     delays = [(monitor, (monitor.fall - 1) * FAILURE_GAP_S) for monitor in monitors]
     return DetectionTime(
-        DurationRange(min(s for _, s in delays), max(check.interval_s + s for check, s in delays)),
+        DurationRange(min(s for _, s in delays), max(m.interval_s + s for m, s in delays)),
         DurationRange(
-            min(check.timeout_s + s for check, s in delays),
-            max(check.interval_s + check.timeout_s + s for check, s in delays),
+            min(monitor.timeout_s + s for monitor, s in delays),
+            max(monitor.interval_s + monitor.timeout_s + s for monitor, s in delays),
         ),
-        all(check.hold for check in monitors),
+        all(monitor.hold for monitor in monitors),
     )
 
 

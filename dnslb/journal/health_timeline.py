@@ -31,7 +31,7 @@ class TimelineReader:
     """Builds health timelines since ``since_wall`` from journal files added oldest first."""
 
     def __init__(self, since_wall: float) -> None:
-        self.timelines: Timelines = {}
+        self.timelines_by_lb: Timelines = {}
         self._since_wall = since_wall
         self._run_id = ""
         self._last_step_wall = since_wall
@@ -57,10 +57,10 @@ class TimelineReader:
                 for entry in line.endpoints:
                     self._add_transition(line.name, entry.id, entry.state, entry.since_wall)
                 for endpoint_id in line.gone:
-                    if endpoint_id in self.timelines[line.name]:
+                    if endpoint_id in self.timelines_by_lb[line.name]:
                         self._add_transition(line.name, endpoint_id, None, line.wall)
             case LoadBalancerRemovedLine(wall=wall, name=name):
-                for endpoint_id in self.timelines.get(name, ()):
+                for endpoint_id in self.timelines_by_lb.get(name, ()):
                     self._add_transition(name, endpoint_id, None, wall)
             case _:
                 pass
@@ -68,7 +68,7 @@ class TimelineReader:
     def _add_transition(
         self, lb: str, endpoint: str, state: VerdictState | None, wall: float
     ) -> None:
-        timeline = self.timelines.setdefault(lb, {}).setdefault(endpoint, [])
+        timeline = self.timelines_by_lb.setdefault(lb, {}).setdefault(endpoint, [])
         if state == (timeline[-1].state if timeline else None):
             return
         wall = max(wall, timeline[-1].wall if timeline else self._since_wall)
@@ -84,7 +84,7 @@ class TimelineReader:
                 timeline.append(StateTransition(max(self._last_step_wall, timeline[-1].wall), None))
 
     def _all_timelines(self) -> Iterator[list[StateTransition]]:
-        for timelines_by_endpoint in self.timelines.values():
+        for timelines_by_endpoint in self.timelines_by_lb.values():
             yield from timelines_by_endpoint.values()
 
 

@@ -140,7 +140,7 @@ class JournalArchive:
             reader.add_file(file)
         if ended or self.unwritten_since_wall is not None:
             reader.close_timelines()
-        return reader.timelines
+        return reader.timelines_by_lb
 
     def term_at(self, wall: float) -> int | None:
         """Return the term of the last leader election that dnslb had logged by time ``wall``.
@@ -170,8 +170,8 @@ class JournalArchive:
         start_wall = files[0].header.wall if files else 0.0
         for file, next_file in pairwise(files):
             if file.header.run != next_file.header.run:
-                steps = read_lines(file.path, ("began",), include_last_step=True)
-                step_times = (line.at.wall for line in steps if isinstance(line, InputLine))
+                step_lines = read_lines(file.path, ("began",), include_last_step=True)
+                step_times = (line.at.wall for line in step_lines if isinstance(line, InputLine))
                 runs.append((start_wall, max(step_times, default=start_wall)))
                 start_wall = next_file.header.wall
         return [*runs, (start_wall, None)] if files else []

@@ -77,12 +77,12 @@ class ReconstructedState:
         self._event_reader = EventReader(lambda zone, plan_id: Plan(zone, (), 0))
         self.settings = Settings()
         self._lease: Lease | None = None
-        self._verification_reports: dict[str, VerificationReport] = {}
+        self._verifications_by_zone: dict[str, VerificationReport] = {}
         self.reports_by_agent: dict[str, Report] = {}
-        self._lb_lines: dict[str, LoadBalancerLine] = {}
+        self._lines_by_lb: dict[str, LoadBalancerLine] = {}
         self._endpoint_lines: dict[str, dict[str, EndpointLine]] = {}
-        self._decisions: dict[str, deque[Decision]] = {}
-        self._changes: dict[str, ChangeView] = {}
+        self._decisions_by_lb: dict[str, deque[Decision]] = {}
+        self._changes_by_id: dict[str, ChangeView] = {}
         self._agents: list[AgentStatusEntry] = []
         self._alerts: tuple[StatusAlert, ...] = ()
         self._gate: str | None = None
@@ -122,10 +122,10 @@ class ReconstructedState:
                 pass
 
     def _add_change(self, change: ChangeView) -> None:
-        self._changes.pop(change.id, None)
-        self._changes[change.id] = change
-        if len(self._changes) > CHANGES_MAX:
-            del self._changes[next(iter(self._changes))]
+        self._changes_by_id.pop(change.id, None)
+        self._changes_by_id[change.id] = change
+        if len(self._changes_by_id) > CHANGES_MAX:
+            del self._changes_by_id[next(iter(self._changes_by_id))]
 
     def _add_event(self, line: AnyLine) -> None:
         prev = self.stored_state.checkpoint
@@ -135,12 +135,12 @@ class ReconstructedState:
             case LeaseChanged(lease):
                 self._lease = lease
                 if lease is None:
-                    self._verification_reports.clear()
+                    self._verifications_by_zone.clear()
             case PublicationChecked(verification):
-                self._verification_reports[verification.zone] = verification
+                self._verifications_by_zone[verification.zone] = verification
             case ZoneResultBatch(results):
                 reports = (r.report for r in results if isinstance(r, PublicationChecked))
-                self._verification_reports.update((report.zone, report) for report in reports)
+                self._verifications_by_zone.update((report.zone, report) for report in reports)
             case ReportArrived(report):
                 self.reports_by_agent[report.agent] = report
             case StateLoaded(state, guard_age_s):
@@ -153,16 +153,16 @@ class ReconstructedState:
                 self.guard_wall = self.now.wall
 
     def _add_loadbalancer(self, line: LoadBalancerLine) -> None:
-        self._lb_lines[line.name] = line
-        endpoint_lines = self._endpoint_lines.setdefault(line.name, {})
-        endpoint_lines.update((endpoint.id, endpoint) for endpoint in line.endpoints)
+        self._lines_by_lb[line.name] = line
+        lines_by_endpoint = self._endpoint_lines.setdefault(line.name, {})
+        lines_by_endpoint.update((endpoint.id, endpoint) for endpoint in line.endpoints)
         decision = Decision(line.wall, tuple(line.desired), line.rule, line.sentence)
-        history = self._decisions.setdefault(line.name, deque(maxlen=DECISIONS_MAX))
+        history = self._decisions_by_lb.setdefault(line.name, deque(maxlen=DECISIONS_MAX))
         if not history or replace(history[-1], at_wall=decision.at_wall) != decision:
             history.append(decision)
 
     def _remove_loadbalancer(self, name: str) -> None:
-        for table in (self._lb_lines, self._endpoint_lines, self._decisions):
+        for table in (self._lines_by_lb, self._endpoint_lines, self._decisions_by_lb):
             table.pop(name, None)
 
     @property
@@ -179,12 +179,12 @@ class ReconstructedState:
     @property
     def zones_by_lb(self) -> dict[str, str | None]:
         """The zone of each load balancer, or None if no zone was found for it."""
-        return {line.name: line.zone for line in self._lb_lines.values()}
+        return {line.name: line.zone for line in self._lines_by_lb.values()}
 
     @property
     def published_addresses(self) -> dict[str, tuple[str, ...]]:
         """The addresses in DNS for each load balancer whose records are known."""
-        by_name = {line.name: self.published_ips(line) for line in self._lb_lines.values()}
+        by_name = {line.name: self.published_ips(line) for line in self._lines_by_lb.values()}
         return {name: addresses for name, addresses in by_name.items() if addresses is not None}
 
     @property
@@ -202,23 +202,23 @@ class ReconstructedState:
         """
         now = self.now.advanced_by(max(0.0, wall - self.now.wall))
         settings = self.expanded_settings
-        views = {
+        views_by_lb = {
             name: self._lb_view(line, settings.by_name[name], settings.monitors)
-            for name, line in self._lb_lines.items()
+            for name, line in self._lines_by_lb.items()
             if name in settings.by_name
         }
         status = Status(
             revision=0,
             at=now,
             monitors=settings.monitors,
-            loadbalancers=views,
+            loadbalancers=views_by_lb,
             agents=tuple(map(self._agent_view, self._agents)),
-            zones={name: _zone(report) for name, report in self._verification_reports.items()},
-            changes=tuple(reversed(self._changes.values())),
+            zones={name: _zone(report) for name, report in self._verifications_by_zone.items()},
+            changes=tuple(reversed(self._changes_by_id.values())),
             lease=self._lease,
             gate=self._gate,
             operator=self._event_reader.state.operator,
-            released=(),
+            released_names=(),
             attention=self._alerts,
             dry_run=settings.dry_run,
             counters={},
@@ -242,7 +242,7 @@ class ReconstructedState:
     def _lb_view(
         self, line: LoadBalancerLine, lb: LoadBalancer, monitors: MonitorList
     ) -> LoadBalancerView:
-        endpoint_lines, index_by_monitor = self._endpoint_lines[line.name], monitors.index_of
+        lines_by_endpoint, index_by_monitor = self._endpoint_lines[line.name], monitors.index_of
 
         def build_endpoint_views() -> tuple[EndpointView, ...]:
             return tuple(
@@ -258,7 +258,7 @@ class ReconstructedState:
                     index_by_monitor.get(endpoint.monitor),
                 )
                 for endpoint in lb.endpoints
-                if (entry := endpoint_lines.get(endpoint.id)) is not None
+                if (entry := lines_by_endpoint.get(endpoint.id)) is not None
             )
 
         return LoadBalancerView(
@@ -273,10 +273,10 @@ class ReconstructedState:
             rule=line.rule,
             sentence=line.sentence,
             frozen=line.frozen,
-            history=tuple(self._decisions[line.name]),
+            history=tuple(self._decisions_by_lb[line.name]),
             ttl=lb.policy.ttl,
             min_published=lb.min_published_count,
-            draw=build_endpoint_views,
+            build=build_endpoint_views,
             declared_by=lb.declared_by,
         )
 
@@ -285,8 +285,8 @@ class ReconstructedState:
 
         A follower does not read zones, so its result comes from the state that the leader stored.
         """
-        owned_rrsets = self.stored_state.checkpoint.owned
-        rrsets = [owned_rrsets.get(RRsetKey(line.name, rtype)) for rtype in MANAGED_RTYPES]
+        owned_rrsets_by_key = self.stored_state.checkpoint.owned
+        rrsets = [owned_rrsets_by_key.get(RRsetKey(line.name, rtype)) for rtype in MANAGED_RTYPES]
         if self._lease is not None or not any(rrsets):
             return None if line.published is None else tuple(line.published)
         return tuple(value for rrset in rrsets if rrset is not None for value in rrset.values)
@@ -298,5 +298,5 @@ def _zone(report: VerificationReport) -> ZoneView:
     Only the name servers' responses are filled in, because the journal does not record the other
     fields.
     """
-    served_addresses = dict(report.answered)
-    return ZoneView(report.zone, None, None, False, 0, None, None, served_ips=served_addresses)
+    served_ips_by_key = dict(report.served_ips)
+    return ZoneView(report.zone, None, None, False, 0, None, None, served_ips=served_ips_by_key)

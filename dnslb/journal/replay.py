@@ -77,7 +77,7 @@ class _ProcessReplay:
     def __init__(self) -> None:
         self._controller = Controller()
         self._output_writer = OutputWriter()
-        self._plans: dict[tuple[str, str], Plan] = {}
+        self._plans_by_key: dict[tuple[str, str], Plan] = {}
         self._file_number = 0
 
     def is_next_file(self, file: JournalFile) -> bool:
@@ -86,7 +86,7 @@ class _ProcessReplay:
     def replay_file(self, file: JournalFile) -> Iterator[ReplayedStep]:
         """Replay the process's next file and yield each step's result. Raises `UnreadableLine`."""
         self._file_number = file_number(file.path)
-        reader = EventReader(lambda zone, plan_id: self._plans[zone, plan_id])
+        reader = EventReader(lambda zone, plan_id: self._plans_by_key[zone, plan_id])
         is_in_snapshot = not file.header.first
         pending_step: ReplayedStep | None = None
         for line in read_lines(file.path):
@@ -111,6 +111,6 @@ class _ProcessReplay:
     def _remember_plans(self, actions: list[Action]) -> None:
         for action in actions:
             if isinstance(action, ApplyPlan):
-                self._plans[action.plan.zone, action.plan.id] = action.plan
-                if len(self._plans) > _CACHED_PLANS_MAX:
-                    del self._plans[next(iter(self._plans))]
+                self._plans_by_key[action.plan.zone, action.plan.id] = action.plan
+                if len(self._plans_by_key) > _CACHED_PLANS_MAX:
+                    del self._plans_by_key[next(iter(self._plans_by_key))]

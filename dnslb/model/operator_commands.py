@@ -253,9 +253,9 @@ class Approve:
     approvals: tuple[Approval, ...]
 
     def apply(self, state: OperatorState) -> OperatorState:
-        new_approvals = {a.held_id: a for a in self.approvals}
-        rejections = {i: a for i, a in state.dropped.items() if i not in new_approvals}
-        return replace(state, approvals={**state.approvals, **new_approvals}, dropped=rejections)
+        approvals_by_id = {a.held_id: a for a in self.approvals}
+        rejections = {i: a for i, a in state.dropped.items() if i not in approvals_by_id}
+        return replace(state, approvals={**state.approvals, **approvals_by_id}, dropped=rejections)
 
 
 @dataclass(frozen=True, slots=True)
@@ -265,9 +265,9 @@ class RejectHeldChanges:
     drops: tuple[Approval, ...]
 
     def apply(self, state: OperatorState) -> OperatorState:
-        new_rejections = {a.held_id: a for a in self.drops}
-        approvals = {i: a for i, a in state.approvals.items() if i not in new_rejections}
-        return replace(state, dropped={**state.dropped, **new_rejections}, approvals=approvals)
+        rejections_by_id = {a.held_id: a for a in self.drops}
+        approvals = {i: a for i, a in state.approvals.items() if i not in rejections_by_id}
+        return replace(state, dropped={**state.dropped, **rejections_by_id}, approvals=approvals)
 
 
 @dataclass(frozen=True, slots=True)

@@ -136,10 +136,10 @@ def _tcp_error(address: str, error: OSError | None) -> ListenError:
 class UnixListener(trio.abc.Listener[trio.SocketStream]):
     """A listening Unix socket that removes its file when it is closed."""
 
-    def __init__(self, sock: trio.socket.SocketType, path: Path, inode: tuple[int, int]) -> None:
+    def __init__(self, sock: trio.socket.SocketType, path: Path, file_id: tuple[int, int]) -> None:
         self.path = path
         self._listener = trio.SocketListener(sock)
-        self._inode = inode
+        self._file_id = file_id
         self._is_closed = False
 
     async def accept(self) -> trio.SocketStream:
@@ -151,7 +151,7 @@ class UnixListener(trio.abc.Listener[trio.SocketStream]):
             # Unlink before closing, while no other process can claim the path. Leave the file alone
             # if it has been replaced by hand.
             with contextlib.suppress(OSError):
-                if _device_and_inode(self.path) == self._inode:
+                if _device_and_inode(self.path) == self._file_id:
                     self.path.unlink()
         await self._listener.aclose()
 
@@ -279,7 +279,7 @@ def _bind_unix(path: Path, gid: int | None, backlog: int) -> UnixListener:
         # Changing the umask instead would affect other threads.
         os.fchmod(sock.fileno(), 0o600)
         sock.bind(os.fspath(path))
-        inode = _device_and_inode(path)
+        file_id = _device_and_inode(path)
         try:
             if gid is not None:
                 os.chown(path, -1, gid)
@@ -291,7 +291,7 @@ def _bind_unix(path: Path, gid: int | None, backlog: int) -> UnixListener:
     except BaseException:
         sock.close()
         raise
-    return UnixListener(trio.socket.from_stdlib_socket(sock), path, inode)
+    return UnixListener(trio.socket.from_stdlib_socket(sock), path, file_id)
 
 
 def _device_and_inode(path: Path) -> tuple[int, int]:
@@ -311,40 +311,40 @@ class ConnectionSlots:
         self._total_max = total_max
         self._per_account_max = per_account_max
         # Occupied slots by `PeerIdentity.limit_key`, in order of arrival.
-        self._occupied_slots: dict[Hashable, dict[trio.CancelScope, None]] = {}
+        self._scopes_by_peer: dict[Hashable, dict[trio.CancelScope, None]] = {}
 
     def __len__(self) -> int:
-        return sum(map(len, self._occupied_slots.values()))
+        return sum(map(len, self._scopes_by_peer.values()))
 
     @contextmanager
     def occupy(self, peer_key: Hashable) -> Iterator[trio.CancelScope]:
         """Occupy a slot. The yielded scope is cancelled if another connection needs the slot."""
         self._evict_if_full(peer_key)
         scope = trio.CancelScope()
-        self._occupied_slots.setdefault(peer_key, {})[scope] = None
+        self._scopes_by_peer.setdefault(peer_key, {})[scope] = None
         try:
             with scope:
                 yield scope
         finally:
-            del self._occupied_slots[peer_key][scope]
-            if not self._occupied_slots[peer_key]:
-                del self._occupied_slots[peer_key]
+            del self._scopes_by_peer[peer_key][scope]
+            if not self._scopes_by_peer[peer_key]:
+                del self._scopes_by_peer[peer_key]
 
     def cancel_all(self) -> None:
         """Cancel every connection that occupies a slot."""
-        for scopes in self._occupied_slots.values():
+        for scopes in self._scopes_by_peer.values():
             for scope in scopes:
                 scope.cancel()
 
     def _evict_if_full(self, peer_key: Hashable) -> None:
-        account_slots = self._occupied_slots.get(peer_key, {})
+        account_slots = self._scopes_by_peer.get(peer_key, {})
         if len(account_slots) >= self._per_account_max:
             _evict_oldest(account_slots)
         elif len(self) >= self._total_max:
-            slot_counts = {key: len(scopes) for key, scopes in self._occupied_slots.items()}
+            slot_counts = {key: len(scopes) for key, scopes in self._scopes_by_peer.items()}
             slot_counts[peer_key] = len(account_slots) + 1
-            largest_account = max(self._occupied_slots, key=slot_counts.__getitem__)
-            _evict_oldest(self._occupied_slots[largest_account])
+            busiest_peer_key = max(self._scopes_by_peer, key=slot_counts.__getitem__)
+            _evict_oldest(self._scopes_by_peer[busiest_peer_key])
 
 
 def _evict_oldest(scopes: dict[trio.CancelScope, None]) -> None:

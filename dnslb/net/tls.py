@@ -570,12 +570,12 @@ class _AlertCapture:
 
     def __init__(self, context: ssl.SSLContext) -> None:
         self._context = context
-        self.outgoing = ssl.MemoryBIO()
+        self.outgoing_bio = ssl.MemoryBIO()
 
     def wrap_bio(
         self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, **options: Any
     ) -> ssl.SSLObject:
-        self.outgoing = outgoing
+        self.outgoing_bio = outgoing
         return self._context.wrap_bio(incoming, outgoing, **options)
 
 
@@ -591,7 +591,7 @@ async def accept_tls(transport: T, context: ssl.SSLContext) -> trio.SSLStream[T]
     try:
         await stream.do_handshake()
     except trio.BrokenResourceError:
-        await _send_alert(transport, capture.outgoing.read())
+        await _send_alert(transport, capture.outgoing_bio.read())
         raise
     return stream
 
@@ -641,9 +641,9 @@ def read_own_certificate(files: TlsFiles, host: str) -> OwnCertificate:
     contexts = server_context(files), client_context(files)
     for context in contexts:
         context.verify_flags |= NO_CHECK_TIME
-    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
-    server = contexts[0].wrap_bio(to_server, to_client, server_side=True)
-    client = contexts[1].wrap_bio(to_client, to_server, server_hostname=host)
+    to_server_bio, to_client_bio = ssl.MemoryBIO(), ssl.MemoryBIO()
+    server = contexts[0].wrap_bio(to_server_bio, to_client_bio, server_side=True)
+    client = contexts[1].wrap_bio(to_client_bio, to_server_bio, server_hostname=host)
     try:
         for _ in range(HANDSHAKE_ROUNDS_MAX):
             pending_sides = [side for side in (client, server) if not _advance_handshake(side)]
@@ -666,10 +666,10 @@ def read_own_certificate(files: TlsFiles, host: str) -> OwnCertificate:
     )
 
 
-def _advance_handshake(side: ssl.SSLObject) -> bool:
+def _advance_handshake(ssl_object: ssl.SSLObject) -> bool:
     """Advance one side of an in-memory handshake, and return whether that side has finished."""
     try:
-        side.do_handshake()
+        ssl_object.do_handshake()
     except ssl.SSLWantReadError:
         return False
     return True

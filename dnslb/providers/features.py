@@ -102,7 +102,7 @@ class ZoneFiles(Protocol):
 
 
 @runtime_checkable
-class Rollbacks(Protocol):
+class WriteReview(Protocol):
     """Learns only after a write whether the name servers accept it."""
 
     async def review(self, plan: Plan) -> Rollback | None:

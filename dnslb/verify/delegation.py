@@ -87,7 +87,7 @@ class DelegationChecker:
         self._records = published_records
         self._alerts = alerts
         self._clock = clock
-        self._query = query
+        self._send_query = query
         self._name_servers = name_servers
         self._resolve_ips = look_up_addresses
         self._firing_alerts: set[tuple[Kind, str]] = set()
@@ -103,10 +103,10 @@ class DelegationChecker:
                     zones.setdefault(*zone_records)
             for kind, zone in [alert for alert in self._firing_alerts if alert[1] not in zones]:
                 self._set_alert(kind, zone, "", "")
-            for zone, records in zones.items():
+            for zone, values_by_key in zones.items():
                 if self._clock.now().mono < due_mono.get(zone, 0.0):
                     continue
-                await self._check_zone(zone, records)
+                await self._check_zone(zone, values_by_key)
                 # Recheck a zone with an alert sooner, so that the alert resolves soon after the
                 # fix.
                 is_alerting = any(zone == alert_zone for _, alert_zone in self._firing_alerts)
@@ -157,7 +157,7 @@ class DelegationChecker:
         parent, hosts = zone, tuple[str, ...]()
         while not hosts and (parent := parent.partition(".")[2]):
             hosts = await self._name_servers(parent)
-        _, response = await self._first_response(hosts, Question(zone, "NS", dnssec=True))
+        _, response = await self._first_response(hosts, Question(zone, "NS", dnssec_ok=True))
         if response is None:
             return None
         rrsets_by_type = {rrset.rtype: rrset for rrset in _records_at(zone, response)}
@@ -174,7 +174,7 @@ class DelegationChecker:
         """
         for host in sorted(hosts)[:HOSTS_MAX]:
             for address in (await self._resolve_ips(host))[:1]:
-                if (response := await self._query(address, question)) is not None:
+                if (response := await self._send_query(address, question)) is not None:
                     return host, response
         return "", None
 
@@ -215,7 +215,7 @@ class DelegationChecker:
         different view.
         """
         for server in servers:
-            response = await self._query(server.address, Question(zone, "SOA", dnssec=True))
+            response = await self._send_query(server.address, Question(zone, "SOA", dnssec_ok=True))
             if response is None or not response.flags & AUTHORITATIVE:
                 continue
             expiry_times = [

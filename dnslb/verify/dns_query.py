@@ -85,12 +85,12 @@ Answer = Records | QueryFailure
 
 
 class Question(NamedTuple):
-    """A DNS question. ``dnssec`` requests the DNSSEC signatures as well."""
+    """A DNS question. ``dnssec_ok`` requests the DNSSEC signatures as well."""
 
     name: str
     rtype: str
     rclass: int = IN
-    dnssec: bool = False
+    dnssec_ok: bool = False
 
 
 def is_authoritative(response: DnsResponse) -> bool:
@@ -165,7 +165,7 @@ class TsigKeyPolicy:
 
     def __init__(self, key: Callable[[], Signer | None]) -> None:
         self._get_key = key
-        self._accepted_keys: dict[SocketAddress, Signer] = {}
+        self._accepted_key_by_address: dict[SocketAddress, Signer] = {}
         self._key_refused_until: dict[SocketAddress, tuple[Signer, float]] = {}
 
     @property
@@ -186,7 +186,7 @@ class TsigKeyPolicy:
         return None if refused_key == key and mono_s() < refused_until else key
 
     def record_accepted(self, socket_address: SocketAddress, key: Signer) -> None:
-        self._put(self._accepted_keys, socket_address, key)
+        self._put(self._accepted_key_by_address, socket_address, key)
 
     def record_refused(self, socket_address: SocketAddress, key: Signer) -> None:
         self._put(self._key_refused_until, socket_address, (key, mono_s() + KEY_REFUSED_S))
@@ -195,7 +195,7 @@ class TsigKeyPolicy:
         """Record a query timeout. ``key`` is the key that the query was signed with, if any."""
         if key is None:
             self._key_refused_until.pop(socket_address, None)
-        elif self._accepted_keys.get(socket_address) != key:
+        elif self._accepted_key_by_address.get(socket_address) != key:
             self._put(self._key_refused_until, socket_address, (key, mono_s() + UNSIGNED_PERIOD_S))
 
     @staticmethod
@@ -317,9 +317,9 @@ async def _exchange(
     server: NameServer, question: Question, key: Signer | None, timeout_s: float
 ) -> DnsResponse | QueryFailure:
     """Send a query over UDP, and over TCP if truncated. Raises `NotSigned` or `TsigRejected`."""
-    name, rtype, rclass, dnssec = question
+    name, rtype, rclass, dnssec_ok = question
     message_id = secrets.randbits(16)
-    query_bytes = encode_query(name, rtype, message_id, rclass, edns=True, dnssec_ok=dnssec)
+    query_bytes = encode_query(name, rtype, message_id, rclass, edns=True, dnssec_ok=dnssec_ok)
     request = sign(query_bytes, key, wall_s())
     reply = await query_udp(server.address, server.port, request)
     if not reply.flags & TRUNCATED:

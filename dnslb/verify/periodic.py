@@ -59,14 +59,14 @@ class PeriodicChecker:
     ) -> None:
         self._scan_period_s = QUICK_SCAN_PERIOD_S if is_quick else SCAN_PERIOD_S
         self._name_s_min = QUICK_NAME_S_MIN if is_quick else NAME_S_MIN
-        self._throttles = defaultdict[str, ChangeThrottle](
+        self._throttles_by_zone = defaultdict[str, ChangeThrottle](
             lambda: ChangeThrottle(REREAD_DELAY_S, REREAD_DELAY_S_MAX)
         )
         self._watcher = watcher
         self._client = client
         self._published_records = published_records
         self._clock = clock
-        self._suspect_rrsets: dict[str, dict[RRsetKey, ExpectedRRset]] = {}
+        self._suspects_by_zone: dict[str, dict[RRsetKey, ExpectedRRset]] = {}
 
     async def run(self) -> None:
         """Query all published names in repeated rounds until cancelled."""
@@ -104,8 +104,8 @@ class PeriodicChecker:
         end_mono = self._clock.now().mono + pause_s
         while self._clock.now().mono < end_mono:
             await trio.sleep_until(min(end_mono, next_tick(POLL_INTERVAL_S)))
-            for zone, suspects in list(self._suspect_rrsets.items()):
-                self._drop_resolved_mismatches(zone, suspects)
+            for zone, suspects_by_key in list(self._suspects_by_zone.items()):
+                self._drop_resolved_mismatches(zone, suspects_by_key)
 
     def _drop_resolved_mismatches(
         self, zone: str, suspects: Mapping[RRsetKey, ExpectedRRset]
@@ -116,14 +116,14 @@ class PeriodicChecker:
         changed those records.
         """
         open_ = self._watcher.suspects_in(zone)
-        self._suspect_rrsets[zone] = rrsets = {k: e for k, e in suspects.items() if k in open_}
+        self._suspects_by_zone[zone] = rrsets = {k: e for k, e in suspects.items() if k in open_}
         keys = {key for key, entry in rrsets.items() if self._expected(zone, key) != entry.rrset}
         for key in keys:
             del rrsets[key]
         if keys:
             self._watcher.set_suspects_nowait(zone, rrsets)
         if not rrsets:
-            del self._suspect_rrsets[zone]
+            del self._suspects_by_zone[zone]
 
     def _expected(self, zone: str, key: RRsetKey) -> RRset | None:
         entry = self._published_records.records(key.name)
@@ -134,7 +134,7 @@ class PeriodicChecker:
         zone_records = self._published_records.records(name)
         if zone_records is None:
             return
-        zone, records = zone_records
+        zone, values_by_key = zone_records
         try:
             servers = (await self._watcher.find_servers(zone)).servers
         except NameServersUnknown:
@@ -144,21 +144,21 @@ class PeriodicChecker:
         mismatched_keys: set[RRsetKey] = set()
 
         async def query(server: NameServer, key: RRsetKey) -> None:
-            if not await self._serves_expected(zone, server, key, records[key]):
+            if not await self._serves_expected(zone, server, key, values_by_key[key]):
                 mismatched_keys.add(key)
 
         async with trio.open_nursery() as nursery:
             for server in servers:
-                for key in records:
+                for key in values_by_key:
                     nursery.start_soon(query, server, key)
         if mismatched_keys and self._published_records.records(name) == zone_records:
-            now, suspects = self._clock.now(), self._suspect_rrsets.setdefault(zone, {})
-            for key in mismatched_keys - suspects.keys():
-                rrset = RRset(key, TTL_MAX, records[key])
-                suspects[key] = ExpectedRRset(key, rrset, None, now.mono, now.wall)
-            self._watcher.set_suspects_nowait(zone, suspects)
-            self._throttles[zone].is_pending = True
-            if self._throttles[zone].take_if_due(now.mono):
+            now, suspects_by_key = self._clock.now(), self._suspects_by_zone.setdefault(zone, {})
+            for key in mismatched_keys - suspects_by_key.keys():
+                rrset = RRset(key, TTL_MAX, values_by_key[key])
+                suspects_by_key[key] = ExpectedRRset(key, rrset, None, now.mono, now.wall)
+            self._watcher.set_suspects_nowait(zone, suspects_by_key)
+            self._throttles_by_zone[zone].is_pending = True
+            if self._throttles_by_zone[zone].take_if_due(now.mono):
                 self._published_records.report_mismatch(zone)
 
     async def _serves_expected(

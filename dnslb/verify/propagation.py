@@ -111,8 +111,8 @@ class ServerWatch:
     for which the server has lagged.
 
     ``was_read`` means that the zone was read from this server when the lease was acquired.
-    ``serves_zone`` records which servers have ever answered for the zone, and is shared by all of
-    the zone's watches.
+    ``serves_zone_by_server`` records which servers have ever answered for the zone, and is shared
+    by all of the zone's watches.
     """
 
     def __init__(
@@ -120,7 +120,7 @@ class ServerWatch:
         zone: str,
         server: NameServer,
         client: DnsQueryClient,
-        serves_zone: dict[NameServer, bool],
+        serves_zone_by_server: dict[NameServer, bool],
         *,
         was_read: bool,
     ) -> None:
@@ -134,7 +134,7 @@ class ServerWatch:
         self._zone = zone
         self._client = client
         self._was_read = was_read
-        self._serves_zone = serves_zone
+        self._serves_zone_by_server = serves_zone_by_server
         self._mismatches: dict[RRsetKey, Mismatch] = {}
         self._last_mismatch = Mismatch("has not been queried yet")
         self._is_other_view = False
@@ -163,8 +163,8 @@ class ServerWatch:
                 old_versions = self._replaced_versions.setdefault(key, [])
                 if len(old_versions) < REPLACED_VERSIONS_MAX:
                     old_versions.append(self.missing[key])
-            still_missing = {k: e for k, e in self.missing.items() if k not in rrsets}
-            self.missing = {**rrsets, **still_missing}
+            still_missing_by_key = {k: e for k, e in self.missing.items() if k not in rrsets}
+            self.missing = {**rrsets, **still_missing_by_key}
             # An outdated response stays known until its record's next turn, unless it now matches.
             for key in rrsets.keys() & self._mismatches.keys():
                 answer = self._mismatches[key].answer
@@ -220,7 +220,7 @@ class ServerWatch:
         key = expected_rrset.key
         self.route_failure = None
         if isinstance(answer, Records):
-            self._serves_zone[self.server] = True
+            self._serves_zone_by_server[self.server] = True
         if self.missing.get(key) is not expected_rrset:
             return True
         if isinstance(answer, Records) and not answer.cname:
@@ -253,13 +253,13 @@ class ServerWatch:
         """Return whether this is an auto-detected server that does not serve the zone to this
         machine.
         """
-        if not self.server.detected or self._serves_zone.get(self.server):
+        if not self.server.detected or self._serves_zone_by_server.get(self.server):
             return False
         if failure.rcode in ("SERVFAIL", TCP_FAILED):
             return False
-        is_known = self.server in self._serves_zone or bool(failure.rcode)
+        is_known = self.server in self._serves_zone_by_server or bool(failure.rcode)
         if is_known or self.attempt + 1 >= DETECTED_SERVER_TRIES:
-            self._serves_zone[self.server] = False
+            self._serves_zone_by_server[self.server] = False
             return True
         return False
 
@@ -443,9 +443,9 @@ class PropagationWatcher:
         self.jitter = jitter
         self.file_serials = file_serials
         self.reload_s = max(timeout_s, reload_s)
-        self._serves_zone: dict[str, dict[NameServer, bool]] = {}
+        self._is_serving_by_zone: dict[str, dict[NameServer, bool]] = {}
         self._watches_by_zone: dict[str, ZoneWatch] = {}
-        self._zone_servers: dict[str, tuple[ZoneServers, float]] = {}
+        self._servers_by_zone: dict[str, tuple[ZoneServers, float]] = {}
         self.view_detector = SplitViewDetector(finder, client)
         self._nursery: trio.Nursery | None = None
         self._send_report: OnReport | None = None
@@ -476,7 +476,7 @@ class PropagationWatcher:
 
         An auto-detected server must do so only if it has answered for the zone before.
         """
-        return not server.detected or self._serves_zone.get(zone, {}).get(server, False)
+        return not server.detected or self._is_serving_by_zone.get(zone, {}).get(server, False)
 
     def _zone(self, zone: str, *, should_create: bool) -> ZoneWatch | None:
         watch = self._watches_by_zone.get(zone)
@@ -507,8 +507,8 @@ class PropagationWatcher:
         self._send_report(report)
 
     def watch_server(self, zone: str, server: NameServer, *, was_read: bool) -> ServerWatch:
-        serves_zone = self._serves_zone.setdefault(zone, {})
-        return ServerWatch(zone, server, self._client, serves_zone, was_read=was_read)
+        serves_zone_by_server = self._is_serving_by_zone.setdefault(zone, {})
+        return ServerWatch(zone, server, self._client, serves_zone_by_server, was_read=was_read)
 
     async def find_primary(self) -> tuple[NameServer, ...]:
         try:
@@ -524,7 +524,7 @@ class PropagationWatcher:
 
         Raises `NameServersUnknown` if the lookup fails and nothing is cached.
         """
-        cache_entry = self._zone_servers.get(zone)
+        cache_entry = self._servers_by_zone.get(zone)
         if cache_entry is not None and self.now_mono() < cache_entry[1] + SERVERS_S_MAX:
             return cache_entry[0]
         try:
@@ -533,7 +533,7 @@ class PropagationWatcher:
             if cache_entry is None:
                 raise
             zone_servers = cache_entry[0]
-        self._zone_servers[zone] = (zone_servers, self.now_mono())
+        self._servers_by_zone[zone] = (zone_servers, self.now_mono())
         return zone_servers
 
 
@@ -549,7 +549,7 @@ class ZoneWatch:
         self._watch = watcher
         self._expected: dict[RRsetKey, ExpectedRRset] = {}
         self.suspect_rrsets: dict[RRsetKey, ExpectedRRset] = {}
-        self._servers: dict[NameServer, ServerWatch] = {}
+        self._by_server: dict[NameServer, ServerWatch] = {}
         self._skipped_reasons: tuple[str, ...] = ()
         self._last_report = VerificationReport(zone)
         self._reported_mono = float("-inf")
@@ -571,7 +571,7 @@ class ZoneWatch:
         """
         if (serials := self._watch.file_serials(self.zone)) is not None:
             return serials[1], "the zone file"
-        current_servers = [watch for watch in self._servers.values() if not watch.missing]
+        current_servers = [watch for watch in self._by_server.values() if not watch.missing]
         current_servers += (
             self._watch.watch_server(self.zone, server, was_read=False)
             for server in await self._watch.find_primary()
@@ -583,13 +583,13 @@ class ZoneWatch:
                 return serial, str(watch.server)
         return None
 
-    def set_suspects(self, suspects: Mapping[RRsetKey, ExpectedRRset]) -> None:
+    def set_suspects(self, suspects_by_key: Mapping[RRsetKey, ExpectedRRset]) -> None:
         """Set the published records to query again because a server may have stopped
         serving them.
         """
-        expected = {k: e for k, e in self._expected.items() if k not in self.suspect_rrsets}
-        self.suspect_rrsets = {k: e for k, e in suspects.items() if k not in expected}
-        self.expect(expected)
+        expected_by_key = {k: e for k, e in self._expected.items() if k not in self.suspect_rrsets}
+        self.suspect_rrsets = {k: e for k, e in suspects_by_key.items() if k not in expected_by_key}
+        self.expect(expected_by_key)
         if not self._expected:
             self._report_state(VerificationReport(self.zone))
 
@@ -615,7 +615,7 @@ class ZoneWatch:
         # identity.
         old_rrsets = {k: e for k, e in self._expected.items() if k in expected and k not in updates}
         self._expected = {**updates, **old_rrsets}
-        for server in self._servers.values():
+        for server in self._by_server.values():
             server.expect(updates, removed_keys, self.suspect_rrsets)
         if not self._expected:
             self._done_event.set()
@@ -647,24 +647,24 @@ class ZoneWatch:
         """Poll the servers until all records are verified or the server list is due to be
         refreshed.
         """
-        old_watches, self._servers = self._servers, {}
+        old_watches_by_server, self._by_server = self._by_server, {}
         self._skipped_reasons = zone_servers.skip_reasons
         # If the primary name server has several addresses, they may be different machines, and the
         # zone was read from only one of them.
         has_one_key = sum(server.has_key for server in zone_servers.servers) == 1
         for server in zone_servers.servers:
-            watch = old_watches.get(server)
+            watch = old_watches_by_server.get(server)
             if watch is None:
                 was_read = server.has_key and has_one_key
                 watch = self._watch.watch_server(self.zone, server, was_read=was_read)
                 watch.expect(self._expected, set(), self.suspect_rrsets)
-            self._servers[server] = watch
+            self._by_server[server] = watch
         # Re-evaluate the records now, because the only lagging server may have left the list.
         self._finish_verified_records()
         if not self._expected:
             return
         async with trio.open_nursery() as nursery:
-            for watch in self._servers.values():
+            for watch in self._by_server.values():
                 nursery.start_soon(self._poll_server, watch)
             with trio.move_on_after(SERVERS_S_MAX):
                 await self._done_event.wait()
@@ -688,7 +688,7 @@ class ZoneWatch:
     def _finish_verified_records(self) -> None:
         """Stop watching records that all reachable servers have returned, and report changes."""
         now_mono = self._watch.now_mono()
-        servers = [server for server in self._servers.values() if server.route_failure is None]
+        servers = [server for server in self._by_server.values() if server.route_failure is None]
         confirmations: list[ConfirmedRRset] = []
         if servers:
             missing_keys = set().union(*(server.missing for server in servers))
@@ -696,7 +696,7 @@ class ZoneWatch:
                 rrset = self._expected.pop(key)
                 self.suspect_rrsets.pop(key, None)
                 confirmations.append(ConfirmedRRset(rrset, now_mono - rrset.applied_mono))
-                for server in self._servers.values():
+                for server in self._by_server.values():
                     server.expect({}, {key})
         self._report_state(self._verification_report(servers, now_mono), tuple(confirmations))
         if not self._expected:
@@ -708,7 +708,7 @@ class ZoneWatch:
         """Describe the zone's name servers, of which ``servers`` are the reachable ones."""
         failures = [
             (f"{server.server} {server.route_failure}", server.route_failure.not_serving)
-            for server in self._servers.values()
+            for server in self._by_server.values()
             # Do not report an unusable name server on this machine if other servers serve the zone.
             if server.route_failure is not None and not (servers and server.server == LOCAL_SERVER)
         ]
@@ -726,9 +726,9 @@ class ZoneWatch:
             unasked=skip_reasons if servers else (),
             not_serving=tuple(reason for reason, responds in failures if responds and servers),
             unverified=None if servers else "; ".join(skip_reasons),
-            answered=self._addresses_served_by_lagging(list(lags), servers),
+            served_ips=self._addresses_served_by_lagging(list(lags), servers),
             silent=bool(servers) and sum(lag.silent for lag in lags.values()) == len(servers),
-            queried=tuple(str(server.server) for server in servers),
+            queried_servers=tuple(str(server.server) for server in servers),
         )
 
     def _addresses_served_by_lagging(
@@ -749,9 +749,9 @@ class ZoneWatch:
         self, report: VerificationReport, confirmations: tuple[ConfirmedRRset, ...] = ()
     ) -> None:
         now_mono, last_report = self._watch.now_mono(), self._last_report
-        is_early = last_report.answered and now_mono < self._reported_mono + REPORT_INTERVAL_S_MIN
-        is_same_lag = replace(report, answered=last_report.answered) == last_report
-        if is_early and is_same_lag and set(last_report.answered) < set(report.answered):
+        is_early = last_report.served_ips and now_mono < self._reported_mono + REPORT_INTERVAL_S_MIN
+        is_same_lag = replace(report, served_ips=last_report.served_ips) == last_report
+        if is_early and is_same_lag and set(last_report.served_ips) < set(report.served_ips):
             # If the only change is that lagging servers returned further outdated addresses, report
             # it later. Each query can add such an address, and each report makes the controller run
             # a pass.

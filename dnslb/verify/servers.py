@@ -70,8 +70,8 @@ class ServerFinder:
     - ``name_servers``, ``look_up_addresses``: system resolver lookups; they raise
       `NameServersUnknown`.
     - ``port``: the port of the servers in the NS records.
-    - ``auto_detect``: it is unknown which servers load the zone, as with zone files, so a server on
-      this machine is tried as well.
+    - ``auto_detects``: it is unknown which servers load the zone, as with zone files, so a server
+      on this machine is tried as well.
     """
 
     def __init__(
@@ -84,16 +84,16 @@ class ServerFinder:
         name_servers: NameResolver | None = None,
         look_up_addresses: NameResolver | None = None,
         port: int = 53,
-        auto_detect: bool = False,
+        auto_detects: bool = False,
     ) -> None:
         self._client = client
         self._configured_servers = configured_servers
         self._get_primary = get_primary
-        self._provider = provider
+        self._get_provider_servers = provider
         self._name_servers = name_servers or resolve_name_servers
         self._look_up_addresses = look_up_addresses or resolve_addresses
         self._port = port
-        self._auto_detect = auto_detect
+        self._auto_detects = auto_detects
 
     async def find(self, zone: str) -> ZoneServers:
         """Return the zone's name servers.
@@ -108,7 +108,7 @@ class ServerFinder:
                 # servers, and treat none of them as the primary.
                 primary = ()
             return await self._resolve(self._configured_servers, primary, queried_server=None)
-        if self._auto_detect:
+        if self._auto_detects:
             return await self._auto_detect_servers(zone)
         primary = await self.find_primary()
         hosts: tuple[str, ...] = ()
@@ -127,7 +127,7 @@ class ServerFinder:
 
         Failed lookups are skipped.
         """
-        servers: dict[str, NameServer] = {}
+        servers_by_address: dict[str, NameServer] = {}
         skip_reasons: list[str] = []
         for host in sorted(await self._fetch_provider_servers(zone)):
             try:
@@ -145,8 +145,8 @@ class ServerFinder:
                     )
                 else:
                     server = NameServer(address, self._port, host, detected=True)
-                    servers.setdefault(address, server)
-        candidates = tuple(servers.values())[:SERVERS_MAX]
+                    servers_by_address.setdefault(address, server)
+        candidates = tuple(servers_by_address.values())[:SERVERS_MAX]
         if any(is_local_address(server.address) for server in candidates):
             return ZoneServers(candidates, tuple(skip_reasons))
         if await self._is_dnsmasq(LOCAL_SERVER):
@@ -232,10 +232,10 @@ class ServerFinder:
         return to_targets(question, response)
 
     async def _fetch_provider_servers(self, zone: str) -> tuple[str, ...]:
-        if self._provider is None:
+        if self._get_provider_servers is None:
             return ()
         try:
-            return await self._provider(zone)
+            return await self._get_provider_servers(zone)
         except ProviderError:
             # The caller falls back on the system resolver, and the provider's error is reported
             # elsewhere.

@@ -50,7 +50,7 @@ class TxtRecordQuerier:
         response = await self._client.exchange(server, Question(name, "TXT"), QUERY_S_MAX)
         if isinstance(response, QueryFailure) or not is_authoritative(response):
             return
-        records = response.find_rrset(name, TXT)
+        rrset = response.find_rrset(name, TXT)
         # Strip the length byte. Only TXT records that consist of a single string matter here.
-        texts = tuple(rdata[1:].decode("latin-1") for rdata in records.rdatas) if records else ()
+        texts = tuple(rdata[1:].decode("latin-1") for rdata in rrset.rdatas) if rrset else ()
         results.append(ServedText(serial, texts, server.detected))

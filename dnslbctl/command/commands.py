@@ -53,16 +53,16 @@ def run_read_command(session: CommandSession) -> int:
         from dnslbctl.command.watch_mode import watch  # noqa: PLC0415 - slow to load
 
         return watch(session, fetch_view)
-    view = fetch_view(session)
+    command_output = fetch_view(session)
     try:
-        session.print_result(view.value, view.page)
+        session.print_result(command_output.value, command_output.render_page)
     except OSError:
-        if view.exit_code is None:
+        if command_output.exit_code is None:
             raise
         # Ignore the failed write to standard output, because this command reports its result
         # through its exit code.
         streams.discard_output()
-    return view.exit_code or 0
+    return command_output.exit_code or 0
 
 
 def run_events(session: CommandSession) -> int:

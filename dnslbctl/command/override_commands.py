@@ -101,20 +101,20 @@ def _confirm_ambiguous_subjects(
     An argument is ambiguous if it matches several addresses or load balancers, and is not a site.
     Without a terminal, as in a script, the command applies to all matches.
     """
-    ambiguous_matches = {
+    ambiguous_matches_by_subject = {
         subject: endpoints
         for subject, endpoints in matches_by_subject.items()
         if len({(endpoint["lb"], endpoint["address"]) for endpoint in endpoints}) > 1
         and not subject.strip().lower().startswith("site:")
     }
-    if session.json or not ambiguous_matches:
+    if session.json or not ambiguous_matches_by_subject:
         return
     from dnslbctl.pages.endpoints import namer  # noqa: PLC0415 - rare
 
-    for subject, endpoints in ambiguous_matches.items():
+    for subject, endpoints in ambiguous_matches_by_subject.items():
         lines = [f"{subject} matches {output.count(len(endpoints), 'endpoint')}:"]
-        name = namer(endpoints)
-        lines += [f"  {e['lb']}  {name(e)}" for e in endpoints[:MATCHES_LISTED_MAX]]
+        name_of = namer(endpoints)
+        lines += [f"  {e['lb']}  {name_of(e)}" for e in endpoints[:MATCHES_LISTED_MAX]]
         lines += and_more(len(endpoints) - MATCHES_LISTED_MAX, "  ").splitlines()
         streams.print_lines(map(output.sanitize, lines))
     if prompt.is_interactive() and not session.call.has("--yes"):

@@ -29,7 +29,7 @@ class CommandOutput:
     the page when only that many lines are visible, with empty placeholders for the rest.
     """
 
-    __slots__ = ("at", "exit_code", "page", "top_lines", "value")
+    __slots__ = ("at", "exit_code", "render_page", "top_lines", "value")
 
     def __init__(
         self,
@@ -39,7 +39,7 @@ class CommandOutput:
         top_lines: Callable[[int], Iterable[str]] | None = None,
     ) -> None:
         self.value, self.at = reply.value, reply.at
-        self.page, self.exit_code = render_page, exit_code
+        self.render_page, self.exit_code = render_page, exit_code
         self.top_lines = top_lines or (lambda height: render_page())
 
 
@@ -47,14 +47,14 @@ def fetch_status(session: CommandSession) -> CommandOutput:
     from dnslbctl.pages.status import check_page, status_page  # noqa: PLC0415 - only this command
 
     reply = session.get("/status")
-    value: messages.Status = reply.value
+    status: messages.Status = reply.value
     if not session.call.has("--check"):
         api_paths = () if session.json else ("/members", "/changes")
         extra_lists = [_fetch_optional(session, api_path) for api_path in api_paths]
-        return CommandOutput(reply, lambda: status_page(value, session.terminal, *extra_lists))
-    is_urgent = any(alert["severity"] != "info" for alert in value["attention"])
-    exit_code = 4 if value["leader"] is None else int(is_urgent)
-    return CommandOutput(reply, lambda: check_page(value, session.terminal), exit_code)
+        return CommandOutput(reply, lambda: status_page(status, session.terminal, *extra_lists))
+    is_urgent = any(alert["severity"] != "info" for alert in status["attention"])
+    exit_code = 4 if status["leader"] is None else int(is_urgent)
+    return CommandOutput(reply, lambda: check_page(status, session.terminal), exit_code)
 
 
 def _fetch_optional(session: CommandSession, target: str) -> list[Any]:
@@ -88,18 +88,18 @@ def fetch_endpoints(session: CommandSession) -> CommandOutput:
     else:
         reply = _fetch_endpoints(session, lb=options.get("--lb"))
     # With --watch only one screenful is visible, so the worst endpoints must come first.
-    order = cli.split_commas(options.get("--sort", "state" if "--watch" in options else ""))
+    keys = cli.split_commas(options.get("--sort", "state" if "--watch" in options else ""))
     states = cli.split_commas(options.get("--state", ""))
     sites = cli.split_commas(options.get("--site", ""))
     all_endpoints = reply.value
-    if order or states or sites:
+    if keys or states or sites:
         from dnslbctl.state import endpoint_filters  # noqa: PLC0415
 
         matches = endpoint_filters.filter_endpoints(reply.value, states, sites)
-        reply.value = endpoint_filters.sort_endpoints(matches, order)
+        reply.value = endpoint_filters.sort_endpoints(matches, keys)
         if not reply.value and (states or sites):
             return CommandOutput(reply, lambda: ["no endpoints match the filter"])
-    return _endpoints_view(session, reply, all_endpoints, is_mixed=order[:1] not in ([], ["name"]))
+    return _endpoints_view(session, reply, all_endpoints, is_mixed=keys[:1] not in ([], ["name"]))
 
 
 def _services_flag(session: CommandSession) -> str | None:
@@ -214,7 +214,7 @@ def _why_page(session: CommandSession, reply: Reply) -> CommandOutput:
     return CommandOutput(
         reply,
         lambda: why_page(
-            reply.value, reply.at, session.terminal, in_past=is_historical, rejected=rejected_ids
+            reply.value, reply.at, session.terminal, is_past=is_historical, rejected=rejected_ids
         ),
     )
 

@@ -56,7 +56,7 @@ class RefreshResult:
 
         If `height` is given, lines beyond that many may be left as empty placeholders.
         """
-        page_lines = [*(self.view.page() if height is None else self.view.top_lines(height))]
+        page_lines = [*(self.view.render_page() if height is None else self.view.top_lines(height))]
         if self.missing_note and page_lines:
             return [*paragraph(self.missing_note, terminal), "", *page_lines]
         return page_lines
@@ -74,8 +74,8 @@ def watch(session: CommandSession, fetch: FetchView) -> int:
 
 
 def _refresh(session: CommandSession, fetch: FetchView) -> RefreshResult:
-    view = fetch(session)
-    return RefreshResult(view, session.missing_note, session.stale_note)
+    output = fetch(session)
+    return RefreshResult(output, session.missing_note, session.stale_note)
 
 
 def poll_view(
@@ -163,16 +163,16 @@ def redraw_loop(session: CommandSession, fetch: FetchView, first_result: Refresh
             previous_lines, last_size = lines, now
 
 
-def render(result: RefreshResult, session: CommandSession, columns: int, height: int) -> list[str]:
+def render(result: RefreshResult, session: CommandSession, width: int, height: int) -> list[str]:
     """Return at most `height` lines: a heading, the page, and a count of hidden lines."""
     terminal: Terminal = session.terminal
     time_text = clock(result.view.at)
     if result.failure:
         text = f"{terminal.symbol('bad')} last updated {time_text}: {sanitize(result.failure)}"
-        heading = terminal.paint(text[:columns], "bad")
+        heading = terminal.paint(text[:width], "bad")
     else:
         cmd = sanitize(" ".join([session.call.command, *session.call.arguments]))
-        heading = terminal.paint(f"dnslbctl {cmd}  {time_text}  Ctrl-C to quit"[:columns], "dim")
+        heading = terminal.paint(f"dnslbctl {cmd}  {time_text}  Ctrl-C to quit"[:width], "dim")
     page_lines = result.render_lines(terminal, height)
     if (overflow_count := len(page_lines) - (height - 1)) > 0:
         footer = f"{overflow_count + 1:,} more lines do not fit in the window"
@@ -205,8 +205,8 @@ class AlternateScreen:
 
     def size(self) -> tuple[int, int]:
         """Return the terminal's size as (columns, lines)."""
-        columns, lines = os.get_terminal_size(sys.stdout.fileno())
-        return columns or 80, lines or 24
+        width, lines = os.get_terminal_size(sys.stdout.fileno())
+        return width or 80, lines or 24
 
     def wait_for_refresh(self, seconds: float) -> bool:
         """Wait until the next refresh; return False if the user pressed `q`."""

@@ -66,10 +66,10 @@ class CommandSession:
     def terminal(self) -> Terminal:
         """The output's current capabilities, detected each time because windows can be resized."""
         try:
-            columns = os.get_terminal_size(sys.stdout.fileno()).columns or 80
+            width = os.get_terminal_size(sys.stdout.fileno()).columns or 80
         except (OSError, ValueError):
-            columns = None  # the output is a pipe or a file
-        return output.Terminal.detect(os.environ, columns=columns, encoding=sys.stdout.encoding)
+            width = None  # the output is a pipe or a file
+        return output.Terminal.detect(os.environ, width=width, encoding=sys.stdout.encoding)
 
     def client(self) -> Client:
         """Return the client for the selected daemon, locating it on first use.

@@ -122,7 +122,7 @@ class CommandActions:
         """Send a form's command once, unmark the rows for which it succeeded, and return the
         outcomes.
         """
-        outcomes = await submit.send(self._feed.client, evaluation)
+        outcomes = await submit.send(self._feed.connection, evaluation)
         succeeded_keys = [outcome.row_key for outcome in outcomes if outcome.is_success]
         for marks in self._lists.marks.values():
             marks.unmark(succeeded_keys)
@@ -148,7 +148,7 @@ class CommandActions:
         if not commands:
             return
         try:
-            previews = (await self._feed.client.post("/preview", {"orders": commands})).value
+            previews = (await self._feed.connection.post("/preview", {"orders": commands})).value
         except Unreached:
             return  # Show no error, because the banner already reports the lost connection.
         except Failed:
@@ -293,7 +293,7 @@ class CommandActions:
         if self._feed.offline:
             texts, steps = (
                 [self._feed.offline],
-                advisor.daemon_restart_steps(self._feed.client.host),
+                advisor.daemon_restart_steps(self._feed.connection.host),
             )
         elif (alert := self._selection.alert()) is not None:
             texts, steps = [alert["sentence"], alert["next"]], advisor.steps_for(alert)
@@ -342,7 +342,7 @@ class CommandActions:
         """
         body = {"command": "get_configuration", "arguments": []}
         try:
-            reply = await self._feed.client.post(membership.RAFT_PATH, body)
+            reply = await self._feed.connection.post(membership.RAFT_PATH, body)
         except Failed:
             # The index could not be fetched, so the form keeps its default of 0, which makes the
             # command unconditional.
@@ -397,7 +397,7 @@ class CommandActions:
             return
 
         async def fetch_page(width: int) -> Text:
-            reply = await self._feed.client.get(f"/why/{quote(name)}")
+            reply = await self._feed.connection.get(f"/why/{quote(name)}")
             rejected = rejected_change_ids(self._model.status)
             return self._render_cli_page(
                 lambda terminal: why_page(reply.value, reply.at, terminal, rejected=rejected), width
@@ -410,7 +410,7 @@ class CommandActions:
 
     async def action_overrides(self) -> None:
         async def fetch_page(width: int) -> Text:
-            reply = await self._feed.client.get("/overrides")
+            reply = await self._feed.connection.get("/overrides")
             return self._render_cli_page(lambda t: overrides_page(reply.value, reply.at, t), width)
 
         await self.open_page("$ dnslbctl overrides", fetch_page)

@@ -121,7 +121,7 @@ class Console(App[None]):
 
     def __init__(
         self,
-        client: DaemonConnection,
+        connection: DaemonConnection,
         terminal: Terminal,
         clock: Callable[[], float] = time.monotonic,
         *,
@@ -129,11 +129,11 @@ class Console(App[None]):
     ) -> None:
         # Without colours, also use the terminal's own background.
         super().__init__(ansi_color=None if terminal.has_colour else True)
-        self.feed = feed = StateFeed(client, clock)
+        self.feed = feed = StateFeed(connection, clock)
         self.model = feed.model
         self.rows = rows = RowFormatter(self.model, terminal)
         self.styler = styler = TextStyler(
-            colour=terminal.has_colour, unicode=terminal.unicode, light=terminal.light_theme
+            colour=terminal.has_colour, unicode=terminal.unicode, light=terminal.is_light_theme
         )
         self.lists = lists = PaneLists(rows, styler, clock)
         self.selection = Selection(lists, rows)
@@ -414,8 +414,8 @@ class Console(App[None]):
 
     async def _open_endpoint(self, key: tuple[str, str]) -> None:
         async def fetch_page(_: int) -> Text:
-            votes = await self.feed.fetch_votes(key) or details.NO_VOTES
-            return self.styler.text(details.endpoint_details(self.rows, key, votes))
+            votes_by_agent = await self.feed.fetch_votes(key) or details.NO_VOTES
+            return self.styler.text(details.endpoint_details(self.rows, key, votes_by_agent))
 
         await self.commands.open_page("Endpoint", fetch_page)
 

@@ -28,7 +28,7 @@ class Column:
     """The fixed width in cells, or 0 for a flexible column."""
     drop_rank: int = 0
     """When space is short, the column with the highest value is hidden first; 0 is never hidden."""
-    align_right: bool = False
+    aligns_right: bool = False
     """Whether the text is right-aligned."""
     weight: int = 1
     """A flexible column's relative share of the spare width."""

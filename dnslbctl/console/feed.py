@@ -18,8 +18,8 @@ RETRY_S, RETRY_S_MAX = 0.25, 4.0
 class StateFeed:
     """The console's copy of the daemon's state, and the connection that it comes from."""
 
-    def __init__(self, client: DaemonConnection, clock: Callable[[], float]) -> None:
-        self.client = client
+    def __init__(self, connection: DaemonConnection, clock: Callable[[], float]) -> None:
+        self.connection = connection
         self.model = ViewModel()
         self.offline = "not connected yet"
         """Why the console is disconnected from the daemon; empty while it is connected."""
@@ -45,14 +45,14 @@ class StateFeed:
         delay_s = RETRY_S
         while True:
             try:
-                async with aclosing(self.client.watch()) as events:
+                async with aclosing(self.connection.watch()) as events:
                     async for event in events:
                         on_event(event)
                         delay_s = RETRY_S
             except Failed as error:
                 self.offline = str(error)
                 on_disconnect()
-                self.client.switch_to_next_daemon()
+                self.connection.switch_to_next_daemon()
             await asyncio.sleep(delay_s)
             delay_s = min(delay_s * 2, RETRY_S_MAX)
 
@@ -61,13 +61,13 @@ class StateFeed:
         try:
             changed_parts = self.model.apply_event(event)
         except (LookupError, TypeError, ValueError, AttributeError) as error:
-            raise Broken(self.client.path, "sent a malformed event") from error
+            raise Broken(self.connection.path, "sent a malformed event") from error
         self._last_event_at, self.offline = self._clock(), ""
         return changed_parts
 
     async def fetch_votes(self, key: RowKey) -> details.Votes | None:
         try:
-            reply = await self.client.get("/endpoints" + query(lb=key[0], called=key[1]))
+            reply = await self.connection.get("/endpoints" + query(lb=key[0], called=key[1]))
         except Failed:
             # Ignore the error: the pane still shows the votes, only without the agents' messages.
             return None

@@ -68,7 +68,7 @@ class PaneLayout:
         self._bar_renderer = BarRenderer(formatter, styler, read_only=read_only)
         self._is_zoomed = self._is_wide = False
         self._arrangement: tuple[bool, str, bool] | None = None
-        self._votes: dict[RowKey, details.Votes] = {}
+        self._votes_by_row: dict[RowKey, details.Votes] = {}
         """The detailed votes on the endpoint for which they were last fetched."""
         bar_names = ("header", "tabs", "banner", "keys")
         self._bars = {name: StyledText(styler, name=name, classes="bar") for name in bar_names}
@@ -127,26 +127,26 @@ class PaneLayout:
 
     def _size_panes(self) -> None:
         """Set each pane's height from its content when all panes are shown."""
-        panes = self._lists.panes
-        panes["now"].reserved_lines = (
-            panes["now"].detail.line_count + 1 if self._is_wide else DETAIL_LINES
+        panes_by_name = self._lists.panes
+        panes_by_name["now"].reserved_lines = (
+            panes_by_name["now"].detail.line_count + 1 if self._is_wide else DETAIL_LINES
         )
         if not self._is_wide:
-            for pane in panes.values():
+            for pane in panes_by_name.values():
                 pane.styles.height = "1fr"
             return
         total_height = self.screen.query_one("#panes").size.height
         agent_count = min(len(self._model.agents), AGENT_COLUMNS_MAX)
-        alerts_height = panes["now"].full_height(total_height, 3)
+        alerts_height = panes_by_name["now"].full_height(total_height, 3)
         left_demands = [
             HeightDemand(min(alerts_height, total_height // 3), alerts_height),
-            HeightDemand(12, panes["endpoints"].full_height(total_height, agent_count + 2)),
+            HeightDemand(12, panes_by_name["endpoints"].full_height(total_height, agent_count + 2)),
         ]
-        members_height = panes["members"].full_height(total_height)
+        members_height = panes_by_name["members"].full_height(total_height)
         demands = [
             HeightDemand(4, self._summary.line_count + 2),
             HeightDemand(min(members_height, total_height // 2), members_height),
-            HeightDemand(8, panes["changes"].full_height(total_height, 6)),
+            HeightDemand(8, panes_by_name["changes"].full_height(total_height, 6)),
         ]
         # Events get a fifth of the screen, and whatever the other panes leave unused.
         needed_lines = max(sum(demand.full for demand in side) for side in (left_demands, demands))
@@ -156,7 +156,7 @@ class PaneLayout:
             *allocate_heights(total_height - events_height, demands),
             events_height,
         ]
-        now, endpoints, *other_panes = panes.values()
+        now, endpoints, *other_panes = panes_by_name.values()
         for box, height in zip((now, endpoints, self._summary, *other_panes), heights, strict=True):
             box.styles.height = height
 
@@ -190,7 +190,7 @@ class PaneLayout:
     def action_filter(self) -> None:
         self._show_filter(True)
         filter_input = self.screen.query_one("#words", Input)
-        filter_input.value = self._lists.filters.get(self._lists.active, "")
+        filter_input.value = self._lists.filters_by_pane.get(self._lists.active, "")
         self.screen.set_focus(filter_input)
 
     def _show_filter(self, is_shown: bool) -> None:
@@ -211,7 +211,7 @@ class PaneLayout:
     def action_leave(self) -> None:
         """Clear the active pane's filter or, if it has none, its marks (the escape key)."""
         self._show_filter(False)
-        if self._lists.filters.pop(self._lists.active, ""):
+        if self._lists.filters_by_pane.pop(self._lists.active, ""):
             self._lists.rebuild(self._lists.active)
         elif marks := self._lists.marks.get(self._lists.active):
             marks.unmark([*marks.keys])
@@ -288,9 +288,9 @@ class PaneLayout:
             background.spawn(self.screen.app, partial(self._show_votes, key), "votes")
 
     async def _show_votes(self, key: RowKey) -> None:
-        votes = await self._feed.fetch_votes(key)
-        if votes is not None and self._lists.panes["endpoints"].rows.key == key:
-            self._votes = {key: votes}
+        votes_by_agent = await self._feed.fetch_votes(key)
+        if votes_by_agent is not None and self._lists.panes["endpoints"].rows.key == key:
+            self._votes_by_row = {key: votes_by_agent}
             self.paint_details()
 
     def _summary_lines(self) -> list[Line]:
@@ -328,8 +328,8 @@ class PaneLayout:
             case _ if key is None:
                 return []
             case "endpoints":
-                votes = self._votes.get(key, details.NO_VOTES)
-                return details.endpoint_details(self._rows, key, votes)
+                votes_by_agent = self._votes_by_row.get(key, details.NO_VOTES)
+                return details.endpoint_details(self._rows, key, votes_by_agent)
             case "changes":
                 return details.change_details(self._rows, key)
             case _:

@@ -135,12 +135,12 @@ class RowFormatter(RenderContext):
         published_values = lb_summary["published"]
         fold_state = "folded" if balancer.name in self.folded_lbs else "open"
         dns_text = "in DNS ?" if published_values is None else f"{len(published_values)} in DNS"
-        health = balancer.health_history(int(self.now_s // 60), self.minutes)
+        health_history = balancer.health_history(int(self.now_s // 60), self.minutes)
         return (
             (f"{self.symbol(fold_state)} {sanitize(balancer.name)}", "bold"),
             (f"{self.symbol(mark)} {label}", tone),
             *((("", ""),) * vote_column_count),
-            *self._history_cell(health),
+            *self._history_cell(health_history),
             (dns_text, "dim"),
             ("", ""),
         )
@@ -174,11 +174,11 @@ class RowFormatter(RenderContext):
             for v in row.votes
         ]
 
-    def _history_cell(self, health: Sequence[float | None]) -> Sequence[Span]:
+    def _history_cell(self, health_history: Sequence[float | None]) -> Sequence[Span]:
         """Return the health history cell, or no cell if the daemon does not send history."""
         if not self.model.has_history:
             return ()
-        return (health_sparkline(health, self.terminal),)
+        return (health_sparkline(health_history, self.terminal),)
 
     def dns_cell(self, lb: str, row: EndpointRow) -> Span:
         """Return the cell that shows whether an endpoint is in DNS, and any unfinished change to
@@ -240,7 +240,7 @@ class RowFormatter(RenderContext):
         return "rejected" if is_rejected else change["state"]
 
     def change_cells(self, change_id: str) -> Sequence[Span]:
-        change = self.model.newest_changes.get(change_id)
+        change = self.model.newest_by_id.get(change_id)
         if change is None:
             return ()
         mark, tone = CHANGES[change["state"]]

@@ -65,9 +65,9 @@ def to_csv(rows: Sequence[messages.Availability]) -> str:
     import csv  # noqa: PLC0415 - only here
     import io  # noqa: PLC0415 - only here
 
-    text = io.StringIO()
-    writer = csv.writer(text, lineterminator="\n")
+    buffer = io.StringIO()
+    writer = csv.writer(buffer, lineterminator="\n")
     if rows:
         writer.writerow(rows[0])
     writer.writerows(row.values() for row in rows)
-    return text.getvalue()
+    return buffer.getvalue()

@@ -233,12 +233,12 @@ def change_lines(
         case "rejected":
             lines.append([("when  ", "dim"), ("only if you approve it with ", ""), ("x", "key")])
         case "held":
-            approval: Line = [
+            approval_line: Line = [
                 ("after approval: ", "held"),
                 ("x", "key"),
                 (" approves or drops it", "held"),
             ]
-            lines.append([("when  ", "dim"), *approval])
+            lines.append([("when  ", "dim"), *approval_line])
         case "pending" if change["not_before"]:
             wait_text = time_left(from_time(change["not_before"]) - context.now_s)
             lines.append([("when  ", "dim"), (f"in {wait_text}, if nothing changes", "")])

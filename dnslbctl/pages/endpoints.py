@@ -57,7 +57,7 @@ def endpoints_page(
     if not endpoints:
         return ["no endpoints are configured"]
     minutes, tiers = _minutes(endpoints, terminal), _active_priorities(all_endpoints or endpoints)
-    name = namer(all_endpoints or endpoints)
+    name_of = namer(all_endpoints or endpoints)
     pending_keys = {
         (change["name"], address)
         for change in changes
@@ -70,7 +70,7 @@ def endpoints_page(
         named_rows = [
             (
                 endpoint["lb"],
-                name(endpoint),
+                name_of(endpoint),
                 *_row(endpoint, now, terminal, minutes),
                 _endpoint_reason(endpoint, tiers, unread_reason, pending_keys),
             )
@@ -85,7 +85,7 @@ def endpoints_page(
             previous_lb = endpoint["lb"]
             rows.append(((previous_lb, "bold"), *("",) * (len(header) - 1)))
         reason = _endpoint_reason(endpoint, tiers, unread_reason, pending_keys)
-        rows.append((f"  {name(endpoint)}", *_row(endpoint, now, terminal, minutes), reason))
+        rows.append((f"  {name_of(endpoint)}", *_row(endpoint, now, terminal, minutes), reason))
     return table(header, rows, terminal, right=(4,), optional_column=4)
 
 
@@ -124,10 +124,10 @@ def _down_cell(history: str, terminal: Terminal) -> Span:
 
     If there were no down votes, show "none", because even the lowest bar would suggest some.
     """
-    health = sparkline.parse_history(history)
-    if any(health) and sparkline.has_no_failures(health):
+    health_history = sparkline.parse_history(history)
+    if any(health_history) and sparkline.has_no_failures(health_history):
         return "none", "dim"
-    return health_sparkline(health, terminal)
+    return health_sparkline(health_history, terminal)
 
 
 def _active_priorities(endpoints: Sequence[messages.Endpoint]) -> dict[str, int]:
@@ -143,7 +143,7 @@ def _active_priorities(endpoints: Sequence[messages.Endpoint]) -> dict[str, int]
 
 def _endpoint_reason(
     endpoint: messages.Endpoint,
-    active_priorities: Mapping[str, int],
+    priority_by_lb: Mapping[str, int],
     unread_reason: str,
     pending_keys: Collection[tuple[str, str]],
 ) -> str:
@@ -158,8 +158,8 @@ def _endpoint_reason(
     lb, priority = endpoint["lb"], endpoint["priority"]
     if (lb, endpoint["address"]) in pending_keys:
         return "up; the DNS update that adds it is pending"
-    if (omission := endpoint.get("omission")) and active_priorities.get(lb, priority) < priority:
-        return f"{omission}; priority {active_priorities[lb]} is active"
+    if (omission := endpoint.get("omission")) and priority_by_lb.get(lb, priority) < priority:
+        return f"{omission}; priority {priority_by_lb[lb]} is active"
     return omission or f"up but not published; see dnslbctl why {lb}"
 
 
@@ -222,14 +222,14 @@ def endpoint_lines(
     name: str,
     row: EndpointRow,
     agents: Sequence[messages.Agent],
-    votes: Votes,
+    votes_by_agent: Votes,
     context: RenderContext,
     dns_state: str,
 ) -> list[Line]:
     """Render one endpoint for the console's details pane.
 
-    `dns_state` states whether it is in DNS. `votes` has each agent's vote and message, and is empty
-    until they have been fetched from the daemon.
+    `dns_state` states whether it is in DNS. `votes_by_agent` has each agent's vote and message, and
+    is empty until they have been fetched from the daemon.
     """
     mark, tone = STATE_STYLE[row.state]
     treatment_note = effective_state_suffix(row.state, row.counts_as)
@@ -248,9 +248,9 @@ def endpoint_lines(
             [(sanitize(describe_override(row.override, context.updated_at)), "held"), (reason, "")]
         )
     width = max((len(sanitize(agent["name"])) for agent in agents), default=0)
-    has_rtt = any("round_trip_seconds" in report for report in votes.values())
+    has_rtt = any("round_trip_seconds" in report for report in votes_by_agent.values())
     for agent, letter in zip(agents, row.votes, strict=False):
-        report = votes.get(agent["name"])
+        report = votes_by_agent.get(agent["name"])
         rtt = ""
         if has_rtt:
             rtt = f"{format_ms(report.get('round_trip_seconds')) if report else '':>7}  "

@@ -171,15 +171,15 @@ def _overrides_line(overrides: Sequence[messages.StandingOrder], context: Render
     if not overrides:
         return [("none", "dim")]
     spans = [(str(len(overrides)), "bold")]
-    if unmatched_count := sum(entry.get("unmatched", False) for entry in overrides):
+    if unmatched_count := sum(override.get("unmatched", False) for override in overrides):
         spans.append((f" ({unmatched_count} matching nothing)", ""))
-    timed_overrides = [entry for entry in overrides if entry["expires_at"]]
-    if starts := [entry["created_at"] for entry in overrides if not entry["expires_at"]]:
+    timed_overrides = [override for override in overrides if override["expires_at"]]
+    if starts := [override["created_at"] for override in overrides if not override["expires_at"]]:
         count_text = f"{len(starts)} " if timed_overrides else ""
         spans.append((f", {count_text}with no expiry (set {context.age_of(min(starts))} ago)", ""))
     if not timed_overrides:
         return spans
-    next_to_expire = min(timed_overrides, key=lambda entry: entry["expires_at"] or "")
+    next_to_expire = min(timed_overrides, key=lambda override: override["expires_at"] or "")
     target = sanitize(override_target(next_to_expire).partition(" (")[0]) or "all updates"
     expires_in = time_left(from_time(next_to_expire["expires_at"] or "") - context.now_s)
     return [

@@ -168,7 +168,7 @@ def _endpoint_counts(status: messages.Status) -> str:
     if is_health_unknown(status):
         return f"{total:,}, health unknown"
     text = f"{num_up:,} of {total:,} up"
-    has_drains = any(entry["kind"] == "drain" for entry in status.get("overrides", ()))
+    has_drains = any(override["kind"] == "drain" for override in status.get("overrides", ()))
     if status["loadbalancers"]["unknown"] and num_up < total:
         return f"{text}, {total - num_up:,} {'down, drained' if has_drains else 'down'} or unknown"
     return f"{text} and not drained" if has_drains and num_up < total else text
@@ -305,8 +305,8 @@ def _status_header_lines(
         parts.append(f"leader {leader['id']}{address_note}")
     if status["term"] is not None and status["election"] != "singleton":
         parts.append(f"term {status['term']}")
-    provider, fencing = status["provider"], "with" if status["fenced"] else "without"
-    parts.append(f"provider {provider} {fencing} fencing" if provider else "no provider")
+    provider, fencing_word = status["provider"], "with" if status["fenced"] else "without"
+    parts.append(f"provider {provider} {fencing_word} fencing" if provider else "no provider")
     if status["owner_id"]:
         parts.append(f"owner id {status['owner_id']}")
     parts += [

@@ -53,45 +53,45 @@ def why_page(
     now: str,
     terminal: Terminal,
     *,
-    in_past: bool = False,
+    is_past: bool = False,
     rejected: Container[str] = (),
 ) -> list[str]:
     """Render the explanation of one name.
 
-    `now` is the daemon's clock, while `resp["at"]` may lie in the past. `in_past` is set for --at:
+    `now` is the daemon's clock, while `resp["at"]` may lie in the past. `is_past` is set for --at:
     every vote is then listed, and no change is shown as in progress. `rejected` has the ids of
     the held changes that an operator rejected.
     """
-    is_old = not (resp["endpoints"] or resp.get("sources") or (resp["frozen"] and not in_past))
+    is_old = not (resp["endpoints"] or resp.get("sources") or (resp["frozen"] and not is_past))
     lines = [_title(resp, now, terminal, is_history_only=is_old), *_explanation(resp, terminal), ""]
-    lines += table(("", ""), _summary_rows(resp, now, in_past=in_past), terminal)
+    lines += table(("", ""), _summary_rows(resp, now, is_past=is_past), terminal)
     open_changes = [
         change
         for change in resp["changes"]
-        if change["state"] in _OPEN_STATES and not (in_past or is_rejected(change, rejected))
+        if change["state"] in _OPEN_STATES and not (is_past or is_rejected(change, rejected))
     ]
     if open_changes:
         lines += ["", terminal.paint("changes in progress", "bold")]
         lines += changes_page(open_changes, now, terminal, resp.get("blockers", ()))
     up_endpoints, get_name = [], namer(resp["endpoints"])
     for endpoint in sort_endpoints(resp["endpoints"], ["state"]):
-        if endpoint_urgency(endpoint) == RANK_HEALTHY and not in_past:
+        if endpoint_urgency(endpoint) == RANK_HEALTHY and not is_past:
             up_endpoints.append(endpoint)
         else:
-            lines += ["", *_endpoint(endpoint, get_name(endpoint), resp, terminal, in_past=in_past)]
+            lines += ["", *_endpoint(endpoint, get_name(endpoint), resp, terminal, is_past=is_past)]
     if up_endpoints:
         lines += ["", *table(("",) * 6, _healthy_rows(up_endpoints, resp, terminal), terminal)]
     if is_old:
         lines += ["", "No votes are stored for that time; see dnslbctl events."]
     if old_changes := [change for change in resp["changes"] if change not in open_changes]:
-        entries = old_changes[:_PAST_DECISIONS_MAX]
+        shown_changes = old_changes[:_PAST_DECISIONS_MAX]
         count_note = (
-            f" (latest {len(entries)} of {len(old_changes)})"
-            if len(entries) < len(old_changes)
+            f" (latest {len(shown_changes)} of {len(old_changes)})"
+            if len(shown_changes) < len(old_changes)
             else ""
         )
         lines += ["", terminal.paint(f"earlier changes{count_note}", "bold")]
-        lines += changes_page(entries, now, terminal, rejections=rejected)
+        lines += changes_page(shown_changes, now, terminal, rejections=rejected)
     if resp["history"]:
         lines += ["", terminal.paint("earlier decisions, newest first", "bold")]
         lines += _decisions_table(resp["history"][-_PAST_DECISIONS_MAX:], now, terminal)
@@ -169,7 +169,7 @@ def _source_rows(report: messages.Why) -> list[Sequence[Cell]]:
     return [("discovery", ", ".join(map(sanitize, sources)))] if sources else []
 
 
-def _summary_rows(report: messages.Why, now: str, *, in_past: bool) -> list[Sequence[Cell]]:
+def _summary_rows(report: messages.Why, now: str, *, is_past: bool) -> list[Sequence[Cell]]:
     """Return the table rows for the current and desired records, and what blocks a write."""
     zone_values, targets = report["published"], report["desired"]
     if zone_values is not None:  # use the same order as `desired`, so that differences stand out
@@ -192,7 +192,7 @@ def _summary_rows(report: messages.Why, now: str, *, in_past: bool) -> list[Sequ
     if writes := [change for change in report["changes"] if change["applied_at"]]:
         newest_write = max(writes, key=lambda change: change["applied_at"] or "")
         rows.append(("log", f"search for id={newest_write['id']}"))
-    if in_past and report["term"]:
+    if is_past and report["term"]:
         rows.append(("term", str(report["term"])))
     if report["gate"]:
         rows.append(("startup", (report["gate"], "warn")))
@@ -260,7 +260,7 @@ def _endpoint(
     report: messages.Why,
     terminal: Terminal,
     *,
-    in_past: bool,
+    is_past: bool,
 ) -> list[str]:
     now, served_values = report["at"], report.get("answered")
     mark, tone = STATE_STYLE[endpoint["state"]]
@@ -287,7 +287,7 @@ def _endpoint(
             )
         lines += [terminal.paint(line, "warn") for line in paragraph(hint, terminal, 2)]
     unique_votes = {(vote["vote"], vote["message"]) for vote in endpoint["votes"].values()}
-    if not in_past and len(unique_votes) == 1 and next(iter(unique_votes))[1] in endpoint["reason"]:
+    if not is_past and len(unique_votes) == 1 and next(iter(unique_votes))[1] in endpoint["reason"]:
         # Omit the table of votes: all agents report the same message, and the endpoint's reason
         # already includes it.
         return lines

@@ -30,17 +30,17 @@ def fetch_members(client: Client) -> MembersById | None:
 
 
 def summarize_member_change(
-    client: Client, command: str, arguments: Sequence[str], old_members: MembersById | None
+    client: Client, command: str, arguments: Sequence[str], old_members_by_id: MembersById | None
 ) -> str:
     """Describe a membership command that succeeded, with the resulting voters and quorum.
 
     If the member list does not show the result in time, no numbers are given.
     """
     name, deadline = arguments[0], Deadline(CATCH_UP_TIMEOUT_S)
-    while old_members and (new_members := fetch_members(client)):
-        if _is_applied(command, arguments, new_members.get(name)):
-            n_voters = len(voters_of([*new_members.values()]))
-            outcome = _describe_change(old_members.get(name), new_members.get(name))
+    while old_members_by_id and (new_members_by_id := fetch_members(client)):
+        if _is_applied(command, arguments, new_members_by_id.get(name)):
+            n_voters = len(voters_of([*new_members_by_id.values()]))
+            outcome = _describe_change(old_members_by_id.get(name), new_members_by_id.get(name))
             return f"{name} {outcome} ({count(n_voters, 'voter')}, quorum {quorum_size(n_voters)})"
         if deadline.left_s <= 0:
             break

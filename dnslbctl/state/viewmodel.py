@@ -143,10 +143,10 @@ class BalancerModel:
         """Return the keys whose row's search text contains all of `terms`."""
         if not self._search_texts:
             self._search_texts = [row.search_text(self.name) for row in self.rows]
-        texts, positions = self._search_texts, self.row_index_by_key
+        texts, index_by_key = self._search_texts, self.row_index_by_key
         matches = [*keys]
         for term in terms:
-            matches = [key for key in matches if term in texts[positions[key]]]
+            matches = [key for key in matches if term in texts[index_by_key[key]]]
         return matches
 
     @property
@@ -206,11 +206,11 @@ class ViewModel:
         self.overrides: list[messages.StandingOrder] = []
         self.lbs: dict[str, BalancerModel] = {}
         self.events: deque[dict[str, Any]] = deque(maxlen=EVENTS_MAX)
-        self.newest_changes: dict[str, messages.Change] = {}
+        self.newest_by_id: dict[str, messages.Change] = {}
         """The newest change for each id; a repeated change reuses its id."""
         self.previews: dict[bytes, messages.Preview] = {}
         """The daemon's cached previews of commands; see `console.forms.preview`."""
-        self._open_changes: dict[str, list[messages.Change]] = {}
+        self._open_changes_by_lb: dict[str, list[messages.Change]] = {}
         self._sorted_lbs: list[BalancerModel] = []
         self._counts: Counter[str] | None = None
         self._to_row: Callable[[list[Any]], EndpointRow] = EndpointRow._make
@@ -256,11 +256,11 @@ class ViewModel:
 
     def _index_changes(self) -> None:
         sorted_changes = sorted(self.changes, key=itemgetter("created_at"))
-        self.newest_changes = {change["id"]: change for change in sorted_changes}
-        self._open_changes = {}
+        self.newest_by_id = {change["id"]: change for change in sorted_changes}
+        self._open_changes_by_lb = {}
         for change in self.changes:
             if change["state"] in OPEN_STATES:
-                self._open_changes.setdefault(change["name"], []).append(change)
+                self._open_changes_by_lb.setdefault(change["name"], []).append(change)
 
     def _backfill_alerts(self) -> None:
         """Add the `about` field to alerts from older daemons, which do not send it."""
@@ -280,12 +280,12 @@ class ViewModel:
 
     def _update_balancers(self, event: dict[str, Any]) -> bool:
         """Apply an event's load balancers; return whether they or their endpoint lists changed."""
-        heads: dict[str, messages.WatchLoadBalancer] = event.get("lbs", {})
+        heads_by_name: dict[str, messages.WatchLoadBalancer] = event.get("lbs", {})
         removed_names = [*event.get("gone", ())]
         if "row" in event:
-            removed_names += [name for name in self.lbs if name not in heads]
+            removed_names += [name for name in self.lbs if name not in heads_by_name]
         lists_changed = False
-        for name, head in heads.items():
+        for name, head in heads_by_name.items():
             rows = head.pop("rows", None)
             balancer = self.lbs.get(name)
             if balancer is not None:
@@ -344,7 +344,7 @@ class ViewModel:
 
     def open_changes(self, name: str) -> list[messages.Change]:
         """Return the unfinished changes of one name."""
-        return self._open_changes.get(name, [])
+        return self._open_changes_by_lb.get(name, [])
 
     def recent_failover_times_s(self, name: str | None = None) -> list[float]:
         """Return the latest failover times of this name or of all, the newest last."""
@@ -388,10 +388,10 @@ class ViewModel:
                     return key
         return None
 
-    def sorted_balancers(self, by_name: bool = False) -> list[BalancerModel]:
+    def sorted_balancers(self, sort_by_name: bool = False) -> list[BalancerModel]:
         """Return all load balancers, sorted by urgency or by name."""
         # The list is kept between calls, because re-sorting a nearly sorted list is very cheap.
-        if by_name:
+        if sort_by_name:
             self._sorted_lbs.sort(key=attrgetter("name"))
         else:
             self._sorted_lbs.sort(key=attrgetter("urgency"))

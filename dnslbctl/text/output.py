@@ -45,21 +45,21 @@ class Terminal:
         self.has_colour = colour
         self.unicode = unicode
         # Whether the background is light.
-        self.light_theme = light
+        self.is_light_theme = light
 
     @classmethod
     def detect(
-        cls, environ: Mapping[str, str], *, columns: int | None, encoding: str | None
+        cls, environ: Mapping[str, str], *, width: int | None, encoding: str | None
     ) -> Terminal:
         """Detect the capabilities from the environment and the output's encoding.
 
-        `columns` is the terminal's width, or None if the output is not a terminal.
+        `width` is the terminal's width, or None if the output is not a terminal.
         """
         is_dumb = environ.get("TERM") == "dumb"
         is_utf8 = (encoding or "").lower().replace("-", "").startswith("utf")
         return cls(
-            width=columns,
-            colour=columns is not None and not is_dumb and not environ.get("NO_COLOR"),
+            width=width,
+            colour=width is not None and not is_dumb and not environ.get("NO_COLOR"),
             unicode=is_utf8 and environ.get("DNSLB_ASCII") != "1" and not _is_ascii_locale(environ),
             light=_is_light_theme(environ),
         )

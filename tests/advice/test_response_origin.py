@@ -24,10 +24,10 @@ from dnslb.sources.prober.checks.web.http import request_target
 def test_advice_never_names_a_setting_that_is_already_there(
     note: OriginNote, path: str, options_path: str, expected_advice: str, unwanted_advice: str
 ) -> None:
-    server = template_endpoint("www.example.org", "192.0.2.1", path)
+    endpoint = template_endpoint("www.example.org", "192.0.2.1", path)
     checks = [
         PassingCheck(endpoint.address, endpoint.monitor, note)
-        for endpoint in expand_check(server, AutoCheck("http", 80), options_path)
+        for endpoint in expand_check(endpoint, AutoCheck("http", 80), options_path)
         if endpoint.monitor.protocol == "http"
     ]
     ((_, text),) = summarize_origins(checks)
@@ -41,9 +41,9 @@ def test_login_of_the_web_server_gets_advice_on_credentials(
     status: int, has_credentials: bool
 ) -> None:
     headers = (("Authorization", SourcedValue("file:x", "Basic eDp5")),) * has_credentials
-    server = template_endpoint("www.example.org", "192.0.2.1", http=HttpOptions(headers=headers))
+    endpoint = template_endpoint("www.example.org", "192.0.2.1", http=HttpOptions(headers=headers))
     ((_, text),) = summarize_origins(
-        [PassingCheck(server.address, server.monitor, "proxy", status)]
+        [PassingCheck(endpoint.address, endpoint.monitor, "proxy", status)]
     )
     assert (
         "correct the check's credentials" if has_credentials else "set user and password"

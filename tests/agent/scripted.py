@@ -34,9 +34,9 @@ class ScriptedUpstream(Upstream):
     are trio's.
     """
 
-    def __init__(self, name: str, *monitors: Monitor, rich: bool = False) -> None:
+    def __init__(self, name: str, *monitors: Monitor, is_rich: bool = False) -> None:
         super().__init__(f"https://{name}/", "fra-1", fail_on_connect)
-        self.rich = rich
+        self.is_rich = is_rich
         self.failure_message: str | None = None
         self.post_failure_message: str | None = None
         self.post_delay_s = 0.0
@@ -48,13 +48,15 @@ class ScriptedUpstream(Upstream):
 
     def announce(self, *monitors: Monitor) -> None:
         wire_monitors = WireMonitors(MonitorList(monitors, tuple(range(len(monitors)))))
-        self.monitor_list_body = wire_monitors.rich_body if self.rich else wire_monitors.legacy_body
+        self.monitor_list_body = (
+            wire_monitors.rich_body if self.is_rich else wire_monitors.legacy_body
+        )
 
     async def fetch_monitors(self) -> MonitorListResponse:
         await trio.lowlevel.checkpoint()
         self.fetch_times.append(trio.current_time())
         self._maybe_fail(self.failure_message)
-        return MonitorListResponse(self.monitor_list_body, self.rich)
+        return MonitorListResponse(self.monitor_list_body, self.is_rich)
 
     async def post_statuses(self, body: bytes, *, rich: bool) -> None:
         await trio.sleep(self.post_delay_s)
@@ -145,12 +147,17 @@ class AgentHarness:
         if mode == "all":
             options["groups"] = [resolved_upstream_for(session) for session in sessions]
             sessions = []
-        self.agent = HealthAgent(sessions, self.source, self.clock, jitter=lambda: 1.0, **options)
+        self.agent = HealthAgent(
+            sessions, self.source, self.clock, get_jitter=lambda: 1.0, **options
+        )
 
 
 def resolved_upstream_for(session: UpstreamSession) -> ResolvedUpstream:
     return ResolvedUpstream(
-        session.name, lambda _: session, resolve=ScriptedResolver("192.0.2.1"), jitter=lambda: 1.0
+        session.name,
+        lambda _: session,
+        resolve=ScriptedResolver("192.0.2.1"),
+        get_jitter=lambda: 1.0,
     )
 
 

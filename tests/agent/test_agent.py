@@ -152,7 +152,7 @@ async def test_a_new_monitor_is_blank_until_it_was_checked(
 async def test_rich_format_list_gets_rich_format_report(
     start: StartAgent, autojump_clock: MockClock
 ) -> None:
-    upstream = ScriptedUpstream("a", MONITOR_1, IPV6_MONITOR, rich=True)
+    upstream = ScriptedUpstream("a", MONITOR_1, IPV6_MONITOR, is_rich=True)
     agent_run = await start(upstream)
     await agent_run.source.report_votes("UD")
     assert upstream.rich_flags == [True]

@@ -92,12 +92,12 @@ class AgentPipeline:
         )
 
     def agent_for_upstreams(self, *urls: str, resolve: HostResolver = resolve_host) -> HealthAgent:
-        groups = [
+        resolved_upstreams = [
             ResolvedUpstream(url, partial(self.make_session, url), resolve=resolve) for url in urls
         ]
         prober = Prober("fra-1", clock=self.clock)
         return HealthAgent(
-            [], prober, self.clock, groups=groups, recheck_if_up=prober.recheck_if_up
+            [], prober, self.clock, groups=resolved_upstreams, recheck_if_up=prober.recheck_if_up
         )
 
     async def deliver(self, report: Report) -> None:

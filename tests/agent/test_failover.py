@@ -123,7 +123,7 @@ async def test_report_format_follows_current_upstream(
     start: StartAgent, autojump_clock: MockClock
 ) -> None:
     """An upstream that supports the rich format fails, and the next one is a Go healthd."""
-    primary = ScriptedUpstream("a", MONITOR_1, IPV6_MONITOR, rich=True)
+    primary = ScriptedUpstream("a", MONITOR_1, IPV6_MONITOR, is_rich=True)
     secondary = ScriptedUpstream("b", MONITOR_1)
     agent_run = await start(primary, secondary)
     await agent_run.source.report_votes("UD")
@@ -173,7 +173,7 @@ async def test_in_mode_all_each_upstream_gets_results_for_its_own_monitors(
     start: StartAgent, autojump_clock: MockClock
 ) -> None:
     upstream_a = ScriptedUpstream("a", MONITOR_1, MONITOR_2)
-    upstream_b = ScriptedUpstream("b", IPV6_MONITOR, MONITOR_2, rich=True)
+    upstream_b = ScriptedUpstream("b", IPV6_MONITOR, MONITOR_2, is_rich=True)
     agent_run = await start(upstream_a, upstream_b, mode="all")
     assert agent_run.source.monitor_lists[-1].monitors == (MONITOR_1, MONITOR_2, IPV6_MONITOR)
     await agent_run.source.report_votes("UDU", {1: "refused"})

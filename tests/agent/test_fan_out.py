@@ -39,8 +39,8 @@ class Replicas:
         self.resolver = ScriptedResolver(*addresses)
         self.upstreams_by_address: dict[str, list[ScriptedUpstream]] = defaultdict(list)
         self.failing_addresses: set[str] = set()
-        self.group = ResolvedUpstream(
-            "https://lb/", self._open_session, resolve=self.resolver, jitter=lambda: 1.0
+        self.resolved_upstream = ResolvedUpstream(
+            "https://lb/", self._open_session, resolve=self.resolver, get_jitter=lambda: 1.0
         )
 
     def _open_session(self, address: str) -> UpstreamSession:
@@ -68,7 +68,7 @@ async def test_reports_are_posted_to_every_address(
     start: StartAgent, autojump_clock: MockClock
 ) -> None:
     replicas = Replicas(IP_A, IP_B, IP_A)
-    agent_run = await start(groups=[replicas.group])
+    agent_run = await start(groups=[replicas.resolved_upstream])
     await agent_run.source.report_votes("U")
     await trio.sleep(1)
     await agent_run.source.report_votes("D")
@@ -89,7 +89,7 @@ async def test_new_address_gets_reports_after_next_lookup(
     start: StartAgent, autojump_clock: MockClock
 ) -> None:
     replicas = Replicas(IP_A)
-    agent_run = await start(groups=[replicas.group])
+    agent_run = await start(groups=[replicas.resolved_upstream])
     await agent_run.source.report_votes("U")
     replicas.resolver.addresses = (IP_A, IP_B)
     await trio.sleep(RESOLVE_INTERVAL_S + 0.5)
@@ -105,7 +105,7 @@ async def test_address_removed_from_dns_stops_getting_reports(
     start: StartAgent, autojump_clock: MockClock
 ) -> None:
     replicas = Replicas(IP_A, IP_B)
-    agent_run = await start(groups=[replicas.group])
+    agent_run = await start(groups=[replicas.resolved_upstream])
     await agent_run.source.report_votes("U")
     replicas.resolver.addresses = (IP_A,)
     await trio.sleep((MISSED_LOOKUPS_MAX - 1) * RESOLVE_INTERVAL_S + 1)
@@ -129,7 +129,7 @@ async def test_address_missing_from_one_response_is_kept(
     start: StartAgent, autojump_clock: MockClock
 ) -> None:
     replicas = Replicas(IP_A, IP_B)
-    await start(groups=[replicas.group])
+    await start(groups=[replicas.resolved_upstream])
     for _ in range(4):
         for addresses in ((IP_A,), (IP_A, IP_B)):
             replicas.resolver.addresses = addresses
@@ -144,7 +144,7 @@ async def test_failing_address_is_dropped_after_two_responses_without_it(
 ) -> None:
     replicas = Replicas(IP_A, IP_B)
     replicas.failing_addresses = {IP_B}
-    await start(groups=[replicas.group])
+    await start(groups=[replicas.resolved_upstream])
     replicas.resolver.addresses = (IP_A,)
     await trio.sleep(LOOKUP_INTERVAL_S_MIN - 0.1)
     assert not replicas.upstream_at(IP_B).is_closed
@@ -156,7 +156,7 @@ async def test_a_failing_resolver_keeps_the_last_addresses(
     start: StartAgent, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     replicas = Replicas(IP_A, IP_B)
-    agent_run = await start(groups=[replicas.group])
+    agent_run = await start(groups=[replicas.resolved_upstream])
     replicas.resolver.failure_message = "name or service not known"
     await trio.sleep(20 * RESOLVE_INTERVAL_S)
     await agent_run.source.report_votes("U")
@@ -181,7 +181,7 @@ async def test_unresolvable_name_is_retried_until_it_resolves(
 ) -> None:
     replicas = Replicas(IP_A)
     replicas.resolver.failure_message = "name or service not known"
-    agent_run = await start(groups=[replicas.group])
+    agent_run = await start(groups=[replicas.resolved_upstream])
     assert agent_run.agent.status_line().endswith("not known); no reports are sent meanwhile")
     await trio.sleep(60)
     gaps = gaps_between(replicas.resolver.lookup_times)
@@ -197,7 +197,7 @@ async def test_failing_upstream_triggers_early_rate_limited_lookup(
     start: StartAgent, autojump_clock: MockClock
 ) -> None:
     replicas = Replicas(IP_A, IP_B)
-    agent_run = await start(groups=[replicas.group])
+    agent_run = await start(groups=[replicas.resolved_upstream])
     await agent_run.source.report_votes("U")
     await trio.sleep(LOOKUP_INTERVAL_S_MIN + 1)
     # A is replaced by C at another address.
@@ -224,7 +224,7 @@ async def test_each_address_has_a_back_off_of_its_own(
 ) -> None:
     replicas = Replicas(IP_A, IP_B)
     replicas.failing_addresses = {IP_A}
-    agent_run = await start(groups=[replicas.group])
+    agent_run = await start(groups=[replicas.resolved_upstream])
     await agent_run.source.report_votes("U")
     await trio.sleep(100)
     gaps = gaps_between(replicas.upstream_at(IP_A).fetch_times)
@@ -241,7 +241,7 @@ async def test_the_number_of_addresses_is_bounded(
 ) -> None:
     addresses = [f"10.2.0.{i}" for i in range(ADDRESSES_MAX + 3)]
     replicas = Replicas(*addresses)
-    agent_run = await start(groups=[replicas.group])
+    agent_run = await start(groups=[replicas.resolved_upstream])
     # The same addresses in another order change nothing.
     replicas.resolver.addresses = tuple(reversed(addresses))
     await trio.sleep(5 * RESOLVE_INTERVAL_S)
@@ -264,7 +264,7 @@ async def test_monitors_announced_only_by_removed_address_are_dropped(
     start: StartAgent, autojump_clock: MockClock
 ) -> None:
     replicas = Replicas(IP_A, IP_B)
-    agent_run = await start(groups=[replicas.group], sync_interval_s=5.0)
+    agent_run = await start(groups=[replicas.resolved_upstream], sync_interval_s=5.0)
     replicas.upstream_at(IP_B).announce(MONITOR_1, MONITOR_2)
     await trio.sleep(6)
     assert agent_run.source.monitor_lists[-1].monitors == (MONITOR_1, MONITOR_2)
@@ -276,7 +276,7 @@ async def test_monitors_announced_only_by_removed_address_are_dropped(
 
 async def test_shutdown_closes_connections_to_all_addresses(autojump_clock: MockClock) -> None:
     replicas = Replicas(IP_A, IP_B)
-    agent_run = AgentHarness(groups=[replicas.group])
+    agent_run = AgentHarness(groups=[replicas.resolved_upstream])
     with trio.move_on_after(5):
         await agent_run.agent.run()
     assert replicas.upstream_at(IP_A).is_closed

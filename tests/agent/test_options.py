@@ -45,7 +45,7 @@ def test_defaults_match_healthagent() -> None:
 def test_flags_accept_one_or_two_dashes_and_optional_equals_sign(
     dashes: str, uses_equals: bool
 ) -> None:
-    flag_values = {
+    values_by_flag = {
         "name": "fra-1",
         "upstream": "https://[2001:db8::1]:8443/x",
         "upstream-mode": "all",
@@ -54,7 +54,7 @@ def test_flags_accept_one_or_two_dashes_and_optional_equals_sign(
         "keep-alive": "10",
     }
     arguments: list[str] = []
-    for flag, value in flag_values.items():
+    for flag, value in values_by_flag.items():
         arguments += [f"{dashes}{flag}={value}"] if uses_equals else [f"{dashes}{flag}", value]
     options = parse_with_required_flags(*arguments, f"{dashes}json-logging", f"{dashes}debug=true")
     assert options.name == "fra-1"

@@ -38,11 +38,13 @@ COMPOSED_KIND_PREFIXES = ("held-", "endless-", "ending-")
 
 
 def runbook_texts_by_heading(kind: Kind) -> dict[str, str]:
-    text = {key: Template(value).substitute(SHARED_TEXTS) for key, value in RUNBOOK[kind].items()}
+    texts_by_key = {
+        key: Template(value).substitute(SHARED_TEXTS) for key, value in RUNBOOK[kind].items()
+    }
     return {
-        "Clients": text["clients"],
-        "Confirm": text["confirm"],
-        "Action": f"{kind.entry.action} {text.get('then', '')}".strip(),
+        "Clients": texts_by_key["clients"],
+        "Confirm": texts_by_key["confirm"],
+        "Action": f"{kind.entry.action} {texts_by_key.get('then', '')}".strip(),
     }
 
 

@@ -94,23 +94,27 @@ class CloudflareWithManyZones(hosted.Cloudflare):
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
-        self._other_zones = {
+        self._other_zones_by_id = {
             f"{index:032}": (zone, cloudflare.Cloudflare())
             for index, zone in enumerate(OTHER_ZONES)
         }
         first_zone = self._api.zones[0]
         self._api.zones += [
-            first_zone | {"id": id_, "name": z} for id_, (z, _) in self._other_zones.items()
+            first_zone | {"id": id_, "name": z} for id_, (z, _) in self._other_zones_by_id.items()
         ]
 
     def handle(self, call: Call) -> Reply:
         other_zone_id = next(
-            (zone_id for zone_id in self._other_zones if f"{zone_id}/dns_records" in call.path),
+            (
+                zone_id
+                for zone_id in self._other_zones_by_id
+                if f"{zone_id}/dns_records" in call.path
+            ),
             None,
         )
         if other_zone_id is None:
             return super().handle(call)
-        zone, api = self._other_zones[other_zone_id]
+        zone, api = self._other_zones_by_id[other_zone_id]
         path = call.path.replace(other_zone_id, cloudflare.ZONE_ID)
         query = {key: value.replace(zone, ZONE) for key, value in call.query.items()}
         body = call.body.replace(zone.encode(), ZONE.encode())
@@ -160,9 +164,9 @@ class FailoverRecorder(logging.Handler):
         logger.handlers, logger.propagate = [self], False
         logger.setLevel(logging.INFO)
         with ExitStack() as stack:
-            for double, name in SERVING_METHODS:
-                serve = self._wrap_with_recording(getattr(double, name))
-                stack.enter_context(mock.patch.object(double, name, serve))
+            for double_class, name in SERVING_METHODS:
+                serve = self._wrap_with_recording(getattr(double_class, name))
+                stack.enter_context(mock.patch.object(double_class, name, serve))
             stack.enter_context(mock.patch.object(ZoneWorker, "_run_job", run_labelled_job))
             stack.enter_context(mock.patch.object(hosted, "Cloudflare", CloudflareWithManyZones))
             yield
@@ -173,7 +177,7 @@ async def start_backlog(simulation: Simulation) -> None:
     truth, scenario = simulation.truth, simulation.scenario
     (provider,), (member,) = scenario.providers, simulation.members
     late_names = [name for name in scenario.names if name.later]
-    faults = truth.faults[provider]
+    faults = truth.faults_by_provider[provider]
     faults.refused_values.add(scenario.address(REFUSED_SERVER))
     faults.refused_names.update(name.fqdn for name in late_names if REFUSED_SERVER in name.servers)
     await simulation.apply_truth()
@@ -189,7 +193,7 @@ async def start_backlog(simulation: Simulation) -> None:
         await simulation.apply_truth()
         await simulation.request(member, "reload", {})
         status = simulation.instance(member).status
-        while not status.value.zones[ZONE].in_flight:
+        while not status.value.zones[ZONE].is_in_flight:
             await status.wait_changed(status.revision)
 
 
@@ -199,12 +203,12 @@ async def run_failover(
     trio.socket.set_custom_socket_factory(simulation.network)
     trio.socket.set_custom_hostname_resolver(simulation)
     truth, call_s, withdrawal_event = simulation.truth, simulation.scenario.call_s, trio.Event()
-    services = simulation.network.services
-    for address, service in services.items():
+    services_by_address = simulation.network.services
+    for address, service in services_by_address.items():
         if isinstance(
             getattr(service.respond, "__self__", None), PrimaryServer | hosted.HostedService
         ):
-            services[address] = service._replace(latency_s=call_s)
+            services_by_address[address] = service._replace(latency_s=call_s)
 
     def on_write(fqdn: str, _provider: object, _old_values: set[str], new_values: set[str]) -> None:
         if fqdn == WWW.fqdn and simulation.scenario.address(FAILING_SERVER) not in new_values:
@@ -248,8 +252,8 @@ def main() -> None:
     print("provider    backlog                  seconds  write  claim and read  added")
     for provider in sys.argv[1:] or CALL_S:
         for title, backlog in BACKLOGS.items():
-            runs = [measure_failover(provider, backlog, offset) for offset in backlog.offsets]
-            time_s, write, own_zone, other_calls = map(max, zip(*runs, strict=True))
+            failovers = [measure_failover(provider, backlog, offset) for offset in backlog.offsets]
+            time_s, write, own_zone, other_calls = map(max, zip(*failovers, strict=True))
             row = f"{provider:11} {title:24} {time_s:7.2f} {write:6} {own_zone:15} {other_calls:6}"
             print(row, flush=True)
 

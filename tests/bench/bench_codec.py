@@ -28,9 +28,9 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 COUNT = 10_000
 
 
-def best_time_ms(work: Callable[[], object], rounds: int = 30) -> float:
+def best_time_ms(work: Callable[[], object], round_count: int = 30) -> float:
     times_s = []
-    for _ in range(rounds):
+    for _ in range(round_count):
         start_time = time.perf_counter()
         work()
         times_s.append(time.perf_counter() - start_time)
@@ -51,10 +51,10 @@ def etcd_values(
         key_reader = AgentKeyReader(
             "a", Counter(), lambda: (wire_monitors, True), lambda agent, error: None
         )
-        revisions = count()
+        revision_counter = count()
 
         def read() -> object:
-            revision = next(revisions)
+            revision = next(revision_counter)
             value = values[revision % len(values)]
             with contextlib.suppress(StopIteration):  # it waits for nothing
                 key_reader.handle_value(

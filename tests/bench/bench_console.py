@@ -116,7 +116,7 @@ def flip_endpoints(status: Status, tick: int, name_count: int) -> Status:
             for e in view.endpoints[:flips_per_name]
         )
         endpoints += view.endpoints[flips_per_name:]
-        lbs[view.name] = replace(view, draw=lambda rows=endpoints: rows)  # type: ignore[misc]
+        lbs[view.name] = replace(view, build=lambda rows=endpoints: rows)  # type: ignore[misc]
     return replace(status, loadbalancers=lbs)
 
 
@@ -193,7 +193,7 @@ def memory_mb(pid: int) -> float:
 # ---------------------------------------------------------------------------------- measurements
 
 
-def measure_startup(environ: dict[str, str], rounds: int) -> None:
+def measure_startup(environ: dict[str, str], round_count: int) -> None:
     console_argv = ["-c", PROGRAM]
     status = ["-c", PROGRAM, "status"]
     times_by_case: dict[str, list[float]] = {}
@@ -202,7 +202,7 @@ def measure_startup(environ: dict[str, str], rounds: int) -> None:
         if round_index >= 0:  # the first round fills the cache of byte code
             times_by_case.setdefault(name, []).append(seconds)
 
-    for round_index in range(-1, rounds):
+    for round_index in range(-1, round_count):
         for name, argv in (("python3 -c pass", ["-c", "pass"]), ("dnslbctl status", status)):
             start_time = time.perf_counter()
             subprocess.run([sys.executable, *argv], env=environ, check=True, capture_output=True)
@@ -317,7 +317,7 @@ def main(
         for variable in ("PYTHONDONTWRITEBYTECODE", "NO_COLOR", "COLUMNS", "LINES"):
             environ.pop(variable, None)
         for names in flipped_name_counts:
-            server = subprocess.Popen([sys.executable, __file__, "serve", path, str(names)])
+            server_process = subprocess.Popen([sys.executable, __file__, "serve", path, str(names)])
             try:
                 while not os.path.exists(path):
                     time.sleep(0.05)
@@ -330,10 +330,10 @@ def main(
                     f"\n{NAMES * PER_LB:,} endpoints, {FLIPS_PER_TICK} of {names} names turn every "
                     f"{TICK_S:g} s, at 200 x 60"
                 )
-                measure_watching(environ, server.pid, watch_s)
+                measure_watching(environ, server_process.pid, watch_s)
             finally:
-                server.kill()
-                server.wait()
+                server_process.kill()
+                server_process.wait()
                 Path(path).unlink()
 
 

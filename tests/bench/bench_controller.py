@@ -30,9 +30,9 @@ def print_timings(label: str, times_s: list[float], note: str = "") -> None:
     print(f"  {label:44} median {median_ms:8.3f} ms   max {max_ms:8.3f} ms   {note}")
 
 
-def time_calls(action: Callable[[], object], rounds: int = 1) -> list[float]:
+def time_calls(action: Callable[[], object], round_count: int = 1) -> list[float]:
     times_s = []
-    for _ in range(rounds):
+    for _ in range(round_count):
         start_time = time.perf_counter()
         action()
         times_s.append(time.perf_counter() - start_time)
@@ -84,7 +84,7 @@ def measure_baseline(monitor_count: int) -> list[float]:
     def count_votes() -> None:
         up_counts: Counter[int] = Counter()
         for report in reports:
-            up_counts.update(i for i, healthy in report.items() if healthy)
+            up_counts.update(i for i, is_healthy in report.items() if is_healthy)
 
     return time_calls(count_votes, 5)
 

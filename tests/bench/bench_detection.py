@@ -44,19 +44,20 @@ def main() -> None:
         failure_kinds.append(UNREACHABLE_HOST)
     except NetworkSetupError as error:
         print(f"silent hosts are left out: {error}")
-    results: dict[type[Program], Measurements] = {
-        program: Measurements() for program in (BareChecker, Dnslb, FasterDnslb)
+    results_by_program: dict[type[Program], Measurements] = {
+        program_class: Measurements() for program_class in (BareChecker, Dnslb, FasterDnslb)
     }
     for seed in range(rounds):
-        run_round(results, 1, failure_kinds * ROUNDS, network, seed)
+        run_round(results_by_program, 1, failure_kinds * ROUNDS, network, seed)
     if network:
         network.close()
     header, *table = table_rows(
-        {program.title: result.to_json() for program, result in results.items()}
+        {program.title: result.to_json() for program, result in results_by_program.items()}
     )
     table = [row for row in table if row[0].startswith(SHOWN_ROW_PREFIXES)]
     detection_counts = (
-        str(sum(map(len, result.withdrawal_times_s.values()))) for result in results.values()
+        str(sum(map(len, result.withdrawal_times_s_by_kind.values())))
+        for result in results_by_program.values()
     )
     print(as_text([header, *table, ["deaths that were noticed", *detection_counts]]))
 

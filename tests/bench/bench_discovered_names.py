@@ -137,17 +137,25 @@ class NameDeclarer:
 
 
 def compare_idle_usage(
-    daemons: dict[str, Daemon], name_count: int, duration_s: float
+    daemons_by_case: dict[str, Daemon], name_count: int, duration_s: float
 ) -> dict[str, float]:
     """Print what each daemon uses while nothing changes, and return its share of a core."""
     time.sleep(SETTLE_S)
-    start_s = {case: daemon.cpu_s for case, daemon in daemons.items()}
+    start_s_by_case = {case: daemon.cpu_s for case, daemon in daemons_by_case.items()}
     time.sleep(duration_s)
-    cores = {case: (daemon.cpu_s - start_s[case]) / duration_s for case, daemon in daemons.items()}
-    memory_mb = {case: daemon.resident_mb for case, daemon in daemons.items()}
+    cores_by_case = {
+        case: (daemon.cpu_s - start_s_by_case[case]) / duration_s
+        for case, daemon in daemons_by_case.items()
+    }
+    memory_mb_by_case = {case: daemon.resident_mb for case, daemon in daemons_by_case.items()}
     rows = [
-        [case, f"{cores[case]:.2%}", f"{memory_mb[case]:.1f} MB", f"{daemon.start_cpu_s:.1f} s"]
-        for case, daemon in daemons.items()
+        [
+            case,
+            f"{cores_by_case[case]:.2%}",
+            f"{memory_mb_by_case[case]:.1f} MB",
+            f"{daemon.start_cpu_s:.1f} s",
+        ]
+        for case, daemon in daemons_by_case.items()
     ]
     print(as_text([[f"{name_count} names", "of a core", "memory", "CPU to start"], *rows]))
     for case, baseline in (
@@ -156,21 +164,21 @@ def compare_idle_usage(
         (INGRESS_CASE, K8S_CASE),
     ):
         cpu_ratio, memory_ratio = (
-            cores[case] / cores[baseline],
-            memory_mb[case] / memory_mb[baseline],
+            cores_by_case[case] / cores_by_case[baseline],
+            memory_mb_by_case[case] / memory_mb_by_case[baseline],
         )
         print(f"{case} / {baseline}: CPU {cpu_ratio:.2f}, memory {memory_ratio:.2f}", flush=True)
-    return cores
+    return cores_by_case
 
 
 def add_names(
     declarer: NameDeclarer,
-    daemons: dict[str, Daemon],
+    daemons_by_case: dict[str, Daemon],
     initial_count: int,
-    idle_cores: dict[str, float],
+    idle_cores_by_case: dict[str, float],
 ) -> None:
     """Add one name at a time to each daemon in turn, and print how long and how much that takes."""
-    for case, daemon in reversed(daemons.items()):
+    for case, daemon in reversed(daemons_by_case.items()):
         times = []
         used_s, start_time = daemon.cpu_s, time.monotonic()
         for name_count in range(initial_count + 1, initial_count + NEW_NAMES + 1):
@@ -183,7 +191,7 @@ def add_names(
                 daemon.process.send_signal(signal.SIGHUP)
             times.append(daemon.wait_published(name_count))
             time.sleep(1)
-        used_s = daemon.cpu_s - used_s - idle_cores[case] * (time.monotonic() - start_time)
+        used_s = daemon.cpu_s - used_s - idle_cores_by_case[case] * (time.monotonic() - start_time)
         print(
             f"a new name beside {initial_count}, {case}: median {median(times):.2f} s, maximum "
             f"{max(times):.2f} s (up-after is {UP_AFTER_S} s); {used_s / NEW_NAMES:.2f} s of CPU",
@@ -214,17 +222,17 @@ def main() -> None:
         declarer.write_file(options.names)
         with ThreadPoolExecutor(4) as pool:
             list(pool.map(declarer.create_ingress, range(options.names)))
-        daemons = {}
+        daemons_by_case = {}
         for index, case in enumerate((CONFIGURED_CASE, K8S_CASE, FILE_CASE, INGRESS_CASE)):
-            daemons[case] = Daemon(
+            daemons_by_case[case] = Daemon(
                 directory / str(index), declarer.config_tables(case, options.names)
             )
-            stack.callback(daemons[case].close)
-            daemons[case].wait_published(options.names)
-            daemons[case].start_cpu_s = daemons[case].cpu_s
-        idle_cores = compare_idle_usage(daemons, options.names, options.seconds)
-        daemons.pop(K8S_CASE).close()
-        add_names(declarer, daemons, options.names, idle_cores)
+            stack.callback(daemons_by_case[case].close)
+            daemons_by_case[case].wait_published(options.names)
+            daemons_by_case[case].start_cpu_s = daemons_by_case[case].cpu_s
+        idle_cores_by_case = compare_idle_usage(daemons_by_case, options.names, options.seconds)
+        daemons_by_case.pop(K8S_CASE).close()
+        add_names(declarer, daemons_by_case, options.names, idle_cores_by_case)
 
 
 if __name__ == "__main__":

@@ -165,15 +165,15 @@ def main() -> None:
     for size in RESPONSE_SIZES:
         print(f"{size.n_targets} targets with {size.n_ipv4} IPv4 and {size.n_ipv6} IPv6 addresses")
         port, alerts = free_port(), ActiveAlerts(lambda: 0.0, lambda: None)
-        server = multiprocessing.Process(target=serve, args=(port, size), daemon=True)
-        server.start()
+        server_process = multiprocessing.Process(target=serve, args=(port, size), daemon=True)
+        server_process.start()
         try:
             time.sleep(0.5)
             measure("bare", partial(run_baseline, port, size), TTL_S)
             measure("dnslb", partial(discover, port, alerts), duration_s)
         finally:
-            server.kill()
-            server.join()
+            server_process.kill()
+            server_process.join()
         active_alerts = alerts.merge_into(ControllerSim(settings()).start().status).attention
         if not any("100000 endpoints" in alert.sentence for alert in active_alerts):
             raise SystemExit(

@@ -74,10 +74,10 @@ def serve(path: str, ready_event: threading.Event) -> None:
 
 
 def measure(
-    arguments_by_case: dict[str, list[str]], rounds: int, environ: dict[str, str]
+    arguments_by_case: dict[str, list[str]], round_count: int, environ: dict[str, str]
 ) -> dict[str, list[float]]:
     times_by_case: dict[str, list[float]] = {name: [] for name in arguments_by_case}
-    for round_index in range(-1, rounds):
+    for round_index in range(-1, round_count):
         for name, arguments in arguments_by_case.items():
             start_time = time.perf_counter()
             process = subprocess.run(
@@ -89,7 +89,7 @@ def measure(
     return times_by_case
 
 
-def main(rounds: int) -> None:
+def main(round_count: int) -> None:
     with tempfile.TemporaryDirectory() as directory:
         path = f"{directory}/here.sock"
         ready_event = threading.Event()
@@ -113,7 +113,7 @@ def main(rounds: int) -> None:
                 ],
                 "dnslbctl --help": ["-c", preamble + "sys.exit(m.main(['--help']))"],
             },
-            rounds,
+            round_count,
             environ,
         )
     baseline_s = statistics.median(times_by_case["python3 -c pass"])

@@ -150,8 +150,10 @@ class BenchmarkCase:
         return [logged_at for logged_at in times if logged_at >= start_time]
 
     def _shared_ip_presence(self) -> set[bool]:
-        zone = self.api.history[-1]
-        return {SHARED_IP in zone.get((name, "A"), (0, []))[1] for name in self.managed_names}
+        records_by_key = self.api.history[-1]
+        return {
+            SHARED_IP in records_by_key.get((name, "A"), (0, []))[1] for name in self.managed_names
+        }
 
     def is_idle(self) -> bool:
         """Return whether all names have both addresses, and the last call was a while ago."""

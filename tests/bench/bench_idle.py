@@ -86,7 +86,9 @@ def format_report(samples_by_title: dict[str, Sequence[UsageSample]]) -> str:
             [title, f"{cpu_shares[title] * 100:.2f}", per_round_text, f"{memory_mb:.1f} MB"]
         )
     title_pairs = [(Dnslb.title, PowerDns.title)]
-    title_pairs += [(program.title, baseline_title(program)) for program in (Dnslb, Cluster)]
+    title_pairs += [
+        (program_class.title, baseline_title(program_class)) for program_class in (Dnslb, Cluster)
+    ]
     ratio_lines = [
         f"{subject} uses {cpu_shares[subject] / cpu_shares[baseline]:.2f} × the CPU of {baseline}."
         for subject, baseline in title_pairs
@@ -124,8 +126,8 @@ def main() -> None:
     print(
         format_report(
             {
-                c.title: [samples[n] for samples in round_samples]
-                for n, c in enumerate(program_classes)
+                program_class.title: [samples[n] for samples in round_samples]
+                for n, program_class in enumerate(program_classes)
             }
         )
     )

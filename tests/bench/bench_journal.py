@@ -40,8 +40,8 @@ class JournalBenchmark:
 
     def make_report(self, agent: str, votes: bytes) -> Report:
         now, monitors = self.sim.now, self.sim.settings.monitors
-        reasons = {i: Reason("refused") for i, vote in enumerate(votes) if vote == DOWN}
-        return Report(agent, monitors, votes, now.mono, now.wall, reasons)
+        reasons_by_index = {i: Reason("refused") for i, vote in enumerate(votes) if vote == DOWN}
+        return Report(agent, monitors, votes, now.mono, now.wall, reasons_by_index)
 
     def step(self, event: Event) -> None:
         now = self.sim.now
@@ -95,12 +95,12 @@ def main() -> None:
             votes[index] = DOWN
         return bytes(votes)
 
-    cases = {
+    cases_by_name = {
         "nothing changes": lambda second: all_up_votes,
         "ten fail a second": votes_with_failures,
     }
-    benchmark.run(cases["nothing changes"])  # until all is published
-    for label, votes_at in cases.items():
+    benchmark.run(cases_by_name["nothing changes"])  # until all is published
+    for label, votes_at in cases_by_name.items():
         benchmark.run(votes_at)
         journal_bytes = b"\n".join(benchmark.written_lines)
         gzip_mb_per_day = len(gzip.compress(journal_bytes)) / DURATION_S * 86400 / 1e6

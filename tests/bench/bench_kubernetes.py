@@ -46,7 +46,9 @@ def print_timings(label: str, durations_s: list[float]) -> None:
 
 def newest_term(fleet: Fleet) -> int:
     terms = [
-        int(t) for replica in fleet.replicas.values() for _, t in LEASE_LOG.findall(replica.log)
+        int(t)
+        for replica in fleet.replicas_by_name.values()
+        for _, t in LEASE_LOG.findall(replica.log)
     ]
     return max(terms, default=-1)
 
@@ -54,17 +56,17 @@ def newest_term(fleet: Fleet) -> int:
 def wait_for_lease(fleet: Fleet, term: int) -> datetime:
     """Wait until a replica logs that it may write in a newer term, and return that time."""
     while True:
-        for replica in fleet.replicas.values():
+        for replica in fleet.replicas_by_name.values():
             for timestamp, logged_term in LEASE_LOG.findall(replica.log):
                 if int(logged_term) > term:
                     return datetime.fromisoformat(timestamp)
         time.sleep(0.005)
 
 
-def time_takeovers(fleet: Fleet, signum: int, rounds: int) -> list[float]:
+def time_takeovers(fleet: Fleet, signum: int, round_count: int) -> list[float]:
     """Seconds from the signal to the holder until another one may write."""
     durations_s = []
-    for _ in range(rounds):
+    for _ in range(round_count):
         holder, term = fleet.wait_for_holder(), newest_term(fleet)
         started_at = datetime.now(UTC)
         fleet.send_signal(holder, signum)
@@ -89,14 +91,14 @@ def cpu_s(pid: int) -> float:
 
 def measure_idle(fleet: Fleet) -> None:
     holder = fleet.wait_for_holder()
-    cpu_before = {}
-    for name, replica in fleet.replicas.items():
+    cpu_before_by_name = {}
+    for name, replica in fleet.replicas_by_name.items():
         assert replica.process is not None
-        cpu_before[name] = cpu_s(replica.process.pid)
+        cpu_before_by_name[name] = cpu_s(replica.process.pid)
     time.sleep(IDLE_S)
-    for name, replica in fleet.replicas.items():
+    for name, replica in fleet.replicas_by_name.items():
         assert replica.process is not None
-        cpu_percent = (cpu_s(replica.process.pid) - cpu_before[name]) / IDLE_S * 100
+        cpu_percent = (cpu_s(replica.process.pid) - cpu_before_by_name[name]) / IDLE_S * 100
         status = Path(f"/proc/{replica.process.pid}/status").read_text()
         rss_mb = int(status.partition("VmRSS:")[2].split()[0]) // 1024
         role = "holder" if name == holder else "waiting"
@@ -146,7 +148,7 @@ def is_ready(port: int) -> bool:
 
 
 def main() -> None:
-    rounds = int(sys.argv[1]) if len(sys.argv) > 1 else ROUNDS
+    round_count = int(sys.argv[1]) if len(sys.argv) > 1 else ROUNDS
     with tempfile.TemporaryDirectory() as temp_dir:
         directory = Path(temp_dir)
         (directory / "api").mkdir()
@@ -163,7 +165,7 @@ def main() -> None:
         fleet = Fleet(directory, RelayedApiServer(kube), publisher=provider_toml)
         try:
             measure_startup(directory, fleet)
-            fleet.start(*fleet.replicas)
+            fleet.start(*fleet.replicas_by_name)
             fleet.wait_for_holder()
             read_times_s = []
             for _ in range(100):
@@ -174,11 +176,11 @@ def main() -> None:
             print(json.dumps({"lease": LEASE_S, "deadline": DEADLINE_S, "retry": RETRY_S}))
             print_timings(
                 "kill -9 of the holder, until another may write",
-                time_takeovers(fleet, signal.SIGKILL, rounds),
+                time_takeovers(fleet, signal.SIGKILL, round_count),
             )
             print_timings(
                 "SIGTERM of the holder, until another may write",
-                time_takeovers(fleet, signal.SIGTERM, rounds),
+                time_takeovers(fleet, signal.SIGTERM, round_count),
             )
             measure_idle(fleet)
         finally:

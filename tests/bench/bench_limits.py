@@ -157,8 +157,8 @@ def measure_cpu_s(work: Callable[[], object]) -> float:
 def parser_memory_mb(config: Path) -> float:
     """Return the memory of an interpreter that has only parsed the configuration."""
     code = "import sys, tomllib; _ = tomllib.load(open(sys.argv[1], 'rb')); print(); input()"
-    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-    with subprocess.Popen([sys.executable, "-c", code, config], **pipes) as process:
+    pipe_kwargs = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen([sys.executable, "-c", code, config], **pipe_kwargs) as process:
         process.stdout.readline()
         used_mb = memory_mb(process.pid)
         process.communicate(b"\n")
@@ -285,17 +285,23 @@ class RecordingSim(ControllerSim):
 def record_a_day(directory: Path) -> None:
     ips_by_name = addresses_by_name("zones")
     lbs = [balancer(name, *addresses) for name, addresses in ips_by_name.items()]
-    records = {RRsetKey(name, "A"): (60, tuple(sorted(ips))) for name, ips in ips_by_name.items()}
-    sim = RecordingSim(settings(*lbs, agents=("a1",)), records=records)
+    records_by_key = {
+        RRsetKey(name, "A"): (60, tuple(sorted(ips))) for name, ips in ips_by_name.items()
+    }
+    sim = RecordingSim(settings(*lbs, agents=("a1",)), records=records_by_key)
     sim.start_recording(directory)
     sim.start()
     monitors = sim.settings.monitors
     for tick in range(24 * 360):  # An agent without news reports every ten seconds.
-        votes, reasons = bytearray([UP]) * ENDPOINT_COUNT, {}
+        votes, reasons_by_index = bytearray([UP]) * ENDPOINT_COUNT, {}
         if tick % 60 in range(30, 36):
-            votes[tick // 60 * 100], reasons[tick // 60 * 100] = DOWN, Reason("refused")
+            votes[tick // 60 * 100], reasons_by_index[tick // 60 * 100] = DOWN, Reason("refused")
         now = sim.now
-        sim.feed(ReportArrived(Report("a1", monitors, bytes(votes), now.mono, now.wall, reasons)))
+        sim.feed(
+            ReportArrived(
+                Report("a1", monitors, bytes(votes), now.mono, now.wall, reasons_by_index)
+            )
+        )
         tick_end_mono = now.mono + 10
         while (due_mono := sim.controller.deadline() or math.inf) < tick_end_mono:
             sim.now = sim.now.advanced_by(due_mono - sim.now.mono + 1e-6)

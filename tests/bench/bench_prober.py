@@ -210,16 +210,16 @@ def epoll_baseline(port: int, protocol: str, rate: int, duration_s: float) -> Co
 class TimingCheckRunner(CheckRunner[Check]):
     """Checks that note when each starts."""
 
-    start_times: dict[Check, float]
+    start_times_by_check: dict[Check, float]
     gaps: list[float]
 
     def start(
         self, key: Check, monitor: Monitor, names: Collection[str] = ()
     ) -> RunningCheck | CheckResult:
-        now, start_times = time.monotonic(), self.start_times
-        if key in start_times:
-            self.gaps.append((now - start_times[key]) / monitor.interval_s)
-        start_times[key] = now
+        now, start_times_by_check = time.monotonic(), self.start_times_by_check
+        if key in start_times_by_check:
+            self.gaps.append((now - start_times_by_check[key]) / monitor.interval_s)
+        start_times_by_check[key] = now
         return super().start(key, monitor, names)
 
 
@@ -251,7 +251,7 @@ async def measure_prober(monitors: MonitorList, duration_s: float) -> tuple[Cost
         nursery: trio.Nursery, trust: TrustStore, wake: Callable[[], None]
     ) -> TimingCheckRunner:
         runner = TimingCheckRunner(nursery, trust, wake)
-        runner.start_times, runner.gaps = {}, gaps
+        runner.start_times_by_check, runner.gaps = {}, gaps
         return runner
 
     prober = Prober("bench", open_backend=make_runner)
@@ -267,7 +267,7 @@ async def measure_prober(monitors: MonitorList, duration_s: float) -> tuple[Cost
         await all_checked_event.wait()
         await trio.sleep(WARM_UP_S)
         gaps.clear()
-        started_before, skipped_before = prober.counts.started, prober.counts.skipped
+        started_before, skipped_before = prober.counts.started, prober.counts.skipped_count
         start_at, start_cpu_s = trio.current_time(), time.process_time()
         await trio.sleep(duration_s)
         cost = Cost(
@@ -280,7 +280,7 @@ async def measure_prober(monitors: MonitorList, duration_s: float) -> tuple[Cost
     gaps.sort()
     note = (
         f"gap p50 {gaps[len(gaps) // 2]:.3f}  p99 {gaps[len(gaps) * 99 // 100]:.3f}  "
-        f"max {gaps[-1]:.3f}  skipped {prober.counts.skipped - skipped_before}  "
+        f"max {gaps[-1]:.3f}  skipped {prober.counts.skipped_count - skipped_before}  "
         f"not good {prober.counts.failed + prober.counts.inconclusive}  "
         f"in flight at most {prober.counts.in_flight_peak}  held {idle_count}"
     )
@@ -291,43 +291,43 @@ def adoption_ms(count: int) -> dict[str, float]:
     """Return how long adopting ``count`` monitors at once blocks the event loop."""
     schedule = Schedule(concurrency=1000)
     monitor_list, equal_list = make_monitors(1, count, 30.0), make_monitors(1, count, 30.0)
-    operations: dict[str, Callable[[], object]] = {
+    operations_by_name: dict[str, Callable[[], object]] = {
         "expect 500 of them": lambda: schedule.prepare_probes(monitor_list.monitors[:500], 0.0),
         "expect the rest": lambda: schedule.prepare_probes(monitor_list.monitors[500:], 0.0),
         "adopt": lambda: schedule.set_monitors(monitor_list, 0.0),
         "adopt again": lambda: schedule.set_monitors(equal_list, 1.0),
         "void": lambda: schedule.discard_in_flight(2.0),
     }
-    times_ms = {}
-    for name, operation in operations.items():
+    times_ms_by_name = {}
+    for name, operation in operations_by_name.items():
         began_at = time.perf_counter()
         operation()
-        times_ms[name] = (time.perf_counter() - began_at) * 1e3
-    return times_ms
+        times_ms_by_name[name] = (time.perf_counter() - began_at) * 1e3
+    return times_ms_by_name
 
 
 def memory_kb() -> int:
     """Return this process's current memory use."""
-    pages = int(Path("/proc/self/statm").read_text().split()[1])
-    return pages * resource.getpagesize() // 1024
+    page_count = int(Path("/proc/self/statm").read_text().split()[1])
+    return page_count * resource.getpagesize() // 1024
 
 
 async def idle_connection_costs(count: int) -> str:
     """Measure ``count`` idle connections, and then the failure of their server."""
-    with running_target("keep") as (port, server), select.epoll() as epoll:
+    with running_target("keep") as (port, server_process), select.epoll() as epoll:
         # Another port each time, as far as `IdleConnections` knows.
         monitors = [Monitor("https", "127.0.0.1", index + 1) for index in range(count)]
         idle_connections = IdleConnections[Monitor](epoll, count)
         before_kb = memory_kb()
         for monitor in monitors:
-            visit = idle_connections.begin(monitor, monitor, monitor.port)
+            request = idle_connections.begin(monitor, monitor, monitor.port)
             sock = socket.create_connection(("127.0.0.1", port))
             sock.setblocking(False)
-            idle_connections.keep(visit, monitor, sock)
-            idle_connections.end(visit, True)
+            idle_connections.keep(request, monitor, sock)
+            idle_connections.end(request, True)
         used_kb = memory_kb() - before_kb
-        server.kill()
-        server.wait()
+        server_process.kill()
+        server_process.wait()
         closed_count, cpu_s = 0, time.process_time()
         while closed_count < count:
             closed_count += sum(

@@ -68,8 +68,8 @@ async def measure(directory: Path) -> None:
         cluster = NodeCluster(nursery)
         for node_id in "abc":
             (directory / node_id).mkdir()
-            cluster.nodes[node_id] = RunningNode(node_id, SqliteStore(directory / node_id))
-        await cluster.start("a", bootstrap=True)
+            cluster.nodes_by_id[node_id] = RunningNode(node_id, SqliteStore(directory / node_id))
+        await cluster.start("a", should_bootstrap=True)
         leader = await cluster.wait_leader()
         for follower_id in "bc":
             await cluster.join(leader, follower_id)

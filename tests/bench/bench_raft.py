@@ -85,11 +85,11 @@ def wait_for_lease(cluster: Cluster, names: list[str], term: int, began_wall: fl
         time.sleep(0.01)
 
 
-def time_takeovers(cluster: Cluster, rounds: int, signum: signal.Signals) -> None:
+def time_takeovers(cluster: Cluster, round_count: int, signum: signal.Signals) -> None:
     commit_times, lease_times = [], []
-    for _ in range(rounds):
+    for _ in range(round_count):
         leader = cluster.leader()
-        followers = [name for name in cluster.member_hosts if name != leader]
+        followers = [name for name in cluster.hosts_by_name if name != leader]
         raft_command(cluster, leader, "barrier")
         term = cluster.status(leader)["term"]
         started_at, began_wall = time.monotonic(), time.time()
@@ -141,7 +141,7 @@ def time_sqlite_commits(directory: Path) -> list[float]:
     return durations_s
 
 
-def measure_operations(cluster: Cluster, rounds: int) -> None:
+def measure_operations(cluster: Cluster, round_count: int) -> None:
     leader = cluster.leader()
     client = cluster.client(leader)
     status_ms = print_timings(
@@ -160,7 +160,7 @@ def measure_operations(cluster: Cluster, rounds: int) -> None:
     print(f"{'   ratio to the status':46} {barrier_ms / status_ms:.2f}")
 
     durations_s.clear()
-    for _ in range(rounds):
+    for _ in range(round_count):
         leader = cluster.leader()
         time.sleep(2 * LAN_TIMINGS.lease_s)
         started_at = time.perf_counter()
@@ -172,29 +172,31 @@ def measure_operations(cluster: Cluster, rounds: int) -> None:
 def resource_usage(pid: int) -> tuple[float, float]:
     """Seconds of a core so far, and resident MB."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    ticks = int(fields[11]) + int(fields[12])
+    tick_count = int(fields[11]) + int(fields[12])
     rss_kb = Path(f"/proc/{pid}/status").read_text().partition("VmRSS:")[2].split()[0]
-    return ticks / os.sysconf("SC_CLK_TCK"), int(rss_kb) / 1024
+    return tick_count / os.sysconf("SC_CLK_TCK"), int(rss_kb) / 1024
 
 
 def measure_idle(cluster: Cluster) -> None:
     with subprocess.Popen([sys.executable, "-c", BASELINE_SCRIPT]) as baseline_process:
         pids_by_label = {"bare trio (baseline)": baseline_process.pid}
-        for name, member_host in cluster.member_hosts.items():
+        for name, member_host in cluster.hosts_by_name.items():
             assert member_host.process is not None
             pids_by_label[f"{name}, {cluster.status(name)['role']}"] = member_host.process.pid
         time.sleep(3.0)
-        cpu_before = {label: resource_usage(pid)[0] for label, pid in pids_by_label.items()}
+        cpu_before_by_label = {
+            label: resource_usage(pid)[0] for label, pid in pids_by_label.items()
+        }
         time.sleep(IDLE_S)
         for label, pid in pids_by_label.items():
             cpu_s, rss_mb = resource_usage(pid)
-            core_share = (cpu_s - cpu_before[label]) / IDLE_S
+            core_share = (cpu_s - cpu_before_by_label[label]) / IDLE_S
             print(f"idle: {label:40} {core_share:7.2%} of a core  {rss_mb:5.1f} MB")
         baseline_process.kill()
 
 
 def main() -> None:
-    rounds = int(sys.argv[1]) if len(sys.argv) > 1 else ROUNDS
+    round_count = int(sys.argv[1]) if len(sys.argv) > 1 else ROUNDS
     with tempfile.TemporaryDirectory() as name:
         # Without endpoints: what is measured is the cluster, not the checks.
         cluster = Cluster(Path(name), profile="wan")
@@ -202,9 +204,9 @@ def main() -> None:
             cluster.bootstrap()
             cluster.leader()
             measure_idle(cluster)
-            measure_operations(cluster, rounds)
+            measure_operations(cluster, round_count)
             for signum in (signal.SIGKILL, signal.SIGSTOP):
-                time_takeovers(cluster, rounds, signum)
+                time_takeovers(cluster, round_count, signum)
         finally:
             cluster.close()
 

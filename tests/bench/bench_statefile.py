@@ -51,14 +51,14 @@ def replace_by_rename(directory: Path, data: bytes) -> None:
 
 
 async def measure(directory: Path) -> None:
-    timings: dict[str, list[float]] = {"bare": [], "rename": [], "thread": [], "ours": []}
+    timings_by_case: dict[str, list[float]] = {"bare": [], "rename": [], "thread": [], "ours": []}
     store = StateFileStore(directory / "state.json", Clock())
     await store.propose(STATE_CHANGES)
     data = (directory / "state.json").read_bytes()[:1024]
     descriptor = os.open(directory / "bare", os.O_WRONLY | os.O_CREAT, 0o600)
     overwrite(descriptor, bytes(8192))
     for _ in range(ROUNDS):
-        for label, durations_s in timings.items():
+        for label, durations_s in timings_by_case.items():
             await trio.sleep(PAUSE_S)
             started_at = time.perf_counter()
             match label:
@@ -72,10 +72,10 @@ async def measure(directory: Path) -> None:
                     await store.propose(STATE_CHANGES)
             durations_s.append(time.perf_counter() - started_at)
     os.close(descriptor)
-    baseline_ms = print_timings("overwrite, fdatasync (baseline)", timings["bare"])
-    print_timings("file beside, fsync, rename, fsync", timings["rename"])
-    thread_ms = print_timings("a thread and back (baseline)", timings["thread"])
-    dnslb_ms = print_timings("a change of state, durable", timings["ours"])
+    baseline_ms = print_timings("overwrite, fdatasync (baseline)", timings_by_case["bare"])
+    print_timings("file beside, fsync, rename, fsync", timings_by_case["rename"])
+    thread_ms = print_timings("a thread and back (baseline)", timings_by_case["thread"])
+    dnslb_ms = print_timings("a change of state, durable", timings_by_case["ours"])
     print(f"{'   ratio to both baselines':32} {dnslb_ms / (baseline_ms + thread_ms):.2f}")
 
 

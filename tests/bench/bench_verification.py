@@ -34,10 +34,10 @@ def expected_rrsets(name_count: int) -> dict[RRsetKey, ExpectedRRset]:
     return {k: ExpectedRRset(k, RRset(k, 60, ADDRESSES), "plan", now.mono, now.wall) for k in keys}
 
 
-def baseline_times(server: Named, repeats: int) -> list[float]:
+def baseline_times(server: Named, repeat_count: int) -> list[float]:
     """Time one query and response on a raw socket."""
     durations_s = []
-    for _ in range(repeats):
+    for _ in range(repeat_count):
         query = encode_query(f"n0.{ZONE}", "A", 7)
         started_at = time.perf_counter()
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp_socket:
@@ -65,12 +65,12 @@ class VerificationBenchmark:
         if not self._missing_count:
             self._all_verified_event.set()
 
-    async def time_changes(self, name_count: int, repeats: int) -> list[float]:
+    async def time_changes(self, name_count: int, repeat_count: int) -> list[float]:
         durations_s = []
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watcher.run, self._handle_report)
             nursery.start_soon(StallDetector(self.stalls.append, limit_s=0.005).run)
-            for _ in range(repeats):
+            for _ in range(repeat_count):
                 self._missing_count, self._all_verified_event = name_count, trio.Event()
                 started_at = time.perf_counter()
                 self._watcher.expect_nowait(ZONE, expected_rrsets(name_count))

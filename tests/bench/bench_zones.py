@@ -59,11 +59,11 @@ class OneNamePerZoneSim(ControllerSim):
         return super()._execute(intent)
 
     def _read(self, zone: str, names: frozenset[str]) -> ZoneReading | Failure:
-        rrsets = {}
+        rrsets_by_key = {}
         for name in names:
             key = RRsetKey(name, "A")
-            rrsets[key] = RRset(key, *self.records[key])
-        return ZoneReading(zone, names, rrsets)
+            rrsets_by_key[key] = RRset(key, *self.records[key])
+        return ZoneReading(zone, names, rrsets_by_key)
 
 
 class ZonesBenchmark:
@@ -75,12 +75,14 @@ class ZonesBenchmark:
             for i, name in enumerate(zone_names)
         ]
         guard = GuardSettings(max_withdraw_total=1.0)
-        records = {
+        records_by_key = {
             RRsetKey(lb.name, "A"): (60, tuple(sorted((unique_ip(i), SHARED_IP))))
             for i, lb in enumerate(lbs)
         }
         self.sim = OneNamePerZoneSim(
-            settings(*lbs, guard=guard, agents=("a1",)), zones=tuple(zone_names), records=records
+            settings(*lbs, guard=guard, agents=("a1",)),
+            zones=tuple(zone_names),
+            records=records_by_key,
         )
         sim = self.sim
         lease = sim.make_lease()
@@ -139,31 +141,31 @@ class ZonesBenchmark:
 def measure(zone_count: int) -> dict[str, list[list[float]]]:
     gc.set_threshold(*command_line.GC_THRESHOLDS)
     benchmark = ZonesBenchmark(zone_count)
-    timings = {
+    timings_by_label = {
         "a start": benchmark.startup_timings,
         "the first report": benchmark.run(benchmark.report_event(is_up=True)),
     }
     gc.collect()
     gc.freeze()
-    timings["an unchanged report"] = [
+    timings_by_label["an unchanged report"] = [
         timing for _ in range(20) for timing in benchmark.run(benchmark.report_event(is_up=True))
     ]
     benchmark.sim.now = benchmark.sim.now._replace(mono=benchmark.sim.now.mono + 5)
-    timings["the shared address dies"] = benchmark.run(benchmark.report_event(is_up=False))
+    timings_by_label["the shared address dies"] = benchmark.run(benchmark.report_event(is_up=False))
     shared_count = sum(SHARED_IP in values for _, values in benchmark.sim.records.values())
     assert not shared_count, f"{shared_count} zones still have it"
     sim, lbs = benchmark.sim, benchmark.sim.settings.loadbalancers
     changed_lb = balancer(lbs[0].name, "none://10.9.9.9:80", lbs[0].endpoints[1])
     sim.settings = replace(sim.settings, loadbalancers=(changed_lb, *lbs[1:]))
     assert sim.settings.monitors  # The daemon builds the list before it notifies the controller.
-    timings["a reload"] = benchmark.run(SettingsChanged(sim.settings))
+    timings_by_label["a reload"] = benchmark.run(SettingsChanged(sim.settings))
     gc.unfreeze()
-    return timings
+    return timings_by_label
 
 
 def main() -> None:
     zone_counts = [int(a) for a in sys.argv[1:]] or [100, 1000, 10_000]
-    baselines: dict[str, float] = {}
+    baselines_by_label: dict[str, float] = {}
     for zone_count in zone_counts:
         print(f"{zone_count} zones")
         for label, passes in measure(zone_count).items():
@@ -172,7 +174,7 @@ def main() -> None:
                 max(timing[1] for timing in passes) * 1e3,
             )
             mean, max_ms = sum(totals_s) / len(totals_s) * 1e3, max(totals_s) * 1e3
-            ratio = mean / baselines.setdefault(label, mean)
+            ratio = mean / baselines_by_label.setdefault(label, mean)
             print(
                 f"  {label:24} {len(totals_s):6} passes, mean {mean:7.2f} ms ({ratio:5.2f} times), "
                 f"longest {max_ms:7.1f} ms, sum {sum(totals_s):7.2f} s, "

@@ -71,10 +71,10 @@ def test_top_level_list_under_lb_is_not_taken_for_a_load_balancer(loader: Loader
 
 
 def test_config_problems_are_raised_as_one_config_error(loader: Loader) -> None:
-    with pytest.raises(ConfigError) as raised:
+    with pytest.raises(ConfigError) as exc_info:
         loader.load(argv=["-port", "x", "-listen", "y z"])
-    assert isinstance(raised.value, ConfigProblems)
-    assert str(raised.value).count("\n") == 2
+    assert isinstance(exc_info.value, ConfigProblems)
+    assert str(exc_info.value).count("\n") == 2
 
 
 def test_number_of_reported_errors_is_capped(loader: Loader) -> None:
@@ -208,7 +208,7 @@ OCTODNS_TOML = (
 
 
 @pytest.mark.parametrize(
-    ("toml", "now", "is_same_destination"),
+    ("toml", "replacements", "is_same_destination"),
     [
         (FILE_TOML, {"upload = 5": "upload = 6"}, True),
         (FILE_TOML, {"{a}": "{b}/../a"}, True),
@@ -225,7 +225,11 @@ OCTODNS_TOML = (
     ],
 )
 def test_write_destination_changes_only_with_relevant_settings(
-    loader: Loader, tmp_path: Path, toml: str, now: dict[str, str], is_same_destination: bool
+    loader: Loader,
+    tmp_path: Path,
+    toml: str,
+    replacements: dict[str, str],
+    is_same_destination: bool,
 ) -> None:
     paths_by_placeholder = {name: tmp_path / name for name in ("a", "b")}
     for path in paths_by_placeholder.values():
@@ -240,7 +244,7 @@ def test_write_destination_changes_only_with_relevant_settings(
         paths_by_placeholder[file_name].write_text(text)
         paths_by_placeholder[file_name].chmod(0o600)
     changed_toml = toml
-    for old_text, new_text in now.items():
+    for old_text, new_text in replacements.items():
         changed_toml = changed_toml.replace(old_text, new_text)
 
     def destination_digest(text: str) -> str:

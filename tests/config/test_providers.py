@@ -45,8 +45,8 @@ def test_each_provider_gets_its_own_settings_and_names(loader: Loader, tmp_path:
     assert not any("provider" in warning for warning in config.warnings)
     settings = config.to_settings(
         tuple(
-            provider.to_provider_settings(Capabilities())
-            for provider in (internal_config, public_config)
+            provider_config.to_provider_settings(Capabilities())
+            for provider_config in (internal_config, public_config)
         )
     )
     provider_by_dns_name = {

@@ -59,10 +59,10 @@ def test_restart_notices_do_not_show_secret_values(loader: Loader) -> None:
             f'etcd-user = "u"\netcd-password = "{secret}"\n[octodns]\ntoken = "{secret}"'
         )
 
-    notices = differences_needing_restart(
+    notices_by_setting = differences_needing_restart(
         loader.load(make_toml("geheim1")), loader.load(make_toml("geheim2"))
     )
-    assert notices == {
+    assert notices_by_setting == {
         "-etcd-password": "etcd-password has changed: this takes effect after a restart",
         "[octodns]": "[octodns] has changed: this takes effect after a restart",
     }

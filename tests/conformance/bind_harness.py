@@ -68,12 +68,12 @@ class BindHarness:
 
 class BindFixtures:
     options = UPDATE_POLICY
-    ownership = True
+    uses_marker = True
 
     @pytest.fixture
     async def backend(self, named: StartNamed) -> AsyncIterator[BindHarness]:
         server = named(NamedZone(ZONE, RECORDS, self.options), NamedZone(INNER_ZONE))
-        provider = Rfc2136Provider(server.address, KEY, TOKEN.owner_id, self.ownership)
+        provider = Rfc2136Provider(server.address, KEY, TOKEN.owner_id, self.uses_marker)
         if provider.fence is not None:
             await provider.fence.take(ZONE, TOKEN)
         yield BindHarness(server, provider)

@@ -46,8 +46,8 @@ class ControllerWithProvider:
             adopt_existing=adopt_existing,
             download_interval_s=download_interval_s,
         )
-        self.sim = ControllerSim(sim_settings, state=state or StoredState(), hold_writes=True)
-        self.sim.hold_reads = True
+        self.sim = ControllerSim(sim_settings, state=state or StoredState(), holds_writes=True)
+        self.sim.holds_reads = True
         self.write_times: list[float] = []
         """When each write was made."""
         self.reads: list[tuple[float, int]] = []
@@ -113,10 +113,10 @@ async def stored_rrset(provider: Provider, name: str = WWW) -> RRset | None:
 
 
 async def edit_externally(
-    backend: ProviderHarness, controller: ControllerWithProvider, *values: str
+    harness: ProviderHarness, controller: ControllerWithProvider, *values: str
 ) -> None:
     """Replace the addresses at WWW behind the controller's back, and let it notice."""
-    await backend.edit(WWW_KEY, rrset(WWW, *values) if values else None)
+    await harness.edit(WWW_KEY, rrset(WWW, *values) if values else None)
     await controller.feed(ZonesPossiblyChanged((ZONE,)))
 
 
@@ -177,7 +177,7 @@ class ConvergenceSuite:
     async def test_first_record_below_a_wildcard_is_held_until_approved(
         self, backend: ProviderHarness
     ) -> None:
-        served, sibling, parent = (f"{label}.wild.{ZONE}" for label in ("a.b", "x.ent", "ent"))
+        served, sibling_name, parent = (f"{label}.wild.{ZONE}" for label in ("a.b", "x.ent", "ent"))
         for record in (
             rrset(f"*.wild.{ZONE}", FOREIGN_IP),
             rrset(f"*.wild.{ZONE}", "2001:db8::9"),
@@ -185,10 +185,10 @@ class ConvergenceSuite:
             rrset(f"host.ent.wild.{ZONE}", FOREIGN_IP),
         ):
             await backend.edit(record.key, record)
-        balancers = (balancer(name, A, ttl=60) for name in (served, sibling, parent))
+        balancers = (balancer(name, A, ttl=60) for name in (served, sibling_name, parent))
         controller = await ControllerWithProvider(backend.provider, *balancers).start()
-        reading = await backend.provider.read(ZONE, frozenset({served, sibling, parent}))
-        assert {key.name for key in reading.rrsets} == {sibling, parent}
+        reading = await backend.provider.read(ZONE, frozenset({served, sibling_name, parent}))
+        assert {key.name for key in reading.rrsets} == {sibling_name, parent}
         (alert,) = [
             alert for alert in controller.sim.status.attention if alert.kind == "held-wildcard"
         ]

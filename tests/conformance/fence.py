@@ -32,14 +32,14 @@ class FenceHarness(Protocol):
     async def foreign(self) -> object: ...
 
 
-def fence_of(backend: FenceHarness) -> Fence:
-    fence = backend.provider.fence
+def fence_of(harness: FenceHarness) -> Fence:
+    fence = harness.provider.fence
     assert fence is not None
     return fence
 
 
-async def current_rrsets(backend: FenceHarness) -> object:
-    return (await backend.provider.read(ZONE, MANAGED_NAMES)).rrsets
+async def current_rrsets(harness: FenceHarness) -> object:
+    return (await harness.provider.read(ZONE, MANAGED_NAMES)).rrsets
 
 
 class FenceSuite:

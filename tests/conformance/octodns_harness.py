@@ -55,13 +55,13 @@ class YamlHarness:
         return {name: r if isinstance(r, list) else [r] for name, r in zone.items()}
 
     async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
-        zone, relative_name = self._zone(), key.name.removesuffix(ZONE).removesuffix(".")
-        records = [r for r in zone.get(relative_name, []) if r["type"] != key.rtype]
+        records_by_name, relative_name = self._zone(), key.name.removesuffix(ZONE).removesuffix(".")
+        records = [r for r in records_by_name.get(relative_name, []) if r["type"] != key.rtype]
         if rrset is not None and key.rtype == "CNAME":
             records.append({"type": key.rtype, "ttl": rrset.ttl, "value": rrset.values[0]})
         elif rrset is not None:
             records.append({"type": key.rtype, "ttl": rrset.ttl, "values": list(rrset.values)})
-        self.zone_file.write_text(yaml.safe_dump({**zone, relative_name: records}))
+        self.zone_file.write_text(yaml.safe_dump({**records_by_name, relative_name: records}))
 
     async def set_cname(self, name: str, target: str) -> None:
         record = {"type": "CNAME", "value": f"{target}."}
@@ -69,21 +69,21 @@ class YamlHarness:
         self.zone_file.write_text(yaml.safe_dump({**self._zone(), relative_name: [record]}))
 
     def write_marker(self, text: str) -> None:
-        zone = {**self._zone(), "_dnslb": [{"type": "TXT", "ttl": 300, "value": text}]}
-        self.zone_file.write_text(yaml.safe_dump(zone))
+        records_by_name = {**self._zone(), "_dnslb": [{"type": "TXT", "ttl": 300, "value": text}]}
+        self.zone_file.write_text(yaml.safe_dump(records_by_name))
 
     async def break_zone(self) -> None:
         self.zone_file.write_text("www: [somebody is in the middle of something\n")
 
     async def foreign(self) -> object:
         managed_names = {name.removesuffix(f".{ZONE}") for name in (WWW, API, NEW_NAME)}
-        zone = {
+        records_by_name = {
             name: [
                 r for r in records if name not in managed_names or r["type"] not in ("A", "AAAA")
             ]
             for name, records in self._zone().items()
         }
-        return {name: records for name, records in zone.items() if records}
+        return {name: records for name, records in records_by_name.items() if records}
 
 
 def octodns_with_bind(named: StartNamed) -> BindHarness:

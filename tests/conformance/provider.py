@@ -225,12 +225,12 @@ class ProviderSuite:
             (await provider.read(ZONE, names)).rrsets,
         )
         assert key not in other_rrsets
-        two_ips, one_ip = rrset(name, "192.0.2.1", "192.0.2.2"), rrset(name, "192.0.2.1")
-        for desired_rrset in (two_ips, one_ip, rrset(name, "192.0.2.3"), None):
+        two_ip_rrset, one_ip_rrset = rrset(name, "192.0.2.1", "192.0.2.2"), rrset(name, "192.0.2.1")
+        for desired_rrset in (two_ip_rrset, one_ip_rrset, rrset(name, "192.0.2.3"), None):
             await write_rrsets(provider, {key: desired_rrset}, names)
-            rrsets = dict((await provider.read(ZONE, names)).rrsets)
-            stored_rrset = rrsets.pop(key, None)
-            assert (stored_rrset and stored_rrset.values, rrsets) == (
+            rrsets_by_key = dict((await provider.read(ZONE, names)).rrsets)
+            stored_rrset = rrsets_by_key.pop(key, None)
+            assert (stored_rrset and stored_rrset.values, rrsets_by_key) == (
                 desired_rrset and desired_rrset.values,
                 other_rrsets,
             )

@@ -34,12 +34,12 @@ class TestZoneFiles(ConvergenceSuite):
 
 class TestBind(ConvergenceSuite):
     backend = BindFixtures.backend
-    options, ownership = INLINE_SIGNING_OPTIONS, True
+    options, uses_marker = INLINE_SIGNING_OPTIONS, True
 
 
 class TestBindWithTtlLimit:
     backend = BindFixtures.backend
-    options, ownership = f"{UPDATE_POLICY} max-zone-ttl 3600;", True
+    options, uses_marker = f"{UPDATE_POLICY} max-zone-ttl 3600;", True
 
     async def test_ttl_that_the_server_lowers_is_written_once(
         self, backend: ProviderHarness

@@ -26,6 +26,6 @@ class TestAutoDnsProvider(AutoDnsFixtures, ProviderSuite, FenceSuite, CnameSuite
     ) -> None:
         lines = ['new IN TXT "text"', 'www IN TXT "harmless beside addresses"']
         backend.api.zones.by_key[ZONE, "a.ns14.net"]["freeText"] = lines
-        blockers = (await read_cnames(backend.provider, NEW_NAME)).blockers
-        assert set(blockers) == {CNAME_KEY}
-        assert lines[0] in blockers[CNAME_KEY].cause
+        blockers_by_rrset = (await read_cnames(backend.provider, NEW_NAME)).blockers
+        assert set(blockers_by_rrset) == {CNAME_KEY}
+        assert lines[0] in blockers_by_rrset[CNAME_KEY].cause

@@ -126,7 +126,7 @@ class HostsFileHarness:
         for record in INITIAL_RRSETS:
             self._store(record.key, record)
         command = DnsCommand(shlex.join([str(EXAMPLES_DIR / "hosts"), str(file)]))
-        self.provider = ExecProvider(command, (ZONE,), TOKEN.owner_id, ownership=False)
+        self.provider = ExecProvider(command, (ZONE,), TOKEN.owner_id, uses_marker=False)
 
     def _store(self, key: RRsetKey, new: RRset | None) -> None:
         lines = [
@@ -168,7 +168,9 @@ class TestNsupdateExample(ExampleSuite):
             . {shlex.quote(str(EXAMPLES_DIR / "nsupdate-gss"))}"""
         (keytab := tmp_path / "keytab").touch()
         command = DnsCommand(shlex.join(["sh", "-c", wrapper_script, "script", host, str(keytab)]))
-        return BindHarness(server, ExecProvider(command, (ZONE,), TOKEN.owner_id, ownership=False))
+        return BindHarness(
+            server, ExecProvider(command, (ZONE,), TOKEN.owner_id, uses_marker=False)
+        )
 
 
 @pytest.fixture
@@ -180,9 +182,9 @@ def lexicon(pdns: Pdns, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Powe
     monkeypatch.setenv("LEXICON_POWERDNS_AUTH_TOKEN", API_KEY)
     command_line = shlex.join([sys.executable, str(EXAMPLES_DIR / "lexicon"), str(settings)])
     command = DnsCommand(command_line, ["LEXICON_POWERDNS_AUTH_TOKEN"])
-    backend = PowerDnsHarness(pdns)
-    backend.provider = ExecProvider(command, (ZONE, INNER_ZONE), TOKEN.owner_id)
-    return backend
+    harness = PowerDnsHarness(pdns)
+    harness.provider = ExecProvider(command, (ZONE, INNER_ZONE), TOKEN.owner_id)
+    return harness
 
 
 async def test_lexicon_example_replaces_an_address_at_powerdns(lexicon: PowerDnsHarness) -> None:

@@ -27,7 +27,7 @@ class MemoryProviderHarness:
     def __init__(self, capabilities: Capabilities | None = None) -> None:
         self.provider = MemoryProvider(
             {ZONE: [*INITIAL_RRSETS, OTHER_RRSET], INNER_ZONE: []},
-            cnames={ALIAS: ALIAS_TARGET},
+            cname_targets_by_name={ALIAS: ALIAS_TARGET},
             capabilities=capabilities,
         )
 
@@ -39,8 +39,8 @@ class MemoryProviderHarness:
 
     async def break_zone(self) -> None:
         error = ProviderTemporary("The memory is broken.")
-        self.provider.fail_next("read", error, times=100)
-        self.provider.fail_next("prepare", error, times=100)
+        self.provider.fail_next("read", error, count=100)
+        self.provider.fail_next("prepare", error, count=100)
 
     async def foreign(self) -> object:
         return self.provider.rrset("other.example.org", "A")
@@ -55,6 +55,6 @@ class TestMemoryProvider(ProviderSuite, CnameSuite):
 class TestFencedMemoryProvider(ProviderSuite, FenceSuite):
     @pytest.fixture
     async def backend(self) -> MemoryProviderHarness:
-        backend = MemoryProviderHarness(Capabilities(fenced=True, marked=True, shared=True))
-        await backend.provider.fence.take(ZONE, TOKEN)
-        return backend
+        harness = MemoryProviderHarness(Capabilities(fenced=True, marked=True, shared=True))
+        await harness.provider.fence.take(ZONE, TOKEN)
+        return harness

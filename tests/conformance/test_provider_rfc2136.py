@@ -33,7 +33,7 @@ class TestRfc2136Provider(BindFixtures, ProviderSuite, FenceSuite):
 
 class TestRfc2136Cnames(CnameSuite):
     options = CNAME_POLICY
-    ownership = True
+    uses_marker = True
     allows_txt_with_cname = False
     backend = BindFixtures.backend
 
@@ -66,7 +66,7 @@ class TestRfc2136ProviderWithoutOwnership(BindFixtures, ProviderSuite):
     options = (
         'update-policy { grant "admin-key." zonesub ANY; grant "dnslb-key." zonesub A AAAA; };'
     )
-    ownership = False
+    uses_marker = False
 
 
 class TestRfc2136ProviderOfSignedZone(BindFixtures, ProviderSuite):

@@ -38,7 +38,7 @@ class RaftStoreHarness:
             daemons = [self.daemon] if self.peer is None else [self.daemon, self.peer]
             self.cluster = RaftCluster(self.directory, nursery, {d.name: d for d in daemons})
             should_bootstrap, self.is_bootstrapped = not self.is_bootstrapped, True
-            await self.cluster.open(NAME, bootstrap=should_bootstrap, should_publish=False)
+            await self.cluster.open(NAME, should_bootstrap=should_bootstrap, should_publish=False)
             store = self.daemon.member.store
             async with running_store(store) as states, trio.open_nursery() as elector_nursery:
                 elector_nursery.start_soon(

@@ -39,9 +39,11 @@ def peer_with_roles(*roles: str) -> PeerIdentity:
     return PeerIdentity(("192.0.2.9", 9), certificate=CertificateNames("alice", (), uris))
 
 
-def expect_denied(spec: RequestSpec, peer: PeerIdentity, port: AccessPolicy = PORT) -> AccessDenied:
+def expect_denied(
+    spec: RequestSpec, peer: PeerIdentity, policy: AccessPolicy = PORT
+) -> AccessDenied:
     with pytest.raises(AccessDenied) as exc_info:
-        port.authorize(request(spec, peer))
+        policy.authorize(request(spec, peer))
     return exc_info.value
 
 
@@ -118,10 +120,10 @@ def test_without_tls_remote_clients_are_denied(peer: PeerIdentity) -> None:
 
 
 def test_insecure_mode_grants_remote_clients_read_only_access() -> None:
-    port = AccessPolicy(SOCKET_PATH, allows_plaintext=True)
-    port.authorize(request(STATUS, REMOTE_PEER))
-    assert expect_denied(SYNC_REQUEST, REMOTE_PEER, port).kind == "control-socket"
-    assert expect_denied(STATUS, peer_with_roles("agent"), port).kind == "denied"
+    policy = AccessPolicy(SOCKET_PATH, allows_plaintext=True)
+    policy.authorize(request(STATUS, REMOTE_PEER))
+    assert expect_denied(SYNC_REQUEST, REMOTE_PEER, policy).kind == "control-socket"
+    assert expect_denied(STATUS, peer_with_roles("agent"), policy).kind == "denied"
 
 
 # ------------------------------------------------------------------------- questions and commands
@@ -137,7 +139,7 @@ def test_every_raft_command_is_classified_as_read_or_write() -> None:
 
 
 @pytest.mark.parametrize(
-    ("method", "path", "command", "read_only"),
+    ("method", "path", "command", "expects_read_only"),
     [
         ("GET", "/v1/anything", "", True),
         ("HEAD", "/v1/status", "", True),
@@ -155,10 +157,10 @@ def test_every_raft_command_is_classified_as_read_or_write() -> None:
     ],
 )
 def test_unrecognized_request_is_classified_as_write(
-    method: str, path: str, command: str, read_only: bool
+    method: str, path: str, command: str, expects_read_only: bool
 ) -> None:
     body = json.dumps({"command": command}).encode() if command else b""
-    assert is_read_only(ServerRequest(method, path, body=body)) is read_only
+    assert is_read_only(ServerRequest(method, path, body=body)) is expects_read_only
 
 
 @pytest.mark.parametrize("body", [b"", b"[]", b'{"command":1}', b'{"command":"stats","x":1}'])

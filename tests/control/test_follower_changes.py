@@ -56,7 +56,7 @@ class FakeLeader:
         self.answers: Answers | None = None
         self.delay_s = 0.0
         self.is_unreachable = False
-        self.full_list_too_large = False
+        self.is_full_list_too_large = False
         self.is_local = False
 
     async def __call__(self, path: str, parameters: Mapping[str, str]) -> bytes | None:
@@ -71,7 +71,7 @@ class FakeLeader:
         await trio.sleep(self.delay_s)
         if self.is_unreachable:
             raise NoLeader("no leader is known")
-        if parameters and self.full_list_too_large:
+        if parameters and self.is_full_list_too_large:
             raise CommandRefused("that is too much to hand on")
         return None if self.is_local else json.dumps(self.changes).encode()
 
@@ -137,20 +137,20 @@ async def test_watch_stream_on_follower_includes_changes_of_the_leader(
 async def test_leader_requests_are_cached_and_time_limited(autojump_clock: Clock) -> None:
     leader, operations, clock = FakeLeader(), follower_operations(), FakeClock()
     cache = LeaderCache(leader, operations, clock)
-    first_response = await cache.poll_changes()
-    assert first_response is not None
+    first_changes = await cache.poll_changes()
+    assert first_changes is not None
     for _ in range(5):
-        assert await cache.poll_changes() is first_response
+        assert await cache.poll_changes() is first_changes
     assert len(leader.requests) == 1
     await trio.sleep(POLL_INTERVAL_S)
-    assert await cache.poll_changes() is first_response, (
+    assert await cache.poll_changes() is first_changes, (
         "the same as long as nothing in it is another"
     )
     assert len(leader.requests) == 2
     await trio.sleep(POLL_INTERVAL_S)
     leader.delay_s = 60
     began_at = trio.current_time()
-    assert await cache.poll_changes() is first_response
+    assert await cache.poll_changes() is first_changes
     assert trio.current_time() - began_at <= POLL_TIMEOUT_S
 
 
@@ -160,7 +160,7 @@ async def test_last_leader_response_is_kept_during_a_short_interruption(
 ) -> None:
     leader, operations, clock = FakeLeader(), follower_operations(), FakeClock()
     cache = LeaderCache(leader, operations, clock)
-    first_response = await cache.poll_changes()
+    first_changes = await cache.poll_changes()
     await trio.sleep(2 * POLL_INTERVAL_S)
     if failure == "none":
         operations.members = replace(FOLLOWER_VIEW, role="candidate", leader=None)
@@ -168,7 +168,7 @@ async def test_last_leader_response_is_kept_during_a_short_interruption(
         leader.is_unreachable = True
     else:
         leader.changes = {"no": "list"}  # type: ignore[assignment]
-    assert await cache.poll_changes() is first_response
+    assert await cache.poll_changes() is first_changes
     assert len(leader.requests) == (1 if failure == "none" else 2)
 
 
@@ -204,7 +204,7 @@ async def test_outdated_leader_response_is_not_presented_as_current(
 
 async def test_oversized_change_list_falls_back_to_recent_changes(autojump_clock: Clock) -> None:
     leader, operations, clock = FakeLeader(), follower_operations(), FakeClock()
-    leader.full_list_too_large = True
+    leader.is_full_list_too_large = True
     changes = await LeaderCache(leader, operations, clock).poll_changes()
     assert change_ids(changes) == ["h1", "p1"]
     assert [parameters for _, parameters in leader.requests] == [{"all": "1"}, {}]

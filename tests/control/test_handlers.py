@@ -77,9 +77,9 @@ async def test_reload_returns_all_errors_or_success_message() -> None:
     handler = ControlHandlers(
         operations, operations, INSTANCE_INFO, FrozenClock(), reload_config=reload
     )
-    refusal = await handler(request)
-    assert refusal.status == 409
-    assert json.loads(await read_body(refusal))["error"] == "first: wrong\nsecond: wrong"
+    error_response = await handler(request)
+    assert error_response.status == 409
+    assert json.loads(await read_body(error_response))["error"] == "first: wrong\nsecond: wrong"
     reply = CommandReply(True, ("reloaded",))
     result = json.loads(await read_body(await handler(request)))
     assert result == {"ok": True, "sentences": ["reloaded"]}
@@ -107,11 +107,11 @@ async def test_only_local_agent_vote_includes_round_trip_time() -> None:
 
 
 async def test_watch_stream_omits_round_trip_times(autojump_clock: trio.abc.Clock) -> None:
-    rtt_lookups: list[Monitor] = []
+    queried_monitors: list[Monitor] = []
 
     def get_round_trip_s(monitor: Monitor) -> float:
-        rtt_lookups.append(monitor)
-        return float(len(rtt_lookups))
+        queried_monitors.append(monitor)
+        return float(len(queried_monitors))
 
     request = ServerRequest("GET", "/v1/watch", "", peer=LOCAL_PEER)
     body = (await handlers_with_rtt(get_round_trip_s, FakeClock())(request)).body
@@ -123,7 +123,7 @@ async def test_watch_stream_omits_round_trip_times(autojump_clock: trio.abc.Cloc
                 stream_data += await anext(chunks)
     assert b"192.0.2.1" in stream_data
     assert b"round_trip" not in stream_data
-    assert rtt_lookups == []
+    assert queried_monitors == []
 
 
 async def test_read_routes_return_status_members_endpoints_and_explanations() -> None:
@@ -317,9 +317,9 @@ async def test_watcher_beyond_limit_gets_503() -> None:
         assert not isinstance(response.body, bytes)
         open_streams.append(response.body)
         await anext(aiter(response.body))
-    refusal = await handler(ServerRequest("GET", "/v1/watch"))
-    assert refusal.status == 503
-    assert b"too many consoles" in await read_body(refusal)
+    error_response = await handler(ServerRequest("GET", "/v1/watch"))
+    assert error_response.status == 503
+    assert b"too many consoles" in await read_body(error_response)
     await open_streams.pop().aclose()  # type: ignore[attr-defined]
     assert (await handler(ServerRequest("GET", "/v1/watch"))).status == 200
     for stream in open_streams:

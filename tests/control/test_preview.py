@@ -49,7 +49,7 @@ STATUS: Status = make_status(
         overrides={ENDPOINT_DRAIN.key: ENDPOINT_DRAIN, SITE_DRAIN.key: SITE_DRAIN}
     ),
     attention=(StatusAlert("warning", "held-return", "site:fra", NOW_WALL, "1 waits", ""),),
-    released=("gone.org",),
+    released_names=("gone.org",),
 )
 
 
@@ -93,7 +93,7 @@ COMMAND_BATCHES = (
 
 
 def preview_lines(commands: list[dict[str, Any]]) -> Iterator[str]:
-    result = build_preview(STATUS, *commands)
+    preview = build_preview(STATUS, *commands)
     yield " + ".join(
         " ".join(
             [
@@ -105,14 +105,14 @@ def preview_lines(commands: list[dict[str, Any]]) -> Iterator[str]:
         + " with its records" * command.get("delete", False)
         for command in commands
     )
-    for effect in result["effects"]:
+    for effect in preview["effects"]:
         warning_mark = "!" if effect.get("warns") else " "
         name = f"{effect['name']}: " if "name" in effect else ""
         yield f"  {warning_mark} {'  ' * effect.get('lists', False)}{name}{effect['text']}"
-    if result["forbids"]:
-        yield f"  forbidden: {result['forbids']}"
+    if preview["forbids"]:
+        yield f"  forbidden: {preview['forbids']}"
     for field in ("confirm", "left_out", "insist"):
-        if value := result[field]:  # type: ignore[literal-required]
+        if value := preview[field]:  # type: ignore[literal-required]
             yield f"  {field}: {value}"
 
 
@@ -127,9 +127,9 @@ def test_address_is_healthy_only_if_all_its_monitors_are_up() -> None:
     status = make_status(
         lb("web", endpoint_at("", 1), ep("tcp://192.0.2.1:81", "down"), endpoint_at("", 2))
     )
-    result = build_preview(status, *commands_on("drain", "web 2"))
-    assert result["effects"][0]["text"].startswith("healthy endpoints drop from 1 to 0")
-    assert result["forbids"]
+    preview = build_preview(status, *commands_on("drain", "web 2"))
+    assert preview["effects"][0]["text"].startswith("healthy endpoints drop from 1 to 0")
+    assert preview["forbids"]
 
 
 def test_drain_preview_mentions_that_the_address_is_a_last_resort() -> None:
@@ -174,7 +174,7 @@ def test_invalid_preview_request_is_malformed(body: object, message: str) -> Non
 
 
 @pytest.mark.parametrize(
-    ("other_endpoints", "names_replacement"),
+    ("other_endpoints", "should_name_replacement"),
     [
         ((), True),
         ((endpoint_at("", 3),), False),
@@ -183,7 +183,7 @@ def test_invalid_preview_request_is_malformed(body: object, message: str) -> Non
     ],
 )
 def test_drain_preview_names_the_address_that_skips_failback_approval(
-    other_endpoints: tuple[Any, ...], names_replacement: bool
+    other_endpoints: tuple[Any, ...], should_name_replacement: bool
 ) -> None:
     view = lb("web", endpoint_at("", 1), endpoint_at("", 2, published=False), *other_endpoints)
     effects = [
@@ -192,4 +192,4 @@ def test_drain_preview_names_the_address_that_skips_failback_approval(
     ]
     assert (
         "192.0.2.2 is published instead, without failback approval" in effects
-    ) == names_replacement
+    ) == should_name_replacement

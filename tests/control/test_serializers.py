@@ -106,7 +106,7 @@ def test_status_does_not_build_endpoint_views() -> None:
         raise AssertionError("ten thousand endpoints would be drawn for one status")
 
     status = make_status(lb("a.example.org", ep("tcp://192.0.2.1:80")))
-    lazy_view = replace(status.loadbalancers["a.example.org"], draw=build_endpoints, state="down")
+    lazy_view = replace(status.loadbalancers["a.example.org"], build=build_endpoints, state="down")
     status = replace(status, loadbalancers={"a.example.org": lazy_view})
     assert serializers.status_message(INSTANCE_INFO, status, SINGLETON_CLUSTER, NOW)[
         "endpoints"

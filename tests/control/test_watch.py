@@ -50,11 +50,11 @@ from tests.doubles.operations import (
 
 def expected_lbs(status: Status) -> dict[str, Any]:
     vote_lookup = VoteLookup(status, NOW)
-    lbs = {
+    lbs_by_name = {
         name: {**watch_lb_fields(view), "rows": [watch_row(e, vote_lookup) for e in view.endpoints]}
         for name, view in status.loadbalancers.items()
     }
-    return json.loads(json.dumps(lbs))  # type: ignore[no-any-return]
+    return json.loads(json.dumps(lbs_by_name))  # type: ignore[no-any-return]
 
 
 VOTES = st.sampled_from((UNKNOWN, UP, DOWN))
@@ -73,7 +73,7 @@ def next_statuses(draw: st.DrawFn) -> Status:
         for name in draw(st.sets(st.sampled_from(("a1", "a2", "a3"))))
     }
     status = with_votes(BASE_STATUS, votes_by_agent)
-    lbs: dict[str, LoadBalancerView] = {}
+    lbs_by_name: dict[str, LoadBalancerView] = {}
     for name, view in BASE_STATUS.loadbalancers.items():
         if draw(st.integers(0, 5)) == 0:
             continue  # it left the configuration
@@ -86,12 +86,12 @@ def next_statuses(draw: st.DrawFn) -> Status:
         summary = draw(st.sampled_from((view.sentence, "one", "two")))
         endpoints = tuple(rows) if rows != list(view.endpoints) else view.endpoints
         is_unchanged = endpoints is view.endpoints and summary == view.sentence
-        lbs[name] = (
+        lbs_by_name[name] = (
             view
             if is_unchanged
-            else replace(view, sentence=summary, draw=make_rows_getter(endpoints))
+            else replace(view, sentence=summary, build=make_rows_getter(endpoints))
         )
-    return replace(status, loadbalancers=lbs)
+    return replace(status, loadbalancers=lbs_by_name)
 
 
 def delta_message(old_state: WatchState, new_state: WatchState, index: EndpointIndex) -> Any:
@@ -145,7 +145,7 @@ def test_one_changed_endpoint_yields_one_delta_row() -> None:
     rows = (view.endpoints[0]._replace(published=False), *view.endpoints[1:])
     new_status = replace(
         BASE_STATUS,
-        loadbalancers={**BASE_STATUS.loadbalancers, "n1": replace(view, draw=lambda: rows)},
+        loadbalancers={**BASE_STATUS.loadbalancers, "n1": replace(view, build=lambda: rows)},
     )
     delta = delta_message(watch_state(BASE_STATUS), watch_state(new_status), index)
     assert {name: [*indexes] for name, indexes in delta["rows"].items()} == {"n1": ["0"]}

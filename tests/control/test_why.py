@@ -79,7 +79,7 @@ def test_explanation_of_current_state_matches_api_schema() -> None:
         "example.org",
     )
     assert [pause["scope"] for pause in explanation["pauses"]] == ["example.org"]
-    assert [entry["id"] for entry in explanation["changes"]] == ["new", "old", "six"]
+    assert [change["id"] for change in explanation["changes"]] == ["new", "old", "six"]
     assert len(explanation["history"]) == 2
 
 

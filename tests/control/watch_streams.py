@@ -62,8 +62,8 @@ def with_votes(
         else agent
         for agent in status.agents
     )
-    lbs = {name: new_views.get(name, view) for name, view in status.loadbalancers.items()}
-    return replace(status, agents=agents, loadbalancers=lbs)
+    views_by_lb = {name: new_views.get(name, view) for name, view in status.loadbalancers.items()}
+    return replace(status, agents=agents, loadbalancers=views_by_lb)
 
 
 BASE_STATUS = make_status(

@@ -37,15 +37,15 @@ def ensure_tls_files(
 
 
 def config(
-    tls_paths: TlsPaths | None = None, port: int = 0, *, insecure: bool = False
+    tls_paths: TlsPaths | None = None, port: int = 0, *, is_insecure: bool = False
 ) -> RaftConfig:
     address = Address("127.0.0.1", port)
-    files = (
+    tls_options = (
         {}
         if tls_paths is None
         else {"ca": tls_paths.ca, "crt": tls_paths.crt, "key": tls_paths.key}
     )
-    return RaftConfig(address=address, bind=address, insecure=insecure, **files)
+    return RaftConfig(address=address, bind=address, insecure=is_insecure, **tls_options)
 
 
 class RaftListenerHarness:

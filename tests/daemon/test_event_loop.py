@@ -154,14 +154,14 @@ class SlowController:
 async def test_other_tasks_run_while_the_controller_works(mock_clock: MockClock) -> None:
     mailbox, controller = Mailbox(), SlowController(mock_clock)
     mailbox.put_nowait(DeadlineReached())
-    turns = 0
+    turn_count = 0
     async with trio.open_nursery() as nursery:
         nursery.start_soon(make_reconciler(controller, mailbox).run)
         while not controller.is_done:
-            turns += 1
+            turn_count += 1
             await trio.lowlevel.checkpoint()
         nursery.cancel_scope.cancel()
-    assert turns >= 100
+    assert turn_count >= 100
 
 
 async def test_the_mailbox_is_quiet_only_when_its_last_event_has_been_handled(

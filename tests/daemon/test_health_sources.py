@@ -128,8 +128,12 @@ async def test_failure_rechecks_the_withdrawn_addresses_of_the_same_name(
         await trio.testing.wait_all_tasks_blocked()
         assert prober.deliver is not None
         for votes in ([UP, DOWN, UP, DOWN], [DOWN, DOWN, UP, DOWN]):
-            reasons = {i: Reason("refused") for i, vote in enumerate(votes) if vote == DOWN}
-            await prober.deliver(Report("m2", settings.monitors, bytes(votes), 0, 0, reasons))
+            reasons_by_index = {
+                i: Reason("refused") for i, vote in enumerate(votes) if vote == DOWN
+            }
+            await prober.deliver(
+                Report("m2", settings.monitors, bytes(votes), 0, 0, reasons_by_index)
+            )
         sources.stop()
     assert prober.rechecked_hosts == ["192.0.2.2"]
 

@@ -54,7 +54,7 @@ async def test_reconnecting_grpc_client_gets_one_warning_that_names_our_raftadmi
     assert "127.0.0.1:" in warning
     assert "gRPC" in warning
     assert "use the raftadmin that is installed with dnslb" in warning
-    assert raft_port.counters.refused_clients == {("raft", "http2"): 3}
+    assert raft_port.counters.refused_client_counts == {("raft", "http2"): 3}
 
 
 @pytest.mark.parametrize("sent_bytes", [b"POST / HTTP/1.1\r\n", b"PRI * HTTP/1.1\r\n", b"PRI"])
@@ -66,8 +66,8 @@ async def test_data_that_only_starts_like_the_preface_reaches_the_http_server_in
     async def serve(stream: trio.abc.Stream, *, received: bytes, peer: PeerIdentity) -> None:
         served_payloads.append(received + await stream.receive_some())
 
-    client, server = trio.testing.memory_stream_pair()
-    await client.send_all(sent_bytes)
-    await client.send_eof()
-    await SharedPort(serve_http=serve, serve_other=serve).serve_stream(server)
+    client_stream, server_stream = trio.testing.memory_stream_pair()
+    await client_stream.send_all(sent_bytes)
+    await client_stream.send_eof()
+    await SharedPort(serve_http=serve, serve_other=serve).serve_stream(server_stream)
     assert served_payloads == [sent_bytes]

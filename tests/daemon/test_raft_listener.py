@@ -120,7 +120,7 @@ async def test_certificate_from_unknown_ca_is_rejected_and_logged_once(
                 "the peer rejected our certificate, because it does not trust our CA"
             )
             await trio.aclose_forcefully(stream)
-    assert raft_port.counters.refused_clients[("raft", "handshake_failed")] == 3
+    assert raft_port.counters.refused_client_counts[("raft", "handshake_failed")] == 3
     messages = [
         record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING
     ]
@@ -171,7 +171,7 @@ async def test_without_tls_api_is_local_and_read_only(caplog: pytest.LogCaptureF
 
 
 async def test_insecure_mode_logs_warning(caplog: pytest.LogCaptureFixture) -> None:
-    async with running_listener(config(insecure=True)):
+    async with running_listener(config(is_insecure=True)):
         pass
     assert "--raft-insecure: anyone who can reach 127.0.0.1:0 can impersonate" in caplog.text
 
@@ -180,7 +180,7 @@ async def test_insecure_warning_mentions_binding_to_all_addresses(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     hostname_config = replace(
-        config(insecure=True), address=Address("node.example", 1), bind=Address("", 0)
+        config(is_insecure=True), address=Address("node.example", 1), bind=Address("", 0)
     )
     with patch("dnslb.daemon.listeners.raft.open_tcp_listeners", return_value=[]) as open_mock:
         await make_listener(hostname_config).open()

@@ -23,9 +23,9 @@ async def test_ready_once_config_is_corrected(tmp_path: Path, correction_time: s
         f'control-socket = "{tmp_path}/s"\n[lb."www.example.org"]\n'
     )
     load = partial(load_config, ["--config", str(path)], {})
-    with trio.socket.socket() as endpoint:
-        await endpoint.bind(("127.0.0.1", 0))
-        valid_toml += f'endpoints = ["tcp://127.0.0.1:{endpoint.getsockname()[1]}"]\n'
+    with trio.socket.socket() as endpoint_socket:
+        await endpoint_socket.bind(("127.0.0.1", 0))
+        valid_toml += f'endpoints = ["tcp://127.0.0.1:{endpoint_socket.getsockname()[1]}"]\n'
         path.write_text(f"{valid_toml}ttl = 0\n")
         instance = Instance(replace(load(is_startup=True), is_port_explicit=False))
         path.write_text(valid_toml)

@@ -108,11 +108,13 @@ class Cluster:
                 last_report = harness.reports[report_count - 1]
                 self._votes_by_agent[agent_index] = last_report.votes
                 self._votes_changed.set()
-                new_failures = detector.add_report(replace(last_report, agent=AGENTS[agent_index]))
+                newly_failed_monitors = detector.add_report(
+                    replace(last_report, agent=AGENTS[agent_index])
+                )
                 await trio.sleep(LATENCY_S)
                 for peer_index, peer_prober in enumerate(self.probers):
                     if peer_index != agent_index:
-                        peer_prober.recheck_if_up(new_failures)
+                        peer_prober.recheck_if_up(newly_failed_monitors)
 
     async def wait_for_health(self, monitor: Monitor, expected_state: int) -> None:
         index = self.monitors.index_of[monitor]

@@ -35,16 +35,22 @@ def test_status_line_names_closed_write_gate() -> None:
 
 
 def test_status_line_shows_most_severe_alert_and_omits_info() -> None:
-    info, warning, critical = make_alert("info"), make_alert("warning"), make_alert()
-    assert summarize_status(replace(HEALTHY_STATUS, attention=(info,))) == summarize_status(
+    info_alert, warning_alert, critical_alert = (
+        make_alert("info"),
+        make_alert("warning"),
+        make_alert(),
+    )
+    assert summarize_status(replace(HEALTHY_STATUS, attention=(info_alert,))) == summarize_status(
         HEALTHY_STATUS
     )
     mixed_severity_line = summarize_status(
-        replace(HEALTHY_STATUS, attention=(info, warning, critical))
+        replace(HEALTHY_STATUS, attention=(info_alert, warning_alert, critical_alert))
     )
-    assert mixed_severity_line.endswith(f"; 1 critical: {critical.sentence}")
-    two_warnings_line = summarize_status(replace(HEALTHY_STATUS, attention=(warning, warning)))
-    assert two_warnings_line.endswith(f"; 2 warning: {warning.sentence}")
+    assert mixed_severity_line.endswith(f"; 1 critical: {critical_alert.sentence}")
+    two_warnings_line = summarize_status(
+        replace(HEALTHY_STATUS, attention=(warning_alert, warning_alert))
+    )
+    assert two_warnings_line.endswith(f"; 2 warning: {warning_alert.sentence}")
 
 
 @pytest.mark.parametrize("is_started", [False, True])

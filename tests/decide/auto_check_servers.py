@@ -42,11 +42,11 @@ def check_message(monitor: Monitor, responses: tuple[str, str]) -> str:
     return "" if is_expected else f"status code is `{response}`"
 
 
-def report_responses(sim: ControllerSim, responses: Responses, *agents: str) -> None:
-    """Build a report from ``responses``, the https and http responses by address."""
+def report_responses(sim: ControllerSim, responses_by_host: Responses, *agents: str) -> None:
+    """Build a report from ``responses_by_host``, the https and http responses by address."""
     monitors = sim.status.monitors
     messages_by_index = {
-        i: check_message(m, responses[m.host]) for i, m in enumerate(monitors.monitors)
+        i: check_message(m, responses_by_host[m.host]) for i, m in enumerate(monitors.monitors)
     }
     votes = bytes(DOWN if text else UP for text in messages_by_index.values())
     reasons_by_index = {i: text for i, text in messages_by_index.items() if text}

@@ -123,11 +123,12 @@ class ControllerSim:
     - ``write_failures``, ``read_failures``, ``fence_failures``, ``marker_failures``,
       ``commit_errors``: the errors that the next such operations return. ``is_commit_uncertain``:
       whether a commit's outcome is in doubt.
-    - ``serial_decreased``: the serial has decreased until the next write, as can happen with a zone
-      file.
+    - ``has_serial_decreased``: the serial has decreased until the next write, as can happen with a
+      zone file.
     - ``lookup_error``: the error for every zone lookup, until it is set to None.
-    - ``hold_writes``: writes wait for `finish_writes`.
-    - ``markers``: each zone's token. ``fence_count``: the number of attempts to take a marker.
+    - ``holds_writes``: writes wait for `finish_writes`.
+    - ``markers_by_zone``: each zone's token. ``fence_count``: the number of attempts to take a
+      marker.
     """
 
     settings: Settings
@@ -135,7 +136,7 @@ class ControllerSim:
     records: dict[RRsetKey, tuple[int, tuple[str, ...]]] = field(default_factory=dict)
     cnames: dict[str, str] = field(default_factory=dict)
     hidden: frozenset[str] = frozenset()
-    serial_decreased: bool = False
+    has_serial_decreased: bool = False
     state: StoredState = field(default_factory=StoredState)
     now: Now = Now(1000.0, 1000.0, 1_700_000_000.0)
     write_failures: deque[Failure] = field(default_factory=deque)
@@ -143,8 +144,8 @@ class ControllerSim:
     lookup_error: str | None = None
     commit_errors: deque[str] = field(default_factory=deque)
     is_commit_uncertain: bool = False
-    hold_writes: bool = False
-    markers: dict[str, FencingToken] = field(default_factory=dict)
+    holds_writes: bool = False
+    markers_by_zone: dict[str, FencingToken] = field(default_factory=dict)
     fence_failures: deque[Failure] = field(default_factory=deque)
     marker_failures: deque[Failure] = field(default_factory=deque)
 
@@ -153,14 +154,14 @@ class ControllerSim:
         self.log: list[tuple[str, str]] = []
         self.applied_plans: list[Plan] = []
         self.queued_plans: list[Plan] = []
-        self.responses: dict[int, RespondToCommand] = {}
+        self.responses_by_ticket: dict[int, RespondToCommand] = {}
         self.fence_out_reasons: list[str] = []
         self.commits: list[Commit] = []
-        self.expected_rrsets: dict[str, dict[RRsetKey, ExpectedRRset]] = {}
-        self.hold_commits = False
+        self.expected_rrsets_by_zone: dict[str, dict[RRsetKey, ExpectedRRset]] = {}
+        self.holds_commits = False
         self.activation_error: str | None = None
         self.pending_commits: list[Commit] = []
-        self.hold_reads = False
+        self.holds_reads = False
         self.pending_reads: list[ReadZone] = []
         self.refused_write_count = 0
         self.listed: dict[str, tuple[str, ...]] = {}
@@ -186,8 +187,8 @@ class ControllerSim:
             self.feed(LeaseChanged(self.make_lease()))
         return self
 
-    def make_lease(self, term: int = 0, nonce: str = "n1", clean_start: bool = True) -> Lease:
-        return Lease("here", FencingToken("owner", 1, term, nonce), clean_start=clean_start)
+    def make_lease(self, term: int = 0, nonce: str = "n1", is_clean_start: bool = True) -> Lease:
+        return Lease("here", FencingToken("owner", 1, term, nonce), clean_start=is_clean_start)
 
     def feed(self, event: Event) -> list[Action]:
         """Pass events to the controller, and execute its actions until there are no more."""
@@ -209,8 +210,8 @@ class ControllerSim:
 
     def _execute(self, intent: Action) -> Iterable[Event]:
         match intent:
-            case UseEndpoints(active_endpoints):
-                self.checked_monitors = active_endpoints.monitors
+            case UseEndpoints(active_settings):
+                self.checked_monitors = active_settings.monitors
             case PublishStatus(status):
                 assert status.monitors == self.checked_monitors, (
                     "the agents check another monitor list"
@@ -230,12 +231,14 @@ class ControllerSim:
                 return [MarkerClaimEnded(zone, token, failure, () if failure else listed_names)]
             case ReadMarker(zone):
                 failure = self.marker_failures.popleft() if self.marker_failures else None
-                return [MarkerRead(zone, None if failure else self.markers.get(zone), failure)]
-            case ReadZone() if self.hold_reads:
+                return [
+                    MarkerRead(zone, None if failure else self.markers_by_zone.get(zone), failure)
+                ]
+            case ReadZone() if self.holds_reads:
                 self.pending_reads.append(intent)
             case ReadZone(zone, names):
                 return [ZoneRead(ReadOutcome(zone, self._read(zone, names)))]
-            case Commit() if self.hold_commits:
+            case Commit() if self.holds_commits:
                 self.pending_commits.append(intent)
             case Commit(ticket, changes):
                 self.commits.append(intent)
@@ -249,19 +252,19 @@ class ControllerSim:
                     self.state = self.state.apply(change)
                 return [Committed(ticket, self.state)]
             case ApplyPlan(plan):
-                if self.hold_writes:
+                if self.holds_writes:
                     self.queued_plans.append(plan)
                     return []
                 return [self._write(plan)]
-            case VerifyPropagation(zone, expected_rrsets):
-                self.expected_rrsets[zone] = dict(expected_rrsets)
+            case VerifyPropagation(zone, expected_by_key):
+                self.expected_rrsets_by_zone[zone] = dict(expected_by_key)
             case CancelWrite(zone):
                 cancelled_plans = [plan for plan in self.queued_plans if plan.zone == zone]
                 self.queued_plans = [plan for plan in self.queued_plans if plan.zone != zone]
                 gated_failure = Failure("gated", "nothing is to be changed any more")
                 return [WriteEnded(WriteOutcome(plan, gated_failure)) for plan in cancelled_plans]
             case RespondToCommand(ticket):
-                self.responses[ticket] = intent
+                self.responses_by_ticket[ticket] = intent
             case GiveUpLease(reason):
                 self.fence_out_reasons.append(reason)
             case Log(entry):
@@ -275,12 +278,14 @@ class ControllerSim:
         if self.fence_failures:
             return self.fence_failures.popleft()
         try:
-            marker.check_can_acquire(zone, self.markers.get(zone), token, Takeover(runs=self.runs))
+            marker.check_can_acquire(
+                zone, self.markers_by_zone.get(zone), token, Takeover(runs=self.runs)
+            )
         except FenceLost as e:
             return Failure("fenced", str(e))
         except ProviderRefusal as e:
             return Failure("refused", str(e))
-        self.markers[zone] = token
+        self.markers_by_zone[zone] = token
         return None
 
     def _read(self, zone: str, names: frozenset[str]) -> ZoneReading | Failure:
@@ -288,28 +293,28 @@ class ControllerSim:
             return self.read_failures.popleft()
         if self._read_error is not None:
             return Failure("temporary", self._read_error)
-        rrsets = {
+        rrsets_by_key = {
             key: RRset(key, ttl, values)
             for key, (ttl, values) in self.records.items()
             if key.name in names - self.hidden
         }
-        cnames = {n: t for n, t in self.cnames.items() if n in names}
+        cname_targets_by_name = {n: t for n, t in self.cnames.items() if n in names}
         capabilities = self.settings.provider_of(zone).capabilities
         return ZoneReading(
             zone,
             names,
-            rrsets,
-            cnames,
+            rrsets_by_key,
+            cname_targets_by_name,
             hidden=names & self.hidden,
             shows_marker=capabilities.marked and not capabilities.fenced,
-            marker=self.markers.get(zone),
-            serial_fell=self.serial_decreased,
+            marker=self.markers_by_zone.get(zone),
+            serial_fell=self.has_serial_decreased,
         )
 
     def _write(self, plan: Plan) -> WriteEnded:
         if self.settings.provider_of(plan.zone).capabilities.fenced:
             try:
-                marker.check_can_write(plan.zone, self.markers.get(plan.zone), self.token)
+                marker.check_can_write(plan.zone, self.markers_by_zone.get(plan.zone), self.token)
             except ProviderError as e:
                 return WriteEnded(
                     WriteOutcome(plan, Failure(_FAILURE_KIND_BY_ERROR[type(e)], str(e)))
@@ -335,7 +340,7 @@ class ControllerSim:
             else:
                 self.records[change.key] = (change.after.ttl, change.after.values)
         self.applied_plans.append(plan)
-        self.serial_decreased = False
+        self.has_serial_decreased = False
         return WriteEnded(WriteOutcome(plan, WriteReceipt()))
 
     def refuse_reads(self, sentence: str | None) -> None:
@@ -357,7 +362,7 @@ class ControllerSim:
 
     def finish_commits(self) -> None:
         """Complete the deferred commits, in order."""
-        self.hold_commits = False
+        self.holds_commits = False
         commits, self.pending_commits = self.pending_commits, []
         for commit in commits:
             for event in self._execute(commit):
@@ -372,14 +377,14 @@ class ControllerSim:
         """Report ``votes``: one for all addresses, or a mapping that updates the agent's last
         report.
         """
-        host_votes = self._votes_by_agent.setdefault(agent, {})
+        votes_by_host = self._votes_by_agent.setdefault(agent, {})
         monitors = self.status.monitors
         for monitor in monitors.monitors:
             if isinstance(votes, str):
-                host_votes[monitor.host] = VOTE_BY_NAME[votes]
+                votes_by_host[monitor.host] = VOTE_BY_NAME[votes]
             elif monitor.host in votes:
-                host_votes[monitor.host] = VOTE_BY_NAME[votes[monitor.host]]
-        vote_bytes = bytes(host_votes.get(m.host, UNKNOWN) for m in monitors.monitors)
+                votes_by_host[monitor.host] = VOTE_BY_NAME[votes[monitor.host]]
+        vote_bytes = bytes(votes_by_host.get(m.host, UNKNOWN) for m in monitors.monitors)
         reasons_by_index = {i: "connection refused" for i, v in enumerate(vote_bytes) if v == DOWN}
         report = Report(
             agent,
@@ -431,7 +436,7 @@ class ControllerSim:
         self._ticket_count += 1
         command = Command(kind, subjects, user, reason, **command_fields)  # type: ignore[arg-type]
         self.feed(CommandReceived(self._ticket_count, command))
-        return self.responses[self._ticket_count]
+        return self.responses_by_ticket[self._ticket_count]
 
     def dns(self, name: str, rtype: str = "A") -> tuple[str, ...]:
         return self.records.get(RRsetKey(name, rtype), (0, ()))[1]

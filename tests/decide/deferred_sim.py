@@ -121,7 +121,7 @@ class DeferredControllerSim:
     def __init__(self, detects_conflicts: bool = True, is_fenced: bool = False) -> None:
         self.detects_conflicts = detects_conflicts
         self.capabilities = Capabilities(fenced=is_fenced, marked=is_fenced, shared=is_fenced)
-        self.markers: dict[str, FencingToken] = {}
+        self.markers_by_zone: dict[str, FencingToken] = {}
         self.now = Now(1000.0, 1000.0, 1_700_000_000.0)
         self.records: dict[RRsetKey, tuple[int, tuple[str, ...]]] = dict(FOREIGN_RECORDS)
         self.state = StoredState()
@@ -146,15 +146,15 @@ class DeferredControllerSim:
     def start_process(self) -> None:
         """Start a new process from the stored state, discarding the old one's queues."""
         self.controller = Controller()
-        self.workers: dict[str, _ZoneWorker] = {}
+        self.workers_by_zone: dict[str, _ZoneWorker] = {}
         self.zone_lookups: deque[str] = deque()
         self.commits: deque[Commit] = deque()
         self.pending_command_tickets: set[int] = set()
-        self.reports: dict[str, Report] = {}
+        self.reports_by_agent: dict[str, Report] = {}
         self.muted_agents: set[str] = set()
         self.agents_with_full_round: set[str] = set()
         self.lease: Lease | None = None
-        self.confirmed_markers: dict[str, FencingToken] = {}
+        self.confirmed_markers_by_zone: dict[str, FencingToken] = {}
         self.ticket_count = 0
         self.reporters_since_stall: set[str] | None = None
         self.step(SettingsChanged(self.settings))
@@ -186,21 +186,23 @@ class DeferredControllerSim:
             case ClaimMarker(zone, token):
                 assert self.lease is not None
                 assert token == self.lease.token
-                self.workers.setdefault(zone, _ZoneWorker()).jobs.append(action)
+                self.workers_by_zone.setdefault(zone, _ZoneWorker()).jobs.append(action)
             case ReadZone(zone, _):
                 # A paused zone is read without its marker, which may not be written.
                 if {"", zone}.isdisjoint(self.state.operator.pauses):
                     self.check_marker(zone)
-                self.workers.setdefault(zone, _ZoneWorker()).jobs.append(action)
+                self.workers_by_zone.setdefault(zone, _ZoneWorker()).jobs.append(action)
             case ApplyPlan(plan):
                 self.check_marker(plan.zone)
                 self.on_plan(plan)
-                replaced_plan = self.workers.setdefault(plan.zone, _ZoneWorker()).apply(plan)
+                replaced_plan = self.workers_by_zone.setdefault(plan.zone, _ZoneWorker()).apply(
+                    plan
+                )
                 if replaced_plan is not None:
                     gated_failure = Failure("gated", "replaced by a newer plan")
                     events.append(WriteEnded(WriteOutcome(replaced_plan, gated_failure)))
             case CancelWrite(zone):
-                worker = self.workers.setdefault(zone, _ZoneWorker())
+                worker = self.workers_by_zone.setdefault(zone, _ZoneWorker())
                 for plan in [job for job in worker.jobs if isinstance(job, Plan)]:
                     worker.jobs.remove(plan)
                     gated_failure = Failure("gated", "nothing is to be changed any more")
@@ -211,7 +213,9 @@ class DeferredControllerSim:
                 self.pending_command_tickets.discard(ticket)
             case GiveUpLease():
                 assert self.lease is not None
-                assert any(m.term > self.term for m in self.markers.values()), "nobody is newer"
+                assert any(m.term > self.term for m in self.markers_by_zone.values()), (
+                    "nobody is newer"
+                )
                 self.lease = None
 
     def check_marker(self, zone: str) -> None:
@@ -220,36 +224,40 @@ class DeferredControllerSim:
         """
         if self.capabilities.marked:
             assert self.lease is not None
-            assert self.confirmed_markers.get(zone) == self.lease.token, "the marker is not ours"
+            assert self.confirmed_markers_by_zone.get(zone) == self.lease.token, (
+                "the marker is not ours"
+            )
 
     def _claim_marker(self, job: ClaimMarker) -> Failure | None:
         if self.lease is None or job.token != self.lease.token:
             return Failure("gated", "not sent: another term")
         try:
-            marker.check_can_acquire(job.zone, self.markers.get(job.zone), job.token)
+            marker.check_can_acquire(job.zone, self.markers_by_zone.get(job.zone), job.token)
         except FenceLost as e:
             return Failure("fenced", str(e))
-        self.markers[job.zone] = job.token
+        self.markers_by_zone[job.zone] = job.token
         return None
 
     def steal_marker(self, zone: str) -> None:
         """Take a zone's marker, as a newly elected instance of the same installation would."""
         rival_token = FencingToken("owner", 1, self.term + 1, "rival")
-        if (current_token := self.markers.get(zone)) is None or current_token.term <= self.term:
-            self.markers[zone] = rival_token
+        if (
+            current_token := self.markers_by_zone.get(zone)
+        ) is None or current_token.term <= self.term:
+            self.markers_by_zone[zone] = rival_token
 
     def run_next_job(
         self, zone: str, failure: Failure | None = None, is_applied: bool = False
     ) -> None:
         """Run the worker's next job. With ``is_applied``, it succeeds but reports a failure."""
-        worker = self.workers.get(zone)
+        worker = self.workers_by_zone.get(zone)
         if worker is None or not worker.jobs:
             return
         job = worker.jobs.popleft()
         if isinstance(job, ClaimMarker):
             claim_failure = self._claim_marker(job) if failure is None or is_applied else failure
             if claim_failure is None and failure is None:
-                self.confirmed_markers[zone] = job.token
+                self.confirmed_markers_by_zone[zone] = job.token
             self.step(MarkerClaimEnded(zone, job.token, failure or claim_failure))
             return
         if isinstance(job, ReadZone):
@@ -262,19 +270,19 @@ class DeferredControllerSim:
         self.step(WriteEnded(WriteOutcome(job, result)))
 
     def _read(self, job: ReadZone) -> ZoneReading:
-        rrsets = {
+        rrsets_by_key = {
             key: RRset(key, ttl, values)
             for key, (ttl, values) in self.records.items()
             if key.name in job.names
         }
-        return ZoneReading(job.zone, job.names, rrsets)
+        return ZoneReading(job.zone, job.names, rrsets_by_key)
 
     def _write(self, plan: Plan) -> WriteReceipt | Failure:
         if self.lease is None or plan.term != self.lease.term:
             return Failure("gated", "not sent: another term")
         if self.is_paused(plan):
             return Failure("gated", "not sent: paused")
-        if self.capabilities.fenced and self.markers.get(plan.zone) != self.lease.token:
+        if self.capabilities.fenced and self.markers_by_zone.get(plan.zone) != self.lease.token:
             return Failure("fenced", "another writer holds the fence")
         for change in plan.changes:
             expected_record = change.before and (change.before.ttl, change.before.values)
@@ -317,7 +325,9 @@ class DeferredControllerSim:
                 self.finish_lookup()
             elif self.commits:
                 self.finish_commit()
-            elif busy_zones := [zone for zone, worker in self.workers.items() if worker.jobs]:
+            elif busy_zones := [
+                zone for zone, worker in self.workers_by_zone.items() if worker.jobs
+            ]:
                 self.run_next_job(busy_zones[0])
             else:
                 return
@@ -330,14 +340,14 @@ class DeferredControllerSim:
         return status
 
     def gain_lease(self) -> None:
-        newest_term = max((m.term for m in self.markers.values()), default=0)
+        newest_term = max((m.term for m in self.markers_by_zone.values()), default=0)
         self.term = max(self.term, newest_term) + 1
         token = FencingToken("owner", 1, self.term, f"n{self.term}")
         self.lease = Lease("here", token, clean_start=True)
         self.step(LeaseChanged(self.lease))
 
     def wait(
-        self, seconds: float, repeat_reports: bool = True, *, interval_s: float = 10.0
+        self, seconds: float, repeats_reports: bool = True, *, interval_s: float = 10.0
     ) -> None:
         """Advance time, while the agents repeat their reports every ``interval_s``."""
         end_mono = self.now.mono + seconds
@@ -349,8 +359,8 @@ class DeferredControllerSim:
             )
             wake_mono = min(end_mono, next_report_mono, end_mono if deadline is None else deadline)
             self.now = self.now.advanced_by(max(0.0, wake_mono - self.now.mono))
-            if repeat_reports and self.now.mono >= next_report_mono:
-                for agent in sorted(self.reports.keys() - self.muted_agents):
+            if repeats_reports and self.now.mono >= next_report_mono:
+                for agent in sorted(self.reports_by_agent.keys() - self.muted_agents):
                     self.report(agent, self.last_votes(agent))
             if self.now.mono >= next_report_mono:
                 next_report_mono += interval_s
@@ -360,14 +370,14 @@ class DeferredControllerSim:
         raise AssertionError("deadlines do not move on")
 
     def report(self, agent: str, votes: bytes) -> None:
-        self.reports[agent] = Report(
+        self.reports_by_agent[agent] = Report(
             agent, self.settings.monitors, votes, self.now.mono, self.now.wall
         )
         self.muted_agents.discard(agent)
         self.agents_with_full_round.add(agent)
         if self.reporters_since_stall is not None:
             self.reporters_since_stall.add(agent)
-        self.step(ReportArrived(self.reports[agent]))
+        self.step(ReportArrived(self.reports_by_agent[agent]))
 
     def command(self, kind: CommandKind, *subjects: str, **fields: object) -> None:
         self.ticket_count += 1
@@ -379,13 +389,13 @@ class DeferredControllerSim:
         self.settings = self._settings(lbs)
         self.all_names |= {lb.name for lb in lbs}
         self.step(SettingsChanged(self.settings))
-        for agent in sorted(self.reports.keys() - self.muted_agents):
+        for agent in sorted(self.reports_by_agent.keys() - self.muted_agents):
             self.report(agent, self.last_votes(agent))
 
     def last_votes(self, agent: str) -> bytes:
         """Return the agent's last votes for the current monitors."""
         monitors = self.settings.monitors.monitors
-        if (report := self.reports.get(agent)) is None:
+        if (report := self.reports_by_agent.get(agent)) is None:
             return bytes(len(monitors))
         indexes = [report.monitors.index_of.get(monitor) for monitor in monitors]
         return bytes(UNKNOWN if p is None else report.votes[p] for p in indexes)

@@ -22,12 +22,12 @@ VOTE_CHOICES = (UP, UP, UP, DOWN, DOWN, UNKNOWN)
 class RandomWalk(DeferredControllerSim):
     """One event sequence, determined by its seed."""
 
-    def __init__(self, seed: int, should_compare: bool = True, fenced: bool = False) -> None:
+    def __init__(self, seed: int, should_compare: bool = True, is_fenced: bool = False) -> None:
         self.rng = random.Random(seed)
         self.trace: list[str] = []
         self.ever_published: set[str] = set()
         self.ips_failed_after_publication: set[str] = set()
-        super().__init__(should_compare, fenced)
+        super().__init__(should_compare, is_fenced)
 
     # ---------------------------------------------------------------------------- the oracle
 
@@ -40,7 +40,7 @@ class RandomWalk(DeferredControllerSim):
             if endpoint.address != address:
                 continue
             votes = []
-            for report in self.reports.values():
+            for report in self.reports_by_agent.values():
                 index = report.monitors.index_of.get(endpoint.monitor)
                 if self.now.mono < report.arrived_mono + 45 and index is not None:
                     votes.append(report.votes[index])
@@ -66,18 +66,18 @@ class RandomWalk(DeferredControllerSim):
             self.check_change(lb, change, plan)
 
     def check_change(self, lb: LoadBalancer, change: Change, plan: Plan) -> None:
-        overrides = self.state.operator.overrides
+        overrides_by_key = self.state.operator.overrides
         health_by_ip = {a: self.health_state(lb, a) for a in lb.addresses}
         priority_by_ip = {e.address: e.priority for e in lb.endpoints}
-        override_kinds = {
-            e.address: o.kind for e in lb.endpoints if (o := overrides.get((lb.name, e.id)))
+        override_kind_by_ip = {
+            e.address: o.kind for e in lb.endpoints if (o := overrides_by_key.get((lb.name, e.id)))
         }
-        up_addresses = {a for a in lb.addresses if override_kinds.get(a, "") == "force-up"}
+        up_addresses = {a for a in lb.addresses if override_kind_by_ip.get(a, "") == "force-up"}
         up_addresses |= {
-            a for a in lb.addresses if a not in override_kinds and health_by_ip[a] == "up"
+            a for a in lb.addresses if a not in override_kind_by_ip and health_by_ip[a] == "up"
         }
         for address in change.withdrawals:
-            if address not in lb.addresses or override_kinds.get(address) in (
+            if address not in lb.addresses or override_kind_by_ip.get(address) in (
                 "drain",
                 "force-down",
             ):
@@ -87,7 +87,7 @@ class RandomWalk(DeferredControllerSim):
             )
             assert not is_stalled or self.state.operator.approvals, "withdraws after a stall"
             preferred_ips = {a for a in up_addresses if priority_by_ip[a] < priority_by_ip[address]}
-            if override_kinds.get(address) == "force-up" or health_by_ip[address] != "down":
+            if override_kind_by_ip.get(address) == "force-up" or health_by_ip[address] != "down":
                 assert preferred_ips, (
                     f"withdraws {address} of {lb.name}, which is {health_by_ip[address]}"
                 )
@@ -97,24 +97,24 @@ class RandomWalk(DeferredControllerSim):
                 (c for c in plan.changes if c.key == RRsetKey(lb.name, other_rtype)), None
             )
             # Judged by the last read: a manual edit is invisible until the next one.
-            known_rrsets = self.controller._zones.by_name[plan.zone].rrsets
+            known_rrsets_by_key = self.controller._zones.by_name[plan.zone].rrsets
             other_rrset_stays = (
                 other_change.after is not None
                 if other_change
-                else RRsetKey(lb.name, other_rtype) in known_rrsets
+                else RRsetKey(lb.name, other_rtype) in known_rrsets_by_key
             )
             assert other_rrset_stays or lb.policy.when_all_down == "none", f"empties {change.key}"
-        self.check_charges(lb, change, override_kinds)
+        self.check_charges(lb, change, override_kind_by_ip)
 
     def check_charges(
-        self, lb: LoadBalancer, change: Change, override_kinds: Mapping[str, str]
+        self, lb: LoadBalancer, change: Change, override_kind_by_ip: Mapping[str, str]
     ) -> None:
         """Check that health-based withdrawals are durably charged to the guard before dispatch."""
         window = self.state.checkpoint.guard.window
         charged_withdrawals = window.withdrawn if window else frozenset()
         for address in change.withdrawals:
             if (
-                override_kinds.get(address) in ("drain", "force-down")
+                override_kind_by_ip.get(address) in ("drain", "force-down")
                 or self.state.operator.approvals
             ):
                 continue
@@ -124,13 +124,15 @@ class RandomWalk(DeferredControllerSim):
 
     def is_failback(self, lb: LoadBalancer, change: Change, address: str) -> bool:
         """Return whether a healthy standby leaves for a recovered address (`safety.md` 4.4)."""
-        priorities = {
+        priority_by_address = {
             e.address: e.priority for e in lb.endpoints if self.health_state(lb, e.address) == "up"
         }
         new_values = change.after.values if change.after else ()
-        recovered_addresses = self.ips_failed_after_publication.intersection(priorities, new_values)
-        return address in priorities and any(
-            priorities[a] < priorities[address] for a in recovered_addresses
+        recovered_addresses = self.ips_failed_after_publication.intersection(
+            priority_by_address, new_values
+        )
+        return address in priority_by_address and any(
+            priority_by_address[a] < priority_by_address[address] for a in recovered_addresses
         )
 
     def step(self, event: Event) -> None:
@@ -162,8 +164,8 @@ class RandomWalk(DeferredControllerSim):
         )
 
     def latched_addresses(self) -> set[tuple[RRsetKey, str]]:
-        episodes = self.controller._store.decisions.guard.episodes
-        return {(key, a) for key, episode in episodes.items() for a in episode.addresses}
+        episodes_by_key = self.controller._store.decisions.guard.episodes
+        return {(key, a) for key, episode in episodes_by_key.items() for a in episode.addresses}
 
     def check_invariants(self) -> None:
         """Check the invariants that hold after every step."""
@@ -173,7 +175,7 @@ class RandomWalk(DeferredControllerSim):
             assert len(zone.plans_in_flight) <= 2
         history = self.controller._history
         assert len(history._created_wall) <= 100
-        assert len(history.failures) <= 100
+        assert len(history.failures_by_id) <= 100
         assert {key.name for key in self.state.checkpoint.owned} <= self.all_names
 
     # ------------------------------------------------------------------------------ the walk
@@ -277,8 +279,8 @@ class RandomWalk(DeferredControllerSim):
                 self.command(rng.choice(("approve", "approve", "drop")), rng.choice(held_ids))
             case 3:
                 self.command("sync")
-            case 4 if self.status.released:
-                name = rng.choice(self.status.released)
+            case 4 if self.status.released_names:
+                name = rng.choice(self.status.released_names)
                 self.command("release", name, delete=rng.random() < 0.5)
             case _:
                 should_insist = rng.random() < 0.5

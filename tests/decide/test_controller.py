@@ -164,9 +164,9 @@ def test_check_round_reported_just_before_a_stall_is_discarded() -> None:
     sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B))).start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.hold_writes = True
+    sim.holds_writes = True
     sim.vote_all({IP_A: "down"})
-    sim.hold_writes = False
+    sim.holds_writes = False
     sim.refuse_writes(Failure("gated", "replaced"))
     sim.finish_writes()
     sim.refuse_writes(None)

@@ -46,7 +46,7 @@ def fenced_sim(**options: object) -> ControllerSim:
 def test_deposed_writer_is_fenced_out_and_changes_nothing() -> None:
     """Rule 2.1 of `safety.md`."""
     sim = fenced_sim()
-    sim.markers["example.org"] = sim.token._replace(term=1, nonce="n2")
+    sim.markers_by_zone["example.org"] = sim.token._replace(term=1, nonce="n2")
     sim.vote_all({"192.0.2.1": "down"})
     assert sim.dns(NAME) == THREE_IPS
     assert len(sim.fence_out_reasons) == 1
@@ -54,7 +54,7 @@ def test_deposed_writer_is_fenced_out_and_changes_nothing() -> None:
     sim.vote_all({"192.0.2.2": "down"})
     sim.wait(600)
     assert (sim.dns(NAME), len(sim.fence_out_reasons), sim.fence_count) == (THREE_IPS, 1, 1)
-    del sim.markers["example.org"]
+    del sim.markers_by_zone["example.org"]
     sim.feed(LeaseChanged(sim.make_lease(term=2, nonce="n3")))
     sim.wait(4)
     assert sim.dns(NAME) == THREE_IPS[2:]
@@ -64,7 +64,7 @@ def test_deposed_writer_is_fenced_out_and_changes_nothing() -> None:
 def test_marker_is_acquired_once_per_lease() -> None:
     """Rule 2.2 of `safety.md`."""
     sim = fenced_sim()
-    assert sim.markers == {"example.org": sim.token}
+    assert sim.markers_by_zone == {"example.org": sim.token}
     sim.wait(900)
     sim.command("sync")
     sim.settings = settings(
@@ -90,14 +90,14 @@ def test_missing_or_older_marker_is_reacquired(
     """Rule 2.2: a recreated or restored zone affects only that zone, and needs no operator."""
     sim = two_zone_sim()
     sim.runs = frozenset({"r1.before", sim.token.nonce})
-    sim.markers.pop("example.org")
+    sim.markers_by_zone.pop("example.org")
     if token is not None:
-        sim.markers["example.org"] = token
+        sim.markers_by_zone["example.org"] = token
     sim.publish(NAME)
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(300)
     assert (sim.dns(NAME), sim.dns(NET_NAME)) == (THREE_IPS[1:], THREE_IPS[1:])
-    assert sim.markers["example.org"] == sim.token
+    assert sim.markers_by_zone["example.org"] == sim.token
     assert sim.fence_out_reasons == []
     assert {*sim.alert_kinds()} == {"drift-restored", "outage", "degraded"}
 
@@ -106,10 +106,10 @@ def test_marker_from_a_cloned_state_directory_fences_this_instance_out() -> None
     """Rule 2.2: the clone took the marker with our epoch and term, so one of the two must stop."""
     sim = two_zone_sim()
     sim.runs = frozenset({"r1.before", sim.token.nonce})
-    clone_token = sim.markers["example.org"] = sim.token._replace(nonce="r2.copy")
+    clone_token = sim.markers_by_zone["example.org"] = sim.token._replace(nonce="r2.copy")
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(600)
-    assert (sim.markers["example.org"], sim.dns(NAME)) == (clone_token, THREE_IPS)
+    assert (sim.markers_by_zone["example.org"], sim.dns(NAME)) == (clone_token, THREE_IPS)
     assert len(sim.fence_out_reasons) == 1
     alert = sim.status.attention[0]
     assert (alert.kind, alert.severity) == ("resigned", "critical")
@@ -120,11 +120,11 @@ def test_marker_from_a_cloned_state_directory_fences_this_instance_out() -> None
 def test_foreign_marker_blocks_writes_only_in_its_zone() -> None:
     """Rule 2.3 of `safety.md`."""
     sim = two_zone_sim()
-    sim.markers["example.org"] = FOREIGN_TOKEN
+    sim.markers_by_zone["example.org"] = FOREIGN_TOKEN
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(300)
     assert (sim.dns(NAME), sim.dns(NET_NAME)) == (THREE_IPS, THREE_IPS[1:])
-    assert (sim.markers["example.org"], sim.fence_out_reasons) == (FOREIGN_TOKEN, [])
+    assert (sim.markers_by_zone["example.org"], sim.fence_out_reasons) == (FOREIGN_TOKEN, [])
     (alert,) = [alert for alert in sim.status.attention if alert.kind == "zone-error"]
     assert "dnslb adopt example.org --config FILE" in alert.sentence
 
@@ -132,14 +132,14 @@ def test_foreign_marker_blocks_writes_only_in_its_zone() -> None:
 def test_a_foreign_marker_is_noticed_before_a_failover() -> None:
     """Rule 2.3 of `safety.md`."""
     sim = two_zone_sim()
-    sim.markers["example.org"] = FOREIGN_TOKEN
+    sim.markers_by_zone["example.org"] = FOREIGN_TOKEN
     sim.feed(ZonesPossiblyChanged(("example.org",)))
     (alert,) = [alert for alert in sim.status.attention if alert.kind == "zone-error"]
     assert "dnslb adopt example.org --config FILE" in alert.sentence
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(300)
     assert (sim.dns(NAME), sim.dns(NET_NAME)) == (THREE_IPS, THREE_IPS[1:])
-    assert (sim.markers["example.org"], sim.fence_out_reasons) == (FOREIGN_TOKEN, [])
+    assert (sim.markers_by_zone["example.org"], sim.fence_out_reasons) == (FOREIGN_TOKEN, [])
 
 
 @pytest.mark.parametrize("token", [FOREIGN_TOKEN, None], ids=["foreign", "gone"])
@@ -151,11 +151,11 @@ def test_periodic_read_checks_the_marker_if_writes_are_not_fenced(
     sim.wait(900)
     assert (sim.alert_kinds(), sim.fence_count) == ([], 2)
     if token is None:
-        del sim.markers["example.org"]
+        del sim.markers_by_zone["example.org"]
     else:
-        sim.markers["example.org"] = token
+        sim.markers_by_zone["example.org"] = token
     sim.wait(300)
-    assert sim.markers["example.org"] == (token or sim.token)
+    assert sim.markers_by_zone["example.org"] == (token or sim.token)
     assert sim.alert_kinds() == ([] if token is None else ["zone-error"])
     assert (sim.fence_out_reasons, sim.dns(NAME)) == ([], THREE_IPS)
 
@@ -163,7 +163,7 @@ def test_periodic_read_checks_the_marker_if_writes_are_not_fenced(
 def test_a_newer_marker_of_ours_is_noticed_before_a_failover() -> None:
     """Rule 2.2 of `safety.md`."""
     sim = two_zone_sim()
-    sim.markers["example.org"] = sim.token._replace(term=1, nonce="n2")
+    sim.markers_by_zone["example.org"] = sim.token._replace(term=1, nonce="n2")
     sim.feed(ZonesPossiblyChanged(("example.org",)))
     assert len(sim.fence_out_reasons) == 1
     assert sim.alert_kinds()[0] == "resigned"
@@ -174,12 +174,12 @@ def test_a_marker_that_cannot_be_read_or_is_still_ours_changes_nothing() -> None
     sim = two_zone_sim()
     old_kinds = sim.alert_kinds()
     sim.feed(ZonesPossiblyChanged(("example.org", "example.net")))
-    sim.markers["example.org"] = FOREIGN_TOKEN
+    sim.markers_by_zone["example.org"] = FOREIGN_TOKEN
     sim.marker_failures.append(Failure("temporary", "the server is busy"))
     sim.feed(ZonesPossiblyChanged(("example.org",)))
     assert not sim.marker_failures
     assert (sim.alert_kinds(), sim.fence_out_reasons, sim.fence_count) == (old_kinds, [], 2)
-    sim.markers["example.org"] = sim.token
+    sim.markers_by_zone["example.org"] = sim.token
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(4)
     assert (sim.dns(NAME), sim.fence_count) == (THREE_IPS[1:], 2)
@@ -188,7 +188,7 @@ def test_a_marker_that_cannot_be_read_or_is_still_ours_changes_nothing() -> None
 def test_newer_marker_found_during_acquisition_fences_out_without_retry() -> None:
     """Rule 2.2 of `safety.md`."""
     sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), capabilities=FENCING_CAPABILITIES))
-    sim.markers["example.org"] = FencingToken("owner", 1, 5, "n9")
+    sim.markers_by_zone["example.org"] = FencingToken("owner", 1, 5, "n9")
     sim.start()
     sim.vote_all("up")
     sim.wait(600)
@@ -211,18 +211,18 @@ def test_foreign_marker_at_startup_is_kept_and_blocks_no_other_zone() -> None:
     sim = ControllerSim(
         settings(*balancers, capabilities=FENCING_CAPABILITIES), ("example.org", "example.net")
     )
-    sim.markers["example.org"] = FOREIGN_TOKEN
+    sim.markers_by_zone["example.org"] = FOREIGN_TOKEN
     sim.start()
     sim.vote_all("up")
     sim.wait(600)
     assert sim.dns(NAME) == ()
-    assert sim.markers["example.org"] == FOREIGN_TOKEN
+    assert sim.markers_by_zone["example.org"] == FOREIGN_TOKEN
     assert sim.dns("www.example.net") == ("192.0.2.9",)
     assert sim.fence_out_reasons == []
     (alert,) = [alert for alert in sim.status.attention if alert.kind == "zone-error"]
     assert alert.severity == "critical"
     assert "dnslb adopt example.org --config FILE" in alert.sentence
-    sim.markers["example.org"] = FencingToken("owner", 0, 0, "adopted")
+    sim.markers_by_zone["example.org"] = FencingToken("owner", 0, 0, "adopted")
     sim.command("sync")
     assert sim.dns(NAME) == THREE_IPS
 
@@ -243,7 +243,7 @@ def test_the_marker_is_taken_before_the_zone_is_read() -> None:
 def test_zone_read_before_the_marker_was_acquired_is_read_again() -> None:
     """Rule 3.1 of `safety.md`."""
     sim = fenced_sim()
-    sim.hold_reads = True
+    sim.holds_reads = True
     sim.command("sync")
     sim.publish(NAME, "192.0.2.3")
     sim.feed(LeaseChanged(sim.make_lease(term=1, nonce="n2")))
@@ -253,17 +253,17 @@ def test_zone_read_before_the_marker_was_acquired_is_read_again() -> None:
     assert len(sim.pending_reads) == 1
     sim.finish_read()
     assert sim.dns(NAME) == THREE_IPS
-    assert sim.markers["example.org"].term == 1
+    assert sim.markers_by_zone["example.org"].term == 1
 
 
 def test_a_zone_is_read_again_after_its_marker_was_taken_again() -> None:
     """Rule 3.1 of `safety.md`."""
     sim = start_sim(capabilities=Capabilities(marked=True, shared=True))
-    sim.hold_reads = True
-    del sim.markers["example.org"]
+    sim.holds_reads = True
+    del sim.markers_by_zone["example.org"]
     sim.wait(300)
     sim.finish_read()
-    assert sim.markers == {"example.org": sim.token}
+    assert sim.markers_by_zone == {"example.org": sim.token}
     assert len(sim.pending_reads) == 1
 
 
@@ -275,9 +275,9 @@ def test_the_marker_is_taken_at_once_and_the_zone_read_after_the_wait() -> None:
     )
     sim.vote_all("up")
     sim.wait(4)
-    sim.hold_reads = True
-    sim.feed(LeaseChanged(sim.make_lease(clean_start=False)))
-    assert sim.markers == {"example.org": sim.token}
+    sim.holds_reads = True
+    sim.feed(LeaseChanged(sim.make_lease(is_clean_start=False)))
+    assert sim.markers_by_zone == {"example.org": sim.token}
     sim.wait(9.9)
     assert sim.pending_reads == []
     sim.wait(0.2)
@@ -301,7 +301,7 @@ def test_slow_marker_acquisition_is_requested_once_per_lease() -> None:
     sim.wait(60)
     old_token = sim.token
     sim.feed(LeaseChanged(sim.make_lease(term=1, nonce="n2")))
-    sim.hold_reads = True
+    sim.holds_reads = True
     sim.feed(MarkerClaimEnded("example.org", old_token, None))
     sim.wait(60)
     assert sim.taking == [old_token, sim.token]  # type: ignore[attr-defined]
@@ -315,17 +315,17 @@ def test_nothing_is_written_while_the_marker_is_being_taken_again() -> None:
     capabilities = Capabilities(marked=True, shared=True)
     sim = SlowFenceSim(settings(balancer(NAME, *THREE_IPS), capabilities=capabilities))
     sim.start()
-    sim.markers["example.org"] = sim.token
+    sim.markers_by_zone["example.org"] = sim.token
     sim.feed(MarkerClaimEnded("example.org", sim.token, None))
     sim.vote_all("up")
     sim.wait(4)
     assert sim.dns(NAME) == THREE_IPS
-    del sim.markers["example.org"]
+    del sim.markers_by_zone["example.org"]
     sim.wait(300)
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(4)
     assert sim.dns(NAME) == THREE_IPS
-    sim.markers["example.org"] = sim.token
+    sim.markers_by_zone["example.org"] = sim.token
     sim.feed(MarkerClaimEnded("example.org", sim.token, None))
     assert sim.dns(NAME) == THREE_IPS[1:]
 

@@ -88,7 +88,7 @@ def test_simultaneous_failures_are_evaluated_together_despite_queued_new_names()
 
 def test_failover_does_not_wait_while_a_rejected_name_is_isolated() -> None:
     sim = start_sim(sim_class=RejectingSim)
-    sim.denylist, sim.hold_writes = ("n7.old.example",), True
+    sim.denylist, sim.holds_writes = ("n7.old.example",), True
     reload_config(sim, [balancer(OLD_NAME, IP_A, IP_B), *other_lbs("old.example")])
     sim.vote_all("up")
     sim.wait(4)
@@ -98,7 +98,7 @@ def test_failover_does_not_wait_while_a_rejected_name_is_isolated() -> None:
         sim.wait(1)
         sim.finish_writes()
     assert sim.dns(OLD_NAME) == (IP_B,)
-    sim.hold_writes = False
+    sim.holds_writes = False
     sim.finish_writes()
     sim.wait(30)
     assert len(sim.records) == NAME_COUNT
@@ -107,11 +107,13 @@ def test_failover_does_not_wait_while_a_rejected_name_is_isolated() -> None:
 
 def test_reload_does_not_reevaluate_unchanged_healthy_names() -> None:
     sim = start_sim(*other_lbs())
-    old_views = sim.status.loadbalancers
+    old_views_by_name = sim.status.loadbalancers
     reload_config(sim, [balancer(OLD_NAME, IP_A, "192.0.2.9"), *other_lbs()])
     sim.wait(1)
-    new_views = sim.status.loadbalancers
-    assert [name for name in new_views if new_views[name] is not old_views[name]] == [OLD_NAME]
+    new_views_by_name = sim.status.loadbalancers
+    assert [
+        name for name in new_views_by_name if new_views_by_name[name] is not old_views_by_name[name]
+    ] == [OLD_NAME]
 
 
 def test_reload_updates_the_monitor_index_of_every_endpoint() -> None:
@@ -127,12 +129,17 @@ def test_reload_updates_the_monitor_index_of_every_endpoint() -> None:
 
 def test_zone_read_does_not_reevaluate_unchanged_healthy_names() -> None:
     sim = start_sim(*other_lbs())
-    old_views, read_wall = sim.status.loadbalancers, sim.status.zones["example.org"].last_read_wall
+    old_views_by_name, read_wall = (
+        sim.status.loadbalancers,
+        sim.status.zones["example.org"].last_read_wall,
+    )
     sim.records[RRsetKey(OLD_NAME, "A")] = (60, ("198.51.100.1",))
     sim.wait(310)
-    new_views = sim.status.loadbalancers
+    new_views_by_name = sim.status.loadbalancers
     assert sim.status.zones["example.org"].last_read_wall > read_wall
-    assert [name for name in new_views if new_views[name] is not old_views[name]] == [OLD_NAME]
+    assert [
+        name for name in new_views_by_name if new_views_by_name[name] is not old_views_by_name[name]
+    ] == [OLD_NAME]
     assert sim.dns(OLD_NAME) == (IP_A, IP_B)
 
 
@@ -155,7 +162,7 @@ def test_a_single_write_is_shown_while_it_is_under_way() -> None:
     sim = start_sim(*other_lbs())
     sim.vote_all({IP_A: "down"})
     sim.wait(1)
-    sim.hold_writes = True
+    sim.holds_writes = True
     sim.vote_all({IP_A: "up"})
     assert [c.key.name for c in sim.status.changes if c.state == "applying"] == [OLD_NAME]
 

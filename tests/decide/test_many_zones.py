@@ -94,7 +94,7 @@ def test_planned_withdrawal_is_cancelled_if_the_endpoint_recovers_first() -> Non
     been evaluated again.
     """
     sim = many_zones_sim()
-    sim.hold_commits = True
+    sim.holds_commits = True
     sim.feed(report_event(sim))
     sim.controller.step(report_event(sim, UP), sim.now)
     assert sim.controller.deadline() == sim.now.mono

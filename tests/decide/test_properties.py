@@ -79,12 +79,12 @@ def test_agents_that_stop_reporting_never_change_dns(agent_count: int) -> None:
         sim = ControllerSim(settings(balancer(NAME, *ADDRESSES), agents=agent_names)).start()
         sim.vote_all("up")
         sim.wait(5)
-        old_records = dict(sim.records)
+        old_records_by_key = dict(sim.records)
         for name in agent_names[:unreachable_count]:
             sim.vote(name, "up", arrived_mono=sim.now.mono - 100)
             sim._votes_by_agent.pop(name)
         sim.wait(120)
-        assert sim.records == old_records
+        assert sim.records == old_records_by_key
 
 
 def walks() -> st.SearchStrategy[list[tuple[object, ...]]]:

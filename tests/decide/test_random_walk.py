@@ -13,7 +13,7 @@ STEP_COUNT = 150
 
 
 def run_walk(seed: int, step_count: int) -> RandomWalk:
-    random_walk = RandomWalk(seed, should_compare=seed % 3 > 0, fenced=seed % 2 > 0)
+    random_walk = RandomWalk(seed, should_compare=seed % 3 > 0, is_fenced=seed % 2 > 0)
     try:
         random_walk.run_events(step_count)
         random_walk.trace.append("heal")

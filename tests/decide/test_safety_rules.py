@@ -30,7 +30,7 @@ def test_new_leader_waits_for_old_writes_to_time_out_before_writing() -> None:
     )
     sim.vote_all("up")
     sim.wait(4)
-    sim.feed(LeaseChanged(sim.make_lease(clean_start=False)))
+    sim.feed(LeaseChanged(sim.make_lease(is_clean_start=False)))
     sim.wait(9.9)
     assert sim.applied_plans == []
     sim.wait(0.2)
@@ -44,7 +44,7 @@ def test_new_lease_rereads_the_zone_even_without_a_marker() -> None:
     sim.wait(4)
     sim.feed(LeaseChanged(None))
     sim.publish(NAME, *THREE_IPS[:2])
-    sim.hold_reads = True
+    sim.holds_reads = True
     sim.feed(LeaseChanged(sim.make_lease(term=1, nonce="n2")))
     sim.vote_all({THREE_IPS[0]: "down"})
     assert len(sim.applied_plans) == 1
@@ -56,7 +56,7 @@ def test_new_lease_rereads_the_zone_even_without_a_marker() -> None:
 def test_follower_neither_reads_nor_writes_zones() -> None:
     """Rule 3.1 of `safety.md`."""
     sim = ControllerSim(settings(balancer(NAME, *THREE_IPS)))
-    sim.hold_reads = True
+    sim.holds_reads = True
     sim.start(with_lease=False)
     sim.vote_all("up")
     sim.wait(60)
@@ -314,7 +314,7 @@ def test_guard_state_is_stored_before_a_withdrawal_is_sent() -> None:
 def test_plan_that_waited_for_its_commit_keeps_its_creation_time() -> None:
     """Rule 1.8 of `safety.md`."""
     sim = start_sim()
-    sim.hold_commits = True
+    sim.holds_commits = True
     sim.vote_all({"192.0.2.1": "down"})
     created_boot = sim.now.boot
     sim.wait(1)
@@ -329,7 +329,7 @@ def test_plan_that_waited_for_its_commit_keeps_its_creation_time() -> None:
 def test_unchanged_plan_keeps_its_creation_time(second_failed_ip: str, is_new_plan: bool) -> None:
     """Rule 1.8: the heartbeat round that stored the decision can then also confirm it."""
     sim = start_sim()
-    sim.hold_commits = True
+    sim.holds_commits = True
     first_agent, second_agent, third_agent = sim.settings.agents
     sim.vote(first_agent, {"192.0.2.1": "down", second_failed_ip: "down"})
     sim.vote(second_agent, {"192.0.2.1": "down"})

@@ -34,10 +34,9 @@ RETRY_PATTERN = re.compile(f"{RETRYABLE_ERROR.pattern}|after an event loop stall
 class Cluster:
     """The objects of one namespace, and their pods.
 
-    ``pods`` are the workload's, by name. ``runs_pods`` is whether they are started; a command in a
-    pod that is not started always succeeds. ``persistent_dirs`` has the volumes of earlier members,
-    by
-    name.
+    ``pods_by_name`` are the workload's, by name. ``runs_pods`` is whether they are started; a
+    command in a pod that is not started always succeeds. ``persistent_dirs_by_pod`` has the volumes
+    of earlier members, by name.
     """
 
     def __init__(
@@ -45,9 +44,9 @@ class Cluster:
     ) -> None:
         self.kube = kube
         self._make_sandbox, self._switch, self._directory = make_sandbox, switch, directory
-        self.pods: dict[str, RunningPod] = {}
+        self.pods_by_name: dict[str, RunningPod] = {}
         self.runs_pods = True
-        self.persistent_dirs: Mapping[str, Mapping[str, Path]] = {}
+        self.persistent_dirs_by_pod: Mapping[str, Mapping[str, Path]] = {}
         self._template_history: list[Manifest] = []
         self._relay = TcpRelay(kube.server.port, switch.netns_at(GATEWAY))
         kube.create(
@@ -66,12 +65,12 @@ class Cluster:
             case ["create", "namespace", "dns"]:
                 pass
             case ["exec", "-it", name, "--", _]:
-                assert name in self.pods  # and the program needs a terminal
+                assert name in self.pods_by_name  # and the program needs a terminal
             case ["exec", target, "--", *command]:
                 return self._exec_in_pod(target, command)
             case ["rollout", "status", target]:
                 self._assert_workload_exists(target)
-                for pod in self.pods.values() if self.runs_pods else ():
+                for pod in self.pods_by_name.values() if self.runs_pods else ():
                     pod.wait_probes(self._switch)
             case ["rollout", "undo", target]:
                 self._assert_workload_exists(target)
@@ -80,17 +79,17 @@ class Cluster:
                 path = self.kube.path(workload["kind"], workload["metadata"]["name"])
                 self.kube.admin.put(path, json=workload).raise_for_status()
             case ["patch", "pvc", name, "-p", patch]:
-                assert name.removeprefix("data-") in self.pods
+                assert name.removeprefix("data-") in self.pods_by_name
                 json.loads(patch)
             case ["delete", "pod", "-l", "app.kubernetes.io/instance=dnslb"]:
-                running_pods = [pod for pod in self.pods.values() if pod.is_started]
+                running_pods = [pod for pod in self.pods_by_name.values() if pod.is_started]
                 for pod in running_pods:
                     pod.terminate()
                 for pod in running_pods:
                     pod.wait_exit()
                 self._start_pods()
             case ["delete", "pvc", *names, "--wait=false"]:
-                assert {name.removeprefix("data-") for name in names} < self.pods.keys()
+                assert {name.removeprefix("data-") for name in names} < self.pods_by_name.keys()
             case ["delete", "statefulset", name, "--cascade=orphan"]:
                 self.kube.delete("StatefulSet", name)
             case _:
@@ -114,12 +113,16 @@ class Cluster:
         kind, _, name = target.rpartition("/")
         if kind:
             self._assert_workload_exists(target)
-        pod = next(iter(self.pods.values())) if kind else self.pods[name]
+        pod = next(iter(self.pods_by_name.values())) if kind else self.pods_by_name[name]
         if not self.runs_pods:
             return ProgramResult()
-        for in_time in poll_attempts():
+        for has_time_left in poll_attempts():
             result = pod.run(*command)
-            if not in_time or result.returncode == 0 or not RETRY_PATTERN.search(result.stderr):
+            if (
+                not has_time_left
+                or result.returncode == 0
+                or not RETRY_PATTERN.search(result.stderr)
+            ):
                 break
         return ProgramResult(result.returncode, result.stdout, result.stderr)
 
@@ -132,7 +135,7 @@ class Cluster:
         for workload in self._workloads():
             if workload["spec"]["template"] not in self._template_history[-1:]:
                 self._template_history.append(workload["spec"]["template"])
-            if not self.pods:
+            if not self.pods_by_name:
                 self._make_pods(workload)
                 self._start_pods()
 
@@ -147,20 +150,20 @@ class Cluster:
         }
         for name, address in addresses_by_pod.items():
             pod = Pod(workload, name, self.kube.name)
-            self.pods[name] = RunningPod(
+            self.pods_by_name[name] = RunningPod(
                 self._make_sandbox,
                 pod,
                 self.kube.list_objects("ConfigMap"),
                 address,
                 self._directory / f"{name}.log",
-                secrets=self._secrets(),
+                files_by_secret=self._secrets(),
                 extra_files=self._service_account_files(pod),
                 addresses_by_hostname={**addresses_by_hostname, IN_CLUSTER_NAME: GATEWAY},
-                persistent_dirs=self.persistent_dirs.get(name),
+                persistent_dirs_by_mount=self.persistent_dirs_by_pod.get(name),
             )
 
     def _start_pods(self) -> None:
-        config_maps = {
+        config_maps_by_name = {
             config_map["metadata"]["name"]: config_map["data"]
             for config_map in self.kube.list_objects("ConfigMap")
         }
@@ -170,9 +173,9 @@ class Cluster:
             "KUBERNETES_SERVICE_PORT": str(self._relay.port),
             **(SHORT_LEASE_ENV if workload["kind"] == "Deployment" else {}),
         }
-        for name, pod in self.pods.items() if self.runs_pods else ():
+        for name, pod in self.pods_by_name.items() if self.runs_pods else ():
             pod.pod = Pod(workload, name, self.kube.name)
-            pod.start(self._switch, config_maps=config_maps, extra_env=extra_env)
+            pod.start(self._switch, config_maps=config_maps_by_name, extra_env=extra_env)
 
     def _secrets(self) -> dict[str, dict[str, bytes]]:
         return {
@@ -184,9 +187,12 @@ class Cluster:
         """Return the files that a kubelet mounts for the pod's service account."""
         if not pod.spec["automountServiceAccountToken"]:
             return {}
-        files = {
+        text_by_filename = {
             "token": self.kube.token(pod.spec["serviceAccountName"]),
             "ca.crt": self.kube.server.ca_file.read_text(),
             "namespace": self.kube.name,
         }
-        return {f"{SERVICE_ACCOUNT_DIR}/{name}": text.encode() for name, text in files.items()}
+        return {
+            f"{SERVICE_ACCOUNT_DIR}/{name}": text.encode()
+            for name, text in text_by_filename.items()
+        }

@@ -40,20 +40,22 @@ def boot(tmp_path: Path) -> Iterator[HostFactory]:
     """Start hosts by name and address that end with the test; skip it if they are not supported."""
     require_program("systemd-nspawn")
     require_sandbox()
-    hosts: dict[str, Host] = {}
+    hosts_by_name: dict[str, Host] = {}
 
     def start_hosts(addresses: Mapping[str, str], *, has_packages: bool = False) -> dict[str, Host]:
         for name in addresses:
-            hosts[name] = Host(tmp_path / "hosts", name, addresses, has_packages=has_packages)
+            hosts_by_name[name] = Host(
+                tmp_path / "hosts", name, addresses, has_packages=has_packages
+            )
         try:
-            for host in hosts.values():
+            for host in hosts_by_name.values():
                 host.wait_booted()
         except BootError as error:
             pytest.skip(f"cannot boot systemd: run on a host with writable cgroups. {error}")
-        return hosts
+        return hosts_by_name
 
     yield start_hosts
-    for host in hosts.values():
+    for host in hosts_by_name.values():
         host.close()
 
 

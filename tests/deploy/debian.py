@@ -80,8 +80,13 @@ def _dependencies(name: str) -> Iterator[Distribution]:
 
 def _are_pinned_versions(packages: list[Distribution]) -> bool:
     """Return whether these have the versions in constraints.txt, which the build insists on."""
-    pins = dict(re.findall(r"(?m)^(\S+)==(\S+)", (ROOT / "tests/constraints.txt").read_text()))
-    return all(pins.get(package.name, package.version) == package.version for package in packages)
+    version_by_package = dict(
+        re.findall(r"(?m)^(\S+)==(\S+)", (ROOT / "tests/constraints.txt").read_text())
+    )
+    return all(
+        version_by_package.get(package.name, package.version) == package.version
+        for package in packages
+    )
 
 
 def _build_wheel(package: Distribution, directory: Path) -> None:

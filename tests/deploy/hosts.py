@@ -117,14 +117,14 @@ class Host:
             _write_stubs(stub_dir)
         (local_bin := directory / f"{name}.local").mkdir()
         site_packages_dir = next(Path(path) for path in sys.path if path.endswith("site-packages"))
-        read_only_mounts = {
+        read_only_source_by_target = {
             SOURCE_DIR: ROOT,
             PACKAGES_DIR: site_packages_dir,
             PYTHON_DIR: sys.base_prefix,
             "/stand-ins": stub_dir,
         }
         nspawn_options = [
-            f"--bind-ro={source}:{target}" for target, source in read_only_mounts.items()
+            f"--bind-ro={source}:{target}" for target, source in read_only_source_by_target.items()
         ]
         if has_packages:
             (writable_usr := directory / f"{name}.usr").mkdir()
@@ -173,14 +173,14 @@ class Host:
         for link in ("bin", "sbin", "lib", "lib64"):
             if Path("/", link).is_symlink():
                 (self.root_dir / link).symlink_to(f"usr/{link}")
-        hosts = {"localhost": "127.0.0.1", **names}
+        address_by_host = {"localhost": "127.0.0.1", **names}
         for path, text in {
             "os-release": "ID=tests\n",
             "machine-id": f"{uuid.uuid4().hex}\n",
             "passwd": "root:x:0:0::/root:/bin/bash\nkim:x:1001:1001::/:/bin/bash\n",
             "group": "root:x:0:\nkim:x:1001:\n",
             "nsswitch.conf": "passwd: files systemd\ngroup: files systemd\nhosts: files\n",
-            "hosts": "".join(f"{address} {name}\n" for name, address in hosts.items()),
+            "hosts": "".join(f"{address} {name}\n" for name, address in address_by_host.items()),
             "systemd/system.conf": (
                 f"[Manager]\nDefaultEnvironment=LD_LIBRARY_PATH={PYTHON_DIR}/lib\n"
             ),
@@ -203,19 +203,19 @@ class Host:
         While other hosts start and stop, systemd may fail to create its control group ("No such
         device"), so the boot is retried.
         """
-        attempts = 1
-        for in_time in poll_attempts():
+        attempt_count = 1
+        for has_time_left in poll_attempts():
             if self._supervisor.values_of("READY"):
                 return
             if (
-                in_time
+                has_time_left
                 and self._nspawn_process.poll() is not None
-                and attempts < _BOOT_ATTEMPTS_MAX
+                and attempt_count < _BOOT_ATTEMPTS_MAX
             ):
-                attempts += 1
+                attempt_count += 1
                 wait_for(self._try_remove_cgroups)
                 self._boot()
-            elif not in_time or self._nspawn_process.poll() is not None:
+            elif not has_time_left or self._nspawn_process.poll() is not None:
                 raise BootError(self._log.read_text()[-2000:])
 
     def _child_pids(self) -> list[int]:
@@ -275,10 +275,10 @@ class Host:
 
 
 def wait_for(condition: Callable[[], bool]) -> None:
-    for in_time in poll_attempts():
+    for has_time_left in poll_attempts():
         if condition():
             return
-        assert in_time
+        assert has_time_left
 
 
 def _write_dpkg_database(root_dir: Path) -> None:

@@ -72,8 +72,8 @@ class Pod:
         self.container = self.spec["containers"][0]
         self._downward_api_fields = {"metadata.name": name, "metadata.namespace": namespace}
 
-    def environ(self, config_maps: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
-        """Return the environment. A reference to a ConfigMap outside ``config_maps`` must be
+    def environ(self, config_maps_by_name: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
+        """Return the environment. Any ConfigMap outside ``config_maps_by_name`` must be
         optional.
         """
         environ: dict[str, str] = {}
@@ -87,7 +87,7 @@ class Pod:
                 ]
             else:
                 reference = source["configMapKeyRef"]
-                value = config_maps.get(reference["name"], {}).get(reference["key"])
+                value = config_maps_by_name.get(reference["name"], {}).get(reference["key"])
                 assert value is not None or reference["optional"]
                 if value is not None:
                     environ[variable["name"]] = value
@@ -98,9 +98,9 @@ class Pod:
         args = [*self.container.get("command", entrypoint), *self.container.get("args", ())]
         return [_expand_env(arg, environ) for arg in args]
 
-    def daemon_flags(self, config_maps: Mapping[str, Mapping[str, str]]) -> list[str]:
+    def daemon_flags(self, config_maps_by_name: Mapping[str, Mapping[str, str]]) -> list[str]:
         """The flags that reach the daemon through the pod's shell script."""
-        environ = self.environ(config_maps)
+        environ = self.environ(config_maps_by_name)
         command = self.command(environ, ())
         command[2] = command[2].replace("exec dnslb", r"printf '%s\n' dnslb")
         environ["PATH"] = "/usr/bin:/bin"
@@ -110,17 +110,17 @@ class Pod:
     @property
     def mounts(self) -> dict[str, tuple[Manifest, Manifest]]:
         """Return (mount, volume) by path. A claim's volume has only its name."""
-        volumes = {volume["name"]: volume for volume in self.spec["volumes"]}
+        volumes_by_name = {volume["name"]: volume for volume in self.spec["volumes"]}
         return {
-            mount["mountPath"]: (mount, volumes.get(mount["name"], {"name": mount["name"]}))
+            mount["mountPath"]: (mount, volumes_by_name.get(mount["name"], {"name": mount["name"]}))
             for mount in self.container["volumeMounts"]
         }
 
     def probe_target(self, name: str) -> tuple[int, str]:
         """Return a probe's port and path."""
         http_get = self.container[name]["httpGet"]
-        ports = {port["name"]: port["containerPort"] for port in self.container["ports"]}
-        return ports[http_get["port"]], http_get["path"]
+        ports_by_name = {port["name"]: port["containerPort"] for port in self.container["ports"]}
+        return ports_by_name[http_get["port"]], http_get["path"]
 
 
 def _expand_env(text: str, environ: Mapping[str, str]) -> str:

@@ -31,9 +31,9 @@ Files = Mapping[str, bytes]
 class RunningPod:
     """A running pod and its volumes.
 
-    ``secrets`` has each Secret's files. ``extra_files`` is what a kubelet mounts implicitly.
-    ``addresses_by_hostname`` stands for the cluster's DNS. ``persistent_dirs`` has existing
-    volumes, by mount path.
+    ``files_by_secret`` has each Secret's files. ``extra_files`` is what a kubelet mounts
+    implicitly. ``addresses_by_hostname`` stands for the cluster's DNS. ``persistent_dirs_by_mount``
+    has existing volumes, by mount path.
     """
 
     def __init__(
@@ -44,10 +44,10 @@ class RunningPod:
         address: str,
         log: Path,
         *,
-        secrets: Mapping[str, Files],
+        files_by_secret: Mapping[str, Files],
         extra_files: Files | None = None,
         addresses_by_hostname: Mapping[str, str] | None = None,
-        persistent_dirs: Mapping[str, Path] | None = None,
+        persistent_dirs_by_mount: Mapping[str, Path] | None = None,
     ) -> None:
         self.pod, self.address, self.log_file = pod, address, log
         security_context = pod.spec["securityContext"]
@@ -59,7 +59,7 @@ class RunningPod:
         )
         # As a kubelet leaves them: root's, and open to the group by fsGroup.
         volume_owner = Account("root", 0, security_context["fsGroup"])
-        entries = [
+        read_only_files = [
             ReadOnlyFile(path, data, volume_owner, 0o440)
             for path, data in (extra_files or {}).items()
         ]
@@ -67,23 +67,25 @@ class RunningPod:
         for path, (mount, volume) in pod.mounts.items():
             if "secret" in volume:
                 mode = volume["secret"]["defaultMode"]
-                files = secrets[volume["secret"]["secretName"]]
-                entries += [
+                contents_by_name = files_by_secret[volume["secret"]["secretName"]]
+                read_only_files += [
                     ReadOnlyFile(f"{path}/{n}", data, volume_owner, mode)
-                    for n, data in files.items()
+                    for n, data in contents_by_name.items()
                 ]
             elif "configMap" in volume:
                 text = find_manifest(objects, "ConfigMap", volume["configMap"]["name"])["data"][
                     mount["subPath"]
                 ]
-                entries.append(ReadOnlyFile(path, text.encode(), ROOT_ACCOUNT, 0o444))
+                read_only_files.append(ReadOnlyFile(path, text.encode(), ROOT_ACCOUNT, 0o444))
             else:
                 writable_dirs.append(
-                    WritableDirectory(path, volume_owner, 0o2777, (persistent_dirs or {}).get(path))
+                    WritableDirectory(
+                        path, volume_owner, 0o2777, (persistent_dirs_by_mount or {}).get(path)
+                    )
                 )
         self.sandbox = make_sandbox(
             accounts=(self.account,),
-            entries=entries,
+            read_only_files=read_only_files,
             writable_dirs=writable_dirs,
             hosts=addresses_by_hostname or {},
         )

@@ -99,7 +99,7 @@ class Sandbox:
 
     directory: Path
     accounts: Sequence[Account] = ()
-    entries: Sequence[ReadOnlyFile] = ()
+    read_only_files: Sequence[ReadOnlyFile] = ()
     writable_dirs: Sequence[WritableDirectory] = ()
     addresses: Sequence[str] = ()
     hosts: Mapping[str, str] = field(default_factory=dict)
@@ -133,7 +133,7 @@ class Sandbox:
         )
         script += "".join(map(self._mount_command, usr_dirs)) + _SCRIPT_EPILOGUE
         log = self.directory / "seal.log"
-        with log.open("w") as output:
+        with log.open("w") as log_file:
             self._namespace_holder = subprocess.Popen(
                 [
                     *KILL_WITH_PARENT,
@@ -148,7 +148,7 @@ class Sandbox:
                 ],
                 env=environ,
                 stdout=subprocess.PIPE,
-                stderr=output,
+                stderr=log_file,
                 text=True,
             )
         assert self._namespace_holder.stdout is not None
@@ -165,23 +165,23 @@ class Sandbox:
 
     def _write_seed(self, seed_dir: Path) -> None:
         accounts = [ROOT_ACCOUNT, *self.accounts]
-        hosts = {"localhost": "127.0.0.1", **self.hosts}
+        ips_by_host = {"localhost": "127.0.0.1", **self.hosts}
         lines_by_path = {
             "/etc/passwd": [f"{a.name}:x:{a.uid}:{a.gid}::/nowhere:/bin/false" for a in accounts],
             "/etc/group": [f"{a.name}:x:{a.gid}:" for a in accounts],
-            "/etc/hosts": [f"{address} {name}" for name, address in hosts.items()],
+            "/etc/hosts": [f"{address} {name}" for name, address in ips_by_host.items()],
             "/etc/nsswitch.conf": ["passwd: files", "group: files", "hosts: files"],
         }
-        entries = [
+        read_only_files = [
             ReadOnlyFile(path, "".join(f"{line}\n" for line in lines).encode(), ROOT_ACCOUNT, 0o444)
             for path, lines in lines_by_path.items()
         ]
-        for entry in (*entries, *self.entries):
-            path = seed_dir / entry.path.lstrip("/")
+        for file in (*read_only_files, *self.read_only_files):
+            path = seed_dir / file.path.lstrip("/")
             path.parent.mkdir(parents=True, exist_ok=True)
-            path.write_bytes(entry.content)
-            os.chown(path, entry.owner.uid, entry.owner.gid)
-            path.chmod(entry.mode)
+            path.write_bytes(file.content)
+            os.chown(path, file.owner.uid, file.owner.gid)
+            path.chmod(file.mode)
 
     def close(self) -> None:
         for process in self._processes:
@@ -218,13 +218,13 @@ class Sandbox:
     def start(
         self, argv: Sequence[str], account: Account, environ: Mapping[str, str], log: Path
     ) -> subprocess.Popen[bytes]:
-        with log.open("ab") as output:
+        with log.open("ab") as log_file:
             process = subprocess.Popen(
                 self.wrap_command(argv, account),
                 env={"PATH": SEARCH_PATH, **environ},
                 stdin=subprocess.DEVNULL,
-                stdout=output,
-                stderr=output,
+                stdout=log_file,
+                stderr=log_file,
                 start_new_session=True,
             )
         self._processes.append(process)
@@ -262,10 +262,10 @@ def _path(program: str) -> str | None:
 
 def wait_until(condition: Callable[[], bool], process: subprocess.Popen[bytes], log: Path) -> None:
     """Wait for a condition; fail on a timeout, or if the process exits first."""
-    for in_time in poll_attempts():
+    for is_in_time in poll_attempts():
         if condition():
             return
-        assert in_time, log.read_text()[-3000:]
+        assert is_in_time, log.read_text()[-3000:]
         assert process.poll() is None, log.read_text()[-3000:]
 
 

@@ -45,8 +45,10 @@ systemctl enable --now dnslb
 class AdminHost:
     """The operator's machine, with the files that the guide expects in its directory."""
 
-    def __init__(self, hosts: dict[str, Host], dns_setup: BindSetup, directory: Path) -> None:
-        self._hosts = hosts
+    def __init__(
+        self, hosts_by_name: dict[str, Host], dns_setup: BindSetup, directory: Path
+    ) -> None:
+        self._hosts_by_name = hosts_by_name
         self.work_dir = directory / "admin"
         self.work_dir.mkdir()
         shutil.copy(dns_setup.key_file, self.work_dir / "tsig.key")
@@ -60,13 +62,13 @@ class AdminHost:
     def _scp(self, argv: list[str], directory: Path, stdin: str) -> ProgramResult:
         file, destination = argv
         host, _, path = destination.partition(":")
-        shutil.copy(directory / file, self._hosts[host].root_dir / "root" / path)
+        shutil.copy(directory / file, self._hosts_by_name[host].root_dir / "root" / path)
         return ProgramResult()
 
     def _ssh(self, argv: list[str], directory: Path, stdin: str) -> ProgramResult:
         host, sudo, *args = argv
         assert sudo == "sudo"
-        return ProgramResult(0, self._hosts[host].run(f"cd /root; {' '.join(args)}"))
+        return ProgramResult(0, self._hosts_by_name[host].run(f"cd /root; {' '.join(args)}"))
 
 
 @pytest.mark.slow
@@ -75,14 +77,14 @@ def test_cluster_guide_sets_up_three_hosts_from_host_files(
     boot: HostFactory, network: Switch, web: list[Endpoint], named: StartNamed, tmp_path: Path
 ) -> None:
     dns_setup = BindSetup(tmp_path, named, netns=network.netns_at(NAME_SERVER))
-    hosts = boot(ADDRESSES_BY_MEMBER)
+    hosts_by_name = boot(ADDRESSES_BY_MEMBER)
     for name, address in ADDRESSES_BY_MEMBER.items():
-        network.connect(hosts[name], address)
+        network.connect(hosts_by_name[name], address)
     install_script = next(read_command_blocks(GUIDE_PATH)).script
     with ThreadPoolExecutor() as pool:
-        list(pool.map(Host.run, hosts.values(), repeat(install_script)))
-    admin = AdminHost(hosts, dns_setup, tmp_path)
-    first_host = hosts["fra-1"]
+        list(pool.map(Host.run, hosts_by_name.values(), repeat(install_script)))
+    admin = AdminHost(hosts_by_name, dns_setup, tmp_path)
+    first_host = hosts_by_name["fra-1"]
     admin.shell.run("scp dnslb.toml fra-1: && scp tsig.key fra-1:")
     first_host.run(SINGLE_INSTANCE_SCRIPT)
     wait_for(lambda: dns_setup.values(f"www.{ZONE}") == set(WEB_IPS))
@@ -93,7 +95,9 @@ def test_cluster_guide_sets_up_three_hosts_from_host_files(
     assert f"the cluster can now claim {ZONE}" in output
     assert "fra-3 is the leader" in output or "fra-3 has joined the cluster" in output
     wait_for(
-        lambda: are_voters(ADDRESSES_BY_MEMBER, hosts["fra-1"].run("dnslbctl members || true"))
+        lambda: are_voters(
+            ADDRESSES_BY_MEMBER, hosts_by_name["fra-1"].run("dnslbctl members || true")
+        )
     )
     wait_for(lambda: dns_setup.markers() not in ([], [old_marker]))
     web[0].down()

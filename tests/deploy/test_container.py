@@ -110,12 +110,21 @@ CONFIG = b'election = "singleton"\ninstance-identifier = "c1"\n'
 
 class FakePodman:
     """``podman`` on a host, as the guide calls it: with the image's settings, and a process for a
-    container. ``files``: what is in its /etc/dnslb. ``tags``: of images in the registry."""
+    container. ``contents_by_name``: the files in /etc/dnslb. ``tags``: the registry's images."""
 
     def __init__(
-        self, make_sandbox: SandboxFactory, log: Path, files: dict[str, bytes], tags: set[str]
+        self,
+        make_sandbox: SandboxFactory,
+        log: Path,
+        contents_by_name: dict[str, bytes],
+        tags: set[str],
     ) -> None:
-        self._make_sandbox, self.log, self.files, self._tags = make_sandbox, log, files, tags
+        self._make_sandbox, self.log, self.contents_by_name, self._tags = (
+            make_sandbox,
+            log,
+            contents_by_name,
+            tags,
+        )
         self.sandbox: Sandbox | None = None
         self.process: subprocess.Popen[bytes] | None = None
         self.connect_network: Callable[[Sandbox], None] = lambda _: None
@@ -157,12 +166,13 @@ class FakePodman:
             for option, value in option_pairs
             if option == "--tmpfs"
         ]
-        entries = []
+        read_only_files = []
         for source, path, *mode in (v.split(":") for option, v in option_pairs if option == "-v"):
             if mode == ["ro"]:
                 assert source == path == "/etc/dnslb"
-                entries = [
-                    ReadOnlyFile(f"{path}/{n}", data, IMAGE_USER) for n, data in self.files.items()
+                read_only_files = [
+                    ReadOnlyFile(f"{path}/{n}", data, IMAGE_USER)
+                    for n, data in self.contents_by_name.items()
                 ]
             else:
                 writable_dirs.append(WritableDirectory(path, IMAGE_USER, 0o700))
@@ -172,7 +182,7 @@ class FakePodman:
             assignment.split("=", 1) for assignment in (*image_env.split(), *extra_env)
         )
         self.sandbox = self._make_sandbox(
-            accounts=(IMAGE_USER,), entries=entries, writable_dirs=writable_dirs
+            accounts=(IMAGE_USER,), read_only_files=read_only_files, writable_dirs=writable_dirs
         )
         self.connect_network(self.sandbox)
         (entrypoint,) = final_stage_args("ENTRYPOINT")
@@ -210,14 +220,16 @@ def test_container_guide_runs_a_three_member_cluster(
 ) -> None:
     """The three hosts are emulated by this test's ``ssh`` and ``scp``."""
     tags = {f"registry.example.org/dnslb:{__version__}"}
-    hosts = {f"fra-{n}": FakePodman(seal, tmp_path / f"{n}.log", {}, tags) for n in (1, 2, 3)}
-    for octet, podman in enumerate(hosts.values(), 1):
+    podman_by_host = {
+        f"fra-{n}": FakePodman(seal, tmp_path / f"{n}.log", {}, tags) for n in (1, 2, 3)
+    }
+    for octet, podman in enumerate(podman_by_host.values(), 1):
         podman.connect_network = partial(switch.connect, address=f"10.0.0.{octet}")
 
     def ssh(argv: list[str], directory: Path, stdin: str) -> ProgramResult:
         host, *command = argv
         if command[0] == "podman":
-            return hosts[host](command[1:], directory, stdin)
+            return podman_by_host[host](command[1:], directory, stdin)
         assert command in (["mkdir", "-p", "/etc/dnslb"], ["chown", "-R", "65532", "/etc/dnslb"])
         return ProgramResult()
 
@@ -226,7 +238,7 @@ def test_container_guide_runs_a_three_member_cluster(
         host, path = destination.split(":")
         for source in sources:
             name = path.removeprefix("/etc/dnslb/") or Path(source).name
-            hosts[host].files[name] = (directory / source).read_bytes()
+            podman_by_host[host].contents_by_name[name] = (directory / source).read_bytes()
         return ProgramResult()
 
     work_dir = tmp_path / "here"
@@ -237,7 +249,11 @@ def test_container_guide_runs_a_three_member_cluster(
     # The usual profile is for quiet machines.
     shell.run(files_script.replace("<<END\n", '<<END\nraft-profile = "wan"\n'))
     shell.run(start_script)
-    wait_for(lambda: are_voters(hosts, shell.run("ssh fra-1 podman exec dnslb dnslbctl members")))
+    wait_for(
+        lambda: are_voters(
+            podman_by_host, shell.run("ssh fra-1 podman exec dnslb dnslbctl members")
+        )
+    )
     shell.close()
 
 
@@ -247,7 +263,7 @@ def test_container_runs_under_an_arbitrary_uid(seal: SandboxFactory, tmp_path: P
     assert "install -d -o 65532 -g 0 -m 0770 /var/lib/dnslb" in run_script
     state_dir = WritableDirectory("/var/lib/dnslb", Account("dnslb", 65_532, 0), 0o770)
     sandbox = seal(
-        entries=[ReadOnlyFile("/etc/dnslb/dnslb.toml", CONFIG, OPENSHIFT_USER)],
+        read_only_files=[ReadOnlyFile("/etc/dnslb/dnslb.toml", CONFIG, OPENSHIFT_USER)],
         writable_dirs=[state_dir, WritableDirectory("/tmp", OPENSHIFT_USER, 0o1777)],
     )
     log = tmp_path / "log"

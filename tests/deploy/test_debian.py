@@ -166,10 +166,10 @@ def test_service_fails_over_at_cloudflare_and_at_two_aws_accounts(
 ) -> None:
     """One account uses the key that ``dnslb init`` saved, and the other a web identity, as IRSA."""
     host, www_name = boot({"solo": "127.0.0.1"}, has_packages=True)["solo"], f"www.{ZONE}"
-    apis = cloudflare, by_key, by_role = Cloudflare(), MotoRoute53(), MotoRoute53()
-    by_role.credentials_by_key_id = {"ASIAROLE": ("role-secret", "role-token")}
+    apis = cloudflare, key_account, role_account = Cloudflare(), MotoRoute53(), MotoRoute53()
+    role_account.credentials_by_key_id = {"ASIAROLE": ("role-secret", "role-token")}
     sts = MotoRoute53(faults=[Fault("POST", "/", Reply(200, ASSUME_ROLE_RESPONSE), times=100)])
-    for aws in (by_key, by_role):
+    for aws in (key_account, role_account):
         aws.add_zone(ZONE)
     with ExitStack() as stack:
         for api in (*apis, sts):
@@ -186,7 +186,7 @@ def test_service_fails_over_at_cloudflare_and_at_two_aws_accounts(
         )
         output += host.run(
             f"export AWS_ACCESS_KEY_ID={KEY_ID} AWS_SECRET_ACCESS_KEY={SECRET}\n"
-            f"AWS_EC2_METADATA_DISABLED=true {cmd} route53 --route53-url {by_key.url}"
+            f"AWS_EC2_METADATA_DISABLED=true {cmd} route53 --route53-url {key_account.url}"
         )
         output += host.run("cat /tmp/cloudflare.toml /etc/dnslb/dnslb.toml")
         assert SECRET not in output
@@ -204,7 +204,7 @@ type = "route53"
 $(grep ^route53- dnslb.toml)
 [provider.role]
 type = "route53"
-route53-url = "{by_role.url}"
+route53-url = "{role_account.url}"
 [lb]
 "{www_name}" = ["http://{IP_A}/", "http://{IP_B}/"]
 END

@@ -86,7 +86,7 @@ class Workstation(NamedTuple):
         return self.dns_setup.values(WWW) == {"192.0.2.1"}
 
     def has_three_voters(self) -> bool:
-        result = self.cluster.pods["dnslb-0"].run("dnslbctl", "--json", "members")
+        result = self.cluster.pods_by_name["dnslb-0"].run("dnslbctl", "--json", "members")
         members = json.loads(result.stdout or "[]")
         return [member["id"] for member in members if member["suffrage"] == "voter"] == POD_NAMES
 
@@ -129,12 +129,12 @@ def start_agent(workstation: Workstation, make_sandbox: SandboxFactory, switch: 
     """Outside of the cluster; it reports to the second member."""
     account = Account("agent", 1000, 1000)
     file_names = ("ca.crt", "fra-1.crt", "fra-1.key")
-    entries = [
+    read_only_files = [
         ReadOnlyFile(f"/agent/{name}", (workstation.directory / "pki" / name).read_bytes(), account)
         for name in file_names
     ]
-    hosts = {AGENTS_HOST: workstation.cluster.pods["dnslb-1"].address}
-    sandbox = make_sandbox(accounts=(account,), entries=entries, hosts=hosts)
+    ips_by_host = {AGENTS_HOST: workstation.cluster.pods_by_name["dnslb-1"].address}
+    sandbox = make_sandbox(accounts=(account,), read_only_files=read_only_files, hosts=ips_by_host)
     switch.connect(sandbox, "10.1.0.100")
     args = ("dnslb", "agent", "-name", "fra-1", "-upstream", f"https://{AGENTS_HOST}:8443")
     ca, crt, key = (f"/agent/{name}" for name in file_names)
@@ -160,19 +160,19 @@ def test_kubernetes_guide_runs_three_members_and_an_agent(
             "kubernetes/raft\n": "kubernetes/raft-with-agents\n",
         },
     )
-    workstation.cluster.pods["dnslb-0"].wait(workstation.has_three_voters)
+    workstation.cluster.pods_by_name["dnslb-0"].wait(workstation.has_three_voters)
     workstation.shell.run("dnslb pki issue fra-1 -role agent")
     start_agent(workstation, seal, switch)
-    pods = workstation.cluster.pods
-    for pod in pods.values():
+    pods_by_name = workstation.cluster.pods_by_name
+    for pod in pods_by_name.values():
         pod.wait(partial(has_agent_report, pod))
-    pods["dnslb-0"].wait(workstation.is_published)
+    pods_by_name["dnslb-0"].wait(workstation.is_published)
     workstation.run_section(K8S_GUIDE, "Monitor it")
     assert workstation.cluster.kube.get("PrometheusRule", "dnslb")
     workstation.run_section(K8S_GUIDE, "Change it")
-    for pod in pods.values():
+    for pod in pods_by_name.values():
         pod.terminate()
-    for pod in pods.values():
+    for pod in pods_by_name.values():
         pod.wait_exit()
         assert "secret" not in pod.log
 
@@ -195,21 +195,21 @@ def test_kubernetes_guide_recovers_from_a_lost_quorum(
     for path in (volume_dir, *volume_dir.rglob("*")):
         os.chown(path, 65532, 65532)
     cluster = workstation.cluster
-    cluster.persistent_dirs = {"dnslb-0": {"/var/lib/dnslb": volume_dir}}
+    cluster.persistent_dirs_by_pod = {"dnslb-0": {"/var/lib/dnslb": volume_dir}}
     cluster.runs_pods = False
     workstation.run_section(K8S_GUIDE, PREREQUISITES_HEADING)
     workstation.run_section(K8S_GUIDE, "Three members with raft")
     cluster.runs_pods = True
     workstation.run_section(K8S_GUIDE, "The majority is lost")
-    cluster.pods["dnslb-0"].wait(workstation.has_three_voters)
-    cluster.pods["dnslb-0"].wait(workstation.is_published)
+    cluster.pods_by_name["dnslb-0"].wait(workstation.has_three_voters)
+    cluster.pods_by_name["dnslb-0"].wait(workstation.is_published)
 
 
 @pytest.mark.slow
 def test_kubernetes_guide_runs_two_replicas_with_a_lease(workstation: Workstation) -> None:
     workstation.run_section(K8S_GUIDE, PREREQUISITES_HEADING)
     workstation.run_section(K8S_GUIDE, "Two replicas with a Lease")
-    pods = [*workstation.cluster.pods.values()]
+    pods = [*workstation.cluster.pods_by_name.values()]
     pods[0].wait(workstation.is_published)
     ordered_pods: list[RunningPod] = []
     pods[0].wait(lambda: bool(ordered_pods.extend(leader_first(pods)) or ordered_pods))
@@ -248,5 +248,5 @@ def test_helm_guide_commands_run_as_written(workstation: Workstation) -> None:
     for kind in ("PrometheusRule", "ServiceMonitor"):
         assert workstation.cluster.kube.get(kind, "dnslb")["metadata"]["labels"]["release"]
     workstation.shell.run("helm uninstall dnslb -n dns")
-    workstation.cluster.pods.clear()
+    workstation.cluster.pods_by_name.clear()
     workstation.run_section(HELM_GUIDE, "Two replicas with a Lease")

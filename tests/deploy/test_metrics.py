@@ -120,14 +120,14 @@ def referenced_names(expr: str) -> tuple[dict[str, set[str]], set[str]]:
 
 def undefined_names(expr: str) -> set[str]:
     """Return the metrics and labels in an expression that do not exist."""
-    known_metrics, (used_metrics, grouping_labels) = (
+    known_labels_by_metric, (used_labels_by_metric, grouping_labels) = (
         documented_metrics() | EXTERNAL_METRICS,
         referenced_names(expr),
     )
-    unknown_names = used_metrics.keys() - known_metrics.keys()
+    unknown_names = used_labels_by_metric.keys() - known_labels_by_metric.keys()
     available_labels = set(TARGET_LABELS)
-    for name, labels in used_metrics.items():
-        metric_labels = known_metrics.get(name, set()) | TARGET_LABELS
+    for name, labels in used_labels_by_metric.items():
+        metric_labels = known_labels_by_metric.get(name, set()) | TARGET_LABELS
         available_labels |= metric_labels
         unknown_names |= {f"{name}{{{label}}}" for label in labels - metric_labels}
     return unknown_names | {f"by {label}" for label in grouping_labels - available_labels}
@@ -153,16 +153,16 @@ def test_unknown_metrics_and_labels_are_detected(expr: str, expected_names: set[
 
 
 def test_running_daemon_exports_the_documented_metrics(tmp_path: Path) -> None:
-    instance = DaemonHarness(tmp_path)
+    harness = DaemonHarness(tmp_path)
     try:
-        instance.start("-port", "0")
-        port = instance.json("status")["port"]
+        harness.start("-port", "0")
+        port = harness.json("status")["port"]
         with urllib.request.urlopen(
             f"http://127.0.0.1:{port}/metrics", timeout=WAIT_TIMEOUT_S
         ) as response:
             text = response.read().decode()
     finally:
-        instance.close()
+        harness.close()
     exported_names = {line.split()[2] for line in text.splitlines() if line.startswith("# TYPE ")}
     queried_names = {
         name for _, expr in queries() for name in referenced_names(expr)[0]

@@ -41,9 +41,9 @@ def instance(tmp_path: Path) -> Iterator[DaemonHarness]:
     harness.close()
 
 
-def _configure(instance: DaemonHarness, table: str) -> None:
-    base_config = instance.config.read_text().partition("[lb.")[0]
-    instance.config.write_text(base_config + table.replace("/etc/dnslb", str(instance.directory)))
+def _configure(harness: DaemonHarness, table: str) -> None:
+    base_config = harness.config.read_text().partition("[lb.")[0]
+    harness.config.write_text(base_config + table.replace("/etc/dnslb", str(harness.directory)))
 
 
 def test_tables_are_valid(instance: DaemonHarness) -> None:
@@ -54,8 +54,8 @@ def test_tables_are_valid(instance: DaemonHarness) -> None:
 
 
 def test_targets_file_declares_its_name(instance: DaemonHarness) -> None:
-    instance.endpoints.append(server := Endpoint())
-    names_json = re.sub(r"192\.0\.2\.\d", f"127.0.0.1:{server.port}", NAMES_JSON)
+    instance.endpoints.append(endpoint := Endpoint())
+    names_json = re.sub(r"192\.0\.2\.\d", f"127.0.0.1:{endpoint.port}", NAMES_JSON)
     (instance.directory / "names.json").write_text(names_json)
     _configure(instance, FILE_SOURCE_TOML)
     instance.start()
@@ -89,25 +89,25 @@ def test_name_from_two_clusters_fails_over(instance: DaemonHarness) -> None:
 
     with ExitStack() as stack:
         table = f"{TWO_CLUSTERS_TOML}up-after = 0\n"
-        servers = {}
+        servers_by_site = {}
         for site in ("fra", "ams"):
             (instance.directory / site).mkdir()
-            servers[site] = KubeApiServer(instance.directory / site)
-            stack.callback(servers[site].stop)
+            servers_by_site[site] = KubeApiServer(instance.directory / site)
+            stack.callback(servers_by_site[site].stop)
         for (site, server), address in zip(
-            servers.items(), ("127.0.0.1", "127.0.0.2"), strict=True
+            servers_by_site.items(), ("127.0.0.1", "127.0.0.2"), strict=True
         ):
             server.wait_ready()
-            admin = stack.enter_context(server.client(server.admin_token))
-            kube = Namespace(server, admin, server.directory)
+            admin_client = stack.enter_context(server.client(server.admin_token))
+            kube = Namespace(server, admin_client, server.directory)
             script = GRANT_ACCESS_SCRIPT.replace("fra.yaml", f"{site}.yaml")
             script += "kubectl create namespace shop\nkubectl apply -f -\n"
             result = kube.run("bash", "-ec", script, stdin=INGRESS_YAML, cwd=instance.directory)
             assert result.returncode == 0, result.stderr
             kube.name = "shop"
             set_addresses(kube, "ingresses", "web", address)
-            instance.endpoints.append(ingress := Endpoint(NetNamespace(address)))
-            table = table.replace("https:443", f"http:{ingress.port}", 1)
+            instance.endpoints.append(ingress_endpoint := Endpoint(NetNamespace(address)))
+            table = table.replace("https:443", f"http:{ingress_endpoint.port}", 1)
         _configure(instance, table)
         result = daemons.run("check", "--config", str(instance.config))
         assert result.returncode == 0, result
@@ -120,6 +120,6 @@ def test_name_from_two_clusters_fails_over(instance: DaemonHarness) -> None:
         assert instance.ctl("clear", "site:fra").returncode == 0
         instance.wait(lambda: published_ips() == {"127.0.0.1"})
 
-        servers["fra"].stop()
+        servers_by_site["fra"].stop()
         instance.endpoints[0].down()
         instance.wait(lambda: published_ips() == {"127.0.0.2"})

@@ -50,12 +50,12 @@ class GuideDeployment:
     """The guide's hosts, and the operator's machine."""
 
     def __init__(
-        self, boot_hosts: HostFactory, network: Switch, dns_setup: BindSetup, directory: Path
+        self, boot_hosts: HostFactory, switch: Switch, dns_setup: BindSetup, directory: Path
     ) -> None:
-        self.hosts, self._port = boot_hosts(ADDRESSES_BY_MEMBER), dns_setup.named.port
+        self.hosts_by_name, self._port = boot_hosts(ADDRESSES_BY_MEMBER), dns_setup.named.port
         for name, address in ADDRESSES_BY_MEMBER.items():
-            network.connect(self.hosts[name], address)
-        self._remote_files = {"ns1:/etc/bind/dnslb.key": dns_setup.key_file}
+            switch.connect(self.hosts_by_name[name], address)
+        self._paths_by_remote_file = {"ns1:/etc/bind/dnslb.key": dns_setup.key_file}
         (directory / "admin").mkdir()
         self.admin = Shell(directory / "admin", {"scp": self._scp}, directory)
 
@@ -63,12 +63,12 @@ class GuideDeployment:
         *sources, destination = argv
         host, _, path = destination.rpartition(":")
         target = (
-            self.hosts[HOST_ALIASES.get(host, host)].root_dir / path[1:]
+            self.hosts_by_name[HOST_ALIASES.get(host, host)].root_dir / path[1:]
             if host
             else directory / path
         )
         for source in sources:
-            shutil.copy(self._remote_files.get(source, directory / source), target)
+            shutil.copy(self._paths_by_remote_file.get(source, directory / source), target)
         return ProgramResult()
 
     def run(self, name: str, script: str) -> None:
@@ -85,7 +85,7 @@ class GuideDeployment:
             )
             # The same file again, which takes the time of a whole start.
             script = re.sub(r"(?m)^\S*dnslb check --config \S+", "true", script)
-        host = self.hosts[HOST_ALIASES.get(name, name)]
+        host = self.hosts_by_name[HOST_ALIASES.get(name, name)]
         if "dnslbctl raft" in script:
             # An operator would retry a command that fails because there is no leader yet.
             wait_for(partial(script_succeeds, host, script))
@@ -94,7 +94,9 @@ class GuideDeployment:
 
     def has_members(self) -> bool:
         """Check the members as the upgrade guide describes."""
-        return are_voters(ADDRESSES_BY_MEMBER, self.hosts["fra-1"].run("dnslbctl members || true"))
+        return are_voters(
+            ADDRESSES_BY_MEMBER, self.hosts_by_name["fra-1"].run("dnslbctl members || true")
+        )
 
 
 @pytest.mark.slow
@@ -104,7 +106,7 @@ def test_systemd_guide_sets_up_and_upgrades_three_members(
 ) -> None:
     dns_setup = BindSetup(tmp_path, named, netns=network.netns_at(NAME_SERVER))
     deployment = GuideDeployment(boot, network, dns_setup, tmp_path)
-    hosts = deployment.hosts
+    hosts_by_name = deployment.hosts_by_name
     with ThreadPoolExecutor() as pool:
         for block in read_command_blocks(GUIDE_PATH):
             assert block.hosts, f"this does not say where to run it:\n{block.script}"
@@ -120,13 +122,13 @@ def test_systemd_guide_sets_up_and_upgrades_three_members(
         deployment.run(name, install_script)
         deployment.run(name, switch_script)
         wait_for(deployment.has_members)
-    hosts["fra-3"].run("systemctl is-active dnslb-agent")
-    wait_for(lambda: "3 of 3 report" in hosts["fra-1"].run("dnslbctl status"))
+    hosts_by_name["fra-3"].run("systemctl is-active dnslb-agent")
+    wait_for(lambda: "3 of 3 report" in hosts_by_name["fra-1"].run("dnslbctl status"))
     web[0].down()
     wait_for(lambda: dns_setup.values(f"www.{ZONE}") == {WEB_IPS[1]})
     for address in ADDRESSES_BY_MEMBER.values():
         wait_for(partial(network.probe_succeeds, address, 8080, "/metrics"))
-    restore_snapshot(hosts["fra-1"], [*hosts.values()])
+    restore_snapshot(hosts_by_name["fra-1"], [*hosts_by_name.values()])
     deployment.admin.close()
 
 

@@ -46,8 +46,8 @@ class Unit:
         """Expand the specifiers of systemd.unit(5) that the files use. Raises KeyError
         for others.
         """
-        expansions = {"d": self.credentials_dir, "S": "/var/lib", "t": "/run", "%": "%"}
-        return _SPECIFIER_PATTERN.sub(lambda found: expansions[found[1]], value)
+        values_by_specifier = {"d": self.credentials_dir, "S": "/var/lib", "t": "/run", "%": "%"}
+        return _SPECIFIER_PATTERN.sub(lambda found: values_by_specifier[found[1]], value)
 
     @property
     def credential_files(self) -> dict[str, str]:

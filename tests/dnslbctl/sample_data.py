@@ -50,7 +50,7 @@ class DaemonSample:
 
     status: Status
     info: InstanceInfo = field(default_factory=lambda: INSTANCE_INFO)
-    members: ClusterView = SINGLETON_CLUSTER
+    cluster: ClusterView = SINGLETON_CLUSTER
     log_entries: tuple[LogEntry, ...] = ()
     round_trip_s: RoundTripLookup = no_round_trip
     status_of: HttpStatusLookup = no_http_status
@@ -198,9 +198,9 @@ SITES_STATUS = make_status(
         "example.org": replace(
             VERIFIED_ZONE,
             provider="hidden",
-            in_flight=True,
+            is_in_flight=True,
             lagging=(_SERVER_LAG, _UNREACHABLE_SERVER_LAG),
-            unasked=("ns4 has no address", "ns5 answers REFUSED"),
+            unqueried_servers=("ns4 has no address", "ns5 answers REFUSED"),
             not_serving=("ns5 answers REFUSED",),
             served_ips={RRsetKey("www.example.org", "A"): ("192.0.2.1", "192.0.2.2")},
         ),
@@ -249,7 +249,7 @@ def _follower_sample() -> DaemonSample:
     status = sample_data.BUSY_STATUS
     first_agent, second_agent, third_agent = status.agents
     agents = (
-        replace(first_agent, suspect=True),
+        replace(first_agent, is_suspect=True),
         replace(second_agent, fresh=False, seen_mono=None, report=None),
         third_agent,
     )
@@ -349,7 +349,7 @@ SAMPLES = {
     "frozen": DaemonSample(_FROZEN_STATUS),
     "well": DaemonSample(
         _HEALTHY_STATUS,
-        replace(INSTANCE_INFO, fenced=True),
+        replace(INSTANCE_INFO, is_fenced=True),
         log_entries=(
             log_entry("www.example.org \x1b[2J is down"),
             log_entry("two", member="fra-2"),
@@ -366,7 +366,7 @@ SAMPLES = {
     ),
     "dry-run": DaemonSample(
         replace(_HEALTHY_STATUS, dry_run=True, lease=None, gate=None),
-        members=replace(SINGLETON_CLUSTER, leader=None),
+        cluster=replace(SINGLETON_CLUSTER, leader=None),
         availability=(),
     ),
 }

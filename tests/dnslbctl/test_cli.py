@@ -44,7 +44,7 @@ def test_every_command_has_a_handler_and_a_help_entry() -> None:
     command_names = [spec.name for spec in cli.COMMANDS]
     assert {*command_names, cli.COMPLETE_COMMAND} == set(commands.HANDLERS)
     assert sorted(command_names) == sorted(
-        name for _, group in help_text.COMMAND_GROUPS for name in group
+        name for _, command_names in help_text.COMMAND_GROUPS for name in command_names
     )
     assert all(f"  {name}" in help_text.main_help() for name in command_names)
     assert all(len(line) <= 80 for line in help_text.main_help().splitlines())

@@ -34,7 +34,7 @@ STATUS = make_status(
     lb("api.example.org", ep("tcp://192.0.2.1:80")),
     lb("*.example.org", ep("tcp://192.0.2.1:80")),
     changes=(make_change("h1", state="held"), make_change("p1")),
-    released=("old.example.org",),
+    released_names=("old.example.org",),
 )
 
 

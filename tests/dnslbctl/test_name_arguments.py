@@ -86,8 +86,8 @@ def test_shared_zone_alone_does_not_make_a_name_a_suggestion(
 
 
 def test_top_renders_only_the_first_rows_and_keeps_the_page_length() -> None:
-    view = fetch_endpoints(CommandSession(Invocation("endpoints", [], {"--sort": "state"})))
-    page, top_lines = [*view.page()], [*view.top_lines(2)]
+    output = fetch_endpoints(CommandSession(Invocation("endpoints", [], {"--sort": "state"})))
+    page, top_lines = [*output.render_page()], [*output.top_lines(2)]
     assert top_lines == [*page[:3], "", ""], "a heading and two endpoints"
     assert len(top_lines) == len(page)
 

@@ -62,19 +62,19 @@ class MemoryProvider:
         self,
         rrsets_by_zone: Mapping[str, Iterable[RRset]],
         *,
-        cnames: Mapping[str, str] | None = None,
+        cname_targets_by_name: Mapping[str, str] | None = None,
         capabilities: Capabilities | None = None,
     ) -> None:
-        self._zones = {
+        self._zones_by_name = {
             zone: _Zone({r.key: r for r in rrsets}) for zone, rrsets in rrsets_by_zone.items()
         }
-        for name, target in (cnames or {}).items():
+        for name, target in (cname_targets_by_name or {}).items():
             self._zone_of(name).rrsets[RRsetKey(name, CNAME)] = _cname_rrset(name, target)
         self._capabilities = capabilities or Capabilities()
         self._faults_by_call: dict[CallKind, deque[_Fault]] = {}
         self.writes: deque[Plan] = deque(maxlen=WRITES_KEPT_MAX)
         self.calls: dict[CallKind, int] = dict.fromkeys(get_args(CallKind), 0)
-        self.fence = MemoryFence(self._zones, partial(self._inject_fault, "fence"))
+        self.fence = MemoryFence(self._zones_by_name, partial(self._inject_fault, "fence"))
 
     # What a test may do behind the controller's back.
 
@@ -98,13 +98,13 @@ class MemoryProvider:
         zone.rrsets[RRsetKey(name, CNAME)] = _cname_rrset(name, target)
         zone.serial += 1
 
-    def fail_next(self, call_kind: CallKind, error: ProviderError, times: int = 1) -> None:
+    def fail_next(self, call_kind: CallKind, error: ProviderError, count: int = 1) -> None:
         """The next calls of this kind raise; nothing is written."""
-        self._add_fault(call_kind, _Fault(error=error), times)
+        self._add_fault(call_kind, _Fault(error=error), count)
 
-    def delay_next(self, call_kind: CallKind, delay_s: float, times: int = 1) -> None:
+    def delay_next(self, call_kind: CallKind, delay_s: float, count: int = 1) -> None:
         """The next calls of this kind take so long; a write takes place at the end."""
-        self._add_fault(call_kind, _Fault(delay_s=delay_s), times)
+        self._add_fault(call_kind, _Fault(delay_s=delay_s), count)
 
     def lose_next_response(self, *, takes_effect: bool) -> None:
         """Make the next `send` raise `OutcomeUnknown`. With ``takes_effect``, the write is still
@@ -121,7 +121,7 @@ class MemoryProvider:
 
     async def find_zone(self, name: str) -> str | None:
         await self._inject_fault("find_zone")
-        return most_specific_zone(name, self._zones)
+        return most_specific_zone(name, self._zones_by_name)
 
     async def read(
         self,
@@ -133,12 +133,12 @@ class MemoryProvider:
     ) -> ZoneReading:
         await self._inject_fault("read")
         zone_state = self._get_zone(zone)
-        rrsets = {k: r for k, r in zone_state.rrsets.items() if k.name in names}
+        rrsets_by_key = {k: r for k, r in zone_state.rrsets.items() if k.name in names}
         return ZoneReading(
             zone=zone,
             names=names,
-            rrsets={k: r for k, r in rrsets.items() if k.rtype in MANAGED_RTYPES},
-            cnames={k.name: r.values[0][:-1] for k, r in rrsets.items() if k.rtype == CNAME},
+            rrsets={k: r for k, r in rrsets_by_key.items() if k.rtype in MANAGED_RTYPES},
+            cnames={k.name: r.values[0][:-1] for k, r in rrsets_by_key.items() if k.rtype == CNAME},
             basis=zone_state.serial,
             blockers=with_cname_blockers(
                 {}, cname_names(configured), partial(self._cname_conflict, zone)
@@ -195,18 +195,18 @@ class MemoryProvider:
                 raise conflict_error(conflict, plan.zone)
 
     def _zone_of(self, name: str) -> _Zone:
-        zone = most_specific_zone(name, self._zones)
+        zone = most_specific_zone(name, self._zones_by_name)
         if zone is None:
             raise ProviderRefusal(f"{name} lies in no zone here.")
-        return self._zones[zone]
+        return self._zones_by_name[zone]
 
     def _get_zone(self, zone: str) -> _Zone:
-        if zone not in self._zones:
+        if zone not in self._zones_by_name:
             raise ProviderRefusal(f"There is no zone {zone} here.")
-        return self._zones[zone]
+        return self._zones_by_name[zone]
 
-    def _add_fault(self, call_kind: CallKind, fault: _Fault, times: int) -> None:
-        self._faults_by_call.setdefault(call_kind, deque()).extend([fault] * times)
+    def _add_fault(self, call_kind: CallKind, fault: _Fault, count: int) -> None:
+        self._faults_by_call.setdefault(call_kind, deque()).extend([fault] * count)
 
     async def _delay_and_pop_fault(self, call_kind: CallKind) -> _Fault:
         self.calls[call_kind] += 1
@@ -225,9 +225,9 @@ class MemoryFence:
     """A `dnslb.ports.Fence` with an atomic compare-and-set."""
 
     def __init__(
-        self, zones: Mapping[str, _Zone], inject_fault: Callable[[], Awaitable[None]]
+        self, zones_by_name: Mapping[str, _Zone], inject_fault: Callable[[], Awaitable[None]]
     ) -> None:
-        self._zones = zones
+        self._zones_by_name = zones_by_name
         self._inject_fault = inject_fault
 
     async def read(self, zone: str) -> FencingToken | None:
@@ -252,9 +252,9 @@ class MemoryFence:
         self._get_zone(zone).marker = None
 
     def _get_zone(self, zone: str) -> _Zone:
-        if zone not in self._zones:
+        if zone not in self._zones_by_name:
             raise ProviderRefusal(f"There is no zone {zone} here.")
-        return self._zones[zone]
+        return self._zones_by_name[zone]
 
 
 class PreparedMemoryWrite:

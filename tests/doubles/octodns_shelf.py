@@ -63,8 +63,8 @@ class Shelf(BaseProvider):  # type: ignore[misc]
         self._go_wrong("populate")
         cached_zone = self.kept if "keeps records" in self.faults else None
         self.kept = cached_zone or read_zone(self.path)
-        for name, records in self.kept.items():
-            for rtype, (ttl, values) in records.items():
+        for name, records_by_rtype in self.kept.items():
+            for rtype, (ttl, values) in records_by_rtype.items():
                 record_data: dict[str, Any] = {"type": rtype, "ttl": ttl}
                 record_data |= values if isinstance(values, dict) else {"values": values}
                 if rtype in ("CNAME", "ALIAS"):
@@ -171,10 +171,10 @@ def read_zone(path: Path) -> Zone:
 def change_zone(path: Path, name: str, rtype: str, rrset: list[Any] | None) -> None:
     """Change the zone by replacing its file atomically."""
     zone = read_zone(path)
-    records = zone.setdefault(name, {})
-    records.pop(rtype, None)
+    records_by_rtype = zone.setdefault(name, {})
+    records_by_rtype.pop(rtype, None)
     if rrset is not None:
-        records[rtype] = rrset
+        records_by_rtype[rtype] = rrset
     temp_path = path.with_suffix(f".{os.getpid()}")
     temp_path.write_text(json.dumps(zone))
     temp_path.replace(path)

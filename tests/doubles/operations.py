@@ -71,7 +71,7 @@ def ep(
         since_wall=NOW_WALL - 60.0,
         override=None,
         published=state == "up",
-        flaps=0,
+        flap_count=0,
         reason=f"{agent_count} of {agent_count} agents say {state}",
         monitor_index=None,
     )
@@ -98,22 +98,27 @@ def lb(
         history=(Decision(NOW_WALL - 600.0, published_addresses, "verdict", "as it was"),),
         ttl=60,
         min_published=1,
-        draw=lambda: endpoints,
-        flapping=tuple((e.endpoint.address, e.flaps) for e in endpoints if e.flaps),
+        build=lambda: endpoints,
+        flapping=tuple((e.endpoint.address, e.flap_count) for e in endpoints if e.flap_count),
     )
     return replace(view, **fields)  # type: ignore[arg-type]
 
 
 def make_agent_view(name: str, monitors: MonitorList, votes: bytes, **fields: object) -> AgentView:
     """Build an agent that reported ``votes`` two seconds ago."""
-    reasons = {i: "connection refused" for i, vote in enumerate(votes) if vote == DOWN}
+    reasons_by_index = {i: "connection refused" for i, vote in enumerate(votes) if vote == DOWN}
     report = Report(
-        name, monitors, votes, NOW.mono - 2.0, NOW.wall - 2.0, reasons=decode_reasons(reasons)
+        name,
+        monitors,
+        votes,
+        NOW.mono - 2.0,
+        NOW.wall - 2.0,
+        reasons=decode_reasons(reasons_by_index),
     )
     view = AgentView(
         name=name,
         fresh=True,
-        suspect=False,
+        is_suspect=False,
         seen_mono=report.seen_mono,
         report=report,
         healthy=votes.count(UP),
@@ -146,7 +151,7 @@ def make_status(*loadbalancers: LoadBalancerView, **fields: object) -> Status:
             index = monitors.index_of[endpoint.endpoint.monitor]
             votes[index] = vote_by_state[endpoint.verdict.state]
             views.append(endpoint._replace(monitor_index=index))
-        lbs[view.name] = replace(view, draw=lambda rows=tuple(views): rows)  # type: ignore[misc]
+        lbs[view.name] = replace(view, build=lambda rows=tuple(views): rows)  # type: ignore[misc]
     status = Status(
         revision=1,
         at=NOW,
@@ -158,7 +163,7 @@ def make_status(*loadbalancers: LoadBalancerView, **fields: object) -> Status:
         lease=Lease("here", FencingToken("example", 1, 0, "n")),
         gate=None,
         operator=OperatorState(),
-        released=(),
+        released_names=(),
         attention=(),
         dry_run=False,
         counters={},

@@ -97,26 +97,26 @@ class Proxy:
         for listener in listeners:
             await listener.aclose()
 
-    async def _serve(self, client: trio.SocketStream) -> None:
+    async def _serve(self, client_stream: trio.SocketStream) -> None:
         self.connection_count += 1
         with trio.CancelScope() as scope:
             self._connection_scopes.add(scope)
             try:
-                await self._serve_client(client)
+                await self._serve_client(client_stream)
             except* (trio.BrokenResourceError, OSError):
                 pass
             finally:
                 self._connection_scopes.discard(scope)
 
-    async def _serve_client(self, client: trio.SocketStream) -> None:
+    async def _serve_client(self, client_stream: trio.SocketStream) -> None:
         if self._mode == "lie":
-            await client.receive_some()
-            await client.send_all(next(self._bogus_responses))
+            await client_stream.receive_some()
+            await client_stream.send_all(next(self._bogus_responses))
             return
-        server = await trio.open_tcp_stream(HOST, self._target_port)
-        async with server, trio.open_nursery() as nursery:
-            nursery.start_soon(self._forward, client, server, 0.0)
-            await self._forward(server, client, self.delay_s)
+        server_stream = await trio.open_tcp_stream(HOST, self._target_port)
+        async with server_stream, trio.open_nursery() as nursery:
+            nursery.start_soon(self._forward, client_stream, server_stream, 0.0)
+            await self._forward(server_stream, client_stream, self.delay_s)
             nursery.cancel_scope.cancel()
 
     async def _forward(

@@ -72,27 +72,29 @@ def read_recording(text: str, name: str) -> tuple[RecordedReport, ...]:
         try:
             if len(reports) == ENTRIES_MAX:
                 raise InvalidValue(f"more than {ENTRIES_MAX} reports")
-            entry = _read_line(line)
-            if reports and entry.at_s < reports[-1].at_s:
-                raise InvalidValue(f'"at" is {entry.at_s:g}, before {reports[-1].at_s:g} above it')
+            report = _read_line(line)
+            if reports and report.at_s < reports[-1].at_s:
+                raise InvalidValue(f'"at" is {report.at_s:g}, before {reports[-1].at_s:g} above it')
         except InvalidValue as error:
             raise ConfigError(f"{name}, line {line_number}: {error}") from error
-        reports.append(entry)
+        reports.append(report)
     return tuple(reports)
 
 
 def write_report(report: Report, *, since_mono: float) -> str:
     """A report as a line (no line end), ``at`` counted from ``since_mono``: a recorder."""
     urls = [monitor.url for monitor in report.monitors.monitors]
-    votes: dict[str, str] = {}
+    votes_by_url: dict[str, str] = {}
     for url, vote in zip(urls, report.votes, strict=True):
         # Monitors with one URL differ in other options; a line has only one vote per URL.
         vote_name = VOTE_STATES[vote]
-        votes[url] = vote_name if votes.get(url, vote_name) == vote_name else VOTE_STATES[UNKNOWN]
+        votes_by_url[url] = (
+            vote_name if votes_by_url.get(url, vote_name) == vote_name else VOTE_STATES[UNKNOWN]
+        )
     entry: dict[str, object] = {
         "at": round(report.arrived_mono - since_mono, 6),
         "agent": report.agent,
-        "votes": votes,
+        "votes": votes_by_url,
     }
     if report.reasons:
         entry["messages"] = {
@@ -117,16 +119,16 @@ def _read_line(line: str) -> RecordedReport:
     is_complete = entry.get("complete", True)
     if not isinstance(is_complete, bool):
         raise InvalidValue('"complete" is neither true nor false')
-    votes = _by_monitor(entry.get("votes"), "votes")
-    for url, vote in votes.items():
+    votes_by_url = _by_monitor(entry.get("votes"), "votes")
+    for url, vote in votes_by_url.items():
         if vote not in VOTE_STATES:
             raise InvalidValue(f"the vote for {url} is none of {', '.join(VOTE_STATES)}")
-    messages = _by_monitor(entry.get("messages", {}), "messages")
+    messages_by_url = _by_monitor(entry.get("messages", {}), "messages")
     return RecordedReport(
         at_s=_read_time(entry.get("at")),
         agent=_read_agent(entry.get("agent")),
-        votes={url: VOTE_STATES.index(vote) for url, vote in votes.items()},
-        messages={url: bounded_message(text) for url, text in messages.items()},
+        votes={url: VOTE_STATES.index(vote) for url, vote in votes_by_url.items()},
+        messages={url: bounded_message(text) for url, text in messages_by_url.items()},
         complete=is_complete,
     )
 
@@ -164,12 +166,12 @@ def _by_monitor(value: object, key: str) -> dict[str, str]:
 
 
 class ReplaySource:
-    """A `Source` that delivers each of ``entries`` once, in time order."""
+    """A `Source` that delivers each of ``reports`` once, in time order."""
 
-    def __init__(self, entries: Iterable[RecordedReport], *, clock: Clock | None = None) -> None:
-        self._entries = tuple(sorted(entries, key=lambda entry: entry.at_s))
+    def __init__(self, reports: Iterable[RecordedReport], *, clock: Clock | None = None) -> None:
+        self._reports = tuple(sorted(reports, key=lambda report: report.at_s))
         self._clock = clock or Clock()
-        self._last_deliveries: dict[str, tuple[RecordedReport, float]] = {}
+        self._last_delivery_by_agent: dict[str, tuple[RecordedReport, float]] = {}
 
     @classmethod
     def from_file(cls, path: Path, *, clock: Clock | None = None) -> ReplaySource:
@@ -181,11 +183,11 @@ class ReplaySource:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._follow_monitors, deliver, monitors)
             start_mono = self._clock.now().mono
-            for entry in self._entries:
-                await trio.sleep_until(start_mono + entry.at_s)
+            for report in self._reports:
+                await trio.sleep_until(start_mono + report.at_s)
                 now = self._clock.now()
-                self._last_deliveries[entry.agent] = (entry, now.mono)
-                await deliver(self._build_report(entry, now.mono, monitors.value))
+                self._last_delivery_by_agent[report.agent] = (report, now.mono)
+                await deliver(self._build_report(report, now.mono, monitors.value))
 
     async def _follow_monitors(
         self, deliver: DeliverReport, monitors: Observable[MonitorList]
@@ -194,22 +196,22 @@ class ReplaySource:
         while True:
             monitor_list = await monitors.wait_changed(revision)
             revision = monitors.revision
-            for entry, delivered_mono in tuple(self._last_deliveries.values()):
-                await deliver(self._build_report(entry, delivered_mono, monitor_list))
+            for report, delivered_mono in tuple(self._last_delivery_by_agent.values()):
+                await deliver(self._build_report(report, delivered_mono, monitor_list))
 
     def _build_report(
-        self, entry: RecordedReport, delivered_mono: float, monitors: MonitorList
+        self, recorded_report: RecordedReport, delivered_mono: float, monitors: MonitorList
     ) -> Report:
         now = self._clock.now()
-        votes, reasons_by_index = entry.in_monitor_order(monitors)
+        votes, reasons_by_index = recorded_report.in_monitor_order(monitors)
         return Report(
-            agent=entry.agent,
+            agent=recorded_report.agent,
             monitors=monitors,
             votes=votes,
             reasons=reasons_by_index,
             arrived_mono=now.mono,
             arrived_wall=now.wall,
-            complete=entry.complete,
+            complete=recorded_report.complete,
             age_s=now.mono - delivered_mono,
             via="replay",
         )

@@ -75,7 +75,7 @@ async def test_state_and_lock_are_restored(monitored_store: MonitoredStore, loss
     await monitored_store.watch.require_durable()
     await monitored_store.watch.check_and_repair()
     assert [kind for kind, _ in monitored_store.daemon.events] == ["state-store"]
-    assert not monitored_store.daemon.alerts
+    assert not monitored_store.daemon.alerts_by_key
     assert await monitored_store.stored_pauses() == {"old", "new"}
     with pytest.raises(LocalError, match="in use"):
         StateDirectory(monitored_store.path)
@@ -87,7 +87,7 @@ async def test_touched_or_linked_file_is_not_reported(monitored_store: Monitored
     os.utime(monitored_store.path / "state.json", (1, 1))
     os.link(monitored_store.path / "state.json", monitored_store.backup_path / "linked")
     await monitored_store.watch.check_and_repair()
-    assert (monitored_store.daemon.events, monitored_store.daemon.alerts) == ([], {})
+    assert (monitored_store.daemon.events, monitored_store.daemon.alerts_by_key) == ([], {})
 
 
 async def test_commands_are_refused_until_the_directory_can_be_created(
@@ -97,12 +97,12 @@ async def test_commands_are_refused_until_the_directory_can_be_created(
     monitored_store.path.write_text("a file is in the way")
     with pytest.raises(CommandRefused, match="a restart would lose it"):
         await monitored_store.watch.require_durable()
-    assert monitored_store.daemon.severities == {
+    assert monitored_store.daemon.severities_by_key == {
         ("state-directory", str(monitored_store.path)): "critical"
     }
     monitored_store.path.unlink()
     await monitored_store.watch.require_durable()
-    assert (monitored_store.daemon.alerts, await monitored_store.stored_pauses()) == (
+    assert (monitored_store.daemon.alerts_by_key, await monitored_store.stored_pauses()) == (
         {},
         {"old", "new"},
     )
@@ -118,7 +118,7 @@ async def test_nothing_is_written_in_the_place_of_an_unmounted_volume(
     assert not volume.exists()
     unmounted_path.rename(volume)
     await monitored_store.watch.require_durable()
-    assert not monitored_store.daemon.alerts
+    assert not monitored_store.daemon.alerts_by_key
 
 
 async def test_state_of_another_instance_is_never_overwritten(

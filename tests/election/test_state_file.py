@@ -86,9 +86,9 @@ async def test_a_damaged_file_refuses_the_start(tmp_path: Path, corruption: str)
     await StateFileStore(Path(path), FakeClock()).propose(STATE_CHANGES)
     corrupt_bytes = corrupt(await path.read_bytes(), corruption)
     await path.write_bytes(corrupt_bytes)
-    with pytest.raises(StoreError, match="restore it from a backup") as refusal:
+    with pytest.raises(StoreError, match="restore it from a backup") as exc_info:
         await StateFileStore(Path(path), FakeClock()).propose(())
-    assert str(path) in str(refusal.value)
+    assert str(path) in str(exc_info.value)
     assert await path.read_bytes() == corrupt_bytes
 
 

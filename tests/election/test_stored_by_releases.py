@@ -50,13 +50,13 @@ def assert_release_state(state: StoredState, release: str) -> None:
     """Check the commands and decisions that the release stored."""
     assert state.operator.overrides[ENDPOINT].reason == "new kernel"
     assert state.checkpoint.owned == {RRSET_KEY: OwnedRRset("example.org", 60, ("192.0.2.2",))}
-    pauses, guard = state.operator.pauses, state.checkpoint.guard
+    pauses_by_scope, guard = state.operator.pauses, state.checkpoint.guard
     if release == "release-0.1.0":
-        assert (state.checkpoint.places, guard.lost, pauses) == ({}, {}, {})
+        assert (state.checkpoint.places, guard.lost, pauses_by_scope) == ({}, {}, {})
     else:
         assert state.checkpoint.places.keys() == {ALL_ZONES_KEY}
         assert guard.kept_out == guard.lost.keys() == {FAILED_ADDRESS_KEY}
-        assert pauses["www.example.org"].reason == "dns work"
+        assert pauses_by_scope["www.example.org"].reason == "dns work"
 
 
 @pytest.mark.parametrize("release", RELEASES)

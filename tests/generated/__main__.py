@@ -51,11 +51,11 @@ def scenarios(text: str) -> Iterator[Scenario]:
 
 
 def find_violation(
-    scenario: Scenario, *, verbose: bool = False, real_processes: bool = False
+    scenario: Scenario, *, verbose: bool = False, uses_real_processes: bool = False
 ) -> Violation | None:
     signal.setitimer(signal.ITIMER_VIRTUAL, CPU_S_MAX)
     try:
-        (processes if real_processes else simulation).run(scenario, print if verbose else None)
+        (processes if uses_real_processes else simulation).run(scenario, print if verbose else None)
     except Violation as violation:
         return violation
     except Exception as error:  # noqa: BLE001 - reported as the scenario's result
@@ -104,7 +104,7 @@ def main() -> int:
     for count, scenario in enumerate(scenarios(options.scenarios), 1):  # noqa: B007 - used below
         if (
             violation := find_violation(
-                scenario, verbose=options.verbose, real_processes=options.real
+                scenario, verbose=options.verbose, uses_real_processes=options.real
             )
         ) is None:
             continue

@@ -26,7 +26,7 @@ class StandaloneAgents:
         self._truth, self._start_wall = truth, start_wall
         self._pki_dir = directory / "pki"
         self._agent_names = truth.scenario.agent_ids[truth.scenario.members :]
-        self._agent_scopes: dict[str, trio.CancelScope] = {}
+        self._scopes_by_agent: dict[str, trio.CancelScope] = {}
         if self._agent_names:
             self._issue_certificates()
 
@@ -43,11 +43,11 @@ class StandaloneAgents:
         """Start and stop agents. They run even before the first member does."""
         for name in self._agent_names:
             if name in self._truth.stopped_agents:
-                if name in self._agent_scopes:
-                    self._agent_scopes.pop(name).cancel()
-            elif name not in self._agent_scopes:
-                self._agent_scopes[name] = trio.CancelScope()
-                nursery.start_soon(self._run_agent, name, self._agent_scopes[name])
+                if name in self._scopes_by_agent:
+                    self._scopes_by_agent.pop(name).cancel()
+            elif name not in self._scopes_by_agent:
+                self._scopes_by_agent[name] = trio.CancelScope()
+                nursery.start_soon(self._run_agent, name, self._scopes_by_agent[name])
 
     async def _run_agent(self, name: str, scope: trio.CancelScope) -> None:
         """Do what `dnslb.agent.main` does, apart from handling signals."""

@@ -47,20 +47,25 @@ class AlertOracle:
         self.overdue_problems: list[OverdueProblem] = []
         self.is_settled = True
         """Whether no alert will become due unless something changes."""
-        self._start_times: dict[OverdueProblem, float] = {}
+        self._start_time_by_problem: dict[OverdueProblem, float] = {}
 
     # ---------------------------------------------------------------------- which alerts are due
 
     def update(self) -> None:
         """Find the alerts that are due. Call this after each `Oracle.judge`."""
         oracle, now = self._oracle, self._truth.now()
-        old_start_times, self._start_times, self.overdue_problems, self.is_settled = (
-            self._start_times,
+        (
+            old_start_time_by_problem,
+            self._start_time_by_problem,
+            self.overdue_problems,
+            self.is_settled,
+        ) = (
+            self._start_time_by_problem,
             {},
             [],
             True,
         )
-        for copy in self._truth.copies.values() if oracle.is_running else ():
+        for copy in self._truth.copies_by_key.values() if oracle.is_running else ():
             if not copy.balancer.is_declared:  # dnslb is about to release it.
                 continue
             if copy.balancer.is_paused or self._truth.is_paused:  # Row: "`force-up`, a pause".
@@ -69,11 +74,15 @@ class AlertOracle:
                 copy, oracle.bounds_by_fqdn[copy.name.fqdn]
             ):
                 # A problem that is not certain yet may have been interrupted.
-                self._start_times[problem] = (
-                    now if certain_at > now else old_start_times.get(problem, now)
+                self._start_time_by_problem[problem] = (
+                    now if certain_at > now else old_start_time_by_problem.get(problem, now)
                 )
                 due_at = (
-                    max(certain_at, self._start_times[problem], self._monitoring_start_time(copy))
+                    max(
+                        certain_at,
+                        self._start_time_by_problem[problem],
+                        self._monitoring_start_time(copy),
+                    )
                     + limit_s
                 )
                 if due_at + SLACK_S + oracle.patience_s < now:
@@ -93,7 +102,8 @@ class AlertOracle:
         # Row: "the leader lacks a name of the active configuration".
         if name.fqdn in truth.outdated_names and oracle.is_leader_outdated and name.later:
             if all(
-                entry.listing_changed_at == LONG_AGO for entry in copy.balancer.entries.values()
+                entry.listing_changed_at == LONG_AGO
+                for entry in copy.balancer.entries_by_server.values()
             ):
                 yield OverdueProblem(copy, "unchecked"), LONG_AGO, FAILOVER_DEADLINE_S
             return
@@ -101,7 +111,7 @@ class AlertOracle:
             yield from self._failure_problems(copy, bounds)
             # The agents of an outdated member may or may not have a vote.
             # Row: "no majority, or inconclusive checks".
-            if not any(map(truth.is_in_outdated_name, copy.balancer.entries)):
+            if not any(map(truth.is_in_outdated_name, copy.balancer.entries_by_server)):
                 yield from self._unknown_health_problems(copy)
 
     def _failure_problems(
@@ -115,16 +125,18 @@ class AlertOracle:
         # Row: "the record is unmanaged".
         is_managed = history.ownership == "managed"
         checked_values = {
-            entry.value for entry in copy.balancer.entries.values() if entry.is_listed or is_managed
+            entry.value
+            for entry in copy.balancer.entries_by_server.values()
+            if entry.is_listed or is_managed
         }
-        is_reload_outage = self._truth.faults[copy.provider].outage == "reload"
+        is_reload_outage = self._truth.faults_by_provider[copy.provider].outage == "reload"
         # Row: "a name server does not apply the change".
         verify_limit_s = VERIFY_TIMEOUT_S + oracle.write_times_for(copy, is_urgent=False).write_s
         for value in (
             (provider_values | secondary_values) & checked_values & bounds.failed_from.keys()
         ):
             certain_at = max(
-                bounds.failed_from[value], history.notice_deadlines.get(value, LONG_AGO)
+                bounds.failed_from[value], history.notice_deadlines_by_address.get(value, LONG_AGO)
             )
             limit_s = (
                 verify_limit_s
@@ -132,12 +144,15 @@ class AlertOracle:
                 else FAILOVER_DEADLINE_S
             )
             if value not in provider_values:
-                obstacles = oracle.obstacles.exemptions_by_copy[copy]
-                certain_at = max(certain_at, history.written_at, obstacles.blocked_until)
+                exemptions = oracle.obstacles.exemptions_by_copy[copy]
+                certain_at = max(certain_at, history.written_at, exemptions.blocked_until)
             yield OverdueProblem(copy, "failed", value), certain_at, limit_s
         if provider_values and provider_values <= checked_values & bounds.down_from.keys():
             certain_at = max(
-                [*map(bounds.down_from.get, provider_values), *history.notice_deadlines.values()]
+                [
+                    *map(bounds.down_from.get, provider_values),
+                    *history.notice_deadlines_by_address.values(),
+                ]
             )
             yield (
                 OverdueProblem(copy, "all-down"),
@@ -150,14 +165,16 @@ class AlertOracle:
     ) -> Iterator[tuple[OverdueProblem, float, float]]:
         truth, expectations, balancer = self._truth, self._oracle.expectations, copy.balancer
         check, published_values = copy.name.check, self._oracle.served_values(copy)[0]
-        unknown_entries = {
+        unknown_entries_by_value = {
             entry.value: entry
-            for entry in balancer.entries.values()
+            for entry in balancer.entries_by_server.values()
             if truth.majority_result(check, entry.server) is None and not entry.override
         }
-        if not unknown_entries:
+        if not unknown_entries_by_value:
             return
-        page_s = max(expectations.page_interval_s(balancer, server) for server in balancer.entries)
+        page_s = max(
+            expectations.page_interval_s(balancer, server) for server in balancer.entries_by_server
+        )
         interval_s = page_s if balancer.uses_auto_check else copy.name.interval or 1
         # The votes of an agent that has stopped count until its last report expires.
         # Row: "too few agents report".
@@ -168,15 +185,15 @@ class AlertOracle:
                 entry.listing_changed_at,
                 expectations.checked_from(balancer, entry),
             )
-            for entry in unknown_entries.values()
+            for entry in unknown_entries_by_value.values()
         )
-        if len(unknown_entries) == len(balancer.entries):
+        if len(unknown_entries_by_value) == len(balancer.entries_by_server):
             yield (
                 OverdueProblem(copy, "all-unknown"),
                 certain_at,
                 max(UNKNOWN_HEALTH_S, 3 * interval_s),
             )
-        for value, entry in unknown_entries.items():
+        for value, entry in unknown_entries_by_value.items():
             is_checked = entry.is_listed and (entry.has_passed or not balancer.uses_auto_check)
             is_serving = is_checked and value in published_values and not entry.is_cordoned
             if is_serving and False in truth.votes(check, entry.server):
@@ -205,13 +222,14 @@ class AlertOracle:
             if not any(self.explains(a, problem) for a in alerts)
         ]
         failure_counts = Counter(problem.copy for problem in problems if problem.kind == "failed")
-        blocked_alerts = {
+        blocked_alerts_by_subject = {
             alert["subject"]: alert for alert in alerts if alert["kind"] == "failover-blocked"
         }
         counted_copies = {
             copy
             for copy, count in failure_counts.items()
-            if copy.key in blocked_alerts and count <= _omitted_count(blocked_alerts[copy.key])
+            if copy.key in blocked_alerts_by_subject
+            and count <= _omitted_count(blocked_alerts_by_subject[copy.key])
         }
         problems = [
             problem
@@ -220,7 +238,9 @@ class AlertOracle:
         ]
         # The status lists 100 alerts of each kind, and counts the rest.
         unlisted_copies = {
-            problem.copy for problem in problems if problem.copy.key not in blocked_alerts
+            problem.copy
+            for problem in problems
+            if problem.copy.key not in blocked_alerts_by_subject
         }
         overflow_alerts = [alert for alert in alerts if "count" in alert.get("group", ())]
         if any(

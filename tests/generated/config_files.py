@@ -27,8 +27,8 @@ def url(check: str, host: str) -> str:
     if check in AUTO_CHECKS:
         return host
     host = f"[{host}]" if ":" in host else host
-    url_suffixes = {"tcp": ":80", "tls": ":443", "none": ":80", "exec": ":80/bin/true"}
-    return f"{check}://{host}{url_suffixes.get(check, '')}"
+    suffix_by_protocol = {"tcp": ":80", "tls": ":443", "none": ":80", "exec": ":80/bin/true"}
+    return f"{check}://{host}{suffix_by_protocol.get(check, '')}"
 
 
 def check_port(entry: Entry) -> int:
@@ -59,11 +59,11 @@ def _toml_value(value: object) -> str:
 
 
 def write_config_files(
-    truth: GroundTruth, directory: Path, provider_settings: Mapping[Provider, dict[str, object]]
+    truth: GroundTruth, directory: Path, settings_by_provider: Mapping[Provider, dict[str, object]]
 ) -> None:
     """Write the targets files, and the file ``MEMBER.toml`` of each member that is not outdated."""
     _write_targets_files(truth, directory)
-    tables_toml = "".join(_provider_text(*item) for item in provider_settings.items())
+    tables_toml = "".join(_provider_text(*item) for item in settings_by_provider.items())
     tables_toml += f'[notify]\nwebhook = "{receiver.URL}"\n'
     tables_toml += _load_balancer_tables(truth, directory)
     for member in truth.scenario.member_ids:
@@ -122,7 +122,7 @@ def _member_settings(scenario: Scenario, directory: Path, member: str) -> dict[s
 
 def _load_balancer_tables(truth: GroundTruth, directory: Path) -> str:
     text = "" if truth.scenario.guard else '[guard]\nmax-withdraw-total = "100%"\n'
-    for fqdn, balancer in truth.balancers.items():
+    for fqdn, balancer in truth.balancers_by_name.items():
         if not balancer.name.is_discovered:
             settings = _endpoint_settings(balancer, directory) | _policy_settings(balancer.name)
             text += f'[lb."{fqdn}"]\n{_render_toml(settings)}'
@@ -197,7 +197,7 @@ def _write_targets_files(truth: GroundTruth, directory: Path) -> None:
     """Write the targets files whose content has changed."""
     groups_by_label: dict[str, list[object]] = {"empty": []}
     groups_by_label |= {domain: [] for domain in truth.scenario.names_by_domain}
-    for balancer in truth.balancers.values():
+    for balancer in truth.balancers_by_name.values():
         name = balancer.name
         if name.source == "file":
             groups_by_label[name.label] = [

@@ -75,7 +75,7 @@ def file_labels(scenario: Scenario, name: Name) -> dict[str, str]:
 def kubernetes_objects(truth: GroundTruth) -> dict[str, dict[str, Manifest]]:
     """Return the declaring objects by their selector and their name."""
     objects_by_selector: defaultdict[str, dict[str, Manifest]] = defaultdict(dict)
-    for balancer in truth.balancers.values():
+    for balancer in truth.balancers_by_name.values():
         domain, label = balancer.name.domain, balancer.name.label.replace(".", "-")
         for kind, entries in entries_by_kind(balancer).items():
             hosts, addresses, path = _hosts_addresses_and_path(balancer, entries)
@@ -89,7 +89,7 @@ def kubernetes_objects(truth: GroundTruth) -> dict[str, dict[str, Manifest]]:
                 objects_by_selector[f"{kind}={domain}"][f"{label}-{kind}"] = _ingress(
                     hosts, addresses, path
                 )
-    for domain, (namespace, hosts) in truth.intruders.items():
+    for domain, (namespace, hosts) in truth.intruders_by_domain.items():
         intruder = _ingress(hosts, [RIVAL_ADDRESS], "")
         # Its age must not count against what has been stored.
         intruder["metadata"] = {"namespace": namespace, "creationTimestamp": "2020-01-01T00:00:00Z"}

@@ -16,13 +16,18 @@ from tests.generated.scenario import Provider
 class DnsScript:
     """Follows the contract in `docs/providers/exec.md`. A change applies halfway through a call."""
 
-    def __init__(self, truth: GroundTruth, provider: Provider, zones: Mapping[str, Zone]) -> None:
-        self._truth, self._provider, self._zones = truth, provider, zones
+    def __init__(
+        self, truth: GroundTruth, provider: Provider, zones_by_name: Mapping[str, Zone]
+    ) -> None:
+        self._truth, self._provider, self._zones_by_name = truth, provider, zones_by_name
 
     async def run(self, arguments: Sequence[str], limit_s: float) -> CapturedOutput:
         command, zone, *operands = arguments
         assert command in ("get", "set"), arguments
-        faults, half_call_s = self._truth.faults[self._provider], self._truth.scenario.call_s / 2
+        faults, half_call_s = (
+            self._truth.faults_by_provider[self._provider],
+            self._truth.scenario.call_s / 2,
+        )
         fault_effect = faults.request_fault(MEMBER.get(), zone, is_write=command == "set")
         if fault_effect == "hang":
             await trio.sleep(limit_s)
@@ -31,7 +36,9 @@ class DnsScript:
         if fault_effect:
             result = _failure_output(f"the server's state is {fault_effect}")
         else:
-            result = (self._get if command == "get" else self._set)(self._zones[zone], *operands)
+            result = (self._get if command == "get" else self._set)(
+                self._zones_by_name[zone], *operands
+            )
         await trio.sleep(half_call_s)
         return result
 
@@ -46,17 +53,17 @@ class DnsScript:
         return CapturedOutput(0, "".join(lines).encode(), b"")
 
     def _set(self, zone: Zone, name: str, rtype: str, ttl: str, *values: str) -> CapturedOutput:
-        faults = self._truth.faults[self._provider]
+        faults = self._truth.faults_by_provider[self._provider]
         if name in faults.refused_names or faults.refused_values.intersection(values):
             return _failure_output(f"the policy does not allow this change of {name}")
         if faults.next_write_fault and rtype in ADDRESS_TYPES:
             faults.next_write_fault = ""
             return _failure_output("a temporary error")
-        rrsets = {key: rrset for key, rrset in zone.rrsets.items() if key != (name, rtype)}
+        rrsets_by_key = {key: rrset for key, rrset in zone.rrsets.items() if key != (name, rtype)}
         if values:
             texts = (f'"{value}"' if rtype == "TXT" else value for value in values)
-            rrsets[name, rtype] = int(ttl), frozenset(texts)
-        zone.replace(rrsets)
+            rrsets_by_key[name, rtype] = int(ttl), frozenset(texts)
+        zone.replace(rrsets_by_key)
         return CapturedOutput(0, b"", b"")
 
 

@@ -55,7 +55,7 @@ class DrainOracle:
         self.violation: Violation | None = None
         """What a wait found in the background; the next `judge` raises it."""
         self._has_waits = any(step.action == "drain_wait" for step in oracle.scenario.steps)
-        self._ttl: dict[ProviderCopy, int] = {}
+        self._ttl_by_copy: dict[ProviderCopy, int] = {}
         self._longest_ttl_by_copy: dict[ProviderCopy, int] = {}
         self._cached_until: dict[tuple[ProviderCopy, str], float] = {}
 
@@ -73,7 +73,9 @@ class DrainOracle:
 
     def _other_entries(self, balancer: Balancer, override: Override) -> list[Entry]:
         return [
-            entry for entry in balancer.entries.values() if not override.covers(balancer, entry)
+            entry
+            for entry in balancer.entries_by_server.values()
+            if not override.covers(balancer, entry)
         ]
 
     def _count_alternatives(self, balancer: Balancer, override: Override, cutoff: float) -> int:
@@ -94,7 +96,7 @@ class DrainOracle:
         oracle, now, balancer = self._oracle, self._truth.now(), copy.balancer
         # Exception: "a write that was already sent".
         sent_at = now - oracle.write_times_for(copy, is_urgent=False).write_s - oracle.patience_s
-        for entry in balancer.entries.values():
+        for entry in balancer.entries_by_server.values():
             override = self._truth.override_of(balancer, entry)
             if entry.value not in after - before or override is None or override.kind == "force-up":
                 continue
@@ -116,13 +118,16 @@ class DrainOracle:
         oracle, cutoff = self._oracle, self._truth.now() - FAILOVER_DEADLINE_S
         alert_kinds = ("drain-ignored", "all-down", "unknown")
         alert_subjects = {alert["subject"] for alert in alerts if alert["kind"] in alert_kinds}
-        for copy in self._truth.copies.values() if self._truth.overrides else ():
-            balancer, publish_times = copy.balancer, oracle.history(copy).published_at
+        for copy in self._truth.copies_by_key.values() if self._truth.overrides_by_target else ():
+            balancer, publish_time_by_value = (
+                copy.balancer,
+                oracle.history(copy).published_at_by_address,
+            )
             for entry in (entry for entry in balancer.listed_entries if entry.override == "drain"):
                 changed_at = max(
                     entry.override_changed_at, entry.listing_changed_at, balancer.added_at
                 )
-                changed_at = max(changed_at, publish_times.get(entry.value, NEVER))
+                changed_at = max(changed_at, publish_time_by_value.get(entry.value, NEVER))
                 if (
                     max(changed_at, oracle.writable_from(copy, is_urgent=True)) < cutoff
                     and entry.value in oracle.served_values(copy)[0]
@@ -141,18 +146,20 @@ class DrainOracle:
         return override.kind == "drain" and any(
             self._count_alternatives(balancer, override, self._truth.now())
             < balancer.name.min_published
-            for balancer in self._truth.balancers.values()
-            if any(override.covers(balancer, entry) for entry in balancer.entries.values())
+            for balancer in self._truth.balancers_by_name.values()
+            if any(
+                override.covers(balancer, entry) for entry in balancer.entries_by_server.values()
+            )
             and (balancer.name.min_published > 1 or not override.is_site)
         )
 
     def must_refuse(self, override: Override) -> bool:
         """Return whether a drain that is not issued yet selects a name's last healthy address."""
-        now, balancers = self._truth.now(), self._truth.balancers
+        now, balancers_by_name = self._truth.now(), self._truth.balancers_by_name
         return (override.kind, override.is_site) == ("drain", False) and any(
             self._has_no_alternative(balancer, override, now - SLACK_S)
             and self._usable_from(balancer, entry) < now
-            for balancer in map(balancers.get, override.revisions_by_fqdn)
+            for balancer in map(balancers_by_name.get, override.revisions_by_fqdn)
             for entry in balancer.listed_entries
             if entry.value == override.target
         )
@@ -163,11 +170,11 @@ class DrainOracle:
         """Note how long resolvers may cache what is served now, and what obstructs the waits."""
         if self.violation is not None:
             raise self.violation
-        for copy in self._truth.copies.values() if self._has_waits else ():
+        for copy in self._truth.copies_by_key.values() if self._has_waits else ():
             if ttls := self._get_ttls(copy.name.fqdn, copy.provider):
-                self._ttl[copy] = min(ttls)
+                self._ttl_by_copy[copy] = min(ttls)
                 self._longest_ttl_by_copy[copy] = max(self._longest_ttl_by_copy.get(copy, 0), *ttls)
-            cached_until = self._truth.now() + self._ttl.get(copy, 0)
+            cached_until = self._truth.now() + self._ttl_by_copy.get(copy, 0)
             for value in self._visible_values(copy):
                 self._cached_until[copy, value] = max(
                     cached_until, self._cached_until.get((copy, value), 0)
@@ -180,16 +187,18 @@ class DrainOracle:
         provider_values, secondary_values = self._oracle.served_values(copy)
         if self._truth.scenario.is_verified(copy.provider):
             provider_values = provider_values | secondary_values
-        return provider_values.difference(self._oracle.history(copy).notice_deadlines)
+        return provider_values.difference(self._oracle.history(copy).notice_deadlines_by_address)
 
     def begin_wait(self, override: Override) -> DrainWait:
         wait = DrainWait(override, [*self._covered_records(override)], self._truth.now())
         # Rule 5.7: a released name that still has the address must keep the wait from succeeding.
         values = {entry.value for _, entry in wait.entries if override.covers_all_names}
-        for copy in self._truth.released_copies.values():
+        for copy in self._truth.released_copies_by_key.values():
             visible_values = values & self._visible_values(copy)
             wait.entries += [
-                (copy, e) for e in copy.balancer.entries.values() if e.value in visible_values
+                (copy, e)
+                for e in copy.balancer.entries_by_server.values()
+                if e.value in visible_values
             ]
             wait.may_fail |= bool(visible_values)
         self.waits.append(wait)
@@ -198,7 +207,11 @@ class DrainOracle:
 
     def _covered_records(self, override: Override) -> Iterator[tuple[ProviderCopy, Entry]]:
         """Yield the records that a wait covers, whether or not they are still configured."""
-        pairs = [(c, e) for c in self._truth.copies.values() for e in c.balancer.entries.values()]
+        pairs = [
+            (c, e)
+            for c in self._truth.copies_by_key.values()
+            for e in c.balancer.entries_by_server.values()
+        ]
         covered_pairs = [
             (copy, entry) for copy, entry in pairs if override.covers(copy.balancer, entry)
         ]
@@ -211,14 +224,16 @@ class DrainOracle:
             oracle.expectations.ready_from, oracle.expectations.stopped_at, oracle.handed_over_at
         )
         wait.may_be_interrupted |= changed_at > wait.started_at or bool(truth.stopped_agents)
-        wait.may_fail |= truth.overrides.get(override.target) is not override
+        wait.may_fail |= truth.overrides_by_target.get(override.target) is not override
         for copy, entry in self._covered_records(override):
-            balancer, obstacles = copy.balancer, oracle.obstacles.exemptions_by_copy[copy]
+            balancer, exemptions = copy.balancer, oracle.obstacles.exemptions_by_copy[copy]
             takeover_s, write_s = oracle.write_times_for(copy, is_urgent=False)
             wait.may_fail |= (
-                truth.faults[copy.provider] != ProviderFaults()
-                or max(obstacles.blocked_until, obstacles.refused_at) > wait.started_at
-                or bool(obstacles.holdable_values or oracle.history(copy).notice_deadlines)
+                truth.faults_by_provider[copy.provider] != ProviderFaults()
+                or max(exemptions.blocked_until, exemptions.refused_at) > wait.started_at
+                or bool(
+                    exemptions.holdable_values or oracle.history(copy).notice_deadlines_by_address
+                )
                 or takeover_s + write_s > WAIT_TIMEOUT_S - SHORT_TTL_S - FAILOVER_DEADLINE_S
                 or self._longest_ttl_by_copy.get(copy, 0) > SHORT_TTL_S
                 or truth.override_of(balancer, entry) is not override

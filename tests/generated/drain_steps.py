@@ -32,16 +32,16 @@ class DrainSteps:
         self._revision_counter = count(1)
 
     def _find_entry(self, step: Step) -> tuple[Balancer, Entry] | None:
-        balancer = self._truth.balancers.get(step.target)
-        entry = balancer and balancer.entries.get(step.server)
+        balancer = self._truth.balancers_by_name.get(step.target)
+        entry = balancer and balancer.entries_by_server.get(step.server)
         return entry and (balancer, entry)
 
     def _entries_for_server(self, server: int) -> list[tuple[Balancer, Entry]]:
-        balancers = self._truth.balancers.values()
+        balancers = self._truth.balancers_by_name.values()
         return [
-            (balancer, balancer.entries[server])
+            (balancer, balancer.entries_by_server[server])
             for balancer in balancers
-            if server in balancer.entries
+            if server in balancer.entries_by_server
         ]
 
     def known_from(self, balancer: Balancer, entry: Entry) -> float:
@@ -71,7 +71,7 @@ class DrainSteps:
         elif step.how == "pause":
             await self._runner.command("pause", step.target)
             balancer.is_paused = True
-        elif _override_target(step, entry) not in self._truth.overrides:
+        elif _override_target(step, entry) not in self._truth.overrides_by_target:
             if step.select or step.how == "force-up":
                 # Only the drain of a whole address also covers what dnslb discovers later.
                 await self._wait_until_known(step.server)
@@ -105,9 +105,9 @@ class DrainSteps:
             allowed_errors += ("would leave", "min-published")
         must_refuse = self.oracle.must_refuse(override)
         self._truth.set_override(override.target, override)
-        lb = {"lb": override.lb} if override.lb else {}
+        lb_kwargs = {"lb": override.lb} if override.lb else {}
         if not await self._runner.command(
-            override.kind, override.subject, allowed_errors=allowed_errors, **lb
+            override.kind, override.subject, allowed_errors=allowed_errors, **lb_kwargs
         ):
             self._truth.set_override(override.target, None)
         elif must_refuse:
@@ -126,23 +126,23 @@ class DrainSteps:
         if balancer.is_paused:
             balancer.is_paused = False
             await self._runner.command("resume", step.target)
-        if override := self._truth.overrides.get(_override_target(step, entry)):
+        if override := self._truth.overrides_by_target.get(_override_target(step, entry)):
             await self._clear_override(override)
 
     async def _clear_override(self, override: Override) -> None:
         """Clear an override with the words that set it, even if its check is gone."""
         self._truth.set_override(override.target, None)
-        lb = {"lb": override.lb} if override.lb else {}
-        await self._runner.command("clear", override.subject, **lb)
+        lb_kwargs = {"lb": override.lb} if override.lb else {}
+        await self._runner.command("clear", override.subject, **lb_kwargs)
 
     async def clear_all(self, step: Step) -> None:
-        for fqdn, balancer in self._truth.balancers.items():
-            for server, entry in balancer.entries.items():
+        for fqdn, balancer in self._truth.balancers_by_name.items():
+            for server, entry in balancer.entries_by_server.items():
                 if entry.is_cordoned or balancer.is_paused:
                     await self.clear(Step("clear", server, fqdn))
-        if not self._truth.overrides or not await self._runner.wait_until_ready():
+        if not self._truth.overrides_by_target or not await self._runner.wait_until_ready():
             return
-        for override in list(self._truth.overrides.values()):
+        for override in list(self._truth.overrides_by_target.values()):
             await self._clear_override(override)
         await self.await_drain(step)
         await self._runner.tick()
@@ -159,7 +159,7 @@ class DrainSteps:
     async def drain_wait(self, step: Step) -> None:
         """Repeat a drain with ``--wait``, which runs beside the following steps."""
         lb_and_entry = self._find_entry(step)
-        override = lb_and_entry and self._truth.overrides.get(
+        override = lb_and_entry and self._truth.overrides_by_target.get(
             _override_target(step, lb_and_entry[1])
         )
         if not override or override.kind != "drain" or not await self._runner.wait_until_ready():
@@ -201,7 +201,9 @@ class DrainSteps:
             for value in dict.fromkeys(
                 entry.value for _, entry in self._entries_for_server(server)
             ):
-                if (override := self._truth.overrides.get(value)) and override.covers_all_names:
+                if (
+                    override := self._truth.overrides_by_target.get(value)
+                ) and override.covers_all_names:
                     await self._wait_until_known(server)
                     if override.has_lapsed and await self._runner.wait_until_ready():
                         await self._clear_override(override)
@@ -241,7 +243,7 @@ class DrainSteps:
             return
         balancer, entry = lb_and_entry
         await self._runner.name_steps.repair_declarations()
-        override = self._truth.overrides.get(entry.value)
+        override = self._truth.overrides_by_target.get(entry.value)
         if override is None or step.target in override.revisions_by_fqdn:
             self._truth.set_listed(balancer, entry.server, entry.priority)
             if step.how == "edited":
@@ -249,7 +251,7 @@ class DrainSteps:
             await self._reload_if_configured(balancer)
 
     async def fail_others(self, step: Step) -> None:
-        balancer = self._truth.balancers.get(step.target)
+        balancer = self._truth.balancers_by_name.get(step.target)
         for entry in balancer.listed_entries[:5] if balancer else ():
             if not entry.override:
                 self._truth.set_state(entry.server, "refused")

@@ -67,7 +67,7 @@ class Expectations:
         """When every standalone agent that runs is certainly connected."""
         self.leader_load_times: dict[str, float] = {}
         """When an outdated leader reloaded each name. `up-after` and `down-after` start then."""
-        self._page_intervals: dict[int, float] = {}
+        self._page_interval_by_server: dict[int, float] = {}
         self._has_timed_out = False
         self._all_down_until: dict[str, float] = {}
 
@@ -90,12 +90,12 @@ class Expectations:
         truth, now = self.truth, self.truth.now()
         self._count_names_per_server()
         self._has_timed_out |= any(server.times_out for server in truth.servers.values())
-        bounds_by_name = {fqdn: self.bounds(lb) for fqdn, lb in truth.balancers.items()}
-        for fqdn, balancer in truth.balancers.items():
+        bounds_by_name = {fqdn: self.bounds(lb) for fqdn, lb in truth.balancers_by_name.items()}
+        for fqdn, balancer in truth.balancers_by_name.items():
             if bounds_by_name[fqdn].usable_from > now:
                 # Row: "recovery from a total outage".
                 failure_count = max(
-                    truth.servers[server].failure_count for server in balancer.entries
+                    truth.servers[server].failure_count for server in balancer.entries_by_server
                 )
                 self._all_down_until[fqdn] = now + 10 + damping_s(failure_count) + SLACK_S
             if balancer.uses_auto_check:
@@ -105,23 +105,23 @@ class Expectations:
     # ---------------------------------------------------------------------------------- detection
 
     def page_interval_s(self, balancer: Balancer, server: int) -> float:
-        return balancer.name.interval or self._page_intervals.get(server, 10)
+        return balancer.name.interval or self._page_interval_by_server.get(server, 10)
 
     def _count_names_per_server(self) -> None:
         """Page checks slow down so that a server gets at most one request per second."""
         requests_by_server = Counter[int]()
-        for balancer in (copy.balancer for copy in self.truth.copies.values()):
+        for balancer in (copy.balancer for copy in self.truth.copies_by_key.values()):
             if balancer.uses_auto_check:
-                for server in balancer.entries:
+                for server in balancer.entries_by_server:
                     requests_by_server[server] += 2 if balancer.name.check == "bare-options" else 1
-        self._page_intervals = {
+        self._page_interval_by_server = {
             server: max(10, 2 * count) for server, count in requests_by_server.items()
         }
 
     @property
     def round_s(self) -> float:
         """The time for the first check of every page. Row: "the first round of checks"."""
-        spread_s = max(self._page_intervals.values(), default=0) / 5
+        spread_s = max(self._page_interval_by_server.values(), default=0) / 5
         return spread_s + (12 if spread_s and self._has_timed_out else 0)
 
     def detection_s(self, balancer: Balancer, server_id: int) -> float:
@@ -143,11 +143,13 @@ class Expectations:
         listed_at = max(balancer.added_at, entry.listing_changed_at, self.started_at)
         listed_at += SOURCE_LAG_S.get(balancer.name.source, 0)
         # They get an auto-detected check only after they have voted on its detection.
-        rounds = 3 if balancer.uses_auto_check else 1
-        return max(self.agents_ready_from, listed_at) + rounds * AGENT_SYNC_S
+        round_count = 3 if balancer.uses_auto_check else 1
+        return max(self.agents_ready_from, listed_at) + round_count * AGENT_SYNC_S
 
     def _note_passed_checks(self, balancer: Balancer) -> None:
-        is_slow = any(self.truth.servers[server].failure_count for server in balancer.entries)
+        is_slow = any(
+            self.truth.servers[server].failure_count for server in balancer.entries_by_server
+        )
         detected_at = max(self.ready_from, balancer.added_at) + self.round_s
         detected_at += DETECTION_S if is_slow else 1
         for entry in balancer.listed_entries:
@@ -261,7 +263,7 @@ class Expectations:
     # ----------------------------------------------------------------------------------- one name
 
     def bounds(self, balancer: Balancer) -> PublicationBounds:
-        entries, name = list(balancer.entries.values()), balancer.name
+        entries, name = list(balancer.entries_by_server.values()), balancer.name
         usable_from = {entry.value: self.usable_from(balancer, entry) for entry in entries}
         unusable_from = {entry.value: self.unusable_from(balancer, entry) for entry in entries}
         bounds = PublicationBounds(usable_from=min(usable_from.values()))
@@ -297,7 +299,7 @@ class Expectations:
         self, balancer: Balancer, bounds: PublicationBounds, down_from: float
     ) -> None:
         if down_from == NEVER or any(
-            entry.override or entry.is_cordoned for entry in balancer.entries.values()
+            entry.override or entry.is_cordoned for entry in balancer.entries_by_server.values()
         ):
             return
         if balancer.name.when_all_down == "fallback":

@@ -130,8 +130,8 @@ class _ScenarioGenerator:
             self.name_limit = self.names_rng.choice(["", "max-names", "max-names-per-namespace"])
         self.new_servers = iter(range(len(self.servers) + 1, 200))
 
-    def weighted_choice(self, weights: dict):
-        return self.random.choices(list(weights), list(weights.values()))[0]
+    def weighted_choice(self, weight_by_choice: dict):
+        return self.random.choices(list(weight_by_choice), list(weight_by_choice.values()))[0]
 
     def chance(self, probability: float) -> bool:
         return self.random.random() < probability
@@ -182,12 +182,14 @@ class _ScenarioGenerator:
         names = []
         for index in range(name_count + self.weighted_choice({0: 3, 1: 4, 6: 1})):
             template, zone = self.random.choice(templates), zones[index % zone_count]
-            in_subzone = self.leftover.endswith("subzone") and zone == "example.org" and index < 4
+            is_in_subzone = (
+                self.leftover.endswith("subzone") and zone == "example.org" and index < 4
+            )
             if self.leftover == "private-subzone":
                 # Only a record with the configured addresses shows that the public zone is meant.
-                in_subzone &= index < name_count and template.existing == "same"
-                in_subzone &= template.source in ("static", "table", "cname")
-            name = replace(template, label=f"n{index}{'.eu' if in_subzone else ''}", zone=zone)
+                is_in_subzone &= index < name_count and template.existing == "same"
+                is_in_subzone &= template.source in ("static", "table", "cname")
+            name = replace(template, label=f"n{index}{'.eu' if is_in_subzone else ''}", zone=zone)
             if index >= name_count:
                 name = replace(name, later=True, existing="none")
             names.append(name if shares_servers else self.with_servers(name))
@@ -230,12 +232,12 @@ class _ScenarioGenerator:
             if server_count > 1 and has_priorities and self.chance(0.3)
             else server_count
         )
-        servers, standby = (
+        servers, standby_servers = (
             tuple(sorted(chosen_servers[:primary_count])),
             tuple(chosen_servers[primary_count:]),
         )
         min_published = min(name.min_published, len(servers))
-        return replace(name, servers=servers, standby=standby, min_published=min_published)
+        return replace(name, servers=servers, standby=standby_servers, min_published=min_published)
 
     def with_declarations(self, names: list[Name]) -> list[Name]:
         """Move most names into delegated domains, one for each kind of name, and declare them."""
@@ -308,9 +310,9 @@ class _ScenarioGenerator:
         return Step("fail", self.pick_server(name), how=fault, wait=wait_s)
 
     def failure(self, name: Name) -> Iterator[Step]:
-        yield (failure := self.fail_step(name, self.pause_s()))
+        yield (failure_step := self.fail_step(name, self.pause_s()))
         if self.chance(0.7):
-            yield Step("recover", failure.server, wait=self.pause_s())
+            yield Step("recover", failure_step.server, wait=self.pause_s())
 
     def all_down(self, name: Name) -> Iterator[Step]:
         servers = [*name.servers, *name.standby][:5]
@@ -456,8 +458,8 @@ class _ScenarioGenerator:
 
     def rolling_deploy(self, name: Name) -> Iterator[Step]:
         """Restart the servers one after another, while one of them fails for good."""
-        failure = self.fail_step(name, wait_s=0)
-        other_servers = [server for server in self.servers if server != failure.server][:6]
+        failure_step = self.fail_step(name, wait_s=0)
+        other_servers = [server for server in self.servers if server != failure_step.server][:6]
         gap_s, fault = (
             self.random.choice([1, 2, 4]),
             self.weighted_choice({"refused": 3, "error": 1}),
@@ -466,14 +468,14 @@ class _ScenarioGenerator:
             yield Step("fail", server, how=fault, wait=gap_s)
             yield Step("recover", server, wait=0 if other_servers[1:] else gap_s)
             if not index:
-                yield failure
-        yield Step("recover", failure.server, wait=self.pause_s())
+                yield failure_step
+        yield Step("recover", failure_step.server, wait=self.pause_s())
 
     def restored_address(self, name: Name) -> Iterator[Step]:
-        yield (failure := self.fail_step(name))
+        yield (failure_step := self.fail_step(name))
         yield Step("wait", wait=self.random.choice([0, 3, 15]))
-        yield Step("edit", failure.server, name.fqdn, "restore")
-        yield Step("recover", failure.server, wait=self.pause_s())
+        yield Step("edit", failure_step.server, name.fqdn, "restore")
+        yield Step("recover", failure_step.server, wait=self.pause_s())
 
     def external_edit(self, name: Name) -> Iterator[Step]:
         edit_kind = self.weighted_choice({"foreign": 2, "remove": 2, "delete": 1})
@@ -561,11 +563,11 @@ class _ScenarioGenerator:
         yield Step(
             "cut", how=self.weighted_choice({"down": 1, "hang": 1, "hang-writes": 1}), wait=0
         )
-        yield (failure := self.fail_step(name))
+        yield (failure_step := self.fail_step(name))
         if self.chance(0.6):
             yield Step("stop", target="leader", how="term", wait=0)
             yield Step("start", wait=0)
-            yield Step("recover", failure.server)
+            yield Step("recover", failure_step.server)
         yield Step("repair")
 
     # ------------------------------------------------------------------------ discovered names

@@ -70,7 +70,7 @@ class Entry:
 class Balancer:
     name: Name
     added_at: float
-    entries: dict[int, Entry] = field(default_factory=dict)
+    entries_by_server: dict[int, Entry] = field(default_factory=dict)
     is_paused: bool = False
     is_declared: bool = True
     path: str = ""
@@ -80,7 +80,7 @@ class Balancer:
 
     @property
     def listed_entries(self) -> list[Entry]:
-        return [entry for entry in self.entries.values() if entry.is_listed]
+        return [entry for entry in self.entries_by_server.values() if entry.is_listed]
 
     @property
     def uses_auto_check(self) -> bool:
@@ -139,11 +139,11 @@ class GroundTruth:
         self.scenario = scenario
         self.now = now
         self.servers: defaultdict[int, Server] = defaultdict(Server)
-        self.balancers: dict[str, Balancer] = {}
-        self.copies: dict[tuple[str, Provider], ProviderCopy] = {}
-        self.released_copies: dict[tuple[str, Provider], ProviderCopy] = {}
+        self.balancers_by_name: dict[str, Balancer] = {}
+        self.copies_by_key: dict[tuple[str, Provider], ProviderCopy] = {}
+        self.released_copies_by_key: dict[tuple[str, Provider], ProviderCopy] = {}
         """The copies of the undeclared names. dnslb still looks after their zones."""
-        self.faults: defaultdict[Provider, ProviderFaults] = defaultdict(ProviderFaults)
+        self.faults_by_provider: defaultdict[Provider, ProviderFaults] = defaultdict(ProviderFaults)
         self.stopped_agents: set[str] = set()
         """The standalone agents and the members of a cluster that do not report."""
         self.offline_agents: set[str] = set()
@@ -160,13 +160,13 @@ class GroundTruth:
         """What is wrong with the webhook receiver: down, error, hang or no-response."""
         self.notifications: list[tuple[float, dict[str, Any]]] = []
         """The messages that the receiver has accepted, each with its time."""
-        self.overrides: dict[str, Override] = {}
+        self.overrides_by_target: dict[str, Override] = {}
         """The active drains and forces, by `Override.target`."""
         self.is_paused = False
         """Whether all names are paused."""
         self.source_faults: dict[tuple[str, str], str] = {}
         """How each source of names fails (deny or error), by its domain and its kind."""
-        self.intruders: dict[str, tuple[str, list[str]]] = {}
+        self.intruders_by_domain: dict[str, tuple[str, list[str]]] = {}
         """The namespace and the hosts of an Ingress that must be refused, by the table's domain."""
         self.check_requests: set[tuple[str | None, str]] = set()
         """The Host header and the path of every check so far."""
@@ -175,22 +175,22 @@ class GroundTruth:
                 self.add_name(name)
 
     def add_name(self, name: Name) -> None:
-        balancer = self.balancers[name.fqdn] = Balancer(name, self.now())
+        balancer = self.balancers_by_name[name.fqdn] = Balancer(name, self.now())
         for priority, servers in enumerate((name.servers, name.standby)):
             for server in servers:
-                balancer.entries[server] = self._make_entry(name, server, priority)
+                balancer.entries_by_server[server] = self._make_entry(name, server, priority)
         providers = [
             provider for provider in self.scenario.providers if name.zone in provider.zones
         ]
         for provider in providers:
             key = f"{name.fqdn}@{provider.name}" if providers[1:] else name.fqdn
-            self.copies[name.fqdn, provider] = ProviderCopy(balancer, provider, key)
-        if self.overrides:
+            self.copies_by_key[name.fqdn, provider] = ProviderCopy(balancer, provider, key)
+        if self.overrides_by_target:
             self.update_overrides()
 
     @property
     def all_copies(self) -> list[ProviderCopy]:
-        return [*self.copies.values(), *self.released_copies.values()]
+        return [*self.copies_by_key.values(), *self.released_copies_by_key.values()]
 
     def _make_entry(self, name: Name, server: int, priority: int) -> Entry:
         scenario = self.scenario
@@ -198,7 +198,7 @@ class GroundTruth:
 
     def set_listed(self, balancer: Balancer, server: int, priority: int | None) -> None:
         """Add a server to a name, or remove it if ``priority`` is None."""
-        entry = balancer.entries.setdefault(
+        entry = balancer.entries_by_server.setdefault(
             server, self._make_entry(balancer.name, server, priority or 0)
         )
         entry.is_listed, entry.listing_changed_at = priority is not None, self.now()
@@ -208,14 +208,16 @@ class GroundTruth:
 
     def set_override(self, target: str, override: Override | None) -> None:
         if override is None:
-            del self.overrides[target]
+            del self.overrides_by_target[target]
         else:
-            self.overrides[target] = override
+            self.overrides_by_target[target] = override
         self.update_overrides()
 
     def override_of(self, balancer: Balancer, entry: Entry) -> Override | None:
         """Return the override in effect for an entry: its own, or else its site's."""
-        candidates = (self.overrides.get(target) for target in (entry.value, f"site:{entry.site}"))
+        candidates = (
+            self.overrides_by_target.get(target) for target in (entry.value, f"site:{entry.site}")
+        )
         return next(
             (override for override in candidates if override and override.covers(balancer, entry)),
             None,
@@ -224,15 +226,15 @@ class GroundTruth:
     def update_overrides(self) -> None:
         """Apply a change of the overrides or of the endpoints to `Entry.override`."""
         listed_values = set()
-        for fqdn, balancer in self.balancers.items():
+        for fqdn, balancer in self.balancers_by_name.items():
             listed_values.update(entry.value for entry in balancer.listed_entries)
-            for entry in balancer.entries.values():
+            for entry in balancer.entries_by_server.values():
                 override = self.override_of(balancer, entry)
                 if (kind := override.kind if override else "") != entry.override:
                     entry.override, entry.override_changed_at = kind, self.now()
                 if override and not entry.is_listed:
                     override.absent_from_fqdns.add(fqdn)
-        for target, override in self.overrides.items():
+        for target, override in self.overrides_by_target.items():
             override.has_lapsed |= target not in listed_values
 
     # -------------------------------------------------------------------------------------- votes
@@ -245,7 +247,9 @@ class GroundTruth:
     def update_views(self) -> None:
         """Apply a change of the agents' faults, or of the outdated names, to every server."""
         for server_id in {
-            server_id for balancer in self.balancers.values() for server_id in balancer.entries
+            server_id
+            for balancer in self.balancers_by_name.values()
+            for server_id in balancer.entries_by_server
         }:
             self._update_server(server_id, self.servers[server_id].state)
 
@@ -268,7 +272,10 @@ class GroundTruth:
 
     def is_in_outdated_name(self, server_id: int) -> bool:
         """Return whether a server belongs to a name that the outdated member has differently."""
-        return any(server_id in self.balancers[fqdn].entries for fqdn in self.outdated_names)
+        return any(
+            server_id in self.balancers_by_name[fqdn].entries_by_server
+            for fqdn in self.outdated_names
+        )
 
     def _agent_view(self, agent: str, server_id: int) -> str:
         is_isolated = self.scenario.anchors and self.state_for(agent, ANCHOR_SERVER) != "up"

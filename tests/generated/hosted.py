@@ -31,7 +31,7 @@ class HostedService:
 
     @property
     def faults(self) -> ProviderFaults:
-        return self.truth.faults[self._provider]
+        return self.truth.faults_by_provider[self._provider]
 
     def zone_of(self, call: Call) -> str:
         return ZONE
@@ -102,13 +102,13 @@ class Cloudflare(HostedService):
                 return cloudflare.error(400, 9003, f"Target {value} is not allowed.")
         reply = self._api.reply_to(call)
         if call.method != "GET":
-            rrsets = {
+            rrsets_by_key = {
                 key: rrset for key, rrset in self._zone.rrsets.items() if key[1] in ("SOA", "NS")
             }
             for (name, rtype), (ttl, values) in self._api.rrsets().items():
                 texts = (f"{value}." if rtype == "CNAME" else value for value in values)
-                rrsets[name, rtype] = (300 if ttl == 1 else ttl, frozenset(texts))
-            self._zone.replace(rrsets)
+                rrsets_by_key[name, rtype] = (300 if ttl == 1 else ttl, frozenset(texts))
+            self._zone.replace(rrsets_by_key)
             del self._api.snapshots[:], self._api.history[:]
         return reply
 
@@ -162,20 +162,20 @@ class Route53(HostedService):
         )
 
     def _apply_change_batch(self, zone: Zone, body: bytes) -> Reply:
-        rrsets = dict(zone.rrsets)
+        rrsets_by_key = dict(zone.rrsets)
         for change in ElementTree.fromstring(body).iterfind(".//{*}Change"):
             action, name, rtype, ttl = (
                 change.findtext(f".//{{*}}{tag}") for tag in ("Action", "Name", "Type", "TTL")
             )
             values = frozenset(value.text for value in change.iterfind(".//{*}Value"))
             key, new_rrset = (name.removesuffix("."), rtype), (int(ttl), values)
-            old_rrset = rrsets.pop(key, None)
+            old_rrset = rrsets_by_key.pop(key, None)
             is_refused = action == "CREATE" and values & self.faults.refused_values
             if is_refused or old_rrset != (new_rrset if action == "DELETE" else None):
                 return route53.error(400, "InvalidChangeBatch", f"[cannot {action} {name} {rtype}]")
             if action == "CREATE":
-                rrsets[key] = new_rrset
-        zone.replace(rrsets, increments_serial=False)
+                rrsets_by_key[key] = new_rrset
+        zone.replace(rrsets_by_key, increments_serial=False)
         change_info = "<ChangeInfo><Id>/change/C</Id><Status>PENDING</Status></ChangeInfo>"
         return _xml_reply("ChangeResourceRecordSets", change_info)
 

@@ -56,10 +56,10 @@ class JumpingClock(trio.abc.Clock):
         return 0
 
 
-async def run_without_thread(work: Callable[..., Any], *arguments: object, **_: object) -> Any:
+async def run_without_thread(function: Callable[..., Any], *arguments: object, **_: object) -> Any:
     """Replace `trio.to_thread.run_sync`; a thread would let simulated time run ahead."""
     await trio.lowlevel.checkpoint()
-    return work(*arguments)
+    return function(*arguments)
 
 
 class ImmediateThread:
@@ -128,8 +128,8 @@ class FakeCheckBackend:
         """Set the check's result, and return how long it takes."""
         server = server_at(address)
         state = self._truth.state_for(self._agent, server)
-        passes = check_result(monitor.protocol, state)
-        check.result = result.PASS_RESULT if passes else _FAILURE_BY_STATE.get(state)
+        is_passing = check_result(monitor.protocol, state)
+        check.result = result.PASS_RESULT if is_passing else _FAILURE_BY_STATE.get(state)
         delay_s = (
             math.inf
             if check.result is None
@@ -178,8 +178,8 @@ class KubernetesApi:
 
     def apply_truth(self) -> None:
         """Store the objects of each selector as a new resource version."""
-        objects = declarations.kubernetes_objects(self._truth)
-        for balancer in self._truth.balancers.values():
+        objects_by_selector = declarations.kubernetes_objects(self._truth)
+        for balancer in self._truth.balancers_by_name.values():
             label = balancer.name.label
             if balancer.name.source == "service":
                 ingress = [{"ip": entry.value} for entry in balancer.listed_entries]
@@ -187,14 +187,17 @@ class KubernetesApi:
                     label.replace(".", "-"),
                     {"status": {"loadBalancer": {"ingress": ingress}}},
                 )
-                objects[f"metadata.name={label}"] = {label: service}
+                objects_by_selector[f"metadata.name={label}"] = {label: service}
             elif balancer.name.source == "nodes":
-                objects[f"pool={label}"] = {
+                objects_by_selector[f"pool={label}"] = {
                     f"node-{entry.server}": _node(entry) for entry in balancer.listed_entries
                 }
-        if objects != self._versions[-1] or self._source_faults != self._truth.source_faults:
+        if (
+            objects_by_selector != self._versions[-1]
+            or self._source_faults != self._truth.source_faults
+        ):
             self._source_faults = dict(self._truth.source_faults)
-            self._versions.append(objects)
+            self._versions.append(objects_by_selector)
             self._change_event.set()
             self._change_event = trio.Event()
 
@@ -215,8 +218,8 @@ class KubernetesApi:
 
     async def request(self, request: Request) -> ApiResponse:
         await trio.sleep(0.01)
-        if failure := self.error_response(request):
-            return failure
+        if error_response := self.error_response(request):
+            return error_response
         url = urlsplit(request.target)
         query = dict(parse_qsl(url.query))
         version, offset = map(int, query.get("continue", f"{len(self._versions) - 1} 0").split())
@@ -231,8 +234,8 @@ class KubernetesApi:
 
     async def open_watch(self, request: Request, since: str) -> _Watch:
         await trio.sleep(0.01)
-        if failure := self.error_response(request):
-            request.raise_failure(failure)
+        if error_response := self.error_response(request):
+            request.raise_failure(error_response)
         return _Watch(self, request, int(since))
 
     async def wait_for_version(self, version: int) -> None:

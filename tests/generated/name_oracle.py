@@ -44,7 +44,7 @@ class NameOracle:
     def __init__(self, oracle: Oracle) -> None:
         self._oracle, self._truth = oracle, oracle.truth
         self.released_names: dict[tuple[str, Provider], ReleasedName] = {}
-        self._created_types: defaultdict[ProviderCopy, set[str]] = defaultdict(set)
+        self._created_types_by_copy: defaultdict[ProviderCopy, set[str]] = defaultdict(set)
         """The types of the RRsets that dnslb has created."""
         self._deletion_deadline = NEVER
 
@@ -53,7 +53,7 @@ class NameOracle:
     def on_undeclaring(self, removed_lbs: Collection[Balancer], remaining_count: int) -> None:
         """Take over the names that are about to leave a table that keeps ``remaining_count``."""
         oracle, now = self._oracle, self._truth.now()
-        for key, copy in self._truth.copies.items():
+        for key, copy in self._truth.copies_by_key.items():
             if any(copy.balancer is balancer for balancer in removed_lbs):
                 self.released_names[key] = release = ReleasedName(
                     copy, now, needs_approval=len(removed_lbs) > remaining_count
@@ -64,7 +64,8 @@ class NameOracle:
                         now + lag_s + oracle.write_times_for(copy, is_urgent=False).write_s
                     )
                     if not all(
-                        self._truth.majority_result("http", n) for n in copy.balancer.entries
+                        self._truth.majority_result("http", n)
+                        for n in copy.balancer.entries_by_server
                     ):
                         oracle.obstacles.note(Obstacle.NONE_HEALTHY, copy)
 
@@ -77,7 +78,9 @@ class NameOracle:
     def on_write(self, copy: ProviderCopy, before: set[str], after: set[str]) -> None:
         if RIVAL_ADDRESS in after:
             raise Violation("rival", f"{copy.key} changed to {format_values(after)}")
-        self._created_types[copy] |= {*map(record_type, after)} - {*map(record_type, before)}
+        self._created_types_by_copy[copy] |= {*map(record_type, after)} - {
+            *map(record_type, before)
+        }
 
     def judge(self) -> None:
         """Do nothing: only a write can break a rule before the end."""
@@ -102,7 +105,8 @@ class NameOracle:
             "its table has no delete-after": not delete_after,
             "delete-after has not passed": round(self._truth.now() - release.released_at, 6)
             < delete_after,
-            "dnslb did not create the records": changed_types - self._created_types[release.copy],
+            "dnslb did not create the records": changed_types
+            - self._created_types_by_copy[release.copy],
             "dnslb is paused": self._truth.is_paused,
             "most names of its table disappeared, and nobody approved": release.needs_approval,
         }
@@ -119,7 +123,8 @@ class NameOracle:
         )
         for copy in (release.copy for release in self.released_names.values() if delete_after):
             is_created_by_dnslb = (
-                copy.name.existing == "none" and not self._oracle.history(copy).notice_deadlines
+                copy.name.existing == "none"
+                and not self._oracle.history(copy).notice_deadlines_by_address
             )
             if is_created_by_dnslb and (values := self._oracle.served_values(copy)[0]):
                 if now > self._deletion_deadline:
@@ -131,7 +136,7 @@ class NameOracle:
 
     def verify_checks(self) -> None:
         """Require that each name has been checked as its Kubernetes objects now declare."""
-        for fqdn, balancer in self._truth.balancers.items():
+        for fqdn, balancer in self._truth.balancers_by_name.items():
             has_objects = entries_by_kind(balancer).keys() - {"targets"}
             expects_check = has_objects and balancer.name.check in HTTP_CHECKS
             if expects_check and (fqdn, balancer.path or "/") not in self._truth.check_requests:

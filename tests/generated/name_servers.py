@@ -91,19 +91,19 @@ def initial_zones(
     scenario: Scenario, provider: Provider, servers: Iterable[str] = ("ns1", "ns2")
 ) -> dict[str, Zone]:
     """Return a provider's zones as they are before dnslb first starts."""
-    zones = {name: Zone(name, servers) for name in provider.zones}
-    for zone in zones.values():
+    zones_by_name = {name: Zone(name, servers) for name in provider.zones}
+    for zone in zones_by_name.values():
         zone.rrsets[f"mail.{zone.name}", "A"] = (300, frozenset({FOREIGN_ADDRESS}))
-    for name in (candidate for candidate in scenario.names if candidate.zone in zones):
+    for name in (candidate for candidate in scenario.names if candidate.zone in zones_by_name):
         values = [scenario.value(name, server) for server in name.servers]
         if name.source == "cname":
             values = [f"{values[0]}." if name.existing == "same" else f"{host_name(199)}."]
         elif name.existing == "other":
             values = [*values[:99], FOREIGN_ADDRESS]
         for value in values if name.existing != "none" else ():
-            rrsets, key = zones[name.zone].rrsets, (name.fqdn, record_type(value))
+            rrsets, key = zones_by_name[name.zone].rrsets, (name.fqdn, record_type(value))
             rrsets[key] = (name.existing_ttl, rrsets.get(key, (0, frozenset()))[1] | {value})
-    return zones
+    return zones_by_name
 
 
 def write_key_file(path: Path) -> None:
@@ -210,14 +210,18 @@ class NameServer:
         question, additional = wire[12 : offset + 5], wire[offset + 5 :]
         suffixes = (".".join(labels[i:]) for i in range(len(labels)))
         zone = next((suffix for suffix in suffixes if self._get_rrsets(suffix) is not None), None)
-        flags, answer, authority = dns.rcode.REFUSED, [], []
+        flags, answer_records, authority_records = dns.rcode.REFUSED, [], []
         if zone is not None and rdclass == dns.rdataclass.IN:
-            flags, answer, authority = self._lookup(zone, ".".join(labels), RdataType(rtype).name)
-        if not is_tcp and sum(map(len, answer)) > 1000:
-            flags, answer = int(flags) | int(dns.flags.TC), []
+            flags, answer_records, authority_records = self._lookup(
+                zone, ".".join(labels), RdataType(rtype).name
+            )
+        if not is_tcp and sum(map(len, answer_records)) > 1000:
+            flags, answer_records = int(flags) | int(dns.flags.TC), []
         flags = int(flags) | 0x8000 | wire[2] << 8 & 0x0100  # QR, and the query's RD
-        header = wire[:2] + struct.pack("!5H", flags, 1, len(answer), len(authority), 0)
-        message = b"".join([header, question, *answer, *authority])
+        header = wire[:2] + struct.pack(
+            "!5H", flags, 1, len(answer_records), len(authority_records), 0
+        )
+        message = b"".join([header, question, *answer_records, *authority_records])
         tsig_offset = additional.find(_KEY_NAME)
         return message if tsig_offset < 0 else _append_tsig(message, additional[tsig_offset:])
 
@@ -243,14 +247,16 @@ class NameServer:
 class PrimaryServer(NameServer):
     """The server that the provider ``bind`` updates, with injected faults."""
 
-    def __init__(self, truth: GroundTruth, provider: Provider, zones: Mapping[str, Zone]) -> None:
-        super().__init__(lambda name: zones[name].rrsets if name in zones else None)
+    def __init__(
+        self, truth: GroundTruth, provider: Provider, zones_by_name: Mapping[str, Zone]
+    ) -> None:
+        super().__init__(lambda name: zones_by_name[name].rrsets if name in zones_by_name else None)
         self._truth, self._provider = truth, provider
-        self._writable_zones = zones
+        self._writable_zones_by_name = zones_by_name
 
     def _respond(self, sock: Socket, wire: bytes, is_tcp: bool) -> bytes:
         is_update = dns.opcode.from_flags(int.from_bytes(wire[2:4])) == dns.opcode.UPDATE
-        effect = self._truth.faults[self._provider].request_fault(
+        effect = self._truth.faults_by_provider[self._provider].request_fault(
             sock.member, "", is_write=is_update
         )
         if effect == "down" and is_tcp:
@@ -269,8 +275,8 @@ class PrimaryServer(NameServer):
         if rtype not in ("AXFR", "IXFR") or not self._truth.scenario.transfers:
             return super()._lookup(zone, name, rtype)
         rrsets = self._get_rrsets(zone)
-        soa = (zone, "SOA")
-        keys = [soa, *(key for key in rrsets if key != soa), soa]
+        soa_key = (zone, "SOA")
+        keys = [soa_key, *(key for key in rrsets if key != soa_key), soa_key]
         return (
             self._response_flag,
             [wire for key in keys for wire in _record_wires(*key, *rrsets[key])],
@@ -279,7 +285,7 @@ class PrimaryServer(NameServer):
 
     def _apply_update(self, sock: Socket, request: dns.update.UpdateMessage, zone: str) -> str:
         """Apply an update completely or not at all, and return the response code."""
-        faults, old_rrsets = self._truth.faults[self._provider], self._get_rrsets(zone)
+        faults, old_rrsets = self._truth.faults_by_provider[self._provider], self._get_rrsets(zone)
         effect = faults.request_fault(sock.member, zone, is_write=True)
         names = {_text(rrset.name) for rrset in request.update}
         if effect == "deny" or not request.had_tsig or names & faults.refused_names:
@@ -295,22 +301,24 @@ class PrimaryServer(NameServer):
             effect, faults.next_write_fault = faults.next_write_fault, ""
         if effect or any(len(values) > 100 for _, values in new_rrsets.values()):
             return "REFUSED" if effect == "deny" else "SERVFAIL"
-        self._writable_zones[zone].replace(new_rrsets)
+        self._writable_zones_by_name[zone].replace(new_rrsets)
         return "NOERROR"
 
 
 def _unmet_prerequisite(request: dns.update.UpdateMessage, rrsets: RRsets) -> str:
-    expected_values: dict[tuple[str, str], set[str]] = {}
+    expected_values_by_key: dict[tuple[str, str], set[str]] = {}
     for prerequisite in request.prerequisite:
         name, rtype = key = _text(prerequisite.name), dns.rdatatype.to_text(prerequisite.rdtype)
         exists = any(owner == name for owner, _ in rrsets) if rtype == "ANY" else key in rrsets
         if prerequisite.deleting is None:
-            expected_values.setdefault(key, set()).update(map(str, prerequisite))
+            expected_values_by_key.setdefault(key, set()).update(map(str, prerequisite))
         elif prerequisite.deleting == dns.rdataclass.ANY and not exists:
             return "NXDOMAIN" if rtype == "ANY" else "NXRRSET"
         elif prerequisite.deleting == dns.rdataclass.NONE and exists:
             return "YXDOMAIN" if rtype == "ANY" else "YXRRSET"
-    is_met = all(rrsets.get(key, (0, None))[1] == values for key, values in expected_values.items())
+    is_met = all(
+        rrsets.get(key, (0, None))[1] == values for key, values in expected_values_by_key.items()
+    )
     return "" if is_met else "NXRRSET"
 
 

@@ -23,10 +23,10 @@ class NameSteps:
     def __init__(self, runner: ScenarioRunner) -> None:
         self._runner, self._truth = runner, runner.truth
         self.oracle = NameOracle(runner.oracle)
-        self.undeclared_lbs: dict[str, Balancer] = {}
+        self.undeclared_lbs_by_name: dict[str, Balancer] = {}
 
     def _lbs_in_table(self, domain: str) -> list[Balancer]:
-        balancers = self._truth.balancers.values()
+        balancers = self._truth.balancers_by_name.values()
         return [lb for lb in balancers if lb.name.is_discovered and lb.name.domain == domain]
 
     async def _advance(self, seconds: float) -> None:
@@ -37,13 +37,15 @@ class NameSteps:
 
     async def _wait_for_stored_lb(self, step: Step) -> Balancer | None:
         """Return a step's discovered name, once dnslb has stored all names of its table."""
-        balancer = self._truth.balancers.get(step.target)
+        balancer = self._truth.balancers_by_name.get(step.target)
         if not (balancer and balancer.name.is_discovered and await self._runner.wait_until_ready()):
             return None
         await self.repair_declarations()
         known_from = self._runner.drain_steps.known_from
         table_lbs = self._lbs_in_table(balancer.name.domain)
-        known_at = max(known_from(lb, entry) for lb in table_lbs for entry in lb.entries.values())
+        known_at = max(
+            known_from(lb, entry) for lb in table_lbs for entry in lb.entries_by_server.values()
+        )
         await self._advance(known_at - self._truth.now())
         return balancer
 
@@ -51,12 +53,15 @@ class NameSteps:
 
     def note_declared(self, fqdn: str) -> None:
         """Note that a name's sources begin to list it, which dnslb sees in any order."""
-        for entry in self._truth.balancers[fqdn].listed_entries:
+        for entry in self._truth.balancers_by_name[fqdn].listed_entries:
             entry.listing_changed_at = self._truth.now()
 
     async def undeclare(self, step: Step) -> None:
         """Remove a name from all sources, or all but one name of its table."""
-        if not (balancer := await self._wait_for_stored_lb(step)) or self._truth.overrides:
+        if (
+            not (balancer := await self._wait_for_stored_lb(step))
+            or self._truth.overrides_by_target
+        ):
             return
         other_lbs = [lb for lb in self._lbs_in_table(balancer.name.domain) if lb is not balancer]
         removed_lbs = [balancer, *(other_lbs[1:] if step.how == "most" else ())]
@@ -71,23 +76,25 @@ class NameSteps:
             lb.is_declared = False
         await self._advance(SOURCE_LAG_S[balancer.name.source] + SLACK_S)
         for lb in removed_lbs:
-            self.undeclared_lbs[lb.name.fqdn] = self._truth.balancers.pop(lb.name.fqdn)
-        for key in [key for key in self.oracle.released_names if key in self._truth.copies]:
-            self._truth.released_copies[key] = self._truth.copies.pop(key)
+            self.undeclared_lbs_by_name[lb.name.fqdn] = self._truth.balancers_by_name.pop(
+                lb.name.fqdn
+            )
+        for key in [key for key in self.oracle.released_names if key in self._truth.copies_by_key]:
+            self._truth.released_copies_by_key[key] = self._truth.copies_by_key.pop(key)
 
     async def declare(self, step: Step) -> None:
         """Declare all undeclared names again."""
-        if not await self._runner.wait_until_ready() or self._truth.overrides:
+        if not await self._runner.wait_until_ready() or self._truth.overrides_by_target:
             return
         await self.repair_declarations()
-        for balancer in self.undeclared_lbs.values():
+        for balancer in self.undeclared_lbs_by_name.values():
             balancer.is_declared, balancer.added_at = True, self._truth.now()
-        self._truth.balancers |= self.undeclared_lbs
-        for fqdn in self.undeclared_lbs:
+        self._truth.balancers_by_name |= self.undeclared_lbs_by_name
+        for fqdn in self.undeclared_lbs_by_name:
             self.note_declared(fqdn)
-        self.undeclared_lbs.clear()
-        self._truth.copies |= self._truth.released_copies
-        self._truth.released_copies.clear()
+        self.undeclared_lbs_by_name.clear()
+        self._truth.copies_by_key |= self._truth.released_copies_by_key
+        self._truth.released_copies_by_key.clear()
         self.oracle.released_names.clear()
 
     async def pause_all(self, step: Step) -> None:
@@ -130,7 +137,10 @@ class NameSteps:
         scenario, name, domain = self._truth.scenario, balancer.name, balancer.name.domain
         is_full = len(self._lbs_in_table(domain)) == len(scenario.names_by_domain[domain])
         if step.how == "excess" and scenario.name_limit and is_full:
-            self._truth.intruders[domain] = NAMESPACE, [f"a{n}.{domain}" for n in range(3)]
+            self._truth.intruders_by_domain[domain] = (
+                NAMESPACE,
+                [f"a{n}.{domain}" for n in range(3)],
+            )
         else:
             forbidden_hosts = [
                 domain,
@@ -138,9 +148,9 @@ class NameSteps:
                 f"www.x{domain}",
                 f"{name.fqdn}.{name.zone}",
             ]
-            self._truth.intruders[domain] = (
+            self._truth.intruders_by_domain[domain] = (
                 "rival",
-                [*[*self._truth.balancers][:20], *forbidden_hosts],
+                [*[*self._truth.balancers_by_name][:20], *forbidden_hosts],
             )
 
     async def break_source(self, step: Step) -> None:
@@ -156,10 +166,10 @@ class NameSteps:
         truth = self._truth
         if step is not None:
             await self.resume_all(step)
-        flawed_lbs = [lb for lb in truth.balancers.values() if lb.declaration_error]
-        if flawed_lbs or truth.intruders or truth.source_faults:
+        flawed_lbs = [lb for lb in truth.balancers_by_name.values() if lb.declaration_error]
+        if flawed_lbs or truth.intruders_by_domain or truth.source_faults:
             has_backed_off = any(kind != "targets" for _, kind in truth.source_faults)
             for balancer in flawed_lbs:
                 balancer.declaration_error = ""
-            truth.intruders, truth.source_faults = {}, {}
+            truth.intruders_by_domain, truth.source_faults = {}, {}
             await self._advance(SLACK_S + (SOURCE_RETRY_S if has_backed_off else 1))

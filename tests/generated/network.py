@@ -32,7 +32,7 @@ class Service(NamedTuple):
 class Network(trio.abc.SocketFactory):
     def __init__(self) -> None:
         self.services: dict[Address, Service] = {}
-        self.listeners: dict[Address, Socket] = {}
+        self.listeners_by_address: dict[Address, Socket] = {}
         self.sockets: WeakSet[Socket] = WeakSet()
         self.killed_members: set[str] = set()
         self.isolated_members: set[str] = set()
@@ -42,7 +42,7 @@ class Network(trio.abc.SocketFactory):
         return Socket(self, family, kind, MEMBER.get())
 
     def listen(self, address: Address, family: int) -> trio.SocketListener:
-        sock = self.listeners[address] = self.socket(family)
+        sock = self.listeners_by_address[address] = self.socket(family)
         sock.address = address
         return trio.SocketListener(sock)
 
@@ -99,7 +99,10 @@ class Socket(trio.socket.SocketType):
     async def connect(self, address: Any) -> None:
         await trio.lowlevel.checkpoint()
         network, address = self.network, tuple(address[:2])
-        self._service, listener = network.services.get(address), network.listeners.get(address)
+        self._service, listener = (
+            network.services.get(address),
+            network.listeners_by_address.get(address),
+        )
         if self._service is not None and not self._service.refuses(self.member):
             return
         if (

@@ -58,7 +58,7 @@ class Obstacle(Enum):
 class Exemptions:
     """What stands, or recently stood, in the way of one name at one provider."""
 
-    alerts_until: dict[Obstacle, float] = field(default_factory=dict)
+    alerts_until_by_obstacle: dict[Obstacle, float] = field(default_factory=dict)
     """Until when each obstacle justifies its alerts."""
     blocked_until: float = LONG_AGO
     """When the last obstacle to all changes ended, plus the time that dnslb may take to retry."""
@@ -66,9 +66,9 @@ class Exemptions:
     """When such an obstacle was last present."""
     refused_at: float = LONG_AGO
     """When the provider may last have refused a change of this name."""
-    refused_until: dict[str, float] = field(default_factory=dict)
+    refused_until_by_address: dict[str, float] = field(default_factory=dict)
     """The end of the back-off of each address that the provider refused."""
-    in_dns_at: dict[str, float] = field(default_factory=dict)
+    in_dns_at_by_address: dict[str, float] = field(default_factory=dict)
     """When each address was last seen in DNS."""
     holdable_values: set[str] = field(default_factory=set)
     """The withdrawals that the guard has a reason to hold."""
@@ -81,15 +81,17 @@ class ObstacleTracker:
     def __init__(self, truth: GroundTruth) -> None:
         self._truth = truth
         self.exemptions_by_copy: defaultdict[ProviderCopy, Exemptions] = defaultdict(Exemptions)
-        self._fault_started_at: dict[Provider, float] = {}
+        self._fault_start_by_provider: dict[Provider, float] = {}
 
     def note(self, obstacle: Obstacle, copy: ProviderCopy, for_s: float = 0) -> None:
         """Note that an obstacle justifies its alerts about a name, now and for this long."""
-        alerts_until, deadline = (
-            self.exemptions_by_copy[copy].alerts_until,
+        deadlines_by_obstacle, deadline = (
+            self.exemptions_by_copy[copy].alerts_until_by_obstacle,
             self._truth.now() + for_s + ALERT_RESOLVE_S,
         )
-        alerts_until[obstacle] = max(alerts_until.get(obstacle, LONG_AGO), deadline)
+        deadlines_by_obstacle[obstacle] = max(
+            deadlines_by_obstacle.get(obstacle, LONG_AGO), deadline
+        )
 
     def note_for_all(self, obstacle: Obstacle) -> None:
         for copy in self._truth.all_copies:
@@ -110,7 +112,7 @@ class ObstacleTracker:
         return any(
             deadline >= now and kind in obstacle.alerts
             for copy in copies
-            for obstacle, deadline in self.exemptions_by_copy[copy].alerts_until.items()
+            for obstacle, deadline in self.exemptions_by_copy[copy].alerts_until_by_obstacle.items()
         )
 
     # ---------------------------------------------------------------------------------- providers
@@ -118,17 +120,19 @@ class ObstacleTracker:
     def note_provider_faults(self, bounds_by_name: Mapping[str, PublicationBounds]) -> None:
         now = self._truth.now()
         for provider in self._truth.scenario.providers:
-            faults = self._truth.faults[provider]
+            faults = self._truth.faults_by_provider[provider]
             is_faulty = faults.outage or faults.refused_names
-            began_at = min(self._fault_started_at.get(provider, NEVER), now) if is_faulty else NEVER
-            self._fault_started_at[provider] = began_at
+            began_at = (
+                min(self._fault_start_by_provider.get(provider, NEVER), now) if is_faulty else NEVER
+            )
+            self._fault_start_by_provider[provider] = began_at
         for copy in self._truth.all_copies:
             self._note_faults(copy, bounds_by_name.get(copy.name.fqdn) or PublicationBounds())
 
     def _note_faults(self, copy: ProviderCopy, bounds: PublicationBounds) -> None:
         now, name, exemptions = self._truth.now(), copy.name, self.exemptions_by_copy[copy]
-        faults = self._truth.faults[copy.provider]
-        back_off_s = FIRST_RETRY_S_MAX + 2 * (now - self._fault_started_at[copy.provider])
+        faults = self._truth.faults_by_provider[copy.provider]
+        back_off_s = FIRST_RETRY_S_MAX + 2 * (now - self._fault_start_by_provider[copy.provider])
         outage = faults.outage if faults.outage_zone in ("", name.zone) else ""
         if outage == "deny" or name.fqdn in faults.refused_names:
             exemptions.refused_at = now
@@ -143,7 +147,10 @@ class ObstacleTracker:
         if faults.frozen_zone == name.zone:
             self.note(Obstacle.NAME_SERVER, copy)
         for value in faults.refused_values & bounds.forbidden_from.keys():
-            exemptions.refused_at, exemptions.refused_until[value] = now, now + REFUSAL_RETRY_S_MAX
+            exemptions.refused_at, exemptions.refused_until_by_address[value] = (
+                now,
+                now + REFUSAL_RETRY_S_MAX,
+            )
             self.note(Obstacle.REFUSED_ADDRESS, copy, REFUSAL_RETRY_S_MAX)
 
     # ---------------------------------------------------------------------------------- the guard
@@ -151,8 +158,8 @@ class ObstacleTracker:
     def note_guard_holds(
         self,
         bounds_by_name: Mapping[str, PublicationBounds],
-        published_values: Mapping[ProviderCopy, set[str]],
-        published_at: Mapping[ProviderCopy, Mapping[str, float]],
+        values_by_copy: Mapping[ProviderCopy, set[str]],
+        publish_times_by_copy: Mapping[ProviderCopy, Mapping[str, float]],
     ) -> None:
         """Find the withdrawals that the guard may hold. They stay held until they are approved.
 
@@ -160,20 +167,20 @@ class ObstacleTracker:
         reason; the others count once dnslb lists them as held.
         """
         now = self._truth.now()
-        unwanted_values = {
+        unwanted_values_by_copy = {
             copy: {
                 v
                 for v in values
                 if bounds_by_name[copy.name.fqdn].required_from.get(v, NEVER) > now - 1
             }
-            for copy, values in published_values.items()
+            for copy, values in values_by_copy.items()
         }
-        for copy, values in published_values.items():
-            self.exemptions_by_copy[copy].in_dns_at |= dict.fromkeys(values, now)
-        is_mass_failure = any(unwanted_values.values()) and self._is_mass_failure(
-            bounds_by_name, published_at
+        for copy, values in values_by_copy.items():
+            self.exemptions_by_copy[copy].in_dns_at_by_address |= dict.fromkeys(values, now)
+        is_mass_failure = any(unwanted_values_by_copy.values()) and self._is_mass_failure(
+            bounds_by_name, publish_times_by_copy
         )
-        for copy, values in unwanted_values.items():
+        for copy, values in unwanted_values_by_copy.items():
             exemptions, bounds = self.exemptions_by_copy[copy], bounds_by_name[copy.name.fqdn]
             for value_set in (
                 exemptions.holdable_values,
@@ -184,11 +191,13 @@ class ObstacleTracker:
             is_limited = values and copy.name.source != "cname"
             if is_limited and (is_mass_failure or self._has_shrunk(copy, bounds)):
                 exempt_values = (
-                    self._standbys_in_failback(copy, published_at[copy])
+                    self._standbys_in_failback(copy, publish_times_by_copy[copy])
                     | exemptions.approved_values
                 )
                 exempt_values |= {
-                    entry.value for entry in copy.balancer.entries.values() if _is_drained(entry)
+                    entry.value
+                    for entry in copy.balancer.entries_by_server.values()
+                    if _is_drained(entry)
                 }
                 exemptions.holdable_values |= values - exempt_values
             if exemptions.holdable_values:
@@ -197,13 +206,13 @@ class ObstacleTracker:
     def _was_recently_in_dns(self, copy: ProviderCopy, value: str) -> bool:
         """Return whether an address is in DNS, or may have left it within the guard's window."""
         return (
-            self.exemptions_by_copy[copy].in_dns_at.get(value, LONG_AGO)
+            self.exemptions_by_copy[copy].in_dns_at_by_address.get(value, LONG_AGO)
             > self._truth.now() - GUARD_WINDOW_S
         )
 
     def _has_shrunk(self, copy: ProviderCopy, bounds: PublicationBounds) -> bool:
         """Return whether a source has just dropped more addresses than its name has healthy."""
-        entries, now = copy.balancer.entries.values(), self._truth.now()
+        entries, now = copy.balancer.entries_by_server.values(), self._truth.now()
         dropped_count = sum(
             not entry.is_listed and self._was_recently_in_dns(copy, entry.value)
             for entry in entries
@@ -214,47 +223,54 @@ class ObstacleTracker:
     def _is_mass_failure(
         self,
         bounds_by_name: Mapping[str, PublicationBounds],
-        published_at: Mapping[ProviderCopy, Mapping[str, float]],
+        publish_times_by_copy: Mapping[ProviderCopy, Mapping[str, float]],
     ) -> bool:
         """Return whether more addresses have just failed than were, and still are, serving."""
         truth, now = self._truth, self._truth.now()
         known_endpoints = {
             (copy.name.fqdn, v)
-            for copy in published_at
-            for v in self.exemptions_by_copy[copy].in_dns_at
+            for copy in publish_times_by_copy
+            for v in self.exemptions_by_copy[copy].in_dns_at_by_address
         }
         if not truth.scenario.guard or len(known_endpoints) < GUARD_ADDRESSES_MIN:
             return False
-        failed_entries: dict[tuple[str, str], Entry] = {}
-        serving_since: dict[tuple[str, str], float] = {}
+        failed_entries_by_key: dict[tuple[str, str], Entry] = {}
+        serving_since_by_key: dict[tuple[str, str], float] = {}
         failure_start = NEVER
-        for copy, publish_times in published_at.items():
+        for copy, published_at_by_address in publish_times_by_copy.items():
             fqdn = copy.name.fqdn
             for entry in (
-                entry for entry in copy.balancer.entries.values() if entry.value in publish_times
+                entry
+                for entry in copy.balancer.entries_by_server.values()
+                if entry.value in published_at_by_address
             ):
                 key, server = (fqdn, entry.value), truth.servers[entry.server]
                 if bounds_by_name[fqdn].required_from.get(entry.value, NEVER) <= now - 1:
-                    serving_since[key] = max(
-                        serving_since.get(key, LONG_AGO), publish_times[entry.value]
+                    serving_since_by_key[key] = max(
+                        serving_since_by_key.get(key, LONG_AGO),
+                        published_at_by_address[entry.value],
                     )
                 elif server.failure_count or not (entry.is_listed and _is_drained(entry)):
                     failure_start = min(
                         failure_start, max(server.changed_at, entry.listing_changed_at)
                     )
                     if self._was_recently_in_dns(copy, entry.value):
-                        failed_entries[key] = entry
-        sites = {entry.site for lb in truth.balancers.values() for entry in lb.listed_entries}
-        failed_sites = {entry.site if entry.is_listed else "" for entry in failed_entries.values()}
+                        failed_entries_by_key[key] = entry
+        sites = {
+            entry.site for lb in truth.balancers_by_name.values() for entry in lb.listed_entries
+        }
+        failed_sites = {
+            entry.site if entry.is_listed else "" for entry in failed_entries_by_key.values()
+        }
         if len(failed_sites) == 1 < len(sites) and "" not in failed_sites:
             return False
-        return len(failed_entries) > max(
+        return len(failed_entries_by_key) > max(
             GUARD_ADDRESSES_MIN / 2,
-            sum(start_time <= failure_start for start_time in serving_since.values()),
+            sum(start_time <= failure_start for start_time in serving_since_by_key.values()),
         )
 
     def _standbys_in_failback(
-        self, copy: ProviderCopy, published_at: Mapping[str, float]
+        self, copy: ProviderCopy, published_at_by_address: Mapping[str, float]
     ) -> set[str]:
         """Return the healthy standbys that leave for a primary that failed and has recovered."""
         truth, check = self._truth, copy.name.check
@@ -264,7 +280,7 @@ class ObstacleTracker:
             if truth.majority_result(check, entry.server)
         ]
         has_recovered = any(
-            entry.value in published_at and truth.servers[entry.server].failure_count
+            entry.value in published_at_by_address and truth.servers[entry.server].failure_count
             for entry in healthy_entries
             if not (entry.priority or entry.override_changed_at > LONG_AGO)
         )

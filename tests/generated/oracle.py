@@ -51,14 +51,14 @@ class RecordHistory:
 
     ownership: str
     """managed, adoptable (dnslb must adopt it unless it restarts first) or unmanaged."""
-    published_at: dict[str, float]
+    published_at_by_address: dict[str, float]
     """When each address that has ever been in DNS was last added."""
     matches_since: float = NEVER
-    excused_at: dict[str, float] = field(default_factory=dict)
+    excused_at_by_address: dict[str, float] = field(default_factory=dict)
     """When a refused replacement, or the guard, last kept each address in DNS."""
-    notice_deadlines: dict[str, float] = field(default_factory=dict)
+    notice_deadlines_by_address: dict[str, float] = field(default_factory=dict)
     """When dnslb must have noticed each address that another tool added or removed."""
-    withdrawn_at: dict[str, float] = field(default_factory=dict)
+    withdrawn_at_by_address: dict[str, float] = field(default_factory=dict)
     """When dnslb last withdrew each address."""
     written_at: float = LONG_AGO
     empty_at: float = LONG_AGO
@@ -86,7 +86,7 @@ class Oracle:
         """When dnslb last changed its leader by itself."""
         self.is_leader_outdated = False
         """Whether the operator has made the member with the old file the leader."""
-        self._histories: dict[ProviderCopy, RecordHistory] = {}
+        self._histories_by_copy: dict[ProviderCopy, RecordHistory] = {}
         self._urgent_copies_by_provider: dict[Provider, set[ProviderCopy]] = {}
         """The names with a failed or drained address since there last was none."""
         self._write_times: dict[tuple[Provider, bool], WriteTimes] = {}
@@ -95,13 +95,15 @@ class Oracle:
         return self._get_served_values(copy.name.fqdn, copy.provider)
 
     def history(self, copy: ProviderCopy) -> RecordHistory:
-        if copy not in self._histories:
+        if copy not in self._histories_by_copy:
             is_new = copy.name.existing == "none"
-            existing_values = dict.fromkeys(() if is_new else self.served_values(copy)[0], LONG_AGO)
-            self._histories[copy] = RecordHistory(
-                "managed" if is_new else "unmanaged", existing_values
+            published_at_by_address = dict.fromkeys(
+                () if is_new else self.served_values(copy)[0], LONG_AGO
             )
-        return self._histories[copy]
+            self._histories_by_copy[copy] = RecordHistory(
+                "managed" if is_new else "unmanaged", published_at_by_address
+            )
+        return self._histories_by_copy[copy]
 
     # -------------------------------------------------------------------- what the runner reports
 
@@ -127,7 +129,7 @@ class Oracle:
         self._reset_adoption_state()
 
     def _reset_adoption_state(self) -> None:
-        for history in self._histories.values():
+        for history in self._histories_by_copy.values():
             history.matches_since = NEVER
             if history.ownership == "adoptable":
                 history.ownership = "unmanaged"
@@ -141,7 +143,9 @@ class Oracle:
         exemptions.approved_values |= withdrawn_values
         exemptions.holdable_values -= withdrawn_values
         exemptions.held_values -= withdrawn_values
-        self.history(copy).excused_at |= dict.fromkeys(withdrawn_values, self.truth.now())
+        self.history(copy).excused_at_by_address |= dict.fromkeys(
+            withdrawn_values, self.truth.now()
+        )
 
     def on_edit(self, copy: ProviderCopy, old_values: set[str], new_values: set[str]) -> None:
         """Note that another tool has changed a name's records."""
@@ -153,7 +157,9 @@ class Oracle:
         notice_deadline = min(
             max(now, watched_from) + max(REWITHDRAWAL_S, zone_reads_s), now + ZONE_READ_INTERVAL_S
         )
-        history.notice_deadlines |= dict.fromkeys(old_values ^ new_values, notice_deadline)
+        history.notice_deadlines_by_address |= dict.fromkeys(
+            old_values ^ new_values, notice_deadline
+        )
         # dnslb owns RRsets, not names, and gives up those that it deletes.
         # Row: "the record is unmanaged".
         if not {*map(record_type, new_values)} <= {*map(record_type, old_values)}:
@@ -164,15 +170,18 @@ class Oracle:
         bounds = self.bounds_by_fqdn[copy.name.fqdn]
         if any(entry.value == value for entry in copy.balancer.listed_entries):
             return bounds.down_from.get(value, NEVER)
-        watched_until = self.history(copy).withdrawn_at.get(value, LONG_AGO) + REMOVED_WATCH_S
+        watched_until = (
+            self.history(copy).withdrawn_at_by_address.get(value, LONG_AGO) + REMOVED_WATCH_S
+        )
         is_recent = self.truth.now() + REWITHDRAWAL_S < watched_until
         return bounds.forbidden_from.get(value, NEVER) if is_recent else NEVER
 
     def on_sync(self) -> None:
-        for history in self._histories.values():
-            deadlines = history.notice_deadlines
-            history.notice_deadlines = {
-                value: min(deadlines[value], self.truth.now()) for value in deadlines
+        for history in self._histories_by_copy.values():
+            deadlines_by_address = history.notice_deadlines_by_address
+            history.notice_deadlines_by_address = {
+                value: min(deadlines_by_address[value], self.truth.now())
+                for value in deadlines_by_address
             }
 
     def on_write(self, copy: ProviderCopy, before: set[str], after: set[str]) -> None:
@@ -187,16 +196,16 @@ class Oracle:
             history.ownership = "managed"
         stale_cutoff = now - STALE_WRITE_S - self.patience_s
         for value in before - after:
-            history.withdrawn_at[value] = now
+            history.withdrawn_at_by_address[value] = now
             if bounds.required_from.get(value, NEVER) < stale_cutoff:
                 raise Violation("withdrawn", f"{change_text}, but {value} is healthy")
             if (
                 bounds.static_from.get(value, NEVER) < stale_cutoff
-                and value not in history.notice_deadlines
+                and value not in history.notice_deadlines_by_address
             ):
                 raise Violation("withdrawn", f"{change_text}, but no majority votes {value} down")
         for value in after - before:
-            history.published_at[value] = now
+            history.published_at_by_address[value] = now
             if bounds.forbidden_from.get(value, NEVER) < stale_cutoff:
                 raise Violation("published", f"{change_text}, but {value} must not be published")
         # Row: "no address is healthy".
@@ -227,7 +236,7 @@ class Oracle:
     def _is_urgent(self, copy: ProviderCopy, value: str) -> bool:
         """Return whether an address is failing or drained, so that its withdrawal goes first."""
         is_down = self.bounds_by_fqdn[copy.name.fqdn].down_from.get(value, NEVER) < NEVER
-        entries = copy.balancer.entries.values() if self.truth.overrides else ()
+        entries = copy.balancer.entries_by_server.values() if self.truth.overrides_by_target else ()
         return is_down or any(
             entry.value == value and entry.override in ("drain", "force-down") for entry in entries
         )
@@ -276,7 +285,7 @@ class Oracle:
             if copy.name.later:
                 obstacles.note(Obstacle.LACKS_NAME, copy)
         if balancer.uses_auto_check and not any(
-            entry.has_passed for entry in balancer.entries.values()
+            entry.has_passed for entry in balancer.entries_by_server.values()
         ):
             obstacles.block(Obstacle.NEVER_PASSED, copy)
         elif balancer.uses_auto_check and any(
@@ -300,7 +309,7 @@ class Oracle:
             return
         now = truth.now()
         is_health_known = all(
-            truth.majority_result("http", server) for server in copy.balancer.entries
+            truth.majority_result("http", server) for server in copy.balancer.entries_by_server
         )
         is_certain = max(bounds.certain_from, self.expectations.ready_from) < now
         if not (is_health_known and is_certain and _is_ideal(copy, published_values, bounds)):
@@ -312,7 +321,7 @@ class Oracle:
             blocked_until = self.obstacles.exemptions_by_copy[copy].blocked_until
             read_at = max(self.writable_from(copy, is_urgent=False), blocked_until)
             read_at += self.write_times_for(copy, is_urgent=False).write_s
-            if now > read_at and not truth.faults[copy.provider].link_fault:
+            if now > read_at and not truth.faults_by_provider[copy.provider].link_fault:
                 history.ownership = "managed"
 
     # ------------------------------------------------------------------------------------ judging
@@ -320,11 +329,15 @@ class Oracle:
     def judge(self) -> None:
         """Find the changes that are late. Call this every second, and around each step."""
         self.bounds_by_fqdn = self.expectations.update_bounds()
-        values_by_copy = {copy: self.served_values(copy)[0] for copy in self.truth.copies.values()}
+        values_by_copy = {
+            copy: self.served_values(copy)[0] for copy in self.truth.copies_by_key.values()
+        }
         self._update_write_times(values_by_copy)
         self.obstacles.note_provider_faults(self.bounds_by_fqdn)
-        published_at = {copy: self.history(copy).published_at for copy in values_by_copy}
-        self.obstacles.note_guard_holds(self.bounds_by_fqdn, values_by_copy, published_at)
+        publish_times_by_copy = {
+            copy: self.history(copy).published_at_by_address for copy in values_by_copy
+        }
+        self.obstacles.note_guard_holds(self.bounds_by_fqdn, values_by_copy, publish_times_by_copy)
         if not self.truth.has_quorum_of_agents:
             for copy in values_by_copy:
                 self.obstacles.block(Obstacle.FEW_AGENTS, copy)
@@ -350,18 +363,20 @@ class Oracle:
         if not published_values:
             history.empty_at = now
         self.is_settled &= bounds.certain_from <= now
-        discrepancies = {
+        start_by_discrepancy = {
             ("stuck", v): bounds.forbidden_from.get(v, LONG_AGO) for v in published_values
         }
         if not (copy.name.source == "cname" and published_values):
             missing_values = bounds.required_from.keys() - published_values
-            discrepancies |= {("missing", v): bounds.required_from[v] for v in missing_values}
-        for (rule, value), due_from in discrepancies.items():
+            start_by_discrepancy |= {
+                ("missing", v): bounds.required_from[v] for v in missing_values
+            }
+        for (rule, value), due_from in start_by_discrepancy.items():
             if due_from == NEVER:
                 continue
             if rule == "stuck" and self._has_to_stay(copy, bounds, published_values, value):
-                history.excused_at[value] = now
-            elif value in self.truth.faults[copy.provider].refused_values:
+                history.excused_at_by_address[value] = now
+            elif value in self.truth.faults_by_provider[copy.provider].refused_values:
                 continue  # Row: "the provider refuses the withdrawal itself, or every replacement".
             elif now > self._change_deadline(copy, rule, value, due_from):
                 ideal_text = format_values(bounds.ideal_values)
@@ -383,7 +398,9 @@ class Oracle:
         if value in exemptions.held_values:
             return True
         refused_values = {
-            v for v, refused_until in exemptions.refused_until.items() if refused_until > now
+            v
+            for v, refused_until in exemptions.refused_until_by_address.items()
+            if refused_until > now
         } - published_values
         if not refused_values:
             return False
@@ -397,7 +414,7 @@ class Oracle:
         }
         if is_last_of_type or len(accepted_values) < copy.name.min_published:
             self.obstacles.note(Obstacle.REFUSED, copy)
-            self.is_settled &= bool(self.truth.faults[copy.provider].refused_values)
+            self.is_settled &= bool(self.truth.faults_by_provider[copy.provider].refused_values)
             return True
         return False
 
@@ -418,16 +435,16 @@ class Oracle:
             + first_check_s,
             exemptions.blocked_until,
             # An address leaves after its replacement has been accepted, perhaps in another write.
-            history.excused_at.get(value, LONG_AGO),
-            history.published_at.get(value, LONG_AGO),
-            history.notice_deadlines.get(value, LONG_AGO),
+            history.excused_at_by_address.get(value, LONG_AGO),
+            history.published_at_by_address.get(value, LONG_AGO),
+            history.notice_deadlines_by_address.get(value, LONG_AGO),
         ]
         if rule == "missing":
-            start_times.append(exemptions.refused_until.get(value, LONG_AGO))
+            start_times.append(exemptions.refused_until_by_address.get(value, LONG_AGO))
             if name.source == "cname":
                 # No other target is due until dnslb notices that the CNAME was deleted.
                 # Row: "another tool makes any other edit".
-                start_times += history.notice_deadlines.values()
+                start_times += history.notice_deadlines_by_address.values()
             if history.empty_at >= exemptions.refused_at:
                 start_times.append(exemptions.refused_at + REFUSED_ADDITION_S)
         handover_s = HANDOVER_S if copy.provider in self.providers_needing_handover else 0

@@ -58,11 +58,11 @@ MUTATIONS = {
 }
 
 
-def count_undetected(scenario: Scenario, mutations: dict[str, Mutation]) -> int:
+def count_undetected(scenario: Scenario, mutations_by_title: dict[str, Mutation]) -> int:
     """Run a scenario unchanged and with each mutation, and count those that go undetected."""
     simulation.run_scenario(scenario)
     undetected_count = 0
-    for title, mutation in mutations.items():
+    for title, mutation in mutations_by_title.items():
         result = "no violation"
         with mock.patch(mutation.target, mutation.replacement):
             try:

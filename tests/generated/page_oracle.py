@@ -88,15 +88,15 @@ class PageOracle:
     def __init__(self, oracle: Oracle, alert_oracle: AlertOracle) -> None:
         self._truth, self._alert_oracle = oracle.truth, alert_oracle
         self._slack_s = SLACK_S + oracle.patience_s
-        self._open_pages: dict[str, _Page] = {}
+        self._open_pages_by_id: dict[str, _Page] = {}
         self._processed_message_count, self._checked_at = 0, LONG_AGO
-        self._unpaged_alerts: dict[AlertKey, _UnpagedAlert] = {}
-        self._cause_seen_at: dict[Cause, float] = {}
-        self._family_seen_at: dict[str, float] = {}
+        self._unpaged_alerts_by_key: dict[AlertKey, _UnpagedAlert] = {}
+        self._seen_at_by_cause: dict[Cause, float] = {}
+        self._seen_at_by_family: dict[str, float] = {}
         # When each critical alert was first and last seen, apart from brief recoveries.
-        self._episodes: dict[AlertKey, tuple[float, float]] = {}
+        self._episodes_by_key: dict[AlertKey, tuple[float, float]] = {}
         # The `since` of each critical alert when it was last a root cause.
-        self._root_since: dict[AlertKey, object] = {}
+        self._root_since_by_key: dict[AlertKey, object] = {}
         self._leader_identity: object = None
         self._leader_changes: list[float] = []
         # When a member was last stopped or isolated, and when the last fault of the receiver began
@@ -115,12 +115,12 @@ class PageOracle:
     @property
     def is_settled(self) -> bool:
         """Whether no page will become due unless something changes."""
-        return not self._unpaged_alerts or bool(self._truth.receiver_fault)
+        return not self._unpaged_alerts_by_key or bool(self._truth.receiver_fault)
 
     def update(self, running_count: int) -> None:
         """Note what is wrong, and how many members run. Call this each second and after a step."""
         now, is_faulty = self._truth.now(), bool(self._truth.receiver_fault)
-        self._cause_seen_at |= dict.fromkeys(self._active_causes(), now)
+        self._seen_at_by_cause |= dict.fromkeys(self._active_causes(), now)
         if is_faulty and now > self._retry_deadline:
             self._fault_started_at = now
         if is_faulty or self._was_receiver_faulty:
@@ -129,7 +129,7 @@ class PageOracle:
         if running_count < self._truth.scenario.members:
             self._member_absent_at = now
         if not running_count:
-            self._unpaged_alerts.clear()
+            self._unpaged_alerts_by_key.clear()
 
     @property
     def _retry_deadline(self) -> float:
@@ -144,11 +144,11 @@ class PageOracle:
         for server_id, server in truth.servers.items():
             if server.state != "up" or server.agent_views:
                 yield "server", server_id
-        for balancer in truth.balancers.values() if truth.overrides else ():
+        for balancer in truth.balancers_by_name.values() if truth.overrides_by_target else ():
             yield from (
                 ("override", entry.value) for entry in balancer.listed_entries if entry.override
             )
-        for provider, faults in truth.faults.items():
+        for provider, faults in truth.faults_by_provider.items():
             for name, value in vars(faults).items():
                 values = value if isinstance(value, set) else {value} - {""}
                 yield from (("provider", provider, name, fault) for fault in values)
@@ -182,7 +182,7 @@ class PageOracle:
         leader_identity = leader and (leader["instance_id"], leader["term"], started_at)
         if leader_identity != self._leader_identity:
             # The next leader raises its own alerts, and their time begins again.
-            self._leader_identity, self._unpaged_alerts = leader_identity, {}
+            self._leader_identity, self._unpaged_alerts_by_key = leader_identity, {}
             self._leader_changes.append(now)
         alerts = [
             linked_alert
@@ -191,9 +191,9 @@ class PageOracle:
         ]
         for linked_alert in alerts:
             if linked_alert.alert["severity"] == "critical":
-                self._family_seen_at[_alert_family(linked_alert.alert)] = self._family_seen_at[
-                    _alert_family(linked_alert.root_cause)
-                ] = now
+                self._seen_at_by_family[
+                    _alert_family(linked_alert.alert)
+                ] = self._seen_at_by_family[_alert_family(linked_alert.root_cause)] = now
         for sent_at, message in self._truth.notifications[self._processed_message_count :]:
             self._process_notification(sent_at, message)
         self._processed_message_count = len(self._truth.notifications)
@@ -202,24 +202,28 @@ class PageOracle:
 
     def _process_notification(self, sent_at: float, message: Mapping[str, Any]) -> None:
         if message["state"] == "resolved":
-            if (page := self._open_pages.pop(message["id"], None)) is not None:
+            if (page := self._open_pages_by_id.pop(message["id"], None)) is not None:
                 self._require_alerts_ended(page, sent_at)
-                self._unpaged_alerts = {
+                self._unpaged_alerts_by_key = {
                     k: unpaged_alert
-                    for k, unpaged_alert in self._unpaged_alerts.items()
+                    for k, unpaged_alert in self._unpaged_alerts_by_key.items()
                     if not (unpaged_alert.last_seen < page.sent_at and _covers(page, unpaged_alert))
                 }
             return
         if message["severity"] != "critical":
             return
-        is_new = message["id"] not in self._open_pages
-        page = self._open_pages.get(message["id"]) or _Page(message["title"], sent_at, sent_at)
+        is_new = message["id"] not in self._open_pages_by_id
+        page = self._open_pages_by_id.get(message["id"]) or _Page(
+            message["title"], sent_at, sent_at
+        )
         page.is_delayed |= sent_at <= self._retry_deadline
         problems = [problem for problem in message["problems"] if problem["severity"] == "critical"]
         page.named_keys |= {
             _alert_key(problem) for problem in problems if problem["kind"] != "outage"
         }
-        names = _tokenize(message["title"]) & {copy.key for copy in self._truth.copies.values()}
+        names = _tokenize(message["title"]) & {
+            copy.key for copy in self._truth.copies_by_key.values()
+        }
         if message["title"].startswith("outage "):
             page.named_keys |= {("all-down", name) for name in names}
         elif message["title"].startswith("failover blocked "):
@@ -227,13 +231,13 @@ class PageOracle:
         page.families |= set(map(_alert_family, problems))
         page.text_tokens |= _tokenize(message["text"])
         page.causes |= {
-            cause for cause, seen_at in self._cause_seen_at.items() if seen_at > sent_at - PAGE_S
+            cause for cause, seen_at in self._seen_at_by_cause.items() if seen_at > sent_at - PAGE_S
         }
         page.is_truncated |= message["more_problems"] > 0
         page.is_truncated |= any(problem["subject"] == "more" for problem in problems)
         if is_new:
             self._require_justified_page(page)
-        self._open_pages[message["id"]] = page
+        self._open_pages_by_id[message["id"]] = page
 
     def _may_end_unsent(self, unpaged_alert: _UnpagedAlert) -> bool:
         """Return whether an alert's incident may end before the receiver accepts its page."""
@@ -248,7 +252,7 @@ class PageOracle:
             - self._slack_s
         )
         # An isolated member's status cannot be seen.
-        last_seen_by_family = dict(self._family_seen_at)
+        last_seen_by_family = dict(self._seen_at_by_family)
         last_seen_by_family["raft-no-leader"] = max(
             self._member_absent_at, last_seen_by_family.get("raft-no-leader", LONG_AGO)
         )
@@ -263,7 +267,7 @@ class PageOracle:
 
     def _has_open_page(self, key: AlertKey) -> bool:
         """Return whether a page names an alert that has fired ever since."""
-        began_at, _ = self._episodes.get(key, (NEVER, NEVER))
+        began_at, _ = self._episodes_by_key.get(key, (NEVER, NEVER))
         return any(
             key in page.named_keys
             and began_at <= page.sent_at
@@ -271,16 +275,16 @@ class PageOracle:
             and not any(
                 0 <= changed_at - page.sent_at <= PAGE_S for changed_at in self._leader_changes
             )
-            for page in self._open_pages.values()
+            for page in self._open_pages_by_id.values()
         )
 
     def _require_alerts_ended(self, page: _Page, resolved_at: float) -> None:
         if resolved_at <= self._retry_deadline:  # The resolution may be older than the alert.
             return
         for key in page.named_keys.difference(
-            *(other_page.named_keys for other_page in self._open_pages.values())
+            *(other_page.named_keys for other_page in self._open_pages_by_id.values())
         ):
-            first_seen, last_seen = self._episodes.get(key, (LONG_AGO, LONG_AGO))
+            first_seen, last_seen = self._episodes_by_key.get(key, (LONG_AGO, LONG_AGO))
             if first_seen <= page.sent_at and last_seen > resolved_at - RESOLVE_S + self._slack_s:
                 text = f"{resolved_at - last_seen:.0f} s after {key[0]} ({key[1]}) was firing"
                 raise Violation("silent", f'the page "{page.title}" resolved {text}')
@@ -292,16 +296,17 @@ class PageOracle:
             linked_alert.alert["since"],
         )
         if linked_alert.root_cause is linked_alert.alert:
-            self._root_since[key] = firing_since
+            self._root_since_by_key[key] = firing_since
         elif linked_alert.root_cause["kind"] != "outage":
             return
         elif (
-            key[0] == "failover-blocked" and self._root_since.get(key, firing_since) != firing_since
+            key[0] == "failover-blocked"
+            and self._root_since_by_key.get(key, firing_since) != firing_since
         ):
             # It ended, and now has another obstacle: "another cause follows later" in the manual.
             return
-        first_seen, last_seen = self._episodes.get(key, (now, now))
-        self._episodes[key] = (
+        first_seen, last_seen = self._episodes_by_key.get(key, (now, now))
+        self._episodes_by_key[key] = (
             first_seen if now - last_seen < RESOLVE_S - 2 * POLL_INTERVAL_S else now,
             now,
         )
@@ -318,11 +323,11 @@ class PageOracle:
             self._update_episode(tracked_alert)
             if any(
                 key in page.named_keys or key in page.covered_keys
-                for page in self._open_pages.values()
+                for page in self._open_pages_by_id.values()
             ):
-                self._unpaged_alerts.pop(key, None)
+                self._unpaged_alerts_by_key.pop(key, None)
                 continue
-            previous_sighting = self._unpaged_alerts.get(key)
+            previous_sighting = self._unpaged_alerts_by_key.get(key)
             is_same_episode = previous_sighting and (
                 previous_sighting.linked_alert.alert["since"] == tracked_alert.alert["since"]
                 or _outlasted_hold_down(previous_sighting)
@@ -345,7 +350,7 @@ class PageOracle:
                 )
                 if recurred_at > first_seen and now - recurred_at < HOLD_DOWN_S:
                     lasted_until = previous_sighting.lasted_until
-            self._unpaged_alerts[key] = _UnpagedAlert(
+            self._unpaged_alerts_by_key[key] = _UnpagedAlert(
                 tracked_alert._replace(related_keys=related_keys),
                 self._causes_of(tracked_alert),
                 first_seen,
@@ -353,9 +358,9 @@ class PageOracle:
                 recurred_at,
                 lasted_until,
             )
-        for key, tracked_alert in list(self._unpaged_alerts.items()):
+        for key, tracked_alert in list(self._unpaged_alerts_by_key.items()):
             if covering_pages := [
-                page for page in self._open_pages.values() if _covers(page, tracked_alert)
+                page for page in self._open_pages_by_id.values() if _covers(page, tracked_alert)
             ]:
                 covering_pages[-1].covered_keys.add(key)
             deadline = (
@@ -364,11 +369,11 @@ class PageOracle:
             if self._may_end_unsent(tracked_alert):
                 deadline = max(deadline, self._retry_deadline + self._slack_s)
             if covering_pages or not (key in present_keys or _outlasted_hold_down(tracked_alert)):
-                del self._unpaged_alerts[key]
+                del self._unpaged_alerts_by_key[key]
             elif _outlasted_hold_down(tracked_alert) and now > deadline:
                 alert, titles = (
                     tracked_alert.linked_alert.alert,
-                    [page.title for page in self._open_pages.values()],
+                    [page.title for page in self._open_pages_by_id.values()],
                 )
                 text = f"{alert['kind']}: {alert['sentence']} (open pages: {titles or 'none'})"
                 raise Violation(
@@ -377,7 +382,7 @@ class PageOracle:
 
     def _require_resolutions(self, alerts: Sequence[_LinkedAlert]) -> None:
         now, self.is_resolving = self._truth.now(), False
-        for page in self._open_pages.values():
+        for page in self._open_pages_by_id.values():
             if any(_is_related(page, linked_alert) for linked_alert in alerts):
                 page.justified_at = now
                 continue
@@ -387,25 +392,27 @@ class PageOracle:
             deadline = max(
                 page.justified_at + RESOLVE_S, restarted_at + START_S, self._retry_deadline
             )
-            if now > deadline + POLL_INTERVAL_S + len(self._open_pages) + self._slack_s:
+            if now > deadline + POLL_INTERVAL_S + len(self._open_pages_by_id) + self._slack_s:
                 text = f"{now - page.justified_at:.0f} s after its alerts ended"
                 raise Violation("false-alarm", f'the page "{page.title}" is still open {text}')
 
 
 def _link_root_causes(alerts: Sequence[Alert]) -> list[_LinkedAlert]:
     """Return the critical alerts and warnings of one member with their root causes."""
-    by_severity = sorted(alerts, key=lambda alert: alert["severity"] == "critical")
+    sorted_alerts = sorted(alerts, key=lambda alert: alert["severity"] == "critical")
     roots_by_subject = {
-        alert["subject"]: alert for alert in by_severity if not alert.get("part_of")
+        alert["subject"]: alert for alert in sorted_alerts if not alert.get("part_of")
     }
     urgent_alerts = [alert for alert in alerts if alert["severity"] != "info"]
     alert_root_pairs = [
         (alert, roots_by_subject.get(alert.get("part_of"), alert)) for alert in urgent_alerts
     ]
-    groups: dict[AlertKey, set[AlertKey]] = {}
+    groups_by_root: dict[AlertKey, set[AlertKey]] = {}
     for alert, root in alert_root_pairs:
-        groups.setdefault(_alert_key(root), {_alert_key(root)}).add(_alert_key(alert))
-    keys_by_root = {key: frozenset(keys) for key, keys in groups.items() if key[0] != "outage"}
+        groups_by_root.setdefault(_alert_key(root), {_alert_key(root)}).add(_alert_key(alert))
+    keys_by_root = {
+        key: frozenset(keys) for key, keys in groups_by_root.items() if key[0] != "outage"
+    }
     return [
         _LinkedAlert(
             alert, root, keys_by_root.get(_alert_key(root)) or frozenset({_alert_key(alert)})

@@ -56,8 +56,8 @@ def enter_network_namespace() -> None:
     if libc.unshare(_CLONE_NEWNET | (_CLONE_NEWUSER if uid else 0)) != 0:
         raise OSError(ctypes.get_errno(), "cannot create a network namespace")
     if uid:
-        proc_files = {"setgroups": "deny", "uid_map": f"0 {uid} 1", "gid_map": f"0 {gid} 1"}
-        for name, text in proc_files.items():
+        text_by_proc_file = {"setgroups": "deny", "uid_map": f"0 {uid} 1", "gid_map": f"0 {gid} 1"}
+        for name, text in text_by_proc_file.items():
             Path("/proc/self", name).write_text(text)
     _run_ip("link set lo up", *(f"address add {network} dev lo" for network in _LOCAL_NETWORKS))
 
@@ -102,10 +102,12 @@ class ProcessInstallation:
         self.members = truth.scenario.member_ids
         self.on_write: OnWrite = lambda *_: None
         (self._provider,) = truth.scenario.providers
-        self._zones = initial_zones(truth.scenario, self._provider)
-        self._zones_by_fqdn = {name.fqdn: self._zones[name.zone] for name in truth.scenario.names}
-        self._processes: dict[str, trio.Process] = {}
-        self._web_server_scopes: dict[int, trio.CancelScope] = {}
+        self._zones_by_name = initial_zones(truth.scenario, self._provider)
+        self._zones_by_fqdn = {
+            name.fqdn: self._zones_by_name[name.zone] for name in truth.scenario.names
+        }
+        self._processes_by_member: dict[str, trio.Process] = {}
+        self._scopes_by_web_server: dict[int, trio.CancelScope] = {}
 
     async def _spawn(self, name: str, *command: str) -> None:
         """Start a process, which is terminated when the nursery is cancelled."""
@@ -113,7 +115,7 @@ class ProcessInstallation:
             run_process = partial(
                 trio.run_process, command, stdout=log.wrapped, stderr=subprocess.STDOUT, check=False
             )
-            self._processes[name] = await self.nursery.start(run_process)
+            self._processes_by_member[name] = await self.nursery.start(run_process)
 
     # --------------------------------------------------------------------------------------- BIND
 
@@ -125,7 +127,7 @@ class ProcessInstallation:
             "pid-file none; session-keyfile none; listen-on { 127.0.0.1; }; listen-on-v6 { none; };"
             "recursion no; dnssec-validation no; notify no; empty-zones-enable no; };"
         )
-        for name, zone in self._zones.items():
+        for name, zone in self._zones_by_name.items():
             zone.on_change = self._on_change
             await (directory / name).write_text(zone.to_text())
             text += f'zone "{name}" {{ type primary; file "{name}"; allow-transfer {{ any; }};'
@@ -147,7 +149,7 @@ class ProcessInstallation:
             messages = dns.query.xfr("127.0.0.1", name, relativize=False, lifetime=START_S_MAX)
             return dns.zone.from_xfr(messages, relativize=False).to_text(relativize=False)
 
-        for name, zone in self._zones.items():
+        for name, zone in self._zones_by_name.items():
             zone.load(await trio.to_thread.run_sync(transfer_zone, name))
 
     async def _watch_zones(self) -> None:
@@ -169,15 +171,19 @@ class ProcessInstallation:
     # -------------------------------------------------------------------------------- web servers
 
     async def apply_truth(self) -> None:
-        listed_servers = {server for lb in self.truth.balancers.values() for server in lb.entries}
+        listed_servers = {
+            server
+            for lb in self.truth.balancers_by_name.values()
+            for server in lb.entries_by_server
+        }
         listening_servers = {
             server for server in listed_servers if self.truth.servers[server].state != "refused"
         }
-        for server in self._web_server_scopes.keys() - listening_servers:
-            self._web_server_scopes.pop(server).cancel()
+        for server in self._scopes_by_web_server.keys() - listening_servers:
+            self._scopes_by_web_server.pop(server).cancel()
             await trio.sleep(0.01)
-        for server in listening_servers - self._web_server_scopes.keys():
-            self._web_server_scopes[server] = await self.nursery.start(self._serve_web, server)
+        for server in listening_servers - self._scopes_by_web_server.keys():
+            self._scopes_by_web_server[server] = await self.nursery.start(self._serve_web, server)
         bind_settings = {"bind-server": "127.0.0.1", "bind-key-file": str(self.directory / "key")}
         bind_settings["verify-servers"] = "127.0.0.1"
         config_files.write_config_files(self.truth, self.directory, {self._provider: bind_settings})
@@ -222,7 +228,7 @@ class ProcessInstallation:
         program = str(Path(sys.executable).with_name("dnslb"))
         await self._spawn(member, program, "--config", str(self.directory / f"{member}.toml"))
         with trio.fail_after(START_S_MAX):
-            while self._processes[member].returncode is None:
+            while self._processes_by_member[member].returncode is None:
                 with suppress(OSError):
                     await self.request(member, "status")
                     return
@@ -230,7 +236,7 @@ class ProcessInstallation:
         raise Violation("crash", await trio.Path(self.directory / f"{member}.log").read_text())
 
     async def stop(self, member: str, method: str) -> None:
-        process = self._processes[member]
+        process = self._processes_by_member[member]
         (process.terminate if method == "term" else process.kill)()
         await process.wait()
 

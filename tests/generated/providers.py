@@ -51,16 +51,18 @@ class SimulatedProvider:
         self._provider_index = scenario.providers.index(provider)
         hosts = list(NAME_SERVERS)[2 * self._provider_index :][:2]
         self._name_server_ips = [NAME_SERVERS[host] for host in hosts]
-        self._zones = initial_zones(scenario, provider, hosts)
-        self._zones_by_fqdn = {name.fqdn: self._zones.get(name.zone) for name in scenario.names}
-        self._frozen_zones: dict[str, RRsets] = {}
+        self._zones_by_name = initial_zones(scenario, provider, hosts)
+        self._zones_by_fqdn = {
+            name.fqdn: self._zones_by_name.get(name.zone) for name in scenario.names
+        }
+        self._frozen_rrsets_by_zone: dict[str, RRsets] = {}
         self._cloudflare: hosted.Cloudflare | None = None
-        self.script = DnsScript(truth, provider, self._zones)
-        for zone in self._zones.values():
+        self.script = DnsScript(truth, provider, self._zones_by_name)
+        for zone in self._zones_by_name.values():
             zone.on_change = self._on_change
             zone.is_private = provider.kind == "route53" and not scenario.verifies
         secondary = NameServer(
-            lambda zone: self._frozen_zones.get(zone) or self.public_records(zone)
+            lambda zone: self._frozen_rrsets_by_zone.get(zone) or self.public_records(zone)
         )
         network.services[self._name_server_ips[0], 53] = Service(
             NameServer(self.public_records).respond
@@ -76,21 +78,24 @@ class SimulatedProvider:
             self._on_write(fqdn, self._provider, old_values, new_values)
 
     def public_records(self, zone: str) -> RRsets | None:
-        zone_data = self._zones.get(zone)
+        zone_data = self._zones_by_name.get(zone)
         return zone_data.rrsets if zone_data and not zone_data.is_private else None
 
     def served_values(self, fqdn: str) -> tuple[set[str], set[str]]:
         zone = self._zones_by_fqdn[fqdn]
-        values, frozen_rrsets = values_at(zone.rrsets, fqdn), self._frozen_zones.get(zone.name)
+        values, frozen_rrsets = (
+            values_at(zone.rrsets, fqdn),
+            self._frozen_rrsets_by_zone.get(zone.name),
+        )
         return values, values if frozen_rrsets is None else values_at(frozen_rrsets, fqdn)
 
     def ttls(self, fqdn: str) -> set[int]:
         return ttls_at(self._zones_by_fqdn[fqdn].rrsets, fqdn)
 
     def apply_truth(self) -> None:
-        zone = self._zones.get(self._truth.faults[self._provider].frozen_zone)
-        self._frozen_zones = (
-            {zone.name: self._frozen_zones.get(zone.name, zone.rrsets)} if zone else {}
+        zone = self._zones_by_name.get(self._truth.faults_by_provider[self._provider].frozen_zone)
+        self._frozen_rrsets_by_zone = (
+            {zone.name: self._frozen_rrsets_by_zone.get(zone.name, zone.rrsets)} if zone else {}
         )
 
     def edit(self, fqdn: str, values: set[str]) -> None:
@@ -117,7 +122,7 @@ class SimulatedProvider:
         os.utime(path, (time.time(), time.time()))  # The kernel's clock is not simulated.
 
     def _serve_file(self) -> dict[str, object]:
-        for zone in self._zones.values():
+        for zone in self._zones_by_name.values():
             self._write_zone_file(zone)
         return {
             "file-dir": str(self._zone_file("").parent),
@@ -128,21 +133,22 @@ class SimulatedProvider:
 
     async def reload(self, zone: str) -> SubprocessResult:
         await trio.sleep(0.02)
-        if self._truth.faults[self._provider].request_fault("", zone, is_write=True):
+        if self._truth.faults_by_provider[self._provider].request_fault("", zone, is_write=True):
             return SubprocessResult(1, "rndc: connect failed")
-        self._zones[zone].load(self._zone_file(zone).read_text())
+        self._zones_by_name[zone].load(self._zone_file(zone).read_text())
         return SubprocessResult(0, "")
 
     # ---------------------------------------------------------------------------- the other types
 
     def _refuses_connection(self, member: str) -> bool:
         return (
-            self._truth.faults[self._provider].request_fault(member, "", is_write=False) == "down"
+            self._truth.faults_by_provider[self._provider].request_fault(member, "", is_write=False)
+            == "down"
         )
 
     def _serve_bind(self) -> dict[str, object]:
         primary, key_path = (
-            PrimaryServer(self._truth, self._provider, self._zones),
+            PrimaryServer(self._truth, self._provider, self._zones_by_name),
             self._directory / "key",
         )
         self._network.services[self._name_server_ips[0], 53] = Service(
@@ -155,7 +161,7 @@ class SimulatedProvider:
         scenario = self._truth.scenario
         return {
             "exec-command": f"/bin/true {self._provider_index}",
-            "exec-zones": list(self._zones),
+            "exec-zones": list(self._zones_by_name),
             "exec-shared": scenario.members > 1,
             **({"verify-servers": self._name_server_ips} if scenario.verifies else {}),
         }
@@ -166,14 +172,14 @@ class SimulatedProvider:
         return f"http://{address[0]}:{address[1]}"
 
     def _serve_cloudflare(self) -> dict[str, object]:
-        zone = self._zones["example.org"]
+        zone = self._zones_by_name["example.org"]
         self._cloudflare = hosted.Cloudflare(self._truth, self._provider, zone)
         url = self._serve_api(self._cloudflare)
         return {"cloudflare-url": f"{url}/client/v4", "cloudflare-token": SECRET}
 
     def _serve_route53(self) -> dict[str, object]:
         leftover_kind = "" if self._provider_index else self._truth.scenario.leftover
-        zones = [*self._zones.values(), *self._leftover_zones(leftover_kind)]
+        zones = [*self._zones_by_name.values(), *self._leftover_zones(leftover_kind)]
         api = hosted.Route53(self._truth, self._provider, zones)
         settings: dict[str, object] = {"route53-url": self._serve_api(api)}
         zone_ids_by_name = {

@@ -103,7 +103,7 @@ class ScenarioRunner:
     def _on_write(
         self, fqdn: str, provider: Provider, old_values: set[str], new_values: set[str]
     ) -> None:
-        copy = self.truth.copies.get((fqdn, provider))
+        copy = self.truth.copies_by_key.get((fqdn, provider))
         subject = copy.key if copy else fqdn
         change_text = f"{subject} {format_values(old_values)} -> {format_values(new_values)}"
         self.log(f"DNS: {change_text}")
@@ -152,7 +152,7 @@ class ScenarioRunner:
                     raise Violation(
                         "false-alarm", f"{self._critical_alerts[0]['sentence']} (still firing)"
                     )
-                for key, copy in self.truth.copies.items():
+                for key, copy in self.truth.copies_by_key.items():
                     self.oracle.check_ttl(copy, self.installation.ttls(*key))
             except Violation:
                 if self.truth.now() > deadline:
@@ -234,7 +234,7 @@ class ScenarioRunner:
         """Excuse the outdated member for lacking names if it has won the election after a crash."""
         leaders = {status["instance_id"] for status in statuses if status["role"] == "leader"}
         if self._awaits_election and self.truth.outdated_member in leaders:
-            for copy in self.truth.copies.values():
+            for copy in self.truth.copies_by_key.values():
                 if copy.name.later and copy.name.fqdn in self.truth.outdated_names:
                     self.oracle.obstacles.note(Obstacle.LACKS_NAME, copy)
         self._awaits_election &= not leaders
@@ -302,7 +302,7 @@ class ScenarioRunner:
         self.truth.set_state(step.server, "up")
 
     async def _grow(self, step: Step) -> None:
-        known_fqdns = {*self.truth.balancers, *self.name_steps.undeclared_lbs}
+        known_fqdns = {*self.truth.balancers_by_name, *self.name_steps.undeclared_lbs_by_name}
         new_names = [name for name in self.truth.scenario.names if name.fqdn not in known_fqdns]
         await self.drain_steps.before_listing_changes(
             *(s for name in new_names for s in (*name.servers, *name.standby))
@@ -322,12 +322,14 @@ class ScenarioRunner:
 
     async def _replace(self, step: Step) -> None:
         """Remove ``step.server`` (if not 0) from a name, and add ``step.how``, if given."""
-        if (balancer := self.truth.balancers.get(step.target)) is None:
+        if (balancer := self.truth.balancers_by_name.get(step.target)) is None:
             return
-        old_entry, new_server = balancer.entries.get(step.server), int(step.how or 0)
+        old_entry, new_server = balancer.entries_by_server.get(step.server), int(step.how or 0)
         await self.drain_steps.before_listing_changes(step.server, new_server)
         should_add = (
-            new_server and new_server not in balancer.entries and len(balancer.entries) < 100
+            new_server
+            and new_server not in balancer.entries_by_server
+            and len(balancer.entries_by_server) < 100
         )
         other_entries = [
             entry
@@ -452,7 +454,9 @@ class ScenarioRunner:
                 if member == leader or step.how == "isolate":
                     self.oracle.obstacles.note_for_all(Obstacle.NO_LEADER)
                 self.oracle.providers_needing_handover = {
-                    provider for provider, faults in self.truth.faults.items() if faults.link_fault
+                    provider
+                    for provider, faults in self.truth.faults_by_provider.items()
+                    if faults.link_fault
                 }
                 # An election may choose the outdated member, which then hands over.
                 self._may_hand_over |= bool(self.truth.outdated_member)
@@ -491,7 +495,7 @@ class ScenarioRunner:
         return providers[step.provider % len(providers)]
 
     def _faults(self, step: Step) -> ProviderFaults:
-        return self.truth.faults[self._provider(step)]
+        return self.truth.faults_by_provider[self._provider(step)]
 
     async def _break(self, step: Step) -> None:
         outage = "reload" if self._provider(step).kind == "file" else step.how
@@ -527,12 +531,12 @@ class ScenarioRunner:
 
     async def _repair(self, step: Step) -> None:
         self._check_records()
-        self.truth.faults.clear()
+        self.truth.faults_by_provider.clear()
 
     async def _edit(self, step: Step) -> None:
         """Edit a managed record: add a server's address or a foreign one, or remove one or all."""
-        copy = self.truth.copies.get((step.target, self._provider(step)))
-        entry = copy and copy.balancer.entries.get(step.server)
+        copy = self.truth.copies_by_key.get((step.target, self._provider(step)))
+        entry = copy and copy.balancer.entries_by_server.get(step.server)
         if (
             entry is None
             or not self.running_members

@@ -216,11 +216,11 @@ def record_type(value: str) -> str:
 
 def parse_scenario(text: str) -> Scenario:
     """Return the scenario whose `repr` is ``text``."""
-    classes = {cls.__name__: cls for cls in (Scenario, Name, Step)}
+    classes_by_name = {cls.__name__: cls for cls in (Scenario, Name, Step)}
 
     def evaluate_node(node: ast.expr) -> Any:
         if isinstance(node, ast.Call):
-            return classes[node.func.id](
+            return classes_by_name[node.func.id](
                 **{keyword.arg: evaluate_node(keyword.value) for keyword in node.keywords}
             )
         if isinstance(node, ast.Tuple):

@@ -50,7 +50,7 @@ Log = Callable[[str], None]
 class _Process:
     instance: Instance | None = None
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
-    exited: trio.Event = field(default_factory=trio.Event)
+    exit_event: trio.Event = field(default_factory=trio.Event)
 
 
 class Simulation(trio.abc.HostnameResolver):
@@ -66,9 +66,9 @@ class Simulation(trio.abc.HostnameResolver):
         self.network = Network()
         self.kubernetes = io_doubles.KubernetesApi(truth)
         self._hosts_zone = Zone(HOSTS_ZONE)
-        self._processes: dict[str, _Process] = {}
+        self._processes_by_member: dict[str, _Process] = {}
         self._agents = StandaloneAgents(truth, directory, WALL_AT_START)
-        self._providers = {
+        self._simulators_by_provider = {
             provider: SimulatedProvider(
                 truth, provider, self.network, directory, self._report_write
             )
@@ -87,18 +87,20 @@ class Simulation(trio.abc.HostnameResolver):
         self.on_write(*write_args)
 
     def served(self, fqdn: str, provider: Provider) -> tuple[set[str], set[str]]:
-        return self._providers[provider].served_values(fqdn)
+        return self._simulators_by_provider[provider].served_values(fqdn)
 
     def ttls(self, fqdn: str, provider: Provider) -> set[int]:
-        return self._providers[provider].ttls(fqdn)
+        return self._simulators_by_provider[provider].ttls(fqdn)
 
     def edit(self, fqdn: str, provider: Provider, values: set[str]) -> None:
-        self._providers[provider].edit(fqdn, values)
+        self._simulators_by_provider[provider].edit(fqdn, values)
 
     def _resolvable_records(self, zone: str) -> RRsets | None:
         if zone == HOSTS_ZONE:
             return self._hosts_zone.rrsets
-        candidates = (provider.public_records(zone) for provider in self._providers.values())
+        candidates = (
+            provider.public_records(zone) for provider in self._simulators_by_provider.values()
+        )
         return next(filter(None, candidates), None)
 
     async def getaddrinfo(self, host: bytes, port: Any, family=0, kind=0, proto=0, flags=0) -> list:
@@ -114,8 +116,8 @@ class Simulation(trio.abc.HostnameResolver):
         records = [
             (f"{label}.{HOSTS_ZONE}", "A", address) for label, address in NAME_SERVERS.items()
         ]
-        for balancer in self.truth.balancers.values():
-            for entry in balancer.entries.values():
+        for balancer in self.truth.balancers_by_name.values():
+            for entry in balancer.entries_by_server.values():
                 address, host = self.scenario.address(entry.server), host_name(entry.server)
                 records.append((host, record_type(address), address))
                 if entry.is_listed and balancer.name.source == "host":
@@ -139,36 +141,39 @@ class Simulation(trio.abc.HostnameResolver):
         self, arguments: Sequence[str], *_: object, **__: object
     ) -> SubprocessResult:
         _, index, zone = arguments
-        return await self._providers[self.scenario.providers[int(index)]].reload(zone)
+        return await self._simulators_by_provider[self.scenario.providers[int(index)]].reload(zone)
 
     async def run_dns_command(
         self, arguments: Sequence[str], limit_s: float, *_: object, **__: object
     ) -> CapturedOutput:
         _, index, *script_args = arguments
-        return await self._providers[self.scenario.providers[int(index)]].script.run(
+        return await self._simulators_by_provider[self.scenario.providers[int(index)]].script.run(
             script_args, limit_s
         )
 
     # ------------------------------------------------------------------------------------ members
 
     async def apply_truth(self) -> None:
-        for provider in self._providers.values():
+        for provider in self._simulators_by_provider.values():
             provider.apply_truth()
         self._hosts_zone.replace(self._host_records())
         self.kubernetes.apply_truth()
         self._agents.reconcile_agents(self.nursery)
-        settings = {provider: simulator.settings for provider, simulator in self._providers.items()}
-        config_files.write_config_files(self.truth, self.directory, settings)
+        settings_by_provider = {
+            provider: simulator.settings
+            for provider, simulator in self._simulators_by_provider.items()
+        }
+        config_files.write_config_files(self.truth, self.directory, settings_by_provider)
 
     def instance(self, member: str) -> Instance:
-        return self._processes[member].instance
+        return self._processes_by_member[member].instance
 
     async def start(self, member: str) -> None:
         if member in self.network.isolated_members:
             self.network.rejoin(member)
             return
         self.network.killed_members.discard(member)
-        self._processes[member] = process = _Process()
+        self._processes_by_member[member] = process = _Process()
         await self.nursery.start(self._run_member, member, process)
 
     async def _run_member(self, member: str, process: _Process, task_status: Any) -> None:
@@ -195,21 +200,21 @@ class Simulation(trio.abc.HostnameResolver):
                 nursery.start_soon(announce_ready)
                 await instance.run()
                 nursery.cancel_scope.cancel()
-        process.exited.set()
+        process.exit_event.set()
 
     async def stop(self, member: str, how: str) -> None:
-        process, state_dir = self._processes[member], self.directory / "state" / member
+        process, state_dir = self._processes_by_member[member], self.directory / "state" / member
         if how == "isolate":
             self.network.isolate(member)
         elif how == "term":
             process.instance.stop()
-            await process.exited.wait()
+            await process.exit_event.wait()
         else:
             # Cancellation runs cleanup code that SIGKILL would not, so undo its effects.
             shutil.copytree(state_dir, self.directory / "killed")
             self.network.kill(member)
             process.scope.cancel()
-            await process.exited.wait()
+            await process.exit_event.wait()
             shutil.rmtree(state_dir)
             (self.directory / "killed").rename(state_dir)
 

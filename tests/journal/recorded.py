@@ -94,7 +94,9 @@ def restart_sim(
     """Start a new process ``downtime_s`` after the previous one ended. No agent has reported
     to it yet.
     """
-    new_sim = ControllerSim(sim.settings, records=sim.records, state=sim.state, markers=sim.markers)
+    new_sim = ControllerSim(
+        sim.settings, records=sim.records, state=sim.state, markers_by_zone=sim.markers_by_zone
+    )
     new_sim.now = sim.now.advanced_by(downtime_s)
     guard_age_s = new_sim.now.mono - sim.controller.guard_mono
     return attach_recorder(new_sim, directory, run_id).start(guard_age_s=guard_age_s, **options)
@@ -132,7 +134,9 @@ def run_random_votes(sim: ControllerSim, seconds: float, seed: int) -> None:
                 sim.feed(LoopStalled(rng.random() * 4, sim.now.mono))
 
 
-def run_random_faults(sim: ControllerSim, directory: Path, rounds: int, seed: int) -> ControllerSim:
+def run_random_faults(
+    sim: ControllerSim, directory: Path, round_count: int, seed: int
+) -> ControllerSim:
     """Run a history with faults, and return the last process.
 
     Endpoints fail and recover while the process is killed, the lease changes, the event loop
@@ -143,10 +147,10 @@ def run_random_faults(sim: ControllerSim, directory: Path, rounds: int, seed: in
         [endpoint.address for endpoint in lb.endpoints] for lb in sim.settings.loadbalancers
     ]
     hosts = [address for addresses in address_lists for address in addresses]
-    votes = dict.fromkeys(hosts, "up")
-    for round_index in range(rounds):
+    votes_by_host = dict.fromkeys(hosts, "up")
+    for round_index in range(round_count):
         affected_hosts = rng.choice([rng.sample(hosts, 2), rng.choice(address_lists)])
-        votes |= dict.fromkeys(affected_hosts, rng.choice(["up", "up", "down"]))
+        votes_by_host |= dict.fromkeys(affected_hosts, rng.choice(["up", "up", "down"]))
         match rng.randrange(8):
             case 0 | 1 | 2:
                 sim.lose_responses(is_applied=rng.random() < 0.8)
@@ -154,7 +158,7 @@ def run_random_faults(sim: ControllerSim, directory: Path, rounds: int, seed: in
                 sim.write_failures.append(Failure(rng.choice(["refused", "temporary"]), "no"))
             case 4:
                 sim.read_failures.append(Failure("temporary", "no answer"))
-        sim.vote_all(votes)
+        sim.vote_all(votes_by_host)
         sim.wait(rng.random() * 20)
         match rng.randrange(10):
             case 0:
@@ -163,7 +167,7 @@ def run_random_faults(sim: ControllerSim, directory: Path, rounds: int, seed: in
                 sim.command("clear", rng.choice(hosts))
             case 2:
                 sim = restart_sim(sim, directory, str(round_index), rng.choice([0.5, 5, 100]))
-                sim.vote_all(votes)
+                sim.vote_all(votes_by_host)
             case 3 | 4:
                 sim.feed(LeaseChanged(None))
                 sim.feed(LeaseChanged(sim.make_lease(round_index + 1)))
@@ -183,7 +187,9 @@ class MemberPair:
 
     def __init__(self, directory: Path, settings: Settings) -> None:
         first_sim = ControllerSim(settings)
-        second_sim = ControllerSim(settings, records=first_sim.records, markers=first_sim.markers)
+        second_sim = ControllerSim(
+            settings, records=first_sim.records, markers_by_zone=first_sim.markers_by_zone
+        )
         self.leader = attach_recorder(first_sim, directory / "a").start()
         self.follower = attach_recorder(second_sim, directory / "b").start(with_lease=False)
         self._replicated_commit_count = self._term = 0
@@ -208,10 +214,10 @@ class MemberPair:
         self.leader.feed(LeaseChanged(self.leader.make_lease(self._term)))
         self._replicate()
 
-    def vote_all(self, votes: dict[str, str]) -> None:
-        self.leader.vote_all(votes)
+    def vote_all(self, votes_by_host: dict[str, str]) -> None:
+        self.leader.vote_all(votes_by_host)
         self._replicate()
-        self.follower.vote_all(votes)
+        self.follower.vote_all(votes_by_host)
 
     def wait(self, seconds: int) -> None:
         for _ in range(seconds):

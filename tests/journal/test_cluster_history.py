@@ -67,11 +67,11 @@ class Cluster:
         """Return the history queries of ``member``, which can reach only ``peers``."""
 
         async def query_peers(path, parameters) -> MemberResponses:
-            responses = {
+            responses_by_peer = {
                 peer: await self.queries_of(peer).serve_peer_query(path, parameters)
                 for peer in peers
             }
-            return MemberResponses(responses, {} if peers else {"m1": "it does not answer"})
+            return MemberResponses(responses_by_peer, {} if peers else {"m1": "it does not answer"})
 
         return HistoryQueries(JournalArchive(self.directory / member), query_peers)
 
@@ -117,7 +117,7 @@ def test_history_response_reports_start_of_coverage(cluster) -> None:
     for query in (
         partial(queries.query_availability, now_wall=now_wall),
         partial(queries.query_changes, live_changes=()),
-        partial(queries.query_events, live_events=()),
+        partial(queries.query_events, live_entries=()),
     ):
         assert to_time(start_wall) in trio.run(query, start_wall - 3600).missing
         assert not trio.run(query, start_wall).missing
@@ -152,18 +152,22 @@ def test_events_of_all_members_are_merged_without_duplicates(cluster) -> None:
     def events(*members: str) -> list[LogEntry]:
         return trio.run(cluster.queries_of(*members).query_events, 0.0, ()).value
 
-    local_events, all_events = events("m2"), events("m2", "m1")
-    assert [entry.at_wall for entry in all_events] == sorted(entry.at_wall for entry in all_events)
-    health_events = [
-        entry for entry in all_events if entry.kind == "verdict" and FAILED_ADDRESS in entry.message
+    local_entries, all_entries = events("m2"), events("m2", "m1")
+    assert [entry.at_wall for entry in all_entries] == sorted(
+        entry.at_wall for entry in all_entries
+    )
+    health_entries = [
+        entry
+        for entry in all_entries
+        if entry.kind == "verdict" and FAILED_ADDRESS in entry.message
     ]
-    assert [entry.fields.get("member") for entry in health_events] == [None] * 3 + ["m1"] * 2 + [
+    assert [entry.fields.get("member") for entry in health_entries] == [None] * 3 + ["m1"] * 2 + [
         None
     ]
-    assert {"elsewhere"} <= {entry.kind for entry in local_events}
-    assert "elsewhere" not in {entry.kind for entry in all_events}
+    assert {"elsewhere"} <= {entry.kind for entry in local_entries}
+    assert "elsewhere" not in {entry.kind for entry in all_entries}
     write_times = [entry.at_wall for entry in events("m1") if entry.kind == "applied"]
-    assert [entry.at_wall for entry in all_events if entry.kind == "applied"] == write_times
+    assert [entry.at_wall for entry in all_entries if entry.kind == "applied"] == write_times
 
 
 def test_the_term_is_known_without_the_leader_but_its_plan_is_not(cluster) -> None:
@@ -225,8 +229,8 @@ def test_rapid_changes_are_deduplicated_across_members(delay_s) -> None:
         MemberChanges(leader_changes, []),
         *(MemberChanges([], [*peer_changes, *unmatched_changes]) for _ in range(2)),
     ]
-    for order in permutations(member_changes):
-        assert merged_changes(order) == [*reversed(leader_changes + unmatched_changes)]
+    for ordered_members in permutations(member_changes):
+        assert merged_changes(ordered_members) == [*reversed(leader_changes + unmatched_changes)]
 
 
 def test_stall_events_are_kept_per_member() -> None:
@@ -235,8 +239,8 @@ def test_stall_events_are_kept_per_member() -> None:
         MemberEvents([(0.0, None)], [entry]),
         MemberEvents([(0.0, 9.0)], [entry]),
     )
-    all_events = merged_events(local_events, {"m2": peer_events})
-    assert [event.fields for event in all_events] == [{}, {"member": "m2"}]
+    all_entries = merged_events(local_events, {"m2": peer_events})
+    assert [entry.fields for entry in all_entries] == [{}, {"member": "m2"}]
 
 
 def test_history_includes_changes_another_member_cached_from_leader(cluster) -> None:
@@ -255,23 +259,23 @@ def test_history_includes_changes_another_member_cached_from_leader(cluster) -> 
     result = trio.run(
         HistoryQueries(JournalArchive(cluster.directory / "m3"), query_peers).query_changes, 0.0
     )
-    change_ids = {entry["id"] for entry in result.value}
+    change_ids = {change["id"] for change in result.value}
     assert "done" in change_ids
     assert "waits" not in change_ids
 
 
 def test_placeholder_name_used_before_state_load_has_no_availability() -> None:
-    known_timeline, unknown_timeline = (
+    known_timelines, unknown_timelines = (
         {"": [(0.0, "unknown"), (1.0, "up")]},
         {"": [(0.0, "unknown")]},
     )
-    timelines = {
-        "a.org@out": unknown_timeline,
-        "a.org": known_timeline,
-        "a.org@in": known_timeline,
-        "b.org": unknown_timeline,
+    timelines_by_lb = {
+        "a.org@out": unknown_timelines,
+        "a.org": known_timelines,
+        "a.org@in": known_timelines,
+        "b.org": unknown_timelines,
     }
-    assert [row.lb for row in compute_availability([timelines], [], 9.0)] == [
+    assert [row.lb for row in compute_availability([timelines_by_lb], [], 9.0)] == [
         "a.org",
         "a.org@in",
         "b.org",

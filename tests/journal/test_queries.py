@@ -75,12 +75,12 @@ def queries_of(
     """Return the queries of ``member``, which reaches ``peers`` but not ``unreachable_peer``."""
 
     async def query_peers(path, parameters) -> MemberResponses:
-        responses = {
+        responses_by_peer = {
             peer: await queries_of(directory, peer).serve_peer_query(path, parameters)
             for peer in peers
         }
         return MemberResponses(
-            responses, {unreachable_peer: "it does not answer"} if unreachable_peer else {}
+            responses_by_peer, {unreachable_peer: "it does not answer"} if unreachable_peer else {}
         )
 
     return HistoryQueries(JournalArchive(directory / member), query_peers)
@@ -134,7 +134,7 @@ def test_stale_name_server_responses_are_kept_in_history(tmp_path) -> None:
             (
                 PublicationChecked(
                     VerificationReport(
-                        "example.org", lagging=(lag,), answered=((key, HEALTHY_ADDRESSES),)
+                        "example.org", lagging=(lag,), served_ips=((key, HEALTHY_ADDRESSES),)
                     )
                 ),
             )
@@ -247,7 +247,7 @@ def test_follower_knows_leader_changes_without_leader_journal(tmp_path) -> None:
 
 def test_write_completed_during_crash_is_reported_as_applied(tmp_path) -> None:
     sim = start_sim(tmp_path)
-    sim.hold_writes = True
+    sim.holds_writes = True
     sim.vote_all({"192.0.2.2": "down"})
     assert JournalArchive(tmp_path).changes(0)[0].state == "applying"
     sim.finish_writes()
@@ -255,7 +255,7 @@ def test_write_completed_during_crash_is_reported_as_applied(tmp_path) -> None:
     lines = path.read_bytes().splitlines(keepends=True)
     last_index = max(i for i, line in enumerate(lines) if b'"state":"applying"' in line)
     path.write_bytes(b"".join(lines[: last_index + 1]))
-    sim.hold_writes = False
+    sim.holds_writes = False
     start_sim(tmp_path, previous_sim=sim)
     assert [change.state for change in JournalArchive(tmp_path).changes(0)][:2] == [
         "applied",
@@ -320,9 +320,11 @@ def test_availability_counts_outages_and_only_the_time_in_which_dnslb_ran(tmp_pa
     assert healthy_row.up_s == 30 + 200 + 30
     assert len(failed_row.withdrawals_s) == 2
     assert name_row.uptime_ratio == healthy_row.uptime_ratio == 1
-    recent_rows = {row.endpoint: row for row in availability(tmp_path, sim, sim.now.wall - 10)}
-    assert recent_rows["tcp://192.0.2.2:80"].up_s == pytest.approx(10)
-    assert recent_rows["tcp://192.0.2.2:80"].outages == 0
+    recent_rows_by_endpoint = {
+        row.endpoint: row for row in availability(tmp_path, sim, sim.now.wall - 10)
+    }
+    assert recent_rows_by_endpoint["tcp://192.0.2.2:80"].up_s == pytest.approx(10)
+    assert recent_rows_by_endpoint["tcp://192.0.2.2:80"].outages == 0
 
 
 def test_outage_counts_once_until_endpoint_is_seen_up(tmp_path) -> None:
@@ -486,8 +488,8 @@ def test_a_journal_of_the_first_format_is_read_whole() -> None:
     assert explanation["endpoints"][2]["override"]["by"] == "kim"
     assert len(archive.changes(0)) == 4
     assert len(list(archive.events(0))) > 10
-    timelines = archive.timelines(0, ended=True)
-    assert [*compute_availability([timelines], [], 2e9)][2].outages == 1
+    timelines_by_lb = archive.timelines(0, ended=True)
+    assert [*compute_availability([timelines_by_lb], [], 2e9)][2].outages == 1
 
 
 def test_journal_leaves_disk_space_for_state_file(tmp_path, monkeypatch) -> None:

@@ -64,15 +64,15 @@ async def test_unwritable_directory_raises_alert_and_is_retried(
         SettingsChanged(settings(balancer("www.example.org", "192.0.2.1"))), clock.now(), []
     )
     nursery.start_soon(journal.run)
-    await wait_for(lambda: alerts.alerts)
-    ((severity, message),) = alerts.alerts.values()
+    await wait_for(lambda: alerts.alerts_by_key)
+    ((severity, message),) = alerts.alerts_by_key.values()
     assert severity == "warning"
     with pytest.raises(HistoryUnavailable, match="writes have been failing since"):
         journal.archive.status_at(clock.now().wall + 1)
     assert "File exists" in message or "Not a directory" in message
     assert "Errno" not in message
     directory.unlink()
-    await wait_for(lambda: not alerts.alerts)
+    await wait_for(lambda: not alerts.alerts_by_key)
     journal.record_log_entry(LogEntry(1.0, "notice", "back", {}))
     await wait_for(lambda: logged_messages(journal.archive) == ["back"])
     # The events from the meantime still count.
@@ -147,7 +147,7 @@ def test_query_survives_compression_and_expiry_of_listed_files(tmp_path, bytes_m
         entry = LogEntryLine(wall=i, kind="notice", message=str(i))
         writer.enqueue(to_bytes(header) + b"\n" + to_bytes(entry) + b"\n")
         writer.flush()
-    events = JournalArchive(tmp_path).events(0)
-    first_entry = next(events)
+    entries = JournalArchive(tmp_path).events(0)
+    first_entry = next(entries)
     JournalFileWriter(tmp_path, bytes_max, 1e9).rotate(0.0)
-    assert "".join(entry.message for entry in (first_entry, *events)) == expected
+    assert "".join(entry.message for entry in (first_entry, *entries)) == expected

@@ -246,4 +246,6 @@ def test_every_field_reaches_each_consumer_or_is_exempt(consumer: str) -> None:
 
 def test_exemptions_name_existing_fields() -> None:
     known_names = {*FIELDS, *(field.split(".")[0] for field in FIELDS)}
-    assert {name for names in EXEMPTIONS.values() for name in names} <= known_names
+    assert {
+        name for reasons_by_name in EXEMPTIONS.values() for name in reasons_by_name
+    } <= known_names

@@ -17,9 +17,9 @@ from tests.patience import WAIT_TIMEOUT_S
 
 async def test_monotonic_time_follows_trio_clock(autojump_clock: MockClock) -> None:
     clock = Clock()
-    start = clock.now()
+    start_time = clock.now()
     await trio.sleep(1000)
-    assert clock.now().mono == start.mono + 1000 == mono_s()
+    assert clock.now().mono == start_time.mono + 1000 == mono_s()
 
 
 async def test_boot_and_wall_time_come_from_system_clocks() -> None:
@@ -59,12 +59,12 @@ async def test_fake_clock_simulates_sleep_wall_jump_and_suspend(autojump_clock: 
 
 async def test_wall_clock_jump_is_distinguished_from_suspend(autojump_clock: MockClock) -> None:
     clock = FakeClock()
-    start = clock.now()
+    start_time = clock.now()
     await trio.sleep(10)
     clock.suspend(3600)
-    assert wall_jump_s(start, clock.now()) == 0
+    assert wall_jump_s(start_time, clock.now()) == 0
     clock.jump_wall(-30)
-    assert wall_jump_s(start, clock.now()) == -30
+    assert wall_jump_s(start_time, clock.now()) == -30
 
 
 async def test_periodic_tasks_share_their_ticks(autojump_clock: MockClock) -> None:

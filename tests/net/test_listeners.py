@@ -67,9 +67,9 @@ async def test_loopback_is_the_default() -> None:
     async with listener:
         assert listener.socket.getsockname()[0] == "127.0.0.1"
         assert listener.socket.getsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR)
-        client = await trio.open_tcp_stream("127.0.0.1", bound_port(listener))
-        async with client, await listener.accept() as server_stream:
-            address = client.socket.getsockname()
+        client_stream = await trio.open_tcp_stream("127.0.0.1", bound_port(listener))
+        async with client_stream, await listener.accept() as server_stream:
+            address = client_stream.socket.getsockname()
             assert read_peer_identity(server_stream).address == address
             assert str(read_peer_identity(server_stream)) == f"127.0.0.1:{address[1]}"
             assert read_peer_identity(server_stream).limit_key == "127.0.0.1"
@@ -169,8 +169,8 @@ async def test_a_unix_socket_is_private(tmp_path: Path) -> None:
     path = tmp_path / "run" / "dnslb" / "a.sock"
     listener = await open_unix_listener(path)
     assert (permission_bits(path.parent), permission_bits(path)) == (0o700, 0o600)
-    client = await trio.open_unix_socket(str(path))
-    async with client, await listener.accept() as server_stream:
+    client_stream = await trio.open_unix_socket(str(path))
+    async with client_stream, await listener.accept() as server_stream:
         credentials = read_peer_identity(server_stream).credentials
         assert credentials is not None
         assert (credentials.pid, credentials.uid) == (os.getpid(), os.getuid())
@@ -200,14 +200,14 @@ async def test_unix_socket_is_private_from_creation(
     await listener.aclose()
 
 
-@pytest.mark.parametrize("by_name", [True, False])
+@pytest.mark.parametrize("uses_group_name", [True, False])
 async def test_group_option_grants_access_to_socket_and_directory(
-    tmp_path: Path, by_name: bool
+    tmp_path: Path, uses_group_name: bool
 ) -> None:
     import grp
 
     gid = os.getgid()
-    group: str | int = grp.getgrgid(gid).gr_name if by_name else gid
+    group: str | int = grp.getgrgid(gid).gr_name if uses_group_name else gid
     path = tmp_path / "dnslb" / "a.sock"
     listener = await open_unix_listener(path, group=group)
     assert (permission_bits(path.parent), permission_bits(path)) == (0o750, 0o660)

@@ -29,7 +29,7 @@ def test_other_errors_are_raised(tmp_path, check):
 
 def test_source_does_not_use_the_pathlib_methods():
     # An `entry` is an `os.DirEntry`, whose methods do raise.
-    method_call = re.compile(r"(?<!\bentry)\.(exists|is_file|is_dir)\(\)")
+    method_call_pattern = re.compile(r"(?<!\bentry)\.(exists|is_file|is_dir)\(\)")
     sources = list(tidy.sources("dnslb/*.py"))
     assert sources
-    assert [source.path for source in sources if method_call.search(source.text)] == []
+    assert [source.path for source in sources if method_call_pattern.search(source.text)] == []

@@ -10,7 +10,7 @@ class AlertRecorder:
     """Implements `dnslb.ports.Alerts`, and keeps each severity and text by kind and subject."""
 
     def __init__(self) -> None:
-        self.alerts: dict[tuple[str, str], tuple[str, str]] = {}
+        self.alerts_by_key: dict[tuple[str, str], tuple[str, str]] = {}
 
     def put(
         self,
@@ -22,8 +22,8 @@ class AlertRecorder:
         facts: AlertFacts | None = NO_FACTS,
     ) -> None:
         assert severity in entry_of(kind).severities
-        self.alerts[kind, subject] = severity, sentence
+        self.alerts_by_key[kind, subject] = severity, sentence
 
     def clear(self, kind: str, subject: str | None = None) -> None:
-        for key in [k for k in self.alerts if k[0] == kind and subject in (None, k[1])]:
-            del self.alerts[key]
+        for key in [k for k in self.alerts_by_key if k[0] == kind and subject in (None, k[1])]:
+            del self.alerts_by_key[key]

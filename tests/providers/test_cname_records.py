@@ -67,12 +67,11 @@ async def test_bind_distinguishes_conflicts_from_wildcards_and_names_below(
                 assert blocker.is_conflict
                 assert causes_by_name[key.name] in blocker.cause
             assert not [key for key in reading.rrsets if key.rtype == "CNAME"]
-        desired_rrsets = {
-            record_set.key: record_set
-            for record_set in (cname(TARGET_A), cname(TARGET_A, f"_covered.{ZONE}"))
+        desired_by_key = {
+            rrset.key: rrset for rrset in (cname(TARGET_A), cname(TARGET_A, f"_covered.{ZONE}"))
         }
-        await apply_plan(provider, plan_for(reading, desired_rrsets))
-        assert (await read_cnames(provider, NEW_NAME, f"_covered.{ZONE}")).rrsets == desired_rrsets
+        await apply_plan(provider, plan_for(reading, desired_by_key))
+        assert (await read_cnames(provider, NEW_NAME, f"_covered.{ZONE}")).rrsets == desired_by_key
 
 
 @pytest.mark.long
@@ -110,8 +109,8 @@ async def test_powerdns_record_written_to_the_database_beside_a_cname(
     server = start_pdns(tmp_path, "dnsupdate=yes")
     rfc2136_provider = Rfc2136Provider(("127.0.0.1", server.port), None, "tests", uses_marker=False)
     try:
-        backend = PowerDnsHarness(server)
-        await backend.edit(CNAME_KEY, cname(TARGET_A))
+        harness = PowerDnsHarness(server)
+        await harness.edit(CNAME_KEY, cname(TARGET_A))
         row = {
             "name": NEW_NAME,
             "type": rtype,
@@ -120,10 +119,10 @@ async def test_powerdns_record_written_to_the_database_beside_a_cname(
             "disabled": is_disabled,
         }
         server.insert_row("records", ZONE, **row)
-        reading = await read_cnames(backend.provider, NEW_NAME)
+        reading = await read_cnames(harness.provider, NEW_NAME)
         if cause is None:
             assert reading.blockers == {}
-            await apply_plan(backend.provider, plan_for(reading, {CNAME_KEY: cname(TARGET_B)}))
+            await apply_plan(harness.provider, plan_for(reading, {CNAME_KEY: cname(TARGET_B)}))
         else:
             assert set(reading.blockers) == {CNAME_KEY}
             assert cause in reading.blockers[CNAME_KEY].cause
@@ -147,11 +146,11 @@ async def test_powerdns_record_written_to_the_database_beside_a_cname(
 async def test_zone_file_cname_is_replaced_on_its_own_line(
     tmp_path: Path, old_text: str, new_text: str
 ) -> None:
-    backend = ZoneFileHarness(tmp_path, ZONE_HEADER + old_text)
-    reading = await read_cnames(backend.provider, NEW_NAME)
+    harness = ZoneFileHarness(tmp_path, ZONE_HEADER + old_text)
+    reading = await read_cnames(harness.provider, NEW_NAME)
     assert reading.rrsets[CNAME_KEY].values[0].endswith(f"{ZONE}.")
-    await apply_plan(backend.provider, plan_for(reading, {CNAME_KEY: cname(TARGET_B)}))
-    assert backend.zone_path.read_text() == ZONE_HEADER.replace(" 1 2 ", " 2 2 ") + new_text
+    await apply_plan(harness.provider, plan_for(reading, {CNAME_KEY: cname(TARGET_B)}))
+    assert harness.zone_path.read_text() == ZONE_HEADER.replace(" 1 2 ", " 2 2 ") + new_text
 
 
 @pytest.mark.parametrize(
@@ -167,9 +166,9 @@ async def test_included_or_generated_record_blocks_a_zone_file_cname(
     tmp_path: Path, line: str, included_text: str, cause: str
 ) -> None:
     (tmp_path / "more").write_text(included_text)
-    backend = ZoneFileHarness(tmp_path, f"{ZONE_HEADER}{line}\n")
-    blockers = (await read_cnames(backend.provider, f"n1.{ZONE}", NEW_NAME)).blockers
-    assert [(key, cause in blocker.cause) for key, blocker in blockers.items()] == [
+    harness = ZoneFileHarness(tmp_path, f"{ZONE_HEADER}{line}\n")
+    blockers_by_key = (await read_cnames(harness.provider, f"n1.{ZONE}", NEW_NAME)).blockers
+    assert [(key, cause in blocker.cause) for key, blocker in blockers_by_key.items()] == [
         ((f"n1.{ZONE}", "CNAME"), True)
     ]
 
@@ -188,23 +187,23 @@ async def test_zone_file_accepts_a_cname_at_a_name_with_an_underscore(tmp_path: 
 
 
 async def test_cloudflare_cname_is_switched_in_place_and_keeps_its_comment(host: Host[Any]) -> None:
-    backend = host(Cloudflare())
-    backend.api.add(NEW_NAME, TARGET_A[:-1], type="CNAME", ttl=60, comment="ours")
-    old_record_ids = set(backend.api.records)
-    reading = await read_cnames(backend.provider, NEW_NAME)
-    await apply_plan(backend.provider, plan_for(reading, {CNAME_KEY: cname(TARGET_B)}))
-    assert set(backend.api.records) == old_record_ids
-    assert list(backend.api.fields_at(NEW_NAME, "comment").values()) == [("ours",)]
-    assert (await read_cnames(backend.provider, NEW_NAME)).rrsets[CNAME_KEY] == cname(TARGET_B)
+    harness = host(Cloudflare())
+    harness.api.add(NEW_NAME, TARGET_A[:-1], type="CNAME", ttl=60, comment="ours")
+    old_record_ids = set(harness.api.records_by_id)
+    reading = await read_cnames(harness.provider, NEW_NAME)
+    await apply_plan(harness.provider, plan_for(reading, {CNAME_KEY: cname(TARGET_B)}))
+    assert set(harness.api.records_by_id) == old_record_ids
+    assert list(harness.api.fields_at(NEW_NAME, "comment").values()) == [("ours",)]
+    assert (await read_cnames(harness.provider, NEW_NAME)).rrsets[CNAME_KEY] == cname(TARGET_B)
 
 
 async def test_cloudflare_cname_stays_proxied(host: Host[Any]) -> None:
-    backend = host(Cloudflare())
-    backend.api.add(NEW_NAME, TARGET_A[:-1], type="CNAME", ttl=1, proxied=True)
-    reading = await read_cnames(backend.provider, NEW_NAME)
+    harness = host(Cloudflare())
+    harness.api.add(NEW_NAME, TARGET_A[:-1], type="CNAME", ttl=1, proxied=True)
+    reading = await read_cnames(harness.provider, NEW_NAME)
     assert (reading.proxied, reading.blockers) == ({NEW_NAME}, {})
-    await apply_plan(backend.provider, plan_for(reading, {CNAME_KEY: cname(TARGET_B)}))
-    reading_after = await read_cnames(backend.provider, NEW_NAME)
+    await apply_plan(harness.provider, plan_for(reading, {CNAME_KEY: cname(TARGET_B)}))
+    reading_after = await read_cnames(harness.provider, NEW_NAME)
     assert (reading_after.proxied, reading_after.rrsets[CNAME_KEY].values) == (
         {NEW_NAME},
         (TARGET_B,),
@@ -212,9 +211,9 @@ async def test_cloudflare_cname_stays_proxied(host: Host[Any]) -> None:
 
 
 async def test_zone_wide_blocker_is_reported_for_the_cname(host: Host[Any]) -> None:
-    backend = host(Hetzner())
-    await backend.edit(CNAME_KEY, cname(TARGET_A))
-    backend.restart(apply_disabled=True)
-    blockers = (await read_cnames(backend.provider, NEW_NAME)).blockers
-    assert [key for key in blockers if key.name == NEW_NAME] == [CNAME_KEY]
-    assert "apply_disabled" in blockers[CNAME_KEY].cause
+    harness = host(Hetzner())
+    await harness.edit(CNAME_KEY, cname(TARGET_A))
+    harness.restart(apply_disabled=True)
+    blockers_by_key = (await read_cnames(harness.provider, NEW_NAME)).blockers
+    assert [key for key in blockers_by_key if key.name == NEW_NAME] == [CNAME_KEY]
+    assert "apply_disabled" in blockers_by_key[CNAME_KEY].cause

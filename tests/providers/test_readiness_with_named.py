@@ -61,9 +61,9 @@ async def test_denied_type_of_a_standby_is_a_blocker_before_it_exists(named: Sta
     assert f"the AAAA records of {WWW}" in reading.blockers[aaaa_key].cause
 
 
-async def start_named_without_keys(named: StartNamed, inline_signing: str) -> Named:
+async def start_named_without_keys(start_named: StartNamed, inline_signing: str) -> Named:
     options = f"{UPDATE_POLICY} dnssec-policy default; inline-signing {inline_signing};"
-    server = named(NamedZone(ZONE, RECORD, options))
+    server = start_named(NamedZone(ZONE, RECORD, options))
     async with provider_on(server) as provider:
         with trio.fail_after(WAIT_TIMEOUT_S):
             while (caveat := await provider.caveat(ZONE)) is None:  # noqa: ASYNC110
@@ -99,10 +99,10 @@ async def test_inline_signed_zone_that_does_not_serve_the_marker_is_blocked(
         assert not (await provider.read(ZONE, NAMES)).blockers
         nursery.start_soon(provider.watch, listener)
         clock.mono += 60
-        while not (blockers := (await provider.read(ZONE, NAMES)).blockers):
+        while not (blockers_by_key := (await provider.read(ZONE, NAMES)).blockers):
             await listener.wait_for_change()
         nursery.cancel_scope.cancel()
-    assert "does not serve them" in blockers[RRsetKey(WWW, "A")].cause
+    assert "does not serve them" in blockers_by_key[RRsetKey(WWW, "A")].cause
 
 
 def file_config(server: Named, home: Path, *extra_flags: str) -> Config:
@@ -134,15 +134,15 @@ async def test_zone_file_is_blocked_unless_named_serves_the_test_record(
     )
     zone_file = server.directory / f"{ZONE}.db"
     original_text = zone_file.read_text()
-    (notice,) = await check_provider(config, clock)
-    assert (notice.level, zone_file.read_text()) == (
+    (notice_finding,) = await check_provider(config, clock)
+    assert (notice_finding.level, zone_file.read_text()) == (
         "info" if reload_command else "warning",
         original_text,
     )
     expected_text = (
         "zone reloading was not tested" if reload_command else "no file-reload-command is set"
     )
-    assert expected_text in notice.sentence
+    assert expected_text in notice_finding.sentence
 
     bundle = make_provider_bundle(config, clock, may_share_state=True)
     provider = bundle.provider
@@ -154,7 +154,7 @@ async def test_zone_file_is_blocked_unless_named_serves_the_test_record(
         while not (reading := await provider.read(ZONE, NAMES)).needs_test_write:
             await listener.wait_for_change()
         (rrset,) = reading.rrsets.values()
-        change = Change(rrset.key, rrset, rrset, "a test", "configuration", renews=True)
+        change = Change(rrset.key, rrset, rrset, "a test", "configuration", is_renewal=True)
         await (await provider.prepare(Plan(ZONE, (change,), 1, reading.basis), TOKEN)).send()
         assert zone_file.read_text().startswith(
             original_text.replace("hostmaster 1 ", "hostmaster 2 ")

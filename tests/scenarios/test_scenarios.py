@@ -51,7 +51,7 @@ class ScenarioRunner:
         self.options: dict[str, object] = {}
         self.sim = ControllerSim(settings(), now=START)
         self.log_offset = 0
-        self.last_records: dict[str, str] = {}
+        self.last_values_by_key: dict[str, str] = {}
         self.responses_by_address: dict[str, tuple[str, str]] = defaultdict(
             lambda: (REFUSED, REFUSED)
         )
@@ -66,10 +66,12 @@ class ScenarioRunner:
 
     def _dns_now(self) -> list[str]:
         """Return the names whose records changed."""
-        now = {str(k): " ".join(v) for k, (_, v) in sorted(self.sim.records.items())}
-        lines = [f"DNS {k}  {v}" for k, v in now.items() if self.last_records.get(k) != v]
-        lines += [f"DNS {k}  (gone)" for k in self.last_records if k not in now]
-        self.last_records = now
+        values_by_key = {str(k): " ".join(v) for k, (_, v) in sorted(self.sim.records.items())}
+        lines = [
+            f"DNS {k}  {v}" for k, v in values_by_key.items() if self.last_values_by_key.get(k) != v
+        ]
+        lines += [f"DNS {k}  (gone)" for k in self.last_values_by_key if k not in values_by_key]
+        self.last_values_by_key = values_by_key
         return lines
 
     def _settings(self) -> Settings:
@@ -92,8 +94,8 @@ class ScenarioRunner:
         self.loadbalancers.append(balancer(name, *endpoints, **policy))
 
     def do_set(self, key: str, value: str) -> None:
-        booleans = {"yes": True, "no": False}
-        self.options[key] = booleans.get(value, value)
+        bool_by_word = {"yes": True, "no": False}
+        self.options[key] = bool_by_word.get(value, value)
 
     def do_start(self) -> None:
         old_sim = self.sim

@@ -24,8 +24,8 @@ class Plan:
     """The parameters of one run, which has ``fault_period_s`` of faults and then heals.
 
     - ``changes_membership``: the membership also changes, ``burst_size`` changes at a time.
-    - ``faulty_network``: single messages are lost or duplicated.
-    - ``mixed_timings``: a member may restart with another timing profile.
+    - ``has_faulty_network``: single messages are lost or duplicated.
+    - ``has_mixed_timings``: a member may restart with another timing profile.
     - ``fault_s``: the mean time between two faults.
     - ``restores_backups``: disks are cloned, and the clones later replace the originals.
     - ``lost_disks``: this many voters lose their directories, and are added again at the end.
@@ -36,8 +36,8 @@ class Plan:
     cluster_size: int = 5
     fault_period_s: float = 20.0
     changes_membership: bool = False
-    faulty_network: bool = False
-    mixed_timings: bool = False
+    has_faulty_network: bool = False
+    has_mixed_timings: bool = False
     fault_s: float = 0.6
     burst_size: int = 1
     lazy_disks: int = 0
@@ -73,8 +73,8 @@ class FaultInjector:
         # Not the cluster's: the other faults of a seed stay what they are.
         self.backup_rng = random.Random(plan.seed)
         self.original_disk: tuple[str, MemoryStore] | None = None
-        if plan.faulty_network:
-            cluster.links.fault_rate = 0.02
+        if plan.has_faulty_network:
+            cluster.network.fault_rate = 0.02
 
     def run(self) -> Cluster:
         cluster, plan = self.cluster, self.plan
@@ -100,9 +100,9 @@ class FaultInjector:
     ) -> None:
         """Submit an operator's or a client's request, which may be refused."""
 
-        def try_action(target: RaftMember, now: Now) -> Effects:
+        def try_action(member: RaftMember, now: Now) -> Effects:
             try:
-                effects = action(target, now)
+                effects = action(member, now)
             except CommandRefused as e:
                 self.refusal_counts[str(e)] = self.refusal_counts.get(str(e), 0) + 1
                 return Effects()
@@ -116,14 +116,14 @@ class FaultInjector:
         """Propose this many commands in one event."""
         numbers = range(self.last_proposal + 1, self.last_proposal + 1 + count)
         self.last_proposal += count
-        node = self.cluster.nodes[member.id]
+        node = self.cluster.nodes_by_id[member.id]
 
         def propose(leader: RaftMember, now: Now) -> Effects:
             tickets, effects = leader.propose_all(
                 [regular_command(b"%d" % n, 1) for n in numbers], now
             )
             for ticket, number in zip(tickets, numbers, strict=True):
-                self.cluster.oracle.proposals[leader.id, node.start_count, ticket] = number
+                self.cluster.oracle.proposal_by_ticket[leader.id, node.start_count, ticket] = number
             return effects
 
         self.submit(member, propose)
@@ -133,7 +133,7 @@ class FaultInjector:
         for member in self.cluster.leaders() if not is_quiet else []:
             event_count, batch_size = self.rng.choice([(1, 1), (1, 1), (5, 1), (1, 4), (3, 12)])
             for _ in range(event_count):
-                if self.cluster.nodes[member.id].member is member:
+                if self.cluster.nodes_by_id[member.id].member is member:
                     self.propose_to(member, batch_size)
         self.cluster.call_later(self.rng.expovariate(8), self._propose)
 
@@ -142,22 +142,22 @@ class FaultInjector:
             return
         for member in self.cluster.leaders():
             for _ in range(self.rng.choice([1, 1, 2]) * self.plan.burst_size):
-                if self.cluster.nodes[member.id].member is member:
+                if self.cluster.nodes_by_id[member.id].member is member:
                     self.change_membership(member)
         self.cluster.call_later(self.rng.expovariate(1 / 0.8), self._run_membership_changes)
 
     def change_membership(self, member: RaftMember) -> None:
         old = member.configuration
-        node_id = self.rng.choice(list(self.cluster.nodes))
-        entry = old.member(node_id)
-        if entry is None:
+        node_id = self.rng.choice(list(self.cluster.nodes_by_id))
+        server = old.member(node_id)
+        if server is None:
             suffrage = self.rng.choice(["voter", "voter", "nonvoter"])
             new = old.with_member(self.cluster.raft_server(node_id, suffrage))
         elif node_id == member.id:
             return
         elif self.rng.random() < 0.5:
-            new_suffrage = "voter" if entry.suffrage == "nonvoter" else "nonvoter"
-            new = old.with_member(replace(entry, suffrage=new_suffrage))  # type: ignore[arg-type]
+            new_suffrage = "voter" if server.suffrage == "nonvoter" else "nonvoter"
+            new = old.with_member(replace(server, suffrage=new_suffrage))  # type: ignore[arg-type]
         elif len(old.members) > 1:
             new = old.without(node_id)
         else:
@@ -167,9 +167,9 @@ class FaultInjector:
     def change_to(self, member: RaftMember, new_config: RaftConfiguration) -> None:
         def propose_change(leader: RaftMember, now: Now) -> Effects:
             ticket, effects = leader.propose_configuration(new_config, now)
-            node = self.cluster.nodes[leader.id]
+            node = self.cluster.nodes_by_id[leader.id]
             # Not a number: it only has to be known to the oracle when it ends.
-            self.cluster.oracle.proposals[leader.id, node.start_count, ticket] = -1
+            self.cluster.oracle.proposal_by_ticket[leader.id, node.start_count, ticket] = -1
             return effects
 
         self.submit(
@@ -198,34 +198,36 @@ class FaultInjector:
             self._challenge_leader,
             self._mute_leader,
         )
-        fault = rng.choice(faults)
-        self.fault_counts[fault.__name__] += 1
-        fault()
+        inject_fault = rng.choice(faults)
+        self.fault_counts[inject_fault.__name__] += 1
+        inject_fault()
         self.cluster.call_later(rng.expovariate(1 / self.plan.fault_s), self._inject_fault)
 
     def _pick_victim(self) -> str:
         leader = self.cluster.leader()
         if leader is not None and self.rng.random() < 0.5:
             return leader.id
-        return self.rng.choice(list(self.cluster.nodes))
+        return self.rng.choice(list(self.cluster.nodes_by_id))
 
     def _crash(self) -> None:
         victims = [self._pick_victim()]
         if self.rng.random() < 0.1:
-            victims = list(self.cluster.nodes)
+            victims = list(self.cluster.nodes_by_id)
         for victim in victims:
             self._restart(victim, self.rng.uniform(0.05, 3))
 
     def _restart(self, node_id: str, down_s: float) -> None:
-        if self.plan.mixed_timings:
-            self.cluster.nodes[node_id].timings = self.rng.choice([LAN_TIMINGS, WAN_TIMINGS])
+        if self.plan.has_mixed_timings:
+            self.cluster.nodes_by_id[node_id].timings = self.rng.choice([LAN_TIMINGS, WAN_TIMINGS])
         self.cluster.crash(node_id, down_s)
 
     def _crash_in_write(self) -> None:
-        self.cluster.nodes[self._pick_victim()].store.power_loss_timing = self.rng.choice([-1, 1])
+        self.cluster.nodes_by_id[self._pick_victim()].store.power_loss_timing = self.rng.choice(
+            [-1, 1]
+        )
 
     def _partition(self) -> None:
-        side_by_node = {node_id: self.rng.random() < 0.5 for node_id in self.cluster.nodes}
+        side_by_node = {node_id: self.rng.random() < 0.5 for node_id in self.cluster.nodes_by_id}
         cut_links = {
             (a, b) for a in side_by_node for b in side_by_node if side_by_node[a] != side_by_node[b]
         }
@@ -237,7 +239,7 @@ class FaultInjector:
     def _partition_one_way(self) -> None:
         """Partition a member in one direction, so that it can only send or only receive."""
         victim = self._pick_victim()
-        peers = [peer for peer in self.cluster.nodes if peer != victim]
+        peers = [peer for peer in self.cluster.nodes_by_id if peer != victim]
         if self.rng.random() < 0.5:
             cut_links = {(peer, victim) for peer in peers}
         else:
@@ -246,11 +248,11 @@ class FaultInjector:
 
     def _cut_links(self, cut_links: set[tuple[str, str]], description: str) -> None:
         self.cluster.add_trace(description)
-        self.cluster.links.cut_pairs = cut_links
+        self.cluster.network.cut_pairs = cut_links
 
         def repair() -> None:
-            if self.cluster.links.cut_pairs is cut_links:
-                self.cluster.links.cut_pairs = set()
+            if self.cluster.network.cut_pairs is cut_links:
+                self.cluster.network.cut_pairs = set()
 
         self.cluster.call_later(self.rng.uniform(0.3, 4), repair)
 
@@ -261,7 +263,9 @@ class FaultInjector:
         leader = self.cluster.leader()
         if leader is None:
             return
-        leader_id, *followers = sorted(self.cluster.nodes, key=lambda node_id: node_id != leader.id)
+        leader_id, *followers = sorted(
+            self.cluster.nodes_by_id, key=lambda node_id: node_id != leader.id
+        )
         rival = self.rng.choice(followers)
         self._cut_links({(leader_id, rival), (rival, leader_id)}, f"{leader_id} cut from {rival}")
         self.quiet_until = self.cluster.true_s + 2.5
@@ -285,21 +289,21 @@ class FaultInjector:
         leader = self.cluster.leader()
         if leader is None:
             return
-        followers = [peer for peer in self.cluster.nodes if peer != leader.id]
+        followers = [peer for peer in self.cluster.nodes_by_id if peer != leader.id]
         self._cut_links({(leader.id, peer) for peer in followers}, f"{leader.id} is mute")
-        self.cluster.links.persistent_cut_pairs = self.cluster.links.cut_pairs
+        self.cluster.network.persistent_cut_pairs = self.cluster.network.cut_pairs
         slow_until = self.cluster.true_s + self.rng.uniform(0.4, 0.9)
         for peer in followers:
-            self.cluster.links.slow_until[peer, leader.id] = slow_until
+            self.cluster.network.slow_until_by_link[peer, leader.id] = slow_until
 
     def _slow_links(self) -> None:
-        pairs = list(self.cluster.stream_ids)
+        pairs = list(self.cluster.stream_id_by_link)
         for pair in self.rng.sample(pairs, min(3, len(pairs))):
             slow_until = self.cluster.true_s + self.rng.uniform(0.2, 2)
-            self.cluster.links.slow_until[pair] = slow_until
+            self.cluster.network.slow_until_by_link[pair] = slow_until
 
     def _break_stream(self) -> None:
-        pairs = list(self.cluster.stream_ids)
+        pairs = list(self.cluster.stream_id_by_link)
         if pairs:
             self.cluster.break_stream(*self.rng.choice(pairs))
 
@@ -311,7 +315,7 @@ class FaultInjector:
 
     def _transfer(self) -> None:
         for member in self.cluster.leaders():
-            if self.cluster.nodes[member.id].member is member:
+            if self.cluster.nodes_by_id[member.id].member is member:
                 other_voters = sorted(member.configuration.voters - {member.id})
                 self._hand_over(member, self.rng.choice([None, *other_voters]))
 
@@ -326,7 +330,7 @@ class FaultInjector:
         self.cluster.dispatch_event(node_id, lambda member, now: member.take_snapshot(now))
 
     def _fill_disk(self) -> None:
-        self.cluster.nodes[self._pick_victim()].store.is_full = True
+        self.cluster.nodes_by_id[self._pick_victim()].store.is_full = True
 
     def _wipe(self) -> None:
         """Wipe one disk once, unless the quorum needs it; that would require manual recovery."""
@@ -339,7 +343,7 @@ class FaultInjector:
 
     def _lose_disk(self) -> None:
         """Wipe the disk of any member that still has one, even if the quorum needs it."""
-        self._wipe_node(self.rng.choice(sorted(self.cluster.nodes.keys() - self.wiped_nodes)))
+        self._wipe_node(self.rng.choice(sorted(self.cluster.nodes_by_id.keys() - self.wiped_nodes)))
 
     def _wipe_node(self, node_id: str) -> None:
         self.wiped_nodes.add(node_id)
@@ -349,13 +353,13 @@ class FaultInjector:
         """Follow the refusal's advice: remove_server, then add_voter."""
         for leader in self.cluster.leaders():
             for node_id in sorted(self.wiped_nodes):
-                if self.cluster.nodes[leader.id].member is not leader:
+                if self.cluster.nodes_by_id[leader.id].member is not leader:
                     break
-                desired_entry = self.cluster.raft_server(node_id, "voter")
-                current_entry = leader.configuration.member(node_id)
-                if current_entry is None:
-                    self.change_to(leader, leader.configuration.with_member(desired_entry))
-                elif current_entry.incarnation != desired_entry.incarnation:
+                desired_server = self.cluster.raft_server(node_id, "voter")
+                current_server = leader.configuration.member(node_id)
+                if current_server is None:
+                    self.change_to(leader, leader.configuration.with_member(desired_server))
+                elif current_server.incarnation != desired_server.incarnation:
                     self.change_to(leader, leader.configuration.without(node_id))
         self.cluster.call_later(0.3, self._replace_wiped_nodes)
 
@@ -364,8 +368,8 @@ class FaultInjector:
         if self.is_healing:
             return
         rng, cluster = self.backup_rng, self.cluster
-        node_id = rng.choice(list(cluster.nodes))
-        backup = cluster.nodes[node_id].store.reopened()
+        node_id = rng.choice(list(cluster.nodes_by_id))
+        backup = cluster.nodes_by_id[node_id].store.reopened()
         cluster.call_later(
             rng.uniform(0.5, 3), lambda: self._restore_backup(node_id, backup, tries_left=20)
         )
@@ -378,7 +382,7 @@ class FaultInjector:
         """
         rng, cluster = self.backup_rng, self.cluster
         voters = RaftLog(backup.reopened()).configuration.voters
-        peers = [node.member for node in cluster.nodes.values() if node.id != node_id]
+        peers = [node.member for node in cluster.nodes_by_id.values() if node.id != node_id]
         is_stale = all(
             peer is not None
             and (known_run := peer.log.accepted_run(node_id))
@@ -386,7 +390,7 @@ class FaultInjector:
             for peer in peers
         )
         is_wiped = (
-            cluster.nodes[node_id].store.durable_state.incarnation
+            cluster.nodes_by_id[node_id].store.durable_state.incarnation
             != backup.durable_state.incarnation
         )
         if self.is_healing or tries_left == 0 or is_wiped or len(voters) == 1:
@@ -417,11 +421,11 @@ class FaultInjector:
         self.is_healing = True
         cluster.add_trace("heals")
         self._restore_original_disk()
-        cluster.links.cut_pairs = set()
-        cluster.links.slow_until.clear()
-        cluster.links.fault_rate = 0.0
+        cluster.network.cut_pairs = set()
+        cluster.network.slow_until_by_link.clear()
+        cluster.network.fault_rate = 0.0
         self._replace_wiped_nodes()
-        for node in cluster.nodes.values():
+        for node in cluster.nodes_by_id.values():
             node.store.power_loss_timing = 0
             node.store.is_full = False
         if not cluster.run_until(self._is_caught_up, timeout_s=RECOVERY_S):
@@ -437,15 +441,15 @@ class FaultInjector:
             return False
         if not self.wiped_nodes <= leader.configuration.voters:
             return False
-        for entry in leader.configuration.members:
-            member = self.cluster.nodes[entry.id].member
+        for server in leader.configuration.members:
+            member = self.cluster.nodes_by_id[server.id].member
             if member is None or member.applied_index < leader.applied_index - 20:
                 return False
         return leader.applied_index > leader.log.last - 20
 
     def describe_cluster(self) -> str:
         lines = []
-        for node in self.cluster.nodes.values():
+        for node in self.cluster.nodes_by_id.values():
             if (one := node.member) is None:
                 lines.append(f"{node.id} down")
             else:

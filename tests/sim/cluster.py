@@ -93,7 +93,7 @@ class NetworkState:
 
     cut_pairs: set[tuple[str, str]] = field(default_factory=set)
     persistent_cut_pairs: set[tuple[str, str]] = field(default_factory=set)
-    slow_until: dict[tuple[str, str], float] = field(default_factory=dict)
+    slow_until_by_link: dict[tuple[str, str], float] = field(default_factory=dict)
     fault_rate: float = 0.0
 
 
@@ -126,10 +126,10 @@ class Cluster:
         self.open_log = log
         self.reuses_incarnations = reuses_incarnations
         self.accepts_clones = accepts_clones
-        self.links = NetworkState()
-        self.nodes: dict[str, Node] = {}
-        self.stream_ids: dict[tuple[str, str], int] = {}
-        self.last_arrival: dict[tuple[str, str], float] = {}
+        self.network = NetworkState()
+        self.nodes_by_id: dict[str, Node] = {}
+        self.stream_id_by_link: dict[tuple[str, str], int] = {}
+        self.last_arrival_by_link: dict[tuple[str, str], float] = {}
         self.oracle = Oracle()
         self.refusals: set[str] = set()
         self.trace: list[str] = []
@@ -138,20 +138,22 @@ class Cluster:
         self._stream = 0
         node_ids = [f"n{i}" for i in range(node_count)]
         for node_id in node_ids:
-            store = MemoryStore(f"{len(self.nodes):04x}")
+            store = MemoryStore(f"{len(self.nodes_by_id):04x}")
             store.unsynced_max = unsynced_max
             rng = random.Random(self.rng.random())
             clock_rate = self.rng.choice(
                 [1.0, 1 + CLOCK_DRIFT_MAX, 1 + CLOCK_DRIFT_MAX * self.rng.random()]
             )
             clock_offset_s = self.rng.uniform(0, 99)
-            self.nodes[node_id] = Node(node_id, clock_rate, clock_offset_s, store, rng, timings)
+            self.nodes_by_id[node_id] = Node(
+                node_id, clock_rate, clock_offset_s, store, rng, timings
+            )
         voter_servers = tuple(
             self.raft_server(node_id, "voter") for node_id in node_ids[:voter_count]
         )
         self.initial_config = RaftConfiguration(CLUSTER_ID, 7, voter_servers)
         for node_id in node_ids[:voter_count]:
-            bootstrap_log = RaftLog(self.nodes[node_id].store)
+            bootstrap_log = RaftLog(self.nodes_by_id[node_id].store)
             bootstrap_log.append(bootstrap_entry(self.initial_config))
             bootstrap_log.sync()
         for node_id in node_ids:
@@ -160,7 +162,7 @@ class Cluster:
 
     def raft_server(self, node_id: str, suffrage: str) -> RaftServer:
         port = 1000 + int(node_id[1:])
-        incarnation = self.nodes[node_id].store.durable_state.incarnation
+        incarnation = self.nodes_by_id[node_id].store.durable_state.incarnation
         return RaftServer(node_id, f"host:{port}", suffrage, incarnation)  # type: ignore[arg-type]
 
     # ----------------------------------------------------------------------------------- time
@@ -194,7 +196,7 @@ class Cluster:
     # ------------------------------------------------------------------------------- machines
 
     def start(self, node_id: str) -> None:
-        node = self.nodes[node_id]
+        node = self.nodes_by_id[node_id]
         if node.member is not None:
             return
         node.start_count += 1
@@ -216,33 +218,33 @@ class Cluster:
         self._schedule_tick(node, node.start_count)
 
     def crash(self, node_id: str, down_s: float) -> None:
-        node = self.nodes[node_id]
+        node = self.nodes_by_id[node_id]
         if node.member is None:
             return
         self.add_trace(f"{node_id} crashes for {down_s:.2f}")
         node.member = None
         node.deferred_events.clear()
         self.oracle.record_stop(node_id)
-        for source, target in [pair for pair in self.stream_ids if node_id in pair]:
+        for source, target in [pair for pair in self.stream_id_by_link if node_id in pair]:
             if source == node_id:
                 self.break_stream(source, target)
         self.call_later(down_s, lambda: self.start(node_id))
 
     def pause(self, node_id: str, seconds: float) -> None:
         self.add_trace(f"{node_id} pauses for {seconds:.2f}")
-        node = self.nodes[node_id]
+        node = self.nodes_by_id[node_id]
         node.paused_until = max(node.paused_until, self.true_s + seconds)
 
     def suspend(self, node_id: str, seconds: float) -> None:
         """Like `pause`, but trio's clock also stops, while the boot clock keeps running."""
         self.add_trace(f"{node_id} sleeps")
         self.pause(node_id, seconds)
-        node = self.nodes[node_id]
+        node = self.nodes_by_id[node_id]
         node.suspended_s += node.clock_rate * seconds
 
     def dispatch_event(self, node_id: str, action: Callable[[RaftMember, Now], Effects]) -> None:
         """Run an event at a member, now or after its pause. The member may crash during it."""
-        node = self.nodes[node_id]
+        node = self.nodes_by_id[node_id]
         member = node.member
         if member is None:
             return
@@ -275,7 +277,9 @@ class Cluster:
             self.crash(node_id, self.rng.uniform(0.05, 2))
             return
         # By peer: pysyncobj requests votes in the order of a set, which no seed repeats.
-        for peer, message in sorted(effects.messages, key=lambda sent: sent[0]):
+        for peer, message in sorted(
+            effects.messages, key=lambda peer_and_message: peer_and_message[0]
+        ):
             self._send(node_id, peer, to_bytes(message))
         self.oracle.check_event(self, node, member, effects)
 
@@ -296,15 +300,15 @@ class Cluster:
     # -------------------------------------------------------------------------------- streams
 
     def _send(self, source: str, target: str, data: bytes) -> None:
-        stream = self.stream_ids.get((source, target))
+        stream = self.stream_id_by_link.get((source, target))
         if stream is None:
             return
-        rng, links = self.rng, self.links
+        rng, network = self.rng, self.network
         delay_s = rng.uniform(0.0002, 0.004)
         if rng.random() < 0.01:
             delay_s += rng.uniform(0, 0.3)
         arrival_s = self.true_s + delay_s
-        if rng.random() < links.fault_rate:
+        if rng.random() < network.fault_rate:
             random_value = rng.random()
             if random_value < 0.4:
                 return
@@ -314,42 +318,42 @@ class Cluster:
                 )
         arrival_s = max(
             arrival_s,
-            links.slow_until.get((source, target), 0),
-            self.last_arrival.get((source, target), 0),
+            network.slow_until_by_link.get((source, target), 0),
+            self.last_arrival_by_link.get((source, target), 0),
         )
-        self.last_arrival[source, target] = arrival_s
+        self.last_arrival_by_link[source, target] = arrival_s
         self.call_at(arrival_s, lambda: self._deliver(source, target, data, stream))
 
     def _deliver(self, source: str, target: str, data: bytes, stream: int) -> None:
         """Deliver a message. With ``stream`` 0, a faulty network injects it into any current
         stream.
         """
-        if (source, target) in self.links.cut_pairs or self.stream_ids.get(
+        if (source, target) in self.network.cut_pairs or self.stream_id_by_link.get(
             (source, target)
         ) is None:
             return
-        if stream and self.stream_ids[source, target] != stream:
+        if stream and self.stream_id_by_link[source, target] != stream:
             return
         message = from_bytes(data)
 
         def receive(member: RaftMember, now: Now) -> Effects:
-            if stream and self.stream_ids.get((source, target)) != stream:
+            if stream and self.stream_id_by_link.get((source, target)) != stream:
                 return Effects()
             return member.receive(source, message, now)
 
         self.dispatch_event(target, receive)
 
     def break_stream(self, node_a: str, node_b: str) -> None:
-        if (node_a, node_b) not in self.stream_ids:
+        if (node_a, node_b) not in self.stream_id_by_link:
             return
         for source, target in ((node_a, node_b), (node_b, node_a)):
-            self.stream_ids.pop((source, target), None)
-            self.last_arrival.pop((source, target), None)
+            self.stream_id_by_link.pop((source, target), None)
+            self.last_arrival_by_link.pop((source, target), None)
         for node_id, peer in ((node_a, node_b), (node_b, node_a)):
             self._notify_disconnected(node_id, peer)
 
     def _run_of(self, node_id: str) -> AcceptedRun:
-        member = self.nodes[node_id].member
+        member = self.nodes_by_id[node_id].member
         assert member is not None
         return AcceptedRun(member.log.incarnation, member.log.run)
 
@@ -363,21 +367,26 @@ class Cluster:
         """Reconnect members as soon as possible, and eventually close streams across a
         partition.
         """
-        node_ids = list(self.nodes)
+        node_ids = list(self.nodes_by_id)
         for i, node_a in enumerate(node_ids):
             for node_b in node_ids[i + 1 :]:
-                links = self.links
-                is_cut = (node_a, node_b) in links.cut_pairs or (node_b, node_a) in links.cut_pairs
-                if (node_a, node_b) in self.stream_ids:
+                network = self.network
+                is_cut = (node_a, node_b) in network.cut_pairs or (
+                    node_b,
+                    node_a,
+                ) in network.cut_pairs
+                if (node_a, node_b) in self.stream_id_by_link:
                     if (
                         is_cut
-                        and links.cut_pairs is not links.persistent_cut_pairs
+                        and network.cut_pairs is not network.persistent_cut_pairs
                         and self.rng.random() < 0.15
                     ):
                         self.break_stream(node_a, node_b)
                 elif not is_cut and self._try_handshake(node_a, node_b) and self.rng.random() < 0.5:
                     self._stream += 1
-                    self.stream_ids[node_a, node_b] = self.stream_ids[node_b, node_a] = self._stream
+                    self.stream_id_by_link[node_a, node_b] = self.stream_id_by_link[
+                        node_b, node_a
+                    ] = self._stream
                     runs = self._run_of(node_a), self._run_of(node_b)
                     self._notify_connected(node_a, node_b, runs[1])
                     self._notify_connected(node_b, node_a, runs[0])
@@ -385,7 +394,7 @@ class Cluster:
 
     def _try_handshake(self, node_a: str, node_b: str) -> bool:
         """Return whether both members are running, and either knows the other."""
-        member_a, member_b = self.nodes[node_a].member, self.nodes[node_b].member
+        member_a, member_b = self.nodes_by_id[node_a].member, self.nodes_by_id[node_b].member
         if member_a is None or member_b is None:
             return False
         if (
@@ -410,17 +419,17 @@ class Cluster:
         """Return whether the peer accepts this process. A refused process is excluded
         everywhere.
         """
-        node, known_run = self.nodes[member.id], peer.log.accepted_run(member.id)
+        node, known_run = self.nodes_by_id[member.id], peer.log.accepted_run(member.id)
         if known_run and not member.log.has_run(known_run) and not node.is_refused:
             self.add_trace(f"{member.id} is refused as a copy")
             node.is_refused = True
-            for source, target in [pair for pair in self.stream_ids if pair[0] == member.id]:
+            for source, target in [pair for pair in self.stream_id_by_link if pair[0] == member.id]:
                 self.break_stream(source, target)
         return not node.is_refused
 
     def swap_disk(self, node_id: str, store: MemoryStore, down_s: float) -> MemoryStore:
         """Its process ends, and the next one runs on this disk. Returns the one that it had."""
-        node = self.nodes[node_id]
+        node = self.nodes_by_id[node_id]
         old_store, node.store = node.store, store
         if node.member is None:
             return old_store
@@ -443,7 +452,7 @@ class Cluster:
         same name.
         """
         self.add_trace(f"{node_id} loses its directory")
-        node = self.nodes[node_id]
+        node = self.nodes_by_id[node_id]
         self.crash(node_id, 0.5)
         name = node.store.durable_state.incarnation
         if not self.reuses_incarnations:
@@ -453,7 +462,7 @@ class Cluster:
     # ------------------------------------------------------------------------------ questions
 
     def leaders(self) -> list[RaftMember]:
-        members = [node.member for node in self.nodes.values() if node.member is not None]
+        members = [node.member for node in self.nodes_by_id.values() if node.member is not None]
         return [member for member in members if member.role == "leader"]
 
     def leader(self) -> RaftMember | None:

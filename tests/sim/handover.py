@@ -80,7 +80,7 @@ class Member:
     """Implements `Successors` for its own `Handover`, and stands in for the controller."""
 
     def __init__(self, sim, name):
-        self.sim, self.name, self.changes = sim, name, {}
+        self.sim, self.name, self.changes_by_provider = sim, name, {}
         self.alerts = ActiveAlerts(trio.current_time, lambda: None)
         self.providers = {
             provider: SimulatedProvider(sim, name, provider) for provider in sim.providers
@@ -97,14 +97,14 @@ class Member:
             ),
             digest="other" if name in sim.misconfigured else "same",
         )
-        self.bundles = {
+        self.bundles_by_provider = {
             n: ProviderBundle(p, p, is_watched=sim.is_watched) for n, p in self.providers.items()
         }
         context = HandoverContext(
             name,
-            self.bundles,
+            self.bundles_by_provider,
             lambda: self.settings,
-            self.changes.values,
+            self.changes_by_provider.values,
             is_leader=lambda: sim.leader == name,
             is_ready=lambda: name not in sim.not_ready,
             alerts=self.alerts,
@@ -123,22 +123,24 @@ class Member:
 
     @property
     def others(self):
-        return len(self.sim.members) - 1
+        return len(self.sim.members_by_name) - 1
 
     async def request_probes(self, request):
-        replies = {}
+        replies_by_member = {}
 
         async def probe_member(member):
-            replies[member.name] = await member.handover.follower.handle_probe_request(request)
+            replies_by_member[member.name] = await member.handover.follower.handle_probe_request(
+                request
+            )
 
         async with trio.open_nursery() as nursery:
-            for member in self.sim.members.values():
+            for member in self.sim.members_by_name.values():
                 if member is not self and member.name not in self.sim.old:
                     nursery.start_soon(probe_member, member)
-        return dict(sorted(replies.items()))
+        return dict(sorted(replies_by_member.items()))
 
     async def hand_over(self, member):
-        await trio.sleep(TRANSFER_S if self.changes else 0.01)
+        await trio.sleep(TRANSFER_S if self.changes_by_provider else 0.01)
         self.sim.handover_attempt_count += 1
         if member in self.sim.failing_successors:
             raise CommandRefused("it did not catch up")
@@ -151,13 +153,13 @@ class Member:
         sim, failure_count = self.sim, 0
         while True:
             await trio.sleep(min(0.5 * 2 ** min(failure_count, 7), 45.0) if failure_count else 0.5)
-            if sim.leader != self.name or not sim.pending_failovers[provider]:
+            if sim.leader != self.name or not sim.failovers_by_provider[provider]:
                 failure_count = 0
             elif (not failure_count or await self._read(provider)) and await self._write(provider):
                 failure_count = 0
-                if sim.pending_failovers[provider]:
+                if sim.failovers_by_provider[provider]:
                     sim.failover_times_s.append(
-                        trio.current_time() - sim.pending_failovers[provider].popleft()
+                        trio.current_time() - sim.failovers_by_provider[provider].popleft()
                     )
             else:
                 failure_count += 1
@@ -182,9 +184,9 @@ class Member:
         plan = SimpleNamespace(
             zone=zone_of(provider), state="applying", plan_id=(provider, start_time)
         )
-        self.changes[provider] = plan
+        self.changes_by_provider[provider] = plan
         failure = await self._call(provider, "write")
-        del self.changes[provider]
+        del self.changes_by_provider[provider]
         outcome = WriteOutcome(plan, failure or WriteReceipt(), trio.current_time() - start_time)
         self.handover.observe(WriteEnded(outcome))
         return failure is None
@@ -221,13 +223,13 @@ class HandoverSim:
     probe_counts: Counter = field(default_factory=Counter)
 
     def start(self, nursery):
-        self.pending_failovers = {provider: deque() for provider in self.providers}
-        self.members = {name: Member(self, name) for name in ("m1", "m2", "m3")}
-        for member in self.members.values():
+        self.failovers_by_provider = {provider: deque() for provider in self.providers}
+        self.members_by_name = {name: Member(self, name) for name in ("m1", "m2", "m3")}
+        for member in self.members_by_name.values():
             nursery.start_soon(member.handover.run)
             for provider in self.providers:
                 nursery.start_soon(member.keep_writing, provider)
 
     def fail_endpoint(self):
-        for queue in self.pending_failovers.values():
+        for queue in self.failovers_by_provider.values():
             queue.append(trio.current_time())

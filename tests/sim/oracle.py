@@ -28,39 +28,39 @@ class InvariantViolated(AssertionError):
 class Oracle:
     """Checks the invariants.
 
-    ``committed_entries`` maps each index to the (term, command) first committed there, and the term
-    of that commit. ``observed_entries`` maps every (index, term) that any log held to its command
-    and preceding term.
+    ``committed_by_index`` maps each index to the (term, command) first committed there, and the
+    term of that commit. ``observed_entries`` maps every (index, term) that any log held to its
+    command and preceding term.
     """
 
     def __init__(self) -> None:
         self.leader_by_term: dict[int, str] = {}
-        self.committed_entries: dict[int, tuple[int, bytes]] = {}
-        self.commit_terms: dict[int, int] = {}
+        self.committed_by_index: dict[int, tuple[int, bytes]] = {}
+        self.commit_term_by_index: dict[int, int] = {}
         self.applied_numbers: list[int] = []
-        self.acknowledged_indexes: dict[int, int] = {}
-        self.proposals: dict[tuple[str, int, int], int] = {}
-        self.lease_spans: dict[str, tuple[float, float]] = {}
+        self.acked_index_by_proposal: dict[int, int] = {}
+        self.proposal_by_ticket: dict[tuple[str, int, int], int] = {}
+        self.lease_span_by_node: dict[str, tuple[float, float]] = {}
         self.observed_entries: dict[tuple[int, int], tuple[bytes, int]] = {}
-        self.votes: dict[tuple[str, str, int], str] = {}
+        self.candidate_by_ballot: dict[tuple[str, str, int], str] = {}
         self.message_count = 0
         self.lease_count = 0
         self.election_count = 0
-        self._checked_commits: dict[str, int] = {}
-        self._leader_terms: dict[str, int] = {}
+        self._checked_commit_by_node: dict[str, int] = {}
+        self._leader_term_by_node: dict[str, int] = {}
         self._match_indexes: dict[tuple[str, str], tuple[int, int]] = {}
-        self._checked_numbers: dict[str, tuple[list[int], int]] = {}
+        self._checked_numbers_by_node: dict[str, tuple[list[int], int]] = {}
 
     def record_start(self, node: Node, member: RaftMember) -> None:
         node_id, log = node.id, member.log
-        self._checked_commits[node_id] = 1
-        self.lease_spans.pop(node_id, None)
-        self._leader_terms.pop(node_id, None)
-        self._checked_numbers[node_id] = ([], 0)
+        self._checked_commit_by_node[node_id] = 1
+        self.lease_span_by_node.pop(node_id, None)
+        self._leader_term_by_node.pop(node_id, None)
+        self._checked_numbers_by_node[node_id] = ([], 0)
         self._check_log(node, member, log.entries)
 
     def record_stop(self, node_id: str) -> None:
-        self.lease_spans.pop(node_id, None)
+        self.lease_span_by_node.pop(node_id, None)
 
     def check_event(
         self, cluster: Cluster, node: Node, member: RaftMember, effects: Effects
@@ -76,11 +76,11 @@ class Oracle:
             self._check_match_indexes(cluster, node, member)
         self._check_state_machine(node)
         self._check_lease(cluster, node, member)
-        for completion in effects.proposal_results:
-            key = (node.id, node.start_count, completion.ticket)
-            number = self.proposals.pop(key)
-            if completion.outcome == "applied" and number >= 0:
-                self.acknowledged_indexes[number] = completion.index
+        for result in effects.proposal_results:
+            key = (node.id, node.start_count, result.ticket)
+            number = self.proposal_by_ticket.pop(key)
+            if result.outcome == "applied" and number >= 0:
+                self.acked_index_by_proposal[number] = result.index
 
     def _check_log(self, node: Node, member: RaftMember, entries: Sequence[RaftEntry]) -> None:
         """Check log matching: equal entries have equal predecessors, and so equal prefixes."""
@@ -115,7 +115,7 @@ class Oracle:
                             f"{node.id} votes for {candidate}, and its disk does not know"
                         )
                     key = (node.id, disk_state.incarnation, message.term)
-                    if self.votes.setdefault(key, candidate) != candidate:
+                    if self.candidate_by_ballot.setdefault(key, candidate) != candidate:
                         raise InvariantViolated(f"{node.id} votes twice in term {message.term}")
                 case AppendEntries() if message.prev_index + len(message.entries) > last_index:
                     raise InvariantViolated(f"{node.id} sends entries that its disk does not have")
@@ -127,17 +127,17 @@ class Oracle:
                     )
 
     def _check_election(self, node: Node, member: RaftMember) -> None:
-        if member.role != "leader" or self._leader_terms.get(node.id) == member.term:
+        if member.role != "leader" or self._leader_term_by_node.get(node.id) == member.term:
             return
-        self._leader_terms[node.id] = member.term
+        self._leader_term_by_node[node.id] = member.term
         self.election_count += 1
         term_leader = self.leader_by_term.setdefault(member.term, node.id)
         if term_leader != node.id:
             raise InvariantViolated(f"{term_leader} and {node.id} both lead term {member.term}")
         self._check_majority(node, member)
         log = member.log
-        for index, (term, command) in self.committed_entries.items():
-            if index < log.first or self.commit_terms[index] >= member.term:
+        for index, (term, command) in self.committed_by_index.items():
+            if index < log.first or self.commit_term_by_index[index] >= member.term:
                 continue
             entry = log.entries[index - log.first] if index <= log.last else None
             # The first entry of a log may stand for a snapshot: its command is not kept.
@@ -155,10 +155,13 @@ class Oracle:
         voters = [server for server in member.configuration.members if server.suffrage == "voter"]
         disk_state = node.store.latest_state
         if disk_state.hard_state.voted == node.id:  # a single voter needs no votes
-            self.votes.setdefault(
+            self.candidate_by_ballot.setdefault(
                 (node.id, disk_state.incarnation, disk_state.hard_state.term), node.id
             )
-        votes = (self.votes.get((server.id, server.incarnation, member.term)) for server in voters)
+        votes = (
+            self.candidate_by_ballot.get((server.id, server.incarnation, member.term))
+            for server in voters
+        )
         vote_count = sum(vote == node.id for vote in votes)
         if vote_count <= len(voters) // 2:
             raise InvariantViolated(
@@ -168,7 +171,7 @@ class Oracle:
     def _check_match_indexes(self, cluster: Cluster, node: Node, member: RaftMember) -> None:
         """Check that what a leader counts as acknowledged in its term is on the follower's disk."""
         for server in member.configuration.members:
-            match_index, peer = member.match_of(server.id), cluster.nodes[server.id]
+            match_index, peer = member.match_of(server.id), cluster.nodes_by_id[server.id]
             key = (node.id, server.id)
             if server.id == node.id or self._match_indexes.get(key) == (member.term, match_index):
                 continue
@@ -189,7 +192,7 @@ class Oracle:
     def _check_commits(self, node: Node, member: RaftMember) -> None:
         log, checked_index, commit_index = (
             member.log,
-            self._checked_commits.get(node.id, 1),
+            self._checked_commit_by_node.get(node.id, 1),
             member.commit,
         )
         if commit_index > log.last:
@@ -197,17 +200,17 @@ class Oracle:
         for index in range(max(checked_index + 1, log.first + 1), commit_index + 1):
             entry = log.entries[index - log.first]
             local_entry = (entry.term, entry.command)
-            committed_entry = self.committed_entries.setdefault(index, local_entry)
-            self.commit_terms.setdefault(index, member.term)
+            committed_entry = self.committed_by_index.setdefault(index, local_entry)
+            self.commit_term_by_index.setdefault(index, member.term)
             if local_entry != committed_entry:
                 raise InvariantViolated(
                     f"{node.id} commits another entry {index} than was committed"
                 )
-        self._checked_commits[node.id] = max(checked_index, commit_index)
+        self._checked_commit_by_node[node.id] = max(checked_index, commit_index)
 
     def _check_state_machine(self, node: Node) -> None:
         node_numbers = node.state_machine.numbers
-        checked_numbers, checked_count = self._checked_numbers[node.id]
+        checked_numbers, checked_count = self._checked_numbers_by_node[node.id]
         if checked_numbers is not node_numbers:  # a snapshot brought it
             checked_count = 0
         if checked_count == len(node_numbers):
@@ -219,17 +222,17 @@ class Oracle:
         ):
             raise InvariantViolated(f"{node.id} applied something else: {node_numbers[-5:]}")
         self.applied_numbers.extend(node_numbers[common_length:])
-        self._checked_numbers[node.id] = (node_numbers, len(node_numbers))
+        self._checked_numbers_by_node[node.id] = (node_numbers, len(node_numbers))
 
     def _check_lease(self, cluster: Cluster, node: Node, member: RaftMember) -> None:
         span = member.lease()
         if span is None:
-            self.lease_spans.pop(node.id, None)
+            self.lease_span_by_node.pop(node.id, None)
             return
         start_s, end_s = node.true_s(span.begins_at), node.true_s(span.ends_at)
-        self.lease_spans[node.id] = (start_s, end_s)
+        self.lease_span_by_node[node.id] = (start_s, end_s)
         self.lease_count += start_s <= cluster.true_s < end_s
-        for peer, (peer_start_s, peer_end_s) in self.lease_spans.items():
+        for peer, (peer_start_s, peer_end_s) in self.lease_span_by_node.items():
             if peer == node.id:
                 continue
             overlap_start_s = max(start_s, peer_start_s, cluster.true_s)
@@ -241,7 +244,7 @@ class Oracle:
 
     def check_final_state(self) -> None:
         """Check after healing that nothing acknowledged was lost."""
-        lost_numbers = sorted(self.acknowledged_indexes.keys() - set(self.applied_numbers))
+        lost_numbers = sorted(self.acked_index_by_proposal.keys() - set(self.applied_numbers))
         if lost_numbers:
             raise InvariantViolated(f"acknowledged and lost: {lost_numbers[:5]}")
         if len(set(self.applied_numbers)) != len(self.applied_numbers):

@@ -31,9 +31,9 @@ def make_plans(first_seed: int, count: int, fault_period_s: float) -> Iterator[P
             cluster_size=3 + seed % 5,
             fault_period_s=fault_period_s,
             changes_membership=seed % 2 == 1,
-            faulty_network=seed % 3 == 0,
+            has_faulty_network=seed % 3 == 0,
             fault_s=(0.6, 0.3)[seed // 30 % 2],
-            mixed_timings=seed // 30 % 4 == 3,
+            has_mixed_timings=seed // 30 % 4 == 3,
         )
 
 
@@ -61,7 +61,7 @@ def test_raft_and_lease_invariants_hold_under_random_faults(shard: int) -> None:
         injector = run(plan)
         oracle = injector.cluster.oracle
         election_count += oracle.election_count
-        ack_count += len(oracle.acknowledged_indexes)
+        ack_count += len(oracle.acked_index_by_proposal)
         lease_count += oracle.lease_count
         fault_counts += injector.fault_counts
     # The runs are worth something: there was something to break, and all was tried to break it.
@@ -73,11 +73,11 @@ def test_raft_and_lease_invariants_hold_under_random_faults(shard: int) -> None:
 
 
 def test_a_run_repeats_exactly() -> None:
-    first_run, second_run = (
-        run(Plan(7, changes_membership=True, faulty_network=True)) for _ in range(2)
+    first_injector, second_injector = (
+        run(Plan(7, changes_membership=True, has_faulty_network=True)) for _ in range(2)
     )
-    assert first_run.cluster.trace == second_run.cluster.trace
-    assert first_run.describe_cluster() == second_run.describe_cluster()
+    assert first_injector.cluster.trace == second_injector.cluster.trace
+    assert first_injector.describe_cluster() == second_injector.describe_cluster()
 
 
 def test_member_that_lost_its_directory_must_be_removed_and_readded() -> None:
@@ -95,7 +95,7 @@ def test_five_member_cluster_survives_the_loss_of_two_disks() -> None:
                 seed,
                 cluster_size=5,
                 fault_period_s=12.0,
-                faulty_network=seed % 2 == 0,
+                has_faulty_network=seed % 2 == 0,
                 lost_disks=2,
             )
         )
@@ -125,16 +125,20 @@ SHORT_PLAN = partial(Plan, fault_period_s=15.0)
 ABLATION_PLANS = {
     "1.2 an answer counts for its round": SHORT_PLAN(32, member_class=ablations.TrustsLateReplies),
     "1.3 acknowledging is promising": SHORT_PLAN(
-        0, cluster_size=3, faulty_network=True, member_class=ablations.PromisesNothing
+        0, cluster_size=3, has_faulty_network=True, member_class=ablations.PromisesNothing
     ),
     "1.3 a start is a promise": SHORT_PLAN(
-        48, cluster_size=3, faulty_network=True, member_class=ablations.StartsWithoutPromise
+        48, cluster_size=3, has_faulty_network=True, member_class=ablations.StartsWithoutPromise
     ),
     "1.3 the longest lease is durable": SHORT_PLAN(
-        292, cluster_size=3, mixed_timings=True, fault_s=0.3, log=ablations.ForgetsTheLongestLease
+        292,
+        cluster_size=3,
+        has_mixed_timings=True,
+        fault_s=0.3,
+        log=ablations.ForgetsTheLongestLease,
     ),
     "1.4 a vote carries what is left of a promise": SHORT_PLAN(
-        25, cluster_size=3, faulty_network=True, member_class=ablations.IgnoresPromises
+        25, cluster_size=3, has_faulty_network=True, member_class=ablations.IgnoresPromises
     ),
     "1.5 a released lease is over": SHORT_PLAN(
         4, cluster_size=7, member_class=ablations.WritesOnAfterRelease
@@ -149,7 +153,7 @@ ABLATION_PLANS = {
         burst_size=3,
         member_class=ablations.ManyChangesAtOnce,
     ),
-    "5.1 synced is durable": SHORT_PLAN(0, cluster_size=3, faulty_network=True, lazy_disks=4),
+    "5.1 synced is durable": SHORT_PLAN(0, cluster_size=3, has_faulty_network=True, lazy_disks=4),
     "5.1 first the disk, then frames": SHORT_PLAN(
         0, cluster_size=3, member_class=ablations.SendsBeforeSync
     ),
@@ -157,7 +161,7 @@ ABLATION_PLANS = {
         11,
         cluster_size=7,
         changes_membership=True,
-        mixed_timings=True,
+        has_mixed_timings=True,
         fault_s=0.3,
         forgets_names=True,
     ),
@@ -169,21 +173,21 @@ ABLATION_PLANS = {
         11, cluster_size=4, changes_membership=True, member_class=ablations.TruncatesAlways
     ),
     "defect 6: only what was verified is committed": SHORT_PLAN(
-        0, cluster_size=3, faulty_network=True, member_class=ablations.CommitsWhatIsNotVerified
+        0, cluster_size=3, has_faulty_network=True, member_class=ablations.CommitsWhatIsNotVerified
     ),
     "defect 7: the newest configuration is in force": SHORT_PLAN(
         51,
         cluster_size=4,
         changes_membership=True,
-        faulty_network=True,
+        has_faulty_network=True,
         fault_s=0.3,
         log=ablations.ForgetsWhoIsJoining,
     ),
     "defect 8: a vote counts once": SHORT_PLAN(
-        192, faulty_network=True, member_class=ablations.CountsVotesTwice
+        192, has_faulty_network=True, member_class=ablations.CountsVotesTwice
     ),
     "defect 11: an old snapshot is skipped": SHORT_PLAN(
-        6, cluster_size=4, faulty_network=True, member_class=ablations.TakesOldSnapshots
+        6, cluster_size=4, has_faulty_network=True, member_class=ablations.TakesOldSnapshots
     ),
 }
 

@@ -145,7 +145,7 @@ def test_each_handover_gains_a_provider_for_every_lasting_fault(fault_counts):
         for unreachable_pairs in itertools.combinations(pairs, fault_count):
             sim = simulate(HandoverSim(outage(DOWN, *unreachable_pairs), providers=("a", "b")), 90)
             reachable_by_member = {
-                m: {p for p in "ab" if (m, p) not in unreachable_pairs} for m in sim.members
+                m: {p for p in "ab" if (m, p) not in unreachable_pairs} for m in sim.members_by_name
             }
             leaders = ["m1", *successors(sim)]
             assert all(
@@ -169,8 +169,8 @@ def test_provider_that_refuses_only_writes_never_moves_the_leadership(outcome, i
 
 def hanging_writes(*members, end_s=float("inf")):
     def behaviour(member, provider, operation):
-        hangs = operation == "write" and member in members and trio.current_time() < end_s
-        return HANGS if hangs else OK
+        should_hang = operation == "write" and member in members and trio.current_time() < end_s
+        return HANGS if should_hang else OK
 
     return behaviour
 
@@ -182,7 +182,7 @@ def test_leader_whose_writes_hang_hands_over_although_its_probes_pass(members, i
     assert successors(sim) == ["m2", "m3"][: len(members)]
     assert sim.failover_times_s[0] <= len(members) * (2 * TIMEOUT_S + 20)
     assert sim.log_entries[0].endswith("the DNS provider: no response to an update")
-    assert list(sim.members["m1"].alerts._alerts) == [("provider-unreachable", "m1")]
+    assert list(sim.members_by_name["m1"].alerts._alerts) == [("provider-unreachable", "m1")]
 
 
 @pytest.mark.parametrize(("interval_s", "expected"), [(0.1, []), (10.0, ["m2"])])
@@ -194,7 +194,9 @@ def test_reads_that_hang_repeatedly_while_probes_pass_move_the_leadership(interv
     async def fail_reads():
         await trio.sleep(FAULT_AT + 5)
         for _ in range(2):
-            sim.members["m1"].handover.observe(ZoneRead(ReadOutcome("example.org", failure)))
+            sim.members_by_name["m1"].handover.observe(
+                ZoneRead(ReadOutcome("example.org", failure))
+            )
             await trio.sleep(interval_s)
 
     assert successors(simulate(sim, 60, background_task=fail_reads)) == expected
@@ -288,7 +290,7 @@ def test_leader_survives_a_reload_that_removes_an_unreachable_provider(removed_a
 
     async def reload():
         await trio.sleep(removed_at)
-        del sim.members["m1"].bundles["a"]
+        del sim.members_by_name["m1"].bundles_by_provider["a"]
 
     assert not simulate(sim, 60, background_task=reload).handovers
 
@@ -306,11 +308,14 @@ def test_leader_does_not_spin_when_the_other_members_are_removed_during_an_outag
 
 async def test_member_that_stops_while_it_probes_still_replies(autojump_clock):
     sim = HandoverSim(providers=("a", "b"), call_s=0.5)
-    targets = {"a": ProbeTarget("www.a.org", failing_s=10.0), "b": ProbeTarget("www.b.org")}
-    request = ProbeRequest("same", targets)
+    targets_by_provider = {
+        "a": ProbeTarget("www.a.org", failing_s=10.0),
+        "b": ProbeTarget("www.b.org"),
+    }
+    request = ProbeRequest("same", targets_by_provider)
     async with trio.open_nursery() as sim_nursery:
         await sim_nursery.start(run_until, sim, 2.2)
-        follower = sim.members["m2"].handover.follower
+        follower = sim.members_by_name["m2"].handover.follower
         await trio.sleep(0.5)
         await follower.handle_probe_request(request)
         await trio.sleep_until(2.0)
@@ -333,7 +338,7 @@ def test_probes_of_all_members_stay_within_a_tenth_of_the_rate_limit():
 @pytest.mark.parametrize(("seconds", "alert_kinds"), [(60, ["provider-unreachable"]), (100, [])])
 def test_former_leader_alerts_until_it_reaches_the_provider(seconds, alert_kinds):
     sim = simulate(HandoverSim(outage(DOWN, "m1", end_s=100)), seconds)
-    assert [kind for kind, _ in sim.members["m1"].alerts._alerts] == alert_kinds
+    assert [kind for kind, _ in sim.members_by_name["m1"].alerts._alerts] == alert_kinds
     assert successors(sim) == ["m2"]
 
 

@@ -58,15 +58,15 @@ def test_empty_recording_is_valid() -> None:
 
 
 def test_recorded_votes_are_mapped_to_monitor_list_positions() -> None:
-    entry = RecordedReport(
+    report = RecordedReport(
         0, "a", {MAIL_MONITOR.url: DOWN, WEB_MONITOR.url: UP}, {MAIL_MONITOR.url: "gone"}
     )
     monitors = MonitorList((WEB_MONITOR, OTHER_TCP_MONITOR, MAIL_MONITOR))
-    assert entry.in_monitor_order(monitors) == (
+    assert report.in_monitor_order(monitors) == (
         bytes([UP, UNKNOWN, DOWN]),
         decode_reasons({2: "gone"}),
     )
-    assert entry.in_monitor_order(MonitorList()) == (b"", {})
+    assert report.in_monitor_order(MonitorList()) == (b"", {})
 
 
 @pytest.mark.parametrize(
@@ -126,10 +126,10 @@ def test_the_number_of_reports_is_bounded(monkeypatch: pytest.MonkeyPatch) -> No
 
 
 def test_messages_are_sanitized_and_truncated() -> None:
-    (entry,) = read_recording(
+    (report,) = read_recording(
         recording_line(messages={WEB_MONITOR.url: "a\x1b[2J\n" + "x" * 1000}), "rec"
     )
-    message = entry.messages[WEB_MONITOR.url]
+    message = report.messages[WEB_MONITOR.url]
     assert message.startswith("a [2J x")
     assert len(message) == MESSAGE_LENGTH_MAX
 
@@ -150,7 +150,7 @@ def test_messages_are_sanitized_and_truncated() -> None:
 )
 def test_any_text_reads_or_is_refused(text: str) -> None:
     with contextlib.suppress(ConfigError):
-        assert all(isinstance(entry, RecordedReport) for entry in read_recording(text, "any"))
+        assert all(isinstance(report, RecordedReport) for report in read_recording(text, "any"))
 
 
 def test_report_survives_recording_round_trip() -> None:
@@ -165,9 +165,13 @@ def test_report_survives_recording_round_trip() -> None:
     )
     report_line = write_report(report, since_mono=100.0)
     assert "\n" not in report_line
-    (entry,) = read_recording(report_line, "rec")
-    assert (entry.at_s, entry.agent, entry.complete) == (3.25, "fra-1", False)
-    assert entry.in_monitor_order(report.monitors) == (report.votes, report.reasons)
+    (recorded_report,) = read_recording(report_line, "rec")
+    assert (recorded_report.at_s, recorded_report.agent, recorded_report.complete) == (
+        3.25,
+        "fra-1",
+        False,
+    )
+    assert recorded_report.in_monitor_order(report.monitors) == (report.votes, report.reasons)
 
 
 def test_monitors_of_one_url_that_disagree_are_written_as_unknown() -> None:
@@ -175,5 +179,5 @@ def test_monitors_of_one_url_that_disagree_are_written_as_unknown() -> None:
     monitors = MonitorList((WEB_MONITOR, vhost_monitor))
     for votes, expected_vote in (([UP, UP], UP), ([UP, DOWN], UNKNOWN)):
         report = Report("a", monitors, bytes(votes), arrived_mono=0.0, arrived_wall=0.0)
-        (entry,) = read_recording(write_report(report, since_mono=0.0), "rec")
-        assert entry.votes == {WEB_MONITOR.url: expected_vote}
+        (recorded_report,) = read_recording(write_report(report, since_mono=0.0), "rec")
+        assert recorded_report.votes == {WEB_MONITOR.url: expected_vote}

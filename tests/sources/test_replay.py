@@ -27,7 +27,7 @@ MONITORS = MonitorList((WEB_MONITOR, MAIL_MONITOR))
 
 @contextlib.asynccontextmanager
 async def run_replay(
-    monitors: Watchable[MonitorList], *entries: RecordedReport
+    monitors: Watchable[MonitorList], *recorded_reports: RecordedReport
 ) -> AsyncIterator[list[Report]]:
     reports: list[Report] = []
 
@@ -36,20 +36,20 @@ async def run_replay(
         reports.append(report)
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(ReplaySource(entries, clock=FakeClock()).run, deliver, monitors)
+        nursery.start_soon(ReplaySource(recorded_reports, clock=FakeClock()).run, deliver, monitors)
         yield reports
         nursery.cancel_scope.cancel()
 
 
 async def test_reports_are_delivered_at_recorded_times(autojump_clock: MockClock) -> None:
     await trio.sleep(100)
-    entries = (
+    recorded_reports = (
         RecordedReport(0.0, "a", {WEB_MONITOR.url: UP}, complete=False),
         RecordedReport(5.0, "b", {WEB_MONITOR.url: DOWN}, {WEB_MONITOR.url: "connection refused"}),
         RecordedReport(5.0, "a", {WEB_MONITOR.url: UP, MAIL_MONITOR.url: UP}),
         RecordedReport(3600.0, "a", {}),
     )
-    async with run_replay(Watchable(MONITORS), *entries) as reports:
+    async with run_replay(Watchable(MONITORS), *recorded_reports) as reports:
         await trio.sleep(4000)
     assert [(r.arrived_mono, r.agent, r.votes, r.complete) for r in reports] == [
         (100.0, "a", bytes([UP, UNKNOWN]), False),
@@ -67,13 +67,13 @@ async def test_changed_monitor_list_redelivers_latest_reports_with_their_age(
     autojump_clock: MockClock,
 ) -> None:
     monitors = Watchable(MONITORS)
-    entries = (
+    recorded_reports = (
         RecordedReport(0.0, "a", {WEB_MONITOR.url: UP, MAIL_MONITOR.url: UP}),
         RecordedReport(1.0, "a", {WEB_MONITOR.url: UP, MAIL_MONITOR.url: DOWN}),
         RecordedReport(2.0, "b", {MAIL_MONITOR.url: UP}),
         RecordedReport(100.0, "b", {MAIL_MONITOR.url: DOWN}),
     )
-    async with run_replay(monitors, *entries) as reports:
+    async with run_replay(monitors, *recorded_reports) as reports:
         await trio.sleep(10)
         reports.clear()
         monitors.set(MonitorList((MAIL_MONITOR,)))
@@ -97,18 +97,18 @@ async def test_list_change_during_delivery_is_not_missed(autojump_clock: MockClo
         reports.append(report)
         await trio.sleep(0.5)  # slower than any real one
 
-    entries = [RecordedReport(0.0, agent, {WEB_MONITOR.url: UP}) for agent in ("a", "b")]
+    recorded_reports = [RecordedReport(0.0, agent, {WEB_MONITOR.url: UP}) for agent in ("a", "b")]
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(ReplaySource(entries, clock=FakeClock()).run, deliver, monitors)
+        nursery.start_soon(ReplaySource(recorded_reports, clock=FakeClock()).run, deliver, monitors)
         await trio.sleep(5)
         monitors.set(MonitorList((MAIL_MONITOR,)))
         await trio.sleep(0.1)
         monitors.set(MonitorList((WEB_MONITOR,)))
         await trio.sleep(5)
         nursery.cancel_scope.cancel()
-    latest_reports = {report.agent: report for report in reports}
-    assert {report.votes for report in latest_reports.values()} == {bytes([UP])}
-    assert {report.monitors for report in latest_reports.values()} == {MonitorList((WEB_MONITOR,))}
+    latest_by_agent = {report.agent: report for report in reports}
+    assert {report.votes for report in latest_by_agent.values()} == {bytes([UP])}
+    assert {report.monitors for report in latest_by_agent.values()} == {MonitorList((WEB_MONITOR,))}
 
 
 async def test_recording_is_replayed_from_file(tmp_path: Path, autojump_clock: MockClock) -> None:

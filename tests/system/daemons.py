@@ -171,17 +171,17 @@ def run_fork_server(requests: socket.socket) -> None:
     wake_writer.setblocking(False)
     signal.signal(signal.SIGCHLD, lambda *_: None)
     signal.set_wakeup_fd(wake_writer.fileno())
-    status_sockets: dict[int, socket.socket] = {}
+    sockets_by_pid: dict[int, socket.socket] = {}
     while True:
         readable_sockets, _, _ = select.select([requests, wake_reader], [], [])
         if wake_reader in readable_sockets:
             wake_reader.recv(4096)
-            report_exits(status_sockets)
+            report_exits(sockets_by_pid)
         if requests not in readable_sockets:
             continue
         request, fds, _, _ = socket.recv_fds(requests, REQUEST_BYTES_MAX, 4)
         if not request:  # The tests are over, or were killed.
-            for pid in status_sockets:
+            for pid in sockets_by_pid:
                 os.kill(pid, signal.SIGKILL)
             sys.exit()
         pid = os.fork()
@@ -189,7 +189,7 @@ def run_fork_server(requests: socket.socket) -> None:
             signal.set_wakeup_fd(-1)
             signal.signal(signal.SIGCHLD, signal.SIG_DFL)
             signal.pthread_sigmask(signal.SIG_UNBLOCK, STOP_SIGNALS)
-            for sock in (requests, wake_reader, wake_writer, *status_sockets.values()):
+            for sock in (requests, wake_reader, wake_writer, *sockets_by_pid.values()):
                 sock.close()
             set_up_child(request, fds)
             return
@@ -197,16 +197,16 @@ def run_fork_server(requests: socket.socket) -> None:
         status_file, *stdio_fds = fds
         for fd in stdio_fds:
             os.close(fd)
-        status_sockets[pid] = socket.socket(fileno=status_file)
-        status_sockets[pid].send(array.array("i", [pid]).tobytes())
+        sockets_by_pid[pid] = socket.socket(fileno=status_file)
+        sockets_by_pid[pid].send(array.array("i", [pid]).tobytes())
 
 
-def report_exits(status_sockets: dict[int, socket.socket]) -> None:
-    while status_sockets:
+def report_exits(sockets_by_pid: dict[int, socket.socket]) -> None:
+    while sockets_by_pid:
         pid, status = os.waitpid(-1, os.WNOHANG)
         if pid == 0:
             return
-        with status_sockets.pop(pid) as status_file:
+        with sockets_by_pid.pop(pid) as status_file:
             try:
                 status_file.send(array.array("i", [os.waitstatus_to_exitcode(status)]).tobytes())
             except BrokenPipeError:

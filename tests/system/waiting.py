@@ -28,13 +28,13 @@ def wait_for(
     timeout_s: float = WAIT_TIMEOUT_S,
 ) -> None:
     """Wait until the condition holds. The timeout only bounds a failing test."""
-    for in_time in poll_attempts(timeout_s):
+    for has_time_left in poll_attempts(timeout_s):
         if condition():
             return
         for member in members():
             has_exited = member.process is not None and member.process.poll() is not None
             assert not has_exited, f"{member.name} ended:\n{member.log[-3000:]}"
-        assert in_time, "\n".join(
+        assert has_time_left, "\n".join(
             f"{m.name}:\n{m.log[-2000:]}" for m in members() if m.log_file.exists()
         )
 

@@ -12,17 +12,17 @@ class FakeRecords:
     """The expected records. ``mismatched_zones`` are the zones that may have changed."""
 
     def __init__(self, *names: str) -> None:
-        self.rrsets: dict[str, Mapping[RRsetKey, tuple[str, ...]]] = {
+        self.rrsets_by_name: dict[str, Mapping[RRsetKey, tuple[str, ...]]] = {
             name: {RRsetKey(name, "A"): NEW} for name in names
         }
         self.withdrawn_by_name: dict[str, set[str]] = {}
         self.mismatched_zones: list[str] = []
 
     def names(self) -> list[str]:
-        return [*self.rrsets]
+        return [*self.rrsets_by_name]
 
     def records(self, name: str) -> tuple[str, Mapping[RRsetKey, tuple[str, ...]]] | None:
-        return (ZONE, self.rrsets[name]) if name in self.rrsets else None
+        return (ZONE, self.rrsets_by_name[name]) if name in self.rrsets_by_name else None
 
     def watched_names(self) -> list[str]:
         return [*self.withdrawn_by_name]

@@ -36,45 +36,50 @@ def key(name: str = "www", rtype: str = "A") -> RRsetKey:
 class FakeNameServers(DnsQueryClient):
     """In-memory name servers, each with a response per key or one for all queries.
 
-    ``query_counts`` counts each server's queries, except those for the serial. ``delay_s`` is a
-    server's response time. With ``fails_all_queries``, ``fixed_responses`` also applies to
-    other
-    zones.
+    ``query_counts`` counts each server's queries, except those for the serial.
+    ``delay_by_server_s`` is a server's response time. With ``fails_all_queries``,
+    ``fixed_response_by_server`` also applies to other zones.
     """
 
     def __init__(self, *servers: NameServer) -> None:
         super().__init__()
-        self.records: dict[NameServer, dict[RRsetKey, Answer]] = {server: {} for server in servers}
-        self.fixed_responses: dict[NameServer, Answer] = {}
-        self.delay_s: dict[NameServer, float] = {}
+        self.records_by_server: dict[NameServer, dict[RRsetKey, Answer]] = {
+            server: {} for server in servers
+        }
+        self.fixed_response_by_server: dict[NameServer, Answer] = {}
+        self.delay_by_server_s: dict[NameServer, float] = {}
         self.query_counts: Counter[NameServer] = Counter()
         self.queries: list[tuple[NameServer, str]] = []
-        self.serials: dict[NameServer, int] = {}
+        self.serial_by_server: dict[NameServer, int] = {}
         self.fails_all_queries = True
 
     def serve(
         self, values: tuple[str, ...], *keys: RRsetKey, servers: tuple[NameServer, ...] = ()
     ) -> None:
-        for server in servers or tuple(self.records):
+        for server in servers or tuple(self.records_by_server):
             for rrset_key in keys or (key(),):
-                self.records[server][rrset_key] = Records(values, 60) if values else Records()
+                self.records_by_server[server][rrset_key] = (
+                    Records(values, 60) if values else Records()
+                )
 
     async def exchange(
         self, server: NameServer, asked: Question, limit_s: float
     ) -> DnsResponse | QueryFailure:
         await trio.sleep(0.001)
-        if server not in self.serials:
+        if server not in self.serial_by_server:
             return NO_RESPONSE
-        soa = f"{ZONE}. 60 IN SOA ns1 hostmaster {self.serials[server]} 1 1 1 1"
+        soa = f"{ZONE}. 60 IN SOA ns1 hostmaster {self.serial_by_server[server]} 1 1 1 1"
         return response(asked, soa)
 
     async def query(self, server: NameServer, asked: Question, limit_s: float) -> Answer:
         self.query_counts[server] += 1
         self.queries.append((server, asked.name))
-        await trio.sleep(min(self.delay_s.get(server, 0.001), limit_s))
-        if server in self.fixed_responses and (self.fails_all_queries or asked.name != "invalid"):
-            return self.fixed_responses[server]
-        return self.records[server].get(RRsetKey(asked.name, asked.rtype), Records())
+        await trio.sleep(min(self.delay_by_server_s.get(server, 0.001), limit_s))
+        if server in self.fixed_response_by_server and (
+            self.fails_all_queries or asked.name != "invalid"
+        ):
+            return self.fixed_response_by_server[server]
+        return self.records_by_server[server].get(RRsetKey(asked.name, asked.rtype), Records())
 
 
 class FakeServerFinder(ServerFinder):
@@ -125,9 +130,9 @@ class VerifierHarness:
     def expect(
         self, *keys: RRsetKey, values: tuple[str, ...] = NEW
     ) -> dict[RRsetKey, ExpectedRRset]:
-        expectations = self.make_expectations(*keys, values=values)
-        self.watch.expect_nowait(ZONE, expectations)
-        return expectations
+        expected_by_key = self.make_expectations(*keys, values=values)
+        self.watch.expect_nowait(ZONE, expected_by_key)
+        return expected_by_key
 
     @property
     def verified_keys(self) -> list[RRsetKey]:

@@ -97,10 +97,10 @@ async def test_zone_delegated_elsewhere_alerts_until_delegation_is_fixed(
         f"{ZONE} is delegated to ns1.elsewhere.test, which returns {OLD[0]} (TTL 60) for {key()}. "
         "Clients do not get the records that dnslb writes, so failover has no effect"
     )
-    assert hierarchy.alerts.alerts == {(DELEGATED_ELSEWHERE, ZONE): ("warning", message)}
+    assert hierarchy.alerts.alerts_by_key == {(DELEGATED_ELSEWHERE, ZONE): ("warning", message)}
     hierarchy.parent_records = (f"{ZONE}. 60 IN NS NS1.example.org.",)
     await trio.sleep(3 * FIRST_S)
-    assert hierarchy.alerts.alerts == {}
+    assert hierarchy.alerts.alerts_by_key == {}
 
 
 @pytest.mark.parametrize("scenario", ["same answer", "resolver", "not delegated", "loopback"])
@@ -119,7 +119,7 @@ async def test_legitimate_other_name_servers_raise_no_alert(
     else:
         hierarchy.servers = (NameServer("127.0.0.1"),)
     await trio.sleep(FIRST_S + 1)
-    assert hierarchy.alerts.alerts == {}
+    assert hierarchy.alerts.alerts_by_key == {}
     assert (hierarchy.queried_ips == []) == (scenario == "loopback"), (
         "nothing leaves a machine that is alone"
     )
@@ -130,10 +130,10 @@ async def test_cname_counts_as_served_if_the_resolver_returns_the_addresses_of_i
     hierarchy: FakeDelegation, autojump_clock: MockClock, resolved_ip: str, has_alert: bool
 ) -> None:
     name = key().name
-    hierarchy.records.rrsets[name] = {RRsetKey(name, "CNAME"): ("a.cdn.example.",)}
+    hierarchy.records.rrsets_by_name[name] = {RRsetKey(name, "CNAME"): ("a.cdn.example.",)}
     hierarchy.resolved_ips = (resolved_ip,)
     await trio.sleep(FIRST_S + 1)
-    assert ((DELEGATED_ELSEWHERE, ZONE) in hierarchy.alerts.alerts) == has_alert
+    assert ((DELEGATED_ELSEWHERE, ZONE) in hierarchy.alerts.alerts_by_key) == has_alert
 
 
 @pytest.mark.parametrize(
@@ -152,7 +152,7 @@ async def test_expired_signatures_alert_only_if_parent_has_ds_record(
     )
     hierarchy.soa_records = (*hierarchy.soa_records[:1], rrsig(valid_days))
     await trio.sleep(FIRST_S + 1)
-    assert [kind for kind, _ in hierarchy.alerts.alerts] == [SIGNATURES_EXPIRED] * has_alert
+    assert [kind for kind, _ in hierarchy.alerts.alerts_by_key] == [SIGNATURES_EXPIRED] * has_alert
     query_count = len(hierarchy.queried_ips)
     await trio.sleep(INTERVAL_S / 2)
     assert (len(hierarchy.queried_ips) > query_count) == has_alert

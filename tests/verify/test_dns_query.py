@@ -142,14 +142,14 @@ async def test_closed_tcp_connection_is_a_query_failure(nursery: trio.Nursery) -
     )
 
 
-@pytest.mark.parametrize("by_tcp", [False, True])
+@pytest.mark.parametrize("uses_tcp", [False, True])
 async def test_query_without_response_times_out(
-    nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch, by_tcp: bool
+    nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch, uses_tcp: bool
 ) -> None:
-    responder = (lambda wire: [valid_reply(wire, "QR AA TC", "")]) if by_tcp else (lambda _: [])
+    responder = (lambda wire: [valid_reply(wire, "QR AA TC", "")]) if uses_tcp else (lambda _: [])
     server = await ScriptedServer(responder, hangs=True).start(nursery)
-    message = NO_TCP_ERROR if by_tcp else "does not respond within 0.05 s"
-    assert await query_www(server, 1.0 if by_tcp else 0.05) == QueryFailure(message)
+    message = NO_TCP_ERROR if uses_tcp else "does not respond within 0.05 s"
+    assert await query_www(server, 1.0 if uses_tcp else 0.05) == QueryFailure(message)
 
 
 async def test_a_closed_port_is_noticed_at_once(nursery: trio.Nursery) -> None:

@@ -52,21 +52,21 @@ async def test_down_address_in_https_hint_alerts_until_recovered_or_removed(
     checker = HttpsHintChecker(records.find, records, records, alerts)  # type: ignore[arg-type]
     nursery.start_soon(checker.run)
     await trio.sleep(30)
-    assert alerts.alerts == {}
+    assert alerts.alerts_by_key == {}
     records.down_ips_by_name = {WWW: {"192.0.2.2", "192.0.2.9"}}
     await trio.sleep(30)
-    (((kind, subject), (_, message)),) = alerts.alerts.items()
+    (((kind, subject), (_, message)),) = alerts.alerts_by_key.items()
     assert (kind, subject) == (STALE_HINT_KIND, WWW)
     assert "192.0.2.2, which is down" in message
     records.https_rdata = "1 . alpn=h2"
     await trio.sleep(30)
-    assert alerts.alerts == {}
+    assert alerts.alerts_by_key == {}
     records.https_rdata = HTTPS_RDATA
     await trio.sleep(30)
-    assert alerts.alerts
+    assert alerts.alerts_by_key
     records.down_ips_by_name = {}
     await trio.sleep(30)
-    assert alerts.alerts == {}
+    assert alerts.alerts_by_key == {}
 
 
 @pytest.mark.parametrize(

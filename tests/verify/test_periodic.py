@@ -66,7 +66,7 @@ async def test_unresponsive_primary_is_reported(
     nursery.start_soon(harness.watch.run, harness.record_report)
     nursery.start_soon(PeriodicChecker(harness.watch, harness.servers, records, FakeClock()).run)
     await trio.sleep(SCAN_PERIOD_S + 1)
-    harness.servers.fixed_responses[primary] = NO_RESPONSE
+    harness.servers.fixed_response_by_server[primary] = NO_RESPONSE
     await trio.sleep(SCAN_PERIOD_S + 5)
     assert [lag.silent for lag in harness.lagging_servers] == [True]
     assert harness.reports[-1].silent
@@ -96,9 +96,9 @@ async def test_single_lost_response_is_not_reported(
     verifier_harness: VerifierHarness, autojump_clock: MockClock
 ) -> None:
     await trio.sleep(SCAN_PERIOD_S - 0.5)
-    verifier_harness.servers.fixed_responses[NS1] = NO_RESPONSE
+    verifier_harness.servers.fixed_response_by_server[NS1] = NO_RESPONSE
     await trio.sleep(0.6)
-    del verifier_harness.servers.fixed_responses[NS1]
+    del verifier_harness.servers.fixed_response_by_server[NS1]
     await trio.sleep(30)
     assert [report.lagging for report in verifier_harness.reports] == [()]
 
@@ -114,11 +114,11 @@ async def test_record_that_is_no_longer_desired_is_not_reported_missing(
     await trio.sleep(SCAN_PERIOD_S + 5)
     assert len(verifier_harness.lagging_servers) == 2
     if scenario == "changes":
-        records.rrsets[WWW] = {key(): OLD}
+        records.rrsets_by_name[WWW] = {key(): OLD}
     elif scenario == "is not known":
-        del records.rrsets[WWW]
+        del records.rrsets_by_name[WWW]
     else:
-        records.rrsets[WWW] = {key(): OLD}
+        records.rrsets_by_name[WWW] = {key(): OLD}
         verifier_harness.expect(values=OLD)
     await trio.sleep(3)
     assert verifier_harness.lagging_servers == ()
@@ -145,7 +145,7 @@ async def test_query_rate_is_limited_for_many_names(
     verifier_harness: VerifierHarness, records: FakeRecords, autojump_clock: MockClock
 ) -> None:
     names = [f"n{i}.{ZONE}" for i in range(1000)]
-    records.rrsets = FakeRecords(*names).rrsets
+    records.rrsets_by_name = FakeRecords(*names).rrsets_by_name
     verifier_harness.servers.serve(NEW, *(RRsetKey(name, "A") for name in names))
     await trio.sleep(SCAN_PERIOD_S + 1)  # it may have begun with one name
     query_count = verifier_harness.servers.query_counts[NS1]
@@ -159,8 +159,8 @@ async def test_restored_address_is_noticed_within_20_s_among_many_names(
     verifier_harness: VerifierHarness, records: FakeRecords, autojump_clock: MockClock, rtype: str
 ) -> None:
     names = [*(f"n{i}.{ZONE}" for i in range(1000)), WWW]
-    records.rrsets = FakeRecords(*names).rrsets
-    records.rrsets[WWW] = {key(): NEW, key(rtype="AAAA"): ()}
+    records.rrsets_by_name = FakeRecords(*names).rrsets_by_name
+    records.rrsets_by_name[WWW] = {key(): NEW, key(rtype="AAAA"): ()}
     records.withdrawn_by_name = {WWW: {*OLD, "2001:db8::1"}}
     verifier_harness.servers.serve(NEW, *(RRsetKey(name, "A") for name in names))
     await trio.sleep(41)
@@ -170,7 +170,7 @@ async def test_restored_address_is_noticed_within_20_s_among_many_names(
     )
     await trio.sleep(22)
     assert records.mismatched_zones == [ZONE]
-    assert [rrset_key for rrset_key, _ in verifier_harness.reports[-1].answered] == [
+    assert [rrset_key for rrset_key, _ in verifier_harness.reports[-1].served_ips] == [
         key(rtype=rtype)
     ]
     verifier_harness.servers.serve(NEW if rtype == "A" else (), key(rtype=rtype))
@@ -181,9 +181,9 @@ async def test_restored_address_is_noticed_within_20_s_among_many_names(
 async def test_check_for_a_restored_address_is_not_skipped_during_a_write(
     verifier_harness: VerifierHarness, records: FakeRecords, autojump_clock: MockClock
 ) -> None:
-    records.rrsets, records.withdrawn_by_name = {}, {WWW: set(OLD)}
+    records.rrsets_by_name, records.withdrawn_by_name = {}, {WWW: set(OLD)}
     verifier_harness.servers.serve(OLD)
     await trio.sleep(22)
-    records.rrsets = FakeRecords(WWW).rrsets
+    records.rrsets_by_name = FakeRecords(WWW).rrsets_by_name
     await trio.sleep(2)
     assert records.mismatched_zones == [ZONE]

@@ -15,10 +15,10 @@ async def test_change_served_by_all_servers_is_confirmed_immediately(
 ) -> None:
     harness = start_verifier(NS1, NS2, NS3)
     harness.servers.serve(NEW)
-    expected_rrsets = harness.expect()
+    expected_by_key = harness.expect()
     await trio.sleep(1)
     (report,) = harness.reports
-    assert [entry.expected for entry in report.seen] == [expected_rrsets[key()]]
+    assert [entry.expected for entry in report.seen] == [expected_by_key[key()]]
     assert report.seen[0].took_s == harness.report_times[0] < 0.01
     assert (report.lagging, report.unverified, report.unasked) == ((), None, ())
     assert harness.servers.query_counts == {NS1: 1, NS2: 1, NS3: 1}
@@ -74,13 +74,13 @@ async def test_lagging_server_is_overdue_after_timeout_until_it_catches_up(
     harness = start_verifier(NS1, NS2, timeout_s=20)
     harness.servers.serve(NEW, servers=(NS1,))
     harness.servers.serve(OLD, servers=(NS2,))
-    expected_rrsets = harness.expect()
+    expected_by_key = harness.expect()
     await trio.sleep(19)
     assert [lag.overdue for lag in harness.lagging_servers] == [False]
     await trio.sleep(4)
     (lag,) = harness.lagging_servers
     assert lag.overdue
-    assert lag.since_wall == expected_rrsets[key()].applied_wall
+    assert lag.since_wall == expected_by_key[key()].applied_wall
     assert len(harness.reports) == 2
     harness.servers.serve(NEW)
     await trio.sleep(11)
@@ -106,12 +106,12 @@ async def test_no_response_is_distinguished_from_stale_response(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1)
-    harness.servers.fixed_responses[NS1] = NO_RESPONSE
+    harness.servers.fixed_response_by_server[NS1] = NO_RESPONSE
     harness.expect()
     await trio.sleep(5)
     (lag,) = harness.lagging_servers
     assert (lag.silent, lag.sentence) == (True, NO_RESPONSE.sentence)
-    del harness.servers.fixed_responses[NS1]
+    del harness.servers.fixed_response_by_server[NS1]
     harness.servers.serve(OLD)
     await trio.sleep(5)
     (lag,) = harness.lagging_servers
@@ -125,11 +125,11 @@ async def test_ttl_above_expected_prevents_confirmation(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1)
-    harness.servers.records[NS1][key()] = Records(NEW, 61)
+    harness.servers.records_by_server[NS1][key()] = Records(NEW, 61)
     harness.expect()
     await trio.sleep(5)
     assert harness.verified_keys == []
-    harness.servers.records[NS1][key()] = Records(NEW, 59)
+    harness.servers.records_by_server[NS1][key()] = Records(NEW, 59)
     await trio.sleep(5)
     assert harness.verified_keys == [key()]
 
@@ -138,7 +138,7 @@ async def test_a_cname_to_the_same_addresses_is_not_what_was_applied(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1)
-    harness.servers.records[NS1][key()] = Records(NEW, 60, cname="elsewhere.example.net")
+    harness.servers.records_by_server[NS1][key()] = Records(NEW, 60, cname="elsewhere.example.net")
     harness.expect()
     await trio.sleep(5)
     assert harness.verified_keys == []
@@ -159,12 +159,12 @@ async def test_newer_expected_rrset_replaces_older(
     await trio.sleep(10)
     new_values = ("192.0.2.103",)
     harness.servers.serve(new_values, servers=(NS1,))
-    expected_rrsets = harness.expect(values=new_values)
+    expected_by_key = harness.expect(values=new_values)
     await trio.sleep(5)
     assert harness.verified_keys == []
     harness.servers.serve(new_values)
     await trio.sleep(5)
-    assert [entry.expected for entry in harness.reports[-1].seen] == [expected_rrsets[key()]]
+    assert [entry.expected for entry in harness.reports[-1].seen] == [expected_by_key[key()]]
 
 
 async def test_in_flight_response_for_older_change_does_not_confirm_newer(
@@ -173,15 +173,15 @@ async def test_in_flight_response_for_older_change_does_not_confirm_newer(
     """The response has the same values, but its query was sent before they changed again."""
     harness = start_verifier(NS1)
     harness.servers.serve(NEW)
-    harness.servers.delay_s[NS1] = 0.3
+    harness.servers.delay_by_server_s[NS1] = 0.3
     harness.expect()
     await trio.sleep(0.1)
-    expected_rrsets = harness.make_expectations()  # the same set, applied again meanwhile
-    harness.watch.expect_nowait(ZONE, expected_rrsets)
+    expected_by_key = harness.make_expectations()  # the same set, applied again meanwhile
+    harness.watch.expect_nowait(ZONE, expected_by_key)
     await trio.sleep(0.25)
     assert harness.reports == []
     await trio.sleep(1)
-    assert [entry.expected for entry in harness.reports[-1].seen] == [expected_rrsets[key()]]
+    assert [entry.expected for entry in harness.reports[-1].seen] == [expected_by_key[key()]]
 
 
 async def test_record_that_is_no_longer_expected_is_not_queried(
@@ -256,11 +256,11 @@ async def test_records_that_predate_the_lease_are_verified_at_low_rate(
     harness = start_verifier(NS1)
     keys = [key(f"n{i}") for i in range(800)]
     harness.servers.serve(NEW, *keys, key("new"))
-    existing_rrsets = harness.make_expectations(*keys, plan_id=None)
-    harness.watch.expect_nowait(ZONE, existing_rrsets)
+    existing_by_key = harness.make_expectations(*keys, plan_id=None)
+    harness.watch.expect_nowait(ZONE, existing_by_key)
     await trio.sleep(1)
     assert 100 < harness.servers.query_counts[NS1] < 200
-    harness.watch.expect_nowait(ZONE, {**existing_rrsets, **harness.make_expectations(key("new"))})
+    harness.watch.expect_nowait(ZONE, {**existing_by_key, **harness.make_expectations(key("new"))})
     harness.servers.queries.clear()
     await trio.sleep(0.01)
     assert (NS1, "new.example.org") in harness.servers.queries
@@ -298,7 +298,7 @@ async def test_large_batch_is_confirmed_incrementally(
     harness = start_verifier(NS1)
     keys = [key(f"n{i}") for i in range(1000)]
     harness.servers.serve(NEW, *keys)
-    harness.servers.delay_s[NS1] = 0.1
+    harness.servers.delay_by_server_s[NS1] = 0.1
     harness.expect(*keys)
     await trio.sleep(5)
     assert 200 < len(harness.verified_keys) < 500
@@ -325,10 +325,10 @@ async def test_new_change_is_queried_immediately_on_overdue_server(
 ) -> None:
     harness = start_verifier(NS1)
     stuck_keys = [key(f"n{i}") for i in range(12)]
-    expected_rrsets = harness.expect(*stuck_keys)
+    expected_by_key = harness.expect(*stuck_keys)
     await trio.sleep(200)
     harness.servers.serve(NEW, key("new"))
-    harness.watch.expect_nowait(ZONE, {**expected_rrsets, **harness.make_expectations(key("new"))})
+    harness.watch.expect_nowait(ZONE, {**expected_by_key, **harness.make_expectations(key("new"))})
     await trio.sleep(0.01)
     assert harness.verified_keys == [key("new")]
 
@@ -337,9 +337,9 @@ async def test_new_lagging_change_is_polled_quickly_on_overdue_server(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1)
-    expected_rrsets = harness.expect(key("stuck"))
+    expected_by_key = harness.expect(key("stuck"))
     await trio.sleep(50)
-    harness.watch.expect_nowait(ZONE, {**expected_rrsets, **harness.make_expectations(key("new"))})
+    harness.watch.expect_nowait(ZONE, {**expected_by_key, **harness.make_expectations(key("new"))})
     await trio.sleep(0.1)
     harness.servers.serve(NEW, key("new"))
     await trio.sleep(0.2)
@@ -350,10 +350,10 @@ async def test_only_still_expected_records_are_queried(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1)
-    expected_rrsets = harness.expect(key("a"), key("b"))
+    expected_by_key = harness.expect(key("a"), key("b"))
     await trio.sleep(5)
-    del expected_rrsets[key("a")]
-    harness.watch.expect_nowait(ZONE, expected_rrsets)
+    del expected_by_key[key("a")]
+    harness.watch.expect_nowait(ZONE, expected_by_key)
     harness.servers.queries.clear()
     await trio.sleep(30)
     assert set(harness.servers.queries) == {(NS1, "b.example.org")}
@@ -366,7 +366,7 @@ async def test_lagging_server_that_stops_responding_is_reported_as_unresponsive(
     harness.servers.serve(OLD, key("a"), key("b"))
     harness.expect(key("a"), key("b"))
     await trio.sleep(5)
-    harness.servers.fixed_responses[NS1] = NO_RESPONSE
+    harness.servers.fixed_response_by_server[NS1] = NO_RESPONSE
     for _ in range(4):
         await trio.sleep(2.1)
         assert [lag.silent for lag in harness.lagging_servers] == [True]
@@ -377,11 +377,11 @@ async def test_responding_secondary_determines_served_addresses(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1, NS2)
-    harness.servers.fixed_responses[NS1] = NO_RESPONSE
+    harness.servers.fixed_response_by_server[NS1] = NO_RESPONSE
     harness.servers.serve(OLD, servers=(NS2,))
     harness.expect()
     await trio.sleep(5)
-    assert harness.reports[-1].answered == ((key(), OLD),)
+    assert harness.reports[-1].served_ips == ((key(), OLD),)
     assert not harness.reports[-1].silent
 
 
@@ -416,7 +416,7 @@ async def test_outdated_addresses_stay_reported_when_their_records_change_again(
     harness.expect(*keys, values=("192.0.2.110",))
     for _ in range(5):
         await trio.sleep(0.01)
-        assert harness.reports[-1].answered == tuple((rrset_key, OLD) for rrset_key in keys)
+        assert harness.reports[-1].served_ips == tuple((rrset_key, OLD) for rrset_key in keys)
 
 
 async def test_outdated_addresses_of_many_names_are_reported_when_the_server_is_overdue(
@@ -426,7 +426,7 @@ async def test_outdated_addresses_of_many_names_are_reported_when_the_server_is_
     harness.servers.serve(OLD, *keys)
     harness.expect(*keys)
     await trio.sleep(23)
-    assert dict(harness.reports[-1].answered) == dict.fromkeys(keys, OLD)
+    assert dict(harness.reports[-1].served_ips) == dict.fromkeys(keys, OLD)
     assert harness.servers.query_counts[NS1] < 2 * len(keys)
 
 
@@ -435,8 +435,8 @@ async def test_unresponsive_server_stays_overdue_despite_new_changes(
 ) -> None:
     harness = start_verifier(NS1, NS2, timeout_s=20)
     harness.servers.serve(NEW)
-    harness.servers.fixed_responses[NS2] = NO_RESPONSE
-    first_change = harness.expect()[key()]
+    harness.servers.fixed_response_by_server[NS2] = NO_RESPONSE
+    first_expectation = harness.expect()[key()]
     await trio.sleep(25)
     assert [lag.overdue for lag in harness.lagging_servers] == [True]
     report_count = len(harness.reports)
@@ -447,8 +447,8 @@ async def test_unresponsive_server_stays_overdue_despite_new_changes(
         await trio.sleep(0.7)
     for report in harness.reports[report_count:]:
         assert [(lag.overdue, lag.since_wall) for lag in report.lagging] == [
-            (True, first_change.applied_wall)
+            (True, first_expectation.applied_wall)
         ]
-    del harness.servers.fixed_responses[NS2]
+    del harness.servers.fixed_response_by_server[NS2]
     await trio.sleep(20)
     assert (harness.verified_keys, harness.lagging_servers) == ([key()], ())

@@ -19,14 +19,14 @@ async def test_server_without_route_is_reported_and_skipped(
 ) -> None:
     harness = start_verifier(NS1, NS2)
     harness.servers.serve(NEW)
-    harness.servers.fixed_responses[NS2] = NO_ROUTE
+    harness.servers.fixed_response_by_server[NS2] = NO_ROUTE
     harness.expect()
     await trio.sleep(1)
     assert harness.verified_keys == [key()]
     assert harness.reports[-1].unasked == (f"{NS2} {NO_ROUTE.sentence}",)
-    del harness.servers.fixed_responses[NS2]
+    del harness.servers.fixed_response_by_server[NS2]
     harness.servers.serve(OLD, servers=(NS2,))
-    harness.servers.delay_s[NS2] = 0.2
+    harness.servers.delay_by_server_s[NS2] = 0.2
     harness.expect()
     await trio.sleep(5)
     assert harness.verified_keys == [key()]
@@ -37,13 +37,13 @@ async def test_server_without_route_is_retried_for_each_new_change(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1, NS2)
-    harness.servers.fixed_responses[NS2] = NO_ROUTE
-    expected_rrsets = harness.expect(key("stuck"))
+    harness.servers.fixed_response_by_server[NS2] = NO_ROUTE
+    expected_by_key = harness.expect(key("stuck"))
     await trio.sleep(5)
-    del harness.servers.fixed_responses[NS2]
-    harness.servers.delay_s[NS2] = 0.2
+    del harness.servers.fixed_response_by_server[NS2]
+    harness.servers.delay_by_server_s[NS2] = 0.2
     harness.servers.serve(NEW, key("new"), servers=(NS1,))
-    harness.watch.expect_nowait(ZONE, {**expected_rrsets, **harness.make_expectations(key("new"))})
+    harness.watch.expect_nowait(ZONE, {**expected_by_key, **harness.make_expectations(key("new"))})
     await trio.sleep(5)
     assert harness.verified_keys == []
 
@@ -52,11 +52,11 @@ async def test_where_no_server_can_be_reached_nothing_is_published(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1)
-    harness.servers.fixed_responses[NS1] = NO_ROUTE
+    harness.servers.fixed_response_by_server[NS1] = NO_ROUTE
     harness.expect()
     await trio.sleep(30)
     assert harness.reports == [VerificationReport(ZONE, unverified=f"{NS1} {NO_ROUTE.sentence}")]
-    del harness.servers.fixed_responses[NS1]
+    del harness.servers.fixed_response_by_server[NS1]
     harness.servers.serve(NEW)
     await trio.sleep(5)
     assert harness.verified_keys == [key()]
@@ -129,7 +129,7 @@ async def test_guessed_server_that_refuses_is_reported_as_not_serving(
 ) -> None:
     harness = start_verifier(GUESSED_NS, OTHER_GUESSED_NS)
     harness.servers.serve(NEW)
-    harness.servers.fixed_responses[OTHER_GUESSED_NS] = QueryFailure(
+    harness.servers.fixed_response_by_server[OTHER_GUESSED_NS] = QueryFailure(
         "any text", rcode="REFUSED", not_serving=True
     )
     harness.expect()
@@ -146,7 +146,7 @@ async def test_guessed_server_that_never_responds_is_skipped(
 ) -> None:
     harness = start_verifier(GUESSED_NS, OTHER_GUESSED_NS)
     harness.servers.serve(NEW)
-    harness.servers.fixed_responses[OTHER_GUESSED_NS] = NO_RESPONSE
+    harness.servers.fixed_response_by_server[OTHER_GUESSED_NS] = NO_RESPONSE
     harness.expect()
     await trio.sleep(DETECTED_SERVER_TRIES * max(QUERY_TIMEOUTS_S))
     assert harness.verified_keys == [key()]
@@ -155,7 +155,7 @@ async def test_guessed_server_that_never_responds_is_skipped(
     harness.expect()
     await trio.sleep(0.1)
     assert harness.verified_keys == [key(), key()], "it is not waited for any more"
-    del harness.servers.fixed_responses[OTHER_GUESSED_NS]
+    del harness.servers.fixed_response_by_server[OTHER_GUESSED_NS]
     harness.servers.serve(NEW, key("new"), servers=(GUESSED_NS,))
     harness.expect(key("new"))
     await trio.sleep(2)
@@ -171,7 +171,9 @@ async def test_guessed_server_is_skipped_if_it_refuses_but_not_if_it_fails(
     start_verifier: StartVerifier, autojump_clock: MockClock, rcode: str, is_queried: bool
 ) -> None:
     harness = start_verifier(GUESSED_NS)
-    harness.servers.fixed_responses[GUESSED_NS] = QueryFailure(f"returns {rcode}", rcode=rcode)
+    harness.servers.fixed_response_by_server[GUESSED_NS] = QueryFailure(
+        f"returns {rcode}", rcode=rcode
+    )
     harness.servers.fails_all_queries = False
     harness.expect()
     await trio.sleep(2)
@@ -204,7 +206,7 @@ async def test_only_an_older_version_of_our_zone_is_a_fault(
     harness.watch.reload_s = 600.0
     harness.servers.serve(served_values)
     if serial is not None:
-        harness.servers.serials[GUESSED_NS] = serial
+        harness.servers.serial_by_server[GUESSED_NS] = serial
     harness.expect()
     await trio.sleep(100)
     (lag,) = harness.lagging_servers
@@ -220,9 +222,9 @@ async def test_lagging_server_serial_is_compared_with_up_to_date_server(
     harness = start_verifier(NS1, NS2)
     harness.servers.serve(NEW, servers=(NS1,))
     harness.servers.serve(OLD, servers=(NS2,))
-    harness.servers.serials = {NS1: 7, NS2: 7}
+    harness.servers.serial_by_server = {NS1: 7, NS2: 7}
     harness.expect()
     await trio.sleep(100)
     (lag,) = harness.lagging_servers
     assert lag.serials == SerialComparison(7, 7, str(NS1))
-    assert harness.reports[-1].answered == ((key(), (*OLD, *NEW)),)
+    assert harness.reports[-1].served_ips == ((key(), (*OLD, *NEW)),)

@@ -14,7 +14,9 @@ def parse_answer(
     *records: str, rcode: str = "NOERROR", is_authoritative: bool = True, rtype: str = "A"
 ) -> Answer:
     question = Question(NAME, rtype)
-    return to_answer(question, response(question, *records, rcode=rcode, aa=is_authoritative))
+    return to_answer(
+        question, response(question, *records, rcode=rcode, has_aa_flag=is_authoritative)
+    )
 
 
 def test_addresses_are_returned_in_canonical_form_with_ttl() -> None:

@@ -26,9 +26,9 @@ PRIMARY_ADDRESS = ("10.0.0.10", 5300)
 class FakePrimary(DnsQueryClient):
     """A primary that serves these records, and refuses queries for any other name."""
 
-    def __init__(self, records: Mapping[str, tuple[str, ...]]) -> None:
+    def __init__(self, records_by_question: Mapping[str, tuple[str, ...]]) -> None:
         super().__init__()
-        self.records = records
+        self.records_by_question = records_by_question
         self.queried_servers: list[NameServer] = []
 
     async def query(
@@ -41,17 +41,19 @@ class FakePrimary(DnsQueryClient):
     ) -> DnsResponse:
         await trio.lowlevel.checkpoint()
         self.queried_servers.append(server)
-        records = self.records.get(f"{asked.name} {asked.rtype}")
+        records = self.records_by_question.get(f"{asked.name} {asked.rtype}")
         if records is None:
-            return response(asked, rcode="REFUSED", aa=False)
+            return response(asked, rcode="REFUSED", has_aa_flag=False)
         return response(asked, *(f"{asked.name}. 60 IN {asked.rtype} {value}" for value in records))
 
 
 class FakeResolver:
     """A fake system resolver. Lookups of the names in ``failing_name`` fail."""
 
-    def __init__(self, failing_name: str = "", **records: tuple[str, ...]) -> None:
-        self._records = {name.replace("_", "."): values for name, values in records.items()}
+    def __init__(self, failing_name: str = "", **values_by_name: tuple[str, ...]) -> None:
+        self._values_by_name = {
+            name.replace("_", "."): values for name, values in values_by_name.items()
+        }
         self._failing_name = failing_name
         self.queries: list[str] = []
 
@@ -60,7 +62,7 @@ class FakeResolver:
         self.queries.append(name)
         if name == self._failing_name:
             raise NameServersUnknown(f"{name} could not be looked up")
-        return self._records.get(name, ())
+        return self._values_by_name.get(name, ())
 
 
 NS_RESOLVER = FakeResolver(example_org=("ns2.example.net", "ns1.example.org"))
@@ -140,10 +142,10 @@ async def test_provider_name_servers_are_used_with_fallback_to_resolver() -> Non
         raise ProviderTemporary("429")
 
     resolver = FakeResolver(example_org=("ns1.example.org",))
-    for provider, server_count in ((resolver, 2), (FakeResolver(), 3), (fail_lookup, 3)):
+    for provider_resolver, server_count in ((resolver, 2), (FakeResolver(), 3), (fail_lookup, 3)):
         finder = ServerFinder(
             DnsQueryClient(),
-            provider=provider,
+            provider=provider_resolver,
             name_servers=NS_RESOLVER,
             look_up_addresses=ADDRESS_RESOLVER,
         )
@@ -256,13 +258,13 @@ class FakeLocalServer(DnsQueryClient):
 
 
 def auto_detecting_finder(
-    provider: FakeResolver, address_resolver: FakeResolver, version: str = "9.18.33"
+    provider_resolver: FakeResolver, address_resolver: FakeResolver, version: str = "9.18.33"
 ) -> ServerFinder:
     return ServerFinder(
         FakeLocalServer(version),
-        provider=provider,
+        provider=provider_resolver,
         look_up_addresses=address_resolver,
-        auto_detect=True,
+        auto_detects=True,
     )
 
 
@@ -324,6 +326,6 @@ async def test_documentation_addresses_are_queried_only_if_configured() -> None:
     assert zone_servers.servers == (NameServer("10.0.0.2", 53, "ns2.example.net"),)
     servers = (("192.0.2.53", 53),)
     zone_servers = await ServerFinder(
-        DnsQueryClient(), configured_servers=servers, auto_detect=True
+        DnsQueryClient(), configured_servers=servers, auto_detects=True
     ).find("example.org")
     assert zone_servers == ZoneServers((NameServer("192.0.2.53", 53),))

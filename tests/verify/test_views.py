@@ -34,12 +34,12 @@ BY_ADDRESS = "match-clients { any; };"
 UNKNOWN_KEY = TsigKey("others-key", "hmac-sha256", b"a secret that this server has not")
 
 
-def serve_views(server: Named, **views: tuple[str, str | None]) -> NameServer:
+def serve_views(server: Named, **views_by_name: tuple[str, str | None]) -> NameServer:
     """Configure these views: each one's clients, and its address of www, or None without
     the zone.
     """
     text = ""
-    for view, (match_clause, address) in views.items():
+    for view, (match_clause, address) in views_by_name.items():
         zone = ""
         if address is not None:
             zone_file = server.directory / f"{view}.db"

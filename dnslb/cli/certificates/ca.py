@@ -243,11 +243,11 @@ def _key_usage(*, signs_certificates: bool) -> x509.KeyUsage:
     )
 
 
-def _authority_key_id(issuer: x509.Certificate) -> x509.AuthorityKeyIdentifier:
+def _authority_key_id(ca_cert: x509.Certificate) -> x509.AuthorityKeyIdentifier:
     try:
-        subject_key_id = issuer.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
+        subject_key_id = ca_cert.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
     except x509.ExtensionNotFound:
-        subject_key_id = x509.SubjectKeyIdentifier.from_public_key(issuer.public_key())
+        subject_key_id = x509.SubjectKeyIdentifier.from_public_key(ca_cert.public_key())
     return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(subject_key_id)
 
 

@@ -61,9 +61,9 @@ def _init_ca(arguments: Arguments) -> None:
             f"pki init takes no name, {describe_value(arguments.args[0])}\nusage: {USAGE['init']}"
         )
     issue_flags: tuple[Flag[Any], ...] = (HOST_FLAG, ROLE_FLAG)
-    for option in issue_flags:
-        if arguments[option]:
-            raise DnslbError(f"pki init does not take --{option.name}\nusage: {USAGE['init']}")
+    for flag in issue_flags:
+        if arguments[flag]:
+            raise DnslbError(f"pki init does not take --{flag.name}\nusage: {USAGE['init']}")
     directory = arguments[PKI_DIRECTORY]
     files = create_ca(directory, arguments[VALID_DAYS_FLAG] or CA_DAYS, wall_s())
     print(f"Created {files.cert}. Every member, agent and dnslbctl user needs a copy.")

@@ -36,7 +36,7 @@ class _Observation:
     serial_before: int | None = None
     """The zone's serial before the write; None if the server returns no SOA record."""
     serial: int | None = None
-    response: Records | None = None
+    records: Records | None = None
     """The last usable response."""
     sentence: str = "did not respond"
     """A description of the last response, worded to follow the server's name."""
@@ -83,7 +83,7 @@ class CanaryServers:
         self._observations = tuple(map(_Observation, self.servers))
         await self._for_each_server(record_serial)
         now_wall = self.clock.now().wall
-        if any(abs((entry.serial_before or 0) - now_wall) < _DAY_S for entry in self._observations):
+        if any(abs((obs.serial_before or 0) - now_wall) < _DAY_S for obs in self._observations):
             # A serial that is the Unix time rises once per second. The daemon writes no faster.
             await trio.sleep(1)
 
@@ -97,7 +97,7 @@ class CanaryServers:
                 f"{laggard.sentence}. Check that it serves the data that dnslb writes. If it is a "
                 "secondary, check NOTIFY and zone transfers to it",
             )
-        if not self.servers and any(laggard.response for laggard in lagging_observations):
+        if not self.servers and any(laggard.records for laggard in lagging_observations):
             self.report(
                 "error",
                 f"no name server returned the test record within {self.timeout_s:g} s "
@@ -116,9 +116,9 @@ class CanaryServers:
         for obs in await self._poll(rrset, start_mono, f"dropped {noun}"):
             self.stale_servers += (obs.server,)
             detail = f"{self.timeout_s:g} s after the change, it {obs.sentence}"
-            if obs.response is None:
+            if obs.records is None:
                 self.report("warning", f"cannot tell whether {obs.server} dropped {noun}: {detail}")
-            elif rrset and address not in obs.response.values:
+            elif rrset and address not in obs.records.values:
                 self.report("error", f"{obs.server} dropped more than {noun}: {detail}")
             elif peer := self._server_ahead_of(obs):
                 self.report(
@@ -148,20 +148,20 @@ class CanaryServers:
     async def _poll(self, rrset: RRset | None, start_mono: float, event: str) -> list[_Observation]:
         """Wait until the servers return ``rrset``, report those that do, and return the others."""
 
-        async def poll_server(entry: _Observation) -> None:
+        async def poll_server(obs: _Observation) -> None:
             attempt = 0
             with trio.move_on_after(self.timeout_s):
-                while not await self._has_change(entry, rrset, start_mono):
+                while not await self._has_change(obs, rrset, start_mono):
                     attempt += 1
                     await trio.sleep(POLL_BACKOFF.delay_s(attempt, 0.0))
-            if entry.delay_s is not None:
-                self.report("ok", f"{entry.server} {event} after {format_ms(entry.delay_s)}")
-                self._warn_on_ttl_mismatch(entry, rrset)
+            if obs.delay_s is not None:
+                self.report("ok", f"{obs.server} {event} after {format_ms(obs.delay_s)}")
+                self._warn_on_ttl_mismatch(obs, rrset)
 
         await self._for_each_server(poll_server)
-        updates = [entry for entry in self._observations if entry.delay_s is not None]
+        updates = [obs for obs in self._observations if obs.delay_s is not None]
         self.servers = tuple(observation.server for observation in updates)
-        if self.is_transferred and updates and all(entry.is_serial_unchanged for entry in updates):
+        if self.is_transferred and updates and all(obs.is_serial_unchanged for obs in updates):
             self.is_transferred = False  # One error is enough.
             self.report(
                 "error",
@@ -184,7 +184,7 @@ class CanaryServers:
                 # dnsmasq responds authoritatively only while it has a record for the name.
                 response, observation.sentence = Records(), "no longer has the name"
             if isinstance(response, Records):
-                observation.response = response
+                observation.records = response
                 if await self._is_expected(observation.server, response, rrset):
                     observation.delay_s = self.clock.now().mono - start_mono
         if observation.serial_before is not None:
@@ -199,17 +199,17 @@ class CanaryServers:
             return set(records.values) == set(rrset.values if rrset else ())
         # A wildcard answers for the deleted name, just as for any other unused name beside it.
         random_name = f"{secrets.token_hex(8)}.{self.key.name.partition('.')[2]}"
-        wildcard = await self.client.query(server, Question(random_name, "A"), RESPONSE_S_MAX)
-        return isinstance(wildcard, Records) and set(wildcard.values) == set(records.values)
+        response = await self.client.query(server, Question(random_name, "A"), RESPONSE_S_MAX)
+        return isinstance(response, Records) and set(response.values) == set(records.values)
 
     def _warn_on_ttl_mismatch(self, obs: _Observation, rrset: RRset | None) -> None:
-        if rrset is None or obs.response is None or obs.response.ttl == rrset.ttl:
+        if rrset is None or obs.records is None or obs.records.ttl == rrset.ttl:
             return
-        if (obs.server, obs.response.ttl) not in self._reported_ttls:
-            self._reported_ttls |= {(obs.server, obs.response.ttl)}
+        if (obs.server, obs.records.ttl) not in self._reported_ttls:
+            self._reported_ttls |= {(obs.server, obs.records.ttl)}
             self.report(
                 "warning",
-                f"{obs.server} serves the test record with a TTL of {obs.response.ttl} s, but the "
+                f"{obs.server} serves the test record with a TTL of {obs.records.ttl} s, but the "
                 f"provider reports {rrset.ttl} s. Clients use the served TTL, so check that it "
                 "equals your ttl setting",
             )

@@ -21,14 +21,14 @@ def with_declared_names(config: Config) -> tuple[Config, list[str]]:
     """
     settings = config.to_settings()
     kubeconfigs = KubeconfigSelector(config.kubernetes.kubeconfig if config.kubernetes else None)
-    released_names: ReleasedRRsets = {} if config.kubernetes else None
-    reader = partial(read_names_once, settings, factory.make_resolver, kubeconfigs, released_names)
-    declarations, problems = run_async(reader)
+    released_rrsets: ReleasedRRsets = {} if config.kubernetes else None
+    reader = partial(read_names_once, settings, factory.make_resolver, kubeconfigs, released_rrsets)
+    targets_by_name, problems = run_async(reader)
 
     def expand_config(cfg: Config) -> Config:
-        lbs = discovered_loadbalancers(cfg.name_tables, declarations, settings.dns_names, {})
-        providers = tuple(map(expand_config, cfg.providers))
-        return replace(cfg, loadbalancers=(*cfg.loadbalancers, *lbs), providers=providers)
+        lbs = discovered_loadbalancers(cfg.name_tables, targets_by_name, settings.dns_names, {})
+        provider_configs = tuple(map(expand_config, cfg.providers))
+        return replace(cfg, loadbalancers=(*cfg.loadbalancers, *lbs), providers=provider_configs)
 
     warnings = [f"{p.sentence}; {p.step}" for p in problems if p.severity != "info"]
     return expand_config(config), warnings

@@ -89,7 +89,7 @@ class _CheckJob(NamedTuple):
 
     name: str
     endpoint: str
-    checks: tuple[Endpoint, ...]
+    endpoints: tuple[Endpoint, ...]
     is_auto: bool = False
 
 
@@ -149,9 +149,9 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
     """Check each endpoint once; above `ENDPOINTS_MAX`, check an evenly spaced sample."""
     jobs = list(_check_jobs(loadbalancers))
     sample = jobs[:: max(1, -(-len(jobs) // ENDPOINTS_MAX))]
-    registry = MonitorList.of(loadbalancers)
+    monitors = MonitorList.of(loadbalancers)
     results: dict[Monitor, CheckResult] = {}
-    responses: dict[Monitor, http.HttpSuccess | None] = {}
+    responses_by_monitor: dict[Monitor, http.HttpSuccess | None] = {}
     advice_by_monitor: dict[Monitor, str] = {}
     started: set[Monitor] = set()
     trust_store = http.TrustStore()
@@ -161,7 +161,7 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
     async def run_check(name: str, monitor: Monitor, connections: _NoConnectionReuse) -> None:
         # An OPTIONS check is not in the monitor list until auto-detection has chosen it. It needs
         # no names, because they only matter for redirects, which it never follows.
-        names = () if is_options_check(monitor) else registry.names_of(registry.index_of[monitor])
+        names = () if is_options_check(monitor) else monitors.names_of(monitors.index_of[monitor])
         async with limiter:
             started.add(monitor)
             context = CheckContext(trust_store, names, connections)
@@ -173,11 +173,11 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
                 retry_spec = replace(monitor, timeout_s=min(monitor.timeout_s + 2 * WAIT_S_MAX, 60))
                 result = results[monitor] = await check_once(retry_spec, context)
             results[monitor] = await diagnose(monitor, result, trust_store)
-            responses[monitor] = await accepted_response(monitor, result, context)
+            responses_by_monitor[monitor] = await accepted_response(monitor, result, context)
             advice_by_monitor[monitor] = await _server_name_advice(name, monitor, result, context)
 
     with trio.move_on_after(CHECK_S_MAX):
-        lb_names = {check.monitor: job.name for job in sample for check in job.checks}
+        lb_names = {endpoint.monitor: job.name for job in sample for endpoint in job.endpoints}
         if any(check_type_of(monitor).needs_trust for monitor in lb_names):
             await trust_store.reload_cas()
         async with trio.open_nursery() as process_nursery:
@@ -190,10 +190,10 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
                         )
             finally:
                 searcher.close()
-    done_jobs = [a for a in sample if all(check.monitor in results for check in a.checks)]
+    done_jobs = [a for a in sample if all(endpoint.monitor in results for endpoint in a.endpoints)]
     failures = list(_collect_failures(done_jobs, results, advice_by_monitor))
     errors = [*(failure for failure, _ in failures), *_timeouts(sample, started - results.keys())]
-    url_jobs = {job.checks[0].monitor: job for job in done_jobs if not job.is_auto}
+    url_jobs = {job.endpoints[0].monitor: job for job in done_jobs if not job.is_auto}
     notices = await find_check_warnings({monitor: results[monitor] for monitor in url_jobs})
     connect_only_count = sum(results[monitor].reason.kind == "connect-only" for monitor in url_jobs)
     return EndpointCheckSummary(
@@ -201,7 +201,7 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
         len(done_jobs) - sum(n for _, n in failures) - connect_only_count,
         len(done_jobs),
         len(jobs),
-        tuple(_origin_findings(done_jobs, results, responses)),
+        tuple(_origin_findings(done_jobs, results, responses_by_monitor)),
         (
             *(EndpointFailure(url_jobs[m].name, url_jobs[m].endpoint, text) for m, text in notices),
             *_client_cert_expiry_warnings(trust_store, lb_names),
@@ -227,33 +227,33 @@ def _timeouts(jobs: Iterable[_CheckJob], monitors: set[Monitor]) -> Iterator[End
     """Yield a warning for each endpoint with a check that was still waiting at the time limit."""
     message = f"did not respond within {CHECK_S_MAX:g} s, the time limit of dnslb check"
     for job in jobs:
-        if any(check.monitor in monitors for check in job.checks):
+        if any(endpoint.monitor in monitors for endpoint in job.endpoints):
             yield EndpointFailure(job.name, job.endpoint, message)
 
 
 def _origin_findings(
-    finished_attempts: Iterable[_CheckJob],
-    results: dict[Monitor, CheckResult],
+    finished_jobs: Iterable[_CheckJob],
+    results_by_monitor: dict[Monitor, CheckResult],
     responses: dict[Monitor, http.HttpSuccess | None],
 ) -> Iterator[tuple[str, OriginNote, str]]:
     """Yield a note for each load balancer whose checks pass without reaching the application, such
     as when a cache responds.
     """
     by_name: dict[str, list[_CheckJob]] = {}
-    for job in finished_attempts:
+    for job in finished_jobs:
         by_name.setdefault(job.name, []).append(job)
     for name, jobs in by_name.items():
-        checks = _checks_in_effect(jobs, results)
+        endpoints = _checks_in_effect(jobs, results_by_monitor)
         passing_checks: list[PassingCheck] = [
-            passing_check(check, response)
-            for check in checks
-            if (response := responses.get(check.monitor)) is not None
+            passing_check(endpoint, response)
+            for endpoint in endpoints
+            if (response := responses.get(endpoint.monitor)) is not None
         ]
         # A failing options-path check shows that the application is checked.
         passing_checks += [
-            PassingCheck(check.address, check.monitor, None)
-            for check in checks
-            if is_options_check(check.monitor) and responses.get(check.monitor) is None
+            PassingCheck(endpoint.address, endpoint.monitor, None)
+            for endpoint in endpoints
+            if is_options_check(endpoint.monitor) and responses.get(endpoint.monitor) is None
         ]
         for note, message in summarize_origins(checks_not_reaching_app(passing_checks)):
             yield name, note, message
@@ -261,21 +261,21 @@ def _origin_findings(
 
 def _checks_in_effect(jobs: list[_CheckJob], results: dict[Monitor, CheckResult]) -> list[Endpoint]:
     """Return a load balancer's explicit checks, and those that auto-detection would select."""
-    checks = [check for job in jobs if not job.is_auto for check in job.checks]
-    auto_checks = [check for job in jobs if job.is_auto for check in job.checks]
+    endpoints = [endpoint for job in jobs if not job.is_auto for endpoint in job.endpoints]
+    auto_endpoints = [endpoint for job in jobs if job.is_auto for endpoint in job.endpoints]
     detections = [
-        detection_result(check, results[check.monitor].failure)
-        for check in auto_checks
-        if not is_options_check(check.monitor)
+        detection_result(endpoint, results[endpoint.monitor].failure)
+        for endpoint in auto_endpoints
+        if not is_options_check(endpoint.monitor)
     ]
     if (detected_check := detect_check(detections)) is not None:
         hosts = {result.host for result in healthy_results(detected_check.protocol, detections)}
-        checks += [
+        endpoints += [
             check
-            for check in auto_checks
+            for check in auto_endpoints
             if check.monitor.protocol == detected_check.protocol and check.monitor.host in hosts
         ]
-    return checks
+    return endpoints
 
 
 def _collect_failures(
@@ -286,26 +286,26 @@ def _collect_failures(
     for job in jobs:
         if job.is_auto:
             auto_jobs_by_name.setdefault(job.name, []).append(job)
-        elif not (result := results[job.checks[0].monitor]).healthy:
-            advice = name_advice.get(job.checks[0].monitor, "")
+        elif not (result := results[job.endpoints[0].monitor]).healthy:
+            advice = name_advice.get(job.endpoints[0].monitor, "")
             if (cause := result.reason.cause) is not None:
                 advice = f"; {cause_advice(cause)}"
-            elif result.reason.status and not job.checks[0].monitor.path:
+            elif result.reason.status and not job.endpoints[0].monitor.path:
                 advice = f"; dnslb requested {DEFAULT_PATH}, because the URL has no path"
             is_unsure = result.reason.kind == "not-checked"
             yield EndpointFailure(job.name, job.endpoint, result.message + advice, is_unsure), 1
     for name, auto_jobs in auto_jobs_by_name.items():
         detections_by_address = {
             job.endpoint: [
-                detection_result(check, results[check.monitor].failure)
-                for check in job.checks
-                if not is_options_check(check.monitor)
+                detection_result(endpoint, results[endpoint.monitor].failure)
+                for endpoint in job.endpoints
+                if not is_options_check(endpoint.monitor)
             ]
             for job in auto_jobs
         }
         options_failures = {
             (monitor.host, monitor.protocol): f"OPTIONS {monitor.path}: {results[monitor].message}"
-            for monitor in (check.monitor for job in auto_jobs for check in job.checks)
+            for monitor in (endpoint.monitor for job in auto_jobs for endpoint in job.endpoints)
             if is_options_check(monitor) and not results[monitor].healthy
         }
         yield from _auto_detection_failures(name, detections_by_address, options_failures)
@@ -336,7 +336,7 @@ def _auto_detection_failures(
     detections_by_address: dict[str, list[DetectionResult]],
     options_failures: dict[tuple[str, Protocol], str],
 ) -> Iterator[tuple[EndpointFailure, int]]:
-    results = [result for group in detections_by_address.values() for result in group]
+    results = [result for detections in detections_by_address.values() for result in detections]
     detected_check = detect_check(results)
     if detected_check is None or detected_check.protocol == "tcp":
         yield (

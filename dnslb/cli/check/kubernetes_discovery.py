@@ -27,7 +27,7 @@ async def read_sources_once(
     if not is_kubernetes_installed():
         return {}, []  # `find_startup_problems` reports the missing package as an error.
     kubeconfigs = KubeconfigSelector(kubeconfig)
-    watches = {source: SourceWatch(parse_url(source), kubeconfigs) for source in sources}
+    watches_by_source = {source: SourceWatch(parse_url(source), kubeconfigs) for source in sources}
     limiter = trio.CapacityLimiter(CONCURRENCY_MAX)
 
     async def read_source(watch: SourceWatch) -> None:
@@ -36,12 +36,12 @@ async def read_sources_once(
             await watch.read_once()
 
     async with trio.open_nursery() as nursery:
-        for watch in watches.values():
+        for watch in watches_by_source.values():
             nursery.start_soon(read_source, watch)
     summary_by_source, warnings = {}, []
-    for source, watch in watches.items():
+    for source, watch in watches_by_source.items():
         count, spec = len(watch.listing.rows), watch.effective_source
-        problems = [watch.problem] if watch.problem else watch.warnings(watches)
+        problems = [watch.problem] if watch.problem else watch.warnings(watches_by_source)
         warnings += [f"{p.sentence}; {p.step}" for p in problems if p.severity != "info"]
         if count > KUBERNETES_ADDRESSES_MAX:
             warnings.append(

@@ -71,16 +71,16 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
             report(ProviderFinding("warning", "discover", warning))
     measurements = None
     configs = require_providers(config) if name is None else provider_configs_for(config, name)
-    for provider in configs:
+    for cfg in configs:
         try:
             provider_measurements = call_provider(
-                provider, partial(_check_provider, provider, name, report), limit_s=CHECK_S_MAX
+                cfg, partial(_check_provider, cfg, name, report), limit_s=CHECK_S_MAX
             )
             measurements = measurements or provider_measurements
         except DnslbError as error:
             if not as_json and len(configs) == 1:
                 raise
-            report(ProviderFinding("error", name or provider.provider_text, str(error)))
+            report(ProviderFinding("error", name or cfg.provider_text, str(error)))
     error_count = sum(finding.level == "error" for finding in findings)
     if as_json:
         output = {

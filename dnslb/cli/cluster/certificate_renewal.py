@@ -88,12 +88,12 @@ def plan_member_renewal(host_file: HostFile, etc_dir: Path, text: str) -> Instal
         if not exists(ca_file) or trusts_cluster_ca(ca_file, host_file):
             renewed_files |= {f"{SECRETS}/healthd.crt", f"{SECRETS}/healthd.key"}
     # Do not restore a missing secret that the configuration no longer uses.
-    used_files = {
+    used_files_by_name = {
         name: content
         for name, content in host_file.files.items()
         if name != SETTINGS and (name in renewed_files or name in text)
     }
-    plan = _plan_install(host_file, used_files, etc_dir, renewed_files)
+    plan = _plan_install(host_file, used_files_by_name, etc_dir, renewed_files)
     if settings != tomllib.loads(host_file.files[SETTINGS].decode()):
         plan = plan._replace(kept_files=(SETTINGS, *plan.kept_files))
     installed_config = read_installed(etc_dir / SETTINGS)
@@ -103,10 +103,10 @@ def plan_member_renewal(host_file: HostFile, etc_dir: Path, text: str) -> Instal
 
 
 def _plan_install(
-    host_file: HostFile, files: Mapping[str, bytes], etc_dir: Path, renewed_files: set[str]
+    host_file: HostFile, files_by_name: Mapping[str, bytes], etc_dir: Path, renewed_files: set[str]
 ) -> InstallPlan:
     to_install, kept_files = {}, []
-    for name, content in files.items():
+    for name, content in files_by_name.items():
         installed_content = read_installed(etc_dir / name)
         if installed_content is None or name in renewed_files:
             to_install[name] = content

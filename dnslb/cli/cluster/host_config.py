@@ -56,7 +56,7 @@ def read_shared_config(path: Path) -> tuple[str, dict[str, bytes]]:
         document = tomllib.loads(text)
     except (UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
         raise DnslbError(f"{path} is not valid TOML: {error}") from error
-    secret_files: dict[str, bytes] = {}
+    secrets_by_filename: dict[str, bytes] = {}
     for ref, prefix in dict.fromkeys(_secret_references(document)):
         name = Path(ref).name
         content = _read_env_secret(path, ref) if prefix == ENV else _read_referenced_file(path, ref)
@@ -64,12 +64,12 @@ def read_shared_config(path: Path) -> tuple[str, dict[str, bytes]]:
             raise DnslbError(
                 f"{path}: the name of {ref} is reserved for the cluster's certificates; rename it"
             )
-        if secret_files.get(name, content) != content:
+        if secrets_by_filename.get(name, content) != content:
             raise DnslbError(
                 f"{path}: {ref}: another secret is also named {name}, and all secrets are "
                 "installed in one directory: rename one of them"
             )
-        secret_files[name] = content
+        secrets_by_filename[name] = content
         installed_path = json.dumps(f"{FILE_PREFIX if prefix else ''}{ETC}/{SECRETS}/{name}")
         for quote in "\"'":
             text = text.replace(f"{quote}{prefix}{ref}{quote}", installed_path)
@@ -80,7 +80,7 @@ def read_shared_config(path: Path) -> tuple[str, dict[str, bytes]]:
             f"{path}: cannot rewrite the key file paths for the cluster's hosts: write the "
             "paths without escape sequences such as \\\\"
         )
-    return text, secret_files
+    return text, secrets_by_filename
 
 
 def validate_shared_config(path: Path, overrides: Settings, member_ids: Iterable[str]) -> None:

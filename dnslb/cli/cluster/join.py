@@ -130,8 +130,8 @@ def _with_listen_address(file: HostFile, address: str) -> HostFile:
     overrides: dict[str, object] = {"raft-listen": str(bind_address)}
     if "healthd-listen" in tomllib.loads(text):
         overrides["healthd-listen"] = str(Address(bind_address.host, REPORT_PORT))
-    files = {**file.files, SETTINGS: override_settings(text, overrides).encode()}
-    return msgspec.structs.replace(file, files=files)
+    files_by_name = {**file.files, SETTINGS: override_settings(text, overrides).encode()}
+    return msgspec.structs.replace(file, files=files_by_name)
 
 
 def _check_addresses(file: HostFile, settings: Settings, state_dirs: set[Path]) -> None:
@@ -143,10 +143,10 @@ def _check_addresses(file: HostFile, settings: Settings, state_dirs: set[Path]) 
         systemd_and_address_checks.check_bindable(str(address), file.id, allow_in_use=is_running)
 
 
-def _check_no_other_member(file: HostFile, siblings: dict[str, SiblingMember]) -> None:
+def _check_no_other_member(file: HostFile, siblings_by_id: dict[str, SiblingMember]) -> None:
     """Raise `DnslbError` if this host has the state of another member."""
-    if other_ids := siblings.keys() - {file.id}:
-        sibling = siblings[min(other_ids)]
+    if other_ids := siblings_by_id.keys() - {file.id}:
+        sibling = siblings_by_id[min(other_ids)]
         raise DnslbError(
             f"{sibling.directory} contains the Raft state of {sibling.id}, but the host file is "
             f"for {file.id}. If {sibling.id} is permanently gone, move that directory away. "
@@ -199,10 +199,10 @@ def _validate_config(file: HostFile, etc_dir: Path) -> None:
         _install_files(InstallPlan({**file.files, SETTINGS: text}), Path(name), FileOwnership())
         try:
             load_config([f"-cfg={name}/{SETTINGS}"], {})
-        except ConfigProblems as problems:
+        except ConfigProblems as error:
             raise DnslbError(
-                f"{str(problems).replace(name, str(etc_dir))}\nNothing was changed."
-            ) from problems
+                f"{str(error).replace(name, str(etc_dir))}\nNothing was changed."
+            ) from error
 
 
 # ------------------------------------------------------------------------------------- members

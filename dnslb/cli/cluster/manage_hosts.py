@@ -57,14 +57,14 @@ def create_cluster(
             f"{directory} already belongs to a cluster ({ids}): use dnslb cluster add to add "
             "a host, or --dir to create a separate cluster"
         )
-    members, more = parse_members(member_specs), parse_agents(agent_specs)
+    members, agents = parse_members(member_specs), parse_agents(agent_specs)
     if not members:
         raise DnslbError("no host was given: expected ID=HOST for each, such as fra-1=10.0.0.1")
     inventory = ClusterInventory(
         members=members,
-        agents=more,
+        agents=agents,
         first=tuple(members),
-        voting=(*members, *more) if more else (),
+        voting=(*members, *agents) if agents else (),
         settings=str(settings.absolute()),
     ).validated()
     builder = _HostFileBuilder(inventory, directory)
@@ -73,7 +73,7 @@ def create_cluster(
         create_ca(directory, CA_DAYS, wall_s())
     builder.create_host_files(inventory.ids)
     print(f"Keep {directory}/ca.key private: anyone who has it can issue member certificates.")
-    if more and len({address.rpartition(":")[0] for address in members.values()}) < len(members):
+    if agents and len({address.rpartition(":")[0] for address in members.values()}) < len(members):
         print(
             f"Warning: members on the same host cannot all listen for agents on port {REPORT_PORT}"
             ". After joining, change healthd-listen on them, and --upstream on the agents."
@@ -93,39 +93,39 @@ def add_hosts(
 
     Raises `DnslbError` on failure, without creating or changing any file.
     """
-    old_hosts = ClusterInventory.read(directory)
+    old_inventory = ClusterInventory.read(directory)
     new_members, new_agents = parse_members(member_specs), parse_agents(agent_specs)
     if not new_members and not new_agents:
         raise DnslbError("no host was given: expected ID=HOST, such as fra-4=10.0.0.4")
-    if duplicate_ids := set(old_hosts.ids) & {*new_members, *new_agents}:
+    if duplicate_ids := set(old_inventory.ids) & {*new_members, *new_agents}:
         name = min(duplicate_ids)
         raise DnslbError(
             f"{name} is already in the cluster. To recreate its host file, run dnslb cluster "
             f"renew {name}. To change its address, run dnslb cluster move {name}=HOST"
         )
-    for owner, address in old_hosts.members.items():
+    for owner, address in old_inventory.members.items():
         if name := next((new_id for new_id in new_members if new_members[new_id] == address), ""):
             raise DnslbError(
                 f"{owner} and {name} have the same address, {address}: if {name} replaces {owner}, "
                 f"first run dnslb cluster remove {owner}"
             )
-    if new_agents and not old_hosts.voting:
+    if new_agents and not old_inventory.voting:
         raise DnslbError(
             "this cluster's members do not accept reports from agents; see docs/guides/agents.md "
             "to enable that"
         )
     inventory = replace(
-        old_hosts,
-        members={**old_hosts.members, **new_members},
-        agents={**old_hosts.agents, **new_agents},
-        settings=str(settings.absolute()) if settings else old_hosts.settings,
+        old_inventory,
+        members={**old_inventory.members, **new_members},
+        agents={**old_inventory.agents, **new_agents},
+        settings=str(settings.absolute()) if settings else old_inventory.settings,
     ).validated()
     builder = _HostFileBuilder(inventory, directory)
     builder.check_preconditions((*new_members, *new_agents))
     builder.create_host_files((*new_members, *new_agents))
     for member_id, address in new_members.items():
         print(f"Then, on another member: dnslbctl raft add-voter {member_id} {address}")
-    if old_hosts.voting:
+    if old_inventory.voting:
         ids = " and ".join((*new_members, *new_agents))
         subject = "the new host" if len(new_members) + len(new_agents) == 1 else "the new hosts"
         print(f"To let {subject} vote on endpoint health, add {ids} to `agents` on all members.")
@@ -144,18 +144,18 @@ def renew_certificates(ids: Sequence[str], settings: Path | None, directory: Pat
 
 def move_hosts(host_specs: Sequence[str], settings: Path | None, directory: Path) -> None:
     """Record new addresses for hosts, and recreate their host files. Raises `DnslbError`."""
-    old_hosts = ClusterInventory.read(directory)
+    old_inventory = ClusterInventory.read(directory)
     if not host_specs:
         raise DnslbError("no host was given: expected ID=HOST, such as fra-2=10.1.0.2")
-    agent_specs = [spec for spec in host_specs if spec.partition("=")[0] in old_hosts.agents]
+    agent_specs = [spec for spec in host_specs if spec.partition("=")[0] in old_inventory.agents]
     members = parse_members([spec for spec in host_specs if spec not in agent_specs])
     agents = parse_agents(agent_specs)
-    old_hosts.require_known_hosts(members)
-    inventory = old_hosts.with_new_addresses(members, agents)
+    old_inventory.require_known_hosts(members)
+    inventory = old_inventory.with_new_addresses(members, agents)
     _recreate_host_files(inventory, (*members, *agents), settings, directory)
-    old = old_hosts.members
+    old = old_inventory.members
     moves = [f"{old[name]}={address}" for name, address in members.items() if old[name] != address]
-    if len(old_hosts.members) > 1 and 2 * len(moves) >= len(old_hosts.members):
+    if len(old_inventory.members) > 1 and 2 * len(moves) >= len(old_inventory.members):
         print(
             "Moving these members at the same time breaks the quorum. To restore it, add this line"
         )
@@ -174,19 +174,19 @@ def remove_hosts(host_ids: Sequence[str], directory: Path) -> None:
     """Remove hosts from the inventory, and print the steps that remove them from the running
     cluster.
     """
-    old_hosts = ClusterInventory.read(directory)
+    old_inventory = ClusterInventory.read(directory)
     if not host_ids:
         raise DnslbError("no host was given: expected its ID, such as fra-3")
-    old_hosts.require_known_hosts(host_ids)
-    inventory = old_hosts.without_hosts(host_ids)
+    old_inventory.require_known_hosts(host_ids)
+    inventory = old_inventory.without_hosts(host_ids)
     inventory.write(directory)
     print(
         f"Updated the host list {directory / HOSTS_NAME}. The running cluster is unchanged. Next:"
     )
     for name in dict.fromkeys(host_ids):
-        if name in old_hosts.members:
+        if name in old_inventory.members:
             print(f"  on another member: dnslbctl raft remove-server {name}")
-        if old_hosts.voting:
+        if old_inventory.voting:
             print(f"  on all members: remove {name} from `agents`, and run dnslbctl reload")
         print(f"  on {name}, if it still exists: stop dnslb, and delete its keys and its state")
         if exists(_host_file_path(name)):
@@ -195,7 +195,7 @@ def remove_hosts(host_ids: Sequence[str], directory: Path) -> None:
         "A removed host's certificate stays valid until it expires. If its key may have "
         "leaked, see docs/operations/security.md."
     )
-    if inventory.members != old_hosts.members:
+    if inventory.members != old_inventory.members:
         _print_agent_update_steps(inventory)
 
 
@@ -206,10 +206,10 @@ def _recreate_host_files(
         inventory = replace(inventory, settings=str(settings.absolute()))
     builder = _HostFileBuilder(inventory, directory)
     builder.check_preconditions(())
-    host_files = builder.build(host_ids)
-    replace_files([NewFile(path, content, 0o600) for path, content in host_files.items()])
+    contents_by_path = builder.build(host_ids)
+    replace_files([NewFile(path, content, 0o600) for path, content in contents_by_path.items()])
     inventory.write(directory)
-    builder.print_instructions(host_files)
+    builder.print_instructions(contents_by_path)
 
 
 def _print_agent_update_steps(inventory: ClusterInventory) -> None:
@@ -252,7 +252,7 @@ class _HostFileBuilder:
     def build(self, host_ids: Sequence[str]) -> dict[Path, bytes]:
         """Return the contents of the host files for ``host_ids`` by path, without writing them."""
         authority = CertificateAuthority(self._directory, wall_s())
-        host_files = {}
+        contents_by_path = {}
         for name in host_ids:
             is_member = name in self._cluster.members
             file = (
@@ -260,8 +260,8 @@ class _HostFileBuilder:
                 if is_member
                 else self._agent_file(name, authority)
             )
-            host_files[_host_file_path(name)] = host_file.to_bytes(file)
-        return host_files
+            contents_by_path[_host_file_path(name)] = host_file.to_bytes(file)
+        return contents_by_path
 
     def print_instructions(self, host_files: Mapping[Path, bytes]) -> None:
         count_text = "a host file" if len(host_files) == 1 else f"{len(host_files)} host files"
@@ -339,7 +339,7 @@ def _to_file(
     role: Literal["member", "agent"],
     address: str,
     expires_at: datetime,
-    files: Mapping[str, bytes],
+    files_by_name: Mapping[str, bytes],
 ) -> HostFile:
     return HostFile(
         id=name,
@@ -347,5 +347,5 @@ def _to_file(
         address=address,
         made_wall=wall_s(),
         ends_wall=expires_at.timestamp(),
-        files=files,
+        files=files_by_name,
     )

@@ -60,19 +60,19 @@ def _remove_markers(settings: Path) -> list[str]:
     config = load_command_config((f"-cfg={settings}",))
     owner_id = config.owner_id or config.instance_id
     markers = ZoneMarkers()
-    for provider in config.provider_configs:
-        call_provider(provider, partial(_collect_markers, provider, markers), limit_s=TIMEOUT_S)
-    own_markers = {
+    for cfg in config.provider_configs:
+        call_provider(cfg, partial(_collect_markers, cfg, markers), limit_s=TIMEOUT_S)
+    markers_by_zone = {
         zone: token for zone, token in markers.with_owner(owner_id.__eq__).items() if not token.term
     }
-    removed_count = apply_to_zones(config, own_markers, remove_marker) if own_markers else 0
-    if markers.problems or removed_count < len(own_markers):
+    removed_count = apply_to_zones(config, markers_by_zone, remove_marker) if markers_by_zone else 0
+    if markers.problems or removed_count < len(markers_by_zone):
         reason = "; ".join(markers.problems) or "some ownership markers could not be removed"
         raise DnslbError(
             f"cannot hand the single instance's zones over to the cluster: {reason}. The single "
             "instance remains in charge, and the host file was not installed."
         )
-    return sorted(own_markers)
+    return sorted(markers_by_zone)
 
 
 async def _collect_markers(

@@ -88,11 +88,11 @@ class DemoFiles:
         self.zone.write_text(_ZONE_TEXT)
 
 
-def loadbalancer_toml(endpoints: Sequence[DemoWebServer], max_withdraw: str) -> str:
+def loadbalancer_toml(servers: Sequence[DemoWebServer], max_withdraw: str) -> str:
     """Return the TOML table that configures the demo's load balancer."""
     entries = "\n".join(
-        f'  {{ monitor = "http://{LOOPBACK}:{endpoint.port}", address = "{endpoint.address}" }},'
-        for endpoint in endpoints
+        f'  {{ monitor = "http://{LOOPBACK}:{server.port}", address = "{server.address}" }},'
+        for server in servers
     )
     return (
         f'[lb."{NAME}"]\nendpoints = [\n{entries}\n]\nttl = 30\ninterval = 0.5\nup-after = 0\n'
@@ -117,8 +117,8 @@ class DemoOutput:
         self._is_plain = is_plain
         use_unicode = not is_plain and (stream.encoding or "").lower().startswith("utf")
         self._action_mark, self._result_mark = ("▶", "→") if use_unicode else (">", "->")
-        columns = min(shutil.get_terminal_size().columns, _WIDTH_MAX)
-        self._width = sys.maxsize if is_plain else max(40, columns)  # plain output is not wrapped
+        width = min(shutil.get_terminal_size().columns, _WIDTH_MAX)
+        self._width = sys.maxsize if is_plain else max(40, width)  # plain output is not wrapped
 
     def _color(self, text: str, colour: str) -> str:
         return text if self._is_plain else f"\033[{colour}m{text}\033[0m"

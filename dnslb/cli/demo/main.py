@@ -62,7 +62,7 @@ USAGE = DEMO_PAGE.usage
 def run(argv: Sequence[str]) -> int:
     """Run ``dnslb demo``, and return 0 when it finishes or is interrupted. Raises `DnslbError`."""
     # Accept abbreviated options, since releases up to 0.2.0 parsed this one command with argparse.
-    argv = expand_abbreviations(argv, ["help", *(option.name for option in DEMO_PAGE.options)])
+    argv = expand_abbreviations(argv, ["help", *(flag.name for flag in DEMO_PAGE.options)])
     if requests_help(argv):
         print(DEMO_PAGE.render())
         return 0
@@ -72,13 +72,13 @@ def run(argv: Sequence[str]) -> int:
     scenario = CLUSTER_SCENARIO if arguments[CLUSTER_FLAG] else ENDPOINT_SCENARIO
     duration_s, is_plain = arguments[DURATION_S], arguments[PLAIN_FLAG] or not sys.stdout.isatty()
     ports = iter(find_free_ports(len(ENDPOINT_ADDRESSES) + len(AGENT_NAMES)))
-    endpoints = [DemoWebServer(address, next(ports)) for address in ENDPOINT_ADDRESSES]
-    text = loadbalancer_toml(endpoints, scenario.max_withdraw)
+    servers = [DemoWebServer(address, next(ports)) for address in ENDPOINT_ADDRESSES]
+    text = loadbalancer_toml(servers, scenario.max_withdraw)
     with temporary_directory() as directory:
         files = DemoFiles(directory)
         files.write_zone()
         with running_cluster(files, ports, text) as cluster:
-            run_async(partial(_run_demo, files, cluster, endpoints, scenario, duration_s, is_plain))
+            run_async(partial(_run_demo, files, cluster, servers, scenario, duration_s, is_plain))
     return 0
 
 
@@ -108,7 +108,7 @@ def temporary_directory() -> Iterator[Path]:
 async def _run_demo(
     files: DemoFiles,
     cluster: DemoCluster,
-    endpoints: list[DemoWebServer],
+    servers: list[DemoWebServer],
     scenario: DemoScenario,
     duration_s: float,
     is_plain: bool,
@@ -117,9 +117,9 @@ async def _run_demo(
     output = DemoOutput(lambda: mono_s() - start_mono, is_plain, sys.stdout)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_cancel_on_signal, nursery.cancel_scope)
-        for endpoint in endpoints:
-            await endpoint.start(nursery)
-        demo = DemoState(cluster, endpoints, nursery, output, files.zone, event_mono=start_mono)
+        for server in servers:
+            await server.start(nursery)
+        demo = DemoState(cluster, servers, nursery, output, files.zone, event_mono=start_mono)
         observer = _DemoObserver(demo)
         # The introduction offers a dnslbctl command, which fails until a member is listening.
         await cluster.members[0].wait_ready()

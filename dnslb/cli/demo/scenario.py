@@ -25,7 +25,7 @@ class DemoState:
     """The state shared by the steps of a scenario."""
 
     cluster: DemoCluster
-    endpoints: list[DemoWebServer]
+    servers: list[DemoWebServer]
     nursery: trio.Nursery
     output: DemoOutput
     zone: Path
@@ -37,15 +37,15 @@ class DemoState:
     first_publish: trio.Event = field(default_factory=trio.Event)
     """Set once the zone has its first address."""
 
-    def crash_endpoints(self, title: str, *endpoints: DemoWebServer) -> None:
+    def crash_endpoints(self, title: str, *servers: DemoWebServer) -> None:
         self.announce_change(title)
-        for endpoint in endpoints:
-            endpoint.crash()
+        for server in servers:
+            server.crash()
 
-    async def start_endpoints(self, title: str, *endpoints: DemoWebServer) -> None:
+    async def start_endpoints(self, title: str, *servers: DemoWebServer) -> None:
         self.announce_change(title)
-        for endpoint in endpoints:
-            await endpoint.start(self.nursery)
+        for server in servers:
+            await server.start(self.nursery)
 
     def announce_change(self, title: str) -> None:
         """Announce an event that should change DNS, and start measuring how long that takes."""
@@ -67,44 +67,44 @@ class DemoState:
 
 
 async def crash_endpoint(demo: DemoState) -> None:
-    endpoint = demo.endpoints[1]
-    demo.crash_endpoints(f"{endpoint.address} crashes", endpoint)
+    server = demo.servers[1]
+    demo.crash_endpoints(f"{server.address} crashes", server)
 
 
 async def recover_endpoint(demo: DemoState) -> None:
-    endpoint = demo.endpoints[1]
-    await demo.start_endpoints(f"{endpoint.address} is restarted", endpoint)
+    server = demo.servers[1]
+    await demo.start_endpoints(f"{server.address} is restarted", server)
 
 
 async def break_agent_network(demo: DemoState) -> None:
     member = demo.cluster.members[2]
     demo.output.print_step(f"agent {member.name} loses its network, and sees all endpoints as down")
-    for endpoint in demo.endpoints:
-        endpoint.blocked_agents.add(member.agent_number)
+    for server in demo.servers:
+        server.blocked_agents.add(member.agent_number)
     await trio.sleep(2)
     demo.output.print_result("the other two agents outvote it: DNS does not change")
 
 
 async def restore_agent_network(demo: DemoState) -> None:
     demo.output.print_step(f"the network of {demo.cluster.members[2].name} is restored")
-    for endpoint in demo.endpoints:
-        endpoint.blocked_agents.clear()
+    for server in demo.servers:
+        server.blocked_agents.clear()
 
 
 async def drain_endpoint(demo: DemoState) -> None:
-    address = demo.endpoints[0].address
+    address = demo.servers[0].address
     title = f'the operator runs: dnslbctl drain {address} --reason "new disk"'
     await demo.send_command(title, "drain", address, reason="new disk")
 
 
 async def clear_drain(demo: DemoState) -> None:
-    address = demo.endpoints[0].address
+    address = demo.servers[0].address
     await demo.send_command(f"the operator runs: dnslbctl clear {address}", "clear", address)
 
 
 async def cut_power(demo: DemoState) -> None:
     demo.crash_endpoints(
-        "power outage: three of the four endpoints fail at once", *demo.endpoints[1:]
+        "power outage: three of the four endpoints fail at once", *demo.servers[1:]
     )
 
 
@@ -116,16 +116,16 @@ async def approve_held_changes(demo: DemoState) -> None:
 
 
 async def restore_power(demo: DemoState) -> None:
-    await demo.start_endpoints("power is restored", *demo.endpoints[1:])
+    await demo.start_endpoints("power is restored", *demo.servers[1:])
 
 
 # ----------------------------------------------------------------------------------------- members
 
 
 async def kill_leader(demo: DemoState) -> None:
-    leader, endpoint = await demo.cluster.wait_for_leader(), demo.endpoints[2]
+    leader, server = await demo.cluster.wait_for_leader(), demo.servers[2]
     demo.crash_endpoints(
-        f"the leader, {leader.name}, is killed (kill -9), and {endpoint.address} crashes", endpoint
+        f"the leader, {leader.name}, is killed (kill -9), and {server.address} crashes", server
     )
     leader.kill()
     demo.killed_member = leader
@@ -134,7 +134,7 @@ async def kill_leader(demo: DemoState) -> None:
 
 
 async def restart_endpoints(demo: DemoState) -> None:
-    await demo.start_endpoints("both endpoints are restarted", *demo.endpoints[1:3])
+    await demo.start_endpoints("both endpoints are restarted", *demo.servers[1:3])
 
 
 async def restart_killed_member(demo: DemoState) -> None:
@@ -149,9 +149,9 @@ async def freeze_leader(demo: DemoState) -> None:
     """Freeze the leader while an endpoint fails, and show that it writes no stale records on
     resuming.
     """
-    leader, endpoint = await demo.cluster.wait_for_leader(), demo.endpoints[3]
+    leader, server = await demo.cluster.wait_for_leader(), demo.servers[3]
     demo.crash_endpoints(
-        f"the leader, {leader.name}, freezes (SIGSTOP), and {endpoint.address} crashes", endpoint
+        f"the leader, {leader.name}, freezes (SIGSTOP), and {server.address} crashes", server
     )
     leader.send_signal(signal.SIGSTOP)
     successor = await demo.cluster.wait_for_leader(skip=leader)
@@ -165,7 +165,7 @@ async def freeze_leader(demo: DemoState) -> None:
     demo.output.print_result(
         f"{leader.name} is a {await leader.wait_ready()} now, and has written {outcome}"
     )
-    await demo.start_endpoints(f"{endpoint.address} is restarted", endpoint)
+    await demo.start_endpoints(f"{server.address} is restarted", server)
 
 
 async def transfer_leadership(demo: DemoState) -> None:
@@ -242,8 +242,8 @@ async def run_scenario(demo: DemoState, scenario: DemoScenario) -> None:
         await scenario.steps[0][1](demo)
     steps = scenario.steps[1:]
     while True:
-        for offset_s, action in steps:
+        for offset_s, run_step in steps:
             await trio.sleep_until(start_mono + offset_s)
-            await action(demo)
+            await run_step(demo)
         start_mono = max(start_mono + scenario.round_duration_s, mono_s())
         steps = scenario.steps

@@ -37,8 +37,8 @@ class Arguments:
     """How often each single-valued option was given, by name."""
     _unknown_flag_errors: tuple[Problem, ...]
 
-    def __getitem__(self, option: Flag[T]) -> T:
-        return self._values[option]
+    def __getitem__(self, flag: Flag[T]) -> T:
+        return self._values[flag]
 
     def reject_unknown_flags(self) -> None:
         """Raise `ConfigProblems` for the unknown flags that `parse_arguments` left unreported."""
@@ -81,7 +81,7 @@ def parse_arguments(
 
     Raises `DnslbError` for invalid arguments.
     """
-    by_name = {option.name: option for option in options}
+    by_name = {flag.name: flag for flag in options}
     known_flags = {**FLAGS_BY_NAME, **by_name} if of_daemon else by_name
     positionals, daemon_flags = list[str](), list[str]()
     flag_errors: list[Problem] = []

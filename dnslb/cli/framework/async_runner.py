@@ -20,10 +20,10 @@ def run_async(async_fn: Callable[[], Awaitable[T]]) -> T:
     """
     try:
         return trio.run(async_fn)
-    except BaseExceptionGroup as group:
-        leaf_errors = list(leaf_exceptions(group))
+    except BaseExceptionGroup as error_group:
+        leaf_errors = list(leaf_exceptions(error_group))
         if any(isinstance(leaf, KeyboardInterrupt) for leaf in leaf_errors):
-            raise KeyboardInterrupt from group
+            raise KeyboardInterrupt from error_group
         if all(isinstance(leaf, DnslbError | BrokenPipeError) for leaf in leaf_errors):
-            raise leaf_errors[0] from group
+            raise leaf_errors[0] from error_group
         raise

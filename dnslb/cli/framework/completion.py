@@ -49,8 +49,8 @@ def _all_candidates(prior_words: Sequence[str], word: str) -> Mapping[str, str]:
     if not word.startswith("-"):
         if not prior_words:
             return {page.name.split()[0]: page.summary for page in top_level_pages()}
-        if len(prior_words) == 1 and (subpages := subcommands(prior_words[0])):
-            completions = {name: page.summary for name, page in subpages.items()}
+        if len(prior_words) == 1 and (subpages_by_name := subcommands(prior_words[0])):
+            completions = {name: page.summary for name, page in subpages_by_name.items()}
             if prior_words[0] not in PAGES or any(name.startswith(word) for name in completions):
                 return completions
     page, page_args = find_page(prior_words or ["run"])
@@ -72,7 +72,7 @@ def _positional_candidates(page: HelpPage, page_args: Sequence[str]) -> dict[str
     if page is COMPLETION:
         return {} if page_args else dict.fromkeys(SHELLS, "")
     # A configuration file may be given without --config.
-    takes_file = page.positionals == "files" or (page.positionals == "none" and "cfg" in page.flags)
+    takes_file = page.arg_kind == "files" or (page.arg_kind == "none" and "cfg" in page.flags)
     return {FILES: ""} if takes_file else {}
 
 

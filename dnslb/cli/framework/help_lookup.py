@@ -67,10 +67,10 @@ def find_page(argv: Sequence[str]) -> tuple[HelpPage | None, list[str]]:
     command, *arguments = argv or [""]
     if command.startswith("-"):
         return pages.RUN_PAGE, list(argv)
-    subpages = subcommands(command)
-    if arguments and arguments[0] in subpages:
-        return subpages[arguments[0]], arguments[1:]
-    return PAGES.get(command) or next(iter(subpages.values()), None), arguments
+    subpages_by_name = subcommands(command)
+    if arguments and arguments[0] in subpages_by_name:
+        return subpages_by_name[arguments[0]], arguments[1:]
+    return PAGES.get(command) or next(iter(subpages_by_name.values()), None), arguments
 
 
 def requested_help(argv: Sequence[str]) -> str | None:
@@ -89,7 +89,7 @@ def requested_help(argv: Sequence[str]) -> str | None:
         has_flag = any(word in ("-h", "-help", "--help") for word in page_args)
     # A "help" after a subcommand that takes names is not a request for help: it may be the name of
     # a certificate, host or zone.
-    has_word = argv[1:2] == ["help"] or (page_args[:1] == ["help"] and page.positionals != "names")
+    has_word = argv[1:2] == ["help"] or (page_args[:1] == ["help"] and page.arg_kind != "names")
     return render_help(page) if has_flag or (has_word and not argv[0].startswith("-")) else None
 
 

@@ -32,7 +32,7 @@ INIT_PAGE = HelpPage(
     ("dnslb init www.example.org mail.example.org:25 -o dnslb.toml",),
     (options.OUT_FLAG, options.INIT_OWNER_ID_FLAG),
     takes_daemon_flags=True,
-    positionals="names",
+    arg_kind="names",
 )
 CHECK_PAGE = HelpPage(
     "check",
@@ -125,7 +125,7 @@ CLUSTER_NEW_PAGE = HelpPage(
     "it only to its own host, and run 'dnslb cluster join' there.",
     ("dnslb cluster new a=10.0.0.1 b=10.0.0.2 c=10.0.0.3 --config dnslb.toml",),
     (options.SHARED_CONFIG_FLAG, options.AGENT_FLAG, options.CLUSTER_DIRECTORY),
-    positionals="names",
+    arg_kind="names",
 )
 CLUSTER_JOIN_PAGE = HelpPage(
     "cluster join",
@@ -136,7 +136,7 @@ CLUSTER_JOIN_PAGE = HelpPage(
     "configuration and secrets are kept.",
     ("sudo dnslb cluster join a.dnslb",),
     (options.LISTEN_FLAG, options.INSTALL_DIR_FLAG),
-    positionals="files",
+    arg_kind="files",
 )
 CLUSTER_ADD = HelpPage(
     "cluster add",
@@ -146,7 +146,7 @@ CLUSTER_ADD = HelpPage(
     "them to the running cluster.",
     ("dnslb cluster add d=10.0.0.4 e=10.0.0.5",),
     CLUSTER_NEW_PAGE.options,
-    positionals="names",
+    arg_kind="names",
 )
 CLUSTER_RENEW_PAGE = HelpPage(
     "cluster renew",
@@ -156,7 +156,7 @@ CLUSTER_RENEW_PAGE = HelpPage(
     "(ID.dnslb); install it on that host with 'dnslb cluster join'.",
     ("dnslb cluster renew", "dnslb cluster renew a"),
     (options.SHARED_CONFIG_FLAG, options.CLUSTER_DIRECTORY),
-    positionals="names",
+    arg_kind="names",
 )
 CLUSTER_MOVE_PAGE = HelpPage(
     "cluster move",
@@ -166,7 +166,7 @@ CLUSTER_MOVE_PAGE = HelpPage(
     "and print the steps that apply the change to the running cluster.",
     ("dnslb cluster move b=10.1.0.2",),
     CLUSTER_RENEW_PAGE.options,
-    positionals="names",
+    arg_kind="names",
 )
 CLUSTER_REMOVE_PAGE = HelpPage(
     "cluster remove",
@@ -176,7 +176,7 @@ CLUSTER_REMOVE_PAGE = HelpPage(
     "print the steps that remove them from the running cluster.",
     ("dnslb cluster remove c",),
     (options.CLUSTER_DIRECTORY,),
-    positionals="names",
+    arg_kind="names",
 )
 PKI_PAGE = HelpPage(
     "pki",
@@ -206,7 +206,7 @@ PKI_ISSUE_PAGE = HelpPage(
         "dnslb pki issue oncall --role operator",
     ),
     (options.ROLE_FLAG, options.HOST_FLAG, options.PKI_DIRECTORY, options.VALID_DAYS_FLAG),
-    positionals="names",
+    arg_kind="names",
 )
 ADOPT_PAGE = HelpPage(
     "adopt",
@@ -218,7 +218,7 @@ ADOPT_PAGE = HelpPage(
     ("dnslb adopt example.org --config dnslb.toml --from old-cluster",),
     (options.CONFIG, options.ALL_FLAG, options.FROM_OWNER_FLAG),
     takes_daemon_flags=True,
-    positionals="names",
+    arg_kind="names",
 )
 FENCE_RESET_PAGE = HelpPage(
     "fence reset",
@@ -230,7 +230,7 @@ FENCE_RESET_PAGE = HelpPage(
     ("dnslb fence reset example.org --config dnslb.toml",),
     (options.CONFIG, options.ALL_FLAG, options.YES_FLAG),
     takes_daemon_flags=True,
-    positionals="names",
+    arg_kind="names",
 )
 NOTIFY_TEST_PAGE = HelpPage(
     "notify test",
@@ -251,7 +251,7 @@ CONFIG_CONVERT_PAGE = HelpPage(
     "passwords, so -o creates a file that only you can read.",
     ("dnslb config convert dnslb.yaml -o dnslb.toml",),
     (options.OUT_FLAG, options.CONVERT_OWNER_FLAG),
-    positionals="files",
+    arg_kind="files",
 )
 RAFT_RECOVER_PAGE = HelpPage(
     "raft recover",

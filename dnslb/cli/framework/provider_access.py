@@ -45,7 +45,7 @@ def load_command_config(
     """
     config = load_required_config(arguments, os.environ if environ is None else environ)
     if config.debug or config.dump_http:
-        set_up_logging(debug=config.debug, as_json=config.json_logging, secrets=config.secrets)
+        set_up_logging(is_debug=config.debug, as_json=config.json_logging, secrets=config.secrets)
     else:
         # Commands print their own results, so log lines would only repeat them.
         logging.getLogger("dnslb").setLevel(logging.CRITICAL)
@@ -77,7 +77,7 @@ def sole_provider_config_for(config: Config, name: str) -> Config:
     """
     configs = provider_configs_for(config, name)
     if len(configs) > 1:
-        names = ", ".join(qualify_name(name, provider.provider_name) for provider in configs)
+        names = ", ".join(qualify_name(name, cfg.provider_name) for cfg in configs)
         raise DnslbError(f"several providers host {name}; specify one of: {names}")
     return configs[0]
 

@@ -73,13 +73,13 @@ def _describe_change(change: Change) -> str:
     """Describe a simulated change, e.g. ``192.0.2.1 would be withdrawn from NAME A; WHY``."""
     old_ips = change.before.values if change.before else ()
     ips = change.after.values if change.after else ()
-    removals, added = [a for a in old_ips if a not in ips], [a for a in ips if a not in old_ips]
-    if removals and added:
-        description = f"{join_limited(removals)} would be replaced by {join_limited(added)} in"
+    removals, additions = [a for a in old_ips if a not in ips], [a for a in ips if a not in old_ips]
+    if removals and additions:
+        description = f"{join_limited(removals)} would be replaced by {join_limited(additions)} in"
     elif removals:
         description = f"{join_limited(removals)} would be withdrawn from"
-    elif added:
-        description = f"{join_limited(added)} would be added to"
+    elif additions:
+        description = f"{join_limited(additions)} would be added to"
     else:
         return f"{change.key}: {change.reason}"
     return f"{description} {change.key}; {split_change_reason(change.reason)[1]}"

@@ -50,29 +50,29 @@ class Finding(NamedTuple):
         return ": ".join(filter(None, (self.level, name_list, self.text)))
 
 
-def findings_of(site: SurveyedName) -> list[Finding]:
+def findings_of(survey: SurveyedName) -> list[Finding]:
     """Return the findings for a name. The first is a summary, which contains the name."""
-    web_result = site.web
-    if problem := _unchecked_reason(site):
+    web_result = survey.web
+    if problem := _unchecked_reason(survey):
         return [Finding("warning", problem)]
-    if site.target is not None:
+    if survey.target is not None:
         summary = (
-            f"{site.name} is a CNAME for {site.records.cname}, which passes the check "
-            f"{site.target.url}. To enable failover, add a second target to its endpoints; "
+            f"{survey.name} is a CNAME for {survey.records.cname}, which passes the check "
+            f"{survey.target.url}. To enable failover, add a second target to its endpoints; "
             "see docs/guides/cname-targets.md"
         )
-        warnings = [Finding("warning", site.target.warning)] if site.target.warning else []
+        warnings = [Finding("warning", survey.target.warning)] if survey.target.warning else []
         return [Finding("", summary), *warnings]
-    if site.port:
-        return list(_service_findings(site))
+    if survey.port:
+        return list(_service_findings(survey))
     assert web_result is not None
     if web_result.auto_check is None or web_result.auto_check.protocol == "tcp":
-        problem = _describe_no_website(site.name, web_result.detections)
-        problem += f". {UDP_ADVICE}" if site.has_no_service else ""
+        problem = _describe_no_website(survey.name, web_result.detections)
+        problem += f". {UDP_ADVICE}" if survey.has_no_service else ""
         if web_result.auto_check is not None:
             problem += ". Only the port is checked, so a failed application would stay in DNS"
         return [Finding("warning", problem)]
-    return list(_website_findings(site, web_result, web_result.auto_check))
+    return list(_website_findings(survey, web_result, web_result.auto_check))
 
 
 def describe_findings(surveyed_name: SurveyedName) -> str:
@@ -80,9 +80,9 @@ def describe_findings(surveyed_name: SurveyedName) -> str:
     return ". ".join(finding.text for finding in findings_of(surveyed_name))
 
 
-def names_by_shared_finding(sites: Sequence[SurveyedName]) -> dict[Finding, list[str]]:
+def names_by_shared_finding(surveys: Sequence[SurveyedName]) -> dict[Finding, list[str]]:
     """Return the findings that apply to several names, with those names."""
-    return {finding: names for finding, names in _group_details(sites).items() if len(names) > 1}
+    return {finding: names for finding, names in _group_details(surveys).items() if len(names) > 1}
 
 
 def print_findings(sites: Sequence[SurveyedName]) -> None:
@@ -99,10 +99,10 @@ def print_findings(sites: Sequence[SurveyedName]) -> None:
 
 
 def _for_terminal(line: str) -> str:
-    columns = shutil.get_terminal_size().columns
+    width = shutil.get_terminal_size().columns
     text = textwrap.fill(
         to_printable(line),
-        columns,
+        width,
         subsequent_indent="  ",
         break_long_words=False,
         break_on_hyphens=False,
@@ -122,13 +122,13 @@ def _group_details(surveyed_names: Sequence[SurveyedName]) -> dict[Finding, list
     return names_by_finding
 
 
-def _unchecked_reason(site: SurveyedName) -> str:
+def _unchecked_reason(survey: SurveyedName) -> str:
     """Return why a name gets no load balancer because of its DNS records; "" if it gets one."""
-    records, name = site.records, site.name
-    if site.target is not None:
-        return site.target.failure and (
-            f"{name} is a CNAME for {records.cname}, but the check {site.target.url} "
-            f"failed ({site.target.failure}): enter a health check URL that works for this target"
+    records, name = survey.records, survey.name
+    if survey.target is not None:
+        return survey.target.failure and (
+            f"{name} is a CNAME for {records.cname}, but the check {survey.target.url} "
+            f"failed ({survey.target.failure}): enter a health check URL that works for this target"
         )
     if records.cname and records.blocker:
         return f"{name} is an alias for {records.cname} and cannot fail over: {records.blocker}"
@@ -143,9 +143,9 @@ def _unchecked_reason(site: SurveyedName) -> str:
     return ""
 
 
-def _service_findings(site: SurveyedName) -> Iterator[Finding]:
-    check = site.service_check
-    summary = f"{site.name}: {check.describe(site.port, _PORT_REASONS[site.port_is])}"
+def _service_findings(survey: SurveyedName) -> Iterator[Finding]:
+    check = survey.service_check
+    summary = f"{survey.name}: {check.describe(survey.port, _PORT_REASONS[survey.port_is])}"
     if not check.is_usable:
         yield Finding("warning", summary)
     elif check.app_check is not None:
@@ -159,12 +159,12 @@ def _service_findings(site: SurveyedName) -> Iterator[Finding]:
 
 
 def _website_findings(
-    site: SurveyedName, probe: WebProbeResult, auto_check: AutoCheck
+    survey: SurveyedName, probe: WebProbeResult, auto_check: AutoCheck
 ) -> Iterator[Finding]:
     results = [result for result in probe.detections if result.protocol == auto_check.protocol]
     failures = [f"{result.host} failed ({result})" for result in results if not result.is_working]
-    host = template_endpoint(site.name, results[0].host).monitor.host_header
-    url = f"{auto_check.protocol}://{host}{probe.path or site.path or '/'}"
+    host = template_endpoint(survey.name, results[0].host).monitor.host_header
+    url = f"{auto_check.protocol}://{host}{probe.path or survey.path or '/'}"
     text = f"{url}: {len(results) - len(failures)} of {plural(len(results), 'server')} healthy"
     text = "; ".join([text, *failures[:3]])
     if probe.lost:
@@ -172,12 +172,12 @@ def _website_findings(
             f"; {join_limited(probe.lost, 3)} served the same page for an unrelated host name, so "
             "this site may no longer be hosted there"
         )
-    if site.records.wildcard:
+    if survey.records.wildcard:
         text += (
-            f"; the name currently resolves through {site.records.wildcard}, and will get its "
+            f"; the name currently resolves through {survey.records.wildcard}, and will get its "
             "own records"
         )
-    app_check = probe.app_check or ApplicationCheck(custom_path=site.path)
+    app_check = probe.app_check or ApplicationCheck(custom_path=survey.path)
     text = ". ".join(
         filter(None, (text, describe_requests(app_check), describe_accepted_status(app_check)))
     )

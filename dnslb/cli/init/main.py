@@ -83,24 +83,24 @@ def run(argv: Sequence[str]) -> int:
         )
     if path is not None and not is_dir(path.absolute().parent):
         raise DnslbError(f"{path} cannot be written: there is no such directory")
-    sites, credentials = _look_up_records(requested_names, arguments.daemon_flags)
+    surveys, credentials = _look_up_records(requested_names, arguments.daemon_flags)
     if is_interactive():
-        sites = list(map(prompt_for_addresses, sites))
-    sites = run_async(partial(probe_names, sites))
+        surveys = list(map(prompt_for_addresses, surveys))
+    surveys = run_async(partial(probe_names, surveys))
     if is_interactive():
-        sites = list(map(confirm_probe_findings, sites))
-        sites[0] = replace(sites[0], location=confirm_unsafe_writes(sites[0].location))
-    if all(site.records.cname and not site.target for site in sites):
-        raise DnslbError("; ".join(map(describe_findings, sites)))
-    sites = run_async(partial(choose_service_checks, sites))
-    text = _emit_config(sites, arguments[INIT_OWNER_ID_FLAG], credentials, path)
-    _require_complete(sites)
+        surveys = list(map(confirm_probe_findings, surveys))
+        surveys[0] = replace(surveys[0], location=confirm_unsafe_writes(surveys[0].location))
+    if all(survey.records.cname and not survey.target for survey in surveys):
+        raise DnslbError("; ".join(map(describe_findings, surveys)))
+    surveys = run_async(partial(choose_service_checks, surveys))
+    text = _emit_config(surveys, arguments[INIT_OWNER_ID_FLAG], credentials, path)
+    _require_complete(surveys)
     exit_code = _run_plan(text, path)
-    owned_site = next((site for site in sites if site.owner_id), None)
+    owned_survey = next((survey for survey in surveys if survey.owner_id), None)
     _print_to_stderr(
         f"Next: {start_command(path)}"
-        if owned_site is None
-        else f"warning: {other_owner_warning(owned_site)}",
+        if owned_survey is None
+        else f"warning: {other_owner_warning(owned_survey)}",
         TEST_STEP,
     )
     return exit_code
@@ -129,7 +129,7 @@ def _require_complete(surveyed_names: Sequence[SurveyedName]) -> None:
         raise DnslbError(f"the configuration is incomplete: {missing_text}")
     if not any(surveyed_name.has_endpoints for surveyed_name in surveyed_names):
         raise DnslbError(f"the configuration is incomplete: {describe_findings(surveyed_names[0])}")
-    if uncheckable_names := [site.name for site in surveyed_names if site.is_uncheckable]:
+    if uncheckable_names := [survey.name for survey in surveyed_names if survey.is_uncheckable]:
         raise DnslbError(
             "the configuration is incomplete, because no health check works for "
             f"{join_limited(uncheckable_names, 5)}; its comments explain why"
@@ -150,7 +150,7 @@ def _look_up_records(
 
 
 def _emit_config(
-    sites: Sequence[SurveyedName],
+    surveys: Sequence[SurveyedName],
     owner_id: str | None,
     credentials: Mapping[str, str],
     path: Path | None,
@@ -161,22 +161,22 @@ def _emit_config(
     """
     for_service = path is not None and is_service_config(path)
     directory = Path() if path is None else path.parent / SECRETS if for_service else path.parent
-    sites, file = with_credentials_file(sites, credentials, directory, for_service=for_service)
-    text = render_config(sites, owner_id)
+    surveys, file = with_credentials_file(surveys, credentials, directory, for_service=for_service)
+    text = render_config(surveys, owner_id)
     if file is not None:
         save_credentials(file)
     if path is None:
         print(text, end="", flush=True)
         if not sys.stdout.isatty():  # Otherwise the comments have just shown the findings.
-            print_findings(sites)
+            print_findings(surveys)
         return text
     if for_service:
-        for zone_file in {site.location.file for site in sites if site.location.file}:
+        for zone_file in {survey.location.file for survey in surveys if survey.location.file}:
             check_zone_file_writable(zone_file)
-        key_paths = {site.location.settings.get("bind-key-file") for site in sites}
+        key_paths = {survey.location.settings.get("bind-key-file") for survey in surveys}
         text = copy_keys_and_update_paths(text, map(Path, filter(None, key_paths)), directory)
     _write_config(path, text)
-    print_findings(sites)
+    print_findings(surveys)
     _print_to_stderr(f"Wrote {path}")
     return text
 
@@ -264,7 +264,7 @@ def _run_plan(text: str, path: Path | None) -> int:
             return plan.run(
                 ["-cfg", str(temp_path), f"-state-dir={directory}"],
                 requires_readiness=True,
-                display_names={str(temp_path): str(path or "<stdout>")},
+                names_by_file={str(temp_path): str(path or "<stdout>")},
             )
         except ConfigProblems as error:
             messages = [str(problem).removeprefix(f"{temp_path}:") for problem in error.problems]

@@ -42,10 +42,10 @@ async def read_names(config: Config, names: Iterable[str]) -> Mapping[str, Provi
                 next_step = missing_zone_next_step(name, config.provider)
                 raise DnslbError(f"{config.provider_text} has no zone for {name}: {next_step}")
             names_by_zone.setdefault(zone, []).append(name)
-        lookups: dict[str, ProviderNameLookup] = {}
+        lookups_by_name: dict[str, ProviderNameLookup] = {}
         for zone, zone_names in names_by_zone.items():
-            lookups |= await _read_zone(bundle, zone, zone_names)
-        return lookups
+            lookups_by_name |= await _read_zone(bundle, zone, zone_names)
+        return lookups_by_name
     finally:
         await bundle.aclose()
 

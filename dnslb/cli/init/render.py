@@ -62,12 +62,12 @@ def render_config(sites: Sequence[SurveyedName], owner_id: str | None = None) ->
             f"resolvers may cache a failed address for up to {ttl} s (the TTL); set ttl to lower it"
         )
         lines += _comment(text)
-    common_findings = names_by_shared_finding(sites)
-    for finding, names in common_findings.items():
+    names_by_finding = names_by_shared_finding(sites)
+    for finding, names in names_by_finding.items():
         lines += [*_comment(finding.labelled_text(names)), ""]
     # In TOML, the plain keys of [lb] must precede its tables.
     for site in sorted(sites, key=lambda site: bool(_lb_settings(site))):
-        lines += _loadbalancer_lines(site, common_findings)
+        lines += _loadbalancer_lines(site, names_by_finding)
     return "\n".join([*lines, ""])
 
 

@@ -114,10 +114,10 @@ async def look_up_names(
         names_by_zone: dict[object, list[str]] = {}
         for name, location in locations.items():
             names_by_zone.setdefault((location.zone, location.file), []).append(name)
-        sites: dict[str, SurveyedName] = {}
+        sites_by_name: dict[str, SurveyedName] = {}
         for names in names_by_zone.values():
-            sites |= await _read_zone_records(locations[names[0]], names)
-        return [replace(sites[req.name], port=req.port, path=req.path) for req in requests]
+            sites_by_name |= await _read_zone_records(locations[names[0]], names)
+        return [replace(sites_by_name[req.name], port=req.port, path=req.path) for req in requests]
     raise DnslbError(f"looking up the zones and records timed out after {LOOKUP_S_MAX:g} s")
 
 

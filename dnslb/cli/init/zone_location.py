@@ -91,10 +91,10 @@ async def find_location(
         return _location_from_flags(chosen_provider)
     if local_zones := local_servers.zones_for(name):
         return await _local_zone_location(name, local_zones)
-    for database in local_servers.databases:
-        server = NameServer(*database.address)
+    for powerdns_settings in local_servers.database_servers:
+        server = NameServer(*powerdns_settings.address)
         if zone := await find_zone_on_server(server, name):
-            return _powerdns_database_location(zone, server, database)
+            return _powerdns_database_location(zone, server, powerdns_settings)
     return await _locate_by_dns(name, local_servers)
 
 
@@ -108,15 +108,15 @@ def _location_from_flags(chosen_provider: ChosenProvider) -> ZoneLocation:
 
 async def _local_zone_location(name: str, local_zones: Sequence[LocalZone]) -> ZoneLocation:
     zone = local_zones[0]
-    if len({entry.server for entry in local_zones}) > 1:
-        server_names = " and ".join(sorted({entry.server for entry in local_zones}))
+    if len({local_zone.server for local_zone in local_zones}) > 1:
+        server_names = " and ".join(sorted({local_zone.server for local_zone in local_zones}))
         raise DnslbError(
             f"{server_names} on this machine both serve {zone.zone}, so you must choose which to "
             f"update. For dynamic updates, add {_UPDATE_FLAGS_HINT}. To edit the zone file, add "
             "--provider file --file-dir DIRECTORY"
         )
     if len(local_zones) > 1:
-        views = join_limited([entry.view for entry in local_zones])
+        views = join_limited([local_zone.view for local_zone in local_zones])
         raise DnslbError(
             f"{zone.server} serves {zone.zone} in several views ({views}): choose one by "
             f"giving its TSIG key, with {_UPDATE_FLAGS_HINT}"
@@ -197,13 +197,13 @@ def _load(toml_text: str) -> Config:
 
 
 def _powerdns_database_location(
-    zone: str, server: NameServer, database: PowerDnsSettings
+    zone: str, server: NameServer, powerdns_settings: PowerDnsSettings
 ) -> ZoneLocation:
     """Return the location of a zone in a PowerDNS database, with setup steps for the operator.
 
     The steps use the API, unless only DNS updates are enabled.
     """
-    if database.accepts_updates and not database.has_api:
+    if powerdns_settings.accepts_updates and not powerdns_settings.has_api:
         advice = (
             f"dnslb needs a TSIG key to update {zone}, which PowerDNS stores in a database. "
             "Create the key (docs/providers/bind.md). Then run dnslb init again with "
@@ -212,15 +212,15 @@ def _powerdns_database_location(
     else:
         steps = (
             ""
-            if database.has_api
+            if powerdns_settings.has_api
             else "Set api=yes and api-key in pdns.conf, and restart PowerDNS. "
         )
         url = ""
-        if database.api_address is None:
+        if powerdns_settings.api_address is None:
             steps += "The API does not listen on loopback, so put an HTTPS proxy in front of it. "
             url = " --powerdns-url https://HOST"
-        elif database.api_address != DEFAULT_API:
-            host, port = database.api_address
+        elif powerdns_settings.api_address != DEFAULT_API:
+            host, port = powerdns_settings.api_address
             url = f" --powerdns-url http://{f'[{host}]' if ':' in host else host}:{port}"
         advice = (
             f"dnslb needs access to the PowerDNS HTTP API to update {zone} "

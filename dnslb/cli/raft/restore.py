@@ -54,7 +54,7 @@ def restore_snapshot(config: Config, path: Path, read_marker_epoch: Callable[[],
     epoch = next_epoch(wall_s(), read_marker_epoch())
     member = RaftServer(config.instance_id, str(config.raft.address), "voter", secrets.token_hex(8))
     directory.parent.mkdir(parents=True, exist_ok=True)
-    lock = StateDirectory(directory)
+    state_dir = StateDirectory(directory)
     try:
         store = SqliteStore(directory)
         try:
@@ -62,7 +62,7 @@ def restore_snapshot(config: Config, path: Path, read_marker_epoch: Callable[[],
         finally:
             store.close()
     finally:
-        lock.close()
+        state_dir.close()
     n_overrides = len(saved_state.state.operator.overrides) + len(saved_state.state.operator.pauses)
     print(f"{member.id} is the only member of the new cluster {cluster_id}, epoch {epoch}.")
     n_records = len(saved_state.state.checkpoint.owned)

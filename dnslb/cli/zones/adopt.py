@@ -96,12 +96,12 @@ def _adopt_all(arguments: Arguments, environ: Mapping[str, str] | None) -> int:
     """
     config = load_command_config(arguments.daemon_flags, environ)
     markers = read_configured_markers(config)
-    foreign_markers = markers.with_owner(lambda owner: owner != config.owner_id)
-    if not foreign_markers:
+    foreign_markers_by_zone = markers.with_owner(lambda owner: owner != config.owner_id)
+    if not foreign_markers_by_zone:
         markers.require_complete()
         print(f"No zone belongs to another owner id ({plural(len(markers.held), 'zone')} checked).")
         return 0
-    owner_ids = sorted({marker.owner_id for marker in foreign_markers.values()})
+    owner_ids = sorted({marker.owner_id for marker in foreign_markers_by_zone.values()})
     for owner in owner_ids:
         zones = markers.with_owner(owner.__eq__)
         print(f"Owner id {owner!r} holds {plural(len(zones), 'zone')}: {format_zone_list(zones)}.")
@@ -120,7 +120,7 @@ def _adopt_all(arguments: Arguments, environ: Mapping[str, str] | None) -> int:
         f"Adopted {done} of {plural(len(owner_zones), 'zone')} from {reply!r}; the new owner id is "
         f"{config.owner_id!r}."
     )
-    if n_skipped := len(foreign_markers) - len(owner_zones):
+    if n_skipped := len(foreign_markers_by_zone) - len(owner_zones):
         print(
             f"Zones that still belong to other owner ids: {n_skipped}. Repeat the command for each "
             "owner id."

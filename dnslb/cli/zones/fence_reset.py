@@ -72,10 +72,10 @@ def _reset_all(arguments: Arguments, environ: Mapping[str, str] | None) -> int:
     """
     config = load_command_config(arguments.daemon_flags, environ)
     markers = read_configured_markers(config)
-    if foreign_markers := markers.with_owner(lambda owner: owner != config.owner_id):
+    if foreign_markers_by_zone := markers.with_owner(lambda owner: owner != config.owner_id):
         print(
-            f"Skipping {plural(len(foreign_markers), 'zone')} with another owner id: "
-            f"{format_zone_list(foreign_markers)}."
+            f"Skipping {plural(len(foreign_markers_by_zone), 'zone')} with another owner id: "
+            f"{format_zone_list(foreign_markers_by_zone)}."
         )
     ours = markers.with_owner(lambda owner: owner == config.owner_id)
     if not ours:

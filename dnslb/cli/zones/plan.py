@@ -88,13 +88,13 @@ class _WriteDenied(ProviderFinding):
 
 
 def run(
-    argv: Sequence[str], *, requires_readiness: bool = False, display_names: Mapping[str, str] = {}
+    argv: Sequence[str], *, requires_readiness: bool = False, names_by_file: Mapping[str, str] = {}
 ) -> int:
     """Run ``dnslb plan``, and return 0 if nothing would change in DNS or 2 if something would.
 
     Raises `DnslbError` on any error. It also counts as an error if something could not be checked,
     or if ``--apply`` did not apply the plan. With ``requires_readiness``, so does a name that could
-    not fail over. ``display_names`` maps temporary files to the names that warnings use for them.
+    not fail over. ``names_by_file`` maps temporary files to the names that warnings use for them.
     """
     arguments = parse_arguments(argv, (JSON_FLAG, CHECK, APPLY_FLAG), USAGE, defer_errors=True)
     arguments.reject_unknown_flags()
@@ -108,7 +108,7 @@ def run(
             )
     config = load_required_config(arguments.daemon_flags, os.environ)
     for warning in map(str, config.warnings):
-        for file, name in display_names.items():
+        for file, name in names_by_file.items():
             warning = warning.replace(file, name)  # noqa: PLW2901
         print(f"dnslb: warning: {warning}", file=sys.stderr)
     if not config.provider_configs:

@@ -176,16 +176,16 @@ async def apply_plan(config: Config, expected_id: str) -> tuple[NetChange, ...] 
     socket_path = _find_socket(config)
     held_changes = [change for change in rows if change["state"] == "held"]
     _fail_if_rejected(held_changes, (await call_control_api(socket_path, "/overrides")).body)
-    queue = [change["id"] for change in held_changes]
-    while batch_ids := queue[:APPROVALS_MAX]:
+    queued_ids = [change["id"] for change in held_changes]
+    while batch_ids := queued_ids[:APPROVALS_MAX]:
         reason = f"dnslb plan --apply {expected_id}"
         await call_control_api(
             socket_path, "/commands", {"kind": "approve", "subjects": batch_ids, "reason": reason}
         )
-        if queue := queue[APPROVALS_MAX:]:
+        if queued_ids := queued_ids[APPROVALS_MAX:]:
             # Approving one name's configuration also approves that of its table's other names.
             rows = (await call_control_api(socket_path, "/changes")).body
-            queue = [c["id"] for c in rows if c["state"] == "held" and c["id"] in queue]
+            queued_ids = [c["id"] for c in rows if c["state"] == "held" and c["id"] in queued_ids]
     rows = await _wait_until_applied(socket_path, changes)
     for change in changes:
         print(_describe_outcome(change, rows))

@@ -71,15 +71,15 @@ class GroupReader:
         """Return the entries of one group in a targets file, by key, and warn about keys that are
         ignored.
         """
-        for key, _ in group.entries or ():
-            name = key.text or ""
+        for key_node, _ in group.entries or ():
+            name = key_node.text or ""
             if name.lower() in _LABELS:
-                self._ignored(key, f"key {_quote(name)} is ignored here; move it into labels")
+                self._ignored(key_node, f"key {_quote(name)} is ignored here; move it into labels")
             elif name not in _GROUP_KEYS:
                 hint = (
                     typo_hint(name.lower(), _GROUP_KEYS) or "; expected the keys targets and labels"
                 )
-                self._ignored(key, f"unknown key {_quote(name)} is ignored{hint}")
+                self._ignored(key_node, f"unknown key {_quote(name)} is ignored{hint}")
         return self._by_key(group, _GROUP_KEYS)
 
     def read_labels(self, node: Node | None) -> Labels:
@@ -90,12 +90,12 @@ class GroupReader:
             self._ignored(node, "labels is ignored: expected a mapping such as {site: fra}")
         labels = self._by_key(node, _LABELS)
         self._report_typos(node, [name for name in _LABELS if name not in labels])
-        if (address := labels.get("address")) is not None and address.entries is not None:
-            raise InvalidValue(f"{self._file.where(address.line)}: {_ONE_ADDRESS_HINT}")
-        address, priority, site = (self._scalar_label(labels, name) for name in _LABELS)
+        if (address_node := labels.get("address")) is not None and address_node.entries is not None:
+            raise InvalidValue(f"{self._file.where(address_node.line)}: {_ONE_ADDRESS_HINT}")
+        address_node, priority_node, site = (self._scalar_label(labels, name) for name in _LABELS)
         return Labels(
-            self.parse_value(address, parse_address) if address else "",
-            self.parse_value(priority, _read_priority) if priority else 0,
+            self.parse_value(address_node, parse_address) if address_node else "",
+            self.parse_value(priority_node, _read_priority) if priority_node else 0,
             self._read_site(site) if site else "",
         )
 
@@ -123,22 +123,22 @@ class GroupReader:
         except InvalidValue as error:
             raise InvalidValue(f"{self._file.where(node.line)}: {error}") from error
 
-    def _by_key(self, mapping: Node, used_keys: tuple[str, ...]) -> dict[str, Node]:
+    def _by_key(self, mapping_node: Node, used_keys: tuple[str, ...]) -> dict[str, Node]:
         nodes_by_key: dict[str, Node] = {}
-        for key, value in mapping.entries or ():
-            if (name := key.text or "") in nodes_by_key and name in used_keys:
-                self._ignored(key, f"duplicate key {name!r}; the earlier value is ignored")
-            nodes_by_key[name] = value
+        for key_node, value_node in mapping_node.entries or ():
+            if (name := key_node.text or "") in nodes_by_key and name in used_keys:
+                self._ignored(key_node, f"duplicate key {name!r}; the earlier value is ignored")
+            nodes_by_key[name] = value_node
         return nodes_by_key
 
     def _report_typos(self, labels: Node, unused: list[str]) -> None:
-        for key, value in labels.entries or ():
+        for key, value_node in labels.entries or ():
             name = key.text or ""
             word = name[:_QUOTED_LENGTH_MAX].strip().lower()
             matches = [label for label in unused if sorted(label) == sorted(word)]
             if hints := matches or difflib.get_close_matches(word, unused, 1, _TYPO_SIMILARITY_MIN):
                 self._ignored(key, f"label {_quote(name)} is ignored; did you mean {hints[0]}?")
-            elif value.entries is not None and name not in _LABELS:
+            elif value_node.entries is not None and name not in _LABELS:
                 text = "its value is a nested mapping; move the nested keys directly under labels"
                 self._ignored(key, f"label {_quote(name)} is ignored: {text}")
 

@@ -46,17 +46,17 @@ def read_declarations(path: str, warn: WarnCallback) -> tuple[DeclaringObject, .
         raise InvalidValue(str(problem))
     file = _parse_document(path, content)
     reader, declarations = GroupReader(file, warn), dict[str, DeclaringObject]()
-    for group in _groups(file):
-        entries = reader.read(group)
-        if not (name := reader.read_declared_name(group, entries.get("labels"))):
+    for group_node in _groups(file):
+        entries = reader.read(group_node)
+        if not (name := reader.read_declared_name(group_node, entries.get("labels"))):
             continue
         entry = declarations.get(name, DeclaringObject("", "", (name,), ()))
         try:
             namespace = reader.read_namespace(entries["labels"])
             if name in declarations and namespace != entry.namespace:
                 text = "an earlier group of this name has another namespace label"
-                raise InvalidValue(f"{file.where(group.line)}: {text}")
-            batch = tuple(map(with_name_to_resolve, _targets(file, reader, group, entries)))
+                raise InvalidValue(f"{file.where(group_node.line)}: {text}")
+            batch = tuple(map(with_name_to_resolve, _targets(file, reader, group_node, entries)))
             declarations[name] = entry._replace(namespace=namespace, targets=entry.targets + batch)
         except InvalidValue as error:
             declarations[name] = entry._replace(error=entry.error or str(error))
@@ -124,13 +124,13 @@ def _groups(file: YamlFile) -> Sequence[Node]:
 def _targets(
     file: YamlFile, reader: GroupReader, group: Node, entries: Mapping[str, Node]
 ) -> Iterator[ListedTarget]:
-    targets = entries.get("targets")
-    if targets is not None and targets.is_null:
+    targets_node = entries.get("targets")
+    if targets_node is not None and targets_node.is_null:
         return
-    if targets is None or targets.items is None:
+    if targets_node is None or targets_node.items is None:
         raise InvalidValue(f"{file.where(group.line)}: {_FORMAT_HINT}")
     address, priority, site = reader.read_labels(entries.get("labels"))
-    for node in targets.items:
+    for node in targets_node.items:
         name, target = reader.parse_value(node, _read_target)
         yield ListedTarget(name, target._replace(address=address, priority=priority, site=site))
 

@@ -105,11 +105,11 @@ def _is_next_flag(text: str, flag: Flag[Any] | None, flags: Mapping[str, Flag[An
 
 
 def read_arguments(
-    argv: Sequence[str], flags: Mapping[str, Flag[Any]], findings: ProblemCollector
+    argv: Sequence[str], flags: Mapping[str, Flag[Any]], problems: ProblemCollector
 ) -> dict[str, RawValue]:
     """Return the raw value of each flag in ``argv``, by flag name.
 
-    Errors are recorded in ``findings`` and do not stop parsing.
+    Errors are recorded in ``problems`` and do not stop parsing.
     """
     values_by_flag: dict[str, list[str]] = {}
     origins: dict[str, FromFlag] = {}
@@ -117,17 +117,17 @@ def read_arguments(
     for argument in scan_arguments(argv, flags):
         name, flag, value = argument.name, argument.flag, argument.value
         if not name:
-            _report_stray_argument(argument.raw_args[0], previous_arg, findings)
+            _report_stray_argument(argument.raw_args[0], previous_arg, problems)
         elif flag is None:
-            findings.error(COMMAND_LINE, unknown_flag_error(argument, flags))
+            problems.error(COMMAND_LINE, unknown_flag_error(argument, flags))
         elif value is None:
-            findings.error(
+            problems.error(
                 _flag_origin(argument).where(), f"missing value; expected {flag.kind.expected}"
             )
         else:
             values = values_by_flag.setdefault(name, [])
             if values and flag.kind.split is None:
-                findings.warn(
+                problems.warn(
                     _flag_origin(argument).where(), "given more than once; the last value is used"
                 )
                 values.clear()
@@ -147,7 +147,7 @@ def _flag_origin(argument: ParsedArgument) -> FromFlag:
 
 
 def _report_stray_argument(
-    text: str, prev: ParsedArgument | None, findings: ProblemCollector
+    text: str, prev: ParsedArgument | None, problems: ProblemCollector
 ) -> None:
     """Report an unexpected positional argument.
 
@@ -156,11 +156,11 @@ def _report_stray_argument(
     is_switch = prev is not None and prev.flag is not None and prev.flag.kind.is_switch
     if prev and is_switch and "=" not in prev.raw_args[0] and text.lower() in ("true", "false"):
         suggestion = f"--{prev.name}={text.lower()}"
-        findings.error(
+        problems.error(
             f"--{prev.name}", f"a boolean flag takes its value after '='; use {suggestion}"
         )
     else:
-        findings.error(
+        problems.error(
             COMMAND_LINE, f"expected a flag, {describe_value(text)}{lookalike_hint(text)}"
         )
 

@@ -83,7 +83,7 @@ class ProblemCollector:
     def __init__(self) -> None:
         self._problems: dict[Problem, None] = {}
         self._warnings: dict[Problem, None] = {}
-        self._relative_paths: dict[str, Path] = {}
+        self._paths_by_name: dict[str, Path] = {}
         self._omitted_count = 0
         self.added_count = 0
         """The number of errors ever added. Unlike `error_count`, it also grows with a duplicate."""
@@ -127,7 +127,7 @@ class ProblemCollector:
         file's directory.
         """
         if not path.is_absolute():
-            self._relative_paths[name] = path
+            self._paths_by_name[name] = path
 
     @property
     def problems(self) -> tuple[Problem, ...]:
@@ -140,7 +140,7 @@ class ProblemCollector:
     def warnings(self) -> tuple[str, ...]:
         messages = [str(problem) for problem in sorted(self._warnings, key=_line_number)]
         is_in_cwd = self.file_path is not None and self.file_path.absolute().parent == Path.cwd()
-        return (*messages, *(() if is_in_cwd else _relative_path_warnings(self._relative_paths)))
+        return (*messages, *(() if is_in_cwd else _relative_path_warnings(self._paths_by_name)))
 
     def pop_errors_after(self, keep_count: int) -> tuple[Problem, ...]:
         """Remove and return all errors recorded after the first ``keep_count``.

@@ -455,7 +455,7 @@ class Flag(Generic[T]):
     """Whether a reload applies a change. Otherwise a change requires a restart."""
     toml_key: str | None = None
     """The TOML key if it differs from the name, or "" if the setting is not allowed in a file."""
-    for_provider: bool = False
+    is_provider_scoped: bool = False
     """Whether each [provider.NAME] table sets this flag separately, even though the flag applies to
     every type of provider.
     """
@@ -484,7 +484,7 @@ class Flag(Generic[T]):
     @property
     def is_per_provider(self) -> bool:
         """Whether each provider has its own value of this setting, if there are several."""
-        return self.for_provider or (
+        return self.is_provider_scoped or (
             self.requirement is not None and self.requirement[0] == "provider"
         )
 

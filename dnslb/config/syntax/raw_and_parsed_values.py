@@ -26,7 +26,7 @@ class RawValue:
 class SettingValues:
     """The parsed value and the origin of each setting, by flag name."""
 
-    origins: dict[str, Origin] = field(default_factory=dict)
+    origin_by_flag: dict[str, Origin] = field(default_factory=dict)
     invalid: set[str] = field(default_factory=set)
     """Flags with an invalid value.
 
@@ -37,14 +37,14 @@ class SettingValues:
     table: FromFile | None = None
     """The provider table that these values belong to, if there are several providers."""
 
-    def for_table(self, table: FromFile, shared_flags: Collection[str]) -> SettingValues:
-        """Return a copy with only ``shared_flags``, as the base for a provider ``table``."""
+    def for_table(self, table_origin: FromFile, shared_flags: Collection[str]) -> SettingValues:
+        """Return a copy with only ``shared_flags``, as the base for a provider ``table_origin``."""
         return SettingValues(
-            {name: origin for name, origin in self.origins.items() if name in shared_flags},
+            {name: origin for name, origin in self.origin_by_flag.items() if name in shared_flags},
             self.invalid & set(shared_flags),
             self.document,
             {name: value for name, value in self.parsed_values.items() if name in shared_flags},
-            table,
+            table_origin,
         )
 
     def __getitem__(self, flag: Flag[T]) -> T:
@@ -62,7 +62,7 @@ class SettingValues:
         return section(**{flag.field_name: self[flag] for flag in flags_of(section)} | extra_fields)
 
     def is_given(self, flag: Flag[Any]) -> bool:
-        return flag.name in self.origins
+        return flag.name in self.origin_by_flag
 
     def is_valid(self, flag: Flag[Any]) -> bool:
         """Return whether the flag's value can be relied on, meaning that it had no parse error."""
@@ -70,7 +70,7 @@ class SettingValues:
 
     def where(self, flag: Flag[Any], *subpath: str | int) -> str:
         """Return the location to report in an error about ``flag``."""
-        origin = self.origins.get(flag.name)
+        origin = self.origin_by_flag.get(flag.name)
         if origin is not None:
             return origin.where(*subpath)
         if self.table is not None and flag.is_per_provider:
@@ -81,7 +81,7 @@ class SettingValues:
         """Return a setting as the operator would write it: as a key if there is a file and no flag
         overrides it, otherwise as a flag.
         """
-        origin = self.origins.get(flag.name)
+        origin = self.origin_by_flag.get(flag.name)
         if self.document is not None and flag.key and not isinstance(origin, FromFlag):
             return f'{flag.key} = "{value}"' if value else flag.key
         return f"--{flag.name} {value}".rstrip()
@@ -92,13 +92,13 @@ def read_value(
     raw_value: RawValue,
     values: SettingValues,
     environ: Mapping[str, str],
-    findings: ProblemCollector,
+    problems: ProblemCollector,
 ) -> None:
     """Parse a raw value and store it in ``values``, or record the error and mark the flag as
     broken.
     """
-    values.origins[flag.name] = raw_value.origin
-    reader = ValueReader(flag.kind, raw_value.origin, findings, environ)
+    values.origin_by_flag[flag.name] = raw_value.origin
+    reader = ValueReader(flag.kind, raw_value.origin, problems, environ)
     value = reader.read(raw_value.items)
     if reader.has_failed:
         values.invalid.add(flag.name)

@@ -39,16 +39,16 @@ def parse_document(name: str, text: str) -> Document | Problem:
     except ValueError as error:
         # Besides TOMLDecodeError, tomllib raises plain ValueError from int() and for surrogates.
         message = str(error) if isinstance(error, tomllib.TOMLDecodeError) else "Invalid value"
-        position = _ERROR_POSITION_RE.search(message)
+        match = _ERROR_POSITION_RE.search(message)
         reason = _ERROR_POSITION_RE.sub("", message)
         reason = reason[:1].lower() + reason[1:]
-        if position is None:
+        if match is None:
             return Problem(name, f"invalid TOML: {reason}")
-        line_number = int(position[1]) if position[1] else text.count("\n") + 1
-        column_text = f" at column {position[2]}" if position[2] else " at the end of the file"
+        line_number = int(match[1]) if match[1] else text.count("\n") + 1
+        column_text = f" at column {match[2]}" if match[2] else " at the end of the file"
         line_text = text.split("\n")[line_number - 1]
         hint = lookalike_hint(line_text.partition("#")[0]) or _syntax_hint(
-            line_text, int(position[2] or 0) - 1, reason
+            line_text, int(match[2] or 0) - 1, reason
         )
         if reason.startswith(("cannot overwrite", "cannot declare")):
             reason, column_text = "the key or table on this line is already defined", ""
@@ -164,12 +164,12 @@ class _KeyLocator:
 
     def locate(self) -> dict[KeyPath, int]:
         table_path: KeyPath = ()
-        array_indexes: dict[KeyPath, int] = {}
+        indexes_by_path: dict[KeyPath, int] = {}
         while self._token:
             if self._token_kind == "newline":
                 self._advance()
             elif self._is_punctuation("["):
-                table_path = self._scan_header(array_indexes)
+                table_path = self._scan_header(indexes_by_path)
             else:
                 self._scan_key_value(table_path)
         return self._line_by_key
@@ -184,10 +184,10 @@ class _KeyLocator:
         """
         return not self._token or (self._token_kind == "mark" and self._token in marks)
 
-    def _scan_header(self, array_indexes: dict[KeyPath, int]) -> KeyPath:
+    def _scan_header(self, indexes_by_path: dict[KeyPath, int]) -> KeyPath:
         """Consume a ``[table]`` or ``[[table]]`` header and return its key path.
 
-        ``array_indexes`` tracks the last index of each array of tables.
+        ``indexes_by_path`` tracks the last index of each array of tables.
         """
         line_number, bracket_count = self._line_number, 0
         while self._token and self._is_punctuation("["):
@@ -195,13 +195,13 @@ class _KeyLocator:
             self._advance()
         path: KeyPath = ()
         for part in self._scan_key("]"):
-            if path in array_indexes:
-                path = (*path, array_indexes[path])
+            if path in indexes_by_path:
+                path = (*path, indexes_by_path[path])
             path = (*path, part)
         self._record_line(path, line_number)
         if bracket_count == 2:
-            array_indexes[path] = array_indexes.get(path, -1) + 1
-            path = (*path, array_indexes[path])
+            indexes_by_path[path] = indexes_by_path.get(path, -1) + 1
+            path = (*path, indexes_by_path[path])
             self._record_line(path, line_number)
         while self._token and self._is_punctuation("]"):
             self._advance()

@@ -104,7 +104,7 @@ def parse_yaml(name: str, text: str) -> YamlFile | Problem:
         line = len(_LINE_BREAK.findall(text[:position])) + 1
         return Problem(f"{name}:{line}", "invalid YAML: unprintable character")
     lines = tuple(_LINE_BREAK.split(text))
-    return YamlFile(name, lines, root, tuple(_comments(lines, builder.scalar_spans)))
+    return YamlFile(name, lines, root, tuple(_comments(lines, builder.scalar_spans_by_line)))
 
 
 @dataclass(slots=True)
@@ -112,7 +112,7 @@ class _NodeBuilder:
     """Builds `Node` trees from PyYAML's event stream, without constructing Python objects."""
 
     loader: yaml.SafeLoader
-    scalar_spans: dict[int, list[tuple[int, int]]] = field(default_factory=dict)
+    scalar_spans_by_line: dict[int, list[tuple[int, int]]] = field(default_factory=dict)
     """For each line, the column ranges that are inside a scalar."""
     nodes_by_anchor: dict[str, Node] = field(default_factory=dict)
     node_count: int = 0
@@ -163,7 +163,7 @@ class _NodeBuilder:
         for line_number in range(line, end_line + 1):
             start_col = event.start_mark.column if line_number == line else 0
             end_col = event.end_mark.column if line_number > event.end_mark.line else FILE_BYTES_MAX
-            self.scalar_spans.setdefault(line_number, []).append((start_col, end_col))
+            self.scalar_spans_by_line.setdefault(line_number, []).append((start_col, end_col))
         tag = event.tag
         if tag in (None, "!"):
             tag = self.loader.resolve(yaml.ScalarNode, event.value, event.implicit)
@@ -183,10 +183,10 @@ class _NodeBuilder:
         line = self._require_untagged(event, "map")
         entries = []
         while not self.loader.check_event(yaml.MappingEndEvent):
-            key = self._read_node(depth + 1)
-            if key.text is None:
-                raise _YamlError(key.line, "a key must be a string, not a list or a mapping")
-            entries.append((key, self._read_node(depth + 1)))
+            key_node = self._read_node(depth + 1)
+            if key_node.text is None:
+                raise _YamlError(key_node.line, "a key must be a string, not a list or a mapping")
+            entries.append((key_node, self._read_node(depth + 1)))
         children = [node for entry in entries for node in entry]
         return self._close_collection(line, children, Node(line, line, entries=tuple(entries)))
 

@@ -19,7 +19,7 @@ from dnslb.model.cname import APEX_ADVICE, to_target
 from dnslb.model.names import plain_name
 
 TARGET_KEY = "target"
-_KEYS = [key for support in Cname for key in LB_KEYS.values() if key.cname_rule is support]
+_KEYS = [key for cname_rule in Cname for key in LB_KEYS.values() if key.cname_rule is cname_rule]
 """The load balancer keys, in the order in which their errors are reported."""
 
 
@@ -89,19 +89,19 @@ def read_endpoint(
     return cname_endpoint(name or "invalid", endpoint, target)
 
 
-def describe_cname_loop(lb: LoadBalancer, cname_lbs: Mapping[str, LoadBalancer]) -> str | None:
-    """Describe the CNAME loop that ``lb`` could form with ``cname_lbs``, or return None."""
+def describe_cname_loop(lb: LoadBalancer, lbs_by_name: Mapping[str, LoadBalancer]) -> str | None:
+    """Describe the CNAME loop that ``lb`` could form with ``lbs_by_name``, or return None."""
     suffix = lb.name.removeprefix(plain_name(lb.name))
     paths: list[tuple[str, ...]] = [(lb.name,)]
     seen_names = {lb.name}
     while paths:
         path = paths.pop()
-        for target in cname_lbs.get(path[-1], lb).addresses:
+        for target in lbs_by_name.get(path[-1], lb).addresses:
             name = target.removesuffix(".") + suffix
             if name == lb.name:
                 chain = " -> ".join(map(plain_name, (*path, name)))
                 return f"these targets could form a CNAME loop: {chain}; remove one of them"
-            if name in cname_lbs and name not in seen_names:
+            if name in lbs_by_name and name not in seen_names:
                 seen_names.add(name)
                 paths.append((*path, name))
     return None

@@ -180,10 +180,10 @@ class OptionReader:
         if (cert, key_path) not in self._certificate_cache:
             self._certificate_cache[cert, key_path] = read_client_certificate(cert, key_path)
         certificate = self._certificate_cache[cert, key_path]
-        request = HttpOptions(**options.fields(RequestKeys), client_certificate=certificate)
+        http_options = HttpOptions(**options.fields(RequestKeys), client_certificate=certificate)
         return MonitorOptions(
             common=options.fields(CheckKeys),
-            http={**options.fields(CheckKeys, HttpCheckKeys, ProxyKeys), "http": request},
+            http={**options.fields(CheckKeys, HttpCheckKeys, ProxyKeys), "http": http_options},
             command=options.fields(CheckKeys, CommandKeys),
             tcp=options.fields(CheckKeys, TcpKeys, ProxyKeys),
             redis=options.fields(CheckKeys, RedisKeys, _RedisLogin),
@@ -266,7 +266,7 @@ class OptionReader:
         check_kinds = {e.monitor.kind for e in lb.configured_endpoints}
         # For each group of keys: the checks that it applies to, and the end of the warning.
         http_requirement = check_kinds & HTTP_PROTOCOLS, " without an HTTP check"
-        requirements: dict[object, tuple[Collection[object], str]] = {
+        requirements_by_owner: dict[object, tuple[Collection[object], str]] = {
             HttpCheckKeys: http_requirement,
             RequestKeys: http_requirement,
             ClientCertificateKeys: (
@@ -287,7 +287,7 @@ class OptionReader:
                 ),
             ),
         }
-        for key, option in LB_KEYS.items():
+        for key, lb_key in LB_KEYS.items():
             if key not in table or (key in ("ca", "server-name") and "tls" in check_kinds):
                 continue
             if key in LOGIN_KEYS and _is_redis_login(table):
@@ -300,8 +300,8 @@ class OptionReader:
                         "cannot be used for both a Redis role check and an HTTP check in the same "
                         "load balancer",
                     )
-            elif option.owner in requirements:
-                applicable_checks, reason = requirements[option.owner]
+            elif lb_key.owner in requirements_by_owner:
+                applicable_checks, reason = requirements_by_owner[lb_key.owner]
                 if not applicable_checks:
                     self.problems.warn(origin.where(key), f"has no effect{reason}")
 

@@ -101,7 +101,7 @@ class LoadBalancerReader:
     """Whether it parses the templates of discovered names, whose sources declare the names."""
     _origins_by_name: dict[str, Origin] = field(default_factory=dict)
     _endpoint_count: int = 0
-    _cname_lbs: dict[str, LoadBalancer] = field(default_factory=dict)
+    _cname_lbs_by_name: dict[str, LoadBalancer] = field(default_factory=dict)
     _option_reader: OptionReader = field(init=False)
 
     def __post_init__(self) -> None:
@@ -257,9 +257,9 @@ class LoadBalancerReader:
         self._check_consistency(lb, table, origin)
         self._option_reader.report_inapplicable_keys(lb, table, origin)
         if lb.policy.is_cname:
-            if (loop_error := cname.describe_cname_loop(lb, self._cname_lbs)) is not None:
+            if (loop_error := cname.describe_cname_loop(lb, self._cname_lbs_by_name)) is not None:
                 self.problems.error(list_origin.where(), loop_error)
-            self._cname_lbs[lb.name] = lb
+            self._cname_lbs_by_name[lb.name] = lb
         self.loadbalancers.append(lb)
 
     def _register_name(self, key: str, origin: Origin) -> str:
@@ -305,7 +305,7 @@ class LoadBalancerReader:
                 continue
             with self.problems.recording_errors(list_origin, i):
                 if not is_cname and (address := _bare_address(item)) is not None:
-                    if any(address == server.address for server in servers):
+                    if any(address == auto_endpoint.address for auto_endpoint in servers):
                         raise InvalidValue(f"{address} is listed twice")
                     servers.append(_auto_detected_endpoint(name, address, item, http_options, site))
                     endpoints |= dict.fromkeys(detection_checks(servers[-1:]))
@@ -334,12 +334,12 @@ class LoadBalancerReader:
                 f"{policy.min_published} exceeds the number of addresses ({len(lb.addresses)}); "
                 "lower it or add endpoints",
             )
-        fallback = (*policy.fallback, *policy.fallback_names)
-        if len(set(fallback)) != len(fallback):
+        fallback_targets = (*policy.fallback, *policy.fallback_names)
+        if len(set(fallback_targets)) != len(fallback_targets):
             problems.error(origin.where("fallback"), "an address is listed twice")
-        if plain_name(lb.name) in fallback:
+        if plain_name(lb.name) in fallback_targets:
             problems.error(origin.where("fallback"), "a load balancer cannot be its own fallback")
-        if fallback and policy.when_all_down != "fallback":
+        if fallback_targets and policy.when_all_down != "fallback":
             problems.warn(
                 origin.where("fallback"),
                 f'has no effect while when-all-down is "{policy.when_all_down}"; set '

@@ -55,13 +55,13 @@ def read_octodns_table(
     if not isinstance(table, dict):
         problems.error(origin.where(), f"expected a table [octodns], {describe_value(table)}")
         return OctodnsTable()
-    dnslb_keys = {key: value for key, value in table.items() if key.startswith(DNSLB_KEY_PREFIX)}
+    dnslb_options = {key: value for key, value in table.items() if key.startswith(DNSLB_KEY_PREFIX)}
     settings = {
         key: _ArgumentConverter(origin, environ, problems).convert(value, (key,))
         for key, value in table.items()
-        if key not in dnslb_keys
+        if key not in dnslb_options
     }
-    return OctodnsTable(settings, **read_keys(dnslb_keys, OCTODNS_KEYS, origin, {}, problems))
+    return OctodnsTable(settings, **read_keys(dnslb_options, OCTODNS_KEYS, origin, {}, problems))
 
 
 class _ArgumentConverter:

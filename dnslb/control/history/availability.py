@@ -25,15 +25,15 @@ def compute_availability(
 
     ``timelines`` holds each member's health timelines, starting with this member's.
     """
-    withdrawals = _withdrawal_times(changes)
+    withdrawal_times_by_lb = _withdrawal_times(changes)
     for lb in _names_without_aliases(timelines):
         lb_timelines = [by_lb[lb] for by_lb in timelines if lb in by_lb]
         for id_ in _unique_keys(lb_timelines):
             candidates = [by_endpoint[id_] for by_endpoint in lb_timelines if id_ in by_endpoint]
             transitions = candidates[0] if len(candidates) == 1 else merge_timelines(candidates)
             withdrawal_times: Sequence[float] = ()
-            if id_ and lb in withdrawals:
-                withdrawal_times = withdrawals[lb].get(Endpoint.from_id(id_).address, ())
+            if id_ and lb in withdrawal_times_by_lb:
+                withdrawal_times = withdrawal_times_by_lb[lb].get(Endpoint.from_id(id_).address, ())
             yield _summarize_timeline(lb, id_, transitions, sorted(withdrawal_times), until_wall)
 
 

@@ -125,18 +125,18 @@ def merged_events(local: MemberEvents, peer_events: Mapping[str, MemberEvents]) 
     member logs is taken from the first member that was running at the time. The leader's own record
     of a change replaces those that followers inferred.
     """
-    events = [*local.events]
+    entries = [*local.events]
     prior_members = [local]
     for name, member in peer_events.items():
-        events += (
+        entries += (
             entry._replace(fields={**entry.fields, "member": name})
             for entry in member.events
             if entry.kind not in _DUPLICATED_KINDS
             or not any(r.was_running_at(entry.at_wall) for r in prior_members)
         )
         prior_members.append(member)
-    events.sort(key=lambda entry: entry.at_wall)
-    return [*_drop_inferred_duplicates(events)]
+    entries.sort(key=lambda entry: entry.at_wall)
+    return [*_drop_inferred_duplicates(entries)]
 
 
 def _drop_inferred_duplicates(events: Sequence[LogEntry]) -> Iterator[LogEntry]:

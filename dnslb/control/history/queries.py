@@ -122,7 +122,7 @@ class HistoryQueries:
         self, since_wall: float, now_wall: float
     ) -> HistoryResult[list[messages.Availability]]:
         """Return the availability of each load balancer, followed by that of its endpoints."""
-        journal = await self._query_journal(
+        results = await self._query_journal(
             lambda a: (a.timelines(since_wall), a.changes(since_wall), a.oldest_time())
         )
         parameters = {"since": to_time(since_wall)}
@@ -130,53 +130,53 @@ class HistoryQueries:
         remote_replies = responses.by_member.values()
 
         def build_rows() -> list[messages.Availability]:
-            timelines = [journal[0], *(reply["timelines"] for reply in remote_replies)]
-            changes = _all_changes(journal[1][::-1], (reply["changes"] for reply in remote_replies))
+            timelines = [results[0], *(reply["timelines"] for reply in remote_replies)]
+            changes = _all_changes(results[1][::-1], (reply["changes"] for reply in remote_replies))
             return [
                 serializers.availability_message(stats)
                 for stats in compute_availability(timelines, changes, now_wall)
             ]
 
         rows = await trio.to_thread.run_sync(build_rows, abandon_on_cancel=True)
-        warning = responses.gap_warning("some outages and withdrawal times", since_wall, journal[2])
+        warning = responses.gap_warning("some outages and withdrawal times", since_wall, results[2])
         return HistoryResult(rows, warning)
 
     async def query_events(
-        self, since_wall: float, live_events: Sequence[LogEntry]
+        self, since_wall: float, live_entries: Sequence[LogEntry]
     ) -> HistoryResult[list[LogEntry]]:
         """Return the events since ``since_wall``, oldest first.
 
-        ``live_events`` is the in-memory event log, whose entries may not be in the journal yet.
+        ``live_entries`` is the in-memory event log, whose entries may not be in the journal yet.
         """
-        first_live_wall = live_events[0].at_wall if live_events else math.inf
+        first_live_wall = live_entries[0].at_wall if live_entries else math.inf
         local_events, oldest_wall = await self._query_journal(
             lambda archive: (
                 _read_member_events(archive, since_wall, first_live_wall),
                 archive.oldest_time(),
             )
         )
-        recent_events = [entry for entry in live_events if entry.at_wall >= since_wall]
-        local_events = local_events._replace(events=[*local_events.events, *recent_events])
+        recent_entries = [entry for entry in live_entries if entry.at_wall >= since_wall]
+        local_events = local_events._replace(events=[*local_events.events, *recent_entries])
         responses = await self._query_members(f"{PREFIX}/events", {"since": to_time(since_wall)})
 
         def merge_events() -> list[LogEntry]:
-            remote_events = {
+            events_by_member = {
                 name: MemberEvents(reply["runs"], [LogEntry(*entry) for entry in reply["events"]])
                 for name, reply in responses.by_member.items()
             }
-            return merged_events(local_events, remote_events)[-EVENTS_MAX:]
+            return merged_events(local_events, events_by_member)[-EVENTS_MAX:]
 
-        events = await trio.to_thread.run_sync(merge_events, abandon_on_cancel=True)
-        return HistoryResult(events, responses.gap_warning("some events", since_wall, oldest_wall))
+        entries = await trio.to_thread.run_sync(merge_events, abandon_on_cancel=True)
+        return HistoryResult(entries, responses.gap_warning("some events", since_wall, oldest_wall))
 
     async def serve_peer_query(
-        self, path: str, parameters: Mapping[str, str], received: Iterable[messages.Change] = ()
+        self, path: str, parameters: Mapping[str, str], peer_changes: Iterable[messages.Change] = ()
     ) -> bytes:
         """Serve another member's history query from the local journal only.
 
         Returns compressed JSON for `_query_members` to decode, or b"" if there is no data.
-        ``received`` has the DNS changes that a leader reported to this member; they are included
-        because that leader may be down by now.
+        ``peer_changes`` has the DNS changes that a leader reported to this member; they are
+        included because that leader may be down by now.
         """
         wall = from_time(parameters.get("at") or parameters.get("since", ""))
 
@@ -186,7 +186,7 @@ class HistoryQueries:
             segments = path.split("/")[2:]
             message = {"told": _run_local_query(archive, segments, wall), "kept_since": oldest_wall}
             if segments == ["changes"]:
-                message["heard"] = [change for change in received if change["applied_at"]]
+                message["heard"] = [change for change in peer_changes if change["applied_at"]]
             return zlib.compress(serializers.to_json(message))
 
         try:
@@ -204,13 +204,13 @@ class HistoryQueries:
 
     async def _query_members(self, path: str, parameters: Mapping[str, str]) -> _MemberResponses:
         """Send a history query to the other members and decode their responses."""
-        payloads, errors_by_member = await self._send_query(path, parameters)
+        payloads_by_member, errors_by_member = await self._send_query(path, parameters)
 
         def decode_responses() -> _MemberResponses:
             by_member: dict[str, Any] = {}
             received_changes: list[list[messages.Change]] = []
             oldest_wall = math.inf
-            for name, data in sorted(payloads.items()):
+            for name, data in sorted(payloads_by_member.items()):
                 try:
                     reply = _decompress_json(data) if data else None
                 # A leader that runs an older release responds in another format.
@@ -299,8 +299,8 @@ def _explain_from_journal(archive: Archive, name: str, at_wall: float) -> _Membe
 def _read_member_events(
     archive: Archive, since_wall: float, until_wall: float = math.inf
 ) -> MemberEvents:
-    events = (entry for entry in archive.events(since_wall) if entry.at_wall < until_wall)
-    return MemberEvents(archive.runs(since_wall), [*deque(events, maxlen=EVENTS_MAX)])
+    entries = (entry for entry in archive.events(since_wall) if entry.at_wall < until_wall)
+    return MemberEvents(archive.runs(since_wall), [*deque(entries, maxlen=EVENTS_MAX)])
 
 
 def _latest_change_messages(changes: Iterable[ChangeView]) -> list[messages.Change]:
@@ -312,14 +312,14 @@ def _all_changes(
     local_changes: Iterable[ChangeView], remote_changes: Iterable[list[messages.Change]]
 ) -> list[messages.Change]:
     """Merge local changes (oldest first) with those of other members; return them newest first."""
-    members: list[MemberChanges] = []
+    member_changes: list[MemberChanges] = []
     seen_keys: set[tuple[str, str]] = set()
-    for reply in (_latest_change_messages(local_changes), *remote_changes):
+    for changes in (_latest_change_messages(local_changes), *remote_changes):
         own_writes: list[messages.Change] = []
-        for change in reply:
+        for change in changes:
             identity = change["id"], change["created_at"]
             if not is_applied_by_peer(change) and identity not in seen_keys:
                 seen_keys.add(identity)
                 own_writes.append(change)
-        members.append(MemberChanges(own_writes, [*filter(is_applied_by_peer, reply)]))
-    return merged_changes(members)
+        member_changes.append(MemberChanges(own_writes, [*filter(is_applied_by_peer, changes)]))
+    return merged_changes(member_changes)

@@ -46,14 +46,14 @@ def root_cause_counts(alerts: Sequence[StatusAlert]) -> dict[tuple[str, str, str
     """
     urgent_alerts = [alert for alert in alerts if alert.severity != "info"]
     root_cause_subjects = {alert.subject for alert in urgent_alerts if alert.part_of is None}
-    groups: dict[tuple[str, str], list[StatusAlert]] = {}
+    alerts_by_key: dict[tuple[str, str], list[StatusAlert]] = {}
     for alert in urgent_alerts:
         if alert.part_of not in root_cause_subjects:
-            groups.setdefault((alert.kind, alert.severity), []).append(alert)
+            alerts_by_key.setdefault((alert.kind, alert.severity), []).append(alert)
     counts = {}
-    for (kind, severity), group in groups.items():
-        subject = _alert_subject(group[0]) or "dnslb"
-        count = sum((alert.facts or NO_FACTS).omitted_count or 1 for alert in group)
+    for (kind, severity), group_alerts in alerts_by_key.items():
+        subject = _alert_subject(group_alerts[0]) or "dnslb"
+        count = sum((alert.facts or NO_FACTS).omitted_count or 1 for alert in group_alerts)
         counts[kind, severity, alert_title(kind, severity), subject] = count
     return counts
 

@@ -65,22 +65,22 @@ class AvailabilityTracker:
         self._is_enabled = is_enabled
         self._queue: deque[_StatusUpdate] = deque(maxlen=QUEUED_UPDATES_MAX)
         self._update_queued = trio.Event()
-        self._latest_views: Views = {}
+        self._latest_views_by_lb: Views = {}
         self._views: Views = {}
         self._totals_by_balancer: dict[str, dict[tuple[str, str], EndpointTotals]] = {}
 
-    def is_enabled_for(self, views: Views) -> bool:
+    def is_enabled_for(self, views_by_lb: Views) -> bool:
         """Return whether per-endpoint metrics are enabled for these load balancers."""
         if self._is_enabled is not None:
             return self._is_enabled
         # This runs for every status, so stop summing as soon as the limit is exceeded.
-        totals = accumulate(view.total for view in views.values())
+        totals = accumulate(view.total for view in views_by_lb.values())
         return all(total <= ENDPOINTS_MAX for total in totals)
 
     def enqueue(self, views: Views, applied_changes: Sequence[ChangeView], at_mono: float) -> None:
         """Queue a status update without blocking."""
-        old_views, self._latest_views = self._latest_views, views
-        if self._is_enabled is not False and (views is not old_views or applied_changes):
+        old_views_by_lb, self._latest_views_by_lb = self._latest_views_by_lb, views
+        if self._is_enabled is not False and (views is not old_views_by_lb or applied_changes):
             self._queue.append(_StatusUpdate(views, applied_changes, at_mono))
             self._update_queued.set()
 
@@ -105,19 +105,19 @@ class AvailabilityTracker:
         await trio.lowlevel.checkpoint()
 
     def _update_states(self, view: LoadBalancerView, at_mono: float) -> None:
-        old_totals = self._totals_by_balancer.get(view.name, {})
+        old_totals_by_key = self._totals_by_balancer.get(view.name, {})
         if view.frozen is not None:  # a frozen load balancer lists no endpoints
-            for totals in old_totals.values():
+            for totals in old_totals_by_key.values():
                 totals.record_state("unknown", at_mono)
-            self._totals_by_balancer[view.name] = old_totals
+            self._totals_by_balancer[view.name] = old_totals_by_key
             return
-        new_totals = self._totals_by_balancer[view.name] = {}
+        new_totals_by_key = self._totals_by_balancer[view.name] = {}
         for endpoint_view in view.endpoints:
             key = endpoint_view.endpoint.label, endpoint_view.endpoint.address
-            totals = old_totals.get(key) or EndpointTotals(AvailabilityStats(view.name))
+            totals = old_totals_by_key.get(key) or EndpointTotals(AvailabilityStats(view.name))
             if totals.stats.state != endpoint_view.verdict.state:
                 totals.record_state(endpoint_view.verdict.state, at_mono)
-            new_totals[key] = totals
+            new_totals_by_key[key] = totals
 
     def _record_withdrawals(self, change: ChangeView, at_mono: float) -> None:
         removed_addresses = {*change.before} - {*change.after} if change.cause == "health" else ()

@@ -33,7 +33,7 @@ class Family:
     kind: MetricType
     help: str
     label_names: tuple[str, ...] = ()
-    samples: Mapping[tuple[str, ...], float] = field(default_factory=dict)
+    values_by_labels: Mapping[tuple[str, ...], float] = field(default_factory=dict)
     """The value for each tuple of label values; the key is () for a metric without labels."""
 
     def __post_init__(self) -> None:
@@ -45,7 +45,7 @@ class Family:
         """Yield the metric's text in chunks that each take a millisecond or two to produce."""
         yield _metric_header(self.name, self.kind, self.help)
         lines: list[str] = []
-        for values, value in self.samples.items():
+        for values, value in self.values_by_labels.items():
             lines.append(f"{self.name}{_labels(self.label_names, values)} {format_number(value)}\n")
             if len(lines) >= LINES_MAX:
                 yield "".join(lines)

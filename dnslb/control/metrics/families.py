@@ -73,13 +73,13 @@ class Counters:
     """The number of unexpected exceptions."""
     longest_stall_s: float = 0.0
     """The duration of the longest event loop stall."""
-    reloads: int = 0
+    reload_count: int = 0
     reloads_refused: int = 0
     checks: Callable[[], CheckCounters] = CheckCounters
     """Returns the current counters of the built-in health checks."""
     get_incidents: Callable[[], Iterable[tuple[str, Incident]]] = tuple
     """Returns the open incidents, each with its scope."""
-    refused_clients: Counter[tuple[str, str]] = field(default_factory=Counter)
+    refused_client_counts: Counter[tuple[str, str]] = field(default_factory=Counter)
     """The number of rejected clients, by listener and reason."""
     endpoint_tracker: AvailabilityTracker = field(default_factory=AvailabilityTracker)
     """The availability of each endpoint."""
@@ -174,9 +174,9 @@ class _Scrape(_ProcessScrape):
     @cached_property
     def totals(self) -> Mapping[tuple[str, str, str], EndpointTotals] | None:
         """The totals of each endpoint, or None if per-endpoint metrics are off."""
-        tally = self.counters.endpoint_tracker
-        is_enabled = tally.is_enabled_for(self.status.loadbalancers)
-        return dict(tally.totals(self.now.mono)) if is_enabled else None
+        tracker = self.counters.endpoint_tracker
+        is_enabled = tracker.is_enabled_for(self.status.loadbalancers)
+        return dict(tracker.totals(self.now.mono)) if is_enabled else None
 
     def sum_counters(self, *names: str) -> float:
         return counter_total(self.status.counters, *names)
@@ -203,8 +203,8 @@ class _Metric(Generic[S_contra]):
             return None
         if not isinstance(value, Mapping):
             return Family(self.name, self.kind, self.help, (), {(): float(value)})
-        samples = {(key,) if isinstance(key, str) else key: v for key, v in value.items()}
-        return Family(self.name, self.kind, self.help, self.label_names, samples)
+        values_by_labels = {(key,) if isinstance(key, str) else key: v for key, v in value.items()}
+        return Family(self.name, self.kind, self.help, self.label_names, values_by_labels)
 
 
 def _gauge(
@@ -238,15 +238,15 @@ def agent_metrics(counters: Counters, started_wall: float) -> Iterator[Family]:
             yield family
 
 
-def by_label(counters: Mapping[str, float], name: str) -> dict[str, float]:
+def by_label(counts_by_key: Mapping[str, float], name: str) -> dict[str, float]:
     """Return the controller's counters named ``name:LABEL``, keyed by label."""
     prefix = f"{name}:"
-    return {k.removeprefix(prefix): v for k, v in counters.items() if k.startswith(prefix)}
+    return {k.removeprefix(prefix): v for k, v in counts_by_key.items() if k.startswith(prefix)}
 
 
-def counter_total(counters: Mapping[str, float], *names: str) -> float:
+def counter_total(counts_by_key: Mapping[str, float], *names: str) -> float:
     """Return the sum of the named controller counters across all labels."""
-    return sum(value for key, value in counters.items() if key.partition(":")[0] in names)
+    return sum(value for key, value in counts_by_key.items() if key.partition(":")[0] in names)
 
 
 def _total_errors(s: _Scrape) -> float:
@@ -278,14 +278,14 @@ def _per_endpoint(
     read: Callable[[EndpointTotals], float],
 ) -> Callable[[_Scrape], Mapping[tuple[str, ...], float] | None]:
     def by_endpoint(s: _Scrape) -> dict[tuple[str, ...], float] | None:
-        return None if s.totals is None else {k: read(sums) for k, sums in s.totals.items()}
+        return None if s.totals is None else {k: read(totals) for k, totals in s.totals.items()}
 
     return by_endpoint
 
 
 def _health_state_counts(scrape: _Scrape) -> dict[str, float] | None:
-    verdicts = scrape.status.verdicts
-    return None if verdicts is None else {state: verdicts.get(state, 0) for state in VOTE_STATES}
+    counts = scrape.status.health_counts
+    return None if counts is None else {state: counts.get(state, 0) for state in VOTE_STATES}
 
 
 def _alerts_without_outages(status: Status) -> Iterator[StatusAlert]:
@@ -330,7 +330,7 @@ _PROCESS_METRICS: tuple[_Metric[_ProcessScrape], ...] = (
     _gauge(
         "process_virtual_memory_bytes",
         "Virtual memory size of this process, in bytes.",
-        lambda s: process.memory_bytes(resident=False),
+        lambda s: process.memory_bytes(resident_only=False),
     ),
     _gauge(
         "process_virtual_memory_max_bytes",
@@ -340,7 +340,7 @@ _PROCESS_METRICS: tuple[_Metric[_ProcessScrape], ...] = (
     _gauge(
         "process_resident_memory_bytes",
         "Resident memory size of this process, in bytes.",
-        lambda s: process.memory_bytes(resident=True),
+        lambda s: process.memory_bytes(resident_only=True),
     ),
     _gauge("process_start_time_seconds", "When this process started.", lambda s: s.started_wall),
     _counter(
@@ -536,7 +536,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _gauge(
         "dnslb_agent_suspect",
         "1 for an agent that reports all or most endpoints as down while the others do not.",
-        lambda s: {agent.name: agent.suspect for agent in s.agents},
+        lambda s: {agent.name: agent.is_suspect for agent in s.agents},
         labels=("agent",),
     ),
     _gauge(
@@ -731,13 +731,13 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _counter(
         "dnslb_refused_total",
         "Incoming connections and requests that dnslb rejected or closed, by listener and reason.",
-        lambda s: s.counters.refused_clients,
+        lambda s: s.counters.refused_client_counts,
         labels=("listener", "reason"),
     ),
     _counter(
         "dnslb_reloads_total",
         "Successful reloads of the configuration.",
-        lambda s: s.counters.reloads,
+        lambda s: s.counters.reload_count,
     ),
     _counter(
         "dnslb_reloads_refused_total",

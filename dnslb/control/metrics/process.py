@@ -25,12 +25,12 @@ def files_max() -> float:
     return _soft_limit(resource.RLIMIT_NOFILE)
 
 
-def memory_bytes(*, resident: bool) -> float | None:
-    """Return the process's resident memory if ``resident`` is set, otherwise its virtual memory."""
+def memory_bytes(*, resident_only: bool) -> float | None:
+    """Return the process's resident memory if ``resident_only``, otherwise its virtual memory."""
     try:
         with open("/proc/self/statm", "rb") as file:
             page_counts = file.read().split()
-        return int(page_counts[resident]) * resource.getpagesize()
+        return int(page_counts[resident_only]) * resource.getpagesize()
     except (OSError, ValueError, IndexError):
         return None
 

@@ -23,15 +23,15 @@ class ExpiringCertificates:
         self._alerts = alerts
         self._expiries_by_agent: dict[str, Mapping[str, float]] = {}
         self._expiry_dates: frozenset[str] = frozenset()
-        self._own_expiries: Mapping[str, float] = {}
+        self._own_expiries_by_path: Mapping[str, float] = {}
 
     def set_own_expiries(self, expiries_by_path: Mapping[str, float]) -> None:
         """Update the alerts for this instance's client certificates, given by path."""
-        if expiries_by_path == self._own_expiries:
+        if expiries_by_path == self._own_expiries_by_path:
             return
-        for path in self._own_expiries.keys() - expiries_by_path.keys():
+        for path in self._own_expiries_by_path.keys() - expiries_by_path.keys():
             self._alerts.clear(EXPIRY_KIND, path)
-        self._own_expiries = expiries_by_path
+        self._own_expiries_by_path = expiries_by_path
         for path, expires_wall in expiries_by_path.items():
             message = client_cert_expiry_warning(path, expires_wall)
             self._alerts.put("warning", EXPIRY_KIND, path, message, "renew the client certificate")
@@ -49,17 +49,17 @@ class ExpiringCertificates:
             name: expiries for name, expiries in self._expiries_by_agent.items() if name in agents
         }
         by_agent.pop(report.agent, None)
-        if report.expiring and report.agent in agents:
+        if report.cert_expiries and report.agent in agents:
             monitors = report.monitors.monitors
-            by_agent[report.agent] = {monitors[i].url: ts for i, ts in report.expiring.items()}
+            by_agent[report.agent] = {monitors[i].url: ts for i, ts in report.cert_expiries.items()}
         if by_agent != self._expiries_by_agent:
             self._expiries_by_agent = by_agent
             self._update_alerts()
 
     def _update_alerts(self) -> None:
         expiries_by_url: dict[str, float] = {}
-        for agent_expiries in self._expiries_by_agent.values():
-            for url, ts in agent_expiries.items():
+        for agent_expiries_by_url in self._expiries_by_agent.values():
+            for url, ts in agent_expiries_by_url.items():
                 expiries_by_url[url] = min(ts, expiries_by_url.get(url, ts))
         by_day: dict[str, list[str]] = {}
         for url, ts in sorted(expiries_by_url.items(), key=lambda item: (item[1], item[0])):

@@ -48,23 +48,23 @@ log = logging.getLogger("dnslb.alerts")
 class AlertLog:
     """Writes the alerts of each status to the log.
 
-    ``mono_clock`` reads the monotonic clock. ``unchecked_reason`` takes the kind and subject of an
-    ended alert, and returns a clause for its log line if the cluster cannot evaluate it, or else
+    ``mono_clock`` reads the monotonic clock. ``get_unchecked_reason`` takes the kind and subject of
+    an ended alert, and returns a clause for its log line if the cluster cannot evaluate it, or else
     "".
     """
 
     def __init__(
         self,
         mono_clock: Callable[[], float],
-        unchecked_reason: Callable[[str, str], str] = lambda _kind, _subject: "",
+        get_unchecked_reason: Callable[[str, str], str] = lambda _kind, _subject: "",
     ) -> None:
         self._mono_clock = mono_clock
-        self._unchecked_reason = unchecked_reason
+        self._get_unchecked_reason = get_unchecked_reason
         self._alert_changes = AlertChanges()
         self._status: Status | None = None
         self._fields_by_alert: dict[AlertKey, dict[str, str]] = {}
         """The load balancer and addresses of each firing alert, for the line that resolves it."""
-        self._logged_alerts: dict[AlertKey, StatusAlert] = {}
+        self._logged_alerts_by_key: dict[AlertKey, StatusAlert] = {}
         """Each firing alert as it was last logged, for the label in the line that resolves it."""
         self._companion_keys: dict[AlertKey, Container[AlertKey]] = {}
         """For each firing alert, the alerts of the last status that listed it."""
@@ -94,18 +94,18 @@ class AlertLog:
 
     def _log_changes(self, status: Status) -> None:
         subjects = AlertSubjects(status)
-        for line in self._alert_changes.advance(status.attention, self._mono_clock()):
-            if isinstance(line, Backlog):
-                _log_backlog(line)
+        for log_entry in self._alert_changes.advance(status.attention, self._mono_clock()):
+            if isinstance(log_entry, Backlog):
+                _log_backlog(log_entry)
                 continue
-            key = (line.alert.kind, line.alert.subject)
-            if line.transition == "resolved":
+            key = (log_entry.alert.kind, log_entry.alert.subject)
+            if log_entry.transition == "resolved":
                 context, older_keys = self._fields_by_alert.pop(key), self._companion_keys.pop(key)
-                self._log_ended(self._logged_alerts.pop(key), context, older_keys, status)
+                self._log_ended(self._logged_alerts_by_key.pop(key), context, older_keys, status)
             else:
-                self._logged_alerts[key] = with_shown_subject(line.alert, status)
-                self._fields_by_alert[key] = subjects.fields(line.alert)
-                _log_active(line, self._fields_by_alert[key])
+                self._logged_alerts_by_key[key] = with_shown_subject(log_entry.alert, status)
+                self._fields_by_alert[key] = subjects.fields(log_entry.alert)
+                _log_active(log_entry, self._fields_by_alert[key])
         alert_keys = {(other_alert.kind, other_alert.subject) for other_alert in status.attention}
         self._companion_keys |= dict.fromkeys(alert_keys & self._fields_by_alert.keys(), alert_keys)
 
@@ -132,8 +132,8 @@ class AlertLog:
         else:
             text = f"alert resolved: {label}"
             if lb and lb not in status.loadbalancers:
-                is_discovered = table_of(lb, status.name_tables)
-                cause = "is not declared" if is_discovered else "was removed from the configuration"
+                name_table = table_of(lb, status.name_tables)
+                cause = "is not declared" if name_table else "was removed from the configuration"
                 text += f"; {lb} {cause}"
             if alert.kind == Kind.NOT_PUBLISHED and alert.subject != MORE:
                 fields |= _event_fields(alert, context) | {"event": "caught-up"}
@@ -143,7 +143,7 @@ class AlertLog:
         self, alert: StatusAlert, context: Mapping[str, str], status: Status
     ) -> str | None:
         """Explain why this instance cannot tell whether an ended alert is still true, or None."""
-        reason = self._unchecked_reason(alert.kind, alert.subject)
+        reason = self._get_unchecked_reason(alert.kind, alert.subject)
         if not reason and self._mono_clock() - self._lease_lost_mono < _STEP_DOWN_WINDOW_S:
             reason = "the next leader raises it again if it still applies"
         if not reason:

@@ -28,14 +28,14 @@ def find_successor(
     """
     alerts = [a for a in status.attention if (a.kind, a.subject) not in older_keys]
     subjects, severity_rank = AlertSubjects(status), SEVERITIES.index
-    for entry in alerts:
-        is_same_topic = _topic(entry.kind) == _topic(alert.kind) and entry.subject != MORE
-        if not is_same_topic or severity_rank(entry.severity) > severity_rank(alert.severity):
+    for other in alerts:
+        is_same_topic = _topic(other.kind) == _topic(alert.kind) and other.subject != MORE
+        if not is_same_topic or severity_rank(other.severity) > severity_rank(alert.severity):
             continue
         # The subject of a held change is an id, which changes whenever its addresses do.
         is_change = entry_of(alert.kind).scope == "change"
-        if subjects.fields(entry).get("lb") == lb if is_change else entry.subject == alert.subject:
-            return entry
+        if subjects.fields(other).get("lb") == lb if is_change else other.subject == alert.subject:
+            return other
     linked_alert = link_to_root_causes([*alerts, alert._replace(part_of=None)], status.zones)[-1]
     return root_causes_by_subject(alerts).get(linked_alert.part_of or "")
 

@@ -96,22 +96,22 @@ class AlertChanges:
     def __init__(self) -> None:
         self._log_states: dict[AlertKey, _LogState] = {}
         self._info_since_mono: dict[AlertKey, float] = {}
-        self._burst_refilled_at: dict[_RateLimitKey, float] = {}
+        self._refill_time_by_limit: dict[_RateLimitKey, float] = {}
         """When each rate limit will allow a full burst again."""
         self._backlog_ts: dict[tuple[str, Severity], float] = {}
 
     def advance(self, alerts: Iterable[StatusAlert], mono: float) -> list[AlertChange | Backlog]:
         """Return the lines to log now. Call it when the alerts change, and once a second."""
-        active_alerts = {(alert.kind, alert.subject): alert for alert in alerts}
+        alerts_by_key = {(alert.kind, alert.subject): alert for alert in alerts}
         self._info_since_mono = {
             key: self._info_since_mono.get(key, mono)
-            for key, alert in active_alerts.items()
+            for key, alert in alerts_by_key.items()
             if alert.severity == "info"
         }
         log_entries: list[AlertChange | Backlog] = []
         delayed_counts = Counter[tuple[str, Severity]]()
-        for key in [*active_alerts, *(key for key in self._log_states if key not in active_alerts)]:
-            change = self._due(key, active_alerts.get(key), mono)
+        for key in [*alerts_by_key, *(key for key in self._log_states if key not in alerts_by_key)]:
+            change = self._due(key, alerts_by_key.get(key), mono)
             if change is None:
                 continue
             if self._charge_rate_limit(change, mono):
@@ -159,10 +159,10 @@ class AlertChanges:
         if alert.subject == MORE:
             return True
         limit_key = (alert.kind, alert.severity, transition)
-        refilled_at = max(self._burst_refilled_at.get(limit_key, now_mono), now_mono)
+        refilled_at = max(self._refill_time_by_limit.get(limit_key, now_mono), now_mono)
         if (refilled_at - now_mono) * LINES_PER_S > BURST_LINES - 0.5:
             return False
-        self._burst_refilled_at[limit_key] = refilled_at + 1 / LINES_PER_S
+        self._refill_time_by_limit[limit_key] = refilled_at + 1 / LINES_PER_S
         return True
 
     def _record_logged_change(self, key: AlertKey, change: AlertChange, now_mono: float) -> None:

@@ -62,13 +62,13 @@ class ActiveAlerts:
             self._on_change()
 
     def clear(self, kind: Kind | PeerKind, subject: str | None = None) -> None:
-        remaining_alerts = {
+        remaining_by_key = {
             key: alert
             for key, alert in self._alerts.items()
             if key[0] != kind or subject not in (None, key[1])
         }
-        if len(remaining_alerts) != len(self._alerts):
-            self._alerts = remaining_alerts
+        if len(remaining_by_key) != len(self._alerts):
+            self._alerts = remaining_by_key
             self._on_change()
 
     def merge_into(self, status: Status) -> Status:

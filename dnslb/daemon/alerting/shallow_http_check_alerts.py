@@ -109,7 +109,7 @@ def _another_check_reaches_app(report: Report, monitor_index: int) -> bool:
     monitor_list = report.monitors
     monitor = monitor_list.monitors[monitor_index]
     return any(
-        report.votes[i := monitor_list.index_of[other_index]] == UP and i not in report.origins
-        for other_index in monitor_list.by_host_port[monitor.host, monitor.port]
-        if other_index.protocol in HTTP_PROTOCOLS and other_index.host_header == monitor.host_header
+        report.votes[i := monitor_list.index_of[sibling]] == UP and i not in report.origins
+        for sibling in monitor_list.by_host_port[monitor.host, monitor.port]
+        if sibling.protocol in HTTP_PROTOCOLS and sibling.host_header == monitor.host_header
     )

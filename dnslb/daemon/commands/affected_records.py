@@ -90,7 +90,7 @@ def _known_name_address_pairs(status: Status, addresses: frozenset[str]) -> set[
     rows: list[tuple[str, Iterable[str]]]
     rows = [(change.key.name, (*change.before, *change.after)) for change in status.changes]
     rows += [(key.name, rrset.addresses) for key, rrset in status.released_rrsets.items()]
-    for key, expiries in status.withdrawn.items():
+    for key, expiries in status.withdrawn_by_rrset.items():
         rows += [(key.name, (address,)) for address, expiry in expiries if expiry > status.at.wall]
     rows += [(name, (address,)) for name, address, _, _ in status.released_addresses]
     pairs = {(name, value) for name, values in rows for value in addresses.intersection(values)}

@@ -51,13 +51,13 @@ def is_settled(
     """
     if command.kind == "pause":
         scope = command.subjects[0] if command.subjects else ANY_SCOPE
-        return not any(status.zones[zone].in_flight for zone in _selected_zones(status, scope))
+        return not any(status.zones[zone].is_in_flight for zone in _selected_zones(status, scope))
     if command.kind == "sync":
         zones = [status.zones[name] for name in _synced_zones(status, command)]
         is_sync_finished = all(_has_sync_finished(zone, since_wall) for zone in zones)
         return is_sync_finished and _IN_PROGRESS_TEXT not in _sync_obstacles(status, command)
     if command.kind == "release" and command.delete:
-        pending_names = [name for name in reply.lbs if name in status.released]
+        pending_names = [name for name in reply.lbs if name in status.released_names]
         return all(deletion_blocker(status, name) for name in pending_names)
     if command.kind == "clear" and any(
         entry.verdict.state == "up" and (entry.settles_wall or math.inf) < since_wall + timeout_s
@@ -82,7 +82,7 @@ def endpoints_awaiting_recovery(status: Status, reply: RespondToCommand) -> Iter
 
 
 def describe_result(
-    dns_before: AddressesByLb,
+    old_ips_by_lb: AddressesByLb,
     status: Status,
     command: Command,
     reply: RespondToCommand,
@@ -102,8 +102,8 @@ def describe_result(
     if command.kind == "resume":
         return tuple(_describe_resumed_changes(status))
     if command.kind == "release":
-        deleted_names = [name for name in reply.lbs if name not in status.released]
-        pending_names = [name for name in reply.lbs if name in status.released]
+        deleted_names = [name for name in reply.lbs if name not in status.released_names]
+        pending_names = [name for name in reply.lbs if name in status.released_names]
         return (
             *(f"the records of {name} were deleted" for name in deleted_names),
             *(
@@ -113,12 +113,12 @@ def describe_result(
             ),
         )
     if command.kind in _OVERRIDE_COMMANDS and site_in(command.subjects[0]) is not None:
-        return tuple(_describe_site(dns_before, status, reply))
+        return tuple(_describe_site(old_ips_by_lb, status, reply))
     return tuple(
         line
         for name in reply.lbs
         for address in reply.addresses
-        if (line := _describe_address(dns_before, status, command, name, address)) is not None
+        if (line := _describe_address(old_ips_by_lb, status, command, name, address)) is not None
     )
 
 
@@ -262,7 +262,7 @@ def _is_blocked_by_zone_error(zone: ZoneView, lb_view: LoadBalancerView) -> bool
     published_addrs, desired_addrs = set(lb_view.published or ()), set(lb_view.desired)
     # A withdrawal is tried first; other addresses may not have had their turn yet.
     pending_addrs = published_addrs - desired_addrs or desired_addrs - published_addrs
-    return pending_addrs <= zone.refused_addresses.get(lb_view.name, pending_addrs)
+    return pending_addrs <= zone.refused_ips_by_name.get(lb_view.name, pending_addrs)
 
 
 def has_unconfirmed_write(status: Status, lb_view: LoadBalancerView) -> bool:

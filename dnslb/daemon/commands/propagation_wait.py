@@ -268,10 +268,10 @@ def _verification_gaps(status: Status, reply: RespondToCommand) -> Iterator[str]
             yield (
                 f"the change could not be verified on the name servers of {name}: {zone.unverified}"
             )
-        elif zone.unasked:
+        elif zone.unqueried_servers:
             yield (
                 f"dnslb cannot query some name servers of {name}, so the change was not "
-                f"verified on them: {join_limited(zone.unasked)}"
+                f"verified on them: {join_limited(zone.unqueried_servers)}"
             )
         if proxied_names := sorted(zone.proxied_lbs.intersection(reply.lbs)):
             yield (

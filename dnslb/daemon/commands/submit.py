@@ -66,7 +66,7 @@ class DaemonOperations:
         self._post_event = post_event
         self._check_endpoints = check_endpoints
         self._ticket_counter = count(1)
-        self._pending_commands: dict[int, tuple[trio.Event, list[RespondToCommand]]] = {}
+        self._waiters_by_ticket: dict[int, tuple[trio.Event, list[RespondToCommand]]] = {}
         self._lease_acquired_wall = clock.now().wall
         """When this instance acquired the lease.
 
@@ -83,7 +83,7 @@ class DaemonOperations:
 
     def deliver_reply(self, reply: RespondToCommand) -> None:
         """Pass the controller's reply to the waiting command, unless that has already timed out."""
-        if (waiter := self._pending_commands.get(reply.ticket)) is not None:
+        if (waiter := self._waiters_by_ticket.get(reply.ticket)) is not None:
             reply_event, replies = waiter
             replies.append(reply)
             reply_event.set()
@@ -102,7 +102,7 @@ class DaemonOperations:
 
         Raises `CommandRefused` if the controller rejects the command.
         """
-        dns_before, received_at = published_addresses(self.status.value), self._clock.now()
+        old_ips_by_lb, received_at = published_addresses(self.status.value), self._clock.now()
         if command.for_s is not None:
             command = replace(command, expires_wall=received_at.wall + command.for_s)
         reply: RespondToCommand | None = None
@@ -126,7 +126,7 @@ class DaemonOperations:
             ok_reply = reply
             if command.wait:
                 return await self._wait_for_propagation(
-                    command, reply, dns_before, received_at, timeout_scope.deadline
+                    command, reply, old_ips_by_lb, received_at, timeout_scope.deadline
                 )
             if command.kind == "clear":
                 await self._wait_for_recheck(reply)
@@ -143,7 +143,7 @@ class DaemonOperations:
         status = self.status.value
         if command.wait:
             reply = with_wait_names(status, command, reply)
-        detail_lines = describe_result(dns_before, status, command, reply, received_at.wall)
+        detail_lines = describe_result(old_ips_by_lb, status, command, reply, received_at.wall)
         if command.wait:
             lag_notes = waiting.describe_lagging(status, reply)
             return CommandReply(False, (*timeout_notes, *detail_lines, *lag_notes), waited=True)
@@ -163,7 +163,7 @@ class DaemonOperations:
         self,
         command: Command,
         reply: RespondToCommand,
-        dns_before: AddressesByLb,
+        old_ips_by_lb: AddressesByLb,
         arrival: Now,
         deadline: float,
     ) -> CommandReply:
@@ -207,7 +207,7 @@ class DaemonOperations:
             return CommandReply(
                 False, (reply.sentence, blocker) if is_in_effect else (blocker,), waited=True
             )
-        detail_lines = describe_result(dns_before, status, command, reply)
+        detail_lines = describe_result(old_ips_by_lb, status, command, reply)
         propagation_lines = waiting.describe_propagation(status, command, reply)
         return CommandReply(True, (reply.sentence, *detail_lines, *propagation_lines), waited=True)
 
@@ -227,19 +227,19 @@ class DaemonOperations:
     async def _submit(self, command: Command) -> RespondToCommand:
         if self.is_stopping:
             raise InstanceStopping("this instance is stopping; nothing was changed")
-        if len(self._pending_commands) >= COMMANDS_MAX:
+        if len(self._waiters_by_ticket) >= COMMANDS_MAX:
             raise CommandRefused(
                 f"the command was not run because {COMMANDS_MAX} commands are already pending; "
                 "try again"
             )
         ticket = next(self._ticket_counter)
         reply_event, replies = trio.Event(), list[RespondToCommand]()
-        self._pending_commands[ticket] = (reply_event, replies)
+        self._waiters_by_ticket[ticket] = (reply_event, replies)
         try:
             self._post_event(CommandReceived(ticket, command))
             await reply_event.wait()
         finally:
-            del self._pending_commands[ticket]
+            del self._waiters_by_ticket[ticket]
         return replies[0]
 
 

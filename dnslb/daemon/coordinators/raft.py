@@ -64,7 +64,7 @@ class RaftCoordinator(Coordinator):
             dry_run=config.dry_run,
             moves={str(old_address): str(new_address) for old_address, new_address in raft.moved},
         )
-        self._member = member = RaftElection(
+        self._election = raft_election = RaftElection(
             options,
             replace(daemon, on_voters_changed=self._change_voters),
             clock,
@@ -72,16 +72,16 @@ class RaftCoordinator(Coordinator):
             dial=self._listener.tls.with_tls(dial_tcp),
             verify_peer=self._listener.tls.verify_peer,
         )
-        super().__init__(daemon, member.store, member.guarded_elector, member)
-        self.successors = member.successors
-        self._voting_agents = VotingAgents(config.instance_id, member.voters)
-        self.voters, self.report_sources = self._voting_agents.agents, (member.report_relay,)
+        super().__init__(daemon, raft_election.store, raft_election.guarded_elector, raft_election)
+        self.successors = raft_election.successors
+        self._voting_agents = VotingAgents(config.instance_id, raft_election.voters)
+        self.voters, self.report_sources = self._voting_agents.agents, (raft_election.report_relay,)
         cluster_kinds = (Kind.RAFT_NO_LEADER, Kind.RAFT_REMOVED, Kind.RAFT_ADDRESS)
         self.local_alert_kinds = frozenset((*cluster_kinds, CONFIG_REFUSED, STATE_DIRECTORY))
-        member.announce_config_digest(config.digest, partial(digest_parts, config))
+        raft_election.announce_config_digest(config.digest, partial(digest_parts, config))
         # Use the latest membership in the Raft log, even if it is not committed, because the other
         # members already count those voters.
-        voters = member.node.member.configuration.voters
+        voters = raft_election.node.member.configuration.voters
         if config.dry_run and config.instance_id in voters:
             is_sole_voter = len(voters) == 1
             impact = (
@@ -111,22 +111,22 @@ class RaftCoordinator(Coordinator):
             await super().serve(handlers, task_status)
             return
         async with trio.open_nursery() as tasks:
-            await tasks.start(self._listener.serve, handlers, self._member.node.transport.accept)
+            await tasks.start(self._listener.serve, handlers, self._election.node.transport.accept)
             with self._serve_scope:
                 async with trio.open_nursery() as nursery:
-                    nursery.start_soon(self._listener.tls.watch, self._member.own_alerts)
+                    nursery.start_soon(self._listener.tls.watch, self._election.own_alerts)
                     if self._has_config_errors:
                         nursery.start_soon(self._yield_leadership)
-                    await nursery.start(self._member.run)
+                    await nursery.start(self._election.run)
                     task_status.started()
 
     async def _yield_leadership(self) -> None:
         with self._faulty_config_scope:
-            await self._member.yield_to_other_config()
+            await self._election.yield_to_other_config()
 
     def reload(self, config: Config) -> None:
         self._faulty_config_scope.cancel()
-        self._member.announce_config_digest(config.digest, partial(digest_parts, config))
+        self._election.announce_config_digest(config.digest, partial(digest_parts, config))
 
     async def leave(self, *, clean: bool) -> None:
         """Give up leadership.
@@ -134,59 +134,59 @@ class RaftCoordinator(Coordinator):
         ``clean`` is ignored: Raft leases expire on their own, so the next leader needs no record of
         a clean shutdown.
         """
-        await self._member.elector.hand_over_before_shutdown()
-        await self._member.watch.check_and_repair()
+        await self._election.elector.hand_over_before_shutdown()
+        await self._election.watch.check_and_repair()
 
     def close_connections(self) -> None:
         self._listener.stop_serving()
-        self._member.node.transport.hang_up_all()
+        self._election.node.transport.hang_up_all()
         self._serve_scope.cancel()
 
     async def aclose(self) -> None:
         try:
             await self._listener.aclose()
         finally:
-            self._member.close()
+            self._election.close()
 
     async def confirm_lease(self, plan: Plan) -> str | None:
-        return await self._member.elector.confirm_leadership(plan.made_boot)
+        return await self._election.elector.confirm_leadership(plan.made_boot)
 
     def wrap_fence(self, fence: Fence) -> Fence:
-        member = self._member
+        member = self._election
         return EpochCheckingFence(
             fence, member, force_new_epoch=self._new_epoch, sole_voter_since=member.sole_voter_since
         )
 
     @property
     def member_alerts(self) -> Alerts:
-        return self._member.own_alerts
+        return self._election.own_alerts
 
     @property
     def could_lead(self) -> bool:
-        return not self._member.watch.is_locked_by_other
+        return not self._election.watch.is_locked_by_other
 
     def was_named_leader(self, term: int) -> bool:
-        return self._member.elector.designated_term == term
+        return self._election.elector.designated_term == term
 
     async def stamp(self, age_s: float, timeout_s: float, local: Operations) -> Stamp | None:
-        return await self._member.router.stamp(age_s, timeout_s)
+        return await self._election.router.stamp(age_s, timeout_s)
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
-        return await self._member.router.perform(command, timeout_s)
+        return await self._election.router.perform(command, timeout_s)
 
     async def forward_read(self, path: str, parameters: Mapping[str, str]) -> bytes | None:
-        return await self._member.read(path, parameters) if self._is_participant else None
+        return await self._election.read(path, parameters) if self._is_participant else None
 
     async def query_members(self, path: str, parameters: Mapping[str, str]) -> MemberResponses:
         if not self._is_participant:
             return await super().query_members(path, parameters)
-        return await self._member.forwarding.query_members(path, parameters)
+        return await self._election.forwarding.query_members(path, parameters)
 
     async def snapshot(self) -> Backup:
-        return await self._member.take_backup()
+        return await self._election.take_backup()
 
     def share_report(self, report: Report) -> None:
-        self._member.report_relay.relay(report)
+        self._election.report_relay.relay(report)
         if self._voting_agents.add_report(report):
             self._daemon.on_voters_changed(self._voting_agents.agents)
 
@@ -197,13 +197,13 @@ class RaftCoordinator(Coordinator):
 
     @property
     def shared_reports(self) -> tuple[Report, ...]:
-        return self._member.report_relay.latest_reports
+        return self._election.report_relay.latest_reports
 
     def share_alerts(self, alerts: Sequence[StatusAlert]) -> None:
-        self._member.set_alerts(alerts)
+        self._election.set_alerts(alerts)
 
     def unchecked_alert_reason(self, kind: str, subject: str) -> str:
-        return self._member.status.unchecked_alert_reason(kind, subject)
+        return self._election.status.unchecked_alert_reason(kind, subject)
 
 
 class VotingAgents:

@@ -87,7 +87,7 @@ class Discovery:
         self._clock = clock
         self._alerts = alerts
         self._report_targets = report_targets
-        self._resolver = resolver
+        self._get_resolver = resolver
         self._get_down_addresses = get_down_addresses
         self._kubeconfigs = KubeconfigSelector(kubeconfig)
         self._loadbalancers: Sequence[LoadBalancer] = ()
@@ -157,21 +157,21 @@ class Discovery:
 
         A reload starts and stops only the sources that it adds and removes.
         """
-        task_scopes: dict[str, trio.CancelScope] = {}
+        scopes_by_source: dict[str, trio.CancelScope] = {}
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._remember_kube_contexts)
             nursery.start_soon(self._name_discovery.run)
             while True:
                 revision, sources = self._watched_sources.revision, self._watched_sources.value
-                for source in task_scopes.keys() - sources:
-                    task_scopes.pop(source).cancel()
+                for source in scopes_by_source.keys() - sources:
+                    scopes_by_source.pop(source).cancel()
                     self._watches.pop(source, None)
-                for source in sources - task_scopes.keys():
+                for source in sources - scopes_by_source.keys():
                     if source.startswith(K8S):
                         self._watches[source] = SourceWatch(parse_url(source), self._kubeconfigs)
                         self._watches[source].set_loadbalancers(self._loadbalancers)
-                    task_scopes[source] = trio.CancelScope()
-                    nursery.start_soon(self._run_source, source, task_scopes[source])
+                    scopes_by_source[source] = trio.CancelScope()
+                    nursery.start_soon(self._run_source, source, scopes_by_source[source])
                 await self._watched_sources.wait_changed(revision)
 
     async def _remember_kube_contexts(self) -> None:
@@ -237,10 +237,10 @@ class Discovery:
         except DnslbError as error:
             return (), [str(error)]
         addrs_of = await self._resolve_names(source, items, problems)
-        hosts = {item: addrs_of[item.name] if item.name else (item.target.host,) for item in items}
+        ips_of = {item: addrs_of[item.name] if item.name else (item.target.host,) for item in items}
         # Check the limits on the number of endpoints first, so that an oversized list is never
         # built.
-        own_count = sum(map(len, hosts.values()))
+        own_count = sum(map(len, ips_of.values()))
         other_count = self._target_index().count - len(self.targets.get(source, ()))
         for count, limit in (
             (own_count, address_limit([source])),
@@ -253,7 +253,7 @@ class Discovery:
                         f"{count} endpoints, above the limit of {limit}"
                     )
                 ]
-        targets = (row.target._replace(host=host) for row, group in hosts.items() for host in group)
+        targets = (row.target._replace(host=host) for row, ips in ips_of.items() for host in ips)
         return tuple(dict.fromkeys(targets)), problems
 
     async def _resolve_names(
@@ -265,44 +265,46 @@ class Discovery:
         lookups = {name: old_lookups.get(name) or self._make_lookup(source, name) for name in names}
         self._ip_lookups[source] = lookups
         tests = self._update_wildcard_tests(source, names)
-        addresses: dict[str, tuple[str, ...]] = {}
+        addrs_of: dict[str, tuple[str, ...]] = {}
 
-        async def resolve_name(name: str, lookup: RecordTracker[str]) -> None:
+        async def resolve_name(name: str, tracker: RecordTracker[str]) -> None:
             async with self._lookup_limiter:
-                addresses[name] = await lookup.poll_records()
+                addrs_of[name] = await tracker.poll_records()
                 if test := tests.get(name):
                     await test.refresh()
             if test and test.origin != "other":
                 problems.insert(0, test.problem)
                 addrs = self._target_index().addresses_by_name.get(name.removesuffix("."), ())
                 is_own = test.origin == "wildcard"
-                addresses[name] = () if is_own else tuple(dict.fromkeys((*addrs, *addresses[name])))
-            elif lookup.problem:
-                problems.append(f"{name.removesuffix('.')} {lookup.problem}")
-            if addresses[name] and (watch := self._watches.get(source)) is not None:
-                addresses[name] = tuple(
-                    address for address in addresses[name] if is_publishable(watch.source, address)
+                addrs_of[name] = () if is_own else tuple(dict.fromkeys((*addrs, *addrs_of[name])))
+            elif tracker.problem:
+                problems.append(f"{name.removesuffix('.')} {tracker.problem}")
+            if addrs_of[name] and (watch := self._watches.get(source)) is not None:
+                addrs_of[name] = tuple(
+                    address for address in addrs_of[name] if is_publishable(watch.source, address)
                 )
-                if not addresses[name] and len(entries) == len(names):
+                if not addrs_of[name] and len(entries) == len(names):
                     kind = watch.source.publish
                     problems.append(f"{name.removesuffix('.')} has no address for publish={kind}")
 
         async with trio.open_nursery() as nursery:
-            for name, lookup in lookups.items():
-                nursery.start_soon(resolve_name, name, lookup)
-        return addresses
+            for name, tracker in lookups.items():
+                nursery.start_soon(resolve_name, name, tracker)
+        return addrs_of
 
     def _update_wildcard_tests(
         self, source: str, names: Collection[str]
     ) -> dict[str, own_wildcard.WildcardTest]:
         """Return a test for each host name that lies below a wildcard which uses this source."""
-        old_tests, tests = self._wildcard_tests.get(source, {}), {}
+        old_tests_by_name, tests = self._wildcard_tests.get(source, {}), {}
         wildcards = [lb for lb in self._balancers_by_source.get(source, ()) if lb.startswith("*.")]
         for name in names if wildcards else ():
             if wildcard := own_wildcard.covering_wildcard(name, wildcards):
-                test = old_tests.get(name)
+                test = old_tests_by_name.get(name)
                 if test is None or test.wildcard != wildcard:
-                    test = own_wildcard.WildcardTest(name, wildcard, self._resolver(), self._clock)
+                    test = own_wildcard.WildcardTest(
+                        name, wildcard, self._get_resolver(), self._clock
+                    )
                 tests[name] = test
         self._wildcard_tests[source] = tests
         return tests
@@ -337,7 +339,7 @@ class Discovery:
         if (lookup := self._srv_lookups.get(source)) is None:
             records = [SrvRecord(t.name, t.port, t.priority) for t in self.targets.get(source, ())]
             query, is_down = (
-                partial(self._resolver().find_services, name),
+                partial(self._get_resolver().find_services, name),
                 partial(self._is_service_down, source),
             )
             lookup = self._srv_lookups[source] = RecordTracker(query, records, self._clock, is_down)
@@ -368,7 +370,7 @@ class Discovery:
     def _make_lookup(self, source: str, name: str) -> RecordTracker[str]:
         """Create the address lookup for a host name, seeded with the addresses in effect."""
         known_hosts = list(self._target_index().addresses_by_name.get(name.removesuffix("."), ()))
-        query = partial(self._resolver().find_addresses, name)
+        query = partial(self._get_resolver().find_addresses, name)
         return RecordTracker(
             query, known_hosts, self._clock, partial(self._is_unhealthy_everywhere, source)
         )
@@ -389,9 +391,9 @@ class Discovery:
 
     def _is_service_down(self, source: str, srv_record: SrvRecord) -> bool:
         """Return whether all addresses of an SRV target are unhealthy."""
-        lookup = self._ip_lookups.get(source, {}).get(f"{srv_record.host}.")
-        return lookup is not None and all(
-            self._is_unhealthy_everywhere(source, address) for address in lookup.known
+        tracker = self._ip_lookups.get(source, {}).get(f"{srv_record.host}.")
+        return tracker is not None and all(
+            self._is_unhealthy_everywhere(source, address) for address in tracker.known
         )
 
     def _report_problems(self, source: str, problems: Collection[str], known_count: int) -> None:

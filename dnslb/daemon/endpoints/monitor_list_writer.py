@@ -65,7 +65,7 @@ class MonitorListWorker:
         self._alerts = alerts
         self._observe_duration_s = observe_duration_s
         self._on_error = on_error
-        self._jitter = jitter
+        self._get_jitter = jitter
         self._desired_list: PublishMonitorList | None = None
         self._change_event = trio.Event()
         self._publish_scope: trio.CancelScope | None = None
@@ -108,7 +108,7 @@ class MonitorListWorker:
             except SourceError as error:
                 failure_count += 1
                 self._report_failure(error)
-                await trio.sleep(_FAILURE_BACKOFF.delay_s(failure_count, self._jitter()))
+                await trio.sleep(_FAILURE_BACKOFF.delay_s(failure_count, self._get_jitter()))
             else:
                 failure_count = 0
                 self._alerts.clear(FAILED_KIND)
@@ -166,8 +166,8 @@ class MonitorListWorker:
             self._alerts.put("warning", CONTESTED_KIND, "monitors", message, next_step)
 
     def _conflict_delay_s(self) -> float:
-        conflicts = len(self._write_times) - CONFLICT_WRITES_MIN + 1
-        return _CONFLICT_BACKOFF.delay_s(conflicts, self._jitter()) if conflicts > 0 else 0.0
+        count = len(self._write_times) - CONFLICT_WRITES_MIN + 1
+        return _CONFLICT_BACKOFF.delay_s(count, self._get_jitter()) if count > 0 else 0.0
 
     def _report_failure(self, error: SourceError) -> None:
         self._on_error()

@@ -45,16 +45,16 @@ def refusal_problems(refusals: Iterable[Refusal]) -> Problems:
         namespace = first_refusal.label.partition("/")[0]
         namespace_counts[namespace] += 1
         rank_by_subject[subject] = namespace_counts[namespace]
-    problems: Problems = {
+    problems_by_key: Problems = {
         (Kind.DECLARATION_REFUSED, subject): _describe_refusals(by_object[subject])
         for subject in sorted(rank_by_subject, key=rank_by_subject.__getitem__)[:REFUSALS_MAX]
     }
-    if omitted_count := len(by_object) - len(problems):
-        problems[Kind.DECLARATION_REFUSED, "more objects"] = SourceProblem(
+    if omitted_count := len(by_object) - len(problems_by_key):
+        problems_by_key[Kind.DECLARATION_REFUSED, "more objects"] = SourceProblem(
             f"declarations of {plural(omitted_count, 'more object')} are refused",
             "fix the objects that the other warnings name, and these are listed next",
         )
-    return problems
+    return problems_by_key
 
 
 def _describe_refusals(refusals: list[Refusal]) -> SourceProblem:

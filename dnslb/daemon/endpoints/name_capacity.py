@@ -52,7 +52,7 @@ class _NameUsage:
     """What one name needs."""
 
     name: str
-    checks: Counter[str] = field(default_factory=Counter)
+    counts: Counter[str] = field(default_factory=Counter)
     """The number of endpoints at each address."""
     list_bytes: int = 0
     state_bytes: int = 0
@@ -68,10 +68,10 @@ class _NameUsage:
             texts += (http.body, http.server_name or "", *(k + v.value for k, v in http.headers))
         # The name is the Host header, and a redirect target with its parent and its www name.
         self.list_bytes += _ENTRY_BYTES + 4 * len(self.name) + len(encode((texts, monitor.expect)))
-        self.checks[address] += 1
+        self.counts[address] += 1
 
     def add_targets(self, source: EndpointSource, targets: Iterable[Target], path: str) -> None:
-        monitor = max((pattern.monitor for pattern in source.patterns), key=lambda m: len(m.path))
+        monitor = max((template.monitor for template in source.patterns), key=lambda m: len(m.path))
         for target in targets:
             texts = (target.host, target.address, target.path or path, *[target.name] * 4)
             self.add_check(target.dns_value, monitor, *texts)
@@ -101,7 +101,7 @@ class NameCapacity:
         old_usage, new_usage = self._declared_usage(name, before), self._declared_usage(name, after)
         sources = {declaration.source for declaration in after}
         limit = address_limit(source_key for source_key, id_ in self._ids.items() if id_ in sources)
-        if len(new_usage.checks) > max(limit, len(old_usage.checks)):
+        if len(new_usage.counts) > max(limit, len(old_usage.counts)):
             return f"the name would have more than {limit} addresses"
         prev_count, prev_bytes, state_bytes = self.endpoint_count, self.list_bytes, self.state_bytes
         self._tally(old_usage, -1)
@@ -131,9 +131,9 @@ class NameCapacity:
             for source in lb.sources:
                 usage.add_targets(source, self._stored_targets.get(source.place, ()), "")
             self._tally(usage, 1)
-            patterns = (pattern for source in lb.sources for pattern in source.patterns)
-            monitors += (endpoint.monitor for endpoint in (*lb.endpoints, *patterns))
-        ca_bundles = {check.http.ca.value for check in monitors if check.http and check.http.ca}
+            templates = (template for source in lb.sources for template in source.patterns)
+            monitors += (endpoint.monitor for endpoint in (*lb.endpoints, *templates))
+        ca_bundles = {m.http.ca.value for m in monitors if m.http and m.http.ca}
         self.list_bytes += len(encode(list(ca_bundles)))
         for name, targets in stored_names(self._stored_targets):
             self._tally(self._declared_usage(name, decode_declarations(targets)), 1)
@@ -158,19 +158,19 @@ class NameCapacity:
             for (target_source_id, path), source_targets in targets.items():
                 if target_source_id == self._ids[source.place]:
                     usage.add_targets(source, source_targets, path)
-        usage.state_bytes += len(templates) * (_RRSETS_BYTES + _ADDRESS_BYTES * len(usage.checks))
+        usage.state_bytes += len(templates) * (_RRSETS_BYTES + _ADDRESS_BYTES * len(usage.counts))
         return usage
 
     def _tally(self, usage: _NameUsage, sign: int) -> None:
         """Add a name's usage to the totals, or subtract it if ``sign`` is -1."""
-        self.endpoint_count += sign * usage.checks.total()
+        self.endpoint_count += sign * usage.counts.total()
         self.list_bytes += sign * usage.list_bytes
         self.state_bytes += sign * usage.state_bytes
         for text in usage.texts:
             self._text_refcounts[text] += sign
             if self._text_refcounts[text] == max(sign, 0):
                 self.state_bytes += sign * round(_BYTES_PER_CHARACTER * len(text.encode()))
-        for address, count in usage.checks.items():
+        for address, count in usage.counts.items():
             sizes = self._sizes_by_address.setdefault(address, ([], []))
             self.list_bytes -= _neighbours_bytes(*sizes)
             for sorted_sizes, size in zip(sizes, (len(usage.name) + 3, count), strict=True):

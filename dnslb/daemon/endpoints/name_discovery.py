@@ -56,7 +56,7 @@ class NameDiscovery:
         self._targets: DiscoveredTargets = {}
         self._is_leader = Watchable(False)
         self._term_scope = trio.CancelScope()
-        self._active_problems: Problems = {}
+        self._active_problems_by_key: Problems = {}
         # The sources of all tables.
         self.source_keys: frozenset[str] = frozenset()
         # Whether every source has failed, or its names are in effect.
@@ -90,7 +90,7 @@ class NameDiscovery:
                     await self._run_as_leader(nursery)
 
     async def _run_as_leader(self, nursery: trio.Nursery) -> None:
-        reader, task_scopes = self._make_reader(), dict[_Watcher, trio.CancelScope]()
+        reader, scopes_by_watcher = self._make_reader(), dict[_Watcher, trio.CancelScope]()
         changes: dict[str, tuple[Target, ...]] = {}
         overdue_mono, readable_sources = math.inf, reader.readable_sources
         while True:
@@ -110,7 +110,7 @@ class NameDiscovery:
                 self._report_targets(dict(changes))
             if reader.readable_sources != readable_sources:
                 self._report_readable_sources(readable_sources := reader.readable_sources)
-            _update_tasks(nursery, task_scopes, reader.watchers)
+            _update_tasks(nursery, scopes_by_watcher, reader.watchers)
             is_overdue = now_mono >= overdue_mono
             self._alert(reader.problems | (_unstored_problem(len(changes)) if is_overdue else {}))
             self.is_settled.set(reader.has_all_responses and (is_overdue or not changes))
@@ -119,11 +119,11 @@ class NameDiscovery:
                 await self._change_signal.wait_changed(revision)
 
     def _alert(self, problems: Problems) -> None:
-        old_problems, self._active_problems = self._active_problems, problems
-        for kind, subject in (key for key in old_problems if key not in problems):
+        old_problems_by_key, self._active_problems_by_key = self._active_problems_by_key, problems
+        for kind, subject in (key for key in old_problems_by_key if key not in problems):
             self._alerts.clear(kind, subject)
         for (kind, subject), problem in problems.items():
-            if problem != old_problems.get((kind, subject)):
+            if problem != old_problems_by_key.get((kind, subject)):
                 self._alerts.put(problem.severity, kind, subject, problem.sentence, problem.step)
 
 

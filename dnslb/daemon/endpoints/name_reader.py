@@ -51,7 +51,7 @@ class NameReader:
         self._sources: dict[str, NameSource] = {}
         self._lookups: dict[str, HostLookup] = {}
         # The refusals of each table, by domain. They stay while their source cannot be read.
-        self._refusals: dict[str, list[Refusal]] = {}
+        self._refusals_by_domain: dict[str, list[Refusal]] = {}
         self.problems: Problems = {}
         # Whether every source and lookup has had a result or has failed.
         self.has_all_responses = False
@@ -73,8 +73,8 @@ class NameReader:
         by_source = {key: source.objects for key, source in self._sources.items()}
         objects_by_key = {key: objects for key, objects in by_source.items() if objects is not None}
         self._update_lookups(tables, objects_by_key, stored_targets)
-        self.problems, refusals = {}, {}
-        changes: dict[str, tuple[Target, ...]] = {}
+        self.problems, by_domain = {}, {}
+        changed_targets_by_key: dict[str, tuple[Target, ...]] = {}
         reserve = NameCapacity(settings, stored_targets, released).reserve
         for table in tables:
             declarations = _stored_declarations(table, tables, stored_targets)
@@ -84,14 +84,14 @@ class NameReader:
                 if key in objects_by_key
             }
             admission = admit(table, tables, declarations, declarers, settings.dns_names, reserve)
-            changes |= _changes_between(declarations, admission.declarations_by_name)
-            prev = self._refusals.get(table.domain, ())
+            changed_targets_by_key |= _changes_between(declarations, admission.declarations_by_name)
+            prev = self._refusals_by_domain.get(table.domain, ())
             unread = set(table.sources).difference(objects_by_key)
-            refusals[table.domain] = admission.refusals + [r for r in prev if r.place in unread]
-        self._refusals = refusals
-        self.problems |= refusal_problems(chain.from_iterable(refusals.values()))
+            by_domain[table.domain] = admission.refusals + [r for r in prev if r.place in unread]
+        self._refusals_by_domain = by_domain
+        self.problems |= refusal_problems(chain.from_iterable(by_domain.values()))
         self._update_source_states(objects_by_key, stored_targets)
-        return changes
+        return changed_targets_by_key
 
     def _update_source_states(self, read_keys: Collection[str], targets: DiscoveredTargets) -> None:
         """Add the sources' problems, and update `readable_sources` and `has_all_responses`."""
@@ -207,9 +207,9 @@ async def read_names_once(
     """Return the names that a new installation would store, and all problems, for ``check``."""
     reader, read_watchers = NameReader(Clock(), get_resolver, kubeconfigs), set[object]()
     while True:
-        declarations = reader.read_changes(settings, {}, released_rrsets)
+        targets_by_key = reader.read_changes(settings, {}, released_rrsets)
         if not (batch := [watcher for watcher in reader.watchers if watcher not in read_watchers]):
-            return declarations, list(reader.problems.values())
+            return targets_by_key, list(reader.problems.values())
         read_watchers.update(batch)
         async with trio.open_nursery() as nursery:
             for watcher in batch:

@@ -32,10 +32,10 @@ class ActiveConfigHandover:
         self._tried_term: int | None = None
         self._random = Random(0)
 
-    async def step(self, unreachable: Container[str], read: Mapping[str, ProbeTarget]) -> None:
+    async def step(self, failed_providers: Container[str], read: Mapping[str, ProbeTarget]) -> None:
         """Hand over if that is due and a member qualifies.
 
-        ``unreachable`` has the providers that this leader cannot reach, and ``read`` the last
+        ``failed_providers`` has the providers that this leader cannot reach, and ``read`` the last
         successful read at each provider.
         """
         context = self._context
@@ -44,7 +44,7 @@ class ActiveConfigHandover:
             return
         self._due_mono = mono_s() + SEARCH_INTERVAL_S
         targets = self._probe_targets(config.config, read)
-        minimum = max(sum(provider not in unreachable for provider in targets), 1)
+        minimum = max(sum(provider not in failed_providers for provider in targets), 1)
         # Only a member that has this digest, and could lead now, runs the probes.
         replies = await self._successors.request_probes(ProbeRequest(config.config.digest, targets))
         candidates = (

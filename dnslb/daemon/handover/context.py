@@ -25,7 +25,7 @@ class HandoverContext:
     """The parts of the running instance that the leadership handover uses."""
 
     instance_id: str
-    bundles: Mapping[str, ProviderBundle]
+    bundles_by_provider: Mapping[str, ProviderBundle]
     """The open providers by name; a reload changes this mapping."""
     settings: Callable[[], Settings]
     changes: Callable[[], Iterable[ChangeView]]

@@ -44,7 +44,7 @@ class Follower:
         self._requested_mono = -math.inf
         self._handover_count = 0
         """The leader's count of recent hand-overs, from its last request."""
-        self._unreachable_servers: Mapping[str, str] = {}
+        self._unreachable_server_by_provider: Mapping[str, str] = {}
         self._unreachable: dict[str, tuple[ProbeTarget, str]] = {}
         """The providers that this member could not reach when it gave up the leadership, each with
         its probe target and error.
@@ -132,7 +132,7 @@ class Follower:
         ``errors`` has the error of each such provider. ``servers`` has, for each of them, the DNS
         server that did not respond, or "".
         """
-        self._unreachable_servers = servers
+        self._unreachable_server_by_provider = servers
         self._unreachable = {provider: (targets[provider], errors[provider]) for provider in errors}
         self._handed_over_mono = mono_s()
         self._update_alert()
@@ -143,7 +143,7 @@ class Follower:
             alerts.clear(PROVIDER_UNREACHABLE, own_id)
             return
         cause = error_text({provider: error for provider, (_, error) in self._unreachable.items()})
-        servers = (self._unreachable_servers[provider] for provider in self._unreachable)
+        servers = (self._unreachable_server_by_provider[provider] for provider in self._unreachable)
         expiry = f"when {own_id} can reach the provider again"
         if any(target.is_stalled for target, _ in self._unreachable.values()):
             expiry = f"after {STALL_EXPIRY_S / 60:g} min, since only the leader can test a write"

@@ -61,7 +61,7 @@ class Handover:
         self._successors = successors
         self._context = context
         self._policy = HandoverPolicy()
-        self._probes = ProviderProbes(context.bundles, lambda: successors.others + 1)
+        self._probes = ProviderProbes(context.bundles_by_provider, lambda: successors.others + 1)
         self.follower = Follower(self._probes, context)
         self._config_handover = ActiveConfigHandover(successors, context)
         self._targets: dict[str, ProbeTarget] = {}
@@ -190,7 +190,7 @@ class Handover:
             if now - self._write_starts[plan] >= max(HANG_S, 2 * self._write_s.get(provider, 0.0))
         }
         due_providers = {*self._policy.outages, *self._unanswered_calls.stalled_providers(now)}
-        for provider, bundle in self._context.bundles.items():
+        for provider, bundle in self._context.bundles_by_provider.items():
             probe = self._probes.get(provider)
             is_probe_due = probe is not None and now - probe.reached_mono >= PROBE_INTERVAL_S
             if is_probe_due and (
@@ -206,16 +206,16 @@ class Handover:
         leadership over to a member that qualifies.
         """
         policy, start_mono = self._policy, mono_s()
-        stalls = self._unanswered_calls.stalled_providers(start_mono)
+        stalls_by_provider = self._unanswered_calls.stalled_providers(start_mono)
         targets = {
-            provider: replace(target, is_stalled=provider in stalls)
-            for provider in self._context.bundles
+            provider: replace(target, is_stalled=provider in stalls_by_provider)
+            for provider in self._context.bundles_by_provider
             if (target := self._probe_target(provider)) is not None
         }
         for provider in policy.outages.keys() - targets.keys():
             del policy.outages[provider]
-        probes = self._probes.for_providers(sorted(providers & targets.keys()))
-        for provider, probe in probes.items():
+        probes_by_provider = self._probes.for_providers(sorted(providers & targets.keys()))
+        for provider, probe in probes_by_provider.items():
             # If another member reaches the provider, probe again even while our last probe hangs:
             # the provider may have recovered for everyone.
             is_reached = any(reply.successes.get(provider) for reply in self._replies.values())
@@ -225,16 +225,16 @@ class Handover:
             if policy.outages and not policy.is_backing_off(start_mono):
                 nursery.start_soon(self._probe_providers, targets)
             with trio.move_on_at(start_mono + PROBE_TIMEOUT_S):
-                for probe in probes.values():
+                for probe in probes_by_provider.values():
                     await probe.wait()
-                if policy.outages or any(probe.error for probe in probes.values()):
+                if policy.outages or any(probe.error for probe in probes_by_provider.values()):
                     await trio.sleep_forever()
-        for provider, probe in probes.items():
+        for provider, probe in probes_by_provider.items():
             self._record_round(provider, probe, targets[provider], start_mono)
-        limited_flags = {
+        has_limits_by_provider = {
             name: probe.has_limits for name, probe in self._probes.for_providers(targets).items()
         }
-        successor = policy.choose_successor(limited_flags, self._replies, mono_s())
+        successor = policy.choose_successor(has_limits_by_provider, self._replies, mono_s())
         if successor is not None and self._context.is_leader():
             await self._hand_over(successor, targets)
 
@@ -255,22 +255,22 @@ class Handover:
             self._unresponsive_providers.discard(provider)
             if probe.count_successes(start_mono):
                 self._targets[provider] = replace(target, is_stalled=False)
-        elif provider in self._context.bundles and has_failed:
+        elif provider in self._context.bundles_by_provider and has_failed:
             if not policy.outages:
                 # When the first provider becomes unreachable, probe all the others too. One fault
                 # often cuts off several providers, and dnslb would not notice that for a provider
                 # that it is not using.
-                self._unresponsive_providers.update(self._context.bundles)
+                self._unresponsive_providers.update(self._context.bundles_by_provider)
             policy.record_failure(provider, start_mono)
 
     async def _probe_providers(self, targets: Mapping[str, ProbeTarget]) -> None:
-        now, outages = mono_s(), self._policy.outages
-        failing_targets = {
+        now, outages_by_provider = mono_s(), self._policy.outages
+        failing_targets_by_provider = {
             provider: replace(targets[provider], failing_s=now - outage.since_mono)
-            for provider, outage in outages.items()
+            for provider, outage in outages_by_provider.items()
         }
         digest, handover_count = self._context.settings().digest, self._policy.recent_handovers(now)
-        request = ProbeRequest(digest, {**targets, **failing_targets}, handover_count)
+        request = ProbeRequest(digest, {**targets, **failing_targets_by_provider}, handover_count)
         self._replies = await self._successors.request_probes(request)
 
     async def _hand_over(self, member: str, targets: Mapping[str, ProbeTarget]) -> None:

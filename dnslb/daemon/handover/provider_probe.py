@@ -141,7 +141,7 @@ class ProviderProbes:
     def __init__(self, bundles: Mapping[str, ProviderBundle], get_size: Callable[[], int]) -> None:
         self._bundles = bundles
         self._count_members = get_size
-        self._probes: dict[str, ProviderProbe] = {}
+        self._by_provider: dict[str, ProviderProbe] = {}
         self.nursery: trio.Nursery | None = None
 
     def get(self, provider: str) -> ProviderProbe | None:
@@ -151,12 +151,12 @@ class ProviderProbes:
         bundle = self._bundles.get(provider)
         if bundle is None or self.nursery is None:
             return None
-        probe = self._probes.get(provider)
+        probe = self._by_provider.get(provider)
         if probe is None or probe.bundle is not bundle:
             # The members share the provider's rate limit for probes. Assume at least three, because
             # the bootstrap member starts probing before the others have joined.
             member_count = max(self._count_members(), 3)
-            probe = self._probes[provider] = ProviderProbe(bundle, member_count, self.nursery)
+            probe = self._by_provider[provider] = ProviderProbe(bundle, member_count, self.nursery)
         return probe
 
     def for_providers(self, providers: Iterable[str]) -> dict[str, ProviderProbe]:

@@ -56,13 +56,13 @@ class LocalListeners:
             socket=str(config.control_socket),
             owner_id=config.owner_id,
             provider=config.provider_text or None,
-            fenced=fenced,
+            is_fenced=fenced,
             address=str(config.raft.address) if config.raft is not None else "",
         )
 
     def set_provider(self, provider: str, *, is_fenced: bool) -> None:
         """Update `info` after a reload."""
-        self.info.provider, self.info.fenced = provider or None, is_fenced
+        self.info.provider, self.info.is_fenced = provider or None, is_fenced
 
     async def open(self) -> None:
         """Open the metrics port and the control socket. Raises `ListenError`."""
@@ -131,7 +131,7 @@ class LocalListeners:
 
     def _refused(self, listener_name: str) -> OnRefused:
         def record_refusal(reason: RejectionReason, peer: PeerIdentity, message: str) -> None:
-            self._counters.refused_clients[(listener_name, reason.value)] += 1
+            self._counters.refused_client_counts[(listener_name, reason.value)] += 1
             log.debug("%s: refused %s: %s", listener_name, peer, message)
 
         return record_refusal

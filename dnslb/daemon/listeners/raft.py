@@ -50,7 +50,7 @@ class RaftListener:
         self._counters = counters
         self._listeners: list[trio.SocketListener] = []
         self._servers: tuple[SharedPort, HttpServer] | None = None
-        self._last_warning_mono: dict[tuple[object, str], float] = {}
+        self._last_warning_mono_by_key: dict[tuple[object, str], float] = {}
 
     @property
     def port(self) -> int:
@@ -113,7 +113,7 @@ class RaftListener:
                 await listener.aclose()
 
     def _on_refused(self, reason: RejectionReason, peer: PeerIdentity, message: str) -> None:
-        self._counters.refused_clients[(LISTENER_NAME, reason.value)] += 1
+        self._counters.refused_client_counts[(LISTENER_NAME, reason.value)] += 1
         if reason is RejectionReason.HTTP2:
             # The Go raftadmin reconnects forever and prints no error, so this log line is the
             # operator's only hint.
@@ -126,9 +126,9 @@ class RaftListener:
 
     def _claim_warning_slot(self, key: tuple[object, str]) -> bool:
         now = mono_s()
-        if now - self._last_warning_mono.get(key, -WARNING_INTERVAL_S) < WARNING_INTERVAL_S:
+        if now - self._last_warning_mono_by_key.get(key, -WARNING_INTERVAL_S) < WARNING_INTERVAL_S:
             return False
-        if len(self._last_warning_mono) >= WARNINGS_KEPT_MAX:
-            del self._last_warning_mono[next(iter(self._last_warning_mono))]
-        self._last_warning_mono[key] = now
+        if len(self._last_warning_mono_by_key) >= WARNINGS_KEPT_MAX:
+            del self._last_warning_mono_by_key[next(iter(self._last_warning_mono_by_key))]
+        self._last_warning_mono_by_key[key] = now
         return True

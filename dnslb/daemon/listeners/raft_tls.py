@@ -109,12 +109,12 @@ class RaftTls:
             return
         # Requesting the TLS context rereads the certificate files if they have changed.
         self.server_ctx.context()
-        problem, cert, subject = self.server_ctx.problem, self._own_certificate, self._instance_id
-        if problem is None:
+        tls_error, cert, subject = self.server_ctx.problem, self._own_certificate, self._instance_id
+        if tls_error is None:
             alerts.clear(NOT_LOADED_KIND, subject)
         else:
             message = (
-                f"{problem}; dnslb keeps using the old certificate for now, but a restart will "
+                f"{tls_error}; dnslb keeps using the old certificate for now, but a restart will "
                 "fail until the files are fixed"
             )
             alerts.put(

@@ -33,29 +33,29 @@ class FailoverLog:
         self._names: set[str] = set()
         self._lines: list[str] = []
         self._batch_start: Now | None = None
-        self._pending_message: Notification | None = None
+        self._pending_notification: Notification | None = None
         self._not_before_mono = -math.inf
 
     def observe(self, status: Status, *, is_leader: bool) -> None:
         """Collect the new changes. Call this for every status, because some appear in only one."""
         if self._since_wall is None or not is_leader:
             self._since_wall = status.at.wall
-        writes = [entry for entry in reversed(status.changes) if entry.applied_wall is not None]
+        changes = [change for change in reversed(status.changes) if change.applied_wall is not None]
         self._failed = {n: hosts for n, hosts in self._failed.items() if n in status.loadbalancers}
         down_by_lb = {
-            name: {entry.address for entry in view.down_addresses}
+            name: {down_address.address for down_address in view.down_addresses}
             for name, view in status.loadbalancers.items()
             if view.down_addresses
         }
         for name, addresses in down_by_lb.items():
             self._failed.setdefault(name, set()).update(addresses)
-        for change in writes:
+        for change in changes:
             if change.cause == "health" and (change.id, change.applied_wall) not in self._seen_keys:
                 is_own_change = is_leader and (change.applied_wall or 0.0) >= self._since_wall
                 category = self._classify(change, down_by_lb.get(change.key.name, set()))
                 if category and is_own_change:
                     self._add_to_batch(category, change, status.at)
-        self._seen_keys = {(entry.id, entry.applied_wall) for entry in writes}
+        self._seen_keys = {(change.id, change.applied_wall) for change in changes}
 
     def _classify(self, change: ChangeView, down_addresses: set[str]) -> str:
         """Return "failover" or "recovery", or "" for another change, such as a new endpoint."""
@@ -84,8 +84,8 @@ class FailoverLog:
     def due_message(self, now: Now) -> Notification | None:
         """Return the message that is due, which stays the same until `finish_message` is called."""
         start = self._batch_start
-        if self._pending_message is not None or start is None:
-            return self._pending_message
+        if self._pending_notification is not None or start is None:
+            return self._pending_notification
         if now.mono < max(start.mono + BATCH_WINDOW_S, self._not_before_mono):
             return None
         subject = outage_subject("", "info", sorted(self._names))
@@ -96,11 +96,11 @@ class FailoverLog:
             summary, notes = f"{title}: {plural(total, 'DNS change')}", self._lines
             if footer := and_more(total - len(notes), "", "; see dnslbctl changes", grouped=True):
                 notes.append(footer)
-        event = Incident(digest(start.wall, summary), "info", start.wall, summary, (), title)
-        self._pending_message = Notification(event, "event", notes=tuple(notes))
+        incident = Incident(digest(start.wall, summary), "info", start.wall, summary, (), title)
+        self._pending_notification = Notification(incident, "event", notes=tuple(notes))
         self._counts, self._names, self._lines, self._batch_start = Counter(), set(), [], None
-        return self._pending_message
+        return self._pending_notification
 
     def finish_message(self, now: Now) -> None:
         """Forget the message that was due, because it was delivered or is given up."""
-        self._pending_message, self._not_before_mono = None, now.mono + INTERVAL_S_MIN
+        self._pending_notification, self._not_before_mono = None, now.mono + INTERVAL_S_MIN

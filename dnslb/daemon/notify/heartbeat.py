@@ -47,8 +47,8 @@ SendHeartbeat = Callable[[float], Awaitable["DeliveryFailure | None"]]
 class Heartbeat:
     """A background task that sends heartbeats while this instance may write to DNS.
 
-    ``wake`` requests a controller pass, which publishes a new ``status``. ``make_call`` creates the
-    function that sends the request; the default uses `delivery`.
+    ``request_status`` requests a controller pass, which publishes a new ``status``. ``make_call``
+    creates the function that sends the request; the default uses `delivery`.
     """
 
     def __init__(
@@ -58,14 +58,14 @@ class Heartbeat:
         status: Observable[Status],
         *,
         may_write: Callable[[], bool],
-        wake: Callable[[], None],
+        request_status: Callable[[], None],
         alerts: Alerts,
         make_call: Callable[[Secret], Awaitable[SendHeartbeat]] | None = None,
     ) -> None:
         self._clock = clock
         self._status = status
         self._may_write = may_write
-        self._request_status = wake
+        self._request_status = request_status
         self._alerts = alerts
         self._make_call = make_call or _make_call
         self.reconfigure(config)

@@ -25,26 +25,26 @@ class HoldDown:
 
     def __init__(self) -> None:
         # For each problem, when it was seen firing and for how many seconds that counts.
-        self._samples: dict[tuple[Key, Severity], deque[tuple[float, float]]] = {}
+        self._samples_by_key: dict[tuple[Key, Severity], deque[tuple[float, float]]] = {}
         self._last_sample_mono = 0.0
 
-    def record_sample(self, severities: Mapping[Key, Severity], mono: float) -> None:
+    def record_sample(self, severity_by_key: Mapping[Key, Severity], mono: float) -> None:
         """Record which problems are firing now. Call this every `SAMPLE_S`."""
         prev_mono, self._last_sample_mono = self._last_sample_mono, mono
-        for sample_key in severities.items():
-            samples = self._samples.setdefault(sample_key, deque())
+        for sample_key in severity_by_key.items():
+            samples = self._samples_by_key.setdefault(sample_key, deque())
             is_continuous = bool(samples) and samples[-1][0] == prev_mono
             samples.append((mono, min(mono - prev_mono, _GAP_S_MAX) if is_continuous else SAMPLE_S))
-        for sample_key, samples in list(self._samples.items()):
+        for sample_key, samples in list(self._samples_by_key.items()):
             while samples and mono - samples[0][0] > _WINDOW_S_BY_SEVERITY[sample_key[1]]:
                 samples.popleft()
             if not samples:
-                del self._samples[sample_key]
+                del self._samples_by_key[sample_key]
 
     def remaining_s(self, key: Key, severity: Severity) -> int:
         """Return how much longer a problem that was just sampled must fire; 0 if it is due."""
-        fired_s = sum(seconds for _, seconds in self._samples[key, severity])
+        fired_s = sum(seconds for _, seconds in self._samples_by_key[key, severity])
         return max(round(_HOLD_DOWN_S_BY_SEVERITY[severity] - fired_s), 0)
 
     def reset(self, key: Key, severity: Severity) -> None:
-        self._samples.pop((key, severity), None)
+        self._samples_by_key.pop((key, severity), None)

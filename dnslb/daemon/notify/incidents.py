@@ -102,7 +102,7 @@ class IncidentLog:
         self._updated_mono = now.mono
         # For each incident with an undelivered notification, its problems and when each was last
         # seen. A delayed notification must also name those that have ended meanwhile.
-        self._unsent_problems: dict[str, dict[Key, tuple[Problem, float]]] = {}
+        self._unsent_by_incident: dict[str, dict[Key, tuple[Problem, float]]] = {}
 
     @property
     def incidents(self) -> tuple[Incident, ...]:
@@ -127,12 +127,12 @@ class IncidentLog:
         self._hold_down.record_sample({key: problems[key].severity for key in candidates}, now.mono)
         for key in sorted(candidates, key=lambda key: SEVERITIES.index(problems[key].severity)):
             if key in candidates and not self._hold_down.remaining_s(key, problems[key].severity):
-                group = [peer for peer in candidates if self._same_incident(key, peer, candidates)]
-                self._open_incident(group, candidates[key], now)
-                for grouped_key in group:
+                keys = [peer for peer in candidates if self._same_incident(key, peer, candidates)]
+                self._open_incident(keys, candidates[key], now)
+                for grouped_key in keys:
                     del candidates[grouped_key]
-        self._unsent_problems = {
-            i.id: self._unsent_problems.get(i.id, {})
+        self._unsent_by_incident = {
+            i.id: self._unsent_by_incident.get(i.id, {})
             | {p[:2]: (problems[p[:2]], now.wall) for p in i.problems if self._fires(p[:2], p[2])}
             for i in self._incidents.values()
             if i.unsent
@@ -172,7 +172,7 @@ class IncidentLog:
         firing_alerts = self._alerts_of(p[:2] for p in incident.problems)
         by_key = {(alert.kind, alert.subject): alert for alert in firing_alerts}
         by_end_time: dict[float, list[Problem]] = {}
-        for key, (problem, seen_wall) in self._unsent_problems.get(incident.id, {}).items():
+        for key, (problem, seen_wall) in self._unsent_by_incident.get(incident.id, {}).items():
             if not (incident.problems and self._fires(key, problem.severity)):
                 by_end_time.setdefault(seen_wall, []).append(problem)
         for seen_wall in sorted(by_end_time, reverse=True):
@@ -228,15 +228,15 @@ class IncidentLog:
 
     def _update_firing(self, now: Now) -> None:
         """Record which alerts of the incidents still fire, and which have ended."""
-        memberships = self._memberships()
+        memberships_by_key = self._memberships()
         effects = {key for problem in self._problems.values() for key in problem.effects}
         # The kinds of which it is not known which alerts are behind their count.
         overflow_kinds = {
             k[0] for k, problem in self._problems.items() if k[1] == MORE and not problem.effects
         }
-        self._interrupted_keys &= memberships.keys()
-        self._seen_mono = {key: self._seen_mono[key] for key in memberships}
-        for key, (_, severity) in memberships.items():
+        self._interrupted_keys &= memberships_by_key.keys()
+        self._seen_mono = {key: self._seen_mono[key] for key in memberships_by_key}
+        for key, (_, severity) in memberships_by_key.items():
             if key in self._problems:
                 if self._fires(key, severity):
                     self._interrupted_keys.discard(key)
@@ -268,19 +268,19 @@ class IncidentLog:
 
         Each comes with the id of the warning incident that it would make critical, if any.
         """
-        memberships = self._memberships()
-        candidates: dict[Key, str | None] = {}
+        membership_by_key = self._memberships()
+        incident_id_by_key: dict[Key, str | None] = {}
         for key in keys:
-            problem, (id_, severity) = self._problems[key], memberships.get(key, (None, None))
+            problem, (id_, severity) = self._problems[key], membership_by_key.get(key, (None, None))
             if severity in ("critical", problem.severity):
                 continue
             incident = self._incidents[id_] if id_ else self._incident_of_cause(key, problem)
             is_overflowing = id_ is None and (key[0], MORE) in self._problems
             if incident is None or (incident.severity, problem.severity) == _ESCALATION:
-                candidates[key] = incident.id if incident else None
+                incident_id_by_key[key] = incident.id if incident else None
             elif not (is_overflowing and self._is_counted(key, problem, incident)):
                 self._add_problems(incident, [key], now)
-        return candidates
+        return incident_id_by_key
 
     def _incident_of_cause(self, key: Key, problem: Problem) -> Incident | None:
         """Return the open incident that has the same cause as a new problem, if there is one."""
@@ -313,8 +313,8 @@ class IncidentLog:
             return False
         # It cannot have been behind the count if it begins well after that has ended, or if it
         # follows from a failure after the latest incident of its kind.
-        same_kind = (i for i in self._incidents.values() if any(p[0] == key[0] for p in i.problems))
-        is_old = problem.failed_wall <= max(i.since_wall for i in same_kind) + CRITICAL_DELAY_S
+        incidents = (i for i in self._incidents.values() if any(p[0] == key[0] for p in i.problems))
+        is_old = problem.failed_wall <= max(i.since_wall for i in incidents) + CRITICAL_DELAY_S
         return is_old and self._updated_mono - self._seen_mono[key[0], MORE] <= CRITICAL_DELAY_S
 
     def _is_same_outage(self, problem: Problem, incident: Incident) -> bool:
@@ -358,10 +358,10 @@ class IncidentLog:
         is_same_kind = (trigger.severity, key[0]) == ("warning", peer_key[0])
         return is_same_kind and self._hold_down.remaining_s(peer_key, "warning") <= CRITICAL_DELAY_S
 
-    def _shares_origin(self, warning: Problem, keys: Iterable[Key]) -> bool:
+    def _shares_origin(self, warning_problem: Problem, keys: Iterable[Key]) -> bool:
         """Return whether a warning about an outage concerns a failure that is also critical."""
-        criticals = (p for key in keys if (p := self._problems[key]).severity == "critical")
-        return any(p.origins & warning.origins or not p.origins for p in criticals)
+        critical_problems = (p for key in keys if (p := self._problems[key]).severity == "critical")
+        return any(p.origins & warning_problem.origins or not p.origins for p in critical_problems)
 
     def _open_incident(self, keys: Sequence[Key], escalated_id: str | None, now: Now) -> None:
         """Open an incident for ``keys``, or make the warning ``escalated_id`` critical."""
@@ -373,7 +373,7 @@ class IncidentLog:
         if escalated_id:  # Warnings that only started together with this one leave its incident.
             shown_keys = self._problems_sharing_alerts(keys)
             old_problems = tuple(p for p in old_problems if p[:2] in shown_keys)
-            self._unsent_problems.pop(incident_id, None)
+            self._unsent_by_incident.pop(incident_id, None)
         alerts = self._alerts_of(dict.fromkeys([*keys, *(p[:2] for p in old_problems)]))
         num_others = sum(max((alert.facts or NO_FACTS).omitted_count, 1) for alert in alerts) - 1
         cause_keys = {cause_key for key in keys for cause_key in self._problems[key].cause_keys}

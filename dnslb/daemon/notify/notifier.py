@@ -144,13 +144,13 @@ class AlertNotifier:
         with self._cancel_scope:
             self.tracker.start(await self._load_own_incidents(), self._clock.now())
             async with trio.open_nursery() as nursery:
-                for task in (
+                for run_task in (
                     self._track_incidents,
                     self._delivery_loop,
                     partial(self._save_loop, self._local_store, lambda: self.tracker.own),
                     partial(self._save_loop, self._shared_store, lambda: self.tracker.shared_log),
                 ):
-                    nursery.start_soon(self._restart_on_error, task)
+                    nursery.start_soon(self._restart_on_error, run_task)
 
     def stop(self) -> None:
         """End `run`, so that nothing is stored after the record of a clean shutdown."""
@@ -160,15 +160,15 @@ class AlertNotifier:
         """Resolve this instance's own incidents, before it stops and loses its state directory."""
         for incident in self.tracker.orphaned_incidents() if self._config is not None else ():
             note = f"{self._instance_id} has stopped; if the cause remains, a new incident follows"
-            message = Notification(incident, "resolved", notes=(note,))
-            if await self._try_send(message):
+            notification = Notification(incident, "resolved", notes=(note,))
+            if await self._try_send(notification):
                 self.tracker.own.forget(incident.id)
                 await _try_store(self._local_store, self.tracker.own.incidents, skip_log=False)
 
-    async def _restart_on_error(self, task: Callable[[], Awaitable[None]]) -> None:
+    async def _restart_on_error(self, run_task: Callable[[], Awaitable[None]]) -> None:
         while True:
             try:
-                await task()
+                await run_task()
             except Exception as error:
                 # A bug in notifications must not stop DNS failover.
                 log.exception("sending notifications failed: this is a bug in dnslb")
@@ -187,9 +187,9 @@ class AlertNotifier:
             if status.attention is not self._problems[0]:
                 self._problems = (status.attention, problems_by_key(status))
             old_incidents = [incident_log.incidents for incident_log in tracker.logs]
-            notifies = self._config is not None
+            can_send = self._config is not None
             tracker.update(
-                self._problems[1], self._clock.now(), is_leader=self._is_leader(), notifies=notifies
+                self._problems[1], self._clock.now(), is_leader=self._is_leader(), can_send=can_send
             )
             if old_incidents != [entry.incidents for entry in tracker.logs] or any(self._due()):
                 self._wake()
@@ -214,12 +214,12 @@ class AlertNotifier:
             if (incidents := current_log()) is None or incidents.incidents == incidents.snapshot:
                 await self._wakeup_event.wait()
                 continue
-            snapshot = incidents.incidents
-            has_failed = not await _try_store(store, snapshot, skip_log=has_failed)
+            incident_snapshot = incidents.incidents
+            has_failed = not await _try_store(store, incident_snapshot, skip_log=has_failed)
             if has_failed:
                 await trio.sleep(STORE_RETRY_S)
             else:
-                incidents.snapshot = snapshot
+                incidents.snapshot = incident_snapshot
 
     # ----------------------------------------------------------------------------------- delivering
 

@@ -67,8 +67,8 @@ def problems_by_key(status: Status) -> dict[Key, Problem]:
 
     Held changes are keyed by RRset, because a change gets a new id whenever its addresses change.
     """
-    separate_zones = _independently_failed_zones(status)
-    alerts = _without_summaries(status, separate_zones)
+    provider_by_separate_zone = _independently_failed_zones(status)
+    alerts = _without_summaries(status, provider_by_separate_zone)
     urgent = [alert for alert in alerts if alert.severity != "info" and alert.kind != Kind.OUTAGE]
     if not urgent:
         return {}
@@ -95,7 +95,7 @@ def problems_by_key(status: Status) -> dict[Key, Problem]:
             problem = problems.get(problem_key(root))
             problem = problem or Problem(
                 root,
-                cause_keys=_cause_keys(root, status, separate_zones),
+                cause_keys=_cause_keys(root, status, provider_by_separate_zone),
                 failed_wall=_latest_failure_wall(status.loadbalancers.get(root.subject)),
             )
             if alert is not root:
@@ -127,16 +127,16 @@ def _failover_blockers_by_name(alerts: Sequence[StatusAlert]) -> dict[str, str |
 def _independently_failed_zones(status: Status) -> dict[str, str]:
     """Return the provider of each zone whose failure is unrelated to the provider's oldest one."""
     errs = (r for r in status.attention if r.kind == Kind.ZONE_ERROR and r.subject in status.zones)
-    oldest_alerts: dict[str, StatusAlert] = {}
-    separate_zones = {}
+    oldest_alert_by_provider: dict[str, StatusAlert] = {}
+    provider_by_separate_zone = {}
     for alert in sorted(errs, key=lambda alert: alert.since_wall):
         zone = status.zones[alert.subject]
-        oldest_alert = oldest_alerts.setdefault(zone.provider, alert)
+        oldest_alert = oldest_alert_by_provider.setdefault(zone.provider, alert)
         last_ok_wall = max(zone.last_read_wall or 0.0, zone.last_success_wall or 0.0)
         worked_s = min(last_ok_wall, alert.since_wall) - oldest_alert.since_wall
         if worked_s > _SEPARATE_AFTER_S and zone.error != status.zones[oldest_alert.subject].error:
-            separate_zones[zone.name] = zone.provider
-    return separate_zones
+            provider_by_separate_zone[zone.name] = zone.provider
+    return provider_by_separate_zone
 
 
 def _without_summaries(status: Status, separate_zones: Mapping[str, str]) -> Sequence[StatusAlert]:
@@ -162,7 +162,7 @@ def _with_roots(
     """Pair each of ``urgent_alerts`` with its root cause in ``alerts``, which may be itself."""
     roots = root_causes_by_subject(alerts)
     # A cause may have a cause of its own, as when an agent's member is cut off from the quorum.
-    indirect_roots: Mapping[str, StatusAlert] = {
+    indirect_roots_by_subject: Mapping[str, StatusAlert] = {
         alert.subject: roots[alert.part_of] for alert in alerts if alert.part_of in roots
     }
     causes_by_kind: dict[str, set[str | None]] = {}
@@ -173,7 +173,7 @@ def _with_roots(
         cause = alert.part_of
         if cause is None and alert.subject == MORE and len(causes_by_kind.get(alert.kind, ())) == 1:
             (cause,) = causes_by_kind[alert.kind]
-        yield alert, roots.get(cause or "") or indirect_roots.get(cause or "") or alert
+        yield alert, roots.get(cause or "") or indirect_roots_by_subject.get(cause or "") or alert
 
 
 def _cause_keys(alert: StatusAlert, status: Status, separate: Mapping[str, str]) -> frozenset[str]:
@@ -236,7 +236,7 @@ def _with_unlisted_names(
     The few names that each outage alert mentions are then the only sign of a further outage.
     """
     down = {view.name for view in status.loadbalancers.values() if view.state == "down"}
-    name_problems: dict[Key, Problem] = {
+    name_problems_by_key: dict[Key, Problem] = {
         (Kind.ALL_DOWN, name): _outage_effect(alert, "critical", Kind.ALL_DOWN, name, status)
         for alert in alerts
         if alert.kind == Kind.OUTAGE and alert.part_of is None
@@ -244,4 +244,4 @@ def _with_unlisted_names(
         if name in down
     }
     summary = problems[UNLISTED_KEY]._replace(effects=frozenset((Kind.ALL_DOWN, n) for n in down))
-    return {**name_problems, **problems, UNLISTED_KEY: summary}
+    return {**name_problems_by_key, **problems, UNLISTED_KEY: summary}

@@ -63,24 +63,24 @@ class IncidentTracker:
         self.last_stored = incidents
 
     def update(
-        self, problems: Mapping[Key, Problem], now: Now, *, is_leader: bool, notifies: bool
+        self, problems: Mapping[Key, Problem], now: Now, *, is_leader: bool, can_send: bool
     ) -> None:
-        """Update both logs. ``notifies`` is whether notifications are configured."""
-        local = {key: p for key, p in problems.items() if self._is_own(key[0], p.severity)}
+        """Update both logs. ``can_send`` is whether notifications are configured."""
+        local_by_key = {key: p for key, p in problems.items() if self._is_own(key[0], p.severity)}
         self._firing_kinds = {kind for kind, _ in problems}
         if not is_leader:
             self.shared_log = None
         elif self.shared_log is None:
             self.shared_log = IncidentLog(self.last_stored, now, self._shared_hold_down)
             self.shared_log.snapshot = ()  # An earlier term may have ended before it stored them.
-        self.own.update(local, now)
+        self.own.update(local_by_key, now)
         if self.shared_log is not None:
-            self.shared_log.update(problems, now, is_ignored=local.__contains__)
+            self.shared_log.update(problems, now, is_ignored=local_by_key.__contains__)
         for log in self.logs:
             for incident in log.incidents:
-                if not incident.problems and (not notifies or incident.kind == Kind.NOTIFY_FAILED):
+                if not incident.problems and (not can_send or incident.kind == Kind.NOTIFY_FAILED):
                     log.forget(incident.id)
-        self._hand_over_to_cluster_log(now, notifies=notifies)
+        self._hand_over_to_cluster_log(now, can_send=can_send)
 
     @property
     def logs(self) -> tuple[IncidentLog, ...]:
@@ -100,13 +100,13 @@ class IncidentTracker:
     def due(self, now: Now, remind_s: float | None) -> Iterator[tuple[IncidentLog, Notification]]:
         """Yield the notifications that this instance has to send, each with its log."""
         for log in self.logs:
-            for message in log.due_messages(now, remind_s):
-                incident = message.incident
+            for notification in log.due_messages(now, remind_s):
+                incident = notification.incident
                 is_handed_over = (
                     log is self.own and incident.id in self._handoff_ids and not incident.unsent
                 )
                 if not is_handed_over and incident.kind != Kind.NOTIFY_FAILED:
-                    yield log, message
+                    yield log, notification
 
     def record_delivery(self, log: IncidentLog, message: Notification, now: Now) -> None:
         """Record a delivery from ``log``, which may be that of a term that has ended meanwhile."""
@@ -127,14 +127,14 @@ class IncidentTracker:
         open_kinds = self._firing_kinds.intersection(_REPLICA_SHARED_KINDS)
         return [i for i in incidents if i.id not in self._handoff_ids and i.kind not in open_kinds]
 
-    def _hand_over_to_cluster_log(self, now: Now, *, notifies: bool) -> None:
+    def _hand_over_to_cluster_log(self, now: Now, *, can_send: bool) -> None:
         cluster_ids = {incident.id for incident in self._cluster_incidents}
         for entry in self.own.incidents:
             if entry.id in self._handoff_ids and not (entry.problems and entry.id in cluster_ids):
                 # If the leader has resolved it while our alert still fires, that opens a new one.
                 self.own.forget(entry.id)
             elif self.shared_log is not None and entry.id not in cluster_ids:
-                is_notified = not (notifies and entry.unsent)
+                is_notified = not (can_send and entry.unsent)
                 if is_notified and entry.kind in (*_NO_LEADER, *_NO_TERM_KINDS):
                     self.shared_log.adopt(entry, now)
         self.last_stored = self._cluster_incidents

@@ -38,7 +38,7 @@ _NOISY_LOGGERS = ("httpx", "httpcore", "h11", "asyncio")
 
 def set_up_logging(
     *,
-    debug: bool = False,
+    is_debug: bool = False,
     as_json: bool = False,
     secrets: Iterable[Secret] = (),
     stream: TextIO | None = None,
@@ -56,7 +56,7 @@ def set_up_logging(
     root_logger = logging.getLogger()
     root_logger.handlers[:] = [handler]
     root_logger.setLevel(logging.WARNING)
-    logging.getLogger("dnslb").setLevel(logging.DEBUG if debug else logging.INFO)
+    logging.getLogger("dnslb").setLevel(logging.DEBUG if is_debug else logging.INFO)
     for name in _NOISY_LOGGERS:
         logging.getLogger(name).setLevel(logging.WARNING)
     # Do not print a traceback for every record when the log's reader has gone away.
@@ -178,8 +178,8 @@ class _DaemonJsonFormatter(_MaskingFormatter):
         }
         if fields := self._fields(record):
             entry["fields"] = fields
-        if traceback := self._traceback_lines(record):
-            entry["traceback"] = traceback
+        if traceback_lines := self._traceback_lines(record):
+            entry["traceback"] = traceback_lines
         return json.dumps(entry, ensure_ascii=False, default=str)
 
 

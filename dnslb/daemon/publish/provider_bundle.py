@@ -53,7 +53,7 @@ class ProviderBundle:
 
     async def review(self, plan: Plan) -> Rollback | None:
         provider = self.provider
-        return await provider.review(plan) if isinstance(provider, features.Rollbacks) else None
+        return await provider.review(plan) if isinstance(provider, features.WriteReview) else None
 
     def is_transferred(self, zone: str) -> bool:
         if isinstance(self.raw_provider, features.ZoneTransfers):

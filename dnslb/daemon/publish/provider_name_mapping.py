@@ -154,31 +154,31 @@ class _Provider:
 
     async def prepare(self, plan: Plan, token: FencingToken) -> PreparedWrite:
         plain_plan = _plan(plan, plain_name) if provider_in(plan.zone) else plan
-        with ExitStack() as request:
-            request.enter_context(self._requests.track_request())
+        with ExitStack() as request_stack:
+            request_stack.enter_context(self._requests.track_request())
             write = await self._provider.prepare(plain_plan, token)
-            return _NameMappingWrite(write, _qualifier_for(plan.zone), request.pop_all())
+            return _NameMappingWrite(write, _qualifier_for(plan.zone), request_stack.pop_all())
 
     async def review(self, plan: Plan) -> Rollback | None:
         with self._requests.track_request(is_new=False):
             result = await self._review(_plan(plan, plain_name) if provider_in(plan.zone) else plan)
-        return result and replace(result, undo=_plan(result.undo, _qualifier_for(plan.zone)))
+        return result and replace(result, plan=_plan(result.plan, _qualifier_for(plan.zone)))
 
 
 class _NameMappingWrite:
     """A `dnslb.ports.PreparedWrite` that restores the provider-qualified names in its receipt."""
 
-    def __init__(self, write: PreparedWrite, qualify: NameMapper, request: ExitStack) -> None:
+    def __init__(self, write: PreparedWrite, qualify: NameMapper, request_stack: ExitStack) -> None:
         self._write = write
-        self._request = request
+        self._request_stack = request_stack
         self._qualify = qualify
 
     async def send(self) -> WriteReceipt:
         try:
             return self._qualify_receipt(await self._write.send())
         except PartlyWritten as error:
-            error.rrset_errors = {
-                _key(k, self._qualify): failure for k, failure in error.rrset_errors.items()
+            error.errors_by_key = {
+                _key(k, self._qualify): failure for k, failure in error.errors_by_key.items()
             }
             error.receipt = error.receipt and self._qualify_receipt(error.receipt)
             raise
@@ -192,7 +192,7 @@ class _NameMappingWrite:
         )
 
     async def aclose(self) -> None:
-        with self._request:
+        with self._request_stack:
             await self._write.aclose()
 
 
@@ -228,20 +228,20 @@ class DuplicateZoneFence:
     a server that selects its view by key. They would undo each other's changes forever. So a
     provider that finds our own marker on its first read of a zone does not write that zone.
 
-    ``zone_locks`` has one lock per plain zone name, shared by all providers. ``is_shared`` returns
-    whether several providers host a zone. ``is_separate_by_zone`` caches the results of the first
-    reads at this server, by plain zone name; it survives a reload that removes the provider.
+    ``locks_by_zone`` has one lock per plain zone name, shared by all providers. ``is_shared``
+    returns whether several providers host a zone. ``is_separate_by_zone`` caches the results of the
+    first reads at this server, by plain zone name; it survives a reload that removes the provider.
     """
 
     def __init__(
         self,
         fence: Fence,
-        zone_locks: defaultdict[str, trio.Lock],
+        locks_by_zone: defaultdict[str, trio.Lock],
         is_shared: Callable[[str], bool],
         is_separate_by_zone: dict[str, bool],
     ) -> None:
         self._fence = fence
-        self._zone_locks = zone_locks
+        self._locks_by_zone = locks_by_zone
         self._is_shared = is_shared
         self._is_separate_by_zone = is_separate_by_zone
 
@@ -255,7 +255,7 @@ class DuplicateZoneFence:
         if self._is_separate_by_zone.get(plain_zone) or not self._is_shared(zone):
             self._is_separate_by_zone.setdefault(plain_zone, True)
             return await self._fence.take(zone, token, takeover)
-        async with self._zone_locks[plain_zone]:
+        async with self._locks_by_zone[plain_zone]:
             if plain_zone not in self._is_separate_by_zone:
                 self._is_separate_by_zone[plain_zone] = await self._fence.read(zone) != token
             if not self._is_separate_by_zone[plain_zone]:
@@ -316,5 +316,5 @@ def _qualify_report(report: VerificationReport, zone: str) -> VerificationReport
         zone=zone,
         seen=tuple(entry._replace(expected=qualify_entry(entry.expected)) for entry in report.seen),
         lagging=tuple(replace(lag, names=tuple(map(map_key, lag.names))) for lag in report.lagging),
-        answered=tuple((_key(key, qualify), values) for key, values in report.answered),
+        served_ips=tuple((_key(key, qualify), values) for key, values in report.served_ips),
     )

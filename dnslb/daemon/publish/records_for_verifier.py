@@ -33,8 +33,8 @@ class StatusPublishedRecords:
         self._provider = provider
 
     def names(self) -> Collection[str]:
-        lbs = self._status.value.loadbalancers if self._is_leader() else ()
-        return list(dict.fromkeys(map(plain_name, lbs)))
+        lbs_by_name = self._status.value.loadbalancers if self._is_leader() else ()
+        return list(dict.fromkeys(map(plain_name, lbs_by_name)))
 
     def records(self, name: str) -> tuple[str, dict[RRsetKey, tuple[str, ...]]] | None:
         status = self._status.value
@@ -44,17 +44,17 @@ class StatusPublishedRecords:
             return None
         # Skip verification while a write is in flight, unless the zone's writes are failing. Failed
         # writes change nothing, so the published records can still be verified.
-        is_changing = zone.in_flight and not zone.error
+        is_changing = zone.is_in_flight and not zone.error
         if lb.is_unserved or is_changing or not zone.is_answered or lb.name in zone.proxied_lbs:
             return None
-        records: dict[RRsetKey, tuple[str, ...]] = {}
+        addresses_by_key: dict[RRsetKey, tuple[str, ...]] = {}
         for address in lb.published or ():
             key = RRsetKey(name, rtype_of(address))
-            records[key] = (*records.get(key, ()), address)
+            addresses_by_key[key] = (*addresses_by_key.get(key, ()), address)
         # A name without any record is left out, because a wildcard may answer for it.
-        for address in lb.watched_ips if records else ():
-            records.setdefault(RRsetKey(name, rtype_of(address)), ())
-        return plain_name(zone.name), records
+        for address in lb.watched_ips if addresses_by_key else ():
+            addresses_by_key.setdefault(RRsetKey(name, rtype_of(address)), ())
+        return plain_name(zone.name), addresses_by_key
 
     def watched_names(self) -> list[str]:
         views = self._status.value.loadbalancers.values() if self._is_leader() else ()
@@ -68,8 +68,8 @@ class StatusPublishedRecords:
         return by_name
 
     def report_mismatch(self, zone: str) -> None:
-        zones = self._status.value.zones
-        zone_view = zones.get(qualify_if_known(zone, self._provider, zones))
+        zones_by_name = self._status.value.zones
+        zone_view = zones_by_name.get(qualify_if_known(zone, self._provider, zones_by_name))
         # Request a fresh read of the zone, unless the zone has an error: it is then already being
         # reread as soon as possible.
         if zone_view is not None and not zone_view.error:

@@ -160,11 +160,11 @@ class WriteGate:
         return None
 
     def _pause_reason(self, plan: Plan) -> str | None:
-        if not (pauses := self._get_pauses()):
+        if not (pauses_by_scope := self._get_pauses()):
             return None
         names = (change.key.name for change in plan.changes)
         for scope in covering_scopes(self._provider_of(plan.zone), plan.zone, *names):
-            if (pause := pauses.get(scope)) is not None:
+            if (pause := pauses_by_scope.get(scope)) is not None:
                 return f'not sent: paused by {pause.by} (reason "{pause.reason}")'
         return None
 
@@ -253,7 +253,7 @@ _CANCELLED_MESSAGE = "not sent: the change is no longer needed"
 _POSTPONED_FAILURE = Failure("gated", "not sent: the rest of this update will be planned again")
 
 Job = ReadZone | ReadMarker | FencingToken | Plan
-PostEvent = Callable[[Event], None]
+EventSink = Callable[[Event], None]
 Jitter = Callable[[], float]
 ConfirmLease = Callable[[Plan], Awaitable[str | None]]
 FindRollback = Callable[[Plan], Awaitable[Rollback | None]]
@@ -293,7 +293,7 @@ class WorkerContext:
     provider: Provider
     gate: WriteGate
     clock: Clock
-    post_event: PostEvent
+    post_event: EventSink
     jitter: Jitter = random.random
     """The source of random backoff jitter, drawn here so that the controller stays deterministic.
     """
@@ -520,9 +520,9 @@ class ZoneWorker:
             rebased_batch = batch if basis is None else replace(batch, basis=basis)
             try:
                 result = await self._write_batch(rebased_batch)
-            except PartlyWritten as partial_write:
-                receipts += filter(None, [partial_write.receipt])
-                for key, error in partial_write.rrset_errors.items():
+            except PartlyWritten as partial_write_error:
+                receipts += filter(None, [partial_write_error.receipt])
+                for key, error in partial_write_error.errors_by_key.items():
                     failure = error and replace(context.failure(error), is_isolated=True)
                     failures[key] = failure or _POSTPONED_FAILURE
                 continue
@@ -544,7 +544,7 @@ class ZoneWorker:
         if rollback is None:
             return receipt
         self._current_job, self._turn.is_displaced = None, False  # Nothing may displace a rollback.
-        undo_result = await self._write_batch(rollback.undo)
+        undo_result = await self._write_batch(rollback.plan)
         message = rollback.sentence
         if isinstance(undo_result, Failure):
             message += f"; the rollback failed: {undo_result.sentence}"
@@ -618,22 +618,22 @@ def _split_into_batches(plan: Plan, batch_max: int) -> list[Plan]:
         return [plan]
     # A deletion follows the other changes of its name, so that a name that moves between IPv4 and
     # IPv6 is not empty between two batches.
-    last_indexes = {change.key.name: index for index, change in enumerate(plan.changes)}
-    changes = tuple(sorted(plan.changes, key=lambda c: (last_indexes[c.key.name], c.after is None)))
+    last_by_name = {change.key.name: index for index, change in enumerate(plan.changes)}
+    changes = tuple(sorted(plan.changes, key=lambda c: (last_by_name[c.key.name], c.after is None)))
     batch_offsets = range(0, len(changes), batch_max)
     return [replace(plan, changes=changes[start : start + batch_max]) for start in batch_offsets]
 
 
 def _to_outcome(
-    plan: Plan, acks: list[WriteReceipt], errors: Mapping[RRsetKey, Failure], duration_s: float
+    plan: Plan, receipts: list[WriteReceipt], errors: Mapping[RRsetKey, Failure], duration_s: float
 ) -> WriteOutcome:
     # A deletion waits for its name's other changes, so they fail, and back off, as one.
     names = {change.key.name for change in plan.changes if change.after is None}
-    name_errors = {k.name: f for k, f in errors.items() if k.name in names and f.kind != "gated"}
+    errors_by_name = {k.name: f for k, f in errors.items() if k.name in names and f.kind != "gated"}
     groups: dict[Failure, list[RRsetKey]] = {}
     for key, failure in errors.items():
-        groups.setdefault(name_errors.get(key.name, failure), []).append(key)
-    result = _merge_receipts(acks) if acks else min(groups, key=lambda f: f.kind == "gated")
+        groups.setdefault(errors_by_name.get(key.name, failure), []).append(key)
+    result = _merge_receipts(receipts) if receipts else min(groups, key=lambda f: f.kind == "gated")
     failures = tuple((cause, tuple(keys)) for cause, keys in groups.items() if cause is not result)
     return WriteOutcome(plan, result, duration_s, failures)
 

@@ -160,7 +160,7 @@ class ActiveConfiguration:
     def __init__(self) -> None:
         self._digest = ""
         # What this instance's configuration has: load balancers by name, and templates by table.
-        self._configured_lbs: dict[str, LoadBalancer] = {}
+        self._lbs_by_name: dict[str, LoadBalancer] = {}
         self._settings = Settings()
         # The digest of each load balancer in this instance's configuration, by name.
         self._local_digests: dict[str, bytes] = {}
@@ -185,7 +185,7 @@ class ActiveConfiguration:
         If this is the leader and its previous configuration of a load balancer was the active one,
         the new configuration becomes active without approval.
         """
-        prev, stored_digests = self._local_digests, self._stored.prints
+        prev, stored_digests_by_name = self._local_digests, self._stored.prints
         lbs: dict[str, LoadBalancer] = {}
         if settings.digest:
             lbs = {lb.name: lb for lb in settings.loadbalancers if not lb.table}
@@ -193,7 +193,7 @@ class ActiveConfiguration:
         self._invalid_names = {key for key, lb in lbs.items() if lb.fault}
         deletions, earlier = _deletion_digests(settings), _deletion_digests(self._settings)
         self._digest, self._settings = settings.digest, settings
-        old_lbs, self._configured_lbs = self._configured_lbs, lbs
+        old_lbs, self._lbs_by_name = self._lbs_by_name, lbs
         same = {k for k in lbs if lbs[k] is old_lbs.get(k) and deletions.get(k) == earlier.get(k)}
         if len(same) == len(lbs) == len(old_lbs):
             return
@@ -205,7 +205,7 @@ class ActiveConfiguration:
         if is_leader and self._last_inputs:
             names = {*prev, *self._local_digests}
             self._names_to_activate |= {
-                name for name in names if stored_digests.get(name) == prev.get(name)
+                name for name in names if stored_digests_by_name.get(name) == prev.get(name)
             }
 
     def set_agreed_digest(self, digest: str) -> None:
@@ -294,7 +294,7 @@ class ActiveConfiguration:
             return diff
         key = self._key(name)
         allowed = _without_configuration_changes(
-            diff, digests.prints.get(key), self._configured_lbs.get(key, diff.balancer.lb).sources
+            diff, digests.prints.get(key), self._lbs_by_name.get(key, diff.balancer.lb).sources
         )
         return diff if (allowed.wanted, allowed.ttl) == (diff.wanted, diff.ttl) else allowed
 
@@ -306,13 +306,13 @@ class ActiveConfiguration:
 
     def _with_local(self, base_digests: ConfigDigests, names: set[str]) -> ConfigDigests:
         names = names - self._invalid_names
-        digests: Mapping[str, bytes] = {
+        digests_by_name: Mapping[str, bytes] = {
             **{name: digest for name, digest in base_digests.prints.items() if name not in names},
             **{name: self._local_digests[name] for name in names & self._local_digests.keys()},
         }
-        if digests == self._local_digests:
-            return ConfigDigests(self._digest, digests)
-        if digests == base_digests.prints:
+        if digests_by_name == self._local_digests:
+            return ConfigDigests(self._digest, digests_by_name)
+        if digests_by_name == base_digests.prints:
             return base_digests
         # No member has this mixture of two configurations, so none may be preferred for having it.
-        return ConfigDigests(_digest(base_digests.digest, self._digest).hex(), digests)
+        return ConfigDigests(_digest(base_digests.digest, self._digest).hex(), digests_by_name)

@@ -145,7 +145,7 @@ def _hold_unless_approved(
 def wildcard(draft: ZoneDraft, diffs: Differences) -> Differences:
     """Hold the creation of a name that a wildcard answers for (`safety.md` 3.13)."""
     key, lb = diffs[0].key, diffs[0].balancer.lb
-    if (covering_wildcard := draft.zone.wildcards.get(lb.name)) is None:
+    if (covering_wildcard := draft.zone.wildcards_by_name.get(lb.name)) is None:
         return diffs
     hold = held_changes.held_for_wildcard(draft.zone.name, diffs, covering_wildcard, draft.describe)
     new_rtypes = [d.key.rtype for d in diffs if d.wanted]
@@ -165,9 +165,9 @@ def wildcard(draft: ZoneDraft, diffs: Differences) -> Differences:
 
 def _had_records(draft: ZoneDraft, lb: LoadBalancer) -> bool:
     """Return whether the name had records of ours, which may be restored without approval."""
-    decisions = draft.inputs.decisions
-    was_emptied = lb.policy.when_all_down == "none" and lb.name in decisions.emptied_names
-    return was_emptied or any((lb.name, rtype) in decisions.owned for rtype in lb.rtypes)
+    write_ahead = draft.inputs.decisions
+    was_emptied = lb.policy.when_all_down == "none" and lb.name in write_ahead.emptied_names
+    return was_emptied or any((lb.name, rtype) in write_ahead.owned for rtype in lb.rtypes)
 
 
 def configuration(draft: ZoneDraft, diffs: Differences) -> Differences:

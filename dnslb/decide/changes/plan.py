@@ -135,7 +135,7 @@ def _diff_lb(draft: ZoneDraft, balancer: Balancer, busy_keys: AbstractSet[RRsetK
 
     Matching and adoptable RRsets become ours, and holds that no longer apply are released.
     """
-    zone, name, decisions = draft.zone, balancer.lb.name, draft.inputs.decisions
+    zone, name, write_ahead = draft.zone, balancer.lb.name, draft.inputs.decisions
     # While another zone is authoritative for the name, its ownership records stay as they are.
     is_visible = name not in zone.shadowed
     if is_visible:
@@ -143,7 +143,7 @@ def _diff_lb(draft: ZoneDraft, balancer: Balancer, busy_keys: AbstractSet[RRsetK
         for rtype in balancer.lb.rtypes:
             _release_holds_and_adopt(draft, balancer, RRsetKey(name, rtype))
     ttl_min = draft.inputs.settings.provider_of(zone.name).capabilities.ttl_min
-    diffs, synced_keys = diff_load_balancer(balancer, zone, decisions.owned, ttl_min)
+    diffs, synced_keys = diff_load_balancer(balancer, zone, write_ahead.owned, ttl_min)
     # While a write is in flight, the RRset's ownership record lists the addresses being written,
     # and must not be replaced.
     for key in synced_keys:
@@ -152,7 +152,7 @@ def _diff_lb(draft: ZoneDraft, balancer: Balancer, busy_keys: AbstractSet[RRsetK
     for diff in diffs:
         draft.plan.unsynced_names.add(name)
         if diff.key not in busy_keys:
-            decisions.guard.note_published(name, frozenset(diff.before).intersection(diff.wanted))
+            write_ahead.guard.note_published(name, frozenset(diff.before).intersection(diff.wanted))
     return diffs
 
 
@@ -160,13 +160,13 @@ def _forget_other_record_types(
     draft: ZoneDraft, balancer: Balancer, keys_in_flight: AbstractSet[RRsetKey]
 ) -> None:
     """Stop owning a name's records of the old type after its conversion to or from a CNAME."""
-    decisions = draft.inputs.decisions
+    write_ahead = draft.inputs.decisions
     for rtype in ADDRESS_RTYPES if balancer.lb.policy.is_cname else (CNAME,):
         key = RRsetKey(balancer.lb.name, rtype)
-        if key in decisions.owned and key not in keys_in_flight:
-            decisions.set_owned(key, None)
-            if episode := decisions.guard.episode(key):
-                decisions.guard.release_held_addresses(key, tuple(episode.addresses))
+        if key in write_ahead.owned and key not in keys_in_flight:
+            write_ahead.set_owned(key, None)
+            if episode := write_ahead.guard.episode(key):
+                write_ahead.guard.release_held_addresses(key, tuple(episode.addresses))
 
 
 def _release_holds_and_adopt(draft: ZoneDraft, balancer: Balancer, key: RRsetKey) -> None:
@@ -175,34 +175,34 @@ def _release_holds_and_adopt(draft: ZoneDraft, balancer: Balancer, key: RRsetKey
     The withdrawal of an address is no longer held once it has recovered or left DNS. A healthy
     address that should still be withdrawn, because a better priority has taken over, stays held.
     """
-    zone, decisions, rrset = draft.zone, draft.inputs.decisions, draft.zone.rrsets.get(key)
-    if episode := decisions.guard.episode(key):
+    zone, write_ahead, rrset = draft.zone, draft.inputs.decisions, draft.zone.rrsets.get(key)
+    if episode := write_ahead.guard.episode(key):
         absent_addresses = episode.addresses - set(rrset.values if rrset else ())
         recovered_addresses = balancer.healthy.intersection(balancer.choice.addresses)
-        decisions.guard.release_held_addresses(key, recovered_addresses | absent_addresses)
+        write_ahead.guard.release_held_addresses(key, recovered_addresses | absent_addresses)
     if (
         rrset
-        and is_adoptable(balancer, zone, rrset, decisions.owned.get(key))
+        and is_adoptable(balancer, zone, rrset, write_ahead.owned.get(key))
         and not is_adoption_rejected(draft, balancer, key)
     ):
-        decisions.set_owned(key, owned_from_existing(zone.name, rrset, None))
+        write_ahead.set_owned(key, owned_from_existing(zone.name, rrset, None))
 
 
 def _record_in_sync(draft: ZoneDraft, balancer: Balancer, key: RRsetKey) -> None:
     """Record an RRset that has the desired contents as ours, and its addresses as published."""
-    decisions, rrset = draft.inputs.decisions, draft.zone.rrsets.get(key)
-    owned_rrset = decisions.owned.get(key)
+    write_ahead, rrset = draft.inputs.decisions, draft.zone.rrsets.get(key)
+    owned_rrset = write_ahead.owned.get(key)
     if balancer.choice.mirrors_dns and not matches_our_write(rrset, owned_rrset):
         return  # The desired addresses were copied from DNS, so the match proves nothing.
     if owned_rrset is None and is_adoption_rejected(draft, balancer, key):
         return
     draft.backoff.note_reverted(key)
     if rrset is None:
-        decisions.set_absent(key)
+        write_ahead.set_absent(key)
     else:
-        decisions.guard.outages.allow_failback(key.name, rrset.values)
-        decisions.guard.note_published(key.name, rrset.values)
-        decisions.set_owned(key, owned_from_existing(draft.zone.name, rrset, owned_rrset))
+        write_ahead.guard.outages.allow_failback(key.name, rrset.values)
+        write_ahead.guard.note_published(key.name, rrset.values)
+        write_ahead.set_owned(key, owned_from_existing(draft.zone.name, rrset, owned_rrset))
 
 
 def _report_competing_writers(draft: ZoneDraft, balancer: Balancer) -> None:
@@ -219,10 +219,10 @@ def _report_competing_writers(draft: ZoneDraft, balancer: Balancer) -> None:
 
 def _use_failback_approvals(draft: ZoneDraft) -> None:
     """Make the write consume the failback approvals of the addresses that it publishes."""
-    approvals = draft.inputs.operator.approvals
-    for diff in chain.from_iterable(draft.diff_groups) if approvals else ():
+    approvals_by_id = draft.inputs.operator.approvals
+    for diff in chain.from_iterable(draft.diff_groups) if approvals_by_id else ():
         for address in frozenset(diff.wanted).difference(diff.before):
-            if (approval_id := failback_id(diff.key.name, address)) in approvals:
+            if (approval_id := failback_id(diff.key.name, address)) in approvals_by_id:
                 draft.plan.approvals[approval_id] = (diff.key, frozenset((address,)))
 
 
@@ -238,8 +238,8 @@ def _list_held_failbacks(draft: ZoneDraft) -> None:
 def _plan_released_deletions(draft: ZoneDraft) -> None:
     """Plan the deletion of released names, at an operator's request or after ``delete-after``."""
     zone, plan, decisions = draft.zone, draft.plan, draft.inputs.decisions
-    deletion_requests = draft.inputs.operator.deletions
-    for name in {**deletion_requests, **draft.inputs.expired_tombstones}:
+    deletion_requests_by_name = draft.inputs.operator.deletions
+    for name in {**deletion_requests_by_name, **draft.inputs.expired_tombstones_by_name}:
         keys = (RRsetKey(name, rtype) for rtype in MANAGED_RTYPES)
         rrsets = {key: decisions.owned[key] for key in keys if key in decisions.owned}
         # The deletion is finished if the name is configured again or has no records of ours.
@@ -250,8 +250,8 @@ def _plan_released_deletions(draft: ZoneDraft) -> None:
             continue
         if name not in zone.names_read or name in zone.shadowed:
             continue
-        if name in deletion_requests:
-            text = draft.describe(reasons.Deletion("release", deletion_requests[name].by))
+        if name in deletion_requests_by_name:
+            text = draft.describe(reasons.Deletion("release", deletion_requests_by_name[name].by))
         elif _hold_mass_deletion(draft, name, [zone.rrsets[k] for k in rrsets if k in zone.rrsets]):
             continue
         else:
@@ -272,7 +272,7 @@ def _plan_released_deletions(draft: ZoneDraft) -> None:
 
 def _hold_mass_deletion(draft: ZoneDraft, name: str, rrsets: list[RRset]) -> bool:
     """Hold the deletion of an undeclared name if it lacks approval, and return whether it does."""
-    tombstone = draft.inputs.expired_tombstones[name]
+    tombstone = draft.inputs.expired_tombstones_by_name[name]
     if not (tombstone.needs_approval and rrsets):
         return False
     held_change = held_for_deletion(draft.zone.name, rrsets, tombstone, draft.describe)
@@ -292,7 +292,7 @@ def _plan_serial_bump(draft: ZoneDraft) -> None:
         if rrset is None or not matches_our_write(rrset, inputs.decisions.owned.get(key)):
             continue
         text = draft.describe(reasons.SerialBump(is_test_write=not is_repair))
-        change = Change(key, rrset, rrset, text, cause, renews=True)
+        change = Change(key, rrset, rrset, text, cause, is_renewal=True)
         draft.plan.unsynced_names.add(key.name)
         if (pause := draft.find_pause(key.name)) is None:
             draft.plan.changes.append(change)

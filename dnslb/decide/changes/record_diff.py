@@ -173,7 +173,7 @@ def is_adoptable(
 
 
 def diff_load_balancer(
-    balancer: Balancer, zone: ZoneState, owned_rrsets: Mapping[RRsetKey, OwnedRRset], ttl_min: int
+    balancer: Balancer, zone: ZoneState, owned_by_key: Mapping[RRsetKey, OwnedRRset], ttl_min: int
 ) -> tuple[list[RRsetDifference], list[RRsetKey]]:
     """Return a load balancer's RRsets that differ from the desired state, and those that match."""
     policy = balancer.lb.policy
@@ -182,7 +182,7 @@ def diff_load_balancer(
     for rtype in balancer.lb.rtypes:
         key = RRsetKey(balancer.lb.name, rtype)
         rrset, values = zone.rrsets.get(key), _desired_values(balancer, rtype)
-        owned_rrset = _owned_in(zone, rrset, owned_rrsets.get(key))
+        owned_rrset = _owned_in(zone, rrset, owned_by_key.get(key))
         if rrset is None and not values:
             if owned_rrset is not None:
                 synced_keys.append(key)

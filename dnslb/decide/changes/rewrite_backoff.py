@@ -50,23 +50,23 @@ class RepairBackoff:
 
     def __init__(self) -> None:
         self._streaks: dict[RRsetKey, _EditStreak] = {}
-        self._last_external_edit: dict[RRsetKey, RRset | None] = {}
+        self._last_external_edit_by_key: dict[RRsetKey, RRset | None] = {}
         """The contents of each RRset after its last external edit, so that the edit is counted only
         once. The entry is removed when the edit is reverted.
         """
 
     def note_drift(self, key: RRsetKey, rrset: RRset | None, mono: float) -> None:
         """Count an external edit of an RRset, unless the same contents were already counted."""
-        if key in self._last_external_edit and self._last_external_edit[key] == rrset:
+        if key in self._last_external_edit_by_key and self._last_external_edit_by_key[key] == rrset:
             return
-        self._last_external_edit[key] = rrset
+        self._last_external_edit_by_key[key] = rrset
         streak = self._streaks.get(key)
         prior_edits = streak.edit_count if streak and mono < streak.edit_mono + RESET_AFTER_S else 0
         self._streaks[key] = _EditStreak(prior_edits + 1, mono)
 
     def note_reverted(self, key: RRsetKey) -> None:
         """Record that the RRset is correct again, so the same drift will count as a new edit."""
-        self._last_external_edit.pop(key, None)
+        self._last_external_edit_by_key.pop(key, None)
 
     def reset(self, names: Collection[str]) -> None:
         """End the back-off of the RRsets at or below ``names``."""

@@ -140,9 +140,9 @@ def apply_guard(
     ``other_withdrawals`` has the withdrawals of zones whose plans will be drafted again later.
     ``zones`` has all zones, because the global limit is a fraction of all published addresses.
     """
-    kept_addresses: dict[RRsetKey, frozenset[str]] = {}
+    kept_by_key: dict[RRsetKey, frozenset[str]] = {}
     if _skips_guard(inputs):
-        return kept_addresses
+        return kept_by_key
     withdrawals = [*other_withdrawals, *(w for draft in drafts for w in draft.withdrawals)]
     guard, settings, now = inputs.decisions.guard, inputs.settings.guard, inputs.now
     published_counts: Counter[str] = Counter()
@@ -151,8 +151,8 @@ def apply_guard(
             withdrawals = yield from _exempt_failed_site(withdrawals, inputs)
         if guard.needs_published_counts(withdrawals, settings, now):
             yield from _fill_published_counts(zones.values(), inputs.decisions, published_counts)
-    yield from guard.apply_limits(withdrawals, published_counts, settings, now, kept_addresses)
-    return kept_addresses
+    yield from guard.apply_limits(withdrawals, published_counts, settings, now, kept_by_key)
+    return kept_by_key
 
 
 def _exempt_failed_site(
@@ -179,7 +179,7 @@ def _exempt_failed_site(
 
 
 def _fill_published_counts(
-    zones: Iterable[ZoneState], decisions: WriteAheadState, counts_by_name: Counter[str]
+    zones: Iterable[ZoneState], write_ahead: WriteAheadState, counts_by_name: Counter[str]
 ) -> Iterator[None]:
     """Fill ``counts_by_name`` with the number of addresses in DNS for each name.
 
@@ -196,7 +196,7 @@ def _fill_published_counts(
         for key, rrset in zone.rrsets.items():
             counts_by_name[key.name] += len(rrset.values)
         yield
-    for key, owned_rrset in decisions.owned.items() if unread_zones or hidden_names else ():
+    for key, owned_rrset in write_ahead.owned.items() if unread_zones or hidden_names else ():
         if owned_rrset.zone in unread_zones or key.name in hidden_names:
             counts_by_name[key.name] += len(owned_rrset.values)
             yield
@@ -229,7 +229,7 @@ def list_held_withdrawals(draft: ZoneDraft) -> None:
 
 
 def _held_addresses(
-    diff: RRsetDifference, episode: HoldEpisode, exemptions: AbstractSet[str]
+    diff: RRsetDifference, episode: HoldEpisode, exempt_ips: AbstractSet[str]
 ) -> frozenset[str]:
     """Return the addresses that a held withdrawal covers.
 
@@ -237,7 +237,7 @@ def _held_addresses(
     unknown. The latter are included because an approval refers to a hash of this set, which must
     not change just because an agent stops reporting.
     """
-    addresses = episode.addresses.intersection(diff.before) - exemptions
+    addresses = episode.addresses.intersection(diff.before) - exempt_ips
     if diff.balancer.choice.rule in UNKNOWN_HEALTH_RULES:
         return frozenset(addresses)
     return frozenset(addresses & (diff.removals | diff.balancer.unknown))

@@ -66,7 +66,7 @@ class PlanningInputs:
     now: Now
     members_without_cname: tuple[str, ...] = ()
     """The cluster members that are not known to support CNAME targets."""
-    expired_tombstones: Mapping[str, Tombstone] = field(default_factory=dict)
+    expired_tombstones_by_name: Mapping[str, Tombstone] = field(default_factory=dict)
     """The undeclared names whose ``delete-after`` has passed."""
 
     def is_approved(self, change_id: str) -> bool:
@@ -99,10 +99,10 @@ class ZoneDraft:
 
     def find_pause(self, name: str) -> Pause | None:
         """Return the pause of a name, of its zone, of its provider or of everything, if any."""
-        if not (pauses := self.inputs.operator.pauses):
+        if not (pauses_by_scope := self.inputs.operator.pauses):
             return None
         zone = self.zone.name
-        return find_pause(pauses, zone, name, self.inputs.settings.provider_of(zone).name)
+        return find_pause(pauses_by_scope, zone, name, self.inputs.settings.provider_of(zone).name)
 
     def use_approval(self, change_id: str, key: RRsetKey, addresses: frozenset[str]) -> bool:
         """Return whether a held change is approved; if so, the write will consume the approval."""

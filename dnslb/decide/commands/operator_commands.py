@@ -70,7 +70,7 @@ class CommandContext:
     balancers: Mapping[str, Balancer]
     zones: frozenset[str]
     operator: OperatorState
-    held_changes: Mapping[str, HeldChange]
+    held_changes_by_id: Mapping[str, HeldChange]
     own_rrsets: Mapping[RRsetKey, OwnedRRset]
     active_config_with: Callable[[Iterable[str]], ConfigDigests]
     """A function that returns what the active configuration would be if the operator approved this
@@ -482,11 +482,11 @@ def _carried_over(command: Command, context: CommandContext) -> list[tuple[str, 
 
 def _override_keys(lb: str | None, context: CommandContext) -> list[tuple[str, str]]:
     """Return the keys of all overrides, or of those in the load balancer ``lb``."""
-    keys = context.operator.overrides
+    overrides_by_key = context.operator.overrides
     if lb is None:
-        return list(keys)
-    names = context.resolve_names(to_qualified_name(lb), {name for name, _ in keys})
-    return [key for key in keys if key[0] in names]
+        return list(overrides_by_key)
+    names = context.resolve_names(to_qualified_name(lb), {name for name, _ in overrides_by_key})
+    return [key for key in overrides_by_key if key[0] in names]
 
 
 def _accept_noop_clear(command: Command, context: CommandContext) -> AcceptedCommand:
@@ -627,22 +627,22 @@ def _resume_updates(command: Command, context: CommandContext) -> AcceptedComman
     scope_list = join_limited([s or "everything" for s in scopes])
     scope_note = "" if ANY_SCOPE in scopes else f" for {scope_list}"
     message = f"DNS updates{scope_note} resumed"
-    remaining_pauses = {scope: pause for scope, pause in pauses.items() if scope not in scopes}
+    remaining_by_scope = {scope: pause for scope, pause in pauses.items() if scope not in scopes}
     names = context.resolve_names(scopes[0], {*context.balancers, *context.zones})
-    if (wider_pause := _covering_pause(names, remaining_pauses, context)) is not None:
+    if (wider_pause := _covering_pause(names, remaining_by_scope, context)) is not None:
         message = f"{scope_list} is still paused {_describe_wider_pause(wider_pause)}"
     return AcceptedCommand((ClearPauses(scopes),), message)
 
 
 def _covering_pause(
-    names: list[str], pauses: Mapping[str, Pause], context: CommandContext
+    names: list[str], pause_by_scope: Mapping[str, Pause], context: CommandContext
 ) -> Pause | None:
     """Return a pause that covers any of these load balancers and zones, or None."""
     for name in names:
         zone = balancer.zone if (balancer := context.balancers.get(name)) else None
-        if pause := find_pause(pauses, zone, name, context.settings.provider_of(name).name):
+        if pause := find_pause(pause_by_scope, zone, name, context.settings.provider_of(name).name):
             return pause
-    return pauses.get(ANY_SCOPE)
+    return pause_by_scope.get(ANY_SCOPE)
 
 
 def _describe_wider_pause(pause: Pause) -> str:
@@ -657,8 +657,8 @@ def _resolve_held_changes(command: Command, context: CommandContext) -> list[Hel
         raise CommandRefused("expected the id of a held change; see dnslbctl changes")
     matches = []
     for arg in dict.fromkeys(command.subjects):
-        if arg in context.held_changes:
-            matches.append(context.held_changes[arg])
+        if arg in context.held_changes_by_id:
+            matches.append(context.held_changes_by_id[arg])
         elif failbacks := _held_failbacks(arg, context):
             matches += failbacks
         elif not _HELD_ID_PATTERN.fullmatch(arg):
@@ -674,7 +674,7 @@ def _resolve_held_changes(command: Command, context: CommandContext) -> list[Hel
 def _explain_not_an_id(subject: str, command: Command, context: CommandContext) -> str:
     """Return the error for an argument that selects nothing, suggesting its name's held change."""
     prefix = f"{subject.lower().rstrip('.')}."
-    for held_change in context.held_changes.values():
+    for held_change in context.held_changes_by_id.values():
         if f"{plain_name(held_change.lb)}.".startswith(prefix):
             return (
                 f"{subject} is not a change id; for the held change of {held_change.lb}, run "
@@ -685,7 +685,7 @@ def _explain_not_an_id(subject: str, command: Command, context: CommandContext) 
 
 def _held_failbacks(subject: str, context: CommandContext) -> list[HeldChange]:
     """Return the held failbacks of the load balancer, site or endpoint that ``subject`` names."""
-    failbacks = [hold for hold in context.held_changes.values() if hold.kind == "return"]
+    failbacks = [hold for hold in context.held_changes_by_id.values() if hold.kind == "return"]
     with contextlib.suppress(InvalidValue):
         if names := context.resolve_names(to_qualified_name(subject), context.balancers):
             return [hold for hold in failbacks if hold.lb in names]

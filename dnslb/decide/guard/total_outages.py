@@ -50,22 +50,22 @@ class OutageTracker:
     """
 
     def __init__(self) -> None:
-        self._failed_addresses: dict[str, FailedAddresses] = {}
+        self._failures_by_lb: dict[str, FailedAddresses] = {}
         # The addresses of each load balancer that need manual failback.
-        self._awaiting_failback: dict[str, set[str]] = {}
+        self._failback_addrs_by_lb: dict[str, set[str]] = {}
         self._oldest_mono = math.inf
         # Incremented on each change that must be stored.
         self.version = 0
 
     def __bool__(self) -> bool:
-        return bool(self._failed_addresses)
+        return bool(self._failures_by_lb)
 
     def failures_of(self, lb: str) -> FailedAddresses | None:
-        return self._failed_addresses.get(lb)
+        return self._failures_by_lb.get(lb)
 
     def was_withdrawn_for_failure(self, lb_address: LbAddress) -> bool:
         """Return whether an address was withdrawn for failing and has not recovered."""
-        failures = self._failed_addresses.get(lb_address[0])
+        failures = self._failures_by_lb.get(lb_address[0])
         return failures is not None and lb_address[1] in failures.addresses
 
     def record_withdrawal(self, lb_address: LbAddress, now_mono: float) -> None:
@@ -73,7 +73,7 @@ class OutageTracker:
         recovers.
         """
         lb, address = lb_address
-        failures = self._failed_addresses.setdefault(lb, FailedAddresses())
+        failures = self._failures_by_lb.setdefault(lb, FailedAddresses())
         if address not in failures.addresses:
             failures.addresses[address] = now_mono
             self._oldest_mono = min(self._oldest_mono, now_mono)
@@ -81,7 +81,7 @@ class OutageTracker:
 
     def record_recovered(self, lb: str, healthy_addresses: Collection[str]) -> None:
         """Forget the withdrawals of the addresses that are healthy again."""
-        if (failures := self._failed_addresses.get(lb)) is None:
+        if (failures := self._failures_by_lb.get(lb)) is None:
             return
         for address in failures.addresses.keys() & healthy_addresses:
             del failures.addresses[address]
@@ -90,7 +90,7 @@ class OutageTracker:
 
     def begin_total_outage(self, lb: str, now_mono: float) -> float:
         """Record that all addresses of a load balancer are down, and return when that began."""
-        failures = self._failed_addresses.setdefault(lb, FailedAddresses())
+        failures = self._failures_by_lb.setdefault(lb, FailedAddresses())
         if failures.outage_mono is None:
             failures.outage_mono = now_mono
             self.version += 1
@@ -98,7 +98,7 @@ class OutageTracker:
 
     def end_total_outage(self, lb: str) -> None:
         """End a load balancer's total outage, once its addresses have had time to recover."""
-        if (entry := self._failed_addresses.get(lb)) is not None and entry.outage_mono is not None:
+        if (entry := self._failures_by_lb.get(lb)) is not None and entry.outage_mono is not None:
             entry.outage_mono = None
             self.version += 1
             self._drop_if_empty(lb, entry)
@@ -109,32 +109,32 @@ class OutageTracker:
 
     def addresses_awaiting_failback(self, lb: str) -> Collection[str]:
         """Return the load balancer's addresses that need manual failback (`safety.md` 4.12)."""
-        return self._awaiting_failback.get(lb, ())
+        return self._failback_addrs_by_lb.get(lb, ())
 
     def require_failback(self, lb: str, addresses: Collection[str]) -> None:
         """Require manual failback for these addresses, which are being withdrawn for failing."""
         if new_addresses := set(addresses).difference(self.addresses_awaiting_failback(lb)):
-            self._awaiting_failback.setdefault(lb, set()).update(new_addresses)
+            self._failback_addrs_by_lb.setdefault(lb, set()).update(new_addresses)
             self.version += 1
 
     def allow_failback(self, lb: str, addresses: Collection[str]) -> None:
         """Stop requiring manual failback for these addresses."""
-        if (held_ips := self._awaiting_failback.get(lb)) and not held_ips.isdisjoint(addresses):
+        if (held_ips := self._failback_addrs_by_lb.get(lb)) and not held_ips.isdisjoint(addresses):
             self.version += 1
             if remaining_addresses := held_ips.difference(addresses):
-                self._awaiting_failback[lb] = remaining_addresses
+                self._failback_addrs_by_lb[lb] = remaining_addresses
             else:
-                del self._awaiting_failback[lb]
+                del self._failback_addrs_by_lb[lb]
 
     def retain_only(self, lbs: Collection[str]) -> None:
         """Forget all load balancers except those in ``lbs``."""
-        for by_lb in (self._failed_addresses, self._awaiting_failback):
+        for by_lb in (self._failures_by_lb, self._failback_addrs_by_lb):
             for lb in by_lb.keys() - lbs:
                 del by_lb[lb]
 
     def _drop_if_empty(self, lb: str, failures: FailedAddresses) -> None:
         if failures.outage_mono is None and not failures.addresses:
-            del self._failed_addresses[lb]
+            del self._failures_by_lb[lb]
 
     def to_stored(self, now: Now) -> dict[LbAddress, float]:
         """Return, for the state store, the seconds since each address was withdrawn as unhealthy.
@@ -147,7 +147,7 @@ class OutageTracker:
             self._drop_failures_before(now_mono - REPUBLISH_WINDOW_S)
         ages_s: dict[LbAddress, float] = {}
         # Keep this loop cheap: it runs for every commit, with up to ten thousand entries.
-        for lb, failures in self._failed_addresses.items():
+        for lb, failures in self._failures_by_lb.items():
             if failures.outage_mono is not None:
                 ages_s[lb, _WHOLE_BALANCER_KEY] = max(0.0, now_mono - failures.outage_mono)
             for address, failed_mono in failures.addresses.items():
@@ -156,16 +156,16 @@ class OutageTracker:
 
     @property
     def all_awaiting_failback(self) -> frozenset[LbAddress]:
-        return frozenset((lb, a) for lb, addrs in self._awaiting_failback.items() for a in addrs)
+        return frozenset((lb, a) for lb, addrs in self._failback_addrs_by_lb.items() for a in addrs)
 
     def restore_awaiting_failback(self, lb_addresses: Collection[LbAddress]) -> None:
-        self._awaiting_failback = {}
+        self._failback_addrs_by_lb = {}
         for lb, address in lb_addresses:
-            self._awaiting_failback.setdefault(lb, set()).add(address)
+            self._failback_addrs_by_lb.setdefault(lb, set()).add(address)
 
     def _drop_failures_before(self, since_mono: float) -> None:
         self._oldest_mono = math.inf
-        for lb, entry in list(self._failed_addresses.items()):
+        for lb, entry in list(self._failures_by_lb.items()):
             if entry.outage_mono is None:
                 entry.addresses = {a: ts for a, ts in entry.addresses.items() if ts >= since_mono}
                 self._drop_if_empty(lb, entry)
@@ -176,9 +176,9 @@ class OutageTracker:
 
         ``ages_s`` is a result of `to_stored` that was computed ``snapshot_age_s`` seconds ago.
         """
-        self._failed_addresses, self._oldest_mono = {}, -math.inf
+        self._failures_by_lb, self._oldest_mono = {}, -math.inf
         for (lb, address), age_s in ages_s.items():
-            failures = self._failed_addresses.setdefault(lb, FailedAddresses())
+            failures = self._failures_by_lb.setdefault(lb, FailedAddresses())
             failed_mono = now.mono - age_s - snapshot_age_s
             if address == _WHOLE_BALANCER_KEY:
                 failures.outage_mono = failed_mono

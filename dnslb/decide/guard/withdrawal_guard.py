@@ -209,7 +209,7 @@ class WithdrawalGuard:
 
     def __init__(self) -> None:
         self._window: _LimitWindow | None = None
-        self._episodes: dict[RRsetKey, HoldEpisode] = {}
+        self._episodes_by_key: dict[RRsetKey, HoldEpisode] = {}
         self._version = 0
         self._seq = 0
         self.outages = OutageTracker()
@@ -265,7 +265,7 @@ class WithdrawalGuard:
 
     def _limited_addrs(self, request: Withdrawal) -> frozenset[str]:
         """Return the addresses of ``request`` that are neither exempt nor already held."""
-        episode = self._episodes.get(request.key)
+        episode = self._episodes_by_key.get(request.key)
         return request.addresses.difference(request.exempt, episode.addresses if episode else ())
 
     def note_published(self, lb: str, addresses: Iterable[str]) -> None:
@@ -311,7 +311,7 @@ class WithdrawalGuard:
         self, w: Withdrawal, published_counts: Mapping[str, int], settings: GuardSettings, now: Now
     ) -> frozenset[str]:
         """Apply the limits to one RRset's withdrawal, and return the addresses that are held."""
-        episode = self._episodes.get(w.key)
+        episode = self._episodes_by_key.get(w.key)
         held_addresses = set(w.after_new_path - w.exempt)
         for address in sorted(w.after_new_path - held_addresses):
             self.outages.record_withdrawal((w.lb, address), now.mono)
@@ -330,7 +330,7 @@ class WithdrawalGuard:
         if held_addresses:
             if episode is None:
                 self._seq += 1
-                episode = self._episodes[w.key] = HoldEpisode(
+                episode = self._episodes_by_key[w.key] = HoldEpisode(
                     self._seq, now.mono, set(), self._reached_limit(w, published_counts, settings)
                 )
             if not episode.addresses.issuperset(held_addresses):
@@ -383,28 +383,28 @@ class WithdrawalGuard:
 
     def release_held_addresses(self, key: RRsetKey, addresses: Collection[str]) -> None:
         """End the hold on addresses, for example because they recovered or were withdrawn."""
-        episode = self._episodes.get(key)
+        episode = self._episodes_by_key.get(key)
         if episode is not None and not episode.addresses.isdisjoint(addresses):
             episode.addresses.difference_update(addresses)
             self._version += 1
             if not episode.addresses:
-                del self._episodes[key]
+                del self._episodes_by_key[key]
 
     def episode(self, key: RRsetKey) -> HoldEpisode | None:
-        return self._episodes.get(key)
+        return self._episodes_by_key.get(key)
 
     @property
     def episodes(self) -> Mapping[RRsetKey, HoldEpisode]:
-        return self._episodes
+        return self._episodes_by_key
 
-    def to_stored(self, flaps: Mapping[LbAddress, Flaps], now: Now) -> GuardMemory:
+    def to_stored(self, flaps_by_lb_address: Mapping[LbAddress, Flaps], now: Now) -> GuardMemory:
         """Return a snapshot of the guard's state for storing, with times converted to ages."""
         window = self._window
         held_by_key = {
             key: HeldWithdrawals(
                 hold.sequence, max(0.0, now.mono - hold.since_mono), frozenset(hold.addresses)
             )
-            for key, hold in self._episodes.items()
+            for key, hold in self._episodes_by_key.items()
         }
         return GuardMemory(
             window=None
@@ -415,7 +415,7 @@ class WithdrawalGuard:
                 frozenset(window.withdrawn_ips),
             ),
             held=held_by_key,
-            flaps=flaps,
+            flaps=flaps_by_lb_address,
             episodes=self._seq,
             lost=self.outages.to_stored(now),
             kept_out=self.outages.all_awaiting_failback,
@@ -429,7 +429,7 @@ class WithdrawalGuard:
             self._window = _LimitWindow(opened_mono, dict(snapshot.window.base))
             for lb_address in snapshot.window.withdrawn:
                 self._window.count_withdrawal(lb_address)
-        self._episodes = {
+        self._episodes_by_key = {
             key: HoldEpisode(hold.episode, now.mono - hold.age_s - age_s, set(hold.addresses))
             for key, hold in snapshot.held.items()
         }

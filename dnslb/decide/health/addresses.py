@@ -125,8 +125,8 @@ class BalancerHealth:
     def update(self, votes: VoteCount, now: Now) -> list[HealthChange]:
         """Record the endpoints' health states, and return the changes that are worth logging."""
         if not self.since_wall:
-            old_times, self._since_before_reload = self._since_before_reload, {}
-            self.since_wall = [old_times.get(e, now.wall) for e in self.lb.endpoints]
+            old_since_by_endpoint, self._since_before_reload = self._since_before_reload, {}
+            self.since_wall = [old_since_by_endpoint.get(e, now.wall) for e in self.lb.endpoints]
         old_states, self.states = self.states, bytes(map(votes.states.__getitem__, self.indexes))
         if DOWN in self.states or self.wrong_role_addresses:
             self._update_wrong_role(votes)
@@ -228,10 +228,10 @@ def _group_by_address(
     auto_checks, addresses = frozenset(lb.visits.checks), []
     for address, positions in by_address.items():
         shown = {None if auto_checks and lb.endpoints[p] in auto_checks else p for p in positions}
-        roles: dict[int, tuple[int, ...]] = {}
+        tier_positions: dict[int, tuple[int, ...]] = {}
         for priority, position in sorted([(lb.endpoints[p].priority, p) for p in positions]):
-            roles[priority] = (*roles.get(priority, ()), position)
-        tier, tiers = min(roles), roles if len(roles) > 1 else _NO_ROLES
+            tier_positions[priority] = (*tier_positions.get(priority, ()), position)
+        tier, tiers = min(tier_positions), tier_positions if len(tier_positions) > 1 else _NO_ROLES
         addresses.append(
             MonitoredAddress(address, tuple(positions), len(shown), tier, dampers[address], tiers)
         )

@@ -124,10 +124,10 @@ class FlapDamper:
         # history.
         if not self.failures_mono or self.failures_mono[-1] <= up_since_mono:
             self.failures_mono = (*self.failures_mono, now_mono)[-_FAILURES_MAX:]
-        if self.settled == "unhealthy" and (flaps := self.flap_count(now_mono)):
+        if self.settled == "unhealthy" and (flap_count := self.flap_count(now_mono)):
             # The address failed again before it was republished. Its flap count decays only while
             # it is stable, so restart the decay timer.
-            self.flaps, self.flaps_changed_mono = flaps, now_mono
+            self.flaps, self.flaps_changed_mono = flap_count, now_mono
 
     def discount_stall(self, stalled_s: float, now: Now) -> None:
         """Exclude an event loop stall from the time that the address has been down."""

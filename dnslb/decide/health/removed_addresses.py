@@ -22,16 +22,16 @@ The check may not suit the address, so its replacement gets time for a first res
 
 
 def with_removed_endpoints(
-    settings: Settings, old_config: Settings, owned: Callable[[str], Collection[str] | None]
+    settings: Settings, old_cfg: Settings, owned: Callable[[str], Collection[str] | None]
 ) -> Settings:
     """Return ``settings`` with `LoadBalancer.removed` filled in.
 
-    ``old_config`` are the settings in effect so far, and ``owned`` returns the addresses that dnslb
+    ``old_cfg`` are the settings in effect so far, and ``owned`` returns the addresses that dnslb
     has published for a name.
     """
     lbs = []
     for lb in settings.loadbalancers:
-        endpoints = removed_endpoints(lb, old_config.by_name.get(lb.name, lb), owned(lb.name) or ())
+        endpoints = removed_endpoints(lb, old_cfg.by_name.get(lb.name, lb), owned(lb.name) or ())
         lbs.append(replace(lb, removed=endpoints) if endpoints else lb)
     return replace(settings, loadbalancers=tuple(lbs)) if any(o.removed for o in lbs) else settings
 
@@ -62,8 +62,8 @@ def removed_endpoints(
 
 def _template_endpoints(lb: LoadBalancer) -> list[Endpoint]:
     """Return the endpoints of one address of the best priority whose checks could suit another."""
-    templates = (pattern for source in lb.missing for pattern in source.patterns)
-    best_priority = min((entry.priority for entry in (*lb.endpoints, *templates)), default=0)
+    templates = (template for source in lb.missing for template in source.patterns)
+    best_priority = min((endpoint.priority for endpoint in (*lb.endpoints, *templates)), default=0)
     candidates = [
         endpoint
         for endpoint in lb.endpoints
@@ -99,11 +99,11 @@ class RemovedAddresses:
         self.due_mono = math.inf
         """When an address that is down will count as failed."""
 
-    def note_removal(self, old: LoadBalancer, lb: LoadBalancer, unwanted: Collection[str]) -> None:
+    def note_removal(self, old: LoadBalancer, lb: LoadBalancer, bad_addrs: Collection[str]) -> None:
         """Record the addresses that ``old`` lists and ``lb`` does not."""
         removals = set(old.addresses).difference(lb.addresses)
         self._last_sources |= dict.fromkeys(removals, old.places)
-        self._bad_addrs = (self._bad_addrs - removals) | removals.intersection(unwanted)
+        self._bad_addrs = (self._bad_addrs - removals) | removals.intersection(bad_addrs)
 
     def note_overridden(self, addresses: Collection[str]) -> None:
         """Record removed addresses that are drained or forced down, so that they do not wait."""
@@ -115,10 +115,10 @@ class RemovedAddresses:
         """Update the health of ``addrs``, and forget all other addresses."""
         self._last_sources = {a: self._last_sources[a] for a in addrs if a in self._last_sources}
         self._bad_addrs.intersection_update(addrs)
-        states = _states_by_address(lb, votes)
-        self.up_ips = [a for a in addrs if states.get(a) == UP and a not in self._bad_addrs]
+        state_by_addr = _states_by_address(lb, votes)
+        self.up_ips = [a for a in addrs if state_by_addr.get(a) == UP and a not in self._bad_addrs]
         self._down_since_mono = {
-            a: self._down_since_mono.get(a, now_mono) for a in addrs if states.get(a) == DOWN
+            a: self._down_since_mono.get(a, now_mono) for a in addrs if state_by_addr.get(a) == DOWN
         }
         failed_addresses, self.due_mono = set(self._bad_addrs), math.inf
         for address, since_mono in self._down_since_mono.items():
@@ -153,5 +153,5 @@ def _states_by_address(lb: LoadBalancer, votes: VoteCount) -> dict[str, int]:
     for endpoint in lb.removed:
         state = votes.states[votes.details.monitors.index_of[endpoint.monitor]]
         states.setdefault(endpoint.address, {}).setdefault(endpoint.priority, set()).add(state)
-    ups = {a: UP for a, tiers in states.items() if {UP} in tiers.values()}
+    ups = {a: UP for a, states_by_priority in states.items() if {UP} in states_by_priority.values()}
     return ups | {a: DOWN for a, tiers in states.items() if all(DOWN in t for t in tiers.values())}

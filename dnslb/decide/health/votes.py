@@ -36,7 +36,7 @@ def report_expiry_mono(report: Report, skew_s: float | None, age_s_max: float) -
     from the sender's timestamp corrected for clock skew. For a report that was read from a store,
     only the timestamp counts. A report from a disconnected agent has already expired.
     """
-    if report.cut_off:
+    if report.is_cut_off:
         return float("-inf")
     arrival_expiry_mono = report.seen_mono + age_s_max
     if report.sent_wall is None:
@@ -184,7 +184,7 @@ class AgentTracker:
         self._anchor_recheck_s = 0.0
         self.anchor_only_indexes: list[int] = []
         """The indexes of the monitors of anchors that are not also endpoints."""
-        self._last_compared_votes: dict[str, bytes] = {}
+        self._last_compared_votes_by_agent: dict[str, bytes] = {}
         self._refreshed_mono = float("-inf")
         self._reason_change_monitors: set[Monitor] = set()
 
@@ -223,7 +223,7 @@ class AgentTracker:
         seen_mono = _report_created_mono(report, agent.skew_s)
         # An agent that reconnects resends its latest report. Accept that report even if it is older
         # than the last one recorded for the agent.
-        has_reconnected = agent.report is not None and agent.report.cut_off
+        has_reconnected = agent.report is not None and agent.report.is_cut_off
         is_older = seen_mono < agent.seen_mono and not _is_newer_stored_report(report, agent.report)
         if is_older and not has_reconnected:
             return False
@@ -374,9 +374,9 @@ class AgentTracker:
         - For most endpoints that it votes on, it alone votes down and another agent votes up.
         """
         votes = {name: agent.votes for name, agent in self.by_name.items() if agent.is_fresh}
-        if votes == self._last_compared_votes:
+        if votes == self._last_compared_votes_by_agent:
             return
-        self._last_compared_votes = votes
+        self._last_compared_votes_by_agent = votes
         fresh_agents = [agent for agent in self.by_name.values() if agent.is_fresh]
         up_voters = [agent for agent in fresh_agents if UP in agent.votes]
         up_masks, downs = ([_to_bitmask(v, t) for v in votes.values()] for t in (_IS_UP, _IS_DOWN))
@@ -498,8 +498,8 @@ class VoteCount:
 
 
 @cache
-def _verdict(state: int, ups: int, downs: int, agent_count: int) -> Verdict:
-    return Verdict(VOTE_STATES[state], ups, downs, agent_count - ups - downs)
+def _verdict(state: int, up_count: int, down_count: int, agent_count: int) -> Verdict:
+    return Verdict(VOTE_STATES[state], up_count, down_count, agent_count - up_count - down_count)
 
 
 @cache

@@ -178,8 +178,8 @@ class Balancer:
         if len(self.healthy) < len(candidates):
             self.unknown = _addresses_of([c for c in candidates if c.state == "unknown"])
             self.excluded = _addresses_of(excluded := [c for c in candidates if c.is_excluded])
-            awaiting_failback = [c for c in excluded if c.last_resort == "awaiting-failback"]
-            self.awaiting_failback = _addresses_of(awaiting_failback)
+            failback_candidates = [c for c in excluded if c.last_resort == "awaiting-failback"]
+            self.awaiting_failback = _addresses_of(failback_candidates)
 
     def _update_history(self, context: EvaluationContext) -> AddressHistory:
         """Track replacements and total outages, and return what they mean for the selection."""
@@ -187,10 +187,10 @@ class Balancer:
         if self.healthy:
             recovery.on_some_healthy(self.lb, self.healthy, self.choice.addresses, context)
         elif self.dampers and not self.unknown:
-            withdrawn_s = recovery.on_all_down(self.lb.name, context)
+            withdrawn_s_by_address = recovery.on_all_down(self.lb.name, context)
             for address in self.health.wrong_role_addresses:
-                withdrawn_s.pop(address, None)
-            history = history._replace(withdrawn_s=withdrawn_s)
+                withdrawn_s_by_address.pop(address, None)
+            history = history._replace(withdrawn_s=withdrawn_s_by_address)
         return history._replace(grace_ips=recovery.grace_ips) if recovery.grace_ips else history
 
     def _priorities_awaiting_result(self, candidates: Sequence[AddressCandidate]) -> dict[str, int]:

@@ -85,12 +85,12 @@ class BalancerSet:
         ``are_globals_unchanged`` is true if no setting changed apart from the load balancers. In
         that case, a load balancer that is unchanged and idle is not evaluated again.
         """
-        old_balancers, self.by_name = self.by_name, {}
+        old_balancers_by_name, self.by_name = self.by_name, {}
         monitors = settings.monitors
         self._names_by_monitor = [[] for _ in monitors.monitors]
         changed_names: list[str] = []
         for lb, indexes in zip(settings.loadbalancers, settings.monitor_indexes, strict=True):
-            balancer = old_balancers.get(lb.name)
+            balancer = old_balancers_by_name.get(lb.name)
             if balancer is None:
                 balancer = Balancer(lb, indexes)
                 changed_names.append(lb.name)
@@ -219,11 +219,11 @@ class BalancerSet:
         lb, dampers, now = balancer.lb, balancer.dampers, context.now
         down = balancer.view.withdrawn_as_down if balancer.view else ()
         times = {**balancer.removed_while_down, **dict.fromkeys(down, now.wall + _REMOVED_WATCH_S)}
-        expiries = {a: ts for a, ts in times.items() if ts > now.wall and a not in dampers}
-        balancer.removed_while_down = expiries
+        expiry_by_address = {a: ts for a, ts in times.items() if ts > now.wall and a not in dampers}
+        balancer.removed_while_down = expiry_by_address
         withdrawals = self._store.decisions.metadata.withdrawn
         entries = (entry for t in lb.rtypes for entry in withdrawals.get(RRsetKey(lb.name, t), ()))
-        for address, until_wall in (*expiries.items(), *entries):
+        for address, until_wall in (*expiry_by_address.items(), *entries):
             if until_wall > now.wall and address not in dampers and rtype_of(address) in lb.rtypes:
                 context.recently_removed += (address,)
                 context.schedule_evaluation(now.mono + until_wall - now.wall + 1)
@@ -246,12 +246,12 @@ class BalancerSet:
         balancer = self.by_name.get(change.key.name)
         if change.cause != "health" or balancer is None or balancer.view is None:
             return None
-        down_since = balancer.view.down_since
-        withdrawn_addresses = (down_since.keys() & change.before).difference(change.after)
+        down_since_by_addr = balancer.view.down_since
+        withdrawn_addresses = (down_since_by_addr.keys() & change.before).difference(change.after)
         if not withdrawn_addresses:
             return None
         monitors = (e.monitor for e in balancer.lb.endpoints if e.address in withdrawn_addresses)
         fail_times = (t for t in map(self._agents.first_failure_mono, monitors) if t is not None)
         # If no agent reported when its check first failed, use the time of the down vote.
-        by_votes_s = now.wall - min(down_since[address] for address in withdrawn_addresses)
+        by_votes_s = now.wall - min(down_since_by_addr[address] for address in withdrawn_addresses)
         return max(now.mono - min(fail_times, default=now.mono - by_votes_s), 0.0)

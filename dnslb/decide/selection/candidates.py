@@ -80,7 +80,7 @@ def _build_candidates(
     context: EvaluationContext,
 ) -> list[AddressCandidate]:
     """Advance each address's flap damper, and apply its overrides to the damped state."""
-    lb, votes, cordoned_nodes = health.lb, bytearray(health.states), dict(health.lb.cordoned)
+    lb, votes, node_by_address = health.lb, bytearray(health.states), dict(health.lb.cordoned)
     published_addresses, now = frozenset(context.dns_addrs or ()), context.now
     for position, override in enumerate(overrides):
         if override and override.kind == "force-up":
@@ -92,7 +92,7 @@ def _build_candidates(
         kind = override.kind if commands and (override := effective_override(commands)) else None
         priority, vote = entry.vote(lb, votes, is_forced_up=kind == "force-up")
         # A failure during an override or a cordon is planned, and does not count as a flap.
-        damper.set_state(vote, now, is_overridden=kind is not None or address in cordoned_nodes)
+        damper.set_state(vote, now, is_overridden=kind is not None or address in node_by_address)
         if (due_mono := damper.settle(lb.policy, in_dns, now)) is not None:
             context.schedule_evaluation(due_mono)
         state, last_resort = _state_for(damper.damped_state, kind, commands, address in held_addrs)
@@ -164,8 +164,8 @@ def _auto_approve_standbys(lb: LoadBalancer, states: AddressStates, outages: Out
     best_priority = best_healthy_priority(candidates)
     if lb.policy.is_cname and any(c.is_in_dns and c.state == "healthy" for c in candidates):
         best_priority -= 1
-    awaiting_failback = (c for c in candidates if c.last_resort == "awaiting-failback")
-    standbys = {c.address for c in awaiting_failback if c.priority > best_priority}
+    failback_candidates = (c for c in candidates if c.last_resort == "awaiting-failback")
+    standbys = {c.address for c in failback_candidates if c.priority > best_priority}
     outages.allow_failback(lb.name, standbys)
     states.candidates = [
         c._replace(state="healthy", last_resort=None) if c.address in standbys else c

@@ -43,11 +43,11 @@ def cordon_exemptions(
         return dict.fromkeys(_last_resort(candidates, cordoned), CordonExemption.NO_OTHER_ADDRESS)
     active_candidates = [c for c in candidates if c.priority == best_priority and not c.is_excluded]
     exemptions: dict[str, CordonExemption] = {}
-    for rtype, family in by_family(active_candidates).items():
+    for rtype, family_candidates in by_family(active_candidates).items():
         # A family that is entirely cordoned and already withdrawn stays out of DNS.
-        if any(c.is_in_dns or c.address not in cordoned for c in family):
+        if any(c.is_in_dns or c.address not in cordoned for c in family_candidates):
             cause = CordonExemption.NO_OTHER_IPV4 if rtype == "A" else CordonExemption.NO_OTHER_IPV6
-            exemptions |= dict.fromkeys(_last_resort(family, cordoned), cause)
+            exemptions |= dict.fromkeys(_last_resort(family_candidates, cordoned), cause)
     for group, minimum in required_minimums(policy, active_candidates, best_priority):
         kept_addresses = _addresses_for_minimum(group, cordoned.difference(exemptions), minimum)
         exemptions |= dict.fromkeys(kept_addresses, CordonExemption.MIN_PUBLISHED)
@@ -61,13 +61,13 @@ def _last_resort(candidates: Sequence[AddressCandidate], cordoned: Collection[st
     again only when every other address is known to be down, because its node may be shut down at
     any moment.
     """
-    uncordoned = [c for c in candidates if c.address not in cordoned]
-    if any(c.state == "healthy" for c in uncordoned):
+    uncordoned_candidates = [c for c in candidates if c.address not in cordoned]
+    if any(c.state == "healthy" for c in uncordoned_candidates):
         return []
     usable_candidates = [c for c in candidates if c.address in cordoned and c.state != "unhealthy"]
     if kept_addresses := [c.address for c in usable_candidates if c.is_in_dns]:
         return kept_addresses
-    if any(c.state == "unknown" or (c.last_resort and c.is_in_dns) for c in uncordoned):
+    if any(c.state == "unknown" or (c.last_resort and c.is_in_dns) for c in uncordoned_candidates):
         return []
     return [c.address for c in usable_candidates]
 

@@ -261,11 +261,11 @@ def keep_target_until_replaced(lb: SelectionInput, choice: DesiredAddresses) -> 
     """
     if not (removed_targets := lb.history.removed_addrs) or preferred_target(lb).state == "unknown":
         return choice
-    new_targets, sources = lb.pending_replacements(lb.active_priority - 1)
-    if not (new_targets or sources):
+    new_targets, priority_by_source = lb.pending_replacements(lb.active_priority - 1)
+    if not (new_targets or priority_by_source):
         return choice
     choice = DesiredAddresses(removed_targets, "replacement", awaited_addresses=tuple(new_targets))
-    return choice.because(Why.AWAITING_TARGET, removed_targets, sources)
+    return choice.because(Why.AWAITING_TARGET, removed_targets, priority_by_source)
 
 
 def keep_target(lb: SelectionInput, _: DesiredAddresses) -> DesiredAddresses:

@@ -35,8 +35,8 @@ class OutageRecovery:
         """Begin or continue a total outage, and return `AddressHistory.withdrawn_s`."""
         self._until_mono = None
         began_mono = context.outages.begin_total_outage(name, context.now.mono)
-        withdrawn_at = failures.addresses if (failures := context.outages.failures_of(name)) else {}
-        return {address: max(0.0, began_mono - mono) for address, mono in withdrawn_at.items()}
+        mono_by_addr = failures.addresses if (failures := context.outages.failures_of(name)) else {}
+        return {address: max(0.0, began_mono - mono) for address, mono in mono_by_addr.items()}
 
     def on_some_healthy(
         self,
@@ -130,11 +130,11 @@ class Replacements:
             self._added_until_mono = math.inf
         self._new_ips = addresses.intersection(previously_added) | added_addresses
 
-    def note_removed(self, old: LoadBalancer, lb: LoadBalancer, unwanted: Collection[str]) -> None:
-        """Record the addresses that ``lb`` removes; ``unwanted`` ones await no replacement."""
+    def note_removed(self, old: LoadBalancer, lb: LoadBalancer, bad_addrs: Collection[str]) -> None:
+        """Record the addresses that ``lb`` removes; ``bad_addrs`` ones await no replacement."""
         if not set(lb.addresses).issuperset(old.addresses):
             self._removed_addresses = self._removed_addresses or RemovedAddresses()
-            self._removed_addresses.note_removal(old, lb, unwanted)
+            self._removed_addresses.note_removal(old, lb, bad_addrs)
 
     def update(self, health: BalancerHealth, context: EvaluationContext) -> AddressHistory:
         """Return the addresses in DNS that are no longer configured, and what they wait for."""
@@ -173,4 +173,4 @@ class Replacements:
 
 def missing_sources(lb: LoadBalancer) -> dict[str, int]:
     """Return the discovery sources that have no result yet, each with its best priority."""
-    return {s.place: min(pattern.priority for pattern in s.patterns) for s in lb.missing}
+    return {s.place: min(template.priority for template in s.patterns) for s in lb.missing}

@@ -111,8 +111,8 @@ class SelectionInput:
         new_addresses, sources = self.history.new_addresses, self.history.missing_sources
         unknown = [c for c in self.candidates if c.state == "unknown" and not c.is_in_dns]
         eligible = [c for c in unknown if c.address in new_addresses and c.priority <= priority_max]
-        addresses = {c.address: c.priority for c in eligible}
-        return addresses, {source: p for source, p in sources.items() if p <= priority_max}
+        priority_by_addr = {c.address: c.priority for c in eligible}
+        return priority_by_addr, {source: p for source, p in sources.items() if p <= priority_max}
 
 
 def best_healthy_priority(candidates: Iterable[AddressCandidate]) -> float:

@@ -15,13 +15,13 @@ EndpointOverrides = Sequence[Override | None]
 
 
 def find_pause(
-    pauses: Mapping[str, Pause], zone: str | None, lb: str | None, provider: str
+    pauses_by_scope: Mapping[str, Pause], zone: str | None, lb: str | None, provider: str
 ) -> Pause | None:
     """Return the pause with the widest scope that covers this zone and load balancer, or None."""
-    if pauses:
+    if pauses_by_scope:
         for scope in covering_scopes(provider, zone, lb):
-            if scope in pauses:
-                return pauses[scope]
+            if scope in pauses_by_scope:
+                return pauses_by_scope[scope]
     return None
 
 
@@ -32,8 +32,8 @@ def find_override(operator_state: OperatorState, lb: str, endpoint: Endpoint) ->
     strictest override wins. Any of these takes precedence over an override of the site. Overrides
     of endpoints with an auto-detected check are stored under their address.
     """
-    overrides = operator_state.overrides
-    override = overrides.get((lb, endpoint.id)) or overrides.get((lb, endpoint.address))
+    override_by_key = operator_state.overrides
+    override = override_by_key.get((lb, endpoint.id)) or override_by_key.get((lb, endpoint.address))
     if override is not None and override.kind == "force-up" and override.match == "nothing":
         override = None  # It is stored under the address, and was set for another check.
     for candidate in operator_state.by_address.get((lb, endpoint.address), ()):
@@ -42,7 +42,7 @@ def find_override(operator_state: OperatorState, lb: str, endpoint: Endpoint) ->
     if override is not None or not endpoint.site:
         return override
     site_subject = to_subject(endpoint.site)
-    return overrides.get((lb, site_subject)) or overrides.get((ANY_SCOPE, site_subject))
+    return override_by_key.get((lb, site_subject)) or override_by_key.get((ANY_SCOPE, site_subject))
 
 
 def _outranks(orphan: Override, override: Override) -> bool:
@@ -95,11 +95,11 @@ class OverrideHistory:
         """
         if not (self.active or self.ended or any(overrides)):
             return
-        previous_overrides, self.active, self.ended = self.ended | self.active, {}, {}
+        previous_by_address, self.active, self.ended = self.ended | self.active, {}, {}
         for entry in health.addresses:
             if override := effective_override([overrides[p] for p in entry.positions if overrides]):
                 self.active[entry.address] = override
-            elif override := previous_overrides.get(entry.address):
+            elif override := previous_by_address.get(entry.address):
                 was_forced_up, is_up = override.kind == "force-up", entry.damper.state == "up"
                 if was_forced_up == (entry.address in published_addrs) and was_forced_up != is_up:
                     self.ended[entry.address] = override

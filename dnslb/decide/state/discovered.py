@@ -36,8 +36,8 @@ class DiscoveryTracker:
 
     def adopt(self, targets: DiscoveredTargets) -> bool:
         """Put the stored endpoints into effect, and return whether they changed."""
-        previous_targets, self.targets = self.targets, targets
-        return targets != previous_targets
+        previous_by_source, self.targets = self.targets, targets
+        return targets != previous_by_source
 
     def on_lease_lost(self) -> None:
         """Drop unstored results; the next leader runs its own discovery."""

@@ -67,12 +67,12 @@ def _keys_by_address(addresses: set[str], settings: Settings) -> dict[str, list[
 
 
 def _override_copies(
-    original: Override, keys: list[tuple[str, str]], overrides: Overrides, settings: Settings
+    original: Override, keys: list[tuple[str, str]], overrides_by_key: Overrides, settings: Settings
 ) -> Iterator[Override]:
     """Yield a copy of ``original`` for each of ``keys`` that has no override at least as new."""
     providers = providers_by_name(settings, (lb for lb, _ in keys))
     for lb, subject in keys:
-        existing_override = overrides.get((lb, subject))
+        existing_override = overrides_by_key.get((lb, subject))
         if existing_override is None or existing_override.created_wall < original.created_wall:
             yield replace(
                 original,

@@ -40,7 +40,7 @@ def providers_by_name(settings: Settings, names: Iterable[str]) -> dict[str, dic
 
 
 def inherited_overrides(
-    overrides: Overrides, settings: Settings, owned: Collection[str]
+    overrides_by_key: Overrides, settings: Settings, owned: Collection[str]
 ) -> tuple[Override, ...]:
     """Return the overrides that must be stored so that newly configured providers inherit them.
 
@@ -48,13 +48,13 @@ def inherited_overrides(
     Once these are stored, another call returns nothing. ``owned`` names the load balancers that
     have records owned by dnslb, whether or not they are still configured.
     """
-    providers = providers_by_name(settings, (lb for lb, _ in overrides))
+    providers = providers_by_name(settings, (lb for lb, _ in overrides_by_key))
     names_missing_provider = {plain_name(name) for name in owned if name not in settings.by_name}
-    originals: dict[tuple[str, str], Override] = {}
+    originals_by_key: dict[tuple[str, str], Override] = {}
     copies: dict[tuple[str, str], Override] = {}
     # Apply the overrides oldest first, so that the newest wins, as if the new provider had been
     # configured when each command was given.
-    for override in sorted(overrides.values(), key=lambda override: override.created_wall):
+    for override in sorted(overrides_by_key.values(), key=lambda override: override.created_wall):
         if override.kind == "force-up":
             continue
         dns_name = plain_name(override.lb)
@@ -75,13 +75,13 @@ def inherited_overrides(
         }
         if provider_by_key or must_record:
             covered_providers = tuple(sorted({*decided, *provider_by_key.values()}))
-            originals[override.key] = replace(override, decided_for=covered_providers)
+            originals_by_key[override.key] = replace(override, decided_for=covered_providers)
         for name, subject in provider_by_key:
-            existing_override = overrides.get((name, subject))
+            existing_override = overrides_by_key.get((name, subject))
             if existing_override is None or existing_override.created_wall < override.created_wall:
                 copy = replace(override, lb=name, endpoint=subject, covered=())
                 copies[copy.key] = replace(copy, decided_for=tuple(sorted({*decided, *lb_names})))
-    return tuple((originals | copies).values())
+    return tuple((originals_by_key | copies).values())
 
 
 def _same_server_targets(override: Override, lb: LoadBalancer, settings: Settings) -> list[str]:

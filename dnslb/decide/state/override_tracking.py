@@ -26,11 +26,11 @@ from dnslb.model.operator_commands import ANY_SCOPE, Override, OverrideMatch
 from dnslb.model.state.decision_settings import Settings
 
 
-def rematched_overrides(overrides: Overrides, settings: Settings) -> Iterator[Override]:
+def rematched_overrides(overrides_by_key: Overrides, settings: Settings) -> Iterator[Override]:
     """Yield the overrides whose `Override.match` or related fields are outdated, updated."""
-    force_ups = (o for o in overrides.values() if o.kind == "force-up" and not o.match)
+    force_ups = (o for o in overrides_by_key.values() if o.kind == "force-up" and not o.match)
     forced_wall = {(override.lb, override.target): override.created_wall for override in force_ups}
-    for item in overrides.values():
+    for item in overrides_by_key.values():
         # An earlier release stored this override, or a later force-up of its address.
         is_old = not item.match or item.created_wall < forced_wall.get((item.lb, item.target), 0.0)
         if (updated_override := _rematch_override(item, settings, is_legacy=is_old)) != item:

@@ -41,7 +41,7 @@ class RecordMetadata:
         self.released = tuple(sorted({a for rrset in owned.values() for a in rrset.released or ()}))
         # The RRset that stores ``released``.
         self._carrier: RRsetKey | None = None
-        self._empty_sources = {
+        self._empty_sources_by_name = {
             key.name: rrset.empty_sources
             for key, rrset in owned.items()
             if rrset.empty_sources is not UNSET
@@ -62,21 +62,21 @@ class RecordMetadata:
         for endpoint in lb.endpoints:
             if endpoint.monitor.path not in table_paths:
                 paths_by_ip.setdefault(endpoint.address, []).append(endpoint.monitor.path)
-        old_digests, new_digests = dict(stored_paths), {}
+        old_digests_by_address, new_digests_by_address = dict(stored_paths), {}
         for address in lb.addresses if stored_paths or paths_by_ip else ():
             digest = digest_of(paths_by_ip[address], 4).hex() if address in paths_by_ip else None
-            if address not in passing_addresses and digest != old_digests.get(address):
-                new_digests[address] = ""
+            if address not in passing_addresses and digest != old_digests_by_address.get(address):
+                new_digests_by_address[address] = ""
             elif digest:
-                new_digests[address] = digest
-        if new_digests == old_digests:
+                new_digests_by_address[address] = digest
+        if new_digests_by_address == old_digests_by_address:
             return []
-        self._passed_paths[lb.name] = tuple(sorted(new_digests.items()))
+        self._passed_paths[lb.name] = tuple(sorted(new_digests_by_address.items()))
         return _keys_at(lb.name)
 
     def empty_sources(self, name: str) -> tuple[str, ...]:
         """Return `OwnedRRset.empty_sources` for a name."""
-        return self._empty_sources.get(name, ())
+        return self._empty_sources_by_name.get(name, ())
 
     def note_empty_sources(self, lb: LoadBalancer, published_ips: Iterable[str]) -> list[RRsetKey]:
         """Update `empty_sources` for ``lb``, and return the affected keys.
@@ -89,9 +89,9 @@ class RecordMetadata:
         if sources == set(old_sources):
             return []
         if sources:
-            self._empty_sources[lb.name] = tuple(sorted(sources))
+            self._empty_sources_by_name[lb.name] = tuple(sorted(sources))
         else:
-            del self._empty_sources[lb.name]
+            del self._empty_sources_by_name[lb.name]
         return _keys_at(lb.name)
 
     def record_cache_expiries(self, change: Change, wall: float) -> None:
@@ -174,7 +174,7 @@ class RecordMetadata:
         """Return ``rrset`` with everything that is remembered about it added, for storing."""
         proxied, attributes = key.name in self._proxied or UNSET, self._attributes.get(key, UNSET)
         old_ttl = self.old_ttls.get(key, UNSET)
-        empty_sources = self._empty_sources.get(key.name, UNSET)
+        empty_sources = self._empty_sources_by_name.get(key.name, UNSET)
         entries = (entry for entry in self.withdrawn.get(key, ()) if entry[0] not in rrset.newest)
         withdrawals = tuple(entries) or UNSET
         released_ips = self.released if key == self._carrier else UNSET
@@ -204,7 +204,7 @@ class RecordMetadata:
         self,
         rrsets: Iterable[RRset],
         proxied_names: AbstractSet[str],
-        owned_rrsets: Mapping[RRsetKey, OwnedRRset],
+        owned_by_key: Mapping[RRsetKey, OwnedRRset],
     ) -> list[RRsetKey]:
         """Remember which names of ``rrsets`` are proxied; return the keys of those that
         changed.
@@ -219,7 +219,7 @@ class RecordMetadata:
         for rrset in rrsets:
             name = rrset.key.name
             if (name in proxied_names) != (name in self._proxied) and (
-                name in proxied_names or _has_owned_value(rrset, owned_rrsets)
+                name in proxied_names or _has_owned_value(rrset, owned_by_key)
             ):
                 changed_names.add(name)
         self._proxied ^= changed_names
@@ -242,11 +242,11 @@ def _keys_at(name: str) -> list[RRsetKey]:
     return [RRsetKey(name, rtype) for rtype in MANAGED_RTYPES]
 
 
-def _has_owned_value(rrset: RRset, owned_rrsets: Mapping[RRsetKey, OwnedRRset]) -> bool:
+def _has_owned_value(rrset: RRset, owned_by_key: Mapping[RRsetKey, OwnedRRset]) -> bool:
     """Return whether ``rrset`` contains a value that dnslb wrote.
 
     Also returns True if dnslb owns no records at that name.
     """
-    rrsets = [owned_rrsets[key] for key in _keys_at(rrset.key.name) if key in owned_rrsets]
+    rrsets = [owned_by_key[key] for key in _keys_at(rrset.key.name) if key in owned_by_key]
     owned_ips = {value for entry in rrsets for values in entry.possible_values for value in values}
     return not rrsets or not owned_ips.isdisjoint(rrset.values)

@@ -92,7 +92,7 @@ class WriteAheadState:
         self.guard = WithdrawalGuard()
         self._owned: dict[RRsetKey, OwnedRRset] = {}
         # The changes to ``_owned`` that have not been proposed to the store yet.
-        self._owned_changes: dict[RRsetKey, OwnedRRset | None] = {}
+        self._owned_changes_by_key: dict[RRsetKey, OwnedRRset | None] = {}
         self._configured_settings = self._settings = Settings()
         # Where each zone's owned records were written (provider, server, account and owner id). The
         # key `ALL_ZONES_KEY` has the default.
@@ -102,7 +102,7 @@ class WriteAheadState:
         self._zone_holder_changes: dict[str, ZoneHolder | None] = {}
         # By zone, the RRsets whose ownership is in doubt, because they were written to a different
         # server or account, or under another owner id.
-        self._unverified_rrsets: dict[str, dict[RRsetKey, OwnedRRset]] = {}
+        self._unverified_by_zone: dict[str, dict[RRsetKey, OwnedRRset]] = {}
         self._guard_version = self.guard.version
         self.version = 0
         # Incremented when the set of owned names may have changed.
@@ -124,7 +124,7 @@ class WriteAheadState:
         account.
         """
         return {
-            key.name for keys in (self._owned, *self._unverified_rrsets.values()) for key in keys
+            key.name for keys in (self._owned, *self._unverified_by_zone.values()) for key in keys
         }
 
     @property
@@ -148,9 +148,9 @@ class WriteAheadState:
         self.metadata = RecordMetadata(self._owned)
         self._zone_locations = dict(checkpoint.places)
         self._zone_holders = dict(checkpoint.naming)
-        self._unverified_rrsets = {}
+        self._unverified_by_zone = {}
         self.guard.restore(checkpoint.guard, guard_age_s, now)
-        self._owned_changes.clear()
+        self._owned_changes_by_key.clear()
         self._zone_location_changes.clear()
         self._zone_holder_changes.clear()
         self._guard_version = self.guard.version
@@ -172,11 +172,11 @@ class WriteAheadState:
         )
         if settings.providers == old_settings.providers:
             return
-        for rrsets_by_key in self._unverified_rrsets.values():
+        for rrsets_by_key in self._unverified_by_zone.values():
             for key, owned_rrset in rrsets_by_key.items():
                 self._owned.setdefault(key, owned_rrset)
             self.names_revision += 1
-        self._unverified_rrsets = {}
+        self._unverified_by_zone = {}
         self._set_aside_relocated_rrsets(is_leader)
 
     @property
@@ -206,7 +206,7 @@ class WriteAheadState:
         if is_all_default and not self._settings.are_zones_partitioned:
             return
         previous_default = self._zone_locations.get(ALL_ZONES_KEY, "")
-        locations = {ALL_ZONES_KEY: default}
+        locations_by_zone = {ALL_ZONES_KEY: default}
         old_holders = {} if naming else self._zone_holders
         for key, rrset in list(self._owned.items()):
             current_location = self._location_of(rrset.zone)
@@ -218,30 +218,30 @@ class WriteAheadState:
                 # Stop owning this record. The zone had several named providers, and now has a
                 # single one. The ownership marker had our owner id at each of them, so it cannot
                 # show whether the remaining provider is the one that this record was written to.
-                self._owned_changes[key] = None
+                self._owned_changes_by_key[key] = None
                 del self._owned[key]
                 self.names_revision += 1
                 continue
             if location not in ("", default):
-                locations[rrset.zone] = location
+                locations_by_zone[rrset.zone] = location
             if location != current_location:
-                self._unverified_rrsets.setdefault(rrset.zone, {})[key] = self._owned.pop(key)
+                self._unverified_by_zone.setdefault(rrset.zone, {})[key] = self._owned.pop(key)
                 self.names_revision += 1
-        self._record_locations(locations, dict(naming))
+        self._record_locations(locations_by_zone, dict(naming))
 
     def _record_locations(self, locations: dict[str, str], naming: dict[str, ZoneHolder]) -> None:
         changes = dict.fromkeys(self._zone_locations.keys() - locations.keys(), "")
         changes |= {zone: p for zone, p in locations.items() if self._zone_locations.get(zone) != p}
-        holder_changes: dict[str, ZoneHolder | None] = dict.fromkeys(
+        holder_changes_by_zone: dict[str, ZoneHolder | None] = dict.fromkeys(
             self._zone_holders.keys() - naming.keys()
         )
-        holder_changes |= {
+        holder_changes_by_zone |= {
             zone: h for zone, h in naming.items() if self._zone_holders.get(zone) != h
         }
-        if changes or holder_changes:
+        if changes or holder_changes_by_zone:
             self._zone_locations, self._zone_holders = locations, naming
             self._zone_location_changes |= changes
-            self._zone_holder_changes |= holder_changes
+            self._zone_holder_changes |= holder_changes_by_zone
             self.version += 1
 
     def _record_current_location(self, zone: str) -> None:
@@ -267,19 +267,19 @@ class WriteAheadState:
                 zone: p for zone, p in self._zone_locations.items() if state.places.get(zone) != p
             }
             self._zone_location_changes = {**missing_locations, **self._zone_location_changes}
-        holders = {z: h for z, h in self._zone_holders.items() if state.naming.get(z) != h}
-        self._zone_holder_changes = {**holders, **self._zone_holder_changes}
+        holders_by_zone = {z: h for z, h in self._zone_holders.items() if state.naming.get(z) != h}
+        self._zone_holder_changes = {**holders_by_zone, **self._zone_holder_changes}
 
     @property
     def zones_with_unknown_ownership(self) -> AbstractSet[str]:
         """The zones whose server, account or owner id changed, and whose records may no longer be
         ours.
         """
-        return self._unverified_rrsets.keys()
+        return self._unverified_by_zone.keys()
 
     def relocated_rrsets(self, zone: str) -> Mapping[RRsetKey, OwnedRRset]:
         """Return the zone's RRsets that were owned at its previous server, account or owner id."""
-        return self._unverified_rrsets.get(zone, {})
+        return self._unverified_by_zone.get(zone, {})
 
     def resolve_ownership(self, zone: str, owned_keys: AbstractSet[RRsetKey]) -> None:
         """Settle ownership after a zone's server, account or owner id has changed.
@@ -287,13 +287,13 @@ class WriteAheadState:
         Of the RRsets that were owned before, those in ``owned_keys`` are owned again, and the
         others are forgotten.
         """
-        for key, owned_rrset in self._unverified_rrsets.pop(zone, {}).items():
+        for key, owned_rrset in self._unverified_by_zone.pop(zone, {}).items():
             if key in self._owned:
                 continue  # The RRset has meanwhile been recorded as owned in another zone.
             if key in owned_keys:
                 self._owned[key] = owned_rrset
             else:
-                self._owned_changes[key] = None
+                self._owned_changes_by_key[key] = None
         self.names_revision += 1
         self._record_current_location(zone)
 
@@ -315,12 +315,12 @@ class WriteAheadState:
             self.metadata.forget(key)
         else:
             self._owned[key] = rrset
-        self._owned_changes[key] = rrset
+        self._owned_changes_by_key[key] = rrset
         if (default := self._default_location) and not (self._zone_locations or self._zone_holders):
             self._record_locations({ALL_ZONES_KEY: default}, {})
         if (
             rrset is not None
-            and rrset.zone not in self._unverified_rrsets
+            and rrset.zone not in self._unverified_by_zone
             and self._zone_locations.get(rrset.zone, default) != self._location_of(rrset.zone)
         ):
             self._record_current_location(rrset.zone)
@@ -343,11 +343,11 @@ class WriteAheadState:
         self,
         rrsets: Iterable[RRset],
         proxied_names: AbstractSet[str],
-        attributes: Mapping[RRsetKey, RecordAttributes],
+        attributes_by_key: Mapping[RRsetKey, RecordAttributes],
     ) -> None:
         """Record which of the ``rrsets`` RRsets are proxied, and the attributes of records."""
         changed_keys = self.metadata.record_proxied_names(rrsets, proxied_names, self._owned)
-        self._refresh_metadata((*changed_keys, *self.metadata.merge_attributes(attributes)))
+        self._refresh_metadata((*changed_keys, *self.metadata.merge_attributes(attributes_by_key)))
 
     def remember_empty_sources(self, lb: LoadBalancer, published_addresses: Iterable[str]) -> None:
         """Record the discovery sources of ``lb`` that cannot be replacing a published address."""
@@ -380,12 +380,12 @@ class WriteAheadState:
         self._refresh_metadata(self.metadata.assign_released_carrier(self._owned, now.wall))
         guard_state = self.guard.to_stored(flaps, now)
         record = RecordDecisions(
-            dict(self._owned_changes),
+            dict(self._owned_changes_by_key),
             guard_state,
             dict(self._zone_location_changes),
             dict(self._zone_holder_changes),
         )
-        self._owned_changes.clear()
+        self._owned_changes_by_key.clear()
         self._zone_location_changes.clear()
         self._zone_holder_changes.clear()
         return record
@@ -393,7 +393,7 @@ class WriteAheadState:
     def requeue_changes(self, record: RecordDecisions) -> None:
         """Queue the changes of a failed commit again, so that the next commit includes them."""
         for key, owned_rrset in record.owned.items():
-            self._owned_changes.setdefault(key, owned_rrset)
+            self._owned_changes_by_key.setdefault(key, owned_rrset)
         self._zone_location_changes = {**record.places, **self._zone_location_changes}
         self._zone_holder_changes = {**record.naming, **self._zone_holder_changes}
 
@@ -479,7 +479,7 @@ class StoreClient:
         # A zone's ownership marker may be claimed only after the decisions up to this version
         # number are durably stored.
         self.awaited_version = 0
-        self._flaps: Mapping[LbAddress, Flaps] = {}
+        self._flaps_by_lb_address: Mapping[LbAddress, Flaps] = {}
         self._is_taking_over = False
         self._last_ticket = 0
         self._pending_commit: _PendingCommit | None = None
@@ -508,7 +508,7 @@ class StoreClient:
     @property
     def deletions(self) -> set[str]:
         """The released names to delete, at an operator's request or after ``delete-after``."""
-        return {*self._operator.deletions, *self.undeclared.due}
+        return {*self._operator.deletions, *self.undeclared.due_by_name}
 
     @property
     def checkpoint(self) -> Checkpoint:
@@ -562,7 +562,7 @@ class StoreClient:
         self.undeclared.load_tombstones(state.checkpoint.found, now)
         self._composed_mono = now.mono - guard_age_s
         if force or not self.is_loaded:
-            self._flaps = state.checkpoint.guard.flaps
+            self._flaps_by_lb_address = state.checkpoint.guard.flaps
             self.decisions.load(state.checkpoint, guard_age_s, now, is_leader=not force)
             self._is_taking_over = False
         self.is_loaded = True
@@ -604,7 +604,7 @@ class StoreClient:
             return False
         self._is_taking_over = False
         self.decisions.load(self._state.checkpoint, self.guard_age_s(now), now, is_leader=True)
-        self._flaps = self._state.checkpoint.guard.flaps
+        self._flaps_by_lb_address = self._state.checkpoint.guard.flaps
         return True
 
     @property
@@ -619,16 +619,16 @@ class StoreClient:
 
         Each is returned only once.
         """
-        flaps = self._flaps
+        flaps_by_lb_address = self._flaps_by_lb_address
         if self.is_loaded:
-            self._flaps = {}
-        return flaps
+            self._flaps_by_lb_address = {}
+        return flaps_by_lb_address
 
     def owned_addresses(self, name: str) -> tuple[str, ...] | None:
         """Return the addresses that dnslb last wrote or adopted at ``name``; None if not owned."""
-        owned_rrsets, lb = self.decisions.owned, self._settings.by_name.get(name)
+        owned_by_key, lb = self.decisions.owned, self._settings.by_name.get(name)
         rtypes = MANAGED_RTYPES if lb is None or lb.fault else lb.rtypes
-        rrsets = [owned_rrsets.get(RRsetKey(name, rtype)) for rtype in rtypes]
+        rrsets = [owned_by_key.get(RRsetKey(name, rtype)) for rtype in rtypes]
         if not any(rrsets):
             return None
         return tuple(value for rrset in rrsets if rrset is not None for value in rrset.values)

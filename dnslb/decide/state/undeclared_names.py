@@ -71,7 +71,7 @@ class UndeclaredNames:
         self._relisted: frozenset[str] = frozenset()
         self._cache_key: tuple[object, ...] = ()
         self.states: dict[str, DeletionState] = {}
-        self.due: dict[str, Tombstone] = {}
+        self.due_by_name: dict[str, Tombstone] = {}
         """The names to delete, unless they are paused, edited or need approval."""
         self.obsolete_keys: list[str] = []
         """The stored keys of the tombstones that are no longer needed."""
@@ -149,15 +149,15 @@ class UndeclaredNames:
     def refresh(
         self,
         settings: Settings,
-        owned_rrsets: Mapping[RRsetKey, OwnedRRset],
+        owned_by_key: Mapping[RRsetKey, OwnedRRset],
         differs: Callable[[str], bool],
         revision: object,
         now: Now,
     ) -> None:
-        """Update ``states``, ``due`` and ``obsolete_keys``.
+        """Update ``states``, ``due_by_name`` and ``obsolete_keys``.
 
         ``differs`` compares a name or table with the active configuration. ``revision`` must change
-        whenever its results or the names in ``owned_rrsets`` do.
+        whenever its results or the names in ``owned_by_key`` do.
         """
         cache_key = (settings, revision, self._tombstones, self._readable_sources, self._relisted)
         if now.mono < self.next_due_mono and cache_key == self._cache_key:
@@ -165,8 +165,8 @@ class UndeclaredNames:
         self._cache_key, self.states, tables = cache_key, {}, settings.name_tables
         waits_s = {n: self._remaining_s(n, table_of(n, tables), now) for n in self._tombstones}
         self.next_due_mono = now.mono + min(filter(None, waits_s.values()), default=math.inf)
-        released_rrsets = _released_rrsets(settings, owned_rrsets) if tables or waits_s else {}
-        for name, rrsets in released_rrsets.items():
+        released_by_name = _released_rrsets(settings, owned_by_key) if tables or waits_s else {}
+        for name, rrsets in released_by_name.items():
             if (table := table_of(name, tables)) is None:
                 continue
             if differs(name) or any(lb.fault or differs(table_key(lb)) for lb in table.templates):
@@ -174,9 +174,9 @@ class UndeclaredNames:
             else:
                 self.states[name] = self._state_of(plain_name(name), rrsets, table, settings, now)
         states = self.states.items()
-        self.due = {n: s.tombstone for n, s in states if s.tombstone and s.stage == "due"}
+        self.due_by_name = {n: s.tombstone for n, s in states if s.tombstone and s.stage == "due"}
         # Until its time has passed, a name without records still counts as having disappeared.
-        needed_names = {*map(plain_name, released_rrsets), *filter(waits_s.get, waits_s)}
+        needed_names = {*map(plain_name, released_by_name), *filter(waits_s.get, waits_s)}
         obsolete_names = (n for n in waits_s if n not in needed_names or n in settings.dns_names)
         self.obsolete_keys = [KEY_PREFIX + name for name in obsolete_names]
 
@@ -199,11 +199,11 @@ class UndeclaredNames:
 
 
 def _released_rrsets(
-    settings: Settings, owned_rrsets: Mapping[RRsetKey, OwnedRRset]
+    settings: Settings, owned_by_key: Mapping[RRsetKey, OwnedRRset]
 ) -> dict[str, list[OwnedRRset]]:
     """Return the owned RRsets of each name that has no load balancer."""
     rrsets_by_name: dict[str, list[OwnedRRset]] = {}
-    for key, rrset in owned_rrsets.items():
+    for key, rrset in owned_by_key.items():
         if key.name not in settings.by_name:
             rrsets_by_name.setdefault(key.name, []).append(rrset)
     return rrsets_by_name

@@ -20,7 +20,7 @@ def _agent_view(tracker: AgentTracker, name: str, agent: AgentState) -> AgentVie
     return AgentView(
         name=name,
         fresh=agent.is_fresh,
-        suspect=agent.suspect and agent.is_fresh,
+        is_suspect=agent.suspect and agent.is_fresh,
         seen_mono=agent.report.seen_mono if agent.report else None,
         report=agent.report,
         healthy=agent.votes.count(UP) - sum(anchor_up_flags) if agent.is_fresh else 0,

@@ -97,9 +97,9 @@ class AlertList:
         """
         provider = settings.provider_of(name)
         failure = None if zone is None else zone.current_failure
-        for provider_name, failing_zones in self._failing_zones.items():
+        for provider_name, streaks_by_zone in self._failing_zones.items():
             if failure is None or provider_name != provider.name:
-                failing_zones.pop(name, None)
+                streaks_by_zone.pop(name, None)
         if failure is not None:
             self._failing_zones.setdefault(provider.name, {})[name] = failure
         is_unwritable = zone is not None and failure is not None and not zone.refused_names
@@ -123,7 +123,7 @@ class AlertList:
         self,
         other_alerts: Iterable[StatusAlert],
         history: ChangeHistory,
-        held_changes: Mapping[str, HeldChange],
+        held_by_id: Mapping[str, HeldChange],
         settings: Settings,
         now: Now,
         *,
@@ -139,20 +139,20 @@ class AlertList:
         """
         auto_check_alerts = self._auto_check_alerts.visible_alerts()
         undetected_names = {alert.subject for alert in auto_check_alerts}
-        names = [
+        rows = [
             alert
             for alert in self._balancer_alerts.visible_alerts()
             if alert.kind != Kind.UNKNOWN or not (is_starting or alert.subject in undetected_names)
         ]
         if waits_for_agents:
-            names = [r._replace(severity="info") if r.kind == Kind.UNKNOWN else r for r in names]
+            rows = [r._replace(severity="info") if r.kind == Kind.UNKNOWN else r for r in rows]
         other_alerts = [*other_alerts, *provider_failure_alerts(self._failing_zones, now)]
         if (disagreement_count := self._balancer_alerts.count(Kind.DISAGREEMENT)) > 1:
             other_alerts.append(disagreements_alert(disagreement_count))
         if settings.providers:
-            other_alerts += self._held_change_alerts(history, held_changes, settings)
+            other_alerts += self._held_change_alerts(history, held_by_id, settings)
         alerts = [
-            *names,
+            *rows,
             *auto_check_alerts,
             *self._zone_alerts.visible_alerts(),
             *_limit_per_kind(other_alerts, self._firing_since_wall),
@@ -163,28 +163,28 @@ class AlertList:
         if inputs != self._outages_cache_key:
             self._outages_cache_key = inputs
             self._alerts_with_outages = self._outage_grouper.add_outage_alerts(
-                alerts, held_changes, settings, partial(self._update_blocker, pauses, settings)
+                alerts, held_by_id, settings, partial(self._update_blocker, pauses, settings)
             )
         return self._with_start_times(self._alerts_with_outages, now)
 
     def _update_blocker(
-        self, pauses: Mapping[str, Pause], settings: Settings, view: LoadBalancerView
+        self, pauses_by_scope: Mapping[str, Pause], settings: Settings, view: LoadBalancerView
     ) -> str:
         """Return why a load balancer's records cannot be updated now, or "" if they can."""
         if view.zone is None:
             return ""
-        if find_pause(pauses, view.zone, view.name, settings.provider_of(view.zone).name):
+        if find_pause(pauses_by_scope, view.zone, view.name, settings.provider_of(view.zone).name):
             return "DNS updates are paused"
         return "dnslb cannot update the zone" if view.zone in self._unwritable_zones else ""
 
     def _held_change_alerts(
-        self, history: ChangeHistory, held_changes: Mapping[str, HeldChange], settings: Settings
+        self, history: ChangeHistory, held_by_id: Mapping[str, HeldChange], settings: Settings
     ) -> list[StatusAlert]:
         """Return the alerts for held changes, cached until the history or settings change."""
         cache_key = (history.revision, settings)
         if cache_key != self._held_alerts_cache_key:
             self._held_alerts_cache_key = cache_key
-            self._held_alerts = held_change_alerts(held_changes.values(), settings)
+            self._held_alerts = held_change_alerts(held_by_id.values(), settings)
         return self._held_alerts
 
     def _with_start_times(self, alerts: list[StatusAlert], now: Now) -> tuple[StatusAlert, ...]:
@@ -223,8 +223,8 @@ class _AlertIndex:
                 del self._by_kind[kind][owner]
         if alerts_by_kind:
             self._kinds_by_owner[owner] = tuple(alerts_by_kind)
-        for kind, group in alerts_by_kind.items():
-            self._by_kind.setdefault(kind, {})[owner] = group
+        for kind, kind_alerts in alerts_by_kind.items():
+            self._by_kind.setdefault(kind, {})[owner] = kind_alerts
 
     def count(self, kind: str) -> int:
         """Return how many load balancers or zones have an alert of this kind."""
@@ -236,13 +236,13 @@ class _AlertIndex:
 
         If a kind has more, one extra alert gives the number that were left out.
         """
-        result: list[StatusAlert] = []
+        alerts: list[StatusAlert] = []
         for by_owner in self._by_kind.values():
-            result += chain.from_iterable(islice(by_owner.values(), _ALERTS_PER_KIND_MAX))
+            alerts += chain.from_iterable(islice(by_owner.values(), _ALERTS_PER_KIND_MAX))
             if len(by_owner) > _ALERTS_PER_KIND_MAX:
                 last_alert = next(reversed(by_owner.values()))[-1]
-                result.append(_overflow_alert(last_alert, len(by_owner) - _ALERTS_PER_KIND_MAX))
-        return result
+                alerts.append(_overflow_alert(last_alert, len(by_owner) - _ALERTS_PER_KIND_MAX))
+        return alerts
 
 
 def _limit_per_kind(

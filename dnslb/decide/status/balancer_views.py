@@ -82,7 +82,7 @@ class BalancerPresenter:
             history=balancer.view.history if balancer.view else (),
             ttl=self._ttl_info(lb.name, context.reads_zones)[0] or lb.policy.ttl,
             min_published=lb.min_published_count,
-            draw=tuple,
+            build=tuple,
         )
 
     def view(
@@ -114,7 +114,7 @@ class BalancerPresenter:
             history=_decision_history(balancer, explanation, now),
             ttl=ttl or lb.policy.ttl,
             min_published=lb.min_published_count,
-            draw=EndpointSnapshot(balancer, result.states, context).views,
+            build=EndpointSnapshot(balancer, result.states, context).views,
             families_lost=_missing_families(candidates, addresses_in_use) if failures else (),
             ignored_cordons=cordons,
             last_resorts=_last_resorts(balancer, candidates),
@@ -230,9 +230,9 @@ def _count_by_site(
     site_counts: dict[str, SiteCounts] = {}
     for c in candidates:
         if (site := sites.get(c.address)) is not None:
-            total, healthy, down, published = site_counts.get(site, SiteCounts())
+            total, healthy, down, published_count = site_counts.get(site, SiteCounts())
             healthy, down = healthy + (c.state == "healthy"), down + (c.state == "unhealthy")
-            site_counts[site] = SiteCounts(total + 1, healthy, down, published + c.is_in_dns)
+            site_counts[site] = SiteCounts(total + 1, healthy, down, published_count + c.is_in_dns)
     return site_counts
 
 

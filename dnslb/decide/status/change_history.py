@@ -46,7 +46,7 @@ def build_change_view(
     *,
     blocked_by: str | None = None,
     plan_id: str | None = None,
-    attempts: int = 0,
+    attempt_count: int = 0,
     error: str | None = None,
     applied_wall: float | None = None,
 ) -> ChangeView:
@@ -64,7 +64,7 @@ def build_change_view(
         cause=change.cause,
         state=state,
         created_wall=created_wall,
-        attempts=attempts,
+        attempts=attempt_count,
         error=error,
         plan_id=plan_id,
         applied_wall=applied_wall,
@@ -110,21 +110,21 @@ class ChangeHistory:
         self._past_views: list[ChangeView] = []
         self._unlisted_count = 0
         """The number of finished changes that `views` has not returned yet."""
-        self._zones: dict[str, _ZoneChanges] = {}
+        self._changes_by_zone: dict[str, _ZoneChanges] = {}
         # The wall-clock time at which each open change was first listed, by id.
         self._created_wall: dict[str, float] = {}
         # The monotonic time at which each open change was decided, by id.
         self._decided_mono: dict[str, float] = {}
-        self.unverified_ids: dict[RRsetKey, str] = {}
+        self.unverified_id_by_key: dict[RRsetKey, str] = {}
         """The id of the latest change of each RRset that awaits verification, for the log."""
         # The number of failed attempts and the last error of each open change, by id.
-        self.failures: dict[str, tuple[int, str]] = {}
+        self.failures_by_id: dict[str, tuple[int, str]] = {}
         self.revision = 0
 
     def record_plan(self, state: ZoneState, plan: ZonePlan, settings: Settings, now: Now) -> None:
         """Replace the open changes of a zone with the changes of its new plan."""
         zone, block_reason = state.name, describe_write_block(state, settings)
-        zone_changes = self._zones.setdefault(zone, _ZoneChanges())
+        zone_changes = self._changes_by_zone.setdefault(zone, _ZoneChanges())
         zone_changes.is_planned = True
         sent_ids = zone_changes.in_flight_ids
         views = [
@@ -154,7 +154,7 @@ class ChangeHistory:
         id_ = change_id(zone, change)
         zone_changes.tracked_ids.add(id_)
         self._decided_mono.setdefault(id_, now.mono)
-        attempts, error = self.failures.get(id_, (0, None))
+        attempt_count, error = self.failures_by_id.get(id_, (0, None))
         return build_change_view(
             id_,
             zone,
@@ -163,13 +163,13 @@ class ChangeHistory:
             self._created_wall.setdefault(id_, now.wall),
             blocked_by=block_reason,
             plan_id=plan_id,
-            attempts=attempts,
+            attempt_count=attempt_count,
             error=error,
         )
 
     def record_sent(self, plan: Plan, now: Now) -> None:
         """Mark the changes of a plan as being written."""
-        zone_changes = self._zones.setdefault(plan.zone, _ZoneChanges())
+        zone_changes = self._changes_by_zone.setdefault(plan.zone, _ZoneChanges())
         zone_changes.in_flight[plan.id] = [
             self._track_open_change(zone_changes, plan.zone, change, None, now, plan.id)
             for change in plan.changes
@@ -178,7 +178,7 @@ class ChangeHistory:
 
     def _pop_in_flight(self, plan: Plan) -> list[ChangeView]:
         """Remove and return the changes of a plan, or a part of one, whose write has ended."""
-        if (zone_changes := self._zones.get(plan.zone)) is None:
+        if (zone_changes := self._changes_by_zone.get(plan.zone)) is None:
             return []
         views, keys = zone_changes.in_flight.pop(plan.id, []), plan.keys
         if remaining_views := [view for view in views if view.key not in keys]:
@@ -206,7 +206,7 @@ class ChangeHistory:
         self, zone: str, writes: Iterable[tuple[Change, str]], now: Now
     ) -> None:
         """Mark the changes that a read found in DNS as applied; each comes with its plan's id."""
-        zone_changes = self._zones.setdefault(zone, _ZoneChanges())
+        zone_changes = self._changes_by_zone.setdefault(zone, _ZoneChanges())
         views = [
             self._track_open_change(zone_changes, zone, change, None, now, plan_id)
             for change, plan_id in writes
@@ -218,7 +218,7 @@ class ChangeHistory:
 
     def _append_to_history(self, views: list[ChangeView]) -> None:
         self.revision += 1
-        self.unverified_ids |= {view.key: view.id for view in views}
+        self.unverified_id_by_key |= {view.key: view.id for view in views}
         # Leave test writes out of the history; the provider reports their result. A test write
         # changes no address, so it would look published even if the name server never loaded it.
         views = [view for view in views if not view.is_test_write]
@@ -226,14 +226,14 @@ class ChangeHistory:
         self._unlisted_count += len(views)
         del self._past_views[: -max(FINISHED_CHANGES_MAX, self._unlisted_count)]
 
-    def _to_applied_view(self, view: ChangeView, attempts: int, now: Now) -> ChangeView:
+    def _to_applied_view(self, view: ChangeView, attempt_count: int, now: Now) -> ChangeView:
         decided_mono = self._decided_mono.pop(view.id, None)
         self._created_wall.pop(view.id, None)
-        self.failures.pop(view.id, None)
+        self.failures_by_id.pop(view.id, None)
         return replace(
             view,
             state="applied",
-            attempts=attempts,
+            attempts=attempt_count,
             error=None,
             applied_wall=now.wall,
             decided_to_applied_s=None if decided_mono is None else now.mono - decided_mono,
@@ -244,15 +244,18 @@ class ChangeHistory:
         """Record a failed write; its changes stay pending and show the error."""
         retries: dict[str, ChangeView] = {}
         for view in self._pop_in_flight(plan):
-            attempts = self.failures.get(view.id, (0, ""))[0] + 1
-            self.failures[view.id] = (attempts, failure.sentence)
-            failed_view = replace(view, state="failed", attempts=attempts, error=failure.sentence)
+            n_attempts = self.failures_by_id.get(view.id, (0, ""))[0] + 1
+            self.failures_by_id[view.id] = (n_attempts, failure.sentence)
+            failed_view = replace(view, state="failed", attempts=n_attempts, error=failure.sentence)
             retries[view.id] = replace(failed_view, state="pending", plan_id=None)
             if failure.kind == "refused":
                 self._add_failed_attempt(failed_view)
-        rows = self._zones.get(plan.zone)
-        if rows is not None and rows.is_planned:
-            rows.open = [*(view for view in rows.open if view.id not in retries), *retries.values()]
+        zone_changes = self._changes_by_zone.get(plan.zone)
+        if zone_changes is not None and zone_changes.is_planned:
+            zone_changes.open = [
+                *(view for view in zone_changes.open if view.id not in retries),
+                *retries.values(),
+            ]
         self.revision += 1
 
     def _add_failed_attempt(self, view: ChangeView) -> None:
@@ -286,7 +289,7 @@ class ChangeHistory:
     def forget_zones(self, zones: Iterable[str]) -> None:
         """Drop the open changes of zones that this instance no longer writes."""
         for zone in zones:
-            if (zone_changes := self._zones.get(zone)) is None:
+            if (zone_changes := self._changes_by_zone.get(zone)) is None:
                 continue
             zone_changes.open, zone_changes.is_planned = [], False
             self._prune(zone, zone_changes)
@@ -300,18 +303,18 @@ class ChangeHistory:
                 self._past_views[i] = replace(view, state="superseded")
                 self.revision += 1
         for id_ in stale_ids:
-            for entries_by_id in (self._created_wall, self._decided_mono, self.failures):
+            for entries_by_id in (self._created_wall, self._decided_mono, self.failures_by_id):
                 entries_by_id.pop(id_, None)
         changes.tracked_ids -= stale_ids
         if not (changes.open or changes.in_flight):
-            del self._zones[zone]
+            del self._changes_by_zone[zone]
 
     def views(self) -> tuple[ChangeView, ...]:
         """Return all changes: first the unfinished ones, then the finished ones, newest first."""
-        zones = self._zones.values()
+        zones = self._changes_by_zone.values()
         open_views = [view for changes in zones for view in changes.open]
-        in_flight = [view for z in zones for views in z.in_flight.values() for view in views]
-        all_views = (*in_flight, *open_views, *reversed(self._past_views))
+        in_flight_views = [view for z in zones for views in z.in_flight.values() for view in views]
+        all_views = (*in_flight_views, *open_views, *reversed(self._past_views))
         del self._past_views[:-FINISHED_CHANGES_MAX]
         self._unlisted_count = 0
         return all_views

@@ -64,13 +64,13 @@ class EndpointSnapshot:
         self, balancer: Balancer, states: AddressStates, context: EvaluationContext
     ) -> None:
         lb, health = balancer.lb, balancer.health
-        omission_reasons = balancer.choice.omission_reasons(balancer.healthy)
+        omission_by_address = balancer.choice.omission_reasons(balancer.healthy)
         self._lb = lb
         self._indexes, self._states, self._since = health.indexes, health.states, health.since_wall
         self._votes, self._overrides = context.votes, states.overrides
         self._status_by_address: dict[str, _AddressStatus] = {}
         for entry, c in zip(health.addresses, states.candidates, strict=True):
-            damper, omission = entry.damper, omission_reasons.get(c.address)
+            damper, omission = entry.damper, omission_by_address.get(c.address)
             waiting_s = damper.required_duration_s(lb.policy, context.now.mono)
             awaits_failback = c.address in balancer.awaiting_failback
             self._status_by_address[c.address] = _shared_address_status(
@@ -100,11 +100,11 @@ class EndpointSnapshot:
         index, address = self._indexes[position], self._status_by_address[endpoint.address]
         override = self._overrides[position] if self._overrides else None
         health_state, text = self._state_and_text(endpoint, index, address, override)
-        request = self._lb.endpoints[position].monitor
-        if is_options_check(request):
+        monitor = self._lb.endpoints[position].monitor
+        if is_options_check(monitor):
             text = f"OPTIONS request: {text}"
         else:
-            request = endpoint.monitor
+            monitor = endpoint.monitor
         return EndpointView(
             endpoint,
             health_state,
@@ -116,7 +116,7 @@ class EndpointSnapshot:
             text,
             index,
             address.settles_wall,
-            client_url(request) if is_auto_detected else "",
+            client_url(monitor) if is_auto_detected else "",
             tuple([self._indexes[p] for p in positions if p != position]),
             address.omission_reason,
         )

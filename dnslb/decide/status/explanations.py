@@ -122,9 +122,9 @@ def describe_external_edit(
     For a large RRset, only the addresses that differ from ``desired_addresses`` are listed.
     """
     verb = "had" if is_past else "has"
-    difference = frozenset(published_addresses).symmetric_difference(desired_addresses)
-    extra_addresses = [address for address in published_addresses if address in difference]
-    less = [address for address in desired_addresses if address in difference]
+    differing_addresses = frozenset(published_addresses).symmetric_difference(desired_addresses)
+    extra_addresses = [address for address in published_addresses if address in differing_addresses]
+    less = [address for address in desired_addresses if address in differing_addresses]
     if not extra_addresses and not less:
         return f" (it {verb} a different TTL)"
     if not published_addresses:

@@ -163,9 +163,9 @@ class FailoverWatchdog:
                 health = _lb_health(lb, votes, self._store.operator)
                 failovers += self._check_balancer(lb, votes, health, timers, start, context)
                 suspect_addrs = _minority_down_addresses(lb, indexes, tally, health.unknown_ips)
-                start_times = {a: timers.possibly_down_since.get(a, start) for a in suspect_addrs}
-                timers.possibly_down_since = start_times
-                if overdue_addresses := self._expired(start_times, POSSIBLY_DOWN_ALERT_S, mono):
+                start_by_ip = {a: timers.possibly_down_since.get(a, start) for a in suspect_addrs}
+                timers.possibly_down_since = start_by_ip
+                if overdue_addresses := self._expired(start_by_ip, POSSIBLY_DOWN_ALERT_S, mono):
                     self.possibly_down[lb.name] = overdue_addresses
             yield
         self.blocked_failovers = failovers
@@ -264,11 +264,11 @@ class FailoverWatchdog:
         waits_end_mono = self._safety_wait_end(balancer, health, timers.healthy_since)
         timers.grace_until = max(timers.grace_until, waits_end_mono)
         down_after_s = balancer.lb.policy.down_after_s
-        start_times = {
+        start_by_ip = {
             a: -math.inf if a in timers.late_ips else max(start + down_after_s, timers.grace_until)
             for a, start in timers.down_at.items()
         }
-        return self._expired(start_times, WITHDRAWAL_S_MAX, mono)
+        return self._expired(start_by_ip, WITHDRAWAL_S_MAX, mono)
 
     def _expired(self, starts: Mapping[str, float], limit_s: float, mono: float) -> tuple[str, ...]:
         """Return the addresses whose timers have run for ``limit_s``."""
@@ -351,8 +351,8 @@ class FailoverWatchdog:
     def _safety_wait_end(self, balancer: Balancer, health: _LbHealth, healthy_mono: float) -> float:
         """Return when the waits of safety rules 2.4, 4.7 and 4.9 end; each of them is bounded."""
         lb = balancer.lb
-        ends = (_end_of_up_after(balancer, address, healthy_mono) for address in health.up_ips)
-        ready_mono = max(healthy_mono, min(ends))
+        end_times = (_end_of_up_after(balancer, address, healthy_mono) for address in health.up_ips)
+        ready_mono = max(healthy_mono, min(end_times))
         outage = self._store.decisions.guard.outages.failures_of(lb.name)
         if outage is not None and outage.outage_mono is not None:
             ready_mono += lb.policy.up_after_s + RECOVERY_GRACE_S
@@ -376,11 +376,11 @@ def _lb_health(lb: LoadBalancer, votes: list[int], operator: OperatorState) -> _
     ``votes`` covers the endpoints, and then the checks of removed addresses, which can only fail.
     """
     tiers: dict[str, dict[int, set[int]]] = {}
-    overrides: dict[str, set[str]] = {address: {"drain"} for address, _ in lb.cordoned}
+    overrides_by_address: dict[str, set[str]] = {address: {"drain"} for address, _ in lb.cordoned}
     for endpoint, vote in zip((*lb.endpoints, *lb.removed), votes, strict=True):
         override = find_override(operator, lb.name, endpoint) if operator.overrides else None
         if override is not None:
-            overrides.setdefault(endpoint.address, set()).add(override.kind)
+            overrides_by_address.setdefault(endpoint.address, set()).add(override.kind)
         is_forced_up = override is not None and override.kind == "force-up"
         tier_votes = tiers.setdefault(endpoint.address, {}).setdefault(endpoint.priority, set())
         lacks_role = vote == UP and lb.lacks_role_check(endpoint.address, endpoint.priority)
@@ -390,7 +390,7 @@ def _lb_health(lb: LoadBalancer, votes: list[int], operator: OperatorState) -> _
         priority = min((p for p, states in by_priority.items() if DOWN not in states), default=None)
         if priority is None:
             health.failing_ips.append(address)
-        if address in removed_addrs or overrides.get(address, set()) - {"force-up"}:
+        if address in removed_addrs or overrides_by_address.get(address, set()) - {"force-up"}:
             continue
         if address in lb.visits.unseen if priority is None else UNKNOWN in by_priority[priority]:
             health.unknown_ips.append(address)

@@ -20,20 +20,20 @@ def changed_rrsets(old_state: Checkpoint, state: Checkpoint) -> dict[RRsetKey, O
     """Return the owned RRsets whose newest values differ, with None for those no longer owned."""
     old, new_rrsets = old_state.owned, state.owned
     rrsets = {key: rrset for key, rrset in new_rrsets.items() if old.get(key) is not rrset}
-    changes: dict[RRsetKey, OwnedRRset | None] = {
+    changed_by_key: dict[RRsetKey, OwnedRRset | None] = {
         key: rr for key, rr in rrsets.items() if key not in old or old[key].newest != rr.newest
     }
-    return changes | dict.fromkeys(old.keys() - new_rrsets.keys())
+    return changed_by_key | dict.fromkeys(old.keys() - new_rrsets.keys())
 
 
 def changes_between(
-    old_state: Checkpoint, new_state: Checkpoint, wall: float, reason: str
+    old_checkpoint: Checkpoint, new_checkpoint: Checkpoint, wall: float, reason: str
 ) -> Iterator[ChangeView]:
     """Yield the DNS changes between two checkpoints, as applied changes.
 
     ``wall`` is when this instance learned of them, and ``reason`` is the reason to show.
     """
-    old_rrs, new_rrsets = old_state.owned, new_state.owned
+    old_rrs, new_rrsets = old_checkpoint.owned, new_checkpoint.owned
     for key, rrset in new_rrsets.items():
         # A key that is new was adopted, or its first write is not confirmed yet.
         if (old_rrset := old_rrs.get(key, rrset)) is not rrset and old_rrset.values != rrset.values:

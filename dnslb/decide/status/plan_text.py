@@ -88,12 +88,12 @@ def _explain_update(diff: RRsetDifference, added: Sequence[str], withdrawn: Sequ
         return text
     if diff.rrset is not None and not added and not withdrawn:
         return f"from {diff.rrset.ttl} to {diff.ttl} s"
-    overrides = {
+    text_by_ip = {
         address: override
         for address in (*added, *withdrawn)
         if (override := describe_causing_override(diff.balancer, address, is_add=address in added))
     }
-    return prefix_with_overrides(overrides, added, withdrawn, text) if overrides else text
+    return prefix_with_overrides(text_by_ip, added, withdrawn, text) if text_by_ip else text
 
 
 def _explain_difference(d: RRsetDifference, added: Sequence[str], withdrawn: Sequence[str]) -> str:
@@ -127,17 +127,17 @@ def _clause_subject(
 
 
 def prefix_with_overrides(
-    overrides: Mapping[str, str], added_ips: Sequence[str], removed_ips: Sequence[str], reason: str
+    text_by_ip: Mapping[str, str], added_ips: Sequence[str], removed_ips: Sequence[str], reason: str
 ) -> str:
     """Prefix ``reason`` with the overrides that caused a change, each listed once.
 
-    ``overrides`` maps addresses to descriptions of their overrides. The text says which addresses
+    ``text_by_ip`` maps addresses to descriptions of their overrides. The text says which addresses
     an override applies to, unless it applies to all that change.
     """
     addrs_by_override: dict[str, list[str]] = {}
-    for address, text in overrides.items():
+    for address, text in text_by_ip.items():
         addrs_by_override.setdefault(text, []).append(address)
-    is_shared = len(addrs_by_override) == 1 and len(overrides) == len(added_ips) + len(removed_ips)
+    is_shared = len(addrs_by_override) == 1 and len(text_by_ip) == len(added_ips) + len(removed_ips)
     clauses = [
         text if is_shared else f"{_clause_subject(addrs, added_ips, removed_ips)} {text}"
         for text, addrs in addrs_by_override.items()

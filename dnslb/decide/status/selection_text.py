@@ -180,8 +180,8 @@ class SelectionExplainer:
             clauses.append(f"{_stays_clause(unknown_addresses)} while {pronoun} health is unknown")
         return clauses
 
-    def _last_resort_clauses(self, selection: Collection[str]) -> list[str]:
-        in_use = [c for c in self._lb.serving if c.last_resort and c.address in selection]
+    def _last_resort_clauses(self, selected_addrs: Collection[str]) -> list[str]:
+        in_use = [c for c in self._lb.serving if c.last_resort and c.address in selected_addrs]
         return [
             f"{join_limited(addresses)} {is_or_are(addresses)} published {text}, because no other "
             "address is available"
@@ -240,7 +240,7 @@ class SelectionExplainer:
 
     def _describe_all_down(self, rule_effect: Why, subjects: Collection[str]) -> str:
         """Explain what is published while all addresses are down."""
-        policy, published, text = self._lb.policy, self._lb.dns_addrs, self._summary()
+        policy, dns_addrs, text = self._lb.policy, self._lb.dns_addrs, self._summary()
         if policy.when_all_down == "fallback" and not policy.fallback:
             text += f", and the fallback {join_limited(policy.fallback_names)} has no known address"
         subject_text = f"{join_limited(sorted(subjects), 3)} {is_or_are(subjects)}"
@@ -250,11 +250,11 @@ class SelectionExplainer:
             effect = f", so {subject_text} added back as a last resort"
         elif rule_effect is Why.REPUBLISHED_OVER_STANDBY:
             effect = f", so {subject_text} added back as a last resort, in place of the standby"
-        elif published:
+        elif dns_addrs:
             effect = self._describe_keep_effect(set(subjects))
         else:
             return (
-                f"{text}, so {'DNS is unchanged' if published is None else 'no record is created'}"
+                f"{text}, so {'DNS is unchanged' if dns_addrs is None else 'no record is created'}"
             )
         return f"{text}{effect} (when-all-down = {policy.when_all_down})"
 

@@ -121,7 +121,7 @@ class StatusBuilder:
         self._gate_alert_mono: float | None = None
         self._restart_deadlines: Mapping[str, float] = {}
         """The agents that stopped reporting recently, with the end of each one's grace period."""
-        self._balancers: Mapping[str, Balancer] = {}
+        self._balancers_by_name: Mapping[str, Balancer] = {}
         self._balancer_views: Mapping[str, LoadBalancerView] = {}
         self._zone_views: Mapping[str, ZoneView] = {}
         self._site_totals = _SiteTotals()
@@ -187,7 +187,7 @@ class StatusBuilder:
             lease=context.lease,
             gate=describe_gate(context.gate, context.settings),
             operator=operator,
-            released=self._released_names,
+            released_names=self._released_names,
             attention=self._alert_list.update(
                 alerts,
                 self._history,
@@ -204,10 +204,10 @@ class StatusBuilder:
             name_tables=settings.name_tables,
             lacking_config=None if digests is None else ConfigView(digests.digest, digests.prints),
             old_ttls=dict(self._store.decisions.metadata.old_ttls),
-            withdrawn=dict(self._store.decisions.metadata.withdrawn),
+            withdrawn_by_rrset=dict(self._store.decisions.metadata.withdrawn),
             released_addresses=self._store.decisions.metadata.released,
             released_rrsets=self._released_rrsets(),
-            verdicts={w: votes.states.count(byte) for byte, w in enumerate(VOTE_STATES)},
+            health_counts={w: votes.states.count(byte) for byte, w in enumerate(VOTE_STATES)},
         )
         return self.latest_status
 
@@ -257,9 +257,9 @@ class StatusBuilder:
         if self._started_mono is None or now.mono < self._started_mono + _AGENT_START_GRACE_S:
             return agent_alerts(agents, settings, False, self._restart_deadlines), True
         stale_agents = [agent for agent in agents if not agent.fresh]
-        new = {a.name for a in stale_agents if a.report is None and now.mono < due[a.name]}
-        expected_alert_keys = {("agent-silent", name) for name in new}
-        is_starting = 0 < len(new) == len(stale_agents) > len(agents) - settings.quorum
+        new_agents = {a.name for a in stale_agents if a.report is None and now.mono < due[a.name]}
+        expected_alert_keys = {("agent-silent", name) for name in new_agents}
+        is_starting = 0 < len(new_agents) == len(stale_agents) > len(agents) - settings.quorum
         if is_starting:
             expected_alert_keys.add(("no-quorum-of-agents", "agents"))
         alerts = agent_alerts(agents, settings, True, self._restart_deadlines)
@@ -339,8 +339,8 @@ class StatusBuilder:
         if context.lease is not None or settings.dry_run:
             # A follower cannot tell: the leader may have a name that its own configuration lacks.
             alerts += self._unconfigured_name_alerts()
-        held_changes = self._queue.held_changes
-        alerts += reverted_drift_alerts(self._reverted_edits, held_changes, settings, now)
+        held_changes_by_id = self._queue.held_changes
+        alerts += reverted_drift_alerts(self._reverted_edits, held_changes_by_id, settings, now)
         alerts += override_and_pause_alerts(operator, settings, now)
         return alerts
 
@@ -356,25 +356,25 @@ class StatusBuilder:
         return alerts
 
     def _update_balancers(
-        self, balancers: Mapping[str, Balancer], settings: Settings
+        self, balancers_by_name: Mapping[str, Balancer], settings: Settings
     ) -> Iterator[None]:
         evaluated_names, self._evaluated_names = self._evaluated_names, {}
-        if not evaluated_names and balancers is self._balancers:
+        if not evaluated_names and balancers_by_name is self._balancers_by_name:
             return
-        views = dict(self._balancer_views)
-        if balancers is not self._balancers:
-            self._balancers = balancers
-            for name in views.keys() - balancers.keys():
-                del views[name]
+        views_by_name = dict(self._balancer_views)
+        if balancers_by_name is not self._balancers_by_name:
+            self._balancers_by_name = balancers_by_name
+            for name in views_by_name.keys() - balancers_by_name.keys():
+                del views_by_name[name]
                 self._site_totals.replace_counts(name, {})
                 self._alert_list.update_load_balancer(name, None, settings)
         for name in evaluated_names:
-            if name in balancers and (view := balancers[name].view) is not None:
-                views[name] = view
+            if name in balancers_by_name and (view := balancers_by_name[name].view) is not None:
+                views_by_name[name] = view
                 self._site_totals.replace_counts(name, view.sites)
                 self._alert_list.update_load_balancer(name, view, settings)
                 yield
-        self._balancer_views = views
+        self._balancer_views = views_by_name
 
     def _update_zones(self, settings: Settings, now: Now) -> Iterator[None]:
         """Rebuild the views and alerts of zones that changed, or whose alert is due to escalate."""
@@ -382,17 +382,17 @@ class StatusBuilder:
         changed_zones.update(self._alert_list.zone_escalation_times.pop_due(now.mono))
         if not changed_zones:
             return
-        views = dict(self._zone_views)
+        views_by_zone = dict(self._zone_views)
         for name in sorted(changed_zones):
             zone, plan = self._zones.by_name.get(name), self._queue.plans.get(name)
             if zone is None:
-                views.pop(name, None)
+                views_by_zone.pop(name, None)
             else:
-                views[name] = build_zone_view(zone, settings)
+                views_by_zone[name] = build_zone_view(zone, settings)
             problems = () if plan is None else plan.problems
             self._alert_list.update_zone(name, zone, problems, settings, now)
             yield
-        self._zone_views = views
+        self._zone_views = views_by_zone
 
     def _update_changes(self) -> None:
         history = self._history
@@ -417,13 +417,13 @@ class StatusBuilder:
             if (rrset := owned_rrsets.get(key))
         }
 
-    def _update_released_names(self, balancers: Mapping[str, Balancer]) -> None:
+    def _update_released_names(self, balancers_by_name: Mapping[str, Balancer]) -> None:
         """Recompute the released names (owned but not configured) if either set changed."""
         decisions = self._store.decisions
-        cache_key = (decisions.names_revision, decisions.load_count, id(balancers))
+        cache_key = (decisions.names_revision, decisions.load_count, id(balancers_by_name))
         if cache_key != self._released_cache_key:
             self._released_cache_key = cache_key
-            names = {k.name for k in decisions.owned if k.name not in balancers}
+            names = {k.name for k in decisions.owned if k.name not in balancers_by_name}
             self._released_names = tuple(sorted(names))
 
 
@@ -439,7 +439,7 @@ def _agent_restart_deadlines(
         agent.name: agent.seen_mono + settings.report_max_age_s
         for agent in agents
         if not agent.fresh and agent.seen_mono is not None
-        if not (agent.is_disregarded or (agent.report is not None and agent.report.cut_off))
+        if not (agent.is_disregarded or (agent.report is not None and agent.report.is_cut_off))
     }
     return {
         name: expiry_mono + _AGENT_RESTART_GRACE_S
@@ -453,7 +453,7 @@ class _SiteTotals:
 
     def __init__(self) -> None:
         self._counts_by_balancer: dict[str, Mapping[str, SiteCounts]] = {}
-        self._balancers_per_site: Counter[str] = Counter()
+        self._lb_count_by_site: Counter[str] = Counter()
         self._counts_by_site: dict[str, SiteCounts] = {}
 
     def replace_counts(self, lb: str, counts: Mapping[str, SiteCounts]) -> None:
@@ -466,7 +466,7 @@ class _SiteTotals:
             self._counts_by_balancer[lb] = counts
         for site_counts, sign in ((old_counts, -1), (counts, 1)):
             for site, delta in site_counts.items():
-                self._balancers_per_site[site] += sign
+                self._lb_count_by_site[site] += sign
                 totals = self._counts_by_site.get(site, SiteCounts())
                 self._counts_by_site[site] = SiteCounts(
                     *(a + sign * b for a, b in zip(totals, delta, strict=True))
@@ -476,7 +476,7 @@ class _SiteTotals:
         return tuple(
             SiteView(
                 site,
-                self._balancers_per_site[site],
+                self._lb_count_by_site[site],
                 counts,
                 operator.overrides.get((ANY_SCOPE, to_subject(site))),
             )

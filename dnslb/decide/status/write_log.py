@@ -50,14 +50,14 @@ class WriteLog:
         text = f"the cluster now uses the configuration of the leader, {leader}"
         self._log.log("configuration", text, now, digest=digest)
 
-    def log_held_changes(self, held_changes: Mapping[str, HeldChange], now: Now) -> None:
+    def log_held_changes(self, held_changes_by_id: Mapping[str, HeldChange], now: Now) -> None:
         """Log each change that is newly held."""
-        for held_id in sorted(held_changes.keys() - self._logged_held_ids):
-            if held_changes[held_id].dropped_by is None:
-                text = f"change {held_id} is held: {held_changes[held_id].change.reason}"
-                addresses_text = join_limited(sorted(held_changes[held_id].addresses))
+        for held_id in sorted(held_changes_by_id.keys() - self._logged_held_ids):
+            if held_changes_by_id[held_id].dropped_by is None:
+                text = f"change {held_id} is held: {held_changes_by_id[held_id].change.reason}"
+                addresses_text = join_limited(sorted(held_changes_by_id[held_id].addresses))
                 self._log.log("held", text, now, id=held_id, addresses=addresses_text)
-        self._logged_held_ids = set(held_changes)
+        self._logged_held_ids = set(held_changes_by_id)
 
     def on_lookup_failed(self, name: str, failure: Failure, is_new: bool, now: Now) -> None:
         self._log.increment("read_failures")
@@ -130,9 +130,9 @@ class WriteLog:
 
     def _describe_applied(self, zone: str, change: Change, healthy_when_sent: int | None) -> str:
         """Describe a written change; ``healthy_when_sent`` counts its name's healthy addresses."""
-        if change.renews and change.cause == "configuration":
+        if change.is_renewal and change.cause == "configuration":
             return f"zone {zone}: {TEST_WRITE_DONE}"
-        if change.renews and change.cause == "drift":
+        if change.is_renewal and change.cause == "drift":
             return f"zone {zone}: {change.reason}"
         reason, balancer = change.reason, self._balancers.by_name.get(change.key.name)
         if balancer is not None and healthy_when_sent is not None:
@@ -176,7 +176,7 @@ class WriteLog:
         self._history.record_published((entry.expected for entry in seen), now)
 
     def _log_published(self, rrset: ExpectedRRset, text: str, now: Now) -> None:
-        pending_id = self._history.unverified_ids.pop(rrset.key, "")
+        pending_id = self._history.unverified_id_by_key.pop(rrset.key, "")
         self._log.log("published", f"{rrset.key}: {text}", now, plan=rrset.plan_id, id=pending_id)
 
     def on_lag_report(self, report: VerificationReport, overdue: frozenset[str], now: Now) -> None:
@@ -187,7 +187,7 @@ class WriteLog:
                 self._log.log("not-published", text, now, server=server)
         for server in sorted(overdue - {lag.server for lag in report.lagging}):
             text = f"name server {server} has caught up with the changes to {report.zone}"
-            is_dropped = report.queried is not None and server not in report.queried
+            is_dropped = report.queried_servers is not None and server not in report.queried_servers
             if is_dropped or report.unverified is not None:
                 text = f"name server {server} is no longer queried for {report.zone}"
             self._log.log("caught-up", text, now, server=server)

@@ -34,14 +34,14 @@ class WritesInFlight:
         self,
         zones: ZoneRegistry,
         store: StoreClient,
-        verification: PropagationTracker,
+        tracker: PropagationTracker,
         history: ChangeListener,
         listener: WriteListener,
     ) -> None:
         self._zones = zones
         self._store = store
-        self._verification = verification
-        self._history = history
+        self._tracker = tracker
+        self._change_listener = history
         self._listener = listener
         self.approvals: dict[str, Approvals] = {}
         """The approvals that each write in flight will consume, by plan id."""
@@ -68,7 +68,7 @@ class WritesInFlight:
         self.approvals[write_plan.id] = {
             id_: approval for id_, approval in plan.approvals.items() if approval[1] <= addresses
         }
-        self._history.record_sent(write_plan, now)
+        self._change_listener.record_sent(write_plan, now)
         self._listener.on_write_sent(write_plan)
         return [ApplyPlan(write_plan)]
 
@@ -80,15 +80,15 @@ class WritesInFlight:
         if plan.id not in zone.abandoned_plan_ids:
             return True
         zone.abandoned_plan_ids.remove(plan.id)
-        self._history.record_superseded(plan)
+        self._change_listener.record_superseded(plan)
         return False
 
     def record_failure(self, plan: Plan, failure: Failure, approvals: Approvals, now: Now) -> None:
         """Handle a failed write, by scheduling a retry."""
         if failure.kind == "gated":
-            self._history.record_superseded(plan)
+            self._change_listener.record_superseded(plan)
         else:
-            self._history.record_failed(plan, failure)
+            self._change_listener.record_failed(plan, failure)
         if (zone := self._zones.by_name.get(plan.zone)) is None:
             return
         if failure.kind in ("unknown", "temporary", "unmarked"):
@@ -106,9 +106,9 @@ class WritesInFlight:
         self._zones.record_provider_success(plan.zone)
         if (zone := self._zones.by_name.get(plan.zone)) is not None:
             zone.record_receipt(plan, receipt, now)
-            self._verification.start_verifying(zone, {c.key: plan.id for c in plan.changes}, now)
-        if any(view.is_test_write for view in self._history.record_applied(plan, now)):
-            self._verification.test_writes[plan.zone] = plan.id
+            self._tracker.start_verifying(zone, {c.key: plan.id for c in plan.changes}, now)
+        if any(view.is_test_write for view in self._change_listener.record_applied(plan, now)):
+            self._tracker.test_writes[plan.zone] = plan.id
         self._record_as_owned(plan, receipt, () if zone is None else zone.keys_in_flight())
         changed_keys = {change.key for change in plan.changes}
         for approval_id, (key, addresses) in approvals.items():
@@ -170,12 +170,12 @@ class WritesInFlight:
             elif entry is not None and not matches_our_write(zone_rrset, entry):
                 ttl, values = (zone_rrset.ttl, zone_rrset.values) if zone_rrset else (entry.ttl, ())
                 decisions.set_owned(key, OwnedRRset(zone.name, ttl, values))
-            for approval_id, addresses in match.approvals.items():
+            for approval_id, addresses in match.approvals_by_id.items():
                 self._consume_approval(approval_id, key, addresses)
             confirmed_writes.append(match)
         if confirmed_writes:
-            plan_ids = {write.change.key: write.plan_id for write in confirmed_writes}
-            self._verification.start_verifying(zone, plan_ids, now)
+            plan_id_by_key = {write.change.key: write.plan_id for write in confirmed_writes}
+            self._tracker.start_verifying(zone, plan_id_by_key, now)
             self._listener.on_confirmed_by_read(
-                zone.name, confirmed_writes, proxied_among(zone, plan_ids, now), now
+                zone.name, confirmed_writes, proxied_among(zone, plan_id_by_key, now), now
             )

@@ -50,7 +50,7 @@ class RelocatedOwnership:
         # For each zone whose records turned out not to be owned by dnslb, the version of the
         # decisions that records this. The zone's ownership marker may be written only after that
         # version is stored.
-        self._not_owned_versions: dict[str, int] = {}
+        self._not_owned_version_by_zone: dict[str, int] = {}
         # Maps each name that an ownership marker lists, but that is no longer configured, to its
         # zone. The entry is removed once the name's records have been read.
         self.zone_by_listed_name: dict[str, str] = {}
@@ -69,11 +69,11 @@ class RelocatedOwnership:
         # A dry run need not wait for a commit: it stores nothing and claims no marker.
         settled_zones = [
             zone_name
-            for zone_name, version in self._not_owned_versions.items()
+            for zone_name, version in self._not_owned_version_by_zone.items()
             if decisions.stored_version >= version or not is_leader
         ]
         for name in settled_zones:
-            del self._not_owned_versions[name]
+            del self._not_owned_version_by_zone[name]
             zones.to_request.add(name)
         due_zones = []
         for name in zones.to_request:
@@ -83,7 +83,7 @@ class RelocatedOwnership:
             if not self._settings.provider_of(name).capabilities.marked:
                 zone.is_in_doubt = False
                 continue
-            zone.is_in_doubt = is_unknown or name in self._not_owned_versions
+            zone.is_in_doubt = is_unknown or name in self._not_owned_version_by_zone
             is_reading = name in self._marker_reads_in_flight
             if is_unknown and not is_reading and now.mono >= zone.not_before_mono:
                 due_zones.append(name)
@@ -113,7 +113,7 @@ class RelocatedOwnership:
         )
         self._resolve_ownership(zone, set_aside_keys if is_own_marker else frozenset(), now)
         if not is_own_marker:
-            self._not_owned_versions[zone.name] = self._store.awaited_version = (
+            self._not_owned_version_by_zone[zone.name] = self._store.awaited_version = (
                 self._store.decisions.version
             )
         return self._zones.names_in(zone.name)

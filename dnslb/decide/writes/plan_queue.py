@@ -27,7 +27,7 @@ class PlanQueue:
 
     A zone is queued (``backlog``) after its records, its load balancers or the shared inputs have
     changed. It may then have to wait until all its names are evaluated (``_incomplete_zones``), or
-    until the guard has seen all withdrawals of a mass failure (``_pending_withdrawals``). Queueing
+    until the guard has seen all withdrawals of a mass failure (``_withdrawals_by_zone``). Queueing
     a zone discards its unsent plan.
     """
 
@@ -43,7 +43,7 @@ class PlanQueue:
         self._store = store
         self._balancers = balancers
         self._intents = intents
-        self._history = history
+        self._change_listener = history
         self.plans: dict[str, ZonePlan] = {}
         """The plans of the zones that are not in their desired state."""
         self.held_changes: dict[str, HeldChange] = {}
@@ -60,7 +60,7 @@ class PlanQueue:
 
         Planning them earlier would cause several writes where one is enough.
         """
-        self._pending_withdrawals: dict[str, list[Withdrawal]] = {}
+        self._withdrawals_by_zone: dict[str, list[Withdrawal]] = {}
         """By zone, the withdrawals that wait until those of all zones can be checked against the
         limit together.
         """
@@ -73,7 +73,7 @@ class PlanQueue:
         self._stages = (
             self.backlog,
             self._incomplete_zones,
-            self._pending_withdrawals,
+            self._withdrawals_by_zone,
             self.checked_zones,
         )
         self._cache_key: tuple[object, ...] = ()
@@ -103,7 +103,7 @@ class PlanQueue:
             self.withdrawing_zones.discard(zone)
             self.due_times.put(zone, NEVER)
         self._zones.changed.update(zones)
-        self._history.forget_zones(zones)
+        self._change_listener.forget_zones(zones)
 
     def _drop_held_changes(self, plan: ZonePlan | None) -> None:
         for held_change in plan.held_changes if plan else ():
@@ -145,7 +145,7 @@ class PlanQueue:
         if has_new_cache_key := cache_key != self._cache_key:
             self._cache_key = cache_key
             changed_zones.update(self.plans, self._unsynced_names, self._zones_with_deletions())
-            changed_zones.update(self._incomplete_zones, self._pending_withdrawals)
+            changed_zones.update(self._incomplete_zones, self._withdrawals_by_zone)
         self._incomplete_zones -= changed_zones
         self.backlog.add(changed_zones)
         self._intents.discard(changed_zones)
@@ -171,7 +171,7 @@ class PlanQueue:
         """Yield the zones in which a failover waits for the claim or read in progress."""
         for name in sorted(changed_zones) if self._failing_names else ():
             zone = self._zones.by_name.get(name)
-            is_busy = zone is not None and (zone.is_reading or zone.pending_claim is not None)
+            is_busy = zone is not None and (zone.is_reading or zone.pending_token is not None)
             if is_busy and not self._failing_names.isdisjoint(self._unsynced_names.get(name, ())):
                 yield name
 
@@ -229,7 +229,7 @@ class PlanQueue:
             use_main_queue = self.backlog.has_urgent or not self.checked_zones
             name = (self.backlog if use_main_queue else self.checked_zones).pop()
             self.checked_zones.discard(name)
-            self._pending_withdrawals.pop(name, None)
+            self._withdrawals_by_zone.pop(name, None)
             has_work = self._unsynced_names.get(name) or name in cleanup_zones or name in self.plans
             if (zone := self._zones.by_name.get(name)) is None:
                 self._forget_zones([name])
@@ -267,7 +267,7 @@ class PlanQueue:
         One failure can cause withdrawals in many zones, and the guard must judge them together.
         Zones with new withdrawals therefore wait until the withdrawals of all zones are known.
         """
-        backlog = self._pending_withdrawals
+        backlog = self._withdrawals_by_zone
         # A name with an address to withdraw is always queued as urgent, so all withdrawals are
         # known once no urgent work is left.
         if self._balancers.queue.has_urgent or self.backlog.has_urgent:

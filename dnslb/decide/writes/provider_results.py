@@ -56,7 +56,7 @@ class ProviderResults:
     def on_marker_claim_ended(self, event: MarkerClaimEnded, now: Now) -> None:
         self._zones.changed.add(event.zone)
         zone, failure = self._zones.by_name.get(event.zone), event.failure
-        if zone is None or zone.pending_claim != event.token:
+        if zone is None or zone.pending_token != event.token:
             return
         zone.record_marker_claim(event.token, failure, now)
         if failure is None:

@@ -53,7 +53,7 @@ class PropagationTracker:
         self._expected: dict[str, dict[RRsetKey, ExpectedRRset]] = {}
         # The id of the plan of each zone's latest test write.
         self.test_writes: dict[str, str] = {}
-        self._revisions: dict[str, int] = {}
+        self._revision_by_zone: dict[str, int] = {}
         # The zones whose expected records changed since they were last sent to the verifier.
         self._changed_zones: set[str] = set()
         # The zones that the verifier is watching.
@@ -98,22 +98,22 @@ class PropagationTracker:
 
         If this instance is no longer the leader, all verification stops.
         """
-        zones, changed_zones = self._zones.by_name, self._zones.changed
+        zones_by_name, changed_zones = self._zones.by_name, self._zones.changed
         self._is_leader = is_leader
         if not is_leader:
             self._initially_queued_zones.clear()
         else:
             yield from self._verify_existing_records(now)
         for name in self._expected.keys() & changed_zones if is_leader else list(self._expected):
-            zone = zones.get(name)
+            zone = zones_by_name.get(name)
             if zone is None or not is_leader:
                 self._expected[name] = {}
                 self._changed_zones.add(name)
-            elif zone.revision != self._revisions.get(name):
-                self._revisions[name] = zone.revision
+            elif zone.revision != self._revision_by_zone.get(name):
+                self._revision_by_zone[name] = zone.revision
                 self._drop_mismatched(zone)
         for name in changed_zones:
-            if (zone := zones.get(name)) is not None:
+            if (zone := zones_by_name.get(name)) is not None:
                 is_pending = bool(self._expected.get(name))
                 zone.is_answered = name in self._initially_queued_zones and not is_pending
         if is_leader and changed_zones:
@@ -144,22 +144,22 @@ class PropagationTracker:
         ``has_backlog`` is true if many DNS writes are queued. Zones that the verifier is not
         querying yet are then postponed.
         """
-        zones, changed_zones = self._zones.by_name, self._zones.changed
-        batch = self._changed_zones & self._watched_zones | self._next_zones(has_backlog, now)
+        zones_by_name, changed_zones = self._zones.by_name, self._zones.changed
+        due_zones = self._changed_zones & self._watched_zones | self._next_zones(has_backlog, now)
         actions: list[Action] = [
-            VerifyPropagation(name, dict(self._expected[name])) for name in sorted(batch)
+            VerifyPropagation(name, dict(self._expected[name])) for name in sorted(due_zones)
         ]
-        self._watched_zones |= batch
-        self._changed_zones = self._changed_zones - batch
-        for name in batch | (changed_zones - self._changed_zones):
+        self._watched_zones |= due_zones
+        self._changed_zones = self._changed_zones - due_zones
+        for name in due_zones | (changed_zones - self._changed_zones):
             if self._expected.get(name, True):
                 continue
             del self._expected[name]
-            self._revisions.pop(name, None)
+            self._revision_by_zone.pop(name, None)
             self.test_writes.pop(name, None)
             self._watched_zones.discard(name)
-            zone = zones.get(name)
-            if zone is not None and name in batch:
+            zone = zones_by_name.get(name)
+            if zone is not None and name in due_zones:
                 zone.lagging, zone.unqueried, zone.unverified = (), (), None
                 zone.served_addresses, zone.is_silent, zone.non_serving_servers = (), False, ()
         return actions
@@ -192,9 +192,9 @@ class PropagationTracker:
         Verification results are not stored, and a restart must not hide a lagging server. Records
         without a known owner are included, since at the first start they may already be correct.
         """
-        zones, owned = self._zones.by_name, self._store.decisions.owned
+        zones_by_name, owned = self._zones.by_name, self._store.decisions.owned
         for name in sorted(self._zones.changed - self._initially_queued_zones):
-            if (zone := zones.get(name)) is None:
+            if (zone := zones_by_name.get(name)) is None:
                 continue
             if self._settings.provider_of(name).unverified is not None:
                 self._initially_queued_zones.add(name)
@@ -246,5 +246,5 @@ class PropagationTracker:
             if lag.overdue or lag.server in zone.overdue_servers
         )
         zone.lagging, zone.unqueried, zone.is_silent = report.lagging, report.unasked, report.silent
-        zone.unverified, zone.served_addresses = report.unverified, report.answered
+        zone.unverified, zone.served_addresses = report.unverified, report.served_ips
         zone.non_serving_servers = report.not_serving

@@ -81,14 +81,14 @@ def _find_write_block(zone: ZoneState, context: PassContext) -> WriteBlock | Non
 
 
 def _leaves_enough_addresses(
-    zone: ZoneState, balancers: Mapping[str, Balancer], changes: Sequence[Change]
+    zone: ZoneState, balancers_by_name: Mapping[str, Balancer], changes: Sequence[Change]
 ) -> bool:
     """Return whether ``changes`` leave their name a healthy address, and its `min-published`."""
-    balancer = balancers[changes[0].key.name]
+    balancer = balancers_by_name[changes[0].key.name]
     lb, desired = balancer.lb, set(balancer.choice.addresses)
-    rrsets = {rtype: zone.rrsets.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes}
-    rrsets |= {change.key.rtype: change.after for change in changes}
-    addresses = desired.intersection(v for rrset in rrsets.values() if rrset for v in rrset.values)
+    by_type = {rtype: zone.rrsets.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes}
+    by_type |= {change.key.rtype: change.after for change in changes}
+    addresses = desired.intersection(v for rrset in by_type.values() if rrset for v in rrset.values)
     has_healthy = not addresses.isdisjoint(balancer.healthy) or desired.isdisjoint(balancer.healthy)
     return has_healthy and len(addresses) >= min(max(lb.min_published_count, 1), len(desired))
 
@@ -117,12 +117,12 @@ class WriteDispatcher:
         self._store = store
         self._balancers = balancers
         self.planner = planner
-        self._history = history
+        self._change_listener = history
         self._listener = listener
         self._intents = WriteIntents(store)
         self.queue = PlanQueue(zones, store, balancers, self._intents, history)
-        self.verification = PropagationTracker(zones, store, listener)
-        self.in_flight = WritesInFlight(zones, store, self.verification, history, listener)
+        self.tracker = PropagationTracker(zones, store, listener)
+        self.in_flight = WritesInFlight(zones, store, self.tracker, history, listener)
         self.active_configuration = ActiveConfiguration()
         self.members_without_cname: tuple[str, ...] = ()
         """The cluster members that are not known to support CNAME targets."""
@@ -130,7 +130,7 @@ class WriteDispatcher:
     def configure(self, settings: Settings, *, is_leader: bool) -> None:
         """Use new settings, and drop the held withdrawals of removed names."""
         self.active_configuration.configure(settings, is_leader=is_leader)
-        self.verification.configure(settings)
+        self.tracker.configure(settings)
         guard = self._store.decisions.guard
         guard.outages.retain_only(settings.by_name)
         for key, episode in list(guard.episodes.items()):
@@ -164,10 +164,10 @@ class WriteDispatcher:
         for zone, balancers in self.queue.pop_batch():
             drafts.append((yield from self.planner.build_draft(zone, balancers, inputs)))
         drafts, withdrawals = self.queue.select_for_guard(drafts)
-        kept_addresses = yield from apply_guard(drafts, withdrawals, self._zones.by_name, inputs)
+        kept_ips_by_key = yield from apply_guard(drafts, withdrawals, self._zones.by_name, inputs)
         zone_plans: list[tuple[ZoneState, ZonePlan, list[Change]]] = []
         for draft in drafts:
-            zone, plan = draft.zone, (yield from self.planner.finish(draft, kept_addresses))
+            zone, plan = draft.zone, (yield from self.planner.finish(draft, kept_ips_by_key))
             if changes := self._adopt_plan(zone, plan, context):
                 zone_plans.append((zone, plan, changes))
             elif zone.plans_in_flight and not (plan.changes or plan.queued_changes):
@@ -206,13 +206,13 @@ class WriteDispatcher:
             gate.blocks_withdrawals,
             now,
             self.members_without_cname,
-            store.undeclared.due,
+            store.undeclared.due_by_name,
         )
         cache_key = (
             context.settings,
             store.decisions.load_count,
             store.operator,
-            store.undeclared.due,
+            store.undeclared.due_by_name,
             config.revision,
             self.members_without_cname,
             gate.blocks_writes,
@@ -232,7 +232,7 @@ class WriteDispatcher:
         zone.quarantine.set_pending(plan.changes, failover_names, context.now)
         zone.write_block = _find_write_block(zone, context) if plan.changes else None
         changes = self._select_sendable(zone, plan, context) if zone.write_block is None else []
-        self._history.record_plan(zone, plan, context.settings, context.now)
+        self._change_listener.record_plan(zone, plan, context.settings, context.now)
         self._store.mark_consumed(names=plan.deleted_names)
         if not (plan.changes or plan.queued_changes):
             zone.clear_write_failures()
@@ -293,6 +293,6 @@ class WriteDispatcher:
 
     def verify(self, is_leader: bool, now: Now) -> Generator[None, None, list[Action]]:
         """Return `VerifyPropagation` actions for the zones whose expected records changed."""
-        yield from self.verification.drop_outdated(is_leader, now)
+        yield from self.tracker.drop_outdated(is_leader, now)
         write_count = len(self.in_flight.approvals) + len(self._intents.by_zone)
-        return self.verification.due_actions(is_leader and write_count > _QUEUED_WRITES_MAX, now)
+        return self.tracker.due_actions(is_leader and write_count > _QUEUED_WRITES_MAX, now)

@@ -17,9 +17,9 @@ _PROMPT_RETRY_S = 2.0
 """The longest wait before the first prompt retry of a refused request."""
 
 
-def exponential_wait_s(attempts: int, initial_s: float, max_s: float) -> float:
-    """Return the wait after ``attempts`` failures: ``initial_s``, doubling up to ``max_s``."""
-    return min(initial_s * 2.0 ** min(attempts - 1, 20), max_s)
+def exponential_wait_s(attempt_count: int, initial_s: float, max_s: float) -> float:
+    """Return the wait after ``attempt_count`` failures: ``initial_s``, doubling up to ``max_s``."""
+    return min(initial_s * 2.0 ** min(attempt_count - 1, 20), max_s)
 
 
 @dataclass(slots=True)

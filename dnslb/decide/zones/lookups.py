@@ -50,15 +50,15 @@ class _ZoneLookup:
 class ZoneLookups:
     """The unfinished zone lookups. A lookup is retried until the registry removes it."""
 
-    def __init__(self, pacing: RateLimitPacer) -> None:
-        self._pacing = pacing
+    def __init__(self, pacer: RateLimitPacer) -> None:
+        self._pacer = pacer
         self.by_name: dict[str, _ZoneLookup] = {}
         self.due_mono = NEVER
         """No lookup needs to be started before this time."""
         self.in_flight_counts: Counter[str] = Counter()
         """The number of lookups in flight at each provider."""
         # When each provider's latest lookup was started.
-        self._started_mono: dict[str, float] = {}
+        self._started_mono_by_provider: dict[str, float] = {}
         # The names whose lookup failed or found no zone.
         self._names_without_zone: set[str] = set()
         self.logged_errors: set[str] = set()
@@ -100,8 +100,8 @@ class ZoneLookups:
         for name in names:
             self.by_name[name].pending_provider = provider = settings.provider_of(name).name
             self.in_flight_counts[provider] += 1
-            self._started_mono[provider] = mono
-        self._pacing.record_lookups([name for name in names if self.by_name[name].lacks_zone], mono)
+            self._started_mono_by_provider[provider] = mono
+        self._pacer.record_lookups([name for name in names if self.by_name[name].lacks_zone], mono)
         return [FindZones(tuple(names))]
 
     def wait_until_mono(self, provider: str, zone: ZoneState) -> float:
@@ -109,14 +109,14 @@ class ZoneLookups:
         if not self.in_flight_counts[provider] or (zone.is_stale and zone.read_mono is not None):
             return float("-inf")
         read_mono = float("-inf") if zone.read_mono is None else zone.read_mono
-        return max(self._started_mono[provider], read_mono) + _LOOKUP_WAIT_S_MAX
+        return max(self._started_mono_by_provider[provider], read_mono) + _LOOKUP_WAIT_S_MAX
 
     def record_missing_zone(self, name: str, now: Now) -> None:
         """Record that the provider has no zone for ``name``, and schedule the next lookup."""
         lookup = self.by_name[name]
         lookup.lacks_zone, lookup.streak = True, None
         self._names_without_zone.add(name)
-        self._retry(lookup, now.mono + max(_UNSERVED_RETRY_S, self._pacing.lookup_interval_s(name)))
+        self._retry(lookup, now.mono + max(_UNSERVED_RETRY_S, self._pacer.lookup_interval_s(name)))
 
     def record_failure(self, name: str, failure: Failure, now: Now) -> bool:
         """Schedule the retry of a failed lookup, and return whether to log the failure.

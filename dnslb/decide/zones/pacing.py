@@ -55,12 +55,12 @@ class _ProviderBudget:
     def __init__(self, limits: CallLimits) -> None:
         self.limits = limits
         self.budget = RoutineBudget(limits)
-        self.queues: dict[RoutineWork, dict[str, Cost]] = {kind: {} for kind in RoutineWork}
+        self.queues_by_kind: dict[RoutineWork, dict[str, Cost]] = {kind: {} for kind in RoutineWork}
         self.grants: dict[tuple[str, RoutineWork], _Grant] = {}
 
     def _next_request(self) -> tuple[str, RoutineWork, Cost] | None:
-        for work_kind, queue in self.queues.items():
-            for zone, cost in queue.items():
+        for work_kind, cost_by_zone in self.queues_by_kind.items():
+            for zone, cost in cost_by_zone.items():
                 return zone, work_kind, cost
         return None
 
@@ -79,7 +79,7 @@ class _ProviderBudget:
         granted_zones = []
         while (request := self._next_request()) and self._ready_mono(*request[1:]) <= now_mono:
             zone, work_kind, cost = request
-            del self.queues[work_kind][zone]
+            del self.queues_by_kind[work_kind][zone]
             self._grant(zone, work_kind, cost, now_mono)
             granted_zones.append(zone)
         return granted_zones
@@ -95,16 +95,16 @@ class _ProviderBudget:
         grant = self.grants.get((zone, kind))
         if grant is not None and mono <= grant.expires_mono:
             return grant.cost
-        self.queues[kind][zone] = cost
+        self.queues_by_kind[kind][zone] = cost
         if self._next_request() != (zone, kind, cost) or self._ready_mono(kind, cost) > mono:
             return None
-        del self.queues[kind][zone]
+        del self.queues_by_kind[kind][zone]
         self._grant(zone, kind, cost, mono)
         return cost
 
     def cancel_requests(self, zone: str, *work_kinds: RoutineWork) -> None:
         for work_kind in work_kinds:
-            self.queues[work_kind].pop(zone, None)
+            self.queues_by_kind[work_kind].pop(zone, None)
             self.grants.pop((zone, work_kind), None)
 
 
@@ -116,16 +116,16 @@ class RateLimitPacer:
         self._budgets: dict[str, _ProviderBudget] = {}
         self._read_calls_by_zone: dict[str, int] = {}
         """By zone, the number of API calls in its last read that made any."""
-        self._estimated_calls: dict[str, int] = {}
+        self._estimated_calls_by_zone: dict[str, int] = {}
         """By zone, the calls charged in advance for a routine read that has not succeeded yet."""
 
     def configure(self, settings: Settings) -> None:
         """Use new settings; a provider with unchanged limits keeps its used budget."""
-        self._settings, old_accounts = settings, self._budgets
+        self._settings, old_budgets = settings, self._budgets
         self._budgets = {}
         for provider in settings.providers:
             if (limits := provider.capabilities.call_limits) is not None:
-                provider_budget = old_accounts.get(provider.name)
+                provider_budget = old_budgets.get(provider.name)
                 if provider_budget is None or provider_budget.limits != limits:
                     provider_budget = _ProviderBudget(limits)
                 self._budgets[provider.name] = provider_budget
@@ -151,7 +151,7 @@ class RateLimitPacer:
     def forget_zone(self, zone: str) -> None:
         """Drop all state for a zone that no longer has any managed names."""
         self._read_calls_by_zone.pop(zone, None)
-        self._estimated_calls.pop(zone, None)
+        self._estimated_calls_by_zone.pop(zone, None)
         for provider_budget in self._budgets.values():
             provider_budget.cancel_requests(zone, *RoutineWork)
 
@@ -160,10 +160,10 @@ class RateLimitPacer:
         provider_budget = self._budget_for(zone)
         if provider_budget is None:
             return True
-        self._estimated_calls.pop(zone, None)
+        self._estimated_calls_by_zone.pop(zone, None)
         if work_kind is not None:
             cost = Cost(self._read_calls_by_zone.get(zone, 1))
-            self._estimated_calls[zone] = cost.calls
+            self._estimated_calls_by_zone[zone] = cost.calls
             if provider_budget.request_grant(zone, work_kind, cost, now_mono) is None:
                 return False
         provider_budget.cancel_requests(zone, RoutineWork.RECHECK, RoutineWork.SCAN)
@@ -171,15 +171,15 @@ class RateLimitPacer:
 
     def has_unfinished_read(self, zone: str) -> bool:
         """Return whether a routine read of the zone is waiting or under way, or has failed."""
-        return zone in self._estimated_calls
+        return zone in self._estimated_calls_by_zone
 
     def exempt_read(self, zone: str) -> None:
         """Let retries of the zone's failed read start without waiting for rate limit budget."""
-        self._estimated_calls.pop(zone, None)
+        self._estimated_calls_by_zone.pop(zone, None)
 
     def record_read(self, zone: str, call_count: int, now_mono: float) -> None:
         """Correct the budget after a successful read, using its actual ``call_count``."""
-        estimated_calls = self._estimated_calls.pop(zone, None)
+        estimated_calls = self._estimated_calls_by_zone.pop(zone, None)
         if (provider_budget := self._budget_for(zone)) is None:
             return
         if call_count:

@@ -127,11 +127,11 @@ def _group_into_write_units(changes: Collection[Change]) -> dict[RRsetKey, list[
     depend on the other one.
     """
     names = {change.key.name for change in changes if change.after is None}
-    units: dict[RRsetKey, list[Change]] = {}
+    by_unit: dict[RRsetKey, list[Change]] = {}
     for change in changes:
         key = change.key
-        units.setdefault(RRsetKey(key.name, "") if key.name in names else key, []).append(change)
-    return units
+        by_unit.setdefault(RRsetKey(key.name, "") if key.name in names else key, []).append(change)
+    return by_unit
 
 
 class RefusalQuarantine:
@@ -144,7 +144,7 @@ class RefusalQuarantine:
         self._pending_since_mono: dict[RRsetKey, float] = {}
         self._suspects: dict[RRsetKey, _FailedUnit] = {}
         self._backoffs: dict[_Lane, _LaneBackoff] = {}
-        self._blockers: Mapping[RRsetKey, Blocker] = {}
+        self._blockers_by_key: Mapping[RRsetKey, Blocker] = {}
         self._disproved_blockers: set[Blocker] = set()
         """The problems that the readiness check reported, but that a successful write has shown not
         to exist.
@@ -167,24 +167,24 @@ class RefusalQuarantine:
         """Forget all pending changes and failures."""
         self._units, self._pending_since_mono, self._suspects, self._backoffs = {}, {}, {}, {}
 
-    def note_blockers(self, blockers: Mapping[RRsetKey, Blocker]) -> None:
+    def note_blockers(self, blockers_by_key: Mapping[RRsetKey, Blocker]) -> None:
         """Use a new result of the readiness check, which finds the RRsets that cannot be written.
 
         If an RRset that failed the previous check passes now, all back-off ends.
         """
-        if not self._blockers.keys() <= blockers.keys():
+        if not self._blockers_by_key.keys() <= blockers_by_key.keys():
             self.end_backoff()
-        self._blockers = blockers
+        self._blockers_by_key = blockers_by_key
         if self._disproved_blockers:
-            self._disproved_blockers.intersection_update(blockers.values())
+            self._disproved_blockers.intersection_update(blockers_by_key.values())
 
     def _blockers_of(self, changes: Iterable[Change]) -> frozenset[Blocker]:
-        blockers = (self._blockers.get(change.key) for change in changes)
+        blockers = (self._blockers_by_key.get(change.key) for change in changes)
         return frozenset(filter(None, blockers)) - self._disproved_blockers
 
     def is_blocked(self, changes: Iterable[Change]) -> bool:
         """Return whether the readiness check expects one of these real changes to fail."""
-        return bool(self._blockers_of(change for change in changes if not change.renews))
+        return bool(self._blockers_of(change for change in changes if not change.is_renewal))
 
     # ------------------------------------------------------------------------- the next write
 
@@ -222,7 +222,7 @@ class RefusalQuarantine:
 
     def _lane_of(self, unit: RRsetKey, changes: Sequence[Change]) -> _Lane:
         is_routine, suspect = unit.name not in self.failover_names, self._suspects.get(unit)
-        if self._blockers and (blockers := self._blockers_of(changes)):
+        if self._blockers_by_key and (blockers := self._blockers_of(changes)):
             return _Lane(is_routine, _RiskLevel.BLOCKED, blockers)
         if suspect is None:
             return _Lane(is_routine, _RiskLevel.NEW)
@@ -260,24 +260,24 @@ class RefusalQuarantine:
 
     def record_failure(self, changes: Collection[Change], failure: Failure, now: Now) -> bool:
         """Record a failed write of ``changes``, and return whether the zone may be failing."""
-        units = _group_into_write_units(changes)
+        by_unit = _group_into_write_units(changes)
         is_refused = self._is_refusal(changes, failure)
-        is_search = is_refused and len(units) > 1 and not failure.is_isolated
-        lane_by_unit = {unit: self._lane_of(unit, subset) for unit, subset in units.items()}
+        is_search = is_refused and len(by_unit) > 1 and not failure.is_isolated
+        lane_by_unit = {unit: self._lane_of(unit, subset) for unit, subset in by_unit.items()}
         failure_count = max(self._pause(lane, failure, now) for lane in set(lane_by_unit.values()))
-        for unit, subset in units.items():
+        for unit, subset in by_unit.items():
             lane, suspect = lane_by_unit[unit], self._suspects.setdefault(unit, _FailedUnit())
             suspect.failed_mono = now.mono
             if is_refused:
                 suspect.record_refusal(subset)
-            elif lane.risk is _RiskLevel.RETRY and len(units) == 1:
+            elif lane.risk is _RiskLevel.RETRY and len(by_unit) == 1:
                 suspect.refusals.update(address for change in subset for address in change.added)
             # A lasting error of any kind may also be caused by a single unit.
             if (is_refused or lane.risk is _RiskLevel.RETRY) and not failure.is_isolated:
-                suspect.batch_max = (len(units) + 1) // 2
+                suspect.batch_max = (len(by_unit) + 1) // 2
             if is_search:
                 continue
-            if is_refused or (suspect.streak and len(units) == 1):
+            if is_refused or (suspect.streak and len(by_unit) == 1):
                 suspect.streak = add_failure(suspect.streak, failure, now)
             suspect.back_off(_attempt_key(subset), lane, failure, now)
         return failure_count >= _SEARCH_STEPS if is_search else not self.are_failures_explained
@@ -309,10 +309,10 @@ class RefusalQuarantine:
 
         If the same attempt had been refused before, the other refused ones are retried at once.
         """
-        if self._blockers:
+        if self._blockers_by_key:
             # A test write does not modify the RRset, so its success does not disprove a problem
             # that the readiness check found.
-            self._disproved_blockers |= self._blockers_of(c for c in changes if not c.renews)
+            self._disproved_blockers |= self._blockers_of(c for c in changes if not c.is_renewal)
         self._backoffs = {lane: pause for lane, pause in self._backoffs.items() if lane.blockers}
         self._suspects = {unit: entry for unit, entry in self._suspects.items() if entry.is_refused}
         is_fixed = False
@@ -367,8 +367,8 @@ class RefusalQuarantine:
     def explaining_blocker(self) -> Blocker | None:
         """The first refused RRset's blocker if the readiness check found one for each, or None."""
         refused_units = self._streaks_by_unit.keys()
-        is_explained = refused_units and refused_units <= self._blockers.keys()
-        return self._blockers[min(refused_units)] if is_explained else None
+        is_explained = refused_units and refused_units <= self._blockers_by_key.keys()
+        return self._blockers_by_key[min(refused_units)] if is_explained else None
 
     @property
     def oldest_failure(self) -> FailureStreak | None:

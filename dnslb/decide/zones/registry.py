@@ -45,7 +45,7 @@ class ZoneRegistry:
         self.names_by_zone: dict[str, set[str]] = {}
         self.settings = Settings()
         # For each provider, the zones and names that began to fail after its last successful call.
-        self._failed_since_success: dict[str, set[str]] = {}
+        self._failed_zones_by_provider: dict[str, set[str]] = {}
         # When this instance last became the writer. ``_is_clean_takeover`` is true if no other
         # instance had a DNS write in flight at that time.
         self._writer_since_mono = float("-inf")
@@ -70,8 +70,8 @@ class ZoneRegistry:
         self._recheck_new_rtypes(old_settings)
         if old_settings.providers == settings.providers:
             return []
-        old, new = old_settings.provider_of, settings.provider_of
-        moved_zones = [zone for zone in self.by_name if old(zone).place != new(zone).place]
+        get_old, get_new = old_settings.provider_of, settings.provider_of
+        moved_zones = [zone for zone in self.by_name if get_old(zone).place != get_new(zone).place]
         for zone in moved_zones:
             self.by_name[zone].abandon_writes_in_flight()
         return moved_zones
@@ -214,7 +214,7 @@ class ZoneRegistry:
         provider's other zones succeed keeps backing off.
         """
         provider = self.settings.provider_of(zone).name
-        for name in self._failed_since_success.pop(provider, set()) - {zone}:
+        for name in self._failed_zones_by_provider.pop(provider, set()) - {zone}:
             if name in self.by_name:
                 self._retry_now(self.by_name[name])
             if name in self.lookups.by_name:
@@ -227,7 +227,7 @@ class ZoneRegistry:
         is_first_failure = streak is not None and streak.failures == 1
         if is_first_failure and failure.kind == "temporary" and failure.retry_after_s is None:
             provider = self.settings.provider_of(name).name
-            self._failed_since_success.setdefault(provider, set()).add(name)
+            self._failed_zones_by_provider.setdefault(provider, set()).add(name)
 
     def zone_of(self, name: str) -> ZoneState | None:
         """Return the zone that contains ``name``, or None if it is not known."""

@@ -116,12 +116,12 @@ class RequestScheduler:
         """Return the request to claim the zone's ownership marker, if that is due."""
         if not zone.needs_marker_claim(token, now_mono):
             return []
-        zone.pending_claim = token
+        zone.pending_token = token
         self._zones.changed.add(zone.name)
         # The ownership marker may not have room for all names. List the names that are no longer
         # configured first, because the configuration cannot supply them if the state is lost.
-        configured_names = self._zones.settings.by_name
-        names = sorted(self._zones.names_in(zone.name), key=lambda n: (n in configured_names, n))
+        lbs_by_name = self._zones.settings.by_name
+        names = sorted(self._zones.names_in(zone.name), key=lambda n: (n in lbs_by_name, n))
         return [ClaimMarker(zone.name, token, tuple(names))]
 
     def _start_read(self, zone: ZoneState, now_mono: float) -> list[Action]:

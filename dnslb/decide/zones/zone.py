@@ -53,7 +53,7 @@ class UnconfirmedWrite(NamedTuple):
 
     change: Change
     plan_id: str
-    approvals: Mapping[str, frozenset[str]]
+    approvals_by_id: Mapping[str, frozenset[str]]
     """The approvals that this change uses up: for each held change id, the approved addresses."""
 
 
@@ -112,7 +112,7 @@ class ZoneState:
     """
     fence: FencingToken | None = None
     """The fencing token that the zone's ownership marker is known to hold."""
-    pending_claim: FencingToken | None = None
+    pending_token: FencingToken | None = None
     """The fencing token that is being written to the marker."""
     marker_errors: FailureStreak | None = None
     read_errors: FailureStreak | None = None
@@ -162,7 +162,7 @@ class ZoneState:
     """Whether the serial must be incremented for secondaries; see `ZoneReading.serial_fell`."""
     needs_test_write: bool = False
     """Whether the provider requests a no-op write to test its servers."""
-    wildcards: dict[str, Wildcard] = field(default_factory=dict)
+    wildcards_by_name: dict[str, Wildcard] = field(default_factory=dict)
     """The wildcard that currently matches each name; see `ZoneReading.wildcards`."""
     blockers: Mapping[RRsetKey, Blocker] = field(default_factory=dict)
     """The RRsets that a failover could not write, each with the cause that the last readiness check
@@ -190,7 +190,7 @@ class ZoneState:
         self.is_read_obsolete = self.is_reading
         self.not_before_mono = float("-inf")
         self.quarantine.end_backoff()
-        self.fence = self.pending_claim = self.marker_errors = None
+        self.fence = self.pending_token = self.marker_errors = None
 
     def on_lease_lost(self) -> None:
         """Clear the zone's failures and lag reports after losing the lease.
@@ -227,7 +227,7 @@ class ZoneState:
         self.rrsets = {key: rrset for key, rrset in self.rrsets.items() if key.name != name}
         self.unanswered = {key: queue for key, queue in self.unanswered.items() if key.name != name}
         self.cnames.pop(name, None)
-        self.wildcards.pop(name, None)
+        self.wildcards_by_name.pop(name, None)
         self.shadowed -= {name}
         self.proxied -= {name}
         self._note_blockers({k: blocker for k, blocker in self.blockers.items() if k.name != name})
@@ -239,7 +239,7 @@ class ZoneState:
 
         It is claimed once per lease, and again after a write finds it missing (`safety.md` 2.2).
         """
-        return self.fence != token and self.pending_claim is None and mono >= self.not_before_mono
+        return self.fence != token and self.pending_token is None and mono >= self.not_before_mono
 
     def record_marker_claim(self, token: FencingToken, failure: Failure | None, now: Now) -> None:
         """Record the result of claiming the zone's ownership marker.
@@ -247,7 +247,7 @@ class ZoneState:
         After a successful claim the zone must be read again, because another writer may have
         changed it since the last read.
         """
-        self.pending_claim = None
+        self.pending_token = None
         if failure is None:
             self.fence, self.marker_errors, self.is_stale = token, None, True
         elif failure.kind == "gated":
@@ -274,7 +274,7 @@ class ZoneState:
         outdated. It may cover further names, if they have no records.
         """
         cache = (self.rrsets, self.cnames, self.shadowed)
-        if self.wildcards != reading.wildcards or self.proxied != reading.proxied:
+        if self.wildcards_by_name != reading.wildcards or self.proxied != reading.proxied:
             return False
         flags = (self.needs_test_write, self.is_proxy_paused)
         if flags != (reading.needs_test_write, reading.is_proxy_paused):
@@ -293,7 +293,7 @@ class ZoneState:
             self._record_removed_addresses(reading, now.wall)
         self.rrsets = dict(reading.rrsets)
         self.cnames = dict(reading.cnames)
-        self.wildcards = dict(reading.wildcards)
+        self.wildcards_by_name = dict(reading.wildcards)
         self.shadowed = reading.hidden
         self.proxied, self.is_proxy_paused = reading.proxied, reading.is_proxy_paused
         self.names_read = reading.names
@@ -317,21 +317,21 @@ class ZoneState:
                 expiries |= {(key.name, address): wall + old_rrset.ttl for address in stale_ips}
         self.vanished_until = expiries
 
-    def _note_blockers(self, blockers: Mapping[RRsetKey, Blocker]) -> None:
-        self.blocked_read_count = self.blocked_read_count + 1 if blockers else 0
-        if blockers != self.blockers:
-            self.blockers = blockers
-            self.quarantine.note_blockers(blockers)
+    def _note_blockers(self, blockers_by_key: Mapping[RRsetKey, Blocker]) -> None:
+        self.blocked_read_count = self.blocked_read_count + 1 if blockers_by_key else 0
+        if blockers_by_key != self.blockers:
+            self.blockers = blockers_by_key
+            self.quarantine.note_blockers(blockers_by_key)
 
     def record_receipt(self, plan: Plan, receipt: WriteReceipt, now: Now) -> None:
         """Update the known records after the provider accepted a plan."""
         self.revision += 1
-        new_rrsets = {rrset.key: rrset for rrset in receipt.rrsets}
+        new_rrsets_by_key = {rrset.key: rrset for rrset in receipt.rrsets}
         for change in plan.changes:
             if change.after is None:
                 self.rrsets.pop(change.key, None)
             else:
-                self.rrsets[change.key] = new_rrsets.get(change.key, change.after)
+                self.rrsets[change.key] = new_rrsets_by_key.get(change.key, change.after)
             if change.key.rtype == CNAME:
                 self.cnames.pop(change.key.name, None)
                 if change.after is not None:
@@ -339,12 +339,12 @@ class ZoneState:
         old_proxied_names = self.proxied.intersection(change.key.name for change in plan.changes)
         if old_proxied_names != receipt.proxied:
             self.proxied = (self.proxied - old_proxied_names) | receipt.proxied
-        if self.wildcards:
+        if self.wildcards_by_name:
             self._drop_stale_wildcards([plain_name(c.key.name) for c in plan.changes if c.after])
         if receipt.basis is not None:
             self.basis = receipt.basis
         self.serial_fell = False
-        if any(change.renews for change in plan.changes):
+        if any(change.is_renewal for change in plan.changes):
             self.needs_test_write = False
         self.success_wall = now.wall
         # If the write contradicts the readiness check, repeat the check now to end its alert.
@@ -355,15 +355,15 @@ class ZoneState:
 
     def _drop_stale_wildcards(self, written_names: list[str]) -> None:
         """Forget the wildcards that no longer match, now that ``written_names`` exist."""
-        for name, wildcard in list(self.wildcards.items()):
+        for name, wildcard in list(self.wildcards_by_name.items()):
             branch = wildcard.top_ancestor(plain_name(name))
             if any(is_within(written_name, branch) for written_name in written_names):
-                del self.wildcards[name]
+                del self.wildcards_by_name[name]
 
-    def record_unconfirmed(self, plan: Plan, approvals: Approvals) -> None:
+    def record_unconfirmed(self, plan: Plan, approvals_by_id: Approvals) -> None:
         """Remember a write with an unknown outcome; the next read shows whether it was applied."""
         approvals_by_key: dict[RRsetKey, dict[str, frozenset[str]]] = {}
-        for change_id, (key, addresses) in approvals.items():
+        for change_id, (key, addresses) in approvals_by_id.items():
             approvals_by_key.setdefault(key, {})[change_id] = addresses
         for change in plan.changes:
             earlier_writes = self.unanswered.get(change.key, [])[-_UNCONFIRMED_WRITES_MAX:]

@@ -102,10 +102,10 @@ def encode_configmap(claimed_state: ClaimedState, description: str) -> Payload:
     two for 20,000 names.
     """
     claim = claimed_state.claim
-    base_state, additions = split_by_format(claimed_state.saved_state)
+    base_state, additional_state = split_by_format(claimed_state.saved_state)
     data = {JSON_KEY: to_bytes(base_state).decode()}
-    if additions != SavedState():
-        data[ADDITIONS_KEY] = to_bytes(additions).decode()
+    if additional_state != SavedState():
+        data[ADDITIONS_KEY] = to_bytes(additional_state).decode()
     if _size_bytes(data) > STATE_BYTES_MAX - _CLAIM_BYTES_MAX:
         # The compressed form has no `JSON_KEY` key. Older releases reject such a ConfigMap, so they
         # cannot misread the compressed data.
@@ -165,7 +165,7 @@ def _with_rounded_ages(saved_state: SavedState, *, with_flaps: bool = True) -> S
     """
     checkpoint = saved_state.state.checkpoint
     guard = checkpoint.guard
-    flaps = {
+    flaps_by_member = {
         member: Flaps(
             history.count,
             None if history.returned_age_s is None else round(history.returned_age_s),
@@ -176,7 +176,7 @@ def _with_rounded_ages(saved_state: SavedState, *, with_flaps: bool = True) -> S
         if with_flaps
     }
     loss_ages = {member: float(round(age_s)) for member, age_s in guard.lost.items()}
-    checkpoint = replace(checkpoint, guard=replace(guard, flaps=flaps, lost=loss_ages))
+    checkpoint = replace(checkpoint, guard=replace(guard, flaps=flaps_by_member, lost=loss_ages))
     return replace(saved_state, state=replace(saved_state.state, checkpoint=checkpoint))
 
 
@@ -186,11 +186,11 @@ def _compress(saved_state: SavedState) -> str:
 
 def _decompress(text: str, location: str, recovery_step: str) -> bytes:
     try:
-        stream = lzma.LZMADecompressor(lzma.FORMAT_XZ)
-        data = stream.decompress(base64.b64decode(text, validate=True), UNPACKED_BYTES_MAX)
+        decompressor = lzma.LZMADecompressor(lzma.FORMAT_XZ)
+        data = decompressor.decompress(base64.b64decode(text, validate=True), UNPACKED_BYTES_MAX)
     except (binascii.Error, ValueError, lzma.LZMAError) as e:
         raise StoreError(f"{XZ_KEY} in {location} is damaged: {e}; {recovery_step}.") from e
-    if not stream.eof:
+    if not decompressor.eof:
         raise StoreError(f"{XZ_KEY} in {location} is truncated or too large; {recovery_step}.")
     return data
 

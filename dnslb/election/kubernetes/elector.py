@@ -377,7 +377,7 @@ class KubernetesElector:
 
     async def resign(self, reason: str) -> None:
         """Release the Lease to let another instance lead; compete again after a backoff."""
-        await self._release_lease(reason, backs_off=True)
+        await self._release_lease(reason, should_back_off=True)
 
     async def step_down(self, reason: str) -> None:
         """Release the Lease because the state cannot be stored, and try to acquire it again
@@ -386,15 +386,15 @@ class KubernetesElector:
         The delay does not grow with repeated attempts, because they put no load on the DNS
         provider, and failover must resume soon after the cause is fixed.
         """
-        await self._release_lease(reason, backs_off=False)
+        await self._release_lease(reason, should_back_off=False)
 
-    async def _release_lease(self, reason: str, *, backs_off: bool) -> None:
+    async def _release_lease(self, reason: str, *, should_back_off: bool) -> None:
         await trio.lowlevel.checkpoint()
         now = self._clock.now()
         election = self._election
         if not election.is_candidate or (not election.tenure_at(now.boot) and election.has_left):
             return
-        if backs_off:
+        if should_back_off:
             pause_s, text = self._resignation_backoff.record_resignation(reason, now.mono)
         else:
             pause_s = PAUSE_S_MIN

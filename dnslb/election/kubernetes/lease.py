@@ -59,8 +59,8 @@ class LeaseRecord:
         A release sets both times to the same value. An empty holder alone is not a release: an
         operator may have cleared it, or the Lease may just have been created.
         """
-        times_agree = self.acquire_time != "" and self.acquire_time == self.renew_time
-        return not self.holder and self.duration_s == RELEASED_DURATION_S and times_agree
+        has_equal_times = self.acquire_time != "" and self.acquire_time == self.renew_time
+        return not self.holder and self.duration_s == RELEASED_DURATION_S and has_equal_times
 
 
 def parse_lease_spec(spec: Payload) -> LeaseRecord:
@@ -231,7 +231,7 @@ class LeaseElection:
         self.record: LeaseRecord | None = None
         # Why no instance can acquire the Lease, if that is the case.
         self.problem: str | None = None
-        self._jitter = jitter
+        self._get_jitter = jitter
         self._lease_object: KubernetesObject | None = None
         self._must_read = True
         # When the Lease's current version was first observed, on the boot clock.
@@ -358,7 +358,7 @@ class LeaseElection:
         self, found: KubernetesObject | None, record: LeaseRecord | None, at: float
     ) -> float:
         """Return when a Lease version that was first observed at ``at`` may be taken over."""
-        jitter_s = self._jitter() * JITTER_S_MAX
+        jitter_s = self._get_jitter() * JITTER_S_MAX
         own_duration_s = self.timing.duration_s
         if found is None or record is None:
             return self._acquirable_at
@@ -475,22 +475,22 @@ class LeaseElection:
 
     def on_write_succeeded(self, answer: KubernetesObject, now: Now) -> None:
         """Process a successful write. Raises `InvalidValue` if the returned Lease is malformed."""
-        request, record = self._sent_write, parse_lease_spec(answer.payload)
-        assert request is not None
-        self._sent_write, self._conflict_count, base = None, 0, request.write.base_lease
-        if base is not None and (answer.uid != base.uid or record != request.write.record):
+        sent_write, record = self._sent_write, parse_lease_spec(answer.payload)
+        assert sent_write is not None
+        self._sent_write, self._conflict_count, base = None, 0, sent_write.write.base_lease
+        if base is not None and (answer.uid != base.uid or record != sent_write.write.record):
             # The API server's response differs from the Lease that we sent, so do not count the
             # update as a renewal. Read the Lease again.
             self._must_read = True
             return
         self._observe(answer, record, now.boot)
-        match request.write.op:
+        match sent_write.write.op:
             case "acquire" | "renew":
                 assert base is not None
                 self._own_writes = (_OwnLeaseUpdate(answer.uid, base.resource_version, record),)
-                self._renew_at = request.sent_boot + self.timing.retry_s
+                self._renew_at = sent_write.sent_boot + self.timing.retry_s
                 if self._compete_from_boot is None:
-                    valid_until = self._valid_until(request.sent_boot)
+                    valid_until = self._valid_until(sent_write.sent_boot)
                     self._tenure = LeaseTenure(answer.uid, record.transitions, valid_until)
             case "release":
                 self._own_writes = ()
@@ -514,16 +514,16 @@ class LeaseElection:
         ``unknown`` means that the write may have been applied anyway. ``retry_after_s`` is the
         delay that the server asked for.
         """
-        req, self._sent_write = self._sent_write, None
+        sent_write, self._sent_write = self._sent_write, None
         self._must_read = True
-        if req is not None and unknown and req.write.op in ("acquire", "renew"):
-            base = req.write.base_lease
+        if sent_write is not None and unknown and sent_write.write.op in ("acquire", "renew"):
+            base = sent_write.write.base_lease
             assert base is not None
-            own_write = _OwnLeaseUpdate(base.uid, base.resource_version, req.write.record)
+            own_write = _OwnLeaseUpdate(base.uid, base.resource_version, sent_write.write.record)
             self._own_writes = (*self._own_writes, own_write)[-OWN_WRITES_MAX:]
         tenure = self.tenure_at(now.boot)
         if tenure is None:
-            pause_s = self.timing.retry_s * (1 + ACQUIRE_JITTER * self._jitter())
+            pause_s = self.timing.retry_s * (1 + ACQUIRE_JITTER * self._get_jitter())
         else:
             pause_s = min(self.timing.retry_s, (tenure.valid_until - now.boot) / 4)
         if self._compete_from_boot is not None and self._may_release:

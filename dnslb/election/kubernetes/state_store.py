@@ -150,10 +150,10 @@ class KubernetesStateStore:
         self._hand_over = hand_over
         self._description = f"The ConfigMap {namespace}/{name}"
         self._lock = trio.Lock()
-        self._loaded = trio.Event()
+        self._loaded_event = trio.Event()
         self._wakeup = trio.Event()
         self._began_without_state = trio.Event()
-        self._publish: PublishState | None = None
+        self._publish_state: PublishState | None = None
         self._published_state: StoredState | None = None
         self._claim: Claim | None = None
         self._last_snapshot: _Snapshot | None = None
@@ -170,9 +170,9 @@ class KubernetesStateStore:
     # --------------------------------------------------------------------------------- its life
 
     async def run(self, publish_state: PublishState) -> None:
-        self._publish = publish_state
+        self._publish_state = publish_state
         await self._load_with_retries()
-        self._loaded.set()
+        self._loaded_event.set()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watch_configmap)
             nursery.start_soon(self._report_lost_state)
@@ -235,9 +235,9 @@ class KubernetesStateStore:
 
     def _publish_if_changed(self) -> None:
         saved_state = self._snapshot.state.saved_state
-        if self._publish is not None and saved_state.state != self._published_state:
+        if self._publish_state is not None and saved_state.state != self._published_state:
             self._published_state = saved_state.state
-            self._publish(saved_state.state, saved_state.guard_age_s(self._clock.now().wall))
+            self._publish_state(saved_state.state, saved_state.guard_age_s(self._clock.now().wall))
 
     # ---------------------------------------------------------------------------------- checking
 
@@ -413,7 +413,7 @@ class KubernetesStateStore:
     # ---------------------------------------------------------------------------- taking it over
 
     async def begin_term(self, lease_uid: str, term: int, nonce: str) -> int:
-        await self._loaded.wait()
+        await self._loaded_event.wait()
         claim, max_epoch = Claim(lease_uid, term, nonce), None
         async with self._lock:
             with self._as_store_error("cannot be claimed"):

@@ -79,7 +79,7 @@ class LeaseSuccessors:
     identity: LeaseIdentity
     client: KubernetesObjects
     elector: KubernetesElector
-    probe: ProbeProviders
+    probe_providers: ProbeProviders
     _request_numbers: Iterator[int] = field(default_factory=lambda: count(1), init=False)
 
     async def request_probes(self, request: ProbeRequest) -> Mapping[str, ProbeReply]:
@@ -109,17 +109,17 @@ class LeaseSuccessors:
 
     async def serve(self) -> None:
         """Reply to probe requests from the Lease holder, until cancelled."""
-        watched_lease, last_probe = self.elector.watched_lease, None
+        watched_lease, last_request = self.elector.watched_lease, None
         while True:
             revision = watched_lease.revision
             probe = None if watched_lease.value is None else _probe_request_of(watched_lease.value)
-            if probe is not None and probe != last_probe and probe.holder != self.identity.holder:
-                last_probe = probe
+            if probe is not None and probe != last_request and probe.holder != self.identity.holder:
+                last_request = probe
                 await self._post_reply(probe)
             await watched_lease.wait_changed(revision)
 
     async def _post_reply(self, probe: _Request) -> None:
-        reply = await self.probe(probe.request)
+        reply = await self.probe_providers(probe.request)
         key = f"{REQUEST}-{self.identity.nonce}"
         text = _encode(_Reply(self.identity.holder, reply))
 

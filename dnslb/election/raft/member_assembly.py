@@ -142,9 +142,9 @@ class RaftElection:
         self._agreed_config: tuple[str, tuple[str, ...]] = ("", ())
         self.own_alerts = OwnAlerts(daemon.alerts)
         local_member, record_event = options.me, daemon.record_event
-        with ExitStack() as resources:
+        with ExitStack() as exit_stack:
             # Storage and consensus.
-            self._storage = storage = _MemberStorage(options, clock, record_event, resources)
+            self._storage = storage = _MemberStorage(options, clock, record_event, exit_stack)
             self.machine = machine = ReplicatedStateMachine()
             self.node = node = self._make_node(options, clock, rng, dial, verify_peer)
 
@@ -195,7 +195,7 @@ class RaftElection:
                 # Apply the committed entries. No election is due yet, so this sends no messages.
                 node.member.tick(clock.now())
             self._raft_config = node.member.committed_configuration
-            self._resources = resources.pop_all()
+            self._exit_stack = exit_stack.pop_all()
 
     def _make_node(
         self,
@@ -218,7 +218,7 @@ class RaftElection:
             dial=dial,
             verify_peer=verify_peer,
             address=info.address,
-            moved_addresses=options.moves,
+            new_address_by_old=options.moves,
         )
 
     @property
@@ -234,7 +234,7 @@ class RaftElection:
 
     def close(self) -> None:
         """Close the database and unlock the state directory."""
-        self._resources.close()
+        self._exit_stack.close()
 
     # -------------------------------------------------------------------------------- running
 

@@ -77,8 +77,8 @@ class RaftNode:
     """The async runtime around a `RaftMember`: timers, connections, proposals and snapshots.
 
     ``address`` is this member's configured address, which it announces to its peers.
-    ``moved_addresses`` maps addresses in the cluster configuration to new ones; without it, members
-    that have all moved could not elect the leader that must record the new addresses.
+    ``new_address_by_old`` maps addresses in the cluster configuration to new ones; without it,
+    members that have all moved could not elect the leader that must record the new addresses.
 
     ``on_change`` is called after every event, in the same turn of the event loop, so that a lost
     lease is published before anything else runs. It must not block or start another event.
@@ -96,10 +96,10 @@ class RaftNode:
         dial: Dial = dial_tcp,
         verify_peer: VerifyPeer = accept_any_peer,
         address: str = "",
-        moved_addresses: Mapping[str, str] = {},
+        new_address_by_old: Mapping[str, str] = {},
     ) -> None:
         self.member = member
-        self._moved_addresses = moved_addresses
+        self._new_address_by_old = new_address_by_old
         self._address = address
         self.transport = Transport(self, dial=dial, verify_peer=verify_peer, rng=rng)
         self.clock = clock
@@ -110,13 +110,13 @@ class RaftNode:
         self._proposals_ready = trio.Event()
         self._proposals_by_ticket: dict[int, _Proposal] = {}
         self._versions: dict[str, int] = {}
-        self._last_seen_mono: dict[str, float] = {}
+        self._last_seen_mono_by_peer: dict[str, float] = {}
         self._linger_since: dict[str, float] = {}
         # For each removed member's id, who removed it and when. Quoted if that member reconnects.
-        self.removed_members: dict[str, str] = {}
+        self.removal_text_by_id: dict[str, str] = {}
         self._dialled_configuration: RaftConfiguration | None = None
         self._next_event: trio.Event | None = None
-        self._snapshot_wanted = trio.lowlevel.ParkingLot()
+        self._snapshot_waiters = trio.lowlevel.ParkingLot()
         self._sleep_scope = trio.CancelScope()
         self._last_now = clock.now()
         self._next_renewal_mono = self._last_now.mono + RUN_ID_RENEWAL_S
@@ -154,7 +154,7 @@ class RaftNode:
         """Take snapshots when due, encoding them in a thread so as not to delay heartbeats."""
         while True:
             while not self._is_snapshot_due:
-                await self._snapshot_wanted.park()
+                await self._snapshot_waiters.park()
             draft = self.member.compaction.draft_snapshot()
             encoded_state = await trio.to_thread.run_sync(draft.encode, abandon_on_cancel=True)
             self._execute_effects(self.member.compact(draft, encoded_state, self._now()))
@@ -190,7 +190,7 @@ class RaftNode:
             self._next_event.set()
             self._next_event = None
         if self._is_snapshot_due:
-            self._snapshot_wanted.unpark()
+            self._snapshot_waiters.unpark()
         self._schedule_tick()
         self._on_change()
 
@@ -213,7 +213,7 @@ class RaftNode:
         members = self._dialled_configuration.members
         self.transport.set_peers(
             {
-                server.id: self._moved_addresses.get(server.address, server.address)
+                server.id: self._new_address_by_old.get(server.address, server.address)
                 for server in members
                 if server.id != self.member.id
             }
@@ -272,7 +272,7 @@ class RaftNode:
     async def _propose(self, *commands: bytes) -> ProposalResult:
         # Check the size and queue limits before batching this proposal. If it were rejected later,
         # all other proposals in the same batch would fail too.
-        queued_count = sum(len(entry.commands) for entry in self._proposals)
+        queued_count = sum(len(proposal.commands) for proposal in self._proposals)
         self.member.proposals.check_limits(commands, queued_count=queued_count)
         proposal = _Proposal(commands)
         self._proposals.append(proposal)
@@ -366,7 +366,7 @@ class RaftNode:
 
     def last_seen_at(self, peer: str) -> float | None:
         """Return when the peer last sent a message on the current connection, on trio's clock."""
-        return self._last_seen_mono.get(peer)
+        return self._last_seen_mono_by_peer.get(peer)
 
     # ------------------------------ `transport.TransportHandler` and `handshake.RunHistory`
 
@@ -379,7 +379,7 @@ class RaftNode:
             self.member.settings.command_version,
             log.configuration,
             is_leader=self.member.role == "leader",
-            removed_members=self.removed_members,
+            removal_text_by_id=self.removal_text_by_id,
         )
 
     def introduction(self, peer: str) -> RunIdMessage:
@@ -395,11 +395,11 @@ class RaftNode:
         self._execute_effects(self.member.on_connected(peer, self._now(), run=accepted_run))
 
     def disconnected(self, peer: str) -> None:
-        self._last_seen_mono.pop(peer, None)
+        self._last_seen_mono_by_peer.pop(peer, None)
         self._execute_effects(self.member.on_disconnected(peer, self._now()))
 
     def receive(self, peer: str, message: Message) -> None:
-        self._last_seen_mono[peer] = self.clock.now().mono
+        self._last_seen_mono_by_peer[peer] = self.clock.now().mono
         if isinstance(message, PeerPayload):
             self._on_peer_message(peer, message.data)
             return

@@ -182,10 +182,10 @@ def _group_by_blocker(blockers: Mapping[RRsetKey, Blocker]) -> list[tuple[Blocke
     """Group RRsets by the problem that blocks their failover, since thousands may have the same
     problem.
     """
-    groups: dict[Blocker, list[RRsetKey]] = {}
+    keys_by_blocker: dict[Blocker, list[RRsetKey]] = {}
     for key in sorted(blockers):
-        groups.setdefault(blockers[key], []).append(key)
-    return list(groups.items())
+        keys_by_blocker.setdefault(blockers[key], []).append(key)
+    return list(keys_by_blocker.items())
 
 
 def _base_failure(failure: Failure) -> Failure:
@@ -205,7 +205,7 @@ def _encode_write(outcome: WriteOutcome) -> _StoredWriteResult:
         _base_failure(result) if isinstance(result, Failure) else None,
         sorted(receipt.proxied),
         list(receipt.attributes.items()),
-        tuple((_base_failure(failure), keys) for failure, keys in outcome.exceptions),
+        tuple((_base_failure(failure), keys) for failure, keys in outcome.failure_groups),
     )
 
 
@@ -251,7 +251,7 @@ def _encode_event(event: Event) -> tuple[str, object]:
                 report.lagging,
                 report.unverified,
                 report.unasked,
-                report.answered,
+                report.served_ips,
                 report.silent,
                 report.not_serving,
             )
@@ -402,7 +402,7 @@ class EventWriter:
                 self._last_events[f"report {report.agent}"] = event, now
             case PublicationChecked(verification):
                 self._last_events.pop(f"sighted {verification.zone}", None)
-                if verification.answered:
+                if verification.served_ips:
                     self._last_events[f"sighted {verification.zone}"] = event, now
             case ZoneResultBatch(results):
                 for result in results:
@@ -458,37 +458,37 @@ class EventWriter:
             yield MonitorListLine(list_id, _raw(redact_monitors(report.monitors)))
         prev = self._last_report_by_agent.get(report.agent)
         self._last_report_by_agent[report.agent] = report
-        votes, changed_votes, baseline = "", dict[int, str](), dict[int, Reason]()
+        votes, changed_votes_by_index, prev_reasons = "", dict[int, str](), dict[int, Reason]()
         if prev is None or prev.monitors is not report.monitors:
             votes = _to_letters(report.votes)
         else:
-            baseline = dict(prev.reasons)
-            changed_votes = {
+            prev_reasons = dict(prev.reasons)
+            changed_votes_by_index = {
                 i: _to_letters(report.votes[i : i + 1]) for i in _changed_vote_indexes(prev, report)
             }
-            if len(changed_votes) > _CHANGED_SHARE_MAX * len(report.votes):
-                votes, changed_votes = _to_letters(report.votes), {}
-        messages: dict[int, str] = {}
-        if baseline != report.reasons:
-            messages = {
-                i: encode_reason(r) for i, r in report.reasons.items() if baseline.get(i) != r
+            if len(changed_votes_by_index) > _CHANGED_SHARE_MAX * len(report.votes):
+                votes, changed_votes_by_index = _to_letters(report.votes), {}
+        messages_by_index: dict[int, str] = {}
+        if prev_reasons != report.reasons:
+            messages_by_index = {
+                i: encode_reason(r) for i, r in report.reasons.items() if prev_reasons.get(i) != r
             }
-            messages.update(dict.fromkeys(baseline.keys() - report.reasons.keys(), ""))
+            messages_by_index.update(dict.fromkeys(prev_reasons.keys() - report.reasons.keys(), ""))
         yield ReportLine(
             now,
             report.agent,
             list_id,
             (report.arrived_mono, report.arrived_wall),
             votes,
-            changed_votes,
-            messages,
+            changed_votes_by_index,
+            messages_by_index,
             report.complete,
             report.age_s,
             report.sent_wall,
             report.stored,
             report.via,
-            dict(report.expiring),
-            report.cut_off,
+            dict(report.cert_expiries),
+            report.is_cut_off,
         )
 
     def _state_line(
@@ -558,16 +558,16 @@ class EventReader:
                 self._lists[list_index] = own if is_own else _decode_cached(monitors, MonitorList)
             case ReportLine():
                 return ReportArrived(self._decode_report(line))
-            case SettingsLine(settings=settings):
-                self._settings = _decode_cached(settings, Settings)
+            case SettingsLine(settings=raw_settings):
+                self._settings = _decode_cached(raw_settings, Settings)
                 return SettingsChanged(self._settings)
             case StoredStateLine():
                 self._apply_state_line(line)
                 if line.ticket is None:
                     return StateLoaded(self.state, line.guard_age_s)
                 return Committed(line.ticket, self.state)
-            case GenericEventLine(name=name, value=value):
-                return _decode_event(name, value, self._find_plan)
+            case GenericEventLine(name=name, value=raw_value):
+                return _decode_event(name, raw_value, self._find_plan)
             case EventBatchLine(events=events):
                 results = [_decode_event(name, value, self._find_plan) for name, value in events]
                 return ZoneResultBatch(tuple(results))  # type: ignore[arg-type]
@@ -617,12 +617,12 @@ class EventReader:
     def _apply_state_line(self, line: StoredStateLine) -> None:
         state = from_bytes(bytes(line.state), "a line of the journal").state
         old_checkpoint, delta = self.state.checkpoint, state.checkpoint
-        owned_rrsets = dict(old_checkpoint.owned)
+        owned_rrsets_by_key = dict(old_checkpoint.owned)
         for key in (*line.gone, *delta.owned):
-            owned_rrsets.pop(key, None)
-        owned_rrsets.update(delta.owned)
+            owned_rrsets_by_key.pop(key, None)
+        owned_rrsets_by_key.update(delta.owned)
         active_config = delta.precedent if line.in_force else old_checkpoint.precedent
-        checkpoint = replace(delta, owned=owned_rrsets, precedent=active_config)
+        checkpoint = replace(delta, owned=owned_rrsets_by_key, precedent=active_config)
         operator = replace(state.operator, history=self.state.operator.history)
         for record in state.operator.history:
             operator = record.apply(operator)

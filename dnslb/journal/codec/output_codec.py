@@ -44,10 +44,10 @@ class OutputWriter:
     """Encodes the actions of consecutive controller steps as journal lines."""
 
     def __init__(self) -> None:
-        self._last_lb_views: Mapping[str, LoadBalancerView] = {}
-        self._endpoint_lines: dict[str, dict[str, EndpointLine]] = {}
+        self._last_views_by_lb: Mapping[str, LoadBalancerView] = {}
+        self._endpoint_lines_by_lb: dict[str, dict[str, EndpointLine]] = {}
         self._last_changes: tuple[ChangeView, ...] = ()
-        self._written_changes: dict[str, ChangeView] = {}
+        self._written_changes_by_id: dict[str, ChangeView] = {}
         self._last_agents: list[AgentStatusEntry] = []
         self._last_alerts: tuple[StatusAlert, ...] = ()
         self._gate_reason: str | None = None
@@ -82,19 +82,19 @@ class OutputWriter:
     def _encode_lb_updates(
         self, views: Mapping[str, LoadBalancerView], at_wall: float
     ) -> Iterator[JournalLine]:
-        old_views, self._last_lb_views = self._last_lb_views, views
+        old_views, self._last_views_by_lb = self._last_views_by_lb, views
         if views is old_views:
             return
         updated_views = changed_views(views, old_views)
         retained_count = len(views) - sum(view.name not in old_views for view in updated_views)
         for name in old_views.keys() - views.keys() if retained_count < len(old_views) else ():
-            del self._endpoint_lines[name]
+            del self._endpoint_lines_by_lb[name]
             yield LoadBalancerRemovedLine(at_wall, name)
         for view in updated_views:
             yield self._loadbalancer_line(view, at_wall)
 
     def _loadbalancer_line(self, view: LoadBalancerView, at_wall: float) -> LoadBalancerLine:
-        old_lines = self._endpoint_lines.get(view.name, {})
+        old_lines = self._endpoint_lines_by_lb.get(view.name, {})
         new_lines = {
             endpoint_view.endpoint.id: EndpointLine(
                 endpoint_view.endpoint.id,
@@ -102,13 +102,13 @@ class OutputWriter:
                 endpoint_view.counts_as,
                 endpoint_view.since_wall,
                 endpoint_view.published,
-                endpoint_view.flaps,
+                endpoint_view.flap_count,
                 endpoint_view.reason,
                 endpoint_view.override and encode_override(endpoint_view.override),
             )
             for endpoint_view in view.endpoints
         }
-        self._endpoint_lines[view.name] = new_lines
+        self._endpoint_lines_by_lb[view.name] = new_lines
         return LoadBalancerLine(
             at_wall,
             view.name,
@@ -133,14 +133,14 @@ class OutputWriter:
         by_id: dict[str, ChangeView] = {}
         for change in reversed(changes):
             by_id[change.id] = change
-        for change_id, change in self._written_changes.items():
+        for change_id, change in self._written_changes_by_id.items():
             if change_id not in by_id and change.state in OPEN_STATES:
                 yield DnsChangeLine(replace(change, state="superseded"))
         for change_id, change in by_id.items():
-            if self._written_changes.get(change_id) != change:
+            if self._written_changes_by_id.get(change_id) != change:
                 yield DnsChangeLine(change)
-        self._written_changes = by_id
+        self._written_changes_by_id = by_id
 
 
 def _to_agent_entry(view: AgentView) -> AgentStatusEntry:
-    return AgentStatusEntry(view.name, view.fresh, view.suspect, view.healthy, view.sentence)
+    return AgentStatusEntry(view.name, view.fresh, view.is_suspect, view.healthy, view.sentence)

@@ -15,9 +15,9 @@ def redact_settings(settings: Settings) -> Settings:
     """Return the settings without secrets, or the same object if they cannot contain any."""
     lbs = (*settings.loadbalancers, *settings.templates)
     if not any(
-        _may_have_secrets(entry.monitor)
+        _may_have_secrets(endpoint.monitor)
         for lb in lbs
-        for entry in (*lb.endpoints, *lb.configured_endpoints)
+        for endpoint in (*lb.endpoints, *lb.configured_endpoints)
     ):
         return settings
     tables = (

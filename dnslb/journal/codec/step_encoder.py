@@ -16,7 +16,7 @@ class StepEncoder:
     """Encodes controller steps as journal lines, and the current state for each new file."""
 
     def __init__(self) -> None:
-        self._inputs = EventWriter()
+        self._writer = EventWriter()
         self._output_writer = OutputWriter()
         self._last_status: Status | None = None
 
@@ -25,23 +25,23 @@ class StepEncoder:
 
         The state is needed for a later call of `snapshot_lines`.
         """
-        self._inputs.remember(event, now)
+        self._writer.remember(event, now)
         for action in actions:
             if isinstance(action, PublishStatus):
                 self._last_status = action.status
 
     def encode(self, event: Event, now: Now, actions: Sequence[Action]) -> Iterator[JournalLine]:
         self.track_state(event, now, actions)
-        yield from self._inputs.encode_event(event, now)
+        yield from self._writer.encode_event(event, now)
         yield from self._output_writer.lines(actions)
 
     def snapshot_lines(self) -> Iterator[JournalLine]:
         """Yield a snapshot of the current state, so that a new file is readable without earlier
         ones.
         """
-        old_writer, self._inputs, self._output_writer = self._inputs, EventWriter(), OutputWriter()
+        old_writer, self._writer, self._output_writer = self._writer, EventWriter(), OutputWriter()
         for event, now in old_writer.current_state_events():
-            yield from self._inputs.encode_event(event, now)
+            yield from self._writer.encode_event(event, now)
         if self._last_status is not None:
             yield from self._output_writer.encode_status(self._last_status)
         yield SnapshotEndLine()

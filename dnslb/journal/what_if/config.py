@@ -76,28 +76,28 @@ class WhatIfResult(NamedTuple):
         return any(period.start_wall < wall < period.end_wall for period in self.inactive_periods)
 
 
-def _recorded_indexes(monitors: MonitorList, old_checks: MonitorList) -> list[int | None]:
+def _recorded_indexes(monitors: MonitorList, old_list: MonitorList) -> list[int | None]:
     """Return for each of ``monitors`` the index of the recorded check whose votes it gets, or None.
 
     That is the identical check. If a setting has changed, it is the most similar check of the same
     URL. Virtual hosts share a URL, so it must have the same Host header, or else the same published
     name, or else be the only one.
     """
-    monitors, old_checks = redact_monitors(monitors), redact_monitors(old_checks)
+    monitors, old_list = redact_monitors(monitors), redact_monitors(old_list)
     by_key: defaultdict[object, list[int]] = defaultdict(list)
-    for i, m in enumerate(old_checks.monitors):
-        for key in ((m.url, m.host_header), (m.url, old_checks.names_of(i)[:1]), m.url):
+    for i, m in enumerate(old_list.monitors):
+        for key in ((m.url, m.host_header), (m.url, old_list.names_of(i)[:1]), m.url):
             by_key[key].append(i)
 
     def find_recorded_index(index: int, check: Monitor) -> int | None:
-        if (exact_index := old_checks.index_of.get(check)) is not None:
+        if (exact_index := old_list.index_of.get(check)) is not None:
             return exact_index
         name, url_matches = monitors.names_of(index)[:1], by_key[check.url]
         matches = by_key[check.url, check.host_header] or (by_key[check.url, name] if name else [])
         matches = matches or (url_matches if len(url_matches) == 1 else [])
-        return max(matches, key=lambda i: _similarity(check, old_checks.monitors[i]), default=None)
+        return max(matches, key=lambda i: _similarity(check, old_list.monitors[i]), default=None)
 
-    return [find_recorded_index(index, check) for index, check in enumerate(monitors.monitors)]
+    return [find_recorded_index(index, monitor) for index, monitor in enumerate(monitors.monitors)]
 
 
 def _similarity(left: Monitor, right: Monitor) -> int:

@@ -71,13 +71,13 @@ def simulate_outage(
     old_alerts = {alert[:3] for alert in status.attention}
     held_ids = {change.id for change in status.changes if change.state == "held"}
     reports = [
-        _with_down_votes(r, outage.monitors) for r in reports if r.agent not in outage.agents
+        _with_down_votes(r, outage.monitors_by_id) for r in reports if r.agent not in outage.agents
     ]
     _advance(simulation, reports, OUTAGE_DURATION_S)
     status = simulation.status
     return SimulatedOutage(
         start_wall,
-        estimate_detection_time(outage.monitors.values()) if outage.monitors else None,
+        estimate_detection_time(outage.monitors_by_id.values()) if outage.monitors_by_id else None,
         simulation.changes[baseline_count:],
         [c for c in status.changes if c.state == "held" and c.id not in held_ids],
         [
@@ -101,7 +101,7 @@ class _FailedSubjects(NamedTuple):
     """The agents and monitors (by id) that fail in a simulated outage."""
 
     agents: set[str]
-    monitors: dict[str, Monitor]
+    monitors_by_id: dict[str, Monitor]
 
 
 def _resolve_subjects(state: ReconstructedState, subjects: Sequence[str]) -> _FailedSubjects:
@@ -116,13 +116,13 @@ def _resolve_subjects(state: ReconstructedState, subjects: Sequence[str]) -> _Fa
             failed_subjects.agents.add(agent)
             continue
         selector = normalize_selector(subject)
-        checks = {e.monitor.id: e.monitor for e in endpoints if e.matches_selector(selector)}
-        if not checks and (site := site_in(selector)) is not None:
+        monitors = {e.monitor.id: e.monitor for e in endpoints if e.matches_selector(selector)}
+        if not monitors and (site := site_in(selector)) is not None:
             sites = sorted({endpoint.site for endpoint in endpoints if endpoint.site})
             raise InvalidValue(f"unknown site {site}; {_list_choices(sites)}")
-        if not checks:
+        if not monitors:
             raise InvalidValue(f"unknown endpoint {subject}; see dnslbctl endpoints")
-        failed_subjects.monitors.update(checks)
+        failed_subjects.monitors_by_id.update(monitors)
     return failed_subjects
 
 
@@ -132,8 +132,8 @@ def _list_choices(names: Sequence[str]) -> str:
 
 def _with_down_votes(report: Report, down_ids: Container[str]) -> Report:
     votes = bytearray(report.votes)
-    reasons = dict(report.reasons)
+    reasons_by_index = dict(report.reasons)
     for index, monitor in enumerate(report.monitors.monitors):
         if monitor.id in down_ids:
-            votes[index], reasons[index] = DOWN, _SIMULATED_REASON
-    return replace(report, votes=bytes(votes), reasons=reasons)
+            votes[index], reasons_by_index[index] = DOWN, _SIMULATED_REASON
+    return replace(report, votes=bytes(votes), reasons=reasons_by_index)

@@ -155,9 +155,9 @@ def detection_checks(servers: Iterable[Endpoint]) -> tuple[Endpoint, ...]:
     failure.
     """
     return tuple(
-        replace(server, monitor=_page_monitor(server.monitor, protocol, OK_RANGES))
-        for server in servers
-        for protocol in _detection_protocols(server.monitor)
+        replace(endpoint, monitor=_page_monitor(endpoint.monitor, protocol, OK_RANGES))
+        for endpoint in servers
+        for protocol in _detection_protocols(endpoint.monitor)
     )
 
 
@@ -287,13 +287,15 @@ def detect_check(results: Sequence[DetectionResult]) -> AutoCheck | None:
     return AutoCheck(scheme, HTTP_PORTS[scheme], max(statuses, default=200), redirect_target)
 
 
-def healthy_results(protocol: Protocol, checks: Iterable[DetectionResult]) -> list[DetectionResult]:
+def healthy_results(
+    protocol: Protocol, results: Iterable[DetectionResult]
+) -> list[DetectionResult]:
     """Return the detection results of the servers that count as healthy over ``protocol``.
 
     If at least half of the working servers return a page or a redirect, only those servers count.
     The rest usually have no site configured for the name.
     """
-    successes = [result for result in checks if result.protocol == protocol and result.is_working]
+    successes = [result for result in results if result.protocol == protocol and result.is_working]
     page_results = [result for result in successes if result.serves_page or result.redirect]
     return page_results if 2 * len(page_results) >= len(successes) else successes
 
@@ -305,9 +307,9 @@ def expand_check(
 
     The TCP check runs every second, so it detects most failures first.
     """
-    port = _port_endpoint(server, check.port)
+    port_endpoint = _port_endpoint(server, check.port)
     if check.protocol == "tcp":
-        return (port,)
+        return (port_endpoint,)
     if server.monitor.path != "/":
         # The stored status and redirect may have been detected for "/", not for the configured
         # path. Keep only the detected protocol and port.
@@ -320,7 +322,7 @@ def expand_check(
     has_site = check.status != HTTP_NOT_FOUND
     page_monitor = _page_monitor(server.monitor, check.protocol, status_ranges, has_site=has_site)
     extra_checks = (options_endpoint(server, check.protocol, options_path),) if options_path else ()
-    return replace(server, monitor=page_monitor), port, *extra_checks
+    return replace(server, monitor=page_monitor), port_endpoint, *extra_checks
 
 
 _NO_AUTO_CHECKS = AutoCheckSet()
@@ -335,13 +337,13 @@ def checks_before_detection(servers: Sequence[Endpoint], options_path: str = "")
     """
     if not servers:
         return _NO_AUTO_CHECKS
-    unseen_ips = frozenset(server.address for server in servers)
+    unseen_ips = frozenset(endpoint.address for endpoint in servers)
     checks = _tcp_checks(servers, _WEB_PROTOCOLS)
     return AutoCheckSet(tuple(servers), detection_checks(servers), checks, unseen_ips, options_path)
 
 
 def _tcp_checks(servers: Iterable[Endpoint], protocols: Iterable[Protocol]) -> tuple[Endpoint, ...]:
-    return tuple(_port_endpoint(server, HTTP_PORTS[p]) for p in protocols for server in servers)
+    return tuple(_port_endpoint(endpoint, HTTP_PORTS[p]) for p in protocols for endpoint in servers)
 
 
 class _CacheEntry(NamedTuple):
@@ -360,21 +362,21 @@ ExpansionCache = dict[str, _CacheEntry]
 
 
 def with_auto_checks(
-    lbs: tuple[LoadBalancer, ...], auto_checks: AutoChecks, cache: ExpansionCache
+    lbs: tuple[LoadBalancer, ...], checks_by_lb: AutoChecks, cache: ExpansionCache
 ) -> tuple[LoadBalancer, ...]:
     """Return the load balancers with their bare addresses expanded into auto-detected checks.
 
     Explicitly configured checks are unchanged. ``cache`` is a cache that is shared between calls.
     Never raises.
     """
-    counts = Counter(server.address for lb in lbs for server in lb.visits.servers)
+    counts = Counter(endpoint.address for lb in lbs for endpoint in lb.visits.servers)
     if not counts:
         return lbs
     # The check interval of a server depends on how many names it hosts. A name with options-path
     # sends twice as many requests, so count it twice.
     counts.update(s.address for lb in lbs if lb.visits.options_path for s in lb.visits.servers)
     return tuple(
-        _expand_cached(lb, auto_checks.get(lb.name), counts, cache) if lb.visits.servers else lb
+        _expand_cached(lb, checks_by_lb.get(lb.name), counts, cache) if lb.visits.servers else lb
         for lb in lbs
     )
 
@@ -382,7 +384,7 @@ def with_auto_checks(
 def _expand_cached(
     lb: LoadBalancer, check: StoredAutoCheck | None, names: Mapping[str, int], cache: ExpansionCache
 ) -> LoadBalancer:
-    intervals_s = tuple(_interval_s(server, names) for server in lb.visits.servers)
+    intervals_s = tuple(_interval_s(endpoint, names) for endpoint in lb.visits.servers)
     entry = cache.get(lb.name)
     if entry is None or entry[1:3] != (check, intervals_s) or entry.configured_lb is not lb:
         expanded_lb = _expand_auto_checks(lb, check, intervals_s)
@@ -422,13 +424,13 @@ def _expand_auto_checks(
     by_address: dict[str, list[Endpoint]] = {}
     for check in check_set.checks:
         by_address.setdefault(check.address, []).append(check)
-    endpoints: dict[tuple[Monitor, str], Endpoint] = {}
+    endpoints_by_key: dict[tuple[Monitor, str], Endpoint] = {}
     for endpoint in lb.endpoints:
         for check in by_address[endpoint.address] if endpoint in lb.visits.checks else (endpoint,):
-            endpoints.setdefault((check.monitor, check.address), check)
+            endpoints_by_key.setdefault((check.monitor, check.address), check)
     return replace(
         lb,
-        endpoints=tuple(endpoints.values()),
+        endpoints=tuple(endpoints_by_key.values()),
         found=tuple(check for check in lb.found if check not in check_set.checks),
         visits=replace(check_set, servers=configured_servers),
     )

@@ -43,9 +43,9 @@ class NameTable:
 
     def fingerprint(self) -> str:
         """Return the text that cluster digests hash; see `dnslb.model.fingerprint`."""
-        templates = [(lb.name, lb.policy, lb.sources) for lb in self.templates]
+        template_fields = [(lb.name, lb.policy, lb.sources) for lb in self.templates]
         limits = (self.names_max, self.namespace_names_max, self.delete_after_s)
-        return fingerprint_fields("NameTable", {"templates": templates, "limits": limits})
+        return fingerprint_fields("NameTable", {"templates": template_fields, "limits": limits})
 
     @cached_property
     def sources(self) -> tuple[str, ...]:
@@ -114,9 +114,9 @@ def decode_declarations(encoded_targets: Sequence[Target]) -> tuple[Declaration,
     return tuple(declarations)
 
 
-def stored_names(discovered_targets: DiscoveredTargets) -> Iterator[tuple[str, tuple[Target, ...]]]:
+def stored_names(targets_by_source: DiscoveredTargets) -> Iterator[tuple[str, tuple[Target, ...]]]:
     """Yield each name that has stored declarations, with their stored form."""
-    for source, targets in discovered_targets.items():
+    for source, targets in targets_by_source.items():
         if source.startswith(DECLARED):
             yield source.removeprefix(DECLARED), targets
 
@@ -140,11 +140,11 @@ def discovered_loadbalancers(
     cache: NameCache,
 ) -> tuple[LoadBalancer, ...]:
     """Return the load balancers of the declared names, except for ``configured_names``."""
-    domain_templates = {table.domain: _with_fallback(table.templates, targets) for table in tables}
+    lbs_by_domain = {table.domain: _with_fallback(table.templates, targets) for table in tables}
     snapshot = dict(cache)
     cache.clear()
     for name, rows in sorted(stored_names(targets)):
-        lbs = lookup_by_zone(name.partition(".")[2], domain_templates)
+        lbs = lookup_by_zone(name.partition(".")[2], lbs_by_domain)
         if lbs is None or name in configured_names:
             continue
         if (entry := snapshot.get(name)) is None or (entry.templates, entry.targets) != (lbs, rows):

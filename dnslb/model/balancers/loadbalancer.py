@@ -438,8 +438,8 @@ class LoadBalancer:
             return int(self.policy.min_published)
         tier = min((endpoint.priority for endpoint in self.endpoints), default=0)
         top_addrs = {endpoint.address for endpoint in self.endpoints if endpoint.priority == tier}
-        family_sizes = Counter(rtype_of(address) for address in top_addrs)
-        return sum(share_of(share, size) for size in family_sizes.values())
+        count_by_rtype = Counter(rtype_of(address) for address in top_addrs)
+        return sum(share_of(share, size) for size in count_by_rtype.values())
 
     @cached_property
     def rtypes(self) -> tuple[str, ...]:

@@ -118,7 +118,7 @@ def _add_discovered(
     for static_endpoint in lb.endpoints:
         first_by_address.setdefault(static_endpoint.address, static_endpoint)
     check_keys = {(endpoint.monitor, endpoint.address) for endpoint in lb.endpoints}
-    cordoned_nodes: dict[str, str] = {}
+    cordoned_node_by_ip: dict[str, str] = {}
     missing_sources: list[EndpointSource] = []
     limit = address_limit(lb.places)
     for index, source in enumerate(lb.sources):
@@ -130,7 +130,7 @@ def _add_discovered(
             missing_sources.append(source)
         for target, endpoint in by_target.items():
             if node := target.cordoned_node:
-                cordoned_nodes[target.dns_value] = node
+                cordoned_node_by_ip[target.dns_value] = node
             if endpoint is None or (endpoint.monitor, endpoint.address) in check_keys:
                 continue
             if endpoint.address not in first_by_address and len(first_by_address) >= limit:
@@ -148,7 +148,7 @@ def _add_discovered(
         endpoints=all_endpoints,
         found=all_endpoints[len(lb.endpoints) :],
         missing=tuple(missing_sources),
-        cordoned=tuple(pair for pair in cordoned_nodes.items() if pair[0] in first_by_address),
+        cordoned=tuple(pair for pair in cordoned_node_by_ip.items() if pair[0] in first_by_address),
     )
 
 

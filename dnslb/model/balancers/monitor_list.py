@@ -74,25 +74,25 @@ class MonitorList:
         loadbalancers = tuple(loadbalancers)
         index_by_monitor: dict[Monitor, int] = {}
         slots: list[int] = []
-        names: defaultdict[Monitor, dict[str, None]] = defaultdict(dict)
+        names_for: defaultdict[Monitor, dict[str, None]] = defaultdict(dict)
         for lb in loadbalancers:
             for endpoint in lb.endpoints:
                 slots.append(index_by_monitor.setdefault(endpoint.monitor, len(index_by_monitor)))
-                _add_own_names(names[endpoint.monitor], lb, endpoint)
+                _add_own_names(names_for[endpoint.monitor], lb, endpoint)
         name_index = _NamesByAddress(loadbalancers)
         for lb in loadbalancers:
             for candidate in lb.visits.asked:
-                names.setdefault(candidate.monitor, {})
+                names_for.setdefault(candidate.monitor, {})
             for e in lb.removed:
-                _add_own_names(names[e.monitor], lb, e)
+                _add_own_names(names_for[e.monitor], lb, e)
             for e in (*lb.endpoints, *lb.visits.checks, *lb.visits.asked, *lb.removed):
                 if e.address in name_index.addresses and e.monitor.protocol in HTTP_PROTOCOLS:
-                    names[e.monitor].update(name_index.names_at(plain_name(lb.name), e.address))
+                    names_for[e.monitor].update(name_index.names_at(plain_name(lb.name), e.address))
         for anchor in anchors:
-            names.setdefault(anchor, {})
+            names_for.setdefault(anchor, {})
         # Each monitor that belongs to no endpoint gets one slot, after those of the endpoints.
-        slots += range(len(index_by_monitor), len(names))
-        return cls(tuple(names), tuple(slots), tuple(map(tuple, names.values())))
+        slots += range(len(index_by_monitor), len(names_for))
+        return cls(tuple(names_for), tuple(slots), tuple(map(tuple, names_for.values())))
 
     @classmethod
     def union(cls, monitor_lists: Iterable[MonitorList]) -> MonitorList:
@@ -116,10 +116,10 @@ class MonitorList:
         Checks that older releases treat as one also get a digest of the settings that differ.
         """
         variant_counts = Counter((monitor.id, monitor.service) for monitor in self.monitors)
-        services = Counter(id_ for id_, _ in variant_counts)
+        service_count_by_id = Counter(id_ for id_, _ in variant_counts)
 
         def id_of(m: Monitor) -> str:
-            id_ = f"{m.id}-{m.service}" if m.service and services[m.id] > 1 else m.id
+            id_ = f"{m.id}-{m.service}" if m.service and service_count_by_id[m.id] > 1 else m.id
             login = m.password.source if m.password else m.user
             if (m.greeting_s or login) and variant_counts[m.id, m.service] > 1:
                 return f"{id_}-{digest_of((m.greeting_s, login), 4).hex()}"

@@ -96,13 +96,13 @@ class _Claims:
             owner = namespaces[0] if namespaces else ""
         return tuple(sorted({d for d in entries if _belongs_to(d, owner)}, key=lambda d: d[:4]))
 
-    def refuse(self, proposal: Declarations) -> tuple[list[_Offer], Declarations]:
-        """Return the offers refused with ``proposal``, and the declarations to try instead.
+    def refuse(self, proposed_claims: Declarations) -> tuple[list[_Offer], Declarations]:
+        """Return the offers refused with ``proposed_claims``, and the declarations to try instead.
 
         A namespace that cannot get the name stops competing, so that it blocks nobody else.
         """
-        if (namespace := _namespace(proposal)) in ("", _namespace(self.stored)):
-            additions = set(proposal) - set(self.stored)
+        if (namespace := _namespace(proposed_claims)) in ("", _namespace(self.stored)):
+            additions = set(proposed_claims) - set(self.stored)
             return [offer for offer in self.offers if offer.declaration in additions], self.stored
         lost_offers = [offer for offer in self.offers if offer.declaration.namespace == namespace]
         self.offers = [offer for offer in self.offers if offer.declaration.namespace != namespace]
@@ -117,44 +117,44 @@ def with_name_to_resolve(entry: ListedTarget) -> Target:
 def admit(
     table: NameTable,
     tables: Sequence[NameTable],
-    stored_names: Mapping[str, Declarations],
+    old_by_name: Mapping[str, Declarations],
     readings: Mapping[str, Sequence[DeclaringObject]],
     configured_names: Container[str],
     reserve_capacity: ReserveCapacity,
 ) -> Admission:
     """Return what to store for ``table``, one of all ``tables``.
 
-    ``stored_names`` has its stored names, and ``readings`` the objects of each source that has been
+    ``old_by_name`` has its stored names, and ``readings`` the objects of each source that has been
     read completely. ``configured_names`` has the names in ``[lb]``.
     """
     refusals: list[Refusal] = []
-    offers_by_name: dict[str, list[_Offer]] = {name: [] for name in stored_names}
+    offers_by_name: dict[str, list[_Offer]] = {name: [] for name in old_by_name}
     for source in (source for source in table.sources if source in readings):
-        for name, offer in _offers(table, tables, source, readings[source], stored_names, refusals):
+        for name, offer in _offers(table, tables, source, readings[source], old_by_name, refusals):
             offers_by_name.setdefault(name, []).append(offer)
     ids = {source_id(source) for source in table.sources if source in readings}
     is_complete = len(ids) == len(table.sources)
     claims: dict[str, _Claims] = {}
-    for name, group in offers_by_name.items():
-        before = stored_names.get(name, ())
+    for name, name_offers in offers_by_name.items():
+        before = old_by_name.get(name, ())
         unread = () if is_complete else tuple(entry for entry in before if entry.source not in ids)
-        group.sort(key=lambda offer: (offer.created, offer.declaration[:3]))
-        group[:] = _with_targets(group, before, unread)
+        name_offers.sort(key=lambda offer: (offer.created, offer.declaration[:3]))
+        name_offers[:] = _with_targets(name_offers, before, unread)
         if name in configured_names:
-            refusals += (_refusal(o, name, "that name is configured in [lb]") for o in group)
+            refusals += (_refusal(o, name, "that name is configured in [lb]") for o in name_offers)
         else:
-            claims[name] = _Claims(before, unread, group, is_complete)
+            claims[name] = _Claims(before, unread, name_offers, is_complete)
     winners = {name: entries for name, claim in claims.items() if (entries := claim.owner_claims())}
-    admissions = _within_limits(table, stored_names, winners, claims, reserve_capacity, refusals)
+    admissions = _within_limits(table, old_by_name, winners, claims, reserve_capacity, refusals)
     return Admission(admissions, [*refusals, *_refuse_other_namespaces(admissions, claims)])
 
 
 def _refuse_other_namespaces(
-    declarations_by_name: Mapping[str, Declarations], claims: Mapping[str, _Claims]
+    declarations_by_name: Mapping[str, Declarations], claims_by_name: Mapping[str, _Claims]
 ) -> Iterator[Refusal]:
     for name, declarations in declarations_by_name.items():
         owner = _namespace(declarations)
-        for offer in claims[name].offers:
+        for offer in claims_by_name[name].offers:
             if not _belongs_to(offer.declaration, owner):
                 yield _refusal(offer, name, f"that name belongs to the namespace {owner}")
 
@@ -164,15 +164,15 @@ def _offers(
     tables: Sequence[NameTable],
     place: str,
     objects: Sequence[DeclaringObject],
-    stored_names: Mapping[str, Declarations],
+    old_by_name: Mapping[str, Declarations],
     refusals: list[Refusal],
 ) -> Iterator[tuple[str, _Offer]]:
     """Yield what the objects of one source declare, and add the invalid ones to ``refusals``."""
     source, index = source_id(place), dict[str, dict[str, Declaration]]()
-    source_ids = {entry.source for declarations in stored_names.values() for entry in declarations}
+    source_ids = {entry.source for declarations in old_by_name.values() for entry in declarations}
     # A source whose URL was edited succeeds those that the table no longer has.
     ids = {source} if source in source_ids else source_ids.difference(map(source_id, table.sources))
-    for name, declarations in stored_names.items():
+    for name, declarations in old_by_name.items():
         for old_entry in (entry for entry in declarations if entry.source in ids):
             index.setdefault(old_entry.label or name, {})[name] = old_entry._replace(source=source)
     for obj in objects:
@@ -182,7 +182,7 @@ def _offers(
         except InvalidValue as error:
             name = "" if obj.label else obj.hosts[0]
             refusals.append(Refusal(place, obj.label, name, str(error), is_kept=bool(old_entries)))
-            claims = _placeholders(obj, source, stored_names) | old_entries
+            claims = _placeholders(obj, source, old_by_name) | old_entries
             yield from ((name, _Offer(obj.created, place, entry)) for name, entry in claims.items())
             continue
         for name in names:
@@ -195,11 +195,11 @@ def _placeholders(
     obj: DeclaringObject, source: str, stored: Mapping[str, Declarations]
 ) -> dict[str, Declaration]:
     """Return a declaration without targets for each stored name that an invalid object lists."""
-    placeholders = {}
+    placeholders_by_name = {}
     for name in filter(stored.get, _hosts(obj)):
         match = max(stored[name], key=lambda entry: (entry.source == source, bool(entry.path)))
-        placeholders[name] = Declaration(source, obj.namespace, obj.label, match.path, ())
-    return placeholders
+        placeholders_by_name[name] = Declaration(source, obj.namespace, obj.label, match.path, ())
+    return placeholders_by_name
 
 
 def _with_targets(
@@ -255,18 +255,18 @@ def _declared_names(
 def _within_limits(
     table: NameTable,
     stored: Mapping[str, Declarations],
-    desired_names: Mapping[str, Declarations],
+    desired_by_name: Mapping[str, Declarations],
     claims: Mapping[str, _Claims],
     reserve_capacity: ReserveCapacity,
     refusals: list[Refusal],
 ) -> dict[str, Declarations]:
-    """Return the ``desired_names`` that fit, taking stored names and older objects first."""
-    entries_by_name = {name: stored[name] for name in desired_names if name in stored}
+    """Return the declarations that fit, taking stored names and older objects first."""
+    entries_by_name = {name: stored[name] for name in desired_by_name if name in stored}
     quota = _Quota(table, Counter(map(_namespace, entries_by_name.values())), reserve_capacity)
-    updates = [name for name in desired_names if desired_names[name] != stored.get(name)]
+    updates = [name for name in desired_by_name if desired_by_name[name] != stored.get(name)]
     updates.sort(key=lambda n: (n not in stored, [offer.created for offer in claims[n].offers], n))
     for name in updates:
-        old_entries, claim = stored.get(name, ()), desired_names[name]
+        old_entries, claim = stored.get(name, ()), desired_by_name[name]
         while claim != old_entries and (violation := quota.try_reserve(name, old_entries, claim)):
             offers, claim = claims[name].refuse(claim)
             refusals += (_refusal(offer, name, *violation, entries=old_entries) for offer in offers)

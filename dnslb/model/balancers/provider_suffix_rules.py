@@ -47,22 +47,22 @@ class ProviderIdentity(Protocol):
 def naming_for(
     providers: Mapping[str, Sequence[ProviderIdentity]],
     old_map: Naming,
-    locations: Mapping[str, str],
+    locations_by_zone: Mapping[str, str],
 ) -> Naming:
     """Return, for each zone, the provider whose names in that zone have no ``@provider`` suffix.
 
-    ``providers`` has each zone's configured providers. ``old_map`` and ``locations`` come from the
-    stored state.
+    ``providers`` has each zone's configured providers. ``old_map`` and ``locations_by_zone`` come
+    from the stored state.
     """
-    written_zones = (zone for zone in locations if not provider_in(zone))
-    naming: dict[str, ZoneHolder] = {}
+    written_zones = (zone for zone in locations_by_zone if not provider_in(zone))
+    holders_by_zone: dict[str, ZoneHolder] = {}
     for zone in sorted({*providers, *old_map, *written_zones}, key=lambda zone: (len(zone), zone)):
-        location = locations.get(zone) or locations.get(ALL_ZONES_KEY)
+        location = locations_by_zone.get(zone) or locations_by_zone.get(ALL_ZONES_KEY)
         hosting_providers = lookup_by_zone(zone, providers) or ()
         holder = _choose_holder(lookup_by_zone(zone, old_map), hosting_providers, location)
-        if holder is not None and holder != lookup_by_zone(zone, naming):
-            naming[zone] = holder
-    return naming
+        if holder is not None and holder != lookup_by_zone(zone, holders_by_zone):
+            holders_by_zone[zone] = holder
+    return holders_by_zone
 
 
 def _choose_holder(

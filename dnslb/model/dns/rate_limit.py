@@ -68,13 +68,13 @@ class _TokenBucket:
     """
 
     def __init__(self, limit: RateLimit, share: float) -> None:
-        self._writes_only = limit.writes_only
+        self._counts_writes_only = limit.writes_only
         self.burst = limit.calls * share * _BURST_SHARE
         self.token_s = limit.window_s / (limit.calls * share * (1 - _BURST_SHARE))
         self.full_mono = -math.inf
 
     def tokens_for(self, cost: Cost) -> int:
-        return cost.writes if self._writes_only else cost.calls
+        return cost.writes if self._counts_writes_only else cost.calls
 
 
 class RoutineBudget:
@@ -123,5 +123,5 @@ class RoutineBudget:
     def spend(self, cost: Cost, now_mono: float) -> None:
         """Charge ``cost`` to the budget. A negative cost refunds an overestimate."""
         for bucket in self._buckets:
-            if tokens := bucket.tokens_for(cost):
-                bucket.full_mono = max(bucket.full_mono, now_mono) + tokens * bucket.token_s
+            if token_count := bucket.tokens_for(cost):
+                bucket.full_mono = max(bucket.full_mono, now_mono) + token_count * bucket.token_s

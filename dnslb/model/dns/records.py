@@ -99,7 +99,7 @@ class ZoneReading:
     calls: int = 1
     """The number of API calls that this read charged to `Capabilities.call_limits`."""
     needs_test_write: bool = False
-    """Whether the provider requests a no-op write (`Change.renews`) to test its servers."""
+    """Whether the provider requests a no-op write (`Change.is_renewal`) to test its servers."""
 
 
 _SERIAL_HALF_RANGE = 1 << 31
@@ -134,7 +134,7 @@ class Change:
     cause: Cause
     empties_because: str | None = None
     """Why the RRset may be deleted. `Plan.validate` rejects a deletion that gives no reason."""
-    renews: bool = False
+    is_renewal: bool = False
     """Whether the RRset is rewritten unchanged, to increment the zone's serial or as a test write.
     """
     proxied: bool | None = None
@@ -239,7 +239,7 @@ class Plan:
                 raise PlanRefused(f"the plan for {self.zone} puts a CNAME at the zone apex")
             if len(change.after.values) != 1:
                 raise PlanRefused(f"the plan for {self.zone} needs exactly one target for {key}")
-        if change.before == change.after and not change.renews:
+        if change.before == change.after and not change.is_renewal:
             raise PlanRefused(f"the plan for {self.zone} contains a no-op change for {key}")
         if change.after is None:
             if not change.empties_because:
@@ -274,9 +274,9 @@ class WriteReceipt:
 class PartlyWritten(OutcomeUnknown):
     """A write that consists of several calls has left out some of its RRsets."""
 
-    def __init__(self, rrset_errors: Mapping[RRsetKey, ProviderError | None]) -> None:
-        super().__init__(next(filter(None, rrset_errors.values()), "a failover went first"))
-        self.rrset_errors = rrset_errors
+    def __init__(self, errors_by_key: Mapping[RRsetKey, ProviderError | None]) -> None:
+        super().__init__(next(filter(None, errors_by_key.values()), "a failover went first"))
+        self.errors_by_key = errors_by_key
         """For each of those RRsets, the error of its own call; None if it was not sent."""
         self.receipt: WriteReceipt | None = None
         """The receipt for the other RRsets, if there are any."""
@@ -286,7 +286,7 @@ class PartlyWritten(OutcomeUnknown):
 class Rollback:
     """The rollback of a change that the provider accepted but the name servers reject."""
 
-    undo: Plan
+    plan: Plan
     """The plan that resets the provider's records to those that the name servers still serve."""
     sentence: str
 
@@ -339,17 +339,17 @@ class WriteOutcome:
 
     plan: Plan
     result: WriteReceipt | Failure
-    """The result of all changes but the ``exceptions``; a receipt if any change was written."""
+    """The result of all changes but the ``failure_groups``; a receipt if any change was written."""
     took_s: float = 0.0
-    exceptions: tuple[tuple[Failure, tuple[RRsetKey, ...]], ...] = ()
+    failure_groups: tuple[tuple[Failure, tuple[RRsetKey, ...]], ...] = ()
     """The RRsets that were not sent or failed differently, grouped by their failure."""
 
     def split_by_result(self) -> list[WriteOutcome]:
         """Split the outcome into one for each result, beginning with ``result``."""
-        if not self.exceptions:
+        if not self.failure_groups:
             return [self]
-        remaining_keys = self.plan.keys.difference(*(keys for _, keys in self.exceptions))
-        groups = ((self.result, remaining_keys), *self.exceptions)
+        remaining_keys = self.plan.keys.difference(*(keys for _, keys in self.failure_groups))
+        groups = ((self.result, remaining_keys), *self.failure_groups)
         return [WriteOutcome(self.plan.subset(set(keys)), res, self.took_s) for res, keys in groups]
 
 
@@ -483,7 +483,7 @@ class VerificationReport:
 
     The other fields of the report do not take these servers into account.
     """
-    answered: tuple[tuple[RRsetKey, tuple[str, ...]], ...] = ()
+    served_ips: tuple[tuple[RRsetKey, tuple[str, ...]], ...] = ()
     """For each RRset on which a name server lags, the union of the addresses that the servers
     return.
 
@@ -495,7 +495,7 @@ class VerificationReport:
     """
     not_serving: tuple[str, ...] = ()
     """The entries of ``unasked`` whose servers respond, but do not serve the zone."""
-    queried: tuple[str, ...] | None = field(default=None, compare=False)
+    queried_servers: tuple[str, ...] | None = field(default=None, compare=False)
     """The name servers that are being queried; None if unknown, as in a replay.
 
     It only words a log entry, so it is not journaled, and a change in it alone is not reported.

@@ -52,20 +52,20 @@ def find_wildcards(
 
     ``records``: the name and type of every record in the zone.
     """
-    rtypes: dict[str, set[str]] = {}
+    types_at: dict[str, set[str]] = {}
     for name, rtype in records:
-        rtypes.setdefault(name, set()).add(rtype)
-    absent_names = [name for name in names if name not in rtypes]
-    if not any(owner in rtypes for name in absent_names for owner in wildcards_above(name, zone)):
+        types_at.setdefault(name, set()).add(rtype)
+    absent_names = [name for name in names if name not in types_at]
+    if not any(owner in types_at for name in absent_names for owner in wildcards_above(name, zone)):
         return {}
     # A name without records exists, too, if there are names below it: an empty non-terminal.
-    existing_names = {ancestor for owner in rtypes for ancestor in ancestors(owner, zone)}
-    wildcards = {}
+    existing_names = {ancestor for owner in types_at for ancestor in ancestors(owner, zone)}
+    wildcards_by_name = {}
     for name in absent_names:
         owner = _applicable_wildcard_name(name, zone, existing_names)
-        if owner and (served_rtypes := rtypes.get(owner, set()) - SIGNING_TYPES):
-            wildcards[name] = Wildcard(owner, tuple(sorted(served_rtypes)))
-    return wildcards
+        if owner and (served_rtypes := types_at.get(owner, set()) - SIGNING_TYPES):
+            wildcards_by_name[name] = Wildcard(owner, tuple(sorted(served_rtypes)))
+    return wildcards_by_name
 
 
 def _applicable_wildcard_name(name: str, zone: str, existing_names: Container[str]) -> str | None:

@@ -147,15 +147,15 @@ class Settings:
             raise InvalidValue(f"more than {AGENTS_MAX} agents are configured")
         require_one_of("drift", self.drift, DRIFT_POLICIES)
 
-    def with_discovery(self, targets: DiscoveredTargets, checks: AutoChecks) -> Settings:
+    def with_discovery(self, targets: DiscoveredTargets, auto_checks_by_lb: AutoChecks) -> Settings:
         """Return these settings with discovered endpoints and names, and auto-detected checks."""
         lbs = with_auto_checks(
             with_discovered_endpoints(self.loadbalancers, targets, self._endpoint_cache),
-            checks,
+            auto_checks_by_lb,
             self._expansion_cache,
         )
         if self.name_tables:
-            cache = self._name_cache
+            cache = self._lb_cache
             lbs += discovered_loadbalancers(self.name_tables, targets, self.dns_names, cache)
         return self if lbs is self.loadbalancers else replace(self, loadbalancers=lbs)
 
@@ -186,7 +186,7 @@ class Settings:
         return discovery_sources(self.loadbalancers).union(fallbacks)
 
     @cached_property
-    def _name_cache(self) -> NameCache:
+    def _lb_cache(self) -> NameCache:
         return {}
 
     @cached_property

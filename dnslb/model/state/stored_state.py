@@ -263,8 +263,8 @@ class RecordAutoChecks:
     ways: Mapping[str, StoredAutoCheck | None]
 
     def apply(self, checkpoint: Checkpoint) -> Checkpoint:
-        checks = {**checkpoint.ways, **self.ways}
-        return replace(checkpoint, ways={n: c for n, c in checks.items() if c is not None})
+        checks_by_lb = {**checkpoint.ways, **self.ways}
+        return replace(checkpoint, ways={n: c for n, c in checks_by_lb.items() if c is not None})
 
 
 StateChange = (

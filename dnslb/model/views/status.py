@@ -156,7 +156,7 @@ class EndpointView(NamedTuple):
     """When the health state (``verdict``) last changed."""
     override: Override | None
     published: bool
-    flaps: int
+    flap_count: int
     reason: str
     monitor_index: int | None
     """The index of the endpoint's monitor in the agents' reports; None if it is not in the list."""
@@ -249,7 +249,7 @@ class LoadBalancerView:
     ttl: int
     """The TTL of the records in DNS, in seconds; the configured TTL if there are no records."""
     min_published: int
-    draw: Callable[[], tuple[EndpointView, ...]] = field(repr=False)
+    build: Callable[[], tuple[EndpointView, ...]] = field(repr=False)
     """Builds `endpoints` on first access. When thousands change at once, few are ever displayed."""
     families_lost: tuple[str, ...] = ()
     """The address families ("IPv4" or "IPv6") that are entirely down, so that only the other family
@@ -311,9 +311,9 @@ class LoadBalancerView:
     @cached_property
     def endpoints(self) -> tuple[EndpointView, ...]:
         """The endpoint views in configuration order, built on first access and then cached."""
-        views = self.draw()
+        views = self.build()
         # Drop the original closure, which keeps the votes on all other endpoints in memory.
-        object.__setattr__(self, "draw", lambda: views)
+        object.__setattr__(self, "build", lambda: views)
         return views
 
 
@@ -334,7 +334,7 @@ class AgentView:
 
     name: str
     fresh: bool
-    suspect: bool
+    is_suspect: bool
     seen_mono: float | None
     """When the agent's latest report was produced, on the local monotonic clock; None if never."""
     report: Report | None
@@ -355,7 +355,7 @@ class ZoneView:
     name: str
     last_read_wall: float | None
     last_success_wall: float | None
-    in_flight: bool
+    is_in_flight: bool
     failures: int
     """The number of consecutive failed provider requests."""
     error: str | None
@@ -364,14 +364,14 @@ class ZoneView:
     """Why writes are currently blocked (back-off, pause or rejection); None if they are not."""
     lagging: tuple[ServerLag, ...] = ()
     """The name servers that do not yet return a change that the provider has accepted."""
-    unasked: tuple[str, ...] = ()
+    unqueried_servers: tuple[str, ...] = ()
     """The name servers that cannot be queried from this machine, each with the reason."""
     unverified: str | None = None
     """Why no name server can be queried; None if at least one can."""
     failed_wall: float | None = None
     refused: tuple[str, ...] = ()
     """The names that ``error`` affects; empty if it affects the whole zone."""
-    refused_addresses: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    refused_ips_by_name: Mapping[str, frozenset[str]] = field(default_factory=dict)
     """For each of those names, the addresses whose withdrawal or addition was refused."""
     provider: str = ""
     """The name of the zone's provider, if there are several."""
@@ -392,7 +392,7 @@ class ZoneView:
     proxied_lbs: frozenset[str] = frozenset()
     """The names behind the DNS service's proxy, whose records no DNS query can verify."""
     not_serving: tuple[str, ...] = ()
-    """The entries of ``unasked`` whose servers respond, but do not serve the zone."""
+    """The entries of ``unqueried_servers`` whose servers respond, but do not serve the zone."""
     blockers: Mapping[RRsetKey, Blocker] = field(default_factory=dict)
     """The RRsets that a failover could not write, each with the cause that the last readiness check
     found.
@@ -510,12 +510,12 @@ class Status:
     flight.
     """
     operator: OperatorState
-    released: tuple[str, ...]
+    released_names: tuple[str, ...]
     attention: tuple[StatusAlert, ...]
     dry_run: bool
     counters: Mapping[str, float]
     """Monotonic totals since the start, by name: writes, failures, withdrawals held, ..."""
-    verdicts: Mapping[VerdictState, int] | None = None
+    health_counts: Mapping[VerdictState, int] | None = None
     """The number of monitors in each health state; None until votes have been counted."""
     sites: tuple[SiteView, ...] = ()
     recent: RecentVotes = field(default_factory=RecentVotes, repr=False)
@@ -527,7 +527,7 @@ class Status:
     """The RRsets whose TTL dnslb has lowered, also before a restart or under another leader."""
     lacking_config: ConfigView | None = field(default=None, repr=False)
     """The active configuration, if this instance leads with a different one."""
-    withdrawn: Mapping[RRsetKey, Iterable[tuple[str, float]]] = field(default_factory=dict)
+    withdrawn_by_rrset: Mapping[RRsetKey, Iterable[tuple[str, float]]] = field(default_factory=dict)
     """`OwnedRRset.withdrawn` for each RRset that has it."""
     released_addresses: Iterable[tuple[str, str, int, float]] = ()
     """See `OwnedRRset.released`."""

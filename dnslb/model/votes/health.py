@@ -68,9 +68,9 @@ class Report:
     Such a report may be old, and only ``sent_wall`` shows its age.
     """
     via: str = ""
-    expiring: Mapping[int, float] = field(default_factory=dict)
+    cert_expiries: Mapping[int, float] = field(default_factory=dict)
     """By monitor index: the Unix time at which the certificate expires, if that is soon."""
-    cut_off: bool = False
+    is_cut_off: bool = False
     """Whether this repeats the agent's last report because the agent has become unreachable."""
     origins: Mapping[int, OriginNote] = field(default_factory=dict)
     """By monitor index: what answers an HTTP check, if evidently not the application.

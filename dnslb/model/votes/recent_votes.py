@@ -63,11 +63,11 @@ class RecentVotes:
         if votes == baseline.votes:
             return baseline
         empty_history = (b"",) * MINUTES
-        history = {}
+        history_by_agent = {}
         for name, newest_votes in votes.items():
             *earlier_minutes, current_minute = baseline.history.get(name, empty_history)
-            history[name] = (*earlier_minutes, _merge_votes(current_minute, newest_votes))
-        return replace(baseline, history=history, votes=votes)
+            history_by_agent[name] = (*earlier_minutes, _merge_votes(current_minute, newest_votes))
+        return replace(baseline, history=history_by_agent, votes=votes)
 
     def advanced_to(self, wall: float) -> RecentVotes:
         """Return the vote history extended to time ``wall``, assuming that no vote changed in the
@@ -78,11 +78,11 @@ class RecentVotes:
         if elapsed_minutes == 0:
             return self
         # If the clock was set back, keep the recorded minutes as the most recent ones.
-        history = {
+        history_by_agent = {
             name: (*minutes, *(self.votes[name],) * elapsed_minutes)[-MINUTES:]
             for name, minutes in self.history.items()
         }
-        return replace(self, minute=minute, history=history)
+        return replace(self, minute=minute, history=history_by_agent)
 
     def _reindexed(self, monitors: MonitorList) -> RecentVotes:
         """Return the history reindexed for a new monitor list, keeping the votes on shared
@@ -101,8 +101,8 @@ class RecentVotes:
             return reindex_cache[votes]
 
         history = {name: tuple(map(reindex, minutes)) for name, minutes in self.history.items()}
-        votes = {name: reindex(agent_votes) for name, agent_votes in self.votes.items()}
-        return replace(self, monitors=monitors, history=history, votes=votes)
+        votes_by_agent = {name: reindex(agent_votes) for name, agent_votes in self.votes.items()}
+        return replace(self, monitors=monitors, history=history, votes=votes_by_agent)
 
     # ------------------------------------------------------------------------------------ looking
 

@@ -181,7 +181,7 @@ def _omission_probability(stats: Iterable[_PresenceStats]) -> float:
 
     Only absences that have ended are counted, because an ongoing one may be a real removal.
     """
-    hits = misses = 0.0
+    hit_count = miss_count = 0.0
     for record_stats in stats:
-        hits, misses = hits + record_stats.hits, misses + record_stats.misses
-    return (misses + 1) / (hits + misses + 2)
+        hit_count, miss_count = hit_count + record_stats.hits, miss_count + record_stats.misses
+    return (miss_count + 1) / (hit_count + miss_count + 2)

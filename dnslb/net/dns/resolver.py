@@ -124,13 +124,13 @@ class SystemResolver:
         rdatas: list[bytes] = []
         ttls: list[float] = []
         aliases: list[bytes] = []
-        errors: dict[str, LookupFailed] = {}
+        errors_by_rtype: dict[str, LookupFailed] = {}
 
         async def query_type(rtype: str) -> None:
             try:
                 result = await self._query(conf, name, rtype, (_EDNS, _PLAIN_UDP))
             except LookupFailed as error:
-                errors[rtype] = error
+                errors_by_rtype[rtype] = error
                 return
             if result is not None:
                 rdatas.extend(result.rdatas)
@@ -140,12 +140,12 @@ class SystemResolver:
         async with trio.open_nursery() as nursery:
             for rtype in ("A", "AAAA"):
                 nursery.start_soon(query_type, rtype)
-        if errors and not rdatas:
-            raise errors[min(errors)]
+        if errors_by_rtype and not rdatas:
+            raise errors_by_rtype[min(errors_by_rtype)]
         if not (records := tuple(sorted(await _format_addresses(rdatas)))):
             return LookupResult(())
         chain = tuple(map(decode_name, dict.fromkeys(aliases)))
-        return LookupResult(records, min(ttls), "".join(errors), chain)
+        return LookupResult(records, min(ttls), "".join(errors_by_rtype), chain)
 
     async def find_services(self, name: str) -> LookupResult[SrvRecord]:
         conf = self._explicit_conf or read_resolv_conf()
@@ -237,20 +237,20 @@ class SystemResolver:
     ) -> _ResolvedRecords | None:
         """Query the servers in rounds until the timeout, dropping each one that fails."""
         servers = random.sample(conf.servers, len(conf.servers)) if conf.rotate else [*conf.servers]
-        rounds = max(conf.attempts - 1, 1) if transport == _PLAIN_UDP else 1
-        by_tcp = conf.uses_tcp or transport == _TCP
+        round_count = max(conf.attempts - 1, 1) if transport == _PLAIN_UDP else 1
+        uses_tcp = conf.uses_tcp or transport == _TCP
         pause_s, reason = RETRY_DELAY_S, ""
-        with trio.move_on_after(conf.timeout_s * len(servers) * rounds):
+        with trio.move_on_after(conf.timeout_s * len(servers) * round_count):
             while servers:
                 for server in tuple(servers):
                     # Without EDNS, some servers (such as Consul) return only a subset of the
                     # records.
                     wire = encode_query(
-                        name, rtype, secrets.randbits(16), recursion=True, edns=transport == _EDNS
+                        name, rtype, secrets.randbits(16), recursive=True, edns=transport == _EDNS
                     )
                     with trio.move_on_after(conf.timeout_s):
                         try:
-                            response = await self._query_server(server, DnsRequest(wire), by_tcp)
+                            response = await self._query_server(server, DnsRequest(wire), uses_tcp)
                             if response is not None:
                                 return _follow_cnames(response, name, rtype)
                         except _UnusableResponse as error:
@@ -268,13 +268,13 @@ class SystemResolver:
         raise _LookupTimeout(f"timeout waiting for {', '.join(conf.servers)}")
 
     async def _query_server(
-        self, server: str, request: DnsRequest, by_tcp: bool
+        self, server: str, request: DnsRequest, uses_tcp: bool
     ) -> DnsResponse | None:
         """Query one server, retrying over TCP if the response is truncated.
 
         Returns None if the UDP port is closed, because a local resolver may still be starting.
         """
-        if not by_tcp:
+        if not uses_tcp:
             try:
                 response = await query_udp(server, self._port, request)
             except ConnectionRefusedError:
@@ -301,10 +301,10 @@ def _follow_cnames(response: DnsResponse, name: str, rtype: str) -> _ResolvedRec
     for _ in range(CNAME_CHAIN_MAX):
         if (rrset := response.find_by_owner(owner, RTYPES[rtype])) is not None:
             return _ResolvedRecords(owner, min([*ttls, rrset.ttl]), rrset.rdatas, tuple(aliases))
-        if (alias := response.find_by_owner(owner, CNAME)) is None:
+        if (cname_rrset := response.find_by_owner(owner, CNAME)) is None:
             return None
-        ttls.append(alias.ttl)
-        owner = alias.rdatas[0].lower()
+        ttls.append(cname_rrset.ttl)
+        owner = cname_rrset.rdatas[0].lower()
         aliases.append(owner)
     raise _UnusableResponse("a CNAME loop")
 

@@ -205,17 +205,17 @@ def encode_query(
     message_id: int,
     rclass: int = IN,
     *,
-    recursion: bool = False,
+    recursive: bool = False,
     edns: bool = False,
     dnssec_ok: bool = False,
 ) -> bytes:
     """Encode a DNS query.
 
-    ``recursion`` sets the RD flag. ``edns`` allows larger UDP responses (RFC 6891), and
+    ``recursive`` sets the RD flag. ``edns`` allows larger UDP responses (RFC 6891), and
     ``dnssec_ok`` requests the zone's DNSSEC signatures (only with ``edns``).
     """
     wire = encode_name(name) + QUESTION_STRUCT.pack(RTYPES[rtype], rclass)
-    flags = _RECURSION_DESIRED if recursion else 0
+    flags = _RECURSION_DESIRED if recursive else 0
     if not edns:
         return HEADER.pack(message_id, flags, 1, 0, 0, 0) + wire
     opt_record = b"\0" + RECORD_HEADER.pack(_OPT, PAYLOAD_MAX, dnssec_ok << 15, 0)
@@ -276,7 +276,7 @@ class DnsMessageReader:
         self.wire = wire
         self.tsig: Tsig | None = None
         self._rclass: int | None = IN
-        self._suffixes: dict[int, bytes] = {}
+        self._suffixes_by_offset: dict[int, bytes] = {}
         try:
             self.id, self.flags, self._question_count, *self._counts = HEADER.unpack_from(wire)
             self.rcode = self.flags & 15
@@ -312,12 +312,12 @@ class DnsMessageReader:
 
     def records(self) -> Iterator[Record]:
         """Yield the records of the answer and authority sections."""
-        wire, pos, suffixes = self.wire, self.end_offset, self._suffixes
+        wire, pos, suffixes_by_offset = self.wire, self.end_offset, self._suffixes_by_offset
         *section_counts, additional_count = self._counts
         try:
             for section, record_count in enumerate(section_counts, ANSWER):
                 for _ in range(record_count):
-                    owner, pos = decompress_name(wire, pos, suffixes)
+                    owner, pos = decompress_name(wire, pos, suffixes_by_offset)
                     rtype, rclass, ttl, rdata_length = RECORD_HEADER.unpack_from(wire, pos)
                     if self._rclass not in (rclass, None):
                         raise BadMessage("the response has a record of an unexpected DNS class")
@@ -366,7 +366,7 @@ class DnsMessageReader:
         offset += prefix_size
         try:
             for _ in range(name_count):
-                name, offset = decompress_name(wire, offset, self._suffixes)
+                name, offset = decompress_name(wire, offset, self._suffixes_by_offset)
                 parts.append(name)
         except IndexError as error:
             raise BadMessage("the response is malformed") from error

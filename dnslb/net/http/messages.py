@@ -164,9 +164,9 @@ class Routes:
     requests use the GET handler. Raises `HttpError` 404, or 405 with the allowed methods.
     """
 
-    def __init__(self, handlers: Mapping[tuple[str, str], Handler]) -> None:
+    def __init__(self, handlers_by_route: Mapping[tuple[str, str], Handler]) -> None:
         self._by_path: dict[str, dict[str, Handler]] = {}
-        for (method, path), handler in handlers.items():
+        for (method, path), handler in handlers_by_route.items():
             if not path.startswith("/"):
                 raise ValueError(f"a path must begin with a slash: {path!r}")
             self._by_path.setdefault(path, {})[method] = handler
@@ -184,8 +184,8 @@ class Routes:
         return await handler(request)
 
     def _find_handlers(self, path: str) -> dict[str, Handler] | None:
-        handlers = self._by_path.get(path)
-        while handlers is None and path:
+        handlers_by_method = self._by_path.get(path)
+        while handlers_by_method is None and path:
             path = path.rpartition("/")[0]
-            handlers = self._by_path.get(f"{path}/*")
-        return handlers
+            handlers_by_method = self._by_path.get(f"{path}/*")
+        return handlers_by_method

@@ -25,10 +25,10 @@ def proxy_for(url: str) -> str | None:
     The result may contain a password. Raises `ConfigError`, whose message never does.
     """
     scheme, host, port = _parse_url(url)
-    proxies = getproxies()
-    variable = scheme if proxies.get(scheme) else "all"
-    proxy = proxies.get(variable, "").strip()
-    if not proxy or _bypasses_proxy(host.rstrip("."), port, proxies.get("no", "")):
+    proxies_by_scheme = getproxies()
+    variable = scheme if proxies_by_scheme.get(scheme) else "all"
+    proxy = proxies_by_scheme.get(variable, "").strip()
+    if not proxy or _bypasses_proxy(host.rstrip("."), port, proxies_by_scheme.get("no", "")):
         return None
     if "://" not in proxy:
         proxy = f"http://{proxy}"

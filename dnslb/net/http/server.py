@@ -52,7 +52,7 @@ class HttpServer:
     ) -> None:
         self._state = ServerState(handler, limits, on_error, on_refused, throttle)
         # Open connections by `PeerIdentity.limit_key`, in order of arrival.
-        self._clients: dict[Hashable, dict[ClientState, None]] = {}
+        self._clients_by_limit_key: dict[Hashable, dict[ClientState, None]] = {}
 
     @property
     def stats(self) -> HttpStats:
@@ -89,7 +89,7 @@ class HttpServer:
             return
         self._state.stop_event.set()
         deadline = mono_s() + self._state.limits.grace_s
-        for clients in self._clients.values():
+        for clients in self._clients_by_limit_key.values():
             for client in clients:
                 client.close_if_idle()
                 client.connection_scope.deadline = deadline
@@ -157,16 +157,16 @@ class HttpServer:
     # ---------------------------------------------------------------------------- the places
 
     def _add_client(self, client: ClientState) -> None:
-        self._clients.setdefault(client.limit_key, {})[client] = None
+        self._clients_by_limit_key.setdefault(client.limit_key, {})[client] = None
         self._state.stats.open_conns += 1
         self._state.stats.accepted_connections += 1
         if self._state.stop_event.is_set():
             client.connection_scope.deadline = mono_s() + self._state.limits.grace_s
 
     def _remove_client(self, client: ClientState) -> None:
-        del self._clients[client.limit_key][client]
-        if not self._clients[client.limit_key]:
-            del self._clients[client.limit_key]
+        del self._clients_by_limit_key[client.limit_key][client]
+        if not self._clients_by_limit_key[client.limit_key]:
+            del self._clients_by_limit_key[client.limit_key]
         self._state.stats.open_conns -= 1
 
     def _evict_if_full(self, client: ClientState) -> RejectionReason | None:
@@ -175,11 +175,11 @@ class HttpServer:
         Return the limit that applies if none is idle.
         """
         limits = self._state.limits
-        account_clients = self._clients.get(client.limit_key, {})
+        account_clients = self._clients_by_limit_key.get(client.limit_key, {})
         if len(account_clients) >= limits.connections_per_peer_max:
             return None if _evict_idle_client(account_clients) else RejectionReason.PEER_CONNECTIONS
         if self._state.stats.open_conns >= limits.connections_max:
-            by_size = sorted(self._clients.values(), key=len, reverse=True)
+            by_size = sorted(self._clients_by_limit_key.values(), key=len, reverse=True)
             return None if any(map(_evict_idle_client, by_size)) else RejectionReason.CONNECTIONS
         return None
 
@@ -189,9 +189,9 @@ def _evict_idle_client(clients: dict[ClientState, None]) -> bool:
     idle_clients = [client for client in clients if client.idle_since is not None]
     if not idle_clients:
         return False
-    longest_idle = min(idle_clients, key=lambda client: client.idle_since or 0.0)
-    longest_idle.close_if_idle()
-    longest_idle.report_rejection(
+    idlest_client = min(idle_clients, key=lambda client: client.idle_since or 0.0)
+    idlest_client.close_if_idle()
+    idlest_client.report_rejection(
         RejectionReason.EVICTED, "idle connection closed to make room for a new one"
     )
     return True

@@ -101,7 +101,7 @@ def _static_client(config: StaticConfig) -> _Client:
         "cert_reqs": ssl.CERT_REQUIRED,
         "socket_options": _SOCKET_OPTIONS,
         "maxsize": _POOL_SIZE,
-        **config.tls_files,
+        **config.tls_paths,
     }
     if config.server_name:
         pool_options["server_hostname"] = config.server_name
@@ -113,7 +113,7 @@ def _static_client(config: StaticConfig) -> _Client:
         pool = SOCKSProxyManager(proxy_url, **pool_options)
     else:
         pool = urllib3.ProxyManager(proxy_url, **pool_options)
-    return _Client(config.server_url, pool, "cert_file" in config.tls_files, config.auth_header)
+    return _Client(config.server_url, pool, "cert_file" in config.tls_paths, config.auth_header)
 
 
 def _kubeconfig_client(kubeconfig: Path, context: str) -> _Client:
@@ -243,9 +243,9 @@ class ApiServerConnection:
             # normal.
             if isinstance(connection := response.connection, _SocketKeeper):
                 connection.set_read_timeout(_IDLE_S_MAX)
-            stream = WatchReader(req, response)
-            cancellable.on_abandon(stream.close)
-            return stream
+            reader = WatchReader(req, response)
+            cancellable.on_abandon(reader.close)
+            return reader
 
     def _send(
         self, request: Request, target: str, body: bytes | None, call_state: CancellableCall

@@ -19,16 +19,16 @@ class KubeconfigSelector:
 
     def __init__(self, default: Path | None = None) -> None:
         self._default_paths = (default,) if default else _env_kubeconfigs()
-        self._first_contexts: dict[tuple[Path, ...], str] = {}
+        self._context_by_paths: dict[tuple[Path, ...], str] = {}
 
     def remember_context(self, explicit_path: str) -> str:
         """Return the first valid current context seen in a source's kubeconfig, or "". Blocks."""
         paths = self._kubeconfig_paths(explicit_path)
-        documents = [] if paths in self._first_contexts else list(map(_load_kubeconfig, paths))
+        documents = [] if paths in self._context_by_paths else list(map(_load_kubeconfig, paths))
         name = next(filter(None, (document.get("current-context") for document in documents)), "")
         if any(_find_entry(document, "context", name) for document in documents):
-            self._first_contexts.setdefault(paths, str(name))
-        return self._first_contexts.get(paths, "")
+            self._context_by_paths.setdefault(paths, str(name))
+        return self._context_by_paths.get(paths, "")
 
     def choose(self, explicit_path: str, context: str) -> tuple[Path | None, str]:
         """Return the file and the context for a source's parameters; no file in a pod. Blocks.

@@ -113,9 +113,9 @@ class WatchStream:
     """One open watch request, read as a sequence of lines with one event each."""
 
     def __init__(
-        self, stream: WatchReader, call_state: CancellableCall, limiter: trio.CapacityLimiter
+        self, reader: WatchReader, call_state: CancellableCall, limiter: trio.CapacityLimiter
     ) -> None:
-        self._stream = stream
+        self._reader = reader
         self._call_state = call_state
         self._limiter = limiter
         self._lines: deque[bytes] = deque()
@@ -129,7 +129,7 @@ class WatchStream:
     async def next_line(self) -> bytes | None:
         """Return the next event as JSON, or None at the end of the stream."""
         while not self._lines:
-            lines = await run_in_thread(self._stream.next_lines, self._limiter, self._call_state)
+            lines = await run_in_thread(self._reader.next_lines, self._limiter, self._call_state)
             if lines is None:
                 return None
             self._lines.extend(lines)

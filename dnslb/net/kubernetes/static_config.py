@@ -32,7 +32,7 @@ class StaticConfig:
         self.server_url = server_url
         self.server_name = server_name
         """The name to expect in the server's certificate; "" for the host of the URL."""
-        self.tls_files: dict[str, str] = {}
+        self.tls_paths: dict[str, str] = {}
         """The paths of the CA, the client certificate and its key, by urllib3's argument name."""
         self._token_file = token if isinstance(token, Path) else None
         self._token = _read_text(token) if isinstance(token, Path) else token.strip()
@@ -66,7 +66,7 @@ def read_service_account(directory: Path) -> StaticConfig:
     host = f"[{host}]" if ":" in host else host
     config = StaticConfig(f"https://{host}:{port}", directory / "token")
     _read_text(directory / "ca.crt")
-    config.tls_files["ca_certs"] = str(directory / "ca.crt")
+    config.tls_paths["ca_certs"] = str(directory / "ca.crt")
     return config
 
 
@@ -124,11 +124,11 @@ def _build_config(directory: Path, cluster: _Cluster, user: _User) -> StaticConf
         ("key_file", user.client_key_data, user.client_key),
     ):
         if base64_data:
-            config.tls_files[option_name] = _write_temp_file(config, base64.b64decode(base64_data))
+            config.tls_paths[option_name] = _write_temp_file(config, base64.b64decode(base64_data))
         elif file_name:
             if not is_file(directory / file_name):
                 return None
-            config.tls_files[option_name] = str(directory / file_name)
+            config.tls_paths[option_name] = str(directory / file_name)
     return config
 
 

@@ -152,8 +152,8 @@ class _Pipe:
         if keeps_writers and not self.eof_event.is_set():
             os.set_blocking(self._stream.fileno(), True)
             try:
-                null, path = subprocess.DEVNULL, {"PATH": os.defpath}
-                shell = await _spawn(_DISCARD_INPUT_ARGV, path, self._stream.fileno(), null, null)
+                null, env = subprocess.DEVNULL, {"PATH": os.defpath}
+                shell = await _spawn(_DISCARD_INPUT_ARGV, env, self._stream.fileno(), null, null)
                 if await _wait_for_exit(shell, START_S_MAX, 0.0) != 0:
                     raise OSError("cannot run cat")
             except OSError as error:

@@ -158,10 +158,10 @@ class AccountMonitor:
     async def _check_password_daily(self) -> None:
         while True:
             await trio.sleep(FIRST_CHECK_DELAY_S)
-            revision = self._http.reloads.revision
+            revision = self._http.reload_signal.revision
             wait_s = await self._check_password()
             with trio.move_on_after(wait_s):
-                await self._http.reloads.wait_changed(revision)
+                await self._http.reload_signal.wait_changed(revision)
 
     async def _check_password(self) -> float:
         """Check the password expiry, update its alert, and return the delay to the next check."""

@@ -85,7 +85,7 @@ def bulk_errors(
 
 def _zone_error(responses: Iterable[AutoDnsResponse], zone: str) -> ProviderError | None:
     results = list(responses)
-    kinds = {result.kind for result in results}
+    kinds = {response.kind for response in results}
     if kinds == {"SUCCESS"}:
         return None
     if kinds == {"ERROR"}:
@@ -279,11 +279,11 @@ class BulkWriteScheduler:
             return
         try:
             if queued_writes:
-                batch = BulkRequest(session, queued_writes, self._zone_cache)
+                bulk_request = BulkRequest(session, queued_writes, self._zone_cache)
                 for write in queued_writes:
-                    self._resolve(write, BatchedWrite(batch, write))
-                await batch.done_event.wait()
-                self._adapt_batch_size(batch)
+                    self._resolve(write, BatchedWrite(bulk_request, write))
+                await bulk_request.done_event.wait()
+                self._adapt_batch_size(bulk_request)
         finally:
             await wrapper.aclose()
 
@@ -468,16 +468,16 @@ class BatchedWrite:
     `send` returns once AutoDNS accepts the change; the zone is read back later.
     """
 
-    def __init__(self, batch: BulkRequest, queued_write: QueuedZoneWrite) -> None:
-        self._batch = batch
+    def __init__(self, bulk_request: BulkRequest, queued_write: QueuedZoneWrite) -> None:
+        self._bulk_request = bulk_request
         self._queued_write = queued_write
 
     async def send(self) -> WriteReceipt:
-        await self._batch.send(self._queued_write)
+        await self._bulk_request.send(self._queued_write)
         return self._queued_write.write.promised
 
     async def aclose(self) -> None:
-        self._batch.stop_waiting_for(self._queued_write)
+        self._bulk_request.stop_waiting_for(self._queued_write)
         await trio.lowlevel.checkpoint()
 
 

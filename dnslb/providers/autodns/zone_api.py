@@ -185,7 +185,7 @@ class AutoDnsSession:
 
     async def acquire_permit(self) -> None:
         """Acquire a rate-limit permit, so that the next write can be sent immediately."""
-        self._permit = await self._http.budget.acquire(RequestPriority.FINISH)
+        self._permit = await self._http.limiter.acquire(RequestPriority.FINISH)
 
     async def change(self, zone: str, contents: ZoneContents, edits: Sequence[RRsetEdit]) -> None:
         """Send ``edits`` as one PATCH. The caller must read the zone back to confirm the change."""

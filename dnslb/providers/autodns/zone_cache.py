@@ -60,13 +60,13 @@ class ZoneCache:
         self._wrap_session = wrap_session
         # The host names of each zone's name servers, as of its last read.
         self.name_servers: dict[str, tuple[str, ...]] = {}
-        self._snapshots: dict[str, ZoneSnapshot] = {}
+        self._snapshots_by_zone: dict[str, ZoneSnapshot] = {}
         self._last_read_mono: dict[str, float] = {}
         self._last_compare_mono = float("-inf")
         # A write counter for each zone, to detect a write that overlaps a read.
         self._write_counts: dict[str, int] = {}
         self._names_by_zone: dict[str, frozenset[str]] = {}
-        self._unconfirmed_writes: dict[str, PlanWrite] = {}
+        self._unconfirmed_by_zone: dict[str, PlanWrite] = {}
         # The zones that may have changed and must be read again, as an ordered set.
         self._stale_zones: dict[str, None] = {}
         self._wakeup = trio.Event()
@@ -77,7 +77,7 @@ class ZoneCache:
     @property
     def unconfirmed_count(self) -> int:
         """The number of zones that were written but not yet read back."""
-        return len(self._unconfirmed_writes)
+        return len(self._unconfirmed_by_zone)
 
     # --------------------------------------------------------------------------- what is known
 
@@ -85,14 +85,14 @@ class ZoneCache:
         self, zone: str, names: frozenset[str], token: FencingToken
     ) -> ZoneSnapshot | None:
         """Return the cached snapshot if it covers ``names`` and has our ``token``, else None."""
-        entry = self._snapshots.get(zone)
+        entry = self._snapshots_by_zone.get(zone)
         return None if entry is None or not names <= entry.names or entry.token != token else entry
 
     def snapshot_for_scan(self, zone: str, names: frozenset[str]) -> ZoneSnapshot | None:
         """Return the zone's cached snapshot, or None if it lacks some of ``names`` or if AutoDNS
         has not been polled for changes recently.
         """
-        snapshot = self._snapshots.get(zone)
+        snapshot = self._snapshots_by_zone.get(zone)
         if not self._is_watching or snapshot is None or not names <= snapshot.names:
             return None
         return snapshot if mono_s() - self._last_compare_mono <= ZONE_LIST_AGE_S_MAX else None
@@ -114,22 +114,22 @@ class ZoneCache:
         snapshot = await read_snapshot(zone, names | self._names_by_zone.get(zone, frozenset()))
         self.name_servers[zone] = metadata_of(snapshot.contents).name_servers
         if write_count == self._write_counts.get(zone, 0):
-            self._snapshots[zone] = snapshot
+            self._snapshots_by_zone[zone] = snapshot
             self._last_read_mono[zone] = mono_s()
-            self._unconfirmed_writes.pop(zone, None)
+            self._unconfirmed_by_zone.pop(zone, None)
             self._stale_zones.pop(zone, None)
         return snapshot
 
     def invalidate(self, zone: str) -> None:
         """Invalidate the snapshot and any running read of a zone that is about to be written."""
         self._write_counts[zone] = self._write_counts.get(zone, 0) + 1
-        self._snapshots.pop(zone, None)
-        self._unconfirmed_writes.pop(zone, None)
+        self._snapshots_by_zone.pop(zone, None)
+        self._unconfirmed_by_zone.pop(zone, None)
         self._stale_zones.pop(zone, None)
 
     def schedule_read_back(self, write: PlanWrite) -> None:
         """Schedule a read-back for a write that AutoDNS has accepted."""
-        self._unconfirmed_writes[write.zone] = write
+        self._unconfirmed_by_zone[write.zone] = write
         self._wakeup.set()
 
     # -------------------------------------------------------------------------- the background
@@ -149,9 +149,9 @@ class ZoneCache:
                 ready_mono = (
                     self._routine_budget.ready_mono(_CALL_COST) if self._stale_zones else math.inf
                 )
-                if self._unconfirmed_writes:
+                if self._unconfirmed_by_zone:
                     await self._recheck_zone(
-                        next(iter(self._unconfirmed_writes)), RequestPriority.CHANGE, listener
+                        next(iter(self._unconfirmed_by_zone)), RequestPriority.CHANGE, listener
                     )
                 elif ready_mono <= mono_s():
                     self._routine_budget.spend(_CALL_COST, mono_s())
@@ -169,24 +169,24 @@ class ZoneCache:
         """Fetch the zone list, and queue the zones that may have changed since their last read."""
         self._last_list_mono = mono_s()
         try:
-            modification_times = await self._service.modification_times(LIST_INTERVAL_S / 2)
+            mtimes_by_zone = await self._service.modification_times(LIST_INTERVAL_S / 2)
         except ProviderError as error:
             log.warning(
                 "could not check the AutoDNS zones for external changes; will retry: %s", error
             )
             return
         self._last_compare_mono = self._last_list_mono
-        for zone, snapshot in self._snapshots.items():
+        for zone, snapshot in self._snapshots_by_zone.items():
             is_read_due = self._last_list_mono - self._last_read_mono[zone] > FULL_READ_AGE_S_MAX
             cached_mtime = metadata_of(snapshot.contents).updated_at
-            if is_read_due or not cached_mtime or modification_times.get(zone) != cached_mtime:
+            if is_read_due or not cached_mtime or mtimes_by_zone.get(zone) != cached_mtime:
                 self._stale_zones.setdefault(zone)
 
     async def _recheck_zone(
         self, zone: str, priority: RequestPriority, listener: ZoneChangeListener
     ) -> None:
         """Read ``zone`` again, and notify the controller if it is not in the expected state."""
-        write, old_state = self._unconfirmed_writes.get(zone), self._snapshots.get(zone)
+        write, old_state = self._unconfirmed_by_zone.get(zone), self._snapshots_by_zone.get(zone)
         write_count = self._write_counts.get(zone, 0)
         if zone in listener.zones():
             reason = "it has changed since it was last read"
@@ -205,8 +205,8 @@ class ZoneCache:
             listener.report_changed((zone,))
         # Dequeue the zone even if the read was skipped because this instance no longer manages it.
         # The instance that took over reads the zone itself.
-        if self._unconfirmed_writes.get(zone) is write:
-            self._unconfirmed_writes.pop(zone, None)
+        if self._unconfirmed_by_zone.get(zone) is write:
+            self._unconfirmed_by_zone.pop(zone, None)
         self._stale_zones.pop(zone, None)
 
 
@@ -217,7 +217,7 @@ def _comparable_state(snapshot: ZoneSnapshot) -> tuple[object, ...]:
         snapshot.cnames,
         snapshot.marker_texts,
         snapshot.contents.wildcards,
-        snapshot.rtypes,
+        snapshot.rtypes_by_name,
         snapshot.contents.no_cname,
     )
 

@@ -25,17 +25,17 @@ async def find_cname_conflicts(
     reader: PrimaryZoneReader, zone: str, names: Collection[str], rrsets: ObservedRecords
 ) -> dict[str, Blocker]:
     """Return the reason for each of ``names`` that cannot hold a CNAME. Raises `ProviderError`."""
-    conflicts: dict[str, Blocker] = {}
+    conflicts_by_name: dict[str, Blocker] = {}
     unchecked_names: list[str] = []
     for name in sorted(names):
         if conflict := _known_conflict(name, zone, rrsets):
-            conflicts[name] = conflict
+            conflicts_by_name[name] = conflict
         else:
             unchecked_names.append(name)
     rtypes_by_name: dict[str, set[str]] = {}
     for start in range(0, len(unchecked_names), NAMES_PER_BATCH):
         batch = unchecked_names[start : start + NAMES_PER_BATCH]
-        prereqs = [check for name in batch for check in _cname_only_prerequisites(name, rrsets)]
+        prereqs = [prereq for name in batch for prereq in _cname_only_prerequisites(name, rrsets)]
         failures = await reader.failed_prerequisites(zone, prereqs)
         if failures is None:
             # The server refuses updates, as for a frozen zone. Queries find the common types.
@@ -45,15 +45,15 @@ async def find_cname_conflicts(
             rtypes_by_name.setdefault(prerequisite.name, set()).add(prerequisite.rtype)
     for name, rtypes in rtypes_by_name.items():
         if conflict := cname_conflict(name, zone, rtypes - {"ANY"} or {"other"}):
-            conflicts[name] = conflict
-    return conflicts
+            conflicts_by_name[name] = conflict
+    return conflicts_by_name
 
 
 def _known_conflict(name: str, zone: str, records: ObservedRecords) -> Blocker | None:
     """Return a conflict that needs no further request: the apex, a subzone or a DNAME."""
     if reason := records.other_zone_message(name):
         return Blocker(reason, is_conflict=True)
-    if (alias := records.alias_result(name)) and alias.is_from_dname:
+    if (alias_result := records.alias_result(name)) and alias_result.is_from_dname:
         return Blocker(
             f"{name} is below a DNAME record in {zone}, so the zone does not serve it",
             "delete that record, or remove the name from dnslb",

@@ -184,7 +184,7 @@ class DnsServerClient:
         """The number of our successful updates, each of which raised the serial, by wire-format
         zone name.
         """
-        self.updates_in_flight: Counter[bytes] = Counter()
+        self.in_flight_by_zone: Counter[bytes] = Counter()
         """The number of unanswered updates by zone, which may already have raised the serial."""
 
     def switch_server(self, server: PrimaryServer) -> None:
@@ -460,7 +460,7 @@ class ConnectionCheckout:
         """
         client, connection = self._client, self._require_connection()
         client.raise_if_switched(connection.server)
-        client.updates_in_flight[request.zone] += 1
+        client.in_flight_by_zone[request.zone] += 1
         try:
             wire = await connection.exchange(request.wire, UPDATE_S_MAX)
             response = client.verify_response(wire, request)
@@ -478,9 +478,9 @@ class ConnectionCheckout:
                 "outcome is unknown, so the zone will be read again"
             ) from e
         finally:
-            client.updates_in_flight[request.zone] -= 1
-            if not client.updates_in_flight[request.zone]:
-                del client.updates_in_flight[request.zone]
+            client.in_flight_by_zone[request.zone] -= 1
+            if not client.in_flight_by_zone[request.zone]:
+                del client.in_flight_by_zone[request.zone]
         if response.rcode == dns.rcode.NOERROR:
             client.update_counts[request.zone] += 1
         return response

@@ -67,7 +67,7 @@ class Rfc2136Fence:
         self._reader = reader
         self._poller = poller
         self._on_written = on_written
-        self._last_markers: dict[str, tuple[FencingToken, bytes]] = {}
+        self._last_markers_by_zone: dict[str, tuple[FencingToken, bytes]] = {}
 
     async def read(self, zone: str) -> FencingToken | None:
         async with self._client.guard_server_switch():
@@ -103,7 +103,7 @@ class Rfc2136Fence:
                 f"another instance acquired the ownership marker of {zone} first; dnslb will "
                 "read the marker again to see which instance may write"
             )
-        self._last_markers[zone] = (token, rdata)
+        self._last_markers_by_zone[zone] = (token, rdata)
         self._on_written(zone, rdata)
         return listed_names
 
@@ -151,7 +151,7 @@ class Rfc2136Fence:
             response = await checkout.send_update(request)
         if response.rcode != dns.rcode.NOERROR:
             return None
-        self._last_markers[zone] = (token, rdata)
+        self._last_markers_by_zone[zone] = (token, rdata)
         self._on_written(zone, rdata)
         if self._poller is not None and poll is not None:
             self._poller.cache_records(poll, soa_result, records)
@@ -213,14 +213,14 @@ class Rfc2136Fence:
         The prerequisite must match the whole record, so it includes the list of names that was last
         seen in the marker.
         """
-        entry = self._last_markers.get(zone)
+        entry = self._last_markers_by_zone.get(zone)
         rdata = entry[1] if entry is not None and entry[0] == token else marker_rdata(token)
         return Prerequisite(marker_name(zone), "TXT", (rdata,))
 
     def _cache_token(self, zone: str, marker_rrset: WireRRset) -> FencingToken | None:
         token = _parse_token(zone, marker_rrset)
         if token is not None:
-            self._last_markers[zone] = (token, marker_rrset.rdatas[0])
+            self._last_markers_by_zone[zone] = (token, marker_rrset.rdatas[0])
         return token
 
     async def _read_marker_records(self, zone: str) -> WireRRset:
@@ -228,10 +228,10 @@ class Rfc2136Fence:
         records = await self._reader.read_records(zone, {name: ("TXT",)})
         if reason := records.other_zone_message(name):
             raise ProviderRefusal(f"cannot store an ownership marker in {zone}: {reason}")
-        if alias := records.alias_result(name):
+        if alias_result := records.alias_result(name):
             raise ProviderRefusal(
                 f"cannot store an ownership marker in {zone}, because {name} is an alias of "
-                f"{alias.target}; remove the CNAME record"
+                f"{alias_result.target}; remove the CNAME record"
             )
         return records.records(name, "TXT")
 

@@ -65,13 +65,13 @@ async def find_denied_rrsets(
         return {}
     if (refusal := await _probe(client, zone, DynamicUpdate(zone), marked=is_fenced)) is not None:
         return dict.fromkeys(keys, blocker_of(refusal))
-    denied_rtypes: dict[str, list[str]] = {}
+    denied_rtypes_by_name: dict[str, list[str]] = {}
     probe_count = 0
     denied_batches.reverse()
     while denied_batches:
         batch = denied_batches.pop()
         if len(batch) == 1:
-            denied_rtypes.setdefault(batch[0].name, []).append(batch[0].rtype)
+            denied_rtypes_by_name.setdefault(batch[0].name, []).append(batch[0].rtype)
         elif must_stop():
             return None
         elif probe_count < SEARCH_PROBES_MAX:
@@ -80,7 +80,7 @@ async def find_denied_rrsets(
             probe_count += len(halves)
     return {
         RRsetKey(name, rtype): _denial_blocker(client, zone, name, rtypes)
-        for name, rtypes in denied_rtypes.items()
+        for name, rtypes in denied_rtypes_by_name.items()
         for rtype in rtypes
     }
 
@@ -176,8 +176,8 @@ async def _check_names(client: DnsServerClient, zone: str, names: Sequence[str])
             raise error
         refusal = error
     if len(names) == 1:
-        missing_grant = await _missing_grant_error(client, zone, names[0], refusal)
-        raise missing_grant or type(refusal)(f"cannot update {names[0]}: {refusal}") from refusal
+        grant_error = await _missing_grant_error(client, zone, names[0], refusal)
+        raise grant_error or type(refusal)(f"cannot update {names[0]}: {refusal}") from refusal
     midpoint = len(names) // 2
     await _check_names(client, zone, names[:midpoint])
     await _check_names(client, zone, names[midpoint:])

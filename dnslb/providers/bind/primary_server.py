@@ -138,12 +138,12 @@ def _parse_knot_key(text: str) -> TsigKey:
     Raises `ConfigError` unless there is exactly one complete key.
     """
     pairs = [f for body in _KNOT_KEYS.findall(text + "\n") for f in _KNOT_FIELD.findall(body)]
-    field_values = dict(pairs)
-    if len(pairs) != 3 or len(field_values) != 3:
+    values_by_field = dict(pairs)
+    if len(pairs) != 3 or len(values_by_field) != 3:
         raise ConfigError(
             f"expected exactly one key, with an id, an algorithm and a secret: {_OWN_FILE_ADVICE}"
         )
-    return _to_key(field_values["id"], field_values["algorithm"], field_values["secret"])
+    return _to_key(values_by_field["id"], values_by_field["algorithm"], values_by_field["secret"])
 
 
 def _to_key(name: str, algorithm: str, secret: str) -> TsigKey:

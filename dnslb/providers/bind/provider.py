@@ -199,41 +199,41 @@ class Rfc2136Provider(
             results = self._soa_poller.pop_cached_records(zone, names) or await self._read_records(
                 zone, names, alias_names
             )
-            rrsets, cnames, zone_errors = {}, {}, {}
+            rrsets, cnames, errors_by_name = {}, {}, {}
             async for name in with_checkpoints(names):
                 if reason := results.other_zone_message(name):
-                    zone_errors[name] = reason
+                    errors_by_name[name] = reason
                 elif alias := results.alias_result(name):
                     cnames[name] = alias.target
                     if not alias.is_from_dname:
                         key = RRsetKey(name, CNAME)
                         rrsets[key] = RRset(key, alias.alias.ttl, (stored_target(alias.target),))
                 for key in (RRsetKey(name, rtype) for rtype in ADDRESS_TYPES):
-                    records = results.records(*key)
-                    if records.rdatas:
-                        values = (str(ipaddress.ip_address(rdata)) for rdata in records.rdatas)
-                        rrsets[key] = RRset(key, records.ttl, tuple(sorted(values)))
+                    wire_rrset = results.records(*key)
+                    if wire_rrset.rdatas:
+                        values = (str(ipaddress.ip_address(rdata)) for rdata in wire_rrset.rdatas)
+                        rrsets[key] = RRset(key, wire_rrset.ttl, tuple(sorted(values)))
             conflicts = await find_cname_conflicts(self._reader, zone, alias_names, results)
-            blocked_names = (cnames.keys() - alias_names) | zone_errors.keys() | conflicts.keys()
+            blocked_names = (cnames.keys() - alias_names) | errors_by_name.keys() | conflicts.keys()
             own_keys = {key for key in rrsets.keys() | configured if key.name not in blocked_names}
-            blockers = await self._find_denied(zone, own_keys)
-            absent_names = names.difference(cnames, zone_errors, (key.name for key in rrsets))
+            blockers_by_key = await self._find_denied(zone, own_keys)
+            absent_names = names.difference(cnames, errors_by_name, (key.name for key in rrsets))
             wildcards = await WildcardFinder(self._client, self._reader, zone).find(absent_names)
         if (signing_blocker := self._signing_monitor.blocker(zone)) is not None:
-            blockers = block_names(names, signing_blocker) | blockers
-        cached_reasons = self._names_in_other_zones.setdefault(zone, {})
-        for name in names & cached_reasons.keys():
-            del cached_reasons[name]
-        cached_reasons.update(zone_errors)
-        for name, reason in zone_errors.items():
-            blockers |= block_names([name], Blocker(reason))
+            blockers_by_key = block_names(names, signing_blocker) | blockers_by_key
+        cached_reasons_by_name = self._names_in_other_zones.setdefault(zone, {})
+        for name in names & cached_reasons_by_name.keys():
+            del cached_reasons_by_name[name]
+        cached_reasons_by_name.update(errors_by_name)
+        for name, reason in errors_by_name.items():
+            blockers_by_key |= block_names([name], Blocker(reason))
         return ZoneReading(
             zone,
             names,
             rrsets,
             cnames,
-            hidden=frozenset(zone_errors),
-            blockers=with_cname_blockers(blockers, alias_names, conflicts.get),
+            hidden=frozenset(errors_by_name),
+            blockers=with_cname_blockers(blockers_by_key, alias_names, conflicts.get),
             wildcards=wildcards,
         )
 
@@ -250,14 +250,14 @@ class Rfc2136Provider(
             return turn.is_failover and zone not in self._interrupted_searches
 
         try:
-            denials = await find_denied_rrsets(
+            denials_by_key = await find_denied_rrsets(
                 self._client, zone, sorted(keys), is_fenced=uses_fencing, must_stop=must_stop
             )
-            if denials is None:
+            if denials_by_key is None:
                 self._interrupted_searches.add(zone)
             else:
                 self._interrupted_searches.discard(zone)
-                self._denials[zone] = denials
+                self._denials[zone] = denials_by_key
         except ProviderError as error:
             # Do not fail the read: a failover may be waiting for these records.
             log.warning(
@@ -313,9 +313,9 @@ class Rfc2136Provider(
                 f"an update of {plan.zone} was not sent: it has {len(plan.changes)} changes, "
                 f"and the limit is {BATCH_SIZE_MAX}"
             )
-        other_zone_reasons = self._names_in_other_zones.get(plan.zone, {})
+        other_zone_reasons_by_name = self._names_in_other_zones.get(plan.zone, {})
         for change in plan.changes:
-            if reason := other_zone_reasons.get(change.key.name):
+            if reason := other_zone_reasons_by_name.get(change.key.name):
                 # The name belongs to another zone. BIND would accept the update, but keep answering
                 # queries from that other zone.
                 raise ProviderRefusal(reason)

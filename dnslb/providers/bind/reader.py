@@ -279,15 +279,15 @@ class ObservedRecords:
         ]
 
     def _prerequisites_of(self, name: str) -> Iterator[Prerequisite]:
-        alias = self.alias_result(name)
-        if alias is None:
+        alias_result = self.alias_result(name)
+        if alias_result is None:
             all_rdatas = {rtype: self.records(name, rtype).rdatas for rtype in self.rtypes[name]}
             for rtype, rdatas in all_rdatas.items():
                 yield Prerequisite(name, rtype, rdatas)
             if not any(all_rdatas.values()):  # Only a name without addresses can have a CNAME.
                 yield Prerequisite(name, "CNAME")
-        elif not alias.is_from_dname:
-            yield Prerequisite(name, "CNAME", alias.alias.rdatas)
+        elif not alias_result.is_from_dname:
+            yield Prerequisite(name, "CNAME", alias_result.alias.rdatas)
 
     def replace_result(self, name: str, rtype: str, result: QueryResult) -> None:
         """Replace the result for one record type of ``name``, or for all types if it is CNAME."""
@@ -554,7 +554,7 @@ class _TransferredRecords:
 
     addresses: dict[tuple[str, str], tuple[int, list[bytes]]] = field(default_factory=dict)
     """The TTL and rdatas of the requested addresses, by name and type."""
-    aliases: dict[str, QueryResult] = field(default_factory=dict)
+    alias_results_by_name: dict[str, QueryResult] = field(default_factory=dict)
     zone_cuts: dict[bytes, int] = field(default_factory=dict)
     """The wire-format names below the apex that have an NS or DNAME record, with that type."""
 
@@ -618,7 +618,7 @@ class TransferReader:
             ttl_and_rdatas[1].append(message.rdata(rtype, start, end))
         elif rtype == CNAME:
             rdata = message.rdata(rtype, start, end)
-            self.records.aliases[name] = QueryResult(
+            self.records.alias_results_by_name[name] = QueryResult(
                 alias=WireRRset(ttl, (rdata,)), target=_target(rdata)
             )
 
@@ -702,7 +702,7 @@ async def _to_observed_records(
     transfer, zone_records = reader.records, ObservedRecords(rtypes_by_name, is_transferred=True)
     empty_result = QueryResult()
     async for name in with_checkpoints(rtypes_by_name):
-        name_result = transfer.aliases.get(name, empty_result)
+        name_result = transfer.alias_results_by_name.get(name, empty_result)
         if transfer.zone_cuts and (zone_cut := reader.delegation_above(name)):
             name_result = QueryResult(
                 zone_error=str(delegation_error(client.server, name, zone_cut, reader.zone))

@@ -102,7 +102,7 @@ class WatchedZone:
     prev_done_count: int = 0
     """The number of our updates that had completed when ``serial`` was queried."""
     error: str = ""
-    other_zones: dict[str, bytes] = field(default_factory=dict)
+    other_zones_by_name: dict[str, bytes] = field(default_factory=dict)
     """The managed names that belong to another zone, with that zone."""
     records: ChangeThrottle = field(default_factory=lambda: ChangeThrottle(ROUND_S, PAUSE_S_MAX))
     """Throttles the rereads that are triggered by serial changes."""
@@ -123,12 +123,12 @@ class WatchedZone:
         if soa_result.error:
             return
         other_zone = None if soa_result.zone == self.apex else soa_result.zone
-        if other_zone != self.other_zones.get(name):
+        if other_zone != self.other_zones_by_name.get(name):
             self.throttle.is_pending = True
         if other_zone is not None:
-            self.other_zones[name] = other_zone
+            self.other_zones_by_name[name] = other_zone
             return
-        self.other_zones.pop(name, None)
+        self.other_zones_by_name.pop(name, None)
         self.records.is_pending |= not self._is_own_increment(soa_result.serial, done_count, now)
 
     def _is_own_increment(self, serial: int, done_count: int, now: int) -> bool:
@@ -181,13 +181,13 @@ class SoaPoller:
     def __init__(self, client: DnsServerClient, clock: Clock) -> None:
         self._client = client
         self._clock = clock
-        self._zones: dict[str, WatchedZone] = {}
+        self._zones_by_name: dict[str, WatchedZone] = {}
         self._extra_polls = self._cycle_polls()
         self._change_listener: ZoneChangeListener | None = None
 
     def reset(self) -> None:
         """Discard all state after a server switch, and have every zone read again."""
-        self._zones.clear()
+        self._zones_by_name.clear()
         if self._change_listener is not None:
             self._change_listener.report_changed(self._change_listener.zones())
 
@@ -205,7 +205,7 @@ class SoaPoller:
 
         This lets the caller pipeline the query with others. Pass its response to `cache_records`.
         """
-        zone_state = self._zones.setdefault(zone, WatchedZone(encode_name(zone)))
+        zone_state = self._zones_by_name.setdefault(zone, WatchedZone(encode_name(zone)))
         zone_state.names = tuple(sorted(names))
         return self._with_update_count(SoaPoll(zone, zone_state, zone_state.next_name() or zone))
 
@@ -221,7 +221,7 @@ class SoaPoller:
 
     def pop_cached_records(self, zone: str, names: Collection[str]) -> ObservedRecords | None:
         """Remove and return the cached records if they are current and for exactly ``names``."""
-        zone_state = self._zones.get(zone)
+        zone_state = self._zones_by_name.get(zone)
         if zone_state is None or zone_state.cached_records is None:
             return None
         (records, cached_mono), zone_state.cached_records = zone_state.cached_records, None
@@ -248,20 +248,20 @@ class SoaPoller:
             await trio.sleep(max(0.0, start_mono + pause_s - self._clock.now().mono))
 
     def _set_zones(self, zones: Collection[str]) -> None:
-        for zone in self._zones.keys() - set(zones):
-            del self._zones[zone]
+        for zone in self._zones_by_name.keys() - set(zones):
+            del self._zones_by_name[zone]
         for zone in zones:
-            if zone not in self._zones:
-                self._zones[zone] = WatchedZone(encode_name(zone))
+            if zone not in self._zones_by_name:
+                self._zones_by_name[zone] = WatchedZone(encode_name(zone))
 
     async def _poll_round(self, listener: ZoneChangeListener) -> None:
         """Poll one name of each zone, plus as many other names as the query budget allows."""
         polls = [
             SoaPoll(zone, zone_state, zone_state.next_name() or zone)
-            for zone, zone_state in self._zones.items()
+            for zone, zone_state in self._zones_by_name.items()
         ]
         extra_poll_budget = max(int(ROUND_S * QUERIES_PER_S) - len(polls), len(polls) // 4)
-        name_count = sum(len(zone_state.names) for zone_state in self._zones.values())
+        name_count = sum(len(zone_state.names) for zone_state in self._zones_by_name.values())
         polled_keys = {(poll.zone, poll.name) for poll in polls}
         extra_polls = islice(self._extra_polls, min(extra_poll_budget, name_count))
         polls += [poll for poll in extra_polls if (poll.zone, poll.name) not in polled_keys]
@@ -282,7 +282,7 @@ class SoaPoller:
     def _cycle_polls(self) -> Iterator[SoaPoll]:
         """Cycle through all managed names forever. Must not be advanced while there are none."""
         while True:
-            for zone, zone_state in list(self._zones.items()):
+            for zone, zone_state in list(self._zones_by_name.items()):
                 for name in zone_state.names:
                     yield SoaPoll(zone, zone_state, name)
 
@@ -303,7 +303,7 @@ class SoaPoller:
         client, zone_state = self._client, poll.zone_state
         # Count our updates in flight too: one of them may already have raised the serial, although
         # its response has not arrived.
-        now = client.update_counts[zone_state.apex] + client.updates_in_flight[zone_state.apex]
+        now = client.update_counts[zone_state.apex] + client.in_flight_by_zone[zone_state.apex]
         zone_state.record_poll(poll.name, parse_soa_response(response), poll.updates_done, now)
         if zone_state.records.is_pending or zone_state.throttle.is_pending:
             zone_state.cached_records = None

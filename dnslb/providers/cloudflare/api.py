@@ -178,14 +178,14 @@ class CloudflareApi:
         query: Mapping[str, object],
         action: str,
         item_type: type[Item],
-        advice: Mapping[int, str],
+        advice_by_status: Mapping[int, str],
     ) -> tuple[list[Item], int]:
         items: dict[str, Item] = {}
         total_counts = set()
         response = _Page[list[item_type]]  # type: ignore[valid-type]
         for page_number in count(1):
             url, previous_count = f"{path}?{urlencode({**query, 'page': page_number})}", len(items)
-            page = await self.http.read(url, action, response, advice=advice)
+            page = await self.http.read(url, action, response, advice=advice_by_status)
             if not page.success:
                 raise self.http.invalid_response(action, "it reports a failure")
             page_items: list[Item] = page.result

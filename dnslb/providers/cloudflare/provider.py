@@ -62,8 +62,8 @@ class CloudflareService:
     """Implements `dnslb.providers.hosted.api.HostedApi` for Cloudflare.
 
     ``get_token`` returns the API token. ``token_file`` is the file that holds the token, if any. If
-    ``zone_ids`` is not empty, only those zones are used, and the account's zones are not listed.
-    Raises `ConfigError` for an invalid URL.
+    ``zone_ids_by_name`` is not empty, only those zones are used, and the account's zones are not
+    listed. Raises `ConfigError` for an invalid URL.
     """
 
     name = "Cloudflare"
@@ -76,7 +76,7 @@ class CloudflareService:
         url: str,
         get_token: Callable[[], str],
         token_file: SecretFile | None = None,
-        zone_ids: Mapping[str, str] = {},
+        zone_ids_by_name: Mapping[str, str] = {},
         dump: DumpCallback | None = None,
         clock: Clock | None = None,
     ) -> None:
@@ -97,16 +97,16 @@ class CloudflareService:
         self.zones: AsyncCache[Mapping[str, Sequence[Zone]]] = AsyncCache(self._list_zones)
         """The candidates for each zone name; several accounts can have zones of one name.
 
-        With ``zone_ids`` it has only the names; see `zones_named`.
+        With ``zone_ids_by_name`` it has only the names; see `zones_named`.
         """
-        self._zone_ids = zone_ids
+        self._zone_ids_by_name = zone_ids_by_name
         self._zone_cache = CacheByKey[Zone]()
         self._listing_cache = CacheByKey[ZoneListing | None]()
         self._page_counts: dict[str, int] = {}
 
     async def _list_zones(self) -> Mapping[str, Sequence[Zone]]:
-        if self._zone_ids:
-            return dict.fromkeys(self._zone_ids, ())
+        if self._zone_ids_by_name:
+            return dict.fromkeys(self._zone_ids_by_name, ())
         by_name: dict[str, list[Zone]] = {}
         for zone in await self.api.zones():
             by_name.setdefault(zone.name, []).append(zone)
@@ -119,7 +119,7 @@ class CloudflareService:
 
     async def zones_named(self, name: str, age_s_max: float = inf) -> Sequence[Zone]:
         """Return the zones named ``name``. Each configured id is looked up by itself."""
-        if (zone_id := self._zone_ids.get(name)) is None:
+        if (zone_id := self._zone_ids_by_name.get(name)) is None:
             return (await self.zones.get(age_s_max)).get(name, ())
         return [await self._zone_cache.get(name, age_s_max, partial(self.api.zone, name, zone_id))]
 
@@ -131,7 +131,7 @@ class CloudflareService:
         parent_zones = sorted((z for z in await self.zones.get(inf) if is_within(name, z)), key=len)
         return [
             CandidateZone(api_zone.name, api_zone.id, is_undelegated=api_zone.status != "active")
-            for zone in (parent_zones[-1:] if self._zone_ids else parent_zones)
+            for zone in (parent_zones[-1:] if self._zone_ids_by_name else parent_zones)
             for api_zone in await self.zones_named(zone)
         ]
 

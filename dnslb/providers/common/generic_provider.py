@@ -421,7 +421,7 @@ class ZoneSession:
         try:
             await self._session.change(write.zone, pending.snapshot.contents, pending.edits)
         except PartlyWritten as error:
-            written_edits = [edit for edit in pending.edits if edit.key not in error.rrset_errors]
+            written_edits = [edit for edit in pending.edits if edit.key not in error.errors_by_key]
             if written_edits and isinstance(write, PlanWrite):
                 subset = write.subset({edit.key for edit in written_edits})
                 error.receipt = await self._confirm(subset, pending._replace(edits=written_edits))
@@ -465,7 +465,7 @@ class ZoneSession:
 class ServiceProvider(features.OwnershipMarkers):
     """Implements `dnslb.ports.Provider` on top of any `DnsService`.
 
-    With ``ownership``, an ownership marker for ``owner_id`` is maintained in each zone. Raises
+    With ``uses_marker``, an ownership marker for ``owner_id`` is maintained in each zone. Raises
     `InvalidValue` if the owner id is too long for a marker.
     """
 
@@ -475,20 +475,20 @@ class ServiceProvider(features.OwnershipMarkers):
         owner_id: str,
         capabilities: Capabilities,
         *,
-        ownership: bool = True,
+        uses_marker: bool = True,
         clock: Clock | None = None,
     ) -> None:
-        if ownership:
+        if uses_marker:
             marker.format_marker(FencingToken(owner_id, 10**17, 10**17, "0" * 32))
         self._service = service
         self._clock = clock or Clock()
         self._nonempty_zones: set[str] = set()
-        self._dry_run_blockers: dict[str, Mapping[RRsetKey, Blocker]] = {}
+        self._dry_run_blockers_by_zone: dict[str, Mapping[RRsetKey, Blocker]] = {}
         """By zone: the RRsets that could not fail over according to the last dry run, with the
         reasons.
         """
-        self.capabilities = replace(capabilities, marked=ownership, shared=True)
-        self.fence = ServiceFence(self.read_snapshot, self.write, owner_id) if ownership else None
+        self.capabilities = replace(capabilities, marked=uses_marker, shared=True)
+        self.fence = ServiceFence(self.read_snapshot, self.write, owner_id) if uses_marker else None
 
     def open_session(self, purpose: str = "") -> ZoneSession:
         return self.wrap_session(self._service.session(purpose))
@@ -497,9 +497,9 @@ class ServiceProvider(features.OwnershipMarkers):
         return ZoneSession(self._service, session, self._nonempty_zones)
 
     async def find_zone(self, name: str) -> str | None:
-        zones = self._service.zones
-        zone = most_specific_zone(name, await zones.get(ZONE_HIT_AGE_S_MAX))
-        return zone or most_specific_zone(name, await zones.get(ZONE_MISS_AGE_S_MAX))
+        zone_cache = self._service.zones
+        zone = most_specific_zone(name, await zone_cache.get(ZONE_HIT_AGE_S_MAX))
+        return zone or most_specific_zone(name, await zone_cache.get(ZONE_MISS_AGE_S_MAX))
 
     async def read_snapshot(self, zone: str, names: Collection[str]) -> ZoneSnapshot:
         """Read the records at ``names`` and the ownership marker in a new session."""
@@ -517,7 +517,7 @@ class ServiceProvider(features.OwnershipMarkers):
         async with self.open_session() as session:
             snapshot = await session.read(zone, names)
             try:
-                self._dry_run_blockers[zone] = await session.try_withdrawals(snapshot)
+                self._dry_run_blockers_by_zone[zone] = await session.try_withdrawals(snapshot)
             except ProviderError as error:
                 # Do not fail the read: a failover may be waiting for these records.
                 log.warning(
@@ -532,7 +532,7 @@ class ServiceProvider(features.OwnershipMarkers):
         self, snapshot: ZoneSnapshot, names: frozenset[str], configured: frozenset[RRsetKey]
     ) -> ZoneReading:
         """Convert ``snapshot`` into the `ZoneReading` for the controller, limited to ``names``."""
-        dry_run_blockers = self._dry_run_blockers.get(snapshot.zone, {})
+        dry_run_blockers = self._dry_run_blockers_by_zone.get(snapshot.zone, {})
         blockers = {key: blocker for key, blocker in dry_run_blockers.items() if key.name in names}
         blockers |= snapshot.blockers(names)
         return ZoneReading(

@@ -181,7 +181,7 @@ class HttpApi:
 
     - ``service_name``: the service's name, for error messages.
     - ``url``: the base URL, as returned by `validate_api_url`.
-    - ``credentials``: returns the authentication headers, or signs; called for each request.
+    - ``authenticator``: returns the authentication headers, or signs; called for each request.
     - ``renew``: reloads the credentials after they were rejected. It runs in a thread.
     - ``diagnose``: interprets the body of an error response.
     - ``budget``: paces the requests. With a budget, a throttled request is repeated briefly.
@@ -195,7 +195,7 @@ class HttpApi:
         self,
         service_name: str,
         url: str,
-        credentials: Callable[[], Mapping[str, str]] | RequestSigner,
+        authenticator: Callable[[], Mapping[str, str]] | RequestSigner,
         *,
         media_type: str = "application/json",
         renew: Callable[[], object] = lambda: None,
@@ -211,7 +211,7 @@ class HttpApi:
     ) -> None:
         self._description = f"{service_name} at {url}"
         self._url = url
-        self._credentials = credentials
+        self._authenticator = authenticator
         self._media_type = media_type
         self._renew_credentials = renew
         # A reload that hangs keeps its thread, and must not use up those of the whole process.
@@ -291,9 +291,9 @@ class HttpApi:
             await self._client.aclose()
 
     async def _authorize(self, method: str, url: str, body: bytes) -> Authorization:
-        if isinstance(self._credentials, RequestSigner):
-            return await self._credentials.sign(method, url, body)
-        headers = self._credentials()
+        if isinstance(self._authenticator, RequestSigner):
+            return await self._authenticator.sign(method, url, body)
+        headers = self._authenticator()
         return Authorization(headers, tuple(v.removeprefix("Bearer ") for v in headers.values()))
 
     async def _renew_secrets(

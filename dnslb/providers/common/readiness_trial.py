@@ -37,13 +37,13 @@ def find_blockers(
     changes: Iterable[Change], plan_change: Callable[[Change], object]
 ) -> dict[RRsetKey, Blocker]:
     """Pass each change to ``plan_change`` separately, and return a blocker for each refusal."""
-    blockers = {}
+    blockers_by_key = {}
     for change in changes:
         try:
             plan_change(change)
         except ProviderRefusal as refusal:
-            blockers[change.key] = blocker_of(refusal)
-    return blockers
+            blockers_by_key[change.key] = blocker_of(refusal)
+    return blockers_by_key
 
 
 def block_names(names: Iterable[str], blocker: Blocker) -> dict[RRsetKey, Blocker]:

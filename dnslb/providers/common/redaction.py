@@ -51,8 +51,8 @@ def _encoded_forms(secret: str) -> Iterator[str]:
     """
     base_forms = {secret, *_escaped_forms(secret)}
     yield from base_forms
-    for encoding in base_forms:
-        yield from _escaped_forms(encoding)
+    for encoded_form in base_forms:
+        yield from _escaped_forms(encoded_form)
     data = secret.encode(errors="surrogatepass")
     if len(data) >= _ENCODED_LENGTH_MIN:
         yield from (data.hex(), data.hex().upper())

@@ -116,7 +116,7 @@ class ZoneSnapshot:
         # The target of each name that has a CNAME or a vendor-specific alias record.
         self.cnames: dict[str, str] = {}
         # The record types that exist at each of ``names`` that has any.
-        self.rtypes: dict[str, set[str]] = {}
+        self.rtypes_by_name: dict[str, set[str]] = {}
         self._service = service_name
         self._records: dict[RRsetKey, list[ServiceRecord]] = {}
         for record in contents.records:
@@ -136,7 +136,7 @@ class ZoneSnapshot:
             self._block_names_below(name, f"is below the DNAME record of {name}", except_name=name)
         if name not in self.names:
             return
-        self.rtypes.setdefault(name, set()).add(rtype)
+        self.rtypes_by_name.setdefault(name, set()).add(rtype)
         if rtype in ADDRESS_RTYPES:
             self._add_address(key, record)
         elif rtype == CNAME:
@@ -194,7 +194,7 @@ class ZoneSnapshot:
 
     def cname_conflict(self, name: str) -> Blocker | None:
         """Return why ``name`` cannot hold a CNAME, or None if it can."""
-        rtypes = self.rtypes.get(name, set())
+        rtypes = self.rtypes_by_name.get(name, set())
         may_be_proxied = name in self.contents.proxied or CNAME not in rtypes
         if name == self.zone and self.contents.allows_proxied_apex and may_be_proxied:
             # Clients never see this CNAME, so only address records are in its way.
@@ -248,8 +248,8 @@ class ZoneSnapshot:
         """
         removed_names = {c.key.name for c in changes if c.after is None and c.cause != "release"}
         for name in sorted(removed_names & self.contents.proxied):
-            new_rrsets = self.rrsets | {change.key: change.after for change in changes}
-            if not any(new_rrsets.get(RRsetKey(name, rtype)) for rtype in ADDRESS_RTYPES):
+            new_rrsets_by_key = self.rrsets | {change.key: change.after for change in changes}
+            if not any(new_rrsets_by_key.get(RRsetKey(name, rtype)) for rtype in ADDRESS_RTYPES):
                 blocker = last_record_blocker(name)
                 raise WriteBlocked(blocker, f"nothing was written to {self.zone}: {blocker}")
 
@@ -271,12 +271,12 @@ class ZoneSnapshot:
     def blockers(self, names: Collection[str]) -> dict[RRsetKey, Blocker]:
         """Return the RRsets at ``names`` that could not fail over, each with the reason."""
         zone_blocker = self.contents.blocker
-        zone_blockers = {} if zone_blocker is None else block_names(names, zone_blocker)
+        zone_blockers_by_key = {} if zone_blocker is None else block_names(names, zone_blocker)
         for name, blocker in self.refused.items():
             if name in names:  # Report a blocked name even if it has no addresses yet.
-                zone_blockers |= block_names([name], blocker)
+                zone_blockers_by_key |= block_names([name], blocker)
         trials = self.trial_withdrawals(names)
-        return zone_blockers | find_blockers(trials, lambda change: self.edits([change]))
+        return zone_blockers_by_key | find_blockers(trials, lambda change: self.edits([change]))
 
     def confirm_changes(self, changes: Sequence[Change], *, keeps_ttls: bool) -> WriteReceipt:
         """Return the receipt for ``changes`` if this snapshot, read after the write, shows them.

@@ -47,14 +47,14 @@ class ExecProvider(ServiceProvider):
         zones: Collection[str],
         owner_id: str,
         *,
-        ownership: bool = True,
+        uses_marker: bool = True,
         clock: Clock | None = None,
     ) -> None:
         capabilities = Capabilities(
             batch_max=BATCH_SIZE_MAX, zones_at_once=PARALLEL_MAX, write_s_max=CALL_S_MAX
         )
-        service = ExecService(command, zones, uses_marker=ownership)
-        super().__init__(service, owner_id, capabilities, ownership=ownership, clock=clock)
+        service = ExecService(command, zones, uses_marker=uses_marker)
+        super().__init__(service, owner_id, capabilities, uses_marker=uses_marker, clock=clock)
 
 
 class ExecService:

@@ -121,12 +121,12 @@ class HostedService:
         self.name, self.keeps_ttls, self.zones = api.name, api.keeps_ttls, api.zones
         self.unconditional_zones = Watchable(frozenset[str]())
         """The zones in which the service rejects batches that depend on the ownership marker."""
-        self._hosted_zones: dict[str, HostedZone] = {}
+        self._hosted_zones_by_name: dict[str, HostedZone] = {}
 
     def zone(self, zone: str) -> HostedZone:
-        if zone not in self._hosted_zones:
-            self._hosted_zones[zone] = HostedZone(self.api, zone, self.unconditional_zones)
-        return self._hosted_zones[zone]
+        if zone not in self._hosted_zones_by_name:
+            self._hosted_zones_by_name[zone] = HostedZone(self.api, zone, self.unconditional_zones)
+        return self._hosted_zones_by_name[zone]
 
     def session(self, purpose: str = "") -> HostedSession:
         return HostedSession(self)
@@ -169,7 +169,7 @@ class HostedSession:
         """Send the edits in one batch, or in several if they exceed the service's limits."""
         name = marker_name(zone)
         edits_marker = any(edit.key.name == name for edit in edits)
-        condition = () if edits_marker else text_records(contents, name)
+        condition_records = () if edits_marker else text_records(contents, name)
         self._has_written = True
         batches = list(_split_batches(self._service.api, edits))
         for index, batch in enumerate(batches):
@@ -177,7 +177,7 @@ class HostedSession:
             if CURRENT_TURN.get().is_displaced:
                 raise failure
             try:
-                await self._service.zone(zone).send(Batch(zone, contents, batch, condition))
+                await self._service.zone(zone).send(Batch(zone, contents, batch, condition_records))
             except PartlyWritten:
                 raise failure from None
             except ProviderError as error:

@@ -60,28 +60,28 @@ class HostedReader:
         self._api = api
         self._zone = zone
         self._marker = marker_name(zone)
-        self._cached_records: dict[str, _NameRecords] = {}
+        self._cached_records_by_name: dict[str, _NameRecords] = {}
 
     def clear_cache(self) -> None:
         """Drop the remembered records, so that the next read fetches every name."""
-        self._cached_records = {}
+        self._cached_records_by_name = {}
 
     async def read_all(self, names: Collection[str]) -> tuple[ZoneContents, int]:
         """Fetch all ``names``, and find the wildcards that answer for those without records."""
         wanted_names = frozenset(names)
-        results = await self._fetch(wanted_names, wanted_names)
-        if results.zone is None and (patterns := self._possible_wildcards(wanted_names, results)):
-            await self._fetch_required_names(results, patterns, wanted_names | patterns)
-            if any(results.names[name].records for name in patterns):
+        state = await self._fetch(wanted_names, wanted_names)
+        if state.zone is None and (patterns := self._possible_wildcards(wanted_names, state)):
+            await self._fetch_required_names(state, patterns, wanted_names | patterns)
+            if any(state.names[name].records for name in patterns):
                 # A wildcard does not cover a name that has other names below it, and only the whole
                 # zone shows those names.
-                await self._fetch_zone(results, wanted_names)
-        contents = self._cache_and_build_contents(wanted_names, results, {})
-        if results.zone is not None:
-            record_keys = ((record.name, record.rtype) for record in results.zone.records)
+                await self._fetch_zone(state, wanted_names)
+        contents = self._cache_and_build_contents(wanted_names, state, {})
+        if state.zone is not None:
+            record_keys = ((record.name, record.rtype) for record in state.zone.records)
             wildcards = find_wildcards(self._zone, wanted_names - {self._marker}, record_keys)
             contents = replace(contents, wildcards=wildcards)
-        return contents, results.calls
+        return contents, state.calls
 
     async def read_with_cache(
         self, names: Collection[str], must_read: Collection[str]
@@ -90,21 +90,21 @@ class HostedReader:
 
         The ``must_read`` names and names that are not cached are always fetched.
         """
-        name_set, cache = frozenset(names), self._cached_records
-        results = await self._fetch(frozenset(must_read) | (name_set - cache.keys()), name_set)
-        return self._cache_and_build_contents(name_set, results, cache), results.calls
+        name_set, cache = frozenset(names), self._cached_records_by_name
+        state = await self._fetch(frozenset(must_read) | (name_set - cache.keys()), name_set)
+        return self._cache_and_build_contents(name_set, state, cache), state.calls
 
     async def _fetch(self, fresh_names: frozenset[str], wanted_names: frozenset[str]) -> _ReadState:
-        results = _ReadState()
-        await self._fetch_required_names(results, fresh_names, wanted_names)
-        if self._marker in results.names and not results.saw_records:
+        state = _ReadState()
+        await self._fetch_required_names(state, fresh_names, wanted_names)
+        if self._marker in state.names and not state.saw_records:
             # A response without any record may be a fault of the service. Read the whole zone, so
             # that `ZoneSession` can apply its check for a zone that has suddenly become empty.
-            await self._fetch_zone(results, wanted_names)
-        return results
+            await self._fetch_zone(state, wanted_names)
+        return state
 
     async def _fetch_required_names(
-        self, results: _ReadState, must_read: frozenset[str], names: frozenset[str]
+        self, state: _ReadState, must_read: frozenset[str], names: frozenset[str]
     ) -> None:
         """Fetch the ``must_read`` names one by one, or read the whole zone.
 
@@ -113,44 +113,44 @@ class HostedReader:
         """
         zone_calls = await self._api.calls_to_read_zone(self._zone)
         if zone_calls <= self._calls_by_name(must_read) and zone_calls < self._calls_by_name(names):
-            await self._fetch_zone(results, names)
+            await self._fetch_zone(state, names)
             return
         # Read the ownership marker last, so that it is as fresh as possible when a write follows.
         for name in sorted(must_read, key=lambda candidate: (candidate == self._marker, candidate)):
-            if name not in results.names:
+            if name not in state.names:
                 listing = await self._api.read_name(self._zone, name)
                 extra_names = {self._marker} if self._api.reads_marker_with_name else set()
-                results.add(listing, {name, *extra_names, *(listing.complete_names & names)})
+                state.add(listing, {name, *extra_names, *(listing.complete_names & names)})
 
-    async def _fetch_zone(self, results: _ReadState, wanted_names: frozenset[str]) -> None:
-        if results.zone is not None:
+    async def _fetch_zone(self, state: _ReadState, wanted_names: frozenset[str]) -> None:
+        if state.zone is not None:
             return
-        results.zone = await self._api.read_zone(self._zone)
-        results.add(results.zone, wanted_names)
+        state.zone = await self._api.read_zone(self._zone)
+        state.add(state.zone, wanted_names)
 
     def _calls_by_name(self, names: frozenset[str]) -> int:
         if self._api.reads_marker_with_name:
             return max(1, len(names - {self._marker}))
         return len(names)
 
-    def _possible_wildcards(self, names: frozenset[str], results: _ReadState) -> frozenset[str]:
+    def _possible_wildcards(self, names: frozenset[str], state: _ReadState) -> frozenset[str]:
         """Return the wildcard names that could answer for a wanted name that does not exist."""
-        present_names = (name for name, entry in results.names.items() if entry.records)
+        present_names = (name for name, entry in state.names.items() if entry.records)
         existing = {ancestor for name in present_names for ancestor in ancestors(name, self._zone)}
         nxdomains = names - existing - {self._marker}
         return frozenset(owner for name in nxdomains for owner in wildcards_above(name, self._zone))
 
     def _cache_and_build_contents(
-        self, names: frozenset[str], results: _ReadState, cached_records: dict[str, _NameRecords]
+        self, names: frozenset[str], state: _ReadState, cached_records: dict[str, _NameRecords]
     ) -> ZoneContents:
-        entries = {name: results.names.get(name) or cached_records[name] for name in sorted(names)}
-        self._cached_records |= entries
-        records = [record for entry in entries.values() for record in entry.records]
+        by_name = {name: state.names.get(name) or cached_records[name] for name in sorted(names)}
+        self._cached_records_by_name |= by_name
+        records = [record for entry in by_name.values() for record in entry.records]
         return ZoneContents(
             records,
             # After a read by name, the zone's size is unknown, but it was not seen to be empty.
-            max(len(records), 1) if results.zone is None else len(results.zone.records),
-            refused={name: e.blocker for name, e in entries.items() if e.blocker is not None},
-            proxied=frozenset(name for name, entry in entries.items() if entry.is_proxied),
-            allows_proxied_apex=any(entry.allows_proxied_apex for entry in entries.values()),
+            max(len(records), 1) if state.zone is None else len(state.zone.records),
+            refused={name: e.blocker for name, e in by_name.items() if e.blocker is not None},
+            proxied=frozenset(name for name, entry in by_name.items() if entry.is_proxied),
+            allows_proxied_apex=any(entry.allows_proxied_apex for entry in by_name.values()),
         )

@@ -41,10 +41,10 @@ class CacheByKey(Generic[T]):
     """An `AsyncCache` for each key, so that one zone's failure does not affect the others."""
 
     def __init__(self) -> None:
-        self._caches: dict[Hashable, AsyncCache[T]] = {}
+        self._caches_by_key: dict[Hashable, AsyncCache[T]] = {}
 
     async def get(self, key: Hashable, age_s_max: float, load: Callable[[], Awaitable[T]]) -> T:
-        return await self._caches.setdefault(key, AsyncCache(load)).get(age_s_max, load)
+        return await self._caches_by_key.setdefault(key, AsyncCache(load)).get(age_s_max, load)
 
 
 @asynccontextmanager
@@ -144,9 +144,9 @@ class ZoneChooser:
             return zones
         records = {zone: await read_records(zone) for zone in zones}
         marker_zones = [z for z in zones if self._marker_lists_name(name, z.name, records[z])]
-        addresses = {zone: _addresses(name, records[zone]) for zone in zones}
-        zones_with_addresses = [z for z in zones if addresses[z]]
-        matches = [z for z in zones if not addresses[z].isdisjoint(map(_normalize, endpoints))]
+        ips_by_zone = {zone: _addresses(name, records[zone]) for zone in zones}
+        zones_with_addresses = [z for z in zones if ips_by_zone[z]]
+        matches = [z for z in zones if not ips_by_zone[z].isdisjoint(map(_normalize, endpoints))]
         for preferred_zones in (marker_zones, zones_with_addresses, matches):
             if len(preferred_zones) == 1:
                 return preferred_zones

@@ -73,16 +73,16 @@ class ZonePlanner:
         full_plan = self._provider.plan(
             self._desired_zone(edits, self._adapter.minimum_ttl(self._zone))
         )
-        changes = self._select_our_changes(full_plan, edits)
+        changes_by_key = self._select_our_changes(full_plan, edits)
         for edit in edits:
-            _check_change(changes.get(edit.key), edit)
-        if not changes:
+            _check_change(changes_by_key.get(edit.key), edit)
+        if not changes_by_key:
             return None
         # Start from the zone as the provider class has just read it, so that external changes since
         # our own read are preserved.
         desired_zone = full_plan.existing.copy()
-        desired_zone.apply(list(changes.values()))
-        plan = self._checked_plan(full_plan.existing, desired_zone, changes.values())
+        desired_zone.apply(list(changes_by_key.values()))
+        plan = self._checked_plan(full_plan.existing, desired_zone, changes_by_key.values())
         # Delete last: deleting first would briefly empty a name that moves between IPv4 and IPv6.
         plan.changes.sort(key=lambda change: change.new is None)
         return plan
@@ -98,34 +98,34 @@ class ZonePlanner:
 
         original_populate = self._adapter.patch_method(self._provider, "populate", populate)
         try:
-            changes = self._select_our_changes(
+            changes_by_key = self._select_our_changes(
                 self._provider.plan(self._desired_zone(edits, 0)), edits
             )
         finally:
             self._provider.populate = original_populate
-        blockers = {}
+        blockers_by_key = {}
         for edit in edits:
             try:
-                _check_change(changes.get(edit.key), edit)
+                _check_change(changes_by_key.get(edit.key), edit)
             except ProviderRefusal as refusal:
-                blockers[edit.key] = blocker_of(refusal)
-        self._check_mass_failures(changes)
-        return blockers
+                blockers_by_key[edit.key] = blocker_of(refusal)
+        self._check_mass_failures(changes_by_key)
+        return blockers_by_key
 
-    def _check_mass_failures(self, changes: Mapping[RRsetKey, Any]) -> None:
+    def _check_mass_failures(self, changes_by_key: Mapping[RRsetKey, Any]) -> None:
         """Raise if octoDNS's safety thresholds would block the failover after a mass failure.
 
-        Two cases are tried: updating every RRset in ``changes``, and deleting the AAAA records of
-        every dual-stack name.
+        Two cases are tried: updating every RRset in ``changes_by_key``, and deleting the AAAA
+        records of every dual-stack name.
         """
         from octodns.record import Delete  # noqa: PLC0415 - lazy: it may not be installed
 
         aaaa_deletions = [
             Delete(change.existing)
-            for key, change in changes.items()
-            if key.rtype == "AAAA" and RRsetKey(key.name, "A") in changes
+            for key, change in changes_by_key.items()
+            if key.rtype == "AAAA" and RRsetKey(key.name, "A") in changes_by_key
         ]
-        for scenario_changes in (changes.values(), aaaa_deletions):
+        for scenario_changes in (changes_by_key.values(), aaaa_deletions):
             self._checked_plan(self._populated_zone, self._populated_zone, scenario_changes)
 
     def _checked_plan(self, existing_zone: Any, desired_zone: Any, changes: Iterable[Any]) -> Any:
@@ -193,15 +193,15 @@ class ZonePlanner:
         also plans to delete all other records.
         """
         edited_keys = {edit.key for edit in edits}
-        our_changes: dict[RRsetKey, Any] = {}
+        our_changes_by_key: dict[RRsetKey, Any] = {}
         for change in () if full_plan is None else full_plan.changes:
             key = self._rrset_key(change.record)
-            if key in edited_keys and our_changes.setdefault(key, change) is not change:
+            if key in edited_keys and our_changes_by_key.setdefault(key, change) is not change:
                 raise ProviderRefusal(
                     f"octoDNS planned two changes to {key} where dnslb expected only one, so "
                     "nothing was written"
                 )
-        return our_changes
+        return our_changes_by_key
 
 
 def _check_change(change: Any | None, edit: RRsetEdit) -> None:

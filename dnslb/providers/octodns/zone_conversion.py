@@ -15,13 +15,13 @@ from dnslb.providers.common.service_zone import ServiceRecord, ZoneContents
 def to_zone_contents(octo_zone: Any, zone: str, names: Collection[str]) -> ZoneContents:
     """Extract the records at ``names`` from ``octo_zone``, an octodns.zone.Zone."""
     records: list[ServiceRecord] = []
-    blockers: dict[str, Blocker] = {}
+    blockers_by_name: dict[str, Blocker] = {}
     for record in octo_zone.records:
         name, rtype = absolute_name(record.name, zone), str(record._type)
         if name not in names:
             continue
         if getattr(record, "dynamic", None) or getattr(record, "geo", None):
-            blockers[name] = Blocker(
+            blockers_by_name[name] = Blocker(
                 f"{name} {rtype} is a dynamic record in octoDNS (it has pools or geo rules), "
                 "which dnslb will not overwrite",
                 "delete that record, or remove the name from dnslb",
@@ -29,9 +29,9 @@ def to_zone_contents(octo_zone: Any, zone: str, names: Collection[str]) -> ZoneC
         records += [
             ServiceRecord(name, rtype, int(record.ttl), value) for value in values_of(record)
         ]
-    owners = ((absolute_name(record.name, zone), str(record._type)) for record in octo_zone.records)
-    wildcards = find_wildcards(zone, names, owners)
-    return ZoneContents(records, len(octo_zone.records), blockers, wildcards=wildcards)
+    keys = ((absolute_name(record.name, zone), str(record._type)) for record in octo_zone.records)
+    wildcards = find_wildcards(zone, names, keys)
+    return ZoneContents(records, len(octo_zone.records), blockers_by_name, wildcards=wildcards)
 
 
 def absolute_name(short_name: str, zone: str) -> str:

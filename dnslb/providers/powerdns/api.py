@@ -120,7 +120,7 @@ class PowerDnsApi:
         self._api = api
         self.zones: AsyncCache[Mapping[str, str]] = AsyncCache(self._list_zones)
         """The id of each zone and zone variant, by name."""
-        self.major_version: AsyncCache[int | None] = AsyncCache(self._read_major_version)
+        self.major_version_cache: AsyncCache[int | None] = AsyncCache(self._read_major_version)
         """The server's major version, or None if it is unknown."""
         self.settings: AsyncCache[Mapping[str, str]] = AsyncCache(self._read_settings)
         """The server's configuration; empty if it is unknown."""

@@ -151,8 +151,8 @@ class PowerDnsService:
         """Make the edits in one transaction, and have the secondary servers notified."""
         read = contents.service_data
         assert isinstance(read, ApiZone)
-        rrsets = {(normalize_name(rrset.name), rrset.type): rrset for rrset in read.rrsets}
-        await self._api.patch(read, [_patch_entry(edit, rrsets.get(edit.key)) for edit in edits])
+        by_key = {(normalize_name(rrset.name), rrset.type): rrset for rrset in read.rrsets}
+        await self._api.patch(read, [_patch_entry(edit, by_key.get(edit.key)) for edit in edits])
         if not read.is_primary:
             return
         await self._notify(read)

@@ -64,13 +64,13 @@ async def gather_by_name(names: Iterable[str], func: Callable[[str], Awaitable[T
     The first error cancels the other calls and is raised.
     """
     remaining_names = iter(sorted(names))
-    results: dict[str, T] = {}
+    results_by_name: dict[str, T] = {}
     errors: list[ProviderError] = []
 
     async def worker(cancel_scope: trio.CancelScope) -> None:
         try:
             for name in remaining_names:
-                results[name] = await func(name)
+                results_by_name[name] = await func(name)
         except ProviderError as error:
             errors.append(error)
             cancel_scope.cancel()
@@ -80,13 +80,13 @@ async def gather_by_name(names: Iterable[str], func: Callable[[str], Awaitable[T
             nursery.start_soon(worker, nursery.cancel_scope)
     if errors:
         raise errors[0]
-    return results
+    return results_by_name
 
 
-async def unless_malformed(call: Awaitable[T]) -> T | None:
-    """Await ``call``, or return None if its HTTP status indicates a malformed stored record."""
+async def unless_malformed(awaitable: Awaitable[T]) -> T | None:
+    """Await a call, or return None if its HTTP status indicates a malformed stored record."""
     try:
-        return await call
+        return await awaitable
     except ProviderError as error:
         if http_api.http_status_of(error) not in MALFORMED_STATUSES:
             raise
@@ -105,7 +105,7 @@ class PowerDnsZoneReader:
 
     async def read(self, names: Collection[str]) -> PowerDnsReading:
         """Read ``names``, the apex and the ownership marker. Raises `ProviderError`."""
-        shows_disabled = (await self._api.major_version.get(VERSION_AGE_S_MAX) or 0) >= 5
+        shows_disabled = (await self._api.major_version_cache.get(VERSION_AGE_S_MAX) or 0) >= 5
         if shows_disabled and len(names) <= NAMES_MAX:
             reading = await self._read_by_name(names, shows_disabled=True)
             if not reading.wildcards:
@@ -208,5 +208,5 @@ class PowerDnsZoneReader:
                     "CNAME",
                     "delete or enable that record",
                 )
-        wildcards = find_wildcards(self._zone, record_names, served_keys)
-        return PowerDnsReading(zone, wildcards, self._name_blockers, self._cname_blockers)
+        wildcards_by_name = find_wildcards(self._zone, record_names, served_keys)
+        return PowerDnsReading(zone, wildcards_by_name, self._name_blockers, self._cname_blockers)

@@ -101,7 +101,7 @@ async def variant_blockers(
     api: PowerDnsApi, zone: str, keys: Collection[RRsetKey]
 ) -> dict[RRsetKey, Blocker]:
     """Return a blocker for each of ``keys`` that a zone variant (PowerDNS 5 views) overrides."""
-    version = await api.major_version.get(VERSION_AGE_S_MAX)
+    version = await api.major_version_cache.get(VERSION_AGE_S_MAX)
     if version is not None and version < 5:
         return {}
     variants: dict[RRsetKey, list[str]] = {}

@@ -148,15 +148,15 @@ def encode_change_batch(changes: Iterable[tuple[str, RecordSet]]) -> bytes:
     root = Xml.Element("ChangeResourceRecordSetsRequest", xmlns=_XML_NAMESPACE)
     changes_element = _add_child(_add_child(root, "ChangeBatch"), "Changes")
     for action, record_set in changes:
-        change = _add_child(changes_element, "Change")
-        _add_child(change, "Action", action)
-        rrset = _add_child(change, "ResourceRecordSet")
-        _add_child(rrset, "Name", escape_name(record_set.name))
-        _add_child(rrset, "Type", record_set.rtype)
-        _add_child(rrset, "TTL", str(record_set.ttl))
-        records = _add_child(rrset, "ResourceRecords")
+        change_element = _add_child(changes_element, "Change")
+        _add_child(change_element, "Action", action)
+        rrset_element = _add_child(change_element, "ResourceRecordSet")
+        _add_child(rrset_element, "Name", escape_name(record_set.name))
+        _add_child(rrset_element, "Type", record_set.rtype)
+        _add_child(rrset_element, "TTL", str(record_set.ttl))
+        records_element = _add_child(rrset_element, "ResourceRecords")
         for value in record_set.values:
-            _add_child(_add_child(records, "ResourceRecord"), "Value", value)
+            _add_child(_add_child(records_element, "ResourceRecord"), "Value", value)
     return Xml.tostring(root, encoding="unicode").encode()
 
 

@@ -136,7 +136,7 @@ class AwsCredentials:
     def renew(self) -> None:
         """Search for credentials again, because AWS has rejected the current ones. This blocks."""
         try:
-            self._fetch_credentials(search_again=True)
+            self._fetch_credentials(should_search=True)
         except ProviderError as error:
             log.warning("could not reload the AWS credentials; keeping the old ones: %s", error)
 
@@ -173,11 +173,11 @@ class AwsCredentials:
             self._fetch_credentials, abandon_on_cancel=True, limiter=self._thread_limiter
         )
 
-    def _fetch_credentials(self, *, search_again: bool = False) -> _IssuedCredentials:
-        """Return the current credentials; ``search_again`` searches the chain first. Blocks."""
+    def _fetch_credentials(self, *, should_search: bool = False) -> _IssuedCredentials:
+        """Return the current credentials; ``should_search`` searches the chain first. Blocks."""
         from botocore.exceptions import ConfigParseError, ProfileNotFound  # noqa: PLC0415 - lazy
 
-        source = None if search_again or self._credentials is None else self._credentials.source
+        source = None if should_search or self._credentials is None else self._credentials.source
         try:
             signing_region(self._url)  # The first call reads files, so make it in this thread.
             source = source or self._create_session().get_credentials()

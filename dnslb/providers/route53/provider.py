@@ -81,8 +81,8 @@ def _diagnose_error(response: ClientResponse) -> http_api.Diagnosis:
 class Route53Api(HostedZones):
     """Implements `dnslb.providers.hosted.api.HostedApi` for Route 53.
 
-    ``zone_ids`` has the id of each hosted zone to use, by name; if empty, all zones are used.
-    Raises `ConfigError` for an invalid URL.
+    ``zone_ids_by_name`` has the id of each hosted zone to use, by name; if empty, all zones are
+    used. Raises `ConfigError` for an invalid URL.
     """
 
     name = "Route 53"
@@ -94,7 +94,7 @@ class Route53Api(HostedZones):
         self,
         url: str,
         credentials: AwsCredentials,
-        zone_ids: Mapping[str, str] = {},
+        zone_ids_by_name: Mapping[str, str] = {},
         *,
         dump: DumpCallback | None = None,
         limit: RateLimit = RATE_LIMIT,
@@ -111,13 +111,13 @@ class Route53Api(HostedZones):
             dump=dump,
             clock=clock,
         )
-        super().__init__(http, zone_ids)
+        super().__init__(http, zone_ids_by_name)
 
     async def read_zone(self, zone: str) -> ZoneListing:
         record_sets, _, call_count = await self._read_rrsets(await self.hosted_zone(zone))
         if not any((rrset.name, rrset.rtype) == (zone, "SOA") for rrset in record_sets):
             raise self._http.invalid_response(f"reading {zone}", "the SOA record is missing")
-        self._hosted_zones[zone] = self._hosted_zones[zone]._replace(set_count=len(record_sets))
+        self._zones_by_name[zone] = self._zones_by_name[zone]._replace(set_count=len(record_sets))
         return to_listing(record_sets, call_count)
 
     async def read_name(self, zone: str, name: str) -> ZoneListing:
@@ -149,12 +149,12 @@ class Route53Api(HostedZones):
         keys = list(dict.fromkeys(f"{rr.name} {rr.rtype}" for rr in (*deletions, *creations)))
         key_summary = join_limited(keys, 4)
         resource = f"on hostedzone/{zone_id} for {key_summary}, with the actions CREATE and DELETE"
-        advice = iam_advice("ChangeResourceRecordSets", resource)
+        advice_by_status = iam_advice("ChangeResourceRecordSets", resource)
         changes = [*(("DELETE", rr) for rr in deletions), *(("CREATE", rr) for rr in creations)]
         path = f"/2013-04-01/hostedzone/{zone_id}/rrset/"
         async with refresh_on_error(partial(self.zones_named, zone)):
             body = await self._http.call(
-                "POST", path, action, codec.encode_change_batch(changes), advice=advice
+                "POST", path, action, codec.encode_change_batch(changes), advice=advice_by_status
             )
         try:
             codec.parse_xml(body, "ChangeResourceRecordSetsResponse")
@@ -207,7 +207,7 @@ class Route53Provider(
     def __init__(self, api: Route53Api, owner_id: str, clock: Clock | None = None) -> None:
         super().__init__(api, owner_id, AVERAGE_RATE_LIMIT, clock=clock)
         self._route53 = api
-        self._is_undelegated: dict[str, bool] = {}
+        self._is_undelegated_by_zone: dict[str, bool] = {}
         self._addresses_by_name: Mapping[str, Collection[str]] = {}
 
     def configure(self, loadbalancers: Iterable[LoadBalancer]) -> None:
@@ -220,15 +220,15 @@ class Route53Provider(
             return None
         if api.has_zone_ids:
             return (await api.hosted_zone(longest_zone)).name
-        enclosing_zones = {zone.id: zone for zone in await api.enclosing_zones(name)}
+        zones_by_id = {zone.id: zone for zone in await api.enclosing_zones(name)}
         zones = [
             CandidateZone(zone.name, zone.id, zone.is_private, await api.is_undelegated(zone))
-            for zone in enclosing_zones.values()
+            for zone in zones_by_id.values()
         ]
         picks = await self._chooser.choose(
             name,
             zones,
-            lambda candidate: api.records_for_zone_choice(enclosing_zones[candidate.id], name),
+            lambda candidate: api.records_for_zone_choice(zones_by_id[candidate.id], name),
             self._addresses_by_name.get(name, ()),
         )
         if len({candidate.name for candidate in picks}) > 1:
@@ -253,11 +253,11 @@ class Route53Provider(
         try:
             with trio.move_on_after(OPTIONAL_CHECK_S_MAX):
                 hosted_zone = await self._route53.hosted_zone(zone)
-                self._is_undelegated[zone] = await self._route53.is_undelegated(hosted_zone)
+                self._is_undelegated_by_zone[zone] = await self._route53.is_undelegated(hosted_zone)
         except ProviderError as error:
             # Do not fail the read: a failover may be waiting for these records.
             log.warning("could not check that the zone %s is delegated: %s", zone, error)
-        if not self._is_undelegated.get(zone):
+        if not self._is_undelegated_by_zone.get(zone):
             return reading
         blocker = Blocker(
             f"the public hosted zone {zone} is not delegated from its parent zone in this AWS "

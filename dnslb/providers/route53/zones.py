@@ -41,20 +41,20 @@ def iam_advice(action: str, resource: str) -> dict[int, str]:
 
 
 class HostedZones:
-    """The hosted zones that dnslb may use: those in ``zone_ids``, or all if that is empty."""
+    """The usable hosted zones: those in ``zone_ids_by_name``, or all if that is empty."""
 
-    def __init__(self, http: http_api.HttpApi, zone_ids: Mapping[str, str]) -> None:
+    def __init__(self, http: http_api.HttpApi, zone_ids_by_name: Mapping[str, str]) -> None:
         self._http = http
         self.zones: AsyncCache[Mapping[str, Sequence[HostedZone]]] = AsyncCache(self._list_zones)
-        """The hosted zones by name. With ``zone_ids`` it has only the names; see `zones_named`."""
-        self._zone_ids = zone_ids
-        self.has_zone_ids = bool(zone_ids)
+        """The hosted zones by name. With ``zone_ids_by_name``, only the keys; see `zones_named`."""
+        self._zone_ids_by_name = zone_ids_by_name
+        self.has_zone_ids = bool(zone_ids_by_name)
         self._zone_cache = CacheByKey[HostedZone]()
         self._record_cache = CacheByKey[Sequence[ServiceRecord] | None]()
         self._logged_zone_ids: set[str] = set()
         # By zone name: the hosted zone in use, with its size as of the last complete read.
-        self._hosted_zones: dict[str, HostedZone] = {}
-        self._name_servers: dict[str, tuple[str, ...]] = {}
+        self._zones_by_name: dict[str, HostedZone] = {}
+        self._name_servers_by_zone_id: dict[str, tuple[str, ...]] = {}
 
     async def _get(
         self, path: str, action: str, advice: Mapping[int, str], parse: Callable[[bytes], T]
@@ -105,8 +105,8 @@ class HostedZones:
         return zone_info
 
     async def _list_zones(self) -> Mapping[str, Sequence[HostedZone]]:
-        if self._zone_ids:
-            return dict.fromkeys(self._zone_ids, ())
+        if self._zone_ids_by_name:
+            return dict.fromkeys(self._zone_ids_by_name, ())
         advice = iam_advice(
             "ListHostedZones", "on all resources (not needed if route53-zones is set)"
         )
@@ -118,7 +118,7 @@ class HostedZones:
 
     async def zones_named(self, zone: str, age_s_max: float = inf) -> Sequence[HostedZone]:
         """Return the hosted zones named ``zone``. Each configured id is looked up by itself."""
-        if (zone_id := self._zone_ids.get(zone)) is None:
+        if (zone_id := self._zone_ids_by_name.get(zone)) is None:
             return (await self.zones.get(age_s_max)).get(zone, ())
         return [await self._zone_cache.get(zone, age_s_max, partial(self._get_zone, zone, zone_id))]
 
@@ -145,18 +145,18 @@ class HostedZones:
             await self.zones_named(zone, DENIED_AGE_S_MAX)  # One of them may be gone by now.
             raise ProviderRefusal(f"{_conflict_msg(matches)} (until then, dnslb cannot choose one)")
         self._select_zone(candidates[0], matches)
-        return self._hosted_zones[zone]
+        return self._zones_by_name[zone]
 
     def _select_zone(self, zone: HostedZone, same_name_zones: Sequence[HostedZone]) -> None:
-        if zone.name not in self._hosted_zones or self._hosted_zones[zone.name].id != zone.id:
-            self._hosted_zones[zone.name] = zone
+        if zone.name not in self._zones_by_name or self._zones_by_name[zone.name].id != zone.id:
+            self._zones_by_name[zone.name] = zone
         if len(same_name_zones) > 1 and zone.id not in self._logged_zone_ids:
             self._logged_zone_ids.add(zone.id)
             log.warning("%s. Until then, dnslb updates %s", _conflict_msg(same_name_zones), zone.id)
 
     async def _zones_in_use(self, zones: Sequence[HostedZone]) -> list[HostedZone]:
         """Return the one of these namesakes that dnslb uses, or those with an ownership marker."""
-        active_zone, name = self._hosted_zones.get(zones[0].name), marker_name(zones[0].name)
+        active_zone, name = self._zones_by_name.get(zones[0].name), marker_name(zones[0].name)
         return [zone for zone in zones if active_zone and zone.id == active_zone.id] or [
             zone for zone in zones if await self._record_values(zone, name, "TXT")
         ]
@@ -226,12 +226,12 @@ class HostedZones:
 
     async def name_servers_of(self, zone: HostedZone) -> tuple[str, ...]:
         """Like `name_servers`, but also for one of several hosted zones with the same name."""
-        if zone.id not in self._name_servers:
+        if zone.id not in self._name_servers_by_zone_id:
             sets, _, _ = await self._read_rrsets(zone, zone.name)
             apex_sets = (rrset for rrset in sets if (rrset.name, rrset.rtype) == (zone.name, "NS"))
             hosts = (value for rrset in apex_sets for value in rrset.values)
-            self._name_servers[zone.id] = tuple(map(codec.unescape_name, hosts))
-        return self._name_servers[zone.id]
+            self._name_servers_by_zone_id[zone.id] = tuple(map(codec.unescape_name, hosts))
+        return self._name_servers_by_zone_id[zone.id]
 
 
 def _conflict_msg(zones: Sequence[HostedZone]) -> str:

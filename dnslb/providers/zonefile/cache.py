@@ -174,8 +174,8 @@ class ZoneFileCache:
         cached_file = parse_file(snapshot, data.decode("latin-1"), zone, names)
         self._versions.load()
         if zone not in self.by_zone and (serial := serial_of(cached_file.text)) is not None:
-            unproven_serial = self._versions.unproven_serial(zone, serial, cached_file.digest)
-            self._broken_file_monitor.note_first_serial(zone, unproven_serial)
+            ambiguous_serial = self._versions.unproven_serial(zone, serial, cached_file.digest)
+            self._broken_file_monitor.note_first_serial(zone, ambiguous_serial)
         self.record_version(cached_file, EXTERNAL_EDIT_LOAD_S)
         self.reject_dynamic_zone(snapshot, cached_file.text)
         self.by_zone[zone] = cached_file

@@ -78,11 +78,11 @@ def _errors_in(lines: Iterable[str], path: str) -> list[ZoneError]:
     """Extract the distinct errors for the file ``path`` from the output of BIND's tools."""
     errors_by_reason: dict[str, ZoneError] = {}
     for line in (line.replace(path, "") for line in lines):
-        location = _LOCATION_PREFIX_PATTERN.match(line)
-        assert location is not None
-        reason = line[location.end() :].strip()
+        location_match = _LOCATION_PREFIX_PATTERN.match(line)
+        assert location_match is not None
+        reason = line[location_match.end() :].strip()
         if reason and not _NO_REASON_PATTERN.match(reason):
-            errors_by_reason.setdefault(reason, ZoneError(location[1] or "", reason))
+            errors_by_reason.setdefault(reason, ZoneError(location_match[1] or "", reason))
     return list(errors_by_reason.values())
 
 
@@ -120,7 +120,7 @@ async def _run(
 class _CheckBatch:
     """A batch of new zone files that are checked by one `named-checkconf` run."""
 
-    files: dict[str, Path]
+    paths: dict[str, Path]
     ok_zones: frozenset[str] = frozenset()
     """The zones that passed the check."""
     done_event: trio.Event = field(default_factory=trio.Event)
@@ -166,8 +166,8 @@ class NewZoneFileCheck:
 
         Also returns False if no other file was waiting, in which case the file was not checked.
         """
-        if (cur_batch := self._batches.get(directory)) is not None and zone not in cur_batch.files:
-            cur_batch.files[zone] = file
+        if (cur_batch := self._batches.get(directory)) is not None and zone not in cur_batch.paths:
+            cur_batch.paths[zone] = file
             await cur_batch.done_event.wait()
             return zone in cur_batch.ok_zones
         batch = self._batches[directory] = _CheckBatch({zone: file})
@@ -175,18 +175,18 @@ class NewZoneFileCheck:
             async with self._batch_lock, self._limiter:
                 self._close_batch(directory, batch)
                 if (
-                    len(batch.files) > 1
+                    len(batch.paths) > 1
                     and (program := _find_program("named-checkconf")) is not None
                 ):
                     command, text = (
                         [program, "-z", "/dev/stdin"],
-                        _build_named_conf(batch.files, directory),
+                        _build_named_conf(batch.paths, directory),
                     )
                     process = await _run(command, TIMEOUT_S, stderr=subprocess.DEVNULL, stdin=text)
                     lines = process.stdout.decode(errors="replace").splitlines() if process else []
-                    result_lines = filter(None, map(_RESULT_LINE.match, lines))
+                    result_matches = filter(None, map(_RESULT_LINE.match, lines))
                     batch.ok_zones = frozenset(
-                        v[1] for v in result_lines if v[2] == "loaded serial"
+                        match[1] for match in result_matches if match[2] == "loaded serial"
                     )
         finally:
             self._close_batch(directory, batch)
@@ -275,12 +275,12 @@ class BackgroundZoneFileCheck:
         )
 
 
-def _permission_errors(files: Mapping[str, FileVersion]) -> dict[str, list[ZoneError]]:
+def _permission_errors(files_by_zone: Mapping[str, FileVersion]) -> dict[str, list[ZoneError]]:
     errors_by_zone: dict[str, list[ZoneError]] = {}
     named_processes = tuple(running_named_processes())
-    for zone, file in files.items() if named_processes else ():
-        if (server := find_denied_process(named_processes, file.path)) is not None:
-            reason = f"named runs as {server.user_name}, which has no permission to read this file"
+    for zone, file in files_by_zone.items() if named_processes else ():
+        if (process := find_denied_process(named_processes, file.path)) is not None:
+            reason = f"named runs as {process.user_name}, which has no permission to read this file"
             advice = (
                 f"make the file readable, for example with chmod o+r {shlex.quote(str(file.path))}"
             )
@@ -289,11 +289,11 @@ def _permission_errors(files: Mapping[str, FileVersion]) -> dict[str, list[ZoneE
 
 
 def _check_with_own_parser(
-    files: Mapping[str, FileVersion], find_errors: Callable[..., Iterator[tuple[int, str]]]
+    files_by_zone: Mapping[str, FileVersion], find_errors: Callable[..., Iterator[tuple[int, str]]]
 ) -> dict[str, list[ZoneError]]:
     """Check zone files with our own parser. ``find_errors`` is one of the functions in `lint`."""
     errors_by_zone: dict[str, list[ZoneError]] = {}
-    for zone, file in files.items():
+    for zone, file in files_by_zone.items():
         if file.size_bytes <= OWN_PARSER_BYTES_MAX:
             # Skip an unreadable file: the provider reports the error when it next reads the zone.
             with contextlib.suppress(ProviderError):
@@ -330,16 +330,14 @@ def _errors_by_zone(text: str, files: Mapping[str, FileVersion]) -> dict[str, li
     lines: list[str] = []
     for line in text.splitlines():
         lines.append(line)
-        result_line = _RESULT_LINE.match(line)
-        if result_line is None:
+        match = _RESULT_LINE.match(line)
+        if match is None:
             continue
-        if (file := files.get(result_line[1])) is not None:
-            errors = (
-                [] if result_line[2] == "loaded serial" else _errors_in(lines, _abs_path(file.path))
-            )
-            if result_line[2] != "loaded serial" and not errors:
+        if (file := files.get(match[1])) is not None:
+            errors = [] if match[2] == "loaded serial" else _errors_in(lines, _abs_path(file.path))
+            if match[2] != "loaded serial" and not errors:
                 errors = [ZoneError("", lines[-2:][0].rpartition(": ")[2])]
-            errors_by_zone[result_line[1]] = errors
+            errors_by_zone[match[1]] = errors
         lines = []
     return errors_by_zone
 
@@ -384,7 +382,7 @@ class BrokenFileMonitor:
         self._clock = clock
         # The zones that other threads have queued for a check. The event loop assigns their due
         # times, because trio's clock cannot be read from another thread.
-        self._queued_zones: dict[str, int | None] = {}
+        self._queued_serial_by_zone: dict[str, int | None] = {}
         self._due_mono: dict[str, float] = {}
         # Each zone's serial before the last external edit. A name server that still returns this
         # serial has not loaded the edited file.
@@ -392,7 +390,7 @@ class BrokenFileMonitor:
         # Each zone's serial as found at startup. Name servers may have loaded that serial before
         # errors were added to the file, so serving it does not prove that the file loads.
         self._first_serial_by_zone: dict[str, int | None] = {}
-        self._alert_texts: dict[str, _AlertText] = {}
+        self._alert_texts_by_zone: dict[str, _AlertText] = {}
         self._firing_subjects: set[str] = set()
         self._paused_until_mono = -math.inf
         self._check_scope = trio.CancelScope()
@@ -402,7 +400,7 @@ class BrokenFileMonitor:
 
         ``serial_before`` is its serial before the change. May be called from any thread.
         """
-        self._queued_zones[zone] = serial_before
+        self._queued_serial_by_zone[zone] = serial_before
 
     def note_first_serial(self, zone: str, serial: int | None) -> None:
         """Record the serial that a zone file has when dnslb first reads it.
@@ -415,7 +413,7 @@ class BrokenFileMonitor:
 
     def schedule_recheck(self, zone: str) -> None:
         """Schedule a check for a file that was rewritten with the same content. Thread-safe."""
-        self._queued_zones.setdefault(zone, self._previous_serial_by_zone.get(zone))
+        self._queued_serial_by_zone.setdefault(zone, self._previous_serial_by_zone.get(zone))
 
     def pause_for_write(self) -> None:
         """Cancel any running check and pause checking, because a zone is being written."""
@@ -443,7 +441,7 @@ class BrokenFileMonitor:
         """
         self._previous_serial_by_zone[zone], self._due_mono[zone] = None, math.inf
         await self._check_zones([zone])
-        if (alert_text := self._alert_texts.get(zone)) is not None:
+        if (alert_text := self._alert_texts_by_zone.get(zone)) is not None:
             text = f"{alert_text.sentence}; {alert_text.next_step}"
             if alert_text.severity == "critical":
                 raise ProviderRefusal(text)
@@ -454,8 +452,8 @@ class BrokenFileMonitor:
 
     def _due_zones(self) -> list[str]:
         now_mono = self._clock.now().mono
-        while self._queued_zones:
-            zone, previous_serial = self._queued_zones.popitem()
+        while self._queued_serial_by_zone:
+            zone, previous_serial = self._queued_serial_by_zone.popitem()
             self._previous_serial_by_zone[zone] = previous_serial
             # Check recently edited files first.
             self._due_mono[zone] = now_mono if previous_serial is None else -math.inf
@@ -468,19 +466,19 @@ class BrokenFileMonitor:
         return sorted(due_zones, key=self._due_mono.__getitem__)[:FILES_MAX]
 
     async def _check_zones(self, zones: Sequence[str]) -> None:
-        files = _select_batch(await self._read_files(zones), self._checker.bytes_max)
-        if not files:
+        files_by_zone = _select_batch(await self._read_files(zones), self._checker.bytes_max)
+        if not files_by_zone:
             return
-        errors_by_zone = await self._checker.find_errors(files)
-        now = await self._read_files(tuple(files))
-        for zone, file in files.items():
+        errors_by_zone = await self._checker.find_errors(files_by_zone)
+        current_files_by_zone = await self._read_files(tuple(files_by_zone))
+        for zone, file in files_by_zone.items():
             errors = errors_by_zone.get(zone)
-            if errors is not None and now.get(zone) != file:
+            if errors is not None and current_files_by_zone.get(zone) != file:
                 continue  # The file changed during the check, so the result is outdated.
             if errors and not await self._is_zone_loaded(zone, file.serial, errors):
-                self._alert_texts[zone] = self._alert_for(zone, file.path, errors)
+                self._alert_texts_by_zone[zone] = self._alert_for(zone, file.path, errors)
             elif errors is not None:
-                self._alert_texts.pop(zone, None)
+                self._alert_texts_by_zone.pop(zone, None)
                 del self._due_mono[zone]
                 continue
             self._due_mono[zone] = self._clock.now().mono + RECHECK_INTERVAL_S
@@ -525,8 +523,8 @@ class BrokenFileMonitor:
 
     def _update_alerts(self, alerts: Alerts) -> None:
         managed_zones = self._get_zones()
-        broken_zones = [zone for zone in self._alert_texts if zone in managed_zones]
-        alert_texts = {zone: self._alert_texts[zone] for zone in broken_zones[:ALERTS_MAX]}
+        broken_zones = [zone for zone in self._alert_texts_by_zone if zone in managed_zones]
+        alert_texts = {zone: self._alert_texts_by_zone[zone] for zone in broken_zones[:ALERTS_MAX]}
         if rest := broken_zones[ALERTS_MAX:]:
             message = (
                 f"name servers cannot load the files of {len(rest)} more zones, including {rest[0]}"
@@ -544,11 +542,11 @@ class BrokenFileMonitor:
         self._firing_subjects = set(alert_texts)
 
 
-def _select_batch(files: dict[str, FileVersion], bytes_max: int) -> dict[str, FileVersion]:
+def _select_batch(files_by_zone: dict[str, FileVersion], bytes_max: int) -> dict[str, FileVersion]:
     """Select the first files that share a directory and together fit into ``bytes_max``."""
     batch: dict[str, FileVersion] = {}
     total_bytes = 0
-    for zone, file in files.items():
+    for zone, file in files_by_zone.items():
         total_bytes += file.size_bytes
         if batch and total_bytes > bytes_max:
             break

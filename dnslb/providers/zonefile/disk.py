@@ -102,21 +102,21 @@ def _file_names(zone: str) -> tuple[str, ...]:
 
 
 class ZoneFileLocator:
-    """Maps zones to their files: those in ``zone_paths``, or conventional names in ``directory``.
+    """Maps zones to files: those in ``paths_by_zone``, or conventional names in ``directory``.
 
     All methods except `path` may block.
     """
 
-    def __init__(self, directory: Path, zone_paths: Mapping[str, Path] | None = None) -> None:
+    def __init__(self, directory: Path, paths_by_zone: Mapping[str, Path] | None = None) -> None:
         self._directory = directory
-        self._configured_paths = dict(zone_paths or {})
-        self._discovered_paths: dict[str, Path] = {}
+        self._configured_paths_by_zone = dict(paths_by_zone or {})
+        self._discovered_paths_by_zone: dict[str, Path] = {}
 
     def path(self, zone: str) -> Path:
         """Return the zone's last known file, or its default path, without accessing the disk."""
         return (
-            self._configured_paths.get(zone)
-            or self._discovered_paths.get(zone)
+            self._configured_paths_by_zone.get(zone)
+            or self._discovered_paths_by_zone.get(zone)
             or self._directory / f"{zone}.zone"
         )
 
@@ -140,7 +140,7 @@ class ZoneFileLocator:
         """Return the first of ``zones`` that has a file, and remember that file's path."""
         with _convert_os_errors(f"the directory {self._directory}"):
             for zone in zones:
-                if zone in self._configured_paths or self._remember_file(
+                if zone in self._configured_paths_by_zone or self._remember_file(
                     zone, self._candidate_files(zone)
                 ):
                     return zone
@@ -154,7 +154,7 @@ class ZoneFileLocator:
                 if self._remember_file(zone, files):
                     return zone
         for zone in zones:
-            self._discovered_paths.pop(zone, None)
+            self._discovered_paths_by_zone.pop(zone, None)
         return None
 
     def _candidate_files(self, zone: str) -> list[str]:
@@ -170,7 +170,7 @@ class ZoneFileLocator:
                 f"({' and '.join(file_names)}); select one with file-zones"
             )
         if file_names:
-            self._discovered_paths[zone] = self._directory / file_names[0]
+            self._discovered_paths_by_zone[zone] = self._directory / file_names[0]
         return bool(file_names)
 
 
@@ -508,27 +508,27 @@ class DirectorySync:
     """Makes renames durable, batching them so that one directory fsync covers many renames."""
 
     def __init__(self) -> None:
-        self._pending_syncs: dict[Path, _SharedFsync] = {}
-        self._locks: dict[Path, trio.Lock] = {}
+        self._pending_syncs_by_dir: dict[Path, _SharedFsync] = {}
+        self._locks_by_dir: dict[Path, trio.Lock] = {}
 
     async def sync(self, directory: Path) -> None:
         """Wait for an fsync of ``directory`` that starts after this call. Raises `OSError`.
 
         It cannot be cancelled, because the renamed file is already in place.
         """
-        batch = self._pending_syncs.setdefault(directory, _SharedFsync())
+        shared_fsync = self._pending_syncs_by_dir.setdefault(directory, _SharedFsync())
         with trio.CancelScope(shield=True):
-            async with self._locks.setdefault(directory, trio.Lock()):
+            async with self._locks_by_dir.setdefault(directory, trio.Lock()):
                 # The first task to get here runs one fsync for all tasks in the batch.
-                if not batch.has_ended:
-                    del self._pending_syncs[directory]
+                if not shared_fsync.has_ended:
+                    del self._pending_syncs_by_dir[directory]
                     try:
                         await trio.to_thread.run_sync(sync_directory, directory)
                     except OSError as error:
-                        batch.error = error
-                    batch.has_ended = True
-        if batch.error is not None:
-            raise batch.error
+                        shared_fsync.error = error
+                    shared_fsync.has_ended = True
+        if shared_fsync.error is not None:
+            raise shared_fsync.error
 
 
 POLL_INTERVAL_S = 2.5
@@ -568,22 +568,22 @@ class ZoneFileWatcher:
         self._reported_signatures: SignaturesByZone = {}
 
     async def run(self, listener: ZoneChangeListener) -> None:
-        changes: SignaturesByZone = {}
+        changes_by_zone: SignaturesByZone = {}
         pause_s = POLL_INTERVAL_S
         while True:
             await trio.sleep(pause_s)
             start_mono = self._clock.now().mono
-            previous_changes, zones = changes, tuple(listener.zones())
-            changes = await self._run_in_thread(partial(self._find_changes, zones))
+            previous_changes, zones = changes_by_zone, tuple(listener.zones())
+            changes_by_zone = await self._run_in_thread(partial(self._find_changes, zones))
             self._reported_signatures = {
-                zone: s for zone, s in self._reported_signatures.items() if zone in changes
+                zone: s for zone, s in self._reported_signatures.items() if zone in changes_by_zone
             }
             stable_zones = [
                 zone
-                for zone, signatures in changes.items()
+                for zone, signatures in changes_by_zone.items()
                 if previous_changes.get(zone) == signatures != self._reported_signatures.get(zone)
             ]
-            self._reported_signatures.update({zone: changes[zone] for zone in stable_zones})
+            self._reported_signatures.update({zone: changes_by_zone[zone] for zone in stable_zones})
             listener.report_changed(stable_zones)
             pause_s = max(POLL_INTERVAL_S, (self._clock.now().mono - start_mono) / POLL_SHARE_MAX)
 

@@ -61,8 +61,8 @@ def locate_entries(zone: ZoneText, names: Collection[str]) -> EntryIndexes:
     return indexes_by_name
 
 
-def rrsets_of(zone: ZoneText, indexes: EntryIndexes) -> dict[RRsetKey, RRset]:
-    """Return the A, AAAA and CNAME RRsets at the names in ``indexes``.
+def rrsets_of(zone: ZoneText, indexes_by_name: EntryIndexes) -> dict[RRsetKey, RRset]:
+    """Return the A, AAAA and CNAME RRsets at the names in ``indexes_by_name``.
 
     If the records of an RRset have different TTLs, use the same TTL as `named`. Where a name's
     records are spread over the file, that is the RRset's first TTL in the last group of
@@ -70,7 +70,7 @@ def rrsets_of(zone: ZoneText, indexes: EntryIndexes) -> dict[RRsetKey, RRset]:
     """
     values: dict[RRsetKey, set[str]] = {}
     ttls: dict[RRsetKey, int] = {}
-    for positions in indexes.values():
+    for positions in indexes_by_name.values():
         keys_in_run: set[RRsetKey] = set()
         for previous_position, position in zip([-1, *positions], positions, strict=False):
             record = zone.entries[position]
@@ -83,7 +83,7 @@ def rrsets_of(zone: ZoneText, indexes: EntryIndexes) -> dict[RRsetKey, RRset]:
                     ttls[key] = record.ttl
                     keys_in_run.add(key)
     for indirect_record in zone.indirect:
-        if indirect_record.owner in indexes and indirect_record.rtype in MANAGED_RTYPES:
+        if indirect_record.owner in indexes_by_name and indirect_record.rtype in MANAGED_RTYPES:
             key = RRsetKey(indirect_record.owner, indirect_record.rtype)
             values.setdefault(key, set()).add(_value_of(indirect_record))
             ttls.setdefault(key, indirect_record.ttl)
@@ -95,9 +95,9 @@ def _value_of(record: ZoneFileEntry | IndirectRecord) -> str:
     return stored_target(record.value) if record.rtype == CNAME else record.value
 
 
-def cnames_of(zone: ZoneText, indexes: EntryIndexes) -> dict[str, str]:
+def cnames_of(zone: ZoneText, indexes_by_name: EntryIndexes) -> dict[str, str]:
     """Return the CNAME target of each located name that has one."""
-    return {r.owner: r.value for r in _records(zone, indexes) if r.rtype == "CNAME"}
+    return {r.owner: r.value for r in _records(zone, indexes_by_name) if r.rtype == "CNAME"}
 
 
 def _records(zone: ZoneText, indexes: EntryIndexes) -> Iterable[ZoneFileEntry | IndirectRecord]:
@@ -232,19 +232,19 @@ class ZoneTextEditor:
             raise WriteBlocked(Blocker(cause, fix), f"{key} in {path} comes from {source}; {fix}")
 
     def _plan_line_edits(self, changes: Sequence[Change], *, should_append: bool) -> _LineEdits:
-        indexes = {change.key.name: self.indexes[change.key.name] for change in changes}
-        anchors: dict[int, str] = {}
+        indexes_by_name = {change.key.name: self.indexes[change.key.name] for change in changes}
+        anchors_by_index: dict[int, str] = {}
         while True:
-            line_edits = _LineEdits(self, indexes, append=should_append)
+            line_edits = _LineEdits(self, indexes_by_name, append=should_append)
             for change in changes:
-                line_edits.change(change, anchors)
+                line_edits.change(change, anchors_by_index)
             try:
                 line_edits.preserve_inheritance()
                 return line_edits
             except _InheritedOwnerChanged as error:
-                if error.position in anchors:
+                if error.position in anchors_by_index:
                     raise
-                anchors[error.position] = error.owner
+                anchors_by_index[error.position] = error.owner
 
 
 def _signed_file_blocker(rtype: str, path: str) -> Blocker:
@@ -272,7 +272,7 @@ class _LineEdits:
         self.path = editor.path
         self.should_append = append
         self.before: dict[int, ZoneFileEntry] = {}
-        self.replacements: dict[int, ZoneFileEntry | None] = {}
+        self.replacements_by_index: dict[int, ZoneFileEntry | None] = {}
         self.after: dict[int, list[ZoneFileEntry]] = {}
         self.tail_entries: list[ZoneFileEntry] = []
         self._line_of = editor.line_of
@@ -325,14 +325,14 @@ class _LineEdits:
         A line keeps its former value if that value is still needed.
         """
         for i in slots:
-            self.replacements[i] = None
+            self.replacements_by_index[i] = None
             value = _value_of(self.zone.entries[i])
             if value in queue:
                 queue.remove(value)
-                self.replacements[i] = self._build_line(i, key, ttl, value)
+                self.replacements_by_index[i] = self._build_line(i, key, ttl, value)
         for i in sorted(slots):
-            if queue and self.replacements[i] is None and not self.should_append:
-                self.replacements[i] = self._build_line(i, key, ttl, queue.pop(0))
+            if queue and self.replacements_by_index[i] is None and not self.should_append:
+                self.replacements_by_index[i] = self._build_line(i, key, ttl, queue.pop(0))
 
     def _build_line(
         self, template_index: int | None, key: RRsetKey, ttl: int, value: str, comment: str = ""
@@ -365,7 +365,7 @@ class _LineEdits:
         are never modified; if one would be affected, `ProviderRefusal` is raised.
         """
         next_index = 0
-        for position in sorted({*self.before, *self.replacements, *self.after}):
+        for position in sorted({*self.before, *self.replacements_by_index, *self.after}):
             if position >= next_index:
                 new_entries: list[ZoneFileEntry] = []
                 next_index = self._fix_inheritance_from(position, new_entries)
@@ -401,7 +401,7 @@ class _LineEdits:
                 if entry.kind == "record":
                     owner = entry.owner
                 ttl = ttl if entry.stated_ttl is None else entry.stated_ttl
-            is_edited = i in self.replacements or i in self.after
+            is_edited = i in self.replacements_by_index or i in self.after
             # Stop at the first entry that the edit cannot affect: it is unedited, has its own owner
             # name, and does not inherit a changed TTL. Blocks of unmanaged text qualify, because a
             # block that follows one of our records always starts with an explicit owner.
@@ -415,7 +415,7 @@ class _LineEdits:
     def _entries_at(self, position: int) -> list[ZoneFileEntry]:
         """Return the entries that take the place of the entry at ``position`` after the edits."""
         entries = [self.before[position]] if position in self.before else []
-        entry = self.replacements.get(position, self.zone.entries[position])
+        entry = self.replacements_by_index.get(position, self.zone.entries[position])
         entries += [entry] if entry is not None else []
         return entries + self.after.get(position, [])
 

@@ -58,18 +58,18 @@ def find_denied_process(servers: Iterable[NamedProcess], file: Path) -> NamedPro
 
     Returns None if there is no such process, or if another of ``servers`` can read the file.
     """
-    denied_server = None
+    denied_process = None
     try:
         target = Path(os.path.realpath(file, strict=True))
-        for server in servers:
-            if not all(_has_permission(server, parent, stat.S_IXOTH) for parent in target.parents):
+        for process in servers:
+            if not all(_has_permission(process, parent, stat.S_IXOTH) for parent in target.parents):
                 continue  # A `named` that cannot reach the directory does not serve this file.
-            if _has_permission(server, target, stat.S_IROTH):
+            if _has_permission(process, target, stat.S_IROTH):
                 return None
-            denied_server = server
+            denied_process = process
     except OSError:
         return None
-    return denied_server
+    return denied_process
 
 
 def _has_permission(server: NamedProcess, path: Path, mode_bit: int) -> bool:

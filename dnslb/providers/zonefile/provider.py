@@ -63,7 +63,7 @@ class _ReadinessResult(NamedTuple):
 
     digest: str
     names: frozenset[str]
-    blockers: Mapping[RRsetKey, Blocker]
+    blockers_by_key: Mapping[RRsetKey, Blocker]
 
 
 def _parse_reload_command(text: str | None) -> ReloadCommand | None:
@@ -72,7 +72,7 @@ def _parse_reload_command(text: str | None) -> ReloadCommand | None:
 
 class ZoneFileProvider(
     features.ZoneFiles,
-    features.Rollbacks,
+    features.WriteReview,
     features.PermissionCheck,
     features.Caveats,
     features.NameServers,
@@ -83,9 +83,9 @@ class ZoneFileProvider(
     """The DNS provider that edits zone files in ``directory``.
 
     - ``reload_command``: runs after each write, except in a dry run.
-    - ``shared``: whether other dnslb instances see the same files.
+    - ``is_shared``: whether other dnslb instances see the same files.
     - ``query_serials``: returns the serials that the name servers have loaded.
-    - ``zone_paths``: explicit file paths, by zone.
+    - ``paths_by_zone``: explicit file paths, by zone.
     - ``state_file``: a state file in which to remember zone versions across restarts.
     - ``query_text``, ``verify_timeout_s``: see `ReloadProbe`.
 
@@ -96,23 +96,23 @@ class ZoneFileProvider(
         self,
         directory: Path,
         reload_command: str | None = None,
-        shared: bool = False,
+        is_shared: bool = False,
         clock: Clock | None = None,
         query_serials: QuerySerials | None = None,
-        zone_paths: Mapping[str, Path] | None = None,
+        paths_by_zone: Mapping[str, Path] | None = None,
         state_file: Path | None = None,
         *,
         query_text: QueryText | None = None,
         verify_timeout_s: float = 0.0,
         dry_run: bool = False,
     ) -> None:
-        self._locator = locator = disk.ZoneFileLocator(directory, zone_paths)
+        self._locator = locator = disk.ZoneFileLocator(directory, paths_by_zone)
         self._versions = store = ZoneVersionStore(state_file)
         configured_command = _parse_reload_command(reload_command)
         command = None if dry_run else configured_command
         self._dry_run = dry_run
         self.capabilities = Capabilities(
-            shared=shared, verifiable=True, pause_s=0.05 if command is None else 1.0
+            shared=is_shared, verifiable=True, pause_s=0.05 if command is None else 1.0
         )
         self._clock = clock = clock or Clock()
         self._probe = ReloadProbe(
@@ -124,7 +124,7 @@ class ZoneFileProvider(
             dry_run=dry_run,
         )
         self._change_listener: ZoneChangeListener | None = None
-        self._readiness_results: dict[str, _ReadinessResult] = {}
+        self._readiness_by_zone: dict[str, _ReadinessResult] = {}
         self._load_monitor = query_serials and LoadedSerialMonitor(
             self._managed_zones, query_serials, locator.path, self._has_other_alert, clock
         )
@@ -320,16 +320,16 @@ class ZoneFileProvider(
         that the file can be replaced on disk runs every time.
         """
         zone, digest = cached_file.text.zone, cached_file.digest
-        result = self._readiness_results.get(zone)
+        result = self._readiness_by_zone.get(zone)
         if result is None or (result.digest, result.names) != (digest, names):
-            result = self._readiness_results[zone] = _ReadinessResult(
+            result = self._readiness_by_zone[zone] = _ReadinessResult(
                 digest, names, text_blockers(editor)
             )
         try:
             disk.check_replaceable(cached_file.snapshot)
         except ProviderError as error:
-            return {**block_names(names, blocker_of(error)), **result.blockers}
-        return result.blockers
+            return {**block_names(names, blocker_of(error)), **result.blockers_by_key}
+        return result.blockers_by_key
 
     async def _install(self, prepared_file: PreparedZoneFile) -> WriteReceipt:
         """Install a prepared zone file and reload the zone. Called by `PreparedZoneFile.send`."""
@@ -344,11 +344,11 @@ class ZoneFileProvider(
         if prepared_file.marker is not None:
             self._probe.note_written(zone, prepared_file.marker)
         failure = None
-        self._risk_review.pending_writes.pop(zone, None)
+        self._risk_review.pending_writes_by_zone.pop(zone, None)
         with trio.move_on_after(RELOAD_S_MAX) as timeout_scope:
             failure = await self._reloads.reload(zone)
         if prepared_file.risks and failure is None and not timeout_scope.cancelled_caught:
-            self._risk_review.pending_writes[zone] = prepared_file
+            self._risk_review.pending_writes_by_zone[zone] = prepared_file
         rrsets = tuple(c.after for c in prepared_file.plan.changes if c.after is not None)
         notices = () if failure is None else (failure,)
         return WriteReceipt(rrsets=rrsets, basis=cached_file.snapshot.digest, notices=notices)

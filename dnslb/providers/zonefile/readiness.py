@@ -29,8 +29,8 @@ def text_blockers(editor: ZoneTextEditor) -> dict[RRsetKey, Blocker]:
 
 
 def _trial_changes(editor: ZoneTextEditor) -> Iterator[Change]:
-    rrsets = editor.rrsets
-    for key, rrset in rrsets.items():
+    rrsets_by_key = editor.rrsets
+    for key, rrset in rrsets_by_key.items():
         if key.name in editor.cnames:
             if key.rtype == CNAME and not editor.cname_conflict(key.name):
                 yield trial_withdrawal(rrset)
@@ -40,6 +40,6 @@ def _trial_changes(editor: ZoneTextEditor) -> Iterator[Change]:
         for address in rrset.values[1:ADDRESSES_TRIED_MAX]:
             values = tuple(value for value in rrset.values if value != address)
             yield replace(trial_change, after=replace(rrset, values=values))
-        if RRsetKey(key.name, "A" if key.rtype == "AAAA" else "AAAA") in rrsets:
+        if RRsetKey(key.name, "A" if key.rtype == "AAAA" else "AAAA") in rrsets_by_key:
             # Also try deleting the RRset, as happens when only one address family fails.
             yield replace(trial_change, after=None)

@@ -172,7 +172,7 @@ class ReloadQueue:
     async def _run_batch(self, batch: _ReloadBatch) -> None:
         batch.has_begun = True
         zones = list(dict.fromkeys(batch.zones))
-        reload_digests = {zone: self._reload_digest(batch.command, zone) for zone in zones}
+        digests_by_zone = {zone: self._reload_digest(batch.command, zone) for zone in zones}
         batch.error_text = await batch.command.run(_summarize_zones(zones), self._path_of(zones[0]))
         batch.has_ended = True
         for zone in zones:
@@ -182,7 +182,7 @@ class ReloadQueue:
                 continue
             if self._due_batches.get(zone) is batch:
                 del self._due_batches[zone]
-            if reload_digest := reload_digests[zone]:
+            if reload_digest := digests_by_zone[zone]:
                 self._versions.record_reload(zone, reload_digest)
         if batch.error_text is not None and self._alerts is not None:
             # Raise the alert before the write ends, so that a waiting `dnslbctl sync` sees it.
@@ -230,8 +230,8 @@ class ReloadQueue:
         while True:
             await self._finish_cancelled_reloads()
             attempt = attempt + 1 if self._errors_by_zone else 0
-            if failures := await self._reload_failures():
-                self._raise_alert(alerts, failures)
+            if errors_by_zone := await self._reload_failures():
+                self._raise_alert(alerts, errors_by_zone)
             else:
                 alerts.clear(ALERT_KIND)
             wait_s = _RETRY_BACKOFF.delay_s(attempt, random.random()) if attempt else math.inf
@@ -266,10 +266,10 @@ class ReloadQueue:
             if zone in self._errors_by_zone and failure_count < FAILURES_MAX:
                 failure_count += await self.reload(zone) is not None
 
-    def _raise_alert(self, alerts: Alerts, failures: Mapping[str, str]) -> None:
-        zone, message = next(iter(failures.items()))
-        if len(failures) > 1:
-            message = f"{message} (in total, {len(failures)} zones are waiting for a reload)"
+    def _raise_alert(self, alerts: Alerts, errors_by_zone: Mapping[str, str]) -> None:
+        zone, message = next(iter(errors_by_zone.items()))
+        if len(errors_by_zone) > 1:
+            message = f"{message} (in total, {len(errors_by_zone)} zones are waiting for a reload)"
         next_step = (
             f"run the reload command for {zone} manually as the dnslb user, and fix the error "
             "it reports; dnslb keeps retrying"

@@ -210,18 +210,18 @@ class LoadedSerialMonitor:
         self._get_zone_path = get_zone_path
         self._has_other_alert = has_other_alert
         self._clock = clock
-        self._pending_checks: dict[str, _PendingCheck] = {}
-        self._expected_serials: dict[str, int] = {}
+        self._checks_by_zone: dict[str, _PendingCheck] = {}
+        self._expected_serial_by_zone: dict[str, int] = {}
         self._alerted_zones: set[str] = set()
         # The expected serials that other threads have queued. The event loop assigns their due
         # times, because trio's clock cannot be read from another thread.
-        self._queued_serials: dict[str, tuple[int, float]] = {}
+        self._queued_serial_by_zone: dict[str, tuple[int, float]] = {}
 
     def expect_serial(self, zone: str, serial: int, timeout_s: float) -> None:
         """Expect servers to load ``serial`` within ``timeout_s`` seconds. Thread-safe."""
-        if self._expected_serials.get(zone) != serial:
-            self._expected_serials[zone] = serial
-            self._queued_serials[zone] = serial, timeout_s
+        if self._expected_serial_by_zone.get(zone) != serial:
+            self._expected_serial_by_zone[zone] = serial
+            self._queued_serial_by_zone[zone] = serial, timeout_s
 
     async def run(self, alerts: Alerts) -> None:
         """Check the expected serials until cancelled, rechecking zones that are not loaded."""
@@ -229,16 +229,16 @@ class LoadedSerialMonitor:
         while True:
             await trio.sleep(POLL_INTERVAL_S)
             now_mono = self._clock.now().mono
-            while self._queued_serials:
-                zone, (serial, timeout_s) = self._queued_serials.popitem()
+            while self._queued_serial_by_zone:
+                zone, (serial, timeout_s) = self._queued_serial_by_zone.popitem()
                 # If the zone has an alert, check immediately so that it clears without delay.
                 wait_s = 0.0 if zone in self._alerted_zones else timeout_s
-                self._pending_checks[zone] = _PendingCheck(serial, now_mono + wait_s)
+                self._checks_by_zone[zone] = _PendingCheck(serial, now_mono + wait_s)
             managed_zones = self._get_zones()
             for zone in [zone for zone in self._alerted_zones if zone not in managed_zones]:
                 self._clear_alert(zone, alerts)
             async with trio.open_nursery() as nursery:
-                for zone, check in list(self._pending_checks.items()):
+                for zone, check in list(self._checks_by_zone.items()):
                     if check.due_mono <= now_mono and zone in managed_zones:
                         nursery.start_soon(partial(self._check_zone, zone, check, alerts, limiter))
 
@@ -247,7 +247,7 @@ class LoadedSerialMonitor:
     ) -> None:
         async with limiter:
             replies = await self._query_servers(zone)
-        if self._pending_checks.get(zone) != check:
+        if self._checks_by_zone.get(zone) != check:
             return  # The file changed during the query, so the result is outdated.
         resp = next((r for r in replies if r.has_responded and is_local_address(r.address)), None)
         if any(
@@ -256,10 +256,10 @@ class LoadedSerialMonitor:
         ):
             resp = None
         if resp is None:
-            del self._pending_checks[zone]
+            del self._checks_by_zone[zone]
             self._clear_alert(zone, alerts)
             return
-        self._pending_checks[zone] = _PendingCheck(check.serial, self._clock.now().mono + RECHECK_S)
+        self._checks_by_zone[zone] = _PendingCheck(check.serial, self._clock.now().mono + RECHECK_S)
         if self._has_other_alert(zone):
             self._clear_alert(zone, alerts)
         else:

@@ -40,7 +40,7 @@ class RiskyChangeReview:
         # loaded since the last external edit, and is thus known to accept.
         self._proven_changes: dict[str, frozenset[RiskyChange]] = {}
         # For each zone, the risky write that has just been reloaded and awaits `review`.
-        self.pending_writes: dict[str, PreparedZoneFile] = {}
+        self.pending_writes_by_zone: dict[str, PreparedZoneFile] = {}
 
     def forget_proven(self, zone: str) -> None:
         self._proven_changes.pop(zone, None)
@@ -74,7 +74,7 @@ class RiskyChangeReview:
     async def review(self, plan: Plan) -> Rollback | None:
         """Verify that a name server loaded ``plan`` after its write; if not, return a rollback."""
         zone = plan.zone
-        new_file = self.pending_writes.pop(zone, None)
+        new_file = self.pending_writes_by_zone.pop(zone, None)
         if new_file is None:
             return None
         serial = serial_of(new_file.cached_file.text)

@@ -104,7 +104,7 @@ class ZoneFileWriter:
     def _write_temp_file(self, plan: Plan, now_wall: float) -> PreparedZoneFile:
         with self._edit_semaphore:
             marker = None
-            if self._probe.wants_write(plan.zone) and all(c.renews for c in plan.changes):
+            if self._probe.wants_write(plan.zone) and all(c.is_renewal for c in plan.changes):
                 marker = ReloadMarker.for_time(now_wall)
                 new_file = self._with_reload_marker(plan, marker, now_wall)
             else:
@@ -120,14 +120,14 @@ class ZoneFileWriter:
         """
         zone, names = plan.zone, frozenset(change.key.name for change in plan.changes)
         old_file, path = self._cache.load(zone, names, now_wall), str(self._locator.path(zone))
-        rrsets = rrsets_of(old_file.text, locate_entries(old_file.text, names))
-        if any(rrsets.get(change.key) != change.before for change in plan.changes):
+        rrsets_by_key = rrsets_of(old_file.text, locate_entries(old_file.text, names))
+        if any(rrsets_by_key.get(change.key) != change.before for change in plan.changes):
             raise ProviderConflict(f"{path} has changed since it was read; reading it again")
         newest_serial = self._version_store.newest_serial(zone)
         draft = apply_plan(old_file.text, replace(plan, changes=()), path, newest_serial)
         # Give the reload test's marker a TTL that the file already uses, because the name servers
         # are known to accept that TTL.
-        ttl = min(rrset.ttl for rrset in rrsets.values())
+        ttl = min(rrset.ttl for rrset in rrsets_by_key.values())
         return parse_file(old_file.snapshot, with_marker(draft, marker, ttl), zone, draft.names)
 
     def _apply_plan(self, plan: Plan, now_wall: float) -> CachedFile:
@@ -137,28 +137,28 @@ class ZoneFileWriter:
         replace.
         """
         path = str(self._locator.path(plan.zone))
-        entry = self._cache.load(plan.zone, frozenset(c.key.name for c in plan.changes), now_wall)
-        new_zone = apply_plan(entry.text, plan, path, self._version_store.newest_serial(plan.zone))
+        file = self._cache.load(plan.zone, frozenset(c.key.name for c in plan.changes), now_wall)
+        new_zone = apply_plan(file.text, plan, path, self._version_store.newest_serial(plan.zone))
         new_zone = with_limit_comments(new_zone, plan)
         self._version_store.record_disabled_limits(plan.zone, limits_no_longer_exceeded(plan))
         disabled_limits = self._version_store.disabled_limits(plan.zone)
-        text, old_text = new_zone.text, entry.text.text
+        text, old_text = new_zone.text, file.text.text
         for change in plan.changes:
             if change.after is not None:
                 reject_unloadable_rrset(
                     change.after, change.before, old_text, path, plan.changes, disabled_limits
                 )
-        reject_too_many_types(entry.text, new_zone, {c.key.name for c in plan.changes}, path)
-        new_file = replace(entry, text=new_zone, is_derived=True)
+        reject_too_many_types(file.text, new_zone, {c.key.name for c in plan.changes}, path)
+        new_file = replace(file, text=new_zone, is_derived=True)
         if len(text) <= FULL_CHECK_BYTES_MAX:
-            new_file = parse_file(entry.snapshot, text, plan.zone, new_zone.names)
+            new_file = parse_file(file.snapshot, text, plan.zone, new_zone.names)
             if new_file.text.records != new_zone.records:
                 raise ProviderRefusal(
                     f"dnslb cannot safely edit {path}: the result would not parse as intended, "
                     "so the file was left unchanged; put each record of the load "
                     "balancer on its own line, with an explicit name and TTL"
                 )
-        if (directory := entry.snapshot.realpath.parent) not in self._cleaned_directories:
+        if (directory := file.snapshot.realpath.parent) not in self._cleaned_directories:
             self._cleaned_directories.add(directory)
             disk.remove_stale_temp_files(directory)
         return new_file

@@ -56,10 +56,10 @@ class BatchedZoneLookup:
 
 
 def _find_zones(names: Iterable[str], find_zone: FindZone) -> dict[str, LookupResult]:
-    results: dict[str, LookupResult] = {}
+    results_by_name: dict[str, LookupResult] = {}
     for name in names:
         try:
-            results[name] = find_zone(name)
+            results_by_name[name] = find_zone(name)
         except ProviderError as error:
-            results[name] = error
-    return results
+            results_by_name[name] = error
+    return results_by_name

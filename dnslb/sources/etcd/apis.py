@@ -77,7 +77,7 @@ class EtcdV2:
 
     def __init__(self, http: EtcdHttp, login: Credentials) -> None:
         self._http = http
-        self._login = login
+        self._credentials = login
 
     async def is_supported(self, url: str, key: str) -> bool:
         """Return whether the server supports the v2 API; raise `SourceError` if that is unclear."""
@@ -105,9 +105,9 @@ class EtcdV2:
     async def wait(self, url: str, key: str, index: int) -> KeyVersion | None:
         path = f"{_path(key)}?wait=true&waitIndex={index + 1}"
         try:
-            async with self._http.open(url, "GET", path, headers=self._auth_headers()) as poll:
-                start_index = parse_v2_index(poll.headers)
-                response = await poll.read_all()
+            async with self._http.open(url, "GET", path, headers=self._auth_headers()) as exchange:
+                start_index = parse_v2_index(exchange.headers)
+                response = await exchange.read_all()
         except EtcdResponseTooLarge:
             return None
         if not response.body:
@@ -123,9 +123,9 @@ class EtcdV2:
         return await self._http.call(url, "GET", path, headers=self._auth_headers())
 
     def _auth_headers(self) -> dict[str, str]:
-        if self._login.user is None:
+        if self._credentials.user is None:
             return {}
-        credentials = f"{self._login.user}:{self._login.get_password()}".encode()
+        credentials = f"{self._credentials.user}:{self._credentials.get_password()}".encode()
         return {"Authorization": f"Basic {b64encode(credentials).decode('ascii')}"}
 
 
@@ -159,7 +159,7 @@ class EtcdV3:
 
     def __init__(self, http: EtcdHttp, login: Credentials) -> None:
         self._http = http
-        self._login = login
+        self._credentials = login
         # The authentication token. None until the first login; "" if etcd has authentication
         # disabled, which may change at any time.
         self._token: str | None = None
@@ -203,10 +203,10 @@ class EtcdV3:
         created_count = 0
         async with self._http.open(
             url, "POST", "/v3/watch", content=v3_watch_body(keys), headers=headers
-        ) as stream:
-            if stream.status != 200:
-                raise v3_refusal(await stream.read_all())
-            while (line := await stream.read_line()) is not None:
+        ) as exchange:
+            if exchange.status != 200:
+                raise v3_refusal(await exchange.read_all())
+            while (line := await exchange.read_line()) is not None:
                 watch_message = self._parse_message(line)
                 created_count += watch_message.created
                 if watch_message.created and created_count == len(keys):
@@ -240,17 +240,17 @@ class EtcdV3:
         had_token = self._token is not None
         headers = await self._auth_headers(url)
         response = await self._http.call(url, "POST", path, content=content, headers=headers)
-        if self._login.user is not None and v3_needs_login(response):
+        if self._credentials.user is not None and v3_needs_login(response):
             self._token = None
             if had_token:
                 return await self._post(url, path, content)
         return response
 
     async def _auth_headers(self, url: str) -> dict[str, str]:
-        if self._login.user is None:
+        if self._credentials.user is None:
             return {}
         if self._token is None:
-            content = v3_login_body(self._login.user, self._login.get_password())
+            content = v3_login_body(self._credentials.user, self._credentials.get_password())
             response = await self._http.call(url, "POST", "/v3/auth/authenticate", content=content)
             self._token = parse_v3_token(response)
         return {"Authorization": self._token} if self._token else {}

@@ -170,7 +170,7 @@ class IdleConnections(Generic[K]):
         self._epoll = epoll
         self._count_max = default_idle_max() if count_max is None else count_max
         self._graceful_closer = GracefulCloser(epoll)
-        self._states: dict[HostPort, _ServerState[K]] = {}
+        self._states_by_server: dict[HostPort, _ServerState[K]] = {}
         self._states_by_fd: dict[int, _ServerState[K]] = {}
         self._pending_requests: list[tuple[float, int, TrackedRequest[K]]] = []
         self._sequence = itertools.count()
@@ -209,9 +209,9 @@ class IdleConnections(Generic[K]):
 
         An idle connection is only useful while there is a check to rerun when the server closes it.
         """
-        for server in [server for server in self._states if server not in servers]:
-            self._close_idle_connection(self._states.pop(server))
-        for state in self._states.values():
+        for server in [server for server in self._states_by_server if server not in servers]:
+            self._close_idle_connection(self._states_by_server.pop(server))
+        for state in self._states_by_server.values():
             state.failing_monitors.clear()
             state.retry_monitor = None
             if state.key is not None and not is_current(state.key):
@@ -225,10 +225,10 @@ class IdleConnections(Generic[K]):
         ``port`` may differ from the monitor's after a redirect.
         """
         now, server = mono_s(), (monitor.host, port)
-        if (state := self._states.get(server)) is None:
+        if (state := self._states_by_server.get(server)) is None:
             state = _ServerState()
             if monitor.hold:
-                self._states[server] = state
+                self._states_by_server[server] = state
         grace_s = min(SLOW_CHECK_S, monitor.timeout_s / 4)
         keep_open = self._should_keep(state, key, monitor, now)
         is_retry = state.retry_monitor is not None and state.retry_monitor == monitor
@@ -284,7 +284,7 @@ class IdleConnections(Generic[K]):
         clients.
         """
         state, now = request.state, mono_s()
-        is_wanted = self._states.get(request.server) is state and not self._epoll.closed
+        is_wanted = self._states_by_server.get(request.server) is state and not self._epoll.closed
         if request.has_evicted_idle_sock or state.retry_monitor is not None or not is_wanted:
             sock.close()
             return False

@@ -205,7 +205,7 @@ class MatchedVotes:
     """The number of statuses that match no monitor."""
     cert_expiries: Mapping[int, float] = field(default_factory=dict)
     """By monitor index: the Unix time at which the certificate expires, if that is soon."""
-    origins: Mapping[int, OriginNote] = field(default_factory=dict)
+    origins_by_index: Mapping[int, OriginNote] = field(default_factory=dict)
     """What responds to each HTTP check (such as the application or a cache), by monitor index; see
     `Report.origins`.
     """
@@ -238,14 +238,14 @@ class WireMonitors:
         self.legacy_body = _encode([monitor.go_agent_url for monitor in legacy_monitors])
         # exec checks are never sent: remote agents do not run commands.
         rich_entries = [(i, m) for i, m in enumerate(monitors.monitors) if m.protocol != EXEC]
-        ca_entries: dict[str, int] = {}
+        entry_index_by_ca: dict[str, int] = {}
         self.rich_body = _encode(
             [
                 _to_rich_monitor(
                     monitor,
                     self._ids[i],
                     monitors.names_of(i),
-                    _to_wire_http(monitor.http, entry_index, ca_entries),
+                    _to_wire_http(monitor.http, entry_index, entry_index_by_ca),
                 )
                 for entry_index, (i, monitor) in enumerate(rich_entries)
             ]
@@ -272,7 +272,7 @@ class WireMonitors:
                 for status in rich_statuses
                 if status.origin in _ORIGINS and (i := self._index_by_id.get(status.id)) is not None
             }
-            return replace(matched_votes, cert_expiries=cert_expiries, origins=origins)
+            return replace(matched_votes, cert_expiries=cert_expiries, origins_by_index=origins)
         statuses = _decode_or_raise(_decode_statuses, body, "status")
         if len(statuses) == len(self._slots) and (trust_position or self._has_unique_addresses):
             matched_by: MatchedBy = "position" if trust_position else "address"
@@ -408,7 +408,7 @@ def _reasons(statuses: Iterable[tuple[int, AnyStatus]]) -> dict[int, Reason]:
 
     The "success" messages of the legacy format are skipped.
     """
-    reasons: dict[int, Reason] = {}
+    reasons_by_index: dict[int, Reason] = {}
     sanitized_count = 0
     for i, status in statuses:
         text = status.message
@@ -417,26 +417,27 @@ def _reasons(statuses: Iterable[tuple[int, AnyStatus]]) -> dict[int, Reason]:
         if len(text) > MESSAGE_LENGTH_MAX or not text.isprintable() or "  " in text:
             sanitized_count += 1
             if sanitized_count > SANITIZED_MESSAGES_MAX:
-                reasons[i] = UNPRINTABLE_REASON
+                reasons_by_index[i] = UNPRINTABLE_REASON
                 continue
             text = bounded_message(text)
         if text:
-            reasons[i] = decode_reason(text)
-    return reasons
+            reasons_by_index[i] = decode_reason(text)
+    return reasons_by_index
 
 
 def _to_wire_http(
-    options: HttpOptions | None, entry_index: int, ca_entries: dict[str, int]
+    options: HttpOptions | None, entry_index: int, entry_index_by_ca: dict[str, int]
 ) -> WireHttp | None:
     """Return the wire form of ``options``, sending each CA only once per list.
 
-    ``ca_entries`` records the first entry that contains each CA, because thousands may share one.
+    ``entry_index_by_ca`` records the first entry that contains each CA, because thousands may share
+    one.
     """
     if options is None:
         return None
     ca: str | int | None = None
     if options.ca is not None:
-        first_entry = ca_entries.setdefault(options.ca.value, entry_index)
+        first_entry = entry_index_by_ca.setdefault(options.ca.value, entry_index)
         ca = options.ca.value if first_entry == entry_index else first_entry
     headers = {name: value.value for name, value in options.headers}
     return WireHttp(options.method, headers, options.body, ca, options.server_name)
@@ -605,8 +606,8 @@ def write_statuses(
     *,
     changed_indexes: Container[int] = (),
     is_complete: bool = False,
-    expiries: Mapping[int, float] = MappingProxyType({}),
-    origins: Mapping[int, OriginNote] = MappingProxyType({}),
+    expiries_by_index: Mapping[int, float] = MappingProxyType({}),
+    origins_by_index: Mapping[int, OriginNote] = MappingProxyType({}),
     has_reasons: bool = False,
 ) -> bytes:
     """Encode an agent's votes as a POST body, in the format and order of the fetched list.
@@ -631,8 +632,8 @@ def write_statuses(
                 messages,
                 changed_indexes,
                 message_length_max,
-                expiries,
-                origins,
+                expiries_by_index,
+                origins_by_index,
                 unknown_messages,
             )
             for slot, i in enumerate(monitor_list.monitor_indexes)
@@ -655,13 +656,13 @@ def _to_status(
     messages: Mapping[int, str],
     changed_indexes: Container[int],
     message_length_max: int,
-    expiries: Mapping[int, float],
-    origins: Mapping[int, OriginNote],
-    unknown_messages: Mapping[int, str],
+    expiries_by_index: Mapping[int, float],
+    origins_by_index: Mapping[int, OriginNote],
+    unknown_messages_by_index: Mapping[int, str],
 ) -> LegacyStatus | RichStatus:
     """Build the status that an agent reports for one entry of the monitor list.
 
-    ``unknown_messages`` has the messages of inconclusive checks, by monitor index.
+    ``unknown_messages_by_index`` has the messages of inconclusive checks, by monitor index.
     """
     ip, port, is_healthy, message = "", 0, False, ""
     if i is not None and votes[i] != UNKNOWN:
@@ -671,11 +672,11 @@ def _to_status(
         if is_healthy and not monitor_list.is_rich:
             message = "unknown" if monitor.protocol == "none" else "success"
     elif i is not None:
-        message = unknown_messages.get(i, "")[:message_length_max]
+        message = unknown_messages_by_index.get(i, "")[:message_length_max]
     did_change = i in changed_indexes
     if monitor_list.is_rich:
-        cert_expiry = 0 if i is None else int(expiries.get(i, 0))
-        origin = "" if i is None else origins.get(i, "")
+        cert_expiry = 0 if i is None else int(expiries_by_index.get(i, 0))
+        origin = "" if i is None else origins_by_index.get(i, "")
         return RichStatus(
             monitor_list.ids[slot], ip, port, is_healthy, message, did_change, cert_expiry, origin
         )

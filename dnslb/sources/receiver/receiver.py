@@ -67,27 +67,27 @@ class RequestRateLimiter:
     def __init__(self, rate_per_s: float, burst: float) -> None:
         self._rate_per_s = rate_per_s
         self._burst = burst
-        self._tokens = burst
+        self._token_count = burst
         self._refilled_mono: float | None = None
 
     def take(self, now_mono: float) -> bool:
         """Take a token if one is available, and return whether it was."""
         self._refill(now_mono)
-        if self._tokens < 1:
+        if self._token_count < 1:
             return False
-        self._tokens -= 1
+        self._token_count -= 1
         return True
 
     def reserve(self, now_mono: float) -> float:
         """Take a token in advance, and return the seconds to wait until it is available."""
         self._refill(now_mono)
-        self._tokens -= 1
-        return max(0.0, -self._tokens / self._rate_per_s)
+        self._token_count -= 1
+        return max(0.0, -self._token_count / self._rate_per_s)
 
     def _refill(self, now_mono: float) -> None:
         if self._refilled_mono is not None:
             new_tokens = (now_mono - self._refilled_mono) * self._rate_per_s
-            self._tokens = min(self._burst, self._tokens + new_tokens)
+            self._token_count = min(self._burst, self._token_count + new_tokens)
         self._refilled_mono = now_mono
 
 
@@ -174,7 +174,7 @@ class AgentPostHandler:
     ) -> None:
         self.agent = agent
         self.list_limiter = RequestRateLimiter(LIST_FETCHES_PER_S, LIST_FETCH_BURST)
-        self.fetched_list: WireMonitors | None = None
+        self.fetched_monitors: WireMonitors | None = None
         """The list that this agent last fetched in the legacy format."""
         self.rechecks = RecheckQueue()
         self.must_request_report = True
@@ -232,7 +232,7 @@ class AgentPostHandler:
             await self._deliver(self._to_report(post, get_monitors()))
 
     def _to_report(self, post: Post, wire: WireMonitors) -> Report:
-        can_trust = post.is_rich or self._can_trust_positions(self.fetched_list)
+        can_trust = post.is_rich or self._can_trust_positions(self.fetched_monitors)
         match = self._matcher.match(post.body, wire, is_rich=post.is_rich, trust_position=can_trust)
         return Report(
             agent=self.agent,
@@ -243,8 +243,8 @@ class AgentPostHandler:
             reasons=match.reasons,
             complete=match.is_complete,
             via="receiver",
-            expiring=match.cert_expiries,
-            origins=match.origins,
+            cert_expiries=match.cert_expiries,
+            origins=match.origins_by_index,
         )
 
 
@@ -296,7 +296,7 @@ class HealthdReceiver:
         self._handlers_by_agent: dict[str, AgentPostHandler] = {}
         self._wire_monitors = WireMonitors(MonitorList())
         self._encoded_at_mono: float | None = None
-        self._deliver: DeliverReport | None = None
+        self._deliver_report: DeliverReport | None = None
         self._nursery: trio.Nursery | None = None
         self._server = HttpServer(
             self._handle, limits=limits, on_error=self._on_error, on_refused=self._on_refused
@@ -354,7 +354,7 @@ class HealthdReceiver:
         await self.open()
         try:
             async with trio.open_nursery() as nursery:
-                self._deliver, self._nursery = deliver, nursery
+                self._deliver_report, self._nursery = deliver, nursery
                 revision = monitors.revision
                 await self._encode_monitor_list(monitors.value)
                 nursery.start_soon(self._follow_monitors, monitors, revision)
@@ -363,7 +363,7 @@ class HealthdReceiver:
                     [TlsListener(listener, self._tls_context) for listener in self._listeners]
                 )
         finally:
-            self._deliver = self._nursery = None
+            self._deliver_report = self._nursery = None
             with trio.move_on_after(1, shield=True):
                 await self.aclose()
 
@@ -386,7 +386,7 @@ class HealthdReceiver:
         wire_monitors = await trio.to_thread.run_sync(WireMonitors, monitors)
         self._wire_monitors, self._encoded_at_mono = wire_monitors, self._clock.now().mono
 
-    def _can_trust_positions(self, fetched_list: WireMonitors | None) -> bool:
+    def _can_trust_positions(self, fetched_monitors: WireMonitors | None) -> bool:
         """Return whether an agent's legacy statuses may be matched to monitors by position.
 
         The agent must have the current list: either it fetched it here, or the list is old enough
@@ -394,7 +394,7 @@ class HealthdReceiver:
         """
         assert self._encoded_at_mono is not None
         list_age_s = self._clock.now().mono - self._encoded_at_mono
-        return fetched_list is self._wire_monitors or list_age_s >= LIST_PROPAGATION_S
+        return fetched_monitors is self._wire_monitors or list_age_s >= LIST_PROPAGATION_S
 
     # ------------------------------------------------------------------------------- the requests
 
@@ -405,9 +405,9 @@ class HealthdReceiver:
         name = self._authenticate(request)
         handler = self._handlers_by_agent.get(name)
         if handler is None:
-            assert self._deliver is not None
+            assert self._deliver_report is not None
             handler = AgentPostHandler(
-                name, self._deliver, self._clock, self._counts, self._can_trust_positions
+                name, self._deliver_report, self._clock, self._counts, self._can_trust_positions
             )
             self._handlers_by_agent[name] = handler
         if request.method == "GET":
@@ -495,7 +495,7 @@ class HealthdReceiver:
         if _accepts_type(request, MONITORS_MEDIA_TYPE):
             features = ((RECHECK_HEADER, "yes"), (REASONS_HEADER, "yes"))
             return Response(body=wire.rich_body, content_type=MONITORS_MEDIA_TYPE, headers=features)
-        handler.fetched_list = wire
+        handler.fetched_monitors = wire
         if wire.omitted_urls:
             self._warn(
                 ("left out", handler.agent, wire),

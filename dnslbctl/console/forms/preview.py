@@ -136,18 +136,18 @@ def build_row_request(
 ) -> tuple[RowRequest, str]:
     """Build the request for one command, and return it with the equivalent command line."""
     kind, subject, lb = command["kind"], command["subjects"][0], command.get("lb")
-    reason, delete = values.get("reason"), command.get("delete", False)
+    reason, should_delete = values.get("reason"), command.get("delete", False)
     duration = parse_duration(values["for"]) if "for" in values else OverrideDuration()
     request = command_request(
         kind,
         [subject],
         lb=lb,
-        delete=delete,
+        delete=should_delete,
         reason=reason,
         for_seconds=duration.seconds,
         insist=insist,
     )
-    args = [kind, subject, *(["--delete"] if delete else [])]
+    args = [kind, subject, *(["--delete"] if should_delete else [])]
     options = {"for": duration.text} if "for" in values else {}
     cli_line = format_command_line(
         *args, lb=lb, yes="" if insist else None, reason=reason, **options

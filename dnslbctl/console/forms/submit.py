@@ -26,21 +26,21 @@ class Outcome(NamedTuple):
     """The key of the affected row, if the form applies to several rows."""
 
 
-async def send(client: DaemonConnection, evaluation: FormEvaluation) -> Sequence[Outcome]:
+async def send(connection: DaemonConnection, evaluation: FormEvaluation) -> Sequence[Outcome]:
     """Send a form's requests, and return their outcomes.
 
     Raises `Failed` if nothing was applied. If the form has only one request and its reply is lost,
     this raises `Unreached`. If it has several, a lost reply is reported as a failed outcome.
     """
     if not evaluation.parts:
-        reply_texts = await _send(client, evaluation.request, evaluation.wait_s)
+        reply_texts = await _send(connection, evaluation.request, evaluation.wait_s)
         return [Outcome(text) for text in reply_texts]
-    slots = asyncio.Semaphore(PARALLEL_REQUESTS_MAX)
+    semaphore = asyncio.Semaphore(PARALLEL_REQUESTS_MAX)
 
     async def send_row_request(row_request: RowRequest) -> Outcome | Failed:
-        async with slots:
+        async with semaphore:
             try:
-                reply_texts = await _send(client, row_request.request, evaluation.wait_s)
+                reply_texts = await _send(connection, row_request.request, evaluation.wait_s)
             except Failed as error:
                 return error
         return Outcome("; ".join(reply_texts), row_key=row_request.row_key)
@@ -57,8 +57,8 @@ async def send(client: DaemonConnection, evaluation: FormEvaluation) -> Sequence
     ]
 
 
-async def _send(client: DaemonConnection, request: FormRequest, wait_s: float) -> Sequence[str]:
-    reply = await client.post(request.target, request.body, wait_s=wait_s)
+async def _send(connection: DaemonConnection, request: FormRequest, wait_s: float) -> Sequence[str]:
+    reply = await connection.post(request.target, request.body, wait_s=wait_s)
     if request.target == membership.RAFT_PATH:
         return [membership.describe_outcome(request.body, reply.value["values"])]
     return list(reply.value.get("sentences") or ["done"])

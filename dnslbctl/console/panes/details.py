@@ -57,7 +57,7 @@ def endpoint_details(formatter: RowFormatter, key: RowKey | str, votes: Votes) -
 
 
 def change_details(formatter: RowFormatter, key: str) -> list[Line]:
-    change = formatter.model.newest_changes.get(key)
+    change = formatter.model.newest_by_id.get(key)
     if change is None:
         return []
     return change_lines(change, formatter.state_of(change), *CHANGES[change["state"]], formatter)

@@ -95,10 +95,14 @@ class BarRenderer:
             (False, True, 1),
             (False, True, 0),
         ):
-            text = self._tabs(active_pane, gap, show_counts=show_counts, problems=show_problems)
+            text = self._tabs(
+                active_pane, gap, show_counts=show_counts, show_problems=show_problems
+            )
             if text.cell_len <= width:
                 return text
-        return self._truncate(self._tabs(active_pane, 0, show_counts=False, problems=False), width)
+        return self._truncate(
+            self._tabs(active_pane, 0, show_counts=False, show_problems=False), width
+        )
 
     def _truncate(self, text: Text, width: int) -> Text:
         """Cut a bar that is too wide, and mark the cut."""
@@ -107,7 +111,7 @@ class BarRenderer:
             text.append(self._styler.ellipsis)
         return text
 
-    def _tabs(self, active_pane: str, gap: int, *, show_counts: bool, problems: bool) -> Text:
+    def _tabs(self, active_pane: str, gap: int, *, show_counts: bool, show_problems: bool) -> Text:
         styler = self._styler
         counts = header_content.tab_counts(self._formatter)
         text = Text(no_wrap=True, overflow="crop")
@@ -116,7 +120,7 @@ class BarRenderer:
             style = Style.from_meta({CLICK_ACTION_KEY: f"run('pane', '{pane}')"})
             is_active = pane == active_pane
             # The parentheses keep a count from being read as the next tab's key.
-            shows_problem = problem_text and (problems or pane == "now")
+            shows_problem = problem_text and (show_problems or pane == "now")
             count = problem_text if shows_problem else row_count if show_counts else ""
             label = f" {i} {pane.capitalize()} "
             if is_active and not styler.colour:

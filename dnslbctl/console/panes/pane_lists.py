@@ -45,12 +45,12 @@ class PaneLists:
         self._stale_panes: set[str] = set()
         """The panes whose row lists must be rebuilt."""
         self._sorts = {pane: next(iter(sorts)) for pane, sorts in row_filter_sort.SORTS.items()}
-        self.filters: dict[str, str] = {}
-        self._alert_jumps: dict[str, tuple[Hashable, tuple[str, str], str]] = {}
+        self.filters_by_pane: dict[str, str] = {}
+        self._alert_jumps_by_pane: dict[str, tuple[Hashable, tuple[str, str], str]] = {}
         """For each pane, the row that the user jumped to from an alert, with that alert's key and
         start time.
         """
-        cell_builders: dict[str, Callable[[Any], Any]] = {
+        cell_builders_by_pane: dict[str, Callable[[Any], Any]] = {
             "now": self._fmt.alert_cells,
             "endpoints": self._fmt.endpoint,
             "members": self._fmt.member_cells,
@@ -62,7 +62,7 @@ class PaneLists:
                 pane,
                 f"{i} {pane.capitalize()}",
                 RowList(
-                    cell_builders[pane],
+                    cell_builders_by_pane[pane],
                     partial(pane_columns, pane, self._fmt),
                     styler,
                     is_most_urgent=_is_endpoint if pane == "endpoints" else None,
@@ -93,7 +93,7 @@ class PaneLists:
         return isinstance(key, tuple) and self._model.find_endpoint(key) is not None
 
     def _is_held_change(self, key: Hashable) -> bool:
-        change = self._model.newest_changes.get(str(key))
+        change = self._model.newest_by_id.get(str(key))
         return change is not None and change["state"] == "held"
 
     def update(self, changed_parts: set[str], *, all_visible: bool, is_covered: bool) -> None:
@@ -123,7 +123,7 @@ class PaneLists:
             self.paint_subtitle(pane)
 
     def _sorted_row_keys(self, pane: str) -> list[Hashable]:
-        text = self.filters.get(pane, "")
+        text = self.filters_by_pane.get(pane, "")
         terms = row_filter_sort.parse_filter(text)
         pane_widget, sort = self.panes[pane], self._sorts.get(pane, "")
         pane_widget.rows.sorted_by = row_filter_sort.SORTS[pane][sort] if sort else ""
@@ -133,14 +133,14 @@ class PaneLists:
 
     def paint_subtitle(self, pane: str) -> None:
         """Show the pane's sort order or filter, and its number of marks, in its bottom border."""
-        text, marks = self.filters.get(pane, ""), self.marks.get(pane)
+        text, marks = self.filters_by_pane.get(pane, ""), self.marks.get(pane)
         subtitle = f"filter: {text}" if text else self._sorts.get(pane, "")
         if marks:
             subtitle = f"{len(marks)} marked (esc unmarks){'; ' if subtitle else ''}{subtitle}"
         self.panes[pane].set_subtitle(subtitle)
 
     def set_filter(self, text: str) -> None:
-        self.filters[self.active] = text.strip()
+        self.filters_by_pane[self.active] = text.strip()
         self.rebuild(self.active)
 
     def action_sort(self) -> None:
@@ -156,12 +156,12 @@ class PaneLists:
                 self._sorts[pane] = sort
                 self.rebuild(pane)
 
-    def action_fold(self, fold: bool) -> None:
+    def action_fold(self, should_fold: bool) -> None:
         key = self.active_rows.key
         if self.active != "endpoints" or key is None:
             return
         name = key[0] if isinstance(key, tuple) else str(key)
-        (self._fmt.folded_lbs.add if fold else self._fmt.folded_lbs.discard)(name)
+        (self._fmt.folded_lbs.add if should_fold else self._fmt.folded_lbs.discard)(name)
         self.active_rows.select(name)
         self.rebuild("endpoints")
 
@@ -169,7 +169,7 @@ class PaneLists:
         """Select a row in a pane, and remember which alert led there."""
         alert = self._fmt.find_alert(alert_key)
         if self.panes[pane].rows.select(row_key) and alert is not None:
-            self._alert_jumps[pane] = (row_key, alert_key, alert["since"])
+            self._alert_jumps_by_pane[pane] = (row_key, alert_key, alert["since"])
 
     def reset_cursor_if_resolved(self, pane: str) -> None:
         """Move the cursor to the most urgent row if the alert that the user jumped from has
@@ -178,7 +178,7 @@ class PaneLists:
         This is called only when the user enters the pane. Moving the cursor in the active pane
         could make the next key act on the wrong row.
         """
-        row_key, alert_key, alert_since = self._alert_jumps.pop(pane, (None, ("", ""), ""))
+        row_key, alert_key, alert_since = self._alert_jumps_by_pane.pop(pane, (None, ("", ""), ""))
         rows = self.panes[pane].rows
         if row_key is None or rows.key != row_key:
             return
@@ -186,4 +186,4 @@ class PaneLists:
         if alert is None or alert["since"] != alert_since:
             rows.action_edge(to_end=False)
         else:
-            self._alert_jumps[pane] = (row_key, alert_key, alert_since)
+            self._alert_jumps_by_pane[pane] = (row_key, alert_key, alert_since)

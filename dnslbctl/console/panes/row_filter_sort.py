@@ -53,7 +53,7 @@ def endpoint_keys(
 ) -> list[Hashable]:
     """Return the names of the matching load balancers, each followed by its endpoints' keys."""
     keys: list[Hashable] = []
-    balancers: Iterable[BalancerModel] = model.sorted_balancers(by_name=sort == BY_NAME)
+    balancers: Iterable[BalancerModel] = model.sorted_balancers(sort_by_name=sort == BY_NAME)
     if sort == NEWEST_FIRST:
         balancers = sorted(balancers, key=_last_change_time, reverse=True)
     for balancer in balancers:
@@ -107,7 +107,7 @@ def change_keys(model: ViewModel, terms: Sequence[str], sort: str) -> list[Hasha
     newest first.
     """
     rank_by_state = {state: rank for rank, state in enumerate((*OPEN_STATES, *_FINISHED_STATES))}
-    changes = sorted(model.newest_changes.values(), key=lambda c: c["created_at"], reverse=True)
+    changes = sorted(model.newest_by_id.values(), key=lambda c: c["created_at"], reverse=True)
     if sort == BY_NAME:
         changes.sort(key=lambda c: (c["name"], c["type"]))
     elif sort != NEWEST_FIRST:

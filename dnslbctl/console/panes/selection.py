@@ -80,7 +80,7 @@ class Selection:
             case "endpoints" if key is not None:
                 return str(key[0]) if isinstance(key, tuple) else str(key)
             case "changes":
-                change = self._model.newest_changes.get(str(key))
+                change = self._model.newest_by_id.get(str(key))
                 return None if change is None else change["name"]
             case "now" if (alert := self.alert()) is not None:
                 held_changes = self._model.held_changes_of_alert(alert)
@@ -110,7 +110,7 @@ class Selection:
         if self._pane_lists.active == "events" and isinstance(key, int):
             return str((self._formatter.event_of(key) or {}).get("message", ""))
         subject = key if alert is None else alert["subject"]
-        if (change := self._model.newest_changes.get(str(subject))) is not None:
+        if (change := self._model.newest_by_id.get(str(subject))) is not None:
             kept_ips = {*change["before"]} & {*change["after"]}
             return " ".join(v for v in (*change["before"], *change["after"]) if v not in kept_ips)
         return None if subject is None else str(subject)

@@ -127,12 +127,12 @@ class FormScreen(OverlayScreen):
     # ------------------------------------------------------------------------------- evaluating
 
     def values(self) -> dict[str, str]:
-        field_values = {}
+        values_by_field = {}
         for field in self.form.fields:
             widget = self.query_one(f"#{field.name}")
             assert isinstance(widget, Input | Choice)
-            field_values[field.name] = widget.value.strip()
-        return field_values
+            values_by_field[field.name] = widget.value.strip()
+        return values_by_field
 
     async def _fill_in_fetched_default(self, fetch_default: FetchDefault) -> None:
         """Fill in a default fetched from the daemon, unless the user has edited that field."""

@@ -47,7 +47,7 @@ class ShadowScreen:
         self.is_in_sync = False
         """Whether the copy still matches the terminal. Any thread may set this to False."""
         self.size = size
-        self._rows: dict[int, list[_Cell | None]] = {}
+        self._cells_by_row: dict[int, list[_Cell | None]] = {}
         self._cursor = 0, 0
 
     def filter_unchanged(self, data: str) -> str:
@@ -57,7 +57,7 @@ class ShadowScreen:
         """
         if not self.is_in_sync or _ALTERNATE_SCREEN in data:
             self.is_in_sync = True
-            self._rows.clear()
+            self._cells_by_row.clear()
             self._cursor = 0, 0
         tokens = [*_TOKEN_PATTERN.finditer(data)]
         is_positioned = next(
@@ -106,7 +106,7 @@ class ShadowScreen:
         self, row: int, column: int, style: str, text: str
     ) -> Iterator[tuple[int, int]]:
         """Record `text` in the shadow copy, and yield the (start, end) of each changed part."""
-        row_cells = self._rows.setdefault(row, [])
+        row_cells = self._cells_by_row.setdefault(row, [])
         row_cells += [None] * (column + cell_len(text) - len(row_cells))
         span = slice(column, column + cell_len(text))
         if not text.isascii() and any(get_character_cell_size(char) != 1 for char in text):

@@ -110,7 +110,7 @@ class TextStyler:
     def set_palette(self, palette: Palette) -> None:
         self.palette = palette
         style_by_tone = _colour_styles(palette) if self.colour else _MONOCHROME_STYLES
-        self._styles = {tone: Style.parse(text) for tone, text in style_by_tone.items()}
+        self._styles_by_tone = {tone: Style.parse(text) for tone, text in style_by_tone.items()}
 
     def cursor_style(self, *, has_focus: bool) -> Style:
         """Return the style of the selected row."""
@@ -119,7 +119,7 @@ class TextStyler:
         return Style(bgcolor=self.palette.cursor, bold=has_focus or None)
 
     def style(self, tone: str) -> Style:
-        return self._styles[tone]
+        return self._styles_by_tone[tone]
 
     def displayable(self, text: str) -> str:
         """Return `text`, converted to ASCII if the terminal does not support Unicode."""
@@ -134,9 +134,9 @@ class TextStyler:
             if index:
                 text.append("\n")
             for span_text, tone in line:
-                text.append(self.displayable(span_text), self._styles[tone])
+                text.append(self.displayable(span_text), self._styles_by_tone[tone])
         return text
 
     def badge(self, tone: str) -> Style:
         """Return a badge style that uses the tone's colour as the background."""
-        return self._styles[tone] + Style(reverse=True, bold=True)
+        return self._styles_by_tone[tone] + Style(reverse=True, bold=True)

@@ -154,7 +154,7 @@ class RowList(Widget, can_focus=True):
         self._last_size = Size(0, 0)
         """The widget's size, or its last size while it is hidden."""
         # The content last drawn on each line.
-        self._drawn_lines: dict[int, object] = {}
+        self._drawn_lines_by_y: dict[int, object] = {}
         self._base_style: Style | None = None
         """The cached `rich_style`, which takes longer to compute than a line takes to draw."""
 
@@ -223,7 +223,7 @@ class RowList(Widget, can_focus=True):
             return
         self._map_lines()
         for y in range(self._last_size.height):
-            if self._drawn_lines.get(y) != self._line_content(y):
+            if self._drawn_lines_by_y.get(y) != self._line_content(y):
                 self._repaint_line(y)
 
     def _repaint_line(self, y: int) -> None:
@@ -251,7 +251,7 @@ class RowList(Widget, can_focus=True):
                 self._layout.append((i, min(cell_width, remaining_width)))
             remaining_width -= cell_width + 2
         self._scroll_to_cursor()
-        self._drawn_lines.clear()
+        self._drawn_lines_by_y.clear()
         self._base_style = None
         self.refresh()
 
@@ -330,7 +330,7 @@ class RowList(Widget, can_focus=True):
         return max(self._last_size.height - 1, 1)
 
     def render_line(self, y: int) -> Strip:
-        content = self._drawn_lines[y] = self._line_content(y)
+        content = self._drawn_lines_by_y[y] = self._line_content(y)
         base_style = self._base_style = self._base_style or self.rich_style
         match content:
             case (tuple() as cells, int() as highlight, bool() as has_thumb, str() as gutter):
@@ -362,7 +362,7 @@ class RowList(Widget, can_focus=True):
             text = self._truncate(text, width)
             padding = Segment(" " * (width - cell_len(text)), style)
             content = Segment(text, style + self._styler.style(tone))
-            segments += [padding, content] if self.columns[i].align_right else [content, padding]
+            segments += [padding, content] if self.columns[i].aligns_right else [content, padding]
             segments.append(Segment("  ", style))
             used_width += width + 2
         strip = Strip(segments, used_width).adjust_cell_length(self.size.width - 1, style)
@@ -414,19 +414,19 @@ class RowList(Widget, can_focus=True):
         self._top_index = min(self._top_index, self._top_to_show(len(self.keys) - 1))
         self._map_lines()
 
-    def _scroll(self, rows: int) -> None:
+    def _scroll(self, step: int) -> None:
         """Scroll the view, moving the cursor only as far as needed to keep it visible."""
-        self._top_index = max(0, min(self._top_index + rows, self._top_to_show(len(self.keys) - 1)))
+        self._top_index = max(0, min(self._top_index + step, self._top_to_show(len(self.keys) - 1)))
         index = max(self._top_index, min(self._index, self._top_index + self._viewport_height - 1))
         while index > self._top_index and self._top_to_show(index) > self._top_index:
             index -= 1
         self._move_cursor_to(index)
 
-    def action_move(self, rows: int) -> None:
-        self._move_cursor_to(self._index + rows)
+    def action_move(self, row_delta: int) -> None:
+        self._move_cursor_to(self._index + row_delta)
 
-    def action_page(self, pages: int) -> None:
-        self._move_cursor_to(self._index + pages * max(self._rows_in_view - 1, 1))
+    def action_page(self, page_delta: int) -> None:
+        self._move_cursor_to(self._index + page_delta * max(self._rows_in_view - 1, 1))
 
     def action_edge(self, to_end: bool) -> None:
         if to_end:
@@ -495,6 +495,6 @@ class RowList(Widget, can_focus=True):
     def on_mouse_scroll_up(self, event: MouseScrollUp) -> None:
         self._scroll_by_wheel(event, -WHEEL_ROWS)
 
-    def _scroll_by_wheel(self, event: Event, rows: int) -> None:
+    def _scroll_by_wheel(self, event: Event, row_delta: int) -> None:
         event.stop()
-        self._scroll(rows)
+        self._scroll(row_delta)

@@ -127,7 +127,7 @@ class Round:
             result.counts.add(counts)
             result.failures_per_kind += SITES_PER_KIND * FAILURES_PER_SITE
             for kind, observer in zip(self.failure_kinds, observers, strict=True):
-                result.withdrawal_times_s[kind] += observer.withdrawal_times_s
+                result.withdrawal_times_s_by_kind[kind] += observer.withdrawal_times_s
                 result.republish_times_s += observer.republish_times_s
         self._measure_restarts(watcher, programs, measurements)
         for program in programs:
@@ -214,10 +214,10 @@ class Round:
                 thread.join()
         elapsed_s += watcher.run(RESTART_S)
         for counts, result in zip(watcher.take_counts(), measurements, strict=True):
-            per_query_s = elapsed_s / counts.queries
+            per_query_s = elapsed_s / counts.query_count
             result.restart.append(
                 (
-                    (counts.queries - counts.responses) * per_query_s,
+                    (counts.query_count - counts.response_count) * per_query_s,
                     counts.healthy_missing * per_query_s,
                     counts.down_republished * per_query_s,
                 )
@@ -313,8 +313,8 @@ def measure(args: argparse.Namespace, programs: Sequence[type[Program]]) -> dict
             print_progress(f"{failure}:\n{failure.log}")
             notes.append(f"{failure}.")
             results_by_interval = {
-                i: {c: f for c, f in results.items() if c.title != failure.title}
-                for i, results in results_by_interval.items()
+                i: {c: f for c, f in results_by_program.items() if c.title != failure.title}
+                for i, results_by_program in results_by_interval.items()
             }
         else:
             longest_pause_s = max(longest_pause_s, round_pause_s)
@@ -340,11 +340,13 @@ def measure(args: argparse.Namespace, programs: Sequence[type[Program]]) -> dict
         "intervals": [
             {
                 "interval_s": interval_s,
-                "deaths_of_each_kind": max(result.failures_per_kind for result in results.values()),
-                "programs": {c.title: result.to_json() for c, result in results.items()},
+                "deaths_of_each_kind": max(
+                    result.failures_per_kind for result in results_by_program.values()
+                ),
+                "programs": {c.title: result.to_json() for c, result in results_by_program.items()},
             }
-            for interval_s, results in results_by_interval.items()
-            if any(result.failures_per_kind for result in results.values())
+            for interval_s, results_by_program in results_by_interval.items()
+            if any(result.failures_per_kind for result in results_by_program.values())
         ],
     }
 

@@ -21,7 +21,9 @@ class Measurements:
     healthy addresses, and failed addresses in responses.
     """
 
-    withdrawal_times_s: dict[str, list[float]] = field(default_factory=lambda: defaultdict(list))
+    withdrawal_times_s_by_kind: dict[str, list[float]] = field(
+        default_factory=lambda: defaultdict(list)
+    )
     republish_times_s: list[float] = field(default_factory=list)
     failures_per_kind: int = 0
     counts: QueryCounts = field(default_factory=QueryCounts)
@@ -35,14 +37,14 @@ class Measurements:
         )
         return {
             "out_of_dns": {
-                kind: summarize(times) for kind, times in self.withdrawal_times_s.items()
+                kind: summarize(times) for kind, times in self.withdrawal_times_s_by_kind.items()
             },
             "back_in_dns": summarize(self.republish_times_s),
-            "deaths": self.failures_per_kind * len(self.withdrawal_times_s),
-            "never_left_dns": self.failures_per_kind * len(self.withdrawal_times_s)
-            - sum(map(len, self.withdrawal_times_s.values())),
-            "answers": self.counts.responses,
-            "unanswered": self.counts.queries - self.counts.responses,
+            "deaths": self.failures_per_kind * len(self.withdrawal_times_s_by_kind),
+            "never_left_dns": self.failures_per_kind * len(self.withdrawal_times_s_by_kind)
+            - sum(map(len, self.withdrawal_times_s_by_kind.values())),
+            "answers": self.counts.response_count,
+            "unanswered": self.counts.query_count - self.counts.response_count,
             "answers_without_a_healthy_address": self.counts.healthy_missing,
             "answers_with_a_dead_address_again": self.counts.down_republished,
             "restart": {

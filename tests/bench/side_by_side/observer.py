@@ -49,14 +49,14 @@ class QueryCounts:
     ``down_republished`` those with a failed address that was already withdrawn.
     """
 
-    queries: int = 0
-    responses: int = 0
+    query_count: int = 0
+    response_count: int = 0
     healthy_missing: int = 0
     down_republished: int = 0
 
     def add(self, other: QueryCounts) -> None:
-        self.queries += other.queries
-        self.responses += other.responses
+        self.query_count += other.query_count
+        self.response_count += other.response_count
         self.healthy_missing += other.healthy_missing
         self.down_republished += other.down_republished
 
@@ -104,7 +104,7 @@ class Observer:
         if octets is None:
             return
         self.published_octets = octets
-        self.counts.responses += 1
+        self.counts.response_count += 1
         for address in self._failed_at.keys() - octets:
             self.withdrawal_times_s.append(now - self._failed_at.pop(address))
             self._down_octets.add(address)

@@ -254,7 +254,7 @@ class Cluster(Dnslb):
 
     def __init__(self, directory: Path, task: CheckTask) -> None:
         super().__init__(directory, task)
-        self._member_addresses = {f"m{i}": f"{HOST}:{free_port()}" for i in (1, 2, 3)}
+        self._addresses_by_member = {f"m{i}": f"{HOST}:{free_port()}" for i in (1, 2, 3)}
         self._is_formed = False
 
     def _write_configurations(self) -> list[Path]:
@@ -264,7 +264,7 @@ class Cluster(Dnslb):
                 f'election = "raft"\ninstance-identifier = "{name}"\nraft-address = "{address}"\n'
                 f'raft-dir = "{self.directory}"\nraft-bootstrap = {str(name == "m1").lower()}\n',
             )
-            for name, address in self._member_addresses.items()
+            for name, address in self._addresses_by_member.items()
         ]
 
     def start(self) -> None:
@@ -276,7 +276,7 @@ class Cluster(Dnslb):
 
     def _add_voter(self, name: str) -> None:
         command = [sys.executable, "-m", "dnslbctl", "--socket", str(self.directory / "m1.sock")]
-        command += ["raft", "add_voter", name, self._member_addresses[name]]
+        command += ["raft", "add_voter", name, self._addresses_by_member[name]]
         for _ in range(BOOTSTRAP_ATTEMPTS_MAX):
             result = subprocess.run(
                 command, capture_output=True, text=True, check=False, timeout=60

@@ -105,7 +105,7 @@ class DnsWatcher:
     def _send_queries(self, name_indexes: Iterable[int]) -> None:
         for sock, observers in self._socket_and_observers_by_fd.values():
             for index in name_indexes:
-                observers[index].counts.queries += 1
+                observers[index].counts.query_count += 1
                 with contextlib.suppress(ConnectionRefusedError):  # It is not running, or not yet.
                     sock.send(self._queries[index])
 

@@ -33,8 +33,8 @@ async def generate_lb_table(
         return results[monitor.protocol]
 
     monkeypatch.setattr(cname_probe, "check_once", check_once)
-    sites = await probe_names([SurveyedName(NAME, LOCATION, records, port)])
-    return "[lb]" + render_config(sites).partition("[lb]")[2]
+    surveyed_names = await probe_names([SurveyedName(NAME, LOCATION, records, port)])
+    return "[lb]" + render_config(surveyed_names).partition("[lb]")[2]
 
 
 @pytest.mark.parametrize(

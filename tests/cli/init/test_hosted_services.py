@@ -72,8 +72,8 @@ def delegate_to(monkeypatch: pytest.MonkeyPatch, host: str) -> None:
     monkeypatch.setattr(survey, "find_location", fake_find_location)
 
 
-def add_zone(aws: MotoRoute53, host: str, address: str, *, private: bool = False) -> str:
-    zone_id = aws.add_zone(ZONE, private=private)
+def add_zone(aws: MotoRoute53, host: str, address: str, *, is_private: bool = False) -> str:
+    zone_id = aws.add_zone(ZONE, private=is_private)
     zone = aws.backend.zones[zone_id]
     zone.delete_rrset({"Name": f"{ZONE}.", "Type": "NS"})
     for name, rtype, value in ((ZONE, "NS", f"{host}."), (WWW, "A", address)):
@@ -153,8 +153,10 @@ def test_entered_credentials_are_saved_in_a_private_file_and_never_shown(
     assert trio.run(published_addresses, "dnslb.toml") == [(LOOPBACK,)]
 
 
-async def skip_service_checks(sites: list[survey.SurveyedName]) -> list[survey.SurveyedName]:
-    return sites
+async def skip_service_checks(
+    surveyed_names: list[survey.SurveyedName],
+) -> list[survey.SurveyedName]:
+    return surveyed_names
 
 
 async def published_addresses(path: str) -> list[tuple[str, ...]]:
@@ -175,15 +177,15 @@ def test_single_hosted_zone_needs_no_id(aws: MotoRoute53) -> None:
     assert generate_config().keys() == {"election", "provider", "route53-url", "owner-id", "lb"}
 
 
-@pytest.mark.parametrize("private", [False, True])
+@pytest.mark.parametrize("is_private", [False, True])
 def test_zone_that_dns_delegates_to_is_chosen_among_two_of_one_name(
-    aws: MotoRoute53, private: bool
+    aws: MotoRoute53, is_private: bool
 ) -> None:
-    add_zone(aws, "ns-2.awsdns-02.com", "192.0.2.2", private=not private)
-    delegated_zone_id = add_zone(aws, AWS_HOST, "192.0.2.1", private=private)
+    add_zone(aws, "ns-2.awsdns-02.com", "192.0.2.2", is_private=not is_private)
+    delegated_zone_id = add_zone(aws, AWS_HOST, "192.0.2.1", is_private=is_private)
     config = generate_config()
     assert config["route53-zones"] == {ZONE: delegated_zone_id}
-    assert config.get("verify-servers") == ("off" if private else None)
+    assert config.get("verify-servers") == ("off" if is_private else None)
     assert "192.0.2.1" in str(config["lb"])
 
 
@@ -197,7 +199,9 @@ def test_zone_that_dns_does_not_delegate_to_is_used_only_with_its_id(aws: MotoRo
 
 
 def test_provider_flag_with_two_zones_of_one_name_lists_both(aws: MotoRoute53) -> None:
-    zone_ids = [add_zone(aws, AWS_HOST, "192.0.2.1", private=private) for private in (False, True)]
+    zone_ids = [
+        add_zone(aws, AWS_HOST, "192.0.2.1", is_private=is_private) for is_private in (False, True)
+    ]
     with pytest.raises(
         DnslbError, match=f"{zone_ids[0]} .public.*{zone_ids[1]} .private.*--route53-zones"
     ):
@@ -226,9 +230,9 @@ def test_alias_record_is_reported_as_an_alias(aws: MotoRoute53) -> None:
         "EvaluateTargetHealth": False,
     }
     aws.add(WWW, "A", 0, [], AliasTarget=alias_target)
-    (site,) = look_up_www()
-    assert "is an alias for lb.example.net and cannot fail over" in describe_findings(site)
-    assert "replace its record sets with a simple one" in describe_findings(site)
+    (surveyed_name,) = look_up_www()
+    assert "is an alias for lb.example.net and cannot fail over" in describe_findings(surveyed_name)
+    assert "replace its record sets with a simple one" in describe_findings(surveyed_name)
 
 
 def test_temporary_aws_credentials_are_not_copied_for_the_service(

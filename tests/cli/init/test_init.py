@@ -78,39 +78,41 @@ def surveyed_name(
     return SurveyedName(name, LOCATION, ExistingRecords(addresses), web=probe_result)
 
 
-def config_text(*sites: SurveyedName) -> str:
-    text = render_config(sites)
+def config_text(*surveyed_names: SurveyedName) -> str:
+    text = render_config(surveyed_names)
     tomllib.loads(text)
     assert max(map(len, text.splitlines())) <= 100
     return " ".join(line.removeprefix("# ") for line in text.splitlines())
 
 
 def test_generated_file_reports_server_health_for_each_name() -> None:
-    site = surveyed_name(
+    name_survey = surveyed_name(
         "www.example.org",
         DetectionResult("http", IP_A, 200),
         DetectionResult("http", IP_B, problem=Reason("timeout")),
     )
-    text = config_text(site)
+    text = config_text(name_survey)
     assert f"http://www.example.org/: 1 of 2 servers healthy; {IP_B} failed" in text
     assert f'"www.example.org" = ["{IP_A}", "{IP_B}"]' in text
 
 
 def test_name_with_paths_gets_a_table_after_the_plain_names() -> None:
-    plain_site = surveyed_name("www.example.org", DetectionResult("http", IP_A, 200))
-    assert plain_site.web is not None
+    plain_survey = surveyed_name("www.example.org", DetectionResult("http", IP_A, 200))
+    assert plain_survey.web is not None
     check = ApplicationCheck(
         Exchange("GET", "/up", ClientResponse(200, {}, b"")),
         Exchange("OPTIONS", "/", ClientResponse(405, {}, b"")),
         is_rate_limited=True,
     )
-    sites = [
-        replace(plain_site, name="app.example.org", web=replace(plain_site.web, app_check=check)),
-        replace(plain_site, name="api.example.org", path="/ready"),
+    surveyed_names = [
+        replace(
+            plain_survey, name="app.example.org", web=replace(plain_survey.web, app_check=check)
+        ),
+        replace(plain_survey, name="api.example.org", path="/ready"),
         SurveyedName("new.example.org", LOCATION, ExistingRecords(), path="/ready"),
-        plain_site,
+        plain_survey,
     ]
-    assert tomllib.loads(render_config(sites))["lb"] == {
+    assert tomllib.loads(render_config(surveyed_names))["lb"] == {
         "app.example.org": {
             "endpoints": [IP_A],
             "path": "/up",
@@ -121,7 +123,9 @@ def test_name_with_paths_gets_a_table_after_the_plain_names() -> None:
         "api.example.org": {"endpoints": [IP_A], "path": "/ready"},
         "www.example.org": [IP_A],
     }
-    assert "1 of 1 server healthy. The check sends GET /up (returns 200)" in config_text(*sites)
+    assert "1 of 1 server healthy. The check sends GET /up (returns 200)" in config_text(
+        *surveyed_names
+    )
 
 
 def test_names_that_need_manual_input_get_an_explanation() -> None:
@@ -141,18 +145,22 @@ def test_website_without_any_working_check_is_not_a_success() -> None:
 
 
 def test_non_http_service_gets_the_check_for_its_port() -> None:
-    site = SurveyedName("db.example.org", LOCATION, ExistingRecords((IP_A, "2001:db8::1")), 5432)
-    assert f'["postgres://{IP_A}:5432", "postgres://[2001:db8::1]:5432"]' in config_text(site)
+    name_survey = SurveyedName(
+        "db.example.org", LOCATION, ExistingRecords((IP_A, "2001:db8::1")), 5432
+    )
+    assert f'["postgres://{IP_A}:5432", "postgres://[2001:db8::1]:5432"]' in config_text(
+        name_survey
+    )
 
 
 def test_zone_managed_by_another_dnslb_keeps_its_owner_id() -> None:
-    site = replace(
+    name_survey = replace(
         surveyed_name("www.example.org", DetectionResult("http", IP_A, 200)), owner_id="Others"
     )
-    text = config_text(site)
+    text = config_text(name_survey)
     assert "example.org is or was managed by a dnslb with owner id 'Others" in text
     assert 'owner-id = "Others"' in text
-    assert 'owner-id = "mine"' in render_config([site], "mine")
+    assert 'owner-id = "mine"' in render_config([name_survey], "mine")
 
 
 def test_zones_that_need_different_providers_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -228,11 +236,11 @@ def test_risky_write_behaviour_is_left_for_the_operator_to_accept() -> None:
         service=by_title["DigitalOcean"],
         settings={"provider": "octodns"},
     )
-    site = replace(
+    name_survey = replace(
         surveyed_name("www.example.org", DetectionResult("http", IP_A, 200)), location=location
     )
-    assert 'dnslb-accept-writes = "gap"' in config_text(site)
-    assert "dnslb-accept-writes" not in tomllib.loads(render_config([site]))["octodns"]
+    assert 'dnslb-accept-writes = "gap"' in config_text(name_survey)
+    assert "dnslb-accept-writes" not in tomllib.loads(render_config([name_survey]))["octodns"]
 
 
 # -------------------------------------------------------------------------------------- prompts
@@ -253,10 +261,10 @@ def test_prompt_for_addresses_repeats_after_invalid_input(
     type_lines: TypeLines, capsys: pytest.CaptureFixture[str]
 ) -> None:
     type_lines("192.0.2.300", f"{IP_A}, {IP_B}")
-    site = prompts.prompt_for_addresses(
+    name_survey = prompts.prompt_for_addresses(
         SurveyedName("new.example.org", LOCATION, ExistingRecords())
     )
-    assert site.records.addresses == (IP_A, IP_B)
+    assert name_survey.records.addresses == (IP_A, IP_B)
     output = capsys.readouterr()
     assert output.out == ""
     assert "192.0.2.300" in output.err
@@ -266,12 +274,12 @@ def test_server_that_no_longer_hosts_the_site_is_dropped_on_confirmation(
     type_lines: TypeLines,
 ) -> None:
     detections = (DetectionResult("http", IP_A, 200), DetectionResult("http", IP_B, 200))
-    site = surveyed_name("www.example.org", *detections, stale_ips=(IP_B,))
-    assert "this site may no longer be hosted there" in config_text(site)
+    name_survey = surveyed_name("www.example.org", *detections, stale_ips=(IP_B,))
+    assert "this site may no longer be hosted there" in config_text(name_survey)
     type_lines("")
-    assert prompts.confirm_probe_findings(site) == site
+    assert prompts.confirm_probe_findings(name_survey) == name_survey
     type_lines("y")
-    text = config_text(prompts.confirm_probe_findings(site))
+    text = config_text(prompts.confirm_probe_findings(name_survey))
     assert f'"www.example.org" = ["{IP_A}"]' in text
     assert "1 of 1 server healthy" in text
 

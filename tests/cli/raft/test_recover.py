@@ -231,9 +231,9 @@ def test_directory_that_is_not_a_member_store_is_refused(raft_cli: RaftCli) -> N
     assert not (raft_cli.raft_dir / "z").exists()
     other_dir = raft_cli.raft_dir / "z"
     other_dir.mkdir()
-    database = sqlite3.connect(other_dir / DATABASE_NAME)
-    database.execute("create table theirs (x)")
-    database.close()
+    connection = sqlite3.connect(other_dir / DATABASE_NAME)
+    connection.execute("create table theirs (x)")
+    connection.close()
     old_bytes = (other_dir / DATABASE_NAME).read_bytes()
     assert raft_cli.run(*BOTH_DEAD_FLAGS, one="z") == 1
     assert "was not written by dnslb" in raft_cli.err
@@ -259,11 +259,14 @@ def test_a_damaged_store_is_refused_with_advice(raft_cli: RaftCli) -> None:
 def test_a_log_of_two_clusters_is_refused(raft_cli: RaftCli) -> None:
     store = SqliteStore(raft_cli.raft_dir / "a")
     stored_state = store.load()
-    other_cluster = RaftConfiguration("c2", 9, (RaftServer("a", "127.0.0.1:3648", "voter", "aa"),))
-    second_bootstrap = RaftEntry(bootstrap_entry(other_cluster).command, 8, 4)
+    other_config = RaftConfiguration("c2", 9, (RaftServer("a", "127.0.0.1:3648", "voter", "aa"),))
+    second_bootstrap_entry = RaftEntry(bootstrap_entry(other_config).command, 8, 4)
     store.commit(
         WriteBatch(
-            first=1, rewrite_from=8, entries=(second_bootstrap,), hard_state=stored_state.hard_state
+            first=1,
+            rewrite_from=8,
+            entries=(second_bootstrap_entry,),
+            hard_state=stored_state.hard_state,
         )
     )
     store.close()

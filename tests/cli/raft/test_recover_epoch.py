@@ -24,9 +24,11 @@ FUTURE_EPOCH = 4_102_444_800
 class FakeMarkerStore:
     """A provider with two zones, whose markers can be read."""
 
-    def __init__(self, markers: dict[str, FencingToken], error: ProviderError | None) -> None:
+    def __init__(
+        self, markers_by_zone: dict[str, FencingToken], error: ProviderError | None
+    ) -> None:
         self.provider = MemoryProvider({"example.org": (), "example.net": ()})
-        self.markers, self.error = markers, error
+        self.markers_by_zone, self.error = markers_by_zone, error
         self.zones_read: list[str] = []
 
     def make_bundle(self, *_: object, **__: object) -> ProviderBundle:
@@ -37,7 +39,7 @@ class FakeMarkerStore:
         self.zones_read.append(zone)
         if zone == "example.net" and self.error is not None:
             raise self.error
-        return self.markers.get(zone)
+        return self.markers_by_zone.get(zone)
 
     async def take(
         self, zone: str, token: FencingToken, how: Takeover = Takeover()
@@ -58,11 +60,11 @@ def test_the_epoch_is_above_every_marker_that_can_be_read(
         for name in ("www.example.org", "api.example.org", "www.example.net", "www.example.com")
     )
     (tmp_path / "c.toml").write_text(f'provider = "file"\nfile-dir = "{tmp_path}"\n{lb_tables}')
-    markers = {
+    markers_by_zone = {
         "example.org": FencingToken("a", FUTURE_EPOCH, 3, "n1"),
         "example.net": FencingToken("them", FUTURE_EPOCH + 7, 3, "n1"),
     }
-    marker_store = FakeMarkerStore(markers, error)
+    marker_store = FakeMarkerStore(markers_by_zone, error)
     monkeypatch.setattr(factory, "make_provider_bundle", marker_store.make_bundle)
     config_flags = ("-cfg", str(tmp_path / "c.toml"), "-owner-id", "a", "-file-shared")
     assert raft_cli.run("-dry-run", *config_flags) == 0

@@ -34,14 +34,14 @@ def test_value_is_accepted_with_one_or_two_dashes_and_space_or_equals(
 
 
 @pytest.mark.parametrize(
-    ("argument", "value"),
+    ("argument", "is_enabled"),
     [("-debug", True), ("--debug", True)]
     + [(f"-debug={word}", True) for word in ("1", "t", "T", "true", "TRUE", "True")]
     + [(f"-debug={word}", False) for word in ("0", "f", "F", "false", "FALSE", "False")],
 )
-def test_boolean_flags_do_not_consume_the_next_argument(argument: str, value: bool) -> None:
+def test_boolean_flags_do_not_consume_the_next_argument(argument: str, is_enabled: bool) -> None:
     values, problems, _ = parse_argv(argument, "-port=9")
-    assert values[Config.debug] is value
+    assert values[Config.debug] is is_enabled
     assert values[Config.port] == 9
     assert problems == []
 

@@ -72,18 +72,18 @@ def key_paths(value: object, path: KeyPath = ()) -> list[KeyPath]:
         child_paths = [key_paths(child, (*path, i)) for i, child in enumerate(value)]
     else:
         child_paths = []
-    return [path, *(subpath for group in child_paths for subpath in group)]
+    return [path, *(subpath for subpaths in child_paths for subpath in subpaths)]
 
 
 def test_keys_are_located_at_their_lines() -> None:
-    key_lines = locate_keys(DOCUMENT)
-    assert {path: key_lines.get(path) for path in LINES_BY_KEY_PATH} == LINES_BY_KEY_PATH
-    assert set(key_paths(tomllib.loads(DOCUMENT))) - set(key_lines) == {()}
+    line_by_key = locate_keys(DOCUMENT)
+    assert {path: line_by_key.get(path) for path in LINES_BY_KEY_PATH} == LINES_BY_KEY_PATH
+    assert set(key_paths(tomllib.loads(DOCUMENT))) - set(line_by_key) == {()}
 
 
 def test_keys_are_located_with_crlf_line_endings() -> None:
-    key_lines = locate_keys(DOCUMENT.replace("\n", "\r\n"))
-    assert {path: key_lines.get(path) for path in LINES_BY_KEY_PATH} == LINES_BY_KEY_PATH
+    line_by_key = locate_keys(DOCUMENT.replace("\n", "\r\n"))
+    assert {path: line_by_key.get(path) for path in LINES_BY_KEY_PATH} == LINES_BY_KEY_PATH
 
 
 KEYS = st.one_of(
@@ -139,14 +139,14 @@ def test_every_key_has_the_line_of_its_statement(statements: list[str]) -> None:
             continue
         valid_statements.append(statement)
     text = "\n".join(valid_statements)
-    key_lines = locate_keys(text)
+    line_by_key = locate_keys(text)
     known_paths: set[KeyPath] = {()}
     lines_above = 0
     for i, statement in enumerate(valid_statements):
         now = set(key_paths(tomllib.loads("\n".join(valid_statements[: i + 1]))))
         line_count = statement.count("\n") + 1
         for path in now - known_paths:
-            assert lines_above < key_lines[path] <= lines_above + line_count, (text, path)
+            assert lines_above < line_by_key[path] <= lines_above + line_count, (text, path)
         known_paths |= now
         lines_above += line_count
 

@@ -26,9 +26,11 @@ def load_monitors(loader: Loader, extra_toml: str, auto_check: AutoCheck) -> lis
 
 
 def test_path_keeps_the_published_name_and_the_interval(loader: Loader) -> None:
-    page_monitor, port = load_monitors(loader, 'path = "/health?full=1"', AutoCheck("https", 443))
+    page_monitor, port_monitor = load_monitors(
+        loader, 'path = "/health?full=1"', AutoCheck("https", 443)
+    )
     assert page_monitor.url == "https://192.0.2.1:443/health?full=1"
-    assert (page_monitor.host_header, page_monitor.interval_s, port.url) == (
+    assert (page_monitor.host_header, page_monitor.interval_s, port_monitor.url) == (
         WWW,
         10,
         "tcp://192.0.2.1:443",

@@ -85,17 +85,17 @@ def test_record_type_may_be_in_lower_case(loader: Loader):
 
 def test_only_discovered_host_names_become_targets(loader: Loader):
     lbs = loader.load(TABLE_HEADER + 'endpoints-from = "/etc/dnslb/web.json"').loadbalancers
-    address = Target("192.0.2.1", 443, "https")
-    named_targets = [address._replace(host=f"192.0.2.{i}", name="a.cdn.example") for i in (2, 3)]
-    self_target = address._replace(name="www.example.org")
+    ip_target = Target("192.0.2.1", 443, "https")
+    named_targets = [ip_target._replace(host=f"192.0.2.{i}", name="a.cdn.example") for i in (2, 3)]
+    self_target = ip_target._replace(name="www.example.org")
     (lb,) = with_discovered_endpoints(
-        lbs, {"/etc/dnslb/web.json": (address, self_target, *named_targets)}
+        lbs, {"/etc/dnslb/web.json": (ip_target, self_target, *named_targets)}
     )
     assert [(endpoint.label, endpoint.monitor.host_header) for endpoint in lb.endpoints] == [
         ("https://a.cdn.example.:443", "www.example.org")
     ]
     assert not lb.missing
-    (lb,) = with_discovered_endpoints(lbs, {"/etc/dnslb/web.json": (address,)})
+    (lb,) = with_discovered_endpoints(lbs, {"/etc/dnslb/web.json": (ip_target,)})
     assert (lb.endpoints, lb.missing) == ((), lb.sources)
 
 

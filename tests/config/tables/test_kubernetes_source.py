@@ -52,7 +52,7 @@ def test_url_gives_the_objects_and_the_check(
 ) -> None:
     (parsed_source,) = read_sources(url, {}, {})
     assert parse_url(parsed_source.place) == expected_source
-    assert [pattern.monitor.url for pattern in parsed_source.patterns] == [monitor]
+    assert [template.monitor.url for template in parsed_source.patterns] == [monitor]
 
 
 def test_priority_applies_to_the_endpoints_and_keeps_what_was_discovered() -> None:
@@ -101,10 +101,10 @@ def test_spelling_and_check_do_not_change_which_watch_a_source_uses() -> None:
     ],
 )
 def test_invalid_url_is_refused_with_its_reason_and_without_a_secret(url: str, error: str) -> None:
-    with pytest.raises(InvalidValue) as raised:
+    with pytest.raises(InvalidValue) as exc_info:
         read_sources(f"k8s://{url}", {}, {})
-    assert error in str(raised.value)
-    assert SECRET not in str(raised.value)
+    assert error in str(exc_info.value)
+    assert SECRET not in str(exc_info.value)
 
 
 def test_cname_accepts_objects_with_host_names_but_not_nodes() -> None:

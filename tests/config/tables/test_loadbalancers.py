@@ -536,9 +536,9 @@ def test_flags_after_the_endpoint_limit_are_not_parsed(
 ) -> None:
     monkeypatch.setattr(loadbalancers, "ENDPOINTS_MAX", 2)
     flags = [f"--lb=x{i}.example=tcp://192.0.2.1:1" for i in range(3)]
-    with pytest.raises(ConfigProblems) as raised:
+    with pytest.raises(ConfigProblems) as exc_info:
         load_config(["--election=singleton", *flags, "--lb=invalid"], {}, is_startup=is_startup)
-    assert str(raised.value) == "more than 2 endpoints are configured"
+    assert str(exc_info.value) == "more than 2 endpoints are configured"
 
 
 BOUNDARY_INTEGERS = [0, 1, 2, 59, 60, 61, 99, 100, 101, 1000, 1001, 3600, 3601, 86400, 86401]
@@ -574,9 +574,10 @@ def test_option_bounds_match_those_of_the_model(key: str) -> None:
         text: (table_accepts(key, text), model_accepts(key, v)) for text, v in samples
     }
     assert all(
-        table_result == model_result for table_result, model_result in acceptance_by_text.values()
+        table_accepts == model_accepts
+        for table_accepts, model_accepts in acceptance_by_text.values()
     ), acceptance_by_text
-    assert {table_result for table_result, _ in acceptance_by_text.values()} == {True, False}, (
+    assert {table_accepts for table_accepts, _ in acceptance_by_text.values()} == {True, False}, (
         acceptance_by_text
     )
 

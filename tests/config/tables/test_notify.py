@@ -144,8 +144,12 @@ def test_a_webhook_may_have_no_headers(loader: Loader) -> None:
 
 def test_optional_messages_are_off_unless_set(loader: Loader) -> None:
     text = '[notify]\ncommand = "sh"\n'
-    defaults = loader.load(text).notify
-    assert (defaults.remind_every_s, defaults.failovers, defaults.manual_url) == (None, False, None)
+    default_config = loader.load(text).notify
+    assert (default_config.remind_every_s, default_config.failovers, default_config.manual_url) == (
+        None,
+        False,
+        None,
+    )
     text += 'remind-every = "4h"\nfailovers = true\nmanual-url = "https://example.org/docs/"\n'
     notify_config = loader.load(f'{text}installation = "prod eu"').notify
     assert (notify_config.remind_every_s, notify_config.failovers) == (4 * 3600, True)

@@ -27,8 +27,10 @@ def tables_toml(tmp_path: Path) -> str:
 
 def published_addresses(config: Config) -> dict[str, dict[str, tuple[str, ...]]]:
     return {
-        provider.provider_name: {lb.name: lb.addresses for lb in provider.loadbalancers}
-        for provider in config.provider_configs
+        provider_config.provider_name: {
+            lb.name: lb.addresses for lb in provider_config.loadbalancers
+        }
+        for provider_config in config.provider_configs
     }
 
 
@@ -50,7 +52,10 @@ def test_views_publish_different_addresses_but_share_health_checks(
         "inside": {"www.example.org@inside": ("10.0.0.1", "10.0.0.2", "192.0.2.3")},
     }
     settings = config.to_settings(
-        [provider.to_provider_settings(Capabilities()) for provider in config.provider_configs]
+        [
+            provider_config.to_provider_settings(Capabilities())
+            for provider_config in config.provider_configs
+        ]
     )
     assert len(settings.monitors) == 3
     provider_by_dns_name = {

@@ -45,7 +45,7 @@ def test_ttl_is_neither_a_variable_nor_a_flag(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("value", ["0", "-1", "1.5", '"1500ms"', '"25h"', '"soon"', "true", "[1]"])
 def test_invalid_top_level_ttl_is_one_error(tmp_path: Path, value: str) -> None:
-    with pytest.raises(ConfigProblems) as raised:
+    with pytest.raises(ConfigProblems) as exc_info:
         load_ttls(tmp_path, f"ttl = {value}\n{LBS_TOML}")
-    (problem,) = raised.value.problems
+    (problem,) = exc_info.value.problems
     assert "dnslb.toml:1: ttl: expected whole seconds from 1 to 86400" in str(problem)

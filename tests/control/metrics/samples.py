@@ -12,9 +12,11 @@ Samples = dict[str, dict[tuple[str, ...], float]]
 
 
 def parse_samples(text: str) -> Samples:
-    samples: Samples = {}
+    samples_by_name: Samples = {}
     # The parser appends _total to what is called a counter; it is names that are looked at here.
     for family in text_string_to_metric_families(text.replace(" counter\n", " gauge\n")):
         for sample in family.samples:
-            samples.setdefault(sample.name, {})[tuple(sample.labels.values())] = sample.value
-    return samples
+            samples_by_name.setdefault(sample.name, {})[tuple(sample.labels.values())] = (
+                sample.value
+            )
+    return samples_by_name

@@ -39,9 +39,9 @@ class Daemon:
         metrics = collect_metrics(
             self.status, SINGLETON_CLUSTER, self.counters, BUILD_INFO, self._now
         )
-        samples = parse_samples("".join(family.text() for family in metrics))
-        series = samples.get(f"dnslb_endpoint_{metric}", {})
-        return {address: value for (_, _, address), value in series.items()}
+        samples_by_name = parse_samples("".join(family.text() for family in metrics))
+        values_by_labels = samples_by_name.get(f"dnslb_endpoint_{metric}", {})
+        return {address: value for (_, _, address), value in values_by_labels.items()}
 
 
 @pytest.fixture

@@ -62,16 +62,18 @@ def test_a_histogram_counts_up_to_each_bound(observed: list[float]) -> None:
     for value in observed:
         histogram.observe(value)
     (parsed_family,) = text_string_to_metric_families(histogram.text())
-    buckets = {s.labels["le"]: s.value for s in parsed_family.samples if s.name == "time_ms_bucket"}
-    assert buckets == {
+    counts_by_bound = {
+        s.labels["le"]: s.value for s in parsed_family.samples if s.name == "time_ms_bucket"
+    }
+    assert counts_by_bound == {
         "20": sum(v <= 20 for v in observed),
         "40": sum(v <= 40 for v in observed),
         "10240": sum(v <= 10_240 for v in observed),
         "+Inf": len(observed),
     }
-    totals = {s.name: s.value for s in parsed_family.samples if "le" not in s.labels}
-    assert totals["time_ms_count"] == histogram.count == len(observed)
-    assert totals["time_ms_sum"] == pytest.approx(sum(observed))
+    totals_by_name = {s.name: s.value for s in parsed_family.samples if "le" not in s.labels}
+    assert totals_by_name["time_ms_count"] == histogram.count == len(observed)
+    assert totals_by_name["time_ms_sum"] == pytest.approx(sum(observed))
 
 
 def test_bounds_must_ascend() -> None:

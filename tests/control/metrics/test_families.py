@@ -50,7 +50,7 @@ STATUS = make_status(
         "loop_stalls": 4.0,
         "commit_failures": 5.0,
     },
-    verdicts={"up": 1, "down": 1, "unknown": 1},
+    health_counts={"up": 1, "down": 1, "unknown": 1},
 )
 
 # Name → type and label, as in the Go program's metrics.go.
@@ -115,53 +115,58 @@ def test_names_are_unique_and_new_metrics_have_dnslb_prefix() -> None:
 
 
 def test_legacy_metrics_have_expected_values() -> None:
-    samples = parse_samples(metrics_text(etcd_errors=2, exception_count=1))
-    assert samples["general_errors_total"] == {(): 3 + 1 + 5 + 2 + 1}
-    assert samples["dnscontroller_errors_dns"] == {(): 4}
-    assert samples["dnscontroller_lb_updates_total"] == {(): 6}
-    assert samples["dnscontroller_zone_updates_by_name"] == {
+    samples_by_name = parse_samples(metrics_text(etcd_errors=2, exception_count=1))
+    assert samples_by_name["general_errors_total"] == {(): 3 + 1 + 5 + 2 + 1}
+    assert samples_by_name["dnscontroller_errors_dns"] == {(): 4}
+    assert samples_by_name["dnscontroller_lb_updates_total"] == {(): 6}
+    assert samples_by_name["dnscontroller_zone_updates_by_name"] == {
         ("example.org",): 2,
         ("example.net",): 1,
     }
-    assert samples["etcdcontroller_lb_total_endpoints"][("a.example.org",)] == 2
-    assert samples["etcdcontroller_lb_healthy_endpoints"][("a.example.org",)] == 1
-    assert samples["etcdcontroller_lb_unhealthy_endpoints"][("b.example.org",)] == 1
-    assert samples["etcdcontroller_agents_status_age"][("a1",)] == 2
-    assert samples["etcdcontroller_agent_healthy_endpoints"][("a1",)] == 1
+    assert samples_by_name["etcdcontroller_lb_total_endpoints"][("a.example.org",)] == 2
+    assert samples_by_name["etcdcontroller_lb_healthy_endpoints"][("a.example.org",)] == 1
+    assert samples_by_name["etcdcontroller_lb_unhealthy_endpoints"][("b.example.org",)] == 1
+    assert samples_by_name["etcdcontroller_agents_status_age"][("a1",)] == 2
+    assert samples_by_name["etcdcontroller_agent_healthy_endpoints"][("a1",)] == 1
 
 
 def test_agents_that_stop_reporting_count_as_down() -> None:
     agent_1, agent_2, agent_3 = STATUS.agents
     stale_agent = replace(agent_1, fresh=False, seen_mono=NOW.mono - 100)
     unseen_agent = replace(agent_2, fresh=False, seen_mono=None, report=None)
-    samples = parse_samples(
+    samples_by_name = parse_samples(
         metrics_text(replace(STATUS, agents=(stale_agent, unseen_agent, agent_3)))
     )
-    assert samples["etcdcontroller_agents_total"] == {(): 3}
-    assert samples["etcdcontroller_agents_up"] == {(): 1}
-    assert samples["etcdcontroller_agents_down"] == {(): 2}
-    assert samples["etcdcontroller_agents_status_age"] == {("a1",): 100, ("a3",): 2}
-    assert samples["etcdcontroller_agent_healthy_endpoints"][("a1",)] == 0
-    assert {agent for agent, _ in samples["dnslb_votes"]} == {"a3"}
+    assert samples_by_name["etcdcontroller_agents_total"] == {(): 3}
+    assert samples_by_name["etcdcontroller_agents_up"] == {(): 1}
+    assert samples_by_name["etcdcontroller_agents_down"] == {(): 2}
+    assert samples_by_name["etcdcontroller_agents_status_age"] == {("a1",): 100, ("a3",): 2}
+    assert samples_by_name["etcdcontroller_agent_healthy_endpoints"][("a1",)] == 0
+    assert {agent for agent, _ in samples_by_name["dnslb_votes"]} == {"a3"}
 
 
 def test_decision_metrics_reflect_status() -> None:
-    samples = parse_samples(metrics_text())
-    assert samples["dnslb_loadbalancers"] == {
+    samples_by_name = parse_samples(metrics_text())
+    assert samples_by_name["dnslb_loadbalancers"] == {
         ("healthy",): 1,
         ("degraded",): 0,
         ("down",): 0,
         ("unknown",): 1,
     }
-    assert samples["dnslb_published_addresses"] == {("a.example.org",): 1}
-    assert samples["dnslb_votes"][("a1", "down")] == 1
-    assert samples["dnslb_verdicts"] == {("up",): 1, ("down",): 1, ("unknown",): 1}
-    assert samples["dnslb_changes"] == {("pending",): 1, ("held",): 1, ("applying",): 0}
-    assert samples["dnslb_held_changes"] == {(): 1}
-    assert samples["dnslb_attention"] == {("critical",): 1, ("warning",): 0, ("info",): 1}
-    assert sum(samples["dnslb_attention_rows"].values()) == 2
-    assert {severity for _, severity in samples["dnslb_attention_rows"]} == {"critical", "info"}
-    assert samples["dnslb_zone_last_success_timestamp_seconds"] == {("example.org",): NOW_WALL - 90}
+    assert samples_by_name["dnslb_published_addresses"] == {("a.example.org",): 1}
+    assert samples_by_name["dnslb_votes"][("a1", "down")] == 1
+    assert samples_by_name["dnslb_verdicts"] == {("up",): 1, ("down",): 1, ("unknown",): 1}
+    assert samples_by_name["dnslb_changes"] == {("pending",): 1, ("held",): 1, ("applying",): 0}
+    assert samples_by_name["dnslb_held_changes"] == {(): 1}
+    assert samples_by_name["dnslb_attention"] == {("critical",): 1, ("warning",): 0, ("info",): 1}
+    assert sum(samples_by_name["dnslb_attention_rows"].values()) == 2
+    assert {severity for _, severity in samples_by_name["dnslb_attention_rows"]} == {
+        "critical",
+        "info",
+    }
+    assert samples_by_name["dnslb_zone_last_success_timestamp_seconds"] == {
+        ("example.org",): NOW_WALL - 90
+    }
 
 
 def test_per_endpoint_series_appear_only_below_limit_or_if_enabled() -> None:
@@ -172,37 +177,39 @@ def test_per_endpoint_series_appear_only_below_limit_or_if_enabled() -> None:
         ("www.example.org", "tcp://192.0.2.1:80", "192.0.2.1"): 1,
         ("www.example.org", "tcp://192.0.2.2:80", "192.0.2.2"): 0,
     }
-    large_lbs = {name: replace(view, total=1001) for name, view in status.loadbalancers.items()}
-    text_above_limit = metrics_text(replace(status, loadbalancers=large_lbs))
+    large_lbs_by_name = {
+        name: replace(view, total=1001) for name, view in status.loadbalancers.items()
+    }
+    text_above_limit = metrics_text(replace(status, loadbalancers=large_lbs_by_name))
     assert "192.0.2.1" not in text_above_limit
-    for enabled, loadbalancers, expected_series in (
+    for is_enabled, lbs_by_name, expected_series in (
         (None, status.loadbalancers, endpoint_series),
         (False, status.loadbalancers, None),
-        (None, large_lbs, None),
-        (True, large_lbs, endpoint_series),
+        (None, large_lbs_by_name, None),
+        (True, large_lbs_by_name, endpoint_series),
     ):
-        counters = Counters(endpoint_tracker=AvailabilityTracker(enabled))
+        counters = Counters(endpoint_tracker=AvailabilityTracker(is_enabled))
         metrics = collect_metrics(
-            replace(status, loadbalancers=loadbalancers),
+            replace(status, loadbalancers=lbs_by_name),
             SINGLETON_CLUSTER,
             counters,
             BUILD_INFO,
             NOW,
         )
-        samples = parse_samples("".join(family.text() for family in metrics))
-        assert samples.get("dnslb_endpoint_up") == expected_series
+        samples_by_name = parse_samples("".join(family.text() for family in metrics))
+        assert samples_by_name.get("dnslb_endpoint_up") == expected_series
 
 
 def test_what_is_not_known_is_absent_and_not_zero() -> None:
     zone = ZoneView("example.org", None, None, False, 3, "refused", "waiting")
-    status = replace(STATUS, verdicts=None, zones={"example.org": zone}, lease=None)
-    samples = parse_samples(metrics_text(status, ClusterView("follower", None, None, ())))
+    status = replace(STATUS, health_counts=None, zones={"example.org": zone}, lease=None)
+    samples_by_name = parse_samples(metrics_text(status, ClusterView("follower", None, None, ())))
     for name in (
         *("dnslb_verdicts", "dnslb_zone_last_success_timestamp_seconds", "dnslb_term"),
         *("dnslb_lease_remaining_seconds", "dnslb_zone_last_read_timestamp_seconds"),
     ):
-        assert name not in samples
-    assert samples["dnslb_zone_failures"] == {("example.org",): 3}
+        assert name not in samples_by_name
+    assert samples_by_name["dnslb_zone_failures"] == {("example.org",): 3}
 
 
 def test_only_lagging_servers_have_series() -> None:
@@ -212,25 +219,27 @@ def test_only_lagging_servers_have_series() -> None:
     zone = ZoneView("example.org", NOW_WALL, NOW_WALL, False, 0, None, None, lagging=(lag,))
     unverified_zone = replace(zone, name="example.net", lagging=(), unverified="nobody is known")
     status = replace(STATUS, zones={zone.name: zone, unverified_zone.name: unverified_zone})
-    samples = parse_samples(metrics_text(status))
-    assert samples["dnslb_zone_server_lagging"] == {("example.org", "ns2 (192.0.2.53)"): 7}
-    assert samples["dnslb_zone_server_lag_seconds"] == {("example.org", "ns2 (192.0.2.53)"): 12}
-    assert samples["dnslb_zone_unverified"] == {("example.net",): 1}
+    samples_by_name = parse_samples(metrics_text(status))
+    assert samples_by_name["dnslb_zone_server_lagging"] == {("example.org", "ns2 (192.0.2.53)"): 7}
+    assert samples_by_name["dnslb_zone_server_lag_seconds"] == {
+        ("example.org", "ns2 (192.0.2.53)"): 12
+    }
+    assert samples_by_name["dnslb_zone_unverified"] == {("example.net",): 1}
     # An operator who switched it off does not want an alert.
     unverified_zone = replace(unverified_zone, is_verified=False)
-    samples = parse_samples(
+    samples_by_name = parse_samples(
         metrics_text(replace(status, zones={unverified_zone.name: unverified_zone}))
     )
-    assert "dnslb_zone_unverified" not in samples
+    assert "dnslb_zone_unverified" not in samples_by_name
 
 
 def test_a_zone_is_down_when_all_of_its_names_fail() -> None:
     zone = ZoneView("example.org", NOW_WALL, NOW_WALL, False, 3, "no answer", None)
     degraded_zone = replace(zone, name="example.net", refused=("www.example.net",))
     healthy_zone = replace(zone, name="example.com", failures=0, error=None)
-    zones = {view.name: view for view in (zone, degraded_zone, healthy_zone)}
-    samples = parse_samples(metrics_text(replace(STATUS, zones=zones)))
-    assert samples["dnslb_zone_down"] == {
+    zones_by_name = {view.name: view for view in (zone, degraded_zone, healthy_zone)}
+    samples_by_name = parse_samples(metrics_text(replace(STATUS, zones=zones_by_name)))
+    assert samples_by_name["dnslb_zone_down"] == {
         ("example.org",): 1,
         ("example.net",): 0,
         ("example.com",): 0,
@@ -243,60 +252,60 @@ def test_rejected_change_is_not_counted_as_held() -> None:
     rejected_change = replace(
         held_change, id="left", created_wall=held_change.created_wall - 90, dropped=True
     )
-    samples = parse_samples(
+    samples_by_name = parse_samples(
         metrics_text(replace(STATUS, changes=(held_change, older_change, rejected_change)))
     )
-    assert samples["dnslb_held_changes"] == {(): 2}
-    assert samples["dnslb_change_oldest_timestamp_seconds"] == {
+    assert samples_by_name["dnslb_held_changes"] == {(): 2}
+    assert samples_by_name["dnslb_change_oldest_timestamp_seconds"] == {
         ("held",): older_change.created_wall
     }
 
 
 def test_leader_lease_and_term_metrics_reflect_role() -> None:
-    samples = parse_samples(metrics_text())
-    assert samples["dnslb_leader"] == samples["dnslb_leader_known"] == {(): 1}
-    assert samples["dnslb_lease_held"] == {(): 1}
-    assert samples["dnslb_lease_remaining_seconds"] == {(): math.inf}
+    samples_by_name = parse_samples(metrics_text())
+    assert samples_by_name["dnslb_leader"] == samples_by_name["dnslb_leader_known"] == {(): 1}
+    assert samples_by_name["dnslb_lease_held"] == {(): 1}
+    assert samples_by_name["dnslb_lease_remaining_seconds"] == {(): math.inf}
     expired_lease = Lease("here", FencingToken("o", 1, 1, "n"), good_until_boot=NOW.boot - 1)
-    samples = parse_samples(
+    samples_by_name = parse_samples(
         metrics_text(
             replace(STATUS, lease=expired_lease), ClusterView("follower", 3, ("b", "x"), ())
         )
     )
-    assert samples["dnslb_leader"] == samples["dnslb_lease_held"] == {(): 0}
-    assert samples["dnslb_lease_remaining_seconds"] == {(): 0}
-    assert samples["dnslb_term"] == {(): 3}
+    assert samples_by_name["dnslb_leader"] == samples_by_name["dnslb_lease_held"] == {(): 0}
+    assert samples_by_name["dnslb_lease_remaining_seconds"] == {(): 0}
+    assert samples_by_name["dnslb_term"] == {(): 3}
 
 
 def test_pause_and_closed_gate_are_exported() -> None:
     operator_state = OperatorState(pauses={"": Pause("", "r", "kim", NOW_WALL)})
-    samples = parse_samples(
+    samples_by_name = parse_samples(
         metrics_text(replace(STATUS, operator=operator_state, gate="cold start"))
     )
-    assert samples["dnslb_paused"] == samples["dnslb_gate_closed"] == {(): 1}
+    assert samples_by_name["dnslb_paused"] == samples_by_name["dnslb_gate_closed"] == {(): 1}
 
 
 def test_daemon_counters_are_exported() -> None:
     counters = Counters()
     counters.record_stall(0.5)
     counters.record_stall(0.2)
-    counters.refused_clients[("control", "body_size")] += 2
+    counters.refused_client_counts[("control", "body_size")] += 2
     counters.dns_sync_ms.observe(30)
     counters.decided_to_applied_s.observe(0.004)
     counters.checks = lambda: CheckCounters(started=90, missed=8, idle_connections=7)
     text = "".join(
         f.text() for f in collect_metrics(STATUS, SINGLETON_CLUSTER, counters, BUILD_INFO, NOW)
     )
-    samples = parse_samples(text)
-    assert samples["dnslb_loop_stalls_total"] == {(): 4}
-    assert samples["dnslb_loop_stall_seconds_max"] == {(): 0.5}
-    assert samples["dnslb_held_connections"] == {(): 7}
-    assert samples["dnslb_checks_total"] == {(): 90}
-    assert samples["dnslb_checks_missed_total"] == {(): 8}
-    assert samples["dnslb_refused_total"] == {("control", "body_size"): 2}
-    assert samples["dnscontroller_dns_sync_time_bucket"][("40",)] == 1
-    assert samples["dnslb_decision_to_applied_seconds_count"] == {(): 1}
-    assert samples["dnslb_build_info"] == {("0.1.0", "singleton", "file", "here"): 1}
+    samples_by_name = parse_samples(text)
+    assert samples_by_name["dnslb_loop_stalls_total"] == {(): 4}
+    assert samples_by_name["dnslb_loop_stall_seconds_max"] == {(): 0.5}
+    assert samples_by_name["dnslb_held_connections"] == {(): 7}
+    assert samples_by_name["dnslb_checks_total"] == {(): 90}
+    assert samples_by_name["dnslb_checks_missed_total"] == {(): 8}
+    assert samples_by_name["dnslb_refused_total"] == {("control", "body_size"): 2}
+    assert samples_by_name["dnscontroller_dns_sync_time_bucket"][("40",)] == 1
+    assert samples_by_name["dnslb_decision_to_applied_seconds_count"] == {(): 1}
+    assert samples_by_name["dnslb_build_info"] == {("0.1.0", "singleton", "file", "here"): 1}
 
 
 def test_controller_counters_are_grouped_and_summed_by_label() -> None:

@@ -36,8 +36,10 @@ def test_server_has_one_series_per_state_however_many_names_use_it() -> None:
 def test_limit_keeps_the_most_used_servers_regardless_of_order() -> None:
     addresses = [f"2001:db8::{index}" for index in range(2 * SERVERS_MAX)]
     shared_lb = lb_with_down("b.example.org", "2001:db8::999")
-    servers = unavailable_servers(make_status(lb_with_down("a.example.org", *addresses), shared_lb))
-    assert len(servers) == SERVERS_MAX
-    assert ("2001:db8::999", "down") in servers
+    counts_by_server = unavailable_servers(
+        make_status(lb_with_down("a.example.org", *addresses), shared_lb)
+    )
+    assert len(counts_by_server) == SERVERS_MAX
+    assert ("2001:db8::999", "down") in counts_by_server
     reversed_status = make_status(shared_lb, lb_with_down("a.example.org", *reversed(addresses)))
-    assert unavailable_servers(reversed_status) == servers
+    assert unavailable_servers(reversed_status) == counts_by_server

@@ -28,7 +28,9 @@ def make_report(
     agent: str, expiry_by_index: dict[int, float], *, is_complete: bool = True
 ) -> Report:
     votes = bytes([UP]) * len(MONITORS)
-    return Report(agent, MONITORS, votes, 0.0, 0.0, complete=is_complete, expiring=expiry_by_index)
+    return Report(
+        agent, MONITORS, votes, 0.0, 0.0, complete=is_complete, cert_expiries=expiry_by_index
+    )
 
 
 def test_expiry_alerts_are_grouped_by_day_and_resolve_on_renewal() -> None:
@@ -39,13 +41,13 @@ def test_expiry_alerts_are_grouped_by_day_and_resolve_on_renewal() -> None:
     certificates.add_report(make_report("b", {0: DAY_S, 2: DAY_S, 3: DAY_S}), agents)
     certificates.add_report(make_report("stranger", {0: 5 * DAY_S}), agents)
     urls = [f"https://192.0.2.{i}:443" for i in (1, 3, 4, 2)]
-    expected_alerts = {
+    expected_messages_by_subject = {
         "1970-01-02": f"the certificate of {', '.join(urls)} expires on 1970-01-02",
         "1970-01-03": "the certificate of https://192.0.2.5:443 expires on 1970-01-03",
     }
-    assert alerts.messages_by_subject == expected_alerts
+    assert alerts.messages_by_subject == expected_messages_by_subject
     certificates.add_report(make_report("a", {}, is_complete=False), agents)  # it has restarted
-    assert alerts.messages_by_subject == expected_alerts
+    assert alerts.messages_by_subject == expected_messages_by_subject
     certificates.add_report(make_report("a", {}), agents)
     assert list(alerts.messages_by_subject) == ["1970-01-02"]
     certificates.add_report(make_report("a", {}), ["a"])  # b has left the configuration

@@ -126,11 +126,11 @@ def failing_lb(name: str, state: LoadBalancerState, *addresses: str) -> LoadBala
 def test_resolved_line_names_only_an_address_that_failed_in_all_its_names(
     www_down_ips: list[str], api_down_ips: list[str], label: str
 ) -> None:
-    views = {
+    views_by_lb = {
         WWW: failing_lb(WWW, "degraded", *www_down_ips),
         API: failing_lb(API, "degraded", *api_down_ips),
     }
-    alert_log = AlertLogHarness(loadbalancers=views)
+    alert_log = AlertLogHarness(loadbalancers=views_by_lb)
     alert_log.publish(
         alert("warning", "outage", "192.0.2.2")._replace(facts=AlertFacts(names=(API, WWW)))
     )
@@ -139,14 +139,16 @@ def test_resolved_line_names_only_an_address_that_failed_in_all_its_names(
 
 
 def test_outage_title_omits_a_name_that_is_only_degraded() -> None:
-    views = {
+    views_by_lb = {
         WWW: failing_lb(WWW, "down", "192.0.2.1"),
         API: failing_lb(API, "degraded", "192.0.2.1"),
     }
-    alert_log = AlertLogHarness(loadbalancers=views)
-    outage = alert("critical", "outage", "192.0.2.1")._replace(facts=AlertFacts(names=(WWW, API)))
-    alert_log.publish(outage)
-    alerts = (outage, alert("critical", "all-down")._replace(part_of="192.0.2.1"))
+    alert_log = AlertLogHarness(loadbalancers=views_by_lb)
+    outage_alert = alert("critical", "outage", "192.0.2.1")._replace(
+        facts=AlertFacts(names=(WWW, API))
+    )
+    alert_log.publish(outage_alert)
+    alerts = (outage_alert, alert("critical", "all-down")._replace(part_of="192.0.2.1"))
     incidents = IncidentLog((), Now(0, 0, 0))
     for second in range(10):
         incidents.update(
@@ -281,11 +283,11 @@ def test_lower_severity_is_reported_if_the_text_is_unchanged() -> None:
 
 def test_alert_that_ends_with_the_lease_is_logged_as_closed() -> None:
     alert_log, lease = AlertLogHarness(), Lease("here", FencingToken("owner", 1, 0, "n1"))
-    zone, agent_alert = (
+    zone_alert, agent_alert = (
         alert("critical", "zone-error", "example.org"),
         alert("warning", "agent-silent"),
     )
-    alert_log.publish(zone, agent_alert, lease=lease)
+    alert_log.publish(zone_alert, agent_alert, lease=lease)
     (closed_line,) = alert_log.publish(agent_alert)
     assert closed_line["msg"] == (
         "alert closed: zone error (example.org); "
@@ -296,12 +298,14 @@ def test_alert_that_ends_with_the_lease_is_logged_as_closed() -> None:
 
 
 def test_former_leaders_alert_is_closed_and_its_return_is_not_flapping() -> None:
-    alert_log, zone = AlertLogHarness(), alert("critical", "zone-error", "example.org")
+    alert_log, zone_alert = AlertLogHarness(), alert("critical", "zone-error", "example.org")
     alert_log.log = AlertLog(
-        lambda: alert_log.now_mono, lambda kind, _: "the leader changed" * (kind == zone.kind)
+        lambda: alert_log.now_mono, lambda kind, _: "the leader changed" * (kind == zone_alert.kind)
     )
     for _ in range(4):
-        assert summaries(alert_log.publish(zone, after_s=5)) == ["error alert firing: it failed"]
+        assert summaries(alert_log.publish(zone_alert, after_s=5)) == [
+            "error alert firing: it failed"
+        ]
         (closed_line,) = summaries(alert_log.publish())
         assert closed_line == ("info alert closed: zone error (example.org); the leader changed")
     alert_log.publish(alert("critical", "raft-no-leader"))
@@ -390,9 +394,9 @@ def test_active_alert_is_not_resolved_when_more_than_100_change_their_order() ->
     held_alerts = [alert("critical", "held-withdrawal", f"c{n}") for n in range(150)]
     alert_log, alert_list, history = AlertLogHarness(), AlertList(), ChangeHistory(lambda *_: None)
     lines = []
-    for ordering in (held_alerts, held_alerts[10:] + held_alerts[:10]):
+    for ordered_alerts in (held_alerts, held_alerts[10:] + held_alerts[:10]):
         listed_alerts = alert_list.update(
-            ordering, history, {}, Settings(), Now(0, 0, 0), waits_for_agents=False
+            ordered_alerts, history, {}, Settings(), Now(0, 0, 0), waits_for_agents=False
         )
         lines += alert_log.publish(*listed_alerts, after_s=1)
     assert lines
@@ -403,23 +407,25 @@ def test_active_alert_is_not_resolved_when_more_than_100_change_their_order() ->
 def test_log_converges_on_the_active_alerts_and_never_understates_one(seed: int) -> None:
     rng, changes = random.Random(seed), AlertChanges()
     severities: list[Severity] = ["info", "warning", "critical"]
-    active_alerts: dict[str, StatusAlert] = {}
-    logged_alerts: dict[str, StatusAlert] = {}
+    active_alerts_by_subject: dict[str, StatusAlert] = {}
+    logged_alerts_by_subject: dict[str, StatusAlert] = {}
     for second in range(400):
         subject = f"name{rng.randrange(6)}"
-        if second < 300 and active_alerts.pop(subject, None) is None:
-            active_alerts[subject] = alert("info", "kind", subject)
-        if second < 300 and subject in active_alerts:
-            active_alerts[subject] = alert(rng.choice(severities), "kind", subject)
-        for line in changes.advance(active_alerts.values(), second):
+        if second < 300 and active_alerts_by_subject.pop(subject, None) is None:
+            active_alerts_by_subject[subject] = alert("info", "kind", subject)
+        if second < 300 and subject in active_alerts_by_subject:
+            active_alerts_by_subject[subject] = alert(rng.choice(severities), "kind", subject)
+        for line in changes.advance(active_alerts_by_subject.values(), second):
             assert isinstance(line, AlertChange)
             if line.transition == "resolved":
-                del logged_alerts[line.alert.subject]
+                del logged_alerts_by_subject[line.alert.subject]
             else:
-                logged_alerts[line.alert.subject] = line.alert
-        critical_names = {name for name, a in active_alerts.items() if a.severity == "critical"}
-        assert all(logged_alerts[name].severity == "critical" for name in critical_names)
-    assert logged_alerts == active_alerts
+                logged_alerts_by_subject[line.alert.subject] = line.alert
+        critical_names = {
+            name for name, a in active_alerts_by_subject.items() if a.severity == "critical"
+        }
+        assert all(logged_alerts_by_subject[name].severity == "critical" for name in critical_names)
+    assert logged_alerts_by_subject == active_alerts_by_subject
 
 
 def test_held_change_has_the_fields_of_its_event_also_when_it_resolves() -> None:

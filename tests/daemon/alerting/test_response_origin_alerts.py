@@ -67,8 +67,8 @@ def test_warning_lasts_while_an_agent_reports_it(last_report: Report, agents: st
 
 
 def test_no_alert_for_a_site_whose_options_check_is_not_passing_yet() -> None:
-    server = template_endpoint("example.org", "192.0.2.1")
-    lb = LoadBalancer("example.org", (server,), visits=checks_before_detection([server], "/"))
+    template = template_endpoint("example.org", "192.0.2.1")
+    lb = LoadBalancer("example.org", (template,), visits=checks_before_detection([template], "/"))
     alerts = FakeAlerts()
     ResponseOriginAlerts(alerts).add_report(make_report("a", "file"), ["a"], [lb])
     assert not alerts

@@ -63,7 +63,7 @@ class DrainWaiter:
 
     def send(self) -> RespondToCommand:
         self.sim.feed(CommandReceived(-1, self.command))
-        self.response = self.sim.responses[-1]
+        self.response = self.sim.responses_by_ticket[-1]
         return self.response
 
     def blocker_or_remaining_s(self) -> float | str | None:
@@ -133,7 +133,8 @@ def test_ttl_under_a_new_leader_runs_from_when_a_lagging_name_server_catches_up(
     assert waiter.blocker_or_remaining_s() is None
     sim = waiter.sim
     confirmations = tuple(
-        ConfirmedRRset(rrset, 100.0) for rrset in sim.expected_rrsets["example.org"].values()
+        ConfirmedRRset(rrset, 100.0)
+        for rrset in sim.expected_rrsets_by_zone["example.org"].values()
     )
     sim.feed(PublicationChecked(VerificationReport("example.org", confirmations, ())))
     assert waiter.blocker_or_remaining_s() == 300

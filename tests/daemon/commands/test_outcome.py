@@ -109,7 +109,7 @@ def test_command_waits_for_its_own_address_despite_a_refused_one(command_kind: s
         zone = replace(
             FAILING_ZONE,
             refused=(view.name,),
-            refused_addresses={view.name: frozenset(refused_ips)},
+            refused_ips_by_name={view.name: frozenset(refused_ips)},
         )
         return make_status(view, zones={zone.name: zone})
 
@@ -133,14 +133,14 @@ def test_name_left_unchanged_due_to_drift_is_not_reported_as_changing(subject: s
     )
     alert = make_alert("warning", "drift", subject)
     status = make_status(pending_lb, attention=(alert,))
-    response, drain = (
+    response, drain_command = (
         RespondToCommand(1, True, "drained", (pending_lb.name,), (IP_A,)),
         Command("drain", (IP_A,), "kim"),
     )
-    assert is_settled(status, drain, response, NOW_WALL)
-    assert alert.sentence in describe_result({}, status, drain, response)[0]
+    assert is_settled(status, drain_command, response, NOW_WALL)
+    assert alert.sentence in describe_result({}, status, drain_command, response)[0]
     other_status = make_status(pending_lb, attention=(alert._replace(subject="api.example.org A"),))
-    assert not is_settled(other_status, drain, response, NOW_WALL)
+    assert not is_settled(other_status, drain_command, response, NOW_WALL)
 
 
 def test_release_with_delete_explains_why_records_remain() -> None:
@@ -151,7 +151,7 @@ def test_release_with_delete_explains_why_records_remain() -> None:
     )
 
     def explain(**fields: object) -> str:
-        status = make_status(released=(name,), **fields)
+        status = make_status(released_names=(name,), **fields)
         (message,) = describe_result({}, status, release_command, response)
         assert is_settled(status, release_command, response, NOW_WALL) == (
             "in progress" not in message
@@ -171,12 +171,12 @@ def test_site_drain_reports_number_of_withdrawn_addresses() -> None:
         lb(names[0], ep(f"tcp://{IP_A}:80"), published=(), desired=()),
         lb(names[1], ep(f"tcp://{IP_A}:80"), published=(IP_A,), desired=()),
     )
-    drain, response = (
+    drain_command, response = (
         Command("drain", ("site:fra",), "kim"),
         RespondToCommand(1, True, "", names, (IP_A,)),
     )
     messages = describe_result(
-        dict.fromkeys(names, (IP_A,)), make_status(settled_lb, pending_lb), drain, response
+        dict.fromkeys(names, (IP_A,)), make_status(settled_lb, pending_lb), drain_command, response
     )
     assert messages[0] == "1 address withdrawn from DNS"
     assert messages[1].startswith(f"DNS has not been updated for {names[1]}: ")
@@ -185,9 +185,9 @@ def test_site_drain_reports_number_of_withdrawn_addresses() -> None:
 def test_site_drain_reports_changed_addresses_outside_the_site() -> None:
     addresses = (IP_A, "192.0.2.2")
     www_lb = lb("www.example.org", ep(f"tcp://{IP_A}:80"), published=addresses, desired=addresses)
-    drain = Command("drain", ("site:fra",), "kim")
+    drain_command = Command("drain", ("site:fra",), "kim")
     response = RespondToCommand(1, True, "", (www_lb.name,), (IP_A,))
-    messages = describe_result({www_lb.name: (IP_A,)}, make_status(www_lb), drain, response)
+    messages = describe_result({www_lb.name: (IP_A,)}, make_status(www_lb), drain_command, response)
     assert messages == ("1 address outside this site added to DNS",)
 
 
@@ -198,11 +198,11 @@ def test_held_return_of_another_address_does_not_settle_drain() -> None:
     held_return = make_change("722ada1f", state="held", before=(IP_A,), after=(IP_A, "192.0.2.9"))
     status = make_status(pending_lb, changes=(held_return,))
     response = RespondToCommand(1, True, "drained", (pending_lb.name,), ("192.0.2.2",))
-    drain = Command("drain", ("192.0.2.2",), "kim")
-    assert not is_settled(status, drain, response, NOW_WALL)
+    drain_command = Command("drain", ("192.0.2.2",), "kim")
+    assert not is_settled(status, drain_command, response, NOW_WALL)
     held_withdrawal = replace(held_return, after=(IP_A,), before=(IP_A, "192.0.2.2"))
     assert is_settled(
-        make_status(pending_lb, changes=(held_withdrawal,)), drain, response, NOW_WALL
+        make_status(pending_lb, changes=(held_withdrawal,)), drain_command, response, NOW_WALL
     )
 
 
@@ -289,10 +289,12 @@ def test_sync_of_many_zones_scans_the_changes_only_once() -> None:
             scans.append(self)
             return super().__iter__()
 
-    zones = {name: replace(VERIFIED_ZONE, name=name) for name in ("a.org", "b.org", "c.org")}
-    status = replace(make_status(zones=zones), changes=CountedChanges([make_change()]))
+    zones_by_name = {
+        name: replace(VERIFIED_ZONE, name=name) for name in ("a.org", "b.org", "c.org")
+    }
+    status = replace(make_status(zones=zones_by_name), changes=CountedChanges([make_change()]))
     assert len(describe_result({}, status, sync(), SYNC_RESPONSE, since_wall=NOW_WALL)) == len(
-        zones
+        zones_by_name
     )
     assert len(scans) == 1
 

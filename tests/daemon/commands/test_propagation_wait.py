@@ -35,10 +35,12 @@ def endpoint(**fields: object) -> EndpointView:
 
 
 def drained_status(
-    *changes: ChangeView, published: tuple[str, ...] = (IP_B,), **fields: object
+    *changes: ChangeView, published_ips: tuple[str, ...] = (IP_B,), **fields: object
 ) -> Status:
-    view = endpoint(override=OVERRIDE, counts_as="drained", published=IP_A in published)
-    www_lb = lb(WWW, view, ep(f"tcp://{IP_B}:80"), published=published, desired=(IP_B,), ttl=300)
+    view = endpoint(override=OVERRIDE, counts_as="drained", published=IP_A in published_ips)
+    www_lb = lb(
+        WWW, view, ep(f"tcp://{IP_B}:80"), published=published_ips, desired=(IP_B,), ttl=300
+    )
     operator_state = OperatorState(overrides={OVERRIDE.key: OVERRIDE})
     return make_status(www_lb, **{"changes": changes, "operator": operator_state, **fields})
 
@@ -49,7 +51,7 @@ def wait_end_wall(status: Status) -> float | None:
 
 def test_drain_wait_ends_when_cached_responses_have_expired() -> None:
     applied_change = replace(WITHDRAWAL, state="applied")
-    assert wait_end_wall(drained_status(published=(IP_A, IP_B))) is None, "not written"
+    assert wait_end_wall(drained_status(published_ips=(IP_A, IP_B))) is None, "not written"
     lagging_zone = replace(VERIFIED_ZONE, is_answered=False)
     assert (
         wait_end_wall(drained_status(applied_change, zones={"example.org": lagging_zone})) is None
@@ -121,8 +123,10 @@ def test_endpoint_is_back_when_healthy_and_served_by_name_servers() -> None:
 
     recovery = replace(CONFIRMED_CHANGE, before=(IP_B,), after=(IP_A, IP_B))
     assert restored_at_wall(endpoint(), recovery) == NOW_WALL - 10
-    unconfirmed_zones = {"example.org": replace(VERIFIED_ZONE, unconfirmed_names=frozenset({WWW}))}
-    assert restored_at_wall(endpoint(), recovery, zones=unconfirmed_zones) is None, (
+    unconfirmed_zones_by_name = {
+        "example.org": replace(VERIFIED_ZONE, unconfirmed_names=frozenset({WWW}))
+    }
+    assert restored_at_wall(endpoint(), recovery, zones=unconfirmed_zones_by_name) is None, (
         "its withdrawal may be under way"
     )
     assert restored_at_wall(endpoint(counts_as="dead")) is None, "published, since all are dead"
@@ -136,19 +140,19 @@ def test_endpoint_is_back_when_healthy_and_served_by_name_servers() -> None:
 @pytest.mark.parametrize(
     ("status", "expected_reason"),
     [
-        (drained_status(published=(IP_A, IP_B)), None),
+        (drained_status(published_ips=(IP_A, IP_B)), None),
         (
-            drained_status(published=(IP_A, IP_B), operator=OperatorState()),
+            drained_status(published_ips=(IP_A, IP_B), operator=OperatorState()),
             "cleared by another command",
         ),
         (
-            drained_status(replace(WITHDRAWAL, state="held"), published=(IP_A, IP_B)),
+            drained_status(replace(WITHDRAWAL, state="held"), published_ips=(IP_A, IP_B)),
             "change c0ffee01 is held",
         ),
         (
             drained_status(
                 make_change(state="held", before=(IP_A, IP_B), after=(IP_A,)),
-                published=(IP_A, IP_B),
+                published_ips=(IP_A, IP_B),
             ),
             None,
         ),
@@ -162,14 +166,16 @@ def test_wait_reports_when_operator_action_is_required(
 
 
 def test_expired_drain_is_distinguished_from_cleared_drain() -> None:
-    drain = replace(DRAIN, expires_wall=NOW_WALL + 40)
+    drain_command = replace(DRAIN, expires_wall=NOW_WALL + 40)
     assert too_late_error(drained_status(CONFIRMED_CHANGE), RESPONSE, 49.5, is_over=True).endswith(
         "a longer --for"
     )
-    undrained_status = drained_status(published=(IP_A, IP_B), operator=OperatorState())
-    reason = blocking_reason(undrained_status, replace(drain, expires_wall=NOW_WALL), RESPONSE)
+    undrained_status = drained_status(published_ips=(IP_A, IP_B), operator=OperatorState())
+    reason = blocking_reason(
+        undrained_status, replace(drain_command, expires_wall=NOW_WALL), RESPONSE
+    )
     assert str(reason).endswith("a longer --for")
-    assert "another command" in str(blocking_reason(undrained_status, drain, RESPONSE))
+    assert "another command" in str(blocking_reason(undrained_status, drain_command, RESPONSE))
 
 
 def test_a_pause_matters_until_the_change_is_written() -> None:
@@ -177,7 +183,7 @@ def test_a_pause_matters_until_the_change_is_written() -> None:
         {OVERRIDE.key: OVERRIDE}, {"": Pause("", "audit", "eve", NOW_WALL)}
     )
     reason = blocking_reason(
-        drained_status(published=(IP_A, IP_B), operator=paused_state), DRAIN, RESPONSE
+        drained_status(published_ips=(IP_A, IP_B), operator=paused_state), DRAIN, RESPONSE
     )
     assert 'paused by eve (reason "audit")' in str(reason)
     assert blocking_reason(drained_status(operator=paused_state), DRAIN, RESPONSE) is None

@@ -89,7 +89,7 @@ def test_replica_that_is_the_only_agent_raises_alert(
     alerts = AlertRecorder()
     coordinator = make_coordinator(loader, alerts, *agent_flags)
     coordinator.reload(coordinator._config)
-    assert ("decides-alone" in alerts.active_alerts) is is_only_agent
+    assert ("decides-alone" in alerts.active_alerts_by_kind) is is_only_agent
 
 
 async def test_invalid_kubeconfig_fails_startup(loader: Loader, tmp_path: Path) -> None:

@@ -65,9 +65,9 @@ class DiscoveryHarness:
         self.discovery.configure(Settings((LoadBalancer(name, (), sources=sources),)))
         self.results: list[DiscoveredTargets] = []
 
-    def _apply_result(self, targets: DiscoveredTargets) -> None:
-        self.results.append(targets)
-        self.discovery.set_stored_targets({**self.discovery.targets, **targets})
+    def _apply_result(self, targets_by_source: DiscoveredTargets) -> None:
+        self.results.append(targets_by_source)
+        self.discovery.set_stored_targets({**self.discovery.targets, **targets_by_source})
 
     def hosts(self, source: str = NAME) -> set[str]:
         return {target.host for target in self.discovery.targets.get(source, ())}

@@ -94,11 +94,11 @@ def short_name(rng):
 
 
 def fill_to_capacity(make_name, count, capacity):
-    rng, discovered_targets = random.Random(1), {}
+    rng, targets_by_source = random.Random(1), {}
     for name, declarations in (make_name(rng) for _ in range(count)):
         assert capacity.reserve(name, (), declarations) == ""
-        discovered_targets |= stored_declarations(name, *declarations)
-    return discovered_targets
+        targets_by_source |= stored_declarations(name, *declarations)
+    return targets_by_source
 
 
 def monitor_list_size(base_settings, discovered_targets):
@@ -109,13 +109,13 @@ def monitor_list_size(base_settings, discovered_targets):
 
 def state_bytes(discovered_targets):
     """Return the compressed size of a state in which every name is in the middle of a failover."""
-    rng, owned_rrsets, withdrawal_ages = random.Random(2), {}, {}
+    rng, owned_rrsets_by_key, withdrawal_ages = random.Random(2), {}, {}
     for lb in SETTINGS.with_discovery(discovered_targets, {}).loadbalancers:
         paths = tuple((a, rng.randbytes(4).hex()) for a in lb.addresses)
         for rtype in {*map(rtype_of, lb.addresses)}:
             values = tuple(sorted(a for a in lb.addresses if rtype_of(a) == rtype))
             withdrawal_times = tuple((a, 1.7e9 + 60 * rng.randrange(20)) for a in values[1:])
-            owned_rrsets[RRsetKey(lb.name, rtype)] = OwnedRRset(
+            owned_rrsets_by_key[RRsetKey(lb.name, rtype)] = OwnedRRset(
                 "example.org",
                 30,
                 values,
@@ -128,7 +128,7 @@ def state_bytes(discovered_targets):
         1.0, {name: 2 for name, _ in withdrawal_ages}, frozenset(withdrawal_ages)
     )
     checkpoint = Checkpoint(
-        owned_rrsets, GuardMemory(window, lost=withdrawal_ages), found=discovered_targets
+        owned_rrsets_by_key, GuardMemory(window, lost=withdrawal_ages), found=discovered_targets
     )
     saved_state = configmap_codec._with_rounded_ages(SavedState(StoredState(checkpoint=checkpoint)))
     return len(configmap_codec._compress(saved_state))
@@ -189,7 +189,7 @@ def test_limit_on_endpoints_bounds_the_other_messages():
     wire_monitors = codec.WireMonitors(MonitorList((longest_monitor,), (0,)))
     fetched_list = codec.parse_monitors(wire_monitors.rich_body, is_rich=True)
     report = codec.write_statuses(
-        fetched_list, bytes([DOWN]), {}, changed_indexes=[0], expiries={0: 2e9}
+        fetched_list, bytes([DOWN]), {}, changed_indexes=[0], expiries_by_index={0: 2e9}
     )
     assert repeated_size(report, ENDPOINTS_MAX) < codec.BODY_BYTES_MAX
     ids_message = peer_messages.MonitorIdsMessage(("x" * 64,) * ENDPOINTS_MAX)
@@ -238,13 +238,13 @@ def test_only_growth_is_refused_beyond_a_limit(released_rrsets, address_count, l
     names_with_declarations = [
         incompressible_name(rng, address_count) for _ in range(400 if address_count == 3 else 6)
     ]
-    discovered_targets = {
+    targets_by_source = {
         key: targets
         for name, declarations in names_with_declarations
         for key, targets in stored_declarations(name, *declarations).items()
     }
     capacity, (name, old_declarations) = (
-        NameCapacity(SETTINGS, discovered_targets, released_rrsets),
+        NameCapacity(SETTINGS, targets_by_source, released_rrsets),
         names_with_declarations[0],
     )
     assert capacity.reserve(WEB, (), (declaration(FRA_SOURCE, "192.0.2.1"),)).endswith(limit_text)
@@ -263,8 +263,8 @@ def test_only_growth_is_refused_beyond_a_limit(released_rrsets, address_count, l
 
 def test_released_names_take_room_in_the_configmap():
     rrset = ReleasedRRset("example.org", 30, frozenset(addresses(2)))
-    released_rrsets = {RRsetKey(f"old{i}.{DOMAIN}", "A"): rrset for i in range(5000)}
+    released_rrsets_by_key = {RRsetKey(f"old{i}.{DOMAIN}", "A"): rrset for i in range(5000)}
     name, declarations = typical_name(random.Random(1))
-    assert "ConfigMap" in NameCapacity(SETTINGS, {}, released_rrsets).reserve(
+    assert "ConfigMap" in NameCapacity(SETTINGS, {}, released_rrsets_by_key).reserve(
         name, (), declarations
     )

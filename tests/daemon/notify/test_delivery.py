@@ -325,7 +325,8 @@ async def test_webhook_credentials_are_reread_after_401(tmp_path: Path) -> None:
 def test_message_id_changes_with_each_message_but_not_between_retries() -> None:
     changes = ({"severity": "warning"}, {"sent_wall": 1.0}, {"since_wall": 1.0})
     later_notifications = [
-        replace(FIRING_NOTIFICATION, incident=replace(INCIDENT, **change)) for change in changes
+        replace(FIRING_NOTIFICATION, incident=replace(INCIDENT, **changed_fields))
+        for changed_fields in changes
     ]
     assert (
         len(
@@ -394,9 +395,11 @@ def test_long_messages_are_cut() -> None:
 def test_settings_name_the_installation_and_link_the_manual() -> None:
     manual_url = "https://wiki.example.org/dnslb/docs"
     next_step = "see docs/providers/bind.md#keys, not /srv/docs/notes.md"
-    message = Notification(INCIDENT, "firing", (ALERT._replace(next=next_step),), is_reminder=True)
+    notification = Notification(
+        INCIDENT, "firing", (ALERT._replace(next=next_step),), is_reminder=True
+    )
     payload = build_payload(
-        message, "fra-1", 0.0, NotifyConfig(installation="eu", manual_url=manual_url)
+        notification, "fra-1", 0.0, NotifyConfig(installation="eu", manual_url=manual_url)
     )
     linked_step = f"see {manual_url}/providers/bind.md#keys, not /srv/docs/notes.md"
     assert str(payload["text"]).splitlines() == [
@@ -408,7 +411,7 @@ def test_settings_name_the_installation_and_link_the_manual() -> None:
     assert payload["problems"][0]["next"] == linked_step
     assert (payload["installation"], payload["reminder"]) == ("eu", True)
     assert payload["manual"] == f"{manual_url}/reference/alerts.md#outage"
-    default_payload = build_payload(message, "fra-1", 0.0)
+    default_payload = build_payload(notification, "fra-1", 0.0)
     assert (default_payload["manual"], default_payload["problems"][0]["next"]) == ("", next_step)
 
 
@@ -498,8 +501,8 @@ async def test_documented_pagerduty_example_triggers_and_resolves(tmp_path: Path
             "PagerDuty", tmp_path, "https://events.pagerduty.com/v2/enqueue", url
         )
         warning = Notification(replace(INCIDENT, severity="warning"), "firing", (ALERT,))
-        for message in (warning, FIRING_NOTIFICATION, RESOLVED_NOTIFICATION):
-            assert await deliver(config, message) is None
+        for notification in (warning, FIRING_NOTIFICATION, RESOLVED_NOTIFICATION):
+            assert await deliver(config, notification) is None
     events = [json.loads(body) for body in request_log.bodies]
     assert [event["event_action"] for event in events] == [*["trigger"] * 2, *["resolve"] * 2]
     warning_key, critical_key, *resolved_keys = (event["dedup_key"] for event in events)
@@ -541,8 +544,8 @@ async def test_documented_alertmanager_example_fires_and_resolves(tmp_path: Path
     with http_server(request_log) as url:
         example_url = "http://alertmanager.example.org:9093/api/v2/alerts"
         config = example_config("Alertmanager", tmp_path, example_url, url)
-        for message in (FIRING_NOTIFICATION, RESOLVED_NOTIFICATION):
-            assert await deliver(config, message) is None
+        for notification in (FIRING_NOTIFICATION, RESOLVED_NOTIFICATION):
+            assert await deliver(config, notification) is None
     (firing_alert,), resolved_alerts = map(json.loads, request_log.bodies)
     end_times = [
         datetime.fromisoformat(alert["endsAt"]).timestamp()

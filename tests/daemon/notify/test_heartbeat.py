@@ -43,7 +43,7 @@ class HeartbeatHarness:
             clock,
             self._status,
             may_write=lambda: self.may_write,
-            wake=self._wake,
+            request_status=self._wake,
             alerts=self.alerts,
             make_call=self._make_call,
         )

@@ -29,9 +29,9 @@ class IncidentPoller:
 
     def __init__(self, stored_incidents: Iterable[Incident] = ()) -> None:
         self.mono = 1000.0
-        self.alerts: dict[tuple[str, str], StatusAlert] = {}
-        self.zones: dict[str, ZoneView] = {}
-        self.messages: list[Notification] = []
+        self.alerts_by_key: dict[tuple[str, str], StatusAlert] = {}
+        self.zones_by_name: dict[str, ZoneView] = {}
+        self.notifications: list[Notification] = []
         self.delivery_fails = False
         self.remind_every_s: float | None = None
         self.log = IncidentLog(stored_incidents, self.now)
@@ -52,30 +52,30 @@ class IncidentPoller:
             alert = StatusAlert(
                 severity, kind, subject, self.mono, message, "look", part_of, alert_facts
             )
-            self.alerts[kind, subject] = alert
+            self.alerts_by_key[kind, subject] = alert
 
     def resolve(self, *alert_keys: tuple[str, str]) -> None:
         for key in alert_keys:
-            del self.alerts[key]
+            del self.alerts_by_key[key]
 
     def wait(self, seconds: float) -> list[str]:
         """Advance time, and return the notifications that were sent meanwhile."""
-        message_count = len(self.messages)
-        alerts = link_to_root_causes(self.alerts.values(), self.zones)
-        problems = problems_by_key(make_status(attention=alerts, zones=self.zones))
+        message_count = len(self.notifications)
+        alerts = link_to_root_causes(self.alerts_by_key.values(), self.zones_by_name)
+        problems = problems_by_key(make_status(attention=alerts, zones=self.zones_by_name))
         for _ in range(round(seconds)):
             self.mono += 1
             self.log.update(problems, self.now)
-            for message in (
+            for notification in (
                 []
                 if self.delivery_fails
                 else list(self.log.due_messages(self.now, self.remind_every_s))
             ):
-                self.log.record_delivery(message, self.now)
-                self.messages.append(message)
+                self.log.record_delivery(notification, self.now)
+                self.notifications.append(notification)
         return [
             f"{notification.state} {notification.incident.summary}"
-            for notification in self.messages[message_count:]
+            for notification in self.notifications[message_count:]
         ]
 
 
@@ -119,7 +119,7 @@ def test_flapping_alert_is_notified_once(poller: IncidentPoller) -> None:
         poller.wait(5)
         poller.resolve(ALL_DOWN)
         poller.wait(RESOLVE_S / 2)
-    assert len(poller.messages) == 1
+    assert len(poller.notifications) == 1
     assert poller.wait(RESOLVE_S) == ["resolved www: all-down"]
     poller.fire(ALL_DOWN)
     assert poller.wait(RESOLVE_S) == ["firing www: all-down"]
@@ -135,16 +135,16 @@ def test_alerts_covered_by_overflow_entry_are_not_renotified(poller: IncidentPol
     poller.resolve(("all-down", "more"))
     poller.fire(("all-down", "last"))
     poller.wait(2 * RESOLVE_S)
-    assert len(poller.messages) == 1
-    poller.alerts.clear()
+    assert len(poller.notifications) == 1
+    poller.alerts_by_key.clear()
     poller.wait(2 * RESOLVE_S)
-    assert [message.state for message in poller.messages] == ["firing", "resolved"]
+    assert [notification.state for notification in poller.notifications] == ["firing", "resolved"]
 
 
 def test_alert_that_begins_after_the_overflow_has_ended_is_notified(poller: IncidentPoller) -> None:
     poller.fire(("failover-blocked", "more"), *(("failover-blocked", f"n{n}") for n in range(100)))
     assert len(poller.wait(20)) == 1
-    poller.alerts.clear()
+    poller.alerts_by_key.clear()
     poller.wait(30)
     poller.fire(FAILOVER_BLOCKED)
     assert poller.wait(CRITICAL_DELAY_S) == ["firing www: failover-blocked"]
@@ -167,11 +167,11 @@ def test_critical_alerts_of_one_hold_down_share_an_incident_and_later_ones_do_no
         poller.fire(name)
         poller.wait(1)
     poller.wait(CRITICAL_DELAY_S)
-    assert [len(message.alerts) for message in poller.messages] == [10, 5]
+    assert [len(message.alerts) for message in poller.notifications] == [10, 5]
     poller.resolve(*alert_keys[:10])
     assert poller.wait(RESOLVE_S - 1) == []
     assert poller.wait(1) == ["resolved www0: all-down (and 9 other alerts)"]
-    assert poller.messages[0].incident.id == poller.messages[2].incident.id
+    assert poller.notifications[0].incident.id == poller.notifications[2].incident.id
 
 
 @pytest.mark.parametrize("released_name", ["old", "www"])
@@ -208,7 +208,7 @@ def test_hold_down_counts_the_total_time_within_a_minute(
         poller.wait(4)
         poller.resolve(ALL_DOWN)
         poller.wait(pause_s)
-    assert [notification.state for notification in poller.messages] == ["firing"] * page_count
+    assert [notification.state for notification in poller.notifications] == ["firing"] * page_count
 
 
 def test_escalated_warning_is_sent_again_under_its_id_and_only_once(poller: IncidentPoller) -> None:
@@ -216,7 +216,7 @@ def test_escalated_warning_is_sent_again_under_its_id_and_only_once(poller: Inci
     poller.wait(WARNING_S)
     poller.fire(ZONE)
     assert poller.wait(CRITICAL_DELAY_S) == ["firing example.org: zone-error"]
-    warning_message, critical_message = poller.messages
+    warning_message, critical_message = poller.notifications
     assert warning_message.id != critical_message.id
     assert warning_message.incident.id == critical_message.incident.id
     assert (warning_message.incident.severity, critical_message.incident.severity) == (
@@ -337,7 +337,7 @@ def test_zone_that_worked_while_another_failed_pages(
     poller, zone_count, has_worked, error, expected_messages
 ) -> None:
     def fail_zone(zone: str, last_success_wall: float, error: str) -> None:
-        poller.zones[zone] = ZoneView(zone, last_success_wall, None, False, 1, error, None)
+        poller.zones_by_name[zone] = ZoneView(zone, last_success_wall, None, False, 1, error, None)
         poller.fire(("zone-error", zone), provider_error=error)
 
     start_time = poller.mono
@@ -355,7 +355,7 @@ def test_unexplained_blocked_failover_is_sent_again_once_its_cause_is_known(poll
     poller.fire(ZONE, provider_error="timeout")
     poller.fire(FAILOVER_BLOCKED, causes=(ZONE,))
     poller.wait(300)
-    first_message, second_message = poller.messages
+    first_message, second_message = poller.notifications
     assert first_message.incident.id == second_message.incident.id
     assert first_message.id != second_message.id
     assert [alert.kind for alert in second_message.alerts] == ["zone-error"]
@@ -378,12 +378,12 @@ def test_names_blocked_later_share_a_page_whichever_has_the_obstacle(
     poller.fire(FAILOVER_BLOCKED)
     poller.fire(AGENT_SILENT, severity="warning", part_of="www")
     assert poller.wait(20) == ["firing www: failover-blocked"]
-    poller.alerts.clear()
+    poller.alerts_by_key.clear()
     poller.wait(30)
     poller.fire(*later_keys)
     poller.fire(AGENT_SILENT, severity="warning", part_of="api")
     poller.wait(CRITICAL_DELAY_S)
-    assert [(alert.kind, alert.subject) for alert in poller.messages[-1].alerts] == later_keys
+    assert [(alert.kind, alert.subject) for alert in poller.notifications[-1].alerts] == later_keys
 
 
 def test_state_store_and_its_cause_are_one_problem(poller: IncidentPoller) -> None:
@@ -401,7 +401,7 @@ def test_delayed_notification_names_alerts_that_have_just_ended(poller: Incident
     poller.wait(10)
     poller.delivery_fails = False
     assert poller.wait(RESOLVE_S) == ["firing www: all-down", "resolved www: all-down"]
-    assert [alert.subject for alert in poller.messages[0].alerts] == ["www"]
+    assert [alert.subject for alert in poller.notifications[0].alerts] == ["www"]
 
 
 @pytest.mark.parametrize("delay_s", [10, 2 * RESOLVE_S])
@@ -415,7 +415,7 @@ def test_delayed_notification_names_an_ended_alert_beside_firing_ones(poller, de
     poller.delivery_fails = False
     poller.wait(700)
     page_texts, reminder_texts = (
-        [alert.sentence for alert in notification.alerts] for notification in poller.messages
+        [alert.sentence for alert in notification.alerts] for notification in poller.notifications
     )
     assert page_texts == ["example.org: zone-error", ended_alert_text]
     assert reminder_texts == ["example.org: zone-error"]
@@ -429,7 +429,7 @@ def test_delayed_page_shows_an_alert_at_the_severity_that_opened_it(poller: Inci
     poller.wait(10)
     poller.delivery_fails = False
     poller.wait(1)
-    assert [alert.severity for alert in poller.messages[0].alerts] == ["critical"]
+    assert [alert.severity for alert in poller.notifications[0].alerts] == ["critical"]
 
 
 def test_next_leader_names_the_ended_alert_of_an_undelivered_title(poller: IncidentPoller) -> None:
@@ -439,7 +439,7 @@ def test_next_leader_names_the_ended_alert_of_an_undelivered_title(poller: Incid
     new_poller = IncidentPoller(poller.log.incidents)
     new_poller.fire(ZONE)
     new_poller.wait(1)
-    assert [(alert.kind, alert.subject) for alert in new_poller.messages[0].alerts] == [
+    assert [(alert.kind, alert.subject) for alert in new_poller.notifications[0].alerts] == [
         ZONE,
         ALL_DOWN,
     ]
@@ -451,14 +451,14 @@ def test_undelivered_incident_is_sent_by_the_next_leader_with_the_same_id(
     poller.delivery_fails = True
     poller.fire(ALL_DOWN)
     poller.wait(30)
-    (message,) = poller.log.due_messages(poller.now)
+    (notification,) = poller.log.due_messages(poller.now)
     new_poller = IncidentPoller(poller.log.incidents)
     assert new_poller.wait(1) == ["firing www: all-down"]
-    assert new_poller.messages[0].id == message.id
-    assert [alert[:5] for alert in new_poller.messages[0].alerts] == [
-        alert[:5] for alert in message.alerts
+    assert new_poller.notifications[0].id == notification.id
+    assert [alert[:5] for alert in new_poller.notifications[0].alerts] == [
+        alert[:5] for alert in notification.alerts
     ]
-    assert build_payload(new_poller.messages[0], "b", 0.0)["text"].splitlines()[:2] == [
+    assert build_payload(new_poller.notifications[0], "b", 0.0)["text"].splitlines()[:2] == [
         "critical: all endpoints down (www) [b]",
         "  www: all-down",
     ]
@@ -483,12 +483,12 @@ def test_only_critical_incidents_are_repeated_and_only_on_request(poller: Incide
     assert len(poller.wait(1000)) == 2
     poller.remind_every_s = 600
     assert poller.wait(700) == ["firing www: all-down"] * 2
-    first_page, _, *reminders = poller.messages
+    first_page, _, *reminders = poller.notifications
     assert all(
         notification.is_reminder and notification.incident.id == first_page.incident.id
         for notification in reminders
     )
-    assert len({notification.id for notification in poller.messages}) == 4
+    assert len({notification.id for notification in poller.notifications}) == 4
 
 
 def test_incident_of_an_older_release_continues_and_resolves() -> None:
@@ -496,9 +496,9 @@ def test_incident_of_an_older_release_continues_and_resolves() -> None:
     poller = IncidentPoller([Incident("5f0c", "critical", 900.0, "no response", problems)])
     poller.fire(SERVER_SILENT, ZONE)
     assert poller.wait(2 * STARTUP_GRACE_S) == []
-    poller.alerts.clear()
+    poller.alerts_by_key.clear()
     assert poller.wait(RESOLVE_S) == ["resolved no response"]
-    resolved_incident = poller.messages[0].incident
+    resolved_incident = poller.notifications[0].incident
     assert (resolved_incident.id, resolved_incident.title, resolved_incident.others) == (
         "5f0c",
         "DNS server unreachable",
@@ -513,33 +513,33 @@ def test_every_lasting_critical_alert_is_notified_in_random_sequences(seed: int)
     kinds, subjects = ("all-down", "zone-error"), ("a", "b", "c", "more")
     for _ in range(300):
         key = (rng.choice(kinds), rng.choice(subjects))
-        if key in poller.alerts:
+        if key in poller.alerts_by_key:
             poller.resolve(key)
         else:
             poller.fire(key, severity=rng.choice(("critical", "warning")))
             fired_at_by_key[key] = poller.mono
         poller.wait(rng.randint(1, 20))
-        notified_severities = {
+        notified_severity_by_key = {
             problem[:2]: problem[2]
             for incident in poller.log.incidents
             for problem in incident.problems
         }
-        assert len(notified_severities) == sum(
+        assert len(notified_severity_by_key) == sum(
             len(incident.problems) for incident in poller.log.incidents
         )
-        for key, alert in poller.alerts.items():
+        for key, alert in poller.alerts_by_key.items():
             if (
                 alert.severity == "critical"
                 and poller.mono - fired_at_by_key[key] >= CRITICAL_DELAY_S
             ):
                 assert "critical" in (
-                    notified_severities.get(key),
-                    notified_severities.get((key[0], "more")),
+                    notified_severity_by_key.get(key),
+                    notified_severity_by_key.get((key[0], "more")),
                 )
-    poller.alerts.clear()
+    poller.alerts_by_key.clear()
     poller.wait(RESOLVE_S)
     states_by_incident = {
-        notification.incident.id: notification.state for notification in poller.messages
+        notification.incident.id: notification.state for notification in poller.notifications
     }
     assert set(states_by_incident.values()) == {"resolved"}
 
@@ -550,7 +550,7 @@ def test_page_that_the_receiver_missed_precedes_its_resolution(poller, leader_ch
     poller.fire(ALL_DOWN)
     poller.fire(AGENT_SILENT, severity="warning")
     poller.wait(WARNING_S)
-    poller.alerts.clear()
+    poller.alerts_by_key.clear()
     poller.wait(2 * RESOLVE_S)
     poller = IncidentPoller(poller.log.incidents) if leader_changes else poller
     poller.delivery_fails = False
@@ -559,7 +559,7 @@ def test_page_that_the_receiver_missed_precedes_its_resolution(poller, leader_ch
         "resolved fra-1: agent-silent",
         "resolved www: all-down",
     ]
-    page = poller.messages[0]
+    page = poller.notifications[0]
     assert [(alert.kind, alert.subject) for alert in page.alerts] == [ALL_DOWN]
     assert "ended before it could be delivered" in build_payload(page, "a", 0.0)["text"]
 
@@ -579,7 +579,7 @@ def test_blocked_failover_in_an_outage_keeps_its_page_unless_it_had_ended(
     assert poller.wait(300) == (
         separate_messages if has_ended else ["firing www: failover-blocked"]
     )
-    assert poller.messages[1].alerts[0].kind == "outage"
-    poller.alerts.clear()
+    assert poller.notifications[1].alerts[0].kind == "outage"
+    poller.alerts_by_key.clear()
     poller.wait(RESOLVE_S)
     assert not poller.log.incidents

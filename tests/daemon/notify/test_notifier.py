@@ -94,12 +94,12 @@ class Member:
         await trio.lowlevel.checkpoint()
         return self._deliver
 
-    async def _deliver(self, message: Notification, now_wall: float) -> DeliveryFailure | None:
-        self.attempts.append(message)
+    async def _deliver(self, notification: Notification, now_wall: float) -> DeliveryFailure | None:
+        self.attempts.append(notification)
         await trio.sleep(self.delay_s)
         if self.error is not None:
             return DeliveryFailure(self.error, self.retry_after_s)
-        self.notifications.append(f"{message.state} {message.incident.summary}")
+        self.notifications.append(f"{notification.state} {notification.incident.summary}")
         return None
 
     @property
@@ -304,9 +304,9 @@ async def test_impact_is_qualified_unless_the_leader_sends_it(
     async with running_member(FakeStore(), FakeStore(), is_leader=is_leader) as member:
         member.fire(ALL_DOWN if is_leader else LEASE_ALERT)
         await trio.sleep(CRITICAL_DELAY_S + 2)
-    (message,) = member.attempts
-    assert message.impact.startswith("none known: ")
-    assert message.impact.endswith("known to this instance)") != is_leader
+    (notification,) = member.attempts
+    assert notification.impact.startswith("none known: ")
+    assert notification.impact.endswith("known to this instance)") != is_leader
 
 
 async def test_fenced_out_instance_notifies_without_the_lease(autojump_clock: MockClock) -> None:

@@ -40,9 +40,9 @@ class NotifyingController:
             sim.wait(1)
             alerts = link_to_root_causes(sim.status.attention, sim.status.zones)
             self.log.update(problems_by_key(replace(sim.status, attention=tuple(alerts))), sim.now)
-            for message in list(self.log.due_messages(sim.now)) if should_deliver else ():
-                self.log.record_delivery(message, sim.now)
-                messages.append(f"{message.state} {message.incident.title}")
+            for notification in list(self.log.due_messages(sim.now)) if should_deliver else ():
+                self.log.record_delivery(notification, sim.now)
+                messages.append(f"{notification.state} {notification.incident.title}")
         return messages
 
     def watch(self, seconds, leads=True):
@@ -52,8 +52,8 @@ class NotifyingController:
         for _ in range(round(seconds)):
             self.failover_log.observe(self.sim.status, is_leader=leads)
             self.sim.wait(1)
-            if message := self.failover_log.due_message(self.sim.now):
-                self.failover_payloads.append(build_payload(message, "one", 0.0))
+            if notification := self.failover_log.due_message(self.sim.now):
+                self.failover_payloads.append(build_payload(notification, "one", 0.0))
                 messages.append(self.failover_payloads[-1]["text"])
                 self.failover_log.finish_message(self.sim.now)
         return messages
@@ -139,9 +139,9 @@ def test_delayed_page_names_an_outage_that_has_become_a_warning():
     notifier.collect_incidents(20, should_deliver=False)
     notifier.sim.vote_all({B: "up"})
     notifier.collect_incidents(20, should_deliver=False)
-    (message,) = notifier.log.due_messages(notifier.sim.now)
-    assert message.alerts[0].severity == "critical"
-    assert message.alerts[0].sentence.startswith(f"{WWW} is down")
+    (notification,) = notifier.log.due_messages(notifier.sim.now)
+    assert notification.alerts[0].severity == "critical"
+    assert notification.alerts[0].sentence.startswith(f"{WWW} is down")
 
 
 def test_site_that_fails_gradually_is_one_incident():

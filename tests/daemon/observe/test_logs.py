@@ -18,10 +18,12 @@ log = logging.getLogger("dnslb.tests")
 
 
 def capture_logs(
-    *, debug: bool = False, as_json: bool = False, secrets: tuple[str, ...] = ()
+    *, with_debug: bool = False, as_json: bool = False, secrets: tuple[str, ...] = ()
 ) -> io.StringIO:
     stream = io.StringIO()
-    set_up_logging(debug=debug, as_json=as_json, secrets=map(Secret, secrets), stream=stream)
+    set_up_logging(
+        is_debug=with_debug, as_json=as_json, secrets=map(Secret, secrets), stream=stream
+    )
     return stream
 
 
@@ -107,7 +109,7 @@ def test_debug_and_library_info_records_are_hidden_by_default() -> None:
     logging.getLogger("httpcore").debug("no")
     logging.getLogger("elsewhere").info("no")
     assert stream.getvalue() == ""
-    stream = capture_logs(debug=True)
+    stream = capture_logs(with_debug=True)
     log.debug("yes")
     logging.getLogger("httpx").info("GET https://me:geheim@example.org")
     assert stream.getvalue().endswith("debug yes\n")
@@ -134,7 +136,7 @@ def test_journald_gets_priority_prefixes_and_no_timestamps(
     with (tmp_path / "journal").open("w") as stream:
         file_stat = os.fstat(stream.fileno())
         monkeypatch.setenv("JOURNAL_STREAM", f"{file_stat.st_dev}:{file_stat.st_ino}")
-        set_up_logging(debug=True, as_json=as_json, stream=stream)
+        set_up_logging(is_debug=True, as_json=as_json, stream=stream)
         try:
             raise ValueError("of no use")
         except ValueError:

@@ -39,7 +39,7 @@ OTHER_ZONES = [f"zone{index:02}.example" for index in range(30)]
 class SlowDnsCommand(DnsCommand):
     """A slow command. ``calls`` has each ``get`` zone and ``set`` name."""
 
-    records: dict[str, Sequence[str]] = field(default_factory=dict)
+    addresses_by_name: dict[str, Sequence[str]] = field(default_factory=dict)
     calls: list[str] = field(default_factory=list)
     call_s: float = 1.0
 
@@ -54,12 +54,12 @@ class SlowDnsCommand(DnsCommand):
             lines = (
                 f"{record_name} 60 A {address}\n"
                 for record_name in (name, *extra_args)
-                for address in self.records.get(record_name, ())
+                for address in self.addresses_by_name.get(record_name, ())
             )
             return CapturedOutput(0, "".join(lines).encode(), b"")
         if name.startswith("bad"):
             return CapturedOutput(1, b"", b"rejected")
-        self.records[name] = extra_args[2:]
+        self.addresses_by_name[name] = extra_args[2:]
         return CapturedOutput(0, b"", b"")
 
 
@@ -77,7 +77,7 @@ class Daemon:
 @asynccontextmanager
 async def running_daemon(view_suffix: str = "") -> AsyncIterator[Daemon]:
     script, clock, events = SlowDnsCommand(), FakeClock(), list[Event]()
-    bundle = ProviderBundle(ExecProvider(script, [ZONE, *OTHER_ZONES], "x", ownership=False))
+    bundle = ProviderBundle(ExecProvider(script, [ZONE, *OTHER_ZONES], "x", uses_marker=False))
     gate = WriteGate(clock)
     gate.set_lease(lease())
     context = WorkerContext(with_name_mapping(bundle, "p").provider, gate, clock, events.append)
@@ -114,9 +114,9 @@ def results_by_label(outcome: WriteOutcome) -> dict[str, str]:
 async def test_failover_waits_only_for_the_call_in_flight_and_its_read_back(
     autojump_clock: MockClock, failover_delay_s: float
 ) -> None:
-    backlog = creation_plan(*(f"app{index}" for index in range(30)))
+    backlog_plan = creation_plan(*(f"app{index}" for index in range(30)))
     async with running_daemon() as daemon:
-        daemon.workers_by_zone[ZONE].apply_nowait(backlog)
+        daemon.workers_by_zone[ZONE].apply_nowait(backlog_plan)
         await trio.sleep(failover_delay_s)
         call_count = len(daemon.script.calls)
         daemon.workers_by_zone[ZONE].apply_nowait(failover_plan("www"))
@@ -124,11 +124,11 @@ async def test_failover_waits_only_for_the_call_in_flight_and_its_read_back(
     *earlier_calls, failover_call, _ = daemon.script.calls[call_count:]
     assert failover_call == "set www"
     assert earlier_calls in ([f"get {ZONE}"] * 2, [f"get {ZONE}"] * 3)
-    expected_results = {
-        name.partition(".")[0]: "written" if name in daemon.script.records else "gated"
-        for name, _ in backlog.keys
+    expected_results_by_label = {
+        name.partition(".")[0]: "written" if name in daemon.script.addresses_by_name else "gated"
+        for name, _ in backlog_plan.keys
     }
-    assert results_by_label(daemon.outcome_of(backlog)) == expected_results
+    assert results_by_label(daemon.outcome_of(backlog_plan)) == expected_results_by_label
 
 
 @pytest.mark.parametrize("newer_labels", ["abc", "bc"], ids=["all still due", "one has recovered"])
@@ -148,15 +148,15 @@ async def test_failover_is_not_interrupted_by_a_newer_one_that_repeats_it(
 async def test_write_ends_after_a_batch_if_it_is_outdated_or_slow(
     autojump_clock: MockClock, call_s: float
 ) -> None:
-    backlog = creation_plan(*(f"app{index}" for index in range(30)))
+    backlog_plan = creation_plan(*(f"app{index}" for index in range(30)))
     async with running_daemon() as daemon:
         daemon.script.call_s = call_s
-        daemon.workers_by_zone[ZONE].apply_nowait(backlog)
+        daemon.workers_by_zone[ZONE].apply_nowait(backlog_plan)
         await trio.sleep(0.25)
         if call_s < 1:
             daemon.workers_by_zone[ZONE].apply_nowait(creation_plan("newer"))
         await trio.sleep(60)
-    assert [*results_by_label(daemon.outcome_of(backlog)).values()] == ["written"] * 10 + [
+    assert [*results_by_label(daemon.outcome_of(backlog_plan)).values()] == ["written"] * 10 + [
         "gated"
     ] * 20
 
@@ -191,7 +191,7 @@ async def test_deletion_that_waits_for_a_failed_set_shares_its_failure(
     )
     plan = replace(base_plan, changes=(*base_plan.changes, *move_changes))
     async with running_daemon() as daemon:
-        daemon.script.records[old_key.name] = ["192.0.2.1"]
+        daemon.script.addresses_by_name[old_key.name] = ["192.0.2.1"]
         daemon.workers_by_zone[ZONE].apply_nowait(plan)
         await trio.sleep(60)
     failed_outcome = daemon.outcome_of(plan).split_by_result()[-1]
@@ -215,7 +215,7 @@ async def test_write_that_is_cancelled_while_it_gives_way_makes_no_further_call(
         assert results_by_label(daemon.outcome_of(plan)) == {"a": "written", "b": "gated"}
         daemon.workers_by_zone[ZONE].apply_nowait(creation_plan("c"))
         await trio.sleep(60)
-    assert f"c.{ZONE}" in daemon.script.records
+    assert f"c.{ZONE}" in daemon.script.addresses_by_name
 
 
 @pytest.mark.parametrize("job_kind", ["write", "read"])
@@ -238,7 +238,7 @@ async def test_other_zones_make_no_call_during_a_failover(
         await trio.sleep(60)
     failover_calls = [*[f"get {ZONE}"] * (3 if job_kind == "read" else 2), "set www"]
     assert daemon.script.calls[call_count:][: len(failover_calls)] == failover_calls
-    assert len(daemon.script.records) == len(OTHER_ZONES) + 1
+    assert len(daemon.script.addresses_by_name) == len(OTHER_ZONES) + 1
 
 
 async def test_other_zones_finish_while_failovers_never_end(autojump_clock: MockClock) -> None:

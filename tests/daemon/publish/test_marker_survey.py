@@ -18,16 +18,16 @@ LB_NAMES = [f"{name}.{zone}" for zone in ("a.example", "b.example", "c.example")
 
 
 class ReadOnlyFence:
-    """A fence that can only be read. ``delays_s``: by zone."""
+    """A fence that can only be read. ``delay_by_zone_s``: by zone."""
 
     def __init__(self, **tokens_by_label: FencingToken | None) -> None:
         self.tokens_by_zone = {f"{name}.example": token for name, token in tokens_by_label.items()}
-        self.delays_s: dict[str, float] = {}
+        self.delay_by_zone_s: dict[str, float] = {}
         self.read_zones: list[str] = []
 
     async def read(self, zone: str) -> FencingToken | None:
         self.read_zones.append(zone)
-        await trio.sleep(self.delays_s.get(zone, 0.01))
+        await trio.sleep(self.delay_by_zone_s.get(zone, 0.01))
         if zone not in self.tokens_by_zone:
             raise ProviderRefusal(f"what stands in {zone} is no marker")
         return self.tokens_by_zone[zone]
@@ -68,7 +68,7 @@ async def test_unreadable_marker_is_skipped(autojump_clock: MockClock) -> None:
 
 async def test_slow_marker_read_is_abandoned_at_deadline(autojump_clock: MockClock) -> None:
     fence = ReadOnlyFence(a=token(70), b=token(90))
-    fence.delays_s["b.example"] = math.inf
+    fence.delay_by_zone_s["b.example"] = math.inf
     began_at = trio.current_time()
     assert await newest_epoch(bundle_with_fence(fence), "ours", LB_NAMES) == 70
     assert trio.current_time() - began_at == pytest.approx(MARKER_READ_TIMEOUT_S)

@@ -19,21 +19,21 @@ WWW_LB = lb("www.example.org", ep("tcp://192.0.2.1:80"))
     ("zone", "is_queried", "is_read_again"),
     [
         (VERIFIED_ZONE, True, True),
-        (replace(VERIFIED_ZONE, in_flight=True), False, True),
+        (replace(VERIFIED_ZONE, is_in_flight=True), False, True),
         (replace(VERIFIED_ZONE, is_answered=False), False, True),
         (replace(VERIFIED_ZONE, proxied_lbs=frozenset({"www.example.org"})), False, True),
         # Clients still get the records from before writes began to fail.
         (replace(VERIFIED_ZONE, error="refused"), True, False),
-        (replace(VERIFIED_ZONE, error="refused", in_flight=True), True, False),
+        (replace(VERIFIED_ZONE, error="refused", is_in_flight=True), True, False),
     ],
 )
 def test_records_are_verified_even_while_writes_fail(zone, is_queried, is_read_again) -> None:
     events: list[Event] = []
     status = Watchable(make_status(WWW_LB, zones={zone.name: zone}))
     records = StatusPublishedRecords(status, lambda: True, events.append)
-    expected_records = {RRsetKey("www.example.org", "A"): ("192.0.2.1",)}
+    expected_ips_by_key = {RRsetKey("www.example.org", "A"): ("192.0.2.1",)}
     assert records.records("www.example.org") == (
-        (zone.name, expected_records) if is_queried else None
+        (zone.name, expected_ips_by_key) if is_queried else None
     )
     records.report_mismatch(zone.name)
     assert events == [ZonesPossiblyChanged((zone.name,))] * is_read_again
@@ -46,13 +46,13 @@ def test_type_of_a_withdrawn_address_is_verified_unless_the_name_is_gone(
     view = replace(WWW_LB, published=published_addresses, down_since={"2001:db8::1": 0.0})
     status = Watchable(make_status(view, zones={VERIFIED_ZONE.name: VERIFIED_ZONE}))
     records = StatusPublishedRecords(status, lambda: True, [].append)
-    expected_records = {
+    expected_ips_by_key = {
         RRsetKey(view.name, "A"): published_addresses,
         RRsetKey(view.name, "AAAA"): (),
     }
     assert records.records(view.name) == (
         VERIFIED_ZONE.name,
-        expected_records if published_addresses else {},
+        expected_ips_by_key if published_addresses else {},
     )
     assert records.withdrawn_as_down() == {view.name: {"2001:db8::1"}}
 
@@ -61,6 +61,9 @@ def test_removed_address_is_watched_but_not_reported_as_down() -> None:
     view = replace(WWW_LB, recently_removed=("2001:db8::1",))
     status = Watchable(make_status(view, zones={VERIFIED_ZONE.name: VERIFIED_ZONE}))
     records = StatusPublishedRecords(status, lambda: True, [].append)
-    expected_records = {RRsetKey(view.name, "A"): view.published, RRsetKey(view.name, "AAAA"): ()}
-    assert records.records(view.name) == (VERIFIED_ZONE.name, expected_records)
+    expected_ips_by_key = {
+        RRsetKey(view.name, "A"): view.published,
+        RRsetKey(view.name, "AAAA"): (),
+    }
+    assert records.records(view.name) == (VERIFIED_ZONE.name, expected_ips_by_key)
     assert (records.watched_names(), records.withdrawn_as_down()) == ([view.name], {})

@@ -20,8 +20,10 @@ NEXT_TOKEN = FencingToken("owner", 100, 4, "n1")
 
 
 def duplicate_zone_fences(*inner_fences: FakeFence) -> list[DuplicateZoneFence]:
-    locks = defaultdict[str, trio.Lock](trio.Lock)
-    return [DuplicateZoneFence(fence, locks, lambda zone: True, {}) for fence in inner_fences]
+    locks_by_zone = defaultdict[str, trio.Lock](trio.Lock)
+    return [
+        DuplicateZoneFence(fence, locks_by_zone, lambda zone: True, {}) for fence in inner_fences
+    ]
 
 
 async def test_of_two_providers_that_lead_to_one_zone_only_one_writes() -> None:
@@ -63,17 +65,17 @@ async def test_two_zones_of_one_name_are_both_taken_even_after_a_lost_response()
 
 
 async def test_own_marker_from_before_a_reload_is_not_attributed_to_another_provider() -> None:
-    inner_fence, locks, is_separate_by_zone = (
+    inner_fence, locks_by_zone, is_separate_by_zone = (
         FakeFence(None),
         defaultdict[str, trio.Lock](trio.Lock),
         dict[str, bool](),
     )
-    await DuplicateZoneFence(inner_fence, locks, lambda zone: False, is_separate_by_zone).take(
-        "z", OUR_TOKEN
-    )
-    await DuplicateZoneFence(inner_fence, locks, lambda zone: True, is_separate_by_zone).take(
-        "z@a", OUR_TOKEN
-    )
+    await DuplicateZoneFence(
+        inner_fence, locks_by_zone, lambda zone: False, is_separate_by_zone
+    ).take("z", OUR_TOKEN)
+    await DuplicateZoneFence(
+        inner_fence, locks_by_zone, lambda zone: True, is_separate_by_zone
+    ).take("z@a", OUR_TOKEN)
     assert len(inner_fence.recorded_arguments) == 2
 
 

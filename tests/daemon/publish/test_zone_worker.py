@@ -376,9 +376,11 @@ async def test_a_write_that_hangs_ends_as_unknown(autojump_clock: MockClock) -> 
         lambda b: b.gate.set_lease(lease(nonce="n2")),
         lambda b: b.gate.set_lease(lease(until_boot=b.clock.now().boot + LEASE_MARGIN_S / 2)),
         lambda b: setattr(b.gate, "closed_reason", "stopping"),
-        lambda b: b.pauses.update({"": Pause("", "why", "me", 0.0)}),
-        lambda b: b.pauses.update({ZONE: Pause(ZONE, "why", "me", 0.0)}),
-        lambda b: b.pauses.update({"www.example.org": Pause("www.example.org", "why", "me", 0)}),
+        lambda b: b.pauses_by_scope.update({"": Pause("", "why", "me", 0.0)}),
+        lambda b: b.pauses_by_scope.update({ZONE: Pause(ZONE, "why", "me", 0.0)}),
+        lambda b: b.pauses_by_scope.update(
+            {"www.example.org": Pause("www.example.org", "why", "me", 0)}
+        ),
     ],
     ids=["lost", "term", "nonce", "margin", "closed", "paused", "zone paused", "lb paused"],
 )
@@ -419,7 +421,7 @@ async def test_system_suspend_expires_lease_before_send(
 
 async def test_pause_of_another_name_does_not_block_write(autojump_clock: MockClock) -> None:
     async with running_zone_worker() as harness:
-        harness.pauses["api.example.org"] = Pause("api.example.org", "why", "me", 0.0)
+        harness.pauses_by_scope["api.example.org"] = Pause("api.example.org", "why", "me", 0.0)
         harness.worker.apply_nowait(plan())
         await trio.sleep(1)
         assert len(harness.provider.sent_plans) == 1
@@ -429,8 +431,8 @@ async def test_a_write_under_way_ends_with_the_lease_less_the_margin(
     autojump_clock: MockClock,
 ) -> None:
     async with running_zone_worker(ScriptedProvider(send_s=100)) as harness:
-        start = harness.clock.now()
-        harness.gate.set_lease(lease(until_boot=start.boot + 4))
+        start_time = harness.clock.now()
+        harness.gate.set_lease(lease(until_boot=start_time.boot + 4))
         harness.worker.apply_nowait(plan())
         await trio.sleep(4 - LEASE_MARGIN_S - 0.01)
         assert harness.events == []
@@ -442,11 +444,11 @@ async def test_a_prolonged_lease_prolongs_the_write_but_not_beyond_its_own_limit
     autojump_clock: MockClock,
 ) -> None:
     async with running_zone_worker(ScriptedProvider(send_s=10_000)) as harness:
-        start = harness.clock.now()
-        harness.gate.set_lease(lease(until_boot=start.boot + 4))
+        start_time = harness.clock.now()
+        harness.gate.set_lease(lease(until_boot=start_time.boot + 4))
         harness.worker.apply_nowait(plan())
         await trio.sleep(2)
-        harness.gate.set_lease(lease(until_boot=start.boot + 1000))
+        harness.gate.set_lease(lease(until_boot=start_time.boot + 1000))
         await trio.sleep(10)
         assert harness.events == []
         await trio.sleep(SEND_S_MAX)

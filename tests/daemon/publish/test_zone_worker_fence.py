@@ -122,7 +122,7 @@ async def test_taking_a_marker_ends_with_the_lease(autojump_clock: MockClock) ->
 async def test_pause_does_not_block_taking_marker(autojump_clock: MockClock) -> None:
     """Taking the marker does not change what is published."""
     async with running_zone_worker() as harness:
-        harness.pauses[""] = Pause("", "kim", "a test", 0.0, None)
+        harness.pauses_by_scope[""] = Pause("", "kim", "a test", 0.0, None)
         harness.worker.take_fence_nowait(lease().token)
         await trio.sleep(1)
         assert harness.events == [MarkerClaimEnded(ZONE, lease().token)]

@@ -28,7 +28,7 @@ class ZoneWorkerHarness:
     gate: WriteGate
     clock: FakeClock
     worker: ZoneWorker
-    pauses: dict[str, Pause]
+    pauses_by_scope: dict[str, Pause]
     fence: ScriptedFence
     events: list[Event] = field(default_factory=list)
     other_workers: tuple[ZoneWorker, ...] = ()
@@ -50,8 +50,8 @@ async def running_zone_worker(
 ) -> AsyncIterator[ZoneWorkerHarness]:
     """Run a `ZoneWorkerHarness`. ``options`` has more arguments for the worker's dependencies."""
     provider = provider or ScriptedProvider()
-    clock, pauses, events = FakeClock(), dict[str, Pause](), list[Event]()
-    gate = WriteGate(clock, get_pauses=lambda: pauses)
+    clock, pauses_by_scope, events = FakeClock(), dict[str, Pause](), list[Event]()
+    gate = WriteGate(clock, get_pauses=lambda: pauses_by_scope)
     gate.set_lease(lease())
     fence = ScriptedFence()
     context = WorkerContext(provider, gate, clock, events.append, lambda: 0.25, fence, **options)
@@ -60,5 +60,7 @@ async def running_zone_worker(
     async with trio.open_nursery() as nursery:
         for worker_to_start in (worker, *other_workers):
             nursery.start_soon(worker_to_start.run)
-        yield ZoneWorkerHarness(provider, gate, clock, worker, pauses, fence, events, other_workers)
+        yield ZoneWorkerHarness(
+            provider, gate, clock, worker, pauses_by_scope, fence, events, other_workers
+        )
         nursery.cancel_scope.cancel()

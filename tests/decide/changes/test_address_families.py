@@ -11,7 +11,7 @@ def test_deletion_does_not_rely_on_an_rrset_that_a_write_in_flight_deletes() -> 
     sim = ControllerSim(settings(balancer(WWW, V4, V6))).start()
     sim.vote_all("up")
     sim.wait(10)
-    sim.hold_writes = True
+    sim.holds_writes = True
     sim.vote_all({V6: "down"})
     sim.vote_all({V6: "up", V4: "down"})
     sim.wait(2)

@@ -79,7 +79,7 @@ def test_raised_ttl_is_not_drift_if_the_write_response_was_lost() -> None:
 
 
 def test_raised_ttl_is_not_drift_if_the_leader_stopped_during_the_write() -> None:
-    sim = start_healthy(MinimumTtlSim(make_settings(drift_policy="hold"), hold_writes=True))
+    sim = start_healthy(MinimumTtlSim(make_settings(drift_policy="hold"), holds_writes=True))
     sim._write(sim.queued_plans.pop())
     sim = restart(sim, sim.settings)
     assert len(sim.applied_plans) <= 1

@@ -101,7 +101,7 @@ def test_an_older_serial_is_raised_though_no_address_differs() -> None:
     sim.vote_all("up")
     sim.wait(5)
     plan_count = len(sim.applied_plans)
-    sim.serial_decreased = True
+    sim.has_serial_decreased = True
     sim.command("sync")
     sim.wait(5)
     (plan,) = sim.applied_plans[plan_count:]
@@ -123,7 +123,7 @@ def test_older_serial_is_not_raised_when_writing_is_not_allowed(cause: str) -> N
     if cause == "pause":
         assert sim.command("pause", reason="a test").ok
     plan_count = len(sim.applied_plans)
-    sim.serial_decreased = True
+    sim.has_serial_decreased = True
     sim.command("sync")
     sim.wait(5)
     assert sim.applied_plans[plan_count:] == []
@@ -230,11 +230,11 @@ def test_desired_state_reverting_during_an_in_flight_write_is_not_drift(
     sim = ControllerSim(settings(balancer(WWW, A, B), drift=drift, upload_interval_s=1.0)).start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.hold_writes = True
+    sim.holds_writes = True
     sim.vote_all({A: "down"})
     (pending_plan,) = sim.queued_plans
     sim.command("force-up", A, lb=WWW)
-    sim.queued_plans, sim.hold_writes = [], False
+    sim.queued_plans, sim.holds_writes = [], False
     sim.lose_responses(is_applied)
     sim.feed(sim._write(pending_plan))
     sim.wait(60)
@@ -253,11 +253,11 @@ def test_new_desired_state_during_an_in_flight_write_is_not_drift(
     sim = ControllerSim(settings(balancer(WWW, A, B, C), drift=drift)).start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.hold_writes = True
+    sim.holds_writes = True
     sim.vote_all({A: "down"})
     sim.wait(4)
     sim.vote_all({B: "down"})
-    sim.hold_writes = False
+    sim.holds_writes = False
     sim.lose_responses(is_applied)
     sim.finish_writes()
     if loses_lease:
@@ -277,7 +277,7 @@ def overlapping_writes_sim(drift: str = "report") -> ControllerSim:
     sim = ControllerSim(settings(balancer(WWW, A, B, C, max_withdraw=1.0), drift=drift)).start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.hold_writes = True
+    sim.holds_writes = True
     sim.vote_all({A: "down"})
     sim.wait(4)
     sim.vote_all({B: "down"})

@@ -59,7 +59,7 @@ def test_new_reason_for_an_in_flight_change_causes_no_second_write() -> None:
     sim = ControllerSim(settings(lb)).start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.hold_writes = True
+    sim.holds_writes = True
     sim.vote_all({A: "down"})
     sim.vote_all({C: "down"})
     assert len(sim.queued_plans) == 1
@@ -74,7 +74,7 @@ def test_approval_stays_valid_when_one_held_address_is_forced_down() -> None:
     sim.vote_all("up")
     sim.wait(5)
     sim.vote_all({A: "down", B: "down", C: "down"})
-    sim.hold_writes = True
+    sim.holds_writes = True
     assert sim.command("force-down", B).ok
     assert sim.dns(WWW) == (B, C, D)
     assert sim.command("approve", *sim.held_ids()).ok
@@ -89,7 +89,7 @@ def test_a_plan_with_a_name_that_is_not_ours_is_never_sent(monkeypatch: pytest.M
     sim.vote_all("up")
     sim.wait(5)
     sim.publish("mail.example.org", "198.51.100.25")
-    old_records = dict(sim.records)
+    old_records_by_key = dict(sim.records)
 
     def foreign_change(*_: object) -> Change:
         key = RRsetKey("mail.example.org", "A")
@@ -99,7 +99,7 @@ def test_a_plan_with_a_name_that_is_not_ours_is_never_sent(monkeypatch: pytest.M
     monkeypatch.setattr(ZoneDraft, "to_change", foreign_change)
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(60)
-    assert sim.records == old_records
+    assert sim.records == old_records_by_key
     assert "plan-refused" in sim.alert_kinds()
 
 

@@ -20,7 +20,7 @@ def test_released_records_stay_and_are_listed() -> None:
     sim.wait(1000)
     assert sim.dns(OLD_NAME) == ("192.0.2.2",)
     assert sim.dns(OLD_NAME, "AAAA") == ("2001:db8::2",)
-    assert sim.status.released == (OLD_NAME,)
+    assert sim.status.released_names == (OLD_NAME,)
     assert sim.alert_kinds() == ["released"]
 
 
@@ -56,7 +56,7 @@ def test_completed_deletion_does_not_apply_when_the_name_is_released_again() -> 
     assert not sim.dns(OLD_NAME, "AAAA")
     assert not sim.status.operator.deletions
     assert not sim.state.operator.deletions
-    assert not sim.status.released
+    assert not sim.status.released_names
     reload(sim, WWW, OLD_NAME)
     sim.vote_all("up")
     sim.wait(5)
@@ -64,7 +64,7 @@ def test_completed_deletion_does_not_apply_when_the_name_is_released_again() -> 
     reload(sim, WWW)
     sim.wait(5)
     assert sim.dns(OLD_NAME) == ("192.0.2.2",)
-    assert sim.status.released == (OLD_NAME,)
+    assert sim.status.released_names == (OLD_NAME,)
 
 
 def test_pending_deletion_is_cancelled_if_the_name_is_configured_again() -> None:
@@ -94,7 +94,7 @@ def test_name_with_a_config_error_is_not_released() -> None:
         new_sim.vote_all("up")
         new_sim.wait(1000)
         assert new_sim.dns(OLD_NAME) == ("192.0.2.2",)
-        assert not new_sim.status.released
+        assert not new_sim.status.released_names
         assert not new_sim.command("release", OLD_NAME, delete=True).ok
         assert new_sim.dns(OLD_NAME, "AAAA") == ("2001:db8::2",)
         [alert] = [alert for alert in new_sim.status.attention if alert.subject == OLD_NAME]
@@ -130,7 +130,7 @@ def test_a_released_name_can_be_forgotten() -> None:
     sim = sim_with_released_name()
     assert sim.command("release", OLD_NAME).ok
     assert sim.dns(OLD_NAME) == ("192.0.2.2",)
-    assert not sim.status.released
+    assert not sim.status.released_names
     assert not [key for key in sim.state.checkpoint.owned if key.name == OLD_NAME]
 
 
@@ -146,7 +146,7 @@ def test_pending_deletion_in_a_zone_that_no_longer_exists_can_be_cancelled() -> 
     assert alert.next.endswith(f"run dnslbctl release {OLD_NAME}")
     assert sim.command("release", OLD_NAME).ok
     sim.wait(5)
-    assert not sim.status.released
+    assert not sim.status.released_names
     assert not sim.state.operator.deletions
 
 

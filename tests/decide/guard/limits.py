@@ -17,7 +17,7 @@ def apply_limits(
     limits: GuardSettings,
     now: Now,
 ) -> HeldAddresses:
-    held_addresses: HeldAddresses = {}
-    for _ in guard.apply_limits(withdrawals, published_counts, limits, now, held_addresses):
+    held_ips_by_key: HeldAddresses = {}
+    for _ in guard.apply_limits(withdrawals, published_counts, limits, now, held_ips_by_key):
         pass
-    return held_addresses
+    return held_ips_by_key

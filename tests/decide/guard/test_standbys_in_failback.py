@@ -52,11 +52,11 @@ def test_names_return_to_their_recovered_primary(outage_s: float, standby: str) 
 def test_failback_is_not_held_if_the_primary_recovers_while_the_failover_is_written() -> None:
     endpoints = [endpoint(f"tcp://{ip}:80", priority=int(ip != IP_A)) for ip in (IP_A, IP_B, IP_C)]
     sim = start_sim(settings(balancer(NAMES[0], *endpoints, max_withdraw=0.5)))
-    sim.hold_writes = True
+    sim.holds_writes = True
     sim.vote_all({IP_A: "down"})
     sent_plans, sim.queued_plans = sim.queued_plans, []  # It is too late to cancel this write.
     sim.vote_all({IP_A: "up"})
-    sim.queued_plans, sim.hold_writes = sent_plans, False
+    sim.queued_plans, sim.holds_writes = sent_plans, False
     sim.finish_writes()
     sim.wait(5)
     assert (sim.dns(NAMES[0]), sim.alert_kinds()) == ((IP_A,), [])

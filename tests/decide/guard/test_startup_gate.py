@@ -21,13 +21,13 @@ def report_partial_rounds(sim: ControllerSim, seconds: int) -> None:
 
 
 @pytest.mark.parametrize(
-    ("after_stall", "effect"), [(False, "DNS updates wait"), (True, "withdrawals wait")]
+    ("is_after_stall", "effect"), [(False, "DNS updates wait"), (True, "withdrawals wait")]
 )
 def test_agents_that_never_finish_a_round_raise_a_critical_alert(
-    after_stall: bool, effect: str
+    is_after_stall: bool, effect: str
 ) -> None:
     sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B))).start()
-    if after_stall:
+    if is_after_stall:
         sim.vote_all("up")
         sim.wait(100)
         sim.now = sim.now.advanced_by(5.0)

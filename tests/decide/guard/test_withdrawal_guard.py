@@ -30,21 +30,25 @@ def withdrawal(
 def test_percentage_limit_is_rounded_up_without_floating_point_error(published_count: int) -> None:
     """7 % of 100 is 7, despite binary rounding."""
     for percent in range(100):
-        requests = [withdrawal("w", published_count, percent / 100)]
-        holds = apply_limits(
-            WithdrawalGuard(), requests, {"w": published_count}, GuardSettings(1.0), NOW
+        withdrawals = [withdrawal("w", published_count, percent / 100)]
+        held_ips_by_key = apply_limits(
+            WithdrawalGuard(), withdrawals, {"w": published_count}, GuardSettings(1.0), NOW
         )
         expected_count = -(-Fraction(percent, 100) * published_count // 1)
-        assert published_count - len(holds.get(RRsetKey("w", "A"), ())) == expected_count, percent
+        assert (
+            published_count - len(held_ips_by_key.get(RRsetKey("w", "A"), ())) == expected_count
+        ), percent
 
 
 def test_name_with_a_healthy_endpoint_gets_the_withdrawal_budget_first() -> None:
-    requests = [withdrawal("a", 6, has_healthy=False), withdrawal("b", 6, has_healthy=True)]
-    for ordered_requests in (requests, requests[::-1]):
+    withdrawals = [withdrawal("a", 6, has_healthy=False), withdrawal("b", 6, has_healthy=True)]
+    for ordered_withdrawals in (withdrawals, withdrawals[::-1]):
         guard = WithdrawalGuard()
-        holds = apply_limits(guard, ordered_requests, {"a": 6, "b": 6}, GuardSettings(0.5), NOW)
-        assert set(holds) == {RRsetKey("a", "A")}
-        assert len(holds[RRsetKey("a", "A")]) == 6
+        held_ips_by_key = apply_limits(
+            guard, ordered_withdrawals, {"a": 6, "b": 6}, GuardSettings(0.5), NOW
+        )
+        assert set(held_ips_by_key) == {RRsetKey("a", "A")}
+        assert len(held_ips_by_key[RRsetKey("a", "A")]) == 6
 
 
 def test_repeated_withdrawal_of_one_address_counts_once() -> None:
@@ -63,12 +67,12 @@ def test_repeated_withdrawal_of_one_address_counts_once() -> None:
 def test_held_withdrawal_stays_held_after_the_window_expires() -> None:
     guard = WithdrawalGuard()
     key = RRsetKey("w", "A")
-    requests = [withdrawal("w", 4, 0.5)]
-    held_ips = apply_limits(guard, requests, {"w": 4}, GuardSettings(1.0), NOW)[key]
+    withdrawals = [withdrawal("w", 4, 0.5)]
+    held_ips = apply_limits(guard, withdrawals, {"w": 4}, GuardSettings(1.0), NOW)[key]
     for elapsed_s in (61, 200, 10_000, 10_000_000):
-        held_requests = [requests[0]._replace(addresses=held_ips)]
+        held_withdrawals = [withdrawals[0]._replace(addresses=held_ips)]
         assert apply_limits(
-            guard, held_requests, {"w": 2}, GuardSettings(1.0), NOW.advanced_by(elapsed_s)
+            guard, held_withdrawals, {"w": 2}, GuardSettings(1.0), NOW.advanced_by(elapsed_s)
         ) == {key: held_ips}
     guard.release_held_addresses(key, held_ips)
     assert guard.episode(key) is None
@@ -86,14 +90,14 @@ def test_restored_guard_keeps_its_remaining_window_and_held_withdrawals() -> Non
         new_guard = WithdrawalGuard()
         new_guard.restore(snapshot, age_s, Now(5.0, 5.0, NOW.wall + 10 + age_s))
         assert new_guard.episodes[key].addresses == held_ips
-        extra_request = withdrawal("w", 4, 0.5)
-        extra_request = extra_request._replace(
-            addresses=frozenset(a + "x" for a in extra_request.addresses)
+        extra_withdrawal = withdrawal("w", 4, 0.5)
+        extra_withdrawal = extra_withdrawal._replace(
+            addresses=frozenset(a + "x" for a in extra_withdrawal.addresses)
         )
-        holds = apply_limits(
-            new_guard, [extra_request], {"w": 4}, GuardSettings(1.0, 60.0), Now(5.0, 5.0, 0.0)
+        held_ips_by_key = apply_limits(
+            new_guard, [extra_withdrawal], {"w": 4}, GuardSettings(1.0, 60.0), Now(5.0, 5.0, 0.0)
         )
-        assert len(extra_request.addresses - holds[key]) == budget
+        assert len(extra_withdrawal.addresses - held_ips_by_key[key]) == budget
 
 
 def test_stored_guard_state_is_small_and_yields_the_same_decisions() -> None:
@@ -104,16 +108,17 @@ def test_stored_guard_state_is_small_and_yields_the_same_decisions() -> None:
     for _ in range(50):
         guard, now = WithdrawalGuard(), NOW
         for _ in range(6):
-            requests = [
+            withdrawals = [
                 withdrawal(lb, rng.randint(1, 4), 0.5) for lb in rng.sample([*published_counts], 3)
             ]
             snapshot = guard.to_stored({}, now)
             successor = WithdrawalGuard()
             successor.restore(snapshot, 0.0, now)
             assert snapshot.window is None or len(snapshot.window.base) <= 16
-            expected_holds = apply_limits(guard, requests, published_counts, limits, now)
+            expected_held_by_key = apply_limits(guard, withdrawals, published_counts, limits, now)
             assert (
-                apply_limits(successor, requests, published_counts, limits, now) == expected_holds
+                apply_limits(successor, withdrawals, published_counts, limits, now)
+                == expected_held_by_key
             )
             # A successor's successor, which never saw the whole window, too.
             guard, now = successor, now.advanced_by(5)
@@ -139,7 +144,7 @@ def test_unread_zones_count_toward_the_total_with_their_last_written_records() -
         state=old_sim.state,
         now=old_sim.now.advanced_by(100),
     )
-    new_sim.hold_reads = True
+    new_sim.holds_reads = True
     new_sim.start(guard_age_s=100)
     new_sim.vote_all({lb.addresses[j]: "down" if j < 7 else "up" for lb in lbs for j in range(8)})
     assert len(new_sim.pending_reads) == 5
@@ -182,13 +187,13 @@ def test_storm_of_failing_checks_withdraws_at_most_half(recovery_rate: float) ->
         sim, vote_by_address = twenty_address_sim(), dict.fromkeys(TWENTY_IPS, "up")
         published_count_min, withdrawn_ips = 20, set()
         for _ in range(59):
-            flips = {
+            flipped_votes_by_address = {
                 address: "down" if vote == "up" else "up"
                 for address, vote in vote_by_address.items()
                 if rng.random() < (0.2 if vote == "up" else recovery_rate)
             }
-            vote_by_address |= flips
-            sim.vote_all(flips)
+            vote_by_address |= flipped_votes_by_address
+            sim.vote_all(flipped_votes_by_address)
             published_ips = set(sim.dns(NAME))
             withdrawn_ips |= {*TWENTY_IPS} - published_ips
             published_count_min = min(published_count_min, len(published_ips))
@@ -232,9 +237,9 @@ def test_server_withdrawn_at_two_providers_counts_as_one_withdrawal() -> None:
     """Ten servers, each with an address at two providers: five may leave, as with one provider."""
     limits, names = GuardSettings(0.5), ("w", "w@inside")
     guard = WithdrawalGuard()
-    requests = [withdrawal(lb, 6) for lb in names]
-    holds = apply_limits(guard, requests, dict.fromkeys(names, 10), limits, NOW)
-    assert {key.name: len(ips) for key, ips in holds.items()} == dict.fromkeys(names, 1)
+    withdrawals = [withdrawal(lb, 6) for lb in names]
+    held_ips_by_key = apply_limits(guard, withdrawals, dict.fromkeys(names, 10), limits, NOW)
+    assert {key.name: len(ips) for key, ips in held_ips_by_key.items()} == dict.fromkeys(names, 1)
     snapshot = guard.to_stored({}, NOW)
     new_guard = WithdrawalGuard()
     new_guard.restore(snapshot, 0.0, NOW)

@@ -123,7 +123,7 @@ def test_an_agent_that_alone_sees_most_endpoints_down_is_suspect() -> None:
     sim.wait(5)
 
     def suspects() -> list[str]:
-        return [agent.name for agent in sim.status.agents if agent.suspect]
+        return [agent.name for agent in sim.status.agents if agent.is_suspect]
 
     sim.vote("a1", {IP_A: "down", IP_B: "down"})
     assert suspects() == [], "half is not most"
@@ -147,8 +147,8 @@ def test_an_agent_that_alone_sees_most_endpoints_down_is_suspect() -> None:
 
 def test_disconnected_agent_has_no_vote_until_it_reports_again() -> None:
     sim = start_sim()
-    sim.vote("a1", {}, cut_off=True)
-    sim.vote("a2", {}, cut_off=True)
+    sim.vote("a1", {}, is_cut_off=True)
+    sim.vote("a2", {}, is_cut_off=True)
     sim.vote("a3", {IP_A: "down"})
     assert [agent.fresh for agent in sim.status.agents] == [False, False, True]
     assert "a1 is not reporting" in sim.status.agents[0].sentence
@@ -162,8 +162,8 @@ def test_disconnected_agent_has_no_vote_until_it_reports_again() -> None:
 def test_alerts_about_disconnected_agents_keep_their_severity() -> None:
     sim = start_sim()
     sim.wait(20)
-    sim.vote("a1", {}, cut_off=True)
-    sim.vote("a2", {}, cut_off=True)
+    sim.vote("a1", {}, is_cut_off=True)
+    sim.vote("a2", {}, is_cut_off=True)
     for _ in range(15):
         sim.vote("a3", {IP_A: "up"})
         severity_by_kind = {alert.kind: alert.severity for alert in sim.status.attention}
@@ -182,8 +182,8 @@ def test_agent_with_only_inconclusive_checks_raises_a_warning() -> None:
     sim = ControllerSim(settings(lb, anchors=(anchor,))).start()
     sim.vote_all("up")
     sim.wait(20)
-    reasons = {0: "not checked: no route", 1: "not checked: no route"}
-    sim.vote("a1", {IP_A: "unknown", IP_B: "unknown"}, reasons=decode_reasons(reasons))
+    reasons_by_index = {0: "not checked: no route", 1: "not checked: no route"}
+    sim.vote("a1", {IP_A: "unknown", IP_B: "unknown"}, reasons=decode_reasons(reasons_by_index))
     (alert,) = sim.status.attention
     assert (alert.severity, alert.kind, alert.subject) == ("warning", "agent-suspect", "a1")
     assert alert.sentence == ("all health checks of agent a1 are inconclusive: no route")

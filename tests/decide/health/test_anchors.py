@@ -106,10 +106,10 @@ def test_single_agent_withdraws_nothing_while_no_anchor_responds() -> None:
     sim.vote_all("up")
     sim.wait(30)
     no_response_flags = [m.host in (ENDPOINTS[0], *ANCHORS) for m in sim.status.monitors.monitors]
-    messages = {
+    messages_by_index = {
         index: "no answer yet" for index, is_pending in enumerate(no_response_flags) if is_pending
     }
-    sim.vote("a1", {"192.0.2.1": "down"}, reasons=decode_reasons(messages))
+    sim.vote("a1", {"192.0.2.1": "down"}, reasons=decode_reasons(messages_by_index))
     sim.wait(1)
     sim.vote("a1", "down")
     sim.wait(60)
@@ -150,9 +150,9 @@ def test_later_failures_do_not_renew_the_wait_for_the_anchors(is_disputed: bool)
     flapping_votes = cycle(("down", "up"))
     while sim.now.mono < start_mono + wait_s:
         assert ENDPOINTS[0] in sim.dns("www.example.org")
-        votes = {ENDPOINTS[0]: "down", ENDPOINTS[1]: next(flapping_votes)}
+        votes_by_host = {ENDPOINTS[0]: "down", ENDPOINTS[1]: next(flapping_votes)}
         for agent in agents:
-            sim.vote(agent, votes)
+            sim.vote(agent, votes_by_host)
         sim.wait(0.5)
     assert sim.dns("www.example.org") == ENDPOINTS[1:]
 

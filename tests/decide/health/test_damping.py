@@ -194,7 +194,7 @@ def test_restarting_a_drained_server_is_not_counted_as_a_flap() -> None:
             assert sim.command("clear", address).ok
         assert sim.dns(name) == (address, "192.0.2.2")
         sim.wait(20)
-    assert not any(endpoint.flaps for endpoint in sim.status.loadbalancers[name].endpoints)
+    assert not any(endpoint.flap_count for endpoint in sim.status.loadbalancers[name].endpoints)
 
 
 def test_failure_during_the_recovery_delay_keeps_the_flap_count_from_decaying() -> None:

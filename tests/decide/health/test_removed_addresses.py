@@ -65,13 +65,13 @@ def test_empty_source_does_not_keep_an_address_that_was_dropped_before_the_first
     """Rule 3.11 of `safety.md`."""
     sim = ControllerSim(settings(with_empty_source(discovering_balancer()), adopt_existing=True))
     sim.publish(WWW, A)
-    sim.hold_reads = True
+    sim.holds_reads = True
     sim.start()
     discover(sim, A)
     discover(sim, B)
     sim.vote_all("up")
     sim.wait(15)
-    sim.hold_reads = False
+    sim.holds_reads = False
     sim.refuse_writes(Failure("refused", "not allowed"))
     sim.finish_read()
     sim.wait(15)

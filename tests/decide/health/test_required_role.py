@@ -61,18 +61,21 @@ def test_published_address_without_a_role_check_stays_until_its_check_fails() ->
 def test_total_outage_republishes_a_server_unless_its_last_known_role_is_wrong(
     failures: list[str | None], expected_ips: tuple[str, ...]
 ) -> None:
-    other_check = Endpoint(replace(ROLE_CHECK.monitor, host=IP_B), IP_B)
+    other_endpoint = Endpoint(replace(ROLE_CHECK.monitor, host=IP_B), IP_B)
     sim = ControllerSim(
-        settings(replace(balancer(DB, ROLE_CHECK, other_check), role="primary"))
+        settings(replace(balancer(DB, ROLE_CHECK, other_endpoint), role="primary"))
     ).start()
 
     def report_failures(failure_a: str | None, failure_b: str | None) -> None:
-        votes = {IP_A: "down" if failure_a else "up", IP_B: "down" if failure_b else "up"}
+        votes_by_address = {
+            IP_A: "down" if failure_a else "up",
+            IP_B: "down" if failure_b else "up",
+        }
         failures_by_index = {
             index: text for index, text in enumerate((failure_a, failure_b)) if text
         }
         for agent in sim.settings.agents:
-            sim.vote(agent, votes, reasons=decode_reasons(failures_by_index))
+            sim.vote(agent, votes_by_address, reasons=decode_reasons(failures_by_index))
         sim.wait(15, keep_fresh=False)
 
     report_failures(None, None)

@@ -31,8 +31,8 @@ CDN_HOST = "a.example.net."
 each_kind = pytest.mark.parametrize("kind", ["drain", "force-down"])
 
 
-def www_lb(*checks: str | Endpoint) -> LoadBalancer:
-    return balancer(WWW, IP_1, *checks)
+def www_lb(*endpoints: str | Endpoint) -> LoadBalancer:
+    return balancer(WWW, IP_1, *endpoints)
 
 
 def auto_check_lb() -> LoadBalancer:
@@ -48,8 +48,10 @@ def cname_lb(port: int | None) -> LoadBalancer:
     monitor_by_host = {
         host: Monitor.from_url(url, may_resolve=True) for host, url in url_by_host.items()
     }
-    targets = (cname_endpoint(WWW, Endpoint(m, host), host) for host, m in monitor_by_host.items())
-    return balancer(WWW, *targets, record="CNAME")
+    endpoints = (
+        cname_endpoint(WWW, Endpoint(m, host), host) for host, m in monitor_by_host.items()
+    )
+    return balancer(WWW, *endpoints, record="CNAME")
 
 
 def settle(sim: ControllerSim, *down_ips: str) -> ControllerSim:
@@ -217,12 +219,12 @@ def test_address_that_returns_with_another_check_has_a_last_resort_and_a_warning
     assert active_command_messages(reload(settle(sim), www_lb()).status)[0]["unmatched"]
     sim = change(sim, www_lb(NEW_URL))
     assert sim.dns(WWW) == (IP_1,)
-    warning = alert(sim, "address-reused")
-    assert warning.sentence == (
+    warning_alert = alert(sim, "address-reused")
+    assert warning_alert.sentence == (
         f'{WWW}: {IP_2} may now be another server, but is still drained by kim (reason "test"); '
         f"that override was set for {OLD_URL}"
     )
-    assert warning.next == (
+    assert warning_alert.next == (
         f"if it is the same server, repeat the drain of {IP_2}; otherwise run dnslbctl --lb {WWW} "
         f"clear {OLD_URL}"
     )
@@ -253,9 +255,9 @@ def test_override_of_an_earlier_release_follows_its_address(
 
 
 def test_force_up_that_followed_a_lapsed_drain_in_an_earlier_release_stays_in_effect() -> None:
-    drain = Override(WWW, OLD_URL, "drain", "test", "kim", 1_699_999_000.0)
-    force = Override(WWW, NEW_URL, "force-up", "test", "kim", 1_699_999_500.0)
-    assert start_sim(www_lb(NEW_URL), drain, force).dns(WWW) == (IP_1, IP_2)
+    drain_override = Override(WWW, OLD_URL, "drain", "test", "kim", 1_699_999_000.0)
+    force_override = Override(WWW, NEW_URL, "force-up", "test", "kim", 1_699_999_500.0)
+    assert start_sim(www_lb(NEW_URL), drain_override, force_override).dns(WWW) == (IP_1, IP_2)
 
 
 @each_kind
@@ -405,8 +407,8 @@ def test_force_up_under_a_leader_of_an_earlier_release_replaces_the_drain(
     sim = start_sim(initial_lb)
     assert sim.command("drain", IP_2).ok
     reload(sim, www_lb(NEW_URL) if saw_change else initial_lb)
-    force = Override(WWW, NEW_URL, "force-up", "test", "kim", sim.now.wall)
-    sim.state = sim.state.apply(SetOverrides((force,)))
+    force_override = Override(WWW, NEW_URL, "force-up", "test", "kim", sim.now.wall)
+    sim.state = sim.state.apply(SetOverrides((force_override,)))
     for _ in range(2):
         sim = restart(sim, www_lb(NEW_URL))
         assert sim.dns(WWW) == (IP_1, IP_2)

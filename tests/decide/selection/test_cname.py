@@ -176,9 +176,9 @@ def test_all_names_leave_a_failed_shared_target_and_return_without_approval(has_
 
 def test_total_limit_of_zero_holds_every_switch():
     lbs = [cname_lb({HOST_A: 0, HOST_B: 1}, f"n{i}.example.org") for i in range(12)]
-    config = settings(*lbs)
+    sim_settings = settings(*lbs)
     sim = ControllerSim(
-        replace(config, guard=replace(config.guard, max_withdraw_total=0.0))
+        replace(sim_settings, guard=replace(sim_settings.guard, max_withdraw_total=0.0))
     ).start()
     cname_after_vote(sim, "up")
     cname_after_vote(sim, {HOST_A: "down"})
@@ -218,9 +218,9 @@ def test_replaced_target_stays_until_its_replacement_is_checked():
 
 def test_new_leaders_other_target_is_held_whole():
     old_sim = start_sim(cname_lb({HOST_A: 0, HOST_B: 1}), digest="old")
-    config = settings(cname_lb({HOST_C: 0, HOST_B: 1}), digest="new")
+    new_settings = settings(cname_lb({HOST_C: 0, HOST_B: 1}), digest="new")
     sim = ControllerSim(
-        config, records=old_sim.records, state=old_sim.state, now=old_sim.now
+        new_settings, records=old_sim.records, state=old_sim.state, now=old_sim.now
     ).start()
     assert cname_after_vote(sim, "up") == (HOST_A,)
     assert "held-configuration" in sim.alert_kinds()
@@ -263,7 +263,9 @@ def test_new_cname_waits_for_older_members_but_a_managed_one_keeps_failing_over(
     sim = ControllerSim(settings(cname_lb({HOST_A: 0, HOST_B: 1}))).start()
     sim.feed(MemberConfigsCompared("", ("m3",)))
     assert cname_after_vote(sim, "up") == ()
-    (alert,) = [entry for entry in sim.status.attention if entry.kind == "cname"]
+    (alert,) = [
+        status_alert for status_alert in sim.status.attention if status_alert.kind == "cname"
+    ]
     assert "m3" in alert.sentence
     sim.feed(MemberConfigsCompared("", ()))
     assert (sim.dns(WWW, "CNAME"), sim.alert_kinds()) == ((HOST_A,), [])

@@ -122,15 +122,15 @@ def test_reboot_of_a_cordoned_node_needs_no_failback_approval() -> None:
         sim.vote_all({B: state})
         sim.wait(5)
     report_nodes(sim, A, B)
-    assert (published_ips(sim), endpoint_view(sim, B).flaps) == ((A, B), 0)
+    assert (published_ips(sim), endpoint_view(sim, B).flap_count) == ((A, B), 0)
 
 
 def test_force_up_overrules_a_cordon_and_clear_points_to_kubectl() -> None:
     sim = published_sim(A, B)
     report_nodes(sim, A, B, cordoned_ips=(B,))
-    refusal = sim.command("clear", B)
-    assert not refusal.ok
-    assert "kubectl uncordon node-2" in refusal.sentence
+    response = sim.command("clear", B)
+    assert not response.ok
+    assert "kubectl uncordon node-2" in response.sentence
     assert sim.command("force-up", B).ok
     assert published_ips(sim) == (A, B)
     assert sim.command("clear", B).ok

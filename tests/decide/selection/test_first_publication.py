@@ -79,13 +79,13 @@ def test_address_with_a_check_pending_is_adopted_only_if_a_passing_check_fails(
     vote_rounds: list[dict[str, str]], is_adopted: bool
 ) -> None:
     """Rule 3.3 of `safety.md`."""
-    second_check = endpoint(f"tcp://{C}:80", address=B)
-    sim = ControllerSim(settings(balancer(WWW, A, B, second_check)))
+    second_endpoint = endpoint(f"tcp://{C}:80", address=B)
+    sim = ControllerSim(settings(balancer(WWW, A, B, second_endpoint)))
     sim.publish(WWW, A, B)
     sim.start().vote_all({B: "up"})
-    for votes in (*vote_rounds, {A: "up"}):
+    for votes_by_address in (*vote_rounds, {A: "up"}):
         sim.wait(1)
-        sim.vote_all(votes)
+        sim.vote_all(votes_by_address)
     assert sim.dns(WWW) == ((A,) if is_adopted else (A, B))
     assert bool(sim.held_ids()) != is_adopted
     sim.wait(5)

@@ -31,10 +31,10 @@ def patroni_balancer() -> LoadBalancer:
     )
 
 
-def role_votes(**states: str) -> dict[str, str]:
+def role_votes(**state_by_server: str) -> dict[str, str]:
     """The votes on both endpoints of each server: "replica", "primary" or "down"."""
     return {
-        CHECK_HOSTS[address][role]: "up" if states[server] == role else "down"
+        CHECK_HOSTS[address][role]: "up" if state_by_server[server] == role else "down"
         for server, address in (("a", A), ("b", B), ("c", C))
         for role in ("replica", "primary")
     }

@@ -25,8 +25,10 @@ def next_leader(
     old_sim: ControllerSim, *lbs: LoadBalancer, digest: str = "new", **options: object
 ) -> ControllerSim:
     """Let a member with another configuration take over, with all endpoints healthy."""
-    config = settings(*lbs, digest=digest, **options)
-    sim = ControllerSim(config, records=old_sim.records, state=old_sim.state, now=old_sim.now)
+    leader_settings = settings(*lbs, digest=digest, **options)
+    sim = ControllerSim(
+        leader_settings, records=old_sim.records, state=old_sim.state, now=old_sim.now
+    )
     sim.start()
     sim.vote_all("up")
     sim.wait(5)

@@ -85,7 +85,7 @@ def test_deleting_a_name_that_the_leader_lacks_removes_it_from_the_active_config
 
 def test_outdated_leader_does_not_undo_a_removal_whose_write_is_unconfirmed() -> None:
     old_sim = sim_with_active_config(lb(A, B, C))
-    old_sim.hold_writes = True
+    old_sim.holds_writes = True
     reload(old_sim, lb(A, B), digest="new")
     old_sim.publish(WWW, A, B)
     outdated_settings = settings(lb(A, B, C), digest="old")
@@ -100,7 +100,7 @@ def test_outdated_leader_does_not_undo_a_removal_whose_write_is_unconfirmed() ->
 
 def test_name_that_the_leader_removes_by_a_reload_is_only_a_warning() -> None:
     sim = sim_with_active_config(lb(A, B), balancer("api.example.org", A, B))
-    sim.hold_commits = True
+    sim.holds_commits = True
     reload(sim, lb(A, B), digest="new")
     assert [(alert.severity, alert.kind) for alert in sim.status.attention] == [
         ("warning", "released")
@@ -169,12 +169,12 @@ def test_single_instance_never_holds_a_config_change() -> None:
 def test_active_config_is_stored_before_dns_is_written(voters_agree: bool) -> None:
     """A member that takes over midway must know which configuration the decisions were based on."""
     sim = next_leader(sim_with_active_config(lb(A, B)), lb(A, B, C))
-    sim.hold_commits = True
+    sim.holds_commits = True
     if voters_agree:
         sim.feed(MemberConfigsCompared("new"))
     else:
         sim = sim_with_active_config(lb(A, B))
-        sim.hold_commits = True
+        sim.holds_commits = True
         reload(sim, lb(A, C), digest="newer")
     sim.wait(8)
     assert sim.dns(WWW) == (A, B)
@@ -270,7 +270,7 @@ def test_two_reloads_and_an_approval_during_a_pending_commit_all_take_effect() -
         sim_with_active_config(lb(A, B), balancer(api_name, A, B), balancer(mail_name, A, B)),
         *(lb(A), balancer(api_name, A, B), balancer(mail_name, A, B)),
     )
-    sim.hold_commits = True
+    sim.holds_commits = True
     held_ids = sim.held_ids()
     reload(sim, lb(A), balancer(api_name, A), balancer(mail_name, A, B), digest="newer")
     reload(sim, lb(A), balancer(api_name, A), balancer(mail_name, A), digest="newest")
@@ -278,7 +278,7 @@ def test_two_reloads_and_an_approval_during_a_pending_commit_all_take_effect() -
     assert {sim.dns(name) for name in (WWW, api_name, mail_name)} == {(A, B)}
     sim.finish_commits()
     sim.wait(5)
-    assert sim.responses[7].ok
+    assert sim.responses_by_ticket[7].ok
     assert {sim.dns(name) for name in (WWW, api_name, mail_name)} == {(A,)}
     assert sim.state.checkpoint.precedent.digest == "newest"
 
@@ -371,7 +371,7 @@ def test_name_missing_from_the_config_of_a_new_leader_is_released() -> None:
     other_name = "api.example.org"
     sim = next_leader(sim_with_active_config(lb(A), balancer(other_name, B)), lb(A))
     assert sim.dns(other_name) == (B,)
-    assert (sim.status.released, sim.alert_kinds()) == ((other_name,), ["leader-lacks-name"])
+    assert (sim.status.released_names, sim.alert_kinds()) == ((other_name,), ["leader-lacks-name"])
 
 
 def test_leader_with_an_invalid_config_for_a_name_keeps_its_active_config() -> None:

@@ -53,11 +53,11 @@ def test_priority_failover_works_if_both_configs_have_the_same_priorities() -> N
     """The configurations differ in another setting of the name."""
     old_sim = sim_with_active_config(lb(endpoint_at(A), endpoint_at(B, 1), min_published=1))
     sim = next_leader(old_sim, lb(endpoint_at(A), endpoint_at(B, 1), up_after_s=4.0))
-    sim.hold_writes = True
+    sim.holds_writes = True
     sim.vote_all({A: "down"})
     sim.wait(5)
     assert not sim.held_ids()
-    sim.hold_writes = False
+    sim.holds_writes = False
     sim.finish_writes()
     assert sim.dns(WWW) == (B,)
     sim.vote_all({A: "up"})
@@ -67,15 +67,17 @@ def test_priority_failover_works_if_both_configs_have_the_same_priorities() -> N
 
 
 def test_fallback_works_if_both_configs_have_it() -> None:
-    policy = {"when_all_down": "fallback", "fallback": (D,)}
-    sim = next_leader(sim_with_active_config(lb(A, **policy)), lb(A, up_after_s=4.0, **policy))
+    policy_options = {"when_all_down": "fallback", "fallback": (D,)}
+    sim = next_leader(
+        sim_with_active_config(lb(A, **policy_options)), lb(A, up_after_s=4.0, **policy_options)
+    )
     sim.vote_all({A: "down"})
     sim.wait(5)
     assert sim.dns(WWW) == (D,)
     sim.vote_all({A: "up"})
     sim.wait(20)
     assert sim.dns(WWW) == (A,)
-    sim = next_leader(sim_with_active_config(lb(A)), lb(A, **policy))
+    sim = next_leader(sim_with_active_config(lb(A)), lb(A, **policy_options))
     sim.vote_all({A: "down"})
     sim.wait(5)
     assert sim.dns(WWW) == (A,)

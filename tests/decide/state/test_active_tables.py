@@ -38,9 +38,11 @@ def first_leader(*lbs, names=(WEB, API)):
 
 
 def next_leader(old_sim, *lbs, tables=()):
-    config = settings(*lbs, digest="new", name_tables=tables)
+    leader_settings = settings(*lbs, digest="new", name_tables=tables)
     return declare_and_settle(
-        ControllerSim(config, records=old_sim.records, state=old_sim.state, now=old_sim.now).start()
+        ControllerSim(
+            leader_settings, records=old_sim.records, state=old_sim.state, now=old_sim.now
+        ).start()
     )
 
 

@@ -20,8 +20,8 @@ A, B = "192.0.2.1", "192.0.2.2"
 
 
 def website_lb(path: str = "/", options_path: str = "") -> LoadBalancer:
-    servers = [template_endpoint(WWW, address, path) for address in (A, B)]
-    auto_checks = checks_before_detection(servers, options_path)
+    endpoints = [template_endpoint(WWW, address, path) for address in (A, B)]
+    auto_checks = checks_before_detection(endpoints, options_path)
     return LoadBalancer(WWW, auto_checks.checks, Policy(returns_at_once=True), visits=auto_checks)
 
 
@@ -43,9 +43,11 @@ def report_statuses(sim: ControllerSim, statuses_by_address: Mapping[str, tuple[
                 for monitor in monitors.monitors
             ]
             votes = bytes(DOWN if text else UP for text in results)
-            reasons = decode_reasons({i: text for i, text in enumerate(results) if text})
+            reasons_by_index = decode_reasons({i: text for i, text in enumerate(results) if text})
             sim.feed(
-                ReportArrived(Report(agent, monitors, votes, now.mono, now.wall, reasons=reasons))
+                ReportArrived(
+                    Report(agent, monitors, votes, now.mono, now.wall, reasons=reasons_by_index)
+                )
             )
         sim.wait(5, keep_fresh=False)
 

@@ -18,13 +18,13 @@ from tests.decide.controller_sim import ControllerSim, balancer, settings
 A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 
 
-def report_for(sim: ControllerSim, responses: Responses, seconds: float = 5.0) -> None:
+def report_for(sim: ControllerSim, responses_by_address: Responses, seconds: float = 5.0) -> None:
     """Let all agents report these responses, also for the checks that are derived from them."""
     for _ in range(3):
-        report_responses(sim, responses)
+        report_responses(sim, responses_by_address)
     for _ in range(int(seconds // 5)):
         sim.wait(5, keep_fresh=False)
-        report_responses(sim, responses)
+        report_responses(sim, responses_by_address)
 
 
 def published_sim(*addresses: str, **options: object) -> ControllerSim:

@@ -57,7 +57,7 @@ def send_command(sim: ControllerSim, command: Command) -> int:
 
 def run_command(sim: ControllerSim, command: Command | str) -> RespondToCommand:
     ticket = send_command(sim, stamp_command(sim, command) if isinstance(command, str) else command)
-    return sim.responses[ticket]
+    return sim.responses_by_ticket[ticket]
 
 
 def restart(sim: ControllerSim) -> ControllerSim:
@@ -299,23 +299,23 @@ def test_retry_gets_a_reply_but_is_not_applied_again(sim: ControllerSim) -> None
 def test_command_waits_for_the_commit_of_the_one_before(
     sim: ControllerSim, kind: CommandKind
 ) -> None:
-    sim.hold_commits = True
+    sim.holds_commits = True
     send_command(sim, stamp_command(sim, f"drain {B}"))
     ticket = send_command(sim, stamp_command(sim, f"{kind} {B}"))
-    assert ticket not in sim.responses
+    assert ticket not in sim.responses_by_ticket
     sim.finish_commits()
-    assert sim.responses[ticket].ok
+    assert sim.responses_by_ticket[ticket].ok
     assert B in sim.dns(WWW)
 
 
 def test_concurrent_drains_cannot_remove_every_healthy_address(sim: ControllerSim) -> None:
-    sim.hold_commits = True
+    sim.holds_commits = True
     tickets = [
         send_command(sim, stamp_command(sim, f"drain {address} {WWW}", insist=True))
         for address in (A, B, C)
     ]
     sim.finish_commits()
-    assert [sim.responses[ticket].ok for ticket in tickets] == [True, True, False]
+    assert [sim.responses_by_ticket[ticket].ok for ticket in tickets] == [True, True, False]
 
 
 def test_command_older_than_the_history_is_refused_unless_it_changes_nothing(

@@ -168,7 +168,7 @@ def test_sync_reads_only_the_named_zones_and_rejects_unknown_names() -> None:
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.hold_reads = True
+    sim.holds_reads = True
     response = sim.command("sync", "example.com")
     assert not response.ok
     assert response.sentence == "example.com is not a load balancer or zone that dnslb manages"

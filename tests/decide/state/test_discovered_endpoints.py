@@ -197,13 +197,13 @@ def test_address_that_another_tool_added_is_not_a_list_that_shrinks() -> None:
 
 def test_discovery_result_is_not_held_as_a_configuration_change() -> None:
     """Rule 3.11 of `safety.md`."""
-    config = settings(discovering_balancer(A), digest="same")
-    old_sim = ControllerSim(config).start()
+    sim_settings = settings(discovering_balancer(A), digest="same")
+    old_sim = ControllerSim(sim_settings).start()
     old_sim.vote_all("up")
     old_sim.wait(5)
     discover(old_sim, B)
     sim = ControllerSim(
-        config, records=old_sim.records, state=old_sim.state, now=old_sim.now
+        sim_settings, records=old_sim.records, state=old_sim.state, now=old_sim.now
     ).start()
     sim.vote_all("up")
     sim.wait(5)

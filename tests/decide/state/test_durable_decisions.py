@@ -26,8 +26,8 @@ Votes = dict[str, str]
 ALL_UP = dict.fromkeys(ALL_IPS, "up")
 
 
-def vote_and_wait(sim: ControllerSim, votes: Votes) -> ControllerSim:
-    sim.vote_all(votes)
+def vote_and_wait(sim: ControllerSim, votes_by_ip: Votes) -> ControllerSim:
+    sim.vote_all(votes_by_ip)
     sim.wait(5)
     return sim
 
@@ -51,10 +51,10 @@ def held_withdrawal() -> tuple[ControllerSim, Votes]:
     sim = vote_and_wait(
         ControllerSim(settings(balancer(WWW, *ALL_IPS, max_withdraw=0.25))).start(), ALL_UP
     )
-    votes = ALL_UP | dict.fromkeys((A, B, C), "down")
-    vote_and_wait(sim, votes)
+    votes_by_ip = ALL_UP | dict.fromkeys((A, B, C), "down")
+    vote_and_wait(sim, votes_by_ip)
     assert sim.command("force-down", sim.dns(WWW)[0]).ok
-    return sim, votes
+    return sim, votes_by_ip
 
 
 def held_failback() -> tuple[ControllerSim, Votes]:
@@ -65,19 +65,21 @@ def held_failback() -> tuple[ControllerSim, Votes]:
 
 
 def sim_with_rejected_change(
-    setup: Callable[[], tuple[ControllerSim, Votes]],
+    set_up_hold: Callable[[], tuple[ControllerSim, Votes]],
 ) -> tuple[ControllerSim, Votes]:
-    sim, votes = setup()
+    sim, votes_by_ip = set_up_hold()
     (held_id,) = sim.held_ids()
     assert sim.command("drop", held_id).ok
-    return sim, votes
+    return sim, votes_by_ip
 
 
 def start_successor(sim: ControllerSim, new_settings: Settings | None = None) -> ControllerSim:
     """Return another process on the same state and DNS, without the lease."""
-    records, markers = dict(sim.records), dict(sim.markers)
+    records_by_key, markers_by_zone = dict(sim.records), dict(sim.markers_by_zone)
     new_settings = new_settings or sim.settings
-    new_sim = ControllerSim(new_settings, sim.zones, records, state=sim.state, markers=markers)
+    new_sim = ControllerSim(
+        new_settings, sim.zones, records_by_key, state=sim.state, markers_by_zone=markers_by_zone
+    )
     new_sim.now, new_sim.token = sim.now, sim.token
     return new_sim.start(with_lease=False)
 
@@ -87,24 +89,24 @@ def gain_lease(sim: ControllerSim) -> ControllerSim:
     return sim
 
 
-def restart(sim: ControllerSim, votes: Votes) -> ControllerSim:
+def restart(sim: ControllerSim, votes_by_ip: Votes) -> ControllerSim:
     """Zones are read before any agent reports, and the endpoints become known one by one."""
     new_sim = gain_lease(start_successor(sim))
     new_sim.wait(2)
     for address in ALL_IPS:
-        vote_and_wait(new_sim, {address: votes[address]})
+        vote_and_wait(new_sim, {address: votes_by_ip[address]})
     return new_sim
 
 
-def fail_over(sim: ControllerSim, votes: Votes) -> ControllerSim:
-    return vote_and_wait(gain_lease(vote_and_wait(start_successor(sim), votes)), votes)
+def fail_over(sim: ControllerSim, votes_by_ip: Votes) -> ControllerSim:
+    return vote_and_wait(gain_lease(vote_and_wait(start_successor(sim), votes_by_ip)), votes_by_ip)
 
 
-def regain_lease(sim: ControllerSim, votes: Votes) -> ControllerSim:
+def regain_lease(sim: ControllerSim, votes_by_ip: Votes) -> ControllerSim:
     sim.feed(LeaseChanged(None))
     sim.feed(StateLoaded(sim.state, 0.0))
     sim.log.clear()
-    return vote_and_wait(gain_lease(sim), votes)
+    return vote_and_wait(gain_lease(sim), votes_by_ip)
 
 
 each_hold_kind = pytest.mark.parametrize(
@@ -121,20 +123,22 @@ Transition = Callable[[ControllerSim, Votes], ControllerSim]
 def test_rejection_survives_restart_and_leader_change(
     held: HeldChangeSetup, change: Transition, storing_version: str
 ) -> None:
-    sim, votes = sim_with_rejected_change(held)
+    sim, votes_by_ip = sim_with_rejected_change(held)
     if storing_version == "0.3.0":
         operator_state = sim.state.operator
-        rejections = {
+        rejections_by_id = {
             i: replace(rejection, lb="", kind="") for i, rejection in operator_state.dropped.items()
         }
-        sim.state = replace(sim.state, operator=replace(operator_state, dropped=rejections))
-    old_rejections, old_addresses = sim.state.operator.dropped, sim.dns(WWW)
-    sim = change(sim, votes)
-    assert (sim.state.operator.dropped, sim.dns(WWW)) == (old_rejections, old_addresses)
+        sim.state = replace(sim.state, operator=replace(operator_state, dropped=rejections_by_id))
+    old_rejections_by_id, old_addresses = sim.state.operator.dropped, sim.dns(WWW)
+    sim = change(sim, votes_by_ip)
+    assert (sim.state.operator.dropped, sim.dns(WWW)) == (old_rejections_by_id, old_addresses)
     assert "dropped" in sim.alert_kinds()
     assert not [kind for kind in sim.alert_kinds() if kind.startswith("held-")]
     assert not [
-        text for kind, text in sim.log if kind == "held" and next(iter(old_rejections)) in text
+        text
+        for kind, text in sim.log
+        if kind == "held" and next(iter(old_rejections_by_id)) in text
     ]
 
 
@@ -146,28 +150,32 @@ def test_rejection_survives_a_restart_while_all_endpoints_are_down() -> None:
 
 @each_transition
 def test_rejection_lapses_if_the_record_was_fixed_meanwhile(change: Transition) -> None:
-    sim, votes = sim_with_rejected_change(held_adoption)
+    sim, votes_by_ip = sim_with_rejected_change(held_adoption)
     sim.publish(WWW, *ALL_IPS)
-    assert not change(sim, votes).state.operator.dropped
+    assert not change(sim, votes_by_ip).state.operator.dropped
 
 
 def test_rejection_lapses_although_another_load_balancer_has_no_health_state() -> None:
-    sim, votes = sim_with_rejected_change(held_adoption)
+    sim, votes_by_ip = sim_with_rejected_change(held_adoption)
     sim.publish(WWW, *ALL_IPS)
     sim.settings = settings(balancer(WWW, *ALL_IPS), balancer(API, "192.0.2.77"))
-    assert not restart(sim, votes).state.operator.dropped
+    assert not restart(sim, votes_by_ip).state.operator.dropped
 
 
 def test_rejected_configuration_stays_rejected_while_another_member_leads() -> None:
-    usual = settings(balancer(WWW, A, B), digest="usual")
-    other = settings(balancer(WWW, A, B, C), digest="other")
+    usual_settings = settings(balancer(WWW, A, B), digest="usual")
+    other_settings = settings(balancer(WWW, A, B, C), digest="other")
     sim = vote_and_wait(
-        gain_lease(start_successor(vote_and_wait(ControllerSim(usual).start(), ALL_UP), other)),
+        gain_lease(
+            start_successor(
+                vote_and_wait(ControllerSim(usual_settings).start(), ALL_UP), other_settings
+            )
+        ),
         ALL_UP,
     )
     assert sim.command("drop", *sim.held_ids()).ok
-    sim = vote_and_wait(gain_lease(start_successor(sim, usual)), ALL_UP)
-    sim = vote_and_wait(gain_lease(start_successor(sim, other)), ALL_UP)
+    sim = vote_and_wait(gain_lease(start_successor(sim, usual_settings)), ALL_UP)
+    sim = vote_and_wait(gain_lease(start_successor(sim, other_settings)), ALL_UP)
     assert ("dropped" in sim.alert_kinds(), "held-configuration" in sim.alert_kinds()) == (
         True,
         False,
@@ -179,25 +187,25 @@ def test_rejected_configuration_stays_rejected_while_another_member_leads() -> N
 def test_approval_given_during_a_pause_survives_restart_and_leader_change(
     held: HeldChangeSetup, change: Transition
 ) -> None:
-    sim, votes = held()
+    sim, votes_by_ip = held()
     old_addresses = sim.dns(WWW)
     assert sim.command("pause").ok
     assert sim.command("approve", *sim.held_ids()).ok
-    sim = change(sim, votes)
+    sim = change(sim, votes_by_ip)
     assert sim.dns(WWW) == old_addresses
     assert sim.command("resume").ok
-    assert sim.dns(WWW) == tuple(a for a in ALL_IPS if votes[a] == "up")
+    assert sim.dns(WWW) == tuple(a for a in ALL_IPS if votes_by_ip[a] == "up")
 
 
 def test_release_is_stored_before_it_is_acknowledged() -> None:
     sim = sim_with_released_name()
-    sim.hold_commits = True
+    sim.holds_commits = True
     sim.feed(CommandReceived(99, Command("release", (OLD_NAME,), "kim")))
-    assert 99 not in sim.responses
+    assert 99 not in sim.responses_by_ticket
     sim.finish_commits()
-    assert sim.responses[99].ok
+    assert sim.responses_by_ticket[99].ok
     assert RRsetKey(OLD_NAME, "A") not in sim.state.checkpoint.owned
-    assert not sim.status.released
+    assert not sim.status.released_names
 
 
 def test_release_that_cannot_be_stored_has_no_effect() -> None:
@@ -205,7 +213,7 @@ def test_release_that_cannot_be_stored_has_no_effect() -> None:
     sim.commit_errors.append("the disk is full")
     assert not sim.command("release", OLD_NAME).ok
     sim.wait(60)
-    assert sim.status.released == (OLD_NAME,)
+    assert sim.status.released_names == (OLD_NAME,)
 
 
 def test_deletion_survives_a_change_to_a_leader_with_another_key() -> None:
@@ -218,7 +226,7 @@ def test_deletion_survives_a_change_to_a_leader_with_another_key() -> None:
     assert sim.command("pause").ok
     assert sim.command("release", old_name, delete=True).ok
     sim = vote_and_wait(start_successor(sim, make_settings("two", WWW)), ALL_UP)
-    sim.hold_reads = True
+    sim.holds_reads = True
     gain_lease(sim).pending_reads.sort(key=lambda read: read.zone != "example.org")
     sim.finish_read()
     assert old_name in sim.state.operator.deletions
@@ -227,11 +235,11 @@ def test_deletion_survives_a_change_to_a_leader_with_another_key() -> None:
 def test_expiry_does_not_remove_a_drain_that_is_being_renewed() -> None:
     sim, _ = sim_with_rejected_change(held_adoption)
     assert sim.command("drain", A, expires_wall=sim.now.wall + 10).ok
-    sim.hold_commits = True
+    sim.holds_commits = True
     sim.feed(CommandReceived(99, Command("drain", (A,), "kim", "longer")))
     sim.wait(11)
     sim.finish_commits()
-    assert sim.responses[99].ok
+    assert sim.responses_by_ticket[99].ok
     assert [override.reason for override in sim.state.operator.overrides.values()] == ["longer"]
 
 

@@ -26,8 +26,8 @@ def sim_at_location(
     location: str, state: StoredState, *names: str, **options: object
 ) -> ControllerSim:
     balancers = [balancer(name, *THREE_IPS) for name in names or (NAME,)]
-    config = settings(*balancers, place=location, owner_id="owner", **options)
-    return ControllerSim(config, zones=ZONES, state=state)
+    sim_settings = settings(*balancers, place=location, owner_id="owner", **options)
+    return ControllerSim(sim_settings, zones=ZONES, state=state)
 
 
 def state_published_at(
@@ -83,7 +83,7 @@ def test_records_stay_owned_at_a_new_server_that_has_our_ownership_marker(
     sim = sim_at_location("b", state_published_at("a"), capabilities=WITH_MARKER)
     sim.publish(NAME, *THREE_IPS)
     if marker is not None:
-        sim.markers["example.org"] = marker
+        sim.markers_by_zone["example.org"] = marker
     vote_and_wait(sim.start(), THREE_IPS[0])
     assert sim.dns(NAME) == expected
     assert len(sim.held_ids()) == (expected == THREE_IPS)
@@ -93,7 +93,7 @@ def test_ownership_after_relocation_is_decided_per_zone() -> None:
     sim = sim_at_location(
         "b", state_published_at("a", NAME, OTHER_NAME), NAME, OTHER_NAME, capabilities=WITH_MARKER
     )
-    sim.markers["example.net"] = OUR_TOKEN
+    sim.markers_by_zone["example.net"] = OUR_TOKEN
     sim.publish(NAME, FOREIGN_IP)
     sim.publish(OTHER_NAME, FOREIGN_IP)
     vote_and_wait(sim.start())
@@ -105,14 +105,14 @@ def test_relocation_result_is_stored_before_the_ownership_marker_is_written() ->
     """A crash between the two must not turn unmanaged records into ours."""
     sim = sim_at_location("b", state_published_at("a"), capabilities=WITH_MARKER)
     sim.publish(NAME, FOREIGN_IP)
-    sim.hold_commits = True
+    sim.holds_commits = True
     vote_and_wait(sim.start())
-    assert (sim.markers, sim.dns(NAME)) == ({}, (FOREIGN_IP,))
+    assert (sim.markers_by_zone, sim.dns(NAME)) == ({}, (FOREIGN_IP,))
     sim.finish_commits()
     vote_and_wait(sim)
-    assert sim.markers["example.org"] == sim.token
+    assert sim.markers_by_zone["example.org"] == sim.token
     new_sim = sim_at_location("b", sim.state, capabilities=WITH_MARKER)
-    new_sim.markers.update(sim.markers)
+    new_sim.markers_by_zone.update(sim.markers_by_zone)
     new_sim.publish(NAME, FOREIGN_IP)
     vote_and_wait(new_sim.start())
     assert new_sim.dns(NAME) == (FOREIGN_IP,)
@@ -149,22 +149,22 @@ def test_released_names_stay_owned_only_if_the_relocated_zone_has_our_marker(
         "b", state_published_at("a", NAME, REMOVED_NAME), capabilities=WITH_MARKER
     )
     if has_our_marker:
-        sim.markers["example.org"] = OUR_TOKEN
+        sim.markers_by_zone["example.org"] = OUR_TOKEN
     sim.publish(REMOVED_NAME, *THREE_IPS)
     vote_and_wait(sim.start())
-    assert sim.status.released == ((REMOVED_NAME,) if has_our_marker else ())
+    assert sim.status.released_names == ((REMOVED_NAME,) if has_our_marker else ())
     assert sim.command("release", REMOVED_NAME, delete=True).ok == has_our_marker
     assert sim.dns(REMOVED_NAME) == (() if has_our_marker else THREE_IPS)
 
 
 def test_relocated_zone_is_not_written_until_its_marker_is_readable() -> None:
     sim = sim_at_location("b", state_published_at("a"), capabilities=WITH_MARKER)
-    sim.markers["example.org"] = OUR_TOKEN
+    sim.markers_by_zone["example.org"] = OUR_TOKEN
     sim.publish(NAME, FOREIGN_IP)
     sim.marker_failures.extend([Failure("temporary", "the server is away")] * 3)
     vote_and_wait(sim.start(with_lease=False))
     sim.feed(LeaseChanged(sim.make_lease()))
-    assert (sim.dns(NAME), sim.markers["example.org"]) == ((FOREIGN_IP,), OUR_TOKEN)
+    assert (sim.dns(NAME), sim.markers_by_zone["example.org"]) == ((FOREIGN_IP,), OUR_TOKEN)
     assert sim.status.zones["example.org"].error == "the server is away"
     sim.wait(30)
     assert sim.dns(NAME) == THREE_IPS
@@ -188,7 +188,7 @@ def test_without_a_marker_the_unconfirmed_first_write_of_the_last_leader_is_reco
     addresses: tuple[str, ...],
 ) -> None:
     old_sim = sim_at_location("a", StoredState(), capabilities=WITHOUT_MARKER)
-    old_sim.hold_writes = True
+    old_sim.holds_writes = True
     vote_and_wait(old_sim.start())
     (owned_rrset,) = old_sim.state.checkpoint.owned.values()
     assert (owned_rrset.values, owned_rrset.intended) == ((), THREE_IPS)
@@ -210,17 +210,17 @@ def test_follower_shows_records_published_by_a_member_with_another_location() ->
 
 
 def test_leader_change_between_different_provider_locations_needs_no_approval() -> None:
-    state, markers = state_published_at("a", NAME, REMOVED_NAME), {"example.org": OUR_TOKEN}
+    state, markers_by_zone = state_published_at("a", NAME, REMOVED_NAME), {"example.org": OUR_TOKEN}
     for term, location in enumerate("bab", 1):
         sim = sim_at_location(location, state, capabilities=WITH_MARKER)
-        sim.markers.update(markers)
+        sim.markers_by_zone.update(markers_by_zone)
         sim.publish(NAME, *THREE_IPS)
         sim.publish(REMOVED_NAME, *THREE_IPS)
         sim.start(with_lease=False).feed(LeaseChanged(sim.make_lease(term=term, nonce=f"n{term}")))
         vote_and_wait(sim, THREE_IPS[0])
         assert (sim.dns(NAME), sim.held_ids()) == (THREE_IPS[1:], [])
-        assert sim.status.released == (REMOVED_NAME,)
-        state, markers = sim.state, sim.markers
+        assert sim.status.released_names == (REMOVED_NAME,)
+        state, markers_by_zone = sim.state, sim.markers_by_zone
 
 
 def test_without_a_marker_only_the_manually_edited_name_becomes_unmanaged() -> None:
@@ -234,13 +234,13 @@ def test_without_a_marker_only_the_manually_edited_name_becomes_unmanaged() -> N
     vote_and_wait(sim.start(), THREE_IPS[0])
     assert (sim.dns(NAME), sim.dns(other_name)) == (THREE_IPS[1:], (FOREIGN_IP,))
     assert len(sim.held_ids()) == 1
-    assert sim.status.released == (REMOVED_NAME,)
+    assert sim.status.released_names == (REMOVED_NAME,)
 
 
 def test_name_in_a_different_zone_at_the_new_location_is_unmanaged() -> None:
     sim = sim_at_location("b", state_published_at("a"), capabilities=WITH_MARKER)
     sim.zones = ("www.example.org", "example.org")
-    sim.markers["www.example.org"] = OUR_TOKEN
+    sim.markers_by_zone["www.example.org"] = OUR_TOKEN
     sim.publish(NAME, FOREIGN_IP)
     vote_and_wait(sim.start())
     assert sim.dns(NAME) == (FOREIGN_IP,)
@@ -249,12 +249,12 @@ def test_name_in_a_different_zone_at_the_new_location_is_unmanaged() -> None:
 def test_location_change_at_runtime_makes_existing_records_unmanaged() -> None:
     sim = sim_at_location("a", StoredState(), capabilities=WITH_MARKER).start()
     vote_and_wait(sim)
-    sim.markers.clear()
+    sim.markers_by_zone.clear()
     sim.publish(NAME, FOREIGN_IP)
     (provider,) = sim.settings.providers
     sim.feed(SettingsChanged(replace(sim.settings, providers=(replace(provider, place="b"),))))
     vote_and_wait(sim)
-    assert (sim.dns(NAME), sim.markers) == ((FOREIGN_IP,), {"example.org": sim.token})
+    assert (sim.dns(NAME), sim.markers_by_zone) == ((FOREIGN_IP,), {"example.org": sim.token})
     assert len(sim.held_ids()) == 1
     assert not sim.state.checkpoint.owned.keys() & {RRsetKey(NAME, "A")}
 
@@ -265,7 +265,7 @@ def test_dry_run_shows_the_held_adoption_and_stores_nothing() -> None:
     sim.publish(NAME, FOREIGN_IP)
     vote_and_wait(sim.start(with_lease=False))
     assert len(sim.held_ids()) == 1
-    assert (sim.state, sim.markers) == (state, {})
+    assert (sim.state, sim.markers_by_zone) == (state, {})
 
 
 def test_a_new_state_directory_finds_released_names_by_the_marker() -> None:
@@ -274,26 +274,33 @@ def test_a_new_state_directory_finds_released_names_by_the_marker() -> None:
     ).start()
     vote_and_wait(old_sim)
     sim = sim_at_location("a", StoredState(), capabilities=WITH_MARKER)
-    sim.markers, sim.listed, sim.records = old_sim.markers, old_sim.listed, old_sim.records
+    sim.markers_by_zone, sim.listed, sim.records = (
+        old_sim.markers_by_zone,
+        old_sim.listed,
+        old_sim.records,
+    )
     sim.start(with_lease=False).feed(LeaseChanged(sim.make_lease(term=1, nonce="n2")))
     vote_and_wait(sim)
-    assert (sim.status.released, sim.dns(REMOVED_NAME)) == ((REMOVED_NAME,), THREE_IPS)
+    assert (sim.status.released_names, sim.dns(REMOVED_NAME)) == ((REMOVED_NAME,), THREE_IPS)
     assert sim.command("release", REMOVED_NAME).ok
-    assert sim.status.released == ()
+    assert sim.status.released_names == ()
     new_sim = sim_at_location("a", sim.state, capabilities=WITH_MARKER)
-    new_sim.markers, new_sim.records = sim.markers, sim.records
+    new_sim.markers_by_zone, new_sim.records = sim.markers_by_zone, sim.records
     new_sim.listed = {"example.org": (NAME, REMOVED_NAME)}
     new_sim.start(with_lease=False).feed(LeaseChanged(new_sim.make_lease(term=2, nonce="n3")))
     vote_and_wait(new_sim)
-    assert (new_sim.status.released, new_sim.dns(REMOVED_NAME)) == ((), THREE_IPS)
+    assert (new_sim.status.released_names, new_sim.dns(REMOVED_NAME)) == ((), THREE_IPS)
 
 
 def test_listing_in_the_marker_does_not_make_a_configured_name_owned() -> None:
     old_sim = sim_at_location("a", StoredState(), capabilities=WITH_MARKER).start()
     vote_and_wait(old_sim)
     sim = sim_at_location("a", StoredState(), capabilities=WITH_MARKER)
-    sim.markers, sim.listed = old_sim.markers, {"example.org": (NAME, "www.example.com")}
+    sim.markers_by_zone, sim.listed = (
+        old_sim.markers_by_zone,
+        {"example.org": (NAME, "www.example.com")},
+    )
     sim.publish(NAME, FOREIGN_IP)
     sim.start(with_lease=False).feed(LeaseChanged(sim.make_lease(term=1, nonce="n2")))
     vote_and_wait(sim)
-    assert (sim.dns(NAME), sim.status.released) == ((FOREIGN_IP,), ())
+    assert (sim.dns(NAME), sim.status.released_names) == ((FOREIGN_IP,), ())

@@ -57,9 +57,13 @@ def reload(sim: ControllerSim, *providers: ProviderSettings) -> ControllerSim:
 
 
 def _successor_sim(sim: ControllerSim, *providers: ProviderSettings) -> ControllerSim:
-    records, markers = dict(sim.records), dict(sim.markers)
+    records_by_key, markers_by_zone = dict(sim.records), dict(sim.markers_by_zone)
     return ControllerSim(
-        make_settings(*providers), sim.zones, records, state=sim.state, markers=markers
+        make_settings(*providers),
+        sim.zones,
+        records_by_key,
+        state=sim.state,
+        markers_by_zone=markers_by_zone,
     )
 
 
@@ -71,16 +75,18 @@ def restart(sim: ControllerSim, *providers: ProviderSettings) -> ControllerSim:
 
 def hand_over(sim: ControllerSim, *providers: ProviderSettings) -> ControllerSim:
     """Hand over to a member that has followed from the start, and has its own keys."""
-    member = _successor_sim(
+    successor_sim = _successor_sim(
         sim, *(replace(provider, place=f"{provider.place}'") for provider in providers)
     )
-    member.feed(SettingsChanged(member.settings))
-    member.feed(StateLoaded(type(sim.state)(), 0.0))
-    member.feed(StateLoaded(sim.state, 0.0))
-    member.feed(
-        LeaseChanged(member.make_lease(term=sim.token.term + 1, nonce="n3", clean_start=False))
+    successor_sim.feed(SettingsChanged(successor_sim.settings))
+    successor_sim.feed(StateLoaded(type(sim.state)(), 0.0))
+    successor_sim.feed(StateLoaded(sim.state, 0.0))
+    successor_sim.feed(
+        LeaseChanged(
+            successor_sim.make_lease(term=sim.token.term + 1, nonce="n3", is_clean_start=False)
+        )
     )
-    return member
+    return successor_sim
 
 
 Transition = Callable[..., ControllerSim]
@@ -89,8 +95,10 @@ each_transition = pytest.mark.parametrize("change", [reload, restart, hand_over]
 
 def lb_names_by_provider(sim: ControllerSim) -> dict[str, str]:
     """Return what the name is called at each provider."""
-    zones = sim.status.zones
-    return {zones[lb.zone or ""].provider: name for name, lb in sim.status.loadbalancers.items()}
+    zones_by_name = sim.status.zones
+    return {
+        zones_by_name[lb.zone or ""].provider: name for name, lb in sim.status.loadbalancers.items()
+    }
 
 
 def sim_with_added_provider() -> ControllerSim:
@@ -143,11 +151,11 @@ def test_drains_and_held_changes_stay_with_their_provider(
     providers: tuple[ProviderSettings, ...],
 ) -> None:
     sim = make_sim()
-    lb_names = lb_names_by_provider(sim)
+    name_by_provider = lb_names_by_provider(sim)
     assert sim.command("drain", ALL_IPS[0], lb=f"{WWW}@out").ok
     assert sim.command("drain", ALL_IPS[1], lb=f"{WWW}@in").ok
     vote_and_wait(sim, *ALL_IPS[2:])
-    old_ips_by_provider = {provider: sim.dns(name) for provider, name in lb_names.items()}
+    old_ips_by_provider = {provider: sim.dns(name) for provider, name in name_by_provider.items()}
     held_ids_by_name = {c.key.name: c.id for c in sim.status.changes if c.state == "held"}
     assert (
         ALL_IPS[0] in old_ips_by_provider["out"],
@@ -160,14 +168,18 @@ def test_drains_and_held_changes_stay_with_their_provider(
     )
     sim = vote_and_wait(change(sim, *providers), *ALL_IPS[2:])
     kept_names_by_provider = {
-        table.name: lb_names[table.name] for table in providers if table is not NEW_PROVIDER
+        provider.name: name_by_provider[provider.name]
+        for provider in providers
+        if provider is not NEW_PROVIDER
     }
     assert lb_names_by_provider(sim).items() >= kept_names_by_provider.items()
-    assert {provider: sim.dns(name) for provider, name in lb_names.items()} == old_ips_by_provider
+    assert {
+        provider: sim.dns(name) for provider, name in name_by_provider.items()
+    } == old_ips_by_provider
     assert sorted(sim.held_ids()) == sorted(
         held_ids_by_name[name] for name in kept_names_by_provider.values()
     )
-    assert not sim.status.released
+    assert not sim.status.released_names
     vote_and_wait(sim)
     for provider, name in kept_names_by_provider.items():
         assert set(ALL_IPS) - set(sim.dns(name)) == {ALL_IPS[0 if provider == "out" else 1]}
@@ -353,10 +365,10 @@ def test_drain_of_an_older_release_extends_only_to_a_provider_absent_at_the_upgr
     sim = start_sim(EXTERNAL, INTERNAL)
     assert sim.command("drain", ALL_IPS[0], lb=f"{WWW}@out").ok
     operator_state = sim.state.operator
-    overrides = {
+    overrides_by_key = {
         key: replace(override, decided_for=()) for key, override in operator_state.overrides.items()
     }
-    sim.state = replace(sim.state, operator=replace(operator_state, overrides=overrides))
+    sim.state = replace(sim.state, operator=replace(operator_state, overrides=overrides_by_key))
     sim = vote_and_wait(restart(vote_and_wait(restart(sim, *providers)), EXTERNAL, INTERNAL))
     assert sim.dns(f"{WWW}@in") == internal_ips
 
@@ -380,9 +392,11 @@ def test_dry_run_shows_no_drained_server_at_an_added_provider() -> None:
 
 def test_dry_run_shows_no_drained_discovered_server_at_an_added_provider() -> None:
     def discovery_settings(*providers: ProviderSettings) -> Settings:
-        config = make_settings(*providers)
-        lbs = tuple(replace(discovering_balancer(), name=lb.name) for lb in config.loadbalancers)
-        return replace(config, loadbalancers=lbs)
+        base_settings = make_settings(*providers)
+        lbs = tuple(
+            replace(discovering_balancer(), name=lb.name) for lb in base_settings.loadbalancers
+        )
+        return replace(base_settings, loadbalancers=lbs)
 
     sim = ControllerSim(discovery_settings(EXTERNAL), (ZONE, f"{ZONE}@in")).start()
     discover(sim, *ALL_IPS)
@@ -418,10 +432,10 @@ def test_renaming_a_provider_does_not_republish_a_drained_server(name: str) -> N
     now = f"@{name}" if name else ""
     sim.zones += (ZONE + now,)
     sim.publish(WWW + now, *sim.dns(f"{WWW}@in"))
-    sim.markers[ZONE + now] = sim.markers[f"{ZONE}@in"]
+    sim.markers_by_zone[ZONE + now] = sim.markers_by_zone[f"{ZONE}@in"]
     sim = vote_and_wait(restart(sim, replace(INTERNAL, name=name)))
     assert (sim.dns(WWW + now), sim.held_ids()) == (ALL_IPS[1:], [])
-    assert not sim.status.released
+    assert not sim.status.released_names
 
 
 @pytest.mark.parametrize("only_provider", ["", "in"])
@@ -474,9 +488,9 @@ def test_new_provider_inherits_a_drain_whose_check_has_changed(
             address = internal_ip if name.endswith("@in") else ALL_IPS[0]
             return balancer(name, endpoint(f"tcp://{ALL_IPS[0]}:8080", address), *ALL_IPS[1:])
 
-        config = make_settings(*providers)
-        lbs = tuple(lb(old_lb.name) for old_lb in config.loadbalancers)
-        sim.settings = replace(config, loadbalancers=lbs)
+        base_settings = make_settings(*providers)
+        lbs = tuple(lb(old_lb.name) for old_lb in base_settings.loadbalancers)
+        sim.settings = replace(base_settings, loadbalancers=lbs)
         sim.feed(SettingsChanged(sim.settings))
         vote_and_wait(sim)
 
@@ -491,11 +505,11 @@ def test_new_provider_inherits_a_drain_for_both_the_same_check_and_the_same_addr
     sim = start_sim(EXTERNAL)
     assert sim.command("drain", f"{ALL_IPS[0]}:80").ok
     two_provider_settings = make_settings(EXTERNAL, INTERNAL)
-    same_check, same_address = (
+    same_check_endpoint, same_address = (
         endpoint(f"tcp://{ALL_IPS[0]}:80", "fd00::1"),
         f"tcp://{ALL_IPS[0]}:443",
     )
-    internal_lb = balancer(f"{WWW}@in", same_check, same_address, *ALL_IPS[1:])
+    internal_lb = balancer(f"{WWW}@in", same_check_endpoint, same_address, *ALL_IPS[1:])
     sim.settings = replace(
         two_provider_settings, loadbalancers=(two_provider_settings.loadbalancers[0], internal_lb)
     )

@@ -49,13 +49,13 @@ def test_a_new_lease_does_not_reset_flaps() -> None:
         sim.wait(1)
         sim.vote_all({A: "up"})
         sim.wait(30)
-    flap_count = sim.status.loadbalancers[WWW].endpoints[0].flaps
+    flap_count = sim.status.loadbalancers[WWW].endpoints[0].flap_count
     assert flap_count == 2
     sim.feed(LeaseChanged(None))
     sim.feed(LeaseChanged(sim.make_lease(term=1, nonce="n2")))
     sim.vote_all({A: "down"})
     sim.wait(1)
-    assert sim.status.loadbalancers[WWW].endpoints[0].flaps == flap_count + 1
+    assert sim.status.loadbalancers[WWW].endpoints[0].flap_count == flap_count + 1
 
 
 def test_full_disk_blocks_writes_without_a_crash_until_space_is_available() -> None:
@@ -98,7 +98,7 @@ def test_commit_failure_under_an_old_lease_raises_no_alert_and_blocks_nothing() 
     sim.vote_all({A: "down"})
     sim.wait(40)
     assert "state-store" in sim.alert_kinds()
-    sim.hold_commits = True
+    sim.holds_commits = True
     assert not sim.commit_errors
     sim.wait(40)
     sim.feed(LeaseChanged(None))
@@ -118,7 +118,7 @@ def test_new_lease_waits_for_the_pending_commit_of_this_instance() -> None:
     sim.vote_all("up")
     sim.wait(5)
     sim.vote_all({A: "down", B: "down"})
-    sim.hold_commits = True
+    sim.holds_commits = True
     sim.vote_all({ip_c: "down"})
     held_ids = sim.held_ids()
     assert len(held_ids) == len(sim.pending_commits) == 1

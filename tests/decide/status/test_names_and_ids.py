@@ -79,7 +79,8 @@ def test_change_has_one_id_in_the_list_and_in_the_log_of_every_member():
     leader.refuse_writes(None)
     leader.wait(30)
     confirmed_rrsets = tuple(
-        ConfirmedRRset(rrset, 1.0) for rrset in leader.expected_rrsets["example.org"].values()
+        ConfirmedRRset(rrset, 1.0)
+        for rrset in leader.expected_rrsets_by_zone["example.org"].values()
     )
     leader.feed(PublicationChecked(VerificationReport("example.org", confirmed_rrsets)))
     follower.feed(StateLoaded(leader.state, 0.0))

@@ -81,7 +81,7 @@ def test_failover_to_a_standby_is_not_attributed_to_its_cleared_drain() -> None:
 
 def test_health_count_that_changed_during_the_write_is_brought_up_to_date() -> None:
     sim = start_sim()
-    sim.hold_writes = True
+    sim.holds_writes = True
     sim.vote_all({IP_A: "down"})
     sim.vote_all({IP_A: "down", IP_B: "down"})
     sim.finish_writes()
@@ -99,7 +99,7 @@ def _finish_sent_write_after_vote(sim: ControllerSim, vote: str) -> None:
 
 def test_recovery_during_the_write_does_not_erase_the_reason_for_a_withdrawal() -> None:
     sim = start_sim()
-    sim.hold_writes = True
+    sim.holds_writes = True
     sim.vote_all({IP_A: "down"})
     _finish_sent_write_after_vote(sim, "up")
     text = f"{WWW} A: withdraws {IP_A}: 2 of 3 addresses healthy before the write (now 3)"
@@ -110,7 +110,7 @@ def test_failure_during_the_write_does_not_erase_the_reason_for_an_addition() ->
     sim = start_sim()
     sim.vote_all({IP_A: "down"})
     sim.wait(5)
-    sim.hold_writes = True
+    sim.holds_writes = True
     sim.vote_all("up")
     _finish_sent_write_after_vote(sim, "down")
     text = f"{WWW} A: adds {IP_A}: 3 of 3 addresses healthy before the write (now 2)"

@@ -70,7 +70,7 @@ def test_normal_failover_raises_nothing():
 @pytest.mark.parametrize("down_after_s", [0, 20])
 def test_write_that_hangs_fires_30_s_after_down_after_and_resolves(down_after_s):
     sim = healthy_sim(balancer(WWW, A, B, down_after_s=down_after_s))
-    sim.hold_writes = True
+    sim.holds_writes = True
     sim.vote_all({A: "down"})
     alert = assert_fires_after(sim, down_after_s + 30)
     assert A in alert.sentence
@@ -122,7 +122,7 @@ def test_update_that_resumes_after_a_read_failure_is_not_reported_as_a_bug(zone_
 
     monkeypatch.setattr(sim, "_execute", record_causes)
     sim.refuse_reads(None)
-    sim.hold_commits = True
+    sim.holds_commits = True
     sim.command("sync")
     sim.wait(1)
     sim.finish_commits()
@@ -165,7 +165,9 @@ def test_name_server_that_still_returns_the_address_fires_once_it_is_overdue():
     key = RRsetKey(WWW, "A")
     for is_overdue in (False, True):
         lag = ServerLag("ns2", False, f"returns {A}", (str(key),), 1, sim.now.wall, is_overdue)
-        verification = VerificationReport("example.org", lagging=(lag,), answered=((key, (A, B)),))
+        verification = VerificationReport(
+            "example.org", lagging=(lag,), served_ips=((key, (A, B)),)
+        )
         sim.feed(PublicationChecked(verification))
         assert len(blocked_alerts(sim)) == is_overdue
     assert f"{A} is down but still returned for {WWW}" in blocked_alerts(sim)[0].sentence
@@ -186,7 +188,9 @@ def test_blocked_address_does_not_hide_one_that_a_name_server_still_returns():
     key = RRsetKey(WWW, "A")
     lag = ServerLag("ns2", False, f"returns {C}", (str(key),), 1, sim.now.wall, True)
     responses = ((key, (A, B, C)),)
-    sim.feed(PublicationChecked(VerificationReport("example.org", (), (lag,), answered=responses)))
+    sim.feed(
+        PublicationChecked(VerificationReport("example.org", (), (lag,), served_ips=responses))
+    )
     (alert,) = blocked_alerts(sim)
     assert alert.sentence.startswith(f"{A} is down but not withdrawn")
     assert alert.sentence.endswith(f"A name server also still returns the withdrawn {C}")
@@ -236,7 +240,7 @@ def test_more_names_than_are_listed_still_share_one_cause():
 def test_override_keeps_its_severity(command):
     sim = healthy_sim(balancer(WWW, A, B, C))
     assert sim.command(*command).ok
-    sim.hold_writes = True
+    sim.holds_writes = True
     sim.vote_all({A: "down", C: "down" if command[0] == "drain" else "up"})
     assert_no_alert(sim)
     assert A in sim.dns(WWW)
@@ -245,7 +249,7 @@ def test_override_keeps_its_severity(command):
 @pytest.mark.parametrize("min_published", [3, 0.75])
 def test_min_published_excuses_only_the_addresses_that_it_needs(min_published):
     sim = healthy_sim(balancer(WWW, A, B, C, D, min_published=min_published))
-    sim.hold_writes = True
+    sim.holds_writes = True
     sim.vote_all({A: "down", B: "down"})
     assert_fires_after(sim, 30)
     sim.finish_writes()
@@ -256,10 +260,10 @@ def test_min_published_excuses_only_the_addresses_that_it_needs(min_published):
 def min_published_sim(**policy) -> ControllerSim:
     """Simulate that B is down but kept in DNS, and the withdrawn C has just recovered."""
     sim = healthy_sim(balancer(WWW, A, B, C, min_published=2, **policy))
-    for votes in ({C: "down"}, {B: "down"}):
-        sim.vote_all(votes)
+    for votes_by_address in ({C: "down"}, {B: "down"}):
+        sim.vote_all(votes_by_address)
         sim.wait(100)
-    sim.hold_writes = True
+    sim.holds_writes = True
     sim.vote_all({C: "up"})
     return sim
 
@@ -278,7 +282,7 @@ def test_min_published_excuses_an_address_while_its_replacement_awaits_failback(
 def test_drift_setting_is_no_excuse_for_a_record_that_was_never_read():
     old_sim = healthy_sim(drift="hold")
     sim = ControllerSim(old_sim.settings, records=old_sim.records, state=old_sim.state)
-    sim.hold_reads = True
+    sim.holds_reads = True
     sim.start().vote_all({A: "down", B: "up"})
     assert "has not been able to read the zone" in assert_fires_after(sim, 30).sentence
 
@@ -305,8 +309,8 @@ def test_new_leaders_wait_is_excluded():
     sim = healthy_sim(capabilities=Capabilities(write_s_max=20.0))
     sim.feed(LeaseChanged(None))
     sim.vote_all({A: "down"})
-    sim.hold_writes = True
-    sim.feed(LeaseChanged(sim.make_lease(term=2, clean_start=False)))
+    sim.holds_writes = True
+    sim.feed(LeaseChanged(sim.make_lease(term=2, is_clean_start=False)))
     assert_fires_after(sim, 50)
 
 
@@ -328,7 +332,7 @@ def test_damping_of_the_alternative_and_recovery_from_a_total_outage_are_exclude
 def test_failed_address_that_is_no_longer_configured_is_covered():
     sim = healthy_sim()
     sim.feed(SettingsChanged(settings(balancer(WWW, B, C))))
-    sim.hold_writes = True
+    sim.holds_writes = True
     sim.vote_all({A: "down"})
     assert A in assert_fires_after(sim, 30).sentence
 
@@ -339,7 +343,7 @@ def sim_adding_c(write_state: str) -> ControllerSim:
     sim.vote_all({C: "down"})
     sim.wait(70)
     if write_state == "in flight":
-        sim.hold_writes = True
+        sim.holds_writes = True
     else:
         sim.lose_responses(is_applied=True)
         sim.refuse_reads("timed out")
@@ -357,7 +361,7 @@ def test_address_of_an_unconfirmed_write_counts_as_possibly_published(write_stat
     assert f"{C} is down but may still be in {WWW}" in assert_fires_after(sim, 30).sentence
     (outage_alert,) = (alert for alert in sim.status.attention if alert.subject == C)
     assert "not in DNS" not in outage_alert.sentence
-    sim.hold_writes, sim.queued_plans = False, sent + sim.queued_plans
+    sim.holds_writes, sim.queued_plans = False, sent + sim.queued_plans
     sim.refuse_reads(None)
     sim.finish_writes()
     sim.wait(60)
@@ -400,7 +404,7 @@ def test_zone_alert_stays_critical_when_reads_start_to_fail_too():
 
 def test_alert_does_not_claim_that_a_record_that_was_never_read_has_the_address():
     sim = ControllerSim(settings(balancer(WWW, A, B)))
-    sim.hold_reads = True
+    sim.holds_reads = True
     sim.start().vote_all({A: "down", B: "up"})
     sim.wait(40)
     (alert,) = blocked_alerts(sim)
@@ -416,7 +420,7 @@ def test_stored_record_of_one_type_does_not_hide_an_unread_record_of_the_other()
     old_sim.wait(70)
     assert set(old_sim.state.checkpoint.owned) == {RRsetKey(WWW, "AAAA")}
     sim = ControllerSim(old_sim.settings, records=old_sim.records, state=old_sim.state)
-    sim.hold_reads = True
+    sim.holds_reads = True
     sim.start().vote_all({A: "down", B: "up", ipv6: "up"})
     assert assert_fires_after(sim, 30).sentence.startswith(f"{A} is down but may still be in {WWW}")
 
@@ -481,7 +485,7 @@ def test_forced_down_address_that_fails_and_cannot_be_replaced_fires():
 
 def test_min_published_is_no_excuse_for_a_name_without_a_working_address():
     sim = healthy_sim(balancer(WWW, A, endpoint(f"tcp://{B}:80", priority=1), min_published=2))
-    sim.hold_writes = True
+    sim.holds_writes = True
     sim.vote_all({A: "down"})
     assert "the provider has not responded" in assert_fires_after(sim, 30).sentence
 
@@ -492,7 +496,7 @@ def test_name_server_that_returns_only_failed_addresses_fires_without_an_alterna
     sim.vote_all({B: "unknown"})
     key = RRsetKey(WWW, "A")
     lag = ServerLag("ns2", False, f"returns {A}", (str(key),), 1, sim.now.wall, overdue=True)
-    verification = VerificationReport("example.org", lagging=(lag,), answered=((key, (A,)),))
+    verification = VerificationReport("example.org", lagging=(lag,), served_ips=((key, (A,)),))
     sim.feed(PublicationChecked(verification))
     assert f"{A} is down but still returned" in blocked_alerts(sim)[0].sentence
 
@@ -536,7 +540,7 @@ def test_watchdogs_alerts_end_with_the_lease():
 
 def test_unread_record_stays_critical_when_another_address_recovers():
     sim = ControllerSim(settings(balancer(WWW, A, B)))
-    sim.hold_reads = True
+    sim.holds_reads = True
     sim.start().vote_all("down")
     sim.wait(40)
     sim.vote_all({B: "up"})
@@ -549,7 +553,7 @@ def test_unread_record_stays_critical_when_another_address_recovers():
 
 def test_failed_address_may_be_the_only_one_in_an_unread_record():
     sim = ControllerSim(settings(balancer(WWW, A, B)))
-    sim.hold_reads = True
+    sim.holds_reads = True
     sim.start().vote_all({A: "down", B: "unknown"})
     assert assert_fires_after(sim, 30).sentence.startswith(f"{A} is down but may still be in {WWW}")
 
@@ -565,8 +569,8 @@ def blocked_withdrawal_sim() -> ControllerSim:
 @pytest.mark.parametrize("addresses", [(A,), (B,), (A, B)])
 def test_alert_keeps_firing_through_a_brief_loss_of_the_majority(addresses):
     sim = blocked_withdrawal_sim()
-    for votes in [dict.fromkeys(addresses, "unknown"), {A: "down", B: "up"}] * 2:
-        sim.vote_all(votes)
+    for votes_by_address in [dict.fromkeys(addresses, "unknown"), {A: "down", B: "up"}] * 2:
+        sim.vote_all(votes_by_address)
         for _ in range(10):
             assert [alert.facts.failed for alert in blocked_alerts(sim)] == [(A,)]
             sim.wait(1)

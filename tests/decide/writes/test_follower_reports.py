@@ -46,7 +46,7 @@ def test_follower_logs_a_withdrawal_only_once_the_provider_has_accepted_it(addre
 
 
 def test_follower_does_not_claim_that_an_address_of_an_unconfirmed_write_is_absent() -> None:
-    leader = ControllerSim(settings(balancer(WWW, IP_A, IP_B)), hold_writes=True).start()
+    leader = ControllerSim(settings(balancer(WWW, IP_A, IP_B)), holds_writes=True).start()
     leader.vote_all("up")
     leader.wait(5)
     follower = ControllerSim(leader.settings, state=leader.state).start(with_lease=False)

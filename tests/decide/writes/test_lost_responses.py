@@ -47,7 +47,7 @@ def test_change_is_reported_as_applied_only_after_a_read_confirms_it(was_applied
     assert ("lost" in change.reason) is was_applied
     assert sum("withdraws" in text for kind, text in sim.log if kind == "applied") == 1
     # It is verified at the name servers, like any other change.
-    assert sim.expected_rrsets[ZONE][RRsetKey(WWW, "A")].plan_id == change.plan_id
+    assert sim.expected_rrsets_by_zone[ZONE][RRsetKey(WWW, "A")].plan_id == change.plan_id
 
 
 @pytest.mark.parametrize(
@@ -62,13 +62,13 @@ def test_only_the_in_flight_writes_that_took_effect_are_reported_as_applied(
     applied_addresses, expected_states
 ) -> None:
     sim = published_sim()
-    sim.hold_writes = True
+    sim.holds_writes = True
     sim.vote_all({IP_A: "down"})
     sim.wait(4)
     sim.vote_all({IP_B: "down"})
     sim.wait(4)
     assert len(sim.queued_plans) == 2
-    sim.hold_writes = False
+    sim.holds_writes = False
     sim.lose_responses(False, 2)
     sim.publish(WWW, *applied_addresses)
     sim.finish_writes()
@@ -91,7 +91,7 @@ def test_approval_is_consumed_by_a_write_whose_response_is_lost() -> None:
 
 def test_write_that_fails_after_lease_loss_is_not_listed_as_pending() -> None:
     sim = published_sim()
-    sim.hold_writes = True
+    sim.holds_writes = True
     sim.vote_all({IP_A: "down"})
     sim.feed(LeaseChanged(None))
     sim.lose_responses(True)

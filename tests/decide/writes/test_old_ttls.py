@@ -64,7 +64,7 @@ def test_old_ttl_does_not_run_out_before_the_name_servers_stop_serving_it() -> N
 
 
 def test_old_ttl_is_stored_before_the_write_is_sent() -> None:
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, IP_C, ttl=2)), hold_writes=True)
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, IP_C, ttl=2)), holds_writes=True)
     sim.publish(WWW, IP_A, IP_B, IP_C, ttl=3600)
     sim.start().vote_all("up")
     sim.publish(WWW, IP_A, IP_B, IP_C, ttl=2)  # The write arrives, but its sender has been killed.

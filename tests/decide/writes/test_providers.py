@@ -47,11 +47,11 @@ def make_sim(
     *providers: ProviderSettings, state: StoredState | None = None, hung_zones: tuple[str, ...] = ()
 ) -> MultiProviderSim:
     lbs = [balancer(name, *TWO_IPS) for name in (WWW, CORP_NAME)]
-    config = settings(
+    sim_settings = settings(
         *lbs, providers=providers or (PUBLIC_PROVIDER, INTERNAL_PROVIDER), owner_id="owner"
     )
     zones = ("example.org", "corp.example")
-    sim = MultiProviderSim(config, zones=zones, state=state or StoredState())
+    sim = MultiProviderSim(sim_settings, zones=zones, state=state or StoredState())
     sim.hung_zones = hung_zones
     return sim
 
@@ -67,7 +67,7 @@ def test_each_zone_is_written_according_to_its_provider_capabilities() -> None:
     sim.start()
     vote_and_wait(sim)
     assert (sim.dns(WWW), sim.dns(CORP_NAME)) == (TWO_IPS, TWO_IPS)
-    assert sim.markers.keys() == {"example.org"}
+    assert sim.markers_by_zone.keys() == {"example.org"}
     assert {n: z.provider for n, z in sim.status.zones.items()} == {
         "example.org": "public",
         "corp.example": "internal",
@@ -94,7 +94,7 @@ def test_record_ownership_at_each_provider_survives_a_restart() -> None:
     assert state.checkpoint.places.items() >= {ALL_ZONES_KEY: "p", "corp.example": "i"}.items()
     restarted_sim = make_sim(state=state)
     restarted_sim.records = dict(sim.records)
-    restarted_sim.markers = dict(sim.markers)
+    restarted_sim.markers_by_zone = dict(sim.markers_by_zone)
     restarted_sim.start()
     vote_and_wait(restarted_sim, TWO_IPS[0])
     assert (restarted_sim.dns(WWW), restarted_sim.dns(CORP_NAME), restarted_sim.held_ids()) == (
@@ -154,7 +154,7 @@ def test_write_finishing_after_its_zone_changed_provider_grants_no_ownership() -
     sim = make_sim()
     sim.start()
     vote_and_wait(sim)
-    sim.hold_writes = True
+    sim.holds_writes = True
     sim.vote_all({TWO_IPS[0]: "down"})
     assert {plan.zone for plan in sim.queued_plans} == {"example.org", "corp.example"}
     reassigned_provider = replace(INTERNAL_PROVIDER, zones=("lab.example",))
@@ -162,8 +162,8 @@ def test_write_finishing_after_its_zone_changed_provider_grants_no_ownership() -
         SettingsChanged(replace(sim.settings, providers=(PUBLIC_PROVIDER, reassigned_provider)))
     )
     sim.finish_writes()
-    owned_rrsets = sim.state.checkpoint.owned
-    assert (RRsetKey(WWW, "A") in owned_rrsets, RRsetKey(CORP_NAME, "A") in owned_rrsets) == (
+    owned_by_key = sim.state.checkpoint.owned
+    assert (RRsetKey(WWW, "A") in owned_by_key, RRsetKey(CORP_NAME, "A") in owned_by_key) == (
         True,
         False,
     )

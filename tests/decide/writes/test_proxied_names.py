@@ -35,7 +35,7 @@ class ProxyingSim(ControllerSim):
         return WriteEnded(outcome)
 
     def verified_names(self) -> set[str]:
-        return {key.name for key in self.expected_rrsets.get(ZONE, ())}
+        return {key.name for key in self.expected_rrsets_by_zone.get(ZONE, ())}
 
 
 def start_sim(www_lb: LoadBalancer) -> ProxyingSim:

@@ -48,13 +48,15 @@ def latest_change(sim: ControllerSim, name: str = WWW) -> ChangeView:
 
 def confirm_rrsets(sim: ControllerSim, *keys: RRsetKey, **fields: object) -> None:
     """The verifier has seen what is expected at these keys, 0.25 s after it was applied."""
-    seen = tuple(ConfirmedRRset(sim.expected_rrsets[ZONE][key], 0.25) for key in keys)
+    seen = tuple(ConfirmedRRset(sim.expected_rrsets_by_zone[ZONE][key], 0.25) for key in keys)
     sim.feed(PublicationChecked(VerificationReport(ZONE, seen, **fields)))  # type: ignore[arg-type]
 
 
-def server_lag(server: str = "ns2", overdue: bool = True, unreachable: bool = False) -> ServerLag:
-    message = "does not answer" if unreachable else "answers 192.0.2.9 for it"
-    return ServerLag(server, unreachable, message, (str(KEY),), 1, 1_700_000_000.0, overdue)
+def server_lag(
+    server: str = "ns2", is_overdue: bool = True, is_unreachable: bool = False
+) -> ServerLag:
+    message = "does not answer" if is_unreachable else "answers 192.0.2.9 for it"
+    return ServerLag(server, is_unreachable, message, (str(KEY),), 1, 1_700_000_000.0, is_overdue)
 
 
 # ------------------------------------------------------------------------ applied and published
@@ -62,7 +64,7 @@ def server_lag(server: str = "ns2", overdue: bool = True, unreachable: bool = Fa
 
 def test_applied_change_is_queued_for_verification_on_the_name_servers() -> None:
     sim = applied_sim()
-    expectation = sim.expected_rrsets[ZONE][KEY]
+    expectation = sim.expected_rrsets_by_zone[ZONE][KEY]
     assert expectation.rrset == RRset(KEY, 60, (A, B))
     assert (latest_change(sim).state, latest_change(sim).published_wall) == ("applied", None)
     assert (latest_change(sim).plan_id, latest_change(sim).applied_wall) == (
@@ -86,9 +88,9 @@ def test_change_is_marked_published_once_all_name_servers_return_it() -> None:
 def test_verification_of_an_earlier_change_does_not_publish_a_later_one() -> None:
     """The same set can be applied twice: only the second time counts, when it is wanted."""
     sim = applied_sim()
-    old_confirmation = ConfirmedRRset(sim.expected_rrsets[ZONE][KEY], 0.5)
+    old_confirmation = ConfirmedRRset(sim.expected_rrsets_by_zone[ZONE][KEY], 0.5)
     sim.vote_all({B: "down"})
-    assert sim.expected_rrsets[ZONE][KEY].rrset == RRset(KEY, 60, (A,))
+    assert sim.expected_rrsets_by_zone[ZONE][KEY].rrset == RRset(KEY, 60, (A,))
     sim.feed(PublicationChecked(VerificationReport(ZONE, (old_confirmation,))))
     assert {v.state for v in sim.status.changes if v.key == KEY} == {"applied"}
     confirm_rrsets(sim, KEY)
@@ -101,7 +103,7 @@ def test_a_removed_rrset_is_expected_to_be_absent() -> None:
     sim.settings = replace(sim.settings, loadbalancers=sim.settings.loadbalancers[:1])
     sim.feed(SettingsChanged(sim.settings))
     sim.command("release", API, delete=True)
-    expectation = sim.expected_rrsets[ZONE][RRsetKey(API, "A")]
+    expectation = sim.expected_rrsets_by_zone[ZONE][RRsetKey(API, "A")]
     assert expectation.rrset is None
     confirm_rrsets(sim, RRsetKey(API, "A"))
     assert latest_change(sim, API).state == "published"
@@ -112,7 +114,7 @@ def test_verification_changes_nothing_that_is_written() -> None:
     write_count = len(sim.applied_plans)
     sim.feed(
         PublicationChecked(
-            VerificationReport(ZONE, lagging=(server_lag(), server_lag("ns3", unreachable=True)))
+            VerificationReport(ZONE, lagging=(server_lag(), server_lag("ns3", is_unreachable=True)))
         )
     )
     sim.wait(600)
@@ -138,14 +140,14 @@ def test_externally_changed_record_is_not_verified() -> None:
     sim = applied_sim(drift="report")
     sim.publish(WWW, "192.0.2.99")
     sim.command("sync")
-    assert sim.expected_rrsets[ZONE].keys() == {RRsetKey(API, "A")}
+    assert sim.expected_rrsets_by_zone[ZONE].keys() == {RRsetKey(API, "A")}
 
 
 def test_names_removed_from_the_config_are_no_longer_verified() -> None:
     sim = applied_sim()
     sim.settings = replace(sim.settings, loadbalancers=sim.settings.loadbalancers[:1])
     sim.feed(SettingsChanged(sim.settings))
-    assert sim.expected_rrsets[ZONE].keys() == {KEY}
+    assert sim.expected_rrsets_by_zone[ZONE].keys() == {KEY}
 
 
 def test_verification_and_its_alerts_stop_when_the_lease_is_lost() -> None:
@@ -155,7 +157,7 @@ def test_verification_and_its_alerts_stop_when_the_lease_is_lost() -> None:
     )
     assert sim.alert_kinds() == ["not-published", "not-verified"]
     sim.feed(LeaseChanged(None))
-    assert sim.expected_rrsets[ZONE] == {}
+    assert sim.expected_rrsets_by_zone[ZONE] == {}
     assert sim.alert_kinds() == []
     sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(server_lag(),))))
     assert sim.alert_kinds() == []
@@ -174,13 +176,13 @@ def restart(sim: ControllerSim, **options: object) -> ControllerSim:
 def test_unchanged_owned_records_are_verified_when_a_lease_begins() -> None:
     """A server that lagged before a restart still lags after it, and that must be reported."""
     sim = restart(applied_sim())
-    assert sim.expected_rrsets[ZONE].keys() == {KEY, RRsetKey(API, "A")}
-    expectation = sim.expected_rrsets[ZONE][KEY]
+    assert sim.expected_rrsets_by_zone[ZONE].keys() == {KEY, RRsetKey(API, "A")}
+    expectation = sim.expected_rrsets_by_zone[ZONE][KEY]
     assert (expectation.rrset, expectation.plan_id) == (RRset(KEY, 60, (A, B)), None)
     sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(server_lag(),))))
     assert "not-published" in sim.alert_kinds()
     confirmations = tuple(
-        ConfirmedRRset(rrset, 1.0) for rrset in sim.expected_rrsets.pop(ZONE).values()
+        ConfirmedRRset(rrset, 1.0) for rrset in sim.expected_rrsets_by_zone.pop(ZONE).values()
     )
     sim.feed(PublicationChecked(VerificationReport(ZONE, confirmations)))
     assert "not-published" not in sim.alert_kinds()
@@ -188,14 +190,14 @@ def test_unchanged_owned_records_are_verified_when_a_lease_begins() -> None:
     assert sim.status.counters.get("published") is None
     sim.command("sync")
     sim.wait(1000)
-    assert sim.expected_rrsets == {}
+    assert sim.expected_rrsets_by_zone == {}
 
 
 def test_records_already_correct_at_first_start_are_verified() -> None:
     """Nothing is written then, but the name servers may still return something else."""
     old_sim = applied_sim()
     sim = restart(ControllerSim(old_sim.settings, records=old_sim.records))
-    assert KEY in sim.expected_rrsets[ZONE]
+    assert KEY in sim.expected_rrsets_by_zone[ZONE]
     sim.vote_all("up")
     sim.wait(5)
     assert not sim.applied_plans
@@ -206,16 +208,16 @@ def test_records_already_correct_at_first_start_are_verified() -> None:
 
 def test_each_lease_restarts_verification_and_a_change_replaces_the_expectation() -> None:
     sim = restart(applied_sim())
-    old_expectation = sim.expected_rrsets[ZONE][KEY]
+    old_expectation = sim.expected_rrsets_by_zone[ZONE][KEY]
     sim.feed(LeaseChanged(None))
     sim.wait(5)
     sim.feed(LeaseChanged(sim.make_lease(nonce="n2")))
-    assert sim.expected_rrsets[ZONE][KEY].applied_mono > old_expectation.applied_mono
+    assert sim.expected_rrsets_by_zone[ZONE][KEY].applied_mono > old_expectation.applied_mono
     sim.vote_all("up")
     sim.wait(5)
     sim.vote_all({B: "down"})
     sim.wait(5)
-    expectation = sim.expected_rrsets[ZONE][KEY]
+    expectation = sim.expected_rrsets_by_zone[ZONE][KEY]
     assert expectation.plan_id is not None
     assert expectation.rrset == RRset(KEY, 60, (A,))
 
@@ -223,9 +225,9 @@ def test_each_lease_restarts_verification_and_a_change_replaces_the_expectation(
 def test_nothing_is_verified_at_startup_for_drifted_records_or_when_disabled() -> None:
     sim = applied_sim()
     sim.publish(WWW, "192.0.2.99")
-    assert restart(sim, drift="report").expected_rrsets[ZONE].keys() == {RRsetKey(API, "A")}
+    assert restart(sim, drift="report").expected_rrsets_by_zone[ZONE].keys() == {RRsetKey(API, "A")}
     unverified_sim = restart(applied_sim(), unverified="-verify-servers is off")
-    assert unverified_sim.expected_rrsets == {}
+    assert unverified_sim.expected_rrsets_by_zone == {}
 
 
 # ---------------------------------------------------------------------- what the operator sees
@@ -233,8 +235,8 @@ def test_nothing_is_verified_at_startup_for_drifted_records_or_when_disabled() -
 
 def test_overdue_name_server_raises_an_alert_until_it_catches_up() -> None:
     sim = applied_sim()
-    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(server_lag(overdue=False),))))
-    assert sim.status.zones[ZONE].lagging == (server_lag(overdue=False),)
+    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(server_lag(is_overdue=False),))))
+    assert sim.status.zones[ZONE].lagging == (server_lag(is_overdue=False),)
     assert sim.alert_kinds() == []
     sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(server_lag(),))))
     (alert,) = sim.status.attention
@@ -258,7 +260,9 @@ def test_name_server_that_still_lags_is_not_logged_as_caught_up() -> None:
     sim = applied_sim()
     for is_overdue in (True, False, True):
         sim.feed(
-            PublicationChecked(VerificationReport(ZONE, lagging=(server_lag(overdue=is_overdue),)))
+            PublicationChecked(
+                VerificationReport(ZONE, lagging=(server_lag(is_overdue=is_overdue),))
+            )
         )
     assert [kind for kind, _ in sim.log].count("not-published") == 1
     sim.feed(PublicationChecked(VerificationReport(ZONE)))
@@ -269,7 +273,7 @@ def test_log_distinguishes_a_server_that_caught_up_from_one_no_longer_queried() 
     sim = applied_sim()
     for queried_servers in (("ns1", "ns2"), ("ns1",)):
         sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(server_lag(),))))
-        sim.feed(PublicationChecked(VerificationReport(ZONE, queried=queried_servers)))
+        sim.feed(PublicationChecked(VerificationReport(ZONE, queried_servers=queried_servers)))
     assert [text for kind, text in sim.log if kind == "caught-up"] == [
         "name server ns2 has caught up with the changes to example.org",
         "name server ns2 is no longer queried for example.org",
@@ -287,7 +291,9 @@ def test_server_has_not_caught_up_when_the_name_servers_become_unknown() -> None
 
 def test_unresponsive_name_server_is_not_reported_as_returning_wrong_data() -> None:
     sim = applied_sim()
-    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(server_lag(unreachable=True),))))
+    sim.feed(
+        PublicationChecked(VerificationReport(ZONE, lagging=(server_lag(is_unreachable=True),)))
+    )
     (alert,) = sim.status.attention
     assert alert.sentence == (
         "name server ns2 does not answer, so changes to example.org cannot be verified there"
@@ -295,9 +301,9 @@ def test_unresponsive_name_server_is_not_reported_as_returning_wrong_data() -> N
 
 
 def test_advice_for_a_local_server_that_refuses_the_zone_omits_ns_records() -> None:
-    refusal = replace(server_lag(unreachable=True), rcode="REFUSED")
-    remote_advice = explanations.lag_next_step(refusal, "file")
-    local_advice = explanations.lag_next_step(replace(refusal, is_here=True), "file")
+    refusal_lag = replace(server_lag(is_unreachable=True), rcode="REFUSED")
+    remote_advice = explanations.lag_next_step(refusal_lag, "file")
+    local_advice = explanations.lag_next_step(replace(refusal_lag, is_here=True), "file")
     assert ("NS records" in remote_advice, "NS records" in local_advice) == (True, False)
 
 
@@ -315,7 +321,7 @@ def test_unverifiable_change_stays_applied_and_an_alert_gives_the_reason() -> No
 
 def test_disabled_verification_is_shown_in_the_zone_status_without_an_alert() -> None:
     sim = applied_sim(unverified="-verify-servers is off")
-    assert sim.expected_rrsets == {}
+    assert sim.expected_rrsets_by_zone == {}
     assert sim.status.zones[ZONE].unverified == "-verify-servers is off"
     assert latest_change(sim).state == "applied"
     assert sim.alert_kinds() == []
@@ -352,11 +358,11 @@ def many_zones_sim(zone_count: int = 40) -> ControllerSim:
     sim.wait(5)
     for zone in zones:
         confirmations = tuple(
-            ConfirmedRRset(rrset, 0.1) for rrset in sim.expected_rrsets[zone].values()
+            ConfirmedRRset(rrset, 0.1) for rrset in sim.expected_rrsets_by_zone[zone].values()
         )
         sim.feed(PublicationChecked(VerificationReport(zone, confirmations)))
-    sim.expected_rrsets.clear()
-    sim.hold_writes = True
+    sim.expected_rrsets_by_zone.clear()
+    sim.holds_writes = True
     sim.vote_all({B: "down"})
     assert len(sim.queued_plans) == zone_count
     return sim
@@ -372,20 +378,20 @@ def finish_writes(sim: ControllerSim, count: int) -> None:
 def test_verification_is_deferred_while_many_writes_are_pending() -> None:
     sim = many_zones_sim()
     finish_writes(sim, 10)
-    assert sim.expected_rrsets == {}
+    assert sim.expected_rrsets_by_zone == {}
     finish_writes(sim, 20)
-    assert len(sim.expected_rrsets) == 30
+    assert len(sim.expected_rrsets_by_zone) == 30
     finish_writes(sim, 10)
-    assert len(sim.expected_rrsets) == 40
+    assert len(sim.expected_rrsets_by_zone) == 40
 
 
 def test_stuck_writes_defer_verification_for_only_five_seconds() -> None:
     sim = many_zones_sim()
     finish_writes(sim, 10)
     sim.wait(4.5)
-    assert sim.expected_rrsets == {}
+    assert sim.expected_rrsets_by_zone == {}
     sim.wait(1)
-    assert len(sim.expected_rrsets) == 10
+    assert len(sim.expected_rrsets_by_zone) == 10
 
 
 @pytest.mark.slow
@@ -399,20 +405,20 @@ def test_verification_of_many_zones_starts_in_batches() -> None:
         for action in actions:
             sim._execute(action)
         actions = sim.controller.step(DeadlineReached(), sim.now)
-    assert len(sim.expected_rrsets) == 120
+    assert len(sim.expected_rrsets_by_zone) == 120
 
 
 def test_running_verification_is_updated_immediately_on_reload() -> None:
     sim = many_zones_sim()
     finish_writes(sim, 10)
     sim.wait(5.5)
-    (zone, *_) = sim.expected_rrsets
+    (zone, *_) = sim.expected_rrsets_by_zone
     sim.settings = replace(
         sim.settings,
         loadbalancers=tuple(lb for lb in sim.settings.loadbalancers if lb.name != f"www.{zone}"),
     )
     sim.feed(SettingsChanged(sim.settings))
-    assert sim.expected_rrsets[zone] == {}
+    assert sim.expected_rrsets_by_zone[zone] == {}
 
 
 def test_published_loopback_address_raises_a_warning() -> None:
@@ -439,7 +445,7 @@ def test_outage_does_not_claim_a_withdrawal_while_a_name_server_returns_the_addr
 
     def outage_text(*served_ips: str) -> str:
         responses = ((KEY, served_ips),) if served_ips else ()
-        sim.feed(PublicationChecked(VerificationReport(ZONE, answered=responses)))
+        sim.feed(PublicationChecked(VerificationReport(ZONE, served_ips=responses)))
         return next(alert.sentence for alert in sim.status.attention if alert.kind == "outage")
 
     assert outage_text(A, B) == (

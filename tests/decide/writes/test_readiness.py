@@ -28,9 +28,9 @@ INCLUDE_BLOCKER = Blocker("its records are in an included file", "move them to t
 
 
 class BlockingSim(ControllerSim):
-    """A provider that reports ``blockers``, and refuses those names if ``refuses_writes``."""
+    """Reports ``blockers_by_name``, and refuses those names if ``refuses_writes``."""
 
-    blockers: dict[str, Blocker]
+    blockers_by_name: dict[str, Blocker]
     refuses_writes = True
     failure = Failure("refused", "not allowed")
     needs_test_write = False
@@ -40,17 +40,21 @@ class BlockingSim(ControllerSim):
     def _read(self, zone: str, names: frozenset[str]) -> ZoneReading | Failure:
         self.read_count += 1
         reading = super()._read(zone, names)
-        blockers = {
-            RRsetKey(name, "A"): blocker for name, blocker in self.blockers.items() if name in names
+        blockers_by_key = {
+            RRsetKey(name, "A"): blocker
+            for name, blocker in self.blockers_by_name.items()
+            if name in names
         }
         if isinstance(reading, Failure):
             return reading
-        return replace(reading, blockers=blockers, needs_test_write=self.needs_test_write)
+        return replace(reading, blockers=blockers_by_key, needs_test_write=self.needs_test_write)
 
     def _write(self, plan: Plan) -> WriteEnded:
         self.write_attempts += 1
         self.needs_test_write = False
-        if self.refuses_writes and any(change.key.name in self.blockers for change in plan.changes):
+        if self.refuses_writes and any(
+            change.key.name in self.blockers_by_name for change in plan.changes
+        ):
             return WriteEnded(WriteOutcome(plan, self.failure))
         return super()._write(plan)
 
@@ -72,7 +76,7 @@ def ip_pair(i: int) -> list[str]:
 def start_sim(blockers_by_name: dict[str, Blocker], **options: object) -> BlockingSim:
     """DNS is as configured, so nothing has to be written."""
     sim = BlockingSim(settings(*[balancer(n, *ip_pair(i)) for i, n in enumerate(NAMES)], **options))
-    sim.blockers = blockers_by_name
+    sim.blockers_by_name = blockers_by_name
     for i, name in enumerate(NAMES):
         sim.publish(name, *ip_pair(i))
     sim.start(with_lease=not sim.settings.dry_run)
@@ -105,14 +109,14 @@ def test_number_of_alerts_for_a_zone_is_limited() -> None:
 
 def test_alert_resolves_with_the_next_reading() -> None:
     sim = start_sim({NAMES[3]: INCLUDE_BLOCKER})
-    sim.blockers = {}
+    sim.blockers_by_name = {}
     sim.command("sync")
     assert sim.readiness_alerts() == []
 
 
 def test_alert_resolves_as_soon_as_the_name_has_failed_over() -> None:
     sim = start_sim({NAMES[3]: INCLUDE_BLOCKER})
-    sim.blockers = {}
+    sim.blockers_by_name = {}
     sim.vote_all({ip_pair(3)[0]: "down"})
     sim.wait(3)
     assert len(sim.dns(NAMES[3])) == 1
@@ -150,7 +154,7 @@ def test_failed_readiness_check_is_retried_sooner_only_if_reads_are_cheap() -> N
     )
     costly_sim = start_sim({NAMES[0]: INCLUDE_BLOCKER})
     for sim in (cheap_sim, costly_sim):
-        sim.blockers = {}
+        sim.blockers_by_name = {}
         sim.wait(60)
     assert (cheap_sim.readiness_alerts(), cheap_sim.read_count) == ([], 2)
     assert (len(costly_sim.readiness_alerts()), costly_sim.read_count) == (1, 1)
@@ -192,7 +196,7 @@ def test_new_address_family_is_probed_at_once() -> None:
     capabilities = Capabilities(probes_rrsets=True)
     sim = ControllerSim(settings(balancer(NAMES[0], *ip_pair(0)), capabilities=capabilities))
     sim.start()
-    sim.hold_reads = True
+    sim.holds_reads = True
     sim.feed(SettingsChanged(replace(sim.settings, loadbalancers=(balancer(NAMES[0], "::1"),))))
     (read,) = sim.pending_reads
     assert read.configured == {RRsetKey(NAMES[0], "AAAA")}
@@ -223,7 +227,7 @@ def test_withdrawals_go_out_as_soon_as_the_blocker_is_gone() -> None:
     sim = start_sim(dict.fromkeys(NAMES, INCLUDE_BLOCKER))
     sim.fail_one_endpoint_of_each()
     sim.wait(3)
-    sim.blockers = {}
+    sim.blockers_by_name = {}
     sim.command("sync")
     sim.wait(1)
     assert sim.names_not_failed_over() == []
@@ -295,7 +299,7 @@ def test_marker_of_a_paused_zone_is_written_only_after_resume(scope: tuple[str, 
 def test_provider_specific_alias_is_reported_once_and_not_called_a_cname() -> None:
     name = NAMES[0]
     sim = BlockingSim(settings(balancer(name, *ip_pair(0))), cnames={name: "elsewhere.example"})
-    sim.blockers = {name: Blocker(f"{name} has a record of type ALIAS")}
+    sim.blockers_by_name = {name: Blocker(f"{name} has a record of type ALIAS")}
     sim.start()
     sim.vote_all("up")
     sim.wait(5)

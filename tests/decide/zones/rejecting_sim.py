@@ -11,10 +11,10 @@ class RejectingSim(ControllerSim):
     """Refuses every plan that touches one of ``denylist``, and counts its calls."""
 
     denylist: tuple[str, ...] = ()
-    refusals = 0
+    refusal_count = 0
 
     def _write(self, plan: Plan) -> WriteEnded:
-        self.refusals += 1
+        self.refusal_count += 1
         if not {change.key.name for change in plan.changes}.isdisjoint(self.denylist):
             return WriteEnded(WriteOutcome(plan, Failure("refused", "422 not a valid record")))
         return super()._write(plan)

@@ -49,7 +49,7 @@ def test_write_failure_alert_resolves_when_the_lease_is_lost(
     """This also holds for a write that fails after the lease is lost, as a cancelled one does."""
     sim = published_sim(IP_A, IP_B)
     sim.refuse_writes(Failure(failure_kind, "no"))  # type: ignore[arg-type]
-    sim.hold_writes = fails_late
+    sim.holds_writes = fails_late
     sim.vote_all({IP_A: "down"})
     sim.wait(5)
     sim.feed(LeaseChanged(None))
@@ -117,7 +117,7 @@ def test_back_off_grows_and_is_bounded(kind: FailureKind, max_backoff_s: float) 
 def test_zone_read_from_an_older_lease_is_not_used_for_writes() -> None:
     """It may show the zone before the other writer's last change."""
     sim = published_sim(IP_A, IP_B)
-    sim.hold_reads = True
+    sim.holds_reads = True
     sim.command("sync")
     stale_reading = sim._read("example.org", frozenset({WWW}))
     assert isinstance(stale_reading, ZoneReading)
@@ -125,7 +125,7 @@ def test_zone_read_from_an_older_lease_is_not_used_for_writes() -> None:
     sim.publish(WWW, IP_B)
     sim.feed(LeaseChanged(sim.make_lease(term=2, nonce="n2")))
     sim.vote_all({IP_A: "down"})
-    sim.hold_writes = True
+    sim.holds_writes = True
     sim.finish_read(stale_reading)
     assert not sim.queued_plans
     sim.finish_read()
@@ -137,7 +137,7 @@ def test_zone_read_from_an_older_lease_is_not_used_for_writes() -> None:
 def test_failure_of_an_obsolete_write_raises_no_alert(failure_kind: str) -> None:
     """The endpoint recovered while the write was in flight, and the zone is as desired."""
     sim = published_sim(IP_A, IP_B)
-    sim.hold_writes = True
+    sim.holds_writes = True
     sim.vote_all({IP_A: "down"})
     sim.vote_all({IP_A: "up"})
     sim.refuse_writes(Failure(failure_kind, "no"))  # type: ignore[arg-type]
@@ -150,13 +150,13 @@ def test_failure_of_an_obsolete_write_raises_no_alert(failure_kind: str) -> None
 def test_obsolete_queued_plan_is_cancelled() -> None:
     """A slow provider need not apply an obsolete change only to undo it."""
     sim = published_sim(IP_A, IP_B)
-    sim.hold_writes = True
+    sim.holds_writes = True
     sim.vote_all({IP_A: "down"})
     assert len(sim.queued_plans) == 1
     sim.vote_all({IP_A: "up"})
     sim.wait(10)
     assert sim.queued_plans == []
-    sim.hold_writes = False
+    sim.holds_writes = False
     sim.wait(60)
     assert sim.dns(WWW) == (IP_A, IP_B)
     assert len(sim.applied_plans) == 1
@@ -177,7 +177,7 @@ def test_stale_zone_data_is_not_used_for_writes_while_the_zone_is_unreadable() -
 
 def test_after_a_refusal_the_zone_is_read_again() -> None:
     sim = published_sim(IP_A, IP_B)
-    sim.hold_reads = True
+    sim.holds_reads = True
     sim.write_failures.append(Failure("refused", "422 not a valid record"))
     sim.vote_all({IP_A: "down"})
     assert len(sim.pending_reads) == 1
@@ -186,7 +186,7 @@ def test_after_a_refusal_the_zone_is_read_again() -> None:
 def test_published_addresses_of_an_unread_name_are_unknown_not_empty() -> None:
     """Other names of its zone were read, which does not make this one empty."""
     sim = published_sim(IP_A, IP_B)
-    sim.hold_reads = True
+    sim.holds_reads = True
     sim.settings = settings(balancer(WWW, IP_A, IP_B), balancer("api.example.org", "192.0.2.9"))
     sim.feed(SettingsChanged(sim.settings))
     assert sim.status.loadbalancers["api.example.org"].published is None

@@ -27,7 +27,7 @@ def rejecting_sim(
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.denylist, sim.refusals = refused_names, 0
+    sim.denylist, sim.refusal_count = refused_names, 0
     return sim
 
 
@@ -77,7 +77,7 @@ def test_one_refused_name_among_many_is_isolated_by_bisection() -> None:
     sim.vote_all("up")
     sim.wait(60)
     assert [name for name in names if not sim.dns(name)] == [names[170]]
-    assert sim.refusals <= 21
+    assert sim.refusal_count <= 21
 
 
 def test_other_names_change_immediately_while_one_is_quarantined() -> None:
@@ -96,12 +96,12 @@ def test_retries_back_off_when_all_names_are_refused() -> None:
     """Wrong credentials are not the fault of a name: no storm of single tries."""
     sim = rejecting_sim(*NAMES)
     vote_first_endpoints(sim, "down")
-    assert sim.refusals <= 2 * len(NAMES) - 1  # each withdrawal is isolated once
+    assert sim.refusal_count <= 2 * len(NAMES) - 1  # each withdrawal is isolated once
     sim.wait(1800)
-    assert sim.refusals <= 75
-    sim.refusals = 0
+    assert sim.refusal_count <= 75
+    sim.refusal_count = 0
     sim.wait(1800)
-    assert sim.refusals <= 45
+    assert sim.refusal_count <= 45
     sim.denylist = ()
     sim.wait(600)
     assert published_counts(sim) == [1] * 5
@@ -157,10 +157,10 @@ def test_refused_names_are_retried_within_seconds_if_provider_calls_are_cheap(
     sim = rejecting_sim(*NAMES[:refused_count], sim_class=CheapCallsSim)
     vote_first_endpoints(sim, "down")
     sim.wait(300)
-    sim.refusals, logged_count = 0, len(logged_failures(sim))
+    sim.refusal_count, logged_count = 0, len(logged_failures(sim))
     sim.wait(300)
     assert len(logged_failures(sim)) <= logged_count + 2
-    assert 30 <= sim.refusals <= 65
+    assert 30 <= sim.refusal_count <= 65
     assert len(failed_change_ids(sim)) == len(set(failed_change_ids(sim))) == refused_count
     sim.denylist = ()
     sim.wait(11)
@@ -185,7 +185,7 @@ class FamilyRejectingSim(RejectingSim):
 
     def _write(self, plan: Plan) -> WriteEnded:
         if any(change.key.rtype == self.refused_rtype for change in plan.changes):
-            self.refusals += 1
+            self.refusal_count += 1
             failure = Failure("refused", "REFUSED", refused_s_max=10.0)
             return WriteEnded(WriteOutcome(plan, failure))
         return super()._write(plan)
@@ -211,9 +211,9 @@ def test_a_family_that_is_refused_does_not_hold_up_the_other(other_count: int) -
     sim.wait(60)
     assert sim.dns(name) == (first_ip, second_ip)
     assert "zone-error" in sim.alert_kinds()
-    sim.refusals = 0
+    sim.refusal_count = 0
     sim.wait(900)
-    assert sim.refusals <= 200
+    assert sim.refusal_count <= 200
 
 
 def test_a_name_keeps_its_only_family_while_the_other_is_refused() -> None:
@@ -238,10 +238,10 @@ def test_refusal_of_both_address_families_causes_no_retry_storm() -> None:
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
-    assert sim.refusals <= 16  # The search for an accepted name slows down as it fails.
+    assert sim.refusal_count <= 16  # The search for an accepted name slows down as it fails.
     assert "zone-error" in sim.alert_kinds()
     sim.wait(1200)
-    assert sim.refusals <= 95
+    assert sim.refusal_count <= 95
     sim.denylist = ()
     sim.wait(600)
     assert published_counts(sim) == [2] * 5
@@ -274,20 +274,20 @@ class AddressRejectingSim(RejectingSim):
     def _write(self, plan: Plan) -> WriteEnded:
         assert all(change.after for change in plan.changes)
         if any(address in self.denylist for change in plan.changes for address in change.added):
-            self.refusals += 1
+            self.refusal_count += 1
             return WriteEnded(WriteOutcome(plan, Failure("refused", "address not allowed")))
         return super()._write(plan)
 
 
 def refusing_sim(
-    denylist: tuple[str, ...], *lbs: LoadBalancer, **initial_ips: Sequence[str]
+    denylist: tuple[str, ...], *lbs: LoadBalancer, **initial_ips_by_label: Sequence[str]
 ) -> RejectingSim:
-    """Start with the ``initial_ips`` addresses in DNS, by first label, and all endpoints up."""
-    records = {
+    """Start with ``initial_ips_by_label`` in DNS, and all endpoints up."""
+    records_by_key = {
         RRsetKey(f"{label}.example.org", "A"): (60, tuple(values))
-        for label, values in initial_ips.items()
+        for label, values in initial_ips_by_label.items()
     }
-    sim = AddressRejectingSim(settings(*lbs, adopt_existing=True), records=records)
+    sim = AddressRejectingSim(settings(*lbs, adopt_existing=True), records=records_by_key)
     sim.denylist = denylist
     sim.start()
     sim.vote_all("up")
@@ -323,7 +323,7 @@ def test_refused_addition_never_empties_a_name() -> None:
     sim.vote_all({IP_A: "down"})
     sim.wait(1800)
     assert sim.dns(WWW) == (IP_A,)
-    assert sim.refusals <= 15
+    assert sim.refusal_count <= 15
 
 
 @pytest.mark.parametrize("accepted_ip", [IP_B, IP_C, IP_D, IP_E])

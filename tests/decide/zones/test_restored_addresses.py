@@ -46,7 +46,7 @@ class Provider(ControllerSim):
 
     def confirm_at_name_servers(self) -> None:
         confirmations = tuple(
-            ConfirmedRRset(rrset, 0.0) for rrset in self.expected_rrsets[ZONE].values()
+            ConfirmedRRset(rrset, 0.0) for rrset in self.expected_rrsets_by_zone[ZONE].values()
         )
         self.feed(PublicationChecked(VerificationReport(ZONE, seen=confirmations)))
 
@@ -72,7 +72,7 @@ def test_restored_rrset_that_dnslb_had_deleted_is_unmanaged_and_raises_a_critica
 def test_restored_address_that_cannot_be_withdrawn_raises_a_critical_alert() -> None:
     sim = Provider(settings(balancer(WWW, IP_A, IP_B))).start_and_fail(IP_B)
     sim.publish(WWW, IP_A, IP_B)
-    sim.hold_writes = True
+    sim.holds_writes = True
     sim.wait(50.1)
     assert "failover-blocked" in sim.alert_kinds()
 

@@ -69,12 +69,12 @@ class Provider(ControllerSim):
             return WriteEnded(WriteOutcome(plan, self.failure))
         self.failed_calls += len(refused_keys)
         unsent_keys = tuple(change.key for change in plan.changes[10:])
-        exceptions = ((POSTPONEMENT, unsent_keys),) if unsent_keys else ()
+        key_failures = ((POSTPONEMENT, unsent_keys),) if unsent_keys else ()
         if not (accepted_keys := {change.key for change in batch}.difference(refused_keys)):
-            return WriteEnded(WriteOutcome(plan, self.failure, 0.0, exceptions))
+            return WriteEnded(WriteOutcome(plan, self.failure, 0.0, key_failures))
         result = super()._write(plan.subset(accepted_keys)).outcome.result
         return WriteEnded(
-            WriteOutcome(plan, result, 0.0, ((self.failure, refused_keys), *exceptions))
+            WriteOutcome(plan, result, 0.0, ((self.failure, refused_keys), *key_failures))
         )
 
     def configure(self, *lbs: LoadBalancer) -> None:
@@ -104,7 +104,7 @@ def app_lbs(count: int, *addresses: str) -> list[LoadBalancer]:
 def test_failover_with_its_replacement_is_sent_ahead_of_new_names(cause: str) -> None:
     www_lb = balancer(WWW, IP_A, endpoint(f"tcp://{IP_B}:80", priority=1))
     sim = running_sim(www_lb)
-    sim.hold_writes = True
+    sim.holds_writes = True
     sim.configure(www_lb, *app_lbs(15, IP_C), balancer("new.example.org", IP_D))
     sim.vote_all({IP_D: "down"})
     assert [plan.is_failover for plan in sim.queued_plans] == [False, False]
@@ -146,9 +146,9 @@ def test_moving_names_to_another_healthy_server_is_not_a_failover() -> None:
 
 def test_changes_that_a_write_left_out_are_sent_later_without_an_error() -> None:
     sim = running_sim(balancer(WWW, IP_A))
-    sim.hold_writes = True
+    sim.holds_writes = True
     sim.configure(balancer(WWW, IP_A), *app_lbs(3, IP_C))
-    (plan,), sim.hold_writes = sim.queued_plans, False
+    (plan,), sim.holds_writes = sim.queued_plans, False
     first_key, *other_keys = sorted(plan.keys)
     sim._write(plan.subset({first_key}))
     sim.feed(
@@ -188,14 +188,14 @@ def test_overdue_changes_join_the_failovers_if_those_never_end() -> None:
 def test_overdue_changes_that_are_refused_fail_a_failover_only_once() -> None:
     www_lb, refused_lbs = balancer(WWW, IP_A, IP_B), app_lbs(60, IP_C)
     sim = running_sim(www_lb)
-    sim.hold_writes = True
+    sim.holds_writes = True
     sim.configure(www_lb, *refused_lbs)
     sim.wait(OVERDUE_S)
     sim.vote_all({IP_A: "down"})
-    (backlog, failover), sim.queued_plans = sim.queued_plans, []
-    sim.denylist, sim.hold_writes = [lb.name for lb in refused_lbs], False
-    sim.feed(WriteEnded(WriteOutcome(backlog, POSTPONEMENT)))
-    sim.feed(sim._write(failover))
+    (backlog_plan, failover_plan), sim.queued_plans = sim.queued_plans, []
+    sim.denylist, sim.holds_writes = [lb.name for lb in refused_lbs], False
+    sim.feed(WriteEnded(WriteOutcome(backlog_plan, POSTPONEMENT)))
+    sim.feed(sim._write(failover_plan))
     sim.wait(1)
     assert [len(plan.changes) for plan in sim.sent_plans if plan.is_failover] == [2, 1]
     assert sim.dns(WWW) == (IP_B,)
@@ -222,12 +222,12 @@ class RecordingSim(ControllerSim):
 def test_only_the_unread_zone_with_a_failed_address_is_expedited(has_state: bool) -> None:
     lbs = (balancer(WWW, IP_A, IP_B), balancer("www.example.net", IP_C, IP_D))
     sim = RecordingSim(settings(*lbs), zones=("example.org", "example.net"))
-    sim.hold_reads = not has_state
+    sim.holds_reads = not has_state
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
     if has_state:
-        sim.hold_reads = True
+        sim.holds_reads = True
         sim.feed(LeaseChanged(sim.make_lease(term=2)))
     assert not sim.expedited_zones
     sim.vote_all({IP_D: "down"})
@@ -296,7 +296,7 @@ def test_address_with_a_lasting_server_error_is_left_out_of_a_failover(priority:
 
 def test_failed_set_stays_an_unknown_outcome_and_is_reported_for_its_name_only() -> None:
     sim = running_sim(balancer(WWW, IP_A))
-    sim.denylist, sim.failure, sim.hold_reads = ["app001.example.org"], FAILED_SET, True
+    sim.denylist, sim.failure, sim.holds_reads = ["app001.example.org"], FAILED_SET, True
     sim.configure(balancer(WWW, IP_A), *app_lbs(3, IP_C))
     sim.finish_read()
     zone = sim.status.zones["example.org"]
@@ -318,7 +318,7 @@ def test_server_returns_at_once_to_a_name_with_a_refused_address(failure: Failur
     sim.command("clear", IP_B)
     assert sim.dns(WWW) == (IP_A, IP_B)
     assert sim.failed_calls == initial_failed_calls
-    assert sim.status.zones["example.org"].refused_addresses == {WWW: {IP_C}}
+    assert sim.status.zones["example.org"].refused_ips_by_name == {WWW: {IP_C}}
 
 
 @pytest.mark.parametrize(

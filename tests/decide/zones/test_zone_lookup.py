@@ -89,8 +89,11 @@ def test_reread_after_a_conflict_does_not_wait_for_a_pending_zone_lookup() -> No
 
 def test_former_leader_shows_the_records_written_by_the_new_leader() -> None:
     """It does not read; the others' writes reach it with the stored state."""
-    config = settings(balancer("www.example.org", "192.0.2.1", "192.0.2.2"))
-    new_leader, old_leader = ControllerSim(config).start(), ControllerSim(config).start()
+    sim_settings = settings(balancer("www.example.org", "192.0.2.1", "192.0.2.2"))
+    new_leader, old_leader = (
+        ControllerSim(sim_settings).start(),
+        ControllerSim(sim_settings).start(),
+    )
 
     def reported_addresses() -> tuple[str, ...] | None:
         return old_leader.status.loadbalancers["www.example.org"].published
@@ -116,8 +119,8 @@ def test_former_leader_shows_the_records_written_by_the_new_leader() -> None:
 
 def published_sim(**options: object) -> ControllerSim:
     """Two addresses at one name, written a while ago."""
-    config = settings(balancer("www.example.org", "192.0.2.1", "192.0.2.2"), **options)
-    sim = ControllerSim(config).start()
+    sim_settings = settings(balancer("www.example.org", "192.0.2.1", "192.0.2.2"), **options)
+    sim = ControllerSim(sim_settings).start()
     sim.vote_all("up")
     sim.wait(5)
     assert sim.dns("www.example.org") == ("192.0.2.1", "192.0.2.2")
@@ -135,7 +138,7 @@ def test_a_zone_that_the_provider_saw_change_is_read_at_once() -> None:
 
 def test_change_notification_during_a_zone_read_causes_one_more_read() -> None:
     sim = published_sim()
-    sim.hold_reads = True
+    sim.holds_reads = True
     for _ in range(3):
         sim.feed(ZonesPossiblyChanged(("example.org",)))
     assert len(sim.pending_reads) == 1
@@ -147,7 +150,7 @@ def test_change_notification_during_a_zone_read_causes_one_more_read() -> None:
 
 def test_change_notification_does_not_delay_a_withdrawal() -> None:
     sim = published_sim()
-    sim.hold_reads = True
+    sim.holds_reads = True
     sim.feed(ZonesPossiblyChanged(("example.org",)))
     sim.vote_all({"192.0.2.1": "down"})
     assert sim.dns("www.example.org") == ("192.0.2.2",)
@@ -181,7 +184,7 @@ def test_zone_read_back_off_ends_once_another_zone_reaches_the_server() -> None:
     zone_a, zone_b = "a.example", "b.example"
     lbs = [balancer(f"www.{zone}", "192.0.2.1") for zone in (zone_a, zone_b)]
     sim = ControllerSim(settings(*lbs), zones=(zone_a, zone_b))
-    sim.hold_reads = True
+    sim.holds_reads = True
     sim.start()
 
     def finish_reads(failure_by_zone: dict[str, Failure | None]) -> None:

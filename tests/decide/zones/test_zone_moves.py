@@ -35,8 +35,8 @@ class ZoneMoveSim(ControllerSim):
             return Failure("refused", f"{zone} is not here")
         reading = super()._read(zone, names)
         assert isinstance(reading, ZoneReading)
-        served_rrsets = {k: r for k, r in reading.rrsets.items() if self._serves(zone, k.name)}
-        return ZoneReading(zone, names, served_rrsets)
+        served_by_key = {k: r for k, r in reading.rrsets.items() if self._serves(zone, k.name)}
+        return ZoneReading(zone, names, served_by_key)
 
     def _write(self, plan: Plan) -> WriteEnded:
         for change in plan.changes:
@@ -70,7 +70,7 @@ def test_subdomain_that_became_its_own_zone_is_detected() -> None:
     sim = zone_move_sim(ORG)
     sim.set_zones(ORG, SUB)
     sim.wait(900)
-    assert sim.markers.keys() == {ORG, SUB}
+    assert sim.markers_by_zone.keys() == {ORG, SUB}
     assert_healthy(sim)
 
 
@@ -94,27 +94,29 @@ def test_alert_for_a_new_child_zone_that_refuses_writes_reports_the_moved_name()
 def shadow_names(sim: ControllerSim, *names: str) -> dict[RRsetKey, tuple[int, tuple[str, ...]]]:
     """Shadow these names with a new zone that refuses our writes, and return their records."""
     sim.zones = (*sim.zones, SUB)
-    shadowed_records = {key: record for key, record in sim.records.items() if key.name in names}
-    for key in shadowed_records:
+    shadowed_by_key = {key: record for key, record in sim.records.items() if key.name in names}
+    for key in shadowed_by_key:
         del sim.records[key]
     sim.fence_failures.extend([Failure("refused", "the key may not write here")] * 500)
     sim.command("sync")
     sim.wait(10)
-    return shadowed_records
+    return shadowed_by_key
 
 
 def test_name_shadowed_by_a_new_zone_is_not_reported_as_published() -> None:
     sim = zone_move_sim(ORG)
     shadow_names(sim, ONE, CHILD_B)
-    views = sim.status.loadbalancers
-    assert {name: view.state for name, view in views.items()} == {
+    views_by_name = sim.status.loadbalancers
+    assert {name: view.state for name, view in views_by_name.items()} == {
         WWW: "healthy",
         ONE: "unknown",
         CHILD_B: "unknown",
     }
-    assert views[ONE].published is None
-    assert not any(endpoint.published for endpoint in views[ONE].endpoints)
-    assert views[ONE].sentence.startswith(f"not updated, because the name has moved to zone {SUB}")
+    assert views_by_name[ONE].published is None
+    assert not any(endpoint.published for endpoint in views_by_name[ONE].endpoints)
+    assert views_by_name[ONE].sentence.startswith(
+        f"not updated, because the name has moved to zone {SUB}"
+    )
     assert sim.alert_kinds() == ["zone-error"]
 
 
@@ -152,12 +154,12 @@ def test_temporarily_shadowed_names_fail_over_without_tripping_the_guard() -> No
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
-    shadowed_records = shadow_names(sim, *child_names)
+    shadowed_by_key = shadow_names(sim, *child_names)
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(5)
     assert [len(sim.dns(name)) for name in names] == [2] * 4 + [0] * 8
     sim.zones = (ORG,)
-    sim.records |= shadowed_records
+    sim.records |= shadowed_by_key
     sim.fence_failures.clear()
     sim.command("sync")
     sim.wait(10)

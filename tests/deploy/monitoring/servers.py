@@ -73,10 +73,10 @@ class _Server:
         command = [program, "--config.file=config.yml", f"--web.listen-address={self.address}"]
         with (directory / "log").open("w") as log:
             self._process = subprocess.Popen([*command, *flags], cwd=directory, stderr=log)
-        for in_time in poll_attempts():
+        for has_time_left in poll_attempts():
             if self._is_ready():
                 return
-            if not in_time or self._process.poll() is not None:
+            if not has_time_left or self._process.poll() is not None:
                 self.close()
                 pytest.fail((directory / "log").read_text())
 

@@ -40,7 +40,7 @@ def member_timelines(
 ) -> dict[str, str]:
     """Return the series of a member that holds the lease as in the timeline ``lease_timeline``."""
     zero_timeline = lease_timeline.replace("1", "0")
-    timelines = {
+    timeline_by_metric = {
         "up": lease_timeline.replace("0", "1").replace("-", "0"),
         "dnslb_build_info": lease_timeline.replace("0", "1"),
         "dnslb_lease_held": lease_timeline,
@@ -49,14 +49,16 @@ def member_timelines(
         "dnslb_dry_run": zero_timeline,
         "dnslb_incidents": zero_timeline,
     }
-    return {series_name(name, instance, job): timeline for name, timeline in timelines.items()}
+    return {
+        series_name(name, instance, job): timeline for name, timeline in timeline_by_metric.items()
+    }
 
 
-def run_promtool(directory: Path, inputs: TimelinesBySeries, **checks: Any) -> None:
+def run_promtool(directory: Path, timeline_by_series: TimelinesBySeries, **checks: Any) -> None:
     require_program("promtool")
     input_series = [
         {"series": name, "values": " ".join(timeline).replace("-", "stale")}
-        for name, timeline in inputs.items()
+        for name, timeline in timeline_by_series.items()
     ]
     test = {"interval": f"{STEP_S}s", "input_series": input_series, **checks}
     document = {
@@ -76,26 +78,29 @@ def run_promtool(directory: Path, inputs: TimelinesBySeries, **checks: Any) -> N
 
 
 def assert_alerts(
-    directory: Path, inputs: TimelinesBySeries, expected_alerts: TimelinesBySeries
+    directory: Path,
+    timeline_by_series: TimelinesBySeries,
+    expected_timeline_by_alert: TimelinesBySeries,
 ) -> None:
-    """Require that exactly ``expected_alerts``, given by labels, fire as in their timelines."""
-    step_count = len(next(iter(inputs.values())))
-    assert {len(timeline) for timeline in (*inputs.values(), *expected_alerts.values())} == {
-        step_count
-    }
+    """Require that exactly these alerts, given by their labels, fire as in their timelines."""
+    step_count = len(next(iter(timeline_by_series.values())))
+    assert {
+        len(timeline)
+        for timeline in (*timeline_by_series.values(), *expected_timeline_by_alert.values())
+    } == {step_count}
     checks = [
         {
             "expr": f"group without (alertstate) ({FIRING_QUERY})",
             "eval_time": f"{step * STEP_S}s",
             "exp_samples": [
                 {"labels": labels, "value": 1}
-                for labels, timeline in expected_alerts.items()
+                for labels, timeline in expected_timeline_by_alert.items()
                 if timeline[step] == "1"
             ],
         }
         for step in range(step_count)
     ]
-    run_promtool(directory, inputs, promql_expr_test=checks)
+    run_promtool(directory, timeline_by_series, promql_expr_test=checks)
 
 
 def alert(name: str, severity: str = "critical", instance: str = "", **labels: str) -> str:
@@ -108,12 +113,14 @@ NO_LEADER_ALERT = alert("DnslbNobodyMayWrite")
 
 
 def test_second_incident_of_the_same_kind_and_subject_is_another_alert(tmp_path: Path) -> None:
-    inputs = member_timelines("a", "111111") | {
+    timeline_by_series = member_timelines("a", "111111") | {
         incident_series_name(): "-111--",
         incident_series_name(id="i2"): "--111-",
     }
     assert_alerts(
-        tmp_path, inputs, {OUTAGE_ALERT: "-111--", OUTAGE_ALERT.replace("i1", "i2"): "--111-"}
+        tmp_path,
+        timeline_by_series,
+        {OUTAGE_ALERT: "-111--", OUTAGE_ALERT.replace("i1", "i2"): "--111-"},
     )
 
 
@@ -130,76 +137,84 @@ def test_second_incident_of_the_same_kind_and_subject_is_another_alert(tmp_path:
 def test_alert_keeps_firing_through_a_leader_change(
     tmp_path: Path, old_leader_timeline: str, new_leader_timeline: str
 ) -> None:
-    inputs = member_timelines("a", old_leader_timeline) | member_timelines(
+    timeline_by_series = member_timelines("a", old_leader_timeline) | member_timelines(
         "b", new_leader_timeline, "1111111"
     )
-    inputs[incident_series_name("a")] = old_leader_timeline.replace("0", "-")
-    inputs[incident_series_name("b", subject="worded differently")] = (
+    timeline_by_series[incident_series_name("a")] = old_leader_timeline.replace("0", "-")
+    timeline_by_series[incident_series_name("b", subject="worded differently")] = (
         new_leader_timeline[:-1].replace("0", "-") + "-"
     )
-    assert_alerts(tmp_path, inputs, {OUTAGE_ALERT: "111111-"})
+    assert_alerts(tmp_path, timeline_by_series, {OUTAGE_ALERT: "111111-"})
 
 
 @pytest.mark.parametrize("scope", ["cluster", "instance"])
 def test_alert_keeps_firing_through_a_restart(tmp_path: Path, scope: str) -> None:
-    inputs = member_timelines("a", "11---111") | {incident_series_name(scope=scope): "11---11-"}
-    assert_alerts(tmp_path, inputs, {OUTAGE_ALERT: "1111111-"})
+    timeline_by_series = member_timelines("a", "11---111") | {
+        incident_series_name(scope=scope): "11---11-"
+    }
+    assert_alerts(tmp_path, timeline_by_series, {OUTAGE_ALERT: "1111111-"})
 
 
 @pytest.mark.slow
 def test_alerts_of_a_removed_installation_end_after_an_hour(tmp_path: Path) -> None:
-    inputs = {series_name("dnslb_lease_held"): "1-", incident_series_name(): "1-"}
+    timeline_by_series = {series_name("dnslb_lease_held"): "1-", incident_series_name(): "1-"}
     checks = [
         {"expr": 'count(ALERTS{incident="i1"})', "eval_time": eval_time, "exp_samples": samples}
         for eval_time, samples in {"59m": [{"labels": "{}", "value": 1}], "61m": []}.items()
     ]
-    run_promtool(tmp_path, inputs, promql_expr_test=checks)
+    run_promtool(tmp_path, timeline_by_series, promql_expr_test=checks)
 
 
 def test_outdated_incident_of_a_follower_never_fires(tmp_path: Path) -> None:
-    inputs = (
+    timeline_by_series = (
         member_timelines("a", "11011")
         | member_timelines("b", "00000")
         | {incident_series_name("b"): "11111"}
     )
-    assert_alerts(tmp_path, inputs, {})
+    assert_alerts(tmp_path, timeline_by_series, {})
 
 
 def test_followers_that_agree_with_the_leader_add_no_alert(tmp_path: Path) -> None:
     ones_timeline = "1" * 12
-    inputs = member_timelines("a", ones_timeline) | member_timelines("b", "0" * 12, ones_timeline)
+    timeline_by_series = member_timelines("a", ones_timeline) | member_timelines(
+        "b", "0" * 12, ones_timeline
+    )
     for name in "ab":
-        inputs[incident_series_name(name)] = "-" + ones_timeline[1:]
-        inputs[series_name("dnslb_alerts", name, kind="outage", severity="critical")] = (
-            ones_timeline
-        )
-    assert_alerts(tmp_path, inputs, {OUTAGE_ALERT: "-" + ones_timeline[1:]})
+        timeline_by_series[incident_series_name(name)] = "-" + ones_timeline[1:]
+        timeline_by_series[
+            series_name("dnslb_alerts", name, kind="outage", severity="critical")
+        ] = ones_timeline
+    assert_alerts(tmp_path, timeline_by_series, {OUTAGE_ALERT: "-" + ones_timeline[1:]})
 
 
 def test_warning_that_becomes_critical_pages(tmp_path: Path) -> None:
-    inputs = member_timelines("a", "1111") | {
+    timeline_by_series = member_timelines("a", "1111") | {
         incident_series_name(severity="warning"): "11--",
         incident_series_name(): "--1-",
     }
     warning = alert("DnslbWarns", "warning", incident="i1", kind="outage", subject="www")
-    assert_alerts(tmp_path, inputs, {warning: "11--", OUTAGE_ALERT: "--1-"})
+    assert_alerts(tmp_path, timeline_by_series, {warning: "11--", OUTAGE_ALERT: "--1-"})
 
 
 def test_incident_of_an_instance_is_one_alert_whether_it_leads_or_not(tmp_path: Path) -> None:
-    inputs = member_timelines("a", "1100") | member_timelines("b", "0011")
-    inputs[incident_series_name("a", scope="instance", kind="state-directory")] = "1111"
+    timeline_by_series = member_timelines("a", "1100") | member_timelines("b", "0011")
+    timeline_by_series[incident_series_name("a", scope="instance", kind="state-directory")] = "1111"
     page = alert("DnslbNeedsSomebody", incident="i1", kind="state-directory", subject="www")
-    assert_alerts(tmp_path, inputs, {page: "1111"})
+    assert_alerts(tmp_path, timeline_by_series, {page: "1111"})
 
 
 @pytest.mark.parametrize("kind", NO_LEADER_KINDS)
 def test_missing_leader_is_one_page_until_its_incident_resolves(tmp_path: Path, kind: str) -> None:
-    inputs = member_timelines("a", "1000011111111") | member_timelines(
+    timeline_by_series = member_timelines("a", "1000011111111") | member_timelines(
         "b", "0000000000000", "1000011111111"
     )
-    inputs[incident_series_name("a", scope="instance", kind=kind, cause="one")] = "--111111111--"
-    inputs[incident_series_name("b", scope="instance", kind=kind, cause="two")] = "---111111111-"
-    assert_alerts(tmp_path, inputs, {NO_LEADER_ALERT: "--1111111111-"})
+    timeline_by_series[incident_series_name("a", scope="instance", kind=kind, cause="one")] = (
+        "--111111111--"
+    )
+    timeline_by_series[incident_series_name("b", scope="instance", kind=kind, cause="two")] = (
+        "---111111111-"
+    )
+    assert_alerts(tmp_path, timeline_by_series, {NO_LEADER_ALERT: "--1111111111-"})
 
 
 def test_missing_leader_pages_after_a_minute_if_no_instance_reports_it(tmp_path: Path) -> None:
@@ -207,36 +222,36 @@ def test_missing_leader_pages_after_a_minute_if_no_instance_reports_it(tmp_path:
 
 
 def test_missing_leader_does_not_page_again_for_a_reported_cause(tmp_path: Path) -> None:
-    inputs = member_timelines("a", "1000000000")
-    inputs[incident_series_name(scope="instance", kind="raft-slow")] = "--11111111"
+    timeline_by_series = member_timelines("a", "1000000000")
+    timeline_by_series[incident_series_name(scope="instance", kind="raft-slow")] = "--11111111"
     page = alert("DnslbNeedsSomebody", incident="i1", kind="raft-slow", subject="www")
-    assert_alerts(tmp_path, inputs, {page: "--11111111"})
+    assert_alerts(tmp_path, timeline_by_series, {page: "--11111111"})
 
 
 def test_isolated_follower_warns_even_during_a_leader_change(tmp_path: Path) -> None:
-    inputs = (
+    timeline_by_series = (
         member_timelines("a", "11000")
         | member_timelines("b", "00011", "11111")
         | member_timelines("c", "00000")
     )
-    inputs[incident_series_name("c", scope="instance", kind="raft-no-leader")] = "-111-"
+    timeline_by_series[incident_series_name("c", scope="instance", kind="raft-no-leader")] = "-111-"
     warning = alert("DnslbStandbyWarns", "warning", "c", kind="raft-no-leader")
-    assert_alerts(tmp_path, inputs, {warning: "-111-"})
+    assert_alerts(tmp_path, timeline_by_series, {warning: "-111-"})
 
 
 def test_leader_of_release_040_pages_by_its_alerts(tmp_path: Path) -> None:
-    inputs = member_timelines("a", "1111111111")
-    del inputs[series_name("dnslb_incidents")]
-    inputs[series_name("dnslb_alerts", kind="outage", severity="critical", subject="www")] = (
-        "-1-111----"
-    )
-    inputs[series_name("dnslb_alerts", kind="journal", severity="warning", subject="j")] = (
-        "-11111111-"
-    )
+    timeline_by_series = member_timelines("a", "1111111111")
+    del timeline_by_series[series_name("dnslb_incidents")]
+    timeline_by_series[
+        series_name("dnslb_alerts", kind="outage", severity="critical", subject="www")
+    ] = "-1-111----"
+    timeline_by_series[
+        series_name("dnslb_alerts", kind="journal", severity="warning", subject="j")
+    ] = "-11111111-"
     warning = alert("DnslbWarns", "warning", incident="journal/j", kind="journal", subject="j")
     assert_alerts(
         tmp_path,
-        inputs,
+        timeline_by_series,
         {OUTAGE_ALERT.replace("i1", "outage/www"): "----11----", warning: "-------11-"},
     )
 
@@ -248,10 +263,10 @@ def test_every_kind_fires_one_rule_at_once(tmp_path: Path, severity: str) -> Non
     A critical incident may have any kind, because it can have begun as a warning.
     """
     kinds = [str(k) for k in Kind if severity == "critical" or severity in k.entry.severities]
-    inputs: dict[str, str] = {}
+    timeline_by_series: dict[str, str] = {}
     for kind in kinds:
-        inputs |= member_timelines("a", "1", job=kind)
-        inputs[incident_series_name(job=kind, kind=kind, severity=severity)] = "1"
+        timeline_by_series |= member_timelines("a", "1", job=kind)
+        timeline_by_series[incident_series_name(job=kind, kind=kind, severity=severity)] = "1"
     firing_test = {
         "expr": f"count by (job, severity) ({FIRING_QUERY})",
         "eval_time": "0s",
@@ -259,7 +274,7 @@ def test_every_kind_fires_one_rule_at_once(tmp_path: Path, severity: str) -> Non
             {"labels": f'{{job="{kind}", severity="{severity}"}}', "value": 1} for kind in kinds
         ],
     }
-    run_promtool(tmp_path, inputs, promql_expr_test=[firing_test])
+    run_promtool(tmp_path, timeline_by_series, promql_expr_test=[firing_test])
 
 
 @pytest.mark.parametrize(
@@ -320,9 +335,15 @@ def test_general_rule_shows_the_title_the_instance_and_the_cause(
         "exp_labels": {"job": "dnslb", "severity": "critical", "incident": "i1", **labels},
         "exp_annotations": annotations,
     }
-    check = {"alertname": "DnslbNeedsSomebody", "eval_time": "0s", "exp_alerts": [expected_alert]}
-    inputs = member_timelines("a", "1") | {incident_series_name(cause="{{ text }}", **labels): "1"}
-    run_promtool(tmp_path, inputs, alert_rule_test=[check])
+    alert_test = {
+        "alertname": "DnslbNeedsSomebody",
+        "eval_time": "0s",
+        "exp_alerts": [expected_alert],
+    }
+    timeline_by_series = member_timelines("a", "1") | {
+        incident_series_name(cause="{{ text }}", **labels): "1"
+    }
+    run_promtool(tmp_path, timeline_by_series, alert_rule_test=[alert_test])
 
 
 def alerting_rules(path: Path) -> dict[str, Any]:

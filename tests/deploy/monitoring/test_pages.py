@@ -54,10 +54,10 @@ class MonitoringStack:
         return [body for body in bodies if (body["state"], body["severity"]) == (state, "critical")]
 
     def wait_until(self, condition: Callable[[], object]) -> None:
-        for in_time in poll_attempts(RESOLUTION_DELAY_S + WAIT_TIMEOUT_S):
+        for is_in_time in poll_attempts(RESOLUTION_DELAY_S + WAIT_TIMEOUT_S):
             if condition():
                 return
-            assert in_time, self.receiver.requests
+            assert is_in_time, self.receiver.requests
 
     def wait_for_counts(self, firing_count: int, resolved_count: int = 0) -> None:
         """Wait until both ways have sent this many pages and resolutions, and allow no more."""
@@ -65,7 +65,11 @@ class MonitoringStack:
 
         def notification_counts() -> list[int]:
             channels = (self.pages, self.critical_webhooks)
-            return [len(channel(state)) for state in ("firing", "resolved") for channel in channels]
+            return [
+                len(get_notifications(state))
+                for state in ("firing", "resolved")
+                for get_notifications in channels
+            ]
 
         self.wait_until(
             lambda: all(
@@ -100,13 +104,13 @@ def name_table(name: str, endpoint: Endpoint, address: str) -> str:
 
 
 def start_instance(monitoring: MonitoringStack, tables: str = "") -> tuple[DaemonHarness, int]:
-    instance, port = DaemonHarness(monitoring.directory), free_port()
-    monitoring.exit_stack.callback(instance.close)
-    instance.more = f"port = {port}\n{monitoring.notify_table}{tables}"
-    instance.configure()
-    instance.start()
-    instance.wait_octets("1", "2")
-    return instance, port
+    harness, port = DaemonHarness(monitoring.directory), free_port()
+    monitoring.exit_stack.callback(harness.close)
+    harness.more = f"port = {port}\n{monitoring.notify_table}{tables}"
+    harness.configure()
+    harness.start()
+    harness.wait_octets("1", "2")
+    return harness, port
 
 
 def start_cluster(monitoring: MonitoringStack, **endpoints_by_label: Endpoint) -> Cluster:
@@ -114,8 +118,8 @@ def start_cluster(monitoring: MonitoringStack, **endpoints_by_label: Endpoint) -
     zone_dir.mkdir()
     (zone_dir / "example.org.zone").write_text(ZONE)
     tables = [
-        name_table(label, server, f"192.0.2.{i}")
-        for i, (label, server) in enumerate(endpoints_by_label.items(), 1)
+        name_table(label, endpoint, f"192.0.2.{i}")
+        for i, (label, endpoint) in enumerate(endpoints_by_label.items(), 1)
     ]
     cluster = Cluster(
         monitoring.directory,
@@ -127,7 +131,7 @@ def start_cluster(monitoring: MonitoringStack, **endpoints_by_label: Endpoint) -
         monitoring.exit_stack.callback(endpoint.down)
     cluster.bootstrap()
     monitoring.start_prometheus(
-        [member_host.metrics_port for member_host in cluster.member_hosts.values()]
+        [member_host.metrics_port for member_host in cluster.hosts_by_name.values()]
     )
     cluster.wait(
         lambda: (
@@ -141,23 +145,23 @@ def start_cluster(monitoring: MonitoringStack, **endpoints_by_label: Endpoint) -
 def dashboard_results(prometheus: Prometheus) -> dict[str, list[dict[str, str]]]:
     """Run every query as Grafana would, and return the series of each panel, in order."""
     variables = {"$job": "dnslb", "$lb": ".*", "$__rate_interval": "1m"}
-    results: dict[str, list[dict[str, str]]] = {}
+    results_by_panel: dict[str, list[dict[str, str]]] = {}
     for panel in json.loads(DASHBOARD_FILE.read_text())["panels"]:
         for target in panel.get("targets", ()):
             expr = target["expr"]
             for name, value in variables.items():
                 expr = expr.replace(name, value)
             run_query = prometheus.query if target.get("instant") else prometheus.query_range
-            results.setdefault(panel["title"], []).extend(run_query(expr))
-    return results
+            results_by_panel.setdefault(panel["title"], []).extend(run_query(expr))
+    return results_by_panel
 
 
 def test_outage_pages_with_its_cause_and_is_first_on_the_dashboard(
     monitoring: MonitoringStack,
 ) -> None:
-    instance, port = start_instance(monitoring)
-    assert instance.ctl("drain", "192.0.2.1", "--reason", "test").returncode == 0
-    instance.endpoints[1].down()
+    harness, port = start_instance(monitoring)
+    assert harness.ctl("drain", "192.0.2.1", "--reason", "test").returncode == 0
+    harness.endpoints[1].down()
     monitoring.start_prometheus([port])
     monitoring.wait_for_counts(1)
     (page,), (webhook,) = monitoring.pages(), monitoring.critical_webhooks()
@@ -167,8 +171,8 @@ def test_outage_pages_with_its_cause_and_is_first_on_the_dashboard(
     assert f"Cause: {webhook['summary'][:100]}" in page["annotations"]["description"]
 
     monitoring.wait_until(lambda: monitoring.prometheus.query("rate(general_errors_total[1m])"))
-    results = dashboard_results(monitoring.prometheus)
-    incident_series, name_series, server_series = list(results.values())[:3]
+    results_by_panel = dashboard_results(monitoring.prometheus)
+    incident_series, name_series, server_series = list(results_by_panel.values())[:3]
     assert [(labels["id"], labels["subject"]) for labels in incident_series] == [
         (webhook["id"], "www.example.org")
     ]
@@ -177,23 +181,25 @@ def test_outage_pages_with_its_cause_and_is_first_on_the_dashboard(
         ("192.0.2.1", "drain"),
         ("192.0.2.2", "down"),
     }
-    assert [title for title, series in results.items() if not series] == ["Name server lag"]
+    assert [title for title, series in results_by_panel.items() if not series] == [
+        "Name server lag"
+    ]
 
 
 def test_copy_of_the_rules_of_040_still_pages(monitoring: MonitoringStack) -> None:
-    instance, port = start_instance(monitoring)
-    for endpoint in instance.endpoints:
+    harness, port = start_instance(monitoring)
+    for endpoint in harness.endpoints:
         endpoint.down()
-    fast_evaluation = {"global": {"evaluation_interval": "1s"}}
+    fast_evaluation_config = {"global": {"evaluation_interval": "1s"}}
     old_prometheus = Prometheus(
-        monitoring.directory / "old", [port], None, OLD_RULES_FILE, **fast_evaluation
+        monitoring.directory / "old", [port], None, OLD_RULES_FILE, **fast_evaluation_config
     )
     with closing(old_prometheus):
         monitoring.wait_until(lambda: old_prometheus.query('ALERTS{alertstate="firing"}'))
-        (alert,) = old_prometheus.query('ALERTS{alertstate="firing"}')
+        (alert_labels,) = old_prometheus.query('ALERTS{alertstate="firing"}')
         assert old_prometheus.rule_errors() == []
-    assert (alert["alertname"], alert["severity"]) == ("DnslbOutage", "critical")
-    assert (alert["kind"], alert["subject"]) == ("outage", "www.example.org")
+    assert (alert_labels["alertname"], alert_labels["severity"]) == ("DnslbOutage", "critical")
+    assert (alert_labels["kind"], alert_labels["subject"]) == ("outage", "www.example.org")
 
 
 @pytest.mark.long
@@ -201,22 +207,20 @@ def test_overlapping_outages_page_and_resolve_separately_across_a_restart(
     monitoring: MonitoringStack,
 ) -> None:
     staging_endpoint = Endpoint()
-    instance, port = start_instance(
-        monitoring, name_table("staging", staging_endpoint, "192.0.2.9")
-    )
+    harness, port = start_instance(monitoring, name_table("staging", staging_endpoint, "192.0.2.9"))
     monitoring.start_prometheus([port])
     staging_endpoint.down()
     monitoring.wait_for_counts(1)
-    for endpoint in instance.endpoints:
+    for endpoint in harness.endpoints:
         endpoint.down()
     monitoring.wait_for_counts(2)
     subjects = [page["labels"]["subject"] for page in monitoring.pages()]
     assert subjects == ["staging.example.org", "www.example.org"]
-    instance.stop(signal.SIGKILL)
+    harness.stop(signal.SIGKILL)
     monitoring.wait_until_evaluated("up == 0")
-    instance.start()
+    harness.start()
     monitoring.wait_until_evaluated("up == 1")
-    instance.endpoints[0].up()
+    harness.endpoints[0].up()
     monitoring.wait_for_counts(2, resolved_count=1)
     assert monitoring.pages("resolved")[0]["labels"]["subject"] == "www.example.org"
 
@@ -250,7 +254,7 @@ def test_page_survives_leader_changes_and_followers_add_no_warning(
 def test_lost_quorum_is_one_page_and_one_resolution(monitoring: MonitoringStack) -> None:
     cluster = start_cluster(monitoring, www=Endpoint())
     leader = cluster.leader()
-    stopped_members = [leader, next(name for name in cluster.member_hosts if name != leader)]
+    stopped_members = [leader, next(name for name in cluster.hosts_by_name if name != leader)]
     for name in stopped_members:
         cluster.stop(name, signal.SIGKILL)
     monitoring.wait_for_counts(1)

@@ -21,9 +21,9 @@ Output = pytest.CaptureFixture[str]
 
 @pytest.fixture
 def daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Daemon]:
-    with running_daemon(tmp_path / "s", STATUS) as instance:
-        monkeypatch.setenv("DNSLB_SOCKET", str(instance.path))
-        yield instance
+    with running_daemon(tmp_path / "s", STATUS) as fake_daemon:
+        monkeypatch.setenv("DNSLB_SOCKET", str(fake_daemon.path))
+        yield fake_daemon
 
 
 def sent_commands(daemon: Daemon) -> list[tuple[str, bool]]:

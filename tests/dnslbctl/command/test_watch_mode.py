@@ -158,12 +158,12 @@ def test_error_on_the_first_request_exits_immediately(
 
 def test_at_a_terminal_the_page_is_drawn_in_place(tmp_path: Path) -> None:
     with running_daemon(tmp_path / "s", UP_STATUS) as daemon:
-        screen = TerminalSession(daemon, "endpoints", "--watch")
-        screen.wait_for("✓ up")
+        session = TerminalSession(daemon, "endpoints", "--watch")
+        session.wait_for("✓ up")
         daemon.fake_ops.status = Watchable(DOWN_STATUS)
-        screen.wait_for("✗ down")
+        session.wait_for("✗ down")
         daemon.stop()
-        screen.wait_for("last updated 2026-01-01 00:00:00Z: cannot reach the daemon")
-        screen.type_text("q")
-        assert screen.wait_exit() == 0
-    assert screen.text.endswith("\x1b[?1049l"), "the shell has its own screen again"
+        session.wait_for("last updated 2026-01-01 00:00:00Z: cannot reach the daemon")
+        session.type_text("q")
+        assert session.wait_exit() == 0
+    assert session.text.endswith("\x1b[?1049l"), "the shell has its own screen again"

@@ -92,8 +92,8 @@ def test_running_instance_is_chosen_over_a_stale_socket(tmp_path: Path) -> None:
     make_stale_socket(tmp_path / "dead.sock")
     live_socket = tmp_path / "living.sock"
     with running_daemon(live_socket, make_status()):
-        instance = choose_instance([str(tmp_path / "dead.sock"), str(live_socket)], 5)
-    assert instance.path == str(live_socket)
+        client = choose_instance([str(tmp_path / "dead.sock"), str(live_socket)], 5)
+    assert client.path == str(live_socket)
 
 
 def test_only_stale_sockets_are_reported_as_unreachable(tmp_path: Path) -> None:

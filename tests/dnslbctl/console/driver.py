@@ -181,11 +181,13 @@ def run_console(
     scenario: Scenario,
     *,
     size: tuple[int, int] = (80, 24),
-    unicode: bool = True,
-    colour: bool = True,
+    use_unicode: bool = True,
+    use_colour: bool = True,
 ) -> None:
     """Run a console on the socket ``path`` until ``scenario`` is done; it must not have failed."""
-    asyncio.run(run_console_async(path, scenario, size=size, unicode=unicode, colour=colour))
+    asyncio.run(
+        run_console_async(path, scenario, size=size, use_unicode=use_unicode, use_colour=use_colour)
+    )
 
 
 async def run_console_async(
@@ -193,9 +195,9 @@ async def run_console_async(
     scenario: Scenario,
     *,
     size: tuple[int, int] = (80, 24),
-    unicode: bool = True,
-    colour: bool = True,
-    wait_connected: bool = True,
+    use_unicode: bool = True,
+    use_colour: bool = True,
+    should_await_connection: bool = True,
     row_freeze_s: float = 0.0,
     read_only: bool = False,
 ) -> None:
@@ -204,9 +206,11 @@ async def run_console_async(
     ``row_freeze_s`` is how long a list keeps its sort order after a key, on the test's clock.
     """
     clock_s = [100.0]
-    terminal = Terminal(width=None, colour=colour, unicode=unicode)
-    client = DaemonConnection([Client(str(target), 10.0)]) if isinstance(target, Path) else target
-    console = Console(client, terminal, clock=lambda: clock_s[0], read_only=read_only)
+    terminal = Terminal(width=None, colour=use_colour, unicode=use_unicode)
+    connection = (
+        DaemonConnection([Client(str(target), 10.0)]) if isinstance(target, Path) else target
+    )
+    console = Console(connection, terminal, clock=lambda: clock_s[0], read_only=read_only)
     # A terminal that nobody sees need not be drawn: a third of the time. `screen_rows` draws anew.
     message_counter = MessageCounter()
     with (
@@ -218,7 +222,7 @@ async def run_console_async(
     ):
         async with console.run_test(size=size, notifications=True) as pilot:
             driver = ConsoleDriver(console, pilot, message_counter, clock_s)
-            if wait_connected:
+            if should_await_connection:
                 await driver.wait_until(lambda: console.model.has_data and not console.feed.offline)
                 await driver.settle()
             await scenario(driver)

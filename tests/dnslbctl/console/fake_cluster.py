@@ -40,13 +40,13 @@ class Cluster:
         argument_names = COMMANDS.get(command.name)
         if argument_names is None or len(argument_names) != len(command.arguments):
             raise CommandRefused(f"{command.name}: wrong words {command.arguments}")
-        arguments = dict(zip(argument_names, command.arguments, strict=True))
+        arguments_by_name = dict(zip(argument_names, command.arguments, strict=True))
         if self.view.leader is None and command.name not in _LOCAL_COMMANDS:
             raise CommandRefused("no leader is known")
         handler: Any = getattr(self, f"_{command.name}", None)
         if handler is None:
             raise CommandRefused(f"{command.name} is not played here")
-        reply = handler(**arguments)
+        reply = handler(**arguments_by_name)
         assert isinstance(reply, ClusterReply)
         return reply
 
@@ -80,10 +80,10 @@ class Cluster:
         suffrage: Suffrage,
     ) -> ClusterReply:
         self._check_index(previous_index)
-        conflicts = [m for m in self.view.members if m.address == address and m.id != id]
-        if conflicts:
+        conflicting_members = [m for m in self.view.members if m.address == address and m.id != id]
+        if conflicting_members:
             raise CommandRefused(
-                f"{address} is already the address of the member {conflicts[0].id}"
+                f"{address} is already the address of the member {conflicting_members[0].id}"
             )
         new_member = MemberView(
             id, address, suffrage, "follower", False, "0.1.0", "abcdef0123", 0.1, 0, 0, True

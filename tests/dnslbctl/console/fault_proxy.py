@@ -18,8 +18,8 @@ class FaultProxy:
         self.path = path
         self._upstream = upstream
         self._server: asyncio.Server | None = None
-        self._forwarding = asyncio.Event()
-        self._forwarding.set()
+        self._forwarding_event = asyncio.Event()
+        self._forwarding_event.set()
         self._relay_tasks: set[asyncio.Task[None]] = set()
         self.request_lines: list[str] = []
         """The first line of each request."""
@@ -41,28 +41,28 @@ class FaultProxy:
 
     def pause(self) -> None:
         """Stop forwarding the daemon's data, but keep the connections open."""
-        self._forwarding.clear()
+        self._forwarding_event.clear()
 
     def resume(self) -> None:
-        self._forwarding.set()
+        self._forwarding_event.set()
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = asyncio.current_task()
         assert task is not None
         self._relay_tasks.add(task)
-        to_daemon: asyncio.StreamWriter | None = None
+        daemon_writer: asyncio.StreamWriter | None = None
         try:
             request_line = await reader.readline()
             self.request_lines.append(request_line.decode())
-            daemon_reader, to_daemon = await asyncio.open_unix_connection(self._upstream)
-            to_daemon.write(request_line)
-            request_task = asyncio.create_task(self._forward(reader, to_daemon))
+            daemon_reader, daemon_writer = await asyncio.open_unix_connection(self._upstream)
+            daemon_writer.write(request_line)
+            request_task = asyncio.create_task(self._forward(reader, daemon_writer))
             if self.disconnect_on and self.disconnect_on.encode() in request_line:
                 await daemon_reader.read(1)
                 return
             try:
                 while data := await daemon_reader.read(65536):
-                    await self._forwarding.wait()
+                    await self._forwarding_event.wait()
                     writer.write(data)
                     await writer.drain()
             finally:
@@ -71,8 +71,8 @@ class FaultProxy:
             pass  # one of both ends left, or the test cut it
         finally:
             writer.close()
-            if to_daemon is not None:
-                to_daemon.close()
+            if daemon_writer is not None:
+                daemon_writer.close()
             self._relay_tasks.discard(task)
 
     async def _forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

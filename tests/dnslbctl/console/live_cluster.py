@@ -61,7 +61,7 @@ class LiveCluster:
             lb_toml=_config_tables(self.web_servers.port),
         )
         self.cluster.bootstrap()
-        self.cluster.member_hosts["m4"] = MemberHost(directory, "m4", HOST_NETNS)
+        self.cluster.hosts_by_name["m4"] = MemberHost(directory, "m4", HOST_NETNS)
 
     def close(self) -> None:
         self.cluster.close()

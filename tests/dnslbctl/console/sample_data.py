@@ -188,7 +188,7 @@ BUSY_STATUS: Status = make_status(
             "dnslbctl why api.example.org",
         ),
     ),
-    released=("old.example.org",),
+    released_names=("old.example.org",),
 )
 
 
@@ -339,14 +339,14 @@ CLUSTER_VIEWS = {
 def instance_info(election: str = "singleton") -> InstanceInfo:
     """Describe the watched instance. With ``long``, it uses Raft and has the widest header."""
     if election == "long":
-        return replace(instance_info("raft"), instance_id=LONG_IDS[0], fenced=False)
+        return replace(instance_info("raft"), instance_id=LONG_IDS[0], is_fenced=False)
     return replace(
         INSTANCE_INFO,
         instance_id="fra-1",
         owner_id="example-eu",
         election=election,
         provider="bind",
-        fenced=election != "k8s",
+        is_fenced=election != "k8s",
     )
 
 

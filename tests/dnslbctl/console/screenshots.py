@@ -103,7 +103,7 @@ def cluster_with_incident(directory: Path) -> Iterator[Path]:
         def all_vote_up(member: str) -> bool:
             endpoints = cluster.client(member).get("/endpoints").value
             votes = [vote["vote"] for endpoint in endpoints for vote in endpoint["votes"].values()]
-            return votes == ["up"] * len(cluster.member_hosts) * len(ADDRESSES)
+            return votes == ["up"] * len(cluster.hosts_by_name) * len(ADDRESSES)
 
         cluster.wait(lambda: sum(map(published_count, IPS_BY_NAME)) == len(ADDRESSES))
         leader = cluster.leader()
@@ -127,7 +127,7 @@ def capture(screenshot: Screenshot, socket_path: Path) -> None:
         svg = driver.console.export_screenshot(title="dnslbctl")
         (DIRECTORY / f"{screenshot.name}.svg").write_text(normalize_svg(svg))
 
-    run_console(socket_path, scenario, size=screenshot.size, unicode=screenshot.use_unicode)
+    run_console(socket_path, scenario, size=screenshot.size, use_unicode=screenshot.use_unicode)
 
 
 def capture_incidents(directory: Path) -> int:

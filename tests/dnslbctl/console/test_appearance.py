@@ -48,7 +48,7 @@ def test_names_are_not_all_healthy_while_a_change_is_held(daemon: Daemon) -> Non
 
 
 def test_an_endpoint_that_flaps_is_named(daemon: Daemon) -> None:
-    flapping_endpoint = ep("http://192.0.2.13:80", flaps=3)
+    flapping_endpoint = ep("http://192.0.2.13:80", flap_count=3)
     daemon.fake_ops.set_status(
         make_status(lb("www.example.org", *endpoint_views("192.0.2", 3), flapping_endpoint))
     )
@@ -62,7 +62,7 @@ def test_an_endpoint_that_flaps_is_named(daemon: Daemon) -> None:
 
 def test_withdrawn_address_is_shown_as_cached_until_its_ttl_has_passed(daemon: Daemon) -> None:
     www_lb = lb(
-        "www.example.org", *endpoint_views("192.0.2", 1), ep("http://192.0.2.13:80", flaps=3)
+        "www.example.org", *endpoint_views("192.0.2", 1), ep("http://192.0.2.13:80", flap_count=3)
     )
     recent_change = make_change(
         state="applied", applied_wall=NOW_WALL - 5, ttl_before=600, failed_to_applied_s=1
@@ -94,13 +94,13 @@ def test_every_text_colour_has_enough_contrast_on_every_background(palette: Pale
     colour_names = ("foreground", "muted", "blue", "orange", "vermilion", "purple")
     text_colours = {name: getattr(palette, name) for name in colour_names}
     backgrounds = {name: getattr(palette, name) for name in ("surface", "panel", "cursor", "field")}
-    low_contrasts = {
+    low_contrast_by_pair = {
         (text, background_name): round(contrast_ratio(colour, background), 1)
         for text, colour in text_colours.items()
         for background_name, background in backgrounds.items()
         if contrast_ratio(colour, background) < CONTRAST_MIN
     }
-    assert not low_contrasts
+    assert not low_contrast_by_pair
 
 
 @pytest.mark.parametrize(
@@ -116,7 +116,7 @@ def test_every_text_colour_has_enough_contrast_on_every_background(palette: Pale
 def test_light_background_is_detected_from_environment(
     environ: dict[str, str], is_light: bool
 ) -> None:
-    assert Terminal.detect(environ, columns=80, encoding="utf-8").light_theme is is_light
+    assert Terminal.detect(environ, width=80, encoding="utf-8").is_light_theme is is_light
 
 
 def test_a_theme_is_changed_while_it_runs(daemon: Daemon) -> None:

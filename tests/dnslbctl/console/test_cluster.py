@@ -267,7 +267,7 @@ def test_remote_console_fails_over_to_next_member(tmp_path: Path, cluster: Clust
     credentials = Credentials(*(str(tmp_path / "pki" / name) for name in file_names))
     cluster.bootstrap()
     cluster.leader()
-    clients = [RemoteClient(s.address, 5.0, credentials) for s in cluster.member_hosts.values()]
+    clients = [RemoteClient(s.address, 5.0, credentials) for s in cluster.hosts_by_name.values()]
     connection = DaemonConnection(clients)
 
     async def scenario(driver: ConsoleDriver) -> None:

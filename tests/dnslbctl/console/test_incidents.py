@@ -245,8 +245,10 @@ def test_monochrome_ascii_terminal_shows_failed_endpoint(live_cluster: LiveClust
 
 def test_the_demo_is_watched_in_the_console(tmp_path: Path) -> None:
     output_path = tmp_path / "told"
-    with output_path.open("wb") as output:
-        demo = Process("demo", "--duration", str(2 * WAIT_TIMEOUT_S), stdout=output, stderr=output)
+    with output_path.open("wb") as output_file:
+        demo_process = Process(
+            "demo", "--duration", str(2 * WAIT_TIMEOUT_S), stdout=output_file, stderr=output_file
+        )
     try:
         wait_for(tuple, lambda: "Press Ctrl-C to stop" in output_path.read_text())
         _, hint_line, command, *_ = output_path.read_text().splitlines()
@@ -258,5 +260,5 @@ def test_the_demo_is_watched_in_the_console(tmp_path: Path) -> None:
         finally:
             console.close()
     finally:
-        demo.terminate()
-        assert demo.wait() == 0
+        demo_process.terminate()
+        assert demo_process.wait() == 0

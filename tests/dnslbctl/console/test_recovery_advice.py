@@ -270,7 +270,7 @@ def test_unreachable_daemon_shows_how_to_start_it(
 
         if was_connected:
             await proxy.start()
-        await run_console_async(proxy.path, interact, wait_connected=was_connected)
+        await run_console_async(proxy.path, interact, should_await_connection=was_connected)
 
     asyncio.run(main())
 

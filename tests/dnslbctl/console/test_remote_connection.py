@@ -113,7 +113,7 @@ def test_console_fails_over_to_next_member_and_sends_commands_there(tmp_path: Pa
         connection = DaemonConnection([first_client, second_client])
 
         async def interact(driver: ConsoleDriver) -> None:
-            assert driver.console.feed.client.path == first_member.address
+            assert driver.console.feed.connection.path == first_member.address
             await fill_drain_form(driver)
             await asyncio.to_thread(stack.close)
             await driver.wait_until(

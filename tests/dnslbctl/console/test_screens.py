@@ -176,7 +176,7 @@ def test_ascii_mode_renders_only_ascii(daemon: Daemon) -> None:
         assert_matches_golden(driver, "ascii-200")
         assert driver.text.isascii(), driver.text
 
-    run_console(daemon.path, interact, unicode=False)
+    run_console(daemon.path, interact, use_unicode=False)
 
 
 def test_no_color_mode_renders_without_colour(
@@ -198,7 +198,7 @@ def test_no_color_mode_renders_without_colour(
         assert "[ACTION REQUIRED]" in driver.text
         assert "[2 Endpoints]" in driver.text
 
-    run_console(daemon.path, interact, colour=False)
+    run_console(daemon.path, interact, use_colour=False)
 
 
 def test_console_renders_at_extreme_terminal_sizes(daemon: Daemon) -> None:
@@ -225,9 +225,14 @@ def test_paused_screen_matches_golden(daemon: Daemon) -> None:
 def test_failed_addresses_still_in_dns_are_shown_prominently(daemon: Daemon) -> None:
     """They appear with the other information that must not be overlooked."""
     shop_lb = BUSY_STATUS.loadbalancers["shop.example.org"]
-    down_since = {"198.51.100.10": NOW_WALL - 671, "198.51.100.11": NOW_WALL - 2}
-    lbs = {**BUSY_STATUS.loadbalancers, shop_lb.name: replace(shop_lb, down_since=down_since)}
-    daemon.fake_ops.set_status(replace(BUSY_STATUS, loadbalancers=lbs, gate="no full round yet"))
+    down_since_by_ip = {"198.51.100.10": NOW_WALL - 671, "198.51.100.11": NOW_WALL - 2}
+    lbs_by_name = {
+        **BUSY_STATUS.loadbalancers,
+        shop_lb.name: replace(shop_lb, down_since=down_since_by_ip),
+    }
+    daemon.fake_ops.set_status(
+        replace(BUSY_STATUS, loadbalancers=lbs_by_name, gate="no full round yet")
+    )
 
     async def interact(driver: ConsoleDriver) -> None:
         expected_text = "3 failed addresses are in DNS for shop.example.org and api.example.org."
@@ -447,6 +452,6 @@ def test_console_started_before_daemon_waits_and_connects(tmp_path: Path, daemon
             async with proxy:
                 await driver.wait_text("ACTION REQUIRED")
 
-        await run_console_async(tmp_path / "w", interact, wait_connected=False)
+        await run_console_async(tmp_path / "w", interact, should_await_connection=False)
 
     asyncio.run(main())

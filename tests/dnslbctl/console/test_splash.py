@@ -20,11 +20,11 @@ ENTER_ALT_SCREEN, LEAVE_ALT_SCREEN = "\x1b[?1049h", "\x1b[?1049l"
 
 @pytest.fixture(autouse=True)
 def _restore_signal_handlers() -> Iterator[None]:
-    saved_handlers = {
+    handlers_by_signal = {
         signum: signal.getsignal(signum) for signum in (signal.SIGTERM, signal.SIGHUP)
     }
     yield
-    for signum, handler in saved_handlers.items():
+    for signum, handler in handlers_by_signal.items():
         signal.signal(signum, handler)
 
 

@@ -44,11 +44,17 @@ def model_contents(model: ViewModel) -> object:
     """Return the whole view model, including its derived values."""
     return (
         {
-            name: (b.head, b.rows, b.ordered_keys, b.urgency, b.up_count)
-            for name, b in model.lbs.items()
+            name: (
+                lb_model.head,
+                lb_model.rows,
+                lb_model.ordered_keys,
+                lb_model.urgency,
+                lb_model.up_count,
+            )
+            for name, lb_model in model.lbs.items()
         },
         [b.name for b in model.sorted_balancers()],
-        [b.name for b in model.sorted_balancers(by_name=True)],
+        [b.name for b in model.sorted_balancers(sort_by_name=True)],
         {k: v for k, v in model.status.items() if k not in ("at", "revision", "uptime_seconds")},
         model.agents,
         model.members,
@@ -68,12 +74,12 @@ def test_applying_deltas_equals_fresh_snapshot() -> None:
     model.apply_event(event_data(b"".join(snapshot_chunks(1, old_state))))
     delta_count = 0
     for step in range(2, 120):
-        lbs = dict(status.loadbalancers)
-        names = [*lbs]
+        lbs_by_name = dict(status.loadbalancers)
+        names = [*lbs_by_name]
         match rng.randrange(5):
             case 0:  # another configuration
                 name = rng.choice(names)
-                views = [v for v in lbs.values() if v.name != name or len(lbs) < 3]
+                views = [v for v in lbs_by_name.values() if v.name != name or len(lbs_by_name) < 3]
                 views.append(random_lb_view(rng.randrange(9, 15), rng))
                 status = make_status(*{v.name: v for v in views}.values())
                 list(endpoint_index.rebuild(status))
@@ -81,7 +87,7 @@ def test_applying_deltas_equals_fresh_snapshot() -> None:
                 votes = bytes(rng.choice((UP, DOWN, UNKNOWN)) for _ in status.monitors.monitors)
                 status = with_votes(status, {rng.choice(("a1", "a2", "a3")): votes})
             case 2:
-                view = lbs[rng.choice(names)]
+                view = lbs_by_name[rng.choice(names)]
                 status = with_votes(
                     status, {}, **{view.name: replace(view, state="down", frozen="broken")}
                 )
@@ -90,12 +96,12 @@ def test_applying_deltas_equals_fresh_snapshot() -> None:
                 state = rng.choice(states)
                 status = replace(status, changes=(make_change(state=state),))
             case 4:
-                view = lbs[rng.choice(names)]
+                view = lbs_by_name[rng.choice(names)]
                 rows = tuple(
                     e._replace(counts_as="dead", published=False) if rng.random() < 0.5 else e
                     for e in view.endpoints
                 )
-                changed_view = replace(view, draw=lambda rows=rows: rows)  # type: ignore[misc]
+                changed_view = replace(view, build=lambda rows=rows: rows)  # type: ignore[misc]
                 status = with_votes(status, {}, **{view.name: changed_view})
         new_state = watch_state(status, step)
         event = watch_event_between(old_state, new_state, endpoint_index, step)
@@ -210,9 +216,9 @@ def test_forms_select_the_override_of_an_earlier_check() -> None:
     row = model.lbs["a"].rows[0]
     form = active_drain_form(("a", row.id), row.override, model)
     assert form.preview_commands({"act": "clear"})[0]["subjects"] == [override.endpoint]
-    extension = form.evaluate({"act": "drain", "for": "2h", "reason": "power"}, model)
-    assert extension.request.body["subjects"] == [override.endpoint]
-    assert not extension.blocker
+    evaluation = form.evaluate({"act": "drain", "for": "2h", "reason": "power"}, model)
+    assert evaluation.request.body["subjects"] == [override.endpoint]
+    assert not evaluation.blocker
 
 
 def test_override_that_matches_nothing_is_marked() -> None:

@@ -27,14 +27,14 @@ class Tmux:
         **environ: str,
     ) -> None:
         self._socket_path = Path(tempfile.mkdtemp(dir=directory, prefix="tmux-")) / "s"
-        variables = {
+        env_vars = {
             "PYTHONPATH": str(REPO_ROOT),
             "COLORTERM": "truecolor",
             "LC_ALL": "C.UTF-8",
             **environ,
         }
         argv = ["env", "-u", "NO_COLOR", "-u", "COLUMNS", "-u", "LINES"]
-        argv += [*(f"{name}={value}" for name, value in variables.items()), *command]
+        argv += [*(f"{name}={value}" for name, value in env_vars.items()), *command]
         width, height = map(str, size)
         shell_command = f"{shlex.join(argv)}; echo left with $?; sleep 600"
         self._run_tmux(

@@ -37,8 +37,8 @@ def open_incident(sim):
     problems = problems_by_key(linked_status(sim))
     for elapsed_s in range(60):
         log.update(problems, sim.now.advanced_by(elapsed_s))
-    (message,) = log.due_messages(sim.now)
-    return log, message
+    (notification,) = log.due_messages(sim.now)
+    return log, notification
 
 
 @pytest.mark.parametrize("alert_count", [60, 1000])
@@ -152,7 +152,7 @@ def test_impact_includes_a_published_address_that_never_passed_its_check():
 
 def test_impact_includes_a_failed_address_that_is_no_longer_configured():
     sim = healthy_sim()
-    sim.hold_writes = True
+    sim.holds_writes = True
     sim.feed(SettingsChanged(settings(balancer(WWW, B))))
     assert impact_text(sim)["sentence"].endswith(f"{A}, which is not one of its endpoints")
     sim.vote_all({A: "down"})
@@ -163,7 +163,7 @@ def test_impact_includes_a_failed_address_that_is_no_longer_configured():
 def test_without_a_majority_the_impact_reports_what_the_remaining_agent_sees():
     sim = healthy_sim()
     for agent in ("a2", "a3"):
-        sim.vote(agent, {}, cut_off=True)
+        sim.vote(agent, {}, is_cut_off=True)
     assert impact_text(sim)["sentence"].endswith("a1 reports that no check is failing")
     sim.vote("a1", {A: "down"})
     assert impact_text(sim)["sentence"].endswith(

@@ -25,18 +25,18 @@ GOLDEN_DIR = Path(__file__).with_name("golden")
 
 
 class GoldenPage(NamedTuple):
-    """A page of output. If ``columns`` is None, it goes to a pipe instead of a terminal."""
+    """A page of output. If ``width`` is None, it goes to a pipe instead of a terminal."""
 
     sample_name: str
     command_line: str
-    columns: int | None = 100
+    width: int | None = 100
     theme: str = "plain"
     exit_code: int = 0
 
     @property
     def name(self) -> str:
         command_slug = "-".join(self.command_line.replace("--", "").replace("/", "").split())
-        width_label = "pipe" if self.columns is None else str(self.columns)
+        width_label = "pipe" if self.width is None else str(self.width)
         theme_suffix = "" if self.theme == "plain" else f"-{self.theme}"
         return f"{self.sample_name}-{command_slug}-{width_label}{theme_suffix}"
 
@@ -106,7 +106,7 @@ def socket_for_sample(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Call
     def socket_of(name: str) -> Path:
         if name not in daemons_by_sample:
             sample = SAMPLES[name]
-            operations = FakeOperations(sample.status, sample.log_entries, sample.members)
+            operations = FakeOperations(sample.status, sample.log_entries, sample.cluster)
             journal = None if sample.availability is None else FakeJournal(sample.availability)
             path = tmp_path_factory.mktemp(name) / "s"
             daemons_by_sample[name] = Daemon(
@@ -131,9 +131,9 @@ def test_output_matches_the_golden_file(
     capfdbinary: pytest.CaptureFixture[bytes],
 ) -> None:
     def fake_terminal_size(_: int) -> os.terminal_size:
-        if page.columns is None:
+        if page.width is None:
             raise OSError
-        return os.terminal_size((page.columns, 50))
+        return os.terminal_size((page.width, 50))
 
     monkeypatch.setattr(os, "get_terminal_size", fake_terminal_size)
     for name, value in {

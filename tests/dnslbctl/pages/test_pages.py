@@ -96,10 +96,10 @@ def test_down_addresses_still_served_are_reported_first() -> None:
     api_lb = lb(
         "api.example.org", ep("tcp://192.0.2.3:80"), down_since={"192.0.2.3": NOW_WALL - 30}
     )
-    www_records = {RRsetKey("www.example.org", "A"): ("192.0.2.1", "192.0.2.2")}
-    served_records = {**www_records, RRsetKey("api.example.org", "A"): ()}
-    zones = {"example.org": replace(VERIFIED_ZONE, served_ips=served_records)}
-    status_json = status(make_status(www_lb, api_lb, zones=zones))
+    www_ips_by_key = {RRsetKey("www.example.org", "A"): ("192.0.2.1", "192.0.2.2")}
+    served_ips_by_key = {**www_ips_by_key, RRsetKey("api.example.org", "A"): ()}
+    zones_by_name = {"example.org": replace(VERIFIED_ZONE, served_ips=served_ips_by_key)}
+    status_json = status(make_status(www_lb, api_lb, zones=zones_by_name))
     assert status_json["dead_in_dns"]["of"] == [
         {"name": "www.example.org", "addresses": ["192.0.2.2"], "since": to_time(NOW_WALL - 90)}
     ]
@@ -169,7 +169,7 @@ def test_why_shows_each_vote_where_agents_differ() -> None:
         "    a2  ✓ up    2.0s ago",
         "    a3  ✗ down  2.0s ago  connection refused",
     ]
-    full_page = why_page(explanation, NOW_TIMESTAMP, WIDE_TERMINAL, in_past=True)
+    full_page = why_page(explanation, NOW_TIMESTAMP, WIDE_TERMINAL, is_past=True)
     assert sum(line.startswith("    a2 ") for line in full_page) == 3
 
 
@@ -313,11 +313,11 @@ def test_time_left_is_not_rounded_down_by_a_whole_unit(seconds: float, text: str
     [("www.example.org", ["CANNOT FAIL OVER: denied; grant it"]), ("api.example.org", [])],
 )
 def test_why_shows_the_blockers_of_its_name(blocked_name: str, expected_lines: list[str]) -> None:
-    blockers = {
+    blockers_by_key = {
         RRsetKey(blocked_name, rtype): Blocker("denied", "grant it") for rtype in ("A", "AAAA")
     }
     blocked_status = replace(
-        TROUBLED_STATUS, zones={"example.org": replace(VERIFIED_ZONE, blockers=blockers)}
+        TROUBLED_STATUS, zones={"example.org": replace(VERIFIED_ZONE, blockers=blockers_by_key)}
     )
     lines = why_page(
         why_message(blocked_status, blocked_status.loadbalancers["www.example.org"], NOW),

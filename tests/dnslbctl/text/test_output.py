@@ -30,8 +30,10 @@ TIMESTAMP = "2026-01-01T00:00:00Z"
 ANY_TEXT = st.text()
 
 
-def make_terminal(width: int | None = 80, colour: bool = False, unicode: bool = True) -> Terminal:
-    return Terminal(width=width, colour=colour, unicode=unicode)
+def make_terminal(
+    width: int | None = 80, use_colour: bool = False, use_unicode: bool = True
+) -> Terminal:
+    return Terminal(width=width, colour=use_colour, unicode=use_unicode)
 
 
 @given(ANY_TEXT)
@@ -149,34 +151,34 @@ def test_lines_are_not_wrapped_for_a_pipe() -> None:
 
 
 def test_colour_is_disabled_by_no_color_dumb_terminal_or_pipe() -> None:
-    assert make_terminal(colour=True).paint("x", "bad") == "\x1b[1;31mx\x1b[0m"
+    assert make_terminal(use_colour=True).paint("x", "bad") == "\x1b[1;31mx\x1b[0m"
     assert make_terminal().paint("x", "bad") == "x"
     assert table(("A",), [(("x", "bad"),)], make_terminal()) == ["A", "x"]
     for environ in ({"NO_COLOR": "1"}, {"TERM": "dumb"}):
-        assert not Terminal.detect(environ, columns=80, encoding="utf-8").has_colour
-    assert Terminal.detect({"TERM": "xterm"}, columns=80, encoding="utf-8").has_colour
-    assert not Terminal.detect({"TERM": "xterm"}, columns=None, encoding="utf-8").has_colour
+        assert not Terminal.detect(environ, width=80, encoding="utf-8").has_colour
+    assert Terminal.detect({"TERM": "xterm"}, width=80, encoding="utf-8").has_colour
+    assert not Terminal.detect({"TERM": "xterm"}, width=None, encoding="utf-8").has_colour
 
 
 def test_colour_changes_no_widths() -> None:
     rows: list[tuple[Cell, Cell]] = [(("x", "bad"), "prose"), ("longer", "prose")]
     plain_lines = table(("A", "B"), rows, make_terminal())
-    coloured_lines = table(("A", "B"), rows, make_terminal(colour=True))
+    coloured_lines = table(("A", "B"), rows, make_terminal(use_colour=True))
     assert [re.sub(r"\x1b\[[0-9;]*m", "", line) for line in coloured_lines] == plain_lines
 
 
 def test_status_marks_fall_back_to_ascii() -> None:
-    coerced_locale = {"LANG": "C", "LC_CTYPE": "C.UTF-8"}  # the second one is Python's
+    coerced_locale_env = {"LANG": "C", "LC_CTYPE": "C.UTF-8"}  # the second one is Python's
     for environ, encoding in (
         ({"DNSLB_ASCII": "1"}, "utf-8"),
-        (coerced_locale, "utf-8"),
+        (coerced_locale_env, "utf-8"),
         ({}, "latin-1"),
         ({}, None),
     ):
-        detected_terminal = Terminal.detect(environ, columns=80, encoding=encoding)
+        detected_terminal = Terminal.detect(environ, width=80, encoding=encoding)
         assert all(
             detected_terminal.symbol(name).isascii()
             for name in ("good", "bad", "warn", "to", "dot")
         )
     for environ in ({}, {"LANG": "C", "LC_ALL": "C.UTF-8"}):
-        assert Terminal.detect(environ, columns=80, encoding="UTF-8").symbol("good") == "✓"
+        assert Terminal.detect(environ, width=80, encoding="UTF-8").symbol("good") == "✓"

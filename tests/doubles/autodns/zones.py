@@ -237,9 +237,9 @@ class ZoneStore:
         return envelope
 
     def _check_new_record(self, zone: dict[str, Any], new_record: Any) -> None:
-        field_types = {"name": str, "ttl": int, "type": str, "value": str, "pref": int}
+        types_by_field = {"name": str, "ttl": int, "type": str, "value": str, "pref": int}
         for name, value in new_record.items():
-            if not isinstance(value, field_types.get(name, ())) or isinstance(value, bool):
+            if not isinstance(value, types_by_field.get(name, ())) or isinstance(value, bool):
                 raise RequestRefused(400, "E0202001", "Feld", [("EF01000", f"{name}={value!r}")])
         if (
             new_record.get("type") not in RECORD_TYPES

@@ -76,7 +76,7 @@ def _reject(code: int, message: str) -> NoReturn:
 
 @dataclass
 class Cloudflare(HostedApi):
-    records: dict[str, Record] = field(default_factory=dict)
+    records_by_id: dict[str, Record] = field(default_factory=dict)
     """The records of `ZONE`, by id."""
     page_rules: list[object] | None = None
     """None: the token may not read them."""
@@ -107,45 +107,51 @@ class Cloudflare(HostedApi):
     def add(self, name: str, content: str, **fields: Any) -> None:
         rtype = fields.pop("type", "AAAA" if ":" in content else "A")
         record_id = self._new_id()
-        self.records[record_id] = {
+        self.records_by_id[record_id] = {
             **_RECORD_DEFAULTS,
             "id": record_id,
             "name": name,
             "type": rtype,
         } | fields
-        self.records[record_id]["content"] = content
+        self.records_by_id[record_id]["content"] = content
 
     def edit(self, name: str, value: str, **fields: Any) -> None:
         """Change one record in place, as the dashboard does."""
-        (record,) = (r for r in self.records.values() if (r["name"], r["content"]) == (name, value))
-        self.records[record["id"]] = record | fields
+        (record,) = (
+            r for r in self.records_by_id.values() if (r["name"], r["content"]) == (name, value)
+        )
+        self.records_by_id[record["id"]] = record | fields
 
     def fields_at(self, name: str, *fields: str) -> dict[str, tuple[Any, ...]]:
         """Return these fields of the records at ``name``, by content."""
-        records = (record for record in self.records.values() if record["name"] == name)
+        records = (record for record in self.records_by_id.values() if record["name"] == name)
         return {record["content"]: tuple(record[key] for key in fields) for record in records}
 
     def put(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
         other_records = (
-            r for r in self.records.values() if (r["name"], r["type"]) != (name, rtype)
+            r for r in self.records_by_id.values() if (r["name"], r["type"]) != (name, rtype)
         )
-        self.records = {record["id"]: record for record in other_records}
+        self.records_by_id = {record["id"]: record for record in other_records}
         for value in values:
             self.add(name, value.removesuffix("."), type=rtype, ttl=ttl)
 
     def rrsets(self) -> RRsets:
-        rrsets: RRsets = {}
-        for record in sorted(self.records.values(), key=lambda record: record["content"]):
-            _, values = rrsets.setdefault((record["name"], record["type"]), (record["ttl"], []))
+        rrsets_by_key: RRsets = {}
+        for record in sorted(self.records_by_id.values(), key=lambda record: record["content"]):
+            _, values = rrsets_by_key.setdefault(
+                (record["name"], record["type"]), (record["ttl"], [])
+            )
             values.append(record["content"])
-        return rrsets
+        return rrsets_by_key
 
     def served_outcomes(self, name: str) -> set[str]:
         """Return what DNS gave for ``name`` during all writes: "proxy", "origin" or "nothing"."""
         outcomes = set()
-        for records in self.snapshots:
+        for records_by_id in self.snapshots:
             name_records = [
-                r for r in records.values() if r["name"] == name and r["type"] in _PROXIABLE_TYPES
+                r
+                for r in records_by_id.values()
+                if r["name"] == name and r["type"] in _PROXIABLE_TYPES
             ]
             is_proxied = any(record["proxied"] for record in name_records)
             outcomes.add("proxy" if is_proxied else "origin" if name_records else "nothing")
@@ -174,8 +180,8 @@ class Cloudflare(HostedApi):
                 return DENIED_REPLY if self.page_rules is None else _success_reply(self.page_rules)
             case "GET", ["zones", zone_id, "dns_records"]:
                 return self._list_records(call, zone_id)
-            case _, ["zones", zone_id, "dns_records", *subpath] if zone_id == ZONE_ID:
-                return self._write(call, subpath)
+            case _, ["zones", zone_id, "dns_records", *path_segments] if zone_id == ZONE_ID:
+                return self._write(call, path_segments)
         return error(404, 7003, "No route for that URI")
 
     def _list_zones(self, call: Call) -> Reply:
@@ -195,8 +201,8 @@ class Cloudflare(HostedApi):
         combine = any if filters and call.query.get("match") == "any" else all
         records = [
             _record_json(record)
-            for record in (self.records.values() if zone_id == ZONE_ID else ())
-            if combine(matches(record, text) for matches, text in filters)
+            for record in (self.records_by_id.values() if zone_id == ZONE_ID else ())
+            if combine(predicate(record, text) for predicate, text in filters)
         ]
         return _page_reply(call, records, ("match", *_FILTERS), self.page_size_max)
 
@@ -204,7 +210,7 @@ class Cloudflare(HostedApi):
         """Apply all operations of ``call``, or none."""
         self.before_write()
         body = json.loads(call.body or "{}")
-        snapshots = [self.records]
+        snapshots = [self.records_by_id]
 
         def apply(method: str, fields: Record) -> Record:
             snapshots.append(dict(snapshots[-1]))
@@ -234,12 +240,14 @@ class Cloudflare(HostedApi):
                 result = apply(call.method, {**body, "id": record_id})
             case _:
                 return error(405, 10000, "Method not allowed")
-        self.records = snapshots[-1]
+        self.records_by_id = snapshots[-1]
         self.snapshots += snapshots[1:]
         return _success_reply(result)
 
-    def _apply_operation(self, records: dict[str, Record], method: str, fields: Record) -> Record:
-        old_record = None if method == "POST" else records.get(fields.get("id", ""))
+    def _apply_operation(
+        self, records_by_id: dict[str, Record], method: str, fields: Record
+    ) -> Record:
+        old_record = None if method == "POST" else records_by_id.get(fields.get("id", ""))
         if method != "POST" and old_record is None:
             raise CallRejected(NO_RECORD_REPLY)
         if old_record is not None and old_record.get("meta", {}).get("read_only"):
@@ -247,7 +255,7 @@ class Cloudflare(HostedApi):
                 1043, "Unable to edit this record because this has been configured as read only."
             )
         if old_record is not None and method == "DELETE":
-            return records.pop(old_record["id"])
+            return records_by_id.pop(old_record["id"])
         base_fields = (
             old_record if old_record is not None and method == "PATCH" else _RECORD_DEFAULTS
         )
@@ -259,7 +267,7 @@ class Cloudflare(HostedApi):
             raise CallRejected(error(400, 1004, "DNS Validation Error", error_chain=[cause]))
         if method == "PATCH" and record == old_record and not self.accepts_noop_patch:
             _reject(81058, "An identical record already exists.")
-        for other_record in records.values():
+        for other_record in records_by_id.values():
             if other_record["name"] != record["name"] or other_record["id"] == record["id"]:
                 continue
             if (other_record["type"], other_record["content"]) == (
@@ -270,7 +278,7 @@ class Cloudflare(HostedApi):
             types = {other_record["type"], record["type"]}
             if "CNAME" in types and types <= set(_PROXIABLE_TYPES):
                 _reject(81053, "An A, AAAA, or CNAME record with that host already exists.")
-        records[record["id"]] = record
+        records_by_id[record["id"]] = record
         return record
 
     def _new_id(self) -> str:

@@ -25,16 +25,16 @@ from tests.doubles.hosted.api import (
 
 @dataclass
 class Desec(HostedApi):
-    record_sets: RRsets = field(default_factory=dict)
+    rrsets_by_key: RRsets = field(default_factory=dict)
     minimum_ttl: int = 60
 
     def put(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
-        self.record_sets.pop((name, rtype), None)
+        self.rrsets_by_key.pop((name, rtype), None)
         if values:
-            self.record_sets[name, rtype] = ttl, sorted(values)
+            self.rrsets_by_key[name, rtype] = ttl, sorted(values)
 
     def rrsets(self) -> RRsets:
-        return dict(self.record_sets)
+        return dict(self.rrsets_by_key)
 
     def handle(self, call: Call) -> Reply:
         if call.headers.get("Authorization") != f"Token {SECRET}":
@@ -47,7 +47,7 @@ class Desec(HostedApi):
         if (call.method, call.path) == ("GET", f"/{ZONE}/rrsets/"):
             listing = [
                 {"subname": subname(name), "type": rtype, "ttl": ttl, "records": values}
-                for (name, rtype), (ttl, values) in self.record_sets.items()
+                for (name, rtype), (ttl, values) in self.rrsets_by_key.items()
             ]
             return Reply(200, listing)
         if (call.method, call.path) != ("PATCH", f"/{ZONE}/rrsets/"):

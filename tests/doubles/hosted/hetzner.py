@@ -33,20 +33,20 @@ def error(status: int, code: str) -> Reply:
 
 @dataclass
 class Hetzner(HostedApi):
-    record_sets: dict[tuple[str, str], dict[str, Any]] = field(default_factory=dict)
+    rrsets_by_key: dict[tuple[str, str], dict[str, Any]] = field(default_factory=dict)
     """By relative name and type."""
     mode: str = "primary"
 
     def put(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
         key = subname(name) or "@", rtype
-        self.record_sets.pop(key, None)
+        self.rrsets_by_key.pop(key, None)
         if values:
             self._store_rrset(key, {"ttl": ttl, "records": [{"value": value} for value in values]})
 
     def rrsets(self) -> RRsets:
         return {
             (full_name(name), rtype): (rrset["ttl"], sorted(r["value"] for r in rrset["records"]))
-            for (name, rtype), rrset in self.record_sets.items()
+            for (name, rtype), rrset in self.rrsets_by_key.items()
         }
 
     def handle(self, call: Call) -> Reply:
@@ -63,32 +63,32 @@ class Hetzner(HostedApi):
             case "GET", ["zones", "1"]:
                 return Reply(200, {"zone": zone})
             case "GET", ["zones", "1", "rrsets"]:
-                return Reply(200, {"rrsets": list(self.record_sets.values())})
+                return Reply(200, {"rrsets": list(self.rrsets_by_key.values())})
             case "POST", ["zones", "1", "rrsets"]:
                 body = json.loads(call.body)
-                if (key := (body["name"], body["type"])) in self.record_sets:
+                if (key := (body["name"], body["type"])) in self.rrsets_by_key:
                     return error(409, "uniqueness_error")
                 return Reply(201, {"rrset": self._store_rrset(key, body), **_SUCCESSFUL_ACTION})
             case _, ["zones", "1", "rrsets", name, rtype, *action_path] if (
                 name,
                 rtype,
-            ) in self.record_sets:
+            ) in self.rrsets_by_key:
                 return self._change_rrset(call, (name, rtype), action_path)
         return error(404, "not_found")
 
     def _change_rrset(self, call: Call, key: tuple[str, str], action: list[str]) -> Reply:
-        if self.record_sets[key]["protection"]["change"]:
+        if self.rrsets_by_key[key]["protection"]["change"]:
             return error(423, "protected")
         match call.method, action:
             case "DELETE", []:
-                del self.record_sets[key]
+                del self.rrsets_by_key[key]
             case "POST", ["actions", "set_records"]:
                 self._store_rrset(
-                    key, self.record_sets[key] | {"records": json.loads(call.body)["records"]}
+                    key, self.rrsets_by_key[key] | {"records": json.loads(call.body)["records"]}
                 )
             case "POST", ["actions", "change_ttl"]:
                 self._store_rrset(
-                    key, self.record_sets[key] | {"ttl": json.loads(call.body)["ttl"]}
+                    key, self.rrsets_by_key[key] | {"ttl": json.loads(call.body)["ttl"]}
                 )
             case _:
                 return error(404, "not_found")
@@ -101,5 +101,5 @@ class Hetzner(HostedApi):
         if fields["ttl"] < 60 or not values or is_unquoted:
             raise CallRejected(error(422, "invalid_input"))
         base_fields = {"id": f"{name}/{rtype}", "zone": 1, "protection": {"change": False}}
-        self.record_sets[key] = base_fields | fields | {"name": name, "type": rtype}
-        return self.record_sets[key]
+        self.rrsets_by_key[key] = base_fields | fields | {"name": name, "type": rtype}
+        return self.rrsets_by_key[key]

@@ -64,11 +64,11 @@ class RecordService(HostedApi):
             self.add(label, rtype, value, ttl)
 
     def rrsets(self) -> RRsets:
-        rrsets: RRsets = {}
+        rrsets_by_key: RRsets = {}
         for record in self.records:
             name = ZONE if record.name == self.apex_label else f"{record.name}.{ZONE}"
-            rrsets.setdefault((name, record.type), (record.ttl, []))[1].append(record.value)
-        return rrsets
+            rrsets_by_key.setdefault((name, record.type), (record.ttl, []))[1].append(record.value)
+        return rrsets_by_key
 
     def add(self, name: str, rtype: str, value: str, ttl: int) -> Record:
         _require(

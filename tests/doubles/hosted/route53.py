@@ -67,8 +67,8 @@ class Route53(HostedApi):
                 return _listing_reply("ResourceRecordSet", [*map(_rrset_fields, self.record_sets)])
             case "POST", ["hostedzone", "Z", "rrset"] if not self.is_read_only:
                 record_sets = list(self.record_sets)
-                for change in ElementTree.fromstring(call.body).iterfind(".//{*}Change"):
-                    _apply_change(record_sets, change)
+                for change_element in ElementTree.fromstring(call.body).iterfind(".//{*}Change"):
+                    _apply_change(record_sets, change_element)
                 self.record_sets = record_sets
                 change_info = {"Id": "/change/C", "Status": "PENDING"}
                 return Reply(200, _to_xml({"Response": {"ChangeInfo": change_info}}))
@@ -79,7 +79,7 @@ def _apply_change(record_sets: list[dict[str, Any]], change: ElementTree.Element
     action, name, rtype, ttl = (
         change.findtext(f".//{{*}}{tag}", "") for tag in ("Action", "Name", "Type", "TTL")
     )
-    values = sorted(value.text or "" for value in change.iterfind(".//{*}Value"))
+    values = sorted(element.text or "" for element in change.iterfind(".//{*}Value"))
     name = name.replace("*", r"\052")
     existing_sets = [
         rrset for rrset in record_sets if (rrset["Name"], rrset["Type"]) == (name, rtype)

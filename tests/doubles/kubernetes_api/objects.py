@@ -81,21 +81,23 @@ class ObjectStore:
     namespaces: set[str] = field(default_factory=lambda: {"default", "dns"})
     version: int = 1000
     compacted_version: int = 0
-    documents: dict[tuple[str, str, str], Document] = field(default_factory=dict)
+    documents_by_key: dict[tuple[str, str, str], Document] = field(default_factory=dict)
     events: list[ChangeEvent] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     on_change: Callable[[], None] = lambda: None
     # A server continues from where it was; a reinstalled one counts from another number.
 
     def get(self, resource: Resource, namespace: str, name: str) -> Document:
-        document = self.documents.get((resource.name, namespace, name))
+        document = self.documents_by_key.get((resource.name, namespace, name))
         if document is None:
             raise _not_found_error(resource, name)
         return copy.deepcopy(document)
 
     def list(self, resource: Resource, namespace: str, name: str | None) -> Document:
         items = []
-        for (resource_name, item_namespace, item_name), document in sorted(self.documents.items()):
+        for (resource_name, item_namespace, item_name), document in sorted(
+            self.documents_by_key.items()
+        ):
             if (resource_name, item_namespace) == (resource.name, namespace) and name in (
                 None,
                 item_name,
@@ -127,7 +129,7 @@ class ObjectStore:
             )
         _raise_if_invalid(resource, new_document)
         key = (resource.name, namespace, metadata["name"])
-        if key in self.documents:
+        if key in self.documents_by_key:
             raise RequestRefused(
                 409,
                 "AlreadyExists",
@@ -149,7 +151,7 @@ class ObjectStore:
                 f"URL ({name})",
             )
         key = (resource.name, namespace, name)
-        old_document = self.documents.get(key)
+        old_document = self.documents_by_key.get(key)
         _raise_if_uid_differs(resource, name, metadata.get("uid"), old_document)
         if old_document is None:
             if not resource.create_on_update:
@@ -183,10 +185,10 @@ class ObjectStore:
 
     def delete(self, resource: Resource, namespace: str, name: str) -> None:
         key = (resource.name, namespace, name)
-        if key not in self.documents:
+        if key not in self.documents_by_key:
             raise _not_found_error(resource, name)
-        self._store_and_notify("DELETED", key, self.documents[key])
-        del self.documents[key]
+        self._store_and_notify("DELETED", key, self.documents_by_key[key])
+        del self.documents_by_key[key]
 
     def compact(self) -> None:
         """Discard the history, so that no watch can start before now."""
@@ -227,7 +229,7 @@ class ObjectStore:
         self.version += 1
         stored_document = copy.deepcopy(document)
         stored_document["metadata"]["resourceVersion"] = str(self.version)
-        self.documents[key] = stored_document
+        self.documents_by_key[key] = stored_document
         self.events.append(
             ChangeEvent(self.version, event_type, key, copy.deepcopy(stored_document))
         )

@@ -56,19 +56,19 @@ class FakeWorkers:
 
 class AlertRecorder:
     def __init__(self) -> None:
-        self.active_alerts: dict[str, tuple[str, str]] = {}
+        self.active_alerts_by_kind: dict[str, tuple[str, str]] = {}
         self.next_steps_by_kind: dict[str, str] = {}
         self.raised_kinds: list[str] = []
 
     def put(
         self, severity: str, kind: str, subject: str, sentence: str, next_step: str, facts=None
     ) -> None:
-        self.active_alerts[kind] = (severity, sentence)
+        self.active_alerts_by_kind[kind] = (severity, sentence)
         self.next_steps_by_kind[kind] = next_step
         self.raised_kinds.append(kind)
 
     def clear(self, kind: str, subject: str | None = None) -> None:
-        self.active_alerts.pop(kind, None)
+        self.active_alerts_by_kind.pop(kind, None)
 
 
 class Member:
@@ -141,7 +141,7 @@ class Member:
 
 
 def lease_spec(server: MemoryServer) -> dict[str, object]:
-    return dict(server.objects[ObjectKind.LEASE, "dnslb"].payload)
+    return dict(server.objects_by_key[ObjectKind.LEASE, "dnslb"].payload)
 
 
 async def wait_holder(*members: Member, timeout_s: float) -> Member:

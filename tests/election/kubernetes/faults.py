@@ -122,6 +122,6 @@ class FaultInjector:
         self._edit_lease(holderIdentity=machine.identity)
 
     def _restore_old_lease(self, machine: Machine) -> None:
-        older_versions = self.sim.server.older_payloads
-        if older_versions:
-            self._edit_lease(**self.sim.rng.choice(older_versions))
+        older_payloads = self.sim.server.older_payloads
+        if older_payloads:
+            self._edit_lease(**self.sim.rng.choice(older_payloads))

@@ -42,35 +42,35 @@ def write_response(candidate: LeaseElection, write: WriteLease, version: int) ->
     return KubernetesObject(ObjectKind.LEASE, "dnslb", uid, str(version), write.payload)
 
 
-def expect_write(candidate: LeaseElection, seconds: float, expected_op: str) -> WriteLease:
-    next_call = candidate.next_call(now_at(seconds))
+def expect_write(election: LeaseElection, seconds: float, expected_op: str) -> WriteLease:
+    next_call = election.next_call(now_at(seconds))
     assert isinstance(next_call, WriteLease), next_call
     assert next_call.op == expected_op
     return next_call
 
 
-def expect_wait_deadline(candidate: LeaseElection, seconds: float) -> float:
-    next_call = candidate.next_call(now_at(seconds))
+def expect_wait_deadline(election: LeaseElection, seconds: float) -> float:
+    next_call = election.next_call(now_at(seconds))
     assert isinstance(next_call, Wait), next_call
     return next_call.until_boot
 
 
-def has_tenure(candidate: LeaseElection, seconds: float) -> bool:
-    return candidate.tenure_at(1000 + seconds) is not None
+def has_tenure(election: LeaseElection, seconds: float) -> bool:
+    return election.tenure_at(1000 + seconds) is not None
 
 
 def holding_election(seconds: float = 0.0) -> LeaseElection:
     """Return an instance that acquired version 2 with a request sent at that time."""
-    candidate = make_election()
-    candidate.on_read(foreign_lease(), now_at(seconds - 15))
-    next_call = expect_write(candidate, seconds, "acquire")
-    candidate.on_write_sent(next_call, now_at(seconds))
-    candidate.on_write_succeeded(write_response(candidate, next_call, 2), now_at(seconds))
-    return candidate
+    election = make_election()
+    election.on_read(foreign_lease(), now_at(seconds - 15))
+    next_call = expect_write(election, seconds, "acquire")
+    election.on_write_sent(next_call, now_at(seconds))
+    election.on_write_succeeded(write_response(election, next_call, 2), now_at(seconds))
+    return election
 
 
-def current_record_as_write(candidate: LeaseElection) -> WriteLease:
+def current_record_as_write(election: LeaseElection) -> WriteLease:
     """Return the instance's view of the Lease as a write."""
-    record = candidate.record
+    record = election.record
     assert record is not None
     return WriteLease("renew", foreign_lease(1), record, 1.0)

@@ -26,23 +26,23 @@ CallOutcome = Literal["done", "hangs", "refused", "unknown", "lost"]
 
 class MemoryServer:
     def __init__(self) -> None:
-        self.objects: dict[tuple[ObjectKind, str], KubernetesObject] = {}
+        self.objects_by_key: dict[tuple[ObjectKind, str], KubernetesObject] = {}
         self.change_event = trio.Event()
         self._last_version = 0
 
     def put(self, kind: ObjectKind, name: str, uid: str, payload: Payload) -> KubernetesObject:
         self._last_version += 1
         new_object = KubernetesObject(kind, name, uid, str(self._last_version), dict(payload))
-        self.objects[kind, name] = new_object
+        self.objects_by_key[kind, name] = new_object
         self._notify_watchers()
         return new_object
 
     def delete(self, kind: ObjectKind, name: str) -> None:
-        del self.objects[kind, name]
+        del self.objects_by_key[kind, name]
         self._notify_watchers()
 
     def edit(self, kind: ObjectKind, name: str, **fields: JsonValue) -> None:
-        current_object = self.objects[kind, name]
+        current_object = self.objects_by_key[kind, name]
         self.put(kind, name, current_object.uid, {**current_object.payload, **fields})
 
     def new_uid(self) -> str:
@@ -68,17 +68,17 @@ class MemoryClient:
 
     async def read(self, kind: ObjectKind, name: str) -> KubernetesObject | None:
         async with self._simulate_call("read"):
-            return self.server.objects.get((kind, name))
+            return self.server.objects_by_key.get((kind, name))
 
     async def create(self, kind: ObjectKind, name: str, payload: Payload) -> KubernetesObject:
         async with self._simulate_call("create"):
-            if (kind, name) in self.server.objects:
+            if (kind, name) in self.server.objects_by_key:
                 raise KubernetesConflict("it is there already")
             return self.server.put(kind, name, self.server.new_uid(), payload)
 
     async def replace(self, existing: KubernetesObject, payload: Payload) -> KubernetesObject:
         async with self._simulate_call("replace"):
-            if self.server.objects.get((existing.kind, existing.name)) != existing:
+            if self.server.objects_by_key.get((existing.kind, existing.name)) != existing:
                 raise KubernetesConflict("it is another version")
             return self.server.put(existing.kind, existing.name, existing.uid, payload)
 
@@ -110,5 +110,5 @@ class MemoryClient:
             if self.is_cut_off:
                 raise KubernetesTemporary("no connection")
             change_event = self.server.change_event
-            yield self.server.objects.get((kind, name))
+            yield self.server.objects_by_key.get((kind, name))
             await change_event.wait()

@@ -20,19 +20,19 @@ NAME, NAMESPACE = "dnslb", "dns"
 
 @dataclass
 class FakeAlerts:
-    active_alerts: dict[str, tuple[Severity, str]] = field(default_factory=dict)
-    next_steps: dict[str, str] = field(default_factory=dict)
+    active_alerts_by_kind: dict[str, tuple[Severity, str]] = field(default_factory=dict)
+    next_steps_by_kind: dict[str, str] = field(default_factory=dict)
     raised_alerts: list[tuple[Severity, str]] = field(default_factory=list)
 
     def put(
         self, severity: Severity, kind: str, subject: str, sentence: str, next_step: str, facts=None
     ) -> None:
-        self.active_alerts[kind] = (severity, sentence)
-        self.next_steps[kind] = next_step
+        self.active_alerts_by_kind[kind] = (severity, sentence)
+        self.next_steps_by_kind[kind] = next_step
         self.raised_alerts.append((severity, kind))
 
     def clear(self, kind: str, subject: str | None = None) -> None:
-        self.active_alerts.pop(kind, None)
+        self.active_alerts_by_kind.pop(kind, None)
 
 
 class Holder:

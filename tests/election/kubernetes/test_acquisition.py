@@ -52,11 +52,11 @@ async def test_lease_with_a_maxed_out_transition_counter_raises_an_alert(
         assert not member.holds_lease()
         assert (
             "leaseTransitions counter has reached the maximum"
-            in member.alerts.active_alerts["lease-stuck"][1]
+            in member.alerts.active_alerts_by_kind["lease-stuck"][1]
         )
         server.delete(ObjectKind.LEASE, "dnslb")
         await wait_holder(member, timeout_s=20)
-        assert not member.alerts.active_alerts
+        assert not member.alerts.active_alerts_by_kind
 
 
 async def test_single_instance_reacquires_the_lease_in_a_new_term_after_resigning(
@@ -96,12 +96,15 @@ async def test_lease_is_not_published_before_the_state_is_claimed(
         await trio.sleep(18)
         assert lease_spec(server)["holderIdentity"] == "a_n0"
         assert member.published_leases == []
-        assert "ConfigMap dns/dnslb cannot be read" in member.alerts.active_alerts["lease-state"][1]
+        assert (
+            "ConfigMap dns/dnslb cannot be read"
+            in member.alerts.active_alerts_by_kind["lease-state"][1]
+        )
         await trio.sleep(10)
         assert lease_spec(server)["holderIdentity"] == "", "another one may have more luck"
         member.store.is_broken = False
         await wait_holder(member, timeout_s=30)
-        assert not member.alerts.active_alerts
+        assert not member.alerts.active_alerts_by_kind
 
 
 async def test_state_claim_alert_resolves_once_another_instance_leads(
@@ -111,12 +114,12 @@ async def test_state_claim_alert_resolves_once_another_instance_leads(
     member_a.store.is_broken = True
     async with running_members(member_a):
         await trio.sleep(18)
-        assert "lease-state" in member_a.alerts.active_alerts
+        assert "lease-state" in member_a.alerts.active_alerts_by_kind
         async with running_members(member_b):
             await wait_holder(member_a, member_b, timeout_s=30)
             await trio.sleep(1)
             assert member_b.holds_lease()
-            assert "lease-state" not in member_a.alerts.active_alerts
+            assert "lease-state" not in member_a.alerts.active_alerts_by_kind
 
 
 async def test_state_is_claimed_once_despite_concurrent_lease_updates(

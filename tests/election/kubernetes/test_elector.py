@@ -150,14 +150,14 @@ async def test_lease_expires_during_an_api_server_outage_and_resumes_afterwards(
         cut_at = trio.current_time()
         await holder.wait_loss()
         assert 7.9 < trio.current_time() - cut_at < 10.1
-        assert "no response within" in holder.alerts.active_alerts["kubernetes"][1]
+        assert "no response within" in holder.alerts.active_alerts_by_kind["kubernetes"][1]
         assert holder.error_count > 2
         assert holder.store.ended_term_count == 1
         await trio.sleep(60)
         assert holder.published_leases[-1] is None
         holder.api_client.is_cut_off = False
         await wait_holder(holder, timeout_s=10)
-        assert "kubernetes" not in holder.alerts.active_alerts
+        assert "kubernetes" not in holder.alerts.active_alerts_by_kind
         assert holder.lease is not None
         assert holder.lease.term == 1, "nobody else had it"
 
@@ -283,12 +283,14 @@ async def test_instance_without_watch_permission_alerts_and_still_takes_over(
         await wait_holder(member_a, timeout_s=16)
         async with running_members(member_b):
             await trio.sleep(3)
-            assert "may not be watched" in member_b.alerts.active_alerts["kubernetes-watch"][1]
+            assert (
+                "may not be watched" in member_b.alerts.active_alerts_by_kind["kubernetes-watch"][1]
+            )
             member_a.kill()
             await wait_holder(member_a, member_b, timeout_s=31)
             monkeypatch.undo()
             await trio.sleep(5)
-            assert not member_b.alerts.active_alerts
+            assert not member_b.alerts.active_alerts_by_kind
 
 
 @pytest.mark.parametrize("seed", range(8))
@@ -306,16 +308,14 @@ async def test_random_faults_never_produce_two_lease_holders(
                     member.api_client.is_cut_off = not member.api_client.is_cut_off
                 case 1:
                     member.api_client.outcome_for = lambda verb: rng.choice(CALL_OUTCOMES)
-                case 2 if (ObjectKind.LEASE, "dnslb") in server.objects:
+                case 2 if (ObjectKind.LEASE, "dnslb") in server.objects_by_key:
                     server.delete(ObjectKind.LEASE, "dnslb")
                 case 3:
                     member.fake_clock.jump_wall(rng.choice((-10, 10)))
                 case 4:
                     await member.elector.resign("tried")
             for _ in range(rng.randrange(100)):
-                assert sum(instance.holds_lease() for instance in members) < 2, (
-                    "two may write at once"
-                )
+                assert sum(member.holds_lease() for member in members) < 2, "two may write at once"
                 await trio.sleep(0.1)
         for member in members:
             member.api_client.is_cut_off, member.api_client.outcome_for = False, lambda verb: "done"

@@ -65,7 +65,7 @@ async def test_state_alert_includes_the_advice_for_the_api_error(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(holder.store.run, PublishedStates())
         await trio.sleep(0.1)
-        advice = holder.alerts.next_steps[STATE_ALERT]
+        advice = holder.alerts.next_steps_by_kind[STATE_ALERT]
         assert expected_advice in advice
         assert advice.endswith("; until then, DNS is not updated by this instance")
         nursery.cancel_scope.cancel()
@@ -120,9 +120,9 @@ async def test_errors_from_real_client_calls_get_the_matching_advice(tmp_path: P
         path = kube_api.client_files.write_kubeconfig(
             "gone", {"token": "x"}, server="https://127.0.0.1:1"
         )
-        with pytest.raises(KubernetesTemporary) as outage:
+        with pytest.raises(KubernetesTemporary) as exc_info:
             await KubernetesClient(NAMESPACE, make_connector(path)).read(ObjectKind.LEASE, NAME)
-        errors_by_cause["gone"] = outage.value
+        errors_by_cause["gone"] = exc_info.value
         advice_by_cause = {
             key: next_step(error, NAMESPACE) for key, error in errors_by_cause.items()
         }

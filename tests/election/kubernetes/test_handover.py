@@ -32,9 +32,9 @@ def test_only_the_successor_takes_a_lease_that_was_handed_over():
     assert holder.next_call(now_at(3)) == Wait(1020.0), "writes may still be under way"
     holder.allow_release()
     release = expect_write(holder, 3, "release")
-    for candidate in (successor, bystander):
-        candidate.on_read(renewed_lease, now_at(2))
-        candidate.on_watch_event(write_response(holder, release, 4), now_at(3))
+    for election in (successor, bystander):
+        election.on_read(renewed_lease, now_at(2))
+        election.on_watch_event(write_response(holder, release, 4), now_at(3))
     assert not has_tenure(successor, 3), "it must acquire the Lease first"
     assert expect_write(successor, 3, "acquire").payload["leaseTransitions"] == 8
     assert bystander.next_call(now_at(3)) == Wait(1018.0)
@@ -58,10 +58,10 @@ def test_only_the_successor_takes_a_lease_that_was_handed_over():
     ],
 )
 def test_lease_that_names_us_without_a_valid_handover_must_expire_first(spec):
-    candidate = make_election()
-    candidate.on_read(foreign_lease(), now_at(0))
-    candidate.on_watch_event(foreign_lease(2, holderIdentity="a_1", **spec), now_at(1))
-    assert candidate.next_call(now_at(1)) == Wait(1016.0)
+    election = make_election()
+    election.on_read(foreign_lease(), now_at(0))
+    election.on_watch_event(foreign_lease(2, holderIdentity="a_1", **spec), now_at(1))
+    assert election.next_call(now_at(1)) == Wait(1016.0)
 
 
 async def test_holder_writes_again_after_the_lease_lapsed_during_a_handover(autojump_clock):

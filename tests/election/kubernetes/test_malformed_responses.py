@@ -55,19 +55,19 @@ MALFORMED_RESPONSES = {
 }
 
 
-def put_lease(kube_api: ApiServerHarness, transitions: int) -> None:
+def put_lease(kube_api: ApiServerHarness, transition_count: int) -> None:
     """Create or replace the Lease externally."""
     objects, key = kube_api.api.objects, (LEASES.name, NAMESPACE, NAME)
     document = {
         "kind": "Lease",
         "apiVersion": LEASES.api_version,
         "metadata": {"name": NAME},
-        "spec": {"leaseTransitions": transitions},
+        "spec": {"leaseTransitions": transition_count},
     }
-    if key not in objects.documents:
+    if key not in objects.documents_by_key:
         objects.create(LEASES, NAMESPACE, document, 0)
         return
-    document["metadata"] = objects.documents[key]["metadata"]
+    document["metadata"] = objects.documents_by_key[key]["metadata"]
     objects.replace(LEASES, NAMESPACE, NAME, document, 0)
 
 
@@ -130,16 +130,16 @@ async def test_watch_survives_malformed_responses(
     async with running_api(tmp_path) as kube_api:
         client = kube_api.make_client()
         put_lease(kube_api, 0)
-        for transitions, (name, raw_response) in enumerate(MALFORMED_RESPONSES.items(), 1):
+        for transition_count, (name, raw_response) in enumerate(MALFORMED_RESPONSES.items(), 1):
             with subtests.test(name):
                 kube_api.api.faults.append(Fault(verb="watch", raw_response=raw_response))
                 async with client.watch(ObjectKind.LEASE, NAME) as changes:
                     assert (await anext(changes)) is not None
                     async with trio.open_nursery() as nursery:
-                        nursery.start_soon(_put_once_watched, kube_api, transitions)
+                        nursery.start_soon(_put_once_watched, kube_api, transition_count)
                         async for lease in changes:
                             assert lease is not None
-                            if lease.payload == {"leaseTransitions": transitions}:
+                            if lease.payload == {"leaseTransitions": transition_count}:
                                 break
 
 
@@ -157,8 +157,8 @@ async def test_throttled_watch_honors_retry_after(tmp_path: Path) -> None:
 
 
 async def _put_once_watched(
-    kube_api: ApiServerHarness, transitions: int, after_s: float = 0.0
+    kube_api: ApiServerHarness, transition_count: int, after_s: float = 0.0
 ) -> None:
     await kube_api.api.wait_for_watch()
     await trio.sleep(after_s)
-    put_lease(kube_api, transitions)
+    put_lease(kube_api, transition_count)

@@ -181,7 +181,9 @@ async def test_takeover_without_the_deleted_state_warns_that_overrides_are_lost(
         else:
             await wait_until(lambda: successor.alerts.raised_alerts)
             assert successor.alerts.raised_alerts == [("warning", "kubernetes-state-lost")]
-            assert "dnslbctl overrides" in successor.alerts.next_steps["kubernetes-state-lost"]
+            assert (
+                "dnslbctl overrides" in successor.alerts.next_steps_by_kind["kubernetes-state-lost"]
+            )
 
 
 async def test_backup_restored_while_no_instance_runs_is_used(kube: Namespace) -> None:
@@ -214,17 +216,17 @@ async def test_quota_that_blocks_the_rewrite_is_critical_and_overrides_are_refus
         await holder.store.propose((DRAIN,))
         set_quota(kube, 0)
         kube.delete("ConfigMap", NAME)
-        await wait_until(lambda: holder.alerts.active_alerts)
-        severity, message = holder.alerts.active_alerts[STATE_ALERT]
+        await wait_until(lambda: holder.alerts.active_alerts_by_kind)
+        severity, message = holder.alerts.active_alerts_by_kind[STATE_ALERT]
         assert severity == "critical"
         assert "was deleted and cannot be rewritten" in message
-        assert "kubectl describe resourcequota" in holder.alerts.next_steps[STATE_ALERT]
-        assert "Role" not in message + holder.alerts.next_steps[STATE_ALERT]
+        assert "kubectl describe resourcequota" in holder.alerts.next_steps_by_kind[STATE_ALERT]
+        assert "Role" not in message + holder.alerts.next_steps_by_kind[STATE_ALERT]
         with pytest.raises(StoreError, match="exceeded quota"):
             await holder.store.propose((PAUSE,))
         set_quota(kube, 5)
         assert await holder.store.propose(()) == state_after(DRAIN)
-        assert holder.alerts.active_alerts == {}
+        assert holder.alerts.active_alerts_by_kind == {}
 
 
 @pytest.mark.parametrize("verb", ["create", "update"])
@@ -250,16 +252,16 @@ async def test_immutable_configmap_is_critical_until_it_is_deleted(kube: Namespa
         await holder.take_lease(1)
         await holder.store.propose((DRAIN,))
         kube.patch("ConfigMap", NAME, immutable=True)
-        await wait_until(lambda: holder.alerts.active_alerts)
-        assert holder.alerts.active_alerts[STATE_ALERT][0] == "critical"
+        await wait_until(lambda: holder.alerts.active_alerts_by_kind)
+        assert holder.alerts.active_alerts_by_kind[STATE_ALERT][0] == "critical"
         with pytest.raises(StoreError, match="is immutable"):
             await holder.store.propose((PAUSE,))
         assert (
             f"kubectl delete configmap {NAME} -n {kube.name}"
-            in holder.alerts.next_steps[STATE_ALERT]
+            in holder.alerts.next_steps_by_kind[STATE_ALERT]
         )
         kube.delete("ConfigMap", NAME)
-        await wait_until(lambda: not holder.alerts.active_alerts)
+        await wait_until(lambda: not holder.alerts.active_alerts_by_kind)
     assert await state_after_restart(kube) == state_after(DRAIN)
 
 
@@ -267,8 +269,8 @@ async def test_configmap_of_another_application_is_not_overwritten(kube: Namespa
     async with running_replica(kube, "a") as holder:
         await holder.take_lease(1)
         restore_configmap(kube, {"dnslb.toml": "debug = true"})
-        await wait_until(lambda: holder.alerts.active_alerts)
-        assert holder.alerts.active_alerts[STATE_ALERT][0] == "critical"
+        await wait_until(lambda: holder.alerts.active_alerts_by_kind)
+        assert holder.alerts.active_alerts_by_kind[STATE_ALERT][0] == "critical"
         assert read_configmap(kube)["data"] == {"dnslb.toml": "debug = true"}
 
 

@@ -48,39 +48,39 @@ def test_edits_of_a_lease_that_we_just_acquired_do_not_resemble_a_release() -> N
 
 
 def test_edits_of_a_lease_that_client_go_just_acquired_are_not_a_release() -> None:
-    candidate = make_election()
-    candidate.on_read(foreign_lease(1, renewTime=format_micro_time(START_WALL)), now_at(0))
+    election = make_election()
+    election.on_read(foreign_lease(1, renewTime=format_micro_time(START_WALL)), now_at(0))
     for version in (2, 3):  # The second edit changes only the metadata.
-        candidate.on_watch_event(released_lease(version, 0, term=6), now_at(1))
-        assert expect_wait_deadline(candidate, 1) == 1016
+        election.on_watch_event(released_lease(version, 0, term=6), now_at(1))
+        assert expect_wait_deadline(election, 1) == 1016
 
 
 def test_restored_release_of_an_earlier_term_is_not_a_release() -> None:
-    candidate = make_election()
-    candidate.on_read(foreign_lease(), now_at(0))
-    candidate.on_watch_event(released_lease(2, -60, term=5), now_at(1))
-    assert expect_wait_deadline(candidate, 1) == 1016
+    election = make_election()
+    election.on_read(foreign_lease(), now_at(0))
+    election.on_watch_event(released_lease(2, -60, term=5), now_at(1))
+    assert expect_wait_deadline(election, 1) == 1016
 
 
 @pytest.mark.parametrize("sees_deletion", [True, False])
 def test_release_restored_into_a_new_object_is_not_a_release(sees_deletion: bool) -> None:
-    candidate = make_election()
-    candidate.on_read(foreign_lease(), now_at(0))
+    election = make_election()
+    election.on_read(foreign_lease(), now_at(0))
     if sees_deletion:
-        candidate.on_read(None, now_at(1))
+        election.on_read(None, now_at(1))
     backup = released_lease(2, -60, term=5)
-    candidate.on_read(
+    election.on_read(
         KubernetesObject(backup.kind, backup.name, "u2", "2", backup.payload), now_at(1)
     )
-    assert expect_wait_deadline(candidate, 1) == 1016
+    assert expect_wait_deadline(election, 1) == 1016
 
 
 def test_annotation_does_not_cancel_a_release() -> None:
-    candidate = make_election()
-    candidate.on_read(foreign_lease(), now_at(0))
+    election = make_election()
+    election.on_read(foreign_lease(), now_at(0))
     for version in (2, 3):
-        candidate.on_watch_event(released_lease(version, 1, term=6), now_at(1))
-    expect_write(candidate, 1, "acquire")
+        election.on_watch_event(released_lease(version, 1, term=6), now_at(1))
+    expect_write(election, 1, "acquire")
 
 
 @pytest.mark.parametrize(
@@ -89,35 +89,35 @@ def test_annotation_does_not_cancel_a_release() -> None:
 def test_holder_distrusts_a_new_version_of_its_renewal_only_after_its_tenure(
     elapsed_s: float, version: int, should_renew: bool
 ) -> None:
-    candidate = holding_election()
-    candidate.on_read(
-        write_response(candidate, current_record_as_write(candidate), version), now_at(elapsed_s)
+    election = holding_election()
+    election.on_read(
+        write_response(election, current_record_as_write(election), version), now_at(elapsed_s)
     )
     if should_renew:
-        expect_write(candidate, elapsed_s, "renew")
+        expect_write(election, elapsed_s, "renew")
     else:
         assert (
-            expect_wait_deadline(candidate, elapsed_s) == now_at(elapsed_s + TIMING.duration_s).boot
+            expect_wait_deadline(election, elapsed_s) == now_at(elapsed_s + TIMING.duration_s).boot
         )
 
 
 def test_holder_keeps_trying_to_renew_while_frequent_edits_outlast_its_tenure() -> None:
-    candidate = holding_election()
+    election = holding_election()
     for elapsed_s in range(3, 30):
-        candidate.on_read(
-            write_response(candidate, current_record_as_write(candidate), elapsed_s),
+        election.on_read(
+            write_response(election, current_record_as_write(election), elapsed_s),
             now_at(elapsed_s),
         )
-    expect_write(candidate, 30, "renew")
+    expect_write(election, 30, "renew")
 
 
 async def test_fence_stops_the_holder_after_an_exact_imitation_of_a_release(
     named: StartNamed,
 ) -> None:
-    def token_of(candidate: LeaseElection) -> FencingToken:
-        tenure = candidate.tenure_at(now_at(1).boot)
+    def token_of(election: LeaseElection) -> FencingToken:
+        tenure = election.tenure_at(now_at(1).boot)
         assert tenure is not None
-        return TOKEN._replace(term=tenure.term, nonce=candidate.identity)
+        return TOKEN._replace(term=tenure.term, nonce=election.identity)
 
     holder, rival = holding_election(), LeaseElection("c_3", TIMING, lambda: 0.0)
     rival.on_read(released_lease(3, 1, term=token_of(holder).term), now_at(1))

@@ -57,10 +57,10 @@ async def test_holder_with_the_only_copy_of_the_state_keeps_the_lease(
         storage.objects.delete(CONFIG_MAPS, NAMESPACE, NAME)
         await trio.sleep(300)
         assert holder.handover_count == 0
-        assert "do not restart this instance" in holder.alerts.next_steps[STATE_ALERT]
+        assert "do not restart this instance" in holder.alerts.next_steps_by_kind[STATE_ALERT]
         holder.api_client.call_faults.clear()
         await trio.sleep(3)
-        assert holder.alerts.active_alerts == {}
+        assert holder.alerts.active_alerts_by_kind == {}
     async with running_store(storage.add_holder("b").store) as published_states:
         assert published_states[0][0] == state_after(DRAIN)
 
@@ -80,7 +80,7 @@ async def test_deletion_is_noticed_within_seconds_without_a_watch(
         storage.objects.delete(CONFIG_MAPS, NAMESPACE, NAME)
         await trio.sleep(3)
         assert storage.objects.get(CONFIG_MAPS, NAMESPACE, NAME)["data"]
-        assert holder.alerts.active_alerts[STATE_ALERT][0] == "warning"
+        assert holder.alerts.active_alerts_by_kind[STATE_ALERT][0] == "warning"
 
 
 async def test_state_written_after_the_clock_was_set_back_is_not_taken_for_a_backup(
@@ -104,7 +104,7 @@ async def test_claim_that_gets_no_response_raises_a_critical_alert(
     member.store.delay_s = 1000.0
     async with elector_harness.running_members(member):
         await trio.sleep(30)
-        severity, message = member.alerts.active_alerts["lease-state"]
+        severity, message = member.alerts.active_alerts_by_kind["lease-state"]
         assert severity == "critical"
         assert "timed out after 10 s" in message
 
@@ -118,4 +118,4 @@ async def test_writing_resumes_soon_after_a_long_outage_of_the_configmap(
         await trio.sleep(500)
         member.store.is_broken = False
         await elector_harness.wait_holder(member, timeout_s=12)
-        assert not member.alerts.active_alerts
+        assert not member.alerts.active_alerts_by_kind

@@ -86,8 +86,8 @@ async def test_instance_without_the_lease_writes_nothing(storage: ConfigMapStore
     async with running_store(holder.store):
         with pytest.raises(StoreError, match="does not hold the Lease"):
             await holder.store.propose((DRAIN,))
-        assert storage.objects.documents == {}
-        assert [call.verb for call in holder.api_client.calls] == ["get"]
+        assert storage.objects.documents_by_key == {}
+        assert [request.verb for request in holder.api_client.calls] == ["get"]
 
 
 async def test_instance_with_an_expired_lease_writes_nothing(
@@ -412,7 +412,7 @@ async def test_corrupt_configmap_error_names_recovery_step(
             **(edited_data if corruption[next(iter(corruption))] == "edited" else corruption),
         )
         await settle()
-        severity, message = follower.alerts.active_alerts[STATE_ALERT]
+        severity, message = follower.alerts.active_alerts_by_kind[STATE_ALERT]
         assert severity == "critical"
         assert f"kubectl get -n {NAMESPACE} configmap {NAME} -o yaml" in message
         assert f"kubectl delete -n {NAMESPACE} configmap {NAME}" in message
@@ -423,7 +423,7 @@ async def test_corrupt_configmap_error_names_recovery_step(
             await follower.take_lease()
         edit_configmap(storage, **intact_data)
         await settle()
-        assert STATE_ALERT not in follower.alerts.active_alerts
+        assert STATE_ALERT not in follower.alerts.active_alerts_by_kind
         storage.term += 1
         await follower.take_lease()
         assert await follower.store.propose((PAUSE,)) == state_after(DRAIN, DECISIONS, PAUSE)
@@ -444,10 +444,12 @@ async def test_foreign_config_map_is_left_alone(storage: ConfigMapStoreHarness) 
 
 def test_state_of_20000_flapping_endpoints_fits_in_the_configmap() -> None:
     rng, decisions = random.Random(2), mass_withdrawal(20_000)
-    flaps = {member: Flaps(3, None, rng.random() * 600) for member in decisions.guard.flaps}
+    flaps_by_lb_address = {
+        member: Flaps(3, None, rng.random() * 600) for member in decisions.guard.flaps
+    }
     withdrawal_ages = {member: rng.random() * 600 for member in decisions.guard.lost}
     decisions = replace(
-        decisions, guard=replace(decisions.guard, flaps=flaps, lost=withdrawal_ages)
+        decisions, guard=replace(decisions.guard, flaps=flaps_by_lb_address, lost=withdrawal_ages)
     )
     data = encode_configmap(ClaimedState(SavedState(StoredState().apply(decisions)), None), "It")
     configmap = KubernetesObject(ObjectKind.CONFIG_MAP, NAME, "u", "1", data)
@@ -528,10 +530,10 @@ async def test_startup_waits_until_the_state_can_be_read(
         nursery.start_soon(second_holder.store.run, published_states)
         await trio.sleep(0.1)
         assert published_states == []
-        assert second_holder.alerts.active_alerts[STATE_ALERT][0] == "critical"
+        assert second_holder.alerts.active_alerts_by_kind[STATE_ALERT][0] == "critical"
         await trio.sleep(60.0)
         assert published_states[0][0] == state
-        assert second_holder.alerts.active_alerts == {}
+        assert second_holder.alerts.active_alerts_by_kind == {}
         nursery.cancel_scope.cancel()
 
 

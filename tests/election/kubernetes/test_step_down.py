@@ -23,25 +23,25 @@ from tests.election.kubernetes.lease_steps import (
 
 class TestGivingUp:
     def test_wall_clock_jump_suspends_the_lease_until_a_renewal_sent_after_it(self) -> None:
-        candidate = holding_election()
-        next_call = expect_write(candidate, 2, "renew")
-        candidate.on_write_sent(next_call, now_at(2))
-        candidate.invalidate_tenure(now_at(3))
-        assert not has_tenure(candidate, 3)
-        candidate.on_write_succeeded(write_response(candidate, next_call, 3), now_at(3))
-        assert not has_tenure(candidate, 3), "it was sent before"
-        second_renewal = expect_write(candidate, 4.1, "renew")
-        candidate.on_write_sent(second_renewal, now_at(4.1))
-        candidate.on_write_succeeded(write_response(candidate, second_renewal, 4), now_at(4.2))
-        assert has_tenure(candidate, 4.2)
+        election = holding_election()
+        next_call = expect_write(election, 2, "renew")
+        election.on_write_sent(next_call, now_at(2))
+        election.invalidate_tenure(now_at(3))
+        assert not has_tenure(election, 3)
+        election.on_write_succeeded(write_response(election, next_call, 3), now_at(3))
+        assert not has_tenure(election, 3), "it was sent before"
+        second_renewal = expect_write(election, 4.1, "renew")
+        election.on_write_sent(second_renewal, now_at(4.1))
+        election.on_write_succeeded(write_response(election, second_renewal, 4), now_at(4.2))
+        assert has_tenure(election, 4.2)
 
     def test_giving_up_stops_writes_immediately_and_releases_only_when_allowed(self) -> None:
-        candidate = holding_election()
-        candidate.give_up(math.inf)
-        assert not has_tenure(candidate, 1)
-        assert candidate.next_call(now_at(1)) == Wait(math.inf)
-        candidate.allow_release()
-        next_call = expect_write(candidate, 1, "release")
+        election = holding_election()
+        election.give_up(math.inf)
+        assert not has_tenure(election, 1)
+        assert election.next_call(now_at(1)) == Wait(math.inf)
+        election.allow_release()
+        next_call = expect_write(election, 1, "release")
         assert next_call.payload == {
             **foreign_lease().payload,
             "holderIdentity": "",
@@ -51,98 +51,96 @@ class TestGivingUp:
             "leaseTransitions": 7,
         }
         assert parse_lease_spec(next_call.payload).is_released
-        candidate.on_write_sent(next_call, now_at(1))
-        had_left = candidate.has_left
-        candidate.on_write_succeeded(write_response(candidate, next_call, 3), now_at(1))
-        assert (had_left, candidate.has_left) == (False, True)
-        assert candidate.next_call(now_at(99)) == Wait(math.inf)
+        election.on_write_sent(next_call, now_at(1))
+        had_left = election.has_left
+        election.on_write_succeeded(write_response(election, next_call, 3), now_at(1))
+        assert (had_left, election.has_left) == (False, True)
+        assert election.next_call(now_at(99)) == Wait(math.inf)
 
     def test_release_is_retried_on_the_current_version_after_a_conflict(self) -> None:
-        candidate = holding_election()
-        candidate.give_up(math.inf)
-        candidate.allow_release()
-        next_call = expect_write(candidate, 1, "release")
-        candidate.on_write_sent(next_call, now_at(1))
-        candidate.on_conflict(now_at(1))
-        assert isinstance(candidate.next_call(now_at(1)), ReadLease)
-        newer_lease = write_response(candidate, current_record_as_write(candidate), 9)
-        candidate.on_read(newer_lease, now_at(1))
-        assert expect_write(candidate, 1, "release").base_lease == newer_lease
+        election = holding_election()
+        election.give_up(math.inf)
+        election.allow_release()
+        next_call = expect_write(election, 1, "release")
+        election.on_write_sent(next_call, now_at(1))
+        election.on_conflict(now_at(1))
+        assert isinstance(election.next_call(now_at(1)), ReadLease)
+        newer_lease = write_response(election, current_record_as_write(election), 9)
+        election.on_read(newer_lease, now_at(1))
+        assert expect_write(election, 1, "release").base_lease == newer_lease
 
     def test_lease_held_by_another_instance_is_not_released(self) -> None:
-        candidate = holding_election()
-        candidate.give_up(math.inf)
-        candidate.allow_release()
-        candidate.on_conflict(now_at(1))
-        candidate.on_read(foreign_lease(9), now_at(1))
-        assert candidate.has_left
-        assert candidate.next_call(now_at(1)) == Wait(math.inf)
+        election = holding_election()
+        election.give_up(math.inf)
+        election.allow_release()
+        election.on_conflict(now_at(1))
+        election.on_read(foreign_lease(9), now_at(1))
+        assert election.has_left
+        assert election.next_call(now_at(1)) == Wait(math.inf)
 
     def test_in_flight_renewal_does_not_restore_a_given_up_lease(self) -> None:
-        candidate = holding_election()
-        next_call = expect_write(candidate, 2, "renew")
-        candidate.on_write_sent(next_call, now_at(2))
-        candidate.give_up(1012.0)
-        candidate.on_write_succeeded(write_response(candidate, next_call, 3), now_at(3))
-        assert not has_tenure(candidate, 3)
-        candidate.allow_release()
-        assert expect_write(candidate, 3, "release").base_lease == write_response(
-            candidate, next_call, 3
+        election = holding_election()
+        next_call = expect_write(election, 2, "renew")
+        election.on_write_sent(next_call, now_at(2))
+        election.give_up(1012.0)
+        election.on_write_succeeded(write_response(election, next_call, 3), now_at(3))
+        assert not has_tenure(election, 3)
+        election.allow_release()
+        assert expect_write(election, 3, "release").base_lease == write_response(
+            election, next_call, 3
         )
 
     def test_instance_competes_for_a_new_term_after_the_resignation_back_off(self) -> None:
         """Even if the Lease could not be released, the term that was given up is over."""
-        candidate = holding_election()
-        candidate.give_up(1012.0)
-        assert candidate.next_call(now_at(11)) == Wait(1012.0)
-        assert isinstance(candidate.next_call(now_at(12)), Wait)
-        acquisition = expect_write(candidate, 15, "acquire")
+        election = holding_election()
+        election.give_up(1012.0)
+        assert election.next_call(now_at(11)) == Wait(1012.0)
+        assert isinstance(election.next_call(now_at(12)), Wait)
+        acquisition = expect_write(election, 15, "acquire")
         assert acquisition.record.transitions == 8
 
     def test_giving_up_again_does_not_shorten_the_back_off(self) -> None:
-        candidate = holding_election()
-        candidate.give_up(1020.0)
-        candidate.give_up(1012.0)
-        assert expect_wait_deadline(candidate, 13) == 1020.0
+        election = holding_election()
+        election.give_up(1020.0)
+        election.give_up(1012.0)
+        assert expect_wait_deadline(election, 13) == 1020.0
 
     def test_retry_delay_does_not_postpone_a_release(self) -> None:
-        candidate = holding_election()
-        candidate.on_failure(now_at(2))
-        candidate.give_up(math.inf)
-        candidate.allow_release()
-        assert isinstance(candidate.next_call(now_at(2)), ReadLease)
+        election = holding_election()
+        election.on_failure(now_at(2))
+        election.give_up(math.inf)
+        election.allow_release()
+        assert isinstance(election.next_call(now_at(2)), ReadLease)
 
     def test_conflict_count_resets_after_a_successful_write(self) -> None:
-        candidate = holding_election()
+        election = holding_election()
         for _ in range(5):
-            candidate.on_conflict(now_at(2))
-        candidate.on_read(
-            write_response(candidate, current_record_as_write(candidate), 9), now_at(4)
-        )
-        next_call = expect_write(candidate, 4, "renew")
-        candidate.on_write_sent(next_call, now_at(4))
-        candidate.on_write_succeeded(write_response(candidate, next_call, 10), now_at(4))
-        candidate.on_conflict(now_at(6))
-        assert isinstance(candidate.next_call(now_at(6)), ReadLease)
+            election.on_conflict(now_at(2))
+        election.on_read(write_response(election, current_record_as_write(election), 9), now_at(4))
+        next_call = expect_write(election, 4, "renew")
+        election.on_write_sent(next_call, now_at(4))
+        election.on_write_succeeded(write_response(election, next_call, 10), now_at(4))
+        election.on_conflict(now_at(6))
+        assert isinstance(election.next_call(now_at(6)), ReadLease)
 
 
 class TestFailing:
     def test_retry_delay_of_the_holder_is_at_most_the_retry_period(self) -> None:
-        candidate = holding_election()
-        candidate.on_failure(now_at(2))
-        assert candidate.next_call(now_at(2)) == Wait(1004.0)
-        candidate.on_failure(now_at(9.9))
-        assert expect_wait_deadline(candidate, 9.9) == pytest.approx(1010.0)
+        election = holding_election()
+        election.on_failure(now_at(2))
+        assert election.next_call(now_at(2)) == Wait(1004.0)
+        election.on_failure(now_at(9.9))
+        assert expect_wait_deadline(election, 9.9) == pytest.approx(1010.0)
 
     def test_non_holder_retries_with_the_same_jitter_as_client_go(self) -> None:
-        candidate = make_election(jitter=1.0)
-        candidate.on_failure(now_at(0))
-        assert expect_wait_deadline(candidate, 0) == pytest.approx(1004.4)
+        election = make_election(jitter=1.0)
+        election.on_failure(now_at(0))
+        assert expect_wait_deadline(election, 0) == pytest.approx(1004.4)
 
     @pytest.mark.parametrize(("retry_after_s", "expected_wait_s"), [(7.0, 7.0), (3600.0, 30.0)])
     def test_retry_delay_honors_retry_after(
         self, retry_after_s: float, expected_wait_s: float
     ) -> None:
-        candidate = make_election()
-        candidate.on_failure(now_at(0), retry_after_s=retry_after_s)
-        assert candidate.next_call(now_at(0)) == Wait(1000 + expected_wait_s)
+        election = make_election()
+        election.on_failure(now_at(0), retry_after_s=retry_after_s)
+        assert election.next_call(now_at(0)) == Wait(1000 + expected_wait_s)

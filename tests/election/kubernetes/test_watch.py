@@ -28,10 +28,10 @@ def put_object(kube_api: ApiServerHarness, resource: Resource, **fields: object)
         "metadata": {"name": NAME},
         "spec" if resource is LEASES else "data": fields,
     }
-    if key not in objects.documents:
+    if key not in objects.documents_by_key:
         objects.create(resource, NAMESPACE, document, 0)
         return
-    document["metadata"] = objects.documents[key]["metadata"]
+    document["metadata"] = objects.documents_by_key[key]["metadata"]
     objects.replace(resource, NAMESPACE, NAME, document, 0)
 
 

@@ -51,9 +51,9 @@ class RaftDaemon:
     leases: list[Lease | None] = field(default_factory=list)
     states: list[tuple[StoredState, float]] = field(default_factory=list)
     events: list[tuple[str, str]] = field(default_factory=list)
-    alerts: dict[tuple[str, str], str] = field(default_factory=dict)
-    severities: dict[tuple[str, str], str] = field(default_factory=dict)
-    facts: dict[tuple[str, str], AlertFacts | None] = field(default_factory=dict)
+    alerts_by_key: dict[tuple[str, str], str] = field(default_factory=dict)
+    severities_by_key: dict[tuple[str, str], str] = field(default_factory=dict)
+    facts_by_key: dict[tuple[str, str], AlertFacts | None] = field(default_factory=dict)
     advice: dict[tuple[str, str], str] = field(default_factory=dict)
     voter_history: list[tuple[str, ...]] = field(default_factory=list)
     agreed_digests: list[str] = field(default_factory=list)
@@ -115,15 +115,15 @@ class RaftDaemon:
         if facts is not None and kind in legacy_text.JOINING:
             parsed_facts = legacy_text.about(kind, subject, sentence, next_step, ())
             assert parsed_facts.get("command", "") == facts.command, "older consoles parse the step"
-        self.alerts[kind, subject] = sentence
-        self.severities[kind, subject] = severity
+        self.alerts_by_key[kind, subject] = sentence
+        self.severities_by_key[kind, subject] = severity
         self.advice[kind, subject] = next_step
-        self.facts[kind, subject] = facts
+        self.facts_by_key[kind, subject] = facts
 
     def clear(self, kind: str, subject: str | None = None) -> None:
-        self.alerts = {
+        self.alerts_by_key = {
             key: text
-            for key, text in self.alerts.items()
+            for key, text in self.alerts_by_key.items()
             if key[0] != kind or subject not in (None, key[1])
         }
 
@@ -135,10 +135,12 @@ class RaftDaemon:
         self.reports.append(report)
 
     async def run_raft_command(
-        self, *args: str, author: str = "eve", background: bool = False
+        self, *args: str, author: str = "eve", in_background: bool = False
     ) -> ClusterReply:
         name, *arguments = args
-        return await self.member.execute(ClusterCommand(name, tuple(arguments), author, background))
+        return await self.member.execute(
+            ClusterCommand(name, tuple(arguments), author, in_background)
+        )
 
 
 class _DelayedSender(trio.abc.SendStream):
@@ -179,7 +181,7 @@ class RaftCluster:
 
     directory: Path
     nursery: trio.Nursery
-    daemons: dict[str, RaftDaemon] = field(default_factory=dict)
+    daemons_by_name: dict[str, RaftDaemon] = field(default_factory=dict)
     isolated_names: set[str] = field(default_factory=set)
     undialable_names: set[str] = field(default_factory=set)
     initial_members: Mapping[str, str] = field(default_factory=dict)
@@ -187,17 +189,17 @@ class RaftCluster:
     partitioned_pair: frozenset[str] = frozenset()
 
     async def open(
-        self, name: str, *, bootstrap: bool = False, should_publish: bool = True
+        self, name: str, *, should_bootstrap: bool = False, should_publish: bool = True
     ) -> RaftDaemon:
-        daemon = self.daemons.setdefault(name, RaftDaemon(name, self.directory / name))
+        daemon = self.daemons_by_name.setdefault(name, RaftDaemon(name, self.directory / name))
         daemon.cancel_scope, daemon.stream_scopes = trio.CancelScope(), []
-        await self.nursery.start(self._run, daemon, bootstrap, should_publish)
+        await self.nursery.start(self._run, daemon, should_bootstrap, should_publish)
         return daemon
 
     async def _run(
         self,
         daemon: RaftDaemon,
-        bootstrap: bool,
+        should_bootstrap: bool,
         should_publish: bool,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
@@ -206,7 +208,7 @@ class RaftCluster:
             "owner",
             daemon.directory,
             daemon.timing_profile,
-            bootstrap,
+            should_bootstrap,
             self.initial_members,
         )
         services = DaemonServices(
@@ -219,7 +221,7 @@ class RaftCluster:
             daemon.voter_history.append,
             lambda digest, _digest_without_cname: daemon.agreed_digests.append(digest),
         )
-        member = RaftElection(
+        election = RaftElection(
             options,
             services,
             daemon.clock,
@@ -227,29 +229,29 @@ class RaftCluster:
             dial=self._make_dialer(daemon),
             verify_peer=accept_any_peer,
         )
-        daemon.running_member = member
+        daemon.running_member = election
         try:
             with daemon.cancel_scope:
                 async with trio.open_nursery() as nursery:
-                    await nursery.start(member.run)
+                    await nursery.start(election.run)
                     if should_publish:
                         nursery.start_soon(
-                            member.store.run,
+                            election.store.run,
                             lambda state, age_s: daemon.states.append((state, age_s)),
                         )
-                        nursery.start_soon(member.guarded_elector.run, daemon.leases.append)
-                    nursery.start_soon(member.report_relay.run, daemon.deliver, daemon.monitors)
+                        nursery.start_soon(election.guarded_elector.run, daemon.leases.append)
+                    nursery.start_soon(election.report_relay.run, daemon.deliver, daemon.monitors)
                     task_status.started()
         finally:
             daemon.running_member = None
             for scope in daemon.stream_scopes:
                 scope.cancel()
-            member.close()
+            election.close()
 
     def _make_dialer(self, caller: RaftDaemon) -> Dial:
         async def dial(address: str) -> trio.abc.Stream:
             await trio.lowlevel.checkpoint()
-            daemon = self.daemons.get(address.removesuffix(":1"))
+            daemon = self.daemons_by_name.get(address.removesuffix(":1"))
             is_partitioned = {caller.name, getattr(daemon, "name", "")} & self.isolated_names
             is_partitioned = (
                 is_partitioned
@@ -297,7 +299,7 @@ class RaftCluster:
     def isolate(self, daemon: RaftDaemon) -> None:
         """Close the member's streams, and prevent new ones."""
         self.isolated_names.add(daemon.name)
-        for peer_daemon in self.daemons.values():
+        for peer_daemon in self.daemons_by_name.values():
             if peer_daemon.running_member is not None:
                 for peer in peer_daemon.member.node.transport.peers:
                     if daemon.name in (peer_daemon.name, peer):
@@ -307,7 +309,7 @@ class RaftCluster:
         """The member that may write."""
         with trio.fail_after(30):
             while True:
-                for daemon in self.daemons.values():
+                for daemon in self.daemons_by_name.values():
                     lease = daemon.lease
                     if (
                         daemon.running_member is None
@@ -327,7 +329,7 @@ async def raft_cluster(
     """Run a cluster that ``a`` bootstrapped and leads, with the others added as voters."""
     async with trio.open_nursery() as nursery:
         cluster = RaftCluster(directory, nursery)
-        bootstrap_member = await cluster.open("a", bootstrap=True)
+        bootstrap_member = await cluster.open("a", should_bootstrap=True)
         await cluster.wait_for_lease_holder()
         for name in peer_ids:
             daemon = await cluster.open(name)

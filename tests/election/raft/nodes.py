@@ -49,14 +49,14 @@ class RunningNode:
 @dataclass(eq=False)
 class NodeCluster:
     nursery: trio.Nursery
-    nodes: dict[str, RunningNode] = field(default_factory=dict)
+    nodes_by_id: dict[str, RunningNode] = field(default_factory=dict)
 
-    async def start(self, member_id: str, *, bootstrap: bool = False) -> RunningNode:
-        running_node = self.nodes.setdefault(
-            member_id, RunningNode(member_id, MemoryStore(f"{len(self.nodes):02x}"))
+    async def start(self, member_id: str, *, should_bootstrap: bool = False) -> RunningNode:
+        running_node = self.nodes_by_id.setdefault(
+            member_id, RunningNode(member_id, MemoryStore(f"{len(self.nodes_by_id):02x}"))
         )
         log = RaftLog(running_node.store)
-        if bootstrap:
+        if should_bootstrap:
             assert bootstrap_cluster(
                 log, member_id=member_id, address=f"{member_id}:1", cluster_id="c1", epoch=7
             )
@@ -96,8 +96,8 @@ class NodeCluster:
         try:
             with running_node.scope:
                 await node.run(task_status)
-        except* StoreError as group:
-            running_node.error = group
+        except* StoreError as error_group:
+            running_node.error = error_group
         finally:
             running_node.node = None
             for scope in running_node.stream_scopes:
@@ -105,7 +105,7 @@ class NodeCluster:
 
     async def _dial(self, address: str) -> trio.abc.Stream:
         await trio.lowlevel.checkpoint()
-        running_node = self.nodes.get(address.removesuffix(":1"))
+        running_node = self.nodes_by_id.get(address.removesuffix(":1"))
         if running_node is None or running_node.node is None:
             raise ConnectionRefusedError(111, "Connection refused")
         local_end, remote_end = trio.testing.memory_stream_pair()
@@ -122,14 +122,14 @@ class NodeCluster:
             await node.transport.accept(stream)
 
     async def stop(self, member_id: str) -> None:
-        running_node = self.nodes[member_id]
+        running_node = self.nodes_by_id[member_id]
         running_node.scope.cancel()
         await trio.sleep(0.05)
         if isinstance(running_node.store, MemoryStore):
             running_node.store = running_node.store.reopened()
 
     def leader(self) -> RunningNode | None:
-        for running_node in self.nodes.values():
+        for running_node in self.nodes_by_id.values():
             if (
                 running_node.node is not None
                 and running_node.member.is_ready
@@ -165,7 +165,7 @@ async def node_cluster(*peer_ids: str) -> AsyncIterator[tuple[NodeCluster, Runni
     """Run a cluster that ``a`` bootstrapped and leads, and that the others joined."""
     async with trio.open_nursery() as nursery:
         cluster = NodeCluster(nursery)
-        await cluster.start("a", bootstrap=True)
+        await cluster.start("a", should_bootstrap=True)
         leader = await cluster.wait_leader()
         for peer in peer_ids:
             await cluster.join(leader, peer)

@@ -30,11 +30,13 @@ async def test_advice_for_a_new_node_at_the_address_of_a_failed_member_works(
     async with raft_cluster(tmp_path, "b") as (cluster, daemon_a):
         await cluster.open("c")
         await daemon_a.run_raft_command(f"add_{suffrage}", "c", "c:1", "0")
-        await cluster.kill(cluster.daemons["c"])
-        cluster.daemons["c"] = daemon_d = RaftDaemon("d", tmp_path / "d", place="c")
+        await cluster.kill(cluster.daemons_by_name["c"])
+        cluster.daemons_by_name["c"] = daemon_d = RaftDaemon("d", tmp_path / "d", place="c")
         await cluster.open("c")
         await trio.sleep(3)
-        assert "expected member c, but reached member d" in daemon_a.alerts["raft-refused", "c"]
+        assert (
+            "expected member c, but reached member d" in daemon_a.alerts_by_key["raft-refused", "c"]
+        )
         with pytest.raises(CommandRefused, match="remove-server c` first"):
             await daemon_a.run_raft_command("add_voter", "d", "c:1", "0")
         await follow_advice(daemon_a, daemon_a.advice["raft-refused", "c"])
@@ -43,14 +45,14 @@ async def test_advice_for_a_new_node_at_the_address_of_a_failed_member_works(
             "d"
         ] == suffrage
         assert daemon_d.member.view().leader == ("a", "a:1")
-        assert not daemon_a.alerts
+        assert not daemon_a.alerts_by_key
 
 
 async def test_advice_for_a_member_restarted_with_an_empty_directory_works(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        daemon_c = cluster.daemons["c"]
+        daemon_c = cluster.daemons_by_name["c"]
         await cluster.kill(daemon_c)
         daemon_c.directory.rename(tmp_path / "lost")
         await cluster.open("c")
@@ -61,7 +63,7 @@ async def test_advice_for_a_member_restarted_with_an_empty_directory_works(
         await follow_advice(daemon_a, daemon_a.advice["raft-refused", "c"])
         await trio.sleep(3)
         assert daemon_c.member.view().role == "follower"
-        assert not daemon_a.alerts
+        assert not daemon_a.alerts_by_key
 
 
 def test_no_leader_advice_names_the_members_to_restart() -> None:
@@ -108,19 +110,21 @@ async def test_leader_with_slow_acknowledgements_alerts_that_it_cannot_keep_its_
     autojump_clock: Clock, tmp_path: Path, latency_s: float
 ) -> None:
     def leader() -> RaftDaemon:
-        [daemon] = [d for d in cluster.daemons.values() if d.member.node.member.role == "leader"]
+        [daemon] = [
+            d for d in cluster.daemons_by_name.values() if d.member.node.member.role == "leader"
+        ]
         return daemon
 
     async with raft_cluster(tmp_path, "b", "c") as (cluster, _):
         cluster.latency_s = latency_s
-        for daemon in cluster.daemons.values():
+        for daemon in cluster.daemons_by_name.values():
             daemon.member.node.transport.hang_up_all()
         await trio.sleep(20)
         alert_key = "raft-slow", leader().name
-        assert "keeps losing its lease" in leader().alerts[alert_key]
-        assert leader().severities[alert_key] == "critical"
+        assert "keeps losing its lease" in leader().alerts_by_key[alert_key]
+        assert leader().severities_by_key[alert_key] == "critical"
         assert 'set raft-profile = "wan" on all members' in leader().advice[alert_key]
-        for name, daemon in cluster.daemons.items():
+        for name, daemon in cluster.daemons_by_name.items():
             await cluster.kill(daemon)
             daemon.timing_profile = "wan"
             await cluster.open(name)
@@ -128,7 +132,7 @@ async def test_leader_with_slow_acknowledgements_alerts_that_it_cannot_keep_its_
         lease_losses = leader().leases.count(None)
         await trio.sleep(20)
         assert leader().leases.count(None) == lease_losses
-        assert not any(kind == "raft-slow" for kind, _ in leader().alerts)
+        assert not any(kind == "raft-slow" for kind, _ in leader().alerts_by_key)
 
 
 async def test_frequent_elections_raise_an_alert_that_recommends_the_wan_profile(
@@ -137,25 +141,25 @@ async def test_frequent_elections_raise_an_alert_that_recommends_the_wan_profile
     """There is a leader at most moments, but none that could write."""
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         cluster.latency_s = 0.5
-        for daemon in cluster.daemons.values():
+        for daemon in cluster.daemons_by_name.values():
             daemon.member.node.transport.hang_up_all()
         await trio.sleep(20)
-        for daemon in cluster.daemons.values():
+        for daemon in cluster.daemons_by_name.values():
             alert_key = "raft-slow", daemon.name
-            assert "elections within 30 s" in daemon.alerts[alert_key]
+            assert "elections within 30 s" in daemon.alerts_by_key[alert_key]
             assert 'set raft-profile = "wan" on all members' in daemon.advice[alert_key]
         cluster.latency_s = 0.0
-        for daemon in cluster.daemons.values():
+        for daemon in cluster.daemons_by_name.values():
             daemon.member.node.transport.hang_up_all()
         await trio.sleep(40)
-        assert not daemon_a.alerts
+        assert not daemon_a.alerts_by_key
 
 
 async def test_advice_does_not_suggest_starting_a_member_that_others_can_reach(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        daemon_b = cluster.daemons["b"]
+        daemon_b = cluster.daemons_by_name["b"]
         cluster.partitioned_pair = frozenset(("a", "b"))
         daemon_a.member.node.transport.disconnect("b")
         await trio.sleep(12)
@@ -174,14 +178,14 @@ async def test_leader_without_a_quorum_does_not_claim_that_the_others_have_one(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        await cluster.kill(cluster.daemons["c"])
+        await cluster.kill(cluster.daemons_by_name["c"])
         await trio.sleep(12.5)
         alert_key = "raft-no-reserve", "cluster"
-        text_before = daemon_a.alerts[alert_key]
-        await cluster.kill(cluster.daemons["b"])
+        text_before = daemon_a.alerts_by_key[alert_key]
+        await cluster.kill(cluster.daemons_by_name["b"])
         for _ in range(50):
             await trio.sleep(0.1)
-            assert daemon_a.alerts.get(alert_key, text_before) == text_before
+            assert daemon_a.alerts_by_key.get(alert_key, text_before) == text_before
 
 
 def test_advice_omits_the_wan_profile_if_it_is_already_set() -> None:
@@ -194,11 +198,11 @@ async def test_no_leader_advice_warns_if_a_peer_belongs_to_another_cluster(
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         for name in ("b", "c"):
-            await cluster.kill(cluster.daemons[name])
-            cluster.daemons[name].directory.rename(tmp_path / f"{name}.old")
-        await cluster.open("b", bootstrap=True)
+            await cluster.kill(cluster.daemons_by_name[name])
+            cluster.daemons_by_name[name].directory.rename(tmp_path / f"{name}.old")
+        await cluster.open("b", should_bootstrap=True)
         await trio.sleep(10)
-        assert "belongs to cluster" in daemon_a.alerts["raft-no-leader", "a"]
+        assert "belongs to cluster" in daemon_a.alerts_by_key["raft-no-leader", "a"]
         assert daemon_a.advice["raft-no-leader", "a"].startswith(
             "if b was recovered with dnslb raft recover, stop a, move its state directory away"
         )
@@ -210,9 +214,9 @@ async def test_no_leader_alert_states_a_shared_cause_once(
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         for name in ("b", "c"):
-            await cluster.kill(cluster.daemons[name])
+            await cluster.kill(cluster.daemons_by_name[name])
         await trio.sleep(10)
-        assert daemon_a.alerts["raft-no-leader", "a"] == (
+        assert daemon_a.alerts_by_key["raft-no-leader", "a"] == (
             "a cannot find a leader, so it cannot update DNS. Only 1 of 3 voters is reachable "
             "(quorum 2); b at b:1 and c at c:1 cannot be reached (connection refused)"
         )
@@ -228,7 +232,11 @@ async def test_stalled_leader_does_not_report_healthy_members_as_unresponsive(
             autojump_clock.jump(15)
             for _tick in range(25):
                 await trio.sleep(0.5)
-                kinds = {kind for daemon in cluster.daemons.values() for kind, _ in daemon.alerts}
+                kinds = {
+                    kind
+                    for daemon in cluster.daemons_by_name.values()
+                    for kind, _ in daemon.alerts_by_key
+                }
                 assert not kinds & {"raft-silent", "raft-no-reserve"}
 
 

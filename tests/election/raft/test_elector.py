@@ -30,9 +30,9 @@ Clock = trio.testing.MockClock
 RRSET_KEY = RRsetKey("www.example.org", "A")
 
 
-def decisions_change(*addresses: str, episodes: int = 1) -> RecordDecisions:
+def decisions_change(*addresses: str, episode_count: int = 1) -> RecordDecisions:
     owned_rrset = OwnedRRset("example.org", 60, addresses)
-    return RecordDecisions({RRSET_KEY: owned_rrset}, GuardMemory(episodes=episodes))
+    return RecordDecisions({RRSET_KEY: owned_rrset}, GuardMemory(episodes=episode_count))
 
 
 def drain_change(endpoint: str) -> SetOverrides:
@@ -87,7 +87,7 @@ async def test_bootstrap_that_was_left_in_a_unit_file_changes_nothing(
     async with raft_cluster(tmp_path) as (cluster, daemon_a):
         cluster_id = daemon_a.member.view().cluster_id
         await cluster.kill(daemon_a)
-        await cluster.open("a", bootstrap=True)
+        await cluster.open("a", should_bootstrap=True)
         assert daemon_a.member.view().cluster_id == cluster_id
         assert daemon_a.events[-1][0] == "notice"
         assert "-raft-bootstrap is ignored" in daemon_a.events[-1][1]
@@ -101,7 +101,7 @@ async def test_node_waiting_to_be_added_starts_no_election(
         await trio.sleep(60)
         view = daemon_b.member.view()
         assert (view.role, view.term, view.leader, view.cluster_id) == ("waiting", 0, None, None)
-        assert "is waiting to be added" in daemon_b.alerts["raft-waiting", "b"]
+        assert "is waiting to be added" in daemon_b.alerts_by_key["raft-waiting", "b"]
         with pytest.raises(CommandRefused, match="is not part of a cluster yet"):
             await daemon_b.run_raft_command("leader")
 
@@ -124,7 +124,7 @@ async def test_isolated_leader_loses_its_lease_before_a_successor_gets_one(
         )
         await trio.sleep(6)
         # The successor writes meanwhile: this one may speak for itself only.
-        alert_text = daemon_a.alerts["raft-no-leader", "a"]
+        alert_text = daemon_a.alerts_by_key["raft-no-leader", "a"]
         assert "a cannot find a leader" in alert_text
         assert "b at b:1" in alert_text
         assert daemon_a.advice["raft-no-leader", "a"].startswith("start b or c, or fix")
@@ -214,7 +214,7 @@ async def test_writers_are_stopped_before_leadership_is_transferred(
         assert trio.current_time() - started_at >= 1.5
         assert daemon_a.quiesce_log == ["rest 1"]
         assert daemon_a.lease is None
-        assert cluster.daemons[successor].member.view().role == "leader"
+        assert cluster.daemons_by_name[successor].member.view().role == "leader"
         assert term == 2
         await trio.sleep(0.5)
         assert (await cluster.wait_for_lease_holder()).name == successor
@@ -224,7 +224,7 @@ async def test_transfer_to_an_unreachable_member_fails_and_keeps_the_lease(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        cluster.isolate(cluster.daemons["c"])
+        cluster.isolate(cluster.daemons_by_name["c"])
         await trio.sleep(1)
         with pytest.raises(CommandRefused, match="c cannot take over"):
             await daemon_a.member.elector.hand_over("c")
@@ -244,7 +244,7 @@ async def test_stopping_leader_transfers_leadership_unless_it_is_alone(
         successor = await cluster.wait_for_lease_holder()
         assert successor.name != "a"
         for name in {"b", "c"} - {successor.name}:
-            await cluster.kill(cluster.daemons[name])
+            await cluster.kill(cluster.daemons_by_name[name])
         await cluster.kill(daemon_a)
         started_at = trio.current_time()
         await successor.member.elector.hand_over_before_shutdown()
@@ -262,7 +262,7 @@ async def test_given_up_lease_is_not_reacquired_in_its_term_but_is_retried_later
         assert daemon_a.member.view().role == "leader"
         await trio.sleep(PAUSE_S_MIN)
         assert daemon_a.lease is None
-        assert all(daemon.lease is None for daemon in cluster.daemons.values())
+        assert all(daemon.lease is None for daemon in cluster.daemons_by_name.values())
         new_leader = await cluster.wait_for_lease_holder()
         assert new_leader.lease is not None
         assert new_leader.lease.term > 1
@@ -295,14 +295,14 @@ async def test_followers_publish_the_state_that_the_leader_committed(
         assert len(state.operator.overrides) == 1
         await trio.sleep(0.2)
         for name in "bc":
-            assert published_state(cluster.daemons[name]) == state
+            assert published_state(cluster.daemons_by_name[name]) == state
         assert len(daemon_a.states) == state_count, "the one who proposed was answered"
 
 
 async def test_a_follower_proposes_nothing(autojump_clock: Clock, tmp_path: Path) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, _):
         with pytest.raises(StoreError, match="nothing was changed"):
-            await cluster.daemons["b"].member.store.propose((decisions_change("1"),))
+            await cluster.daemons_by_name["b"].member.store.propose((decisions_change("1"),))
 
 
 async def test_proposal_of_an_isolated_leader_has_an_uncertain_outcome(
@@ -357,7 +357,7 @@ async def test_down_member_does_not_block_new_command_versions_after_others_rest
     activation = ActivateConfig(ConfigDigests("d1"))
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await daemon_a.member.store.propose((activation,))
-        for daemon in cluster.daemons.values():
+        for daemon in cluster.daemons_by_name.values():
             await cluster.kill(daemon)
             daemon.leases.clear()
         for name in "ab":
@@ -393,8 +393,8 @@ async def test_state_survives_a_snapshot_and_a_full_cluster_restart(
         )
         await daemon_a.member.record_marker("example.org")
         await trio.sleep(0.5)
-        await cluster.daemons["b"].run_raft_command("snapshot")
-        for daemon in cluster.daemons.values():
+        await cluster.daemons_by_name["b"].run_raft_command("snapshot")
+        for daemon in cluster.daemons_by_name.values():
             await cluster.kill(daemon)
             daemon.leases.clear()
         for name in "abc":
@@ -427,7 +427,7 @@ async def test_guard_state_ages_by_the_local_clock_and_by_wall_time_during_downt
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        daemon_b, daemon_c = cluster.daemons["b"], cluster.daemons["c"]
+        daemon_b, daemon_c = cluster.daemons_by_name["b"], cluster.daemons_by_name["c"]
         daemon_b.clock.jump_wall(5000)  # whatever its wall clock shows
         await trio.sleep(1)
         await daemon_a.member.store.propose((decisions_change("1"),))
@@ -453,7 +453,7 @@ async def test_a_command_waits_until_a_new_leader_may_write(
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(0.5)
         cluster.isolate(daemon_a)
-        followers = cluster.daemons["b"], cluster.daemons["c"]
+        followers = cluster.daemons_by_name["b"], cluster.daemons_by_name["c"]
         while not (  # noqa: ASYNC110  # it is the instant before its first event that counts
             successors := [daemon for daemon in followers if daemon.member.node.member.is_ready]
         ):
@@ -473,13 +473,15 @@ async def test_large_decisions_neither_bloat_the_log_nor_cause_an_election(
         term = daemon_a.member.view().term
         total_bytes = 0
         for episode in range(30):
-            flaps = {("www.example.org", f"{m:0200}"): Flaps(episode, 1.0, 2.0) for m in range(700)}
-            guard = GuardMemory(flaps=flaps, episodes=episode)
+            flaps_by_address = {
+                ("www.example.org", f"{m:0200}"): Flaps(episode, 1.0, 2.0) for m in range(700)
+            }
+            guard = GuardMemory(flaps=flaps_by_address, episodes=episode)
             await daemon_a.member.store.propose((RecordDecisions({}, guard),))
             total_bytes += len(daemon_a.member.node.member.log.entries[-1].command)
         await trio.sleep(1)
         assert total_bytes > 4_000_000
-        for daemon in cluster.daemons.values():
+        for daemon in cluster.daemons_by_name.values():
             log = daemon.member.node.member.log
             assert sum(len(entry.command) for entry in log.entries) < 3_000_000
             assert daemon.member.machine.state.checkpoint.guard.episodes == 29

@@ -64,7 +64,7 @@ async def test_an_epoch_that_cannot_be_raised_changes_nothing(
         assert old_lease is not None
         with pytest.raises(StoreError, match="dnslb fence reset"):
             await daemon_a.member.take_over_zone("example.org", EPOCH_MAX)
-        daemon_b = cluster.daemons["b"]
+        daemon_b = cluster.daemons_by_name["b"]
         with pytest.raises(StoreError, match="b is not the leader"):
             await daemon_b.member.take_over_zone("example.org", old_lease.token.epoch)
         assert daemon_a.member.node.member.configuration.epoch == old_lease.token.epoch

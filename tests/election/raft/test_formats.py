@@ -294,10 +294,10 @@ def test_sqlite_store_format_is_stable(tmp_path: Path) -> None:
         )
     )
     store.close()
-    with sqlite3.connect(tmp_path / DATABASE_NAME) as database:
+    with sqlite3.connect(tmp_path / DATABASE_NAME) as connection:
         rows_by_table = {
-            table: database.execute(f"select * from {table}").fetchall()
+            table: connection.execute(f"select * from {table}").fetchall()
             for table in ("log", "facts", "snapshot", "runs", "accepted")
         }
-    database.close()
+    connection.close()
     assert rows_by_table == STORED_ROWS_BY_TABLE

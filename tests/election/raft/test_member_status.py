@@ -28,7 +28,7 @@ async def test_every_member_shows_the_reachability_and_lag_of_all_members(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        daemon_b = cluster.daemons["b"]
+        daemon_b = cluster.daemons_by_name["b"]
         await trio.sleep(1.5)
 
         def reachability_and_lag(daemon: RaftDaemon, name: str) -> tuple[bool | None, int | None]:
@@ -45,7 +45,7 @@ async def test_every_member_shows_the_reachability_and_lag_of_all_members(
         ).last_contact_s
         assert last_contact_s is not None
         assert last_contact_s < 2
-        await cluster.kill(cluster.daemons["c"])
+        await cluster.kill(cluster.daemons_by_name["c"])
         await trio.sleep(1.0)
         assert reachability_and_lag(daemon_a, "c")[0], "an election takes longer than this"
         await trio.sleep(2.0)
@@ -62,36 +62,40 @@ async def test_peer_with_an_open_but_silent_connection_is_not_shown_as_reachable
 ) -> None:
     """A process that was stopped keeps its streams, and nothing comes from them."""
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        daemon_b = cluster.daemons["b"]
+        daemon_b = cluster.daemons_by_name["b"]
         await trio.sleep(1.5)
-        await cluster.kill(cluster.daemons["c"])
+        await cluster.kill(cluster.daemons_by_name["c"])
         monkeypatch.setattr(daemon_a.member.node.transport, "send", lambda *frame: None)
         await trio.sleep(8.0)
         assert daemon_b.member.view().leader is None
         assert "a" in daemon_b.member.node.transport.peers
-        reachability = {member.id: member.reached for member in daemon_b.member.view().members}
-        assert reachability == {"a": None, "b": True, "c": False}
+        is_reachable_by_id = {
+            member.id: member.reached for member in daemon_b.member.view().members
+        }
+        assert is_reachable_by_id == {"a": None, "b": True, "c": False}
 
 
 async def test_without_a_leader_responding_peers_are_shown_as_reachable(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c", "d", "e") as (cluster, _):
-        daemon_b = cluster.daemons["b"]
+        daemon_b = cluster.daemons_by_name["b"]
         await trio.sleep(1.5)
         for name in "cde":
-            await cluster.kill(cluster.daemons[name])
+            await cluster.kill(cluster.daemons_by_name[name])
         await trio.sleep(8.0)
         assert daemon_b.member.view().leader is None
-        reachability = {member.id: member.reached for member in daemon_b.member.view().members}
-        assert reachability == {"a": True, "b": True, "c": False, "d": False, "e": False}
+        is_reachable_by_id = {
+            member.id: member.reached for member in daemon_b.member.view().members
+        }
+        assert is_reachable_by_id == {"a": True, "b": True, "c": False, "d": False, "e": False}
 
 
 async def test_without_a_progress_report_from_the_leader_direct_contact_is_shown(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, _):
-        daemon_b = cluster.daemons["b"]
+        daemon_b = cluster.daemons_by_name["b"]
         await trio.sleep(1.5)
         liveness = daemon_b.member.status.liveness
         assert liveness.contact_of("c").lag == 0
@@ -120,24 +124,25 @@ async def test_disconnected_followers_raise_a_zero_failure_tolerance_alert(
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         alert_key = "raft-no-reserve", "cluster"
         await trio.sleep(15.0)
-        assert alert_key not in daemon_a.alerts
+        assert alert_key not in daemon_a.alerts_by_key
         cluster.undialable_names |= {"b", "c"}
-        cluster.daemons["b"].member.node.transport.disconnect("c")
+        cluster.daemons_by_name["b"].member.node.transport.disconnect("c")
         await trio.sleep(5.0)
-        assert alert_key not in daemon_a.alerts, "a restart takes as long"
+        assert alert_key not in daemon_a.alerts_by_key, "a restart takes as long"
         await trio.sleep(10.0)
         assert (
-            "If a fails, the cluster loses its quorum (2 of 3 voters)" in daemon_a.alerts[alert_key]
+            "If a fails, the cluster loses its quorum (2 of 3 voters)"
+            in daemon_a.alerts_by_key[alert_key]
         )
-        assert daemon_a.alerts[alert_key].startswith(
+        assert daemon_a.alerts_by_key[alert_key].startswith(
             "failure tolerance 0: b is unreachable from c. "
         )
         cluster.undialable_names.clear()
         await trio.sleep(5.0)
-        assert alert_key not in daemon_a.alerts
-        await cluster.kill(cluster.daemons["c"])
+        assert alert_key not in daemon_a.alerts_by_key
+        await cluster.kill(cluster.daemons_by_name["c"])
         await trio.sleep(15.0)
-        assert daemon_a.alerts[alert_key].startswith(
+        assert daemon_a.alerts_by_key[alert_key].startswith(
             "failure tolerance 0: c is unreachable from a and b. If a or b fails"
         )
 
@@ -185,8 +190,8 @@ async def test_new_member_has_time_to_respond_before_it_is_reported(
             node.member.configuration.with_member(RaftServer("d", "d:1", "nonvoter", "dd"))
         )
         await trio.sleep(3)
-        assert ("raft-silent", "d") not in daemon_a.alerts
-        for daemon in (daemon_a, cluster.daemons["b"]):
+        assert ("raft-silent", "d") not in daemon_a.alerts_by_key
+        for daemon in (daemon_a, cluster.daemons_by_name["b"]):
             assert next(m for m in daemon.member.view().members if m.id == "d").lag is None
         await trio.sleep(10)
-        assert ("raft-silent", "d") in daemon_a.alerts
+        assert ("raft-silent", "d") in daemon_a.alerts_by_key

@@ -46,7 +46,7 @@ async def test_concurrent_proposals_cost_one_sync_per_member(autojump_clock: Clo
         node = leader.node
         assert node is not None
         await trio.sleep(1)
-        stores = [running_node.store for running_node in cluster.nodes.values()]
+        stores = [running_node.store for running_node in cluster.nodes_by_id.values()]
         old_batch_counts = [
             len(store.batches) for store in stores if isinstance(store, MemoryStore)
         ]
@@ -101,7 +101,7 @@ async def test_a_leader_that_stops_is_succeeded_within_an_election_and_a_lease(
 ) -> None:
     async with node_cluster("b", "c") as (cluster, _):
         began_at = trio.current_time()
-        cluster.nodes["a"].scope.cancel()
+        cluster.nodes_by_id["a"].scope.cancel()
         await cluster.wait_leader(ignore="a")
         assert (
             trio.current_time() - began_at
@@ -192,7 +192,7 @@ async def test_removed_member_is_disconnected(autojump_clock: Clock) -> None:
         await leader.node.propose_configuration(leader.member.configuration.without("c"))
         await trio.sleep(10)
         assert leader.node.transport.peers == {"b"}
-        removed_node = cluster.nodes["c"]
+        removed_node = cluster.nodes_by_id["c"]
         assert any("c is no longer a member" in refusal for refusal in removed_node.refusals)
         assert removed_node.member.term == leader.member.term
 
@@ -202,20 +202,20 @@ async def test_member_that_lost_its_directory_is_refused_until_it_is_readded(
 ) -> None:
     async with node_cluster("b", "c") as (cluster, leader):
         await cluster.stop("c")
-        cluster.nodes["c"] = RunningNode("c", MemoryStore("ee"))
+        cluster.nodes_by_id["c"] = RunningNode("c", MemoryStore("ee"))
         await cluster.start("c")
         await trio.sleep(2)
         assert any(
             "remove-server c; then dnslbctl raft add-voter c" in refusal
             for refusal in leader.refusals
         )
-        assert cluster.nodes["c"].role() == "waiting"
+        assert cluster.nodes_by_id["c"].role() == "waiting"
         assert leader.node is not None
         await leader.node.propose_configuration(leader.member.configuration.without("c"))
         server = RaftServer("c", "c:1", "voter", "ee")
         await leader.node.propose_configuration(leader.member.configuration.with_member(server))
         await trio.sleep(2)
-        assert cluster.nodes["c"].role() == "follower"
+        assert cluster.nodes_by_id["c"].role() == "follower"
 
 
 async def test_newer_command_version_is_refused_until_all_members_support_it(
@@ -227,7 +227,7 @@ async def test_newer_command_version_is_refused_until_all_members_support_it(
             await leader.node.propose(b"new", version=2)
         for member_id in "ab":
             await cluster.stop(member_id)
-            cluster.nodes[member_id].version = 2
+            cluster.nodes_by_id[member_id].version = 2
         for member_id in "ab":
             await cluster.start(member_id)
         new_leader = await cluster.wait_leader()
@@ -264,8 +264,8 @@ async def test_node_with_a_sqlite_store_keeps_its_state_across_a_restart(
 ) -> None:
     async with trio.open_nursery() as nursery:
         cluster = NodeCluster(nursery)
-        cluster.nodes["a"] = RunningNode("a", SqliteStore(tmp_path))
-        await cluster.start("a", bootstrap=True)
+        cluster.nodes_by_id["a"] = RunningNode("a", SqliteStore(tmp_path))
+        await cluster.start("a", should_bootstrap=True)
         leader = await cluster.wait_leader()
         assert leader.node is not None
         for command in (b"one", b"two"):
@@ -274,7 +274,7 @@ async def test_node_with_a_sqlite_store_keeps_its_state_across_a_restart(
         await leader.node.propose(b"three")
         await cluster.stop("a")
         leader.store.close()
-        cluster.nodes["a"] = replace(leader, store=SqliteStore(tmp_path))
+        cluster.nodes_by_id["a"] = replace(leader, store=SqliteStore(tmp_path))
         restarted_node = await cluster.start("a")
         await cluster.wait_leader()
         assert restarted_node.state_machine.applied_commands == [b"one", b"two", b"three"]

@@ -138,7 +138,7 @@ EVENTS = (
                     serials=SerialComparison(1, 2, "ns2"),
                 ),
             ),
-            answered=((KEY, ("192.0.2.9",)),),
+            served_ips=((KEY, ("192.0.2.9",)),),
             silent=True,
             not_serving=("ns3 answers REFUSED",),
         )
@@ -201,14 +201,16 @@ def test_codec_covers_every_field_of_manually_encoded_classes(encoded_class, fie
 
 def test_changed_state_is_written_as_delta_and_read_back_complete() -> None:
     writer, reader = EventWriter(), EventReader(lambda zone, plan_id: PLAN)
-    owned_rrsets = {
+    owned_rrsets_by_key = {
         RRsetKey(f"w{i}.example.org", "A"): OwnedRRset(ZONE, 60, ("192.0.2.1",)) for i in range(50)
     }
     line_lengths = []
     for i in range(3):
-        owned_rrsets = {k: o for k, o in owned_rrsets.items() if k.name != f"w{i}.example.org"}
-        owned_rrsets[KEY] = OwnedRRset(ZONE, 60 + i, ("192.0.2.2",))
-        state = StoredState().apply(RecordDecisions(owned_rrsets, GuardMemory()))
+        owned_rrsets_by_key = {
+            k: o for k, o in owned_rrsets_by_key.items() if k.name != f"w{i}.example.org"
+        }
+        owned_rrsets_by_key[KEY] = OwnedRRset(ZONE, 60 + i, ("192.0.2.2",))
+        state = StoredState().apply(RecordDecisions(owned_rrsets_by_key, GuardMemory()))
         (line,) = writer.encode_event(events_and_actions.StateLoaded(state, 0.0), NOW)
         line_lengths.append(len(to_bytes(line)))
         assert reader.decode(from_bytes(to_bytes(line))) == events_and_actions.StateLoaded(

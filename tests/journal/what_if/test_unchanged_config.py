@@ -43,14 +43,14 @@ def test_each_member_replays_the_changes_of_all_leaders(tmp_path) -> None:
         tmp_path,
         settings(*(balancer(name, *HOSTS_BY_NAME[name]) for name in NAMES), digest="all alike"),
     )
-    votes = {host: "up" for name in NAMES for host in HOSTS_BY_NAME[name]}
-    pair.vote_all(votes)
+    votes_by_host = {host: "up" for name in NAMES for host in HOSTS_BY_NAME[name]}
+    pair.vote_all(votes_by_host)
     pair.wait(10)
     for _ in range(20):
-        votes |= dict.fromkeys(rng.sample([*votes], 2), rng.choice(["up", "down"]))
+        votes_by_host |= dict.fromkeys(rng.sample([*votes_by_host], 2), rng.choice(["up", "down"]))
         if rng.random() < 0.3:
             pair.leader.lose_responses(is_applied=True)
-        pair.vote_all(votes)
+        pair.vote_all(votes_by_host)
         pair.wait(rng.randrange(20))
         if rng.random() < 0.3:
             pair.change_leader()
@@ -156,10 +156,10 @@ def test_serial_increment_is_replayed_as_such_and_not_as_a_ttl_edit(tmp_path) ->
     attach_recorder(sim, tmp_path, "0").start()
     sim.vote_all("up")
     sim.wait(30)
-    sim.serial_decreased = True
+    sim.has_serial_decreased = True
     sim.wait(400)
     (real_change,) = sim.applied_plans[-1].changes
-    assert real_change.renews
+    assert real_change.is_renewal
     archive = JournalArchive(tmp_path)
     _, replayed_change = simulate_what_if(
         archive, sim.settings, archive.earliest_complete_time()

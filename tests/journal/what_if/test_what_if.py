@@ -95,9 +95,9 @@ def test_replay_with_longer_down_after_skips_short_outage(sim, run) -> None:
 
 def test_missing_journal_is_reported_with_its_directory(run, tmp_path) -> None:
     state_dir_option = f"--state-dir={tmp_path / 'unused'}"
-    for command, *argv in ((simulate, "--down", "site:fra"), (replay,)):
+    for command_module, *argv in ((simulate, "--down", "site:fra"), (replay,)):
         with pytest.raises(DnslbError, match=r"no journal in .*unused/journal; start the daemon"):
-            run(command, state_dir_option, *argv)
+            run(command_module, state_dir_option, *argv)
 
 
 def test_simulated_outage_shows_withdrawals_and_held_changes(run) -> None:

@@ -38,19 +38,21 @@ BODY_MISMATCH = "the answer does not match the expression"
 SELF_SIGNED_ERROR = "certificate: it is self-signed, not issued by our CA"
 
 
-def detection_results(**responses: tuple[str, str]) -> list[DetectionResult]:
+def detection_results(**responses_by_server: tuple[str, str]) -> list[DetectionResult]:
     """Build the agents' results from ``a=(https, http)``. A bare number is a status code."""
-    servers = [template_endpoint(NAME, f"192.0.2.{i}") for i, _ in enumerate(responses, 1)]
-    messages = [message for pair in responses.values() for message in pair]
+    templates = [
+        template_endpoint(NAME, f"192.0.2.{i}") for i, _ in enumerate(responses_by_server, 1)
+    ]
+    messages = [message for pair in responses_by_server.values() for message in pair]
     messages = [f"status code is `{text}`" if text.isdigit() else text for text in messages]
     failures = [decode_reason(text) if text else None for text in messages]
     return [
-        detection_result(*pair) for pair in zip(detection_checks(servers), failures, strict=True)
+        detection_result(*pair) for pair in zip(detection_checks(templates), failures, strict=True)
     ]
 
 
-def check_urls(server: Endpoint, auto_check: AutoCheck) -> list[str]:
-    return [endpoint.monitor.url for endpoint in expand_check(server, auto_check)]
+def check_urls(template: Endpoint, auto_check: AutoCheck) -> list[str]:
+    return [endpoint.monitor.url for endpoint in expand_check(template, auto_check)]
 
 
 def test_detection_requests_use_https_and_http_with_host_header() -> None:
@@ -116,22 +118,22 @@ def test_detected_check_is_the_one_most_servers_pass(
 
 
 def test_missing_page_fails_check_only_if_page_existed_at_detection() -> None:
-    server = template_endpoint(NAME, "192.0.2.1")
-    page_check, port = expand_check(server, AutoCheck("https", 443))
+    template = template_endpoint(NAME, "192.0.2.1")
+    page_check, port_check = expand_check(template, AutoCheck("https", 443))
     assert page_check.monitor.expect == OK_RANGES
-    assert (port.monitor.url, port.monitor.interval_s) == ("tcp://192.0.2.1:443", 1.0)
-    api_check, _ = expand_check(server, AutoCheck("https", 443, 404))
+    assert (port_check.monitor.url, port_check.monitor.interval_s) == ("tcp://192.0.2.1:443", 1.0)
+    api_check, _ = expand_check(template, AutoCheck("https", 443, 404))
     assert api_check.monitor.expect == UP_RANGES
     login_check, _ = expand_check(
-        server, AutoCheck("http", 80, leads_to="https://login.example.com")
+        template, AutoCheck("http", 80, leads_to="https://login.example.com")
     )
     assert login_check.monitor.expect == (300, 399, *OK_RANGES)
     assert login_check.monitor.http is not None
     assert login_check.monitor.http.body_regex == HAS_SITE
-    forbidden_check, _ = expand_check(server, AutoCheck("http", 80, 403))
+    forbidden_check, _ = expand_check(template, AutoCheck("http", 80, 403))
     assert forbidden_check.monitor.expect == UP_RANGES
     assert forbidden_check.monitor.http.body_regex == HAS_SITE
-    not_found_check, _ = expand_check(server, AutoCheck("http", 80, 404))
+    not_found_check, _ = expand_check(template, AutoCheck("http", 80, 404))
     assert not_found_check.monitor.http is None
 
 
@@ -146,10 +148,12 @@ def test_names_on_one_server_share_the_check_of_its_port() -> None:
 
 
 def test_configured_settings_override_detected_ones() -> None:
-    server = template_endpoint(NAME, "192.0.2.1", expect=(200, 204), interval_s=5.0, timeout_s=3.0)
-    page_check, port = expand_check(server, AutoCheck("https", 443, 404))
+    template = template_endpoint(
+        NAME, "192.0.2.1", expect=(200, 204), interval_s=5.0, timeout_s=3.0
+    )
+    page_check, port_check = expand_check(template, AutoCheck("https", 443, 404))
     assert (page_check.monitor.expect, page_check.monitor.interval_s) == ((200, 204), 5.0)
-    assert page_check.monitor.timeout_s == port.monitor.timeout_s == 3.0
+    assert page_check.monitor.timeout_s == port_check.monitor.timeout_s == 3.0
 
 
 def test_detected_tcp_check_probes_only_the_port() -> None:
@@ -217,10 +221,10 @@ def test_each_problem_has_a_next_step(response: str, advice: str) -> None:
 
 def test_credentials_are_sent_only_over_https() -> None:
     header = ("Authorization", SourcedValue("token", "Bearer 1234"))
-    server = template_endpoint(NAME, "192.0.2.1", http=HttpOptions(headers=(header,)))
-    (detection_check,) = detection_checks([server])
+    template = template_endpoint(NAME, "192.0.2.1", http=HttpOptions(headers=(header,)))
+    (detection_check,) = detection_checks([template])
     assert detection_check.monitor.protocol == "https"
-    lb = LoadBalancer(NAME, (detection_check,), visits=checks_before_detection([server]))
+    lb = LoadBalancer(NAME, (detection_check,), visits=checks_before_detection([template]))
     (undetected_lb,) = with_auto_checks(
         (lb,), {NAME: StoredAutoCheck(AutoCheck("http", 80), ("192.0.2.1",))}, {}
     )

@@ -17,10 +17,10 @@ WEB, API = f"web.{DOMAIN}", f"api.{DOMAIN}"
 IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 
 
-def ingress(*hosts, addresses=IP_A, namespace="shop", name="web", created="2026", **fields):
+def ingress(*hosts, addresses=IP_A, namespace="shop", name="web", created_at="2026", **fields):
     targets = tuple(map(Target, addresses.split()))
     label = f"Ingress {namespace}/{name}" if name else ""
-    return DeclaringObject(namespace, label, hosts, targets, created=created, **fields)
+    return DeclaringObject(namespace, label, hosts, targets, created=created_at, **fields)
 
 
 class Leader:
@@ -83,7 +83,10 @@ def test_names_outside_the_domain_are_not_declared():
 
 @pytest.mark.parametrize("is_first_stored", [True, False])
 def test_name_stays_with_the_first_namespace_and_age_only_breaks_ties(is_first_stored):
-    leader, older_ingress = Leader(), ingress(WEB, addresses=IP_B, namespace="blog", created="2020")
+    leader, older_ingress = (
+        Leader(),
+        ingress(WEB, addresses=IP_B, namespace="blog", created_at="2020"),
+    )
     if is_first_stored:
         leader.admit_and_get_addresses([ingress(WEB)])
     assert leader.admit_and_get_addresses([ingress(WEB)], [older_ingress]) == {
@@ -149,7 +152,7 @@ def test_name_is_undeclared_only_when_every_source_was_read():
 
 @pytest.mark.parametrize("limits", [{"names_max": 1}, {"namespace_names_max": 1}])
 def test_limit_refuses_further_names_and_evicts_none(limits):
-    leader, older_ingress = Leader(**limits), ingress(API, name="api", created="2020")
+    leader, older_ingress = Leader(**limits), ingress(API, name="api", created_at="2020")
     leader.admit_and_get_addresses([ingress(WEB)])
     assert leader.admit_and_get_addresses([older_ingress, ingress(WEB, addresses=IP_B)]) == {
         WEB: IP_B
@@ -208,12 +211,12 @@ def test_invalid_object_keeps_its_declaration_when_the_url_of_its_source_is_edit
     leader, edited_url = Leader(), f"{FRA_SOURCE}2"
     leader.admit_and_get_addresses([ingress(WEB)], [ingress(WEB, addresses=IP_B)])
     table = name_table(edited_url, AMS_SOURCE)
-    readings = {
+    objects_by_url = {
         edited_url: [ingress(WEB, error="its path is invalid")],
         AMS_SOURCE: [ingress(WEB, addresses=IP_B)],
     }
     declarations_by_name, _ = admit(
-        table, [table], leader.stored_names, readings, (), lambda *_: ""
+        table, [table], leader.stored_names, objects_by_url, (), lambda *_: ""
     )
     assert {
         declaration.source: declaration.targets[0].host for declaration in declarations_by_name[WEB]
@@ -233,7 +236,7 @@ def leader_with_full_namespace():
         ingress(API, addresses=IP_C, namespace="blog", name="api"),
     )
     leader.admit_and_get_addresses([blog_ingress])
-    return leader, [blog_ingress, ingress(WEB, addresses=IP_C, namespace="blog", created="2020")]
+    return leader, [blog_ingress, ingress(WEB, addresses=IP_C, namespace="blog", created_at="2020")]
 
 
 def test_namespace_at_its_limit_does_not_block_a_name_for_another():

@@ -16,26 +16,26 @@ def spend_greedily(
     budget: RoutineBudget, rng: random.Random, cost_max: int
 ) -> list[tuple[float, int]]:
     """Return when a caller with occasional breaks spends how much, as soon as it may."""
-    spending, now_mono = [], 0.0
+    call_log, now_mono = [], 0.0
     while now_mono < 1500:
         cost = Cost(rng.choice((1, 2, 5, cost_max)))
         now_mono = max(now_mono + (400 if rng.random() < 0.02 else 0), budget.ready_mono(cost))
         budget.spend(cost, now_mono)
-        spending.append((now_mono, cost.calls))
-    return spending
+        call_log.append((now_mono, cost.calls))
+    return call_log
 
 
 @pytest.mark.parametrize("seed", range(5))
 def test_leader_and_probes_together_use_at_most_half_of_any_window(seed: int) -> None:
     rng = random.Random(seed)
-    spending = spend_greedily(
+    call_log = spend_greedily(
         RoutineBudget(CLOUDFLARE_LIMITS), rng, cost_max=rng.choice((5, 90, 300))
     )
     for _ in range(2):
-        spending += spend_greedily(RoutineBudget.for_probes(CLOUDFLARE_LIMITS, 2), rng, cost_max=20)
+        call_log += spend_greedily(RoutineBudget.for_probes(CLOUDFLARE_LIMITS, 2), rng, cost_max=20)
     peak_calls = max(
-        sum(n for spent_at, n in spending if start <= spent_at < start + 300)
-        for start, _ in spending
+        sum(n for spent_at, n in call_log if start <= spent_at < start + 300)
+        for start, _ in call_log
     )
     assert 200 < peak_calls <= 600
 

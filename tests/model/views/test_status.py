@@ -18,10 +18,10 @@ NEW_VIEWS = {name: lb(name, ENDPOINT) for name in ("a", "b", "c", "d")}
 def test_changed_views_are_detected_by_identity_in_any_order(count: int) -> None:
     for names in permutations(NEW_VIEWS, count):
         for changed_names in ({"d"}, {"a", "d"}, {"b", "c", "d"}, NEW_VIEWS.keys()):
-            views = {
+            views_by_name = {
                 name: NEW_VIEWS[name] if name in changed_names else OLD_VIEWS[name]
                 for name in names
             }
-            assert [view.name for view in changed_views(views, OLD_VIEWS)] == [
+            assert [view.name for view in changed_views(views_by_name, OLD_VIEWS)] == [
                 n for n in names if n in changed_names
             ]

@@ -17,8 +17,8 @@ def record_minutes(
 ) -> RecentVotes:
     """Report one set of votes at the start of each minute."""
     history = RecentVotes()
-    for minute, votes in enumerate(votes_per_minute):
-        history = history.with_votes(votes, MONITORS, start_wall + 60 * minute)
+    for minute, votes_by_agent in enumerate(votes_per_minute):
+        history = history.with_votes(votes_by_agent, MONITORS, start_wall + 60 * minute)
     return history
 
 

@@ -31,9 +31,9 @@ class Name:
         return self._result
 
     async def records_after_response(
-        self, *records: str, error: str = "", times: int = 1
+        self, *records: str, error: str = "", response_count: int = 1
     ) -> set[str]:
-        for _ in range(times):
+        for _ in range(response_count):
             self._result = LookupResult(records, 60.0, error)
             await self.refresh()
         return set(self.tracker.known)
@@ -64,7 +64,7 @@ async def test_records_are_retained_while_responses_return_random_subsets(
         records = await name.records_after_response(*response)
         assert records >= seen_records
     assert records == set(ALL_ADDRESSES[:record_count])
-    assert await name.records_after_response(IP_A, times=1000) == {IP_A}, (
+    assert await name.records_after_response(IP_A, response_count=1000) == {IP_A}, (
         "the others have left for good"
     )
 
@@ -76,8 +76,8 @@ async def test_previously_stable_record_is_dropped_soon_after_it_disappears(
     mock_clock: MockClock, stable_responses: int, responses_to_drop: int
 ) -> None:
     name = Name(mock_clock)
-    await name.records_after_response(IP_A, IP_B, IP_C, times=stable_responses)
-    assert await name.records_after_response(IP_A, IP_B, times=responses_to_drop - 1) == {
+    await name.records_after_response(IP_A, IP_B, IP_C, response_count=stable_responses)
+    assert await name.records_after_response(IP_A, IP_B, response_count=responses_to_drop - 1) == {
         IP_A,
         IP_B,
         IP_C,
@@ -90,10 +90,10 @@ async def test_long_absence_of_one_record_does_not_delay_dropping_others(
 ) -> None:
     """One server after the other is taken out of a registry for maintenance."""
     name = Name(mock_clock)
-    await name.records_after_response(IP_A, IP_B, IP_C, times=200)
-    assert await name.records_after_response(IP_B, IP_C, times=100) == {IP_B, IP_C}
+    await name.records_after_response(IP_A, IP_B, IP_C, response_count=200)
+    assert await name.records_after_response(IP_B, IP_C, response_count=100) == {IP_B, IP_C}
     assert await name.records_after_response(IP_A, IP_B, IP_C) == {IP_A, IP_B, IP_C}
-    assert await name.records_after_response(IP_A, IP_C, times=10) == {IP_A, IP_C}
+    assert await name.records_after_response(IP_A, IP_C, response_count=10) == {IP_A, IP_C}
 
 
 async def test_unhealthy_record_is_dropped_after_three_responses_without_it(
@@ -101,17 +101,20 @@ async def test_unhealthy_record_is_dropped_after_three_responses_without_it(
 ) -> None:
     name = Name(mock_clock, IP_A, IP_B)
     name.down_addresses.update((IP_A, IP_B))
-    assert await name.records_after_response(IP_B, times=2) == {IP_A, IP_B}
+    assert await name.records_after_response(IP_B, response_count=2) == {IP_A, IP_B}
     assert await name.records_after_response(IP_B) == {IP_B}
 
 
 async def test_empty_or_failed_lookups_do_not_drop_records(mock_clock: MockClock) -> None:
     name = Name(mock_clock, IP_A, "2001:db8::1")
-    await name.records_after_response(times=100)
+    await name.records_after_response(response_count=100)
     assert name.tracker.problem == "has no records"
     await name.records_after_failure()
     assert name.tracker.problem == "cannot be looked up"
-    assert await name.records_after_response(IP_A, error="AAAA", times=100) == {IP_A, "2001:db8::1"}
+    assert await name.records_after_response(IP_A, error="AAAA", response_count=100) == {
+        IP_A,
+        "2001:db8::1",
+    }
     assert not name.tracker.problem
 
 

@@ -71,8 +71,10 @@ async def test_zone_lookup_does_not_follow_cname(named: StartNamed) -> None:
 class FakeDnsServer:
     """A server that has only A records, by name. ``servfail_names``: names that get SERVFAIL."""
 
-    def __init__(self, **records: str) -> None:
-        self.records = {name.replace("_", "."): value for name, value in records.items()}
+    def __init__(self, **values_by_name: str) -> None:
+        self.values_by_name = {
+            name.replace("_", "."): value for name, value in values_by_name.items()
+        }
         self.servfail_names: set[str] = set()
         self.queried_names: list[str] = []
 
@@ -84,11 +86,11 @@ class FakeDnsServer:
         reply = dns.message.make_response(query)
         if name in self.servfail_names:
             reply.set_rcode(dns.rcode.SERVFAIL)
-        elif name not in self.records:
+        elif name not in self.values_by_name:
             reply.set_rcode(dns.rcode.NXDOMAIN)
         elif query.question[0].rdtype == dns.rdatatype.A:
             reply.answer.append(
-                dns.rrset.from_text(f"{name}.", 60, "IN", "A", *self.records[name].split())
+                dns.rrset.from_text(f"{name}.", 60, "IN", "A", *self.values_by_name[name].split())
             )
         return [reply.to_wire()]
 
@@ -138,7 +140,7 @@ async def test_query_uses_edns_and_falls_back_if_refused(nursery: trio.Nursery) 
             response.use_edns(False)
             response.set_rcode(dns.rcode.FORMERR)
             return [response.to_wire()]
-        fake_dns.records["web"] = f"{IP_A} {IP_B} {IP_C}" if has_edns else IP_B
+        fake_dns.values_by_name["web"] = f"{IP_A} {IP_B} {IP_C}" if has_edns else IP_B
         return fake_dns.reply(wire)
 
     server = await ScriptedServer(reply).start(nursery)

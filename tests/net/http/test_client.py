@@ -36,7 +36,7 @@ async def call_etcd(url: str) -> None:
 
 
 async def call_autodns(url: str) -> None:
-    autodns_client = AutoDnsHttp(url, "user", str, 4, budget=AutoDnsRateLimiter(1000.0))
+    autodns_client = AutoDnsHttp(url, "user", str, 4, limiter=AutoDnsRateLimiter(1000.0))
     await autodns_client.connection().request(
         AutoDnsRequest("GET", "/", "a test"), RequestPriority.CHANGE
     )

@@ -45,8 +45,8 @@ async def test_only_a_closed_client_has_left(
         authority = Authority.make(tmp_path)
         tls_context = ReloadingContext(authority.issue("s", HOST), server_context, on_problem=print)
         listener = TlsListener(listener, tls_context.context)
-        client_tls = client_context(authority.issue("c", "c.example.org"))
-        stream = trio.SSLStream(raw_stream, client_tls, server_hostname=HOST, https_compatible=True)
+        client_ctx = client_context(authority.issue("c", "c.example.org"))
+        stream = trio.SSLStream(raw_stream, client_ctx, server_hostname=HOST, https_compatible=True)
     with trio.fail_after(WAIT_TIMEOUT_S):
         async with trio.open_nursery() as nursery, raw_stream:
             await nursery.start(server.serve, [listener])

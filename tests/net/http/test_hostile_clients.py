@@ -286,16 +286,16 @@ async def test_malicious_request_is_rejected_without_affecting_other_clients(
         good_client = KeepAliveClient(
             connect(httpd, nursery, PeerIdentity(address=("192.0.2.7", 1)))
         )
-        attacker = connect(httpd, nursery, PeerIdentity(address=("192.0.2.66", 1)))
+        attacker_stream = connect(httpd, nursery, PeerIdentity(address=("192.0.2.66", 1)))
 
         async def read_response(*, task_status: trio.TaskStatus[None]) -> None:
             task_status.started()
-            response.extend(await read_all(attacker))
+            response.extend(await read_all(attacker_stream))
 
         await nursery.start(read_response)
         for chunk in attack.pieces():
             try:
-                await attacker.send_all(chunk)
+                await attacker_stream.send_all(chunk)
             except trio.BrokenResourceError:
                 break
             sent_bytes += len(chunk)
@@ -307,7 +307,7 @@ async def test_malicious_request_is_rejected_without_affecting_other_clients(
                 await trio.sleep_until(attack.closed_at - 0.5)
                 await assert_responds_promptly(good_client)
             elif attack.kind is not None:
-                await attacker.send_eof()  # a client that disconnects on request
+                await attacker_stream.send_eof()  # a client that disconnects on request
         await trio.testing.wait_all_tasks_blocked()
         await assert_responds_promptly(good_client)
         await good_client.stream.aclose()

@@ -248,11 +248,11 @@ async def test_shutdown_aborts_handshake_in_progress(
 async def test_client_disconnect_before_serving_causes_no_error() -> None:
     httpd = HttpServerHarness(LONG_TIMEOUT_LIMITS)
     (listener,) = await open_tcp_listeners(0)
-    client = await trio.open_tcp_stream("127.0.0.1", bound_port(listener))
+    client_stream = await trio.open_tcp_stream("127.0.0.1", bound_port(listener))
     server_stream = await listener.accept()
     # With a linger time of 0, closing resets the connection.
-    client.setsockopt(trio.socket.SOL_SOCKET, trio.socket.SO_LINGER, b"\1\0\0\0\0\0\0\0")
-    await client.aclose()
+    client_stream.setsockopt(trio.socket.SOL_SOCKET, trio.socket.SO_LINGER, b"\1\0\0\0\0\0\0\0")
+    await client_stream.aclose()
     await trio.lowlevel.wait_readable(server_stream.socket)
     await httpd.server.serve_stream(server_stream)
     assert httpd.server.stats.open_conns == 0

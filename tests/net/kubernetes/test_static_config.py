@@ -96,7 +96,7 @@ def test_inline_key_is_private_and_removed_with_its_configuration(tmp_path: Path
     user = {"client-certificate-data": encoded_secret, "client-key-data": encoded_secret}
     config = read_kubeconfig(write_kubeconfig(tmp_path, {**user}))
     assert config is not None
-    key_file = Path(config.tls_files["key_file"])
+    key_file = Path(config.tls_paths["key_file"])
     assert (key_file.read_text(), key_file.stat().st_mode & 0o777) == ("secret", 0o600)
     del config
     assert not key_file.exists()

@@ -96,15 +96,15 @@ class AutoDnsHarness:
             await prepared_write.aclose()
 
     async def plan(self, *rrsets: RRset, deleted_keys: Iterable[RRsetKey] = ()) -> Plan:
-        desired_rrsets: dict[RRsetKey, RRset | None] = {r.key: r for r in rrsets} | dict.fromkeys(
+        desired_by_key: dict[RRsetKey, RRset | None] = {r.key: r for r in rrsets} | dict.fromkeys(
             deleted_keys
         )
-        reading = await self.provider.read(ZONE, frozenset(key.name for key in desired_rrsets))
+        reading = await self.provider.read(ZONE, frozenset(key.name for key in desired_by_key))
         return Plan(
             ZONE,
             tuple(
                 Change(key, reading.rrsets.get(key), rrset, "a test", "health", "a test")
-                for key, rrset in desired_rrsets.items()
+                for key, rrset in desired_by_key.items()
             ),
             TOKEN.term,
         )

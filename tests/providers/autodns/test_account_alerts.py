@@ -104,12 +104,12 @@ async def test_failed_password_check_leaves_alerts_unchanged(
 ) -> None:
     set_password_expiry(autodns, 20)
     await trio.sleep(FIRST_CHECK_DELAY_S + 5)
-    alerts_before = dict(alerts.by_kind)
-    assert alerts_before
+    old_alerts_by_kind = dict(alerts.by_kind)
+    assert old_alerts_by_kind
     autodns.api.fail_next(status=502)
     await trio.sleep(CHECK_INTERVAL_S + FIRST_CHECK_DELAY_S + 5)
     assert "could not check" in caplog.text
-    assert alerts.by_kind == alerts_before
+    assert alerts.by_kind == old_alerts_by_kind
     await trio.sleep(CHECK_RETRY_S + FIRST_CHECK_DELAY_S)
     assert len(login_times(autodns)) == 3
     autodns.api.login_status = 401

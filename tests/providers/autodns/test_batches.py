@@ -82,23 +82,23 @@ class MultiZoneHarness:
         self, *zones: str, token: FencingToken = TOKEN
     ) -> dict[str, WriteReceipt | ProviderError]:
         """Write all zones concurrently, as their workers do."""
-        results: dict[str, WriteReceipt | ProviderError] = {}
+        results_by_zone: dict[str, WriteReceipt | ProviderError] = {}
 
         async def write_zone(zone: str) -> None:
             try:
                 prepared_write = await self.provider.prepare(self.plan(zone, UP_IP), token)
                 try:
-                    results[zone] = await prepared_write.send()
+                    results_by_zone[zone] = await prepared_write.send()
                 finally:
                     await prepared_write.aclose()
             except ProviderError as error:
-                results[zone] = error
+                results_by_zone[zone] = error
 
         async with trio.open_nursery() as nursery:
             for zone in zones or self.zones:
                 nursery.start_soon(write_zone, zone)
                 await trio.lowlevel.checkpoint()  # in this order, whatever the scheduler likes
-        return results
+        return results_by_zone
 
     def stored_ips(self, zone: str) -> set[str]:
         return {r["value"] for r in self.api.zones.records(zone) if r["type"] == "A"}
@@ -131,10 +131,10 @@ async def multi_zone(autodns: AutoDnsHarness, nursery: trio.Nursery) -> MultiZon
 async def test_zones_that_were_read_are_changed_in_one_call_and_read_back(
     multi_zone: MultiZoneHarness,
 ) -> None:
-    results = await multi_zone.write()
+    results_by_zone = await multi_zone.write()
     assert multi_zone.calls == ["GET", "5"]
     for zone in multi_zone.zones:
-        receipt = results[zone]
+        receipt = results_by_zone[zone]
         assert isinstance(receipt, WriteReceipt)
         assert receipt.rrsets == (address_rrset(f"www.{zone}", UP_IP),)
         assert multi_zone.stored_ips(zone) == {UP_IP}
@@ -182,11 +182,11 @@ async def test_bulk_results_are_evaluated_per_zone(
     _, changed_zone, deleted_zone, *other_zones = multi_zone.zones
     multi_zone.api.zones.records(changed_zone).remove(record("www", "A", DOWN_IP, ttl=60))
     del multi_zone.api.zones.by_key[deleted_zone, "a.ns14.net"]
-    results = await multi_zone.write()
-    assert isinstance(results[changed_zone], ProviderConflict)
-    assert isinstance(results[deleted_zone], ProviderRefusal)
+    results_by_zone = await multi_zone.write()
+    assert isinstance(results_by_zone[changed_zone], ProviderConflict)
+    assert isinstance(results_by_zone[deleted_zone], ProviderRefusal)
     for zone in other_zones:
-        assert isinstance(results[zone], WriteReceipt)
+        assert isinstance(results_by_zone[zone], WriteReceipt)
         assert multi_zone.stored_ips(zone) == {UP_IP}
 
 
@@ -205,9 +205,9 @@ async def test_bulk_call_without_response_has_unknown_outcome_for_every_zone(
     multi_zone: MultiZoneHarness, fault: dict[str, Any]
 ) -> None:
     multi_zone.api.fail_next(method="PATCH", **fault)
-    results = await multi_zone.write()
-    assert {type(result) for result in results.values()} == {OutcomeUnknown}
-    assert len(results) == 5
+    results_by_zone = await multi_zone.write()
+    assert {type(result) for result in results_by_zone.values()} == {OutcomeUnknown}
+    assert len(results_by_zone) == 5
     assert multi_zone.provider.unconfirmed_zone_count == 0
 
 
@@ -215,8 +215,8 @@ async def test_rate_limited_bulk_call_is_a_temporary_error_for_every_zone(
     multi_zone: MultiZoneHarness,
 ) -> None:
     multi_zone.api.fail_next(method="PATCH", status=429, headers={"Retry-After": "7"})
-    results = await multi_zone.write()
-    for result in results.values():
+    results_by_zone = await multi_zone.write()
+    for result in results_by_zone.values():
         assert isinstance(result, ProviderTemporary)
         assert result.retry_after_s == 7.0
 
@@ -227,11 +227,11 @@ async def test_rejected_bulk_call_falls_back_to_per_zone_writes(
 ) -> None:
     error_body = b'{"stid":"1","status":{"code":"E0202001","type":"ERROR","text":"nein"}}'
     multi_zone.api.fail_next(method="PATCH", status=status, body=error_body)
-    results = await multi_zone.write()
-    assert {type(result) for result in results.values()} == {OutcomeUnknown}
+    results_by_zone = await multi_zone.write()
+    assert {type(result) for result in results_by_zone.values()} == {OutcomeUnknown}
     multi_zone.api.requests.clear()
-    results = await multi_zone.write()
-    assert {type(result) for result in results.values()} == {WriteReceipt}
+    results_by_zone = await multi_zone.write()
+    assert {type(result) for result in results_by_zone.values()} == {WriteReceipt}
     assert "/bulk/zone" not in {request.path for request in multi_zone.api.requests}
 
 
@@ -243,11 +243,11 @@ async def test_rejected_bulk_call_raises_warning_until_reload(
     multi_zone.api.fail_next(method="PATCH", status=405, body=b'{"status":{"type":"ERROR"}}')
     await multi_zone.write()
     await trio.testing.wait_all_tasks_blocked()
-    severity, message = recorder.alerts["bulk-refused", "autodns"]
+    severity, message = recorder.alerts_by_key["bulk-refused", "autodns"]
     assert (severity, "HTTP 405" in message) == ("warning", True)
     multi_zone.provider.reload()
     await trio.testing.wait_all_tasks_blocked()
-    assert not recorder.alerts
+    assert not recorder.alerts_by_key
     multi_zone.api.requests.clear()
     await multi_zone.write()
     assert "5" in multi_zone.calls
@@ -270,16 +270,16 @@ async def test_zone_last_read_under_another_lease_is_reread_before_write(
 ) -> None:
     for zone in multi_zone.zones:
         multi_zone.api.zones.records(zone)[-1] = marker_record(NEWER_TOKEN)
-    results = await multi_zone.write(token=NEWER_TOKEN)
-    assert {type(result) for result in results.values()} == {WriteReceipt}
+    results_by_zone = await multi_zone.write(token=NEWER_TOKEN)
+    assert {type(result) for result in results_by_zone.values()} == {WriteReceipt}
     assert multi_zone.calls == ["GET"] * 5 + ["5"]
 
 
 async def test_markers_taken_by_newer_writer_abort_the_batch(multi_zone: MultiZoneHarness) -> None:
     for zone in multi_zone.zones:
         multi_zone.api.zones.records(zone)[-1] = marker_record(NEWER_TOKEN)
-    results = await multi_zone.write()
-    assert {type(result) for result in results.values()} == {FenceLost}
+    results_by_zone = await multi_zone.write()
+    assert {type(result) for result in results_by_zone.values()} == {FenceLost}
     assert "PATCH" not in multi_zone.api.methods
 
 
@@ -343,25 +343,25 @@ async def test_zone_prepared_but_not_sent_is_excluded_from_bulk_call(
     multi_zone: MultiZoneHarness,
 ) -> None:
     unsent_zone, *other_zones = multi_zone.zones
-    results: dict[str, WriteReceipt] = {}
+    receipts_by_zone: dict[str, WriteReceipt] = {}
 
     async def write_zone(zone: str) -> None:
         prepared_write = await multi_zone.provider.prepare(multi_zone.plan(zone, UP_IP), TOKEN)
         if zone != unsent_zone:
-            results[zone] = await prepared_write.send()
+            receipts_by_zone[zone] = await prepared_write.send()
         await prepared_write.aclose()
 
     async with trio.open_nursery() as nursery:
         for zone in multi_zone.zones:
             nursery.start_soon(write_zone, zone)
-    assert sorted(results) == other_zones
+    assert sorted(receipts_by_zone) == other_zones
     assert multi_zone.stored_ips(unsent_zone) == {DOWN_IP, UP_IP}
     assert multi_zone.calls[:2] == ["GET", "4"]
 
 
 async def test_lease_loss_cancels_the_bulk_call_for_all_zones(multi_zone: MultiZoneHarness) -> None:
     multi_zone.api.fail_next(method="PATCH", delay_s=5.0, takes_effect=True)
-    results: dict[str, str] = {}
+    results_by_zone: dict[str, str] = {}
 
     async def write_zone(zone: str, scope: trio.CancelScope) -> None:
         prepared_write = await multi_zone.provider.prepare(multi_zone.plan(zone, UP_IP), TOKEN)
@@ -369,8 +369,8 @@ async def test_lease_loss_cancels_the_bulk_call_for_all_zones(multi_zone: MultiZ
             try:
                 await prepared_write.send()
             except OutcomeUnknown:
-                results[zone] = "unknown"
-        results.setdefault(zone, "cut off")
+                results_by_zone[zone] = "unknown"
+        results_by_zone.setdefault(zone, "cut off")
         await prepared_write.aclose()
 
     async with trio.open_nursery() as nursery:
@@ -381,7 +381,7 @@ async def test_lease_loss_cancels_the_bulk_call_for_all_zones(multi_zone: MultiZ
             await trio.sleep(0.1)
         for scope in scopes:
             scope.cancel()
-    assert len(results) == 5
+    assert len(results_by_zone) == 5
     assert multi_zone.provider.unconfirmed_zone_count == 0
 
 
@@ -411,8 +411,8 @@ async def test_batch_size_grows_while_calls_are_fast(
     await harness.read_all_zones()
     nursery.start_soon(harness.provider.watch, harness.listener)
     await trio.testing.wait_all_tasks_blocked()
-    results = await harness.write()
-    assert {type(result) for result in results.values()} == {WriteReceipt}
+    results_by_zone = await harness.write()
+    assert {type(result) for result in results_by_zone.values()} == {WriteReceipt}
     batch_sizes = [int(call) for call in harness.calls if call.isdigit()]
     assert sum(batch_sizes) == 100
     assert batch_sizes[0] == 10
@@ -427,20 +427,20 @@ async def take_markers(
     harness: MultiZoneHarness, token: FencingToken
 ) -> dict[str, ProviderError | None]:
     """The markers of all zones at once, as a new leader does."""
-    results: dict[str, ProviderError | None] = {}
+    errors_by_zone: dict[str, ProviderError | None] = {}
 
     async def take_marker(zone: str) -> None:
         try:
             await harness.provider.fence.take(zone, token)
-            results[zone] = None
+            errors_by_zone[zone] = None
         except ProviderError as error:
-            results[zone] = error
+            errors_by_zone[zone] = error
 
     async with trio.open_nursery() as nursery:
         for zone in harness.zones:
             nursery.start_soon(take_marker, zone)
             await trio.lowlevel.checkpoint()
-    return results
+    return errors_by_zone
 
 
 def markers(harness: MultiZoneHarness, zone: str) -> list[str]:
@@ -453,8 +453,8 @@ async def test_markers_are_taken_in_one_call(multi_zone: MultiZoneHarness) -> No
     for zone in multi_zone.zones:
         assert markers(multi_zone, zone) == [marker_record(NEWER_TOKEN)["value"]]
         await multi_zone.provider.read(zone, frozenset({f"www.{zone}"}))
-    results = await multi_zone.write(token=NEWER_TOKEN)
-    assert {type(result) for result in results.values()} == {WriteReceipt}
+    results_by_zone = await multi_zone.write(token=NEWER_TOKEN)
+    assert {type(result) for result in results_by_zone.values()} == {WriteReceipt}
 
 
 async def test_single_marker_is_taken_without_bulk_call(multi_zone: MultiZoneHarness) -> None:
@@ -472,9 +472,9 @@ async def test_foreign_marker_blocks_only_its_own_zone(multi_zone: MultiZoneHarn
     foreign_marker = marker_record(TOKEN._replace(owner_id="theirs"))
     foreign_zone = multi_zone.zones[1]
     multi_zone.api.zones.records(foreign_zone)[-1] = foreign_marker
-    results = await take_markers(multi_zone, NEWER_TOKEN)
-    assert isinstance(results.pop(foreign_zone), ProviderRefusal)
-    assert set(results.values()) == {None}
+    errors_by_zone = await take_markers(multi_zone, NEWER_TOKEN)
+    assert isinstance(errors_by_zone.pop(foreign_zone), ProviderRefusal)
+    assert set(errors_by_zone.values()) == {None}
     assert markers(multi_zone, foreign_zone) == [foreign_marker["value"]]
 
 

@@ -18,9 +18,9 @@ def rate_limiter() -> AutoDnsRateLimiter:
 
 
 async def time_of_permit_use(
-    budget: AutoDnsRateLimiter, priority: RequestPriority = RequestPriority.ROUTINE
+    limiter: AutoDnsRateLimiter, priority: RequestPriority = RequestPriority.ROUTINE
 ) -> float:
-    with await budget.acquire(priority) as permit:
+    with await limiter.acquire(priority) as permit:
         assert permit.consume()
     return trio.current_time()
 

@@ -126,14 +126,14 @@ async def test_changed_password_file_is_picked_up_without_reload(autodns: AutoDn
         with pytest.raises(ProviderRefusal):
             await provider.read(ZONE, NAMES)
         await trio.sleep(30)
-        ((severity, _),) = recorder.alerts.values()
+        ((severity, _),) = recorder.alerts_by_key.values()
         assert severity == "critical"
         assert len(autodns.api.requests) == 1
         password_on_disk[0] = PASSWORD
         await zones_changed.wait()
         await provider.read(ZONE, NAMES)
         await trio.sleep(1)
-        assert recorder.alerts == {}
+        assert recorder.alerts_by_key == {}
         nursery.cancel_scope.cancel()
 
 

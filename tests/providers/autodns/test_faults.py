@@ -77,7 +77,7 @@ async def test_providers_sharing_a_budget_stay_below_the_rate_limit(
     autodns: AutoDnsHarness,
 ) -> None:
     rate_limiter = AutoDnsRateLimiter()
-    providers = [autodns.make_provider(budget=rate_limiter) for _ in range(3)]
+    providers = [autodns.make_provider(limiter=rate_limiter) for _ in range(3)]
     async with trio.open_nursery() as nursery:
         for provider in providers:
             nursery.start_soon(provider.read, ZONE, NAMES)

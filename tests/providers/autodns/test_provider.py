@@ -50,13 +50,13 @@ async def test_a_change_set_is_three_calls_on_one_connection(autodns: AutoDnsHar
     assert autodns.api.methods == ["GET", "PATCH", "GET"]
     assert autodns.api.connection_count == connections_before + 1
     assert set(receipt.rrsets) == {change.after for change in plan.changes}
-    get_request, patch_request, read_back = autodns.api.requests
+    get_request, patch_request, read_back_request = autodns.api.requests
     assert {request.path for request in autodns.api.requests} == {"/zone/example.org/a.ns14.net"}
     assert patch_request.body == {
         "resourceRecordsAdd": [record("api", "A", "192.0.2.8", ttl=300)],
         "resourceRecordsRem": [record("www", "A", "192.0.2.2", ttl=60)],
     }
-    assert read_back.received_at - patch_request.received_at == pytest.approx(0.4)
+    assert read_back_request.received_at - patch_request.received_at == pytest.approx(0.4)
     assert patch_request.received_at - get_request.received_at == pytest.approx(0.4)
 
 

@@ -31,12 +31,12 @@ def address_rrset(name: str, *values: str, ttl: int = 60) -> RRset:
 def make_plan(
     reading: ZoneReading, *rrsets: RRset, deleted_keys: tuple[RRsetKey, ...] = ()
 ) -> Plan:
-    desired_rrsets: dict[RRsetKey, RRset | None] = {r.key: r for r in rrsets} | dict.fromkeys(
+    desired_by_key: dict[RRsetKey, RRset | None] = {r.key: r for r in rrsets} | dict.fromkeys(
         deleted_keys
     )
     changes = tuple(
         Change(key, reading.rrsets.get(key), rrset, "a test", "health", "a test")
-        for key, rrset in desired_rrsets.items()
+        for key, rrset in desired_by_key.items()
     )
     return Plan(reading.zone, changes, TOKEN.term)
 

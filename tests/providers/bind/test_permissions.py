@@ -102,9 +102,11 @@ async def test_reading_reports_what_the_policy_denies(named: StartNamed) -> None
     )
     zone_before = server.serial(ZONE), server.records(ZONE)
     provider = Rfc2136Provider(server.address, KEY, "tests")
-    blockers = (await provider.read(ZONE, frozenset(NAMES))).blockers
-    assert list(blockers) == [(f"n321.{ZONE}", "A")]
-    assert f'grant "dnslb-key." name n321.{ZONE}. A AAAA;' in blockers[f"n321.{ZONE}", "A"].fix
+    blockers_by_key = (await provider.read(ZONE, frozenset(NAMES))).blockers
+    assert list(blockers_by_key) == [(f"n321.{ZONE}", "A")]
+    assert (
+        f'grant "dnslb-key." name n321.{ZONE}. A AAAA;' in blockers_by_key[f"n321.{ZONE}", "A"].fix
+    )
     assert (server.serial(ZONE), server.records(ZONE)) == zone_before
 
     names = frozenset(name.replace(ZONE, "example.net") for name in NAMES)
@@ -112,9 +114,9 @@ async def test_reading_reports_what_the_policy_denies(named: StartNamed) -> None
     assert 10 < len((await provider.read("example.net", names)).blockers) < len(names)
 
     await trio.to_thread.run_sync(server.rndc, "freeze", ZONE)
-    blockers = (await provider.read(ZONE, frozenset(NAMES))).blockers
-    (blocker,) = set(blockers.values())
-    assert (len(blockers), "rndc thaw" in blocker.cause) == (len(NAMES), True)
+    blockers_by_key = (await provider.read(ZONE, frozenset(NAMES))).blockers
+    (blocker,) = set(blockers_by_key.values())
+    assert (len(blockers_by_key), "rndc thaw" in blocker.cause) == (len(NAMES), True)
     await trio.to_thread.run_sync(server.rndc, "thaw", ZONE)
     assert (await provider.read(ZONE, frozenset(NAMES[:3]))).blockers == {}
     await provider.aclose()

@@ -149,12 +149,12 @@ class RaceScenario:
     def random_plan(self, reading: ZoneReading) -> Plan:
         names = self.rng.sample(NAMES, self.rng.randint(1, len(NAMES)))
         keys = [RRsetKey(name, self.rng.choice(["A", "AAAA"])) for name in names]
-        desired_rrsets = {key: self.random_rrset(key) for key in keys}
-        unchanged_keys = {key for key in keys if reading.rrsets.get(key) == desired_rrsets[key]}
+        desired_by_key = {key: self.random_rrset(key) for key in keys}
+        unchanged_keys = {key for key in keys if reading.rrsets.get(key) == desired_by_key[key]}
         deleted_keys = tuple(k for k in keys if k in reading.rrsets and self.rng.random() < 0.2)
         new_rrsets = [
             rrset
-            for key, rrset in desired_rrsets.items()
+            for key, rrset in desired_by_key.items()
             if key not in deleted_keys and key not in unchanged_keys
         ]
         if not new_rrsets and not deleted_keys:

@@ -76,7 +76,7 @@ DELEGATION_RECORDS = "cut NS ns1.elsewhere.test.\na.cut A 192.0.2.5\n"
 SUBZONE_RECORDS = "www.sub A 192.0.2.5\n"
 
 
-@pytest.mark.parametrize("scan", [False, True], ids=["asked", "transferred"])
+@pytest.mark.parametrize("should_scan", [False, True], ids=["asked", "transferred"])
 @pytest.mark.parametrize(
     "records",
     [
@@ -86,10 +86,10 @@ SUBZONE_RECORDS = "www.sub A 192.0.2.5\n"
     ],
 )
 async def test_name_moved_to_another_zone_does_not_block_other_names(
-    named: StartNamed, records: str, scan: bool
+    named: StartNamed, records: str, should_scan: bool
 ) -> None:
     """BIND would accept an address for such a name, but never serve it."""
-    extra_names = tuple(f"n{i}.{ZONE}" for i in range(TRANSFER_NAMES_MIN)) if scan else ()
+    extra_names = tuple(f"n{i}.{ZONE}" for i in range(TRANSFER_NAMES_MIN)) if should_scan else ()
     zones = [NamedZone(ZONE, "www A 192.0.2.1\n" + records)]
     moved_name = DELEGATED_NAME
     if records.startswith(SUBZONE_RECORDS):
@@ -98,7 +98,9 @@ async def test_name_moved_to_another_zone_does_not_block_other_names(
     server = named(*zones)
     provider = provider_of(server)
     await fence_of(provider).take(ZONE, TOKEN)
-    reading = await provider.read(ZONE, frozenset({WWW, moved_name, *extra_names}), scan=scan)
+    reading = await provider.read(
+        ZONE, frozenset({WWW, moved_name, *extra_names}), scan=should_scan
+    )
     assert set(reading.rrsets) == {RRsetKey(WWW, "A")}
     records_before = server.records(ZONE)
     with pytest.raises(ProviderRefusal, match=moved_name.replace(".", r"\.")):
@@ -125,8 +127,8 @@ async def test_name_is_writable_again_after_its_delegation_is_removed(named: Sta
     )
     await prepared_write.send()
     await prepared_write.aclose()
-    current_rrsets = (await provider.read(ZONE, frozenset({DELEGATED_NAME}))).rrsets
-    assert current_rrsets[RRsetKey(DELEGATED_NAME, "A")].values == ("192.0.2.8",)
+    current_by_key = (await provider.read(ZONE, frozenset({DELEGATED_NAME}))).rrsets
+    assert current_by_key[RRsetKey(DELEGATED_NAME, "A")].values == ("192.0.2.8",)
     await provider.aclose()
 
 

@@ -107,15 +107,19 @@ async def test_denied_update_advises_reload_if_the_key_file_has_changed(
     assert provider.fence is not None
     await provider.fence.take(ZONE, TOKEN)
     reading = await provider.read(ZONE, frozenset({WWW}))
-    write = await provider.prepare(make_plan(reading, address_rrset(WWW, "192.0.2.2")), TOKEN)
+    prepared_write = await provider.prepare(
+        make_plan(reading, address_rrset(WWW, "192.0.2.2")), TOKEN
+    )
     with pytest.raises(ProviderRefusal, match=r"^the server .* does not allow .*[^.]$"):
-        await write.send()
-    await write.aclose()
+        await prepared_write.send()
+    await prepared_write.aclose()
     key_file.write_text(key_statement(new_key))
-    write = await provider.prepare(make_plan(reading, address_rrset(WWW, "192.0.2.2")), TOKEN)
+    prepared_write = await provider.prepare(
+        make_plan(reading, address_rrset(WWW, "192.0.2.2")), TOKEN
+    )
     with pytest.raises(ProviderRefusal, match=r"different key, 'new-key'; run 'dnslbctl reload'"):
-        await write.send()
-    await write.aclose()
+        await prepared_write.send()
+    await prepared_write.aclose()
     await provider.aclose()
 
 

@@ -267,11 +267,13 @@ def test_zone_and_serial_are_extracted_from_soa_responses() -> None:
     assert parse_soa_response(
         soa_response(lambda m: m.answer.append(soa_rrset(WWW)))
     ) == SoaPollResult(encode_name(WWW), 42)
-    alias = dns.rrset.from_text(f"{WWW}.", 60, "IN", "CNAME", "elsewhere.example.net.")
-    assert parse_soa_response(soa_response(lambda m: m.answer.append(alias))) == SoaPollResult()
-    delegation = dns.rrset.from_text(f"{WWW}.", 60, "IN", "NS", "ns1.example.net.")
+    alias_rrset = dns.rrset.from_text(f"{WWW}.", 60, "IN", "CNAME", "elsewhere.example.net.")
     assert (
-        parse_soa_response(soa_response(lambda m: m.authority.append(delegation)))
+        parse_soa_response(soa_response(lambda m: m.answer.append(alias_rrset))) == SoaPollResult()
+    )
+    delegation_rrset = dns.rrset.from_text(f"{WWW}.", 60, "IN", "NS", "ns1.example.net.")
+    assert (
+        parse_soa_response(soa_response(lambda m: m.authority.append(delegation_rrset)))
         == SoaPollResult()
     )
     assert parse_soa_response(soa_response(lambda m: None, "REFUSED")) == SoaPollResult(

@@ -97,8 +97,8 @@ def test_rrset_deletion_and_txt_record_are_encoded_correctly() -> None:
 def test_tsig_signature_is_verified_by_dnspython(algorithm: str) -> None:
     key = TsigKey("dnslb-key", algorithm, b"a secret of thirty-two characters")
     request = sign(encode_query("www.example.org", "A", 99), key.signer, time.time())
-    signer = dns_key(key)
-    message = dns.message.from_wire(request.wire, keyring={signer.name: signer})
+    dnspython_key = dns_key(key)
+    message = dns.message.from_wire(request.wire, keyring={dnspython_key.name: dnspython_key})
     assert message.had_tsig
     assert message.mac == request.mac
     assert request.id == message.id == 99

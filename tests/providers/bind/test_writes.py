@@ -322,9 +322,9 @@ async def test_most_writes_in_a_burst_skip_the_preflight_update(
         await prepared_write.send()
         await prepared_write.aclose()
 
-    async with trio.open_nursery() as writers:
+    async with trio.open_nursery() as writer_nursery:
         for name in make_names(write_count):
-            writers.start_soon(send, name)
+            writer_nursery.start_soon(send, name)
     # The first ones find no connection that is alive.
     assert peer.update_count == write_count + PARALLEL_UPDATES_MAX
     await provider.aclose()

@@ -67,26 +67,28 @@ async def test_a_large_zone_is_read_as_dnspython_reads_it(named: StartNamed) -> 
     types_by_name = query_types_for([*names, f"a.cut.{ZONE}", f"no.{ZONE}"])
     observed_records = await read_by_axfr(client, ZONE, types_by_name)
     full_zone = await trio.to_thread.run_sync(server.transfer, ZONE)
-    rrsets, cnames = {}, {}
+    rrsets_by_key, cnames = {}, {}
     for owner, rdataset in full_zone.iterate_rdatasets():
         name = owner.to_text(omit_final_dot=True).lower()
         if rdataset.rdtype == dns.rdatatype.CNAME and name in names:
             cnames[name] = rdataset[0].to_text().removesuffix(".").lower()
         if rdataset.rdtype in (dns.rdatatype.A, dns.rdatatype.AAAA) and name in names:
             rdatas = {rdata.to_wire() for rdata in rdataset}
-            rrsets[name, dns.rdatatype.to_text(rdataset.rdtype)] = (rdataset.ttl, rdatas)
+            rrsets_by_key[name, dns.rdatatype.to_text(rdataset.rdtype)] = (rdataset.ttl, rdatas)
     assert observed_records.found.keys() == {
         (name, t) for name in types_by_name for t in types_by_name[name]
     }
-    records = {key: observed_records.records(*key) for key in observed_records.found}
-    assert {k: (r.ttl, set(r.rdatas)) for k, r in records.items() if r.rdatas} == rrsets
-    aliases = {
-        name: alias.target
+    records_by_key = {key: observed_records.records(*key) for key in observed_records.found}
+    assert {
+        k: (r.ttl, set(r.rdatas)) for k, r in records_by_key.items() if r.rdatas
+    } == rrsets_by_key
+    target_by_alias = {
+        name: alias_result.target
         for name in types_by_name
-        if (alias := observed_records.alias_result(name))
+        if (alias_result := observed_records.alias_result(name))
     }
-    assert aliases == cnames
-    assert len(rrsets) == 2 * 1000 + 3
+    assert target_by_alias == cnames
+    assert len(rrsets_by_key) == 2 * 1000 + 3
     assert len(cnames) == 1000
     assert [name for name in types_by_name if observed_records.other_zone_message(name)] == [
         f"a.cut.{ZONE}"
@@ -339,12 +341,12 @@ def transfer_count(server: Named) -> int:
     return log.count("AXFR started") + log.count("AXFR/IN' denied")
 
 
-@pytest.mark.parametrize("scan", [False, True])
-async def test_reading_many_names_uses_one_transfer(named: StartNamed, scan: bool) -> None:
+@pytest.mark.parametrize("should_scan", [False, True])
+async def test_reading_many_names_uses_one_transfer(named: StartNamed, should_scan: bool) -> None:
     server = named(NamedZone(ZONE, LARGE_ZONE))
     async with provider_on(server) as provider:
         names = NAMES[:500]
-        full_reading = await provider.read(ZONE, frozenset(names), scan=scan)
+        full_reading = await provider.read(ZONE, frozenset(names), scan=should_scan)
         assert transfer_count(server) == 1
         partial_readings = [
             await provider.read(ZONE, frozenset(names[i : i + 10])) for i in range(0, 500, 10)

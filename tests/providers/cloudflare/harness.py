@@ -29,6 +29,6 @@ class CloudflareHarness(HostedHarness[Cloudflare]):
 async def backend() -> AsyncIterator[CloudflareHarness]:
     api = Cloudflare()
     with api.serving():
-        backend = CloudflareHarness(api, {}, [])
-        yield backend
-        await backend.provider.aclose()
+        harness = CloudflareHarness(api, {}, [])
+        yield harness
+        await harness.provider.aclose()

@@ -54,25 +54,25 @@ async def restart_controller(
 
 
 @pytest.mark.parametrize(
-    ("proxied", "failed_addresses"),
+    ("is_proxied", "failed_addresses"),
     [(True, (A, IPV6)), (False, (A, IPV6)), (False, (A, IP_B, IPV6))],
 )
 async def test_attributes_survive_a_withdrawal_and_a_restart(
-    backend: CloudflareHarness, api: Cloudflare, proxied: bool, failed_addresses: tuple[str, ...]
+    backend: CloudflareHarness, api: Cloudflare, is_proxied: bool, failed_addresses: tuple[str, ...]
 ) -> None:
     api.add(f"shop.{ZONE}", IP_C, proxied=True)
-    api.add(WWW, A, proxied=proxied, comment="first", settings={"ipv4_only": True})
-    api.add(WWW, IP_B, proxied=proxied, tags=["site:b"])
-    api.add(WWW, IPV6, proxied=proxied, comment="six")
-    policy = {} if proxied else {"when_all_down": "none"}
-    harness = await start_controller(backend, A, IP_B, IPV6, keeps_ttl=True, **policy)
+    api.add(WWW, A, proxied=is_proxied, comment="first", settings={"ipv4_only": True})
+    api.add(WWW, IP_B, proxied=is_proxied, tags=["site:b"])
+    api.add(WWW, IPV6, proxied=is_proxied, comment="six")
+    policy_options = {} if is_proxied else {"when_all_down": "none"}
+    harness = await start_controller(backend, A, IP_B, IPV6, keeps_ttl=True, **policy_options)
     api.edit(WWW, A, comment="edited since the last read")
-    records_before = api.fields_at(WWW, *PRESERVED_FIELDS)
+    old_fields_by_content = api.fields_at(WWW, *PRESERVED_FIELDS)
     for address in failed_addresses:
         await harness.vote(address, "down")
-    assert api.fields_at(WWW).keys() == records_before.keys() - failed_addresses
+    assert api.fields_at(WWW).keys() == old_fields_by_content.keys() - failed_addresses
     await restart_controller(backend, harness)
-    assert api.fields_at(WWW, *PRESERVED_FIELDS) == records_before
+    assert api.fields_at(WWW, *PRESERVED_FIELDS) == old_fields_by_content
 
 
 async def test_standby_and_primary_each_get_their_own_attributes_back(
@@ -104,20 +104,20 @@ async def test_proxied_name_is_restored_proxied_after_an_external_edit(
 
 
 @pytest.mark.parametrize(
-    ("record_proxied", "config_proxied", "expected_proxied"),
+    ("is_record_proxied", "is_config_proxied", "expected_proxied"),
     [(None, True, True), (None, False, False), (False, True, False), (True, False, True)],
 )
 async def test_proxied_key_applies_only_to_a_name_without_records(
     backend: CloudflareHarness,
     api: Cloudflare,
-    record_proxied: bool | None,
-    config_proxied: bool,
+    is_record_proxied: bool | None,
+    is_config_proxied: bool,
     expected_proxied: bool,
 ) -> None:
     api.add(f"shop.{ZONE}", IP_C, proxied=True)
-    if record_proxied is not None:
-        api.add(WWW, A, proxied=record_proxied)
-    harness = await start_controller(backend, A, IPV6, proxied=config_proxied)
+    if is_record_proxied is not None:
+        api.add(WWW, A, proxied=is_record_proxied)
+    harness = await start_controller(backend, A, IPV6, proxied=is_config_proxied)
     await harness.wait(5)
     assert api.fields_at(WWW, "proxied") == {A: (expected_proxied,), IPV6: (expected_proxied,)}
     await harness.assert_no_more_writes(write_count=len(harness.write_times))
@@ -211,28 +211,30 @@ async def test_drain_notices_that_the_zone_was_paused_since_the_last_read(
 
 
 @pytest.mark.parametrize(
-    ("record_proxied", "config_proxied", "is_managed"),
+    ("is_record_proxied", "is_config_proxied", "is_managed"),
     [(True, None, True), (None, True, True), (None, False, False), (False, True, False)],
 )
 async def test_cname_at_the_apex_fails_over_only_if_it_is_proxied(
     backend: CloudflareHarness,
     api: Cloudflare,
-    record_proxied: bool | None,
-    config_proxied: bool | None,
+    is_record_proxied: bool | None,
+    is_config_proxied: bool | None,
     is_managed: bool,
 ) -> None:
     api.put(ZONE, "A", 0, ())
     api.add(ZONE, "mail.example.net", type="MX")
-    if record_proxied is not None:
-        api.add(ZONE, "one.example", type="CNAME", proxied=record_proxied)
-    records_before = api.fields_at(ZONE, "proxied")
-    targets = (
+    if is_record_proxied is not None:
+        api.add(ZONE, "one.example", type="CNAME", proxied=is_record_proxied)
+    old_fields_by_content = api.fields_at(ZONE, "proxied")
+    endpoints = (
         endpoint(f"tcp://{A}:80", "one.example."),
         endpoint(f"tcp://{IP_B}:80", "two.example."),
     )
-    lb = balancer(ZONE, *targets, record="CNAME", proxied=config_proxied)
+    lb = balancer(ZONE, *endpoints, record="CNAME", proxied=is_config_proxied)
     harness = await ControllerWithProvider(backend.provider, lb).start()
     await harness.vote(A, "down")
-    failover_records = {"mail.example.net": (False,), "two.example": (True,)}
-    assert api.fields_at(ZONE, "proxied") == (failover_records if is_managed else records_before)
+    failover_fields_by_content = {"mail.example.net": (False,), "two.example": (True,)}
+    assert api.fields_at(ZONE, "proxied") == (
+        failover_fields_by_content if is_managed else old_fields_by_content
+    )
     assert any("apex" in alert.sentence for alert in harness.sim.status.attention) != is_managed

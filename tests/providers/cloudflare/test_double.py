@@ -55,16 +55,16 @@ def test_sdk_pages_through_zones_and_records(client: Any) -> None:
 
 
 def test_match_parameter_decides_how_filters_combine(client: Any) -> None:
-    name = {"exact": WWW.upper(), "startswith": "_dnslb."}
-    assert len(list(client.dns.records.list(zone_id=ZONE_ID, name=name, match="any"))) == 3
-    assert list(client.dns.records.list(zone_id=ZONE_ID, name=name)) == []
+    name_filter = {"exact": WWW.upper(), "startswith": "_dnslb."}
+    assert len(list(client.dns.records.list(zone_id=ZONE_ID, name=name_filter, match="any"))) == 3
+    assert list(client.dns.records.list(zone_id=ZONE_ID, name=name_filter)) == []
 
 
 def test_patch_keeps_omitted_fields_and_put_resets_them(
     api: RateLimitedCloudflare, client: Any
 ) -> None:
     record_fields = {"zone_id": ZONE_ID, "name": WWW, "type": "A", "ttl": 60, "content": IP_3}
-    record_id = next(iter(api.records))
+    record_id = next(iter(api.records_by_id))
     patch_result = client.dns.records.edit(record_id, **record_fields)
     assert (patch_result.proxied, patch_result.ttl, patch_result.comment) == (True, 1, "first")
     put_result = client.dns.records.update(record_id, **record_fields)
@@ -79,7 +79,7 @@ def test_patch_keeps_omitted_fields_and_put_resets_them(
 def test_batch_deletes_first_and_reaches_name_servers_in_steps(
     api: RateLimitedCloudflare, client: Any
 ) -> None:
-    first_id, second_id, _ = api.records
+    first_id, second_id, _ = api.records_by_id
     result = client.dns.records.batch(
         zone_id=ZONE_ID,
         posts=[{"name": "www", "type": "A", "ttl": 60, "content": IP_1}],
@@ -107,13 +107,13 @@ def test_failed_batch_changes_nothing(
     operations: dict[str, object],
     error_code: int,
 ) -> None:
-    records_before = dict(api.records)
+    old_records_by_id = dict(api.records_by_id)
     with pytest.raises(sdk.APIStatusError) as exc_info:
         client.dns.records.batch(
-            zone_id=ZONE_ID, deletes=[{"id": next(iter(records_before))}], **operations
+            zone_id=ZONE_ID, deletes=[{"id": next(iter(old_records_by_id))}], **operations
         )
     assert [api_error.code for api_error in exc_info.value.errors] == [error_code]
-    assert (api.records, api.snapshots) == (records_before, [])
+    assert (api.records_by_id, api.snapshots) == (old_records_by_id, [])
 
 
 def test_sdk_recognizes_a_missing_permission_and_the_rate_limit(
@@ -121,7 +121,7 @@ def test_sdk_recognizes_a_missing_permission_and_the_rate_limit(
 ) -> None:
     api.is_read_only = True
     with pytest.raises(sdk.PermissionDeniedError):
-        client.dns.records.delete(next(iter(api.records)), zone_id=ZONE_ID)
+        client.dns.records.delete(next(iter(api.records_by_id)), zone_id=ZONE_ID)
     api.call_times.extend([0.0] * CALLS_MAX)
     with pytest.raises(sdk.RateLimitError) as exc_info:
         client.zones.list()

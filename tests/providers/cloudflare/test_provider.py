@@ -31,12 +31,12 @@ def api(backend: CloudflareHarness) -> Cloudflare:
     return backend.api
 
 
-async def apply_change(backend: CloudflareHarness, new_rrset: RRset, **fields: Any) -> None:
-    old_rrset = (await backend.read()).rrsets.get(new_rrset.key)
+async def apply_change(harness: CloudflareHarness, new_rrset: RRset, **fields: Any) -> None:
+    old_rrset = (await harness.read()).rrsets.get(new_rrset.key)
     rrset_change = replace(
         Change(new_rrset.key, old_rrset, new_rrset, "a test", "health"), **fields
     )
-    await apply_plan(backend.provider, Plan(ZONE, (rrset_change,), TOKEN.term))
+    await apply_plan(harness.provider, Plan(ZONE, (rrset_change,), TOKEN.term))
 
 
 # --------------------------------------------------------------------------------------- calls
@@ -56,8 +56,8 @@ async def test_failover_takes_three_calls(
     api.calls.clear()
     reading = await backend.provider.read(ZONE, names)
     assert len(api.calls) == reading.calls == 1
-    desired_rrsets = {RRsetKey(name, "A"): rrset(name, IP_2, ttl=300) for name in names}
-    await apply_plan(backend.provider, plan_for(reading, desired_rrsets), NEXT_TERM_TOKEN)
+    desired_by_key = {RRsetKey(name, "A"): rrset(name, IP_2, ttl=300) for name in names}
+    await apply_plan(backend.provider, plan_for(reading, desired_by_key), NEXT_TERM_TOKEN)
     assert [call.method for call in api.calls[1:]] == ["GET", "POST", "GET"]
     assert all(list(api.fields_at(name)) == [IP_2] for name in names)
 
@@ -66,9 +66,9 @@ async def test_large_change_is_split_into_batches_that_the_free_plan_accepts(
     backend: CloudflareHarness, api: Cloudflare
 ) -> None:
     names = frozenset(f"www{i}.{ZONE}" for i in range(70))
-    desired_rrsets = {RRsetKey(name, "A"): rrset(name, IP_1, IP_2, IP_3) for name in names}
+    desired_by_key = {RRsetKey(name, "A"): rrset(name, IP_1, IP_2, IP_3) for name in names}
     await apply_plan(
-        backend.provider, plan_for(await backend.provider.read(ZONE, names), desired_rrsets)
+        backend.provider, plan_for(await backend.provider.read(ZONE, names), desired_by_key)
     )
     assert len(api.writes) == 2
     assert all(len(api.fields_at(name)) == 3 for name in names)
@@ -116,8 +116,10 @@ async def test_proxied_name_is_proxied_at_every_step_of_every_change(
         (IP_2, IP_3, IPV6),
         (*old_addresses, IP_3),
     ]:
-        api.records = {
-            record_id: record for record_id, record in api.records.items() if record["name"] != WWW
+        api.records_by_id = {
+            record_id: record
+            for record_id, record in api.records_by_id.items()
+            if record["name"] != WWW
         }
         for address in old_addresses:
             api.add(WWW, address, proxied=address == old_addresses[0] or not is_partly_proxied)
@@ -133,19 +135,19 @@ async def test_name_always_has_an_address_while_it_moves_to_ipv6(
     assert (list(api.fields_at(API)), api.served_outcomes(API)) == ([IPV6], {"origin"})
 
 
-@pytest.mark.parametrize("proxied", [True, False])
+@pytest.mark.parametrize("is_proxied", [True, False])
 async def test_remaining_record_deleted_between_read_and_write_stops_the_withdrawal(
-    backend: CloudflareHarness, api: Cloudflare, proxied: bool
+    backend: CloudflareHarness, api: Cloudflare, is_proxied: bool
 ) -> None:
-    api.add(WWW, IP_1, proxied=proxied)
-    api.add(WWW, IP_2, proxied=proxied)
-    remaining_id = list(api.records)[-1]
+    api.add(WWW, IP_1, proxied=is_proxied)
+    api.add(WWW, IP_2, proxied=is_proxied)
+    remaining_id = list(api.records_by_id)[-1]
     await backend.fence.take(ZONE, NEXT_TERM_TOKEN)
-    api.before_write = lambda: api.records.pop(remaining_id)
+    api.before_write = lambda: api.records_by_id.pop(remaining_id)
     plan = plan_for(await backend.read(), {WWW_A_KEY: rrset(WWW, IP_2, ttl=300)})
     with pytest.raises(ProviderConflict):
         await apply_plan(backend.provider, plan, NEXT_TERM_TOKEN)
-    assert api.fields_at(WWW, "proxied") == {IP_1: (proxied,)}
+    assert api.fields_at(WWW, "proxied") == {IP_1: (is_proxied,)}
 
 
 async def test_proxy_moves_to_a_record_of_the_edited_type(
@@ -176,13 +178,13 @@ async def test_proxy_switched_between_read_and_write_exposes_nothing(
     assert (await backend.read()).proxied == {WWW}
 
 
-@pytest.mark.parametrize("proxied", [True, False])
+@pytest.mark.parametrize("is_proxied", [True, False])
 async def test_new_name_gets_the_proxy_setting_of_the_plan(
-    backend: CloudflareHarness, api: Cloudflare, proxied: bool
+    backend: CloudflareHarness, api: Cloudflare, is_proxied: bool
 ) -> None:
     api.add(f"shop.{ZONE}", IP_1, proxied=True)
-    await apply_change(backend, rrset(WWW, IP_1), proxied=proxied)
-    assert api.fields_at(WWW, "proxied") == {IP_1: (proxied,)}
+    await apply_change(backend, rrset(WWW, IP_1), proxied=is_proxied)
+    assert api.fields_at(WWW, "proxied") == {IP_1: (is_proxied,)}
 
 
 @pytest.mark.parametrize("evidence", ["another name", "the marker's comment"])
@@ -207,10 +209,10 @@ async def test_cname_is_switched_in_place_and_stays_proxied(
     backend: CloudflareHarness, api: Cloudflare
 ) -> None:
     api.add(NEW_NAME, TARGET_A.rstrip("."), type="CNAME", proxied=True, comment="cdn")
-    records_before = api.fields_at(NEW_NAME, "id", "proxied", "comment")
+    old_fields_by_content = api.fields_at(NEW_NAME, "id", "proxied", "comment")
     await apply_change(backend, cname(TARGET_B, ttl=300))
     assert api.fields_at(NEW_NAME, "id", "proxied", "comment") == {
-        TARGET_B[:-1]: records_before[TARGET_A[:-1]]
+        TARGET_B[:-1]: old_fields_by_content[TARGET_A[:-1]]
     }
 
 
@@ -312,7 +314,7 @@ async def test_internationalized_names_are_found_in_their_unicode_form(
     backend: CloudflareHarness, api: Cloudflare, zone_ids: dict[str, str]
 ) -> None:
     zone, name = "xn--bcher-kva.example", "xn--strae-oqa.xn--bcher-kva.example"
-    api.zones, api.records = [{"id": ZONE_ID, "name": "bücher.example"}], {}
+    api.zones, api.records_by_id = [{"id": ZONE_ID, "name": "bücher.example"}], {}
     api.add("straße.bücher.example", IP_1)
     backend.restart(zone_ids=zone_ids)
     assert await backend.provider.find_zone(name) == zone

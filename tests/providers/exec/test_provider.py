@@ -50,7 +50,7 @@ def shell_command(script: str) -> str:
 
 def script_provider(script: str, *, uses_marker: bool = False) -> ExecProvider:
     return ExecProvider(
-        DnsCommand(shell_command(script)), [ZONE], TOKEN.owner_id, ownership=uses_marker
+        DnsCommand(shell_command(script)), [ZONE], TOKEN.owner_id, uses_marker=uses_marker
     )
 
 
@@ -122,9 +122,9 @@ async def test_get_fails_if_a_child_keeps_its_output_open() -> None:
         with patch.object(command_module, "CALL_S_MAX", limit_s):
             if (result := await command.run(["get"])).is_left_open:
                 break
-    failure = command.failure(ProviderTemporary, "get", result)
+    error = command.failure(ProviderTemporary, "get", result)
     assert result.exit_code is None
-    assert "exited with 0, but a child process kept its output open" in str(failure)
+    assert "exited with 0, but a child process kept its output open" in str(error)
 
 
 async def test_get_waits_for_the_output_of_its_children() -> None:
@@ -176,13 +176,13 @@ async def test_rejected_name_keeps_its_records_and_other_names_are_written(tmp_p
         hosts_file, preamble='[ "$1 $4" != "set AAAA" ] || { echo no IPv6 >&2; exit 1; }'
     )
     ipv6_rrset, other_rrset = rrset(WWW, "2001:db8::1"), rrset(NEW_NAME, "192.0.2.30")
-    desired_rrsets = {
+    desired_by_key = {
         RRsetKey(WWW, "A"): None,
         ipv6_rrset.key: ipv6_rrset,
         other_rrset.key: other_rrset,
     }
     with pytest.raises(OutcomeUnknown, match=f"'set {ZONE} {WWW} AAAA' exited with 1: no IPv6"):
-        await write_rrsets(provider, desired_rrsets, MANAGED_NAMES)
+        await write_rrsets(provider, desired_by_key, MANAGED_NAMES)
     assert hosts_file.read_text() == f"192.0.2.1 {WWW}\n192.0.2.30 {NEW_NAME} # 60\n"
 
 
@@ -199,13 +199,13 @@ async def test_rejected_name_keeps_its_records_and_other_names_are_written(tmp_p
 async def test_failed_set_is_quoted(tmp_path: Path, script: str, message: str) -> None:
     """The other name is written, which must not look like the work of another writer."""
     preamble = f'if [ "$1 $3" = "set {WWW}" ]; then {script}; exit; fi; [ $1 = get ] || echo done'
-    desired_rrsets = {
+    desired_by_key = {
         record_set.key: record_set
         for record_set in (rrset(NEW_NAME, "192.0.2.30"), rrset(WWW, "192.0.2.1"))
     }
     with pytest.raises(OutcomeUnknown, match=f"'set {ZONE} {WWW} A' {message}"):
         await write_rrsets(
-            hosts_provider(tmp_path / "hosts", preamble=preamble), desired_rrsets, MANAGED_NAMES
+            hosts_provider(tmp_path / "hosts", preamble=preamble), desired_by_key, MANAGED_NAMES
         )
 
 

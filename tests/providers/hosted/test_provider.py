@@ -125,9 +125,9 @@ async def test_names_share_a_batch_and_the_zone_is_read_if_that_takes_fewer_call
 
 
 async def test_oversized_change_is_split_into_conditional_batches() -> None:
-    backend = MemoryApiHarness()
-    await backend.fail_over(*(rrset(f"host{n}.{ZONE}", "198.51.100.1") for n in range(100)))
-    assert [(len(batch.edits), len(batch.condition)) for batch in backend.api.batches] == [
+    harness = MemoryApiHarness()
+    await harness.fail_over(*(rrset(f"host{n}.{ZONE}", "198.51.100.1") for n in range(100)))
+    assert [(len(batch.edits), len(batch.condition)) for batch in harness.api.batches] == [
         (64, 1),
         (36, 1),
     ]
@@ -138,148 +138,148 @@ async def test_failover_ends_a_write_before_its_next_batch(
     monkeypatch: pytest.MonkeyPatch, batches_sent: int
 ) -> None:
     """Rule 3.17 of `safety.md`."""
-    backend, rrsets = (
+    harness, rrsets = (
         MemoryApiHarness(),
         [rrset(f"host{n}.{ZONE}", "198.51.100.1") for n in range(100)],
     )
-    is_preempted = property(lambda _: len(backend.api.batches) >= batches_sent)
+    is_preempted = property(lambda _: len(harness.api.batches) >= batches_sent)
     monkeypatch.setattr(Turn, "is_displaced", is_preempted, raising=False)
     with pytest.raises(PartlyWritten) as exc_info:
-        await backend.fail_over(*rrsets)
+        await harness.fail_over(*rrsets)
     written_rrsets = exc_info.value.receipt.rrsets if exc_info.value.receipt else ()
-    assert (len(backend.api.batches), len(written_rrsets)) == (batches_sent, 64 * batches_sent)
-    assert exc_info.value.rrset_errors == {
+    assert (len(harness.api.batches), len(written_rrsets)) == (batches_sent, 64 * batches_sent)
+    assert exc_info.value.errors_by_key == {
         record_set.key: None for record_set in rrsets if record_set not in written_rrsets
     }
 
 
 async def test_read_by_name_reports_its_calls_and_finds_a_delegation() -> None:
-    backend, name = MemoryApiHarness(), f"a.deep.{ZONE}"
-    backend.api.put(ZONE, name, "A", 60, ["192.0.2.1"])
-    backend.api.put(ZONE, f"deep.{ZONE}", "NS", 60, ["ns.example.net."])
-    reading = await backend.provider.read(ZONE, frozenset({name}))
-    assert reading.calls == len(backend.api.calls) == 3
+    harness, name = MemoryApiHarness(), f"a.deep.{ZONE}"
+    harness.api.put(ZONE, name, "A", 60, ["192.0.2.1"])
+    harness.api.put(ZONE, f"deep.{ZONE}", "NS", 60, ["ns.example.net."])
+    reading = await harness.provider.read(ZONE, frozenset({name}))
+    assert reading.calls == len(harness.api.calls) == 3
     assert "below the NS records" in str(reading.blockers[RRsetKey(name, "A")])
 
 
 async def test_read_by_name_finds_the_wildcard_that_covers_an_absent_name() -> None:
-    backend = MemoryApiHarness()
-    backend.api.put(ZONE, f"*.{ZONE}", "MX", 60, ["10 mail.example.net."])
-    reading = await backend.provider.read(ZONE, MANAGED_NAMES)
+    harness = MemoryApiHarness()
+    harness.api.put(ZONE, f"*.{ZONE}", "MX", 60, ["10 mail.example.net."])
+    reading = await harness.provider.read(ZONE, MANAGED_NAMES)
     assert {name: wildcard.owner for name, wildcard in reading.wildcards.items()} == {
         NEW_NAME: f"*.{ZONE}"
     }
 
 
 async def test_outdated_remembered_records_do_not_block_a_write() -> None:
-    backend = MemoryApiHarness()
-    reading = await backend.provider.read(ZONE, MANAGED_NAMES)
-    await backend.edit(FAILOVER_RRSET.key, rrset(WWW, "192.0.2.77"))
-    await backend.provider.read(ZONE, MANAGED_NAMES)
-    await backend.edit(FAILOVER_RRSET.key, INITIAL_RRSETS[0])
-    await apply_plan(backend.provider, plan_for(reading, {FAILOVER_RRSET.key: FAILOVER_RRSET}))
-    assert backend.api.values(ZONE, WWW, "A") == ["192.0.2.1"]
+    harness = MemoryApiHarness()
+    reading = await harness.provider.read(ZONE, MANAGED_NAMES)
+    await harness.edit(FAILOVER_RRSET.key, rrset(WWW, "192.0.2.77"))
+    await harness.provider.read(ZONE, MANAGED_NAMES)
+    await harness.edit(FAILOVER_RRSET.key, INITIAL_RRSETS[0])
+    await apply_plan(harness.provider, plan_for(reading, {FAILOVER_RRSET.key: FAILOVER_RRSET}))
+    assert harness.api.values(ZONE, WWW, "A") == ["192.0.2.1"]
 
 
 async def test_zone_that_suddenly_reads_as_empty_is_an_error() -> None:
-    backend = MemoryApiHarness()
-    await backend.provider.read(ZONE, MANAGED_NAMES)
-    backend.api.records_by_zone[ZONE] = []
+    harness = MemoryApiHarness()
+    await harness.provider.read(ZONE, MANAGED_NAMES)
+    harness.api.records_by_zone[ZONE] = []
     with pytest.raises(ProviderTemporary, match="returned no records"):
-        await backend.provider.read(ZONE, MANAGED_NAMES)
+        await harness.provider.read(ZONE, MANAGED_NAMES)
 
 
 async def test_zone_may_be_empty_after_its_last_record_is_removed() -> None:
     """The canary does this in a new zone."""
-    backend = MemoryApiHarness()
-    await backend.provider.read(ZONE, MANAGED_NAMES)
-    backend.api.records_by_zone[ZONE] = [
-        record for record in backend.api.records_by_zone[ZONE] if record.name == MARKER_NAME
+    harness = MemoryApiHarness()
+    await harness.provider.read(ZONE, MANAGED_NAMES)
+    harness.api.records_by_zone[ZONE] = [
+        record for record in harness.api.records_by_zone[ZONE] if record.name == MARKER_NAME
     ]
-    await fence_of(backend).reset(ZONE, only=TOKEN)
-    assert await fence_of(backend).read(ZONE) is None
+    await fence_of(harness).reset(ZONE, only=TOKEN)
+    assert await fence_of(harness).read(ZONE) is None
 
 
 async def test_takeover_between_read_and_batch_fails_the_batch(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    backend = MemoryApiHarness()
-    await fence_of(backend).take(ZONE, TOKEN)
-    real_send = backend.api.send
+    harness = MemoryApiHarness()
+    await fence_of(harness).take(ZONE, TOKEN)
+    real_send = harness.api.send
 
     async def take_over_then_send(batch: Batch) -> None:
-        backend.write_marker(NEWER_TOKEN)
+        harness.write_marker(NEWER_TOKEN)
         await real_send(batch)
 
-    monkeypatch.setattr(backend.api, "send", take_over_then_send)
+    monkeypatch.setattr(harness.api, "send", take_over_then_send)
     with pytest.raises(ProviderConflict):
-        await backend.fail_over(FAILOVER_RRSET)
-    assert backend.api.values(ZONE, WWW, "A") == ["192.0.2.1", "192.0.2.2"]
-    assert not backend.provider.capabilities.fenced
+        await harness.fail_over(FAILOVER_RRSET)
+    assert harness.api.values(ZONE, WWW, "A") == ["192.0.2.1", "192.0.2.2"]
+    assert not harness.provider.capabilities.fenced
 
 
 async def test_marker_is_read_before_a_write_even_if_the_service_ignores_the_condition() -> None:
-    backend = MemoryApiHarness()
-    backend.api.ignores_condition = True
-    reading = await backend.provider.read(ZONE, MANAGED_NAMES)
-    backend.write_marker(NEWER_TOKEN)
+    harness = MemoryApiHarness()
+    harness.api.ignores_condition = True
+    reading = await harness.provider.read(ZONE, MANAGED_NAMES)
+    harness.write_marker(NEWER_TOKEN)
     with pytest.raises(FenceLost):
-        await apply_plan(backend.provider, plan_for(reading, {FAILOVER_RRSET.key: FAILOVER_RRSET}))
-    assert backend.api.batches == []
+        await apply_plan(harness.provider, plan_for(reading, {FAILOVER_RRSET.key: FAILOVER_RRSET}))
+    assert harness.api.batches == []
 
 
 @pytest.mark.parametrize("error", [ProviderRefusal("no"), ProviderConflict("no")])
 async def test_rejected_condition_is_reported_and_left_out(
     error: ProviderRefusal, caplog: pytest.LogCaptureFixture
 ) -> None:
-    backend = MemoryApiHarness()
-    backend.api.condition_error = error
-    await fence_of(backend).take(ZONE, TOKEN)
+    harness = MemoryApiHarness()
+    harness.api.condition_error = error
+    await fence_of(harness).take(ZONE, TOKEN)
     assert "will send unconditional updates" in caplog.text
-    assert await backend.fail_over(FAILOVER_RRSET) == [MARKER_NAME, "batch", WWW, MARKER_NAME]
+    assert await harness.fail_over(FAILOVER_RRSET) == [MARKER_NAME, "batch", WWW, MARKER_NAME]
 
 
 async def test_rejected_condition_is_an_alert_until_the_service_accepts_it() -> None:
-    backend, alerts = MemoryApiHarness(), Mock(spec=Alerts)
+    harness, alerts = MemoryApiHarness(), Mock(spec=Alerts)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(backend.provider.run, alerts)
-        backend.api.condition_error = ProviderRefusal("no")
-        await fence_of(backend).take(ZONE, TOKEN)
+        nursery.start_soon(harness.provider.run, alerts)
+        harness.api.condition_error = ProviderRefusal("no")
+        await fence_of(harness).take(ZONE, TOKEN)
         await trio.testing.wait_all_tasks_blocked()
         assert [call.args[:3] for call in alerts.mock_calls] == [
             ("info", "unconditional-writes", ZONE)
         ]
-        backend.api.condition_error = None
-        await fence_of(backend).take(ZONE, NEWER_TOKEN)
+        harness.api.condition_error = None
+        await fence_of(harness).take(ZONE, NEWER_TOKEN)
         await trio.testing.wait_all_tasks_blocked()
         alerts.clear.assert_called_once_with("unconditional-writes", ZONE)
         nursery.cancel_scope.cancel()
 
 
 async def test_condition_that_could_not_be_tried_is_settled_by_the_first_write() -> None:
-    backend = MemoryApiHarness()
-    backend.api.condition_error = ProviderTemporary("busy")
-    await fence_of(backend).take(ZONE, TOKEN)
-    backend.api.condition_error = ProviderRefusal("no")
-    await write_rrsets(backend.provider, {FAILOVER_RRSET.key: FAILOVER_RRSET}, MANAGED_NAMES)
-    assert backend.api.values(ZONE, WWW, "A") == ["192.0.2.1"]
+    harness = MemoryApiHarness()
+    harness.api.condition_error = ProviderTemporary("busy")
+    await fence_of(harness).take(ZONE, TOKEN)
+    harness.api.condition_error = ProviderRefusal("no")
+    await write_rrsets(harness.provider, {FAILOVER_RRSET.key: FAILOVER_RRSET}, MANAGED_NAMES)
+    assert harness.api.values(ZONE, WWW, "A") == ["192.0.2.1"]
 
 
 async def test_nothing_is_written_if_the_machine_was_suspended_during_the_read(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    backend, clock = MemoryApiHarness(), FakeClock()
-    backend.provider = HostedProvider(backend.api, TOKEN.owner_id, RateLimit(5, 1.0), clock=clock)
-    real_read_name = backend.api.read_name
+    harness, clock = MemoryApiHarness(), FakeClock()
+    harness.provider = HostedProvider(harness.api, TOKEN.owner_id, RateLimit(5, 1.0), clock=clock)
+    real_read_name = harness.api.read_name
 
     async def suspend_then_read(zone: str, name: str) -> ZoneListing:
         clock.suspend(60)
         return await real_read_name(zone, name)
 
-    monkeypatch.setattr(backend.api, "read_name", suspend_then_read)
+    monkeypatch.setattr(harness.api, "read_name", suspend_then_read)
     with pytest.raises(ProviderTemporary, match="suspended"):
-        await backend.fail_over(FAILOVER_RRSET)
-    assert backend.api.batches == []
+        await harness.fail_over(FAILOVER_RRSET)
+    assert harness.api.batches == []
 
 
 async def test_urgent_call_overtakes_waiting_reads(autojump_clock: trio.testing.MockClock) -> None:

@@ -21,25 +21,25 @@ RRSET_KEY = RRsetKey(NAME, "A")
 
 
 def add_record(
-    backend: Route53Harness, zone_id: str, name: str, rtype: str = "A", value: str = ""
+    harness: Route53Harness, zone_id: str, name: str, rtype: str = "A", value: str = ""
 ) -> None:
     fields = {"Name": f"{name}.", "Type": rtype, "TTL": 60}
-    backend.aws.backend.zones[zone_id].add_rrset(
+    harness.aws.backend.zones[zone_id].add_rrset(
         fields | {"ResourceRecords": [value or "192.0.2.1"]}
     )
 
 
-def add_subzone(backend: Route53Harness, subzone_kind: str, *record_zones: str) -> dict[str, str]:
+def add_subzone(harness: Route53Harness, subzone_kind: str, *record_zones: str) -> dict[str, str]:
     """Add the subzone `EU_ZONE`, add `NAME` to ``record_zones``, and return the zones' ids."""
-    zone_ids = {
-        ZONE: backend.zone_id,
-        EU_ZONE: backend.aws.add_zone(EU_ZONE, private=subzone_kind == "private"),
+    id_by_zone = {
+        ZONE: harness.zone_id,
+        EU_ZONE: harness.aws.add_zone(EU_ZONE, private=subzone_kind == "private"),
     }
     if subzone_kind == "delegated":
-        add_record(backend, zone_ids[ZONE], EU_ZONE, "NS", "ns-2048.awsdns-64.com.")
+        add_record(harness, id_by_zone[ZONE], EU_ZONE, "NS", "ns-2048.awsdns-64.com.")
     for zone in record_zones:
-        add_record(backend, zone_ids[zone], NAME)
-    return zone_ids
+        add_record(harness, id_by_zone[zone], NAME)
+    return id_by_zone
 
 
 @pytest.mark.parametrize(
@@ -81,14 +81,16 @@ async def test_zone_with_the_records_wins_and_then_the_longest_that_is_served(
 async def test_of_two_zones_with_records_the_one_with_the_endpoints_wins_or_neither(
     backend: Route53Harness, public_ip: str, private_ip: str, expected_zone: str | None
 ) -> None:
-    zone_ids = add_subzone(backend, "private")
-    add_record(backend, zone_ids[ZONE], NAME, value=public_ip)
-    add_record(backend, zone_ids[EU_ZONE], NAME, value=private_ip)
+    id_by_zone = add_subzone(backend, "private")
+    add_record(backend, id_by_zone[ZONE], NAME, value=public_ip)
+    add_record(backend, id_by_zone[EU_ZONE], NAME, value=private_ip)
     backend.provider.configure([balancer(NAME, "tcp://192.0.2.1:80", "tcp://192.0.2.2:80")])
     if expected_zone is None:
-        with pytest.raises(ProviderRefusal, match=rf"{zone_ids[EU_ZONE]}, private.*route53-zones"):
+        with pytest.raises(
+            ProviderRefusal, match=rf"{id_by_zone[EU_ZONE]}, private.*route53-zones"
+        ):
             await backend.provider.find_zone(NAME)
-        backend.restart({ZONE: zone_ids[ZONE]})
+        backend.restart({ZONE: id_by_zone[ZONE]})
     zone = await backend.provider.find_zone(NAME)
     assert zone == (expected_zone or ZONE)
     assert (await backend.provider.caveat(zone) is not None) == (zone == EU_ZONE)
@@ -132,9 +134,9 @@ async def test_managed_name_stays_in_an_undelegated_zone_and_is_reported(
 async def test_name_stays_in_the_zone_whose_marker_lists_it_as_ours(
     backend: Route53Harness, owner_id: str, expected_zone: str
 ) -> None:
-    zone_ids = add_subzone(backend, "undelegated", ZONE, EU_ZONE)
+    id_by_zone = add_subzone(backend, "undelegated", ZONE, EU_ZONE)
     text = marker.format_marker(TOKEN._replace(owner_id=owner_id), EU_ZONE, (NAME,))
-    add_record(backend, zone_ids[EU_ZONE], f"_dnslb.{EU_ZONE}", "TXT", f'"{text}"')
+    add_record(backend, id_by_zone[EU_ZONE], f"_dnslb.{EU_ZONE}", "TXT", f'"{text}"')
     assert await backend.provider.find_zone(NAME) == expected_zone
 
 
@@ -142,8 +144,8 @@ async def test_name_stays_in_its_zone_if_the_first_claim_after_a_restart_is_deni
     backend: Route53Harness,
 ) -> None:
     add_subzone(backend, "private", ZONE)
-    access_denied = error(403, "AccessDenied", "not authorized")
-    backend.aws.faults.append(Fault("GET", f"{backend.zone_id}/rrset", access_denied, float("inf")))
+    denied_reply = error(403, "AccessDenied", "not authorized")
+    backend.aws.faults.append(Fault("GET", f"{backend.zone_id}/rrset", denied_reply, float("inf")))
     with pytest.raises(ProviderRefusal):
         await backend.provider.fence.take(ZONE, TOKEN, Takeover(names=(NAME,)))
     assert await backend.provider.find_zone(NAME) == ZONE
@@ -153,8 +155,8 @@ async def test_parent_that_may_not_be_read_is_not_taken_for_a_missing_delegation
     backend: Route53Harness,
 ) -> None:
     add_subzone(backend, "delegated")
-    access_denied = error(403, "AccessDenied", "not authorized")
-    backend.aws.faults.append(Fault("GET", f"{backend.zone_id}/rrset", access_denied, float("inf")))
+    denied_reply = error(403, "AccessDenied", "not authorized")
+    backend.aws.faults.append(Fault("GET", f"{backend.zone_id}/rrset", denied_reply, float("inf")))
     assert await backend.provider.find_zone(NAME) == EU_ZONE
     assert (await backend.provider.read(EU_ZONE, frozenset({NAME}))).blockers == {}
 

@@ -72,14 +72,14 @@ class OctodnsHarness:
         )
 
     def in_process_provider(
-        self, *, ownership: bool = True, **hooks: Callable[[], object]
+        self, *, uses_marker: bool = True, **hooks_by_name: Callable[[], object]
     ) -> ServiceProvider:
-        """A provider whose class runs in this process. ``hooks``: see `LocalJob`."""
+        """A provider whose class runs in this process. ``hooks_by_name``: see `LocalJob`."""
         return ServiceProvider(
-            LocalService(ProviderClass(NAME, self.settings, "zone", ownership), hooks),
+            LocalService(ProviderClass(NAME, self.settings, "zone", uses_marker), hooks_by_name),
             TOKEN.owner_id,
             Capabilities(),
-            ownership=ownership,
+            uses_marker=uses_marker,
         )
 
     def read_snapshot(self, *names: str, zone: str = ZONE) -> ZoneSnapshot:
@@ -88,17 +88,17 @@ class OctodnsHarness:
     def write(
         self,
         *changes: tuple[RRset | None, RRset | None],
-        ownership: bool = True,
+        uses_marker: bool = True,
         before_read: Callable[[], object] = lambda: None,
-        **hooks: Callable[[], object],
+        **hooks_by_name: Callable[[], object],
     ) -> WriteReceipt:
         """Write a change. ``before_read`` is called after the write was prepared."""
         zone_plan = plan(*(change(old_rrset, new_rrset) for old_rrset, new_rrset in changes))
 
         async def prepare_and_send() -> WriteReceipt:
-            prepared_write = await self.in_process_provider(ownership=ownership, **hooks).prepare(
-                zone_plan, TOKEN
-            )
+            prepared_write = await self.in_process_provider(
+                uses_marker=uses_marker, **hooks_by_name
+            ).prepare(zone_plan, TOKEN)
             before_read()
             return await prepared_write.send()
 
@@ -170,7 +170,7 @@ class LocalService(OctodnsService):
 
     def session(self, purpose: str = "") -> OctodnsSession:
         job: Any = LocalJob(self._provider, **self._hooks)
-        return OctodnsSession(job, self._metadata)
+        return OctodnsSession(job, self._metadata_by_name)
 
 
 def change(old_rrset: RRset | None, new_rrset: RRset | None) -> Change:

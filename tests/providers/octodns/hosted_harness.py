@@ -74,17 +74,17 @@ class HostedHarness(Generic[A]):
 
     async def publish(self, name: str, *addresses: str, ttl: int = 60) -> None:
         """Make ``addresses`` the only ones at ``name``, in one write."""
-        current_rrsets = (await self.read()).rrsets
-        desired_rrsets: dict[RRsetKey, RRset | None] = {}
+        current_by_key = (await self.read()).rrsets
+        desired_by_key: dict[RRsetKey, RRset | None] = {}
         for rtype in ("A", "AAAA"):
             values = [address for address in addresses if (":" in address) == (rtype == "AAAA")]
             key, new_rrset = (
                 RRsetKey(name, rtype),
                 rrset(name, *values, ttl=ttl) if values else None,
             )
-            if new_rrset != current_rrsets.get(key):
-                desired_rrsets[key] = new_rrset
-        await write_rrsets(self.provider, desired_rrsets, MANAGED_NAMES)
+            if new_rrset != current_by_key.get(key):
+                desired_by_key[key] = new_rrset
+        await write_rrsets(self.provider, desired_by_key, MANAGED_NAMES)
 
     async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
         self.api.put(*key, *((rrset.ttl, rrset.values) if rrset else (0, ())))

@@ -66,7 +66,7 @@ async def test_foreign_or_invalid_token_is_refused_without_calling_the_worker(
 
 
 def test_without_ownership_there_is_no_fence() -> None:
-    assert OctodnsProvider("a.B", {}, "o", ownership=False).fence is None
+    assert OctodnsProvider("a.B", {}, "o", uses_marker=False).fence is None
     with pytest.raises(InvalidValue, match="shorter owner-id"):
         OctodnsProvider("a.B", {}, "o" * 300)
     capabilities = OctodnsProvider("a.B", {}, "o").capabilities

@@ -151,15 +151,15 @@ async def test_cloudflare_records_keep_their_own_attributes(
     cf_harness.api.add(WWW, IP_1, ttl=60, comment="first", settings={"ipv4_only": True})
     cf_harness.api.add(WWW, IP_2, ttl=60, comment="second", tags=["site:b"])
     field_names = ("ttl", "comment", "tags", "settings")
-    records_before = cf_harness.api.fields_at(WWW, *field_names)
+    old_fields_by_content = cf_harness.api.fields_at(WWW, *field_names)
     await cf_harness.publish(WWW, IP_2)
-    assert cf_harness.api.fields_at(WWW, *field_names) == {IP_2: records_before[IP_2]}
+    assert cf_harness.api.fields_at(WWW, *field_names) == {IP_2: old_fields_by_content[IP_2]}
     assert [call.method for call in cf_harness.api.writes] == ["DELETE"]
     await cf_harness.publish(WWW, IP_1)
-    assert cf_harness.api.fields_at(WWW, *field_names) == {IP_1: records_before[IP_1]}
+    assert cf_harness.api.fields_at(WWW, *field_names) == {IP_1: old_fields_by_content[IP_1]}
     await cf_harness.publish(WWW, IP_1, IP_2, IP_3)
     assert cf_harness.api.fields_at(WWW, *field_names) == {
-        **records_before,
+        **old_fields_by_content,
         IP_3: (60, None, [], {}),
     }
 
@@ -337,9 +337,9 @@ async def test_routing_policy_blocks_only_its_name(
     harness.api.add(name, "A", 60, [IP_3], **fields | {"SetIdentifier": "b"})
     reading = await harness.provider.read(ZONE, frozenset({name, API}))
     assert reading.rrsets[RRsetKey(name, "A")].values == (IP_1, IP_3)
-    blockers = reading.blockers
-    assert {key.name for key in blockers} == {name}
-    assert f"uses {cause}" in blockers[RRsetKey(name, "A")].cause
+    blockers_by_key = reading.blockers
+    assert {key.name for key in blockers_by_key} == {name}
+    assert f"uses {cause}" in blockers_by_key[RRsetKey(name, "A")].cause
     await harness.publish(API, IP_2)
     assert harness.api.rrsets()[API, "A"] == (60, [IP_2])
 
@@ -363,19 +363,19 @@ async def test_route53_throttling_is_not_a_refusal(
 async def test_hetzner_records_keep_their_comments(host: Host[Hetzner]) -> None:
     harness = host(Hetzner())
     records = [{"value": IP_1, "comment": "first"}, {"value": IP_2, "comment": "second"}]
-    harness.api.record_sets["www", "A"]["records"] = records
+    harness.api.rrsets_by_key["www", "A"]["records"] = records
     await harness.publish(WWW, IP_2, ttl=30)
-    assert harness.api.record_sets["www", "A"]["records"] == records[1:]
+    assert harness.api.rrsets_by_key["www", "A"]["records"] == records[1:]
     await harness.publish(WWW, IP_1, IP_2)
-    assert harness.api.record_sets["www", "A"]["records"] == records
+    assert harness.api.rrsets_by_key["www", "A"]["records"] == records
 
 
 async def test_hetzner_protection_and_secondary_zone_show_on_reading(host: Host[Hetzner]) -> None:
     harness = host(Hetzner())
-    harness.api.record_sets["www", "A"]["protection"] = {"change": True}
-    blockers = (await harness.read()).blockers
-    assert {key.name for key in blockers} == {WWW}
-    assert "is protected" in blockers[RRsetKey(WWW, "A")].cause
+    harness.api.rrsets_by_key["www", "A"]["protection"] = {"change": True}
+    blockers_by_key = (await harness.read()).blockers
+    assert {key.name for key in blockers_by_key} == {WWW}
+    assert "is protected" in blockers_by_key[RRsetKey(WWW, "A")].cause
     harness.api.mode = "secondary"
     with pytest.raises(ProviderRefusal, match="is a secondary zone"):
         await harness.read()

@@ -195,7 +195,7 @@ def test_marker_is_not_required_when_ownership_is_disabled(tmp_path: Path) -> No
     harness = OctodnsHarness(tmp_path, zone)
     with pytest.raises(FenceLost, match="is missing"):
         harness.write((OLD_RRSET, NEW_RRSET))
-    assert harness.write((OLD_RRSET, NEW_RRSET), ownership=False) == WriteReceipt((NEW_RRSET,))
+    assert harness.write((OLD_RRSET, NEW_RRSET), uses_marker=False) == WriteReceipt((NEW_RRSET,))
 
 
 @pytest.mark.parametrize(
@@ -288,10 +288,10 @@ def test_provider_specific_record_settings_are_preserved(tmp_path: Path) -> None
 
 
 def zone_with_hosts(host_count: int) -> dict[str, dict[str, list[Any]]]:
-    hosts: dict[str, dict[str, list[Any]]] = {
+    rrsets_by_host: dict[str, dict[str, list[Any]]] = {
         f"h{n}": {"A": [60, [f"192.0.2.{n}"]]} for n in range(host_count)
     }
-    return {**hosts, "_dnslb": {"TXT": [300, [MARKER_TEXT]]}}
+    return {**rrsets_by_host, "_dnslb": {"TXT": [300, [MARKER_TEXT]]}}
 
 
 def test_failover_of_all_names_is_not_blocked_by_default_thresholds(tmp_path: Path) -> None:
@@ -338,9 +338,9 @@ def test_read_reports_blockers_for_records_the_class_would_not_change(
     tmp_path: Path, record: object, fault: str, message: str
 ) -> None:
     harness = OctodnsHarness(tmp_path, {**initial_zone(), "www": {"A": [60, record]}}, fault=fault)
-    blockers = blockers_of(harness, *NAMES)
-    assert list(blockers) == [WWW_KEY]
-    assert message in blockers[WWW_KEY]
+    blockers_by_key = blockers_of(harness, *NAMES)
+    assert list(blockers_by_key) == [WWW_KEY]
+    assert message in blockers_by_key[WWW_KEY]
 
 
 @pytest.mark.parametrize("setting", ["update_pcent_threshold", "delete_pcent_threshold"])
@@ -352,9 +352,9 @@ def test_reading_shows_a_threshold_that_would_stop_a_failover(
     for n in range(10):
         zone[f"h{n}"]["AAAA"] = [60, [f"2001:db8::{n + 1}"]]
     harness = OctodnsHarness(tmp_path, zone, **{setting: threshold})
-    blockers = blockers_of(harness, *(f"h{n}.{ZONE}" for n in range(10)))
-    assert len(blockers) == (20 if is_blocked else 0)
-    assert all(f"remove {setting} from" in text for text in blockers.values())
+    blockers_by_key = blockers_of(harness, *(f"h{n}.{ZONE}" for n in range(10)))
+    assert len(blockers_by_key) == (20 if is_blocked else 0)
+    assert all(f"remove {setting} from" in text for text in blockers_by_key.values())
 
 
 def test_class_without_txt_records_is_not_ready_unless_ownership_is_off(
@@ -368,7 +368,7 @@ def test_class_without_txt_records_is_not_ready_unless_ownership_is_off(
     )
     with pytest.raises(ProviderRefusal, match="dnslb-ownership = false"):
         harness.fence(lambda fence: fence.take(ZONE, TOKEN))
-    harness.write((OLD_RRSET, NEW_RRSET), ownership=False)
+    harness.write((OLD_RRSET, NEW_RRSET), uses_marker=False)
     assert harness.zone["www"]["A"] == [60, list(NEW_RRSET.values)]
 
 

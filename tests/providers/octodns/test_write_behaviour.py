@@ -26,10 +26,10 @@ ACCEPTING_BEHAVIOURS = {
 def test_accepted_write_behaviour_also_allows_safer_behaviours(
     accepted_behaviour: WriteBehaviour,
 ) -> None:
-    for writer_class, review in KNOWN_CLASSES.items():
+    for writer_class, known_class in KNOWN_CLASSES.items():
         if (
-            review.behaviour is not None
-            and accepted_behaviour in ACCEPTING_BEHAVIOURS[review.behaviour]
+            known_class.behaviour is not None
+            and accepted_behaviour in ACCEPTING_BEHAVIOURS[known_class.behaviour]
         ):
             check_write_behaviour("a.B", writer_class, {}, accepted_behaviour)
         else:
@@ -94,9 +94,11 @@ def test_subclass_that_overrides_apply_is_unknown() -> None:
 
 def test_documentation_lists_the_reviewed_package_versions() -> None:
     text = DOC_PATH.read_text()
-    for writer_class, review in KNOWN_CLASSES.items():
+    for writer_class, known_class in KNOWN_CLASSES.items():
         package = writer_class.partition(".")[0].replace("_", "-")
         suffix_pattern = re.escape(package.removeprefix("octodns"))
-        version = re.escape(review.version)
+        version = re.escape(known_class.version)
         pattern = rf"octodns{suffix_pattern} \| {version} \||(octodns)?{suffix_pattern} {version}"
-        assert re.search(pattern, text), f"{package} {review.version} is not in {DOC_PATH.name}"
+        assert re.search(pattern, text), (
+            f"{package} {known_class.version} is not in {DOC_PATH.name}"
+        )

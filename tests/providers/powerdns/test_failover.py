@@ -90,16 +90,16 @@ def pdns_without_rectify_or_notify(tmp_path_factory: pytest.TempPathFactory) -> 
 
 
 async def test_write_to_primary_zone_sends_notify(pdns: Pdns) -> None:
-    with trio.socket.socket(type=trio.socket.SOCK_DGRAM) as secondary:
-        await secondary.bind(("127.0.0.1", 0))
+    with trio.socket.socket(type=trio.socket.SOCK_DGRAM) as secondary_socket:
+        await secondary_socket.bind(("127.0.0.1", 0))
         pdns.add_zone(ZONE, WWW_RRSET, MARKER_RRSET, kind="Master")
-        address = f"127.0.0.1:{secondary.getsockname()[1]}"
+        address = f"127.0.0.1:{secondary_socket.getsockname()[1]}"
         pdns.insert_row("domainmetadata", ZONE, kind="ALSO-NOTIFY", content=address)
         dump_lines: list[str] = []
         await write(provider(pdns.url, dump=dump_lines.append), OLD_RRSET, NEW_RRSET)
         assert any("> PUT " in line and "/notify" in line for line in dump_lines)
         with trio.fail_after(WAIT_TIMEOUT_S):
-            message = dns.message.from_wire(await secondary.recv(512))
+            message = dns.message.from_wire(await secondary_socket.recv(512))
     assert (message.opcode(), str(message.question[0].name)) == (dns.opcode.NOTIFY, f"{ZONE}.")
 
 
@@ -194,8 +194,8 @@ async def test_key_limited_to_the_records_of_a_zone_can_fail_over(
     pdns: Pdns, nursery: trio.Nursery
 ) -> None:
     pdns.add_zone(ZONE, WWW_RRSET, MARKER_RRSET, kind="Master", dnssec=True)
-    denials = dict.fromkeys(("/metadata", "/config", "/localhost"), (403, "no"))
-    dns_provider = provider(await InterceptingProxy(pdns, dict(denials)).start(nursery))
+    denials_by_path = dict.fromkeys(("/metadata", "/config", "/localhost"), (403, "no"))
+    dns_provider = provider(await InterceptingProxy(pdns, dict(denials_by_path)).start(nursery))
     assert (await dns_provider.read(ZONE, NAMES)).blockers == {}
     await write(dns_provider, OLD_RRSET, NEW_RRSET)
 
@@ -251,7 +251,7 @@ async def test_reading_by_name_finds_wildcards_and_delegations(pdns: Pdns) -> No
     pdns.add_zone(ZONE, wildcard, rrset(f"sub.{ZONE}", "NS", "ns.example.net."), MARKER_RRSET)
     store_invalid_record(pdns, f"other.{ZONE}", "A")
     reading = await provider(pdns.url).read(ZONE, NAMES | {f"a.sub.{ZONE}"})
-    assert {name: match.rtypes for name, match in reading.wildcards.items()} == {WWW: ("MX",)}
+    assert {name: wildcard.rtypes for name, wildcard in reading.wildcards.items()} == {WWW: ("MX",)}
     assert {key.name for key in reading.blockers} == {f"a.sub.{ZONE}"}
 
 
@@ -295,17 +295,17 @@ async def test_name_in_a_zone_variant_is_not_ready_but_still_written(
     variant_id = f"{ZONE}..inside"
     zone_names = (f"{ZONE}.", variant_id, f"{ZONE}..deleted", "example.net..inside")
     variant = {"id": variant_id, "name": variant_id}
-    responses = VERSION_5_RESPONSES | {
+    responses_by_path = VERSION_5_RESPONSES | {
         "/zones?dnssec=false": (200, [{"id": name, "name": name} for name in zone_names]),
         f"/{variant_id}?rrset_name={WWW}.": (200, variant | {"rrsets": [WWW_RRSET]}),
         f"/{variant_id}?rrset_name={API}.": (200, variant | {"rrsets": []}),
         f"..deleted?rrset_name={WWW}.": (404, "Not Found"),
         f"..deleted?rrset_name={API}.": (404, "Not Found"),
     }
-    dns_provider = provider(await InterceptingProxy(pdns, responses).start(nursery))
-    blockers = (await dns_provider.read(ZONE, NAMES | {API})).blockers
-    assert list(blockers) == [OLD_RRSET.key]
-    assert f"({variant_id})" in blockers[OLD_RRSET.key].cause
+    dns_provider = provider(await InterceptingProxy(pdns, responses_by_path).start(nursery))
+    blockers_by_key = (await dns_provider.read(ZONE, NAMES | {API})).blockers
+    assert list(blockers_by_key) == [OLD_RRSET.key]
+    assert f"({variant_id})" in blockers_by_key[OLD_RRSET.key].cause
     await write(dns_provider, OLD_RRSET, NEW_RRSET)
 
 

@@ -147,7 +147,7 @@ async def test_web_identity_follows_a_rotated_token_and_survives_an_outage_of_st
 ) -> None:
     from moto.moto_server.werkzeug_app import create_backend_app
 
-    sts, presented_tokens = create_backend_app("sts").test_client(), list[str]()
+    sts_client, presented_tokens = create_backend_app("sts").test_client(), list[str]()
     handle_route53, is_sts_up = backend.aws.handle, True
 
     def handle(req: Call) -> Reply:
@@ -156,7 +156,7 @@ async def test_web_identity_follows_a_rotated_token_and_survives_an_outage_of_st
         if not is_sts_up:
             return error(400, "InvalidIdentityToken", "The OIDC provider is unreachable")
         presented_tokens.extend(parse_qs(req.body.decode())["WebIdentityToken"])
-        text = sts.post(
+        text = sts_client.post(
             data=req.body + b"&DurationSeconds=55",  # So short that each use is due for a refresh.
             content_type=req.headers["Content-Type"],
             base_url="https://sts.amazonaws.com",

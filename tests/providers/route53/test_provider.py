@@ -60,20 +60,20 @@ def page_reply(
     return Reply(200, f"<ListResourceRecordSetsResponse>{xml}</ListResourceRecordSetsResponse>")
 
 
-async def fail_over(backend: Route53Harness, *rrsets: RRset) -> list[str]:
+async def fail_over(harness: Route53Harness, *rrsets: RRset) -> list[str]:
     """Read the names, write ``rrsets``, and return the method and start name of each write call."""
-    reading = await backend.provider.read(
+    reading = await harness.provider.read(
         ZONE, frozenset(record_set.key.name for record_set in rrsets)
     )
-    backend.aws.calls.clear()
+    harness.aws.calls.clear()
     await apply_plan(
-        backend.provider, plan_for(reading, {record_set.key: record_set for record_set in rrsets})
+        harness.provider, plan_for(reading, {record_set.key: record_set for record_set in rrsets})
     )
-    return [f"{call.method} {call.query.get('name', '')}".strip() for call in backend.aws.calls]
+    return [f"{call.method} {call.query.get('name', '')}".strip() for call in harness.aws.calls]
 
 
-def stored_addresses(backend: Route53Harness, name: str = WWW) -> list[str]:
-    return backend.aws.rrsets()[name, "A"][1]
+def stored_addresses(harness: Route53Harness, name: str = WWW) -> list[str]:
+    return harness.aws.rrsets()[name, "A"][1]
 
 
 @pytest.mark.parametrize(
@@ -427,8 +427,8 @@ async def test_signing_region_follows_the_partition(
     monkeypatch: pytest.MonkeyPatch, host: str, region: str
 ) -> None:
     use_fake_aws_credentials(monkeypatch)
-    signed_request = await AwsCredentials(f"https://{host}").sign("GET", f"https://{host}/", b"")
-    assert f"/{region}/route53/aws4_request" in signed_request.headers["Authorization"]
+    authorization = await AwsCredentials(f"https://{host}").sign("GET", f"https://{host}/", b"")
+    assert f"/{region}/route53/aws4_request" in authorization.headers["Authorization"]
 
 
 def test_missing_botocore_names_the_extra(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -85,7 +85,7 @@ class ZoneDirectory:
         """Return each alert's severity and text by subject."""
         return {
             subject: alert
-            for (kind, subject), alert in self.recorder.alerts.items()
+            for (kind, subject), alert in self.recorder.alerts_by_key.items()
             if kind == ALERT_KIND
         }
 

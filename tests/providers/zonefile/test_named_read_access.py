@@ -27,7 +27,7 @@ def zone_file(reachable: Path) -> Path:
 
 
 @pytest.mark.parametrize(
-    ("mode", "servers", "denied_process"),
+    ("mode", "processes", "denied_process"),
     [
         (0o644, [OTHER_USER], None),
         (0o640, [OTHER_USER], OTHER_USER),
@@ -39,10 +39,10 @@ def zone_file(reachable: Path) -> Path:
     ],
 )
 def test_file_mode_determines_which_server_cannot_read_it(
-    zone_file: Path, mode: int, servers: list[NamedProcess], denied_process: NamedProcess | None
+    zone_file: Path, mode: int, processes: list[NamedProcess], denied_process: NamedProcess | None
 ) -> None:
     zone_file.chmod(mode)
-    assert find_denied_process(servers, zone_file) == denied_process
+    assert find_denied_process(processes, zone_file) == denied_process
 
 
 def test_server_without_access_to_the_directory_is_ignored(zone_file: Path) -> None:
@@ -73,4 +73,4 @@ def test_containerized_and_privileged_named_processes_are_ignored(tmp_path: Path
 
 
 def test_the_real_processes_can_be_read() -> None:
-    assert all(server.uid >= 0 for server in running_named_processes())
+    assert all(process.uid >= 0 for process in running_named_processes())

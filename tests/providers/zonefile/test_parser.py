@@ -173,8 +173,8 @@ def test_delegations_are_found_in_records_generate_and_include() -> None:
         SOA_TEXT
         + "Sub 60 NS ns\nalias 60 DNAME example.net.\n$GENERATE 8-9 n$ NS ns$\n$INCLUDE more\n"
     )
-    delegations = parse_zone(text, lambda name: "other 60 NS ns\n").zone_cuts
-    assert delegations == {
+    rtype_by_zone_cut = parse_zone(text, lambda name: "other 60 NS ns\n").zone_cuts
+    assert rtype_by_zone_cut == {
         "sub.example.org": "NS",
         "alias.example.org": "DNAME",
         "n8.example.org": "NS",

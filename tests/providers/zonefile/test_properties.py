@@ -32,21 +32,21 @@ KEYS = tuple(RRsetKey(name, rtype) for name in NAMES for rtype in ADDRESSES_BY_R
 @st.composite
 def desired_states(draw: st.DrawFn) -> dict[RRsetKey, RRset | None]:
     keys = draw(st.lists(st.sampled_from(KEYS), min_size=1, max_size=4, unique=True))
-    desired_rrsets: dict[RRsetKey, RRset | None] = {}
+    desired_by_key: dict[RRsetKey, RRset | None] = {}
     for key in keys:
-        pool = ADDRESSES_BY_RTYPE[key.rtype]
-        values = draw(st.lists(st.sampled_from(pool), max_size=len(pool), unique=True))
+        addresses = ADDRESSES_BY_RTYPE[key.rtype]
+        values = draw(st.lists(st.sampled_from(addresses), max_size=len(addresses), unique=True))
         ttl = draw(st.sampled_from((60, 60, 61)))
-        desired_rrsets[key] = RRset(key, ttl, tuple(sorted(values))) if values else None
-    return desired_rrsets
+        desired_by_key[key] = RRset(key, ttl, tuple(sorted(values))) if values else None
+    return desired_by_key
 
 
-def plan_for(zone: ZoneText, desired_rrsets: dict[RRsetKey, RRset | None]) -> Plan | None:
-    current_rrsets = rrsets_of(zone, locate_entries(zone, NAMES))
+def plan_for(zone: ZoneText, desired_by_key: dict[RRsetKey, RRset | None]) -> Plan | None:
+    current_by_key = rrsets_of(zone, locate_entries(zone, NAMES))
     changes = tuple(
-        Change(key, current_rrsets.get(key), new_rrset, "a test", "health", "a test empties it")
-        for key, new_rrset in desired_rrsets.items()
-        if current_rrsets.get(key) != new_rrset
+        Change(key, current_by_key.get(key), new_rrset, "a test", "health", "a test empties it")
+        for key, new_rrset in desired_by_key.items()
+        if current_by_key.get(key) != new_rrset
     )
     return Plan(ZONE, changes, 0) if changes else None
 
@@ -57,15 +57,15 @@ ZoneRecords = dict[tuple[str, str], tuple[int, frozenset[str]]]
 def parse_with_dnspython(text: str) -> ZoneRecords:
     """Return the zone as dnspython parses it, ignoring the SOA serial."""
     zone = dns.zone.from_text(text.replace("\r\n", "\n"), ZONE, relativize=False)
-    records: ZoneRecords = {}
+    records_by_key: ZoneRecords = {}
     for name, rdataset in zone.iterate_rdatasets():
         rtype = dns.rdatatype.to_text(rdataset.rdtype)
         texts = (rdata.to_text() for rdata in rdataset)
         if rtype == "SOA":
             texts = (re.sub(r"^(\S+ \S+) \d+", r"\1 serial", text) for text in texts)
         owner = name.to_text(omit_final_dot=True).lower()
-        records[owner, rtype] = (rdataset.ttl, frozenset(texts))
-    return records
+        records_by_key[owner, rtype] = (rdataset.ttl, frozenset(texts))
+    return records_by_key
 
 
 def foreign_text(entries: Iterable[ZoneFileEntry]) -> str:
@@ -84,10 +84,10 @@ def edited_zone_or_refusal(zone: ZoneText, plan: Plan) -> ZoneText | str:
         return str(refusal)
 
 
-def check_step(text: str, desired_rrsets: dict[RRsetKey, RRset | None]) -> str:
-    """Apply ``desired_rrsets`` to ``text``, and check the result against the invariant."""
+def check_step(text: str, desired_by_key: dict[RRsetKey, RRset | None]) -> str:
+    """Apply ``desired_by_key`` to ``text``, and check the result against the invariant."""
     zone = parse(text, ZONE, "the zone", NAMES)
-    plan = plan_for(zone, desired_rrsets)
+    plan = plan_for(zone, desired_by_key)
     if plan is None:
         event("nothing to do")
         return text
@@ -100,12 +100,12 @@ def check_step(text: str, desired_rrsets: dict[RRsetKey, RRset | None]) -> str:
     event("written")
     assert parse(result.text, ZONE, "the zone", NAMES).records == result.records
     assert foreign_text(result.entries) == foreign_text(zone.entries)
-    expected_records = parse_with_dnspython(text)
+    expected_by_key = parse_with_dnspython(text)
     for change in plan.changes:
-        expected_records.pop(change.key, None)
+        expected_by_key.pop(change.key, None)
         if change.after is not None:
-            expected_records[change.key] = (change.after.ttl, frozenset(change.after.values))
-    assert parse_with_dnspython(result.text) == expected_records
+            expected_by_key[change.key] = (change.after.ttl, frozenset(change.after.values))
+    assert parse_with_dnspython(result.text) == expected_by_key
     return result.text
 
 
@@ -113,8 +113,8 @@ def check_step(text: str, desired_rrsets: dict[RRsetKey, RRset | None]) -> str:
 def test_only_what_the_plan_names_changes(
     text: str, steps: list[dict[RRsetKey, RRset | None]]
 ) -> None:
-    for desired_rrsets in steps:
-        text = check_step(text, desired_rrsets)
+    for desired_by_key in steps:
+        text = check_step(text, desired_by_key)
 
 
 def parse_with_dnslb(text: str) -> ZoneRecords:
@@ -128,15 +128,15 @@ def parse_with_dnslb(text: str) -> ZoneRecords:
 def test_our_names_are_read_as_dnspython_reads_them(text: str) -> None:
     # Without $TTL dnspython takes the SOA minimum even where the SOA record states a TTL.
     text = text if "$ttl" in text.lower() else f"$TTL 900\n{text}"
-    expected_records = {
+    expected_by_key = {
         key: record for key, record in parse_with_dnspython(text).items() if is_managed(*key)
     }
-    actual_records = parse_with_dnslb(text)
-    assert {key: values for key, (_, values) in actual_records.items()} == {
-        key: values for key, (_, values) in expected_records.items()
+    actual_by_key = parse_with_dnslb(text)
+    assert {key: values for key, (_, values) in actual_by_key.items()} == {
+        key: values for key, (_, values) in expected_by_key.items()
     }
     # Of several TTLs in one RRset dnspython takes the lowest, and named another one.
-    assert all(actual_records[key][0] >= ttl for key, (ttl, _) in expected_records.items())
+    assert all(actual_by_key[key][0] >= ttl for key, (ttl, _) in expected_by_key.items())
 
 
 def is_managed(name: str, rtype: str) -> bool:
@@ -169,12 +169,12 @@ def parse_with_named(text: str) -> dict[tuple[str, str], set[str]]:
     command = [checkzone, "-q", "-D", "-k", "ignore", "-i", "none", ZONE, "/dev/stdin"]
     result = subprocess.run(command, input=text.encode("latin-1"), capture_output=True, check=False)
     assert result.returncode == 0, result.stderr
-    records: dict[tuple[str, str], set[str]] = {}
+    values_by_key: dict[tuple[str, str], set[str]] = {}
     for line in result.stdout.decode("latin-1").splitlines():
         name, _, _, rtype, value = line.split(maxsplit=4)
         if is_managed(owner := name[:-1].lower(), rtype):
-            records.setdefault((owner, rtype), set()).add(value)
-    return records
+            values_by_key.setdefault((owner, rtype), set()).add(value)
+    return values_by_key
 
 
 @st.composite

@@ -82,7 +82,7 @@ async def test_zone_file_is_found_under_other_common_file_names(tmp_path: Path, 
 async def test_explicitly_configured_zone_file_takes_precedence(file: Path, tmp_path: Path) -> None:
     other_file = tmp_path / "elsewhere"
     other_file.write_text(TEXT)
-    provider = ZoneFileProvider(file.parent, zone_paths={ZONE: other_file})
+    provider = ZoneFileProvider(file.parent, paths_by_zone={ZONE: other_file})
     assert await provider.find_zone(KEY.name) == ZONE
     await write(provider)
     assert "192.0.2.2" in other_file.read_text()
@@ -286,7 +286,7 @@ async def test_older_serial_is_noticed_and_raised(file: Path) -> None:
     reading = await provider.read(ZONE, NAMES)
     assert reading.serial_fell
     deployed_text, current_rrset = file.read_text(), reading.rrsets[KEY]
-    renewal = Change(KEY, current_rrset, current_rrset, "a test", "drift", renews=True)
+    renewal = Change(KEY, current_rrset, current_rrset, "a test", "drift", is_renewal=True)
     await write(provider, Plan(ZONE, (renewal,), 0))
     assert file.read_text() == deployed_text.replace(" 8 ", " 10 ")
     assert not (await provider.read(ZONE, NAMES)).serial_fell
@@ -313,7 +313,7 @@ async def test_content_change_without_serial_increase_is_detected_and_fixed(
     reading = await provider.read(ZONE, NAMES)
     assert reading.serial_fell
     current_rrset = reading.rrsets[KEY]
-    renewal = Change(KEY, current_rrset, current_rrset, "a test", "drift", renews=True)
+    renewal = Change(KEY, current_rrset, current_rrset, "a test", "drift", is_renewal=True)
     await write(provider, Plan(ZONE, (renewal,), 0))
     assert file.read_text() == deployed_text.replace(f" {serial} ", " 9 ")
     assert not (await provider.read(ZONE, NAMES)).serial_fell
@@ -342,20 +342,22 @@ async def test_corrupt_serial_cache_is_ignored_and_rewritten(file: Path, tmp_pat
 async def test_serial_that_was_not_increased_raises_a_warning(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    recorder, stale_serials = AlertRecorder(), {ZONE: 7}
+    recorder, stale_serial_by_zone = AlertRecorder(), {ZONE: 7}
     zones = [ZONE, "good.example"]
-    monitor = StaleSerialMonitor(lambda: zones, stale_serials.get, Path("zones").joinpath, Clock())
+    monitor = StaleSerialMonitor(
+        lambda: zones, stale_serial_by_zone.get, Path("zones").joinpath, Clock()
+    )
     async with trio.open_nursery() as nursery:
         nursery.start_soon(monitor.run, recorder)
         await trio.sleep(12)
-        assert recorder.alerts == {}
+        assert recorder.alerts_by_key == {}
         await trio.sleep(10)
-        ((severity, message),) = recorder.alerts.values()
+        ((severity, message),) = recorder.alerts_by_key.values()
         assert severity == "warning"
         assert "its SOA serial was not increased above 7" in message
-        stale_serials.clear()
+        stale_serial_by_zone.clear()
         await trio.sleep(10)
-        assert recorder.alerts == {}
+        assert recorder.alerts_by_key == {}
         nursery.cancel_scope.cancel()
 
 
@@ -679,12 +681,12 @@ async def test_failed_reload_raises_critical_alert_until_it_succeeds(
             'failed (exit code 1) for example.org (output "the door is shut"); the zone file was '
             "updated, but the name server may still serve the old records" in notice
         )
-        await wait_until(lambda: bool(recorder.alerts))
-        assert list(recorder.alerts.values()) == [("critical", notice)]
+        await wait_until(lambda: bool(recorder.alerts_by_key))
+        assert list(recorder.alerts_by_key.values()) == [("critical", notice)]
         await wait_until(lambda: len(run_log.read_text()) > 1)
         assert "192.0.2.2" in file.read_text()
         gate_file.touch()
-        await wait_until(lambda: not recorder.alerts)
+        await wait_until(lambda: not recorder.alerts_by_key)
         nursery.cancel_scope.cancel()
 
 
@@ -699,9 +701,9 @@ async def test_failed_reload_alert_clears_when_the_zone_file_is_removed(file: Pa
         await trio.testing.wait_all_tasks_blocked()
         await write(provider)
         alert_key = ("reload-failed", "file-reload-command")
-        await wait_until(lambda: alert_key in recorder.alerts)
+        await wait_until(lambda: alert_key in recorder.alerts_by_key)
         file.unlink()
-        await wait_until(lambda: alert_key not in recorder.alerts)
+        await wait_until(lambda: alert_key not in recorder.alerts_by_key)
         nursery.cancel_scope.cancel()
 
 
@@ -943,7 +945,7 @@ def test_invalid_reload_command_is_rejected_at_construction(tmp_path: Path, text
 
 
 async def test_shared_capability_follows_the_shared_setting(tmp_path: Path) -> None:
-    assert ZoneFileProvider(tmp_path, shared=True).capabilities.shared
+    assert ZoneFileProvider(tmp_path, is_shared=True).capabilities.shared
     assert not ZoneFileProvider(tmp_path).capabilities.shared
     assert not ZoneFileProvider(tmp_path).capabilities.fenced
 

@@ -118,7 +118,9 @@ class ReloadHarness:
 
     @property
     def untested_message(self) -> str:
-        severity, message = self.alerts.alerts.get(("reload-untested", "zone files"), ("info", ""))
+        severity, message = self.alerts.alerts_by_key.get(
+            ("reload-untested", "zone files"), ("info", "")
+        )
         assert severity == "info"
         return message
 

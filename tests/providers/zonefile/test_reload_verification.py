@@ -32,9 +32,9 @@ www 60 A 192.0.2.1
 """
 
 
-def server_serial(address: str, serial: int | None, *, responds: bool = True) -> ServerSerial:
+def server_serial(address: str, serial: int | None, *, has_responded: bool = True) -> ServerSerial:
     message = f"returns serial {serial}" if serial else "returns SERVFAIL"
-    return ServerSerial(address, address, serial, message, responds)
+    return ServerSerial(address, address, serial, message, has_responded)
 
 
 class ScriptedServers:
@@ -76,7 +76,7 @@ async def rejection_reason(*responses: list[ServerSerial]) -> str | None:
         [[server_serial(LOCAL_IP, None)]],
         [[]],
         # It was stopped meanwhile.
-        [[server_serial(LOCAL_IP, 7)], [server_serial(LOCAL_IP, None, responds=False)]],
+        [[server_serial(LOCAL_IP, 7)], [server_serial(LOCAL_IP, None, has_responded=False)]],
     ],
 )
 async def test_loaded_or_inconclusive_serial_is_not_a_rejection(
@@ -129,7 +129,7 @@ async def verify_reload(file: Path, servers: ScriptedServers, *changes: Change) 
     await prepared_write.aclose()
     rollback = await provider.review(plan)
     if rollback is not None:  # and it can be done
-        prepared_write = await provider.prepare(rollback.undo, token)
+        prepared_write = await provider.prepare(rollback.plan, token)
         await prepared_write.send()
         await prepared_write.aclose()
     return rollback
@@ -176,9 +176,9 @@ async def test_rejection_alert_lasts_until_the_name_is_loaded_with_any_ttl(
         await trio.testing.wait_all_tasks_blocked()
         rollback_alerts.put(ZONE, frozenset({(WWW_RRSET.key, 600)}), "it refuses a TTL of 600")
         rollback_alerts.clear(ZONE, frozenset({(RRsetKey(f"api.{ZONE}", "A"), 60)}))
-        assert recorder.alerts
+        assert recorder.alerts_by_key
         rollback_alerts.clear(ZONE, frozenset({(WWW_RRSET.key, 120)}))
-        assert recorder.alerts == {}
+        assert recorder.alerts_by_key == {}
         nursery.cancel_scope.cancel()
 
 
@@ -201,16 +201,16 @@ async def test_file_not_loaded_by_the_server_raises_alert_whoever_changed_it(
         monitor.expect_serial("good.example", 7, 0.0)
         monitor.expect_serial("late.example", 8, 0.0)  # its reload is still to be made
         await trio.sleep(60)
-        assert recorder.alerts == {}
+        assert recorder.alerts_by_key == {}
         await trio.sleep(10)
-        ((kind, subject),) = recorder.alerts
+        ((kind, subject),) = recorder.alerts_by_key
         assert (kind, subject) == ("old-zone-served", ZONE)
-        severity, message = recorder.alerts[kind, subject]
+        severity, message = recorder.alerts_by_key[kind, subject]
         assert severity == "critical"
         assert "127.0.0.1 returns serial 7, but /zones/example.org has serial 8" in message
         servers.responses = [[server_serial(LOCAL_IP, 8), server_serial(REMOTE_IP, 7)]]
         await trio.sleep(40)
-        assert recorder.alerts == {}
+        assert recorder.alerts_by_key == {}
         queries_before = servers.query_count
         monitor.expect_serial(ZONE, 8, 0.0)
         await trio.sleep(100)
@@ -237,11 +237,11 @@ async def test_alert_clears_when_the_zone_is_no_longer_managed(
         nursery.start_soon(monitor.run, recorder)
         monitor.expect_serial(ZONE, 7, 0.0)
         await trio.sleep(30)
-        assert set(recorder.alerts) == {("old-zone-served", ZONE)}
+        assert set(recorder.alerts_by_key) == {("old-zone-served", ZONE)}
         if removed_part == "file":
             unreadable_zones.add(ZONE)
         else:
             managed_zones.clear()
         await trio.sleep(30)
-        assert recorder.alerts == {}
+        assert recorder.alerts_by_key == {}
         nursery.cancel_scope.cancel()

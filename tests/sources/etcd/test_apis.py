@@ -203,20 +203,20 @@ def put_event(key: str, revision: int) -> dict[str, Any]:
     return watch_message(revision, events=[{"kv": kv}])
 
 
-async def watch_results(api: EtcdV3, **indices: int) -> dict[str, KeyVersion | None]:
+async def watch_results(api: EtcdV3, **index_by_key: int) -> dict[str, KeyVersion | None]:
     """Return what each key's watch reports after its index, within 1,000 s."""
-    versions: dict[str, KeyVersion | None] = {}
+    versions_by_key: dict[str, KeyVersion | None] = {}
 
     async def wait(key: str, index: int) -> None:
-        versions[key] = await api.wait(URL, key, index)
+        versions_by_key[key] = await api.wait(URL, key, index)
 
     with trio.move_on_after(1000):
         async with trio.open_nursery() as nursery:
-            for key, index in indices.items():
+            for key, index in index_by_key.items():
                 nursery.start_soon(wait, key, index)
             await trio.testing.wait_all_tasks_blocked()
-            nursery.start_soon(api.watch, URL, tuple(indices))
-    return versions
+            nursery.start_soon(api.watch, URL, tuple(index_by_key))
+    return versions_by_key
 
 
 async def test_watch_delivers_changes_per_key(autojump_clock: MockClock) -> None:
@@ -230,8 +230,11 @@ async def test_watch_delivers_changes_per_key(autojump_clock: MockClock) -> None
         put_event("fra", 12),
     )
     api = EtcdV3(as_http(stream.http), NO_LOGIN)
-    versions = await watch_results(api, ams=9, fra=10, waw=10)
-    assert versions == {"ams": KeyVersion("ams", b"x", 11), "fra": KeyVersion("fra", b"x", 12)}
+    versions_by_key = await watch_results(api, ams=9, fra=10, waw=10)
+    assert versions_by_key == {
+        "ams": KeyVersion("ams", b"x", 11),
+        "fra": KeyVersion("fra", b"x", 12),
+    }
     # Ends a watch at a member that has lost its peers, which would otherwise hang forever.
     assert stream.http.opened_headers[0]["Grpc-Metadata-hasleader"] == "true"
     # The next connection may lead to another store, whose revisions are lower.

@@ -224,9 +224,9 @@ class TestV3:
     @pytest.mark.parametrize("message", REAUTHENTICATION_ERRORS)
     def test_watch_cancelled_for_authentication_is_marked_unauthorized(self, message: str) -> None:
         reason = f"rpc error: code = InvalidArgument desc = {message}"
-        line = {"result": {"header": V3_HEADER, "canceled": True, "cancel_reason": reason}}
+        watch_message = {"result": {"header": V3_HEADER, "canceled": True, "cancel_reason": reason}}
         with pytest.raises(EtcdRefused, match=message) as exc_info:
-            parse_v3_watch_message(json.dumps(line).encode())
+            parse_v3_watch_message(json.dumps(watch_message).encode())
         assert exc_info.value.is_unauthorized
 
     def test_token_invalid_as_header_value_is_rejected(self) -> None:

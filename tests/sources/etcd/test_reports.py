@@ -182,7 +182,7 @@ class FakeEtcdApi:
         self.index = 5
         self.read_counts: Counter[str] = Counter()
         self._versions_by_key: dict[str, KeyVersion] = {}
-        self._changed = trio.Event()
+        self._change_event = trio.Event()
 
     def put_report(self, a_is_up: bool, b_is_up: bool) -> None:
         self._put(
@@ -195,8 +195,8 @@ class FakeEtcdApi:
     def _put(self, key: str, value: bytes) -> None:
         self.index += 1
         self._versions_by_key[key] = KeyVersion(key, value, self.index)
-        self._changed.set()
-        self._changed = trio.Event()
+        self._change_event.set()
+        self._change_event = trio.Event()
 
     def _get(self, key: str) -> KeyVersion:
         return self._versions_by_key.get(key, KeyVersion(key, None, 0))
@@ -223,7 +223,7 @@ class FakeEtcdApi:
         await trio.sleep(self.delay_s)
         start_index = self.index
         while self.is_watch_muted or self._get(key).index <= index:
-            await self._changed.wait()
+            await self._change_event.wait()
         version = self._get(key)
         return version if version.index > start_index else None
 
@@ -231,7 +231,7 @@ class FakeEtcdApi:
 class SourceHarness:
     """The source's reports for one agent while ``act`` runs, and until ``seconds`` have passed."""
 
-    def __init__(self, store: FakeEtcdApi) -> None:
+    def __init__(self, api: FakeEtcdApi) -> None:
         self.reports: list[Report] = []
         self.start_mono = 0.0
         self.alerts = ActiveAlerts(float, lambda: None)
@@ -240,11 +240,11 @@ class SourceHarness:
             api="v2",
             poll_interval_s=10,
             agents=Watchable(("ams",)),
-            clock=store.clock,
+            clock=api.clock,
             alerts=self.alerts,
             jitter=lambda: 0.0,
         )
-        self.source._v2_api = store  # type: ignore[assignment]
+        self.source._v2_api = api  # type: ignore[assignment]
 
     async def run(self, act: Callable[[], Awaitable[None]], seconds: float = 100.0) -> None:
         async def deliver(report: Report) -> None:
@@ -263,16 +263,16 @@ class SourceHarness:
 async def test_watched_change_is_delivered_as_fresh_without_a_read(
     autojump_clock: MockClock,
 ) -> None:
-    store = FakeEtcdApi()
-    store.put_report(True, False)
+    api = FakeEtcdApi()
+    api.put_report(True, False)
 
     async def scenario() -> None:
         await trio.sleep(KEY_IDLE_S_MAX - 5)
         for b_is_up in (True, False):
-            store.put_report(True, b_is_up)
+            api.put_report(True, b_is_up)
             await trio.sleep(1)
 
-    harness = SourceHarness(store)
+    harness = SourceHarness(api)
     await harness.run(scenario, KEY_IDLE_S_MAX)
     stored_report, *live_reports = harness.reports
     assert stored_report.stored
@@ -280,21 +280,21 @@ async def test_watched_change_is_delivered_as_fresh_without_a_read(
         (False, 0.0, b"\x01\x01"),
         (False, 0.0, b"\x01\x02"),
     ]
-    assert store.read_counts["ams"] == 1
+    assert api.read_counts["ams"] == 1
 
 
 @pytest.mark.parametrize("delay_s", [FRESH_S_MAX / 10, FRESH_S_MAX * 3])
 async def test_change_before_watch_starts_is_read_and_aged_by_the_gap(
     autojump_clock: MockClock, delay_s: float
 ) -> None:
-    store = FakeEtcdApi(delay_s)
-    store.put_report(True, False)
+    api = FakeEtcdApi(delay_s)
+    api.put_report(True, False)
 
     async def scenario() -> None:
         await trio.sleep(2.5 * delay_s)  # the list and it were read, and no watch is open yet
-        store.put_report(False, False)
+        api.put_report(False, False)
 
-    harness = SourceHarness(store)
+    harness = SourceHarness(api)
     await harness.run(scenario, 20)
     _, late_report = harness.reports
     assert late_report.votes == b"\x02\x02"
@@ -311,19 +311,19 @@ async def test_change_before_watch_starts_is_read_and_aged_by_the_gap(
 async def test_watch_that_delivers_no_changes_raises_alert(
     autojump_clock: MockClock,
 ) -> None:
-    store = FakeEtcdApi()
-    store.is_watch_muted = True
+    api = FakeEtcdApi()
+    api.is_watch_muted = True
 
     async def scenario() -> None:
         await trio.sleep(1)
-        store.put_report(False, False)
+        api.put_report(False, False)
 
-    harness = SourceHarness(store)
+    harness = SourceHarness(api)
     await harness.run(scenario, KEY_IDLE_S_MAX + 1)
     (report,) = harness.reports
     assert report.stored
     assert harness.source.counters["failures"] == 0
-    harness = SourceHarness(store)
+    harness = SourceHarness(api)
     await harness.run(scenario, KEY_IDLE_S_MAX + WATCH_LAG_S_MAX + 1)
     (alert,) = harness.alerts._alerts.values()
     assert "the watch did not report the change" in alert.sentence
@@ -332,13 +332,13 @@ async def test_watch_that_delivers_no_changes_raises_alert(
 async def test_address_serving_several_etcd_clusters_raises_alert(
     autojump_clock: MockClock,
 ) -> None:
-    store = FakeEtcdApi()
+    api = FakeEtcdApi()
 
     async def scenario() -> None:
         await trio.sleep(1)
-        store.cluster = "d"
+        api.cluster = "d"
 
-    harness = SourceHarness(store)
+    harness = SourceHarness(api)
     await harness.run(scenario, 11)
     (alert,) = harness.alerts._alerts.values()
     assert "responses come from different etcd clusters" in alert.sentence
@@ -347,14 +347,14 @@ async def test_address_serving_several_etcd_clusters_raises_alert(
 async def test_rapid_changes_are_coalesced_and_latest_is_delivered(
     autojump_clock: MockClock,
 ) -> None:
-    store = FakeEtcdApi(delay_s=0.0001)
+    api = FakeEtcdApi(delay_s=0.0001)
 
     async def scenario() -> None:
         for i in range(1000):
-            store.put_report(True, i % 2 == 0)
+            api.put_report(True, i % 2 == 0)
             await trio.sleep(0.001)
 
-    harness = SourceHarness(store)
+    harness = SourceHarness(api)
     await harness.run(scenario)
     assert harness.reports[-1].votes == b"\x01\x02"
     # Fifty at once, then twenty a second.

@@ -116,10 +116,10 @@ class FakeCheckRunner:
         return handle
 
     async def _finish_check(
-        self, key: Check, handle: FakeRunningCheck, result: CheckResult
+        self, check: Check, handle: FakeRunningCheck, result: CheckResult
     ) -> None:
         await trio.sleep(self._harness.duration_s)
-        self._results.append((key, handle, result))
+        self._results.append((check, handle, result))
         self._wake()
 
     async def explain(self, *_: object, has_passed: bool) -> str:
@@ -132,7 +132,9 @@ class FakeCheckRunner:
         pass
 
     def collect(self) -> list[tuple[Check, CheckResult]]:
-        results = [(key, result) for key, handle, result in self._results if not handle.is_finished]
+        results = [
+            (check, result) for check, handle, result in self._results if not handle.is_finished
+        ]
         for _, handle, _ in self._results:
             handle.is_finished = True
         self._results.clear()

@@ -50,7 +50,7 @@ class ScheduleSim:
         self.now = start_at
         self.is_connected = is_connected
         self.schedule = Schedule(concurrency)
-        self.start_times: dict[Monitor, list[float]] = {}
+        self.starts_by_monitor: dict[Monitor, list[float]] = {}
         self.reports: list[tuple[float, bytes, bool]] = []
         self.handles: list[FakeRunningCheck] = []
         self._responder = responder
@@ -83,7 +83,7 @@ class ScheduleSim:
         return self.schedule.report.is_complete
 
     def _start(self, check: Check) -> None:
-        self.start_times.setdefault(check.probe.monitor, []).append(self.now)
+        self.starts_by_monitor.setdefault(check.probe.monitor, []).append(self.now)
         outcome = self._responder(check.probe.monitor, self.now)
         handle = FakeRunningCheck(self.is_connected)
         self.handles.append(handle)

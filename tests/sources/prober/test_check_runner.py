@@ -57,12 +57,12 @@ async def open_runner() -> AsyncIterator[tuple[CheckRunner[str], Waker]]:
 
 
 async def collect_results(runner: CheckRunner[str], count: int) -> dict[str, CheckResult]:
-    results: dict[str, CheckResult] = {}
+    results_by_key: dict[str, CheckResult] = {}
     with trio.fail_after(WAIT_TIMEOUT_S):
-        while len(results) < count:
+        while len(results_by_key) < count:
             await runner.wait()
-            results.update(runner.collect())
-    return results
+            results_by_key.update(runner.collect())
+    return results_by_key
 
 
 def open_fds() -> set[str]:
@@ -76,13 +76,13 @@ async def test_tcp_checks_are_collected_by_key() -> None:
             for i in range(10):
                 runner.start(f"good {i}", monitor("tcp", port))
                 runner.start(f"bad {i}", monitor("tcp", closed_port))
-            results = await collect_results(runner, 20)
+            results_by_key = await collect_results(runner, 20)
             assert open_fds() == fds_before
-    assert {key.partition(" ")[0]: result.message for key, result in results.items()} == {
+    assert {key.partition(" ")[0]: result.message for key, result in results_by_key.items()} == {
         "good": "success",
         "bad": "connection refused",
     }
-    assert len(results) == 20
+    assert len(results_by_key) == 20
 
 
 async def test_http_checks_are_collected_by_key() -> None:
@@ -93,8 +93,8 @@ async def test_http_checks_are_collected_by_key() -> None:
         for i in range(5):
             runner.start(f"good {i}", monitor("http", port, hold=False))
             runner.start(f"bad {i}", monitor("http", port, hold=False, expect=(300, 300)))
-        results = await collect_results(runner, 10)
-    for key, result in results.items():
+        results_by_key = await collect_results(runner, 10)
+    for key, result in results_by_key.items():
         expected_outcome = (True, "success") if key.startswith("good") else (False, "HTTP 200")
         assert health_and_message(result) == expected_outcome
 
@@ -115,8 +115,8 @@ async def test_passing_http_check_is_repeated_once_while_its_connection_is_kept(
 
 
 async def test_checks_that_are_redirected_wake_their_collector() -> None:
-    server = endpoints.run_endpoint(endpoints.responder(REDIRECT_RESPONSE))
-    async with server as port, open_runner() as (runner, waker):
+    server_context = endpoints.run_endpoint(endpoints.responder(REDIRECT_RESPONSE))
+    async with server_context as port, open_runner() as (runner, waker):
         runner.start("a", monitor("http", port))
         await wait_for_wake(runner, waker)
         assert runner.collect() == [("a", failed("stopped after 10 redirects"))]
@@ -138,8 +138,8 @@ async def test_redirects_to_https_load_the_cas_in_a_thread_until_that_succeeds(
         redirect_response = REDIRECT_RESPONSE.replace(
             b"/again", b"https://127.0.0.1:%d/" % closed_port
         )
-        server = endpoints.run_endpoint(endpoints.responder(redirect_response))
-        async with server as port, open_runner() as (runner, waker):
+        server_context = endpoints.run_endpoint(endpoints.responder(redirect_response))
+        async with server_context as port, open_runner() as (runner, waker):
             for expected_health in (None, False, False):
                 waker.wake_event = trio.Event()
                 runner.start("a", monitor("http", port))
@@ -227,8 +227,8 @@ async def test_cancelled_http_check_yields_no_result() -> None:
 
 async def test_http_check_is_cancelled_while_it_waits_for_a_response() -> None:
     requests: list[bytes] = []
-    server = endpoints.run_endpoint(endpoints.responder(requests=requests))
-    async with server as port, open_runner() as (runner, _):
+    server_context = endpoints.run_endpoint(endpoints.responder(requests=requests))
+    async with server_context as port, open_runner() as (runner, _):
         handle = runner.start("a", monitor("http", port))
         with trio.fail_after(WAIT_TIMEOUT_S):
             while not requests:

@@ -20,10 +20,10 @@ class SerialServer:
         self.service_time_s = service_time_s
         self.response_count = 0
         self.timeout_count = 0
-        self._cpu = trio.Lock()
+        self._cpu_lock = trio.Lock()
 
     async def respond(self) -> None:
-        async with self._cpu:
+        async with self._cpu_lock:
             await trio.sleep(self.service_time_s)
 
 
@@ -95,17 +95,17 @@ async def test_endpoints_that_always_take_long_are_not_held_up(autojump_clock: M
 
 
 async def test_one_request_is_admitted_per_event_loop_iteration(autojump_clock: MockClock) -> None:
-    limiter, iterations, admissions = HandshakeLimiter(), 0, []
+    limiter, iteration_count, admissions = HandshakeLimiter(), 0, []
 
     async def take_turn() -> None:
         await limiter.take_turn()
-        admissions.append(iterations)
+        admissions.append(iteration_count)
 
     async with trio.open_nursery() as nursery:
         for _ in range(20):
             nursery.start_soon(take_turn)
         while len(admissions) < 20:
             await trio.lowlevel.checkpoint()
-            iterations += 1
+            iteration_count += 1
             assert limiter.is_busy == (limiter.backlog > 0)
     assert max(map(admissions.count, admissions)) <= 2  # this task runs before or after the others

@@ -68,12 +68,12 @@ server.serve_forever()
 def server_process(server_class_name: str) -> Iterator[tuple[subprocess.Popen[str], int]]:
     """A web server in a process of its own, and its port."""
     command = [sys.executable, "-S", "-c", SERVER_SCRIPT, server_class_name]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as server:
-        assert server.stdout is not None
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+        assert process.stdout is not None
         try:
-            yield server, int(server.stdout.readline())
+            yield process, int(process.stdout.readline())
         finally:
-            server.kill()
+            process.kill()
 
 
 async def wait_until(condition: Callable[[], bool]) -> None:
@@ -124,25 +124,25 @@ def http_monitor(port: int, **options: object) -> Monitor:
 
 
 async def test_server_process_exit_is_detected_immediately() -> None:
-    with server_process("ThreadingHTTPServer") as (server, port):
+    with server_process("ThreadingHTTPServer") as (process, port):
         monitors = [http_monitor(port, host_header=f"{n}.example.org") for n in range(5)]
         async with run_prober(
             *monitors, Monitor("tcp", "127.0.0.1", port, interval_s=LONG_INTERVAL_S)
         ) as run:
             await run.wait_votes(*[UP] * 6)
             await run.wait_idle_count(1)
-            server.send_signal(signal.SIGKILL)
+            process.send_signal(signal.SIGKILL)
             await run.wait_votes(*[DOWN] * 6)
             assert run.prober.counts.idle_count == 0
 
 
 async def test_tcp_connection_is_kept_open_if_hold_is_set() -> None:
-    with server_process("ThreadingHTTPServer") as (server, port):
+    with server_process("ThreadingHTTPServer") as (process, port):
         monitor = Monitor("tcp", "127.0.0.1", port, interval_s=LONG_INTERVAL_S, hold=True)
         async with run_prober(monitor) as run:
             await run.wait_votes(UP)
             await run.wait_idle_count(1)
-            server.send_signal(signal.SIGKILL)
+            process.send_signal(signal.SIGKILL)
             await run.wait_votes(DOWN)
 
 
@@ -168,7 +168,7 @@ class KeepAliveServer:
         self.response = response
         self.closes_after_response = closes_after_response
         self.requests: list[bytes] = []
-        self.open_streams: dict[int, trio.abc.Stream] = {}
+        self.streams_by_request_id: dict[int, trio.abc.Stream] = {}
 
     async def serve(self, stream: trio.abc.Stream) -> None:
         request = b""
@@ -180,11 +180,11 @@ class KeepAliveServer:
         request_id = len(self.requests)
         await stream.send_all(self.response)
         if not self.closes_after_response and b"Connection: close" not in request:
-            self.open_streams[request_id] = stream
+            self.streams_by_request_id[request_id] = stream
             try:
                 await stream.receive_some(1)
             finally:
-                del self.open_streams[request_id]
+                del self.streams_by_request_id[request_id]
 
     async def wait_requests(self, count: int) -> None:
         await wait_until(lambda: len(self.requests) >= count)
@@ -202,8 +202,10 @@ async def test_graceful_restart_triggers_recheck_but_no_down_vote() -> None:
     ):
         await run.wait_votes(UP)
         # The second check finds out whether others are served meanwhile, and replaces the first.
-        await wait_until(lambda: len(server.requests) == 2 and [*server.open_streams] == [2])
-        await server.open_streams[2].aclose()
+        await wait_until(
+            lambda: len(server.requests) == 2 and [*server.streams_by_request_id] == [2]
+        )
+        await server.streams_by_request_id[2].aclose()
         await server.wait_requests(3)
         await run.wait_idle_count(1)
         assert set(run.vote_history) <= {b"\0", bytes([UP])}
@@ -219,10 +221,14 @@ async def test_a_gateway_that_drops_all_connections_costs_one_check_each() -> No
         # With `fall=1`, no second check begins beside one that a busy machine makes slow.
         monitors = [http_monitor(port, fall=1) for port in ports]
         run = await stack.enter_async_context(run_prober(*monitors))
-        await wait_until(lambda: run.prober.counts.passed == 100 and len(server.open_streams) == 50)
-        for stream in [*server.open_streams.values()]:
+        await wait_until(
+            lambda: (
+                run.prober.counts.passed_count == 100 and len(server.streams_by_request_id) == 50
+            )
+        )
+        for stream in [*server.streams_by_request_id.values()]:
             await trio.aclose_forcefully(stream)
-        await wait_until(lambda: run.prober.counts.passed == 150)
+        await wait_until(lambda: run.prober.counts.passed_count == 150)
         await run.wait_idle_count(50)
         assert len(server.requests) == 150
         assert DOWN not in b"".join(run.vote_history)
@@ -299,13 +305,13 @@ async def test_idle_connection_does_not_block_graceful_server_shutdown() -> None
             await run.wait_idle_count(1)
             accept_scope.cancel()
             await run.wait_votes(DOWN)
-            await wait_until(lambda: not server.open_streams)
+            await wait_until(lambda: not server.streams_by_request_id)
 
 
 async def test_a_server_that_closes_idle_connections_is_recognised() -> None:
     server = KeepAliveServer(OK_RESPONSE, closes_after_response=True)
-    listener = endpoints.run_endpoint(server.serve)
-    async with listener as port, run_prober(http_monitor(port, interval_s=0.1)) as run:
+    server_context = endpoints.run_endpoint(server.serve)
+    async with server_context as port, run_prober(http_monitor(port, interval_s=0.1)) as run:
         await wait_until(
             lambda: bool(server.requests) and b"Connection: close" in server.requests[-1]
         )
@@ -373,7 +379,7 @@ async def test_response_determines_whether_connection_is_kept(
         if is_kept:
             await run.wait_idle_count(1)
         else:
-            await wait_until(lambda: not server.open_streams)
+            await wait_until(lambda: not server.streams_by_request_id)
             assert (run.prober.counts.idle_count, len(server.requests)) == (0, 1)
 
 
@@ -406,17 +412,17 @@ class IdlePoolHarness:
         self.peer_sockets: list[socket.socket] = []
 
     def simulate_check(
-        self, monitor: Monitor, key: str = "a", healthy: bool = True
+        self, monitor: Monitor, key: str = "a", is_healthy: bool = True
     ) -> socket.socket | None:
         """Run a check that completes at once; return the server's end if the connection is kept."""
-        attempt = self.connections.begin(key, monitor, monitor.port)
+        request = self.connections.begin(key, monitor, monitor.port)
         peer_socket = None
-        if attempt.keep_open and healthy:
+        if request.keep_open and is_healthy:
             local_socket, peer_socket = socket.socketpair()
             self.peer_sockets.append(peer_socket)
             local_socket.setblocking(False)
-            self.connections.keep(attempt, key, local_socket)
-        self.connections.end(attempt, healthy)
+            self.connections.keep(request, key, local_socket)
+        self.connections.end(request, is_healthy)
         return peer_socket
 
     def run(self, seconds: float) -> None:
@@ -513,7 +519,7 @@ def test_connection_is_kept_again_after_server_recovers(pool: IdlePoolHarness) -
         assert peer_socket is not None
         peer_socket.close()
         assert pool.poll_recheck_keys() == ["a"]
-        pool.simulate_check(http_monitor(80), healthy=False)
+        pool.simulate_check(http_monitor(80), is_healthy=False)
         pool.now += 1
 
 
@@ -538,12 +544,12 @@ def test_idle_connection_is_closed_to_unblock_waiting_check(pool: IdlePoolHarnes
     monitor = http_monitor(80)
     peer_socket = pool.simulate_check(monitor)
     assert peer_socket is not None
-    attempt = pool.connections.begin("b", monitor, 80)
+    request = pool.connections.begin("b", monitor, 80)
     pool.run(TRIAL_S / 2)
     assert len(pool.connections) == 1
     pool.run(TRIAL_S)
     assert len(pool.connections) == 0
-    pool.connections.end(attempt, True)
+    pool.connections.end(request, True)
     pool.now += 1
     assert pool.simulate_check(monitor) is None
     pool.now += BACKOFF_S
@@ -556,10 +562,10 @@ def test_connection_is_kept_to_occasionally_slow_server(pool: IdlePoolHarness) -
     for second in range(1000):
         pool.now = float(second)
         if second % 50 == 49:
-            attempts = [pool.connections.begin("a", monitor, 80) for _ in range(3)]
+            requests = [pool.connections.begin("a", monitor, 80) for _ in range(3)]
             pool.run(2 * SLOW_CHECK_S)
-            for attempt in attempts:
-                pool.connections.end(attempt, True)
+            for request in requests:
+                pool.connections.end(request, True)
         else:
             pool.simulate_check(monitor)
         kept_open_s += len(pool.connections)
@@ -573,9 +579,9 @@ def test_no_connection_is_kept_to_server_with_all_slots_busy(pool: IdlePoolHarne
         pool.now = float(second)
         pool.simulate_check(monitor)
     while pool.now < 20:
-        attempt = pool.connections.begin("a", monitor, 80)
+        request = pool.connections.begin("a", monitor, 80)
         pool.run(2 * SLOW_CHECK_S)
-        pool.connections.end(attempt, True)
+        pool.connections.end(request, True)
         pool.now += 0.5
         pool.simulate_check(monitor)
         pool.now += 1
@@ -587,26 +593,26 @@ def test_simultaneously_waiting_checks_do_not_prove_server_concurrency(
 ) -> None:
     monitor = http_monitor(80)
     assert pool.simulate_check(monitor)
-    attempts = [pool.connections.begin(key, monitor, 80) for key in "ab"]
+    requests = [pool.connections.begin(key, monitor, 80) for key in "ab"]
     pool.run(2 * SLOW_CHECK_S)
     assert len(pool.connections) == 0
-    for attempt in attempts:
-        pool.connections.end(attempt, True)
+    for request in requests:
+        pool.connections.end(request, True)
     pool.now += BACKOFF_S
-    attempt = pool.connections.begin("a", monitor, 80)
+    request = pool.connections.begin("a", monitor, 80)
     local_socket, peer_socket = socket.socketpair()
     pool.peer_sockets.append(peer_socket)
-    assert pool.connections.keep(attempt, "a", local_socket)  # It is checked again at once.
+    assert pool.connections.keep(request, "a", local_socket)  # It is checked again at once.
 
 
 def test_failure_counts_only_if_no_idle_connection_was_open(pool: IdlePoolHarness) -> None:
     monitor = http_monitor(80)
     peer_socket = pool.simulate_check(monitor)
     assert peer_socket is not None
-    other_attempt = pool.connections.begin("b", http_monitor(80, path="/b"), 80)
+    other_request = pool.connections.begin("b", http_monitor(80, path="/b"), 80)
     assert pool.connections.end(pool.connections.begin("a", monitor, 80), healthy=False)
     assert peer_socket.recv(1) == b""
-    assert pool.connections.end(other_attempt, healthy=False), "it began beside the same connection"
+    assert pool.connections.end(other_request, healthy=False), "it began beside the same connection"
     assert pool.simulate_check(http_monitor(80, path="/c")) is None, (
         "the repeated check must be alone"
     )
@@ -630,7 +636,7 @@ def test_always_failing_monitor_does_not_close_shared_idle_connection(
     pool: IdlePoolHarness,
 ) -> None:
     monitor, failing_monitor = http_monitor(80), http_monitor(80, path="/404")
-    pool.simulate_check(failing_monitor, "b", healthy=False)
+    pool.simulate_check(failing_monitor, "b", is_healthy=False)
     assert pool.simulate_check(monitor)
     for _ in range(10):
         pool.now += 1
@@ -646,12 +652,12 @@ def test_backoff_grows_when_second_check_is_cancelled(pool: IdlePoolHarness) -> 
     while pool.now < 50_000:
         if pool.simulate_check(monitor):
             attempt_times.append(pool.now)
-            first_attempt, second_attempt = (
+            first_request, second_request = (
                 pool.connections.begin("a", monitor, 80) for _ in range(2)
             )
             pool.run(2 * SLOW_CHECK_S)
-            pool.connections.end(first_attempt, True)
-            pool.connections.end(second_attempt, None)
+            pool.connections.end(first_request, True)
+            pool.connections.end(second_request, None)
         pool.now += 10
     assert 5 < len(attempt_times) < 15
 
@@ -660,10 +666,10 @@ def test_local_stall_does_not_close_idle_connection(pool: IdlePoolHarness) -> No
     monitor = http_monitor(80)
     assert pool.simulate_check(monitor)
     pool.connections.close_blocking_connections()
-    attempt = pool.connections.begin("a", monitor, 80)
+    request = pool.connections.begin("a", monitor, 80)
     pool.now += 3 * SLOW_CHECK_S
     pool.connections.close_blocking_connections()  # There has been no time to read its response.
-    pool.connections.end(attempt, True)
+    pool.connections.end(request, True)
     pool.now += SLOW_CHECK_S
     pool.connections.close_blocking_connections()
     assert len(pool.connections) == 1
@@ -673,13 +679,13 @@ def test_local_stall_does_not_prove_that_server_has_spare_slots(pool: IdlePoolHa
     monitor = http_monitor(80)
     assert pool.simulate_check(monitor)
     pool.connections.close_blocking_connections()
-    attempt = pool.connections.begin("a", monitor, 80)
+    request = pool.connections.begin("a", monitor, 80)
     pool.now += 3 * TRIAL_S
     pool.connections.close_blocking_connections()  # It closes what took the places.
-    pool.connections.end(attempt, True)
-    attempt = pool.connections.begin("a", monitor, 80)
+    pool.connections.end(request, True)
+    request = pool.connections.begin("a", monitor, 80)
     pool.run(TRIAL_S * 2)
-    pool.connections.end(attempt, True)
+    pool.connections.end(request, True)
     assert pool.simulate_check(monitor) is None
 
 

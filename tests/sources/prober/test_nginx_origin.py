@@ -67,18 +67,18 @@ class NginxSite(NamedTuple):
     ports_by_name: dict[str, int]
 
     def monitor(self, port: str, path: str = "/index.html", protocol: Protocol = "http") -> Monitor:
-        ca = SourcedValue("", (self.directory / "ca.pem").read_text())
-        options = HttpOptions(ca=ca) if protocol == "https" else None
-        timing = {"interval_s": 0.1, "timeout_s": 10.0}
+        ca_pem = SourcedValue("", (self.directory / "ca.pem").read_text())
+        options = HttpOptions(ca=ca_pem) if protocol == "https" else None
+        timing_kwargs = {"interval_s": 0.1, "timeout_s": 10.0}
         return Monitor(
-            protocol, "127.0.0.1", self.ports_by_name[port], path, http=options, **timing
+            protocol, "127.0.0.1", self.ports_by_name[port], path, http=options, **timing_kwargs
         )
 
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NginxSite]:
     directory = tmp_path_factory.mktemp("nginx")
-    ports = dict(zip(PORT_NAMES, free_ports(len(PORT_NAMES)), strict=True))
+    ports_by_name = dict(zip(PORT_NAMES, free_ports(len(PORT_NAMES)), strict=True))
     root_ca = trustme.CA()
     leaf_cert = root_ca.create_child_ca().issue_cert("127.0.0.1")
     root_ca.cert_pem.write_to_path(directory / "ca.pem")
@@ -89,8 +89,8 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NginxSite]:
     )
     (directory / "index.html").write_text("static")
     (directory / "down").mkdir()
-    with running_nginx(directory, CONFIG.format(**ports)):
-        yield NginxSite(directory, ports)
+    with running_nginx(directory, CONFIG.format(**ports_by_name)):
+        yield NginxSite(directory, ports_by_name)
 
 
 def balancers_for(monitor: Monitor) -> list[LoadBalancer]:
@@ -151,7 +151,7 @@ async def test_cached_page_is_reported_as_stale_once_the_application_fails(site:
 
 async def test_page_that_turns_into_a_file_is_reported(site: NginxSite) -> None:
     async with run_prober(site.monitor("web", "/maintained")) as (prober, reports):
-        assert not (await reports.wait_for(lambda _: prober.counts.passed >= 2)).origins
+        assert not (await reports.wait_for(lambda _: prober.counts.passed_count >= 2)).origins
         (site.directory / "maintenance.html").write_text("back soon")
         report = await reports.wait_for(lambda report: report.origins)
     assert (report.origins, report.reasons) == ({0: "became-file"}, {})

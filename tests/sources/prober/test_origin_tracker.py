@@ -39,9 +39,9 @@ MONITORS = MonitorList((MONITOR,), (0,))
 def test_note_follows_the_recent_signs(signs: list[OriginSign], note: str | None) -> None:
     tracker = OriginTracker()
     for now, sign in enumerate(signs):
-        notes_before = tracker.origins_by_index(MONITORS)
+        old_origins_by_index = tracker.origins_by_index(MONITORS)
         assert tracker.record(MONITOR, sign, now) == (
-            tracker.origins_by_index(MONITORS) != notes_before
+            tracker.origins_by_index(MONITORS) != old_origins_by_index
         )
     assert tracker.origins_by_index(MONITORS).get(0) == note
 
@@ -81,10 +81,10 @@ def test_note_is_dropped_if_another_check_of_the_address_shows_no_sign() -> None
 def test_agent_sends_its_notes_and_unknown_ones_are_ignored() -> None:
     wire_monitors = WireMonitors(MONITORS)
     fetched_list = parse_monitors(wire_monitors.rich_body, is_rich=True)
-    body = write_statuses(fetched_list, bytes([UP]), {}, origins={0: "stale"})
-    assert wire_monitors.match(body, is_rich=True).origins == {0: "stale"}
-    newer_report = wire_monitors.match(body.replace(b"stale", b"other"), is_rich=True)
-    assert (newer_report.votes, newer_report.origins) == (bytes([UP]), {})
+    body = write_statuses(fetched_list, bytes([UP]), {}, origins_by_index={0: "stale"})
+    assert wire_monitors.match(body, is_rich=True).origins_by_index == {0: "stale"}
+    matched_votes = wire_monitors.match(body.replace(b"stale", b"other"), is_rich=True)
+    assert (matched_votes.votes, matched_votes.origins_by_index) == (bytes([UP]), {})
 
 
 @pytest.mark.parametrize("cause", get_args(Cause))

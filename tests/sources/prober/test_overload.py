@@ -64,11 +64,13 @@ async def test_cpu_overload_from_https_checks_causes_no_down_votes(
             all_healthy_event.set()
 
     async with contextlib.AsyncExitStack() as stack:
-        listeners = [
+        server_contexts = [
             endpoints.run_endpoint(endpoints.responder(OK_RESPONSE), context)
             for _ in range(server_count)
         ]
-        ports = [await stack.enter_async_context(listener) for listener in listeners]
+        ports = [
+            await stack.enter_async_context(server_context) for server_context in server_contexts
+        ]
         monitors = [
             Monitor(
                 "https",

@@ -229,11 +229,13 @@ async def test_local_error_yields_unknown_instead_of_down(autojump_clock: MockCl
     harness = ProberHarness(tcp_monitor(1), tcp_monitor(2))
     async with harness.run_prober():
         await trio.sleep(5)
-        local_error = not_checked("this process has too many open files")
-        harness.results_by_monitor = dict.fromkeys((tcp_monitor(1), tcp_monitor(2)), local_error)
+        local_error_result = not_checked("this process has too many open files")
+        harness.results_by_monitor = dict.fromkeys(
+            (tcp_monitor(1), tcp_monitor(2)), local_error_result
+        )
         await trio.sleep(20)
         assert harness.last_report.votes == bytes([UNKNOWN, UNKNOWN])
-        assert harness.last_report.reasons == dict.fromkeys((0, 1), local_error.reason)
+        assert harness.last_report.reasons == dict.fromkeys((0, 1), local_error_result.reason)
         assert DOWN not in b"".join(report.votes for report in harness.reports)
         harness.results_by_monitor = {}
         await trio.sleep(1.1)
@@ -253,7 +255,7 @@ async def test_reported_stall_discards_checks_in_flight(autojump_clock: MockCloc
         prober.discard_in_flight()
         await trio.sleep(0.01)
         assert monitor in [target for start, target in harness.check_starts if start >= 20.5]
-        assert prober.counts.discarded == 1
+        assert prober.counts.discarded_count == 1
         await trio.sleep(2.5)
         assert [report for report in harness.reports if report.complete] == []
         await trio.sleep(1.0)
@@ -275,7 +277,7 @@ async def test_unreported_stall_is_detected(mock_clock: MockClock) -> None:
         harness.results_by_monitor[monitor] = PASS_RESULT
         mock_clock.jump(60.0)
         await trio.sleep(0.5)
-        assert prober.counts.discarded == 1
+        assert prober.counts.discarded_count == 1
         assert prober.counts.timed_out == 0
         await trio.sleep(2)
     assert DOWN not in b"".join(report.votes for report in harness.reports)
@@ -289,10 +291,10 @@ async def test_a_stall_within_a_long_time_out_is_noticed(mock_clock: MockClock) 
     harness.results_by_monitor[monitor] = NO_RESPONSE
     async with harness.run_prober() as prober:
         await trio.sleep(2)
-        assert (prober.in_flight_count, prober.counts.discarded) == (1, 0)
+        assert (prober.in_flight_count, prober.counts.discarded_count) == (1, 0)
         mock_clock.jump(3.0)
         await trio.sleep(0.01)
-        assert prober.counts.discarded == 1
+        assert prober.counts.discarded_count == 1
         await trio.sleep(7.9)
         assert prober.counts.timed_out == 0
 

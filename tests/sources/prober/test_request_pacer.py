@@ -71,7 +71,7 @@ async def test_redirect_passes_nginx_limit_without_a_burst(tmp_path: Path) -> No
     prober = Prober("a", keep_alive_s=0.1)
 
     async def deliver(_: Report) -> None:
-        if prober.counts.passed:
+        if prober.counts.passed_count:
             scope.cancel()
 
     with running_nginx(tmp_path, CONFIG.format(port=port)), trio.fail_after(WAIT_TIMEOUT_S):

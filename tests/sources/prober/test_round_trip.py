@@ -15,31 +15,41 @@ from tests.sources.prober.schedule_sim import ScheduleSim, always_up, monitor_li
 
 def test_round_trip_is_that_of_last_response_and_none_after_timeout() -> None:
     slow_monitor, refused_monitor, hung_monitor = tcp_monitor(1), tcp_monitor(2), tcp_monitor(3)
-    results: dict[Monitor, tuple[CheckResult, float] | None] = {
+    results_by_monitor: dict[Monitor, tuple[CheckResult, float] | None] = {
         slow_monitor: (PASS_RESULT, 0.3),
         refused_monitor: (REFUSED_RESULT, 0.02),
         hung_monitor: None,
     }
-    sim = ScheduleSim(monitor_list(*results), lambda monitor, at: results[monitor])
-    probes = sim.schedule.probes
-    assert [probes[monitor].round_trip_s for monitor in results] == [None] * 3
+    sim = ScheduleSim(
+        monitor_list(*results_by_monitor), lambda monitor, at: results_by_monitor[monitor]
+    )
+    probes_by_monitor = sim.schedule.probes
+    assert [probes_by_monitor[monitor].round_trip_s for monitor in results_by_monitor] == [None] * 3
     sim.run_until(5.0)
-    assert probes[slow_monitor].round_trip_s == pytest.approx(0.3)
-    assert probes[refused_monitor].round_trip_s == pytest.approx(0.02)
-    assert probes[hung_monitor].round_trip_s is None
-    results[slow_monitor] = (PASS_RESULT, 0.1)
-    results[refused_monitor] = None
+    assert probes_by_monitor[slow_monitor].round_trip_s == pytest.approx(0.3)
+    assert probes_by_monitor[refused_monitor].round_trip_s == pytest.approx(0.02)
+    assert probes_by_monitor[hung_monitor].round_trip_s is None
+    results_by_monitor[slow_monitor] = (PASS_RESULT, 0.1)
+    results_by_monitor[refused_monitor] = None
     sim.run_until(10.0)
-    assert probes[slow_monitor].round_trip_s == pytest.approx(0.1)
-    assert probes[refused_monitor].round_trip_s is None
+    assert probes_by_monitor[slow_monitor].round_trip_s == pytest.approx(0.1)
+    assert probes_by_monitor[refused_monitor].round_trip_s is None
 
 
 def test_instant_result_or_local_error_has_no_round_trip() -> None:
-    results = {tcp_monitor(1): (PASS_RESULT, 0.0), tcp_monitor(2): (not_checked("no memory"), 0.01)}
-    sim = ScheduleSim(monitor_list(*results), lambda monitor, at: results[monitor])
+    results_by_monitor = {
+        tcp_monitor(1): (PASS_RESULT, 0.0),
+        tcp_monitor(2): (not_checked("no memory"), 0.01),
+    }
+    sim = ScheduleSim(
+        monitor_list(*results_by_monitor), lambda monitor, at: results_by_monitor[monitor]
+    )
     sim.run_until(3.0)
     assert sim.schedule.report.is_complete
-    assert [sim.schedule.probes[monitor].round_trip_s for monitor in results] == [None, None]
+    assert [sim.schedule.probes[monitor].round_trip_s for monitor in results_by_monitor] == [
+        None,
+        None,
+    ]
 
 
 def test_round_trip_survives_stall_and_expires_with_vote() -> None:

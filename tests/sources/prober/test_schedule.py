@@ -61,23 +61,23 @@ def test_checks_keep_their_interval_and_are_evenly_spread() -> None:
     monitors = [tcp_monitor(n) for n in range(1, 101)]
     sim = ScheduleSim(monitor_list(*monitors), always_up)
     sim.run_until(20.5)
-    for starts in sim.start_times.values():
+    for starts in sim.starts_by_monitor.values():
         assert len(starts) in (20, 21)
         for i, start in enumerate(starts):
             assert start == pytest.approx(starts[0] + i, abs=EARLY_MARGIN_S)
-    all_starts = sorted(start for starts in sim.start_times.values() for start in starts)
+    all_starts = sorted(start for starts in sim.starts_by_monitor.values() for start in starts)
     assert max(b - a for a, b in itertools.pairwise(all_starts)) < GRID_STEP_S + EARLY_MARGIN_S
     assert (
         max(Counter(round(start / GRID_STEP_S) for start in all_starts).values())
         < 2 * 100 * GRID_STEP_S
     )
-    assert sim.schedule.counts.skipped == 0
+    assert sim.schedule.counts.skipped_count == 0
 
 
 def start_histogram(sim: ScheduleSim, since_s: float) -> Counter[float]:
     """Return how many checks start at each instant of the next second."""
     sim.run_until(since_s + 1.0)
-    all_starts = (start for starts in sim.start_times.values() for start in starts)
+    all_starts = (start for starts in sim.starts_by_monitor.values() for start in starts)
     return Counter(round(start, 2) for start in all_starts if since_s <= start < since_s + 1.0)
 
 
@@ -87,9 +87,9 @@ def test_few_endpoints_wake_the_event_loop_twice_a_second(stagger_fraction: floa
     sim = ScheduleSim(monitor_list(*monitors), always_up, start_at=0.03)
     if stagger_fraction is not None:
         sim.schedule.stagger(stagger_fraction, 0.0, sim.now)
-    wakeups = start_histogram(sim, 10.015)
-    assert len(wakeups) == 2
-    assert max(wakeups.values()) < 36
+    starts_by_wakeup = start_histogram(sim, 10.015)
+    assert len(starts_by_wakeup) == 2
+    assert max(starts_by_wakeup.values()) < 36
 
 
 @pytest.mark.parametrize(
@@ -101,17 +101,17 @@ def test_few_endpoints_wake_the_event_loop_twice_a_second(stagger_fraction: floa
     ids=["two for each server", "https"],
 )
 def test_few_other_checks_start_four_times_a_second(monitors: list[Monitor]) -> None:
-    wakeups = start_histogram(
+    starts_by_wakeup = start_histogram(
         ScheduleSim(monitor_list(*monitors), always_up, start_at=0.03), 10.015
     )
-    assert len(wakeups) == 4
-    assert max(wakeups.values()) <= 8
+    assert len(starts_by_wakeup) == 4
+    assert max(starts_by_wakeup.values()) <= 8
 
 
 def test_few_checks_of_one_server_stay_spread() -> None:
     monitors = [Monitor("http", "192.0.2.1", 80, f"/{n}") for n in range(66)]
-    wakeups = start_histogram(ScheduleSim(monitor_list(*monitors), always_up), 10.05)
-    assert max(wakeups.values()) <= 8
+    starts_by_wakeup = start_histogram(ScheduleSim(monitor_list(*monitors), always_up), 10.05)
+    assert max(starts_by_wakeup.values()) <= 8
 
 
 @pytest.mark.parametrize("interval_s", [1.0, 5.0])
@@ -127,10 +127,10 @@ def test_agents_stagger_their_checks_of_each_endpoint(interval_s: float) -> None
         sim.run_until(sim.now + 1.4 * interval_s)
         sim.schedule.stagger(index / 3, clock_offset_s, sim.now)
         sim.run_until(sim.now + 3 * interval_s)
-        for monitor, times in sim.start_times.items():
+        for monitor, times in sim.starts_by_monitor.items():
             assert max(b - a for a, b in itertools.pairwise(times)) <= interval_s + EARLY_MARGIN_S
             phases_by_monitor[monitor].append((times[-1] + clock_offset_s) % interval_s)
-        last_starts = [times[-1] + clock_offset_s for times in sim.start_times.values()]
+        last_starts = [times[-1] + clock_offset_s for times in sim.starts_by_monitor.values()]
         grid_slots.append(
             {round(start % GRID_STEP_S / GRID_STEP_S * 3) % 3 for start in last_starts}
         )
@@ -149,7 +149,7 @@ def test_a_hanging_endpoint_delays_no_other() -> None:
     )
     sim.run_until(30.0)
     for monitor in monitors:
-        gaps = [b - a for a, b in itertools.pairwise(sim.start_times[monitor])]
+        gaps = [b - a for a, b in itertools.pairwise(sim.starts_by_monitor[monitor])]
         expected_gap_s = 5.0 if monitor is hung_monitor else 1.0
         assert all(gap == pytest.approx(expected_gap_s, abs=2 * EARLY_MARGIN_S) for gap in gaps)
 
@@ -157,8 +157,8 @@ def test_a_hanging_endpoint_delays_no_other() -> None:
 def test_hanging_endpoint_with_the_default_times_is_checked_every_second() -> None:
     sim = ScheduleSim(monitor_list(tcp_monitor(1)), no_response)
     sim.run_until(10.5)
-    assert len(sim.start_times[tcp_monitor(1)]) == 11
-    assert sim.schedule.counts.skipped == 0
+    assert len(sim.starts_by_monitor[tcp_monitor(1)]) == 11
+    assert sim.schedule.counts.skipped_count == 0
 
 
 @pytest.mark.parametrize("interval_s", [0.2, 1.0, 5.0, 30.0])
@@ -198,13 +198,13 @@ def test_server_that_pauses_for_application_reload_stays_up(
     def respond(monitor: Monitor, now: float) -> tuple[CheckResult, float]:
         if now < began_at or now >= ends_at:
             return PASS_RESULT, 0.001
-        if resets_first_check and len(sim.start_times[monitor]) == checks_before + 1:
+        if resets_first_check and len(sim.starts_by_monitor[monitor]) == checks_before + 1:
             return REFUSED, 0.001
         return PASS_RESULT, ends_at - now
 
     sim = ScheduleSim(monitor_list(tcp_monitor(1)), respond, is_connected=True)
     sim.run_until(began_at)
-    checks_before = len(sim.start_times[tcp_monitor(1)])
+    checks_before = len(sim.starts_by_monitor[tcp_monitor(1)])
     sim.run_until(100.0)
     assert {votes for _, votes, _ in sim.reports[1:]} == {bytes([UP])}
     assert sim.schedule.counts.failed == resets_first_check
@@ -246,16 +246,16 @@ def test_retried_check_is_repeated_soon_and_not_counted_as_failure(
     def respond(monitor: Monitor, now: float) -> tuple[CheckResult, float]:
         if now < 60.0:
             return PASS_RESULT, 0.001
-        if len(sim.start_times[monitor]) == checks_before + 1:
+        if len(sim.starts_by_monitor[monitor]) == checks_before + 1:
             return RETRY_RESULT, 0.001
         return (REFUSED if is_down else PASS_RESULT), 0.001
 
     monitor = tcp_monitor(1, interval_s=30.0)
     sim = ScheduleSim(monitor_list(monitor), respond)
     sim.run_until(59.9)
-    checks_before = len(sim.start_times[monitor])
+    checks_before = len(sim.starts_by_monitor[monitor])
     sim.run_until(60.25)
-    first_at, second_at, *later_starts = sim.start_times[monitor][checks_before:]
+    first_at, second_at, *later_starts = sim.starts_by_monitor[monitor][checks_before:]
     assert second_at - first_at < 0.1
     assert len(later_starts) == is_down
     assert sim.schedule.report.votes == bytes([vote])
@@ -267,7 +267,7 @@ def test_report_is_due_on_vote_change_and_round_completion() -> None:
         monitor_list(tcp_monitor(1), tcp_monitor(2)), lambda m, at: (PASS_RESULT, 0.25)
     )
     sim.run_until(10.0)
-    assert [(votes, complete) for _, votes, complete in sim.reports] == [
+    assert [(votes, is_complete) for _, votes, is_complete in sim.reports] == [
         (bytes([UNKNOWN, UNKNOWN]), False),
         (bytes([UP, UNKNOWN]), False),
         (bytes([UP, UP]), True),
@@ -287,7 +287,7 @@ def test_local_error_counts_as_checked_and_votes_unknown() -> None:
     sim.run_until(3.5)
     assert sim.reports[-1][1:] == (bytes([UNKNOWN]), True)
     assert reason_texts(sim.schedule.report.reasons) == {0: "not checked: no port left"}
-    assert len(sim.start_times[tcp_monitor(1)]) == 4
+    assert len(sim.starts_by_monitor[tcp_monitor(1)]) == 4
     assert sim.schedule.counts.inconclusive == 4
 
 
@@ -297,7 +297,9 @@ def test_the_first_round_does_not_wait_for_long_intervals() -> None:
     sim.run_until(1.1)
     assert sim.is_complete()
     sim.run_until(3601.0)
-    assert all(len(starts) == 2 for m, starts in sim.start_times.items() if m is not monitors[0])
+    assert all(
+        len(starts) == 2 for m, starts in sim.starts_by_monitor.items() if m is not monitors[0]
+    )
 
 
 def test_first_round_of_many_monitors_is_rate_limited() -> None:
@@ -340,8 +342,8 @@ def test_concurrency_has_a_limit_and_waiting_is_counted() -> None:
     sim.run_until(60.0)
     counts = sim.schedule.counts
     assert counts.in_flight_peak == 3
-    assert counts.waited > 0
-    start_counts = [len(starts) for starts in sim.start_times.values()]
+    assert counts.waited_count > 0
+    start_counts = [len(starts) for starts in sim.starts_by_monitor.values()]
     assert max(start_counts) - min(start_counts) <= 2
     assert sum(start_counts) == pytest.approx(3 * 30, abs=3)
     assert sim.schedule.report.votes == bytes([DOWN]) * 10
@@ -357,7 +359,7 @@ def test_hanging_https_and_tcp_checks_share_concurrency_limit_fairly() -> None:
     )
     sim.run_until(60.0)
     for group in monitor_groups:
-        start_counts = [len(sim.start_times[monitor]) for monitor in group]
+        start_counts = [len(sim.starts_by_monitor[monitor]) for monitor in group]
         assert min(start_counts) >= 3
         assert max(start_counts) - min(start_counts) <= 3
 
@@ -369,11 +371,11 @@ def test_no_https_check_begins_while_responses_wait_to_be_verified() -> None:
     for tenth in range(1, 30):
         sim.now = tenth / 10
         sim.step()
-    assert https_monitor not in sim.start_times
-    assert len(sim.start_times[tcp_monitor(2)]) >= 2
+    assert https_monitor not in sim.starts_by_monitor
+    assert len(sim.starts_by_monitor[tcp_monitor(2)]) >= 2
     sim.schedule.concurrency.backlog = 0
     sim.step()
-    assert len(sim.start_times[https_monitor]) == 1
+    assert len(sim.starts_by_monitor[https_monitor]) == 1
 
 
 def test_a_failed_https_check_is_repeated_before_others() -> None:
@@ -388,13 +390,13 @@ def test_a_failed_https_check_is_repeated_before_others() -> None:
     while DOWN not in sim.schedule.report.votes:
         sim.now = max(sim.now + 0.01, 2.0)
         sim.step()
-    first_at, second_at = sim.start_times[down_monitor][:2]
-    checks_between = [
+    first_at, second_at = sim.starts_by_monitor[down_monitor][:2]
+    monitors_between = [
         m
         for m in monitors
-        if any(first_at < start < second_at for start in sim.start_times.get(m, []))
+        if any(first_at < start < second_at for start in sim.starts_by_monitor.get(m, []))
     ]
-    assert len(checks_between) < 20
+    assert len(monitors_between) < 20
 
 
 def test_starts_come_in_bounded_batches() -> None:
@@ -415,7 +417,7 @@ def test_starts_come_in_bounded_batches() -> None:
 def test_checks_skipped_for_slow_endpoint_are_not_counted_as_missed() -> None:
     sim = ScheduleSim(monitor_list(tcp_monitor(1, interval_s=0.5, timeout_s=2.0)), no_response)
     sim.run_until(60.0)
-    assert sim.schedule.counts.skipped > 0
+    assert sim.schedule.counts.skipped_count > 0
     assert sim.schedule.counts.missed == 0
 
 
@@ -439,7 +441,7 @@ def test_missed_checks_are_reported_only_if_sustained() -> None:
 def test_monitor_kept_in_new_list_keeps_vote_and_schedule() -> None:
     sim = ScheduleSim(monitor_list(tcp_monitor(1), tcp_monitor(2)), always_up)
     sim.run_until(5.2)
-    first_at = sim.start_times[tcp_monitor(2)][0]
+    first_at = sim.starts_by_monitor[tcp_monitor(2)][0]
     assert not sim.schedule.set_monitors(monitor_list(tcp_monitor(3), tcp_monitor(2)), sim.now)
     assert sim.schedule.report.votes == bytes([UNKNOWN, UP])
     assert sim.schedule.report.reasons == {0: NOT_CHECKED_YET}
@@ -448,8 +450,10 @@ def test_monitor_kept_in_new_list_keeps_vote_and_schedule() -> None:
     sim.run_until(10.0)
     assert sim.schedule.report.votes == bytes([UP, UP])
     assert sim.is_complete()
-    assert sim.start_times[tcp_monitor(2)][9] == pytest.approx(first_at + 9, abs=EARLY_MARGIN_S)
-    assert max(sim.start_times[tcp_monitor(1)]) < 5.2
+    assert sim.starts_by_monitor[tcp_monitor(2)][9] == pytest.approx(
+        first_at + 9, abs=EARLY_MARGIN_S
+    )
+    assert max(sim.starts_by_monitor[tcp_monitor(1)]) < 5.2
 
 
 def test_running_check_of_removed_monitor_is_cancelled() -> None:
@@ -460,7 +464,7 @@ def test_running_check_of_removed_monitor_is_cancelled() -> None:
     assert len(handles) == 1
     assert sim.schedule.concurrency.in_flight_count == 0
     sim.run_until(9.0)
-    assert len(sim.start_times[tcp_monitor(1)]) == 1
+    assert len(sim.starts_by_monitor[tcp_monitor(1)]) == 1
 
 
 def test_queued_check_of_removed_monitor_never_starts() -> None:
@@ -468,10 +472,10 @@ def test_queued_check_of_removed_monitor_never_starts() -> None:
         monitor_list(tcp_monitor(1, timeout_s=5.0), tcp_monitor(2)), no_response, concurrency=1
     )
     sim.run_until(2.0)
-    assert tcp_monitor(2) not in sim.start_times
+    assert tcp_monitor(2) not in sim.starts_by_monitor
     sim.schedule.set_monitors(monitor_list(tcp_monitor(1, timeout_s=5.0)), sim.now)
     sim.run_until(9.0)
-    assert tcp_monitor(2) not in sim.start_times
+    assert tcp_monitor(2) not in sim.starts_by_monitor
 
 
 def test_preparing_monitors_in_advance_does_not_change_schedule() -> None:
@@ -500,7 +504,7 @@ def test_protocol_none_is_always_up_and_never_checked() -> None:
     sim = ScheduleSim(monitor_list(*monitors, tcp_monitor(9)), always_up)
     assert sim.schedule.report.votes == bytes([UP, UP, UP, UNKNOWN])
     sim.run_until(100.0)
-    assert sim.start_times.keys() == {tcp_monitor(9)}
+    assert sim.starts_by_monitor.keys() == {tcp_monitor(9)}
     assert sim.schedule.report.votes == bytes([UP] * 4)
     assert sim.schedule.report.reasons == {}
     sim.schedule.report.expire_votes(45.0, 1000.0)
@@ -532,11 +536,11 @@ def test_checks_discarded_by_stall_are_rerun_and_round_restarts() -> None:
     assert not sim.is_complete()
     assert sim.schedule.report.votes == bytes([DOWN, UP])  # what was known stays
     sim.step()
-    assert sim.start_times[tcp_monitor(1)][-1] == 10.0
+    assert sim.starts_by_monitor[tcp_monitor(1)][-1] == 10.0
     sim.run_until(11.1)
     assert sim.is_complete()
-    assert [start >= 10.0 for start in sim.start_times[slow_monitor]] == [False, True]
-    assert sim.schedule.counts.discarded == 1
+    assert [start >= 10.0 for start in sim.starts_by_monitor[slow_monitor]] == [False, True]
+    assert sim.schedule.counts.discarded_count == 1
 
 
 def test_local_processing_delay_does_not_count_toward_timeout() -> None:
@@ -556,7 +560,7 @@ def test_hung_server_is_down_after_one_timeout_although_its_check_was_delayed_lo
     """Every TLS handshake is delayed a little, because it waits for its turn on the CPU."""
     monitor = tcp_monitor(1, interval_s=10.0, timeout_s=10.0)
     sim = ScheduleSim(monitor_list(monitor), lambda _, at: None if at > 5 else (PASS_RESULT, 0.01))
-    while sim.start_times.get(monitor, [0.0])[-1] <= 5:
+    while sim.starts_by_monitor.get(monitor, [0.0])[-1] <= 5:
         sim.run_until(sim.now + 0.01)
     hung_at = sim.now
     sim.handles[-1].delayed_s = 0.002
@@ -642,11 +646,12 @@ def test_recheck_runs_immediately_or_after_running_check() -> None:
     for monitor in (slow_monitor, hung_monitor, tcp_monitor(3)):
         sim.schedule.recheck(monitor, 1.0)
     sim.run_until(20.0)
-    assert sim.start_times[slow_monitor][1:] == [1.0]
+    assert sim.starts_by_monitor[slow_monitor][1:] == [1.0]
     assert [
-        start - sim.start_times[hung_monitor][0] for start in sim.start_times[hung_monitor][1:]
+        start - sim.starts_by_monitor[hung_monitor][0]
+        for start in sim.starts_by_monitor[hung_monitor][1:]
     ] == [4.0]
-    assert sim.schedule.counts.rechecks == 2
+    assert sim.schedule.counts.recheck_count == 2
 
 
 def test_rechecks_are_limited_in_number() -> None:
@@ -680,7 +685,7 @@ def test_failed_recheck_triggers_rechecks_of_same_address() -> None:
     probe = sim.schedule.probes[monitors[0]]
     sim.schedule.recheck_suspect(probe, 5.0)
     sim.run_until(6.0)
-    assert [len(sim.start_times[monitor]) for monitor in monitors] == [2, 1, 1, 1, 1]
+    assert [len(sim.starts_by_monitor[monitor]) for monitor in monitors] == [2, 1, 1, 1, 1]
     is_up = False
     sim.schedule.recheck_suspect(probe, 6.0)
     sim.run_until(6.2)
@@ -702,15 +707,18 @@ def test_refused_connection_triggers_rechecks_of_same_address() -> None:
         ),
     )
     sim.run_until(closed_at)
-    starts_before = sim.start_times[other_monitor].copy()
+    starts_before = sim.starts_by_monitor[other_monitor].copy()
     sim.run_until(closed_at + 2.0)
     first_at = min(
-        start for name in monitors for start in sim.start_times[name] if start >= closed_at
+        start
+        for monitor in monitors
+        for start in sim.starts_by_monitor[monitor]
+        if start >= closed_at
     )
     down_at = min(time_s for time_s, votes, _ in sim.reports if votes == bytes([DOWN] * 9 + [UP]))
     assert FAILURE_GAP_S < down_at - first_at < 3 * FAILURE_GAP_S
-    assert sim.schedule.counts.rechecks == len(monitors) - 1
-    assert sim.start_times[other_monitor] == starts_before
+    assert sim.schedule.counts.recheck_count == len(monitors) - 1
+    assert sim.starts_by_monitor[other_monitor] == starts_before
 
 
 @pytest.mark.parametrize("hint", ["the end of a held connection", "another agent"])
@@ -726,7 +734,7 @@ def test_recheck_hint_does_not_count_as_failure(hint: str) -> None:
     else:
         sim.schedule.recheck_suspect(sim.schedule.probes[monitor], 5.0)
     sim.run_until(10.0)
-    assert len(sim.start_times[monitor]) == 3
+    assert len(sim.starts_by_monitor[monitor]) == 3
     assert bytes([DOWN]) not in [votes for _, votes, _ in sim.reports]
 
 
@@ -767,7 +775,7 @@ def test_healthy_host_that_stops_responding_gets_two_overlapping_checks(fall: in
     assert sim.reports[-1][1] == bytes([UP]), "told, so that others look as well"
     sim.run_until(20.0)
     (down_at,) = [time_s for time_s, votes, _ in sim.reports if votes == bytes([DOWN])]
-    starts = [start for start in sim.start_times[tcp_monitor(1, fall=fall)] if start > 10.5]
+    starts = [start for start in sim.starts_by_monitor[tcp_monitor(1, fall=fall)] if start > 10.5]
     assert down_at - starts[0] <= {1: 1.01, 2: 1.07, 3: 2.2}[fall]
     assert down_at >= starts[fall - 1] + 1.0, "each check has its whole time-out"
     assert sim.schedule.concurrency.in_flight_count == 2, (
@@ -792,17 +800,17 @@ def test_early_reports_of_lost_packets_decrease_with_monitor_count(
 ) -> None:
     lossy_monitors = [tcp_monitor(n) for n in range(1, 41)]
     other_monitors = [tcp_monitor(n, interval_s=100.0) for n in range(41, monitor_count + 1)]
-    loss_times = {monitor: 10.0 + i / 4 for i, monitor in enumerate(lossy_monitors)}
+    loss_time_by_monitor = {monitor: 10.0 + i / 4 for i, monitor in enumerate(lossy_monitors)}
 
     def respond(monitor: Monitor, now: float) -> tuple[CheckResult, float]:
-        if now < loss_times.get(monitor, math.inf):
+        if now < loss_time_by_monitor.get(monitor, math.inf):
             return PASS_RESULT, 0.001
-        del loss_times[monitor]
+        del loss_time_by_monitor[monitor]
         return REFUSED, 0.001
 
     sim = ScheduleSim(monitor_list(*lossy_monitors, *other_monitors), respond)
     sim.run_until(30.0)
-    assert not loss_times
+    assert not loss_time_by_monitor
     assert (
         reports_min <= len([time_s for time_s, *_ in sim.reports if time_s > 10.0]) <= reports_max
     )
@@ -896,7 +904,9 @@ def measure_recovery(outage_s: float, protocol: str = "tcp", **options: float) -
     sim.run_until(100.0 + outage_s + 100.0)
     up_at, votes, _ = sim.reports[-1]
     assert votes == bytes([UP])
-    refusal_times = [start for start in sim.start_times[monitor] if int(start) in outage_seconds]
+    refusal_times = [
+        start for start in sim.starts_by_monitor[monitor] if int(start) in outage_seconds
+    ]
     return up_at - (100.0 + outage_s), len(refusal_times)
 
 
@@ -908,9 +918,9 @@ def test_recovery_from_refused_connections_is_detected_quickly() -> None:
 
 
 def test_recovery_polling_slows_down_as_outage_lasts() -> None:
-    delay_s, refusals = measure_recovery(1800.0, interval_s=60.0)
+    delay_s, n_refusals = measure_recovery(1800.0, interval_s=60.0)
     assert delay_s < 1800 / 300 + 0.1
-    assert refusals < 300 + 300 * 4 + 30  # a minute's worth, then 300 for each e-fold of the time
+    assert n_refusals < 300 + 300 * 4 + 30  # a minute's worth, then 300 for each e-fold of the time
 
 
 def test_high_rise_and_exec_checks_get_no_fast_recovery_polling() -> None:
@@ -922,10 +932,10 @@ def test_recovery_polling_of_refusing_hosts_is_capped_at_100_per_second() -> Non
     monitors = [tcp_monitor(n, interval_s=20.0) for n in range(1, 1001)]
     sim = ScheduleSim(monitor_list(*monitors), lambda m, at: (REFUSED, 0.001))
     sim.run_until(100.0)
-    starts = [start for times in sim.start_times.values() for start in times]
+    starts = [start for times in sim.starts_by_monitor.values() for start in times]
     starts_per_second = Counter(int(start) for start in starts if start >= 10.0)
     assert max(starts_per_second.values()) <= 100 + 1000 / 20 + 10
-    assert all(len(times) >= 8 for times in sim.start_times.values())
+    assert all(len(times) >= 8 for times in sim.starts_by_monitor.values())
 
 
 def test_recovery_of_unresponsive_host_is_detected_quickly() -> None:
@@ -966,7 +976,7 @@ def test_recovery_polling_of_unresponsive_hosts_is_capped_at_100_per_second() ->
     )
     sim.run_until(60.0)
     starts_per_second = Counter(
-        int(start) for times in sim.start_times.values() for start in times if start >= 35.0
+        int(start) for times in sim.starts_by_monitor.values() for start in times if start >= 35.0
     )
     assert max(starts_per_second.values()) <= 1000 / 10 + 100 + 10
     assert sim.schedule.report.votes == bytes([DOWN]) * 1000
@@ -974,14 +984,14 @@ def test_recovery_polling_of_unresponsive_hosts_is_capped_at_100_per_second() ->
 
 def test_hanging_server_and_exec_check_get_no_overlapping_checks() -> None:
     exec_monitor = Monitor("exec", "192.0.2.1", 80, "/check")
-    for monitor, connects in ((tcp_monitor(1), True), (exec_monitor, False)):
+    for monitor, is_connected in ((tcp_monitor(1), True), (exec_monitor, False)):
         sim = ScheduleSim(
             monitor_list(monitor),
             lambda m, at: (PASS_RESULT, 0.001) if at < 20 else None,
-            is_connected=connects,
+            is_connected=is_connected,
         )
         sim.run_until(60.0)
-        assert len([start for start in sim.start_times[monitor] if start >= 30]) <= 31
+        assert len([start for start in sim.starts_by_monitor[monitor] if start >= 30]) <= 31
 
 
 @pytest.mark.parametrize("status", [429, 503])
@@ -1008,10 +1018,10 @@ def first_vote_at(sim: ScheduleSim, index: int, vote: int, since_s: float) -> fl
     )
 
 
-@pytest.mark.parametrize(("connects", "down_at"), [(True, 10.0), (False, 1.0)])
-def test_greeting_time_applies_only_once_connected(connects: bool, down_at: float) -> None:
+@pytest.mark.parametrize(("is_connected", "down_at"), [(True, 10.0), (False, 1.0)])
+def test_greeting_time_applies_only_once_connected(is_connected: bool, down_at: float) -> None:
     monitor = Monitor("tcp", "192.0.2.1", 25, service="smtp", greeting_s=10, fall=1)
-    sim = ScheduleSim(monitor_list(monitor), no_response, is_connected=connects)
+    sim = ScheduleSim(monitor_list(monitor), no_response, is_connected=is_connected)
     sim.run_until(30)
     assert first_vote_at(sim, 0, DOWN, 0) == pytest.approx(down_at, abs=0.1)
     assert reason_texts(sim.schedule.report.reasons) == {0: f"timed out after {down_at:g} s"}
@@ -1068,7 +1078,7 @@ def test_page_that_stays_down_returns_to_its_interval() -> None:
         is_connected=True,
     )
     sim.run_until(800)
-    assert len([start for start in sim.start_times[PAGE_MONITOR] if 695 < start < 795]) == 10
+    assert len([start for start in sim.starts_by_monitor[PAGE_MONITOR] if 695 < start < 795]) == 10
 
 
 def test_page_that_never_passed_waits_for_its_port_check_instead_of_being_retried() -> None:
@@ -1077,5 +1087,5 @@ def test_page_that_never_passed_waits_for_its_port_check_instead_of_being_retrie
         lambda _, at: (REFUSED if at < 35 else PASS_RESULT, 0.01),
     )
     sim.run_until(40)
-    assert len([start for start in sim.start_times[PAGE_MONITOR] if 5 < start < 35]) == 3
+    assert len([start for start in sim.starts_by_monitor[PAGE_MONITOR] if 5 < start < 35]) == 3
     assert first_vote_at(sim, 0, UP, 35) < 35.5

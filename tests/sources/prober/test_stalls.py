@@ -102,9 +102,9 @@ class MultiStepChecks:
         return handle
 
     async def _finish_check(
-        self, key: Check, handle: FakeRunningCheck, result: CheckResult
+        self, check: Check, handle: FakeRunningCheck, result: CheckResult
     ) -> None:
-        step_count, step_s = (4, 0.15) if key.probe.monitor.host == SLOW_IP else (1, 0.002)
+        step_count, step_s = (4, 0.15) if check.probe.monitor.host == SLOW_IP else (1, 0.002)
         for _ in range(step_count):
             sent_at = trio.current_time()
             loss_count = -1
@@ -113,7 +113,7 @@ class MultiStepChecks:
                 await trio.sleep(step_s)
                 if loss_count != self._instance.loss_count:
                     await trio.sleep_until(sent_at + RETRANSMIT_S)
-        self._results.append((key, handle, result))
+        self._results.append((check, handle, result))
         self._wake()
 
     async def explain(self, *_: object, has_passed: bool) -> str:
@@ -127,7 +127,7 @@ class MultiStepChecks:
 
     def collect(self) -> list[tuple[Check, CheckResult]]:
         results = [
-            (key, result) for key, handle, result in self._results if not handle.is_cancelled
+            (check, result) for check, handle, result in self._results if not handle.is_cancelled
         ]
         self._results.clear()
         return results

@@ -26,8 +26,8 @@ def vote_symbols(results: str, *, rise: int = 2, fall: int = 2) -> str:
 
     A result is ``+`` (passed), ``-`` (failed) or ``?`` (inconclusive).
     """
-    symbols = {UP: "u", DOWN: "d", UNKNOWN: "?"}
-    return "".join(symbols[vote.value] for vote in votes_after_each(results, rise, fall))
+    symbols_by_vote = {UP: "u", DOWN: "d", UNKNOWN: "?"}
+    return "".join(symbols_by_vote[vote.value] for vote in votes_after_each(results, rise, fall))
 
 
 @pytest.mark.parametrize(

@@ -32,8 +32,8 @@ def monitor_list(*monitors: Monitor) -> MonitorList:
     return MonitorList(monitors, tuple(range(len(monitors))))
 
 
-def status(monitor: Monitor, healthy: bool, **extra_fields: object) -> dict[str, object]:
-    fields = {"IP": monitor.host, "Port": monitor.port, "Healthy": healthy}
+def status(monitor: Monitor, is_healthy: bool, **extra_fields: object) -> dict[str, object]:
+    fields = {"IP": monitor.host, "Port": monitor.port, "Healthy": is_healthy}
     return {**fields, "Message": "", "DidChange": False, **extra_fields}
 
 

@@ -45,10 +45,10 @@ def test_monitor_list_and_statuses_survive_round_trip(is_rich: bool) -> None:
     body = write_statuses(
         agent_list, bytes([DOWN, UP, UNKNOWN]), decode_reasons({0: "refused"}), changed_indexes={0}
     )
-    report = monitors.match(body, is_rich=is_rich)
-    assert report.votes == bytes([DOWN, UP, UNKNOWN])
-    assert reason_texts(report.reasons) == {0: "refused"}
-    assert not report.is_complete
+    matched_votes = monitors.match(body, is_rich=is_rich)
+    assert matched_votes.votes == bytes([DOWN, UP, UNKNOWN])
+    assert reason_texts(matched_votes.reasons) == {0: "refused"}
+    assert not matched_votes.is_complete
 
 
 def test_rich_monitor_survives_round_trip() -> None:
@@ -114,7 +114,9 @@ def test_http_options_survive_round_trip_and_older_agents_skip_such_checks() -> 
 def test_certificate_expiry_survives_round_trip() -> None:
     monitors = to_wire(HTTP_MONITOR, TCP_MONITOR, OTHER_TCP_MONITOR)
     agent_list = round_trip(monitors, is_rich=True)
-    body = write_statuses(agent_list, bytes([UP] * 3), {}, is_complete=True, expiries={1: 1.8e9})
+    body = write_statuses(
+        agent_list, bytes([UP] * 3), {}, is_complete=True, expiries_by_index={1: 1.8e9}
+    )
     assert monitors.match(body, is_rich=True).cert_expiries == {1: 1.8e9}
     assert body.count(b"Expires") == 1
     for bad_expiry in (b"-1", b"253402300800", b"9" * 30):
@@ -154,22 +156,33 @@ def test_inconclusive_check_is_distinguished_from_pending_check() -> None:
     monitors = to_wire(HTTP_MONITOR, IPV6_MONITOR)
     agent_list = round_trip(monitors, is_rich=True)
     votes = bytes([UP, UNKNOWN])
-    report = monitors.match(write_statuses(agent_list, votes, {}, is_complete=True), is_rich=True)
-    assert (report.votes, report.is_complete) == (votes, True)
-    report = monitors.match(write_statuses(agent_list, votes, {}, is_complete=False), is_rich=True)
-    assert (report.votes, report.is_complete) == (votes, False)
+    matched_votes = monitors.match(
+        write_statuses(agent_list, votes, {}, is_complete=True), is_rich=True
+    )
+    assert (matched_votes.votes, matched_votes.is_complete) == (votes, True)
+    matched_votes = monitors.match(
+        write_statuses(agent_list, votes, {}, is_complete=False), is_rich=True
+    )
+    assert (matched_votes.votes, matched_votes.is_complete) == (votes, False)
 
 
 def test_reason_for_unknown_is_sent_only_if_receiver_supports_it() -> None:
     monitors = to_wire(HTTP_MONITOR, IPV6_MONITOR, TCP_MONITOR)
     agent_list = round_trip(monitors, is_rich=True)
-    votes, reasons = bytes([UP, UNKNOWN, UNKNOWN]), decode_reasons({1: "no route"})
-    body = write_statuses(agent_list, votes, reasons, is_complete=True, has_reasons=True)
-    report = monitors.match(body, is_rich=True)
-    assert (report.votes, report.reasons, report.is_complete) == (votes, reasons, True)
-    body = write_statuses(agent_list, votes, reasons, is_complete=False, has_reasons=True)
+    votes, reasons_by_index = bytes([UP, UNKNOWN, UNKNOWN]), decode_reasons({1: "no route"})
+    body = write_statuses(agent_list, votes, reasons_by_index, is_complete=True, has_reasons=True)
+    matched_votes = monitors.match(body, is_rich=True)
+    assert (matched_votes.votes, matched_votes.reasons, matched_votes.is_complete) == (
+        votes,
+        reasons_by_index,
+        True,
+    )
+    body = write_statuses(agent_list, votes, reasons_by_index, is_complete=False, has_reasons=True)
     assert not monitors.match(body, is_rich=True).is_complete
-    assert "no route" not in write_statuses(agent_list, votes, reasons, is_complete=True).decode()
+    assert (
+        "no route"
+        not in write_statuses(agent_list, votes, reasons_by_index, is_complete=True).decode()
+    )
 
 
 def test_the_interval_is_for_legacy_lists_alone() -> None:
@@ -230,7 +243,7 @@ def test_arbitrary_bytes_yield_list_or_printable_error(body: bytes, is_rich: boo
 def test_mass_failure_report_fits_size_limit() -> None:
     monitors = to_wire(*(Monitor("tcp", f"10.0.{n // 250}.{n % 250}", 80) for n in range(9000)))
     agent_list = round_trip(monitors, is_rich=False)
-    reasons = dict.fromkeys(range(9000), Reason("other", "m" * MESSAGE_LENGTH_MAX))
-    body = write_statuses(agent_list, bytes([DOWN]) * 9000, reasons)
+    reasons_by_index = dict.fromkeys(range(9000), Reason("other", "m" * MESSAGE_LENGTH_MAX))
+    body = write_statuses(agent_list, bytes([DOWN]) * 9000, reasons_by_index)
     assert len(body) <= STATUSES_BYTES_MAX
     assert monitors.match(body, is_rich=False).votes == bytes([DOWN]) * 9000

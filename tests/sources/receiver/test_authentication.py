@@ -133,44 +133,44 @@ async def test_certificate_from_dnslb_ca_needs_agent_role_to_vote(
     tmp_path: Path, role: Role
 ) -> None:
     """Each role has an owner who is called like a configured agent."""
-    server = ReceiverHarness(tmp_path, HTTP_MONITOR)
+    harness = ReceiverHarness(tmp_path, HTTP_MONITOR)
     create_ca(tmp_path / "pki", 30, time.time())
-    ca_file = server.authority.ca_file
+    ca_file = harness.authority.ca_file
     ca_file.write_bytes(ca_file.read_bytes() + (tmp_path / "pki" / "ca.crt").read_bytes())
     authority = OwnAuthority(tmp_path / "pki", time.time())
     cert_files = authority.issue_to_files(CertificateRequest("fra-1", role, ("127.0.0.1",)))
     agent_cert = authority.issue_to_files(CertificateRequest("ams-1.example.org", "agent"))
-    async with running_receiver(server):
-        async with server.client(
+    async with running_receiver(harness):
+        async with harness.client(
             TlsFiles(ca_file, cert_files.cert, cert_files.key), "fra-1"
         ) as client:
             for response in (await client.get(""), await client.post("", json=[])):
                 assert response.status_code == 403
                 assert response.text == "The certificate does not have the agent role.\n"
-        assert server.reports == []
-        assert server.receiver.counters["refused_wrong_role"] == 2
-        (alert,) = server.alerts._alerts.values()
+        assert harness.reports == []
+        assert harness.receiver.counters["refused_wrong_role"] == 2
+        (alert,) = harness.alerts._alerts.values()
         assert f"the certificate of 'fra-1' has role {role}, but" in alert.sentence
         assert alert.next == "issue an agent certificate (dnslb pki issue fra-1 --role agent)"
         tls_files = TlsFiles(ca_file, agent_cert.cert, agent_cert.key)
-        async with server.client(tls_files, "ams-1.example.org") as client:
+        async with harness.client(tls_files, "ams-1.example.org") as client:
             assert (await client.post("", json=[])).status_code == 200
-    assert [report.agent for report in server.reports] == ["ams-1.example.org"]
+    assert [report.agent for report in harness.reports] == ["ams-1.example.org"]
 
 
 # ------------------------------------------------------------------------ who gets no connection
 
 
-def no_certificate(server: ReceiverHarness) -> TlsFiles:
-    return TlsFiles(ca=server.authority.ca_file)
+def no_certificate(harness: ReceiverHarness) -> TlsFiles:
+    return TlsFiles(ca=harness.authority.ca_file)
 
 
-def foreign_certificate(server: ReceiverHarness) -> TlsFiles:
-    return server.untrusted_ca.issue(common_name="fra-1", trusted_ca=server.authority)
+def foreign_certificate(harness: ReceiverHarness) -> TlsFiles:
+    return harness.untrusted_ca.issue(common_name="fra-1", trusted_ca=harness.authority)
 
 
-def expired_certificate(server: ReceiverHarness) -> TlsFiles:
-    return server.authority.issue(common_name="fra-1", expired=True)
+def expired_certificate(harness: ReceiverHarness) -> TlsFiles:
+    return harness.authority.issue(common_name="fra-1", expired=True)
 
 
 @pytest.mark.parametrize(

@@ -96,22 +96,24 @@ def test_an_empty_configuration_is_an_empty_list() -> None:
 
 
 def test_report_in_list_order_is_matched_by_position() -> None:
-    report = match_legacy(
+    matched_votes = match_legacy(
         to_wire(HTTP_MONITOR, OTHER_TCP_MONITOR),
         status(HTTP_MONITOR, True, "success"),
         status(OTHER_TCP_MONITOR, False, "no"),
     )
-    assert report == MatchedVotes(bytes([UP, DOWN]), decode_reasons({1: "no"}), True, "position")
+    assert matched_votes == MatchedVotes(
+        bytes([UP, DOWN]), decode_reasons({1: "no"}), True, "position"
+    )
 
 
 def test_position_distinguishes_two_monitors_of_one_address() -> None:
-    report = match_legacy(
+    matched_votes = match_legacy(
         to_wire(HTTP_MONITOR, TCP_MONITOR),
         status(HTTP_MONITOR, False, "code"),
         status(TCP_MONITOR, True),
     )
-    assert report.votes == bytes([DOWN, UP])
-    assert report.matched_by == "position"
+    assert matched_votes.votes == bytes([DOWN, UP])
+    assert matched_votes.matched_by == "position"
 
 
 def test_position_means_nothing_to_an_agent_that_did_not_fetch_this_list() -> None:
@@ -121,87 +123,89 @@ def test_position_means_nothing_to_an_agent_that_did_not_fetch_this_list() -> No
         status(TCP_MONITOR, True),
         status(OTHER_TCP_MONITOR, False),
     )
-    report = match_legacy(monitors, *statuses, trust_position=False)
-    assert report.votes == bytes([UNKNOWN, UNKNOWN, DOWN])
-    assert report.reasons == {0: CONTRADICTION_REASON, 1: CONTRADICTION_REASON}
-    assert report.is_complete
+    matched_votes = match_legacy(monitors, *statuses, trust_position=False)
+    assert matched_votes.votes == bytes([UNKNOWN, UNKNOWN, DOWN])
+    assert matched_votes.reasons == {0: CONTRADICTION_REASON, 1: CONTRADICTION_REASON}
+    assert matched_votes.is_complete
 
 
 @pytest.mark.parametrize("is_healthy", [True, False])
 def test_without_position_statuses_of_one_address_count_where_they_agree(is_healthy: bool) -> None:
-    report = match_legacy(
+    matched_votes = match_legacy(
         to_wire(HTTP_MONITOR, TCP_MONITOR, OTHER_TCP_MONITOR),
         status(HTTP_MONITOR, is_healthy),
         status(TCP_MONITOR, is_healthy),
     )
     vote = UP if is_healthy else DOWN
-    assert report == MatchedVotes(bytes([vote, vote, UNKNOWN]), {}, True, "address")
+    assert matched_votes == MatchedVotes(bytes([vote, vote, UNKNOWN]), {}, True, "address")
 
 
 def test_one_misplaced_status_falls_back_to_matching_by_address() -> None:
-    report = match_legacy(
+    matched_votes = match_legacy(
         to_wire(HTTP_MONITOR, TCP_MONITOR, OTHER_TCP_MONITOR),
         status(HTTP_MONITOR, False),
         status(OTHER_TCP_MONITOR, True),
         status(TCP_MONITOR, True),
     )
-    assert report.votes == bytes([UNKNOWN, UNKNOWN, UP])
-    assert report.matched_by == "address"
+    assert matched_votes.votes == bytes([UNKNOWN, UNKNOWN, UP])
+    assert matched_votes.matched_by == "address"
 
 
 def test_a_blank_status_is_no_vote_and_makes_the_report_incomplete() -> None:
-    report = match_legacy(
+    matched_votes = match_legacy(
         to_wire(HTTP_MONITOR, OTHER_TCP_MONITOR), EMPTY_STATUS, status(OTHER_TCP_MONITOR, True)
     )
-    assert report == MatchedVotes(bytes([UNKNOWN, UP]), {}, False, "position")
+    assert matched_votes == MatchedVotes(bytes([UNKNOWN, UP]), {}, False, "position")
 
 
 def test_a_blank_status_out_of_place_is_no_vote_either() -> None:
-    report = match_legacy(
+    matched_votes = match_legacy(
         to_wire(HTTP_MONITOR, OTHER_TCP_MONITOR),
         status(OTHER_TCP_MONITOR, True),
         EMPTY_STATUS,
         EMPTY_STATUS,
     )
-    assert report == MatchedVotes(bytes([UNKNOWN, UP]), {}, False, "address")
+    assert matched_votes == MatchedVotes(bytes([UNKNOWN, UP]), {}, False, "address")
 
 
 def test_blank_status_marked_healthy_is_no_vote() -> None:
-    report = match_legacy(to_wire(HTTP_MONITOR), {**EMPTY_STATUS, "Healthy": True})
-    assert report == MatchedVotes(bytes([UNKNOWN]), {}, False, "position")
+    matched_votes = match_legacy(to_wire(HTTP_MONITOR), {**EMPTY_STATUS, "Healthy": True})
+    assert matched_votes == MatchedVotes(bytes([UNKNOWN]), {}, False, "position")
 
 
 def test_monitors_that_the_agents_list_lacked_are_unknown_but_leave_the_report_complete() -> None:
-    report = match_legacy(
+    matched_votes = match_legacy(
         to_wire(HTTP_MONITOR, OTHER_TCP_MONITOR, IPV6_MONITOR), status(HTTP_MONITOR, True)
     )
-    assert report == MatchedVotes(bytes([UP, UNKNOWN, UNKNOWN]), {}, True, "address")
+    assert matched_votes == MatchedVotes(bytes([UP, UNKNOWN, UNKNOWN]), {}, True, "address")
 
 
 def test_statuses_of_what_we_do_not_monitor_are_counted_and_dropped() -> None:
-    report = match_legacy(
+    matched_votes = match_legacy(
         to_wire(HTTP_MONITOR), status(OTHER_TCP_MONITOR, False), status(HTTP_MONITOR, True)
     )
-    assert report == MatchedVotes(bytes([UP]), {}, True, "address", unmatched_count=1)
+    assert matched_votes == MatchedVotes(bytes([UP]), {}, True, "address", unmatched_count=1)
 
 
 def test_legacy_status_is_never_matched_to_rich_only_monitor() -> None:
     """READY has the ip:port of OTHER, but an old agent never requested its path."""
     monitors = to_wire(OTHER_TCP_MONITOR, READY_MONITOR)
     assert match_legacy(monitors, status(OTHER_TCP_MONITOR, False)).votes == bytes([DOWN, UNKNOWN])
-    report = match_legacy(monitors, status(OTHER_TCP_MONITOR, True), status(READY_MONITOR, True))
-    assert report.votes == bytes([UP, UNKNOWN])
+    matched_votes = match_legacy(
+        monitors, status(OTHER_TCP_MONITOR, True), status(READY_MONITOR, True)
+    )
+    assert matched_votes.votes == bytes([UP, UNKNOWN])
 
 
 def test_a_monitor_in_several_slots_has_one_vote_when_they_agree() -> None:
     monitors = to_wire(HTTP_MONITOR, OTHER_TCP_MONITOR, slots=(0, 1, 0))
-    report = match_legacy(
+    matched_votes = match_legacy(
         monitors,
         status(HTTP_MONITOR, True),
         status(OTHER_TCP_MONITOR, True),
         status(HTTP_MONITOR, True),
     )
-    assert report == MatchedVotes(bytes([UP, UP]), {}, True, "position")
+    assert matched_votes == MatchedVotes(bytes([UP, UP]), {}, True, "position")
 
 
 def test_a_monitor_in_several_slots_is_unknown_when_they_disagree() -> None:
@@ -214,10 +218,10 @@ def test_a_monitor_in_several_slots_is_unknown_when_they_disagree() -> None:
         (down_status, up_status, down_status),
     ):
         status_a, status_b, status_c = statuses
-        report = match_legacy(
+        matched_votes = match_legacy(
             monitors, status_a, status(OTHER_TCP_MONITOR, True), status_b, status_c
         )
-        assert report == MatchedVotes(
+        assert matched_votes == MatchedVotes(
             bytes([UNKNOWN, UP]), {0: CONTRADICTION_REASON}, True, "position"
         )
 
@@ -240,14 +244,14 @@ def test_position_and_address_agree_wherever_every_address_has_one_monitor(
         EMPTY_STATUS if is_healthy is None else status(monitor, is_healthy)
         for monitor, is_healthy in zip(monitors, health_states, strict=True)
     ]
-    report = match_legacy(to_wire(*monitors), *statuses)
+    matched_votes = match_legacy(to_wire(*monitors), *statuses)
     shuffled_statuses = data.draw(st.permutations(statuses))
-    shuffled_report = match_legacy(to_wire(*monitors), *shuffled_statuses, trust_position=False)
-    assert (report.votes, report.is_complete) == (
-        shuffled_report.votes,
-        shuffled_report.is_complete,
+    shuffled_votes = match_legacy(to_wire(*monitors), *shuffled_statuses, trust_position=False)
+    assert (matched_votes.votes, matched_votes.is_complete) == (
+        shuffled_votes.votes,
+        shuffled_votes.is_complete,
     )
-    assert list(report.votes) == [
+    assert list(matched_votes.votes) == [
         {None: UNKNOWN, True: UP, False: DOWN}[state] for state in health_states
     ]
 
@@ -270,12 +274,12 @@ def test_rich_statuses_are_matched_by_id_in_any_order() -> None:
 
 
 def test_rich_statuses_of_removed_monitors_are_ignored() -> None:
-    report = match_rich(
+    matched_votes = match_rich(
         to_wire(HTTP_MONITOR),
         status(OTHER_TCP_MONITOR, False, id=OTHER_TCP_MONITOR.id),
         status(HTTP_MONITOR, True, id=HTTP_MONITOR.id),
     )
-    assert report == MatchedVotes(bytes([UP]), {}, True, "id", unmatched_count=1)
+    assert matched_votes == MatchedVotes(bytes([UP]), {}, True, "id", unmatched_count=1)
 
 
 def test_status_for_old_monitor_id_does_not_match_changed_monitor() -> None:
@@ -287,12 +291,12 @@ def test_status_for_old_monitor_id_does_not_match_changed_monitor() -> None:
 
 def test_rich_blank_statuses_make_the_report_incomplete() -> None:
     monitors = to_wire(HTTP_MONITOR, OTHER_TCP_MONITOR)
-    report = match_rich(
+    matched_votes = match_rich(
         monitors,
         {**EMPTY_STATUS, "id": HTTP_MONITOR.id},
         status(OTHER_TCP_MONITOR, True, id=OTHER_TCP_MONITOR.id),
     )
-    assert report == MatchedVotes(bytes([UNKNOWN, UP]), {}, False, "id")
+    assert matched_votes == MatchedVotes(bytes([UNKNOWN, UP]), {}, False, "id")
 
 
 def test_duplicate_id_is_one_vote_if_consistent_and_otherwise_unknown() -> None:
@@ -317,8 +321,8 @@ def test_duplicate_id_is_one_vote_if_consistent_and_otherwise_unknown() -> None:
     ],
 )
 def test_messages_are_bounded_and_printable(message: str, expected_text: str | None) -> None:
-    report = match_legacy(to_wire(HTTP_MONITOR), status(HTTP_MONITOR, False, message))
-    assert reason_texts(report.reasons).get(0) == expected_text
+    matched_votes = match_legacy(to_wire(HTTP_MONITOR), status(HTTP_MONITOR, False, message))
+    assert reason_texts(matched_votes.reasons).get(0) == expected_text
 
 
 def test_healthy_status_keeps_no_message() -> None:
@@ -327,12 +331,12 @@ def test_healthy_status_keeps_no_message() -> None:
 
 def test_number_of_sanitized_messages_is_limited() -> None:
     monitors = [Monitor("tcp", f"10.0.{n // 250}.{n % 250}", 80) for n in range(1000)]
-    report = match_legacy(
+    matched_votes = match_legacy(
         to_wire(*monitors), *(status(monitor, False, "a\tb") for monitor in monitors)
     )
-    assert report.votes == bytes([DOWN]) * 1000
-    assert str(report.reasons[0]) == "a b"
-    assert report.reasons[999] == UNPRINTABLE_REASON
+    assert matched_votes.votes == bytes([DOWN]) * 1000
+    assert str(matched_votes.reasons[0]) == "a b"
+    assert matched_votes.reasons[999] == UNPRINTABLE_REASON
 
 
 @pytest.mark.parametrize(

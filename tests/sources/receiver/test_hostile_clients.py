@@ -18,13 +18,13 @@ from tests.sources.receiver.harness import HTTP_MONITOR, ReceiverHarness, runnin
 STRICT_LIMITS = replace(HTTP_LIMITS, handshake_s=0.2, header_s=0.2, body_s=0.2, linger_s=0.1)
 
 
-async def open_tcp(server: ReceiverHarness) -> trio.SocketStream:
-    return await trio.open_tcp_stream("127.0.0.1", server.receiver.port)
+async def open_tcp(harness: ReceiverHarness) -> trio.SocketStream:
+    return await trio.open_tcp_stream("127.0.0.1", harness.receiver.port)
 
 
-async def open_tls(server: ReceiverHarness) -> trio.SSLStream[trio.SocketStream]:
-    context = client_context(server.authority.issue(common_name="fra-1"))
-    address = ("127.0.0.1", server.receiver.port)
+async def open_tls(harness: ReceiverHarness) -> trio.SSLStream[trio.SocketStream]:
+    context = client_context(harness.authority.issue(common_name="fra-1"))
+    address = ("127.0.0.1", harness.receiver.port)
     stream = await trio.open_ssl_over_tcp_stream(*address, ssl_context=context)
     await stream.do_handshake()
     return stream
@@ -73,10 +73,10 @@ async def test_malicious_agent_does_not_affect_other_agents(
     payload, expected_status = HOSTILE_REQUESTS[case_name]
     async with running_receiver(
         ReceiverHarness(tmp_path, HTTP_MONITOR, limits=STRICT_LIMITS)
-    ) as server:
-        stream = await open_tls(server)
+    ) as harness:
+        stream = await open_tls(harness)
         await stream.send_all(payload)
-        async with server.client() as client:
+        async with harness.client() as client:
             assert (await client.post("", json=[status(HTTP_MONITOR, True)])).status_code == 200
         if case_name in {"silent", "half a head", "half a body"}:
             mock_clock.rate = 1.0
@@ -88,8 +88,8 @@ async def test_malicious_agent_does_not_affect_other_agents(
             [expected_status] if expected_status else []
         )
         await trio.aclose_forcefully(stream)
-        assert [report.votes for report in server.reports] == [bytes([UP])]
-        assert server.receiver.counters["errors"] == 0
+        assert [report.votes for report in harness.reports] == [bytes([UP])]
+        assert harness.receiver.counters["errors"] == 0
 
 
 @pytest.mark.parametrize(
@@ -100,28 +100,29 @@ async def test_non_tls_client_is_disconnected(
 ) -> None:
     async with running_receiver(
         ReceiverHarness(tmp_path, HTTP_MONITOR, limits=STRICT_LIMITS)
-    ) as server:
-        stream = await open_tcp(server)
+    ) as harness:
+        stream = await open_tcp(harness)
         if payload:
             await stream.send_all(payload)
         mock_clock.rate = 1.0
         await read_all(stream)
         await stream.aclose()
         mock_clock.rate = 0.0  # for the honest agent
-        async with server.client() as client:
+        async with harness.client() as client:
             assert (await client.get("")).status_code == 200
-        refusals = server.receiver.http.rejections
+        rejection_counts = harness.receiver.http.rejections
         assert (
-            refusals[RejectionReason.HANDSHAKE_FAILED] + refusals[RejectionReason.HANDSHAKE_TIMEOUT]
+            rejection_counts[RejectionReason.HANDSHAKE_FAILED]
+            + rejection_counts[RejectionReason.HANDSHAKE_TIMEOUT]
             == 1
         )
 
 
 async def test_idle_connections_do_not_exhaust_connection_limit(tmp_path: Path) -> None:
     limits = replace(HTTP_LIMITS, connections_max=8, connections_per_peer_max=8)
-    async with running_receiver(ReceiverHarness(tmp_path, HTTP_MONITOR, limits=limits)) as server:
-        idle_streams = [await open_tcp(server) for _ in range(30)]
-        async with server.client() as client:
+    async with running_receiver(ReceiverHarness(tmp_path, HTTP_MONITOR, limits=limits)) as harness:
+        idle_streams = [await open_tcp(harness) for _ in range(30)]
+        async with harness.client() as client:
             assert (await client.get("")).status_code == 200
         for stream in idle_streams:
             await stream.aclose()

@@ -85,9 +85,9 @@ async def test_posts_above_rate_limit_are_coalesced_to_latest(
 ) -> None:
     for _ in range(BURST_SIZE):
         await intake_harness.submit(nursery, intake_harness.make_post(True, True))
-    async with trio.open_nursery() as senders:
+    async with trio.open_nursery() as sender_nursery:
         for is_healthy in (True, True, False):
-            senders.start_soon(
+            sender_nursery.start_soon(
                 intake_harness.submit, nursery, intake_harness.make_post(is_healthy, True)
             )
             await trio.testing.wait_all_tasks_blocked()
@@ -125,9 +125,11 @@ async def test_post_beyond_queue_limit_is_throttled_but_latest_is_kept(
 ) -> None:
     for _ in range(BURST_SIZE):
         await intake_harness.submit(nursery, intake_harness.make_post(True, True))
-    async with trio.open_nursery() as senders:
+    async with trio.open_nursery() as sender_nursery:
         for _ in range(WAITING_POSTS_MAX):
-            senders.start_soon(intake_harness.submit, nursery, intake_harness.make_post(True, True))
+            sender_nursery.start_soon(
+                intake_harness.submit, nursery, intake_harness.make_post(True, True)
+            )
         await trio.testing.wait_all_tasks_blocked()
         with pytest.raises(PostRateExceeded):
             await intake_harness.submit(nursery, intake_harness.make_post(False, True))
@@ -138,9 +140,9 @@ async def test_post_beyond_queue_limit_is_throttled_but_latest_is_kept(
 async def test_sustained_flood_is_delivered_at_allowed_rate(
     intake_harness: IntakeHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
-    async with trio.open_nursery() as flood:
+    async with trio.open_nursery() as flood_nursery:
         for n in range(1000):
-            flood.start_soon(
+            flood_nursery.start_soon(
                 intake_harness.submit, nursery, intake_harness.make_post(n % 2 == 0, True)
             )
             await trio.sleep(0.004)
@@ -158,9 +160,9 @@ async def test_a_newer_post_never_overtakes_an_older_one(
     intake_harness: IntakeHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     intake_harness.delay_s = 0.5
-    async with trio.open_nursery() as senders:
+    async with trio.open_nursery() as sender_nursery:
         for is_healthy in (True, False, True, False):
-            senders.start_soon(
+            sender_nursery.start_soon(
                 intake_harness.submit, nursery, intake_harness.make_post(is_healthy, True)
             )
             await trio.testing.wait_all_tasks_blocked()

@@ -108,10 +108,10 @@ async def test_agent_that_has_not_posted_is_asked_for_a_report_once(
 
 async def test_newer_recheck_poll_supersedes_older(server: ReceiverHarness) -> None:
     queue, clock, unset_event = RecheckQueue(), Clock(), trio.Event()
-    responses: dict[int, list[str]] = {}
+    responses_by_poll: dict[int, list[str]] = {}
 
     async def poll(poll_id: int) -> None:
-        responses[poll_id] = await queue.wait(unset_event, clock)
+        responses_by_poll[poll_id] = await queue.wait(unset_event, clock)
 
     async with trio.open_nursery() as nursery:
         for poll_id in (1, 2):
@@ -119,7 +119,7 @@ async def test_newer_recheck_poll_supersedes_older(server: ReceiverHarness) -> N
             await trio.testing.wait_all_tasks_blocked()
         queue.add(["a"], clock.now().mono)
         await trio.testing.wait_all_tasks_blocked()
-        assert responses == {2: ["a"]}
+        assert responses_by_poll == {2: ["a"]}
         nursery.cancel_scope.cancel()
     queue.add(["old"], clock.now().mono - 60)
     queue.add(map(str, range(1000)), clock.now().mono)
@@ -344,24 +344,24 @@ async def test_port_in_use_raises_listen_error(server: ReceiverHarness, tmp_path
 
 
 async def test_missing_certificate_raises_tls_error(tmp_path: Path) -> None:
-    server = ReceiverHarness(tmp_path)
-    server.server_files.cert.unlink()  # type: ignore[union-attr]
+    harness = ReceiverHarness(tmp_path)
+    harness.server_files.cert.unlink()  # type: ignore[union-attr]
     with pytest.raises(TlsError, match=r"server\.crt cannot be read: No such file"):
-        await server.receiver.open()
+        await harness.receiver.open()
 
 
 async def test_port_is_released_on_shutdown(tmp_path: Path) -> None:
-    server = ReceiverHarness(tmp_path)
-    async with running_receiver(server):
-        address = ("127.0.0.1", server.receiver.port)
+    harness = ReceiverHarness(tmp_path)
+    async with running_receiver(harness):
+        address = ("127.0.0.1", harness.receiver.port)
     with pytest.raises(OSError, match=r"refused|failed"):
         await trio.open_tcp_stream(*address)
 
 
 async def test_a_receiver_that_never_ran_can_be_closed(tmp_path: Path) -> None:
-    server = ReceiverHarness(tmp_path)
-    await server.receiver.open()
-    await server.receiver.aclose()
+    harness = ReceiverHarness(tmp_path)
+    await harness.receiver.open()
+    await harness.receiver.aclose()
 
 
 def test_idle_timeout_and_settle_time_exceed_agent_intervals() -> None:

@@ -19,10 +19,10 @@ class Fleet:
 
     def __init__(self, directory: Path) -> None:
         self.instance = DaemonHarness(directory)
-        self.pki = Authority(directory / "pki")
+        self.authority = Authority(directory / "pki")
         self.port = free_port()
-        self.agents: dict[str, Process] = {}
-        server_files = self.pki.issue("127.0.0.1", name="server")
+        self.agents_by_name: dict[str, Process] = {}
+        server_files = self.authority.issue("127.0.0.1", name="server")
         self.instance.more = (
             f'agents = ["t1", "ams", "waw"]\nhealthd-listen = "127.0.0.1:{self.port}"\n'
             f'healthd-ca = "{server_files.ca}"\nhealthd-crt = "{server_files.cert}"\n'
@@ -31,21 +31,21 @@ class Fleet:
         self.instance.configure()
 
     def start_agent(self, name: str, certificate_name: str | None = None) -> None:
-        tls_files = self.pki.issue(
+        tls_files = self.authority.issue(
             f"{certificate_name or name}.agents.test", common_name=certificate_name or name
         )
         upstream = f"https://127.0.0.1:{self.port}/"
         flags = ["-name", name, "-upstream", upstream, "-ca", tls_files.ca, "-crt", tls_files.cert]
         flags += ["-key", tls_files.key, "-keep-alive", "1"]
         with (self.instance.directory / f"{name}.log").open("ab") as log:
-            self.agents[name] = Process("agent", *map(str, flags), stderr=log)
+            self.agents_by_name[name] = Process("agent", *map(str, flags), stderr=log)
 
     def votes(self, endpoint: int) -> dict[str, str]:
         agent_votes = self.instance.json("endpoints")[endpoint]["votes"]
         return {agent: vote["vote"] for agent, vote in agent_votes.items()}
 
     def close(self) -> None:
-        for process in self.agents.values():
+        for process in self.agents_by_name.values():
             process.kill()
             process.wait()
         self.instance.close()
@@ -70,8 +70,8 @@ def test_agents_vote_and_the_majority_moves_dns(fleet: Fleet) -> None:
     instance.wait_octets("1")
     instance.endpoints[1].up()
     instance.wait_octets("1", "2")
-    fleet.agents["waw"].terminate()
-    assert fleet.agents["waw"].wait(timeout=WAIT_TIMEOUT_S) == 0
+    fleet.agents_by_name["waw"].terminate()
+    assert fleet.agents_by_name["waw"].wait(timeout=WAIT_TIMEOUT_S) == 0
     instance.endpoints[1].down()
     instance.wait_octets("1")
 

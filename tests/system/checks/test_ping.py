@@ -19,9 +19,9 @@ __all__ = ["network"]
 ROUTE = ("agent", "server")
 
 
-def allow_ping(hosts: Network, group_range: str) -> None:
+def allow_ping(test_network: Network, group_range: str) -> None:
     script = f"echo {group_range} >/proc/sys/net/ipv4/ping_group_range"
-    subprocess.run([*hosts.hosts["agent"].command, "sh", "-c", script], check=True)
+    subprocess.run([*test_network.hosts["agent"].command, "sh", "-c", script], check=True)
 
 
 @pytest.fixture
@@ -31,9 +31,11 @@ def hosts(network: MakeNetwork) -> Network:
     return test_network
 
 
-def check_from_agent(hosts: Network, url: str, clock: MockClock | None = None) -> CheckResult:
+def check_from_agent(
+    test_network: Network, url: str, clock: MockClock | None = None
+) -> CheckResult:
     """Run one check from the agent's host. By default, time stands still."""
-    with hosts.hosts["agent"].inside():
+    with test_network.hosts["agent"].inside():
         context = CheckContext(TrustStore())
         return trio.run(check_once, Monitor.from_url(url), context, clock=clock or MockClock())
 

@@ -192,14 +192,14 @@ async def test_member_startup_failure_is_reported_immediately_with_its_cause(
 
 async def test_endpoint_can_be_made_unreachable_for_a_single_agent(nursery: trio.Nursery) -> None:
     async def response_to(agent_number: int) -> bytes:
-        async with await trio.open_tcp_stream("127.0.0.1", endpoint.port) as stream:
+        async with await trio.open_tcp_stream("127.0.0.1", server.port) as stream:
             await stream.send_all(b"GET / HTTP/1.1\r\nX-Agent: %d\r\n\r\n" % agent_number)
             return b"".join([chunk async for chunk in stream])
 
-    endpoint = DemoWebServer("192.0.2.1", free_port(), {3})
-    await endpoint.start(nursery)
+    server = DemoWebServer("192.0.2.1", free_port(), {3})
+    await server.start(nursery)
     assert await response_to(3) == b""
     assert (await response_to(1)).startswith(b"HTTP/1.1 200 ")
-    endpoint.blocked_agents.clear()
+    server.blocked_agents.clear()
     assert (await response_to(3)).startswith(b"HTTP/1.1 200 ")
-    endpoint.crash()
+    server.crash()

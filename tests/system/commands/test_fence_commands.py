@@ -185,14 +185,14 @@ def multi_zone_cli(named: StartNamed, tmp_path: Path, capsys: Capture) -> CliRun
     return cli
 
 
-def set_markers(cli: CliRunner, **markers: str | None) -> dict[str, str | None]:
+def set_markers(cli: CliRunner, **markers_by_label: str | None) -> dict[str, str | None]:
     """Set the markers of zones by their last label, and return the current markers."""
     assert isinstance(cli.dns_setup, BindSetup)
     named, current_markers = cli.dns_setup.named, dict[str, str | None]()
     for zone in ZONES:
         label = zone.rpartition(".")[2]
-        if label in markers:
-            text = markers[label]
+        if label in markers_by_label:
+            text = markers_by_label[label]
 
             def replace_marker(update: Any, zone: str = zone, text: str | None = text) -> None:
                 update.delete(f"_dnslb.{zone}.", "TXT")

@@ -104,8 +104,8 @@ def test_plan_reports_problems_that_would_block_the_write(tmp_path: Path) -> Non
                 os.link(instance.zone, tmp_path / "second-name")
             elif refusal:
                 (tmp_path / "second-name").unlink()
-                with instance.zone.open("a") as zone:
-                    zone.write("www IN NSEC www A NSEC\n")
+                with instance.zone.open("a") as zone_file:
+                    zone_file.write("www IN NSEC www A NSEC\n")
             result = run_plan(instance, "--json")
             assert result.returncode == 2, result.stdout + result.stderr
             plan_json = json.loads(result.stdout)
@@ -123,8 +123,8 @@ def test_plan_reports_problems_that_would_block_the_write(tmp_path: Path) -> Non
 
 def test_a_plan_is_applied_as_it_was_shown(tmp_path: Path) -> None:
     instance = DaemonHarness(tmp_path)
-    with instance.zone.open("a") as zone:
-        zone.write("www IN A 192.0.2.9\n")
+    with instance.zone.open("a") as zone_file:
+        zone_file.write("www IN A 192.0.2.9\n")
     try:
         instance.start()
         instance.wait(lambda: instance.json("status")["held_changes"] == 1)

@@ -147,9 +147,9 @@ def test_reload_applies_a_valid_file_and_keeps_old_config_for_an_invalid_one(
     instance.wait(lambda: "surprise" in instance.log)
     assert instance.json("endpoints")[1]["state"] == "up"
     removed_endpoint = instance.endpoints.pop()
-    refusal = instance.ctl("reload")
-    assert refusal.returncode == 1
-    assert "surprise" in refusal.stderr
+    refused_result = instance.ctl("reload")
+    assert refused_result.returncode == 1
+    assert "surprise" in refused_result.stderr
     instance.configure()
     result = instance.ctl("reload")
     assert (result.returncode, result.stderr) == (0, "")
@@ -260,9 +260,9 @@ def test_a_dry_run_writes_nothing_and_shows_what_it_would(instance: DaemonHarnes
     instance.start("-dry-run")
     instance.wait(lambda: instance.json("status")["pending_changes"] == 1)
     assert instance.zone.read_bytes() == zone_before
-    refusal = instance.ctl("drain", "192.0.2.1", "--reason", "x")
-    assert refusal.returncode == 1
-    assert "dry run" in refusal.stderr
+    refused_result = instance.ctl("drain", "192.0.2.1", "--reason", "x")
+    assert refused_result.returncode == 1
+    assert "dry run" in refused_result.stderr
 
 
 def test_plan_shows_changes_without_applying_them(instance: DaemonHarness) -> None:

@@ -49,8 +49,8 @@ def test_one_name_is_deleted_and_the_last_one_needs_approval(
     assert bind_setup.values(API) == BOTH_IPS
     alerts = json.loads(instance.ctl("--json", "status").stdout)["attention"]
     (held_id,) = (alert["subject"] for alert in alerts if alert["kind"] == "held-deletion")
-    approval = instance.ctl("approve", held_id)
-    assert approval.returncode == 0, approval.stderr
+    approve_result = instance.ctl("approve", held_id)
+    assert approve_result.returncode == 0, approve_result.stderr
     instance.wait(lambda: not bind_setup.values(API))
     assert instance.stop() == 0
     replay_result = daemons.run("replay", "--exact", "-cfg", str(instance.config))

@@ -23,8 +23,8 @@ FOREIGN_MARKER = marker.format_marker(FencingToken("them", 9_000_000_000, 3, "n0
 
 
 class FencedDeployment:
-    def __init__(self, named: StartNamed, directory: Path) -> None:
-        self.dns_setup = BindSetup(directory, named)
+    def __init__(self, start_named: StartNamed, directory: Path) -> None:
+        self.dns_setup = BindSetup(directory, start_named)
         self.instance = DaemonHarness(directory, publisher=self.dns_setup.toml)
         self.instance.more = 'verify-servers = "off"'
         self.instance.configure()

@@ -159,7 +159,7 @@ def foreign_records(server: Named) -> list[list[str]]:
 def test_names_always_resolve_through_a_year_of_operational_events(
     installation: Installation,
 ) -> None:
-    instance, endpoints = installation.instance, installation.endpoints_by_address
+    instance, endpoints_by_address = installation.instance, installation.endpoints_by_address
     installation.wait_until_all_resolve_to("192.0.2.1", "192.0.2.2")
     records_before = foreign_records(installation.named)
     pid = instance.process and instance.process.pid
@@ -169,9 +169,9 @@ def test_names_always_resolve_through_a_year_of_operational_events(
         rotate_the_key(installation)
         shadow_a_name(installation, watcher)
         change_the_policy(installation, watcher)
-        endpoints["192.0.2.3"].down()
+        endpoints_by_address["192.0.2.3"].down()
         installation.wait_until_all_resolve_to("192.0.2.2")
-        endpoints["192.0.2.3"].up()
+        endpoints_by_address["192.0.2.3"].up()
         installation.wait_until_all_resolve_to("192.0.2.2", "192.0.2.3")
     assert watcher.bad_responses == []
     assert sum(watcher.size_counts.values()) > len(NAMES)
@@ -184,8 +184,11 @@ def test_names_always_resolve_through_a_year_of_operational_events(
 def replace_an_address(installation: Installation, watcher: DnsWatcher) -> None:
     """The new one comes before the old one goes."""
     watcher.size_counts.clear()
-    endpoints = installation.endpoints_by_address
-    old_endpoint, endpoints["192.0.2.3"] = endpoints.pop("192.0.2.1"), Endpoint()
+    endpoints_by_address = installation.endpoints_by_address
+    old_endpoint, endpoints_by_address["192.0.2.3"] = (
+        endpoints_by_address.pop("192.0.2.1"),
+        Endpoint(),
+    )
     installation.reload()
     installation.wait_until_all_resolve_to("192.0.2.2", "192.0.2.3")
     old_endpoint.down()

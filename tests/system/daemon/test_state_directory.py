@@ -54,9 +54,9 @@ def test_instance_stops_writing_while_another_process_has_its_directory(
         other_owner = StateDirectory(tmp_path / "state")
     with other_owner:
         assert instance.wait_alert("state-directory")["severity"] == "critical"
-        refusal = instance.ctl("undrain", "192.0.2.1")
-        assert refusal.returncode == 4
-        assert "nothing was changed" in refusal.stderr
+        refused_result = instance.ctl("undrain", "192.0.2.1")
+        assert refused_result.returncode == 4
+        assert "nothing was changed" in refused_result.stderr
         instance.endpoints[1].down()
         instance.wait(lambda: instance.json("status")["endpoints"]["living"] == 1)
         assert "DNS updates stopped" in instance.log

@@ -102,11 +102,11 @@ def test_server_that_is_down_delays_no_change_and_is_named_until_it_responds(
     instance.wait_octets("1", "2")
     instance.wait(lambda: last_change(instance)["state"] == "published")
     server.stop()
-    for endpoint, octets in (
+    for change_endpoint, octets in (
         (instance.endpoints[1].down, ("1",)),
         (instance.endpoints[1].up, ("1", "2")),
     ):
-        endpoint()
+        change_endpoint()
         instance.wait_octets(*octets)
     alert = instance.wait_alert("not-published")
     assert alert["severity"] == "warning"

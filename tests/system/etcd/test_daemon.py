@@ -47,8 +47,8 @@ class Installation:
         self, *health_flags: bool, agents: tuple[str, ...] = AGENTS, age_s: float = 0.0
     ) -> None:
         for agent in agents:
-            votes = dict(zip(self.addresses, health_flags, strict=True))
-            self.store.put_report(agent, votes, age_s=age_s)
+            votes_by_address = dict(zip(self.addresses, health_flags, strict=True))
+            self.store.put_report(agent, votes_by_address, age_s=age_s)
 
     def assert_stable(self, *octets: str, duration_s: float = 1.0) -> None:
         deadline = time.monotonic() + duration_s

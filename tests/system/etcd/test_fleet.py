@@ -74,11 +74,11 @@ class GoHealthagent:
 class Fleet:
     def __init__(self, directory: Path, server: Etcd) -> None:
         self.instance = DaemonHarness(directory)
-        self.pki = Authority(directory / "pki")
-        self.healthd = StoringHealthd(self.pki.issue("127.0.0.1", name="healthd"), server)
+        self.authority = Authority(directory / "pki")
+        self.healthd = StoringHealthd(self.authority.issue("127.0.0.1", name="healthd"), server)
         self.processes: list[Process] = []
         self.port = free_port()
-        receiver_cert = self.pki.issue("127.0.0.1", name="receiver")
+        receiver_cert = self.authority.issue("127.0.0.1", name="receiver")
         self.instance.more = (
             f'agents = ["ams", "fra", "waw"]\netcd = "{server.url}"\n'
             f'healthd-listen = "127.0.0.1:{self.port}"\nhealthd-ca = "{receiver_cert.ca}"\n'
@@ -87,7 +87,7 @@ class Fleet:
         self.instance.configure()
 
     def issue_certificate(self, name: str) -> TlsFiles:
-        return self.pki.issue(f"{name}.agents.test", common_name=name)
+        return self.authority.issue(f"{name}.agents.test", common_name=name)
 
     def start_agent(self, name: str, upstream_url: str) -> None:
         files = self.issue_certificate(name)

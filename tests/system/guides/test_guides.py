@@ -137,11 +137,11 @@ def test_tutorial_shows_the_output_of_its_commands(network: MakeNetwork, tmp_pat
         for step, expected_output in zip(steps, code_blocks(page, "text"), strict=True):
             *setup_commands, command = step.splitlines()
             setup_output = user.run_step("\n".join(setup_commands))
-            for in_time in poll_attempts(WAIT_TIMEOUT_S):
+            for has_time_left in poll_attempts(WAIT_TIMEOUT_S):
                 output = setup_output + user.run_step(command)
                 if re.fullmatch(output_pattern(expected_output), output):
                     break
-                assert in_time, output
+                assert has_time_left, output
     finally:
         user.close()
 
@@ -163,9 +163,9 @@ def test_status_is_not_healthy_while_named_serves_a_different_zone_file(
     """The status becomes HEALTHY only once named serves the file that the tutorial writes."""
     host = network("host").hosts["host"]
     zone_copy = tmp_path / "copy.zone"
-    zone = re.search(r"example\.org\.zone <<'END'\n(.*?)END\n", FIRST_ZONE_SCRIPT, re.DOTALL)
-    assert zone is not None
-    zone_copy.write_text(zone[1])
+    zone_match = re.search(r"example\.org\.zone <<'END'\n(.*?)END\n", FIRST_ZONE_SCRIPT, re.DOTALL)
+    assert zone_match is not None
+    zone_copy.write_text(zone_match[1])
     server = DefaultPortNamed(host, zone_copy)
     user = TutorialUser(tmp_path, FIRST_ZONE_SCRIPT, host)
     headlines: list[str] = []
@@ -249,7 +249,7 @@ def test_rolling_deploy_stops_at_a_server_that_does_not_recover(tmp_path: Path) 
     try:
         instance.start()
         instance.wait_octets("1", "2", "3")
-        deployment = subprocess.Popen(
+        deploy_process = subprocess.Popen(
             ["sh", "-c", script],
             cwd=tmp_path,
             env={**os.environ, "PATH": path, "PYTHONPATH": str(ROOT)},
@@ -264,10 +264,10 @@ def test_rolling_deploy_stops_at_a_server_that_does_not_recover(tmp_path: Path) 
                 if octet == 1:
                     instance.endpoints[0].up()
                 restart_flag.unlink()
-            assert deployment.wait(WAIT_TIMEOUT_S) == 1
+            assert deploy_process.wait(WAIT_TIMEOUT_S) == 1
         finally:
             with contextlib.suppress(ProcessLookupError):
-                os.killpg(deployment.pid, signal.SIGKILL)
+                os.killpg(deploy_process.pid, signal.SIGKILL)
         assert not restart_flag.exists()
         assert instance.zone_octets() == {"1", "3"}
     finally:
@@ -294,10 +294,10 @@ def test_pod_hooks_drain_within_the_grace_period_and_clear_on_start() -> None:
 
 
 def wait_until(condition: Callable[[], bool]) -> None:
-    for in_time in poll_attempts(WAIT_TIMEOUT_S):
+    for has_time_left in poll_attempts(WAIT_TIMEOUT_S):
         if condition():
             return
-        assert in_time
+        assert has_time_left
 
 
 def read_if_exists(path: Path) -> str:

@@ -58,7 +58,7 @@ class MigrationHarness:
         self.autodns = AutoDnsSetup()
         self.autodns.api.is_limiter_on = False
         self.daemons: list[Process] = []
-        self.votes: dict[str, bool] = {}
+        self.votes_by_address: dict[str, bool] = {}
         self.stop_event = threading.Event()
         environment = {
             **os.environ,
@@ -86,14 +86,16 @@ class MigrationHarness:
         self.agent_thread.start()
 
     def vote(self, *, a_is_up: bool, b_is_up: bool) -> None:
-        self.votes = {f"{A}:80": a_is_up, f"{B}:80": b_is_up}
+        self.votes_by_address = {f"{A}:80": a_is_up, f"{B}:80": b_is_up}
         for agent in AGENTS:
-            self.server.put(agent, report_json(self.votes, at=time.time()))
+            self.server.put(agent, report_json(self.votes_by_address, at=time.time()))
 
     def repeat_votes(self) -> None:
         """Post unchanged statuses periodically, as agents do."""
         while not self.stop_event.wait(10):
-            self.vote(a_is_up=self.votes[f"{A}:80"], b_is_up=self.votes[f"{B}:80"])
+            self.vote(
+                a_is_up=self.votes_by_address[f"{A}:80"], b_is_up=self.votes_by_address[f"{B}:80"]
+            )
 
     def run(self, words: list[str]) -> subprocess.CompletedProcess[str]:
         return daemons.run(*words[1:], program=words[0], **self.where)

@@ -76,8 +76,8 @@ class PoolsHarness(DaemonHarness):
     def configure(self) -> None:
         super().configure()
         pools_toml = POOLS_TOML.replace("endpoints =", "up-after = 0\nendpoints =")
-        for address, server in zip((FRA_IP, IAD_IP), self.endpoints, strict=True):
-            local_monitor = f'"http://{HOST}:{server.port}/healthz", address = "{address}"'
+        for address, endpoint in zip((FRA_IP, IAD_IP), self.endpoints, strict=True):
+            local_monitor = f'"http://{HOST}:{endpoint.port}/healthz", address = "{address}"'
             pools_toml = pools_toml.replace(f'"http://{address}/healthz"', local_monitor)
         self.config.write_text(self.config.read_text().partition("[lb.")[0] + pools_toml)
 
@@ -141,9 +141,9 @@ class ApexHarness(DaemonHarness):
     def configure(self) -> None:
         super().configure()
         table = f"{PLAIN_NAME_TOML}up-after = 0\n"
-        for address, server in zip((FRA_IP, IAD_IP), self.endpoints, strict=True):
+        for address, endpoint in zip((FRA_IP, IAD_IP), self.endpoints, strict=True):
             local_monitor = (
-                f'{{ monitor = "http://{HOST}:{server.port}/healthz", address = "{address}" }}'
+                f'{{ monitor = "http://{HOST}:{endpoint.port}/healthz", address = "{address}" }}'
             )
             table = table.replace(f'"http://{address}/healthz"', local_monitor)
         self.config.write_text(self.config.read_text().partition("[lb.")[0] + table)

@@ -131,10 +131,10 @@ class Fleet:
         names = [f"r{i}" for i in range(1, size + 1)]
         self.server = server
         self.endpoints = [Endpoint() for _ in range(endpoints)]
-        self.replicas = {name: Replica(directory, name) for name in names}
+        self.replicas_by_name = {name: Replica(directory, name) for name in names}
 
     def __getitem__(self, name: str) -> Replica:
-        return self.replicas[name]
+        return self.replicas_by_name[name]
 
     def configure(self, replica: Replica) -> Path:
         endpoints_toml = ", ".join(
@@ -157,7 +157,7 @@ class Fleet:
 
     def start(self, *names: str, flags: tuple[str, ...] = ()) -> None:
         for name in names:
-            replica = self.replicas[name]
+            replica = self.replicas_by_name[name]
             with replica.log_file.open("ab") as log:
                 start_process = replica.release.start if replica.release else Process
                 replica.process = start_process(
@@ -174,12 +174,12 @@ class Fleet:
         return True
 
     def send_signal(self, name: str, signum: int) -> None:
-        process = self.replicas[name].process
+        process = self.replicas_by_name[name].process
         assert process is not None
         process.send_signal(signum)
 
     def stop(self, name: str, signum: int = signal.SIGTERM) -> int:
-        replica = self.replicas[name]
+        replica = self.replicas_by_name[name]
         assert replica.process is not None
         replica.process.send_signal(signum)
         exit_code = replica.process.wait(timeout=WAIT_TIMEOUT_S)
@@ -187,7 +187,7 @@ class Fleet:
         return exit_code
 
     def close(self) -> None:
-        for replica in self.replicas.values():
+        for replica in self.replicas_by_name.values():
             if replica.process is not None:
                 replica.process.kill()
                 replica.process.wait()
@@ -198,11 +198,11 @@ class Fleet:
     # --------------------------------------------------------------------------------- asking
 
     def ctl(self, name: str, *arguments: str) -> subprocess.CompletedProcess[str]:
-        return ctl(self.replicas[name].socket, *arguments)
+        return ctl(self.replicas_by_name[name].socket, *arguments)
 
     def status(self, name: str) -> Any:
         """Return the status without starting a process. Raises `Failed`."""
-        return Client(str(self.replicas[name].socket), 10.0).get("/status").value
+        return Client(str(self.replicas_by_name[name].socket), 10.0).get("/status").value
 
     def alert_text(self, name: str, kind: str) -> str:
         """Return the text of the alert of this kind, or "" if there is none."""
@@ -214,7 +214,7 @@ class Fleet:
         holders: list[str] = []
 
         def has_holder() -> bool:
-            name = find_leader(self.replicas.values(), self.status, exclude)
+            name = find_leader(self.replicas_by_name.values(), self.status, exclude)
             holders.extend([name] if name else [])
             return bool(holders)
 
@@ -223,7 +223,7 @@ class Fleet:
 
     def wait(self, condition: Callable[[], bool], timeout_s: float = WAIT_TIMEOUT_S) -> None:
         """Wait until the condition holds. The timeout only bounds a failing test."""
-        wait_for(self.replicas.values, condition, timeout_s)
+        wait_for(self.replicas_by_name.values, condition, timeout_s)
 
 
 @pytest.fixture

@@ -166,5 +166,5 @@ def _success_json(response: httpx.Response) -> KubeObject:
 def kube(
     kube_apiserver: KubeApiServer, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Namespace]:
-    with kube_apiserver.client(kube_apiserver.admin_token) as admin:
-        yield Namespace(kube_apiserver, admin, tmp_path_factory.mktemp("kube"))
+    with kube_apiserver.client(kube_apiserver.admin_token) as admin_client:
+        yield Namespace(kube_apiserver, admin_client, tmp_path_factory.mktemp("kube"))

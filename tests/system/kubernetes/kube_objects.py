@@ -48,9 +48,9 @@ def _success_json(response: httpx.Response) -> KubeObject:
     return response.json()
 
 
-def _merge_patch(admin: httpx.Client, path: str, patch: KubeObject) -> KubeObject:
+def _merge_patch(admin_client: httpx.Client, path: str, patch: KubeObject) -> KubeObject:
     headers = {"Content-Type": "application/merge-patch+json"}
-    return _success_json(admin.patch(path, json=patch, headers=headers))
+    return _success_json(admin_client.patch(path, json=patch, headers=headers))
 
 
 def node_status(addresses: list[tuple[str, str]], images: int = 0) -> KubeObject:
@@ -183,12 +183,12 @@ def define_gateways(kube: Namespace) -> None:
     Its ``status.addresses`` follows the type GatewayStatusAddress of the Gateway API, version v1.
     """
     text = {"type": "string", "minLength": 1, "maxLength": 253}
-    address = {
+    address_schema = {
         "type": "object",
         "required": ["value"],
         "properties": {"type": {**text, "default": "IPAddress"}, "value": text},
     }
-    addresses = {"type": "array", "maxItems": 16, "items": address}
+    addresses = {"type": "array", "maxItems": 16, "items": address_schema}
     properties = {
         "spec": {"type": "object", "x-kubernetes-preserve-unknown-fields": True},
         "status": {"type": "object", "properties": {"addresses": addresses}},
@@ -206,18 +206,23 @@ def define_routes(kube: Namespace) -> None:
     def array_schema(items: KubeObject) -> KubeObject:
         return {"type": "array", "items": items}
 
-    text = {"type": "string"}
+    string_schema = {"type": "string"}
     parent = object_schema(
-        group={**text, "default": GATEWAY_GROUP},
-        kind={**text, "default": "Gateway"},
-        namespace=text,
-        name=text,
+        group={**string_schema, "default": GATEWAY_GROUP},
+        kind={**string_schema, "default": "Gateway"},
+        namespace=string_schema,
+        name=string_schema,
     )
     condition = object_schema(
-        type=text, status=text, reason=text, observedGeneration={"type": "integer"}
+        type=string_schema,
+        status=string_schema,
+        reason=string_schema,
+        observedGeneration={"type": "integer"},
     )
-    entry = object_schema(parentRef=parent, controllerName=text, conditions=array_schema(condition))
-    spec = object_schema(hostnames=array_schema(text), parentRefs=array_schema(parent))
+    entry = object_schema(
+        parentRef=parent, controllerName=string_schema, conditions=array_schema(condition)
+    )
+    spec = object_schema(hostnames=array_schema(string_schema), parentRefs=array_schema(parent))
     _define_crd(
         kube, "HTTPRoute", {"spec": spec, "status": object_schema(parents=array_schema(entry))}
     )

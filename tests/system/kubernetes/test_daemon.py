@@ -27,7 +27,7 @@ class ReplicaDeployment:
     def __init__(self, fleet: Fleet, dns_setup: BindSetup) -> None:
         self.fleet, self.dns_setup = fleet, dns_setup
         self.foreign_records = dns_setup.foreign()
-        fleet.start(*fleet.replicas)
+        fleet.start(*fleet.replicas_by_name)
         self.wait_values(IP_A, IP_B)
         self._observer: DnsObserver | None = None
 
@@ -56,7 +56,7 @@ class ReplicaDeployment:
         return marker.parse_marker(text)
 
     def other_replica(self, name: str) -> str:
-        (other_name,) = self.fleet.replicas.keys() - {name}
+        (other_name,) = self.fleet.replicas_by_name.keys() - {name}
         return other_name
 
     def serial(self) -> object:
@@ -165,7 +165,7 @@ def pause_api_server(deployment: ReplicaDeployment) -> None:
     """No replica writes and DNS stays unchanged, and everything resumes when the server is back."""
     fleet = deployment.fleet
     fleet.server.pause()
-    names = list(fleet.replicas)
+    names = list(fleet.replicas_by_name)
     fleet.wait(lambda: all(fleet.status(name)["role"] != "leader" for name in names))
     serial = deployment.serial()
     deployment.fail_endpoint(IP_A)

@@ -155,9 +155,9 @@ def undeclare(deployment):
 
 def restart_without_an_api_server(deployment):
     deployment.ams.server.stop()
-    for name in deployment.cluster.member_hosts:
+    for name in deployment.cluster.hosts_by_name:
         deployment.cluster.stop(name)
-    for name in deployment.cluster.member_hosts:
+    for name in deployment.cluster.hosts_by_name:
         deployment.cluster.start(name)
     deployment.wait_alert(
         "endpoints-from", "keeps health-checking the 1 name that it last declared"

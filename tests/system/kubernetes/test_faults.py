@@ -73,7 +73,7 @@ class ReplicaDeployment:
     def __init__(self, fleet: Fleet, dns_setup: BindSetup, kube: Namespace) -> None:
         self.fleet, self.dns_setup = fleet, dns_setup
         self.admin = Administrator(kube)
-        fleet.start(*fleet.replicas)
+        fleet.start(*fleet.replicas_by_name)
         self.wait_values(IP_A, IP_B)
         self.holder = fleet.wait_for_holder()
 
@@ -117,7 +117,7 @@ def test_leader_survives_token_rotation_and_edits_of_lease_and_state(
 def rotate_tokens(deployment: ReplicaDeployment) -> None:
     """The Lease is kept when the old tokens are revoked."""
     kube = deployment.admin.kube
-    for name in deployment.fleet.replicas:
+    for name in deployment.fleet.replicas_by_name:
         token_file = deployment.fleet.server.kubeconfig(name).with_suffix(".token")
         revoked_token = token_file.read_text()
         kube.delete("ServiceAccount", name)
@@ -154,7 +154,7 @@ def corrupt_state(deployment: ReplicaDeployment) -> None:
     fleet.wait(lambda: "was damaged; rewritten" in fleet[deployment.holder].log)
     fleet.endpoints[0].down()
     deployment.wait_values(IP_B)
-    (follower,) = fleet.replicas.keys() - {deployment.holder}
+    (follower,) = fleet.replicas_by_name.keys() - {deployment.holder}
     fleet.wait(partial(lambda: fleet.alert_text(follower, "kubernetes-state") == ""))
     assert json.loads(admin.get(STATE_MAP)["data"][JSON_KEY])["format"] == 1
 

@@ -68,10 +68,10 @@ def trust_anchors(port: int) -> list[str]:
         return {rrset.rdtype: [record.to_text() for record in rrset] for rrset in rrsets}
 
     questions = [(ZONE, "DNSKEY"), (WWW, "CNAME"), *((target, "A") for target in TARGETS)]
-    for in_time in poll_attempts():
+    for has_time_left in poll_attempts():
         if all(dns.rdatatype.RRSIG in lookup(*question) for question in questions):
             break
-        assert in_time, "the zone was not signed"
+        assert has_time_left, "the zone was not signed"
     return lookup(ZONE, "DNSKEY")[dns.rdatatype.DNSKEY]
 
 
@@ -80,12 +80,16 @@ def resolve_www() -> str:
     response = dns.query.udp(
         dns.message.make_query(WWW, "A", want_dnssec=True), HOST, WAIT_TIMEOUT_S
     )
-    rrsets = {rrset.rdtype: rrset for rrset in response.answer}
+    rrsets_by_type = {rrset.rdtype: rrset for rrset in response.answer}
     if response.rcode() != dns.rcode.NOERROR:
         return dns.rcode.to_text(response.rcode())
-    if dns.rdatatype.CNAME not in rrsets or dns.rdatatype.A not in rrsets:
+    if dns.rdatatype.CNAME not in rrsets_by_type or dns.rdatatype.A not in rrsets_by_type:
         return "empty"
-    return rrsets[dns.rdatatype.CNAME][0].to_text() if response.flags & dns.flags.AD else "insecure"
+    return (
+        rrsets_by_type[dns.rdatatype.CNAME][0].to_text()
+        if response.flags & dns.flags.AD
+        else "insecure"
+    )
 
 
 class CnameDaemon(DaemonHarness):

@@ -108,12 +108,14 @@ def test_failover_takes_one_patch_and_three_calls(deployment: AutoDnsDeployment)
         deployment.wait_applied()
 
     assert deployment.request_methods_during(fail_endpoint) == ["GET", "PATCH", "GET"]
-    (patch,) = [request for request in deployment.api.requests if request.method == "PATCH"][-1:]
-    (removed_record,) = patch.body["resourceRecordsRem"]
-    assert (removed_record["value"], patch.body["resourceRecordsAdd"]) == ("192.0.2.1", [])
+    (patch_request,) = [
+        request for request in deployment.api.requests if request.method == "PATCH"
+    ][-1:]
+    (removed_record,) = patch_request.body["resourceRecordsRem"]
+    assert (removed_record["value"], patch_request.body["resourceRecordsAdd"]) == ("192.0.2.1", [])
     changes = deployment.instance.json("changes?all=1")
     plan_ids = [change["plan_id"] for change in changes if change["state"] == "applied"]
-    assert patch.headers["x-domainrobot-ctid"] in plan_ids
+    assert patch_request.headers["x-domainrobot-ctid"] in plan_ids
     assert deployment.instance.stop() == 0
     assert deployment.autodns.foreign() == foreign_records
     deployment.check_rate_limit()
@@ -146,11 +148,11 @@ def test_address_shared_by_zones_is_withdrawn_in_one_bulk_call(
     call_count = len(deployment.api.requests)
     deployment.instance.endpoints[0].down()
     wait_octets_in_all_zones("2")
-    patches = [
+    patch_requests = [
         request for request in deployment.api.requests[call_count:] if request.method == "PATCH"
     ]
-    assert [request.path for request in patches] == ["/bulk/zone"]
-    assert {entry["origin"] for entry in patches[0].body["objects"]} == set(zones)
+    assert [request.path for request in patch_requests] == ["/bulk/zone"]
+    assert {entry["origin"] for entry in patch_requests[0].body["objects"]} == set(zones)
     assert deployment.instance.stop() == 0
     deployment.check_rate_limit()
 
@@ -180,17 +182,17 @@ LONG_STORMS = [
 
 
 @pytest.mark.parametrize(
-    "storms", [SHORT_STORMS, pytest.param(LONG_STORMS, marks=pytest.mark.long)]
+    "fault_bursts", [SHORT_STORMS, pytest.param(LONG_STORMS, marks=pytest.mark.long)]
 )
 def test_zone_converges_despite_repeated_api_faults(
-    deployment: AutoDnsDeployment, storms: list[list[Fault]]
+    deployment: AutoDnsDeployment, fault_bursts: list[list[Fault]]
 ) -> None:
     foreign_records = deployment.autodns.foreign()
     deployment.start_and_stop_cleanly()
     deployment.instance.start()
     deployment.wait_octets("1", "2")
     endpoint = deployment.instance.endpoints[0]
-    for i, faults in enumerate(storms):
+    for i, faults in enumerate(fault_bursts):
         deployment.api.faults.extend(map(copy, faults))
         endpoint.up() if i % 2 else endpoint.down()
         deployment.instance.wait(lambda: not deployment.api.faults)
@@ -220,36 +222,34 @@ def test_restarts_in_a_loop_stay_within_the_budget(deployment: AutoDnsDeployment
 def test_rejected_password_suspends_calls_until_reload_and_is_never_shown(
     deployment: AutoDnsDeployment,
 ) -> None:
-    instance, api = deployment.instance, deployment.api
+    harness, api = deployment.instance, deployment.api
     deployment.start_and_stop_cleanly()
-    instance.start("-dump-http", "-debug")
+    harness.start("-dump-http", "-debug")
     deployment.wait_octets("1", "2")
     api.password = NEW_PASSWORD
-    instance.endpoints[0].down()
-    instance.wait(lambda: "credentials-rejected" in deployment.alerts_by_kind())
+    harness.endpoints[0].down()
+    harness.wait(lambda: "credentials-rejected" in deployment.alerts_by_kind())
     alert = deployment.alerts_by_kind()["credentials-rejected"]
     assert alert["severity"] == "critical"
     assert "SIGHUP" in alert["next"]
-    assert instance.ctl("status", "--check").returncode == 1
+    assert harness.ctl("status", "--check").returncode == 1
     request_count = len(api.requests)
-    instance.ctl("sync")
+    harness.ctl("sync")
     time.sleep(1.5)
     assert len(api.requests) == request_count
     deployment.password_file.write_text(f"{NEW_PASSWORD}\n")
-    assert instance.process is not None
-    instance.process.send_signal(signal.SIGHUP)
+    assert harness.process is not None
+    harness.process.send_signal(signal.SIGHUP)
     deployment.wait_octets("2")
-    instance.wait(lambda: "credentials-rejected" not in deployment.alerts_by_kind())
-    port = instance.json("status")["port"]
+    harness.wait(lambda: "credentials-rejected" not in deployment.alerts_by_kind())
+    port = harness.json("status")["port"]
     with urllib.request.urlopen(
         f"http://127.0.0.1:{port}/metrics", timeout=WAIT_TIMEOUT_S
     ) as response:
         metrics = response.read().decode()
-    outputs = [
-        instance.ctl(*args).stdout for args in (["--json", "status"], ["status"], ["events"])
-    ]
-    assert instance.stop() == 0
-    state_files = [path for path in (instance.directory / "state").rglob("*") if path.is_file()]
+    outputs = [harness.ctl(*args).stdout for args in (["--json", "status"], ["status"], ["events"])]
+    assert harness.stop() == 0
+    state_files = [path for path in (harness.directory / "state").rglob("*") if path.is_file()]
     decompressed_texts = [
         gzip.decompress(path.read_bytes()).decode() for path in state_files if path.suffix == ".gz"
     ]
@@ -257,9 +257,9 @@ def test_rejected_password_suspends_calls_until_reload_and_is_never_shown(
         *decompressed_texts,
         *(path.read_text(errors="replace") for path in state_files if path.suffix != ".gz"),
     ]
-    all_output = "\n".join([instance.log, metrics, *outputs, *state_texts])
-    assert "PATCH http://127.0.0.1" in instance.log
-    assert "authorization: ***" in instance.log
+    all_output = "\n".join([harness.log, metrics, *outputs, *state_texts])
+    assert "PATCH http://127.0.0.1" in harness.log
+    assert "authorization: ***" in harness.log
     for password in (PASSWORD, NEW_PASSWORD):
         basic_auth = b64encode(f"{USER}:{password}".encode()).decode()
         for secret in (password, basic_auth, password.replace('"', '\\"'), SESSION):

@@ -62,23 +62,23 @@ def test_failover_during_named_outage_is_applied_after_its_restart(
 
 
 def test_tsig_secret_never_appears_in_any_output(deployment: BindDeployment) -> None:
-    instance = deployment.instance
-    instance.start("-debug")
+    harness = deployment.instance
+    harness.start("-debug")
     deployment.wait_octets("1", "2")
     deployment.named.rndc("freeze", "example.org")
-    instance.endpoints[0].down()
-    instance.wait(lambda: "rndc thaw" in instance.ctl("status").stdout + instance.log)
+    harness.endpoints[0].down()
+    harness.wait(lambda: "rndc thaw" in harness.ctl("status").stdout + harness.log)
     outputs = [
-        instance.ctl("--json", command).stdout for command in ("status", "changes", "endpoints")
+        harness.ctl("--json", command).stdout for command in ("status", "changes", "endpoints")
     ]
-    outputs += [instance.ctl(*args).stdout for args in (("events",), ("why", WWW))]
-    port = instance.json("status")["port"]
+    outputs += [harness.ctl(*args).stdout for args in (("events",), ("why", WWW))]
+    port = harness.json("status")["port"]
     with urllib.request.urlopen(
         f"http://127.0.0.1:{port}/metrics", timeout=WAIT_TIMEOUT_S
     ) as response:
         outputs.append(response.read().decode())
-    assert instance.stop() == 0
-    all_output = "\n".join([*outputs, instance.log])
+    assert harness.stop() == 0
+    all_output = "\n".join([*outputs, harness.log])
     assert "example.org" in all_output
     for encoded_secret in (
         KEY.secret.decode(),
@@ -154,9 +154,9 @@ FOREIGN_RECORDS = "".join(
 )
 
 
-def override_only_config(instance: DaemonHarness) -> str:
+def override_only_config(harness: DaemonHarness) -> str:
     """Return a configuration whose endpoints are unchecked, so that only overrides decide."""
-    config_prefix = instance.config.read_text().partition("[lb.")[0]
+    config_prefix = harness.config.read_text().partition("[lb.")[0]
     lb_lines = "\n".join(
         f'"{name}" = [' + ", ".join(f'"none://10.0.{i}.{j}:80"' for j in range(1, 5)) + "]"
         for i, name in enumerate(NAMES)
@@ -174,8 +174,8 @@ def test_foreign_records_are_equal_after_many_random_flips(
 ) -> None:
     """Sixteen clients send overrides at once, so that changes to many names share one update."""
     server = named(NamedZone("example.org", FOREIGN_RECORDS))
-    instance = DaemonHarness(tmp_path, publisher=bind_toml(server, tmp_path))
-    instance.config.write_text(override_only_config(instance))
+    harness = DaemonHarness(tmp_path, publisher=bind_toml(server, tmp_path))
+    harness.config.write_text(override_only_config(harness))
 
     def record_lines(is_managed: bool) -> list[str]:
         prefixes = tuple(f"{name}. " for name in NAMES)
@@ -188,28 +188,28 @@ def test_foreign_records_are_equal_after_many_random_flips(
     foreign_records = record_lines(is_managed=False)
     assert len(foreign_records) >= 500
     serial = server.serial("example.org")
-    instance.start()
-    instance.wait(lambda: instance.json("status")["role"] == "leader")
+    harness.start()
+    harness.wait(lambda: harness.json("status")["role"] == "leader")
     try:
-        up_ips_by_name = flip_endpoints(instance, random.Random(7), flip_count)
+        up_ips_by_name = flip_endpoints(harness, random.Random(7), flip_count)
         expected_lines = {
             f"{name}. 60 IN A {address}" for name, ips in up_ips_by_name.items() for address in ips
         }
-        instance.wait(
+        harness.wait(
             lambda: (
                 {" ".join(line.split()) for line in record_lines(is_managed=True)} == expected_lines
             )
         )
-        assert instance.stop() == 0
+        assert harness.stop() == 0
     finally:
-        instance.close()
+        harness.close()
     assert record_lines(is_managed=False) == foreign_records
     # How many flips meet in one update is a matter of the machine; they were many updates.
     assert server.serial("example.org") - serial > 10
 
 
 def flip_endpoints(
-    instance: DaemonHarness, rng: random.Random, flip_count: int
+    harness: DaemonHarness, rng: random.Random, flip_count: int
 ) -> dict[str, set[str]]:
     """Force endpoints up and down, and return those that are up in the end, by name."""
     up_ips_by_name: dict[str, set[str]] = {name: set() for name in NAMES}
@@ -217,7 +217,7 @@ def flip_endpoints(
     flips += [(rng.choice(NAMES), rng.randint(1, 4)) for _ in range(flip_count)]
 
     def apply_flips(batch: list[tuple[str, int]]) -> None:
-        client = Client(str(instance.socket), 30.0)
+        client = Client(str(harness.socket), 30.0)
         for name, last_octet in batch:
             address = f"10.0.{NAMES.index(name)}.{last_octet}"
             # The last one stays: what happens without it is not what is tried here.

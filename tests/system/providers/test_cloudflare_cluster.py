@@ -23,7 +23,7 @@ def test_new_leader_restores_deleted_records_with_their_proxy_and_attributes(
     api = Cloudflare()
     api.add(WWW, IP_A, proxied=True, comment="first", settings={"ipv4_only": True})
     api.add(WWW, IP_B, proxied=True, comment="second", tags=["site:b"])
-    old_records = api.fields_at(WWW, *PRESERVED_FIELDS)
+    old_fields_by_content = api.fields_at(WWW, *PRESERVED_FIELDS)
     (tmp_path / "token").write_text(SECRET)
     with api.serving():
         provider_toml = (
@@ -41,7 +41,7 @@ def test_new_leader_restores_deleted_records_with_their_proxy_and_attributes(
         cluster.endpoints[1].up()
         cluster.wait(lambda: len(api.fields_at(WWW)) == 2)
         cluster.close()
-    assert api.fields_at(WWW, *PRESERVED_FIELDS) == old_records
+    assert api.fields_at(WWW, *PRESERVED_FIELDS) == old_fields_by_content
     assert "origin" not in api.served_outcomes(WWW)
     state_files = (path for path in cluster.directory.rglob("*") if path.is_file())
     assert [path for path in state_files if SECRET.encode() in path.read_bytes()] == []

@@ -37,18 +37,18 @@ def instance(tmp_path: Path, api: Cloudflare) -> Iterator[DaemonHarness]:
     harness.close()
 
 
-def start_and_adopt(instance: DaemonHarness, *flags: str) -> None:
+def start_and_adopt(harness: DaemonHarness, *flags: str) -> None:
     """Start the daemon, and wait until its stored state owns the records."""
-    instance.start(*flags)
+    harness.start(*flags)
     # After a clean stop, the next run need not wait for a predecessor's write.
-    assert instance.stop() == 0
-    instance.start(*flags)
-    state_path = instance.directory / "state" / "state.json"
-    instance.wait(lambda: IP_B in state_path.read_text())
+    assert harness.stop() == 0
+    harness.start(*flags)
+    state_path = harness.directory / "state" / "state.json"
+    harness.wait(lambda: IP_B in state_path.read_text())
 
 
-def check_provider(instance: DaemonHarness, *flags: str) -> tuple[int, str]:
-    result = daemons.run("check", "provider", "-cfg", str(instance.config), *flags)
+def check_provider(harness: DaemonHarness, *flags: str) -> tuple[int, str]:
+    result = daemons.run("check", "provider", "-cfg", str(harness.config), *flags)
     return result.returncode, " ".join((result.stdout + result.stderr).split())
 
 
@@ -69,18 +69,18 @@ def test_check_provider_names_the_missing_write_permission(
 def test_canary_reports_whether_a_stale_batch_is_rejected(
     instance: DaemonHarness, api: Cloudflare, checks_batch_ids: bool
 ) -> None:
-    api.checks_batch_ids, old_records = checks_batch_ids, dict(api.records)
+    api.checks_batch_ids, old_records_by_id = checks_batch_ids, dict(api.records_by_id)
     exit_code, output = check_provider(instance, "--canary", f"canary.{ZONE}")
     assert exit_code == 0
     assert ("Cloudflare itself also refused a stale write" in output) == checks_batch_ids
     assert "instead of" not in output
-    assert api.records == old_records
+    assert api.records_by_id == old_records_by_id
 
 
 def test_provider_table_with_zone_ids_survives_a_restart_and_a_rotated_token(
     instance: DaemonHarness, api: Cloudflare
 ) -> None:
-    api.may_list_zones, old_records = False, api.fields_at(WWW, *PRESERVED_FIELDS)
+    api.may_list_zones, old_fields_by_content = False, api.fields_at(WWW, *PRESERVED_FIELDS)
     instance.provider_toml = 'owner-id = "tests"\n'
     instance.more = (
         f'[provider.edge]\ntype = "cloudflare"\ncloudflare-url = "{api.url}"\n'
@@ -98,19 +98,19 @@ def test_provider_table_with_zone_ids_survives_a_restart_and_a_rotated_token(
     instance.endpoints[1].up()
     instance.start()
     instance.wait(lambda: IP_B in api.fields_at(WWW))
-    assert api.fields_at(WWW, *PRESERVED_FIELDS) == old_records
+    assert api.fields_at(WWW, *PRESERVED_FIELDS) == old_fields_by_content
     assert api.served_outcomes(WWW) == {"proxy"}
     assert SECRET not in instance.log
     assert api.token not in instance.log
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("proxied", [True, False])
+@pytest.mark.parametrize("is_proxied", [True, False])
 def test_switch_from_octodns_changes_no_record_and_holds_no_change(
-    instance: DaemonHarness, api: Cloudflare, proxied: bool
+    instance: DaemonHarness, api: Cloudflare, is_proxied: bool
 ) -> None:
     for address in (IP_A, IP_B):
-        api.edit(WWW, address, proxied=proxied)
+        api.edit(WWW, address, proxied=is_proxied)
     native_toml, instance.provider_toml = (
         instance.provider_toml,
         (
@@ -125,7 +125,7 @@ def test_switch_from_octodns_changes_no_record_and_holds_no_change(
     instance.endpoints[1].down()
     instance.wait(lambda: "event=applied" in instance.log)
     assert instance.stop() == 0
-    old_records, api.snapshots = api.fields_at(WWW, "id", *PRESERVED_FIELDS), []
+    old_fields_by_content, api.snapshots = api.fields_at(WWW, "id", *PRESERVED_FIELDS), []
 
     instance.provider_toml, instance.more = native_toml, ""
     instance.configure()
@@ -133,8 +133,8 @@ def test_switch_from_octodns_changes_no_record_and_holds_no_change(
     instance.wait(lambda: len(api.snapshots) >= 3)  # The marker is deleted, posted and patched.
     instance.endpoints[1].up()
     instance.wait(lambda: IP_B in api.fields_at(WWW))
-    assert api.fields_at(WWW, "id", *PRESERVED_FIELDS)[IP_A] == old_records[IP_A]
-    assert api.fields_at(WWW, "ttl", "proxied") == {IP_A: (1, proxied), IP_B: (1, proxied)}
+    assert api.fields_at(WWW, "id", *PRESERVED_FIELDS)[IP_A] == old_fields_by_content[IP_A]
+    assert api.fields_at(WWW, "ttl", "proxied") == {IP_A: (1, is_proxied), IP_B: (1, is_proxied)}
     assert all(
         IP_A in {record["content"] for record in snapshot.values()} for snapshot in api.snapshots
     )

@@ -52,12 +52,12 @@ SWITCH_COUNT = 100
 
 def allow_updates(powerdns_directory: Path) -> None:
     """Let `KEY` update the zone at PowerDNS."""
-    pdnsutil = [require_program("pdnsutil"), f"--config-dir={powerdns_directory}"]
+    pdnsutil_command = [require_program("pdnsutil"), f"--config-dir={powerdns_directory}"]
     for arguments in (
         ("import-tsig-key", KEY.name, KEY.algorithm, base64.b64encode(KEY.secret).decode()),
         ("set-meta", ZONE, "TSIG-ALLOW-DNSUPDATE", KEY.name),
     ):
-        subprocess.run([*pdnsutil, *arguments], check=True, capture_output=True)
+        subprocess.run([*pdnsutil_command, *arguments], check=True, capture_output=True)
 
 
 @pytest.fixture(params=["bind", "bind-inline-signing", "knot", "powerdns", "powerdns-rfc2136"])
@@ -141,8 +141,8 @@ def test_record_that_displaces_the_cname_is_reported_and_blocks_only_that_name(
     api_endpoints_toml = ", ".join(
         f'{{ monitor = "{url}", address = "192.0.2.{i}" }}' for i, url in enumerate(urls)
     )
-    with daemon.config.open("a") as config:
-        config.write(f'[lb."api.{ZONE}"]\nendpoints = [{api_endpoints_toml}]\n')
+    with daemon.config.open("a") as config_file:
+        config_file.write(f'[lb."api.{ZONE}"]\nendpoints = [{api_endpoints_toml}]\n')
 
     def record_values(name: str) -> list[str]:
         lines = (line.split() for line in server.records(ZONE))

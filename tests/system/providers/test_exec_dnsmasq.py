@@ -83,6 +83,10 @@ def test_canary_passes_with_dnsmasq(instance: DaemonHarness) -> None:
 
 
 def test_settings_that_init_writes_for_exec_can_be_loaded() -> None:
-    flags = {"exec-command": "x 'y z'", "exec-zones": "a.example,b.example", "exec-shared": ""}
-    section = load_provider_config({"provider": "exec", **flags}).section
+    value_by_flag = {
+        "exec-command": "x 'y z'",
+        "exec-zones": "a.example,b.example",
+        "exec-shared": "",
+    }
+    section = load_provider_config({"provider": "exec", **value_by_flag}).section
     assert section == ExecConfig(command="x 'y z'", zones=("a.example", "b.example"), shared=True)

@@ -31,8 +31,8 @@ class OctodnsDeployment:
             'octodns-class = "octodns.provider.yaml.YamlProvider"\n'
         )
         self.instance = DaemonHarness(directory, publisher=provider_toml)
-        with self.instance.config.open("a") as config:
-            config.write(
+        with self.instance.config.open("a") as config_file:
+            config_file.write(
                 f'[octodns]\ndirectory = "{zone_dir}"\nenforce_order = false\n'
                 'escaped_semicolons = false\ndnslb-accept-writes = "zone"\n'
             )
@@ -63,24 +63,24 @@ def deployment(tmp_path: Path) -> Iterator[OctodnsDeployment]:
 def test_failover_and_recovery_leave_foreign_records_unchanged(
     deployment: OctodnsDeployment,
 ) -> None:
-    instance = deployment.instance
+    harness = deployment.instance
     # A first run that ends cleanly, so that the second need not wait for a predecessor's write.
-    instance.start()
-    assert instance.stop() == 0
-    instance.start()
+    harness.start()
+    assert harness.stop() == 0
+    harness.start()
     deployment.wait_octets("1", "2")
     assert deployment.zone["_dnslb"]["value"].startswith("dnslb owner=tests epoch=")
-    instance.endpoints[1].down()
+    harness.endpoints[1].down()
     deployment.wait_octets("1")
-    instance.endpoints[1].up()
+    harness.endpoints[1].up()
     deployment.wait_octets("1", "2")
-    status = instance.json("status")
+    status = harness.json("status")
     assert (status["provider"], status["fenced"]) == ("octodns", False)
     assert {name: deployment.zone[name] for name in FOREIGN_RECORDS} == {
         "": {"type": "NS", "values": ["ns1.example.net.", "ns2.example.net."]},
         "mail": {"type": "A", "value": "198.51.100.25"},
     }
-    assert instance.stop(signal.SIGTERM) == 0
+    assert harness.stop(signal.SIGTERM) == 0
     deployment.wait_octets("1", "2")
 
 
@@ -93,25 +93,25 @@ def test_externally_removed_records_are_detected_by_querying_name_servers(
         f'verify-servers = "127.0.0.1:{server.port}"\n'
         'octodns-class = "octodns_bind.Rfc2136Provider"\n'
     )
-    instance = DaemonHarness(tmp_path, publisher=provider_toml)
-    with instance.config.open("a") as config:
-        config.write(
+    harness = DaemonHarness(tmp_path, publisher=provider_toml)
+    with harness.config.open("a") as config_file:
+        config_file.write(
             f'[octodns]\nhost = "127.0.0.1"\nport = {server.port}\ndnslb-zones = "example.org"\n'
             f'key_name = "{KEY.name}."\nkey_algorithm = "{KEY.algorithm}"\n'
             f'key_secret = "{b64encode(KEY.secret).decode()}"\n'
         )
     try:
         # After a clean end, the next run need not wait for a predecessor's write.
-        instance.start()
-        assert instance.stop() == 0
-        instance.start()
-        instance.wait(lambda: "event=published" in instance.log)
+        harness.start()
+        assert harness.stop() == 0
+        harness.start()
+        harness.wait(lambda: "event=published" in harness.log)
         server.change("example.org", lambda update: update.delete("www", "A"))
         assert "192.0.2.1" not in " ".join(server.records("example.org"))
         # Without the name servers this would take five minutes.
-        instance.wait(lambda: "192.0.2.1" in " ".join(server.records("example.org")))
+        harness.wait(lambda: "192.0.2.1" in " ".join(server.records("example.org")))
     finally:
-        instance.close()
+        harness.close()
 
 
 def test_missing_provider_class_raises_an_alert_with_install_advice(

@@ -35,7 +35,7 @@ def test_failover_and_recovery_leave_foreign_records_unchanged(
         expected_ips = [f"192.0.2.{octet}" for octet in octets]
         instance.wait(lambda: pdns.records(ZONE).get(WWW_A_KEY, (0, []))[1] == expected_ips)
 
-    foreign_records = pdns.records(ZONE)
+    foreign_by_key = pdns.records(ZONE)
     # A first run that ends cleanly, so that the second need not wait for a predecessor's write.
     instance.start()
     assert instance.stop() == 0
@@ -49,7 +49,7 @@ def test_failover_and_recovery_leave_foreign_records_unchanged(
     wait_octets(1, 2)
     status = instance.json("status")
     assert (status["provider"], status["fenced"]) == ("powerdns", False)
-    assert foreign_records.items() <= pdns.records(ZONE).items()
+    assert foreign_by_key.items() <= pdns.records(ZONE).items()
     assert API_KEY not in instance.log
 
 

@@ -20,11 +20,11 @@ def test_a_provider_that_is_down_delays_nothing_at_the_other(
     key_path = tmp_path / "tsig.key"
     key_path.write_text(key_statement(KEY))
     key_path.chmod(0o600)
-    instance = DaemonHarness(tmp_path, publisher='owner-id = "tests"\n')
-    instance.more = f"""
+    harness = DaemonHarness(tmp_path, publisher='owner-id = "tests"\n')
+    harness.more = f"""
         [provider.public]
         type = "file"
-        file-dir = "{instance.zone.parent}"
+        file-dir = "{harness.zone.parent}"
         verify-servers = "off"
         [provider.internal]
         type = "bind"
@@ -33,36 +33,36 @@ def test_a_provider_that_is_down_delays_nothing_at_the_other(
         bind-key-file = "{key_path}"
         verify-servers = "127.0.0.1:{server.port}"
         [lb]
-        "{DB_FQDN}" = ["http://127.0.0.1:{instance.endpoints[0].port}"]
+        "{DB_FQDN}" = ["http://127.0.0.1:{harness.endpoints[0].port}"]
     """
-    instance.configure()
+    harness.configure()
     try:
-        instance.start()
-        instance.wait_octets("1", "2")
-        instance.endpoints[1].down()
-        instance.wait_octets("1")
-        alert = instance.wait_alert("zone-unknown")
+        harness.start()
+        harness.wait_octets("1", "2")
+        harness.endpoints[1].down()
+        harness.wait_octets("1")
+        alert = harness.wait_alert("zone-unknown")
         assert DB_FQDN in alert["sentence"]
         server.start()
-        instance.wait(
+        harness.wait(
             lambda: any(
                 record.startswith(f"{DB_FQDN}. 60 IN A")
                 for record in server.records("corp.example")
             )
         )
-        instance.wait(lambda: instance.json(f"why/{DB_FQDN}")["changes"][0]["state"] == "published")
+        harness.wait(lambda: harness.json(f"why/{DB_FQDN}")["changes"][0]["state"] == "published")
         providers_by_zone = {
-            zone["name"]: zone["provider"] for zone in instance.json("status")["zones"]
+            zone["name"]: zone["provider"] for zone in harness.json("status")["zones"]
         }
         assert providers_by_zone == {"example.org": "public", "corp.example": "internal"}
-        assert "corp.example at internal" in instance.ctl("why", DB_FQDN).stdout
-        plan_result = run("plan", "-cfg", str(instance.config))
+        assert "corp.example at internal" in harness.ctl("why", DB_FQDN).stdout
+        plan_result = run("plan", "-cfg", str(harness.config))
         assert (plan_result.returncode, plan_result.stdout.splitlines()[-1]) == (
             0,
             "nothing would change",
         ), plan_result
-        result = run("check", "provider", "-cfg", str(instance.config))
+        result = run("check", "provider", "-cfg", str(harness.config))
         assert result.returncode == 0, result
         assert "internal (bind)" in result.stdout
     finally:
-        instance.close()
+        harness.close()

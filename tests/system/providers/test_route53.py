@@ -53,7 +53,7 @@ def check_provider(
 def test_canary_tests_the_condition_and_leaves_nothing_behind(
     aws: MotoRoute53, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    old_records = aws.rrsets()
+    old_rrsets_by_key = aws.rrsets()
     exit_code, report = check_provider(aws, tmp_path, capsys, "--canary", CANARY)
     assert (exit_code, report["canary"]["condition"], report["canary"]["left"]) == (
         0,
@@ -63,7 +63,7 @@ def test_canary_tests_the_condition_and_leaves_nothing_behind(
     messages = [finding["sentence"] for finding in report["findings"]]
     assert sum("also refused a stale write" in message for message in messages) == 1
     assert not any(message.startswith("unfenced") for message in messages)
-    assert aws.rrsets() == old_records
+    assert aws.rrsets() == old_rrsets_by_key
 
 
 def test_check_provider_names_the_missing_write_permission(
@@ -131,30 +131,30 @@ def test_switch_from_octodns_changes_no_record_and_holds_no_change(
     monkeypatch.setenv("AWS_DEFAULT_REGION", "us-east-1")
     aws.put(WWW, "A", 60, [])
     octodns_toml = 'provider = "octodns"\noctodns-class = "octodns_route53.Route53Provider"\n'
-    instance = DaemonHarness(tmp_path, endpoints=3, publisher=f'owner-id = "tests"\n{octodns_toml}')
+    harness = DaemonHarness(tmp_path, endpoints=3, publisher=f'owner-id = "tests"\n{octodns_toml}')
     try:
-        instance.start()
-        instance.wait(lambda: len(served_addresses()) == 3)
-        instance.endpoints[2].down()
-        instance.wait(lambda: len(instance.json(f"why/{WWW}")["published"] or ()) == 2)
-        assert instance.stop() == 0
+        harness.start()
+        harness.wait(lambda: len(served_addresses()) == 3)
+        harness.endpoints[2].down()
+        harness.wait(lambda: len(harness.json(f"why/{WWW}")["published"] or ()) == 2)
+        assert harness.stop() == 0
         old_records = record_history()[-1]
         aws.history.clear()
-        instance.provider_toml = f'owner-id = "tests"\nprovider = "route53"\n{provider_keys(aws)}'
-        instance.configure()
-        instance.start()
-        instance.wait(
-            lambda: aws.history != [] and instance.json(f"why/{WWW}")["published"] is not None
+        harness.provider_toml = f'owner-id = "tests"\nprovider = "route53"\n{provider_keys(aws)}'
+        harness.configure()
+        harness.start()
+        harness.wait(
+            lambda: aws.history != [] and harness.json(f"why/{WWW}")["published"] is not None
         )
         assert all(zone == old_records for zone in record_history())
-        assert instance.json("status")["held_changes"] == 0
-        instance.endpoints[2].up()
-        instance.wait(lambda: len(served_addresses()) == 3)
-        instance.endpoints[0].down()
-        instance.wait(lambda: served_addresses() == ["192.0.2.2", "192.0.2.3"])
-        assert "as unmanaged" not in instance.log
+        assert harness.json("status")["held_changes"] == 0
+        harness.endpoints[2].up()
+        harness.wait(lambda: len(served_addresses()) == 3)
+        harness.endpoints[0].down()
+        harness.wait(lambda: served_addresses() == ["192.0.2.2", "192.0.2.3"])
+        assert "as unmanaged" not in harness.log
     finally:
-        instance.close()
+        harness.close()
 
 
 @pytest.mark.long

@@ -31,16 +31,16 @@ def make_split_horizon_instance(tmp_path: Path, server: Named) -> DaemonHarness:
     key_path = tmp_path / "tsig.key"
     key_path.write_text(key_statement(KEY))
     key_path.chmod(0o600)
-    instance = DaemonHarness(tmp_path, publisher='owner-id = "tests"\n')
+    harness = DaemonHarness(tmp_path, publisher='owner-id = "tests"\n')
     endpoints_toml = ", ".join(
         f'{{ monitor = "http://127.0.0.1:{endpoint.port}", '
         f'address = {{ outside = "192.0.2.{i}", inside = "10.0.0.{i}" }} }}'
-        for i, endpoint in enumerate(instance.endpoints, 1)
+        for i, endpoint in enumerate(harness.endpoints, 1)
     )
-    instance.more = f"""
+    harness.more = f"""
         [provider.outside]
         type = "file"
-        file-dir = "{instance.zone.parent}"
+        file-dir = "{harness.zone.parent}"
         verify-servers = "off"
         [provider.inside]
         type = "bind"
@@ -50,16 +50,16 @@ def make_split_horizon_instance(tmp_path: Path, server: Named) -> DaemonHarness:
         [lb]
         "{INTRANET_NAME}" = [{endpoints_toml}]
     """
-    instance.configure()
-    return instance
+    harness.configure()
+    return harness
 
 
 def test_both_views_follow_one_health_while_one_of_them_is_down(
     tmp_path: Path, named: StartNamed
 ) -> None:
     server = named(NamedZone("example.org"))
-    instance = make_split_horizon_instance(tmp_path, server)
-    full_config = instance.config.read_text()
+    harness = make_split_horizon_instance(tmp_path, server)
+    full_config = harness.config.read_text()
     config_prefix, config_suffix = full_config.split("[provider.inside]")
     outside_config = re.sub(
         ', inside = "[^"]*"', "", config_prefix + config_suffix[config_suffix.index("[lb]") :]
@@ -74,7 +74,7 @@ def test_both_views_follow_one_health_while_one_of_them_is_down(
         }
 
     def outside_ips() -> set[str]:
-        records = (line.split() for line in instance.zone.read_text().splitlines())
+        records = (line.split() for line in harness.zone.read_text().splitlines())
         return {
             fields[-1]
             for fields in records
@@ -82,41 +82,41 @@ def test_both_views_follow_one_health_while_one_of_them_is_down(
         }
 
     try:
-        instance.config.write_text(outside_config)
-        instance.start()
-        instance.wait(lambda: outside_ips() == {"192.0.2.1", "192.0.2.2"})
+        harness.config.write_text(outside_config)
+        harness.start()
+        harness.wait(lambda: outside_ips() == {"192.0.2.1", "192.0.2.2"})
         assert inside_ips() == set()
-        instance.config.write_text(full_config)
-        assert instance.ctl("reload").returncode == 0
-        instance.wait(lambda: inside_ips() == {"10.0.0.1", "10.0.0.2"})
-        instance.endpoints[0].down()
-        instance.wait(lambda: (inside_ips(), outside_ips()) == ({"10.0.0.2"}, {"192.0.2.2"}))
+        harness.config.write_text(full_config)
+        assert harness.ctl("reload").returncode == 0
+        harness.wait(lambda: inside_ips() == {"10.0.0.1", "10.0.0.2"})
+        harness.endpoints[0].down()
+        harness.wait(lambda: (inside_ips(), outside_ips()) == ({"10.0.0.2"}, {"192.0.2.2"}))
         server.stop()
-        instance.endpoints[0].up()
-        instance.wait(lambda: outside_ips() == {"192.0.2.1", "192.0.2.2"})
+        harness.endpoints[0].up()
+        harness.wait(lambda: outside_ips() == {"192.0.2.1", "192.0.2.2"})
         server.start()
-        instance.wait(lambda: inside_ips() == {"10.0.0.1", "10.0.0.2"})
+        harness.wait(lambda: inside_ips() == {"10.0.0.1", "10.0.0.2"})
         why_path = f"why/{INTRANET_NAME}@inside"
-        instance.wait(lambda: instance.json(why_path)["changes"][0]["state"] == "published")
+        harness.wait(lambda: harness.json(why_path)["changes"][0]["state"] == "published")
         assert (
-            "example.org@inside at inside" in instance.ctl("why", f"{INTRANET_NAME}@inside").stdout
+            "example.org@inside at inside" in harness.ctl("why", f"{INTRANET_NAME}@inside").stdout
         )
-        assert instance.ctl("drain", "10.0.0.1", "--reason", "x").returncode == 0
+        assert harness.ctl("drain", "10.0.0.1", "--reason", "x").returncode == 0
         assert inside_ips() == {"10.0.0.2"}
         assert outside_ips() == {"192.0.2.1", "192.0.2.2"}
-        assert instance.ctl("undrain", "10.0.0.1").returncode == 0
-        instance.wait(lambda: inside_ips() == {"10.0.0.1", "10.0.0.2"})
-        instance.config.write_text(outside_config)
-        reply = instance.ctl("reload")
-        assert reply.returncode == 0, reply
-        instance.endpoints[0].down()
-        instance.wait(lambda: outside_ips() == {"192.0.2.2"})
+        assert harness.ctl("undrain", "10.0.0.1").returncode == 0
+        harness.wait(lambda: inside_ips() == {"10.0.0.1", "10.0.0.2"})
+        harness.config.write_text(outside_config)
+        reload_result = harness.ctl("reload")
+        assert reload_result.returncode == 0, reload_result
+        harness.endpoints[0].down()
+        harness.wait(lambda: outside_ips() == {"192.0.2.2"})
         assert inside_ips() == {"10.0.0.1", "10.0.0.2"}
-        instance.config.write_text(full_config)
-        result = run("check", "provider", "-cfg", str(instance.config))
+        harness.config.write_text(full_config)
+        result = run("check", "provider", "-cfg", str(harness.config))
         assert result.returncode == 0, result
     finally:
-        instance.close()
+        harness.close()
 
 
 KEYS_BY_VIEW = {"outside": KEY, "inside": ADMIN_KEY}
@@ -150,22 +150,22 @@ def test_drains_stay_with_their_view_while_tables_come_go_and_change_places(
 ) -> None:
     server = named()
     serve_views(server)
-    instance = DaemonHarness(tmp_path, endpoints=4, publisher='owner-id = "tests"\n')
+    harness = DaemonHarness(tmp_path, endpoints=4, publisher='owner-id = "tests"\n')
 
     def configure(*views: str) -> None:
-        instance.more = "".join(
+        harness.more = "".join(
             f'[provider.{view}]\ntype = "bind"\nbind-server = "127.0.0.1:{server.port}"\n'
             f'bind-key-file = "{server.directory}/{view}.key"\nverify-servers = "off"\n'
             for view in views
         )
-        instance.configure()
+        harness.configure()
 
     def ctl(*arguments: str) -> None:
-        reply = instance.ctl(*arguments)
-        assert reply.returncode == 0, reply
+        result = harness.ctl(*arguments)
+        assert result.returncode == 0, result
 
     def wait_octets(outside: str, inside: str) -> None:
-        instance.wait(
+        harness.wait(
             lambda: (
                 [served_octets(server, view) for view in KEYS_BY_VIEW] == [{*outside}, {*inside}]
             )
@@ -173,7 +173,7 @@ def test_drains_stay_with_their_view_while_tables_come_go_and_change_places(
 
     try:
         configure("outside")
-        instance.start()
+        harness.start()
         wait_octets("1234", "")
         configure("inside", "outside")
         ctl("reload")
@@ -183,25 +183,25 @@ def test_drains_stay_with_their_view_while_tables_come_go_and_change_places(
         wait_octets("234", "134")
         for view in KEYS_BY_VIEW:
             name = f"www.example.org@{view}"
-            assert f"--lb {name} clear " in " ".join(instance.ctl("why", name).stdout.split())
+            assert f"--lb {name} clear " in " ".join(harness.ctl("why", name).stdout.split())
         configure("inside")
         ctl("reload")
-        instance.wait(lambda: "provider outside was removed" in instance.log)
-        instance.endpoints[2].down()
+        harness.wait(lambda: "provider outside was removed" in harness.log)
+        harness.endpoints[2].down()
         wait_octets("234", "14")
         configure("outside", "inside")
         ctl("reload")
         wait_octets("24", "14")
-        instance.stop()
+        harness.stop()
         configure("inside")
-        instance.start()
-        instance.endpoints[2].up()
+        harness.start()
+        harness.endpoints[2].up()
         wait_octets("24", "134")
         ctl("clear", "192.0.2.2", "--lb", "www.example.org")
         wait_octets("24", "1234")
-        assert instance.json("why/www.example.org")["name"] == "www.example.org@inside"
+        assert harness.json("why/www.example.org")["name"] == "www.example.org@inside"
         configure("outside", "inside")
-        refusal = run("fence", "reset", "example.org", "--yes", "-cfg", str(instance.config))
-        assert "example.org@outside, example.org@inside" in refusal.stderr
+        refusal_result = run("fence", "reset", "example.org", "--yes", "-cfg", str(harness.config))
+        assert "example.org@outside, example.org@inside" in refusal_result.stderr
     finally:
-        instance.close()
+        harness.close()

@@ -24,18 +24,18 @@ def instance(tmp_path: Path) -> Iterator[DaemonHarness]:
     harness.close()
 
 
-def serve_zone_file(instance: DaemonHarness, start_named: StartNamed, options: str = "") -> Named:
+def serve_zone_file(harness: DaemonHarness, start_named: StartNamed, options: str = "") -> Named:
     """Start a server for the zone file, which is reloaded after each write."""
     server = start_named(NamedZone("example.org", options=options))
     zone_path = server.directory / "example.org.db"
-    zone_path.write_text(instance.zone.read_text())
-    instance.zone.unlink()
-    instance.zone.symlink_to(zone_path)
+    zone_path.write_text(harness.zone.read_text())
+    harness.zone.unlink()
+    harness.zone.symlink_to(zone_path)
     server.rndc("reload", "example.org")
     command = shlex.join(server.rndc_command("reload", "{zone}"))
     verify_setting = f'verify-servers = "127.0.0.1:{server.port}"\n'
-    instance.more = f"file-reload-command = {json.dumps(command)}\n{verify_setting}"
-    instance.configure()
+    harness.more = f"file-reload-command = {json.dumps(command)}\n{verify_setting}"
+    harness.configure()
     return server
 
 
@@ -164,9 +164,9 @@ def test_broken_zone_file_raises_an_alert_without_verification_servers(
     instance.wait(lambda: alert_severities(instance, "broken-zone-file") == [])
 
 
-def alert_severities(instance: DaemonHarness, kind: str) -> list[str]:
+def alert_severities(harness: DaemonHarness, kind: str) -> list[str]:
     """Return the severities of the alerts of this kind."""
-    return [r["severity"] for r in instance.json("status")["attention"] if r["kind"] == kind]
+    return [r["severity"] for r in harness.json("status")["attention"] if r["kind"] == kind]
 
 
 def test_sync_check_after_deploying_a_template_waits_for_the_records_and_the_reload(

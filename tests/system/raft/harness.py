@@ -65,10 +65,11 @@ class Cluster:
     - ``lb``: further keys of the load balancer.
     - ``cert_paths_by_member``: each member's key pair, as a path without extension, with ca.crt
       beside it.
-    - ``namespaces``, ``web``: the namespaces of the members, by name, and of the endpoints.
+    - ``netns_by_member``, ``web``: the namespaces of the members, by name, and of the endpoints.
     - ``profile``: one of dnslb's, which lose leaders on a busy machine, or
       `daemons.relax_leader_timeout`.
-    - ``omitted_endpoints``: for each member, the endpoints (from 1) that its configuration omits.
+    - ``omitted_indexes_by_member``: for each member, the endpoints (from 1) that its configuration
+      omits.
     - ``lb_toml``: TOML that replaces the load balancer with ``endpoints``. Each member has its name
       in the environment variable ``MEMBER``.
     """
@@ -82,25 +83,26 @@ class Cluster:
         size: int = 3,
         lb: str = "up-after = 0.2",
         profile: str = "steady",
-        namespaces: Mapping[str, NetNamespace] = {},
+        netns_by_member: Mapping[str, NetNamespace] = {},
         web: NetNamespace = HOST_NETNS,
         lb_toml: str = "",
     ) -> None:
         self.directory = directory
         self.provider_toml = provider_toml
         self.cert_paths_by_member: dict[str, Path] = {}
-        self.omitted_endpoints: dict[str, set[int]] = {}
+        self.omitted_indexes_by_member: dict[str, set[int]] = {}
         self.lb = lb
         self.lb_toml = lb_toml
         self.profile = profile
         self.endpoints = [Endpoint(web) for _ in range(endpoints)]
         names = [f"m{i}" for i in range(1, size + 1)]
-        self.member_hosts = {
-            name: MemberHost(directory, name, namespaces.get(name, HOST_NETNS)) for name in names
+        self.hosts_by_name = {
+            name: MemberHost(directory, name, netns_by_member.get(name, HOST_NETNS))
+            for name in names
         }
 
     def __getitem__(self, name: str) -> MemberHost:
-        return self.member_hosts[name]
+        return self.hosts_by_name[name]
 
     # ------------------------------------------------------------------------------- processes
 
@@ -108,7 +110,7 @@ class Cluster:
         entries = ", ".join(
             f'{{ monitor = "http://{e.netns.address}:{e.port}", address = "192.0.2.{i}" }}'
             for i, e in enumerate(self.endpoints, 1)
-            if i not in self.omitted_endpoints.get(member_host.name, ())
+            if i not in self.omitted_indexes_by_member.get(member_host.name, ())
         )
         lb = f'[lb."www.example.org"]\n{self.lb}\nendpoints = [{entries}]\n'
         tls_toml = ""
@@ -130,7 +132,7 @@ class Cluster:
         return path
 
     def start(self, name: str, *flags: str) -> MemberHost:
-        member_host = self.member_hosts[name]
+        member_host = self.hosts_by_name[name]
         preset = "steady" if self.profile == "steady" else ""
         with member_host.log_file.open("ab") as log:
             args = ["-cfg", str(self.configure(member_host)), *flags]
@@ -155,12 +157,12 @@ class Cluster:
         return True
 
     def send_signal(self, name: str, signum: int) -> None:
-        process = self.member_hosts[name].process
+        process = self.hosts_by_name[name].process
         assert process is not None
         process.send_signal(signum)
 
     def stop(self, name: str, signum: int = signal.SIGTERM) -> int:
-        member_host = self.member_hosts[name]
+        member_host = self.hosts_by_name[name]
         assert member_host.process is not None
         member_host.process.send_signal(signum)
         exit_code = member_host.process.wait(timeout=WAIT_TIMEOUT_S)
@@ -169,16 +171,16 @@ class Cluster:
 
     def bootstrap(self) -> None:
         """Bootstrap the cluster on the first member, and add all others as voters."""
-        first_member, *other_members = self.member_hosts
+        first_member, *other_members = self.hosts_by_name
         self.start(first_member, "-raft-bootstrap")
         for name in other_members:
             self.start(name)
-        self.wait_ready(*self.member_hosts)
+        self.wait_ready(*self.hosts_by_name)
         for name in other_members:
-            self.raft(first_member, "add_voter", name, self.member_hosts[name].address, "0")
+            self.raft(first_member, "add_voter", name, self.hosts_by_name[name].address, "0")
 
     def close(self) -> None:
-        for member_host in self.member_hosts.values():
+        for member_host in self.hosts_by_name.values():
             if member_host.process is not None:
                 member_host.process.kill()
                 member_host.process.wait()
@@ -188,10 +190,10 @@ class Cluster:
     # --------------------------------------------------------------------------------- asking
 
     def ctl(self, name: str, *arguments: str) -> subprocess.CompletedProcess[str]:
-        return daemons.ctl(self.member_hosts[name].socket, *arguments)
+        return daemons.ctl(self.hosts_by_name[name].socket, *arguments)
 
     def client(self, name: str, timeout_s: float = 10.0) -> Client:
-        return Client(str(self.member_hosts[name].socket), timeout_s)
+        return Client(str(self.hosts_by_name[name].socket), timeout_s)
 
     def status(self, name: str) -> Any:
         """Return the status without starting a process. Raises `Failed`."""
@@ -199,11 +201,11 @@ class Cluster:
 
     def raft(self, name: str, *arguments: str) -> str:
         """Run a Raft command, and retry it if the refusal advises that."""
-        for in_time in poll_attempts():
+        for has_time_left in poll_attempts():
             result = self.ctl(name, "raft", *arguments)
             if result.returncode == 0:
                 return result.stdout
-            assert in_time, result.stderr
+            assert has_time_left, result.stderr
             assert RETRYABLE_ERROR.search(result.stderr), result.stderr
         raise AssertionError
 
@@ -220,7 +222,7 @@ class Cluster:
 
     def multi_address(self, *names: str) -> str:
         return "multi:///" + ",".join(
-            self.member_hosts[name].address for name in names or self.member_hosts
+            self.hosts_by_name[name].address for name in names or self.hosts_by_name
         )
 
     def leader(self, *, exclude: str = "") -> str:
@@ -228,7 +230,7 @@ class Cluster:
         leaders: list[str] = []
 
         def has_leader() -> bool:
-            name = find_leader(self.member_hosts.values(), self.status, exclude)
+            name = find_leader(self.hosts_by_name.values(), self.status, exclude)
             leaders.extend([name] if name else [])
             return bool(leaders)
 
@@ -237,7 +239,7 @@ class Cluster:
 
     def wait(self, condition: Callable[[], bool], timeout_s: float = WAIT_TIMEOUT_S) -> None:
         """Wait until the condition holds. The timeout only bounds a failing test."""
-        wait_for(self.member_hosts.values, condition, timeout_s)
+        wait_for(self.hosts_by_name.values, condition, timeout_s)
 
 
 @pytest.fixture

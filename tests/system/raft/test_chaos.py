@@ -55,10 +55,10 @@ class ObservedDeployment:
         """Check that all members run and agree, all endpoints are published, and nothing else
         changed.
         """
-        for name, member_host in self.cluster.member_hosts.items():
+        for name, member_host in self.cluster.hosts_by_name.items():
             if member_host.process is None:
                 self.cluster.start(name)
-        self.cluster.wait_ready(*self.cluster.member_hosts)
+        self.cluster.wait_ready(*self.cluster.hosts_by_name)
         for address, state in self.observer.states_by_ip.items():
             if not state.is_up:
                 self.wait(lambda state=state: not state.published)  # type: ignore[misc]
@@ -70,7 +70,7 @@ class ObservedDeployment:
     def members_agree(self) -> bool:
         """Return whether all members report the same leader and term, and none needs attention."""
         try:
-            statuses = [self.cluster.status(name) for name in self.cluster.member_hosts]
+            statuses = [self.cluster.status(name) for name in self.cluster.hosts_by_name]
         except Failed:
             return False
         return (
@@ -165,7 +165,7 @@ class FaultInjector:
     def pick_victim(self) -> str:
         """The leader as often as any other."""
         up_members = [
-            name for name in self.cluster.member_hosts if name not in self.recoveries_by_member
+            name for name in self.cluster.hosts_by_name if name not in self.recoveries_by_member
         ]
         if self.rng.random() < 0.5:
             for name in up_members:

@@ -41,7 +41,7 @@ def test_endpoint_missing_only_from_the_leader_config_is_not_withdrawn(
     """Then the change goes round all members, and is made by the last of them."""
     dns_setup = BindSetup(tmp_path, named)
     cluster = make_cluster(provider_toml=dns_setup.toml, endpoints=3)
-    cluster.omitted_endpoints["m2"] = {3}
+    cluster.omitted_indexes_by_member["m2"] = {3}
     deployment = RaftDeployment(cluster, dns_setup)
     hand_over(cluster, "m2")
     cluster.wait(lambda: bool(held_changes(cluster, "m2")))
@@ -63,7 +63,7 @@ def test_endpoint_missing_only_from_the_leader_config_is_not_withdrawn(
 def roll_out_config(deployment: RaftDeployment) -> None:
     """Two of three have the new file: nothing; all three: it is made."""
     cluster = deployment.cluster
-    cluster.omitted_endpoints = {name: {3} for name in cluster.member_hosts}
+    cluster.omitted_indexes_by_member = {name: {3} for name in cluster.hosts_by_name}
     assert cluster.stop("m1") == 0
     cluster.start("m1")
     cluster.wait_ready("m1")
@@ -116,7 +116,7 @@ def test_leadership_returns_to_the_only_member_with_the_active_configuration(
     cluster = make_cluster(provider_toml=dns_setup.toml, endpoints=3)
     deployment = RaftDeployment(cluster, dns_setup)
     hand_over(cluster, "m1")
-    cluster.omitted_endpoints["m1"] = {3}
+    cluster.omitted_indexes_by_member["m1"] = {3}
     reload_config(cluster, "m1")
     deployment.wait_for_addresses("192.0.2.1", "192.0.2.2")
     assert cluster.stop("m1") == 0

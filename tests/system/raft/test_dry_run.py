@@ -83,5 +83,5 @@ def check_peer_status(cluster: Cluster) -> None:
         return [member["reached"] for member in members if member["id"] == "m3"] == [False, False]
 
     cluster.wait(both_report_down)
-    refusal = cluster.ctl(leader, "--yes", "raft", "demote_voter", follower, "0")
-    assert "a quorum of 2, but only 1 can be reached" in refusal.stderr
+    refusal_result = cluster.ctl(leader, "--yes", "raft", "demote_voter", follower, "0")
+    assert "a quorum of 2, but only 1 can be reached" in refusal_result.stderr

@@ -47,7 +47,7 @@ class Operator:
             {"kind": "clear"} if reason is None else {"kind": "drain", "reason": reason}
         )
         self.valid_reasons.add(reason)
-        member_host = self.rng.choice(sorted(self.cluster.member_hosts))
+        member_host = self.rng.choice(sorted(self.cluster.hosts_by_name))
         try:
             post_command(self.cluster, member_host, self.address, **command_fields)
         except Failed:
@@ -81,7 +81,7 @@ def override_reasons(cluster: Cluster, name: str) -> dict[str, str | None]:
 def cluster(make_cluster: MakeCluster) -> Cluster:
     new_cluster = make_cluster(endpoints=4)
     new_cluster.bootstrap()
-    for name in new_cluster.member_hosts:
+    for name in new_cluster.hosts_by_name:
         new_cluster.wait(lambda name=name: all_up(new_cluster, name))  # type: ignore[misc]
     return new_cluster
 
@@ -117,8 +117,8 @@ def wait_for_agreed_reasons(cluster: Cluster) -> dict[str, str | None]:
             return False
 
     cluster.wait(try_pause)
-    cluster.wait(lambda: all(map(has_pause, cluster.member_hosts)))
-    views = [override_reasons(cluster, name) for name in cluster.member_hosts]
+    cluster.wait(lambda: all(map(has_pause, cluster.hosts_by_name)))
+    views = [override_reasons(cluster, name) for name in cluster.hosts_by_name]
     assert all(view == views[0] for view in views), views
     return views[0]
 
@@ -134,15 +134,17 @@ def _have_reached_ack_counts(operators: list[Operator], counts: list[int]) -> bo
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "rounds",
+    "round_count",
     [5, pytest.param(30, marks=pytest.mark.long), pytest.param(300, marks=pytest.mark.soak)],
 )
-def test_acknowledged_commands_survive_kill_9(cluster: Cluster, rounds: int) -> None:
+def test_acknowledged_commands_survive_kill_9(cluster: Cluster, round_count: int) -> None:
     """The leader is killed, then a follower, and then all members at once."""
-    rng = random.Random(rounds)
-    operators = [Operator(cluster, f"192.0.2.{i}", random.Random(rounds * i)) for i in range(1, 4)]
-    for i in range(rounds):
-        names = sorted(cluster.member_hosts)
+    rng = random.Random(round_count)
+    operators = [
+        Operator(cluster, f"192.0.2.{i}", random.Random(round_count * i)) for i in range(1, 4)
+    ]
+    for i in range(round_count):
+        names = sorted(cluster.hosts_by_name)
         leader = cluster.leader()
         victims = ([leader], names, [rng.choice([n for n in names if n != leader])])[i % 3]
         stop_event = threading.Event()
@@ -169,10 +171,10 @@ def test_acknowledged_commands_survive_kill_9(cluster: Cluster, rounds: int) -> 
                 stop_event.set()
             for future in futures:
                 future.result()
-        final_reasons = wait_for_agreed_reasons(cluster)
+        final_reason_by_subject = wait_for_agreed_reasons(cluster)
         for operator in operators:
-            assert final_reasons[operator.address] in operator.valid_reasons, (
-                f"{operator}: {final_reasons}"
+            assert final_reason_by_subject[operator.address] in operator.valid_reasons, (
+                f"{operator}: {final_reason_by_subject}"
             )
-    print(f"{rounds} rounds, {sum(operator.ack_count for operator in operators)} acknowledged")
-    assert all(operator.ack_count > rounds for operator in operators)
+    print(f"{round_count} rounds, {sum(operator.ack_count for operator in operators)} acknowledged")
+    assert all(operator.ack_count > round_count for operator in operators)

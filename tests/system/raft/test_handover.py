@@ -41,7 +41,7 @@ def test_raft_leader_hands_over_to_the_member_that_reaches_bind(named, tmp_path,
         cluster.start("m1", "-raft-bootstrap", *proxy_flags(proxy))
         cluster.start("m2", *proxy_flags(proxy))
         cluster.start("m3")
-        cluster.wait_ready(*cluster.member_hosts)
+        cluster.wait_ready(*cluster.hosts_by_name)
         for name in ("m2", "m3"):
             cluster.raft("m1", "add_voter", name, cluster[name].address, "0")
         fail_over_without_the_leader(cluster, dns_setup, proxy, "m1", "m3")

@@ -155,8 +155,8 @@ def run_attacks(cluster: Cluster, name: str) -> None:
         drain_future = pool.submit(send_drains)
         try:
             # A busy machine needs more than two rounds for enough commands.
-            for seed, in_time in enumerate(poll_attempts(), 1):
-                if seed > 2 and (len(outcomes) > 10 or not in_time):
+            for seed, has_time_left in enumerate(poll_attempts(), 1):
+                if seed > 2 and (len(outcomes) > 10 or not has_time_left):
                     break
                 attack_futures = [
                     pool.submit(attack, cluster[name].address, random.Random(seed))
@@ -184,7 +184,7 @@ def test_leader_flooded_with_garbage_keeps_working_with_bounded_resources(
     # Until one of the two is known to be healthy, a drain of the other is refused.
     cluster.wait(lambda: cluster.status(leader)["loadbalancers"]["healthy"] == 1)
     run_attacks(cluster, leader)
-    cluster.wait(lambda: all(cluster.status(name)["leader"] for name in cluster.member_hosts))
-    for name in cluster.member_hosts:
+    cluster.wait(lambda: all(cluster.status(name)["leader"] for name in cluster.hosts_by_name))
+    for name in cluster.hosts_by_name:
         assert cluster.stop(name) == 0
         assert "Traceback" not in cluster[name].log

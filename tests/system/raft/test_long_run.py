@@ -59,7 +59,7 @@ def test_resource_use_levels_off_during_an_hour_of_changes(
     term = cluster.status(leader)["term"]
     rng = random.Random(1)
     down_indexes: list[int] = []
-    samples_by_member: dict[str, list[ResourceUsage]] = {name: [] for name in cluster.member_hosts}
+    samples_by_member: dict[str, list[ResourceUsage]] = {name: [] for name in cluster.hosts_by_name}
     started_at = time.monotonic()
     for sample_number in range(1, SAMPLE_COUNT + 1):
         while time.monotonic() < started_at + sample_number * RUN_S / SAMPLE_COUNT:

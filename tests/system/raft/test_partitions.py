@@ -37,8 +37,8 @@ class MultiHostDeployment:
 
     def __init__(self, tmp_path: Path, named: StartNamed, make_network: MakeNetwork) -> None:
         self.network = make_network(*MEMBERS, DNS_HOST, WEB_HOST)
-        namespaces = self.network.hosts
-        self.dns_setup = BindSetup(tmp_path, named, netns=namespaces[DNS_HOST])
+        netns_by_host = self.network.hosts
+        self.dns_setup = BindSetup(tmp_path, named, netns=netns_by_host[DNS_HOST])
         directory = tmp_path / "members"
         directory.mkdir()
         self.cluster = Cluster(
@@ -46,10 +46,10 @@ class MultiHostDeployment:
             provider_toml=self.dns_setup.toml,
             endpoints=3,
             lb=LB,
-            namespaces={name: namespaces[name] for name in MEMBERS},
-            web=namespaces[WEB_HOST],
+            netns_by_member={name: netns_by_host[name] for name in MEMBERS},
+            web=netns_by_host[WEB_HOST],
         )
-        hosts_by_member = {name: namespaces[name].host for name in MEMBERS}
+        hosts_by_member = {name: netns_by_host[name].host for name in MEMBERS}
         self.cluster.cert_paths_by_member = make_pki(tmp_path / "pki", *MEMBERS, **hosts_by_member)
         self.foreign_records = self.dns_setup.foreign()
         self.cluster.bootstrap()
@@ -270,21 +270,24 @@ def test_dns_responses_stay_correct_under_random_partitions(
     print(f"seed {seed}")
     rng, deadline = random.Random(seed), time.monotonic() + 90
     all_routes = [(a, b) for a in (*MEMBERS, DNS_HOST) for b in (*MEMBERS, DNS_HOST) if a != b]
-    heal_times: dict[tuple[str, str], float] = {}
+    heal_time_by_route: dict[tuple[str, str], float] = {}
     fault_count = 0
     while time.monotonic() < deadline:
         deployment.observer.assert_no_violations()
-        for route, heal_at in list(heal_times.items()):
+        for route, heal_at in list(heal_time_by_route.items()):
             if time.monotonic() >= heal_at:
                 deployment.network.heal(route)
-                del heal_times[route]
-        if len(heal_times) < 3 and (route := rng.choice(all_routes)) not in heal_times:
+                del heal_time_by_route[route]
+        if (
+            len(heal_time_by_route) < 3
+            and (route := rng.choice(all_routes)) not in heal_time_by_route
+        ):
             deployment.network.partition(route)
-            heal_times[route] = time.monotonic() + rng.choice((0.05, 0.3, 2.0))
+            heal_time_by_route[route] = time.monotonic() + rng.choice((0.05, 0.3, 2.0))
             fault_count += 1
         fault_count += toggle_endpoint(deployment, rng)
         time.sleep(rng.uniform(0, 0.1))
-    deployment.network.heal(*heal_times)
+    deployment.network.heal(*heal_time_by_route)
     for address, state in deployment.observer.states_by_ip.items():
         if not state.is_up:
             deployment.wait(lambda state=state: not state.published)  # type: ignore[misc]

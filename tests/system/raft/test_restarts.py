@@ -65,7 +65,7 @@ def test_start_transfers_and_rolling_restart_raise_no_critical_alert(
     cluster.wait(lambda: len(dns_setup.values(WWW)) == 2)
     for _ in range(7):
         cluster.raft("m1", "leadership_transfer")
-    for name in cluster.member_hosts:
+    for name in cluster.hosts_by_name:
         assert cluster.stop(name) == 0
         cluster.start(name)
         cluster.wait_ready(name)
@@ -74,7 +74,7 @@ def test_start_transfers_and_rolling_restart_raise_no_critical_alert(
     cluster.wait(lambda: len(dns_setup.values(WWW)) == 1)
     lines = [
         line
-        for member_host in cluster.member_hosts.values()
+        for member_host in cluster.hosts_by_name.values()
         for line in member_host.log.splitlines()
     ]
     assert any("severity=" in line for line in lines)
@@ -109,11 +109,11 @@ def test_a_rolling_restart_loses_no_decision(
     assert addresses == {"192.0.2.2", "192.0.2.3"}
     # The leader goes first, so that decisions pass through several hands.
     leader = cluster.leader()
-    for name in [leader, *(member for member in cluster.member_hosts if member != leader)]:
+    for name in [leader, *(member for member in cluster.hosts_by_name if member != leader)]:
         assert cluster.stop(name) == 0
         cluster.start(name)
         cluster.wait_ready(name)
-        wait_for_drain_reason(cluster, "a new disk", *cluster.member_hosts)
+        wait_for_drain_reason(cluster, "a new disk", *cluster.hosts_by_name)
         cluster.wait(lambda: held_change_ids(cluster) == initial_held_ids)
         assert dns_setup.values(WWW) == addresses
     (change_id,) = initial_held_ids
@@ -136,7 +136,7 @@ def test_full_disk_affects_only_one_member(make_cluster: MakeCluster, small_disk
 def all_endpoints_up(cluster: Cluster) -> bool:
     endpoints = [
         endpoint
-        for name in cluster.member_hosts
+        for name in cluster.hosts_by_name
         for endpoint in cluster.client(name).get("/endpoints").value
     ]
     return all(endpoint["state"] == "up" for endpoint in endpoints)
@@ -144,7 +144,7 @@ def all_endpoints_up(cluster: Cluster) -> bool:
 
 def check_full_disk_recovery(cluster: Cluster, disk: SmallDisk) -> None:
     """The leader stops with a reason, and resumes when there is space. No decision is lost."""
-    peers = [name for name in cluster.member_hosts if name != SMALL_DISK_MEMBER]
+    peers = [name for name in cluster.hosts_by_name if name != SMALL_DISK_MEMBER]
     if cluster.leader() != SMALL_DISK_MEMBER:
         cluster.raft(
             "m1",
@@ -165,7 +165,7 @@ def check_full_disk_recovery(cluster: Cluster, disk: SmallDisk) -> None:
     disk.remove_filler()
     cluster.start(SMALL_DISK_MEMBER)
     cluster.wait_ready(SMALL_DISK_MEMBER)
-    wait_for_drain_reason(cluster, "after", *cluster.member_hosts)
+    wait_for_drain_reason(cluster, "after", *cluster.hosts_by_name)
 
 
 def try_drain(cluster: Cluster, name: str, drain_reason: str) -> bool:
@@ -206,7 +206,7 @@ def assert_exited(cluster: Cluster) -> None:
 def check_corrupt_database_recovery(cluster: Cluster) -> None:
     """The member refuses to start, and its advice works. The others continue meanwhile."""
     leader = cluster.leader()
-    name = next(member for member in cluster.member_hosts if member != leader)
+    name = next(member for member in cluster.hosts_by_name if member != leader)
     member_host = cluster[name]
     assert cluster.stop(name) == 0
     database_path = member_host.directory / name / "raft.sqlite"
@@ -227,5 +227,5 @@ def check_corrupt_database_recovery(cluster: Cluster) -> None:
     cluster.start(name)
     cluster.wait_ready(name)
     cluster.raft(leader, "add_voter", name, member_host.address, "0")
-    wait_for_drain_reason(cluster, "while it is broken", *cluster.member_hosts)
+    wait_for_drain_reason(cluster, "while it is broken", *cluster.hosts_by_name)
     assert cluster.stop(name, signal.SIGTERM) == 0

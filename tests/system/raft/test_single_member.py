@@ -34,32 +34,32 @@ def cluster_pair(dns_setup: BindSetup, tmp_path: Path) -> Iterator[tuple[Cluster
         clusters.append(
             Cluster(tmp_path / name, provider_toml=dns_setup.toml, size=1, endpoints=endpoint_count)
         )
-    original, copy = clusters
-    copy.endpoints = original.endpoints
-    yield original, copy
-    copy.close()
-    original.close()
+    original_cluster, cloned_cluster = clusters
+    cloned_cluster.endpoints = original_cluster.endpoints
+    yield original_cluster, cloned_cluster
+    cloned_cluster.close()
+    original_cluster.close()
 
 
 def test_a_cluster_of_one_does_not_take_its_zone_back_from_a_copy(
     cluster_pair: tuple[Cluster, Cluster], dns_setup: BindSetup
 ) -> None:
-    original, copy = cluster_pair
-    original.bootstrap()
-    original.wait(lambda: dns_setup.values(WWW) == BOTH_IPS)
+    original_cluster, cloned_cluster = cluster_pair
+    original_cluster.bootstrap()
+    original_cluster.wait(lambda: dns_setup.values(WWW) == BOTH_IPS)
     old_markers = dns_setup.markers()
     own_token = marker.parse_marker(*old_markers)
-    shutil.copytree(original.directory / "m1", copy.directory / "m1")
-    copy.start("m1")
-    copy.wait(lambda: dns_setup.markers() not in ([], old_markers))
+    shutil.copytree(original_cluster.directory / "m1", cloned_cluster.directory / "m1")
+    cloned_cluster.start("m1")
+    cloned_cluster.wait(lambda: dns_setup.markers() not in ([], old_markers))
     copy_token = marker.parse_marker(*dns_setup.markers())
     assert (copy_token.owner_id, copy_token.epoch) == (own_token.owner_id, own_token.epoch)
     assert copy_token.nonce != own_token.nonce
-    original.endpoints[0].down()
-    copy.wait(lambda: dns_setup.values(WWW) == {"192.0.2.2"})
+    original_cluster.endpoints[0].down()
+    cloned_cluster.wait(lambda: dns_setup.values(WWW) == {"192.0.2.2"})
 
-    log = original["m1"]
-    original.wait(lambda: log.log.count("gave up the lease") > 1)
+    log = original_cluster["m1"]
+    original_cluster.wait(lambda: log.log.count("gave up the lease") > 1)
     assert "a copy of this member's directory" in log.log
     assert marker.parse_marker(*dns_setup.markers()) == copy_token
 
@@ -84,8 +84,8 @@ def test_snapshot_restores_a_cluster_after_total_loss(dns_setup: BindSetup, tmp_
             "--from",
             str(snapshot_path),
         )
-        refusal = daemons.run(*restore_args)
-        assert "already contains a member's Raft state" in refusal.stderr
+        refusal_result = daemons.run(*restore_args)
+        assert "already contains a member's Raft state" in refusal_result.stderr
         shutil.rmtree(tmp_path / "m1")
         old_token = marker.parse_marker(*dns_setup.markers())
         assert "and 1 override." in (result := daemons.run(*restore_args)).stdout, result.stderr

@@ -28,7 +28,7 @@ def test_dns_stays_correct_across_leader_changes(
     """
     dns_setup = BindSetup(tmp_path, named, members=("m1", "m2", "m3"))
     deployment = RaftDeployment(make_cluster(provider_toml=dns_setup.toml, endpoints=2), dns_setup)
-    for name in deployment.cluster.member_hosts:
+    for name in deployment.cluster.hosts_by_name:
         deployment.cluster.wait(partial(reports_all_published, deployment.cluster, name))
     kill_leader(deployment)
     command_at_follower(deployment)
@@ -134,11 +134,11 @@ def command_at_follower(deployment: RaftDeployment) -> None:
     """An operator need not know the leader, and an override survives the leader's failure."""
     cluster = deployment.cluster
     leader = cluster.leader()
-    follower, other_follower = sorted(cluster.member_hosts.keys() - {leader})
+    follower, other_follower = sorted(cluster.hosts_by_name.keys() - {leader})
     result = cluster.ctl(follower, "drain", "192.0.2.1", "--reason", "a new disk")
     assert result.returncode == 0, result.stderr
     assert deployment.dns_setup.values(WWW) == {"192.0.2.2"}
-    for name in cluster.member_hosts:
+    for name in cluster.hosts_by_name:
         cluster.wait(partial(is_newest_change_applied, cluster, name, "192.0.2.2"))
     cluster.raft(other_follower, "leadership_transfer")
     result = cluster.ctl(leader, "clear", "192.0.2.1")
@@ -154,13 +154,13 @@ def is_newest_change_applied(cluster: Cluster, name: str, *addresses: str) -> bo
 
 def kill_all_members(deployment: RaftDeployment) -> None:
     cluster = deployment.cluster
-    for name in cluster.member_hosts:
+    for name in cluster.hosts_by_name:
         cluster.stop(name, signal.SIGKILL)
     assert deployment.dns_setup.values(WWW) == {"192.0.2.1", "192.0.2.2"}
     serial = deployment.dns_setup.version()
-    for name in cluster.member_hosts:
+    for name in cluster.hosts_by_name:
         cluster.start(name)
-    cluster.wait_ready(*cluster.member_hosts)
+    cluster.wait_ready(*cluster.hosts_by_name)
     cluster.endpoints[1].down()
     deployment.wait_for_addresses("192.0.2.1")
     assert deployment.dns_setup.version() != serial

@@ -27,27 +27,30 @@ class CommandRecord(NamedTuple):
 
 
 def find_violations(
-    calls: Sequence[CommandRecord], final_value: str | None, *, is_leader_lost: bool = False
+    records: Sequence[CommandRecord], final_value: str | None, *, is_leader_lost: bool = False
 ) -> Iterator[str]:
-    """Yield what no order of one subject's ``calls`` can explain, given its ``final_value`` value.
+    """Yield what no order of one subject's ``records`` can explain, given its ``final_value``.
 
     The history must include an acknowledged call, which may stand for the initial value. Only if
     ``is_leader_lost`` may the order of commands that did not overlap be unknown to the cluster.
     """
-    last_ack_start = max(call.began_at for call in calls if call.outcome == "acknowledged")
-    effective_calls = [call for call in calls if call.outcome in ("acknowledged", "unknown")]
+    last_ack_start = max(record.began_at for record in records if record.outcome == "acknowledged")
+    effective_records = [
+        record for record in records if record.outcome in ("acknowledged", "unknown")
+    ]
     if not any(
-        call.value == final_value and call.ended_at >= last_ack_start for call in effective_calls
+        record.value == final_value and record.ended_at >= last_ack_start
+        for record in effective_records
     ):
         yield f"no command that can have been the last one leaves {final_value!r}"
-    for call in calls:
-        competing_calls = (
-            other_call
-            for other_call in effective_calls
-            if other_call.outcome == "unknown" or other_call.ended_at >= call.began_at
+    for record in records:
+        competing_records = (
+            other_record
+            for other_record in effective_records
+            if other_record.outcome == "unknown" or other_record.ended_at >= record.began_at
         )
-        needs_competitor = call.outcome == "superseded" or (
-            call.outcome == "unordered" and not is_leader_lost
+        needs_competitor = record.outcome == "superseded" or (
+            record.outcome == "unordered" and not is_leader_lost
         )
-        if needs_competitor and not any(competing_calls):
-            yield f"refused although it began after all others were acknowledged: {call}"
+        if needs_competitor and not any(competing_records):
+            yield f"refused although it began after all others were acknowledged: {record}"

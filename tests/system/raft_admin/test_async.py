@@ -38,7 +38,7 @@ class RaftCli:
 @pytest.mark.slow
 def test_async_command_result_can_be_awaited_later(make_cluster: Callable[..., Cluster]) -> None:
     cluster = make_cluster()
-    cli, (m1, m2, m3) = RaftCli(cluster), cluster.member_hosts.values()
+    cli, (m1, m2, m3) = RaftCli(cluster), cluster.hosts_by_name.values()
     cluster.start("m1", "-raft-bootstrap")
     for name in ("m2", "m3"):
         cluster.start(name)
@@ -95,7 +95,7 @@ def check_after_transfer(cli: RaftCli) -> None:
     """
     cluster = cli.cluster
     leader, old_token = commit_command(cli)
-    successor, follower = sorted(cluster.member_hosts.keys() - {leader})
+    successor, follower = sorted(cluster.hosts_by_name.keys() - {leader})
     args = ("--async", "leadership_transfer_to_server", successor, cluster[successor].address)
     transfer_token = cli.token(leader, *args)
     assert cli.run(leader, "await", transfer_token).startswith(f'id: "{successor}"\n')
@@ -118,11 +118,11 @@ def commit_command(cli: RaftCli) -> tuple[str, str]:
     On a busy machine the leadership may be lost meanwhile, and the token then reports that
     permanently.
     """
-    for in_time in poll_attempts():
+    for has_time_left in poll_attempts():
         leader = cli.cluster.leader()
         token = cli.token(leader, "--async", "barrier")
         result = cli.cluster.ctl(leader, "raft", "await", token)
         if result.returncode == 0:
             return leader, token
-        assert in_time, result.stderr
+        assert has_time_left, result.stderr
     raise AssertionError

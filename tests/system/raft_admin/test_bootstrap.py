@@ -29,11 +29,11 @@ def test_three_hosts_bootstrap_a_cluster_in_any_start_order(
     monkeypatch.chdir(tmp_path)
     (tmp_path / "all.toml").write_text('owner-id = "tests"\n')
     member_specs = [
-        f"{name}={member_host.address}" for name, member_host in cluster.member_hosts.items()
+        f"{name}={member_host.address}" for name, member_host in cluster.hosts_by_name.items()
     ]
     result = daemons.run("cluster", "new", *member_specs, "-cfg", "all.toml")
     assert result.returncode == 0, result.stderr
-    for name in cluster.member_hosts:
+    for name in cluster.hosts_by_name:
         result = daemons.run("cluster", "join", f"{name}.dnslb", "-dir", name)
         assert result.returncode == 0, result.stderr
         cluster.cert_paths_by_member[name] = tmp_path / name / "secrets/raft"

@@ -74,36 +74,40 @@ def hosts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[Host
 @pytest.mark.slow
 def test_renewal_works_after_a_move_and_a_replacement(hosts: list[Host]) -> None:
     host_a, host_b, host_c, host_d = hosts
-    addresses = {name: f"127.0.0.1:{free_port()}" for name in "abc"}
+    address_by_member = {name: f"127.0.0.1:{free_port()}" for name in "abc"}
 
     def change_membership(*args: str) -> None:
         wait_for(lambda: hosts, lambda: host_a.try_raft_command(*args))
 
     Path("all.toml").write_text('owner-id = "tests"\nport = 0\n')
     cluster(
-        "new", *(f"{name}={address}" for name, address in addresses.items()), "-cfg", "all.toml"
+        "new",
+        *(f"{name}={address}" for name, address in address_by_member.items()),
+        "-cfg",
+        "all.toml",
     )
     for host in (host_a, host_b, host_c):
         host.join_and_start()
     wait_for(
-        lambda: hosts, lambda: host_b.voter_addresses() == host_c.voter_addresses() == addresses
+        lambda: hosts,
+        lambda: host_b.voter_addresses() == host_c.voter_addresses() == address_by_member,
     )
 
     host_b.stop()
-    addresses["b"] = f"127.0.0.2:{free_port()}"
-    cluster("move", f"b={addresses['b']}")
+    address_by_member["b"] = f"127.0.0.2:{free_port()}"
+    cluster("move", f"b={address_by_member['b']}")
     host_b.join_and_start()
-    change_membership("add_voter", "b", addresses["b"])
-    wait_for(lambda: hosts, lambda: host_b.voter_addresses() == addresses)
+    change_membership("add_voter", "b", address_by_member["b"])
+    wait_for(lambda: hosts, lambda: host_b.voter_addresses() == address_by_member)
 
     host_c.stop()
-    addresses["d"] = addresses.pop("c")
+    address_by_member["d"] = address_by_member.pop("c")
     cluster("remove", "c")
-    cluster("add", f"d={addresses['d']}")
+    cluster("add", f"d={address_by_member['d']}")
     change_membership("remove_server", "c", "--yes")
     host_d.join_and_start()
-    change_membership("add_voter", "d", addresses["d"])
-    wait_for(lambda: hosts, lambda: host_d.voter_addresses() == addresses)
+    change_membership("add_voter", "d", address_by_member["d"])
+    wait_for(lambda: hosts, lambda: host_d.voter_addresses() == address_by_member)
 
     cluster("renew")
     for host in (host_b, host_d):

@@ -66,7 +66,7 @@ def send_random_command(
 
 def send_commands(cluster: Cluster, subject: str, victim: str, seed: str) -> list[CommandRecord]:
     """Send commands with little patience, and then one to a healthy member until it responds."""
-    rng, names = random.Random(seed), sorted(cluster.member_hosts)
+    rng, names = random.Random(seed), sorted(cluster.hosts_by_name)
     clients = [
         cluster.client(rng.choice([victim, *names]), rng.choice((0.005, 0.02, 0.06, 0.15)))
         for _ in range(rng.randint(1, 2))
@@ -114,47 +114,47 @@ def settle_and_read_reasons(cluster: Cluster, barrier_reason: str) -> dict[str, 
         return False
 
     # A clear checks its endpoint first, so it does not overtake earlier commands.
-    with ThreadPoolExecutor(len(cluster.member_hosts)) as pool:
-        clears = (
+    with ThreadPoolExecutor(len(cluster.hosts_by_name)) as pool:
+        clear_callbacks = (
             partial(try_command, name, kind="clear", subjects=[BARRIER_IP])
-            for name in cluster.member_hosts
+            for name in cluster.hosts_by_name
         )
-        [*pool.map(cluster.wait, clears)]
+        [*pool.map(cluster.wait, clear_callbacks)]
     cluster.wait(
         lambda: try_command("m1", kind="pause", subjects=[SPARE_NAME], reason=barrier_reason)
     )
-    reasons: dict[str, str] = {}
+    reasons_by_subject: dict[str, str] = {}
 
     def try_refresh_reasons() -> bool:
-        reasons.clear()
+        reasons_by_subject.clear()
         for override in cluster.ctl_json(cluster.leader(), "overrides"):
-            reasons[override["subject"].removeprefix("none://").partition(":")[0]] = override[
-                "reason"
-            ]
-        return reasons.get(SPARE_NAME) == barrier_reason
+            reasons_by_subject[override["subject"].removeprefix("none://").partition(":")[0]] = (
+                override["reason"]
+            )
+        return reasons_by_subject.get(SPARE_NAME) == barrier_reason
 
     cluster.wait(try_refresh_reasons)
-    return reasons
+    return reasons_by_subject
 
 
 ALL_ROUNDS = pytest.param(300, marks=[pytest.mark.long, pytest.mark.timeout(2400)])
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("rounds", [len(FAULTS), ALL_ROUNDS])
+@pytest.mark.parametrize("round_count", [len(FAULTS), ALL_ROUNDS])
 def test_some_order_of_the_commands_explains_the_final_state(
-    make_cluster: MakeCluster, rounds: int
+    make_cluster: MakeCluster, round_count: int
 ) -> None:
     cluster = start_cluster(make_cluster, "lan")
-    rng, outcome_counts = random.Random(rounds), Counter[str]()
+    rng, outcome_counts = random.Random(round_count), Counter[str]()
     reasons_by_subject: dict[str, str] = {}
-    for round_no in range(rounds):
+    for round_no in range(round_count):
         fault_kind, leader = FAULT_SCHEDULE[round_no % len(FAULT_SCHEDULE)], cluster.leader()
-        followers = sorted(cluster.member_hosts.keys() - {leader})
+        followers = sorted(cluster.hosts_by_name.keys() - {leader})
         victim = rng.choice(followers) if fault_kind.endswith("follower") else leader
         # Some subjects have two clients, whose commands overlap.
         subjects = [*SUBJECTS, *rng.sample(SUBJECTS, 2)]
-        calls = [
+        records = [
             CommandRecord(subject, reasons_by_subject.get(subject), 0.0, 0.0, "acknowledged")
             for subject in SUBJECTS
         ]
@@ -164,25 +164,26 @@ def test_some_order_of_the_commands_explains_the_final_state(
                 for i, subject in enumerate(subjects)
             ]
             with injected_fault(cluster, fault_kind, victim, rng):
-                calls += [call for future in futures for call in future.result()]
+                records += [record for future in futures for record in future.result()]
         reasons_by_subject = settle_and_read_reasons(cluster, f"after round {round_no}")
         for subject in SUBJECTS:
-            subject_calls = sorted(
-                (call for call in calls if call.subject == subject), key=lambda c: c.began_at
+            subject_records = sorted(
+                (record for record in records if record.subject == subject),
+                key=lambda c: c.began_at,
             )
             errors = [
                 *find_violations(
-                    subject_calls,
+                    subject_records,
                     reasons_by_subject.get(subject),
                     is_leader_lost=fault_kind.endswith("leader"),
                 )
             ]
             assert not errors, "\n".join(
-                map(str, (f"round {round_no}, {fault_kind}", *errors, *subject_calls))
+                map(str, (f"round {round_no}, {fault_kind}", *errors, *subject_records))
             )
-        outcome_counts.update(call.outcome for call in calls[len(SUBJECTS) :])
-    print(f"{rounds} rounds: {dict(outcome_counts)}")
-    assert outcome_counts["acknowledged"] >= rounds * len(SUBJECTS)
+        outcome_counts.update(record.outcome for record in records[len(SUBJECTS) :])
+    print(f"{round_count} rounds: {dict(outcome_counts)}")
+    assert outcome_counts["acknowledged"] >= round_count * len(SUBJECTS)
     assert outcome_counts["unknown"], "no client gave up"
 
 
@@ -206,7 +207,7 @@ def test_no_command_fails_during_planned_transfers(
     with ThreadPoolExecutor(1) as pool:
         for _ in range(drain_count):
             future = pool.submit(
-                drain_and_clear, rng.sample([*cluster.member_hosts], 2), rng.uniform(0, 0.03)
+                drain_and_clear, rng.sample([*cluster.hosts_by_name], 2), rng.uniform(0, 0.03)
             )
             time.sleep(rng.uniform(0, 0.03))
             transfer_count += try_transfer(cluster, "m1")

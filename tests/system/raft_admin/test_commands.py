@@ -16,7 +16,7 @@ MakeCluster = Callable[..., Cluster]
 def test_documented_cluster_commands_work_end_to_end(make_cluster: MakeCluster) -> None:
     """The commands of the contract, word for word but for ports."""
     cluster = make_cluster()
-    m1, m2, m3 = cluster.member_hosts.values()
+    m1, m2, m3 = cluster.hosts_by_name.values()
     cluster.start("m1", "-raft-bootstrap")
     cluster.start("m2")
     cluster.start("m3")

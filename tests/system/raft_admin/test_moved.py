@@ -40,7 +40,7 @@ def test_members_that_all_moved_find_each_other(make_cluster: Callable[..., Clus
     cluster = make_cluster()
     cluster.bootstrap()
     moves_by_member = {}
-    for name, member_host in cluster.member_hosts.items():
+    for name, member_host in cluster.hosts_by_name.items():
         cluster.stop(name)
         old_address, member_host.address = (
             member_host.address,
@@ -55,16 +55,16 @@ def test_members_that_all_moved_find_each_other(make_cluster: Callable[..., Clus
     )
     cluster.stop("m1")
 
-    for name in cluster.member_hosts:
+    for name in cluster.hosts_by_name:
         cluster.start(name, *(f"-raft-moved={move}" for move in moves_by_member.values()))
-    cluster.wait_ready(*cluster.member_hosts)
+    cluster.wait_ready(*cluster.hosts_by_name)
     cluster.leader()
-    for name in cluster.member_hosts:
+    for name in cluster.hosts_by_name:
         cluster.wait(partial(try_record_address, cluster, name))
 
-    for name in cluster.member_hosts:
+    for name in cluster.hosts_by_name:
         cluster.stop(name)
-    for name in cluster.member_hosts:
+    for name in cluster.hosts_by_name:
         cluster.start(name)
-    cluster.wait_ready(*cluster.member_hosts)
+    cluster.wait_ready(*cluster.hosts_by_name)
     assert cluster.leader(), "they find each other without -raft-moved"

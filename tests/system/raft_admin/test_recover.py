@@ -60,13 +60,13 @@ def test_recovered_member_fences_out_the_surviving_old_cluster(
     old_token, foreign_records = marker_token(dns_setup), dns_setup.foreign()
     dead_flags = ("--dead", "m1", "--dead", "m2")
 
-    refusal = recover(cluster, "m3", *dead_flags)
-    assert refusal.returncode == 1
-    assert "Only a stopped member can be recovered." in refusal.stderr
+    refusal_result = recover(cluster, "m3", *dead_flags)
+    assert refusal_result.returncode == 1
+    assert "Only a stopped member can be recovered." in refusal_result.stderr
     cluster.stop("m3", signal.SIGKILL)
-    preview = recover(cluster, "m3")
-    assert preview.returncode == 1
-    assert "use --dead m1 --dead m2; nothing was changed" in preview.stderr
+    preview_result = recover(cluster, "m3")
+    assert preview_result.returncode == 1
+    assert "use --dead m1 --dead m2; nothing was changed" in preview_result.stderr
     result = recover(cluster, "m3", *dead_flags)
     assert result.returncode == 0, result.stderr
     assert "After that, the provider (bind) rejects their writes" in result.stdout

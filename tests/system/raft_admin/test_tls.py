@@ -39,11 +39,11 @@ def send_hello(address: str, cert_path: Path, hello: Hello) -> HandshakeRefusal 
     reader = FrameReader(HELLO_BYTES_MAX)
     with (
         socket.create_connection((host, int(port)), timeout=WAIT_TIMEOUT_S) as tcp_socket,
-        context.wrap_socket(tcp_socket, server_hostname=host) as stream,
+        context.wrap_socket(tcp_socket, server_hostname=host) as tls_socket,
     ):
-        stream.sendall(MAGIC + encode_greeting_frame(hello))
+        tls_socket.sendall(MAGIC + encode_greeting_frame(hello))
         while (frame := reader.next_frame()) is None:
-            data = stream.recv(4096)
+            data = tls_socket.recv(4096)
             assert data, "it hung up without a word"
             reader.feed(data)
     return greeting_from_bytes(frame)
@@ -55,11 +55,13 @@ def test_tls_cluster_works_and_rejects_invalid_certificates(
 ) -> None:
     """The steps share one cluster, because starting processes is slow."""
     cluster = make_cluster(endpoints=2)
-    cluster.cert_paths_by_member = valid_certs = make_pki(tmp_path / "pki", "m1", "m2", "m3")
+    cluster.cert_paths_by_member = valid_cert_by_member = make_pki(
+        tmp_path / "pki", "m1", "m2", "m3"
+    )
     cluster.bootstrap()
     leader = cluster.leader()
     run_pki("issue", "eve", "-role", "operator", "-dir", str(tmp_path / "pki"))
-    operator_cert = valid_certs["m1"].with_name("eve")
+    operator_cert = valid_cert_by_member["m1"].with_name("eve")
     admin_flags = (
         "--ca",
         f"{operator_cert.parent / 'ca.crt'}",
@@ -74,7 +76,7 @@ def test_tls_cluster_works_and_rejects_invalid_certificates(
     assert transfer_result.returncode == 0, transfer_result.stderr
     assert cluster.leader(exclude=leader) != leader
     check_idle_flood(cluster, operator_cert)
-    check_other_members_certificate(cluster, valid_certs)
+    check_other_members_certificate(cluster, valid_cert_by_member)
     check_missing_certificate(cluster)
     check_rejected(cluster, make_pki(tmp_path / "other", "m3"), "unknown CA")
     expired_dir = tmp_path / "expired"
@@ -86,7 +88,7 @@ def test_tls_cluster_works_and_rejects_invalid_certificates(
     old_request = CertificateRequest("m3", "member", ("localhost",), 10)
     CertificateAuthority(expired_dir, wall_s() - 20 * DAY_S).issue_to_files(old_request)
     check_rejected(cluster, {"m3": expired_dir / "m3"}, "expired")
-    check_rejoins(cluster, valid_certs)
+    check_rejoins(cluster, valid_cert_by_member)
 
 
 def check_idle_flood(cluster: Cluster, cert_path: Path) -> None:
@@ -95,7 +97,7 @@ def check_idle_flood(cluster: Cluster, cert_path: Path) -> None:
     The leader may change, because a busy machine can also depose it.
     """
     leader = cluster.leader()
-    follower = next(name for name in cluster.member_hosts if name != leader)
+    follower = next(name for name in cluster.hosts_by_name if name != leader)
     ports = [int(cluster[name].address.rpartition(":")[2]) for name in (leader, follower)]
     with idle_clients(cert_path, *ports) as groups:
         cluster.wait(lambda: sum(group.opened_count for group in groups) > CONNECTION_COUNT)
@@ -125,15 +127,17 @@ def match_index(cluster: Cluster, name: str) -> int | None:
     return members_by_id[name]["match_index"] or None
 
 
-def check_other_members_certificate(cluster: Cluster, valid_certs: dict[str, Path]) -> None:
+def check_other_members_certificate(
+    cluster: Cluster, valid_cert_by_member: dict[str, Path]
+) -> None:
     """A certificate from the right CA is detected by its owner at startup, and by its peers."""
     false_hello = Hello("m3", "m1", "", "ab", 1)
-    response = send_hello(cluster["m1"].address, valid_certs["m2"], false_hello)
+    response = send_hello(cluster["m1"].address, valid_cert_by_member["m2"], false_hello)
     assert isinstance(response, HandshakeRefusal)
     assert "m2" in response.sentence
     assert "m3" in response.sentence
     assert cluster.stop("m3") == 0
-    cluster.cert_paths_by_member = {**valid_certs, "m3": valid_certs["m2"]}
+    cluster.cert_paths_by_member = {**valid_cert_by_member, "m3": valid_cert_by_member["m2"]}
     process = cluster.start("m3").process
     assert process is not None
     assert process.wait(timeout=WAIT_TIMEOUT_S) == 1
@@ -158,11 +162,11 @@ def check_missing_certificate(cluster: Cluster) -> None:
     cluster.wait(lambda: "this member needs raft-ca" in advice_text("m3"))
 
 
-def check_rejected(cluster: Cluster, bad_certs: dict[str, Path], text: str) -> None:
+def check_rejected(cluster: Cluster, bad_cert_by_member: dict[str, Path], text: str) -> None:
     """Start m3 with a certificate that the others reject; they report that, and continue."""
     if cluster["m3"].process is not None:
         assert cluster.stop("m3") == 0
-    cluster.cert_paths_by_member = {**cluster.cert_paths_by_member, **bad_certs}
+    cluster.cert_paths_by_member = {**cluster.cert_paths_by_member, **bad_cert_by_member}
     cluster.start("m3")
     cluster.wait_ready("m3")
 
@@ -177,11 +181,11 @@ def check_rejected(cluster: Cluster, bad_certs: dict[str, Path], text: str) -> N
     cluster.wait(lambda: accepts_command(cluster))
 
 
-def check_rejoins(cluster: Cluster, valid_certs: dict[str, Path]) -> None:
+def check_rejoins(cluster: Cluster, valid_cert_by_member: dict[str, Path]) -> None:
     """After its certificate is replaced, the member rejoins without a restart."""
     for suffix in ("crt", "key"):
         cert_file = cluster.cert_paths_by_member["m3"].with_suffix(f".{suffix}")
-        cert_file.write_bytes(valid_certs["m3"].with_suffix(f".{suffix}").read_bytes())
+        cert_file.write_bytes(valid_cert_by_member["m3"].with_suffix(f".{suffix}").read_bytes())
     cluster.wait(lambda: cluster.status("m3")["leader"] is not None)
     alert_kinds = {alert["kind"] for alert in cluster.status("m3")["attention"]}
     assert "certificate-not-in-force" not in alert_kinds

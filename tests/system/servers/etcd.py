@@ -195,16 +195,16 @@ def report_json(health_by_address: Mapping[str, bool | None], *, at: float) -> s
     Statuses are maps with sorted keys, without spaces, and with times in whole seconds.
     """
     statuses: list[Mapping[str, object]] = []
-    for address, healthy in health_by_address.items():
+    for address, is_healthy in health_by_address.items():
         host, _, port = address.rpartition(":")
-        message = "success" if healthy else "dial tcp: connection refused"
+        message = "success" if is_healthy else "dial tcp: connection refused"
         statuses.append(
             {
                 "DidChange": False,
-                "Healthy": bool(healthy),
-                "IP": "" if healthy is None else host,
-                "Message": "" if healthy is None else message,
-                "Port": 0 if healthy is None else int(port),
+                "Healthy": bool(is_healthy),
+                "IP": "" if is_healthy is None else host,
+                "Message": "" if is_healthy is None else message,
+                "Port": 0 if is_healthy is None else int(port),
             }
         )
     return json.dumps({"Status": statuses, "Time": int(at)}, separators=(",", ":"))

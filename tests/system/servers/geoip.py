@@ -48,23 +48,25 @@ def _encode_location(location: Location) -> bytes:
     )
 
 
-def build_database(locations: dict[str, Location]) -> bytes:
+def build_database(location_by_network: dict[str, Location]) -> bytes:
     """Return a database that locates these disjoint IPv4 networks, and lists no other address."""
     # Networks and the tree's nodes are identified by their leading bits.
     offsets_by_prefix, data = {}, b""
-    for text, location in locations.items():
+    for text, location in location_by_network.items():
         network = IPv4Network(text)
         offsets_by_prefix[f"{int(network.network_address):032b}"[: network.prefixlen]] = len(data)
         data += _encode_location(location)
     prefixes = sorted({bits[:length] for bits in offsets_by_prefix for length in range(len(bits))})
     node_count = len(prefixes)
     # A record holds the next node; the node count, for no data; or more, for a data offset.
-    records = {bits: index for index, bits in enumerate(prefixes)}
-    records |= {
+    index_by_prefix = {bits: index for index, bits in enumerate(prefixes)}
+    index_by_prefix |= {
         bits: node_count + len(_SEPARATOR) + offset for bits, offset in offsets_by_prefix.items()
     }
     tree = b"".join(
-        records.get(bits + bit, node_count).to_bytes(3, "big") for bits in prefixes for bit in "01"
+        index_by_prefix.get(bits + bit, node_count).to_bytes(3, "big")
+        for bits in prefixes
+        for bit in "01"
     )
     metadata = _encode_map(
         node_count=_encode_number(_UINT32, node_count),

@@ -58,11 +58,11 @@ zone:
             self._process = subprocess.Popen(command, stdout=log, stderr=log)
 
     def wait_until_loaded(self) -> None:
-        for in_time in poll_attempts():
+        for has_time_left in poll_attempts():
             log = self._log.read_text()
             if "] loaded, serial" in log and "server started" in log:
                 return
-            assert in_time, log
+            assert has_time_left, log
             assert self._process.poll() is None, log
 
     def stop(self) -> None:

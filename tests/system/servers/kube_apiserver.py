@@ -63,7 +63,7 @@ class KubeApiServer:
         return {**vars(self), "_processes": []}
 
     def _apiserver_flags(self, authority: Authority, etcd_url: str) -> dict[str, object]:
-        server_cert = authority.issue(HOST, IN_CLUSTER_NAME, name="server")
+        server_tls_files = authority.issue(HOST, IN_CLUSTER_NAME, name="server")
         signing_key = authority.issue(name="service-accounts").key
         users_file = self.directory / "users.csv"
         users_file.write_text(f"{self.admin_token},admin,1,system:masters\n")
@@ -72,8 +72,8 @@ class KubeApiServer:
             "bind-address": HOST,
             "advertise-address": HOST,
             "secure-port": self.port,
-            "tls-cert-file": server_cert.cert,
-            "tls-private-key-file": server_cert.key,
+            "tls-cert-file": server_tls_files.cert,
+            "tls-private-key-file": server_tls_files.key,
             "token-auth-file": users_file,
             "authorization-mode": "RBAC",
             "service-account-issuer": f"https://{IN_CLUSTER_NAME}",
@@ -123,10 +123,10 @@ class KubeApiServer:
         return path
 
     def wait_ready(self) -> None:
-        with self.client(self.admin_token) as admin:
+        with self.client(self.admin_token) as admin_client:
             for _ in poll_attempts():
                 try:
-                    if admin.get("/readyz").status_code == 200:
+                    if admin_client.get("/readyz").status_code == 200:
                         return
                 except httpx.TransportError:
                     continue  # not listening yet

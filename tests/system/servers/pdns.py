@@ -110,7 +110,7 @@ zone-metadata-cache-ttl=0
         )
         editor.chmod(0o755)
         name = self._program.name.replace("pdns_server", "pdnsutil")
-        pdnsutil, old_records = self._program.parents[1] / "bin" / name, self.records(zone)
+        pdnsutil, old_records_by_key = self._program.parents[1] / "bin" / name, self.records(zone)
         result = subprocess.run(
             [pdnsutil, f"--config-dir={self._directory}", "edit-zone", zone],
             input="y\na\n",
@@ -120,7 +120,7 @@ zone-metadata-cache-ttl=0
             timeout=WAIT_TIMEOUT_S,
             check=False,
         )
-        assert self.records(zone) != old_records, result
+        assert self.records(zone) != old_records_by_key, result
 
     def insert_row(self, table: str, zone: str, **columns: object) -> None:
         """Insert a row for ``zone`` into the database, bypassing the API's validation."""

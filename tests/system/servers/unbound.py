@@ -50,10 +50,10 @@ server:
         command = [require_program("unbound"), "-d", "-c", str(config)]
         process = subprocess.Popen(command, stdout=log, stderr=log)
     try:
-        for in_time in poll_attempts():
+        for has_time_left in poll_attempts():
             if "start of service" in log_file.read_text():
                 break
-            assert in_time, log_file.read_text()
+            assert has_time_left, log_file.read_text()
             assert process.poll() is None, log_file.read_text()
         yield
     finally:

@@ -47,11 +47,11 @@ def instance(tmp_path: Path) -> Iterator[DaemonHarness]:
 
 def run_ctl(ctl: Ctl, *argv: str) -> None:
     """Run a command, retrying while there is no lease or the members are still connecting."""
-    for in_time in poll_attempts():
+    for has_time_left in poll_attempts():
         if (result := ctl(*argv)).returncode == 0:
             return
         assert result.returncode != USAGE_EXIT_CODE, result.stderr
-        assert in_time, result.stderr
+        assert has_time_left, result.stderr
 
 
 def stable_fields(overrides: Any) -> set[tuple[object, ...]]:
@@ -79,11 +79,11 @@ def test_single_instance_keeps_its_state_through_upgrade_and_rollback(
 ) -> None:
     old_ctl = partial(release.ctl, instance.socket)
 
-    def restart(version: Release | None) -> None:
+    def restart(target_release: Release | None) -> None:
         """Restart with another release, which must keep all overrides and leave DNS unchanged."""
         overrides, zone = stable_fields(instance.json("overrides")), instance.zone_octets()
         assert instance.stop() == 0
-        instance.start(release=version)
+        instance.start(release=target_release)
         instance.wait(lambda: stable_fields(instance.json("overrides")) == overrides)
         instance.wait_octets(*zone)
 
@@ -144,23 +144,23 @@ def test_cluster_keeps_its_state_through_rolling_upgrade_and_rollback(
         cluster.endpoints[5].up()
         wait_dns(*last_octets, 6)
 
-    def restart(name: str, version: Release | None) -> None:
+    def restart(name: str, target_release: Release | None) -> None:
         """Restart a member with another release; all members must then have the same overrides."""
         overrides = stable_fields(cluster.ctl_json(cluster.leader(), "overrides"))
         assert overrides
         assert cluster.stop(name) == 0
-        cluster[name].release = version
+        cluster[name].release = target_release
         cluster.start(name)
         cluster.wait_ready(name)
         cluster.wait(lambda: cluster.status(name)["leader"] is not None)
-        for member in cluster.member_hosts:
+        for member in cluster.hosts_by_name:
             cluster.wait(
                 lambda member=member: (
                     stable_fields(cluster.ctl_json(member, "overrides")) == overrides
                 )
             )
 
-    for member_host in cluster.member_hosts.values():
+    for member_host in cluster.hosts_by_name.values():
         member_host.release = release
     cluster.bootstrap()
     wait_dns(1, 2, 3, 4, 5, 6)
@@ -219,18 +219,20 @@ def test_lease_replicas_keep_their_state_through_rolling_upgrade_and_rollback(
         fleet.endpoints[5].up()
         wait_dns(*last_octets, 6)
 
-    def restart(name: str, version: Release | None) -> None:
+    def restart(name: str, target_release: Release | None) -> None:
         """Restart a replica with another release; the other one must then hold the same state."""
         old_overrides, addresses = overrides(), dns_setup.values(WWW)
         assert old_overrides
         assert fleet.stop(name) == 0
         fleet.wait_for_holder(exclude=name)
-        fleet[name].release = version
+        fleet[name].release = target_release
         fleet.start(name)
-        assert fleet.status(name)["version"] == (version.version if version else __version__)
+        assert fleet.status(name)["version"] == (
+            target_release.version if target_release else __version__
+        )
         assert (overrides(), dns_setup.values(WWW)) == (old_overrides, addresses)
 
-    for replica in fleet.replicas.values():
+    for replica in fleet.replicas_by_name.values():
         replica.release = release
     fleet.start("r1")
     wait_dns(1, 2, 3, 4, 5, 6)
@@ -282,10 +284,10 @@ def member_versions(cluster: Cluster, name: str) -> list[str]:
 def test_single_instance_rollback_leaves_discovered_names_unchanged(
     instance: DaemonHarness, release: Release
 ) -> None:
-    def start(extra_toml: str, version: Release | None) -> None:
+    def start(extra_toml: str, target_release: Release | None) -> None:
         instance.more = f"port = 0\n{extra_toml}"
         instance.configure()
-        instance.start(release=version)
+        instance.start(release=target_release)
 
     def published_ips() -> set[str]:
         lines = instance.zone.read_text().splitlines()
@@ -315,11 +317,11 @@ def test_older_member_and_cluster_rollback_leave_discovered_names_unchanged(
     cluster = make_cluster(endpoints=3)
     discover_toml = declare_names(tmp_path, cluster.endpoints, WEB)
 
-    def restart(name: str, version: Release | None) -> None:
+    def restart(name: str, target_release: Release | None) -> None:
         assert cluster.stop(name) == 0
         cluster[name].release, cluster.provider_toml = (
-            version,
-            dns_setup.toml + ("" if version else discover_toml),
+            target_release,
+            dns_setup.toml + ("" if target_release else discover_toml),
         )
         cluster.start(name)
         cluster.wait_ready(name)

@@ -73,7 +73,7 @@ class LocalNameServers:
     """The zones and databases of the name servers discovered on this machine."""
 
     zones: list[LocalZone] = field(default_factory=list)
-    databases: list[PowerDnsSettings] = field(default_factory=list)
+    database_servers: list[PowerDnsSettings] = field(default_factory=list)
     """PowerDNS servers whose zones are in a database, and so cannot be listed from files."""
     problems: list[str] = field(default_factory=list)
     """Error messages for configurations that could not be read."""
@@ -114,7 +114,7 @@ def _read_installations(installations: list[_Installation]) -> LocalNameServers:
             # lack their TSIG keys.
             servers.zones += list(zones)
             if program.name == "pdns_server" and (pdns := read_powerdns_conf(path)).has_database:
-                servers.databases.append(pdns)
+                servers.database_servers.append(pdns)
         except ConfigPermissionError as error:
             # Show the full path of dnslb, since it may not be on root's PATH.
             servers.problems.append(f"{error}: run sudo {sys.argv[0]} init")

@@ -222,27 +222,27 @@ def _key_files(scopes: Iterable[Statement]) -> dict[str, Path]:
 
 
 def _update_key_names(
-    zone: Statement,
+    zone_statement: Statement,
     outer_scopes: Iterable[Statement],
-    acls: Mapping[str, tuple[Statement, ...]],
+    acls_by_name: Mapping[str, tuple[Statement, ...]],
     options: Statement,
 ) -> list[str] | None:
     """Return the names of the keys that may update the zone, or None if the zone is static."""
-    for policy in zone.find_all("update-policy"):
+    for policy in zone_statement.find_all("update-policy"):
         if [word.lower() for word in policy.words[1:]] == ["local"]:
             return [_normalize_key_name(options.last_value("session-keyname") or SESSION_KEY_NAME)]
         granted_keys = [grant.words[1] for grant in policy.find_all("grant") if grant.words[1:]]
         return list(dict.fromkeys(map(_normalize_key_name, granted_keys)))
-    for scope in (zone, *outer_scopes):
+    for scope in (zone_statement, *outer_scopes):
         for allow_update in scope.find_all("allow-update"):
             if all(element.words == ("none",) for element in allow_update.block):
                 return None
-            return list(dict.fromkeys(_key_names_in_match_list(allow_update.block, acls)))
+            return list(dict.fromkeys(_key_names_in_match_list(allow_update.block, acls_by_name)))
     return None
 
 
 def _key_names_in_match_list(
-    elements: Sequence[Statement], acls: Mapping[str, tuple[Statement, ...]]
+    elements: Sequence[Statement], acls_by_name: Mapping[str, tuple[Statement, ...]]
 ) -> Iterator[str]:
     """Yield the keys in an address match list. Each ACL is visited once, since they may loop."""
     stack, seen_acls = list(reversed(elements)), set[str]()
@@ -254,7 +254,7 @@ def _key_names_in_match_list(
             stack += reversed(element.block)
         elif element.words and element.words[0] not in seen_acls:
             seen_acls.add(element.words[0])
-            stack += reversed(acls.get(element.words[0], ()))
+            stack += reversed(acls_by_name.get(element.words[0], ()))
 
 
 def _primary_addresses(zone: Statement, root: Statement) -> tuple[str, ...]:
@@ -270,13 +270,13 @@ def _primary_addresses(zone: Statement, root: Statement) -> tuple[str, ...]:
     return tuple(address for group in groups for address in group)
 
 
-def _query_address(options: Statement) -> tuple[str, int]:
+def _query_address(options_statement: Statement) -> tuple[str, int]:
     """Return where to query the server, preferring loopback. Raises `DnslbError`."""
     default = DNS_PORT
-    for opt in options.find_all("port"):
+    for opt in options_statement.find_all("port"):
         default = to_port(" ".join(opt.words[1:]), opt.location)
     listeners = []
-    for opt in options.find_all("listen-on"):
+    for opt in options_statement.find_all("listen-on"):
         words = [*(word.lower() for word in opt.words), ""]
         port = to_port(words[words.index("port") + 1], opt.location) if "port" in words else default
         hosts = [element.words[0] for element in opt.block if element.words]

@@ -57,41 +57,41 @@ class Clause:
         return self.get_all(key)[-1] if self.get_all(key) else None
 
 
-def read_clauses(path: Path, *, by_name: bool, depth: int = 0) -> Iterator[Clause]:
+def read_clauses(path: Path, *, is_nsd: bool, depth: int = 0) -> Iterator[Clause]:
     """Yield the clauses of an NSD or Knot configuration and its includes.
 
-    ``by_name`` selects NSD's syntax, in which certain keywords start a new clause. In Knot's
+    ``is_nsd`` selects NSD's syntax, in which certain keywords start a new clause. In Knot's
     syntax, any unindented keyword or a hyphen starts one. Raises `DnslbError` for syntax errors.
     """
     if depth > INCLUDE_DEPTH_MAX:
         raise DnslbError(f"{path} includes itself")
     clause, clause_kind, key, value_count = Clause("", path), "", "", 0
-    for location, token, is_unquoted, column in _tokenize(path, by_name=by_name):
+    for location, token, is_unquoted, column in _tokenize(path, is_nsd=is_nsd):
         keyword_match = _KEYWORD_PATTERN.fullmatch(token) if is_unquoted else None
-        if token == "-" and is_unquoted and not by_name:
+        if token == "-" and is_unquoted and not is_nsd:
             yield clause
             clause, key = Clause(clause_kind, path), ""
         elif keyword_match is None and key == "include":
             for file in expand_include(token, path.parent):
-                yield from read_clauses(file, by_name=by_name, depth=depth + 1)
+                yield from read_clauses(file, is_nsd=is_nsd, depth=depth + 1)
         elif keyword_match is None:
             value_count += 1
             _check_value(clause_kind, key, token, value_count, location)
             clause.values_by_key.setdefault(key, []).append("" if key == "secret" else token)
         else:
             key, value_count = keyword_match[1].lower(), 0
-            starts_clause = key in _NSD_CLAUSE_NAMES if by_name else column == 0
+            starts_clause = key in _NSD_CLAUSE_NAMES if is_nsd else column == 0
             if starts_clause and key != "include":
                 yield clause
                 clause, clause_kind = Clause(key, path), key
     yield clause
 
 
-def _tokenize(path: Path, *, by_name: bool) -> Iterator[tuple[str, str, bool, int]]:
+def _tokenize(path: Path, *, is_nsd: bool) -> Iterator[tuple[str, str, bool, int]]:
     """Yield each word's file and line, its text, whether it is unquoted, and its column."""
     for line_number, line in enumerate(read_config_text(path).split("\n"), 1):
-        text = line if by_name else _BLANKS_BEFORE_COLON.sub(r"\1:", line)
-        for match in (_NSD_TOKEN_PATTERN if by_name else _KNOT_TOKEN_PATTERN).finditer(text):
+        text = line if is_nsd else _BLANKS_BEFORE_COLON.sub(r"\1:", line)
+        for match in (_NSD_TOKEN_PATTERN if is_nsd else _KNOT_TOKEN_PATTERN).finditer(text):
             if match[4]:
                 raise DnslbError(f"{path}:{line_number}: a quotation mark is never closed")
             if match.lastindex is not None:
@@ -122,7 +122,7 @@ def nsd_zones(path: Path) -> Iterator[LocalZone]:
 
     Raises `DnslbError` if it is unreadable or invalid.
     """
-    clauses = list(read_clauses(path, by_name=True))
+    clauses = list(read_clauses(path, is_nsd=True))
     patterns = {clause.value("name"): clause for clause in clauses if clause.kind == "pattern"}
     server = _merge_clauses(clauses, "server")
     directory = Path(server.value("zonesdir") or NSD_ZONES_DIR)
@@ -133,11 +133,11 @@ def nsd_zones(path: Path) -> Iterator[LocalZone]:
     control_cmd = "nsd-control" if str(path) == NSD_CONF else f"nsd-control -c {path}"
     zone_clauses = [clause for clause in clauses if clause.kind == "zone"]
     zone_clauses += _added_zones(directory / (server.value("zonelistfile") or NSD_ZONE_LIST), path)
-    for zone in zone_clauses:
-        name = (zone.value("name") or "").lower().removesuffix(".")
-        if zone.value("name") is None:
-            raise DnslbError(f"{zone.file}: a zone has no name")
-        zone_files = _inherited_values(zone, "zonefile", patterns)
+    for zone_clause in zone_clauses:
+        name = (zone_clause.value("name") or "").lower().removesuffix(".")
+        if zone_clause.value("name") is None:
+            raise DnslbError(f"{zone_clause.file}: a zone has no name")
+        zone_files = _inherited_values(zone_clause, "zonefile", patterns)
         yield LocalZone(
             name,
             "NSD",
@@ -150,7 +150,7 @@ def nsd_zones(path: Path) -> Iterator[LocalZone]:
             else "systemctl reload nsd",
             primaries=tuple(
                 token.partition("@")[0]
-                for token in _inherited_values(zone, "request-xfr", patterns)
+                for token in _inherited_values(zone_clause, "request-xfr", patterns)
                 if token[:1].isdecimal() or ":" in token
             ),
         )
@@ -208,17 +208,17 @@ def knot_zones(path: Path) -> Iterator[LocalZone]:
 
     Raises `DnslbError` if it is unreadable or invalid.
     """
-    clauses = list(read_clauses(path, by_name=False))
-    server = _merge_clauses(clauses, "server")
+    clauses = list(read_clauses(path, is_nsd=False))
+    server_clause = _merge_clauses(clauses, "server")
     control_cmd = "knotc" if str(path) == KNOT_CONF else f"knotc -c {path}"
     by_id = {(clause.kind, clause.value("id")): clause for clause in clauses if clause.value("id")}
     default_template = by_id.get(("template", "default"), Clause("template", path))
-    for zone in clauses:
-        if zone.kind != "zone" or not (name := zone.value("domain")):
+    for zone_clause in clauses:
+        if zone_clause.kind != "zone" or not (name := zone_clause.value("domain")):
             continue
         name = name.lower().removesuffix(".")
-        template = by_id.get(("template", zone.value("template")), default_template)
-        settings = {**template.values_by_key, **zone.values_by_key}
+        template = by_id.get(("template", zone_clause.value("template")), default_template)
+        settings = {**template.values_by_key, **zone_clause.values_by_key}
         acls = [by_id[key] for id_ in settings.get("acl", ()) if (key := ("acl", id_)) in by_id]
         update_acls = list(filter(_allows_updates, acls))
         key_names = [key_name for acl in update_acls for key_name in acl.get_all("key")]
@@ -229,7 +229,7 @@ def knot_zones(path: Path) -> Iterator[LocalZone]:
         yield LocalZone(
             name,
             "Knot",
-            _query_address(server.get_all("listen"), None),
+            _query_address(server_clause.get_all("listen"), None),
             Path(storage_dir) / _expand_knot_formatters(file_template, name),
             key_files=tuple(dict.fromkeys(key_files)),
             is_dynamic=bool(update_acls),

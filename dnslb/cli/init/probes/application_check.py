@@ -195,7 +195,7 @@ class ApplicationCheck:
     @property
     def unchecked_routes(self) -> tuple[str, ...]:
         """The forwarded paths whose upstream may receive no check."""
-        paths = [request.path for request in self.chosen_requests]
+        paths = [exchange.path for exchange in self.chosen_requests]
         if self.health is None and not self.is_options_only:
             paths.append(self.custom_path or "/")
         return unchecked_paths(_API_ROUTES if self.has_separate_api else self.proxy.routes, paths)
@@ -534,27 +534,27 @@ class _ApplicationSearch:
             return paths
         if get_check is not None and get_check.path.startswith(_API):
             return "/", *paths
-        routes = _API_ROUTES if self._has_separate_api else self._proxy.routes
-        other_paths = unchecked_paths(routes, [get_check.path if get_check else "/"])
+        upstreams_by_path = _API_ROUTES if self._has_separate_api else self._proxy.routes
+        other_paths = unchecked_paths(upstreams_by_path, [get_check.path if get_check else "/"])
         return (_API + UNKNOWN_PAGE, *paths) if {_API, _API[:-1]} & set(other_paths) else paths
 
     async def _follow_redirects(self, server: str, path: str) -> list[tuple[str, ClientResponse]]:
         """Request ``path``, follow redirects within the site, and return each path and response."""
-        pages: list[tuple[str, ClientResponse]] = []
-        while len(pages) <= REDIRECTS_MAX and (page := await self._probe(server, "GET", path)):
-            pages.append((path, page))
+        hops: list[tuple[str, ClientResponse]] = []
+        while len(hops) <= REDIRECTS_MAX and (page := await self._probe(server, "GET", path)):
+            hops.append((path, page))
             location = page.headers.get("location") if 300 <= page.status < 400 else None
             target_path = location and same_origin_path(location, self._host, path)
             if not target_path or not is_read_only(target_path):
                 break
             path = target_path
-        return pages
+        return hops
 
-    async def _try_custom_path(self, server: str, pages: _RedirectChain) -> Exchange | None:
+    async def _try_custom_path(self, server: str, hops: _RedirectChain) -> Exchange | None:
         """Return the first response to the operator's path, or to a redirect from that path, that
         does not come from the web server.
         """
-        for path, page in pages:
+        for path, page in hops:
             if not await self._from_web_server(server, path, page):
                 is_constant = await self._is_constant(server, path, page)
                 is_constant = is_constant and not await self._is_forwarded(server, path, page)
@@ -565,7 +565,7 @@ class _ApplicationSearch:
                     self._obstacle = "constant"
                     return None
                 return Exchange("GET", self._custom_path, page)
-        self._obstacle = "not-application" if pages else self._obstacle
+        self._obstacle = "not-application" if hops else self._obstacle
         return None
 
     async def _find_health_path(
@@ -696,15 +696,15 @@ class _ApplicationSearch:
             return False
         return response is not None
 
-    async def _search_prefixes(self, server: str, pages: _RedirectChain) -> _GetAndOptionsChecks:
+    async def _search_prefixes(self, server: str, hops: _RedirectChain) -> _GetAndOptionsChecks:
         """Return the GET and OPTIONS requests for the first prefix with an application."""
         if self._obstacle == "cache" and not self._is_static:
             return None, None  # The application is at the top level, and only the cache hides it.
-        references, files = await self._crawl_site(server, pages) if self._is_static else ([], [])
+        references, files = await self._crawl_site(server, hops) if self._is_static else ([], [])
         if script_check := await self._find_script_check(server, read_only_scripts(files)):
             return None, script_check
         linked_prefixes = ranked_prefixes(references)[:PREFIXES_MAX]
-        landing_prefixes = [prefix for path, _ in pages for prefix in safe_prefixes(path)][:1]
+        landing_prefixes = [prefix for path, _ in hops for prefix in safe_prefixes(path)][:1]
         prefixes = [*landing_prefixes, *self._prefixes, *linked_prefixes, *CONVENTIONAL_PREFIXES]
         control_page = await self._get_from_application(server, self._random_path)
         if control_page:
@@ -714,11 +714,11 @@ class _ApplicationSearch:
                 break
             # A web server redirects /api to /api/, and a well-known URI to the application.
             redirects = await self._follow_redirects(server, prefix)
-            app_pages = [hop for hop in redirects if not await self._from_web_server(server, *hop)]
+            app_hops = [hop for hop in redirects if not await self._from_web_server(server, *hop)]
             # Skip what the application at the top level returns for any unknown path.
-            if not app_pages or (control_page and app_pages[0][1].status == control_page.status):
+            if not app_hops or (control_page and app_hops[0][1].status == control_page.status):
                 continue
-            path = app_pages[0][0]
+            path = app_hops[0][0]
             app_root = path if path == prefix else next(safe_prefixes(path), prefix)
             get_check, options_check = await self._search_prefix(server, app_root)
             if get_check or options_check:
@@ -738,9 +738,9 @@ class _ApplicationSearch:
         paths = [*([get_check.path] if get_check else []), app_root, directory + UNKNOWN_PAGE]
         return get_check, await self._find_options_path(server, paths, get_check)
 
-    async def _crawl_site(self, server: str, pages: _RedirectChain) -> tuple[list[str], list[str]]:
+    async def _crawl_site(self, server: str, hops: _RedirectChain) -> tuple[list[str], list[str]]:
         """Return the paths, and the files, that the site's static files refer to."""
-        base_path, page = pages[-1]
+        base_path, page = hops[-1]
         paths = referenced_paths(page.body, self._host, base_path)
         files = quoted_file_paths(page.body, self._host, [base_path])
         seeds = [*source_files(paths)[:SOURCE_FILES_MAX], "/robots.txt"]

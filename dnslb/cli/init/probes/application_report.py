@@ -85,7 +85,7 @@ def _unreached_reason(check: ApplicationCheck) -> str:
         return _describe_failed_search(check)
     if check.obstacle == "not-application":
         return _OBSTACLE_ADVICE[check.obstacle]
-    if all(request.may_be_fixed for request in check.chosen_requests):
+    if all(exchange.may_be_fixed for exchange in check.chosen_requests):
         req = check.chosen_requests[0]
         return (
             f"The response to {req.method} {req.path} has no sign of an application, and may be a "

@@ -82,24 +82,24 @@ def _parse_nginx_sites(text: str) -> Iterator[_Site]:
     for server in re.split(r"\bserver\s*\{", text)[1:]:
         routes: dict[str, str] = {}
         location_stack: list[str] = []
-        directive: list[str] = []
+        words: list[str] = []
         for token in _NGINX_TOKEN_PATTERN.findall(server):
             if token == "{":
-                location_stack.append(directive[-1] if directive[:1] == ["location"] else "")
+                location_stack.append(words[-1] if words[:1] == ["location"] else "")
             elif token == "}":
                 del location_stack[-1:]
             elif token != ";":
-                directive.append(token.strip("\"'"))
+                words.append(token.strip("\"'"))
                 continue
-            elif len(directive) > 1 and directive[0].endswith("_pass") and any(location_stack):
+            elif len(words) > 1 and words[0].endswith("_pass") and any(location_stack):
                 location = [block for block in location_stack if block][-1]
-                upstream = _URL_PATH.sub(r"\1", directive[1])
+                upstream = _URL_PATH.sub(r"\1", words[1])
                 # These locations usually receive whatever is not a file, through try_files.
                 if location.startswith("@") or _PHP_LOCATION_PATTERN.match(location):
                     routes.setdefault("/", upstream)
                 else:
                     routes[location] = upstream
-            directive = []
+            words = []
         yield _Site(" ".join(re.findall(r"\bserver_name\s([^;]*)", server)), routes, server)
 
 
@@ -109,12 +109,12 @@ def _parse_caddy_sites(text: str) -> Iterator[_Site]:
 
 
 def _parse_caddy_routes(site_config: str) -> dict[str, str]:
-    matcher_paths = dict(_CADDY_MATCHER_RE.findall(site_config))
+    paths_by_name = dict(_CADDY_MATCHER_RE.findall(site_config))
     routes: dict[str, str] = {}
     path_stack = [["/"]]  # the paths to which each open block applies
     for directive, *args in filter(None, map(str.split, site_config.splitlines())):
         matcher = args.pop(0) if args and args[0][0] in "/@*" else ""
-        own_paths = [matcher] if matcher.startswith("/") else matcher_paths.get(matcher, "").split()
+        own_paths = [matcher] if matcher.startswith("/") else paths_by_name.get(matcher, "").split()
         paths = own_paths or path_stack[-1]
         if directive in ("reverse_proxy", "php_fastcgi"):
             routes |= dict.fromkeys(paths, " ".join(args).removesuffix("{").strip())
@@ -196,13 +196,13 @@ def read_local_proxy(host: str, proc_dir: Path = Path("/proc")) -> ProxyConfig:
     host_pattern = re.compile(rf"(?<![\w.-]){re.escape(host)}(?![\w.-])", re.IGNORECASE)
     matching_sites = [site for site in sites if host_pattern.search(site.hostnames_text)]
     sites = matching_sites or sites
-    routes: dict[str, str] = {}
+    upstreams_by_path: dict[str, str] = {}
     for pattern, upstream in (route for site in sites for route in site.routes.items()):
         for path in _literal_paths(pattern):
-            routes.setdefault(path, upstream)
+            upstreams_by_path.setdefault(path, upstream)
     text = "\n".join(site.text for site in sites)
     return ProxyConfig(
-        routes,
+        upstreams_by_path,
         has_cache=bool(_CACHE_DIRECTIVE.search(text)),
         has_auth_gateway=bool(_AUTH_DIRECTIVE.search(text)),
         hides_errors=bool(_MASKED_502_PATTERN.search(text)),
@@ -217,8 +217,8 @@ def unchecked_paths(routes: Mapping[str, str], checked_paths: Iterable[str]) -> 
     return tuple(path for path in routes if path not in prefixes and routes[path] not in upstreams)
 
 
-def _route_for(routes: Mapping[str, str], path: str) -> str:
-    return max(filter(path.startswith, routes), key=len, default="")
+def _route_for(upstreams_by_path: Mapping[str, str], path: str) -> str:
+    return max(filter(path.startswith, upstreams_by_path), key=len, default="")
 
 
 def _literal_paths(pattern: str) -> Iterator[str]:

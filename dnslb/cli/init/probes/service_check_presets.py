@@ -179,7 +179,7 @@ class Request(NamedTuple):
     """A harmless request that identifies a server which waits for its client to speak first."""
 
     text: str
-    response: re.Pattern[bytes]
+    response_re: re.Pattern[bytes]
     """Matches a response from the kind of server that this request identifies.
 
     The text of the capture group, if there is one, becomes the check's ``expect-text``.
@@ -192,7 +192,7 @@ class Request(NamedTuple):
 
     def check_for(self, response: bytes, *, is_tls: bool) -> ServiceCheck | None:
         """Return the check for a server that sent ``response``; None for another kind of server."""
-        if (match := self.response.match(response)) is None:
+        if (match := self.response_re.match(response)) is None:
             return None
         if not is_tls and self.check.scheme != "tcp":
             return self.check

@@ -73,18 +73,18 @@ async def _detect_protocol(servers: _ServerGroup) -> ServiceCheck:
     port = servers.port
     if port == DNS_PORT and (check := await servers.detect_dns()):
         return check
-    for_port = catalog.check_for_port(port)
-    is_client_first = for_port is not TCP_CHECK and port not in catalog.BANNER_PORTS
+    port_check = catalog.check_for_port(port)
+    is_client_first = port_check is not TCP_CHECK and port not in catalog.BANNER_PORTS
     wait_s = 0.0 if is_client_first or port in catalog.TLS_PORTS else GREETING_WAIT_S
     greetings = await servers.sample("", wait_s)
     if not greetings:
-        if for_port is not TCP_CHECK or port in catalog.TLS_PORTS:
+        if port_check is not TCP_CHECK or port in catalog.TLS_PORTS:
             # Guess from the port: the servers may only be down for now.
             description = (
-                f"{for_port.summary} (guessed from the port number, because no server accepts "
+                f"{port_check.summary} (guessed from the port number, because no server accepts "
                 "connections)"
             )
-            return replace(for_port, summary=description)
+            return replace(port_check, summary=description)
         warning = (
             f"no server accepts TCP connections on port {port}; start the service and run "
             f"dnslb init again. {catalog.UDP_ADVICE}"
@@ -93,7 +93,7 @@ async def _detect_protocol(servers: _ServerGroup) -> ServiceCheck:
     if check := await servers.find_by_greeting(greetings):
         return check
     if port in catalog.BANNER_PORTS:
-        return for_port  # Trust the well-known port: the greeting may just be slow.
+        return port_check  # Trust the well-known port: the greeting may just be slow.
     if any(greeting.data for greeting in greetings):
         return await servers.confirm_check(catalog.HALF_CLOSE_CHECK) or TCP_CHECK
     return await _check_for_silent_servers(servers)
@@ -107,8 +107,8 @@ async def responds_to_dns(addresses: Sequence[str]) -> bool:
 
 async def _check_for_silent_servers(servers: _ServerGroup) -> ServiceCheck:
     """Return the check for servers that accept connections but have sent no greeting."""
-    for_port = [request for request in catalog.REQUESTS if servers.port in request.ports]
-    if check := await servers.find_by_request(for_port):
+    port_requests = [request for request in catalog.REQUESTS if servers.port in request.ports]
+    if check := await servers.find_by_request(port_requests):
         return check
     tls_servers = replace(servers, is_tls=True)
     handshakes = await tls_servers.run(tls_servers.adapt_to_tls(catalog.TLS_CHECK))
@@ -122,9 +122,9 @@ async def _check_for_silent_servers(servers: _ServerGroup) -> ServiceCheck:
         )
         return replace(tcp_check, warning=warning, slow_reason=catalog.MAY_LOG_NOTE)
     if PASS_RESULT in handshakes:
-        for_port = [r for r in catalog.REQUESTS if servers.port in r.ports + r.tls_ports]
+        port_requests = [r for r in catalog.REQUESTS if servers.port in r.ports + r.tls_ports]
         return (
-            await tls_servers.find_by_request(for_port)
+            await tls_servers.find_by_request(port_requests)
             or await tls_servers.find_by_greeting(await tls_servers.sample("", GREETING_WAIT_S))
             or await tls_servers.find_exchange_check()
             or tls_servers.adapt_to_tls(catalog.TLS_CHECK)
@@ -181,7 +181,7 @@ class _ServerGroup:
             if any(_HTML.match(reply.data) for reply in samples) and await self._responds_to_http():
                 return self._http_check()
             if fallback := await self.find_by_greeting(
-                [reply for reply in samples if reply.login_result]
+                [sample for sample in samples if sample.login_result]
             ):
                 return fallback
         return None

@@ -109,7 +109,7 @@ class WebProber:
         self._trust = TrustStore()
         self._limiter = trio.CapacityLimiter(CONCURRENCY_MAX)
         # One lock per server, so that the searches for its names do not all hit it at once.
-        self._server_locks: defaultdict[str, trio.Lock] = defaultdict(trio.Lock)
+        self._locks_by_server: defaultdict[str, trio.Lock] = defaultdict(trio.Lock)
 
     async def load_ca_certificates(self) -> None:
         """Load this machine's trusted CA certificates."""
@@ -129,35 +129,35 @@ class WebProber:
                 return replace(retry_result, proxy_protocol="v2")
         return result
 
-    async def _expects_proxy_header(self, servers: Sequence[Endpoint]) -> bool:
+    async def _expects_proxy_header(self, endpoints: Sequence[Endpoint]) -> bool:
         """Return whether any server responds to a request that has a PROXY protocol header."""
 
         async def probe_server(server: Endpoint) -> bool:
             async with self._limiter:
                 return await expects_proxy_protocol(replace(server.monitor, timeout_s=PORT_S_MAX))
 
-        return any(await gather(detection_checks(servers), probe_server))
+        return any(await gather(detection_checks(endpoints), probe_server))
 
-    async def _run_detection(self, servers: Sequence[Endpoint]) -> tuple[DetectionResult, ...]:
-        checks = detection_checks(servers)
+    async def _run_detection(self, endpoints: Sequence[Endpoint]) -> tuple[DetectionResult, ...]:
+        checks = detection_checks(endpoints)
         return tuple(map(detection_result, checks, await gather(checks, self._check_failure)))
 
-    async def _probe_servers(self, servers: Sequence[Endpoint], path: str) -> WebProbeResult:
-        detections = await self._run_detection(servers)
+    async def _probe_servers(self, endpoints: Sequence[Endpoint], path: str) -> WebProbeResult:
+        detections = await self._run_detection(endpoints)
         auto_check = detect_check(detections)
         if auto_check is None or auto_check.protocol == "tcp":
-            search_result = await self._probe_rejecting_servers(servers, path, detections)
+            search_result = await self._probe_rejecting_servers(endpoints, path, detections)
             return search_result or WebProbeResult(detections, auto_check)
-        stale_hosts = await self._find_default_page_hosts(servers, detections, auto_check)
+        stale_hosts = await self._find_default_page_hosts(endpoints, detections, auto_check)
         up_hosts = [result.host for result in healthy_results(auto_check.protocol, detections)]
         hosts = [host for host in up_hosts if host not in stale_hosts]
-        app_check = await self._search(servers[0].monitor, auto_check, hosts or up_hosts, path)
+        app_check = await self._search(endpoints[0].monitor, auto_check, hosts or up_hosts, path)
         if not hosts and (app_check.health or app_check.options):
             stale_hosts = ()  # The default page was merely left in place beside the application.
         return WebProbeResult(detections, auto_check, stale_hosts, app_check)
 
     async def _probe_rejecting_servers(
-        self, servers: Sequence[Endpoint], path: str, detections: Sequence[DetectionResult]
+        self, endpoints: Sequence[Endpoint], path: str, detections: Sequence[DetectionResult]
     ) -> WebProbeResult | None:
         """Search servers that reject the requested page with a status such as 400.
 
@@ -174,11 +174,11 @@ class WebProber:
         protocol = max(counts, key=lambda candidate: (counts[candidate], candidate == "https"))
         hosts = [result.host for result in rejections if result.protocol == protocol]
         assumed_check = AutoCheck(protocol, HTTP_PORTS[protocol])
-        app_check = await self._search(servers[0].monitor, assumed_check, hosts, path)
+        app_check = await self._search(endpoints[0].monitor, assumed_check, hosts, path)
         path = app_check.health.path if app_check.health else path or "/"
-        expect = app_check.expected_statuses or UP_RANGES
+        statuses = app_check.expected_statuses or UP_RANGES
         retry_results = await self._run_detection(
-            [replace(s, monitor=replace(s.monitor, path=path, expect=expect)) for s in servers]
+            [replace(s, monitor=replace(s.monitor, path=path, expect=statuses)) for s in endpoints]
         )
         if (auto_check := detect_check(retry_results)) is None or auto_check.protocol == "tcp":
             return None
@@ -223,7 +223,7 @@ class WebProber:
             http=HttpOptions(method, body="x"),
             proxy_protocol="v2",
         )
-        async with self._server_locks[address], self._limiter:
+        async with self._locks_by_server[address], self._limiter:
             with trio.move_on_after(REQUEST_S_MAX):
                 try:
                     response = await send_request(monitor, first_target(monitor), self._trust, None)
@@ -243,7 +243,7 @@ class WebProber:
         try:
             name = host.partition(":")[0]
             request = client.build_request(method, url, headers=headers, server_name=name)
-            async with self._server_locks[address], self._limiter:
+            async with self._locks_by_server[address], self._limiter:
                 return await client.send(request, s_max=REQUEST_S_MAX, bytes_max=bytes_max)
         except ResponseTooLarge as failure:
             return failure.response or "error"
@@ -258,7 +258,7 @@ class WebProber:
             return (await check_once(endpoint.monitor, context)).failure
 
     async def _find_default_page_hosts(
-        self, servers: Sequence[Endpoint], detections: Sequence[DetectionResult], check: AutoCheck
+        self, endpoints: Sequence[Endpoint], detections: Sequence[DetectionResult], check: AutoCheck
     ) -> tuple[str, ...]:
         """Return the servers that appear to serve a default page instead of this site.
 
@@ -272,16 +272,16 @@ class WebProber:
             pages_by_host[monitor.host] = await self._fetch_catch_all_page(monitor)
 
         async with trio.open_nursery() as nursery:
-            for server in servers:
-                if server.address in up_hosts:
-                    nursery.start_soon(fetch_page, expand_check(server, check)[0].monitor)
-        same = {host: page for host, page in pages_by_host.items() if page is not None}
-        if len(same) == len(pages_by_host):
-            same = {host: page for host, page in same.items() if _DEFAULT_PAGE_REGEX.search(page)}
+            for endpoint in endpoints:
+                if endpoint.address in up_hosts:
+                    nursery.start_soon(fetch_page, expand_check(endpoint, check)[0].monitor)
+        pages = {host: page for host, page in pages_by_host.items() if page is not None}
+        if len(pages) == len(pages_by_host):
+            pages = {host: page for host, page in pages.items() if _DEFAULT_PAGE_REGEX.search(page)}
         no_site_hosts = {
             r.host for r in detections if r.protocol == check.protocol and r.problem == NO_SITE
         }
-        return tuple(sorted(no_site_hosts.union(same)))
+        return tuple(sorted(no_site_hosts.union(pages)))
 
     async def _fetch_catch_all_page(self, monitor: Monitor) -> bytes | None:
         """Return a server's page if it also serves that page for a nonexistent host, else None."""

@@ -148,10 +148,10 @@ def shared_address_warning(
     """Yield a warning if another source checks one of this source's addresses for another node."""
     own = nodes_by_source[url]
     for peer, nodes in nodes_by_source.items():
-        if shared := sorted(host for host in own.keys() & nodes.keys() if own[host] != nodes[host]):
+        if ips := sorted(host for host in own.keys() & nodes.keys() if own[host] != nodes[host]):
             yield SourceProblem(
-                f"{url}: node {own[shared[0]].name} is checked at {shared[0]}, but so is another "
-                f"node, {nodes[shared[0]].name} of {peer}, so a failure of one of them is missed",
+                f"{url}: node {own[ips[0]].name} is checked at {ips[0]}, but so is another "
+                f"node, {nodes[ips[0]].name} of {peer}, so a failure of one of them is missed",
                 "add check-address=external to the source whose internal network the agents are "
                 "not in",
             )

@@ -141,7 +141,7 @@ def declarations(
         if not (obj.declaration.hosts or obj.declaration.error):
             continue
         listings = [obj.listing, *(gateways[k].listing for k in obj.gateways if k in gateways)]
-        items = dict.fromkeys(entry for listing in listings for entry in listing.rows)
+        items = dict.fromkeys(row for listing in listings for row in listing.rows)
         skip_reasons = (text for listing in listings for text in listing.skip_reasons if not items)
         error = obj.declaration.error or next(skip_reasons, "")
         yield obj.declaration._replace(targets=tuple(map(with_name_to_resolve, items)), error=error)

@@ -106,7 +106,7 @@ class ObjectWatch(Generic[V]):
         # Whether `failure` only delays changes.
         self._is_failure_only_delay = False
         # The number of attempts since a watch last stayed open; 0 while one does.
-        self._attempts = 1
+        self._attempt_count = 1
         self._short_watch_count = 0
 
     @property
@@ -127,10 +127,10 @@ class ObjectWatch(Generic[V]):
                     self._set_error(error)
                     # The kubeconfig may have a new server or CA by the next attempt.
                     self._session.disconnect()
-                if self._attempts:
-                    wait_s = max(wait_s, BACKOFF.delay_s(self._attempts, random.random()))
+                if self._attempt_count:
+                    wait_s = max(wait_s, BACKOFF.delay_s(self._attempt_count, random.random()))
                 await trio.sleep(wait_s)
-                self._attempts += 1
+                self._attempt_count += 1
         finally:
             self._session.disconnect()
 
@@ -159,7 +159,7 @@ class ObjectWatch(Generic[V]):
 
     async def _relist(self) -> str:
         """Replace the known objects with a complete list, and return its resource version."""
-        objects: dict[str, V] = {}
+        objects_by_key: dict[str, V] = {}
         request = SourceRequest("list", self.source)
         for _ in range(_PAGES_MAX):
             try:
@@ -171,14 +171,14 @@ class ObjectWatch(Generic[V]):
                 request = replace(request, limit=1)
                 continue
             decoded_items = (self._decode_object(request, item) for item in page.items or ())
-            objects |= {metadata.key: value for metadata, value in decoded_items}
+            objects_by_key |= {metadata.key: value for metadata, value in decoded_items}
             if not page.metadata.next_page:
                 if self.objects is None and (source := self.effective_source).context:
                     log.info(
                         "%s uses the context %r of %s", self._url, source.context, source.kubeconfig
                     )
-                if objects != self.objects:
-                    self.objects = objects
+                if objects_by_key != self.objects:
+                    self.objects = objects_by_key
                     self._on_change()
                 return page.metadata.resource_version
             request = replace(request, page=page.metadata.next_page, limit=2 * request.limit)
@@ -254,7 +254,7 @@ class ObjectWatch(Generic[V]):
 
     async def _mark_watch_healthy(self) -> None:
         await trio.sleep(HEALTHY_WATCH_S_MIN)
-        self._attempts = self._short_watch_count = 0
+        self._attempt_count = self._short_watch_count = 0
         self._set_failure(None)
 
     def _apply_event(self, event_type: str, key: str, value: V) -> None:
@@ -318,11 +318,11 @@ class SourceWatch(ObjectWatch[Listing]):
             )
         return self.failure
 
-    def warnings(self, watches: Mapping[str, SourceWatch]) -> list[SourceProblem]:
+    def warnings(self, watches_by_url: Mapping[str, SourceWatch]) -> list[SourceProblem]:
         """Return the warnings and then the notices of a source that works, given all sources."""
         warnings = list(advice.status_warnings(self.source, self.listing, self._cnames))
         if self.nodes_by_address:
-            nodes_by_source = {url: watch.nodes_by_address for url, watch in watches.items()}
+            nodes_by_source = {url: watch.nodes_by_address for url, watch in watches_by_url.items()}
             warnings += advice.shared_address_warning(self.source.place, nodes_by_source)
         if self.listing.skip_reasons:
             warnings.append(

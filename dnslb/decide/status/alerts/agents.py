@@ -34,7 +34,7 @@ def agent_alerts(
         if is_started and not agent.fresh:
             severity = "info" if agent.name in restarting else "warning"
             kind, text = Kind.AGENT_SILENT, f"agent {agent.sentence}"
-        elif not agent.suspect:
+        elif not agent.is_suspect:
             if not (is_started and _has_no_vote(agent, settings)):
                 continue
             text, advice = _describe_no_vote(agent)
@@ -117,7 +117,7 @@ def _agent_next_step(agent: AgentView, *, is_anchor_reachable: bool) -> str:
     if _is_skewed(agent):
         clocks_text = f"the clock of agent {agent.name}{' and of its healthd' * via_etcd}"
         return f"synchronize {clocks_text} and this host's clock with NTP"
-    if agent.suspect:
+    if agent.is_suspect:
         return (
             f"from the host of agent {agent.name}, try to connect to an endpoint that the "
             "other agents report up"

@@ -42,7 +42,7 @@ def _override_alerts(view: LoadBalancerView, settings: Settings) -> Iterator[Sta
             f"{view.name}: {entry.target} may now be another server, but is still "
             f"{explanations.describe_override(entry)}; that override was set for {endpoint_text}"
         )
-        if other_targets := [entry.target for entry in view.stale_overrides[1:]]:
+        if other_targets := [override.target for override in view.stale_overrides[1:]]:
             text += f"; the same applies to {join_limited(other_targets, 3)}"
         next_step = (
             f"if it is the same server, repeat the {entry.kind} of {entry.target}; otherwise run "

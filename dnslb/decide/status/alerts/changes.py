@@ -156,9 +156,9 @@ def released_name_alerts(
                 "addresses in DNS"
             )
             next_step = f"to give up ownership and clear this alert, run dnslbctl release {name}"
-        if (request := operator_state.deletions.get(name)) is not None:
+        if (approval := operator_state.deletions.get(name)) is not None:
             text = (
-                f"{request.by} requested deletion of the records of {name}, but they have not "
+                f"{approval.by} requested deletion of the records of {name}, but they have not "
                 "been deleted yet"
             )
             next_step = (

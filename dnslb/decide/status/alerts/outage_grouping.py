@@ -66,15 +66,15 @@ class OutageGrouper:
     def __init__(self) -> None:
         # Incremented on every change, so that callers can cache the alerts.
         self.revision = 0
-        self._failed_addresses: dict[str, dict[str, _FailedAddress]] = {}
-        self._views: dict[str, LoadBalancerView] = {}
+        self._failures_by_name: dict[str, dict[str, _FailedAddress]] = {}
+        self._views_by_name: dict[str, LoadBalancerView] = {}
         self._endpoint_count = 0
         self._outages: list[Outage] = []
         """The current outages, sorted by the time of their first failure."""
         self._subjects: set[str] = set()
-        self._served_addresses: dict[str, dict[str, set[str]]] = {}
+        self._served_ips_by_zone: dict[str, dict[str, set[str]]] = {}
         """By zone and name, the addresses that name servers return while one of them lags."""
-        self._unconfirmed_addresses: dict[str, dict[str, set[str]]] = {}
+        self._unconfirmed_ips_by_zone: dict[str, dict[str, set[str]]] = {}
         """By zone and name, the addresses of the writes whose outcome is not known."""
 
     def put_served(self, zone: str, responses: Iterable[tuple[RRsetKey, Iterable[str]]]) -> None:
@@ -82,28 +82,28 @@ class OutageGrouper:
         served_by_name: dict[str, set[str]] = {}
         for key, addresses in responses:
             served_by_name.setdefault(key.name, set()).update(addresses)
-        self._replace_zone(self._served_addresses, zone, served_by_name)
+        self._replace_zone(self._served_ips_by_zone, zone, served_by_name)
 
     def put_unconfirmed(self, zone: str, addresses_by_name: dict[str, set[str]]) -> None:
         """Record, by name, the addresses that unconfirmed writes may have added to a zone."""
-        self._replace_zone(self._unconfirmed_addresses, zone, addresses_by_name)
+        self._replace_zone(self._unconfirmed_ips_by_zone, zone, addresses_by_name)
 
     def _replace_zone(
         self, by_zone: dict[str, dict[str, set[str]]], zone: str, addresses: dict[str, set[str]]
     ) -> None:
         """Replace a zone's entry in ``by_zone``, and regroup the names that this affects."""
-        old_addresses = by_zone.pop(zone, {})
+        old_ips_by_name = by_zone.pop(zone, {})
         if addresses:
             by_zone[zone] = addresses
-        for name in old_addresses | addresses:
-            if name in self._failed_addresses and old_addresses.get(name) != addresses.get(name):
-                self._regroup(name, self._views[name])
+        for name in old_ips_by_name | addresses:
+            if name in self._failures_by_name and old_ips_by_name.get(name) != addresses.get(name):
+                self._regroup(name, self._views_by_name[name])
 
     def update_balancer(self, name: str, view: LoadBalancerView | None) -> None:
         """Update the failed addresses of a load balancer, or remove it if ``view`` is None."""
-        old_view = self._views.pop(name, None)
+        old_view = self._views_by_name.pop(name, None)
         if view is not None:
-            self._views[name] = view
+            self._views_by_name[name] = view
         if _change_key(old_view) == _change_key(view):
             return
         self._endpoint_count += (0 if view is None else view.total) - (
@@ -116,9 +116,9 @@ class OutageGrouper:
         self.revision += 1
         down_addresses = () if view is None else view.down_addresses
         zone = "" if view is None else view.zone or ""
-        dns_ips = self._served_addresses.get(zone, {}).get(name, ())
-        pending_addrs = self._unconfirmed_addresses.get(zone, {}).get(name, ())
-        old_failures = self._failed_addresses.pop(name, {})
+        dns_ips = self._served_ips_by_zone.get(zone, {}).get(name, ())
+        pending_addrs = self._unconfirmed_ips_by_zone.get(zone, {}).get(name, ())
+        old_failures = self._failures_by_name.pop(name, {})
         new_failures: dict[str, _FailedAddress] = {}
         groups: dict[Outage, list[AddressStatus]] = {}
         for failure in down_addresses:
@@ -133,7 +133,7 @@ class OutageGrouper:
             address_status = AddressStatus(status, failure.site, failure.address, failure.endpoints)
             groups.setdefault(outage, []).append(address_status)
         if new_failures:
-            self._failed_addresses[name] = new_failures
+            self._failures_by_name[name] = new_failures
         is_down = view is not None and view.state == "down"
         for outage in dict.fromkeys([*(entry.outage for entry in old_failures.values()), *groups]):
             outage.update_lb(name, groups.get(outage, []), is_down=is_down)
@@ -162,7 +162,7 @@ class OutageGrouper:
     def add_outage_alerts(
         self,
         alerts: Iterable[StatusAlert],
-        held_changes: Mapping[str, HeldChange],
+        held_changes_by_id: Mapping[str, HeldChange],
         settings: Settings,
         get_blocker: GetBlocker,
     ) -> list[StatusAlert]:
@@ -170,15 +170,15 @@ class OutageGrouper:
 
         Alerts that are effects of an outage are marked as part of it, and the outage gets the
         highest of their severities. So is an outage that a later outage's alert fully describes.
-        ``held_changes`` has the held changes by id.
+        ``held_changes_by_id`` has the held changes by id.
         """
-        withdrawals = self._held_by_outage(held_changes.values())
+        held_by_outage = self._held_by_outage(held_changes_by_id.values())
         outages = [*islice(reversed(self._outages), _OUTAGE_ALERTS_MAX)]
         outage_alerts = [
             build_outage_alert(
                 self._reported_outage(outage),
-                withdrawals.get(outage, _NOTHING_HELD),
-                self._views,
+                held_by_outage.get(outage, _NOTHING_HELD),
+                self._views_by_name,
                 self._endpoint_count,
                 settings=settings,
                 get_blocker=get_blocker,
@@ -186,12 +186,12 @@ class OutageGrouper:
             for outage in outages
         ]
         # An outage with held withdrawals stays apart, because its alert has the approve command.
-        parents = {o.subject: self._covering_outage(o) for o in outages if o not in withdrawals}
+        parents = {o.subject: self._covering_outage(o) for o in outages if o not in held_by_outage}
         severities: dict[str, Severity] = {alert.subject: "info" for alert in outage_alerts}
         outages_by_kind: dict[str, set[str | None]] = {}
         listed_alerts = []
         for alert in alerts:
-            subject = self._causing_outage(alert, held_changes)
+            subject = self._causing_outage(alert, held_changes_by_id)
             outage_subjects = outages_by_kind.setdefault(alert.kind, set())
             if alert.subject == MORE and len(outage_subjects) == 1:
                 (subject,) = outage_subjects
@@ -218,7 +218,7 @@ class OutageGrouper:
 
     def _shared_names(self, outage: Outage) -> list[str]:
         """Return the outage's names that are down and also have failures in other outages."""
-        return [n for n in outage.down_lbs if len(outage.by_lb[n]) < len(self._failed_addresses[n])]
+        return [n for n in outage.down_lbs if len(outage.by_lb[n]) < len(self._failures_by_name[n])]
 
     def _reported_outage(self, outage: Outage) -> Outage:
         """Return the failures that an outage's alert describes.
@@ -233,7 +233,7 @@ class OutageGrouper:
             if self._newest_outage_subject(name) != outage.subject:
                 del summary.down_lbs[name]
                 continue
-            outages = dict.fromkeys(entry.outage for entry in self._failed_addresses[name].values())
+            outages = dict.fromkeys(entry.outage for entry in self._failures_by_name[name].values())
             summary.update_lb(name, [addr for o in outages for addr in o.by_lb[name]], is_down=True)
             summary.newest_mono = summary.first_mono  # Its duration omits the earlier failures.
         return summary
@@ -261,7 +261,7 @@ class OutageGrouper:
 
         If ``addresses`` is not empty, only outages of those addresses count.
         """
-        failures = self._failed_addresses.get(name, {})
+        failures = self._failures_by_name.get(name, {})
         outages = [entry.outage for a, entry in failures.items() if not addresses or a in addresses]
         return max(outages, key=_by_first_failure).subject if outages else None
 
@@ -271,8 +271,8 @@ class OutageGrouper:
         for change in held_changes:
             if change.kind != "withdrawal":
                 continue
-            failures = self._failed_addresses.get(change.lb, {})
-            for failure in [failures[a] for a in change.addresses if a in failures]:
+            failures_by_ip = self._failures_by_name.get(change.lb, {})
+            for failure in [failures_by_ip[a] for a in change.addresses if a in failures_by_ip]:
                 withdrawals = by_outage.setdefault(failure.outage, HeldWithdrawals())
                 if change.dropped_by is not None:
                     withdrawals.rejected[change.lb] += failure.endpoint_count

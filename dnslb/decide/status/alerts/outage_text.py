@@ -107,7 +107,7 @@ class _OutageText:
     """Words the alert of one outage. The more names it affects, the less is said about each."""
 
     outage: Outage
-    views: Mapping[str, LoadBalancerView]
+    views_by_name: Mapping[str, LoadBalancerView]
     holds: HeldWithdrawals
     get_blocker: GetBlocker
 
@@ -115,7 +115,7 @@ class _OutageText:
         """Describe the outage of a single load balancer, with the DNS status of every endpoint."""
         outage = self.outage
         (name,) = outage.by_lb
-        view = self.views[name]
+        view = self.views_by_name[name]
         failure_text = self._failures(outage, location="" if outage.down_lbs else f" in {name}")
         span_s = outage.newest_mono - outage.first_mono
         if len(outage.addresses) > 1 and span_s > OUTAGE_GAP_S:
@@ -140,17 +140,17 @@ class _OutageText:
 
         Names that are down come first, and then those with a held withdrawal.
         """
-        outage, holds = self.outage, self.holds.held_by_lb
-        groups: dict[object, list[str]] = {}
+        outage, held_counts = self.outage, self.holds.held_by_lb
+        names_by_status: dict[object, list[str]] = {}
         for name in sorted(
-            outage.by_lb, key=lambda n: (n not in outage.down_lbs, n not in holds, n)
+            outage.by_lb, key=lambda n: (n not in outage.down_lbs, n not in held_counts, n)
         ):
             name_outage = outage.restricted_to([name])
             statuses = (*self._count_by_status(name_outage), self._cause(name_outage))
             addresses = None if name_outage.down_lbs else frozenset(name_outage.addresses)
-            groups.setdefault((statuses, addresses), []).append(name)
+            names_by_status.setdefault((statuses, addresses), []).append(name)
         sentences: list[str] = []
-        for names in groups.values():
+        for names in names_by_status.values():
             part, name_list = outage.restricted_to(names), _list_names(names)
             prefix = location = ""
             if part.down_lbs:
@@ -162,7 +162,7 @@ class _OutageText:
                 verb = is_or_are(names)
                 sentences.append(f"{name_list} {verb} degraded ({subject_text} withdrawn)")
                 continue
-            elif len(groups) > 1:
+            elif len(names_by_status) > 1:
                 prefix = f"{'In' if sentences else 'in'} {name_list}, "
             else:
                 location = f" in {name_list}"
@@ -185,7 +185,7 @@ class _OutageText:
 
     def _is_degraded_by_withdrawal(self, outage: Outage) -> bool:
         """Return whether all failed addresses were withdrawn, and all names are only degraded."""
-        states = {self.views[name].state for name in outage.by_lb}
+        states = {self.views_by_name[name].state for name in outage.by_lb}
         return states == {"degraded"} and outage.status_counts.keys() == {"withdrawn"}
 
     def _describe_held_changes(self, outage: Outage) -> str:
@@ -202,10 +202,10 @@ class _OutageText:
         address, name = next(iter(outage.addresses)), next(iter(outage.by_lb))
         if _has_single_address(outage):
             verb = "failed" if has_failure_time else "has been down since checks began"
-            if len(outage.by_lb) == 1 and _is_flapping(address, self.views[name]):
+            if len(outage.by_lb) == 1 and _is_flapping(address, self.views_by_name[name]):
                 verb = "failed again"
             return f"{address.removesuffix('.')}{location} {verb}"
-        total = total or sum(self.views[name].total for name in outage.by_lb)
+        total = total or sum(self.views_by_name[name].total for name in outage.by_lb)
         quantity = f"{outage.endpoint_count} of {total}"
         if outage.endpoint_count == total:
             quantity = "both" if total == 2 else f"all {total}"
@@ -251,9 +251,9 @@ class _OutageText:
         if "published" not in outage.status_counts:
             return ""
         shared_cause = ""
-        for name, failures in outage.by_lb.items():
-            if pending_ips := {entry.address for entry in failures if entry.status == "published"}:
-                view = self.views[name]
+        for name, statuses in outage.by_lb.items():
+            if pending_ips := {entry.address for entry in statuses if entry.status == "published"}:
+                view = self.views_by_name[name]
                 # An address that is still desired would stay in DNS regardless.
                 cause = self.get_blocker(view) if pending_ips.isdisjoint(view.desired) else ""
                 if not cause or shared_cause not in ("", cause):
@@ -270,7 +270,7 @@ def _has_single_address(outage: Outage) -> bool:
 def _is_flapping(address: str, view: LoadBalancerView) -> bool:
     """Return whether the address has recently failed soon after a recovery."""
     return view.total <= _FLAP_LOOKUP_ENDPOINTS_MAX and any(
-        entry.flaps for entry in view.endpoints if entry.endpoint.address == address
+        entry.flap_count for entry in view.endpoints if entry.endpoint.address == address
     )
 
 

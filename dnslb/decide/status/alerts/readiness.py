@@ -43,21 +43,21 @@ class ReadinessAlerts:
 
 
 def names_by_blocker(
-    blockers: Mapping[RRsetKey, Blocker], names: Container[str]
+    blockers_by_key: Mapping[RRsetKey, Blocker], names: Container[str]
 ) -> dict[Blocker, list[str]]:
     """Group the blocked load balancers among ``names`` by blocker, in alphabetical order."""
-    groups: dict[Blocker, dict[str, None]] = {}
-    for key in sorted(blockers):
+    groups_by_blocker: dict[Blocker, dict[str, None]] = {}
+    for key in sorted(blockers_by_key):
         if key.name in names:
-            groups.setdefault(blockers[key], {})[key.name] = None
-    return {blocker: list(blocked_names) for blocker, blocked_names in groups.items()}
+            groups_by_blocker.setdefault(blockers_by_key[key], {})[key.name] = None
+    return {blocker: list(blocked_names) for blocker, blocked_names in groups_by_blocker.items()}
 
 
 def _build_readiness_alerts(
-    zone: str, blockers: Mapping[RRsetKey, Blocker], configured_names: Container[str]
+    zone: str, blockers_by_key: Mapping[RRsetKey, Blocker], configured_names: Container[str]
 ) -> list[StatusAlert]:
     """Return one critical alert for each cause. Its subject is the first name with that cause."""
-    groups = list(names_by_blocker(blockers, configured_names).items())
+    groups = list(names_by_blocker(blockers_by_key, configured_names).items())
     alerts: dict[str, StatusAlert] = {}
     for blocker, names in groups[:CAUSES_MAX]:
         text = f"{join_limited(names, 3)} cannot fail over: {blocker.cause}"

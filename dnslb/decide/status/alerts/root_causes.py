@@ -59,13 +59,13 @@ def _is_critical_obstacle(a: StatusAlert) -> bool:
 
 def _positions(alerts: Iterable[StatusAlert]) -> dict[tuple[str, str], int]:
     """Index the alerts by every key that `AlertFacts.causes` may use for them."""
-    positions: dict[tuple[str, str], int] = {}
+    index_by_key: dict[tuple[str, str], int] = {}
     for i, alert in enumerate(alerts):
-        positions[alert.kind, alert.subject] = i
-        positions.setdefault((alert.kind, ""), i)
+        index_by_key[alert.kind, alert.subject] = i
+        index_by_key.setdefault((alert.kind, ""), i)
         # With several providers, a provider's own alerts end with its name in parentheses.
-        positions.setdefault((alert.kind, alert.subject.partition(" (")[0]), i)
-    return positions
+        index_by_key.setdefault((alert.kind, alert.subject.partition(" (")[0]), i)
+    return index_by_key
 
 
 def _link_symptoms(alerts: list[StatusAlert], zones: Mapping[str, ZoneView]) -> list[StatusAlert]:

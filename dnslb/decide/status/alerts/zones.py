@@ -41,7 +41,7 @@ def zone_failure_alerts(zone: ZoneState, provider: str, now: Now) -> list[Status
             f"{name} has moved from zone {old_zone} to zone {zone.name}, so its old records are "
             f"no longer served, and dnslb cannot update the new zone: {failure.error}"
         )
-    advice, facts = _retry_step(failure, shows_count=True), _failure_facts(failure)
+    advice, facts = _retry_step(failure, with_count=True), _failure_facts(failure)
     if zone.refused_names and (blocker := zone.quarantine.explaining_blocker) is not None:
         # The readiness check words the same refusal differently. Its wording links the two alerts.
         facts = facts._replace(provider_error=blocker.cause)
@@ -50,11 +50,11 @@ def zone_failure_alerts(zone: ZoneState, provider: str, now: Now) -> list[Status
     ]
 
 
-def _retry_step(failure: FailureStreak, *, shows_count: bool = False) -> str:
+def _retry_step(failure: FailureStreak, *, with_count: bool = False) -> str:
     """Return the next step for a provider failure, whose own text usually gives the fix."""
     if failure.next_step:
         return failure.next_step
-    suffix = f" (failed {failure.failures} times)" if shows_count and failure.failures > 1 else ""
+    suffix = f" (failed {failure.failures} times)" if with_count and failure.failures > 1 else ""
     if failure.is_refusal:
         return (
             "fix the cause, then run dnslbctl sync, or dnslbctl reload if you changed the "

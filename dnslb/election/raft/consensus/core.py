@@ -151,8 +151,8 @@ class RaftMember:
         """The current role; "waiting" if this member is not in its latest configuration."""
         if self.configuration.member(self.id) is None:
             return "waiting"
-        role_names: dict[int, Role] = {LEADER: "leader", CANDIDATE: "candidate"}
-        return role_names.get(self._engine.role, "follower")
+        role_by_state: dict[int, Role] = {LEADER: "leader", CANDIDATE: "candidate"}
+        return role_by_state.get(self._engine.role, "follower")
 
     @property
     def term(self) -> int:

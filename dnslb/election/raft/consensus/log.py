@@ -358,7 +358,7 @@ class RaftLog:
         self.run = ""
         self._new_run_ids: list[str] = []
         self._peer_runs = dict(stored_member.accepted_runs)
-        self._new_peer_runs: dict[str, AcceptedRun] = {}
+        self._new_runs_by_peer: dict[str, AcceptedRun] = {}
         self._memberships: list[tuple[int, RaftConfiguration]] = []
         self._track_config_changes(self._entries)
 
@@ -526,7 +526,7 @@ class RaftLog:
         if member is None or member.incarnation != accepted_run.incarnation:
             return
         if self._peer_runs.get(member_id) != accepted_run:
-            self._peer_runs[member_id] = self._new_peer_runs[member_id] = accepted_run
+            self._peer_runs[member_id] = self._new_runs_by_peer[member_id] = accepted_run
 
     # ------------------------------------------------------------------------------ snapshots
 
@@ -582,7 +582,7 @@ class RaftLog:
             or self._rewrite_from <= max(self.last, self._durable_last_index)
             or self.first != self._durable_first_index
             or self._new_snapshot is not None
-            or bool(self._new_run_ids or self._new_peer_runs)
+            or bool(self._new_run_ids or self._new_runs_by_peer)
         )
 
     def _has_new_hard_state(self) -> bool:
@@ -607,14 +607,14 @@ class RaftLog:
             hard_state=self.hard_state if self.hard_state != self._durable_hard_state else None,
             snapshot=self._new_snapshot,
             run_ids=tuple(self._new_run_ids),
-            accepted_runs=self._new_peer_runs,
+            accepted_runs=self._new_runs_by_peer,
         )
         self._store.commit(batch)
         self._durable_first_index, self._durable_last_index = self.first, self.last
         self._durable_hard_state = self._last_checked_hard_state = self.hard_state
         self._rewrite_from = self.last + 1
         self._new_snapshot = None
-        self._new_run_ids, self._new_peer_runs = [], {}
+        self._new_run_ids, self._new_runs_by_peer = [], {}
 
     def close(self) -> None:
         self._store.close()

@@ -24,26 +24,26 @@ class LeadershipTransfer:
         """
         context, log = self._context, self._context.log
         candidates = log.configuration.voters & context.connected_peers.keys() - {context.id}
-        match_indexes = {voter: context.engine.match_of(voter) for voter in candidates}
+        match_index_by_voter = {voter: context.engine.match_of(voter) for voter in candidates}
         if target is None:
-            if not match_indexes:
+            if not match_index_by_voter:
                 raise CommandRefused(
                     "No other voter is connected, so no member can take over as the leader."
                 )
-            target = max(match_indexes, key=lambda peer: (match_indexes[peer], peer))
-        if target not in match_indexes:
+            target = max(match_index_by_voter, key=lambda peer: (match_index_by_voter[peer], peer))
+        if target not in match_index_by_voter:
             raise CommandRefused(
                 f"{target} cannot take over: the new leader must be another voter that is "
                 "connected to the current leader."
             )
-        if match_indexes[target] == 0:
+        if match_index_by_voter[target] == 0:
             raise CommandRefused(
                 f"{target} cannot take over, because it has not confirmed any log entry to the "
                 "current leader. Check with `dnslbctl members` that it is responding."
             )
-        if match_indexes[target] != log.last:
+        if match_index_by_voter[target] != log.last:
             raise CommandRefused(
-                f"{target} is still catching up (log index {match_indexes[target]} of "
+                f"{target} is still catching up (log index {match_index_by_voter[target]} of "
                 f"{log.last}); try again."
             )
         return target

@@ -204,7 +204,7 @@ class MembershipChanges:
         async with self._lock:
             await self._check_preconditions(previous_index)
             log = self._node.member.log
-            was_member = member_id in self._node.removed_members or log.had_member(member_id)
+            was_member = member_id in self._node.removal_text_by_id or log.had_member(member_id)
             if was_member and self._configuration.member(member_id) is None:
                 return log.configuration_index
             _require_member(self._configuration, member_id)
@@ -463,7 +463,7 @@ class RaftCommands:
             "leadership_transfer_to_server": self._transfer_leadership,
             "remove_server": self._remove_or_demote,
         }
-        self._query_handlers: Mapping[str, Callable[[], ClusterReply]] = {
+        self._query_handlers_by_name: Mapping[str, Callable[[], ClusterReply]] = {
             "applied_index": lambda: _index_reply(self.node.member.applied_index),
             "get_configuration": self._query_configuration,
             "last_contact": self._query_last_contact,
@@ -483,7 +483,7 @@ class RaftCommands:
             return await self._query_leader()
         if command.name == "shutdown":
             return await self._shutdown(command)
-        return self._query_handlers[command.name]()
+        return self._query_handlers_by_name[command.name]()
 
     def _validate_command(self, command: ClusterCommand) -> None:
         name, argument_count = command.name, len(command.arguments)

@@ -37,7 +37,7 @@ OTHER_CLUSTER_GRACE_S = 5.0
 
 Usually that is the bootstrap member, which is about to add this one.
 """
-OLD_LEASE_WAIT_S = max(promise_duration_s(profile.lease_s) for profile in TIMING_PROFILES.values())
+OLD_LEASE_WAIT_S = max(promise_duration_s(timings.lease_s) for timings in TIMING_PROFILES.values())
 """How long a newly bootstrapped cluster waits before it may write DNS.
 
 A host that lost its state directory may have acknowledged a leader's lease in an earlier cluster.
@@ -64,20 +64,20 @@ class ClusterBootstrap:
         self._node = node
         self._membership = membership
         local_id = node.member.id
-        self._peer_addresses = {id_: addr for id_, addr in initial_addrs.items() if id_ != local_id}
+        self._addr_by_peer = {id_: addr for id_, addr in initial_addrs.items() if id_ != local_id}
         self.is_initial_member = local_id in initial_addrs
         self._is_bootstrap_member = may_bootstrap and local_id == min(initial_addrs, default=None)
         self._address = initial_addrs.get(local_id, "")
         self._failures: dict[str, ConnectionFailure] = {}
         self._peers_with_cluster_id: dict[str, tuple[float, str]] = {}
-        self._peer_hellos: dict[str, Hello] = {}
+        self._hellos_by_peer: dict[str, Hello] = {}
 
     async def run(self) -> None:
         """Take part in the bootstrap, and return once the cluster is allowed to write."""
         member = self._node.member
         while self.is_initial_member and not member.configuration.cluster_id:
             await self._probe_all()
-            if self._is_bootstrap_member and len(self._peer_hellos) == len(self._peer_addresses):
+            if self._is_bootstrap_member and len(self._hellos_by_peer) == len(self._addr_by_peer):
                 self._node.bootstrap(self._initial_configuration())
             await trio.sleep(PROBE_INTERVAL_S)
         while not member.is_bootstrapped:
@@ -89,9 +89,9 @@ class ClusterBootstrap:
 
     async def _probe_all(self) -> None:
         """Probe all other initial members concurrently for their identities."""
-        self._peer_hellos = {}
+        self._hellos_by_peer = {}
         async with trio.open_nursery() as nursery:
-            for peer, address in self._peer_addresses.items():
+            for peer, address in self._addr_by_peer.items():
                 nursery.start_soon(self._probe_member, peer, address)
 
     async def _probe_member(self, peer: str, address: str) -> None:
@@ -110,14 +110,14 @@ class ClusterBootstrap:
         if hello.cluster_id:
             self._peers_with_cluster_id[peer] = since_mono, hello.cluster_id
         else:
-            self._peer_hellos[peer] = hello
+            self._hellos_by_peer[peer] = hello
 
     def _initial_configuration(self) -> RaftConfiguration:
         incarnation = self._node.member.log.incarnation
         local_server = RaftServer(self._node.member.id, self._address, "voter", incarnation)
         peer_servers = (
-            RaftServer(peer, address, "nonvoter", self._peer_hellos[peer].incarnation)
-            for peer, address in self._peer_addresses.items()
+            RaftServer(peer, address, "nonvoter", self._hellos_by_peer[peer].incarnation)
+            for peer, address in self._addr_by_peer.items()
         )
         return RaftConfiguration(
             secrets.token_hex(8), BOOTSTRAP_EPOCH, tuple(sorted((local_server, *peer_servers)))
@@ -156,6 +156,6 @@ class ClusterBootstrap:
         if not self._failures:
             return None
         failures = sorted(self._failures.items())
-        causes = summarize_failures(self._failures, self._peer_addresses)
+        causes = summarize_failures(self._failures, self._addr_by_peer)
         next_step = next((failure.step for _, failure in failures if failure.step), "")
         return alert_text.bootstrap_unreachable_alert(member.id, self._failures, causes, next_step)

@@ -46,11 +46,11 @@ class RemovalNotices:
     def _record_removal(self, removal: MemberRemovedMessage) -> str:
         time_text = to_time(round(self._node.clock.now().wall - removal.age_s))
         description = f"by {removal.by} at {time_text}"
-        removed_members = self._node.removed_members
-        removed_members.pop(removal.id, None)
-        removed_members[removal.id] = description
-        while len(removed_members) > REMOVALS_KEPT_MAX:
-            del removed_members[next(iter(removed_members))]
+        removal_text_by_id = self._node.removal_text_by_id
+        removal_text_by_id.pop(removal.id, None)
+        removal_text_by_id[removal.id] = description
+        while len(removal_text_by_id) > REMOVALS_KEPT_MAX:
+            del removal_text_by_id[next(iter(removal_text_by_id))]
         return description
 
     def on_handshake_refused(self, failure: ConnectionFailure) -> None:
@@ -59,7 +59,7 @@ class RemovalNotices:
         if old_message is None:
             own_id = self._node.member.id
             old_message = f"the leader reports that {failure.reason}"
-            self._node.removed_members[own_id] = "(as reported by the leader)"
+            self._node.removal_text_by_id[own_id] = "(as reported by the leader)"
         self._mark_self_removed(old_message)
 
     def _mark_self_removed(self, message: str) -> None:
@@ -80,6 +80,6 @@ class RemovalNotices:
         last_seen = member.elections.last_contact_at
         if member.role == "leader" or (last_seen is not None and last_seen > self._own_removal[0]):
             self._own_removal = None
-            self._node.removed_members.pop(member.id, None)
+            self._node.removal_text_by_id.pop(member.id, None)
             return None
         return self._own_removal[1]

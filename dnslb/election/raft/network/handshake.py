@@ -219,18 +219,18 @@ class ConnectionFailure:
 
 
 def summarize_failures(
-    failures: Mapping[str, ConnectionFailure], address_by_peer: Mapping[str, str]
+    failures_by_peer: Mapping[str, ConnectionFailure], address_by_peer: Mapping[str, str]
 ) -> list[str]:
     """Return one clause for each distinct reason why peers are not connected.
 
     Both mappings are keyed by member id.
     """
     peers_by_reason: dict[str, list[str]] = {}
-    for peer, failure in sorted(failures.items()):
+    for peer, failure in sorted(failures_by_peer.items()):
         peers_by_reason.setdefault(failure.reason or failure.sentence, []).append(peer)
     clauses = []
     for peers in peers_by_reason.values():
-        failure = failures[peers[0]]
+        failure = failures_by_peer[peers[0]]
         if not failure.reason:
             clauses.append(failure.sentence.removesuffix("."))
         elif not failure.responded:
@@ -267,7 +267,7 @@ class LocalIdentity:
     Only the leader can tell that a peer was removed, because a follower's cluster configuration may
     not include new members yet.
     """
-    removed_members: Mapping[str, str] = field(default_factory=dict)
+    removal_text_by_id: Mapping[str, str] = field(default_factory=dict)
     """For each removed member's id, a phrase that says who removed it and when."""
 
     def hello(self, to: str, purpose: Literal["member", "probe"] = "member") -> Hello:
@@ -322,7 +322,7 @@ def _refusal_and_advice(local: LocalIdentity, hello: Hello) -> tuple[str, str] |
 
 def describe_removal(identity: LocalIdentity, member_id: str) -> str:
     """Return what is known about the removal of a member, as a phrase that follows its id."""
-    note = identity.removed_members.get(member_id)
+    note = identity.removal_text_by_id.get(member_id)
     return f"was removed from this cluster {note}" if note else "is no longer a member"
 
 
@@ -336,10 +336,10 @@ def _wrong_member_step(local: LocalIdentity, hello: Hello) -> str:
 
 def is_removed(identity: LocalIdentity, hello: Hello) -> bool:
     """Return whether the peer was removed from the cluster that this member leads."""
-    ours = (
+    is_leader_of_cluster = (
         identity.is_leader and bool(identity.cluster_id) and hello.cluster_id == identity.cluster_id
     )
-    return ours and identity.configuration.member(hello.id) is None
+    return is_leader_of_cluster and identity.configuration.member(hello.id) is None
 
 
 READ_CHUNK_BYTES = 256 * 1024
@@ -427,11 +427,11 @@ class CloneDetector:
     """
 
     def __init__(self, directory: RunHistory, streams: PeerStreams) -> None:
-        self._directory = directory
+        self._run_history = directory
         self._streams = streams
         self._waits_for_unresponsive = True
         # Each peer's objection to this process; None if it accepted us or is unreachable.
-        self._peer_objections: dict[str, str | None] = {}
+        self._objections_by_peer: dict[str, str | None] = {}
         self._name_conflict_count = 0
         self._change_event = trio.Event()
         self._handshakes: Counter[tuple[str, str]] = Counter()
@@ -460,25 +460,25 @@ class CloneDetector:
 
         While there is an objection, this process does not participate in the cluster.
         """
-        return next(filter(None, self._peer_objections.values()), None)
+        return next(filter(None, self._objections_by_peer.values()), None)
 
     def mark_unreachable(self, peer: str) -> None:
         """Stop waiting for an unreachable peer to confirm that this process is not a clone.
 
         If the peer has already accepted or rejected this process, that result still counts.
         """
-        self._peer_objections.setdefault(peer, None)
+        self._objections_by_peer.setdefault(peer, None)
         self.wake()
 
     def forget_result(self, peer: str) -> None:
         """Discard the result of the peer's check of whether this process is a clone."""
-        self._peer_objections.pop(peer, None)
+        self._objections_by_peer.pop(peer, None)
         self.wake()
 
     def _record_response(self, peer: str, objection: str | None) -> None:
-        if self._directory.identity().configuration.member(peer) is None:
+        if self._run_history.identity().configuration.member(peer) is None:
             return
-        self._peer_objections[peer] = objection
+        self._objections_by_peer[peer] = objection
         self.wake()
         if objection is not None:
             self._streams.hang_up_all()
@@ -495,8 +495,8 @@ class CloneDetector:
         by all voters at the same time.
         """
         self._name_conflict_count += 1
-        if self._peer_objections.get(peer) is None:
-            self._peer_objections.pop(peer, None)
+        if self._objections_by_peer.get(peer) is None:
+            self._objections_by_peer.pop(peer, None)
         self._waits_for_unresponsive = True
         self.wake()
 
@@ -510,9 +510,9 @@ class CloneDetector:
         return False
 
     def _have_all_responded(self) -> bool:
-        identity = self._directory.identity()
+        identity = self._run_history.identity()
         return all(
-            voter in self._peer_objections or self._streams.is_connected(voter)
+            voter in self._objections_by_peer or self._streams.is_connected(voter)
             for voter in identity.configuration.voters - {identity.id}
         )
 
@@ -537,19 +537,19 @@ class CloneDetector:
         return None
 
     def _both_support_run_ids(self, hello: Hello) -> bool:
-        local_version = self._directory.identity().command_version
+        local_version = self._run_history.identity().command_version
         return min(local_version, hello.command_version) >= RUN_IDS_SINCE
 
     async def _exchange_results(
         self, stream: trio.abc.Stream, reader: FrameReader, peer: str
     ) -> str | None:
-        directory = self._directory
-        own_message = directory.introduction(peer)
+        run_history = self._run_history
+        own_message = run_history.introduction(peer)
         peer_message = await _exchange(stream, reader, own_message)
-        with self._claim_name(peer, peer_message.run) as is_sole_claim:
-            has_run = not peer_message.accepted or directory.has_run(peer_message.accepted)
+        with self._track_handshake(peer, peer_message.run) as is_sole_claim:
+            has_run = not peer_message.accepted or run_history.has_run(peer_message.accepted)
             own_result = CloneCheckResult(has_run)
-            if not is_sole_claim or directory.introduction(peer).accepted != own_message.accepted:
+            if not is_sole_claim or run_history.introduction(peer).accepted != own_message.accepted:
                 reason = "another process is starting with the same id"
                 own_result = CloneCheckResult(has_run, reason, passing=True)
             elif await self._is_connected_elsewhere(peer, peer_message.run):
@@ -562,7 +562,7 @@ class CloneDetector:
                 self._report_clone(peer, peer_message, own_result, reply)
                 return None
             if not has_run:
-                local_id = directory.identity().id
+                local_id = run_history.identity().id
                 detail = f"{local_id} has since run from a different copy"
                 reply = CloneCheckResult(True, f"this directory was copied earlier, and {detail}")
             if reply.passing:
@@ -599,10 +599,10 @@ class CloneDetector:
         elif result.passing:
             return
         error_text = f"rejected a clone of {peer} running at {message.address}: {reason}"
-        self._directory.refused(peer, ConnectionFailure(error_text, is_clone=True))
+        self._run_history.refused(peer, ConnectionFailure(error_text, is_clone=True))
 
     @contextmanager
-    def _claim_name(self, peer: str, peer_run: str) -> Iterator[bool]:
+    def _track_handshake(self, peer: str, peer_run: str) -> Iterator[bool]:
         """Register a handshake in progress with ``peer``.
 
         Yields False if another process is in a handshake under the same member id, and True
@@ -636,7 +636,7 @@ class CloneDetector:
 
     def _accepted_run_id(self, peer: str) -> str:
         """Return the last run id that this member accepted from ``peer``."""
-        return self._directory.introduction(peer).accepted
+        return self._run_history.introduction(peer).accepted
 
     # ------------------------------------------------------------------------------- probes
 
@@ -646,12 +646,12 @@ class CloneDetector:
         A clone runs on a copy of a member's state directory. Errors from ``stream`` propagate.
         """
         peer = hello.id
-        member = self._directory.identity().configuration.member(peer)
+        member = self._run_history.identity().configuration.member(peer)
         if member is None or member.incarnation != hello.incarnation:
             return False
         if not self._both_support_run_ids(hello):
             return False
-        peer_message = await _exchange(stream, reader, self._directory.introduction(peer))
+        peer_message = await _exchange(stream, reader, self._run_history.introduction(peer))
         reply = await _exchange(stream, reader, CloneCheckResult(has_run=True))
         return not reply.has_run or await self._is_connected_elsewhere(peer, peer_message.run)
 
@@ -661,8 +661,8 @@ class CloneDetector:
         if not self._both_support_run_ids(hello):
             return
         with suppress(*HANDSHAKE_ERRORS), trio.move_on_after(ADMISSION_TIMEOUT_S):
-            peer_message = await _exchange(stream, reader, self._directory.introduction(hello.id))
-            has_run = not peer_message.accepted or self._directory.has_run(peer_message.accepted)
+            peer_message = await _exchange(stream, reader, self._run_history.introduction(hello.id))
+            has_run = not peer_message.accepted or self._run_history.has_run(peer_message.accepted)
             await _exchange(stream, reader, CloneCheckResult(has_run))
 
 

@@ -193,7 +193,7 @@ class Transport:
         self._rng = rng
         self._nursery: trio.Nursery | None = None
         self._streams: dict[str, _PeerStream] = {}
-        self._dial_tasks: dict[str, tuple[str, trio.CancelScope]] = {}
+        self._dial_tasks_by_peer: dict[str, tuple[str, trio.CancelScope]] = {}
         self._handshake_slots = ConnectionSlots(HANDSHAKES_MAX, GREETINGS_PER_HOST_MAX)
         self.clone_detector = CloneDetector(handler, self)
 
@@ -208,9 +208,9 @@ class Transport:
     def set_peers(self, address_by_peer: dict[str, str]) -> None:
         """Set the peers to stay connected to, as addresses by id. `run` must have started."""
         assert self._nursery is not None
-        for peer, (address, scope) in list(self._dial_tasks.items()):
+        for peer, (address, scope) in list(self._dial_tasks_by_peer.items()):
             if address_by_peer.get(peer) != address:
-                del self._dial_tasks[peer]
+                del self._dial_tasks_by_peer[peer]
                 if peer in address_by_peer or peer not in self._streams:
                     scope.cancel()
                 else:
@@ -218,9 +218,9 @@ class Transport:
                 if peer not in address_by_peer:
                     self.clone_detector.forget_result(peer)
         for peer, address in address_by_peer.items():
-            if peer not in self._dial_tasks:
+            if peer not in self._dial_tasks_by_peer:
                 scope = trio.CancelScope()
-                self._dial_tasks[peer] = (address, scope)
+                self._dial_tasks_by_peer[peer] = (address, scope)
                 self._nursery.start_soon(self._dial_loop, peer, address, scope)
 
     def send(self, peer: str, message: Message) -> None:

@@ -156,11 +156,11 @@ class CommandRouter:
         await elector.wait_for_lease()
         if elector.stable_lease is None:
             raise self._no_lease_error()
-        interruptions = elector.interruption_count
+        initial_count = elector.interruption_count
         try:
             return await self.run_locally(command, timeout_s)
         except CommandRefused as error:
-            if isinstance(error, CommandInDoubt) or elector.interruption_count == interruptions:
+            if isinstance(error, CommandInDoubt) or elector.interruption_count == initial_count:
                 raise
             raise self._no_lease_error() from error
 
@@ -173,4 +173,4 @@ class CommandRouter:
     @property
     def _is_in_cluster(self) -> bool:
         member = self.node.member
-        return member.role != "waiting" and member.id not in self.node.removed_members
+        return member.role != "waiting" and member.id not in self.node.removal_text_by_id

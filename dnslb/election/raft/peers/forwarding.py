@@ -93,8 +93,8 @@ class RequestForwarder:
         self._record_event = record_event
         self._oversized_types: set[type[PeerMessage]] = set()
         self._ticket_counter = count(1)
-        self._pending_requests: dict[int, _PendingRequest] = {}
-        self._inbound_requests: dict[trio.CancelScope, tuple[str, LeaderRequest]] = {}
+        self._pending_by_ticket: dict[int, _PendingRequest] = {}
+        self._inbound_requests_by_scope: dict[trio.CancelScope, tuple[str, LeaderRequest]] = {}
         """The requests that this member is serving, each with its sender."""
         self._nursery: trio.Nursery | None = None
 
@@ -119,7 +119,7 @@ class RequestForwarder:
                 if member.leader is not None and member.leader != member.id:
                     return member.leader
                 await self._node.wait_event()
-        if (removal_note := self._node.removed_members.get(member.id)) is not None:
+        if (removal_note := self._node.removal_text_by_id.get(member.id)) is not None:
             raise NoLeader(
                 f"{member.id} was removed from its cluster {removal_note}; run this command on a "
                 "current member"
@@ -202,14 +202,14 @@ class RequestForwarder:
         ticket = next(self._ticket_counter)
         message = build_request(ticket)
         is_read_only, is_local = isinstance(message, ReadRequest), _is_local_query(message)
-        request = self._pending_requests[ticket] = _PendingRequest(peer, is_read_only, is_local)
+        request = self._pending_by_ticket[ticket] = _PendingRequest(peer, is_read_only, is_local)
         request.scope.deadline = mono_s() + timeout_s
         try:
             self.send(peer, message)
             with request.scope:
                 await request.done_event.wait()
         finally:
-            del self._pending_requests[ticket]
+            del self._pending_by_ticket[ticket]
             if request.reply is None and isinstance(message, OperatorCommandRequest):
                 self.notify(peer, CANCEL_PATH, {"ticket": str(ticket)})
         reply = request.reply
@@ -254,19 +254,19 @@ class RequestForwarder:
     def receive(self, peer: str, message: LeaderRequest | LeaderReply) -> None:
         match message:
             case LeaderReply():
-                request = self._pending_requests.get(message.ticket)
+                request = self._pending_by_ticket.get(message.ticket)
                 if request is not None and request.recipient_id == peer:
                     request.reply = request.reply or message
                     request.done_event.set()
             case ReadRequest() if message.path == CANCEL_PATH:
                 self._cancel_commands(peer, message.parameters.get("ticket", ""))
             case RaftCommandRequest() | OperatorCommandRequest() | ReadRequest():
-                if self._nursery is None or len(self._inbound_requests) >= IN_FLIGHT_MAX:
+                if self._nursery is None or len(self._inbound_requests_by_scope) >= IN_FLIGHT_MAX:
                     busy_message = f"{IN_FLIGHT_MAX} commands are already in progress; try again"
                     self.send(peer, LeaderReply(message.ticket, refusal=busy_message))
                     return
                 cancel_scope = trio.CancelScope()
-                self._inbound_requests[cancel_scope] = peer, message
+                self._inbound_requests_by_scope[cancel_scope] = peer, message
                 self._nursery.start_soon(self._serve, peer, message, cancel_scope)
 
     async def _serve(self, peer: str, request: LeaderRequest, scope: trio.CancelScope) -> None:
@@ -274,11 +274,11 @@ class RequestForwarder:
             with scope:
                 self.send(peer, await self._handle_request(request))
         finally:
-            del self._inbound_requests[scope]
+            del self._inbound_requests_by_scope[scope]
 
     def _cancel_commands(self, peer: str, ticket: str | None = None) -> None:
         """Stop running the operator command of ``peer`` that has ``ticket``, or all of them."""
-        for cancel_scope, (sender, request) in self._inbound_requests.items():
+        for cancel_scope, (sender, request) in self._inbound_requests_by_scope.items():
             is_selected = sender == peer and ticket in (None, str(request.ticket))
             if is_selected and isinstance(request, OperatorCommandRequest):
                 cancel_scope.cancel()
@@ -310,14 +310,14 @@ class RequestForwarder:
     def on_disconnected(self, peer: str) -> None:
         """Fail all requests that wait for a response from ``peer``, and drop its commands."""
         self._cancel_commands(peer)
-        for request in self._pending_requests.values():
+        for request in self._pending_by_ticket.values():
             if request.recipient_id == peer:
                 request.done_event.set()
 
     def after_event(self) -> None:
         """Shorten the timeout of requests to a former leader, which may be down or unreachable."""
         leader, now = self._node.member.leader, mono_s()
-        for request in self._pending_requests.values():
+        for request in self._pending_by_ticket.values():
             if request.recipient_id == leader or request.is_local_query:
                 continue
             if request.is_read_only:

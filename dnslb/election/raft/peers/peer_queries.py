@@ -50,7 +50,9 @@ PeerQuery = Callable[[str, str], Awaitable[bytes]]
 """
 
 _encode = msgspec.msgpack.Encoder().encode
-_alerts = msgspec.msgpack.Decoder(Annotated[tuple[Alert, ...], Meta(max_length=ALERTS_MAX)]).decode
+_decode_alerts = msgspec.msgpack.Decoder(
+    Annotated[tuple[Alert, ...], Meta(max_length=ALERTS_MAX)]
+).decode
 _decode_features = msgspec.msgpack.Decoder(frozenset[str]).decode
 _decode_digests = msgspec.msgpack.Decoder(dict[str, dict[str, str]]).decode
 
@@ -118,7 +120,9 @@ class PeerPoller:
 
         async def refresh_peer(peer: str) -> None:
             with suppress(CommandRefused, msgspec.MsgspecError), trio.move_on_after(timeout_s):
-                self.alerts_by_peer[peer] = _alerts(await self._query_peer(peer, ALERTS_PATH))
+                self.alerts_by_peer[peer] = _decode_alerts(
+                    await self._query_peer(peer, ALERTS_PATH)
+                )
                 responsive_peers.add(peer)
 
         async with trio.open_nursery() as nursery:
@@ -135,7 +139,7 @@ class PeerPoller:
     async def _poll_peer(self, peer: str, peer_digest: str, ours: str) -> None:
         # Ignore a rejected query or a malformed response; older releases produce both.
         with suppress(CommandRefused, msgspec.MsgspecError):
-            self.alerts_by_peer[peer] = _alerts(await self._query_peer(peer, ALERTS_PATH))
+            self.alerts_by_peer[peer] = _decode_alerts(await self._query_peer(peer, ALERTS_PATH))
             if peer_digest == ours or (peer, peer_digest, ours) in self._differences:
                 return
             parts = _decode_digests(await self._query_peer(peer, CONFIGURATION_PATH))
@@ -168,11 +172,11 @@ def _item_name(subject: str, item: str) -> str:
     return "[guard]" if subject == "guard" else subject
 
 
-def _describe_differences(peer_parts: Parts, own_parts: Parts, peer: str, me: str) -> str:
+def _describe_differences(peer_by_subject: Parts, own_by_subject: Parts, peer: str, me: str) -> str:
     """Describe configuration differences, such as "only m3 has 192.0.2.77 in www.example.org"."""
     diffs = []
-    for subject in sorted({*peer_parts, *own_parts}):
-        peer_items, own_items = peer_parts.get(subject), own_parts.get(subject)
+    for subject in sorted({*peer_by_subject, *own_by_subject}):
+        peer_items, own_items = peer_by_subject.get(subject), own_by_subject.get(subject)
         if peer_items is None or own_items is None:
             diffs.append(f"only {me if peer_items is None else peer} has {subject}")
             continue

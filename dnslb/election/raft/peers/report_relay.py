@@ -73,7 +73,7 @@ class ReportRelay:
     clock: Clock
     send: Callable[[str, PeerMessage], None]
     _monitors_by_peer: dict[str, _PeerMonitors] = field(default_factory=dict)
-    _newest_reports: dict[str, Report] = field(default_factory=dict)
+    _newest_by_agent: dict[str, Report] = field(default_factory=dict)
     _inbox: dict[str, Report] = field(default_factory=dict)
     _last_relayed: dict[str, Report] = field(default_factory=dict)
     _raw_reports: dict[str, _ReceivedReport] = field(default_factory=dict)
@@ -87,7 +87,7 @@ class ReportRelay:
         """Send the latest report of each agent to a newly connected peer."""
         self._monitors_by_peer[peer] = _PeerMonitors()
         self._expiry_by_peer.pop(peer, None)
-        for report in self._newest_reports.values():
+        for report in self._newest_by_agent.values():
             self._send_report(peer, report)
 
     def on_disconnected(self, peer: str) -> None:
@@ -103,9 +103,9 @@ class ReportRelay:
         """
         if report.via.startswith(VIA_PREFIX) or report.stored:
             return
-        if report.agent not in self._newest_reports and len(self._newest_reports) >= AGENTS_MAX:
+        if report.agent not in self._newest_by_agent and len(self._newest_by_agent) >= AGENTS_MAX:
             return
-        self._newest_reports[report.agent] = report
+        self._newest_by_agent[report.agent] = report
         for peer in self._monitors_by_peer:
             self._send_report(peer, report)
 
@@ -117,7 +117,7 @@ class ReportRelay:
         now = self.clock.now()
         reported_age_s = None if report.sent_wall is None else now.wall - report.sent_wall
         reasons = islice(report.reasons.items(), REPORT_MESSAGES_MAX)
-        messages = {index: encode_reason(reason) for index, reason in reasons}
+        messages_by_index = {index: encode_reason(reason) for index, reason in reasons}
         self.send(
             peer,
             RelayedReport(
@@ -126,7 +126,7 @@ class ReportRelay:
                 max(0.0, now.mono - report.seen_mono),
                 reported_age_s,
                 report.complete,
-                messages,
+                messages_by_index,
             ),
         )
 
@@ -212,7 +212,7 @@ class ReportRelay:
             revision, own_monitors = monitors.revision, monitors.value
             for agent, received_report in self._raw_reports.items():
                 prev = self._last_relayed[agent]
-                if prev.cut_off or prev.monitors is own_monitors:
+                if prev.is_cut_off or prev.monitors is own_monitors:
                     continue
                 report = self._to_report(received_report, own_monitors)
                 votes = zip(own_monitors.monitors, report.votes, strict=True)
@@ -226,8 +226,8 @@ class ReportRelay:
                 await self._report_arrived.wait()
             self._report_arrived = trio.Event()
             self._expire_disconnected()
-            reports, self._inbox = self._inbox, {}
-            for report in reports.values():
+            reports_by_agent, self._inbox = self._inbox, {}
+            for report in reports_by_agent.values():
                 await deliver_report(report)
 
     def _expire_disconnected(self) -> None:
@@ -240,4 +240,4 @@ class ReportRelay:
             del self._expiry_by_peer[peer]
             last_report = self._last_relayed.get(peer)
             if last_report is not None and last_report.via == f"{VIA_PREFIX}{peer}":
-                self._last_relayed[peer] = self._inbox[peer] = replace(last_report, cut_off=True)
+                self._last_relayed[peer] = self._inbox[peer] = replace(last_report, is_cut_off=True)

@@ -28,7 +28,7 @@ class RaftSuccessors:
     node: RaftNode
     forwarder: RequestForwarder
     elector: RaftElector
-    probe: ProbeProviders
+    probe_providers: ProbeProviders
 
     @property
     def others(self) -> int:
@@ -37,12 +37,12 @@ class RaftSuccessors:
 
     async def request_probes(self, request: ProbeRequest) -> Mapping[str, ProbeReply]:
         parameters = {_REQUEST: msgspec.json.encode(request).decode()}
-        replies: dict[str, ProbeReply] = {}
+        replies_by_peer: dict[str, ProbeReply] = {}
 
         async def probe_peer(peer: str) -> None:
             try:
                 reply = await self.forwarder.query_member(peer, PROBE_PATH, parameters)
-                replies[peer] = msgspec.json.decode(reply, type=ProbeReply)
+                replies_by_peer[peer] = msgspec.json.decode(reply, type=ProbeReply)
             except (CommandRefused, msgspec.MsgspecError) as error:
                 # Releases before 0.4.0 reject this request, so they are never chosen as successor.
                 log.debug("%s did not probe the providers: %s", peer, error)
@@ -52,7 +52,7 @@ class RaftSuccessors:
             async with trio.open_nursery() as nursery:
                 for peer in ranked_peers:
                     nursery.start_soon(probe_peer, peer)
-        return {peer: replies[peer] for peer in ranked_peers if peer in replies}
+        return {peer: replies_by_peer[peer] for peer in ranked_peers if peer in replies_by_peer}
 
     async def hand_over(self, member: str) -> str:
         successor, _ = await self.elector.hand_over(member)
@@ -64,4 +64,4 @@ class RaftSuccessors:
             request = msgspec.json.decode(parameters.get(_REQUEST, ""), type=ProbeRequest)
         except msgspec.MsgspecError as error:
             raise CommandRefused(f"invalid probe request: {error}") from error
-        return msgspec.json.encode(await self.probe(request))
+        return msgspec.json.encode(await self.probe_providers(request))

@@ -237,7 +237,7 @@ class ConnectionFailures:
         # By peer, when a connection last failed, and why.
         self.by_peer: dict[str, tuple[float, ConnectionFailure]] = {}
         # The same for the connections that were rejected because the peer is a clone.
-        self.clone_failures: dict[str, tuple[float, ConnectionFailure]] = {}
+        self.clone_failures_by_peer: dict[str, tuple[float, ConnectionFailure]] = {}
 
     def record(self, peer: str, failure: ConnectionFailure) -> None:
         """Record why a connection failed.
@@ -246,7 +246,7 @@ class ConnectionFailures:
         """
         now = self._clock.now().mono
         if failure.is_clone:
-            self.clone_failures[peer] = (now, failure)
+            self.clone_failures_by_peer[peer] = (now, failure)
             return
         failed_at, previous_failure = self.by_peer.get(peer, (-math.inf, failure))
         if previous_failure.responded and not failure.responded and now - failed_at <= REFUSED_S:
@@ -262,6 +262,6 @@ class ConnectionFailures:
 
     def expire(self, now: float) -> None:
         """Forget the failures that are older than `REFUSED_S`."""
-        for failures in (self.by_peer, self.clone_failures):
+        for failures in (self.by_peer, self.clone_failures_by_peer):
             for peer in [peer for peer, (mono, _) in failures.items() if now - mono > REFUSED_S]:
                 del failures[peer]

@@ -74,7 +74,7 @@ class LocalAlerts:
     _terms: deque[int] = field(default_factory=lambda: deque(maxlen=_TERM_SAMPLES), init=False)
     """The term of the latest unplanned election, as of each recent evaluation."""
 
-    def add_membership_alert(self, alerts: AlertsByKey, now: float) -> None:
+    def add_membership_alert(self, alerts_by_key: AlertsByKey, now: float) -> None:
         """Add the first reason why this member does not take part in a working cluster, if any."""
         member, info = self.node.member, self.me
         if (objection := self.node.transport.clone_detector.objection) is not None:
@@ -86,22 +86,22 @@ class LocalAlerts:
                 f"stop this process, and start {info.id} on its original state directory; do not "
                 "use remove-server, which would remove the real member"
             )
-            alerts[Kind.RAFT_COPY, info.id] = AlertText("critical", message, step)
+            alerts_by_key[Kind.RAFT_COPY, info.id] = AlertText("critical", message, step)
         elif member.role == "waiting":
             if (waiting_alert := self._waiting_alert()) is not None:
-                alerts[Kind.RAFT_WAITING, info.id] = waiting_alert
+                alerts_by_key[Kind.RAFT_WAITING, info.id] = waiting_alert
         elif (removal := self.removals.own_removal_message) is not None:
             step = (
                 "to retire this member, stop it and move its state directory away. To add it "
                 f"again, run on a current member: {self._add_voter_command}"
             )
-            alerts[Kind.RAFT_REMOVED, info.id] = AlertText(
+            alerts_by_key[Kind.RAFT_REMOVED, info.id] = AlertText(
                 "warning", removal, step, self._join_facts
             )
         elif member.leader is None and now - self.leader_changes.lost_at > self._alert_delay_s():
-            alerts[Kind.RAFT_NO_LEADER, info.id] = self._no_leader_alert()
+            alerts_by_key[Kind.RAFT_NO_LEADER, info.id] = self._no_leader_alert()
         elif (bootstrap_alert := self.bootstrap.waiting_alert()) is not None:
-            alerts[Kind.RAFT_WAITING, info.id] = bootstrap_alert
+            alerts_by_key[Kind.RAFT_WAITING, info.id] = bootstrap_alert
 
     def add_instability_alert(self, alerts: AlertsByKey) -> None:
         """Add an alert if this leader keeps losing its lease, or elections keep recurring."""
@@ -113,11 +113,11 @@ class LocalAlerts:
         if (count := len({*self._terms})) > ELECTIONS_MAX:
             alerts[key] = alert_text.frequent_elections_alert(count, WINDOW_S, is_wan=self._is_wan)
 
-    def add_address_alert(self, alerts: AlertsByKey) -> None:
+    def add_address_alert(self, alerts_by_key: AlertsByKey) -> None:
         """Add an alert if the cluster expects this member at another address."""
         me = self.me
         if (addr := self._outdated_address()) is not None:
-            alerts[Kind.RAFT_ADDRESS, me.id] = AlertText(
+            alerts_by_key[Kind.RAFT_ADDRESS, me.id] = AlertText(
                 "warning",
                 f"--raft-address is {me.address}, but the other members expect {me.id} at {addr}",
                 self._new_address_advice(addr),
@@ -195,14 +195,14 @@ class LocalAlerts:
             return [peer for peer, failure in failures.items() if failure.kind == failure_kind]
 
         quorum = majority(len(voters))
-        addresses = {server.id: server.address for server in configuration.members}
+        addresses_by_member = {server.id: server.address for server in configuration.members}
         alert = alert_text.no_leader_alert(
             self.me.id,
             len(up_voters),
             len(voters),
             quorum,
             failures,
-            causes=summarize_failures(failures, addresses),
+            causes=summarize_failures(failures, addresses_by_member),
             replaced_ids=ids_with("replaced"),
             is_wan=self._is_wan,
         )

@@ -53,7 +53,7 @@ class PeerAlerts:
         # The kinds of alert that can be evaluated only over a connection to their subject.
         self._peer_kinds: set[str] = {Kind.CONFIG_DIFFERS, Kind.RAFT_REFUSED, Kind.RAFT_CLOCK}
         # For each unreachable member, the alert that was last shown about it.
-        self._unreachable_alerts: dict[str, AlertText] = {}
+        self._unreachable_alerts_by_peer: dict[str, AlertText] = {}
         self._no_tolerance_since = self.node.clock.now().mono
         self._no_tolerance_alert: AlertText | None = None
 
@@ -107,13 +107,13 @@ class PeerAlerts:
                 failure.reason,
                 self._id,
                 reachable_from=self.liveness.peers_reaching(peer.id),
-                is_clone_running=peer.id in self.failures.clone_failures,
+                is_clone_running=peer.id in self.failures.clone_failures_by_peer,
                 specific_advice=failure.step,
             )
 
     def _add_connection_alerts(self, alerts: AlertsByKey) -> None:
         """Add the alerts about clones, and about other peers whose connections fail."""
-        for peer, (_, failure) in self.failures.clone_failures.items():
+        for peer, (_, failure) in self.failures.clone_failures_by_peer.items():
             next_step = (
                 f"stop the clone, and leave the real {peer} running. Do not use remove-server, "
                 f"which would remove the real {peer}"
@@ -192,7 +192,7 @@ class PeerAlerts:
         if self._no_tolerance_alert is not None:
             alerts[Kind.RAFT_NO_RESERVE, "cluster"] = self._no_tolerance_alert
 
-    def keep_unresolved_member_alerts(self, alerts: AlertsByKey, now: float) -> None:
+    def keep_unresolved_member_alerts(self, alerts_by_key: AlertsByKey, now: float) -> None:
         """Keep the alerts about unreachable members while no leader can confirm or resolve them.
 
         Only a leader raises them, and a new one only after `UNREACHABLE_ALERT_S`. Dropping them in
@@ -201,11 +201,11 @@ class PeerAlerts:
         member, leader_age_s = self.node.member, now - self.leader_changes.elected_at
         if member.leader is None or leader_age_s <= UNREACHABLE_ALERT_S + 2 * UPDATE_INTERVAL_S:
             responsive_peers = {*self.liveness.responsive_peers(), member.leader}
-            for peer, alert in self._unreachable_alerts.items():
+            for peer, alert in self._unreachable_alerts_by_peer.items():
                 if peer not in responsive_peers and member.configuration.member(peer) is not None:
-                    alerts.setdefault((Kind.RAFT_SILENT, peer), alert)
-        self._unreachable_alerts = {
+                    alerts_by_key.setdefault((Kind.RAFT_SILENT, peer), alert)
+        self._unreachable_alerts_by_peer = {
             peer: alert
-            for (kind, peer), alert in alerts.items()
+            for (kind, peer), alert in alerts_by_key.items()
             if kind == Kind.RAFT_SILENT and peer != self._id
         }

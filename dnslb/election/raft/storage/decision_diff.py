@@ -96,10 +96,10 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
         the present.
         """
         old_guard, past_s = checkpoint.guard, self.anchor_age_s
-        held_updates = {
+        held_updates_by_key = {
             key: h and replace(h, age_s=h.age_s - past_s) for key, h in self.held.items()
         }
-        flaps = {
+        flaps_by_member = {
             member: row
             and decode_flaps(
                 StoredFlaps(row[0], None if row[1] is None else row[1] - past_s, row[2] - past_s)
@@ -112,8 +112,8 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
         loss_ages = {m: None if age_s is None else age_s - past_s for m, age_s in self.lost.items()}
         guard = GuardMemory(
             self._updated_window(old_guard.window),
-            _apply_changes(old_guard.held, held_updates),
-            _apply_changes(old_guard.flaps, flaps),
+            _apply_changes(old_guard.held, held_updates_by_key),
+            _apply_changes(old_guard.flaps, flaps_by_member),
             self.episodes,
             _apply_changes(old_guard.lost, loss_ages),
             kept_out_members,
@@ -220,7 +220,7 @@ def _anchor_age_s(old_guard: GuardMemory, new_guard: GuardMemory) -> float:
     return sorted(age_increases)[(len(age_increases) - 1) // 2] if age_increases else 0.0
 
 
-def _order_zone_locations(locations: Mapping[str, str]) -> dict[str, str]:
+def _order_zone_locations(locations_by_zone: Mapping[str, str]) -> dict[str, str]:
     """Sort the changes to the zones' stored locations (provider, server and owner id) into a safe
     order.
 
@@ -234,7 +234,7 @@ def _order_zone_locations(locations: Mapping[str, str]) -> dict[str, str]:
         zone, location = item
         return 1 if zone == ALL_ZONES_KEY else 0 if location else 2
 
-    return dict(sorted(locations.items(), key=rank))
+    return dict(sorted(locations_by_zone.items(), key=rank))
 
 
 def _has_aged_by(by_s: float, old_age_s: float | None, new_age_s: float | None) -> bool:

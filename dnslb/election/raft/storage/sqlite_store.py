@@ -108,7 +108,7 @@ class SqliteStore:
         except BaseException:
             self._database.close()
             raise
-        self._accepted_runs = dict(self._stored_member.accepted_runs)
+        self._accepted_runs_by_member = dict(self._stored_member.accepted_runs)
         self._stamps = self._read_stamps()
         self._was_changed_externally = False
 
@@ -176,9 +176,9 @@ class SqliteStore:
                 if _entry_digest(index, term, command) != digest:
                     raise self._corruption_error(f"checksum mismatch in entry {index}")
                 entries.append(RaftEntry(command, index, term))
-            accepted_runs = self._read_runs()
+            runs_by_member = self._read_runs()
             stored_member = StoredMember(
-                state_row.incarnation, state_row.facts, tuple(entries), snapshot, accepted_runs
+                state_row.incarnation, state_row.facts, tuple(entries), snapshot, runs_by_member
             )
             if (reason := _find_inconsistency(stored_member)) is not None:
                 raise self._corruption_error(reason)
@@ -189,7 +189,7 @@ class SqliteStore:
     def _read_runs(self) -> dict[str, AcceptedRun]:
         """Load our own run ids, and return the accepted run ids of the other members."""
         execute = self._database.execute
-        accepted_runs = {}
+        runs_by_member = {}
         self._run_ids: set[str] = set()
         for run_id, digest in execute("select run, digest from runs"):
             if _digest(run_id) != digest:
@@ -198,8 +198,8 @@ class SqliteStore:
         for member, incarnation, run_id, digest in execute("select * from accepted"):
             if _digest(member, incarnation, run_id) != digest:
                 raise self._corruption_error("checksum mismatch in the run ids of other members")
-            accepted_runs[member] = AcceptedRun(incarnation, run_id)
-        return accepted_runs
+            runs_by_member[member] = AcceptedRun(incarnation, run_id)
+        return runs_by_member
 
     def _verified_content(self, rows: list[tuple[bytes, int]], table: str) -> bytes | None:
         """Return the checksum-verified content of a single-row table, or None if it is empty."""
@@ -256,7 +256,7 @@ class SqliteStore:
         first_index = entries[0].position
         batch = WriteBatch(
             first_index, first_index, entries, hard_state, snapshot, self._incarnation,
-            tuple(self._run_ids), self._accepted_runs,
+            tuple(self._run_ids), self._accepted_runs_by_member,
         )  # fmt: skip
         directory = self.path.parent
         try:
@@ -322,7 +322,7 @@ class SqliteStore:
             execute("commit")
             self._incarnation, self._oldest_index = incarnation, oldest_index
             self._run_ids.update(batch.run_ids)
-            self._accepted_runs.update(batch.accepted_runs)
+            self._accepted_runs_by_member.update(batch.accepted_runs)
             self._note_own_write()
         except sqlite3.Error as error:
             self._fatal_error = str(error)
@@ -400,10 +400,10 @@ def copy_store(directory: Path, destination: Path) -> None:
     paths = [directory / f"{DATABASE_NAME}{suffix}" for suffix in ("", "-wal")]
     try:
         for _ in range(COPY_ATTEMPTS_MAX):
-            initial_versions = _file_versions(paths)
-            for path in initial_versions:
+            initial_versions_by_path = _file_versions(paths)
+            for path in initial_versions_by_path:
                 shutil.copyfile(path, destination / path.name)
-            if _file_versions(paths) == initial_versions:
+            if _file_versions(paths) == initial_versions_by_path:
                 return
     except OSError as err:
         raise StoreError(f"The Raft store {paths[0]} cannot be copied: {err.strerror}.") from err
@@ -414,12 +414,12 @@ def copy_store(directory: Path, destination: Path) -> None:
 
 def _file_versions(paths: list[Path]) -> dict[Path, tuple[int, int, int]]:
     """Return the inode, size and modification time of each path that exists."""
-    versions = {}
+    versions_by_path = {}
     for path in paths:
         with contextlib.suppress(FileNotFoundError):
             file_stat = path.stat()
-            versions[path] = (file_stat.st_ino, file_stat.st_size, file_stat.st_mtime_ns)
-    return versions
+            versions_by_path[path] = (file_stat.st_ino, file_stat.st_size, file_stat.st_mtime_ns)
+    return versions_by_path
 
 
 def _move_database_to_backup(path: Path) -> Path | None:

@@ -259,8 +259,8 @@ def commands_for_older_members(
     if not _fits_in_entry(guard, reserved_bytes=_RESERVED_BYTES):
         guard = replace(guard, flaps={})
     if guard.window and not _fits_in_entry(guard, reserved_bytes=_RESERVED_BYTES):
-        total_base = {"": sum(guard.window.base.values())}
-        guard = replace(guard, window=replace(guard.window, base=total_base))
+        base_counts = {"": sum(guard.window.base.values())}
+        guard = replace(guard, window=replace(guard.window, base=base_counts))
     pending_chunks = [dict(record.owned)]
     while pending_chunks:
         chunk = pending_chunks.pop()

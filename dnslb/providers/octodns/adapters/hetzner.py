@@ -38,7 +38,7 @@ class HetznerAdapter(Adapter):
                 f"{self._zone.name} is a secondary zone at Hetzner, which accepts no changes; "
                 "configure dnslb to write to its primary server"
             )
-        blockers = dict(contents.refused)
+        blockers_by_name = dict(contents.refused)
         comments_by_name: dict[str, dict[str, dict[str, str]]] = {}
         for rrset in self._rrsets:
             name = self._absolute_name(rrset.name)
@@ -49,13 +49,13 @@ class HetznerAdapter(Adapter):
                 attributes = {"comment": record.comment} if record.comment else {}
                 comments_by_name.setdefault(name, {})[address] = attributes
             if (rrset.protection or {}).get("change"):
-                blockers[name] = Blocker(
+                blockers_by_name[name] = Blocker(
                     f"{name} {rrset.type} is protected against changes at Hetzner",
                     "disable the protection of that RRset",
                 )
         for name, by_address in comments_by_name.items():
             self.remember_attributes(name, by_address)
-        return replace(contents, refused=blockers)
+        return replace(contents, refused=blockers_by_name)
 
     def minimum_ttl(self, zone: str) -> int:
         return TTL_MIN_S

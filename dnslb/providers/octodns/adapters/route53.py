@@ -27,19 +27,19 @@ class Route53Adapter(Adapter):
         self, zone: Any, names: Collection[str], contents: ZoneContents
     ) -> ZoneContents:
         """Block names with a routing policy, for which octoDNS shows at most one record set."""
-        blockers, records = dict(contents.refused), list(contents.records)
+        blockers_by_name, records = dict(contents.refused), list(contents.records)
         for rrset in self.provider._load_records(self.provider._get_zone_id(zone.name)):
             name = unescape_name(rrset["Name"])
             blocker = routing_blocker(name, rrset["Type"], rrset.keys() - SIMPLE_FIELDS)
             if name in names and blocker is not None:
-                blockers[name] = blocker
+                blockers_by_name[name] = blocker
                 # dnslb cannot manage this record set, but clients still receive its addresses, so
                 # the status must show them.
                 records += (
                     ServiceRecord(name, rrset["Type"], rrset["TTL"], entry["Value"])
                     for entry in rrset.get("ResourceRecords", ())
                 )
-        return replace(contents, records=records, refused=blockers)
+        return replace(contents, records=records, refused=blockers_by_name)
 
     def is_permanent_error(self, status: int, error: BaseException) -> bool:
         # Check the error code: throttling and PriorRequestNotComplete also return HTTP 400.

@@ -77,7 +77,7 @@ class HostAddresses:
     """The addresses of a monitor's host."""
 
     addresses: tuple[str, ...] = ()
-    passing_address: dict[Monitor, str] = field(default_factory=dict)
+    passing_by_monitor: dict[Monitor, str] = field(default_factory=dict)
     """For each monitor of this host and port, the address that passed its last check."""
 
 
@@ -144,20 +144,20 @@ class TargetResolver:
                 # Only the monitor's host is unresolvable, not the target. Report an ordinary
                 # failure, so that `force-up` can still publish the target.
                 return failed(result.reason.detail) if result.healthy is False else result
-        entry = self._by_server.setdefault((monitor.host, monitor.port), HostAddresses())
-        entry.addresses = lookup.addresses
-        return entry
+        host_addresses = self._by_server.setdefault((monitor.host, monitor.port), HostAddresses())
+        host_addresses.addresses = lookup.addresses
+        return host_addresses
 
     async def _result_without_addresses(
-        self, name: str, host: str, lookup: _Resolution, wait_scope: _WaitScope
+        self, name: str, host: str, resolution: _Resolution, wait_scope: _WaitScope
     ) -> CheckResult | None:
         """Return the check's result if the lookup of ``host`` failed or found no address; else
         None.
 
         ``name`` is the published name.
         """
-        if not lookup.error:
-            if lookup.addresses:
+        if not resolution.error:
+            if resolution.addresses:
                 return None
             return _dns_failure(f"{host.removesuffix('.')} has no A or AAAA record")
         cached_host = self._hosts.get(host, _Host())
@@ -167,8 +167,8 @@ class TargetResolver:
         # Another target resolves, but the resolver may have only just recovered. Report this host
         # as down only if a later lookup of it fails too.
         elif cached_host.queried_at > cached_host.others_resolved_at.setdefault(name, mono_s()):
-            return _dns_failure(f"{host.removesuffix('.')} {lookup.error}")
-        return not_checked(f"{host.removesuffix('.')} {lookup.error}")
+            return _dns_failure(f"{host.removesuffix('.')} {resolution.error}")
+        return not_checked(f"{host.removesuffix('.')} {resolution.error}")
 
     async def _resolves_any(self, name: str, cutoff: float, on_wait: _WaitScope) -> bool:
         """Return whether a target of ``name`` resolved in a lookup that started after ``cutoff``.
@@ -176,21 +176,21 @@ class TargetResolver:
         An older success does not prove that the resolver still works. If there are only older ones,
         the most recently resolved target is looked up again.
         """
-        resolved_hosts = {
+        resolved_hosts_by_target = {
             target: host
             for target in self._targets.get(name, ())
             if (host := self._hosts.get(target)) and host.resolution and host.resolution.addresses
         }
-        if not resolved_hosts:
+        if not resolved_hosts_by_target:
             return False
-        target, host = max(resolved_hosts.items(), key=lambda item: item[1].queried_at)
+        target, host = max(resolved_hosts_by_target.items(), key=lambda item: item[1].queried_at)
         if host.queried_at >= cutoff:
             return True
         host.expires_at = min(host.expires_at, cutoff)
         return bool((await self._resolve(target, on_wait)).addresses) and host.queried_at >= cutoff
 
     async def _find_wildcard_loop(
-        self, name: str, target: str, lookup: _Resolution, wait_scope: _WaitScope
+        self, name: str, target: str, resolution: _Resolution, wait_scope: _WaitScope
     ) -> CheckResult | None:
         """Detect a ``target`` that resolves only because it matches the wildcard ``name`` itself.
 
@@ -201,7 +201,7 @@ class TargetResolver:
         To tell whether a name has a record of its own, a subdomain of it is looked up: a wildcard
         matches nothing below a name that exists (RFC 4592).
         """
-        chain = (target.removesuffix("."), *lookup.aliases) if name.startswith("*.") else ()
+        chain = (target.removesuffix("."), *resolution.aliases) if name.startswith("*.") else ()
         for alias in (link for link in chain[:-1] if link.endswith(name[1:])):
             subdomain_resolution = await self._resolve(f"dnslb-probe.{alias}.", wait_scope)
             if subdomain_resolution.aliases:
@@ -212,7 +212,7 @@ class TargetResolver:
                         f"{alias} has no record of its own and resolves through the wildcard "
                         f"{name}, which would be a CNAME loop"
                     )
-            elif subdomain_resolution.error and not lookup.error:
+            elif subdomain_resolution.error and not resolution.error:
                 return not_checked(
                     f"cannot rule out a CNAME loop, because the test name dnslb-probe.{alias} "
                     f"{subdomain_resolution.error}"
@@ -293,7 +293,7 @@ class ConcurrentServices:
 
 
 async def check_any_address(
-    monitor: Monitor, host: HostAddresses, check: Callable[[Monitor], Awaitable[CheckResult]]
+    monitor: Monitor, host: HostAddresses, run_check: Callable[[Monitor], Awaitable[CheckResult]]
 ) -> CheckResult:
     """Check a host's addresses concurrently, and return the first success.
 
@@ -301,7 +301,7 @@ async def check_any_address(
     over, so a healthy target normally gets one request per check.
     """
     addresses, results = host.addresses, dict[str, CheckResult]()
-    preferred_address, preferred_failed = host.passing_address.pop(monitor, None), trio.Event()
+    preferred_address, preferred_failed = host.passing_by_monitor.pop(monitor, None), trio.Event()
     if preferred_address not in addresses:
         preferred_failed.set()
 
@@ -309,9 +309,9 @@ async def check_any_address(
         if address != preferred_address:
             with trio.move_on_after(monitor.timeout_s / 2):
                 await preferred_failed.wait()
-        results[address] = await check(replace(monitor, host=address, cname=None, hold=False))
+        results[address] = await run_check(replace(monitor, host=address, cname=None, hold=False))
         if results[address].healthy:
-            host.passing_address[monitor] = address
+            host.passing_by_monitor[monitor] = address
             nursery.cancel_scope.cancel()
         elif address == preferred_address:
             preferred_failed.set()
@@ -319,8 +319,8 @@ async def check_any_address(
     async with trio.open_nursery() as nursery:
         for address in addresses:
             nursery.start_soon(check_address, address)
-    success = next((result for result in results.values() if result.healthy), None)
-    return success or _combine_failures(addresses, results)
+    healthy_result = next((result for result in results.values() if result.healthy), None)
+    return healthy_result or _combine_failures(addresses, results)
 
 
 def _combine_failures(addresses: Sequence[str], results: dict[str, CheckResult]) -> CheckResult:

@@ -36,7 +36,7 @@ async def check(monitor: Monitor) -> CheckResult:
     """Run one check. The caller enforces the timeout."""
     name, message_id = monitor.path[1:], secrets.randbits(16)
     if name:
-        request = wire.DnsRequest(wire.encode_query(name, "A", message_id, recursion=True))
+        request = wire.DnsRequest(wire.encode_query(name, "A", message_id, recursive=True))
     else:
         # Ask for TXT, because caches keep an empty response for less time than an address.
         random_name = f"dnslb-{secrets.token_hex(6)}.localhost"

@@ -27,17 +27,17 @@ async def check(monitor: Monitor) -> CheckResult:
     """
     program = monitor.arguments[0]
     try:
-        outcome = await run_command(
+        result = await run_command(
             monitor.arguments, math.inf, environment=safe_environment(os.environ)
         )
     except (OSError, ValueError) as error:
         reason = (error.strerror if isinstance(error, OSError) else None) or str(error)
         return not_checked(f"{program} cannot be started: {reason}")
-    output = outcome.output_tail.partition("|")[0].strip()  # strip performance data
-    if outcome.exit_code == EXIT_CRITICAL or outcome.exit_code in monitor.dead_codes:
-        return failed(bounded_message(output or f"{program} exited with code {outcome.exit_code}"))
-    if outcome.exit_code == EXIT_OK:
+    output = result.output_tail.partition("|")[0].strip()  # strip performance data
+    if result.exit_code == EXIT_CRITICAL or result.exit_code in monitor.dead_codes:
+        return failed(bounded_message(output or f"{program} exited with code {result.exit_code}"))
+    if result.exit_code == EXIT_OK:
         return PASS_RESULT
-    if outcome.exit_code == EXIT_WARNING:
+    if result.exit_code == EXIT_WARNING:
         return CheckResult(True, Reason("warning"))
-    return not_checked(f"{program} exited with code {outcome.exit_code}{output and f': {output}'}")
+    return not_checked(f"{program} exited with code {result.exit_code}{output and f': {output}'}")

@@ -62,7 +62,7 @@ class CheckContext(NamedTuple):
     """The prober's services for checks: keeping idle connections, pacing TLS handshakes and
     matching regular expressions.
     """
-    redirected_to: RequestTarget | None = None
+    next_target: RequestTarget | None = None
     """The redirect target at which to continue an HTTP check, if `check_runner` has already made
     the first request itself.
     """
@@ -201,20 +201,20 @@ def _exchange_type(exchange: Exchange, *, may_idle: bool = False) -> CheckType:
 
 
 def _stateful_type(
-    check: Callable[[Monitor, ServerStates, CheckServices | None], Awaitable[CheckResult]],
+    run_check: Callable[[Monitor, ServerStates, CheckServices | None], Awaitable[CheckResult]],
 ) -> CheckType:
     async def run(monitor: Monitor, context: CheckContext) -> CheckResult:
         if context.server_states is not None:
-            return await check(monitor, context.server_states, context.services)
+            return await run_check(monitor, context.server_states, context.services)
         with closing(ServerStates()) as server_states:
-            return await check(monitor, server_states, context.services)
+            return await run_check(monitor, server_states, context.services)
 
     return _task_type(run)
 
 
 def _check_http(monitor: Monitor, context: CheckContext) -> Awaitable[CheckResult]:
     return http.check(
-        monitor, context.trust, context.names, context.services, redirected_to=context.redirected_to
+        monitor, context.trust, context.names, context.services, next_target=context.next_target
     )
 
 

@@ -111,18 +111,18 @@ class ServerStates:
 
     def __init__(self, seen_protocols: SeenProtocols | None = None) -> None:
         self.seen_protocols = seen_protocols or SeenProtocols()
-        self._states: dict[ServerKey, ServerState] = {}
+        self._states_by_server: dict[ServerKey, ServerState] = {}
 
     def state_for(self, monitor: Monitor) -> ServerState:
         key = server_key(monitor)
-        if (state := self._states.get(key)) is None:
-            state = self._states[key] = ServerState()
+        if (state := self._states_by_server.get(key)) is None:
+            state = self._states_by_server[key] = ServerState()
         return state
 
     def retain(self, host_ports: Container[tuple[str, int]]) -> None:
         """Forget all servers except those at the given addresses and ports."""
-        for key in [key for key in self._states if key[:2] not in host_ports]:
-            self._states.pop(key).close()
+        for key in [key for key in self._states_by_server if key[:2] not in host_ports]:
+            self._states_by_server.pop(key).close()
 
     def close(self) -> None:
         self.retain(())
@@ -180,20 +180,20 @@ async def check(
         may_idle and bool(monitor.hold) and services is not None and services.begin(monitor.port)
     )
     try:
-        connection = Session(await proxy_header.connect(monitor), monitor)
+        session = Session(await proxy_header.connect(monitor), monitor)
     except CheckFailed as failure:
         return failure.result
     is_socket_kept = False
     try:
         if services is not None:
             services.connected()
-        result, quit_message = await run_exchange(exchange, connection, states, deadline)
+        result, quit_message = await run_exchange(exchange, session, states, deadline)
         if services is not None and keep_open and result.healthy:
-            services.keep(connection.sock)
+            services.keep(session.sock)
             is_socket_kept = True
         else:
-            await connection.close_gracefully(quit_message, deadline)
+            await session.close_gracefully(quit_message, deadline)
         return result
     finally:
         if not is_socket_kept:
-            connection.sock.close()
+            session.sock.close()

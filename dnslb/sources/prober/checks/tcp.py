@@ -33,12 +33,12 @@ _RESET_ERRNOS = frozenset({errno.ECONNRESET, errno.EPIPE})
 _UNPRIVILEGED_PORT_MIN = 1024
 
 
-def start_connect(host: str, port: int, *, half_open: bool = False) -> socket.socket:
+def start_connect(host: str, port: int, *, is_half_open: bool = False) -> socket.socket:
     """Start a non-blocking connection to the IP address ``host``, and return the socket.
 
     Call `finish_connect` once it is writable, and then close it. Raises `CheckFailed`.
 
-    With ``half_open``, Linux delays the last ACK of the TCP handshake by up to 200 ms. If the
+    With ``is_half_open``, Linux delays the last ACK of the TCP handshake by up to 200 ms. If the
     socket is closed before that, the server's application never sees the connection.
     """
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
@@ -48,7 +48,7 @@ def start_connect(host: str, port: int, *, half_open: bool = False) -> socket.so
         raise CheckFailed(immediate_error_result(error.errno or 0)) from error
     try:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
-        if half_open:
+        if is_half_open:
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, 1)
         error_code = sock.connect_ex((host, port))
     except OSError as error:
@@ -100,9 +100,9 @@ def close_gracefully(sock: socket.socket, *, allow_time_wait: bool = True) -> No
     sock.close()
 
 
-async def connect(host: str, port: int, *, half_open: bool = False) -> socket.socket:
+async def connect(host: str, port: int, *, is_half_open: bool = False) -> socket.socket:
     """Connect and return the socket, which the caller must close. Raises `CheckFailed`."""
-    sock = start_connect(host, port, half_open=half_open)
+    sock = start_connect(host, port, is_half_open=is_half_open)
     try:
         await trio.lowlevel.wait_writable(sock)
         result = finish_connect(sock, port)

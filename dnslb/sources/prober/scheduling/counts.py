@@ -16,22 +16,22 @@ class ProberCounts:
     """Counters of the prober's checks since startup."""
 
     started: int = 0
-    passed: int = 0
+    passed_count: int = 0
     failed: int = 0
     inconclusive: int = 0
     """Checks that were inconclusive because of a problem on this machine."""
     timed_out: int = 0
-    discarded: int = 0
+    discarded_count: int = 0
     """Checks that were discarded after a long stall of the event loop."""
-    skipped: int = 0
+    skipped_count: int = 0
     """Scheduled checks that were skipped for any reason: the previous check was still running, or
     the prober was late (also counted in ``missed``).
     """
     missed: int = 0
     """Scheduled checks that were skipped because the prober was running late."""
-    waited: int = 0
+    waited_count: int = 0
     """Checks whose start was delayed by the concurrency limit or the CPU limit."""
-    rechecks: int = 0
+    recheck_count: int = 0
     """Extra checks that were run ahead of schedule."""
     in_flight_peak: int = 0
     idle_count: int = 0

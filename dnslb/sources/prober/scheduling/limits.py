@@ -74,9 +74,9 @@ class ConcurrencyLimit:
         else:
             self._tls_queue.append(probe)
 
-    def dequeue(self, *, tls_first: bool) -> Iterator[Probe]:
+    def dequeue(self, *, prefers_tls: bool) -> Iterator[Probe]:
         """Yield the queued probes while there is room; the caller starts each before the next."""
-        for queue in (self._plain_queue, self._tls_queue)[:: -1 if tls_first else 1]:
+        for queue in (self._plain_queue, self._tls_queue)[:: -1 if prefers_tls else 1]:
             while queue and self._has_capacity(queue):
                 if (probe := queue.popleft()).state == "queued":
                     yield probe

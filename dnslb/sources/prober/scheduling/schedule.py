@@ -88,8 +88,8 @@ class Schedule:
         self._timers = ProbeTimers()
         self._recheck_limit = RateLimit(RECHECK_RATE, RECHECK_BURST / RECHECK_RATE)
         self._retries = RateLimit(RETRY_RATE)
-        self._port_rechecked_at: dict[tuple[str, int], float] = {}
-        self._prepared_probes: dict[Monitor, Probe] = {}
+        self._rechecked_at_by_port: dict[tuple[str, int], float] = {}
+        self._prepared_by_monitor: dict[Monitor, Probe] = {}
         self._count_by_interval: Counter[float] = Counter()
         self._stagger_params: tuple[float, float] | None = None
         # The checks that the next `process_due` returns for cancellation.
@@ -104,19 +104,19 @@ class Schedule:
         monitors.
         """
         for monitor in monitors:
-            if monitor not in self.probes and monitor not in self._prepared_probes:
-                self._prepared_probes[monitor] = self._new_probe(monitor, now)
+            if monitor not in self.probes and monitor not in self._prepared_by_monitor:
+                self._prepared_by_monitor[monitor] = self._new_probe(monitor, now)
 
     def set_monitors(self, monitors: MonitorList, now: float) -> list[RunningCheck]:
         """Switch to a new monitor list, and return the running checks that the caller must cancel.
 
         Monitors that are in both lists keep their state.
         """
-        old_probes, self.probes, self.monitors = self.probes, {}, monitors
+        old_probes_by_monitor, self.probes, self.monitors = self.probes, {}, monitors
         new_probes = []
         for index, monitor in enumerate(monitors.monitors):
-            if (probe := old_probes.pop(monitor, None)) is None:
-                probe = self._prepared_probes.get(monitor) or self._new_probe(monitor, now)
+            if (probe := old_probes_by_monitor.pop(monitor, None)) is None:
+                probe = self._prepared_by_monitor.get(monitor) or self._new_probe(monitor, now)
                 if (phase := coalesced_phase(probe.phase, monitor, monitors)) is not None:
                     probe = Probe(monitor, phase, now)
                 if self._stagger_params is not None:
@@ -125,10 +125,10 @@ class Schedule:
                     new_probes.append(probe)
             self.probes[monitor], probe.index = probe, index
         checks_to_cancel: list[RunningCheck] = []
-        for probe in old_probes.values():
+        for probe in old_probes_by_monitor.values():
             checks_to_cancel += self._end_check(probe, now)
             probe.transition("remove")
-        self._prepared_probes, self._port_rechecked_at = {}, {}
+        self._prepared_by_monitor, self._rechecked_at_by_port = {}, {}
         self.report.set_probes(self.probes.values(), new_probes)
         self._schedule_round(new_probes, now)
         return checks_to_cancel
@@ -185,7 +185,7 @@ class Schedule:
         concurrency.handshake_count = 0
         if concurrency.can_dequeue():
             # Alternate which queue goes first, so that neither can take all of the limit.
-            probes = concurrency.dequeue(tls_first=self.counts.started % 2 == 1)
+            probes = concurrency.dequeue(prefers_tls=self.counts.started % 2 == 1)
             new_checks = [self._start(next_probe, now) for next_probe in islice(probes, STARTS_MAX)]
         while len(new_checks) < STARTS_MAX and (probe := timers.pop_unanswered(now)):
             if probe.vote.value == UP:
@@ -204,12 +204,12 @@ class Schedule:
                 if probe.second_at <= cutoff_at:
                     new_checks += self._start_second_check(probe, now)
                 if probe.cadence.next_slot_at <= cutoff_at:
-                    self.counts.skipped += probe.defer_slot(cutoff_at)
+                    self.counts.skipped_count += probe.defer_slot(cutoff_at)
                 timers.set(probe, probe.next_event_at(self.stalled_s))
         return checks_to_cancel, new_checks
 
     def _enqueue(self, probe: Probe) -> None:
-        self.counts.waited += 1
+        self.counts.waited_count += 1
         probe.transition("queue")
         # A check is urgent if it may confirm a failure. A suspicion counts only after every monitor
         # has been checked once, because until then all monitors may be suspect.
@@ -219,7 +219,7 @@ class Schedule:
     def _start(self, probe: Probe, now: float) -> Check:
         counts, concurrency = self.counts, self.concurrency
         if missed_count := probe.start(now, self.stalled_s):
-            counts.skipped += missed_count
+            counts.skipped_count += missed_count
             counts.missed += missed_count
         counts.started += 1
         concurrency.handshake_count += probe.check_type.is_costly
@@ -249,7 +249,7 @@ class Schedule:
             self._retries.consume(now + RETRY_S)
         else:
             self._recheck_limit.consume(now)
-            self.counts.rechecks += 1
+            self.counts.recheck_count += 1
         probe.vote.reason = probe.vote.reason or NO_RESPONSE_YET
         self.report.update(probe, now)
         if not is_down and probe.monitor.fall == 1:
@@ -331,8 +331,8 @@ class Schedule:
         probe.has_timed_out, probe.round_trip_s = True, None
         uses_network = probe.check_type.runner != "command"
         probe.is_unreachable = probe.vote.has_passed and uses_network and not check.is_connected
-        timeout = timed_out(monitor.time_limit_s if check.is_connected else monitor.timeout_s)
-        result = (check.handle and check.handle.failure_so_far) or timeout
+        check_result = timed_out(monitor.time_limit_s if check.is_connected else monitor.timeout_s)
+        result = (check.handle and check.handle.failure_so_far) or check_result
         second_check, probe.second_check = probe.second_check, None
         checks_to_cancel = self._end_check(probe, now)
         self._apply_result(probe, result, now)
@@ -368,7 +368,7 @@ class Schedule:
         vote.record_result(result, probe.check.started_at, now)
         probe.status = getattr(result, "status", 0)
         if result.healthy:
-            self.counts.passed += 1
+            self.counts.passed_count += 1
             probe.has_timed_out = probe.was_discarded = probe.peer_saw_failure = False
         elif result.healthy is None:
             self.counts.inconclusive += 1
@@ -421,7 +421,7 @@ class Schedule:
         if probe is None or probe.state in ("constant", "queued") or probe.due_at <= recheck_at:
             return
         self._recheck_limit.consume(now)
-        self.counts.rechecks += 1
+        self.counts.recheck_count += 1
         probe.request_check(recheck_at)
         if probe.state == "idle":
             self._timers.set(probe, recheck_at)
@@ -459,8 +459,8 @@ class Schedule:
     def _recheck_others_on_port(self, trigger: Monitor, now: float, gap_s: float = 0.0) -> None:
         """Recheck the other monitors on a port, unless that was done within ``gap_s``."""
         host_port = trigger.host, trigger.port
-        if not gap_s or self._port_rechecked_at.get(host_port, -NEVER) <= now - gap_s:
-            self._port_rechecked_at[host_port] = now
+        if not gap_s or self._rechecked_at_by_port.get(host_port, -NEVER) <= now - gap_s:
+            self._rechecked_at_by_port[host_port] = now
             for monitor in self.monitors.by_host_port[host_port]:
                 if monitor is not trigger:
                     self.recheck(monitor, now)
@@ -494,7 +494,7 @@ class Schedule:
         checks_to_cancel: list[RunningCheck] = []
         for probe in probes:
             if probe.state in IN_FLIGHT and not probe.was_discarded:
-                self.counts.discarded += 1
+                self.counts.discarded_count += 1
                 checks_to_cancel += self._end_check(probe, now)
                 probe.was_discarded = True
                 probe.request_check(now)

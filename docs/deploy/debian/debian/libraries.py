@@ -73,8 +73,8 @@ def add_modules_for(python: str, pip: Pip, target: Path, work_dir: Path) -> None
             files.extractall(target, modules)
 
 
-def write_commands(scripts: dict[str, str], directory: Path, release: str) -> None:
-    for name, entry in scripts.items():
+def write_commands(entry_points_by_name: dict[str, str], directory: Path, release: str) -> None:
+    for name, entry in entry_points_by_name.items():
         module, _, function = entry.partition(":")
         (directory / name).write_text(
             f"#!{release}/bin/python3\n"

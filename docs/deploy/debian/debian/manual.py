@@ -39,31 +39,31 @@ def literal_block(lines: Iterable[str]) -> Iterator[str]:
 
 def page(name: str, section: int, summary: str, body: Iterable[str]) -> str:
     title = f'.TH {name.upper()} {section} "" "dnslb {__version__}"'
-    head = (title, ".SH NAME", f"{text(name)} \\- {text(summary)}")
+    header_lines = (title, ".SH NAME", f"{text(name)} \\- {text(summary)}")
     files = item("/usr/share/doc/dnslb/docs", "The manual, alerting rules, dashboard and examples.")
-    return "\n".join([*head, *body, ".SH FILES", *files, ""])
+    return "\n".join([*header_lines, *body, ".SH FILES", *files, ""])
 
 
-def command_section(command: HelpPage) -> Iterator[str]:
-    yield from (f".SS {text(command.name)}", f".B {text(command.usage)}")
-    for paragraph in command.description.split("\n\n"):
+def command_section(help_page: HelpPage) -> Iterator[str]:
+    yield from (f".SS {text(help_page.name)}", f".B {text(help_page.usage)}")
+    for paragraph in help_page.description.split("\n\n"):
         yield from (".PP", text(paragraph))
-    if command.takes_daemon_flags:
+    if help_page.takes_daemon_flags:
         yield from (".PP", "The flags of the daemon are listed under FLAGS.")
-    for option in command.options:
-        first_line, *extra_lines = option.help.splitlines()
-        yield from item(format_option(option), first_line)
+    for flag in help_page.options:
+        first_line, *extra_lines = flag.help.splitlines()
+        yield from item(format_option(flag), first_line)
         for line in extra_lines:
             yield from (".br", text(line))
-    yield from literal_block(["Example:", *(f"  {example}" for example in command.examples)])
+    yield from literal_block(["Example:", *(f"  {example}" for example in help_page.examples)])
 
 
 def dnslb_page() -> Iterator[str]:
     yield from (".SH SYNOPSIS", ".B dnslb", "COMMAND [OPTIONS]", ".br", ".B dnslb", "[FLAGS]")
     yield from (".SH DESCRIPTION", "Without a command, dnslb runs the daemon.")
     yield ".SH COMMANDS"
-    for command in HELP_PAGES.values():
-        yield from command_section(command)
+    for help_page in HELP_PAGES.values():
+        yield from command_section(help_page)
     yield ".SH FLAGS"
     for title, flags in flag_sections():
         yield f".SS {text(title)}"

@@ -40,7 +40,7 @@ async def test_init_names_the_flags_for_the_enabled_interface(
         f"launch=gsqlite3\nlocal-address=127.0.0.1:{pdns.port}\napi-key=hunter2\n{settings}\n"
     )
     location = await find_location(
-        "www.example.org", LocalNameServers(databases=[read_powerdns_conf(path)]), None
+        "www.example.org", LocalNameServers(database_servers=[read_powerdns_conf(path)]), None
     )
     assert location.advice.endswith(advice_suffix)
     assert ("Set api=yes" in location.advice) is (settings == "")

@@ -36,7 +36,7 @@ class CheckPaths(NamedTuple):
 
 def paths_of(check: ApplicationCheck) -> CheckPaths:
     return CheckPaths(
-        *(evidence.path if evidence else "" for evidence in (check.health, check.options))
+        *(exchange.path if exchange else "" for exchange in (check.health, check.options))
     )
 
 
@@ -75,5 +75,5 @@ def describe_application_check(check: ApplicationCheck) -> str:
     return describe_findings(make_site(check))
 
 
-def warnings_of(site: SurveyedName) -> list[str]:
-    return [finding.text for finding in findings_of(site) if finding.level == "warning"]
+def warnings_of(surveyed_name: SurveyedName) -> list[str]:
+    return [finding.text for finding in findings_of(surveyed_name) if finding.level == "warning"]

@@ -411,10 +411,10 @@ def test_cache_that_serves_options_is_bypassed_with_a_unique_query() -> None:
     cached_urls: set[str] = set()
 
     async def send(server: str, method: Method, path: str) -> ClientResponse:
-        page = app_response("GET", path.partition("?")[0])
+        page_response = app_response("GET", path.partition("?")[0])
         varnish_ids = "2 1" if server + path in cached_urls else "1"
         cached_urls.add(server + path)
-        return replace(page, headers={"x-varnish": varnish_ids})
+        return replace(page_response, headers={"x-varnish": varnish_ids})
 
     assert simulate_search(send, A, B).keys == {"path": "/?dnslb-unique"}
 

@@ -57,10 +57,10 @@ def test_unchecked_upstream_is_named():
 
 
 def test_paragraph_for_several_names_appears_once(capsys):
-    sites = [make_site(ApplicationCheck(), f"{label}.example.org") for label in "ab"]
-    (warning,) = warnings_of(sites[0])
-    print_findings(sites)
-    comments = " ".join(line.removeprefix("# ") for line in render_config(sites).splitlines())
+    surveys = [make_site(ApplicationCheck(), f"{label}.example.org") for label in "ab"]
+    (warning,) = warnings_of(surveys[0])
+    print_findings(surveys)
+    comments = " ".join(line.removeprefix("# ") for line in render_config(surveys).splitlines())
     for text in (capsys.readouterr().err, comments):
         assert text.count(warning) == 1
         assert f"warning: a.example.org, b.example.org: {warning}" in text

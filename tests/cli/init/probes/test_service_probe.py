@@ -33,8 +33,10 @@ INFREQUENT_CHECK = {"interval": 10, "timeout": 3}
 
 
 async def survey_port(port: int, path: str = "") -> SurveyedName:
-    site = SurveyedName("a.example.org", LOCATION, ExistingRecords(("127.0.0.1",)), port, path=path)
-    return (await choose_service_checks([site]))[0]
+    surveyed_name = SurveyedName(
+        "a.example.org", LOCATION, ExistingRecords(("127.0.0.1",)), port, path=path
+    )
+    return (await choose_service_checks([surveyed_name]))[0]
 
 
 @pytest.fixture
@@ -55,12 +57,12 @@ def make_responder(request: bytes, response: bytes, requests: list[bytes]) -> en
     return serve
 
 
-def generated_check(site: SurveyedName) -> tuple[str, dict[str, object]]:
+def generated_check(surveyed_name: SurveyedName) -> tuple[str, dict[str, object]]:
     """Return the scheme and the keys that init writes for a name."""
-    table = tomllib.loads(render_config([site]))["lb"][site.name]
+    table = tomllib.loads(render_config([surveyed_name]))["lb"][surveyed_name.name]
     settings = table if isinstance(table, dict) else {"endpoints": table}
     (url,) = settings.pop("endpoints")
-    return url.partition(f"://127.0.0.1:{site.port}")[0], settings
+    return url.partition(f"://127.0.0.1:{surveyed_name.port}")[0], settings
 
 
 @pytest.mark.parametrize(
@@ -81,10 +83,10 @@ async def test_greeting_selects_the_check_on_any_port(
     greeting: bytes, scheme: str, keys: dict[str, object]
 ) -> None:
     async with endpoints.run_endpoint(lambda stream: stream.send_all(greeting)) as port:
-        site = await survey_port(port)
-    assert generated_check(site) == (scheme, keys)
-    assert (" 10 s " in describe_findings(site)) == ("interval" in keys)
-    assert bool(warnings_of(site)) == (scheme == "mysql" or "send" in keys)
+        surveyed_name = await survey_port(port)
+    assert generated_check(surveyed_name) == (scheme, keys)
+    assert (" 10 s " in describe_findings(surveyed_name)) == ("interval" in keys)
+    assert bool(warnings_of(surveyed_name)) == (scheme == "mysql" or "send" in keys)
 
 
 @pytest.mark.parametrize(
@@ -170,22 +172,22 @@ async def test_service_inside_tls_is_checked_or_reported_as_unseen(
     async with endpoints.run_endpoint(
         serve, endpoints.tls_context(ca.issue_cert("a.example.org"))
     ) as port:
-        site = await survey_port(port)
+        surveyed_name = await survey_port(port)
     ping_settings = {"send": "PING\r\n", "expect-text": "+PONG"} if is_ping else {}
-    assert generated_check(site) == (
+    assert generated_check(surveyed_name) == (
         "tls",
         {**INFREQUENT_CHECK, **ping_settings, "server-name": "a.example.org"},
     )
-    assert ("behind it would stay in DNS" in describe_findings(site)) != is_ping
+    assert ("behind it would stay in DNS" in describe_findings(surveyed_name)) != is_ping
 
 
 @pytest.mark.parametrize("is_pooler", [True, False])
 @pytest.mark.usefixtures("no_waiting")
 async def test_postgres_pooler_is_reported_and_checked_less_often(is_pooler: bool) -> None:
     async with endpoints.run_endpoint(postgres_server(is_pooler=is_pooler)) as port:
-        site = await survey_port(port)
-    assert generated_check(site) == ("postgres", INFREQUENT_CHECK if is_pooler else {})
-    assert ("Patroni" in describe_findings(site)) == is_pooler
+        surveyed_name = await survey_port(port)
+    assert generated_check(surveyed_name) == ("postgres", INFREQUENT_CHECK if is_pooler else {})
+    assert ("Patroni" in describe_findings(surveyed_name)) == is_pooler
 
 
 @pytest.mark.parametrize(
@@ -221,24 +223,24 @@ async def test_unresponsive_service_gets_no_check_because_it_may_be_a_hung_mysql
         await trio.sleep_forever()
 
     async with endpoints.run_endpoint(never_respond) as port:
-        site = await survey_port(port)
-    assert site.is_uncheckable
-    assert "may be hung" in describe_findings(site)
-    assert tomllib.loads(render_config([site]))["lb"] == {}
+        surveyed_name = await survey_port(port)
+    assert surveyed_name.is_uncheckable
+    assert "may be hung" in describe_findings(surveyed_name)
+    assert tomllib.loads(render_config([surveyed_name]))["lb"] == {}
 
 
 async def test_path_on_a_port_without_http_gets_no_check() -> None:
     async with endpoints.run_endpoint(
         lambda stream: stream.send_all(RECORDED_EXCHANGES["ssh"][1])
     ) as port:
-        site = await survey_port(port, "/health")
-    assert site.is_uncheckable
-    assert "/health cannot be checked" in describe_findings(site)
+        surveyed_name = await survey_port(port, "/health")
+    assert surveyed_name.is_uncheckable
+    assert "/health cannot be checked" in describe_findings(surveyed_name)
 
 
 async def test_unknown_port_without_tcp_gets_no_check_and_points_to_exec() -> None:
     with endpoints.refusing_port() as port:
-        site = await survey_port(port)
-    assert site.is_uncheckable
-    assert "use an exec check" in describe_findings(site)
-    assert tomllib.loads(render_config([site]))["lb"] == {}
+        surveyed_name = await survey_port(port)
+    assert surveyed_name.is_uncheckable
+    assert "use an exec check" in describe_findings(surveyed_name)
+    assert tomllib.loads(render_config([surveyed_name]))["lb"] == {}

@@ -138,8 +138,8 @@ async def test_object_that_json_inflates_sixfold_does_not_fail_the_watch(kube):
     async with make_leader(kube, "ingresses?site=fra").run_as_leader() as leader:
         await leader.wait_until(lambda: leader.addresses_by_label)
         backend = {"service": {"name": "web", "port": {"number": 80}}}
-        path = {"path": "/" + "<" * 1_500_000, "pathType": "Prefix", "backend": backend}
-        rules = [{"host": WEB, "http": {"paths": [path]}}]
+        path_rule = {"path": "/" + "<" * 1_500_000, "pathType": "Prefix", "backend": backend}
+        rules = [{"host": WEB, "http": {"paths": [path_rule]}}]
         patch_object(kube, "ingresses", "big", spec={"rules": rules})
         await leader.wait_until(lambda: leader.addresses_by_label == {"web": [IP_B]})
         assert not leader.alert_texts()
@@ -200,10 +200,10 @@ async def test_single_reading_resolves_host_names_except_those_in_the_domain(kub
         (), name_tables=(name_table(f"k8s://{kube.name}/ingresses?publish=external"),)
     )
     kubeconfig_selector = KubeconfigSelector(kube.kubeconfig([READ_ALL_RULE]))
-    discovered_targets, problems = await read_names_once(
+    targets_by_source, problems = await read_names_once(
         settings, lambda: resolver, kubeconfig_selector
     )
-    assert {key: targets[1:] for key, targets in discovered_targets.items()} == {
+    assert {key: targets[1:] for key, targets in targets_by_source.items()} == {
         DECLARED + WEB: (Target(IP_A, name="lb.cloud.example"),)
     }
     assert f"its address {API} is itself within {DOMAIN}" in problems[0].sentence

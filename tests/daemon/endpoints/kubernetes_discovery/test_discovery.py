@@ -69,9 +69,9 @@ class Leader:
         self.discovery.configure(Settings((lb,)))
         self.results: list[DiscoveredTargets] = []
 
-    def _store(self, targets: DiscoveredTargets) -> None:
-        self.results.append(targets)
-        self.discovery.set_stored_targets(targets)
+    def _store(self, targets_by_source: DiscoveredTargets) -> None:
+        self.results.append(targets_by_source)
+        self.discovery.set_stored_targets(targets_by_source)
 
     @property
     def targets(self) -> list[Target]:

@@ -120,28 +120,31 @@ def test_outage_alert_names_the_published_fallback_address() -> None:
 def test_title_of_a_hold_names_only_held_names_and_no_outage() -> None:
     sim = sim_with_many_lbs()
     fail_endpoints(sim, *[f"192.0.{i}.{j}" for i in range(7) for j in range(3)])
-    (outage,) = outage_alerts(sim)
-    assert label_of(with_shown_subject(outage, sim.status)) == "withdrawal held (lb6.example.org)"
+    (outage_alert,) = outage_alerts(sim)
+    assert (
+        label_of(with_shown_subject(outage_alert, sim.status))
+        == "withdrawal held (lb6.example.org)"
+    )
     fail_endpoints(sim, "192.0.0.3")
-    (outage,) = outage_alerts(sim)
-    assert label_of(with_shown_subject(outage, sim.status)) == "outage (lb0.example.org)"
+    (outage_alert,) = outage_alerts(sim)
+    assert label_of(with_shown_subject(outage_alert, sim.status)) == "outage (lb0.example.org)"
 
 
 def test_mass_failure_raises_one_alert_with_one_approve_command() -> None:
     sim = sim_with_many_lbs()
     fail_endpoints(sim, *[f"192.0.{i}.{j}" for i in range(10) for j in range(3)][:26])
-    (outage,) = outage_alerts(sim)
+    (outage_alert,) = outage_alerts(sim)
     held_ids = sim.held_ids()
-    assert outage.severity == "critical"
-    assert outage.sentence == (
+    assert outage_alert.severity == "critical"
+    assert outage_alert.sentence == (
         "26 of 40 endpoints failed; 6 withdrawals are held for approval in 3 changes "
         "(withdrawal limit exceeded). This affects 9 names, with withdrawals held in "
         "lb6.example.org, lb7.example.org and lb8.example.org"
         ". Last check of 192.0.6.0: connection refused"
     )
-    assert f" run dnslbctl approve {' '.join(held_ids)}, " in outage.next
-    assert [alert for alert in sim.status.attention if alert.part_of is None] == [outage]
-    assert {alert.part_of for alert in sim.status.attention} == {None, outage.subject}
+    assert f" run dnslbctl approve {' '.join(held_ids)}, " in outage_alert.next
+    assert [alert for alert in sim.status.attention if alert.part_of is None] == [outage_alert]
+    assert {alert.part_of for alert in sim.status.attention} == {None, outage_alert.subject}
     assert sim.command("approve", *held_ids).ok
     assert outage_texts(sim) == [
         (
@@ -225,7 +228,7 @@ def test_outage_alert_names_a_pause_only_while_it_delays_the_withdrawal() -> Non
         "; 1 of 2 endpoints healthy",
     )
     assert outage_texts(sim) == [f"{failure_text}, because DNS updates are paused{health_suffix}"]
-    sim.hold_writes = True
+    sim.holds_writes = True
     assert sim.command("resume").ok
     assert outage_texts(sim) == [failure_text + health_suffix]
 
@@ -266,14 +269,14 @@ def test_outage_that_takes_a_name_down_includes_its_earlier_failures() -> None:
     fail_endpoints(sim, "192.0.2.2")
     sim.wait(OUTAGE_GAP_S + 5)
     fail_endpoints(sim, "192.0.2.1")
-    later_outage, earlier_outage = outage_alerts(sim)
-    assert later_outage.sentence == (
+    later_alert, earlier_alert = outage_alerts(sim)
+    assert later_alert.sentence == (
         f"{WWW} is down: both endpoints failed; {LAST_RESORT_TEXT}. "
         f"{API} is degraded (192.0.2.1 was withdrawn)"
         ". Last check of 192.0.2.1: connection refused"
     )
-    assert earlier_outage.sentence.startswith(f"192.0.2.2 in {WWW} failed but is still in DNS")
-    assert [alert for alert in sim.status.attention if alert.part_of is None] == [later_outage]
+    assert earlier_alert.sentence.startswith(f"192.0.2.2 in {WWW} failed but is still in DNS")
+    assert [alert for alert in sim.status.attention if alert.part_of is None] == [later_alert]
     sim.vote_all({"192.0.2.1": "up"})
     sim.wait(60)
     assert [(alert.subject, alert.part_of) for alert in outage_alerts(sim)] == [("192.0.2.2", None)]
@@ -286,13 +289,13 @@ def test_earlier_outage_stays_separate_if_it_affects_another_name() -> None:
     fail_endpoints(sim, "192.0.2.2")
     sim.wait(OUTAGE_GAP_S + 5)
     fail_endpoints(sim, "192.0.2.1")
-    later_outage, earlier_outage = outage_alerts(sim)
+    later_alert, earlier_alert = outage_alerts(sim)
     assert (
-        later_outage.sentence == f"{WWW} is down: both endpoints failed; {LAST_RESORT_TEXT}"
+        later_alert.sentence == f"{WWW} is down: both endpoints failed; {LAST_RESORT_TEXT}"
         ". Last check of 192.0.2.1: connection refused"
     )
-    assert earlier_outage.part_of is None
-    assert "down" not in earlier_outage.sentence
+    assert earlier_alert.part_of is None
+    assert "down" not in earlier_alert.sentence
 
 
 def test_outage_alert_keeps_its_subject_as_endpoints_fail_and_recover() -> None:

@@ -139,10 +139,10 @@ def test_invalid_duration_is_flagged(text: str) -> None:
     ],
 )
 def test_invalid_member_field_is_flagged(field: str, text: str) -> None:
-    values = {"id": "fra-4", "address": "fra-4:3648", PREVIOUS_INDEX: "0"}
+    form_values = {"id": "fra-4", "address": "fra-4:3648", PREVIOUS_INDEX: "0"}
     form = add_member_form(ViewModel(), "add_nonvoter")
-    assert not form.evaluate(values, ViewModel()).input_error
-    assert form.evaluate({**values, field: text}, ViewModel()).input_error
+    assert not form.evaluate(form_values, ViewModel()).input_error
+    assert form.evaluate({**form_values, field: text}, ViewModel()).input_error
 
 
 def test_commands_work_with_older_daemon_without_preview(

@@ -108,7 +108,7 @@ EACH_CASE_SET = pytest.mark.parametrize(
 
 
 def test_membership_command_is_sent_and_result_is_shown(daemon: Daemon) -> None:
-    cluster = daemon.fake_ops
+    fake_ops = daemon.fake_ops
 
     async def scenario(driver: ConsoleDriver) -> None:
         for fill_form, name, arguments, expected_text in COMMAND_CASES:
@@ -118,14 +118,14 @@ def test_membership_command_is_sent_and_result_is_shown(daemon: Daemon) -> None:
             await driver.wait_text(f"dnslbctl raft {name.replace('_', '-')}")
             await submit(driver)
             await driver.wait_text(expected_text, "Close")
-            cluster.members = RAFT_VIEW
-            cluster.execute = Cluster(cluster).execute  # type: ignore[method-assign]
+            fake_ops.members = RAFT_VIEW
+            fake_ops.execute = Cluster(fake_ops).execute  # type: ignore[method-assign]
             await driver.wait_until(lambda: member_roles(driver) == INITIAL_ROLES)
             await reset_view(driver)
 
     run_console(daemon.path, scenario)
     sent_commands = [
-        (c.name, c.arguments) for c in cluster.cluster_commands if c.name != "get_configuration"
+        (c.name, c.arguments) for c in fake_ops.cluster_commands if c.name != "get_configuration"
     ]
     assert sent_commands == [(name, arguments) for _, name, arguments, _ in COMMAND_CASES]
 

@@ -278,13 +278,15 @@ def test_form_keeps_its_subject_when_rows_change(daemon: Daemon) -> None:
     async def scenario(driver: ConsoleDriver) -> None:
         await fill_drain_form(driver)
         await driver.wait_text("www.example.org, now up, in DNS")
-        other_lbs = {n: v for n, v in BUSY_STATUS.loadbalancers.items() if n != "www.example.org"}
+        other_lbs_by_name = {
+            n: v for n, v in BUSY_STATUS.loadbalancers.items() if n != "www.example.org"
+        }
         down_lb = lb("www.example.org", ep(WWW_URL, "down"))
         daemon.fake_ops.set_status(
-            replace(BUSY_STATUS, loadbalancers={**other_lbs, down_lb.name: down_lb})
+            replace(BUSY_STATUS, loadbalancers={**other_lbs_by_name, down_lb.name: down_lb})
         )
         await driver.wait_text("www.example.org, now down, not in DNS")
-        daemon.fake_ops.set_status(replace(BUSY_STATUS, loadbalancers=other_lbs))
+        daemon.fake_ops.set_status(replace(BUSY_STATUS, loadbalancers=other_lbs_by_name))
         await driver.wait_text(f"{WWW_URL} is not an endpoint of")
         assert driver.form.query_one("#do", Button).disabled
 
@@ -338,7 +340,7 @@ def test_command_result_is_shown_after_form_is_closed(daemon: Daemon) -> None:
 
 
 def test_actions_without_a_target_show_a_message(daemon: Daemon) -> None:
-    daemon.fake_ops.set_status(replace(BUSY_STATUS, changes=(), released=(), attention=()))
+    daemon.fake_ops.set_status(replace(BUSY_STATUS, changes=(), released_names=(), attention=()))
 
     async def scenario(driver: ConsoleDriver) -> None:
         await driver.wait_until(lambda: not driver.console.model.changes)

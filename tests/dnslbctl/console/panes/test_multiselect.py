@@ -70,12 +70,12 @@ def test_range_selection_excludes_rows_added_later(daemon: Daemon) -> None:
         await driver.write("api")
         await driver.press("enter", "down", "space", "down", "v", "escape")
         assert "3 marked" in driver.text
-        remaining_lbs = dict(BUSY_STATUS.loadbalancers)
-        api_lb = remaining_lbs.pop("api.example.org")
-        daemon.fake_ops.set_status(replace(BUSY_STATUS, loadbalancers=remaining_lbs))
+        remaining_lbs_by_name = dict(BUSY_STATUS.loadbalancers)
+        api_lb = remaining_lbs_by_name.pop("api.example.org")
+        daemon.fake_ops.set_status(replace(BUSY_STATUS, loadbalancers=remaining_lbs_by_name))
         await driver.wait_until(lambda: " marked" not in driver.text)
         daemon.fake_ops.set_status(
-            replace(BUSY_STATUS, loadbalancers={**remaining_lbs, api_lb.name: api_lb})
+            replace(BUSY_STATUS, loadbalancers={**remaining_lbs_by_name, api_lb.name: api_lb})
         )
         await driver.wait_text(api_lb.name)
         assert " marked" not in driver.text, "it is not the row that somebody marked"

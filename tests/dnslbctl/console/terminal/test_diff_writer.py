@@ -34,11 +34,11 @@ def render_in_tmux(directory: Path, name: str, output: str) -> tuple[str, str]:
     """Return what a real terminal shows for this output."""
     path = directory / name
     path.write_text(f"\x1b[?7l{output}\x1b[{HEIGHT - 1};1H")
-    terminal = Tmux(directory, "cat", str(path), size=(WIDTH, HEIGHT))
+    tmux = Tmux(directory, "cat", str(path), size=(WIDTH, HEIGHT))
     try:
-        return terminal.wait_text("left with 0"), terminal.coloured_screen
+        return tmux.wait_text("left with 0"), tmux.coloured_screen
     finally:
-        terminal.close()
+        tmux.close()
 
 
 @pytest.mark.parametrize("seed", range(4))

@@ -30,4 +30,4 @@ def test_split_escape_sequence_is_reassembled_into_one_key(
     for character in input_text:
         buffer.feed(Key("escape" if character == "\x1b" else character, character))
     assert any(len(messages) == len(expected_keys) for _ in poll_attempts())
-    assert [key.key for key in messages if isinstance(key, Key)] == expected_keys
+    assert [message.key for message in messages if isinstance(message, Key)] == expected_keys

@@ -21,6 +21,6 @@ def cursor_line(driver: ConsoleDriver) -> str:
 
 
 def with_balancer_down(name: str) -> dict[str, LoadBalancerView]:
-    lbs = dict(BUSY_STATUS.loadbalancers)
-    lbs[name] = replace(lbs[name], state="down", living=0)
-    return lbs
+    lbs_by_name = dict(BUSY_STATUS.loadbalancers)
+    lbs_by_name[name] = replace(lbs_by_name[name], state="down", living=0)
+    return lbs_by_name

@@ -74,8 +74,8 @@ def test_cursor_returns_to_worst_row_after_followed_alert_resolves(daemon: Daemo
 def test_cursor_stays_on_same_line_when_its_row_is_removed(daemon: Daemon) -> None:
     async def interact(driver: ConsoleDriver) -> None:
         await driver.press("2", "G")
-        lbs = {n: v for n, v in BUSY_STATUS.loadbalancers.items() if n != "www.example.org"}
-        daemon.fake_ops.set_status(replace(BUSY_STATUS, loadbalancers=lbs))
+        lbs_by_name = {n: v for n, v in BUSY_STATUS.loadbalancers.items() if n != "www.example.org"}
+        daemon.fake_ops.set_status(replace(BUSY_STATUS, loadbalancers=lbs_by_name))
         await driver.wait_until(lambda: len(row_list(driver).keys) == 17)
         await driver.settle()
         assert " 203.0.113.12 " in cursor_line(driver)

@@ -23,7 +23,7 @@ class MixedLeases(LeaseModel):
 class StaticMembership(LeaseModel):
     """No changes of members, and no comparison of logs: any voter may win at any time."""
 
-    members_change = False
+    changes_membership = False
     compares_logs = False
 
 
@@ -97,7 +97,7 @@ class KeepsLeaseWithoutOwnPromise(StaticMembership):
 
     def __init__(self, seed: int, node_count: int = 3) -> None:
         super().__init__(seed, node_count)
-        self.kept_intervals: dict[str, LeaseInterval] = {}
+        self.kept_intervals_by_member: dict[str, LeaseInterval] = {}
 
     def begin_round(self, one: Member) -> None:
         old_promise = one.lease_state.promised_until
@@ -105,13 +105,15 @@ class KeepsLeaseWithoutOwnPromise(StaticMembership):
         one.lease_state = replace(one.lease_state, promised_until=old_promise)
 
     def become_follower(self, one: Member) -> None:
-        span = one.lease_state.lease_interval(one.config()) if one.lease_state.leading else None
-        if span is not None:
-            self.kept_intervals[one.id] = span
+        interval = one.lease_state.lease_interval(one.config()) if one.lease_state.leading else None
+        if interval is not None:
+            self.kept_intervals_by_member[one.id] = interval
         super().become_follower(one)
 
     def interval(self, one: Member) -> tuple[float, float] | None:
-        kept_interval = None if one.lease_state.leading else self.kept_intervals.get(one.id)
+        kept_interval = (
+            None if one.lease_state.leading else self.kept_intervals_by_member.get(one.id)
+        )
         if kept_interval is None:
             return super().interval(one)
         return max(one.to_true_s(kept_interval.begins_at), self.true_s), one.to_true_s(

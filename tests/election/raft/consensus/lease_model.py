@@ -23,7 +23,7 @@ class LeaseModel:
     """The model. At each start, a member's lease duration is drawn from ``lease_durations_s``."""
 
     lease_durations_s: tuple[float, ...] = (1.0,)
-    members_change = True
+    changes_membership = True
     compares_logs = True
 
     def __init__(self, seed: int, node_count: int = 3) -> None:
@@ -35,11 +35,11 @@ class LeaseModel:
         ids = [chr(ord("a") + i) for i in range(node_count)]
         voter_count = (
             rng.choice([1, 2, node_count, node_count, node_count])
-            if self.members_change
+            if self.changes_membership
             else node_count
         )
         initial_voters = frozenset(ids[:voter_count])
-        self.members: dict[str, Member] = {}
+        self.members_by_id: dict[str, Member] = {}
         for member_id in ids:
             clock_rate = rng.choice(
                 [1.0, 1 + CLOCK_DRIFT_MAX, 1 + CLOCK_DRIFT_MAX, 1 + rng.random() * CLOCK_DRIFT_MAX]
@@ -48,7 +48,7 @@ class LeaseModel:
             # All have been running for long: what a start owes is tried by restarts.
             lease_state = LeaseState(member_id, lease_s, promised_until=-math.inf)
             clock_offset = rng.uniform(-50, 50)
-            self.members[member_id] = Member(
+            self.members_by_id[member_id] = Member(
                 member_id,
                 clock_rate,
                 clock_offset,
@@ -64,7 +64,7 @@ class LeaseModel:
         """Start with a leader whose lease a majority has acknowledged, so that there is one to
         violate.
         """
-        member = self.members[min(self.members)]
+        member = self.members_by_id[min(self.members_by_id)]
         self.campaign(member)
         for kind in ("ask", "vote", "append", "answer"):
             batch, self.messages = self.messages, []
@@ -135,15 +135,15 @@ class LeaseModel:
     # -------------------------------------------------------------------------------- oracle
 
     def interval(self, one: Member) -> tuple[float, float] | None:
-        span = one.lease_state.lease_interval(self.lease_voters(one))
-        if span is None:
+        interval = one.lease_state.lease_interval(self.lease_voters(one))
+        if interval is None:
             return None
-        return max(one.to_true_s(span.begins_at), self.true_s), one.to_true_s(span.ends_at)
+        return max(one.to_true_s(interval.begins_at), self.true_s), one.to_true_s(interval.ends_at)
 
     def check_no_overlap(self) -> None:
         intervals = [
             (member.id, *span)
-            for member in self.members.values()
+            for member in self.members_by_id.values()
             if (span := self.interval(member)) is not None and span[0] < span[1]
         ]
         self.lease_count += len(intervals)
@@ -200,16 +200,16 @@ class LeaseModel:
             member.commit_index = 0
             member.log = (*member.log, (member.term, None))
             self.log(f"{member.id} leads {member.term} by {sorted(member.votes)}")
-            self.append(member, heartbeat=True)
+            self.append(member, is_heartbeat=True)
 
-    def append(self, member: Member, *, heartbeat: bool) -> None:
+    def append(self, member: Member, *, is_heartbeat: bool) -> None:
         if not member.lease_state.leading:
             return
-        if heartbeat:
+        if is_heartbeat:
             self.begin_round(member)
         member.match_length_by_member[member.id] = len(member.log)
-        round_number = member.lease_state.newest_round if heartbeat else 0
-        for peer_id in self.members:
+        round_number = member.lease_state.newest_round if is_heartbeat else 0
+        for peer_id in self.members_by_id:
             if peer_id != member.id:
                 self.send(
                     Message(
@@ -237,12 +237,12 @@ class LeaseModel:
     def change_membership(self, member: Member) -> None:
         if not member.lease_state.leading or not self.may_change_membership(member):
             return
-        toggled_id = self.rng.choice(sorted(self.members))
+        toggled_id = self.rng.choice(sorted(self.members_by_id))
         config = member.config() ^ {toggled_id}
         if config:
             member.log = (*member.log, (member.term, frozenset(config)))
             self.log(f"{member.id} changes to {sorted(config)}")
-            self.append(member, heartbeat=self.rng.random() < 0.5)
+            self.append(member, is_heartbeat=self.rng.random() < 0.5)
 
     def transfer_leadership(self, member: Member) -> None:
         if not member.lease_state.leading or member.lease_state.released:
@@ -263,7 +263,7 @@ class LeaseModel:
         )
 
     def deliver(self, message: Message) -> None:
-        member = self.members[message.target]
+        member = self.members_by_id[message.target]
         if message.kind == "release":
             if member.lease_state.leading or not self.accepts_release(member, message):
                 return
@@ -330,7 +330,7 @@ class LeaseModel:
             self.true_s += rng.random() * 1.2
         else:
             boundaries: list[float] = []
-            for member in self.members.values():
+            for member in self.members_by_id.values():
                 boundaries += self.interval(member) or ()
                 boundaries.append(member.to_true_s(member.lease_state.promised_until))
             future_boundaries = [
@@ -360,12 +360,12 @@ class LeaseModel:
         rng = self.rng
         roll, chosen_member, start_index = (
             rng.random(),
-            rng.choice(list(self.members.values())),
+            rng.choice(list(self.members_by_id.values())),
             len(self.messages),
         )
         delivery_probability = rng.choice([0, 0.5, 0.5, 0.8, 1, 1])
         self.pass_time()
-        leaders = [member for member in self.members.values() if member.lease_state.leading]
+        leaders = [member for member in self.members_by_id.values() if member.lease_state.leading]
         if roll < 0.36 and self.messages:
             offset = min(int(rng.expovariate(0.35)), len(self.messages) - 1)
             index = len(self.messages) - 1 - offset
@@ -378,8 +378,8 @@ class LeaseModel:
         elif roll < 0.49:
             self.campaign(chosen_member)
         elif roll < 0.76 and leaders:
-            self.append(rng.choice(leaders), heartbeat=rng.random() < 0.8)
-        elif roll < 0.84 and leaders and self.members_change:
+            self.append(rng.choice(leaders), is_heartbeat=rng.random() < 0.8)
+        elif roll < 0.84 and leaders and self.changes_membership:
             self.change_membership(rng.choice(leaders))
         elif roll < 0.9 and leaders:
             self.transfer_leadership(rng.choice(leaders))

@@ -118,33 +118,33 @@ def search(
 ) -> SearchResult:
     """Search until the first violation, and return the steps that lead to it."""
     start_state = initial_state(crashes_max)
-    predecessors: dict[ClusterState, tuple[ClusterState, str] | None] = {start_state: None}
+    parent_by_state: dict[ClusterState, tuple[ClusterState, str] | None] = {start_state: None}
     frontier, depth = [start_state], 0
     while frontier:
         depth += 1
         next_frontier = []
         for state in frontier:
             for label, next_state in _next_steps(rules, state, ticks_max, term_max):
-                pruned_state, known_count = _prune(next_state, state), len(predecessors)
-                predecessors.setdefault(pruned_state, (state, label))  # which hashes it once
-                if len(predecessors) == known_count:
+                pruned_state, known_count = _prune(next_state, state), len(parent_by_state)
+                parent_by_state.setdefault(pruned_state, (state, label))  # which hashes it once
+                if len(parent_by_state) == known_count:
                     continue
                 if _has_two_writers(pruned_state):
                     return SearchResult(
-                        len(predecessors), depth, False, _path_to(predecessors, pruned_state)
+                        len(parent_by_state), depth, False, _path_to(parent_by_state, pruned_state)
                     )
-                if len(predecessors) >= states_max:
-                    return SearchResult(len(predecessors), depth, False, None)
+                if len(parent_by_state) >= states_max:
+                    return SearchResult(len(parent_by_state), depth, False, None)
                 next_frontier.append(pruned_state)
         frontier = next_frontier
-    return SearchResult(len(predecessors), depth, True, None)
+    return SearchResult(len(parent_by_state), depth, True, None)
 
 
 def _path_to(
-    predecessors: dict[ClusterState, tuple[ClusterState, str] | None], state: ClusterState
+    predecessor_by_state: dict[ClusterState, tuple[ClusterState, str] | None], state: ClusterState
 ) -> tuple[str, ...]:
     labels = []
-    while (step := predecessors[state]) is not None:
+    while (step := predecessor_by_state[state]) is not None:
         state, label = step
         labels.append(label)
     return tuple(reversed(labels))
@@ -153,11 +153,11 @@ def _path_to(
 def _has_two_writers(state: ClusterState) -> bool:
     spans = []
     for node in state.nodes:
-        span = node.lease_state.lease_interval(VOTERS)
-        if span is not None:
-            begins_at = max(span.begins_at, state.at)
-            if begins_at < span.ends_at:
-                spans.append((begins_at, span.ends_at))
+        interval = node.lease_state.lease_interval(VOTERS)
+        if interval is not None:
+            begins_at = max(interval.begins_at, state.at)
+            if begins_at < interval.ends_at:
+                spans.append((begins_at, interval.ends_at))
     return any(max(a[0], b[0]) < min(a[1], b[1]) for i, a in enumerate(spans) for b in spans[:i])
 
 
@@ -351,8 +351,8 @@ def _can_have_effect(message: Message, nodes_by_id: dict[str, Node], now: int) -
             return node.term == message.term and node.lease_state.leading and is_fresh
         case "ask":
             return any(
-                n.term < message.term or not n.voted
-                for node_id, n in nodes_by_id.items()
+                node.term < message.term or not node.voted
+                for node_id, node in nodes_by_id.items()
                 if node_id != message.source
             )
     return True

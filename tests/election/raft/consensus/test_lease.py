@@ -95,10 +95,10 @@ def test_only_voters_count_and_the_leader_only_if_it_is_one() -> None:
 
 def test_single_voter_holds_the_lease_without_acknowledgements() -> None:
     """Rule 1.2 of `safety.md`."""
-    sole_voter = (
+    sole_voter_state = (
         new_state().become_candidate(1, now=0.0).become_leader().begin_heartbeat_round(now_boot=2.0)
     )
-    lease_interval = sole_voter.lease_interval(("a",))
+    lease_interval = sole_voter_state.lease_interval(("a",))
     assert lease_interval is not None
     assert lease_interval.contains(2.0)
     assert lease_interval.contains(2.99)
@@ -283,31 +283,34 @@ def test_release_passes_the_remaining_wait_to_the_successor() -> None:
         leader_state(promise_left_s=0.8).begin_heartbeat_round(now_boot=0.0).release(now_boot=0.3)
     )
     assert release.wait_s == pytest.approx(0.5)
-    successor = new_state("b", promised_until=9.0).become_candidate(2, now=4.0, release=release)
-    successor = (
-        successor.record_vote(2, wait_s=1.0, now_boot=4.0)
+    successor_state = new_state("b", promised_until=9.0).become_candidate(
+        2, now=4.0, release=release
+    )
+    successor_state = (
+        successor_state.record_vote(2, wait_s=1.0, now_boot=4.0)
         .become_leader()
         .begin_heartbeat_round(now_boot=4.0)
     )
-    lease_interval = acknowledged_by(successor, "a").lease_interval(VOTERS)
+    lease_interval = acknowledged_by(successor_state, "a").lease_interval(VOTERS)
     assert lease_interval is not None
     assert lease_interval.begins_at == pytest.approx(4.5)
 
 
 def test_a_release_serves_only_the_candidacy_of_the_next_term() -> None:
     """Rule 1.5 of `safety.md`."""
-    late_candidate = new_state(promised_until=9.0).become_candidate(
+    late_candidate_state = new_state(promised_until=9.0).become_candidate(
         3, now=4.0, release=LeaseRelease(1, 0.0)
     )
     assert (
-        lease_start(late_candidate.record_vote(3, wait_s=0.0, now_boot=4.0), elected_at=4.0) == 9.0
+        lease_start(late_candidate_state.record_vote(3, wait_s=0.0, now_boot=4.0), elected_at=4.0)
+        == 9.0
     )
-    successor = new_state(promised_until=9.0).become_candidate(
+    successor_state = new_state(promised_until=9.0).become_candidate(
         2, now=4.0, release=LeaseRelease(1, 0.0)
     )
-    second_candidacy = successor.become_candidate(3, now=5.0)
+    second_candidacy_state = successor_state.become_candidate(3, now=5.0)
     assert (
-        lease_start(second_candidacy.record_vote(3, wait_s=0.0, now_boot=5.0), elected_at=5.0)
+        lease_start(second_candidacy_state.record_vote(3, wait_s=0.0, now_boot=5.0), elected_at=5.0)
         == 9.0
     )
 

@@ -225,7 +225,7 @@ def test_greeting_with_an_invalid_field_is_rejected(hello_fields: dict[str, Any]
 
 
 LEADER_AFTER_REMOVAL = replace(
-    LOCAL_IDENTITY, is_leader=True, removed_members={"z": "by eve (index 9)"}
+    LOCAL_IDENTITY, is_leader=True, removal_text_by_id={"z": "by eve (index 9)"}
 )
 
 

@@ -23,7 +23,7 @@ def membership_changes(leader: RunningNode) -> MembershipChanges:
 async def add_voter(
     cluster: NodeCluster, leader: RunningNode, member_id: str, **kwargs: float
 ) -> int:
-    if member_id not in cluster.nodes:
+    if member_id not in cluster.nodes_by_id:
         await cluster.start(member_id)
     admin = membership_changes(leader)
     return await admin.add(member_id, f"{member_id}:1", "voter", **kwargs)  # type: ignore[arg-type]
@@ -37,7 +37,7 @@ async def test_a_voter_is_added_once_it_has_the_log(autojump_clock: Clock) -> No
         index = await add_voter(cluster, leader, "b")
         assert index == leader.member.log.configuration_index
         assert leader.member.configuration.voters == {"a", "b"}
-        assert cluster.nodes["b"].member.log.last >= 50
+        assert cluster.nodes_by_id["b"].member.log.last >= 50
 
 
 async def test_adding_an_existing_voter_changes_nothing(autojump_clock: Clock) -> None:
@@ -96,7 +96,7 @@ async def test_add_of_an_existing_member_id_with_a_new_state_directory_is_refuse
 ) -> None:
     async with node_cluster("b", "c") as (cluster, leader):
         await cluster.stop("c")
-        cluster.nodes["c"] = RunningNode("c", MemoryStore("ee"))
+        cluster.nodes_by_id["c"] = RunningNode("c", MemoryStore("ee"))
         await cluster.start("c")
         with pytest.raises(CommandRefused, match="remove-server c` first"):
             await add_voter(cluster, leader, "c")
@@ -107,7 +107,7 @@ async def test_add_of_an_existing_member_id_with_a_new_state_directory_is_refuse
 
 async def test_a_member_of_another_cluster_is_refused(autojump_clock: Clock) -> None:
     async with node_cluster() as (cluster, leader):
-        foreign_node = await cluster.start("z", bootstrap=True)
+        foreign_node = await cluster.start("z", should_bootstrap=True)
         log = foreign_node.member.log
         assert log.hard_state.cluster_id == "c1"
         log.hard_state = replace(log.hard_state, cluster_id="c2")
@@ -125,7 +125,7 @@ async def test_older_member_that_reads_all_commands_may_join_and_is_listed(
     )
     async with node_cluster() as (cluster, _):
         await cluster.stop("a")
-        cluster.nodes["a"].version = 2
+        cluster.nodes_by_id["a"].version = 2
         await cluster.start("a")
         leader = await cluster.wait_leader()
         await add_voter(cluster, leader, "z")
@@ -136,7 +136,7 @@ async def test_older_member_that_reads_all_commands_may_join_and_is_listed(
 async def test_a_member_of_an_older_version_is_refused(autojump_clock: Clock) -> None:
     async with node_cluster() as (cluster, _):
         await cluster.stop("a")
-        cluster.nodes["a"].version = 2
+        cluster.nodes_by_id["a"].version = 2
         await cluster.start("a")
         leader = await cluster.wait_leader()
         await cluster.start("z")
@@ -182,7 +182,7 @@ async def test_follower_refuses_a_membership_change_immediately(autojump_clock: 
         await trio.sleep(1)
         started_at = trio.current_time()
         with pytest.raises(CommandRefused, match="b is not the leader; the leader is a"):
-            await membership_changes(cluster.nodes["b"]).demote("c")
+            await membership_changes(cluster.nodes_by_id["b"]).demote("c")
         assert trio.current_time() == started_at
 
 

@@ -33,13 +33,13 @@ async def unstarted_cluster(directory: Path, names: str = "abc") -> AsyncIterato
 
 async def lose_disk(cluster: RaftCluster, name: str) -> None:
     """Its disk is lost, and it starts again with the same configuration."""
-    await cluster.kill(cluster.daemons[name])
+    await cluster.kill(cluster.daemons_by_name[name])
     shutil.rmtree(cluster.directory / name)
-    cluster.daemons[name].leases.clear()
+    cluster.daemons_by_name[name].leases.clear()
 
 
 def lease_holders(cluster: RaftCluster) -> set[str]:
-    return {daemon.name for daemon in cluster.daemons.values() if any(daemon.leases)}
+    return {daemon.name for daemon in cluster.daemons_by_name.values() if any(daemon.leases)}
 
 
 @pytest.mark.parametrize("start_order", list(permutations("abc")))
@@ -52,7 +52,7 @@ async def test_bootstrap_waits_until_all_members_are_reachable(
             await trio.sleep(10)
             assert not lease_holders(cluster)
         first_name, last_name = start_order[0], start_order[2]
-        alert_text = cluster.daemons[first_name].alerts[WAITING_ALERT, first_name]
+        alert_text = cluster.daemons_by_name[first_name].alerts_by_key[WAITING_ALERT, first_name]
         assert alert_text.startswith(f"bootstrap is waiting for {last_name},")
         assert "connection refused" in alert_text
         await cluster.open(last_name)
@@ -63,13 +63,13 @@ async def test_bootstrap_waits_until_all_members_are_reachable(
             int(leader.clock.now().wall)
         }
         await trio.sleep(3)
-        for daemon in cluster.daemons.values():
+        for daemon in cluster.daemons_by_name.values():
             assert daemon.member.node.member.configuration.voters == set("abc")
-            assert (WAITING_ALERT, daemon.name) not in daemon.alerts
+            assert (WAITING_ALERT, daemon.name) not in daemon.alerts_by_key
         # From now on two are enough, also after a start.
         for name in start_order:
-            await cluster.kill(cluster.daemons[name])
-            cluster.daemons[name].leases.clear()
+            await cluster.kill(cluster.daemons_by_name[name])
+            cluster.daemons_by_name[name].leases.clear()
         for name in start_order[1:]:
             await cluster.open(name)
         await cluster.wait_for_lease_holder()
@@ -82,7 +82,7 @@ async def test_the_first_lease_begins_after_any_of_an_older_cluster(
     async with unstarted_cluster(tmp_path) as cluster:
         for name in "abc":
             await cluster.open(name)
-        bootstrap_member = cluster.daemons["a"].member.node.member
+        bootstrap_member = cluster.daemons_by_name["a"].member.node.member
         while bootstrap_member.configuration.voters != set("abc"):  # noqa: ASYNC110 (mock)
             await trio.sleep(0.01)
         completed_at = trio.current_time()
@@ -99,15 +99,15 @@ async def test_member_that_lost_its_disk_waits_to_be_added(
             await harness.open(name)
         await harness.wait_for_lease_holder()
         await trio.sleep(2)
-        cluster = harness.daemons["b"].member.view().cluster_id
+        cluster = harness.daemons_by_name["b"].member.view().cluster_id
         await lose_disk(harness, "a")
         await harness.open("a")
         await trio.sleep(30)
-        daemon_a = harness.daemons["a"]
+        daemon_a = harness.daemons_by_name["a"]
         assert daemon_a.member.view().leader is None
         assert (
             f"the cluster {cluster}, to which b already belongs"
-            in daemon_a.alerts[WAITING_ALERT, "a"]
+            in daemon_a.alerts_by_key[WAITING_ALERT, "a"]
         )
         assert (
             "remove-server a; then dnslbctl raft add-voter a a:1"
@@ -116,7 +116,7 @@ async def test_member_that_lost_its_disk_waits_to_be_added(
         leader = await harness.wait_for_lease_holder(excluded_name="a")
         # One of three, and a knows nothing any more.
         follower_name = "c" if leader.name == "b" else "b"
-        await harness.kill(harness.daemons[follower_name])
+        await harness.kill(harness.daemons_by_name[follower_name])
         leader.leases.clear()
         await trio.sleep(30)
         assert not lease_holders(harness) - {follower_name}
@@ -126,7 +126,7 @@ async def test_member_that_lost_its_disk_waits_to_be_added(
         await leader.run_raft_command("add_voter", "a", "a:1", "0")
         await trio.sleep(2)
         assert daemon_a.member.view().cluster_id == cluster
-        assert (WAITING_ALERT, "a") not in daemon_a.alerts
+        assert (WAITING_ALERT, "a") not in daemon_a.alerts_by_key
 
 
 @pytest.mark.parametrize("waits_for_bootstrap", [True, False])
@@ -141,14 +141,16 @@ async def test_at_most_one_of_two_duplicate_bootstrap_members_writes(
     if not waits_for_bootstrap:
         monkeypatch.setattr(RaftMember, "is_bootstrapped", True)
     async with unstarted_cluster(tmp_path) as cluster:
-        cluster.daemons["copy"] = RaftDaemon("a", tmp_path / "elsewhere" / "a", place="copy")
+        cluster.daemons_by_name["copy"] = RaftDaemon(
+            "a", tmp_path / "elsewhere" / "a", place="copy"
+        )
         for name in ("b", "c"):
             await cluster.open(name)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(cluster.open, "a")
             nursery.start_soon(cluster.open, "copy")
         await trio.sleep(10)
-        bootstrap_members = [cluster.daemons[member_id] for member_id in ("a", "copy")]
+        bootstrap_members = [cluster.daemons_by_name[member_id] for member_id in ("a", "copy")]
         assert len({daemon.member.view().cluster_id for daemon in bootstrap_members}) == 2
         lease_holders = [daemon for daemon in bootstrap_members if any(daemon.leases)]
         assert len(lease_holders) <= 1 if waits_for_bootstrap else len(lease_holders) == 2
@@ -160,17 +162,19 @@ async def test_host_that_fails_during_bootstrap_can_be_left_out(
     async with unstarted_cluster(tmp_path) as cluster:
         for name in "bca":
             await cluster.open(name)
-        daemon_a = cluster.daemons["a"]
+        daemon_a = cluster.daemons_by_name["a"]
         while not daemon_a.member.view().cluster_id:
             await daemon_a.member.node.wait_event()
-        cluster.isolate(cluster.daemons["c"])
+        cluster.isolate(cluster.daemons_by_name["c"])
         await trio.sleep(10)
         assert not lease_holders(cluster)
-        assert daemon_a.alerts[WAITING_ALERT, "a"].startswith(
+        assert daemon_a.alerts_by_key[WAITING_ALERT, "a"].startswith(
             "bootstrap is waiting for c to catch up with the leader"
         )
         leader = next(
-            daemon for daemon in cluster.daemons.values() if daemon.member.view().role == "leader"
+            daemon
+            for daemon in cluster.daemons_by_name.values()
+            if daemon.member.view().role == "leader"
         )
         await leader.run_raft_command("remove_server", "c", "0")
         assert (await cluster.wait_for_lease_holder()).name in {"a", "b"}
@@ -210,7 +214,7 @@ class FaultInjector:
 
     async def run(self) -> None:
         async with trio.open_nursery() as nursery:
-            for name in (*self.names, *(self.cluster.daemons.keys() - set(self.names))):
+            for name in (*self.names, *(self.cluster.daemons_by_name.keys() - set(self.names))):
                 nursery.start_soon(self._run_host, name)
             with trio.move_on_after(25):
                 await self._check_single_writer()
@@ -238,7 +242,7 @@ class FaultInjector:
         """Check that at most one member may write at any moment."""
         while True:
             writing_clusters = []
-            for daemon in self.cluster.daemons.values():
+            for daemon in self.cluster.daemons_by_name.values():
                 lease = daemon.lease
                 if (
                     daemon.running_member is not None
@@ -256,7 +260,9 @@ async def bootstrap_with_faults(directory: Path, seed: int) -> None:
     async with unstarted_cluster(directory, "abcde"[: 2 + seed % 4]) as cluster:
         has_copy = seed % 3 == 2
         if has_copy:
-            cluster.daemons["copy"] = RaftDaemon("a", directory / "elsewhere" / "a", place="copy")
+            cluster.daemons_by_name["copy"] = RaftDaemon(
+                "a", directory / "elsewhere" / "a", place="copy"
+            )
         injector = FaultInjector(cluster, seed)
         await injector.run()
         # While one directory is left, no second cluster begins; but a copy is nobody's neighbour.
@@ -278,8 +284,8 @@ async def test_member_closes_connections_to_other_clusters_after_joining_one(
     """Two clusters add the same host. Its vote and its log are those of one of them only."""
     async with raft_cluster(tmp_path) as (cluster, daemon_a):
         for name in "xy":
-            cluster.daemons[name] = RaftDaemon(name, tmp_path / "elsewhere" / name)
-        daemon_x = await cluster.open("x", bootstrap=True)
+            cluster.daemons_by_name[name] = RaftDaemon(name, tmp_path / "elsewhere" / name)
+        daemon_x = await cluster.open("x", should_bootstrap=True)
         daemon_y = await cluster.open("y")
         await daemon_x.run_raft_command("add_voter", "y", "y:1", "0")
         daemon_b = await cluster.open("b")
@@ -304,6 +310,9 @@ async def test_bootstrap_alert_gives_the_step_for_the_actual_failure(
         await cluster.open("c")
         daemon_a = await cluster.open("a")
         await trio.sleep(5)
-        assert "a expected member b, but reached member c" in daemon_a.alerts[WAITING_ALERT, "a"]
+        assert (
+            "a expected member b, but reached member c"
+            in daemon_a.alerts_by_key[WAITING_ALERT, "a"]
+        )
         assert daemon_a.advice[WAITING_ALERT, "a"] == "check the id and address given for b"
         nursery.cancel_scope.cancel()

@@ -86,7 +86,7 @@ async def test_unreachable_or_misidentified_node_is_not_added(
         assert "PREVIOUS_INDEX is 99" in await refusal_message(
             daemon_a, "add_voter", "d", "d:1", "99"
         )
-        foreign_daemon = await cluster.open("e", bootstrap=True)
+        foreign_daemon = await cluster.open("e", should_bootstrap=True)
         assert foreign_daemon.member.view().role == "follower"
         assert "e belongs to cluster" in await refusal_message(
             daemon_a, "add_voter", "e", "e:1", "0"
@@ -99,7 +99,7 @@ async def test_add_of_an_existing_member_id_with_a_new_state_directory_is_refuse
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        daemon_c = cluster.daemons["c"]
+        daemon_c = cluster.daemons_by_name["c"]
         await cluster.kill(daemon_c)
         # Down, it is still the member that was added.
         log_index_of(await daemon_a.run_raft_command("add_voter", "c", "c:1", "0"))
@@ -117,7 +117,7 @@ async def test_duplicate_id_error_advises_a_new_id_if_the_member_is_running(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        cluster.daemons["d"] = RaftDaemon("c", tmp_path / "other", place="d")
+        cluster.daemons_by_name["d"] = RaftDaemon("c", tmp_path / "other", place="d")
         await cluster.open("d")
         assert await refusal_message(daemon_a, "add_voter", "c", "d:1", "0") == (
             "Two instances have the id c: the member running at c:1, and the instance at d:1. "
@@ -145,13 +145,14 @@ async def test_add_voter_changes_the_address_of_an_existing_member(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b") as (cluster, daemon_a):
-        cluster.daemons["b2"] = cluster.daemons["b"]
+        cluster.daemons_by_name["b2"] = cluster.daemons_by_name["b"]
         assert "b2" not in suffrage_by_member(daemon_a)
         log_index_of(await daemon_a.run_raft_command("add_voter", "b", "b2:1", "0"))
-        assert [server.address for server in daemon_a.member.view().members] == ["a:1", "b2:1"]
+        assert [member.address for member in daemon_a.member.view().members] == ["a:1", "b2:1"]
         await trio.sleep(2)
         assert (
-            "the other members expect b at b2:1" in cluster.daemons["b"].alerts["raft-address", "b"]
+            "the other members expect b at b2:1"
+            in cluster.daemons_by_name["b"].alerts_by_key["raft-address", "b"]
         )
 
 
@@ -162,7 +163,7 @@ async def test_change_that_would_lose_quorum_is_refused_with_the_voter_counts(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        await cluster.kill(cluster.daemons["c"])
+        await cluster.kill(cluster.daemons_by_name["c"])
         await trio.sleep(2)
         assert await refusal_message(daemon_a, "remove_server", "b", "0") == (
             "after this change, the cluster would have 2 voters with a quorum of 2, but only 1 can "
@@ -173,7 +174,7 @@ async def test_change_that_would_lose_quorum_is_refused_with_the_voter_counts(
         assert "d is not a member" in await refusal_message(daemon_a, "remove_server", "d", "0")
         assert "check that c is running" in daemon_a.advice["raft-refused", "c"]
         await trio.sleep(11)
-        assert daemon_a.alerts["raft-silent", "c"] == (
+        assert daemon_a.alerts_by_key["raft-silent", "c"] == (
             "c at c:1 is not responding to the leader (connection refused)"
         )
         removal_index = log_index_of(await daemon_a.run_raft_command("remove_server", "c", "0"))
@@ -181,7 +182,7 @@ async def test_change_that_would_lose_quorum_is_refused_with_the_voter_counts(
         assert repeat_reply.values == {"index": removal_index}, "a script can be repeated"
         assert repeat_reply.lines[1] == "# c was removed before: nothing was left to do"
         await trio.sleep(2)
-        assert ("raft-silent", "c") not in daemon_a.alerts
+        assert ("raft-silent", "c") not in daemon_a.alerts_by_key
         log_index_of(await daemon_a.run_raft_command("remove_server", "b", "0"))
         assert suffrage_by_member(daemon_a) == {"a": "voter"}
         assert "only voter; without it" in await refusal_message(
@@ -200,7 +201,7 @@ async def test_removing_the_leader_is_completed_by_its_successor(
         assert suffrage_by_member(leader) == {"b": "voter", "c": "voter"}
         await trio.sleep(10)
         # It is told so when it asks, and elects nobody.
-        assert "a was removed from the cluster" in daemon_a.alerts["raft-removed", "a"]
+        assert "a was removed from the cluster" in daemon_a.alerts_by_key["raft-removed", "a"]
         assert leader.member.view().term == 2
 
 
@@ -226,15 +227,17 @@ async def test_leadership_transfer_reports_and_logs_the_new_leader(
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(0.5)
-        to_self = await daemon_a.run_raft_command("leadership_transfer_to_server", "a", "a:1")
-        assert to_self.lines == ('id: "a"', 'address: "a:1"', "term: 1")
+        self_transfer_reply = await daemon_a.run_raft_command(
+            "leadership_transfer_to_server", "a", "a:1"
+        )
+        assert self_transfer_reply.lines == ('id: "a"', 'address: "a:1"', "term: 1")
         assert "address of b is b:1" in await refusal_message(
             daemon_a, "leadership_transfer_to_server", "b", "c:1"
         )
         assert "not a member" in await refusal_message(
             daemon_a, "leadership_transfer_to_server", "d", "d:1"
         )
-        reply = await cluster.daemons["c"].run_raft_command(
+        reply = await cluster.daemons_by_name["c"].run_raft_command(
             "leadership_transfer_to_server", "b", "b:1"
         )
         assert reply.lines == ('id: "b"', 'address: "b:1"', "term: 2")
@@ -250,10 +253,10 @@ async def test_async_gives_a_token_that_can_be_awaited_and_forgotten(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b") as (cluster, daemon_a):
-        daemon_b = cluster.daemons["b"]
+        daemon_b = cluster.daemons_by_name["b"]
         await cluster.open("c")
         await trio.sleep(0.5)
-        reply = await daemon_b.run_raft_command("add_voter", "c", "c:1", "0", background=True)
+        reply = await daemon_b.run_raft_command("add_voter", "c", "c:1", "0", in_background=True)
         token = str(reply.values["operation_token"])
         assert reply.lines == (f'operation_token: "{token}"',)
         assert "still running" in await refusal_message(daemon_b, "forget", token)
@@ -262,7 +265,7 @@ async def test_async_gives_a_token_that_can_be_awaited_and_forgotten(
         assert (await daemon_b.run_raft_command("forget", token)).lines == ("ok",)
         assert "unknown operation token" in await refusal_message(daemon_b, "await", token)
         with pytest.raises(CommandRefused, match="does not support --async"):
-            await daemon_b.run_raft_command("stats", background=True)
+            await daemon_b.run_raft_command("stats", in_background=True)
 
 
 # ---------------------------------------------------------------------------------------- telling
@@ -273,7 +276,7 @@ async def test_each_member_reports_its_own_indexes_and_stats(
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(1)
-        daemon_b = cluster.daemons["b"]
+        daemon_b = cluster.daemons_by_name["b"]
         last_index = log_index_of(
             await daemon_a.run_raft_command("apply_log", "some data", "some extensions")
         )
@@ -301,7 +304,7 @@ async def test_shutdown_stops_only_the_addressed_daemon(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b") as (cluster, daemon_a):
-        daemon_b = cluster.daemons["b"]
+        daemon_b = cluster.daemons_by_name["b"]
         assert (await daemon_b.run_raft_command("shutdown")).lines == ("ok",)
         assert (await daemon_b.run_raft_command("state")).lines == ("state: SHUTDOWN",)
         await trio.sleep(1)
@@ -327,7 +330,7 @@ async def test_a_member_that_is_alone_records_its_new_address(
         assert (
             log_index_of(await daemon_a.run_raft_command("add_voter", "a", "elsewhere:1", "0")) > 2
         )
-        assert [server.address for server in daemon_a.member.view().members] == ["elsewhere:1"]
+        assert [member.address for member in daemon_a.member.view().members] == ["elsewhere:1"]
         await daemon_a.run_raft_command("add_voter", "a", "a:1", "0")
         await cluster.open("b")
         await daemon_a.run_raft_command("add_voter", "b", "b:1", "0")
@@ -341,19 +344,19 @@ async def test_alert_about_a_down_member_lasts_through_quorum_loss_until_it_reco
     autojump_clock: Clock, tmp_path: Path, failed_name: str
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        survivor = cluster.daemons["b" if failed_name == "a" else "a"]
-        await cluster.kill(cluster.daemons["c"])
+        survivor = cluster.daemons_by_name["b" if failed_name == "a" else "a"]
+        await cluster.kill(cluster.daemons_by_name["c"])
         await trio.sleep(13)
         # The daemon passes the leader's alerts on to the followers.
-        text = daemon_a.alerts["raft-silent", "c"]
+        text = daemon_a.alerts_by_key["raft-silent", "c"]
         daemon_a.member.status.shared_alerts.own_alerts = [
             StatusAlert.new("warning", "raft-silent", "c", text, "")
         ]
         await trio.sleep(2)
-        await cluster.kill(cluster.daemons[failed_name])
+        await cluster.kill(cluster.daemons_by_name[failed_name])
         for _ in range(30):
-            assert ("raft-silent", "c") in survivor.alerts
+            assert ("raft-silent", "c") in survivor.alerts_by_key
             await trio.sleep(0.5)
         await cluster.open("c")
         await trio.sleep(8)
-        assert ("raft-silent", "c") not in survivor.alerts
+        assert ("raft-silent", "c") not in survivor.alerts_by_key

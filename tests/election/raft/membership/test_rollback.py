@@ -24,7 +24,7 @@ def prevent_catch_up(daemon: RaftDaemon, monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 def member_addresses(daemon: RaftDaemon) -> dict[str, str]:
-    return {server.id: server.address for server in daemon.member.view().members}
+    return {member.id: member.address for member in daemon.member.view().members}
 
 
 async def test_node_catching_up_to_become_a_voter_is_shown_as_staging(
@@ -45,7 +45,7 @@ async def test_failed_promotion_leaves_a_nonvoter_at_its_old_address(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, address: str
 ) -> None:
     async with raft_cluster(tmp_path, "b") as (cluster, daemon_a):
-        cluster.daemons["c2"] = await cluster.open("c")
+        cluster.daemons_by_name["c2"] = await cluster.open("c")
         await daemon_a.run_raft_command("add_nonvoter", "c", "c:1", "0")
         prevent_catch_up(daemon_a, monkeypatch)
         message = await refusal_message(daemon_a, "add_voter", "c", address, "0")
@@ -117,7 +117,7 @@ async def test_cancelled_handover_keeps_the_lease_and_resumes_the_writers(
         await trio.sleep(0.5)
         lease_before = daemon_a.lease
         assert lease_before is not None
-        await cluster.kill(cluster.daemons["c"])
+        await cluster.kill(cluster.daemons_by_name["c"])
         with trio.move_on_after(0.5) as scope:
             await daemon_a.member.elector.hand_over("c")
         assert scope.cancelled_caught

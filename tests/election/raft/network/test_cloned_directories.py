@@ -24,8 +24,8 @@ CLONE_ALERT_KEY = "raft-copy", "b"
 def clone_member(cluster: RaftCluster) -> RaftDaemon:
     """Another machine with what is in b's directory now."""
     clone_directory = cluster.directory / "elsewhere" / "b"
-    shutil.copytree(cluster.daemons["b"].directory, clone_directory)
-    clone = cluster.daemons["copy"] = RaftDaemon("b", clone_directory, place="copy")
+    shutil.copytree(cluster.daemons_by_name["b"].directory, clone_directory)
+    clone = cluster.daemons_by_name["copy"] = RaftDaemon("b", clone_directory, place="copy")
     return clone
 
 
@@ -37,7 +37,7 @@ async def test_directory_clone_from_before_the_last_start_is_rejected(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        daemon_b, daemon_c = cluster.daemons["b"], cluster.daemons["c"]
+        daemon_b, daemon_c = cluster.daemons_by_name["b"], cluster.daemons_by_name["c"]
         await cluster.kill(daemon_b)
         clone = clone_member(cluster)
         await cluster.open("b")
@@ -46,21 +46,23 @@ async def test_directory_clone_from_before_the_last_start_is_rejected(
         await trio.sleep(3)
         assert is_participating(daemon_b)
         assert not is_participating(clone)
-        assert daemon_a.alerts[CLONE_ALERT_KEY].startswith(
+        assert daemon_a.alerts_by_key[CLONE_ALERT_KEY].startswith(
             "rejected a clone of b running at copy:1"
         )
-        assert clone.severities[CLONE_ALERT_KEY] == "critical"
-        assert {kind for kind, _ in clone.alerts} == {"raft-copy"}
+        assert clone.severities_by_key[CLONE_ALERT_KEY] == "critical"
+        assert {kind for kind, _ in clone.alerts_by_key} == {"raft-copy"}
         for daemon in (daemon_b, daemon_c):
             await cluster.kill(daemon)
         await trio.sleep(4)
         assert daemon_a.member.view().leader is None, "one of three, and the copy is nobody"
-        assert "raft-no-leader" in {kind for kind, _ in daemon_a.alerts}, "no election can succeed"
+        assert "raft-no-leader" in {kind for kind, _ in daemon_a.alerts_by_key}, (
+            "no election can succeed"
+        )
         await cluster.open("b")
         await cluster.kill(clone)
         await cluster.wait_for_lease_holder()
         await trio.sleep(20)
-        assert CLONE_ALERT_KEY not in daemon_a.alerts
+        assert CLONE_ALERT_KEY not in daemon_a.alerts_by_key
 
 
 async def test_clone_of_a_running_member_is_rejected(autojump_clock: Clock, tmp_path: Path) -> None:
@@ -70,10 +72,10 @@ async def test_clone_of_a_running_member_is_rejected(autojump_clock: Clock, tmp_
         await cluster.open("copy")
         await trio.sleep(5)
         assert not is_participating(clone)
-        assert is_participating(cluster.daemons["b"])
+        assert is_participating(cluster.daemons_by_name["b"])
         assert daemon_a.member.node.transport.peers == {"b", "c"}
         # Nor once the member has ended.
-        await cluster.kill(cluster.daemons["b"])
+        await cluster.kill(cluster.daemons_by_name["b"])
         await cluster.kill(clone)
         await cluster.open("copy")
         await trio.sleep(5)
@@ -90,7 +92,7 @@ async def test_process_is_not_admitted_while_one_voter_objects(
         await trio.sleep(2)
         clone_member(cluster)
         cluster.partitioned_pair = frozenset("bc")
-        unaware_node = cluster.daemons["c"].member.node
+        unaware_node = cluster.daemons_by_name["c"].member.node
         unaware_node.transport.disconnect("b")
         accepted_run = unaware_node.introduction("b").accepted
         await cluster.open("copy")
@@ -104,27 +106,27 @@ async def test_exactly_one_of_two_clones_started_together_is_admitted(
     autojump_clock: Clock, tmp_path: Path, delay_s: float
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        await cluster.kill(cluster.daemons["b"])
+        await cluster.kill(cluster.daemons_by_name["b"])
         clone = clone_member(cluster)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(cluster.open, "b")
             await trio.sleep(delay_s)
             nursery.start_soon(cluster.open, "copy")
         await trio.sleep(10)
-        assert is_participating(cluster.daemons["b"]) != is_participating(clone)
-        assert CLONE_ALERT_KEY in daemon_a.alerts
+        assert is_participating(cluster.daemons_by_name["b"]) != is_participating(clone)
+        assert CLONE_ALERT_KEY in daemon_a.alerts_by_key
 
 
 async def test_moved_directory_is_accepted_as_the_same_member(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        await cluster.kill(cluster.daemons["b"])
+        await cluster.kill(cluster.daemons_by_name["b"])
         clone = clone_member(cluster)
         await cluster.open("copy")
         await trio.sleep(2)
         assert is_participating(clone)
-        assert CLONE_ALERT_KEY not in daemon_a.alerts
+        assert CLONE_ALERT_KEY not in daemon_a.alerts_by_key
         await daemon_a.run_raft_command("add_voter", "b", "copy:1", "0")
 
 
@@ -137,7 +139,7 @@ async def test_backup_of_a_running_member_is_rejected_after_an_hour_of_activity(
         await daemon_a.member.record_marker("example.org")
         autojump_clock.jump(RUN_ID_RENEWAL_S)
         await trio.sleep(2)
-        await cluster.kill(cluster.daemons["b"])
+        await cluster.kill(cluster.daemons_by_name["b"])
         await cluster.open("copy")
         await trio.sleep(5)
         assert not is_participating(clone)
@@ -148,7 +150,7 @@ async def test_startup_does_not_wait_for_unreachable_members(
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         for name in "bc":
-            await cluster.kill(cluster.daemons[name])
+            await cluster.kill(cluster.daemons_by_name[name])
         await trio.sleep(5)
         assert daemon_a.member.view().leader is None
         await cluster.open("b")

@@ -56,7 +56,7 @@ async def test_new_leader_stamps_with_the_revision_at_the_time_of_issue(
         await store_drain(daemon_a)
         await daemon_a.member.elector.hand_over("b")
         await trio.sleep(1)
-        daemon_c = cluster.daemons["c"]
+        daemon_c = cluster.daemons_by_name["c"]
         if peer_release == "older":
             emulate_older_release(daemon_a)
             emulate_older_release(daemon_c)
@@ -72,7 +72,7 @@ async def test_command_issued_after_an_acknowledgement_is_ordered_by_a_lagging_s
     tmp_path: Path,
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        daemon_b = cluster.daemons["b"]
+        daemon_b = cluster.daemons_by_name["b"]
         cluster.isolate(daemon_b)
         await store_drain(daemon_a)
         await trio.sleep(0.001)
@@ -93,8 +93,8 @@ async def test_leader_drops_a_forwarded_command_whose_client_has_gone(
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(0.5)
         daemon_b, daemon_c, daemon_a.work_duration_s = (
-            cluster.daemons["b"],
-            cluster.daemons["c"],
+            cluster.daemons_by_name["b"],
+            cluster.daemons_by_name["c"],
             5.0,
         )
         kept_commands = [(daemon_c, Command("clear", ("y",), "kim"))]
@@ -116,16 +116,16 @@ async def test_leader_drops_a_forwarded_command_whose_client_has_gone(
 async def test_stamp_from_a_slow_link_is_within_one_trip_of_the_true_time(tmp_path: Path) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(0.5)
-        member_b = cluster.daemons["b"].member
-        forward_query, delays_s = member_b.forwarding.forward_query, [3.0]
+        election_b = cluster.daemons_by_name["b"].member
+        forward_query, delays_s = election_b.forwarding.forward_query, [3.0]
 
         async def stall_once(leader: str, path: str, parameters: dict[str, str]) -> bytes:
             await trio.sleep(delays_s.pop() if delays_s else 0.0)
             return await forward_query(leader, path, parameters)
 
-        member_b.forwarding.forward_query = stall_once  # type: ignore[method-assign,assignment]
+        election_b.forwarding.forward_query = stall_once  # type: ignore[method-assign,assignment]
         start_boot = daemon_a.clock.now().boot
-        stamp = await member_b.router.stamp(7.0, 60)
+        stamp = await election_b.router.stamp(7.0, 60)
         round_trips_s = daemon_a.clock.now().boot - start_boot - 3.0
         assert stamp is not None
         error_s = stamp.issued_us / 1e6 - (start_boot - 7.0)
@@ -139,16 +139,22 @@ async def test_command_waits_out_a_transfer_and_runs_once(tmp_path: Path) -> Non
         async with trio.open_nursery() as nursery:
             nursery.start_soon(daemon_a.member.elector.hand_over, "b")
             await trio.sleep(0.1)
-            for daemon in cluster.daemons.values():
+            for daemon in cluster.daemons_by_name.values():
                 nursery.start_soon(daemon.member.router.perform, command, 30)
-        assert [len(cluster.daemons[name].performed_commands) for name in "abc"] == [0, 3, 0]
+        assert [len(cluster.daemons_by_name[name].performed_commands) for name in "abc"] == [
+            0,
+            3,
+            0,
+        ]
 
 
 async def test_refusal_is_not_retried_under_a_stable_leader(tmp_path: Path) -> None:
     async with raft_cluster(tmp_path, "b") as (cluster, _):
         await trio.sleep(0.5)
         with trio.fail_after(1), pytest.raises(CommandRefused, match=r"^not this one$"):
-            await cluster.daemons["b"].member.router.perform(Command("drop", ("x",), "eve"), 30)
+            await cluster.daemons_by_name["b"].member.router.perform(
+                Command("drop", ("x",), "eve"), 30
+            )
 
 
 @pytest.mark.parametrize("successor_release", ["current", "older", "none"])
@@ -157,7 +163,7 @@ async def test_unanswered_command_goes_only_to_a_leader_that_recognizes_retries(
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(0.5)
-        daemon_b, daemon_c = cluster.daemons["b"], cluster.daemons["c"]
+        daemon_b, daemon_c = cluster.daemons_by_name["b"], cluster.daemons_by_name["c"]
         command = await stamped_drain(daemon_b)
         daemon_a.member.node.transport.send = lambda *_: None  # type: ignore[method-assign]
         if successor_release == "current":
@@ -178,11 +184,11 @@ async def test_command_without_a_leader_fails_at_its_timeout(tmp_path: Path) -> 
     async with raft_cluster(tmp_path, "b") as (cluster, daemon_a):
         await cluster.kill(daemon_a)
         await trio.sleep(3)
-        member_b, started_at = cluster.daemons["b"].member, trio.current_time()
+        election_b, started_at = cluster.daemons_by_name["b"].member, trio.current_time()
         with pytest.raises(NoLeader, match="nothing was changed"):
-            await member_b.router.perform(Command("sync", (), "eve"), 20)
+            await election_b.router.perform(Command("sync", (), "eve"), 20)
         assert 20 <= trio.current_time() - started_at < 22
-        assert await member_b.router.stamp(0.0, 1) is None
+        assert await election_b.router.stamp(0.0, 1) is None
 
 
 async def test_command_validated_before_another_was_stored_is_not_proposed(tmp_path: Path) -> None:
@@ -195,15 +201,22 @@ async def test_command_validated_before_another_was_stored_is_not_proposed(tmp_p
 
 async def test_every_member_names_the_one_whose_clock_is_off(tmp_path: Path) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        clocks = cluster.daemons["b"].member.status.clocks
+        clocks = cluster.daemons_by_name["b"].member.status.clocks
         clocks._clock = FakeClock(wall_at=daemon_a.clock.now().wall - trio.current_time() - 3585)
         await trio.sleep(8)
-        for daemon in cluster.daemons.values():
-            assert [key for key in daemon.alerts if key[0] == "raft-clock"] == [("raft-clock", "b")]
-        assert "the clock of b is 3585 s behind that of a" in daemon_a.alerts["raft-clock", "b"]
+        for daemon in cluster.daemons_by_name.values():
+            assert [key for key in daemon.alerts_by_key if key[0] == "raft-clock"] == [
+                ("raft-clock", "b")
+            ]
+        assert (
+            "the clock of b is 3585 s behind that of a" in daemon_a.alerts_by_key["raft-clock", "b"]
+        )
         clocks._clock = daemon_a.clock
         await trio.sleep(8)
-        assert not any(("raft-clock", "b") in daemon.alerts for daemon in cluster.daemons.values())
+        assert not any(
+            ("raft-clock", "b") in daemon.alerts_by_key
+            for daemon in cluster.daemons_by_name.values()
+        )
 
 
 @pytest.mark.parametrize("response", [None, b"nan", b"<html>"])

@@ -32,7 +32,7 @@ async def test_commands_reach_the_leader_from_any_member(
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(0.5)
-        daemon_b = cluster.daemons["b"]
+        daemon_b = cluster.daemons_by_name["b"]
         await cluster.open("d")
         checked_reply_index(
             await daemon_b.run_raft_command("add_voter", "d", "d:1", "0", author="mallory")
@@ -53,16 +53,16 @@ async def test_read_requests_reach_the_leader_from_any_member(
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(0.5)
-        member_b = cluster.daemons["b"].member
-        assert await member_b.read("/v1/changes", {"all": "1"}) == b"a /v1/changes {'all': '1'}"
+        election_b = cluster.daemons_by_name["b"].member
+        assert await election_b.read("/v1/changes", {"all": "1"}) == b"a /v1/changes {'all': '1'}"
         assert await daemon_a.member.read("/v1/changes", {}) is None
         with pytest.raises(CommandRefused, match=r"too large to forward.*directly on a"):
-            await member_b.read("huge", {})
+            await election_b.read("huge", {})
         for name in "ac":
-            await cluster.kill(cluster.daemons[name])
+            await cluster.kill(cluster.daemons_by_name[name])
         await trio.sleep(3)
         with pytest.raises(NoLeader):
-            await member_b.read("/v1/changes", {})
+            await election_b.read("/v1/changes", {})
 
 
 async def test_alerts_of_the_leader_are_shown_by_all_members(
@@ -70,7 +70,7 @@ async def test_alerts_of_the_leader_are_shown_by_all_members(
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(0.5)
-        daemon_b = cluster.daemons["b"]
+        daemon_b = cluster.daemons_by_name["b"]
         held_alert = StatusAlert(
             "critical", "held", "h1", daemon_a.clock.now().wall, "held by the guard", "approve"
         )
@@ -78,53 +78,55 @@ async def test_alerts_of_the_leader_are_shown_by_all_members(
         daemon_a.member.set_alerts((held_alert, info_alert))
         daemon_b.member.set_alerts((held_alert._replace(subject="h2"),))
         await trio.sleep(2.5)
-        assert daemon_b.alerts == {("held", "h1"): "held by the guard"}
-        assert daemon_a.alerts == {}, "what a follower sees is its own"
+        assert daemon_b.alerts_by_key == {("held", "h1"): "held by the guard"}
+        assert daemon_a.alerts_by_key == {}, "what a follower sees is its own"
         daemon_a.member.set_alerts(())
         await trio.sleep(2.5)
-        assert daemon_b.alerts == {}
+        assert daemon_b.alerts_by_key == {}
         daemon_a.member.set_alerts((held_alert,))
         await trio.sleep(2.5)
         await daemon_a.member.elector.hand_over(None)
         await trio.sleep(2.5)
-        follower = next(h for h in cluster.daemons.values() if h.member.view().role != "leader")
-        assert ("held", "h1") not in follower.alerts
+        follower = next(
+            h for h in cluster.daemons_by_name.values() if h.member.view().role != "leader"
+        )
+        assert ("held", "h1") not in follower.alerts_by_key
 
 
 async def test_follower_distinguishes_a_resolved_alert_from_one_that_ends_with_the_leader(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        daemon_b, key = cluster.daemons["b"], ("held", "h1")
-        for hands_over in (False, True):
+        daemon_b, key = cluster.daemons_by_name["b"], ("held", "h1")
+        for should_hand_over in (False, True):
             daemon_a.member.set_alerts((StatusAlert("critical", *key, 0.0, "held", "approve"),))
             await trio.sleep(2.5)
-            assert key in daemon_b.alerts
-            if hands_over:
+            assert key in daemon_b.alerts_by_key
+            if should_hand_over:
                 await daemon_a.member.elector.hand_over(None)
             else:
                 daemon_a.member.set_alerts(())
             with trio.fail_after(5):
-                while key in daemon_b.alerts:  # noqa: ASYNC110
+                while key in daemon_b.alerts_by_key:  # noqa: ASYNC110
                     await trio.sleep(0.1)
-            assert bool(daemon_b.member.status.unchecked_alert_reason(*key)) == hands_over
+            assert bool(daemon_b.member.status.unchecked_alert_reason(*key)) == should_hand_over
 
 
 async def test_alerts_from_an_earlier_term_of_the_same_leader_are_not_shown_again(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        daemon_b, key = cluster.daemons["b"], ("held", "h1")
+        daemon_b, key = cluster.daemons_by_name["b"], ("held", "h1")
         daemon_a.member.set_alerts((StatusAlert("critical", *key, 0.0, "held", "approve"),))
         await trio.sleep(2.5)
-        assert key in daemon_b.alerts
+        assert key in daemon_b.alerts_by_key
         await daemon_a.run_raft_command("leadership_transfer_to_server", "b", "b:1")
         await trio.sleep(2.5)
         # Stop the messages, to hold the moment before the new leader's first one.
         daemon_a.member.status.shared_alerts._send_to_peer = lambda peer, message: True
         await daemon_b.run_raft_command("leadership_transfer_to_server", "a", "a:1")
         await trio.sleep(2.5)
-        assert key not in daemon_b.alerts
+        assert key not in daemon_b.alerts_by_key
 
 
 async def test_alerts_return_if_a_reelected_leader_does_not_send_them_again(
@@ -132,17 +134,21 @@ async def test_alerts_return_if_a_reelected_leader_does_not_send_them_again(
 ) -> None:
     """Releases up to 0.3.0 do not notice a re-election between two of their alert updates."""
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        daemon_b, daemon_c, key = cluster.daemons["b"], cluster.daemons["c"], ("held", "h1")
+        daemon_b, daemon_c, key = (
+            cluster.daemons_by_name["b"],
+            cluster.daemons_by_name["c"],
+            ("held", "h1"),
+        )
         daemon_a.member.set_alerts((StatusAlert("critical", *key, 0.0, "held", "approve"),))
         await trio.sleep(2.5)
-        assert key in daemon_c.alerts
+        assert key in daemon_c.alerts_by_key
         for daemon in (daemon_a, daemon_b):
             daemon.member.status.shared_alerts._send_to_peer = lambda peer, message: True
         await daemon_a.run_raft_command("leadership_transfer_to_server", "b", "b:1")
         await trio.sleep(2.5)
         await daemon_b.run_raft_command("leadership_transfer_to_server", "a", "a:1")
         await trio.sleep(7.5)
-        assert key in daemon_c.alerts
+        assert key in daemon_c.alerts_by_key
 
 
 async def test_alerts_of_a_new_leader_about_agents_are_shown_only_if_they_last(
@@ -151,21 +157,21 @@ async def test_alerts_of_a_new_leader_about_agents_are_shown_only_if_they_last(
     """After a restart, the reports reach the leader just after its election."""
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         key = ("no-quorum-of-agents", "agents")
-        cluster.daemons["b"].member.set_alerts(
+        cluster.daemons_by_name["b"].member.set_alerts(
             (StatusAlert("critical", *key, 0.0, "1 of 3", "go"),)
         )
         await daemon_a.run_raft_command("leadership_transfer_to_server", "b", "b:1")
         await trio.sleep(2.5)
-        assert key not in daemon_a.alerts
+        assert key not in daemon_a.alerts_by_key
         await trio.sleep(5)
-        assert key in daemon_a.alerts
+        assert key in daemon_a.alerts_by_key
 
 
 async def test_facts_of_alerts_reach_only_the_members_that_announce_the_feature(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        new_daemon, old_daemon = cluster.daemons["b"], cluster.daemons["c"]
+        new_daemon, old_daemon = cluster.daemons_by_name["b"], cluster.daemons_by_name["c"]
         await trio.sleep(0.5)
 
         async def refuse(path: str, alerts: object) -> bytes:
@@ -178,8 +184,11 @@ async def test_facts_of_alerts_reach_only_the_members_that_announce_the_feature(
             (StatusAlert.new("critical", "outage", "x", "text", "step", facts),)
         )
         await trio.sleep(POLL_INTERVAL_S + 2.5)
-        assert new_daemon.alerts == old_daemon.alerts == {("outage", "x"): "text"}
-        assert (new_daemon.facts["outage", "x"], old_daemon.facts["outage", "x"]) == (facts, None)
+        assert new_daemon.alerts_by_key == old_daemon.alerts_by_key == {("outage", "x"): "text"}
+        assert (new_daemon.facts_by_key["outage", "x"], old_daemon.facts_by_key["outage", "x"]) == (
+            facts,
+            None,
+        )
 
 
 async def test_follower_drops_a_name_from_an_outage_as_soon_as_the_leader_does(
@@ -190,16 +199,16 @@ async def test_follower_drops_a_name_from_an_outage_as_soon_as_the_leader_does(
         return [StatusAlert.new("critical", "outage", "x", " ".join(names), "step", facts)]
 
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        daemon_b = cluster.daemons["b"]
+        daemon_b = cluster.daemons_by_name["b"]
         daemon_a.member.set_alerts(outage_alerts("api", "www"))
         await trio.sleep(POLL_INTERVAL_S + 2.5)
-        assert daemon_b.alerts == {("outage", "x"): "api www"}
+        assert daemon_b.alerts_by_key == {("outage", "x"): "api www"}
         daemon_a.member.set_alerts(outage_alerts("www"))
         await trio.sleep(0.05)
-        assert daemon_b.alerts == {("outage", "x"): "www"}
+        assert daemon_b.alerts_by_key == {("outage", "x"): "www"}
         daemon_a.member.set_alerts(())
         await trio.sleep(0.05)
-        assert daemon_b.alerts == {}
+        assert daemon_b.alerts_by_key == {}
 
 
 async def test_forwarded_command_is_served_only_by_its_addressee_while_it_leads(
@@ -207,13 +216,16 @@ async def test_forwarded_command_is_served_only_by_its_addressee_while_it_leads(
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(0.5)
-        daemon_b, forwarder = cluster.daemons["b"], cluster.daemons["b"].member.forwarding
+        daemon_b, forwarder = (
+            cluster.daemons_by_name["b"],
+            cluster.daemons_by_name["b"].member.forwarding,
+        )
         daemon_a.work_duration_s = 1.0
         async with trio.open_nursery() as nursery:
 
             async def forge_replies() -> None:
                 await trio.sleep(0.5)
-                for ticket in forwarder._pending_requests:
+                for ticket in forwarder._pending_by_ticket:
                     forwarder.receive("c", LeaderReply(ticket, refusal="forged"))
 
             nursery.start_soon(forge_replies)
@@ -241,19 +253,19 @@ async def test_request_to_a_stalled_leader_fails_soon_after_a_new_leader_is_elec
     """
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(0.5)
-        member_b, started_at = cluster.daemons["b"].member, trio.current_time()
+        election_b, started_at = cluster.daemons_by_name["b"].member, trio.current_time()
         daemon_a.member.node.transport.send = lambda *_: None  # type: ignore[method-assign]
         durations_s: list[float] = []
 
         async def read() -> None:
             with pytest.raises(CommandRefused, match="no response from a, the last known leader"):
-                await member_b.read("/v1/changes", {})
+                await election_b.read("/v1/changes", {})
             durations_s.append(trio.current_time() - started_at)
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(read)
             with pytest.raises(CommandRefused, match="may or may not have been applied"):
-                await member_b.router.perform(Command("sync", (), "eve"), 60)
+                await election_b.router.perform(Command("sync", (), "eve"), 60)
         assert durations_s[0] <= 1
         assert trio.current_time() - started_at < 5
         assert len(daemon_a.performed_commands) == 1
@@ -265,24 +277,24 @@ async def test_concurrent_forwarded_commands_are_limited(
     monkeypatch.setattr(forwarding, "IN_FLIGHT_MAX", 2)
     async with raft_cluster(tmp_path, "b") as (cluster, daemon_a):
         await trio.sleep(0.5)
-        member_b = cluster.daemons["b"].member
+        election_b = cluster.daemons_by_name["b"].member
         daemon_a.work_duration_s = 1.0
         async with trio.open_nursery() as nursery:
             for _ in range(2):
-                nursery.start_soon(member_b.router.perform, Command("sync", (), "eve"), 5)
+                nursery.start_soon(election_b.router.perform, Command("sync", (), "eve"), 5)
             await trio.sleep(0.5)
             with pytest.raises(CommandRefused, match="2 commands are already in progress"):
-                await member_b.router.perform(Command("sync", (), "eve"), 5)
+                await election_b.router.perform(Command("sync", (), "eve"), 5)
         assert len(daemon_a.performed_commands) == 2
-        assert (await member_b.router.perform(Command("sync", (), "eve"), 5)).sentences == (
+        assert (await election_b.router.perform(Command("sync", (), "eve"), 5)).sentences == (
             "done by a",
         )
 
 
 async def test_nothing_is_forwarded_without_a_leader(autojump_clock: Clock, tmp_path: Path) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        daemon_b = cluster.daemons["b"]
-        for daemon in (daemon_a, cluster.daemons["c"]):
+        daemon_b = cluster.daemons_by_name["b"]
+        for daemon in (daemon_a, cluster.daemons_by_name["c"]):
             await cluster.kill(daemon)
         await trio.sleep(3)
         with pytest.raises(NoLeader, match="b cannot find a leader"):
@@ -299,7 +311,7 @@ async def test_error_names_the_leader_if_there_is_no_connection_to_it(
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(0.5)
-        daemon_b = cluster.daemons["b"]
+        daemon_b = cluster.daemons_by_name["b"]
         cluster.isolate(daemon_b)
         while daemon_b.member.node.transport.peers:
             await trio.lowlevel.checkpoint()

@@ -92,15 +92,15 @@ async def test_certificate_alert_of_one_member_is_shown_by_all_members(
     autojump_clock: trio.testing.MockClock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        daemon_b, daemon_c = cluster.daemons["b"], cluster.daemons["c"]
+        daemon_b, daemon_c = cluster.daemons_by_name["b"], cluster.daemons_by_name["c"]
         daemon_b.member.own_alerts.put(
             "warning", "certificate-ends", "b", "valid until noon", "renew it"
         )
         await trio.sleep(8)
         for daemon in (daemon_a, daemon_c):
-            assert daemon.alerts["certificate-ends", "b"] == "b: valid until noon"
-        assert daemon_b.alerts["certificate-ends", "b"] == "valid until noon"
+            assert daemon.alerts_by_key["certificate-ends", "b"] == "b: valid until noon"
+        assert daemon_b.alerts_by_key["certificate-ends", "b"] == "valid until noon"
         daemon_b.member.own_alerts.clear("certificate-ends", "b")
         await trio.sleep(8)
         for daemon in (daemon_a, daemon_b, daemon_c):
-            assert ("certificate-ends", "b") not in daemon.alerts
+            assert ("certificate-ends", "b") not in daemon.alerts_by_key

@@ -119,7 +119,7 @@ async def test_votes_that_arrived_before_a_reload_count_for_the_checks_that_it_a
 ) -> None:
     relay = ReportRelay(FakeClock(), lambda peer, message: None)
     monitors = Watchable(MonitorList((MONITOR_1,), (0,)))
-    send_channel, deliveries = trio.open_memory_channel[Report](10)
+    send_channel, receive_channel = trio.open_memory_channel[Report](10)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(relay.run, send_channel.send, monitors)
         await trio.testing.wait_all_tasks_blocked()
@@ -127,20 +127,20 @@ async def test_votes_that_arrived_before_a_reload_count_for_the_checks_that_it_a
         relay.receive("a", MonitorIdsMessage(MONITORS.ids))
         relay.receive("a", RelayedReport("a", bytes((UP, DOWN)), 1.0, None, True, {}))
         relay.receive("a", MonitorIdsMessage((MONITOR_3.id,)))  # For another agent's report.
-        first_report = await deliveries.receive()
+        first_report = await receive_channel.receive()
         if is_disconnected:
             relay.on_disconnected("a")
-            assert (await deliveries.receive()).cut_off
+            assert (await receive_channel.receive()).is_cut_off
         await trio.sleep(3)
         monitors.set(MONITORS)
         await trio.testing.wait_all_tasks_blocked()
         if not is_disconnected:
-            second_report = deliveries.receive_nowait()
+            second_report = receive_channel.receive_nowait()
             assert (second_report.votes, second_report.seen_mono) == (
                 bytes((UP, DOWN)),
                 first_report.seen_mono,
             )
-        assert deliveries.statistics().current_buffer_used == 0
+        assert receive_channel.statistics().current_buffer_used == 0
         nursery.cancel_scope.cancel()
 
 
@@ -215,34 +215,36 @@ async def test_members_relay_reports_and_alert_on_differing_configs(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        daemon_b = cluster.daemons["b"]
-        for daemon in cluster.daemons.values():
+        daemon_b = cluster.daemons_by_name["b"]
+        for daemon in cluster.daemons_by_name.values():
             daemon.monitors.set(MONITORS)
             daemon.member.announce_config_digest("d1")
         await trio.sleep(0.5)
         daemon_a.member.report_relay.relay(make_report("a"))
         await trio.sleep(0.1)
         for name in "bc":
-            (received_report,) = cluster.daemons[name].reports
+            (received_report,) = cluster.daemons_by_name[name].reports
             assert (received_report.agent, received_report.votes, received_report.via) == (
                 "a",
                 bytes((UP, DOWN)),
                 "member a",
             )
-        assert "config-differs" not in str(daemon_a.alerts)
+        assert "config-differs" not in str(daemon_a.alerts_by_key)
         daemon_b.member.announce_config_digest("d2")
         await trio.sleep(1.5)
-        assert daemon_a.alerts["config-differs", "b"].startswith(
+        assert daemon_a.alerts_by_key["config-differs", "b"].startswith(
             "the configuration of b differs from that of a"
         )
         assert daemon_a.advice["config-differs", "b"].endswith("; a is the leader")
         assert {
-            key: text for key, text in daemon_b.alerts.items() if key[0] == "config-differs"
+            key: text for key, text in daemon_b.alerts_by_key.items() if key[0] == "config-differs"
         } == {("config-differs", "a"): "the configuration of b differs from that of a and c"}
         assert (
-            cluster.daemons["c"].advice["config-differs", "b"].endswith("; c matches the leader a")
+            cluster.daemons_by_name["c"]
+            .advice["config-differs", "b"]
+            .endswith("; c matches the leader a")
         )
-        views_by_id = {server.id: server for server in daemon_a.member.view().members}
+        views_by_id = {member.id: member for member in daemon_a.member.view().members}
         assert [views_by_id[name].config_digest for name in "abc"] == ["d1", "d2", "d1"]
         assert [views_by_id[name].lag for name in "abc"] == [0, 0, 0]
         last_contact_s = views_by_id["b"].last_contact_s
@@ -250,17 +252,18 @@ async def test_members_relay_reports_and_alert_on_differing_configs(
         assert last_contact_s < 0.2
         daemon_b.member.announce_config_digest("d1")
         await trio.sleep(1.5)
-        assert ("config-differs", "b") not in daemon_a.alerts
-        unchecked_reason = daemon_a.member.status.unchecked_alert_reason
-        assert unchecked_reason("config-differs", "b") == ""
+        assert ("config-differs", "b") not in daemon_a.alerts_by_key
+        get_unchecked_reason = daemon_a.member.status.unchecked_alert_reason
+        assert get_unchecked_reason("config-differs", "b") == ""
         daemon_b.member.announce_config_digest("d3")
         await trio.sleep(1.5)
-        assert ("config-differs", "b") in daemon_a.alerts
+        assert ("config-differs", "b") in daemon_a.alerts_by_key
         await cluster.kill(daemon_b)
         await trio.sleep(1.5)
-        assert ("config-differs", "b") not in daemon_a.alerts
+        assert ("config-differs", "b") not in daemon_a.alerts_by_key
         assert (
-            unchecked_reason("config-differs", "b") == "cannot be checked while b is disconnected"
+            get_unchecked_reason("config-differs", "b")
+            == "cannot be checked while b is disconnected"
         )
 
 
@@ -269,17 +272,23 @@ async def test_config_is_agreed_only_while_all_voters_announce_the_same_digest(
 ) -> None:
     """A voter that is unreachable, or has not announced a digest on this stream, does not agree."""
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        daemon_b = cluster.daemons["b"]
-        for daemon in cluster.daemons.values():
+        daemon_b = cluster.daemons_by_name["b"]
+        for daemon in cluster.daemons_by_name.values():
             daemon.member.announce_config_digest("d1")
             await trio.sleep(0.1)
-        assert [daemon.agreed_digests for daemon in cluster.daemons.values()] == [["d1"]] * 3
+        assert [daemon.agreed_digests for daemon in cluster.daemons_by_name.values()] == [
+            ["d1"]
+        ] * 3
         daemon_b.member.announce_config_digest("d2")
         await trio.sleep(0.1)
-        assert [daemon.agreed_digests for daemon in cluster.daemons.values()] == [["d1", ""]] * 3
+        assert [daemon.agreed_digests for daemon in cluster.daemons_by_name.values()] == [
+            ["d1", ""]
+        ] * 3
         daemon_b.member.announce_config_digest("d1")
         await trio.sleep(0.1)
-        assert [daemon.agreed_digests[-1] for daemon in cluster.daemons.values()] == ["d1"] * 3
+        assert [daemon.agreed_digests[-1] for daemon in cluster.daemons_by_name.values()] == [
+            "d1"
+        ] * 3
         await cluster.kill(daemon_b)
         assert daemon_a.agreed_digests == ["d1", "", "d1", ""]
         await cluster.open("b")
@@ -302,15 +311,17 @@ async def test_leader_with_a_config_error_transfers_to_a_member_with_another_con
         raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a),
         trio.open_nursery() as nursery,
     ):
-        for daemon in cluster.daemons.values():
+        for daemon in cluster.daemons_by_name.values():
             daemon.member.announce_config_digest("bad")
         nursery.start_soon(daemon_a.member.yield_to_other_config)
         await trio.sleep(10)
         assert daemon_a.member.node.member.role == "leader"  # the others are no better
-        cluster.daemons["c"].member.announce_config_digest("good")
+        cluster.daemons_by_name["c"].member.announce_config_digest("good")
         await trio.sleep(5)
         assert daemon_a.member.node.member.leader == "c"
-        await cluster.daemons["c"].run_raft_command("leadership_transfer_to_server", "a", "a:1")
+        await cluster.daemons_by_name["c"].run_raft_command(
+            "leadership_transfer_to_server", "a", "a:1"
+        )
         await trio.sleep(10)
         assert daemon_a.member.node.member.role == "leader"  # only once
         nursery.cancel_scope.cancel()
@@ -324,8 +335,10 @@ def test_the_largest_report_of_the_largest_configuration_fits() -> None:
     check.
     """
     ids_message = MonitorIdsMessage((MONITOR_1.id,) * ENDPOINTS_MAX)
-    reasons = dict.fromkeys(range(9_000, 9_000 + REPORT_MESSAGES_MAX), "\U0001f600" * 200)
-    largest_report = RelayedReport("a" * 300, bytes(ENDPOINTS_MAX), 1.5, 1.5, True, reasons)
+    reasons_by_index = dict.fromkeys(range(9_000, 9_000 + REPORT_MESSAGES_MAX), "\U0001f600" * 200)
+    largest_report = RelayedReport(
+        "a" * 300, bytes(ENDPOINTS_MAX), 1.5, 1.5, True, reasons_by_index
+    )
     for message in (ids_message, largest_report):
         data = peer_messages.to_bytes(message)
         assert peer_messages.from_bytes(data) == message
@@ -347,7 +360,7 @@ async def test_own_report_of_a_disconnected_member_is_marked_as_cut_off(
 ) -> None:
     """Reports that it only relayed for other agents expire by themselves."""
     async with raft_cluster(tmp_path, "b") as (cluster, daemon_a):
-        daemon_b = cluster.daemons["b"]
+        daemon_b = cluster.daemons_by_name["b"]
         for daemon in (daemon_a, daemon_b):
             daemon.monitors.set(MONITORS)
         for agent in ("b", "x"):
@@ -358,7 +371,7 @@ async def test_own_report_of_a_disconnected_member_is_marked_as_cut_off(
             await cluster.kill(daemon_b)
             await trio.sleep(duration_s)
             assert [
-                peer_report.agent for peer_report in daemon_a.reports if peer_report.cut_off
+                peer_report.agent for peer_report in daemon_a.reports if peer_report.is_cut_off
             ] == ["b"] * cut_off_count
             await cluster.open("b")
             daemon_b.monitors.set(MONITORS)

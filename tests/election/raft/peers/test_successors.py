@@ -31,7 +31,7 @@ async def test_transfer_avoids_a_member_that_has_just_reported_a_fault(
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(1)
-        cluster.daemons[impaired_id].member.own_alerts.put(
+        cluster.daemons_by_name[impaired_id].member.own_alerts.put(
             severity, kind, impaired_id, "broken", "fix it"
         )
         if trigger == "shutdown":
@@ -49,11 +49,11 @@ async def test_transfer_prefers_a_working_member_with_the_active_configuration(
     autojump_clock: Clock, tmp_path: Path, current_id: str, outdated_id: str, is_impaired: bool
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        for name, daemon in cluster.daemons.items():
+        for name, daemon in cluster.daemons_by_name.items():
             daemon.member.announce_config_digest("old" if name == outdated_id else "new")
         await daemon_a.member.store.propose((ActivateConfig(ConfigDigests("new")),))
         if is_impaired:
-            alerts = cluster.daemons[current_id].member.own_alerts
+            alerts = cluster.daemons_by_name[current_id].member.own_alerts
             alerts.put("warning", "provider-unreachable", current_id, "", "")
         await trio.sleep(1)
         await daemon_a.member.elector.hand_over_before_shutdown()
@@ -69,10 +69,10 @@ async def test_leader_knows_whether_an_operator_named_it(
     async with raft_cluster(tmp_path, "b") as (cluster, daemon_a):
         command = ("leadership_transfer_to_server", target_id, f"{target_id}:1")
         await daemon_a.run_raft_command(*(command if target_id else ("leadership_transfer",)))
-        leader = (
+        leader_election = (
             await cluster.wait_for_lease_holder(excluded_name="" if target_id == "a" else "a")
         ).member
-        assert (leader.elector.designated_term == leader.node.member.term) == (
+        assert (leader_election.elector.designated_term == leader_election.node.member.term) == (
             target_id is not None
         )
 
@@ -81,8 +81,10 @@ async def test_impaired_member_takes_over_if_no_other_is_connected(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        cluster.daemons["b"].member.own_alerts.put("warning", "provider-unreachable", "b", "", "")
-        await cluster.kill(cluster.daemons["c"])
+        cluster.daemons_by_name["b"].member.own_alerts.put(
+            "warning", "provider-unreachable", "b", "", ""
+        )
+        await cluster.kill(cluster.daemons_by_name["c"])
         await trio.sleep(1)
         assert await daemon_a.member.elector.hand_over(None) == ("b", 2)
 
@@ -96,4 +98,8 @@ async def test_many_planned_transfers_raise_no_alert(
         for _ in range(24):
             await (await cluster.wait_for_lease_holder()).run_raft_command("leadership_transfer")
             await trio.sleep(pause_s)
-            assert not [alert for daemon in cluster.daemons.values() for alert in daemon.alerts]
+            assert not [
+                alert
+                for daemon in cluster.daemons_by_name.values()
+                for alert in daemon.alerts_by_key
+            ]

@@ -23,7 +23,7 @@ async def test_backup_on_a_follower_includes_the_latest_acknowledged_command(
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await pause(daemon_a, "newest")
-        assert await take_backup(cluster.daemons["c"]) == ({"newest"}, None)
+        assert await take_backup(cluster.daemons_by_name["c"]) == ({"newest"}, None)
         assert await take_backup(daemon_a) == ({"newest"}, None)
 
 
@@ -33,9 +33,9 @@ async def test_isolated_member_reports_that_it_may_be_stale(
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await pause(daemon_a, "old")
-        await take_backup(cluster.daemons[name])
-        cluster.isolate(cluster.daemons[name])
-        paused_scopes, stale_reason = await take_backup(cluster.daemons[name])
+        await take_backup(cluster.daemons_by_name[name])
+        cluster.isolate(cluster.daemons_by_name[name])
+        paused_scopes, stale_reason = await take_backup(cluster.daemons_by_name[name])
         assert paused_scopes == {"old"}
         assert stale_reason
 

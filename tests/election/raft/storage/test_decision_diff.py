@@ -225,17 +225,21 @@ def test_new_leader_has_the_same_withdrawal_budget_after_any_partial_step(
         lb_names[0], RRsetKey(lb_names[0], "AAAA"), frozenset("x"), frozenset(), True, 1.0
     )
     published_counts, start_time = dict.fromkeys(lb_names, 2), Now(100.0, 100.0, 100.0)
-    leader = WithdrawalGuard()
-    assert not apply_limits(leader, withdrawals, published_counts, settings, start_time)
-    record = RecordDecisions({}, leader.to_stored({}, start_time))
+    leader_guard = WithdrawalGuard()
+    assert not apply_limits(leader_guard, withdrawals, published_counts, settings, start_time)
+    record = RecordDecisions({}, leader_guard.to_stored({}, start_time))
     machine = machine_with_guard(replace(guard_memory(), held={}))
     steps = list(machine.as_diff(record).split(60.0))
     assert len(steps) > 20
     for step in steps:
         machine.apply(3, to_bytes((step,), proposer="a", now_wall=60.0))
-        successor, takeover_time = WithdrawalGuard(), start_time.advanced_by(3)
-        successor.restore(machine.state.checkpoint.guard, machine.anchor_age_s + 3, takeover_time)
-        assert not apply_limits(successor, withdrawals, published_counts, settings, takeover_time)
+        successor_guard, takeover_time = WithdrawalGuard(), start_time.advanced_by(3)
+        successor_guard.restore(
+            machine.state.checkpoint.guard, machine.anchor_age_s + 3, takeover_time
+        )
+        assert not apply_limits(
+            successor_guard, withdrawals, published_counts, settings, takeover_time
+        )
         assert apply_limits(
-            successor, [extra_withdrawal], published_counts, settings, takeover_time
+            successor_guard, [extra_withdrawal], published_counts, settings, takeover_time
         )

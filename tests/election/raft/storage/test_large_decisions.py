@@ -29,7 +29,7 @@ async def test_a_decision_for_all_names_is_recorded_by_all_members(
         assert daemon_a.member.node.member.log.entries[-1].command[1] == DELTA_VERSION
         await trio.sleep(1)
         for name in "bc":
-            assert cluster.daemons[name].states[-1][0] == state
+            assert cluster.daemons_by_name[name].states[-1][0] == state
 
 
 async def test_large_decision_is_stored_despite_a_member_of_an_older_release(
@@ -51,7 +51,7 @@ async def test_large_decision_is_stored_despite_a_member_of_an_older_release(
         monkeypatch.undo()
         assert await daemon_a.member.store.propose((record,))
         await trio.sleep(1)
-        for daemon in cluster.daemons.values():
+        for daemon in cluster.daemons_by_name.values():
             assert daemon.member.machine.state.checkpoint == replace(
                 checkpoint, guard=record.guard, places=record.places
             )

@@ -24,9 +24,9 @@ DRAIN = Command("drain", ("192.0.2.1",), "kim", "why")
 def _no_threads(monkeypatch: pytest.MonkeyPatch) -> None:
     """Simulated time would run on while a thread works, so its work is done at once."""
 
-    async def run_inline(work: Callable[[], object], **options: object) -> object:
+    async def run_inline(function: Callable[[], object], **options: object) -> object:
         await trio.lowlevel.checkpoint()
-        return work()
+        return function()
 
     monkeypatch.setattr(trio.to_thread, "run_sync", run_inline)
     monkeypatch.setattr("dnslb.election.state_directory.LOCK_RETRY_S", 0.0)
@@ -85,14 +85,14 @@ async def test_cluster_restarts_after_all_directories_were_removed(
         await pause(daemon_a, "kept")
         shutil.rmtree(tmp_path / "raft")
         await trio.sleep(2)
-        for daemon in cluster.daemons.values():
+        for daemon in cluster.daemons_by_name.values():
             await cluster.kill(daemon)
         for name in "abc":
             await cluster.open(name)
         await trio.sleep(5)
         await pause(await cluster.wait_for_lease_holder(), "new")
         await trio.sleep(1)
-        assert [paused_scopes(daemon) for daemon in cluster.daemons.values()] == [
+        assert [paused_scopes(daemon) for daemon in cluster.daemons_by_name.values()] == [
             {"kept", "new"}
         ] * 3
 
@@ -105,12 +105,12 @@ async def test_leader_refuses_commands_until_it_can_recreate_its_state_directory
         daemon_a.directory.write_text("a file is in the way")
         with pytest.raises(CommandRefused, match="a restart would lose it"):
             await daemon_a.member.router.perform(DRAIN, 5)
-        assert daemon_a.severities["state-directory", str(daemon_a.directory)] == "critical"
+        assert daemon_a.severities_by_key["state-directory", str(daemon_a.directory)] == "critical"
         assert daemon_a.lease is not None
         daemon_a.directory.unlink()
         assert (await daemon_a.member.router.perform(DRAIN, 5)).ok
         assert daemon_a.performed_commands == [DRAIN]
-        assert ("state-directory", str(daemon_a.directory)) not in daemon_a.alerts
+        assert ("state-directory", str(daemon_a.directory)) not in daemon_a.alerts_by_key
 
 
 async def test_leader_hands_over_if_another_process_has_its_directory(

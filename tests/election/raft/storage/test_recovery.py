@@ -67,18 +67,18 @@ async def test_recovered_cluster_and_surviving_old_cluster_refuse_each_other(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with node_cluster("b") as (cluster, leader):
-        cluster.nodes["c"] = RunningNode("c", SqliteStore(tmp_path))
+        cluster.nodes_by_id["c"] = RunningNode("c", SqliteStore(tmp_path))
         await cluster.join(leader, "c")
         assert leader.node is not None
         await leader.node.propose(b"both know it")
         await trio.sleep(1)
         await cluster.stop("c")
-        cluster.nodes["c"].store.close()
+        cluster.nodes_by_id["c"].store.close()
         await leader.node.propose(b"the old ones alone know it")
         store = SqliteStore(tmp_path)
         recover(store, "c")
         store.close()
-        cluster.nodes["c"].store = SqliteStore(tmp_path)
+        cluster.nodes_by_id["c"].store = SqliteStore(tmp_path)
         leader.refusals.clear()
         recovered_node = await cluster.start("c")
         with trio.fail_after(20):
@@ -135,7 +135,7 @@ async def test_recovered_node_is_never_accepted_as_the_old_member() -> None:
     async with node_cluster("b") as (cluster, leader):
         assert leader.node is not None
         local_identity = leader.node.identity()
-        peer_node = cluster.nodes["b"].node
+        peer_node = cluster.nodes_by_id["b"].node
         assert peer_node is not None
         hello = replace(peer_node.identity(), incarnation="ff", cluster_id="").hello("a")
         assert "lost its state directory, or another instance" in (
@@ -152,18 +152,18 @@ async def test_other_members_rejoin_a_recovered_cluster_with_new_directories(
         await trio.sleep(1)
         for member_id in "abc":
             await cluster.stop(member_id)
-        recover(cluster.nodes["c"].store, "c")
+        recover(cluster.nodes_by_id["c"].store, "c")
         recovered_node = await cluster.start("c")
         await cluster.wait_leader()
         for member_id in "ab":
-            cluster.nodes[member_id] = RunningNode(member_id, MemoryStore(f"e{member_id}"))
+            cluster.nodes_by_id[member_id] = RunningNode(member_id, MemoryStore(f"e{member_id}"))
             await cluster.join(recovered_node, member_id)
         assert recovered_node.node is not None
         await recovered_node.node.propose(b"new")
         await trio.sleep(1)
-        assert [cluster.nodes[member_id].state_machine.applied_commands for member_id in "abc"] == [
-            [b"kept", b"new"]
-        ] * 3
+        assert [
+            cluster.nodes_by_id[member_id].state_machine.applied_commands for member_id in "abc"
+        ] == [[b"kept", b"new"]] * 3
         assert recovered_node.member.configuration.voters == {"a", "b", "c"}
 
 

@@ -111,16 +111,16 @@ async def test_bootstrap_is_refused_next_to_the_directory_of_a_stopped_member(
     autojump_clock: trio.testing.MockClock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path) as (cluster, a):
-        b = await cluster.open("b", bootstrap=True)
+        b = await cluster.open("b", should_bootstrap=True)
         await trio.sleep(2)
         assert b.member.view().role == "leader"
         await cluster.kill(a)
         await cluster.kill(b)
-        c = await cluster.open("c", bootstrap=True)
+        c = await cluster.open("c", should_bootstrap=True)
         await trio.sleep(2)
         assert c.member.view().role == "waiting"
-        assert (Kind.RAFT_WAITING, "c") in c.alerts
-        assert c.severities[Kind.RAFT_WAITING, "c"] == "critical"
+        assert (Kind.RAFT_WAITING, "c") in c.alerts_by_key
+        assert c.severities_by_key[Kind.RAFT_WAITING, "c"] == "critical"
         # Both ended in the same moment, so either may count as the last one that ran.
         assert any(
             f'instance-identifier = "{name}"' in c.advice[Kind.RAFT_WAITING, "c"] for name in "ab"
@@ -128,7 +128,7 @@ async def test_bootstrap_is_refused_next_to_the_directory_of_a_stopped_member(
         await cluster.kill(c)
         for name in "ab":
             shutil.move(tmp_path / name, tmp_path / f"{name}.away")
-        await cluster.open("c", bootstrap=True)
+        await cluster.open("c", should_bootstrap=True)
         await trio.sleep(2)
         assert c.member.view().role == "leader"
 
@@ -147,4 +147,4 @@ async def test_waiting_node_suggests_the_id_of_a_stopped_sibling_member(
         await trio.sleep(2)
         assert 'instance-identifier = "a"' in daemon_c.advice[Kind.RAFT_WAITING, "c"]
         assert "add-voter c c:1" in daemon_c.advice[Kind.RAFT_WAITING, "c"]
-        assert daemon_c.severities[Kind.RAFT_WAITING, "c"] == "info"
+        assert daemon_c.severities_by_key[Kind.RAFT_WAITING, "c"] == "info"

@@ -317,9 +317,9 @@ ERRORS_BY_STATEMENT = {
 @pytest.mark.parametrize("statement", ERRORS_BY_STATEMENT)
 def test_damage_is_refused_with_advice(tmp_path: Path, statement: str) -> None:
     write_store(tmp_path)
-    with sqlite3.connect(tmp_path / DATABASE_NAME) as database:
-        database.execute(statement)
-    database.close()
+    with sqlite3.connect(tmp_path / DATABASE_NAME) as connection:
+        connection.execute(statement)
+    connection.close()
     with pytest.raises(StoreError) as exc_info:
         read_store(tmp_path)
     assert ERRORS_BY_STATEMENT[statement] in str(exc_info.value)
@@ -336,9 +336,9 @@ def test_damage_is_refused_with_advice(tmp_path: Path, statement: str) -> None:
 )
 def test_what_another_program_wrote_is_refused(tmp_path: Path, statement: str, reason: str) -> None:
     write_store(tmp_path)
-    with sqlite3.connect(tmp_path / DATABASE_NAME) as database:
-        database.execute(statement)
-    database.close()
+    with sqlite3.connect(tmp_path / DATABASE_NAME) as connection:
+        connection.execute(statement)
+    connection.close()
     with pytest.raises(StoreError, match=reason):
         read_store(tmp_path)
 

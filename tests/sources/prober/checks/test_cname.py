@@ -128,7 +128,7 @@ async def test_address_that_passed_is_checked_alone_until_it_hangs(autojump_cloc
     healthy_ip = OTHER_IPV4
     with trio.fail_after(monitor.timeout_s):
         await check_any_address(monitor, host, check)
-    assert host.passing_address == {monitor: OTHER_IPV4}
+    assert host.passing_by_monitor == {monitor: OTHER_IPV4}
 
 
 async def test_slow_lookup_is_inconclusive_at_first_and_later_leaves_the_last_result_in_use(

@@ -36,7 +36,7 @@ def monitor(text: str) -> Monitor:
 
 
 @pytest.mark.parametrize(
-    ("exit_code", "healthy", "message"),
+    ("exit_code", "is_healthy", "message"),
     [
         (0, True, "success"),
         (1, True, "exit 1 (warning)"),
@@ -48,23 +48,23 @@ def monitor(text: str) -> Monitor:
 async def test_exit_code_determines_health_and_message(
     plugin: Path,
     exit_code: int,
-    healthy: bool | None,
+    is_healthy: bool | None,
     message: str,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setenv("TOKEN", "s3cret")
     exec_monitor = monitor(f"exec://192.0.2.1:25{plugin} {{host}} '{{port}} a' {exit_code}")
     result = await http_check_paths.check_without_task(exec_monitor)
-    assert health_and_message(result) == (healthy, message.format(plugin))
+    assert health_and_message(result) == (is_healthy, message.format(plugin))
 
 
 async def test_additional_exit_codes_can_be_configured_as_down(plugin: Path) -> None:
     """Without a response, Debian's check_dig reports WARNING and its check_time UNKNOWN."""
-    for exit_code, healthy in ((0, True), (1, False), (2, False), (3, False), (4, None)):
+    for exit_code, is_healthy in ((0, True), (1, False), (2, False), (3, False), (4, None)):
         exec_monitor = replace(
             monitor(f"exec://192.0.2.1{plugin} a b {exit_code}"), dead_codes=(1, 3)
         )
-        assert (await check_once(exec_monitor, CheckContext(TrustStore()))).healthy is healthy
+        assert (await check_once(exec_monitor, CheckContext(TrustStore()))).healthy is is_healthy
 
 
 async def test_missing_command_yields_unknown(tmp_path: Path) -> None:

@@ -55,8 +55,8 @@ class NginxSite(NamedTuple):
     ca: trustme.CA
 
     def monitor(self, protocol, port, path="", *, body="", certificate=None, **fields):
-        ca = SourcedValue("", self.ca.cert_pem.bytes().decode())
-        options = HttpOptions(ca=ca, body=body, client_certificate=certificate)
+        ca_pem = SourcedValue("", self.ca.cert_pem.bytes().decode())
+        options = HttpOptions(ca=ca_pem, body=body, client_certificate=certificate)
         http_options = None if protocol == "tcp" else options
         port = self.ports_by_name.get(port, port)
         return Monitor(protocol, "127.0.0.1", port, path, timeout_s=30, http=http_options, **fields)

@@ -46,8 +46,8 @@ async def test_dnslb_check_runs_the_registered_check(checked_monitors: list[Moni
     async with endpoints.run_endpoint(endpoints.hang) as port:
         monitor = Monitor("tcp", "127.0.0.1", port)
         lb = LoadBalancer("ns.example.org", (Endpoint(monitor, monitor.host),))
-        trial = await endpoint_trial.check_endpoints_once([lb])
-    assert [failure.sentence for failure in trial.failures] == [FAILURE.message]
+        summary = await endpoint_trial.check_endpoints_once([lb])
+    assert [failure.sentence for failure in summary.failures] == [FAILURE.message]
     assert checked_monitors == [monitor]
 
 

@@ -34,7 +34,7 @@ async def expects_proxy_protocol(monitor: Monitor) -> bool:
         request = _client_hello(target.host)
     else:
         request = CheckExchange(
-            target.target, target.authority, monitor, False, omit_headers=True, method="GET"
+            target.target, target.authority, monitor, False, omits_headers=True, method="GET"
         ).request
     with trio.move_on_after(monitor.timeout_s):
         try:

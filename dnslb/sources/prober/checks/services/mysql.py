@@ -77,10 +77,10 @@ async def check(
     deadline = service_base.soft_deadline(monitor)
     state = states.state_for(monitor)
     async with state.lock:
-        if (connection := state.unfinished_session) is None:
+        if (session := state.unfinished_session) is None:
             is_backing_off = mono_s() < state.login_refused_mono + REFUSED_RETRY_S
             try:
-                sock = await tcp.connect(monitor.host, monitor.port, half_open=is_backing_off)
+                sock = await tcp.connect(monitor.host, monitor.port, is_half_open=is_backing_off)
             except CheckFailed as failure:
                 return failure.result
             # The server refused a login recently, so only test the port: close the half-open
@@ -91,11 +91,11 @@ async def check(
                 return state.refusal_result
             _enable_keepalive(sock)
             proxy_header.send_header(sock, monitor)
-            connection = state.unfinished_session = Session(sock, monitor)
+            session = state.unfinished_session = Session(sock, monitor)
         if services is not None:
             services.connected()
         return (
-            await service_base.run_exchange(partial(_do_login, state), connection, states, deadline)
+            await service_base.run_exchange(partial(_do_login, state), session, states, deadline)
         ).result
 
 

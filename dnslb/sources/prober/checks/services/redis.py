@@ -34,8 +34,8 @@ async def _ping(session: Session) -> CheckResult:
         credentials = filter(None, (monitor.user, monitor.password.value))
         # Never quote this reply, which may echo the password. PING shows whether the login worked.
         line = await _request(session, b"AUTH", *(argument.encode() for argument in credentials))
-        if failure := _failure_to_serve(line):
-            return failure
+        if failure_result := _failure_to_serve(line):
+            return failure_result
     line = await _request(session, b"PING")
     if line.startswith(b"+PONG"):
         return PASS_RESULT

@@ -183,7 +183,7 @@ class CheckExchange:
 
     Send `request`, then feed incoming data to `receive` until it returns the response.
 
-    ``keep_alive`` requests a keep-alive connection. ``omit_headers`` means that an https check was
+    ``keep_alive`` requests a keep-alive connection. ``omits_headers`` means that an https check was
     redirected to plain http, so the monitor's custom headers, which may be secret, are omitted.
     ``method`` overrides the monitor's method. ``cookies`` is added to the Cookie header.
     """
@@ -209,7 +209,7 @@ class CheckExchange:
         monitor: Monitor,
         keep_alive: bool,
         *,
-        omit_headers: bool = False,
+        omits_headers: bool = False,
         method: Method | None = None,
         cookies: str = "",
     ) -> None:
@@ -218,7 +218,7 @@ class CheckExchange:
             options = replace(options, method=method)
         self._has_body_match = bool(options.body)
         self._is_head = options.method == "HEAD"
-        if omit_headers and options.headers:
+        if omits_headers and options.headers:
             options = replace(options, headers=())
         self.request = _request(target, authority, options, keep_alive, cookies)
         self._expected_statuses = monitor.expect

@@ -39,7 +39,7 @@ def store_cookies(
     jar: tuple[Cookie, ...], set_cookie_values: Iterable[str], host: str, target: str
 ) -> tuple[Cookie, ...]:
     """Return ``jar`` updated with the Set-Cookie values of the response from ``host``."""
-    cookies = {cookie[:3]: cookie for cookie in jar}
+    cookies_by_key = {cookie[:3]: cookie for cookie in jar}
     for line in set_cookie_values:
         pair, *attribute_texts = line.split(";")
         name, separator, value = (part.strip(" \t") for part in pair.partition("="))
@@ -55,10 +55,10 @@ def store_cookies(
             path = target.partition("?")[0].rpartition("/")[0] or "/"
         cookie = Cookie(name, domain or host, path, value, bool(domain), "secure" in attributes)
         if _has_expired(attributes):
-            cookies.pop(cookie[:3], None)
-        elif cookie[:3] in cookies or len(cookies) < COOKIES_MAX:
-            cookies[cookie[:3]] = cookie
-    return tuple(cookies.values())
+            cookies_by_key.pop(cookie[:3], None)
+        elif cookie[:3] in cookies_by_key or len(cookies_by_key) < COOKIES_MAX:
+            cookies_by_key[cookie[:3]] = cookie
+    return tuple(cookies_by_key.values())
 
 
 def cookie_header(jar: Iterable[Cookie], host: str, target: str, *, is_https: bool) -> str:

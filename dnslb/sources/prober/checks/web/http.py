@@ -453,17 +453,17 @@ async def check(
     names: Collection[str] = (),
     services: CheckServices | None = None,
     *,
-    redirected_to: RequestTarget | None = None,
+    next_target: RequestTarget | None = None,
 ) -> CheckResult:
     """Run an HTTP check, following redirects. The caller enforces the timeout.
 
     ``names`` are the endpoint's published names and addresses, to which redirects may lead.
-    ``redirected_to`` continues a check whose first request was made elsewhere and got a redirect.
+    ``next_target`` continues a check whose first request was made elsewhere and got a redirect.
     """
     trust_store = trust_store or TrustStore()
-    hop = redirected_to or first_target(monitor)
+    hop = next_target or first_target(monitor)
     try:
-        for _ in range(0 if redirected_to is None else 1, REQUESTS_MAX):
+        for _ in range(0 if next_target is None else 1, REQUESTS_MAX):
             response = await send_request(monitor, hop, trust_store, services)
             result = evaluate_response(monitor, hop, response, names)
             if not isinstance(result, CheckResult):
@@ -614,8 +614,8 @@ async def send_request(
         raise CheckFailed(identity.classify_hang_up(failure.result)) from failure
     if response.is_expected or response.status not in _REJECTION_STATUSES:
         identity.is_accepted = True
-    elif (fault := identity.validity_error) is not None:
-        raise CheckFailed(fault)
+    elif (failure_result := identity.validity_error) is not None:
+        raise CheckFailed(failure_result)
     return response
 
 
@@ -642,7 +642,7 @@ async def _send_request(
             hop.authority,
             monitor,
             keep_alive,
-            omit_headers=monitor.protocol == "https" and not hop.is_https,
+            omits_headers=monitor.protocol == "https" and not hop.is_https,
             method=hop.method,
             cookies=_cookie_header_for(hop),
         )
@@ -783,8 +783,8 @@ def result_of_broken_stream(error: trio.BrokenResourceError, monitor: Monitor) -
         if isinstance(cause, ssl.SSLError):
             if monitor.client_certificate is not None and is_certificate_rejection(cause):
                 return _CERTIFICATE_REJECTED
-            alert = _ALERT_RESULTS.get(getattr(cause, "reason", None))
-            return alert or failed(describe_handshake_error(cause))
+            alert_result = _ALERT_RESULTS.get(getattr(cause, "reason", None))
+            return alert_result or failed(describe_handshake_error(cause))
         if isinstance(cause, OSError):
             return result_of_connection_error(cause)
         cause = cause.__cause__ or cause.__context__

@@ -147,7 +147,7 @@ async def test_first_reply_decides_the_result_and_proves_the_protocol(
 
 
 @pytest.mark.parametrize(
-    ("code", "message", "healthy", "reason_kind"),
+    ("code", "message", "is_healthy", "reason_kind"),
     [
         (3032, "The server is currently in offline mode", False, "other"),
         (9999, "The server is currently in offline mode since 03:00", False, "other"),
@@ -155,7 +155,7 @@ async def test_first_reply_decides_the_result_and_proves_the_protocol(
     ],
 )
 async def test_mysql_error_after_the_login_is_not_taken_for_a_missing_account(
-    server_states: ServerStates, code: int, message: str, healthy: bool, reason_kind: str
+    server_states: ServerStates, code: int, message: str, is_healthy: bool, reason_kind: str
 ) -> None:
     server = ScriptedServer(
         b"", MYSQL_GREETING, MYSQL_LOGIN, mysql_error(code, f"#HY000{message}", 2)
@@ -163,8 +163,8 @@ async def test_mysql_error_after_the_login_is_not_taken_for_a_missing_account(
     async with endpoints.run_endpoint(server) as port:
         result = await check_service("mysql", port, server_states)
         assert await check_service("mysql", port, server_states) == result
-    assert (result.healthy, result.reason.kind) == (healthy, reason_kind)
-    assert (f'"{message}"' if healthy else "offline mode") in result.message
+    assert (result.healthy, result.reason.kind) == (is_healthy, reason_kind)
+    assert (f'"{message}"' if is_healthy else "offline mode") in result.message
 
 
 async def test_unfinished_smtp_greeting_passes_without_a_command(
@@ -243,7 +243,7 @@ def replica_exchange(link_state: bytes, link_down_s: int | None = None) -> tuple
 
 
 @pytest.mark.parametrize(
-    ("role", "messages", "healthy"),
+    ("role", "messages", "is_healthy"),
     [
         pytest.param("primary", (*LOGIN_EXCHANGE, *PRIMARY_EXCHANGE), True, id="primary"),
         pytest.param("primary", replica_exchange(b"connected"), False, id="wrong-role"),
@@ -265,7 +265,7 @@ def replica_exchange(link_state: bytes, link_down_s: int | None = None) -> tuple
     ],
 )
 async def test_redis_login_and_role_add_to_the_check(
-    role: Role | None, messages: tuple[bytes, ...], healthy: bool | None
+    role: Role | None, messages: tuple[bytes, ...], is_healthy: bool | None
 ) -> None:
     server, credentials = (
         ScriptedServer(*messages),
@@ -276,7 +276,7 @@ async def test_redis_login_and_role_add_to_the_check(
             "tcp", HOST, port, service="redis", role=role, timeout_s=TIMEOUT_S, **credentials
         )
         result = await http_check_paths.check_without_task(monitor)
-    assert result.healthy is healthy
+    assert result.healthy is is_healthy
     assert "hunter2" not in result.message
     assert server.received_bytes == b"".join(messages[::2])
 

@@ -99,8 +99,8 @@ def test_cookie_is_sent_only_within_its_scope(
     set_cookie_value: str, url: str, is_sent: bool
 ) -> None:
     scheme, _, host, path = url.split("/", 3)
-    jar = store_cookies((), [set_cookie_value], "example.org", "/app/login?next=/a/b")
-    header = cookie_header(jar, host, f"/{path}", is_https=scheme == "https:")
+    cookies = store_cookies((), [set_cookie_value], "example.org", "/app/login?next=/a/b")
+    header = cookie_header(cookies, host, f"/{path}", is_https=scheme == "https:")
     assert header == ("a=1" if is_sent else "")
 
 

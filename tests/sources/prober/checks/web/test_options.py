@@ -83,7 +83,7 @@ async def test_body_delimited_by_connection_close_is_matched() -> None:
 
 
 @pytest.mark.parametrize(
-    ("expression", "body", "healthy"),
+    ("expression", "body", "is_healthy"),
     [
         ("status: (ok|fine)", b"status: fine", True),
         ("^status: ok$", b"status: fine", False),
@@ -91,15 +91,15 @@ async def test_body_delimited_by_connection_close_is_matched() -> None:
     ],
 )
 async def test_body_regex_decides_health_and_timeout_yields_unknown(
-    expression: str, body: bytes, healthy: bool | None
+    expression: str, body: bytes, is_healthy: bool | None
 ) -> None:
     head = OK_LINE + b"Content-Length: %d\r\n\r\n" % len(body)
     async with endpoints.run_endpoint(endpoints.responder(head + body)) as port:
         options = HttpOptions(body=f"regex:{expression}")
         monitor = Monitor("http", "127.0.0.1", port, http=options)
         result = await http_check_paths.check_without_task(monitor)
-    assert result.healthy is healthy
-    assert ("takes too long" in result.message) is (healthy is None)
+    assert result.healthy is is_healthy
+    assert ("takes too long" in result.message) is (is_healthy is None)
 
 
 @pytest.mark.parametrize("title", ["Welcome to nginx!", "Our shop"])
@@ -107,8 +107,8 @@ async def test_web_server_default_page_fails_check(title: str) -> None:
     body = f"<!DOCTYPE html>\n<html><head>\n<title>{title}</title>".encode()
     head = OK_LINE + b"Content-Length: %d\r\n\r\n" % len(body)
     async with endpoints.run_endpoint(endpoints.responder(head + body)) as port:
-        _, page_check = detection_checks([template_endpoint("www.example.org", "127.0.0.1")])
-        monitor = replace(page_check.monitor, port=port)
+        _, page_endpoint = detection_checks([template_endpoint("www.example.org", "127.0.0.1")])
+        monitor = replace(page_endpoint.monitor, port=port)
         result = await http_check_paths.check_without_task(monitor)
         assert await http.check(monitor) == result
     assert result.message == ("success" if title == "Our shop" else str(NO_SITE))
@@ -117,11 +117,11 @@ async def test_web_server_default_page_fails_check(title: str) -> None:
 async def test_private_ca_and_custom_server_name_are_used_for_verification() -> None:
     authority = trustme.CA()
     context = endpoints.tls_context(authority.issue_cert("inside.example.org"))
-    ca = SourcedValue("ca.pem", authority.cert_pem.bytes().decode())
+    ca_pem = SourcedValue("ca.pem", authority.cert_pem.bytes().decode())
     async with endpoints.run_endpoint(endpoints.responder(OK_LINE + b"\r\n"), context) as port:
         for options, reason in (
-            (HttpOptions(ca=ca, server_name="inside.example.org"), "success"),
-            (HttpOptions(ca=ca), "the certificate is for another host name"),
+            (HttpOptions(ca=ca_pem, server_name="inside.example.org"), "success"),
+            (HttpOptions(ca=ca_pem), "the certificate is for another host name"),
             (
                 HttpOptions(server_name="inside.example.org"),
                 "the certificate was rejected: it comes from an unknown CA",
@@ -142,8 +142,8 @@ async def test_headers_are_not_sent_after_redirect_to_plain_http() -> None:
         async with endpoints.run_endpoint(
             endpoints.responder(redirect_response, requests=requests), context
         ) as port:
-            ca = SourcedValue("ca.pem", authority.cert_pem.bytes().decode())
-            options = HttpOptions(headers=(("Authorization", TOKEN),), ca=ca)
+            ca_pem = SourcedValue("ca.pem", authority.cert_pem.bytes().decode())
+            options = HttpOptions(headers=(("Authorization", TOKEN),), ca=ca_pem)
             assert (await http.check(Monitor("https", "127.0.0.1", port, http=options))).healthy
     assert [b"Bearer" in request for request in requests] == [True, False]
 

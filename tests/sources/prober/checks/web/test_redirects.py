@@ -213,10 +213,10 @@ async def test_unparsable_location_fails_check(location: str) -> None:
 
 async def test_redirect_limit_matches_go_http_client() -> None:
     """net/http stops when the tenth response is another redirect."""
-    redirect_chain: dict[str, int | str] = {f"/{i}": f"/{i + 1}" for i in range(12)}
-    async with open_site({**redirect_chain, "/9": 200}) as site:
+    responses_by_path: dict[str, int | str] = {f"/{i}": f"/{i + 1}" for i in range(12)}
+    async with open_site({**responses_by_path, "/9": 200}) as site:
         assert (await run_check(site, path="/0")).healthy
-    async with open_site({**redirect_chain, "/10": 200}) as site:
+    async with open_site({**responses_by_path, "/10": 200}) as site:
         assert health_and_message(await run_check(site, path="/0")) == (
             False,
             "stopped after 10 redirects",
@@ -280,8 +280,8 @@ def test_monitor_list_records_published_names_and_addresses() -> None:
     assert monitors.names_of(0) == ("a.example", "192.0.2.1", "b.example")
     assert monitors.names_of(1) == ()
     assert MonitorList((web_monitor,)).names_of(0) == ()
-    union = MonitorList.union(
+    merged_monitors = MonitorList.union(
         [MonitorList((mail_monitor,)), monitors, MonitorList((web_monitor,), (), (("c",),))]
     )
-    assert union.monitors == (mail_monitor, web_monitor)
-    assert union.names_of(1) == ("a.example", "192.0.2.1", "b.example", "c")
+    assert merged_monitors.monitors == (mail_monitor, web_monitor)
+    assert merged_monitors.names_of(1) == ("a.example", "192.0.2.1", "b.example", "c")
