@@ -88,7 +88,7 @@ class CommandActions:
         self._app = app
         self._feed, self._model = feed, feed.model
         self._lists, self._selection = pane_lists, Selection(pane_lists, formatter)
-        self._rows, self._styler = formatter, styler
+        self._formatter, self._styler = formatter, styler
         self._repaint, self._notify = repaint, notify
         self._read_only = read_only
         self._is_fetching_preview = self._is_preview_outdated = False
@@ -260,7 +260,10 @@ class CommandActions:
             SYNC: self.action_sync,
             REPAIR: self.action_repair,
         }
-        if alert is not None and (func := actions.get(self._rows.action_label(alert))) is not None:
+        if (
+            alert is not None
+            and (func := actions.get(self._formatter.action_label(alert))) is not None
+        ):
             await func()
             return
         if alert is not None and alert["kind"] == approvals.HELD_RETURN:

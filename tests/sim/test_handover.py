@@ -139,7 +139,7 @@ def test_successor_reaches_all_that_the_leader_reaches_and_more(unreachable_pair
 @pytest.mark.parametrize(
     "fault_counts", [(3,), pytest.param((1, 2, 4, 5, 6), marks=pytest.mark.long)]
 )
-def test_each_handover_gains_a_provider_for_every_lasting_fault(fault_counts):
+def test_each_new_leader_reaches_more_providers_under_lasting_faults(fault_counts):
     pairs = list(itertools.product(("m1", "m2", "m3"), "ab"))
     for fault_count in fault_counts:
         for unreachable_pairs in itertools.combinations(pairs, fault_count):

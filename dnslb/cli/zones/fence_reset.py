@@ -56,7 +56,7 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     print(AFTER_RESET_NOTE.format(f"{zone} is"))
     if not arguments[YES_FLAG]:
         reply = prompt_operator("To remove the marker, type the name of the zone", "--yes")
-        if not _names_zone(reply, zone):
+        if not _matches_zone(reply, zone):
             raise DnslbError(
                 f"not confirmed: you typed {reply!r} instead of {zone}; nothing was changed"
             )
@@ -100,7 +100,7 @@ def _reset_all(arguments: Arguments, environ: Mapping[str, str] | None) -> int:
     return int(bool(markers.problems) or removed_count < len(ours))
 
 
-def _names_zone(reply: str, zone: str) -> bool:
+def _matches_zone(reply: str, zone: str) -> bool:
     try:
         return to_qualified_name(reply) == zone
     except InvalidValue:

@@ -227,11 +227,11 @@ class WireMonitors:
         self._ports = [monitor.port for monitor in legacy_monitors]
         # If every monitor appears once and in order, votes need no reindexing.
         self._is_identity_order = slots == list(range(len(monitors)))
-        self._by_address: dict[tuple[str, int], list[int]] = {}
+        self._indexes_by_address: dict[tuple[str, int], list[int]] = {}
         for i in dict.fromkeys(slots):
             monitor = monitors.monitors[i]
-            self._by_address.setdefault((monitor.host, monitor.port), []).append(i)
-        self._has_unique_addresses = len(self._by_address) == len(slots)
+            self._indexes_by_address.setdefault((monitor.host, monitor.port), []).append(i)
+        self._has_unique_addresses = len(self._indexes_by_address) == len(slots)
         """Whether each ip:port has only one monitor, so that the address identifies it."""
         self._ids = list(monitors.ids)
         self._index_by_id = monitors.index_by_id
@@ -304,7 +304,7 @@ class WireMonitors:
         A status applies to every monitor with that address and port. If several statuses for them
         disagree, the vote is unknown.
         """
-        lookups = [(self._by_address.get((s.ip, s.port), ()), s) for s in statuses]
+        lookups = [(self._indexes_by_address.get((s.ip, s.port), ()), s) for s in statuses]
         pairs = ((i, status) for monitor_indexes, status in lookups for i in monitor_indexes)
         unmatched_count = sum(not indexes and not _is_blank(status) for indexes, status in lookups)
         result = _tally_votes(pairs, len(self.monitors), "address", unmatched_count)

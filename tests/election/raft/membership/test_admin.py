@@ -121,7 +121,7 @@ async def test_older_member_that_reads_all_commands_may_join_and_is_listed(
     autojump_clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
-        "dnslb.election.raft.membership.join_version_check.READS_ALL_COMMANDS_SINCE", 1
+        "dnslb.election.raft.membership.join_version_check.COMPATIBLE_VERSION_MIN", 1
     )
     async with node_cluster() as (cluster, _):
         await cluster.stop("a")
