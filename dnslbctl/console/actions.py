@@ -260,10 +260,7 @@ class CommandActions:
             SYNC: self.action_sync,
             REPAIR: self.action_repair,
         }
-        if (
-            alert is not None
-            and (func := actions.get(self._formatter.action_label(alert))) is not None
-        ):
+        if alert is not None and (func := actions.get(self._formatter.action_label(alert))):
             await func()
             return
         if alert is not None and alert["kind"] == approvals.HELD_RETURN:
