@@ -55,7 +55,8 @@ def find_violation(
 ) -> Violation | None:
     signal.setitimer(signal.ITIMER_VIRTUAL, CPU_S_MAX)
     try:
-        (processes if uses_real_processes else simulation).run(scenario, print if verbose else None)
+        run = processes.run_scenario if uses_real_processes else simulation.run_scenario
+        run(scenario, print if verbose else None)
     except Violation as violation:
         return violation
     except Exception as error:  # noqa: BLE001 - reported as the scenario's result

@@ -245,7 +245,7 @@ class ProcessInstallation:
             return await request_control_api(stream, path, body)
 
 
-def run(scenario: Scenario, log: Callable[[str], None] | None = None) -> None:
+def run_scenario(scenario: Scenario, log: Callable[[str], None] | None = None) -> None:
     """Run a scenario, after `enter_network_namespace`. Raises `Violation`."""
 
     async def main(directory: Path) -> Violation | None:

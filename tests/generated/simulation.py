@@ -247,10 +247,10 @@ def patched_io(simulation: Simulation, clock: trio.abc.Clock) -> Iterator[None]:
             Thread=io_doubles.ImmediateThread
         ),
         "dnslb.net.clock.StallDetector.run": staticmethod(trio.sleep_forever),
-        "dnslb.daemon.listeners.local.open_tcp": simulation.open_tcp,
-        "dnslb.daemon.listeners.raft.open_tcp": simulation.open_tcp,
-        "dnslb.sources.receiver.receiver.open_tcp": simulation.open_tcp,
-        "dnslb.daemon.listeners.local.open_unix": simulation.open_unix,
+        "dnslb.daemon.listeners.local.open_tcp_listeners": simulation.open_tcp,
+        "dnslb.daemon.listeners.raft.open_tcp_listeners": simulation.open_tcp,
+        "dnslb.sources.receiver.receiver.open_tcp_listeners": simulation.open_tcp,
+        "dnslb.daemon.listeners.local.open_unix_listener": simulation.open_unix,
         "dnslb.daemon.endpoints.kubernetes_discovery.watch.ApiSession": lambda _: (
             simulation.kubernetes
         ),

@@ -19,7 +19,7 @@ class CloudflareHarness(HostedHarness[Cloudflare]):
 
     def restart(self, **settings: Any) -> None:
         """Start with a provider that remembers nothing; ``settings`` are for its service."""
-        defaults: dict[str, Any] = {"url": f"{self.api.url}/client/v4", "token": lambda: SECRET}
+        defaults: dict[str, Any] = {"url": f"{self.api.url}/client/v4", "get_token": lambda: SECRET}
         self.provider = CloudflareProvider(CloudflareService(**defaults | settings), TOKEN.owner_id)
         assert self.provider.fence is not None
         self.fence = self.provider.fence
