@@ -283,7 +283,7 @@ def test_healthy_endpoint_outside_dns_shows_the_real_reason(
     rows = endpoint_rows(
         make_status(lb("www.example.org", primary_endpoint, ep("tcp://192.0.2.2:80")))
     )
-    rows[1].update(priority=1, published_addrs=False)
+    rows[1].update(priority=1, published=False)
     if primary_state == "up":
         rows[1]["omission"] = "standby (priority 1)"
     terminal = Terminal(width=None, colour=False, unicode=True)
