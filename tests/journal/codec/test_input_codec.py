@@ -174,7 +174,7 @@ def test_examples_cover_every_event_type() -> None:
             Report,
             (
                 "agent monitors votes arrived_mono arrived_wall reasons complete age_s sent_wall "
-                "stored via expiring cut_off origins"
+                "stored via cert_expiries is_cut_off origins"
             ),
         ),
         (
@@ -186,11 +186,11 @@ def test_examples_cover_every_event_type() -> None:
         ),
         (RRset, "key ttl values basis"),
         (WriteReceipt, "rrsets basis notices proxied attributes"),
-        (WriteOutcome, "plan result took_s exceptions"),
-        # "queried" is not written: it affects only the wording of a log entry.
+        (WriteOutcome, "plan result took_s failure_groups"),
+        # "queried_servers" is not written: it affects only the wording of a log entry.
         (
             VerificationReport,
-            "zone seen lagging unverified unasked answered silent not_serving queried",
+            "zone seen lagging unverified unasked served_ips silent not_serving queried_servers",
         ),
     ],
 )

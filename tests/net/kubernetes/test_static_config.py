@@ -47,7 +47,7 @@ def test_connections_with_static_credentials_do_not_import_the_package(
         "import sys, pathlib\n"
         "from dnslb.net.kubernetes.connection import ApiServerConnection\n"
         "pod, config = map(pathlib.Path, sys.argv[1:])\n"
-        "print(ApiServerConnection(None, pod).server, ApiServerConnection(config).server)\n"
+        "print(ApiServerConnection(None, pod).server_url, ApiServerConnection(config).server_url)\n"
         "print('kubernetes' in sys.modules)"
     )
     command = [
