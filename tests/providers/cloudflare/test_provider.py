@@ -289,7 +289,7 @@ async def test_missing_permissions_are_named(backend: CloudflareHarness, api: Cl
     api.may_list_zones, api.is_read_only = False, True
     with pytest.raises(ProviderRefusal, match=r"Zone:Zone:Read, or .* in cloudflare-zones"):
         await backend.provider.find_zone(WWW)
-    backend.restart(zone_ids={ZONE: ZONE_ID})
+    backend.restart(zone_ids_by_name={ZONE: ZONE_ID})
     with pytest.raises(ProviderRefusal, match=f"Zone:DNS:Edit for {ZONE}"):
         await backend.provider.rehearse(ZONE, [WWW])
     api.is_read_only = False
@@ -304,7 +304,7 @@ async def test_id_of_another_zone_is_refused(
     backend: CloudflareHarness, api: Cloudflare, may_list_zones: bool
 ) -> None:
     api.may_list_zones = may_list_zones
-    backend.restart(zone_ids={"example.net": ZONE_ID})
+    backend.restart(zone_ids_by_name={"example.net": ZONE_ID})
     with pytest.raises(ProviderRefusal, match=r"belongs to a zone other than example\.net"):
         await backend.provider.find_zone("www.example.net")
 
@@ -316,7 +316,7 @@ async def test_internationalized_names_are_found_in_their_unicode_form(
     zone, name = "xn--bcher-kva.example", "xn--strae-oqa.xn--bcher-kva.example"
     api.zones, api.records_by_id = [{"id": ZONE_ID, "name": "bücher.example"}], {}
     api.add("straße.bücher.example", IP_1)
-    backend.restart(zone_ids=zone_ids)
+    backend.restart(zone_ids_by_name=zone_ids)
     assert await backend.provider.find_zone(name) == zone
     assert list((await backend.provider.read(zone, frozenset({name}))).rrsets) == [(name, "A")]
 
@@ -411,7 +411,7 @@ async def test_token_is_in_no_dump_or_error(backend: CloudflareHarness, api: Clo
 async def test_stale_zone_id_affects_only_its_own_zone(
     backend: CloudflareHarness, api: Cloudflare
 ) -> None:
-    backend.restart(zone_ids={"example.net": "c" * 32, ZONE: ZONE_ID})
+    backend.restart(zone_ids_by_name={"example.net": "c" * 32, ZONE: ZONE_ID})
     assert await backend.provider.find_zone(WWW) == ZONE
     await backend.publish(WWW, IP_1)
     assert list(api.fields_at(WWW)) == [IP_1]

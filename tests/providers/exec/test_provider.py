@@ -229,7 +229,7 @@ def test_server_that_a_set_starts_keeps_its_output_after_dnslb_has_exited(tmp_pa
     python_script = """if True:
         import sys, trio
         from dnslb.providers.exec.command import DnsCommand
-        sys.exit(trio.run(DnsCommand(sys.argv[1]).run, ["set"]).code != 0)"""
+        sys.exit(trio.run(DnsCommand(sys.argv[1]).run, ["set"]).exit_code != 0)"""
     subprocess.run([sys.executable, "-c", python_script, shell_command(server_script)], check=True)
     start_fifo.write_text("\n")
     assert done_fifo.read_text() == "0\n"
