@@ -143,6 +143,12 @@ class RandomWalk(DeferredControllerSim):
     def record_failures(self) -> None:
         self.ever_published.update(*(values for _, values in self.records.values()))
         for lb in self.settings.by_name.values():
+            # A failback ends when the address is in DNS without a standby beside it.
+            _, values = self.records.get(RRsetKey(lb.name, "A"), (0, ()))
+            if len({e.priority for e in lb.endpoints if e.address in values}) == 1:
+                self.ips_failed_after_publication.difference_update(
+                    a for a in values if a in lb.addresses and self.health_state(lb, a) == "up"
+                )
             addresses = self.ever_published.intersection(lb.addresses)
             self.ips_failed_after_publication |= {
                 a for a in addresses if self.health_state(lb, a) == "down"
