@@ -69,14 +69,16 @@ class Failback:
     the guard's stored state.
     """
 
-    __slots__ = ("_bad_ips", "_published_addrs", "_unwritten_failbacks")
+    __slots__ = ("_bad_ips", "_published_addrs", "_selected_addrs", "_unwritten_failbacks")
 
     def __init__(self) -> None:
         # The configured addresses that are or have been in DNS.
         self._published_addrs: tuple[str, ...] = ()
         # Those of them that have failed, until they have recovered and their standbys have left.
         self._bad_ips = NO_ADDRESSES
-        # The addresses that were selected meanwhile and are not in DNS. A write may still add them.
+        # The addresses that were selected meanwhile. No failover added any other standby.
+        self._selected_addrs: Collection[str] = ()
+        # Those of them that are not in DNS. A write may still add them.
         self._unwritten_failbacks = NO_ADDRESSES
 
     def record_failures(self, health: BalancerHealth, context: EvaluationContext) -> None:
@@ -89,20 +91,24 @@ class Failback:
         self._bad_ips = frozenset(addrs & bad_ips.union(self._bad_ips, outage_ips)) or NO_ADDRESSES
 
     def find_relieved(
-        self, candidates: Sequence[AddressCandidate], desired: Iterable[str], forced: Iterable[str]
+        self, candidates: Sequence[AddressCandidate], desired: Sequence[str], forced: Iterable[str]
     ) -> frozenset[str]:
         """Return the healthy standbys in DNS that a recovered, preferred address replaces.
 
         The ``forced`` addresses count as healthy, but have not recovered.
         """
         if not self._bad_ips:
-            self._unwritten_failbacks = NO_ADDRESSES
+            self._selected_addrs, self._unwritten_failbacks = desired, NO_ADDRESSES
             return NO_ADDRESSES
         healthy, selected = [c for c in candidates if c.state == "healthy"], set(desired)
         recovered_addrs = self._bad_ips.intersection(c.address for c in healthy).difference(forced)
         failing_back = recovered_addrs & selected
         priority = min((c.priority for c in healthy if c.address in failing_back), default=math.inf)
         standbys = {c.address for c in healthy if c.is_in_dns and c.priority > priority} - selected
+        # A new process assumes that its predecessor selected what is in DNS.
+        previously_selected = set(self._selected_addrs or standbys)
+        self._selected_addrs = selected | (previously_selected & {c.address for c in candidates})
+        standbys &= previously_selected
         absent_ips = (c.address for c in healthy if not c.is_in_dns)
         self._unwritten_failbacks = (self._unwritten_failbacks | selected).intersection(absent_ips)
         has_standbys = standbys or self._unwritten_failbacks - selected

@@ -91,6 +91,22 @@ def test_standbys_count_if_the_primary_is_only_forced_up() -> None:
     assert len(sim.held_ids()) == 5
 
 
+def test_standby_that_an_external_edit_added_counts() -> None:
+    endpoints = [endpoint(f"tcp://{ip}:80", priority=int(ip == IP_C)) for ip in (IP_A, IP_B, IP_C)]
+    sim = start_sim(settings(balancer(NAMES[0], *endpoints)))
+    sim.vote_all({IP_A: "down"})
+    assert sim.command("pause").ok
+    sim.publish(NAMES[0], IP_B, IP_C)
+    sim.wait(400)
+    sim.vote_all({IP_A: "up"})
+    assert sim.command("resume").ok
+    sim.wait(5)
+    assert sim.dns(NAMES[0]) == (IP_A, IP_B)
+    window = sim.state.checkpoint.guard.window
+    assert window is not None
+    assert window.withdrawn == {(NAMES[0], IP_C)}
+
+
 def test_standby_of_unknown_health_counts() -> None:
     sim = failed_over_sim(tiered_settings(IP_A, IP_B))
     sim.wait(70)
