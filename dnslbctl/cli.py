@@ -450,9 +450,9 @@ def _validate_command_options(spec: CommandSpec, options: dict[str, str]) -> Non
             )
         for choice in split_commas(options.get(option.name, "")) if option.choices else ():
             if choice not in option.choices:
-                choices = join_words(option.choices, "or")
+                choices_text = join_words(option.choices, "or")
                 raise UsageError(
-                    f"{option.name}: invalid value {choice!r}; expected {choices}", spec.name
+                    f"{option.name}: invalid value {choice!r}; expected {choices_text}", spec.name
                 )
 
 

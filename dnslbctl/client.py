@@ -283,8 +283,8 @@ class Client:
         status_line = stream.readline(LINE_BYTES_MAX)
         if not status_line or status_line.startswith(TLS_ALERT):
             raise Broken(self.path, self.mute)
-        parts = status_line.decode("latin-1").split(" ", 2)
-        if not status_line.startswith(b"HTTP/1.") or len(parts) < 2 or not parts[1].isdecimal():
+        fields = status_line.decode("latin-1").split(" ", 2)
+        if not status_line.startswith(b"HTTP/1.") or len(fields) < 2 or not fields[1].isdecimal():
             raise Broken(self.path, "sent a response that is not HTTP")
         headers = {}
         for _ in range(HEAD_LINES_MAX):
@@ -294,9 +294,9 @@ class Client:
             name, _, value = line.partition(":")
             headers[name.strip().lower()] = value.strip()
         has_api_headers = {VERSION_HEADER.lower(), TIME_HEADER.lower()} <= {*headers}
-        if parts[1] in ("200", "404") and not has_api_headers:
+        if fields[1] in ("200", "404") and not has_api_headers:
             raise Broken(self.path, self.stranger)
-        return int(parts[1]), headers
+        return int(fields[1]), headers
 
     def broken(self, error: OSError, limit_s: float) -> Unreached:
         """Return the exception to raise when an established connection fails."""
@@ -551,8 +551,8 @@ def _to_ascii(host: str) -> str:
 
 def query(**fields: str | None) -> str:
     """Build the query string `?name=value&...` from the fields that are not None."""
-    parts = [f"{name}={quote(value)}" for name, value in fields.items() if value is not None]
-    return f"?{'&'.join(parts)}" if parts else ""
+    params = [f"{name}={quote(value)}" for name, value in fields.items() if value is not None]
+    return f"?{'&'.join(params)}" if params else ""
 
 
 def quote(text: str) -> str:

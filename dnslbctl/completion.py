@@ -77,8 +77,8 @@ def complete_words(words: Sequence[str], connect: Callable[[Mapping[str, str]], 
         if option is None:
             return []
 
-    def api_get(target: str) -> Reply:
-        return connect(command_line.option_values)(target)
+    def api_get(api_path: str) -> Reply:
+        return connect(command_line.option_values)(api_path)
 
     if option is None:
         help_by_candidate = _arg_candidates(command_line, word, api_get)

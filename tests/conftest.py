@@ -54,9 +54,9 @@ def _restore_logging() -> Iterator[None]:
         (logger, logger.handlers[:], logger.level, logger.propagate)
         for logger in map(logging.getLogger, logger_names)
     ]
-    raise_exceptions = logging.raiseExceptions
+    old_raise_exceptions = logging.raiseExceptions
     yield
-    logging.raiseExceptions = raise_exceptions
+    logging.raiseExceptions = old_raise_exceptions
     for logger, handlers, level, propagate in logger_states:
         logger.handlers[:], logger.propagate = handlers, propagate
         if logger.level != level:

@@ -63,10 +63,10 @@ def broken_contracts(directories: Iterable[Path]) -> dict[str, set[str]]:
     broken_by_tree = {}
     for directory in directories:
         output = (directory / "output").read_text()
-        labels = {name: f"{CONTRACTS_BY_ID[name]['name']} " for name in CONTRACTS_BY_ID}
-        assert all(label in output for label in labels.values()), output
+        label_by_contract = {name: f"{CONTRACTS_BY_ID[name]['name']} " for name in CONTRACTS_BY_ID}
+        assert all(label in output for label in label_by_contract.values()), output
         broken_by_tree[directory.name] = {
-            name for name in CONTRACTS_BY_ID if f"{labels[name]}BROKEN" in output
+            name for name in CONTRACTS_BY_ID if f"{label_by_contract[name]}BROKEN" in output
         }
     return broken_by_tree
 
@@ -147,22 +147,24 @@ def test_forbidden_imports_break_their_contract_and_allowed_ones_do_not(tmp_path
     """Each tree violates each contract once, so that a few trees cover all cases."""
     files_by_tree: dict[str, dict[str, str]] = {"liberties": ALLOWED_IMPORTS}
     expected_by_tree: dict[str, set[str]] = {"liberties": set()}
-    counts = Counter[str]()
-    for contract, path, text in VIOLATIONS:
-        counts[contract] += 1
-        name = f"breaches {counts[contract]}"
-        files_by_tree.setdefault(name, {})[path.replace("bad", f"bad_{counts.total()}")] = text
-        expected_by_tree.setdefault(name, set()).add(contract)
-        if contract == "no-circles":
+    count_by_contract = Counter[str]()
+    for contract_id, path, text in VIOLATIONS:
+        count_by_contract[contract_id] += 1
+        name = f"breaches {count_by_contract[contract_id]}"
+        files_by_tree.setdefault(name, {})[
+            path.replace("bad", f"bad_{count_by_contract.total()}")
+        ] = text
+        expected_by_tree.setdefault(name, set()).add(contract_id)
+        if contract_id == "no-circles":
             package = path.rpartition("/")[0]
-            module = f"{package.replace('/', '.')}.bad_{counts.total()}"
+            module = f"{package.replace('/', '.')}.bad_{count_by_contract.total()}"
             files_by_tree[name][f"{package}/other.py"] = f"import {module}"
     trees = [make_tree(tmp_path / name, tree_files) for name, tree_files in files_by_tree.items()]
     assert broken_contracts(trees) == expected_by_tree
 
 
 def test_every_contract_can_fail() -> None:
-    assert {contract for contract, _, _ in VIOLATIONS} == set(CONTRACTS_BY_ID)
+    assert {contract_id for contract_id, _, _ in VIOLATIONS} == set(CONTRACTS_BY_ID)
 
 
 # ----------------------------------------------------------------------------- the import graph
@@ -354,11 +356,11 @@ def test_raft_member_does_not_load_statistics() -> None:
 def test_kubernetes_package_is_not_imported_until_connecting() -> None:
     """It takes a fifth of a second, so even a daemon of this mode imports it in a thread."""
     electors = ("singleton", "raft.elector", "kubernetes.client")
-    imports = "; ".join(f"import dnslb.election.{elector}" for elector in electors)
+    elector_imports = "; ".join(f"import dnslb.election.{elector}" for elector in electors)
     coordinator_imports = (
         "import dnslb.daemon.coordinators.raft, dnslb.daemon.coordinators.kubernetes"
     )
-    modules = modules_loaded_by("-c", f"{coordinator_imports}; {imports}")
+    modules = modules_loaded_by("-c", f"{coordinator_imports}; {elector_imports}")
     assert "dnslb.election.kubernetes.client" in modules
     heavy_packages = {"kubernetes", "urllib3", "requests", "pydantic", "aiohttp", "yaml"}
     # A quarter of what a member of a cluster would take to start.

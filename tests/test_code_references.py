@@ -18,11 +18,11 @@ SOURCES = sorted(
 )
 PYTHON_FILES = [*SOURCES, *(ROOT / "tests").rglob("*.py"), *(ROOT / "docs").rglob("*.py")]
 SUBPACKAGE_PATTERN = "|".join(
-    p.name for p in (ROOT / "dnslb").iterdir() if p.is_dir() and p.name[0] != "_"
+    path.name for path in (ROOT / "dnslb").iterdir() if path.is_dir() and path.name[0] != "_"
 )
-CODE_SPAN = re.compile(r"`([^`\n]+)`")
+CODE_SPAN_PATTERN = re.compile(r"`([^`\n]+)`")
 PATH = re.compile(rf"[\w/]*\w\.py|(?:dnslb|dnslbctl|{SUBPACKAGE_PATTERN})(?:/\w+)+")
-CLASS_REFERENCE = re.compile(r"(?P<name>(?:[A-Z][a-z0-9]+)+)(?:\.(?P<member>\w+))?")
+CLASS_PATTERN = re.compile(r"(?P<name>(?:[A-Z][a-z0-9]+)+)(?:\.(?P<member>\w+))?")
 MODULE_PATTERN = re.compile(r"dnslb(?:ctl)?(?:\.\w+)+")
 EXTERNAL_NAMES = {
     *("Expires", "Healthy", "Port", "Time"),  # the Go programs' JSON
@@ -41,8 +41,8 @@ ALERT_RULE_NAMES = set(
 def path_suffixes() -> set[str]:
     """Return each ending of the paths of Python files and directories."""
     files = [path.relative_to(ROOT) for path in PYTHON_FILES]
-    paths = {path.parts for file in files for path in (file, *file.parents)}
-    return {"/".join(parts[start:]) for parts in paths for start in range(len(parts))}
+    split_paths = {path.parts for file in files for path in (file, *file.parents)}
+    return {"/".join(parts[start:]) for parts in split_paths for start in range(len(parts))}
 
 
 @cache
@@ -69,8 +69,8 @@ def module_exists(dotted_name: str) -> bool:
     """Return whether ``dotted_name`` is a module, or a name that a module defines or imports."""
     parts = dotted_name.split(".")
     for end in range(len(parts), 0, -1):
-        base = ROOT.joinpath(*parts[:end])
-        for file in (base.with_suffix(".py"), base / "__init__.py"):
+        module_path = ROOT.joinpath(*parts[:end])
+        for file in (module_path.with_suffix(".py"), module_path / "__init__.py"):
             if file.exists():
                 text = file.read_text()
                 return all(re.search(rf"\b{name}\b", text) for name in parts[end:])
@@ -78,11 +78,11 @@ def module_exists(dotted_name: str) -> bool:
 
 
 def broken_references(text: str) -> list[str]:
-    code_spans = CODE_SPAN.findall(text)
+    code_spans = CODE_SPAN_PATTERN.findall(text)
     missing_names = [
         span for span in code_spans if PATH.fullmatch(span) and span not in path_suffixes()
     ]
-    class_matches = filter(None, map(CLASS_REFERENCE.fullmatch, code_spans))
+    class_matches = filter(None, map(CLASS_PATTERN.fullmatch, code_spans))
     missing_names += [
         match[0] for match in class_matches if not class_exists(match["name"], match["member"])
     ]
@@ -96,7 +96,7 @@ def test_files_and_classes_that_a_page_names_exist(page: Path):
 
 def test_missing_file_class_and_method_are_found():
     text = "`decide/gone.py`, `decide/gone`, `GoneClass`, `Controller.gone`, `Controller.deadline`"
-    assert broken_references(text) == CODE_SPAN.findall(text)[:-1]
+    assert broken_references(text) == CODE_SPAN_PATTERN.findall(text)[:-1]
 
 
 def test_modules_that_the_source_names_exist():

@@ -17,7 +17,7 @@ from tests.tidy import ROOT
 DOCUMENTS = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")])
 TESTS = {path: path.read_text() for path in (ROOT / "tests").rglob("test_*.py")}
 LINK_PATTERN = re.compile(r"\]\(([^)#:\s]+)(?:#[^)]*)?\)")
-CODE_SPAN = re.compile(r"`([^`\n]+)`")
+CODE_SPAN_PATTERN = re.compile(r"`([^`\n]+)`")
 METRIC_PATTERN = re.compile(r"(?:dnslb|etcdcontroller|dnscontroller)_[a-z_]*[a-z]")
 
 
@@ -51,7 +51,7 @@ def test_links_lead_to_headings_that_exist(document: Path) -> None:
 @pytest.mark.parametrize("document", DOCUMENTS, ids=relative_path)
 def test_referenced_paths_tests_and_metrics_exist(document: Path) -> None:
     metrics_page = (ROOT / "docs/reference/metrics.md").read_text()
-    code_spans = CODE_SPAN.findall(document.read_text())
+    code_spans = CODE_SPAN_PATTERN.findall(document.read_text())
     paths = [span for span in code_spans if re.fullmatch(r"tests/[\w/.*]+", span)]
     tests = [span for span in code_spans if re.fullmatch(r"test_\w+(\.py)?", span)]
     metrics = [span for span in code_spans if METRIC_PATTERN.fullmatch(span)]
@@ -77,7 +77,9 @@ def is_existing_test(name: str) -> bool:
 def test_every_scenario_named_in_dangerous_cases_exists() -> None:
     text = (ROOT / "docs/internals/dangerous-cases.md").read_text()
     name_lists = re.findall(r"scenarios? ((?:`[a-z-]+\*?`(?:, )?)+)", text)
-    names = [scenario for name_list in name_lists for scenario in CODE_SPAN.findall(name_list)]
+    names = [
+        scenario for name_list in name_lists for scenario in CODE_SPAN_PATTERN.findall(name_list)
+    ]
     assert len(names) > 10
     scenario_dir = ROOT / "tests/scenarios"
     assert [name for name in names if not any(scenario_dir.glob(f"{name}.txt"))] == []

@@ -92,8 +92,8 @@ def test_performance_page_has_every_row_of_the_benchmark_table() -> None:
     measurements = Measurements(
         failures_per_kind=1, restart=[(0.0, 0.0, 0.0)], cores=[0.1], resident_mb=[80]
     )
-    for kind in (KILLED_PROCESS, CLOSED_LISTENER, UNREACHABLE_HOST):
-        measurements.withdrawal_times_s_by_kind[kind].append(0.5)
+    for failure_kind in (KILLED_PROCESS, CLOSED_LISTENER, UNREACHABLE_HOST):
+        measurements.withdrawal_times_s_by_kind[failure_kind].append(0.5)
     table = as_markdown(list(table_rows({"dnslb + BIND": measurements.to_json()})))
     page = (ROOT / "docs/reference/performance.md").read_text()
     labels = [line.split(" | ")[0] for line in table.splitlines()[2:]]
@@ -105,8 +105,8 @@ def test_performance_page_has_every_row_of_the_benchmark_table() -> None:
 def test_benchmark_measures_the_installed_programs() -> None:
     command = [sys.executable, ROOT / "tests/bench/peers", "--rounds=2", "--interval=1", "--json"]
     result = subprocess.run(command, stdout=subprocess.PIPE, check=True, timeout=250)
-    (interval,) = json.loads(result.stdout)["intervals"]
-    dnslb_results = interval["programs"]["dnslb + BIND"]
+    (interval_results,) = json.loads(result.stdout)["intervals"]
+    dnslb_results = interval_results["programs"]["dnslb + BIND"]
     assert dnslb_results["deaths"] >= 40
     assert dnslb_results["never_left_dns"] == 0
     assert dnslb_results["answers_without_a_healthy_address"] == 0

@@ -123,8 +123,8 @@ def test_slow_tests_are_selected_by_their_option_or_a_path(
     machine: FakeMachine, arguments: list[str], expected_options: str
 ) -> None:
     # This Python refuses pytest's options, so the run ends with a message that quotes them.
-    refusal = 'case "$*" in *--markers*) echo "pytest: error: $*"; exit;; esac'
-    machine.add_program("refusing", f"{refusal}\n{BARE_PYTHON_SCRIPT}")
+    refusal_script = 'case "$*" in *--markers*) echo "pytest: error: $*"; exit;; esac'
+    machine.add_program("refusing", f"{refusal_script}\n{BARE_PYTHON_SCRIPT}")
     result = machine.run("-q", *arguments, DNSLB_TEST_PYTHON="refusing")
     assert f"--markers {expected_options}" in result.stderr
 

@@ -33,7 +33,7 @@ def test_copies_of_the_version_match_the_source(file_glob: str) -> None:
         for version in re.findall(PATTERN_BY_GLOB[file_glob], path.read_text())
     ]
     assert versions
-    assert [copy for copy in versions if copy[1] != __version__] == []
+    assert [occurrence for occurrence in versions if occurrence[1] != __version__] == []
 
 
 def test_changelog_starts_with_this_version_and_has_at_most_15_lines_per_release() -> None:

@@ -124,7 +124,8 @@ def _may_have_long_function(source: Source) -> bool:
     """
     open_defs: list[tuple[int, int]] = []
     definition_starts = [
-        (m.start(1) - m.start(), m.start()) for m in _DEFINITION_START.finditer(source.text)
+        (match.start(1) - match.start(), match.start())
+        for match in _DEFINITION_START.finditer(source.text)
     ]
     definition_starts.append((0, len(source.text)))
     for indent, offset in definition_starts:

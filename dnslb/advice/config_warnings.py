@@ -44,11 +44,11 @@ def find_config_warnings(
         e.address for e in lb.endpoints if lb.lacks_role_check(e.address, e.priority)
     )
     if lb.role is not None and (addrs := list(dict.fromkeys(unchecked_addresses))):
-        suffix = and_more(len(addrs) - 1)
+        more_suffix = and_more(len(addrs) - 1)
         yield ConfigWarning(
             Kind.ROLE_UNCHECKED,
             f'{lb.name} requires role = "{lb.role}", but no check verifies the role of '
-            f"{addrs[0]}{suffix}. Such an address is withdrawn if its check fails, but never "
+            f"{addrs[0]}{more_suffix}. Such an address is withdrawn if its check fails, but never "
             "added to DNS",
             "give each address a redis:// check, or remove role",
         )

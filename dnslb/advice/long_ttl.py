@@ -19,9 +19,9 @@ def long_ttl(name: str, policy: Policy, ttl: int, provider_ttl_min: int) -> Conf
     """
     if ttl <= TTL_S_MAX or (not policy.keeps_ttl and ttl <= policy.ttl):
         return None
-    effect = f"{name} has a TTL of {ttl} s, so a failover can take that long to reach clients"
+    impact_text = f"{name} has a TTL of {ttl} s, so a failover can take that long to reach clients"
     if ttl <= provider_ttl_min:
-        message = f"{effect}; the provider allows no lower TTL"
+        message = f"{impact_text}; the provider allows no lower TTL"
         return ConfigWarning(LONG_TTL, message, f"to accept this, set ttl = {ttl} in its table")
     if not policy.keeps_ttl:
         return None
@@ -29,4 +29,4 @@ def long_ttl(name: str, policy: Policy, ttl: int, provider_ttl_min: int) -> Conf
         f"to lower it, set ttl = {max(Policy().ttl, provider_ttl_min)} in its table, or at the "
         "top of the configuration file for all names"
     )
-    return ConfigWarning(LONG_TTL, effect, next_step)
+    return ConfigWarning(LONG_TTL, impact_text, next_step)

@@ -38,12 +38,12 @@ def origin_advice(origin: OriginNote, monitors: Collection[Monitor], status: int
     if origin in ("cache", "stale"):
         if not is_auto_detected or not paths or any(map(has_unique_query, paths)):
             return "exclude the checked path from caching, or check a path that is not cached"
-        tip = f'set path = "{with_unique_query(paths[0])}" to add a cache-busting query string'
+        path_tip = f'set path = "{with_unique_query(paths[0])}" to add a cache-busting query string'
         if any(map(is_options_check, monitors)):
-            return f"{tip} (OPTIONS requests are cached too)"
+            return f"{path_tip} (OPTIONS requests are cached too)"
         return (
             'set options-path = "/" to also send an OPTIONS request, which most caches forward; '
-            f"alternatively, {tip}"
+            f"alternatively, {path_tip}"
         )
     login_hint = (
         "correct the check's credentials" if any(map(_has_auth, monitors)) else LOGIN_ADVICE

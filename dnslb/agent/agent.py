@@ -58,10 +58,10 @@ class _UpstreamVotes(NamedTuple):
     """
 
 
-def _reindex(values_by_index: Mapping[int, T], indices: Sequence[int | None]) -> dict[int, T]:
+def _reindex(values_by_index: Mapping[int, T], report_idxs: Sequence[int | None]) -> dict[int, T]:
     """Convert the keys of ``values_by_index`` from a report's monitor indices to an upstream's."""
-    pairs = enumerate(indices) if values_by_index else ()
-    return {i: values_by_index[j] for i, j in pairs if j is not None and j in values_by_index}
+    index_pairs = enumerate(report_idxs) if values_by_index else ()
+    return {i: values_by_index[j] for i, j in index_pairs if j is not None and j in values_by_index}
 
 
 class UpstreamSession:
@@ -161,42 +161,44 @@ class UpstreamSession:
         if self.check_list is None or report is None:
             return False
         votes = self._votes_for_upstream(self.check_list, report)
-        prev = self._posted or _UpstreamVotes(bytes(len(self.check_list.monitors)), votes.complete)
-        return votes[:2] != prev[:2] or not votes.suspect_indices <= prev.suspect_indices
+        last_post = self._posted or _UpstreamVotes(
+            bytes(len(self.check_list.monitors)), votes.complete
+        )
+        return votes[:2] != last_post[:2] or not votes.suspect_indices <= last_post.suspect_indices
 
-    async def post(self, report: Report | None) -> None:
+    async def post_votes(self, report: Report | None) -> None:
         """Post all votes, with a blank status for each monitor that has not been checked yet.
 
         Raises `UpstreamError`.
         """
         fetched_list = self.check_list
         assert fetched_list is not None
-        snapshot = _UpstreamVotes(bytes(len(fetched_list.monitors)), False)
+        new_post = _UpstreamVotes(bytes(len(fetched_list.monitors)), False)
         indices: list[int | None] = []
         if report is not None:
-            snapshot = self._votes_for_upstream(fetched_list, report)
+            new_post = self._votes_for_upstream(fetched_list, report)
             indices = self._report_indices(fetched_list, report)
-        posted_votes = self._posted
+        last_post = self._posted
         changes = set()
-        if posted_votes is not None and posted_votes.votes != snapshot.votes:
-            vote_pairs = zip(snapshot.votes, posted_votes.votes, strict=True)
+        if last_post is not None and last_post.votes != new_post.votes:
+            vote_pairs = zip(new_post.votes, last_post.votes, strict=True)
             changes = {i for i, (vote, posted_vote) in enumerate(vote_pairs) if vote != posted_vote}
         body = write_statuses(
             fetched_list,
-            snapshot.votes,
+            new_post.votes,
             _reindex(report.reasons, indices) if report else {},
             changed_indexes=changes,
-            is_complete=snapshot.complete,
+            is_complete=new_post.complete,
             expiries_by_index=_reindex(report.cert_expiries, indices) if report else {},
             origins_by_index=_reindex(report.origins, indices) if report else {},
             has_reasons=self._list_response is not None and self._list_response.accepts_reasons,
         )
         with self._logging_failures("send reports to"):
             await self.upstream.post_statuses(body, rich=fetched_list.is_rich)
-        self._posted = snapshot
+        self._posted = new_post
         self.post_count += 1
         log.debug(
-            "%s accepted %d check results, %d changed", self.name, len(snapshot.votes), len(changes)
+            "%s accepted %d check results, %d changed", self.name, len(new_post.votes), len(changes)
         )
 
     @contextlib.contextmanager
@@ -346,12 +348,12 @@ class ResolvedUpstream:
                     await self._lookup_requested.wait()
 
     async def _run_session(
-        self, address: str, serve: Callable[[UpstreamSession], Awaitable[None]]
+        self, address: str, serve_session: Callable[[UpstreamSession], Awaitable[None]]
     ) -> None:
         session = self._sessions[address]
         try:
             with self._cancel_scopes_by_ip[address]:
-                await serve(session)
+                await serve_session(session)
         finally:
             await session.upstream.aclose()
 
@@ -374,8 +376,8 @@ class ResolvedUpstream:
             log.info("%s: reporting to %s", self.url, address)
             self._sessions[address] = self._open_session(address)
             self._cancel_scopes_by_ip[address] = trio.CancelScope()
-        previous_count, self._skipped_count = self._skipped_count, len(new_ips) - len(added_ips)
-        if self._skipped_count and self._skipped_count != previous_count:
+        prev_skipped_count, self._skipped_count = self._skipped_count, len(new_ips) - len(added_ips)
+        if self._skipped_count and self._skipped_count != prev_skipped_count:
             log.warning("%s", self._skipped_message())
         return added_ips
 
@@ -425,7 +427,7 @@ class HealthAgent:
     def __init__(
         self,
         sessions: Sequence[UpstreamSession],
-        source: ReportSource,
+        report_source: ReportSource,
         clock: Clock,
         *,
         groups: Sequence[ResolvedUpstream] = (),
@@ -438,7 +440,7 @@ class HealthAgent:
         self._sessions = tuple(sessions)
         self._recheck_if_up = recheck_if_up
         self._recheck = recheck
-        self._source = source
+        self._report_source = report_source
         self._clock = clock
         self._resolved_upstreams = tuple(groups)
         self._sync_interval_s = sync_interval_s
@@ -451,7 +453,7 @@ class HealthAgent:
     async def run(self) -> None:
         try:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._source.run, self._publish_report, self._monitors)
+                nursery.start_soon(self._report_source.run, self._publish_report, self._monitors)
                 for upstream in self._resolved_upstreams:
                     nursery.start_soon(upstream.run, partial(self._serve_with_retries, upstream))
                 if self._sessions:
@@ -473,33 +475,35 @@ class HealthAgent:
 
     # ------------------------------------------------------------------------------ which upstream
 
-    async def _serve_with_retries(self, group: ResolvedUpstream, session: UpstreamSession) -> None:
+    async def _serve_with_retries(
+        self, upstream: ResolvedUpstream, session: UpstreamSession
+    ) -> None:
         """Report to one upstream forever, retrying with back-off (mode "all")."""
         failure_count = 0
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._poll_recheck_requests, session)
             while True:
-                posts_before = session.post_count
+                initial_post_count = session.post_count
                 # The session has already logged the error.
                 with contextlib.suppress(UpstreamError):
-                    await self._serve(session)
-                group.request_lookup()
-                failure_count = failure_count + 1 if session.post_count == posts_before else 1
+                    await self._serve_session(session)
+                upstream.request_lookup()
+                failure_count = failure_count + 1 if session.post_count == initial_post_count else 1
                 await trio.sleep(BACKOFF.delay_s(failure_count, self._get_jitter()))
 
     async def _serve_with_failover(self) -> None:
         """Report to the first working upstream, and fail over to the next (mode "first")."""
-        sessions, index, failure_count = self._sessions, 0, 0
+        sessions, session_idx, failure_count = self._sessions, 0, 0
         while True:
-            session = sessions[index]
-            posts_before = session.post_count
-            failback_idx = await self._serve_until_failback(session, sessions[:index])
+            session = sessions[session_idx]
+            initial_post_count = session.post_count
+            failback_idx = await self._serve_until_failback(session, sessions[:session_idx])
             if failback_idx is not None:
                 log.info("switching back to the preferred upstream %s", sessions[failback_idx].name)
-                index, failure_count = failback_idx, 0
+                session_idx, failure_count = failback_idx, 0
                 continue
-            failure_count = failure_count + 1 if session.post_count == posts_before else 1
-            index = (index + 1) % len(sessions)
+            failure_count = failure_count + 1 if session.post_count == initial_post_count else 1
+            session_idx = (session_idx + 1) % len(sessions)
             round_count, remainder = divmod(failure_count, len(sessions))
             if round_count and not remainder:
                 await trio.sleep(BACKOFF.delay_s(round_count, self._get_jitter()))
@@ -530,13 +534,13 @@ class HealthAgent:
             if preferred_sessions:
                 nursery.start_soon(poll_preferred_upstreams)
             with contextlib.suppress(UpstreamError):
-                await self._serve(session)
+                await self._serve_session(session)
             nursery.cancel_scope.cancel()
         return failback_idx
 
     # ---------------------------------------------------------------------------- one upstream
 
-    async def _serve(self, session: UpstreamSession) -> None:
+    async def _serve_session(self, session: UpstreamSession) -> None:
         """Keep fetching the list and posting votes, until a failure raises `UpstreamError`."""
         while True:
             now_mono = self._clock.now().mono
@@ -546,7 +550,7 @@ class HealthAgent:
             revision, report = self._latest_report.revision, self._latest_report.value
             has_changes = session.has_unposted_results(report)
             if has_changes or self._clock.now().mono >= session.post_at_mono:
-                await session.post(report)
+                await session.post_votes(report)
                 session.post_at_mono = self._clock.now().mono + self._keep_alive_s
                 await trio.sleep(POST_GAP_S)
             due_at_mono = min(session.sync_at_mono, session.post_at_mono)
@@ -573,7 +577,7 @@ class HealthAgent:
                 failure_count = 0
                 if SEND_REPORT in ids:
                     session.on_upstream_restarted()
-                    self._latest_report.set(self._latest_report.value)  # Wakes `_serve`.
+                    self._latest_report.set(self._latest_report.value)  # Wakes `_serve_session`.
                 self._recheck_if_up(session.monitors_by_ids(ids))
                 forced_ids = [
                     id_.removeprefix(FORCE_PREFIX) for id_ in ids if id_.startswith(FORCE_PREFIX)

@@ -58,16 +58,16 @@ def run(argv: Sequence[str]) -> int:
     problems = ProblemCollector()
     options = read_options(argv, socket.gethostname(), problems)
     tls_context = _load_tls_files(options.tls, problems)
-    certificate = None
+    client_cert = None
     try:
-        certificate = read_client_certificate(options.client_crt, options.client_key)
+        client_cert = read_client_certificate(options.client_crt, options.client_key)
     except InvalidValue as error:
         problems.error("", str(error))
     if tls_context is None or problems.has_errors:
         return _print_errors(list(map(str, problems.problems)))
     with queued_stderr():
         _set_up_logging(options)
-        return _run_agent(options, tls_context, TrustStore(agent_certificate=certificate), problems)
+        return _run_agent(options, tls_context, TrustStore(agent_certificate=client_cert), problems)
 
 
 def _run_agent(
@@ -217,8 +217,8 @@ class _JsonFormatter(logging.Formatter):
     """Formats each log record as one JSON object, with the Go healthagent's keys."""
 
     def format(self, record: logging.LogRecord) -> str:
-        entry = {"time": _format_timestamp(record), "level": record.levelname.lower()}
-        return json.dumps({**entry, "msg": super().format(record)}, ensure_ascii=False)
+        log_fields = {"time": _format_timestamp(record), "level": record.levelname.lower()}
+        return json.dumps({**log_fields, "msg": super().format(record)}, ensure_ascii=False)
 
 
 def _format_timestamp(record: logging.LogRecord) -> str:
@@ -231,9 +231,9 @@ def _set_up_logging(options: Options) -> None:
     is_journald = is_journald_stream(handler.stream)
     formatter = _JsonFormatter() if options.json_logging else _TextFormatter(not is_journald)
     handler.setFormatter(JournaldFormatter(formatter) if is_journald else formatter)
-    root = logging.getLogger()
-    root.handlers[:] = [handler]
-    root.setLevel(logging.INFO)
+    root_logger = logging.getLogger()
+    root_logger.handlers[:] = [handler]
+    root_logger.setLevel(logging.INFO)
     logging.getLogger("dnslb").setLevel(logging.DEBUG if options.debug else logging.INFO)
     for logger_name in ("httpx", "httpcore"):
         logging.getLogger(logger_name).setLevel(logging.WARNING)

@@ -61,9 +61,9 @@ def _seconds_kind(min_s: float, max_s: float) -> ValueKind[float]:
     """Return the flag type for a duration given as a plain number of seconds, as in healthagent."""
 
     def parse(text: str) -> float:
-        if not min_s <= (value := float(text)) <= max_s:
+        if not min_s <= (seconds := float(text)) <= max_s:
             raise ValueError
-        return value
+        return seconds
 
     return ValueKind("S", f"{min_s:g} to {max_s:g} seconds", parse)
 
@@ -156,7 +156,7 @@ class Options:
         return TlsFiles(ca=self.ca, cert=self.crt, key=self.key)
 
 
-FLAGS = {flag.name: flag for flag in flags_of(Options)}
+FLAGS_BY_NAME = {flag.name: flag for flag in flags_of(Options)}
 FLAGS_ALLOWING_EMPTY = {flag.name for flag in (Options.mode, Options.metrics_address)}
 """The flags for which an empty value means the default, so that scripts can pass unset variables.
 """
@@ -178,7 +178,7 @@ HELP_PAGE = HelpPage(
     "report the results over mutual TLS. The log goes to standard error. The Go healthagent's "
     "logging flags, such as -logtostderr and -v, are accepted and ignored.",
     ("dnslb agent --upstream https://lb:8443 --ca ca.crt --crt a.crt --key a.key",),
-    tuple(FLAGS.values()),
+    tuple(FLAGS_BY_NAME.values()),
 )
 
 
@@ -187,7 +187,7 @@ def read_options(arguments: Sequence[str], host_name: str, problems: ProblemColl
 
     Invalid options keep their defaults.
     """
-    flags_by_name = read_arguments(arguments, {**FLAGS, **_IGNORED_FLAGS}, problems)
+    flags_by_name = read_arguments(arguments, {**FLAGS_BY_NAME, **_IGNORED_FLAGS}, problems)
     # A mistyped flag must not also be reported as missing.
     should_report_missing = not problems.has_errors
     flags_by_name.setdefault(Options.name.name, RawValue((host_name,), FromFlag(Options.name.name)))
@@ -198,8 +198,8 @@ def read_options(arguments: Sequence[str], host_name: str, problems: ProblemColl
         problems.error("", f"too many upstreams: got {url_count}, expected at most {UPSTREAMS_MAX}")
     values = SettingValues()
     for name, raw_value in flags_by_name.items():
-        if name in FLAGS and (raw_value.items[-1] or name not in FLAGS_ALLOWING_EMPTY):
-            read_value(FLAGS[name], raw_value, values, {}, problems)
+        if name in FLAGS_BY_NAME and (raw_value.items[-1] or name not in FLAGS_ALLOWING_EMPTY):
+            read_value(FLAGS_BY_NAME[name], raw_value, values, {}, problems)
     for flag, description in _FILE_FLAGS:
         if should_report_missing and not values.is_given(flag):
             problems.error("", f"missing {description}: expected --{flag.name} FILE")

@@ -95,7 +95,7 @@ class Upstream:
         self._agent_name = agent_name
         self._get_tls = get_tls_context
         self._timeout_s = timeout_s
-        self._timeouts = 0
+        self._timeout_count = 0
         self._http_client = HttpClient(has_client_cert=True, idle_s_max=IDLE_TIMEOUT_S)
 
     async def fetch_monitors(self) -> MonitorListResponse:
@@ -145,7 +145,9 @@ class Upstream:
     ) -> ClientResponse:
         """Send a request and return its successful response, or raise `UpstreamError`."""
         await self._http_client.set_tls_context(self._get_tls())
-        timeout_s = self._timeout_s + EXTRA_TIMEOUT_S[min(self._timeouts, len(EXTRA_TIMEOUT_S) - 1)]
+        timeout_s = (
+            self._timeout_s + EXTRA_TIMEOUT_S[min(self._timeout_count, len(EXTRA_TIMEOUT_S) - 1)]
+        )
         try:
             request = self._http_client.build_request(
                 method,
@@ -158,24 +160,24 @@ class Upstream:
                 request, s_max=timeout_s, bytes_max=RESPONSE_BYTES_MAX, may_repeat=True
             )
         except ResponseTooLarge as failure:
-            self._timeouts = 0
+            self._timeout_count = 0
             message = f"{self.name}: the response is larger than {RESPONSE_BYTES_MAX} bytes"
             raise UpstreamError(message, was_reached=True) from failure
         except HttpFailure as failure:
-            self._timeouts += isinstance(failure, ResponseTimeout)
+            self._timeout_count += isinstance(failure, ResponseTimeout)
             reason = str(failure)
             if is_from_untrusted_ca(failure):
                 reason = "the server's certificate was not issued by the CA in --ca"
             raise UpstreamError(f"{self.name}: {reason}") from failure
-        self._timeouts = 0
+        self._timeout_count = 0
         self._raise_for_status(response)
         return response
 
     def _raise_for_status(self, reply: ClientResponse) -> None:
         if 200 <= reply.status <= 299:
             return
-        detail = bounded_message(reply.body[:1000].decode("utf-8", "replace")).rstrip(".")
-        response = f'HTTP {reply.status}, "{detail}"' if detail else f"HTTP {reply.status}"
+        body_text = bounded_message(reply.body[:1000].decode("utf-8", "replace")).rstrip(".")
+        response = f'HTTP {reply.status}, "{body_text}"' if body_text else f"HTTP {reply.status}"
         msg = {
             403: f"the server rejected agent {self._agent_name!r} ({response})",
             429: f"the server's rate limit was exceeded ({response})",

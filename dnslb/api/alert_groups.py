@@ -25,13 +25,15 @@ _REPEATED = ("name", "change", "override", "zone")
 def grouped(rows: Iterable[messages.Attention]) -> list[messages.Attention]:
     """Replace each group of similar alerts by one that takes the place and key of its first."""
     rows = list(rows)
-    index: dict[tuple[str, str], dict[str, list[messages.Attention]]] = {}
+    by_kind: dict[tuple[str, str], dict[str, list[messages.Attention]]] = {}
     for alert in rows:
         default_cause = "" if entry_of(alert["kind"]).scope in _REPEATED else alert["subject"]
         cause = alert.get("group", {}).get("cause", default_cause)
-        index.setdefault((alert["kind"], alert["severity"]), {}).setdefault(cause, []).append(alert)
+        by_kind.setdefault((alert["kind"], alert["severity"]), {}).setdefault(cause, []).append(
+            alert
+        )
     alerts_by_id: dict[int, messages.Attention] = {}
-    for by_cause in index.values():
+    for by_cause in by_kind.values():
         groups = list(by_cause.values())
         if len(groups) > _CAUSES_MAX or any(a["subject"] == MORE for g in groups for a in g):
             groups = [[alert for group in groups for alert in group]]

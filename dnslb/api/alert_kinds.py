@@ -23,9 +23,9 @@ class Kind(StrEnum):
 
     entry: Entry
 
-    def __new__(cls, *fields: Any) -> Self:
-        kind = str.__new__(cls, fields[0])
-        kind._value_, kind.entry = fields[0], Entry(*fields)
+    def __new__(cls, *entry_fields: Any) -> Self:
+        kind = str.__new__(cls, entry_fields[0])
+        kind._value_, kind.entry = entry_fields[0], Entry(*entry_fields)
         return kind
 
     def __repr__(self) -> str:

@@ -68,8 +68,8 @@ def outage_subject(subject: str, severity: str, names: Sequence[str]) -> str:
     if not names:
         return address
     # The alert may mention only the first few of many names, so their number is not known.
-    name_list = " and ".join(names) if len(names) <= _NAMES_MAX else f"{names[0]} and other names"
-    return name_list if severity == "critical" or not address else f"{address} in {name_list}"
+    names_text = " and ".join(names) if len(names) <= _NAMES_MAX else f"{names[0]} and other names"
+    return names_text if severity == "critical" or not address else f"{address} in {names_text}"
 
 
 def alert_label(kind: str, severity: str, shown_subject: str) -> str:

@@ -64,10 +64,10 @@ def from_time(text: str) -> float:
     try:
         if (match := re.fullmatch(_TIME, text)) is None:
             raise ValueError
-        year, month, day, clock, sign, hours, minutes = match.groups("0")
+        year, month, day, clock, sign, offset_hours, offset_mins = match.groups("0")
         cycle_count, years_into_cycle = divmod(int(year) - _EPOCH.year, _CYCLE_YEARS)
         date = datetime(_EPOCH.year + years_into_cycle, int(month), int(day), tzinfo=UTC)
-        offset_s = (int(hours) * 3600 + int(minutes) * 60) * (-1 if sign == "-" else 1)
+        offset_s = (int(offset_hours) * 3600 + int(offset_mins) * 60) * (-1 if sign == "-" else 1)
         return date.timestamp() + cycle_count * _CYCLE_S + to_second_of_day(clock) - offset_s
     except ValueError:
         raise Malformed(

@@ -29,7 +29,9 @@ def run(argv: Sequence[str]) -> int:
             "the only subcommand of 'dnslb config' is "
             f"convert{f', not {action[:80]!r}' if action else ''}\nusage: {USAGE}"
         )
-    arguments = parse_arguments(action_args, (OUT_FLAG, CONVERT_OWNER_FLAG), USAGE, of_daemon=False)
+    arguments = parse_arguments(
+        action_args, (OUT_FLAG, CONVERT_OWNER_FLAG), USAGE, takes_daemon_flags=False
+    )
     arguments.reject_repeated_options()
     yaml_config = read_yaml(arguments.single_positional("file", USAGE))
     if isinstance(yaml_config, Problem):

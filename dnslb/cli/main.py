@@ -170,8 +170,8 @@ def _dispatch(argv: list[str]) -> int:
             hint = f"; did you mean dnslbctl {command}?"
         elif command.endswith(".toml"):
             hint = f"; to run the daemon with that file, use dnslb run --config {command}"
-        suffix = "" if "@" in command else f" {command[:80]!r}"  # A URL may contain a password.
-        raise DnslbError(f"unknown command{suffix}{hint}")
+        quoted_cmd = "" if "@" in command else f" {command[:80]!r}"  # A URL may contain a password.
+        raise DnslbError(f"unknown command{quoted_cmd}{hint}")
     module_name = COMMAND_MODULES[command]
     return _run_daemon(argv[1:]) if module_name is None else _import_command(module_name)(argv[1:])
 

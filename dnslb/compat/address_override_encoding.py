@@ -14,11 +14,11 @@ from dataclasses import replace
 
 from dnslb.model.operator_commands import Override
 
-_TARGET = r"[a-z0-9_.-]+\."
-_ADDRESS = re.compile(rf"[0-9a-f.:]+|{_TARGET}")
+_FQDN = r"[a-z0-9_.-]+\."
+_ADDRESS = re.compile(rf"[0-9a-f.:]+|{_FQDN}")
 _CNAME_ID_PREFIX = "http://0.0.0.0:1/cname/"
 _ADDRESS_ID_PATTERN = re.compile(
-    rf"none://\[?([0-9a-f.:]+?|{_TARGET})\]?:1|{re.escape(_CNAME_ID_PREFIX)}({_TARGET})"
+    rf"none://\[?([0-9a-f.:]+?|{_FQDN})\]?:1|{re.escape(_CNAME_ID_PREFIX)}({_FQDN})"
 )
 
 
@@ -35,7 +35,7 @@ def encode_subject(subject: str) -> str:
 
 def encode_stored_subject(subject: str) -> str:
     """Encode an override's subject as an endpoint id that every release can parse."""
-    return _CNAME_ID_PREFIX + subject if re.fullmatch(_TARGET, subject) else encode_subject(subject)
+    return _CNAME_ID_PREFIX + subject if re.fullmatch(_FQDN, subject) else encode_subject(subject)
 
 
 def decode_subject(endpoint_id: str) -> str:

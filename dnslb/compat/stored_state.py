@@ -115,8 +115,8 @@ def encode_guard(guard: GuardMemory) -> StoredGuard:
 
 
 def encode_decisions(decisions: RecordDecisions) -> StoredDecisions:
-    destinations = encode_places(decisions.places, decisions.naming)
-    return StoredDecisions(decisions.owned, encode_guard(decisions.guard), destinations)
+    encoded_places = encode_places(decisions.places, decisions.naming)
+    return StoredDecisions(decisions.owned, encode_guard(decisions.guard), encoded_places)
 
 
 def decode_decisions(decisions: StoredDecisions) -> RecordDecisions:

@@ -67,7 +67,7 @@ def load_config(
     loadbalancers, name_tables, errors = _read_names(values, environ, problems, tolerant=is_startup)
     lbs_and_templates = (*loadbalancers, *(lb for table in name_tables for lb in table.templates))
     guard, octodns = _read_guard_and_octodns(values, environ, problems)
-    notify = _read_notify(values, environ, problems)
+    notify = _read_notify_config(values, environ, problems)
     provider_tables = read_providers(values, lbs_and_templates, environ, problems)
     validate_settings(values, lbs_and_templates, problems, has_tables=bool(provider_tables))
     if POD_MARKER_VARIABLE in environ and not values.is_given(Config.election):
@@ -195,7 +195,7 @@ def _read_guard_and_octodns(
     return guard, octodns_table
 
 
-def _read_notify(
+def _read_notify_config(
     values: SettingValues, environ: Mapping[str, str], problems: ProblemCollector
 ) -> NotifyConfig | None:
     document = values.document
@@ -206,7 +206,7 @@ def _read_notify(
 
 
 def _build_config(
-    v: SettingValues,
+    values: SettingValues,
     loadbalancers: tuple[LoadBalancer, ...],
     guard: GuardSettings,
     provider: ProviderParts,
@@ -215,30 +215,33 @@ def _build_config(
     problems: ProblemCollector,
 ) -> Config:
     """Build the `Config` from validated values; all required settings are known to be present."""
-    election, instance_id = v[Config.election], v[Config.instance_id]
-    raft = _raft_config(v) if election == "raft" else None
-    secrets = [*provider.secrets, v[EtcdConfig.password], *health_check_secrets(loadbalancers)]
+    election, instance_id = values[Config.election], values[Config.instance_id]
+    raft = _raft_config(values) if election == "raft" else None
+    secrets = [*provider.secrets, values[EtcdConfig.password], *health_check_secrets(loadbalancers)]
     if notify is not None:
         secrets += notify.secrets
     for secret in secrets:
         if secret is not None and secret.file is not None:
             problems.record_path(f"file:{secret.file}", secret.file)
-    return v.build_section(
+    return values.build_section(
         Config,
         loadbalancers=tuple(lb for lb in loadbalancers if not lb.table),
         guard=guard,
-        agents=v[Config.agents] or (() if raft else (instance_id,)),
-        is_port_explicit=v.is_given(Config.port),
-        control_socket=v.get(Config.control_socket) or default_control_socket(instance_id, environ),
-        state_dir=raft.directory if raft else v.get(Config.state_dir) or default_state_dir(environ),
-        etcd=v.build_section(EtcdConfig) if v[EtcdConfig.urls] else None,
-        healthd=_healthd_config(v, raft) if v.get(HealthdConfig.listen) else None,
+        agents=values[Config.agents] or (() if raft else (instance_id,)),
+        is_port_explicit=values.is_given(Config.port),
+        control_socket=values.get(Config.control_socket)
+        or default_control_socket(instance_id, environ),
+        state_dir=raft.directory
+        if raft
+        else values.get(Config.state_dir) or default_state_dir(environ),
+        etcd=values.build_section(EtcdConfig) if values[EtcdConfig.urls] else None,
+        healthd=_healthd_config(values, raft) if values.get(HealthdConfig.listen) else None,
         raft=raft,
-        kubernetes=v.build_section(KubernetesConfig) if election == "k8s" else None,
+        kubernetes=values.build_section(KubernetesConfig) if election == "k8s" else None,
         notify=notify,
         warnings=problems.warnings,
         secrets=tuple(secret for secret in secrets if secret is not None),
-        by_flag={flag.name: v[flag] for flag in FLAGS},
+        by_flag={flag.name: values[flag] for flag in FLAGS},
         section=provider.section,
     )
 

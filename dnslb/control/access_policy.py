@@ -57,7 +57,7 @@ class AccessPolicy:
             _check_roles(request.peer, request.peer.certificate.roles, is_write)
 
     def _check_plaintext(self, peer: PeerIdentity, is_write: bool) -> None:
-        if not (self.allows_plaintext or _is_local(peer)):
+        if not (self.allows_plaintext or _is_loopback(peer)):
             raise AccessDenied(
                 "this member has no TLS certificate, so it accepts only local clients. Run "
                 "the command on its host. For remote access, create certificates with dnslb pki "
@@ -95,5 +95,5 @@ def is_read_only(request: ServerRequest) -> bool:
     return parse_cluster_command(request.body, "").name in READ_ONLY_RAFT_COMMANDS
 
 
-def _is_local(peer: PeerIdentity) -> bool:
+def _is_loopback(peer: PeerIdentity) -> bool:
     return peer.address is not None and ip_address(peer.address[0].split("%")[0]).is_loopback

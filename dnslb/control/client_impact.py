@@ -35,21 +35,21 @@ def _alert_subjects(status: Status, kind: Kind) -> list[str]:
 
 
 def _certain_effects(status: Status, failed_in_dns: messages.DeadInDns) -> Iterator[str]:
-    views = status.loadbalancers
-    if down_names := [name for name, view in views.items() if view.state == "down"]:
+    lbs = status.loadbalancers
+    if down_names := [name for name, lb_view in lbs.items() if lb_view.state == "down"]:
         yield f"{_phrase(down_names, 'has', 'have')} no healthy server in DNS"
-    degraded = [
-        (o["name"], o["addresses"]) for o in failed_in_dns["of"] if views[o["name"]].state != "down"
+    failures = [
+        (o["name"], o["addresses"]) for o in failed_in_dns["of"] if lbs[o["name"]].state != "down"
     ]
     if not failed_in_dns["names"]:
         # Only the watchdog counts addresses that were removed or have never passed their check.
-        alerts = (alert for alert in status.attention if alert.subject in views)
-        degraded = [(r.subject, [*r.facts.failed]) for r in alerts if r.facts and r.facts.failed]
-    if degraded:
-        name, addresses = degraded[0]
+        alerts = (alert for alert in status.attention if alert.subject in lbs)
+        failures = [(r.subject, [*r.facts.failed]) for r in alerts if r.facts and r.facts.failed]
+    if failures:
+        name, addresses = failures[0]
         noun = "address" if len(addresses) == 1 else "addresses"
         text = f"some clients of {name} get the failed {noun} {join_limited(addresses, _SHOWN_MAX)}"
-        omitted_name_count = failed_in_dns["names"] - len(failed_in_dns["of"]) + len(degraded) - 1
+        omitted_name_count = failed_in_dns["names"] - len(failed_in_dns["of"]) + len(failures) - 1
         yield (
             f"{text}, and DNS has failed addresses for {plural(omitted_name_count, 'more name')}"
             if omitted_name_count
@@ -61,19 +61,19 @@ def _certain_effects(status: Status, failed_in_dns: messages.DeadInDns) -> Itera
 
 def _possible_effects(status: Status) -> Iterator[str]:
     """Yield the reasons why dnslb cannot rule out an impact, the most serious first."""
-    views = status.loadbalancers.values()
+    lbs = status.loadbalancers.values()
     if zones := [zone.name for zone in status.zones.values() if zone.silent]:
         yield f"no name server of {join_limited(zones, _SHOWN_MAX)} gives dnslb a usable response"
     if _alert_subjects(status, Kind.SERVER_SILENT):
         yield "the DNS server does not respond to dnslb, and may not be answering clients either"
-    if unknown_lbs := [view for view in views if view.state == "unknown" and not view.is_unserved]:
-        names_text = join_limited(sorted(view.name for view in unknown_lbs), _SHOWN_MAX)
+    if unknown_lbs := [lb for lb in lbs if lb.state == "unknown" and not lb.is_unserved]:
+        names_text = join_limited(sorted(lb_view.name for lb_view in unknown_lbs), _SHOWN_MAX)
         yield f"the health of {names_text} is unknown{_minority_votes_text(status, unknown_lbs)}"
-    if unserved_names := [view.name for view in views if view.is_unserved]:
+    if unserved_names := [lb_view.name for lb_view in lbs if lb_view.is_unserved]:
         yield f"DNS does not serve dnslb's records for {join_limited(unserved_names, _SHOWN_MAX)}"
     if not _alert_subjects(status, Kind.NO_PROVIDER):
         yield from _record_uncertainties(status)
-    if degraded_lbs := [view for view in views if view.families_lost]:
+    if degraded_lbs := [lb_view for lb_view in lbs if lb_view.families_lost]:
         yield f"{degraded_lbs[0].name} has no healthy {degraded_lbs[0].families_lost[0]} address"
     for alert in status.attention:
         if alert.severity != "info" and entry_of(alert.kind).may_affect_clients:
@@ -81,13 +81,13 @@ def _possible_effects(status: Status) -> Iterator[str]:
 
 
 def _record_uncertainties(status: Status) -> Iterator[str]:
-    views = status.loadbalancers.values()
+    lb_views = status.loadbalancers.values()
     if unconfirmed_names := [
-        view.name for view in views if any(addr.is_unconfirmed for addr in view.down_addresses)
+        lb.name for lb in lb_views if any(addr.is_unconfirmed for addr in lb.down_addresses)
     ]:
         names_text = join_limited(unconfirmed_names, _SHOWN_MAX)
         yield f"an unconfirmed write may have added a failed address to {names_text}"
-    if empty_names := {view.name for view in views if view.published == ()}:
+    if empty_names := {lb_view.name for lb_view in lb_views if lb_view.published == ()}:
         ids = _alert_subjects(status, Kind.HELD_WILDCARD)
         wildcard_lbs = {change.key.name for change in status.changes if ids and change.id in ids}
         if bare_names := [*(empty_names - wildcard_lbs)]:
@@ -96,12 +96,12 @@ def _record_uncertainties(status: Status) -> Iterator[str]:
                 + " in DNS"
             )
         yield f"{_phrase([*wildcard_lbs], 'is', 'are')} still answered by a wildcard"
-    for view in views:
-        extras = view.published != view.desired and {*(view.published or ())} - {*view.desired}
-        if extras and (strays := extras.difference(e.endpoint.address for e in view.endpoints)):
+    for lb in lb_views:
+        extra_ips = lb.published != lb.desired and {*(lb.published or ())} - {*lb.desired}
+        if extra_ips and (strays := extra_ips.difference(e.endpoint.address for e in lb.endpoints)):
             address = join_limited([min(strays)])
-            yield f"{view.name} points to {address}, which is not one of its endpoints"
-    if unread_count := sum(view.published is None for view in views):
+            yield f"{lb.name} points to {address}, which is not one of its endpoints"
+    if unread_count := sum(lb_view.published is None for lb_view in lb_views):
         yield f"the records of {plural(unread_count, 'name')} have not been read"
 
 
@@ -117,10 +117,10 @@ def _minority_votes_text(status: Status, unknown_lbs: Sequence[LoadBalancerView]
         return f"{prefix} that no check is failing"
     failures = (
         f"{endpoint.endpoint.address.removesuffix('.')} "
-        f"({'in' if endpoint.published else 'may be in' if view.published is None else 'not in'} "
-        f"DNS for {view.name})"
-        for view in unknown_lbs
-        for endpoint in view.endpoints
+        f"({'in' if endpoint.published else 'may be in' if lb.published is None else 'not in'} "
+        f"DNS for {lb.name})"
+        for lb in unknown_lbs
+        for endpoint in lb.endpoints
         if endpoint.verdict.downs
     )
     examples = [*islice(dict.fromkeys(islice(failures, 100)), _SHOWN_MAX + 1)]
@@ -130,7 +130,7 @@ def _minority_votes_text(status: Status, unknown_lbs: Sequence[LoadBalancerView]
 
 def flapping_message(status: Status) -> messages.Flapping | None:
     """Count the flapping addresses and name the worst, or return None if there is none."""
-    flaps = [(n, view.name, a) for view in status.loadbalancers.values() for a, n in view.flapping]
+    flaps = [(n, lb.name, a) for lb in status.loadbalancers.values() for a, n in lb.flapping]
     if not flaps:
         return None
     _, name, address = max(flaps)

@@ -45,7 +45,7 @@ async def run_command(
         remaining_s = max(timeout_s - int(mono_s() - arrived_mono), min(timeout_s, 1.0))
         return await operations.perform(stamped_command, remaining_s)
 
-    return await _while_connected(request, stamp_and_perform)
+    return await _run_while_connected(request, stamp_and_perform)
 
 
 def _require_leader(cluster: Cluster) -> None:
@@ -59,7 +59,7 @@ def _require_leader(cluster: Cluster) -> None:
         raise NoLeader("no leader is known, so the command cannot run; nothing was changed")
 
 
-async def _while_connected(
+async def _run_while_connected(
     request: ServerRequest, action: Callable[[], Awaitable[CommandReply]]
 ) -> CommandReply:
     outcome: CommandReply | Exception = CommandRefused(_DISCONNECT_REASON)

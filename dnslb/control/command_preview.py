@@ -33,7 +33,7 @@ _join = partial(join_limited, most=ITEMS_SHOWN_MAX, keep_dots=True)
 _ADDRESSES_MAX = 6
 _HELD_ID_PATTERN = re.compile("[0-9a-f]{8}")
 _ENDPOINT_COMMANDS = ("drain", "force-up", "force-down", "clear")
-_UNUSED_STATES = {frozenset({"dead"}): "already down", frozenset({"drained"}): "already drained"}
+_STATE_PHRASES = {frozenset({"dead"}): "already down", frozenset({"drained"}): "already drained"}
 
 
 class TargetedEndpoints(NamedTuple):
@@ -60,9 +60,9 @@ class TargetedEndpoints(NamedTuple):
     @property
     def remainder(self) -> DrainRemainder:
         """Whether draining the targeted endpoints would leave enough addresses, too few or none."""
-        view = self.view
+        lb_view = self.view
         return classify_remainder(
-            self.healthy_ips, self.targeted_addresses, view.desired, view.min_published
+            self.healthy_ips, self.targeted_addresses, lb_view.desired, lb_view.min_published
         )
 
 
@@ -79,31 +79,33 @@ def find_targets(commands: Sequence[Command], status: Status) -> Iterator[Target
         for index, cmd in enumerate(commands)
     ]
     plain_names = {name and plain_name(name) for _, name, _ in selectors}
-    for name, view in status.loadbalancers.items():
+    for name, lb_view in status.loadbalancers.items():
         if None in plain_names or plain_name(name) in plain_names:
             spellings = (None, *name_spellings(name, status.provider_of(name)))
-            yield _match_targets(view, [(i, text) for i, lb, text in selectors if lb in spellings])
+            yield _match_targets(
+                lb_view, [(i, text) for i, lb, text in selectors if lb in spellings]
+            )
 
 
 def _match_targets(
-    view: LoadBalancerView, selectors: Sequence[tuple[int, str]]
+    lb: LoadBalancerView, selectors: Sequence[tuple[int, str]]
 ) -> TargetedEndpoints | None:
     """Match commands against the endpoints of one load balancer; return None if none matches.
 
     ``selectors`` holds each command's position in the list and its endpoint selector.
     """
     by_name: dict[str, list[EndpointView]] = {selector: [] for _, selector in selectors}
-    for endpoint_view in view.endpoints:
+    for endpoint_view in lb.endpoints:
         for selector in by_name.keys() & {*endpoint_view.endpoint.aliases}:
             by_name[selector].append(endpoint_view)
     indexes = tuple(i for i, selector in selectors if by_name[selector])
     if not indexes:
         return None
     targets = dict.fromkeys(endpoint for _, selector in selectors for endpoint in by_name[selector])
-    down_addrs = {entry.endpoint.address for entry in view.endpoints if entry.counts_as != "living"}
-    up_addresses = frozenset(endpoint.endpoint.address for endpoint in view.endpoints) - down_addrs
+    down_addrs = {e.endpoint.address for e in lb.endpoints if e.counts_as != "living"}
+    up_addresses = frozenset(endpoint.endpoint.address for endpoint in lb.endpoints) - down_addrs
     target_ips = {endpoint_view.endpoint.address for endpoint_view in targets}
-    return TargetedEndpoints(view, tuple(targets), indexes, up_addresses, up_addresses - target_ips)
+    return TargetedEndpoints(lb, tuple(targets), indexes, up_addresses, up_addresses - target_ips)
 
 
 class PreviewBuilder:
@@ -189,10 +191,10 @@ class PreviewBuilder:
     def _preview_drain(self, match: TargetedEndpoints) -> None:
         if not match.healthy_ips & match.targeted_addresses:
             states = frozenset(endpoint.counts_as for endpoint in match.endpoints)
-            state = _UNUSED_STATES.get(states, "not known to be up")
+            state_text = _STATE_PHRASES.get(states, "not known to be up")
             if all(e.override and e.override.kind == "force-down" for e in match.endpoints):
-                state = "already forced down"
-            self._add_effect(f"the endpoint is {state}, so no capacity is lost")
+                state_text = "already forced down"
+            self._add_effect(f"the endpoint is {state_text}, so no capacity is lost")
             if match.remainder == "nothing":
                 self._preview["forbids"] = "cannot drain the last address in DNS"
         else:
@@ -202,7 +204,7 @@ class PreviewBuilder:
             if match.remainder == "nothing":
                 self._preview["forbids"] = "cannot drain the last healthy endpoint"
             self._warn_below_minimum(match)
-        if self._preview["forbids"] is None and any(entry.published for entry in match.endpoints):
+        if self._preview["forbids"] is None and any(e.published for e in match.endpoints):
             zone = self._status.zones.get(match.view.zone or "")
             ttl_note = f"clients may use the cached address for {match.view.ttl} s (TTL)"
             if zone is not None and match.view.name in zone.proxied_lbs:
@@ -241,15 +243,15 @@ class PreviewBuilder:
         They are the only healthy addresses of the active priority that are not desired. dnslb
         publishes them when no other address is healthy or unknown (`safety.md` 4.3).
         """
-        view = match.view
-        tiers = [e.endpoint.priority for e in match.endpoints if e.endpoint.address in view.desired]
+        lb = match.view
+        tiers = [e.endpoint.priority for e in match.endpoints if e.endpoint.address in lb.desired]
         endpoints_left = [
-            e.endpoint for e in view.endpoints if e.endpoint.address in match.remaining_ips
+            e.endpoint for e in lb.endpoints if e.endpoint.address in match.remaining_ips
         ]
-        if not tiers or not endpoints_left or any(e.counts_as == "unknown" for e in view.endpoints):
+        if not tiers or not endpoints_left or any(e.counts_as == "unknown" for e in lb.endpoints):
             return
         if any(
-            e.address in view.desired or e.priority > min(tiers) or is_target(e.address)
+            e.address in lb.desired or e.priority > min(tiers) or is_target(e.address)
             for e in endpoints_left
         ):
             return
@@ -385,12 +387,12 @@ class PreviewBuilder:
         Endpoints under a site-wide override are skipped, because clearing it would also affect
         endpoints that the operator did not select.
         """
-        if cordon_count := sum(isinstance(entry.override, Cordon) for entry in match.endpoints):
+        if cordon_count := sum(isinstance(e.override, Cordon) for e in match.endpoints):
             self._warn(
                 f"{cordon_count} skipped (cordoned in Kubernetes); use kubectl uncordon", match.name
             )
         entries = [r for r in match.endpoints if r.override and not isinstance(r.override, Cordon)]
-        direct = [entry for entry in entries if entry.override and not entry.override.site]
+        direct = [e for e in entries if e.override and not e.override.site]
         if site_count := len(entries) - len(direct):
             self._warn(
                 f"{site_count} skipped (site-wide override); to clear the whole site, select just "
@@ -402,15 +404,15 @@ class PreviewBuilder:
             i for i in match.indexes if any(r.endpoint.matches_selector(names[i]) for r in direct)
         ]
         if direct:
-            n_added = sum(entry.verdict.state == "up" and not entry.published for entry in direct)
+            n_added = sum(e.verdict.state == "up" and not e.published for e in direct)
             text = f"health checks apply again: {n_added} of {len(direct)} endpoints return to DNS"
             self._add_effect(text, match.name)
             self._add_subject_list(cleared_indexes)
         self._preview["left_out"] += [i for i in match.indexes if i not in cleared_indexes]
 
-    def _add_subject_list(self, indexes: Collection[int]) -> None:
+    def _add_subject_list(self, command_indexes: Collection[int]) -> None:
         """List the subjects of these commands, so the operator sees every affected endpoint."""
-        subjects = [self._commands[i].subjects[0] for i in indexes]
+        subjects = [self._commands[i].subjects[0] for i in command_indexes]
         self._preview["effects"].append({"text": ", ".join(subjects), "lists": True})
 
     # ------------------------------------------------------------------------------- whole sites
@@ -437,9 +439,7 @@ class PreviewBuilder:
         self._preview["confirm"] = True
 
     def _preview_site_clear(self, site: str) -> None:
-        if any(
-            entry.endpoint == to_subject(site) for entry in self._status.operator.overrides.values()
-        ):
+        if any(o.endpoint == to_subject(site) for o in self._status.operator.overrides.values()):
             self._add_effect("health checks apply again to all of its endpoints")
         else:
             self._preview["forbids"] = "the site no longer has an override"
@@ -520,6 +520,6 @@ class PreviewBuilder:
 
 
 def _format_healthy_change(match: TargetedEndpoints) -> str:
-    old_count, count = len(match.healthy_ips), len(match.remaining_ips)
-    change_text = f"stay at {count}" if old_count == count else f"drop from {old_count} to {count}"
+    old_count, n_new = len(match.healthy_ips), len(match.remaining_ips)
+    change_text = f"stay at {n_new}" if old_count == n_new else f"drop from {old_count} to {n_new}"
     return f"healthy endpoints {change_text}"

@@ -68,7 +68,7 @@ from dnslb.model.names import plain_name, to_qualified_name
 from dnslb.model.operator_commands import CommandReply
 from dnslb.model.views.status import LoadBalancerView, LogEntry, Status
 from dnslb.net.clock import Clock, mono_s
-from dnslb.net.http.messages import EVENTS, HttpError, Response, Routes, ServerRequest
+from dnslb.net.http.messages import SSE_TYPE, HttpError, Response, Routes, ServerRequest
 from dnslb.net.listeners import PeerIdentity
 from dnslb.ports import Cluster, Operations
 
@@ -201,10 +201,10 @@ class ControlHandlers:
         parse_flag_parameter(parameters, "all")
         if "since" in parameters:
             since_wall = parse_past_time(parameters["since"], self._clock.now())
-            result = await self._history.query_changes(
+            history = await self._history.query_changes(
                 since_wall, self._operations.status.value.changes
             )
-            return _with_gap_warning(self._stream(json_list_chunks(result.value)), result.missing)
+            return _with_gap_warning(self._stream(json_list_chunks(history.value)), history.missing)
         return await self._read_from_leader_or_local(request, self._change_chunks)
 
     async def _change_chunks(self, path: str, parameters: Mapping[str, str]) -> Iterator[bytes]:
@@ -230,18 +230,18 @@ class ControlHandlers:
         if time_text is not None and self._history_queries is not None:
             at_wall = parse_past_time(time_text, now)
             if at_wall < now.wall:
-                result = await self._history_queries.explain_at(self._resolve_name(name), at_wall)
-                return _with_gap_warning(self._json(result.value), result.missing)
+                history = await self._history_queries.explain_at(self._resolve_name(name), at_wall)
+                return _with_gap_warning(self._json(history.value), history.missing)
         self._get_lb_view(name)
         return await self._read_from_leader_or_local(request, self._why_chunks)
 
     async def _why_chunks(self, path: str, parameters: Mapping[str, str]) -> Iterator[bytes]:
-        view, now = self._get_lb_view(unquote(path.rpartition("/")[2])), self._clock.now()
+        lb, now = self._get_lb_view(unquote(path.rpartition("/")[2])), self._clock.now()
         status, time_text = self._operations.status.value, parameters.get("at")
         at_wall = now.wall if time_text is None else parse_past_time(time_text, now)
-        message = why_message_at(status, view, at_wall, now, self._built_in_agent)
+        message = why_message_at(status, lb, at_wall, now, self._built_in_agent)
         if parse_flag_parameter(parameters, "services"):
-            for endpoint, endpoint_view in zip(message["endpoints"], view.endpoints, strict=False):
+            for endpoint, endpoint_view in zip(message["endpoints"], lb.endpoints, strict=False):
                 serializers.add_service(endpoint, endpoint_view)
         return iter((to_json(message) + b"\n",))
 
@@ -386,7 +386,7 @@ class ControlHandlers:
             raise HttpError(
                 503, f"too many consoles are connected (limit {WATCHERS_MAX}); close one"
             )
-        return Response(200, self._watchers.stream(request.stop_event), EVENTS, self._headers())
+        return Response(200, self._watchers.stream(request.stop_event), SSE_TYPE, self._headers())
 
     # -------------------------------------------------------------------------------- commands
 
@@ -480,9 +480,9 @@ class ControlHandlers:
             return name
         name, *other_names = status.matching_names(name, status.loadbalancers) or [name]
         if other_names:
-            names = ", ".join([name, *other_names])
+            names_text = ", ".join([name, *other_names])
             raise ObjectNotFound(
-                f"{plain_name(name)} exists at several providers; specify one of: {names}"
+                f"{plain_name(name)} exists at several providers; specify one of: {names_text}"
             )
         return name
 
@@ -492,9 +492,9 @@ class ControlHandlers:
         Raises `ObjectNotFound` if there is none.
         """
         name = self._resolve_name(text)
-        if (view := self._operations.status.value.loadbalancers.get(name)) is None:
+        if (lb_view := self._operations.status.value.loadbalancers.get(name)) is None:
             raise _unknown_name_error(name, self._operations.status.value)
-        return view
+        return lb_view
 
     def _headers(self) -> tuple[tuple[str, str], ...]:
         now = to_time(self._clock.now().wall)

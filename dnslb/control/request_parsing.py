@@ -77,8 +77,8 @@ def parse_command_parameters(parameters: Mapping[str, str]) -> tuple[str, Stamp 
 
 def parse_preview_request(body: bytes, wall_s: float) -> list[list[Command]]:
     """Parse a preview request into lists of commands. Raises `Malformed` if it is invalid."""
-    raw_commands = _decode_object(body).get("orders")
-    command_lists = raw_commands if isinstance(raw_commands, list) else []
+    raw_lists = _decode_object(body).get("orders")
+    command_lists = raw_lists if isinstance(raw_lists, list) else []
     if not 0 < len(command_lists) <= PREVIEW_LISTS_MAX:
         raise Malformed(f"orders: expected 1 to {PREVIEW_LISTS_MAX} lists of commands")
     return [[*_parse_command_list(commands, wall_s)] for commands in command_lists]

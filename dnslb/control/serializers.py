@@ -130,7 +130,7 @@ def status_message(
         "released": list(status.released_names),
         "sites": [site_message(site) for site in status.sites],
         **served_dns_message(status),
-        "overrides": [override_list_entry(entry, status) for entry in overrides[:OVERRIDES_MAX]],
+        "overrides": [override_list_entry(o, status) for o in overrides[:OVERRIDES_MAX]],
         "overrides_total": len(overrides),
         "flapping": flapping_message(status),
     }
@@ -195,7 +195,7 @@ def zone_message(zone: ZoneView) -> messages.Zone:
         "last_read_at": time_or_none(zone.last_read_wall),
         "last_success_at": time_or_none(zone.last_success_wall),
         "in_flight": zone.is_in_flight,
-        "failures": zone.failures,
+        "failures": zone.failure_count,
         "error": zone.error,
         "blocked": zone.blocked,
         "lagging": [
@@ -213,7 +213,7 @@ def zone_message(zone: ZoneView) -> messages.Zone:
         "unasked": list(zone.unqueried_servers),
         "unverified": zone.unverified,
         "provider": zone.provider,
-        "not_serving": list(zone.not_serving),
+        "not_serving": list(zone.lame_servers),
         "silent": zone.silent,
     }
 
@@ -270,8 +270,8 @@ def endpoint_message(lb: str, view: EndpointView, vote_lookup: VoteLookup) -> me
     }
     if view.asks:
         message["asks"] = view.asks
-    if view.omission:
-        message["omission"] = view.omission
+    if view.omission_reason:
+        message["omission"] = view.omission_reason
     return message
 
 
@@ -383,7 +383,7 @@ def active_command_messages(status: Status) -> list[messages.StandingOrder]:
     for pause in operator_state.pauses.values():
         row = _command_entry("pause", pause.scope or "all DNS changes", pause)
         rows.append({**row, "reason": pause.reason, "expires_at": time_or_none(pause.expires_wall)})
-    rows += [_command_entry("approve", key, a) for key, a in operator_state.approvals.items()]
+    rows += [_command_entry("approve", id_, a) for id_, a in operator_state.approvals.items()]
     rows += [_command_entry("drop", held_id, a) for held_id, a in operator_state.dropped.items()]
     rows += [_command_entry("delete", name, a) for name, a in operator_state.deletions.items()]
     return rows
@@ -483,7 +483,7 @@ class VoteLookup:
         self._built_in_agent = built_in
         self._monitors = status.monitors
         self._agents = status.agents
-        self._report_ages = [
+        self._report_ages_s = [
             None if agent.seen_mono is None else round(max(now.mono - agent.seen_mono, 0.0), 3)
             for agent in status.agents
         ]
@@ -524,7 +524,7 @@ class VoteLookup:
         """Return each agent's vote on the endpoint, with the vote's age and message."""
         votes: dict[str, AgentVote] = {}
         levels_by_agent = self.recent_results.levels(view.monitor_index).by_agent
-        for agent, age_s in zip(self._agents, self._report_ages, strict=True):
+        for agent, age_s in zip(self._agents, self._report_ages_s, strict=True):
             vote, message = self._latest_vote(agent, view.monitor_index)
             vote_name = VOTE_NAMES[vote or 0]
             if vote is not None and not agent.fresh:
@@ -536,13 +536,13 @@ class VoteLookup:
             votes[agent.name] = {"vote": vote_name, "age_seconds": age_s, "message": message}
             if agent.name in levels_by_agent:
                 votes[agent.name]["history"] = levels_by_agent[agent.name]
-        built_in = self._built_in_agent
-        if built_in is not None and built_in.name in votes:
-            rtt_s = built_in.round_trip_s_of(view.endpoint.monitor)
+        built_in_agent = self._built_in_agent
+        if built_in_agent is not None and built_in_agent.name in votes:
+            rtt_s = built_in_agent.round_trip_s_of(view.endpoint.monitor)
             if rtt_s is not None:
-                votes[built_in.name]["round_trip_seconds"] = round(rtt_s, 6)
-            if http_status := built_in.http_status_of(view.endpoint.monitor):
-                votes[built_in.name]["status"] = http_status
+                votes[built_in_agent.name]["round_trip_seconds"] = round(rtt_s, 6)
+            if http_status := built_in_agent.http_status_of(view.endpoint.monitor):
+                votes[built_in_agent.name]["status"] = http_status
         return votes
 
     def vote_letters(self, view: EndpointView) -> str:
@@ -583,7 +583,7 @@ def endpoints_per_chunk(status: Status) -> int:
 def endpoint_chunks(
     status: Status,
     now: Now,
-    built_in: BuiltInAgent | None = None,
+    built_in_agent: BuiltInAgent | None = None,
     *,
     lb: str | None = None,
     selector: str | None = None,
@@ -596,11 +596,11 @@ def endpoint_chunks(
     endpoint names its service; see `add_service`.
     """
     lb_names = None if lb is None else status.matching_names(lb, status.loadbalancers)
-    vote_lookup = VoteLookup(status, now, built_in)
+    vote_lookup = VoteLookup(status, now, built_in_agent)
     selector = None if selector is None else normalize_selector(selector)
     chunk_size = endpoints_per_chunk(status)
     separator = b"["
-    parts: list[bytes] = []
+    json_items: list[bytes] = []
     for view in status.loadbalancers.values():
         if lb_names is not None and view.name not in lb_names:
             continue
@@ -611,27 +611,27 @@ def endpoint_chunks(
                     message["unread"] = True
                 if with_services:
                     add_service(message, endpoint)
-                parts.append(to_json(message))
-            if len(parts) >= chunk_size:
-                yield separator + b",\n".join(parts)
+                json_items.append(to_json(message))
+            if len(json_items) >= chunk_size:
+                yield separator + b",\n".join(json_items)
                 separator = b",\n"
-                parts = []
-        if not parts and selector is not None:
+                json_items = []
+        if not json_items and selector is not None:
             # No endpoint has matched yet, so yield an empty chunk to let other tasks run.
             yield b""
-    yield (separator if parts or separator == b"[" else b"") + b",\n".join(parts) + b"]\n"
+    yield (separator if json_items or separator == b"[" else b"") + b",\n".join(json_items) + b"]\n"
 
 
 def json_list_chunks(items: Iterable[object], chunk_size: int = 200) -> Iterator[bytes]:
     """Yield a JSON list of small objects in chunks of ``chunk_size`` items."""
     separator = b"["
-    parts: list[bytes] = []
+    json_items: list[bytes] = []
     for item in items:
-        parts.append(to_json(item))
-        if len(parts) >= chunk_size:
-            yield separator + b",\n".join(parts)
-            separator, parts = b",\n", []
-    yield (separator if parts or separator == b"[" else b"") + b",\n".join(parts) + b"]\n"
+        json_items.append(to_json(item))
+        if len(json_items) >= chunk_size:
+            yield separator + b",\n".join(json_items)
+            separator, json_items = b",\n", []
+    yield (separator if json_items or separator == b"[" else b"") + b",\n".join(json_items) + b"]\n"
 
 
 # ------------------------------------------------------------------------------ the watch stream
@@ -654,7 +654,7 @@ def watch_row(view: EndpointView, vote_lookup: VoteLookup) -> messages.WatchRow:
         view.endpoint.site or None,
         *vote_lookup.recent_results.levels(view.monitor_index).run,
         time_or_none(view.settles_wall),
-        view.omission,
+        view.omission_reason,
     ]
 
 

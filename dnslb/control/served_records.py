@@ -36,11 +36,11 @@ def _dns_state(status: Status) -> messages.DnsState:
         return "unknown"
     lbs, zones = status.loadbalancers.values(), status.zones.values()
     is_written = not any(change.state in ("pending", "applying") for change in status.changes)
-    if not is_written or any(view.published is None for view in lbs):
+    if not is_written or any(lb.published is None for lb in lbs):
         return "unwritten"
     if any(zone.error is not None for zone in zones):
         return "unwritten"
-    if any(zone.unverified is None and (zone.lagging or not zone.is_answered) for zone in zones):
+    if any(zone.unverified is None and (zone.lagging or not zone.is_confirmed) for zone in zones):
         return "unanswered"
     return "unasked" if any(zone.unverified is not None for zone in zones) else "answered"
 
@@ -70,11 +70,11 @@ def _failed_addresses_in_dns(status: Status) -> Iterator[_FailedAddresses]:
             )
 
 
-def served_addresses(view: LoadBalancerView, rtype: str, zone: ZoneView | None) -> tuple[str, ...]:
+def served_addresses(lb: LoadBalancerView, rtype: str, zone: ZoneView | None) -> tuple[str, ...]:
     """Return the addresses that clients get: the provider's, unless a name server differs."""
     ips_by_rrset: Mapping[RRsetKey, tuple[str, ...]] = {} if zone is None else zone.served_ips
-    written_values = (address for address in view.published or () if rtype_of(address) == rtype)
-    return ips_by_rrset.get(RRsetKey(view.name, rtype), tuple(written_values))
+    written_values = (address for address in lb.published or () if rtype_of(address) == rtype)
+    return ips_by_rrset.get(RRsetKey(lb.name, rtype), tuple(written_values))
 
 
 def _to_message(failures: list[_FailedAddresses]) -> messages.DeadInDns:

@@ -11,7 +11,7 @@ from dnslb.model.views.status import LoadBalancerView, Status
 from dnslb.model.votes.health import UP, Report
 
 
-def origin_notes(status: Status, view: LoadBalancerView) -> list[str]:
+def shallow_check_notes(status: Status, lb: LoadBalancerView) -> list[str]:
     """Return warnings about the load balancer's checks that pass without reaching the application.
 
     Checks with the same cause, such as a cache, share one warning, which includes the fix. Only the
@@ -21,15 +21,13 @@ def origin_notes(status: Status, view: LoadBalancerView) -> list[str]:
         check
         for agent in status.agents
         if agent.fresh and agent.report is not None and agent.report.origins
-        for check in checks_not_reaching_app(_passing_checks(status, view, agent.report))
+        for check in checks_not_reaching_app(_passing_checks(status, lb, agent.report))
     ]
     return [note for _, note in summarize_origins(shallow_checks)]
 
 
-def _passing_checks(
-    status: Status, view: LoadBalancerView, report: Report
-) -> Iterator[PassingCheck]:
-    for endpoint in view.endpoints:
+def _passing_checks(status: Status, lb: LoadBalancerView, report: Report) -> Iterator[PassingCheck]:
+    for endpoint in lb.endpoints:
         for monitor_index in (endpoint.monitor_index, *endpoint.other_indexes):
             if monitor_index is None:
                 continue

@@ -82,11 +82,11 @@ class EndpointIndex:
         if status.monitors is self._monitors:
             return
         by_monitor: dict[int, list[EndpointKey]] = {}
-        for view in status.loadbalancers.values():
-            for i, endpoint in enumerate(view.endpoints):
+        for lb in status.loadbalancers.values():
+            for i, endpoint in enumerate(lb.endpoints):
                 for monitor in (endpoint.monitor_index, *endpoint.other_indexes):
                     if monitor is not None:
-                        by_monitor.setdefault(monitor, []).append((view.name, i))
+                        by_monitor.setdefault(monitor, []).append((lb.name, i))
             yield
         self._monitors, self._by_monitor = status.monitors, by_monitor
 
@@ -162,11 +162,11 @@ class Delta:
         chunk_size = serializers.endpoints_per_chunk(self.new_status)
         chunk_parts: list[bytes] = []
         separator, compared_count = b',"rows":{', 0
-        for view in self._changed_views():
-            changed_indexes = self._diff_rows(view, lookup, encoded_lbs)
+        for lb in self._changed_views():
+            changed_indexes = self._diff_rows(lb, lookup, encoded_lbs)
             for position, row_index in enumerate(changed_indexes):
-                prefix = b"," if position else separator + serializers.to_json(view.name) + b":{"
-                row = serializers.to_json(serializers.watch_row(view.endpoints[row_index], lookup))
+                prefix = b"," if position else separator + serializers.to_json(lb.name) + b":{"
+                row = serializers.to_json(serializers.watch_row(lb.endpoints[row_index], lookup))
                 chunk_parts.append(prefix + b'"%d":' % row_index + row)
                 if len(chunk_parts) >= chunk_size:
                     yield b"".join(chunk_parts)
@@ -174,7 +174,7 @@ class Delta:
             if changed_indexes:
                 chunk_parts.append(b"}")
                 separator = b","
-            compared_count += view.total
+            compared_count += lb.total
             if compared_count >= COMPARED_PER_SENT_ROW * chunk_size:
                 yield b"".join(chunk_parts)
                 chunk_parts, compared_count = [], 0
@@ -182,30 +182,30 @@ class Delta:
 
     def _changed_views(self) -> Iterator[LoadBalancerView]:
         yield from self.changed_lbs
-        vote_only_names = self.vote_changes.keys() - {view.name for view in self.changed_lbs}
+        vote_only_names = self.vote_changes.keys() - {lb.name for lb in self.changed_lbs}
         yield from (self.new_status.loadbalancers[name] for name in sorted(vote_only_names))
 
-    def _diff_rows(self, view: LoadBalancerView, votes: VoteLookup, lbs: list[bytes]) -> list[int]:
+    def _diff_rows(self, lb: LoadBalancerView, votes: VoteLookup, lbs: list[bytes]) -> list[int]:
         """Return the indexes of the load balancer's endpoints whose rows changed since the previous
         state.
 
         If endpoints were added or removed, the whole load balancer is serialized and appended to
         ``lbs``, and the result is empty.
         """
-        voted_indexes = {i for i in self.vote_changes.get(view.name, ()) if i < len(view.endpoints)}
-        old_view = self.old_status.loadbalancers.get(view.name)
-        if old_view is view:
+        voted_indexes = {i for i in self.vote_changes.get(lb.name, ()) if i < len(lb.endpoints)}
+        old_lb = self.old_status.loadbalancers.get(lb.name)
+        if old_lb is lb:
             return sorted(voted_indexes)
-        name = serializers.to_json(view.name) + b":"
-        indexes = None if old_view is None else _changed_rows(old_view.endpoints, view.endpoints)
-        if old_view is None or indexes is None:
-            rows = [serializers.watch_row(endpoint, votes) for endpoint in view.endpoints]
+        name = serializers.to_json(lb.name) + b":"
+        indexes = None if old_lb is None else _changed_rows(old_lb.endpoints, lb.endpoints)
+        if old_lb is None or indexes is None:
+            rows = [serializers.watch_row(endpoint, votes) for endpoint in lb.endpoints]
             lbs.append(
-                name + serializers.to_json({**serializers.watch_lb_fields(view), "rows": rows})
+                name + serializers.to_json({**serializers.watch_lb_fields(lb), "rows": rows})
             )
             return []
-        if _SUMMARY_FIELDS(old_view) != _SUMMARY_FIELDS(view):
-            lbs.append(name + serializers.to_json(serializers.watch_lb_fields(view)))
+        if _SUMMARY_FIELDS(old_lb) != _SUMMARY_FIELDS(lb):
+            lbs.append(name + serializers.to_json(serializers.watch_lb_fields(lb)))
         return sorted(voted_indexes.union(indexes)) if voted_indexes else indexes
 
 
@@ -228,16 +228,16 @@ def delta_between(
     changed_monitors = _monitors_with_changed_votes(old.status, new.status)
     if changed_monitors is None or (changed_monitors and not endpoint_index.is_current(new.status)):
         return None
-    old_views, new_views = old.status.loadbalancers, new.status.loadbalancers
-    if removed_names := [name for name in old_views if name not in new_views]:
+    old_lbs, new_lbs = old.status.loadbalancers, new.status.loadbalancers
+    if removed_names := [name for name in old_lbs if name not in new_lbs]:
         changed_fields["gone"] = removed_names
     # The controller reuses a view until it changes, so comparing identities is enough.
-    changed_lbs = tuple(view for name, view in new_views.items() if old_views.get(name) is not view)
+    changed_lbs = tuple(lb for name, lb in new_lbs.items() if old_lbs.get(name) is not lb)
     changed_rows_by_lb: dict[str, set[int]] = {}
     for monitor in changed_monitors:
-        for name, index in endpoint_index.endpoints_of(monitor):
-            if name in new_views:
-                changed_rows_by_lb.setdefault(name, set()).add(index)
+        for name, row_index in endpoint_index.endpoints_of(monitor):
+            if name in new_lbs:
+                changed_rows_by_lb.setdefault(name, set()).add(row_index)
     frozen_rows_by_lb = {name: frozenset(indexes) for name, indexes in changed_rows_by_lb.items()}
     return Delta(old.status, new.status, new.now, changed_fields, changed_lbs, frozen_rows_by_lb)
 
@@ -283,22 +283,24 @@ def _changed_rows(old: Sequence[EndpointView], new: Sequence[EndpointView]) -> l
     return indexes
 
 
-def _monitors_with_changed_votes(old: Status, new: Status) -> list[int] | None:
+def _monitors_with_changed_votes(old_status: Status, new: Status) -> list[int] | None:
     """Return the monitors on which an agent changed its vote, or None if the votes are not
     comparable.
     """
-    if old.monitors is not new.monitors or len(old.agents) != len(new.agents):
+    if old_status.monitors is not new.monitors or len(old_status.agents) != len(new.agents):
         return None
     indexes: set[int] = set()
-    for old_agent, now in zip(old.agents, new.agents, strict=True):
+    for old_agent, now in zip(old_status.agents, new.agents, strict=True):
         if old_agent is now:
             continue
         if not _are_comparable(old_agent, now):
             return None
         if old_agent.report is not None and now.report is not None:
-            a, b = old_agent.report.votes, now.report.votes
-            if a is not b and a != b:
-                indexes.update(i for i, (x, y) in enumerate(zip(a, b, strict=True)) if x != y)
+            old_votes, new_votes = old_agent.report.votes, now.report.votes
+            if old_votes is not new_votes and old_votes != new_votes:
+                indexes.update(
+                    i for i, (x, y) in enumerate(zip(old_votes, new_votes, strict=True)) if x != y
+                )
     return sorted(indexes)
 
 
@@ -521,28 +523,28 @@ class WatchStreams:
         self.stream_count += 1
         try:
             seq = 1
-            prev = await self._capture_state()
-            for chunk in snapshot_chunks(seq, prev):
+            prev_state = await self._capture_state()
+            for chunk in snapshot_chunks(seq, prev_state):
                 yield chunk
-            await self._rebuild_index(prev)
-            sent_at, consumed_at = prev.now.mono, self._clock.now().mono
+            await self._rebuild_index(prev_state)
+            sent_at, consumed_at = prev_state.now.mono, self._clock.now().mono
             ages_sent_at = sent_at
             while not close_event.is_set():
-                await self._wait_for_update(prev, sent_at + HEARTBEAT_S)
+                await self._wait_for_update(prev_state, sent_at + HEARTBEAT_S)
                 state = await self._capture_state()
-                is_late = consumed_at - sent_at > CLIENT_LAG_S_MAX
-                ages = state.now.mono >= ages_sent_at + HEARTBEAT_S
+                is_client_lagging = consumed_at - sent_at > CLIENT_LAG_S_MAX
+                with_ages = state.now.mono >= ages_sent_at + HEARTBEAT_S
                 delta = (
                     None
-                    if is_late
-                    else delta_between(prev, state, self._endpoint_index, with_ages=ages)
+                    if is_client_lagging
+                    else delta_between(prev_state, state, self._endpoint_index, with_ages=with_ages)
                 )
-                prev = state
+                prev_state = state
                 if delta and delta.is_empty and state.now.mono < sent_at + HEARTBEAT_S:
                     continue
                 seq += 1
                 sent_at = state.now.mono
-                ages_sent_at = sent_at if ages else ages_sent_at
+                ages_sent_at = sent_at if with_ages else ages_sent_at
                 chunks = delta.chunks(seq) if delta else snapshot_chunks(seq, state)
                 for chunk in chunks:
                     if chunk:

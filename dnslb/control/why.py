@@ -20,7 +20,7 @@ from dnslb.control.serializers import (
     pause_message,
 )
 from dnslb.control.served_records import served_addresses
-from dnslb.control.shallow_http_check_notes import origin_notes
+from dnslb.control.shallow_http_check_notes import shallow_check_notes
 from dnslb.errors import HistoryUnavailable
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.cname import MANAGED_RTYPES
@@ -36,57 +36,59 @@ _CLOCK_SKEW_S_MAX = 10.0
 
 
 def why_message(
-    status: Status, view: LoadBalancerView, now: Now, built_in_agent: BuiltInAgent | None = None
+    status: Status, lb: LoadBalancerView, now: Now, built_in_agent: BuiltInAgent | None = None
 ) -> messages.Why:
     """Explain the current state of a load balancer, including every agent's vote."""
     vote_lookup = VoteLookup(status, now, built_in_agent)
-    own = [change for change in status.changes if change.key.name == view.name]
-    zone = status.zones.get(view.zone or "")
-    served_values = _served_values(view, zone)
+    lb_changes = [change for change in status.changes if change.key.name == lb.name]
+    zone = status.zones.get(lb.zone or "")
+    served_values = _served_values(lb, zone)
     message: messages.Why = {
-        "name": view.name,
-        "published": None if view.published is None else list(view.published),
-        "desired": list(view.desired),
-        "rule": view.rule,
-        "endpoints": [endpoint_message(view.name, e, vote_lookup) for e in view.endpoints],
+        "name": lb.name,
+        "published": None if lb.published is None else list(lb.published),
+        "desired": list(lb.desired),
+        "rule": lb.rule,
+        "endpoints": [endpoint_message(lb.name, e, vote_lookup) for e in lb.endpoints],
         "term": None if status.lease is None else status.lease.term,
-        "plan_id": _newest_plan_id(own),
-        "sentence": view.sentence,
+        "plan_id": _newest_plan_id(lb_changes),
+        "sentence": lb.sentence,
         "at": to_time(now.wall),
-        "zone": view.zone,
-        "state": view.state,
-        "frozen": view.frozen,
+        "zone": lb.zone,
+        "state": lb.state,
+        "frozen": lb.frozen,
         "gate": status.gate,
-        "pauses": [pause_message(pause) for pause in status.pauses_covering(view.zone, view.name)],
-        "changes": [change_message(c) for c in own if is_listed_by_default(c, now)][:CHANGES_MAX],
-        "history": [decision_message(decision) for decision in view.history],
+        "pauses": [pause_message(pause) for pause in status.pauses_covering(lb.zone, lb.name)],
+        "changes": [change_message(c) for c in lb_changes if is_listed_by_default(c, now)][
+            :CHANGES_MAX
+        ],
+        "history": [decision_message(decision) for decision in lb.history],
         "provider": "" if zone is None else zone.provider,
-        "sources": list(view.sources),
+        "sources": list(lb.sources),
     }
-    if view.declared_by:
-        message["declared_by"] = declared_by_message(view)
-    if view.published is not None and served_values != sorted(view.published):
+    if lb.declared_by:
+        message["declared_by"] = declared_by_message(lb)
+    if lb.published is not None and served_values != sorted(lb.published):
         message["answered"] = served_values
-    if zone is not None and (blockers := _describe_blockers(view, zone)):
+    if zone is not None and (blockers := _describe_blockers(lb, zone)):
         message["blockers"] = blockers
-    if notes := [*origin_notes(status, view), *failing_check_notes(status, view)]:
+    if notes := [*shallow_check_notes(status, lb), *failing_check_notes(status, lb)]:
         message["notes"] = notes
-    if message["provider"] and status.matching_names(view.name, status.loadbalancers)[1:]:
-        message["alone"] = qualify_name(view.name, message["provider"])
+    if message["provider"] and status.matching_names(lb.name, status.loadbalancers)[1:]:
+        message["alone"] = qualify_name(lb.name, message["provider"])
     return message
 
 
-def _served_values(view: LoadBalancerView, zone: ZoneView | None) -> list[str]:
-    return sorted({a for rtype in MANAGED_RTYPES for a in served_addresses(view, rtype, zone)})
+def _served_values(lb: LoadBalancerView, zone: ZoneView | None) -> list[str]:
+    return sorted({a for rtype in MANAGED_RTYPES for a in served_addresses(lb, rtype, zone)})
 
 
-def _describe_blockers(view: LoadBalancerView, zone: ZoneView) -> list[str]:
+def _describe_blockers(lb: LoadBalancerView, zone: ZoneView) -> list[str]:
     """Return each reason why the name cannot fail over, with its fix.
 
     While the whole zone fails, its error comes first. The other reasons date from the last
     successful read, and may be gone by now.
     """
-    rrset_keys = (RRsetKey(view.name, rtype) for rtype in MANAGED_RTYPES)
+    rrset_keys = (RRsetKey(lb.name, rtype) for rtype in MANAGED_RTYPES)
     blockers = dict.fromkeys(filter(None, map(zone.blockers.get, rrset_keys)))
     if not zone.error or zone.refused:
         return [str(blocker) for blocker in blockers]
@@ -95,7 +97,7 @@ def _describe_blockers(view: LoadBalancerView, zone: ZoneView) -> list[str]:
 
 def why_message_at(
     status: Status,
-    view: LoadBalancerView,
+    lb: LoadBalancerView,
     at_wall: float,
     now: Now,
     built_in_agent: BuiltInAgent | None = None,
@@ -105,26 +107,26 @@ def why_message_at(
     Raises `HistoryUnavailable` if none of them is old enough.
     """
     if at_wall >= now.wall:
-        return why_message(status, view, now, built_in_agent)
-    past_decisions = [decision for decision in view.history if decision.at_wall <= at_wall]
+        return why_message(status, lb, now, built_in_agent)
+    past_decisions = [decision for decision in lb.history if decision.at_wall <= at_wall]
     if not past_decisions:
         coverage = "no decisions have been recorded for it yet"
-        if view.history:
-            coverage = f"its history starts at {to_time(view.history[0].at_wall)}"
+        if lb.history:
+            coverage = f"its history starts at {to_time(lb.history[0].at_wall)}"
         raise HistoryUnavailable(
-            f"no decision is recorded for {view.name} at or before {to_time(at_wall)}; {coverage}"
+            f"no decision is recorded for {lb.name} at or before {to_time(at_wall)}; {coverage}"
         )
     decision = past_decisions[-1]
-    changes = [change for change in status.changes if change.key.name == view.name]
+    changes = [change for change in status.changes if change.key.name == lb.name]
     past_changes = [change for change in changes if (_write_time(change) or now.wall) <= at_wall]
-    current_message = why_message(status, view, now)
+    current_message = why_message(status, lb, now)
     current_message.pop("answered", None)
     current_message.pop("blockers", None)
     current_message.pop("notes", None)
     current_message.pop("declared_by", None)
     return {
         **current_message,
-        "published": _addresses_published_at(view, changes, at_wall),
+        "published": _addresses_published_at(lb, changes, at_wall),
         "desired": list(decision.desired),
         "rule": decision.rule,
         "endpoints": [],
@@ -182,14 +184,14 @@ def _newest_plan_id(changes: list[ChangeView]) -> str | None:
 
 
 def _addresses_published_at(
-    view: LoadBalancerView, changes: list[ChangeView], at_wall: float
+    lb: LoadBalancerView, changes: list[ChangeView], at_wall: float
 ) -> list[str] | None:
     """Return the addresses that were in DNS at ``at_wall``, by undoing all later writes."""
-    if view.published is None:
+    if lb.published is None:
         return None
-    addresses = list(view.published)
-    new_changes = [change for change in changes if (_write_time(change) or 0.0) > at_wall]
-    for change in sorted(new_changes, key=lambda change: _write_time(change) or 0.0, reverse=True):
+    addresses = list(lb.published)
+    later_writes = [change for change in changes if (_write_time(change) or 0.0) > at_wall]
+    for change in sorted(later_writes, key=lambda change: _write_time(change) or 0.0, reverse=True):
         other_type_addresses = [a for a in addresses if rtype_of(a) != change.key.rtype]
         addresses = sorted([*other_type_addresses, *change.before])
     return addresses

@@ -478,8 +478,8 @@ class Reconciler:
         match action:
             case PublishStatus(status):
                 self._publish_status(status)
-            case Log(entry):
-                self._log.append(entry)
+            case Log(log_entry):
+                self._log.append(log_entry)
             case ApplyPlan(plan):
                 self._dispatcher.get_or_start_worker(plan.zone).apply_nowait(plan)
             case CancelWrite(zone):

@@ -75,8 +75,12 @@ def provider_change_error(old: Config, new: Config) -> str | None:
     """
     if not (old.providers or new.providers):
         return None
-    before, after = ({p.provider_name: p.provider for p in c.provider_configs} for c in (old, new))
-    has_new_type = any(after.get(name, kind) != kind for name, kind in before.items())
+    old_types, new_types = (
+        {p.provider_name: p.provider for p in c.provider_configs} for c in (old, new)
+    )
+    has_new_type = any(
+        new_types.get(name, old_type) != old_type for name, old_type in old_types.items()
+    )
     if old.providers and new.providers and not has_new_type:
         return None
     provider_texts = (old.provider_text or "none", new.provider_text or "none")
@@ -201,24 +205,24 @@ async def reload(instance: Instance, load_config: Callable[[], Config]) -> Comma
     reason = provider_change_error(running_config, config)
     if reason is not None:
         log.error("%s", reason)
-        problem = f"{_REJECTED_MESSAGE}. Cause: {reason}"
-        _report_rejected(instance, problem, "restart this instance")
-        return CommandReply(False, (problem,))
+        error_text = f"{_REJECTED_MESSAGE}. Cause: {reason}"
+        _report_rejection(instance, error_text, "restart this instance")
+        return CommandReply(False, (error_text,))
     try:
         instance.reconfigure(config)
     except DnslbError as error:
         log.error("%s", error)  # noqa: TRY400 - a configuration error needs no traceback
-        problem = f"{_REJECTED_MESSAGE}. Cause: {error}"
-        _report_rejected(instance, problem, "correct the configuration, then reload again")
-        return CommandReply(False, (problem,))
+        error_text = f"{_REJECTED_MESSAGE}. Cause: {error}"
+        _report_rejection(instance, error_text, "correct the configuration, then reload again")
+        return CommandReply(False, (error_text,))
     instance.alerts.clear(CONFIG_REFUSED)
     instance.alerts.clear(RESTART_KIND)
     for warning in config.warnings:
         log.warning("%s", warning)
     restart_notes_by_setting = differences_needing_restart(running_config, config)
-    for setting, problem in restart_notes_by_setting.items():
+    for setting, error_text in restart_notes_by_setting.items():
         instance.alerts.put(
-            "info", RESTART_KIND, setting, problem, "restart this instance when convenient"
+            "info", RESTART_KIND, setting, error_text, "restart this instance when convenient"
         )
     instance.counters.reload_count += 1
     restart_count = len(restart_notes_by_setting)
@@ -249,14 +253,14 @@ def _reject_reload(instance: Instance, problems: ConfigProblems) -> None:
     if error_count > 1:
         prefix = f"First of {error_count} errors: "
         next_step = "correct the errors that dnslb check --config FILE lists, then reload again"
-    _report_rejected(instance, f"{_REJECTED_MESSAGE}. {prefix}{problems.problems[0]}", next_step)
+    _report_rejection(instance, f"{_REJECTED_MESSAGE}. {prefix}{problems.problems[0]}", next_step)
 
 
-def _report_rejected(instance: Instance, message: str, next_step: str) -> None:
-    subject = str(instance.config.source or "the configuration")
+def _report_rejection(instance: Instance, message: str, next_step: str) -> None:
+    config_label = str(instance.config.source or "the configuration")
     instance.counters.reloads_refused += 1
     instance.record_event(CONFIG_REFUSED, message)
-    instance.alerts.put("warning", CONFIG_REFUSED, subject, message, next_step)
+    instance.alerts.put("warning", CONFIG_REFUSED, config_label, message, next_step)
 
 
 def _reconfigure_logging(config: Config, running_config: Config) -> None:

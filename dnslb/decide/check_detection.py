@@ -105,7 +105,7 @@ class CheckDetector:
         self._proposed_checks_by_name: dict[str, StoredAutoCheck | None] = {}
         # Why the last commit failed; "" if it succeeded.
         self._commit_error = ""
-        self._last_results: list[tuple[bytes, Mapping[int, Reason]]] = []
+        self._last_ballots: list[tuple[bytes, Mapping[int, Reason]]] = []
 
     def configure(self, settings: Settings) -> None:
         """Use new settings, which must already include the stored checks."""
@@ -118,7 +118,7 @@ class CheckDetector:
             if lb.name not in self.checks or lb.visits.asked or lb.visits.unseen
         }
         self._quorum = settings.quorum
-        self._last_results = []
+        self._last_ballots = []
         self._candidates_by_name = {
             n: check for n, check in self._candidates_by_name.items() if n in self._configured_names
         }
@@ -146,9 +146,9 @@ class CheckDetector:
         if not self._configured_names:
             return
         names = self._configured_names.intersection(evaluated_names)
-        results = [(votes, report.reasons) for votes, report in vote_details.ballots]
-        if results != self._last_results:
-            self._last_results = results
+        ballots = [(votes, report.reasons) for votes, report in vote_details.ballots]
+        if ballots != self._last_ballots:
+            self._last_ballots = ballots
             names = names.union(self._incomplete_lbs_by_name)
         for name in sorted(names.union(self._candidates_by_name)):
             problem = self._detect_lb_check(balancers_by_name[name], vote_details, now)
@@ -280,8 +280,8 @@ class CheckDetector:
         commit = store.propose(RecordAutoChecks(changes_by_name))
         self._commit_ticket, self._proposed_checks_by_name = commit.ticket, changes_by_name
         # Limit the rate: each commit rebuilds the settings, which is slow with thousands of names.
-        excess_names = max(0, len(self._configured_names) - _NAMES_PER_BATCH)
-        self._next_commit_mono = now.mono + excess_names / _NAMES_PER_S
+        excess_count = max(0, len(self._configured_names) - _NAMES_PER_BATCH)
+        self._next_commit_mono = now.mono + excess_count / _NAMES_PER_S
         return [commit]
 
     def on_committed(self, ticket: int) -> list[tuple[str, AutoCheck, str]]:
@@ -307,7 +307,7 @@ class CheckDetector:
         """
         if self._commit_ticket != ticket:
             return False
-        self._commit_ticket, self._commit_error, self._last_results = None, error, []
+        self._commit_ticket, self._commit_error, self._last_ballots = None, error, []
         self._next_commit_mono = now.mono + _RETRY_S
         return True
 

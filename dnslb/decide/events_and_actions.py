@@ -256,7 +256,7 @@ class ReadZone:
     names: frozenset[str]
     scan: bool = False
     """Whether this is a periodic re-read that nothing waits for, so it may be slow."""
-    configured: frozenset[RRsetKey] = frozenset()
+    configured_keys: frozenset[RRsetKey] = frozenset()
     """The RRsets that a failover could write, so that the provider can test its permission for each
     one.
 
@@ -283,7 +283,7 @@ class VerifyPropagation:
     """
 
     zone: str
-    expected: Mapping[RRsetKey, ExpectedRRset]
+    expected_rrsets: Mapping[RRsetKey, ExpectedRRset]
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,7 +29,7 @@ async def _empty_probe_reply(request: ProbeRequest) -> ProbeReply:
     return ProbeReply({})
 
 
-class Successors(Protocol):
+class SuccessorCandidates(Protocol):
     """The members that could take over from a leader that cannot reach a DNS provider."""
 
     @property

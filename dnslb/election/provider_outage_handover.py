@@ -121,21 +121,23 @@ class HandoverPolicy:
         """
         if self.is_backing_off(now):
             return None
-        lost, minimum = (
+        failed_providers, min_successes = (
             self.failed_providers(now) & is_limited_by_provider.keys(),
             self.successes_needed(now),
         )
         gains = {
             member: sum(
-                reply.successes.get(name, 0) >= minimum - is_limited_by_provider[name]
-                for name in lost
+                reply.successes.get(name, 0) >= min_successes - is_limited_by_provider[name]
+                for name in failed_providers
             )
             for member, reply in replies_by_peer.items()
             if all(
-                provider in lost or reply.successes.get(provider)
+                provider in failed_providers or reply.successes.get(provider)
                 for provider in is_limited_by_provider
             )
         }
         times = self._tried_mono
-        pick = max(gains, key=lambda peer: (gains[peer], -times.get(peer, -math.inf)), default=None)
-        return pick if pick is not None and gains[pick] else None
+        successor = max(
+            gains, key=lambda peer: (gains[peer], -times.get(peer, -math.inf)), default=None
+        )
+        return successor if successor is not None and gains[successor] else None

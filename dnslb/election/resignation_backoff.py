@@ -36,8 +36,8 @@ class ResignationBackoff:
 
     def record_resignation(self, reason: str, now_mono: float) -> tuple[float, str]:
         """Record a resignation; return the backoff in seconds and a message for the event log."""
-        is_stable = now_mono - self._last_resigned_at > 2 * PAUSE_S_MAX
-        self._count, self._last_resigned_at = 1 if is_stable else self._count + 1, now_mono
+        is_streak_over = now_mono - self._last_resigned_at > 2 * PAUSE_S_MAX
+        self._count, self._last_resigned_at = 1 if is_streak_over else self._count + 1, now_mono
         pause_s = _PAUSE_BACKOFF.delay_s(self._count, 0.0)
         text = (
             f"this instance gave up the lease and will not update DNS for {pause_s:.0f} s: {reason}"

@@ -243,8 +243,10 @@ def _to_content(saved_state: SavedState) -> _StateDocument:
     operator, checkpoint = saved_state.state.operator, saved_state.state.checkpoint
     guard = checkpoint.guard
     window = None
-    if (source := guard.window) is not None:
-        window = _StoredWindow(source.age_s, dict(source.base), sorted(source.withdrawn))
+    if (guard_window := guard.window) is not None:
+        window = _StoredWindow(
+            guard_window.age_s, dict(guard_window.base), sorted(guard_window.withdrawn)
+        )
     additions = _Additions(
         lost=[(*member, age_s) for member, age_s in guard.lost.items()],
         places=encode_places(checkpoint.places, checkpoint.naming),
@@ -312,12 +314,16 @@ def _from_content(document: _StateDocument, rrsets: Mapping[RRsetKey, OwnedRRset
         deletions=document.deletions,
         history=document.precedent.commands or (),
     )
-    targets = {p: entry for p, entry in additions.found.items() if not is_auto_check_source(p)}
+    targets_by_source = {
+        p: targets for p, targets in additions.found.items() if not is_auto_check_source(p)
+    }
     checks = {name: check for name, check in decode_auto_checks(additions.found).items() if check}
     locations, holders_by_zone = decode_places(additions.places)
     known_holders = {zone: holder for zone, holder in holders_by_zone.items() if holder is not None}
     active_config = ConfigDigests(document.precedent.digest, document.precedent.prints)
-    checkpoint = Checkpoint(rrsets, guard, active_config, locations, targets, checks, known_holders)
+    checkpoint = Checkpoint(
+        rrsets, guard, active_config, locations, targets_by_source, checks, known_holders
+    )
     return SavedState(
         state=StoredState(operator, checkpoint, tuple(additions.incidents)),
         epoch=document.epoch,

@@ -185,9 +185,9 @@ class StateDirectory:
             self._take_lock(descriptor)
         except BlockingIOError as error:
             holder_pid = os.pread(descriptor, 20, 0).decode("ascii", "replace").strip()
-            owner = f"process {holder_pid}" if holder_pid.isdigit() else "another process"
+            holder = f"process {holder_pid}" if holder_pid.isdigit() else "another process"
             raise LocalError(
-                f"The state directory {self.path} is in use by {owner}; stop that dnslb first.",
+                f"The state directory {self.path} is in use by {holder}; stop that dnslb first.",
                 in_use=True,
             ) from error
         except OSError as error:

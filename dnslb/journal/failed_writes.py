@@ -142,8 +142,8 @@ class _FailurePeriodBuilder:
                 if ongoing_failure is not None and ongoing_failure.read_wall == change.applied_wall:
                     confirmed_wall_by_sent = self.unconfirmed_by_zone.setdefault(change.zone, {})
                     confirmed_wall_by_sent[ongoing_failure.sent_wall] = ongoing_failure.read_wall
-            case HeaderLine(first=True, wall=wall):
-                self._end_open_periods(wall)
+            case HeaderLine(first=True, wall=at_wall):
+                self._end_open_periods(at_wall)
             case GenericEventLine(name="lease", at=now, value=value) if bytes(value) == _LEASE_LOST:
                 self._end_open_periods(now.wall)
             case GenericEventLine(name=name, value=value):

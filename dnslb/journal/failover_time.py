@@ -84,7 +84,7 @@ def measure_update_time(changes: Iterable[ChangeView]) -> DnsUpdateTime | None:
 
     Returns None if this instance has not written anything recently.
     """
-    samples = [view for view in changes if view.decided_to_applied_s is not None][:SAMPLES_MAX]
+    samples = [c for c in changes if c.decided_to_applied_s is not None][:SAMPLES_MAX]
     if not samples:
         return None
     durations_s = sorted(map(_duration_s, samples))[: math.ceil(_TYPICAL_QUANTILE * len(samples))]

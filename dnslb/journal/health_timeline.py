@@ -54,28 +54,28 @@ class TimelineReader:
         match line:
             case LoadBalancerLine():
                 self._add_transition(line.name, "", _HEALTH_BY_LB_STATE[line.state], line.wall)
-                for entry in line.endpoints:
-                    self._add_transition(line.name, entry.id, entry.state, entry.since_wall)
+                for ep_line in line.endpoints:
+                    self._add_transition(line.name, ep_line.id, ep_line.state, ep_line.since_wall)
                 for endpoint_id in line.gone:
                     if endpoint_id in self.timelines_by_lb[line.name]:
                         self._add_transition(line.name, endpoint_id, None, line.wall)
-            case LoadBalancerRemovedLine(wall=wall, name=name):
+            case LoadBalancerRemovedLine(wall=at_wall, name=name):
                 for endpoint_id in self.timelines_by_lb.get(name, ()):
-                    self._add_transition(name, endpoint_id, None, wall)
+                    self._add_transition(name, endpoint_id, None, at_wall)
             case _:
                 pass
 
     def _add_transition(
-        self, lb: str, endpoint: str, state: VerdictState | None, wall: float
+        self, lb: str, endpoint: str, state: VerdictState | None, at_wall: float
     ) -> None:
         timeline = self.timelines_by_lb.setdefault(lb, {}).setdefault(endpoint, [])
         if state == (timeline[-1].state if timeline else None):
             return
-        wall = max(wall, timeline[-1].wall if timeline else self._since_wall)
+        at_wall = max(at_wall, timeline[-1].wall if timeline else self._since_wall)
         # Drop the previous state if it had zero duration or ended before the requested period.
-        if timeline and timeline[-1].wall == wall:
+        if timeline and timeline[-1].wall == at_wall:
             timeline.pop()
-        timeline.append(StateTransition(wall, state))
+        timeline.append(StateTransition(at_wall, state))
 
     def close_timelines(self) -> None:
         """End all timelines at the last recorded step; the state after it is unknown."""
@@ -93,7 +93,7 @@ def _shift_transitions(timeline: list[StateTransition], offset_s: float) -> None
     durations.
     """
     for index in reversed(range(len(timeline))):
-        wall, state = timeline[index]
+        at_wall, state = timeline[index]
         if state is None:
             break
-        timeline[index] = StateTransition(wall + offset_s, state)
+        timeline[index] = StateTransition(at_wall + offset_s, state)

@@ -59,8 +59,8 @@ class JournalArchive:
         files = readable_files(self.directory)
         earlier_files = [file for file in files if file.header.wall <= wall]
         if not earlier_files:
-            detail = f"it begins at {to_time(files[0].header.wall)}" if files else "it is empty"
-            raise HistoryUnavailable(f"the journal does not go back to {to_time(wall)}: {detail}")
+            coverage = f"it begins at {to_time(files[0].header.wall)}" if files else "it is empty"
+            raise HistoryUnavailable(f"the journal does not go back to {to_time(wall)}: {coverage}")
         state = ReconstructedState()
         for line in read_lines(earlier_files[-1].path):
             if isinstance(line, InputLine) and line.at.wall > wall:
@@ -81,15 +81,15 @@ class JournalArchive:
         return state
 
     def _require_recording_at(
-        self, state: ReconstructedState, wall: float, next_file: JournalFile
+        self, state: ReconstructedState, at_wall: float, next_file: JournalFile
     ) -> None:
-        """Raise `HistoryUnavailable` if nothing was being recorded at time ``wall``.
+        """Raise `HistoryUnavailable` if nothing was being recorded at time ``at_wall``.
 
-        That is the case if ``wall`` lies between two journal files, and dnslb was stopped or could
-        not write the journal in between.
+        That is the case if ``at_wall`` lies between two journal files, and dnslb was stopped or
+        could not write the journal in between.
         """
         last_wall = state.now.wall
-        if wall <= last_wall + _RUNNING_GRACE_S:
+        if at_wall <= last_wall + _RUNNING_GRACE_S:
             return
         if next_file.header.gap:
             raise HistoryUnavailable(
@@ -98,7 +98,7 @@ class JournalArchive:
             )
         if next_file.header.run != state.run:
             raise HistoryUnavailable(
-                f"the journal has no data for {to_time(wall)}: dnslb last wrote to it at "
+                f"the journal has no data for {to_time(at_wall)}: dnslb last wrote to it at "
                 f"{to_time(last_wall)} and restarted at {to_time(next_file.header.wall)}"
             )
 

@@ -61,10 +61,10 @@ def readable_files(directory: Path) -> list[JournalFile]:
     return files
 
 
-def files_since(directory: Path, wall: float) -> list[JournalFile]:
-    """Return the file that was being written at time ``wall``, and all later files."""
+def files_since(directory: Path, since_wall: float) -> list[JournalFile]:
+    """Return the file that was being written at time ``since_wall``, and all later files."""
     files = readable_files(directory)
-    earlier_count = sum(file.header.wall <= wall for file in files)
+    earlier_count = sum(file.header.wall <= since_wall for file in files)
     return files[max(earlier_count - 1, 0) :]
 
 
@@ -77,19 +77,19 @@ def read_lines(
     yielded, whatever its kind, so that the caller learns when the file ends.
     """
     prefixes = tuple(f'{{"is":"{kind}"'.encode() for kind in line_kinds)
-    last_line, corruption = b"", None
+    last_step_line, corruption = b"", None
     try:
         for raw_line in read_raw_lines(path):
             is_wanted = not line_kinds or raw_line.startswith(prefixes)
             if include_last_step and raw_line.find(b',"at":[', 0, 30) > 0:
-                last_line = b"" if is_wanted else raw_line
+                last_step_line = b"" if is_wanted else raw_line
             if is_wanted or not raw_line.startswith(_PREFIX) or not raw_line.endswith(_LINE_END):
                 yield from _decode_if_supported(raw_line)
     except CorruptLine as error:
         log.warning("%s is corrupt; skipping the rest of the file: %s", path, error)
         corruption = CorruptionMarker(str(error))
-    if last_line:
-        yield from _decode_if_supported(last_line)
+    if last_step_line:
+        yield from _decode_if_supported(last_step_line)
     if corruption is not None:
         yield corruption
 

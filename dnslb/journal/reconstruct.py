@@ -128,7 +128,7 @@ class ReconstructedState:
             del self._changes_by_id[next(iter(self._changes_by_id))]
 
     def _add_event(self, line: AnyLine) -> None:
-        prev = self.stored_state.checkpoint
+        old_checkpoint = self.stored_state.checkpoint
         match self._event_reader.try_decode(line):
             case SettingsChanged(settings):
                 self.settings = settings
@@ -147,9 +147,11 @@ class ReconstructedState:
                 self.guard_wall = self.now.wall - guard_age_s
                 if self._leader and not self.is_in_snapshot:
                     reason = f"applied by {self._leader}"
-                    for change in changes_between(prev, state.checkpoint, self.now.wall, reason):
+                    for change in changes_between(
+                        old_checkpoint, state.checkpoint, self.now.wall, reason
+                    ):
                         self._add_change(change)
-            case Committed(_, state) if state.checkpoint.guard != prev.guard:
+            case Committed(_, state) if state.checkpoint.guard != old_checkpoint.guard:
                 self.guard_wall = self.now.wall
 
     def _add_loadbalancer(self, line: LoadBalancerLine) -> None:
@@ -194,13 +196,13 @@ class ReconstructedState:
             self.stored_state.checkpoint.found, self.stored_state.checkpoint.ways
         )
 
-    def status(self, wall: float) -> tuple[Status, Now]:
-        """Return the status and the clock readings at time ``wall``.
+    def status(self, at_wall: float) -> tuple[Status, Now]:
+        """Return the status and the clock readings at time ``at_wall``.
 
         This assumes that nothing changed between the last journal line that was applied and
-        ``wall``.
+        ``at_wall``.
         """
-        now = self.now.advanced_by(max(0.0, wall - self.now.wall))
+        now = self.now.advanced_by(max(0.0, at_wall - self.now.wall))
         settings = self.expanded_settings
         views_by_lb = {
             name: self._lb_view(line, settings.by_name[name], settings.monitors)
@@ -248,17 +250,17 @@ class ReconstructedState:
             return tuple(
                 EndpointView(
                     endpoint,
-                    Verdict(entry.state, entry.ups, entry.downs, entry.unknowns),
-                    entry.counts_as,
-                    entry.since_wall,
-                    entry.override and decode_override(entry.override),
-                    entry.published,
-                    entry.flaps,
-                    entry.reason,
+                    Verdict(ep_line.state, ep_line.ups, ep_line.downs, ep_line.unknowns),
+                    ep_line.counts_as,
+                    ep_line.since_wall,
+                    ep_line.override and decode_override(ep_line.override),
+                    ep_line.published,
+                    ep_line.flaps,
+                    ep_line.reason,
                     index_by_monitor.get(endpoint.monitor),
                 )
                 for endpoint in lb.endpoints
-                if (entry := lines_by_endpoint.get(endpoint.id)) is not None
+                if (ep_line := lines_by_endpoint.get(endpoint.id)) is not None
             )
 
         return LoadBalancerView(

@@ -146,10 +146,10 @@ class JournalRecorder:
         now = self._clock.now()
         self._run_id = f"{self._instance_id}@{now.wall:.3f}"
         self._wall_offset_s = now.wall - now.mono
-        is_first = True
+        is_first_file = True
         while True:
             try:
-                await self._start_file(is_first=is_first)
+                await self._start_file(is_first_file=is_first_file)
                 self._alerts.clear(Kind.JOURNAL)
                 self.archive.unwritten_since_wall = None
                 await self._write_until_rotation()
@@ -158,7 +158,7 @@ class JournalRecorder:
                 self.archive.unwritten_since_wall = self._last_write_wall
                 await trio.sleep(RETRY_S)
                 self._drop_queued()
-            is_first = False
+            is_first_file = False
 
     def _report_error(self, error: Exception) -> None:
         reason = (error.strerror if isinstance(error, OSError) else None) or str(error)
@@ -174,23 +174,23 @@ class JournalRecorder:
             "missing",
         )
 
-    async def _start_file(self, *, is_first: bool) -> None:
-        now, clock_jump_s = self._clock.now(), 0.0 if is_first else self._jump_s()
-        wall = 0.0 if clock_jump_s else now.wall
-        await trio.to_thread.run_sync(self._file_writer.rotate, wall, abandon_on_cancel=True)
+    async def _start_file(self, *, is_first_file: bool) -> None:
+        now, clock_jump_s = self._clock.now(), 0.0 if is_first_file else self._jump_s()
+        prune_wall = 0.0 if clock_jump_s else now.wall
+        await trio.to_thread.run_sync(self._file_writer.rotate, prune_wall, abandon_on_cancel=True)
         header = HeaderLine(
             FORMAT_VERSION,
             self._run_id,
             self._instance_id,
             self._version,
             now.wall,
-            is_first,
+            is_first_file,
             self._has_gap,
             clock_jump_s,
         )
         self._wall_offset_s = now.wall - now.mono
         self._has_gap = False
-        lines = [header] if is_first else chain([header], self._step_encoder.snapshot_lines())
+        lines = [header] if is_first_file else chain([header], self._step_encoder.snapshot_lines())
         data = await self._encode_lines(iter(lines))
         self._file_bytes = len(data)
         self._file_bytes_max = max(FILE_BYTES_MIN, ROTATION_SIZE_FACTOR * len(data))

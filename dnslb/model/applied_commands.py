@@ -25,9 +25,9 @@ class AppliedCommands:
             self._revisions.append((now_boot, state.revision))
         self._state = state
 
-    def revision_at(self, boot: float) -> int:
-        """Return the revision that this instance had at ``boot``, or 0 if that is not known."""
-        return next((revision for time, revision in reversed(self._revisions) if time <= boot), 0)
+    def revision_at(self, boot_s: float) -> int:
+        """Return the revision that this instance had at ``boot_s``, or 0 if that is not known."""
+        return next((revision for time, revision in reversed(self._revisions) if time <= boot_s), 0)
 
     def backdate(self, stamp: Stamp, known_revision: int = 0) -> Stamp:
         """Lower a new stamp's revision below the commands of other leases that may be later.

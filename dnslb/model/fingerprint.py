@@ -49,11 +49,11 @@ def fingerprint_fields(name: str, fields: Mapping[str, object]) -> str:
 
     ``name``, the keys and their order are part of the data format and must not change.
     """
-    items = [
+    field_texts = [
         f"{key}={value!r}" if type(value) in _SCALAR_TYPES else f"{key}={fingerprint(value)}"
         for key, value in fields.items()
     ]
-    return f"{name}({', '.join(items)})"
+    return f"{name}({', '.join(field_texts)})"
 
 
 def digest_of(value: object, size_bytes: int) -> bytes:

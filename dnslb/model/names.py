@@ -123,7 +123,7 @@ def plain_name(name: str) -> str:
     return name.partition("@")[0]
 
 
-def provider_in(name: str) -> str:
+def provider_of(name: str) -> str:
     """Return the provider in ``name@provider``, or "" for an unqualified name."""
     return name.partition("@")[2]
 

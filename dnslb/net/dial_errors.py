@@ -12,6 +12,6 @@ def describe_connect_error(error: OSError) -> str:
     """
     cause = error.__cause__
     attempt_errors = cause.exceptions if isinstance(cause, ExceptionGroup) else ()
-    codes = {exc.errno for exc in attempt_errors if isinstance(exc, OSError) and exc.errno}
-    reasons = "; ".join(sorted(os.strerror(code) for code in codes))
+    errnos = {exc.errno for exc in attempt_errors if isinstance(exc, OSError) and exc.errno}
+    reasons = "; ".join(sorted(os.strerror(code) for code in errnos))
     return reasons or error.strerror or str(error) or "unknown error"

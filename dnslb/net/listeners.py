@@ -79,7 +79,7 @@ async def open_tcp_listeners(
     listeners: list[trio.SocketListener] = []
     unavailable_error: OSError | None = None
     try:
-        for family, address in dict.fromkeys((entry[0], entry[4]) for entry in address_infos):
+        for family, address in dict.fromkeys((info[0], info[4]) for info in address_infos):
             common_port = bound_port(listeners[0]) if listeners else port
             try:
                 listeners.append(
@@ -337,12 +337,12 @@ class ConnectionSlots:
                 scope.cancel()
 
     def _evict_if_full(self, peer_key: Hashable) -> None:
-        account_slots = self._scopes_by_peer.get(peer_key, {})
-        if len(account_slots) >= self._per_account_max:
-            _evict_oldest(account_slots)
+        peer_slots = self._scopes_by_peer.get(peer_key, {})
+        if len(peer_slots) >= self._per_account_max:
+            _evict_oldest(peer_slots)
         elif len(self) >= self._total_max:
             slot_counts = {key: len(scopes) for key, scopes in self._scopes_by_peer.items()}
-            slot_counts[peer_key] = len(account_slots) + 1
+            slot_counts[peer_key] = len(peer_slots) + 1
             busiest_peer_key = max(self._scopes_by_peer, key=slot_counts.__getitem__)
             _evict_oldest(self._scopes_by_peer[busiest_peer_key])
 

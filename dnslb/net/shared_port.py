@@ -32,7 +32,7 @@ class PortLimits:
 
     handshake_timeout_s: float = 5.0
     first_byte_timeout_s: float = 5.0
-    undecided_max: int = 256
+    pending_max: int = 256
     undecided_per_peer_max: int = 64
     handshakes_per_s: float = 200.0
     """Maximum rate of TLS handshakes, which cost about 0.6 ms of CPU each.
@@ -82,12 +82,12 @@ class SharedPort:
         self._limits = limits
         self._on_refused = on_refused
         self._shutdown_event = trio.Event()
-        self._slots = ConnectionSlots(limits.undecided_max, limits.undecided_per_peer_max)
+        self._slots = ConnectionSlots(limits.pending_max, limits.undecided_per_peer_max)
         self._waiters: list[_HandshakeWaiter] = []
         self._next_handshake_mono = 0.0
 
     @property
-    def undecided_count(self) -> int:
+    def pending_count(self) -> int:
         """The number of connections whose protocol is not yet known."""
         return len(self._slots)
 
@@ -211,9 +211,9 @@ class SharedPort:
         self._waiters.append(waiter)
         try:
             while (
-                is_older := self._waiters[-1] is not waiter
+                has_newer_waiter := self._waiters[-1] is not waiter
             ) or mono_s() < self._next_handshake_mono:
-                if is_older:
+                if has_newer_waiter:
                     waiter.wakeup_event = trio.Event()
                     await waiter.wakeup_event.wait()
                 else:

@@ -223,8 +223,8 @@ def _configure_context(context: ssl.SSLContext, files: TlsFiles) -> ssl.SSLConte
             context.load_verify_locations(path)
         except (ssl.SSLError, OSError) as error:
             with contextlib.suppress(OSError):
-                if (damage := describe_broken_block(path.read_bytes())) is not None:
-                    raise TlsError(f"{path}: {damage}", file=path) from error
+                if (pem_problem := describe_broken_block(path.read_bytes())) is not None:
+                    raise TlsError(f"{path}: {pem_problem}", file=path) from error
             raise TlsError(
                 f"{path}: not a usable PEM file ({pem_label.lower()} expected)", file=path
             ) from error
@@ -326,13 +326,13 @@ class ReloadingContext:
         self._timeout_error: TlsError | None = None
         self._load_error: TlsError | None = None
         try:
-            self._seen_signature, result = call_with_timeout(self._rebuild_if_changed)
+            self._seen_signature, context_or_error = call_with_timeout(self._rebuild_if_changed)
         except TimeoutError as error:
             raise self._describe_timeout(error) from error
-        if isinstance(result, TlsError):
-            raise result
-        assert result is not None
-        self._context = result
+        if isinstance(context_or_error, TlsError):
+            raise context_or_error
+        assert context_or_error is not None
+        self._context = context_or_error
 
     @property
     def problem(self) -> TlsError | None:
@@ -359,7 +359,7 @@ class ReloadingContext:
                 RELOAD_WAIT_S_MAX,
             )
         try:
-            signature, result = self._pending_reload.result(wait_s)
+            signature, context_or_error = self._pending_reload.result(wait_s)
         except TimeoutError as error:
             if self._timeout_error is None and boot_s() - self._reload_began_boot >= FILE_S_MAX:
                 self._timeout_error = self._describe_timeout(error)
@@ -370,11 +370,11 @@ class ReloadingContext:
         # reloaded for every connection. If a renewal is still in progress, the files will change
         # again, which triggers another load.
         self._seen_signature = signature
-        if isinstance(result, ssl.SSLContext):
-            self._context, self._load_error = result, None
-        elif result is not None:
-            self._load_error = result
-            self._on_problem(result)
+        if isinstance(context_or_error, ssl.SSLContext):
+            self._context, self._load_error = context_or_error, None
+        elif context_or_error is not None:
+            self._load_error = context_or_error
+            self._on_problem(context_or_error)
         return self._context
 
     def _describe_timeout(self, error: TimeoutError) -> TlsError:

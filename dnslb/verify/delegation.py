@@ -37,7 +37,7 @@ from dnslb.verify.dns_query import (
 )
 from dnslb.verify.servers import QUERY_S_MAX, NameResolver, resolve_addresses, resolve_name_servers
 
-FIRST_S, INTERVAL_S = 60.0, 3600.0
+TICK_S, INTERVAL_S = 60.0, 3600.0
 ZONE_S = 5.0
 """The pause between the checks of two zones."""
 HOSTS_MAX = 3
@@ -94,9 +94,9 @@ class DelegationChecker:
 
     async def run(self) -> None:
         """Check every zone periodically until cancelled."""
-        due_mono: dict[str, float] = {}
+        due_by_zone: dict[str, float] = {}
         while True:
-            await trio.sleep(FIRST_S)
+            await trio.sleep(TICK_S)
             zones: dict[str, Mapping[RRsetKey, tuple[str, ...]]] = {}
             for name in self._records.names():
                 if (zone_records := self._records.records(name)) is not None and zone_records[1]:
@@ -104,13 +104,13 @@ class DelegationChecker:
             for kind, zone in [alert for alert in self._firing_alerts if alert[1] not in zones]:
                 self._set_alert(kind, zone, "", "")
             for zone, values_by_key in zones.items():
-                if self._clock.now().mono < due_mono.get(zone, 0.0):
+                if self._clock.now().mono < due_by_zone.get(zone, 0.0):
                     continue
                 await self._check_zone(zone, values_by_key)
                 # Recheck a zone with an alert sooner, so that the alert resolves soon after the
                 # fix.
                 is_alerting = any(zone == alert_zone for _, alert_zone in self._firing_alerts)
-                due_mono[zone] = self._clock.now().mono + (FIRST_S if is_alerting else INTERVAL_S)
+                due_by_zone[zone] = self._clock.now().mono + (TICK_S if is_alerting else INTERVAL_S)
                 await trio.sleep(ZONE_S)
 
     async def _check_zone(self, zone: str, records: Mapping[RRsetKey, tuple[str, ...]]) -> None:

@@ -126,8 +126,8 @@ class PeriodicChecker:
             del self._suspects_by_zone[zone]
 
     def _expected(self, zone: str, key: RRsetKey) -> RRset | None:
-        entry = self._published_records.records(key.name)
-        values = entry[1].get(key) if entry is not None and entry[0] == zone else None
+        records = self._published_records.records(key.name)
+        values = records[1].get(key) if records is not None and records[0] == zone else None
         return None if values is None else RRset(key, TTL_MAX, values)
 
     async def _check_name(self, name: str) -> None:

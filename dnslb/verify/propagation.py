@@ -319,10 +319,10 @@ class ServerWatch:
         if not self.missing or not self._mismatches or not self._is_overdue(now_mono, timeout_s):
             return
         key = min(self._mismatches)
-        expected, answer = self.missing[key], self._mismatches[key].answer
+        rrset, answer = self.missing[key], self._mismatches[key].answer
         if not isinstance(answer, Records):
             return
-        self._is_other_view = await zone.views.is_explained_by_view(self.server, expected, answer)
+        self._is_other_view = await zone.views.is_explained_by_view(self.server, rrset, answer)
         if not self._is_other_view and (serial := await self.query_serial()) is not None:
             self._has_older_serial = zone.had_serial(serial)
             if (newest_serial := await zone.newest_serial(self)) is not None:
@@ -433,7 +433,7 @@ class PropagationWatcher:
         timeout_s: float,
         jitter: Jitter = random.random,
         *,
-        file_serials: FileSerials = lambda zone: None,
+        get_file_serials: FileSerials = lambda zone: None,
         reload_s: float = 0.0,
     ) -> None:
         self._finder = finder
@@ -441,7 +441,7 @@ class PropagationWatcher:
         self._clock = clock
         self.timeout_s = timeout_s
         self.jitter = jitter
-        self.file_serials = file_serials
+        self.get_file_serials = get_file_serials
         self.reload_s = max(timeout_s, reload_s)
         self._is_serving_by_zone: dict[str, dict[NameServer, bool]] = {}
         self._watches_by_zone: dict[str, ZoneWatch] = {}
@@ -502,7 +502,7 @@ class PropagationWatcher:
 
     # ------------------------------------------------------------------- for the zones' watches
 
-    def report(self, report: VerificationReport) -> None:
+    def send_report(self, report: VerificationReport) -> None:
         assert self._send_report is not None
         self._send_report(report)
 
@@ -560,7 +560,7 @@ class ZoneWatch:
         """Return whether the SOA serial lies between the first and the newest serial seen in the
         zone file.
         """
-        if (serials := self._watch.file_serials(self.zone)) is None:
+        if (serials := self._watch.get_file_serials(self.zone)) is None:
             return False
         first_serial, last_serial = serials
         return not (is_newer_serial(first_serial, serial) or is_newer_serial(serial, last_serial))
@@ -569,7 +569,7 @@ class ZoneWatch:
         """Return the zone's current serial and its source: the zone file, or a server other than
         ``lagging_server``.
         """
-        if (serials := self._watch.file_serials(self.zone)) is not None:
+        if (serials := self._watch.get_file_serials(self.zone)) is not None:
             return serials[1], "the zone file"
         current_servers = [watch for watch in self._by_server.values() if not watch.missing]
         current_servers += (
@@ -599,21 +599,21 @@ class ZoneWatch:
         """
         self._last_report = VerificationReport(self.zone)
 
-    def expect(self, expected: Mapping[RRsetKey, ExpectedRRset]) -> None:
+    def expect(self, rrsets: Mapping[RRsetKey, ExpectedRRset]) -> None:
         """Replace the written records that the name servers are expected to return.
 
         Unchanged records stay watched, and so do those from `set_suspects`.
         """
-        self.suspect_rrsets = {k: e for k, e in self.suspect_rrsets.items() if k not in expected}
-        expected = {**self.suspect_rrsets, **expected}
+        self.suspect_rrsets = {k: e for k, e in self.suspect_rrsets.items() if k not in rrsets}
+        rrsets = {**self.suspect_rrsets, **rrsets}
         get_old = self._expected.get
         # Compare by identity first: there can be thousands of records, and most are unchanged
         # objects.
-        updates = {k: e for k, e in expected.items() if get_old(k) is not e and get_old(k) != e}
-        removed_keys = self._expected.keys() - expected.keys()
+        updates = {k: e for k, e in rrsets.items() if get_old(k) is not e and get_old(k) != e}
+        removed_keys = self._expected.keys() - rrsets.keys()
         # Keep the existing objects of unchanged records, because `ServerWatch` compares them by
         # identity.
-        old_rrsets = {k: e for k, e in self._expected.items() if k in expected and k not in updates}
+        old_rrsets = {k: e for k, e in self._expected.items() if k in rrsets and k not in updates}
         self._expected = {**updates, **old_rrsets}
         for server in self._by_server.values():
             server.expect(updates, removed_keys, self.suspect_rrsets)
@@ -713,12 +713,12 @@ class ZoneWatch:
             if server.route_failure is not None and not (servers and server.server == LOCAL_SERVER)
         ]
         skip_reasons = (*self._skipped_reasons, *(reason for reason, _ in failures))
-        watch = self._watch
+        watcher = self._watch
         is_new_here = any(server.is_local and not server.missing for server in servers)
         lags = {
             s: lag
             for s in servers
-            if (lag := s.to_lag(mono, watch.timeout_s, watch.reload_s, is_new_here=is_new_here))
+            if (lag := s.to_lag(mono, watcher.timeout_s, watcher.reload_s, is_new_here=is_new_here))
         }
         return VerificationReport(
             self.zone,
@@ -758,4 +758,4 @@ class ZoneWatch:
             report = last_report
         if confirmations or report != self._last_report:
             self._last_report, self._reported_mono = report, now_mono
-            self._watch.report(replace(report, seen=confirmations))
+            self._watch.send_report(replace(report, seen=confirmations))

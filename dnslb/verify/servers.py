@@ -114,7 +114,7 @@ class ServerFinder:
         hosts: tuple[str, ...] = ()
         source = None
         for server in primary:
-            if hosts := await self._query_primary(server, zone):
+            if hosts := await self._query_ns_hosts(server, zone):
                 source = server
                 break
         hosts = hosts or await self._fetch_provider_servers(zone) or await self._name_servers(zone)
@@ -132,8 +132,8 @@ class ServerFinder:
         for host in sorted(await self._fetch_provider_servers(zone)):
             try:
                 addresses = await self._look_up_addresses(host)
-            except NameServersUnknown as e:
-                skip_reasons.append(str(e))
+            except NameServersUnknown as error:
+                skip_reasons.append(str(error))
                 continue
             if not addresses:
                 skip_reasons.append(f"{host} has no address")
@@ -209,8 +209,8 @@ class ServerFinder:
                 servers.setdefault(sockaddr, NameServer(address, port, name, sockaddr in has_key))
         selected_servers = tuple(servers.values())[:SERVERS_MAX]
         skip_reasons += [
-            f"{s} is skipped because at most {SERVERS_MAX} servers are queried"
-            for s in list(servers.values())[SERVERS_MAX:]
+            f"{server} is skipped because at most {SERVERS_MAX} servers are queried"
+            for server in list(servers.values())[SERVERS_MAX:]
         ]
         if not selected_servers:
             raise NameServersUnknown("; ".join(skip_reasons))
@@ -218,13 +218,13 @@ class ServerFinder:
 
     async def _addresses_of(self, host: str, primary: NameServer | None) -> tuple[str, ...]:
         if primary is not None:
-            results = [await self._query(primary, host, rtype) for rtype in ("A", "AAAA")]
-            addresses = tuple(v for f in results if isinstance(f, Records) for v in f.values)
+            answers = [await self._query(primary, host, rtype) for rtype in ("A", "AAAA")]
+            addresses = tuple(v for f in answers if isinstance(f, Records) for v in f.values)
             if addresses:
                 return addresses
         return await self._look_up_addresses(host)
 
-    async def _query_primary(self, primary: NameServer, zone: str) -> tuple[str, ...]:
+    async def _query_ns_hosts(self, primary: NameServer, zone: str) -> tuple[str, ...]:
         question = Question(zone, "NS")
         response = await self._client.exchange(primary, question, QUERY_S_MAX)
         if isinstance(response, QueryFailure) or not is_authoritative(response):
@@ -263,12 +263,12 @@ async def resolve_name_servers(zone: str) -> tuple[str, ...]:
     try:
         with trio.fail_after(LOOKUP_TIMEOUT_S):
             return await SystemResolver().find_name_servers(zone)
-    except trio.TooSlowError as e:
+    except trio.TooSlowError as error:
         raise NameServersUnknown(
             f"the name servers of {zone} cannot be looked up: the query timed out"
-        ) from e
-    except LookupFailed as e:
-        raise NameServersUnknown(f"the name servers of {zone} {e}") from e
+        ) from error
+    except LookupFailed as error:
+        raise NameServersUnknown(f"the name servers of {zone} {error}") from error
 
 
 async def resolve_addresses(host: str) -> tuple[str, ...]:
@@ -276,16 +276,16 @@ async def resolve_addresses(host: str) -> tuple[str, ...]:
     try:
         with trio.fail_after(LOOKUP_TIMEOUT_S):
             address_infos = await trio.socket.getaddrinfo(host, None, type=socket.SOCK_DGRAM)
-    except trio.TooSlowError as e:
+    except trio.TooSlowError as error:
         raise NameServersUnknown(
             f"the address of {host} could not be looked up within {LOOKUP_TIMEOUT_S:g} s"
-        ) from e
-    except socket.gaierror as e:
-        if e.errno in _NOT_FOUND_ERRNOS:
+        ) from error
+    except socket.gaierror as error:
+        if error.errno in _NOT_FOUND_ERRNOS:
             return ()
         raise NameServersUnknown(
-            f"the address of {host} could not be looked up: {e.strerror}"
-        ) from e
+            f"the address of {host} could not be looked up: {error.strerror}"
+        ) from error
     except UnicodeError:
         return ()  # An invalid host name has no addresses.
     return tuple(dict.fromkeys(str(sockaddr[0]) for *_, sockaddr in address_infos))

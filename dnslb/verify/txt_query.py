@@ -33,14 +33,14 @@ class TxtRecordQuerier:
             zone_servers = await self._finder.find(zone)
         except NameServersUnknown:
             return []  # The verifier already reports that the name servers are unknown.
-        results: list[ServedText] = []
+        served_texts: list[ServedText] = []
         async with trio.open_nursery() as nursery:
             for server in zone_servers.servers:
-                nursery.start_soon(self._query, server, zone, name, results)
-        return results
+                nursery.start_soon(self._query, server, zone, name, served_texts)
+        return served_texts
 
     async def _query(
-        self, server: NameServer, zone: str, name: str, results: list[ServedText]
+        self, server: NameServer, zone: str, name: str, served_texts: list[ServedText]
     ) -> None:
         question = Question(zone, "SOA")
         response = await self._client.exchange(server, question, QUERY_S_MAX)
@@ -53,4 +53,4 @@ class TxtRecordQuerier:
         rrset = response.find_rrset(name, TXT)
         # Strip the length byte. Only TXT records that consist of a single string matter here.
         texts = tuple(rdata[1:].decode("latin-1") for rdata in rrset.rdatas) if rrset else ()
-        results.append(ServedText(serial, texts, server.detected))
+        served_texts.append(ServedText(serial, texts, server.detected))

@@ -48,12 +48,12 @@ def run_console(session: CommandSession) -> int:
 
 def run_read_command(session: CommandSession) -> int:
     """Run a read-only command and print its result, repeatedly with --watch."""
-    fetch_view = read_commands.READ_COMMANDS[session.call.command]
+    fetch_output = read_commands.READ_COMMANDS[session.call.command]
     if session.call.has("--watch"):
         from dnslbctl.command.watch_mode import watch  # noqa: PLC0415 - slow to load
 
-        return watch(session, fetch_view)
-    command_output = fetch_view(session)
+        return watch(session, fetch_output)
+    command_output = fetch_output(session)
     try:
         session.print_result(command_output.value, command_output.render_page)
     except OSError:

@@ -62,9 +62,9 @@ def _find_matches(session: CommandSession, kind: str, subject: str) -> list[mess
     matches: list[messages.Endpoint] = reply.value
     if not matches and kind != "clear":
         _reject_load_balancer_name(session, kind, subject)
-        scope = f" in {lb}" if lb else ""
+        scope_text = f" in {lb}" if lb else ""
         advice = _suggest_site(session, subject) or "dnslbctl endpoints lists them"
-        raise Refused(f"no endpoint matches {subject}{scope}; {advice}")
+        raise Refused(f"no endpoint matches {subject}{scope_text}; {advice}")
     return matches
 
 
@@ -134,10 +134,10 @@ def _send_each(session: CommandSession, kind: str, subjects: list[str]) -> None:
             try:
                 reply = send_command(session, kind, [subject], wait=wait, command=commands[subject])
             except Failed as error:
-                applied, unsent_args = (
+                sent_args, unsent_args = (
                     (subjects, []) if wait else (subjects[:index], subjects[index + 1 :])
                 )
-                progress = [f"{kind} was applied to {', '.join(applied)}"] if applied else []
+                progress = [f"{kind} was applied to {', '.join(sent_args)}"] if sent_args else []
                 progress += [f"not attempted: {', '.join(unsent_args)}"] if unsent_args else []
                 error.args = (f"{subject}: {error}\n{'; '.join(progress)}",)
                 raise

@@ -57,7 +57,7 @@ def fetch_status(session: CommandSession) -> CommandOutput:
     return CommandOutput(reply, lambda: check_page(status, session.terminal), exit_code)
 
 
-def _fetch_optional(session: CommandSession, target: str) -> list[Any]:
+def _fetch_optional(session: CommandSession, api_path: str) -> list[Any]:
     """Fetch optional details for the status page, or return [] on an error or a slow response.
 
     The short timeout keeps a hung leader from delaying the page.
@@ -65,7 +65,7 @@ def _fetch_optional(session: CommandSession, target: str) -> list[Any]:
     client = session.client()
     timeout_s, client.timeout_s = client.timeout_s, min(client.timeout_s, OPTIONAL_TIMEOUT_S)
     try:
-        return client.get(target).value  # type: ignore[no-any-return]
+        return client.get(api_path).value  # type: ignore[no-any-return]
     except Failed:
         return []
     finally:
@@ -196,7 +196,7 @@ def fetch_explanation(session: CommandSession) -> CommandOutput:
         if not session.get("/endpoints" + query(called=session.call.arguments[0])).value:
             raise
         return _explain_endpoint(session)
-    return _why_page(session, reply)
+    return _why_output(session, reply)
 
 
 def _fetch_why(session: CommandSession, name: str) -> Reply:
@@ -204,7 +204,7 @@ def _fetch_why(session: CommandSession, name: str) -> Reply:
     return session.get(f"/why/{quote(name)}" + query(at=at_time, services=_services_flag(session)))
 
 
-def _why_page(session: CommandSession, reply: Reply) -> CommandOutput:
+def _why_output(session: CommandSession, reply: Reply) -> CommandOutput:
     from dnslbctl.pages.alerts import rejected_change_ids  # noqa: PLC0415 - few commands
     from dnslbctl.pages.why import why_page  # noqa: PLC0415 - only this command
 
@@ -240,7 +240,7 @@ def _explain_endpoint(session: CommandSession) -> CommandOutput:
         why_reply.value["endpoints"] = [
             e for e in why_reply.value["endpoints"] if e["endpoint"] in endpoint_ids
         ]
-        return _why_page(session, why_reply)
+        return _why_output(session, why_reply)
     if session.call.has("--at"):
         raise Refused(
             f"--at needs a single load balancer, but {text} belongs to {len(lb_names)}; specify "

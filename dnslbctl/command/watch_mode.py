@@ -152,7 +152,7 @@ def redraw_loop(session: CommandSession, fetch: FetchView, first_result: Refresh
             is_resized = now != last_size
             lines += [""] * (0 if is_resized else len(previous_lines) - len(lines))
             # Redraw only the lines that changed, so that a text selection survives.
-            streams.write(
+            streams.write_text(
                 "\x1b[2J" * is_resized
                 + "".join(
                     f"\x1b[{line_number}H{line}\x1b[K"
@@ -195,18 +195,18 @@ class AlternateScreen:
             # Disable Ctrl-Z, which would leave the shell on the alternate screen.
             attributes[6][termios.VSUSP] = b"\0"
             termios.tcsetattr(self._stdin_fd, termios.TCSADRAIN, attributes)
-        streams.write(_ENTER_SCREEN)
+        streams.write_text(_ENTER_SCREEN)
         return self
 
-    def __exit__(self, *exc: object) -> None:
-        streams.write(_LEAVE_SCREEN)
+    def __exit__(self, *exc_info: object) -> None:
+        streams.write_text(_LEAVE_SCREEN)
         if self._stdin_fd is not None:
             termios.tcsetattr(self._stdin_fd, termios.TCSADRAIN, self._settings)
 
     def size(self) -> tuple[int, int]:
         """Return the terminal's size as (columns, lines)."""
-        width, lines = os.get_terminal_size(sys.stdout.fileno())
-        return width or 80, lines or 24
+        width, height = os.get_terminal_size(sys.stdout.fileno())
+        return width or 80, height or 24
 
     def wait_for_refresh(self, seconds: float) -> bool:
         """Wait until the next refresh; return False if the user pressed `q`."""

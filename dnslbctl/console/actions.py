@@ -26,7 +26,15 @@ from dnslbctl.console.panes.multiselect import MARKED_MAX
 from dnslbctl.console.panes.pane_lists import PaneLists
 from dnslbctl.console.panes.selection import Selection
 from dnslbctl.console.recovery_advice import RecoveryAdvisor
-from dnslbctl.console.rows import CLEAR, EXTEND_LABEL, RELEASE, REPAIR, RESUME, SYNC, RowFormatter
+from dnslbctl.console.rows import (
+    CLEAR,
+    EXTEND_LABEL,
+    RELEASE,
+    RESUME,
+    SYNC,
+    TROUBLESHOOT_LABEL,
+    RowFormatter,
+)
 from dnslbctl.console.screens.form import FetchDefault, FormScreen
 from dnslbctl.console.screens.page import FetchPage, TextPageScreen
 from dnslbctl.console.screens.recovery_commands import RecoveryCommandsScreen
@@ -199,7 +207,7 @@ class CommandActions:
             await self.open_form(form)
 
     async def action_drain(self) -> None:
-        def single_form(key: RowKey, row: EndpointRow) -> Form:
+        def make_single_form(key: RowKey, row: EndpointRow) -> Form:
             if (drain := row.override) and drain["kind"] == "drain" and "node" not in drain:
                 return active_overrides.active_drain_form(key, drain, self._model)
             return overrides.drain_form(key, row)
@@ -208,13 +216,13 @@ class CommandActions:
             if self._check_can_send_commands():
                 await self.open_form(overrides.drain_site_form(site))
             return
-        await self._open_for_endpoints(single_form, bulk.drain_form)
+        await self._open_for_endpoints(make_single_form, bulk.drain_form)
 
     async def action_force(self) -> None:
         await self._open_for_endpoints(overrides.force_form, bulk.force_form)
 
     async def action_clear(self) -> None:
-        def single_form(key: RowKey, row: EndpointRow) -> Form | str:
+        def make_single_form(key: RowKey, row: EndpointRow) -> Form | str:
             if row.override is None:
                 return "this endpoint has no override to clear"
             if node := row.override.get("node"):
@@ -224,7 +232,7 @@ class CommandActions:
                 )
             return active_overrides.clear_form(key, row.override, self._model)
 
-        await self._open_for_endpoints(single_form, bulk.clear_form)
+        await self._open_for_endpoints(make_single_form, bulk.clear_form)
 
     async def action_pause(self) -> None:
         if not self._check_can_send_commands():
@@ -252,35 +260,35 @@ class CommandActions:
             await self.action_repair()
             return
         alert = self._selection.alert()
-        actions = {
+        handlers = {
             RELEASE: self.action_release,
             RESUME: self.action_resume,
             CLEAR: self.action_clear,
             EXTEND_LABEL: self.action_drain,
             SYNC: self.action_sync,
-            REPAIR: self.action_repair,
+            TROUBLESHOOT_LABEL: self.action_repair,
         }
-        if alert is not None and (func := actions.get(self._formatter.action_label(alert))):
-            await func()
+        if alert is not None and (handler := handlers.get(self._formatter.action_label(alert))):
+            await handler()
             return
         if alert is not None and alert["kind"] == approvals.HELD_RETURN:
             await self.open_form(approvals.republish_form(alert))
             return
         if alert is not None:
-            targets = self._model.held_changes_of_alert(alert)
+            changes = self._model.held_changes_of_alert(alert)
         else:
             marks = self._lists.marks["changes"].keys if self._lists.active == "changes" else {}
-            targets = self._held_changes(marks) or self._held_changes([self._selection.row_key()])
+            changes = self._held_changes(marks) or self._held_changes([self._selection.row_key()])
         holds = [c for c in self._model.changes if c["state"] == "held"]
-        if len(targets) > 1:
+        if len(changes) > 1:
             title = "" if alert is None else alert["sentence"]
-            await self.open_form(approvals.bulk_approval_form(title, targets))
-        elif not targets and (self._lists.active in ("now", "changes") or not holds):
+            await self.open_form(approvals.bulk_approval_form(title, changes))
+        elif not changes and (self._lists.active in ("now", "changes") or not holds):
             self._notify(
                 "the selected row has no held change" if holds else "no change is awaiting approval"
             )
         else:
-            await self.open_form(approvals.approval_form((targets or holds)[0], self._model))
+            await self.open_form(approvals.approval_form((changes or holds)[0], self._model))
 
     def _held_changes(self, keys: Iterable[object]) -> list[messages.Change]:
         return [change for key in keys if (change := self._model.held_change(str(key)))]

@@ -59,7 +59,7 @@ AGE_REFRESH_S = 1.0
 """Seconds between repaints that keep the displayed ages current."""
 VOTES_FETCH_DELAY_S, VOTES_REFRESH_S = 0.15, 2.0
 
-_KEYS = {
+_ACTION_BY_KEY = {
     "question_mark": "help",
     "slash": "filter",
     "colon": "palette",
@@ -107,7 +107,7 @@ class Console(App[None]):
             _ordered_binding(str(i), f"'pane', '{pane}'")
             for i, pane in enumerate(row_filter_sort.PANES, 1)
         ),
-        *(_ordered_binding(key, f"'{action}'") for key, action in _KEYS.items()),
+        *(_ordered_binding(key, f"'{action}'") for key, action in _ACTION_BY_KEY.items()),
         _ordered_binding("left", "'fold', True"),
         _ordered_binding("right", "'fold', False"),
         Binding("ctrl+p", "palette", priority=True),
@@ -217,8 +217,8 @@ class Console(App[None]):
         Otherwise holding a key down would fill the screen with copies.
         """
         now = self._clock()
-        last_sentence, notified_at = self._last_notification
-        if last_sentence == message and now - notified_at < self.NOTIFICATION_TIMEOUT:
+        last_message, notified_at = self._last_notification
+        if last_message == message and now - notified_at < self.NOTIFICATION_TIMEOUT:
             return
         self._last_notification = (message, now)
         self.notify(self.styler.displayable(message), severity="warning", markup=False)
@@ -251,8 +251,8 @@ class Console(App[None]):
 
     async def action_run(self, action: str, *parameters: object) -> None:
         """Run an action in the part of the console that implements it."""
-        name, parts = f"action_{action}", (self.commands, self.pane_layout, self.lists)
-        owner = next((part for part in parts if hasattr(part, name)), self)
+        name, components = f"action_{action}", (self.commands, self.pane_layout, self.lists)
+        owner = next((component for component in components if hasattr(component, name)), self)
         if isawaitable(result := getattr(owner, name)(*parameters)):
             await result
 
@@ -305,10 +305,10 @@ class Console(App[None]):
 
         The cursor then moves down, so the key can be held. In panes without marks, this pages down.
         """
-        rows, marks = self.lists.active_rows, self.lists.marks.get(self.lists.active)
-        key = rows.key
+        row_list, marks = self.lists.active_rows, self.lists.marks.get(self.lists.active)
+        key = row_list.key
         if marks is None or self.read_only:
-            rows.action_page(1)
+            row_list.action_page(1)
         elif self.lists.active == "endpoints" and isinstance(key, str):
             if key in self.rows.folded_lbs:
                 # Expand the load balancer, so that its marked endpoints are visible.
@@ -316,16 +316,16 @@ class Console(App[None]):
             marks.toggle([k for k in self.lists.endpoints_of(key) if marks.can_mark(k)])
         elif key is not None and marks.can_mark(key):
             marks.toggle([key])
-            rows.action_move(1)
+            row_list.action_move(1)
         elif key is not None:
             self._notify_once("only held changes can be marked")
         self.pane_layout.show_marks()
 
     def action_mark_range(self) -> None:
         """Mark all rows between the last marked row and the selected one."""
-        rows, marks = self.lists.active_rows, self.lists.marks.get(self.lists.active)
-        if marks is not None and rows.key is not None and not self.read_only:
-            marks.mark_range(rows.keys, rows.key)
+        row_list, marks = self.lists.active_rows, self.lists.marks.get(self.lists.active)
+        if marks is not None and row_list.key is not None and not self.read_only:
+            marks.mark_range(row_list.keys, row_list.key)
             self.pane_layout.show_marks()
 
     @on(HeadingClicked)
@@ -333,7 +333,7 @@ class Console(App[None]):
         self.lists.sort_by(str(event.row_list.id), event.column)
 
     @on(Input.Changed, "#words")
-    def _filter_changed(self, event: Input.Changed) -> None:
+    def _on_filter_changed(self, event: Input.Changed) -> None:
         if self.pane_layout.screen.query_one("#filter").has_class("shown"):
             self.lists.set_filter(event.value)
 
@@ -446,6 +446,15 @@ The `x` key is not among them: it only opens advice or a form, and is needed exa
 change quickly.
 """
 _MAIN_SCREEN_ACTIONS = frozenset(
-    {"key", "command_palette", "leave", "keep_filter", "next_pane", *_KEYS.values(), "pane", "fold"}
+    {
+        "key",
+        "command_palette",
+        "leave",
+        "keep_filter",
+        "next_pane",
+        *_ACTION_BY_KEY.values(),
+        "pane",
+        "fold",
+    }
 )
 """Actions of the main screen, which are disabled while a form or page is open."""

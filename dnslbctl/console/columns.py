@@ -75,18 +75,22 @@ _MEMBER_COLUMNS = (
 )
 
 
-def _endpoint_columns(rows: RowFormatter, width: int) -> Sequence[Column]:
-    agents = [agent["name"] for agent in rows.model.agents]
-    rows.minutes = next(minutes for minutes, cutoff in _HISTORY_MINUTES_BY_WIDTH if width >= cutoff)
-    heads = [_agent_heading(name, agents, "…" if rows.terminal.unicode else "~") for name in agents]
+def _endpoint_columns(formatter: RowFormatter, width: int) -> Sequence[Column]:
+    agents = [agent["name"] for agent in formatter.model.agents]
+    formatter.minutes = next(
+        minutes for minutes, cutoff in _HISTORY_MINUTES_BY_WIDTH if width >= cutoff
+    )
+    heads = [
+        _agent_heading(name, agents, "…" if formatter.terminal.unicode else "~") for name in agents
+    ]
     vote_columns = [Column(heading, max(len(heading), 6)) for heading in heads]
     spare_width = width - _WIDTH_WITHOUT_VOTES - sum([column.width + 2 for column in vote_columns])
-    rows.has_agent_columns = len(agents) <= AGENT_COLUMNS_MAX and spare_width >= 0
-    if not rows.has_agent_columns:
+    formatter.has_agent_columns = len(agents) <= AGENT_COLUMNS_MAX and spare_width >= 0
+    if not formatter.has_agent_columns:
         title = "vote" if len(agents) == 1 else "votes"
         vote_columns = [Column(title, max(len(agents), len(title)), 3)]
-    title = f"down, {rows.minutes}m" if rows.minutes > 8 else f"{rows.minutes} min"
-    history_columns = [Column(title, rows.minutes, 2)] * rows.model.has_history
+    title = f"down, {formatter.minutes}m" if formatter.minutes > 8 else f"{formatter.minutes} min"
+    history_columns = [Column(title, formatter.minutes, 2)] * formatter.model.has_history
     return (
         Column("endpoint", 0, min_width=_ENDPOINT_WIDTH_MIN),
         Column("state", 13),

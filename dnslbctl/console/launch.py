@@ -49,12 +49,12 @@ def _exit_on_hangup() -> None:
     After a dropped SSH connection Textual would never exit: its reader spins, and its writer waits
     for a thread that has exited.
     """
-    poll = select.poll()
+    poller = select.poll()
     # poll always reports a hang-up, even with an empty event mask
-    poll.register(sys.stdin.fileno(), 0)
+    poller.register(sys.stdin.fileno(), 0)
 
     def wait_for_hangup() -> None:
-        poll.poll()
+        poller.poll()
         os._exit(EXIT_HANGUP)
 
     threading.Thread(target=wait_for_hangup, name="hang-up", daemon=True).start()

@@ -22,7 +22,7 @@ from dnslbctl.console.panes.header_text import BarRenderer
 from dnslbctl.console.panes.pane_heights import HeightDemand, allocate_heights
 from dnslbctl.console.panes.pane_lists import PaneLists
 from dnslbctl.console.panes.selection import Selection
-from dnslbctl.console.rows import REPAIR, RowFormatter
+from dnslbctl.console.rows import TROUBLESHOOT_LABEL, RowFormatter
 from dnslbctl.console.screens.base import BaseScreen
 from dnslbctl.console.terminal.styles import TextStyler
 from dnslbctl.console.widgets.pane import DETAIL_LINES
@@ -62,7 +62,7 @@ class PaneLayout:
         self.screen = BaseScreen(id="_default")
         self._feed, self._model = feed, feed.model
         self._lists, self._selection = lists, Selection(lists, formatter)
-        self._rows = formatter
+        self._formatter = formatter
         self._repaint = repaint
         self._read_only = read_only
         self._bar_renderer = BarRenderer(formatter, styler, read_only=read_only)
@@ -115,8 +115,8 @@ class PaneLayout:
         for name, pane in self._lists.panes.items():
             pane.set_class(name == self._lists.active, "active")
             pane.detail.display = self._has_detail(name)
-        for side, panes in PANES_BY_CONTAINER.items():
-            self.screen.query_one(f"#{side}").set_class(self._lists.active in panes, "active")
+        for container, panes in PANES_BY_CONTAINER.items():
+            self.screen.query_one(f"#{container}").set_class(self._lists.active in panes, "active")
         self._lists.panes["now"].rows.wraps_text = is_wide
         self._lists.panes["events"].rows.wraps_text = True
         self._size_panes()
@@ -143,17 +143,19 @@ class PaneLayout:
             HeightDemand(12, panes_by_name["endpoints"].full_height(total_height, agent_count + 2)),
         ]
         members_height = panes_by_name["members"].full_height(total_height)
-        demands = [
+        right_demands = [
             HeightDemand(4, self._summary.line_count + 2),
             HeightDemand(min(members_height, total_height // 2), members_height),
             HeightDemand(8, panes_by_name["changes"].full_height(total_height, 6)),
         ]
         # Events get a fifth of the screen, and whatever the other panes leave unused.
-        needed_lines = max(sum(demand.full for demand in side) for side in (left_demands, demands))
+        needed_lines = max(
+            sum(demand.full for demand in side) for side in (left_demands, right_demands)
+        )
         events_height = max(total_height // 5, total_height - needed_lines)
         heights = [
             *allocate_heights(total_height - events_height, left_demands),
-            *allocate_heights(total_height - events_height, demands),
+            *allocate_heights(total_height - events_height, right_demands),
             events_height,
         ]
         now, endpoints, *other_panes = panes_by_name.values()
@@ -225,7 +227,7 @@ class PaneLayout:
         disconnection = self._feed.disconnection
         self.screen.set_class(disconnection is not None, "stale")
         if self._model.has_data and disconnection is None:
-            self._rows.now_s = self._feed.now_s()
+            self._formatter.now_s = self._feed.now_s()
         self._paint_bars(disconnection)
         if self._model.has_data:
             self._lists.update(changed_parts, all_visible=self._is_wide, is_covered=is_covered)
@@ -244,7 +246,7 @@ class PaneLayout:
         bar = self._bars["banner"]
         banner = None
         if self._model.has_data or disconnection is not None:
-            banner = header_content.banner(self._rows, disconnection)
+            banner = header_content.banner(self._formatter, disconnection)
         bar.set_class(banner is not None, "shown")
         for tone in ("bad", "held", "warn"):
             bar.set_class(banner is not None and banner[1] == tone, tone)
@@ -255,8 +257,14 @@ class PaneLayout:
         width = self.screen.size.width
         uses_raft = self._model.has_data and self._model.status["election"] == "raft"
         alert = self._selection.alert()
-        action = REPAIR if self._feed.offline else self._rows.action_label(alert) if alert else ""
-        if self._read_only and action != REPAIR:
+        action = (
+            TROUBLESHOOT_LABEL
+            if self._feed.offline
+            else self._formatter.action_label(alert)
+            if alert
+            else ""
+        )
+        if self._read_only and action != TROUBLESHOOT_LABEL:
             action = ""
         pane_name = self._lists.active
         marked_count = len(self._lists.marks.get(pane_name, ()))
@@ -305,32 +313,34 @@ class PaneLayout:
         return [*status_lines, *self._impact_lines(), *self._overview_lines()]
 
     def _overview_lines(self) -> list[Line]:
-        return overview(self._model, self._rows, is_stale=bool(self._feed.offline))
+        return overview(self._model, self._formatter, is_stale=bool(self._feed.offline))
 
     def _impact_lines(self) -> list[Line]:
-        return client_impact_lines(self._model, self._rows, is_stale=bool(self._feed.offline))
+        return client_impact_lines(self._model, self._formatter, is_stale=bool(self._feed.offline))
 
     def detail_page_lines(self, pane: str, key: Any) -> list[Line]:
         """Return the full-page details of a row, which for a member include its hidden columns."""
-        member_lines = details.member_details(self._rows, key) if pane == "members" else []
+        member_lines = details.member_details(self._formatter, key) if pane == "members" else []
         return [*member_lines, *self._detail_of(pane, key)]
 
     def _detail_of(self, pane: str, key: Any) -> list[Line]:
         match pane:
             case "members":
-                return details.cluster_summary(self._rows)
+                return details.cluster_summary(self._formatter)
             case "now" if self._is_wide:
-                return details.alert_details(self._rows, key, with_message=False) if key else []
+                return (
+                    details.alert_details(self._formatter, key, with_message=False) if key else []
+                )
             case "now":
-                alert_lines = details.alert_details(self._rows, key) if key else []
+                alert_lines = details.alert_details(self._formatter, key) if key else []
                 separator: list[Line] = [[]] if alert_lines else []
                 return [*self._impact_lines(), *alert_lines, *separator, *self._overview_lines()]
             case _ if key is None:
                 return []
             case "endpoints":
                 votes_by_agent = self._votes_by_row.get(key, details.NO_VOTES)
-                return details.endpoint_details(self._rows, key, votes_by_agent)
+                return details.endpoint_details(self._formatter, key, votes_by_agent)
             case "changes":
-                return details.change_details(self._rows, key)
+                return details.change_details(self._formatter, key)
             case _:
-                return details.event_details(self._rows, key)
+                return details.event_details(self._formatter, key)

@@ -212,7 +212,7 @@ class RecoveryAdvisor:
         respond.
         """
         zones = self.model.status["zones"]
-        lags = (lag for entry in zones if entry["name"] == zone for lag in entry["lagging"])
+        lags = (lag for z in zones if z["name"] == zone for lag in z["lagging"])
         lag = next((lag for lag in lags if lag["server"] == server), None)
         host, port = _split_host_port(server)
         missing_record = lag["names"][0].split() if lag and lag["names"] else [zone, "SOA"]

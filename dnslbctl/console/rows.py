@@ -34,7 +34,7 @@ RESUME, SYNC, EXTEND_LABEL = "Resume", "Sync", "Extend"
 
 Compare with these constants, not with string literals.
 """
-REPAIR = "Troubleshoot"
+TROUBLESHOOT_LABEL = "Troubleshoot"
 """The label of `x` for alerts that have no form, where it shows suggested shell commands."""
 _LABEL_OF_COMMAND = {
     "approve": REVIEW_LABEL,
@@ -75,9 +75,9 @@ class RowFormatter(RenderContext):
         alert = self.find_alert(key)
         if alert is None:  # the alert resolved since the list was built
             return ()
-        mark, label, tone = SEVERITY_STYLES[alert["severity"]]
+        symbol_name, label, tone = SEVERITY_STYLES[alert["severity"]]
         return (
-            (f"{self.symbol(mark)} {label}", tone),
+            (f"{self.symbol(symbol_name)} {label}", tone),
             (sanitize(self._alert_text(alert)), "bold" if alert["severity"] == "critical" else ""),
             (self.age_of(alert["since"]), "dim"),
         )
@@ -106,12 +106,16 @@ class RowFormatter(RenderContext):
         if command == "sync" and "server" in alert["about"]:
             # Offer troubleshooting instead of a sync, which would fail while the DNS server does
             # not respond.
-            return REPAIR
+            return TROUBLESHOOT_LABEL
         if command:
             return _LABEL_OF_COMMAND[command]
         if alert["severity"] != "info" or "command" in alert["about"]:
-            return REPAIR
-        return REPAIR if kind == Kind.RAFT_REFUSED and self.model.member(alert["subject"]) else ""
+            return TROUBLESHOOT_LABEL
+        return (
+            TROUBLESHOOT_LABEL
+            if kind == Kind.RAFT_REFUSED and self.model.member(alert["subject"])
+            else ""
+        )
 
     # --------------------------------------------------------------------------------- endpoints
 
@@ -125,12 +129,12 @@ class RowFormatter(RenderContext):
 
     def _heading_cells(self, balancer: BalancerModel) -> Sequence[Span]:
         lb_summary = balancer.head
-        mark, tone = STATE_STYLE[lb_summary["state"]]
+        symbol_name, tone = STATE_STYLE[lb_summary["state"]]
         label = f"{balancer.up_count}/{len(balancer.rows)} up"
         if lb_summary["state"] == "unknown" and not balancer.up_count:
             label = "unknown"
         if lb_summary["frozen"]:
-            mark, tone, label = "bad", "bad", "frozen"
+            symbol_name, tone, label = "bad", "bad", "frozen"
         vote_column_count = len(self.model.agents) if self.has_agent_columns else 1
         published_values = lb_summary["published"]
         fold_state = "folded" if balancer.name in self.folded_lbs else "open"
@@ -138,7 +142,7 @@ class RowFormatter(RenderContext):
         health_history = balancer.health_history(int(self.now_s // 60), self.minutes)
         return (
             (f"{self.symbol(fold_state)} {sanitize(balancer.name)}", "bold"),
-            (f"{self.symbol(mark)} {label}", tone),
+            (f"{self.symbol(symbol_name)} {label}", tone),
             *((("", ""),) * vote_column_count),
             *self._history_cell(health_history),
             (dns_text, "dim"),
@@ -146,16 +150,16 @@ class RowFormatter(RenderContext):
         )
 
     def _endpoint(self, lb: str, row: EndpointRow) -> Sequence[Span]:
-        mark, tone = STATE_STYLE[row.state]
+        symbol_name, tone = STATE_STYLE[row.state]
         label: str = row.state
         if row.override is not None:
-            mark, tone, label = "held", "held", OVERRIDE_LABELS[row.override["kind"]]
+            symbol_name, tone, label = "held", "held", OVERRIDE_LABELS[row.override["kind"]]
         elif row.settles_at is not None and row.state != "unknown":
             label = f"{label} in {time_left(from_time(row.settles_at) - self.now_s)}"
         levels = row.recent_history(int(self.now_s // 60), self.minutes)
         return (
             (f"  {sanitize(self.model.display_name((lb, row.id)))}", ""),
-            (f"{self.symbol(mark)} {label}", tone),
+            (f"{self.symbol(symbol_name)} {label}", tone),
             *self._vote_cells(row),
             *self._history_cell(sparkline.parse_history(levels)),
             self.dns_cell(lb, row),
@@ -211,13 +215,13 @@ class RowFormatter(RenderContext):
         own = next((m for m in self.model.members if m["self"]), member)
         is_leader = display_role(member) == "leader"
         age_s = member["last_contact_seconds"]
-        mark, label, tone = member_state(member)
+        symbol_name, label, tone = member_state(member)
         lag = member["lag"]
         return (
             (sanitize(member["id"]), "bold" if is_leader else ""),
             (display_role(member, self.model.status["election"]), "key" if is_leader else ""),
             (member["suffrage"], "" if member["suffrage"] == "voter" else "held"),
-            (f"{self.symbol(mark)} {label}", tone),
+            (f"{self.symbol(symbol_name)} {label}", tone),
             (
                 "-" if lag is None else f"{lag:,}",
                 "warn" if (lag or 0) >= LAG_WARNING_ENTRIES else "dim",
@@ -243,9 +247,9 @@ class RowFormatter(RenderContext):
         change = self.model.newest_by_id.get(change_id)
         if change is None:
             return ()
-        mark, tone = CHANGES[change["state"]]
+        symbol_name, tone = CHANGES[change["state"]]
         return (
-            (f"{self.symbol(mark)} {self.state_of(change)}", tone),
+            (f"{self.symbol(symbol_name)} {self.state_of(change)}", tone),
             (f"{sanitize(change['name'])} {change['type']}", ""),
             (sanitize(summarize_address_diff(change)), tone if tone != "ok" else ""),
             self.timing_cell(change),
@@ -294,8 +298,8 @@ class RowFormatter(RenderContext):
 
 def is_lagging(member: messages.Member) -> bool:
     """Return whether another member is reachable, but far behind the leader's log."""
-    is_reached = not member["self"] and bool(member.get("reached"))
-    return is_reached and (member["lag"] or 0) >= LAG_WARNING_ENTRIES
+    is_reachable = not member["self"] and bool(member.get("reached"))
+    return is_reachable and (member["lag"] or 0) >= LAG_WARNING_ENTRIES
 
 
 def member_state(member: messages.Member) -> tuple[str, str, str]:

@@ -60,16 +60,16 @@ def held_and_rejected_counts(status: messages.Status) -> tuple[int, int]:
     The API counts both as held, so the alerts have to tell them apart. If they cannot, all changes
     count as awaiting approval.
     """
-    total, rejected_ids = status["held_changes"], rejected_change_ids(status)
+    change_count, rejected_ids = status["held_changes"], rejected_change_ids(status)
     if MORE not in rejected_ids:
-        rejected_count = min(len(rejected_ids), total)
-        return total - rejected_count, rejected_count
-    approvals = [alert for alert in status["attention"] if entry_of(alert["kind"]).needs_approval]
+        rejected_count = min(len(rejected_ids), change_count)
+        return change_count - rejected_count, rejected_count
+    held_alerts = [alert for alert in status["attention"] if entry_of(alert["kind"]).needs_approval]
     # Each of these alerts may stand for several changes.
-    if any(alert["subject"] == MORE or alert["kind"] == Kind.HELD_RETURN for alert in approvals):
-        return total, 0
-    held_count = min(len(approvals), total)
-    return held_count, total - held_count
+    if any(alert["subject"] == MORE or alert["kind"] == Kind.HELD_RETURN for alert in held_alerts):
+        return change_count, 0
+    held_count = min(len(held_alerts), change_count)
+    return held_count, change_count - held_count
 
 
 def alerts_page(alerts: Sequence[messages.Attention], now: str, terminal: Terminal) -> list[str]:

@@ -88,12 +88,12 @@ def changes_page(
             continue
         if change["error"] and change["error"] not in known_errors:
             change_ids_by_error.setdefault(change["error"], []).append(change["id"])
-        mark, tone = CHANGE_STYLES[change["state"]]
+        symbol, tone = CHANGE_STYLES[change["state"]]
         state = "rejected" if is_rejected(change, rejections) else change["state"]
         rows.append(
             (
                 change["id"],
-                (f"{terminal.symbol(mark)} {state}", tone),
+                (f"{terminal.symbol(symbol)} {state}", tone),
                 age_of(change["created_at"], now),
                 f"{change['name']} {change['type']}",
                 summarize_address_diff(change, shown_max),
@@ -102,8 +102,8 @@ def changes_page(
         )
     lines = table(("ID", "STATE", "AGE", "RECORD", "CHANGE", "REASON"), rows, terminal, right=(2,))
     for error, ids in change_ids_by_error.items():
-        subject = f"change {ids[0]}" if len(ids) == 1 else count(len(ids), "change")
-        lines += ["", *paragraph(f"{subject} could not be written: {error}", terminal)]
+        changes_text = f"change {ids[0]}" if len(ids) == 1 else count(len(ids), "change")
+        lines += ["", *paragraph(f"{changes_text} could not be written: {error}", terminal)]
     return lines
 
 
@@ -174,13 +174,13 @@ def _zone_propagation_notes(zone: messages.Zone, now: str) -> list[str]:
 
 
 def _describe_lagging_server(lag: messages.LaggingServer, now: str) -> str:
-    names = ", ".join(lag["names"])
+    names_text = ", ".join(lag["names"])
     if (extra_count := lag["count"] - len(lag["names"])) > 0:
-        names += f" and {count(extra_count, 'other record')}"
+        names_text += f" and {count(extra_count, 'other record')}"
     state = "unverified" if lag["silent"] else "out of date"
     age = age_of(lag["since"], now)
     verb = "has" if lag["count"] == 1 else "have"
-    return f"{lag['server']} {lag['sentence']}; {names} {verb} been {state} there for {age}"
+    return f"{lag['server']} {lag['sentence']}; {names_text} {verb} been {state} there for {age}"
 
 
 # --------------------------------------------------------------------------------- for both
@@ -217,11 +217,11 @@ def summarize_failover_times(times_s: Sequence[float]) -> str:
 
 
 def change_lines(
-    change: messages.Change, state: str, mark: str, tone: str, context: RenderContext
+    change: messages.Change, state: str, symbol: str, tone: str, context: RenderContext
 ) -> list[Line]:
-    """Render one change for the console's details pane, with its `state`, `mark` and `tone`."""
+    """Render one change for the console's details pane, with its `state`, `symbol` and `tone`."""
     lines: list[Line] = [
-        [(f"{context.symbol(mark)} {state}  ", tone), *record_heading(change)],
+        [(f"{context.symbol(symbol)} {state}  ", tone), *record_heading(change)],
         *difference_lines(change),
         [("why   ", "dim"), (sanitize(split_change_reason(change["reason"])[1]), "")],
     ]
@@ -274,11 +274,11 @@ def difference_lines(change: messages.Change) -> list[Line]:
 
 
 def _timeline_text(change: messages.Change, now: str) -> str:
-    decided_s = from_time(change["created_at"])
+    decided_wall = from_time(change["created_at"])
     text = f"decided {clock(change['created_at'], now)}"
     if change["applied_at"]:
-        text += f", applied after {duration_text(from_time(change['applied_at']) - decided_s)}"
+        text += f", applied after {duration_text(from_time(change['applied_at']) - decided_wall)}"
     if change["published_at"]:
-        delay = duration_text(from_time(change["published_at"]) - decided_s)
+        delay = duration_text(from_time(change["published_at"]) - decided_wall)
         text += f", published after {delay}"
     return text

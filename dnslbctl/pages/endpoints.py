@@ -97,15 +97,15 @@ def _minutes(endpoints: Sequence[messages.Endpoint], terminal: Terminal) -> int:
 
 
 def _row(endpoint: messages.Endpoint, now: str, terminal: Terminal, minutes: int) -> Sequence[Cell]:
-    mark, tone = STATE_STYLE[endpoint["state"]]
+    symbol, tone = STATE_STYLE[endpoint["state"]]
     label: str = endpoint["state"]
     if endpoint["override"]:
         label = OVERRIDE_LABELS[endpoint["override"]["kind"]]
-        mark, tone = "info", "held"
+        symbol, tone = "info", "held"
     dns_differs = dns_differs_from_health(endpoint["counts_as"], published=endpoint["published"])
     rtts = [format_round_trip(vote) for vote in endpoint["votes"].values()]
     return (
-        (f"{terminal.symbol(mark)} {label}", tone),
+        (f"{terminal.symbol(symbol)} {label}", tone),
         (
             "?" if endpoint.get("unread") else "yes" if endpoint["published"] else "no",
             "warn" if dns_differs else "",
@@ -135,9 +135,11 @@ def _active_priorities(endpoints: Sequence[messages.Endpoint]) -> dict[str, int]
     are in DNS and not down.
     """
     by_lb: dict[str, int] = {}
-    for e in endpoints:
-        if e["published"] and e["counts_as"] in ("living", "unknown"):
-            by_lb[e["lb"]] = min(e["priority"], by_lb.get(e["lb"], e["priority"]))
+    for endpoint in endpoints:
+        if endpoint["published"] and endpoint["counts_as"] in ("living", "unknown"):
+            by_lb[endpoint["lb"]] = min(
+                endpoint["priority"], by_lb.get(endpoint["lb"], endpoint["priority"])
+            )
     return by_lb
 
 
@@ -231,13 +233,13 @@ def endpoint_lines(
     `dns_state` states whether it is in DNS. `votes_by_agent` has each agent's vote and message, and
     is empty until they have been fetched from the daemon.
     """
-    mark, tone = STATE_STYLE[row.state]
+    symbol, tone = STATE_STYLE[row.state]
     treatment_note = effective_state_suffix(row.state, row.counts_as)
     lines: list[Line] = [
         [
             (sanitize(name), "bold"),
             (f" of {sanitize(lb)}  ", ""),
-            (f"{context.symbol(mark)} {row.state}", tone),
+            (f"{context.symbol(symbol)} {row.state}", tone),
             (f" for {context.age_of(row.since)}{treatment_note}, {dns_state}", ""),
         ],
         [(sanitize(row.reason), ""), (f"  {sanitize(row.endpoint)}", "dim")],
@@ -248,7 +250,7 @@ def endpoint_lines(
             [(sanitize(describe_override(row.override, context.updated_at)), "held"), (reason, "")]
         )
     width = max((len(sanitize(agent["name"])) for agent in agents), default=0)
-    has_rtt = any("round_trip_seconds" in report for report in votes_by_agent.values())
+    has_rtt = any("round_trip_seconds" in vote for vote in votes_by_agent.values())
     for agent, letter in zip(agents, row.votes, strict=False):
         report = votes_by_agent.get(agent["name"])
         rtt = ""
@@ -263,8 +265,8 @@ def endpoint_lines(
 
 def _vote_spans(letter: str, context: RenderContext) -> Line:
     label = _VOTE_BY_LETTER[letter]
-    mark, _ = STATE_STYLE[label]
-    return [(f"{context.symbol(mark)} {label:8}", "bad" if label == "down" else "dim")]
+    symbol, _ = STATE_STYLE[label]
+    return [(f"{context.symbol(symbol)} {label:8}", "bad" if label == "down" else "dim")]
 
 
 def _agent_report(

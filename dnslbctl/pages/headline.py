@@ -37,27 +37,27 @@ def headline(status: messages.Status, members: Sequence[messages.Member] = ()) -
 
     HEALTHY means that clients get correct answers and that the next failover will work.
     """
-    result = _blocking_headline(status) or _endpoint_state(status) or _dns_state(status)
+    base_headline = _blocking_headline(status) or _endpoint_state(status) or _dns_state(status)
     # Check the voters directly, because the alert about an unreachable voter fires only after some
     # seconds.
     down_ids = [member["id"] for member in voters_of(members) if is_unreachable(member)]
-    if result.label == HEALTHY and down_ids:
+    if base_headline.label == HEALTHY and down_ids:
         return Headline("DEGRADED", "warn", f"Unreachable voters: {', '.join(down_ids)}.")
     # Older daemons omit the `reached` field.
     unseen_ids = [
         m["id"] for m in voters_of(members) if not m["self"] and m.get("reached", True) is None
     ]
-    if result.label == HEALTHY and unseen_ids and status["election"] == "raft":
+    if base_headline.label == HEALTHY and unseen_ids and status["election"] == "raft":
         detail = f"Voters that have not responded since the last election: {', '.join(unseen_ids)}."
         return Headline("DEGRADED", "warn", detail)
     alert_kinds = {alert["kind"] for alert in status["attention"]}
-    if result.label == HEALTHY and _REJECTED_KIND in alert_kinds:
+    if base_headline.label == HEALTHY and _REJECTED_KIND in alert_kinds:
         detail = "A change was rejected, so DNS differs from the desired records."
         return Headline("DEGRADED", "warn", detail)
-    if result.label == HEALTHY and _RELOAD_UNTESTED_KIND in alert_kinds:
+    if base_headline.label == HEALTHY and _RELOAD_UNTESTED_KIND in alert_kinds:
         detail = "All names are healthy, but dnslb has not verified zone file reloads."
         return Headline("UNVERIFIED", "warn", detail)
-    return result
+    return base_headline
 
 
 def is_health_unknown(status: messages.Status) -> bool:
@@ -103,8 +103,8 @@ def _blocking_headline(status: messages.Status) -> Headline | None:
 def _count_alerts(status: messages.Status) -> str:
     levels = [alert["severity"] for alert in root_cause_alerts(status)]
     nouns = {"critical": "critical alert", "warning": "warning"}
-    counts = [count(levels.count(key), noun) for key, noun in nouns.items() if key in levels]
-    text = f"{' and '.join(counts)}; see below." if counts else "See the alerts below."
+    count_texts = [count(levels.count(key), noun) for key, noun in nouns.items() if key in levels]
+    text = f"{' and '.join(count_texts)}; see below." if count_texts else "See the alerts below."
     is_starting = status["gate"] and status["role"] == "leader"
     return f"Failover is waiting for the agents to report. {text}" if is_starting else text
 

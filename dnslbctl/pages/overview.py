@@ -101,13 +101,13 @@ def client_impact_lines(
 
 
 def _names_line(model: ViewModel) -> Line:
-    counts = model.status["loadbalancers"]
+    lb_counts = model.status["loadbalancers"]
     problems = [
         (f", {name_count:,} {state}", STATE_STYLE[state][1])
         for state, name_count in (
-            ("down", counts["down"]),
-            ("unknown", counts["unknown"]),
-            ("degraded", counts["degraded"]),
+            ("down", lb_counts["down"]),
+            ("unknown", lb_counts["unknown"]),
+            ("degraded", lb_counts["degraded"]),
         )
         if name_count
     ]
@@ -115,7 +115,7 @@ def _names_line(model: ViewModel) -> Line:
         names = {change["name"] for change in held_changes}
         problems = [(f", {len(names):,} with {describe_held(model.status, held_changes)}", "warn")]
     return [
-        (f"{counts['total']:,} total" if problems else f"{counts['total']:,}", "bold"),
+        (f"{lb_counts['total']:,} total" if problems else f"{lb_counts['total']:,}", "bold"),
         *(problems or [(", all healthy", "")]),
     ]
 
@@ -167,7 +167,7 @@ def _last_zone_read_line(status: messages.Status, context: RenderContext) -> Lin
 
 
 def _overrides_line(overrides: Sequence[messages.StandingOrder], context: RenderContext) -> Line:
-    overrides = [entry for entry in overrides if entry["kind"] in {*OVERRIDE_LABELS, "pause"}]
+    overrides = [o for o in overrides if o["kind"] in {*OVERRIDE_LABELS, "pause"}]
     if not overrides:
         return [("none", "dim")]
     spans = [(str(len(overrides)), "bold")]

@@ -205,7 +205,7 @@ def describe_failed_addresses(summary: messages.DeadInDns, age: str, *, brief: b
     `age` is the formatted time since the first of them failed. `brief` is for the console's
     banner, which omits the age of several addresses rather than take a second line.
     """
-    names = [entry["name"] for entry in summary["of"][:NAMES_SHOWN_MAX]]
+    names = [lb["name"] for lb in summary["of"][:NAMES_SHOWN_MAX]]
     if extra_count := summary["names"] - len(names):
         names.append(count(extra_count, "more name"))
     phrase = f"{'in DNS for' if summary['observed'] else 'still published for'} {join_words(names)}"
@@ -295,27 +295,27 @@ def _status_header_lines(
     label, tone, detail = headline(status, members)
     name = f"dnslb {sanitize(status['instance_id'])}"
     title_line = f"{terminal.paint(name, 'bold')}  {terminal.paint(f'[{label}]', tone)}"
-    parts = [f"{status['election']} {status['role']}"]
+    fields = [f"{status['election']} {status['role']}"]
     if status["election"] == "singleton":
         role = "not writing to DNS" if status["role"] == "standby" else status["role"]
-        parts = ["single instance" if role == "leader" else f"single instance ({role})"]
+        fields = ["single instance" if role == "leader" else f"single instance ({role})"]
     leader = status["leader"]
     if leader and leader["id"] != status["instance_id"]:
         address_note = f" at {leader['address']}" if leader["address"] else ""
-        parts.append(f"leader {leader['id']}{address_note}")
+        fields.append(f"leader {leader['id']}{address_note}")
     if status["term"] is not None and status["election"] != "singleton":
-        parts.append(f"term {status['term']}")
+        fields.append(f"term {status['term']}")
     provider, fencing_word = status["provider"], "with" if status["fenced"] else "without"
-    parts.append(f"provider {provider} {fencing_word} fencing" if provider else "no provider")
+    fields.append(f"provider {provider} {fencing_word} fencing" if provider else "no provider")
     if status["owner_id"]:
-        parts.append(f"owner id {status['owner_id']}")
-    parts += [
+        fields.append(f"owner id {status['owner_id']}")
+    fields += [
         f"metrics port {status['port']}",
         f"up {duration_text(status['uptime_seconds'])}",
         f"version {status['version']}",
         clock(status["at"], status["at"]),
     ]
-    lines = [title_line, *paragraph(detail, terminal), *_join_fields(parts, terminal)]
+    lines = [title_line, *paragraph(detail, terminal), *_join_fields(fields, terminal)]
     if (summary := status.get("dead_in_dns")) and summary["since"] is not None:
         text = sanitize(describe_failed_addresses(summary, age_of(summary["since"], status["at"])))
         if not summary["observed"] and any(zone["error"] for zone in status["zones"]):
@@ -484,13 +484,13 @@ def _is_zone_error_shown(zone: messages.Zone, status: messages.Status) -> bool:
 def _unhealthy_names_table(status: messages.Status, terminal: Terminal) -> list[str]:
     rows: list[Sequence[Cell]] = []
     for lb in status["troubled"]:
-        mark, tone = STATE_STYLE[lb["state"]]
+        symbol, tone = STATE_STYLE[lb["state"]]
         endpoint_counts = lb["endpoints"]
         is_known = lb["published"] is not None
         rows.append(
             (
                 lb["name"],
-                (f"{terminal.symbol(mark)} {lb['state']}", tone),
+                (f"{terminal.symbol(symbol)} {lb['state']}", tone),
                 f"{up_count(lb['state'], endpoint_counts['living'])} of {endpoint_counts['total']}",
                 str(len(lb["published"] or ())) if is_known else "?",
                 lb["frozen"] or lb["sentence"],

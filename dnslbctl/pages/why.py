@@ -102,11 +102,11 @@ def _title(report: messages.Why, now: str, terminal: Terminal, *, is_history_onl
     name = terminal.paint(sanitize(report["name"]), "bold")
     if is_history_only:
         return f"{name}  as of {clock(report['at'], now)}"
-    mark, tone = STATE_STYLE[report["state"]]
-    state = terminal.paint(f"[{terminal.symbol(mark)} {report['state']}]", tone)
+    symbol_name, tone = STATE_STYLE[report["state"]]
+    state_badge = terminal.paint(f"[{terminal.symbol(symbol_name)} {report['state']}]", tone)
     if report["published"] is not None and set(report["published"]) != set(report["desired"]):
-        state += f"  {terminal.paint('[DNS out of sync]', 'warn')}"
-    return f"{name}  {state}  at {clock(report['at'], now)}"
+        state_badge += f"  {terminal.paint('[DNS out of sync]', 'warn')}"
+    return f"{name}  {state_badge}  at {clock(report['at'], now)}"
 
 
 def _explanation(report: messages.Why, terminal: Terminal) -> Iterator[str]:
@@ -158,8 +158,8 @@ def _rule_label(report: messages.Why) -> str:
 
 
 def _declared_by_labels(declared_by: Sequence[messages.DeclaredBy]) -> list[str]:
-    parts = (filter(None, (entry["object"], entry["source"])) for entry in declared_by)
-    return [sanitize(" in ".join(fields)) for fields in parts]
+    origin_parts = (filter(None, (origin["object"], origin["source"])) for origin in declared_by)
+    return [sanitize(" in ".join(fields)) for fields in origin_parts]
 
 
 def _source_rows(report: messages.Why) -> list[Sequence[Cell]]:
@@ -239,14 +239,14 @@ def _healthy_rows(
     """Yield one compact table row for each endpoint that needs no attention."""
     now, served_values, get_name = report["at"], report.get("answered"), namer(report["endpoints"])
     for endpoint in endpoints:
-        mark, tone = STATE_STYLE["up"]
+        symbol_name, tone = STATE_STYLE["up"]
         absent_text = "not in DNS yet" if endpoint["address"] in report["desired"] else "not in DNS"
         votes = endpoint["votes"]
         rtts = [format_round_trip(vote) for vote in votes.values()]
         agent_messages = [f"{agent}: {v['message']}" for agent, v in votes.items() if v["message"]]
         yield (
             (get_name(endpoint), "bold"),
-            (f"{terminal.symbol(mark)} up for {age_of(endpoint['since'], now)}", tone),
+            (f"{terminal.symbol(symbol_name)} up for {age_of(endpoint['since'], now)}", tone),
             _dns_presence_label(endpoint, served_values) or endpoint.get("omission", absent_text),
             summarize_votes(endpoint),
             ("".join(rtts), "dim"),
@@ -263,8 +263,8 @@ def _endpoint(
     is_past: bool,
 ) -> list[str]:
     now, served_values = report["at"], report.get("answered")
-    mark, tone = STATE_STYLE[endpoint["state"]]
-    state_label = terminal.paint(f"{terminal.symbol(mark)} {endpoint['state']}", tone)
+    symbol_name, tone = STATE_STYLE[endpoint["state"]]
+    state_label = terminal.paint(f"{terminal.symbol(symbol_name)} {endpoint['state']}", tone)
     absent_label = "DNS state unknown" if report["published"] is None else "not in DNS"
     dns_state = _dns_presence_label(endpoint, served_values) or absent_label
     treatment_note = effective_state_suffix(endpoint["state"], endpoint["counts_as"])
@@ -293,13 +293,13 @@ def _endpoint(
         return lines
     rows = []
     for agent, vote in endpoint["votes"].items():
-        vote_mark, vote_tone = STATE_STYLE[vote["vote"]]
+        vote_symbol, vote_tone = STATE_STYLE[vote["vote"]]
         age_s = vote["age_seconds"]
         last_seen_text = "no report" if age_s is None else f"{duration_text(age_s)} ago"
         rows.append(
             (
                 agent,
-                (f"{terminal.symbol(vote_mark)} {vote['vote']}", vote_tone),
+                (f"{terminal.symbol(vote_symbol)} {vote['vote']}", vote_tone),
                 (last_seen_text, "dim"),
                 (format_round_trip(vote), "dim"),
                 vote["message"],

@@ -110,6 +110,6 @@ def sort_endpoints(endpoints: Endpoints, sort_keys: Sequence[str]) -> Endpoints:
 
     "state" puts the worst first, and "since" the most recently changed.
     """
-    for key in reversed(sort_keys):
-        endpoints = sorted(endpoints, key=_SORT_KEY_FUNCTIONS[key])  # type: ignore[arg-type]
+    for sort_key in reversed(sort_keys):
+        endpoints = sorted(endpoints, key=_SORT_KEY_FUNCTIONS[sort_key])  # type: ignore[arg-type]
     return endpoints

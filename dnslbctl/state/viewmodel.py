@@ -82,10 +82,10 @@ class EndpointRow(NamedTuple):
 
     def search_text(self, lb: str) -> str:
         """Return the lowercase text that the console's filter is matched against."""
-        override = "" if self.override is None else OVERRIDE_LABELS[self.override["kind"]]
+        override_tag = "" if self.override is None else OVERRIDE_LABELS[self.override["kind"]]
         dns_state = "in-dns" if self.published else "not-in-dns"
         site = f"site:{self.site}" if self.site else ""
-        text = f"{lb} {self.endpoint} {self.address} {site} {self.state} {override} {dns_state}"
+        text = f"{lb} {self.endpoint} {self.address} {site} {self.state} {override_tag} {dns_state}"
         return f"{text} {self.reason}".casefold()
 
 
@@ -93,7 +93,7 @@ class BalancerModel:
     """One load balancer and its endpoint rows, with cached sort order, counts and history."""
 
     __slots__ = (
-        *("_counts", "_health_cache", "_sorted_keys", "_search_texts", "_urgency"),
+        *("_state_counts", "_health_cache", "_sorted_keys", "_search_texts", "_urgency"),
         *("head", "name", "row_index_by_key", "rows", "address_counts"),
     )
 
@@ -107,7 +107,7 @@ class BalancerModel:
         # The number of endpoints of each address.
         self.address_counts = Counter([row.address for row in rows])
         self._sorted_keys: list[RowKey] | None = None
-        self._counts: Counter[str] | None = None
+        self._state_counts: Counter[str] | None = None
         self._urgency: tuple[bool, int, int, float, str] | None = None
         self._health_cache: tuple[int, list[float | None]] = (0, [])
         self._search_texts: list[str] = []
@@ -125,7 +125,7 @@ class BalancerModel:
             if self._search_texts:
                 self._search_texts[index] = row.search_text(self.name)
             if (old_row.counts_as, old_row.flaps) != (row.counts_as, row.flaps):
-                self._counts = self._urgency = None
+                self._state_counts = self._urgency = None
             if old_row.urgency != row.urgency:
                 self._sorted_keys = self._urgency = None
 
@@ -161,30 +161,30 @@ class BalancerModel:
         return self._urgency
 
     @property
-    def counts(self) -> Counter[str]:
+    def state_counts(self) -> Counter[str]:
         """The number of endpoints in each state, as given by `EndpointRow.counts_as`.
 
         The extra key "flapping" counts the endpoints that failed again soon after recovering.
         """
-        if self._counts is None:
-            self._counts = Counter([row.counts_as for row in self.rows])
-            self._counts["flapping"] = sum([row.flaps > 0 for row in self.rows])
-        return self._counts
+        if self._state_counts is None:
+            self._state_counts = Counter([row.counts_as for row in self.rows])
+            self._state_counts["flapping"] = sum([row.flaps > 0 for row in self.rows])
+        return self._state_counts
 
     @property
     def up_count(self) -> int:
-        return self.counts["living"]
+        return self.state_counts["living"]
 
-    def health_history(self, minute: int, count: int) -> list[float | None]:
-        """Return the fraction of endpoints that were up in each of the last `count` minutes.
+    def health_history(self, minute: int, minutes: int) -> list[float | None]:
+        """Return the fraction of endpoints that were up in each of the last `minutes` minutes.
 
         The last one is `minute`. A minute in which no endpoint's state was known gives None.
         """
-        if self._health_cache[0] != minute or len(self._health_cache[1]) != count:
+        if self._health_cache[0] != minute or len(self._health_cache[1]) != minutes:
             # Group identical histories: among thousands of endpoints, most have the same one.
             histories = Counter([(row.history_from, row.history) for row in self.rows])
-            series = [(_levels(*run, minute, count), weight) for run, weight in histories.items()]
-            self._health_cache = minute, [_up_fraction(series, i) for i in range(count)]
+            series = [(_levels(*run, minute, minutes), weight) for run, weight in histories.items()]
+            self._health_cache = minute, [_up_fraction(series, i) for i in range(minutes)]
         return self._health_cache[1]
 
 
@@ -212,7 +212,7 @@ class ViewModel:
         """The daemon's cached previews of commands; see `console.forms.preview`."""
         self._open_changes_by_lb: dict[str, list[messages.Change]] = {}
         self._sorted_lbs: list[BalancerModel] = []
-        self._counts: Counter[str] | None = None
+        self._state_counts: Counter[str] | None = None
         self._to_row: Callable[[list[Any]], EndpointRow] = EndpointRow._make
         self._interned_strings: dict[str, str] = {}
 
@@ -235,12 +235,12 @@ class ViewModel:
                 setattr(self, section, event[section])
         self.overrides = event.get("orders", self.overrides)
         last_seq = self.events[-1]["seq"] if self.events else 0
-        self.events.extend(entry for entry in event.get("events", ()) if entry["seq"] > last_seq)
+        self.events.extend(e for e in event.get("events", ()) if e["seq"] > last_seq)
         if "changes" in event:
             self._index_changes()
         changed_parts = _MODEL_SECTIONS & event.keys()
         if not event.keys().isdisjoint(("lbs", "gone", "rows")):
-            self._counts = None
+            self._state_counts = None
         if "lbs" in event or "gone" in event:
             changed_parts |= {"rows"}
             if self._update_balancers(event):
@@ -266,8 +266,8 @@ class ViewModel:
         """Add the `about` field to alerts from older daemons, which do not send it."""
         for alert in self.status["attention"]:
             if "about" not in alert:
-                texts = alert["kind"], alert["subject"], alert["sentence"], alert["next"]
-                alert["about"] = about(*texts, self.lbs)
+                alert_fields = alert["kind"], alert["subject"], alert["sentence"], alert["next"]
+                alert["about"] = about(*alert_fields, self.lbs)
 
     def _drop_unrelated_events(self, new_events: list[dict[str, Any]]) -> None:
         """Discard the stored events unless they overlap with those in a new snapshot.
@@ -335,12 +335,12 @@ class ViewModel:
     # ------------------------------------------------------------------------------------ looking
 
     def endpoint_counts(self) -> Counter[str]:
-        """Return the sum of `BalancerModel.counts` over all load balancers."""
-        if self._counts is None:
-            self._counts = Counter()
+        """Return the sum of `BalancerModel.state_counts` over all load balancers."""
+        if self._state_counts is None:
+            self._state_counts = Counter()
             for balancer in self.lbs.values():
-                self._counts.update(balancer.counts)
-        return self._counts
+                self._state_counts.update(balancer.state_counts)
+        return self._state_counts
 
     def open_changes(self, name: str) -> list[messages.Change]:
         """Return the unfinished changes of one name."""

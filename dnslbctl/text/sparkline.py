@@ -10,28 +10,28 @@ _BAR_THRESHOLDS_S = (0.5, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0)
 """The durations at which each higher bar starts; a fixed scale keeps sparklines comparable."""
 
 
-def health_sparkline(values: Iterable[float | None], use_unicode: bool) -> str:
+def health_sparkline(up_shares: Iterable[float | None], use_unicode: bool) -> str:
     """Draw a health sparkline, in which a higher bar means that more was down.
 
     Each value is the fraction that was up, or None if unknown. Only 1 gets the lowest bar, and only
     0 the highest. In ASCII, `D` means all down, `d` some down, `_` none down and `?` unknown.
     """
-    return "".join([_share_glyph(value, use_unicode) for value in values])
+    return "".join([_share_glyph(up_share, use_unicode) for up_share in up_shares])
 
 
-def _share_glyph(value: float | None, use_unicode: bool) -> str:
-    if value is None:
+def _share_glyph(up_share: float | None, use_unicode: bool) -> str:
+    if up_share is None:
         return "·" if use_unicode else "?"
-    if value >= 1:
+    if up_share >= 1:
         return "▁" if use_unicode else "_"
-    if value <= 0:
+    if up_share <= 0:
         return "█" if use_unicode else "D"
-    return _BARS[6 - int(value * 6)] if use_unicode else "d"
+    return _BARS[6 - int(up_share * 6)] if use_unicode else "d"
 
 
-def has_no_failures(values: Iterable[float | None]) -> bool:
+def has_no_failures(up_shares: Iterable[float | None]) -> bool:
     """Return whether nothing was reported down in any of the values."""
-    return all(value is None or value >= 1 for value in values)
+    return all(up_share is None or up_share >= 1 for up_share in up_shares)
 
 
 def parse_history(levels: str) -> list[float | None]:
@@ -49,5 +49,5 @@ def duration_sparkline(durations_s: Iterable[float], use_unicode: bool) -> str:
     """
     bars = _BARS if use_unicode else "12345678"
     return "".join(
-        [bars[sum([value >= limit for limit in _BAR_THRESHOLDS_S])] for value in durations_s]
+        [bars[sum([seconds >= limit for limit in _BAR_THRESHOLDS_S])] for seconds in durations_s]
     )

@@ -8,10 +8,10 @@ from collections.abc import Iterable
 
 
 def print_lines(lines: Iterable[str]) -> None:
-    write("".join(f"{line}\n" for line in lines))
+    write_text("".join(f"{line}\n" for line in lines))
 
 
-def write(text: str) -> None:
+def write_text(text: str) -> None:
     """Write text to standard output, escaping characters that its encoding lacks."""
     write_bytes(text.encode(sys.stdout.encoding or "utf-8", "backslashreplace"))
 

@@ -31,8 +31,8 @@ class UpstreamFactory:
     def make_upstream(
         self, url: str, tls_files: TlsFiles | None = None, *, timeout_s: float = WAIT_TIMEOUT_S
     ) -> Upstream:
-        context = client_context(tls_files or self.agent_files)
-        upstream = Upstream(url, "fra-1", lambda: context, timeout_s=timeout_s)
+        tls_context = client_context(tls_files or self.agent_files)
+        upstream = Upstream(url, "fra-1", lambda: tls_context, timeout_s=timeout_s)
         self.upstreams.append(upstream)
         return upstream
 

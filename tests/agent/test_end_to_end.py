@@ -32,7 +32,7 @@ from dnslb.sources.receiver.receiver import HealthdReceiver
 from tests.doubles.healthd import GoHealthd
 from tests.doubles.pki import Authority
 from tests.patience import WAIT_TIMEOUT_S
-from tests.sources.prober.endpoints import responder, run_endpoint
+from tests.sources.prober.endpoints import make_responder, run_endpoint
 
 
 class Endpoint:
@@ -74,9 +74,9 @@ class AgentPipeline:
         )
 
     def make_session(self, url: str, address: str | None = None) -> UpstreamSession:
-        context = client_context(self.authority.issue(common_name="fra-1"))
+        tls_context = client_context(self.authority.issue(common_name="fra-1"))
         return UpstreamSession(
-            Upstream(url, "fra-1", lambda: context, address=address), interval_s=0.1
+            Upstream(url, "fra-1", lambda: tls_context, address=address), interval_s=0.1
         )
 
     def make_agent(self, *urls: str, **options: Any) -> HealthAgent:
@@ -170,9 +170,9 @@ async def test_agent_results_reach_receiver(pipeline: AgentPipeline, nursery: tr
     nursery.cancel_scope.cancel()
 
 
-@pytest.mark.parametrize("mode", ["first", "all"])
+@pytest.mark.parametrize("upstream_mode", ["first", "all"])
 async def test_what_another_agent_sees_fail_is_checked_at_once(
-    mode: str, pipeline: AgentPipeline, nursery: trio.Nursery
+    upstream_mode: str, pipeline: AgentPipeline, nursery: trio.Nursery
 ) -> None:
     receiver = pipeline.make_receiver()
     await receiver.open()
@@ -182,7 +182,9 @@ async def test_what_another_agent_sees_fail_is_checked_at_once(
             nursery.start_soon(receiver.run, pipeline.deliver, Watchable(MonitorList((monitor,))))
             url = f"https://127.0.0.1:{receiver.port}/"
             agent = (
-                pipeline.make_agent(url) if mode == "first" else pipeline.agent_for_upstreams(url)
+                pipeline.make_agent(url)
+                if upstream_mode == "first"
+                else pipeline.agent_for_upstreams(url)
             )
             nursery.start_soon(agent.run)
             await pipeline.wait_votes(UP)
@@ -201,7 +203,7 @@ async def test_endpoint_restored_by_operator_is_rechecked_immediately(
     status = b"503 Starting"
 
     async def serve(stream: trio.abc.Stream) -> None:
-        await responder(b"HTTP/1.1 %s\r\nContent-Length: 0\r\n\r\n" % status)(stream)
+        await make_responder(b"HTTP/1.1 %s\r\nContent-Length: 0\r\n\r\n" % status)(stream)
 
     receiver = pipeline.make_receiver()
     await receiver.open()

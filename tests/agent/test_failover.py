@@ -20,10 +20,12 @@ async def test_upstream_unreachable_at_startup_is_retried_until_it_responds(
     upstream.failure_message = "connection refused"
     agent_run = await start(upstream)
     await trio.sleep(120)
-    gaps = [b - a for a, b in zip(upstream.fetch_times, upstream.fetch_times[1:], strict=False)]
-    assert gaps[0] == pytest.approx(BACKOFF.initial_s)
-    assert gaps[-1] == pytest.approx(BACKOFF.max_s)
-    assert gaps == sorted(gaps)
+    retry_gaps_s = [
+        b - a for a, b in zip(upstream.fetch_times, upstream.fetch_times[1:], strict=False)
+    ]
+    assert retry_gaps_s[0] == pytest.approx(BACKOFF.initial_s)
+    assert retry_gaps_s[-1] == pytest.approx(BACKOFF.max_s)
+    assert retry_gaps_s == sorted(retry_gaps_s)
     upstream.failure_message = None
     await trio.sleep(BACKOFF.max_s)
     await agent_run.source.report_votes("U")

@@ -97,8 +97,8 @@ async def test_new_address_gets_reports_after_next_lookup(
     assert replicas.upstream_at(IP_A).posted_votes == ["U"]
     assert len(replicas.upstreams_by_address[IP_A]) == 1
     await trio.sleep(3 * RESOLVE_INTERVAL_S)
-    gaps = set(gaps_between(replicas.resolver.lookup_times))
-    assert gaps == {RESOLVE_INTERVAL_S}
+    lookup_gaps_s = set(gaps_between(replicas.resolver.lookup_times))
+    assert lookup_gaps_s == {RESOLVE_INTERVAL_S}
 
 
 async def test_address_removed_from_dns_stops_getting_reports(
@@ -184,9 +184,9 @@ async def test_unresolvable_name_is_retried_until_it_resolves(
     agent_run = await start(groups=[replicas.resolved_upstream])
     assert agent_run.agent.status_line().endswith("not known); no reports are sent meanwhile")
     await trio.sleep(60)
-    gaps = gaps_between(replicas.resolver.lookup_times)
-    assert gaps[0] == pytest.approx(0.5)
-    assert gaps[-1] == pytest.approx(10)
+    lookup_gaps_s = gaps_between(replicas.resolver.lookup_times)
+    assert lookup_gaps_s[0] == pytest.approx(0.5)
+    assert lookup_gaps_s[-1] == pytest.approx(10)
     replicas.resolver.failure_message = None
     await trio.sleep(10)
     await agent_run.source.report_votes("U")
@@ -214,8 +214,8 @@ async def test_failing_upstream_triggers_early_rate_limited_lookup(
     )
     await trio.sleep(300)
     lookup_times = replicas.resolver.lookup_times
-    gaps = gaps_between(lookup_times)
-    assert min(gaps) >= LOOKUP_INTERVAL_S_MIN
+    lookup_gaps_s = gaps_between(lookup_times)
+    assert min(lookup_gaps_s) >= LOOKUP_INTERVAL_S_MIN
     assert replicas.upstream_at(IP_A).is_closed
 
 
@@ -227,9 +227,9 @@ async def test_each_address_has_a_back_off_of_its_own(
     agent_run = await start(groups=[replicas.resolved_upstream])
     await agent_run.source.report_votes("U")
     await trio.sleep(100)
-    gaps = gaps_between(replicas.upstream_at(IP_A).fetch_times)
-    assert gaps[0] == pytest.approx(0.5)
-    assert gaps[-1] == pytest.approx(10)
+    retry_gaps_s = gaps_between(replicas.upstream_at(IP_A).fetch_times)
+    assert retry_gaps_s[0] == pytest.approx(0.5)
+    assert retry_gaps_s[-1] == pytest.approx(10)
     assert replicas.upstream_at(IP_B).posted_votes == ["U"] * 4, (
         "posts and keep-alives, as if A were well"
     )

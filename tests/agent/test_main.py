@@ -22,13 +22,21 @@ from tests.doubles.healthd import GoHealthd
 from tests.doubles.pki import Authority
 from tests.patience import WAIT_TIMEOUT_S
 
-ROOT = Path(__file__).resolve().parents[2]
+REPO_ROOT = Path(__file__).resolve().parents[2]
 START_SCRIPT = "import sys; from dnslb.agent.main import run; sys.exit(run(sys.argv[1:]))"
 
 
-def agent_flags(files: TlsFiles, *urls: str) -> list[str]:
+def agent_flags(tls_files: TlsFiles, *urls: str) -> list[str]:
     upstream_flags = [argument for url in urls for argument in ("-upstream", url)]
-    return ["-ca", str(files.ca), "-crt", str(files.cert), "-key", str(files.key), *upstream_flags]
+    return [
+        "-ca",
+        str(tls_files.ca),
+        "-crt",
+        str(tls_files.cert),
+        "-key",
+        str(tls_files.key),
+        *upstream_flags,
+    ]
 
 
 def test_invalid_flags_and_missing_files_are_reported_together(
@@ -89,7 +97,7 @@ async def test_signal_stops_agent_with_exit_code_0(
             *arguments,
         ],
         stderr=subprocess.PIPE,
-        cwd=ROOT,
+        cwd=REPO_ROOT,
         env={**os.environ, "NOTIFY_SOCKET": str(tmp_path / "notify")},
     )
     try:
@@ -120,14 +128,14 @@ async def test_signal_stops_agent_with_exit_code_0(
 
 async def test_unreachable_upstream_is_logged_once_and_agent_keeps_running(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
-    files = authority.issue(common_name="fra-1")
-    assert files.key is not None
-    files.key.chmod(0o644)
-    arguments = [*agent_flags(files, "https://127.0.0.1:1"), "-metrics", "127.0.0.1:0"]
+    tls_files = authority.issue(common_name="fra-1")
+    assert tls_files.key is not None
+    tls_files.key.chmod(0o644)
+    arguments = [*agent_flags(tls_files, "https://127.0.0.1:1"), "-metrics", "127.0.0.1:0"]
     process = await trio.lowlevel.open_process(
         [sys.executable, "-c", START_SCRIPT, "-name", "fra-1", "-keep-alive", "60", *arguments],
         stderr=subprocess.PIPE,
-        cwd=ROOT,
+        cwd=REPO_ROOT,
     )
     assert process.stderr is not None
     text = b""

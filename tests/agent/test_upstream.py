@@ -59,12 +59,12 @@ async def test_requests_carry_agent_name_and_format(
 ) -> None:
     requests: list[ServerRequest] = []
 
-    async def handle(request: ServerRequest) -> Response:
+    async def record_request(request: ServerRequest) -> Response:
         requests.append(request)
         return Response(body=b"[]", content_type=f"{MONITORS_MEDIA_TYPE}; charset=utf-8")
 
     errors: list[Exception] = []
-    server = HttpServer(handle, on_error=errors.append)
+    server = HttpServer(record_request, on_error=errors.append)
     context = server_context(factory.server_files)
     (listener,) = await open_tcp_listeners(0)
     nursery.start_soon(server.serve, [TlsListener(listener, lambda: context)])
@@ -90,11 +90,11 @@ async def test_pinned_address_does_not_affect_sni_or_host_header(
     host_headers: list[str] = []
     sni_names: list[str | None] = []
 
-    async def handle(request: ServerRequest) -> Response:
+    async def record_host_header(request: ServerRequest) -> Response:
         host_headers.append(request.headers["host"])
         return Response(body=b"[]")
 
-    server = HttpServer(handle, on_error=lambda error: None)
+    server = HttpServer(record_host_header, on_error=lambda error: None)
     context = server_context(factory.authority.issue("lb.example.org", name="service"))
     context.sni_callback = lambda _socket, name, _context: sni_names.append(name)
     (listener,) = await open_tcp_listeners(0, "127.0.0.2")
@@ -133,14 +133,16 @@ async def test_renewed_client_certificate_is_used_for_later_requests(
 ) -> None:
     serials: list[object] = []
 
-    async def handler(stream: trio.SSLStream[trio.SocketStream], connection_index: int) -> None:
+    async def record_serial(
+        stream: trio.SSLStream[trio.SocketStream], connection_index: int
+    ) -> None:
         certificate = stream.getpeercert()
         assert isinstance(certificate, dict)
         serials.append(certificate["serialNumber"])
         while await stream.receive_some(10_000):
             await stream.send_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n[]")
 
-    url = await start_tls_server(nursery, factory.server_files, handler)
+    url = await start_tls_server(nursery, factory.server_files, record_serial)
     reloading_context = ReloadingContext(
         factory.agent_files, client_context, on_problem=lambda error: None
     )
@@ -161,13 +163,15 @@ async def test_connection_closed_while_idle_is_not_a_failure(
 ) -> None:
     """The server gives up the connection at the very moment at which it is used again."""
 
-    async def handler(stream: trio.SSLStream[trio.SocketStream], connection_index: int) -> None:
+    async def respond_then_close(
+        stream: trio.SSLStream[trio.SocketStream], connection_index: int
+    ) -> None:
         await stream.receive_some(10_000)
         await stream.send_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n[]")
         await stream.receive_some(10_000)
         await trio.aclose_forcefully(stream)
 
-    url = await start_tls_server(nursery, factory.server_files, handler)
+    url = await start_tls_server(nursery, factory.server_files, respond_then_close)
     upstream = factory.make_upstream(url)
     for _ in range(5):
         assert (await upstream.fetch_monitors()).body == b"[]"
@@ -179,12 +183,16 @@ async def test_a_fresh_connection_that_is_closed_is_a_failure(
 ) -> None:
     accepted_connections: list[int] = []
 
-    async def handler(stream: trio.SSLStream[trio.SocketStream], connection_index: int) -> None:
+    async def close_without_response(
+        stream: trio.SSLStream[trio.SocketStream], connection_index: int
+    ) -> None:
         accepted_connections.append(connection_index)
         await stream.receive_some(10_000)
         await trio.aclose_forcefully(stream)
 
-    upstream = factory.make_upstream(await start_tls_server(nursery, factory.server_files, handler))
+    upstream = factory.make_upstream(
+        await start_tls_server(nursery, factory.server_files, close_without_response)
+    )
     assert await expect_failure(upstream) == (DISCONNECTED_MESSAGE, False)
     assert accepted_connections == [0]
     await factory.aclose()

@@ -51,12 +51,14 @@ def runbook_texts_by_heading(kind: Kind) -> dict[str, str]:
 def render_reference_page() -> str:
     sections = [PAGE_HEADER]
     for kind in sorted(Kind):
-        entry = kind.entry
-        title = entry.title[0].upper() + entry.title[1:]
-        lines = [f"**{title}** ({' or '.join(entry.severities)}). {entry.meaning}"]
-        if entry.causes:
-            causes = ", ".join(f"[`{cause.id}`](#{cause.id})" for cause in entry.causes)
-            lines.append(f"Can be a consequence of {causes}.")
+        catalog_entry = kind.entry
+        title = catalog_entry.title[0].upper() + catalog_entry.title[1:]
+        lines = [f"**{title}** ({' or '.join(catalog_entry.severities)}). {catalog_entry.meaning}"]
+        if catalog_entry.causes:
+            cause_links = ", ".join(
+                f"[`{cause.id}`](#{cause.id})" for cause in catalog_entry.causes
+            )
+            lines.append(f"Can be a consequence of {cause_links}.")
         lines += [
             "",
             *(
@@ -115,8 +117,12 @@ def test_every_kind_is_used_by_the_daemon():
 
 
 def test_kind_of_another_release_gets_a_neutral_entry():
-    entry = entry_of("from-the-future")
-    assert (entry.title, entry.causes, entry.steps) == ("from-the-future", (), "diagnose")
+    catalog_entry = entry_of("from-the-future")
+    assert (catalog_entry.title, catalog_entry.causes, catalog_entry.steps) == (
+        "from-the-future",
+        (),
+        "diagnose",
+    )
 
 
 if __name__ == "__main__":

@@ -36,7 +36,7 @@ def test_internal_error_keeps_its_python_details_out_of_the_alert(monkeypatch):
     sim = ControllerSim(settings(balancer("www.example.org", "192.0.2.1"))).start()
     monkeypatch.setattr(Balancer, "evaluate", lambda *_: {}["a", "b"])
     sim.vote_all("up")
-    (alert,) = (entry for entry in sim.status.attention if entry.kind == "frozen")
+    (alert,) = (alert for alert in sim.status.attention if alert.kind == "frozen")
     assert "a bug in dnslb (KeyError)" in alert.sentence
     assert any("('a', 'b')" in text for kind, text in sim.log if kind == "frozen")
 

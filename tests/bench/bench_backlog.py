@@ -100,7 +100,8 @@ class CloudflareWithManyZones(hosted.Cloudflare):
         }
         first_zone = self._api.zones[0]
         self._api.zones += [
-            first_zone | {"id": id_, "name": z} for id_, (z, _) in self._other_zones_by_id.items()
+            first_zone | {"id": zone_id, "name": zone}
+            for zone_id, (zone, _) in self._other_zones_by_id.items()
         ]
 
     def handle(self, call: Call) -> Reply:

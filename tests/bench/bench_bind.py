@@ -391,8 +391,9 @@ async def measure_thousand_decisions(server: Named) -> None:
             await send_vote(deciding_agent, vote)
             expected_count = 2 if vote == UP else 1
             await instance.status.wait_value(
-                lambda s, wanted=expected_count: all(  # type: ignore[misc]
-                    len(s.loadbalancers[n].published or ()) == wanted for n in NAMES
+                lambda status, expected_count=expected_count: all(  # type: ignore[misc]
+                    len(status.loadbalancers[name].published or ()) == expected_count
+                    for name in NAMES
                 )
             )
             times_ms.append((time.perf_counter() - start_time) * 1e3)

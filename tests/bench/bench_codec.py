@@ -73,7 +73,8 @@ def etcd_values(
 
 def main() -> None:
     monitors = tuple(
-        Monitor("http", f"10.0.{n // 250}.{n % 250}", 8080, path="/healthz") for n in range(COUNT)
+        Monitor("http", f"10.0.{index // 250}.{index % 250}", 8080, path="/healthz")
+        for index in range(COUNT)
     )
     wire_monitors = WireMonitors(MonitorList(monitors, tuple(range(COUNT))))
     votes = bytes([1]) * (COUNT - 1) + bytes([2])

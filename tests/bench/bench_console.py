@@ -109,11 +109,11 @@ def flip_endpoints(status: Status, tick: int, name_count: int) -> Status:
         view = lbs[all_names[(tick * name_count + index) % NAMES]]
         flips_per_name = FLIPS_PER_TICK // name_count
         endpoints = tuple(
-            e._replace(
-                counts_as="dead" if e.counts_as == "living" else "living",
+            endpoint._replace(
+                counts_as="dead" if endpoint.counts_as == "living" else "living",
                 reason=f"turned at tick {tick}",
             )
-            for e in view.endpoints[:flips_per_name]
+            for endpoint in view.endpoints[:flips_per_name]
         )
         endpoints += view.endpoints[flips_per_name:]
         lbs[view.name] = replace(view, build=lambda rows=endpoints: rows)  # type: ignore[misc]

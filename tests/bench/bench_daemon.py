@@ -13,8 +13,8 @@ import tempfile
 import time
 from pathlib import Path
 
-CLI = (sys.executable, "-c", "from dnslb.cli.main import cli; cli()")
-RUNS = 5
+DAEMON_COMMAND = (sys.executable, "-c", "from dnslb.cli.main import cli; cli()")
+RUN_COUNT = 5
 
 
 def write_config(directory: Path, lb_count: int, endpoints_per_lb: int) -> Path:
@@ -40,7 +40,11 @@ def write_config(directory: Path, lb_count: int, endpoints_per_lb: int) -> Path:
 def measure_startup(lb_count: int, endpoints_per_lb: int, settle_s: float) -> tuple[float, float]:
     """Seconds until ready, and resident MB after ``settle_s``."""
     with tempfile.TemporaryDirectory() as name:
-        command = [*CLI, "-cfg", str(write_config(Path(name), lb_count, endpoints_per_lb))]
+        command = [
+            *DAEMON_COMMAND,
+            "-cfg",
+            str(write_config(Path(name), lb_count, endpoints_per_lb)),
+        ]
         start_time = time.perf_counter()
         with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
             assert process.stderr is not None
@@ -58,7 +62,7 @@ def measure_startup(lb_count: int, endpoints_per_lb: int, settle_s: float) -> tu
 
 def main() -> None:
     baseline_times_s = []
-    for _ in range(RUNS):
+    for _ in range(RUN_COUNT):
         start_time = time.perf_counter()
         subprocess.run([sys.executable, "-c", "pass"], check=True)
         baseline_times_s.append(time.perf_counter() - start_time)
@@ -66,7 +70,7 @@ def main() -> None:
     for lb_count, endpoints_per_lb, settle_s in ((1, 3, 1.0), (100, 100, 15.0)):
         runs = [
             measure_startup(lb_count, endpoints_per_lb, settle_s)
-            for _ in range(RUNS if lb_count == 1 else 2)
+            for _ in range(RUN_COUNT if lb_count == 1 else 2)
         ]
         ready_s = statistics.median(r for r, _ in runs)
         resident_mb = max(m for _, m in runs)

@@ -23,7 +23,7 @@ from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.clock import Clock
 from dnslb.ports import DeliverReport, Observable
 
-FLIPS = 200
+FLIP_COUNT = 200
 ZONE = "$TTL 300\n@ IN SOA ns h ( 1 3600 600 86400 300 )\n IN NS ns\nns IN A 127.0.0.1\n"
 
 
@@ -77,13 +77,13 @@ async def measure_decisions(directory: Path, record_count: int) -> list[float]:
         for agent in config.agents:
             await send_vote(agent, UP)
         await instance.status.wait_value(
-            lambda s: (
-                s.loadbalancers["www.example.org"].published is not None
-                and len(s.loadbalancers["www.example.org"].published) == 3
+            lambda status: (
+                status.loadbalancers["www.example.org"].published is not None
+                and len(status.loadbalancers["www.example.org"].published) == 3
             )
         )
         vote = UP
-        for _ in range(FLIPS):
+        for _ in range(FLIP_COUNT):
             await trio.sleep(0.01)
             vote = DOWN if vote == UP else UP
             # The third agent always votes up: the second "down" decides, or the first "up".
@@ -108,8 +108,8 @@ async def _wait_applied(instance: Instance, log_revision: int) -> None:
     while True:
         entries = instance.log.value
         if any(
-            e.kind == "applied"
-            for e in entries[len(entries) - (instance.log.revision - log_revision) :]
+            log_entry.kind == "applied"
+            for log_entry in entries[len(entries) - (instance.log.revision - log_revision) :]
         ):
             return
         await instance.log.wait_changed(instance.log.revision)
@@ -118,7 +118,7 @@ async def _wait_applied(instance: Instance, log_revision: int) -> None:
 def measure_baseline(directory: Path, text: bytes) -> list[float]:
     """Two files written, synced and renamed, as one decision needs: state and zone."""
     times_ms = []
-    for _ in range(FLIPS):
+    for _ in range(FLIP_COUNT):
         start_time = time.perf_counter()
         for name in ("state", "zone"):
             temp_path = directory / f"{name}.tmp"

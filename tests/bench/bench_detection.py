@@ -17,13 +17,13 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
-from tests.bench.side_by_side.command import positive_int, run_round
+from tests.bench.side_by_side.command import parse_bounded_count, run_round
 from tests.bench.side_by_side.endpoints import CLOSED_LISTENER, UNREACHABLE_HOST
 from tests.bench.side_by_side.figures import Measurements, as_text, table_rows
 from tests.bench.side_by_side.network import NetworkNamespace, NetworkSetupError
 from tests.bench.side_by_side.programs import BareChecker, Dnslb, Program, Site
 
-ROUNDS = 5
+FAILURES_PER_KIND = 5
 SHOWN_ROW_PREFIXES = ("closed listener", "silent host", "answers that lack")
 
 
@@ -36,8 +36,10 @@ class FasterDnslb(Dnslb):
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--rounds", type=positive_int, default=2, help="of 45 s each (default 2)")
-    rounds = parser.parse_args().rounds
+    parser.add_argument(
+        "--rounds", type=parse_bounded_count, default=2, help="of 45 s each (default 2)"
+    )
+    round_count = parser.parse_args().rounds
     network, failure_kinds = None, [CLOSED_LISTENER]
     try:
         network = NetworkNamespace()
@@ -47,17 +49,20 @@ def main() -> None:
     results_by_program: dict[type[Program], Measurements] = {
         program_class: Measurements() for program_class in (BareChecker, Dnslb, FasterDnslb)
     }
-    for seed in range(rounds):
-        run_round(results_by_program, 1, failure_kinds * ROUNDS, network, seed)
+    for seed in range(round_count):
+        run_round(results_by_program, 1, failure_kinds * FAILURES_PER_KIND, network, seed)
     if network:
         network.close()
     header, *table = table_rows(
-        {program.title: result.to_json() for program, result in results_by_program.items()}
+        {
+            program.title: measurements.to_json()
+            for program, measurements in results_by_program.items()
+        }
     )
     table = [row for row in table if row[0].startswith(SHOWN_ROW_PREFIXES)]
     detection_counts = (
-        str(sum(map(len, result.withdrawal_times_s_by_kind.values())))
-        for result in results_by_program.values()
+        str(sum(map(len, measurements.withdrawal_times_s_by_kind.values())))
+        for measurements in results_by_program.values()
     )
     print(as_text([header, *table, ["deaths that were noticed", *detection_counts]]))
 

@@ -44,15 +44,15 @@ FILE_CASE, INGRESS_CASE = "targets file", "Ingresses"
 
 
 class Daemon:
-    """A single instance with the file provider and these ``tables``."""
+    """A single instance with the file provider and these ``tables_toml``."""
 
-    def __init__(self, directory: Path, tables: str) -> None:
+    def __init__(self, directory: Path, tables_toml: str) -> None:
         (directory / "zones").mkdir(parents=True)
         self.directory = directory
         self.start_cpu_s = 0.0
         self._zone = directory / "zones/example.org.zone"
         self._zone.write_text(ZONE)
-        self.configure(tables)
+        self.configure(tables_toml)
         command = [Path(sys.executable).with_name("dnslb"), "--config", "dnslb.toml"]
         with (directory / "log").open("wb") as log:
             self.process = subprocess.Popen(command, cwd=directory, stderr=log)
@@ -92,7 +92,7 @@ class NameDeclarer:
     """Declares the names ``n0``, ``n1`` and so on in each of the three ways."""
 
     def __init__(self, kube: Namespace, port: int, interval_s: int) -> None:
-        self._kube, self._port, self._policy = kube, port, f"interval = {interval_s}\n"
+        self._kube, self._port, self._policy_toml = kube, port, f"interval = {interval_s}\n"
         self._path = f"/apis/networking.k8s.io/v1/namespaces/{kube.name}/ingresses"
         self._targets_file = kube.directory / "names.json"
         rule = {"apiGroups": ["networking.k8s.io"], "resources": ["ingresses"]}
@@ -113,26 +113,28 @@ class NameDeclarer:
             headers={"Content-Type": "application/merge-patch+json"},
         ).raise_for_status()
 
-    def write_file(self, count: int) -> None:
+    def write_file(self, name_count: int) -> None:
         targets = [f"http://{address}:{self._port}/" for address in ADDRESSES]
-        groups = [{"targets": targets, "labels": {"name": f"n{n}.{DOMAIN}"}} for n in range(count)]
+        groups = [
+            {"targets": targets, "labels": {"name": f"n{n}.{DOMAIN}"}} for n in range(name_count)
+        ]
         self._targets_file.with_suffix(".new").write_text(json.dumps(groups))
         self._targets_file.with_suffix(".new").replace(self._targets_file)
 
-    def config_tables(self, case: str, count: int) -> str:
+    def config_tables(self, case: str, name_count: int) -> str:
         ingresses_url = f"k8s://{self._kube.name}/ingresses"
         if case in (FILE_CASE, INGRESS_CASE):
             source = self._targets_file if case == FILE_CASE else f"{ingresses_url}?{self._query}"
-            limits = "max-names = 5000\nmax-names-per-namespace = 5000\n"
-            return f'[discover."{DOMAIN}"]\nfrom = "{source}"\n{limits}{self._policy}'
+            limits_toml = "max-names = 5000\nmax-names-per-namespace = 5000\n"
+            return f'[discover."{DOMAIN}"]\nfrom = "{source}"\n{limits_toml}{self._policy_toml}'
         listed = f"endpoints = {json.dumps([f'http://{a}:{self._port}/' for a in ADDRESSES])}"
         first_line = (
             f'endpoints-from = "{ingresses_url}/n0?{self._query}"' if case == K8S_CASE else listed
         )
         return "".join(
-            f'[lb."n{n}.{DOMAIN}"]\n{listed if n else first_line}\nhost-header = "n{n}.{DOMAIN}"\n'
-            f"{self._policy}"
-            for n in range(count)
+            f'[lb."n{i}.{DOMAIN}"]\n{listed if i else first_line}\nhost-header = "n{i}.{DOMAIN}"\n'
+            f"{self._policy_toml}"
+            for i in range(name_count)
         )
 
 
@@ -179,7 +181,7 @@ def add_names(
 ) -> None:
     """Add one name at a time to each daemon in turn, and print how long and how much that takes."""
     for case, daemon in reversed(daemons_by_case.items()):
-        times = []
+        times_s = []
         used_s, start_time = daemon.cpu_s, time.monotonic()
         for name_count in range(initial_count + 1, initial_count + NEW_NAMES + 1):
             if case == INGRESS_CASE:
@@ -189,12 +191,12 @@ def add_names(
             else:
                 daemon.configure(declarer.config_tables(case, name_count))
                 daemon.process.send_signal(signal.SIGHUP)
-            times.append(daemon.wait_published(name_count))
+            times_s.append(daemon.wait_published(name_count))
             time.sleep(1)
         used_s = daemon.cpu_s - used_s - idle_cores_by_case[case] * (time.monotonic() - start_time)
         print(
-            f"a new name beside {initial_count}, {case}: median {median(times):.2f} s, maximum "
-            f"{max(times):.2f} s (up-after is {UP_AFTER_S} s); {used_s / NEW_NAMES:.2f} s of CPU",
+            f"a new name beside {initial_count}, {case}: median {median(times_s):.2f} s, maximum "
+            f"{max(times_s):.2f} s (up-after is {UP_AFTER_S} s); {used_s / NEW_NAMES:.2f} s of CPU",
             flush=True,
         )
         daemon.close()

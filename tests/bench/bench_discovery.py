@@ -70,7 +70,8 @@ def serve(port: int, size: ResponseSize) -> None:
     }
     answers_by_type = {
         rtype: b"".join(
-            struct.pack("!3HIH", 0xC00C, rtype, 1, TTL_S, len(r)) + r for r in type_rdatas
+            struct.pack("!3HIH", 0xC00C, rtype, 1, TTL_S, len(rdata)) + rdata
+            for rdata in type_rdatas
         )
         for rtype, type_rdatas in rdatas_by_type.items()
     }
@@ -78,8 +79,8 @@ def serve(port: int, size: ResponseSize) -> None:
     def build_response(query: bytes, *, is_complete: bool) -> bytes:
         question = query[12 : query.index(0, 12) + 5]
         rtype = int.from_bytes(question[-4:-2])
-        flags, count = (0x8180, len(rdatas_by_type[rtype])) if is_complete else (0x8380, 0)
-        header = query[:2] + struct.pack("!5H", flags, 1, count, 0, 0)
+        flags, answer_count = (0x8180, len(rdatas_by_type[rtype])) if is_complete else (0x8380, 0)
+        header = query[:2] + struct.pack("!5H", flags, 1, answer_count, 0, 0)
         return header + question + (answers_by_type[rtype] if is_complete else b"")
 
     class Stream(socketserver.StreamRequestHandler):
@@ -115,9 +116,9 @@ class LoopTimer(trio.abc.Instrument):
 
 
 async def run_baseline(port: int, size: ResponseSize, duration_s: float) -> None:
-    async def fetch(count: int) -> None:
+    async def fetch(query_count: int) -> None:
         query = make_query("h000.test", 0)
-        for _ in range(count):
+        for _ in range(query_count):
             async with await trio.open_tcp_stream(HOST, port) as stream:
                 await stream.send_all(len(query).to_bytes(2) + query)
                 while await stream.receive_some():

@@ -18,7 +18,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from tests.system.harness import DaemonHarness
 
-ROUNDS = 12
+ROUND_COUNT = 12
 
 
 def print_timings(label: str, times_s: list[float], bound_s: float | None) -> None:
@@ -41,7 +41,7 @@ def main() -> None:
             failing_endpoint = daemon.endpoints[1]
             for should_hang, limit_s in ((False, bound_s), (True, bound_s + 3 * timeout_s)):
                 failover_times_s, recovery_times_s = [], []
-                for i in range(ROUNDS):
+                for i in range(ROUND_COUNT):
                     time.sleep(0.31 * (i % 4))
                     start_time = time.monotonic()
                     if should_hang:

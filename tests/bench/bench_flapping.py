@@ -56,7 +56,7 @@ def backoff_pattern(up_s: float) -> FlapPattern:
     )
 
 
-PATTERNS: dict[str, FlapPattern] = {
+PATTERNS_BY_NAME: dict[str, FlapPattern] = {
     "lives 1 s, away 1 s": fixed_pattern(1, 1),
     "lives 4 s, away 1 s": fixed_pattern(4, 1),
     "lives 5 s, away 10 s": fixed_pattern(5, 10),
@@ -126,7 +126,7 @@ def _transitions(
 
 def main() -> None:
     total_changes = 0
-    for name, pattern in PATTERNS.items():
+    for name, pattern in PATTERNS_BY_NAME.items():
         change_count = count_dns_changes(pattern)
         total_changes += change_count
         print(f"{change_count:5} {name}")

@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tests.bench.bench_shared_server import SHARED_IP, Daemon, own_ip, wait_until
-from tests.doubles.hosted.api import SECRET, ZONE, Call, Fault, HostedApi, Reply
+from tests.doubles.hosted.api import API_TOKEN, ZONE, Call, Fault, HostedApi, Reply
 from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.doubles.route53_moto import XMLNS, MotoRoute53
 from tests.providers.route53.harness import AWS_ENVIRONMENT
@@ -86,9 +86,9 @@ def make_fake_api(service: str, record_count: int, name_count: int) -> tuple[Hos
 
 def provider_settings(service: str, url: str, *, is_native: bool) -> str:
     if is_native:
-        token_line = f'cloudflare-token = "{SECRET}"\n' if service == "cloudflare" else ""
+        token_line = f'cloudflare-token = "{API_TOKEN}"\n' if service == "cloudflare" else ""
         return f'provider = "{service}"\n{service}-url = "{url}"\n{token_line}'
-    octodns_options = f'token = "{SECRET}", api_url = "{url}"' if service == "cloudflare" else ""
+    octodns_options = f'token = "{API_TOKEN}", api_url = "{url}"' if service == "cloudflare" else ""
     name = f"octodns_{service}.{service.title()}Provider"
     return f'provider = "octodns"\noctodns-class = "{name}"\noctodns = {{ {octodns_options} }}\n'
 
@@ -183,14 +183,14 @@ def print_report(cases: list[BenchmarkCase], idle_since: float | None) -> None:
             statistics.median, zip(*case.results, strict=True)
         )
         confirm_times_s = sorted(result.confirmed_s for result in case.results)
-        idle_calls = "-"
+        idle_calls_text = "-"
         if idle_since is not None:
-            idle_calls = str(
+            idle_calls_text = str(
                 sum(0 <= call.began_at - idle_since < SYNC_INTERVAL_S for call in case.calls)
             )
         print(
             f"{case.label} {call_count:5g} {first:9.3f} s {written_s:6.2f} s {confirmed_s:6.2f} s "
-            f"({confirm_times_s[0]:.2f}-{confirm_times_s[-1]:.2f}) {idle_calls:>6}",
+            f"({confirm_times_s[0]:.2f}-{confirm_times_s[-1]:.2f}) {idle_calls_text:>6}",
             flush=True,
         )
     print(f"medians of {len(cases[0].results)}; load average {os.getloadavg()[1]:.1f}", flush=True)

@@ -28,7 +28,7 @@ from tests.bench.side_by_side.command import (
     Round,
     describe_machine,
     find_installed_programs,
-    positive_int,
+    parse_bounded_count,
     print_progress,
 )
 from tests.bench.side_by_side.endpoints import CLOSED_LISTENER
@@ -75,7 +75,7 @@ def run_round(program_classes: Sequence[type[Program]], duration_s: float) -> li
 
 def format_report(samples_by_title: dict[str, Sequence[UsageSample]]) -> str:
     """Return a table of the means, followed by dnslb's CPU use relative to the others."""
-    cpu_shares = {
+    cpu_by_title = {
         title: statistics.mean(c for c, _ in runs) for title, runs in samples_by_title.items()
     }
     table = [["", "% of a core", "in each round", "memory"]]
@@ -83,16 +83,16 @@ def format_report(samples_by_title: dict[str, Sequence[UsageSample]]) -> str:
         per_round_text = ", ".join(f"{core_share * 100:.2f}" for core_share, _ in runs)
         memory_mb = statistics.mean(mb for _, mb in runs)
         table.append(
-            [title, f"{cpu_shares[title] * 100:.2f}", per_round_text, f"{memory_mb:.1f} MB"]
+            [title, f"{cpu_by_title[title] * 100:.2f}", per_round_text, f"{memory_mb:.1f} MB"]
         )
     title_pairs = [(Dnslb.title, PowerDns.title)]
     title_pairs += [
         (program_class.title, baseline_title(program_class)) for program_class in (Dnslb, Cluster)
     ]
     ratio_lines = [
-        f"{subject} uses {cpu_shares[subject] / cpu_shares[baseline]:.2f} × the CPU of {baseline}."
-        for subject, baseline in title_pairs
-        if {subject, baseline} <= cpu_shares.keys()
+        f"{title} uses {cpu_by_title[title] / cpu_by_title[baseline]:.2f} × the CPU of {baseline}."
+        for title, baseline in title_pairs
+        if {title, baseline} <= cpu_by_title.keys()
     ]
     return "\n".join([as_text(table), "", *ratio_lines])
 
@@ -100,7 +100,9 @@ def format_report(samples_by_title: dict[str, Sequence[UsageSample]]) -> str:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     add_baseline_option(parser)
-    parser.add_argument("--rounds", type=positive_int, default=3, help="fresh starts (default 3)")
+    parser.add_argument(
+        "--rounds", type=parse_bounded_count, default=3, help="fresh starts (default 3)"
+    )
     parser.add_argument(
         "--seconds", type=int, default=45, help="to measure in each round (default 45)"
     )
@@ -126,8 +128,8 @@ def main() -> None:
     print(
         format_report(
             {
-                program_class.title: [samples[n] for samples in round_samples]
-                for n, program_class in enumerate(program_classes)
+                program_class.title: [samples[index] for samples in round_samples]
+                for index, program_class in enumerate(program_classes)
             }
         )
     )

@@ -72,13 +72,15 @@ def write_cpu_s(all_lines: list[bytes]) -> float:
         writer = JournalFileWriter(Path(directory), 1 << 30, 1e9)
         writer.rotate(time.time())
         start_cpu_s = time.process_time()
-        for batch in range(batch_count):
+        for batch_index in range(batch_count):
             lines = all_lines[
-                len(all_lines) * batch // batch_count : len(all_lines) * (batch + 1) // batch_count
+                len(all_lines) * batch_index // batch_count : len(all_lines)
+                * (batch_index + 1)
+                // batch_count
             ]
             writer.enqueue(b"".join(line + b"\n" for line in lines))
             writer.flush()
-            if batch % round(SYNC_INTERVAL_S / WRITE_INTERVAL_S) == 0:
+            if batch_index % round(SYNC_INTERVAL_S / WRITE_INTERVAL_S) == 0:
                 writer.sync()
         writer.rotate(time.time())
         return time.process_time() - start_cpu_s

@@ -29,7 +29,7 @@ from tests.system.kubernetes.kube_namespace import Namespace
 from tests.system.ports import free_port
 from tests.system.servers.kube_apiserver import KubeApiServer
 
-ROUNDS = 10
+DEFAULT_ROUND_COUNT = 10
 IDLE_S = 20.0
 START_COUNT = 10
 LEASE_LOG = re.compile(r"^(\S+Z) info \S+ acquired the lease .* \(term (\d+)\)", re.MULTILINE)
@@ -46,19 +46,19 @@ def print_timings(label: str, durations_s: list[float]) -> None:
 
 def newest_term(fleet: Fleet) -> int:
     terms = [
-        int(t)
+        int(term)
         for replica in fleet.replicas_by_name.values()
-        for _, t in LEASE_LOG.findall(replica.log)
+        for _, term in LEASE_LOG.findall(replica.log)
     ]
     return max(terms, default=-1)
 
 
-def wait_for_lease(fleet: Fleet, term: int) -> datetime:
+def wait_for_lease(fleet: Fleet, old_term: int) -> datetime:
     """Wait until a replica logs that it may write in a newer term, and return that time."""
     while True:
         for replica in fleet.replicas_by_name.values():
             for timestamp, logged_term in LEASE_LOG.findall(replica.log):
-                if int(logged_term) > term:
+                if int(logged_term) > old_term:
                     return datetime.fromisoformat(timestamp)
         time.sleep(0.005)
 
@@ -85,8 +85,8 @@ def wait_until_follower(fleet: Fleet, name: str) -> None:
 
 
 def cpu_s(pid: int) -> float:
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+    stat_fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    return (int(stat_fields[11]) + int(stat_fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 def measure_idle(fleet: Fleet) -> None:
@@ -148,7 +148,7 @@ def is_ready(port: int) -> bool:
 
 
 def main() -> None:
-    round_count = int(sys.argv[1]) if len(sys.argv) > 1 else ROUNDS
+    round_count = int(sys.argv[1]) if len(sys.argv) > 1 else DEFAULT_ROUND_COUNT
     with tempfile.TemporaryDirectory() as temp_dir:
         directory = Path(temp_dir)
         (directory / "api").mkdir()

@@ -217,12 +217,12 @@ def command_cpu_s(directory: Path, *args: str | Path, exit_code: int) -> tuple[f
     subprocess.run(
         [*DAEMON_COMMAND, args[0], "--help"], env=environment, capture_output=True, check=True
     )
-    cpu_before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+    start_cpu_s = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
     result = subprocess.run(
         [*DAEMON_COMMAND, *args], env=environment, capture_output=True, check=False
     )
     assert result.returncode == exit_code, (result.stdout[-1000:], result.stderr[-1000:])
-    return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - cpu_before, result.stdout
+    return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - start_cpu_s, result.stdout
 
 
 def measure_plan(installation: Installation) -> None:
@@ -245,8 +245,13 @@ class RecordingSim(ControllerSim):
     def begin_file(self, *, is_first: bool) -> None:
         self.writer.rotate(self.now.wall)
         header = HeaderLine(FORMAT_VERSION, "run", "here", "bench", self.now.wall, is_first)
-        size = self.write_lines([header] if is_first else [header, *self.encoder.snapshot_lines()])
-        self.bytes_left = max(recorder.FILE_BYTES_MIN, recorder.ROTATION_SIZE_FACTOR * size) - size
+        bytes_written = self.write_lines(
+            [header] if is_first else [header, *self.encoder.snapshot_lines()]
+        )
+        self.bytes_left = (
+            max(recorder.FILE_BYTES_MIN, recorder.ROTATION_SIZE_FACTOR * bytes_written)
+            - bytes_written
+        )
 
     def write_lines(self, lines: Iterable[object]) -> int:
         data = b"".join(to_bytes(line) + b"\n" for line in lines)

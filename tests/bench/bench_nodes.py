@@ -62,8 +62,8 @@ def create_nodes(kube: Namespace, nodes: Nodes, node_count: int, selected_count:
 
 
 @contextmanager
-def serve_health_port(count: int) -> Iterator[int]:
-    """Accept and close connections on the internal addresses of the first ``count`` nodes."""
+def serve_health_port(node_count: int) -> Iterator[int]:
+    """Accept and close connections on the internal addresses of the first ``node_count`` nodes."""
     selector = selectors.DefaultSelector()
     stop_event, port = threading.Event(), 0
 
@@ -73,7 +73,7 @@ def serve_health_port(count: int) -> Iterator[int]:
                 key.data.accept()[0].close()
 
     with ExitStack() as stack:
-        for index in range(count):
+        for index in range(node_count):
             listener = stack.enter_context(socket.create_server((address("127.1", index), port)))
             port = listener.getsockname()[1]
             selector.register(listener, selectors.EVENT_READ, listener)
@@ -116,8 +116,8 @@ class Daemon:
         with (directory / "log").open("wb") as log:
             self._process = subprocess.Popen(command, cwd=directory, stderr=log)
 
-    def wait_published(self, count: int) -> float:
-        return seconds_until(lambda: self._zone.read_text().count("198.18.") == count)
+    def wait_published(self, address_count: int) -> float:
+        return seconds_until(lambda: self._zone.read_text().count("198.18.") == address_count)
 
     def peak_mb(self) -> float:
         lines = Path(f"/proc/{self._process.pid}/status").read_text().splitlines()

@@ -53,9 +53,9 @@ def running_server(record_count: int) -> Iterator[dict[str, Any]]:
 
 def median_ms(operation: Callable[[int], object]) -> float:
     durations_s = []
-    for n in range(RUNS):
+    for run_index in range(RUNS):
         started_at = time.perf_counter()
-        operation(n)
+        operation(run_index)
         durations_s.append(time.perf_counter() - started_at)
     return statistics.median(durations_s) * 1e3
 
@@ -68,9 +68,9 @@ def baseline_read(provider: Any) -> Any:
 
 def baseline_change(provider: Any, run_index: int) -> None:
     desired_zone = baseline_read(provider).copy()
-    data = {"type": "A", "ttl": 60, "value": f"192.0.2.{100 + run_index}"}
+    record_data = {"type": "A", "ttl": 60, "value": f"192.0.2.{100 + run_index}"}
     desired_zone.add_record(
-        Record.new(desired_zone, "www", data, lenient=True), replace=True, lenient=True
+        Record.new(desired_zone, "www", record_data, lenient=True), replace=True, lenient=True
     )
     plan = provider.plan(desired_zone)
     www_changes = [change for change in plan.changes if change.record.name == "www"]
@@ -83,11 +83,11 @@ async def dnslb_change(provider: OctodnsProvider, run_index: int) -> None:
     if old_rrset == new_rrset:
         new_rrset = RRset(WWW_KEY, 60, ("192.0.2.99",))
     plan = Plan(ZONE, (Change(WWW_KEY, old_rrset, new_rrset, "a bench", "health"),), TOKEN.term)
-    write = await provider.prepare(plan, TOKEN)
+    prepared_write = await provider.prepare(plan, TOKEN)
     try:
-        await write.send()
+        await prepared_write.send()
     finally:
-        await write.aclose()
+        await prepared_write.aclose()
 
 
 async def dnslb_read(provider: OctodnsProvider) -> None:

@@ -123,7 +123,7 @@ class Cost(NamedTuple):
 
 
 @contextlib.contextmanager
-def running_target(mode: str = "close") -> Iterator[tuple[int, subprocess.Popen[str]]]:
+def running_listener(mode: str = "close") -> Iterator[tuple[int, subprocess.Popen[str]]]:
     """Start a target process, and provide its port.
 
     By default it accepts and closes. ``mode`` is "keep" to keep connections open, "http" to respond
@@ -171,23 +171,23 @@ async def connect_with_timeout(port: int, protocol: str) -> None:
 async def trio_baseline(
     port: int, protocol: str, rate: int, duration_s: float, *, use_tasks: bool
 ) -> Cost:
-    count = int(rate * duration_s)
+    check_count = int(rate * duration_s)
     start_at, start_cpu_s = trio.current_time(), time.process_time()
     async with trio.open_nursery() as nursery:
-        for index in range(count):
+        for index in range(check_count):
             await trio.sleep_until(start_at + index / rate)
             if use_tasks:
                 nursery.start_soon(connect_with_timeout, port, protocol)
             else:
                 await connect_bare(port, protocol)
-    return Cost(count, time.process_time() - start_cpu_s, trio.current_time() - start_at)
+    return Cost(check_count, time.process_time() - start_cpu_s, trio.current_time() - start_at)
 
 
 def epoll_baseline(port: int, protocol: str, rate: int, duration_s: float) -> Cost:
-    count = int(rate * duration_s) // BATCH_SIZE * BATCH_SIZE
+    check_count = int(rate * duration_s) // BATCH_SIZE * BATCH_SIZE
     start_at, start_cpu_s = time.monotonic(), time.process_time()
     with select.epoll() as epoll:
-        for index in range(0, count, BATCH_SIZE):
+        for index in range(0, check_count, BATCH_SIZE):
             time.sleep(max(0.0, start_at + index / rate - time.monotonic()))
             sockets_by_fd = {}
             for _ in range(BATCH_SIZE):
@@ -204,7 +204,7 @@ def epoll_baseline(port: int, protocol: str, rate: int, duration_s: float) -> Co
                     else:
                         assert protocol == "tcp" or sockets_by_fd[fd].recv(4096)
                         sockets_by_fd.pop(fd).close()
-    return Cost(count, time.process_time() - start_cpu_s, time.monotonic() - start_at)
+    return Cost(check_count, time.process_time() - start_cpu_s, time.monotonic() - start_at)
 
 
 class TimingCheckRunner(CheckRunner[Check]):
@@ -248,9 +248,9 @@ async def measure_prober(monitors: MonitorList, duration_s: float) -> tuple[Cost
     gaps: list[float] = []
 
     def make_runner(
-        nursery: trio.Nursery, trust: TrustStore, wake: Callable[[], None]
+        nursery: trio.Nursery, trust_store: TrustStore, wake: Callable[[], None]
     ) -> TimingCheckRunner:
-        runner = TimingCheckRunner(nursery, trust, wake)
+        runner = TimingCheckRunner(nursery, trust_store, wake)
         runner.start_times_by_check, runner.gaps = {}, gaps
         return runner
 
@@ -258,20 +258,20 @@ async def measure_prober(monitors: MonitorList, duration_s: float) -> tuple[Cost
     watched_monitors = Watchable(monitors)
     all_checked_event = trio.Event()
 
-    async def deliver(report: Report) -> None:
+    async def on_report(report: Report) -> None:
         if report.complete and report.votes:
             all_checked_event.set()
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(prober.run, deliver, watched_monitors)
+        nursery.start_soon(prober.run, on_report, watched_monitors)
         await all_checked_event.wait()
         await trio.sleep(WARM_UP_S)
         gaps.clear()
-        started_before, skipped_before = prober.counts.started, prober.counts.skipped_count
+        initial_start_count, initial_skip_count = prober.counts.started, prober.counts.skipped_count
         start_at, start_cpu_s = trio.current_time(), time.process_time()
         await trio.sleep(duration_s)
         cost = Cost(
-            max(1, prober.counts.started - started_before),
+            max(1, prober.counts.started - initial_start_count),
             time.process_time() - start_cpu_s,
             trio.current_time() - start_at,
         )
@@ -280,17 +280,20 @@ async def measure_prober(monitors: MonitorList, duration_s: float) -> tuple[Cost
     gaps.sort()
     note = (
         f"gap p50 {gaps[len(gaps) // 2]:.3f}  p99 {gaps[len(gaps) * 99 // 100]:.3f}  "
-        f"max {gaps[-1]:.3f}  skipped {prober.counts.skipped_count - skipped_before}  "
-        f"not good {prober.counts.failed + prober.counts.inconclusive}  "
+        f"max {gaps[-1]:.3f}  skipped {prober.counts.skipped_count - initial_skip_count}  "
+        f"not good {prober.counts.failed + prober.counts.inconclusive_count}  "
         f"in flight at most {prober.counts.in_flight_peak}  held {idle_count}"
     )
     return cost, note
 
 
-def adoption_ms(count: int) -> dict[str, float]:
-    """Return how long adopting ``count`` monitors at once blocks the event loop."""
+def adoption_ms(monitor_count: int) -> dict[str, float]:
+    """Return how long adopting ``monitor_count`` monitors at once blocks the event loop."""
     schedule = Schedule(concurrency=1000)
-    monitor_list, equal_list = make_monitors(1, count, 30.0), make_monitors(1, count, 30.0)
+    monitor_list, equal_list = (
+        make_monitors(1, monitor_count, 30.0),
+        make_monitors(1, monitor_count, 30.0),
+    )
     operations_by_name: dict[str, Callable[[], object]] = {
         "expect 500 of them": lambda: schedule.prepare_probes(monitor_list.monitors[:500], 0.0),
         "expect the rest": lambda: schedule.prepare_probes(monitor_list.monitors[500:], 0.0),
@@ -314,18 +317,18 @@ def memory_kb() -> int:
 
 async def idle_connection_costs(count: int) -> str:
     """Measure ``count`` idle connections, and then the failure of their server."""
-    with running_target("keep") as (port, server_process), select.epoll() as epoll:
+    with running_listener("keep") as (port, server_process), select.epoll() as epoll:
         # Another port each time, as far as `IdleConnections` knows.
         monitors = [Monitor("https", "127.0.0.1", index + 1) for index in range(count)]
         idle_connections = IdleConnections[Monitor](epoll, count)
-        before_kb = memory_kb()
+        initial_rss_kb = memory_kb()
         for monitor in monitors:
             request = idle_connections.begin(monitor, monitor, monitor.port)
             sock = socket.create_connection(("127.0.0.1", port))
             sock.setblocking(False)
             idle_connections.keep(request, monitor, sock)
             idle_connections.end(request, True)
-        used_kb = memory_kb() - before_kb
+        used_kb = memory_kb() - initial_rss_kb
         server_process.kill()
         server_process.wait()
         closed_count, cpu_s = 0, time.process_time()
@@ -357,7 +360,7 @@ def main() -> None:
     duration_s = min(args.seconds, SECONDS_MAX)
     protocol: Protocol = "http" if args.http or args.held else "tcp"
     raise_descriptor_limit()
-    with running_target("held" if args.held else protocol) as (port, _):
+    with running_listener("held" if args.held else protocol) as (port, _):
         for rate in (min(rate, RATE_MAX) for rate in args.rates):
             baseline = trio.run(
                 functools.partial(trio_baseline, port, protocol, rate, duration_s, use_tasks=False)

@@ -32,7 +32,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 ROUNDS = 40
 CALL_COUNT = 500
-IDLE_S = 20.0
+IDLE_DURATION_S = 20.0
 LEASE_LOG = re.compile(r"^(\S+Z) info \S+ acquired the lease .* \(term (\d+)\)", re.MULTILINE)
 BASELINE_SCRIPT = "import trio; trio.run(trio.sleep_forever)"
 
@@ -187,10 +187,10 @@ def measure_idle(cluster: Cluster) -> None:
         cpu_before_by_label = {
             label: resource_usage(pid)[0] for label, pid in pids_by_label.items()
         }
-        time.sleep(IDLE_S)
+        time.sleep(IDLE_DURATION_S)
         for label, pid in pids_by_label.items():
             cpu_s, rss_mb = resource_usage(pid)
-            core_share = (cpu_s - cpu_before_by_label[label]) / IDLE_S
+            core_share = (cpu_s - cpu_before_by_label[label]) / IDLE_DURATION_S
             print(f"idle: {label:40} {core_share:7.2%} of a core  {rss_mb:5.1f} MB")
         baseline_process.kill()
 

@@ -268,13 +268,14 @@ def main() -> None:
             "all": restarts,
         }
         times_by_part = {
-            part: republish_times(part_restarts) for part, part_restarts in restarts_by_part.items()
+            period: republish_times(period_restarts)
+            for period, period_restarts in restarts_by_part.items()
         }
         print(
             f"{title}: back in DNS after (median, worst) "
             + ", ".join(
-                f"{part} {statistics.median(times):.2f} s, {max(times):.2f} s ({len(times)})"
-                for part, times in times_by_part.items()
+                f"{period} {statistics.median(times):.2f} s, {max(times):.2f} s ({len(times)})"
+                for period, times in times_by_part.items()
             )
         )
         first_times, last_times = times_by_part["first quarter"], times_by_part["last quarter"]

@@ -107,8 +107,8 @@ class BindSetup:
         for name in self.names:
             update = dns.update.UpdateMessage(name, keyring=dns_key(ADMIN_KEY))
             update.replace("bare", 60, "A", f"192.0.2.{concurrency}")
-            wire = update.to_wire()
-            messages.append(len(wire).to_bytes(2, "big") + wire)
+            update_bytes = update.to_wire()
+            messages.append(len(update_bytes).to_bytes(2, "big") + update_bytes)
         with contextlib.ExitStack() as stack:
             connections = [
                 stack.enter_context(socket.create_connection((HOST, self.server.port)))
@@ -163,9 +163,9 @@ class Daemon:
         """Waits until it is idle; seconds, and CPU seconds since its start."""
         started_at = time.perf_counter()
         while time.perf_counter() < started_at + timeout_s:
-            cpu_before = self.cpu_s()
+            start_cpu_s = self.cpu_s()
             time.sleep(2)
-            if self.cpu_s() - cpu_before < 0.2:
+            if self.cpu_s() - start_cpu_s < 0.2:
                 break
         return time.perf_counter() - started_at - 2, self.cpu_s()
 
@@ -214,15 +214,19 @@ def measure(provider: str, zones: int) -> None:
                 ("dead", endpoint.down, False),
                 ("back", endpoint.up, True),
             ):
-                cpu_before = daemon.cpu_s()
+                start_cpu_s = daemon.cpu_s()
                 action()
                 started_at = time.perf_counter()
                 # One zone after the other: asking for all of them again and again would take as
                 # much of the machine as what is measured.
                 for i in range(zones):
-                    wait_until(lambda i=i, wanted=expect_shared: dns_setup.has_shared(i) == wanted)
+                    wait_until(
+                        lambda i=i, expect_shared=expect_shared: (
+                            dns_setup.has_shared(i) == expect_shared
+                        )
+                    )
                 elapsed_s = time.perf_counter() - started_at
-                cpu_s = daemon.cpu_s() - cpu_before
+                cpu_s = daemon.cpu_s() - start_cpu_s
                 print(f"  {label}: in all zones after {elapsed_s:6.2f} s, CPU {cpu_s:6.2f} s")
                 daemon.wait_until_idle()
         finally:

@@ -56,13 +56,13 @@ class VerificationBenchmark:
             DnsQueryClient(), configured_servers=tuple(server.address for server in servers)
         )
         self._watcher = PropagationWatcher(finder, DnsQueryClient(), Clock(), 60.0)
-        self._missing_count = 0
+        self._unverified_count = 0
         self._all_verified_event = trio.Event()
         self.stalls: list[float] = []
 
     def _handle_report(self, report: VerificationReport) -> None:
-        self._missing_count -= len(report.seen)
-        if not self._missing_count:
+        self._unverified_count -= len(report.seen)
+        if not self._unverified_count:
             self._all_verified_event.set()
 
     async def time_changes(self, name_count: int, repeat_count: int) -> list[float]:
@@ -71,7 +71,7 @@ class VerificationBenchmark:
             nursery.start_soon(self._watcher.run, self._handle_report)
             nursery.start_soon(StallDetector(self.stalls.append, limit_s=0.005).run)
             for _ in range(repeat_count):
-                self._missing_count, self._all_verified_event = name_count, trio.Event()
+                self._unverified_count, self._all_verified_event = name_count, trio.Event()
                 started_at = time.perf_counter()
                 self._watcher.expect_nowait(ZONE, expected_rrsets(name_count))
                 await self._all_verified_event.wait()
@@ -82,13 +82,15 @@ class VerificationBenchmark:
 
 @contextlib.contextmanager
 def run_name_servers(count: int) -> Iterator[list[Named]]:
-    records = "".join(f"n{i} A {value}\n" for i in range(NAME_COUNT) for value in ADDRESSES)
+    records_text = "".join(
+        f"n{i} A {address}\n" for i in range(NAME_COUNT) for address in ADDRESSES
+    )
     with tempfile.TemporaryDirectory() as directory:
         running_servers: list[Named] = []
         try:
             for i in range(count):
                 server_dir = Path(directory, str(i))
-                running_servers.append(Named(server_dir, NamedZone(ZONE, records, "")))
+                running_servers.append(Named(server_dir, NamedZone(ZONE, records_text, "")))
             yield running_servers
         finally:
             for server in running_servers:

@@ -94,17 +94,17 @@ class ZonesBenchmark:
 
     def run_pass(self, event: Event) -> tuple[list[Action], list[float]]:
         """Run a pass, and also return the time of its longest step and of all the others."""
-        steps, turns_s = self.sim.controller.handle_event(event, self.sim.now), [0.0, 0.0]
+        steps, step_times_s = self.sim.controller.handle_event(event, self.sim.now), [0.0, 0.0]
         while True:
             start_cpu_s = time.thread_time()
             try:
                 next(steps)
             except StopIteration as stop:
-                return stop.value, turns_s
+                return stop.value, step_times_s
             finally:
                 elapsed_s = time.thread_time() - start_cpu_s
-                turns_s[0] += min(elapsed_s, turns_s[1])
-                turns_s[1] = max(elapsed_s, turns_s[1])
+                step_times_s[0] += min(elapsed_s, step_times_s[1])
+                step_times_s[1] = max(elapsed_s, step_times_s[1])
 
     def run(self, event: Event) -> list[list[float]]:
         """Run passes until idle, batching results as the daemon does; return each one's `run_pass`
@@ -121,9 +121,9 @@ class ZonesBenchmark:
                 while queue and len(results) < BATCH_SIZE and isinstance(queue[0], ZoneResult):
                     results.append(queue.popleft())  # type: ignore[arg-type]
                 event = ZoneResultBatch(tuple(results))
-            actions, turns_s = self.run_pass(event)
-            timings.append(turns_s)
-            sim.now = sim.now.advanced_by(sum(turns_s))
+            actions, step_times_s = self.run_pass(event)
+            timings.append(step_times_s)
+            sim.now = sim.now.advanced_by(sum(step_times_s))
             for action in actions:
                 if not isinstance(action, PublishStatus):
                     queue.extend(sim._execute(action))
@@ -168,10 +168,10 @@ def main() -> None:
     baselines_by_label: dict[str, float] = {}
     for zone_count in zone_counts:
         print(f"{zone_count} zones")
-        for label, passes in measure(zone_count).items():
+        for label, pass_timings in measure(zone_count).items():
             totals_s, step_ms = (
-                [sum(timing) for timing in passes],
-                max(timing[1] for timing in passes) * 1e3,
+                [sum(timing) for timing in pass_timings],
+                max(timing[1] for timing in pass_timings) * 1e3,
             )
             mean, max_ms = sum(totals_s) / len(totals_s) * 1e3, max(totals_s) * 1e3
             ratio = mean / baselines_by_label.setdefault(label, mean)

@@ -111,7 +111,7 @@ def test_keyboard_interrupt_prints_no_traceback(
             raise KeyboardInterrupt
 
     monkeypatch.setattr(
-        main, "_import_command", lambda *target: lambda argv: run_async(raise_interrupt)
+        main, "_import_command", lambda *_args: lambda argv: run_async(raise_interrupt)
     )
     assert run(["demo"]) == 1
     assert capsys.readouterr().err == "dnslb: interrupted\n"
@@ -132,7 +132,7 @@ def test_command_error_prints_one_line_and_exits_with_1(
     def failing_command(argv: object) -> int:
         raise LocalError("the disk is full")
 
-    monkeypatch.setattr(main, "_import_command", lambda *target: failing_command)
+    monkeypatch.setattr(main, "_import_command", lambda *_args: failing_command)
     assert run(["demo"]) == 1
     assert capsys.readouterr().err == "dnslb: the disk is full\n"
 
@@ -144,11 +144,11 @@ def test_daemon_receives_its_configuration_and_a_reload_function(
     config_path.write_text('election = "singleton"\ninstance-identifier = "one"\ndrift = "report"')
     drift_modes: list[str] = []
 
-    def run_process(config: Config, reload: Callable[[], Config]) -> int:
+    def run_process(config: Config, reload_config: Callable[[], Config]) -> int:
         config_path.write_text(
             'election = "singleton"\ninstance-identifier = "one"\ndrift = "hold"'
         )
-        drift_modes.extend((config.drift, reload().drift))
+        drift_modes.extend((config.drift, reload_config().drift))
         return 3
 
     monkeypatch.setattr(process, "run_process", run_process)

@@ -50,12 +50,16 @@ def test_state_file_and_raft_commands_have_an_endpoint_id(subject: str, stored_i
 
 @pytest.mark.parametrize(("subject", "stored_id"), SUBJECTS_AND_STORED_IDS)
 def test_control_api_shows_the_subject_and_the_endpoint_id(subject: str, stored_id: str) -> None:
-    entry = override_list_entry(drain_override(subject), ControllerSim(settings()).start().status)
-    assert (entry["subject"], entry["endpoint"]) == (subject, stored_id)
+    override_entry = override_list_entry(
+        drain_override(subject), ControllerSim(settings()).start().status
+    )
+    assert (override_entry["subject"], override_entry["endpoint"]) == (subject, stored_id)
 
 
-@pytest.mark.parametrize("is_removed", [False, True])
-def test_endpoint_with_the_reserved_id_can_be_drained_stored_and_cleared(is_removed: bool) -> None:
+@pytest.mark.parametrize("is_endpoint_removed", [False, True])
+def test_endpoint_with_the_reserved_id_can_be_drained_stored_and_cleared(
+    is_endpoint_removed: bool,
+) -> None:
     reserved_endpoint, other_endpoint = (
         Endpoint(Monitor("none", address, 1), address) for address in ("192.0.2.1", "192.0.2.2")
     )
@@ -66,7 +70,7 @@ def test_endpoint_with_the_reserved_id_can_be_drained_stored_and_cleared(is_remo
     assert sim.dns(WWW) == (other_endpoint.address,)
     state_bytes = state_codec.to_bytes(state_codec.SavedState(StoredState(sim.state.operator)))
     assert state_codec.from_bytes(state_bytes, "it").state.operator == sim.state.operator
-    if is_removed:
+    if is_endpoint_removed:
         sim.feed(SettingsChanged(settings(LoadBalancer(WWW, (other_endpoint,)))))
     assert sim.state.operator.overrides
     assert sim.command("clear", reserved_endpoint.id).ok

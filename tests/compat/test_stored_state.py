@@ -78,11 +78,11 @@ def test_holders_alone_need_the_command_version_of_places() -> None:
 
 def test_raft_steps_carry_a_new_failure_count_and_a_removed_holder() -> None:
     guard = GuardMemory(flaps={FLAP_KEY: Flaps(0, None, 5.0, failures=4)})
-    machine = ReplicatedStateMachine()
+    state_machine = ReplicatedStateMachine()
     for decisions in (RECORD_DECISIONS, RecordDecisions({}, guard, naming={"example.org": None})):
-        diff = machine.as_diff(decisions)
-        machine.apply(1, to_bytes((diff,), proposer="a", now_wall=1.0))
+        diff = state_machine.as_diff(decisions)
+        state_machine.apply(1, to_bytes((diff,), proposer="a", now_wall=1.0))
     assert (diff.flaps, diff.places) == ({FLAP_KEY: (-4, None, 5.0)}, {"@example.org": ""})
-    checkpoint = machine.state.checkpoint
+    checkpoint = state_machine.state.checkpoint
     assert (checkpoint.guard, checkpoint.places) == (guard, {"": "p1"})
     assert checkpoint.naming == {"": ZoneHolder("in")}

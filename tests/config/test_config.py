@@ -419,8 +419,8 @@ def test_non_table_value_for_a_table_key_is_rejected(loader: Loader) -> None:
 
 
 def test_file_zones_maps_zones_to_paths(loader: Loader) -> None:
-    table = 'file-zones = { "example.org" = "/etc/x", www.example.net = "y" }'
-    config = loader.load(f'provider = "file"\nfile-dir = "{loader.directory}"\n{table}')
+    zones_line = 'file-zones = { "example.org" = "/etc/x", www.example.net = "y" }'
+    config = loader.load(f'provider = "file"\nfile-dir = "{loader.directory}"\n{zones_line}')
     assert config.file is not None
     assert dict(config.file.zones) == {
         "example.org": Path("/etc/x"),

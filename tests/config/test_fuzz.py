@@ -77,9 +77,9 @@ TOML_KEYS = st.one_of(
 ).map(toml_string)
 TOML_VALUES = st.recursive(
     TOML_SCALARS,
-    lambda inner: st.one_of(
-        st.lists(inner, max_size=3).map(lambda items: f"[{', '.join(items)}]"),
-        st.dictionaries(TOML_KEYS, inner, max_size=3).map(
+    lambda child_values: st.one_of(
+        st.lists(child_values, max_size=3).map(lambda items: f"[{', '.join(items)}]"),
+        st.dictionaries(TOML_KEYS, child_values, max_size=3).map(
             lambda table: "{" + ", ".join(f"{k} = {v}" for k, v in table.items()) + "}"
         ),
     ),

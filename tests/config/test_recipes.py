@@ -69,4 +69,8 @@ def test_docker_recipe_writes_a_valid_target_file(loader: Loader) -> None:
     script = script.replace("/etc/dnslb", str(loader.directory))
     subprocess.run(["sh", "-c", script], env={"PATH": path}, check=True)
     targets = read_targets(str(loader.directory / "web.json"))
-    assert [target.target.host for target in targets] == ["192.0.2.1", "192.0.2.2", "192.0.2.3"]
+    assert [listed_target.target.host for listed_target in targets] == [
+        "192.0.2.1",
+        "192.0.2.2",
+        "192.0.2.3",
+    ]

@@ -24,8 +24,8 @@ from dnslb.config.tables.loadbalancers import LoadBalancerReader
 from dnslb.config.tables.table_keys import GUARD_KEYS
 from dnslb.model.state.decision_settings import GuardSettings
 
-ROOT = Path(__file__).resolve().parents[2]
-REFERENCE_PAGE = ROOT / "docs" / "reference" / "configuration.md"
+REPO_ROOT = Path(__file__).resolve().parents[2]
+REFERENCE_PAGE = REPO_ROOT / "docs" / "reference" / "configuration.md"
 
 
 def regenerate_tables(text: str) -> str:

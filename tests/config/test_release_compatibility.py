@@ -9,7 +9,7 @@ import pytest
 from dnslb.decide.changes.active_config import load_balancer_digests
 from tests.config.loading import Loader
 
-GENERAL_SETTINGS = """
+GENERAL_TOML = """
 instance-identifier = "m1"
 agents = ["m1", "ams-1", "waw-1"]
 owner-id = "tests"
@@ -116,7 +116,7 @@ max-withdraw = "50%"
 max-withdraw-total = "50%"
 window = 60
 """
-OCTODNS_CONFIG = """
+OCTODNS_TOML = """
 [octodns]
 directory = "."
 dnslb-zones = ["example.org"]
@@ -165,7 +165,7 @@ failback = "manual"
 
 
 @pytest.mark.parametrize(
-    ("text", "digest", "lb_digests"),
+    ("text", "config_digest", "lb_digests"),
     [
         (
             CONFIG_0_1_0,
@@ -180,17 +180,17 @@ failback = "manual"
     ],
 )
 def test_digests_match_those_of_earlier_releases(
-    loader: Loader, text: str, digest: str, lb_digests: str
+    loader: Loader, text: str, config_digest: str, lb_digests: str
 ) -> None:
     """Otherwise a rolling upgrade of a cluster would hold changes for approval."""
     raft_flags = ("-election", "raft", "-raft-address", "127.0.0.1:1", "-raft-dir", "/")
     config = loader.load(text, raft_flags)
     (lb,) = config.loadbalancers
-    assert (config.digest, load_balancer_digests(lb).hex()) == (digest, lb_digests)
+    assert (config.digest, load_balancer_digests(lb).hex()) == (config_digest, lb_digests)
 
 
 @pytest.mark.parametrize(
-    ("provider", "digest"),
+    ("provider", "expected_digest"),
     [
         ('"file"\nfile-dir = "/"', "65abaa7527ded8ec"),
         (
@@ -211,7 +211,7 @@ def test_digests_match_those_of_earlier_releases(
     ],
 )
 def test_write_destination_matches_release_0_2_0(
-    loader: Loader, tmp_path: Path, provider: str, digest: str
+    loader: Loader, tmp_path: Path, provider: str, expected_digest: str
 ) -> None:
     """Otherwise all records would be unmanaged after the upgrade."""
     key_file = tmp_path / "key"
@@ -219,17 +219,17 @@ def test_write_destination_matches_release_0_2_0(
     key_file.chmod(0o600)
     assert (
         loader.load(f"provider = {provider.replace('KEY', str(key_file))}\n").destination_digest
-        == digest
+        == expected_digest
     )
 
 
-@pytest.mark.parametrize("source", TOML_BY_SOURCE)
+@pytest.mark.parametrize("health_source", TOML_BY_SOURCE)
 @pytest.mark.parametrize("provider", TOML_BY_PROVIDER)
 @pytest.mark.parametrize("election", ELECTIONS)
 def test_configuration_with_all_keys_of_release_0_1_0_loads(
     election: str,
     provider: str,
-    source: str,
+    health_source: str,
     loader: Loader,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
@@ -241,11 +241,9 @@ def test_configuration_with_all_keys_of_release_0_1_0_loads(
         'key "k" { algorithm hmac-sha256; secret "YWJjZGVmZ2hpamtsbW5vcHFyc3R1dnd4"; };'
     )
     key_file.chmod(0o600)
-    text = (
-        f'election = "{election}"\nprovider = "{provider}"\n{GENERAL_SETTINGS}{ELECTIONS[election]}'
-    )
-    text += TOML_BY_PROVIDER[provider] + TOML_BY_SOURCE[source] + "\n" + TABLES_TOML
-    text += OCTODNS_CONFIG if provider == "octodns" else ""
+    text = f'election = "{election}"\nprovider = "{provider}"\n{GENERAL_TOML}{ELECTIONS[election]}'
+    text += TOML_BY_PROVIDER[provider] + TOML_BY_SOURCE[health_source] + "\n" + TABLES_TOML
+    text += OCTODNS_TOML if provider == "octodns" else ""
     config = loader.load(text, ())
     assert (config.election, config.provider) == (election, provider)
     assert len(config.loadbalancers) == 3

@@ -84,11 +84,11 @@ def test_different_file_path_alone_needs_no_restart(loader: Loader, tmp_path: Pa
     assert differences_needing_restart(loader.load(""), other_config) == {}
 
 
-@pytest.mark.parametrize(("digest", "leader_id"), [("old", "a"), ("new", None), ("", None)])
+@pytest.mark.parametrize(("leader_digest", "leader_id"), [("old", "a"), ("new", None), ("", None)])
 def test_follower_waits_only_for_a_leader_known_to_differ(
-    digest: str, leader_id: str | None
+    leader_digest: str, leader_id: str | None
 ) -> None:
-    leader = MemberView("a", "", "voter", "leader", False, "", digest)
+    leader = MemberView("a", "", "voter", "leader", False, "", leader_digest)
     follower = MemberView("b", "", "voter", "follower", True, "", "new")
     cluster = ClusterView("follower", 1, ("a", ""), (leader, follower))
     assert leader_with_other_config(cluster, "new") == leader_id

@@ -12,18 +12,18 @@ from tests.tidy import ROOT
 GUIDE_PATH = "docs/guides/weights-and-geo.md"
 
 
-@pytest.mark.parametrize("key", ["weight", "geo", "region"])
-def test_steering_key_is_an_error_that_names_the_guide(tmp_path: Path, key: str) -> None:
+@pytest.mark.parametrize("steering_key", ["weight", "geo", "region"])
+def test_steering_key_is_an_error_that_names_the_guide(tmp_path: Path, steering_key: str) -> None:
     (config := tmp_path / "dnslb.toml").write_text(f"""\
 election = "singleton"
-{key} = 1
+{steering_key} = 1
 [lb."a.example.org"]
-endpoints = [{{ address = "127.0.0.1", {key} = 3 }}]
+endpoints = [{{ address = "127.0.0.1", {steering_key} = 3 }}]
 [lb."b.example.org"]
 endpoints = ["127.0.0.1"]
-{key} = {{ eu = 1 }}
+{steering_key} = {{ eu = 1 }}
 """)
-    result = daemons.run("check", "--offline", "--config", str(config))
-    assert result.returncode == 1
-    assert (result.stdout + result.stderr).count(GUIDE_PATH) == 3, result
+    check_result = daemons.run("check", "--offline", "--config", str(config))
+    assert check_result.returncode == 1
+    assert (check_result.stdout + check_result.stderr).count(GUIDE_PATH) == 3, check_result
     assert (ROOT / GUIDE_PATH).exists()

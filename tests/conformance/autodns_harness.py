@@ -55,9 +55,10 @@ class AutoDnsProviderHarness:
         zone = copy.deepcopy(self.api.zones.by_key[ZONE, "a.ns14.net"])
         del zone["updated"]
         zone["resourceRecords"] = [
-            r
-            for r in zone["resourceRecords"]
-            if owner_name(r) not in MANAGED_NAMES or r["type"] not in ("A", "AAAA")
+            record_data
+            for record_data in zone["resourceRecords"]
+            if owner_name(record_data) not in MANAGED_NAMES
+            or record_data["type"] not in ("A", "AAAA")
         ]
         return zone
 

@@ -15,7 +15,7 @@ from tests.conformance.provider import ALIAS_TARGET, API, INNER_ZONE, NEW_NAME, 
 from tests.system.servers.knot import Knot
 from tests.system.servers.named import KEY, UPDATE_POLICY, Named, NamedZone, StartNamed
 
-RECORDS = f"""\
+ZONE_RECORDS_TEXT = f"""\
 www 60 A 192.0.2.1
 www 60 A 192.0.2.2
 www 60 AAAA 2001:db8::1
@@ -72,7 +72,7 @@ class BindFixtures:
 
     @pytest.fixture
     async def backend(self, named: StartNamed) -> AsyncIterator[BindHarness]:
-        server = named(NamedZone(ZONE, RECORDS, self.options), NamedZone(INNER_ZONE))
+        server = named(NamedZone(ZONE, ZONE_RECORDS_TEXT, self.options), NamedZone(INNER_ZONE))
         provider = Rfc2136Provider(server.address, KEY, TOKEN.owner_id, self.uses_marker)
         if provider.fence is not None:
             await provider.fence.take(ZONE, TOKEN)

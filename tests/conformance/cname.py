@@ -29,7 +29,7 @@ CNAME_KEY = RRsetKey(NEW_NAME, "CNAME")
 TEXT = RRset(RRsetKey(NEW_NAME, "TXT"), 60, ('"not ours"',))
 
 
-def cname(target: str, name: str = NEW_NAME, ttl: int = 60) -> RRset:
+def cname_rrset(target: str, name: str = NEW_NAME, ttl: int = 60) -> RRset:
     return RRset(RRsetKey(name, "CNAME"), ttl, (target,))
 
 
@@ -49,7 +49,11 @@ class CnameSuite:
         provider, foreign_records = backend.provider, await backend.foreign()
         reading = await read_cnames(provider, NEW_NAME)
         other_rrsets = dict(reading.rrsets)
-        for desired_rrset in (cname(TARGET_A), cname(TARGET_B), cname(TARGET_B, ttl=120)):
+        for desired_rrset in (
+            cname_rrset(TARGET_A),
+            cname_rrset(TARGET_B),
+            cname_rrset(TARGET_B, ttl=120),
+        ):
             assert reading.blockers == {}
             prepared_write = await provider.prepare(
                 plan_for(reading, {CNAME_KEY: desired_rrset}), TOKEN
@@ -67,10 +71,10 @@ class CnameSuite:
     async def test_cname_in_mixed_case_is_switched_together_with_addresses_of_another_name(
         self, backend: ProviderHarness
     ) -> None:
-        await backend.edit(CNAME_KEY, cname("A.Cdn.Example."))
+        await backend.edit(CNAME_KEY, cname_rrset("A.Cdn.Example."))
         reading = await read_cnames(backend.provider, NEW_NAME)
-        assert (reading.rrsets[CNAME_KEY], reading.blockers) == (cname(TARGET_A), {})
-        desired_rrsets = {r.key: r for r in (cname(TARGET_B), rrset(WWW, "192.0.2.1"))}
+        assert (reading.rrsets[CNAME_KEY], reading.blockers) == (cname_rrset(TARGET_A), {})
+        desired_rrsets = {r.key: r for r in (cname_rrset(TARGET_B), rrset(WWW, "192.0.2.1"))}
         await apply_plan(backend.provider, plan_for(reading, desired_rrsets))
         new_reading = await read_cnames(backend.provider, NEW_NAME)
         assert dict(new_reading.rrsets) == {**reading.rrsets, **desired_rrsets}
@@ -78,16 +82,16 @@ class CnameSuite:
     async def test_cname_edited_since_the_preparation_is_a_conflict(
         self, backend: ProviderHarness
     ) -> None:
-        await backend.edit(CNAME_KEY, cname(TARGET_A))
+        await backend.edit(CNAME_KEY, cname_rrset(TARGET_A))
         reading = await read_cnames(backend.provider, NEW_NAME)
         prepared_write = await backend.provider.prepare(
-            plan_for(reading, {CNAME_KEY: cname(TARGET_B)}), TOKEN
+            plan_for(reading, {CNAME_KEY: cname_rrset(TARGET_B)}), TOKEN
         )
-        await backend.edit(CNAME_KEY, cname("theirs.example."))
+        await backend.edit(CNAME_KEY, cname_rrset("theirs.example."))
         with pytest.raises(ProviderConflict):
             await prepared_write.send()
         await prepared_write.aclose()
-        assert (await read_cnames(backend.provider, NEW_NAME)).rrsets[CNAME_KEY] == cname(
+        assert (await read_cnames(backend.provider, NEW_NAME)).rrsets[CNAME_KEY] == cname_rrset(
             "theirs.example."
         )
 
@@ -103,17 +107,20 @@ class CnameSuite:
             del causes_by_name[ZONE]
             with pytest.raises(PlanRefused, match="apex"):  # This plan does not request the proxy.
                 await apply_plan(
-                    provider, plan_for(reading, {RRsetKey(ZONE, "CNAME"): cname(TARGET_A, ZONE)})
+                    provider,
+                    plan_for(reading, {RRsetKey(ZONE, "CNAME"): cname_rrset(TARGET_A, ZONE)}),
                 )
         assert set(reading.blockers) == {(name, "CNAME") for name in causes_by_name}
         for key, blocker in reading.blockers.items():
             assert blocker.is_conflict
             assert blocker.cause.startswith(f"{key.name} {causes_by_name[key.name]}")
             with pytest.raises(PlanRefused if key.name == ZONE else ProviderConflict):
-                await apply_plan(provider, plan_for(reading, {key: cname(TARGET_A, key.name)}))
+                await apply_plan(
+                    provider, plan_for(reading, {key: cname_rrset(TARGET_A, key.name)})
+                )
         assert await read_cnames(provider, ZONE, API, NEW_NAME, ALIAS) == reading
         assert await backend.foreign() == foreign_records
-        new_cname = cname(TARGET_A, ALIAS)
+        new_cname = cname_rrset(TARGET_A, ALIAS)
         await apply_plan(provider, plan_for(reading, {new_cname.key: new_cname}))
         assert (await read_cnames(provider, ALIAS)).rrsets[new_cname.key] == new_cname
 
@@ -122,17 +129,17 @@ class CnameSuite:
     ) -> None:
         provider = backend.provider
         if self.allows_txt_with_cname:
-            await backend.edit(CNAME_KEY, cname(TARGET_A))
+            await backend.edit(CNAME_KEY, cname_rrset(TARGET_A))
         reading = await read_cnames(provider, NEW_NAME)
         assert reading.blockers == {}
         await backend.edit(TEXT.key, TEXT)
         with pytest.raises(ProviderConflict):
-            await apply_plan(provider, plan_for(reading, {CNAME_KEY: cname(TARGET_B)}))
+            await apply_plan(provider, plan_for(reading, {CNAME_KEY: cname_rrset(TARGET_B)}))
         blocked_reading = await read_cnames(provider, NEW_NAME)
         assert blocked_reading.rrsets == reading.rrsets
         assert "has TXT records" in blocked_reading.blockers[CNAME_KEY].cause
         await backend.edit(TEXT.key, None)
         reading = await read_cnames(provider, NEW_NAME)
         assert reading.blockers == {}
-        await apply_plan(provider, plan_for(reading, {CNAME_KEY: cname(TARGET_B)}))
-        assert (await read_cnames(provider, NEW_NAME)).rrsets[CNAME_KEY] == cname(TARGET_B)
+        await apply_plan(provider, plan_for(reading, {CNAME_KEY: cname_rrset(TARGET_B)}))
+        assert (await read_cnames(provider, NEW_NAME)).rrsets[CNAME_KEY] == cname_rrset(TARGET_B)

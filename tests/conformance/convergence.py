@@ -113,10 +113,10 @@ async def stored_rrset(provider: Provider, name: str = WWW) -> RRset | None:
 
 
 async def edit_externally(
-    harness: ProviderHarness, controller: ControllerWithProvider, *values: str
+    harness: ProviderHarness, controller: ControllerWithProvider, *addresses: str
 ) -> None:
     """Replace the addresses at WWW behind the controller's back, and let it notice."""
-    await harness.edit(WWW_KEY, rrset(WWW, *values) if values else None)
+    await harness.edit(WWW_KEY, rrset(WWW, *addresses) if addresses else None)
     await controller.feed(ZonesPossiblyChanged((ZONE,)))
 
 
@@ -169,7 +169,7 @@ class ConvergenceSuite:
         ).start()
         controller.write_times.clear()
         await controller.wait(55)
-        assert sum(calls for _, calls in controller.reads[1:]) <= 10
+        assert sum(call_count for _, call_count in controller.reads[1:]) <= 10
         assert len(controller.reads) > 2
         await controller.vote(A, "down")
         assert len(controller.write_times) == 1
@@ -177,18 +177,20 @@ class ConvergenceSuite:
     async def test_first_record_below_a_wildcard_is_held_until_approved(
         self, backend: ProviderHarness
     ) -> None:
-        served, sibling_name, parent = (f"{label}.wild.{ZONE}" for label in ("a.b", "x.ent", "ent"))
-        for record in (
+        served, sibling_name, parent_name = (
+            f"{label}.wild.{ZONE}" for label in ("a.b", "x.ent", "ent")
+        )
+        for seeded_rrset in (
             rrset(f"*.wild.{ZONE}", FOREIGN_IP),
             rrset(f"*.wild.{ZONE}", "2001:db8::9"),
             # Its parent is an empty non-terminal, which the wildcard does not cover.
             rrset(f"host.ent.wild.{ZONE}", FOREIGN_IP),
         ):
-            await backend.edit(record.key, record)
-        balancers = (balancer(name, A, ttl=60) for name in (served, sibling_name, parent))
+            await backend.edit(seeded_rrset.key, seeded_rrset)
+        balancers = (balancer(name, A, ttl=60) for name in (served, sibling_name, parent_name))
         controller = await ControllerWithProvider(backend.provider, *balancers).start()
-        reading = await backend.provider.read(ZONE, frozenset({served, sibling_name, parent}))
-        assert {key.name for key in reading.rrsets} == {sibling_name, parent}
+        reading = await backend.provider.read(ZONE, frozenset({served, sibling_name, parent_name}))
+        assert {key.name for key in reading.rrsets} == {sibling_name, parent_name}
         (alert,) = [
             alert for alert in controller.sim.status.attention if alert.kind == "held-wildcard"
         ]

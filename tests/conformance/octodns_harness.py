@@ -10,7 +10,7 @@ import yaml
 
 from dnslb.model.dns.records import RRset, RRsetKey
 from dnslb.providers.octodns.provider import OctodnsProvider
-from tests.conformance.bind_harness import RECORDS, BindHarness
+from tests.conformance.bind_harness import ZONE_RECORDS_TEXT, BindHarness
 from tests.conformance.provider import ALIAS_TARGET, API, INNER_ZONE, NEW_NAME, TOKEN, WWW, ZONE
 from tests.system.servers.named import KEY, NamedZone, StartNamed
 
@@ -79,7 +79,9 @@ class YamlHarness:
         managed_names = {name.removesuffix(f".{ZONE}") for name in (WWW, API, NEW_NAME)}
         records_by_name = {
             name: [
-                r for r in records if name not in managed_names or r["type"] not in ("A", "AAAA")
+                record
+                for record in records
+                if name not in managed_names or record["type"] not in ("A", "AAAA")
             ]
             for name, records in self._zone().items()
         }
@@ -87,7 +89,7 @@ class YamlHarness:
 
 
 def octodns_with_bind(named: StartNamed) -> BindHarness:
-    records = f'{RECORDS}_dnslb 300 TXT "{MARKER_TEXT}"\n'
+    records = f'{ZONE_RECORDS_TEXT}_dnslb 300 TXT "{MARKER_TEXT}"\n'
     server = named(NamedZone(ZONE, records), NamedZone(INNER_ZONE))
     host, port = server.address
     settings = {

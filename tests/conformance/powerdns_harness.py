@@ -26,7 +26,10 @@ class PowerDnsHarness:
         self.server = server
         server.add_zone(
             ZONE,
-            *(rrset(*record.key, *record.values, ttl=record.ttl) for record in INITIAL_RRSETS),
+            *(
+                rrset(*initial_rrset.key, *initial_rrset.values, ttl=initial_rrset.ttl)
+                for initial_rrset in INITIAL_RRSETS
+            ),
             rrset(ALIAS, "CNAME", f"{ALIAS_TARGET}."),
             rrset(MARKER_NAME, "TXT", f'"{marker.format_marker(TOKEN)}"', ttl=300),
             rrset(WWW, "TXT", '"at our name, yet not ours"'),

@@ -27,9 +27,9 @@ ALIAS = "alias.example.org"
 TOKEN = FencingToken("tests", 1, 1, "nonce")
 
 
-def rrset(name: str, *values: str, ttl: int = 60) -> RRset:
-    rtype = "AAAA" if ":" in values[0] else "A"
-    return RRset(RRsetKey(name, rtype), ttl, tuple(sorted(values)))
+def rrset(name: str, *addresses: str, ttl: int = 60) -> RRset:
+    rtype = "AAAA" if ":" in addresses[0] else "A"
+    return RRset(RRsetKey(name, rtype), ttl, tuple(sorted(addresses)))
 
 
 INITIAL_RRSETS = (
@@ -139,7 +139,7 @@ class ProviderSuite:
     ) -> None:
         reading = await backend.provider.read(ZONE, frozenset({ALIAS}))
         assert dict(reading.cnames) == {ALIAS: ALIAS_TARGET}
-        values_by_key = {key: record.values for key, record in reading.rrsets.items()}
+        values_by_key = {key: stored_rrset.values for key, stored_rrset in reading.rrsets.items()}
         assert values_by_key == {(ALIAS, "CNAME"): (f"{ALIAS_TARGET}.",)}
         assert reading.blockers == {}
 

@@ -33,16 +33,16 @@ from dnslb.model.state.stored_state import (
 )
 from dnslb.ports import StateStore
 
-KEY = RRsetKey("www.example.org", "A")
+WWW_KEY = RRsetKey("www.example.org", "A")
 GUARD_MEMORY = GuardMemory(
     WithdrawalWindow(1.0, {"www.example.org": 2}, frozenset({("www.example.org", "192.0.2.2")})),
-    {KEY: HeldWithdrawals(3, 2.0, frozenset({"192.0.2.3"}))},
+    {WWW_KEY: HeldWithdrawals(3, 2.0, frozenset({"192.0.2.3"}))},
     {("www.example.org", "192.0.2.1"): Flaps(1, 5.0, 6.0)},
     3,
 )
 DRAIN = SetOverrides((Override("www.example.org", "tcp://192.0.2.1:80", "drain", "r", "kim", 1.0),))
 PAUSE = SetPause(Pause("", "ein Grund: ü", "kim", 1.0, 9.0))
-DECISIONS = RecordDecisions({KEY: OwnedRRset("example.org", 60, ("192.0.2.1",))}, GUARD_MEMORY)
+DECISIONS = RecordDecisions({WWW_KEY: OwnedRRset("example.org", 60, ("192.0.2.1",))}, GUARD_MEMORY)
 APPROVAL = Approve((Approval("abcd", "kim", 1.0),))
 INCIDENTS = RecordIncidents(
     (Incident("i1", "critical", 1.0, "www is down", (("all-down", "www", "critical"),)),)
@@ -148,9 +148,9 @@ class StateStoreSuite:
 
     async def test_proposals_build_on_each_other_in_order(self, storage: StateStoreHarness) -> None:
         async with storage.open() as (store, _):
-            for count in range(1, len(CHANGES) + 1):
-                assert await store.propose(CHANGES[count - 1 : count]) == state_after(
-                    *CHANGES[:count]
+            for change_count in range(1, len(CHANGES) + 1):
+                assert await store.propose(CHANGES[change_count - 1 : change_count]) == state_after(
+                    *CHANGES[:change_count]
                 )
         async with storage.open() as (_, states):
             await states.wait_state(state_after(*CHANGES))

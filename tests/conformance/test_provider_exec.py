@@ -18,8 +18,8 @@ from dnslb.model.election.lease import FencingToken
 from dnslb.providers.common import marker
 from dnslb.providers.exec.command import DnsCommand
 from dnslb.providers.exec.provider import ExecProvider
-from tests.conformance.bind_harness import RECORDS as ZONE_TEXT, BindHarness
-from tests.conformance.cname import CnameSuite, cname
+from tests.conformance.bind_harness import ZONE_RECORDS_TEXT as ZONE_TEXT, BindHarness
+from tests.conformance.cname import CnameSuite, cname_rrset
 from tests.conformance.fence import FenceHarness, FenceSuite
 from tests.conformance.powerdns_harness import MARKER_NAME, PowerDnsHarness
 from tests.conformance.provider import (
@@ -65,8 +65,8 @@ class ScriptHarness:
     def __init__(self, directory: Path) -> None:
         self.zone_file = directory / ZONE
         self.zone_file.write_text(f'{WWW} 60 TXT "at our name"\nother.{ZONE} 60 A 198.51.100.2\n')
-        for record in (*INITIAL_RRSETS, cname(f"{ALIAS_TARGET}.", ALIAS)):
-            self._store(record.key, record)
+        for initial_rrset in (*INITIAL_RRSETS, cname_rrset(f"{ALIAS_TARGET}.", ALIAS)):
+            self._store_rrset(initial_rrset.key, initial_rrset)
         self.write_marker(TOKEN)
         command = DnsCommand(shlex.join(["sh", "-c", SCRIPT, "script", str(directory)]))
         self.provider = ExecProvider(command, (ZONE, INNER_ZONE), TOKEN.owner_id)
@@ -75,7 +75,7 @@ class ScriptHarness:
         lines = self.zone_file.read_text().splitlines(keepends=True)
         return {line: (line.split()[0], line.split()[2]) for line in lines}
 
-    def _store(self, key: RRsetKey, new_rrset: RRset | None) -> None:
+    def _store_rrset(self, key: RRsetKey, new_rrset: RRset | None) -> None:
         lines = [line for line, line_key in self._keys_by_line().items() if line_key != key]
         if new_rrset is not None:
             lines += [
@@ -85,13 +85,13 @@ class ScriptHarness:
 
     def write_marker(self, token: FencingToken) -> None:
         key = RRsetKey(MARKER_NAME, "TXT")
-        self._store(key, RRset(key, 300, (marker.format_marker(token),)))
+        self._store_rrset(key, RRset(key, 300, (marker.format_marker(token),)))
 
     async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
-        self._store(key, rrset)
+        self._store_rrset(key, rrset)
 
     async def set_cname(self, name: str, target: str) -> None:
-        self._store(RRsetKey(name, "CNAME"), cname(f"{target}.", name))
+        self._store_rrset(RRsetKey(name, "CNAME"), cname_rrset(f"{target}.", name))
 
     async def break_zone(self) -> None:
         self.zone_file.unlink()
@@ -123,22 +123,22 @@ class HostsFileHarness:
     def __init__(self, file: Path) -> None:
         self.file = file
         file.write_text(f"# {WWW}\n198.51.100.1\tnas nas.{ZONE}  # beside {WWW}\n")
-        for record in INITIAL_RRSETS:
-            self._store(record.key, record)
+        for initial_rrset in INITIAL_RRSETS:
+            self._store_rrset(initial_rrset.key, initial_rrset)
         command = DnsCommand(shlex.join([str(EXAMPLES_DIR / "hosts"), str(file)]))
         self.provider = ExecProvider(command, (ZONE,), TOKEN.owner_id, uses_marker=False)
 
-    def _store(self, key: RRsetKey, new: RRset | None) -> None:
+    def _store_rrset(self, key: RRsetKey, new: RRset | None) -> None:
         lines = [
             line
             for line in self.file.read_text().splitlines(keepends=True)
             if line.startswith("#") or (line.split()[1], "AAAA" if ":" in line else "A") != key
         ]
-        lines += [f"{value} {key.name} # {new.ttl}\n" for value in new.values] if new else []
+        lines += [f"{address} {key.name} # {new.ttl}\n" for address in new.values] if new else []
         self.file.write_text("".join(lines))
 
     async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
-        self._store(key, rrset)
+        self._store_rrset(key, rrset)
 
     async def foreign(self) -> object:
         lines = self.file.read_text().splitlines()
@@ -161,10 +161,10 @@ class TestNsupdateExample(ExampleSuite):
         dig, nsupdate = require_program("dig"), require_program("nsupdate")
         server = named(NamedZone(ZONE, ZONE_TEXT))
         host, port = server.address
-        key = f"hmac-sha256:{TSIG_KEY.name}:{base64.b64encode(TSIG_KEY.secret).decode()}"
+        tsig_key_arg = f"hmac-sha256:{TSIG_KEY.name}:{base64.b64encode(TSIG_KEY.secret).decode()}"
         wrapper_script = f"""
             dig() {{ {dig} -p {port} "$@"; }}
-            nsupdate() {{ [ "$*" = -g ] && {nsupdate} -p {port} -y {key}; }}
+            nsupdate() {{ [ "$*" = -g ] && {nsupdate} -p {port} -y {tsig_key_arg}; }}
             . {shlex.quote(str(EXAMPLES_DIR / "nsupdate-gss"))}"""
         (keytab := tmp_path / "keytab").touch()
         command = DnsCommand(shlex.join(["sh", "-c", wrapper_script, "script", host, str(keytab)]))
@@ -221,7 +221,10 @@ class TestLexicon(ProviderSuite, FenceSuite):
     async def test_cname_is_refused_rather_than_deleted_first(
         self, backend: ProviderHarness
     ) -> None:
-        foreign_records, new_cname = await backend.foreign(), cname("other.example.net.", ALIAS)
+        foreign_records, new_cname = (
+            await backend.foreign(),
+            cname_rrset("other.example.net.", ALIAS),
+        )
         with pytest.raises(OutcomeUnknown, match="cannot replace a CNAME"):
             await write_rrsets(backend.provider, {new_cname.key: new_cname}, frozenset({ALIAS}))
         assert await backend.foreign() == foreign_records

@@ -14,12 +14,12 @@ from tests.conformance.cname import CnameSuite
 from tests.conformance.convergence import ConvergenceSuite
 from tests.conformance.fence import FenceHarness, FenceSuite
 from tests.conformance.provider import ProviderSuite
-from tests.providers.octodns.hosted_harness import PROVIDER_CLASSES, Host, HostedHarness, host
+from tests.providers.octodns.hosted_harness import PROVIDER_CLASS_BY_API, Host, HostedHarness, host
 
 __all__ = ["host"]
 
 
-@pytest.fixture(params=PROVIDER_CLASSES, ids=lambda double: double.__name__)
+@pytest.fixture(params=PROVIDER_CLASS_BY_API, ids=lambda api_class: api_class.__name__)
 def backend(request: pytest.FixtureRequest, host: Host[Any]) -> HostedHarness[Any]:
     return host(request.param())
 

@@ -9,7 +9,7 @@ import pytest
 from dnslb.providers.bind.provider import Rfc2136Provider
 from tests.conformance.bind_harness import (
     INLINE_SIGNING_OPTIONS,
-    RECORDS,
+    ZONE_RECORDS_TEXT,
     BindFixtures,
     BindHarness,
 )
@@ -54,7 +54,7 @@ class TestRfc2136CnamesInZoneSignedByKnot(CnameSuite):
 
     @pytest.fixture
     async def backend(self, knot: StartKnot) -> AsyncIterator[BindHarness]:
-        server = knot(ZONE, RECORDS)
+        server = knot(ZONE, ZONE_RECORDS_TEXT)
         provider = Rfc2136Provider(server.address, KEY, TOKEN.owner_id)
         assert provider.fence is not None
         await provider.fence.take(ZONE, TOKEN)

@@ -38,7 +38,7 @@ from tests.conformance.provider import (
     rrset,
     write_rrsets,
 )
-from tests.doubles.hosted.api import SECRET, Call, Fault, Reply
+from tests.doubles.hosted.api import API_TOKEN, Call, Fault, Reply
 from tests.doubles.hosted.record_services import (
     DigitalOcean,
     Hover,
@@ -73,8 +73,8 @@ class InProcessLexiconCommand(DnsCommand):
                 stderr.write(str(error))
             finally:
                 # These aliases warn when touched, and Hypothesis inspects every loaded module.
-                for alias in ("cli", "discovery", "parser"):
-                    sys.modules.pop(f"lexicon.{alias}", None)
+                for module_name in ("cli", "discovery", "parser"):
+                    sys.modules.pop(f"lexicon.{module_name}", None)
         return CapturedOutput(exit_code, stdout.getvalue().encode(), stderr.getvalue().encode())
 
     def _send(self, request: Any, **_: object) -> requests.Response:
@@ -96,11 +96,15 @@ class InProcessLexiconCommand(DnsCommand):
 class LexiconHarness:
     def __init__(self, api: RecordService, directory: Path) -> None:
         self.api, self.settings = api, directory / "lexicon.yml"
-        credentials = {"auth_token": SECRET, "auth_password": SECRET, "auth_totp_secret": "A" * 32}
+        credentials = {
+            "auth_token": API_TOKEN,
+            "auth_password": API_TOKEN,
+            "auth_totp_secret": "A" * 32,
+        }
         name = api.provider_name
         self.settings.write_text(json.dumps({"provider_name": name, name: credentials}))
-        for record in INITIAL_RRSETS:
-            api.put(*record.key, record.ttl, record.values)
+        for initial_rrset in INITIAL_RRSETS:
+            api.put(*initial_rrset.key, initial_rrset.ttl, initial_rrset.values)
         api.put(ZONE, "MX", 300, [f"10 mail.{ZONE}"])
         api.put(WWW, "TXT", 300, ['"at our name, yet not ours"'])
         api.put(f"_dnslb.{ZONE}", "TXT", 300, [f'"{marker.format_marker(TOKEN)}"'])
@@ -114,7 +118,11 @@ class LexiconHarness:
     async def foreign(self) -> object:
         managed_keys = {(name, rtype) for name in MANAGED_NAMES for rtype in ("A", "AAAA")}
         managed_keys.add((f"_dnslb.{ZONE}", "TXT"))
-        return {key: record for key, record in self.api.rrsets().items() if key not in managed_keys}
+        return {
+            key: stored_rrset
+            for key, stored_rrset in self.api.rrsets().items()
+            if key not in managed_keys
+        }
 
     async def write(self, new_rrset: RRset) -> None:
         await write_rrsets(

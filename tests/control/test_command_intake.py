@@ -18,8 +18,8 @@ NOW = Stamp(7, "3-r2.ab", 100_000_000)
 
 def raw_resume_request(query: str = "") -> bytes:
     body = b'{"kind": "resume"}'
-    head = f"POST /v1/commands{query} HTTP/1.0\r\nContent-Length: {len(body)}\r\n\r\n"
-    return head.encode() + body
+    request_head = f"POST /v1/commands{query} HTTP/1.0\r\nContent-Length: {len(body)}\r\n\r\n"
+    return request_head.encode() + body
 
 
 @pytest.mark.parametrize(
@@ -38,10 +38,10 @@ async def test_command_gets_the_earliest_stamp(
     async with running_server(tmp_path / "s") as harness:
         harness.operations.current_stamp = NOW
         assert b" 200 " in await harness.request(raw_resume_request(query))
-        server_stamp = json.loads(
+        stamp_response = json.loads(
             (await harness.request(raw_get_request("/v1/stamp"))).partition(b"\r\n\r\n")[2]
         )
-    assert Stamp.from_text(server_stamp["stamp"]) == NOW
+    assert Stamp.from_text(stamp_response["stamp"]) == NOW
     ((command, _),) = harness.operations.commands
     assert command.id
     assert command.stamp is not None

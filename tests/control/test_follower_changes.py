@@ -78,7 +78,7 @@ class FakeLeader:
 
 def change_ids(changes: object) -> list[str]:
     assert isinstance(changes, list)
-    return [entry["id"] for entry in changes]
+    return [change["id"] for change in changes]
 
 
 def follower_operations(cluster_view: ClusterView = FOLLOWER_VIEW) -> FakeOperations:
@@ -99,13 +99,13 @@ async def test_follower_status_counts_changes_of_the_leader(autojump_clock: Cloc
 
 async def test_follower_status_takes_dns_health_from_leader(autojump_clock: Clock) -> None:
     leader, operations = FakeLeader(), follower_operations()
-    dns_health: DeadInDns = {"addresses": 1, "names": 1, "since": "x", "observed": True, "of": []}
-    leader.answers = {"dns": "unasked", "dead_in_dns": dns_health, "asked_zones": 2}
+    down_in_dns: DeadInDns = {"addresses": 1, "names": 1, "since": "x", "observed": True, "of": []}
+    leader.answers = {"dns": "unasked", "dead_in_dns": down_in_dns, "asked_zones": 2}
     handlers = ControlHandlers(operations, operations, INSTANCE_INFO, FakeClock(), leader)
     status = json.loads(
         await read_body(await handlers(ServerRequest("GET", "/v1/status", "", peer=LOCAL_PEER)))
     )
-    assert (status["dns"], status["dead_in_dns"]) == ("unasked", dns_health)
+    assert (status["dns"], status["dead_in_dns"]) == ("unasked", down_in_dns)
     assert status["asked_zones"] == 2
     assert json.loads(await handlers.serve_forwarded_read("/v1/answers", {}))["dns"] == "unknown"
 
@@ -180,9 +180,9 @@ async def test_outdated_leader_response_is_not_presented_as_current(
     leader.changes.append(
         change_message(make_change("done", state="applied", applied_wall=NOW_WALL))
     )
-    dns_health: DeadInDns = {"addresses": 0, "names": 0, "since": None, "observed": True, "of": []}
+    down_in_dns: DeadInDns = {"addresses": 0, "names": 0, "since": None, "observed": True, "of": []}
     impact: Impact = {"level": "none", "sentence": "as the leader saw it"}
-    leader.answers = {"dns": "answered", "dead_in_dns": dns_health, "impact": impact}
+    leader.answers = {"dns": "answered", "dead_in_dns": down_in_dns, "impact": impact}
     handlers = ControlHandlers(operations, operations, INSTANCE_INFO, FakeClock(), leader)
 
     async def fetch_status_summary() -> tuple[bool, str, int, int]:

@@ -34,10 +34,10 @@ async def forward_without_leader(path: str, parameters: Mapping[str, str]) -> by
     raise NoLeader("no leader is known to here")
 
 
-async def get_json(forwarder: ForwardToLeader, target: str) -> tuple[object, str | None]:
+async def get_json(forwarder: ForwardToLeader, request_target: str) -> tuple[object, str | None]:
     operations = FakeOperations(STATUS)
     handlers = ControlHandlers(operations, operations, INSTANCE_INFO, FrozenClock(), forwarder)
-    path, _, query = target.partition("?")
+    path, _, query = request_target.partition("?")
     response = await handlers(ServerRequest("GET", path, query, peer=LOCAL_PEER))
     assert response.status == 200
     return json.loads(await read_body(response)), dict(response.headers).get("Dnslb-Stale")

@@ -33,14 +33,14 @@ def make_handlers(operations: FakeOperations) -> ControlHandlers:
 
 async def call_api(
     operations: FakeOperations,
-    target: str,
+    request_target: str,
     body: object = None,
     *,
     method: str = "",
     peer: PeerIdentity = LOCAL_PEER,
 ) -> tuple[int, Any]:
     """Return the status and decoded body. Every response must be JSON, and name its sender."""
-    path, _, query = target.partition("?")
+    path, _, query = request_target.partition("?")
     request = ServerRequest(
         method or ("GET" if body is None else "POST"),
         path,
@@ -64,9 +64,9 @@ def handlers_with_rtt(get_round_trip_s: RoundTripLookup, clock: Clock) -> Contro
 
 
 async def test_reload_returns_all_errors_or_success_message() -> None:
-    handler = make_handlers(FakeOperations(STATUS))
+    handlers = make_handlers(FakeOperations(STATUS))
     request = ServerRequest("POST", "/v1/reload", "", body=b"{}", peer=LOCAL_PEER)
-    assert (await handler(request)).status == 409
+    assert (await handlers(request)).status == 409
     reply = CommandReply(False, ("first: wrong", "second: wrong"))
 
     async def reload() -> CommandReply:
@@ -74,15 +74,15 @@ async def test_reload_returns_all_errors_or_success_message() -> None:
         return reply
 
     operations = FakeOperations(STATUS)
-    handler = ControlHandlers(
+    handlers = ControlHandlers(
         operations, operations, INSTANCE_INFO, FrozenClock(), reload_config=reload
     )
-    error_response = await handler(request)
+    error_response = await handlers(request)
     assert error_response.status == 409
     assert json.loads(await read_body(error_response))["error"] == "first: wrong\nsecond: wrong"
     reply = CommandReply(True, ("reloaded",))
-    result = json.loads(await read_body(await handler(request)))
-    assert result == {"ok": True, "sentences": ["reloaded"]}
+    success_body = json.loads(await read_body(await handlers(request)))
+    assert success_body == {"ok": True, "sentences": ["reloaded"]}
 
 
 async def test_only_local_agent_vote_includes_round_trip_time() -> None:
@@ -133,7 +133,8 @@ async def test_read_routes_return_status_members_endpoints_and_explanations() ->
     assert (await call_api(operations, "/v1/members"))[1][0]["id"] == "here"
     assert len((await call_api(operations, "/v1/endpoints"))[1]) == 3
     assert [
-        e["lb"] for e in (await call_api(operations, "/v1/endpoints?lb=API.example.org."))[1]
+        endpoint["lb"]
+        for endpoint in (await call_api(operations, "/v1/endpoints?lb=API.example.org."))[1]
     ] == ["api.example.org"]
     assert len((await call_api(operations, "/v1/endpoints?called=192.0.2.1"))[1]) == 2
     assert [c["id"] for c in (await call_api(operations, "/v1/changes"))[1]] == ["c0ffee01"]
@@ -265,8 +266,8 @@ async def test_raft_commands_are_delegated_to_cluster() -> None:
 # -------------------------------------------------------------------------------------- events
 
 
-async def fetch_json_lines(operations: FakeOperations, target: str) -> list[dict[str, Any]]:
-    path, _, query = target.partition("?")
+async def fetch_json_lines(operations: FakeOperations, request_target: str) -> list[dict[str, Any]]:
+    path, _, query = request_target.partition("?")
     response = await make_handlers(operations)(ServerRequest("GET", path, query))
     assert response.content_type == "application/x-ndjson"
     return [json.loads(line) for line in (await read_body(response)).splitlines()]
@@ -310,18 +311,18 @@ async def test_followed_events_come_as_they_happen(autojump_clock: trio.abc.Cloc
 
 
 async def test_watcher_beyond_limit_gets_503() -> None:
-    handler = make_handlers(FakeOperations(STATUS))
+    handlers = make_handlers(FakeOperations(STATUS))
     open_streams = []
     for _ in range(WATCHERS_MAX):
-        response = await handler(ServerRequest("GET", "/v1/watch"))
+        response = await handlers(ServerRequest("GET", "/v1/watch"))
         assert not isinstance(response.body, bytes)
         open_streams.append(response.body)
         await anext(aiter(response.body))
-    error_response = await handler(ServerRequest("GET", "/v1/watch"))
+    error_response = await handlers(ServerRequest("GET", "/v1/watch"))
     assert error_response.status == 503
     assert b"too many consoles" in await read_body(error_response)
     await open_streams.pop().aclose()  # type: ignore[attr-defined]
-    assert (await handler(ServerRequest("GET", "/v1/watch"))).status == 200
+    assert (await handlers(ServerRequest("GET", "/v1/watch"))).status == 200
     for stream in open_streams:
         await stream.aclose()  # type: ignore[attr-defined]
 
@@ -330,13 +331,13 @@ async def test_endpoint_search_yields_to_event_loop() -> None:
     large_status = make_status(
         *(lb(f"n{i}.example.org", ep(f"tcp://10.0.0.{i}:80")) for i in range(1, 200))
     )
-    loop_turns = 0
+    loop_iterations = 0
 
     async def count_loop_turns() -> None:
-        nonlocal loop_turns
+        nonlocal loop_iterations
         while True:
             await trio.lowlevel.checkpoint()
-            loop_turns += 1
+            loop_iterations += 1
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(count_loop_turns)
@@ -345,4 +346,4 @@ async def test_endpoint_search_yields_to_event_loop() -> None:
             1
         ] == []
         nursery.cancel_scope.cancel()
-    assert loop_turns >= 100
+    assert loop_iterations >= 100

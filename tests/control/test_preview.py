@@ -23,8 +23,10 @@ GOLDEN_FILE = Path(__file__).with_name("golden") / "previews.txt"
 
 
 def endpoint_at(site: str, octet: int, state: Any = "up", priority: int = 0, **kwargs: Any) -> Any:
-    view = ep(f"tcp://192.0.2.{octet}:80", state, **kwargs)
-    return view._replace(endpoint=replace(view.endpoint, site=site, priority=priority))
+    endpoint_view = ep(f"tcp://192.0.2.{octet}:80", state, **kwargs)
+    return endpoint_view._replace(
+        endpoint=replace(endpoint_view.endpoint, site=site, priority=priority)
+    )
 
 
 ENDPOINT_DRAIN = Override("web", "tcp://192.0.2.3:80", "drain", "disk", "kim", NOW_WALL, None)
@@ -55,8 +57,10 @@ STATUS: Status = make_status(
 
 def commands_on(kind: str, *targets: str) -> list[dict[str, object]]:
     """Build commands for ``targets``, such as ``web 1``."""
-    pairs = [target.split() for target in targets]
-    return [{"kind": kind, "lb": n, "subjects": [f"tcp://192.0.2.{i}:80"]} for n, i in pairs]
+    lb_octet_pairs = [target.split() for target in targets]
+    return [
+        {"kind": kind, "lb": n, "subjects": [f"tcp://192.0.2.{i}:80"]} for n, i in lb_octet_pairs
+    ]
 
 
 def commands_for(kind: str, *subjects: str, **fields: object) -> list[dict[str, object]]:
@@ -138,12 +142,14 @@ def test_drain_preview_mentions_that_the_address_is_a_last_resort() -> None:
         endpoint_at("", 1, "down", published=True),
         endpoint_at("", 2, "down", published=True),
     )
-    view = replace(down_lb, rule="keep", desired=("192.0.2.1", "192.0.2.2"))
-    effects = [
-        e["text"]
-        for e in build_preview(make_status(view), *commands_on("drain", "web 1"))["effects"]
+    last_resort_lb = replace(down_lb, rule="keep", desired=("192.0.2.1", "192.0.2.2"))
+    effect_texts = [
+        effect["text"]
+        for effect in build_preview(make_status(last_resort_lb), *commands_on("drain", "web 1"))[
+            "effects"
+        ]
     ]
-    assert "it is in DNS as a last resort, which the drain overrides" in effects
+    assert "it is in DNS as a last resort, which the drain overrides" in effect_texts
 
 
 def test_approve_preview_rejects_endpoint_as_subject() -> None:
@@ -185,11 +191,11 @@ def test_invalid_preview_request_is_malformed(body: object, message: str) -> Non
 def test_drain_preview_names_the_address_that_skips_failback_approval(
     other_endpoints: tuple[Any, ...], should_name_replacement: bool
 ) -> None:
-    view = lb("web", endpoint_at("", 1), endpoint_at("", 2, published=False), *other_endpoints)
-    effects = [
-        e["text"]
-        for e in build_preview(make_status(view), *commands_on("drain", "web 1"))["effects"]
+    lb_view = lb("web", endpoint_at("", 1), endpoint_at("", 2, published=False), *other_endpoints)
+    effect_texts = [
+        effect["text"]
+        for effect in build_preview(make_status(lb_view), *commands_on("drain", "web 1"))["effects"]
     ]
     assert (
-        "192.0.2.2 is published instead, without failback approval" in effects
+        "192.0.2.2 is published instead, without failback approval" in effect_texts
     ) == should_name_replacement

@@ -54,9 +54,9 @@ class DaemonListeners:
     async def connect(self) -> trio.SocketStream:
         return await trio.open_tcp_stream("127.0.0.1", self.port)
 
-    async def request(self, data: bytes) -> bytes:
+    async def request(self, raw_request: bytes) -> bytes:
         async with await self.connect() as stream:
-            await stream.send_all(data)
+            await stream.send_all(raw_request)
             return b"".join([bytes(chunk) async for chunk in stream])
 
 
@@ -78,7 +78,7 @@ def get_request(path: str) -> bytes:
     return f"GET {path} HTTP/1.0\r\nHost: x\r\n\r\n".encode()
 
 
-def post_request(path: str, body: bytes) -> bytes:
+def raw_post_request(path: str, body: bytes) -> bytes:
     head = f"POST {path} HTTP/1.0\r\nHost: x\r\nContent-Length: {len(body)}\r\n\r\n"
     return head.encode() + body
 
@@ -90,7 +90,7 @@ async def test_shared_port_serves_control_api(tmp_path: Path) -> None:
         assert b'"instance_id":"here"' in body
         assert b" 404 " in await daemon.request(get_request("/v1/nothing"))
         head, _, body = (
-            await daemon.request(post_request("/v1/commands", b'{"kind":"sync"}'))
+            await daemon.request(raw_post_request("/v1/commands", b'{"kind":"sync"}'))
         ).partition(b"\r\n\r\n")
         assert b" 403 " in head
         assert b"dnslb-time: " in head.lower()
@@ -102,8 +102,8 @@ async def test_shared_port_serves_control_api(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "data",
     [
-        post_request("/v1/raft", b"[" * 10_000),
-        post_request("/v1/raft", b'{"command":"leader","arguments":7}'),
+        raw_post_request("/v1/raft", b"[" * 10_000),
+        raw_post_request("/v1/raft", b'{"command":"leader","arguments":7}'),
         b"POST /v1/raft HTTP/1.1\r\nHost: x\r\nContent-Length: 999999999\r\n\r\n",
         b"POST /v1/commands HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n",
         b"G\xff\xff / HTTP/1.1\r\n\r\n",

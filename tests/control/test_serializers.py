@@ -91,7 +91,10 @@ def test_status_matches_api_schema() -> None:
             "about": {},
         }
     ]
-    assert [item["name"] for item in message["troubled"]] == ["b.example.org", "c.example.org"]
+    assert [lb_summary["name"] for lb_summary in message["troubled"]] == [
+        "b.example.org",
+        "c.example.org",
+    ]
     assert decode(to_json(message)) == message
 
 
@@ -201,8 +204,8 @@ def test_agent_that_is_not_reporting_votes_unknown_with_reason() -> None:
         "a2": {"vote": "unknown", "age_seconds": None, "message": "no report yet"},
         "a3": {"vote": "up", "age_seconds": 2.0, "message": ""},
     }
-    view = status.loadbalancers["www.example.org"].endpoints[0]
-    assert VoteLookup(status, NOW).vote_letters(view) == "??u"
+    endpoint_view = status.loadbalancers["www.example.org"].endpoints[0]
+    assert VoteLookup(status, NOW).vote_letters(endpoint_view) == "??u"
     ignored_agent = replace(
         stale_agent, is_disregarded=True, sentence="a1 sees none of its anchors"
     )
@@ -225,7 +228,7 @@ def test_votes_for_older_monitor_list_are_matched_by_monitor() -> None:
     assert first_endpoint["votes"]["a1"]["message"] == "not checked yet"  # type: ignore[index]
     assert second_endpoint["votes"]["a1"]["vote"] == "down"  # type: ignore[index]
     endpoint_views = status.loadbalancers["www.example.org"].endpoints
-    assert [VoteLookup(status, NOW).vote_letters(view) for view in endpoint_views] == ["?uu", "ddd"]
+    assert [VoteLookup(status, NOW).vote_letters(e) for e in endpoint_views] == ["?uu", "ddd"]
 
 
 def test_changes_match_api_schema() -> None:
@@ -268,7 +271,7 @@ def test_all_overrides_are_listed() -> None:
         deletions={"old.example.org": Approval("old.example.org", "kim", NOW_WALL)},
     )
     overrides = serializers.active_command_messages(make_status(operator=operator_state))
-    assert [(item["kind"], item["subject"]) for item in overrides] == [
+    assert [(override["kind"], override["subject"]) for override in overrides] == [
         ("force-up", "tcp://192.0.2.1:80"),
         ("pause", "all DNS changes"),
         ("approve", "h1"),

@@ -16,7 +16,7 @@ from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
 
 
-def post_request(path: str, body: bytes) -> bytes:
+def raw_post_request(path: str, body: bytes) -> bytes:
     head = f"POST {path} HTTP/1.0\r\nHost: x\r\nContent-Length: {len(body)}\r\n\r\n"
     return head.encode() + body
 
@@ -56,7 +56,7 @@ async def test_curl_works(tmp_path: Path) -> None:
 
 async def test_command_author_comes_from_socket_peer_credentials(tmp_path: Path) -> None:
     async with running_server(tmp_path / "s") as control:
-        response = await control.request(post_request("/v1/commands", b'{"kind":"sync"}'))
+        response = await control.request(raw_post_request("/v1/commands", b'{"kind":"sync"}'))
         assert response.endswith(b'{"ok":true,"sentences":["done"]}\n')
         assert control.operations.commands[0][0].by == pwd.getpwuid(os.getuid()).pw_name
 
@@ -67,7 +67,7 @@ async def test_malformed_requests_are_rejected_and_server_keeps_serving(tmp_path
             b"POST /v1/commands HTTP/1.1\r\nHost: x\r\nContent-Length: 999999999\r\n\r\n"
         )
         assert b" 413 " in await control.request(oversized_request)
-        assert b" 400 " in await control.request(post_request("/v1/commands", b"[" * 10_000))
+        assert b" 400 " in await control.request(raw_post_request("/v1/commands", b"[" * 10_000))
         assert b" 400 " in await control.request(b"\x00\xff garbage\r\n\r\n")
         assert b" 431 " in await control.request(b"GET /" + b"a" * 100_000)
         assert b" 200 " in await control.request(raw_get_request("/v1/status"))

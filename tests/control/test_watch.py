@@ -51,8 +51,11 @@ from tests.doubles.operations import (
 def expected_lbs(status: Status) -> dict[str, Any]:
     vote_lookup = VoteLookup(status, NOW)
     lbs_by_name = {
-        name: {**watch_lb_fields(view), "rows": [watch_row(e, vote_lookup) for e in view.endpoints]}
-        for name, view in status.loadbalancers.items()
+        name: {
+            **watch_lb_fields(lb_view),
+            "rows": [watch_row(e, vote_lookup) for e in lb_view.endpoints],
+        }
+        for name, lb_view in status.loadbalancers.items()
     }
     return json.loads(json.dumps(lbs_by_name))  # type: ignore[no-any-return]
 
@@ -74,22 +77,22 @@ def next_statuses(draw: st.DrawFn) -> Status:
     }
     status = with_votes(BASE_STATUS, votes_by_agent)
     lbs_by_name: dict[str, LoadBalancerView] = {}
-    for name, view in BASE_STATUS.loadbalancers.items():
+    for name, lb_view in BASE_STATUS.loadbalancers.items():
         if draw(st.integers(0, 5)) == 0:
             continue  # it left the configuration
-        rows = list(view.endpoints)
+        rows = list(lb_view.endpoints)
         for i in draw(st.sets(st.integers(0, len(rows) - 1))):
             up_count = draw(st.integers(0, 3))
             rows[i] = rows[i]._replace(verdict=Verdict("unknown", up_count, 3 - up_count, 0))
         if draw(st.booleans()):
             rows = rows[:-1]
-        summary = draw(st.sampled_from((view.sentence, "one", "two")))
-        endpoints = tuple(rows) if rows != list(view.endpoints) else view.endpoints
-        is_unchanged = endpoints is view.endpoints and summary == view.sentence
+        summary = draw(st.sampled_from((lb_view.sentence, "one", "two")))
+        endpoints = tuple(rows) if rows != list(lb_view.endpoints) else lb_view.endpoints
+        is_unchanged = endpoints is lb_view.endpoints and summary == lb_view.sentence
         lbs_by_name[name] = (
-            view
+            lb_view
             if is_unchanged
-            else replace(view, sentence=summary, build=make_rows_getter(endpoints))
+            else replace(lb_view, sentence=summary, build=make_rows_getter(endpoints))
         )
     return replace(status, loadbalancers=lbs_by_name)
 
@@ -141,14 +144,14 @@ def test_unchanged_status_yields_empty_delta() -> None:
 def test_one_changed_endpoint_yields_one_delta_row() -> None:
     index = EndpointIndex()
     list(index.rebuild(BASE_STATUS))
-    view = BASE_STATUS.loadbalancers["n1"]
-    rows = (view.endpoints[0]._replace(published=False), *view.endpoints[1:])
+    lb_view = BASE_STATUS.loadbalancers["n1"]
+    rows = (lb_view.endpoints[0]._replace(published=False), *lb_view.endpoints[1:])
     new_status = replace(
         BASE_STATUS,
-        loadbalancers={**BASE_STATUS.loadbalancers, "n1": replace(view, build=lambda: rows)},
+        loadbalancers={**BASE_STATUS.loadbalancers, "n1": replace(lb_view, build=lambda: rows)},
     )
     delta = delta_message(watch_state(BASE_STATUS), watch_state(new_status), index)
-    assert {name: [*indexes] for name, indexes in delta["rows"].items()} == {"n1": ["0"]}
+    assert {name: [*rows] for name, rows in delta["rows"].items()} == {"n1": ["0"]}
     assert "lbs" not in delta
 
 

@@ -86,21 +86,21 @@ def test_explanation_of_current_state_matches_api_schema() -> None:
 def test_response_from_a_cache_is_noted_for_healthy_endpoints_only() -> None:
     endpoints = ep("http://192.0.2.1:80/"), ep("http://192.0.2.2:80/", "down")
     status = make_status(lb("www.example.org", *endpoints))
-    view, (agent, *other_agents) = status.loadbalancers["www.example.org"], status.agents
-    assert "notes" not in why_message(status, view, NOW)
+    lb_view, (agent, *other_agents) = status.loadbalancers["www.example.org"], status.agents
+    assert "notes" not in why_message(status, lb_view, NOW)
     agent = replace(agent, report=replace(agent.report, origins={0: "cache", 1: "cache"}))
-    (note,) = why_message(replace(status, agents=(agent, *other_agents)), view, NOW)["notes"]
+    (note,) = why_message(replace(status, agents=(agent, *other_agents)), lb_view, NOW)["notes"]
     assert note.startswith("the response of http://192.0.2.1:80/ comes from a cache")
 
 
 def test_bad_response_is_noted_with_the_host_header_and_a_possible_rate_limit() -> None:
     endpoints = ep("http://192.0.2.1:80/"), ep("http://192.0.2.2:80/", "down")
     status = make_status(lb("www.example.org", *endpoints))
-    view, (first_agent, *_) = status.loadbalancers["www.example.org"], status.agents
+    lb_view, (first_agent, *_) = status.loadbalancers["www.example.org"], status.agents
 
     def notes_for(reason: Reason) -> list[str]:
         agent = replace(first_agent, report=replace(first_agent.report, reasons={1: reason}))
-        return why_message(replace(status, agents=(agent,)), view, NOW).get("notes", [])
+        return why_message(replace(status, agents=(agent,)), lb_view, NOW).get("notes", [])
 
     host, rate_limit_note = notes_for(Reason("status", status=503))
     assert host == 'the failing HTTP checks send "Host: 192.0.2.2"'

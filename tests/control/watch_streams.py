@@ -26,24 +26,24 @@ class ClientState:
 
     def apply_event(self, event: bytes) -> None:
         event_fields = dict(line.split(": ", 1) for line in event.decode().strip().split("\n"))
-        data = json.loads(event_fields["data"])
-        assert data["seq"] == int(event_fields["id"]) == self.seq + 1
-        self.seq = data["seq"]
+        payload = json.loads(event_fields["data"])
+        assert payload["seq"] == int(event_fields["id"]) == self.seq + 1
+        self.seq = payload["seq"]
         self.event_types.append(event_fields["event"])
         if event_fields["event"] == "snapshot":
-            assert data["row"] == list(WATCH_ROW)
+            assert payload["row"] == list(WATCH_ROW)
             self.lbs, self.other_fields = {}, {}
         for key in ("status", "agents", "members", "changes", "orders"):
-            if key in data:
-                self.other_fields[key] = data[key]
-        self.events += [entry["seq"] for entry in data.get("events", ())]
-        for name, lb_update in data.get("lbs", {}).items():
+            if key in payload:
+                self.other_fields[key] = payload[key]
+        self.events += [log_event["seq"] for log_event in payload.get("events", ())]
+        for name, lb_update in payload.get("lbs", {}).items():
             rows = lb_update.get("rows", self.lbs.get(name, {}).get("rows"))
             self.lbs[name] = {**lb_update, "rows": rows}
-        for name, rows in data.get("rows", {}).items():
+        for name, rows in payload.get("rows", {}).items():
             for index, row in rows.items():
                 self.lbs[name]["rows"][int(index)] = row
-        for name in data.get("gone", ()):
+        for name in payload.get("gone", ()):
             del self.lbs[name]
 
 
@@ -82,8 +82,8 @@ class EventReader:
         self.client_state = ClientState()
 
     async def next_event(self) -> str:
-        event = b""
-        while not event.endswith(b"\n\n"):
-            event += await anext(self.stream)
-        self.client_state.apply_event(event)
+        raw_event = b""
+        while not raw_event.endswith(b"\n\n"):
+            raw_event += await anext(self.stream)
+        self.client_state.apply_event(raw_event)
         return self.client_state.event_types[-1]

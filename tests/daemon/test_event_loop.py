@@ -121,9 +121,9 @@ async def test_reports_are_batched_while_lease_is_not_held(autojump_clock: MockC
         await trio.sleep(0.01)
         nursery.cancel_scope.cancel()
     assert [event for _, event in follower_events] == [report_a, report_b, newer_report_a]
-    collected_at = start_time + FOLLOWER_BATCH_DELAY_S
+    batch_time = start_time + FOLLOWER_BATCH_DELAY_S
     assert [event_time for event_time, _ in follower_events] == pytest.approx(
-        [start_time, collected_at, collected_at]
+        [start_time, batch_time, batch_time]
     )
     assert [event for _, event in recorder.events] == [
         report_a,

@@ -73,8 +73,8 @@ def test_equal_events_other_than_reports_are_all_kept() -> None:
 
 def test_reports_of_more_agents_than_can_be_configured_are_refused_and_counted() -> None:
     mailbox = Mailbox(reporters_max=3)
-    for number in range(5):
-        mailbox.put_nowait(ReportArrived(report(f"agent-{number}", 1.0)))
+    for agent_index in range(5):
+        mailbox.put_nowait(ReportArrived(report(f"agent-{agent_index}", 1.0)))
     assert len(mailbox) == 3
     assert mailbox.refused_count == 2
     mailbox.put_nowait(ReportArrived(report("agent-0", 2.0)))

@@ -274,7 +274,7 @@ async def test_expiring_certificate_raises_alert_in_advance(pki: Path, tmp_path:
         CertificateRequest("fra-1", "member", ("127.0.0.1",), 200)
     )
     async with running_listener(config(ensure_tls_files(tmp_path, "fra-1"))) as raft_port:
-        for days, severity, message in (
+        for elapsed_days, severity, message in (
             (0, "", ""),
             (169, "", ""),
             (171, "warning", "expires at 20"),
@@ -283,7 +283,7 @@ async def test_expiring_certificate_raises_alert_in_advance(pki: Path, tmp_path:
             (-1, "critical", "is not valid before 20"),
             (10, "", ""),
         ):
-            raft_port.listener.tls.check_certificate(alerts, now + days * DAY_S)
+            raft_port.listener.tls.check_certificate(alerts, now + elapsed_days * DAY_S)
             firing_alerts = alerts.merge_into(make_status()).attention
             assert [alert.severity for alert in firing_alerts] == ([severity] if severity else [])
             assert all(
@@ -291,9 +291,9 @@ async def test_expiring_certificate_raises_alert_in_advance(pki: Path, tmp_path:
             )
 
 
-@pytest.mark.parametrize(("days", "has_alert"), [(7, False), (9, True)])
+@pytest.mark.parametrize(("elapsed_days", "has_alert"), [(7, False), (9, True)])
 async def test_short_lived_certificate_alerts_only_close_to_expiry(
-    tmp_path: Path, days: int, has_alert: bool
+    tmp_path: Path, elapsed_days: int, has_alert: bool
 ) -> None:
     now = wall_s()
     create_ca(tmp_path, 400, now)
@@ -302,7 +302,7 @@ async def test_short_lived_certificate_alerts_only_close_to_expiry(
     )
     alerts = ActiveAlerts(wall_s, lambda: None)
     async with running_listener(config(ensure_tls_files(tmp_path, "fra-1"))) as raft_port:
-        raft_port.listener.tls.check_certificate(alerts, now + days * DAY_S)
+        raft_port.listener.tls.check_certificate(alerts, now + elapsed_days * DAY_S)
         assert bool(alerts.merge_into(make_status()).attention) is has_alert
 
 

@@ -29,7 +29,7 @@ from tests.daemon.raft_listener_harness import (
     ensure_tls_files,
     send_request,
 )
-from tests.election.raft.memory_network import RecordingDriver, identity
+from tests.election.raft.memory_network import RecordingHandler, identity
 from tests.patience import WAIT_TIMEOUT_S
 
 
@@ -39,7 +39,7 @@ class MemberHarness(RaftListenerHarness):
     def __init__(self, name: str, tls_paths: TlsPaths | None, claimed_name: str = "") -> None:
         super().__init__(config(tls_paths))
         self.listener = RaftListener(config(tls_paths), name, Path("/run/dnslb/x.sock"), Counters())
-        self.driver = RecordingDriver(identity(claimed_name or name))
+        self.driver = RecordingHandler(identity(claimed_name or name))
         self.transport = Transport(
             self.driver,
             dial=self.listener.tls.with_tls(dial_tcp),

@@ -22,20 +22,20 @@ async def test_ready_once_config_is_corrected(tmp_path: Path, correction_time: s
         f'provider = "file"\nfile-dir = "{tmp_path}"\nstate-dir = "{tmp_path}/state"\n'
         f'control-socket = "{tmp_path}/s"\n[lb."www.example.org"]\n'
     )
-    load = partial(load_config, ["--config", str(path)], {})
+    load_test_config = partial(load_config, ["--config", str(path)], {})
     with trio.socket.socket() as endpoint_socket:
         await endpoint_socket.bind(("127.0.0.1", 0))
         valid_toml += f'endpoints = ["tcp://127.0.0.1:{endpoint_socket.getsockname()[1]}"]\n'
         path.write_text(f"{valid_toml}ttl = 0\n")
-        instance = Instance(replace(load(is_startup=True), is_port_explicit=False))
+        instance = Instance(replace(load_test_config(is_startup=True), is_port_explicit=False))
         path.write_text(valid_toml)
         async with trio.open_nursery() as nursery, httpx.AsyncClient(trust_env=False) as client:
             nursery.start_soon(instance.run)
             if correction_time == "during startup":
-                instance.reconfigure(load())
+                instance.reconfigure(load_test_config())
             await instance.ready.wait()
             if correction_time == "after startup":
-                instance.reconfigure(load())
+                instance.reconfigure(load_test_config())
             response = await client.get(f"http://127.0.0.1:{instance.listeners.info.port}/readyz")
             instance.stop()
     status, text = (

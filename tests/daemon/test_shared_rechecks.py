@@ -126,7 +126,9 @@ class Cluster:
             await self._votes_changed.wait()
 
 
-async def measure_detection_times(result: CheckResult | None, rng: random.Random) -> list[float]:
+async def measure_detection_times(
+    check_result: CheckResult | None, rng: random.Random
+) -> list[float]:
     """Fail one endpoint after another, and return each one's time until two of three agents agree.
 
     The pauses span a whole check interval, so that a failure's time is independent of the checks.
@@ -140,7 +142,7 @@ async def measure_detection_times(result: CheckResult | None, rng: random.Random
             await trio.sleep(rng.uniform(0.0, 1.0))
             failed_at = trio.current_time()
             for harness in cluster.harnesses:
-                harness.results_by_monitor[monitor] = result
+                harness.results_by_monitor[monitor] = check_result
             await cluster.wait_for_health(monitor, DOWN)
             delays_s.append(trio.current_time() - failed_at)
         nursery.cancel_scope.cancel()

@@ -70,16 +70,16 @@ async def test_reload_during_startup_does_not_signal_ready(
     instance: Any = SimpleNamespace(ready=trio.Event())
     if is_started:
         instance.ready.set()
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as supervisor:
-        supervisor.bind(str(tmp_path / "notify"))
-        supervisor.setblocking(False)
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notify_socket:
+        notify_socket.bind(str(tmp_path / "notify"))
+        notify_socket.setblocking(False)
         load_config: Any = None
         reloader = reloading.Reloader(load_config, SystemdNotifier(str(tmp_path / "notify")))
         reloader.request()
         with trio.move_on_after(10):
             await reloader.run(instance)
         if is_started:
-            assert supervisor.recv(1000).startswith(b"RELOADING=1\nMONOTONIC_USEC=")
-            assert supervisor.recv(1000) == b"READY=1\nSTATUS=as ever"
+            assert notify_socket.recv(1000).startswith(b"RELOADING=1\nMONOTONIC_USEC=")
+            assert notify_socket.recv(1000) == b"READY=1\nSTATUS=as ever"
         with pytest.raises(BlockingIOError):
-            supervisor.recv(1000)
+            notify_socket.recv(1000)

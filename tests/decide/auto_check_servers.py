@@ -13,8 +13,8 @@ from tests.decide.controller_sim import ControllerSim
 from tests.reasons import decode_reasons
 
 WWW = "www.example.org"
-REFUSED = "connection refused"
-CLOSED = "closed since the last page"
+REFUSED_MESSAGE = "connection refused"
+CLOSED_MESSAGE = "closed since the last page"
 Responses = Mapping[str, tuple[str, str]]
 
 
@@ -31,10 +31,10 @@ def check_message(monitor: Monitor, responses: tuple[str, str]) -> str:
     A number is a status code.
     """
     response = responses[monitor.protocol == "http" or monitor.port == 80]
-    if response == CLOSED:
-        return REFUSED if monitor.protocol == "tcp" else ""
+    if response == CLOSED_MESSAGE:
+        return REFUSED_MESSAGE if monitor.protocol == "tcp" else ""
     if not response.isdigit():
-        return "" if monitor.protocol == "tcp" and response != REFUSED else response
+        return "" if monitor.protocol == "tcp" and response != REFUSED_MESSAGE else response
     if monitor.protocol == "tcp":
         return ""
     status_ranges = zip(monitor.expect[::2], monitor.expect[1::2], strict=True)
@@ -46,7 +46,8 @@ def report_responses(sim: ControllerSim, responses_by_host: Responses, *agents: 
     """Build a report from ``responses_by_host``, the https and http responses by address."""
     monitors = sim.status.monitors
     messages_by_index = {
-        i: check_message(m, responses_by_host[m.host]) for i, m in enumerate(monitors.monitors)
+        i: check_message(monitor, responses_by_host[monitor.host])
+        for i, monitor in enumerate(monitors.monitors)
     }
     votes = bytes(DOWN if text else UP for text in messages_by_index.values())
     reasons_by_index = {i: text for i, text in messages_by_index.items() if text}

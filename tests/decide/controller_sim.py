@@ -105,9 +105,9 @@ def check_commands(next_step: str) -> None:
     for command_text in next_step.split("dnslbctl ")[1:]:
         args = [word.rstrip(",;") for word in command_text.replace("...", "1h").split()]
         error_text = ""
-        for end in range(1, len(args) + 1):
+        for arg_count in range(1, len(args) + 1):
             try:
-                if parse(args[:end]).command:
+                if parse(args[:arg_count]).command:
                     break
             except UsageError as error:
                 error_text = str(error)
@@ -168,7 +168,7 @@ class ControllerSim:
         self.runs: frozenset[str] | None = None
         self.fence_count = 0
         self.checked_monitors = MonitorList()
-        self._lost_responses: deque[bool] = deque()
+        self._lost_write_applied_flags: deque[bool] = deque()
         self._read_error: str | None = None
         self._write_failure: Failure | None = None
         self._ticket_count = 0
@@ -222,7 +222,8 @@ class ControllerSim:
             case FindZones(names):
                 failure = Failure("temporary", self.lookup_error) if self.lookup_error else None
                 return [
-                    ZoneLookupEnded(n, failure or most_specific_zone(n, self.zones)) for n in names
+                    ZoneLookupEnded(name, failure or most_specific_zone(name, self.zones))
+                    for name in names
                 ]
             case ClaimMarker(zone, token, names):
                 failure, listed_names = self._claim_marker(zone, token), self.listed.get(zone, ())
@@ -267,8 +268,8 @@ class ControllerSim:
                 self.responses_by_ticket[ticket] = intent
             case GiveUpLease(reason):
                 self.fence_out_reasons.append(reason)
-            case Log(entry):
-                self.log.append((entry.kind, entry.message))
+            case Log(log_entry):
+                self.log.append((log_entry.kind, log_entry.message))
             case PublishStatus():
                 pass
         return []
@@ -281,10 +282,10 @@ class ControllerSim:
             marker.check_can_acquire(
                 zone, self.markers_by_zone.get(zone), token, Takeover(runs=self.runs)
             )
-        except FenceLost as e:
-            return Failure("fenced", str(e))
-        except ProviderRefusal as e:
-            return Failure("refused", str(e))
+        except FenceLost as error:
+            return Failure("fenced", str(error))
+        except ProviderRefusal as error:
+            return Failure("refused", str(error))
         self.markers_by_zone[zone] = token
         return None
 
@@ -315,14 +316,14 @@ class ControllerSim:
         if self.settings.provider_of(plan.zone).capabilities.fenced:
             try:
                 marker.check_can_write(plan.zone, self.markers_by_zone.get(plan.zone), self.token)
-            except ProviderError as e:
+            except ProviderError as error:
                 return WriteEnded(
-                    WriteOutcome(plan, Failure(_FAILURE_KIND_BY_ERROR[type(e)], str(e)))
+                    WriteOutcome(plan, Failure(_FAILURE_KIND_BY_ERROR[type(error)], str(error)))
                 )
         if self.write_failures:
             return WriteEnded(WriteOutcome(plan, self.write_failures.popleft()))
-        if self._lost_responses:
-            is_applied = self._lost_responses.popleft()
+        if self._lost_write_applied_flags:
+            is_applied = self._lost_write_applied_flags.popleft()
             if is_applied:
                 self._write(plan)
             return WriteEnded(WriteOutcome(plan, Failure("unknown", "sent, and no answer came")))
@@ -353,7 +354,7 @@ class ControllerSim:
 
     def lose_responses(self, is_applied: bool, count: int = 1) -> None:
         """Lose the responses to the next writes. ``is_applied`` is whether they are applied."""
-        self._lost_responses.extend([is_applied] * count)
+        self._lost_write_applied_flags.extend([is_applied] * count)
 
     def finish_read(self, reading: ZoneReading | None = None) -> None:
         """Complete the oldest deferred read, with the zone's current or earlier content."""
@@ -373,7 +374,7 @@ class ControllerSim:
         for plan in plans:
             self.feed(self._write(plan))
 
-    def vote(self, agent: str, votes: Mapping[str, str] | str, **options: object) -> None:
+    def vote(self, agent: str, votes: Mapping[str, str] | str, **report_fields: object) -> None:
         """Report ``votes``: one for all addresses, or a mapping that updates the agent's last
         report.
         """
@@ -394,7 +395,7 @@ class ControllerSim:
             self.now.wall,
             reasons=decode_reasons(reasons_by_index),
         )
-        self.feed(ReportArrived(replace(report, **options)))  # type: ignore[arg-type]
+        self.feed(ReportArrived(replace(report, **report_fields)))  # type: ignore[arg-type]
 
     def vote_all(self, votes: Mapping[str, str] | str) -> None:
         for agent in self.settings.agents:

@@ -233,8 +233,8 @@ class DeferredControllerSim:
             return Failure("gated", "not sent: another term")
         try:
             marker.check_can_acquire(job.zone, self.markers_by_zone.get(job.zone), job.token)
-        except FenceLost as e:
-            return Failure("fenced", str(e))
+        except FenceLost as error:
+            return Failure("fenced", str(error))
         self.markers_by_zone[job.zone] = job.token
         return None
 
@@ -264,10 +264,10 @@ class DeferredControllerSim:
             read_result = failure if failure and failure.kind != "gated" else self._read(job)
             self.step(ZoneRead(ReadOutcome(zone, read_result)))
             return
-        result = failure or self._write(job)
+        write_result = failure or self._write(job)
         if failure is not None and is_applied:
             self._write(job)
-        self.step(WriteEnded(WriteOutcome(job, result)))
+        self.step(WriteEnded(WriteOutcome(job, write_result)))
 
     def _read(self, job: ReadZone) -> ZoneReading:
         rrsets_by_key = {
@@ -300,12 +300,12 @@ class DeferredControllerSim:
         pause_scopes = {"", plan.zone, *(change.key.name for change in plan.changes)}
         return not pause_scopes.isdisjoint(self.state.operator.pauses)
 
-    def finish_commit(self, failure: str | None = None) -> None:
+    def finish_commit(self, error_message: str | None = None) -> None:
         if not self.commits:
             return
         commit = self.commits.popleft()
-        if failure is not None:
-            self.step(CommitFailed(commit.ticket, failure))
+        if error_message is not None:
+            self.step(CommitFailed(commit.ticket, error_message))
             return
         for change in commit.changes:
             self.state = self.state.apply(change)

@@ -41,9 +41,9 @@ class RandomWalk(DeferredControllerSim):
                 continue
             votes = []
             for report in self.reports_by_agent.values():
-                index = report.monitors.index_of.get(endpoint.monitor)
-                if self.now.mono < report.arrived_mono + 45 and index is not None:
-                    votes.append(report.votes[index])
+                monitor_index = report.monitors.index_of.get(endpoint.monitor)
+                if self.now.mono < report.arrived_mono + 45 and monitor_index is not None:
+                    votes.append(report.votes[monitor_index])
             is_up, is_down = votes.count(UP) * 2 > len(AGENTS), votes.count(DOWN) * 2 > len(AGENTS)
             states.append("up" if is_up else "down" if is_down else "unknown")
         return "down" if "down" in states else "unknown" if "unknown" in states else "up"
@@ -70,11 +70,15 @@ class RandomWalk(DeferredControllerSim):
         health_by_ip = {a: self.health_state(lb, a) for a in lb.addresses}
         priority_by_ip = {e.address: e.priority for e in lb.endpoints}
         override_kind_by_ip = {
-            e.address: o.kind for e in lb.endpoints if (o := overrides_by_key.get((lb.name, e.id)))
+            endpoint.address: override.kind
+            for endpoint in lb.endpoints
+            if (override := overrides_by_key.get((lb.name, endpoint.id)))
         }
         up_addresses = {a for a in lb.addresses if override_kind_by_ip.get(a, "") == "force-up"}
         up_addresses |= {
-            a for a in lb.addresses if a not in override_kind_by_ip and health_by_ip[a] == "up"
+            address
+            for address in lb.addresses
+            if address not in override_kind_by_ip and health_by_ip[address] == "up"
         }
         for address in change.withdrawals:
             if address not in lb.addresses or override_kind_by_ip.get(address) in (
@@ -125,14 +129,17 @@ class RandomWalk(DeferredControllerSim):
     def is_failback(self, lb: LoadBalancer, change: Change, address: str) -> bool:
         """Return whether a healthy standby leaves for a recovered address (`safety.md` 4.4)."""
         priority_by_address = {
-            e.address: e.priority for e in lb.endpoints if self.health_state(lb, e.address) == "up"
+            endpoint.address: endpoint.priority
+            for endpoint in lb.endpoints
+            if self.health_state(lb, endpoint.address) == "up"
         }
         new_values = change.after.values if change.after else ()
         recovered_addresses = self.ips_failed_after_publication.intersection(
             priority_by_address, new_values
         )
         return address in priority_by_address and any(
-            priority_by_address[a] < priority_by_address[address] for a in recovered_addresses
+            priority_by_address[recovered_ip] < priority_by_address[address]
+            for recovered_ip in recovered_addresses
         )
 
     def step(self, event: Event) -> None:
@@ -141,17 +148,19 @@ class RandomWalk(DeferredControllerSim):
         super().step(event)
 
     def record_failures(self) -> None:
-        self.ever_published.update(*(values for _, values in self.records.values()))
+        self.ever_published.update(*(record_ips for _, record_ips in self.records.values()))
         for lb in self.settings.by_name.values():
             # A failback ends when the address is in DNS without a standby beside it.
-            _, values = self.records.get(RRsetKey(lb.name, "A"), (0, ()))
-            if len({e.priority for e in lb.endpoints if e.address in values}) == 1:
+            _, published_ips = self.records.get(RRsetKey(lb.name, "A"), (0, ()))
+            if len({e.priority for e in lb.endpoints if e.address in published_ips}) == 1:
                 self.ips_failed_after_publication.difference_update(
-                    a for a in values if a in lb.addresses and self.health_state(lb, a) == "up"
+                    ip
+                    for ip in published_ips
+                    if ip in lb.addresses and self.health_state(lb, ip) == "up"
                 )
             addresses = self.ever_published.intersection(lb.addresses)
             self.ips_failed_after_publication |= {
-                a for a in addresses if self.health_state(lb, a) == "down"
+                ip for ip in addresses if self.health_state(lb, ip) == "down"
             }
 
     def on_commit(self) -> None:
@@ -195,24 +204,24 @@ class RandomWalk(DeferredControllerSim):
         ]
         for _ in range(step_count):
             name, action = self.rng.choice(actions)
-            previous_latches = self.latched_addresses()
+            previously_held = self.latched_addresses()
             self.trace.append(name)
             action()
             if name == "wait":
-                self.check_latch(previous_latches)
+                self.check_latch(previously_held)
             self.check_invariants()
 
-    def check_latch(self, previous_latches: set[tuple[RRsetKey, str]]) -> None:
+    def check_latch(self, previously_held: set[tuple[RRsetKey, str]]) -> None:
         """Check that no latch was released by time alone."""
-        for key, address in previous_latches - self.latched_addresses():
-            _, values = self.records.get(key, (0, ()))
+        for key, address in previously_held - self.latched_addresses():
+            _, published_ips = self.records.get(key, (0, ()))
             lb = self.settings.by_name.get(key.name)
             has_recovered = (
                 lb and address in lb.addresses and self.health_state(lb, address) == "up"
             )
             is_overridden = any(name == key.name for name, _ in self.state.operator.overrides)
             assert (
-                address not in values
+                address not in published_ips
                 or has_recovered
                 or is_overridden
                 or self.state.operator.approvals
@@ -252,15 +261,21 @@ class RandomWalk(DeferredControllerSim):
     def _flip_monitor(self) -> None:
         """Flip one monitor's state for most agents."""
         monitors = self.settings.monitors
-        index, vote = self.rng.randrange(len(monitors)), self.rng.choice(VOTE_CHOICES)
+        monitor_index, vote = self.rng.randrange(len(monitors)), self.rng.choice(VOTE_CHOICES)
         for agent in self.rng.sample(AGENTS, self.rng.choice((1, 2, 3, 3))):
             votes = bytearray(self.last_votes(agent))
-            votes[index] = vote
+            votes[monitor_index] = vote
             self.report(agent, bytes(votes))
 
     def _fail_next_job(self) -> None:
-        kinds: tuple[FailureKind, ...] = ("temporary", "refused", "conflict", "unknown", "gated")
-        kind = self.rng.choice(kinds)
+        failure_kinds: tuple[FailureKind, ...] = (
+            "temporary",
+            "refused",
+            "conflict",
+            "unknown",
+            "gated",
+        )
+        kind = self.rng.choice(failure_kinds)
         was_applied = kind == "unknown" and self.rng.random() < 0.5
         self.run_next_job(self.rng.choice(ZONES), Failure(kind, "the provider is ill"), was_applied)
 
@@ -274,7 +289,9 @@ class RandomWalk(DeferredControllerSim):
     def _random_command(self) -> None:
         rng, lb = self.rng, self.rng.choice(self.settings.loadbalancers)
         address, expires_wall = rng.choice(lb.addresses), rng.choice((None, self.now.wall + 30))
-        kind: CommandKind = rng.choice(("drain", "force-up", "force-down", "clear", "clear"))
+        command_kind: CommandKind = rng.choice(
+            ("drain", "force-up", "force-down", "clear", "clear")
+        )
         held_ids = [c.id for c in self.status.changes if c.state == "held"]
         match rng.randrange(6):
             case 0:
@@ -291,7 +308,11 @@ class RandomWalk(DeferredControllerSim):
             case _:
                 should_insist = rng.random() < 0.5
                 self.command(
-                    kind, address, lb=lb.name, expires_wall=expires_wall, insist=should_insist
+                    command_kind,
+                    address,
+                    lb=lb.name,
+                    expires_wall=expires_wall,
+                    insist=should_insist,
                 )
 
     def _edit_externally(self) -> None:
@@ -299,9 +320,9 @@ class RandomWalk(DeferredControllerSim):
         lb = self.rng.choice(self.settings.loadbalancers)
         key = RRsetKey(lb.name, "A")
         ipv4s = [a for a in lb.addresses if ":" not in a] + ["203.0.113.99"]
-        values = tuple(sorted(self.rng.sample(ipv4s, self.rng.randrange(len(ipv4s)))))
-        if values:
-            self.records[key] = (60, values)
+        new_ips = tuple(sorted(self.rng.sample(ipv4s, self.rng.randrange(len(ipv4s)))))
+        if new_ips:
+            self.records[key] = (60, new_ips)
         else:
             self.records.pop(key, None)
 

@@ -119,8 +119,8 @@ def test_reload_does_not_reevaluate_unchanged_healthy_names() -> None:
 def test_reload_updates_the_monitor_index_of_every_endpoint() -> None:
     sim = start_sim(*other_lbs(count=3))
     reload_config(sim, [balancer(OLD_NAME, IP_A, IP_B, "192.0.2.9"), *other_lbs(count=3)])
-    for view in sim.status.loadbalancers.values():
-        for endpoint_view in view.endpoints:
+    for lb_view in sim.status.loadbalancers.values():
+        for endpoint_view in lb_view.endpoints:
             assert (
                 sim.status.monitors.monitors[endpoint_view.monitor_index]
                 == endpoint_view.endpoint.monitor

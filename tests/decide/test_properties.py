@@ -49,8 +49,10 @@ def test_more_than_half_of_all_configured_agents_decide(agent_count: int) -> Non
 @given(st.lists(st.tuples(*[st.sampled_from((UNKNOWN, UP, DOWN))] * 4)))
 def test_changed_since_lists_exactly_the_monitors_whose_vote_result_differs(monitors) -> None:
     """Each monitor has two votes from before, and two of now."""
-    columns = [bytes(m[i] for m in monitors) for i in range(4)]
-    old_tally, now = (count_votes(votes, len(monitors), 2) for votes in (columns[:2], columns[2:]))
+    vote_columns = [bytes(m[i] for m in monitors) for i in range(4)]
+    old_tally, now = (
+        count_votes(votes, len(monitors), 2) for votes in (vote_columns[:2], vote_columns[2:])
+    )
     changed_indexes = [i for i in range(len(monitors)) if old_tally.verdict(i) != now.verdict(i)]
     assert list(now.changed_indexes(old_tally)) == changed_indexes
 

@@ -61,8 +61,8 @@ def test_follower_neither_reads_nor_writes_zones() -> None:
     sim.vote_all("up")
     sim.wait(60)
     assert (sim.pending_reads, sim.applied_plans, sim.commits) == ([], [], [])
-    view = sim.status.loadbalancers[NAME]
-    assert view.desired == THREE_IPS
+    lb_view = sim.status.loadbalancers[NAME]
+    assert lb_view.desired == THREE_IPS
 
 
 def test_nothing_is_written_before_a_full_round_of_a_quorum() -> None:
@@ -261,7 +261,9 @@ def test_force_takes_precedence_over_drain() -> None:
     sim.wait(4)
     assert sim.command("drain", web_url).ok
     assert sim.command("force-down", mail_url).ok
-    effective_states = {view.counts_as for view in sim.status.loadbalancers[NAME].endpoints[:2]}
+    effective_states = {
+        endpoint_view.counts_as for endpoint_view in sim.status.loadbalancers[NAME].endpoints[:2]
+    }
     assert effective_states == {"dead"}
 
 

@@ -20,7 +20,7 @@ from tests.deploy.virtual_network import GATEWAY, Switch
 from tests.patience import poll_attempts
 from tests.system.faults.tcp_relay import TcpRelay
 from tests.system.kubernetes.kube_namespace import Namespace
-from tests.system.raft.harness import RETRYABLE_ERROR
+from tests.system.raft.harness import RETRYABLE_ERROR_PATTERN
 from tests.system.servers.kube_apiserver import IN_CLUSTER_NAME
 
 SERVICE_ACCOUNT_DIR = "/var/run/secrets/kubernetes.io/serviceaccount"
@@ -28,7 +28,7 @@ WORKLOAD_KINDS = ("StatefulSet", "Deployment")
 # A new Lease has no holder for its duration; 15 s is too long for a test.
 SHORT_LEASE_ENV = {"K8S_LEASE_DURATION": "5", "K8S_RENEW_DEADLINE": "4", "K8S_RETRY_PERIOD": "0.5"}
 # Errors that an operator would retry: a busy machine loses leaders, and stalls a plan.
-RETRY_PATTERN = re.compile(f"{RETRYABLE_ERROR.pattern}|after an event loop stall")
+RETRY_PATTERN = re.compile(f"{RETRYABLE_ERROR_PATTERN.pattern}|after an event loop stall")
 
 
 class Cluster:
@@ -66,14 +66,14 @@ class Cluster:
                 pass
             case ["exec", "-it", name, "--", _]:
                 assert name in self.pods_by_name  # and the program needs a terminal
-            case ["exec", target, "--", *command]:
-                return self._exec_in_pod(target, command)
-            case ["rollout", "status", target]:
-                self._assert_workload_exists(target)
+            case ["exec", resource_ref, "--", *command]:
+                return self._exec_in_pod(resource_ref, command)
+            case ["rollout", "status", resource_ref]:
+                self._assert_workload_exists(resource_ref)
                 for pod in self.pods_by_name.values() if self.runs_pods else ():
                     pod.wait_probes(self._switch)
-            case ["rollout", "undo", target]:
-                self._assert_workload_exists(target)
+            case ["rollout", "undo", resource_ref]:
+                self._assert_workload_exists(resource_ref)
                 (workload,) = self._workloads()
                 workload["spec"]["template"] = self._template_history[-2]
                 path = self.kube.path(workload["kind"], workload["metadata"]["name"])
@@ -104,15 +104,15 @@ class Cluster:
         output = result.stdout.replace(f"-n {namespace} ", "-n dns ")
         return ProgramResult(result.returncode, output, result.stderr)
 
-    def _assert_workload_exists(self, target: str) -> None:
+    def _assert_workload_exists(self, workload_ref: str) -> None:
         """Assert that there is such a workload."""
         (workload,) = self._workloads()
-        assert target == f"{workload['kind'].lower()}/{workload['metadata']['name']}"
+        assert workload_ref == f"{workload['kind'].lower()}/{workload['metadata']['name']}"
 
-    def _exec_in_pod(self, target: str, command: list[str]) -> ProgramResult:
-        kind, _, name = target.rpartition("/")
+    def _exec_in_pod(self, resource_ref: str, command: list[str]) -> ProgramResult:
+        kind, _, name = resource_ref.rpartition("/")
         if kind:
-            self._assert_workload_exists(target)
+            self._assert_workload_exists(resource_ref)
         pod = next(iter(self.pods_by_name.values())) if kind else self.pods_by_name[name]
         if not self.runs_pods:
             return ProgramResult()

@@ -130,8 +130,8 @@ class Host:
             (writable_usr := directory / f"{name}.usr").mkdir()
             # The policy of a container image would keep packages from stopping their services.
             (writable_usr / "sbin").mkdir()
-            (policy := writable_usr / "sbin/policy-rc.d").write_text("#!/bin/sh\nexit 0\n")
-            policy.chmod(0o755)
+            (policy_script := writable_usr / "sbin/policy-rc.d").write_text("#!/bin/sh\nexit 0\n")
+            policy_script.chmod(0o755)
             nspawn_options.append(f"--overlay=/usr:{writable_usr}:/usr")
             _write_dpkg_database(self.root_dir)
         else:

@@ -47,13 +47,13 @@ def parse_manifests(text: str) -> list[Manifest]:
     return manifests
 
 
-def find_manifest(objects: Sequence[Manifest], kind: str, name: str = "") -> Manifest:
-    (manifest,) = (o for o in objects if o["kind"] == kind and name in o["metadata"]["name"])
+def find_manifest(manifests: Sequence[Manifest], kind: str, name: str = "") -> Manifest:
+    (manifest,) = (o for o in manifests if o["kind"] == kind and name in o["metadata"]["name"])
     return manifest
 
 
-def find_workload(objects: Sequence[Manifest]) -> Manifest:
-    (manifest,) = (o for o in objects if o["kind"] in {"StatefulSet", "Deployment"})
+def find_workload(manifests: Sequence[Manifest]) -> Manifest:
+    (manifest,) = (o for o in manifests if o["kind"] in {"StatefulSet", "Deployment"})
     return manifest
 
 
@@ -78,15 +78,15 @@ class Pod:
         """
         environ: dict[str, str] = {}
         for variable in self.container["env"]:
-            source = variable.get("valueFrom", {})
+            value_from = variable.get("valueFrom", {})
             if "value" in variable:
                 environ[variable["name"]] = _expand_env(variable["value"], environ)
-            elif "fieldRef" in source:
+            elif "fieldRef" in value_from:
                 environ[variable["name"]] = self._downward_api_fields[
-                    source["fieldRef"]["fieldPath"]
+                    value_from["fieldRef"]["fieldPath"]
                 ]
             else:
-                reference = source["configMapKeyRef"]
+                reference = value_from["configMapKeyRef"]
                 value = config_maps_by_name.get(reference["name"], {}).get(reference["key"])
                 assert value is not None or reference["optional"]
                 if value is not None:
@@ -125,4 +125,4 @@ class Pod:
 
 def _expand_env(text: str, environ: Mapping[str, str]) -> str:
     """Expand ``$(NAME)`` as Kubernetes does, leaving unknown names unchanged."""
-    return _ENV_REFERENCE.sub(lambda found: environ.get(found[1], found[0]), text)
+    return _ENV_REFERENCE.sub(lambda match: environ.get(match[1], match[0]), text)

@@ -12,8 +12,10 @@ from tests.tidy import ROOT
 def assert_manual_is_installed(prefix: Path, *dnslb_command: str | Path) -> None:
     """Assert that every file is below ``prefix``, and that ``dnslb_command`` finds them."""
     doc_dir = prefix / "share/doc/dnslb"
-    sources = (ROOT / "README.md", ROOT / "LICENSE", *(ROOT / "docs").rglob("*"))
-    relative_paths = [path.relative_to(ROOT) for path in sources if "__pycache__" not in path.parts]
+    source_paths = (ROOT / "README.md", ROOT / "LICENSE", *(ROOT / "docs").rglob("*"))
+    relative_paths = [
+        path.relative_to(ROOT) for path in source_paths if "__pycache__" not in path.parts
+    ]
     assert [name for name in relative_paths if not (doc_dir / name).exists()] == []
     for script in ("exec/hosts", "notify/mail"):
         assert os.access(doc_dir / "docs/deploy" / script, os.X_OK)

@@ -25,7 +25,7 @@ from tests.patience import WAIT_TIMEOUT_S
 ENTRYPOINT = ("/opt/dnslb/bin/dnslb",)
 """The image's entry point, which is on its PATH."""
 PROBES = ("startupProbe", "readinessProbe", "livenessProbe")
-Files = Mapping[str, bytes]
+ContentsByName = Mapping[str, bytes]
 
 
 class RunningPod:
@@ -40,12 +40,12 @@ class RunningPod:
         self,
         make_sandbox: Callable[..., Sandbox],
         pod: Pod,
-        objects: Sequence[Manifest],
+        manifests: Sequence[Manifest],
         address: str,
         log: Path,
         *,
-        files_by_secret: Mapping[str, Files],
-        extra_files: Files | None = None,
+        files_by_secret: Mapping[str, ContentsByName],
+        extra_files: ContentsByName | None = None,
         addresses_by_hostname: Mapping[str, str] | None = None,
         persistent_dirs_by_mount: Mapping[str, Path] | None = None,
     ) -> None:
@@ -69,11 +69,11 @@ class RunningPod:
                 mode = volume["secret"]["defaultMode"]
                 contents_by_name = files_by_secret[volume["secret"]["secretName"]]
                 read_only_files += [
-                    ReadOnlyFile(f"{path}/{n}", data, volume_owner, mode)
-                    for n, data in contents_by_name.items()
+                    ReadOnlyFile(f"{path}/{file_name}", data, volume_owner, mode)
+                    for file_name, data in contents_by_name.items()
                 ]
             elif "configMap" in volume:
-                text = find_manifest(objects, "ConfigMap", volume["configMap"]["name"])["data"][
+                text = find_manifest(manifests, "ConfigMap", volume["configMap"]["name"])["data"][
                     mount["subPath"]
                 ]
                 read_only_files.append(ReadOnlyFile(path, text.encode(), ROOT_ACCOUNT, 0o444))

@@ -60,9 +60,9 @@ class AdminHost:
         self.shell = Shell(self.work_dir, {"scp": self._scp, "ssh": self._ssh}, directory)
 
     def _scp(self, argv: list[str], directory: Path, stdin: str) -> ProgramResult:
-        file, destination = argv
+        source_file, destination = argv
         host, _, path = destination.partition(":")
-        shutil.copy(directory / file, self._hosts_by_name[host].root_dir / "root" / path)
+        shutil.copy(directory / source_file, self._hosts_by_name[host].root_dir / "root" / path)
         return ProgramResult()
 
     def _ssh(self, argv: list[str], directory: Path, stdin: str) -> ProgramResult:

@@ -104,7 +104,7 @@ def test_build_context_has_everything_that_the_wheel_ships() -> None:
 IMAGE_USER = Account("dnslb", *map(int, final_stage_args("USER")[0].split(":")))
 OPENSHIFT_USER = Account("nobody told us", 1_000_660_000, 0)
 """A user that the platform chose, without a line in /etc/passwd."""
-GUIDE = "docs/deploy/container/README.md"
+GUIDE_PATH = "docs/deploy/container/README.md"
 CONFIG = b'election = "singleton"\ninstance-identifier = "c1"\n'
 
 
@@ -167,12 +167,14 @@ class FakePodman:
             if option == "--tmpfs"
         ]
         read_only_files = []
-        for source, path, *mode in (v.split(":") for option, v in option_pairs if option == "-v"):
-            if mode == ["ro"]:
+        for source, path, *mount_options in (
+            v.split(":") for option, v in option_pairs if option == "-v"
+        ):
+            if mount_options == ["ro"]:
                 assert source == path == "/etc/dnslb"
                 read_only_files = [
-                    ReadOnlyFile(f"{path}/{n}", data, IMAGE_USER)
-                    for n, data in self.contents_by_name.items()
+                    ReadOnlyFile(f"{path}/{file_name}", data, IMAGE_USER)
+                    for file_name, data in self.contents_by_name.items()
                 ]
             else:
                 writable_dirs.append(WritableDirectory(path, IMAGE_USER, 0o700))
@@ -197,7 +199,7 @@ def test_container_guide_runs_a_single_instance(seal: SandboxFactory, tmp_path: 
     podman = FakePodman(seal, tmp_path / "log", {"dnslb.toml": CONFIG}, set())
     shell = Shell(ROOT, {"podman": podman}, tmp_path)
     for heading in ("Build the image", "A single instance"):
-        for script in section_commands(GUIDE, heading):
+        for script in section_commands(GUIDE_PATH, heading):
             shell.run(script)
     sandbox, process = podman.sandbox, podman.process
     assert sandbox is not None
@@ -245,7 +247,7 @@ def test_container_guide_runs_a_three_member_cluster(
     work_dir.mkdir()
     (work_dir / "tsig.key").write_text('key "k." { algorithm hmac-sha256; secret "c2VjcmV0"; };')
     shell = Shell(work_dir, {"ssh": ssh, "scp": scp}, tmp_path)
-    files_script, start_script = section_commands(GUIDE, "Three members")
+    files_script, start_script = section_commands(GUIDE_PATH, "Three members")
     # The usual profile is for quiet machines.
     shell.run(files_script.replace("<<END\n", '<<END\nraft-profile = "wan"\n'))
     shell.run(start_script)

@@ -21,7 +21,7 @@ from tests.deploy.debian import (
 from tests.deploy.guides import section_commands
 from tests.deploy.hosts import Host, read_command_blocks, wait_for
 from tests.deploy.manual import assert_manual_is_installed
-from tests.doubles.hosted.api import SECRET, Fault, Reply
+from tests.doubles.hosted.api import API_TOKEN, Fault, Reply
 from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.doubles.route53_moto import KEY_ID, MotoRoute53
 from tests.system.faults.network import NetNamespace
@@ -30,8 +30,8 @@ from tests.tidy import ROOT
 
 __all__ = ["named"]
 
-GUIDE = ROOT / "docs/deploy/systemd/README.md"
-MANUAL_GUIDE = "docs/deploy/systemd/by-hand.md"
+GUIDE_PATH = ROOT / "docs/deploy/systemd/README.md"
+BY_HAND_GUIDE_PATH = "docs/deploy/systemd/by-hand.md"
 IP_A, IP_B = "192.0.2.1", "192.0.2.2"
 WEB_SERVERS_SCRIPT = f"""
 for address in {IP_A} {IP_B}; do
@@ -112,7 +112,7 @@ def solo(package: Path, boot: HostFactory, named: StartNamed, tmp_path: Path) ->
 def test_package_installs_refuses_an_incompatible_upgrade_and_uninstalls(
     solo: SingleHost, package: Path
 ) -> None:
-    [block] = read_command_blocks(GUIDE)
+    [block] = read_command_blocks(GUIDE_PATH)
     install_command, start_command = block.script.splitlines()
     assert install_command == f"apt install ./dnslb_{__version__}_amd64.deb"
     solo.install(package)
@@ -142,9 +142,9 @@ def test_package_installs_refuses_an_incompatible_upgrade_and_uninstalls(
 @pytest.mark.long
 @pytest.mark.timeout(550)  # as above
 def test_an_installation_by_hand_moves_to_the_package(solo: SingleHost, package: Path) -> None:
-    (install_script,) = section_commands(MANUAL_GUIDE, "1. Install")
+    (install_script,) = section_commands(BY_HAND_GUIDE_PATH, "1. Install")
     solo.run(install_script.replace(f"dnslb-{__version__}", "dnslb-0.2.0"))
-    copy_script, to_start = section_commands(MANUAL_GUIDE, "A single instance")
+    copy_script, to_start = section_commands(BY_HAND_GUIDE_PATH, "A single instance")
     solo.run(copy_script)
     to_start = to_start.replace('"10.0.0.53"', f'"127.0.0.1:{solo.dns_setup.named.port}"')
     solo.run(re.sub(r"10\.0\.0\.8(\d)", r"192.0.2.\1", to_start))
@@ -169,8 +169,8 @@ def test_service_fails_over_at_cloudflare_and_at_two_aws_accounts(
     apis = cloudflare, key_account, role_account = Cloudflare(), MotoRoute53(), MotoRoute53()
     role_account.credentials_by_key_id = {"ASIAROLE": ("role-secret", "role-token")}
     sts = MotoRoute53(faults=[Fault("POST", "/", Reply(200, ASSUME_ROLE_RESPONSE), times=100)])
-    for aws in (key_account, role_account):
-        aws.add_zone(ZONE)
+    for aws_account in (key_account, role_account):
+        aws_account.add_zone(ZONE)
     with ExitStack() as stack:
         for api in (*apis, sts):
             with NetNamespace(pid=int(host.pid)).inside():
@@ -181,15 +181,15 @@ def test_service_fails_over_at_cloudflare_and_at_two_aws_accounts(
         host.run(f"{WEB_SERVERS_SCRIPT}\ncd /root && apt install ./{package.name}")
         cmd = f"dnslb init {www_name} -o /etc/dnslb/dnslb.toml --verify-servers off --provider"
         output = host.run(
-            f"CLOUDFLARE_API_TOKEN={SECRET} {cmd} cloudflare --cloudflare-url {cloudflare.url}\n"
+            f"CLOUDFLARE_API_TOKEN={API_TOKEN} {cmd} cloudflare --cloudflare-url {cloudflare.url}\n"
             "mv /etc/dnslb/dnslb.toml /tmp/cloudflare.toml"
         )
         output += host.run(
-            f"export AWS_ACCESS_KEY_ID={KEY_ID} AWS_SECRET_ACCESS_KEY={SECRET}\n"
+            f"export AWS_ACCESS_KEY_ID={KEY_ID} AWS_SECRET_ACCESS_KEY={API_TOKEN}\n"
             f"AWS_EC2_METADATA_DISABLED=true {cmd} route53 --route53-url {key_account.url}"
         )
         output += host.run("cat /tmp/cloudflare.toml /etc/dnslb/dnslb.toml")
-        assert SECRET not in output
+        assert API_TOKEN not in output
         # Merge the two generated configurations into provider tables.
         host.run(f"""
 cd /etc/dnslb

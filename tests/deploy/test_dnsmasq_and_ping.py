@@ -14,7 +14,7 @@ from tests.deploy.hosts import wait_for
 from tests.deploy.systemd_host import GUIDE_PATH, write_certificates
 from tests.tidy import ROOT
 
-PAGE = "docs/providers/exec.md"
+GUIDE_PAGE = "docs/providers/exec.md"
 NAS_IPS = ("192.168.1.10", "192.168.1.11")
 WHY_COMMAND = "dnslbctl why nas.home.arpa || true"
 SETUP_SCRIPT = f"""
@@ -37,9 +37,11 @@ def test_ping_checks_fail_over_in_dnsmasq(boot: HostFactory, tmp_path: Path) -> 
     host.run(SETUP_SCRIPT)
     write_certificates(host, tmp_path / "pki")
     install_script, start_script = (
-        block.replace("sudo ", "") for block in section_commands(PAGE, "dnsmasq")
+        block.replace("sudo ", "") for block in section_commands(GUIDE_PAGE, "dnsmasq")
     )
-    config_blocks = re.findall(r"(?ms)^```(?:ini|toml)\n(.*?)^```$", (ROOT / PAGE).read_text())
+    config_blocks = re.findall(
+        r"(?ms)^```(?:ini|toml)\n(.*?)^```$", (ROOT / GUIDE_PAGE).read_text()
+    )
     dnsmasq_conf, toml, drop_in = config_blocks[:3]
     agents_toml = 'agents = ["fra-1", "ams-1"]\nhealthd-listen = "127.0.0.1:8443"\n'
     toml = toml.replace("tcp://", "ping://").replace(":445", "")

@@ -86,8 +86,8 @@ class Workstation(NamedTuple):
         return self.dns_setup.values(WWW) == {"192.0.2.1"}
 
     def has_three_voters(self) -> bool:
-        result = self.cluster.pods_by_name["dnslb-0"].run("dnslbctl", "--json", "members")
-        members = json.loads(result.stdout or "[]")
+        members_result = self.cluster.pods_by_name["dnslb-0"].run("dnslbctl", "--json", "members")
+        members = json.loads(members_result.stdout or "[]")
         return [member["id"] for member in members if member["suffrage"] == "voter"] == POD_NAMES
 
 
@@ -137,8 +137,8 @@ def start_agent(workstation: Workstation, make_sandbox: SandboxFactory, switch: 
     sandbox = make_sandbox(accounts=(account,), read_only_files=read_only_files, hosts=ips_by_host)
     switch.connect(sandbox, "10.1.0.100")
     args = ("dnslb", "agent", "-name", "fra-1", "-upstream", f"https://{AGENTS_HOST}:8443")
-    ca, crt, key = (f"/agent/{name}" for name in file_names)
-    command = [*args, "-ca", ca, "-crt", crt, "-key", key]
+    ca_path, crt_path, key_path = (f"/agent/{name}" for name in file_names)
+    command = [*args, "-ca", ca_path, "-crt", crt_path, "-key", key_path]
     sandbox.start(command, account, {}, workstation.directory / "agent.log")
 
 

@@ -69,7 +69,7 @@ def test_chart_renders_the_same_objects_as_the_plain_manifests(mode: str) -> Non
         normalize_manifests(render_kustomize(mode)),
     )
     assert [(o["kind"], o["metadata"]["name"]) for o in chart_objects] == [
-        (o["kind"], o["metadata"]["name"]) for o in plain_objects
+        (manifest["kind"], manifest["metadata"]["name"]) for manifest in plain_objects
     ]
     for chart_object, plain_object in zip(chart_objects, plain_objects, strict=True):
         assert chart_object == plain_object
@@ -83,10 +83,10 @@ def test_default_config_matches_the_plain_manifests() -> None:
 
 def test_helm_finds_nothing_wrong() -> None:
     for election in ELECTIONS:
-        result = helm(
+        lint_result = helm(
             "lint", "--strict", "--quiet", str(CHART_DIR), "--set", f"election={election}"
         )
-        assert result.returncode == 0, result.stdout
+        assert lint_result.returncode == 0, lint_result.stdout
 
 
 @pytest.mark.parametrize(
@@ -108,12 +108,12 @@ def test_helm_finds_nothing_wrong() -> None:
     ],
 )
 def test_wrong_values_are_refused(setting: str, expected_error: str) -> None:
-    result = helm("template", "dnslb", str(CHART_DIR), "--set", setting)
-    assert result.returncode != 0
-    assert expected_error in result.stderr
+    helm_result = helm("template", "dnslb", str(CHART_DIR), "--set", setting)
+    assert helm_result.returncode != 0
+    assert expected_error in helm_result.stderr
 
 
-DIGEST = f"sha256:{'0a' * 32}"
+IMAGE_DIGEST = f"sha256:{'0a' * 32}"
 SIDECAR = {
     "name": "sidecar",
     "image": "r.example.org/s",
@@ -133,7 +133,7 @@ ALL_VALUES: dict[str, Any] = {
     ],
     "replicaCount": 5,
     "commonLabels": {"team": "dns", "app.kubernetes.io/name": "not ours"},
-    "image": {"repository": "r.example.org/d", "tag": "2", "digest": DIGEST},
+    "image": {"repository": "r.example.org/d", "tag": "2", "digest": IMAGE_DIGEST},
     "imagePullSecrets": [{"name": "pull"}],
     "providerSecret": "",
     "extraArgs": ["-debug", "-drift", "report"],
@@ -195,9 +195,11 @@ def test_every_value_takes_effect(kube: Namespace, election: str, tmp_path: Path
     values = copy.deepcopy({"election": election, **ALL_VALUES})
     values["agents"]["enabled"] = election == "raft"
     path.write_text(yaml.safe_dump(values))
-    result = helm("template", "east", str(CHART_DIR), "--values", str(path), "--namespace", "n")
-    assert result.returncode == 0, result.stderr
-    objects = [manifest for manifest in yaml.safe_load_all(result.stdout) if manifest]
+    helm_result = helm(
+        "template", "east", str(CHART_DIR), "--values", str(path), "--namespace", "n"
+    )
+    assert helm_result.returncode == 0, helm_result.stderr
+    objects = [manifest for manifest in yaml.safe_load_all(helm_result.stdout) if manifest]
     assert_accepted(kube, objects)
     for manifest in objects:
         assert manifest["metadata"]["namespace"] == "n"
@@ -210,7 +212,7 @@ def test_every_value_takes_effect(kube: Namespace, election: str, tmp_path: Path
     chart_workload = find_workload(objects)
     pod = Pod(chart_workload, "east-dnslb-0", "n")
     assert chart_workload["spec"]["replicas"] == 5
-    assert pod.container["image"] == f"r.example.org/d@{DIGEST}"
+    assert pod.container["image"] == f"r.example.org/d@{IMAGE_DIGEST}"
     assert pod.container["args"][-3:] == ["-debug", "-drift", "report"]
     assert pod.container["env"][-1] == {"name": "AUTODNS_USERNAME", "value": "u"}
     for key in PASS_THROUGH_KEYS:

@@ -22,7 +22,7 @@ from tests.system.kubernetes.kube_objects import (
 )
 
 RESOURCES = ("services", "ingresses", "gateways")
-API_GROUPS = {
+API_GROUP_BY_RESOURCE = {
     "ingresses": "networking.k8s.io",
     "httproutes": GATEWAY_GROUP,
     "gateways": GATEWAY_GROUP,
@@ -39,8 +39,10 @@ def grant_access(kube: Namespace, values: dict[str, object]) -> None:
     kube.create("ServiceAccount", "dnslb")
     for manifest in (obj for obj in objects if "Role" in obj["kind"]):
         assert all(rule["verbs"] == ["list", "watch"] for rule in manifest.get("rules", ()))
-        scope = "" if manifest["kind"].startswith("Cluster") else f"/namespaces/{kube.name}"
-        path = f"{RBAC_PATH}{scope}/{manifest['kind'].lower()}s?fieldValidation=Strict"
+        namespace_path = (
+            "" if manifest["kind"].startswith("Cluster") else f"/namespaces/{kube.name}"
+        )
+        path = f"{RBAC_PATH}{namespace_path}/{manifest['kind'].lower()}s?fieldValidation=Strict"
         response = kube.admin.post(path, json=manifest)
         assert response.is_success, response.text
 
@@ -79,23 +81,23 @@ def test_source_of_names_gets_only_the_access_that_it_needs(
         required_access |= {("gateways", kube.name), ("gateways", "")}
     for resource_type, namespace in required_access:
         request = {
-            "group": API_GROUPS[resource_type],
+            "group": API_GROUP_BY_RESOURCE[resource_type],
             "resource": resource_type,
             "namespace": namespace,
         }
         kube.wait_allowed({**request, "verb": "watch"})
     with kube.server.client(kube.token()) as client:
-        for resource_type, namespace in product(API_GROUPS, (kube.name, "")):
-            scope = f"/namespaces/{namespace}" if namespace else ""
+        for resource_type, namespace in product(API_GROUP_BY_RESOURCE, (kube.name, "")):
+            namespace_path = f"/namespaces/{namespace}" if namespace else ""
             # Authorization comes first, so a missing CRD gives 404 only to an allowed request.
             status = client.get(
-                f"/apis/{API_GROUPS[resource_type]}/v1{scope}/{resource_type}"
+                f"/apis/{API_GROUP_BY_RESOURCE[resource_type]}/v1{namespace_path}/{resource_type}"
             ).status_code
             assert status in (
                 (200, 404) if (resource_type, namespace) in required_access else (403,)
             ), (
                 resource_type,
-                scope,
+                namespace_path,
             )
 
 
@@ -107,9 +109,9 @@ def test_ingresses_of_one_namespace_need_no_cluster_role() -> None:
 
 @pytest.mark.parametrize("setting", ["ingresses={*/front}", "httproutes={a/b}", "gateways={*}"])
 def test_entry_that_matches_no_source_is_refused(setting: str) -> None:
-    result = helm("template", "dnslb", str(CHART_DIR), "--set", f"discovery.{setting}")
-    assert result.returncode != 0
-    assert f"/discovery/{setting.partition('=')[0]}" in result.stderr
+    helm_result = helm("template", "dnslb", str(CHART_DIR), "--set", f"discovery.{setting}")
+    assert helm_result.returncode != 0
+    assert f"/discovery/{setting.partition('=')[0]}" in helm_result.stderr
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,7 @@ from tests.system.kubernetes.kube_namespace import Namespace
 
 RELEASED_CHARTS_DIR = Path(__file__).with_name("charts")
 """The charts of earlier releases, made by `helm package`."""
-WORKLOAD_KINDS = {"raft": "StatefulSet", "k8s": "Deployment"}
+WORKLOAD_KIND_BY_ELECTION = {"raft": "StatefulSet", "k8s": "Deployment"}
 
 
 @pytest.fixture(autouse=True)
@@ -27,22 +27,29 @@ def _prerequisites(kube: Namespace) -> None:
 
 def deploy(kube: Namespace, *arguments: str, chart: Path = CHART_DIR) -> str:
     """Install or upgrade the release "dnslb", and return what Helm printed."""
-    result = kube.run("helm", "upgrade", "--install", "dnslb", str(chart), *arguments)
-    assert result.returncode == 0, result.stderr
-    assert "PodSecurity" not in result.stderr
-    return result.stdout
+    helm_result = kube.run("helm", "upgrade", "--install", "dnslb", str(chart), *arguments)
+    assert helm_result.returncode == 0, helm_result.stderr
+    assert "PodSecurity" not in helm_result.stderr
+    return helm_result.stdout
 
 
 def deploy_error(kube: Namespace, *arguments: str) -> str:
-    result = kube.run("helm", "upgrade", "--install", "dnslb", str(CHART_DIR), *arguments)
-    assert result.returncode != 0
-    return result.stderr
+    helm_result = kube.run("helm", "upgrade", "--install", "dnslb", str(CHART_DIR), *arguments)
+    assert helm_result.returncode != 0
+    return helm_result.stderr
 
 
 def write_parent_chart(directory: Path, *dependencies: dict[str, str]) -> Path:
     shutil.copytree(CHART_DIR, directory / "charts/dnslb")
-    entries = [{"name": "dnslb", "version": "*", **dependency} for dependency in dependencies]
-    chart = {"apiVersion": "v2", "name": "platform", "version": "1.0.0", "dependencies": entries}
+    chart_dependencies = [
+        {"name": "dnslb", "version": "*", **dependency} for dependency in dependencies
+    ]
+    chart = {
+        "apiVersion": "v2",
+        "name": "platform",
+        "version": "1.0.0",
+        "dependencies": chart_dependencies,
+    }
     (directory / "Chart.yaml").write_text(json.dumps(chart))
     return directory
 
@@ -57,16 +64,16 @@ def create_volume_claim(kube: Namespace, pod: str) -> None:
 @pytest.mark.parametrize(
     ("election", "reuse_flag"), [("raft", "--reset-then-reuse-values"), ("k8s", "--reuse-values")]
 )
-@pytest.mark.parametrize("release", [pytest.param("0.3.0", marks=pytest.mark.long), "0.4.0"])
+@pytest.mark.parametrize("chart_version", [pytest.param("0.3.0", marks=pytest.mark.long), "0.4.0"])
 def test_upgrade_from_the_previous_chart_keeps_the_workload(
-    kube: Namespace, election: str, reuse_flag: str, release: str
+    kube: Namespace, election: str, reuse_flag: str, chart_version: str
 ) -> None:
     """With --reuse-values, the defaults of values that were added since are not set."""
     values = f"election={election},replicas=5,nameOverride=dns,commonLabels.team=a,image.tag=t"
-    deploy(kube, "--set", values, chart=RELEASED_CHARTS_DIR / f"dnslb-{release}.tgz")
-    old_workload = kube.get(WORKLOAD_KINDS[election], "dnslb")
+    deploy(kube, "--set", values, chart=RELEASED_CHARTS_DIR / f"dnslb-{chart_version}.tgz")
+    old_workload = kube.get(WORKLOAD_KIND_BY_ELECTION[election], "dnslb")
     deploy(kube, reuse_flag)
-    new_workload = kube.get(WORKLOAD_KINDS[election], "dnslb")
+    new_workload = kube.get(WORKLOAD_KIND_BY_ELECTION[election], "dnslb")
     assert (new_workload["metadata"]["uid"], new_workload["spec"]) == (
         old_workload["metadata"]["uid"],
         old_workload["spec"],
@@ -90,11 +97,11 @@ def test_upgrade_keeps_a_variable_that_the_previous_chart_rendered_twice(kube: N
 
 def test_chart_version_with_build_metadata_installs(kube: Namespace, tmp_path: Path) -> None:
     """Flux appends the revision. This one is so long that the label is cut after a dot."""
-    chart = shutil.copytree(CHART_DIR, tmp_path / "chart")
+    chart_dir = shutil.copytree(CHART_DIR, tmp_path / "chart")
     version = f"1.2.3+{'a' * 50}.b"
-    text = (chart / "Chart.yaml").read_text()
-    (chart / "Chart.yaml").write_text(re.sub(r"(?m)^version: .*", f"version: {version}", text))
-    deploy(kube, chart=chart)
+    text = (chart_dir / "Chart.yaml").read_text()
+    (chart_dir / "Chart.yaml").write_text(re.sub(r"(?m)^version: .*", f"version: {version}", text))
+    deploy(kube, chart=chart_dir)
     labels = kube.get("StatefulSet", "dnslb")["metadata"]["labels"]
     assert labels["helm.sh/chart"] == f"dnslb-1.2.3_{'a' * 50}"
 
@@ -116,10 +123,10 @@ def test_extra_env_replaces_the_charts_variables(kube: Namespace) -> None:
 
 
 def test_dependency_enabled_by_an_upgrade_bootstraps(kube: Namespace, tmp_path: Path) -> None:
-    parent = write_parent_chart(tmp_path, {"condition": "dnslb.enabled"})
-    deploy(kube, "--set", "dnslb.enabled=false,global.region=eu", chart=parent)
+    parent_chart_dir = write_parent_chart(tmp_path, {"condition": "dnslb.enabled"})
+    deploy(kube, "--set", "dnslb.enabled=false,global.region=eu", chart=parent_chart_dir)
     assert kube.get("StatefulSet", "dnslb") is None
-    deploy(kube, "--set", "dnslb.enabled=true,global.region=eu", chart=parent)
+    deploy(kube, "--set", "dnslb.enabled=true,global.region=eu", chart=parent_chart_dir)
     assert kube.get("StatefulSet", "dnslb")["spec"]["replicas"] == 3
     assert kube.get("ConfigMap", "dnslb-founder")["data"]["pod"] == "dnslb-0"
 
@@ -127,11 +134,14 @@ def test_dependency_enabled_by_an_upgrade_bootstraps(kube: Namespace, tmp_path: 
 def test_aliases_with_components_select_only_their_own_pods(
     kube: Namespace, tmp_path: Path
 ) -> None:
-    parent = write_parent_chart(tmp_path, {"alias": "internalZones"}, {"alias": "public"})
-    deploy(kube, "--set", "internalZones.component=a,public.component=b", chart=parent)
+    parent_chart_dir = write_parent_chart(tmp_path, {"alias": "internalZones"}, {"alias": "public"})
+    deploy(kube, "--set", "internalZones.component=a,public.component=b", chart=parent_chart_dir)
     names = ("dnslb-internalzones", "dnslb-public")
     pod_labels = {
-        n: kube.get("StatefulSet", n)["spec"]["template"]["metadata"]["labels"] for n in names
+        workload_name: kube.get("StatefulSet", workload_name)["spec"]["template"]["metadata"][
+            "labels"
+        ]
+        for workload_name in names
     }
     for name in names:
         for selector in (

@@ -135,8 +135,12 @@ def test_role_grants_only_the_required_permissions() -> None:
     }
     resources = (("coordination.k8s.io", "leases"), ("", "configmaps"))
     verbs = ("get", "list", "watch", "update")
-    required_access = {(*kind, "dnslb", verb) for kind in resources for verb in verbs}
-    assert granted_access == required_access | {(*kind, "*", "create") for kind in resources}
+    required_access = {
+        (*group_resource, "dnslb", verb) for group_resource in resources for verb in verbs
+    }
+    assert granted_access == required_access | {
+        (*group_resource, "*", "create") for group_resource in resources
+    }
     raft_objects = render_kustomize("raft")
     assert not [manifest for manifest in raft_objects if manifest["kind"].startswith("Role")]
     assert Pod(find_workload(raft_objects), "dnslb-0").spec["automountServiceAccountToken"] is False
@@ -201,13 +205,15 @@ def test_pod_bootstraps_only_when_the_founder_configmap_allows_it(
 @pytest.mark.parametrize("mode", [*MODES, "autodns"])
 def test_example_configurations_load_in_their_pods(mode: str, tmp_path: Path) -> None:
     """They use their pods' variables, with files at the paths that those name."""
-    example = MANIFESTS_DIR / (f"{mode}.toml" if mode == "autodns" else f"{mode}/dnslb.toml")
+    example_path = MANIFESTS_DIR / (f"{mode}.toml" if mode == "autodns" else f"{mode}/dnslb.toml")
     key_statement = 'key "k." { algorithm hmac-sha256; secret "c2VjcmV0"; };'
     for name in ("provider/autodns-password", "tls/ca.crt", "tls/dnslb-0.crt", "tls/dnslb-0.key"):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text("secret")
     (tmp_path / "provider/tsig.key").write_text(key_statement)
-    (tmp_path / "dnslb.toml").write_text(example.read_text().replace("/etc/dnslb", str(tmp_path)))
+    (tmp_path / "dnslb.toml").write_text(
+        example_path.read_text().replace("/etc/dnslb", str(tmp_path))
+    )
     pod = Pod(find_workload(render_kustomize("raft" if mode == "autodns" else mode)), "dnslb-0")
     environ = {n: v.replace("/etc/dnslb", str(tmp_path)) for n, v in pod.environ({}).items()}
     config = load_config([], environ)

@@ -29,9 +29,9 @@ DASHBOARD_FILE = ROOT / "docs/deploy/grafana/dnslb.json"
 REFERENCE_PAGE = ROOT / "docs/reference/metrics.md"
 # What Prometheus and the exposition format add by themselves.
 TARGET_LABELS = frozenset({"job", "instance"})
-SUFFIX_LABELS = {"_bucket": {"le"}, "_sum": set[str](), "_count": set[str]()}
+LABELS_BY_SUFFIX = {"_bucket": {"le"}, "_sum": set[str](), "_count": set[str]()}
 _INCIDENT_LABELS = {"incident", "scope", "severity", "kind", "title", "subject", "cause"}
-EXTERNAL_METRICS = {
+LABELS_BY_EXTERNAL_METRIC = {
     "up": set[str](),
     "ALERTS": {"alertname"},
     "instance:dnslb_incident:reported": _INCIDENT_LABELS,
@@ -82,7 +82,7 @@ def queries() -> Iterator[Query]:
             yield variable["name"], f"max by ({label}) ({inner_expr})"
 
 
-def documented_metrics() -> dict[str, set[str]]:
+def documented_labels_by_metric() -> dict[str, set[str]]:
     """Return each metric's labels from the reference, whose table matches the program's."""
     labels_by_metric: dict[str, set[str]] = {}
     for line in REFERENCE_PAGE.read_text().splitlines():
@@ -91,7 +91,7 @@ def documented_metrics() -> dict[str, set[str]]:
             labels = {label.strip(" `") for label in cells[2].split(",")} - {""}
             name = cells[0].strip("`")
             if cells[1] == "histogram":
-                for suffix, extra_labels in SUFFIX_LABELS.items():
+                for suffix, extra_labels in LABELS_BY_SUFFIX.items():
                     labels_by_metric[name + suffix] = labels | extra_labels
             else:
                 labels_by_metric[name] = labels
@@ -113,7 +113,7 @@ def referenced_names(expr: str) -> tuple[dict[str, set[str]], set[str]]:
         if name in _PROMQL_KEYWORDS or re.search(rf"\b{name}\s*\(", stripped_expr):
             continue
         matchers = _STRING_PATTERN.sub("", selector.strip("{}"))
-        labels = {part.strip(" =~!") for part in matchers.split(",")} - {""}
+        labels = {matcher.strip(" =~!") for matcher in matchers.split(",")} - {""}
         labels_by_metric.setdefault(name, set()).update(labels)
     return labels_by_metric, grouping_labels - created_labels - {""}
 
@@ -121,7 +121,7 @@ def referenced_names(expr: str) -> tuple[dict[str, set[str]], set[str]]:
 def undefined_names(expr: str) -> set[str]:
     """Return the metrics and labels in an expression that do not exist."""
     known_labels_by_metric, (used_labels_by_metric, grouping_labels) = (
-        documented_metrics() | EXTERNAL_METRICS,
+        documented_labels_by_metric() | LABELS_BY_EXTERNAL_METRIC,
         referenced_names(expr),
     )
     unknown_names = used_labels_by_metric.keys() - known_labels_by_metric.keys()
@@ -135,7 +135,9 @@ def undefined_names(expr: str) -> set[str]:
 
 def test_only_metrics_and_labels_that_exist_are_used() -> None:
     assert {
-        (source, expr): names for source, expr in queries() if (names := undefined_names(expr))
+        (query_name, expr): unknown_names
+        for query_name, expr in queries()
+        if (unknown_names := undefined_names(expr))
     } == {}
 
 
@@ -166,7 +168,7 @@ def test_running_daemon_exports_the_documented_metrics(tmp_path: Path) -> None:
     exported_names = {line.split()[2] for line in text.splitlines() if line.startswith("# TYPE ")}
     queried_names = {
         name for _, expr in queries() for name in referenced_names(expr)[0]
-    } - EXTERNAL_METRICS.keys()
+    } - LABELS_BY_EXTERNAL_METRIC.keys()
     base_names = {re.sub("_(bucket|sum|count)$", "", name) for name in queried_names}
     assert base_names - exported_names <= CONDITIONAL_METRICS
     assert len(base_names) > 40

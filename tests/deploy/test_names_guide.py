@@ -31,7 +31,7 @@ def _code_blocks(language: str) -> list[str]:
 TWO_CLUSTERS_TOML, FILE_SOURCE_TOML, DELETE_AFTER_TOML = _code_blocks("toml")
 INGRESS_YAML, RULES_YAML, HELM_VALUES = _code_blocks("yaml")
 (NAMES_JSON,) = _code_blocks("json")
-SHOP = "shop.apps.example.org"
+SHOP_NAME = "shop.apps.example.org"
 
 
 @pytest.fixture
@@ -41,16 +41,18 @@ def instance(tmp_path: Path) -> Iterator[DaemonHarness]:
     harness.close()
 
 
-def _configure(harness: DaemonHarness, table: str) -> None:
+def _configure(harness: DaemonHarness, table_toml: str) -> None:
     base_config = harness.config.read_text().partition("[lb.")[0]
-    harness.config.write_text(base_config + table.replace("/etc/dnslb", str(harness.directory)))
+    harness.config.write_text(
+        base_config + table_toml.replace("/etc/dnslb", str(harness.directory))
+    )
 
 
 def test_tables_are_valid(instance: DaemonHarness) -> None:
     (instance.directory / "names.json").write_text(NAMES_JSON)
     _configure(instance, TWO_CLUSTERS_TOML + FILE_SOURCE_TOML + DELETE_AFTER_TOML)
-    result = daemons.run("check", "--offline", "--config", str(instance.config))
-    assert result.returncode == 0, result
+    check_result = daemons.run("check", "--offline", "--config", str(instance.config))
+    assert check_result.returncode == 0, check_result
 
 
 def test_targets_file_declares_its_name(instance: DaemonHarness) -> None:
@@ -88,7 +90,7 @@ def test_name_from_two_clusters_fails_over(instance: DaemonHarness) -> None:
         return {record.to_text() for record in rdataset or ()}
 
     with ExitStack() as stack:
-        table = f"{TWO_CLUSTERS_TOML}up-after = 0\n"
+        table_toml = f"{TWO_CLUSTERS_TOML}up-after = 0\n"
         servers_by_site = {}
         for site in ("fra", "ams"):
             (instance.directory / site).mkdir()
@@ -102,18 +104,20 @@ def test_name_from_two_clusters_fails_over(instance: DaemonHarness) -> None:
             kube = Namespace(server, admin_client, server.directory)
             script = GRANT_ACCESS_SCRIPT.replace("fra.yaml", f"{site}.yaml")
             script += "kubectl create namespace shop\nkubectl apply -f -\n"
-            result = kube.run("bash", "-ec", script, stdin=INGRESS_YAML, cwd=instance.directory)
-            assert result.returncode == 0, result.stderr
+            script_result = kube.run(
+                "bash", "-ec", script, stdin=INGRESS_YAML, cwd=instance.directory
+            )
+            assert script_result.returncode == 0, script_result.stderr
             kube.name = "shop"
             set_addresses(kube, "ingresses", "web", address)
             instance.endpoints.append(ingress_endpoint := Endpoint(NetNamespace(address)))
-            table = table.replace("https:443", f"http:{ingress_endpoint.port}", 1)
-        _configure(instance, table)
-        result = daemons.run("check", "--config", str(instance.config))
-        assert result.returncode == 0, result
+            table_toml = table_toml.replace("https:443", f"http:{ingress_endpoint.port}", 1)
+        _configure(instance, table_toml)
+        script_result = daemons.run("check", "--config", str(instance.config))
+        assert script_result.returncode == 0, script_result
         instance.start()
         instance.wait(lambda: published_ips() == {"127.0.0.1"})
-        instance.wait(lambda: instance.ctl("why", SHOP).stdout.count("Ingress shop/web") == 2)
+        instance.wait(lambda: instance.ctl("why", SHOP_NAME).stdout.count("Ingress shop/web") == 2)
 
         assert instance.ctl("drain", "site:fra", "--reason", "test").returncode == 0
         instance.wait(lambda: published_ips() == {"127.0.0.2"})

@@ -62,13 +62,15 @@ class GuideDeployment:
     def _scp(self, argv: list[str], directory: Path, stdin: str) -> ProgramResult:
         *sources, destination = argv
         host, _, path = destination.rpartition(":")
-        target = (
+        destination_path = (
             self.hosts_by_name[HOST_ALIASES.get(host, host)].root_dir / path[1:]
             if host
             else directory / path
         )
         for source in sources:
-            shutil.copy(self._paths_by_remote_file.get(source, directory / source), target)
+            shutil.copy(
+                self._paths_by_remote_file.get(source, directory / source), destination_path
+            )
         return ProgramResult()
 
     def run(self, name: str, script: str) -> None:

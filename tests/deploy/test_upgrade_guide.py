@@ -22,7 +22,7 @@ __all__ = ["named"]
 
 GUIDE = ROOT / "docs/operations/upgrading.md"
 UPGRADE_NOTES = "docs/operations/upgrade-notes.md"
-A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 INSTALL_GUIDE = "docs/deploy/systemd/by-hand.md"
 
 
@@ -55,7 +55,7 @@ def test_backup_restore_upgrade_and_rollback_commands_work(
     host.run(install_script.replace(f"dnslb-{__version__}", "dnslb-0.4.0"))
     copy_script, start_script = section_commands(INSTALL_GUIDE, "A single instance")
     host.run(copy_script)
-    endpoint_list = ", ".join(f'"none://{address}:80"' for address in (A, B, C))
+    endpoint_list = ", ".join(f'"none://{address}:80"' for address in (IP_A, IP_B, IP_C))
     for old_text, new_text in {
         '"10.0.0.53"': f'"127.0.0.1:{dns_setup.named.port}"',
         '["10.0.0.81", "10.0.0.82"]': f"[{endpoint_list}]",
@@ -63,35 +63,35 @@ def test_backup_restore_upgrade_and_rollback_commands_work(
         assert old_text in start_script
         start_script = start_script.replace(old_text, new_text)
     host.run(start_script)
-    wait_published(A, B, C)
-    run_ctl(f"drain {A} --reason disk")
-    wait_published(B, C)
+    wait_published(IP_A, IP_B, IP_C)
+    run_ctl(f"drain {IP_A} --reason disk")
+    wait_published(IP_B, IP_C)
     host.run(backup_script)
-    run_ctl(f"drain {B} --reason kernel")
-    wait_published(C)
+    run_ctl(f"drain {IP_B} --reason kernel")
+    wait_published(IP_C)
 
     output = host.run(restore_script)
-    assert re.search(rf"{A}.*disk", output)
-    assert B not in output
-    wait_published(B, C)
+    assert re.search(rf"{IP_A}.*disk", output)
+    assert IP_B not in output
+    wait_published(IP_B, IP_C)
     host.run(fence_script)
-    run_ctl(f"clear {A}")
-    wait_published(A, B, C)
+    run_ctl(f"clear {IP_A}")
+    wait_published(IP_A, IP_B, IP_C)
 
     (copy_command,) = re.findall(r"`(cp -a [^`]+)`,", (ROOT / UPGRADE_NOTES).read_text())
     host.run(f"systemctl stop dnslb; {copy_command.replace('0.1.0', '0.4.0')}")
     host.run(upgrade_script)
     host.run(switch_script)
     assert host.run("readlink /opt/dnslb") == f"dnslb-{__version__}\n"
-    run_ctl(f"drain {C} --reason kernel")
-    wait_published(A, B)
+    run_ctl(f"drain {IP_C} --reason kernel")
+    wait_published(IP_A, IP_B)
     host.run(rollback_script)
     assert host.run("readlink /opt/dnslb") == "dnslb-0.4.0\n"
-    run_ctl(f"drain {B} --reason kernel")
-    wait_published(A)
+    run_ctl(f"drain {IP_B} --reason kernel")
+    wait_published(IP_A)
     # That part of the page is about 0.1.0, which was not installed here.
     (restore_copy_script,) = section_commands(UPGRADE_NOTES, "Roll back to 0.1.0")
     output = host.run(restore_copy_script.replace("0.1.0", "0.4.0"))
-    assert B in output
-    assert C in output
-    wait_published(A, B, C)
+    assert IP_B in output
+    assert IP_C in output
+    wait_published(IP_A, IP_B, IP_C)

@@ -47,13 +47,13 @@ class Unit:
         for others.
         """
         values_by_specifier = {"d": self.credentials_dir, "S": "/var/lib", "t": "/run", "%": "%"}
-        return _SPECIFIER_PATTERN.sub(lambda found: values_by_specifier[found[1]], value)
+        return _SPECIFIER_PATTERN.sub(lambda match: values_by_specifier[match[1]], value)
 
     @property
     def credential_files(self) -> dict[str, str]:
         """Credentials: name → the file of the host."""
         pairs = (value.partition(":") for value in self.service_values("LoadCredential"))
-        return {name: source for name, _, source in pairs}
+        return {name: source_path for name, _, source_path in pairs}
 
     @property
     def environ(self) -> dict[str, str]:

@@ -119,7 +119,7 @@ class Pki:
 
     def issue(self, request: CertificateRequest, *, trusted_ca: Path | None = None) -> TlsFiles:
         files = CertificateAuthority(self.directory, self._issued_wall).issue_to_files(request)
-        return TlsFiles(trusted_ca or self.directory / "ca.crt", files.cert, files.key)
+        return TlsFiles(trusted_ca or self.directory / "ca.crt", files.cert_path, files.key)
 
     def issue_member_certificate(self, name: str, *hosts: str) -> TlsFiles:
         return self.issue(CertificateRequest(name, "member", hosts or ("127.0.0.1",)))

@@ -57,8 +57,8 @@ class DaemonSample:
     availability: Sequence[messages.Availability] | None = None
 
 
-def with_site(site: str, view: EndpointView) -> EndpointView:
-    return view._replace(endpoint=replace(view.endpoint, site=site))
+def with_site(site: str, endpoint_view: EndpointView) -> EndpointView:
+    return endpoint_view._replace(endpoint=replace(endpoint_view.endpoint, site=site))
 
 
 # ------------------------------------------------------------------------------- something is wrong
@@ -201,7 +201,7 @@ SITES_STATUS = make_status(
             is_in_flight=True,
             lagging=(_SERVER_LAG, _UNREACHABLE_SERVER_LAG),
             unqueried_servers=("ns4 has no address", "ns5 answers REFUSED"),
-            not_serving=("ns5 answers REFUSED",),
+            lame_servers=("ns5 answers REFUSED",),
             served_ips={RRsetKey("www.example.org", "A"): ("192.0.2.1", "192.0.2.2")},
         ),
         "example.net": replace(

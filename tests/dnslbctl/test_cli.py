@@ -50,7 +50,7 @@ def test_every_command_has_a_handler_and_a_help_entry() -> None:
     assert all(len(line) <= 80 for line in help_text.main_help().splitlines())
 
 
-@pytest.mark.parametrize("spec", cli.COMMANDS, ids=lambda verb: verb.name)
+@pytest.mark.parametrize("spec", cli.COMMANDS, ids=lambda spec: spec.name)
 def test_every_command_has_help(spec: cli.CommandSpec) -> None:
     if spec.name not in cli.DELEGATED_COMMANDS:
         invocation = parse([spec.name, "--help"])
@@ -62,7 +62,7 @@ def test_every_command_has_help(spec: cli.CommandSpec) -> None:
     assert all(option.name in text for option in spec.options)
 
 
-@pytest.mark.parametrize("spec", cli.COMMANDS, ids=lambda verb: verb.name)
+@pytest.mark.parametrize("spec", cli.COMMANDS, ids=lambda spec: spec.name)
 def test_help_examples_are_valid_invocations(spec: cli.CommandSpec) -> None:
     _, _, examples = help_text.help_for(spec).partition("examples:\n")
     for line in examples.splitlines():
@@ -149,14 +149,14 @@ def test_parser_raises_only_usage_errors(words: list[str]) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "seconds"),
+    ("text", "expected_s"),
     [
         *[("90", 90), ("1.5", 1.5), ("90s", 90), ("30m", 1800), ("2h", 7200), ("7d", 604_800)],
         *[("1h30m", 5400), ("1d2h3m4s", 93784), ("1.5h", 5400)],
     ],
 )
-def test_valid_durations_are_parsed(text: str, seconds: float) -> None:
-    assert duration_s(text) == seconds
+def test_valid_durations_are_parsed(text: str, expected_s: float) -> None:
+    assert duration_s(text) == expected_s
 
 
 @pytest.mark.parametrize(

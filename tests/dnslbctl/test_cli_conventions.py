@@ -64,7 +64,7 @@ def test_mistyped_flag_gives_one_error(
     assert error.endswith(f"did you mean {suggestion}?")
 
 
-@pytest.mark.parametrize("spec", cli.COMMANDS, ids=lambda verb: verb.name)
+@pytest.mark.parametrize("spec", cli.COMMANDS, ids=lambda spec: spec.name)
 def test_help_has_description_options_and_example(spec: cli.CommandSpec) -> None:
     _usage, description, *_, examples = help_text.help_for(spec).split("\n\n")
     assert len(description) > len(spec.text) + 20

@@ -201,4 +201,4 @@ def test_hostile_names_are_not_offered() -> None:
     headers = {"dnslb-version": "1", "dnslb-time": ""}
     names = ("a b", "$(reboot)", "`x`", "tcp://ok:1", "a;b")
     reply = Reply(headers, [{"endpoint": name, "state": "up", "lb": "x"} for name in names])
-    assert [*candidates_of_kind("endpoints", lambda target: reply)] == ["tcp://ok:1"]
+    assert [*candidates_of_kind("endpoints", lambda path: reply)] == ["tcp://ok:1"]

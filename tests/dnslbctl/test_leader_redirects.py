@@ -70,8 +70,8 @@ def test_no_leader_within_the_timeout_exits_with_4(
     clock = SleepDrivenClock()
     monkeypatch.setattr(client, "time", clock)
     monkeypatch.setattr(client, "PROBE_S", WAIT_TIMEOUT_S)
-    a, b, c = three_members
-    a.fake_ops.members, b.fake_ops.members = follower_view(None), follower_view(c.address)
+    member_a, b, c = three_members
+    member_a.fake_ops.members, b.fake_ops.members = follower_view(None), follower_view(c.address)
     c.fake_ops.members = follower_view(b.address)
     exit_code, stderr = cli.ctl_error(
         "--timeout", "60", "--leader", multi_address(three_members), "sync"
@@ -79,7 +79,7 @@ def test_no_leader_within_the_timeout_exits_with_4(
     assert exit_code == 4
     assert stderr.splitlines() == [
         "dnslbctl: no leader found within 60 s:",
-        f"  {a.address}: does not know which member is the leader (its role: follower)",
+        f"  {member_a.address}: does not know which member is the leader (its role: follower)",
         f"  {b.address}: reports {c.address} as the leader, but that member did not confirm it",
         f"  {c.address}: reports {b.address} as the leader, but that member did not confirm it",
     ]

@@ -93,9 +93,9 @@ def test_top_renders_only_the_first_rows_and_keeps_the_page_length() -> None:
 
 
 def test_why_for_an_address_lists_its_endpoints_in_json(capsys: pytest.CaptureFixture[str]) -> None:
-    for address, count in (("192.0.2.1", 2), ("192.0.2.3", 1)):
+    for address, expected_count in (("192.0.2.1", 2), ("192.0.2.3", 1)):
         assert main(["--json", "why", address]) == 0
-        assert len(json.loads(capsys.readouterr().out)) == count
+        assert len(json.loads(capsys.readouterr().out)) == expected_count
 
 
 @pytest.mark.parametrize(

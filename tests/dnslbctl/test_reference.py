@@ -20,7 +20,7 @@ COMMANDS_PAGE = (REFERENCE_DIR / "dnslbctl.md").read_text()
 API_PAGE = (REFERENCE_DIR / "control-api.md").read_text()
 
 
-@pytest.mark.parametrize("spec", cli.COMMANDS, ids=lambda verb: verb.name)
+@pytest.mark.parametrize("spec", cli.COMMANDS, ids=lambda spec: spec.name)
 def test_every_command_is_documented_with_its_options(spec: cli.CommandSpec) -> None:
     (row,) = [
         line

@@ -105,9 +105,11 @@ class GoHealthd:
             return Response.text(400, "method")
         if not 1 <= len(request.body) <= 1_000_000:
             return Response.text(400, "length")
-        problem = self._find_protocol_violation(request.body, self._monitors_by_agent.get(name, []))
-        if problem:
-            return Response.text(400, problem)
+        violation = self._find_protocol_violation(
+            request.body, self._monitors_by_agent.get(name, [])
+        )
+        if violation:
+            return Response.text(400, violation)
         self.posts_by_agent.setdefault(name, []).append(json.loads(request.body))
         return Response()
 

@@ -46,7 +46,9 @@ class MemoryHostedApi:
 
     def values(self, zone: str, name: str, rtype: str) -> list[str]:
         return sorted(
-            r.value for r in self.records_by_zone[zone] if (r.name, r.rtype) == (name, rtype)
+            record.value
+            for record in self.records_by_zone[zone]
+            if (record.name, record.rtype) == (name, rtype)
         )
 
     async def _list_zones(self) -> Collection[str]:

@@ -47,14 +47,15 @@ class NameLeader:
                 self.store(discoveries)
 
     def store(self, discoveries):
-        merged_entries = {**self.discovery.targets, **discoveries}
+        targets_by_source = {**self.discovery.targets, **discoveries}
         self.discovery.set_stored_targets(
-            {key: rows for key, rows in merged_entries.items() if rows}
+            {source: targets for source, targets in targets_by_source.items() if targets}
         )
 
     def declarations(self, label):
         rows_by_label = {
-            k.partition(".")[0]: rows for k, rows in stored_names(self.discovery.targets)
+            name.partition(".")[0]: targets
+            for name, targets in stored_names(self.discovery.targets)
         }
         return decode_declarations(rows_by_label.get(label, ()))
 
@@ -62,8 +63,8 @@ class NameLeader:
     def addresses_by_label(self):
         """The stored addresses, by the first label of each name."""
         return {
-            name.partition(".")[0]: sorted(target.host for target in rows if target.host)
-            for name, rows in stored_names(self.discovery.targets)
+            name.partition(".")[0]: sorted(target.host for target in targets if target.host)
+            for name, targets in stored_names(self.discovery.targets)
         }
 
     def alert_texts(self, kind=""):

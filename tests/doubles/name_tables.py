@@ -26,7 +26,7 @@ def name_table(*source_urls, domain=DOMAIN, check="http:80/", policy=None, **lim
         url if url == FILE else f"{url}&check={check}"
         for url in source_urls or (FRA_SOURCE, AMS_SOURCE, FILE)
     ]
-    sources = read_sources(urls, {}, {}, declares=True)
+    sources = read_sources(urls, {}, {}, for_names=True)
     template = LoadBalancer(f"*.{domain}", (), policy or Policy(returns_at_once=True), sources)
     return NameTable(domain, (template,), **limits)
 

@@ -130,7 +130,7 @@ def make_agent_view(name: str, monitors: MonitorList, votes: bytes, **fields: ob
 
 
 VERIFIED_ZONE = ZoneView(
-    "example.org", NOW_WALL - 30, NOW_WALL - 90, False, 0, None, None, is_answered=True
+    "example.org", NOW_WALL - 30, NOW_WALL - 90, False, 0, None, None, is_confirmed=True
 )
 
 

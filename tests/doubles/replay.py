@@ -91,42 +91,42 @@ def write_report(report: Report, *, since_mono: float) -> str:
         votes_by_url[url] = (
             vote_name if votes_by_url.get(url, vote_name) == vote_name else VOTE_STATES[UNKNOWN]
         )
-    entry: dict[str, object] = {
+    report_fields: dict[str, object] = {
         "at": round(report.arrived_mono - since_mono, 6),
         "agent": report.agent,
         "votes": votes_by_url,
     }
     if report.reasons:
-        entry["messages"] = {
+        report_fields["messages"] = {
             urls[index]: encode_reason(reason) for index, reason in report.reasons.items()
         }
     if not report.complete:
-        entry["complete"] = False
-    return json.dumps(entry, ensure_ascii=False)
+        report_fields["complete"] = False
+    return json.dumps(report_fields, ensure_ascii=False)
 
 
 def _read_line(line: str) -> RecordedReport:
     try:
-        entry = json.loads(line)
+        report_fields = json.loads(line)
     except (ValueError, RecursionError) as error:
         raise InvalidValue("not JSON: expected one object a line") from error
-    if not isinstance(entry, dict):
+    if not isinstance(report_fields, dict):
         raise InvalidValue(f"expected an object with the keys {', '.join(_REPORT_KEYS[:3])}")
-    if unknown_keys := sorted(entry.keys() - set(_REPORT_KEYS)):
+    if unknown_keys := sorted(report_fields.keys() - set(_REPORT_KEYS)):
         raise InvalidValue(
             f"unknown key {unknown_keys[0][:40]!r}: expected {', '.join(_REPORT_KEYS)}"
         )
-    is_complete = entry.get("complete", True)
+    is_complete = report_fields.get("complete", True)
     if not isinstance(is_complete, bool):
         raise InvalidValue('"complete" is neither true nor false')
-    votes_by_url = _by_monitor(entry.get("votes"), "votes")
+    votes_by_url = _by_monitor(report_fields.get("votes"), "votes")
     for url, vote in votes_by_url.items():
         if vote not in VOTE_STATES:
             raise InvalidValue(f"the vote for {url} is none of {', '.join(VOTE_STATES)}")
-    messages_by_url = _by_monitor(entry.get("messages", {}), "messages")
+    messages_by_url = _by_monitor(report_fields.get("messages", {}), "messages")
     return RecordedReport(
-        at_s=_read_time(entry.get("at")),
-        agent=_read_agent(entry.get("agent")),
+        at_s=_read_time(report_fields.get("at")),
+        agent=_read_agent(report_fields.get("agent")),
         votes={url: VOTE_STATES.index(vote) for url, vote in votes_by_url.items()},
         messages={url: bounded_message(text) for url, text in messages_by_url.items()},
         complete=is_complete,

@@ -25,7 +25,7 @@ from urllib.parse import quote, urlencode
 from xml.etree import ElementTree
 from xml.sax.saxutils import escape
 
-from tests.doubles.hosted.api import SECRET, ZONE, Call, CallRejected, HostedApi, Reply, RRsets
+from tests.doubles.hosted.api import API_TOKEN, ZONE, Call, CallRejected, HostedApi, Reply, RRsets
 
 KEY_ID = "AKIDEXAMPLE"
 XMLNS = "https://route53.amazonaws.com/doc/2013-04-01/"
@@ -78,7 +78,7 @@ class MotoRoute53(HostedApi):
     """One AWS account. `put` and `rrsets` concern the first hosted zone named `ZONE`."""
 
     credentials_by_key_id: dict[str, tuple[str, str]] = field(
-        default_factory=lambda: {KEY_ID: (SECRET, "")}
+        default_factory=lambda: {KEY_ID: (API_TOKEN, "")}
     )
     """The secret key and the session token of each valid access key."""
     denied_actions: set[str] = field(default_factory=set)
@@ -221,7 +221,9 @@ class MotoRoute53(HostedApi):
     def _check_batch(self, zone: Any, changes: Sequence[_Change]) -> None:
         """Reject the batch unless each change is valid after those before it."""
         values = [
-            v for change in changes for v in change.values * (2 if change.action == "UPSERT" else 1)
+            value
+            for change in changes
+            for value in change.values * (2 if change.action == "UPSERT" else 1)
         ]
         if len(values) > 1000 or sum(map(len, values)) > 32_000:
             raise _invalid_batch_error(
@@ -310,7 +312,7 @@ def main() -> None:
     _moto_client()
     with api.serving(options.port, options.delay), suppress(KeyboardInterrupt):
         print(f'route53-url = "{api.url}"  # {ZONE} has the id {zone_id}')
-        print(f"export AWS_ACCESS_KEY_ID={KEY_ID} AWS_SECRET_ACCESS_KEY={SECRET}", end=" ")
+        print(f"export AWS_ACCESS_KEY_ID={KEY_ID} AWS_SECRET_ACCESS_KEY={API_TOKEN}", end=" ")
         print("AWS_EC2_METADATA_DISABLED=true", flush=True)
         deadline, printed_count = time.monotonic() + options.seconds, 0
         while time.monotonic() < deadline:

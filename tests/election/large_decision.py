@@ -22,17 +22,17 @@ def mass_withdrawal(name_count: int, elapsed_s: float = 0.0) -> RecordDecisions:
     in all.
     """
     rng = random.Random(name_count)
-    lbs = [f"www.{rng.getrandbits(40):010x}.example" for _ in range(name_count)]
-    withdrawn_members: list[LbAddress] = [(lb, SHARED_ADDRESS) for lb in lbs]
+    lb_names = [f"www.{rng.getrandbits(40):010x}.example" for _ in range(name_count)]
+    lb_addresses: list[LbAddress] = [(lb, SHARED_ADDRESS) for lb in lb_names]
     return RecordDecisions(
         {
             RRsetKey(lb, "A"): OwnedRRset(lb[4:], 60, (SHARED_ADDRESS, "192.0.2.2"), ("192.0.2.2",))
-            for lb in lbs
+            for lb in lb_names
         },
         GuardMemory(
-            window=WithdrawalWindow(elapsed_s, dict.fromkeys(lbs, 2), frozenset(withdrawn_members)),
-            flaps={member: Flaps(3, None, 1.25 + elapsed_s) for member in withdrawn_members},
-            lost=dict.fromkeys(withdrawn_members, elapsed_s),
+            window=WithdrawalWindow(elapsed_s, dict.fromkeys(lb_names, 2), frozenset(lb_addresses)),
+            flaps={member: Flaps(3, None, 1.25 + elapsed_s) for member in lb_addresses},
+            lost=dict.fromkeys(lb_addresses, elapsed_s),
         ),
         {"": "place"},
     )

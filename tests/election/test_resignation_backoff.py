@@ -12,16 +12,16 @@ from dnslb.model.current_time import Now
 
 
 def test_resignation_back_off_doubles_up_to_a_limit_and_resets_when_stable() -> None:
-    backoff, now_mono, pauses = ResignationBackoff(), 5.0, []
+    backoff, now_mono, pauses_s = ResignationBackoff(), 5.0, []
     for _ in range(2000):
         pause_s, message = backoff.record_resignation("another writer holds the fence", now_mono)
         assert message.endswith(
             f"not update DNS for {pause_s:.0f} s: another writer holds the fence"
         )
-        pauses.append(pause_s)
+        pauses_s.append(pause_s)
         now_mono += pause_s
-    assert pauses[:6] == [PAUSE_S_MIN, 20, 40, 80, 160, PAUSE_S_MAX]
-    assert set(pauses[6:]) == {PAUSE_S_MAX}
+    assert pauses_s[:6] == [PAUSE_S_MIN, 20, 40, 80, 160, PAUSE_S_MAX]
+    assert set(pauses_s[6:]) == {PAUSE_S_MAX}
     assert backoff.record_resignation("", now_mono + 2 * PAUSE_S_MAX)[0] == PAUSE_S_MIN
 
 

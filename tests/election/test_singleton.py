@@ -31,16 +31,16 @@ class PublishedLeases(list[Lease | None]):
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="cannot change a file's owner: run as root")
 async def test_a_start_as_root_leaves_no_file_that_the_service_cannot_open(tmp_path: Path) -> None:
-    home = tmp_path / "dnslb"
-    home.mkdir()
+    home_dir = tmp_path / "dnslb"
+    home_dir.mkdir()
     try:
-        os.chown(home, 65534, 65534)
+        os.chown(home_dir, 65534, 65534)
     except OSError:
         pytest.skip("cannot chown to UID 65534: run as root outside a user namespace")
-    with StateDirectory(home / "members" / "one") as state_directory:
+    with StateDirectory(home_dir / "members" / "one") as state_directory:
         SlotFile(state_directory.path / "state").write(b"value")
         SqliteStore(state_directory.path).close()
-    uid_by_path = {path.relative_to(home): path.stat().st_uid for path in home.rglob("*")}
+    uid_by_path = {path.relative_to(home_dir): path.stat().st_uid for path in home_dir.rglob("*")}
     assert len(uid_by_path) >= 4
     assert {*uid_by_path.values()} == {65534}, uid_by_path
 

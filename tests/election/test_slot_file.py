@@ -81,7 +81,7 @@ def test_a_write_that_is_cut_at_any_byte_leaves_the_old_value_or_the_new(
     old_bytes, new_bytes, span = capture_write(tmp_path, lambda: slot_file.write(NEW_VALUE))
     assert newest_value(old_bytes) == OLD_VALUE
     assert newest_value(new_bytes) == NEW_VALUE
-    values = [newest_value(data) for data in torn_variants(old_bytes, new_bytes, span)]
+    values = [newest_value(torn_bytes) for torn_bytes in torn_variants(old_bytes, new_bytes, span)]
     assert set(values) == {OLD_VALUE, NEW_VALUE}
     # Only a whole write is the new one: all that was promised rests on its last byte.
     assert values[: len(span)] == [OLD_VALUE] * len(span)
@@ -90,7 +90,9 @@ def test_a_write_that_is_cut_at_any_byte_leaves_the_old_value_or_the_new(
 def test_mirror_write_torn_at_any_byte_keeps_the_value(tmp_path: Path) -> None:
     slot_file = make_slot_file(tmp_path, OLD_VALUE, NEW_VALUE)
     old_bytes, new_bytes, span = capture_write(tmp_path, slot_file.mirror)
-    assert {newest_value(data) for data in torn_variants(old_bytes, new_bytes, span)} == {NEW_VALUE}
+    assert {
+        newest_value(torn_bytes) for torn_bytes in torn_variants(old_bytes, new_bytes, span)
+    } == {NEW_VALUE}
 
 
 def test_two_consecutive_torn_writes_leave_a_valid_value(tmp_path: Path) -> None:
@@ -147,18 +149,20 @@ def test_value_larger_than_its_slot_is_written_to_a_new_file(tmp_path: Path) -> 
     assert SlotFile(path).read() == large_value
 
 
-@pytest.mark.parametrize("method", ["link", "copy", "gone"])
-def test_linked_or_replaced_file_is_never_overwritten_in_place(tmp_path: Path, method: str) -> None:
+@pytest.mark.parametrize("replacement_method", ["link", "copy", "gone"])
+def test_linked_or_replaced_file_is_never_overwritten_in_place(
+    tmp_path: Path, replacement_method: str
+) -> None:
     slot_file, path, kept_path = (
         make_slot_file(tmp_path, OLD_VALUE),
         tmp_path / "state",
         tmp_path / "kept",
     )
-    if method == "link":
+    if replacement_method == "link":
         os.link(path, kept_path)
     else:
         path.rename(kept_path)
-        if method == "copy":
+        if replacement_method == "copy":
             path.write_bytes(kept_path.read_bytes())
     old_bytes = kept_path.read_bytes()
     slot_file.write(NEW_VALUE)

@@ -132,21 +132,22 @@ class AlertOracle:
         is_reload_outage = self._truth.faults_by_provider[copy.provider].outage == "reload"
         # Row: "a name server does not apply the change".
         verify_limit_s = VERIFY_TIMEOUT_S + oracle.write_times_for(copy, is_urgent=False).write_s
-        for value in (
+        for address in (
             (provider_values | secondary_values) & checked_values & bounds.failed_from.keys()
         ):
             certain_at = max(
-                bounds.failed_from[value], history.notice_deadlines_by_address.get(value, LONG_AGO)
+                bounds.failed_from[address],
+                history.notice_deadlines_by_address.get(address, LONG_AGO),
             )
             limit_s = (
                 verify_limit_s
-                if is_reload_outage or value not in provider_values
+                if is_reload_outage or address not in provider_values
                 else FAILOVER_DEADLINE_S
             )
-            if value not in provider_values:
+            if address not in provider_values:
                 exemptions = oracle.obstacles.exemptions_by_copy[copy]
                 certain_at = max(certain_at, history.written_at, exemptions.blocked_until)
-            yield OverdueProblem(copy, "failed", value), certain_at, limit_s
+            yield OverdueProblem(copy, "failed", address), certain_at, limit_s
         if provider_values and provider_values <= checked_values & bounds.down_from.keys():
             certain_at = max(
                 [
@@ -193,11 +194,11 @@ class AlertOracle:
                 certain_at,
                 max(UNKNOWN_HEALTH_S, 3 * interval_s),
             )
-        for value, entry in unknown_entries_by_value.items():
+        for address, entry in unknown_entries_by_value.items():
             is_checked = entry.is_listed and (entry.has_passed or not balancer.uses_auto_check)
-            is_serving = is_checked and value in published_values and not entry.is_cordoned
+            is_serving = is_checked and address in published_values and not entry.is_cordoned
             if is_serving and False in truth.votes(check, entry.server):
-                yield OverdueProblem(copy, "disputed", value), certain_at, UNKNOWN_HEALTH_S
+                yield OverdueProblem(copy, "disputed", address), certain_at, UNKNOWN_HEALTH_S
 
     # ------------------------------------------------------------------------------------ judging
 
@@ -227,9 +228,9 @@ class AlertOracle:
         }
         counted_copies = {
             copy
-            for copy, count in failure_counts.items()
+            for copy, failure_count in failure_counts.items()
             if copy.key in blocked_alerts_by_subject
-            and count <= _omitted_count(blocked_alerts_by_subject[copy.key])
+            and failure_count <= _omitted_count(blocked_alerts_by_subject[copy.key])
         }
         problems = [
             problem

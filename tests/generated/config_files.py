@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from tests.generated import declarations, receiver
-from tests.generated.ground_truth import Balancer, Entry, GroundTruth
+from tests.generated.ground_truth import Balancer, GroundTruth, ServerEntry
 from tests.generated.scenario import (
     ANCHOR_SERVER,
     AUTO_CHECKS,
@@ -31,11 +31,11 @@ def url(check: str, host: str) -> str:
     return f"{check}://{host}{suffix_by_protocol.get(check, '')}"
 
 
-def check_port(entry: Entry) -> int:
+def check_port(entry: ServerEntry) -> int:
     return 8000 + entry.check_revision if entry.check_revision else 80
 
 
-def check_url(balancer: Balancer, entry: Entry) -> str:
+def check_url(balancer: Balancer, entry: ServerEntry) -> str:
     """Return an endpoint's check. An edit changes a configured page, and otherwise the port."""
     name = balancer.name
     host = internal_address(entry.server) if name.source == "table" else entry.value
@@ -63,7 +63,10 @@ def write_config_files(
 ) -> None:
     """Write the targets files, and the file ``MEMBER.toml`` of each member that is not outdated."""
     _write_targets_files(truth, directory)
-    tables_toml = "".join(_provider_text(*item) for item in settings_by_provider.items())
+    tables_toml = "".join(
+        _provider_text(*provider_and_settings)
+        for provider_and_settings in settings_by_provider.items()
+    )
     tables_toml += f'[notify]\nwebhook = "{receiver.URL}"\n'
     tables_toml += _load_balancer_tables(truth, directory)
     for member in truth.scenario.member_ids:
@@ -188,7 +191,9 @@ def service_name(balancer: Balancer) -> str:
     return f"_{service}._tcp.{balancer.name.label}.{HOSTS_ZONE}"
 
 
-def _target_group(balancer: Balancer, entry: Entry, labels: dict[str, str]) -> dict[str, object]:
+def _target_group(
+    balancer: Balancer, entry: ServerEntry, labels: dict[str, str]
+) -> dict[str, object]:
     labels = labels | {"priority": str(entry.priority), "site": entry.site}
     return {"targets": [check_url(balancer, entry)], "labels": labels}
 

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
-from tests.generated.ground_truth import Balancer, Entry, GroundTruth
+from tests.generated.ground_truth import Balancer, GroundTruth, ServerEntry
 from tests.generated.scenario import RIVAL_ADDRESS, Name, Scenario
 
 NAMESPACE = "shop"
@@ -20,16 +20,16 @@ _GATEWAY_API_GROUP = "gateway.networking.k8s.io"
 Manifest = dict[str, Any]
 
 
-def source_kind_of(name: Name, entry: Entry) -> str:
+def source_kind_of(name: Name, entry: ServerEntry) -> str:
     """Return the kind of source that lists an entry."""
     if entry.priority and name.source != "targets":
         return "standby"
     return _MIXED_KINDS[entry.server % 3] if name.source == "mixed" else name.source
 
 
-def entries_by_kind(balancer: Balancer) -> dict[str, list[Entry]]:
+def entries_by_kind(balancer: Balancer) -> dict[str, list[ServerEntry]]:
     """Return what each source declares about a name; nothing for a configured name."""
-    grouped_entries: dict[str, list[Entry]] = {}
+    grouped_entries: dict[str, list[ServerEntry]] = {}
     for entry in (
         balancer.listed_entries if balancer.name.is_discovered and balancer.is_declared else ()
     ):
@@ -98,16 +98,16 @@ def kubernetes_objects(truth: GroundTruth) -> dict[str, dict[str, Manifest]]:
 
 
 def _hosts_addresses_and_path(
-    balancer: Balancer, entries: list[Entry]
+    balancer: Balancer, entries: list[ServerEntry]
 ) -> tuple[list[str], list[str], str]:
     """Return an object's hosts, addresses and path. An invalid one also has a wrong address."""
-    name, flaw = balancer.name, balancer.declaration_error
+    name, declaration_error = balancer.name, balancer.declaration_error
     invalid_hosts_by_flaw = {"wildcard": [f"*.{name.domain}"], "marker": [f"_dnslb.{name.domain}"]}
-    addresses = [entry.value for entry in entries] + ([RIVAL_ADDRESS] if flaw else [])
+    addresses = [entry.value for entry in entries] + ([RIVAL_ADDRESS] if declaration_error else [])
     return (
-        [name.fqdn, *invalid_hosts_by_flaw.get(flaw, ())],
-        [] if flaw == "empty" else addresses,
-        "no path\r\n" if flaw == "path" else balancer.path,
+        [name.fqdn, *invalid_hosts_by_flaw.get(declaration_error, ())],
+        [] if declaration_error == "empty" else addresses,
+        "no path\r\n" if declaration_error == "path" else balancer.path,
     )
 
 

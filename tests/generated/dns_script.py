@@ -8,7 +8,7 @@ import trio
 
 from dnslb.net.system.subprocesses import CapturedOutput
 from tests.generated.ground_truth import GroundTruth
-from tests.generated.name_servers import ADDRESS_TYPES, Zone
+from tests.generated.name_servers import MANAGED_TYPES, Zone
 from tests.generated.network import MEMBER
 from tests.generated.scenario import Provider
 
@@ -34,13 +34,13 @@ class DnsScript:
             return CapturedOutput(None, b"", b"")
         await trio.sleep(half_call_s)
         if fault_effect:
-            result = _failure_output(f"the server's state is {fault_effect}")
+            output = _failure_output(f"the server's state is {fault_effect}")
         else:
-            result = (self._get if command == "get" else self._set)(
+            output = (self._get if command == "get" else self._set)(
                 self._zones_by_name[zone], *operands
             )
         await trio.sleep(half_call_s)
-        return result
+        return output
 
     def _get(self, zone: Zone, *names: str) -> CapturedOutput:
         requested_names = set(names)
@@ -56,7 +56,7 @@ class DnsScript:
         faults = self._truth.faults_by_provider[self._provider]
         if name in faults.refused_names or faults.refused_values.intersection(values):
             return _failure_output(f"the policy does not allow this change of {name}")
-        if faults.next_write_fault and rtype in ADDRESS_TYPES:
+        if faults.next_write_fault and rtype in MANAGED_TYPES:
             faults.next_write_fault = ""
             return _failure_output("a temporary error")
         rrsets_by_key = {key: rrset for key, rrset in zone.rrsets.items() if key != (name, rtype)}

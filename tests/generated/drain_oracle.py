@@ -17,9 +17,9 @@ from tests.generated.ground_truth import (
     LONG_AGO,
     NEVER,
     Balancer,
-    Entry,
     ProviderCopy,
     ProviderFaults,
+    ServerEntry,
 )
 from tests.generated.oracle import (
     FAILOVER_DEADLINE_S,
@@ -41,7 +41,7 @@ class DrainWait:
     """A ``drain --wait`` in progress."""
 
     override: Override
-    entries: list[tuple[ProviderCopy, Entry]]
+    entries: list[tuple[ProviderCopy, ServerEntry]]
     """The records that it must wait for."""
     started_at: float
     may_fail: bool = False
@@ -61,32 +61,36 @@ class DrainOracle:
 
     # ------------------------------------------------------------------------------------- health
 
-    def _usable_from(self, balancer: Balancer, entry: Entry) -> float:
+    def _usable_from(self, balancer: Balancer, entry: ServerEntry) -> float:
         """Return when the leader certainly counts an entry as healthy, also after a start."""
-        expected = self._oracle.expectations
-        checked_from = max(expected.started_at, expected.agents_ready_from, balancer.added_at)
-        checked_from += expected.round_s + expected.detection_s(balancer, entry.server) + SLACK_S
+        expectations = self._oracle.expectations
+        checked_from = max(
+            expectations.started_at, expectations.agents_ready_from, balancer.added_at
+        )
+        checked_from += (
+            expectations.round_s + expectations.detection_s(balancer, entry.server) + SLACK_S
+        )
         checked_from += damping_s(self._truth.servers[entry.server].failure_count)
         if balancer.uses_auto_check:
             checked_from += DETECTION_S if entry.has_passed else NEVER
-        return max(expected.usable_from(balancer, entry), checked_from)
+        return max(expectations.usable_from(balancer, entry), checked_from)
 
-    def _other_entries(self, balancer: Balancer, override: Override) -> list[Entry]:
+    def _other_entries(self, balancer: Balancer, override: Override) -> list[ServerEntry]:
         return [
             entry
             for entry in balancer.entries_by_server.values()
             if not override.covers(balancer, entry)
         ]
 
-    def _count_alternatives(self, balancer: Balancer, override: Override, cutoff: float) -> int:
+    def _count_alternatives(self, balancer: Balancer, override: Override, cutoff_at: float) -> int:
         other_entries = self._other_entries(balancer, override)
-        return sum(self._usable_from(balancer, entry) < cutoff for entry in other_entries)
+        return sum(self._usable_from(balancer, entry) < cutoff_at for entry in other_entries)
 
-    def _has_no_alternative(self, balancer: Balancer, override: Override, cutoff: float) -> bool:
-        """Return whether all other addresses have certainly been down or removed ``cutoff``."""
+    def _has_no_alternative(self, balancer: Balancer, override: Override, cutoff_at: float) -> bool:
+        """Return whether all other addresses have certainly been down or removed ``cutoff_at``."""
         return all(
             not (entry.override or entry.is_cordoned)
-            and self._oracle.expectations.unusable_from(balancer, entry) < cutoff
+            and self._oracle.expectations.unusable_from(balancer, entry) < cutoff_at
             for entry in self._other_entries(balancer, override)
         )
 
@@ -115,7 +119,7 @@ class DrainOracle:
 
     def check_alerts(self, alerts: Sequence[Alert]) -> None:
         """Require an alert for each name that has no alternative to its last resort."""
-        oracle, cutoff = self._oracle, self._truth.now() - FAILOVER_DEADLINE_S
+        oracle, cutoff_at = self._oracle, self._truth.now() - FAILOVER_DEADLINE_S
         alert_kinds = ("drain-ignored", "all-down", "unknown")
         alert_subjects = {alert["subject"] for alert in alerts if alert["kind"] in alert_kinds}
         for copy in self._truth.copies_by_key.values() if self._truth.overrides_by_target else ():
@@ -129,10 +133,10 @@ class DrainOracle:
                 )
                 changed_at = max(changed_at, publish_time_by_value.get(entry.value, NEVER))
                 if (
-                    max(changed_at, oracle.writable_from(copy, is_urgent=True)) < cutoff
+                    max(changed_at, oracle.writable_from(copy, is_urgent=True)) < cutoff_at
                     and entry.value in oracle.served_values(copy)[0]
                     and self._has_no_alternative(
-                        balancer, self._truth.override_of(balancer, entry), cutoff
+                        balancer, self._truth.override_of(balancer, entry), cutoff_at
                     )
                     and alert_subjects.isdisjoint((copy.key, "more"))
                 ):
@@ -205,18 +209,22 @@ class DrainOracle:
         self._note_obstacles(wait)
         return wait
 
-    def _covered_records(self, override: Override) -> Iterator[tuple[ProviderCopy, Entry]]:
+    def _covered_records(self, override: Override) -> Iterator[tuple[ProviderCopy, ServerEntry]]:
         """Yield the records that a wait covers, whether or not they are still configured."""
-        pairs = [
+        copy_entry_pairs = [
             (c, e)
             for c in self._truth.copies_by_key.values()
             for e in c.balancer.entries_by_server.values()
         ]
         covered_pairs = [
-            (copy, entry) for copy, entry in pairs if override.covers(copy.balancer, entry)
+            (copy, entry)
+            for copy, entry in copy_entry_pairs
+            if override.covers(copy.balancer, entry)
         ]
         values = {entry.value for _, entry in covered_pairs} if override.covers_all_names else ()
-        return (pair for pair in pairs if pair[1].value in values or pair in covered_pairs)
+        return (
+            pair for pair in copy_entry_pairs if pair[1].value in values or pair in covered_pairs
+        )
 
     def _note_obstacles(self, wait: DrainWait) -> None:
         truth, oracle, override, now = self._truth, self._oracle, wait.override, self._truth.now()

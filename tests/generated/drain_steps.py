@@ -10,7 +10,7 @@ import trio
 from tests.generated import config_files
 from tests.generated.drain_oracle import WAIT_TIMEOUT_S, DrainOracle, DrainWait
 from tests.generated.expectations import SOURCE_LAG_S
-from tests.generated.ground_truth import Balancer, Entry
+from tests.generated.ground_truth import Balancer, ServerEntry
 from tests.generated.oracle import Violation
 from tests.generated.overrides import Override
 from tests.generated.scenario import Step
@@ -31,12 +31,12 @@ class DrainSteps:
         self.oracle = DrainOracle(runner.oracle, runner.installation.ttls)
         self._revision_counter = count(1)
 
-    def _find_entry(self, step: Step) -> tuple[Balancer, Entry] | None:
+    def _find_lb_and_entry(self, step: Step) -> tuple[Balancer, ServerEntry] | None:
         balancer = self._truth.balancers_by_name.get(step.target)
         entry = balancer and balancer.entries_by_server.get(step.server)
         return entry and (balancer, entry)
 
-    def _entries_for_server(self, server: int) -> list[tuple[Balancer, Entry]]:
+    def _entries_for_server(self, server: int) -> list[tuple[Balancer, ServerEntry]]:
         balancers = self._truth.balancers_by_name.values()
         return [
             (balancer, balancer.entries_by_server[server])
@@ -44,7 +44,7 @@ class DrainSteps:
             if server in balancer.entries_by_server
         ]
 
-    def known_from(self, balancer: Balancer, entry: Entry) -> float:
+    def known_from(self, balancer: Balancer, entry: ServerEntry) -> float:
         """Return when dnslb has certainly discovered an entry, with its current check."""
         if (lag_s := SOURCE_LAG_S.get(balancer.name.source)) is None:
             return entry.listing_changed_at
@@ -61,7 +61,7 @@ class DrainSteps:
 
     async def override(self, step: Step) -> None:
         if (
-            not (lb_and_entry := self._find_entry(step))
+            not (lb_and_entry := self._find_lb_and_entry(step))
             or not await self._runner.wait_until_ready()
         ):
             return
@@ -78,7 +78,7 @@ class DrainSteps:
             if entry.is_listed or not (step.select or step.how == "force-up"):
                 await self._issue_override(self._build_override(step, balancer, entry))
 
-    def _build_override(self, step: Step, balancer: Balancer, entry: Entry) -> Override:
+    def _build_override(self, step: Step, balancer: Balancer, entry: ServerEntry) -> Override:
         subject = target = _override_target(step, entry)
         lb = step.target if step.select.endswith("lb") else ""
         if step.select in ("url", "port") and _has_own_check(balancer):
@@ -91,11 +91,11 @@ class DrainSteps:
             ):
                 lb = step.target
         revision_by_name = {
-            owner.name.fqdn: server_entry.check_revision
-            for owner, server_entry in self._entries_for_server(entry.server)
+            owner_lb.name.fqdn: server_entry.check_revision
+            for owner_lb, server_entry in self._entries_for_server(entry.server)
             if server_entry.is_listed and server_entry.value == entry.value
-            if self.known_from(owner, server_entry) <= self._truth.now()
-            if owner is balancer or (subject == target and not lb)
+            if self.known_from(owner_lb, server_entry) <= self._truth.now()
+            if owner_lb is balancer or (subject == target and not lb)
         }
         return Override(step.how, target, subject, lb, revision_by_name)
 
@@ -116,7 +116,7 @@ class DrainSteps:
 
     async def clear(self, step: Step) -> None:
         if (
-            not (lb_and_entry := self._find_entry(step))
+            not (lb_and_entry := self._find_lb_and_entry(step))
             or not await self._runner.wait_until_ready()
         ):
             return
@@ -150,7 +150,9 @@ class DrainSteps:
             self._runner.running_members[-1], "overrides"
         )
         if overrides := [
-            item for item in overrides if item["kind"] in ("drain", "force-down", "force-up")
+            listed_override
+            for listed_override in overrides
+            if listed_override["kind"] in ("drain", "force-down", "force-up")
         ]:
             raise Violation("command", f"after every clear, these overrides are left: {overrides}")
 
@@ -158,7 +160,7 @@ class DrainSteps:
 
     async def drain_wait(self, step: Step) -> None:
         """Repeat a drain with ``--wait``, which runs beside the following steps."""
-        lb_and_entry = self._find_entry(step)
+        lb_and_entry = self._find_lb_and_entry(step)
         override = lb_and_entry and self._truth.overrides_by_target.get(
             _override_target(step, lb_and_entry[1])
         )
@@ -198,11 +200,11 @@ class DrainSteps:
         """Rule out the cases in which timing decides whether a later name inherits an override."""
         await self._runner.name_steps.repair_declarations()
         for server in servers:
-            for value in dict.fromkeys(
+            for record_value in dict.fromkeys(
                 entry.value for _, entry in self._entries_for_server(server)
             ):
                 if (
-                    override := self._truth.overrides_by_target.get(value)
+                    override := self._truth.overrides_by_target.get(record_value)
                 ) and override.covers_all_names:
                     await self._wait_until_known(server)
                     if override.has_lapsed and await self._runner.wait_until_ready():
@@ -212,19 +214,19 @@ class DrainSteps:
         """Change the path or the port of a check, in the configuration or in the source."""
         await self._runner.name_steps.repair_declarations()
         if (
-            (lb_and_entry := self._find_entry(step))
+            (lb_and_entry := self._find_lb_and_entry(step))
             and lb_and_entry[1].is_listed
             and self._try_edit_check(*lb_and_entry)
         ):
             await self._reload_if_configured(lb_and_entry[0])
 
-    def _try_edit_check(self, balancer: Balancer, entry: Entry) -> bool:
+    def _try_edit_check(self, balancer: Balancer, entry: ServerEntry) -> bool:
         if not _has_own_check(balancer, EDITABLE_SOURCES) or self._truth.outdated_member:
             return False
         self.revise_checks(balancer, [entry])
         return True
 
-    def revise_checks(self, balancer: Balancer, entries: list[Entry]) -> int:
+    def revise_checks(self, balancer: Balancer, entries: list[ServerEntry]) -> int:
         """Give these entries a new check, and return its revision."""
         revision = next(self._revision_counter)
         for entry in entries:
@@ -236,7 +238,7 @@ class DrainSteps:
     async def restore(self, step: Step) -> None:
         """List a removed endpoint again, with another check if ``step.how`` is "edited"."""
         if (
-            not (lb_and_entry := self._find_entry(step))
+            not (lb_and_entry := self._find_lb_and_entry(step))
             or lb_and_entry[1].is_listed
             or self._truth.outdated_member
         ):
@@ -261,7 +263,7 @@ class DrainSteps:
             await self._runner.reload()
 
 
-def _override_target(step: Step, entry: Entry) -> str:
+def _override_target(step: Step, entry: ServerEntry) -> str:
     return f"site:{entry.site}" if step.select.startswith("site") and entry.site else entry.value
 
 

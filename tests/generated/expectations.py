@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from tests.generated.ground_truth import LONG_AGO, NEVER, Balancer, Entry, GroundTruth
+from tests.generated.ground_truth import LONG_AGO, NEVER, Balancer, GroundTruth, ServerEntry
 from tests.generated.scenario import FALLBACK_ADDRESS, record_type
 
 REPORT_MAX_AGE_S, UP_AFTER_S = 45, 3
@@ -74,10 +74,10 @@ class Expectations:
     def on_start(self) -> None:
         self.started_at = self.truth.now()
         for server in self.truth.servers.values():
-            is_recent = (
+            changed_recently = (
                 server.changed_at + 3 * damping_s(server.failure_count) + 30 > self.stopped_at
             )
-            if is_recent and server.failure_count:
+            if changed_recently and server.failure_count:
                 server.changed_at = self.started_at
 
     def on_agents_reconnect(self) -> None:
@@ -110,7 +110,9 @@ class Expectations:
     def _count_names_per_server(self) -> None:
         """Page checks slow down so that a server gets at most one request per second."""
         requests_by_server = Counter[int]()
-        for balancer in (copy.balancer for copy in self.truth.copies_by_key.values()):
+        for balancer in (
+            provider_copy.balancer for provider_copy in self.truth.copies_by_key.values()
+        ):
             if balancer.uses_auto_check:
                 for server in balancer.entries_by_server:
                     requests_by_server[server] += 2 if balancer.name.check == "bare-options" else 1
@@ -136,7 +138,7 @@ class Expectations:
             return 4
         return self.page_interval_s(balancer, server_id) + 12
 
-    def checked_from(self, balancer: Balancer, entry: Entry) -> float:
+    def checked_from(self, balancer: Balancer, entry: ServerEntry) -> float:
         """Return when the standalone agents certainly check an entry."""
         if not self.truth.scenario.agents:
             return LONG_AGO
@@ -147,11 +149,11 @@ class Expectations:
         return max(self.agents_ready_from, listed_at) + round_count * AGENT_SYNC_S
 
     def _note_passed_checks(self, balancer: Balancer) -> None:
-        is_slow = any(
+        has_failed_server = any(
             self.truth.servers[server].failure_count for server in balancer.entries_by_server
         )
         detected_at = max(self.ready_from, balancer.added_at) + self.round_s
-        detected_at += DETECTION_S if is_slow else 1
+        detected_at += DETECTION_S if has_failed_server else 1
         for entry in balancer.listed_entries:
             if not entry.has_passed and not entry.override:
                 usable_from = self.usable_from(balancer, entry)
@@ -159,7 +161,7 @@ class Expectations:
 
     # -------------------------------------------------------------------------------- one address
 
-    def _down_from(self, balancer: Balancer, entry: Entry) -> float:
+    def _down_from(self, balancer: Balancer, entry: ServerEntry) -> float:
         """Return when the entry certainly counts as down. Row: "`down-after`"."""
         truth = self.truth
         if truth.majority_result(balancer.name.check, entry.server) is not False:
@@ -182,22 +184,24 @@ class Expectations:
         start_time += ANCHOR_WAIT_S * truth.scenario.anchors
         return start_time + self.detection_s(balancer, entry.server) + balancer.name.down_after
 
-    def unusable_from(self, balancer: Balancer, entry: Entry) -> float:
-        times = [NEVER]
+    def unusable_from(self, balancer: Balancer, entry: ServerEntry) -> float:
+        unusable_times = [NEVER]
         # Row: "the address has never passed its auto-detected check".
         if entry.has_passed or not balancer.uses_auto_check:
-            times.append(self._down_from(balancer, entry))
-        override = entry.override
-        if override in ("drain", "force-down"):
-            times.append(entry.override_changed_at + 1)
+            unusable_times.append(self._down_from(balancer, entry))
+        override_kind = entry.override
+        if override_kind in ("drain", "force-down"):
+            unusable_times.append(entry.override_changed_at + 1)
         # The last healthy node of an IP version stays (rule 4.3). Row: "no address is healthy".
-        if entry.is_cordoned and not override:
-            times.append(max(entry.cordon_changed_at + 3, self._replaced_from(balancer, entry)))
+        if entry.is_cordoned and not override_kind:
+            unusable_times.append(
+                max(entry.cordon_changed_at + 3, self._replaced_from(balancer, entry))
+            )
         if not entry.is_listed:
-            times.append(self._removed_from(balancer, entry))
-        return min(times)
+            unusable_times.append(self._removed_from(balancer, entry))
+        return min(unusable_times)
 
-    def _replaced_from(self, balancer: Balancer, entry: Entry) -> float:
+    def _replaced_from(self, balancer: Balancer, entry: ServerEntry) -> float:
         """Return from when other addresses of its IP version and priority can take over."""
         if not self.truth.scenario.ipv6:
             return LONG_AGO
@@ -210,7 +214,7 @@ class Expectations:
         usable_times = [self.usable_from(balancer, peer) for peer in alternatives]
         return _nth_earliest(usable_times, max(1, balancer.name.min_published))
 
-    def _removed_from(self, balancer: Balancer, entry: Entry) -> float:
+    def _removed_from(self, balancer: Balancer, entry: ServerEntry) -> float:
         """Return when it must go. Row: "a removed address waits for its replacement"."""
         lag_s = SOURCE_LAG_S.get(balancer.name.source, 1)
         removed_at = entry.listing_changed_at
@@ -222,9 +226,11 @@ class Expectations:
         ]
         return max(removed_at + lag_s, *known_times)
 
-    def usable_from(self, balancer: Balancer, entry: Entry) -> float:
-        override = entry.override
-        if not entry.is_listed or (override != "force-up" and (override or entry.is_cordoned)):
+    def usable_from(self, balancer: Balancer, entry: ServerEntry) -> float:
+        override_kind = entry.override
+        if not entry.is_listed or (
+            override_kind != "force-up" and (override_kind or entry.is_cordoned)
+        ):
             return NEVER
         server = self.truth.servers[entry.server]
         loaded_at = self.leader_load_times.get(balancer.name.fqdn, LONG_AGO)
@@ -232,7 +238,7 @@ class Expectations:
             balancer.name.source, 1
         )
         changed_at = max(entry.override_changed_at, entry.cordon_changed_at)
-        if override == "force-up":
+        if override_kind == "force-up":
             return max(listed_from, changed_at) + SLACK_S
         if not self.truth.majority_result(balancer.name.check, entry.server):
             return NEVER
@@ -243,7 +249,7 @@ class Expectations:
             server.changed_at + detection_s, first_check_at, changed_at + 3
         )
 
-    def _static_from(self, balancer: Balancer, entry: Entry) -> float:
+    def _static_from(self, balancer: Balancer, entry: ServerEntry) -> float:
         """Return from when a preferred address without a majority may not be withdrawn."""
         truth, server = self.truth, self.truth.servers[entry.server]
         if entry.priority or entry.is_cordoned or not entry.is_listed:
@@ -264,35 +270,46 @@ class Expectations:
 
     def bounds(self, balancer: Balancer) -> PublicationBounds:
         entries, name = list(balancer.entries_by_server.values()), balancer.name
-        usable_from = {entry.value: self.usable_from(balancer, entry) for entry in entries}
-        unusable_from = {entry.value: self.unusable_from(balancer, entry) for entry in entries}
-        bounds = PublicationBounds(usable_from=min(usable_from.values()))
-        known_times = (min(usable_from[value], unusable_from[value]) for value in usable_from)
+        usable_from_by_value = {entry.value: self.usable_from(balancer, entry) for entry in entries}
+        unusable_from_by_value = {
+            entry.value: self.unusable_from(balancer, entry) for entry in entries
+        }
+        bounds = PublicationBounds(usable_from=min(usable_from_by_value.values()))
+        known_times = (
+            min(usable_from_by_value[value], unusable_from_by_value[value])
+            for value in usable_from_by_value
+        )
         bounds.certain_from = max((time for time in known_times if time < NEVER), default=LONG_AGO)
         preferred_values = [entry.value for entry in entries if not entry.priority]
-        preferred_from = _nth_earliest(map(usable_from.get, preferred_values), name.min_published)
-        standby_from = max(map(unusable_from.get, preferred_values))
+        preferred_from = _nth_earliest(
+            map(usable_from_by_value.get, preferred_values), name.min_published
+        )
+        standby_from = max(map(unusable_from_by_value.get, preferred_values))
         for entry in entries:
-            start_time = max(usable_from[entry.value], standby_from if entry.priority else LONG_AGO)
+            start_time = max(
+                usable_from_by_value[entry.value], standby_from if entry.priority else LONG_AGO
+            )
             if start_time < NEVER:
                 bounds.required_from[entry.value] = start_time
         bounds.ideal_values = set(bounds.required_from)
-        enough_from = bounds.usable_from
+        enough_usable_from = bounds.usable_from
         if name.min_published > 1:  # Row: "`min-published`".
-            enough_from = _nth_earliest(bounds.required_from.values(), name.min_published)
-        enough_from = max(enough_from, self._all_down_until.get(name.fqdn, LONG_AGO))
+            enough_usable_from = _nth_earliest(bounds.required_from.values(), name.min_published)
+        enough_usable_from = max(enough_usable_from, self._all_down_until.get(name.fqdn, LONG_AGO))
         for entry in entries:
-            value = entry.value
-            start_time = max(unusable_from[value], enough_from)
+            record_value = entry.value
+            start_time = max(unusable_from_by_value[record_value], enough_usable_from)
             if entry.priority and entry.override != "force-up":
-                start_time = min(start_time, max(preferred_from, enough_from))
-            bounds.forbidden_from[value] = start_time
-            if usable_from[value] == NEVER:
-                bounds.down_from[value] = self._down_from(balancer, entry)
-                bounds.failed_from[value] = max(bounds.down_from[value], enough_from)
-                bounds.static_from[value] = self._static_from(balancer, entry)
-        bounds.forbidden_from[FALLBACK_ADDRESS] = enough_from
-        self._add_all_down_policy(balancer, bounds, max(unusable_from.values()))
+                start_time = min(start_time, max(preferred_from, enough_usable_from))
+            bounds.forbidden_from[record_value] = start_time
+            if usable_from_by_value[record_value] == NEVER:
+                bounds.down_from[record_value] = self._down_from(balancer, entry)
+                bounds.failed_from[record_value] = max(
+                    bounds.down_from[record_value], enough_usable_from
+                )
+                bounds.static_from[record_value] = self._static_from(balancer, entry)
+        bounds.forbidden_from[FALLBACK_ADDRESS] = enough_usable_from
+        self._add_all_down_policy(balancer, bounds, max(unusable_from_by_value.values()))
         return bounds
 
     def _add_all_down_policy(
@@ -311,6 +328,6 @@ def damping_s(failure_count: int) -> float:
     return min(300, UP_AFTER_S * 2 ** max(0, failure_count - 1))
 
 
-def _nth_earliest(times: Iterable[float], count: int) -> float:
-    """Return the time at which ``count`` of ``times`` have been reached."""
-    return [*sorted(times), *[NEVER] * count][count - 1]
+def _nth_earliest(times: Iterable[float], rank: int) -> float:
+    """Return the time at which ``rank`` of ``times`` have been reached."""
+    return [*sorted(times), *[NEVER] * rank][rank - 1]

@@ -196,28 +196,32 @@ class _ScenarioGenerator:
         return names
 
     def make_template(self) -> Name:
-        source = self.weighted_choice(SOURCE_WEIGHTS)
+        source_kind = self.weighted_choice(SOURCE_WEIGHTS)
         check_weights = {"tcp": 2, "http": 2, "https": 1}
-        if source == "static":
+        if source_kind == "static":
             check_weights |= dict.fromkeys(AUTO_CHECKS, 2) | {"none": 0.1}
             check_weights |= {} if self.agent_count else {"exec": 0.3}
             check_weights |= dict.fromkeys(SERVICE_CHECKS, 0.15)
         name = Name(
             "",
             (),
-            source=source,
+            source=source_kind,
             check=self.weighted_choice(check_weights),
-            empty_source=source in ("file", "nodes", "service") and self.chance(0.4),
+            empty_source=source_kind in ("file", "nodes", "service") and self.chance(0.4),
             existing=self.weighted_choice({"none": 4, "same": 6, "other": 0.7}),
             existing_ttl=self.weighted_choice({60: 3, 300: 1, 301: 1, 3600: 2}),
             ttl=self.weighted_choice({0: 4, 30: 1, 60: 2}),
             interval=self.weighted_choice({0: 6, 5: 1}),
             down_after=self.weighted_choice({0: 10, 5: 1, 20: 0.5}),
         )
-        if source != "cname":
-            policy = self.weighted_choice({"keep": 10, "all": 1, "fallback": 1, "none": 0.5})
+        if source_kind != "cname":
+            all_down_policy = self.weighted_choice(
+                {"keep": 10, "all": 1, "fallback": 1, "none": 0.5}
+            )
             name = replace(
-                name, when_all_down=policy, min_published=self.weighted_choice({1: 12, 2: 1})
+                name,
+                when_all_down=all_down_policy,
+                min_published=self.weighted_choice({1: 12, 2: 1}),
             )
         return self.with_servers(name)
 
@@ -256,10 +260,10 @@ class _ScenarioGenerator:
             )
             moved_name = replace(name, label=f"{name.label}.{label}")
             if not new_names or rng.random() < 0.8:
-                check = name.check if name.check in ("tcp", "https") else "http"
+                check_kind = name.check if name.check in ("tcp", "https") else "http"
                 existing_records = rng.choice([name.existing, "none"])
                 moved_name = replace(
-                    moved_name, source=source_kind, check=check, existing=existing_records
+                    moved_name, source=source_kind, check=check_kind, existing=existing_records
                 )
             new_names.append(moved_name)
         return new_names

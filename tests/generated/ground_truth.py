@@ -44,7 +44,7 @@ class Server:
 
 
 @dataclass
-class Entry:
+class ServerEntry:
     """One server of one name. It stays here after it is removed from the configuration."""
 
     server: int
@@ -70,7 +70,7 @@ class Entry:
 class Balancer:
     name: Name
     added_at: float
-    entries_by_server: dict[int, Entry] = field(default_factory=dict)
+    entries_by_server: dict[int, ServerEntry] = field(default_factory=dict)
     is_paused: bool = False
     is_declared: bool = True
     path: str = ""
@@ -79,7 +79,7 @@ class Balancer:
     """What is wrong with those objects: an empty status, or an invalid path, wildcard or marker."""
 
     @property
-    def listed_entries(self) -> list[Entry]:
+    def listed_entries(self) -> list[ServerEntry]:
         return [entry for entry in self.entries_by_server.values() if entry.is_listed]
 
     @property
@@ -183,8 +183,8 @@ class GroundTruth:
             provider for provider in self.scenario.providers if name.zone in provider.zones
         ]
         for provider in providers:
-            key = f"{name.fqdn}@{provider.name}" if providers[1:] else name.fqdn
-            self.copies_by_key[name.fqdn, provider] = ProviderCopy(balancer, provider, key)
+            status_name = f"{name.fqdn}@{provider.name}" if providers[1:] else name.fqdn
+            self.copies_by_key[name.fqdn, provider] = ProviderCopy(balancer, provider, status_name)
         if self.overrides_by_target:
             self.update_overrides()
 
@@ -192,9 +192,11 @@ class GroundTruth:
     def all_copies(self) -> list[ProviderCopy]:
         return [*self.copies_by_key.values(), *self.released_copies_by_key.values()]
 
-    def _make_entry(self, name: Name, server: int, priority: int) -> Entry:
+    def _make_entry(self, name: Name, server: int, priority: int) -> ServerEntry:
         scenario = self.scenario
-        return Entry(server, scenario.value(name, server), priority, scenario.site(name, server))
+        return ServerEntry(
+            server, scenario.value(name, server), priority, scenario.site(name, server)
+        )
 
     def set_listed(self, balancer: Balancer, server: int, priority: int | None) -> None:
         """Add a server to a name, or remove it if ``priority`` is None."""
@@ -213,7 +215,7 @@ class GroundTruth:
             self.overrides_by_target[target] = override
         self.update_overrides()
 
-    def override_of(self, balancer: Balancer, entry: Entry) -> Override | None:
+    def override_of(self, balancer: Balancer, entry: ServerEntry) -> Override | None:
         """Return the override in effect for an entry: its own, or else its site's."""
         candidates = (
             self.overrides_by_target.get(target) for target in (entry.value, f"site:{entry.site}")
@@ -230,8 +232,8 @@ class GroundTruth:
             listed_values.update(entry.value for entry in balancer.listed_entries)
             for entry in balancer.entries_by_server.values():
                 override = self.override_of(balancer, entry)
-                if (kind := override.kind if override else "") != entry.override:
-                    entry.override, entry.override_changed_at = kind, self.now()
+                if (override_kind := override.kind if override else "") != entry.override:
+                    entry.override, entry.override_changed_at = override_kind, self.now()
                 if override and not entry.is_listed:
                     override.absent_from_fqdns.add(fqdn)
         for target, override in self.overrides_by_target.items():
@@ -257,8 +259,8 @@ class GroundTruth:
         server, old_results = self.servers[server_id], self._majority_results(server_id)
         has_changed, had_dissent = state != server.state, "timeout" in server.agent_views
         server.state = state
-        views = tuple(self._agent_view(agent, server_id) for agent in self.scenario.agent_ids)
-        server.agent_views = () if {*views} == {state} else views
+        agent_views = tuple(self._agent_view(agent, server_id) for agent in self.scenario.agent_ids)
+        server.agent_views = () if {*agent_views} == {state} else agent_views
         results = self._majority_results(server_id)
         # The vote of an agent that has just stopped still counts for a while.
         if False in old_results or (had_dissent and self.stopped_agents):
@@ -268,7 +270,9 @@ class GroundTruth:
             server.changed_at = self.now()
 
     def _majority_results(self, server_id: int) -> list[bool | None]:
-        return [self.majority_result(check, server_id) for check in ("http", "tcp", "none")]
+        return [
+            self.majority_result(check_kind, server_id) for check_kind in ("http", "tcp", "none")
+        ]
 
     def is_in_outdated_name(self, server_id: int) -> bool:
         """Return whether a server belongs to a name that the outdated member has differently."""
@@ -292,7 +296,10 @@ class GroundTruth:
 
     def votes(self, check_kind: str, server_id: int) -> list[bool | None]:
         server = self.servers[server_id]
-        return [check_result(check_kind, view) for view in server.agent_views or (server.state,)]
+        return [
+            check_result(check_kind, seen_state)
+            for seen_state in server.agent_views or (server.state,)
+        ]
 
     def majority_result(self, check_kind: str, server_id: int) -> bool | None:
         """Return the majority's result for a check of this kind; None if there is none."""
@@ -323,6 +330,6 @@ def check_result(check_kind: str, state: str) -> bool | None:
 
 
 @cache
-def _majority_vote(check_kind: str, views: tuple[str, ...]) -> bool | None:
-    votes = [check_result(check_kind, view) for view in views]
+def _majority_vote(check_kind: str, agent_views: tuple[str, ...]) -> bool | None:
+    votes = [check_result(check_kind, seen_state) for seen_state in agent_views]
     return next((vote for vote in (True, False) if 2 * votes.count(vote) > len(votes)), None)

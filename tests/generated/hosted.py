@@ -14,7 +14,7 @@ from tests.doubles.hosted import cloudflare, route53
 from tests.doubles.hosted.api import ZONE, Call, CallRejected, Reply
 from tests.doubles.hosted.cloudflare_server import RateLimitedCloudflare
 from tests.generated.ground_truth import GroundTruth, ProviderFaults
-from tests.generated.name_servers import ADDRESS_TYPES, RRsets, Zone
+from tests.generated.name_servers import MANAGED_TYPES, RRsets, Zone
 from tests.generated.network import Socket
 from tests.generated.scenario import HOSTS_ZONE, Provider
 
@@ -43,15 +43,15 @@ class HostedService:
         if (call := _take_request(buffer)) is None:
             return None
         faults, is_write = self.faults, call.method != "GET"
-        effect = faults.request_fault(sock.member, self.zone_of(call), is_write=is_write)
-        if faults.next_write_fault and not effect and _ADDRESS_CHANGE.search(call.body):
-            effect, faults.next_write_fault = faults.next_write_fault, ""
-        if effect == "down":
+        fault = faults.request_fault(sock.member, self.zone_of(call), is_write=is_write)
+        if faults.next_write_fault and not fault and _ADDRESS_CHANGE.search(call.body):
+            fault, faults.next_write_fault = faults.next_write_fault, ""
+        if fault == "down":
             sock.deliver(b"")
-        if effect in ("down", "hang"):
+        if fault in ("down", "hang"):
             return b""
         try:
-            reply = self.error_replies[effect] if effect else self.handle(call)
+            reply = self.error_replies[fault] if fault else self.handle(call)
         except CallRejected as rejection:
             reply = rejection.reply
         body = (reply.body if isinstance(reply.body, str) else json.dumps(reply.body)).encode()
@@ -64,13 +64,15 @@ def _take_request(buffer: bytearray) -> Call | None:
     head, separator, remainder = bytes(buffer).partition(b"\r\n\r\n")
     request_line, *lines = head.decode().split("\r\n")
     headers = dict(line.split(": ", 1) for line in lines)
-    size = int(headers.get("Content-Length", 0))
-    if not separator or len(remainder) < size:
+    body_size = int(headers.get("Content-Length", 0))
+    if not separator or len(remainder) < body_size:
         return None
-    del buffer[: len(head) + len(separator) + size]
+    del buffer[: len(head) + len(separator) + body_size]
     method, target, _ = request_line.split()
     url = urlsplit(target)
-    return Call(method, unquote(url.path), dict(parse_qsl(url.query)), headers, remainder[:size])
+    return Call(
+        method, unquote(url.path), dict(parse_qsl(url.query)), headers, remainder[:body_size]
+    )
 
 
 class Cloudflare(HostedService):
@@ -83,8 +85,8 @@ class Cloudflare(HostedService):
 
     def __init__(self, truth: GroundTruth, provider: Provider, zone: Zone) -> None:
         super().__init__(truth, provider)
-        servers = [f"ns1.{HOSTS_ZONE}", f"ns2.{HOSTS_ZONE}"]
-        zone_json = {"id": cloudflare.ZONE_ID, "name": ZONE, "name_servers": servers}
+        name_servers = [f"ns1.{HOSTS_ZONE}", f"ns2.{HOSTS_ZONE}"]
+        zone_json = {"id": cloudflare.ZONE_ID, "name": ZONE, "name_servers": name_servers}
         self._api = RateLimitedCloudflare(zones=[zone_json], clock=truth.now)
         self._zone = zone
         self.sync_from_zone({}, zone.rrsets)
@@ -92,7 +94,7 @@ class Cloudflare(HostedService):
     def sync_from_zone(self, old_rrsets: RRsets, new_rrsets: RRsets) -> None:
         """Apply a change that was made to the `Zone` instead of through the API."""
         for key in sorted(old_rrsets.keys() | new_rrsets):
-            if key[1] in ADDRESS_TYPES and old_rrsets.get(key) != new_rrsets.get(key):
+            if key[1] in MANAGED_TYPES and old_rrsets.get(key) != new_rrsets.get(key):
                 ttl, values = new_rrsets.get(key, (0, ()))
                 self._api.put(*key, ttl, sorted(values))
 
@@ -106,14 +108,14 @@ class Cloudflare(HostedService):
                 key: rrset for key, rrset in self._zone.rrsets.items() if key[1] in ("SOA", "NS")
             }
             for (name, rtype), (ttl, values) in self._api.rrsets().items():
-                texts = (f"{value}." if rtype == "CNAME" else value for value in values)
-                rrsets_by_key[name, rtype] = (300 if ttl == 1 else ttl, frozenset(texts))
+                record_values = (f"{value}." if rtype == "CNAME" else value for value in values)
+                rrsets_by_key[name, rtype] = (300 if ttl == 1 else ttl, frozenset(record_values))
             self._zone.replace(rrsets_by_key)
             del self._api.snapshots[:], self._api.history[:]
         return reply
 
 
-class Route53(HostedService):
+class Route53Service(HostedService):
     """Route 53 with several zones, paging, atomic batches and five requests per second.
 
     moto, which the provider's own tests use, is too slow for thousands of runs.
@@ -167,7 +169,9 @@ class Route53(HostedService):
             action, name, rtype, ttl = (
                 change.findtext(f".//{{*}}{tag}") for tag in ("Action", "Name", "Type", "TTL")
             )
-            values = frozenset(value.text for value in change.iterfind(".//{*}Value"))
+            values = frozenset(
+                value_element.text for value_element in change.iterfind(".//{*}Value")
+            )
             key, new_rrset = (name.removesuffix("."), rtype), (int(ttl), values)
             old_rrset = rrsets_by_key.pop(key, None)
             is_refused = action == "CREATE" and values & self.faults.refused_values

@@ -27,7 +27,8 @@ from tests.generated.simulation import Simulation, patched_io
 
 SETTLE_S, MEASUREMENT_S = 45.0, 30.0
 NAMES = tuple(
-    Name(f"www{n}", tuple(range(11 * n + 1, 11 * n + 12)), check="http") for n in range(6)
+    Name(f"www{index}", tuple(range(11 * index + 1, 11 * index + 12)), check="http")
+    for index in range(6)
 )
 
 
@@ -48,34 +49,34 @@ class ActivityRecorder(trio.abc.Instrument):
         return self._deadline_event()
 
     def rates(self, member: str, stall_period_s: float) -> dict[str, float]:
-        times = sorted(set(self.step_times[member]))
+        step_times = sorted(set(self.step_times[member]))
         # The stall detector needs real time, so add the wake-ups that it would cause.
-        stall_ticks = sum(math.ceil((b - a) / stall_period_s) - 1 for a, b in pairwise(times))
-        counts = {
-            "wake_ups": len(times) + stall_ticks,
+        stall_ticks = sum(math.ceil((b - a) / stall_period_s) - 1 for a, b in pairwise(step_times))
+        counts_by_metric = {
+            "wake_ups": len(step_times) + stall_ticks,
             "task_steps": len(self.step_times[member]),
             "controller_deadlines": self.wakeup_counts[member],
         }
-        return {name: round(count / MEASUREMENT_S, 2) for name, count in counts.items()}
+        return {name: round(count / MEASUREMENT_S, 2) for name, count in counts_by_metric.items()}
 
 
 async def measure_wakeup_rates(simulation: Simulation) -> list[dict[str, float]]:
     trio.socket.set_custom_socket_factory(simulation.network)
     trio.socket.set_custom_hostname_resolver(simulation)
-    activity, (provider,) = ActivityRecorder(), simulation.scenario.providers
+    recorder, (provider,) = ActivityRecorder(), simulation.scenario.providers
     async with trio.open_nursery() as simulation.nursery:
         await simulation.apply_truth()
         for member in simulation.members:
             await simulation.start(member)
         await trio.sleep(SETTLE_S)
         assert all(len(simulation.served(name.fqdn, provider)[0]) == 11 for name in NAMES)
-        trio.lowlevel.add_instrument(activity)
-        with mock.patch.object(event_loop, "DeadlineReached", activity.deadline_reached):
+        trio.lowlevel.add_instrument(recorder)
+        with mock.patch.object(event_loop, "DeadlineReached", recorder.deadline_reached):
             await trio.sleep(MEASUREMENT_S)
-        trio.lowlevel.remove_instrument(activity)
+        trio.lowlevel.remove_instrument(recorder)
         simulation.nursery.cancel_scope.cancel()
     return [
-        activity.rates(member, simulation.instance(member).stall_detector.period_s)
+        recorder.rates(member, simulation.instance(member).stall_detector.period_s)
         for member in simulation.members
     ]
 

@@ -20,7 +20,7 @@ from dnslb.sources.prober.checks.cname import TargetResolver
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import CheckResult
 from tests.generated import declarations
-from tests.generated.ground_truth import Entry, GroundTruth, check_result
+from tests.generated.ground_truth import GroundTruth, ServerEntry, check_result
 from tests.generated.network import MEMBER
 from tests.generated.scenario import internal_address, server_at
 
@@ -127,9 +127,9 @@ class FakeCheckBackend:
     def _schedule_result(self, check: _Check, monitor: Monitor, address: str) -> float:
         """Set the check's result, and return how long it takes."""
         server = server_at(address)
-        state = self._truth.state_for(self._agent, server)
-        is_passing = check_result(monitor.protocol, state)
-        check.result = result.PASS_RESULT if is_passing else _FAILURE_BY_STATE.get(state)
+        server_state = self._truth.state_for(self._agent, server)
+        is_passing = check_result(monitor.protocol, server_state)
+        check.result = result.PASS_RESULT if is_passing else _FAILURE_BY_STATE.get(server_state)
         delay_s = (
             math.inf
             if check.result is None
@@ -173,7 +173,7 @@ class KubernetesApi:
     def __init__(self, truth: GroundTruth) -> None:
         self._truth = truth
         self._change_event = trio.Event()
-        self._versions: list[dict[str, dict[str, Any]]] = [{}]
+        self._objects_by_version: list[dict[str, dict[str, Any]]] = [{}]
         self._source_faults: dict[tuple[str, str], str] = {}
 
     def apply_truth(self) -> None:
@@ -193,16 +193,16 @@ class KubernetesApi:
                     f"node-{entry.server}": _node(entry) for entry in balancer.listed_entries
                 }
         if (
-            objects_by_selector != self._versions[-1]
+            objects_by_selector != self._objects_by_version[-1]
             or self._source_faults != self._truth.source_faults
         ):
             self._source_faults = dict(self._truth.source_faults)
-            self._versions.append(objects_by_selector)
+            self._objects_by_version.append(objects_by_selector)
             self._change_event.set()
             self._change_event = trio.Event()
 
     def objects_at(self, request: Request, version: int) -> dict[str, Any]:
-        selected_objects = self._versions[version].get(_selector(request), {})
+        selected_objects = self._objects_by_version[version].get(_selector(request), {})
         version_field = {"resourceVersion": str(version)}
         return {
             name: content
@@ -212,8 +212,8 @@ class KubernetesApi:
 
     def error_response(self, request: Request) -> ApiResponse | None:
         """Return the error response for a source that cannot be read."""
-        kind, _, domain = _selector(request).partition("=")
-        fault = self._source_faults.get((domain, kind))
+        source_kind, _, domain = _selector(request).partition("=")
+        fault = self._source_faults.get((domain, source_kind))
         return fault and ApiResponse(403 if fault == "deny" else 503, b'{"message": "generated"}')
 
     async def request(self, request: Request) -> ApiResponse:
@@ -222,14 +222,16 @@ class KubernetesApi:
             return error_response
         url = urlsplit(request.target)
         query = dict(parse_qsl(url.query))
-        version, offset = map(int, query.get("continue", f"{len(self._versions) - 1} 0").split())
+        version, offset = map(
+            int, query.get("continue", f"{len(self._objects_by_version) - 1} 0").split()
+        )
         items, end = list(self.objects_at(request, version).values()), offset + int(query["limit"])
         metadata = {
             "resourceVersion": str(version),
             "continue": f"{version} {end}" if items[end:] else "",
         }
-        kind = f"{_KIND_BY_RESOURCE[url.path.rpartition('/')[2]]}List"
-        page = {"kind": kind, "metadata": metadata, "items": items[offset:end]}
+        list_kind = f"{_KIND_BY_RESOURCE[url.path.rpartition('/')[2]]}List"
+        page = {"kind": list_kind, "metadata": metadata, "items": items[offset:end]}
         return ApiResponse(200, json.dumps(page).encode())
 
     async def open_watch(self, request: Request, since: str) -> _Watch:
@@ -239,7 +241,7 @@ class KubernetesApi:
         return _Watch(self, request, int(since))
 
     async def wait_for_version(self, version: int) -> None:
-        while len(self._versions) <= version:
+        while len(self._objects_by_version) <= version:
             await self._change_event.wait()
 
     def disconnect(self) -> None:
@@ -253,7 +255,7 @@ def _selector(request: Request) -> str:
     return query.get("labelSelector") or query.get("fieldSelector") or url.path.rpartition("/")[2]
 
 
-def _node(entry: Entry) -> dict[str, Any]:
+def _node(entry: ServerEntry) -> dict[str, Any]:
     addresses = [
         {"type": "InternalIP", "address": internal_address(entry.server)},
         {"type": "ExternalIP", "address": entry.value},

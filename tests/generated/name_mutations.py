@@ -45,7 +45,7 @@ MUTATIONS = {
     ),
     "a mass deletion is not held": Mutation(
         f"{_UNDECLARED_MODULE}.Tombstone.encode",
-        lambda entry: _real_encode(entry._replace(needs_approval=False)),
+        lambda tombstone: _real_encode(tombstone._replace(needs_approval=False)),
         "nobody approved",
     ),
 }

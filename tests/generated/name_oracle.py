@@ -64,8 +64,8 @@ class NameOracle:
                         now + lag_s + oracle.write_times_for(copy, is_urgent=False).write_s
                     )
                     if not all(
-                        self._truth.majority_result("http", n)
-                        for n in copy.balancer.entries_by_server
+                        self._truth.majority_result("http", server)
+                        for server in copy.balancer.entries_by_server
                     ):
                         oracle.obstacles.note(Obstacle.NONE_HEALTHY, copy)
 
@@ -88,7 +88,7 @@ class NameOracle:
     def on_released_write(
         self, fqdn: str, provider: Provider, old_values: set[str], new_values: set[str]
     ) -> None:
-        release, delete_after = (
+        release, delete_after_s = (
             self.released_names[fqdn, provider],
             self._truth.scenario.delete_after,
         )
@@ -102,9 +102,9 @@ class NameOracle:
         changed_types = {*map(record_type, old_values ^ new_values)}
         objections = {
             "that is no deletion of whole RRsets": changed_types & {*map(record_type, new_values)},
-            "its table has no delete-after": not delete_after,
+            "its table has no delete-after": not delete_after_s,
             "delete-after has not passed": round(self._truth.now() - release.released_at, 6)
-            < delete_after,
+            < delete_after_s,
             "dnslb did not create the records": changed_types
             - self._created_types_by_copy[release.copy],
             "dnslb is paused": self._truth.is_paused,
@@ -116,12 +116,12 @@ class NameOracle:
 
     def awaits_deletion(self) -> bool:
         """Return whether a deletion is still to come. Call this once all faults have ended."""
-        delete_after, now = self._truth.scenario.delete_after, self._truth.now()
+        delete_after_s, now = self._truth.scenario.delete_after, self._truth.now()
         # Row: "the provider refuses the withdrawal itself".
         self._deletion_deadline = min(
-            self._deletion_deadline, now + delete_after + REFUSAL_RETRY_S_MAX
+            self._deletion_deadline, now + delete_after_s + REFUSAL_RETRY_S_MAX
         )
-        for copy in (release.copy for release in self.released_names.values() if delete_after):
+        for copy in (release.copy for release in self.released_names.values() if delete_after_s):
             is_created_by_dnslb = (
                 copy.name.existing == "none"
                 and not self._oracle.history(copy).notice_deadlines_by_address

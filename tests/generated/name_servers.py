@@ -43,7 +43,7 @@ RRsets = Mapping[tuple[str, str], tuple[int, frozenset[str]]]
 KEY_SECRET = "c2VjcmV0IGZvciB0ZXN0cyBvbmx5LCAzMiBieXRlcyE="
 TSIG_KEY = dns.tsig.Key("dnslb-key", KEY_SECRET)
 _KEY_NAME, _ALGORITHM = TSIG_KEY.name.to_wire(), TSIG_KEY.algorithm.to_wire()
-ADDRESS_TYPES = ("A", "AAAA", "CNAME")
+MANAGED_TYPES = ("A", "AAAA", "CNAME")
 
 
 class Zone:
@@ -53,7 +53,7 @@ class Zone:
         self, name: str, servers: Iterable[str] = ("ns1", "ns2"), *, is_private: bool = False
     ) -> None:
         self.name, self.is_private = name, is_private
-        self.on_change: Callable[[RRsets, RRsets], None] = lambda old_rrsets, new: None
+        self.on_change: Callable[[RRsets, RRsets], None] = lambda old_rrsets, new_rrsets: None
         self.rrsets: RRsets = {
             (name, "SOA"): _soa(1),
             (name, "NS"): (300, frozenset(f"{server}.{HOSTS_ZONE}." for server in servers)),
@@ -121,7 +121,7 @@ def _text(name: dns.name.Name) -> str:
 
 def values_at(rrsets: RRsets, name: str) -> set[str]:
     """Return the addresses or the CNAME target at a name."""
-    value_sets = (rrsets.get((name, rtype), (0, ()))[1] for rtype in ADDRESS_TYPES)
+    value_sets = (rrsets.get((name, rtype), (0, ()))[1] for rtype in MANAGED_TYPES)
     return {value.removesuffix(".") for values in value_sets for value in values}
 
 
@@ -137,7 +137,7 @@ def with_values(rrsets: RRsets, name: str, values: Iterable[str]) -> RRsets:
 
 
 def ttls_at(rrsets: RRsets, name: str) -> set[int]:
-    return {rrsets[name, rtype][0] for rtype in ADDRESS_TYPES if (name, rtype) in rrsets}
+    return {rrsets[name, rtype][0] for rtype in MANAGED_TYPES if (name, rtype) in rrsets}
 
 
 def changed_values(
@@ -158,7 +158,7 @@ def changed_values(
 
 
 @lru_cache(4096)
-def _record_wires(name: str, rtype: str, ttl: int, values: frozenset[str]) -> list[bytes]:
+def _encode_records(name: str, rtype: str, ttl: int, values: frozenset[str]) -> list[bytes]:
     header = dns.name.from_text(name).to_wire() + struct.pack("!HHI", RdataType[rtype], 1, ttl)
     rdatas = (dns.rdata.from_text("IN", rtype, value).to_wire() for value in sorted(values))
     return [header + len(rdata).to_bytes(2) + rdata for rdata in rdatas]
@@ -196,16 +196,16 @@ class NameServer:
         size = 2 + int.from_bytes(buffer[:2]) if is_tcp else len(buffer)
         if len(buffer) < size:
             return None
-        wire = bytes(buffer[2 if is_tcp else 0 : size])
+        query = bytes(buffer[2 if is_tcp else 0 : size])
         del buffer[:size]
-        response = self._respond(sock, wire, is_tcp)
+        response = self._respond(sock, query, is_tcp)
         return len(response).to_bytes(2) + response if is_tcp and response else response
 
     def _respond(self, sock: Socket, wire: bytes, is_tcp: bool) -> bytes:
         labels, offset = [], 12
-        while size := wire[offset]:
-            labels.append(wire[offset + 1 : offset + 1 + size].decode().lower())
-            offset += 1 + size
+        while label_size := wire[offset]:
+            labels.append(wire[offset + 1 : offset + 1 + label_size].decode().lower())
+            offset += 1 + label_size
         rtype, rdclass = struct.unpack_from("!HH", wire, offset + 1)
         question, additional = wire[12 : offset + 5], wire[offset + 5 :]
         suffixes = (".".join(labels[i:]) for i in range(len(labels)))
@@ -236,12 +236,12 @@ class NameServer:
         if keys:
             return (
                 self._response_flag,
-                [wire for key in keys for wire in _record_wires(*key, *rrsets[key])],
+                [record for key in keys for record in _encode_records(*key, *rrsets[key])],
                 [],
             )
         name_exists = any(owner == name or owner.endswith(f".{name}") for owner, _ in rrsets)
         rcode = dns.rcode.NOERROR if name_exists else dns.rcode.NXDOMAIN
-        return self._response_flag | rcode, [], _record_wires(zone, "SOA", *rrsets[zone, "SOA"])
+        return self._response_flag | rcode, [], _encode_records(zone, "SOA", *rrsets[zone, "SOA"])
 
 
 class PrimaryServer(NameServer):
@@ -256,12 +256,12 @@ class PrimaryServer(NameServer):
 
     def _respond(self, sock: Socket, wire: bytes, is_tcp: bool) -> bytes:
         is_update = dns.opcode.from_flags(int.from_bytes(wire[2:4])) == dns.opcode.UPDATE
-        effect = self._truth.faults_by_provider[self._provider].request_fault(
+        fault = self._truth.faults_by_provider[self._provider].request_fault(
             sock.member, "", is_write=is_update
         )
-        if effect == "down" and is_tcp:
+        if fault == "down" and is_tcp:
             sock.deliver(b"")
-        if effect in ("down", "hang"):
+        if fault in ("down", "hang"):
             return b""
         if not is_update:
             return super()._respond(sock, wire, is_tcp)
@@ -279,16 +279,16 @@ class PrimaryServer(NameServer):
         keys = [soa_key, *(key for key in rrsets if key != soa_key), soa_key]
         return (
             self._response_flag,
-            [wire for key in keys for wire in _record_wires(*key, *rrsets[key])],
+            [record for key in keys for record in _encode_records(*key, *rrsets[key])],
             [],
         )
 
     def _apply_update(self, sock: Socket, request: dns.update.UpdateMessage, zone: str) -> str:
         """Apply an update completely or not at all, and return the response code."""
         faults, old_rrsets = self._truth.faults_by_provider[self._provider], self._get_rrsets(zone)
-        effect = faults.request_fault(sock.member, zone, is_write=True)
+        fault = faults.request_fault(sock.member, zone, is_write=True)
         names = {_text(rrset.name) for rrset in request.update}
-        if effect == "deny" or not request.had_tsig or names & faults.refused_names:
+        if fault == "deny" or not request.had_tsig or names & faults.refused_names:
             return "REFUSED"
         if prerequisite_error := _unmet_prerequisite(request, old_rrsets):
             return prerequisite_error
@@ -298,9 +298,9 @@ class PrimaryServer(NameServer):
         if faults.next_write_fault and any(
             values_at(old_rrsets, name) != values_at(new_rrsets, name) for name in names
         ):
-            effect, faults.next_write_fault = faults.next_write_fault, ""
-        if effect or any(len(values) > 100 for _, values in new_rrsets.values()):
-            return "REFUSED" if effect == "deny" else "SERVFAIL"
+            fault, faults.next_write_fault = faults.next_write_fault, ""
+        if fault or any(len(values) > 100 for _, values in new_rrsets.values()):
+            return "REFUSED" if fault == "deny" else "SERVFAIL"
         self._writable_zones_by_name[zone].replace(new_rrsets)
         return "NOERROR"
 

@@ -115,8 +115,8 @@ class NameSteps:
             grouped_entries = entries_by_kind(balancer)
             if entries := [
                 entry
-                for kind in grouped_entries.keys() - {"targets"}
-                for entry in grouped_entries[kind]
+                for source_kind in grouped_entries.keys() - {"targets"}
+                for entry in grouped_entries[source_kind]
             ]:
                 balancer.path = f"/v{self._runner.drain_steps.revise_checks(balancer, entries)}"
 
@@ -158,8 +158,8 @@ class NameSteps:
         if balancer := await self._wait_for_stored_lb(step):
             for entry in balancer.listed_entries:
                 if step.server in (0, entry.server):
-                    kind = source_kind_of(balancer.name, entry)
-                    self._truth.source_faults[balancer.name.domain, kind] = step.how
+                    source_kind = source_kind_of(balancer.name, entry)
+                    self._truth.source_faults[balancer.name.domain, source_kind] = step.how
 
     async def repair_declarations(self, step: Step | None = None) -> None:
         """End the faults above, because they would delay or refuse a change of the endpoints."""
@@ -168,7 +168,7 @@ class NameSteps:
             await self.resume_all(step)
         flawed_lbs = [lb for lb in truth.balancers_by_name.values() if lb.declaration_error]
         if flawed_lbs or truth.intruders_by_domain or truth.source_faults:
-            has_backed_off = any(kind != "targets" for _, kind in truth.source_faults)
+            has_backed_off = any(source_kind != "targets" for _, source_kind in truth.source_faults)
             for balancer in flawed_lbs:
                 balancer.declaration_error = ""
             truth.intruders_by_domain, truth.source_faults = {}, {}

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 
 from tests.generated.expectations import SLACK_S, SOURCE_LAG_S, PublicationBounds
-from tests.generated.ground_truth import LONG_AGO, NEVER, Entry, GroundTruth, ProviderCopy
+from tests.generated.ground_truth import LONG_AGO, NEVER, GroundTruth, ProviderCopy, ServerEntry
 from tests.generated.scenario import Provider
 
 RETRY_S_MAX, REFUSAL_RETRY_S_MAX, FIRST_RETRY_S_MAX = 65, 310, 15
@@ -169,9 +169,9 @@ class ObstacleTracker:
         now = self._truth.now()
         unwanted_values_by_copy = {
             copy: {
-                v
-                for v in values
-                if bounds_by_name[copy.name.fqdn].required_from.get(v, NEVER) > now - 1
+                value
+                for value in values
+                if bounds_by_name[copy.name.fqdn].required_from.get(value, NEVER) > now - 1
             }
             for copy, values in values_by_copy.items()
         }
@@ -228,13 +228,13 @@ class ObstacleTracker:
         """Return whether more addresses have just failed than were, and still are, serving."""
         truth, now = self._truth, self._truth.now()
         known_endpoints = {
-            (copy.name.fqdn, v)
+            (copy.name.fqdn, value)
             for copy in publish_times_by_copy
-            for v in self.exemptions_by_copy[copy].in_dns_at_by_address
+            for value in self.exemptions_by_copy[copy].in_dns_at_by_address
         }
         if not truth.scenario.guard or len(known_endpoints) < GUARD_ADDRESSES_MIN:
             return False
-        failed_entries_by_key: dict[tuple[str, str], Entry] = {}
+        failed_entries_by_key: dict[tuple[str, str], ServerEntry] = {}
         serving_since_by_key: dict[tuple[str, str], float] = {}
         failure_start = NEVER
         for copy, published_at_by_address in publish_times_by_copy.items():
@@ -273,11 +273,11 @@ class ObstacleTracker:
         self, copy: ProviderCopy, published_at_by_address: Mapping[str, float]
     ) -> set[str]:
         """Return the healthy standbys that leave for a primary that failed and has recovered."""
-        truth, check = self._truth, copy.name.check
+        truth, check_type = self._truth, copy.name.check
         healthy_entries = [
             entry
             for entry in copy.balancer.listed_entries
-            if truth.majority_result(check, entry.server)
+            if truth.majority_result(check_type, entry.server)
         ]
         has_recovered = any(
             entry.value in published_at_by_address and truth.servers[entry.server].failure_count
@@ -287,5 +287,5 @@ class ObstacleTracker:
         return {entry.value for entry in healthy_entries if entry.priority and has_recovered}
 
 
-def _is_drained(entry: Entry) -> bool:
+def _is_drained(entry: ServerEntry) -> bool:
     return entry.override in ("drain", "force-down")

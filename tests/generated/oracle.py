@@ -96,12 +96,12 @@ class Oracle:
 
     def history(self, copy: ProviderCopy) -> RecordHistory:
         if copy not in self._histories_by_copy:
-            is_new = copy.name.existing == "none"
+            is_new_name = copy.name.existing == "none"
             published_at_by_address = dict.fromkeys(
-                () if is_new else self.served_values(copy)[0], LONG_AGO
+                () if is_new_name else self.served_values(copy)[0], LONG_AGO
             )
             self._histories_by_copy[copy] = RecordHistory(
-                "managed" if is_new else "unmanaged", published_at_by_address
+                "managed" if is_new_name else "unmanaged", published_at_by_address
             )
         return self._histories_by_copy[copy]
 
@@ -364,12 +364,13 @@ class Oracle:
             history.empty_at = now
         self.is_settled &= bounds.certain_from <= now
         start_by_discrepancy = {
-            ("stuck", v): bounds.forbidden_from.get(v, LONG_AGO) for v in published_values
+            ("stuck", value): bounds.forbidden_from.get(value, LONG_AGO)
+            for value in published_values
         }
         if not (copy.name.source == "cname" and published_values):
             missing_values = bounds.required_from.keys() - published_values
             start_by_discrepancy |= {
-                ("missing", v): bounds.required_from[v] for v in missing_values
+                ("missing", value): bounds.required_from[value] for value in missing_values
             }
         for (rule, value), due_from in start_by_discrepancy.items():
             if due_from == NEVER:
@@ -398,16 +399,16 @@ class Oracle:
         if value in exemptions.held_values:
             return True
         refused_values = {
-            v
-            for v, refused_until in exemptions.refused_until_by_address.items()
+            other_value
+            for other_value, refused_until in exemptions.refused_until_by_address.items()
             if refused_until > now
         } - published_values
         if not refused_values:
             return False
         accepted_values = [
-            v
-            for v, required_from in bounds.required_from.items()
-            if required_from < now and v not in refused_values
+            other_value
+            for other_value, required_from in bounds.required_from.items()
+            if required_from < now and other_value not in refused_values
         ]
         is_last_of_type = record_type(value) in {*map(record_type, refused_values)} - {
             *map(record_type, accepted_values)

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from tests.generated.ground_truth import Balancer, Entry
+    from tests.generated.ground_truth import Balancer, ServerEntry
 
 
 @dataclass(eq=False)
@@ -37,7 +37,7 @@ class Override:
         """Whether neither a URL, a port nor ``--lb`` limits the names."""
         return self.subject == self.target and not self.lb
 
-    def covers(self, balancer: Balancer, entry: Entry) -> bool:
+    def covers(self, balancer: Balancer, entry: ServerEntry) -> bool:
         fqdn = balancer.name.fqdn
         if self.is_site:
             return entry.is_listed and self.target == f"site:{entry.site}" and self.lb in ("", fqdn)
@@ -47,7 +47,7 @@ class Override:
             return self.revisions_by_fqdn.get(fqdn) == entry.check_revision
         return fqdn in self.revisions_by_fqdn or self.covers_all_names
 
-    def has_last_resort(self, balancer: Balancer, entry: Entry) -> bool:
+    def has_last_resort(self, balancer: Balancer, entry: ServerEntry) -> bool:
         """Return whether this is a site's drain, a later name's, or perhaps another server's."""
         fqdn = balancer.name.fqdn
         if self.is_site or fqdn not in self.revisions_by_fqdn:

@@ -63,14 +63,14 @@ def count_undetected(scenario: Scenario, mutations_by_title: dict[str, Mutation]
     simulation.run_scenario(scenario)
     undetected_count = 0
     for title, mutation in mutations_by_title.items():
-        result = "no violation"
+        violation_text = "no violation"
         with mock.patch(mutation.target, mutation.replacement):
             try:
                 simulation.run_scenario(scenario)
             except Violation as violation:
-                result = str(violation)
-        undetected_count += mutation.expected_violation not in result
-        print(f"{title}: {result}")
+                violation_text = str(violation)
+        undetected_count += mutation.expected_violation not in violation_text
+        print(f"{title}: {violation_text}")
     return undetected_count
 
 

@@ -119,13 +119,13 @@ class PageOracle:
 
     def update(self, running_count: int) -> None:
         """Note what is wrong, and how many members run. Call this each second and after a step."""
-        now, is_faulty = self._truth.now(), bool(self._truth.receiver_fault)
+        now, is_receiver_faulty = self._truth.now(), bool(self._truth.receiver_fault)
         self._seen_at_by_cause |= dict.fromkeys(self._active_causes(), now)
-        if is_faulty and now > self._retry_deadline:
+        if is_receiver_faulty and now > self._retry_deadline:
             self._fault_started_at = now
-        if is_faulty or self._was_receiver_faulty:
+        if is_receiver_faulty or self._was_receiver_faulty:
             self._receiver_faulty_at = now
-        self._was_receiver_faulty = is_faulty
+        self._was_receiver_faulty = is_receiver_faulty
         if running_count < self._truth.scenario.members:
             self._member_absent_at = now
         if not running_count:
@@ -150,8 +150,8 @@ class PageOracle:
             )
         for provider, faults in truth.faults_by_provider.items():
             for name, value in vars(faults).items():
-                values = value if isinstance(value, set) else {value} - {""}
-                yield from (("provider", provider, name, fault) for fault in values)
+                fault_values = value if isinstance(value, set) else {value} - {""}
+                yield from (("provider", provider, name, fault) for fault in fault_values)
 
     def _causes_of(self, linked_alert: _LinkedAlert) -> set[Cause]:
         """Return what is wrong with the servers or the providers that an alert is about."""
@@ -176,10 +176,14 @@ class PageOracle:
         ``started_at`` is when dnslb was last started after no instance was running.
         """
         now = self._checked_at = self._truth.now()
-        leader = max(
+        leader_status = max(
             (status for status in statuses if status["role"] == "leader"), default=None, key=_term
         )
-        leader_identity = leader and (leader["instance_id"], leader["term"], started_at)
+        leader_identity = leader_status and (
+            leader_status["instance_id"],
+            leader_status["term"],
+            started_at,
+        )
         if leader_identity != self._leader_identity:
             # The next leader raises its own alerts, and their time begins again.
             self._leader_identity, self._unpaged_alerts_by_key = leader_identity, {}
@@ -197,7 +201,7 @@ class PageOracle:
         for sent_at, message in self._truth.notifications[self._processed_message_count :]:
             self._process_notification(sent_at, message)
         self._processed_message_count = len(self._truth.notifications)
-        self._require_pages(_link_root_causes(leader["attention"]) if leader else ())
+        self._require_pages(_link_root_causes(leader_status["attention"]) if leader_status else ())
         self._require_resolutions(alerts)
 
     def _process_notification(self, sent_at: float, message: Mapping[str, Any]) -> None:
@@ -205,14 +209,14 @@ class PageOracle:
             if (page := self._open_pages_by_id.pop(message["id"], None)) is not None:
                 self._require_alerts_ended(page, sent_at)
                 self._unpaged_alerts_by_key = {
-                    k: unpaged_alert
-                    for k, unpaged_alert in self._unpaged_alerts_by_key.items()
+                    key: unpaged_alert
+                    for key, unpaged_alert in self._unpaged_alerts_by_key.items()
                     if not (unpaged_alert.last_seen < page.sent_at and _covers(page, unpaged_alert))
                 }
             return
         if message["severity"] != "critical":
             return
-        is_new = message["id"] not in self._open_pages_by_id
+        is_new_page = message["id"] not in self._open_pages_by_id
         page = self._open_pages_by_id.get(message["id"]) or _Page(
             message["title"], sent_at, sent_at
         )
@@ -235,7 +239,7 @@ class PageOracle:
         }
         page.is_truncated |= message["more_problems"] > 0
         page.is_truncated |= any(problem["subject"] == "more" for problem in problems)
-        if is_new:
+        if is_new_page:
             self._require_justified_page(page)
         self._open_pages_by_id[message["id"]] = page
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import trio
 
 from dnslb.net.system.subprocesses import SubprocessResult
-from tests.doubles.hosted.api import SECRET
+from tests.doubles.hosted.api import API_TOKEN
 from tests.generated import hosted
 from tests.generated.dns_script import DnsScript
 from tests.generated.ground_truth import GroundTruth
@@ -101,7 +101,7 @@ class SimulatedProvider:
     def edit(self, fqdn: str, values: set[str]) -> None:
         """Replace a name's records as another tool would."""
         zone = self._zones_by_fqdn[fqdn]
-        old_rrsets, zone.on_change = zone.rrsets, lambda old, new: None
+        old_rrsets, zone.on_change = zone.rrsets, lambda _old_rrsets, _new_rrsets: None
         is_route53 = self._provider.kind == "route53"
         zone.replace(with_values(old_rrsets, fqdn, values), increments_serial=not is_route53)
         zone.on_change = self._on_change
@@ -175,12 +175,12 @@ class SimulatedProvider:
         zone = self._zones_by_name["example.org"]
         self._cloudflare = hosted.Cloudflare(self._truth, self._provider, zone)
         url = self._serve_api(self._cloudflare)
-        return {"cloudflare-url": f"{url}/client/v4", "cloudflare-token": SECRET}
+        return {"cloudflare-url": f"{url}/client/v4", "cloudflare-token": API_TOKEN}
 
     def _serve_route53(self) -> dict[str, object]:
         leftover_kind = "" if self._provider_index else self._truth.scenario.leftover
         zones = [*self._zones_by_name.values(), *self._leftover_zones(leftover_kind)]
-        api = hosted.Route53(self._truth, self._provider, zones)
+        api = hosted.Route53Service(self._truth, self._provider, zones)
         settings: dict[str, object] = {"route53-url": self._serve_api(api)}
         zone_ids_by_name = {
             zone.name: zone_id for zone_id, zone in reversed(api.zones_by_id.items())

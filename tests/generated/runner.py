@@ -104,8 +104,8 @@ class ScenarioRunner:
         self, fqdn: str, provider: Provider, old_values: set[str], new_values: set[str]
     ) -> None:
         copy = self.truth.copies_by_key.get((fqdn, provider))
-        subject = copy.key if copy else fqdn
-        change_text = f"{subject} {format_values(old_values)} -> {format_values(new_values)}"
+        record_label = copy.key if copy else fqdn
+        change_text = f"{record_label} {format_values(old_values)} -> {format_values(new_values)}"
         self.log(f"DNS: {change_text}")
         # The caller is a double, in one of dnslb's tasks, which must not see the exception.
         try:
@@ -199,7 +199,7 @@ class ScenarioRunner:
         if self._violation is not None:
             raise self._violation
         self._check_records()
-        now, is_suspect = (
+        now, may_be_violated = (
             self.truth.now(),
             self.oracle.late_violations or self.alert_oracle.overdue_problems,
         )
@@ -207,7 +207,8 @@ class ScenarioRunner:
             now >= self._next_alert_check_at or now < self._fast_poll_until or self._awaits_election
         )
         if not (
-            self.running_members and (is_due or is_suspect or self.page_oracle.has_unchecked_events)
+            self.running_members
+            and (is_due or may_be_violated or self.page_oracle.has_unchecked_events)
         ):
             return
         self._next_alert_check_at = now + ALERT_CHECK_INTERVAL_S

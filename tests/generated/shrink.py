@@ -47,11 +47,13 @@ def _fewer_steps(scenario: Scenario) -> Iterator[Scenario]:
 def _fewer_servers(scenario: Scenario) -> Iterator[Scenario]:
     """Keep only a few servers of each name, and those that a step mentions."""
     used_servers = {step.server for step in scenario.steps}
-    for count in (1, 2, 3):
+    for kept_count in (1, 2, 3):
         names = tuple(
             replace(
                 name,
-                servers=tuple(sorted({*name.servers[:count], *used_servers & {*name.servers}})),
+                servers=tuple(
+                    sorted({*name.servers[:kept_count], *used_servers & {*name.servers}})
+                ),
             )
             for name in scenario.names
         )

@@ -98,10 +98,10 @@ class Simulation(trio.abc.HostnameResolver):
     def _resolvable_records(self, zone: str) -> RRsets | None:
         if zone == HOSTS_ZONE:
             return self._hosts_zone.rrsets
-        candidates = (
+        zone_rrsets = (
             provider.public_records(zone) for provider in self._simulators_by_provider.values()
         )
-        return next(filter(None, candidates), None)
+        return next(filter(None, zone_rrsets), None)
 
     async def getaddrinfo(self, host: bytes, port: Any, family=0, kind=0, proto=0, flags=0) -> list:
         await trio.lowlevel.checkpoint()
@@ -117,17 +117,20 @@ class Simulation(trio.abc.HostnameResolver):
             (f"{label}.{HOSTS_ZONE}", "A", address) for label, address in NAME_SERVERS.items()
         ]
         for balancer in self.truth.balancers_by_name.values():
-            for entry in balancer.entries_by_server.values():
-                address, host = self.scenario.address(entry.server), host_name(entry.server)
+            for server_entry in balancer.entries_by_server.values():
+                address, host = (
+                    self.scenario.address(server_entry.server),
+                    host_name(server_entry.server),
+                )
                 records.append((host, record_type(address), address))
-                if entry.is_listed and balancer.name.source == "host":
+                if server_entry.is_listed and balancer.name.source == "host":
                     records.append(
                         (f"{balancer.name.label}.{HOSTS_ZONE}", record_type(address), address)
                     )
-                elif entry.is_listed and balancer.name.source == "srv":
+                elif server_entry.is_listed and balancer.name.source == "srv":
                     service = config_files.service_name(balancer)
-                    port = config_files.check_port(entry)
-                    records.append((service, "SRV", f"{entry.priority} 0 {port} {host}."))
+                    port = config_files.check_port(server_entry)
+                    records.append((service, "SRV", f"{server_entry.priority} 0 {port} {host}."))
         rrsets = {
             key: rrset for key, rrset in self._hosts_zone.rrsets.items() if key[0] == HOSTS_ZONE
         }
@@ -140,16 +143,18 @@ class Simulation(trio.abc.HostnameResolver):
     async def run_reload_command(
         self, arguments: Sequence[str], *_: object, **__: object
     ) -> SubprocessResult:
-        _, index, zone = arguments
-        return await self._simulators_by_provider[self.scenario.providers[int(index)]].reload(zone)
+        _, provider_index, zone = arguments
+        return await self._simulators_by_provider[
+            self.scenario.providers[int(provider_index)]
+        ].reload(zone)
 
     async def run_dns_command(
         self, arguments: Sequence[str], limit_s: float, *_: object, **__: object
     ) -> CapturedOutput:
-        _, index, *script_args = arguments
-        return await self._simulators_by_provider[self.scenario.providers[int(index)]].script.run(
-            script_args, limit_s
-        )
+        _, provider_index, *script_args = arguments
+        return await self._simulators_by_provider[
+            self.scenario.providers[int(provider_index)]
+        ].script.run(script_args, limit_s)
 
     # ------------------------------------------------------------------------------------ members
 

@@ -102,14 +102,14 @@ def restart_sim(
     return attach_recorder(new_sim, directory, run_id).start(guard_age_s=guard_age_s, **options)
 
 
-def run_random_votes(sim: ControllerSim, seconds: float, seed: int) -> None:
+def run_random_votes(sim: ControllerSim, duration_s: float, seed: int) -> None:
     """Run a varied history.
 
     Endpoints fail and recover singly and in groups, agents stop reporting, operators drain, edit
     DNS and reload, writes fail, and the lease is lost and regained.
     """
     rng = random.Random(seed)
-    deadline = sim.now.mono + seconds
+    deadline = sim.now.mono + duration_s
     hosts = [monitor.host for monitor in sim.settings.monitors.monitors]
     names = [lb.name for lb in sim.settings.loadbalancers]
     term = 0
@@ -219,8 +219,8 @@ class MemberPair:
         self._replicate()
         self.follower.vote_all(votes_by_host)
 
-    def wait(self, seconds: int) -> None:
-        for _ in range(seconds):
+    def wait(self, duration_s: int) -> None:
+        for _ in range(duration_s):
             self.leader.wait(1)
             self._replicate()
             self.follower.wait(1)

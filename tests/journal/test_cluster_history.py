@@ -50,18 +50,20 @@ class Cluster:
         )
         run_id = f"m2 at {self.leader.now.wall}"
         attach_recorder(self.follower, self.directory / "m2", run_id).start(with_lease=False)
-        entry = LogEntry(
+        election_entry = LogEntry(
             self.leader.now.wall, "election", "m1 leads now", {"leader": "m1", "term": 4}
         )
-        self.follower.controller.record_entry(entry)
+        self.follower.controller.record_entry(election_entry)
 
-    def run_for(self, seconds: float, *, is_down: bool = False, with_follower: bool = True) -> None:
+    def run_for(
+        self, duration_s: float, *, is_down: bool = False, with_follower: bool = True
+    ) -> None:
         for sim in (self.leader, self.follower)[: 1 + with_follower]:
             sim.vote_all({FAILED_ADDRESS: "down" if is_down else "up", "192.0.2.1": "up"})
             sim.wait(8)
             if sim is self.follower:
                 sim.feed(StateLoaded(self.leader.state, 0.0))
-            sim.wait(seconds - 8)
+            sim.wait(duration_s - 8)
 
     def queries_of(self, member: str, *peers: str) -> HistoryQueries:
         """Return the history queries of ``member``, which can reach only ``peers``."""
@@ -142,7 +144,7 @@ def test_changes_of_unreachable_leader_are_known_from_another_member(cluster) ->
 
     def changes(*members: str) -> list[tuple[str, ...]]:
         result = trio.run(cluster.queries_of(*members).query_changes, 0.0)
-        return [(*entry["before"], "to", *entry["after"]) for entry in result.value]
+        return [(*change["before"], "to", *change["after"]) for change in result.value]
 
     assert changes("m3", "m2") == changes("m2")
     assert changes("m3", "m1") == changes("m3", "m2", "m1") == changes("m1")
@@ -184,7 +186,7 @@ def test_the_term_is_known_without_the_leader_but_its_plan_is_not(cluster) -> No
 
 
 @pytest.mark.parametrize(
-    ("local_timeline", "peer_timeline", "expected"),
+    ("local_timeline", "peer_timeline", "expected_timeline"),
     [
         ([(0, "up"), (50, None)], [(10, "up"), (60, "down")], [(0, "up"), (60, "down")]),
         (
@@ -202,9 +204,9 @@ def test_the_term_is_known_without_the_leader_but_its_plan_is_not(cluster) -> No
     ],
 )
 def test_merged_timeline_prefers_member_that_knows_the_state(
-    local_timeline, peer_timeline, expected
+    local_timeline, peer_timeline, expected_timeline
 ) -> None:
-    assert merge_timelines([local_timeline, peer_timeline]) == expected
+    assert merge_timelines([local_timeline, peer_timeline]) == expected_timeline
 
 
 def change(
@@ -212,10 +214,10 @@ def change(
 ) -> messages.Change:
     """Build a change with addresses as letters. Without a plan, it is another writer's."""
     key = RRsetKey(NAME, "A")
-    view = ChangeView(
+    change_view = ChangeView(
         "", "", key, (*old_values,), (*new_values,), 60, "", "health", "applied", at_wall, plan_id
     )
-    return change_message(replace(view, applied_wall=at_wall))
+    return change_message(replace(change_view, applied_wall=at_wall))
 
 
 @pytest.mark.parametrize("delay_s", [0.2, 1.5])
@@ -234,10 +236,10 @@ def test_rapid_changes_are_deduplicated_across_members(delay_s) -> None:
 
 
 def test_stall_events_are_kept_per_member() -> None:
-    entry = LogEntry(5.0, "stall", "the event loop stood still", {})
+    stall_entry = LogEntry(5.0, "stall", "the event loop stood still", {})
     local_events, peer_events = (
-        MemberEvents([(0.0, None)], [entry]),
-        MemberEvents([(0.0, 9.0)], [entry]),
+        MemberEvents([(0.0, None)], [stall_entry]),
+        MemberEvents([(0.0, 9.0)], [stall_entry]),
     )
     all_entries = merged_events(local_events, {"m2": peer_events})
     assert [entry.fields for entry in all_entries] == [{}, {"member": "m2"}]

@@ -32,7 +32,9 @@ def test_failure_detection_time_is_estimated_from_check_settings(
     assert estimate.uses_idle_connection == has_idle_connection
 
 
-def make_change(decided_to_applied_s: float | None, published_s: float | None = None) -> ChangeView:
+def make_change(
+    decided_to_applied_s: float | None, publish_delay_s: float | None = None
+) -> ChangeView:
     return ChangeView(
         "id",
         "example.org",
@@ -45,7 +47,7 @@ def make_change(decided_to_applied_s: float | None, published_s: float | None = 
         "applied",
         100.0,
         applied_wall=100.0,
-        published_wall=None if published_s is None else 100.0 + published_s,
+        published_wall=None if publish_delay_s is None else 100.0 + publish_delay_s,
         decided_to_applied_s=decided_to_applied_s,
     )
 

@@ -194,21 +194,23 @@ def test_events_and_changes_outlive_a_restart(tmp_path) -> None:
 
 
 def test_follower_knows_leader_changes_without_leader_journal(tmp_path) -> None:
-    leader = start_sim(tmp_path / "m1")
-    leader.vote_all({"192.0.2.2": "down"})
-    leader.wait(5)
-    leader.vote_all("up")
-    leader.wait(30)
-    member_settings = replace(leader.settings, digest="all alike")
-    follower = ControllerSim(member_settings, now=leader.now)
-    attach_recorder(follower, tmp_path / "m2").start(with_lease=False)
-    follower.vote_all("up")
-    follower.controller.record_entry(LogEntry(1.0, "election", "m1 leads now", {"leader": "m1"}))
-    states = [follower.state]
-    for commit in leader.commits:
+    leader_sim = start_sim(tmp_path / "m1")
+    leader_sim.vote_all({"192.0.2.2": "down"})
+    leader_sim.wait(5)
+    leader_sim.vote_all("up")
+    leader_sim.wait(30)
+    member_settings = replace(leader_sim.settings, digest="all alike")
+    follower_sim = ControllerSim(member_settings, now=leader_sim.now)
+    attach_recorder(follower_sim, tmp_path / "m2").start(with_lease=False)
+    follower_sim.vote_all("up")
+    follower_sim.controller.record_entry(
+        LogEntry(1.0, "election", "m1 leads now", {"leader": "m1"})
+    )
+    states = [follower_sim.state]
+    for commit in leader_sim.commits:
         states.append(reduce(StoredState.apply, commit.changes, states[-1]))
-        follower.feed(StateLoaded(states[-1], 0.0))
-    assert [text for kind, text in follower.log if kind == "elsewhere"] == [
+        follower_sim.feed(StateLoaded(states[-1], 0.0))
+    assert [text for kind, text in follower_sim.log if kind == "elsewhere"] == [
         f"{NAME} A: {description}: applied by the leader"
         for description in (
             f"adds {', '.join(HEALTHY_ADDRESSES)}",
@@ -231,7 +233,7 @@ def test_follower_knows_leader_changes_without_leader_journal(tmp_path) -> None:
 
     # It starts again with what it had stored, and hears the rest once more.
     restarted_sim = ControllerSim(
-        member_settings, now=follower.now.advanced_by(5), state=states[-4]
+        member_settings, now=follower_sim.now.advanced_by(5), state=states[-4]
     )
     attach_recorder(restarted_sim, tmp_path / "m2", "again").start(with_lease=False)
     restarted_sim.feed(StateLoaded(states[-3], 0.0))
@@ -313,7 +315,8 @@ def test_availability_counts_outages_and_only_the_time_in_which_dnslb_ran(tmp_pa
     sim = start_sim(tmp_path, previous_sim=sim)
     by_endpoint = {row.endpoint: row for row in availability(tmp_path, sim)}
     failed_row, healthy_row, name_row = (
-        by_endpoint[key] for key in ("tcp://192.0.2.2:80", "tcp://192.0.2.1:80", "")
+        by_endpoint[endpoint_url]
+        for endpoint_url in ("tcp://192.0.2.2:80", "tcp://192.0.2.1:80", "")
     )
     assert (failed_row.outages, failed_row.down_s, failed_row.longest_outage_s) == (2, 100.0, 50.0)
     assert failed_row.up_s == healthy_row.up_s - 100
@@ -335,9 +338,9 @@ def test_outage_counts_once_until_endpoint_is_seen_up(tmp_path) -> None:
     sim = ControllerSim(settings(balancer(NAME, *HEALTHY_ADDRESSES)))
     sim.now = stop_time.advanced_by(3600)
     attach_recorder(sim, tmp_path, "second").start()
-    for vote, seconds in (("down", 30), ("unknown", 20), ("down", 50)):
+    for vote, duration_s in (("down", 30), ("unknown", 20), ("down", 50)):
         sim.vote_all({"192.0.2.2": vote})
-        sim.wait(seconds)
+        sim.wait(duration_s)
     rows = availability(tmp_path, sim)
     failed_row = next(row for row in rows if row.endpoint == "tcp://192.0.2.2:80")
     assert failed_row.outages == 1
@@ -421,14 +424,14 @@ def test_compressed_file_is_synced_before_original_is_deleted(tmp_path, monkeypa
     (first_file,) = list_journal_files(tmp_path)
     sync_calls, real_fsync = [], os.fsync
 
-    def fsync(descriptor: int) -> None:
+    def recording_fsync(descriptor: int) -> None:
         real_fsync(descriptor)
         path = Path(f"/proc/self/fd/{descriptor}").resolve()
         sync_calls.append(
             (path.name, first_file.exists(), first_file.with_name(f"{first_file.name}.gz").exists())
         )
 
-    monkeypatch.setattr(os, "fsync", fsync)
+    monkeypatch.setattr(os, "fsync", recording_fsync)
     writer.rotate(0.0)
     assert sync_calls[-2:] == [
         (f"{first_file.name}.part", True, False),
@@ -496,11 +499,11 @@ def test_journal_leaves_disk_space_for_state_file(tmp_path, monkeypatch) -> None
     """Without the state file, no DNS change could be written."""
     free_bytes = [100]
 
-    def statvfs(path) -> SimpleNamespace:
+    def fake_statvfs(path) -> SimpleNamespace:
         used_bytes = sum(file.stat().st_size for file in tmp_path.iterdir())
         return SimpleNamespace(f_frsize=1, f_blocks=100_000, f_bavail=free_bytes[0] - used_bytes)
 
-    monkeypatch.setattr(files_module.os, "statvfs", statvfs)
+    monkeypatch.setattr(files_module.os, "statvfs", fake_statvfs)
     writer = JournalFileWriter(tmp_path, bytes_max=1 << 30, age_s_max=1e9)
     free_bytes[0] = 100_000
     for seed in range(12):

@@ -138,8 +138,10 @@ async def test_clock_years_ahead_after_boot_does_not_prune_files(tmp_path, nurse
         assert len(list_journal_files(tmp_path)) == file_count
 
 
-@pytest.mark.parametrize(("bytes_max", "expected"), [(1 << 20, "123"), (0, "1")])
-def test_query_survives_compression_and_expiry_of_listed_files(tmp_path, bytes_max, expected):
+@pytest.mark.parametrize(("bytes_max", "expected_messages"), [(1 << 20, "123"), (0, "1")])
+def test_query_survives_compression_and_expiry_of_listed_files(
+    tmp_path, bytes_max, expected_messages
+):
     writer = JournalFileWriter(tmp_path, 1 << 20, 1e9)
     for i in (1, 2, 3):
         writer.rotate(0.0)
@@ -150,4 +152,4 @@ def test_query_survives_compression_and_expiry_of_listed_files(tmp_path, bytes_m
     entries = JournalArchive(tmp_path).events(0)
     first_entry = next(entries)
     JournalFileWriter(tmp_path, bytes_max, 1e9).rotate(0.0)
-    assert "".join(entry.message for entry in (first_entry, *entries)) == expected
+    assert "".join(entry.message for entry in (first_entry, *entries)) == expected_messages

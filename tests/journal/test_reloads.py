@@ -53,8 +53,8 @@ def test_history_queries_work_after_every_pair_of_configurations(tmp_path, is_di
     archive = JournalArchive(tmp_path)
     for at_wall in wall_times:
         status, now = archive.status_at(at_wall)
-        for view in status.loadbalancers.values():
-            assert why_message(status, view, now)["name"] == view.name
+        for lb in status.loadbalancers.values():
+            assert why_message(status, lb, now)["name"] == lb.name
     assert archive.changes(0)
     assert archive.timelines(0)
     assert all(step.actual == step.recorded for step in replay(tmp_path))

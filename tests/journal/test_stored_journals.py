@@ -14,7 +14,7 @@ import pytest
 from dnslb.cli.history import replay
 from dnslb.journal.codec.line_format import SettingsLine, from_bytes
 from dnslb.model.state.decision_settings import Settings
-from tests.system.upgrades.releases import RELEASE_COMMITS
+from tests.system.upgrades.releases import COMMIT_BY_RELEASE
 
 JOURNAL_DIRS = sorted(path.parent for path in Path(__file__).parent.glob("stored/*/expected.json"))
 
@@ -44,7 +44,7 @@ def test_every_line_is_readable_and_no_stored_setting_is_lost(directory) -> None
         for path in directory.glob("*.jsonl")
         for raw_line in path.read_bytes().splitlines()
     ]
-    (line,) = (entry for entry in lines if isinstance(entry, SettingsLine))
+    (line,) = (journal_line for journal_line in lines if isinstance(journal_line, SettingsLine))
     stored_values = leaves_with_paths(json.loads(bytes(line.settings)))
     decoded_values = leaves_with_paths(
         json.loads(msgspec.json.encode(msgspec.json.decode(line.settings, type=Settings)))
@@ -54,5 +54,5 @@ def test_every_line_is_readable_and_no_stored_setting_is_lost(directory) -> None
 
 
 def test_every_release_with_a_journal_has_a_stored_one() -> None:
-    releases = {name.replace("+", "-") for name in RELEASE_COMMITS} - {"0.1.0"}
+    releases = {name.replace("+", "-") for name in COMMIT_BY_RELEASE} - {"0.1.0"}
     assert releases - {directory.name for directory in JOURNAL_DIRS} == set()

@@ -34,13 +34,13 @@ class Authority:
     def issue(self, name: str, *hosts: str, not_after: datetime.datetime | None = None) -> TlsFiles:
         """Issue a certificate and key as separate files, with this CA as the trust anchor."""
         leaf = self.ca.issue_cert(*hosts, common_name=name, not_after=not_after)
-        files = self._tls_files_for(name)
-        assert files.cert is not None
-        assert files.key is not None
-        leaf.cert_chain_pems[0].write_to_path(str(files.cert))
-        leaf.private_key_pem.write_to_path(str(files.key))
-        files.key.chmod(0o600)
-        return files
+        tls_files = self._tls_files_for(name)
+        assert tls_files.cert is not None
+        assert tls_files.key is not None
+        leaf.cert_chain_pems[0].write_to_path(str(tls_files.cert))
+        leaf.private_key_pem.write_to_path(str(tls_files.key))
+        tls_files.key.chmod(0o600)
+        return tls_files
 
     def issue_with_uris(self, name: str, host: str, *uris: str) -> TlsFiles:
         """Like `issue`, with URIs among the subject alternative names."""
@@ -60,19 +60,19 @@ class Authority:
             .add_extension(x509.SubjectAlternativeName(alt_names), critical=False)
             .sign(issuer_key, hashes.SHA256())
         )
-        files = self._tls_files_for(name)
-        assert files.cert is not None
-        assert files.key is not None
-        files.cert.write_bytes(certificate.public_bytes(serialization.Encoding.PEM))
-        files.key.write_bytes(
+        tls_files = self._tls_files_for(name)
+        assert tls_files.cert is not None
+        assert tls_files.key is not None
+        tls_files.cert.write_bytes(certificate.public_bytes(serialization.Encoding.PEM))
+        tls_files.key.write_bytes(
             key.private_bytes(
                 serialization.Encoding.PEM,
                 serialization.PrivateFormat.PKCS8,
                 serialization.NoEncryption(),
             )
         )
-        files.key.chmod(0o600)
-        return files
+        tls_files.key.chmod(0o600)
+        return tls_files
 
     def write_crl(self, *revoked_files: TlsFiles) -> Path:
         """A list of revoked certificates."""
@@ -84,9 +84,9 @@ class Authority:
             .last_update(now - datetime.timedelta(days=1))
             .next_update(now + datetime.timedelta(days=1))
         )
-        for files in revoked_files:
-            assert files.cert is not None
-            certificate = x509.load_pem_x509_certificate(files.cert.read_bytes())
+        for tls_files in revoked_files:
+            assert tls_files.cert is not None
+            certificate = x509.load_pem_x509_certificate(tls_files.cert.read_bytes())
             builder = builder.add_revoked_certificate(
                 x509.RevokedCertificateBuilder()
                 .serial_number(certificate.serial_number)

@@ -143,8 +143,8 @@ def connect(
 async def read_all(stream: trio.abc.ReceiveStream) -> bytes:
     """Read until the server closes the connection."""
     buffer = bytearray()
-    async for data in stream:
-        buffer += data
+    async for chunk in stream:
+        buffer += chunk
     return bytes(buffer)
 
 

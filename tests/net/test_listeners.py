@@ -142,14 +142,14 @@ async def test_an_address_that_this_machine_lacks_is_left_out() -> None:
 
 
 async def test_bind_failure_on_one_address_closes_the_other_listener() -> None:
-    (blocker,) = await open_tcp_listeners(0, "127.0.0.2")
-    port = bound_port(blocker)
+    (blocking_listener,) = await open_tcp_listeners(0, "127.0.0.2")
+    port = bound_port(blocking_listener)
     trio.socket.set_custom_hostname_resolver(_FakeResolver("127.0.0.1", "127.0.0.2"))
     with pytest.raises(ListenError, match=f"both.example:{port}"):
         await open_tcp_listeners(port, "both.example")
     (new_listener,) = await open_tcp_listeners(port, "127.0.0.1")
     await new_listener.aclose()
-    await blocker.aclose()
+    await blocking_listener.aclose()
 
 
 def test_unrecognized_listen_error_uses_system_message() -> None:
@@ -186,17 +186,17 @@ async def test_a_unix_socket_is_private(tmp_path: Path) -> None:
 async def test_unix_socket_is_private_from_creation(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    modes = []
+    modes_before_chmod = []
     real_chmod = Path.chmod
 
     def chmod(path: Path, new_mode: int) -> None:
         if path.name == "a.sock":
-            modes.append(permission_bits(path))
+            modes_before_chmod.append(permission_bits(path))
         real_chmod(path, new_mode)
 
     monkeypatch.setattr(Path, "chmod", chmod)
     listener = await open_unix_listener(tmp_path / "a.sock", group=os.getgid())
-    assert modes == [0o600]
+    assert modes_before_chmod == [0o600]
     await listener.aclose()
 
 
@@ -283,20 +283,20 @@ async def test_only_one_concurrent_listener_replaces_stale_socket(tmp_path: Path
     path = tmp_path / "a.sock"
     with socket.socket(socket.AF_UNIX) as stale_socket:
         stale_socket.bind(str(path))
-    winners, listen_errors = [], []
+    opened_listeners, listen_errors = [], []
 
     async def try_listen() -> None:
         try:
-            winners.append(await open_unix_listener(path))
+            opened_listeners.append(await open_unix_listener(path))
         except ListenError as error:
             listen_errors.append(error)
 
     async with trio.open_nursery() as nursery:
         for _ in range(8):
             nursery.start_soon(try_listen)
-    assert (len(winners), len(listen_errors)) == (1, 7)
+    assert (len(opened_listeners), len(listen_errors)) == (1, 7)
     assert all(error.in_use for error in listen_errors)
-    await winners[0].aclose()
+    await opened_listeners[0].aclose()
 
 
 async def test_waits_for_directory_lock_held_by_another_process(

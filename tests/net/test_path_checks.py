@@ -9,19 +9,19 @@ import pytest
 from dnslb.net.system.path_checks import exists, is_dir, is_file
 from tests import tidy
 
-CHECKS = (exists, is_file, is_dir)
+PATH_CHECKS = (exists, is_file, is_dir)
 
 
 def test_files_directories_and_missing_paths_are_distinguished(tmp_path):
     (tmp_path / "file").touch(0)
     (tmp_path / "loop").symlink_to("loop")
-    assert [check(tmp_path / "file") for check in CHECKS] == [True, True, False]
-    assert [check(tmp_path) for check in CHECKS] == [True, False, True]
+    assert [check(tmp_path / "file") for check in PATH_CHECKS] == [True, True, False]
+    assert [check(tmp_path) for check in PATH_CHECKS] == [True, False, True]
     for name in ("missing", "file/child", "loop", "null\0"):
-        assert not any(check(tmp_path / name) for check in CHECKS)
+        assert not any(check(tmp_path / name) for check in PATH_CHECKS)
 
 
-@pytest.mark.parametrize("check", CHECKS)
+@pytest.mark.parametrize("check", PATH_CHECKS)
 def test_other_errors_are_raised(tmp_path, check):
     with pytest.raises(OSError, match="too long"):
         check(tmp_path / ("a" * 300))

@@ -23,7 +23,7 @@ from tests.net.handshake import HOST
 from tests.net.raw_clients import GET_CLOSE, HttpServerHarness, MemoryStream, read_all
 
 SMALL_LIMITS = PortLimits(
-    handshake_timeout_s=5, first_byte_timeout_s=7, undecided_max=4, undecided_per_peer_max=2
+    handshake_timeout_s=5, first_byte_timeout_s=7, pending_max=4, undecided_per_peer_max=2
 )
 PEER_1 = PeerIdentity(address=("192.0.2.1", 1))
 PEER_2 = PeerIdentity(address=("192.0.2.2", 1))
@@ -84,7 +84,7 @@ async def test_first_byte_selects_protocol_and_is_passed_on(autojump_clock: Mock
     assert port.non_http_connections == [(b"\0", PEER_2)]
     assert [request.peer for request in port.http_harness.requests] == [PEER_1]
     assert port.refusals == []
-    assert port.shared_port.undecided_count == 0
+    assert port.shared_port.pending_count == 0
 
 
 async def test_single_byte_is_enough_to_select_protocol(autojump_clock: MockClock) -> None:
@@ -94,7 +94,7 @@ async def test_single_byte_is_enough_to_select_protocol(autojump_clock: MockCloc
         await http_stream.send_all(GET_CLOSE[:1])
         await frame_stream.send_all(FRAME[:1])
         await trio.sleep(SMALL_LIMITS.first_byte_timeout_s - 1)
-        assert port.shared_port.undecided_count == 0
+        assert port.shared_port.pending_count == 0
         # From here on each is under the limits of its own server.
         await trio.sleep(2)
         await http_stream.send_all(GET_CLOSE[1:])
@@ -160,11 +160,11 @@ async def test_flood_from_one_peer_does_not_evict_another(autojump_clock: MockCl
         for i in range(3, 9):
             other_streams.append(port.connect(nursery, PeerIdentity(address=(f"192.0.2.{i}", 1))))
             await trio.testing.wait_all_tasks_blocked()
-            assert port.shared_port.undecided_count <= SMALL_LIMITS.undecided_max
+            assert port.shared_port.pending_count <= SMALL_LIMITS.pending_max
         # The last to come is always looked at.
         await other_streams[-1].send_all(FRAME)
         assert await read_all(other_streams[-1]) == FRAME
-    assert port.shared_port.undecided_count == 0
+    assert port.shared_port.pending_count == 0
 
 
 async def test_dispatched_connections_release_their_slots(autojump_clock: MockClock) -> None:
@@ -225,7 +225,7 @@ async def running_port(port: Port) -> AsyncIterator[int]:
         yield bound_port(listeners[0])
         port.shared_port.shutdown()
         port.http_harness.server.shutdown()
-    assert port.shared_port.undecided_count == 0
+    assert port.shared_port.pending_count == 0
     assert all(listener.socket.fileno() == -1 for listener in listeners)
 
 

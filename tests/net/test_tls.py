@@ -45,10 +45,10 @@ async def test_mutual_tls_handshake_yields_client_names_and_roles(
     client_files = authority.issue_with_uris("agent1", "agent1.example.org", "urn:dnslb:role:agent")
     peer, *errors = await run_handshake(server_context(server_files), client_context(client_files))
     assert errors == ["", ""]
-    names = peer.certificate
-    assert names is not None
-    assert names.names == {"agent1", "agent1.example.org"}
-    assert names.roles == {"agent"}
+    cert_names = peer.certificate
+    assert cert_names is not None
+    assert cert_names.names == {"agent1", "agent1.example.org"}
+    assert cert_names.roles == {"agent"}
     assert str(peer) == "'agent1' at an unnamed peer"
 
 
@@ -182,55 +182,55 @@ def test_empty_default_trust_store_falls_back_to_system_bundle(
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setattr(tls, "trusts_any_ca", lambda context: False)
     monkeypatch.setattr(tls, "_SYSTEM_CA_BUNDLES", ())
-    count_before = trusted_ca_count()
+    initial_ca_count = trusted_ca_count()
     monkeypatch.setattr(tls, "_SYSTEM_CA_BUNDLES", ("/none", str(server_files.ca)))
-    assert trusted_ca_count() == count_before + 1
+    assert trusted_ca_count() == initial_ca_count + 1
 
 
 # ------------------------------------------------------------------------------ files at fault
 
 
 def test_missing_file_error_names_the_file(server_files: TlsFiles, tmp_path: Path) -> None:
-    for field in ("ca", "cert", "key", "crl"):
-        files = replace(server_files, **{field: tmp_path / "none"})
+    for field_name in ("ca", "cert", "key", "crl"):
+        files = replace(server_files, **{field_name: tmp_path / "none"})
         with pytest.raises(TlsError, match=r"none cannot be read: No such file"):
             server_context(files)
 
 
-@pytest.mark.parametrize("field", ["ca", "cert", "key", "crl"])
+@pytest.mark.parametrize("field_name", ["ca", "cert", "key", "crl"])
 def test_non_pem_file_error_names_the_file(
-    server_files: TlsFiles, tmp_path: Path, field: str
+    server_files: TlsFiles, tmp_path: Path, field_name: str
 ) -> None:
     bad_file = tmp_path / "bad"
     bad_file.write_bytes(b"\x00junk")
     with pytest.raises(TlsError, match=r"bad: not a PEM file"):
-        server_context(replace(server_files, **{field: bad_file}))
+        server_context(replace(server_files, **{field_name: bad_file}))
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-@pytest.mark.parametrize("field", ["ca", "cert", "key"])
+@pytest.mark.parametrize("field_name", ["ca", "cert", "key"])
 def test_byte_order_mark_error_names_the_file(
-    server_files: TlsFiles, tmp_path: Path, field: str, encoding: str
+    server_files: TlsFiles, tmp_path: Path, field_name: str, encoding: str
 ) -> None:
     bad_file = tmp_path / "bad"
-    bad_file.write_text(getattr(server_files, field).read_text(), encoding=encoding)
+    bad_file.write_text(getattr(server_files, field_name).read_text(), encoding=encoding)
     with pytest.raises(TlsError, match=r"bad: begins with a byte-order mark"):
-        server_context(replace(server_files, **{field: bad_file}))
+        server_context(replace(server_files, **{field_name: bad_file}))
 
 
-@pytest.mark.parametrize("field", ["ca", "cert", "key", "crl"])
+@pytest.mark.parametrize("field_name", ["ca", "cert", "key", "crl"])
 def test_wrong_pem_type_error_names_the_file(
-    server_files: TlsFiles, tmp_path: Path, field: str
+    server_files: TlsFiles, tmp_path: Path, field_name: str
 ) -> None:
     bad_file = tmp_path / "bad"
     bad_file.write_bytes(b"-----BEGIN DH PARAMETERS-----\nAAAA\n-----END DH PARAMETERS-----\n")
     with pytest.raises(TlsError, match=r"bad: contains no (certificate|private key|x509 crl)"):
-        server_context(replace(server_files, **{field: bad_file}))
+        server_context(replace(server_files, **{field_name: bad_file}))
 
 
-@pytest.mark.parametrize("field", ["ca", "cert", "key"])
-def test_corrupt_pem_error_names_the_file(server_files: TlsFiles, field: str) -> None:
-    path = getattr(server_files, field)
+@pytest.mark.parametrize("field_name", ["ca", "cert", "key"])
+def test_corrupt_pem_error_names_the_file(server_files: TlsFiles, field_name: str) -> None:
+    path = getattr(server_files, field_name)
     lines = path.read_text().splitlines()
     path.write_text("\n".join([lines[0], *lines[2:]]))
     with pytest.raises(TlsError, match=f"{path}.*(damaged|not a usable PEM)"):

@@ -11,11 +11,11 @@ from dnslb.ports import Observable
 
 async def test_a_waiter_gets_the_newest_value() -> None:
     watchable = Watchable("a")
-    results: list[tuple[str, int]] = []
+    values_and_revisions: list[tuple[str, int]] = []
 
     async def wait() -> None:
         value = await watchable.wait_changed(0)
-        results.append((value, watchable.revision))
+        values_and_revisions.append((value, watchable.revision))
 
     async with trio.open_nursery() as nursery:
         for _ in range(3):
@@ -23,7 +23,7 @@ async def test_a_waiter_gets_the_newest_value() -> None:
         await wait_all_tasks_blocked()
         watchable.set("b")
         watchable.set("c")
-    assert results == [("c", 2)] * 3
+    assert values_and_revisions == [("c", 2)] * 3
 
 
 async def test_a_change_that_was_missed_returns_at_once() -> None:

@@ -10,7 +10,7 @@ import pytest
 from dnslb.errors import ProviderConflict, ProviderRefusal
 from dnslb.providers.bind.provider import Rfc2136Provider
 from tests.conformance.bind_harness import BindHarness
-from tests.conformance.cname import CNAME_KEY, TARGET_A, TARGET_B, cname, read_cnames
+from tests.conformance.cname import CNAME_KEY, TARGET_A, TARGET_B, cname_rrset, read_cnames
 from tests.conformance.octodns_harness import octodns_with_bind
 from tests.conformance.powerdns_harness import PowerDnsHarness
 from tests.conformance.provider import NEW_NAME, TOKEN, ZONE, apply_plan, plan_for
@@ -38,14 +38,14 @@ async def test_missing_cname_grant_is_reported_with_the_rule_to_add(named: Start
         assert rule in reading.blockers[CNAME_KEY].fix
         assert not reading.blockers[CNAME_KEY].is_conflict
         with pytest.raises(ProviderRefusal) as exc_info:
-            await apply_plan(provider, plan_for(reading, {CNAME_KEY: cname(TARGET_B)}))
+            await apply_plan(provider, plan_for(reading, {CNAME_KEY: cname_rrset(TARGET_B)}))
         assert rule in str(exc_info.value)
 
 
 async def test_bind_distinguishes_conflicts_from_wildcards_and_names_below(
     named: StartNamed,
 ) -> None:
-    records = (
+    records_text = (
         "* CNAME theirs.example.\nbelow.new A 192.0.2.1\nmail MX 10 ns1\nmail A 192.0.2.2\n"
         f"ssh SSHFP 1 1 {'ab' * 20}\nold DNAME example.net.\nsub NS ns.example.net.\n"
     )
@@ -55,7 +55,7 @@ async def test_bind_distinguishes_conflicts_from_wildcards_and_names_below(
         f"x.old.{ZONE}": "DNAME record",
         f"sub.{ZONE}": "NS or DNAME record",
     }
-    server = named(NamedZone(ZONE, records, CNAME_POLICY))
+    server = named(NamedZone(ZONE, records_text, CNAME_POLICY))
     async with provider_on(server, fence_token=TOKEN) as provider:
         # With 16 names or more, the zone is read by a transfer.
         for extra_names in ([], [f"n{i}.{ZONE}" for i in range(16)]):
@@ -68,7 +68,8 @@ async def test_bind_distinguishes_conflicts_from_wildcards_and_names_below(
                 assert causes_by_name[key.name] in blocker.cause
             assert not [key for key in reading.rrsets if key.rtype == "CNAME"]
         desired_by_key = {
-            rrset.key: rrset for rrset in (cname(TARGET_A), cname(TARGET_A, f"_covered.{ZONE}"))
+            rrset.key: rrset
+            for rrset in (cname_rrset(TARGET_A), cname_rrset(TARGET_A, f"_covered.{ZONE}"))
         }
         await apply_plan(provider, plan_for(reading, desired_by_key))
         assert (await read_cnames(provider, NEW_NAME, f"_covered.{ZONE}")).rrsets == desired_by_key
@@ -87,7 +88,9 @@ class TestOctodnsWithDynamicUpdates:
         assert set(reading.blockers) == {CNAME_KEY}
         assert 'provider = "bind"' in reading.blockers[CNAME_KEY].fix
         with pytest.raises(ProviderConflict, match="deletes the old CNAME before"):
-            await apply_plan(backend.provider, plan_for(reading, {CNAME_KEY: cname(TARGET_A)}))
+            await apply_plan(
+                backend.provider, plan_for(reading, {CNAME_KEY: cname_rrset(TARGET_A)})
+            )
 
 
 # ------------------------------------------------------------------------------------- PowerDNS
@@ -110,7 +113,7 @@ async def test_powerdns_record_written_to_the_database_beside_a_cname(
     rfc2136_provider = Rfc2136Provider(("127.0.0.1", server.port), None, "tests", uses_marker=False)
     try:
         harness = PowerDnsHarness(server)
-        await harness.edit(CNAME_KEY, cname(TARGET_A))
+        await harness.edit(CNAME_KEY, cname_rrset(TARGET_A))
         row = {
             "name": NEW_NAME,
             "type": rtype,
@@ -122,7 +125,9 @@ async def test_powerdns_record_written_to_the_database_beside_a_cname(
         reading = await read_cnames(harness.provider, NEW_NAME)
         if cause is None:
             assert reading.blockers == {}
-            await apply_plan(harness.provider, plan_for(reading, {CNAME_KEY: cname(TARGET_B)}))
+            await apply_plan(
+                harness.provider, plan_for(reading, {CNAME_KEY: cname_rrset(TARGET_B)})
+            )
         else:
             assert set(reading.blockers) == {CNAME_KEY}
             assert cause in reading.blockers[CNAME_KEY].cause
@@ -149,7 +154,7 @@ async def test_zone_file_cname_is_replaced_on_its_own_line(
     harness = ZoneFileHarness(tmp_path, ZONE_HEADER + old_text)
     reading = await read_cnames(harness.provider, NEW_NAME)
     assert reading.rrsets[CNAME_KEY].values[0].endswith(f"{ZONE}.")
-    await apply_plan(harness.provider, plan_for(reading, {CNAME_KEY: cname(TARGET_B)}))
+    await apply_plan(harness.provider, plan_for(reading, {CNAME_KEY: cname_rrset(TARGET_B)}))
     assert harness.zone_path.read_text() == ZONE_HEADER.replace(" 1 2 ", " 2 2 ") + new_text
 
 
@@ -176,7 +181,7 @@ async def test_included_or_generated_record_blocks_a_zone_file_cname(
 async def test_zone_file_accepts_a_cname_at_a_name_with_an_underscore(tmp_path: Path) -> None:
     provider, new_cname = (
         ZoneFileHarness(tmp_path, ZONE_HEADER).provider,
-        cname(TARGET_A, f"_api.{ZONE}"),
+        cname_rrset(TARGET_A, f"_api.{ZONE}"),
     )
     reading = await read_cnames(provider, new_cname.key.name)
     await apply_plan(provider, plan_for(reading, {new_cname.key: new_cname}))
@@ -191,10 +196,12 @@ async def test_cloudflare_cname_is_switched_in_place_and_keeps_its_comment(host:
     harness.api.add(NEW_NAME, TARGET_A[:-1], type="CNAME", ttl=60, comment="ours")
     old_record_ids = set(harness.api.records_by_id)
     reading = await read_cnames(harness.provider, NEW_NAME)
-    await apply_plan(harness.provider, plan_for(reading, {CNAME_KEY: cname(TARGET_B)}))
+    await apply_plan(harness.provider, plan_for(reading, {CNAME_KEY: cname_rrset(TARGET_B)}))
     assert set(harness.api.records_by_id) == old_record_ids
     assert list(harness.api.fields_at(NEW_NAME, "comment").values()) == [("ours",)]
-    assert (await read_cnames(harness.provider, NEW_NAME)).rrsets[CNAME_KEY] == cname(TARGET_B)
+    assert (await read_cnames(harness.provider, NEW_NAME)).rrsets[CNAME_KEY] == cname_rrset(
+        TARGET_B
+    )
 
 
 async def test_cloudflare_cname_stays_proxied(host: Host[Any]) -> None:
@@ -202,9 +209,9 @@ async def test_cloudflare_cname_stays_proxied(host: Host[Any]) -> None:
     harness.api.add(NEW_NAME, TARGET_A[:-1], type="CNAME", ttl=1, proxied=True)
     reading = await read_cnames(harness.provider, NEW_NAME)
     assert (reading.proxied, reading.blockers) == ({NEW_NAME}, {})
-    await apply_plan(harness.provider, plan_for(reading, {CNAME_KEY: cname(TARGET_B)}))
-    reading_after = await read_cnames(harness.provider, NEW_NAME)
-    assert (reading_after.proxied, reading_after.rrsets[CNAME_KEY].values) == (
+    await apply_plan(harness.provider, plan_for(reading, {CNAME_KEY: cname_rrset(TARGET_B)}))
+    new_reading = await read_cnames(harness.provider, NEW_NAME)
+    assert (new_reading.proxied, new_reading.rrsets[CNAME_KEY].values) == (
         {NEW_NAME},
         (TARGET_B,),
     )
@@ -212,7 +219,7 @@ async def test_cloudflare_cname_stays_proxied(host: Host[Any]) -> None:
 
 async def test_zone_wide_blocker_is_reported_for_the_cname(host: Host[Any]) -> None:
     harness = host(Hetzner())
-    await harness.edit(CNAME_KEY, cname(TARGET_A))
+    await harness.edit(CNAME_KEY, cname_rrset(TARGET_A))
     harness.restart(apply_disabled=True)
     blockers_by_key = (await read_cnames(harness.provider, NEW_NAME)).blockers
     assert [key for key in blockers_by_key if key.name == NEW_NAME] == [CNAME_KEY]

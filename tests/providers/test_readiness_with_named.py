@@ -26,7 +26,7 @@ from tests.providers.bind.harness import TOKEN, WWW, ZONE, ShiftedClock, fence_o
 from tests.system.servers.named import UPDATE_POLICY, Named, NamedZone, StartNamed
 
 NAMES = frozenset({WWW})
-RECORD = "www A 192.0.2.1\n"
+WWW_LINE = "www A 192.0.2.1\n"
 
 
 class FakeZoneListener:
@@ -51,7 +51,9 @@ class FakeZoneListener:
 
 
 async def test_denied_type_of_a_standby_is_a_blocker_before_it_exists(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE, RECORD, 'update-policy { grant "dnslb-key." zonesub A TXT; };'))
+    server = named(
+        NamedZone(ZONE, WWW_LINE, 'update-policy { grant "dnslb-key." zonesub A TXT; };')
+    )
     a_key, aaaa_key = RRsetKey(WWW, "A"), RRsetKey(WWW, "AAAA")
     async with provider_on(server) as provider:
         assert not (await provider.read(ZONE, NAMES, configured=frozenset({a_key}))).blockers
@@ -63,7 +65,7 @@ async def test_denied_type_of_a_standby_is_a_blocker_before_it_exists(named: Sta
 
 async def start_named_without_keys(start_named: StartNamed, inline_signing: str) -> Named:
     options = f"{UPDATE_POLICY} dnssec-policy default; inline-signing {inline_signing};"
-    server = start_named(NamedZone(ZONE, RECORD, options))
+    server = start_named(NamedZone(ZONE, WWW_LINE, options))
     async with provider_on(server) as provider:
         with trio.fail_after(WAIT_TIMEOUT_S):
             while (caveat := await provider.caveat(ZONE)) is None:  # noqa: ASYNC110
@@ -124,7 +126,11 @@ async def test_zone_file_is_blocked_unless_named_serves_the_test_record(
     named: StartNamed, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, reload_command: str
 ) -> None:
     monkeypatch.setattr("dnslb.providers.zonefile.reload_probe.POLL_INTERVAL_S", 0.02)
-    server, clock, listener = named(NamedZone(ZONE, RECORD, "")), ShiftedClock(), FakeZoneListener()
+    server, clock, listener = (
+        named(NamedZone(ZONE, WWW_LINE, "")),
+        ShiftedClock(),
+        FakeZoneListener(),
+    )
     reload_works = reload_command == "rndc"
     reload_command = (
         shlex.join(server.rndc_command("reload", "{zone}")) if reload_works else reload_command
@@ -209,7 +215,7 @@ async def test_check_provider_predicts_whether_adopt_existing_covers_a_wildcard(
 def test_canary_fails_if_the_zone_file_is_not_reloaded(
     named: StartNamed, capsys: pytest.CaptureFixture[str], flags: list[str], error: str
 ) -> None:
-    server = named(NamedZone(ZONE, RECORD, ""))
+    server = named(NamedZone(ZONE, WWW_LINE, ""))
     flags = [flag.format(port=server.port) for flag in flags]
     flags += ["-election", "singleton", "-provider", "file", "-file-dir", str(server.directory)]
     flags += ["-verify-timeout", "1", "--canary", f"canary.{ZONE}", "--json"]

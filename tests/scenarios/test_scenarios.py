@@ -27,7 +27,7 @@ from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import Failure
 from dnslb.model.state.decision_settings import Settings
-from tests.decide.auto_check_servers import REFUSED, auto_checked_balancer, report_responses
+from tests.decide.auto_check_servers import REFUSED_MESSAGE, auto_checked_balancer, report_responses
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
 from tests.doubles.operations import INSTANCE_INFO, SINGLETON_CLUSTER
 
@@ -37,7 +37,7 @@ START = Now(1000.0, 1000.0, 1_700_000_000.0)
 
 
 CHECK_RESPONSES = {
-    "refused": REFUSED,
+    "refused": REFUSED_MESSAGE,
     "strange": "certificate: it comes from an unknown CA",
     "login": "status code is `302`: it leads to https://login.example.com, which is not here",
 }
@@ -53,7 +53,7 @@ class ScenarioRunner:
         self.log_offset = 0
         self.last_values_by_key: dict[str, str] = {}
         self.responses_by_address: dict[str, tuple[str, str]] = defaultdict(
-            lambda: (REFUSED, REFUSED)
+            lambda: (REFUSED_MESSAGE, REFUSED_MESSAGE)
         )
 
     def run(self, line: str) -> list[str]:
@@ -225,12 +225,12 @@ class ScenarioRunner:
         status = self.sim.status
         open_changes = [change for change in status.changes if change.state in OPEN_STATES]
         status_json = status_message(INSTANCE_INFO, status, SINGLETON_CLUSTER, self.sim.now)
-        entries = [*status_json["attention"], *map(change_message, open_changes)]
+        api_messages = [*status_json["attention"], *map(change_message, open_changes)]
         lines = [
             AlertListLine([*map(AlertLine.from_alert, status.attention)]),
             *map(DnsChangeLine, open_changes),
         ]
-        return [text.decode() for text in (*map(to_json, entries), *map(to_bytes, lines))]
+        return [text.decode() for text in (*map(to_json, api_messages), *map(to_bytes, lines))]
 
 
 def _url_host(address: str) -> str:

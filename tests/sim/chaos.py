@@ -103,8 +103,8 @@ class FaultInjector:
         def try_action(member: RaftMember, now: Now) -> Effects:
             try:
                 effects = action(member, now)
-            except CommandRefused as e:
-                self.refusal_counts[str(e)] = self.refusal_counts.get(str(e), 0) + 1
+            except CommandRefused as error:
+                self.refusal_counts[str(error)] = self.refusal_counts.get(str(error), 0) + 1
                 return Effects()
             if description:
                 self.cluster.add_trace(description)
@@ -159,7 +159,7 @@ class FaultInjector:
             new_suffrage = "voter" if server.suffrage == "nonvoter" else "nonvoter"
             new = old.with_member(replace(server, suffrage=new_suffrage))  # type: ignore[arg-type]
         elif len(old.members) > 1:
-            new = old.without(node_id)
+            new = old.without_member(node_id)
         else:
             return
         self.change_to(member, new)
@@ -229,7 +229,10 @@ class FaultInjector:
     def _partition(self) -> None:
         side_by_node = {node_id: self.rng.random() < 0.5 for node_id in self.cluster.nodes_by_id}
         cut_links = {
-            (a, b) for a in side_by_node for b in side_by_node if side_by_node[a] != side_by_node[b]
+            (node_a, node_b)
+            for node_a in side_by_node
+            for node_b in side_by_node
+            if side_by_node[node_a] != side_by_node[node_b]
         }
         self._cut_links(
             cut_links,
@@ -297,15 +300,15 @@ class FaultInjector:
             self.cluster.network.slow_until_by_link[peer, leader.id] = slow_until
 
     def _slow_links(self) -> None:
-        pairs = list(self.cluster.stream_id_by_link)
-        for pair in self.rng.sample(pairs, min(3, len(pairs))):
+        links = list(self.cluster.stream_id_by_link)
+        for link in self.rng.sample(links, min(3, len(links))):
             slow_until = self.cluster.true_s + self.rng.uniform(0.2, 2)
-            self.cluster.network.slow_until_by_link[pair] = slow_until
+            self.cluster.network.slow_until_by_link[link] = slow_until
 
     def _break_stream(self) -> None:
-        pairs = list(self.cluster.stream_id_by_link)
-        if pairs:
-            self.cluster.break_stream(*self.rng.choice(pairs))
+        links = list(self.cluster.stream_id_by_link)
+        if links:
+            self.cluster.break_stream(*self.rng.choice(links))
 
     def _pause(self) -> None:
         self.cluster.pause(self._pick_victim(), self.rng.uniform(0.1, 2.5))
@@ -319,9 +322,9 @@ class FaultInjector:
                 other_voters = sorted(member.configuration.voters - {member.id})
                 self._hand_over(member, self.rng.choice([None, *other_voters]))
 
-    def _hand_over(self, member: RaftMember, target: str | None) -> None:
+    def _hand_over(self, member: RaftMember, successor_id: str | None) -> None:
         def hand_over(leader: RaftMember, now: Now) -> Effects:
-            return leader.transfer_leadership(target, now)[1]
+            return leader.transfer_leadership(successor_id, now)[1]
 
         self.submit(member, hand_over, f"{member.id} hands over")
 
@@ -360,7 +363,7 @@ class FaultInjector:
                 if current_server is None:
                     self.change_to(leader, leader.configuration.with_member(desired_server))
                 elif current_server.incarnation != desired_server.incarnation:
-                    self.change_to(leader, leader.configuration.without(node_id))
+                    self.change_to(leader, leader.configuration.without_member(node_id))
         self.cluster.call_later(0.3, self._replace_wiped_nodes)
 
     def _back_up_disk(self) -> None:
@@ -385,7 +388,7 @@ class FaultInjector:
         peers = [node.member for node in cluster.nodes_by_id.values() if node.id != node_id]
         is_stale = all(
             peer is not None
-            and (known_run := peer.log.accepted_run(node_id))
+            and (known_run := peer.log.accepted_run_id(node_id))
             and not backup.has_run(known_run)
             for peer in peers
         )

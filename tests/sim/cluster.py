@@ -79,8 +79,8 @@ class Node:
         local_s = self.clock_offset_s + self.clock_rate * true_s
         return Now(mono=local_s - self.suspended_s, boot=local_s + 1000, wall=true_s)
 
-    def true_s(self, boot: float) -> float:
-        return (boot - 1000 - self.clock_offset_s) / self.clock_rate
+    def true_s(self, boot_s: float) -> float:
+        return (boot_s - 1000 - self.clock_offset_s) / self.clock_rate
 
 
 @dataclass
@@ -225,7 +225,7 @@ class Cluster:
         node.member = None
         node.deferred_events.clear()
         self.oracle.record_stop(node_id)
-        for source, target in [pair for pair in self.stream_id_by_link if node_id in pair]:
+        for source, target in [link for link in self.stream_id_by_link if node_id in link]:
             if source == node_id:
                 self.break_stream(source, target)
         self.call_later(down_s, lambda: self.start(node_id))
@@ -419,11 +419,11 @@ class Cluster:
         """Return whether the peer accepts this process. A refused process is excluded
         everywhere.
         """
-        node, known_run = self.nodes_by_id[member.id], peer.log.accepted_run(member.id)
+        node, known_run = self.nodes_by_id[member.id], peer.log.accepted_run_id(member.id)
         if known_run and not member.log.has_run(known_run) and not node.is_refused:
             self.add_trace(f"{member.id} is refused as a copy")
             node.is_refused = True
-            for source, target in [pair for pair in self.stream_id_by_link if pair[0] == member.id]:
+            for source, target in [link for link in self.stream_id_by_link if link[0] == member.id]:
                 self.break_stream(source, target)
         return not node.is_refused
 

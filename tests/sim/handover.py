@@ -98,7 +98,8 @@ class Member:
             digest="other" if name in sim.misconfigured else "same",
         )
         self.bundles_by_provider = {
-            n: ProviderBundle(p, p, is_watched=sim.is_watched) for n, p in self.providers.items()
+            provider_name: ProviderBundle(provider, provider, is_watched=sim.is_watched)
+            for provider_name, provider in self.providers.items()
         }
         context = HandoverContext(
             name,

@@ -77,10 +77,10 @@ class Oracle:
         self._check_state_machine(node)
         self._check_lease(cluster, node, member)
         for result in effects.proposal_results:
-            key = (node.id, node.start_count, result.ticket)
-            number = self.proposal_by_ticket.pop(key)
-            if result.outcome == "applied" and number >= 0:
-                self.acked_index_by_proposal[number] = result.index
+            ticket_key = (node.id, node.start_count, result.ticket)
+            proposal_number = self.proposal_by_ticket.pop(ticket_key)
+            if result.outcome == "applied" and proposal_number >= 0:
+                self.acked_index_by_proposal[proposal_number] = result.index
 
     def _check_log(self, node: Node, member: RaftMember, entries: Sequence[RaftEntry]) -> None:
         """Check log matching: equal entries have equal predecessors, and so equal prefixes."""
@@ -114,8 +114,8 @@ class Oracle:
                         raise InvariantViolated(
                             f"{node.id} votes for {candidate}, and its disk does not know"
                         )
-                    key = (node.id, disk_state.incarnation, message.term)
-                    if self.candidate_by_ballot.setdefault(key, candidate) != candidate:
+                    ballot = (node.id, disk_state.incarnation, message.term)
+                    if self.candidate_by_ballot.setdefault(ballot, candidate) != candidate:
                         raise InvariantViolated(f"{node.id} votes twice in term {message.term}")
                 case AppendEntries() if message.prev_index + len(message.entries) > last_index:
                     raise InvariantViolated(f"{node.id} sends entries that its disk does not have")
@@ -225,11 +225,11 @@ class Oracle:
         self._checked_numbers_by_node[node.id] = (node_numbers, len(node_numbers))
 
     def _check_lease(self, cluster: Cluster, node: Node, member: RaftMember) -> None:
-        span = member.lease()
-        if span is None:
+        lease_interval = member.lease()
+        if lease_interval is None:
             self.lease_span_by_node.pop(node.id, None)
             return
-        start_s, end_s = node.true_s(span.begins_at), node.true_s(span.ends_at)
+        start_s, end_s = node.true_s(lease_interval.begins_at), node.true_s(lease_interval.ends_at)
         self.lease_span_by_node[node.id] = (start_s, end_s)
         self.lease_count += start_s <= cluster.true_s < end_s
         for peer, (peer_start_s, peer_end_s) in self.lease_span_by_node.items():

@@ -19,13 +19,13 @@ from tests.sim.chaos import FaultInjector, Plan
 from tests.sim.oracle import InvariantViolated
 
 
-def make_plans(first_seed: int, count: int, fault_period_s: float) -> Iterator[Plan]:
+def make_plans(first_seed: int, plan_count: int, fault_period_s: float) -> Iterator[Plan]:
     """Return plans with three to seven nodes.
 
     Half have membership changes, a third a lossy network, half of all those more faults, and a
     quarter mixed timing profiles.
     """
-    for seed in range(first_seed, first_seed + count):
+    for seed in range(first_seed, first_seed + plan_count):
         yield Plan(
             seed,
             cluster_size=3 + seed % 5,

@@ -19,7 +19,7 @@ FAULT_AT = 20.0
 AUTODNS_LIMITS = CallLimits((RateLimit(3, 1.0),))
 
 
-def simulate(sim, seconds, *, failures_every_s=None, fault_at=FAULT_AT, background_task=None):
+def simulate(sim, duration_s, *, failures_every_s=None, fault_at=FAULT_AT, background_task=None):
     """Run ``sim`` and ``background_task``. An endpoint fails at ``fault_at``, and then at the
     given interval."""
 
@@ -28,11 +28,11 @@ def simulate(sim, seconds, *, failures_every_s=None, fault_at=FAULT_AT, backgrou
             sim.start(nursery)
             if background_task is not None:
                 nursery.start_soon(background_task)
-            nursery.cancel_scope.deadline = fault_at + seconds
+            nursery.cancel_scope.deadline = fault_at + duration_s
             await trio.sleep(fault_at)
             while True:
                 sim.fail_endpoint()
-                await trio.sleep(failures_every_s or seconds + 1)
+                await trio.sleep(failures_every_s or duration_s + 1)
 
     trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
     return sim
@@ -42,8 +42,8 @@ def outage(outcome, *targets, start_s=FAULT_AT, end_s=float("inf")):
     """Return a behaviour in which the named members, or (member, provider) pairs, fail."""
 
     def behaviour(member, provider, operation):
-        is_cut = member in targets or (member, provider) in targets
-        return outcome if is_cut and start_s <= trio.current_time() < end_s else OK
+        is_cut_off = member in targets or (member, provider) in targets
+        return outcome if is_cut_off and start_s <= trio.current_time() < end_s else OK
 
     return behaviour
 
@@ -145,12 +145,13 @@ def test_each_new_leader_reaches_more_providers_under_lasting_faults(fault_count
         for unreachable_pairs in itertools.combinations(pairs, fault_count):
             sim = simulate(HandoverSim(outage(DOWN, *unreachable_pairs), providers=("a", "b")), 90)
             reachable_by_member = {
-                m: {p for p in "ab" if (m, p) not in unreachable_pairs} for m in sim.members_by_name
+                member: {p for p in "ab" if (member, p) not in unreachable_pairs}
+                for member in sim.members_by_name
             }
             leaders = ["m1", *successors(sim)]
             assert all(
-                reachable_by_member[a] < reachable_by_member[b]
-                for a, b in itertools.pairwise(leaders)
+                reachable_by_member[old_leader] < reachable_by_member[new_leader]
+                for old_leader, new_leader in itertools.pairwise(leaders)
             ), unreachable_pairs
             assert not any(
                 reachable_by_member[sim.leader] < providers
@@ -161,7 +162,9 @@ def test_each_new_leader_reaches_more_providers_under_lasting_faults(fault_count
 @pytest.mark.parametrize("outcome", [DENIED, DOWN])
 @pytest.mark.parametrize("is_watched", [True, False])
 def test_provider_that_refuses_only_writes_never_moves_the_leadership(outcome, is_watched):
-    sim = HandoverSim(lambda m, p, kind: outcome if kind == "write" else OK, is_watched=is_watched)
+    sim = HandoverSim(
+        lambda m, p, operation: outcome if operation == "write" else OK, is_watched=is_watched
+    )
     simulate(sim, 600, failures_every_s=30)
     assert not sim.handovers
     assert sim.probe_counts["m2", ""] == 0
@@ -232,7 +235,7 @@ def test_throttled_leader_does_not_hand_over_or_probe():
 
 def random_failures(seed, failure_rate, outcome=DOWN):
     rng = random.Random(seed)
-    return lambda member, provider, kind: outcome if rng.random() < failure_rate else OK
+    return lambda member, provider, operation: outcome if rng.random() < failure_rate else OK
 
 
 @pytest.mark.parametrize("failure_rate", [0.3, 0.5, 0.7, 0.9])
@@ -261,7 +264,7 @@ def test_provider_that_flaps_for_everyone_never_moves_the_leadership(outcome, up
 
 
 def test_fault_that_follows_the_leader_backs_off_across_members():
-    sim = HandoverSim(lambda member, provider, kind: DOWN if member == sim.leader else OK)
+    sim = HandoverSim(lambda member, provider, operation: DOWN if member == sim.leader else OK)
     handover_times = [time_s for time_s, _ in simulate(sim, 1700).handovers]
     waits_s = [later_s - earlier_s for earlier_s, later_s in itertools.pairwise(handover_times)]
     assert len(waits_s) == 6

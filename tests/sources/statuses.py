@@ -21,7 +21,9 @@ EMPTY_STATUS = {"IP": "", "Port": 0, "Healthy": False, "Message": "", "DidChange
 # Bytes of all kinds: garbage, JSON of any shape, and lists that are nearly right.
 JSON_VALUES = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats() | st.text(max_size=20),
-    lambda inner: st.lists(inner, max_size=3) | st.dictionaries(st.text(max_size=5), inner),
+    lambda children: (
+        st.lists(children, max_size=3) | st.dictionaries(st.text(max_size=5), children)
+    ),
     max_leaves=6,
 )
 URLS = st.text("htps:/.[]019-_ é\n", max_size=20) | st.sampled_from(

@@ -138,11 +138,11 @@ def test_messages_are_sanitized_and_truncated() -> None:
     st.text(max_size=100)
     | st.recursive(
         st.none() | st.floats() | st.text(max_size=5),
-        lambda inner: (
-            st.lists(inner)
+        lambda children: (
+            st.lists(children)
             | st.dictionaries(
                 st.sampled_from(["at", "agent", "votes", "messages", "complete", WEB_MONITOR.url]),
-                inner,
+                children,
             )
         ),
         max_leaves=8,

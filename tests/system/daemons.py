@@ -27,7 +27,7 @@ from typing import IO, Any
 from tests.patience import WAIT_TIMEOUT_S
 from tests.system.faults.network import HOST_NETNS, NetNamespace, enter_namespace
 
-ROOT = Path(__file__).resolve().parents[2]
+REPO_ROOT = Path(__file__).resolve().parents[2]
 PRELOADED_MODULES = (
     "dnslb.agent.main",
     "dnslb.cli.certificates.ca",
@@ -42,7 +42,7 @@ PRELOADED_MODULES = (
     "dnslbctl.command.commands",
     "dnslbctl.raft.admin",
 )
-ENTRY_POINTS = {
+ENTRY_POINT_BY_PROGRAM = {
     "dnslb": ("dnslb.cli.main", "cli"),
     "dnslbctl": ("dnslbctl.__main__", "main"),
     "raftadmin": ("dnslbctl.__main__", "raftadmin"),
@@ -133,7 +133,7 @@ def run(*argv: str, **options: Any) -> subprocess.CompletedProcess[str]:
     return subprocess.CompletedProcess(argv, exit_code, *outputs)
 
 
-def ctl(socket: Path, *argv: str) -> subprocess.CompletedProcess[str]:
+def run_dnslbctl(socket: Path, *argv: str) -> subprocess.CompletedProcess[str]:
     """``dnslbctl`` on the daemon at this socket."""
     environ = {**os.environ, "NO_COLOR": "1"}
     return run("--socket", str(socket), *argv, program="dnslbctl", environ=environ)
@@ -152,7 +152,7 @@ def _fork_server_socket(preloads: tuple[str, ...]) -> socket.socket:
     command = [sys.executable, "-m", "tests.system.daemons", str(child_end.fileno()), *preloads]
     with child_end:
         server = subprocess.Popen(
-            command, cwd=ROOT, stdin=subprocess.DEVNULL, pass_fds=[child_end.fileno()]
+            command, cwd=REPO_ROOT, stdin=subprocess.DEVNULL, pass_fds=[child_end.fileno()]
         )
     server.returncode = 0  # It is never waited for.
     atexit.register(parent_end.close)
@@ -269,7 +269,7 @@ def main() -> int:
         importlib.import_module(module_name)
     gc.freeze()
     run_fork_server(socket.socket(fileno=int(sys.argv[1])))
-    module_name, function_name = ENTRY_POINTS[sys.argv[0]]
+    module_name, function_name = ENTRY_POINT_BY_PROGRAM[sys.argv[0]]
     return getattr(importlib.import_module(module_name), function_name)() or 0
 
 

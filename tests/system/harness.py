@@ -18,7 +18,7 @@ import dns.zone
 
 from dnslbctl.client import Client, Failed
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
-from tests.system.daemons import Process, ctl
+from tests.system.daemons import Process, run_dnslbctl
 from tests.system.faults.network import HOST_NETNS, NetNamespace
 from tests.system.upgrades.releases import Release
 
@@ -116,8 +116,8 @@ class DaemonHarness:
 
     def configure(self) -> None:
         endpoints_toml = ",\n".join(
-            f'  {{ monitor = "http://127.0.0.1:{e.port}", address = "192.0.2.{i}" }}'
-            for i, e in enumerate(self.endpoints, 1)
+            f'  {{ monitor = "http://127.0.0.1:{endpoint.port}", address = "192.0.2.{i}" }}'
+            for i, endpoint in enumerate(self.endpoints, 1)
         )
         options_toml = "\n".join(
             f"{key} = {json.dumps(value)}" for key, value in self.lb_options.items()
@@ -159,7 +159,7 @@ class DaemonHarness:
         return (self.directory / "log").read_text()
 
     def ctl(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        return ctl(self.socket, *arguments)
+        return run_dnslbctl(self.socket, *arguments)
 
     def json(self, resource: str) -> Any:
         """Return what ``dnslbctl --json`` would print, without starting a process. Raises

@@ -199,7 +199,9 @@ class AutoDnsSetup:
     def values(self, name: str) -> set[str]:
         label = name.removesuffix(f".{ZONE}")
         return {
-            r["value"] for r in self._records if r["name"] == label and r["type"] in ADDRESS_TYPES
+            zone_record["value"]
+            for zone_record in self._records
+            if zone_record["name"] == label and zone_record["type"] in ADDRESS_TYPES
         }
 
     def set_values(self, name: str, *values: str, ttl: int = 60) -> None:
@@ -209,9 +211,10 @@ class AutoDnsSetup:
     def foreign(self) -> object:
         return copy.deepcopy(
             [
-                r
-                for r in self._records
-                if r["name"] != "_dnslb" and not (r["name"] == "www" and r["type"] in ADDRESS_TYPES)
+                zone_record
+                for zone_record in self._records
+                if zone_record["name"] != "_dnslb"
+                and not (zone_record["name"] == "www" and zone_record["type"] in ADDRESS_TYPES)
             ]
         )
 

@@ -40,12 +40,12 @@ def wait_for(
 
 
 def find_leader(
-    members: Iterable[WatchedDaemon], status: Callable[[str], Any], exclude: str
+    members: Iterable[WatchedDaemon], status: Callable[[str], Any], excluded_name: str
 ) -> str | None:
     """Return the last member whose own status shows that it leads."""
     leader = None
     for member in members:
-        if member.process is None or member.name == exclude:
+        if member.process is None or member.name == excluded_name:
             continue
         with contextlib.suppress(Failed):
             if status(member.name)["role"] == "leader":

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from dnslb.model.dns.records import RRsetKey
-from tests.verify.harness import NEW, ZONE
+from tests.verify.harness import NEW_IPS, ZONE
 
 
 class FakeRecords:
@@ -13,7 +13,7 @@ class FakeRecords:
 
     def __init__(self, *names: str) -> None:
         self.rrsets_by_name: dict[str, Mapping[RRsetKey, tuple[str, ...]]] = {
-            name: {RRsetKey(name, "A"): NEW} for name in names
+            name: {RRsetKey(name, "A"): NEW_IPS} for name in names
         }
         self.withdrawn_by_name: dict[str, set[str]] = {}
         self.mismatched_zones: list[str] = []

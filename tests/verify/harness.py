@@ -24,7 +24,7 @@ from tests.verify.responses import response
 
 ZONE = "example.org"
 NS1, NS2, NS3 = (NameServer(f"192.0.2.{i}", 53, f"ns{i}.example.org") for i in (1, 2, 3))
-OLD, NEW = ("192.0.2.101",), ("192.0.2.102",)
+OLD, NEW_IPS = ("192.0.2.101",), ("192.0.2.102",)
 NO_RESPONSE = QueryFailure("does not respond within 1 s")
 NO_ROUTE = QueryFailure("cannot be reached from here (network is unreachable)", is_unreachable=True)
 
@@ -117,18 +117,22 @@ class VerifierHarness:
         self.report_times.append(trio.current_time() - self.started_at)
 
     def make_expectations(
-        self, *keys: RRsetKey, values: tuple[str, ...] = NEW, plan_id: str | None = "plan"
+        self, *keys: RRsetKey, values: tuple[str, ...] = NEW_IPS, plan_id: str | None = "plan"
     ) -> dict[RRsetKey, ExpectedRRset]:
         now = FakeClock().now()
         return {
-            k: ExpectedRRset(
-                k, RRset(k, 60, values) if values else None, plan_id, now.mono, now.wall
+            rrset_key: ExpectedRRset(
+                rrset_key,
+                RRset(rrset_key, 60, values) if values else None,
+                plan_id,
+                now.mono,
+                now.wall,
             )
-            for k in keys or (key(),)
+            for rrset_key in keys or (key(),)
         }
 
     def expect(
-        self, *keys: RRsetKey, values: tuple[str, ...] = NEW
+        self, *keys: RRsetKey, values: tuple[str, ...] = NEW_IPS
     ) -> dict[RRsetKey, ExpectedRRset]:
         expected_by_key = self.make_expectations(*keys, values=values)
         self.watch.expect_nowait(ZONE, expected_by_key)
@@ -136,7 +140,9 @@ class VerifierHarness:
 
     @property
     def verified_keys(self) -> list[RRsetKey]:
-        return [entry.expected.key for report in self.reports for entry in report.seen]
+        return [
+            confirmation.expected.key for report in self.reports for confirmation in report.seen
+        ]
 
     @property
     def lagging_servers(self) -> tuple[ServerLag, ...]:

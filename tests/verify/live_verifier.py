@@ -42,7 +42,9 @@ class LiveVerifier:
 
     @property
     def verified_keys(self) -> list[RRsetKey]:
-        return [entry.expected.key for report in self.reports for entry in report.seen]
+        return [
+            confirmation.expected.key for report in self.reports for confirmation in report.seen
+        ]
 
     @property
     def lag_message_by_server(self) -> dict[str, str]:

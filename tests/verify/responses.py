@@ -19,6 +19,6 @@ def response(
     question = dns.message.from_wire(request.wire).question[0].to_text()
     text = f"id 7\nopcode QUERY\nrcode {rcode}\nflags QR {'AA' if has_aa_flag else ''}\n;QUESTION\n"
     text += f"{question}\n;ANSWER\n" + "\n".join(records) + "\n"
-    wire = dns.message.from_text(text, origin=dns.name.root, relativize=False).to_wire()
-    assert wire is not None
-    return parse_response(wire, request)
+    response_bytes = dns.message.from_text(text, origin=dns.name.root, relativize=False).to_wire()
+    assert response_bytes is not None
+    return parse_response(response_bytes, request)

@@ -14,14 +14,14 @@ Responder = Callable[[bytes], list[bytes]]
 
 
 class ScriptedServer:
-    """A server that replies with ``by_udp`` and ``by_tcp``. With ``hangs``, it never replies by
+    """Replies with ``by_udp`` and ``by_tcp``. With ``hangs_on_tcp``, it never replies by
     TCP.
     """
 
     def __init__(
-        self, by_udp: Responder, by_tcp: Responder | None = None, hangs: bool = False
+        self, by_udp: Responder, by_tcp: Responder | None = None, hangs_on_tcp: bool = False
     ) -> None:
-        self._by_udp, self._by_tcp, self._hangs = by_udp, by_tcp, hangs
+        self._by_udp, self._by_tcp, self._hangs_on_tcp = by_udp, by_tcp, hangs_on_tcp
         self.source_ports: list[int] = []
         self.query_ids: list[int] = []
         self.peak_concurrency = 0
@@ -44,24 +44,26 @@ class ScriptedServer:
     async def _serve_udp(self) -> None:
         with self._udp_socket:
             while True:
-                wire, source = await self._udp_socket.recvfrom(65_535)
-                self.source_ports.append(source[1])
-                self.query_ids.append(int.from_bytes(wire[:2], "big"))
-                for reply in self._by_udp(wire):
-                    await self._udp_socket.sendto(reply, source)
+                query_bytes, client_addr = await self._udp_socket.recvfrom(65_535)
+                self.source_ports.append(client_addr[1])
+                self.query_ids.append(int.from_bytes(query_bytes[:2], "big"))
+                for reply in self._by_udp(query_bytes):
+                    await self._udp_socket.sendto(reply, client_addr)
 
     async def _serve_tcp(self, stream: trio.SocketStream) -> None:
         async with stream:
-            wire = await stream.receive_some(65_535)
-            if self._hangs:
+            query_bytes = await stream.receive_some(65_535)
+            if self._hangs_on_tcp:
                 await trio.sleep_forever()
-            for reply in (self._by_tcp or self._by_udp)(bytes(wire[2:])):
+            for reply in (self._by_tcp or self._by_udp)(bytes(query_bytes[2:])):
                 await stream.send_all(len(reply).to_bytes(2, "big") + reply)
 
 
-def valid_reply(wire: bytes, flags: str = "QR AA", record: str = "60 IN A 192.0.2.1") -> bytes:
+def valid_reply(
+    query_bytes: bytes, flags: str = "QR AA", record: str = "60 IN A 192.0.2.1"
+) -> bytes:
     """Build the correct response, which is empty if ``record`` is ""."""
-    query = dns.message.from_wire(wire)
+    query = dns.message.from_wire(query_bytes)
     name = query.question[0].name.to_text()
     text = f"id {query.id}\nopcode QUERY\nrcode NOERROR\nflags {flags}\n;QUESTION\n"
     text += f"{query.question[0].to_text()}\n;ANSWER\n{f'{name} {record}' if record else ''}\n"

@@ -11,15 +11,15 @@ from dnslb.net.clock import FakeClock
 from dnslb.net.dns.wire import DnsResponse
 from dnslb.verify.delegation import (
     DELEGATED_ELSEWHERE,
-    FIRST_S,
     INTERVAL_S,
     SIGNATURES_EXPIRED,
+    TICK_S,
     DelegationChecker,
 )
 from dnslb.verify.dns_query import NameServer, Question
 from tests.providers.alert_recorder import AlertRecorder
 from tests.verify.expected_records import FakeRecords
-from tests.verify.harness import NEW, OLD, ZONE, key
+from tests.verify.harness import NEW_IPS, OLD, ZONE, key
 from tests.verify.responses import response
 
 OWN_SERVER = NameServer("10.0.0.1", name="ns1.example.org")
@@ -74,7 +74,7 @@ class FakeDelegation:
 
 
 @pytest.fixture
-def hierarchy(nursery: trio.Nursery) -> FakeDelegation:
+def fake_delegation(nursery: trio.Nursery) -> FakeDelegation:
     delegation = FakeDelegation(f"{ZONE}. 60 IN NS ns1.elsewhere.test.")
     checker = DelegationChecker(
         delegation.find_servers,
@@ -90,50 +90,52 @@ def hierarchy(nursery: trio.Nursery) -> FakeDelegation:
 
 
 async def test_zone_delegated_elsewhere_alerts_until_delegation_is_fixed(
-    hierarchy: FakeDelegation, autojump_clock: MockClock
+    fake_delegation: FakeDelegation, autojump_clock: MockClock
 ) -> None:
-    await trio.sleep(FIRST_S + 1)
+    await trio.sleep(TICK_S + 1)
     message = (
         f"{ZONE} is delegated to ns1.elsewhere.test, which returns {OLD[0]} (TTL 60) for {key()}. "
         "Clients do not get the records that dnslb writes, so failover has no effect"
     )
-    assert hierarchy.alerts.alerts_by_key == {(DELEGATED_ELSEWHERE, ZONE): ("warning", message)}
-    hierarchy.parent_records = (f"{ZONE}. 60 IN NS NS1.example.org.",)
-    await trio.sleep(3 * FIRST_S)
-    assert hierarchy.alerts.alerts_by_key == {}
+    assert fake_delegation.alerts.alerts_by_key == {
+        (DELEGATED_ELSEWHERE, ZONE): ("warning", message)
+    }
+    fake_delegation.parent_records = (f"{ZONE}. 60 IN NS NS1.example.org.",)
+    await trio.sleep(3 * TICK_S)
+    assert fake_delegation.alerts.alerts_by_key == {}
 
 
 @pytest.mark.parametrize("scenario", ["same answer", "resolver", "not delegated", "loopback"])
 async def test_legitimate_other_name_servers_raise_no_alert(
-    hierarchy: FakeDelegation, autojump_clock: MockClock, scenario: str
+    fake_delegation: FakeDelegation, autojump_clock: MockClock, scenario: str
 ) -> None:
     """These are a hidden primary's secondaries, an internal zone of that name, and an
     unknown zone.
     """
     if scenario == "same answer":
-        hierarchy.foreign_ips = NEW
+        fake_delegation.foreign_ips = NEW_IPS
     elif scenario == "resolver":
-        hierarchy.resolved_ips = NEW
+        fake_delegation.resolved_ips = NEW_IPS
     elif scenario == "not delegated":
-        hierarchy.parent_records = ()
+        fake_delegation.parent_records = ()
     else:
-        hierarchy.servers = (NameServer("127.0.0.1"),)
-    await trio.sleep(FIRST_S + 1)
-    assert hierarchy.alerts.alerts_by_key == {}
-    assert (hierarchy.queried_ips == []) == (scenario == "loopback"), (
+        fake_delegation.servers = (NameServer("127.0.0.1"),)
+    await trio.sleep(TICK_S + 1)
+    assert fake_delegation.alerts.alerts_by_key == {}
+    assert (fake_delegation.queried_ips == []) == (scenario == "loopback"), (
         "nothing leaves a machine that is alone"
     )
 
 
 @pytest.mark.parametrize(("resolved_ip", "has_alert"), [("10.0.0.9", False), ("10.9.9.9", True)])
 async def test_cname_counts_as_served_if_the_resolver_returns_the_addresses_of_its_target(
-    hierarchy: FakeDelegation, autojump_clock: MockClock, resolved_ip: str, has_alert: bool
+    fake_delegation: FakeDelegation, autojump_clock: MockClock, resolved_ip: str, has_alert: bool
 ) -> None:
     name = key().name
-    hierarchy.records.rrsets_by_name[name] = {RRsetKey(name, "CNAME"): ("a.cdn.example.",)}
-    hierarchy.resolved_ips = (resolved_ip,)
-    await trio.sleep(FIRST_S + 1)
-    assert ((DELEGATED_ELSEWHERE, ZONE) in hierarchy.alerts.alerts_by_key) == has_alert
+    fake_delegation.records.rrsets_by_name[name] = {RRsetKey(name, "CNAME"): ("a.cdn.example.",)}
+    fake_delegation.resolved_ips = (resolved_ip,)
+    await trio.sleep(TICK_S + 1)
+    assert ((DELEGATED_ELSEWHERE, ZONE) in fake_delegation.alerts.alerts_by_key) == has_alert
 
 
 @pytest.mark.parametrize(
@@ -141,18 +143,20 @@ async def test_cname_counts_as_served_if_the_resolver_returns_the_addresses_of_i
     [(DS_RECORD, -1, True), (DS_RECORD, 1, False), ("", -1, False)],
 )
 async def test_expired_signatures_alert_only_if_parent_has_ds_record(
-    hierarchy: FakeDelegation,
+    fake_delegation: FakeDelegation,
     autojump_clock: MockClock,
     ds_record: str,
     valid_days: int,
     has_alert: bool,
 ) -> None:
-    hierarchy.parent_records = tuple(
+    fake_delegation.parent_records = tuple(
         filter(None, (f"{ZONE}. 60 IN NS ns1.example.org.", ds_record))
     )
-    hierarchy.soa_records = (*hierarchy.soa_records[:1], rrsig(valid_days))
-    await trio.sleep(FIRST_S + 1)
-    assert [kind for kind, _ in hierarchy.alerts.alerts_by_key] == [SIGNATURES_EXPIRED] * has_alert
-    query_count = len(hierarchy.queried_ips)
+    fake_delegation.soa_records = (*fake_delegation.soa_records[:1], rrsig(valid_days))
+    await trio.sleep(TICK_S + 1)
+    assert [kind for kind, _ in fake_delegation.alerts.alerts_by_key] == [
+        SIGNATURES_EXPIRED
+    ] * has_alert
+    query_count = len(fake_delegation.queried_ips)
     await trio.sleep(INTERVAL_S / 2)
-    assert (len(hierarchy.queried_ips) > query_count) == has_alert
+    assert (len(fake_delegation.queried_ips) > query_count) == has_alert

@@ -34,22 +34,24 @@ async def query_www(server: NameServer, limit_s: float = 5.0) -> Answer:
     return await DnsQueryClient().query(server, Question("www.example.org", "A"), limit_s)
 
 
-def wrong_question_reply(wire: bytes) -> bytes:
-    query = dns.message.make_query("mail.example.org", "A", id=int.from_bytes(wire[:2], "big"))
+def wrong_question_reply(query_bytes: bytes) -> bytes:
+    query = dns.message.make_query(
+        "mail.example.org", "A", id=int.from_bytes(query_bytes[:2], "big")
+    )
     return valid_reply(query.to_wire(), record="60 IN A 192.0.2.66")
 
 
-def wrong_id_reply(wire: bytes) -> bytes:
-    reply = valid_reply(wire, record="60 IN A 192.0.2.66")
+def wrong_id_reply(query_bytes: bytes) -> bytes:
+    reply = valid_reply(query_bytes, record="60 IN A 192.0.2.66")
     return bytes([reply[0] ^ 1]) + reply[1:]
 
 
-def reply_without_qr_flag(wire: bytes) -> bytes:
-    return valid_reply(wire, flags="AA", record="60 IN A 192.0.2.66")
+def reply_without_qr_flag(query_bytes: bytes) -> bytes:
+    return valid_reply(query_bytes, flags="AA", record="60 IN A 192.0.2.66")
 
 
 async def test_query_returns_records(nursery: trio.Nursery) -> None:
-    server = await ScriptedServer(lambda wire: [valid_reply(wire)]).start(nursery)
+    server = await ScriptedServer(lambda query_bytes: [valid_reply(query_bytes)]).start(nursery)
     assert await query_www(server) == RECORDS
 
 
@@ -60,10 +62,10 @@ async def test_responses_that_do_not_match_query_are_ignored(nursery: trio.Nurse
         wrong_id_reply,
         reply_without_qr_flag,
         lambda _: b"",
-        lambda wire: wire[:7],
+        lambda query_bytes: query_bytes[:7],
     )
     server = await ScriptedServer(
-        lambda wire: [*(f(wire) for f in forgeries), valid_reply(wire)]
+        lambda query_bytes: [*(f(query_bytes) for f in forgeries), valid_reply(query_bytes)]
     ).start(nursery)
     assert await query_www(server) == RECORDS
 
@@ -72,9 +74,9 @@ KEY = TsigKey("a-key", "hmac-sha256", b"a secret")
 OTHER_KEY = TsigKey("a-key", "hmac-sha256", b"another secret")
 
 
-def signed_reply(wire: bytes, key: TsigKey = KEY, rcode: int = 0) -> bytes:
+def signed_reply(query_bytes: bytes, key: TsigKey = KEY, rcode: int = 0) -> bytes:
     """Build a response that is signed with ``key``, and has additional records."""
-    query = dns.message.from_wire(wire, keyring=dns_key(KEY))
+    query = dns.message.from_wire(query_bytes, keyring=dns_key(KEY))
     message = dns.message.make_response(query, our_payload=1232)
     message.flags |= dns.flags.AA
     message.set_rcode(dns.rcode.Rcode(rcode))
@@ -88,11 +90,11 @@ def signed_reply(wire: bytes, key: TsigKey = KEY, rcode: int = 0) -> bytes:
 
 
 async def test_signed_response_is_accepted_only_with_valid_signature(nursery: trio.Nursery) -> None:
-    def tampered_reply(wire: bytes) -> bytes:
-        return signed_reply(wire).replace(b"\xc0\x00\x02\x01", b"\xc0\x00\x02\x42")
+    def tampered_reply(query_bytes: bytes) -> bytes:
+        return signed_reply(query_bytes).replace(b"\xc0\x00\x02\x01", b"\xc0\x00\x02\x42")
 
     async def query_with(make_reply: Callable[[bytes], bytes]) -> Answer:
-        server = await ScriptedServer(lambda wire: [make_reply(wire)]).start(nursery)
+        server = await ScriptedServer(lambda query_bytes: [make_reply(query_bytes)]).start(nursery)
         server = server._replace(has_key=True)
         return await DnsQueryClient(lambda: KEY.signer).query(
             server, Question("www.example.org", "A"), 0.5
@@ -108,7 +110,7 @@ async def test_signed_response_is_accepted_only_with_valid_signature(nursery: tr
 
 
 async def test_each_query_uses_random_source_port_and_id(nursery: trio.Nursery) -> None:
-    fake_server = ScriptedServer(lambda wire: [valid_reply(wire)])
+    fake_server = ScriptedServer(lambda query_bytes: [valid_reply(query_bytes)])
     server = await fake_server.start(nursery)
     for _ in range(12):
         await query_www(server)
@@ -118,14 +120,16 @@ async def test_each_query_uses_random_source_port_and_id(nursery: trio.Nursery) 
 
 async def test_truncated_response_is_retried_over_tcp(nursery: trio.Nursery) -> None:
     fake_server = ScriptedServer(
-        lambda wire: [valid_reply(wire, "QR AA TC", "")], lambda wire: [valid_reply(wire)]
+        lambda query_bytes: [valid_reply(query_bytes, "QR AA TC", "")],
+        lambda query_bytes: [valid_reply(query_bytes)],
     )
     assert await query_www(await fake_server.start(nursery)) == RECORDS
 
 
 async def test_mismatched_tcp_response_is_rejected(nursery: trio.Nursery) -> None:
     fake_server = ScriptedServer(
-        lambda wire: [valid_reply(wire, "QR AA TC", "")], lambda wire: [wrong_id_reply(wire)]
+        lambda query_bytes: [valid_reply(query_bytes, "QR AA TC", "")],
+        lambda query_bytes: [wrong_id_reply(query_bytes)],
     )
     assert await query_www(await fake_server.start(nursery)) == QueryFailure(
         "returns an invalid response over TCP"
@@ -136,7 +140,9 @@ NO_TCP_ERROR = "sends a truncated UDP response and does not respond over TCP"
 
 
 async def test_closed_tcp_connection_is_a_query_failure(nursery: trio.Nursery) -> None:
-    fake_server = ScriptedServer(lambda wire: [valid_reply(wire, "QR AA TC", "")], lambda _: [])
+    fake_server = ScriptedServer(
+        lambda query_bytes: [valid_reply(query_bytes, "QR AA TC", "")], lambda _: []
+    )
     assert await query_www(await fake_server.start(nursery)) == QueryFailure(
         f"{NO_TCP_ERROR} (closes the connection)"
     )
@@ -146,8 +152,12 @@ async def test_closed_tcp_connection_is_a_query_failure(nursery: trio.Nursery) -
 async def test_query_without_response_times_out(
     nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch, uses_tcp: bool
 ) -> None:
-    responder = (lambda wire: [valid_reply(wire, "QR AA TC", "")]) if uses_tcp else (lambda _: [])
-    server = await ScriptedServer(responder, hangs=True).start(nursery)
+    responder = (
+        (lambda query_bytes: [valid_reply(query_bytes, "QR AA TC", "")])
+        if uses_tcp
+        else (lambda _: [])
+    )
+    server = await ScriptedServer(responder, hangs_on_tcp=True).start(nursery)
     message = NO_TCP_ERROR if uses_tcp else "does not respond within 0.05 s"
     assert await query_www(server, 1.0 if uses_tcp else 0.05) == QueryFailure(message)
 
@@ -174,13 +184,13 @@ async def test_unreachable_network_is_not_blamed_on_server(
 
 async def test_concurrent_queries_per_server_are_limited(nursery: trio.Nursery) -> None:
     open_count, peak_count = 0, 0
-    gate = trio.Event()
+    release_event = trio.Event()
 
     async def slow_exchange(*_: object) -> QueryFailure:
         nonlocal open_count, peak_count
         open_count += 1
         peak_count = max(peak_count, open_count)
-        await gate.wait()
+        await release_event.wait()
         open_count -= 1
         return QueryFailure("done")
 
@@ -195,7 +205,7 @@ async def test_concurrent_queries_per_server_are_limited(nursery: trio.Nursery) 
                         client.query, NameServer("192.0.2.1", port), question, 60.0
                     )
             await trio.testing.wait_all_tasks_blocked()
-            gate.set()
+            release_event.set()
     assert peak_count == 2 * SERVER_SOCKETS_MAX
 
 

@@ -78,7 +78,7 @@ async def test_down_address_in_https_hint_alerts_until_recovered_or_removed(
     ],
 )
 def test_hints_are_read_as_dnspython_writes_them(text: str, expected_ips: set[str]) -> None:
-    wire = dns.rdata.from_text("IN", "HTTPS", text).to_wire()
-    assert set(hinted_ips(wire)) == expected_ips
-    for end in range(len(wire)):
-        assert set(hinted_ips(wire[:end])) <= expected_ips
+    rdata_bytes = dns.rdata.from_text("IN", "HTTPS", text).to_wire()
+    assert set(hinted_ips(rdata_bytes)) == expected_ips
+    for end in range(len(rdata_bytes)):
+        assert set(hinted_ips(rdata_bytes[:end])) <= expected_ips

@@ -10,7 +10,7 @@ from dnslb.model.dns.records import RRsetKey
 from dnslb.net.clock import FakeClock
 from dnslb.verify.periodic import NAME_S_MIN, QUICK_SCAN_PERIOD_S, SCAN_PERIOD_S, PeriodicChecker
 from tests.verify.expected_records import FakeRecords
-from tests.verify.harness import NEW, NO_RESPONSE, NS1, NS2, OLD, ZONE, VerifierHarness, key
+from tests.verify.harness import NEW_IPS, NO_RESPONSE, NS1, NS2, OLD, ZONE, VerifierHarness, key
 
 WWW = key().name
 
@@ -23,7 +23,7 @@ def records() -> FakeRecords:
 @pytest.fixture
 def verifier_harness(nursery: trio.Nursery, records: FakeRecords) -> VerifierHarness:
     harness = VerifierHarness(NS1, NS2)
-    harness.servers.serve(NEW)
+    harness.servers.serve(NEW_IPS)
     nursery.start_soon(harness.watch.run, harness.record_report)
     nursery.start_soon(PeriodicChecker(harness.watch, harness.servers, records, FakeClock()).run)
     return harness
@@ -49,7 +49,7 @@ async def test_a_server_that_lost_a_record_lags_until_it_has_it(
     assert records.mismatched_zones == [ZONE]
     await trio.sleep(verifier_harness.watch.timeout_s + 10)
     assert verifier_harness.lagging_servers[0].overdue
-    verifier_harness.servers.serve(NEW, servers=(NS2,))
+    verifier_harness.servers.serve(NEW_IPS, servers=(NS2,))
     await trio.sleep(15)
     assert verifier_harness.lagging_servers == ()
     report_count = len(verifier_harness.reports)
@@ -62,7 +62,7 @@ async def test_unresponsive_primary_is_reported(
 ) -> None:
     primary = NS1._replace(has_key=True)
     harness = VerifierHarness(primary)
-    harness.servers.serve(NEW)
+    harness.servers.serve(NEW_IPS)
     nursery.start_soon(harness.watch.run, harness.record_report)
     nursery.start_soon(PeriodicChecker(harness.watch, harness.servers, records, FakeClock()).run)
     await trio.sleep(SCAN_PERIOD_S + 1)
@@ -79,7 +79,7 @@ async def test_external_change_is_detected_within_seconds(
     few reads.
     """
     harness = VerifierHarness(NS1, NS2)
-    harness.servers.serve(NEW)
+    harness.servers.serve(NEW_IPS)
     checker = PeriodicChecker(harness.watch, harness.servers, records, FakeClock(), is_quick=True)
     nursery.start_soon(harness.watch.run, harness.record_report)
     nursery.start_soon(checker.run)
@@ -129,7 +129,7 @@ async def test_detected_lag_survives_other_updates_of_the_zone(
 ) -> None:
     verifier_harness.servers.serve(OLD)
     await trio.sleep(SCAN_PERIOD_S + 5)
-    verifier_harness.servers.serve(NEW, key("new"))
+    verifier_harness.servers.serve(NEW_IPS, key("new"))
     verifier_harness.expect(key("new"))
     await trio.sleep(1)
     assert verifier_harness.verified_keys == [key("new")]
@@ -146,7 +146,7 @@ async def test_query_rate_is_limited_for_many_names(
 ) -> None:
     names = [f"n{i}.{ZONE}" for i in range(1000)]
     records.rrsets_by_name = FakeRecords(*names).rrsets_by_name
-    verifier_harness.servers.serve(NEW, *(RRsetKey(name, "A") for name in names))
+    verifier_harness.servers.serve(NEW_IPS, *(RRsetKey(name, "A") for name in names))
     await trio.sleep(SCAN_PERIOD_S + 1)  # it may have begun with one name
     query_count = verifier_harness.servers.query_counts[NS1]
     await trio.sleep(100)
@@ -160,20 +160,20 @@ async def test_restored_address_is_noticed_within_20_s_among_many_names(
 ) -> None:
     names = [*(f"n{i}.{ZONE}" for i in range(1000)), WWW]
     records.rrsets_by_name = FakeRecords(*names).rrsets_by_name
-    records.rrsets_by_name[WWW] = {key(): NEW, key(rtype="AAAA"): ()}
+    records.rrsets_by_name[WWW] = {key(): NEW_IPS, key(rtype="AAAA"): ()}
     records.withdrawn_by_name = {WWW: {*OLD, "2001:db8::1"}}
-    verifier_harness.servers.serve(NEW, *(RRsetKey(name, "A") for name in names))
+    verifier_harness.servers.serve(NEW_IPS, *(RRsetKey(name, "A") for name in names))
     await trio.sleep(41)
     assert records.mismatched_zones == []
     verifier_harness.servers.serve(
-        OLD + NEW if rtype == "A" else ("2001:db8::1",), key(rtype=rtype)
+        OLD + NEW_IPS if rtype == "A" else ("2001:db8::1",), key(rtype=rtype)
     )
     await trio.sleep(22)
     assert records.mismatched_zones == [ZONE]
     assert [rrset_key for rrset_key, _ in verifier_harness.reports[-1].served_ips] == [
         key(rtype=rtype)
     ]
-    verifier_harness.servers.serve(NEW if rtype == "A" else (), key(rtype=rtype))
+    verifier_harness.servers.serve(NEW_IPS if rtype == "A" else (), key(rtype=rtype))
     await trio.sleep(5)
     assert verifier_harness.lagging_servers == ()
 

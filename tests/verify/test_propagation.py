@@ -7,18 +7,18 @@ from trio.testing import MockClock
 
 from dnslb.verify.dns_query import Records
 from tests.verify.conftest import StartVerifier
-from tests.verify.harness import NEW, NO_RESPONSE, NS1, NS2, NS3, OLD, ZONE, key
+from tests.verify.harness import NEW_IPS, NO_RESPONSE, NS1, NS2, NS3, OLD, ZONE, key
 
 
 async def test_change_served_by_all_servers_is_confirmed_immediately(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1, NS2, NS3)
-    harness.servers.serve(NEW)
+    harness.servers.serve(NEW_IPS)
     expected_by_key = harness.expect()
     await trio.sleep(1)
     (report,) = harness.reports
-    assert [entry.expected for entry in report.seen] == [expected_by_key[key()]]
+    assert [confirmation.expected for confirmation in report.seen] == [expected_by_key[key()]]
     assert report.seen[0].took_s == harness.report_times[0] < 0.01
     assert (report.lagging, report.unverified, report.unasked) == ((), None, ())
     assert harness.servers.query_counts == {NS1: 1, NS2: 1, NS3: 1}
@@ -28,7 +28,7 @@ async def test_one_lagging_server_prevents_confirmation(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1, NS2, NS3)
-    harness.servers.serve(NEW)
+    harness.servers.serve(NEW_IPS)
     harness.servers.serve(OLD, servers=(NS2,))
     harness.expect()
     await trio.sleep(30)
@@ -47,7 +47,7 @@ async def test_a_server_that_catches_up_is_noticed_within_two_seconds(
     harness.servers.serve(OLD)
     harness.expect()
     await trio.sleep(30)
-    harness.servers.serve(NEW)
+    harness.servers.serve(NEW_IPS)
     await trio.sleep(2.1)
     assert harness.verified_keys == [key()]
     assert harness.lagging_servers == ()
@@ -72,7 +72,7 @@ async def test_lagging_server_is_overdue_after_timeout_until_it_catches_up(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1, NS2, timeout_s=20)
-    harness.servers.serve(NEW, servers=(NS1,))
+    harness.servers.serve(NEW_IPS, servers=(NS1,))
     harness.servers.serve(OLD, servers=(NS2,))
     expected_by_key = harness.expect()
     await trio.sleep(19)
@@ -82,7 +82,7 @@ async def test_lagging_server_is_overdue_after_timeout_until_it_catches_up(
     assert lag.overdue
     assert lag.since_wall == expected_by_key[key()].applied_wall
     assert len(harness.reports) == 2
-    harness.servers.serve(NEW)
+    harness.servers.serve(NEW_IPS)
     await trio.sleep(11)
     assert harness.verified_keys == [key()]
     assert harness.lagging_servers == ()
@@ -96,7 +96,7 @@ async def test_brief_lag_is_not_reported(
     harness.servers.serve(OLD)
     harness.expect()
     await trio.sleep(0.8)
-    harness.servers.serve(NEW)
+    harness.servers.serve(NEW_IPS)
     await trio.sleep(5)
     assert harness.verified_keys == [key()]
     assert [report.lagging for report in harness.reports] == [()]
@@ -125,11 +125,11 @@ async def test_ttl_above_expected_prevents_confirmation(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1)
-    harness.servers.records_by_server[NS1][key()] = Records(NEW, 61)
+    harness.servers.records_by_server[NS1][key()] = Records(NEW_IPS, 61)
     harness.expect()
     await trio.sleep(5)
     assert harness.verified_keys == []
-    harness.servers.records_by_server[NS1][key()] = Records(NEW, 59)
+    harness.servers.records_by_server[NS1][key()] = Records(NEW_IPS, 59)
     await trio.sleep(5)
     assert harness.verified_keys == [key()]
 
@@ -138,7 +138,9 @@ async def test_a_cname_to_the_same_addresses_is_not_what_was_applied(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1)
-    harness.servers.records_by_server[NS1][key()] = Records(NEW, 60, cname="elsewhere.example.net")
+    harness.servers.records_by_server[NS1][key()] = Records(
+        NEW_IPS, 60, cname="elsewhere.example.net"
+    )
     harness.expect()
     await trio.sleep(5)
     assert harness.verified_keys == []
@@ -164,7 +166,9 @@ async def test_newer_expected_rrset_replaces_older(
     assert harness.verified_keys == []
     harness.servers.serve(new_values)
     await trio.sleep(5)
-    assert [entry.expected for entry in harness.reports[-1].seen] == [expected_by_key[key()]]
+    assert [confirmation.expected for confirmation in harness.reports[-1].seen] == [
+        expected_by_key[key()]
+    ]
 
 
 async def test_in_flight_response_for_older_change_does_not_confirm_newer(
@@ -172,7 +176,7 @@ async def test_in_flight_response_for_older_change_does_not_confirm_newer(
 ) -> None:
     """The response has the same values, but its query was sent before they changed again."""
     harness = start_verifier(NS1)
-    harness.servers.serve(NEW)
+    harness.servers.serve(NEW_IPS)
     harness.servers.delay_by_server_s[NS1] = 0.3
     harness.expect()
     await trio.sleep(0.1)
@@ -181,7 +185,9 @@ async def test_in_flight_response_for_older_change_does_not_confirm_newer(
     await trio.sleep(0.25)
     assert harness.reports == []
     await trio.sleep(1)
-    assert [entry.expected for entry in harness.reports[-1].seen] == [expected_by_key[key()]]
+    assert [confirmation.expected for confirmation in harness.reports[-1].seen] == [
+        expected_by_key[key()]
+    ]
 
 
 async def test_record_that_is_no_longer_expected_is_not_queried(
@@ -195,7 +201,7 @@ async def test_record_that_is_no_longer_expected_is_not_queried(
     query_count = harness.servers.query_counts[NS1]
     await trio.sleep(100)
     assert harness.servers.query_counts[NS1] == query_count
-    harness.servers.serve(NEW)
+    harness.servers.serve(NEW_IPS)
     harness.expect()
     await trio.sleep(1)
     assert harness.verified_keys == [key()]
@@ -223,7 +229,7 @@ async def test_wildcard_response_for_removed_name_confirms_removal(
     harness.expect(key("a.b"), values=())
     await trio.sleep(1)
     assert harness.verified_keys == [key("a.b")]
-    harness.servers.serve(NEW, key("*"))
+    harness.servers.serve(NEW_IPS, key("*"))
     harness.expect(key("a.b"), values=())
     await trio.sleep(5)
     assert harness.verified_keys == [key("a.b")]
@@ -237,13 +243,13 @@ async def test_lagging_server_gets_one_query_per_round_for_any_backlog(
 ) -> None:
     harness = start_verifier(NS1, NS2)
     keys = [key(f"n{i}") for i in range(500)]
-    harness.servers.serve(NEW, *keys, servers=(NS1,))
+    harness.servers.serve(NEW_IPS, *keys, servers=(NS1,))
     harness.servers.serve(OLD, *keys, servers=(NS2,))
     harness.expect(*keys)
     await trio.sleep(50)
     assert harness.servers.query_counts[NS1] == 500
     assert harness.servers.query_counts[NS2] < 50
-    harness.servers.serve(NEW, *keys, servers=(NS2,))
+    harness.servers.serve(NEW_IPS, *keys, servers=(NS2,))
     await trio.sleep(5)
     assert sorted(harness.verified_keys) == sorted(keys)
     assert harness.servers.query_counts[NS2] < 600
@@ -255,7 +261,7 @@ async def test_records_that_predate_the_lease_are_verified_at_low_rate(
 ) -> None:
     harness = start_verifier(NS1)
     keys = [key(f"n{i}") for i in range(800)]
-    harness.servers.serve(NEW, *keys, key("new"))
+    harness.servers.serve(NEW_IPS, *keys, key("new"))
     existing_by_key = harness.make_expectations(*keys, plan_id=None)
     harness.watch.expect_nowait(ZONE, existing_by_key)
     await trio.sleep(1)
@@ -281,7 +287,7 @@ async def test_records_that_predate_the_lease_are_not_queried_at_primary(
         ((primary, other_server), {primary: 1, other_server: 1}),
     ):
         harness = start_verifier(*servers)
-        harness.servers.serve(NEW)
+        harness.servers.serve(NEW_IPS)
         harness.watch.expect_nowait(ZONE, harness.make_expectations(plan_id=None))
         await trio.sleep(1)
         assert harness.verified_keys == [key()]
@@ -297,7 +303,7 @@ async def test_large_batch_is_confirmed_incrementally(
 ) -> None:
     harness = start_verifier(NS1)
     keys = [key(f"n{i}") for i in range(1000)]
-    harness.servers.serve(NEW, *keys)
+    harness.servers.serve(NEW_IPS, *keys)
     harness.servers.delay_by_server_s[NS1] = 0.1
     harness.expect(*keys)
     await trio.sleep(5)
@@ -312,7 +318,7 @@ async def test_name_that_never_gets_a_response_does_not_hide_the_others(
 ) -> None:
     harness = start_verifier(NS1)
     keys = [key(f"n{i}") for i in range(20)]
-    harness.servers.serve(NEW, *keys)
+    harness.servers.serve(NEW_IPS, *keys)
     harness.servers.serve(OLD, keys[0])
     harness.expect(*keys)
     await trio.sleep(5)
@@ -327,7 +333,7 @@ async def test_new_change_is_queried_immediately_on_overdue_server(
     stuck_keys = [key(f"n{i}") for i in range(12)]
     expected_by_key = harness.expect(*stuck_keys)
     await trio.sleep(200)
-    harness.servers.serve(NEW, key("new"))
+    harness.servers.serve(NEW_IPS, key("new"))
     harness.watch.expect_nowait(ZONE, {**expected_by_key, **harness.make_expectations(key("new"))})
     await trio.sleep(0.01)
     assert harness.verified_keys == [key("new")]
@@ -341,7 +347,7 @@ async def test_new_lagging_change_is_polled_quickly_on_overdue_server(
     await trio.sleep(50)
     harness.watch.expect_nowait(ZONE, {**expected_by_key, **harness.make_expectations(key("new"))})
     await trio.sleep(0.1)
-    harness.servers.serve(NEW, key("new"))
+    harness.servers.serve(NEW_IPS, key("new"))
     await trio.sleep(0.2)
     assert harness.verified_keys == [key("new")]
 
@@ -434,7 +440,7 @@ async def test_unresponsive_server_stays_overdue_despite_new_changes(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1, NS2, timeout_s=20)
-    harness.servers.serve(NEW)
+    harness.servers.serve(NEW_IPS)
     harness.servers.fixed_response_by_server[NS2] = NO_RESPONSE
     first_expectation = harness.expect()[key()]
     await trio.sleep(25)

@@ -11,14 +11,14 @@ from dnslb.verify.dns_query import QueryFailure
 from dnslb.verify.propagation import DETECTED_SERVER_TRIES, QUERY_TIMEOUTS_S, SERVERS_S_MAX
 from dnslb.verify.servers import ZoneServers
 from tests.verify.conftest import StartVerifier
-from tests.verify.harness import NEW, NO_RESPONSE, NO_ROUTE, NS1, NS2, OLD, ZONE, key
+from tests.verify.harness import NEW_IPS, NO_RESPONSE, NO_ROUTE, NS1, NS2, OLD, ZONE, key
 
 
 async def test_server_without_route_is_reported_and_skipped(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1, NS2)
-    harness.servers.serve(NEW)
+    harness.servers.serve(NEW_IPS)
     harness.servers.fixed_response_by_server[NS2] = NO_ROUTE
     harness.expect()
     await trio.sleep(1)
@@ -42,7 +42,7 @@ async def test_server_without_route_is_retried_for_each_new_change(
     await trio.sleep(5)
     del harness.servers.fixed_response_by_server[NS2]
     harness.servers.delay_by_server_s[NS2] = 0.2
-    harness.servers.serve(NEW, key("new"), servers=(NS1,))
+    harness.servers.serve(NEW_IPS, key("new"), servers=(NS1,))
     harness.watch.expect_nowait(ZONE, {**expected_by_key, **harness.make_expectations(key("new"))})
     await trio.sleep(5)
     assert harness.verified_keys == []
@@ -57,7 +57,7 @@ async def test_where_no_server_can_be_reached_nothing_is_published(
     await trio.sleep(30)
     assert harness.reports == [VerificationReport(ZONE, unverified=f"{NS1} {NO_ROUTE.sentence}")]
     del harness.servers.fixed_response_by_server[NS1]
-    harness.servers.serve(NEW)
+    harness.servers.serve(NEW_IPS)
     await trio.sleep(5)
     assert harness.verified_keys == [key()]
     assert harness.reports[-1].unverified is None
@@ -67,7 +67,7 @@ async def test_failed_server_discovery_is_reported_and_retried(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1)
-    harness.servers.serve(NEW)
+    harness.servers.serve(NEW_IPS)
     harness.finder.errors = ["ns9.example.org has no address"] * 3
     harness.expect()
     await trio.sleep(0.1)
@@ -83,7 +83,7 @@ async def test_servers_are_rediscovered_periodically(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1, NS2)
-    harness.servers.serve(NEW, servers=(NS1,))
+    harness.servers.serve(NEW_IPS, servers=(NS1,))
     harness.expect()
     await trio.sleep(SERVERS_S_MAX - 10)
     assert (harness.finder.lookup_count, harness.verified_keys) == (1, [])
@@ -104,7 +104,7 @@ async def test_known_servers_are_still_queried_while_discovery_fails(
     await trio.sleep(SERVERS_S_MAX - 1)
     harness.finder.errors = ["the resolver is down"] * 9
     await trio.sleep(5)
-    harness.servers.serve(NEW)
+    harness.servers.serve(NEW_IPS)
     await trio.sleep(12)
     assert (harness.verified_keys, harness.reports[-1].unverified) == ([key()], None)
 
@@ -113,7 +113,7 @@ async def test_expectation_set_before_start_is_verified(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1)
-    harness.servers.serve(NEW)
+    harness.servers.serve(NEW_IPS)
     harness.expect()
     await trio.sleep(1)
     assert harness.verified_keys == [key()]
@@ -128,7 +128,7 @@ async def test_guessed_server_that_refuses_is_reported_as_not_serving(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(GUESSED_NS, OTHER_GUESSED_NS)
-    harness.servers.serve(NEW)
+    harness.servers.serve(NEW_IPS)
     harness.servers.fixed_response_by_server[OTHER_GUESSED_NS] = QueryFailure(
         "any text", rcode="REFUSED", not_serving=True
     )
@@ -145,7 +145,7 @@ async def test_guessed_server_that_never_responds_is_skipped(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(GUESSED_NS, OTHER_GUESSED_NS)
-    harness.servers.serve(NEW)
+    harness.servers.serve(NEW_IPS)
     harness.servers.fixed_response_by_server[OTHER_GUESSED_NS] = NO_RESPONSE
     harness.expect()
     await trio.sleep(DETECTED_SERVER_TRIES * max(QUERY_TIMEOUTS_S))
@@ -156,7 +156,7 @@ async def test_guessed_server_that_never_responds_is_skipped(
     await trio.sleep(0.1)
     assert harness.verified_keys == [key(), key()], "it is not waited for any more"
     del harness.servers.fixed_response_by_server[OTHER_GUESSED_NS]
-    harness.servers.serve(NEW, key("new"), servers=(GUESSED_NS,))
+    harness.servers.serve(NEW_IPS, key("new"), servers=(GUESSED_NS,))
     harness.expect(key("new"))
     await trio.sleep(2)
     assert [lag.server for lag in harness.lagging_servers] == [str(OTHER_GUESSED_NS)], (
@@ -188,7 +188,7 @@ async def test_guessed_server_is_skipped_if_it_refuses_but_not_if_it_fails(
 @pytest.mark.parametrize(
     ("served_values", "serial", "is_fault"),
     [
-        ((*OLD, *NEW), None, True),  # it shares an address with what was written
+        ((*OLD, *NEW_IPS), None, True),  # it shares an address with what was written
         (OLD, 3, True),  # the file had this serial
         (OLD, 9, False),  # another zone of this name, as in another view
         (OLD, None, False),
@@ -202,7 +202,7 @@ async def test_only_an_older_version_of_our_zone_is_a_fault(
     is_fault: bool,
 ) -> None:
     harness = start_verifier(GUESSED_NS)
-    harness.watch.file_serials = lambda zone: (3, 5)
+    harness.watch.get_file_serials = lambda zone: (3, 5)
     harness.watch.reload_s = 600.0
     harness.servers.serve(served_values)
     if serial is not None:
@@ -220,11 +220,11 @@ async def test_lagging_server_serial_is_compared_with_up_to_date_server(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1, NS2)
-    harness.servers.serve(NEW, servers=(NS1,))
+    harness.servers.serve(NEW_IPS, servers=(NS1,))
     harness.servers.serve(OLD, servers=(NS2,))
     harness.servers.serial_by_server = {NS1: 7, NS2: 7}
     harness.expect()
     await trio.sleep(100)
     (lag,) = harness.lagging_servers
     assert lag.serials == SerialComparison(7, 7, str(NS1))
-    assert harness.reports[-1].served_ips == ((key(), (*OLD, *NEW)),)
+    assert harness.reports[-1].served_ips == ((key(), (*OLD, *NEW_IPS)),)

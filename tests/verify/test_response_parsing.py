@@ -20,17 +20,17 @@ def parse_answer(
 
 
 def test_addresses_are_returned_in_canonical_form_with_ttl() -> None:
-    result = parse_answer(f"{NAME}. 60 IN A 192.0.2.2", f"{NAME}. 60 IN A 192.0.2.1")
-    assert isinstance(result, Records)
-    assert (sorted(result.values), result.ttl) == (["192.0.2.1", "192.0.2.2"], 60)
+    answer = parse_answer(f"{NAME}. 60 IN A 192.0.2.2", f"{NAME}. 60 IN A 192.0.2.1")
+    assert isinstance(answer, Records)
+    assert (sorted(answer.values), answer.ttl) == (["192.0.2.1", "192.0.2.2"], 60)
     assert parse_answer(f"{NAME}. 30 IN AAAA 2001:DB8:0::1", rtype="AAAA") == Records(
         ("2001:db8::1",), 30
     )
 
 
 def test_cname_query_yields_the_canonical_target() -> None:
-    result = parse_answer(f"{NAME}. 60 IN CNAME A.Cdn.Example.", rtype="CNAME")
-    assert result == Records(("a.cdn.example.",), 60)
+    answer = parse_answer(f"{NAME}. 60 IN CNAME A.Cdn.Example.", rtype="CNAME")
+    assert answer == Records(("a.cdn.example.",), 60)
     assert parse_answer(f"{NAME}. 60 IN A 192.0.2.1", rtype="CNAME") == Records()
 
 
@@ -45,18 +45,18 @@ def test_error_rcode_is_a_query_failure(rcode: str) -> None:
 
 
 def test_non_authoritative_response_is_a_query_failure() -> None:
-    result = parse_answer(f"{NAME}. 60 IN A 192.0.2.1", is_authoritative=False)
-    assert isinstance(result, QueryFailure)
-    assert "non-authoritative" in result.sentence
+    answer = parse_answer(f"{NAME}. 60 IN A 192.0.2.1", is_authoritative=False)
+    assert isinstance(answer, QueryFailure)
+    assert "non-authoritative" in answer.sentence
     assert isinstance(parse_answer(rcode="NXDOMAIN", is_authoritative=False), QueryFailure)
 
 
 def test_cname_is_reported_as_alias() -> None:
-    result = parse_answer(
+    answer = parse_answer(
         f"{NAME}. 60 IN CNAME other.example.net.", "other.example.net. 60 IN A 1.2.3.4"
     )
-    assert result == Records((), 60, cname="other.example.net")
-    assert str(result) == "returns a CNAME to other.example.net"
+    assert answer == Records((), 60, cname="other.example.net")
+    assert str(answer) == "returns a CNAME to other.example.net"
 
 
 def test_records_of_other_names_and_types_are_ignored() -> None:

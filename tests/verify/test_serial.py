@@ -23,21 +23,23 @@ async def test_serial_or_failure_is_reported_for_each_server(named: StartNamed) 
     server, other_server = named(NamedZone(ZONE)), named(NamedZone("example.net"))
     server.change(ZONE, lambda update: update.add(f"www.{ZONE}.", 60, "A", "192.0.2.1"))
     closed_address = ("127.0.0.1", free_port())
-    results = await make_querier(server.address, other_server.address, closed_address).query(ZONE)
-    assert [result.serial for result in results] == [2, None, None]
-    assert [result.sentence for result in results] == [
+    server_serials = await make_querier(server.address, other_server.address, closed_address).query(
+        ZONE
+    )
+    assert [server_serial.serial for server_serial in server_serials] == [2, None, None]
+    assert [server_serial.sentence for server_serial in server_serials] == [
         "returns serial 2",
         "returns REFUSED",
         "does not respond (connection refused)",
     ]
-    assert results[0].server == f"127.0.0.1:{server.port}"
+    assert server_serials[0].server == f"127.0.0.1:{server.port}"
 
 
 async def test_parent_zone_soa_is_not_used_as_serial(named: StartNamed) -> None:
     server = named(NamedZone(ZONE))
-    (result,) = await make_querier(server.address).query(f"inner.{ZONE}")
-    assert result.serial is None
-    assert "it returns no SOA record" in result.sentence
+    (server_serial,) = await make_querier(server.address).query(f"inner.{ZONE}")
+    assert server_serial.serial is None
+    assert "it returns no SOA record" in server_serial.sentence
 
 
 async def test_serial_lookup_without_name_servers_raises_error() -> None:

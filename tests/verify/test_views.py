@@ -105,13 +105,13 @@ async def test_rotated_key_is_used_for_next_query(named: StartNamed) -> None:
     assert await query_www(client, server) == Records((OUTER_IP,), 60)
 
 
-def is_signed(wire: bytes) -> bool:
-    return dns.message.from_wire(wire, keyring=False).had_tsig
+def is_signed(query_bytes: bytes) -> bool:
+    return dns.message.from_wire(query_bytes, keyring=False).had_tsig
 
 
-def unsigned_reply(wire: bytes) -> bytes:
+def unsigned_reply(query_bytes: bytes) -> bytes:
     """Build a valid response from a server that does not support TSIG."""
-    query = dns.message.from_wire(wire, keyring=False)
+    query = dns.message.from_wire(query_bytes, keyring=False)
     query.tsig = None
     return valid_reply(query.to_wire())
 
@@ -119,17 +119,17 @@ def unsigned_reply(wire: bytes) -> bytes:
 async def test_unsigned_response_is_accepted_except_from_primary(
     nursery: trio.Nursery,
 ) -> None:
-    server = await ScriptedServer(lambda wire: [unsigned_reply(wire)]).start(nursery)
+    server = await ScriptedServer(lambda query_bytes: [unsigned_reply(query_bytes)]).start(nursery)
     client = tsig_client()
     assert await query_www(client, server) == Records((OUTER_IP,), 60)
-    result = await query_www(client, server._replace(has_key=True))
-    assert result == QueryFailure("returns a response that is not signed with the TSIG key")
+    answer = await query_www(client, server._replace(has_key=True))
+    assert answer == QueryFailure("returns a response that is not signed with the TSIG key")
 
 
 async def test_server_that_refuses_the_key_is_not_queried_twice_each_time(
     nursery: trio.Nursery,
 ) -> None:
-    fake_server = ScriptedServer(lambda wire: [unsigned_reply(wire)])
+    fake_server = ScriptedServer(lambda query_bytes: [unsigned_reply(query_bytes)])
     server, client = await fake_server.start(nursery), tsig_client()
     for _ in range(5):
         await query_www(client, server)
@@ -140,11 +140,11 @@ async def test_server_that_drops_signed_queries_is_queried_unsigned(
     nursery: trio.Nursery,
 ) -> None:
     server = await ScriptedServer(
-        lambda wire: [] if is_signed(wire) else [unsigned_reply(wire)]
+        lambda query_bytes: [] if is_signed(query_bytes) else [unsigned_reply(query_bytes)]
     ).start(nursery)
     client = tsig_client()
-    first_result = await client.query(server, Question(WWW, "A"), 0.05)
-    assert first_result == QueryFailure("does not respond within 0.05 s")
+    first_answer = await client.query(server, Question(WWW, "A"), 0.05)
+    assert first_answer == QueryFailure("does not respond within 0.05 s")
     assert await query_www(client, server) == Records((OUTER_IP,), 60)
 
 
@@ -159,14 +159,14 @@ async def test_a_lost_packet_does_not_lead_to_another_view(
 
 
 async def test_response_with_forged_signature_is_ignored(nursery: trio.Nursery) -> None:
-    def forge_reply(wire: bytes) -> list[bytes]:
-        reply = dns.message.from_wire(unsigned_reply(wire))
+    def forge_reply(query_bytes: bytes) -> list[bytes]:
+        reply = dns.message.from_wire(unsigned_reply(query_bytes))
         reply.use_tsig(dns.tsig.Key(KEY.name, b"guessed", KEY.algorithm))
         return [reply.to_wire()]
 
     server = await ScriptedServer(forge_reply).start(nursery)
-    result = await tsig_client().query(server._replace(has_key=True), Question(WWW, "A"), 0.1)
-    assert result == QueryFailure("does not respond within 0.1 s")
+    answer = await tsig_client().query(server._replace(has_key=True), Question(WWW, "A"), 0.1)
+    assert answer == QueryFailure("does not respond within 0.1 s")
 
 
 # -------------------------------------------------------------------- what the verifier reports

@@ -39,7 +39,7 @@ PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 class CertificateFiles(NamedTuple):
     """The paths of a certificate and its key, and the certificate's expiry time (UTC)."""
 
-    cert: Path
+    cert_path: Path
     key: Path
     expires_at: datetime
 
@@ -47,7 +47,7 @@ class CertificateFiles(NamedTuple):
 class PemKeyPair(NamedTuple):
     """A certificate and its key in PEM format, and the certificate's expiry time (UTC)."""
 
-    cert: bytes
+    cert_pem: bytes
     key: bytes
     expires_at: datetime
 
@@ -74,7 +74,7 @@ def create_ca(directory: Path, lifetime_days: int, wall_s: float) -> Certificate
     key = ec.generate_private_key(ec.SECP256R1())
     serial = x509.random_serial_number()
     # CA names must be unique, so that two CAs can be trusted in one bundle.
-    name = _common_name(f"dnslb CA {serial:x}"[:17])
+    name = _x509_name(f"dnslb CA {serial:x}"[:17])
     subject_key_id = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
     certificate = (
         _certificate_builder(name, name, serial, wall_s, files.expires_at)
@@ -159,7 +159,7 @@ class CertificateAuthority:
         serial = x509.random_serial_number()
         builder = (
             _certificate_builder(
-                _common_name(request.name), self._certificate.subject, serial, self._wall_s, expiry
+                _x509_name(request.name), self._certificate.subject, serial, self._wall_s, expiry
             )
             .public_key(key.public_key())
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
@@ -205,7 +205,7 @@ def _expiry_time(wall_s: float, lifetime_days: int) -> datetime:
     return datetime.fromtimestamp(int(wall_s), UTC) + timedelta(days=lifetime_days)
 
 
-def _common_name(text: str) -> x509.Name:
+def _x509_name(text: str) -> x509.Name:
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, text)])
 
 
@@ -299,7 +299,7 @@ def _read_file(path: Path) -> bytes:
 
 
 def _refuse_to_overwrite(files: CertificateFiles, advice: str) -> None:
-    for path in (files.cert, files.key):
+    for path in (files.cert_path, files.key):
         if exists(path) or path.is_symlink():
             raise DnslbError(f"{path} already exists; {advice}")
 
@@ -313,7 +313,9 @@ def _to_pem(certificate: x509.Certificate, key: PrivateKey, expires_at: datetime
 
 
 def _write_key_pair(files: CertificateFiles, key_pair: PemKeyPair) -> None:
-    create_files_exclusively(((files.key, key_pair.key, 0o600), (files.cert, key_pair.cert, 0o644)))
+    create_files_exclusively(
+        ((files.key, key_pair.key, 0o600), (files.cert_path, key_pair.cert_pem, 0o644))
+    )
 
 
 def create_files_exclusively(file_specs: Sequence[tuple[Path, bytes, int]]) -> None:

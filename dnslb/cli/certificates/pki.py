@@ -49,7 +49,9 @@ def run(argv: Sequence[str]) -> int:
             "'dnslb pki' needs the subcommand init or "
             f"issue{f', not {action[:80]!r}' if action else ''}{typo_hint(action, handlers)}"
         )
-    arguments = parse_arguments(argv[1:], OPTIONS, USAGE[action], of_daemon=False, allow_empty=True)
+    arguments = parse_arguments(
+        argv[1:], OPTIONS, USAGE[action], takes_daemon_flags=False, allow_empty=True
+    )
     arguments.reject_repeated_options()
     handlers[action](arguments)
     return 0
@@ -66,7 +68,7 @@ def _init_ca(arguments: Arguments) -> None:
             raise DnslbError(f"pki init does not take --{flag.name}\nusage: {USAGE['init']}")
     directory = arguments[PKI_DIRECTORY]
     files = create_ca(directory, arguments[VALID_DAYS_FLAG] or CA_DAYS, wall_s())
-    print(f"Created {files.cert}. Every member, agent and dnslbctl user needs a copy.")
+    print(f"Created {files.cert_path}. Every member, agent and dnslbctl user needs a copy.")
     print(f"Keep {files.key} private: anyone who has it can issue member certificates.")
     print(f"This CA is valid until {files.expires_at:%Y-%m-%d}. Next, for each instance:")
     dir_option = "" if directory == DEFAULT_PKI_DIRECTORY else f" --dir {directory}"
@@ -108,29 +110,29 @@ def _build_request(arguments: Arguments, name: str) -> CertificateRequest:
     return CertificateRequest(name, role, hosts, arguments[VALID_DAYS_FLAG])
 
 
-def _next_steps(request: CertificateRequest, files: CertificateFiles, ca: Path) -> list[str]:
-    lines = [f"Created {files.cert} and {files.key} for {request.role} {request.name}"]
+def _next_steps(request: CertificateRequest, files: CertificateFiles, ca_path: Path) -> list[str]:
+    lines = [f"Created {files.cert_path} and {files.key} for {request.role} {request.name}"]
     lines[0] += f" at {', '.join(request.hosts)}" if request.hosts else ""
     lines[0] += f", valid until {files.expires_at:%Y-%m-%d}."
     lines.append(
-        f"Copy both files and {ca} to the host that will use them. Keep the key private (mode "
+        f"Copy both files and {ca_path} to the host that will use them. Keep the key private (mode "
         "0600). Usage:"
     )
 
-    def flags(prefix: str) -> str:
-        return f"{prefix}ca {ca} {prefix}crt {files.cert} {prefix}key {files.key}"
+    def tls_flags(prefix: str) -> str:
+        return f"{prefix}ca {ca_path} {prefix}crt {files.cert_path} {prefix}key {files.key}"
 
     if request.role == "member":
         lines.append(
-            f"  between members:     dnslb --instance-id {request.name} {flags('--raft-')}"
+            f"  between members:     dnslb --instance-id {request.name} {tls_flags('--raft-')}"
         )
         lines.append(
-            f"  for agents' reports: dnslb --healthd-listen HOST:PORT {flags('--healthd-')}"
+            f"  for agents' reports: dnslb --healthd-listen HOST:PORT {tls_flags('--healthd-')}"
         )
     elif request.role == "agent":
         lines.append(
-            f"  dnslb agent --name {request.name} --upstream https://HOST:PORT {flags('--')}"
+            f"  dnslb agent --name {request.name} --upstream https://HOST:PORT {tls_flags('--')}"
         )
     else:
-        lines.append(f"  dnslbctl --leader multi:///HOST:PORT,HOST:PORT {flags('--')} status")
+        lines.append(f"  dnslbctl --leader multi:///HOST:PORT,HOST:PORT {tls_flags('--')} status")
     return lines

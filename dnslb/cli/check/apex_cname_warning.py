@@ -20,12 +20,12 @@ APEX_WARNING = (
 
 async def find_apexes(names: Sequence[str], resolver: SystemResolver | None = None) -> list[str]:
     """Return the names that are the apex of a zone, according to the resolver."""
-    client, limit, apexes = resolver or SystemResolver(), trio.Semaphore(PARALLEL_MAX), set[str]()
+    client, limiter, apexes = resolver or SystemResolver(), trio.Semaphore(PARALLEL_MAX), set[str]()
 
     async def record_if_apex(name: str) -> None:
         # A failed lookup is no finding: the provider's readiness check refuses an apex anyway.
         with suppress(LookupFailed):
-            async with limit:
+            async with limiter:
                 if (await client.find_zone(name))[0] == name:
                     apexes.add(name)
 

@@ -94,7 +94,7 @@ class CanaryTest:
         # Whether the TXT record of the condition probe may exist.
         self._txt_may_exist = False
         # The addresses that the test record had when it was last read.
-        self._last_values: tuple[str, ...] = ()
+        self._last_ips: tuple[str, ...] = ()
         # The name servers that were last seen returning a removed address.
         self._stale_servers: tuple[str, ...] = ()
         # The provider's notices that were reported; creating and deleting can yield the same one.
@@ -112,11 +112,11 @@ class CanaryTest:
         """
         self._zone = await self._find_zone()
         async with trio.open_nursery() as nursery:
-            await nursery.start(self._handle_signals)
+            await nursery.start(self._cancel_on_signals)
             try:
                 with self._work_scope:
                     await self._acquire_fencing_token()
-                    await self._measure_writes(await self._find_name_servers())
+                    await self._run_write_tests(await self._find_name_servers())
             except DnslbError as error:
                 self._report("error", str(error))
             finally:
@@ -128,7 +128,7 @@ class CanaryTest:
         if self._work_scope.cancelled_caught:
             self._report("error", "the canary test was interrupted before it finished")
 
-    async def _handle_signals(
+    async def _cancel_on_signals(
         self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
     ) -> None:
         """Handle SIGINT and SIGTERM.
@@ -223,7 +223,7 @@ class CanaryTest:
             report=self._report,
         )
 
-    async def _measure_writes(self, servers: CanaryServers) -> None:
+    async def _run_write_tests(self, servers: CanaryServers) -> None:
         await self._test_publish(servers)
         await self._test_withdrawal(servers)
         await self._test_fencing()
@@ -238,7 +238,7 @@ class CanaryTest:
         await servers.record_serials()
         took_s, start_mono = await self._create_canary(), self._now_mono()
         self._record_result("write_seconds", took_s, f"test record written in {format_ms(took_s)}")
-        rrset = await self._wait_readable(ADDRESS, REMOVED_IP)
+        rrset = await self._wait_read_back(ADDRESS, REMOVED_IP)
         assert rrset is not None
         took_s = self._now_mono() - start_mono
         message = f"test record read back after {format_ms(took_s)}"
@@ -253,7 +253,7 @@ class CanaryTest:
         await servers.record_serials()
         try:
             took_s = await self._write(self._canary_rrset(self.measurements["ttl_asked"], ADDRESS))
-            start_mono, rrset = self._now_mono(), await self._wait_readable(ADDRESS)
+            start_mono, rrset = self._now_mono(), await self._wait_read_back(ADDRESS)
         except ProviderError as error:
             raise DnslbError(
                 f"withdrawing {REMOVED_IP} from the test record failed, and a failover makes the "
@@ -282,19 +282,19 @@ class CanaryTest:
         )
         return elapsed_s
 
-    async def _wait_readable(self, *addresses: str) -> RRset | None:
+    async def _wait_read_back(self, *addresses: str) -> RRset | None:
         """Return the test record once it has exactly these addresses; None once it is gone."""
         attempt = 0
         with trio.move_on_after(READ_BACK_TIMEOUT_S):
             while True:
                 rrset = await self._read_canary()
-                if set(self._last_values) == set(addresses):
+                if set(self._last_ips) == set(addresses):
                     return rrset
                 attempt += 1
                 await trio.sleep(POLL_BACKOFF.delay_s(attempt, 0.0))
         raise ProviderTemporary(
             f"{READ_BACK_TIMEOUT_S:g} s after the write, the provider returns "
-            f"{', '.join(self._last_values) or 'no test record'} instead of "
+            f"{', '.join(self._last_ips) or 'no test record'} instead of "
             f"{', '.join(addresses) or 'no test record'}"
         )
 
@@ -369,12 +369,12 @@ class CanaryTest:
     async def _read_canary(self) -> RRset | None:
         zone_reading = await self._provider.read(self._zone, frozenset({self._name}))
         rrset = zone_reading.rrsets.get(self._key)
-        self._last_values = rrset.values if rrset else ()
+        self._last_ips = rrset.values if rrset else ()
         return rrset
 
     async def _delete_canary(self) -> float:
         elapsed_s = await self._write(None)
-        await self._wait_readable()
+        await self._wait_read_back()
         self._record_may_exist = self._is_outcome_unknown = False
         return elapsed_s
 
@@ -486,7 +486,7 @@ class CanaryTest:
             self._report(
                 "error",
                 f"the test record could not be removed ({self._cleanup_error}), so {self._key} "
-                f"{', '.join(self._last_values) or ADDRESS} may be left in {self._zone}; remove it "
+                f"{', '.join(self._last_ips) or ADDRESS} may be left in {self._zone}; remove it "
                 "manually",
             )
         if self._txt_may_exist:
@@ -512,8 +512,8 @@ class CanaryTest:
 
     # -------------------------------------------------------------------------------- telling
 
-    def _record_result(self, key: str, value: object, message: str, level: Level = "ok") -> None:
-        self.measurements[key] = value
+    def _record_result(self, field: str, value: object, message: str, level: Level = "ok") -> None:
+        self.measurements[field] = value
         self._report(level, message)
 
     def _report(self, level: Level, message: str) -> None:

@@ -25,7 +25,7 @@ async def find_check_warnings(results: Mapping[Monitor, CheckResult]) -> list[tu
     warnings: dict[Monitor, str] = {}
     limiter = trio.CapacityLimiter(CONCURRENCY_MAX)
 
-    async def detect_mysql(monitor: Monitor) -> None:
+    async def warn_if_mysql(monitor: Monitor) -> None:
         async with limiter:
             sample = await sample_response(monitor, b"", GREETING_TIMEOUT_S)
         greeting = sample and sample.data
@@ -37,7 +37,7 @@ async def find_check_warnings(results: Mapping[Monitor, CheckResult]) -> list[tu
                 f"so use mysql://{monitor.host_port}"
             )
 
-    async def detect_pooler(monitor: Monitor) -> None:
+    async def warn_if_pooler(monitor: Monitor) -> None:
         async with limiter:
             if await query_server(monitor, postgres.is_pooler, PROBE_S_MAX):
                 warnings[monitor] = POSTGRES_POOLER_ADVICE
@@ -61,7 +61,7 @@ async def find_check_warnings(results: Mapping[Monitor, CheckResult]) -> list[tu
                 elif result.reason.kind == "service-error":
                     warnings[monitor] = result.message
                 elif result.healthy and monitor.kind == "tcp" and monitor.cname is None:
-                    nursery.start_soon(detect_mysql, monitor)
+                    nursery.start_soon(warn_if_mysql, monitor)
                 elif result.healthy and monitor.kind == "postgres" and monitor.cname is None:
-                    nursery.start_soon(detect_pooler, monitor)
+                    nursery.start_soon(warn_if_pooler, monitor)
     return [(monitor, warnings[monitor]) for monitor in results if monitor in warnings]

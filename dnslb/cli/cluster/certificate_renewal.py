@@ -31,7 +31,7 @@ _BOOTSTRAP_KEY = "raft-first-members"
 class InstallPlan(NamedTuple):
     """The files that ``join`` installs or keeps, by path in the configuration directory."""
 
-    to_install: Mapping[str, bytes]
+    new_files: Mapping[str, bytes]
     kept_files: tuple[str, ...] = ()
     """Installed files that differ from the host file's version, and are left unchanged."""
 
@@ -42,13 +42,13 @@ def trusts_cluster_ca(ca_file: Path, host_file: HostFile) -> bool:
     return cluster_ca in b"".join((read_installed(ca_file) or b"").split())
 
 
-def uses_managed_certificate(settings: Settings, prefix: str, etc_dir: Path) -> bool:
+def uses_managed_certificate(settings: Settings, key_prefix: str, etc_dir: Path) -> bool:
     """Return whether the ``PREFIX-crt`` and ``PREFIX-key`` settings point to the files that
     ``dnslb cluster join`` installs.
     """
     return all(
-        Path(str(settings.get(f"{prefix}-{extension}"))).resolve()
-        == (etc_dir / SECRETS / f"{prefix}.{extension}").resolve()
+        Path(str(settings.get(f"{key_prefix}-{extension}"))).resolve()
+        == (etc_dir / SECRETS / f"{key_prefix}.{extension}").resolve()
         for extension in ("crt", "key")
     )
 
@@ -98,23 +98,23 @@ def plan_member_renewal(host_file: HostFile, etc_dir: Path, text: str) -> Instal
         plan = plan._replace(kept_files=(SETTINGS, *plan.kept_files))
     installed_config = read_installed(etc_dir / SETTINGS)
     if installed_config is None or decode_text(installed_config) != text:
-        plan = plan._replace(to_install={**plan.to_install, SETTINGS: text.encode()})
+        plan = plan._replace(new_files={**plan.new_files, SETTINGS: text.encode()})
     return plan
 
 
 def _plan_install(
     host_file: HostFile, files_by_name: Mapping[str, bytes], etc_dir: Path, renewed_files: set[str]
 ) -> InstallPlan:
-    to_install, kept_files = {}, []
+    new_files, kept_files = {}, []
     for name, content in files_by_name.items():
         installed_content = read_installed(etc_dir / name)
         if installed_content is None or name in renewed_files:
-            to_install[name] = content
+            new_files[name] = content
         elif installed_content != content and not (
             name.endswith("ca.crt") and trusts_cluster_ca(etc_dir / name, host_file)
         ):
             kept_files.append(name)
-    return InstallPlan(to_install, tuple(kept_files))
+    return InstallPlan(new_files, tuple(kept_files))
 
 
 def has_member_moved(host_file: HostFile, settings: Settings) -> bool:
@@ -128,20 +128,29 @@ def with_updated_addresses(host_file: HostFile, text: str, *, has_state: bool) -
     ``has_state`` means that the member already belongs to a cluster, so its list of bootstrap
     members is not updated. Raises `DnslbError`.
     """
-    prev, new_settings = tomllib.loads(text), tomllib.loads(host_file.files[SETTINGS].decode())
-    cfg: dict[str, object] = {
+    old_settings, new_settings = (
+        tomllib.loads(text),
+        tomllib.loads(host_file.files[SETTINGS].decode()),
+    )
+    updates: dict[str, object] = {
         key: new_settings[key] for key in ("raft-address", "raft-listen") if key in new_settings
     }
     if _BOOTSTRAP_KEY in new_settings and not has_state:
-        cfg[_BOOTSTRAP_KEY] = new_settings[_BOOTSTRAP_KEY]
-    if "healthd-listen" in prev:
-        healthd_address = _address(prev, "healthd-listen")
-        key = "raft-listen" if "raft-listen" in cfg else "raft-address"
-        own_hosts = {_address(prev, k).host for k in ("raft-address", key) if k in prev}
+        updates[_BOOTSTRAP_KEY] = new_settings[_BOOTSTRAP_KEY]
+    if "healthd-listen" in old_settings:
+        healthd_address = _address(old_settings, "healthd-listen")
+        bind_key = "raft-listen" if "raft-listen" in updates else "raft-address"
+        own_hosts = {
+            _address(old_settings, k).host for k in ("raft-address", bind_key) if k in old_settings
+        }
         if healthd_address.host in own_hosts:
-            cfg["healthd-listen"] = str(Address(_address(cfg, key).host, healthd_address.port))
-    changes = {key: value for key, value in cfg.items() if prev.get(key) != value}
-    dropped_keys = [_BOOTSTRAP_KEY] if _BOOTSTRAP_KEY in prev and _BOOTSTRAP_KEY not in cfg else []
+            updates["healthd-listen"] = str(
+                Address(_address(updates, bind_key).host, healthd_address.port)
+            )
+    changes = {key: value for key, value in updates.items() if old_settings.get(key) != value}
+    dropped_keys = (
+        [_BOOTSTRAP_KEY] if _BOOTSTRAP_KEY in old_settings and _BOOTSTRAP_KEY not in updates else []
+    )
     return override_settings(text, changes, dropped_keys) if changes or dropped_keys else text
 
 
@@ -162,8 +171,8 @@ def _check_certificate(file: HostFile, settings: Settings, etc_dir: Path) -> Non
                 f"with dnslb cluster move {file.id}={address}. Nothing was changed."
             ) from error
         except TlsError as error:
-            detail = str(error).replace(f"{directory}/", "")
-            raise DnslbError(f"unusable host file: {detail}. Nothing was changed.") from error
+            error_text = str(error).replace(f"{directory}/", "")
+            raise DnslbError(f"unusable host file: {error_text}. Nothing was changed.") from error
     if reason := own_cert.names.member_problem(str(settings.get("instance-identifier", file.id))):
         raise DnslbError(
             f"the new certificate does not match instance-identifier in {etc_dir / SETTINGS}: "

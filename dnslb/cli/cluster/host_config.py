@@ -94,7 +94,7 @@ def validate_shared_config(path: Path, overrides: Settings, member_ids: Iterable
     flags += [f"-raft-address={overrides['raft-address']}"]
     flags += [f"-agent={agent}" for agent in overrides.get("agents", ())]
     document = tomllib.loads(decode_text(_read_file(path)))
-    env_names = {value for value, prefix in _secret_references(document) if prefix == ENV}
+    env_names = {ref for ref, prefix in _secret_references(document) if prefix == ENV}
     config = load_config(flags, {name: os.environ[name] for name in env_names})
     non_members = set(config.agents).difference(member_ids)
     if non_members and not overrides.get("agents") and config.healthd is None:
@@ -172,19 +172,19 @@ def override_settings(text: str, overrides: Settings, omit_keys: Sequence[str] =
     """
     removed_keys = ("raft-bootstrap", *omit_keys)
     lines = text.splitlines(keepends=True)
-    first_table = next((i for i, line in enumerate(lines) if _TABLE_HEADER.match(line)), len(lines))
+    table_start = next((i for i, line in enumerate(lines) if _TABLE_HEADER.match(line)), len(lines))
     drop_pattern = re.compile(rf"\s*({'|'.join(map(re.escape, (*overrides, *removed_keys)))})\s*=")
     overrides_text = "".join(f"{key} = {json.dumps(value)}\n" for key, value in overrides.items())
-    kept_lines = [line for line in lines[:first_table] if not drop_pattern.match(line)]
-    new_text = f"{overrides_text}\n{''.join((*kept_lines, *lines[first_table:])).lstrip()}"
+    kept_lines = [line for line in lines[:table_start] if not drop_pattern.match(line)]
+    new_text = f"{overrides_text}\n{''.join((*kept_lines, *lines[table_start:])).lstrip()}"
     expected_settings = {**tomllib.loads(text), **overrides}
     for key in removed_keys:
         expected_settings.pop(key, None)
     try:
-        is_intact = tomllib.loads(new_text) == expected_settings
+        is_rewrite_correct = tomllib.loads(new_text) == expected_settings
     except tomllib.TOMLDecodeError:
-        is_intact = False
-    if not is_intact:
+        is_rewrite_correct = False
+    if not is_rewrite_correct:
         host_keys = sorted({*overrides, *removed_keys} & tomllib.loads(text).keys())
         raise DnslbError(
             f"cannot rewrite the per-host settings in the configuration ({', '.join(host_keys)}). "

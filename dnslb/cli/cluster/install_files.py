@@ -35,13 +35,13 @@ def read_installed(path: Path) -> bytes | None:
 
 
 class NewFile(NamedTuple):
-    """A file to install. An ``owner`` or ``group`` of -1 keeps that of the current process."""
+    """A file to install. An ``owner`` or ``gid`` of -1 keeps that of the current process."""
 
     path: Path
     content: bytes
     mode: int
     owner: int = -1
-    group: int = -1
+    gid: int = -1
 
 
 def replace_files(files: Sequence[NewFile]) -> list[Path]:
@@ -72,7 +72,7 @@ def _write_staged_file(new_file: NewFile, path: Path) -> None:
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
     with open(os.open(path, flags, 0o600), "wb") as file:
         file.write(new_file.content)
-        os.fchown(file.fileno(), new_file.owner, new_file.group)
+        os.fchown(file.fileno(), new_file.owner, new_file.gid)
         os.fchmod(file.fileno(), new_file.mode)
         file.flush()
         os.fsync(file.fileno())

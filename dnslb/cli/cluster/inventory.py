@@ -78,8 +78,8 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
         """
         by_host = dict(self.former_addresses)
         for name, address in members.items():
-            history = dict.fromkeys((*by_host.get(name, ()), self.members[name]))
-            by_host[name] = tuple(old_address for old_address in history if old_address != address)
+            addrs = dict.fromkeys((*by_host.get(name, ()), self.members[name]))
+            by_host[name] = tuple(old_address for old_address in addrs if old_address != address)
         return msgspec.structs.replace(
             self,
             members={**self.members, **members},

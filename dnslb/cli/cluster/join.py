@@ -164,16 +164,16 @@ def _is_set_up(file: HostFile, etc: Path, settings: Settings, member: SiblingMem
     if "raft-ca" not in settings:
         return False
     ca_file = Path(str(settings["raft-ca"]))
-    is_trusted = certificate_renewal.trusts_cluster_ca(ca_file, file)
+    trusts_cluster_ca = certificate_renewal.trusts_cluster_ca(ca_file, file)
     is_managed = certificate_renewal.uses_managed_certificate(settings, "raft", etc)
     if member is None:
-        return is_trusted and is_managed and settings.get("instance-identifier") == file.id
+        return trusts_cluster_ca and is_managed and settings.get("instance-identifier") == file.id
     if not exists(ca_file):
         raise DnslbError(
             f"{ca_file} does not exist: copy ca.crt there from the cluster's CA directory. "
             "Nothing was changed."
         )
-    if not is_trusted:
+    if not trusts_cluster_ca:
         raise DnslbError(
             f"{file.id} is a member of a different cluster: the CA installed on this host "
             "differs from the CA in the host file. If the old cluster is permanently gone, "
@@ -289,7 +289,7 @@ def _read_settings(file: HostFile, etc_dir: Path) -> tuple[str, Settings]:
 
 def _back_up_replaced_files(plan: InstallPlan, etc_dir: Path) -> None:
     """Keep a copy of each file that a first join is about to replace."""
-    for name, content in plan.to_install.items():
+    for name, content in plan.new_files.items():
         path = etc_dir / name
         if read_installed(path) in (None, content) or (
             name == SETTINGS and has_only_comments(path)
@@ -309,11 +309,11 @@ def _back_up_replaced_files(plan: InstallPlan, etc_dir: Path) -> None:
 def _install_files(plan: InstallPlan, etc_dir: Path, ownership: FileOwnership) -> list[Path]:
     """Install the files of an update, and return those that changed. Raises `LocalError`."""
     new_files = []
-    for name, content in plan.to_install.items():
+    for name, content in plan.new_files.items():
         path = etc_dir / name
         if path.parent == etc_dir:
             _ensure_directory(etc_dir, 0o755)
-            new_files.append(NewFile(path, content, SETTINGS_MODE, group=ownership.gid))
+            new_files.append(NewFile(path, content, SETTINGS_MODE, gid=ownership.gid))
         else:
             owner_uid = ownership.owner_uid(path)
             _ensure_directory(path.parent, 0o700 if owner_uid < 0 else 0o711)

@@ -8,7 +8,7 @@ from pathlib import Path
 from dnslb.cli.cluster import manage_hosts
 from dnslb.cli.cluster.join import join
 from dnslb.cli.framework.arguments import Arguments, parse_arguments
-from dnslb.cli.framework.help_lookup import render_help, subcommands
+from dnslb.cli.framework.help_lookup import render_help, subpages_of
 from dnslb.cli.framework.help_pages import CLUSTER_NEW_PAGE, CLUSTER_PAGE
 from dnslb.cli.framework.options import (
     AGENT_FLAG,
@@ -26,7 +26,7 @@ def run(argv: Sequence[str]) -> int:
     if not argv:
         print(render_help(CLUSTER_PAGE))
         return 0
-    subcommand, pages_by_subcommand = argv[0], subcommands(CLUSTER_PAGE.name)
+    subcommand, pages_by_subcommand = argv[0], subpages_of(CLUSTER_PAGE.name)
     if (page := pages_by_subcommand.get(subcommand)) is None:
         raise DnslbError(
             f"expected one of {', '.join(pages_by_subcommand)}, "
@@ -35,7 +35,9 @@ def run(argv: Sequence[str]) -> int:
     # For compatibility, renew accepts --agent and ignores it.
     options = CLUSTER_NEW_PAGE.options if subcommand == "renew" else page.options
     _run_subcommand(
-        subcommand, parse_arguments(argv[1:], options, page.usage, of_daemon=False), page.usage
+        subcommand,
+        parse_arguments(argv[1:], options, page.usage, takes_daemon_flags=False),
+        page.usage,
     )
     return 0
 

@@ -127,8 +127,8 @@ def add_hosts(
         print(f"Then, on another member: dnslbctl raft add-voter {member_id} {address}")
     if old_inventory.voting:
         ids = " and ".join((*new_members, *new_agents))
-        subject = "the new host" if len(new_members) + len(new_agents) == 1 else "the new hosts"
-        print(f"To let {subject} vote on endpoint health, add {ids} to `agents` on all members.")
+        hosts_text = "the new host" if len(new_members) + len(new_agents) == 1 else "the new hosts"
+        print(f"To let {hosts_text} vote on endpoint health, add {ids} to `agents` on all members.")
     if new_members:
         _print_agent_update_steps(inventory)
 
@@ -284,7 +284,7 @@ class _HostFileBuilder:
         self._certificate_expires_at = keypair.expires_at
         files = {f"{SECRETS}/{filename}": content for filename, content in self._key_files.items()}
         files[f"{SECRETS}/ca.crt"] = authority.certificate_pem
-        files[f"{SECRETS}/raft.crt"], files[f"{SECRETS}/raft.key"] = keypair.cert, keypair.key
+        files[f"{SECRETS}/raft.crt"], files[f"{SECRETS}/raft.key"] = keypair.cert_pem, keypair.key
         if self._cluster.voting:
             # The listener for agents gets its own copies of the TLS files. A systemd drop-in may
             # pass the originals to the service only as the credentials of the Raft port.
@@ -324,7 +324,7 @@ class _HostFileBuilder:
         files = {
             AGENT_ENV: f"AGENT_FLAGS=-name {name} {upstream_flags}\n".encode(),
             f"{AGENT}/ca.crt": authority.certificate_pem,
-            f"{AGENT}/agent.crt": keypair.cert,
+            f"{AGENT}/agent.crt": keypair.cert_pem,
             f"{AGENT}/agent.key": keypair.key,
         }
         return _to_file(name, "agent", self._cluster.agents[name], keypair.expires_at, files)

@@ -90,8 +90,8 @@ class SystemdService:
             passwd_entry = pwd.getpwnam(user)
         except KeyError:
             return FileOwnership()
-        entries = self._systemctl("show", "--property=LoadCredential", "--value").stdout.split()
-        credential_paths = frozenset(Path(entry.partition(":")[2]) for entry in entries)
+        credentials = self._systemctl("show", "--property=LoadCredential", "--value").stdout.split()
+        credential_paths = frozenset(Path(spec.partition(":")[2]) for spec in credentials)
         return FileOwnership(passwd_entry.pw_uid, passwd_entry.pw_gid, credential_paths)
 
     def stop(self) -> None:

@@ -90,12 +90,12 @@ class DemoFiles:
 
 def loadbalancer_toml(servers: Sequence[DemoWebServer], max_withdraw: str) -> str:
     """Return the TOML table that configures the demo's load balancer."""
-    entries = "\n".join(
+    endpoints = "\n".join(
         f'  {{ monitor = "http://{LOOPBACK}:{server.port}", address = "{server.address}" }},'
         for server in servers
     )
     return (
-        f'[lb."{NAME}"]\nendpoints = [\n{entries}\n]\nttl = 30\ninterval = 0.5\nup-after = 0\n'
+        f'[lb."{NAME}"]\nendpoints = [\n{endpoints}\n]\nttl = 30\ninterval = 0.5\nup-after = 0\n'
         f'headers = {{ X-Agent = "env:{AGENT_ENV_VAR}" }}\n'
         f'max-withdraw = "{max_withdraw}"   # more needs approval\n'
     )
@@ -126,8 +126,8 @@ class DemoOutput:
     def _print(self, text: str = "") -> None:
         print(text, file=self._stream, flush=True)
 
-    def _print_timed(self, text: str, colour: str, mark: str = " ") -> None:
-        prefix = f"{self._get_elapsed_s():6.1f} s  {mark} "
+    def _print_timed(self, text: str, colour: str, symbol: str = " ") -> None:
+        prefix = f"{self._get_elapsed_s():6.1f} s  {symbol} "
         text_width = self._width - len(prefix)
         for i, line in enumerate(textwrap.wrap(text, text_width) or [""]):
             line_prefix = prefix if i == 0 else " " * len(prefix)

@@ -66,7 +66,7 @@ def run(argv: Sequence[str]) -> int:
     if requests_help(argv):
         print(DEMO_PAGE.render())
         return 0
-    arguments = parse_arguments(argv, DEMO_PAGE.options, USAGE, of_daemon=False)
+    arguments = parse_arguments(argv, DEMO_PAGE.options, USAGE, takes_daemon_flags=False)
     if arguments.args:
         raise DnslbError(f"demo: unexpected argument {arguments.args[0][:80]!r}\nusage: {USAGE}")
     scenario = CLUSTER_SCENARIO if arguments[CLUSTER_FLAG] else ENDPOINT_SCENARIO
@@ -179,9 +179,9 @@ class _DemoObserver:
             if member is self._demo.cluster.members[0]
             else _ALL_MEMBER_EVENTS
         )
-        async for entry in member.follow_log():
-            fields = entry.get("fields")
-            message = str(entry.get("msg"))
+        async for log_entry in member.follow_log():
+            fields = log_entry.get("fields")
+            message = str(log_entry.get("msg"))
             # Skip "no majority" messages, which appear for every endpoint until a new agent has
             # reported.
             if not isinstance(fields, dict) or NO_MAJORITY_PREFIX in message:

@@ -109,8 +109,8 @@ class DemoMember:
         """Yield the member's log entries from the beginning, following the log across restarts."""
         offset = 0
         while True:
-            data = self._log.read_bytes()[offset:] if exists(self._log) else b""
-            complete_lines = data[: data.rfind(b"\n") + 1]
+            new_bytes = self._log.read_bytes()[offset:] if exists(self._log) else b""
+            complete_lines = new_bytes[: new_bytes.rfind(b"\n") + 1]
             offset += len(complete_lines)
             for line in complete_lines.splitlines():
                 if entry := _parse_log_line(line):

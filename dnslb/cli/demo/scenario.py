@@ -158,12 +158,12 @@ async def freeze_leader(demo: DemoState) -> None:
     demo.output.print_result(f"{successor.name} is the new leader")
     await trio.sleep(6)
     demo.output.print_step(f"{leader.name} resumes, unaware that it is no longer the leader")
-    zone_before = demo.zone.read_bytes()
+    old_zone = demo.zone.read_bytes()
     leader.send_signal(signal.SIGCONT)
     await trio.sleep(1)
-    outcome = "nothing" if demo.zone.read_bytes() == zone_before else "to the zone, which is a bug"
+    result_text = "nothing" if demo.zone.read_bytes() == old_zone else "to the zone, which is a bug"
     demo.output.print_result(
-        f"{leader.name} is a {await leader.wait_ready()} now, and has written {outcome}"
+        f"{leader.name} is a {await leader.wait_ready()} now, and has written {result_text}"
     )
     await demo.start_endpoints(f"{server.address} is restarted", server)
 

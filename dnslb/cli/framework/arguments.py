@@ -32,13 +32,13 @@ class Arguments:
     """The positional arguments."""
     daemon_flags: tuple[str, ...]
     """The daemon's flags as they were typed, to pass on to `load_config`."""
-    _values: SettingValues
+    _option_values: SettingValues
     _option_counts: Mapping[str, int]
     """How often each single-valued option was given, by name."""
     _unknown_flag_errors: tuple[Problem, ...]
 
     def __getitem__(self, flag: Flag[T]) -> T:
-        return self._values[flag]
+        return self._option_values[flag]
 
     def reject_unknown_flags(self) -> None:
         """Raise `ConfigProblems` for the unknown flags that `parse_arguments` left unreported."""
@@ -57,8 +57,8 @@ class Arguments:
     def single_positional(self, noun: str, usage: str) -> str:
         """Return the only positional argument. Raises `DnslbError` if there is not exactly one."""
         if len(self.args) != 1:
-            detail = describe_value(self.args[1]) if self.args else "found nothing"
-            raise DnslbError(f"expected one {noun}, {detail}\nusage: {usage}")
+            found_text = describe_value(self.args[1]) if self.args else "found nothing"
+            raise DnslbError(f"expected one {noun}, {found_text}\nusage: {usage}")
         return self.args[0]
 
 
@@ -67,13 +67,13 @@ def parse_arguments(
     options: Options,
     usage: str,
     *,
-    of_daemon: bool = True,
+    takes_daemon_flags: bool = True,
     defer_errors: bool = False,
     allow_empty: bool = False,
 ) -> Arguments:
     """Parse the arguments of a command that has these ``options``.
 
-    - ``of_daemon``: also accept the daemon's flags.
+    - ``takes_daemon_flags``: also accept the daemon's flags.
     - ``defer_errors``: do not reject unexpected arguments here. Positional arguments are passed
       on with the daemon's flags for `load_config` to report, and unknown flags are left to
       `Arguments.reject_unknown_flags`.
@@ -82,7 +82,7 @@ def parse_arguments(
     Raises `DnslbError` for invalid arguments.
     """
     by_name = {flag.name: flag for flag in options}
-    known_flags = {**FLAGS_BY_NAME, **by_name} if of_daemon else by_name
+    known_flags = {**FLAGS_BY_NAME, **by_name} if takes_daemon_flags else by_name
     positionals, daemon_flags = list[str](), list[str]()
     flag_errors: list[Problem] = []
     texts: dict[str, list[str]] = {}

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from dnslb.api.shell_completion import FILES, SHELLS, script, split_line
-from dnslb.cli.framework.help_lookup import PAGES, find_page, subcommands, top_level_pages
+from dnslb.cli.framework.help_lookup import PAGES, find_page, subpages_of, top_level_pages
 from dnslb.cli.framework.help_pages import COMPLETION
 from dnslb.config.help_page_format import HelpPage
 from dnslb.config.syntax.arguments import format_flag, scan_arguments
@@ -49,7 +49,7 @@ def _all_candidates(prior_words: Sequence[str], word: str) -> Mapping[str, str]:
     if not word.startswith("-"):
         if not prior_words:
             return {page.name.split()[0]: page.summary for page in top_level_pages()}
-        if len(prior_words) == 1 and (subpages_by_name := subcommands(prior_words[0])):
+        if len(prior_words) == 1 and (subpages_by_name := subpages_of(prior_words[0])):
             completions = {name: page.summary for name, page in subpages_by_name.items()}
             if prior_words[0] not in PAGES or any(name.startswith(word) for name in completions):
                 return completions

@@ -36,14 +36,14 @@ async def call_control_api(socket: Path, path: str, body: object = None) -> Cont
     Raises `CommandRefused` with the daemon's message if it rejects the request, and `LocalError` if
     it does not respond.
     """
-    data = b"" if body is None else json.dumps(body).encode()
+    payload = b"" if body is None else json.dumps(body).encode()
     method = "GET" if body is None else "POST"
-    head = f"{method} {PREFIX}{path} HTTP/1.0\r\nHost: dnslb\r\nContent-Length: {len(data)}\r\n"
+    head = f"{method} {PREFIX}{path} HTTP/1.0\r\nHost: dnslb\r\nContent-Length: {len(payload)}\r\n"
     response = bytearray()
     try:
         with trio.fail_after(REQUEST_TIMEOUT_S):
             async with await trio.open_unix_socket(str(socket)) as stream:
-                await stream.send_all(head.encode() + b"\r\n" + data)
+                await stream.send_all(head.encode() + b"\r\n" + payload)
                 async for chunk in stream:
                     response += chunk
                     if len(response) > BODY_BYTES_MAX:
@@ -67,15 +67,15 @@ async def call_control_api(socket: Path, path: str, body: object = None) -> Cont
     return _parse_response(bytes(response), socket)
 
 
-def _parse_response(response: bytes, socket: Path) -> ControlResponse:
-    header_block, _, content = response.partition(b"\r\n\r\n")
+def _parse_response(response: bytes, socket_path: Path) -> ControlResponse:
+    header_block, _, body_bytes = response.partition(b"\r\n\r\n")
     status_line, *header_lines = header_block.decode("latin-1").split("\r\n")
     header_parts = (line.partition(":") for line in header_lines)
     headers = {name.strip().lower(): value.strip() for name, _, value in header_parts}
     try:
-        body = json.loads(content)
+        body = json.loads(body_bytes)
     except ValueError as error:
-        raise LocalError(f"dnslb at {socket} sent an incomplete response") from error
+        raise LocalError(f"dnslb at {socket_path} sent an incomplete response") from error
     if status_line.split(" ")[1:2] != ["200"]:
         raise CommandRefused(str(body.get("error") or " ".join(body["sentences"])))
     return ControlResponse(body, headers)

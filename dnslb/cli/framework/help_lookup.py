@@ -46,7 +46,7 @@ PAGES = {
 """All help pages by command name, in the order in which they are listed."""
 
 
-def subcommands(command: str) -> dict[str, HelpPage]:
+def subpages_of(command: str) -> dict[str, HelpPage]:
     """Return the pages below a command, by the name of the subcommand."""
     prefix = f"{command} "
     return {
@@ -67,7 +67,7 @@ def find_page(argv: Sequence[str]) -> tuple[HelpPage | None, list[str]]:
     command, *arguments = argv or [""]
     if command.startswith("-"):
         return pages.RUN_PAGE, list(argv)
-    subpages_by_name = subcommands(command)
+    subpages_by_name = subpages_of(command)
     if arguments and arguments[0] in subpages_by_name:
         return subpages_by_name[arguments[0]], arguments[1:]
     return PAGES.get(command) or next(iter(subpages_by_name.values()), None), arguments
@@ -89,8 +89,8 @@ def requested_help(argv: Sequence[str]) -> str | None:
         has_flag = any(word in ("-h", "-help", "--help") for word in page_args)
     # A "help" after a subcommand that takes names is not a request for help: it may be the name of
     # a certificate, host or zone.
-    has_word = argv[1:2] == ["help"] or (page_args[:1] == ["help"] and page.arg_kind != "names")
-    return render_help(page) if has_flag or (has_word and not argv[0].startswith("-")) else None
+    is_help_word = argv[1:2] == ["help"] or (page_args[:1] == ["help"] and page.arg_kind != "names")
+    return render_help(page) if has_flag or (is_help_word and not argv[0].startswith("-")) else None
 
 
 def find_manual() -> Path | None:
@@ -126,9 +126,9 @@ def render_help(page: HelpPage) -> str:
     """Return the help of a command, including its subcommands or the daemon's flags."""
     if page is pages.RUN_PAGE:
         return page.render(help_lines())
-    listing = (
+    extra_lines = (
         ["", DAEMON_FLAGS_NOTE] if page.takes_daemon_flags and page is not pages.INIT_PAGE else []
     )
-    if rows := [(subpage.name, subpage.summary) for subpage in subcommands(page.name).values()]:
-        listing += ["", "Subcommands (each has its own --help):", *format_two_columns(rows)]
-    return page.render(listing)
+    if rows := [(subpage.name, subpage.summary) for subpage in subpages_of(page.name).values()]:
+        extra_lines += ["", "Subcommands (each has its own --help):", *format_two_columns(rows)]
+    return page.render(extra_lines)

@@ -64,15 +64,15 @@ def _replay_what_if(directory: Path, settings: Settings | None, arguments: Argum
         since_wall = earliest_wall
     simulation = simulate_what_if(archive, settings, max(earliest_wall, since_wall - _WARM_UP_S))
     changes = [change for change in simulation.history if (change.applied_wall or 0.0) > since_wall]
-    known = [change for change in changes if not simulation.was_inactive_during(change)]
+    replayable = [change for change in changes if not simulation.was_inactive_during(change)]
     comparisons = compare_changes(
-        known, [change for change in simulation.simulated_changes if change.wall > since_wall]
+        replayable, [change for change in simulation.simulated_changes if change.wall > since_wall]
     )
     if arguments[JSON_FLAG]:
         print(json.dumps([_comparison_to_json(comparison) for comparison in comparisons]))
     else:
         _print_comparison(comparisons, since_wall)
-    if skipped_count := len(changes) - len(known):
+    if skipped_count := len(changes) - len(replayable):
         print(
             f"dnslb: {plural(skipped_count, 'change')} cannot be replayed: this instance was not "
             "running at the time, or too few agents had reported",
@@ -166,16 +166,16 @@ def _print_comparison(comparisons: Sequence[ChangeComparison], since_wall: float
     if comparisons:
         print(f"{'TIME':24}  {'SEEN IN':7}  REPLAY OFFSET  {'RECORD':{key_width}}  CHANGE")
     for row in comparisons:
-        source = (
+        seen_in = (
             "journal" if row.replay_wall is None else "replay" if row.real_wall is None else "both"
         )
         delay = "" if row.delay_s is None else f"{round(row.delay_s, 1) + 0.0:+.1f} s"
         summary = change_in_past_tense(change_event(row.key, row.reason))
         summary = summary.removeprefix(change_event(row.key, ""))
-        print(f"{to_time(row.wall)}  {source:7}  {delay:>13}  {row.key!s:{key_width}}  {summary}")
-    both = sum(None not in (row.real_wall, row.replay_wall) for row in comparisons)
+        print(f"{to_time(row.wall)}  {seen_in:7}  {delay:>13}  {row.key!s:{key_width}}  {summary}")
+    n_both = sum(None not in (row.real_wall, row.replay_wall) for row in comparisons)
     real = sum(comparison.replay_wall is None for comparison in comparisons)
     print(
-        f"DNS changes since {to_time(since_wall)}: {both} identical, {real} only in the journal, "
-        f"{len(comparisons) - both - real} only in the replay"
+        f"DNS changes since {to_time(since_wall)}: {n_both} identical, {real} only in the journal, "
+        f"{len(comparisons) - n_both - real} only in the replay"
     )

@@ -39,12 +39,12 @@ def run(argv: Sequence[str]) -> int:
     now_wall = wall_s()
     with translate_read_errors():
         archive = JournalArchive(require_journal_dir(config))
-        state = archive.state_at(now_wall)
-        recent_changes = state.status(now_wall)[0].changes
+        journal_state = archive.state_at(now_wall)
+        recent_changes = journal_state.status(now_wall)[0].changes
         update_time = measure_update_time(recent_changes) or measure_update_time(
             archive.changes(now_wall - _WRITES_LOOKBACK_S)
         )
-    outage = simulate_outage(state, now_wall, outage_targets)
+    outage = simulate_outage(journal_state, now_wall, outage_targets)
     rows = [*_result_rows(outage, update_time)]
     label_width = max((len(label) for label, _ in rows), default=0)
     print(f"If {' and '.join(outage_targets)} failed now:")

@@ -41,23 +41,23 @@ def copy_keys_and_update_paths(text: str, key_paths: Iterable[Path], secrets_dir
     The service can read that directory, but not the name server's own files. Raises `LocalError` if
     a key is temporary or cannot be copied.
     """
-    for key in key_paths:
+    for src in key_paths:
         # In a chroot, named's session key is not under /run, so match its file name too.
-        if key.is_relative_to(VOLATILE_DIR) or key.name == SESSION_KEY.name:
+        if src.is_relative_to(VOLATILE_DIR) or src.name == SESSION_KEY.name:
             raise LocalError(
-                f"{key} is a session key, which changes whenever the name server restarts: "
+                f"{src} is a session key, which changes whenever the name server restarts: "
                 "create a permanent TSIG key (docs/providers/bind.md), and run this again"
             )
-        copy_path = secrets_dir / key.name
+        copy_path = secrets_dir / src.name
         try:
-            content = key.read_bytes()
+            content = src.read_bytes()
             if exists(copy_path) and copy_path.read_bytes() != content:
-                raise LocalError(f"{copy_path} already exists and differs from {key}: move it away")
+                raise LocalError(f"{copy_path} already exists and differs from {src}: move it away")
             with open(os.open(copy_path, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
                 file.write(content)
         except OSError as error:
-            raise LocalError(f"{key} cannot be copied to {copy_path}: {error.strerror}") from error
-        text = text.replace(json.dumps(str(key)), json.dumps(str(copy_path)))
+            raise LocalError(f"{src} cannot be copied to {copy_path}: {error.strerror}") from error
+        text = text.replace(json.dumps(str(src)), json.dumps(str(copy_path)))
     return text
 
 

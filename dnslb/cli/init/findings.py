@@ -85,14 +85,16 @@ def names_by_shared_finding(surveys: Sequence[SurveyedName]) -> dict[Finding, li
     return {finding: names for finding, names in _group_details(surveys).items() if len(names) > 1}
 
 
-def print_findings(sites: Sequence[SurveyedName]) -> None:
+def print_findings(surveys: Sequence[SurveyedName]) -> None:
     """Print the summary of each name to standard error, and then each warning once.
 
     Notes appear only in the configuration, beside the keys that they explain.
     """
-    lines = [findings_of(surveyed_name)[0].labelled_text() for surveyed_name in sites]
+    lines = [findings_of(surveyed_name)[0].labelled_text() for surveyed_name in surveys]
     lines += (
-        f.labelled_text(names) for f, names in _group_details(sites).items() if f.level == "warning"
+        f.labelled_text(names)
+        for f, names in _group_details(surveys).items()
+        if f.level == "warning"
     )
     for line in lines:
         print(_for_terminal(line) if sys.stderr.isatty() else to_printable(line), file=sys.stderr)

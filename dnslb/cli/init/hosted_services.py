@@ -143,11 +143,11 @@ DNS_SERVICES = (
 )
 
 
-def detect_hosted_service(hosts: Iterable[str]) -> HostedDnsService | None:
+def detect_hosted_service(ns_hosts: Iterable[str]) -> HostedDnsService | None:
     """Return the hosted service that all of these name servers belong to, or None."""
-    hosts = tuple(hosts)
+    ns_hosts = tuple(ns_hosts)
     for service in DNS_SERVICES:
         suffix_pattern = "|".join(suffix.replace(".", r"\.") for suffix in service.ns_suffixes)
-        if hosts and all(re.search(rf"(^|\.)({suffix_pattern})$", host) for host in hosts):
+        if ns_hosts and all(re.search(rf"(^|\.)({suffix_pattern})$", host) for host in ns_hosts):
             return service
     return None

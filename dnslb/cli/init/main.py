@@ -94,7 +94,7 @@ def run(argv: Sequence[str]) -> int:
         raise DnslbError("; ".join(map(describe_findings, surveys)))
     surveys = run_async(partial(choose_service_checks, surveys))
     text = _emit_config(surveys, arguments[INIT_OWNER_ID_FLAG], credentials, path)
-    _require_complete(surveys)
+    _require_complete_config(surveys)
     exit_code = _run_plan(text, path)
     owned_survey = next((survey for survey in surveys if survey.owner_id), None)
     _print_to_stderr(
@@ -116,17 +116,17 @@ def _parse_names(arguments: Sequence[str]) -> tuple[RequestedName, ...]:
             f"too many names: init accepts at most {NAMES_MAX} names at once, but "
             f"{len(arguments)} were given"
         )
-    requests = tuple(dict.fromkeys(map(_parse_name_argument, arguments)))
-    for name, count in Counter(request.name for request in requests).items():
+    requested_names = tuple(dict.fromkeys(map(_parse_name_argument, arguments)))
+    for name, count in Counter(request.name for request in requested_names).items():
         if count > 1:
             raise DnslbError(f"{name} is given twice, with different ports or paths")
-    return requests
+    return requested_names
 
 
-def _require_complete(surveyed_names: Sequence[SurveyedName]) -> None:
+def _require_complete_config(surveyed_names: Sequence[SurveyedName]) -> None:
     """Raise `DnslbError` if the configuration for these names needs editing before it can run."""
-    if missing_text := surveyed_names[0].location.advice:
-        raise DnslbError(f"the configuration is incomplete: {missing_text}")
+    if advice := surveyed_names[0].location.advice:
+        raise DnslbError(f"the configuration is incomplete: {advice}")
     if not any(surveyed_name.has_endpoints for surveyed_name in surveyed_names):
         raise DnslbError(f"the configuration is incomplete: {describe_findings(surveyed_names[0])}")
     if uncheckable_names := [survey.name for survey in surveyed_names if survey.is_uncheckable]:
@@ -161,10 +161,10 @@ def _emit_config(
     """
     for_service = path is not None and is_service_config(path)
     directory = Path() if path is None else path.parent / SECRETS if for_service else path.parent
-    surveys, file = with_credentials_file(surveys, credentials, directory, for_service=for_service)
+    surveys, creds = with_credentials_file(surveys, credentials, directory, for_service=for_service)
     text = render_config(surveys, owner_id)
-    if file is not None:
-        save_credentials(file)
+    if creds is not None:
+        save_credentials(creds)
     if path is None:
         print(text, end="", flush=True)
         if not sys.stdout.isatty():  # Otherwise the comments have just shown the findings.

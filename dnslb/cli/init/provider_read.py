@@ -66,7 +66,7 @@ async def _read_zone(
 
 def _wildcard_candidates(name: str, zone: str) -> list[str]:
     """Return the wildcard names that could match ``name``, the closest first."""
-    return [f"*.{parent.partition('.')[2]}" for parent in ancestors(name.removeprefix("*."), zone)]
+    return [f"*.{suffix.partition('.')[2]}" for suffix in ancestors(name.removeprefix("*."), zone)]
 
 
 def _existing_records(reading: ZoneReading, name: str, wildcards: Iterable[str]) -> ExistingRecords:

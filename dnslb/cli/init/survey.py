@@ -171,11 +171,11 @@ async def probe_names(sites: Sequence[SurveyedName]) -> list[SurveyedName]:
 
 
 async def _probe_name(site: SurveyedName, prober: WebProber) -> SurveyedName:
-    addresses, alias = site.records.addresses, site.records.cname
+    addresses, cname = site.records.addresses, site.records.cname
     # A target in the same zone is the operator's own name, whose addresses can fail over instead.
-    is_external = address_of(alias, CNAME) and not is_within(alias.lower(), site.location.zone)
+    is_external = address_of(cname, CNAME) and not is_within(cname.lower(), site.location.zone)
     if is_external and site.records.is_plain_cname:
-        return replace(site, target=await probe_target(site.name, alias, site.port, site.path))
+        return replace(site, target=await probe_target(site.name, cname, site.port, site.path))
     if site.port or not addresses:
         return site
     web = await prober.probe(site.name, addresses, site.path)

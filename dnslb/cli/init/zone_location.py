@@ -249,25 +249,25 @@ async def _locate_by_dns(name: str, local_dns: LocalNameServers) -> ZoneLocation
     # belong to that server, which may be down because of the same problem.
     note = "".join(f". A local name server was skipped: {text}" for text in local_dns.problems[:1])
     try:
-        zone, servers, hosts = await _resolve_name_servers(name)
+        zone, servers, ns_hosts = await _resolve_name_servers(name)
     except DnslbError as error:
         raise DnslbError(f"{error}{note}") from error
-    if (service := detect_hosted_service(hosts)) is not None:
-        return replace(hosted_service_location(zone, servers, service), hosts=hosts)
-    if all(is_within(host, zone) for host in hosts):
+    if (service := detect_hosted_service(ns_hosts)) is not None:
+        return replace(hosted_service_location(zone, servers, service), hosts=ns_hosts)
+    if all(is_within(host, zone) for host in ns_hosts):
         advice = (
-            f"the name servers of {zone} are {join_limited(hosts, 3)}: run dnslb init on the "
+            f"the name servers of {zone} are {join_limited(ns_hosts, 3)}: run dnslb init on the "
             f"primary, or specify the primary with {_UPDATE_FLAGS_HINT}. {_BY_SCRIPT}"
         )
     else:
         advice = (
             f"dnslb does not know how to update {zone}, whose name servers are "
-            f"{join_limited(hosts, 3)}. If they are your own, specify the primary with "
+            f"{join_limited(ns_hosts, 3)}. If they are your own, specify the primary with "
             f"{_UPDATE_FLAGS_HINT}. If they belong to a hosted DNS service, look it up in "
             "docs/providers/octodns.md. For any other server or service, such as dnsmasq or Active "
             "Directory, use --provider exec (docs/providers/exec.md)"
         )
-    return ZoneLocation(zone, join_limited(hosts, 3), servers, advice=advice + note)
+    return ZoneLocation(zone, join_limited(ns_hosts, 3), servers, advice=advice + note)
 
 
 def hosted_service_location(
@@ -290,25 +290,25 @@ def hosted_service_location(
 async def _resolve_name_servers(name: str) -> tuple[str, tuple[NameServer, ...], tuple[str, ...]]:
     """Resolve the zone of a name, and return it with its name servers and their host names."""
     try:
-        zone, hosts = await SystemResolver().find_zone(name.removeprefix("*."))
+        zone, ns_hosts = await SystemResolver().find_zone(name.removeprefix("*."))
         if "." not in zone:
             raise DnslbError(
                 f"no zone was found for {name}: check that it is spelled correctly and registered. "
                 f"{_LOCAL_NAME_HINT}"
             )
         servers: list[NameServer] = []
-        for host in hosts:
+        for host in ns_hosts:
             try:
                 servers += [NameServer(address, name=host) for address in await _resolve_host(host)]
             except LookupFailed:
-                if host == hosts[-1] and not servers:
+                if host == ns_hosts[-1] and not servers:
                     raise
     except LookupFailed as error:
         raise DnslbError(
             f"{name} {error}; check the network, or specify the zone's provider with --provider. "
             f"{_LOCAL_NAME_HINT}"
         ) from error
-    return zone, tuple(sorted(servers, key=lambda server: ":" in server.address)), hosts
+    return zone, tuple(sorted(servers, key=lambda server: ":" in server.address)), ns_hosts
 
 
 def is_address(text: str) -> bool:
@@ -332,7 +332,7 @@ def provider_toml_lines(locations: Sequence[ZoneLocation]) -> list[str]:
     lines = list(starmap(_toml_line, first_location.settings.items()))
     if (file := first_location.file) is None or "file-dir" in first_location.settings:
         return lines
-    files_by_zone = {entry.zone: entry.file for entry in locations if entry.file}
+    files_by_zone = {location.zone: location.file for location in locations if location.file}
     lines.append(f"file-dir = {json.dumps(str(file.parent))}")
     overrides = {
         zone: zone_file

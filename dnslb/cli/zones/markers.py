@@ -106,8 +106,8 @@ class ZoneMarkers:
 
     def with_owner(self, is_wanted: Callable[[str], bool]) -> dict[str, FencingToken]:
         """Return the markers whose owner id satisfies ``is_wanted``, by zone."""
-        entries = sorted(self.held.items())
-        return {zone: m for zone, m in entries if m is not None and is_wanted(m.owner_id)}
+        zone_markers = sorted(self.held.items())
+        return {zone: m for zone, m in zone_markers if m is not None and is_wanted(m.owner_id)}
 
     def require_complete(self) -> None:
         """Raise `DnslbError` if any marker was unreadable, so that an error is not mistaken for "no
@@ -143,16 +143,16 @@ async def collect_markers(
     fence = require_fence(config, bundle)
     seen_zones: set[str] = set()
     for name in names:
-        subject = name
+        error_prefix = name
         try:
             zone = await bundle.provider.find_zone(name)
             if zone is None:
                 markers.problems.append(f"{name}: the provider has no zone that contains this name")
             elif zone not in seen_zones:
-                seen_zones.add(subject := zone)
+                seen_zones.add(error_prefix := zone)
                 markers.held[zone] = await fence.read(zone)
         except ProviderError as error:
-            markers.problems.append(f"{subject}: {error}")
+            markers.problems.append(f"{error_prefix}: {error}")
 
 
 def apply_to_zones(config: Config, zones: Mapping[str, FencingToken], action: MarkerAction) -> int:

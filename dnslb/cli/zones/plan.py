@@ -336,16 +336,16 @@ async def _find_write_refusals(instance: Instance) -> list[ProviderFinding]:
     for change in status.changes:
         if change.state in _OPEN_STATES and not _is_blocked(status, change.zone, change.key):
             names_by_zone.setdefault(change.zone, set()).add(change.key.name)
-    for name, view in sorted(status.zones.items()):
-        if not view.error:
+    for name, zone in sorted(status.zones.items()):
+        if not zone.error:
             changed_names = names_by_zone.get(name, set())
-            bundle = instance.providers.bundles[view.provider]
+            bundle = instance.providers.bundles[zone.provider]
             # If no name in the zone changes, only write access to the ownership marker is tested.
             # Skip even that if the zone is already known not to be writable, because the test would
             # probably report the same problem again.
-            probe_names = changed_names if changed_names or not view.blockers else None
+            probe_names = changed_names if changed_names or not zone.blockers else None
             findings += await _find_zone_refusals(name, probe_names, bundle, config.owner_id)
-            if not view.blockers and (finding := await check_untested_precondition(bundle, name)):
+            if not zone.blockers and (finding := await check_untested_precondition(bundle, name)):
                 findings.append(_WriteDenied(*finding) if finding.level == "error" else finding)
     return findings
 
@@ -392,13 +392,13 @@ def is_settled(status: Status) -> bool:
         return False
     degraded_lbs = (lb for lb in status.loadbalancers.values() if lb.living < lb.total)
     return status.gate is None and not any(
-        (entry.verdict.state == "up" and entry.counts_as != "living" and entry.override is None)
+        (e.verdict.state == "up" and e.counts_as != "living" and e.override is None)
         or (
-            (lb.sources or is_page_check(entry.endpoint.monitor))
-            and not (entry.verdict.ups or entry.verdict.downs)
+            (lb.sources or is_page_check(e.endpoint.monitor))
+            and not (e.verdict.ups or e.verdict.downs)
         )
         for lb in degraded_lbs
-        for entry in lb.endpoints
+        for e in lb.endpoints
     )
 
 
@@ -436,12 +436,12 @@ def _errors(findings: list[ProviderFinding]) -> list[ProviderFinding]:
 
 def _notes(status: Status, findings: list[ProviderFinding]) -> list[str]:
     """Return informational notes, which do not affect the exit code."""
-    by_note: dict[str, list[str]] = {}
+    subjects_by_note: dict[str, list[str]] = {}
     for finding in findings:
         if finding.level != "error":
-            by_note.setdefault(finding.sentence, []).append(finding.subject)
+            subjects_by_note.setdefault(finding.sentence, []).append(finding.subject)
     notes = [f"{a.sentence}; {a.next}" for a in status.attention if a.kind == LONG_TTL]
-    return notes + [f"{join_limited(names, 3)}: {note}" for note, names in by_note.items()]
+    return notes + [f"{join_limited(names, 3)}: {note}" for note, names in subjects_by_note.items()]
 
 
 def _print_notes(notes: list[str]) -> None:
@@ -508,8 +508,8 @@ def _print_plan(status: Status, refusals: list[ProviderFinding], config: Config)
         is_blocked = _is_blocked(status, change["zone"], RRsetKey(change["name"], change["type"]))
         _print_change(change)
         if is_blocked or change["zone"] in error_zones:
-            subject = change["name"] if is_blocked else f"zone {change['zone']}"
-            print(f"  this change is blocked by the problem with {subject} (see above)")
+            blocker_text = change["name"] if is_blocked else f"zone {change['zone']}"
+            print(f"  this change is blocked by the problem with {blocker_text} (see above)")
     if advice := run_async(partial(fetch_apply_advice, config, net_changes(open_changes))):
         print(advice)
     return 2

@@ -239,7 +239,7 @@ def _fail_if_rejected(held_changes: Iterable[Change], overrides: Iterable[Standi
 
     The operator who applies the plan may not know about the rejection.
     """
-    rejected_by = {entry["subject"]: entry["by"] for entry in overrides if entry["kind"] == "drop"}
+    rejected_by = {o["subject"]: o["by"] for o in overrides if o["kind"] == "drop"}
     for change in held_changes:
         if operator := rejected_by.get(change["id"]):
             raise CommandRefused(
@@ -278,25 +278,29 @@ def _describe_outcome(change: NetChange, rows: Iterable[Change]) -> str:
 
     ``rows`` lists the newest first.
     """
-    subject = f"{change.name} {change.type}"
+    rrset_label = f"{change.name} {change.type}"
     done = (r for r in rows if (r["zone"], r["name"], r["type"]) == change.key and r["applied_at"])
     latest_change = next(done, None)
     if latest_change is None:
-        return f"{subject} no longer needs a change"
-    return f"{subject} is now {join_limited(latest_change['after'])}"
+        return f"{rrset_label} no longer needs a change"
+    return f"{rrset_label} is now {join_limited(latest_change['after'])}"
 
 
 def format_plan_differences(
     cli_plan: Sequence[NetChange], live_plan: Sequence[NetChange]
 ) -> Iterator[str]:
     """Yield lines that compare our plan with the leader's, for each RRset where they differ."""
-    here, there = ({change.key: change for change in changes} for changes in (cli_plan, live_plan))
-    differing_keys = sorted(key for key in here | there if here.get(key) != there.get(key))
+    cli_by_key, live_by_key = (
+        {change.key: change for change in changes} for changes in (cli_plan, live_plan)
+    )
+    differing_keys = sorted(
+        key for key in cli_by_key | live_by_key if cli_by_key.get(key) != live_by_key.get(key)
+    )
     for key in differing_keys[:DIFFERENCES_SHOWN_MAX]:
         zone, name, rtype = key
         yield f"{name} {rtype}  (zone {zone})"
-        yield f"  this plan:         {_describe_change(here.get(key))}"
-        yield f"  the running dnslb: {_describe_change(there.get(key))}"
+        yield f"  this plan:         {_describe_change(cli_by_key.get(key))}"
+        yield f"  the running dnslb: {_describe_change(live_by_key.get(key))}"
     if (omitted_count := len(differing_keys) - DIFFERENCES_SHOWN_MAX) > 0:
         yield f"and {plural(omitted_count, 'more difference')}"
 
@@ -349,5 +353,5 @@ async def _daemon_has_same_endpoints(socket: Path, config: Config, name: str) ->
         endpoints: list[Endpoint] = (await call_control_api(socket, f"/endpoints?lb={name}")).body
     except CommandRefused:
         return lb is None
-    live_keys = {key(entry["endpoint"], entry["address"], entry["priority"]) for entry in endpoints}
+    live_keys = {key(e["endpoint"], e["address"], e["priority"]) for e in endpoints}
     return cfg_keys <= live_keys if lb is not None and lb.sources else cfg_keys == live_keys

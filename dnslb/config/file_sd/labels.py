@@ -74,12 +74,14 @@ class GroupReader:
         for key_node, _ in group.entries or ():
             name = key_node.text or ""
             if name.lower() in _LABELS:
-                self._ignored(key_node, f"key {_quote(name)} is ignored here; move it into labels")
+                self._warn_ignored(
+                    key_node, f"key {_quote(name)} is ignored here; move it into labels"
+                )
             elif name not in _GROUP_KEYS:
                 hint = (
                     typo_hint(name.lower(), _GROUP_KEYS) or "; expected the keys targets and labels"
                 )
-                self._ignored(key_node, f"unknown key {_quote(name)} is ignored{hint}")
+                self._warn_ignored(key_node, f"unknown key {_quote(name)} is ignored{hint}")
         return self._by_key(group, _GROUP_KEYS)
 
     def read_labels(self, node: Node | None) -> Labels:
@@ -87,7 +89,7 @@ class GroupReader:
         if node is None or node.is_null:
             return Labels("", 0, "")
         if node.entries is None:
-            self._ignored(node, "labels is ignored: expected a mapping such as {site: fra}")
+            self._warn_ignored(node, "labels is ignored: expected a mapping such as {site: fra}")
         labels = self._by_key(node, _LABELS)
         self._report_typos(node, [name for name in _LABELS if name not in labels])
         if (address_node := labels.get("address")) is not None and address_node.entries is not None:
@@ -107,7 +109,7 @@ class GroupReader:
                 name = to_name(name)
             return name
         # A group without the label may be meant only for endpoints-from.
-        emit_warning = self._ignored if node else self._warn_converted
+        emit_warning = self._warn_ignored if node else self._warn_converted
         emit_warning(group, "this group declares no name; set its label name to a host name")
         return ""
 
@@ -127,7 +129,9 @@ class GroupReader:
         nodes_by_key: dict[str, Node] = {}
         for key_node, value_node in mapping_node.entries or ():
             if (name := key_node.text or "") in nodes_by_key and name in used_keys:
-                self._ignored(key_node, f"duplicate key {name!r}; the earlier value is ignored")
+                self._warn_ignored(
+                    key_node, f"duplicate key {name!r}; the earlier value is ignored"
+                )
             nodes_by_key[name] = value_node
         return nodes_by_key
 
@@ -137,10 +141,12 @@ class GroupReader:
             word = name[:_QUOTED_LENGTH_MAX].strip().lower()
             matches = [label for label in unused if sorted(label) == sorted(word)]
             if hints := matches or difflib.get_close_matches(word, unused, 1, _TYPO_SIMILARITY_MIN):
-                self._ignored(key, f"label {_quote(name)} is ignored; did you mean {hints[0]}?")
+                self._warn_ignored(
+                    key, f"label {_quote(name)} is ignored; did you mean {hints[0]}?"
+                )
             elif value_node.entries is not None and name not in _LABELS:
                 text = "its value is a nested mapping; move the nested keys directly under labels"
-                self._ignored(key, f"label {_quote(name)} is ignored: {text}")
+                self._warn_ignored(key, f"label {_quote(name)} is ignored: {text}")
 
     def _scalar_label(self, labels: Mapping[str, Node], name: str) -> Node | None:
         node = labels.get(name)
@@ -180,7 +186,7 @@ class GroupReader:
             # could merge two sites.
             site = to_site(re.sub(r"[^\w.]+", "-", unaccented_text).strip("-"))
         except InvalidValue:
-            self._ignored(
+            self._warn_ignored(
                 node,
                 f"site {_quote(text)} is ignored; use at most 63 ASCII letters, digits, dots, "
                 "hyphens and underscores",
@@ -189,7 +195,7 @@ class GroupReader:
         self._warn_converted(node, f"site {_quote(text)} is not a valid name; using {site!r}")
         return site
 
-    def _ignored(self, node: Node, text: str) -> None:
+    def _warn_ignored(self, node: Node, text: str) -> None:
         self._warn(TargetWarning(f"{self._file.where(node.line)}: {text}", is_ignored=True))
 
     def _warn_converted(self, node: Node, text: str) -> None:

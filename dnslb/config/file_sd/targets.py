@@ -50,16 +50,18 @@ def read_declarations(path: str, warn: WarnCallback) -> tuple[DeclaringObject, .
         entries = reader.read(group_node)
         if not (name := reader.read_declared_name(group_node, entries.get("labels"))):
             continue
-        entry = declarations.get(name, DeclaringObject("", "", (name,), ()))
+        declaration = declarations.get(name, DeclaringObject("", "", (name,), ()))
         try:
             namespace = reader.read_namespace(entries["labels"])
-            if name in declarations and namespace != entry.namespace:
+            if name in declarations and namespace != declaration.namespace:
                 text = "an earlier group of this name has another namespace label"
                 raise InvalidValue(f"{file.where(group_node.line)}: {text}")
             batch = tuple(map(with_name_to_resolve, _targets(file, reader, group_node, entries)))
-            declarations[name] = entry._replace(namespace=namespace, targets=entry.targets + batch)
+            declarations[name] = declaration._replace(
+                namespace=namespace, targets=declaration.targets + batch
+            )
         except InvalidValue as error:
-            declarations[name] = entry._replace(error=entry.error or str(error))
+            declarations[name] = declaration._replace(error=declaration.error or str(error))
     return tuple(declarations.values())
 
 

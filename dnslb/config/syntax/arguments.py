@@ -55,8 +55,8 @@ def format_flag(name: str) -> str:
     return f"-{name}" if len(name) == 1 else f"--{name}"
 
 
-def _resolve_alias(name: str, flags: Collection[str]) -> str:
-    return CONFIG_FLAG if name in _CONFIG_ALIASES and CONFIG_FLAG in flags else name
+def _resolve_alias(name: str, flag_names: Collection[str]) -> str:
+    return CONFIG_FLAG if name in _CONFIG_ALIASES and CONFIG_FLAG in flag_names else name
 
 
 def unknown_flag_error(
@@ -153,8 +153,8 @@ def _report_stray_argument(
 
     If it is "true" or "false" and follows the boolean flag ``prev``, suggest ``--flag=value``.
     """
-    is_switch = prev is not None and prev.flag is not None and prev.flag.kind.is_switch
-    if prev and is_switch and "=" not in prev.raw_args[0] and text.lower() in ("true", "false"):
+    after_switch = prev is not None and prev.flag is not None and prev.flag.kind.is_switch
+    if prev and after_switch and "=" not in prev.raw_args[0] and text.lower() in ("true", "false"):
         suggestion = f"--{prev.name}={text.lower()}"
         problems.error(
             f"--{prev.name}", f"a boolean flag takes its value after '='; use {suggestion}"

@@ -81,11 +81,11 @@ class ProblemCollector:
     """Collects configuration errors and warnings up to a limit, and counts any further errors."""
 
     def __init__(self) -> None:
-        self._problems: dict[Problem, None] = {}
+        self._errors: dict[Problem, None] = {}
         self._warnings: dict[Problem, None] = {}
         self._paths_by_name: dict[str, Path] = {}
         self._omitted_count = 0
-        self.added_count = 0
+        self.errors_added = 0
         """The number of errors ever added. Unlike `error_count`, it also grows with a duplicate."""
         self.file_path: Path | None = None
         """The path of the configuration file, if there is one."""
@@ -95,9 +95,9 @@ class ProblemCollector:
 
     def add(self, problem: Problem) -> None:
         """Record ``problem`` as an error."""
-        self.added_count += 1
-        if len(self._problems) < PROBLEMS_MAX:
-            self._problems[problem] = None
+        self.errors_added += 1
+        if len(self._errors) < PROBLEMS_MAX:
+            self._errors[problem] = None
         else:
             self._omitted_count += 1
 
@@ -133,7 +133,7 @@ class ProblemCollector:
     def problems(self) -> tuple[Problem, ...]:
         """All errors: first those of flags and variables, then those of the file by line."""
         overflow_note = Problem("", f"{self._omitted_count} more errors are not shown")
-        sorted_problems = sorted(self._problems, key=_line_number)
+        sorted_problems = sorted(self._errors, key=_line_number)
         return (*sorted_problems, overflow_note) if self._omitted_count else tuple(sorted_problems)
 
     @property
@@ -148,24 +148,24 @@ class ProblemCollector:
         Nothing is removed if one of them has no location (it affects the whole configuration), or
         if some errors were dropped at the limit.
         """
-        new_errors = tuple(self._problems)[keep_count:]
+        new_errors = tuple(self._errors)[keep_count:]
         if self._omitted_count or not all(problem.place for problem in new_errors):
             return ()
         for problem in new_errors:
-            del self._problems[problem]
+            del self._errors[problem]
         return new_errors
 
     @property
     def error_count(self) -> int:
         """The number of errors recorded so far."""
-        return len(self._problems) + self._omitted_count
+        return len(self._errors) + self._omitted_count
 
     @property
     def has_errors(self) -> bool:
-        return bool(self._problems)
+        return bool(self._errors)
 
     def raise_if_errors(self) -> None:
-        if self._problems:
+        if self._errors:
             raise ConfigProblems(self.problems, self.warnings)
 
 
@@ -183,10 +183,10 @@ def _line_number(problem: Problem) -> int:
     return int(match[1]) if match else 0
 
 
-def read_error_text(subject: object, cause: object) -> str:
+def read_error_text(file_label: object, cause: object) -> str:
     """Return the error for an unreadable file. ``cause`` is usually the system's error text."""
     reason = str(cause)
-    return f"cannot read {subject} ({reason[:1].lower()}{reason[1:]})"
+    return f"cannot read {file_label} ({reason[:1].lower()}{reason[1:]})"
 
 
 def describe_value(value: object) -> str:

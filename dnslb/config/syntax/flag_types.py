@@ -576,9 +576,9 @@ class ValueReader:
         except SensitiveValueError as error:
             self._fail(path, str(error))
         except InvalidValue as error:
-            is_quoted = repr(text) in str(error)
+            quotes_value = repr(text) in str(error)
             self._fail(
-                path, str(error) if self._kind.is_secret or is_quoted else f"{error}, {detail}"
+                path, str(error) if self._kind.is_secret or quotes_value else f"{error}, {detail}"
             )
         except ValueError:
             self._fail(path, f"expected {self._kind.expected}, {detail}")

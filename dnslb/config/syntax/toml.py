@@ -177,12 +177,12 @@ class _KeyLocator:
     def _advance(self) -> None:
         self._token_kind, self._token, self._line_number = next(self._tokens)
 
-    def _is_punctuation(self, marks: str) -> bool:
-        """Return whether the next token is one of the punctuation characters in ``marks``.
+    def _is_punctuation(self, chars: str) -> bool:
+        """Return whether the next token is one of the punctuation characters in ``chars``.
 
         The end of the input also counts, so that a loop that waits for one of them always stops.
         """
-        return not self._token or (self._token_kind == "mark" and self._token in marks)
+        return not self._token or (self._token_kind == "mark" and self._token in chars)
 
     def _scan_header(self, indexes_by_path: dict[KeyPath, int]) -> KeyPath:
         """Consume a ``[table]`` or ``[[table]]`` header and return its key path.

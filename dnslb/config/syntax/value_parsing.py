@@ -143,8 +143,8 @@ def _trim_secret(text: str) -> str:
     Spaces at the end of the last line are kept, because they may be part of a password.
     """
     text = text.removeprefix("\ufeff")
-    end = len(text.rstrip())
-    return text[:end] + text[end:].partition("\n")[0].rstrip("\r")
+    content_end = len(text.rstrip())
+    return text[:content_end] + text[content_end:].partition("\n")[0].rstrip("\r")
 
 
 def _read_env_secret(name: str, environ: Mapping[str, str]) -> str:

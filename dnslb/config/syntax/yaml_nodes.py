@@ -23,8 +23,10 @@ NODES_MAX = 100_000
 
 A file with 20,000 endpoints has about 40,000.
 """
-_TAG = "tag:yaml.org,2002:"
-_SCALARS = frozenset(_TAG + name for name in ("str", "int", "float", "bool", "null", "timestamp"))
+_TAG_PREFIX = "tag:yaml.org,2002:"
+_SCALARS = frozenset(
+    _TAG_PREFIX + name for name in ("str", "int", "float", "bool", "null", "timestamp")
+)
 _LINE_BREAK = re.compile("\r\n|[\r\n\x85\u2028\u2029]")
 _COMMENT_PATTERN = re.compile(r"(?<!\S)#.*")
 
@@ -89,10 +91,10 @@ def parse_yaml(name: str, text: str) -> YamlFile | Problem:
         return Problem(f"{name}:{yaml_error.line}", str(yaml_error))
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
-        detail = error.problem or ""
+        reason = error.problem or ""
         # Omit PyYAML's message if it quotes the input, which may be part of a password.
-        suffix = f": {detail}" if detail and "'" not in detail and '"' not in detail else ""
-        if r"'\t'" in detail:
+        suffix = f": {reason}" if reason and "'" not in reason and '"' not in reason else ""
+        if r"'\t'" in reason:
             suffix = ": found a tab; indent with spaces"
         line = mark.line + 1 if mark else 1
         # Search the previous line too for Unicode look-alikes of spaces, hyphens or quotes. YAML
@@ -168,9 +170,9 @@ class _NodeBuilder:
         if tag in (None, "!"):
             tag = self.loader.resolve(yaml.ScalarNode, event.value, event.implicit)
         if tag not in _SCALARS:
-            feature = "a merge key (<<)" if tag == f"{_TAG}merge" else "a tagged value"
+            feature = "a merge key (<<)" if tag == f"{_TAG_PREFIX}merge" else "a tagged value"
             raise _YamlError(line, f"{feature} is not supported; write out the plain value instead")
-        return Node(line, end_line, event.value, kind=tag.removeprefix(_TAG))
+        return Node(line, end_line, event.value, kind=tag.removeprefix(_TAG_PREFIX))
 
     def _read_list(self, event: yaml.SequenceStartEvent, depth: int) -> Node:
         line = self._require_untagged(event, "seq")
@@ -192,7 +194,7 @@ class _NodeBuilder:
 
     def _require_untagged(self, event: yaml.CollectionStartEvent, default_tag: str) -> int:
         line: int = event.start_mark.line + 1
-        if event.tag not in (None, "!", _TAG + default_tag):
+        if event.tag not in (None, "!", _TAG_PREFIX + default_tag):
             raise _YamlError(line, "a tagged value is not supported; remove the tag")
         return line
 

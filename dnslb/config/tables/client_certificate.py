@@ -42,6 +42,6 @@ def _verify_key_pair(cert: Path, key_path: Path) -> None:
         if reason in ("KEY_VALUES_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
             text = f"the key {str(key_path)!r} does not belong to the certificate {str(cert)!r}"
         else:
-            detail = reason.replace("_", " ").lower() if reason else "a file is corrupt"
-            text = f"the certificate {str(cert)!r} and its key cannot be loaded: {detail}"
+            reason_text = reason.replace("_", " ").lower() if reason else "a file is corrupt"
+            text = f"the certificate {str(cert)!r} and its key cannot be loaded: {reason_text}"
         raise InvalidValue(text) from error

@@ -66,10 +66,10 @@ def read_endpoint(
                 'address cannot be used with record = "CNAME"; set target to a host name instead'
             )
         raw_endpoint = dict(raw_endpoint)
-        if (value := raw_endpoint.pop(TARGET_KEY, None)) is not None:
-            if not isinstance(value, str):
-                raise InvalidValue(f"expected target to be a host name, {describe_value(value)}")
-            target = to_target(value)
+        if (raw_host := raw_endpoint.pop(TARGET_KEY, None)) is not None:
+            if not isinstance(raw_host, str):
+                raise InvalidValue(f"expected target to be a host name, {describe_value(raw_host)}")
+            target = to_target(raw_host)
             if isinstance(url := raw_endpoint.get("monitor"), str) and url.startswith("exec:///"):
                 raw_endpoint["monitor"] = url.replace("//", f"//{target}", 1)
     endpoint = parse_endpoint(raw_endpoint)

@@ -57,24 +57,24 @@ def read_sources(
     plain: Mapping[str, Any],
     http: Mapping[str, Any],
     *,
-    declares: bool = False,
+    for_names: bool = False,
     **options: Any,
 ) -> tuple[EndpointSource, ...]:
-    """Parse the value of ``endpoints-from``, or with ``declares`` that of ``from``, into sources.
+    """Parse the value of ``endpoints-from``, or with ``for_names`` that of ``from``, into sources.
 
     ``plain`` and ``http`` are the `Monitor` options for TCP and HTTP checks, and ``options`` are
     the `Endpoint` options. Raises `InvalidValue`.
     """
     texts = raw_value if isinstance(raw_value, list) else [raw_value]
-    expected_text = EXPECTED_NAME_SOURCE if declares else EXPECTED_SOURCE
+    expected_text = EXPECTED_NAME_SOURCE if for_names else EXPECTED_SOURCE
     if not texts:
         raise InvalidValue(f"expected {expected_text}, found an empty list")
-    for text in texts if declares else ():
+    for text in texts if for_names else ():
         if not (isinstance(text, str) and text.startswith((K8S, "/"))):
             raise InvalidValue(f"expected {expected_text}, {describe_value(text)}")
     if len(texts) > SOURCES_MAX:
         raise InvalidValue(f"expected at most {SOURCES_MAX} discovery sources, found {len(texts)}")
-    sources = tuple(_read_source(text, plain, http, options, declares=declares) for text in texts)
+    sources = tuple(_read_source(text, plain, http, options, for_names=for_names) for text in texts)
     if len({source.place for source in sources}) < len(sources):
         raise InvalidValue("a discovery source is listed twice")
     return sources
@@ -86,7 +86,7 @@ def _read_source(
     http_options: Mapping[str, Any],
     endpoint_options: Mapping[str, Any],
     *,
-    declares: bool,
+    for_names: bool,
 ) -> EndpointSource:
     def template(protocol: str, path: str = "", port: int = 1) -> Endpoint:
         check_options = http_options if protocol in HTTP_PROTOCOLS else tcp_options
@@ -96,7 +96,7 @@ def _read_source(
     if isinstance(text, str) and text.startswith(K8S):
         if len(text) > SOURCE_LENGTH_MAX:
             raise InvalidValue(f"a k8s:// URL may have at most {SOURCE_LENGTH_MAX} characters")
-        source, check = read_url(text, declares=declares)
+        source, check = read_url(text, for_names=for_names)
         endpoint = template(check.protocol, check.path, check.port)
         return EndpointSource(source.place, (replace(endpoint, priority=check.priority),))
     if isinstance(text, str) and len(text) <= SOURCE_LENGTH_MAX and text.isprintable():

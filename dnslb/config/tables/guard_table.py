@@ -17,4 +17,4 @@ def read_guard(table: object, origin: FromFile, problems: ProblemCollector) -> G
         problems.error(origin.where(), f"expected a table [guard], {describe_value(table)}")
         return GuardSettings()
     message = "unknown [guard] key"
-    return GuardSettings(**read_keys(table, GUARD_KEYS, origin, {}, problems, unknown_text=message))
+    return GuardSettings(**read_keys(table, GUARD_KEYS, origin, {}, problems, error_prefix=message))

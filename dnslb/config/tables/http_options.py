@@ -104,10 +104,10 @@ def authorization_header_value(
     return f"Basic {b64encode(f'{name}:{password.reveal()}'.encode()).decode()}"
 
 
-def _strings_to_redact(value: str) -> Iterator[str]:
+def _strings_to_redact(header_value: str) -> Iterator[str]:
     """Yield the strings to redact for a header: its value, token and any Basic password."""
-    yield value
-    scheme, _, credentials = value.partition(" ")
+    yield header_value
+    scheme, _, credentials = header_value.partition(" ")
     if credentials:
         yield credentials
     if scheme.lower() == "basic":
@@ -117,15 +117,15 @@ def _strings_to_redact(value: str) -> Iterator[str]:
 
 def secrets_in(headers: Iterable[tuple[str, SourcedValue]]) -> set[Secret]:
     """Return the secrets in headers that came from ``env:``, ``file:`` or credentials."""
-    values = {value.value for _, value in headers if value.source != value.value}
-    return {Secret(form) for value in values for form in _strings_to_redact(value) if form}
+    secret_texts = {value.value for _, value in headers if value.source != value.value}
+    return {Secret(text) for value in secret_texts for text in _strings_to_redact(value) if text}
 
 
 def world_readable_files(headers: Iterable[tuple[str, SourcedValue]]) -> Iterator[Path]:
     """Yield the world-readable files among those that header values are read from."""
-    for _, value in headers:
-        if value.source.startswith("file:"):
-            path = Path(value.source.removeprefix("file:"))
+    for _, header_value in headers:
+        if header_value.source.startswith("file:"):
+            path = Path(header_value.source.removeprefix("file:"))
             if is_world_readable(path):
                 yield path
 
@@ -136,7 +136,7 @@ def health_check_secrets(loadbalancers: Iterable[LoadBalancer]) -> set[Secret]:
         e.monitor.http for lb in loadbalancers for e in lb.configured_endpoints if e.monitor.http
     }
     passwords = {e.monitor.password for lb in loadbalancers for e in lb.configured_endpoints}
-    secrets = secrets_in({header for option in http_options for header in option.headers})
+    secrets = secrets_in({header for options in http_options for header in options.headers})
     return secrets | {Secret(password.value) for password in passwords if password is not None}
 
 

@@ -22,7 +22,7 @@ from dnslb.model.checks.monitor import HTTP_PORTS
 K8S = "k8s://"
 K8S_FEATURE_NAME = "Endpoint discovery with k8s://"
 Resource = Literal["nodes", "services", "ingresses", "gateways", "httproutes"]
-_DECLARING_RESOURCES: tuple[Resource, ...] = ("ingresses", "httproutes")
+_NAME_SOURCE_RESOURCES: tuple[Resource, ...] = ("ingresses", "httproutes")
 ALL_NAMESPACES = "*"
 _NAMESPACED_RESOURCES: tuple[Resource, ...] = ("services", "ingresses", "gateways")
 _QUERY_PARAMETERS = (
@@ -108,13 +108,13 @@ class SourceCheck(NamedTuple):
     priority: int = 0
 
 
-def read_url(url: str, *, declares: bool = False) -> tuple[KubernetesSource, SourceCheck]:
-    """Parse a configured URL; ``declares`` requires a source of names. Raises `InvalidValue`."""
-    source = parse_url(url, _NAME_SOURCE_FORMS if declares else _URL_FORMS)
-    if source.declares_names != declares:
+def read_url(url: str, *, for_names: bool = False) -> tuple[KubernetesSource, SourceCheck]:
+    """Parse a configured URL; ``for_names`` requires a source of names. Raises `InvalidValue`."""
+    source = parse_url(url, _NAME_SOURCE_FORMS if for_names else _URL_FORMS)
+    if source.declares_names != for_names:
         discover_hint = '; to discover names, list it in a table [discover."DOMAIN"]'
         raise InvalidValue(
-            f"invalid k8s:// URL: {_NAME_SOURCE_FORMS if declares else _URL_FORMS + discover_hint}"
+            f"invalid k8s:// URL: {_NAME_SOURCE_FORMS if for_names else _URL_FORMS + discover_hint}"
         )
     parameters = _read_parameters(url)
     if (check := parameters.get("check")) is None:
@@ -164,11 +164,11 @@ def _read_path(path: str, syntax_hint: str) -> KubernetesSource:
     match path.removesuffix("/").split("/"):
         case ["nodes"]:
             return KubernetesSource("nodes")
-        case [namespace, kind, *object_names] if len(object_names) < 2:
-            resources = _NAMESPACED_RESOURCES if object_names else _DECLARING_RESOURCES
-            resource = next((candidate for candidate in resources if candidate == kind), None)
+        case [namespace, segment, *object_names] if len(object_names) < 2:
+            resources = _NAMESPACED_RESOURCES if object_names else _NAME_SOURCE_RESOURCES
+            resource = next((candidate for candidate in resources if candidate == segment), None)
             if resource is None:
-                hint = typo_hint(kind.lower(), resources)
+                hint = typo_hint(segment.lower(), resources)
                 raise InvalidValue(f"invalid k8s:// URL: {syntax_hint}{hint}")
             if object_names or namespace != ALL_NAMESPACES:
                 _validate_name("namespace", namespace, NAMESPACE_PATTERN)
@@ -205,7 +205,7 @@ def _read_parameters(url: str) -> dict[str, str]:
 
 
 def _read_selector(text: str) -> str:
-    selector = re.sub(r" ?, ?|\( | \)", lambda found: found[0].strip(), " ".join(text.split()))
+    selector = re.sub(r" ?, ?|\( | \)", lambda match: match[0].strip(), " ".join(text.split()))
     if not _SELECTOR_PATTERN.fullmatch(selector):
         raise InvalidValue(
             f"invalid label selector {text[:80]!r}: expected the syntax of kubectl get nodes -l, "

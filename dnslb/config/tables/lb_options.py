@@ -106,9 +106,9 @@ def _is_redis_login(table: Mapping[str, object]) -> bool:
     if FROM in table or "token" in table or not isinstance(endpoints, list):
         return False
     urls = [
-        str(entry.get("monitor", "") if isinstance(entry, dict) else entry).strip().lower()
-        for entry in endpoints
-        if entry is not split_horizon.NOT_PUBLISHED
+        str(endpoint.get("monitor", "") if isinstance(endpoint, dict) else endpoint).strip().lower()
+        for endpoint in endpoints
+        if endpoint is not split_horizon.NOT_PUBLISHED
     ]
     has_http = any(url.startswith("http") or "://" not in url for url in urls)
     return not has_http and "redis" in map(service_of_url, urls)
@@ -138,8 +138,8 @@ class LbOptions:
         fallback: tuple[str, ...] = settings.pop("fallback", ())
         return Policy(
             **settings,
-            fallback=tuple(value for value in fallback if address_of(value, rtype_of(value))),
-            fallback_names=tuple(item for item in fallback if not address_of(item, rtype_of(item))),
+            fallback=tuple(host for host in fallback if address_of(host, rtype_of(host))),
+            fallback_names=tuple(host for host in fallback if not address_of(host, rtype_of(host))),
             returns_at_once=PolicyKeys.up_after_s not in self.values,
             keeps_ttl="ttl" not in settings,
         )
@@ -159,7 +159,7 @@ class OptionReader:
 
     def read(self, name: str, table: Mapping[str, object], origin: Origin) -> LbOptions:
         """Parse the options of load balancer ``name``. Invalid ones are recorded and omitted."""
-        options, errors_before = LbOptions(), self.problems.added_count
+        options, errors_before = LbOptions(), self.problems.errors_added
         for key, raw_value in table.items():
             if key in LB_KEYS:
                 key_origin = origin.child(key) if isinstance(origin, FromFile) else origin
@@ -168,7 +168,7 @@ class OptionReader:
             elif key not in ("endpoints", FROM):
                 message = f"unknown load balancer key{unknown_key_hint(key, self.known_keys)}"
                 self.problems.error(origin.where(key), message)
-        if self.problems.added_count == errors_before and not table.keys().isdisjoint(LOGIN_KEYS):
+        if self.problems.errors_added == errors_before and not table.keys().isdisjoint(LOGIN_KEYS):
             with self.problems.recording_errors(origin):
                 self._assign_login(options, name, table)
         return options
@@ -205,11 +205,11 @@ class OptionReader:
         reader = ValueReader(flag.kind, origin, self.problems, self.environ)
         value = reader.read((raw_value,))
         if not reader.has_failed:
-            options.values[flag] = self._resolve(flag, value, raw_value, origin)
+            options.values[flag] = self._load_value(flag, value, raw_value, origin)
             if is_cacheable and len(self._parse_cache) < OPTION_CACHE_MAX:
                 self._parse_cache[flag, type(raw_value), raw_value] = options.values[flag]
 
-    def _resolve(self, flag: Flag[Any], value: Any, raw_value: object, origin: Origin) -> object:
+    def _load_value(self, flag: Flag[Any], value: Any, raw_value: object, origin: Origin) -> object:
         """Validate a parsed value, and read the files and variables that it names."""
         if flag is HttpCheckKeys.expect and not _are_valid_ranges(value):
             raise InvalidValue(f"expected {_RANGES_HINT}, {describe_value(raw_value)}")

@@ -116,23 +116,23 @@ class LoadBalancerReader:
         # Count first, because parsing up to the limit takes seconds. This is a lower bound: an
         # endpoint counts once for each of its providers.
         self._enforce_endpoint_limit(sum(map(_count_endpoints, table.values())))
-        for key, value in table.items():
+        for key, lb_value in table.items():
             key_origin = origin.child(key)
-            if unquoted_names := _find_unquoted_dns_names(key, value):
+            if unquoted_names := _find_unquoted_dns_names(key, lb_value):
                 for path, is_table in unquoted_names:
                     name = json.dumps(".".join(path), ensure_ascii=False)
                     correction = f"[lb.{name}]" if is_table else f"{name} = [...]"
                     error_text = f"a name that contains dots must be quoted: write {correction}"
                     self.problems.error(origin.where(*path), error_text)
-            elif isinstance(value, dict):
-                self._add_lb(key, value, key_origin, key_origin.child("endpoints"))
-            elif isinstance(value, list):
-                self._add_lb(key, {"endpoints": value}, key_origin, key_origin)
-            elif isinstance(value, str) and key not in ALL_LB_KEYS:
-                self._add_lb(key, {"endpoints": _split_endpoints(value)}, key_origin, key_origin)
+            elif isinstance(lb_value, dict):
+                self._add_lb(key, lb_value, key_origin, key_origin.child("endpoints"))
+            elif isinstance(lb_value, list):
+                self._add_lb(key, {"endpoints": lb_value}, key_origin, key_origin)
+            elif isinstance(lb_value, str) and key not in ALL_LB_KEYS:
+                self._add_lb(key, {"endpoints": _split_endpoints(lb_value)}, key_origin, key_origin)
             else:
                 expected_text = f"a list of endpoints or a table [{format_key_path(('lb', key))}]"
-                message = f"expected {expected_text}, {describe_value(value)}"
+                message = f"expected {expected_text}, {describe_value(lb_value)}"
                 if key in ALL_LB_KEYS:
                     message = f"not valid directly under [lb]{unknown_key_hint(key, ())}"
                 errors_before = self.problems.error_count
@@ -167,7 +167,7 @@ class LoadBalancerReader:
 
     def _add_lb(
         self,
-        key: str,
+        lb_key: str,
         table: dict[str, object],
         origin: Origin,
         list_origin: Origin,
@@ -176,7 +176,7 @@ class LoadBalancerReader:
         errors_before = self.problems.error_count if errors_before is None else errors_before
         name = ""
         with self.problems.recording_errors(origin):
-            name = self._register_name(key, origin)
+            name = self._register_name(lb_key, origin)
         if isinstance(record_kind := table.get("record"), str) and record_kind.upper() == CNAME:
             table = {**table, "record": CNAME}
         providers = lookup_by_zone(name, self.providers) or ("",)
@@ -190,7 +190,7 @@ class LoadBalancerReader:
             # providers, which would repeat that error.
             should_read = provider == providers[0] or self.problems.error_count == errors_before
             if should_read and split_horizon.has_published_endpoints(provider_table):
-                self._add_provider_lb(qualified_name, key, provider_table, origin, list_origin)
+                self._add_provider_lb(qualified_name, lb_key, provider_table, origin, list_origin)
         if name:
             self._isolate_errors(names, errors_before)
 
@@ -209,21 +209,21 @@ class LoadBalancerReader:
         self.loadbalancers += [LoadBalancer(name, (), fault=fault) for name in names]
 
     def _add_provider_lb(
-        self, name: str, key: str, table: dict[str, object], origin: Origin, list_origin: Origin
+        self, name: str, lb_key: str, table: dict[str, object], origin: Origin, list_origin: Origin
     ) -> None:
         """Add the load balancer for one provider, unless it has errors.
 
-        If ``name`` is "", because ``key`` is invalid, only look for further errors.
+        If ``name`` is "", because ``lb_key`` is invalid, only look for further errors.
         """
-        problems, dns_name = self.problems, plain_name(name or key)
-        errors_before, record_kind = problems.added_count, table.get("record", "address")
+        problems, dns_name = self.problems, plain_name(name or lb_key)
+        errors_before, record_kind = problems.errors_added, table.get("record", "address")
         options = self._option_reader.read(dns_name, table, origin)
         if record_kind == CNAME:
             # `read_sources` alone validates the sources of names.
             cname_table = {**table, FROM: []} if self.declares else table
             for invalid_key, message in cname.find_errors(dns_name, cname_table, self.providers):
                 problems.error(origin.where(invalid_key), message)
-        if problems.added_count > errors_before:
+        if problems.errors_added > errors_before:
             if record_kind not in RECORD_KINDS:
                 return  # The endpoints cannot be validated without knowing what they publish.
             options = LbOptions()
@@ -233,11 +233,11 @@ class LoadBalancerReader:
             self._enforce_endpoint_limit(self._endpoint_count)
             with problems.recording_errors(origin):
                 endpoints = self._read_endpoints(name, table, items, options, origin, list_origin)
-                if name and problems.added_count == errors_before:
+                if name and problems.errors_added == errors_before:
                     self._accept(self._build(name, endpoints, options), table, origin, list_origin)
         elif items is not None:
-            detail = describe_value(items) if items else "found none"
-            problems.error(list_origin.where(), f"expected a list of endpoints, {detail}")
+            found_text = describe_value(items) if items else "found none"
+            problems.error(list_origin.where(), f"expected a list of endpoints, {found_text}")
         elif not self.declares:  # The missing key of a [discover] table has been reported.
             problems.error(origin.where(), f"has no endpoints; set endpoints or {FROM}")
 
@@ -269,9 +269,11 @@ class LoadBalancerReader:
         name = to_name(key)
         if name.partition(".")[0] == MARKER_LABEL:
             raise InvalidValue(f"{MARKER_LABEL} is reserved for the ownership marker")
-        if (prev := self._origins_by_name.get(name)) is not None:
-            subject = f"the domain {name[2:]}" if self.declares else f"load balancer {name}"
-            raise InvalidValue(f"{subject} is configured twice; first defined at {prev.where()}")
+        if (first_origin := self._origins_by_name.get(name)) is not None:
+            name_label = f"the domain {name[2:]}" if self.declares else f"load balancer {name}"
+            raise InvalidValue(
+                f"{name_label} is configured twice; first defined at {first_origin.where()}"
+            )
         self._origins_by_name[name] = origin
         return name
 
@@ -295,22 +297,28 @@ class LoadBalancerReader:
         if FROM in table:
             with self.problems.recording_errors(origin, self._sources_key):
                 sources = read_sources(
-                    table[FROM], checks.for_targets, checks.http, declares=self.declares, site=site
+                    table[FROM], checks.for_targets, checks.http, for_names=self.declares, site=site
                 )
                 endpoints |= dict.fromkeys(sources)
         is_cname = table.get("record") == CNAME
         parse = partial(_endpoint, options=checks, site=site)
-        for i, item in enumerate(raw_endpoints):
-            if item is split_horizon.NOT_PUBLISHED:
+        for i, raw_endpoint in enumerate(raw_endpoints):
+            if raw_endpoint is split_horizon.NOT_PUBLISHED:
                 continue
             with self.problems.recording_errors(list_origin, i):
-                if not is_cname and (address := _bare_address(item)) is not None:
+                if not is_cname and (address := _bare_address(raw_endpoint)) is not None:
                     if any(address == auto_endpoint.address for auto_endpoint in servers):
                         raise InvalidValue(f"{address} is listed twice")
-                    servers.append(_auto_detected_endpoint(name, address, item, http_options, site))
+                    servers.append(
+                        _auto_detected_endpoint(name, address, raw_endpoint, http_options, site)
+                    )
                     endpoints |= dict.fromkeys(detection_checks(servers[-1:]))
                     continue
-                endpoint = cname.read_endpoint(name, item, parse) if is_cname else parse(item)
+                endpoint = (
+                    cname.read_endpoint(name, raw_endpoint, parse)
+                    if is_cname
+                    else parse(raw_endpoint)
+                )
                 if endpoint in endpoints:
                     label = endpoint.label if isinstance(endpoint, Endpoint) else endpoint.place
                     raise InvalidValue(f"{label} is listed twice")
@@ -346,7 +354,7 @@ class LoadBalancerReader:
                 'when-all-down = "fallback" to use it',
             )
         endpoints = lb.configured_endpoints
-        for program in {e.monitor.arguments[0] for e in endpoints if e.monitor.protocol == EXEC}:
+        for program in {e.monitor.argv[0] for e in endpoints if e.monitor.protocol == EXEC}:
             if (reason := not_executable_reason(program)) is not None:
                 problems.warn(origin.where("endpoints"), reason)
         monitor = endpoints[0].monitor
@@ -366,39 +374,39 @@ class LoadBalancerReader:
                     problems.error(origin.where("endpoints"), f"{e.label} is listed twice")
 
 
-def _endpoint(item: object, options: MonitorOptions, site: str) -> Endpoint | EndpointSource:
+def _endpoint(raw_entry: object, options: MonitorOptions, site: str) -> Endpoint | EndpointSource:
     """Parse one endpoint with an explicit check. ``site`` is the default if it sets none."""
-    if isinstance(item, str):
-        _reject_malformed_address(item)
-        name, monitor = _monitor(item, options)
+    if isinstance(raw_entry, str):
+        _reject_malformed_address(raw_entry)
+        name, monitor = _monitor(raw_entry, options)
         return _endpoint_or_source(name, Endpoint(monitor, monitor.host, site=site))
-    if not isinstance(item, dict):
-        raise InvalidValue(f"expected {EXPECTED_ENDPOINT}, {describe_value(item)}")
-    for key in item:
+    if not isinstance(raw_entry, dict):
+        raise InvalidValue(f"expected {EXPECTED_ENDPOINT}, {describe_value(raw_entry)}")
+    for key in raw_entry:
         if key not in ENDPOINT_KEYS:
             hint = unknown_key_hint(key, ENDPOINT_KEYS)
             if key == "url":
                 hint = "; did you mean monitor?"
             raise InvalidValue(f"unknown endpoint key {key[:80]!r}{hint}")
-    if cname.TARGET_KEY in item:
+    if cname.TARGET_KEY in raw_entry:
         raise InvalidValue('target requires record = "CNAME" in the load balancer\'s table')
-    url, priority = item.get("monitor"), item.get("priority", 0)
+    url, priority = raw_entry.get("monitor"), raw_entry.get("priority", 0)
     if not isinstance(url, str):
-        detail = "found none" if url is None else describe_value(url)
-        raise InvalidValue(f'expected monitor = "protocol://address:port", {detail}')
+        found_text = "found none" if url is None else describe_value(url)
+        raise InvalidValue(f'expected monitor = "protocol://address:port", {found_text}')
     if type(priority) is not int or priority.bit_length() > 64:
         raise InvalidValue(
             f"expected priority to be a whole number from 0 to 1000, {describe_value(priority)}"
         )
-    if url.startswith("exec:///") and isinstance(item.get("address"), str):
-        host = parse_address(item["address"][:URL_LENGTH_MAX])
+    if url.startswith("exec:///") and isinstance(raw_entry.get("address"), str):
+        host = parse_address(raw_entry["address"][:URL_LENGTH_MAX])
         url = url.replace("//", f"//[{host}]" if ":" in host else f"//{host}", 1)
     name, monitor = _monitor(url, options)
-    address = _get_string(item, "address", monitor.host, "an IP address")
+    address = _get_string(raw_entry, "address", monitor.host, "an IP address")
     if address != monitor.host:
         address = parse_address(address[:URL_LENGTH_MAX])
-    if "site" in item:
-        site = to_site(_get_string(item, "site", "", SITE.expected))
+    if "site" in raw_entry:
+        site = to_site(_get_string(raw_entry, "site", "", SITE.expected))
     return _endpoint_or_source(name, Endpoint(monitor, address, priority, site))
 
 
@@ -418,14 +426,14 @@ def _auto_detected_endpoint(
     return replace(endpoint, monitor=template.monitor)
 
 
-def _find_unquoted_dns_names(key: str, value: object) -> list[tuple[tuple[str, ...], bool]]:
+def _find_unquoted_dns_names(key: str, lb_value: object) -> list[tuple[tuple[str, ...], bool]]:
     """Find DNS names that lack quotes, as in ``www.example.org = [...]``.
 
     TOML parses such a name as nested tables. Returns each name's labels, and whether its value is
     a table.
     """
     unquoted_names: list[tuple[tuple[str, ...], bool]] = []
-    stack: list[tuple[tuple[str, ...], object]] = [((key,), value)]
+    stack: list[tuple[tuple[str, ...], object]] = [((key,), lb_value)]
     while stack and "." not in key:
         path, table = stack.pop()
         if not isinstance(table, dict) or len(path) > LABELS_MAX:
@@ -442,13 +450,13 @@ def _find_unquoted_dns_names(key: str, value: object) -> list[tuple[tuple[str, .
     return unquoted_names
 
 
-def _reject_malformed_address(item: str) -> None:
-    """Raise `InvalidValue` if ``item`` is a malformed address, or has a port but no protocol."""
-    if _ADDRESS_PORT_PATTERN.fullmatch(item):
-        raise InvalidValue(f"{item!r} has no protocol; write tcp://{item} or http://{item}/")
-    if _ADDRESS_LIKE_PATTERN.fullmatch(item) and _bare_address(item) is None:
+def _reject_malformed_address(text: str) -> None:
+    """Raise `InvalidValue` if ``text`` is a malformed address, or has a port but no protocol."""
+    if _ADDRESS_PORT_PATTERN.fullmatch(text):
+        raise InvalidValue(f"{text!r} has no protocol; write tcp://{text} or http://{text}/")
+    if _ADDRESS_LIKE_PATTERN.fullmatch(text) and _bare_address(text) is None:
         raise InvalidValue(
-            f"invalid endpoint {item!r}: expected one IP address, such as 192.0.2.1, or a "
+            f"invalid endpoint {text!r}: expected one IP address, such as 192.0.2.1, or a "
             "URL, such as tcp://192.0.2.1:443"
         )
 
@@ -464,21 +472,21 @@ def _endpoint_or_source(name: str, endpoint: Endpoint) -> Endpoint | EndpointSou
     return EndpointSource(name, (endpoint,)) if name else endpoint
 
 
-def _bare_address(item: object) -> str | None:
+def _bare_address(spec: object) -> str | None:
     """Return the IP address of an endpoint that has no explicit check, otherwise None."""
-    text = item.get("address") if isinstance(item, dict) and "monitor" not in item else item
+    text = spec.get("address") if isinstance(spec, dict) and "monitor" not in spec else spec
     if isinstance(text, str) and "://" not in text and len(text) <= URL_LENGTH_MAX:
         with contextlib.suppress(InvalidValue):
             return parse_address(text)
     return None
 
 
-def _count_endpoints(value: object) -> int:
+def _count_endpoints(lb_value: object) -> int:
     """Return the number of endpoints that an entry of ``[lb]`` lists, without parsing them."""
-    if isinstance(value, str):
-        return len(_split_endpoints(value))
-    entries = value.get("endpoints") if isinstance(value, dict) else value
-    return len(entries) if isinstance(entries, list) else 0
+    if isinstance(lb_value, str):
+        return len(_split_endpoints(lb_value))
+    raw_endpoints = lb_value.get("endpoints") if isinstance(lb_value, dict) else lb_value
+    return len(raw_endpoints) if isinstance(raw_endpoints, list) else 0
 
 
 def _split_endpoints(text: str) -> list[str]:
@@ -494,7 +502,7 @@ def _monitor(url: str, options: MonitorOptions) -> tuple[str, Monitor]:
     service = service_of_url(url)
     name, url = split_host_name(normalize_url(url))
     _check_protocol(url)
-    return name, Monitor.from_url(url, may_run=True, **options.for_url(url, service))
+    return name, Monitor.from_url(url, allow_exec=True, **options.for_url(url, service))
 
 
 def _check_protocol(url: str) -> None:

@@ -88,8 +88,8 @@ class NotifyConfig:
     @property
     def headers(self) -> tuple[tuple[str, SourcedValue], ...]:
         """All configured webhook headers, including Authorization."""
-        login = self.authorization_header
-        auth_headers = ((AUTHORIZATION_HEADER, SourcedValue("", login.reveal())),) if login else ()
+        auth = self.authorization_header
+        auth_headers = ((AUTHORIZATION_HEADER, SourcedValue("", auth.reveal())),) if auth else ()
         return (*self.webhook_headers, *auth_headers)
 
     @property

@@ -55,8 +55,8 @@ def has_published_endpoints(table: Mapping[str, Any]) -> bool:
     ``table`` is the load balancer's table for that provider, from `table_for`.
     """
     endpoints = table.get("endpoints")
-    is_empty = isinstance(endpoints, list) and all(entry is NOT_PUBLISHED for entry in endpoints)
-    return FROM in table or not (endpoints and is_empty)
+    all_omitted = isinstance(endpoints, list) and all(entry is NOT_PUBLISHED for entry in endpoints)
+    return FROM in table or not (endpoints and all_omitted)
 
 
 def find_split_horizon_errors(

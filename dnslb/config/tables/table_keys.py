@@ -553,8 +553,8 @@ class OctodnsKeys:
     )
 
 
-def flags_by_key(*tables: type) -> dict[str, Flag[Any]]:
-    return {flag.key: flag for table in tables for flag in flags_of(table)}
+def flags_by_key(*key_groups: type) -> dict[str, Flag[Any]]:
+    return {flag.key: flag for group in key_groups for flag in flags_of(group)}
 
 
 _LB_KEY_GROUPS = (
@@ -607,9 +607,9 @@ def unknown_key_hint(key: str, known_keys: Iterable[str]) -> str:
     """
     if hint := steering_hint(key):
         return hint
-    for table, table_keys in _KEYS_BY_TABLE.items():
+    for location, table_keys in _KEYS_BY_TABLE.items():
         if key in table_keys:
-            return f"; this key belongs in {table}{_DEFAULT_HINT if key in DEFAULT_KEYS else ''}"
+            return f"; this key belongs in {location}{_DEFAULT_HINT if key in DEFAULT_KEYS else ''}"
     return typo_hint(key, known_keys) or (_NOTIFY_HINT if known_keys is NOTIFY_KEYS else "")
 
 
@@ -620,7 +620,7 @@ def read_keys(
     environ: Mapping[str, str],
     problems: ProblemCollector,
     *,
-    unknown_text: str = "unknown key",
+    error_prefix: str = "unknown key",
 ) -> dict[str, Any]:
     """Parse a table into values by field name.
 
@@ -629,7 +629,7 @@ def read_keys(
     settings = {}
     for key, raw_value in table.items():
         if (flag := known_flags.get(key)) is None:
-            problems.error(origin.where(key), f"{unknown_text}{unknown_key_hint(key, known_flags)}")
+            problems.error(origin.where(key), f"{error_prefix}{unknown_key_hint(key, known_flags)}")
             continue
         reader = ValueReader(flag.kind, origin.child(key), problems, environ)
         value = reader.read((raw_value,))

@@ -37,17 +37,17 @@ def compute_availability(
             yield _summarize_timeline(lb, id_, transitions, sorted(withdrawal_times), until_wall)
 
 
-def _names_without_aliases(seen: Sequence[Timelines]) -> list[str]:
+def _names_without_aliases(timelines: Sequence[Timelines]) -> list[str]:
     """Return the load balancer names in the timelines, without transient aliases.
 
     Until an instance has loaded its state, it may use another spelling for a name in a zone that
     several providers share. Such an alias never has a known health state.
     """
-    names = _unique_keys(seen)
+    names = _unique_keys(timelines)
     spelling_counts = Counter(map(plain_name, names))
 
     def had_known_state(lb: str) -> bool:
-        transitions = (entry for lbs in seen for line in lbs.get(lb, {}).values() for entry in line)
+        transitions = (t for lbs in timelines for line in lbs.get(lb, {}).values() for t in line)
         return any(state in ("up", "down") for _, state in transitions)
 
     return [lb for lb in names if spelling_counts[plain_name(lb)] == 1 or had_known_state(lb)]
@@ -81,11 +81,13 @@ def merge_timelines(timelines: Sequence[Sequence[StateTransition]]) -> list[Stat
     return [StateTransition(segment.start_wall, segment.state) for segment in segments]
 
 
-def _iter_segments(lines: Sequence[Sequence[StateTransition]]) -> Iterator[_Segment]:
-    states: list[VerdictState | None] = [None] * len(lines)
-    transitions = ((wall, index, state) for index, line in enumerate(lines) for wall, state in line)
-    for at_wall, index, state in sorted(transitions, key=lambda entry: entry[0]):
-        states[index] = state
+def _iter_segments(timelines: Sequence[Sequence[StateTransition]]) -> Iterator[_Segment]:
+    states: list[VerdictState | None] = [None] * len(timelines)
+    transitions = (
+        (wall, index, state) for index, line in enumerate(timelines) for wall, state in line
+    )
+    for at_wall, member_index, state in sorted(transitions, key=lambda transition: transition[0]):
+        states[member_index] = state
         known_indexes = [i for i, state in enumerate(states) if state in ("up", "down")]
         seen = known_indexes or [i for i, state in enumerate(states) if state is not None]
         yield _Segment(at_wall, seen[0], states[seen[0]]) if seen else _Segment(at_wall, -1, None)

@@ -21,10 +21,10 @@ async def load_recent_changes(
     ``received_changes`` holds the changes that the previous leader reported. Raises
     `HistoryUnavailable` if the journal cannot be read.
     """
-    result = await history.query_changes(
+    history_result = await history.query_changes(
         now_wall - ENDED_DISPLAY_S, received_changes=received_changes
     )
-    return applied_in_last_hour(result.value, now_wall)
+    return applied_in_last_hour(history_result.value, now_wall)
 
 
 def applied_in_last_hour(changes: ChangeList, now_wall: float) -> ChangeList:

@@ -151,5 +151,5 @@ def _drop_inferred_duplicates(events: Sequence[LogEntry]) -> Iterator[LogEntry]:
             applied.setdefault(change_in_event(entry.message), []).append(entry.at_wall)
     for entry in events:
         times = applied.get(change_in_event(entry.message), ()) if entry.kind == "elsewhere" else ()
-        if not any(abs(wall - entry.at_wall) < _WRITE_S_MAX for wall in times):
+        if not any(abs(applied_wall - entry.at_wall) < _WRITE_S_MAX for applied_wall in times):
             yield entry

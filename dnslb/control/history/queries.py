@@ -122,7 +122,7 @@ class HistoryQueries:
         self, since_wall: float, now_wall: float
     ) -> HistoryResult[list[messages.Availability]]:
         """Return the availability of each load balancer, followed by that of its endpoints."""
-        results = await self._query_journal(
+        history = await self._query_journal(
             lambda a: (a.timelines(since_wall), a.changes(since_wall), a.oldest_time())
         )
         parameters = {"since": to_time(since_wall)}
@@ -130,15 +130,15 @@ class HistoryQueries:
         remote_replies = responses.by_member.values()
 
         def build_rows() -> list[messages.Availability]:
-            timelines = [results[0], *(reply["timelines"] for reply in remote_replies)]
-            changes = _all_changes(results[1][::-1], (reply["changes"] for reply in remote_replies))
+            timelines = [history[0], *(reply["timelines"] for reply in remote_replies)]
+            changes = _all_changes(history[1][::-1], (reply["changes"] for reply in remote_replies))
             return [
                 serializers.availability_message(stats)
                 for stats in compute_availability(timelines, changes, now_wall)
             ]
 
         rows = await trio.to_thread.run_sync(build_rows, abandon_on_cancel=True)
-        warning = responses.gap_warning("some outages and withdrawal times", since_wall, results[2])
+        warning = responses.gap_warning("some outages and withdrawal times", since_wall, history[2])
         return HistoryResult(rows, warning)
 
     async def query_events(
@@ -178,13 +178,16 @@ class HistoryQueries:
         ``peer_changes`` has the DNS changes that a leader reported to this member; they are
         included because that leader may be down by now.
         """
-        wall = from_time(parameters.get("at") or parameters.get("since", ""))
+        query_wall = from_time(parameters.get("at") or parameters.get("since", ""))
 
         def build_reply(archive: Archive) -> bytes:
             if math.isinf(oldest_wall := archive.oldest_time()):
                 return b""
             segments = path.split("/")[2:]
-            message = {"told": _run_local_query(archive, segments, wall), "kept_since": oldest_wall}
+            message = {
+                "told": _run_local_query(archive, segments, query_wall),
+                "kept_since": oldest_wall,
+            }
             if segments == ["changes"]:
                 message["heard"] = [change for change in peer_changes if change["applied_at"]]
             return zlib.compress(serializers.to_json(message))
@@ -210,9 +213,9 @@ class HistoryQueries:
             by_member: dict[str, Any] = {}
             received_changes: list[list[messages.Change]] = []
             oldest_wall = math.inf
-            for name, data in sorted(payloads_by_member.items()):
+            for name, payload in sorted(payloads_by_member.items()):
                 try:
-                    reply = _decompress_json(data) if data else None
+                    reply = _decompress_json(payload) if payload else None
                 # A leader that runs an older release responds in another format.
                 except (zlib.error, ValueError):
                     errors_by_member[name] = (
@@ -241,19 +244,19 @@ class _MemberResponses(NamedTuple):
     """For each member, the changes reported to it by a leader that may no longer be running."""
 
     def gap_warning(
-        self, subject: str, since_wall: float = math.inf, oldest_wall: float = math.inf
+        self, missing_data: str, since_wall: float = math.inf, oldest_wall: float = math.inf
     ) -> str:
         """Return a warning about gaps in the merged result, or "" if there are none.
 
-        ``subject`` names the data that only an unreachable member may have. ``since_wall`` is the
-        start of the requested period, and ``oldest_wall`` the start of the local journal.
+        ``missing_data`` names the data that only an unreachable member may have. ``since_wall`` is
+        the start of the requested period, and ``oldest_wall`` the start of the local journal.
         """
         warnings = []
         if since_wall < (start_wall := min(oldest_wall, self.kept_since)) < math.inf:
             warnings.append(f"the journal has no data before {to_time(start_wall)}")
         if self.unreachable:
             members = ", ".join(f"{name} ({err})" for name, err in sorted(self.unreachable.items()))
-            warnings.append(f"could not query {members}, so {subject} may be missing")
+            warnings.append(f"could not query {members}, so {missing_data} may be missing")
         return "; ".join(warnings)
 
 
@@ -286,11 +289,11 @@ def _decompress_json(data: bytes) -> Any:
 
 def _explain_from_journal(archive: Archive, name: str, at_wall: float) -> _MemberExplanation:
     status, past_time = archive.status_at(at_wall)
-    view = status.loadbalancers.get(name)
-    if view is None:
-        origin = "declared" if table_of(name, status.name_tables) else "configured"
-        raise HistoryUnavailable(f"load balancer {name} was not {origin} at {to_time(at_wall)}")
-    explanation = why_message(status, view, past_time)
+    lb = status.loadbalancers.get(name)
+    if lb is None:
+        verb = "declared" if table_of(name, status.name_tables) else "configured"
+        raise HistoryUnavailable(f"load balancer {name} was not {verb} at {to_time(at_wall)}")
+    explanation = why_message(status, lb, past_time)
     if status.lease is None:
         explanation["term"] = archive.term_at(at_wall)
     return _MemberExplanation(explanation, led=status.lease is not None)

@@ -50,12 +50,12 @@ def root_cause_counts(alerts: Sequence[StatusAlert]) -> dict[tuple[str, str, str
     for alert in urgent_alerts:
         if alert.part_of not in root_cause_subjects:
             alerts_by_key.setdefault((alert.kind, alert.severity), []).append(alert)
-    counts = {}
+    counts_by_labels = {}
     for (kind, severity), group_alerts in alerts_by_key.items():
         subject = _alert_subject(group_alerts[0]) or "dnslb"
         count = sum((alert.facts or NO_FACTS).omitted_count or 1 for alert in group_alerts)
-        counts[kind, severity, alert_title(kind, severity), subject] = count
-    return counts
+        counts_by_labels[kind, severity, alert_title(kind, severity), subject] = count
+    return counts_by_labels
 
 
 def _alert_subject(alert: StatusAlert) -> str:

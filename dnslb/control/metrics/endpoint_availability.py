@@ -74,8 +74,8 @@ class AvailabilityTracker:
         if self._is_enabled is not None:
             return self._is_enabled
         # This runs for every status, so stop summing as soon as the limit is exceeded.
-        totals = accumulate(view.total for view in views_by_lb.values())
-        return all(total <= ENDPOINTS_MAX for total in totals)
+        running_totals = accumulate(view.total for view in views_by_lb.values())
+        return all(total <= ENDPOINTS_MAX for total in running_totals)
 
     def enqueue(self, views: Views, applied_changes: Sequence[ChangeView], at_mono: float) -> None:
         """Queue a status update without blocking."""
@@ -93,11 +93,14 @@ class AvailabilityTracker:
             await self._update_queued.wait()
 
     async def _apply_update(self, update: _StatusUpdate) -> None:
-        prev, self._views = self._views, update.views if self.is_enabled_for(update.views) else {}
-        if self._views is not prev:
-            for name in prev.keys() - self._views.keys():
+        old_views, self._views = (
+            self._views,
+            update.views if self.is_enabled_for(update.views) else {},
+        )
+        if self._views is not old_views:
+            for name in old_views.keys() - self._views.keys():
                 del self._totals_by_balancer[name]
-            for view in changed_views(self._views, prev):
+            for view in changed_views(self._views, old_views):
                 self._update_states(view, update.at_mono)
                 await trio.lowlevel.checkpoint()
         for change in update.applied_changes:

@@ -45,8 +45,8 @@ class Family:
         """Yield the metric's text in chunks that each take a millisecond or two to produce."""
         yield _metric_header(self.name, self.kind, self.help)
         lines: list[str] = []
-        for values, value in self.values_by_labels.items():
-            lines.append(f"{self.name}{_labels(self.label_names, values)} {format_number(value)}\n")
+        for labels, value in self.values_by_labels.items():
+            lines.append(f"{self.name}{_labels(self.label_names, labels)} {format_number(value)}\n")
             if len(lines) >= LINES_MAX:
                 yield "".join(lines)
                 lines.clear()

@@ -267,18 +267,18 @@ def _endpoints_up(scrape: _Scrape) -> dict[tuple[str, ...], float] | None:
     if scrape.totals is None:
         return None
     return {
-        (lb.name, view.endpoint.label, view.endpoint.address): view.verdict.state == "up"
+        (lb.name, ep_view.endpoint.label, ep_view.endpoint.address): ep_view.verdict.state == "up"
         for lb in scrape.lbs
-        for view in lb.endpoints
-        if view.verdict.state != "unknown"
+        for ep_view in lb.endpoints
+        if ep_view.verdict.state != "unknown"
     }
 
 
 def _per_endpoint(
-    read: Callable[[EndpointTotals], float],
+    getter: Callable[[EndpointTotals], float],
 ) -> Callable[[_Scrape], Mapping[tuple[str, ...], float] | None]:
     def by_endpoint(s: _Scrape) -> dict[tuple[str, ...], float] | None:
-        return None if s.totals is None else {k: read(totals) for k, totals in s.totals.items()}
+        return None if s.totals is None else {k: getter(totals) for k, totals in s.totals.items()}
 
     return by_endpoint
 
@@ -595,7 +595,9 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _gauge(
         "dnslb_incidents",
         "Open incidents.",
-        lambda s: _tally((item.severity for _, item in s.counters.get_incidents()), SEVERITIES[:2]),
+        lambda s: _tally(
+            (incident.severity for _, incident in s.counters.get_incidents()), SEVERITIES[:2]
+        ),
         labels=("severity",),
     ),
     _gauge(
@@ -642,14 +644,14 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _gauge(
         "dnslb_zone_failures",
         "Consecutive failed provider calls for the zone.",
-        lambda s: {zone.name: zone.failures for zone in s.zones},
+        lambda s: {zone.name: zone.failure_count for zone in s.zones},
         labels=("zone",),
     ),
     _gauge(
         "dnslb_zone_down",
         "1 while provider calls fail for the whole zone, so it has no failover; 0 otherwise, "
         "even if calls fail for individual names.",
-        lambda s: {z.name: z.failures > 0 and not z.refused for z in s.zones},
+        lambda s: {z.name: z.failure_count > 0 and not z.refused for z in s.zones},
         labels=("zone",),
     ),
     _gauge(

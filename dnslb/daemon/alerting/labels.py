@@ -32,13 +32,13 @@ def with_shown_subject(alert: StatusAlert, status: Status) -> StatusAlert:
     if alert.kind != OUTAGE or alert.facts is None:
         return alert
     candidates = (status.loadbalancers.get(name) for name in alert.facts.names)
-    views = [view for view in candidates if view is not None and view.down_addresses]
+    views = [lb for lb in candidates if lb is not None and lb.down_addresses]
     if not views:
         return alert
-    addrs = set.intersection(*({entry.address for entry in view.down_addresses} for view in views))
+    addrs = set.intersection(*({addr.address for addr in lb.down_addresses} for lb in views))
     if (address := alert.subject.partition(" ")[0]) not in addrs:
         address = addrs.pop() if len(addrs) == 1 else ""
-    lbs = [view.name for view in views if view.state == "down" and alert.severity == "critical"]
+    lbs = [lb.name for lb in views if lb.state == "down" and alert.severity == "critical"]
     held_lbs = {change.key.name for change in status.changes if change.id in alert.facts.held_ids}
     subject = outage_subject(address, alert.severity, lbs or sorted(held_lbs) or alert.facts.names)
     return alert._replace(facts=alert.facts._replace(shown_subject=subject))

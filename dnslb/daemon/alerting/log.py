@@ -100,8 +100,8 @@ class AlertLog:
                 continue
             key = (log_entry.alert.kind, log_entry.alert.subject)
             if log_entry.transition == "resolved":
-                context, older_keys = self._fields_by_alert.pop(key), self._companion_keys.pop(key)
-                self._log_ended(self._logged_alerts_by_key.pop(key), context, older_keys, status)
+                fields, older_keys = self._fields_by_alert.pop(key), self._companion_keys.pop(key)
+                self._log_ended(self._logged_alerts_by_key.pop(key), fields, older_keys, status)
             else:
                 self._logged_alerts_by_key[key] = with_shown_subject(log_entry.alert, status)
                 self._fields_by_alert[key] = subjects.fields(log_entry.alert)
@@ -112,21 +112,21 @@ class AlertLog:
     def _log_ended(
         self,
         alert: StatusAlert,
-        context: Mapping[str, str],
+        subject_fields: Mapping[str, str],
         older_keys: Container[AlertKey],
         status: Status,
     ) -> None:
         """Log that an alert has ended; ``older_keys`` has the alerts it was last listed with."""
         if self._is_stopping:
             return
-        fields = _alert_log_fields(alert, "resolved", context)
-        lb = context.get("lb")
+        fields = _alert_log_fields(alert, "resolved", subject_fields)
+        lb = subject_fields.get("lb")
         label = label_of(alert, lb)
         if (successor := find_successor(alert, lb, older_keys, status)) is not None:
             successor = with_shown_subject(successor, status)
             text = f"alert replaced: {_describe_replacement(alert, lb, successor)}"
-        elif reason := self._unevaluated_reason(alert, context, status) or still_true_reason(
-            alert, context, status
+        elif reason := self._unevaluated_reason(alert, subject_fields, status) or still_true_reason(
+            alert, subject_fields, status
         ):
             text = f"alert closed: {label}; {reason}"
         else:
@@ -136,18 +136,18 @@ class AlertLog:
                 cause = "is not declared" if name_table else "was removed from the configuration"
                 text += f"; {lb} {cause}"
             if alert.kind == Kind.NOT_PUBLISHED and alert.subject != MORE:
-                fields |= _event_fields(alert, context) | {"event": "caught-up"}
+                fields |= _event_fields(alert, subject_fields) | {"event": "caught-up"}
         log.info("%s", text, extra={"fields": fields})
 
     def _unevaluated_reason(
-        self, alert: StatusAlert, context: Mapping[str, str], status: Status
+        self, alert: StatusAlert, subject_fields: Mapping[str, str], status: Status
     ) -> str | None:
         """Explain why this instance cannot tell whether an ended alert is still true, or None."""
         reason = self._get_unchecked_reason(alert.kind, alert.subject)
         if not reason and self._mono_clock() - self._lease_lost_mono < _STEP_DOWN_WINDOW_S:
             reason = "the next leader raises it again if it still applies"
         if not reason:
-            evidence_gap = missing_evidence(alert, context, status)
+            evidence_gap = missing_evidence(alert, subject_fields, status)
             return evidence_gap and f"cannot be checked while {evidence_gap}"
         # A change in the cluster ended the alert, so its return does not count as flapping.
         self._alert_changes.forget((alert.kind, alert.subject))
@@ -162,13 +162,13 @@ def _describe_replacement(alert: StatusAlert, lb: str | None, successor: StatusA
     return f"{label_of(alert, lb)}, now reported as: {new_label}"
 
 
-def _log_active(change: AlertChange, context: Mapping[str, str]) -> None:
+def _log_active(change: AlertChange, subject_fields: Mapping[str, str]) -> None:
     transition, alert = change.transition, change.alert
-    fields = _alert_log_fields(alert, "firing", context)
+    fields = _alert_log_fields(alert, "firing", subject_fields)
     if alert.part_of is not None:
         fields["part_of"] = alert.part_of
     if transition != "updated":
-        fields |= _event_fields(alert, context)
+        fields |= _event_fields(alert, subject_fields)
     fields["next"] = alert.next
     text = f"alert {transition}: {alert.sentence}"
     if transition == "flapping":
@@ -190,12 +190,12 @@ def _log_backlog(backlog: Backlog) -> None:
     )
 
 
-def _alert_log_fields(alert: StatusAlert, state: str, context: Mapping[str, str]) -> dict[str, str]:
+def _alert_log_fields(alert: StatusAlert, state: str, fields: Mapping[str, str]) -> dict[str, str]:
     identity_fields = {"kind": alert.kind, "subject": alert.subject}
-    return {**identity_fields, "state": state, "severity": alert.severity, **context}
+    return {**identity_fields, "state": state, "severity": alert.severity, **fields}
 
 
-def _event_fields(alert: StatusAlert, context: Mapping[str, str]) -> dict[str, str]:
+def _event_fields(alert: StatusAlert, subject_fields: Mapping[str, str]) -> dict[str, str]:
     """Return the log fields of the event that corresponds to this alert.
 
     The alert is logged instead of that event, so it carries the event's fields, which log filters
@@ -205,7 +205,7 @@ def _event_fields(alert: StatusAlert, context: Mapping[str, str]) -> dict[str, s
     if alert.subject == MORE or not event:
         return {}
     if event == "held":
-        addresses = context.get("address", "").replace(",", ", ")
+        addresses = subject_fields.get("address", "").replace(",", ", ")
         return {"event": event, "id": alert.subject, "addresses": addresses}
     if alert.kind == Kind.NOT_PUBLISHED:
         return {"event": event, "server": alert.subject.partition(" at ")[2]}

@@ -111,7 +111,7 @@ class AlertChanges:
         log_entries: list[AlertChange | Backlog] = []
         delayed_counts = Counter[tuple[str, Severity]]()
         for key in [*alerts_by_key, *(key for key in self._log_states if key not in alerts_by_key)]:
-            change = self._due(key, alerts_by_key.get(key), mono)
+            change = self._due_change(key, alerts_by_key.get(key), mono)
             if change is None:
                 continue
             if self._charge_rate_limit(change, mono):
@@ -125,7 +125,9 @@ class AlertChanges:
         """Forget an alert that ended without a recovery, so that its return is not flapping."""
         self._log_states.pop(key, None)
 
-    def _due(self, key: AlertKey, alert: StatusAlert | None, now_mono: float) -> AlertChange | None:
+    def _due_change(
+        self, key: AlertKey, alert: StatusAlert | None, now_mono: float
+    ) -> AlertChange | None:
         """Return the transition that should be logged for this alert now, ignoring rate limits."""
         log_state = self._log_states.get(key) or _LogState()
         old_alert = log_state.alert

@@ -11,7 +11,7 @@ from dnslb.model.checks.check_failure_reason import ReasonKind
 from dnslb.model.votes.health import UP, Report
 from dnslb.ports import Alerts
 
-_NOTICE_TEXTS: Mapping[ReasonKind, tuple[str, str]] = {
+_ALERT_TEXTS_BY_KIND: Mapping[ReasonKind, tuple[str, str]] = {
     "connect-only": (
         (
             "the protocol-level health check has never passed on {endpoints}, so dnslb only "
@@ -62,14 +62,14 @@ class ServiceCheckAlerts:
         warnings = frozenset(
             (reason.kind, f"{monitors[i].service}://{monitors[i].host_port}", reason.detail)
             for i, reason in report.reasons.items()
-            if reason.kind in _NOTICE_TEXTS and report.votes[i] == UP and monitors[i].service
+            if reason.kind in _ALERT_TEXTS_BY_KIND and report.votes[i] == UP and monitors[i].service
         )
         state = {**self._warnings_by_agent, report.agent: warnings}
         state = {agent: entries for agent, entries in state.items() if entries and agent in agents}
         if state == self._warnings_by_agent:
             return
         self._warnings_by_agent = state
-        for kind, (template, next_step) in _NOTICE_TEXTS.items():
+        for kind, (template, next_step) in _ALERT_TEXTS_BY_KIND.items():
             if error_by_url := {
                 url: e for entries in state.values() for k, url, e in sorted(entries) if k == kind
             }:

@@ -93,5 +93,5 @@ def _known_name_address_pairs(status: Status, addresses: frozenset[str]) -> set[
     for key, expiries in status.withdrawn_by_rrset.items():
         rows += [(key.name, (address,)) for address, expiry in expiries if expiry > status.at.wall]
     rows += [(name, (address,)) for name, address, _, _ in status.released_addresses]
-    pairs = {(name, value) for name, values in rows for value in addresses.intersection(values)}
+    pairs = {(name, addr) for name, addrs in rows for addr in addresses.intersection(addrs)}
     return pairs.union(pair for pair in status.operator.by_address if pair[1] in addresses)

@@ -60,8 +60,8 @@ def is_settled(
         pending_names = [name for name in reply.lbs if name in status.released_names]
         return all(deletion_blocker(status, name) for name in pending_names)
     if command.kind == "clear" and any(
-        entry.verdict.state == "up" and (entry.settles_wall or math.inf) < since_wall + timeout_s
-        for entry in endpoints_awaiting_recovery(status, reply)
+        e.verdict.state == "up" and (e.settles_wall or math.inf) < since_wall + timeout_s
+        for e in endpoints_awaiting_recovery(status, reply)
     ):
         return False
     return all(_out_of_sync_reason(status, name) != _IN_PROGRESS_TEXT for name in reply.lbs)
@@ -132,9 +132,12 @@ def _describe_address(
     old_dns: AddressesByLb, status: Status, command: Command, name: str, address: str
 ) -> str | None:
     lb = status.loadbalancers.get(name)
-    was, is_removal = address in (old_dns.get(name) or ()), command.kind in ("drain", "force-down")
+    was_in_dns, is_removal = (
+        address in (old_dns.get(name) or ()),
+        command.kind in ("drain", "force-down"),
+    )
     is_configured = lb is not None and any(e.endpoint.address == address for e in lb.endpoints)
-    if lb is None or not (is_configured or (was and is_removal)):
+    if lb is None or not (is_configured or (was_in_dns and is_removal)):
         return None
     if lb.published is None:
         return f"the current DNS records of {name} are not known yet{_reason(status, name)}"
@@ -146,10 +149,10 @@ def _describe_address(
     if address in lb.published:
         if not is_desired:
             return f"{label} is still in DNS for {name}{_reason(status, name)}"
-        return _describe_selected_address(lb, command, address, was_published=was)
+        return _describe_selected_address(lb, command, address, was_published=was_in_dns)
     if is_desired:
         return f"{label} is not yet in DNS for {name}{_reason(status, name)}"
-    if was:
+    if was_in_dns:
         return f"{label} was withdrawn from DNS for {name}"
     if is_removal:
         state_phrase = "is" if old_dns.get(name) is None else "was already"
@@ -178,9 +181,9 @@ def _describe_selected_address(
 def _cname_switch_advice(lb_view: LoadBalancerView) -> str:
     """Return the command that moves a CNAME to a standby of unknown health; "" if there is none."""
     standbys = [
-        entry.endpoint
-        for entry in lb_view.endpoints
-        if entry.endpoint.monitor.cname and entry.counts_as == "unknown" and entry.override is None
+        e.endpoint
+        for e in lb_view.endpoints
+        if e.endpoint.monitor.cname and e.counts_as == "unknown" and e.override is None
     ]
     if not standbys:
         return ""
@@ -377,14 +380,14 @@ def _has_sync_finished(zone: ZoneView, since_wall: float) -> bool:
     return was_reread and (zone.error is None or zone.blocked not in (None, *TRANSIENT_BLOCK_TEXTS))
 
 
-def _selected_zones(status: Status, subject: str) -> list[str]:
-    """Return the zones that ``subject`` selects: a zone, a load balancer's zone, or all zones if it
+def _selected_zones(status: Status, selector: str) -> list[str]:
+    """Return what ``selector`` selects: a zone, a load balancer's zone, or all zones if it
     is empty.
     """
-    if subject == ANY_SCOPE:
+    if selector == ANY_SCOPE:
         return list(status.zones)
     try:
-        scope = to_qualified_name(subject)
+        scope = to_qualified_name(selector)
     except InvalidValue:
         return []
     if zones := status.matching_names(scope, status.zones):
@@ -397,15 +400,15 @@ def _selected_zones(status: Status, subject: str) -> list[str]:
 
 def _describe_sync(status: Status, command: Command, since_wall: float) -> Iterator[str]:
     """Yield the results of all synced zones, without scanning all names and changes for each."""
-    views: defaultdict[str | None, list[LoadBalancerView]] = defaultdict(list)
+    lbs: defaultdict[str | None, list[LoadBalancerView]] = defaultdict(list)
     for lb_view in status.loadbalancers.values():
-        views[lb_view.zone].append(lb_view)
+        lbs[lb_view.zone].append(lb_view)
     drifts: defaultdict[str, list[ChangeView]] = defaultdict(list)
     for change in status.changes:
         if change.cause == "drift" and change.before != change.after:
             drifts[change.zone].append(change)
     for name in _synced_zones(status, command):
-        yield from _describe_zone(status, status.zones[name], views[name], drifts[name], since_wall)
+        yield from _describe_zone(status, status.zones[name], lbs[name], drifts[name], since_wall)
     alerts = _critical_alerts(status, command)
     alerts = [alert for alert in alerts if not (alert.part_of or alert.kind in _REPORTED_KINDS)]
     yield from (f"critical: {alert.sentence}" for alert in alerts[:_DETAIL_LINES_MAX])

@@ -50,7 +50,7 @@ def _record_block_reason(status: Status, command: Command, record: Record) -> st
     if command.kind == "clear" and override is not None:
         return f"{label} is still {explanations.describe_override(override)}"
     site = site_in(command.subjects[0])
-    is_covered = any(site in (None, entry.endpoint.site) for entry in record.endpoints)
+    is_covered = any(site in (None, e.endpoint.site) for e in record.endpoints)
     if command.kind == "drain" and override is None and is_covered:
         if (command.expires_wall or math.inf) <= status.at.wall:
             return (
@@ -109,7 +109,7 @@ def expiry(status: Status, command: Command, reply: RespondToCommand) -> float |
 
 def _override_on(status: Status, record: Record) -> Override | None:
     operator_state, name = status.operator, record.name
-    overrides = [find_override(operator_state, name, entry.endpoint) for entry in record.endpoints]
+    overrides = [find_override(operator_state, name, e.endpoint) for e in record.endpoints]
     overrides += operator_state.by_address.get((name, record.address), ()) if not overrides else ()
     return effective_override(overrides) or next(filter(None, overrides), None)
 
@@ -140,7 +140,7 @@ def effective_at_wall(
         return None
     for record in _records(status, command, reply):
         is_wanted = record.is_wanted
-        if command.kind == "clear" and all(view.counts_as != "living" for view in record.endpoints):
+        if command.kind == "clear" and all(e.counts_as != "living" for e in record.endpoints):
             return None
         if is_drain and is_wanted:
             return None
@@ -197,7 +197,7 @@ def _served_since_wall(
         return min(times)
     if zone is None or zone.unverified is not None or record.name in zone.proxied_lbs:
         return writes[-1].ended_wall if writes else since_wall
-    if zone.is_answered and not zone.lagging:
+    if zone.is_confirmed and not zone.lagging:
         return status.at.wall if writes else max(since_wall, zone.confirmed_wall)
     return None
 
@@ -214,15 +214,17 @@ def _cache_expiries(
     yield from (change.ended_wall + change.ttl_before for change in address_changes)
 
 
-def too_late_error(status: Status, reply: RespondToCommand, wait_s: float, *, is_over: bool) -> str:
+def too_late_error(
+    status: Status, reply: RespondToCommand, wait_s: float, *, expires_first: bool
+) -> str:
     """Return the error message for a ``--wait`` that cannot succeed, because resolvers will cache
     the address for too long.
 
-    The cached responses expire in ``wait_s``. ``is_over`` means that the drain expires before then;
-    otherwise the timeout does.
+    The cached responses expire in ``wait_s``. ``expires_first`` means that the drain expires before
+    then; otherwise the timeout does.
     """
     cause_text = "the proxy may use" if _are_all_proxied(status, reply) else "resolvers may cache"
-    limit_text = f"the drain lasts; {_LONGER_DRAIN_ADVICE}" if is_over else "--timeout allows"
+    limit_text = f"the drain lasts; {_LONGER_DRAIN_ADVICE}" if expires_first else "--timeout allows"
     text = (
         f"it is not yet safe to stop, because {cause_text} the address for another "
         f"{format_duration(math.ceil(wait_s))}, longer than {limit_text}"
@@ -240,9 +242,9 @@ def describe_propagation(
     gaps, notes = [*_verification_gaps(status, reply)], [*_unselected_notes(status, command, reply)]
     if command.kind == "drain" and not _are_all_proxied(status, reply):
         summary = "cached responses have expired"
-        subject = "the address" if len(reply.addresses) == 1 else "these addresses"
-        subject += f" for {join_limited(reply.lbs)}" if notes else ""
-        summary = summary if gaps else f"no name server returns {subject} any more, and {summary}"
+        addr_text = "the address" if len(reply.addresses) == 1 else "these addresses"
+        addr_text += f" for {join_limited(reply.lbs)}" if notes else ""
+        summary = summary if gaps else f"no name server returns {addr_text} any more, and {summary}"
         return (*notes, *gaps, summary)
     return (*notes, *(gaps or ["all name servers return the updated records"]))
 

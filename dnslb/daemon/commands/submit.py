@@ -152,11 +152,15 @@ class DaemonOperations:
             is_clean = not timeout_notes and is_sync_clean(self.status.value, command)
         return CommandReply(True, (reply.sentence, *detail_lines, *timeout_notes), clean=is_clean)
 
-    def _current_selector(self, subject: str) -> str:
+    def _current_selector(self, raw_selector: str) -> str:
         """Normalize a selector, replacing a check that is gone with its override's address."""
-        selector, overrides = normalize_selector(subject), self.status.value.operator.overrides
-        former = (entry for entry in overrides.values() if entry.has_lost_check or entry.check)
-        matches = (o for o in former if selector in Endpoint.from_id(o.check or o.endpoint).aliases)
+        selector, overrides = normalize_selector(raw_selector), self.status.value.operator.overrides
+        check_overrides = (o for o in overrides.values() if o.has_lost_check or o.check)
+        matches = (
+            o
+            for o in check_overrides
+            if selector in Endpoint.from_id(o.check or o.endpoint).aliases
+        )
         return next((override.target for override in matches), selector)
 
     async def _wait_for_propagation(
@@ -198,7 +202,9 @@ class DaemonOperations:
                 expires_first = done_wall > (command.expires_wall or math.inf)
                 if expires_first or done_mono > deadline:
                     wait_s = max(done_mono - self._clock.now().mono, 0.0)
-                    blocker = waiting.too_late_error(status, reply, wait_s, is_over=expires_first)
+                    blocker = waiting.too_late_error(
+                        status, reply, wait_s, expires_first=expires_first
+                    )
             if blocker is None:
                 with trio.move_on_at(done_mono):
                     await self.status.wait_changed(revision)
@@ -217,7 +223,7 @@ class DaemonOperations:
         The other members check them as soon as they learn that the override has ended.
         """
         status = self.status.value
-        monitors = [entry.endpoint.monitor for entry in endpoints_awaiting_recovery(status, reply)]
+        monitors = [e.endpoint.monitor for e in endpoints_awaiting_recovery(status, reply)]
         max_timeout_s = max((m.timeout_s for m in monitors if len(status.agents) > 1), default=0.0)
         with trio.move_on_after(min(max_timeout_s, CHECK_S_MAX) + REPORT_DELAY_S_MAX):
             await self.status.wait_value(

@@ -12,7 +12,7 @@ import trio
 
 from dnslb.config.config import Config
 from dnslb.control.handlers import ControlHandlers
-from dnslb.election.interfaces import DaemonServices, Successors
+from dnslb.election.interfaces import DaemonServices, SuccessorCandidates
 from dnslb.errors import CommandRefused
 from dnslb.model.applied_commands import AppliedCommands
 from dnslb.model.command_stamp import Stamp
@@ -43,7 +43,7 @@ class Coordinator:
     local_alert_kinds: frozenset[str] = frozenset()
     """Alert kinds that are local to this instance, so that another instance may not know of them.
     """
-    successors: Successors | None = None
+    successors: SuccessorCandidates | None = None
     """The instances that could take over the lease; None for a singleton."""
 
     def __init__(

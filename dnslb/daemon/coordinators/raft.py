@@ -180,7 +180,7 @@ class RaftCoordinator(Coordinator):
     async def query_members(self, path: str, parameters: Mapping[str, str]) -> MemberResponses:
         if not self._is_participant:
             return await super().query_members(path, parameters)
-        return await self._election.forwarding.query_members(path, parameters)
+        return await self._election.forwarder.query_members(path, parameters)
 
     async def snapshot(self) -> Backup:
         return await self._election.take_backup()

@@ -40,9 +40,9 @@ class SingletonCoordinator(Coordinator):
         elector = SingletonElector(
             self._store, instance_id=config.instance_id, owner_id=config.owner_id or ""
         )
-        members = _SingleNode(config.instance_id, config.election, elector, self._directory_monitor)
+        cluster = _SingleNode(config.instance_id, config.election, elector, self._directory_monitor)
         super().__init__(
-            daemon, self._store, DirectoryGuardedElector(elector, self._directory_monitor), members
+            daemon, self._store, DirectoryGuardedElector(elector, self._directory_monitor), cluster
         )
         self.local_alert_kinds = frozenset((STATE_DIRECTORY,))
 

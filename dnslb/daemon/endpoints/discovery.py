@@ -284,8 +284,8 @@ class Discovery:
                     address for address in addrs_of[name] if is_publishable(watch.source, address)
                 )
                 if not addrs_of[name] and len(entries) == len(names):
-                    kind = watch.source.publish
-                    problems.append(f"{name.removesuffix('.')} has no address for publish={kind}")
+                    mode = watch.source.publish
+                    problems.append(f"{name.removesuffix('.')} has no address for publish={mode}")
 
         async with trio.open_nursery() as nursery:
             for name, tracker in lookups.items():
@@ -393,7 +393,7 @@ class Discovery:
         """Return whether all addresses of an SRV target are unhealthy."""
         tracker = self._ip_lookups.get(source, {}).get(f"{srv_record.host}.")
         return tracker is not None and all(
-            self._is_unhealthy_everywhere(source, address) for address in tracker.known
+            self._is_unhealthy_everywhere(source, address) for address in tracker.known_records
         )
 
     def _report_problems(self, source: str, problems: Collection[str], known_count: int) -> None:
@@ -424,7 +424,7 @@ class Discovery:
         it has no warnings.
         """
         if source in self._watches and (warnings := self._watches[source].warnings(self._watches)):
-            other_texts = (entry.sentence.removeprefix(f"{source}: ") for entry in warnings[1:])
+            other_texts = (warning.sentence.removeprefix(f"{source}: ") for warning in warnings[1:])
             text = "; ".join([warnings[0].sentence, *other_texts])
             self._alerts.put(warnings[0].severity, ALERT, source, text, warnings[0].step)
         elif source in self._files and (warning := self._files[source].warning):

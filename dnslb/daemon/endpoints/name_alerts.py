@@ -25,13 +25,13 @@ def unreadable_problem(
 ) -> SourceProblem:
     """Add to the reason that a source cannot be read what this means for its names."""
     wanted_source_id = source_id(source_key)
-    count = sum(
+    n_names = sum(
         any(declaration.source == wanted_source_id for declaration in decode_declarations(targets))
         for _, targets in stored_names(stored_targets)
     )
     impact = "no name is undeclared until it can be read"
-    if count:
-        impact = f"dnslb keeps health-checking the {plural(count, 'name')} that it last declared"
+    if n_names:
+        impact = f"dnslb keeps health-checking the {plural(n_names, 'name')} that it last declared"
     return problem._replace(sentence=f"{problem.sentence}; {impact}")
 
 
@@ -39,7 +39,7 @@ def refusal_problems(refusals: Iterable[Refusal]) -> Problems:
     """Return one warning for each object, up to a limit that is shared fairly among namespaces."""
     by_object: dict[str, list[Refusal]] = {}
     for r in sorted(set(refusals)):
-        by_object.setdefault(f"{r.label or _clean(r.name)} in {r.place}", []).append(r)
+        by_object.setdefault(f"{r.label or _sanitize(r.name)} in {r.place}", []).append(r)
     namespace_counts, rank_by_subject = Counter[str](), {}
     for subject, (first_refusal, *_) in by_object.items():
         namespace = first_refusal.label.partition("/")[0]
@@ -61,7 +61,7 @@ def _describe_refusals(refusals: list[Refusal]) -> SourceProblem:
     sample = refusals[0]
     summary = f"{sample.label} is invalid"
     if sample.name:
-        summary = f"{sample.label or 'a targets file'} cannot declare {_clean(sample.name)}"
+        summary = f"{sample.label or 'a targets file'} cannot declare {_sanitize(sample.name)}"
     suffix = f" (and {plural(len(refusals) - 1, 'more name')})" if refusals[1:] else ""
     impact = (
         "its previous declaration stays in effect"
@@ -75,9 +75,9 @@ def _describe_refusals(refusals: list[Refusal]) -> SourceProblem:
         advice = "remove unused names, or raise that limit in the [discover] table and reload dnslb"
     elif sample.limit_kind == "capacity":
         advice = "remove unused names or addresses, and run dnslbctl release for any released names"
-    text = f"{summary}{suffix}: {_clean(sample.reason)}; {impact} (source: {sample.place})"
+    text = f"{summary}{suffix}: {_sanitize(sample.reason)}; {impact} (source: {sample.place})"
     return SourceProblem(text, advice)
 
 
-def _clean(text: str) -> str:
+def _sanitize(text: str) -> str:
     return truncate(single_line(text), _TEXT_CHARS_MAX)

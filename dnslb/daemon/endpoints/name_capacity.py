@@ -148,12 +148,14 @@ class NameCapacity:
         # An object without a path may be checked with another object's.
         base_path = max((declaration.path for declaration in declarations), key=len, default="")
         targets: dict[tuple[str, str], set[Target]] = {}
-        for entry in declarations:
-            targets.setdefault((entry.source, entry.path or base_path), set()).update(entry.targets)
-            usage.texts.update((name, entry.namespace, entry.label, entry.path))
-            for t in entry.targets:
+        for declaration in declarations:
+            targets.setdefault((declaration.source, declaration.path or base_path), set()).update(
+                declaration.targets
+            )
+            usage.texts.update((name, declaration.namespace, declaration.label, declaration.path))
+            for t in declaration.targets:
                 usage.texts.update((t.host, t.path, t.name, t.address, t.site))
-            usage.state_bytes += _DECLARATION_BYTES * (1 + len(entry.targets))
+            usage.state_bytes += _DECLARATION_BYTES * (1 + len(declaration.targets))
         for source in (source for lb in templates for source in lb.sources):
             for (target_source_id, path), source_targets in targets.items():
                 if target_source_id == self._ids[source.place]:
@@ -185,9 +187,9 @@ def _shape_without_addresses(declarations: Declarations) -> Counter[object]:
     return Counter((d[:4], len(t.name), t.path, t.site) for d in declarations for t in d.targets)
 
 
-def _neighbours_bytes(lengths: list[int], counts: list[int]) -> int:
+def _neighbours_bytes(name_sizes: list[int], counts: list[int]) -> int:
     """Return the most room that the names at one address can take in each other's entries.
 
     They are listed only while they are few, so this must also cover the removal of names.
     """
-    return sum(lengths[-NEIGHBOURS_MAX:]) * sum(counts[-NEIGHBOURS_MAX:]) if counts[1:] else 0
+    return sum(name_sizes[-NEIGHBOURS_MAX:]) * sum(counts[-NEIGHBOURS_MAX:]) if counts[1:] else 0

@@ -110,7 +110,7 @@ class NameDiscovery:
                 self._report_targets(dict(changes))
             if reader.readable_sources != readable_sources:
                 self._report_readable_sources(readable_sources := reader.readable_sources)
-            _update_tasks(nursery, scopes_by_watcher, reader.watchers)
+            _sync_watcher_tasks(nursery, scopes_by_watcher, reader.watchers)
             is_overdue = now_mono >= overdue_mono
             self._alert(reader.problems | (_unstored_problem(len(changes)) if is_overdue else {}))
             self.is_settled.set(reader.has_all_responses and (is_overdue or not changes))
@@ -127,7 +127,7 @@ class NameDiscovery:
                 self._alerts.put(problem.severity, kind, subject, problem.sentence, problem.step)
 
 
-def _update_tasks(
+def _sync_watcher_tasks(
     nursery: trio.Nursery, scopes: dict[_Watcher, trio.CancelScope], watchers: Iterable[_Watcher]
 ) -> None:
     """Start the ``watchers`` that are not in ``scopes``, and cancel all others."""

@@ -118,12 +118,12 @@ class NameReader:
             for declarer in objects_by_key.get(key, ())
             for name in _host_names(declarer, table)
         )
-        hosts_of: dict[str, list[str]] = {}
+        host_ips: dict[str, list[str]] = {}
         for _, entries in stored_names(targets) if host_names.keys() - self._lookups.keys() else ():
             for target in entries:
-                hosts_of.setdefault(target.name, []).append(target.host)
+                host_ips.setdefault(target.name, []).append(target.host)
         self._lookups = {
-            name: self._lookups.get(name) or self._look_up(name, hosts_of.get(name.rstrip("."), ()))
+            name: self._lookups.get(name) or self._look_up(name, host_ips.get(name.rstrip("."), ()))
             for name in host_names
         }
 
@@ -158,7 +158,7 @@ def _stored_declarations(
     table_entries = (
         (name, items) for name, items in stored_names(targets) if table_of(name, tables) is table
     )
-    return {name: decode_declarations(items) for name, items in table_entries}
+    return {name: decode_declarations(name_targets) for name, name_targets in table_entries}
 
 
 def _changes_between(

@@ -123,7 +123,7 @@ class HostLookup:
     ) -> None:
         self._tracker = RecordTracker(partial(resolver().find_addresses, name), known_hosts, clock)
         self._clock, self._limiter, self._on_change = clock, limiter, on_change
-        self.addresses = sorted(self._tracker.known)
+        self.addresses = sorted(self._tracker.known_records)
         # The problem with the latest lookup, or ""; None before the first one has ended.
         self.problem: str | None = None
 
@@ -134,7 +134,7 @@ class HostLookup:
 
     async def read_once(self) -> None:
         async with self._limiter:
-            result = sorted(await self._tracker.poll_records()), self._tracker.problem
-        if result != (self.addresses, self.problem):
-            self.addresses, self.problem = result
+            lookup_result = sorted(await self._tracker.poll_records()), self._tracker.problem
+        if lookup_result != (self.addresses, self.problem):
+            self.addresses, self.problem = lookup_result
             self._on_change()

@@ -70,8 +70,8 @@ class TargetFile(Generic[V]):
         signature = await self._run_in_thread(self._stat_signature)
         is_stable = signature == self._seen_signature
         may_read_early = self._detects_truncation and self._entries is not None
-        is_due = signature != self._read_signature and (is_stable or may_read_early)
-        if is_due and await self._run_in_thread(lambda: self._try_reload(is_stable=is_stable)):
+        should_read = signature != self._read_signature and (is_stable or may_read_early)
+        if should_read and await self._run_in_thread(lambda: self._try_reload(is_stable=is_stable)):
             self._read_signature = signature
         self._seen_signature = signature
         if self._problem:

@@ -12,7 +12,7 @@ from random import Random
 
 from dnslb.daemon.handover.context import HandoverContext
 from dnslb.daemon.handover.provider_probe import PROBE_AGE_S_MAX
-from dnslb.election.interfaces import Successors
+from dnslb.election.interfaces import SuccessorCandidates
 from dnslb.errors import CommandRefused
 from dnslb.model.balancers.discovered_names import template_name
 from dnslb.model.election.successor_probe_messages import ProbeRequest, ProbeTarget
@@ -25,7 +25,7 @@ SEARCH_INTERVAL_S = 5.0
 class ActiveConfigHandover:
     """Looks for a successor with the active configuration, and tries one transfer per term."""
 
-    def __init__(self, successors: Successors, context: HandoverContext) -> None:
+    def __init__(self, successors: SuccessorCandidates, context: HandoverContext) -> None:
         self._successors = successors
         self._context = context
         self._due_mono = -math.inf

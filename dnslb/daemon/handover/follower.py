@@ -60,7 +60,7 @@ class Follower:
         recheck_mono = mono_s() + RECHECK_INTERVAL_S
         while not self._context.is_leader():
             await trio.sleep_until(next_tick(TICK_S))
-            if is_due := mono_s() >= recheck_mono:
+            if is_recheck_due := mono_s() >= recheck_mono:
                 recheck_mono = mono_s() + RECHECK_INTERVAL_S
             for provider, (target, _) in list(self._unreachable.items()):
                 probe = self._probes.get(provider)
@@ -68,7 +68,7 @@ class Follower:
                 if probe is None or probe.reached_mono > since_mono:
                     del self._unreachable[provider]
                     self._update_alert()
-                elif is_due:
+                elif is_recheck_due:
                     probe.start(target)
         requested_mono, self._requested_mono = self._requested_mono, -math.inf
         return self._handover_count if mono_s() - requested_mono < INHERIT_WINDOW_S else None

@@ -30,7 +30,7 @@ from dnslb.decide.events_and_actions import (
     ZoneLookupEnded,
     ZoneRead,
 )
-from dnslb.election.interfaces import Successors
+from dnslb.election.interfaces import SuccessorCandidates
 from dnslb.election.provider_outage_handover import HandoverPolicy
 from dnslb.errors import CommandRefused
 from dnslb.model.dns.records import Failure, WriteReceipt, ZoneReading
@@ -57,7 +57,7 @@ class Handover:
     side otherwise.
     """
 
-    def __init__(self, successors: Successors, context: HandoverContext) -> None:
+    def __init__(self, successors: SuccessorCandidates, context: HandoverContext) -> None:
         self._successors = successors
         self._context = context
         self._policy = HandoverPolicy()
@@ -85,10 +85,10 @@ class Handover:
             self._probes.nursery = nursery
             try:
                 while True:
-                    inherited_handovers = await self.follower.run()
+                    inherited_handover_count = await self.follower.run()
                     had_provider_outage = self.follower.clear_alert()
-                    if inherited_handovers is not None:
-                        self._policy.record_handover(inherited_handovers, mono_s())
+                    if inherited_handover_count is not None:
+                        self._policy.record_handover(inherited_handover_count, mono_s())
                     elif had_provider_outage:
                         # An election or an operator undid our handover; that is not flapping.
                         self._policy.end_backoff()
@@ -280,18 +280,18 @@ class Handover:
         for provider, failure in self._unanswered_calls.stalled_providers(mono_s()).items():
             if provider in probes:
                 errors[provider], servers[provider] = failure.sentence, failure.silent_server
-        own_id, msg = self._context.instance_id, error_text(errors)
+        own_id, cause = self._context.instance_id, error_text(errors)
         self._policy.record_attempt(member, mono_s())
         try:
             successor = await self._successors.hand_over(member)
         except CommandRefused as refusal:
             text = (
-                f"{own_id} tried to hand over the leadership because {msg}; the handover failed: "
+                f"{own_id} tried to hand over the leadership because {cause}; the handover failed: "
                 f"{refusal}"
             )
             self._context.record_event("transfer", text)
             return
-        text = f"{own_id} handed the leadership over to {successor} because {msg}"
+        text = f"{own_id} handed the leadership over to {successor} because {cause}"
         self._context.record_event("transfer", text)
         self.follower.raise_alert(targets, errors, servers)
 

@@ -102,9 +102,11 @@ class LocalListeners:
             metrics_handler,
             limits=METRICS_LIMITS,
             on_error=on_error,
-            on_refused=self._refused("metrics"),
+            on_refused=self._refusal_handler("metrics"),
         )
-        api_server = ControlServer(handlers, on_error=on_error, on_refused=self._refused("control"))
+        api_server = ControlServer(
+            handlers, on_error=on_error, on_refused=self._refusal_handler("control")
+        )
         self._servers = [api_server, metrics_server]
         async with trio.open_nursery() as nursery:
             await nursery.start(metrics_server.serve, self._metrics_listeners)
@@ -129,7 +131,7 @@ class LocalListeners:
             for listener in (*self._metrics_listeners, *([self._socket] if self._socket else [])):
                 await listener.aclose()
 
-    def _refused(self, listener_name: str) -> OnRefused:
+    def _refusal_handler(self, listener_name: str) -> OnRefused:
         def record_refusal(reason: RejectionReason, peer: PeerIdentity, message: str) -> None:
             self._counters.refused_client_counts[(listener_name, reason.value)] += 1
             log.debug("%s: refused %s: %s", listener_name, peer, message)

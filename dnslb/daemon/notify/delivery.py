@@ -204,8 +204,8 @@ def build_payload(
             manual_link = f"{url}/reference/alerts.md#{incident.kind}"
             lines += [f"manual: {manual_link}"] if message.state == "firing" else []
     alerts = [
-        a._replace(sentence=_with_links(a.sentence, url), next=_with_links(a.next, url))
-        for a in message.alerts[:PROBLEMS_MAX]
+        alert._replace(sentence=_with_links(alert.sentence, url), next=_with_links(alert.next, url))
+        for alert in message.alerts[:PROBLEMS_MAX]
     ]
     installation = config.installation or instance_id
     lines[0] = f"{'reminder: ' if message.is_reminder else ''}{lines[0]} [{installation}]"
@@ -231,7 +231,7 @@ def build_payload(
 
 def _with_links(text: str, base_url: str | None) -> str:
     """Turn the references to the manual into links below ``base_url``, if that is set."""
-    return _MANUAL_PAGE_RE.sub(lambda page: f"{base_url}/{page[1]}", text) if base_url else text
+    return _MANUAL_PAGE_RE.sub(lambda match: f"{base_url}/{match[1]}", text) if base_url else text
 
 
 def _message_lines(message: Notification) -> list[str]:

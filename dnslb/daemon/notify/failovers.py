@@ -25,7 +25,7 @@ class FailoverLog:
 
     def __init__(self) -> None:
         # By name, the addresses that have been down and were not added to DNS again since.
-        self._failed: dict[str, set[str]] = {}
+        self._failed_by_lb: dict[str, set[str]] = {}
         self._seen_keys: set[tuple[str, float | None]] = set()
         # Older changes were loaded from the history, or applied by another leader.
         self._since_wall: float | None = None
@@ -41,14 +41,16 @@ class FailoverLog:
         if self._since_wall is None or not is_leader:
             self._since_wall = status.at.wall
         changes = [change for change in reversed(status.changes) if change.applied_wall is not None]
-        self._failed = {n: hosts for n, hosts in self._failed.items() if n in status.loadbalancers}
+        self._failed_by_lb = {
+            n: addrs for n, addrs in self._failed_by_lb.items() if n in status.loadbalancers
+        }
         down_by_lb = {
-            name: {down_address.address for down_address in view.down_addresses}
-            for name, view in status.loadbalancers.items()
-            if view.down_addresses
+            name: {down_address.address for down_address in lb_view.down_addresses}
+            for name, lb_view in status.loadbalancers.items()
+            if lb_view.down_addresses
         }
         for name, addresses in down_by_lb.items():
-            self._failed.setdefault(name, set()).update(addresses)
+            self._failed_by_lb.setdefault(name, set()).update(addresses)
         for change in changes:
             if change.cause == "health" and (change.id, change.applied_wall) not in self._seen_keys:
                 is_own_change = is_leader and (change.applied_wall or 0.0) >= self._since_wall
@@ -59,7 +61,7 @@ class FailoverLog:
 
     def _classify(self, change: ChangeView, down_addresses: set[str]) -> str:
         """Return "failover" or "recovery", or "" for another change, such as a new endpoint."""
-        bad_ips = self._failed.get(change.key.name, set())
+        bad_ips = self._failed_by_lb.get(change.key.name, set())
         recoveries = (bad_ips - down_addresses).intersection(change.after).difference(change.before)
         bad_ips -= recoveries
         if bad_ips.intersection(change.before).difference(change.after):
@@ -74,8 +76,8 @@ class FailoverLog:
             clauses = [
                 f"{action} {join_limited(addresses, 3)}"
                 for action, addresses in (
-                    ("withdrew", [value for value in change.before if value not in change.after]),
-                    ("added", [value for value in change.after if value not in change.before]),
+                    ("withdrew", [addr for addr in change.before if addr not in change.after]),
+                    ("added", [addr for addr in change.after if addr not in change.before]),
                 )
                 if addresses
             ]

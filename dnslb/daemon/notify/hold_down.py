@@ -43,8 +43,8 @@ class HoldDown:
 
     def remaining_s(self, key: Key, severity: Severity) -> int:
         """Return how much longer a problem that was just sampled must fire; 0 if it is due."""
-        fired_s = sum(seconds for _, seconds in self._samples_by_key[key, severity])
-        return max(round(_HOLD_DOWN_S_BY_SEVERITY[severity] - fired_s), 0)
+        firing_s = sum(seconds for _, seconds in self._samples_by_key[key, severity])
+        return max(round(_HOLD_DOWN_S_BY_SEVERITY[severity] - firing_s), 0)
 
     def reset(self, key: Key, severity: Severity) -> None:
         self._samples_by_key.pop((key, severity), None)

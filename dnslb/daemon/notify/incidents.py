@@ -257,7 +257,7 @@ class IncidentLog:
                 # A cause that has left the incident is notified again if it recurs.
                 problems = [self._problems[p[:2]] for p in open_entries if p[:2] in self._problems]
                 evidence = tuple(
-                    e for e in incident.evidence if any(e in p.cause_keys for p in problems)
+                    key for key in incident.evidence if any(key in p.cause_keys for p in problems)
                 )
                 self._incidents[incident.id] = replace(
                     incident, problems=open_entries, evidence=evidence
@@ -286,8 +286,8 @@ class IncidentLog:
         """Return the open incident that has the same cause as a new problem, if there is one."""
         # An obstacle is linked to only one of the names that it blocks, so that name must not join
         # by it while the others are notified.
-        obstacles = {digest(*effect) for effect in problem.effects}
-        cause_keys = (problem.cause_keys - obstacles) | {digest(*key)}
+        effect_digests = {digest(*effect) for effect in problem.effects}
+        cause_keys = (problem.cause_keys - effect_digests) | {digest(*key)}
         for incident in [incident for incident in self._incidents.values() if incident.problems]:
             if self._is_counted(key, problem, incident) or self._is_same_outage(problem, incident):
                 return incident

@@ -74,7 +74,7 @@ class AlertNotifier:
     """The background tasks that turn alerts into incidents, and deliver their notifications.
 
     ``is_leader`` returns whether this instance holds the lease. ``local_store`` persists the
-    incidents that are local to this instance. ``make_delivery`` creates the sender; the default
+    incidents that are local to this instance. ``make_deliver_fn`` creates the sender; the default
     uses `dnslb.daemon.notify.delivery`.
     """
 
@@ -89,7 +89,7 @@ class AlertNotifier:
         local_store: LocalIncidentStore,
         alerts: Alerts,
         record_event: EventRecorder,
-        make_delivery: Callable[[NotifyConfig, str], Awaitable[DeliverFn]] | None = None,
+        make_deliver_fn: Callable[[NotifyConfig, str], Awaitable[DeliverFn]] | None = None,
     ) -> None:
         self._instance_id = config.instance_id
         self._owner_id = config.owner_id or config.instance_id
@@ -100,7 +100,7 @@ class AlertNotifier:
         self._local_store = local_store
         self._alerts = alerts
         self._record_event = record_event
-        self._make_delivery = make_delivery or _make_delivery
+        self._make_deliver_fn = make_deliver_fn or _make_deliver_fn
         self.tracker = IncidentTracker(
             coordinator.local_alert_kinds,
             self._owner_id,
@@ -131,8 +131,8 @@ class AlertNotifier:
             config = replace(config, installation=name) if config.sends_alerts else None
         if config != self._config:
             self._config, self._deliver = config, None
-        is_enabled = config is not None and config.failovers
-        self._failover_log = (self._failover_log or FailoverLog()) if is_enabled else None
+        notifies_failovers = config is not None and config.failovers
+        self._failover_log = (self._failover_log or FailoverLog()) if notifies_failovers else None
 
     def observe_status(self, status: Status) -> None:
         """Look for failovers in a new status, if they are to be notified."""
@@ -191,7 +191,9 @@ class AlertNotifier:
             tracker.update(
                 self._problems[1], self._clock.now(), is_leader=self._is_leader(), can_send=can_send
             )
-            if old_incidents != [entry.incidents for entry in tracker.logs] or any(self._due()):
+            if old_incidents != [incident_log.incidents for incident_log in tracker.logs] or any(
+                self._due()
+            ):
                 self._wake()
 
     def _wake(self) -> None:
@@ -207,19 +209,19 @@ class AlertNotifier:
             log.warning("cannot load the open incidents, so they may be notified again: %s", error)
             return ()
 
-    async def _save_loop(self, store: Store, current_log: Callable[[], IncidentLog | None]) -> None:
-        """Store the incidents of ``current_log`` whenever they change."""
+    async def _save_loop(self, store: Store, get_log: Callable[[], IncidentLog | None]) -> None:
+        """Store the incidents of ``get_log`` whenever they change."""
         has_failed = False
         while True:
-            if (incidents := current_log()) is None or incidents.incidents == incidents.snapshot:
+            if (active_log := get_log()) is None or active_log.incidents == active_log.snapshot:
                 await self._wakeup_event.wait()
                 continue
-            incident_snapshot = incidents.incidents
+            incident_snapshot = active_log.incidents
             has_failed = not await _try_store(store, incident_snapshot, skip_log=has_failed)
             if has_failed:
                 await trio.sleep(STORE_RETRY_S)
             else:
-                incidents.snapshot = incident_snapshot
+                active_log.snapshot = incident_snapshot
 
     # ----------------------------------------------------------------------------------- delivering
 
@@ -248,7 +250,7 @@ class AlertNotifier:
         severity_rank = SEVERITIES.index(message.incident.severity)
         return not _is_page(message), self._retries[_key(message)].fail_count, severity_rank
 
-    async def _attempt_delivery(self, incidents: IncidentLog | None, message: Notification) -> None:
+    async def _attempt_delivery(self, owner_log: IncidentLog | None, message: Notification) -> None:
         failure_count = self._retries[_key(message)].fail_count + 1
         if await self._try_send(message):
             # The receiver works again, so the other messages need not wait for their backoff.
@@ -258,8 +260,8 @@ class AlertNotifier:
             delay_s = backoff.delay_s(failure_count, random.random())
             self._retries[_key(message)] = _Retry(failure_count, self._clock.now().mono + delay_s)
             return
-        if incidents is not None:
-            self.tracker.record_delivery(incidents, message, self._clock.now())
+        if owner_log is not None:
+            self.tracker.record_delivery(owner_log, message, self._clock.now())
             self._wake()
         elif self._failover_log is not None:
             self._failover_log.finish_message(self._clock.now())
@@ -269,7 +271,7 @@ class AlertNotifier:
         config, deliver = self._config, self._deliver
         assert config is not None
         if deliver is None:
-            deliver = await self._make_delivery(config, self._instance_id)
+            deliver = await self._make_deliver_fn(config, self._instance_id)
             self._deliver = deliver if config is self._config else None
         if message.state == "firing":
             impact = served_dns_message(self._status.value)["impact"]
@@ -319,12 +321,12 @@ async def _try_store(store: Store, incidents: tuple[Incident, ...], *, skip_log:
     return True
 
 
-async def _make_delivery(config: NotifyConfig, instance_id: str) -> DeliverFn:
+async def _make_deliver_fn(config: NotifyConfig, instance_id: str) -> DeliverFn:
     """Create the notification sender in a thread, since its imports would block the event loop."""
 
-    def build_delivery() -> DeliverFn:
+    def build_deliver_fn() -> DeliverFn:
         from dnslb.daemon.notify.delivery import Sender  # noqa: PLC0415 - lazy: most tell nobody
 
         return Sender(config, instance_id).deliver
 
-    return await trio.to_thread.run_sync(build_delivery)
+    return await trio.to_thread.run_sync(build_deliver_fn)

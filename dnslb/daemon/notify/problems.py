@@ -100,7 +100,7 @@ def problems_by_key(status: Status) -> dict[Key, Problem]:
             )
             if alert is not root:
                 # The warnings that a blocked failover covers are its obstacles, not its effects.
-                obstacles = (
+                obstacle_keys = (
                     {digest(*problem_key(alert))} if root.kind == Kind.FAILOVER_BLOCKED else set()
                 )
                 problem = problem._replace(
@@ -108,7 +108,7 @@ def problems_by_key(status: Status) -> dict[Key, Problem]:
                         severity=worst_severity((problem.severity, alert.severity))
                     ),
                     effects=problem.effects | {problem_key(alert)},
-                    cause_keys=problem.cause_keys | obstacles,
+                    cause_keys=problem.cause_keys | obstacle_keys,
                 )
             problems[problem_key(root)] = problem
     return _with_unlisted_names(problems, alerts, status) if UNLISTED_KEY in problems else problems
@@ -235,7 +235,7 @@ def _with_unlisted_names(
 
     The few names that each outage alert mentions are then the only sign of a further outage.
     """
-    down = {view.name for view in status.loadbalancers.values() if view.state == "down"}
+    down = {lb.name for lb in status.loadbalancers.values() if lb.state == "down"}
     name_problems_by_key: dict[Key, Problem] = {
         (Kind.ALL_DOWN, name): _outage_effect(alert, "critical", Kind.ALL_DOWN, name, status)
         for alert in alerts

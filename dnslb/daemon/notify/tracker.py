@@ -44,7 +44,7 @@ class IncidentTracker:
         self.own = IncidentLog((), now)
         # The cluster's log, while this instance leads.
         self.shared_log: IncidentLog | None = None
-        self._local_kinds = own_kinds
+        self._own_kinds = own_kinds
         self._owner_id = owner_id
         self._get_term = get_term
         # It outlives a term, or an alert would never be due while the leader keeps changing.
@@ -92,10 +92,13 @@ class IncidentTracker:
 
     def open_incidents(self) -> Iterator[tuple[str, Incident]]:
         """Yield each open incident once, with its scope: "cluster" or "instance"."""
-        for entry in {i.id: i for i in (*self._cluster_incidents, *self.own.incidents)}.values():
-            if entry.problems:
-                entry = with_labels(entry)  # noqa: PLW2901
-                yield "instance" if self._is_own(entry.kind, entry.severity) else "cluster", entry
+        for incident in {i.id: i for i in (*self._cluster_incidents, *self.own.incidents)}.values():
+            if incident.problems:
+                incident = with_labels(incident)  # noqa: PLW2901
+                yield (
+                    "instance" if self._is_own(incident.kind, incident.severity) else "cluster",
+                    incident,
+                )
 
     def due(self, now: Now, remind_s: float | None) -> Iterator[tuple[IncidentLog, Notification]]:
         """Yield the notifications that this instance has to send, each with its log."""
@@ -129,19 +132,21 @@ class IncidentTracker:
 
     def _hand_over_to_cluster_log(self, now: Now, *, can_send: bool) -> None:
         cluster_ids = {incident.id for incident in self._cluster_incidents}
-        for entry in self.own.incidents:
-            if entry.id in self._handoff_ids and not (entry.problems and entry.id in cluster_ids):
+        for incident in self.own.incidents:
+            if incident.id in self._handoff_ids and not (
+                incident.problems and incident.id in cluster_ids
+            ):
                 # If the leader has resolved it while our alert still fires, that opens a new one.
-                self.own.forget(entry.id)
-            elif self.shared_log is not None and entry.id not in cluster_ids:
-                is_notified = not (can_send and entry.unsent)
-                if is_notified and entry.kind in (*_NO_LEADER, *_NO_TERM_KINDS):
-                    self.shared_log.adopt(entry, now)
+                self.own.forget(incident.id)
+            elif self.shared_log is not None and incident.id not in cluster_ids:
+                is_notified = not (can_send and incident.unsent)
+                if is_notified and incident.kind in (*_NO_LEADER, *_NO_TERM_KINDS):
+                    self.shared_log.adopt(incident, now)
         self.last_stored = self._cluster_incidents
         self._handoff_ids = {i.id for i in self.last_stored} & {i.id for i in self.own.incidents}
 
     def _is_own(self, kind: str, severity: str) -> bool:
-        is_local = kind in self._local_kinds or kind == Kind.NOTIFY_FAILED
+        is_local = kind in self._own_kinds or kind == Kind.NOTIFY_FAILED
         return is_local or (severity == "critical" and kind in _LEASE_RISK_KINDS)
 
     def _shared_incident_id(self, kind: str) -> str:

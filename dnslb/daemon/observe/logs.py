@@ -170,17 +170,17 @@ class _DaemonJsonFormatter(_MaskingFormatter):
     """Formats a record as one line of JSON, with the Go programs' keys plus ``logger``."""
 
     def format(self, record: logging.LogRecord) -> str:
-        entry: dict[str, object] = {
+        json_fields: dict[str, object] = {
             "time": _format_timestamp(record),
             "level": record.levelname.lower(),
             "msg": self._sanitize(record.getMessage()),
             "logger": record.name,
         }
         if fields := self._fields(record):
-            entry["fields"] = fields
+            json_fields["fields"] = fields
         if traceback_lines := self._traceback_lines(record):
-            entry["traceback"] = traceback_lines
-        return json.dumps(entry, ensure_ascii=False, default=str)
+            json_fields["traceback"] = traceback_lines
+        return json.dumps(json_fields, ensure_ascii=False, default=str)
 
 
 def _format_timestamp(record: logging.LogRecord) -> str:

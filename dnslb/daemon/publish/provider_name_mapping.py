@@ -30,7 +30,7 @@ from dnslb.model.dns.records import (
     ZoneReading,
 )
 from dnslb.model.election.lease import FencingToken, Takeover
-from dnslb.model.names import plain_name, provider_in, qualify_if_known, qualify_name
+from dnslb.model.names import plain_name, provider_of, qualify_if_known, qualify_name
 from dnslb.ports import Alerts, Fence, OnReport, PreparedWrite, PublishedRecords, Verifier
 
 NameMapper = Callable[[str], str]
@@ -42,17 +42,17 @@ class _InFlightRequests:
     def __init__(self, provider: str) -> None:
         self._provider = provider
         self._count = 0
-        self._is_removed = False
+        self._is_provider_removed = False
         self._request_ended = trio.Event()
 
     @contextmanager
-    def track_request(self, *, is_new: bool = True) -> Iterator[None]:
+    def track_request(self, *, is_new_request: bool = True) -> Iterator[None]:
         """Count one request as in flight for the duration of the ``with`` block.
 
         Raises `ProviderTemporary` if a reload has removed the provider. Pass ``is_new=False`` for
         the follow-up to a request that has just finished, which is allowed even then.
         """
-        if self._is_removed and is_new:
+        if self._is_provider_removed and is_new_request:
             raise ProviderTemporary(f"provider {self._provider} was removed from the configuration")
         self._count += 1
         try:
@@ -63,7 +63,7 @@ class _InFlightRequests:
                 self._request_ended.set()
 
     async def drain(self) -> None:
-        self._is_removed = True
+        self._is_provider_removed = True
         while self._count:
             self._request_ended = trio.Event()
             await self._request_ended.wait()
@@ -86,7 +86,7 @@ def _qualifier_for(requested_name: str) -> NameMapper:
     The provider is the one that ``requested_name`` is qualified with. If it has none, names are
     left unchanged.
     """
-    provider = provider_in(requested_name)
+    provider = provider_of(requested_name)
     return (lambda name: qualify_name(name, provider)) if provider else str
 
 
@@ -99,8 +99,10 @@ def _rrset(rrset: RRset, rename: NameMapper) -> RRset:
 
 
 def _map_change(change: Change, rename: NameMapper) -> Change:
-    old_rr, new_rr = (rrset and _rrset(rrset, rename) for rrset in (change.before, change.after))
-    return replace(change, key=_key(change.key, rename), before=old_rr, after=new_rr)
+    old_rrset, new_rrset = (
+        rrset and _rrset(rrset, rename) for rrset in (change.before, change.after)
+    )
+    return replace(change, key=_key(change.key, rename), before=old_rrset, after=new_rrset)
 
 
 def _plan(plan: Plan, rename: NameMapper) -> Plan:
@@ -134,7 +136,7 @@ class _Provider:
         configured: frozenset[RRsetKey] = frozenset(),
     ) -> ZoneReading:
         with self._requests.track_request():
-            if not provider_in(zone):
+            if not provider_of(zone):
                 return await self._provider.read(zone, names, scan=scan, configured=configured)
             fqdns, qualify = frozenset(map(plain_name, names)), _qualifier_for(zone)
             keys = frozenset(_key(key, plain_name) for key in configured)
@@ -147,22 +149,24 @@ class _Provider:
             cnames={qualify(name): target for name, target in reading.cnames.items()},
             hidden=frozenset(map(qualify, reading.hidden)),
             proxied=frozenset(map(qualify, reading.proxied)),
-            attributes={_key(key, qualify): value for key, value in reading.attributes.items()},
+            attributes={_key(key, qualify): attrs for key, attrs in reading.attributes.items()},
             blockers={_key(key, qualify): blocker for key, blocker in reading.blockers.items()},
             wildcards={qualify(name): wildcard for name, wildcard in reading.wildcards.items()},
         )
 
     async def prepare(self, plan: Plan, token: FencingToken) -> PreparedWrite:
-        plain_plan = _plan(plan, plain_name) if provider_in(plan.zone) else plan
+        plain_plan = _plan(plan, plain_name) if provider_of(plan.zone) else plan
         with ExitStack() as request_stack:
             request_stack.enter_context(self._requests.track_request())
             write = await self._provider.prepare(plain_plan, token)
             return _NameMappingWrite(write, _qualifier_for(plan.zone), request_stack.pop_all())
 
     async def review(self, plan: Plan) -> Rollback | None:
-        with self._requests.track_request(is_new=False):
-            result = await self._review(_plan(plan, plain_name) if provider_in(plan.zone) else plan)
-        return result and replace(result, plan=_plan(result.plan, _qualifier_for(plan.zone)))
+        with self._requests.track_request(is_new_request=False):
+            rollback = await self._review(
+                _plan(plan, plain_name) if provider_of(plan.zone) else plan
+            )
+        return rollback and replace(rollback, plan=_plan(rollback.plan, _qualifier_for(plan.zone)))
 
 
 class _NameMappingWrite:
@@ -188,7 +192,7 @@ class _NameMappingWrite:
             receipt,
             rrsets=tuple(_rrset(rrset, self._qualify) for rrset in receipt.rrsets),
             proxied=frozenset(map(self._qualify, receipt.proxied)),
-            attributes={_key(key, self._qualify): item for key, item in receipt.attributes.items()},
+            attributes={_key(key, self._qualify): v for key, v in receipt.attributes.items()},
         )
 
     async def aclose(self) -> None:
@@ -228,7 +232,7 @@ class DuplicateZoneFence:
     a server that selects its view by key. They would undo each other's changes forever. So a
     provider that finds our own marker on its first read of a zone does not write that zone.
 
-    ``locks_by_zone`` has one lock per plain zone name, shared by all providers. ``is_shared``
+    ``locks_by_zone`` has one lock per plain zone name, shared by all providers. ``is_zone_shared``
     returns whether several providers host a zone. ``is_separate_by_zone`` caches the results of the
     first reads at this server, by plain zone name; it survives a reload that removes the provider.
     """
@@ -237,12 +241,12 @@ class DuplicateZoneFence:
         self,
         fence: Fence,
         locks_by_zone: defaultdict[str, trio.Lock],
-        is_shared: Callable[[str], bool],
+        is_zone_shared: Callable[[str], bool],
         is_separate_by_zone: dict[str, bool],
     ) -> None:
         self._fence = fence
         self._locks_by_zone = locks_by_zone
-        self._is_shared = is_shared
+        self._is_zone_shared = is_zone_shared
         self._is_separate_by_zone = is_separate_by_zone
 
     async def read(self, zone: str) -> FencingToken | None:
@@ -252,7 +256,7 @@ class DuplicateZoneFence:
         self, zone: str, token: FencingToken, takeover: Takeover = Takeover()
     ) -> tuple[str, ...]:
         plain_zone = plain_name(zone)
-        if self._is_separate_by_zone.get(plain_zone) or not self._is_shared(zone):
+        if self._is_separate_by_zone.get(plain_zone) or not self._is_zone_shared(zone):
             self._is_separate_by_zone.setdefault(plain_zone, True)
             return await self._fence.take(zone, token, takeover)
         async with self._locks_by_zone[plain_zone]:
@@ -294,7 +298,7 @@ class NameMappingVerifier:
     async def run(self, on_report: OnReport, published: PublishedRecords, alerts: Alerts) -> None:
         def report_qualified(report: VerificationReport) -> None:
             zone = qualify_if_known(report.zone, self._provider, self._zones)
-            on_report(_qualify_report(report, zone) if provider_in(zone) else report)
+            on_report(_qualify_report(report, zone) if provider_of(zone) else report)
 
         await self._verifier.run(report_qualified, published, alerts)
 

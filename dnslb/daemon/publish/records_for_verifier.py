@@ -45,7 +45,7 @@ class StatusPublishedRecords:
         # Skip verification while a write is in flight, unless the zone's writes are failing. Failed
         # writes change nothing, so the published records can still be verified.
         is_changing = zone.is_in_flight and not zone.error
-        if lb.is_unserved or is_changing or not zone.is_answered or lb.name in zone.proxied_lbs:
+        if lb.is_unserved or is_changing or not zone.is_confirmed or lb.name in zone.proxied_lbs:
             return None
         addresses_by_key: dict[RRsetKey, tuple[str, ...]] = {}
         for address in lb.published or ():
@@ -57,14 +57,14 @@ class StatusPublishedRecords:
         return plain_name(zone.name), addresses_by_key
 
     def watched_names(self) -> list[str]:
-        views = self._status.value.loadbalancers.values() if self._is_leader() else ()
-        return list(dict.fromkeys(plain_name(lb.name) for lb in views if lb.watched_ips))
+        lbs = self._status.value.loadbalancers.values() if self._is_leader() else ()
+        return list(dict.fromkeys(plain_name(lb.name) for lb in lbs if lb.watched_ips))
 
     def withdrawn_as_down(self) -> dict[str, set[str]]:
         by_name: dict[str, set[str]] = {}
-        for view in self._status.value.loadbalancers.values() if self._is_leader() else ():
-            if addresses := view.withdrawn_as_down:
-                by_name[plain_name(view.name)] = addresses
+        for lb in self._status.value.loadbalancers.values() if self._is_leader() else ():
+            if addresses := lb.withdrawn_as_down:
+                by_name[plain_name(lb.name)] = addresses
         return by_name
 
     def report_mismatch(self, zone: str) -> None:

@@ -254,7 +254,7 @@ _POSTPONED_FAILURE = Failure("gated", "not sent: the rest of this update will be
 
 Job = ReadZone | ReadMarker | FencingToken | Plan
 EventSink = Callable[[Event], None]
-Jitter = Callable[[], float]
+JitterSource = Callable[[], float]
 ConfirmLease = Callable[[Plan], Awaitable[str | None]]
 FindRollback = Callable[[Plan], Awaitable[Rollback | None]]
 
@@ -294,7 +294,7 @@ class WorkerContext:
     gate: WriteGate
     clock: Clock
     post_event: EventSink
-    jitter: Jitter = random.random
+    jitter: JitterSource = random.random
     """The source of random backoff jitter, drawn here so that the controller stays deterministic.
     """
     fence: Fence | None = None
@@ -409,14 +409,14 @@ class ZoneWorker:
         """
         if (queued_plan := self._queued_plan) is None:
             return
-        after, result = {c.key: c.after for c in outcome.plan.changes}, outcome.result
+        new_rrs, result = {c.key: c.after for c in outcome.plan.changes}, outcome.result
         if isinstance(result, WriteReceipt):
-            if any(c.before != after.get(c.key, c.before) for c in queued_plan.changes):
+            if any(c.before != new_rrs.get(c.key, c.before) for c in queued_plan.changes):
                 self._drop_queued_plan(
                     "not sent: another write changed the records first, so this update will be "
                     "planned again"
                 )
-        elif (result.kind == "refused" or result.is_isolated) and queued_plan.keys & after.keys():
+        elif (result.kind == "refused" or result.is_isolated) and queued_plan.keys & new_rrs.keys():
             self._drop_queued_plan(
                 "not sent: the provider refused the previous update, so this update will be "
                 "planned again"
@@ -494,7 +494,7 @@ class ZoneWorker:
         with trio.move_on_after(context.timeout_with_queueing_s(READ_TIMEOUT_S)):
             try:
                 result = await context.provider.read(
-                    self._zone, request.names, scan=request.scan, configured=request.configured
+                    self._zone, request.names, scan=request.scan, configured=request.configured_keys
                 )
             except ProviderError as error:
                 result = context.failure(error)
@@ -644,7 +644,7 @@ def _merge_receipts(receipts: list[WriteReceipt]) -> WriteReceipt:
         basis=receipts[-1].basis,
         notices=tuple(notice for receipt in receipts for notice in receipt.notices),
         proxied=frozenset(name for receipt in receipts for name in receipt.proxied),
-        attributes={key: item for receipt in receipts for key, item in receipt.attributes.items()},
+        attributes={key: v for receipt in receipts for key, v in receipt.attributes.items()},
     )
 
 
@@ -763,7 +763,7 @@ class ZoneChangeForwarder:
         disappear from the status.
         """
         zones = self._status.value.zones
-        failing_zones = [name for name, zone in zones.items() if zone.failures]
+        failing_zones = [name for name, zone in zones.items() if zone.failure_count]
         own_zones = [name for name in failing_zones if zones[name].provider == self._provider]
         if own_zones and self._may_read():
             self._post_event(ZonesPossiblyChanged(tuple(own_zones)))

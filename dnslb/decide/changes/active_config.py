@@ -52,15 +52,15 @@ def load_balancer_digests(lb: LoadBalancer) -> bytes:
     endpoints = _configured_endpoints(lb)
     for endpoint in endpoints:
         ids_by_addr.setdefault(endpoint.address, []).append(endpoint.monitor.id)
-    options = (lb.visits.options_path,) if lb.visits.options_path else ()
+    option_paths = (lb.visits.options_path,) if lb.visits.options_path else ()
     for server in lb.visits.servers:
-        ids_by_addr[server.address] += options
+        ids_by_addr[server.address] += option_paths
     priorities = {**dict.fromkeys(lb.policy.fallback, _FALLBACK_PRIORITY), **_priorities(endpoints)}
     digests = {_digest(address, sorted(check_ids)) for address, check_ids in ids_by_addr.items()}
     digests |= {_digest(address, priority) for address, priority in priorities.items()}
     sources = (_digest(lb.sources),) if lb.sources else ()
     full_digest = _digest(
-        lb.policy, sorted(endpoint.fingerprint() for endpoint in endpoints), *sources, *options
+        lb.policy, sorted(endpoint.fingerprint() for endpoint in endpoints), *sources, *option_paths
     )
     return full_digest + b"".join(sorted(digests.union(sources)))
 
@@ -76,7 +76,7 @@ def _configured_endpoints(lb: LoadBalancer) -> tuple[Endpoint, ...]:
     endpoints = lb.endpoints[: len(lb.endpoints) - len(lb.found)]
     if not lb.visits.servers:
         return endpoints
-    return (*(entry for entry in endpoints if entry not in lb.visits.checks), *lb.visits.servers)
+    return (*(ep for ep in endpoints if ep not in lb.visits.checks), *lb.visits.servers)
 
 
 class _DigestComparison:
@@ -86,12 +86,12 @@ class _DigestComparison:
         self, digests: bytes, lb: LoadBalancer, sources: tuple[EndpointSource, ...]
     ) -> None:
         step = _DIGEST_BYTES
-        self._fingerprints = {digests[i : i + step] for i in range(step, len(digests), step)}
+        self._active_digests = {digests[i : i + step] for i in range(step, len(digests), step)}
         self._monitor_ids_by_addr: dict[str, list[str]] = {}
         fallback = dict.fromkeys(lb.policy.fallback, _FALLBACK_PRIORITY)
         self._priorities = {**fallback, **_priorities((*_configured_endpoints(lb), *lb.found))}
         self._discovered_addresses = {endpoint.address for endpoint in lb.found}
-        self._has_same_sources = bool(sources) and _digest(sources) in self._fingerprints
+        self._has_same_sources = bool(sources) and _digest(sources) in self._active_digests
         for endpoint in (*_configured_endpoints(lb), *lb.found):
             self._monitor_ids_by_addr.setdefault(endpoint.address, []).append(endpoint.monitor.id)
 
@@ -100,14 +100,14 @@ class _DigestComparison:
         if address in self._discovered_addresses:
             return self._has_same_sources
         check_ids = self._monitor_ids_by_addr.get(address)
-        return check_ids is not None and _digest(address, sorted(check_ids)) in self._fingerprints
+        return check_ids is not None and _digest(address, sorted(check_ids)) in self._active_digests
 
     def has_same_priority_and_monitors(self, address: str) -> bool:
         """Return whether the address has the same priority and monitors in both configurations."""
         if address in self._discovered_addresses:
             return self._has_same_sources
         priority = self._priorities.get(address)
-        if priority is None or _digest(address, priority) not in self._fingerprints:
+        if priority is None or _digest(address, priority) not in self._active_digests:
             return False
         return address not in self._monitor_ids_by_addr or self.has_same_monitors(address)
 
@@ -185,7 +185,7 @@ class ActiveConfiguration:
         If this is the leader and its previous configuration of a load balancer was the active one,
         the new configuration becomes active without approval.
         """
-        prev, stored_digests_by_name = self._local_digests, self._stored.prints
+        old_digests, stored_digests_by_name = self._local_digests, self._stored.prints
         lbs: dict[str, LoadBalancer] = {}
         if settings.digest:
             lbs = {lb.name: lb for lb in settings.loadbalancers if not lb.table}
@@ -198,14 +198,16 @@ class ActiveConfiguration:
         if len(same) == len(lbs) == len(old_lbs):
             return
         self._local_digests = {
-            key: prev[key] if key in same else load_balancer_digests(lb) + deletions.get(key, b"")
+            key: old_digests[key]
+            if key in same
+            else load_balancer_digests(lb) + deletions.get(key, b"")
             for key, lb in lbs.items()
             if not lb.fault
         }
         if is_leader and self._last_inputs:
-            names = {*prev, *self._local_digests}
+            names = {*old_digests, *self._local_digests}
             self._names_to_activate |= {
-                name for name in names if stored_digests_by_name.get(name) == prev.get(name)
+                name for name in names if stored_digests_by_name.get(name) == old_digests.get(name)
             }
 
     def set_agreed_digest(self, digest: str) -> None:

@@ -198,7 +198,7 @@ def stall(draft: ZoneDraft, diffs: Differences) -> Differences:
     reduced_diffs = [d._replace(kept_values=d.removals - draft.exempt[d.key]) for d in diffs]
     for reduced_diff, diff in zip(reduced_diffs, diffs, strict=True):
         if reduced_diff.kept_values and (delayed_change := draft.to_change(diff, reduced_diffs)):
-            draft.add_waiting(delayed_change, reasons.StallWait(draft.inputs.settings))
+            draft.queue_change(delayed_change, reasons.StallWait(draft.inputs.settings))
             draft.plan.is_stalled = True
     return reduced_diffs
 
@@ -245,7 +245,7 @@ def pause(draft: ZoneDraft, diffs: Differences) -> Differences:
     if (active_pause := draft.find_pause(diffs[0].key.name)) is None:
         return diffs
     for change in draft.to_changes(diffs):
-        draft.add_waiting(change, active_pause)
+        draft.queue_change(change, active_pause)
     return []
 
 

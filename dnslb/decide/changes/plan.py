@@ -95,7 +95,7 @@ class Planner:
             for change in draft.to_changes(holds.apply_rules(holds.POST_GUARD_RULES, draft, diffs)):
                 inputs.decisions.metadata.record_cache_expiries(change, inputs.now.wall)
                 plan.changes.append(change)
-        plan.queued_changes.sort(key=lambda entry: entry[0].key)
+        plan.queued_changes.sort(key=lambda queued_change: queued_change[0].key)
         _plan_released_deletions(draft)
         if not plan.changes:
             _plan_serial_bump(draft)
@@ -264,7 +264,7 @@ def _plan_released_deletions(draft: ZoneDraft) -> None:
             elif not matches_our_write(rrset, owned_rrset):
                 plan.problems.append(reasons.SkippedDeletion(key, rrset.values))
             elif pause := draft.find_pause(name):
-                draft.add_waiting(change, pause)
+                draft.queue_change(change, pause)
             else:
                 decisions.metadata.record_cache_expiries(change, draft.inputs.now.wall)
                 plan.changes.append(change)
@@ -299,5 +299,5 @@ def _plan_serial_bump(draft: ZoneDraft) -> None:
             return
         # Nothing depends on a test write, so it does not wait for a pause, but tries the next name.
         if is_repair:
-            draft.add_waiting(change, pause)
+            draft.queue_change(change, pause)
             return

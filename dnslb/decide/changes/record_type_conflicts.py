@@ -22,21 +22,21 @@ def find_type_conflict(lb: LoadBalancer, zone: ZoneState) -> TypeConflict | None
       provider-specific "alias".
     - "blocker" is any conflict that the provider's readiness check has found as well.
     """
-    name, key = lb.name, RRsetKey(lb.name, CNAME)
+    name, cname_key = lb.name, RRsetKey(lb.name, CNAME)
     target = zone.cnames.get(name)
     if not lb.policy.is_cname:
         if target is None:
             return None
-        if key in zone.rrsets:
-            return TypeConflict(key, "cname", target)
+        if cname_key in zone.rrsets:
+            return TypeConflict(cname_key, "cname", target)
         is_blocked = any((name, rtype) in zone.blockers for rtype in ADDRESS_RTYPES)
-        return TypeConflict(key, "blocker" if is_blocked else "unusual-cname", target)
-    if (blocker := zone.blockers.get(key)) is not None and blocker.is_conflict:
-        return TypeConflict(key, "blocker")
+        return TypeConflict(cname_key, "blocker" if is_blocked else "unusual-cname", target)
+    if (blocker := zone.blockers.get(cname_key)) is not None and blocker.is_conflict:
+        return TypeConflict(cname_key, "blocker")
     if name == zone.name and not (name in zone.proxied or (lb.policy.proxied and target is None)):
-        return TypeConflict(key, "apex")
+        return TypeConflict(cname_key, "apex")
     if any((name, rtype) in zone.rrsets for rtype in ADDRESS_RTYPES):
-        return TypeConflict(key, "addresses")
-    if target is not None and key not in zone.rrsets:
-        return TypeConflict(key, "alias", target)
+        return TypeConflict(cname_key, "addresses")
+    if target is not None and cname_key not in zone.rrsets:
+        return TypeConflict(cname_key, "alias", target)
     return None

@@ -18,9 +18,9 @@ def is_adoption_rejected(draft: ZoneDraft, balancer: Balancer, key: RRsetKey) ->
     zone, inputs = draft.zone, draft.inputs
     rejections = inputs.operator.dropped
     # Releases before 0.4.0 stored only the id of a rejected change.
-    subjects = {(rejection.lb, rejection.kind) for rejection in rejections.values()}
-    is_named = (key.name, "first-contact") in subjects
-    if not (is_named or ("", "") in subjects):
+    rejection_keys = {(rejection.lb, rejection.kind) for rejection in rejections.values()}
+    is_named = (key.name, "first-contact") in rejection_keys
+    if not (is_named or ("", "") in rejection_keys):
         return False
     if balancer.unknown:
         return True  # The change is not known until every address has a health state.

@@ -110,18 +110,18 @@ class ZoneDraft:
             self.plan.approvals[change_id] = (key, addresses)
         return is_approved
 
-    def add_waiting(self, change: Change, reason: Reason) -> None:
+    def queue_change(self, change: Change, reason: Reason) -> None:
         self.plan.queued_changes.append((change, self.describe(reason)))
 
     def reason_to_delete(self, diff: RRsetDifference, diffs: Differences) -> Deletion | None:
         """Return why an RRset may be deleted, or None. ``diffs`` covers the whole name."""
         desired_state = diff.balancer.choice
         other_key = RRsetKey(diff.key.name, "A" if diff.key.rtype == "AAAA" else "AAAA")
-        if other_diff := next((entry for entry in diffs if entry.key == other_key), None):
+        if other_diff := next((other for other in diffs if other.key == other_key), None):
             has_other_family = bool(other_diff.wanted or other_diff.kept_values)
         else:
-            values = rrset.values if (rrset := self.zone.rrsets.get(other_key)) else ()
-            has_other_family = not set(values).isdisjoint(desired_state.addresses)
+            other_values = rrset.values if (rrset := self.zone.rrsets.get(other_key)) else ()
+            has_other_family = not set(other_values).isdisjoint(desired_state.addresses)
         if has_other_family:
             return Deletion("other-family", diff.key.name)
         return Deletion("when-all-down") if desired_state.rule == "none" else None

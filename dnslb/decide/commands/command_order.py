@@ -73,13 +73,13 @@ def accept_in_order(
         return AcceptedCommand((), message, *affected_lbs_and_addresses(command, context))
     result = validate_command(command, context, now)
     effects = [*_command_effects(command, result, operator)]
-    superseded = _effects_of_later_commands(command, stamp, effects, context, lease_id(token))
-    if superseded and len(superseded) == len(effects):
+    noop_effects = _effects_of_later_commands(command, stamp, effects, context, lease_id(token))
+    if noop_effects and len(noop_effects) == len(effects):
         message = f"{_format(command)} is already in effect; its reason and expiry are unchanged"
         return replace(result, changes=(), sentence=message)
-    if superseded and command.kind in _OVERRIDE_KINDS:
-        kept = SetOverrides(tuple(operator.overrides[item.lb, item.subject] for item in superseded))
-        result = replace(result, changes=(*result.changes, kept))
+    if noop_effects and command.kind in _OVERRIDE_KINDS:
+        undo_change = SetOverrides(tuple(operator.overrides[e.lb, e.subject] for e in noop_effects))
+        result = replace(result, changes=(*result.changes, undo_change))
     record = CommandRecord(operator.revision + 1, stamp, *identity, command.by, result.held_ids)
     return replace(result, record=record)
 
@@ -153,9 +153,11 @@ def _command_effects(
     for change in accepted_command.changes:
         match change:
             case SetOverrides(overrides):
-                for entry in overrides:
-                    prev = state.overrides.get(entry.key)
-                    yield _Effect(entry.endpoint, prev is None or prev.kind != entry.kind, entry.lb)
+                for override in overrides:
+                    prev = state.overrides.get(override.key)
+                    yield _Effect(
+                        override.endpoint, prev is None or prev.kind != override.kind, override.lb
+                    )
             case ClearOverrides(keys):
                 yield from (_Effect(subject, True, lb) for lb, subject in keys)
             case SetPause(pause):

@@ -263,11 +263,13 @@ def _replacement_suffix(
 
     ``old_override`` is an override that the command removes from another key.
     """
-    for entry in overrides:
-        prev = old_override or context.operator.overrides.get(entry.key)
+    for override in overrides:
+        prev = old_override or context.operator.overrides.get(override.key)
         if prev is None:
             continue
-        if prev.kind != entry.kind or (prev.expires_wall is None) != (entry.expires_wall is None):
+        if prev.kind != override.kind or (prev.expires_wall is None) != (
+            override.expires_wall is None
+        ):
             expiry = "had no expiry"
             if prev.expires_wall is not None:
                 expiry = f"would have expired at {explanations.format_time(prev.expires_wall)}"
@@ -302,7 +304,7 @@ def _with_checks(
 ) -> tuple[Override, ...]:
     """Record the selected check where the key lacks it, for a `clear` after it is gone."""
     selector = normalize_selector(command.subjects[0])
-    checks = {(b.lb.name, item.address): item.id for b, item in targets if item.address != selector}
+    checks = {(b.lb.name, e.address): e.id for b, e in targets if e.address != selector}
     return tuple(replace(override, check=checks.get(override.key, "")) for override in overrides)
 
 
@@ -330,15 +332,15 @@ def _override_site(
     by_balancer = _by_balancer(targets)
     lbs = [] if command.lb is None else [balancer.lb.name for balancer, _ in by_balancer]
     if kind == "drain" and not command.insist:
-        below_minimum = [
+        lbs_below_minimum = [
             balancer.lb.name
             for balancer, addresses in by_balancer
             if balancer.healthy & addresses
             and 0 < len(balancer.healthy - addresses) < balancer.lb.min_published_count
         ]
-        if below_minimum:
+        if lbs_below_minimum:
             raise CommandRefused(
-                f"{join_limited(below_minimum)} would have fewer healthy addresses than "
+                f"{join_limited(lbs_below_minimum)} would have fewer healthy addresses than "
                 "min-published; use --yes to drain the site anyway"
             )
     keys = [(lb, to_subject(site)) for lb in lbs or [ANY_SCOPE]]
@@ -393,7 +395,7 @@ def selects_override(
         return False
     if site_in(selector) is not None or site_in(subject) is not None:
         return selector == subject
-    return any(item.matches_selector(selector) for item in _endpoints_of(context, name, subject))
+    return any(e.matches_selector(selector) for e in _endpoints_of(context, name, subject))
 
 
 def _check_drains(targets: list[Target], is_confirmed: bool, context: CommandContext) -> None:
@@ -463,8 +465,8 @@ def _clear_overrides(command: Command, context: CommandContext) -> AcceptedComma
     if not (matches := matches or _carried_over(command, context)):
         return _accept_noop_clear(command, context)
     keys = tuple(dict.fromkeys((name, subject) for name, subject, _ in matches))
-    labels = join_limited(_label_endpoints(keys, context))
-    message = f"{'override' if len(keys) == 1 else 'overrides'} cleared for {labels}"
+    labels_text = join_limited(_label_endpoints(keys, context))
+    message = f"{'override' if len(keys) == 1 else 'overrides'} cleared for {labels_text}"
     lbs = tuple(dict.fromkeys(name for name, _, _ in matches))
     addresses = tuple(dict.fromkeys(endpoint.address for _, _, endpoint in matches))
     return AcceptedCommand((ClearOverrides(keys),), message, lbs, addresses)
@@ -497,26 +499,26 @@ def _accept_noop_clear(command: Command, context: CommandContext) -> AcceptedCom
     """
     pairs, is_site = _resolve_endpoints(command, context), site_in(command.subjects[0]) is not None
     names = dict.fromkeys(b.lb.display_names[endpoint.id] for b, endpoint in pairs)
-    labels = command.subjects[0] if is_site else join_limited([*names])
+    label = command.subjects[0] if is_site else join_limited([*names])
     scope_note = f" in {to_qualified_name(command.lb)}" if command.lb else ""
     for balancer, endpoint in pairs:
         override = find_override(context.operator, balancer.lb.name, endpoint)
         if override is not None and override.site is not None:
             raise CommandRefused(
-                f"cannot clear {labels}{scope_note} alone, because its override is site-wide: "
+                f"cannot clear {label}{scope_note} alone, because its override is site-wide: "
                 f"{override.endpoint} is {explanations.describe_override(override)}; to clear the "
                 f"whole site, run {explanations.clear_command(override, context.settings)}"
             )
         if override is not None and override.has_lost_check and not is_site:
             clear_command = explanations.clear_command(override, context.settings)
             raise CommandRefused(
-                f"{labels}{scope_note} is {explanations.describe_override(override)}, but under an "
+                f"{label}{scope_note} is {explanations.describe_override(override)}, but under an "
                 f"earlier check; to end that, run {clear_command}"
             )
         cordon = balancer.overrides.active.get(endpoint.address)
         if not is_site and isinstance(cordon, Cordon):
             raise CommandRefused(uncordon_advice(cordon))
-    message = f"no override to clear for {labels}{scope_note}"
+    message = f"no override to clear for {label}{scope_note}"
     return AcceptedCommand((), message, *_affected_names_and_addresses(pairs))
 
 
@@ -750,9 +752,9 @@ def _release_name(command: Command, context: CommandContext, now: Now) -> Accept
         # Releasing a name can delete its records, so refuse a name that matches several providers.
         name, *other_names = context.resolve_names(name, known_names) or [name]
         if other_names:
-            names = join_limited([name, *other_names])
+            names_text = join_limited([name, *other_names])
             raise CommandRefused(
-                f"{plain_name(name)} exists at several providers; specify one of {names}"
+                f"{plain_name(name)} exists at several providers; specify one of {names_text}"
             )
     if name in context.balancers:
         if origins := context.balancers[name].lb.declared_by:

@@ -163,11 +163,11 @@ class OutageTracker:
         for lb, address in lb_addresses:
             self._failback_addrs_by_lb.setdefault(lb, set()).add(address)
 
-    def _drop_failures_before(self, since_mono: float) -> None:
+    def _drop_failures_before(self, cutoff_mono: float) -> None:
         self._oldest_mono = math.inf
         for lb, entry in list(self._failures_by_lb.items()):
             if entry.outage_mono is None:
-                entry.addresses = {a: ts for a, ts in entry.addresses.items() if ts >= since_mono}
+                entry.addresses = {a: ts for a, ts in entry.addresses.items() if ts >= cutoff_mono}
                 self._drop_if_empty(lb, entry)
             self._oldest_mono = min([self._oldest_mono, *entry.addresses.values()])
 

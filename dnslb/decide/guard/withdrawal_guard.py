@@ -352,7 +352,7 @@ class WithdrawalGuard:
     def _try_count_withdrawal(
         self,
         lb_address: LbAddress,
-        share: float,
+        max_share: float,
         published_counts: Mapping[str, int],
         settings: GuardSettings,
         now: Now,
@@ -367,7 +367,7 @@ class WithdrawalGuard:
         def has_budget() -> bool:
             if lb_address in window.withdrawn_ips or not is_limited:
                 return True
-            if share < 1 and window.by_balancer[lb] + 1 > share_of(share, base_count):
+            if max_share < 1 and window.by_balancer[lb] + 1 > share_of(max_share, base_count):
                 return False
             total_share = settings.max_withdraw_total
             if total_share >= 1 or window.base_total < settings.total_from:
@@ -446,14 +446,14 @@ class WithdrawalGuard:
 
 
 def held_change_id(
-    kind: str, zone: str, key: RRsetKey, addresses: Iterable[str], episode: int
+    kind: str, zone: str, key: RRsetKey, addresses: Iterable[str], episode_seq: int
 ) -> str:
     """Return the id of a held change: eight hex digits of a hash of its content.
 
-    The hash includes ``episode``, the sequence number of the hold period, so that the same change
-    gets a new id if it is held again later.
+    The hash includes ``episode_seq``, the sequence number of the hold period, so that the same
+    change gets a new id if it is held again later.
     """
-    return digest_of((kind, zone, key.name, key.rtype, sorted(addresses), episode), 4).hex()
+    return digest_of((kind, zone, key.name, key.rtype, sorted(addresses), episode_seq), 4).hex()
 
 
 def failback_id(lb: str, address: str) -> str:

@@ -110,13 +110,15 @@ class BalancerHealth:
 
     def reconfigure(self, lb: LoadBalancer) -> None:
         """Use a new configuration; the addresses and endpoints that stay keep their state."""
-        old, self.lb = self.lb.endpoints, lb
+        old_endpoints, self.lb = self.lb.endpoints, lb
         if self.since_wall:
-            self._since_before_reload = dict(zip(old, self.since_wall, strict=True))
+            self._since_before_reload = dict(zip(old_endpoints, self.since_wall, strict=True))
             self.since_wall = []
-        state_by_endpoint = dict(zip(old, self.states, strict=True))
+        state_by_endpoint = dict(zip(old_endpoints, self.states, strict=True))
         self.states = bytes([state_by_endpoint.get(endpoint, UNKNOWN) for endpoint in lb.endpoints])
-        old_states = {(e.address, e.priority): s for e, s in zip(old, self._reported, strict=True)}
+        old_states = {
+            (e.address, e.priority): s for e, s in zip(old_endpoints, self._reported, strict=True)
+        }
         roles = [(e.address, e.priority) for e in lb.endpoints]
         self._reported = bytearray(old_states.get(role, UNKNOWN) for role in roles)
         self.dampers = {a: self.dampers.get(a) or FlapDamper() for a in lb.addresses}
@@ -142,7 +144,7 @@ class BalancerHealth:
             change
             for monitored_address in addresses
             for positions in monitored_address.roles.values() or [monitored_address.positions]
-            if (change := self._report(monitored_address, positions))
+            if (change := self._take_change(monitored_address, positions))
         ]
 
     def _update_wrong_role(self, votes: VoteCount) -> None:
@@ -156,7 +158,9 @@ class BalancerHealth:
                     wrong_role_addresses.add(endpoint.address)
         self.wrong_role_addresses = frozenset(wrong_role_addresses) or NO_ADDRESSES
 
-    def _report(self, address: MonitoredAddress, positions: Sequence[int]) -> HealthChange | None:
+    def _take_change(
+        self, address: MonitoredAddress, positions: Sequence[int]
+    ) -> HealthChange | None:
         """Return a change if the endpoints of one address and priority have a new state."""
         worst_index = worst_position(self.states, positions)
         state = self.states[worst_index]
@@ -211,12 +215,12 @@ class BalancerHealth:
         return targets
 
 
-def _target_resolves(votes: VoteCount, indexes: Sequence[int]) -> bool | None:
+def _target_resolves(votes: VoteCount, monitor_indexes: Sequence[int]) -> bool | None:
     """Return whether the target of these monitors resolves; None if their health is unknown."""
-    reasons = (votes.details.down_reason(i) for i in indexes if votes.states[i] == DOWN)
+    reasons = (votes.details.down_reason(i) for i in monitor_indexes if votes.states[i] == DOWN)
     if any(reason is not None and reason.kind == "unresolved" for reason in reasons):
         return False
-    return None if all(votes.states[i] == UNKNOWN for i in indexes) else True
+    return None if all(votes.states[i] == UNKNOWN for i in monitor_indexes) else True
 
 
 def _group_by_address(

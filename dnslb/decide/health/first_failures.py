@@ -30,7 +30,7 @@ class FirstFailures:
                 return
         elif old_report is not None and onsets:
             monitors, index_of = old_report.monitors.monitors, report.monitors.index_of
-            onsets = {index_of.get(monitors[index], -1): mono for index, mono in onsets.items()}
+            onsets = {index_of.get(monitors[index], -1): onset for index, onset in onsets.items()}
         votes = report.votes
         self._failing_since_mono = {
             index: onsets.get(index, seen_mono)
@@ -45,14 +45,14 @@ class FirstFailures:
         return self._failing_since_mono.get(self._report.monitors.index_of.get(monitor, -2))
 
 
-def first_failure(trackers: Iterable[FirstFailures], monitor: Monitor, quorum: int) -> float | None:
+def outage_start(trackers: Iterable[FirstFailures], monitor: Monitor, quorum: int) -> float | None:
     """Return the time of an outage's first failed check, or None if too few agents report one.
 
     An agent is ignored if its checks began to fail more than one check cycle before those of the
     majority, because it then has a problem of its own.
     """
-    times = sorted(mono for agent in trackers if (mono := agent.onset_mono(monitor)) is not None)
-    if len(times) < quorum:
+    onsets = sorted(onset for agent in trackers if (onset := agent.onset_mono(monitor)) is not None)
+    if len(onsets) < quorum:
         return None
-    earliest_mono = times[quorum - 1] - monitor.interval_s - monitor.timeout_s
-    return next(mono for mono in times if mono >= earliest_mono)
+    earliest_mono = onsets[quorum - 1] - monitor.interval_s - monitor.timeout_s
+    return next(onset_mono for onset_mono in onsets if onset_mono >= earliest_mono)

@@ -14,7 +14,7 @@ from functools import cache, reduce
 from operator import or_
 from typing import NamedTuple
 
-from dnslb.decide.health.first_failures import FirstFailures, first_failure
+from dnslb.decide.health.first_failures import FirstFailures, outage_start
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
@@ -61,16 +61,23 @@ def _report_created_mono(report: Report, skew_s: float | None) -> float:
     return report.arrived_mono - max(0.0, age_s)
 
 
-def _is_newer_stored_report(report: Report, prev: Report | None) -> bool:
+def _is_newer_stored_report(report: Report, old_report: Report | None) -> bool:
     """Return whether ``report`` was read from a store and is at least as new as the report
-    ``prev``.
+    ``old_report``.
 
     This compares the sender's timestamps. They are rounded to whole seconds, so after conversion to
     our clock the newer report could appear to be the older one.
     """
-    if not report.stored or prev is None or report.sent_wall is None or prev.sent_wall is None:
+    if (
+        not report.stored
+        or old_report is None
+        or report.sent_wall is None
+        or old_report.sent_wall is None
+    ):
         return False
-    return report.sent_wall >= prev.sent_wall and report.arrived_mono >= prev.arrived_mono
+    return (
+        report.sent_wall >= old_report.sent_wall and report.arrived_mono >= old_report.arrived_mono
+    )
 
 
 @dataclass(slots=True)
@@ -268,7 +275,7 @@ class AgentTracker:
         Returns None unless most agents report that the monitor's check is failing.
         """
         trackers = (agent.first_failures for agent in self.by_name.values() if agent.is_fresh)
-        return first_failure(trackers, monitor, len(self.by_name) // 2 + 1)
+        return outage_start(trackers, monitor, len(self.by_name) // 2 + 1)
 
     def pop_changed_reasons(self) -> list[int]:
         """Return the indexes of the monitors whose failure reason changed since the last call."""
@@ -460,7 +467,7 @@ def _remap_votes(report: Report, monitors: MonitorList) -> bytes:
 
 _IS_UP = bytes(vote == UP for vote in range(256))
 _IS_DOWN = bytes(vote == DOWN for vote in range(256))
-_NONZERO_BYTE = re.compile(rb"[^\0]")
+_NONZERO_BYTE_RE = re.compile(rb"[^\0]")
 
 
 @dataclass(frozen=True, slots=True)
@@ -480,21 +487,23 @@ class VoteCount:
         """Return whether any agent reports a result for this monitor, even an inconclusive one."""
         return bool(self.ups[index] or self.downs[index] or self.details.inconclusive_reason(index))
 
-    def changed_indexes(self, old_count: VoteCount) -> Iterable[int]:
-        """Return the indexes of the monitors whose vote counts differ from those in ``old_count``.
+    def changed_indexes(self, old_tally: VoteCount) -> Iterable[int]:
+        """Return the indexes of the monitors whose vote counts differ from those in ``old_tally``.
 
         If the number of agents has changed, all indexes are returned.
         """
         size = len(self.states)
-        if old_count.agent_count != self.agent_count:
+        if old_tally.agent_count != self.agent_count:
             return range(size)
-        if old_count.ups == self.ups and old_count.downs == self.downs:
+        if old_tally.ups == self.ups and old_tally.downs == self.downs:
             return ()
         # Compare as big integers, since a loop over ten thousand monitors would be too slow.
         diff_mask = 0
-        for new_counts, prev in ((self.ups, old_count.ups), (self.downs, old_count.downs)):
-            diff_mask |= int.from_bytes(new_counts) ^ int.from_bytes(prev[:size].ljust(size, b"\0"))
-        return [match.start() for match in _NONZERO_BYTE.finditer(diff_mask.to_bytes(size))]
+        for new_counts, old_counts in ((self.ups, old_tally.ups), (self.downs, old_tally.downs)):
+            diff_mask |= int.from_bytes(new_counts) ^ int.from_bytes(
+                old_counts[:size].ljust(size, b"\0")
+            )
+        return [match.start() for match in _NONZERO_BYTE_RE.finditer(diff_mask.to_bytes(size))]
 
 
 @cache

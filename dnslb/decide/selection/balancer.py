@@ -163,7 +163,7 @@ class Balancer:
             pending_priorities = self._priorities_awaiting_result(states.candidates)
             selection = wait_for_primary(inputs, selection, pending_priorities, self.first, context)
         self.choice, self.is_evaluated = selection, True
-        self.relieved = self._failback.find_relieved(states.candidates, selection.addresses, forced)
+        self.relieved = self._failback.find_replaced(states.candidates, selection.addresses, forced)
 
         self.overrides.forget_standbys(self.healthy, selection.addresses)
         is_overdue = self._replacements.is_overdue(selection.awaited_addresses, context)

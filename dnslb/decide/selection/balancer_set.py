@@ -117,8 +117,8 @@ class BalancerSet:
     def are_removed_checks_outdated(self, names: Iterable[str]) -> bool:
         """Return whether a removed address of these names has left DNS, or stays unchecked."""
         for name in names:
-            lb, desired = self.by_name[name].lb, self.by_name[name].choice
-            kept_addresses = {*desired.addresses, *(endpoint.address for endpoint in lb.removed)}
+            lb, selection = self.by_name[name].lb, self.by_name[name].choice
+            kept_addresses = {*selection.addresses, *(endpoint.address for endpoint in lb.removed)}
             kept_addresses.intersection_update(self._store.owned_addresses(name) or ())
             if removed_endpoints(lb, lb, kept_addresses) != lb.removed:
                 return True
@@ -150,8 +150,8 @@ class BalancerSet:
         if votes == self._votes and not new_reason_indexes:
             return
         self._votes = votes
-        previous_count, self.vote_count = self.vote_count, self._agents.tally_votes(votes)
-        dirty_indexes = {*self.vote_count.changed_indexes(previous_count), *new_reason_indexes}
+        previous_tally, self.vote_count = self.vote_count, self._agents.tally_votes(votes)
+        dirty_indexes = {*self.vote_count.changed_indexes(previous_tally), *new_reason_indexes}
         self.queue.add({name for index in dirty_indexes for name in self._names_by_monitor[index]})
 
     def run_pass(self, now: Now, *, reads_zones: bool) -> Generator[None, None, list[str]]:
@@ -236,10 +236,10 @@ class BalancerSet:
         A follower does not read zones, so it uses ``owned_ips``: the addresses that the leader
         stored.
         """
-        in_zone = self._zones.published_addresses(name)
+        dns_ips = self._zones.published_addresses(name)
         if reads_zones and self._zones.are_records_gone(name):
             return None
-        return in_zone if in_zone is not None and (reads_zones or owned_ips is None) else owned_ips
+        return dns_ips if dns_ips is not None and (reads_zones or owned_ips is None) else owned_ips
 
     def failing_for_s(self, change: ChangeView, now: Now) -> float | None:
         """Return the time since the first failed check of the addresses that a change withdraws."""

@@ -96,8 +96,8 @@ def _build_candidates(
         if (due_mono := damper.settle(lb.policy, in_dns, now)) is not None:
             context.schedule_evaluation(due_mono)
         state, last_resort = _state_for(damper.damped_state, kind, commands, address in held_addrs)
-        is_rising = state == "unknown" and vote == "up"
-        wait_s = damper.up_after_s(lb.policy, now.mono) if is_rising else 0.0
+        awaits_up_after = state == "unknown" and vote == "up"
+        wait_s = damper.up_after_s(lb.policy, now.mono) if awaits_up_after else 0.0
         healthy_mono = damper.last_healthy_mono
         candidates.append(
             AddressCandidate(address, priority, state, in_dns, healthy_mono, last_resort, wait_s)

@@ -55,8 +55,8 @@ def best_priority(lb: SelectionInput, _: DesiredAddresses) -> DesiredAddresses:
     that are in DNS, of every priority.
     """
     if lb.active_priority < lb.healthy_priority:
-        in_dns = tuple([c.address for c in lb.serving if c.is_in_dns])
-        return DesiredAddresses(in_dns, "verdict").because(Why.BEST_PRIORITY_UNKNOWN, in_dns)
+        dns_addrs = tuple([c.address for c in lb.serving if c.is_in_dns])
+        return DesiredAddresses(dns_addrs, "verdict").because(Why.BEST_PRIORITY_UNKNOWN, dns_addrs)
     addresses = tuple([c.address for c in lb.serving if c.priority == lb.active_priority])
     return DesiredAddresses(addresses, "verdict").because(Why.BEST_PRIORITY, addresses)
 
@@ -68,7 +68,7 @@ def recovery_grace(lb: SelectionInput, choice: DesiredAddresses) -> DesiredAddre
     """
     if not lb.history.grace_ips:
         return choice
-    recovering_addrs = set(lb.history.grace_ips).difference(choice.addresses, lb.excluded())
+    recovering_addrs = set(lb.history.grace_ips).difference(choice.addresses, lb.excluded_ips())
     active_addresses = [c.address for c in lb.candidates if c.priority == lb.active_priority]
     if not (addrs := [address for address in active_addresses if address in recovering_addrs]):
         return choice
@@ -118,18 +118,18 @@ def keep_until_replaced(lb: SelectionInput, choice: DesiredAddresses) -> Desired
     """
     if not (old_addrs := [a for a in lb.history.removed_addrs if a not in choice.addresses]):
         return choice
-    new, sources = lb.pending_replacements(lb.healthy_priority)
-    if not new:
+    new_ips, sources = lb.pending_replacements(lb.healthy_priority)
+    if not new_ips:
         old_addrs = [a for a in old_addrs if sources and a not in lb.history.dropped_addresses]
     if not old_addrs:
         return choice
-    if min((new | sources).values()) < lb.healthy_priority < math.inf:
+    if min((new_ips | sources).values()) < lb.healthy_priority < math.inf:
         # The healthy addresses are only standbys of the replacement. Add none of them to DNS, where
         # they would probably stay for just a moment.
-        in_dns = tuple(a for a in choice.addresses if a in (lb.dns_addrs or ()))
-        choice = DesiredAddresses(in_dns, choice.rule)
+        kept_addrs = tuple(a for a in choice.addresses if a in (lb.dns_addrs or ()))
+        choice = DesiredAddresses(kept_addrs, choice.rule)
     rule = "replacement" if choice.rule == "verdict" else choice.rule
-    choice = DesiredAddresses((*choice.addresses, *old_addrs), rule, choice.reasons, tuple(new))
+    choice = DesiredAddresses((*choice.addresses, *old_addrs), rule, choice.reasons, tuple(new_ips))
     return choice.because(Why.AWAITING_REPLACEMENT, old_addrs, sources)
 
 
@@ -177,26 +177,26 @@ def republish_withdrawn(lb: SelectionInput, choice: DesiredAddresses) -> Desired
     priorities = _priorities_to_republish(lb, withdrawn_candidates, published_priorities)
     if not (to_add := {c.address for c in withdrawn_candidates if c.priority in priorities}):
         return choice
-    to_remove = lb.excluded() | {c.address for c in candidates if c.priority not in priorities}
+    to_remove = lb.excluded_ips() | {c.address for c in candidates if c.priority not in priorities}
     addresses = lb.in_config_order([*(a for a in choice.addresses if a not in to_remove), *to_add])
     reason = Why.REPUBLISHED if published_priorities <= priorities else Why.REPUBLISHED_OVER_STANDBY
     return DesiredAddresses(addresses, "keep").because(reason, to_add)
 
 
 def _priorities_to_republish(
-    lb: SelectionInput, withdrawn: Sequence[AddressCandidate], published_priorities: set[int]
+    lb: SelectionInput, candidates: Sequence[AddressCandidate], published_priorities: set[int]
 ) -> set[int]:
     """Return the priorities to publish during a total outage: normally ``published_priorities``.
 
     If a better priority was withdrawn within `up-after` + `RECOVERY_GRACE_S` before the outage, the
     failover achieved nothing, and that priority replaces the standby. If no priority is in DNS,
-    the best of those ``withdrawn`` is used.
+    the best of those ``candidates`` is used.
     """
     recent_window_s = lb.policy.up_after_s + RECOVERY_GRACE_S
-    tiers = [c.priority for c in withdrawn if lb.history.withdrawn_s[c.address] <= recent_window_s]
+    tiers = [c.priority for c in candidates if lb.history.withdrawn_s[c.address] <= recent_window_s]
     if min(tiers, default=math.inf) < min(published_priorities, default=math.inf):
         return {min(tiers)}
-    return published_priorities or {min(c.priority for c in withdrawn)}
+    return published_priorities or {min(c.priority for c in candidates)}
 
 
 def size_limit(lb: SelectionInput, choice: DesiredAddresses) -> DesiredAddresses:
@@ -227,7 +227,7 @@ def _current_addresses(lb: SelectionInput) -> tuple[str, ...]:
 
 def _without_excluded(lb: SelectionInput, addresses: tuple[str, ...]) -> tuple[str, ...]:
     """Drop the addresses that are drained or forced down, unless none would be left."""
-    excluded_addresses = lb.excluded()
+    excluded_addresses = lb.excluded_ips()
     return tuple(a for a in addresses if a not in excluded_addresses) or addresses
 
 

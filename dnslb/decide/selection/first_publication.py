@@ -33,8 +33,8 @@ class FirstPublication:
         # When the wait for a preferred endpoint ends; infinite if it has not begun.
         self._wait_until_mono = math.inf
 
-    def record(self, lb: SelectionInput, desired: DesiredAddresses, health: BalancerHealth) -> None:
-        """Remember the first read of the name, and ``desired`` if all health states are known.
+    def record(self, lb: SelectionInput, choice: DesiredAddresses, health: BalancerHealth) -> None:
+        """Remember the first read of the name, and ``choice`` if all health states are known.
 
         Also remember what would be desired without the failures during this history, because
         they may have happened before the last address had its first result.
@@ -47,10 +47,10 @@ class FirstPublication:
         rising_addrs = {c.address for c in lb.candidates if c.up_after_s}
         if any(c.state == "unknown" and c.address not in rising_addrs for c in lb.candidates):
             return
-        self._record_desired(_desired_with_healthy(lb, rising_addrs) if rising_addrs else desired)
+        self._record_desired(_desired_with_healthy(lb, rising_addrs) if rising_addrs else choice)
         down_addrs = {c.address for c in lb.candidates if c.state == "unhealthy"}
-        if down_addrs and (newly_failed := down_addrs & health.working_after(self._began_mono)):
-            self._record_desired(_desired_with_healthy(lb, rising_addrs | newly_failed))
+        if down_addrs and (newly_failed_ips := down_addrs & health.working_after(self._began_mono)):
+            self._record_desired(_desired_with_healthy(lb, rising_addrs | newly_failed_ips))
 
     def _record_desired(self, selection: DesiredAddresses) -> None:
         if len(self._desired_sets) < _DESIRED_SETS_MAX and not selection.mirrors_dns:
@@ -61,9 +61,9 @@ class FirstPublication:
         value_set = frozenset(values)
         return value_set in (self._first_read_rrsets or ()) and value_set in self._desired_sets
 
-    def wait_deadline_mono(self, mono: float) -> float:
+    def wait_deadline_mono(self, now_mono: float) -> float:
         """Return when the wait for a preferred endpoint ends; it begins at the first call."""
-        self._wait_until_mono = min(self._wait_until_mono, mono + PRIMARY_WAIT_S)
+        self._wait_until_mono = min(self._wait_until_mono, now_mono + PRIMARY_WAIT_S)
         return self._wait_until_mono
 
 
@@ -100,8 +100,10 @@ def wait_for_primary(
 
 def _desired_with_healthy(lb: SelectionInput, addresses: Collection[str]) -> DesiredAddresses:
     """Return what would be desired if ``addresses`` were healthy too."""
-    entries = [c._replace(state="healthy") if c.address in addresses else c for c in lb.candidates]
-    return choose_addresses(SelectionInput(lb.policy, entries, lb.dns_addrs, lb.history))
+    candidates = [
+        c._replace(state="healthy") if c.address in addresses else c for c in lb.candidates
+    ]
+    return choose_addresses(SelectionInput(lb.policy, candidates, lb.dns_addrs, lb.history))
 
 
 def _split_by_rtype(addresses: Collection[str]) -> list[frozenset[str]]:

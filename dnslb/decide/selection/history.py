@@ -87,10 +87,10 @@ class Failback:
         outage_ips = failures.addresses if failures else ()
         addrs = dampers.keys() & {*self._published_addrs, *(context.dns_addrs or ()), *outage_ips}
         self._published_addrs = tuple(addrs)
-        bad_ips = {a for a in addrs if dampers[a].settled == "unhealthy"}
-        self._bad_ips = frozenset(addrs & bad_ips.union(self._bad_ips, outage_ips)) or NO_ADDRESSES
+        down_ips = {a for a in addrs if dampers[a].settled == "unhealthy"}
+        self._bad_ips = frozenset(addrs & down_ips.union(self._bad_ips, outage_ips)) or NO_ADDRESSES
 
-    def find_relieved(
+    def find_replaced(
         self, candidates: Sequence[AddressCandidate], desired: Sequence[str], forced: Iterable[str]
     ) -> frozenset[str]:
         """Return the healthy standbys in DNS that a recovered, preferred address replaces.
@@ -102,8 +102,8 @@ class Failback:
             return NO_ADDRESSES
         healthy, selected = [c for c in candidates if c.state == "healthy"], set(desired)
         recovered_addrs = self._bad_ips.intersection(c.address for c in healthy).difference(forced)
-        failing_back = recovered_addrs & selected
-        priority = min((c.priority for c in healthy if c.address in failing_back), default=math.inf)
+        failback_ips = recovered_addrs & selected
+        priority = min((c.priority for c in healthy if c.address in failback_ips), default=math.inf)
         standbys = {c.address for c in healthy if c.is_in_dns and c.priority > priority} - selected
         # A new process assumes that its predecessor selected what is in DNS.
         previously_selected = set(self._selected_addrs or standbys)
@@ -112,7 +112,7 @@ class Failback:
         absent_ips = (c.address for c in healthy if not c.is_in_dns)
         self._unwritten_failbacks = (self._unwritten_failbacks | selected).intersection(absent_ips)
         has_standbys = standbys or self._unwritten_failbacks - selected
-        self._bad_ips -= recovered_addrs - failing_back if has_standbys else recovered_addrs
+        self._bad_ips -= recovered_addrs - failback_ips if has_standbys else recovered_addrs
         return frozenset(standbys) or NO_ADDRESSES
 
 

@@ -93,7 +93,7 @@ class SelectionInput:
         self.healthy_priority = best_healthy_priority(self.serving)
         """The best priority that has a healthy address; infinite if no address is healthy."""
 
-    def excluded(self) -> set[str]:
+    def excluded_ips(self) -> set[str]:
         """Return the addresses that are drained or forced down."""
         return {c.address for c in self.candidates if c.is_excluded}
 

@@ -96,13 +96,13 @@ class OverrideHistory:
         if not (self.active or self.ended or any(overrides)):
             return
         previous_by_address, self.active, self.ended = self.ended | self.active, {}, {}
-        for entry in health.addresses:
-            if override := effective_override([overrides[p] for p in entry.positions if overrides]):
-                self.active[entry.address] = override
-            elif override := previous_by_address.get(entry.address):
-                was_forced_up, is_up = override.kind == "force-up", entry.damper.state == "up"
-                if was_forced_up == (entry.address in published_addrs) and was_forced_up != is_up:
-                    self.ended[entry.address] = override
+        for addr in health.addresses:
+            if override := effective_override([overrides[p] for p in addr.positions if overrides]):
+                self.active[addr.address] = override
+            elif override := previous_by_address.get(addr.address):
+                was_forced_up, is_up = override.kind == "force-up", addr.damper.state == "up"
+                if was_forced_up == (addr.address in published_addrs) and was_forced_up != is_up:
+                    self.ended[addr.address] = override
 
     def forget_standbys(self, healthy_addrs: frozenset[str], desired_ips: Collection[str]) -> None:
         """Forget the ended overrides of healthy addresses that stay out of DNS anyway.

@@ -36,7 +36,7 @@ class OverrideExpiry:
     """
 
     def __init__(self) -> None:
-        self._last_reading: Now | None = None
+        self._last_time: Now | None = None
         self.clock_trusted_boot = 0.0
         """The boot time from which the wall clock is trusted."""
         self._operator_state = OperatorState()
@@ -44,9 +44,11 @@ class OverrideExpiry:
 
     def detect_clock_step(self, now: Now) -> float:
         """Return by how many seconds the wall clock was stepped since the last call, or 0."""
-        prev, self._last_reading = self._last_reading, now
-        jump_s = 0.0 if prev is None else (now.wall - prev.wall) - (now.boot - prev.boot)
-        if prev is not None and abs(jump_s) < CLOCK_STEP_S_MIN:
+        last_time, self._last_time = self._last_time, now
+        jump_s = (
+            0.0 if last_time is None else (now.wall - last_time.wall) - (now.boot - last_time.boot)
+        )
+        if last_time is not None and abs(jump_s) < CLOCK_STEP_S_MIN:
             return 0.0
         self.clock_trusted_boot = now.boot + CLOCK_TRUST_DELAY_S
         return jump_s

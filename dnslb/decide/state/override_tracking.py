@@ -30,25 +30,29 @@ def rematched_overrides(overrides_by_key: Overrides, settings: Settings) -> Iter
     """Yield the overrides whose `Override.match` or related fields are outdated, updated."""
     force_ups = (o for o in overrides_by_key.values() if o.kind == "force-up" and not o.match)
     forced_wall = {(override.lb, override.target): override.created_wall for override in force_ups}
-    for item in overrides_by_key.values():
+    for override in overrides_by_key.values():
         # An earlier release stored this override, or a later force-up of its address.
-        is_old = not item.match or item.created_wall < forced_wall.get((item.lb, item.target), 0.0)
-        if (updated_override := _rematch_override(item, settings, is_legacy=is_old)) != item:
+        is_old = not override.match or override.created_wall < forced_wall.get(
+            (override.lb, override.target), 0.0
+        )
+        if (
+            updated_override := _rematch_override(override, settings, is_legacy=is_old)
+        ) != override:
             yield updated_override
 
 
-def _rematch_override(entry: Override, settings: Settings, *, is_legacy: bool) -> Override:
-    lb = settings.by_name.get(entry.lb)
-    if lb and not entry.first_checks and entry.endpoint in lb.checks_by_address:
-        entry = replace(entry, first_checks=lb.checks_by_address[entry.endpoint])
-    lbs = settings.loadbalancers if entry.lb == ANY_SCOPE else [lb] if lb else []
-    match: OverrideMatch = next(filter(None, (_find_match(item, entry) for item in lbs)), "nothing")
+def _rematch_override(override: Override, settings: Settings, *, is_legacy: bool) -> Override:
+    lb = settings.by_name.get(override.lb)
+    if lb and not override.first_checks and override.endpoint in lb.checks_by_address:
+        override = replace(override, first_checks=lb.checks_by_address[override.endpoint])
+    lbs = settings.loadbalancers if override.lb == ANY_SCOPE else [lb] if lb else []
+    match: OverrideMatch = next(filter(None, (_find_match(lb, override) for lb in lbs)), "nothing")
     # While the endpoints are unknown, the address is not known to be absent.
-    if lb and (lb.fault or (lb.missing and not lb.found)) and entry.target not in lb.addresses:
-        return entry if match == "nothing" else replace(entry, match=match)
-    if is_legacy and match != "check" and entry.kind != "force-up" and entry.site is None:
-        return replace(entry, is_stale=True, match="returned" if match == "address" else match)
-    return entry if match == entry.match else replace(entry, match=match)
+    if lb and (lb.fault or (lb.missing and not lb.found)) and override.target not in lb.addresses:
+        return override if match == "nothing" else replace(override, match=match)
+    if is_legacy and match != "check" and override.kind != "force-up" and override.site is None:
+        return replace(override, is_stale=True, match="returned" if match == "address" else match)
+    return override if match == override.match else replace(override, match=match)
 
 
 def _find_match(lb: LoadBalancer, override: Override) -> OverrideMatch | None:

@@ -94,15 +94,15 @@ class RecordMetadata:
             del self._empty_sources_by_name[lb.name]
         return _keys_at(lb.name)
 
-    def record_cache_expiries(self, change: Change, wall: float) -> None:
+    def record_cache_expiries(self, change: Change, now_wall: float) -> None:
         """Remember the TTL that a planned change lowers and the addresses that it withdraws.
 
         Those that have run out are forgotten.
         """
-        expiries = {a: ts for a, ts in self.withdrawn.pop(change.key, ()) if ts > wall}
+        expiries = {a: ts for a, ts in self.withdrawn.pop(change.key, ()) if ts > now_wall}
         old_ttl = self.old_ttls.pop(change.key, OldTtl())
         if (old_rrset := change.before) is not None:
-            expiry = max(wall + max(old_rrset.ttl, old_ttl.served_ttl), old_ttl.until_wall)
+            expiry = max(now_wall + max(old_rrset.ttl, old_ttl.served_ttl), old_ttl.until_wall)
             # Round up to a minute, so that planning a change again rarely needs another commit.
             until_wall = 60.0 * math.ceil((expiry + _PROPAGATION_S_MAX) / 60)
             ips = set(old_rrset.values).difference(change.after.values if change.after else ())
@@ -111,7 +111,7 @@ class RecordMetadata:
             self.withdrawn[change.key] = tuple(sorted(expiries.items()))
         if change.before and change.after and change.before.ttl > change.after.ttl:
             old_ttl = replace(old_ttl, served_ttl=max(old_ttl.served_ttl, change.before.ttl))
-        if old_ttl.served_ttl or old_ttl.until_wall > wall:
+        if old_ttl.served_ttl or old_ttl.until_wall > now_wall:
             self.old_ttls[change.key] = old_ttl
 
     def share_withdrawn(self, key: RRsetKey, owned: Container[RRsetKey]) -> list[RRsetKey]:
@@ -130,9 +130,9 @@ class RecordMetadata:
         expiries = self.withdrawn.get(key, ())
         self.released += tuple(ReleasedAddress(key.name, a, ttl, expiry) for a, expiry in expiries)
 
-    def assign_released_carrier(self, owned: Iterable[RRsetKey], wall: float) -> list[RRsetKey]:
+    def assign_released_carrier(self, owned: Iterable[RRsetKey], now_wall: float) -> list[RRsetKey]:
         """Choose the RRset that stores the unexpired ``released``, and return the affected keys."""
-        self.released = tuple(address for address in self.released if address.until_wall > wall)
+        self.released = tuple(address for address in self.released if address.until_wall > now_wall)
         old_key, self._carrier = self._carrier, next(iter(owned), None) if self.released else None
         return [key for key in (old_key, self._carrier) if key is not None]
 
@@ -175,8 +175,8 @@ class RecordMetadata:
         proxied, attributes = key.name in self._proxied or UNSET, self._attributes.get(key, UNSET)
         old_ttl = self.old_ttls.get(key, UNSET)
         empty_sources = self._empty_sources_by_name.get(key.name, UNSET)
-        entries = (entry for entry in self.withdrawn.get(key, ()) if entry[0] not in rrset.newest)
-        withdrawals = tuple(entries) or UNSET
+        expiries = (pair for pair in self.withdrawn.get(key, ()) if pair[0] not in rrset.newest)
+        withdrawals = tuple(expiries) or UNSET
         released_ips = self.released if key == self._carrier else UNSET
         stored_fields = (rrset.proxied, rrset.attributes, rrset.old_ttl, rrset.empty_sources)
         paths = self._passed_paths.get(key.name) or UNSET
@@ -248,5 +248,5 @@ def _has_owned_value(rrset: RRset, owned_by_key: Mapping[RRsetKey, OwnedRRset]) 
     Also returns True if dnslb owns no records at that name.
     """
     rrsets = [owned_by_key[key] for key in _keys_at(rrset.key.name) if key in owned_by_key]
-    owned_ips = {value for entry in rrsets for values in entry.possible_values for value in values}
+    owned_ips = {value for owned in rrsets for values in owned.possible_values for value in values}
     return not rrsets or not owned_ips.isdisjoint(rrset.values)

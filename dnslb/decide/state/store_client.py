@@ -300,10 +300,16 @@ class WriteAheadState:
     def set_owned(self, key: RRsetKey, rrset: OwnedRRset | None) -> None:
         """Record an RRset as owned, or as no longer owned if None; the next commit stores this."""
         rrset = rrset and self.metadata.with_metadata(key, rrset)
-        prev = self._owned.get(key)
-        if rrset and prev and prev.created and not rrset.created and prev.zone == rrset.zone:
+        old_rrset = self._owned.get(key)
+        if (
+            rrset
+            and old_rrset
+            and old_rrset.created
+            and not rrset.created
+            and old_rrset.zone == rrset.zone
+        ):
             rrset = replace(rrset, created=True)
-        if prev == rrset:
+        if old_rrset == rrset:
             return
         if rrset is None or key not in self._owned:
             self.names_revision += 1
@@ -549,7 +555,7 @@ class StoreClient:
             later_name_copies = overrides_for_later_names({**overrides, **by_key}, self._settings)
             by_key |= {override.key: override for override in later_name_copies}
             updates = rematched_overrides({**overrides, **by_key}, self._settings)
-            self._inherited = tuple((by_key | {entry.key: entry for entry in updates}).values())
+            self._inherited = tuple((by_key | {update.key: update for update in updates}).values())
 
     def load(self, state: StoredState, guard_age_s: float, now: Now, force: bool) -> None:
         """Use a state that was loaded from the state store.

@@ -81,7 +81,7 @@ class UndeclaredNames:
         """Use the stored tombstones, and start timing the new ones."""
         if discovered_targets is self._targets:
             return
-        boot, self._targets = None if self._targets is None else now.boot, discovered_targets
+        seen_boot, self._targets = None if self._targets is None else now.boot, discovered_targets
         self._tombstones = {
             key.removeprefix(KEY_PREFIX): Tombstone(row.name, int(row.path), bool(row.priority))
             for key, targets in discovered_targets.items()
@@ -89,7 +89,7 @@ class UndeclaredNames:
             for row in targets
         }
         keys = ((name, tombstone.since_wall) for name, tombstone in self._tombstones.items())
-        self._first_seen_boot = {key: self._first_seen_boot.get(key, boot) for key in keys}
+        self._first_seen_boot = {key: self._first_seen_boot.get(key, seen_boot) for key in keys}
         self._relisted = self._relisted.intersection(self._tombstones)
 
     def note_discovery(self, targets: DiscoveredTargets, sources: tuple[str, ...] | None) -> None:
@@ -118,7 +118,7 @@ class UndeclaredNames:
         """Return the changes to tombstones that belong in the commit of ``updates``."""
         changes: _Changes = dict.fromkeys(self.obsolete_keys)
         targets, tables = self._targets or {}, settings.name_tables
-        drops: dict[str, list[str]] = {}
+        undeclared_by_domain: dict[str, list[str]] = {}
         for name in (key.removeprefix(DECLARED) for key in updates if key.startswith(DECLARED)):
             table = table_of(name, tables)
             if updates[DECLARED + name] and name in self._tombstones:
@@ -127,14 +127,24 @@ class UndeclaredNames:
                 # Otherwise the name lost its table or its source, and no team has removed it.
                 sources = {entry.source for entry in decode_declarations(targets[DECLARED + name])}
                 if not sources.isdisjoint(map(source_id, table.sources)):
-                    drops.setdefault(table.domain, []).append(name)
-        for table in (table for table in tables if table.domain in drops and table.delete_after_s):
+                    undeclared_by_domain.setdefault(table.domain, []).append(name)
+        for table in (
+            table
+            for table in tables
+            if table.domain in undeclared_by_domain and table.delete_after_s
+        ):
             name_count = sum(table_of(name, tables) is table for name, _ in stored_names(targets))
             recent = self._unexpired_for(table, changes, now)
-            adds = dict.fromkeys(drops[table.domain], Tombstone(table.domain, math.ceil(now.wall)))
-            if 2 * (len(recent) + len(adds)) > len(recent) + name_count:
-                adds = {n: t._replace(needs_approval=True) for n, t in (recent | adds).items()}
-            changes |= {KEY_PREFIX + name: tombstone.encode() for name, tombstone in adds.items()}
+            new_tombstones = dict.fromkeys(
+                undeclared_by_domain[table.domain], Tombstone(table.domain, math.ceil(now.wall))
+            )
+            if 2 * (len(recent) + len(new_tombstones)) > len(recent) + name_count:
+                new_tombstones = {
+                    n: t._replace(needs_approval=True) for n, t in (recent | new_tombstones).items()
+                }
+            changes |= {
+                KEY_PREFIX + name: tombstone.encode() for name, tombstone in new_tombstones.items()
+            }
         return changes
 
     def _unexpired_for(self, table: NameTable, changes: _Changes, now: Now) -> dict[str, Tombstone]:

@@ -117,7 +117,7 @@ class AlertList:
         alerts += self._readiness_alerts.alerts(name, zone, settings)
         self._zone_alerts.replace_alerts(name, alerts)
         self._outage_grouper.put_served(name, () if zone is None else zone.served_addresses)
-        self._outage_grouper.put_unconfirmed(name, zone.unconfirmed_addresses() if zone else {})
+        self._outage_grouper.put_unconfirmed_ips(name, zone.unconfirmed_addresses() if zone else {})
 
     def update(
         self,
@@ -139,20 +139,22 @@ class AlertList:
         """
         auto_check_alerts = self._auto_check_alerts.visible_alerts()
         undetected_names = {alert.subject for alert in auto_check_alerts}
-        rows = [
+        lb_alerts = [
             alert
             for alert in self._balancer_alerts.visible_alerts()
             if alert.kind != Kind.UNKNOWN or not (is_starting or alert.subject in undetected_names)
         ]
         if waits_for_agents:
-            rows = [r._replace(severity="info") if r.kind == Kind.UNKNOWN else r for r in rows]
+            lb_alerts = [
+                r._replace(severity="info") if r.kind == Kind.UNKNOWN else r for r in lb_alerts
+            ]
         other_alerts = [*other_alerts, *provider_failure_alerts(self._failing_zones, now)]
         if (disagreement_count := self._balancer_alerts.count(Kind.DISAGREEMENT)) > 1:
             other_alerts.append(disagreements_alert(disagreement_count))
         if settings.providers:
             other_alerts += self._held_change_alerts(history, held_by_id, settings)
         alerts = [
-            *rows,
+            *lb_alerts,
             *auto_check_alerts,
             *self._zone_alerts.visible_alerts(),
             *_limit_per_kind(other_alerts, self._firing_since_wall),
@@ -271,10 +273,10 @@ def _overflow_alert(alert: StatusAlert, count: int) -> StatusAlert:
     text = f"{count} more {alert.kind} alerts are not shown, including the one for {alert.subject}"
     if count == 1:
         text = f"1 more {alert.kind} alert, for {alert.subject}, is not shown"
-    entry, next_step = entry_of(alert.kind), "resolve the listed alerts to see the rest"
-    if entry.event == "held" or entry.scope == "change":
+    kind_info, next_step = entry_of(alert.kind), "resolve the listed alerts to see the rest"
+    if kind_info.event == "held" or kind_info.scope == "change":
         next_step = "run dnslbctl changes to list them all"
-    elif entry.topic == "health":
+    elif kind_info.topic == "health":
         next_step = "run dnslbctl endpoints --sort state to list them all"
     facts = AlertFacts(causes=alert.facts.causes if alert.facts else (), omitted_count=count)
     return alert._replace(subject=MORE, sentence=text, next=next_step, part_of=None, facts=facts)

@@ -71,7 +71,7 @@ class BalancerPresenter:
             zone=balancer.zone,
             state="unknown",
             living=0,
-            total=sum(entry.endpoint_count for entry in balancer.health.addresses),
+            total=sum(address.endpoint_count for address in balancer.health.addresses),
             disputed=(),
             desired=balancer.choice.addresses,
             published=self._dns_addrs(lb, context),
@@ -93,7 +93,7 @@ class BalancerPresenter:
         candidates = _reported_candidates(balancer, result.states.candidates)
         healthy_count, total, failures = _count_endpoints(health, candidates)
         if failures and (ips := self._unconfirmed_addresses(lb, context.reads_zones)):
-            failures = [entry._replace(is_unconfirmed=entry.address in ips) for entry in failures]
+            failures = [addr._replace(is_unconfirmed=addr.address in ips) for addr in failures]
         cordons = describe_exempt_cordons(lb, result.states.exempt_cordons) if lb.cordoned else ""
         explanation = _explain_selection(balancer, result, cordons)
         ttl, owned_ttl, ttl_is_minimum = self._ttl_info(lb.name, context.reads_zones)
@@ -116,7 +116,7 @@ class BalancerPresenter:
             min_published=lb.min_published_count,
             build=EndpointSnapshot(balancer, result.states, context).views,
             families_lost=_missing_families(candidates, addresses_in_use) if failures else (),
-            ignored_cordons=cordons,
+            cordon_note=cordons,
             last_resorts=_last_resorts(balancer, candidates),
             stale_overrides=_returned_overrides(balancer),
             awaited=selection.awaited_addresses if result.is_replacement_overdue else (),
@@ -126,7 +126,7 @@ class BalancerPresenter:
             is_new=result.awaits_first_health,
             sources=tuple([source.place for source in lb.sources]),
             declared_by=lb.declared_by,
-            down_count=sum([entry.endpoints for entry in failures]),
+            down_count=sum([failure.endpoints for failure in failures]),
             sites=_count_by_site(lb.site_by_ip, candidates) if lb.site_by_ip else {},
             down_addresses=tuple(failures),
             down_since=health.down_since_by_address() if DOWN in health.states else {},
@@ -213,26 +213,26 @@ def _count_endpoints(
 ) -> tuple[int, int, list[DownAddress]]:
     """Return the numbers of healthy and of all endpoints, and the addresses that are down."""
     healthy_count, total, down = 0, 0, []
-    for entry, c in zip(health.addresses, candidates, strict=True):
-        total += entry.endpoint_count
+    for address, c in zip(health.addresses, candidates, strict=True):
+        total += address.endpoint_count
         if c.state == "healthy":
-            healthy_count += entry.endpoint_count
+            healthy_count += address.endpoint_count
         elif c.state == "unhealthy":
-            site, ok_mono = health.lb.site_by_ip.get(c.address, ""), entry.damper.last_ok_mono
-            down.append(DownAddress(c.address, site, entry.endpoint_count, ok_mono, c.is_in_dns))
+            site, ok_mono = health.lb.site_by_ip.get(c.address, ""), address.damper.last_ok_mono
+            down.append(DownAddress(c.address, site, address.endpoint_count, ok_mono, c.is_in_dns))
     return healthy_count, total, down
 
 
 def _count_by_site(
-    sites: Mapping[str, str], candidates: Iterable[AddressCandidate]
+    site_by_ip: Mapping[str, str], candidates: Iterable[AddressCandidate]
 ) -> Mapping[str, SiteCounts]:
-    """Count a load balancer's addresses per site; ``sites`` maps addresses to their sites."""
+    """Count a load balancer's addresses per site; ``site_by_ip`` maps addresses to their sites."""
     site_counts: dict[str, SiteCounts] = {}
     for c in candidates:
-        if (site := sites.get(c.address)) is not None:
-            total, healthy, down, published_count = site_counts.get(site, SiteCounts())
-            healthy, down = healthy + (c.state == "healthy"), down + (c.state == "unhealthy")
-            site_counts[site] = SiteCounts(total + 1, healthy, down, published_count + c.is_in_dns)
+        if (site := site_by_ip.get(c.address)) is not None:
+            total, n_up, n_down, published_count = site_counts.get(site, SiteCounts())
+            n_up, n_down = n_up + (c.state == "healthy"), n_down + (c.state == "unhealthy")
+            site_counts[site] = SiteCounts(total + 1, n_up, n_down, published_count + c.is_in_dns)
     return site_counts
 
 

@@ -69,8 +69,8 @@ class EndpointSnapshot:
         self._indexes, self._states, self._since = health.indexes, health.states, health.since_wall
         self._votes, self._overrides = context.votes, states.overrides
         self._status_by_address: dict[str, _AddressStatus] = {}
-        for entry, c in zip(health.addresses, states.candidates, strict=True):
-            damper, omission = entry.damper, omission_by_address.get(c.address)
+        for address, c in zip(health.addresses, states.candidates, strict=True):
+            damper, omission = address.damper, omission_by_address.get(c.address)
             waiting_s = damper.required_duration_s(lb.policy, context.now.mono)
             awaits_failback = c.address in balancer.awaiting_failback
             self._status_by_address[c.address] = _shared_address_status(
@@ -80,7 +80,7 @@ class EndpointSnapshot:
                 waiting_s,
                 None if waiting_s is None else damper.since_wall + waiting_s,
                 awaits_failback,
-                bool(entry.roles) and c.state == "healthy" and damper.state == "up",
+                bool(address.roles) and c.state == "healthy" and damper.state == "up",
                 OMISSION_TEXTS.get(omission, "").format(priority=c.priority) if omission else "",
             )
 
@@ -206,15 +206,15 @@ def _describe_missing_majority(verdict: Verdict, quorum: int) -> str:
     )
 
 
-def _describe_failure(vote_details: VoteDetails, index: int) -> str:
+def _describe_failure(vote_details: VoteDetails, monitor_index: int) -> str:
     """Return why a check failed, with the requested path if the endpoint's URL does not show it."""
-    if (reason := vote_details.down_reason(index)) is None:
+    if (reason := vote_details.down_reason(monitor_index)) is None:
         return ""
     # An agent adds its diagnosis, which names the path, only some time after the first failure.
     is_explained = reason.detail or reason.redirected_to
     if is_explained or reason.kind not in _BAD_RESPONSE_KINDS:
         return str(reason)
-    monitor = vote_details.monitors.monitors[index]
+    monitor = vote_details.monitors.monitors[monitor_index]
     if monitor.path or monitor.protocol not in HTTP_PROTOCOLS:
         return str(reason)
     joiner = " for the default path" if reason.kind == "status" else "; dnslb requested"

@@ -63,7 +63,7 @@ class EventLog:
         """
         if failure.kind == "refused" and failure.refused_s_max is not None:
             oldest_mono = now.mono - _REFUSAL_LOG_INTERVAL_S
-            self._logged_at = {m: mono for m, mono in self._logged_at.items() if mono > oldest_mono}
+            self._logged_at = {m: ts for m, ts in self._logged_at.items() if ts > oldest_mono}
             if message in self._logged_at:
                 return
             self._logged_at[message] = now.mono

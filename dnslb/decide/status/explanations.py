@@ -20,7 +20,7 @@ RCODE_KEY_REFUSED = "KEY REFUSED"
 """The `ServerLag.rcode` of a server that rejects our TSIG key."""
 _RCODE_TRUNCATED = "TRUNCATED"
 """The `ServerLag.rcode` of a server that truncates its UDP response and is unreachable over TCP."""
-_ADDRESSES_SHOWN = 3
+_IPS_SHOWN_MAX = 3
 OVERRIDE_PARTICIPLES = {"drain": "drained", "force-up": "forced up", "force-down": "forced down"}
 """The past participle for each kind of override."""
 NO_MAJORITY_PREFIX = "health is unknown, because"
@@ -129,12 +129,12 @@ def describe_external_edit(
         return f" (it {verb} a different TTL)"
     if not published_addresses:
         return " (it was deleted)"
-    if len(published_addresses) <= _ADDRESSES_SHOWN:
+    if len(published_addresses) <= _IPS_SHOWN_MAX:
         return f" to {join_limited(published_addresses)}"
     if not extra_addresses:
-        return f" (it {'was' if is_past else 'is'} missing {join_limited(less, _ADDRESSES_SHOWN)})"
-    missing_text = f" instead of {join_limited(less, _ADDRESSES_SHOWN)}" if less else ""
-    return f" (it {verb} {join_limited(extra_addresses, _ADDRESSES_SHOWN)}{missing_text})"
+        return f" (it {'was' if is_past else 'is'} missing {join_limited(less, _IPS_SHOWN_MAX)})"
+    missing_text = f" instead of {join_limited(less, _IPS_SHOWN_MAX)}" if less else ""
+    return f" (it {verb} {join_limited(extra_addresses, _IPS_SHOWN_MAX)}{missing_text})"
 
 
 def describe_lag(zone: str, lag: ServerLag) -> str:

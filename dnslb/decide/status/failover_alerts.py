@@ -92,8 +92,8 @@ class FailoverAlertBuilder:
         provider = settings.provider_of(name)
         if finding.stage == "name-server" and zone is not None:
             yield from propagation_alerts(zone, provider.kind, outdated_only=True)
-        never_passed = settings.by_name[name].visits.unseen.intersection(finding.addresses)
-        if never_passed and (problem := self.detection_problems.get(name)):
+        never_passed_ips = settings.by_name[name].visits.unseen.intersection(finding.addresses)
+        if never_passed_ips and (problem := self.detection_problems.get(name)):
             yield check_detection_alert(name, *describe_detection_problem(name, problem))
         if finding.stage in ("provider", "all-published") and not self._lacks_alternative(finding):
             yield from self._write_failure_causes(name, zone, held_changes)

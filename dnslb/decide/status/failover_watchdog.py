@@ -37,7 +37,7 @@ POSSIBLY_DOWN_ALERT_S = 60.0
 """How long an address may be unknown with a down vote before a warning fires."""
 MAJORITY_LOSS_GRACE_S = 15.0
 """How long a firing alert outlasts a majority: enough for a restarted agent's check to time out."""
-_SCAN_RATE = 5000
+_NAMES_PER_S = 5000
 """Limits the rate of scans in large installations."""
 
 
@@ -130,7 +130,7 @@ class FailoverWatchdog:
         zones_changed: bool,
     ) -> Iterator[None]:
         """Update ``blocked_failovers`` and ``possibly_down`` for the names in ``lb_names``."""
-        settings, mono = context.settings, context.now.mono
+        settings, now_mono = context.settings, context.now.mono
         can_fail_over = settings.providers and settings.agents and not settings.dry_run
         if context.lease is None or not can_fail_over:
             if self._inputs:  # The same list object means "no change".
@@ -139,9 +139,9 @@ class FailoverWatchdog:
             return
         inputs = (votes.states, votes.downs, settings, self._store.operator, self._history.revision)
         if zones_changed or inputs != self._inputs or not self._timers.keys().isdisjoint(lb_names):
-            self._inputs, self._changed_mono = inputs, min(self._changed_mono, mono)
+            self._inputs, self._changed_mono = inputs, min(self._changed_mono, now_mono)
             self.due_mono = min(self.due_mono, self._next_scan_mono)
-        if mono >= self.due_mono:
+        if now_mono >= self.due_mono:
             yield from self._scan_names(context, votes)
 
     def _scan_names(self, context: PassContext, tally: VoteCount) -> Iterator[None]:
@@ -149,7 +149,7 @@ class FailoverWatchdog:
         settings, mono = context.settings, context.now.mono
         start, self._changed_mono, self.due_mono = min(self._changed_mono, mono), math.inf, math.inf
         total = len(settings.loadbalancers)
-        self._next_scan_mono = mono + (total / _SCAN_RATE if total > UNBATCHED_NAMES_MAX else 0.0)
+        self._next_scan_mono = mono + (total / _NAMES_PER_S if total > UNBATCHED_NAMES_MAX else 0.0)
         rejections = (hold for hold in self._held_changes.values() if hold.dropped_by is not None)
         self._rejections = {(hold.lb, address) for hold in rejections for address in hold.addresses}
         self._unconfirmed, self._served_cache, self.possibly_down, states = {}, {}, {}, tally.states
@@ -187,20 +187,20 @@ class FailoverWatchdog:
         context: PassContext,
     ) -> list[BlockedFailover]:
         """Advance a name's timers, starting new ones at ``start``, and return what is overdue."""
-        dns_addrs, mono = self._published_addresses(lb), context.now.mono
+        dns_addrs, now_mono = self._published_addresses(lb), context.now.mono
         # A name without any endpoint is unknown too, if it has addresses in DNS.
         is_unknown = health.unknown_ips or (not lb.endpoints and (lb.removed or dns_addrs))
         timers.unknown = _start(timers.unknown, start) if is_unknown and not health.known else None
         monitors = [endpoint.monitor for endpoint in (*lb.endpoints, *lb.removed)]
-        states = self._votes_with_grace(monitors, votes, timers, mono)
+        states = self._votes_with_grace(monitors, votes, timers, now_mono)
         last_health = health if states == votes else _lb_health(lb, states, self._store.operator)
-        blocked_failover = self._check_failures(lb, last_health, dns_addrs, timers, start, context)
-        timers.alert_votes = dict(zip(monitors, states, strict=True)) if blocked_failover else {}
+        blocked_failovers = self._check_failures(lb, last_health, dns_addrs, timers, start, context)
+        timers.alert_votes = dict(zip(monitors, states, strict=True)) if blocked_failovers else {}
         if timers.unknown is not None and self._has_passed(
-            timers.unknown + _unknown_limit_s(lb), mono
+            timers.unknown + _unknown_limit_s(lb), now_mono
         ):
             return [BlockedFailover(lb.name, "unknown", tuple(health.unknown_ips or dns_addrs))]
-        return blocked_failover
+        return blocked_failovers
 
     def _votes_with_grace(
         self, monitors: list[Monitor], votes: list[int], timers: _ConditionTimers, mono: float
@@ -226,10 +226,10 @@ class FailoverWatchdog:
         context: PassContext,
     ) -> list[BlockedFailover]:
         """Advance the timers of a name's failed addresses, and return what is overdue."""
-        balancer, mono = context.balancers[lb.name], context.now.mono
+        balancer, now_mono = context.balancers[lb.name], context.now.mono
         timers.healthy_since = _start(timers.healthy_since, since_mono) if health.up_ips else None
         unwanted_addrs = self._unwanted_failed_addresses(lb, health, dns_addrs, context)
-        down_ips = self._addresses_to_withdraw(balancer, health, unwanted_addrs, mono)
+        down_ips = self._addresses_to_withdraw(balancer, health, unwanted_addrs, now_mono)
         timers.down_at = {address: timers.down_at.get(address, since_mono) for address in down_ips}
         # A write that may have added a healthy address is no proof that clients get one.
         # If no address is confirmed, the failed ones may be all that the provider has.
@@ -238,11 +238,11 @@ class FailoverWatchdog:
         timers.all_down_since = _start(timers.all_down_since, since_mono) if is_all_down else None
 
         addrs = _stale_addresses(balancer, self._served_by_lagging_servers(lb), health, dns_addrs)
-        timers.late_ips = self._overdue_addresses(balancer, health, timers, mono)
+        timers.late_ips = self._overdue_addresses(balancer, health, timers, now_mono)
         if overdue_addresses := timers.late_ips:
             is_confirmed = all(map(dns_addrs.get, overdue_addresses))
             return [BlockedFailover(lb.name, "provider", overdue_addresses, is_confirmed, addrs)]
-        if self._is_down_too_long(balancer, timers.all_down_since, mono):
+        if self._is_down_too_long(balancer, timers.all_down_since, now_mono):
             return [BlockedFailover(lb.name, "all-published", in_dns, dns_addrs[in_dns[0]], addrs)]
         return [BlockedFailover(lb.name, "name-server", addrs)] if addrs else []
 
@@ -256,7 +256,7 @@ class FailoverWatchdog:
         return self._has_passed(start_mono + WITHDRAWAL_S_MAX, mono)
 
     def _overdue_addresses(
-        self, balancer: Balancer, health: _LbHealth, timers: _ConditionTimers, mono: float
+        self, balancer: Balancer, health: _LbHealth, timers: _ConditionTimers, now_mono: float
     ) -> tuple[str, ...]:
         """Return the failed addresses that a healthy alternative should have replaced by now."""
         if timers.healthy_since is None or not timers.down_at:
@@ -268,17 +268,17 @@ class FailoverWatchdog:
             a: -math.inf if a in timers.late_ips else max(start + down_after_s, timers.grace_until)
             for a, start in timers.down_at.items()
         }
-        return self._expired(start_by_ip, WITHDRAWAL_S_MAX, mono)
+        return self._expired(start_by_ip, WITHDRAWAL_S_MAX, now_mono)
 
     def _expired(self, starts: Mapping[str, float], limit_s: float, mono: float) -> tuple[str, ...]:
         """Return the addresses whose timers have run for ``limit_s``."""
         return tuple(a for a, start in starts.items() if self._has_passed(start + limit_s, mono))
 
-    def _has_passed(self, deadline_mono: float, mono: float) -> bool:
+    def _has_passed(self, deadline_mono: float, now_mono: float) -> bool:
         """Return whether a time limit has expired; if not, schedule a scan for that time."""
-        if mono < deadline_mono:
+        if now_mono < deadline_mono:
             self.due_mono = min(self.due_mono, max(deadline_mono, self._next_scan_mono))
-        return mono >= deadline_mono
+        return now_mono >= deadline_mono
 
     def _published_addresses(self, lb: LoadBalancer) -> Mapping[str, bool]:
         """Return the addresses that the provider may have; True marks the confirmed ones."""
@@ -335,7 +335,7 @@ class FailoverWatchdog:
         return down_ips
 
     def _addresses_to_withdraw(
-        self, balancer: Balancer, health: _LbHealth, failing_addrs: list[str], mono: float
+        self, balancer: Balancer, health: _LbHealth, failing_addrs: list[str], now_mono: float
     ) -> list[str]:
         """Return ``failing_addrs``, unless `min-published` keeps them."""
         if not (failing_addrs and health.up_ips):
@@ -344,7 +344,7 @@ class FailoverWatchdog:
             address: priority
             for address, priority in health.up_ips.items()
             if address not in balancer.awaiting_failback
-            and self._has_passed(_end_of_up_after(balancer, address, mono), mono)
+            and self._has_passed(_end_of_up_after(balancer, address, now_mono), now_mono)
         }
         return _beyond_min_published(balancer.lb, ready_priorities or health.up_ips, failing_addrs)
 
@@ -360,14 +360,14 @@ class FailoverWatchdog:
         return ready_mono if zone is None else max(ready_mono, zone.read_after_mono)
 
 
-def _start(started_mono: float | None, mono: float) -> float:
-    """Start a timer at ``mono``, unless it is already running."""
-    return mono if started_mono is None else started_mono
+def _start(started_mono: float | None, now_mono: float) -> float:
+    """Start a timer at ``now_mono``, unless it is already running."""
+    return now_mono if started_mono is None else started_mono
 
 
-def _end_of_up_after(balancer: Balancer, address: str, mono: float) -> float:
+def _end_of_up_after(balancer: Balancer, address: str, now_mono: float) -> float:
     damper = balancer.dampers[address]
-    return damper.since_mono + (damper.required_duration_s(balancer.lb.policy, mono) or 0.0)
+    return damper.since_mono + (damper.required_duration_s(balancer.lb.policy, now_mono) or 0.0)
 
 
 def _lb_health(lb: LoadBalancer, votes: list[int], operator: OperatorState) -> _LbHealth:

@@ -45,7 +45,7 @@ def changes_between(
 
 
 def _change_view(
-    key: RRsetKey, rrset: OwnedRRset, old_values: tuple[str, ...], wall: float, reason: str
+    key: RRsetKey, rrset: OwnedRRset, old_values: tuple[str, ...], at_wall: float, reason: str
 ) -> ChangeView:
     addrs = rrset.values
     added_values = [value for value in addrs if value not in old_values]
@@ -60,5 +60,5 @@ def _change_view(
     # The writer computed the id from the TTL that it requested, not the one that was stored.
     req = replace(change, after=RRset(key, rrset.asked_ttl or rrset.ttl, addrs) if addrs else None)
     view_id = change_id(rrset.zone, req)
-    view = build_change_view(view_id, rrset.zone, change, "applied", wall, applied_wall=wall)
+    view = build_change_view(view_id, rrset.zone, change, "applied", at_wall, applied_wall=at_wall)
     return replace(view, proxied=True) if rrset.proxied is True else view

@@ -175,11 +175,11 @@ def _describe_wildcard_hold(hold: reasons.WildcardHold) -> str:
 
 def _describe_configuration_hold(hold: reasons.ConfigurationHold) -> str:
     changes = (("withdraw", hold.withdrawn_addresses), ("add", hold.added_addresses))
-    parts = [f"{action} {join_limited(addresses)}" for action, addresses in changes if addresses]
+    phrases = [f"{action} {join_limited(addresses)}" for action, addresses in changes if addresses]
     if hold.ttl is not None:
-        parts.append(f"set the TTL to {hold.ttl}")
+        phrases.append(f"set the TTL to {hold.ttl}")
     return (
-        f"the leader's new configuration of {hold.name} would {join_words(parts)}, but not all "
+        f"the leader's new configuration of {hold.name} would {join_words(phrases)}, but not all "
         "Raft voters have that configuration yet"
     )
 

@@ -88,33 +88,33 @@ class SelectionExplainer:
         return "; ".join(map(self._describe_reason, self._desired.reasons))
 
     def _describe_reason(self, reason: SelectionReason) -> str:  # A flat match.
-        rule_effect, subjects, sources, _ = reason
+        rule_effect, addrs, sources, _ = reason
         policy = self._lb.policy
         match rule_effect:
             case Why.BEST_PRIORITY | Why.BEST_PRIORITY_UNKNOWN:
-                clauses = self._describe_priority(rule_effect) + self._last_resort_clauses(subjects)
+                clauses = self._describe_priority(rule_effect) + self._last_resort_clauses(addrs)
                 return "; ".join([self._summary(), *clauses])
             case Why.RECOVERY_GRACE:
                 return (
-                    f"{_stays_clause(subjects)} for up to {policy.up_after_s + RECOVERY_GRACE_S:g} "
+                    f"{_stays_clause(addrs)} for up to {policy.up_after_s + RECOVERY_GRACE_S:g} "
                     "s after a total outage, to spread the load"
                 )
             case Why.MIN_PUBLISHED:
                 setting = f"min-published = {policy.min_published_text}"
-                return f"{', '.join(subjects)} {_verb(subjects)} in DNS ({setting})"
+                return f"{', '.join(addrs)} {_stay_verb(addrs)} in DNS ({setting})"
             case Why.FAIL_STATIC:
-                return self._unknown(self._describe_kept(subjects, "DNS is unchanged"))
+                return self._explain_unknown(self._describe_kept(addrs, "DNS is unchanged"))
             case Why.AWAITING_REPLACEMENT:
                 return (
-                    f"{join_limited(list(subjects))} (no longer configured) {_verb(subjects)} in "
+                    f"{join_limited(list(addrs))} (no longer configured) {_stay_verb(addrs)} in "
                     f"DNS until {_describe_awaited(self._desired.awaited_addresses, list(sources))}"
                 )
             case Why.ALL_DOWN_POLICY | Why.REPUBLISHED | Why.REPUBLISHED_OVER_STANDBY:
-                return self._describe_all_down(rule_effect, subjects)
+                return self._describe_all_down(rule_effect, addrs)
             case Why.SIZE_LIMIT:
-                phrase = "address is" if len(subjects) == 1 else "addresses are"
+                phrase = "address is" if len(addrs) == 1 else "addresses are"
                 return (
-                    f"{len(subjects)} more {phrase} not published, because dnslb publishes at most "
+                    f"{len(addrs)} more {phrase} not published, because dnslb publishes at most "
                     f"{ADDRESSES_MAX} addresses of each IP version for a name"
                 )
             case Why.BEST_TARGET:
@@ -122,17 +122,21 @@ class SelectionExplainer:
                 return f"{self._summary()}; {best.address.removesuffix('.')} {self._target(best)}"
             case Why.AWAITING_TARGET:
                 return (
-                    f"{join_limited(list(subjects)[:1])} is no longer configured, but stays in DNS "
+                    f"{join_limited(list(addrs)[:1])} is no longer configured, but stays in DNS "
                     f"until {_describe_awaited([*self._desired.awaited_addresses, *sources], ())}"
                 )
             case Why.TARGET_KEPT:
                 effect = "the current record is kept" if self._lb.dns_addrs else "DNS is unchanged"
                 is_unknown = self._desired.rule == "unknown"
-                return self._unknown(effect) if is_unknown else f"{self._summary()}, so {effect}"
+                return (
+                    self._explain_unknown(effect)
+                    if is_unknown
+                    else f"{self._summary()}, so {effect}"
+                )
             case Why.AWAITING_PRIMARY:
                 return (
                     f"waiting up to {PRIMARY_WAIT_S:g} s for the first health state of "
-                    f"{join_limited(list(subjects), 3)}; DNS is unchanged"
+                    f"{join_limited(list(addrs), 3)}; DNS is unchanged"
                 )
 
     def _summary(self) -> str:
@@ -203,7 +207,7 @@ class SelectionExplainer:
             return f"is published {last_resort_text}, because no other target is available"
         return "is the only available target"
 
-    def _unknown(self, effect: str) -> str:
+    def _explain_unknown(self, effect: str) -> str:
         """Explain why no address is known to be healthy, although not all are known to be down.
 
         ``effect`` is a clause on what this means for DNS, or "".
@@ -233,17 +237,17 @@ class SelectionExplainer:
     def _describe_kept(self, kept_addresses: Collection[str], all_kept_text: str) -> str:
         """Say which addresses stay in DNS: ``all_kept_text`` if all do, and "" if none."""
         published_addrs, kept_addresses = self._lb.dns_addrs or (), frozenset(kept_addresses)
-        still_published = [address for address in published_addrs if address in kept_addresses]
-        if len(still_published) == len(published_addrs):
+        retained_addrs = [address for address in published_addrs if address in kept_addresses]
+        if len(retained_addrs) == len(published_addrs):
             return all_kept_text
-        return _stays_clause(still_published) if still_published else ""
+        return _stays_clause(retained_addrs) if retained_addrs else ""
 
-    def _describe_all_down(self, rule_effect: Why, subjects: Collection[str]) -> str:
+    def _describe_all_down(self, rule_effect: Why, addresses: Collection[str]) -> str:
         """Explain what is published while all addresses are down."""
         policy, dns_addrs, text = self._lb.policy, self._lb.dns_addrs, self._summary()
         if policy.when_all_down == "fallback" and not policy.fallback:
             text += f", and the fallback {join_limited(policy.fallback_names)} has no known address"
-        subject_text = f"{join_limited(sorted(subjects), 3)} {is_or_are(subjects)}"
+        subject_text = f"{join_limited(sorted(addresses), 3)} {is_or_are(addresses)}"
         if self._desired.rule != "keep":
             effect = f", so {_ALL_DOWN_EFFECTS[self._desired.rule]}"
         elif rule_effect is Why.REPUBLISHED:
@@ -251,7 +255,7 @@ class SelectionExplainer:
         elif rule_effect is Why.REPUBLISHED_OVER_STANDBY:
             effect = f", so {subject_text} added back as a last resort, in place of the standby"
         elif dns_addrs:
-            effect = self._describe_keep_effect(set(subjects))
+            effect = self._describe_keep_effect(set(addresses))
         else:
             return (
                 f"{text}, so {'DNS is unchanged' if dns_addrs is None else 'no record is created'}"
@@ -261,22 +265,22 @@ class SelectionExplainer:
     def _describe_keep_effect(self, ips: set[str]) -> str:
         configured_addrs = {c.address for c in self._lb.candidates}
         address_text = join_limited(sorted(ips), 3)
-        if ips <= self._lb.excluded() or not ips.isdisjoint(self._lb.history.withdrawn_s):
+        if ips <= self._lb.excluded_ips() or not ips.isdisjoint(self._lb.history.withdrawn_s):
             if ips == configured_addrs:
                 address_text = "it" if len(ips) == 1 else "they"
-            return f"; {address_text} {_verb(ips)} in DNS as a last resort"
+            return f"; {address_text} {_stay_verb(ips)} in DNS as a last resort"
         if ips.isdisjoint(configured_addrs):
             return f", so DNS keeps {address_text}, which {is_or_are(ips)} not among the endpoints"
         clause = self._describe_kept(ips, "the current records are kept")
         return clause and f", so {clause}"
 
 
-def _verb(addresses: Collection[str]) -> str:
+def _stay_verb(addresses: Collection[str]) -> str:
     return "stays" if len(addresses) == 1 else "stay"
 
 
 def _stays_clause(addresses: Collection[str]) -> str:
-    return f"{join_limited(list(addresses), 3)} {_verb(addresses)} in DNS"
+    return f"{join_limited(list(addresses), 3)} {_stay_verb(addresses)} in DNS"
 
 
 def _describe_awaited(addresses: Sequence[str], sources: Sequence[str]) -> str:

@@ -202,7 +202,7 @@ class StatusBuilder:
             counters=dict(counters),
             sites=sites,
             name_tables=settings.name_tables,
-            lacking_config=None if digests is None else ConfigView(digests.digest, digests.prints),
+            active_config=None if digests is None else ConfigView(digests.digest, digests.prints),
             old_ttls=dict(self._store.decisions.metadata.old_ttls),
             withdrawn_by_rrset=dict(self._store.decisions.metadata.withdrawn),
             released_addresses=self._store.decisions.metadata.released,
@@ -223,9 +223,9 @@ class StatusBuilder:
     ) -> Iterator[None]:
         """Run the watchdog, and rebuild its alerts if it scanned."""
         watchdog, tally = self._watchdog, self._agents.raw_vote_count(votes)
-        previously_blocked = watchdog.blocked_failovers
+        old_blocked_failovers = watchdog.blocked_failovers
         yield from watchdog.scan(context, tally, lb_names, zones_changed=bool(self._changed_zones))
-        if watchdog.blocked_failovers is previously_blocked:
+        if watchdog.blocked_failovers is old_blocked_failovers:
             return
         builder = FailoverAlertBuilder(
             context,

@@ -138,9 +138,9 @@ class WriteLog:
         if balancer is not None and healthy_when_sent is not None:
             address_count = len(balancer.dampers)
             n_old, n_new = (len(rr.values) if rr else 0 for rr in (change.before, change.after))
-            healthy_now = balancer.healthy_count
+            healthy_count = balancer.healthy_count
             reason = explanations.with_current_health(
-                reason, healthy_when_sent, healthy_now, address_count, n_new - n_old
+                reason, healthy_when_sent, healthy_count, address_count, n_new - n_old
             )
         return change_event(change.key, reason)
 
@@ -173,7 +173,7 @@ class WriteLog:
             if rrset.plan_id != test_write:
                 text = f"verified on all queried name servers after {elapsed_s:.2f} s"
                 self._log_published(rrset, text, now)
-        self._history.record_published((entry.expected for entry in seen), now)
+        self._history.record_published((confirmation.expected for confirmation in seen), now)
 
     def _log_published(self, rrset: ExpectedRRset, text: str, now: Now) -> None:
         pending_id = self._history.unverified_id_by_key.pop(rrset.key, "")

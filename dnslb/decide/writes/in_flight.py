@@ -159,16 +159,23 @@ class WritesInFlight:
         visible_keys = {key for key in zone.unanswered if key.name not in zone.shadowed}
         confirmed_writes: list[UnconfirmedWrite] = []
         for key in sorted(visible_keys - zone.keys_in_flight()):
-            zone_rrset, entry = zone.rrsets.get(key), decisions.owned.get(key)
+            zone_rrset, owned_rrset = zone.rrsets.get(key), decisions.owned.get(key)
             tries = reversed(zone.unanswered.pop(key))
             match = next((write for write in tries if write.change.is_applied_in(zone_rrset)), None)
             if match is None:
                 continue
             new_rrset = match.change.after
-            if entry is not None and zone_rrset and new_rrset and zone_rrset.ttl != new_rrset.ttl:
+            if (
+                owned_rrset is not None
+                and zone_rrset
+                and new_rrset
+                and zone_rrset.ttl != new_rrset.ttl
+            ):
                 decisions.set_owned(key, owned_after_write(zone.name, zone_rrset, new_rrset.ttl))
-            elif entry is not None and not matches_our_write(zone_rrset, entry):
-                ttl, values = (zone_rrset.ttl, zone_rrset.values) if zone_rrset else (entry.ttl, ())
+            elif owned_rrset is not None and not matches_our_write(zone_rrset, owned_rrset):
+                ttl, values = (
+                    (zone_rrset.ttl, zone_rrset.values) if zone_rrset else (owned_rrset.ttl, ())
+                )
                 decisions.set_owned(key, OwnedRRset(zone.name, ttl, values))
             for approval_id, addresses in match.approvals_by_id.items():
                 self._consume_approval(approval_id, key, addresses)

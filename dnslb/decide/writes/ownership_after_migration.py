@@ -79,13 +79,13 @@ class RelocatedOwnership:
         for name in zones.to_request:
             if (zone := zones.by_name.get(name)) is None:
                 continue
-            is_unknown = name in decisions.zones_with_unknown_ownership
+            is_owner_unknown = name in decisions.zones_with_unknown_ownership
             if not self._settings.provider_of(name).capabilities.marked:
                 zone.is_in_doubt = False
                 continue
-            zone.is_in_doubt = is_unknown or name in self._not_owned_version_by_zone
+            zone.is_in_doubt = is_owner_unknown or name in self._not_owned_version_by_zone
             is_reading = name in self._marker_reads_in_flight
-            if is_unknown and not is_reading and now.mono >= zone.not_before_mono:
+            if is_owner_unknown and not is_reading and now.mono >= zone.not_before_mono:
                 due_zones.append(name)
         self._marker_reads_in_flight.update(due_zones)
         return [ReadMarker(name) for name in sorted(due_zones)]
@@ -125,15 +125,17 @@ class RelocatedOwnership:
         This is done only if the stored state has no owned records in the zone, as after the state
         was lost. Otherwise, a listed name that is missing from the state was released on purpose.
         """
-        left = [
+        leftover_names = [
             name
             for name in names
             if name not in self._settings.by_name
             and name not in self._zones.name_zones
             and is_within(name, zone.name)
         ]
-        if left and all(rrset.zone != zone.name for rrset in self._store.decisions.owned.values()):
-            for name in left:
+        if leftover_names and all(
+            rrset.zone != zone.name for rrset in self._store.decisions.owned.values()
+        ):
+            for name in leftover_names:
                 self.zone_by_listed_name[name] = zone.name
                 self._zones.assign_name(name, zone.name)
 
@@ -158,8 +160,8 @@ class RelocatedOwnership:
         visible_names = zone.names_read - zone.shadowed
         changed_keys = {
             key
-            for key, entry in set_aside_rrsets.items()
-            if key.name in visible_names and not matches_our_write(zone.rrsets.get(key), entry)
+            for key, owned in set_aside_rrsets.items()
+            if key.name in visible_names and not matches_our_write(zone.rrsets.get(key), owned)
         }
         unchanged_keys = set_aside_rrsets.keys() - changed_keys
         # An absent RRset proves nothing. One that matches an unconfirmed write of ours does.

@@ -151,7 +151,7 @@ class PlanQueue:
         self._intents.discard(changed_zones)
         if has_new_cache_key:
             self._intents.discarded.clear()
-        return list(self._awaited_zones(changed_zones))
+        return list(self._zones_to_expedite(changed_zones))
 
     def is_any_out_of_service(self, name: str, withdrawn_addresses: Iterable[str]) -> bool:
         """Return whether any of a name's withdrawn addresses is down or drained."""
@@ -167,7 +167,7 @@ class PlanQueue:
         addresses = {*(in_zone or ()), *(in_store or ())}
         return self.is_any_out_of_service(name, addresses.difference(balancer.choice.addresses))
 
-    def _awaited_zones(self, changed_zones: set[str]) -> Iterator[str]:
+    def _zones_to_expedite(self, changed_zones: set[str]) -> Iterator[str]:
         """Yield the zones in which a failover waits for the claim or read in progress."""
         for name in sorted(changed_zones) if self._failing_names else ():
             zone = self._zones.by_name.get(name)
@@ -198,12 +198,12 @@ class PlanQueue:
         if balancer.awaiting_failback or decisions.guard.outages.addresses_awaiting_failback(name):
             return False
         ttl_min = inputs.settings.provider_of(zone.name).capabilities.ttl_min
-        differences, equal_rrsets = diff_load_balancer(balancer, zone, decisions.owned, ttl_min)
+        differences, matching_keys = diff_load_balancer(balancer, zone, decisions.owned, ttl_min)
         return not differences and all(
             decisions.guard.episode(key) is None
             and (rrset := zone.rrsets.get(key)) is not None
-            and (entry := decisions.owned.get(key)) == owned_from_existing(zone.name, rrset, entry)
-            for key in equal_rrsets
+            and (owned := decisions.owned.get(key)) == owned_from_existing(zone.name, rrset, owned)
+            for key in matching_keys
         )
 
     def _zones_affected_by_stall(self) -> list[str]:

@@ -62,7 +62,11 @@ def lapsed_rejections(
 
     held = writer.queue.held_changes
     unmanaged_subjects = _unmanaged_subjects(held.values())
-    return [id_ for id_, entry in operator.dropped.items() if id_ not in held and has_lapsed(entry)]
+    return [
+        id_
+        for id_, rejection in operator.dropped.items()
+        if id_ not in held and has_lapsed(rejection)
+    ]
 
 
 def _is_settled(balancer: Balancer, hold_kind: str) -> bool:

@@ -59,7 +59,7 @@ class PropagationTracker:
         # The zones that the verifier is watching.
         self._watched_zones: set[str] = set()
         self._postponed_until_mono = float("-inf")
-        self._written_mono = float("-inf")
+        self._last_write_mono = float("-inf")
         # When deferred zones are next passed to the verifier.
         self.due_mono = float("inf")
         self._is_leader = False
@@ -84,7 +84,7 @@ class PropagationTracker:
         if (skip_reason := self._settings.provider_of(zone.name).unverified) is not None:
             zone.unverified = skip_reason
             return
-        self._written_mono = now.mono
+        self._last_write_mono = now.mono
         expected_rrsets = self._expected.setdefault(zone.name, {})
         for key, plan_id in plan_ids.items():
             if key.name not in zone.actively_proxied_names:
@@ -176,7 +176,7 @@ class PropagationTracker:
         elif self._postponed_until_mono == float("-inf"):
             self._postponed_until_mono = now.mono + _UNVERIFIED_S_MAX
         self.due_mono = float("inf")
-        progress_mono = max(self._written_mono, self._postponed_until_mono - _UNVERIFIED_S_MAX)
+        progress_mono = max(self._last_write_mono, self._postponed_until_mono - _UNVERIFIED_S_MAX)
         if now.mono < (until_mono := min(self._postponed_until_mono, progress_mono + _STUCK_S_MAX)):
             self.due_mono = until_mono
             return set()

@@ -157,8 +157,8 @@ class WriteDispatcher:
         DNS. Nothing is planned or written for those that still await evaluation.
         """
         lease, now = context.lease, context.now
-        inputs, awaited_zones = self._queue_changed_zones(evaluated_names, context)
-        actions: list[Action] = [ExpediteZone(zone) for zone in awaited_zones]
+        inputs, zones_to_expedite = self._queue_changed_zones(evaluated_names, context)
+        actions: list[Action] = [ExpediteZone(zone) for zone in zones_to_expedite]
         yield
         drafts: list[ZoneDraft] = []
         for zone, balancers in self.queue.pop_batch():
@@ -174,10 +174,10 @@ class WriteDispatcher:
                 actions.append(CancelWrite(zone.name))
         if lease is None:
             return []
-        if (due_config := self.active_configuration.pending_digests) is not None:
+        if (pending_digests := self.active_configuration.pending_digests) is not None:
             # Store the active configuration before writing, so that the next leader knows which
             # configuration led to the write.
-            return actions + self._store.propose_configuration(due_config, now)
+            return actions + self._store.propose_configuration(pending_digests, now)
         self._store.decisions.bump_version_if_guard_changed()
         for zone, plan, changes in zone_plans:
             self._intents.record(zone, plan, changes, now)
@@ -244,9 +244,9 @@ class WriteDispatcher:
         self, zone: ZoneState, plan: ZonePlan, context: PassContext
     ) -> list[Change]:
         """Return the changes to send now, without those that back off or rate-limited repairs."""
-        now, is_enough = context.now, partial(_leaves_enough_addresses, zone, context.balancers)
+        now, leaves_enough = context.now, partial(_leaves_enough_addresses, zone, context.balancers)
         batch_max = context.settings.provider_of(zone.name).capabilities.batch_max
-        changes = zone.quarantine.select_changes(now, is_enough, batch_max)
+        changes = zone.quarantine.select_changes(now, leaves_enough, batch_max)
         if plan.changes and not changes and zone.write_errors:
             zone.write_block = "back-off"
         repair_names: set[str] = set()
@@ -261,7 +261,7 @@ class WriteDispatcher:
             # again without them.
             skipped_names = {key.name for key in plan.repair_keys}
             skipped_names -= {c.key.name for c in plan.changes if c.key not in plan.repair_keys}
-            admitted = zone.quarantine.select_changes(now, is_enough, batch_max, skipped_names)
+            admitted = zone.quarantine.select_changes(now, leaves_enough, batch_max, skipped_names)
             admitted = [change for change in admitted if change.key not in plan.repair_keys]
             zone.write_block = None if admitted else "rate-limit"
         return admitted
@@ -269,12 +269,16 @@ class WriteDispatcher:
     def _propose_decisions(self, now: Now) -> list[Commit]:
         """Return the commit of the new intents and other decisions, unless it is batched."""
         queue, intents = self.queue, self._intents
-        more = bool(queue.checked_zones) or queue.backlog.has_urgent
+        expects_more = bool(queue.checked_zones) or queue.backlog.has_urgent
         if queue.withdrawing_zones.isdisjoint(intents.by_zone):
-            more = more or bool(queue.backlog) or len(self._balancers.by_name) > UNBATCHED_NAMES_MAX
+            expects_more = (
+                expects_more
+                or bool(queue.backlog)
+                or len(self._balancers.by_name) > UNBATCHED_NAMES_MAX
+            )
         flaps = flap_history(self._balancers, now)
         return self._store.propose_decisions(
-            flaps, now, is_urgent=intents.awaits_commit, expects_more=more
+            flaps, now, is_urgent=intents.awaits_commit, expects_more=expects_more
         )
 
     def _send_durable(

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import AdvisedFailure, Failure
 
-_BACKOFF_S = 0.5
+_FIRST_WAIT_S = 0.5
 BACKOFF_S_MAX = 45.0
 """The longest wait after a temporary failure; short, so failover resumes soon after an outage."""
 REFUSED_S = 30.0
@@ -48,7 +48,7 @@ def backoff_s(failure_count: int, failure: Failure, prompt_retries: int = 0) -> 
     single valid request.
     """
     is_refusal = failure.kind == "refused"
-    initial_s, max_s = (REFUSED_S, REFUSED_S_MAX) if is_refusal else (_BACKOFF_S, BACKOFF_S_MAX)
+    initial_s, max_s = (REFUSED_S, REFUSED_S_MAX) if is_refusal else (_FIRST_WAIT_S, BACKOFF_S_MAX)
     if is_refusal and failure_count <= prompt_retries:
         initial_s = _PROMPT_RETRY_S
     elif is_refusal:

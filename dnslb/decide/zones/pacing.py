@@ -142,11 +142,11 @@ class RateLimitPacer:
         """
         return min((budget.due_mono for budget in self._budgets.values()), default=math.inf)
 
-    def issue_grants(self, mono: float) -> list[str]:
+    def issue_grants(self, now_mono: float) -> list[str]:
         """Give rate limit budget to the waiting zones as far as it is available, and return those
         zones.
         """
-        return [zone for budget in self._budgets.values() for zone in budget.issue_grants(mono)]
+        return [zone for budget in self._budgets.values() for zone in budget.issue_grants(now_mono)]
 
     def forget_zone(self, zone: str) -> None:
         """Drop all state for a zone that no longer has any managed names."""

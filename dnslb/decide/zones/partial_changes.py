@@ -31,8 +31,10 @@ def reduce_changes(
     additions = sorted((address for c in changes for address in c.added), key=refusals.__getitem__)
     if not additions:
         return [_limit_additions(change, ()) for change in changes]
-    least = refusals[additions[0]]
-    min_count = ceil(sum(refusals[address] == least for address in additions) / 2 ** min(least, 20))
+    min_refusals = refusals[additions[0]]
+    min_count = ceil(
+        sum(refusals[address] == min_refusals for address in additions) / 2 ** min(min_refusals, 20)
+    )
     addition_counts = range(min_count, len(additions))
     has_withdrawals = any(change.withdrawals for change in changes)
     for count in (0, *addition_counts) if has_withdrawals else addition_counts:

@@ -213,10 +213,16 @@ class RefusalQuarantine:
         lane = min(lanes, key=lambda candidate: (candidate.is_routine, candidate.risk))
         batch = self._next_batch(lane, lanes[lane])
         # Overdue changes join only a first attempt, because they may be what makes it fail.
-        if lane == _Lane(False, _RiskLevel.NEW) and (new := lanes.get(_Lane(True, _RiskLevel.NEW))):
+        if lane == _Lane(False, _RiskLevel.NEW) and (
+            routine_units := lanes.get(_Lane(True, _RiskLevel.NEW))
+        ):
             # Take the last ones, which a routine write in flight is least likely to be writing.
             starts = self._pending_since_mono
-            backlog = [group for unit, group in new.items() if now.mono - starts[unit] >= OVERDUE_S]
+            backlog = [
+                group
+                for unit, group in routine_units.items()
+                if now.mono - starts[unit] >= OVERDUE_S
+            ]
             batch += backlog[-max(1, batch_max // 10) :]
         return [change for changes in batch for change in changes]
 
@@ -228,8 +234,8 @@ class RefusalQuarantine:
             return _Lane(is_routine, _RiskLevel.NEW)
         attempt = _attempt_key(changes)
         if failure_count := suspect.attempts.get(attempt):
-            is_prompt = suspect.has_prompt_retries and failure_count <= _FAST_RETRIES_MAX
-            return _Lane(is_routine, _RiskLevel.PROMPT if is_prompt else _RiskLevel.RETRY)
+            is_fast_retry = suspect.has_prompt_retries and failure_count <= _FAST_RETRIES_MAX
+            return _Lane(is_routine, _RiskLevel.PROMPT if is_fast_retry else _RiskLevel.RETRY)
         is_untried = attempt not in suspect.attempts and attempt.isdisjoint(suspect.refusals)
         return _Lane(is_routine, _RiskLevel.DOUBTED if is_untried else _RiskLevel.SEARCH)
 

@@ -83,8 +83,12 @@ class ZoneRegistry:
         for lb in settings.loadbalancers:
             if not (is_probed or lb.policy.is_cname):
                 continue
-            old, zone = old_settings.by_name.get(lb.name), self.name_zones.get(lb.name)
-            if zone is None or old is lb or (old and failover_rrsets(old) == failover_rrsets(lb)):
+            old_lb, zone = old_settings.by_name.get(lb.name), self.name_zones.get(lb.name)
+            if (
+                zone is None
+                or old_lb is lb
+                or (old_lb and failover_rrsets(old_lb) == failover_rrsets(lb))
+            ):
                 continue
             if lb.policy.is_cname or settings.provider_of(zone).capabilities.probes_rrsets:
                 self.mark_possibly_changed([zone])
@@ -259,13 +263,13 @@ class ZoneRegistry:
         is_settled = capabilities.fenced or self._is_clean_takeover
         return self._writer_since_mono + (0.0 if is_settled else capabilities.write_s_max)
 
-    def invalidate(self, zones: Collection[str], is_clean_takeover: bool, mono: float) -> None:
+    def invalidate(self, zones: Collection[str], is_clean_takeover: bool, now_mono: float) -> None:
         """Schedule a new ownership marker claim and a new read for each of ``zones``.
 
         Call this after the leader, or a zone's server, account or owner id, has changed.
         ``is_clean_takeover`` means that no other instance had a write in flight.
         """
-        self._writer_since_mono, self._is_clean_takeover = mono, is_clean_takeover
+        self._writer_since_mono, self._is_clean_takeover = now_mono, is_clean_takeover
         self.changed.update(zones)
         for name in zones:
             # The zone is missing if its provider was removed.

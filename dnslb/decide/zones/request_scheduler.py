@@ -43,7 +43,7 @@ class RequestScheduler:
         """
         self._pause_scopes: frozenset[str] = frozenset()
         # Since when each zone has had a withdrawn address that the verifier cannot watch.
-        self._watched_mono: dict[str, float] = {}
+        self._polling_since: dict[str, float] = {}
 
     def begin_pass(self, mono: float) -> None:
         """Start a controller pass by queueing the zones whose timers are due."""
@@ -57,9 +57,9 @@ class RequestScheduler:
         """End a controller pass by rescheduling the zones that it processed."""
         upload_s = self._zones.settings.upload_interval_s
         for name in self._zones.changed:
-            zone, since_mono = self._zones.by_name.get(name), self._watched_mono.pop(name, mono)
+            zone, since_mono = self._zones.by_name.get(name), self._polling_since.pop(name, mono)
             if zone is not None and self._needs_polling(zone):
-                self._watched_mono[name] = since_mono
+                self._polling_since[name] = since_mono
             due_mono = zone.next_due(self._read_interval_s(zone), upload_s, mono) if zone else NEVER
             self._due.put(name, due_mono)
         self._zones.changed.clear()
@@ -132,7 +132,7 @@ class RequestScheduler:
         if not self._zones.pacer.may_read(name, self._routine_read_kind(zone, names), now_mono):
             return []
         is_scan = not (zone.may_have_changed or zone.is_unread(names))
-        zone.begin_reading()
+        zone.begin_read()
         self._zones.changed.add(name)
         return [ReadZone(name, frozenset(names), is_scan, self._to_probe(name, names))]
 
@@ -168,9 +168,9 @@ class RequestScheduler:
         clear the alert. It is also shorter while the zone must be watched for a failed address.
         """
         interval_s = self._zones.settings.download_interval_s
-        if zone.read_mono is not None and zone.name in self._watched_mono:
+        if zone.read_mono is not None and zone.name in self._polling_since:
             # Count from the withdrawal, so that a failover is not followed by a read at once.
-            unwatched_s = max(0.0, self._watched_mono[zone.name] - zone.read_mono)
+            unwatched_s = max(0.0, self._polling_since[zone.name] - zone.read_mono)
             interval_s = min(interval_s, unwatched_s + WITHDRAWN_CHECK_INTERVAL_S)
         if not zone.blockers:
             return interval_s

@@ -214,7 +214,7 @@ class ZoneState:
         if self.marker_errors or self.read_errors:
             self.not_before_mono = float("-inf")
 
-    def begin_reading(self) -> None:
+    def begin_read(self) -> None:
         """Record that a read of the zone has started.
 
         If the zone changes after this, it needs another read.
@@ -480,8 +480,8 @@ class ZoneState:
         The first changes are sent at once. While changes continue, each pause doubles so that they
         are batched.
         """
-        is_continued = now_mono < self.written_mono + self.pause_s + WRITE_PAUSE_S_MAX
-        self.pause_s = min(2 * self.pause_s, WRITE_PAUSE_S_MAX) if is_continued else min_pause_s
+        is_write_burst = now_mono < self.written_mono + self.pause_s + WRITE_PAUSE_S_MAX
+        self.pause_s = min(2 * self.pause_s, WRITE_PAUSE_S_MAX) if is_write_burst else min_pause_s
         self.written_mono = now_mono
 
     def next_write_mono(self, upload_s: float | None) -> float:

@@ -95,7 +95,7 @@ def dnslb_entries(configmap: KubernetesObject) -> Payload:
     return {key: value for key, value in configmap.payload.items() if key in dnslb_keys}
 
 
-def encode_configmap(claimed_state: ClaimedState, description: str) -> Payload:
+def encode_configmap(claimed_state: ClaimedState, location: str) -> Payload:
     """Encode the state and its claim as ConfigMap data, compressed if necessary.
 
     Raises `StoreError` if the result is too large or could not be decoded again. Takes a second or
@@ -119,7 +119,7 @@ def encode_configmap(claimed_state: ClaimedState, description: str) -> Payload:
         data[CLAIM_KEY] = f"{claim.lease_uid} {claim.term} {claim.nonce}"
     if (size := _size_bytes(data)) > STATE_BYTES_MAX:
         raise StoreError(
-            f"{description} would be {size} bytes, over the ConfigMap limit of {STATE_BYTES_MAX}; "
+            f"{location} would be {size} bytes, over the ConfigMap limit of {STATE_BYTES_MAX}; "
             "nothing was changed. Clear some overrides (see `dnslbctl overrides`), run fewer "
             "load balancers per installation, or use --election raft."
         )
@@ -141,17 +141,17 @@ def decode_configmap(obj: KubernetesObject, location: str, namespace: str) -> Cl
         "start with an empty state instead, stop all instances and run `kubectl delete "
         f"{kubectl_args}`"
     )
-    state, claim = _payload_text(obj.payload, JSON_KEY), _payload_text(obj.payload, CLAIM_KEY)
+    state_json, claim = _payload_text(obj.payload, JSON_KEY), _payload_text(obj.payload, CLAIM_KEY)
     xz_base64 = _payload_text(obj.payload, XZ_KEY)
-    if xz_base64 is not None and state is None:
+    if xz_base64 is not None and state_json is None:
         saved = from_bytes(_decompress(xz_base64, location, recovery_step), location, recovery_step)
-    elif state is None:
+    elif state_json is None:
         raise StoreError(
             f"{location} has no {JSON_KEY}, so dnslb cannot load its state. dnslb never resets its "
             f"state automatically; {recovery_step}."
         )
     else:
-        saved = from_bytes(state.encode(), location, recovery_step)
+        saved = from_bytes(state_json.encode(), location, recovery_step)
         if (additions := _payload_text(obj.payload, ADDITIONS_KEY)) is not None:
             extras = from_bytes(additions.encode(), f"{ADDITIONS_KEY} in {location}", recovery_step)
             saved = join_formats(saved, extras)

@@ -129,7 +129,7 @@ class KubernetesElector:
         self._election = election
         self._context = context
         self._clock = clock
-        self._publish: PublishLease | None = None
+        self._publish_callback: PublishLease | None = None
         self._current_lease: Lease | None = None
         self._claimed_term: tuple[str, int] | None = None
         self._epoch = 0
@@ -151,7 +151,7 @@ class KubernetesElector:
     # ------------------------------------------------------------------------------ its life
 
     async def run(self, publish_lease: PublishLease) -> None:
-        self._publish = publish_lease
+        self._publish_callback = publish_lease
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watch_lease)
             nursery.start_soon(self._claim_state_loop)
@@ -208,9 +208,9 @@ class KubernetesElector:
         if tenure is not None and not is_claimed:
             self._claim_needed.set()
         lease = self._to_lease(tenure) if tenure is not None and is_claimed else None
-        if self._publish is not None and lease != self._current_lease:
+        if self._publish_callback is not None and lease != self._current_lease:
             self._current_lease = lease
-            self._publish(lease)
+            self._publish_callback(lease)
 
     def _to_lease(self, tenure: LeaseTenure) -> Lease:
         identity = self._identity
@@ -304,7 +304,7 @@ class KubernetesElector:
             resp = await client.replace(next_call.base_lease, next_call.payload)
         election.on_write_succeeded(resp, self._now())
         if next_call.op != "renew" or not was_holder:
-            self._context.log("lease", _EVENTS[next_call.op].format(where=self._identity.subject))
+            self._context.log("lease", _MESSAGES[next_call.op].format(where=self._identity.subject))
 
     def _on_call_succeeded(self) -> None:
         self._failure_count = 0
@@ -322,10 +322,10 @@ class KubernetesElector:
         self._election.on_failure(self._now(), unknown=in_doubt, retry_after_s=retry_after_s or 0.0)
         is_refused = isinstance(error, KubernetesRefusal)
         if self._failure_count >= FAILURES_BEFORE_ALERT or is_refused:
-            subject = self._identity.subject
-            message = f"the Lease {subject} cannot be read or written. {error}"
+            lease_name = self._identity.subject
+            message = f"the Lease {lease_name} cannot be read or written. {error}"
             advice = f"{next_step(error, self._identity.namespace)}; {_NO_LEASE_TEXT}"
-            self._context.alerts.put("critical", Kind.KUBERNETES, subject, message, advice)
+            self._context.alerts.put("critical", Kind.KUBERNETES, lease_name, message, advice)
 
     # ------------------------------------------------------------------------------ watching
 
@@ -466,7 +466,7 @@ _NO_LEASE_TEXT = (
     "this instance cannot update DNS without the Lease, so failover works only if another "
     "instance holds it"
 )
-_EVENTS = {
+_MESSAGES = {
     "create": "created the missing Lease {where}; no instance is the leader yet",
     "acquire": "acquired the Lease {where}",
     "renew": "renewed the Lease {where} later than scheduled; this instance is still the leader",

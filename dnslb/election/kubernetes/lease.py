@@ -378,11 +378,14 @@ class LeaseElection:
         A release writes a new ``acquireTime``, unlike edits of the holder and the duration. It also
         keeps the term, unlike a restored backup of an earlier release.
         """
-        prev = self.record
-        if prev is None or self._lease_object is None or self._lease_object.uid != lease.uid:
+        old_record = self.record
+        if old_record is None or self._lease_object is None or self._lease_object.uid != lease.uid:
             # The holder of a deleted Lease may still be writing, and cannot have released this one.
             return record.is_released and now_boot >= self._acquirable_at
-        is_new = record.acquire_time != prev.acquire_time and record.transitions >= prev.transitions
+        is_new = (
+            record.acquire_time != old_record.acquire_time
+            and record.transitions >= old_record.transitions
+        )
         return record.is_released and is_new
 
     def _is_handed_to_us(self, lease_object: KubernetesObject, record: LeaseRecord) -> bool:
@@ -439,21 +442,21 @@ class LeaseElection:
         return Wait(self._compete_from_boot)
 
     def _plan_write(self, operation: LeaseOperation, now: Now, record: LeaseRecord) -> WriteLease:
-        time, duration_s = format_micro_time(now.wall), self.timing.duration_s
+        stamp, duration_s = format_micro_time(now.wall), self.timing.duration_s
         match operation:
             case "renew":
-                record = replace(record, renew_time=time, duration_s=duration_s)
+                record = replace(record, renew_time=stamp, duration_s=duration_s)
             case "release" if self._successor:
-                record = LeaseRecord(self._successor, duration_s, time, time, record.transitions)
+                record = LeaseRecord(self._successor, duration_s, stamp, stamp, record.transitions)
             case "release":
-                record = LeaseRecord("", RELEASED_DURATION_S, time, time, record.transitions)
+                record = LeaseRecord("", RELEASED_DURATION_S, stamp, stamp, record.transitions)
             case "acquire":
-                record = LeaseRecord(self.identity, duration_s, time, time, record.transitions)
+                record = LeaseRecord(self.identity, duration_s, stamp, stamp, record.transitions)
             case "create":
                 # client-go before 0.17 panics if acquireTime or renewTime is missing, so set both.
                 # Use different values, because a Lease with equal times and a duration of 1 s looks
                 # released.
-                record = replace(record, acquire_time=format_micro_time(0), renew_time=time)
+                record = replace(record, acquire_time=format_micro_time(0), renew_time=stamp)
         if operation != "release" and record.acquire_time == record.renew_time:
             # Equal times are reserved for releases, so that no edit of other fields resembles one.
             record = replace(record, renew_time=format_micro_time(now.wall + 2e-6))
@@ -497,8 +500,10 @@ class LeaseElection:
             case _:
                 pass
 
-    def _valid_until(self, sent_at: float) -> float:
-        return sent_at + self.timing.deadline_s if sent_at >= self._clock_jump_boot else -math.inf
+    def _valid_until(self, sent_boot: float) -> float:
+        return (
+            sent_boot + self.timing.deadline_s if sent_boot >= self._clock_jump_boot else -math.inf
+        )
 
     def on_conflict(self, now: Now) -> None:
         """Process a write that was rejected because the Lease had changed or was deleted."""

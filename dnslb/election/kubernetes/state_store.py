@@ -553,11 +553,11 @@ class KubernetesStateStore:
         raise StoreUncertain(message) from error
 
     @contextmanager
-    def _as_store_error(self, outcome: str) -> Iterator[None]:
+    def _as_store_error(self, failure_text: str) -> Iterator[None]:
         try:
             yield
         except KubernetesError as error:
-            raise StoreError(f"{self._description} {outcome}. {error}") from error
+            raise StoreError(f"{self._description} {failure_text}. {error}") from error
 
     # ------------------------------------------------------------------------------------ alerts
 

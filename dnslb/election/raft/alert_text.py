@@ -150,28 +150,28 @@ def no_leader_alert(
         peers = [member_id for member_id in down_ids if member_id not in replaced_ids]
         gap = quorum - reachable_count
         them = "it" if len(peers) == 1 else "them"
-        step = f"start {_format_choice(peers, gap)}, or fix the network between {them} and {node}"
+        advice = f"start {_format_choice(peers, gap)}, or fix the network between {them} and {node}"
         if len(peers) < gap:
             directory_text = (
                 "its original state directory" if gap == 1 else "their original state directories"
             )
-            step = f"start {_format_choice(list(down_ids), gap)} with {directory_text}"
+            advice = f"start {_format_choice(list(down_ids), gap)} with {directory_text}"
         loss_count = total - quorum + 1
-        step += (
+        advice += (
             f"; only if {loss_count} voter{'s are' if loss_count > 1 else ' is'} permanently lost, "
             "see dnslb raft recover --help"
         )
     elif down_ids:
-        step = (
+        advice = (
             f"fix the network between {node} and {_format_choice(list(down_ids), 1)}, which may be "
             "the leader"
         )
     else:
-        step = (
+        advice = (
             "wait for the election to finish. If no leader is elected, the disks or the "
             f"network are too slow: {_slow_cluster_step(is_wan)}"
         )
-    return AlertText("critical", message, step)
+    return AlertText("critical", message, advice)
 
 
 def unstable_lease_alert(leader: str, lease_s: float, *, is_wan: bool) -> AlertText:
@@ -249,8 +249,8 @@ def bootstrap_unreachable_alert(
     subject, addrs = ("it is", "its Raft address")
     if len(missing_ids) > 1:
         subject, addrs = ("they are", "their Raft addresses")
-    step = f"start dnslb on {names}; if {subject} running, check that {local_id} can reach {addrs}"
-    return AlertText("info", f"{message}: {'; '.join(causes[:LISTED_MAX])}", custom_advice or step)
+    hint = f"start dnslb on {names}; if {subject} running, check that {local_id} can reach {addrs}"
+    return AlertText("info", f"{message}: {'; '.join(causes[:LISTED_MAX])}", custom_advice or hint)
 
 
 def missed_bootstrap_alert(local_id: str, address: str, peer: str, cluster_id: str) -> AlertText:

@@ -110,8 +110,8 @@ class RaftElector:
 
     def is_lease_unstable(self) -> bool:
         """Return whether this leader often lacks a lease because its quorum is too slow."""
-        now, losses = self._node.clock.now().mono, self._lease_loss_times
-        is_frequent = len(losses) == UNSTABLE_LOSSES and now - losses[0] < UNSTABLE_WINDOW_S
+        now, loss_times = self._node.clock.now().mono, self._lease_loss_times
+        is_frequent = len(loss_times) == UNSTABLE_LOSSES and now - loss_times[0] < UNSTABLE_WINDOW_S
         return self._member.role == "leader" and (
             is_frequent or now - self._no_lease_since_mono > NO_LEASE_S_MAX
         )
@@ -173,9 +173,9 @@ class RaftElector:
         member, now = self._member, self._node.clock.now()
         if member.role != "leader" or self._resigned_term == member.term:
             return
-        pause_s, text = self._resignation_backoff.record_resignation(reason, now.mono)
+        backoff_s, text = self._resignation_backoff.record_resignation(reason, now.mono)
         # Until the backoff ends, this member stays the leader, but without a lease.
-        self._resigned_term, self._step_down_at = member.term, now.mono + pause_s
+        self._resigned_term, self._step_down_at = member.term, now.mono + backoff_s
         self._log("resigned", text, term=member.term)
         self.after_event()
 

@@ -121,7 +121,7 @@ class RaftElection:
     """A complete Raft member. Implements `dnslb.ports.Cluster`.
 
     Its attributes ``store``, ``elector`` and ``report_relay`` implement the daemon's other ports;
-    ``router`` runs operator commands, and ``forwarding`` queries the other members.
+    ``router`` runs operator commands, and ``forwarder`` queries the other members.
     ``own_alerts`` takes alerts about this member's own files, which the other members also show.
     Raises `LocalError` if the state directory or its contents are unusable.
     """
@@ -139,7 +139,7 @@ class RaftElection:
         self._daemon = daemon
         self._dry_run = options.dry_run
         self._connected_peers: frozenset[str] = frozenset()
-        self._agreed_config: tuple[str, tuple[str, ...]] = ("", ())
+        self._last_agreement: tuple[str, tuple[str, ...]] = ("", ())
         self.own_alerts = OwnAlerts(daemon.alerts)
         local_member, record_event = options.me, daemon.record_event
         with ExitStack() as exit_stack:
@@ -165,26 +165,26 @@ class RaftElection:
             self.guarded_elector = DirectoryGuardedElector(elector, self.watch)
 
             # Requests and reports between members.
-            self.forwarding = forwarding = RequestForwarder(node, self, record_event)
-            self.successors = RaftSuccessors(node, forwarding, elector, daemon.probe_providers)
-            self.router = CommandRouter(node, machine, elector, forwarding, self._perform_durably)
-            self.report_relay = ReportRelay(clock, forwarding.send)
+            self.forwarder = forwarder = RequestForwarder(node, self, record_event)
+            self.successors = RaftSuccessors(node, forwarder, elector, daemon.probe_providers)
+            self.router = CommandRouter(node, machine, elector, forwarder, self._perform_durably)
+            self.report_relay = ReportRelay(clock, forwarder.send)
 
             # Membership and status.
             self._membership = membership = MembershipChanges(node)
             self._cluster_bootstrap = ClusterBootstrap(
                 node, membership, options.initial_members, may_bootstrap=not storage.sibling
             )
-            self._removals = removals = RemovalNotices(node, record_event, forwarding.send)
+            self._removals = removals = RemovalNotices(node, record_event, forwarder.send)
             self._commands = RaftCommands(
-                node, elector, membership, forwarding, removals, record_event, daemon.request_stop
+                node, elector, membership, forwarder, removals, record_event, daemon.request_stop
             )
             self.status = ClusterStatus(
                 local_member,
                 node,
                 membership,
                 record_event,
-                forwarding,
+                forwarder,
                 removals,
                 self._cluster_bootstrap,
                 sibling=storage.sibling,
@@ -245,7 +245,7 @@ class RaftElection:
         """
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._commands.operations.run)
-            nursery.start_soon(self.forwarding.run)
+            nursery.start_soon(self.forwarder.run)
             nursery.start_soon(self.status.run, self._daemon.alerts)
             nursery.start_soon(self.status.poll_peers)
             await nursery.start(self.node.run)
@@ -261,7 +261,7 @@ class RaftElection:
         self.router.after_event()
         self.elector.after_event()
         self.status.leader_changes.after_event()
-        self.forwarding.after_event()
+        self.forwarder.after_event()
         if (connected_peers := self.node.transport.peers) != self._connected_peers:
             self._update_connections(connected_peers)
             self._report_agreement_change()
@@ -273,8 +273,8 @@ class RaftElection:
     def _report_agreement_change(self) -> None:
         members_without_cname = tuple(self.node.members_lacking_version(CNAME_VERSION))
         agreement = self.status.members.agreed_digest(self.voters), members_without_cname
-        if agreement != self._agreed_config:
-            self._agreed_config = agreement
+        if agreement != self._last_agreement:
+            self._last_agreement = agreement
             self._daemon.on_digest(*agreement)
 
     def _update_connections(self, connected_peers: frozenset[str]) -> None:
@@ -283,10 +283,10 @@ class RaftElection:
             self.report_relay.on_disconnected(disconnected_peer)
             self.status.liveness.on_disconnected(disconnected_peer)
             self.status.poller.on_disconnected(disconnected_peer)
-            self.forwarding.on_disconnected(disconnected_peer)
+            self.forwarder.on_disconnected(disconnected_peer)
         for new_peer in sorted(connected_peers - old_peers):
             self.status.on_connected(new_peer)
-            self.forwarding.send(new_peer, self.status.members.own_software)
+            self.forwarder.send(new_peer, self.status.members.own_software)
             self.report_relay.on_connected(new_peer)
 
     # ------------------------------------------------------------------ messages of other members
@@ -317,7 +317,7 @@ class RaftElection:
                 | peers.ReadRequest()
                 | peers.LeaderReply()
             ):
-                self.forwarding.receive(peer, message)
+                self.forwarder.receive(peer, message)
 
     def _on_connection_failure(self, peer: str, failure: ConnectionFailure) -> None:
         self.status.connection_failures.record(peer, failure)
@@ -334,7 +334,7 @@ class RaftElection:
         if digest != self.status.members.digest:
             self.status.members.digest = digest
             for peer in self.node.transport.peers:
-                self.forwarding.send(peer, self.status.members.own_software)
+                self.forwarder.send(peer, self.status.members.own_software)
             self._report_agreement_change()
 
     async def yield_to_other_config(self) -> None:
@@ -414,7 +414,7 @@ class RaftElection:
             return None
         if member.leader is None:
             raise NoLeader(f"{member.id} cannot find a leader")
-        return await self.forwarding.forward_query(member.leader, path, parameters)
+        return await self.forwarder.forward_query(member.leader, path, parameters)
 
     async def take_backup(self) -> Backup:
         """Return the replicated state for a backup. Raises `CommandRefused` if it is empty."""

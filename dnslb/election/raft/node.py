@@ -106,7 +106,7 @@ class RaftNode:
         self._on_change = on_change
         self._on_refusal = on_refusal
         self._on_peer_message = on_peer_message
-        self._proposals: list[_Proposal] = []
+        self._queued_proposals: list[_Proposal] = []
         self._proposals_ready = trio.Event()
         self._proposals_by_ticket: dict[int, _Proposal] = {}
         self._versions: dict[str, int] = {}
@@ -221,8 +221,10 @@ class RaftNode:
 
     def _disconnect_removed(self) -> None:
         """Disconnect the leader's peers that are not members, after `LINGER_S`."""
-        leads = self.member.role == "leader"
-        non_members = self.transport.peers.difference(self._peer_ids()) if leads else frozenset()
+        is_leader = self.member.role == "leader"
+        non_members = (
+            self.transport.peers.difference(self._peer_ids()) if is_leader else frozenset()
+        )
         if not non_members and not self._linger_since:
             return
         now = self._last_now.mono
@@ -272,10 +274,10 @@ class RaftNode:
     async def _propose(self, *commands: bytes) -> ProposalResult:
         # Check the size and queue limits before batching this proposal. If it were rejected later,
         # all other proposals in the same batch would fail too.
-        queued_count = sum(len(proposal.commands) for proposal in self._proposals)
+        queued_count = sum(len(proposal.commands) for proposal in self._queued_proposals)
         self.member.proposals.check_limits(commands, queued_count=queued_count)
         proposal = _Proposal(commands)
-        self._proposals.append(proposal)
+        self._queued_proposals.append(proposal)
         self._proposals_ready.set()
         return await self._wait_for_outcome(proposal)
 
@@ -284,7 +286,7 @@ class RaftNode:
         while True:
             await self._proposals_ready.wait()
             self._proposals_ready = trio.Event()
-            proposals, self._proposals = self._proposals, []
+            proposals, self._queued_proposals = self._queued_proposals, []
             commands = [command for proposal in proposals for command in proposal.commands]
             try:
                 tickets, effects = self.member.propose_all(commands, self._now())
@@ -336,11 +338,11 @@ class RaftNode:
             self._next_event = trio.Event()
         await self._next_event.wait()
 
-    def transfer_leadership(self, target: str | None) -> str:
+    def transfer_leadership(self, successor_id: str | None) -> str:
         """Start a leadership transfer, and return the successor's id; see
         `RaftMember.transfer_leadership`.
         """
-        successor, effects = self.member.transfer_leadership(target, self._now())
+        successor, effects = self.member.transfer_leadership(successor_id, self._now())
         self._execute_effects(effects)
         return successor
 
@@ -384,7 +386,7 @@ class RaftNode:
 
     def introduction(self, peer: str) -> RunIdMessage:
         log = self.member.log
-        return RunIdMessage(log.run, log.accepted_run(peer), self._address)
+        return RunIdMessage(log.run, log.accepted_run_id(peer), self._address)
 
     def has_run(self, run: str) -> bool:
         return self.member.log.has_run(run)
@@ -408,7 +410,7 @@ class RaftNode:
             return
         if isinstance(message, RunIdRenewedMessage):
             self._execute_effects(self.member.accept_run(peer, message.run, self._now()))
-            self.transport.clone_detector.wake()
+            self.transport.clone_detector.wake_handshakes()
             return
         cluster_id = self.member.log.hard_state.cluster_id
         effects = self.member.receive(peer, message, self._now())

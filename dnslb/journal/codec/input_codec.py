@@ -296,30 +296,30 @@ def _decode_event(name: str, raw_json: msgspec.Raw, find_plan: FindPlan) -> Zone
         plan = find_plan(stored_write.zone, stored_write.plan)
         return WriteEnded(WriteOutcome(plan, result, stored_write.took_s, stored_write.exceptions))
     if name == "sighted":
-        check = msgspec.json.decode(raw_json, type=_StoredPropagationCheck)
+        stored_check = msgspec.json.decode(raw_json, type=_StoredPropagationCheck)
         confirmations = tuple(
             ConfirmedRRset(
                 ExpectedRRset(
-                    entry.key,
-                    next(iter(_rrsets_from_rows(entry.rrsets)), None),
-                    entry.plan,
-                    entry.applied_mono,
-                    entry.applied_wall,
+                    propagation.key,
+                    next(iter(_rrsets_from_rows(propagation.rrsets)), None),
+                    propagation.plan,
+                    propagation.applied_mono,
+                    propagation.applied_wall,
                 ),
-                entry.took_s,
+                propagation.took_s,
             )
-            for entry in check.seen
+            for propagation in stored_check.seen
         )
         return PublicationChecked(
             VerificationReport(
-                check.zone,
+                stored_check.zone,
                 confirmations,
-                check.lagging,
-                check.unverified,
-                check.unasked,
-                check.answered,
-                check.silent,
-                check.not_serving,
+                stored_check.lagging,
+                stored_check.unverified,
+                stored_check.unasked,
+                stored_check.answered,
+                stored_check.silent,
+                stored_check.not_serving,
             )
         )
     if (event_type := _PLAIN_EVENT_TYPES.get(name)) is None:
@@ -449,7 +449,7 @@ class EventWriter:
                 yield GenericEventLine(now, name, _raw(value))
 
     def _encode_report(self, report: Report, now: Now) -> Iterator[JournalLine]:
-        list_id = next((i for i, entry in enumerate(self._lists) if entry is report.monitors), None)
+        list_id = next((i for i, m in enumerate(self._lists) if m is report.monitors), None)
         if list_id is None:
             if len(self._lists) >= _MONITOR_LISTS_MAX:
                 self._lists, self._last_report_by_agent = [], {}
@@ -495,12 +495,12 @@ class EventWriter:
         self, state: StoredState, now: Now, ticket: int | None = None, guard_age_s: float = 0.0
     ) -> StoredStateLine:
         old_checkpoint, checkpoint = self._state.checkpoint, state.checkpoint
-        history = self._state.operator.history
+        old_history = self._state.operator.history
         self._state = state
         # Write only the commands that are new; `EventReader` adds them to the history that it has.
         commands = state.operator.history
-        if history and history[-1] in commands:
-            commands = commands[commands.index(history[-1]) + 1 :]
+        if old_history and old_history[-1] in commands:
+            commands = commands[commands.index(old_history[-1]) + 1 :]
         state = replace(state, operator=replace(state.operator, history=commands))
         prev = old_checkpoint.owned
         upserts = {k: rrset for k, rrset in checkpoint.owned.items() if prev.get(k) is not rrset}
@@ -553,9 +553,11 @@ class EventReader:
             case MonitorListLine(list_index, monitors):
                 # Reuse the settings' monitor list if it is equal, because the controller compares
                 # identical objects much faster.
-                own = self._settings.monitors
-                is_own = monitors == _raw(own)
-                self._lists[list_index] = own if is_own else _decode_cached(monitors, MonitorList)
+                own_monitors = self._settings.monitors
+                is_own = monitors == _raw(own_monitors)
+                self._lists[list_index] = (
+                    own_monitors if is_own else _decode_cached(monitors, MonitorList)
+                )
             case ReportLine():
                 return ReportArrived(self._decode_report(line))
             case SettingsLine(settings=raw_settings):
@@ -624,8 +626,8 @@ class EventReader:
         active_config = delta.precedent if line.in_force else old_checkpoint.precedent
         checkpoint = replace(delta, owned=owned_rrsets_by_key, precedent=active_config)
         operator = replace(state.operator, history=self.state.operator.history)
-        for record in state.operator.history:
-            operator = record.apply(operator)
+        for command_record in state.operator.history:
+            operator = command_record.apply(operator)
         self.state = replace(state, operator=operator, checkpoint=checkpoint)
 
 

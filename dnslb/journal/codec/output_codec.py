@@ -69,7 +69,7 @@ class OutputWriter:
         if status.changes is not self._last_changes:
             self._last_changes = status.changes
             yield from self._encode_change_updates(status.changes)
-        agents = [_to_agent_entry(view) for view in status.agents]
+        agents = [_to_agent_entry(agent) for agent in status.agents]
         if agents != self._last_agents:
             self._last_agents = agents
             yield AgentsLine(agents)

@@ -57,18 +57,18 @@ def compare_changes(
         by_key.setdefault(comparison.key, ([], []))[1].append(comparison)
     comparisons: list[ChangeComparison] = []
     for real_rows, sim_rows in by_key.values():
-        rows, extras = _pair(
-            sorted(real_rows, key=_wall), sorted(sim_rows, key=_wall), _exact_match_key
+        rows, unpaired_rows = _pair_changes(
+            sorted(real_rows, key=_wall_time), sorted(sim_rows, key=_wall_time), _exact_match_key
         )
-        rows, extras = _match_merged_changes(rows, extras)
+        rows, unpaired_rows = _match_merged_changes(rows, unpaired_rows)
         # Pair the remaining changes by the addresses that they add and remove, since the two
         # configurations may list different addresses.
-        rows, extras = _pair(rows, extras, _address_delta_key)
-        comparisons += rows + extras
-    return sorted(comparisons, key=_wall)
+        rows, unpaired_rows = _pair_changes(rows, unpaired_rows, _address_delta_key)
+        comparisons += rows + unpaired_rows
+    return sorted(comparisons, key=_wall_time)
 
 
-def _pair(
+def _pair_changes(
     real_rows: list[ChangeComparison],
     sim_rows: list[ChangeComparison],
     group_key: Callable[[ChangeComparison], _GroupKey],
@@ -136,16 +136,16 @@ def _equivalent_sequence(
     return []
 
 
-def _wall(row: ChangeComparison) -> float:
+def _wall_time(row: ChangeComparison) -> float:
     return row.wall
 
 
 def _indexes_near_time(
-    rows: Sequence[ChangeComparison], indexes: Sequence[int], wall: float
+    rows: Sequence[ChangeComparison], indexes: Sequence[int], wall_time: float
 ) -> Sequence[int]:
-    """Return the time-ordered ``indexes`` whose changes are within `MATCH_WINDOW_S` of ``wall``."""
-    start = bisect_left(indexes, wall - MATCH_WINDOW_S, key=lambda index: rows[index].wall)
-    end = bisect_right(indexes, wall + MATCH_WINDOW_S, key=lambda index: rows[index].wall)
+    """Return the time-ordered ``indexes`` of changes within `MATCH_WINDOW_S` of ``wall_time``."""
+    start = bisect_left(indexes, wall_time - MATCH_WINDOW_S, key=lambda index: rows[index].wall)
+    end = bisect_right(indexes, wall_time + MATCH_WINDOW_S, key=lambda index: rows[index].wall)
     return indexes[start:end]
 
 

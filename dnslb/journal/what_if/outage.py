@@ -55,7 +55,7 @@ class SimulatedOutage:
 
 
 def simulate_outage(
-    state: ReconstructedState, wall: float, subjects: Sequence[str]
+    state: ReconstructedState, wall_time: float, subjects: Sequence[str]
 ) -> SimulatedOutage:
     """Simulate the failure of ``subjects``, starting from a reconstructed state.
 

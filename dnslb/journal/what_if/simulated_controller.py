@@ -152,7 +152,7 @@ class Simulation:
         self.deliver(StateLoaded(self._state, max(0.0, self.now.wall - self._guard_wall)))
 
     def adopt_real_state(
-        self, src: StoredState, changes: Mapping[RRsetKey, OwnedRRset | None]
+        self, real_state: StoredState, changes: Mapping[RRsetKey, OwnedRRset | None]
     ) -> None:
         """Adopt the overrides and discovered endpoints of the real stored state.
 
@@ -165,10 +165,13 @@ class Simulation:
             rrs = {key: rrset for key, rrset in {**rrs, **changes}.items() if rrset is not None}
             for key, rr in changes.items():
                 self._set_record(key, None if rr is None else RRset(key, rr.ttl, rr.newest))
-        elif (src.operator, src.checkpoint.found) == (self._state.operator, old_checkpoint.found):
+        elif (real_state.operator, real_state.checkpoint.found) == (
+            self._state.operator,
+            old_checkpoint.found,
+        ):
             return
-        checkpoint = replace(old_checkpoint, owned=rrs, found=src.checkpoint.found)
-        self._state = replace(self._state, operator=src.operator, checkpoint=checkpoint)
+        checkpoint = replace(old_checkpoint, owned=rrs, found=real_state.checkpoint.found)
+        self._state = replace(self._state, operator=real_state.operator, checkpoint=checkpoint)
         self._load_state()
 
     @property

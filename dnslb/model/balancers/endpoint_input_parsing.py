@@ -118,4 +118,4 @@ def _parse_monitor(url: str) -> Monitor:
     """Parse a URL whose host is an address, or a CNAME target with or without its final dot."""
     if (match := _URL.fullmatch(url)) and (target := address_of(match[2], CNAME)):
         url = url[: match.start(2)] + target + url[match.end(2) :]
-    return Monitor.from_url(url, may_resolve=True)
+    return Monitor.from_url(url, allow_names=True)

@@ -119,9 +119,9 @@ class Endpoint:
         """
         label, _, address = text.rpartition("=")
         try:
-            return cls(Monitor.from_url(label, may_run=True, may_resolve=True), to_host(address))
+            return cls(Monitor.from_url(label, allow_exec=True, allow_names=True), to_host(address))
         except InvalidValue:
-            monitor = Monitor.from_url(text, may_run=True, may_resolve=True)
+            monitor = Monitor.from_url(text, allow_exec=True, allow_names=True)
             return cls(monitor, monitor.host)
 
     def matches_selector(self, text: str) -> bool:
@@ -279,9 +279,7 @@ class EndpointSource:
         templates = self.patterns
         if "/" in self.place:
             # Older releases accept ``role`` with ``endpoints-from``, but hash plain TCP templates.
-            templates = tuple(
-                replace(entry, monitor=replace(entry.monitor, role=None)) for entry in templates
-            )
+            templates = tuple(replace(e, monitor=replace(e.monitor, role=None)) for e in templates)
         return fingerprint_fields("EndpointSource", {"place": self.place, "patterns": templates})
 
 
@@ -385,7 +383,7 @@ class LoadBalancer:
         if not self.visits.servers:
             return self.endpoints
         checks = frozenset(self.visits.checks)
-        return (*self.visits.servers, *(entry for entry in self.endpoints if entry not in checks))
+        return (*self.visits.servers, *(e for e in self.endpoints if e not in checks))
 
     @cached_property
     def checks_by_address(self) -> dict[str, tuple[str, ...]]:
@@ -399,9 +397,9 @@ class LoadBalancer:
     @cached_property
     def display_names(self) -> dict[str, str]:
         """The name in messages of each endpoint, by its id."""
-        counts = Counter(endpoint.address for endpoint in self.written_endpoints)
+        count_by_address = Counter(endpoint.address for endpoint in self.written_endpoints)
         return {
-            e.id: endpoint_name(e.address, e.label if counts[e.address] > 1 else "")
+            e.id: endpoint_name(e.address, e.label if count_by_address[e.address] > 1 else "")
             for e in self.endpoints
         }
 

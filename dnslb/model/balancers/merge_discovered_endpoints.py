@@ -136,10 +136,10 @@ def _add_discovered(
             if endpoint.address not in first_by_address and len(first_by_address) >= limit:
                 continue
             check_keys.add((endpoint.monitor, endpoint.address))
-            prev = first_by_address.setdefault(endpoint.address, endpoint)
-            priority = endpoint.priority if target.priority else prev.priority
+            base = first_by_address.setdefault(endpoint.address, endpoint)
+            priority = endpoint.priority if target.priority else base.priority
             merged_endpoint = (
-                prev if prev is endpoint else replace(endpoint, priority=priority, site=prev.site)
+                base if base is endpoint else replace(endpoint, priority=priority, site=base.site)
             )
             endpoints[merged_endpoint] = None
     all_endpoints = tuple(endpoints)

@@ -27,8 +27,8 @@ class _NamesByAddress:
         self._names_by_address: dict[str, dict[str, None]] = {}
         # Track only the addresses that several names share or that use auto-detected checks. Any
         # other address has one name, which its explicit check already knows.
-        counts = Counter(address for lb in loadbalancers for address in lb.addresses)
-        self.addresses = {address for address, count in counts.items() if count > 1}
+        lb_count_by_address = Counter(address for lb in loadbalancers for address in lb.addresses)
+        self.addresses = {address for address, count in lb_count_by_address.items() if count > 1}
         self.addresses.update(e.address for lb in loadbalancers for e in lb.visits.servers)
         for lb in loadbalancers if self.addresses else ():
             for address in self.addresses.intersection(lb.addresses):

@@ -86,15 +86,15 @@ class _Claims:
 
     def owner_claims(self) -> Declarations:
         """Return the declarations of the namespace that keeps or gets the name."""
-        entries = (*self.from_unread_sources, *(offer.declaration for offer in self.offers))
-        namespaces = [entry.namespace for entry in entries if entry.namespace]
+        claims = (*self.from_unread_sources, *(offer.declaration for offer in self.offers))
+        namespaces = [claim.namespace for claim in claims if claim.namespace]
         owner = _namespace(self.stored)
-        if not self.is_complete and (owner not in namespaces if owner else not entries):
+        if not self.is_complete and (owner not in namespaces if owner else not claims):
             # It may have moved to a source that cannot be read.
-            entries = (*(entry for entry in self.stored if entry.namespace == owner), *entries)
+            claims = (*(claim for claim in self.stored if claim.namespace == owner), *claims)
         elif owner not in namespaces:
             owner = namespaces[0] if namespaces else ""
-        return tuple(sorted({d for d in entries if _belongs_to(d, owner)}, key=lambda d: d[:4]))
+        return tuple(sorted({d for d in claims if _belongs_to(d, owner)}, key=lambda d: d[:4]))
 
     def refuse(self, proposed_claims: Declarations) -> tuple[list[_Offer], Declarations]:
         """Return the offers refused with ``proposed_claims``, and the declarations to try instead.
@@ -136,14 +136,16 @@ def admit(
     is_complete = len(ids) == len(table.sources)
     claims: dict[str, _Claims] = {}
     for name, name_offers in offers_by_name.items():
-        before = old_by_name.get(name, ())
-        unread = () if is_complete else tuple(entry for entry in before if entry.source not in ids)
+        old_claims = old_by_name.get(name, ())
+        unread = (
+            () if is_complete else tuple(claim for claim in old_claims if claim.source not in ids)
+        )
         name_offers.sort(key=lambda offer: (offer.created, offer.declaration[:3]))
-        name_offers[:] = _with_targets(name_offers, before, unread)
+        name_offers[:] = _with_targets(name_offers, old_claims, unread)
         if name in configured_names:
             refusals += (_refusal(o, name, "that name is configured in [lb]") for o in name_offers)
         else:
-            claims[name] = _Claims(before, unread, name_offers, is_complete)
+            claims[name] = _Claims(old_claims, unread, name_offers, is_complete)
     winners = {name: entries for name, claim in claims.items() if (entries := claim.owner_claims())}
     admissions = _within_limits(table, old_by_name, winners, claims, reserve_capacity, refusals)
     return Admission(admissions, [*refusals, *_refuse_other_namespaces(admissions, claims)])
@@ -169,35 +171,35 @@ def _offers(
 ) -> Iterator[tuple[str, _Offer]]:
     """Yield what the objects of one source declare, and add the invalid ones to ``refusals``."""
     source, index = source_id(place), dict[str, dict[str, Declaration]]()
-    source_ids = {entry.source for declarations in old_by_name.values() for entry in declarations}
+    source_ids = {claim.source for declarations in old_by_name.values() for claim in declarations}
     # A source whose URL was edited succeeds those that the table no longer has.
     ids = {source} if source in source_ids else source_ids.difference(map(source_id, table.sources))
     for name, declarations in old_by_name.items():
-        for old_entry in (entry for entry in declarations if entry.source in ids):
-            index.setdefault(old_entry.label or name, {})[name] = old_entry._replace(source=source)
+        for old_claim in (claim for claim in declarations if claim.source in ids):
+            index.setdefault(old_claim.label or name, {})[name] = old_claim._replace(source=source)
     for obj in objects:
-        old_entries = index.get(obj.label or obj.hosts[0], {})
+        old_claims = index.get(obj.label or obj.hosts[0], {})
         try:
             names = _declared_names(obj, table, tables)
         except InvalidValue as error:
             name = "" if obj.label else obj.hosts[0]
-            refusals.append(Refusal(place, obj.label, name, str(error), is_kept=bool(old_entries)))
-            claims = _placeholders(obj, source, old_by_name) | old_entries
-            yield from ((name, _Offer(obj.created, place, entry)) for name, entry in claims.items())
+            refusals.append(Refusal(place, obj.label, name, str(error), is_kept=bool(old_claims)))
+            claims = _placeholders(obj, source, old_by_name) | old_claims
+            yield from ((name, _Offer(obj.created, place, claim)) for name, claim in claims.items())
             continue
         for name in names:
-            targets = obj.targets or (old_entries[name].targets if name in old_entries else ())
+            targets = obj.targets or (old_claims[name].targets if name in old_claims else ())
             declaration = Declaration(source, obj.namespace, obj.label, obj.path, targets)
             yield name, _Offer(obj.created, place, declaration)
 
 
 def _placeholders(
-    obj: DeclaringObject, source: str, stored: Mapping[str, Declarations]
+    obj: DeclaringObject, source: str, old_by_name: Mapping[str, Declarations]
 ) -> dict[str, Declaration]:
     """Return a declaration without targets for each stored name that an invalid object lists."""
     placeholders_by_name = {}
-    for name in filter(stored.get, _hosts(obj)):
-        match = max(stored[name], key=lambda entry: (entry.source == source, bool(entry.path)))
+    for name in filter(old_by_name.get, _hosts(obj)):
+        match = max(old_by_name[name], key=lambda claim: (claim.source == source, bool(claim.path)))
         placeholders_by_name[name] = Declaration(source, obj.namespace, obj.label, match.path, ())
     return placeholders_by_name
 
@@ -216,19 +218,19 @@ def _with_targets(
         return result
     for offer in offers:
         origin = offer.declaration[:2]  # The source and the namespace.
-        predecessors = [entry for entry in old_claims if entry[:2] == origin]
+        predecessors = [claim for claim in old_claims if claim[:2] == origin]
         if predecessors and all(candidate.declaration[:2] != origin for candidate in result):
             result.append(_inherit(offer, predecessors))
     owner = _namespace(old_claims)
     own = [offer for offer in offers if offer.declaration.namespace == owner]
     declarations = (*unread_claims, *(offer.declaration for offer in result))
-    if own and all(entry.namespace != owner for entry in declarations):
-        result.append(_inherit(own[0], [entry for entry in old_claims if entry.namespace == owner]))
+    if own and all(declaration.namespace != owner for declaration in declarations):
+        result.append(_inherit(own[0], [claim for claim in old_claims if claim.namespace == owner]))
     return result
 
 
 def _inherit(offer: _Offer, predecessors: Sequence[Declaration]) -> _Offer:
-    targets = dict.fromkeys(target for entry in predecessors for target in entry.targets)
+    targets = dict.fromkeys(target for claim in predecessors for target in claim.targets)
     return offer._replace(declaration=offer.declaration._replace(targets=tuple(targets)))
 
 
@@ -266,10 +268,10 @@ def _within_limits(
     updates = [name for name in desired_by_name if desired_by_name[name] != stored.get(name)]
     updates.sort(key=lambda n: (n not in stored, [offer.created for offer in claims[n].offers], n))
     for name in updates:
-        old_entries, claim = stored.get(name, ()), desired_by_name[name]
-        while claim != old_entries and (violation := quota.try_reserve(name, old_entries, claim)):
+        old_claims, claim = stored.get(name, ()), desired_by_name[name]
+        while claim != old_claims and (violation := quota.try_reserve(name, old_claims, claim)):
             offers, claim = claims[name].refuse(claim)
-            refusals += (_refusal(offer, name, *violation, entries=old_entries) for offer in offers)
+            refusals += (_refusal(offer, name, *violation, entries=old_claims) for offer in offers)
         entries_by_name[name] = claim
     return {name: declarations for name, declarations in entries_by_name.items() if declarations}
 
@@ -283,23 +285,23 @@ class _Quota(NamedTuple):
     reserve_capacity: ReserveCapacity
 
     def try_reserve(
-        self, name: str, old_entries: Declarations, new_entries: Declarations
+        self, name: str, old_claims: Declarations, new_claims: Declarations
     ) -> tuple[str, LimitKind] | None:
         """Count a name's new declarations, or else return the limit that they exceed."""
-        namespace, limit = _namespace(new_entries), self.table.namespace_names_max
-        if not old_entries and self.counts.total() >= self.table.names_max:
+        namespace, limit = _namespace(new_claims), self.table.namespace_names_max
+        if not old_claims and self.counts.total() >= self.table.names_max:
             return f"the table has reached max-names ({self.table.names_max})", "table"
-        if namespace not in ("", _namespace(old_entries)) and self.counts[namespace] >= limit:
+        if namespace not in ("", _namespace(old_claims)) and self.counts[namespace] >= limit:
             return f"the namespace has reached max-names-per-namespace ({limit})", "table"
-        if reason := self.reserve_capacity(name, old_entries, new_entries):
+        if reason := self.reserve_capacity(name, old_claims, new_claims):
             return reason, "capacity"
-        self.counts[namespace] += bool(new_entries)
-        self.counts[_namespace(old_entries)] -= bool(old_entries)
+        self.counts[namespace] += bool(new_claims)
+        self.counts[_namespace(old_claims)] -= bool(old_claims)
         return None
 
 
 def _namespace(declarations: Declarations) -> str:
-    return next((entry.namespace for entry in declarations if entry.namespace), "")
+    return next((claim.namespace for claim in declarations if claim.namespace), "")
 
 
 def _belongs_to(declaration: Declaration, namespace: str) -> bool:
@@ -307,7 +309,7 @@ def _belongs_to(declaration: Declaration, namespace: str) -> bool:
 
 
 def _refusal(
-    offer: _Offer, name: str, reason: str, limit: LimitKind = "", *, entries: Declarations = ()
+    offer: _Offer, name: str, reason: str, limit_kind: LimitKind = "", *, entries: Declarations = ()
 ) -> Refusal:
-    is_kept = any(entry[:3] == offer.declaration[:3] for entry in entries)
-    return Refusal(offer.source, offer.declaration.label, name, reason, is_kept, limit)
+    is_kept = any(claim[:3] == offer.declaration[:3] for claim in entries)
+    return Refusal(offer.source, offer.declaration.label, name, reason, is_kept, limit_kind)

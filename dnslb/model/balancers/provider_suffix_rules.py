@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple, Protocol
 
-from dnslb.model.names import lookup_by_zone, provider_in
+from dnslb.model.names import lookup_by_zone, provider_of
 
 ALL_ZONES_KEY = ""
 """The key in `Checkpoint.places` that covers all zones without an entry of their own."""
@@ -54,7 +54,7 @@ def naming_for(
     ``providers`` has each zone's configured providers. ``old_map`` and ``locations_by_zone`` come
     from the stored state.
     """
-    written_zones = (zone for zone in locations_by_zone if not provider_in(zone))
+    written_zones = (zone for zone in locations_by_zone if not provider_of(zone))
     holders_by_zone: dict[str, ZoneHolder] = {}
     for zone in sorted({*providers, *old_map, *written_zones}, key=lambda zone: (len(zone), zone)):
         location = locations_by_zone.get(zone) or locations_by_zone.get(ALL_ZONES_KEY)

@@ -251,18 +251,18 @@ class Monitor:
 
     @classmethod
     def from_url(
-        cls, url: str, *, may_run: bool = False, may_resolve: bool = False, **options: object
+        cls, url: str, *, allow_exec: bool = False, allow_names: bool = False, **options: object
     ) -> Monitor:
         """Parse ``protocol://address:port[/path]`` into a monitor, or raise `InvalidValue`.
 
-        ``may_run`` allows ``exec://`` URLs. Never set it for a URL received over the network.
-        ``may_resolve`` allows a host name with a final dot, as the check of a CNAME target has.
+        ``allow_exec`` allows ``exec://`` URLs. Never set it for a URL received over the network.
+        ``allow_names`` allows a host name with a final dot, as the check of a CNAME target has.
         """
-        parse_host = to_host if may_resolve else to_address
+        parse_host = to_host if allow_names else to_address
         try:
             if not url.startswith(f"{EXEC}:"):
                 return cls._from_url(url, parse_host, options)
-            if not may_run:
+            if not allow_exec:
                 raise InvalidValue("exec checks are allowed only in the local configuration")
             host, port, command = split_exec_url(url)
             return cls(EXEC, parse_host(host), port, command, **options)  # type: ignore[arg-type]
@@ -333,7 +333,7 @@ class Monitor:
         return f"{host}:{self.port}" if self.port else host
 
     @property
-    def arguments(self) -> tuple[str, ...]:
+    def argv(self) -> tuple[str, ...]:
         """The argument vector of an ``exec`` check, starting with the program."""
         return command_argv(self.path, self.host, self.port)
 

@@ -117,11 +117,11 @@ def _is_file(headers: Mapping[str, str]) -> bool:
     )
 
 
-def parse_http_date(date: str) -> int | None:
+def parse_http_date(date_text: str) -> int | None:
     """Return the Unix time of a date in an HTTP header, or None if it is invalid."""
     try:
-        timestamp = parsedate_to_datetime(date)
-        return int(timestamp.replace(tzinfo=timestamp.tzinfo or UTC).timestamp())
+        parsed_date = parsedate_to_datetime(date_text)
+        return int(parsed_date.replace(tzinfo=parsed_date.tzinfo or UTC).timestamp())
     except (ValueError, OverflowError):
         return None
 

@@ -88,12 +88,12 @@ class RoutineBudget:
         self._buckets = [_TokenBucket(limit, share) for limit in (limits.limits if limits else ())]
 
     @classmethod
-    def for_probes(cls, limits: CallLimits | None, follower_count: int) -> RoutineBudget:
+    def for_probes(cls, call_limits: CallLimits | None, follower_count: int) -> RoutineBudget:
         """Return the API call budget that each follower may spend on probing the DNS provider.
 
         The share for probes is divided equally among ``follower_count`` instances.
         """
-        return cls(limits, PROBE_SHARE / max(follower_count, 1))
+        return cls(call_limits, PROBE_SHARE / max(follower_count, 1))
 
     def ready_mono(self, cost: Cost, reserve_fraction: float = 0.0) -> float:
         """Return the earliest monotonic time at which the budget allows an operation of this

@@ -58,8 +58,8 @@ class WriteBlocked(ProviderRefusal):
         self.blocker = blocker
 
 
-def blocker_of(refusal: ProviderError) -> Blocker:
+def blocker_of(error: ProviderError) -> Blocker:
     """Return the `Blocker` that a provider error carries, or build one from its message."""
-    if isinstance(refusal, WriteBlocked):
-        return refusal.blocker
-    return Blocker(str(refusal).removesuffix("."))
+    if isinstance(error, WriteBlocked):
+        return error.blocker
+    return Blocker(str(error).removesuffix("."))

@@ -24,7 +24,7 @@ from dnslb.model.balancers.provider_suffix_rules import Naming, naming_for
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.dns.records import Capabilities
 from dnslb.model.fingerprint import fingerprint_fields
-from dnslb.model.names import lookup_by_zone, plain_name, provider_in, qualify_name
+from dnslb.model.names import lookup_by_zone, plain_name, provider_of, qualify_name
 
 # Import these only for type checking, so that `dnslb check` does not load msgspec.
 if TYPE_CHECKING:
@@ -294,7 +294,7 @@ class Settings:
             return self.providers[0]
         base_name = plain_name(name)
         holder = lookup_by_zone(base_name, self._zone_holders) or NO_PROVIDER
-        if not (suffix := provider_in(name)):
+        if not (suffix := provider_of(name)):
             return holder
         providers = lookup_by_zone(base_name, self._providers_by_zone) or ()
         return next((p for p in providers if p.name == suffix != holder.name), NO_PROVIDER)

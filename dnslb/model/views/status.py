@@ -170,7 +170,7 @@ class EndpointView(NamedTuple):
     """For an auto-detected check, the URL that it requests, written as a client would enter it."""
     other_indexes: tuple[int, ...] = ()
     """For an auto-detected check, the indexes of the address's other monitors."""
-    omission: str = ""
+    omission_reason: str = ""
     """Why the address is not selected although it is healthy; otherwise ""."""
 
 
@@ -279,7 +279,7 @@ class LoadBalancerView:
     """The TTL that dnslb last wrote or adopted; it differs from ``ttl`` after an external edit."""
     explanation: str = ""
     """Why ``desired`` was selected. This is also ``sentence``, unless ``is_unserved`` is set."""
-    ignored_cordons: str = ""
+    cordon_note: str = ""
     """Which cordoned Kubernetes nodes stay in DNS, and why; "" if none does."""
     last_resorts: tuple[str, ...] = ()
     """The drained addresses that are selected because no other address is healthy."""
@@ -356,7 +356,7 @@ class ZoneView:
     last_read_wall: float | None
     last_success_wall: float | None
     is_in_flight: bool
-    failures: int
+    failure_count: int
     """The number of consecutive failed provider requests."""
     error: str | None
     """The message of the latest failure, which occurred at ``failed_wall``."""
@@ -377,7 +377,7 @@ class ZoneView:
     """The name of the zone's provider, if there are several."""
     is_verified: bool = True
     """Whether changes to the zone are verified against its name servers."""
-    is_answered: bool = False
+    is_confirmed: bool = False
     """Whether the reachable name servers have confirmed all current records."""
     confirmed_wall: float = 0.0
     """When the name servers last confirmed a record that predates this instance's lease."""
@@ -391,7 +391,7 @@ class ZoneView:
     """The names with a write whose outcome is unknown, so that their records may still change."""
     proxied_lbs: frozenset[str] = frozenset()
     """The names behind the DNS service's proxy, whose records no DNS query can verify."""
-    not_serving: tuple[str, ...] = ()
+    lame_servers: tuple[str, ...] = ()
     """The entries of ``unqueried_servers`` whose servers respond, but do not serve the zone."""
     blockers: Mapping[RRsetKey, Blocker] = field(default_factory=dict)
     """The RRsets that a failover could not write, each with the cause that the last readiness check
@@ -525,7 +525,7 @@ class Status:
     """Names an override's subject within a load balancer; see `Settings.display_name`."""
     old_ttls: Mapping[RRsetKey, OldTtl] = field(default_factory=dict)
     """The RRsets whose TTL dnslb has lowered, also before a restart or under another leader."""
-    lacking_config: ConfigView | None = field(default=None, repr=False)
+    active_config: ConfigView | None = field(default=None, repr=False)
     """The active configuration, if this instance leads with a different one."""
     withdrawn_by_rrset: Mapping[RRsetKey, Iterable[tuple[str, float]]] = field(default_factory=dict)
     """`OwnedRRset.withdrawn` for each RRset that has it."""

@@ -66,9 +66,9 @@ class AvailabilityStats:
 
         return median(self.withdrawals_s) if self.withdrawals_s else None
 
-    def record_transition(self, state: VerdictState | None, wall: float) -> None:
+    def record_transition(self, state: VerdictState | None, at_wall: float) -> None:
         """Record a transition to ``state``, crediting the elapsed time to the previous state."""
-        elapsed_s = max(0.0, wall - self.state_since_wall)
+        elapsed_s = max(0.0, at_wall - self.state_since_wall)
         match self.state:
             case "up":
                 self.up_s += elapsed_s
@@ -84,7 +84,7 @@ class AvailabilityStats:
             self.outage_since = None
         elif state == "down" and self.outage_since is None:
             self.outages += 1
-            self.outage_since, self._outage_s = wall, 0.0
+            self.outage_since, self._outage_s = at_wall, 0.0
         if self.covers_since is None and state is not None:
-            self.covers_since = wall
-        self.state, self.state_since_wall = state, wall
+            self.covers_since = at_wall
+        self.state, self.state_since_wall = state, at_wall

@@ -56,10 +56,10 @@ class RecentVotes:
     """The current votes, by agent."""
 
     def with_votes(
-        self, votes: Mapping[str, bytes], monitors: MonitorList, wall: float
+        self, votes: Mapping[str, bytes], monitors: MonitorList, now_wall: float
     ) -> RecentVotes:
-        """Return the history with ``votes`` recorded at time ``wall``, or self if unchanged."""
-        baseline = self._reindexed(monitors).advanced_to(wall)
+        """Return the history with ``votes`` recorded at time ``now_wall``, or self if unchanged."""
+        baseline = self._reindexed(monitors).advanced_to(now_wall)
         if votes == baseline.votes:
             return baseline
         empty_history = (b"",) * MINUTES
@@ -69,11 +69,11 @@ class RecentVotes:
             history_by_agent[name] = (*earlier_minutes, _merge_votes(current_minute, newest_votes))
         return replace(baseline, history=history_by_agent, votes=votes)
 
-    def advanced_to(self, wall: float) -> RecentVotes:
-        """Return the vote history extended to time ``wall``, assuming that no vote changed in the
+    def advanced_to(self, now_wall: float) -> RecentVotes:
+        """Return the vote history extended to ``now_wall``, assuming that no vote changed in the
         meantime.
         """
-        minute = int(wall // 60)
+        minute = int(now_wall // 60)
         elapsed_minutes = min(minute - self.minute, MINUTES)
         if elapsed_minutes == 0:
             return self

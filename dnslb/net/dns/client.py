@@ -37,9 +37,9 @@ async def query_udp(address: str, port: int, request: DnsRequest) -> DnsResponse
         await socket.connect((address, port))
         await socket.send(request.wire)
         while True:
-            wire = await socket.recv(MESSAGE_BYTES_MAX)
+            datagram = await socket.recv(MESSAGE_BYTES_MAX)
             try:
-                return parse_response(wire, request, ignore_trailing=True)
+                return parse_response(datagram, request, ignore_trailing=True)
             except (NotSigned, TsigRejected):
                 raise
             except BadMessage:
@@ -55,9 +55,9 @@ async def query_tcp(address: str, port: int, request: DnsRequest) -> DnsResponse
     try:
         message_stream = MessageStream(stream)
         await message_stream.send([request.wire])
-        wire = await message_stream.receive()
-        await wait_turn(len(wire) // _RECORD_BYTES_MIN)
-        return parse_response(wire, request, ignore_trailing=True)
+        response_bytes = await message_stream.receive()
+        await wait_turn(len(response_bytes) // _RECORD_BYTES_MIN)
+        return parse_response(response_bytes, request, ignore_trailing=True)
     finally:
         await trio.aclose_forcefully(stream)
 

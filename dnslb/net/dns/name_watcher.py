@@ -127,7 +127,7 @@ class RecordTracker(Generic[T]):
         self.problem = ""
 
     @property
-    def known(self) -> tuple[T, ...]:
+    def known_records(self) -> tuple[T, ...]:
         return tuple(record for record, stats in self._presence.items() if not stats.is_removed)
 
     async def poll_records(self) -> tuple[T, ...]:
@@ -138,7 +138,7 @@ class RecordTracker(Generic[T]):
                 result = await self._lookup()
             except LookupFailed as error:
                 result = LookupResult[T](
-                    error.hosts_entries if set(self.known) <= {*error.hosts_entries} else ()
+                    error.hosts_entries if set(self.known_records) <= {*error.hosts_entries} else ()
                 )
                 self.problem = "" if result.records else str(error)
             else:
@@ -148,7 +148,7 @@ class RecordTracker(Generic[T]):
                 self._update_presence(result)
             ttl_s = min(max(TTL_S_MIN, result.ttl_s), TTL_S_MAX)
             self.due_mono = self._clock.now().mono + ttl_s
-        return self.known
+        return self.known_records
 
     def _update_presence(self, result: LookupResult[T]) -> None:
         records = set(result.records)
@@ -157,14 +157,14 @@ class RecordTracker(Generic[T]):
         for record, stats in self._presence.items():
             if record in records or rtype_of(str(record)) != result.failed_rtype:
                 stats.record_presence(record in records)
-        baseline = _omission_probability(self._presence.values())
+        base_probability = _omission_probability(self._presence.values())
         for record, stats in self._presence.items():
             if stats.miss_streak >= MISSES_TO_REMOVE and not stats.is_removed:
-                chance = max(baseline, _omission_probability([stats])) ** stats.miss_streak
+                chance = max(base_probability, _omission_probability([stats])) ** stats.miss_streak
                 stats.is_removed = chance < CHANCE_THRESHOLD or self._is_down(record)
         missing_stats = [s for s in self._presence.values() if s.miss_streak and not s.is_removed]
         capacity = max(RECORDS_MAX - len(records), 0)
-        for stats in sorted(missing_stats, key=lambda entry: entry.miss_streak)[capacity:]:
+        for stats in sorted(missing_stats, key=lambda s: s.miss_streak)[capacity:]:
             stats.is_removed = True
         # Keep the statistics of a record for a while after it is considered removed. If the record
         # reappears, that shows that the server sometimes omits records that still exist.

@@ -42,8 +42,8 @@ class ResolvConf:
         if name.endswith("."):
             return (name[:-1],)
         search_names = [f"{name}.{domain}".removesuffix(".") for domain in self.search_list]
-        has_dots = name.count(".") >= self.ndots
-        ordered_names = dict.fromkeys([name, *search_names] if has_dots else [*search_names, name])
+        has_ndots = name.count(".") >= self.ndots
+        ordered_names = dict.fromkeys([name, *search_names] if has_ndots else [*search_names, name])
         return tuple(candidate for candidate in ordered_names if len(candidate) <= _NAME_LENGTH_MAX)
 
 

@@ -126,7 +126,7 @@ class SystemResolver:
         aliases: list[bytes] = []
         errors_by_rtype: dict[str, LookupFailed] = {}
 
-        async def query_type(rtype: str) -> None:
+        async def query_rtype(rtype: str) -> None:
             try:
                 result = await self._query(conf, name, rtype, (_EDNS, _PLAIN_UDP))
             except LookupFailed as error:
@@ -139,7 +139,7 @@ class SystemResolver:
 
         async with trio.open_nursery() as nursery:
             for rtype in ("A", "AAAA"):
-                nursery.start_soon(query_type, rtype)
+                nursery.start_soon(query_rtype, rtype)
         if errors_by_rtype and not rdatas:
             raise errors_by_rtype[min(errors_by_rtype)]
         if not (records := tuple(sorted(await _format_addresses(rdatas)))):
@@ -245,12 +245,12 @@ class SystemResolver:
                 for server in tuple(servers):
                     # Without EDNS, some servers (such as Consul) return only a subset of the
                     # records.
-                    wire = encode_query(
+                    query = encode_query(
                         name, rtype, secrets.randbits(16), recursive=True, edns=transport == _EDNS
                     )
                     with trio.move_on_after(conf.timeout_s):
                         try:
-                            response = await self._query_server(server, DnsRequest(wire), uses_tcp)
+                            response = await self._query_server(server, DnsRequest(query), uses_tcp)
                             if response is not None:
                                 return _follow_cnames(response, name, rtype)
                         except _UnusableResponse as error:

@@ -83,9 +83,9 @@ def encode_name(name: str) -> bytes:
     try:
         if "\\" not in name:
             labels = name.encode("ascii").split(b".")
-            wire = b"".join([_LENGTH_BYTES[len(label)] + label for label in labels]) + b"\0"
-            if len(wire) <= NAME_BYTES_MAX:
-                return wire
+            wire_name = b"".join([_LENGTH_BYTES[len(label)] + label for label in labels]) + b"\0"
+            if len(wire_name) <= NAME_BYTES_MAX:
+                return wire_name
     except (KeyError, UnicodeEncodeError):
         pass
     import dns.exception  # noqa: PLC0415 - lazy: hardly any name needs it
@@ -97,17 +97,17 @@ def encode_name(name: str) -> bytes:
         raise ValueError(str(error)) from error
 
 
-def decode_name(wire: bytes) -> str:
+def decode_name(wire_name: bytes) -> str:
     """Decode an uncompressed wire-format name into text, without the trailing dot."""
     labels, offset = [], 0
-    while label_length := wire[offset]:
-        labels.append(wire[offset + 1 : offset + 1 + label_length])
+    while label_length := wire_name[offset]:
+        labels.append(wire_name[offset + 1 : offset + 1 + label_length])
         offset += label_length + 1
     if _PLAIN_LABEL.fullmatch(b"".join(labels)):
         return b".".join(labels).decode("ascii")
     import dns.name  # noqa: PLC0415 - lazy: hardly any name needs it
 
-    return dns.name.from_wire(wire, 0)[0].to_text(omit_final_dot=True)
+    return dns.name.from_wire(wire_name, 0)[0].to_text(omit_final_dot=True)
 
 
 def decompress_name(
@@ -214,12 +214,12 @@ def encode_query(
     ``recursive`` sets the RD flag. ``edns`` allows larger UDP responses (RFC 6891), and
     ``dnssec_ok`` requests the zone's DNSSEC signatures (only with ``edns``).
     """
-    wire = encode_name(name) + QUESTION_STRUCT.pack(RTYPES[rtype], rclass)
+    question = encode_name(name) + QUESTION_STRUCT.pack(RTYPES[rtype], rclass)
     flags = _RECURSION_DESIRED if recursive else 0
     if not edns:
-        return HEADER.pack(message_id, flags, 1, 0, 0, 0) + wire
+        return HEADER.pack(message_id, flags, 1, 0, 0, 0) + question
     opt_record = b"\0" + RECORD_HEADER.pack(_OPT, PAYLOAD_MAX, dnssec_ok << 15, 0)
-    return HEADER.pack(message_id, flags, 1, 0, 0, 1) + wire + opt_record
+    return HEADER.pack(message_id, flags, 1, 0, 0, 1) + question + opt_record
 
 
 _TSIG_CLASS_AND_TTL = b"\0\xff\0\0\0\0"
@@ -229,22 +229,22 @@ _NO_ERROR = b"\0\0\0\0"
 _TSIG_ERRORS = {16: "BADSIG", 17: "BADKEY", 18: "BADTIME", 22: "BADTRUNC"}
 
 
-def sign(wire: bytes, signer: Signer | None, now_s: float) -> DnsRequest:
+def sign(msg: bytes, signer: Signer | None, now_s: float) -> DnsRequest:
     """Append a TSIG record to a message (RFC 8945 4.2, 4.3.3), or leave it unsigned if there is no
     key.
 
     ``now_s`` is the current Unix time, which the server compares with its own.
     """
     if signer is None:
-        return DnsRequest(wire)
+        return DnsRequest(msg)
     name, algorithm = signer.name, signer.algorithm
     time_fields = int(now_s).to_bytes(6, "big") + FUDGE_S.to_bytes(2, "big")
-    signed_data = wire + name + _TSIG_CLASS_AND_TTL + algorithm + time_fields + _NO_ERROR
+    signed_data = msg + name + _TSIG_CLASS_AND_TTL + algorithm + time_fields + _NO_ERROR
     mac = hmac.digest(signer.secret, signed_data, signer.digest)
-    rdata = algorithm + time_fields + len(mac).to_bytes(2, "big") + mac + wire[:2] + _NO_ERROR
-    count = int.from_bytes(wire[10:12], "big") + 1
+    rdata = algorithm + time_fields + len(mac).to_bytes(2, "big") + mac + msg[:2] + _NO_ERROR
+    arcount = int.from_bytes(msg[10:12], "big") + 1
     record = name + RECORD_HEADER.pack(_TSIG, ANY, 0, len(rdata)) + rdata
-    return DnsRequest(wire[:10] + count.to_bytes(2, "big") + wire[12:] + record, mac, signer, now_s)
+    return DnsRequest(msg[:10] + arcount.to_bytes(2, "big") + msg[12:] + record, mac, signer, now_s)
 
 
 # ------------------------------------------------------------------------------------ answers
@@ -375,21 +375,21 @@ class DnsMessageReader:
         return b"".join([*parts, wire[offset:end]])
 
 
-def name_end_offset(wire: bytes, offset: int) -> int:
+def name_end_offset(message: bytes, offset: int) -> int:
     """Return the offset just past the name at ``offset``. Raises `IndexError` if truncated."""
-    while label_length := wire[offset]:
+    while label_length := message[offset]:
         if label_length >= 0xC0:
             return offset + 2
         offset += label_length + 1
     return offset + 1
 
 
-def _is_text(wire: bytes, offset: int, end: int) -> bool:
+def _is_text(message: bytes, offset: int, end: int) -> bool:
     """Return whether TXT record data consists of one or more complete strings."""
     if offset == end:
         return False
     while offset < end:
-        offset += 1 + wire[offset]
+        offset += 1 + message[offset]
     return offset == end
 
 
@@ -442,7 +442,7 @@ class TsigVerifier:
         self._mac, self._running_hmac, self._is_first, self._unsigned_count = mac, None, False, 0
         return signed_wall
 
-    def _add_unsigned(self, wire: bytes, signer: Signer, *, is_last: bool) -> None:
+    def _add_unsigned(self, message: bytes, signer: Signer, *, is_last: bool) -> None:
         """Accept an unsigned message of a zone transfer, which the next signature must cover."""
         self._unsigned_count += 1
         if self._is_first or self._unsigned_count > UNSIGNED_MESSAGES_MAX:
@@ -451,26 +451,26 @@ class TsigVerifier:
             raise NotSigned("the last message of the response is not signed")
         if self._running_hmac is None:
             self._running_hmac = hmac.new(signer.secret, _pack_mac(self._mac), signer.digest)
-        self._running_hmac.update(wire)
+        self._running_hmac.update(message)
 
 
 def _pack_mac(mac: bytes) -> bytes:
     return len(mac).to_bytes(2, "big") + mac
 
 
-def _split_tsig_data(wire: bytes, tsig: Tsig) -> tuple[bytes, bytes, bytes, bytes, bytes]:
+def _split_tsig_data(msg: bytes, tsig: Tsig) -> tuple[bytes, bytes, bytes, bytes, bytes]:
     """Split TSIG data into algorithm, time and fudge, MAC, original id, and error with the rest."""
     try:
-        algorithm, offset = decompress_name(wire, tsig.data_start, {})
-        mac_at = offset + 10
-        mac_end = mac_at + int.from_bytes(wire[mac_at - 2 : mac_at], "big")
-        other_length = int.from_bytes(wire[mac_end + 4 : mac_end + 6], "big")
+        algorithm, offset = decompress_name(msg, tsig.data_start, {})
+        mac_pos = offset + 10
+        mac_end = mac_pos + int.from_bytes(msg[mac_pos - 2 : mac_pos], "big")
+        other_length = int.from_bytes(msg[mac_end + 4 : mac_end + 6], "big")
     except IndexError as error:
         raise BadMessage("the response's TSIG signature is malformed") from error
     if mac_end + 6 + other_length != tsig.end:
         raise BadMessage("the response's TSIG signature is malformed")
-    times, original_id = wire[offset : offset + 8], wire[mac_end : mac_end + 2]
-    return algorithm.lower(), times, wire[mac_at:mac_end], original_id, wire[mac_end + 2 : tsig.end]
+    times, original_id = msg[offset : offset + 8], msg[mac_end : mac_end + 2]
+    return algorithm.lower(), times, msg[mac_pos:mac_end], original_id, msg[mac_end + 2 : tsig.end]
 
 
 class ParsedRRset(NamedTuple):
@@ -508,13 +508,13 @@ to_rcode = lru_cache(maxsize=32)(dns.rcode.Rcode.make)
 
 
 def parse_response(
-    wire: bytes, request: DnsRequest, *, ignore_trailing: bool = False
+    raw_response: bytes, request: DnsRequest, *, ignore_trailing: bool = False
 ) -> DnsResponse:
     """Parse and verify the response to ``request``.
 
     The records in an update's response are omitted.
     """
-    message = DnsMessageReader(wire)
+    message = DnsMessageReader(raw_response)
     message.check_is_response_to(request)
     ttl_by_key: dict[tuple[int, bytes, int], int] = {}
     rdatas_by_key: dict[tuple[int, bytes, int], dict[bytes, None]] = {}
@@ -526,7 +526,7 @@ def parse_response(
                 ttl_by_key[key] = ttl
             rdatas_by_key.setdefault(key, {})[message.rdata(rtype, start, end)] = None
     signed_at = TsigVerifier(request).verify_message(message)
-    if message.end_offset != len(wire) and not ignore_trailing:
+    if message.end_offset != len(raw_response) and not ignore_trailing:
         raise BadMessage("the response has trailing bytes")
     sections: dict[int, list[ParsedRRset]] = {ANSWER: [], AUTHORITY: []}
     for key, rrset_rdatas in rdatas_by_key.items():

@@ -15,7 +15,7 @@ from dnslb.net.listeners import PeerIdentity
 
 TEXT = "text/plain; charset=utf-8"
 JSON_MEDIA_TYPE = "application/json"
-EVENTS = "text/event-stream"
+SSE_TYPE = "text/event-stream"
 
 # Matches a valid HTTP header name (a "token" in RFC 9110 5.6.2).
 _HEADER_NAME_PATTERN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
@@ -116,7 +116,7 @@ class Response:
     @classmethod
     def event_stream(cls, body: AsyncIterator[bytes], *, heartbeat_s: float) -> Response:
         """Return a server-sent event stream with comments as heartbeats (HTML standard, 9.2.7)."""
-        return cls(200, body, EVENTS, heartbeat=b":\n\n", heartbeat_s=heartbeat_s)
+        return cls(200, body, SSE_TYPE, heartbeat=b":\n\n", heartbeat_s=heartbeat_s)
 
 
 Handler = Callable[[ServerRequest], Awaitable[Response]]

@@ -26,17 +26,17 @@ def proxy_for(url: str) -> str | None:
     """
     scheme, host, port = _parse_url(url)
     proxies_by_scheme = getproxies()
-    variable = scheme if proxies_by_scheme.get(scheme) else "all"
-    proxy = proxies_by_scheme.get(variable, "").strip()
-    if not proxy or _bypasses_proxy(host.rstrip("."), port, proxies_by_scheme.get("no", "")):
+    proxy_key = scheme if proxies_by_scheme.get(scheme) else "all"
+    proxy_url = proxies_by_scheme.get(proxy_key, "").strip()
+    if not proxy_url or _bypasses_proxy(host.rstrip("."), port, proxies_by_scheme.get("no", "")):
         return None
-    if "://" not in proxy:
-        proxy = f"http://{proxy}"
-    if not _is_valid_proxy_url(proxy):
+    if "://" not in proxy_url:
+        proxy_url = f"http://{proxy_url}"
+    if not _is_valid_proxy_url(proxy_url):
         raise ConfigError(
-            f"{variable.upper()}_PROXY: expected a URL such as http://proxy.example.org:3128"
+            f"{proxy_key.upper()}_PROXY: expected a URL such as http://proxy.example.org:3128"
         )
-    return proxy
+    return proxy_url
 
 
 def _parse_url(url: str) -> tuple[str, str, int]:

@@ -47,7 +47,7 @@ class HttpServer:
         *,
         limits: HttpLimits = HttpLimits(),
         on_error: Callable[[Exception], None],
-        on_refused: OnRefused = lambda kind, peer, sentence: None,
+        on_refused: OnRefused = lambda reason, peer, message: None,
         throttle: Throttle | None = None,
     ) -> None:
         self._state = ServerState(handler, limits, on_error, on_refused, throttle)
@@ -175,9 +175,9 @@ class HttpServer:
         Return the limit that applies if none is idle.
         """
         limits = self._state.limits
-        account_clients = self._clients_by_limit_key.get(client.limit_key, {})
-        if len(account_clients) >= limits.connections_per_peer_max:
-            return None if _evict_idle_client(account_clients) else RejectionReason.PEER_CONNECTIONS
+        peer_clients = self._clients_by_limit_key.get(client.limit_key, {})
+        if len(peer_clients) >= limits.connections_per_peer_max:
+            return None if _evict_idle_client(peer_clients) else RejectionReason.PEER_CONNECTIONS
         if self._state.stats.open_conns >= limits.connections_max:
             by_size = sorted(self._clients_by_limit_key.values(), key=len, reverse=True)
             return None if any(map(_evict_idle_client, by_size)) else RejectionReason.CONNECTIONS

@@ -109,11 +109,11 @@ class RequestRejected(HttpError):
 class HttpStats:
     """An HTTP server's counters.
 
-    ``open_conns`` and ``bodies_bytes`` are gauges; the rest are cumulative.
+    ``open_conns`` and ``buffered_body_bytes`` are gauges; the rest are cumulative.
     """
 
     open_conns: int = 0
-    bodies_bytes: int = 0
+    buffered_body_bytes: int = 0
     accepted_connections: int = 0
     requests: int = 0
     answers: Counter[int] = field(default_factory=Counter)
@@ -303,7 +303,7 @@ class HttpServerConnection:
         )
         self._body_bytes = 0
         self._is_first_request = True
-        self._is_refused = False
+        self._has_rejected_request = False
         if prefix:
             self._h11.receive_data(prefix)
 
@@ -312,7 +312,7 @@ class HttpServerConnection:
         try:
             while await self._serve_request():
                 self._h11.start_next_cycle()
-            if self._is_refused or self._h11.trailing_data[0]:
+            if self._has_rejected_request or self._h11.trailing_data[0]:
                 await self._linger()
         except ClientDisconnected as error:
             if error.args:
@@ -329,8 +329,8 @@ class HttpServerConnection:
             self._stats.requests += 1
             response = await self._handle(request)
             await self._respond(request.method, response)
-        except RequestRejected as refusal:
-            await self._reject_request(refusal)
+        except RequestRejected as rejection:
+            await self._reject_request(rejection)
             return False
         except h11.RemoteProtocolError as error:
             await self._reject_request(_to_rejection(error))
@@ -462,8 +462,8 @@ class HttpServerConnection:
                 self._check_size(len(body) + len(event.data))
                 body += event.data
                 self._body_bytes += len(event.data)
-                self._stats.bodies_bytes += len(event.data)
-                if self._stats.bodies_bytes > self._limits.bodies_bytes_max:
+                self._stats.buffered_body_bytes += len(event.data)
+                if self._stats.buffered_body_bytes > self._limits.bodies_bytes_max:
                     raise RequestRejected(
                         RejectionReason.BODIES_SIZE,
                         503,
@@ -477,7 +477,7 @@ class HttpServerConnection:
         return bytes(body)
 
     def _release_body(self) -> None:
-        self._stats.bodies_bytes -= self._body_bytes
+        self._stats.buffered_body_bytes -= self._body_bytes
         self._body_bytes = 0
 
     # ------------------------------------------------------------------------------ the answer
@@ -583,16 +583,16 @@ class HttpServerConnection:
 
     # -------------------------------------------------------------------------------- the end
 
-    async def _reject_request(self, refusal: RequestRejected) -> None:
+    async def _reject_request(self, rejection: RequestRejected) -> None:
         """Report a rejection, and send the error response unless a response has already started."""
-        self._client.report_rejection(refusal.reason, str(refusal))
+        self._client.report_rejection(rejection.reason, str(rejection))
         self._release_body()
-        self._is_refused = True
+        self._has_rejected_request = True
         if self._h11.our_state not in {h11.IDLE, h11.SEND_RESPONSE}:
             return
-        text = f"{refusal}\n".encode()
-        response = Response(refusal.status, text, TEXT, refusal.headers)
-        self._stats.answers[refusal.status] += 1
+        text = f"{rejection}\n".encode()
+        response = Response(rejection.status, text, TEXT, rejection.headers)
+        self._stats.answers[rejection.status] += 1
         head = self._build_head(response, len(text), is_last=True)
         await self._send(head, h11.Data(data=text), h11.EndOfMessage())
 

@@ -51,7 +51,7 @@ from dnslb.net.kubernetes.credentials_advice import (
     describe_plugin_failure,
     is_plugin_error,
 )
-from dnslb.net.kubernetes.request_response_types import BYTES_MAX, ApiResponse, Request, one_line
+from dnslb.net.kubernetes.request_response_types import BYTES_MAX, ApiResponse, Request, as_sentence
 from dnslb.net.kubernetes.static_config import (
     NotInPod,
     StaticConfig,
@@ -136,9 +136,9 @@ def _kubeconfig_client(kubeconfig: Path, context: str) -> _Client:
         # The package reruns a credential plugin when its token has expired.
         with config_errors():
             settings: dict[str, Any] = dict(configuration.auth_settings())
-        values = (str(auth["value"] or "") for auth in settings.values() if auth["in"] == "header")
+        headers = (str(auth["value"] or "") for auth in settings.values() if auth["in"] == "header")
         # If a plugin returned an empty token, the value is just the scheme ("Bearer"); skip it.
-        return next((value.strip() for value in values if len(value.split()) > 1), "")
+        return next((value.strip() for value in headers if len(value.split()) > 1), "")
 
     configuration = Configuration()
     configuration.socket_options = _SOCKET_OPTIONS
@@ -213,18 +213,16 @@ class ApiServerConnection:
     def close(self) -> None:
         self._pool.clear()
 
-    def request(
-        self, req: Request, body: bytes | None, cancellable: CancellableCall
-    ) -> ApiResponse:
+    def request(self, req: Request, body: bytes | None, call_state: CancellableCall) -> ApiResponse:
         """Send one request and return the complete response.
 
         Raises `KubernetesOutcomeUnknown` if a write was sent but got no response, and
         `KubernetesTemporary` if a read failed or the request was never sent.
         """
-        with _translate_errors(req), self._send(req, req.target, body, cancellable) as response:
-            return _read_response(req, response, cancellable)
+        with _translate_errors(req), self._send(req, req.target, body, call_state) as response:
+            return _read_response(req, response, call_state)
 
-    def open_watch(self, req: Request, version: str, cancellable: CancellableCall) -> WatchReader:
+    def open_watch(self, req: Request, version: str, call_state: CancellableCall) -> WatchReader:
         """Open a watch from the resource ``version``. Raises the same errors as any read."""
         query = urlencode(
             {
@@ -235,16 +233,16 @@ class ApiServerConnection:
             }
         )
         with _translate_errors(req):
-            response = self._send(req, f"{req.target}&{query}", None, cancellable)
+            response = self._send(req, f"{req.target}&{query}", None, call_state)
             if response.status != 200:
                 with response:
-                    req.raise_failure(_read_response(req, response, cancellable))
+                    req.raise_failure(_read_response(req, response, call_state))
             # The headers arrived within the caller's deadline; from here on, long idle periods are
             # normal.
             if isinstance(connection := response.connection, _SocketKeeper):
                 connection.set_read_timeout(_IDLE_S_MAX)
             reader = WatchReader(req, response)
-            cancellable.on_abandon(reader.close)
+            call_state.on_abandon(reader.close)
             return reader
 
     def _send(
@@ -434,7 +432,7 @@ def _describe_config_error(error: Exception) -> str:
     if problem_mark is not None:
         return f"invalid YAML at line {problem_mark.line + 1}, column {problem_mark.column + 1}."
     if isinstance(error, ConfigError | OSError):
-        return one_line(str(error))
+        return as_sentence(str(error))
     return f"its content is invalid ({type(error).__name__})."
 
 
@@ -454,7 +452,7 @@ def _read_response(
                 if request.writes
                 else KubernetesInvalidResponse(message)
             )
-        if boot_s() >= call_state.deadline:
+        if boot_s() >= call_state.deadline_boot:
             raise LateError("timed out reading the response")
     return ApiResponse(response.status, b"".join(chunks), response.headers.get("Retry-After", ""))
 
@@ -483,7 +481,7 @@ def _raise_unreachable(request: Request, error: Exception) -> NoReturn:
     if _is_certificate_error(error):
         raise KubernetesTemporary(
             f"The API server's certificate failed verification for the {request}: "
-            f"{one_line(str(error))} It must be signed by the CA in the kubeconfig or service "
+            f"{as_sentence(str(error))} It must be signed by the CA in the kubeconfig or service "
             "account."
         ) from error
     peer, failure = "the API server", error
@@ -493,7 +491,7 @@ def _raise_unreachable(request: Request, error: Exception) -> NoReturn:
         # urllib3's own message contains the repr of its connection object.
         raise KubernetesTemporary(
             f"Cannot connect to {peer} at {failure.conn.host}:{failure.conn.port} for the "
-            f"{request}: {one_line(cause.strerror or str(cause))}"
+            f"{request}: {as_sentence(cause.strerror or str(cause))}"
         ) from error
     message = f"{summary}: {_root_cause_text(error)}"
     if request.writes and was_sent:
@@ -505,7 +503,7 @@ def _root_cause_text(error: BaseException) -> str:
     """Describe the innermost error, because urllib3's wrappers print the repr of their cause."""
     while inner_error := next((arg for arg in error.args if isinstance(arg, BaseException)), None):
         error = inner_error
-    return one_line(getattr(error, "strerror", None) or str(error)) or type(error).__name__
+    return as_sentence(getattr(error, "strerror", None) or str(error)) or type(error).__name__
 
 
 def _is_certificate_error(error: Exception) -> bool:

@@ -12,7 +12,7 @@ from typing import Any
 
 PLUGIN_TIMEOUT_S = 15.0
 _KILL_WAIT_S_MAX = 2.0
-_running_groups: set[int] = set()
+_running_pgids: set[int] = set()
 """The process groups of the plugins that are running."""
 
 
@@ -25,7 +25,7 @@ class _PluginProcess(subprocess.Popen[Any]):
 
     def communicate(self, *_: Any, **__: Any) -> tuple[Any, Any]:
         """Return the plugin's output. The package passes no input and no timeout."""
-        _running_groups.add(self.pid)
+        _running_pgids.add(self.pid)
         try:
             return super().communicate(timeout=PLUGIN_TIMEOUT_S)
         except subprocess.TimeoutExpired:
@@ -35,7 +35,7 @@ class _PluginProcess(subprocess.Popen[Any]):
             # Drop the original error, which quotes the plugin's arguments.
             raise TimeoutError(f"exec: process timed out after {PLUGIN_TIMEOUT_S:g} s") from None
         finally:
-            _running_groups.discard(self.pid)
+            _running_pgids.discard(self.pid)
 
 
 BOUNDED_SUBPROCESS = SimpleNamespace(**vars(subprocess) | {"Popen": _PluginProcess})
@@ -50,5 +50,5 @@ def _kill_process_group(pgid: int) -> None:
 
 @atexit.register
 def _kill_running_plugins() -> None:
-    for pgid in _running_groups.copy():
+    for pgid in _running_pgids.copy():
         _kill_process_group(pgid)

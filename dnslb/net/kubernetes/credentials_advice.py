@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from dnslb.net.kubernetes.kubeconfig_choice import as_mapping, user_entry
-from dnslb.net.kubernetes.request_response_types import one_line
+from dnslb.net.kubernetes.request_response_types import as_sentence
 
 _EXIT_STATUS_PATTERN = re.compile(r"(?:exec|cmd-path): process returned (-?\d+)")
 _TIMEOUT_PATTERN = re.compile(r"exec: process timed out after ([\d.]+ s)")
@@ -84,7 +84,7 @@ def credentials_advice(kubeconfig: Path, context: str, log_messages: list[str]) 
     if "exec" in user:
         return "It configures a credential plugin (`exec`) without a `command`."
     if "auth-provider" in user:
-        name = one_line(str(as_mapping(user["auth-provider"]).get("name", ""))).rstrip(".")
+        name = as_sentence(str(as_mapping(user["auth-provider"]).get("name", ""))).rstrip(".")
         return (
             f"Its auth-provider {name} failed; test it with `kubectl --kubeconfig {kubeconfig} "
             "get lease`, or replace it with an exec plugin."
@@ -103,5 +103,5 @@ def _plugin_command(user: Mapping[str, object]) -> str:
         as_mapping(provider.get("config")).get("cmd-path"),
     ):
         if isinstance(text, str) and text.split():
-            return one_line(text.split()[0]).rstrip(".")
+            return as_sentence(text.split()[0]).rstrip(".")
     return ""

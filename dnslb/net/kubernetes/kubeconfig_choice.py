@@ -49,8 +49,8 @@ class KubeconfigSelector:
         advice = (
             "" if context else ", which dnslb has used since it started; set context= to change it"
         )
-        path_list = os.pathsep.join(map(str, paths))
-        raise ConfigError(f"The kubeconfig {path_list} has no context {name!r}{advice}.")
+        paths_text = os.pathsep.join(map(str, paths))
+        raise ConfigError(f"The kubeconfig {paths_text} has no context {name!r}{advice}.")
 
     def _kubeconfig_paths(self, explicit_path: str) -> tuple[Path, ...]:
         return (Path(explicit_path),) if explicit_path else self._default_paths

@@ -72,10 +72,10 @@ def error_message(body: bytes) -> str:
         text = text_field(parse_json_object(body), "message")
     except KubernetesError:
         text = body[: _MESSAGE_CHARS_MAX * 4].decode("utf-8", "replace")
-    return one_line(text or "") or "nothing."
+    return as_sentence(text or "") or "nothing."
 
 
-def one_line(text: str) -> str:
+def as_sentence(text: str) -> str:
     """Return ``text`` as one printable line of bounded length that ends with a period."""
     line = truncate(single_line(text[: _MESSAGE_CHARS_MAX * 2]), _MESSAGE_CHARS_MAX)
     return line if not line or line.endswith((".", "…", "!")) else line + "."

@@ -18,11 +18,11 @@ class CancellableCall:
     """The cancellation state of one blocking call, shared by its thread and the waiting task.
 
     Once the call is abandoned, it does not start, and any resource that it holds is released.
-    ``deadline`` is its deadline on the boot clock.
+    ``deadline_boot`` is its deadline on the boot clock.
     """
 
     def __init__(self, deadline_boot: float) -> None:
-        self.deadline = deadline_boot
+        self.deadline_boot = deadline_boot
         self._lock = threading.Lock()
         self._is_abandoned = False
         self._release_callback: Callable[[], None] | None = None
@@ -31,7 +31,7 @@ class CancellableCall:
     def remaining_s(self) -> float:
         """The seconds until the deadline, or 0 if the call has been abandoned."""
         with self._lock:
-            return 0.0 if self._is_abandoned else max(0.0, self.deadline - boot_s())
+            return 0.0 if self._is_abandoned else max(0.0, self.deadline_boot - boot_s())
 
     def abandon(self) -> None:
         """Mark the call as abandoned, and release the resource that it holds."""

@@ -36,7 +36,7 @@ class LogQueue(io.TextIOBase):
         # The size of the queued lines and of those being written.
         self._unwritten_bytes = 0
         self._is_stopped = False
-        self.dropped_lines = 0
+        self.dropped_line_count = 0
         """The total number of dropped lines."""
         # A daemon thread, because it may be stuck in a write when the process exits.
         threading.Thread(target=self._run, name="dnslb log", daemon=True).start()
@@ -48,7 +48,7 @@ class LogQueue(io.TextIOBase):
         data = text.encode(self._encoding, "backslashreplace")
         with self._condition:
             if self._unwritten_bytes + len(data) > self._bytes_max:
-                self.dropped_lines += data.count(b"\n")
+                self.dropped_line_count += data.count(b"\n")
             else:
                 self._queued_chunks.append(data)
                 self._unwritten_bytes += len(data)
@@ -71,14 +71,14 @@ class LogQueue(io.TextIOBase):
         # All queued lines go out in one write, because after each system call this thread may have
         # to wait 5 ms for the interpreter lock.
         while batch := self._next_batch():
-            rejected_data = self._write_all(batch)
+            unwritten_data = self._write_all(batch)
             with self._condition:
-                self.dropped_lines += rejected_data.count(b"\n")
+                self.dropped_line_count += unwritten_data.count(b"\n")
                 self._unwritten_bytes -= len(batch)
-                has_caught_up = not rejected_data and not self._unwritten_bytes
+                has_caught_up = not unwritten_data and not self._unwritten_bytes
                 self._condition.notify_all()
             # Log without the lock, which other threads take while they hold the log handler's.
-            if has_caught_up and (count := self.dropped_lines - reported_count):
+            if has_caught_up and (count := self.dropped_line_count - reported_count):
                 reported_count += count
                 log.warning("log lines dropped while standard error was not writable: %d", count)
 
@@ -127,4 +127,4 @@ def drain_stderr(timeout_s: float) -> None:
 
 def dropped_log_line_count() -> int:
     """Return the number of lines that this process has dropped."""
-    return sys.stderr.dropped_lines if isinstance(sys.stderr, LogQueue) else 0
+    return sys.stderr.dropped_line_count if isinstance(sys.stderr, LogQueue) else 0

@@ -38,11 +38,11 @@ class SystemdNotifier:
         (sd_watchdog_enabled(3)).
         """
         address = environ.get("NOTIFY_SOCKET") or None
-        usec = environ.get("WATCHDOG_USEC", "")
+        usec_text = environ.get("WATCHDOG_USEC", "")
         is_own_pid = environ.get("WATCHDOG_PID", str(os.getpid())) == str(os.getpid())
-        if address is None or not is_own_pid or not usec.isdecimal() or int(usec) == 0:
+        if address is None or not is_own_pid or not usec_text.isdecimal() or int(usec_text) == 0:
             return cls(address)
-        return cls(address, int(usec) / 1_000_000)
+        return cls(address, int(usec_text) / 1_000_000)
 
     def ready(self, status: str = "") -> bool:
         """Report that startup or a reload is complete."""

@@ -71,7 +71,7 @@ async def fetch_password_expiry(http: AutoDnsHttp) -> PasswordExpiry:
     and logout. A `ProviderError` here does not mean that other calls fail: a login may require a
     second factor, which they do not need.
     """
-    body = {"user": http.username, "password": http.password(), "context": http.context}
+    body = {"user": http.username, "password": http.get_password(), "context": http.context}
     login_request = AutoDnsRequest(
         "POST", "/login", "checking the password expiry", body, is_auth_call=True, headers={}
     )

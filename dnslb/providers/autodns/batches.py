@@ -85,10 +85,10 @@ def bulk_errors(
 
 def _zone_error(responses: Iterable[AutoDnsResponse], zone: str) -> ProviderError | None:
     results = list(responses)
-    kinds = {response.kind for response in results}
-    if kinds == {"SUCCESS"}:
+    status_types = {response.kind for response in results}
+    if status_types == {"SUCCESS"}:
         return None
-    if kinds == {"ERROR"}:
+    if status_types == {"ERROR"}:
         return error_for_write(replace(results[0], status=400), f"updating {zone}")
     return OutcomeUnknown(
         f"AutoDNS did not report whether a bulk update succeeded for {zone}; the zone will be "
@@ -112,11 +112,11 @@ def _zone_of(envelope: Mapping[str, object]) -> str:
 
     AutoDNS identifies the object as ``NAME`` or ``NAME@NAMESERVER``.
     """
-    data, subject = envelope.get("data"), envelope.get("object")
+    data, result_object = envelope.get("data"), envelope.get("object")
     zone_object = data[0] if isinstance(data, list) and data else None
     origin = zone_object.get("origin") if isinstance(zone_object, dict) else None
-    if origin is None and isinstance(subject, dict):
-        origin = str(subject.get("value") or "").partition("@")[0]
+    if origin is None and isinstance(result_object, dict):
+        origin = str(result_object.get("value") or "").partition("@")[0]
     try:
         return to_name(str(origin or ""))
     except InvalidValue:
@@ -270,7 +270,7 @@ class BulkWriteScheduler:
         except BaseException:
             await wrapper.aclose()
             raise
-        queued_writes = self._select_zones()
+        queued_writes = self._select_writes()
         if len(queued_writes) == 1:
             (write,) = queued_writes
             assert write.pending_edits is not None
@@ -317,7 +317,7 @@ class BulkWriteScheduler:
     def _failovers_first(self) -> list[QueuedZoneWrite]:
         return sorted(self._queue, key=lambda member: not member.turn.is_failover)
 
-    def _select_zones(self) -> list[QueuedZoneWrite]:
+    def _select_writes(self) -> list[QueuedZoneWrite]:
         """Select the first waiting zones that fit into one request.
 
         A zone protected by DomainSafe is sent alone: it requires a PIN and would fail the whole

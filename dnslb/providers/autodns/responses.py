@@ -222,11 +222,11 @@ def _advice_for_codes(response: AutoDnsResponse) -> str:
     return "; ".join(_CODE_ADVICE[code] for code in sorted(response.details & _CODE_ADVICE.keys()))
 
 
-def _flatten_messages(value: object, depth: int) -> Iterator[Mapping[str, object]]:
+def _flatten_messages(raw_messages: object, depth: int) -> Iterator[Mapping[str, object]]:
     """Yield the messages of a response envelope, including nested ones."""
-    if not isinstance(value, list) or depth > _MESSAGE_DEPTH_MAX:
+    if not isinstance(raw_messages, list) or depth > _MESSAGE_DEPTH_MAX:
         return
-    for message in value[:MESSAGES_MAX]:
+    for message in raw_messages[:MESSAGES_MAX]:
         if isinstance(message, dict):
             yield message
             yield from _flatten_messages(message.get("messages"), depth + 1)

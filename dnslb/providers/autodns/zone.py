@@ -86,8 +86,8 @@ def parse_zone_list(response: AutoDnsResponse) -> tuple[ListedZone, ...]:
     return tuple(_parse_listed_zone(item) for item in response.data)
 
 
-def _parse_listed_zone(item: object) -> ListedZone:
-    fields: JsonObject = item if isinstance(item, dict) else {}
+def _parse_listed_zone(zone_json: object) -> ListedZone:
+    fields: JsonObject = zone_json if isinstance(zone_json, dict) else {}
     origin, name_server = fields.get("origin"), fields.get("virtualNameServer")
     if not isinstance(origin, str) or not isinstance(name_server, str) or not name_server:
         raise ProviderTemporary(
@@ -224,13 +224,13 @@ class _ZoneParser:
         self._default_ttl = soa.get("ttl") if isinstance(soa, dict) else None
 
     def parse_records(self, raw_records: Iterable[object]) -> Iterator[ServiceRecord]:
-        for entry in raw_records:
-            if not isinstance(entry, dict) or not isinstance(rtype := entry.get("type"), str):
+        for record in raw_records:
+            if not isinstance(record, dict) or not isinstance(rtype := record.get("type"), str):
                 raise _invalid_response(self._zone, "a record has no type")
-            name = self._owner_name(entry.get("name"))
+            name = self._owner_name(record.get("name"))
             self.record_keys.add((name, rtype.upper()))
             if name in self._names:
-                yield self._parse_record(name, rtype.upper(), entry)
+                yield self._parse_record(name, rtype.upper(), record)
 
     def _parse_record(self, name: str, rtype: str, raw_record: JsonObject) -> ServiceRecord:
         value = raw_record.get("value")

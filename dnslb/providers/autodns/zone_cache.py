@@ -85,8 +85,12 @@ class ZoneCache:
         self, zone: str, names: frozenset[str], token: FencingToken
     ) -> ZoneSnapshot | None:
         """Return the cached snapshot if it covers ``names`` and has our ``token``, else None."""
-        entry = self._snapshots_by_zone.get(zone)
-        return None if entry is None or not names <= entry.names or entry.token != token else entry
+        snapshot = self._snapshots_by_zone.get(zone)
+        return (
+            None
+            if snapshot is None or not names <= snapshot.names or snapshot.token != token
+            else snapshot
+        )
 
     def snapshot_for_scan(self, zone: str, names: frozenset[str]) -> ZoneSnapshot | None:
         """Return the zone's cached snapshot, or None if it lacks some of ``names`` or if AutoDNS

@@ -85,7 +85,7 @@ class DnsConnection:
         self._stream = stream
         self._message_stream = MessageStream(stream)
         # Whether the connection is reusable: no exchange is unfinished and no data is unread.
-        self.is_clean = True
+        self.is_reusable = True
         # Whether the connection was used before, in which case the server may have closed it since.
         self.is_reused = False
         self.idle_since_mono = 0.0
@@ -96,9 +96,9 @@ class DnsConnection:
         stream = self._stream
         return isinstance(stream, trio.SocketStream) and stream.socket.is_readable()
 
-    async def exchange(self, wire: bytes, timeout_s: float) -> bytes:
+    async def exchange(self, message: bytes, timeout_s: float) -> bytes:
         """Send one message without delay and return the response. Raises `ConnectionLost`."""
-        (response,) = await self.exchange_all([wire], timeout_s)
+        (response,) = await self.exchange_all([message], timeout_s)
         return response
 
     async def exchange_all(self, messages: Sequence[bytes], timeout_s: float) -> list[bytes]:
@@ -106,7 +106,7 @@ class DnsConnection:
         with _ExchangeTimeout(timeout_s):
             await self._send(messages)
             responses = [await self._message_stream.receive() for _ in messages]
-        self.is_clean, self.is_reused = not self._message_stream.has_buffered_data, True
+        self.is_reusable, self.is_reused = not self._message_stream.has_buffered_data, True
         return responses
 
     async def send(self, *messages: bytes, limit_s: float) -> None:
@@ -118,7 +118,7 @@ class DnsConnection:
             return await self._message_stream.receive()
 
     async def _send(self, messages: Sequence[bytes]) -> None:
-        self.is_clean = False
+        self.is_reusable = False
         await self._message_stream.send(messages)
 
     async def aclose(self) -> None:
@@ -296,11 +296,11 @@ class DnsServerClient:
         try:
             with trio.fail_after(CONNECT_S_MAX):
                 return DnsConnection(await self._connect(server.host, server.port), server)
-        except trio.TooSlowError as e:
+        except trio.TooSlowError as error:
             reason = f"connection timed out after {CONNECT_S_MAX:g} s"
-            raise unreachable_error(server, reason) from e
-        except (OSError, trio.BrokenResourceError) as e:
-            raise unreachable_error(server, _root_cause_text(e)) from e
+            raise unreachable_error(server, reason) from error
+        except (OSError, trio.BrokenResourceError) as error:
+            raise unreachable_error(server, _root_cause_text(error)) from error
 
     def check_in(self, connection: DnsConnection) -> None:
         """Return a reusable connection to the pool."""
@@ -328,19 +328,19 @@ class DnsServerClient:
             message_id = random.getrandbits(16)
         return sign(write(message_id), self.signer, self._clock.now().wall)
 
-    def verify_response(self, wire: bytes, request: DnsRequest) -> DnsResponse:
+    def verify_response(self, raw_response: bytes, request: DnsRequest) -> DnsResponse:
         """Parse and verify the response to ``request``.
 
         Raises `BadMessage` if it is invalid, and `ProviderError` if the server rejected the key.
         """
         try:
-            response = parse_response(wire, request)
-        except BadMessage as e:
-            if (refusal := tsig_error(self.server, e)) is not None:
-                raise refusal from e
-            if isinstance(e, NotSigned) and wire[3] & 15 == dns.rcode.NOTAUTH:
-                raise unsigned_notauth_error(self.server) from e
-            raise BadMessage(_append_rcode_hint(str(e), wire)) from e
+            response = parse_response(raw_response, request)
+        except BadMessage as error:
+            if (refusal := tsig_error(self.server, error)) is not None:
+                raise refusal from error
+            if isinstance(error, NotSigned) and raw_response[3] & 15 == dns.rcode.NOTAUTH:
+                raise unsigned_notauth_error(self.server) from error
+            raise BadMessage(_append_rcode_hint(str(error), raw_response)) from error
         if response.signed_at is not None:
             self.clock_skew_s = response.signed_at - self._clock.now().wall
         return response
@@ -379,8 +379,8 @@ class ConnectionCheckout:
 
         async def exchange(connection: DnsConnection) -> DnsResponse:
             request = client.sign(build_message)
-            wire = await connection.exchange(request.wire, RESPONSE_S_MAX)
-            return client.verify_response(wire, request)
+            raw_response = await connection.exchange(request.wire, RESPONSE_S_MAX)
+            return client.verify_response(raw_response, request)
 
         return await self._with_reconnect(exchange)
 
@@ -388,8 +388,8 @@ class ConnectionCheckout:
         """Pipeline up to `PIPELINE_MAX` queries; otherwise like `query`."""
 
         async def exchange(connection: DnsConnection) -> list[DnsResponse]:
-            pairs = await self._exchange_all(connection, builders)
-            return [self._client.verify_response(wire, request) for request, wire in pairs]
+            exchanges = await self._exchange_all(connection, builders)
+            return [self._client.verify_response(wire, request) for request, wire in exchanges]
 
         return await self._with_reconnect(exchange)
 
@@ -443,12 +443,12 @@ class ConnectionCheckout:
             is_reused = connection.is_reused
             try:
                 return await exchange(connection)
-            except ConnectionLost as e:
+            except ConnectionLost as error:
                 if not is_reused:
-                    raise no_response_error(server, str(e)) from e
-            except BadMessage as e:
-                connection.is_clean = False
-                raise untrusted_response_error(server, str(e)) from e
+                    raise no_response_error(server, str(error)) from error
+            except BadMessage as error:
+                connection.is_reusable = False
+                raise untrusted_response_error(server, str(error)) from error
             self._connection = None
             await connection.aclose()
             self._connection = await self._client.connect()
@@ -462,21 +462,21 @@ class ConnectionCheckout:
         client.raise_if_switched(connection.server)
         client.in_flight_by_zone[request.zone] += 1
         try:
-            wire = await connection.exchange(request.wire, UPDATE_S_MAX)
-            response = client.verify_response(wire, request)
-        except ConnectionLost as e:
+            raw_response = await connection.exchange(request.wire, UPDATE_S_MAX)
+            response = client.verify_response(raw_response, request)
+        except ConnectionLost as err:
             raise OutcomeUnknown(
-                f"the server {client.server} did not respond to an update ({e}); the outcome is "
+                f"the server {client.server} did not respond to an update ({err}); the outcome is "
                 "unknown, so the zone will be read again"
-            ) from e
-        except (BadMessage, ProviderError) as e:
+            ) from err
+        except (BadMessage, ProviderError) as err:
             # A response that rejects our TSIG key is unsigned and could be forged, so it does not
             # prove that the update failed.
-            connection.is_clean = False
+            connection.is_reusable = False
             raise OutcomeUnknown(
-                f"the server {client.server} sent an invalid response to an update ({e}); the "
+                f"the server {client.server} sent an invalid response to an update ({err}); the "
                 "outcome is unknown, so the zone will be read again"
-            ) from e
+            ) from err
         finally:
             client.in_flight_by_zone[request.zone] -= 1
             if not client.in_flight_by_zone[request.zone]:
@@ -490,7 +490,7 @@ class ConnectionCheckout:
         connection, self._connection = self._connection, None
         if connection is None:
             return
-        if connection.is_clean and connection.server is self._client.server:
+        if connection.is_reusable and connection.server is self._client.server:
             self._client.check_in(connection)
         else:
             await connection.aclose()
@@ -505,11 +505,11 @@ async def _connect_tcp(host: str, port: int) -> Stream:
     return await trio.open_tcp_stream(host, port)
 
 
-def _append_rcode_hint(reason: str, wire: bytes) -> str:
+def _append_rcode_hint(reason: str, raw_response: bytes) -> str:
     """Append the rcode of an unverified response to the message ``reason``, as a hint."""
-    if not wire[3:]:
+    if not raw_response[3:]:
         return reason
-    rcode = dns.rcode.Rcode(wire[3] & 15)
+    rcode = dns.rcode.Rcode(raw_response[3] & 15)
     # NSD does not sign its NOTIMP response to an update.
     hint = f": {NO_UPDATES_HINT}" if rcode == dns.rcode.NOTIMP else ""
     return f"{reason} (rcode {dns.rcode.to_text(rcode)}{hint})"

@@ -259,8 +259,8 @@ class Rfc2136Fence:
 def marker_rdata(token: FencingToken, zone: str = "", names: tuple[str, ...] = ()) -> bytes:
     try:
         return text_rdata(marker.format_marker(token, zone, names))
-    except InvalidValue as e:
-        raise ProviderRefusal(f"cannot write the ownership marker: {e}") from e
+    except InvalidValue as error:
+        raise ProviderRefusal(f"cannot write the ownership marker: {error}") from error
 
 
 def _prerequisite(zone: str, marker_rrset: WireRRset) -> Prerequisite:
@@ -278,17 +278,17 @@ def _parse_token(zone: str, marker_rrset: WireRRset) -> FencingToken | None:
         )
     try:
         return marker.parse_marker(_txt_text(marker_rrset.rdatas[0]))
-    except InvalidValue as e:
+    except InvalidValue as error:
         raise ProviderRefusal(
-            f"the TXT record at {marker_name(zone)} was not written by dnslb ({e}); if nothing "
+            f"the TXT record at {marker_name(zone)} was not written by dnslb ({error}); if nothing "
             f"else needs it, 'dnslb fence reset {zone} --config FILE' removes it"
-        ) from e
+        ) from error
 
 
-def _txt_text(wire: bytes) -> str:
+def _txt_text(rdata: bytes) -> str:
     strings, offset = [], 0
-    while offset < len(wire):
-        end = offset + 1 + wire[offset]
-        strings.append(wire[offset + 1 : end].decode("ascii", "backslashreplace"))
+    while offset < len(rdata):
+        end = offset + 1 + rdata[offset]
+        strings.append(rdata[offset + 1 : end].decode("ascii", "backslashreplace"))
         offset = end
     return " + ".join(strings)

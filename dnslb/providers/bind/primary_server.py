@@ -107,7 +107,7 @@ def parse_key(text: str) -> TsigKey:
     Other statements, such as those that ``ddns-confgen`` writes, are ignored. Raises `ConfigError`,
     whose message never quotes a possible secret.
     """
-    tokens = _tokenize(_COMMENT_PATTERN.sub(lambda found: found[1] or " ", text))
+    tokens = _tokenize(_COMMENT_PATTERN.sub(lambda match: match[1] or " ", text))
     keys = [statement for statement in _split_statements(tokens) if statement[0] == "key"]
     if len(keys) > 1:
         raise ConfigError(f"expected exactly one key, found {len(keys)}; {_OWN_FILE_ADVICE}")
@@ -137,9 +137,9 @@ def _parse_knot_key(text: str) -> TsigKey:
 
     Raises `ConfigError` unless there is exactly one complete key.
     """
-    pairs = [f for body in _KNOT_KEYS.findall(text + "\n") for f in _KNOT_FIELD.findall(body)]
-    values_by_field = dict(pairs)
-    if len(pairs) != 3 or len(values_by_field) != 3:
+    fields = [f for body in _KNOT_KEYS.findall(text + "\n") for f in _KNOT_FIELD.findall(body)]
+    values_by_field = dict(fields)
+    if len(fields) != 3 or len(values_by_field) != 3:
         raise ConfigError(
             f"expected exactly one key, with an id, an algorithm and a secret: {_OWN_FILE_ADVICE}"
         )
@@ -292,11 +292,11 @@ def tsig_error(server: PrimaryServer, error: Exception) -> ProviderError | None:
     key = server.key
     name = repr(key.name) if key else "(none is configured)"
     origin = f" in {key.origin}" if key and key.origin else ""
-    algorithm = f" with algorithm {key.algorithm}" if key else ""
+    algorithm_text = f" with algorithm {key.algorithm}" if key else ""
     summary = f"the server {server} rejected the TSIG key {name} ({code})"
     if code == "BADKEY":
         return KeyRefused(
-            f"{summary} because it has no key of that name{algorithm}; the server needs the "
+            f"{summary} because it has no key of that name{algorithm_text}; the server needs the "
             f"same key as the one {origin.strip() or 'that dnslb uses'}. If it accepts only "
             'Kerberos (Active Directory, FreeIPA), use provider = "exec"'
         )
@@ -320,10 +320,10 @@ def tsig_error(server: PrimaryServer, error: Exception) -> ProviderError | None:
 
 def unsigned_notauth_error(server: PrimaryServer) -> KeyRefused:
     """Return the error for an unsigned NOTAUTH, which is how PowerDNS rejects a signature."""
-    origin = f" from {server.key.origin}" if server.key and server.key.origin else ""
+    origin_text = f" from {server.key.origin}" if server.key and server.key.origin else ""
     return KeyRefused(
         f"the server {server} returned an unsigned NOTAUTH when dnslb used "
-        f"{server.key_description}{origin}, as PowerDNS does for an unknown key or a wrong "
+        f"{server.key_description}{origin_text}, as PowerDNS does for an unknown key or a wrong "
         "secret; compare the key's name, algorithm and secret with the server's ('pdnsutil "
         "list-tsig-keys'), and check that the server serves the zone"
     )
@@ -407,11 +407,11 @@ def _refused_message(server: PrimaryServer, zone: str, grants: str, names: Colle
             f"(REFUSED); if the zone is frozen, run 'rndc thaw {zone}'. Otherwise, check that it "
             f"is not a secondary, and that its update-policy includes '{grants}'"
         )
-    subject = min(names) if len(names) == 1 else f"at least one of {len(names)} names in {zone}"
-    if subject == marker_name(zone):
-        subject = f"the ownership marker {subject}"
+    names_text = min(names) if len(names) == 1 else f"at least one of {len(names)} names in {zone}"
+    if names_text == marker_name(zone):
+        names_text = f"the ownership marker {names_text}"
     return (
-        f"the server {server} does not allow {server.key_description} to update {subject} "
+        f"the server {server} does not allow {server.key_description} to update {names_text} "
         f"(REFUSED); add '{grants}' to the update-policy of {zone}"
     )
 
@@ -424,9 +424,9 @@ def _not_authoritative_error(server: PrimaryServer, zone: str) -> ProviderRefusa
 
 
 def _unexpected_rcode_error(
-    server: PrimaryServer, zone: str, rcode: dns.rcode.Rcode, subject: str
+    server: PrimaryServer, zone: str, rcode: dns.rcode.Rcode, operation: str
 ) -> ProviderRefusal:
     return ProviderRefusal(
-        f"the server {server} returned an unexpected {dns.rcode.to_text(rcode)} to {subject} for "
+        f"the server {server} returned an unexpected {dns.rcode.to_text(rcode)} to {operation} for "
         f"{zone}; check its log"
     )

@@ -153,7 +153,7 @@ class Rfc2136Provider(
         self._axfr_retry_mono: dict[str, float] = {}
         self._denials: dict[str, dict[RRsetKey, Blocker]] = {}
         # The zones whose last search for denied RRsets was cut short for a failover.
-        self._interrupted_searches: set[str] = set()
+        self._interrupted_zones: set[str] = set()
 
     def switch_server(
         self,
@@ -216,7 +216,7 @@ class Rfc2136Provider(
             conflicts = await find_cname_conflicts(self._reader, zone, alias_names, results)
             blocked_names = (cnames.keys() - alias_names) | errors_by_name.keys() | conflicts.keys()
             own_keys = {key for key in rrsets.keys() | configured if key.name not in blocked_names}
-            blockers_by_key = await self._find_denied(zone, own_keys)
+            blockers_by_key = await self._find_denials(zone, own_keys)
             absent_names = names.difference(cnames, errors_by_name, (key.name for key in rrsets))
             wildcards = await WildcardFinder(self._client, self._reader, zone).find(absent_names)
         if (signing_blocker := self._signing_monitor.blocker(zone)) is not None:
@@ -237,7 +237,7 @@ class Rfc2136Provider(
             wildcards=wildcards,
         )
 
-    async def _find_denied(self, zone: str, keys: Collection[RRsetKey]) -> dict[RRsetKey, Blocker]:
+    async def _find_denials(self, zone: str, keys: Collection[RRsetKey]) -> dict[RRsetKey, Blocker]:
         """Return those RRsets in ``keys`` that the server does not allow dnslb to change, each with
         the reason.
 
@@ -247,16 +247,16 @@ class Rfc2136Provider(
         uses_fencing, turn = self.fence is not None, CURRENT_TURN.get()
 
         def must_stop() -> bool:
-            return turn.is_failover and zone not in self._interrupted_searches
+            return turn.is_failover and zone not in self._interrupted_zones
 
         try:
             denials_by_key = await find_denied_rrsets(
                 self._client, zone, sorted(keys), is_fenced=uses_fencing, must_stop=must_stop
             )
             if denials_by_key is None:
-                self._interrupted_searches.add(zone)
+                self._interrupted_zones.add(zone)
             else:
-                self._interrupted_searches.discard(zone)
+                self._interrupted_zones.discard(zone)
                 self._denials[zone] = denials_by_key
         except ProviderError as error:
             # Do not fail the read: a failover may be waiting for these records.
@@ -331,9 +331,9 @@ class Rfc2136Provider(
         uses_marker = self.fence is not None
         async with self._client.guard_server_switch():
             await check_permission(self._client, zone, sorted(names), is_fenced=uses_marker)
-        subject = f"the records of {plural(len(names), 'name')}"
-        subject += " and the ownership marker" if uses_marker else ""
-        return f"the server allows {self._client.server.key_description} to update {subject}"
+        scope_text = f"the records of {plural(len(names), 'name')}"
+        scope_text += " and the ownership marker" if uses_marker else ""
+        return f"the server allows {self._client.server.key_description} to update {scope_text}"
 
     async def caveat(self, zone: str) -> Caveat | None:
         """If ``zone`` uses DNSSEC, return a warning that only a real write can show whether the
@@ -467,7 +467,7 @@ class PreparedUpdate:
         if not rrsets:
             return ()
         rrsets.sort(key=lambda rrset: len(rrset.values), reverse=True)
-        subject = str(rrsets[0].key) if len(rrsets) == 1 else f"one of {len(rrsets)} RRsets"
+        key_text = str(rrsets[0].key) if len(rrsets) == 1 else f"one of {len(rrsets)} RRsets"
         try:
             try:
                 response = await checkout.query(self._existence_check(rrsets).to_dry_run_wire)
@@ -476,14 +476,14 @@ class PreparedUpdate:
         except ProviderError as error:
             return (
                 (
-                    f"the update was accepted, but dnslb could not verify that {subject} has all "
+                    f"the update was accepted, but dnslb could not verify that {key_text} has all "
                     f"its addresses: {error}"
                 ),
             )
         if response.rcode in UNMET:
             raise ProviderRefusal(
                 f"the server {self._client.server} accepted the update of {self._plan.zone}, but "
-                f"{subject} is missing addresses. If the zone's 'update-policy' limits the "
+                f"{key_text} is missing addresses. If the zone's 'update-policy' limits the "
                 "number of records, remove the limit (for example, change A(1) to A). "
                 "Otherwise, another writer has just changed the records"
             )
@@ -503,7 +503,7 @@ class PreparedUpdate:
         come from a signed copy of the zone that lags behind, so the query is repeated before that
         TTL is believed.
         """
-        changes = [c for c in self._plan.changes if c.after and _ttl_before(c) != c.after.ttl]
+        changes = [c for c in self._plan.changes if c.after and _old_ttl(c) != c.after.ttl]
         if not changes:
             return None, ()
         ttl_edit = max(changes, key=lambda change: change.after.ttl if change.after else 0)
@@ -513,26 +513,26 @@ class PreparedUpdate:
             await trio.sleep(pause_s)
             try:
                 response = await checkout.query(partial(encode_query, name, rtype))
-                result = interpret_response(
+                rrset = interpret_response(
                     self._client.server, self._plan.zone, name, rtype, response
                 ).records
             except ProviderError as error:
                 notice = f"could not verify the new TTL of {ttl_edit.key}: {error}"
                 return None, (notice,)
-            if not result.rdatas or result.ttl >= new_rrset.ttl:
+            if not rrset.rdatas or rrset.ttl >= new_rrset.ttl:
                 return None, ()
-            if set(result.rdatas) != set(_rdatas(new_rrset)):
+            if set(rrset.rdatas) != set(_rdatas(new_rrset)):
                 continue
-            if result.ttl != _ttl_before(ttl_edit) or ttl_edit.added or ttl_edit.withdrawals:
+            if rrset.ttl != _old_ttl(ttl_edit) or ttl_edit.added or ttl_edit.withdrawals:
                 break
-        if set(result.rdatas) != set(_rdatas(new_rrset)):
+        if set(rrset.rdatas) != set(_rdatas(new_rrset)):
             return None, ()
         notice = (
-            f"the server lowered the TTL of {ttl_edit.key} from {new_rrset.ttl} s to {result.ttl} "
-            f"s; set the load balancer's ttl to {result.ttl}, or raise 'max-zone-ttl' of "
+            f"the server lowered the TTL of {ttl_edit.key} from {new_rrset.ttl} s to {rrset.ttl} "
+            f"s; set the load balancer's ttl to {rrset.ttl}, or raise 'max-zone-ttl' of "
             f"{self._plan.zone}"
         )
-        return result.ttl, (notice,)
+        return rrset.ttl, (notice,)
 
     async def aclose(self) -> None:
         """Release the update slot and the connection. Safe to call more than once."""
@@ -604,9 +604,9 @@ class PreparedUpdate:
         zone, changes = self._plan.zone, self._plan.changes
         if self._fence is not None:
             await self._fence.check(zone, self._token)
-        subject = str(changes[0].key) if len(changes) == 1 else f"one of {len(changes)} RRsets"
+        rrset_text = str(changes[0].key) if len(changes) == 1 else f"one of {len(changes)} RRsets"
         raise ProviderConflict(
-            f"{subject} in {zone} has changed since it was read ({dns.rcode.to_text(rcode)}): "
+            f"{rrset_text} in {zone} has changed since it was read ({dns.rcode.to_text(rcode)}): "
             "another writer modified it, so nothing was written"
         )
 
@@ -617,7 +617,7 @@ def _has_grown(change: Change) -> bool:
     return change.after is not None and len(change.after.values) > max(1, previous_count)
 
 
-def _ttl_before(change: Change) -> int | None:
+def _old_ttl(change: Change) -> int | None:
     return change.before.ttl if change.before else None
 
 

@@ -377,15 +377,15 @@ class PrimaryZoneReader:
             raise update_error(self._client.server, zone, rcode, uses_marker=False)
         return True
 
-    async def find_synthesized(self, zone: str, names: Collection[str]) -> set[str]:
+    async def find_wildcard_matches(self, zone: str, names: Collection[str]) -> set[str]:
         """Return those of ``names`` that a wildcard answers for, using only queries.
 
         This is the fallback for a server that refuses to evaluate prerequisites. Raises
         `ProviderError` if the result cannot be determined.
         """
-        siblings = {name: f"*.{_parent_name(name)}" for name in names if name != zone}
-        wildcards = await self.find_resolvable_names(zone, set(siblings.values()))
-        probes = {_PROBE_PREFIX + name: name for name, w in siblings.items() if w in wildcards}
+        wildcard_of = {name: f"*.{_parent_name(name)}" for name in names if name != zone}
+        wildcards = await self.find_resolvable_names(zone, set(wildcard_of.values()))
+        probes = {_PROBE_PREFIX + name: name for name, w in wildcard_of.items() if w in wildcards}
         for name in probes.values():
             if len(encode_name(name)) + len(_PROBE_PREFIX) > NAME_BYTES_MAX:
                 raise ProviderTemporary(
@@ -419,7 +419,7 @@ class PrimaryZoneReader:
             async for (name, _), result in with_checkpoints(observed_records.found.items())
             if result.records.rdatas or result.alias.rdatas
         }
-        for name in await self.find_synthesized(zone, answered_names):
+        for name in await self.find_wildcard_matches(zone, answered_names):
             observed_records.replace_result(name, "CNAME", QueryResult())
 
     async def _query_names(
@@ -590,8 +590,8 @@ class TransferReader:
             raise BadMessage("the server sent more data after the final SOA")
         message = DnsMessageReader(wire_message)
         message.check_is_response_to(self._request, is_transfer=True)
-        for count, (section, owner, rtype, ttl, start, end) in enumerate(message.records(), 1):
-            if count % STEP_RECORDS == 0:
+        for record_no, (section, owner, rtype, ttl, start, end) in enumerate(message.records(), 1):
+            if record_no % STEP_RECORDS == 0:
                 yield
             if section == ANSWER:
                 self._add_record(message, owner, rtype, ttl, start, end)
@@ -665,8 +665,10 @@ async def read_by_axfr(
     except (ConnectionLost, BadMessage, trio.TooSlowError) as e:
         if (refusal := tsig_error(client.server, e)) is not None:
             raise refusal from e
-        slow = isinstance(e, trio.TooSlowError)
-        reason = f"it took more than {TRANSFER_S_MAX:g} s" if slow else str(e) or type(e).__name__
+        timed_out = isinstance(e, trio.TooSlowError)
+        reason = (
+            f"it took more than {TRANSFER_S_MAX:g} s" if timed_out else str(e) or type(e).__name__
+        )
         raise ProviderTemporary(
             f"the zone transfer of {zone} from the server {client.server} failed: {reason}"
         ) from e

@@ -60,7 +60,7 @@ class DynamicUpdate:
         self._zone = zone
         self.prerequisites: list[Prerequisite] = []
         self._changes: list[tuple[str, int, int, int, bytes]] = []
-        self._wire_cache = (0, 0, b"")
+        self._encoding_cache = (0, 0, b"")
 
     def require(self, *prerequisites: Prerequisite) -> None:
         """Add prerequisites, all of which must hold for the update to be applied."""
@@ -87,13 +87,13 @@ class DynamicUpdate:
 
     def to_wire(self, message_id: int) -> bytes:
         """Serialize the complete update. Raises `MessageTooLarge` if it does not fit."""
-        condition_count, changes, wire = self._wire_cache
+        condition_count, changes, wire = self._encoding_cache
         if not wire or (condition_count, changes) != (len(self.prerequisites), len(self._changes)):
             # Cache the encoded message, which is needed for the size check and again for sending.
             # Prerequisites and changes are only ever appended, so their counts identify the
             # content.
             wire = self._to_wire(0, self._changes)
-            self._wire_cache = (len(self.prerequisites), len(self._changes), wire)
+            self._encoding_cache = (len(self.prerequisites), len(self._changes), wire)
         return message_id.to_bytes(2, "big") + wire[2:]
 
     def to_dry_run_wire(self, message_id: int) -> bytes:

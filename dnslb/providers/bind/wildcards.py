@@ -4,7 +4,7 @@ A zone transfer may not be allowed, and a query response does not show whether i
 wildcard. So dnslb also sends an update that changes nothing, whose prerequisites test whether the
 records exist in the zone. Records that a query returns but that do not exist must come from a
 wildcard. This leaves the rules for empty non-terminals to the server. If the server refuses the
-update, as for a frozen zone, `PrimaryZoneReader.find_synthesized` decides by queries instead.
+update, as for a frozen zone, `PrimaryZoneReader.find_wildcard_matches` decides by queries instead.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ class WildcardFinder:
             if are_unused is None:
                 # This includes empty non-terminals, which `find` ignores: they have no records.
                 live_names = await self._reader.find_resolvable_names(self._zone, names)
-                return live_names - await self._reader.find_synthesized(self._zone, live_names)
+                return live_names - await self._reader.find_wildcard_matches(self._zone, live_names)
             if are_unused:
                 return set()
             if len(names) == 1:
@@ -86,8 +86,8 @@ class WildcardFinder:
                 [partial(encode_query, *pair) for pair in batch]
             )
             for (name, queried_rtype), response in zip(batch, responses, strict=True):
-                codes = (rr.rtype for rr in response.answer if rr.owner == encode_name(name))
-                rtypes = {dns.rdatatype.RdataType.to_text(code) for code in codes}
+                rtype_codes = (rr.rtype for rr in response.answer if rr.owner == encode_name(name))
+                rtypes = {dns.rdatatype.RdataType.to_text(code) for code in rtype_codes}
                 # Tolerate an error response to an ANY query, which servers may refuse, or at a
                 # CNAME, where a loop causes SERVFAIL. Failing the read would block the zone's other
                 # names.

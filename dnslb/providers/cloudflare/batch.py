@@ -96,11 +96,11 @@ class NameEdit:
         self._records = list(records)
         self._is_proxied = any(e.proxied for e in edits) or any(r.proxied for r in self._records)
 
-    def add_to(self, early_ops: Operations, batch: Operations, *, may_touch: bool) -> None:
+    def add_to(self, early_ops: Operations, batch: Operations, *, may_patch_kept: bool) -> None:
         """Add this name's operations to ``batch``, or to ``early_ops`` if they must apply first.
 
-        If ``may_touch`` is true, a record that stays may get a patch that changes nothing, which
-        makes the batch fail if that record is gone.
+        If ``may_patch_kept`` is true, a record that stays may get a patch that changes nothing,
+        which makes the batch fail if that record is gone.
         """
         ops = Operations()
         for edit in self._edits:
@@ -120,7 +120,7 @@ class NameEdit:
                 patches = [patch for patch in ops.patches if patch["id"] == proxy_holder.id]
                 ops.patches = [patch for patch in ops.patches if patch["id"] != proxy_holder.id]
                 early_ops.patches += patches or [patch_of(proxy_holder, proxied=True, ttl=AUTO_TTL)]
-            elif may_touch and not ops.patches:
+            elif may_patch_kept and not ops.patches:
                 # Patch the remaining record, in case someone has deleted it (the batch then fails)
                 # or turned its proxy off since it was read.
                 ops.patches.append(
@@ -131,9 +131,9 @@ class NameEdit:
         batch.posts += ops.posts
 
     def _add_rrset(self, edit: RRsetEdit, name_ops: Operations) -> None:
-        for entry in edit.old_rrs:
-            record = api_record(entry)
-            if entry.value in edit.values and entry.ttl != edit.ttl and not self._is_proxied:
+        for old_rr in edit.old_rrs:
+            record = api_record(old_rr)
+            if old_rr.value in edit.values and old_rr.ttl != edit.ttl and not self._is_proxied:
                 name_ops.patches.append(patch_of(record, ttl=_api_ttl(edit.ttl, is_auto=False)))
         extras = [api_record(record) for record in edit.old_rrs if record.value not in edit.values]
         extras.sort(key=lambda record: not record.proxied)
@@ -171,10 +171,10 @@ def _api_ttl(ttl: int, *, is_auto: bool) -> int:
     return ttl if ttl >= ENTERPRISE_TTL_S_MIN else TTL_S_MIN
 
 
-def _with_removals(old: Fields, new: Fields) -> Fields:
-    """Return ``new`` plus the fields that remove the attributes which only ``old`` has."""
+def _with_removals(old_fields: Fields, new: Fields) -> Fields:
+    """Return ``new`` plus the fields that remove the attributes which only ``old_fields`` has."""
     empty_values = {"comment": "", "tags": [], "private_routing": False}
-    fields = {key: value for key, value in empty_values.items() if key in old} | new
-    if "settings" in old:
-        fields["settings"] = dict.fromkeys(old["settings"], False) | new.get("settings", {})
+    fields = {key: value for key, value in empty_values.items() if key in old_fields} | new
+    if "settings" in old_fields:
+        fields["settings"] = dict.fromkeys(old_fields["settings"], False) | new.get("settings", {})
     return fields

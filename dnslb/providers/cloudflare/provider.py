@@ -179,11 +179,11 @@ class CloudflareService:
         return _listing(records, self._page_counts[zone])
 
     async def read_name(self, zone: str, name: str) -> ZoneListing:
-        api_zone, marker = await self.zone(zone), marker_name(zone)
-        by_name: dict[str, list[Record]] = {name: [], marker: []}
+        api_zone, marker_fqdn = await self.zone(zone), marker_name(zone)
+        by_name: dict[str, list[Record]] = {name: [], marker_fqdn: []}
         call_count = 0
-        if name != marker:
-            filters = {"match": "any", "name.exact": name, "name.startswith": marker}
+        if name != marker_fqdn:
+            filters = {"match": "any", "name.exact": name, "name.startswith": marker_fqdn}
             records, call_count = await self._records(api_zone, filters)
             by_name = {owner: [r for r in records if r.name == owner] for owner in by_name}
         # Cloudflare does not document that "match" combines two name filters, so only a query with
@@ -254,7 +254,7 @@ class CloudflareService:
             raise WriteBlocked(blocker, f"nothing was written to {zone.name}: {blocker}")
         for name, name_edits in edits.items():
             batches.NameEdit(name_edits, records[name]).add_to(
-                early_ops, main_ops, may_touch=bool(batch.condition)
+                early_ops, main_ops, may_patch_kept=bool(batch.condition)
             )
         return early_ops, main_ops
 

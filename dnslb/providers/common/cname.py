@@ -75,9 +75,9 @@ def with_cname_blockers(
     ``find_conflict``, or else an existing blocker of its CNAME or A records. Blockers of CNAMEs at
     other names are dropped, because dnslb does not manage those CNAMEs.
     """
-    result = {k: entry for k, entry in blockers.items() if k.rtype != CNAME and k.name not in names}
+    new_blockers = {k: b for k, b in blockers.items() if k.rtype != CNAME and k.name not in names}
     for name in names:
         key = RRsetKey(name, CNAME)
         if blocker := find_conflict(name) or blockers.get(key) or blockers.get(RRsetKey(name, "A")):
-            result[key] = blocker
-    return result
+            new_blockers[key] = blocker
+    return new_blockers

@@ -529,7 +529,7 @@ class ServiceProvider(features.OwnershipMarkers):
         return replace(self.to_zone_reading(snapshot, names, configured), calls=session.calls)
 
     def to_zone_reading(
-        self, snapshot: ZoneSnapshot, names: frozenset[str], configured: frozenset[RRsetKey]
+        self, snapshot: ZoneSnapshot, names: frozenset[str], configured_keys: frozenset[RRsetKey]
     ) -> ZoneReading:
         """Convert ``snapshot`` into the `ZoneReading` for the controller, limited to ``names``."""
         dry_run_blockers = self._dry_run_blockers_by_zone.get(snapshot.zone, {})
@@ -546,14 +546,16 @@ class ServiceProvider(features.OwnershipMarkers):
             shows_marker=self.fence is not None,
             marker=marker.newest_token_or_none(snapshot.zone, snapshot.marker_texts),
             blockers=with_cname_blockers(
-                blockers, cname_names(configured), snapshot.cname_conflict
+                blockers, cname_names(configured_keys), snapshot.cname_conflict
             ),
         )
 
     async def prepare(self, plan: Plan, token: FencingToken) -> PreparedWrite:
         """Read the zone, check its records and marker against ``plan``, and prepare the write."""
-        fence = None if self.fence is None else token
-        return await self.prepare_write(PlanWrite(plan, fence, keeps_ttls=self._service.keeps_ttls))
+        marker_token = None if self.fence is None else token
+        return await self.prepare_write(
+            PlanWrite(plan, marker_token, keeps_ttls=self._service.keeps_ttls)
+        )
 
     async def prepare_write(self, write: ZoneWrite) -> PreparedWrite:
         session = self.open_session(write.purpose)

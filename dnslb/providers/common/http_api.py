@@ -63,7 +63,7 @@ def validate_api_url(setting: str, text: str, example: str) -> str:
 async def send_request(
     client: HttpClient,
     request: httpx.Request,
-    redactor: HttpDumpFormatter,
+    formatter: HttpDumpFormatter,
     dump: DumpCallback | None,
     *,
     s_max: float,
@@ -74,7 +74,7 @@ async def send_request(
 ) -> ClientResponse:
     """Send ``request``, and pass the redacted request and response to ``dump``."""
     if dump is not None:
-        dump(redactor.request(request.method, str(request.url), request.headers, request.content))
+        dump(formatter.request(request.method, str(request.url), request.headers, request.content))
     response = await client.send(
         request,
         s_max=s_max,
@@ -84,7 +84,7 @@ async def send_request(
         on_sent=on_sent,
     )
     if dump is not None:
-        dump(redactor.response(response.status, response.headers, response.body))
+        dump(formatter.response(response.status, response.headers, response.body))
     return response
 
 
@@ -199,7 +199,7 @@ class HttpApi:
         *,
         media_type: str = "application/json",
         renew: Callable[[], object] = lambda: None,
-        diagnose: Callable[[ClientResponse], Diagnosis] = lambda answer: Diagnosis(),
+        diagnose: Callable[[ClientResponse], Diagnosis] = lambda response: Diagnosis(),
         budget: CallBudget | None = None,
         advice: Mapping[int, str] = {},
         url_advice: str = "",

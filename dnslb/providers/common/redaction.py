@@ -64,7 +64,7 @@ def _escaped_forms(text: str) -> Iterator[str]:
     data = text.encode(errors="surrogatepass")
     for url_form in (quote(data, safe=""), quote(data), quote_plus(data)):
         yield url_form
-        yield re.sub("%..", lambda found: found[0].lower(), url_form)
+        yield re.sub("%..", lambda match: match[0].lower(), url_form)
     for ascii_only in (True, False):
         json_form = json.dumps(text, ensure_ascii=ascii_only)[1:-1]
         yield from (json_form, json_form.replace("/", "\\/"))

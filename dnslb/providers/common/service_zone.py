@@ -221,9 +221,9 @@ class ZoneSnapshot:
         edits, changes = [], list(changes)
         self._check_proxied(changes)
         for change in changes:
-            name, target = change.key.name, change.after
+            name, rrset = change.key.name, change.after
             is_cname = change.key.rtype == CNAME
-            if is_cname and target is not None and (conflict := self.cname_conflict(name)):
+            if is_cname and rrset is not None and (conflict := self.cname_conflict(name)):
                 raise conflict_error(conflict, self.zone)
             if (blocker := self.refused.get(name)) is not None:
                 raise WriteBlocked(blocker, f"nothing was written to {self.zone}: {blocker}")
@@ -232,12 +232,12 @@ class ZoneSnapshot:
                     f"{change.key} in {self.zone} has changed since it was read, so nothing "
                     "was written"
                 )
-            if target is not None and not is_cname and name in self.cnames:
+            if rrset is not None and not is_cname and name in self.cnames:
                 raise ProviderConflict(
                     f"{name} in {self.zone} has become a CNAME since it was read, so nothing was "
                     "written"
                 )
-            edit = self.make_edit(change.key, *((target.ttl, target.values) if target else (0, ())))
+            edit = self.make_edit(change.key, *((rrset.ttl, rrset.values) if rrset else (0, ())))
             is_proxied = name in self.contents.proxied or change.proxied
             edits.append(replace(edit, proxied=is_proxied, attributes=change.attributes))
         return edits

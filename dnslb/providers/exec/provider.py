@@ -102,8 +102,8 @@ class ExecSession:
             records += await self._run_get(zone, sorted_names[start : start + NAMES_PER_CALL_MAX])
         wildcards = find_wildcards(zone, hosts, ((record.name, record.rtype) for record in records))
         # The rest of the zone was not read, so it never counts as empty.
-        total = len(records) + 1
-        return ZoneContents([r for r in records if r.name in names], total, wildcards=wildcards)
+        n_records = len(records) + 1
+        return ZoneContents([r for r in records if r.name in names], n_records, wildcards=wildcards)
 
     async def _run_get(self, zone: str, names: Sequence[str]) -> list[ServiceRecord]:
         await CURRENT_TURN.get().yield_to_failovers()

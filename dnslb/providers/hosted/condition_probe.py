@@ -51,7 +51,7 @@ class BatchConditionProbe:
         except (ProviderConflict, ProviderRefusal) as error:
             if is_denied(error):
                 raise
-            if _address_edit(name, await self._read(zone, name)) == _address_edit(name, snapshot):
+            if _ttl_bump_edit(name, await self._read(zone, name)) == _ttl_bump_edit(name, snapshot):
                 return ConditionalWriteResult(
                     "holds",
                     f"{service} itself also refused a stale write; this protection is best effort, "
@@ -92,7 +92,7 @@ class BatchConditionProbe:
         return new_contents
 
 
-def _address_edit(name: str, contents: ZoneContents) -> RRsetEdit:
+def _ttl_bump_edit(name: str, contents: ZoneContents) -> RRsetEdit:
     """Return the edit that adds a second to the TTL of the A record at ``name``."""
     a_records = tuple(record for record in contents.records if record.rtype == "A")
     if not a_records:
@@ -105,4 +105,4 @@ def _ttl_bump_batch(zone: str, name: str, contents: ZoneContents, condition: Zon
     """Return a batch that raises the A record's TTL, provided that the TXT record is still as in
     ``condition``.
     """
-    return Batch(zone, contents, (_address_edit(name, contents),), text_records(condition, name))
+    return Batch(zone, contents, (_ttl_bump_edit(name, contents),), text_records(condition, name))

@@ -70,9 +70,9 @@ class HostedReader:
         """Fetch all ``names``, and find the wildcards that answer for those without records."""
         wanted_names = frozenset(names)
         state = await self._fetch(wanted_names, wanted_names)
-        if state.zone is None and (patterns := self._possible_wildcards(wanted_names, state)):
-            await self._fetch_required_names(state, patterns, wanted_names | patterns)
-            if any(state.names[name].records for name in patterns):
+        if state.zone is None and (wildcard_names := self._possible_wildcards(wanted_names, state)):
+            await self._fetch_required_names(state, wildcard_names, wanted_names | wildcard_names)
+            if any(state.names[name].records for name in wildcard_names):
                 # A wildcard does not cover a name that has other names below it, and only the whole
                 # zone shows those names.
                 await self._fetch_zone(state, wanted_names)
@@ -135,7 +135,7 @@ class HostedReader:
 
     def _possible_wildcards(self, names: frozenset[str], state: _ReadState) -> frozenset[str]:
         """Return the wildcard names that could answer for a wanted name that does not exist."""
-        present_names = (name for name, entry in state.names.items() if entry.records)
+        present_names = (name for name, name_records in state.names.items() if name_records.records)
         existing = {ancestor for name in present_names for ancestor in ancestors(name, self._zone)}
         nxdomains = names - existing - {self._marker}
         return frozenset(owner for name in nxdomains for owner in wildcards_above(name, self._zone))
@@ -145,12 +145,12 @@ class HostedReader:
     ) -> ZoneContents:
         by_name = {name: state.names.get(name) or cached_records[name] for name in sorted(names)}
         self._cached_records_by_name |= by_name
-        records = [record for entry in by_name.values() for record in entry.records]
+        records = [record for name_records in by_name.values() for record in name_records.records]
         return ZoneContents(
             records,
             # After a read by name, the zone's size is unknown, but it was not seen to be empty.
             max(len(records), 1) if state.zone is None else len(state.zone.records),
             refused={name: e.blocker for name, e in by_name.items() if e.blocker is not None},
-            proxied=frozenset(name for name, entry in by_name.items() if entry.is_proxied),
-            allows_proxied_apex=any(entry.allows_proxied_apex for entry in by_name.values()),
+            proxied=frozenset(name for name, records in by_name.items() if records.is_proxied),
+            allows_proxied_apex=any(records.allows_proxied_apex for records in by_name.values()),
         )

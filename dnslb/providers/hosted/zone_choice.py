@@ -103,8 +103,8 @@ def _longest_served_zones(zones: Sequence[CandidateZone]) -> list[CandidateZone]
 def _addresses(name: str, records: Iterable[ServiceRecord]) -> set[str]:
     """Return the values of the address, CNAME and alias records at ``name``."""
     # A slash marks a vendor's alias type.
-    hits = (r for r in records if r.name == name and (r.rtype in MANAGED_RTYPES or "/" in r.rtype))
-    return {_normalize(record.value) for record in hits}
+    rrs = (r for r in records if r.name == name and (r.rtype in MANAGED_RTYPES or "/" in r.rtype))
+    return {_normalize(record.value) for record in rrs}
 
 
 def _normalize(value: str) -> str:

@@ -75,14 +75,16 @@ def with_http_details(
 
     The outcome of a write stays unknown unless the service rejected every write request.
     """
-    result, request = error.failure, trace.final_failure
+    failure, request = error.failure, trace.final_failure
     if request is None or error.__cause__ is None:
-        return result
-    kind = result.kind
+        return failure
+    kind = failure.kind
     if kind != "unknown" or not trace.may_have_written:
         is_permanent = request.status is not None and is_refusal(request.status, error.__cause__)
         kind = "refused" if is_permanent or kind == "refused" else "temporary"
-    return TaskFailure(kind, f"{result.sentence} ({request})", result.detail, request.retry_after_s)
+    return TaskFailure(
+        kind, f"{failure.sentence} ({request})", failure.detail, request.retry_after_s
+    )
 
 
 def _classify_error(error: BaseException) -> FailureKind:

@@ -149,14 +149,16 @@ class PowerDnsService:
 
     async def change(self, zone: str, contents: ZoneContents, edits: Sequence[RRsetEdit]) -> None:
         """Make the edits in one transaction, and have the secondary servers notified."""
-        read = contents.service_data
-        assert isinstance(read, ApiZone)
-        by_key = {(normalize_name(rrset.name), rrset.type): rrset for rrset in read.rrsets}
-        await self._api.patch(read, [_patch_entry(edit, by_key.get(edit.key)) for edit in edits])
-        if not read.is_primary:
+        api_zone = contents.service_data
+        assert isinstance(api_zone, ApiZone)
+        by_key = {(normalize_name(rrset.name), rrset.type): rrset for rrset in api_zone.rrsets}
+        await self._api.patch(
+            api_zone, [_patch_entry(edit, by_key.get(edit.key)) for edit in edits]
+        )
+        if not api_zone.is_primary:
             return
-        await self._notify(read)
-        if read.serial_rule in ("EPOCH", "SOA-EDIT EPOCH"):
+        await self._notify(api_zone)
+        if api_zone.serial_rule in ("EPOCH", "SOA-EDIT EPOCH"):
             # Wait a second, because the zone's serial is the Unix time. A second change within the
             # same second would not raise the serial, so secondaries could miss that change.
             await trio.sleep(1)

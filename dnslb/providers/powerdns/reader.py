@@ -150,8 +150,8 @@ class PowerDnsZoneReader:
 
         If any RRset is malformed, return only the RRsets that affect the name's addresses.
         """
-        if result := await unless_malformed(self._api.zone(self._id, self._zone, name)):
-            return result.rrsets
+        if resp := await unless_malformed(self._api.zone(self._id, self._zone, name)):
+            return resp.rrsets
         self._cname_blockers[name] = Blocker(
             f"{name} has a malformed record at PowerDNS, and a CNAME cannot coexist with other "
             "records",
@@ -161,8 +161,8 @@ class PowerDnsZoneReader:
         for rtype in _ZONE_WIDE_RTYPES:
             rrsets += (await self._api.zone(self._id, self._zone, name, rtype)).rrsets
         for rtype in _PER_NAME_RTYPES:
-            if result := await unless_malformed(self._api.zone(self._id, self._zone, name, rtype)):
-                rrsets += result.rrsets
+            if resp := await unless_malformed(self._api.zone(self._id, self._zone, name, rtype)):
+                rrsets += resp.rrsets
             else:
                 rrsets.append(ApiRRset(f"{name}.", rtype, 0, (ApiRecordContent(UNREADABLE_VALUE),)))
                 self._block_name(name, f"PowerDNS cannot return the {rtype} records of {name}")

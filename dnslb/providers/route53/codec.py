@@ -44,13 +44,13 @@ class RecordSet(NamedTuple):
 
 def escape_name(name: str) -> str:
     r"""Return ``name`` as Route 53 stores and sorts it, such as ``\052.example.org.``."""
-    return re.sub(r"[^a-z0-9_.-]", lambda found: f"\\{ord(found[0]):03o}", name) + "."
+    return re.sub(r"[^a-z0-9_.-]", lambda match: f"\\{ord(match[0]):03o}", name) + "."
 
 
 def unescape_name(text: str) -> str:
     """Return a name from the API in dnslb's form. A dot within a label stays escaped."""
     name = text.removesuffix(".").lower()
-    return re.sub(r"\\(?!056)([0-7]{3})", lambda found: chr(int(found[1], 8)), name)
+    return re.sub(r"\\(?!056)([0-7]{3})", lambda match: chr(int(match[1], 8)), name)
 
 
 def parse_xml(body: bytes, root_tag: str = "") -> Xml.Element:
@@ -86,7 +86,7 @@ def _next_page_query(page: Xml.Element, tags_by_parameter: Mapping[str, str]) ->
     if _text(page, "IsTruncated").lower() == "false":
         return {}
     _text(page, next(iter(tags_by_parameter.values())))
-    return {key: text for key, tag in tags_by_parameter.items() if (text := page.findtext(tag))}
+    return {param: text for param, tag in tags_by_parameter.items() if (text := page.findtext(tag))}
 
 
 def _zone(element: Xml.Element) -> HostedZone:

@@ -77,7 +77,7 @@ def _describe_credential_error(error: BaseException) -> str:
 def _reword_refresh_warning(record: logging.LogRecord) -> bool:
     """Replace botocore's warning about a failed refresh, which quotes the error, with our own."""
     log_values = (*(record.exc_info or ()), *(record.args or ()))
-    if error := next((detail for detail in log_values if isinstance(detail, BaseException)), None):
+    if error := next((arg for arg in log_values if isinstance(arg, BaseException)), None):
         record.msg = "could not refresh the AWS credentials; DNS updates stop if they expire: %s"
         record.args, record.exc_info = (_describe_credential_error(error),), None
     return True

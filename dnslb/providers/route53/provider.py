@@ -133,10 +133,12 @@ class Route53Api(HostedZones):
 
     async def send(self, batch: Batch) -> None:
         # Delete first, because a CNAME and addresses must not meet at one name.
-        old = [rrset for edit in batch.edits for rrset in _to_sets(edit.old_rrs)]
-        new = [rrset for edit in batch.edits for rrset in _new_sets(edit)]
+        deletions = [rrset for edit in batch.edits for rrset in _to_sets(edit.old_rrs)]
+        creations = [rrset for edit in batch.edits for rrset in _new_sets(edit)]
         guards = _to_sets(batch.condition)
-        await self._change(batch.zone, f"updating {batch.zone}", [*guards, *old], [*guards, *new])
+        await self._change(
+            batch.zone, f"updating {batch.zone}", [*guards, *deletions], [*guards, *creations]
+        )
 
     async def _change(
         self,
@@ -191,7 +193,7 @@ def _new_sets(edit: RRsetEdit) -> list[RecordSet]:
     return [RecordSet(*edit.key, edit.ttl, values)] if values else []
 
 
-def _describe(zone: CandidateZone) -> str:
+def _zone_text(zone: CandidateZone) -> str:
     return f"{zone.name} ({zone.id}, {'private' if zone.is_private else 'public'})"
 
 
@@ -234,7 +236,7 @@ class Route53Provider(
         if len({candidate.name for candidate in picks}) > 1:
             raise ProviderRefusal(
                 "this name has records in several hosted zones, and its endpoints do not show "
-                f"which one dnslb should update: {', '.join(sorted(map(_describe, picks)))}; list "
+                f"which one dnslb should update: {', '.join(sorted(map(_zone_text, picks)))}; list "
                 "only that zone in route53-zones"
             )
         return (await api.hosted_zone(picks[0].name, {candidate.id for candidate in picks})).name

@@ -172,8 +172,8 @@ class HostedZones:
         self, zone: HostedZone, only_name: str = ""
     ) -> Sequence[ServiceRecord] | None:
         async def load() -> Sequence[ServiceRecord] | None:
-            result = await none_if_denied(self._read_rrsets(zone, only_name))
-            return result and to_listing(result[0], result[2]).records
+            read_result = await none_if_denied(self._read_rrsets(zone, only_name))
+            return read_result and to_listing(read_result[0], read_result[2]).records
 
         return await self._record_cache.get((zone.id, only_name), ZONE_MISS_AGE_S_MAX, load)
 
@@ -181,8 +181,8 @@ class HostedZones:
         """Return records of the zone that include those at ``name`` and the ownership marker."""
         if zone.set_count <= SMALL_ZONE_RRSETS_MAX:
             return await self._recent_records(zone) or ()
-        parts = [await self._recent_records(zone, n) for n in (name, marker_name(zone.name))]
-        return [record for part in parts for record in part or ()]
+        record_lists = [await self._recent_records(zone, n) for n in (name, marker_name(zone.name))]
+        return [record for records in record_lists for record in records or ()]
 
     async def is_undelegated(self, zone: HostedZone) -> bool:
         """Return whether ``zone`` is public and has public parents, none of which delegates it."""

@@ -217,11 +217,14 @@ class ZoneFileCache:
         """
         if zone in self.zones_being_replaced:
             return (), ()
-        entry = self.by_zone.get(zone)
-        if entry is None:
+        cached_file = self.by_zone.get(zone)
+        if cached_file is None:
             return (disk.signature_of(self._files.path(zone)),), None
-        include_signatures = tuple(disk.signature_of(file.path) for file in entry.includes)
-        read_signatures = (entry.snapshot.signature, *(file.signature for file in entry.includes))
+        include_signatures = tuple(disk.signature_of(file.path) for file in cached_file.includes)
+        read_signatures = (
+            cached_file.snapshot.signature,
+            *(file.signature for file in cached_file.includes),
+        )
         return (disk.signature_of(self._files.path(zone)), *include_signatures), read_signatures
 
     def watched_signatures(self, zone: str) -> tuple[Signatures, Signatures | None]:

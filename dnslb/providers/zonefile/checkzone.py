@@ -269,10 +269,8 @@ class BackgroundZoneFileCheck:
             return await trio.to_thread.run_sync(_check_with_own_parser, files, find_zone_errors)
         directory = next(iter(files.values())).directory
         stdin = _build_named_conf({zone: file.path for zone, file in files.items()}, directory)
-        result = await _run(self.command, IDLE_TIMEOUT_S, stderr=subprocess.DEVNULL, stdin=stdin)
-        return (
-            {} if result is None else _errors_by_zone(result.stdout.decode(errors="replace"), files)
-        )
+        proc = await _run(self.command, IDLE_TIMEOUT_S, stderr=subprocess.DEVNULL, stdin=stdin)
+        return {} if proc is None else _errors_by_zone(proc.stdout.decode(errors="replace"), files)
 
 
 def _permission_errors(files_by_zone: Mapping[str, FileVersion]) -> dict[str, list[ZoneError]]:

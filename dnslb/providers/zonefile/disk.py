@@ -414,18 +414,18 @@ def _copy_attributes(snapshot: FileSnapshot, file_stat: os.stat_result, descript
     os.fchmod(descriptor, stat.S_IMODE(file_stat.st_mode))
 
 
-def _xattr_names(target: Path) -> list[str]:
+def _xattr_names(path: Path) -> list[str]:
     try:
-        return os.listxattr(target)
+        return os.listxattr(path)
     except (OSError, AttributeError):  # the file system or OS has no extended attributes
         return []
 
 
 @contextmanager
-def _convert_os_errors(subject: str, missing_hint: str = "") -> Iterator[None]:
+def _convert_os_errors(label: str, missing_hint: str = "") -> Iterator[None]:
     """Convert `OSError` into `ProviderTemporary` or, if retrying cannot help, `ProviderRefusal`.
 
-    ``subject`` names the file in the message. ``missing_hint`` is advice to append if it does not
+    ``label`` names the file in the message. ``missing_hint`` is advice to append if it does not
     exist.
     """
     try:
@@ -433,10 +433,10 @@ def _convert_os_errors(subject: str, missing_hint: str = "") -> Iterator[None]:
     except ProviderError:
         raise
     except FileNotFoundError as error:
-        raise ProviderRefusal(f"{subject} does not exist{missing_hint}") from error
+        raise ProviderRefusal(f"{label} does not exist{missing_hint}") from error
     except OSError as error:
         exc_type = ProviderRefusal if error.errno in _PERMANENT_ERRNOS else ProviderTemporary
-        raise exc_type(f"{subject} cannot be read or written: {error.strerror or error}") from error
+        raise exc_type(f"{label} cannot be read or written: {error.strerror or error}") from error
 
 
 # BIND's journal header (lib/dns/journal.c): a 16-byte format, then first and last (serial, offset).

@@ -170,7 +170,7 @@ class ZoneTextEditor:
         ttl_indexes = (i for i, entry in enumerate(zone.entries) if entry.stated_ttl == DEFAULT_TTL)
         self.default_ttl_index = next(ttl_indexes, len(zone.entries))
         """The index of the entry with the first $TTL directive."""
-        self._generated_by = {(r.owner, r.rtype): r.source for r in reversed(zone.indirect)}
+        self._indirect_sources = {(r.owner, r.rtype): r.source for r in reversed(zone.indirect)}
 
     def check_file(self) -> None:
         """Raise `ProviderRefusal` if the file is signed, or its serial cannot be incremented."""
@@ -223,11 +223,11 @@ class ZoneTextEditor:
             )
             fix = "delete that record, or remove the name from dnslb"
             raise WriteBlocked(Blocker(cause, fix))
-        if (source := self._generated_by.get(key)) is not None:
-            article, subject = ("a", CNAME) if key.rtype == CNAME else ("an", "address")
-            cause = f"{article} {subject} in {path} comes from {source}, which dnslb cannot edit"
+        if (source := self._indirect_sources.get(key)) is not None:
+            article, rr_label = ("a", CNAME) if key.rtype == CNAME else ("an", "address")
+            cause = f"{article} {rr_label} in {path} comes from {source}, which dnslb cannot edit"
             fix = (
-                f"remove the {subject} from there, and add it to the zone file as a regular record"
+                f"remove the {rr_label} from there, and add it to the zone file as a regular record"
             )
             raise WriteBlocked(Blocker(cause, fix), f"{key} in {path} comes from {source}; {fix}")
 
@@ -406,9 +406,9 @@ class _LineEdits:
             # name, and does not inherit a changed TTL. Blocks of unmanaged text qualify, because a
             # block that follows one of our records always starts with an explicit owner.
             states_owner = entries[i].kind != "gap" and not entries[i].inherits_owner
-            knows_ttl = i > self._default_ttl_index or entries[i].stated_ttl is not None
-            knows_ttl = knows_ttl or entries[i].inherited_ttl == ttl
-            if states_owner and knows_ttl and not is_edited:
+            is_ttl_unaffected = i > self._default_ttl_index or entries[i].stated_ttl is not None
+            is_ttl_unaffected = is_ttl_unaffected or entries[i].inherited_ttl == ttl
+            if states_owner and is_ttl_unaffected and not is_edited:
                 return i + 1
         return len(entries)
 
@@ -581,7 +581,7 @@ def reject_unloadable_rrset(
     ``changes`` are all planned changes to it. ``lifted`` are the limits that an earlier version of
     the file exceeded.
     """
-    name, count = rrset.key.name, len(rrset.values)
+    name, new_count = rrset.key.name, len(rrset.values)
     is_invalid_name = _fails_check_names(rrset.key) and before is None and CHECK_NAMES not in lifted
     if is_invalid_name and CHECK_NAMES not in unenforced_bind_limits(text, changes):
         raise ProviderRefusal(
@@ -589,11 +589,11 @@ def reject_unloadable_rrset(
             "an address at such a name. Choose another name or, if your server has "
             f"'check-names ignore', add the first address record to {path} by hand"
         )
-    count_before = 0 if before is None else len(before.values)
-    has_too_many = count_before <= RECORDS_MAX < count and _MAX_RECORDS not in lifted
+    old_count = 0 if before is None else len(before.values)
+    has_too_many = old_count <= RECORDS_MAX < new_count and _MAX_RECORDS not in lifted
     if has_too_many and _MAX_RECORDS not in unenforced_bind_limits(text):
         raise ProviderRefusal(
-            f"{rrset.key} would have {count} records, and by default named refuses to load a "
+            f"{rrset.key} would have {new_count} records, and by default named refuses to load a "
             f"zone with more than {RECORDS_MAX} in one RRset. Use fewer addresses. If you have "
             f"raised max-records-per-type, add {RECORDS_MAX + 1} of the records to {path} by "
             "hand: dnslb takes that as proof that the server accepts more"
@@ -648,7 +648,7 @@ def unloadable_rrset_errors(locator: disk.ZoneFileLocator, lb: LoadBalancer) -> 
         old_rrset, text, path = None, "", "the zone file"
         # If the file is unreadable, assume that the server enforces BIND's default limits.
         with contextlib.suppress(ProviderError):
-            zone, path = _read_records(locator, lb.name)
+            zone, path = _parse_zone_of(locator, lb.name)
             old_rrset, text = (
                 rrsets_of(zone, locate_entries(zone, {lb.name})).get(new_rrset.key),
                 zone.text,
@@ -659,7 +659,7 @@ def unloadable_rrset_errors(locator: disk.ZoneFileLocator, lb: LoadBalancer) -> 
             yield str(refusal)
 
 
-def _read_records(locator: disk.ZoneFileLocator, name: str) -> tuple[ZoneText, str]:
+def _parse_zone_of(locator: disk.ZoneFileLocator, name: str) -> tuple[ZoneText, str]:
     zone = locator.zone_of(name)
     if zone is None:
         raise ProviderRefusal(f"there is no zone file for {name}")

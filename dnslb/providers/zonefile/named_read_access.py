@@ -53,15 +53,15 @@ def running_named_processes(proc_dir: Path = Path("/proc")) -> Iterator[NamedPro
                 yield NamedProcess(int(fields["Uid"][3]), gids)
 
 
-def find_denied_process(servers: Iterable[NamedProcess], file: Path) -> NamedProcess | None:
+def find_denied_process(processes: Iterable[NamedProcess], file: Path) -> NamedProcess | None:
     """Return a `named` process that can enter the directory of ``file`` but cannot read the file.
 
-    Returns None if there is no such process, or if another of ``servers`` can read the file.
+    Returns None if there is no such process, or if another of ``processes`` can read the file.
     """
     denied_process = None
     try:
         target = Path(os.path.realpath(file, strict=True))
-        for process in servers:
+        for process in processes:
             if not all(_has_permission(process, parent, stat.S_IXOTH) for parent in target.parents):
                 continue  # A `named` that cannot reach the directory does not serve this file.
             if _has_permission(process, target, stat.S_IROTH):

@@ -59,7 +59,7 @@ _ENTRY_PATTERN = re.compile(
     rf"|((?!\Z){_REST})|(.)",
     re.DOTALL,
 )
-_PLAIN_GROUP, _LONG_GROUP = 4, 6
+_SIMPLE_GROUP, _COMPLEX_GROUP = 4, 6
 _SYNTAX_TOKEN = re.compile(r'"(?>(?:[^"\\]++|\\.)*)"|;[^\n]*+|\\[^\r\n]|["()]|\r\n?+|\n', re.DOTALL)
 _WORD = re.compile(r'"(?>(?:[^"\\]++|\\.)*)"|;[^\n]*+|(?>(?:[^ \t\r\n;()"\\]++|\\.)+)', re.DOTALL)
 _ESCAPE_PATTERN = re.compile(r"\\(\d{3}|.)", re.DOTALL)
@@ -247,7 +247,7 @@ class _Scan:
         self.soa_count = 0
         self.owner = f"{zone}."
         self.default_ttl: int | None = None
-        self.may_borrow = True
+        self.inherits_ttl = True
         self.last_ttl = NO_TTL
         self._origin = f"{zone}." if origin is None else origin
         self._include = read_include
@@ -283,7 +283,7 @@ class _Scan:
         is_ours = owner in wanted_names
         for match in _ENTRY_PATTERN.finditer(self._text, position):
             group_index = match.lastindex
-            if group_index == _PLAIN_GROUP:
+            if group_index == _SIMPLE_GROUP:
                 name, first_ttl, second_ttl, rtype, _, _ = match.groups()
                 if name is not None:
                     if name == "@":
@@ -291,7 +291,12 @@ class _Scan:
                     else:
                         owner = (name if name[-1] == "." else name + suffix).lower()
                     is_ours = owner in wanted_names
-                if is_ours or self.may_borrow or tracks_owners or rtype.upper() in _INSPECTED_TYPES:
+                if (
+                    is_ours
+                    or self.inherits_ttl
+                    or tracks_owners
+                    or rtype.upper() in _INSPECTED_TYPES
+                ):
                     self.owner = owner
                     ttl = first_ttl or second_ttl
                     self._add_record(match.start(), match.end(), ttl, rtype, match.end(4))
@@ -300,10 +305,10 @@ class _Scan:
             elif group_index is not None:
                 self.owner = owner
                 start, end = match.span()
-                if group_index == _LONG_GROUP:
+                if group_index == _COMPLEX_GROUP:
                     end = self._end_of_entry(start)
                 self._read_complex_entry(start, end)
-                if group_index == _LONG_GROUP:
+                if group_index == _COMPLEX_GROUP:
                     return end
                 owner, suffix = self.owner, "." + self._origin.removeprefix(".")
                 is_ours = owner in wanted_names
@@ -422,7 +427,7 @@ class _Scan:
         Returns the record's ``inherited_ttl`` and ``stated_ttl``: the TTL that it inherits, and the
         TTL that it passes on to later records.
         """
-        if not self.may_borrow:
+        if not self.inherits_ttl:
             return None, DEFAULT_TTL
         if own_ttl is None:
             return self.last_ttl, None
@@ -437,7 +442,7 @@ class _Scan:
     def _flush_text_block(self, end: int) -> None:
         if end > self._block_start:
             kind: Literal["others", "gap"] = "others" if self._has_records else "gap"
-            stated_ttl = self._explicit_ttl if self.may_borrow else DEFAULT_TTL
+            stated_ttl = self._explicit_ttl if self.inherits_ttl else DEFAULT_TTL
             self.entries.append(
                 ZoneFileEntry(
                     self._text[self._block_start : end],
@@ -489,7 +494,7 @@ class _Scan:
             case "$ORIGIN" if len(tokens) > 1:
                 self._origin = _to_fqdn(tokens[1], self._origin)
             case "$TTL" if len(tokens) > 1:
-                self.default_ttl, self.may_borrow = _to_seconds(tokens[1]) or 0, False
+                self.default_ttl, self.inherits_ttl = _to_seconds(tokens[1]) or 0, False
             case "$INCLUDE" if len(tokens) > 1:
                 self._scan_include(start, tokens)
             case "$GENERATE":
@@ -506,7 +511,7 @@ class _Scan:
             )
         origin = _to_fqdn(tokens[2], self._origin) if len(tokens) > 2 else self._origin
         child_scan = type(self)(self.zone, self.names, file, self._include, origin, self._depth + 1)
-        child_scan.owner, child_scan.may_borrow = self.owner, self.may_borrow
+        child_scan.owner, child_scan.inherits_ttl = self.owner, self.inherits_ttl
         child_scan.default_ttl, child_scan.last_ttl = self.default_ttl, self.last_ttl
         child_scan.read(self._include(file))
         if child_scan.soa_count:
@@ -524,7 +529,7 @@ class _Scan:
         self.rrset_keys |= child_scan.rrset_keys
         self.dnssec_rtype = self.dnssec_rtype or child_scan.dnssec_rtype
         self.default_ttl, self.last_ttl = child_scan.default_ttl, child_scan.last_ttl
-        self.may_borrow = child_scan.may_borrow
+        self.inherits_ttl = child_scan.inherits_ttl
 
     def _read_generate(self, start: int, tokens: list[str]) -> None:
         """Process the directive ``$GENERATE range name [TTL] [class] type data``."""
@@ -553,8 +558,8 @@ class _Scan:
 
     def _may_generate_wanted_name(self, template: str) -> bool:
         """Return whether this $GENERATE template could produce one of the requested names."""
-        parts = re.split(r"\$(?:\{[^}]*\})?", _to_fqdn(template, self._origin))
-        pattern = re.compile("[-0-9a-f.]*".join(map(re.escape, parts)))
+        literal_parts = re.split(r"\$(?:\{[^}]*\})?", _to_fqdn(template, self._origin))
+        pattern = re.compile("[-0-9a-f.]*".join(map(re.escape, literal_parts)))
         return any(pattern.fullmatch(name) for name in self._wanted_names)
 
 
@@ -630,8 +635,8 @@ def _to_fqdn(token: str, origin: str) -> str:
 
 
 def _unescape(match: re.Match[str]) -> str:
-    code = match[1]
-    character = chr(int(code) % 256) if len(code) == 3 else code
+    escaped_text = match[1]
+    character = chr(int(escaped_text) % 256) if len(escaped_text) == 3 else escaped_text
     return f"\\{character}" if character in ".\\" else character
 
 

@@ -201,8 +201,11 @@ class ZoneFileProvider(
         self._broken_file_monitor.pause_for_write()
         prepared_file = await self._writer.prepare(plan, self._clock.now().wall)
         try:
-            prev, reloads = self._cache.by_zone[plan.zone].text, self._reloads.command is not None
-            await self._risk_review.validate(prepared_file, prev, reloads=reloads)
+            old_text, reloads = (
+                self._cache.by_zone[plan.zone].text,
+                self._reloads.command is not None,
+            )
+            await self._risk_review.validate(prepared_file, old_text, reloads=reloads)
         except BaseException:
             await prepared_file.aclose()
             raise
@@ -320,16 +323,16 @@ class ZoneFileProvider(
         that the file can be replaced on disk runs every time.
         """
         zone, digest = cached_file.text.zone, cached_file.digest
-        result = self._readiness_by_zone.get(zone)
-        if result is None or (result.digest, result.names) != (digest, names):
-            result = self._readiness_by_zone[zone] = _ReadinessResult(
+        readiness = self._readiness_by_zone.get(zone)
+        if readiness is None or (readiness.digest, readiness.names) != (digest, names):
+            readiness = self._readiness_by_zone[zone] = _ReadinessResult(
                 digest, names, text_blockers(editor)
             )
         try:
             disk.check_replaceable(cached_file.snapshot)
         except ProviderError as error:
-            return {**block_names(names, blocker_of(error)), **result.blockers_by_key}
-        return result.blockers_by_key
+            return {**block_names(names, blocker_of(error)), **readiness.blockers_by_key}
+        return readiness.blockers_by_key
 
     async def _install(self, prepared_file: PreparedZoneFile) -> WriteReceipt:
         """Install a prepared zone file and reload the zone. Called by `PreparedZoneFile.send`."""

@@ -66,14 +66,14 @@ class ReloadCommand:
             return f"cannot run the reload command {name!r} for {zone} ({reason.lower()})"
         if code == 0:
             return None
-        outcome = (
+        status_text = (
             f"timed out after {self._timeout_s:g} s"
             if code is None
             else f"failed (exit code {code})"
         )
         output_note = f' (output "{output}")' if output else ""
         return (
-            f"the reload command {name!r} {outcome} for {zone}{output_note}; the zone file was "
+            f"the reload command {name!r} {status_text} for {zone}{output_note}; the zone file was "
             "updated, but the name server may still serve the old records"
         )
 
@@ -151,8 +151,8 @@ class ReloadQueue:
         if self.command is None:
             self._errors_by_zone.pop(zone, None)
             return None
-        key = "" if self.command.reloads_all_zones else zone
-        batch = self._open_batches.setdefault(key, _ReloadBatch(self.command))
+        batch_key = "" if self.command.reloads_all_zones else zone
+        batch = self._open_batches.setdefault(batch_key, _ReloadBatch(self.command))
         batch.zones.append(zone)
         self._due_batches[zone] = batch
         try:
@@ -160,8 +160,8 @@ class ReloadQueue:
                 # The first task in the batch runs the reload command for all of them. If that task
                 # is cancelled, the next one takes over.
                 if not batch.has_ended:
-                    if self._open_batches.get(key) is batch:
-                        del self._open_batches[key]
+                    if self._open_batches.get(batch_key) is batch:
+                        del self._open_batches[batch_key]
                     await self._run_batch(batch)
         finally:
             if not batch.has_ended:

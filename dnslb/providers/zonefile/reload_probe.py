@@ -287,16 +287,16 @@ class ReloadProbe:
                 f"testing whether the name servers reload {zone_text}; waiting for the test record",
                 f"wait; the test takes up to {self.load_s_max:g} s",
             )
-        subject = f"the reload test for {zone_text}"
+        test_text = f"the reload test for {zone_text}"
         if self._dry_run:
             return (
-                f"{subject} is skipped in a dry run, because it writes a test record",
+                f"{test_text} is skipped in a dry run, because it writes a test record",
                 "run dnslb without --dry-run",
             )
         if test.stage is _TestStage.UNTESTED:
-            return f"{subject} has not run yet", "wait; dnslb starts it automatically"
+            return f"{test_text} has not run yet", "wait; dnslb starts it automatically"
         return (
-            f"{subject} is postponed while updates of the zone are paused or blocked",
+            f"{test_text} is postponed while updates of the zone are paused or blocked",
             "resume DNS updates, or resolve the other alerts of the zone",
         )
 

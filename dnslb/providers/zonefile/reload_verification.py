@@ -101,12 +101,12 @@ class RollbackAlerts:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._refusals: dict[str, tuple[frozenset[RiskyChange], float]] = {}
+        self._rollbacks: dict[str, tuple[frozenset[RiskyChange], float]] = {}
         self._alerts: Alerts | None = None
 
     def put(self, zone: str, risky: frozenset[RiskyChange], sentence: str) -> None:
         if self._alerts is not None:
-            self._refusals[zone] = risky, self._clock.now().mono + ALERT_S_MAX
+            self._rollbacks[zone] = risky, self._clock.now().mono + ALERT_S_MAX
             next_step = "search that server's log for the zone to see which record it rejects"
             self._alerts.put("critical", ROLLBACK_ALERT_KIND, zone, sentence, next_step)
 
@@ -114,13 +114,13 @@ class RollbackAlerts:
         """Clear the zone's rollback alert if a name server has now loaded a change (in ``risky``)
         to an RRset that it rejected before.
         """
-        refused_changes, _ = self._refusals.get(zone, (frozenset(), 0.0))
+        refused_changes, _ = self._rollbacks.get(zone, (frozenset(), 0.0))
         if {key for key, _ in refused_changes} & {key for key, _ in risky}:
             self._resolve_alert(zone)
 
     def _resolve_alert(self, zone: str) -> None:
         assert self._alerts is not None
-        del self._refusals[zone]
+        del self._rollbacks[zone]
         self._alerts.clear(ROLLBACK_ALERT_KIND, zone)
 
     async def run(self, alerts: Alerts) -> None:
@@ -128,7 +128,7 @@ class RollbackAlerts:
         while True:
             await trio.sleep(ALERT_S_MAX / 10)
             now_mono = self._clock.now().mono
-            for zone in [zone for zone, (_, end) in self._refusals.items() if end <= now_mono]:
+            for zone in [zone for zone, (_, until) in self._rollbacks.items() if until <= now_mono]:
                 self._resolve_alert(zone)
 
 

@@ -83,10 +83,10 @@ class RiskyChangeReview:
                 zone, serial, len(new_file.data), new_file.serials_before
             )
             if reason is not None:
-                names = ", ".join(sorted({key.name for key, _ in new_file.risks})[:3])
+                names_text = ", ".join(sorted({key.name for key, _ in new_file.risks})[:3])
                 message = (
                     f"the name server did not load {self._files.path(zone)} after the change to "
-                    f"{names}, so dnslb is rolling back that change: {reason}"
+                    f"{names_text}, so dnslb is rolling back that change: {reason}"
                 )
                 self.alerts.put(zone, new_file.risks, message)
                 return rollback_plan(plan, message)

@@ -228,8 +228,8 @@ class CheckRunner(Generic[K]):
         if isinstance(outcome, CheckResult):
             if not outcome.healthy:
                 self.pacer.record_failure(check.monitor, outcome.reason, mono_s())
-            final_result = check.finish(self.idle_connections, outcome)
-            results += [(check.key, result) for result in final_result]
+            final_results = check.finish(self.idle_connections, outcome)
+            results += [(check.key, result) for result in final_results]
         else:
             check.finish(self.idle_connections, _REDIRECT_RESULT)
             check.redirect = self._start_task(check.key, check.monitor, check.names, outcome)
@@ -508,9 +508,9 @@ class _TaskCheck(Generic[K]):
     def _end_request(self, healthy: bool | None) -> bool:
         """End the current request; return whether to retry it (see `IdleConnections.end`)."""
         if self._request is not None:
-            request, delayed_s = self._request
+            request, prior_delay_s = self._request
             self._request = None
-            self._runner.handshake_limiter.release(self, request, self._delayed_s - delayed_s)
+            self._runner.handshake_limiter.release(self, request, self._delayed_s - prior_delay_s)
         if self._tracked is None:
             return False
         return self._runner.idle_connections.end(

@@ -36,7 +36,7 @@ class _DrainingConnection:
     deadline: float
     bytes_left: int = BYTES_MAX
 
-    def is_drained(self) -> bool:
+    def try_drain(self) -> bool:
         """Discard the available data; return whether the connection can be closed now."""
         try:
             while data := self.sock.recv(self.bytes_left):
@@ -64,14 +64,14 @@ class GracefulCloser:
     def close_now(self, sock: socket.socket) -> None:
         """Close a connection with FIN immediately, when the server will send no more data."""
         now = mono_s()
-        if leaves_port := self._next_port_at <= now:
+        if allow_time_wait := self._next_port_at <= now:
             self._next_port_at = max(self._next_port_at, now - 1.0) + 1 / PORTS_RATE
-        close_gracefully(sock, allow_time_wait=leaves_port)
+        close_gracefully(sock, allow_time_wait=allow_time_wait)
 
     def drain_and_close(self, sock: socket.socket) -> None:
         """Drain a connection, and close it when the server does or after `DRAIN_S_MAX`."""
         connection = _DrainingConnection(sock, mono_s() + DRAIN_S_MAX)
-        if len(self._conns_by_fd) >= COUNT_MAX or self._epoll.closed or connection.is_drained():
+        if len(self._conns_by_fd) >= COUNT_MAX or self._epoll.closed or connection.try_drain():
             sock.close()
             return
         try:
@@ -86,7 +86,7 @@ class GracefulCloser:
         """Handle a readable socket; return whether it is one of those being drained."""
         if (connection := self._conns_by_fd.get(fd)) is None:
             return False
-        if connection.is_drained():
+        if connection.try_drain():
             self._close_connection(fd, connection)
         return True
 

@@ -66,7 +66,7 @@ class HandshakeLimiter:
     def __init__(self) -> None:
         self._lock = trio.Lock()
         self._slots = trio.CapacityLimiter(CONCURRENCY_MIN)
-        self._concurrency = float(CONCURRENCY_MIN)
+        self._limit = float(CONCURRENCY_MIN)
         self._known_good_limit = math.inf
         self._halved_at = -math.inf
         self._late_score = 0.0
@@ -94,7 +94,7 @@ class HandshakeLimiter:
 
     def retain_baselines(self, servers: Container[HostPort]) -> None:
         """Forget the baseline latencies of all targets that are not in ``servers``."""
-        self._baseline_s = {key: s for key, s in self._baseline_s.items() if key in servers}
+        self._baseline_s = {addr: s for addr, s in self._baseline_s.items() if addr in servers}
 
     async def admit(self, borrower: object, server: HostPort, timeout_s: float) -> AdmittedRequest:
         """Wait until the limit admits another request. The caller must then call `release`."""
@@ -115,16 +115,16 @@ class HandshakeLimiter:
             self._baseline_s[request.server] = min(latency_s, usual_s * BASELINE_DRIFT or latency_s)
         if has_responded and latency_s < max(request.timeout_s / 2, 2 * usual_s):
             self._late_score = max(0.0, self._late_score - LATE_SCORE_DECREMENT)
-            is_proven = self._concurrency < self._known_good_limit
-            self._concurrency += LIMIT_GROWTH if is_proven else SLOW_GROWTH_STEP / self._concurrency
+            is_proven = self._limit < self._known_good_limit
+            self._limit += LIMIT_GROWTH if is_proven else SLOW_GROWTH_STEP / self._limit
         # Count a late response only if its request began after the concurrency limit was last
         # halved. Earlier requests were part of the overload that has already been handled.
         elif request.began_at > self._halved_at:
             self._late_score += 1
         if self._late_score >= LATE_SCORE_MAX:
             self._halved_at, self._late_score = mono_s(), 0.0
-            self._concurrency /= 2
-            self._known_good_limit = self._concurrency
-        self._concurrency = min(max(self._concurrency, CONCURRENCY_MIN), CONCURRENCY_MAX)
-        if self._slots.total_tokens != int(self._concurrency):
-            self._slots.total_tokens = int(self._concurrency)
+            self._limit /= 2
+            self._known_good_limit = self._limit
+        self._limit = min(max(self._limit, CONCURRENCY_MIN), CONCURRENCY_MAX)
+        if self._slots.total_tokens != int(self._limit):
+            self._slots.total_tokens = int(self._limit)

@@ -279,8 +279,8 @@ class WireMonitors:
             if self._is_identity_order and self._are_in_order(statuses):
                 return _match_in_order(statuses, matched_by)
             if trust_position and self._fit_positions(statuses):
-                pairs = zip(self._slots, statuses, strict=True)
-                return _tally_votes(pairs, len(self.monitors), matched_by)
+                indexed_statuses = zip(self._slots, statuses, strict=True)
+                return _tally_votes(indexed_statuses, len(self.monitors), matched_by)
         return self._match_addresses(statuses)
 
     def _are_in_order(self, statuses: list[LegacyStatus]) -> bool:
@@ -305,11 +305,11 @@ class WireMonitors:
         disagree, the vote is unknown.
         """
         lookups = [(self._indexes_by_address.get((s.ip, s.port), ()), s) for s in statuses]
-        pairs = ((i, status) for monitor_indexes, status in lookups for i in monitor_indexes)
+        matches = ((i, status) for monitor_indexes, status in lookups for i in monitor_indexes)
         unmatched_count = sum(not indexes and not _is_blank(status) for indexes, status in lookups)
-        result = _tally_votes(pairs, len(self.monitors), "address", unmatched_count)
+        matched_votes = _tally_votes(matches, len(self.monitors), "address", unmatched_count)
         # A blank status cannot be attributed to a monitor.
-        return replace(result, is_complete=not any(map(_is_blank, statuses)))
+        return replace(matched_votes, is_complete=not any(map(_is_blank, statuses)))
 
     def _match_ids(self, statuses: list[RichStatus]) -> MatchedVotes:
         ids = [status.id for status in statuses]
@@ -317,8 +317,8 @@ class WireMonitors:
             return _match_in_order(statuses, "id")
         index_by_id = self._index_by_id
         lookups = [(index_by_id.get(status.id), status) for status in statuses]
-        pairs = [(i, status) for i, status in lookups if i is not None]
-        return _tally_votes(pairs, len(self.monitors), "id", len(lookups) - len(pairs))
+        matches = [(i, status) for i, status in lookups if i is not None]
+        return _tally_votes(matches, len(self.monitors), "id", len(lookups) - len(matches))
 
 
 class StatusMatcher:
@@ -354,36 +354,36 @@ class StatusMatcher:
             self._counts["unchanged"] += 1
             return last_match
         body = payload if read_body is None else read_body()
-        result = wire_monitors.match(body, is_rich=is_rich, trust_position=trust_position)
+        match = wire_monitors.match(body, is_rich=is_rich, trust_position=trust_position)
         if last_match is not None:
             # If the votes or reasons are unchanged, keep the previous objects, so that later code
             # can detect that with a cheap identity test.
-            votes = last_match.votes if result.votes == last_match.votes else result.votes
-            reasons = last_match.reasons if result.reasons == last_match.reasons else result.reasons
-            result = replace(result, votes=votes, reasons=reasons)
-        self._cache_key, self._last_match = cache_key, result
-        return result
+            votes = last_match.votes if match.votes == last_match.votes else match.votes
+            reasons = last_match.reasons if match.reasons == last_match.reasons else match.reasons
+            match = replace(match, votes=votes, reasons=reasons)
+        self._cache_key, self._last_match = cache_key, match
+        return match
 
 
 def _match_in_order(statuses: Sequence[AnyStatus], matched_by: MatchedBy) -> MatchedVotes:
     """Convert statuses to votes in the common case: one per monitor, in order, none blank."""
     votes = bytes([DOWN - status.healthy for status in statuses])
     if matched_by == "id":
-        with_message = [i for i, status in enumerate(statuses) if status.message]
+        msg_indexes = [i for i, status in enumerate(statuses) if status.message]
     else:
-        with_message = [i for i, vote in enumerate(votes) if vote == DOWN] if DOWN in votes else []
-    return MatchedVotes(votes, _reasons((i, statuses[i]) for i in with_message), True, matched_by)
+        msg_indexes = [i for i, vote in enumerate(votes) if vote == DOWN] if DOWN in votes else []
+    return MatchedVotes(votes, _reasons((i, statuses[i]) for i in msg_indexes), True, matched_by)
 
 
 def _tally_votes(
-    pairs: Iterable[tuple[int, AnyStatus]], count: int, matched_by: MatchedBy, unmatched: int = 0
+    matches: Iterable[tuple[int, AnyStatus]], count: int, matched_by: MatchedBy, unmatched: int = 0
 ) -> MatchedVotes:
     """Combine (monitor index, status) pairs into votes; conflicting statuses give unknown."""
     votes = bytearray(count)
     status_by_index: dict[int, AnyStatus] = {}
     conflicts: dict[int, Reason] = {}
     is_complete = True
-    for i, status in pairs:
+    for i, status in matches:
         if _is_blank(status):
             if matched_by == "id" and status.message:
                 status_by_index.setdefault(i, status)
@@ -437,32 +437,32 @@ def _to_wire_http(
         return None
     ca: str | int | None = None
     if options.ca is not None:
-        first_entry = entry_index_by_ca.setdefault(options.ca.value, entry_index)
-        ca = options.ca.value if first_entry == entry_index else first_entry
+        first_index = entry_index_by_ca.setdefault(options.ca.value, entry_index)
+        ca = options.ca.value if first_index == entry_index else first_index
     headers = {name: value.value for name, value in options.headers}
     return WireHttp(options.method, headers, options.body, ca, options.server_name)
 
 
-def _from_wire_http(wire: WireHttp, entry_index: int, ca_by_entry: dict[int, str]) -> HttpOptions:
+def _from_wire_http(http: WireHttp, entry_index: int, ca_by_entry: dict[int, str]) -> HttpOptions:
     """Decode the HTTP options of one entry in the monitor list.
 
     An entry may refer to the CA certificate of an earlier entry, so ``ca_by_entry`` collects those
     by entry index. The decoded values may be secret; they get an empty ``source``, so that they are
     never displayed.
     """
-    ca = ca_by_entry.get(wire.ca) if isinstance(wire.ca, int) else wire.ca
-    if wire.ca is not None and ca is None:
+    ca = ca_by_entry.get(http.ca) if isinstance(http.ca, int) else http.ca
+    if http.ca is not None and ca is None:
         raise InvalidValue(
-            f"the CA certificate refers to entry {wire.ca}, but that entry has no CA certificate"
+            f"the CA certificate refers to entry {http.ca}, but that entry has no CA certificate"
         )
     if ca is not None:
         ca_by_entry[entry_index] = ca
     return HttpOptions(
-        method=wire.method,
-        headers=tuple((name, SourcedValue("", value)) for name, value in wire.headers.items()),
-        body=wire.body,
+        method=http.method,
+        headers=tuple((name, SourcedValue("", value)) for name, value in http.headers.items()),
+        body=http.body,
         ca=None if ca is None else SourcedValue("", ca),
-        server_name=wire.server_name,
+        server_name=http.server_name,
     )
 
 
@@ -595,7 +595,7 @@ def _from_rich_monitor(wire: RichMonitor, options: HttpOptions | None) -> Monito
         expect_text=expect_text,
         proxy_protocol=proxy_protocol,
         cname=cname,
-        may_resolve=cname is not None,
+        allow_names=cname is not None,
     )
 
 

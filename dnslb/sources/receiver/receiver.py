@@ -217,15 +217,17 @@ class AgentPostHandler:
         if pending_post.error is not None:
             raise SourceError(str(pending_post.error)) from pending_post.error
 
-    async def _report_later(self, entry: _PendingPost, getter: Callable[[], WireMonitors]) -> None:
+    async def _report_later(
+        self, pending_post: _PendingPost, get_monitors: Callable[[], WireMonitors]
+    ) -> None:
         await trio.sleep(self._post_limiter.reserve(self._clock.now().mono))
         self._pending_post = None
         try:
-            await self._deliver_report(entry.post, getter)
+            await self._deliver_report(pending_post.post, get_monitors)
         except SourceError as error:
-            entry.error = error
+            pending_post.error = error
         finally:
-            entry.done_event.set()
+            pending_post.done_event.set()
 
     async def _deliver_report(self, post: Post, get_monitors: Callable[[], WireMonitors]) -> None:
         async with self._fifo_lock:
@@ -419,7 +421,7 @@ class HealthdReceiver:
             raise self._refusal("length", 400, message)
         is_rich = _media_type(request.headers.get("content-type", "")) == MONITORS_MEDIA_TYPE
         handler.must_request_report = False
-        await self._add_post(handler, Post(request.body, is_rich, arrival_time))
+        await self._handle_post(handler, Post(request.body, is_rich, arrival_time))
         return Response()
 
     def _authenticate(self, request: ServerRequest) -> str:
@@ -507,7 +509,7 @@ class HealthdReceiver:
             )
         return Response(body=wire.legacy_body)
 
-    async def _add_post(self, handler: AgentPostHandler, post: Post) -> None:
+    async def _handle_post(self, handler: AgentPostHandler, post: Post) -> None:
         assert self._nursery is not None
         self._counts["posts"] += 1
         try:
@@ -532,9 +534,9 @@ class HealthdReceiver:
         self._counts[f"refused_{kind}"] += 1
         return HttpError(status, message, headers)
 
-    def _warn(self, key: tuple[object, ...], message: str, *values: object) -> None:
-        if self._repeat_filter.should_log(key, self._clock.now().mono):
-            log.warning(message, *values)
+    def _warn(self, dedup_key: tuple[object, ...], message: str, *args: object) -> None:
+        if self._repeat_filter.should_log(dedup_key, self._clock.now().mono):
+            log.warning(message, *args)
 
     def _alert_refused(self, name: str, peer: PeerIdentity, problem: str, advice: str) -> None:
         """Raise an alert about a refused agent. ``problem`` describes what the peer did."""
@@ -543,16 +545,16 @@ class HealthdReceiver:
         message = f"refused reports from {host}, which {problem}"
         self._refused_agents.add(severity, bounded_message(name), peer.limit_key, message, advice)
 
-    def _on_refused(self, kind: RejectionReason, peer: PeerIdentity, message: str) -> None:
+    def _on_refused(self, reason: RejectionReason, peer: PeerIdentity, message: str) -> None:
         """Log a connection that the HTTP server rejected before reading a request."""
-        if kind in (
+        if reason in (
             RejectionReason.DISCONNECTED,
             RejectionReason.EVICTED,
             RejectionReason.GRACE_ENDED,
         ):
             return
         text = "a connection to the agent port from %s failed: %s"
-        self._warn((kind, peer.limit_key), text, peer, bounded_message(message))
+        self._warn((reason, peer.limit_key), text, peer, bounded_message(message))
 
     def _on_error(self, error: Exception) -> None:
         self._counts["errors"] += 1

@@ -60,7 +60,7 @@ def drain_form(keys: Sequence[RowKey]) -> BulkOverrideForm:
     return BulkOverrideForm(
         *("Drain endpoints", (), fields, "Drain"),
         is_risky=True,
-        on_expiry="the drains expire",
+        expiry_phrase="the drains expire",
         keys=tuple(keys),
         kind="drain",
     )
@@ -75,7 +75,7 @@ def force_form(keys: Sequence[RowKey]) -> BulkOverrideForm:
     return BulkOverrideForm(
         *("Force endpoints", (), fields, "Force"),
         is_risky=True,
-        on_expiry="the overrides expire",
+        expiry_phrase="the overrides expire",
         keys=tuple(keys),
     )
 

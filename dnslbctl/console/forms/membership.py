@@ -82,16 +82,16 @@ def _describe_quorum_change(
 ) -> list[Line]:
     """Describe the quorum and the failure tolerance before and after a membership change."""
     n, down = len(old_voters), sum(map(is_unreachable, old_voters))
-    q, quorum_after = quorum_size(n), quorum_size(new_count) if new_count else 0
-    up_after = new_count - new_down_count
+    q, new_quorum = quorum_size(n), quorum_size(new_count) if new_count else 0
+    new_up_count = new_count - new_down_count
     condition = " once it has joined" if new_count > n else ""
-    tolerance = up_after - quorum_after
+    tolerance = new_up_count - new_quorum
     effect = (
         f"failure tolerance {max(n - down - q, 0)} → {tolerance}" if tolerance >= 0 else "no quorum"
     )
     lines = [
-        text_line(f"voters {n} → {new_count}, quorum {q} → {quorum_after}"),
-        text_line(f"{effect} ({up_after} of {new_count} voters up{condition})"),
+        text_line(f"voters {n} → {new_count}, quorum {q} → {new_quorum}"),
+        text_line(f"{effect} ({new_up_count} of {new_count} voters up{condition})"),
     ]
     if new_count and new_count % 2 == 0:
         lines.append(
@@ -250,21 +250,21 @@ def demote_or_remove_form(member: messages.Member, command: str) -> DemoteOrRemo
 
 class LeadershipTransferForm(Form):
     def evaluate(self, values: Mapping[str, str], model: ViewModel) -> FormEvaluation:
-        target = values["to"]
-        member = next((m for m in leader_candidates(model) if m["id"] == target), None)
-        args = ["leadership_transfer_to_server", target, member["address"] if member else "ADDRESS"]
+        new_id = values["to"]
+        member = next((m for m in leader_candidates(model) if m["id"] == new_id), None)
+        args = ["leadership_transfer_to_server", new_id, member["address"] if member else "ADDRESS"]
         cli_line, request = format_command_line("raft", *args), raft_request(*args)
         leader = model.status["leader"]
         old_id = sanitize(leader["id"]) if leader else "the leader"
-        if leader and leader["id"] == target:
+        if leader and leader["id"] == new_id:
             return FormEvaluation(
                 cli_line, request, blocker=f"{old_id} is already the leader; choose another voter"
             )
         if member is None:
-            blocker = f"{sanitize(target)} cannot become leader: it is not a reachable voter"
+            blocker = f"{sanitize(new_id)} cannot become leader: it is not a reachable voter"
             return FormEvaluation(cli_line, request, blocker=blocker)
         effects = [
-            text_line(f"{old_id} steps down, and {sanitize(target)} becomes the leader"),
+            text_line(f"{old_id} steps down, and {sanitize(new_id)} becomes the leader"),
             text_line("DNS updates pause for a second or two; records are unchanged"),
         ]
         if (member["lag"] or 0) >= LAG_WARNING_ENTRIES:
@@ -278,7 +278,7 @@ class LeadershipTransferForm(Form):
                     f"{sanitize(model.status['version'])}"
                 )
             )
-        digests = {m["config_digest"] for m in model.members if m["id"] in (target, old_id)}
+        digests = {m["config_digest"] for m in model.members if m["id"] in (new_id, old_id)}
         if len(digests) > 1:
             effects.append(
                 warning_line("its configuration differs; resulting DNS changes will need approval")

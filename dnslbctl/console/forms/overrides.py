@@ -61,7 +61,7 @@ class EndpointForm(PreviewedForm):
 class DrainForm(EndpointForm):
     """The form that drains an endpoint, or optionally its whole `site`."""
 
-    on_expiry: str = "the drain expires"
+    expiry_phrase: str = "the drain expires"
     site: str = ""
 
     def preview_commands(self, values: Mapping[str, str]) -> Sequence[Command]:
@@ -81,7 +81,7 @@ def drain_form(key: RowKey, row: EndpointRow) -> DrainForm:
 
 @dataclass(frozen=True)
 class DrainSiteForm(PreviewedForm):
-    on_expiry: str = "the drain expires"
+    expiry_phrase: str = "the drain expires"
     site: str = ""
 
     def preview_commands(self, values: Mapping[str, str]) -> Sequence[Command]:
@@ -96,7 +96,7 @@ def drain_site_form(site: str) -> DrainSiteForm:
 
 @dataclass(frozen=True)
 class ForceForm(EndpointForm):
-    on_expiry: str = "the override expires"
+    expiry_phrase: str = "the override expires"
 
     def preview_commands(self, values: Mapping[str, str]) -> Sequence[Command]:
         lb, id_ = self.key

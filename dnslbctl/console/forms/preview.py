@@ -89,7 +89,7 @@ def _effect_line(effect: messages.Effect) -> Line:
 class PreviewedForm(Form):
     """A form whose consequences come from the daemon's preview."""
 
-    on_expiry: str = ""
+    expiry_phrase: str = ""
     """The phrase that describes what happens when the override expires."""
 
     @abstractmethod
@@ -111,7 +111,7 @@ class PreviewedForm(Form):
         if "for" in values:
             duration = parse_duration(values["for"])
             input_error = duration.error or ("" if values["reason"] else REASON_REQUIRED)
-            effects += describe_expiry(duration, model, self.on_expiry) if cmds else []
+            effects += describe_expiry(duration, model, self.expiry_phrase) if cmds else []
         blocker = sanitize(preview["forbids"] or "")
         return replace(
             self.build_request(values, cmds or commands, [commands[i] for i in preview["insist"]]),

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 
 from dnslb.api import messages
-from dnslbctl.console.rows import CHANGES, REPAIR, RowFormatter
+from dnslbctl.console.rows import CHANGES, TROUBLESHOOT_LABEL, RowFormatter
 from dnslbctl.pages.alerts import OUTAGE_KIND, alert_lines
 from dnslbctl.pages.changes import change_lines
 from dnslbctl.pages.endpoints import endpoint_lines
@@ -26,14 +26,14 @@ NO_VOTES: Votes = MappingProxyType({})
 
 
 def alert_details(
-    formatter: RowFormatter, key: tuple[str, str], *, with_message: bool = True
+    formatter: RowFormatter, alert_key: tuple[str, str], *, with_message: bool = True
 ) -> list[Line]:
-    if (alert := formatter.find_alert(key)) is None:
+    if (alert := formatter.find_alert(alert_key)) is None:
         return []
     key_hint = ("enter", "to list the failed endpoints") if alert["kind"] == OUTAGE_KIND else None
     if action_label := formatter.action_label(alert):
         key_hint = ("x", f"to {action_label.lower()} it")
-        if action_label == REPAIR:
+        if action_label == TROUBLESHOOT_LABEL:
             key_hint = ("x", "for troubleshooting commands")
     message_lines: list[Line] = [[(sanitize(alert["sentence"]), "")]] if with_message else []
     return alert_lines(alert, formatter.subject_of(alert), formatter, key_hint, message_lines)
@@ -56,8 +56,8 @@ def endpoint_details(formatter: RowFormatter, key: RowKey | str, votes: Votes) -
     return endpoint_lines(key[0], name, row, model.agents, votes, formatter, dns_state)
 
 
-def change_details(formatter: RowFormatter, key: str) -> list[Line]:
-    change = formatter.model.newest_by_id.get(key)
+def change_details(formatter: RowFormatter, change_id: str) -> list[Line]:
+    change = formatter.model.newest_by_id.get(change_id)
     if change is None:
         return []
     return change_lines(change, formatter.state_of(change), *CHANGES[change["state"]], formatter)
@@ -67,11 +67,11 @@ def cluster_summary(formatter: RowFormatter) -> list[Line]:
     return [cluster_line(formatter.model.members, formatter.model.status)]
 
 
-def member_details(formatter: RowFormatter, key: str) -> list[Line]:
-    member = formatter.model.member(key)
+def member_details(formatter: RowFormatter, member_id: str) -> list[Line]:
+    member = formatter.model.member(member_id)
     return [] if member is None else [*member_lines(member, formatter.model.status["election"]), []]
 
 
-def event_details(formatter: RowFormatter, key: int) -> list[Line]:
-    event = formatter.event_of(key)
+def event_details(formatter: RowFormatter, event_seq: int) -> list[Line]:
+    event = formatter.event_of(event_seq)
     return [] if event is None else event_lines(event)

@@ -139,8 +139,8 @@ def tab_counts(formatter: RowFormatter) -> dict[str, tuple[str, Span]]:
     down_count = sum(map(is_unreachable, model.members))
     n_held, n_rejected = held_and_rejected_counts(status)
     n_fails = sum(change["state"] == "failed" for change in model.changes)
-    counts = ((n_held, "held", "held"), (n_fails, "failed", "bad"), (n_rejected, "rejected", "dim"))
-    changes_badge = next(((f"{n} {state}", tone) for n, state, tone in counts if n), ("", "bad"))
+    badges = ((n_held, "held", "held"), (n_fails, "failed", "bad"), (n_rejected, "rejected", "dim"))
+    changes_badge = next(((f"{n} {state}", tone) for n, state, tone in badges if n), ("", "bad"))
     return {
         "now": ("", (str(urgent_count) if urgent_count else "", worst_tone)),
         "endpoints": (f"{total:,}", (up_text if up_count < total else "", "warn")),

@@ -113,10 +113,10 @@ class BarRenderer:
 
     def _tabs(self, active_pane: str, gap: int, *, show_counts: bool, show_problems: bool) -> Text:
         styler = self._styler
-        counts = header_content.tab_counts(self._formatter)
+        counts_by_pane = header_content.tab_counts(self._formatter)
         text = Text(no_wrap=True, overflow="crop")
         for i, pane in enumerate(PANES, 1):
-            row_count, (problem_text, tone) = counts.get(pane, ("", ("", "")))
+            row_count, (problem_text, tone) = counts_by_pane.get(pane, ("", ("", "")))
             style = Style.from_meta({CLICK_ACTION_KEY: f"run('pane', '{pane}')"})
             is_active = pane == active_pane
             # The parentheses keep a count from being read as the next tab's key.

@@ -44,7 +44,7 @@ class PaneLists:
         """The marked rows of each pane that supports multiple selection."""
         self._stale_panes: set[str] = set()
         """The panes whose row lists must be rebuilt."""
-        self._sorts = {pane: next(iter(sorts)) for pane, sorts in row_filter_sort.SORTS.items()}
+        self._sorts = {pane: next(iter(orders)) for pane, orders in row_filter_sort.SORTS.items()}
         self.filters_by_pane: dict[str, str] = {}
         self._alert_jumps_by_pane: dict[str, tuple[Hashable, tuple[str, str], str]] = {}
         """For each pane, the row that the user jumped to from an alert, with that alert's key and
@@ -125,11 +125,11 @@ class PaneLists:
     def _sorted_row_keys(self, pane: str) -> list[Hashable]:
         text = self.filters_by_pane.get(pane, "")
         terms = row_filter_sort.parse_filter(text)
-        pane_widget, sort = self.panes[pane], self._sorts.get(pane, "")
-        pane_widget.rows.sorted_by = row_filter_sort.SORTS[pane][sort] if sort else ""
+        pane_widget, order = self.panes[pane], self._sorts.get(pane, "")
+        pane_widget.rows.sorted_by = row_filter_sort.SORTS[pane][order] if order else ""
         if pane == "endpoints":
-            return row_filter_sort.endpoint_keys(self._model, terms, sort, self._fmt.folded_lbs)
-        return row_filter_sort.ROW_KEY_FUNCTIONS[pane](self._model, terms, sort)
+            return row_filter_sort.endpoint_keys(self._model, terms, order, self._fmt.folded_lbs)
+        return row_filter_sort.ROW_KEY_FUNCTIONS[pane](self._model, terms, order)
 
     def paint_subtitle(self, pane: str) -> None:
         """Show the pane's sort order or filter, and its number of marks, in its bottom border."""
@@ -145,15 +145,15 @@ class PaneLists:
 
     def action_sort(self) -> None:
         """Switch the active pane to its next sort order."""
-        if sorts := [*row_filter_sort.SORTS.get(self.active, ())]:
-            index = sorts.index(self._sorts[self.active])
-            self._sorts[self.active] = sorts[(index + 1) % len(sorts)]
+        if sort_orders := [*row_filter_sort.SORTS.get(self.active, ())]:
+            index = sort_orders.index(self._sorts[self.active])
+            self._sorts[self.active] = sort_orders[(index + 1) % len(sort_orders)]
             self.rebuild(self.active)
 
     def sort_by(self, pane: str, heading: str) -> None:
-        for sort, column in row_filter_sort.SORTS.get(pane, {}).items():
+        for sort_order, column in row_filter_sort.SORTS.get(pane, {}).items():
             if column == heading:
-                self._sorts[pane] = sort
+                self._sorts[pane] = sort_order
                 self.rebuild(pane)
 
     def action_fold(self, should_fold: bool) -> None:

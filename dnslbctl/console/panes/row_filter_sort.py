@@ -49,33 +49,33 @@ def alert_keys(model: ViewModel, terms: Sequence[str], _: str) -> list[Hashable]
 
 
 def endpoint_keys(
-    model: ViewModel, terms: Sequence[str], sort: str, folded_lbs: Collection[str]
+    model: ViewModel, terms: Sequence[str], sort_order: str, folded_lbs: Collection[str]
 ) -> list[Hashable]:
     """Return the names of the matching load balancers, each followed by its endpoints' keys."""
     keys: list[Hashable] = []
-    balancers: Iterable[BalancerModel] = model.sorted_balancers(sort_by_name=sort == BY_NAME)
-    if sort == NEWEST_FIRST:
+    balancers: Iterable[BalancerModel] = model.sorted_balancers(sort_by_name=sort_order == BY_NAME)
+    if sort_order == NEWEST_FIRST:
         balancers = sorted(balancers, key=_last_change_time, reverse=True)
     for balancer in balancers:
         if terms:
-            if matching_keys := balancer.filter_keys(_sorted_keys(balancer, sort), terms):
+            if matching_keys := balancer.filter_keys(_sorted_keys(balancer, sort_order), terms):
                 keys += (balancer.name, *matching_keys)
             continue
         keys.append(balancer.name)
         if balancer.name not in folded_lbs:
-            keys += _sorted_keys(balancer, sort)
+            keys += _sorted_keys(balancer, sort_order)
     return keys
 
 
-def _sorted_keys(balancer: BalancerModel, sort: str) -> Sequence[RowKey]:
+def _sorted_keys(balancer: BalancerModel, sort_order: str) -> Sequence[RowKey]:
     """Return a load balancer's endpoint keys in sort order.
 
     Sorting by name compares lengths first, so that 10.0.0.9 precedes 10.0.0.10.
     """
-    if sort == PROBLEMS_FIRST:
+    if sort_order == PROBLEMS_FIRST:
         return balancer.ordered_keys
     pairs = [*zip(balancer.row_index_by_key, balancer.rows, strict=True)]
-    if sort == BY_NAME:
+    if sort_order == BY_NAME:
         pairs.sort(key=lambda pair: (len(pair[1].address), pair[1].address))
     else:
         pairs.sort(key=lambda pair: pair[1].since, reverse=True)
@@ -86,21 +86,21 @@ def _last_change_time(balancer: BalancerModel) -> str:
     return max((row.since for row in balancer.rows), default="")
 
 
-def member_keys(model: ViewModel, terms: Sequence[str], sort: str) -> list[Hashable]:
+def member_keys(model: ViewModel, terms: Sequence[str], sort_order: str) -> list[Hashable]:
     """Return the ids of the matching members: by name, or unreachable first and then lagging."""
     members = [
         m
         for m in model.members
         if not terms or matches(terms, f"{m['id']} {m['role']} {m['suffrage']} {m['address']}")
     ]
-    if sort == BY_NAME:
+    if sort_order == BY_NAME:
         members.sort(key=lambda m: m["id"])
     else:
         members.sort(key=lambda m: (not is_unreachable(m), not is_lagging(m)))
     return [m["id"] for m in members]
 
 
-def change_keys(model: ViewModel, terms: Sequence[str], sort: str) -> list[Hashable]:
+def change_keys(model: ViewModel, terms: Sequence[str], sort_order: str) -> list[Hashable]:
     """Return the ids of the matching changes, with one row per id.
 
     By default, held and failed changes come first, then those in progress, then finished ones,
@@ -108,9 +108,9 @@ def change_keys(model: ViewModel, terms: Sequence[str], sort: str) -> list[Hasha
     """
     rank_by_state = {state: rank for rank, state in enumerate((*OPEN_STATES, *_FINISHED_STATES))}
     changes = sorted(model.newest_by_id.values(), key=lambda c: c["created_at"], reverse=True)
-    if sort == BY_NAME:
+    if sort_order == BY_NAME:
         changes.sort(key=lambda c: (c["name"], c["type"]))
-    elif sort != NEWEST_FIRST:
+    elif sort_order != NEWEST_FIRST:
         changes.sort(key=lambda c: min(rank_by_state[c["state"]], len(OPEN_STATES)))
     return [
         c["id"]

@@ -97,8 +97,8 @@ class Selection:
         alert = self.alert()
         if self._pane_lists.active != "members" and alert is None:
             return None
-        key = self.row_key() if alert is None else alert["subject"]
-        return self._model.member(key)
+        member_id = self.row_key() if alert is None else alert["subject"]
+        return self._model.member(member_id)
 
     def text_to_copy(self) -> str | None:
         """Return the text that the copy key takes from the selected row."""

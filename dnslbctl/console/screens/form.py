@@ -34,7 +34,7 @@ FetchDefault = Callable[[], Awaitable[tuple[str, str] | None]]
 _YES_INPUTS = ("y", "yes")
 _OUTCOME_LINES_MAX = 6
 """The maximum number of outcome lines in the footer; more would hide its button at 80 x 24."""
-ROOMY_LINES = 20
+SPACING_HEIGHT_MIN = 20
 """The minimum terminal height for blank lines between fields."""
 
 
@@ -81,7 +81,7 @@ class FormScreen(OverlayScreen):
         self._send = send
         self._fetch_default = fetch_default
         self._state: FormState = "opening"
-        self._refusals: list[Line] = []
+        self._refusal_lines: list[Line] = []
         self.evaluation: FormEvaluation | None = None
 
     def compose(self) -> ComposeResult:
@@ -164,7 +164,7 @@ class FormScreen(OverlayScreen):
         input_error = evaluation.input_error
         if evaluation.needs_confirmation and confirm_input.value.strip().lower() not in _YES_INPUTS:
             input_error = input_error or "type y to confirm"
-        status_lines: list[Line] = [*self._refusals]
+        status_lines: list[Line] = [*self._refusal_lines]
         if evaluation.blocker:
             status_lines.append(
                 [("✗ " if self._styler.unicode else "x ", "bad"), (evaluation.blocker, "bad")]
@@ -195,7 +195,7 @@ class FormScreen(OverlayScreen):
 
     @on(Input.Changed)
     def _on_value_changed(self) -> None:
-        self._refusals = []
+        self._refusal_lines = []
         self.reevaluate()
 
     def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
@@ -231,7 +231,7 @@ class FormScreen(OverlayScreen):
         body.scroll_relative(y=step * max(body.size.height - 1, 1), animate=False)
 
     def on_resize(self) -> None:
-        self.set_class(self.size.height < ROOMY_LINES, "low")
+        self.set_class(self.size.height < SPACING_HEIGHT_MIN, "low")
         self.call_after_refresh(self._fit_body)
         if self.focused is not None:
             self.call_after_refresh(self.focused.scroll_visible, animate=False)
@@ -315,9 +315,9 @@ class FormScreen(OverlayScreen):
     def _show_refusal(self, message: str) -> None:
         """Show the daemon's refusal, and reopen the form for correction."""
         mark = "✗ " if self._styler.unicode else "x "
-        self._refusals = [[(mark, "bad"), (sanitize(s), "bad")] for s in message.splitlines()]
+        self._refusal_lines = [[(mark, "bad"), (sanitize(s), "bad")] for s in message.splitlines()]
         if not self._is_top_screen():
-            self._notify_outcome(self._refusals, "error")
+            self._notify_outcome(self._refusal_lines, "error")
             return
         self._state = "open"
         self._set_enabled(True)

@@ -58,8 +58,8 @@ class TextPageScreen(OverlayScreen):
         for widget in self.query("#text").results(Static):
             widget.update(text)
 
-    def action_scroll(self, lines: int) -> None:
-        self.query_one(VerticalScroll).scroll_relative(y=lines, animate=False)
+    def action_scroll(self, line_delta: int) -> None:
+        self.query_one(VerticalScroll).scroll_relative(y=line_delta, animate=False)
 
     async def action_dismiss(self, result: None = None) -> None:
         self.dismiss(result)

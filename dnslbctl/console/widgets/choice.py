@@ -49,11 +49,11 @@ class Choice(Widget, can_focus=True):
 
     def render(self) -> Text:
         fits_one_line = self._fits_one_line(self.size.width)
-        count = len(self._options)
-        start, end = 0, count
+        option_count = len(self._options)
+        start, end = 0, option_count
         if not fits_one_line:
-            start = min(max(self.chosen - LINES_MAX // 2, 0), max(count - LINES_MAX, 0))
-            end = min(start + LINES_MAX, count)
+            start = min(max(self.chosen - LINES_MAX // 2, 0), max(option_count - LINES_MAX, 0))
+            end = min(start + LINES_MAX, option_count)
         text = Text(no_wrap=True, overflow="ellipsis")
         for i in range(start, end):
             if i > start:
@@ -61,8 +61,8 @@ class Choice(Widget, can_focus=True):
             self._append_option(text, i)
             if i == start > 0:
                 text.append(f"   {start} more above", self._styler.style("dim"))
-            if i == end - 1 < count - 1:
-                text.append(f"   {count - end} more below", self._styler.style("dim"))
+            if i == end - 1 < option_count - 1:
+                text.append(f"   {option_count - end} more below", self._styler.style("dim"))
         return text
 
     def _append_option(self, text: Text, i: int) -> None:

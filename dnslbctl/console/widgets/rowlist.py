@@ -239,7 +239,7 @@ class RowList(Widget, can_focus=True):
             return sum((column.width or column.min_width) + 2 for _, column in visible_columns)
 
         while needed_width() > width and any(column.drop_rank for _, column in visible_columns):
-            visible_columns.remove(max(visible_columns, key=lambda entry: entry[1].drop_rank))
+            visible_columns.remove(max(visible_columns, key=lambda pair: pair[1].drop_rank))
         slack = max(width - needed_width(), 0)
         total_weight = sum(column.weight for _, column in visible_columns if not column.width)
         self._layout = []

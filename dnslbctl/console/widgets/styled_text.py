@@ -75,8 +75,8 @@ class StyledText(Static):
         if y != height - 1 or self.line_count <= height:
             return strip
         end = max(min(cell_len(strip.text.rstrip()), width - 2), 0)
-        mark = Segment(f" {self._styler.ellipsis}".ljust(width - end), self.rich_style)
-        return Strip([*strip.crop(0, end), mark], width)
+        ellipsis_segment = Segment(f" {self._styler.ellipsis}".ljust(width - end), self.rich_style)
+        return Strip([*strip.crop(0, end), ellipsis_segment], width)
 
     async def on_click(self, event: Click) -> None:
         if (action := event.style.meta.get(CLICK_ACTION_KEY)) is not None:

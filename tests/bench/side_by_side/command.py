@@ -114,21 +114,21 @@ class Round:
         watcher = DnsWatcher(programs, self.sites)
         stack.callback(watcher.close)
         self.wait_until_ready(watcher, programs)
-        for program, result, used_s in zip(
+        for program, program_results, idle_cpu_s in zip(
             programs, measurements, self._measure_idle_cpu(programs), strict=True
         ):
-            result.cores.append(used_s / IDLE_S)
-            result.resident_mb.append(program.resident_mb)
+            program_results.cores.append(idle_cpu_s / IDLE_S)
+            program_results.resident_mb.append(program.resident_mb)
         self._run_failures(watcher)
         longest_pause_s = watcher.query_gap_s_max
-        for observers, counts, result in zip(
+        for observers, query_counts, program_results in zip(
             watcher.observers_by_program, watcher.take_counts(), measurements, strict=True
         ):
-            result.counts.add(counts)
-            result.failures_per_kind += SITES_PER_KIND * FAILURES_PER_SITE
+            program_results.counts.add(query_counts)
+            program_results.failures_per_kind += SITES_PER_KIND * FAILURES_PER_SITE
             for kind, observer in zip(self.failure_kinds, observers, strict=True):
-                result.withdrawal_times_s_by_kind[kind] += observer.withdrawal_times_s
-                result.republish_times_s += observer.republish_times_s
+                program_results.withdrawal_times_s_by_kind[kind] += observer.withdrawal_times_s
+                program_results.republish_times_s += observer.republish_times_s
         self._measure_restarts(watcher, programs, measurements)
         for program in programs:
             if program.has_exited:
@@ -213,21 +213,21 @@ class Round:
             finally:
                 thread.join()
         elapsed_s += watcher.run(RESTART_S)
-        for counts, result in zip(watcher.take_counts(), measurements, strict=True):
-            per_query_s = elapsed_s / counts.query_count
-            result.restart.append(
+        for query_counts, program_results in zip(watcher.take_counts(), measurements, strict=True):
+            per_query_s = elapsed_s / query_counts.query_count
+            program_results.restart.append(
                 (
-                    (counts.query_count - counts.response_count) * per_query_s,
-                    counts.healthy_missing * per_query_s,
-                    counts.down_republished * per_query_s,
+                    (query_counts.query_count - query_counts.response_count) * per_query_s,
+                    query_counts.healthy_missing * per_query_s,
+                    query_counts.down_republished * per_query_s,
                 )
             )
 
 
 def machine_busy_s() -> float:
     """Return the CPU time that all processes of the machine have used."""
-    fields = [int(field) for field in Path("/proc/stat").read_text().split("\n")[0].split()[1:9]]
-    return (sum(fields) - fields[3] - fields[4]) / os.sysconf("SC_CLK_TCK")
+    cpu_ticks = [int(field) for field in Path("/proc/stat").read_text().split("\n")[0].split()[1:9]]
+    return (sum(cpu_ticks) - cpu_ticks[3] - cpu_ticks[4]) / os.sysconf("SC_CLK_TCK")
 
 
 def own_cpu_s() -> float:
@@ -299,15 +299,15 @@ def measure(args: argparse.Namespace, programs: Sequence[type[Program]]) -> dict
     began_at, start_busy_s, start_cpu_s = time.monotonic(), machine_busy_s(), own_cpu_s()
     rounds = list(zip(range(args.rounds), cycle(args.interval)))
     while rounds and any(results_by_interval.values()):
-        index, interval_s = rounds[0]
-        print_progress(f"round {index + 1} of {args.rounds}, checks every {interval_s} s")
+        round_index, interval_s = rounds[0]
+        print_progress(f"round {round_index + 1} of {args.rounds}, checks every {interval_s} s")
         try:
             round_pause_s = run_round(
                 results_by_interval[interval_s],
                 interval_s,
                 failure_kinds,
                 network,
-                args.seed + index,
+                args.seed + round_index,
             )
         except ProgramError as failure:  # The round is repeated without that program.
             print_progress(f"{failure}:\n{failure.log}")
@@ -369,7 +369,7 @@ def format_report(
     return "\n\n".join(parts)
 
 
-def positive_int(text: str) -> int:
+def parse_bounded_count(text: str) -> int:
     if not 1 <= int(text) <= ROUNDS_MAX:
         raise argparse.ArgumentTypeError(f"a number from 1 to {ROUNDS_MAX}")
     return int(text)
@@ -377,10 +377,12 @@ def positive_int(text: str) -> int:
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="tests/bench/peers", description=__doc__)
-    parser.add_argument("--rounds", type=positive_int, default=4, help="of 45 s each (default 4)")
+    parser.add_argument(
+        "--rounds", type=parse_bounded_count, default=4, help="of 45 s each (default 4)"
+    )
     parser.add_argument(
         "--interval",
-        type=positive_int,
+        type=parse_bounded_count,
         nargs="+",
         default=[1, 2],
         help="seconds between two checks, in turn (default: 1 2; gdnsd takes 2 or more)",

@@ -86,17 +86,17 @@ def table_rows(programs: Mapping[str, Mapping[str, Any]]) -> Iterator[list[str]]
     ]
     undetected_cells = [f"{result['never_left_dns']} of {result['deaths']}" for result in results]
     yield ["failed endpoints that never left DNS", *undetected_cells]
-    for label, key in (
+    for label, json_key in (
         ("answers that lack a healthy address", "answers_without_a_healthy_address"),
         ("answers with a failed address again", "answers_with_a_dead_address_again"),
     ):
-        yield [label, *(f"{result[key]:,} of {result['answers']:,}" for result in results)]
-    for label, key in (
+        yield [label, *(f"{result[json_key]:,} of {result['answers']:,}" for result in results)]
+    for label, json_key in (
         ("restart: no answer for", "unanswered_s"),
         ("restart: healthy addresses missing for", "healthy_missing_s"),
         ("restart: failed addresses in answers for", "dead_again_s"),
     ):
-        yield [label, *(_format_seconds(result["restart"][key]) for result in results)]
+        yield [label, *(_format_seconds(result["restart"][json_key]) for result in results)]
     cores, memory_mb = [e["cores"] for e in results], [e["resident_mb"] for e in results]
     yield [
         "idle CPU",

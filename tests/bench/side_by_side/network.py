@@ -24,15 +24,15 @@ class NetworkNamespace:
     """Entered by this process and by all that it starts; gone with the last of them."""
 
     def __init__(self) -> None:
-        program = shutil.which("ip") or shutil.which("ip", path="/usr/sbin:/sbin")
+        ip_path = shutil.which("ip") or shutil.which("ip", path="/usr/sbin:/sbin")
         if os.geteuid() != 0:
             raise NetworkSetupError("only root can make a network for them")
-        if program is None:
+        if ip_path is None:
             raise NetworkSetupError("there is no program `ip` (Debian: iproute2)")
         if ctypes.CDLL(None, use_errno=True).unshare(_CLONE_NEWNET) != 0:
             raise NetworkSetupError(f"no network can be made: {os.strerror(ctypes.get_errno())}")
         result = subprocess.run(
-            [program, "-batch", "-"],
+            [ip_path, "-batch", "-"],
             input=_SETUP_COMMANDS,
             text=True,
             capture_output=True,
@@ -43,7 +43,7 @@ class NetworkNamespace:
             raise SystemExit(f"the network that was made cannot be used: {result.stderr.strip()}")
         # One process for all: starting one takes longer than the fastest failover.
         self._ip_process = subprocess.Popen(
-            [program, "-batch", "-"], stdin=subprocess.PIPE, text=True, start_new_session=True
+            [ip_path, "-batch", "-"], stdin=subprocess.PIPE, text=True, start_new_session=True
         )
 
     def blackhole(self, address: str) -> None:

@@ -73,8 +73,8 @@ class Observer:
     withdrawal_times_s: list[float] = field(default_factory=list)
     republish_times_s: list[float] = field(default_factory=list)
     published_octets: frozenset[int] = frozenset()
-    _failed_at: dict[int, float] = field(default_factory=dict)
-    _recovered_at: dict[int, float] = field(default_factory=dict)
+    _failed_at_by_octet: dict[int, float] = field(default_factory=dict)
+    _recovered_at_by_octet: dict[int, float] = field(default_factory=dict)
     _up_octets: set[int] = field(default_factory=set)
     _down_octets: set[int] = field(default_factory=set)
 
@@ -85,17 +85,17 @@ class Observer:
     @property
     def is_waiting(self) -> bool:
         """Return whether the responses have yet to reflect a failure or a recovery."""
-        return bool(self._failed_at or self._recovered_at)
+        return bool(self._failed_at_by_octet or self._recovered_at_by_octet)
 
     def note_failure(self, address: int, failed_at: float) -> None:
         self._up_octets.discard(address)
-        self._recovered_at.pop(address, None)
-        self._failed_at[address] = failed_at
+        self._recovered_at_by_octet.pop(address, None)
+        self._failed_at_by_octet[address] = failed_at
 
     def note_recovery(self, address: int, recovered_at: float) -> None:
         self._down_octets.discard(address)
-        if self._failed_at.pop(address, None) is None:
-            self._recovered_at[address] = recovered_at
+        if self._failed_at_by_octet.pop(address, None) is None:
+            self._recovered_at_by_octet[address] = recovered_at
         else:  # The responses never reflected the failure.
             self._up_octets.add(address)
 
@@ -105,11 +105,11 @@ class Observer:
             return
         self.published_octets = octets
         self.counts.response_count += 1
-        for address in self._failed_at.keys() - octets:
-            self.withdrawal_times_s.append(now - self._failed_at.pop(address))
+        for address in self._failed_at_by_octet.keys() - octets:
+            self.withdrawal_times_s.append(now - self._failed_at_by_octet.pop(address))
             self._down_octets.add(address)
-        for address in self._recovered_at.keys() & octets:
-            self.republish_times_s.append(now - self._recovered_at.pop(address))
+        for address in self._recovered_at_by_octet.keys() & octets:
+            self.republish_times_s.append(now - self._recovered_at_by_octet.pop(address))
             self._up_octets.add(address)
         self.counts.healthy_missing += not self._up_octets <= octets
         self.counts.down_republished += not self._down_octets.isdisjoint(octets)

@@ -134,8 +134,8 @@ class Program:
 
     @property
     def resident_mb(self) -> float:
-        pages = [Path(f"/proc/{p.pid}/statm").read_text().split()[1] for p in self._processes]
-        return sum(map(int, pages)) * os.sysconf("SC_PAGE_SIZE") / 1e6
+        page_counts = [Path(f"/proc/{p.pid}/statm").read_text().split()[1] for p in self._processes]
+        return sum(map(int, page_counts)) * os.sysconf("SC_PAGE_SIZE") / 1e6
 
 
 def cpu_s(pid: int) -> float:
@@ -156,8 +156,8 @@ class BareChecker(Program):
     title = "bare checker"
 
     def commands(self) -> list[list[str]]:
-        program, task = Path(__file__).with_name("bare_checker.py"), self.task
-        arguments = [program, self.port, task.port, task.interval_s]
+        script_path, task = Path(__file__).with_name("bare_checker.py"), self.task
+        arguments = [script_path, self.port, task.port, task.interval_s]
         arguments += [",".join(site.addresses) for site in task.sites]
         return [[sys.executable, "-I", "-S", *map(str, arguments)]]
 
@@ -302,8 +302,8 @@ class PowerDns(Program):
         """Return the module directory, relative to the program so that an unpacked package works
         too.
         """
-        program = Path(find_program("pdns_server", "pdns-server")).resolve()
-        for module in program.parents[1].glob("lib/**/libbindbackend.so"):
+        server_path = Path(find_program("pdns_server", "pdns-server")).resolve()
+        for module in server_path.parents[1].glob("lib/**/libbindbackend.so"):
             return module.parent
         raise ProgramNotFound("there is no BIND backend (Debian: pdns-backend-bind)")
 

@@ -46,14 +46,16 @@ def issue(*args: str) -> None:
     assert run(["pki", "issue", *args]) == 0
 
 
-def tls_files(pki: Path, name: str) -> TlsFiles:
-    return TlsFiles(ca=pki / "ca.crt", cert=pki / f"{name}.crt", key=pki / f"{name}.key")
+def tls_files(pki_dir: Path, name: str) -> TlsFiles:
+    return TlsFiles(
+        ca=pki_dir / "ca.crt", cert=pki_dir / f"{name}.crt", key=pki_dir / f"{name}.key"
+    )
 
 
 def run_openssl(*args: object) -> subprocess.CompletedProcess[str]:
-    program = require_program("openssl")
+    openssl_path = require_program("openssl")
     return subprocess.run(
-        [program, *map(str, args)],
+        [openssl_path, *map(str, args)],
         capture_output=True,
         text=True,
         timeout=WAIT_TIMEOUT_S,
@@ -335,28 +337,28 @@ def test_invalid_input_gives_one_error_and_changes_nothing(
     assert read_files(pki) == files_before
 
 
-def corrupt_ca(pki: Path, corruption: str) -> None:
+def corrupt_ca(pki_dir: Path, corruption: str) -> None:
     match corruption:
         case "no key":
-            (pki / "ca.key").unlink()
+            (pki_dir / "ca.key").unlink()
         case "a key of another CA":
-            create_ca(pki / "other", 1, wall_s())
-            shutil.copy(pki / "other" / "ca.key", pki / "ca.key")
+            create_ca(pki_dir / "other", 1, wall_s())
+            shutil.copy(pki_dir / "other" / "ca.key", pki_dir / "ca.key")
         case "a key with a passphrase":
-            encrypt_key(pki / "ca.key")
+            encrypt_key(pki_dir / "ca.key")
         case "junk for a key":
-            (pki / "ca.key").write_text("-----BEGIN PRIVATE KEY-----\nc2VjcmV0\n")
+            (pki_dir / "ca.key").write_text("-----BEGIN PRIVATE KEY-----\nc2VjcmV0\n")
         case "junk for a certificate":
-            (pki / "ca.crt").write_text("junk")
+            (pki_dir / "ca.crt").write_text("junk")
         case "a huge file":
-            (pki / "ca.crt").write_bytes(b" " * 100_000)
+            (pki_dir / "ca.crt").write_bytes(b" " * 100_000)
         case "a directory":
-            (pki / "ca.crt").unlink()
-            (pki / "ca.crt").mkdir()
+            (pki_dir / "ca.crt").unlink()
+            (pki_dir / "ca.crt").mkdir()
         case "no CA":
             issue("leaf", "-role", "agent")
             for extension in ("crt", "key"):
-                shutil.copy(pki / f"leaf.{extension}", pki / f"ca.{extension}")
+                shutil.copy(pki_dir / f"leaf.{extension}", pki_dir / f"ca.{extension}")
 
 
 @pytest.mark.parametrize(

@@ -49,8 +49,10 @@ def config_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def test_tutorial_example_has_no_warning(config_file: Path, capsys: Capture) -> None:
-    page = (Path(__file__).parents[3] / "docs/getting-started.md").read_text()
-    config_file.write_text(page.partition("cat > dnslb.toml <<'END'\n")[2].partition("END\n")[0])
+    tutorial = (Path(__file__).parents[3] / "docs/getting-started.md").read_text()
+    config_file.write_text(
+        tutorial.partition("cat > dnslb.toml <<'END'\n")[2].partition("END\n")[0]
+    )
     Path("zones").mkdir()
     Path("zones/example.org.zone").write_text("@ IN SOA ns hostmaster 1 3600 600 86400 300\n")
     path_flags = [f"-state-dir={Path.cwd()}", f"-control-socket={Path.cwd()}/sock"]
@@ -105,9 +107,9 @@ def test_names_that_name_servers_would_reject_are_errors(
 
 @pytest.fixture
 def web_servers() -> Iterator[WebServers]:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port = probe.getsockname()[1]
+    with socket.socket() as sock:
+        sock.bind(("127.0.0.1", 0))
+        port = sock.getsockname()[1]
     servers = WebServers(port, ["127.0.0.1"])
     yield servers
     servers.close("127.0.0.1")
@@ -116,9 +118,9 @@ def web_servers() -> Iterator[WebServers]:
 def write_config_and_get_argv(
     config_file: Path, *endpoints: str, extra_toml: str = ""
 ) -> list[str]:
-    endpoint_list = ", ".join(f'"{endpoint}"' for endpoint in endpoints)
+    endpoints_toml = ", ".join(f'"{endpoint}"' for endpoint in endpoints)
     config_file.write_text(
-        f'election = "singleton"\n{extra_toml}\n[lb]\n"www.example.org" = [{endpoint_list}]\n'
+        f'election = "singleton"\n{extra_toml}\n[lb]\n"www.example.org" = [{endpoints_toml}]\n'
     )
     return ["-cfg", str(config_file), f"-control-socket={config_file.parent.absolute()}/x.sock"]
 

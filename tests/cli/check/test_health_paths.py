@@ -15,7 +15,7 @@ from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult
 from tests.config.loading import Loader
-from tests.sources.prober.endpoints import responder, run_endpoint, tls_context
+from tests.sources.prober.endpoints import make_responder, run_endpoint, tls_context
 
 SET_HOST = 'set host-header = "www.example.org"'
 RunCheck = Callable[[str, Callable[[Monitor], Reason | None]], list[str]]
@@ -55,11 +55,11 @@ async def test_host_header_is_advised_only_if_the_certificate_is_for_the_publish
 ) -> None:
     authority = trustme.CA()
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")
-    handler = responder(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+    handler = make_responder(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
     async with run_endpoint(handler, tls_context(authority.issue_cert(cert_name))) as port:
         url = f"https://127.0.0.1:{port}/health"
-        table = f'endpoints = ["{url}"]\nca = "{tmp_path}/ca.pem"\n{extra_toml}'
-        config = Loader(tmp_path).load(f'[lb."www.example.org"]\n{table}')
+        table_toml = f'endpoints = ["{url}"]\nca = "{tmp_path}/ca.pem"\n{extra_toml}'
+        config = Loader(tmp_path).load(f'[lb."www.example.org"]\n{table_toml}')
         (failure,) = (await endpoints.check_endpoints_once(config.loadbalancers)).failures
     assert failure.sentence.partition("; ")[2] == advice
 
@@ -79,7 +79,7 @@ def test_options_request_is_tried_over_the_detected_protocol(check: RunCheck) ->
         should_fail = is_options_check(monitor) and monitor.host == "127.0.0.2"
         return Reason("status", status=502) if should_fail else None
 
-    table = 'endpoints = ["127.0.0.1", "127.0.0.2"]\noptions-path = "/api/x"'
-    assert check(table, get_failure_reason) == [
+    table_toml = 'endpoints = ["127.0.0.1", "127.0.0.2"]\noptions-path = "/api/x"'
+    assert check(table_toml, get_failure_reason) == [
         f"127.0.0.2: OPTIONS /api/x: {Reason('status', status=502)}"
     ]

@@ -39,12 +39,12 @@ def check(tmp_path, capsys):
     ],
 )
 def test_credentials_in_a_table_are_a_warning(check, extra_toml, is_secret):
-    result = check(extra_toml, "--offline")
-    assert result["ok"]
-    assert ["its credentials reach every team" in warning for warning in result["warnings"]] == (
+    report = check(extra_toml, "--offline")
+    assert report["ok"]
+    assert ["its credentials reach every team" in warning for warning in report["warnings"]] == (
         [True] if is_secret else []
     )
-    assert "hunter2" not in str(result)
+    assert "hunter2" not in str(report)
 
 
 def test_missing_zone_file_is_reported_for_the_table(check, tmp_path):
@@ -56,17 +56,17 @@ def test_missing_zone_file_is_reported_for_the_table(check, tmp_path):
 def test_declared_name_that_named_would_reject_is_only_a_warning(check, tmp_path):
     target_group = {"targets": ["192.0.2.1:80"], "labels": {"name": "a_b.apps.example.org"}}
     (tmp_path / "names.json").write_text(json.dumps([target_group]))
-    result = check()
-    assert result["ok"]
-    [warning] = result["warnings"]
+    report = check()
+    assert report["ok"]
+    [warning] = report["warnings"]
     assert "a_b.apps.example.org" in warning
 
 
 def test_kubernetes_source_requires_the_package(check, monkeypatch):
     monkeypatch.setattr(session, "is_kubernetes_installed", lambda: False)
-    result = check(source="k8s://*/ingresses?check=tcp:80")
-    assert [error["place"] for error in result["errors"]] == [TABLE_NAME]
-    assert result["warnings"] == []
+    report = check(source="k8s://*/ingresses?check=tcp:80")
+    assert [error["place"] for error in report["errors"]] == [TABLE_NAME]
+    assert report["warnings"] == []
 
 
 def test_invalid_source_of_a_cname_table_is_one_error(check):

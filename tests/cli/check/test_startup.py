@@ -62,8 +62,8 @@ def test_uncreatable_state_directory_is_an_error(
 def test_unavailable_startup_resource_is_an_error(
     get_errors: GetErrors, argv: list[str], message: str
 ) -> None:
-    (problem,) = get_errors(*argv)
-    assert problem.startswith(f"error: {message}")
+    (error,) = get_errors(*argv)
+    assert error.startswith(f"error: {message}")
 
 
 @pytest.mark.parametrize(

@@ -56,7 +56,7 @@ def test_bash_completes_commands_values_and_files(
             COMP_POINT=${{#COMP_LINE}}; _dnslb; printf '%s\\n' "${{COMPREPLY[@]}}"
         done
     """
-    result = subprocess.run(
+    bash_result = subprocess.run(
         ["bash", "-c", script],
         cwd=tmp_path,
         capture_output=True,
@@ -64,7 +64,10 @@ def test_bash_completes_commands_values_and_files(
         timeout=WAIT_TIMEOUT_S,
         check=True,
     )
-    assert (result.stdout.splitlines(), result.stderr) == (["simulate", "raft", "my file.toml"], "")
+    assert (bash_result.stdout.splitlines(), bash_result.stderr) == (
+        ["simulate", "raft", "my file.toml"],
+        "",
+    )
 
 
 @pytest.mark.parametrize("args", [[], ["tcsh"], ["bash", "zsh"]])

@@ -25,12 +25,15 @@ def status(code: int) -> CheckResult:
 
 
 async def generate_lb_table(
-    monkeypatch: pytest.MonkeyPatch, records: ExistingRecords, port: int = 0, **results: CheckResult
+    monkeypatch: pytest.MonkeyPatch,
+    records: ExistingRecords,
+    port: int = 0,
+    **results_by_protocol: CheckResult,
 ) -> str:
-    """Return the [lb] table that init writes if the checks of each protocol give ``results``."""
+    """Return the [lb] table that init writes if the checks give ``results_by_protocol``."""
 
     async def check_once(monitor: Monitor, _context: object) -> CheckResult:
-        return results[monitor.protocol]
+        return results_by_protocol[monitor.protocol]
 
     monkeypatch.setattr(cname_probe, "check_once", check_once)
     surveyed_names = await probe_names([SurveyedName(NAME, LOCATION, records, port)])
@@ -38,7 +41,7 @@ async def generate_lb_table(
 
 
 @pytest.mark.parametrize(
-    ("port", "results", "url", "expected_statuses"),
+    ("port", "results_by_protocol", "url", "expected_statuses"),
     [
         (0, {"https": PASS_RESULT}, f"https://{CNAME_TARGET}.:443/", (200, 299)),
         (
@@ -51,10 +54,10 @@ async def generate_lb_table(
     ],
 )
 async def test_cname_becomes_a_load_balancer_with_its_current_target(
-    monkeypatch, tmp_path: Path, port, results, url, expected_statuses
+    monkeypatch, tmp_path: Path, port, results_by_protocol, url, expected_statuses
 ):
     text = await generate_lb_table(
-        monkeypatch, ExistingRecords(cname=CNAME_TARGET), port, **results
+        monkeypatch, ExistingRecords(cname=CNAME_TARGET), port, **results_by_protocol
     )
     (lb,) = Loader(tmp_path).load(text).loadbalancers
     assert ("warning" in text) == (401 in expected_statuses)

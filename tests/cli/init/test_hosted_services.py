@@ -24,7 +24,7 @@ from dnslb.config.load import load_config
 from dnslb.daemon.factory import make_provider_bundle
 from dnslb.errors import DnslbError
 from dnslb.net.clock import Clock
-from tests.doubles.hosted.api import SECRET, ZONE
+from tests.doubles.hosted.api import API_TOKEN, ZONE
 from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.doubles.route53_moto import KEY_ID, MotoRoute53
 from tests.providers.route53.harness import use_fake_aws_credentials
@@ -94,7 +94,7 @@ def generate_config(flags: Mapping[str, str] = {}) -> dict[str, Any]:
 def test_proxied_name_gets_its_origin_addresses_from_the_api(
     cloudflare: Cloudflare, monkeypatch: pytest.MonkeyPatch, variable: str
 ) -> None:
-    monkeypatch.setenv(variable, SECRET)
+    monkeypatch.setenv(variable, API_TOKEN)
     cloudflare.add(WWW, "192.0.2.1", proxied=True)
     config = generate_config()
     assert (config["provider"], config["cloudflare-url"]) == ("cloudflare", cloudflare.url)
@@ -129,14 +129,14 @@ def test_entered_credentials_are_saved_in_a_private_file_and_never_shown(
     if provider == "cloudflare":
         api, user_inputs, file_name = (
             request.getfixturevalue(provider),
-            [SECRET],
+            [API_TOKEN],
             "cloudflare-token",
         )
         api.add(WWW, LOOPBACK)
     else:
         api, user_inputs, file_name = (
             request.getfixturevalue("aws"),
-            [KEY_ID, SECRET],
+            [KEY_ID, API_TOKEN],
             "aws-credentials",
         )
         add_zone(api, AWS_HOST, LOOPBACK)
@@ -147,8 +147,8 @@ def test_entered_credentials_are_saved_in_a_private_file_and_never_shown(
     monkeypatch.setattr("dnslb.cli.init.main._run_plan", lambda *_: 0)
     monkeypatch.setattr("dnslb.cli.init.main.choose_service_checks", skip_service_checks)
     assert run(["init", f"{WWW}:443", "-o", "dnslb.toml"]) == 0
-    assert SECRET not in "".join([*capsys.readouterr(), Path("dnslb.toml").read_text()])
-    assert SECRET not in os.environ.values()
+    assert API_TOKEN not in "".join([*capsys.readouterr(), Path("dnslb.toml").read_text()])
+    assert API_TOKEN not in os.environ.values()
     assert Path(file_name).stat().st_mode & 0o777 == 0o600
     assert trio.run(published_addresses, "dnslb.toml") == [(LOOPBACK,)]
 
@@ -239,7 +239,7 @@ def test_temporary_aws_credentials_are_not_copied_for_the_service(
     aws: MotoRoute53, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     add_zone(aws, AWS_HOST, "192.0.2.1")
-    aws.credentials_by_key_id[KEY_ID] = (SECRET, "session-token")
+    aws.credentials_by_key_id[KEY_ID] = (API_TOKEN, "session-token")
     monkeypatch.setenv("AWS_SESSION_TOKEN", "session-token")
     with pytest.raises(DnslbError, match="credentials of this shell are temporary"):
         with_credentials_file(look_up_www(), {}, tmp_path, for_service=True)
@@ -262,13 +262,13 @@ def test_two_aws_accounts_use_their_own_credentials_files(aws: MotoRoute53) -> N
         Path("dnslb.toml").write_text(f'{text}[lb]\n"{WWW}" = ["tcp://192.0.2.1:80"]\n')
         assert trio.run(published_addresses, "dnslb.toml") == [("192.0.2.1",), ("192.0.2.2",)]
         for content, error in (
-            (f"{SECRET}\n", "is not a valid AWS"),
+            (f"{API_TOKEN}\n", "is not a valid AWS"),
             ("", r"no section \[default"),
         ):
             Path("key1").write_text(content)
             with pytest.raises(DnslbError, match=error) as exc_info:
                 trio.run(published_addresses, "dnslb.toml")
-            assert SECRET not in str(exc_info.value)
+            assert API_TOKEN not in str(exc_info.value)
 
 
 def test_two_cloudflare_accounts_at_one_url_use_their_own_tokens(cloudflare: Cloudflare) -> None:

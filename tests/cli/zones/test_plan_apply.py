@@ -111,7 +111,7 @@ async def test_held_changes_are_approved_in_batches(tmp_path: Path) -> None:
         assert await apply_plan(make_config(tmp_path / "s"), plan_id_of(*held_changes)) is None
     assert [command.kind for command, _ in daemon.commands] == ["approve", "approve"]
     assert [change_id for command, _ in daemon.commands for change_id in command.subjects] == [
-        view.id for view in held_changes
+        change.id for change in held_changes
     ]
 
 
@@ -311,7 +311,7 @@ async def test_changes_that_an_earlier_batch_released_are_not_approved_again(
         replace(HELD_CHANGE, id=f"{i:08x}", key=RRsetKey(f"w{i}.example.org", "A")) for i in (1, 2)
     ]
     monkeypatch.setattr(plan_apply, "APPROVALS_MAX", 1)
-    original_perform, change_ids = Daemon.perform, tuple(view.id for view in held_changes)
+    original_perform, change_ids = Daemon.perform, tuple(change.id for change in held_changes)
     monkeypatch.setattr(
         Daemon,
         "perform",

@@ -15,7 +15,7 @@ PLAIN_TARGET = ListedTarget("", Target("10.1.0.2", 8081, "tcp"))
 
 
 @pytest.mark.parametrize(
-    ("text", "targets"),
+    ("text", "expected_targets"),
     [
         (
             '[\n\t{"targets": ["10.1.0.2:8081"], "labels": {"env": "prod", "__x": "y"}}\n]',
@@ -58,8 +58,8 @@ PLAIN_TARGET = ListedTarget("", Target("10.1.0.2", 8081, "tcp"))
         ),
     ],
 )
-def test_valid_target_lists_are_parsed(text: str, targets: list[ListedTarget]) -> None:
-    assert list(parse_targets("f", text)) == targets
+def test_valid_target_lists_are_parsed(text: str, expected_targets: list[ListedTarget]) -> None:
+    assert list(parse_targets("f", text)) == expected_targets
 
 
 @pytest.mark.parametrize(
@@ -100,7 +100,7 @@ def test_invalid_target_list_gives_one_error_with_its_line(
 
 
 @pytest.mark.parametrize(
-    ("extra_yaml", "site", "warning"),
+    ("extra_yaml", "expected_site", "expected_warning"),
     [
         ("labels: {site: no, size: 1, suite: a, ip_address: b}", "no", ""),
         ("labels: {site: 'true'}", "true", ""),
@@ -121,13 +121,15 @@ def test_invalid_target_list_gives_one_error_with_its_line(
     ],
 )
 def test_ignored_keys_and_converted_sites_warn_and_keep_the_targets(
-    extra_yaml: str, site: str, warning: str
+    extra_yaml: str, expected_site: str, expected_warning: str
 ) -> None:
     warnings: list[str] = []
     text = f"- targets: ['10.1.0.2:8081']\n  {extra_yaml}"
     [listed_target] = parse_targets("f", text, lambda w: warnings.append(w.text))
-    assert listed_target.target == PLAIN_TARGET.target._replace(site=site)
-    assert [message[: len(warning)] for message in warnings] == ([warning] if warning else [])
+    assert listed_target.target == PLAIN_TARGET.target._replace(site=expected_site)
+    assert [message[: len(expected_warning)] for message in warnings] == (
+        [expected_warning] if expected_warning else []
+    )
 
 
 def test_encodings_give_the_same_targets_or_name_the_line(tmp_path: Path) -> None:
@@ -135,7 +137,9 @@ def test_encodings_give_the_same_targets_or_name_the_line(tmp_path: Path) -> Non
     text = "- targets: ['10.1.0.2:8081']\r\n  labels: {site: Zürich}\r\n"
     for encoding in ("utf-8", "utf-8-sig", "utf-16"):
         path.write_bytes(text.encode(encoding))
-        assert [entry.target.site for entry in read_targets(str(path))] == ["zurich"]
+        assert [listed_target.target.site for listed_target in read_targets(str(path))] == [
+            "zurich"
+        ]
     path.write_bytes(text.encode("cp1252"))
     with pytest.raises(InvalidValue, match=r"web\.yml:2: invalid UTF-8"):
         read_targets(str(path))

@@ -242,7 +242,7 @@ def test_instance_id_that_equals_an_agent_name_is_renamed() -> None:
 
 
 @pytest.mark.parametrize(
-    ("names", "owner"),
+    ("names", "expected_owner_id"),
     [
         (("www.example.org", "api.shop.example.org"), "example-org"),
         (("*.example.org",), "example-org"),
@@ -253,9 +253,11 @@ def test_instance_id_that_equals_an_agent_name_is_renamed() -> None:
         ((), "dnslb"),
     ],
 )
-def test_owner_id_is_derived_from_load_balancer_names(names: tuple[str, ...], owner: str) -> None:
+def test_owner_id_is_derived_from_load_balancer_names(
+    names: tuple[str, ...], expected_owner_id: str
+) -> None:
     lb = json.dumps({name: ["http://192.0.2.1:80"] for name in names})
-    assert converted_settings(f"lb: {lb}\n")["owner-id"] == owner
+    assert converted_settings(f"lb: {lb}\n")["owner-id"] == expected_owner_id
 
 
 def test_explicit_owner_id_is_used() -> None:
@@ -312,21 +314,22 @@ def test_comments_stay_next_to_their_keys() -> None:
         assert toml.count(comment) == 1
 
 
-KEYS = st.one_of(
+YAML_KEYS = st.one_of(
     st.sampled_from(["port", "agents", "lb", "election", "Debug", "extra", "mockZonePath", "é"]),
     st.text(max_size=8),
 )
-LEAVES = st.one_of(
+YAML_SCALARS = st.one_of(
     st.text(max_size=12),
     st.sampled_from(["http://192.0.2.1:80", "ams-1", "raft", "a.example.org", "8080", "tcp://x"]),
     st.integers(),
     st.booleans(),
     st.none(),
 )
-TREES = st.recursive(
-    LEAVES,
-    lambda inner: st.one_of(
-        st.lists(inner, max_size=3), st.dictionaries(st.text(max_size=8), inner, max_size=3)
+YAML_TREES = st.recursive(
+    YAML_SCALARS,
+    lambda child_strategy: st.one_of(
+        st.lists(child_strategy, max_size=3),
+        st.dictionaries(st.text(max_size=8), child_strategy, max_size=3),
     ),
     max_leaves=8,
 )
@@ -335,7 +338,9 @@ LB = st.dictionaries(
     st.lists(st.sampled_from(["http://192.0.2.1:80", "tcp://192.0.2.2:1", "x"]), max_size=3),
 )
 DOCUMENTS = st.one_of(
-    st.dictionaries(KEYS, TREES, max_size=5), st.fixed_dictionaries({"lb": LB}), TREES
+    st.dictionaries(YAML_KEYS, YAML_TREES, max_size=5),
+    st.fixed_dictionaries({"lb": LB}),
+    YAML_TREES,
 )
 
 

@@ -130,10 +130,10 @@ VALID_VALUES: list[tuple[str, str, object]] = [
 ]
 
 
-@pytest.mark.parametrize(("name", "text", "value"), VALID_VALUES)
-def test_valid_values_are_parsed(name: str, text: str, value: object) -> None:
+@pytest.mark.parametrize(("name", "text", "expected_value"), VALID_VALUES)
+def test_valid_values_are_parsed(name: str, text: str, expected_value: object) -> None:
     values, problems, _ = parse_argv(f"-{name}", text)
-    assert values[FLAGS_BY_NAME[name]] == value
+    assert values[FLAGS_BY_NAME[name]] == expected_value
     assert problems == []
 
 

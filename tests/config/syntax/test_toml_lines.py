@@ -111,9 +111,9 @@ SCALARS = st.sampled_from(
 )
 VALUES = st.recursive(
     SCALARS,
-    lambda inner: st.one_of(
-        st.lists(inner, max_size=3).map(lambda items: "[" + ", # ]\n".join(items) + "\n]"),
-        st.lists(st.tuples(KEYS, inner), max_size=3).map(
+    lambda value_strategy: st.one_of(
+        st.lists(value_strategy, max_size=3).map(lambda items: "[" + ", # ]\n".join(items) + "\n]"),
+        st.lists(st.tuples(KEYS, value_strategy), max_size=3).map(
             lambda pairs: "{" + ", ".join(f"{k} = {v}" for k, v in pairs) + "}"
         ),
     ),
@@ -141,14 +141,14 @@ def test_every_key_has_the_line_of_its_statement(statements: list[str]) -> None:
     text = "\n".join(valid_statements)
     line_by_key = locate_keys(text)
     known_paths: set[KeyPath] = {()}
-    lines_above = 0
+    line_offset = 0
     for i, statement in enumerate(valid_statements):
         now = set(key_paths(tomllib.loads("\n".join(valid_statements[: i + 1]))))
         line_count = statement.count("\n") + 1
         for path in now - known_paths:
-            assert lines_above < line_by_key[path] <= lines_above + line_count, (text, path)
+            assert line_offset < line_by_key[path] <= line_offset + line_count, (text, path)
         known_paths |= now
-        lines_above += line_count
+        line_offset += line_count
 
 
 @given(st.text("[]{}=\"'.,# \nab\\", max_size=60))

@@ -22,9 +22,9 @@ def test_example_in_the_health_check_guide_loads(loader: Loader) -> None:
     (example,) = (text for text in examples if "check_smtp" in text)
     first_endpoint, second_endpoint = loader.load(example).loadbalancers[0].endpoints
     assert first_endpoint.address == "192.0.2.1"
-    assert first_endpoint.monitor.arguments[1:] == ("-H", "192.0.2.1", "-p", "25")
+    assert first_endpoint.monitor.argv[1:] == ("-H", "192.0.2.1", "-p", "25")
     assert second_endpoint.address == "192.0.2.2"
-    assert second_endpoint.monitor.arguments == ("/usr/local/bin/check_queue", "192.0.2.2")
+    assert second_endpoint.monitor.argv == ("/usr/local/bin/check_queue", "192.0.2.2")
     assert second_endpoint.label == "exec://192.0.2.2/usr/local/bin/check_queue {host}"
 
 

@@ -137,7 +137,7 @@ def test_host_names_files_and_srv_records_become_discovery_sources(loader: Loade
 
 
 @pytest.mark.parametrize(
-    ("value", "message"),
+    ("value_toml", "message"),
     [
         ('"web.json"', "expected the absolute path of a file"),
         ("[]", "found an empty list"),
@@ -146,8 +146,10 @@ def test_host_names_files_and_srv_records_become_discovery_sources(loader: Loade
         ("7", "found 7"),
     ],
 )
-def test_invalid_endpoints_from_gives_one_error(loader: Loader, value: str, message: str) -> None:
-    (problem,) = loader.problems(f"{LB}endpoints-from = {value}")
+def test_invalid_endpoints_from_gives_one_error(
+    loader: Loader, value_toml: str, message: str
+) -> None:
+    (problem,) = loader.problems(f"{LB}endpoints-from = {value_toml}")
     assert "endpoints-from" in problem
     assert message in problem
 
@@ -248,12 +250,12 @@ def test_every_option_reaches_the_load_balancer_model(loader: Loader) -> None:
 
 
 @pytest.mark.parametrize(
-    ("value", "expected_version"), [("true", "v2"), ('"v1"', "v1"), ("false", "")]
+    ("value_toml", "expected_version"), [("true", "v2"), ('"v1"', "v1"), ("false", "")]
 )
-def test_proxy_protocol_applies_to_every_check_over_tcp(loader, value, expected_version):
+def test_proxy_protocol_applies_to_every_check_over_tcp(loader, value_toml, expected_version):
     schemes = ("tcp", "http", "https", "tls", "redis", "smtp", "dns")
     urls = [f"{scheme}://192.0.2.{i}:81" for i, scheme in enumerate(schemes, 1)]
-    toml = f"endpoints = {[*urls, '192.0.2.99']}\nproxy-protocol = {value}"
+    toml = f"endpoints = {[*urls, '192.0.2.99']}\nproxy-protocol = {value_toml}"
     (lb,) = loader.load(LB + toml).loadbalancers
     versions = [endpoint.monitor.proxy_protocol for endpoint in lb.endpoints]
     assert versions == [*[expected_version] * 6, "", expected_version, expected_version]
@@ -525,8 +527,8 @@ def test_file_with_too_many_endpoints_is_refused_before_any_is_parsed(
     loader: Loader, monkeypatch: pytest.MonkeyPatch, value_template: str
 ) -> None:
     monkeypatch.setattr(loadbalancers, "ENDPOINTS_MAX", 2)
-    value = value_template.format('"invalid://192.0.2.1:1"')
-    toml = "[lb]\n" + "".join(f'"x{i}.example" = {value}\n' for i in range(3))
+    value_toml = value_template.format('"invalid://192.0.2.1:1"')
+    toml = "[lb]\n" + "".join(f'"x{i}.example" = {value_toml}\n' for i in range(3))
     assert loader.problems(toml) == ["more than 2 endpoints are configured"]
 
 

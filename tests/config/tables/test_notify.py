@@ -13,7 +13,7 @@ URL = "expected a URL such as https://host/path"
 
 
 @pytest.mark.parametrize(
-    ("table", "expected_problem"),
+    ("table_toml", "expected_problem"),
     [
         ("notify = 1", "dnslb.toml:1: notify: expected a table [notify], found 1"),
         (
@@ -47,16 +47,16 @@ URL = "expected a URL such as https://host/path"
     ],
 )
 def test_invalid_setting_is_reported_without_secrets(
-    loader: Loader, table: str, expected_problem: str
+    loader: Loader, table_toml: str, expected_problem: str
 ) -> None:
-    problems = loader.problems(table)
+    problems = loader.problems(table_toml)
     assert expected_problem in problems
     assert not any("s3cret" in text for text in problems)
 
 
 def test_header_error_does_not_show_its_value(loader: Loader) -> None:
     toml_prefix = '[notify]\nwebhook = "https://a"\nwebhook-headers = '
-    for value, message in (
+    for headers_toml, message in (
         (
             '{ Authorization = "Bearer s3cret" }',
             "the Authorization header must not be written in plain text; use env:NAME",
@@ -64,7 +64,7 @@ def test_header_error_does_not_show_its_value(loader: Loader) -> None:
         ('{ "X Y" = "s3cret" }', "'X Y' is not a valid header name"),
         ('{ Authorization = "env:TOKEN" }', "must be printable ASCII"),
     ):
-        problems = loader.problems(toml_prefix + value, environ={"TOKEN": "s3cret\x01"})
+        problems = loader.problems(toml_prefix + headers_toml, environ={"TOKEN": "s3cret\x01"})
         assert any(
             "notify.webhook-headers: " in problem and message in problem for problem in problems
         )
@@ -94,11 +94,11 @@ def test_password_with_an_unescaped_slash_is_not_shown_as_a_port(loader: Loader)
 
 
 def test_webhook_url_is_treated_as_a_secret(loader: Loader) -> None:
-    table = (
+    table_toml = (
         f'[notify]\nwebhook = "env:HOOK"\nwebhook-secret = "whsec_{KEY}"\nheartbeat = "env:HOOK"\n'
         'webhook-headers = { X-Key = "env:HOOK" }'
     )
-    config = loader.load(table, environ={"HOOK": "https://a.example.org/s3cret?t=1"})
+    config = loader.load(table_toml, environ={"HOOK": "https://a.example.org/s3cret?t=1"})
     assert config.notify is not None
     assert config.notify.receiver_description == "the webhook at a.example.org"
     assert config.notify.key is not None
@@ -107,7 +107,7 @@ def test_webhook_url_is_treated_as_a_secret(loader: Loader) -> None:
 
 
 @pytest.mark.parametrize(
-    ("table", "expected_warning"),
+    ("table_toml", "expected_warning"),
     [
         (
             'command = "/nowhere/x y"',
@@ -127,11 +127,11 @@ def test_webhook_url_is_treated_as_a_secret(loader: Loader) -> None:
     ],
 )
 def test_unusable_notification_target_is_only_a_warning(
-    loader: Loader, table: str, expected_warning: str
+    loader: Loader, table_toml: str, expected_warning: str
 ) -> None:
     loader.file.touch()
     os.chmod(loader.file, 0o600)
-    (message,) = (text for text in loader.warnings(f"[notify]\n{table}") if "notify" in text)
+    (message,) = (text for text in loader.warnings(f"[notify]\n{table_toml}") if "notify" in text)
     assert message.endswith(expected_warning)
 
 

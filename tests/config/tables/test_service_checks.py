@@ -19,7 +19,7 @@ from tests.config.loading import Loader
 LB = '[lb."db.example.org"]\n'
 
 
-def wire_monitors(loader: Loader, toml: str) -> WireMonitors:
+def load_wire_monitors(loader: Loader, toml: str) -> WireMonitors:
     return WireMonitors(MonitorList.of(loader.load(LB + toml).loadbalancers))
 
 
@@ -42,7 +42,7 @@ def test_service_check_keeps_the_identity_of_the_tcp_check(loader: Loader, servi
 
 def test_older_agents_get_a_service_check_as_a_tcp_check(loader: Loader) -> None:
     smtp_monitors, tcp_monitors = (
-        wire_monitors(loader, f'endpoints = ["{scheme}://192.0.2.1:25"]')
+        load_wire_monitors(loader, f'endpoints = ["{scheme}://192.0.2.1:25"]')
         for scheme in ("smtp", "tcp")
     )
     assert smtp_monitors.legacy_body == tcp_monitors.legacy_body
@@ -53,7 +53,7 @@ def test_older_agents_get_a_service_check_as_a_tcp_check(loader: Loader) -> None
 
 def test_service_check_and_tcp_check_of_one_port_get_separate_votes(loader: Loader) -> None:
     other_table = '[lb."b.example.org"]\nendpoints = ["tcp://192.0.2.1:6379"]'
-    monitors = wire_monitors(loader, f'endpoints = ["redis://192.0.2.1"]\n{other_table}')
+    monitors = load_wire_monitors(loader, f'endpoints = ["redis://192.0.2.1"]\n{other_table}')
     fetched_monitors, votes = parse_monitors(monitors.rich_body, is_rich=True), bytes([DOWN, UP])
     assert len(set(fetched_monitors.ids)) == 2
     assert monitors.match(write_statuses(fetched_monitors, votes, {}), is_rich=True).votes == votes
@@ -65,16 +65,18 @@ def test_service_check_and_tcp_check_in_one_load_balancer_are_duplicates(loader:
 
 
 def test_older_agents_cannot_mistake_a_scripted_check_for_a_plain_one(loader: Loader) -> None:
-    monitors = wire_monitors(loader, 'endpoints = ["tcp://192.0.2.1:9"]\nsend = "version\\r\\n"')
-    (entry,) = json.loads(monitors.rich_body)
-    assert "url" not in entry
-    assert (entry["script"], monitors.legacy_body) == (["version\r\n", ""], b"[]")
+    monitors = load_wire_monitors(
+        loader, 'endpoints = ["tcp://192.0.2.1:9"]\nsend = "version\\r\\n"'
+    )
+    (monitor_json,) = json.loads(monitors.rich_body)
+    assert "url" not in monitor_json
+    assert (monitor_json["script"], monitors.legacy_body) == (["version\r\n", ""], b"[]")
 
 
 def test_dns_and_tls_checks_reach_agents_but_not_the_go_agent(loader: Loader) -> None:
     toml = 'endpoints = ["dns://192.0.2.1/A.example.", "tls://192.0.2.1:993"]\n'
     toml += 'server-name = "a.example"'
-    monitors = wire_monitors(loader, toml)
+    monitors = load_wire_monitors(loader, toml)
     dns_monitor, tls_monitor = parse_monitors(monitors.rich_body, is_rich=True).monitors.monitors
     assert dns_monitor.url == "dns://192.0.2.1:53/a.example"
     assert tls_monitor.http is not None
@@ -100,10 +102,14 @@ REDIS_PRIMARY_TOML = 'endpoints = ["redis://192.0.2.1"]\nrole = "primary"\npassw
 
 
 def test_redis_password_reaches_new_agents_but_not_the_journal(loader: Loader) -> None:
-    monitors = wire_monitors(loader, REDIS_PRIMARY_TOML)
-    (entry,) = json.loads(monitors.rich_body)
-    assert "url" not in entry
-    assert (entry["role"], entry["password"], monitors.legacy_body) == ("primary", "hunter2", b"[]")
+    monitors = load_wire_monitors(loader, REDIS_PRIMARY_TOML)
+    (monitor_json,) = json.loads(monitors.rich_body)
+    assert "url" not in monitor_json
+    assert (monitor_json["role"], monitor_json["password"], monitors.legacy_body) == (
+        "primary",
+        "hunter2",
+        b"[]",
+    )
     redacted_monitors = redact_monitors(monitors.monitors)
     assert b"hunter2" not in msgspec.json.encode(redacted_monitors)
     assert redacted_monitors.ids == monitors.monitors.ids
@@ -111,22 +117,24 @@ def test_redis_password_reaches_new_agents_but_not_the_journal(loader: Loader) -
 
 def test_http_password_is_never_sent_to_redis(loader: Loader) -> None:
     mixed_toml = 'endpoints = ["redis://192.0.2.1", "http://192.0.2.1"]\npassword = "hunter2"\n'
-    assert wire_monitors(loader, f'{mixed_toml}user = "a"').monitors.monitors[0].password is None
+    assert (
+        load_wire_monitors(loader, f'{mixed_toml}user = "a"').monitors.monitors[0].password is None
+    )
     (problem,) = loader.problems(f'{LB}{mixed_toml}role = "primary"')
     assert problem.endswith("both a Redis role check and an HTTP check in the same load balancer")
 
 
 def test_send_and_expect_text_apply_to_tls_checks(loader: Loader) -> None:
-    monitors = wire_monitors(
+    monitors = load_wire_monitors(
         loader, 'endpoints = ["tls://192.0.2.1:9"]\nsend = "a\\u0000"\nexpect-text = " b"'
     )
-    (entry,) = json.loads(monitors.rich_body)
-    assert (entry["check"], entry["script"]) == ("tls://192.0.2.1:9", ["a\0", " b"])
+    (monitor_json,) = json.loads(monitors.rich_body)
+    assert (monitor_json["check"], monitor_json["script"]) == ("tls://192.0.2.1:9", ["a\0", " b"])
 
 
 def test_only_smtp_without_a_timeout_waits_longer_for_the_greeting(loader: Loader) -> None:
     smtp_toml = 'endpoints = ["smtp://192.0.2.1"]\n'
-    monitor_list = wire_monitors(
+    monitor_list = load_wire_monitors(
         loader, f'{smtp_toml}[lb."b.example.org"]\n{smtp_toml}timeout = 1'
     ).monitors
     assert [(monitor.timeout_s, monitor.time_limit_s) for monitor in monitor_list.monitors] == [
@@ -139,7 +147,7 @@ def test_only_smtp_without_a_timeout_waits_longer_for_the_greeting(loader: Loade
 def test_redis_login_needs_no_role(loader: Loader) -> None:
     toml = 'endpoints = ["redis://192.0.2.1"]\nuser = "me"\npassword = "hunter2"'
     (monitor,) = parse_monitors(
-        wire_monitors(loader, toml).rich_body, is_rich=True
+        load_wire_monitors(loader, toml).rich_body, is_rich=True
     ).monitors.monitors
     assert monitor.password is not None
     assert (monitor.user, monitor.password.value, monitor.role) == ("me", "hunter2", None)
@@ -162,8 +170,10 @@ def test_role_applies_to_discovered_targets_or_is_reported(loader: Loader) -> No
     }
     lbs = loader.load(f'{LB}{toml}password = "hunter2"').loadbalancers
     (lb,) = with_discovered_endpoints(lbs, targets_by_source)
-    checks = [(endpoint.monitor.role, bool(endpoint.monitor.password)) for endpoint in lb.endpoints]
-    assert checks == [(None, False), ("primary", True), (None, False)]
+    role_and_password_flags = [
+        (endpoint.monitor.role, bool(endpoint.monitor.password)) for endpoint in lb.endpoints
+    ]
+    assert role_and_password_flags == [(None, False), ("primary", True), (None, False)]
     (warning,) = find_config_warnings(lb, (), ())
     assert "no check verifies the role of 192.0.2.1 and 1 more" in warning.sentence
 
@@ -199,15 +209,15 @@ def test_settings_that_the_previous_release_ignored_keep_its_digest(
 
 
 def test_monitor_ids_match_those_of_the_previous_release(loader: Loader) -> None:
-    assert wire_monitors(loader, REDIS_LOGIN_TOML).monitors.ids == ("8037ba3795ed",)
+    assert load_wire_monitors(loader, REDIS_LOGIN_TOML).monitors.ids == ("8037ba3795ed",)
     other_table = '[lb."b.example.org"]\nendpoints = ["tcp://192.0.2.1:25"]'
-    monitors = wire_monitors(loader, f'endpoints = ["smtp://192.0.2.1"]\n{other_table}')
+    monitors = load_wire_monitors(loader, f'endpoints = ["smtp://192.0.2.1"]\n{other_table}')
     assert monitors.monitors.ids == ("7a79e35d6f05-smtp", "7a79e35d6f05")
 
 
 def test_redis_checks_that_differ_only_in_their_login_get_separate_votes(loader: Loader) -> None:
     other_tables = '[lb."b.example.org"]\nendpoints = ["redis://192.0.2.1"]\n[lb."c.example.org"]\n'
-    monitors = wire_monitors(
+    monitors = load_wire_monitors(
         loader, REDIS_LOGIN_TOML + other_tables + REDIS_LOGIN_TOML.replace('"me"', '"you"')
     ).monitors
     assert len(set(monitors.ids)) == 3
@@ -216,8 +226,8 @@ def test_redis_checks_that_differ_only_in_their_login_get_separate_votes(loader:
 
 def test_older_agents_get_no_password_without_a_role(loader: Loader) -> None:
     """They would reject the entry, and so stop voting on an endpoint that they used to check."""
-    (entry,) = json.loads(wire_monitors(loader, REDIS_LOGIN_TOML).rich_body)
-    assert (entry["url"], "password" in entry) == ("tcp://192.0.2.1:6379", False)
+    (monitor_json,) = json.loads(load_wire_monitors(loader, REDIS_LOGIN_TOML).rich_body)
+    assert (monitor_json["url"], "password" in monitor_json) == ("tcp://192.0.2.1:6379", False)
 
 
 def test_redis_user_from_the_environment_stays_out_of_the_journal(loader: Loader) -> None:
@@ -229,5 +239,5 @@ def test_redis_user_from_the_environment_stays_out_of_the_journal(loader: Loader
 
 def test_journal_has_no_password_field_without_a_role(loader: Loader) -> None:
     """After a rollback, the previous release would reject the monitor, and so the settings."""
-    (monitor,) = redact_monitors(wire_monitors(loader, REDIS_LOGIN_TOML).monitors).monitors
+    (monitor,) = redact_monitors(load_wire_monitors(loader, REDIS_LOGIN_TOML).monitors).monitors
     assert monitor.password is None

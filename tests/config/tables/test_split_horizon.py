@@ -154,7 +154,7 @@ def test_order_of_provider_tables_does_not_affect_the_digest(
 ) -> None:
     lb = '[lb]\n"www.example.org" = ["tcp://192.0.2.1:80"]\n'
     outside_table, inside_table = (
-        f"[provider.{part}" for part in tables_toml.split("[provider.")[1:]
+        f"[provider.{table_text}" for table_text in tables_toml.split("[provider.")[1:]
     )
     assert (
         loader.load(outside_table + inside_table + lb).digest
@@ -186,8 +186,11 @@ def test_each_view_may_have_a_file_of_its_own(loader: Loader, tables_toml: str) 
     )
     targets_template = '[{"targets": ["10.0.0.1:80"], "labels": {"address": "%s"}}]'
     targets_by_file = {
-        file: tuple(entry.target for entry in parse_targets(file, targets_template % address))
-        for file, address in (("/in.json", "10.0.0.1"), ("/out.json", "192.0.2.1"))
+        file_path: tuple(
+            parsed_target.target
+            for parsed_target in parse_targets(file_path, targets_template % address)
+        )
+        for file_path, address in (("/in.json", "10.0.0.1"), ("/out.json", "192.0.2.1"))
     }
     settings = config.to_settings().with_discovery(targets_by_file, {})
     assert {lb.name: lb.addresses for lb in settings.loadbalancers} == {

@@ -25,12 +25,13 @@ def load_ttls(directory: Path, text: str, *flags: str, **environ: str) -> list[i
 
 
 @pytest.mark.parametrize(
-    ("value", "expected_ttl_s"), [("30", 30), ('"30s"', 30), ('"1.1h"', 3960), ('"24h"', 86400)]
+    ("ttl_literal", "expected_ttl_s"),
+    [("30", 30), ('"30s"', 30), ('"1.1h"', 3960), ('"24h"', 86400)],
 )
 def test_top_level_ttl_applies_to_names_without_their_own(
-    tmp_path: Path, value: str, expected_ttl_s: int
+    tmp_path: Path, ttl_literal: str, expected_ttl_s: int
 ) -> None:
-    assert load_ttls(tmp_path, f"ttl = {value}\n{LBS_TOML}") == [expected_ttl_s, 120]
+    assert load_ttls(tmp_path, f"ttl = {ttl_literal}\n{LBS_TOML}") == [expected_ttl_s, 120]
 
 
 def test_top_level_ttl_applies_to_names_from_the_command_line(tmp_path: Path) -> None:
@@ -43,9 +44,11 @@ def test_ttl_is_neither_a_variable_nor_a_flag(tmp_path: Path) -> None:
         load_ttls(tmp_path, LBS_TOML, "-ttl", "5")
 
 
-@pytest.mark.parametrize("value", ["0", "-1", "1.5", '"1500ms"', '"25h"', '"soon"', "true", "[1]"])
-def test_invalid_top_level_ttl_is_one_error(tmp_path: Path, value: str) -> None:
+@pytest.mark.parametrize(
+    "ttl_literal", ["0", "-1", "1.5", '"1500ms"', '"25h"', '"soon"', "true", "[1]"]
+)
+def test_invalid_top_level_ttl_is_one_error(tmp_path: Path, ttl_literal: str) -> None:
     with pytest.raises(ConfigProblems) as exc_info:
-        load_ttls(tmp_path, f"ttl = {value}\n{LBS_TOML}")
+        load_ttls(tmp_path, f"ttl = {ttl_literal}\n{LBS_TOML}")
     (problem,) = exc_info.value.problems
     assert "dnslb.toml:1: ttl: expected whole seconds from 1 to 86400" in str(problem)

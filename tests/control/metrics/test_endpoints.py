@@ -35,12 +35,12 @@ class Daemon:
         self._now = self._now.advanced_by(duration_s)
         self.status = replace(status, at=self._now)
 
-    def metric_values(self, metric: str) -> dict[str, float]:
+    def metric_values(self, metric_suffix: str) -> dict[str, float]:
         metrics = collect_metrics(
             self.status, SINGLETON_CLUSTER, self.counters, BUILD_INFO, self._now
         )
         samples_by_name = parse_samples("".join(family.text() for family in metrics))
-        values_by_labels = samples_by_name.get(f"dnslb_endpoint_{metric}", {})
+        values_by_labels = samples_by_name.get(f"dnslb_endpoint_{metric_suffix}", {})
         return {address: value for (_, _, address), value in values_by_labels.items()}
 
 

@@ -63,7 +63,9 @@ def test_a_histogram_counts_up_to_each_bound(observed: list[float]) -> None:
         histogram.observe(value)
     (parsed_family,) = text_string_to_metric_families(histogram.text())
     counts_by_bound = {
-        s.labels["le"]: s.value for s in parsed_family.samples if s.name == "time_ms_bucket"
+        sample.labels["le"]: sample.value
+        for sample in parsed_family.samples
+        if sample.name == "time_ms_bucket"
     }
     assert counts_by_bound == {
         "20": sum(v <= 20 for v in observed),

@@ -236,7 +236,7 @@ def test_only_lagging_servers_have_series() -> None:
 def test_a_zone_is_down_when_all_of_its_names_fail() -> None:
     zone = ZoneView("example.org", NOW_WALL, NOW_WALL, False, 3, "no answer", None)
     degraded_zone = replace(zone, name="example.net", refused=("www.example.net",))
-    healthy_zone = replace(zone, name="example.com", failures=0, error=None)
+    healthy_zone = replace(zone, name="example.com", failure_count=0, error=None)
     zones_by_name = {view.name: view for view in (zone, degraded_zone, healthy_zone)}
     samples_by_name = parse_samples(metrics_text(replace(STATUS, zones=zones_by_name)))
     assert samples_by_name["dnslb_zone_down"] == {
@@ -294,7 +294,8 @@ def test_daemon_counters_are_exported() -> None:
     counters.decided_to_applied_s.observe(0.004)
     counters.checks = lambda: CheckCounters(started=90, missed=8, idle_connections=7)
     text = "".join(
-        f.text() for f in collect_metrics(STATUS, SINGLETON_CLUSTER, counters, BUILD_INFO, NOW)
+        family.text()
+        for family in collect_metrics(STATUS, SINGLETON_CLUSTER, counters, BUILD_INFO, NOW)
     )
     samples_by_name = parse_samples(text)
     assert samples_by_name["dnslb_loop_stalls_total"] == {(): 4}
@@ -316,9 +317,9 @@ def test_controller_counters_are_grouped_and_summed_by_label() -> None:
 
 
 def test_the_reference_lists_every_metric_with_its_type_and_labels() -> None:
-    reference = (Path(__file__).resolve().parents[3] / "docs/reference/metrics.md").read_text()
+    reference_text = (Path(__file__).resolve().parents[3] / "docs/reference/metrics.md").read_text()
     documented_metrics = {}
-    for line in reference.splitlines():
+    for line in reference_text.splitlines():
         cells = [cell.strip() for cell in line.strip("|").split("|")]
         if len(cells) == 4 and cells[0].startswith("`"):
             documented_metrics[cells[0].strip("`")] = (cells[1], cells[2].replace("`", ""))

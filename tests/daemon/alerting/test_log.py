@@ -160,8 +160,8 @@ def test_outage_title_omits_a_name_that_is_only_degraded() -> None:
 
 
 def test_recovery_of_a_name_that_dns_does_not_serve_resolves_its_alert() -> None:
-    view = lb(WWW, ep("http://192.0.2.1:80"), state="unknown", is_unserved=True)
-    alert_log = AlertLogHarness(loadbalancers={WWW: view})
+    lb_view = lb(WWW, ep("http://192.0.2.1:80"), state="unknown", is_unserved=True)
+    alert_log = AlertLogHarness(loadbalancers={WWW: lb_view})
     alert_log.publish(alert("critical", "all-down"))
     assert summaries(alert_log.publish()) == [f"info alert resolved: all endpoints down ({WWW})"]
 
@@ -259,9 +259,9 @@ def test_recovery_is_not_mistaken_for_a_replacement() -> None:
 def test_alert_that_cannot_be_evaluated_is_closed_not_resolved(
     kind: str, state: LoadBalancerState, obstacle: str
 ) -> None:
-    view = lb(WWW, ep("http://192.0.2.1:80", "unknown"), state=state, zone=None)
+    lb_view = lb(WWW, ep("http://192.0.2.1:80", "unknown"), state=state, zone=None)
     alert_log, lookup_alert = (
-        AlertLogHarness(loadbalancers={WWW: view}),
+        AlertLogHarness(loadbalancers={WWW: lb_view}),
         alert("warning", "zone-unknown", "a.org"),
     )
     critical_alert = alert("critical", kind, "192.0.2.1" if kind == "outage" else WWW)

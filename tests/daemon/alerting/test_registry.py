@@ -94,7 +94,7 @@ def test_leader_outage_alert_replaces_local_one() -> None:
 
 async def test_unresponsive_dns_server_alerts_until_it_responds() -> None:
     healthy_zone = ZoneView("example.org", None, None, False, 0, None, None)
-    failing_zone = replace(healthy_zone, name="example.net", failures=6)
+    failing_zone = replace(healthy_zone, name="example.net", failure_count=6)
     status = Watchable(
         replace(empty_status(), zones={zone.name: zone for zone in (healthy_zone, failing_zone)})
     )

@@ -54,10 +54,10 @@ class DrainWaiter:
         self.began_wall = old_sim.now.wall
         self.run()
 
-    def drain(self, subject: str = IP_2, lb: str | None = None) -> RespondToCommand:
+    def drain(self, selector: str = IP_2, lb: str | None = None) -> RespondToCommand:
         stamp = Stamp.make(0, self.sim.token, self.sim.now.boot)
         self.command = Command(
-            "drain", (subject,), "kim", "test", lb, wait=True, id="1", stamp=stamp
+            "drain", (selector,), "kim", "test", lb, wait=True, id="1", stamp=stamp
         )
         return self.send()
 

@@ -103,15 +103,15 @@ def test_command_waits_for_its_own_address_despite_a_refused_one(command_kind: s
 
     def status(published_ips: tuple[str, ...], *refused_ips: str) -> Status:
         endpoint = ep(f"tcp://{IP_A}:80", "up")
-        view = lb(
+        lb_view = lb(
             "www.example.org", endpoint, published=published_ips, desired=(*ips_after, refused_ip)
         )
         zone = replace(
             FAILING_ZONE,
-            refused=(view.name,),
-            refused_ips_by_name={view.name: frozenset(refused_ips)},
+            refused=(lb_view.name,),
+            refused_ips_by_name={lb_view.name: frozenset(refused_ips)},
         )
-        return make_status(view, zones={zone.name: zone})
+        return make_status(lb_view, zones={zone.name: zone})
 
     assert not is_settled(status(ips_before, refused_ip), command, response, NOW_WALL)
     assert is_settled(status(ips_after, refused_ip), command, response, NOW_WALL)
@@ -195,12 +195,12 @@ def test_held_return_of_another_address_does_not_settle_drain() -> None:
     pending_lb = lb(
         "www.example.org", ep(f"tcp://{IP_A}:80"), published=(IP_A, "192.0.2.2"), desired=(IP_A,)
     )
-    held_return = make_change("722ada1f", state="held", before=(IP_A,), after=(IP_A, "192.0.2.9"))
-    status = make_status(pending_lb, changes=(held_return,))
+    held_failback = make_change("722ada1f", state="held", before=(IP_A,), after=(IP_A, "192.0.2.9"))
+    status = make_status(pending_lb, changes=(held_failback,))
     response = RespondToCommand(1, True, "drained", (pending_lb.name,), ("192.0.2.2",))
     drain_command = Command("drain", ("192.0.2.2",), "kim")
     assert not is_settled(status, drain_command, response, NOW_WALL)
-    held_withdrawal = replace(held_return, after=(IP_A,), before=(IP_A, "192.0.2.2"))
+    held_withdrawal = replace(held_failback, after=(IP_A,), before=(IP_A, "192.0.2.2"))
     assert is_settled(
         make_status(pending_lb, changes=(held_withdrawal,)), drain_command, response, NOW_WALL
     )
@@ -240,9 +240,11 @@ def test_drain_of_the_last_healthy_address_does_not_call_it_unhealthy() -> None:
 
 
 def test_clear_does_not_report_a_down_address_as_recovered() -> None:
-    view = lb("www.example.org", ep(f"tcp://{IP_A}:80", "down"), published=(IP_A,), desired=(IP_A,))
-    response = RespondToCommand(1, True, "cleared", (view.name,), (IP_A,))
-    [line] = describe_result({}, make_status(view), Command("clear", (IP_A,), "kim"), response)
+    lb_view = lb(
+        "www.example.org", ep(f"tcp://{IP_A}:80", "down"), published=(IP_A,), desired=(IP_A,)
+    )
+    response = RespondToCommand(1, True, "cleared", (lb_view.name,), (IP_A,))
+    [line] = describe_result({}, make_status(lb_view), Command("clear", (IP_A,), "kim"), response)
     assert line.startswith(f"{IP_A} is now in DNS for www.example.org, although it is down")
 
 
@@ -348,9 +350,11 @@ def test_clear_waits_only_for_an_endpoint_that_returns_before_the_timeout(
     damped_endpoint = damped_endpoint._replace(
         settles_wall=settle_delay_s and NOW_WALL + settle_delay_s
     )
-    view = lb("www.example.org", damped_endpoint, published=("192.0.2.2",), desired=("192.0.2.2",))
-    response = RespondToCommand(1, True, "cleared", (view.name,), (IP_A,))
+    lb_view = lb(
+        "www.example.org", damped_endpoint, published=("192.0.2.2",), desired=("192.0.2.2",)
+    )
+    response = RespondToCommand(1, True, "cleared", (lb_view.name,), (IP_A,))
     assert (
-        is_settled(make_status(view), Command("clear", (IP_A,), "kim"), response, NOW_WALL, 30)
+        is_settled(make_status(lb_view), Command("clear", (IP_A,), "kim"), response, NOW_WALL, 30)
         != should_wait
     )

@@ -37,9 +37,16 @@ def endpoint(**fields: object) -> EndpointView:
 def drained_status(
     *changes: ChangeView, published_ips: tuple[str, ...] = (IP_B,), **fields: object
 ) -> Status:
-    view = endpoint(override=OVERRIDE, counts_as="drained", published=IP_A in published_ips)
+    endpoint_view = endpoint(
+        override=OVERRIDE, counts_as="drained", published=IP_A in published_ips
+    )
     www_lb = lb(
-        WWW, view, ep(f"tcp://{IP_B}:80"), published=published_ips, desired=(IP_B,), ttl=300
+        WWW,
+        endpoint_view,
+        ep(f"tcp://{IP_B}:80"),
+        published=published_ips,
+        desired=(IP_B,),
+        ttl=300,
     )
     operator_state = OperatorState(overrides={OVERRIDE.key: OVERRIDE})
     return make_status(www_lb, **{"changes": changes, "operator": operator_state, **fields})
@@ -52,7 +59,7 @@ def wait_end_wall(status: Status) -> float | None:
 def test_drain_wait_ends_when_cached_responses_have_expired() -> None:
     applied_change = replace(WITHDRAWAL, state="applied")
     assert wait_end_wall(drained_status(published_ips=(IP_A, IP_B))) is None, "not written"
-    lagging_zone = replace(VERIFIED_ZONE, is_answered=False)
+    lagging_zone = replace(VERIFIED_ZONE, is_confirmed=False)
     assert (
         wait_end_wall(drained_status(applied_change, zones={"example.org": lagging_zone})) is None
     ), "not answered"
@@ -85,14 +92,16 @@ def test_older_responses_may_have_a_longer_ttl() -> None:
 
 
 def test_without_verification_ttl_counts_from_the_write() -> None:
-    unverified_zone = replace(VERIFIED_ZONE, is_answered=False, unverified="-verify-servers is off")
+    unverified_zone = replace(
+        VERIFIED_ZONE, is_confirmed=False, unverified="-verify-servers is off"
+    )
     applied_change = replace(WITHDRAWAL, state="applied")
     unverified_status = drained_status(applied_change, zones={"example.org": unverified_zone})
     assert wait_end_wall(unverified_status) == NOW_WALL + 40
-    message = too_late_error(unverified_status, RESPONSE, 40, is_over=False)
+    message = too_late_error(unverified_status, RESPONSE, 40, expires_first=False)
     assert "the change could not be verified on the name servers" in message
     verified_message = too_late_error(
-        drained_status(CONFIRMED_CHANGE, zones=VERIFIED_ZONES), RESPONSE, 49.5, is_over=False
+        drained_status(CONFIRMED_CHANGE, zones=VERIFIED_ZONES), RESPONSE, 49.5, expires_first=False
     )
     assert verified_message == (
         "it is not yet safe to stop, because resolvers may cache the address for another 50s, "
@@ -167,9 +176,9 @@ def test_wait_reports_when_operator_action_is_required(
 
 def test_expired_drain_is_distinguished_from_cleared_drain() -> None:
     drain_command = replace(DRAIN, expires_wall=NOW_WALL + 40)
-    assert too_late_error(drained_status(CONFIRMED_CHANGE), RESPONSE, 49.5, is_over=True).endswith(
-        "a longer --for"
-    )
+    assert too_late_error(
+        drained_status(CONFIRMED_CHANGE), RESPONSE, 49.5, expires_first=True
+    ).endswith("a longer --for")
     undrained_status = drained_status(published_ips=(IP_A, IP_B), operator=OperatorState())
     reason = blocking_reason(
         undrained_status, replace(drain_command, expires_wall=NOW_WALL), RESPONSE

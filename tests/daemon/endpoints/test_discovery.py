@@ -125,22 +125,20 @@ async def test_withdrawn_address_is_not_forgotten_if_our_wildcard_may_answer_for
     hosts: set[str],
     alert: str,
 ) -> None:
-    discoverer = DiscoveryHarness(NAME, name="*.provider.example")
-    discoverer.discovery.set_stored_targets(
-        {NAME: (Target(IP_A, name=NAME), Target(IP_B, name=NAME))}
-    )
-    discoverer.down_addresses = {IP_B}
-    discoverer.resolver.addresses_by_name = {
+    harness = DiscoveryHarness(NAME, name="*.provider.example")
+    harness.discovery.set_stored_targets({NAME: (Target(IP_A, name=NAME), Target(IP_B, name=NAME))})
+    harness.down_addresses = {IP_B}
+    harness.resolver.addresses_by_name = {
         NAME: (IP_A,),
         "dnslb-wildcard-test.provider.example": (IP_A,),
         f"dnslb-wildcard-test.{NAME}": subdomain_response,
     }
-    nursery.start_soon(discoverer.discovery.run)
-    discoverer.discovery.set_leading(True)
+    nursery.start_soon(harness.discovery.run)
+    harness.discovery.set_leading(True)
     await trio.sleep(600)
-    assert discoverer.hosts() == hosts
-    assert alert in discoverer.alert_text
-    assert bool(discoverer.alert_text) == bool(alert)
+    assert harness.hosts() == hosts
+    assert alert in harness.alert_text
+    assert bool(harness.alert_text) == bool(alert)
 
 
 async def test_address_missing_from_dns_is_dropped_sooner_if_unhealthy(
@@ -228,24 +226,24 @@ async def test_services_have_ports_and_priorities_of_their_own(
     )
 
 
-async def poll_hosts(file: TargetFile, count: int) -> list[str]:
-    for _ in range(count):
-        entries = await file.poll_entries()
+async def poll_hosts(target_file: TargetFile, poll_count: int) -> list[str]:
+    for _ in range(poll_count):
+        entries = await target_file.poll_entries()
     return [target.host for _, target in entries or ()]
 
 
 async def test_target_file_is_applied_once_it_stops_changing(tmp_path: Path) -> None:
     path = tmp_path / "web.json"
-    file = TargetFile(str(path), read_endpoints)
+    target_file = TargetFile(str(path), read_endpoints)
     path.write_text('[{"targets": ["192.0.2.1:80"]}]')
-    assert not await poll_hosts(file, 1)
-    assert await poll_hosts(file, 1) == [IP_A]
+    assert not await poll_hosts(target_file, 1)
+    assert await poll_hosts(target_file, 1) == [IP_A]
     path.write_text('[{"targets": ["192.0.2.2:80"]}]\n')
-    assert await poll_hosts(file, 1) == [IP_A]
-    assert await poll_hosts(file, 1) == [IP_B]
+    assert await poll_hosts(target_file, 1) == [IP_A]
+    assert await poll_hosts(target_file, 1) == [IP_B]
     path.write_text("[{")
     with pytest.raises(InvalidValue, match="invalid JSON"):
-        await poll_hosts(file, 2)
+        await poll_hosts(target_file, 2)
 
 
 @pytest.mark.parametrize(
@@ -276,22 +274,22 @@ async def test_warnings_of_a_file_raise_an_alert_until_it_is_corrected(
     tmp_path: Path, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     path = tmp_path / "web.yml"
-    discoverer = DiscoveryHarness(str(path))
-    discoverer.discovery.set_leading(True)
-    nursery.start_soon(discoverer.discovery.run)
+    harness = DiscoveryHarness(str(path))
+    harness.discovery.set_leading(True)
+    nursery.start_soon(harness.discovery.run)
     group_yaml = f"- targets: ['{IP_A}:80']\n  labels: {{site: New York}}\n"
     for text, severity, expected_text in (
         (f"{group_yaml}  address: {IP_B}", "warning", "web.yml:3: key 'address' is ignored"),
         (group_yaml, "info", "using 'new-york'"),
     ):
         path.write_text(text)
-        await wait_until(lambda text=expected_text: text in discoverer.alert_text)
-        alerts = discoverer.alerts.merge_into(ControllerSim(settings()).start().status).attention
+        await wait_until(lambda text=expected_text: text in harness.alert_text)
+        alerts = harness.alerts.merge_into(ControllerSim(settings()).start().status).attention
         assert [alert.severity for alert in alerts if alert.kind == "endpoints-from"] == [severity]
-        assert discoverer.hosts(str(path)) == {IP_A}
+        assert harness.hosts(str(path)) == {IP_A}
     path.write_text(f"- targets: ['{IP_B}:80']")
-    await wait_until(lambda: discoverer.hosts(str(path)) == {IP_B})
-    assert not discoverer.alert_text
+    await wait_until(lambda: harness.hosts(str(path)) == {IP_B})
+    assert not harness.alert_text
 
 
 async def test_too_many_addresses_change_nothing(

@@ -164,7 +164,8 @@ def test_list_estimate_covers_the_options_of_the_table_and_configured_names(poli
     )
     source, *_ = TABLE.templates[0].sources
     patterns = tuple(
-        replace(p, monitor=replace(p.monitor, http=http_options)) for p in source.patterns
+        replace(pattern, monitor=replace(pattern.monitor, http=http_options))
+        for pattern in source.patterns
     )
     template = replace(
         TABLE.templates[0], policy=policy, sources=(replace(source, patterns=patterns),)
@@ -208,24 +209,26 @@ def test_limit_on_endpoints_bounds_the_other_messages():
     assert MONITOR_LIST_BYTES_MAX == RESPONSE_BYTES_MAX
 
 
-@pytest.mark.parametrize(("source", "limit"), [(FILE, 1000), (FRA_SOURCE, 4000)])
-def test_addresses_of_one_name_are_limited(source, limit):
-    capacity, hosts = NameCapacity(SETTINGS, {}), addresses(limit + 1)
+@pytest.mark.parametrize(("source", "address_limit"), [(FILE, 1000), (FRA_SOURCE, 4000)])
+def test_addresses_of_one_name_are_limited(source, address_limit):
+    capacity, hosts = NameCapacity(SETTINGS, {}), addresses(address_limit + 1)
     reason = capacity.reserve(WEB, (), (declaration(source, *hosts),))
-    assert reason == f"the name would have more than {limit} addresses"
+    assert reason == f"the name would have more than {address_limit} addresses"
     assert capacity.reserve(WEB, (), (declaration(source, *hosts[1:]),)) == ""
 
 
 @pytest.mark.parametrize(
-    ("has_etcd", "limit"), [(False, ENDPOINTS_MAX), (True, ETCD_ENDPOINTS_MAX)]
+    ("has_etcd", "endpoint_limit"), [(False, ENDPOINTS_MAX), (True, ETCD_ENDPOINTS_MAX)]
 )
-def test_endpoints_are_limited_together_with_all_others(has_etcd, limit):
+def test_endpoints_are_limited_together_with_all_others(has_etcd, endpoint_limit):
     source = replace(TABLE.templates[0].sources[0], place="/endpoints.json")
     other_lb = replace(balancer("www.example.org", "192.0.2.1"), sources=(source,))
     base_settings = settings(other_lb, name_tables=(TABLE,), keeps_monitor_list=has_etcd)
-    capacity = NameCapacity(base_settings, {source.place: tuple(map(Target, addresses(limit - 3)))})
+    capacity = NameCapacity(
+        base_settings, {source.place: tuple(map(Target, addresses(endpoint_limit - 3)))}
+    )
     reason = capacity.reserve(WEB, (), (declaration(FRA_SOURCE, *addresses(3)),))
-    assert reason == f"with it, dnslb would have more than {limit} endpoints"
+    assert reason == f"with it, dnslb would have more than {endpoint_limit} endpoints"
     assert capacity.reserve(WEB, (), (declaration(FRA_SOURCE, *addresses(2)),)) == ""
 
 

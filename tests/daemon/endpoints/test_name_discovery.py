@@ -43,9 +43,9 @@ def target_group(label, *hosts, **labels):
 
 @pytest.fixture
 def file(tmp_path, monkeypatch):
-    async def run_inline(_file, work):
+    async def run_inline(_file, func):
         await trio.lowlevel.checkpoint()
-        return work()
+        return func()
 
     # Simulated time would pass while a thread reads.
     monkeypatch.setattr(TargetFile, "_run_in_thread", run_inline)
@@ -53,8 +53,8 @@ def file(tmp_path, monkeypatch):
     return NamesFile(tmp_path / "names.json")
 
 
-def make_leader(file, **limits):
-    return NameLeader([name_table(str(file.path), **limits)])
+def make_leader(names_file, **limits):
+    return NameLeader([name_table(str(names_file.path), **limits)])
 
 
 async def test_only_changed_names_are_reported_and_an_empty_list_undeclares_all(
@@ -120,7 +120,10 @@ async def test_group_without_a_name_is_reported_and_still_serves_endpoints_from(
     autojump_clock, file
 ):
     file.write({"targets": [f"{IP_B}:80"]}, target_group("web", IP_A, namespace="shop"))
-    assert [entry.target.host for entry in read_targets(str(file.path))] == [IP_B, IP_A]
+    assert [listed_target.target.host for listed_target in read_targets(str(file.path))] == [
+        IP_B,
+        IP_A,
+    ]
     async with make_leader(file).run_as_leader() as leader:
         await leader.discovery.wait_for_sources()
         assert leader.addresses_by_label == {"web": [IP_A]}
@@ -128,10 +131,12 @@ async def test_group_without_a_name_is_reported_and_still_serves_endpoints_from(
 
 
 def test_file_may_declare_a_thousand_names_with_two_targets_each(tmp_path):
-    file = NamesFile(tmp_path / "names.json")
-    file.write(*(target_group(f"n{i}", f"10.0.{i // 250}.{i % 250}", IP_A) for i in range(1000)))
-    declarations = read_declarations(str(file.path), pytest.fail)
-    assert [len(entry.targets) for entry in declarations] == [2] * 1000
+    names_file = NamesFile(tmp_path / "names.json")
+    names_file.write(
+        *(target_group(f"n{i}", f"10.0.{i // 250}.{i % 250}", IP_A) for i in range(1000))
+    )
+    declarations = read_declarations(str(names_file.path), pytest.fail)
+    assert [len(declaration.targets) for declaration in declarations] == [2] * 1000
 
 
 async def test_unstored_name_counts_towards_the_limits_and_is_reported_until_stored(

@@ -370,11 +370,11 @@ async def test_webhook_with_untrusted_certificate_gets_no_message(
 ) -> None:
     authority = Authority(tmp_path)
     tls_files = authority.issue("127.0.0.1")
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls_context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     assert tls_files.cert is not None
-    context.load_cert_chain(tls_files.cert, tls_files.key)
+    tls_context.load_cert_chain(tls_files.cert, tls_files.key)
     request_log = RequestLog(lambda body: (200, ""))
-    with http_server(request_log, context) as url:
+    with http_server(request_log, tls_context) as url:
         error = await deliver(NotifyConfig(webhook=Secret(url)), FIRING_NOTIFICATION)
         assert error is not None
         assert "certificate comes from an unknown CA" in error
@@ -458,9 +458,9 @@ async def test_failed_notify_command_is_reported(command: tuple[str, ...], reaso
 def example_config(name: str, tmp_path: Path, old: str, new: str) -> NotifyConfig:
     """The script of the manual, which has to reach ``new`` instead of ``old``."""
     assert old in EXAMPLE_SCRIPTS[name]
-    script = tmp_path / "notify"
-    script.write_text(EXAMPLE_SCRIPTS[name].replace(old, new))
-    return NotifyConfig(command=(sys.executable, str(script)))
+    script_path = tmp_path / "notify"
+    script_path.write_text(EXAMPLE_SCRIPTS[name].replace(old, new))
+    return NotifyConfig(command=(sys.executable, str(script_path)))
 
 
 def fake_slack(body: dict[str, object]) -> tuple[int, str]:
@@ -500,8 +500,10 @@ async def test_documented_pagerduty_example_triggers_and_resolves(tmp_path: Path
         config = example_config(
             "PagerDuty", tmp_path, "https://events.pagerduty.com/v2/enqueue", url
         )
-        warning = Notification(replace(INCIDENT, severity="warning"), "firing", (ALERT,))
-        for notification in (warning, FIRING_NOTIFICATION, RESOLVED_NOTIFICATION):
+        warning_notification = Notification(
+            replace(INCIDENT, severity="warning"), "firing", (ALERT,)
+        )
+        for notification in (warning_notification, FIRING_NOTIFICATION, RESOLVED_NOTIFICATION):
             assert await deliver(config, notification) is None
     events = [json.loads(body) for body in request_log.bodies]
     assert [event["event_action"] for event in events] == [*["trigger"] * 2, *["resolve"] * 2]

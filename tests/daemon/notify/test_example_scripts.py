@@ -32,25 +32,25 @@ MESSAGE = {
 }
 
 
-def run_script(script: str, **fields: str) -> None:
-    if script == "slack":
+def run_script(script_name: str, **fields: str) -> None:
+    if script_name == "slack":
         page = (ROOT / "docs/operations/alerting.md").read_text()
         (source,) = re.findall(r"### Slack\n.*?```python\n(.*?)```", page, re.DOTALL)
     else:
-        source = (ROOT / "docs/deploy/notify" / script).read_text()
+        source = (ROOT / "docs/deploy/notify" / script_name).read_text()
     with patch.object(sys, "stdin", io.StringIO(json.dumps(MESSAGE | fields))):
         exec(source, {})
 
 
 def posted_bodies(
-    script: str, before_response: Callable[[], object] = tuple, **fields: str
+    script_name: str, before_response: Callable[[], object] = tuple, **fields: str
 ) -> list[bytes]:
     """Return the script's request bodies; each is answered after ``before_response`` returns."""
     with patch("urllib.request.urlopen", side_effect=lambda *_, **__: before_response()) as urlopen:
         try:
-            run_script(script, **fields)
-        except SystemExit as exit_:
-            if exit_.code:
+            run_script(script_name, **fields)
+        except SystemExit as exit_error:
+            if exit_error.code:
                 raise
     return [call.args[0].data for call in urlopen.call_args_list]
 

@@ -274,14 +274,14 @@ def test_later_effects_of_a_notified_cause_are_not_notified(poller: IncidentPoll
     assert poller.wait(RESOLVE_S) == [f"resolved {DNS_SERVER}: server-silent"]
 
 
-@pytest.mark.parametrize("is_thawed", [True, False])
+@pytest.mark.parametrize("is_zone_thawed", [True, False])
 def test_new_cause_with_the_same_effects_is_a_new_incident(
-    poller: IncidentPoller, is_thawed: bool
+    poller: IncidentPoller, is_zone_thawed: bool
 ) -> None:
     poller.fire(ZONE, **FROZEN_ZONE_FACTS)
     poller.fire(FAILOVER_BLOCKED, causes=(ZONE,), **FROZEN_ZONE_FACTS)
     assert poller.wait(30) == ["firing example.org: zone-error"]
-    if is_thawed:
+    if is_zone_thawed:
         poller.resolve(ZONE, FAILOVER_BLOCKED)
         poller.wait(5)
     poller.fire(ZONE, severity="warning", server="ns1:53", provider_error="connection refused")
@@ -289,7 +289,7 @@ def test_new_cause_with_the_same_effects_is_a_new_incident(
     poller.fire(SERVER_SILENT, server="ns1:53")
     poller.fire(FAILOVER_BLOCKED, causes=(ZONE,))
     assert poller.wait(CRITICAL_DELAY_S) == [f"firing {DNS_SERVER}: server-silent"]
-    assert poller.wait(RESOLVE_S) == ["resolved example.org: zone-error"] * is_thawed
+    assert poller.wait(RESOLVE_S) == ["resolved example.org: zone-error"] * is_zone_thawed
 
 
 def test_effect_that_outlasts_its_cause_for_another_reason_is_a_new_incident(poller) -> None:
@@ -325,7 +325,7 @@ def test_second_zone_has_its_own_incident_only_if_the_provider_refuses(poller, i
 
 
 @pytest.mark.parametrize(
-    ("zone_count", "has_worked", "error", "expected_messages"),
+    ("zone_count", "has_zone_worked", "error", "expected_messages"),
     [
         (1, True, "error 2", ["firing zone0: zone-error"]),
         (5, True, "error 2", ["firing zones: zone-errors"]),
@@ -334,7 +334,7 @@ def test_second_zone_has_its_own_incident_only_if_the_provider_refuses(poller, i
     ],
 )
 def test_zone_that_worked_while_another_failed_pages(
-    poller, zone_count, has_worked, error, expected_messages
+    poller, zone_count, has_zone_worked, error, expected_messages
 ) -> None:
     def fail_zone(zone: str, last_success_wall: float, error: str) -> None:
         poller.zones_by_name[zone] = ZoneView(zone, last_success_wall, None, False, 1, error, None)
@@ -345,7 +345,7 @@ def test_zone_that_worked_while_another_failed_pages(
     poller.wait(300)
     poller.fire(("zone-errors", "zones"), provider_error="error 1")
     for index in range(zone_count):
-        fail_zone(f"zone{index}", poller.mono if has_worked else start_time, error)
+        fail_zone(f"zone{index}", poller.mono if has_zone_worked else start_time, error)
     assert poller.wait(300) == expected_messages
 
 
@@ -468,10 +468,10 @@ def test_escalation_during_a_delivery_is_not_lost(poller: IncidentPoller) -> Non
     poller.delivery_fails = True
     poller.fire(ZONE, severity="warning")
     poller.wait(WARNING_S)
-    (warning,) = poller.log.due_messages(poller.now)
+    (warning_notification,) = poller.log.due_messages(poller.now)
     poller.fire(ZONE)
     poller.wait(CRITICAL_DELAY_S)
-    poller.log.record_delivery(warning, poller.now)
+    poller.log.record_delivery(warning_notification, poller.now)
     assert [
         notification.incident.severity for notification in poller.log.due_messages(poller.now)
     ] == ["critical"]
@@ -564,20 +564,20 @@ def test_page_that_the_receiver_missed_precedes_its_resolution(poller, leader_ch
     assert "ended before it could be delivered" in build_payload(page, "a", 0.0)["text"]
 
 
-@pytest.mark.parametrize("has_ended", [False, True])
+@pytest.mark.parametrize("has_block_ended", [False, True])
 def test_blocked_failover_in_an_outage_keeps_its_page_unless_it_had_ended(
-    poller, has_ended
+    poller, has_block_ended
 ) -> None:
     poller.fire(FAILOVER_BLOCKED)
     assert poller.wait(20) == ["firing www: failover-blocked"]
-    if has_ended:
+    if has_block_ended:
         poller.resolve(FAILOVER_BLOCKED)
         poller.wait(30)
     poller.fire(("outage", "192.0.2.1"))
     poller.fire(("held-withdrawal", "www"), FAILOVER_BLOCKED, part_of="192.0.2.1")
     separate_messages = ["firing 192.0.2.1: outage", "resolved www: failover-blocked"]
     assert poller.wait(300) == (
-        separate_messages if has_ended else ["firing www: failover-blocked"]
+        separate_messages if has_block_ended else ["firing www: failover-blocked"]
     )
     assert poller.notifications[1].alerts[0].kind == "outage"
     poller.alerts_by_key.clear()

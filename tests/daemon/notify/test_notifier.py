@@ -83,7 +83,7 @@ class Member:
             local_store=local_store,
             alerts=self.alerts,
             record_event=lambda kind, message, **fields: None,
-            make_delivery=self._make_delivery,
+            make_deliver_fn=self._make_delivery,
         )
         self.notifier.tracker.set_stored_incidents(store.state.incidents)
 
@@ -247,10 +247,10 @@ async def test_hanging_store_does_not_delay_notifications(autojump_clock: MockCl
     store = FakeStore()
     store.delay_s = 1000.0
     async with running_member(store, FakeStore()) as member:
-        for count, name in enumerate(("www", "api"), 1):
+        for expected_count, name in enumerate(("www", "api"), 1):
             member.fire(("all-down", name))
             await trio.sleep(CRITICAL_DELAY_S + 2)
-            assert len(member.notifications) == count
+            assert len(member.notifications) == expected_count
 
 
 async def test_failed_store_is_retried(autojump_clock: MockClock) -> None:

@@ -57,9 +57,9 @@ def test_user_supplied_text_cannot_forge_log_fields() -> None:
 def test_json_format_has_time_level_message_and_fields() -> None:
     stream = capture_logs(as_json=True)
     log.info("a\nb", extra={"fields": {"n": 1, "f": 0.5, "ok": True, "none": None, "x": object}})
-    entry = json.loads(stream.getvalue())
-    assert entry.pop("time").endswith("Z")
-    assert entry == {
+    log_record = json.loads(stream.getvalue())
+    assert log_record.pop("time").endswith("Z")
+    assert log_record == {
         "level": "info",
         "msg": "a\\x0ab",
         "logger": "dnslb.tests",

@@ -20,7 +20,7 @@ WWW_LB = lb("www.example.org", ep("tcp://192.0.2.1:80"))
     [
         (VERIFIED_ZONE, True, True),
         (replace(VERIFIED_ZONE, is_in_flight=True), False, True),
-        (replace(VERIFIED_ZONE, is_answered=False), False, True),
+        (replace(VERIFIED_ZONE, is_confirmed=False), False, True),
         (replace(VERIFIED_ZONE, proxied_lbs=frozenset({"www.example.org"})), False, True),
         # Clients still get the records from before writes began to fail.
         (replace(VERIFIED_ZONE, error="refused"), True, False),
@@ -43,27 +43,27 @@ def test_records_are_verified_even_while_writes_fail(zone, is_queried, is_read_a
 def test_type_of_a_withdrawn_address_is_verified_unless_the_name_is_gone(
     published_addresses,
 ) -> None:
-    view = replace(WWW_LB, published=published_addresses, down_since={"2001:db8::1": 0.0})
-    status = Watchable(make_status(view, zones={VERIFIED_ZONE.name: VERIFIED_ZONE}))
+    lb_view = replace(WWW_LB, published=published_addresses, down_since={"2001:db8::1": 0.0})
+    status = Watchable(make_status(lb_view, zones={VERIFIED_ZONE.name: VERIFIED_ZONE}))
     records = StatusPublishedRecords(status, lambda: True, [].append)
     expected_ips_by_key = {
-        RRsetKey(view.name, "A"): published_addresses,
-        RRsetKey(view.name, "AAAA"): (),
+        RRsetKey(lb_view.name, "A"): published_addresses,
+        RRsetKey(lb_view.name, "AAAA"): (),
     }
-    assert records.records(view.name) == (
+    assert records.records(lb_view.name) == (
         VERIFIED_ZONE.name,
         expected_ips_by_key if published_addresses else {},
     )
-    assert records.withdrawn_as_down() == {view.name: {"2001:db8::1"}}
+    assert records.withdrawn_as_down() == {lb_view.name: {"2001:db8::1"}}
 
 
 def test_removed_address_is_watched_but_not_reported_as_down() -> None:
-    view = replace(WWW_LB, recently_removed=("2001:db8::1",))
-    status = Watchable(make_status(view, zones={VERIFIED_ZONE.name: VERIFIED_ZONE}))
+    lb_view = replace(WWW_LB, recently_removed=("2001:db8::1",))
+    status = Watchable(make_status(lb_view, zones={VERIFIED_ZONE.name: VERIFIED_ZONE}))
     records = StatusPublishedRecords(status, lambda: True, [].append)
     expected_ips_by_key = {
-        RRsetKey(view.name, "A"): view.published,
-        RRsetKey(view.name, "AAAA"): (),
+        RRsetKey(lb_view.name, "A"): lb_view.published,
+        RRsetKey(lb_view.name, "AAAA"): (),
     }
-    assert records.records(view.name) == (VERIFIED_ZONE.name, expected_ips_by_key)
-    assert (records.watched_names(), records.withdrawn_as_down()) == ([view.name], {})
+    assert records.records(lb_view.name) == (VERIFIED_ZONE.name, expected_ips_by_key)
+    assert (records.watched_names(), records.withdrawn_as_down()) == ([lb_view.name], {})

@@ -23,10 +23,10 @@ TOKEN = lease().token
 
 
 def write_drain(harness: ZoneWorkerHarness, commit_delay_s: float = 0.0) -> WriteDrain:
-    async def wait_quiet() -> None:
+    async def wait_idle() -> None:
         await trio.sleep(commit_delay_s)
 
-    return WriteDrain(harness.gate, wait_quiet)
+    return WriteDrain(harness.gate, wait_idle)
 
 
 async def test_handover_finishes_current_write_and_blocks_new_ones(
@@ -102,11 +102,11 @@ async def test_shutdown_waits_briefly_for_aborted_write_and_reports_it(
 
 async def test_no_write_begins_that_no_majority_has_confirmed(autojump_clock: Clock) -> None:
     async with running_zone_worker() as harness:
-        responses: list[str | None] = ["not sent: no majority", None]
+        refusals: list[str | None] = ["not sent: no majority", None]
 
         async def confirm_lease(plan: Plan) -> str | None:
             await trio.sleep(1)
-            return responses.pop(0)
+            return refusals.pop(0)
 
         harness.worker._context = replace(harness.worker._context, confirm_lease=confirm_lease)
         harness.worker.apply_nowait(plan())

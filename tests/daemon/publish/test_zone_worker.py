@@ -474,9 +474,9 @@ async def test_stopping_waits_for_the_write_or_cuts_it_off(autojump_clock: MockC
         harness.worker.apply_nowait(plan())
         await trio.sleep(1)
         harness.gate.close("stopping")
-        with trio.move_on_after(2) as scope:
+        with trio.move_on_after(2) as timeout_scope:
             await harness.gate.wait_idle()
-        assert scope.cancelled_caught
+        assert timeout_scope.cancelled_caught
         harness.gate.cancel_all()
         with trio.fail_after(1):
             await harness.gate.wait_idle()

@@ -100,7 +100,9 @@ async def test_no_marker_is_taken_without_the_lease_or_under_another(
         await trio.sleep(1)
         assert harness.fence.taken_tokens == []
         failure_kinds = [
-            e.failure.kind for e in harness.events if isinstance(e, MarkerClaimEnded) and e.failure
+            event.failure.kind
+            for event in harness.events
+            if isinstance(event, MarkerClaimEnded) and event.failure
         ]
         assert failure_kinds == ["gated"] * 3
 

@@ -46,15 +46,17 @@ class ZoneWorkerHarness:
 
 @asynccontextmanager
 async def running_zone_worker(
-    provider: ScriptedProvider | None = None, **options: Any
+    provider: ScriptedProvider | None = None, **context_options: Any
 ) -> AsyncIterator[ZoneWorkerHarness]:
-    """Run a `ZoneWorkerHarness`. ``options`` has more arguments for the worker's dependencies."""
+    """Run a `ZoneWorkerHarness`. ``context_options`` has more arguments for its dependencies."""
     provider = provider or ScriptedProvider()
     clock, pauses_by_scope, events = FakeClock(), dict[str, Pause](), list[Event]()
     gate = WriteGate(clock, get_pauses=lambda: pauses_by_scope)
     gate.set_lease(lease())
     fence = ScriptedFence()
-    context = WorkerContext(provider, gate, clock, events.append, lambda: 0.25, fence, **options)
+    context = WorkerContext(
+        provider, gate, clock, events.append, lambda: 0.25, fence, **context_options
+    )
     worker = ZoneWorker(ZONE, context)
     other_workers = tuple(ZoneWorker(f"example{i}.org", context) for i in range(OTHER_ZONE_COUNT))
     async with trio.open_nursery() as nursery:

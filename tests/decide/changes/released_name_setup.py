@@ -9,7 +9,7 @@ WWW, OLD_NAME = "www.example.org", "old.example.org"
 KEPT_LB, REMOVED_LB = balancer(WWW, "192.0.2.1"), balancer(OLD_NAME, "192.0.2.2", "2001:db8::2")
 
 
-def reload(sim: ControllerSim, *names: str) -> None:
+def reload_with_names(sim: ControllerSim, *names: str) -> None:
     sim.settings = settings(*[lb for lb in (KEPT_LB, REMOVED_LB) if lb.name in names])
     sim.feed(SettingsChanged(sim.settings))
 
@@ -18,5 +18,5 @@ def sim_with_released_name() -> ControllerSim:
     sim = ControllerSim(settings(KEPT_LB, REMOVED_LB)).start()
     sim.vote_all("up")
     sim.wait(5)
-    reload(sim, WWW)
+    reload_with_names(sim, WWW)
     return sim

@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
-WWW, V4, V6 = "www.example.org", "192.0.2.1", "2001:db8::2"
+WWW, IPV4, IPV6 = "www.example.org", "192.0.2.1", "2001:db8::2"
 
 
 def test_deletion_does_not_rely_on_an_rrset_that_a_write_in_flight_deletes() -> None:
-    sim = ControllerSim(settings(balancer(WWW, V4, V6))).start()
+    sim = ControllerSim(settings(balancer(WWW, IPV4, IPV6))).start()
     sim.vote_all("up")
     sim.wait(10)
     sim.holds_writes = True
-    sim.vote_all({V6: "down"})
-    sim.vote_all({V6: "up", V4: "down"})
+    sim.vote_all({IPV6: "down"})
+    sim.vote_all({IPV6: "up", IPV4: "down"})
     sim.wait(2)
     for _ in range(3):
         sim.finish_writes()
         assert sim.dns(WWW) or sim.dns(WWW, "AAAA")
         assert "would-empty" not in sim.alert_kinds()
         sim.wait(2)
-    assert (sim.dns(WWW), sim.dns(WWW, "AAAA")) == ((), (V6,))
+    assert (sim.dns(WWW), sim.dns(WWW, "AAAA")) == ((), (IPV6,))

@@ -11,8 +11,8 @@ from dnslb.model.state.decision_settings import Settings
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
 WWW = "www.example.org"
-KEY = RRsetKey(WWW, "A")
-A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+WWW_KEY = RRsetKey(WWW, "A")
+IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 
 
 class MinimumTtlSim(ControllerSim):
@@ -35,7 +35,9 @@ class MinimumTtlSim(ControllerSim):
 def make_settings(
     ttl: int = 60, drift_policy: str = "restore", keeps_ttl: bool = False
 ) -> Settings:
-    return settings(balancer(WWW, A, B, C, ttl=ttl, keeps_ttl=keeps_ttl), drift=drift_policy)
+    return settings(
+        balancer(WWW, IP_A, IP_B, IP_C, ttl=ttl, keeps_ttl=keeps_ttl), drift=drift_policy
+    )
 
 
 def start_healthy(sim: ControllerSim) -> ControllerSim:
@@ -50,15 +52,17 @@ def restart(sim: ControllerSim, new_settings: Settings) -> ControllerSim:
 
 
 @pytest.mark.parametrize("keeps_ttl", [False, True])
-@pytest.mark.parametrize("drift", ["restore", "hold", "report"])
-def test_raised_ttl_is_not_drift_even_after_a_restart(drift: str, keeps_ttl: bool) -> None:
-    sim = start_healthy(MinimumTtlSim(make_settings(drift_policy=drift, keeps_ttl=keeps_ttl)))
+@pytest.mark.parametrize("drift_policy", ["restore", "hold", "report"])
+def test_raised_ttl_is_not_drift_even_after_a_restart(drift_policy: str, keeps_ttl: bool) -> None:
+    sim = start_healthy(
+        MinimumTtlSim(make_settings(drift_policy=drift_policy, keeps_ttl=keeps_ttl))
+    )
     assert (len(sim.applied_plans), sim.alert_kinds()) == (1, [])
     sim = restart(sim, sim.settings)
     assert (sim.applied_plans, sim.alert_kinds()) == ([], [])
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     sim.wait(700)
-    assert (len(sim.applied_plans), sim.records[KEY]) == (1, (120, (B, C)))
+    assert (len(sim.applied_plans), sim.records[WWW_KEY]) == (1, (120, (IP_B, IP_C)))
 
 
 @pytest.mark.parametrize("keeps_ttl", [False, True])
@@ -88,16 +92,16 @@ def test_raised_ttl_is_not_drift_if_the_leader_stopped_during_the_write() -> Non
 
 def test_ttl_that_was_configured_during_a_restart_is_written() -> None:
     sim = restart(start_healthy(MinimumTtlSim(make_settings())), make_settings(ttl=600))
-    assert (len(sim.applied_plans), sim.records[KEY][0]) == (1, 600)
+    assert (len(sim.applied_plans), sim.records[WWW_KEY][0]) == (1, 600)
 
 
 def test_next_change_requests_the_configured_ttl_again() -> None:
     sim = MinimumTtlSim(make_settings())
     start_healthy(sim)
     sim.ttl_min = 30
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     sim.wait(700)
-    assert (len(sim.applied_plans), sim.records[KEY]) == (2, (60, (B, C)))
+    assert (len(sim.applied_plans), sim.records[WWW_KEY]) == (2, (60, (IP_B, IP_C)))
 
 
 def test_configuring_the_stored_ttl_writes_nothing() -> None:
@@ -109,14 +113,14 @@ def test_configuring_the_stored_ttl_writes_nothing() -> None:
 
 def test_externally_changed_ttl_is_still_drift() -> None:
     sim = start_healthy(MinimumTtlSim(make_settings(drift_policy="report")))
-    sim.publish(WWW, A, B, C, ttl=3600)
+    sim.publish(WWW, IP_A, IP_B, IP_C, ttl=3600)
     sim.wait(400)
     assert sim.alert_kinds() == ["drift"]
 
 
-def revert_repeatedly(sim: ControllerSim, *values: str, seconds: int) -> None:
+def revert_repeatedly(sim: ControllerSim, *values: str, duration_s: int) -> None:
     """Let another writer put the same record back every five seconds."""
-    for _ in range(seconds // 5):
+    for _ in range(duration_s // 5):
         sim.publish(WWW, *values, ttl=3600)
         sim.feed(ZonesPossiblyChanged(("example.org",)))
         sim.wait(5)
@@ -124,10 +128,10 @@ def revert_repeatedly(sim: ControllerSim, *values: str, seconds: int) -> None:
 
 def test_repeated_external_edit_backs_off_repairs_and_alerts_until_it_stops() -> None:
     sim = start_healthy(ControllerSim(make_settings()))
-    revert_repeatedly(sim, A, B, C, seconds=600)
+    revert_repeatedly(sim, IP_A, IP_B, IP_C, duration_s=600)
     assert len(sim.applied_plans) < 10
     sim.wait(400)
-    assert sim.records[KEY] == (60, (A, B, C))
+    assert sim.records[WWW_KEY] == (60, (IP_A, IP_B, IP_C))
     assert "rival-writer" in sim.alert_kinds()
     sim.wait(900)
     assert "rival-writer" not in sim.alert_kinds()
@@ -135,13 +139,13 @@ def test_repeated_external_edit_backs_off_repairs_and_alerts_until_it_stops() ->
 
 def test_failure_and_recovery_do_not_wait_for_the_back_off() -> None:
     sim = start_healthy(ControllerSim(make_settings()))
-    revert_repeatedly(sim, A, B, C, seconds=400)
-    sim.vote_all({A: "down"})
+    revert_repeatedly(sim, IP_A, IP_B, IP_C, duration_s=400)
+    sim.vote_all({IP_A: "down"})
     sim.wait(3)
-    assert sim.dns(WWW) == (B, C)
-    revert_repeatedly(sim, A, B, C, seconds=5)
-    assert sim.dns(WWW) == (B, C)
-    revert_repeatedly(sim, B, C, seconds=5)
-    sim.vote_all({A: "up"})
+    assert sim.dns(WWW) == (IP_B, IP_C)
+    revert_repeatedly(sim, IP_A, IP_B, IP_C, duration_s=5)
+    assert sim.dns(WWW) == (IP_B, IP_C)
+    revert_repeatedly(sim, IP_B, IP_C, duration_s=5)
+    sim.vote_all({IP_A: "up"})
     sim.wait(5)
-    assert sim.dns(WWW) == (A, B, C)
+    assert sim.dns(WWW) == (IP_A, IP_B, IP_C)

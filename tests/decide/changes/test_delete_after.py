@@ -25,8 +25,8 @@ from tests.doubles.name_tables import (
 )
 
 NAMES = WEB, API, SHOP, BLOG = [f"{label}.{DOMAIN}" for label in ("web", "api", "shop", "blog")]
-A, B, V6 = "192.0.2.1", "192.0.2.2", "2001:db8::1"
-TABLE = name_table(FRA_SOURCE, AMS_SOURCE, delete_after_s=600.0)
+IP_A, IP_B, IPV6 = "192.0.2.1", "192.0.2.2", "2001:db8::1"
+NAME_TABLE = name_table(FRA_SOURCE, AMS_SOURCE, delete_after_s=600.0)
 
 
 def report_discovery(sim, declarations=(), readable_sources=(FRA_SOURCE, AMS_SOURCE)):
@@ -39,13 +39,13 @@ def undeclare(sim, *names):
     report_discovery(sim, {key: () for name in names for key in stored_declarations(name)})
 
 
-def start_sim(table=TABLE, adopted_names=(), **options):
+def start_sim(table=NAME_TABLE, adopted_names=(), **options):
     sim = ControllerSim(settings(name_tables=(table,), **options))
     for name in adopted_names:
-        sim.publish(name, A)
+        sim.publish(name, IP_A)
     sim.start()
     for name in NAMES:
-        report_discovery(sim, stored_declarations(name, declaration(FRA_SOURCE, A, V6)))
+        report_discovery(sim, stored_declarations(name, declaration(FRA_SOURCE, IP_A, IPV6)))
     assert published_names(sim) == NAMES
     return sim
 
@@ -90,7 +90,7 @@ def test_name_stays_without_delete_after_and_if_that_is_set_later():
     sim = start_sim(name_table(FRA_SOURCE, AMS_SOURCE))
     undeclare(sim, WEB)
     assert "does not set delete-after" in alert(sim)[1]
-    sim.feed(SettingsChanged(settings(name_tables=(TABLE,))))
+    sim.feed(SettingsChanged(settings(name_tables=(NAME_TABLE,))))
     sim.wait(700)
     assert (published_names(sim), alert(sim)[0]) == (NAMES, "warning")
 
@@ -99,17 +99,17 @@ def test_name_with_an_adopted_rrset_is_kept_even_after_dnslb_restored_it():
     sim = start_sim(adopted_names=[WEB])
     sim.publish(WEB)
     sim.command("sync")
-    assert sim.dns(WEB) == (A,)
+    assert sim.dns(WEB) == (IP_A,)
     undeclare(sim, WEB)
     sim.wait(700)
-    assert (sim.dns(WEB), sim.dns(WEB, "AAAA")) == ((A,), (V6,))
+    assert (sim.dns(WEB), sim.dns(WEB, "AAAA")) == ((IP_A,), (IPV6,))
     assert alert(sim)[0] == "warning"
     assert "known to have created" in alert(sim)[1]
 
 
 def test_origin_outlasts_a_failover_and_a_restart():
     sim = start_sim()
-    report_discovery(sim, stored_declarations(WEB, declaration(FRA_SOURCE, B)))
+    report_discovery(sim, stored_declarations(WEB, declaration(FRA_SOURCE, IP_B)))
     sim = restart(sim)
     undeclare(sim, WEB)
     sim.wait(601)
@@ -119,9 +119,9 @@ def test_origin_outlasts_a_failover_and_a_restart():
 def test_externally_edited_rrset_is_not_deleted():
     sim = start_sim()
     undeclare(sim, WEB)
-    sim.publish(WEB, B)
+    sim.publish(WEB, IP_B)
     sim.wait(700)
-    assert (sim.dns(WEB), "drift" in sim.alert_kinds()) == ((B,), True)
+    assert (sim.dns(WEB), "drift" in sim.alert_kinds()) == ((IP_B,), True)
 
 
 @pytest.mark.parametrize("scope", [(), ("example.org",)])
@@ -140,7 +140,7 @@ def test_declaring_the_name_again_restarts_the_time():
     sim = start_sim()
     undeclare(sim, WEB)
     sim.wait(500)
-    report_discovery(sim, stored_declarations(WEB, declaration(FRA_SOURCE, A)))
+    report_discovery(sim, stored_declarations(WEB, declaration(FRA_SOURCE, IP_A)))
     undeclare(sim, WEB)
     sim.wait(500)
     assert published_names(sim) == NAMES
@@ -177,7 +177,7 @@ def test_deletion_waits_for_every_source_which_may_declare_the_name_again():
     sim.wait(100)
     assert "until all sources of its table have been read" in alert(sim)[1]
     plan_count = len(sim.applied_plans)
-    report_discovery(sim, stored_declarations(WEB, declaration(AMS_SOURCE, A, V6)))
+    report_discovery(sim, stored_declarations(WEB, declaration(AMS_SOURCE, IP_A, IPV6)))
     assert (published_names(sim), sim.applied_plans[plan_count:]) == (NAMES, [])
 
 
@@ -193,20 +193,20 @@ def test_readings_of_an_earlier_lease_do_not_count():
     assert published_names(sim) == NAMES[1:]
 
 
-FAULTY_TABLE = replace(TABLE, templates=(LoadBalancer(f"*.{DOMAIN}", (), fault="a typo"),))
+FAULTY_TABLE = replace(NAME_TABLE, templates=(LoadBalancer(f"*.{DOMAIN}", (), fault="a typo"),))
 
 
 @pytest.mark.parametrize(
     "changed_settings",
     [
-        settings(balancer("www.example.org", A), digest="ab"),
+        settings(balancer("www.example.org", IP_A), digest="ab"),
         settings(name_tables=(FAULTY_TABLE,), digest="ab"),
         settings(name_tables=(name_table(FRA_SOURCE, delete_after_s=600.0),), digest="cd"),
         settings(
             name_tables=(name_table(FRA_SOURCE, AMS_SOURCE, delete_after_s=60.0),), digest="cd"
         ),
-        settings(name_tables=(replace(TABLE, domain="example.org"),), digest="ab"),
-        settings(name_tables=(TABLE,), digest="ab", dry_run=True),
+        settings(name_tables=(replace(NAME_TABLE, domain="example.org"),), digest="ab"),
+        settings(name_tables=(NAME_TABLE,), digest="ab", dry_run=True),
     ],
     ids=["removed", "faulty", "not active", "shorter", "another table", "dry run"],
 )
@@ -221,7 +221,11 @@ def test_nothing_is_deleted_under_another_table(changed_settings):
 def test_name_that_was_configured_meanwhile_is_kept():
     sim = start_sim()
     undeclare(sim, WEB)
-    sim.feed(SettingsChanged(settings(balancer(WEB, A), balancer(API, A), name_tables=(TABLE,))))
+    sim.feed(
+        SettingsChanged(
+            settings(balancer(WEB, IP_A), balancer(API, IP_A), name_tables=(NAME_TABLE,))
+        )
+    )
     undeclare(sim, API)
     sim.feed(SettingsChanged(sim.settings))
     sim.wait(700)
@@ -278,7 +282,7 @@ def test_held_deletion_ends_when_the_names_return():
     sim.wait(700)
     assert len(sim.held_ids()) == 4
     for name in NAMES:
-        report_discovery(sim, stored_declarations(name, declaration(FRA_SOURCE, A, V6)))
+        report_discovery(sim, stored_declarations(name, declaration(FRA_SOURCE, IP_A, IPV6)))
     assert (published_names(sim), sim.held_ids(), sim.alert_kinds()) == (NAMES, [], [])
 
 
@@ -286,19 +290,21 @@ def test_held_deletion_ends_when_the_names_return():
 @pytest.mark.parametrize("scope", [None, WEB])
 def test_drain_holds_when_the_name_is_declared_again(absent_s, scope):
     sim = start_sim()
-    declarations = stored_declarations(WEB, declaration(FRA_SOURCE, A, B))
+    declarations = stored_declarations(WEB, declaration(FRA_SOURCE, IP_A, IP_B))
     report_discovery(sim, declarations)
-    assert sim.command("drain", B, lb=scope).ok
+    assert sim.command("drain", IP_B, lb=scope).ok
     undeclare(sim, WEB)
     sim.wait(absent_s)
     sim = restart(sim)
-    report_discovery(sim, stored_declarations(WEB, declaration(FRA_SOURCE, A, B, path="/ready")))
-    assert sim.dns(WEB) == (A,)
+    report_discovery(
+        sim, stored_declarations(WEB, declaration(FRA_SOURCE, IP_A, IP_B, path="/ready"))
+    )
+    assert sim.dns(WEB) == (IP_A,)
 
 
 def test_drain_covers_a_name_that_is_declared_later():
     sim, new_name = start_sim(), f"new.{DOMAIN}"
-    report_discovery(sim, stored_declarations(WEB, declaration(FRA_SOURCE, A, B)))
-    assert sim.command("drain", B).ok
-    report_discovery(sim, stored_declarations(new_name, declaration(FRA_SOURCE, A, B)))
-    assert sim.dns(new_name) == (A,)
+    report_discovery(sim, stored_declarations(WEB, declaration(FRA_SOURCE, IP_A, IP_B)))
+    assert sim.command("drain", IP_B).ok
+    report_discovery(sim, stored_declarations(new_name, declaration(FRA_SOURCE, IP_A, IP_B)))
+    assert sim.dns(new_name) == (IP_A,)

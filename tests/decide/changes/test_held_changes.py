@@ -8,7 +8,15 @@ import pytest
 
 from dnslb.decide.events_and_actions import LoopStalled, SettingsChanged
 from dnslb.model.dns.records import Failure
-from tests.decide.changes.held_change_setup import API, WWW, A, B, C, D, sim_with_held_change
+from tests.decide.changes.held_change_setup import (
+    API,
+    IP_A,
+    IP_B,
+    IP_C,
+    IP_D,
+    WWW,
+    sim_with_held_change,
+)
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
 
 
@@ -34,7 +42,7 @@ def test_approval_during_a_stall_withdraws_exactly_the_held_addresses() -> None:
     (held_id,) = sim.held_ids()
     sim.feed(LoopStalled(3.0))
     assert sim.command("approve", held_id).ok
-    assert sim.dns(WWW) == (C, D)
+    assert sim.dns(WWW) == (IP_C, IP_D)
     assert sim.held_ids() == []
 
 
@@ -43,22 +51,24 @@ def test_failure_during_a_stall_is_not_held_before_a_full_check_round() -> None:
     sim = sim_with_held_change()
     (held_id,) = sim.held_ids()
     sim.feed(LoopStalled(3.0))
-    sim.vote("a1", {C: "down"})
-    sim.vote("a2", {C: "down"}, complete=False)
+    sim.vote("a1", {IP_C: "down"})
+    sim.vote("a2", {IP_C: "down"}, complete=False)
     assert_still_held(sim, held_id)
     sim.vote_all({})
     assert sim.held_ids() != [held_id], "one more address is held, which is another change"
 
 
-@pytest.mark.parametrize("agents", [("a1",), ("a1", "a2", "a3")])
-def test_held_change_stays_visible_while_agents_do_not_report(agents: tuple[str, ...]) -> None:
+@pytest.mark.parametrize("unreachable_agents", [("a1",), ("a1", "a2", "a3")])
+def test_held_change_stays_visible_while_agents_do_not_report(
+    unreachable_agents: tuple[str, ...],
+) -> None:
     sim = sim_with_held_change()
     (held_id,) = sim.held_ids()
-    for agent in agents:
+    for agent in unreachable_agents:
         sim._votes_by_agent.pop(agent)
     sim.wait(60)
     assert_still_held(sim, held_id)
-    sim.vote_all({A: "down", B: "down", C: "up", D: "up"})
+    sim.vote_all({IP_A: "down", IP_B: "down", IP_C: "up", IP_D: "up"})
     assert_still_held(sim, held_id)
 
 
@@ -66,24 +76,24 @@ def test_held_change_stays_visible_after_a_reload_that_changes_every_check() -> 
     """No agent has run the new checks yet, so every address's health is unknown."""
     sim = sim_with_held_change()
     (held_id,) = sim.held_ids()
-    endpoints = [endpoint(f"http://{a}:80") for a in (A, B, C, D)]
+    endpoints = [endpoint(f"http://{a}:80") for a in (IP_A, IP_B, IP_C, IP_D)]
     changed_lb = balancer(WWW, *endpoints, max_withdraw=0.25)
-    sim.settings = replace(sim.settings, loadbalancers=(changed_lb, balancer(API, C, D)))
+    sim.settings = replace(sim.settings, loadbalancers=(changed_lb, balancer(API, IP_C, IP_D)))
     sim.feed(SettingsChanged(sim.settings))
     assert_still_held(sim, held_id)
-    sim.vote_all({A: "down", B: "down"})
+    sim.vote_all({IP_A: "down", IP_B: "down"})
     assert_still_held(sim, held_id)
 
 
 def test_held_change_stays_visible_when_another_name_in_the_zone_changes() -> None:
     sim = sim_with_held_change()
     (held_id,) = sim.held_ids()
-    endpoints = [endpoint(f"http://{a}:80") for a in (A, B, C, D)]
+    endpoints = [endpoint(f"http://{a}:80") for a in (IP_A, IP_B, IP_C, IP_D)]
     changed_lb = balancer(WWW, *endpoints, max_withdraw=0.25)
-    sim.settings = replace(sim.settings, loadbalancers=(changed_lb, balancer(API, C, D)))
+    sim.settings = replace(sim.settings, loadbalancers=(changed_lb, balancer(API, IP_C, IP_D)))
     sim.feed(SettingsChanged(sim.settings))
-    sim.vote_all({C: "up"})
-    sim.vote_all({D: "up"})
+    sim.vote_all({IP_C: "up"})
+    sim.vote_all({IP_D: "up"})
     assert_still_held(sim, held_id)
 
 
@@ -110,13 +120,13 @@ def test_held_change_stays_visible_during_a_pause() -> None:
 def test_recovery_cancels_the_held_withdrawal() -> None:
     sim = sim_with_held_change()
     sim.feed(LoopStalled(3.0))
-    sim.vote("a1", {A: "up", B: "up"})
-    sim.vote("a2", {A: "up", B: "up"})
+    sim.vote("a1", {IP_A: "up", IP_B: "up"})
+    sim.vote("a2", {IP_A: "up", IP_B: "up"})
     assert sim.held_ids() == []
 
 
 def test_held_unmanaged_record_stays_visible_while_agents_do_not_report() -> None:
-    sim = ControllerSim(settings(balancer(WWW, A, B)))
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B)))
     sim.publish(WWW, "192.0.2.99")
     sim.start()
     sim.vote_all("up")
@@ -129,11 +139,11 @@ def test_held_unmanaged_record_stays_visible_while_agents_do_not_report() -> Non
     assert sim.command("approve", held_id).ok
     assert sim.dns(WWW) == ("192.0.2.99",)
     sim.vote_all("up")
-    assert sim.dns(WWW) == (A, B)
+    assert sim.dns(WWW) == (IP_A, IP_B)
 
 
 def test_external_edit_of_an_unmanaged_record_invalidates_its_held_change() -> None:
-    sim = ControllerSim(settings(balancer(WWW, A, B)))
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B)))
     sim.publish(WWW, "192.0.2.99")
     sim.start()
     sim.vote_all("up")
@@ -147,8 +157,8 @@ def test_external_edit_of_an_unmanaged_record_invalidates_its_held_change() -> N
 
 
 def test_approval_prompt_names_the_unmanaged_record_that_it_would_delete() -> None:
-    sim = ControllerSim(settings(balancer(WWW, A)))
-    sim.publish(WWW, A)
+    sim = ControllerSim(settings(balancer(WWW, IP_A)))
+    sim.publish(WWW, IP_A)
     sim.publish(WWW, "2001:db8::9", rtype="AAAA")
     sim.start()
     sim.vote_all("up")

@@ -9,42 +9,42 @@ from dnslb.model.dns.records import Change, RRset, RRsetKey
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
 
 WWW = "www.example.org"
-A, B, C, D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
+IP_A, IP_B, IP_C, IP_D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
 
 
 def test_held_withdrawal_of_a_healthy_standby_keeps_one_change_id() -> None:
     """A primary comes up for the first time, and the guard holds the standby's withdrawal."""
-    standbys = [endpoint(f"tcp://{a}:80", priority=1) for a in (B, C)]
+    standbys = [endpoint(f"tcp://{a}:80", priority=1) for a in (IP_B, IP_C)]
     sim = ControllerSim(
-        settings(balancer(WWW, endpoint(f"tcp://{A}:80"), *standbys, max_withdraw=0.5))
+        settings(balancer(WWW, endpoint(f"tcp://{IP_A}:80"), *standbys, max_withdraw=0.5))
     )
     sim.start()
-    sim.vote_all({A: "down", B: "up", C: "up"})
+    sim.vote_all({IP_A: "down", IP_B: "up", IP_C: "up"})
     sim.wait(5)
-    assert sim.dns(WWW) == (B, C)
+    assert sim.dns(WWW) == (IP_B, IP_C)
     sim.wait(61)
-    sim.vote_all({A: "up"})
+    sim.vote_all({IP_A: "up"})
     sim.wait(5)
-    assert sim.dns(WWW) == (A, C)
+    assert sim.dns(WWW) == (IP_A, IP_C)
     (held_id,) = sim.held_ids()
     sim.wait(600)
     assert sim.held_ids() == [held_id]
     assert sim.command("approve", held_id).ok
-    assert sim.dns(WWW) == (A,)
+    assert sim.dns(WWW) == (IP_A,)
 
 
 def test_a_record_is_not_withdrawn_while_the_aaaa_record_is_unmanaged() -> None:
     """A would be withdrawn because AAAA is healthy, but the AAAA record is unmanaged and held."""
     ipv6 = "2001:db8::1"
-    sim = ControllerSim(settings(balancer(WWW, A, ipv6)))
-    sim.publish(WWW, A)
+    sim = ControllerSim(settings(balancer(WWW, IP_A, ipv6)))
+    sim.publish(WWW, IP_A)
     sim.publish(WWW, "2001:db8::bad", rtype="AAAA")
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     sim.wait(1)
-    assert sim.dns(WWW) == (A,)
+    assert sim.dns(WWW) == (IP_A,)
     assert sim.dns(WWW, "AAAA") == ("2001:db8::bad",)
     assert set(sim.alert_kinds()) >= {"held-first-contact", "would-empty"}
     assert sim.command("approve", *sim.held_ids()).ok
@@ -54,33 +54,33 @@ def test_a_record_is_not_withdrawn_while_the_aaaa_record_is_unmanaged() -> None:
 
 def test_new_reason_for_an_in_flight_change_causes_no_second_write() -> None:
     """Health elsewhere changes while the write is in flight, and the write is sent only once."""
-    standby = endpoint(f"tcp://{C}:80", priority=1)
-    lb = balancer(WWW, endpoint(f"tcp://{A}:80"), endpoint(f"tcp://{B}:80"), standby)
+    standby = endpoint(f"tcp://{IP_C}:80", priority=1)
+    lb = balancer(WWW, endpoint(f"tcp://{IP_A}:80"), endpoint(f"tcp://{IP_B}:80"), standby)
     sim = ControllerSim(settings(lb)).start()
     sim.vote_all("up")
     sim.wait(5)
     sim.holds_writes = True
-    sim.vote_all({A: "down"})
-    sim.vote_all({C: "down"})
+    sim.vote_all({IP_A: "down"})
+    sim.vote_all({IP_C: "down"})
     assert len(sim.queued_plans) == 1
     sim.finish_writes()
-    assert sim.dns(WWW) == (B,)
+    assert sim.dns(WWW) == (IP_B,)
     assert "zone-error" not in sim.alert_kinds()
 
 
 def test_approval_stays_valid_when_one_held_address_is_forced_down() -> None:
     """The ID covers only what is held, not addresses that are withdrawn anyway."""
-    sim = ControllerSim(settings(balancer(WWW, A, B, C, D, max_withdraw=0.25))).start()
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, IP_C, IP_D, max_withdraw=0.25))).start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.vote_all({A: "down", B: "down", C: "down"})
+    sim.vote_all({IP_A: "down", IP_B: "down", IP_C: "down"})
     sim.holds_writes = True
-    assert sim.command("force-down", B).ok
-    assert sim.dns(WWW) == (B, C, D)
+    assert sim.command("force-down", IP_B).ok
+    assert sim.dns(WWW) == (IP_B, IP_C, IP_D)
     assert sim.command("approve", *sim.held_ids()).ok
     planned_rrset = sim.queued_plans[-1].changes[0].after
     assert planned_rrset is not None
-    assert planned_rrset.values == (D,)
+    assert planned_rrset.values == (IP_D,)
 
 
 def test_a_plan_with_a_name_that_is_not_ours_is_never_sent(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -104,8 +104,8 @@ def test_a_plan_with_a_name_that_is_not_ours_is_never_sent(monkeypatch: pytest.M
 
 
 def test_a_dry_run_sends_nothing_even_with_a_lease() -> None:
-    sim = ControllerSim(settings(balancer(WWW, A, B), dry_run=True)).start()
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B), dry_run=True)).start()
     sim.vote_all("up")
     sim.wait(60)
     assert (sim.applied_plans, sim.records) == ([], {})
-    assert [change.after for change in sim.status.changes] == [(A, B)]
+    assert [change.after for change in sim.status.changes] == [(IP_A, IP_B)]

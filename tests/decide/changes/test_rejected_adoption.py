@@ -12,8 +12,8 @@ from dnslb.model.operator_commands import Approval, OperatorState
 from dnslb.model.state.stored_state import StoredState
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
-WWW, API, A, B = "www.example.org", "api.example.org", "192.0.2.1", "192.0.2.2"
-KEY = RRsetKey(WWW, "A")
+WWW, API, IP_A, IP_B = "www.example.org", "api.example.org", "192.0.2.1", "192.0.2.2"
+WWW_KEY = RRsetKey(WWW, "A")
 TTL = 30
 
 pytestmark = pytest.mark.parametrize("has_name", [True, False], ids=["named", "only-id"])
@@ -25,61 +25,61 @@ def upgraded_sim(
     """Start with the rejection that an earlier release stored for the change to ``WWW``."""
     diff_lines = [
         *(f"- {address}" for address in published_addresses),
-        f"+ {A}",
-        f"+ {B}",
+        f"+ {IP_A}",
+        f"+ {IP_B}",
         f"ttl {TTL}",
     ]
-    change_id = held_change_id("first-contact", "example.org", KEY, diff_lines, 0)
+    change_id = held_change_id("first-contact", "example.org", WWW_KEY, diff_lines, 0)
     rejection = Approval(change_id, "kim", 0.0)
     if has_name:
         rejection = replace(rejection, lb=WWW, kind="first-contact")
-    lbs = (balancer(name, A, B, ttl=TTL) for name in (WWW, API))
-    state = StoredState(operator=OperatorState(dropped={change_id: rejection}))
-    sim = ControllerSim(settings(*lbs, **options), state=state)
+    lbs = (balancer(name, IP_A, IP_B, ttl=TTL) for name in (WWW, API))
+    stored_state = StoredState(operator=OperatorState(dropped={change_id: rejection}))
+    sim = ControllerSim(settings(*lbs, **options), state=stored_state)
     sim.publish(WWW, *published_addresses, ttl=ttl)
-    sim.publish(API, A, B, ttl=3600)
-    sim.start().vote(next(iter(sim.settings.agents)), {A: "up"})
+    sim.publish(API, IP_A, IP_B, ttl=3600)
+    sim.start().vote(next(iter(sim.settings.agents)), {IP_A: "up"})
     sim.vote_all("up")
     sim.wait(10)
     return sim
 
 
 @pytest.mark.parametrize(
-    ("ttl", "published_addresses"), [(3600, (A, B)), (3600, (A,)), (TTL, (A,))]
+    ("ttl", "published_addresses"), [(3600, (IP_A, IP_B)), (3600, (IP_A,)), (TTL, (IP_A,))]
 )
 def test_rejected_change_stays_rejected_until_it_is_approved(
     has_name: bool, ttl: int, published_addresses: tuple[str, ...]
 ) -> None:
     sim = upgraded_sim(has_name, ttl, *published_addresses)
-    assert sim.records[KEY] == (ttl, published_addresses)
-    assert sim.records[RRsetKey(API, "A")] == (TTL, (A, B)), "other names are adopted"
+    assert sim.records[WWW_KEY] == (ttl, published_addresses)
+    assert sim.records[RRsetKey(API, "A")] == (TTL, (IP_A, IP_B)), "other names are adopted"
     assert sim.alert_kinds() == ["dropped"]
     assert sim.command("approve", *sim.state.operator.dropped).ok
-    assert sim.records[KEY] == (TTL, (A, B))
+    assert sim.records[WWW_KEY] == (TTL, (IP_A, IP_B))
 
 
 def test_failure_and_recovery_do_not_apply_a_rejected_ttl(has_name: bool) -> None:
-    sim = upgraded_sim(has_name, 3600, A, B)
-    sim.vote_all({B: "down"})
+    sim = upgraded_sim(has_name, 3600, IP_A, IP_B)
+    sim.vote_all({IP_B: "down"})
     sim.wait(40)
     assert {"held-first-contact", "failover-blocked"} <= {*sim.alert_kinds()}
     sim.vote_all("up")
     sim.wait(40)
-    assert sim.records[KEY] == (3600, (A, B))
+    assert sim.records[WWW_KEY] == (3600, (IP_A, IP_B))
     assert sim.alert_kinds() == ["dropped"]
 
 
 def test_adopt_existing_applies_a_rejected_change(has_name: bool) -> None:
-    sim = upgraded_sim(has_name, 3600, A, B, adopt_existing=True)
-    assert sim.records[KEY] == (TTL, (A, B))
+    sim = upgraded_sim(has_name, 3600, IP_A, IP_B, adopt_existing=True)
+    assert sim.records[WWW_KEY] == (TTL, (IP_A, IP_B))
     assert not sim.state.operator.dropped
 
 
 def test_record_that_is_edited_to_match_is_adopted(has_name: bool) -> None:
-    sim = upgraded_sim(has_name, 3600, A, B)
-    sim.publish(WWW, A, B, ttl=TTL)
+    sim = upgraded_sim(has_name, 3600, IP_A, IP_B)
+    sim.publish(WWW, IP_A, IP_B, ttl=TTL)
     sim.command("sync")
-    sim.vote_all({B: "down"})
+    sim.vote_all({IP_B: "down"})
     sim.wait(5)
-    assert sim.dns(WWW) == (A,)
+    assert sim.dns(WWW) == (IP_A,)
     assert not sim.state.operator.dropped

@@ -9,7 +9,7 @@ from tests.decide.changes.released_name_setup import (
     OLD_NAME,
     REMOVED_LB,
     WWW,
-    reload,
+    reload_with_names,
     sim_with_released_name,
 )
 from tests.decide.controller_sim import ControllerSim, balancer, settings
@@ -57,11 +57,11 @@ def test_completed_deletion_does_not_apply_when_the_name_is_released_again() -> 
     assert not sim.status.operator.deletions
     assert not sim.state.operator.deletions
     assert not sim.status.released_names
-    reload(sim, WWW, OLD_NAME)
+    reload_with_names(sim, WWW, OLD_NAME)
     sim.vote_all("up")
     sim.wait(5)
     assert sim.dns(OLD_NAME) == ("192.0.2.2",)
-    reload(sim, WWW)
+    reload_with_names(sim, WWW)
     sim.wait(5)
     assert sim.dns(OLD_NAME) == ("192.0.2.2",)
     assert sim.status.released_names == (OLD_NAME,)
@@ -71,12 +71,12 @@ def test_pending_deletion_is_cancelled_if_the_name_is_configured_again() -> None
     sim = sim_with_released_name()
     assert sim.command("pause").ok
     assert sim.command("release", OLD_NAME, delete=True).ok
-    reload(sim, WWW, OLD_NAME)
+    reload_with_names(sim, WWW, OLD_NAME)
     sim.vote_all("up")
     sim.wait(5)
     assert not sim.state.operator.deletions
     assert sim.command("resume").ok
-    reload(sim, WWW)
+    reload_with_names(sim, WWW)
     sim.wait(5)
     assert sim.dns(OLD_NAME) == ("192.0.2.2",)
 

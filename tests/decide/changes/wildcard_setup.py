@@ -10,7 +10,7 @@ from dnslb.model.dns.wildcards import find_wildcards
 from tests.decide.controller_sim import ControllerSim, settings
 
 ZONE, SHOP = "example.org", "shop.example.org"
-A, V6 = "192.0.2.1", "2001:db8::1"
+IPV4, IPV6 = "192.0.2.1", "2001:db8::1"
 
 
 class WildcardSim(ControllerSim):
@@ -19,8 +19,8 @@ class WildcardSim(ControllerSim):
     def _read(self, zone: str, names: frozenset[str]) -> ZoneReading | Failure:
         reading = super()._read(zone, names)
         assert isinstance(reading, ZoneReading)
-        records = [*self.records, *((f"*.{ZONE}", rtype) for rtype in self.rtypes)]
-        return replace(reading, wildcards=find_wildcards(zone, names, records))
+        record_keys = [*self.records, *((f"*.{ZONE}", rtype) for rtype in self.rtypes)]
+        return replace(reading, wildcards=find_wildcards(zone, names, record_keys))
 
 
 def start_sim(

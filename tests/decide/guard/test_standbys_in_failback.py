@@ -12,11 +12,11 @@ IP_A, IP_B, IP_C, IPV6 = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::2"
 NAMES = [f"n{i}.example.org" for i in range(10)]
 
 
-def tiered_settings(*addresses: str, total: float = 0.5, **policy: object) -> Settings:
+def tiered_settings(*addresses: str, total: float = 0.5, **policy_fields: object) -> Settings:
     """Return ten names that have ``addresses`` in order of priority."""
     hosts = [f"[{a}]" if ":" in a else a for a in addresses]
     endpoints = [endpoint(f"tcp://{host}:80", priority=p) for p, host in enumerate(hosts)]
-    lbs = (balancer(name, *endpoints, **policy) for name in NAMES)
+    lbs = (balancer(name, *endpoints, **policy_fields) for name in NAMES)
     return settings(*lbs, guard=GuardSettings(total))
 
 

@@ -21,10 +21,10 @@ def report_partial_rounds(sim: ControllerSim, seconds: int) -> None:
 
 
 @pytest.mark.parametrize(
-    ("is_after_stall", "effect"), [(False, "DNS updates wait"), (True, "withdrawals wait")]
+    ("is_after_stall", "expected_text"), [(False, "DNS updates wait"), (True, "withdrawals wait")]
 )
 def test_agents_that_never_finish_a_round_raise_a_critical_alert(
-    is_after_stall: bool, effect: str
+    is_after_stall: bool, expected_text: str
 ) -> None:
     sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B))).start()
     if is_after_stall:
@@ -37,7 +37,7 @@ def test_agents_that_never_finish_a_round_raise_a_critical_alert(
     report_partial_rounds(sim, 10)
     alert = sim.status.attention[0]
     assert (alert.kind, alert.severity) == ("gate-closed", "critical")
-    assert effect in alert.sentence
+    assert expected_text in alert.sentence
     assert "a2" in alert.next
     assert "a1" not in alert.next
     sim.vote("a2", "up")

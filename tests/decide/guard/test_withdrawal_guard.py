@@ -19,11 +19,11 @@ NOW = Now(1000.0, 1000.0, 1_700_000_000.0)
 
 
 def withdrawal(
-    lb: str, count: int, max_withdraw: float = 1.0, has_healthy: bool = True
+    lb: str, address_count: int, max_withdraw: float = 1.0, has_healthy_endpoint: bool = True
 ) -> Withdrawal:
     key = RRsetKey(lb, "A")
-    addresses = frozenset(f"{lb}-{i:03}" for i in range(count))
-    return Withdrawal(lb, key, addresses, frozenset(), has_healthy, max_withdraw)
+    addresses = frozenset(f"{lb}-{i:03}" for i in range(address_count))
+    return Withdrawal(lb, key, addresses, frozenset(), has_healthy_endpoint, max_withdraw)
 
 
 @pytest.mark.parametrize("published_count", [1, 3, 10, 100, 1000])
@@ -41,7 +41,10 @@ def test_percentage_limit_is_rounded_up_without_floating_point_error(published_c
 
 
 def test_name_with_a_healthy_endpoint_gets_the_withdrawal_budget_first() -> None:
-    withdrawals = [withdrawal("a", 6, has_healthy=False), withdrawal("b", 6, has_healthy=True)]
+    withdrawals = [
+        withdrawal("a", 6, has_healthy_endpoint=False),
+        withdrawal("b", 6, has_healthy_endpoint=True),
+    ]
     for ordered_withdrawals in (withdrawals, withdrawals[::-1]):
         guard = WithdrawalGuard()
         held_ips_by_key = apply_limits(

@@ -25,11 +25,11 @@ def test_bootstrap_raises_no_alert_while_the_agents_join_one_by_one() -> None:
     sim = ControllerSim(replace(base_settings, agents=())).start()
     sim.wait(60, keep_fresh=False)
     assert not sim.status.attention
-    for count in (1, 2, 3):
-        sim.feed(SettingsChanged(replace(base_settings, agents=base_settings.agents[:count])))
+    for agent_count in (1, 2, 3):
+        sim.feed(SettingsChanged(replace(base_settings, agents=base_settings.agents[:agent_count])))
         sim.wait(1, keep_fresh=False)
         assert [alert for alert in sim.status.attention if alert.severity != "info"] == []
-        sim.vote(f"a{count}", {IP_A: "up", IP_B: "up"})
+        sim.vote(f"a{agent_count}", {IP_A: "up", IP_B: "up"})
 
 
 def test_added_agent_that_never_reports_raises_an_alert() -> None:
@@ -39,8 +39,8 @@ def test_added_agent_that_never_reports_raises_an_alert() -> None:
     sim.vote("a1", {IP_A: "up", IP_B: "up"})
     sim.feed(SettingsChanged(replace(base_settings, agents=("a1", "a2"))))
     sim.wait(16, keep_fresh=False)
-    firing_alerts = {(alert.kind, alert.subject) for alert in sim.status.attention}
-    assert {("no-quorum-of-agents", "agents"), ("agent-silent", "a2")} <= firing_alerts
+    alert_keys = {(alert.kind, alert.subject) for alert in sim.status.attention}
+    assert {("no-quorum-of-agents", "agents"), ("agent-silent", "a2")} <= alert_keys
 
 
 def test_an_old_stored_report_does_not_replace_a_younger_live_one() -> None:
@@ -122,20 +122,20 @@ def test_an_agent_that_alone_sees_most_endpoints_down_is_suspect() -> None:
     sim.vote_all("up")
     sim.wait(5)
 
-    def suspects() -> list[str]:
+    def suspect_agents() -> list[str]:
         return [agent.name for agent in sim.status.agents if agent.is_suspect]
 
     sim.vote("a1", {IP_A: "down", IP_B: "down"})
-    assert suspects() == [], "half is not most"
+    assert suspect_agents() == [], "half is not most"
     sim.vote("a1", {"192.0.2.3": "down"})
-    assert suspects() == ["a1"]
+    assert suspect_agents() == ["a1"]
     (alert,) = (alert for alert in sim.status.attention if alert.kind == "agent-suspect")
     assert alert.severity == "warning"
     assert alert.sentence.startswith("a1 is the only agent that reports most endpoints down")
     sim.vote("a2", {IP_A: "down", IP_B: "down"})
-    assert suspects() == [], "it is not alone any more"
+    assert suspect_agents() == [], "it is not alone any more"
     sim.vote("a1", {"192.0.2.4": "down"})
-    assert suspects() == ["a1"], "others see life, and it sees none"
+    assert suspect_agents() == ["a1"], "others see life, and it sees none"
     messages_by_index = dict.fromkeys(range(4), "status code is 500")
     sim.vote("a1", {IP_A: "down"}, reasons=decode_reasons(messages_by_index))
     (alert,) = (alert for alert in sim.status.attention if alert.kind == "agent-suspect")
@@ -204,9 +204,9 @@ def test_displayed_failure_reason_follows_the_latest_report() -> None:
         sim.vote("a1", {}, reasons=decode_reasons({0: reason}))
         (down_endpoint, _) = sim.status.loadbalancers[WWW].endpoints
         assert down_endpoint.reason == f"health check failed ({decode_reasons({0: reason})[0]})"
-    view = sim.status.loadbalancers[WWW]
+    lb_view = sim.status.loadbalancers[WWW]
     sim.vote("a1", {}, reasons=decode_reasons({0: reset_template.format(40002)}))
-    assert sim.status.loadbalancers[WWW] is view, "nothing is worth a line in the journal"
+    assert sim.status.loadbalancers[WWW] is lb_view, "nothing is worth a line in the journal"
 
 
 def test_missing_agents_raise_no_warning_during_the_startup_grace_period() -> None:

@@ -7,16 +7,16 @@ import pytest
 from dnslb.decide.health.damping import FAILURE_MEMORY_S, FLAP_WINDOW_S, UP_AFTER_S_MAX, FlapDamper
 from dnslb.model.balancers.loadbalancer import Policy
 from dnslb.model.current_time import Now
-from tests.bench.bench_flapping import PATTERNS, count_dns_changes
+from tests.bench.bench_flapping import PATTERNS_BY_NAME, count_dns_changes
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
 IMMEDIATE_RECOVERY = Policy(returns_at_once=True)
-START = Now(1000.0, 1000.0, 1_700_000_000.0)
+START_TIME = Now(1000.0, 1000.0, 1_700_000_000.0)
 
 
 def damper_after_flaps(policy: Policy, flap_count: int) -> tuple[FlapDamper, Now]:
     """Return a healthy address that then flapped ``flap_count`` times as fast as it could."""
-    damper, now = FlapDamper(), START
+    damper, now = FlapDamper(), START_TIME
     damper.set_state("up", now)
     damper.settle(policy, True, now)
     for _ in range(flap_count):
@@ -89,8 +89,8 @@ def test_transitions_between_unknown_and_up_are_not_flaps() -> None:
 
 def test_published_address_counts_as_healthy_without_recovery_delay() -> None:
     damper = FlapDamper()
-    damper.set_state("up", START)
-    assert damper.settle(Policy(), True, START) is None
+    damper.set_state("up", START_TIME)
+    assert damper.settle(Policy(), True, START_TIME) is None
     assert damper.damped_state == "healthy"
 
 
@@ -103,15 +103,15 @@ def test_status_shows_when_the_recovery_delay_of_an_address_ends() -> None:
     sim.vote_all("up")
     recovered_wall = sim.now.wall
     sim.wait(10)
-    view = sim.status.loadbalancers[name].endpoints[0]
-    assert (view.verdict.state, view.counts_as, view.settles_wall) == (
+    endpoint_view = sim.status.loadbalancers[name].endpoints[0]
+    assert (endpoint_view.verdict.state, endpoint_view.counts_as, endpoint_view.settles_wall) == (
         "up",
         "dead",
         recovered_wall + 20,
     )
     sim.wait(11)
-    view = sim.status.loadbalancers[name].endpoints[0]
-    assert (view.counts_as, view.settles_wall) == ("living", None)
+    endpoint_view = sim.status.loadbalancers[name].endpoints[0]
+    assert (endpoint_view.counts_as, endpoint_view.settles_wall) == ("living", None)
 
 
 def recovery_delays(
@@ -126,7 +126,7 @@ def recovery_delays(
 
     With ``should_restart``, dnslb restarts after each recovery.
     """
-    damper, now, delays = FlapDamper(), START, []
+    damper, now, delays = FlapDamper(), START_TIME, []
     damper.set_state("up", now)
     damper.settle(policy, True, now)
     for _ in range(failure_count):
@@ -213,7 +213,7 @@ def test_failure_during_the_recovery_delay_keeps_the_flap_count_from_decaying() 
 
 @pytest.mark.parametrize("leader_is_first", [True, False])
 def test_follower_counts_a_failure_once(leader_is_first: bool) -> None:
-    leader, follower, now = FlapDamper(), FlapDamper(), START
+    leader, follower, now = FlapDamper(), FlapDamper(), START_TIME
     for damper in (leader, follower):
         damper.set_state("up", now)
         damper.settle(IMMEDIATE_RECOVERY, True, now)
@@ -242,4 +242,4 @@ def test_follower_counts_a_failure_once(leader_is_first: bool) -> None:
 @pytest.mark.slow
 def test_flapping_patterns_cause_at_most_130_dns_changes() -> None:
     """0.2.0 changed it 197 times, as this bench shows with its wheel."""
-    assert sum(map(count_dns_changes, PATTERNS.values())) <= 130
+    assert sum(map(count_dns_changes, PATTERNS_BY_NAME.values())) <= 130

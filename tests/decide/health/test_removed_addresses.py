@@ -12,12 +12,12 @@ from dnslb.model.dns.records import Failure
 from dnslb.model.state.stored_state import StoredState
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
 from tests.decide.state.discovery_setup import (
-    SOURCE,
+    IP_A,
+    IP_B,
+    IP_C,
+    IP_D,
+    SOURCE_HOST,
     WWW,
-    A,
-    B,
-    C,
-    D,
     discover,
     discovering_balancer,
 )
@@ -49,142 +49,145 @@ def checked_hosts(sim: ControllerSim) -> set[str]:
 
 def test_empty_source_does_not_keep_an_address_that_another_source_dropped() -> None:
     """Rule 4.10 of `safety.md`."""
-    sim = serving_sim(with_empty_source(discovering_balancer()), A, B)
-    discover(sim, B)
-    assert sim.dns(WWW) == (B,)
+    sim = serving_sim(with_empty_source(discovering_balancer()), IP_A, IP_B)
+    discover(sim, IP_B)
+    assert sim.dns(WWW) == (IP_B,)
 
 
 def test_empty_source_does_not_keep_an_address_that_a_reload_removed() -> None:
     """Rule 4.10 of `safety.md`."""
-    sim = serving_sim(discovering_balancer(A, B))
-    reload(sim, discovering_balancer(B))
-    assert sim.dns(WWW) == (B,)
+    sim = serving_sim(discovering_balancer(IP_A, IP_B))
+    reload(sim, discovering_balancer(IP_B))
+    assert sim.dns(WWW) == (IP_B,)
 
 
 def test_empty_source_does_not_keep_an_address_that_was_dropped_before_the_first_read() -> None:
     """Rule 3.11 of `safety.md`."""
     sim = ControllerSim(settings(with_empty_source(discovering_balancer()), adopt_existing=True))
-    sim.publish(WWW, A)
+    sim.publish(WWW, IP_A)
     sim.holds_reads = True
     sim.start()
-    discover(sim, A)
-    discover(sim, B)
+    discover(sim, IP_A)
+    discover(sim, IP_B)
     sim.vote_all("up")
     sim.wait(15)
     sim.holds_reads = False
     sim.refuse_writes(Failure("refused", "not allowed"))
     sim.finish_read()
     sim.wait(15)
-    assert sim.dns(WWW) == (A,)
+    assert sim.dns(WWW) == (IP_A,)
     sim.refuse_writes(None)
     sim.wait(60)
-    assert sim.dns(WWW) == (B,)
+    assert sim.dns(WWW) == (IP_B,)
 
 
 def test_new_source_keeps_the_addresses_of_the_source_that_it_replaces() -> None:
     """Rule 4.10 of `safety.md`."""
-    sim = serving_sim(discovering_balancer(C), A, B)
-    reload(sim, discovering_balancer(C, source=EMPTY_SOURCE))
+    sim = serving_sim(discovering_balancer(IP_C), IP_A, IP_B)
+    reload(sim, discovering_balancer(IP_C, source=EMPTY_SOURCE))
     sim.wait(100)
-    assert sim.dns(WWW) == (A, B, C)
+    assert sim.dns(WWW) == (IP_A, IP_B, IP_C)
 
 
 def test_empty_source_does_not_delay_the_all_down_policy() -> None:
     sim = serving_sim(
-        with_empty_source(discovering_balancer(when_all_down="fallback", fallback=(D,))), A, B
+        with_empty_source(discovering_balancer(when_all_down="fallback", fallback=(IP_D,))),
+        IP_A,
+        IP_B,
     )
     sim.vote_all("down")
-    assert sim.dns(WWW) == (D,)
+    assert sim.dns(WWW) == (IP_D,)
 
 
 @pytest.mark.parametrize(
-    "new_lb", [balancer(WWW, B, C, down_after_s=5), discovering_balancer(B, down_after_s=5)]
+    "new_lb",
+    [balancer(WWW, IP_B, IP_C, down_after_s=5), discovering_balancer(IP_B, down_after_s=5)],
 )
 def test_removed_address_is_checked_until_it_leaves_dns(new_lb: LoadBalancer) -> None:
     """Rule 4.10 of `safety.md`."""
-    sim = serving_sim(balancer(WWW, A, B))
+    sim = serving_sim(balancer(WWW, IP_A, IP_B))
     reload(sim, new_lb)
     sim.wait(30)
-    assert A in checked_hosts(sim)
-    sim.vote_all({A: "down"})
+    assert IP_A in checked_hosts(sim)
+    sim.vote_all({IP_A: "down"})
     sim.wait(4)
-    assert sim.dns(WWW) == (A, B)
+    assert sim.dns(WWW) == (IP_A, IP_B)
     sim.wait(1)
-    assert sim.dns(WWW) == (B,)
-    assert A not in checked_hosts(sim)
+    assert sim.dns(WWW) == (IP_B,)
+    assert IP_A not in checked_hosts(sim)
 
 
-@pytest.mark.parametrize("subject", [A, "site:fra"])
+@pytest.mark.parametrize("subject", [IP_A, "site:fra"])
 def test_address_that_was_drained_at_its_removal_does_not_wait_for_a_replacement(
     subject: str,
 ) -> None:
     """Rule 4.10 of `safety.md`. The pause keeps the drained address in DNS until it is removed."""
-    sim = serving_sim(balancer(WWW, replace(endpoint(f"tcp://{A}:80"), site="fra"), B))
+    sim = serving_sim(balancer(WWW, replace(endpoint(f"tcp://{IP_A}:80"), site="fra"), IP_B))
     assert sim.command("pause").ok
     assert sim.command("drain", subject).ok
-    reload(sim, balancer(WWW, B, C))
-    assert sim.dns(WWW) == (A, B)
+    reload(sim, balancer(WWW, IP_B, IP_C))
+    assert sim.dns(WWW) == (IP_A, IP_B)
     assert sim.command("resume").ok
-    assert sim.dns(WWW) == (B,)
+    assert sim.dns(WWW) == (IP_B,)
 
 
 def test_removed_address_keeps_its_own_check() -> None:
-    sim = serving_sim(balancer(WWW, f"http://{A}:8080/old", B))
-    reload(sim, balancer(WWW, B, C))
-    assert f"http://{A}:8080/old" in [monitor.url for monitor in sim.checked_monitors.monitors]
+    sim = serving_sim(balancer(WWW, f"http://{IP_A}:8080/old", IP_B))
+    reload(sim, balancer(WWW, IP_B, IP_C))
+    assert f"http://{IP_A}:8080/old" in [monitor.url for monitor in sim.checked_monitors.monitors]
 
 
 def test_failed_removed_address_leaves_if_only_another_removed_one_is_healthy() -> None:
-    sim = serving_sim(balancer(WWW, A, B))
+    sim = serving_sim(balancer(WWW, IP_A, IP_B))
     reload(sim, discovering_balancer())
-    sim.vote_all({A: "down"})
-    assert sim.dns(WWW) == (B,)
-    sim.vote_all({B: "down"})
+    sim.vote_all({IP_A: "down"})
+    assert sim.dns(WWW) == (IP_B,)
+    sim.vote_all({IP_B: "down"})
     sim.wait(100)
-    assert sim.dns(WWW) == (B,)
+    assert sim.dns(WWW) == (IP_B,)
 
 
 def test_failed_removed_primary_fails_over_to_the_standby() -> None:
-    standby = endpoint(f"tcp://{D}:80", priority=1)
-    sim = serving_sim(balancer(WWW, A, standby))
+    standby = endpoint(f"tcp://{IP_D}:80", priority=1)
+    sim = serving_sim(balancer(WWW, IP_A, standby))
     reload(sim, replace(discovering_balancer(), endpoints=(standby,)))
     sim.wait(30)
-    assert sim.dns(WWW) == (A,)
-    sim.vote_all({A: "down"})
-    assert sim.dns(WWW) == (D,)
+    assert sim.dns(WWW) == (IP_A,)
+    sim.vote_all({IP_A: "down"})
+    assert sim.dns(WWW) == (IP_D,)
 
 
 def test_after_a_restart_a_removed_address_borrows_the_check_of_another_endpoint() -> None:
-    old_sim = serving_sim(balancer(WWW, A, B))
+    old_sim = serving_sim(balancer(WWW, IP_A, IP_B))
     sim = ControllerSim(
-        settings(discovering_balancer(B)), records=old_sim.records, state=old_sim.state
+        settings(discovering_balancer(IP_B)), records=old_sim.records, state=old_sim.state
     ).start()
-    sim.vote_all({A: "down", B: "up"})
+    sim.vote_all({IP_A: "down", IP_B: "up"})
     sim.wait(9)
-    assert sim.dns(WWW) == (A, B)
+    assert sim.dns(WWW) == (IP_A, IP_B)
     sim.wait(1)
-    assert sim.dns(WWW) == (B,)
+    assert sim.dns(WWW) == (IP_B,)
 
 
 def test_removed_address_never_borrows_the_check_of_a_standby() -> None:
-    standby = endpoint(f"tcp://{D}:8080", priority=1)
-    old_sim = serving_sim(balancer(WWW, A, standby))
+    standby = endpoint(f"tcp://{IP_D}:8080", priority=1)
+    old_sim = serving_sim(balancer(WWW, IP_A, standby))
     new_settings = settings(replace(discovering_balancer(), endpoints=(standby,)))
     assert checked_hosts(
         ControllerSim(new_settings, records=old_sim.records, state=old_sim.state).start()
-    ) == {D}
+    ) == {IP_D}
 
 
 def test_follower_checks_a_removed_address_while_the_leader_publishes_it() -> None:
-    leader = serving_sim(discovering_balancer(), A, B)
+    leader = serving_sim(discovering_balancer(), IP_A, IP_B)
     follower = ControllerSim(leader.settings, state=leader.state).start(with_lease=False)
-    discover(leader, B, C, source=SOURCE)
+    discover(leader, IP_B, IP_C, source=SOURCE_HOST)
     follower.feed(StateLoaded(leader.state, 0.0))
-    assert checked_hosts(follower) == {A, B, C}
-    leader.vote_all({A: "down"})
+    assert checked_hosts(follower) == {IP_A, IP_B, IP_C}
+    leader.vote_all({IP_A: "down"})
     leader.wait(5)
     follower.feed(StateLoaded(leader.state, 0.0))
-    assert checked_hosts(follower) == {B, C}
+    assert checked_hosts(follower) == {IP_B, IP_C}
 
 
 def restart(old_sim: ControllerSim, lb: LoadBalancer) -> ControllerSim:
@@ -196,35 +199,35 @@ def restart(old_sim: ControllerSim, lb: LoadBalancer) -> ControllerSim:
 
 def test_empty_source_does_not_keep_a_removed_address_after_a_restart() -> None:
     """Rule 4.10 of `safety.md`."""
-    sim = serving_sim(discovering_balancer(A, B))
-    reload(sim, discovering_balancer(B, C))
-    assert sim.dns(WWW) == (A, B)
-    assert restart(sim, discovering_balancer(B, C)).dns(WWW) == (B, C)
+    sim = serving_sim(discovering_balancer(IP_A, IP_B))
+    reload(sim, discovering_balancer(IP_B, IP_C))
+    assert sim.dns(WWW) == (IP_A, IP_B)
+    assert restart(sim, discovering_balancer(IP_B, IP_C)).dns(WWW) == (IP_B, IP_C)
 
 
 def test_source_that_was_added_later_is_stored_without_a_dns_change() -> None:
     """Rule 4.10 of `safety.md`."""
-    sim = serving_sim(balancer(WWW, A, B))
-    reload(sim, discovering_balancer(A, B))
-    assert restart(sim, discovering_balancer(B)).dns(WWW) == (B,)
+    sim = serving_sim(balancer(WWW, IP_A, IP_B))
+    reload(sim, discovering_balancer(IP_A, IP_B))
+    assert restart(sim, discovering_balancer(IP_B)).dns(WWW) == (IP_B,)
 
 
 def test_new_source_still_keeps_the_replaced_addresses_after_restarts() -> None:
     """Rule 4.10 of `safety.md`."""
     sim, new_lb = (
-        serving_sim(discovering_balancer(A, B)),
-        discovering_balancer(B, source=EMPTY_SOURCE),
+        serving_sim(discovering_balancer(IP_A, IP_B)),
+        discovering_balancer(IP_B, source=EMPTY_SOURCE),
     )
     sim = restart(restart(sim, new_lb), new_lb)
-    assert sim.dns(WWW) == (A, B)
+    assert sim.dns(WWW) == (IP_A, IP_B)
     message = sim.status.loadbalancers[WWW].sentence
     assert f"stays in DNS until {EMPTY_SOURCE} provides endpoints" in message
 
 
 def test_source_keeps_its_own_addresses_if_its_stored_targets_are_lost() -> None:
-    sim = serving_sim(discovering_balancer(C))
-    discover(sim, A, B)
+    sim = serving_sim(discovering_balancer(IP_C))
+    discover(sim, IP_A, IP_B)
     sim.vote_all("up")
     sim.wait(15)
     sim.state = StoredState(checkpoint=sim.state.checkpoint)
-    assert restart(sim, discovering_balancer(C)).dns(WWW) == (A, B, C)
+    assert restart(sim, discovering_balancer(IP_C)).dns(WWW) == (IP_A, IP_B, IP_C)

@@ -12,28 +12,28 @@ from dnslb.model.checks.monitor import Monitor
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 from tests.reasons import decode_reasons
 
-DB = "db.example.org"
+DB_NAME = "db.example.org"
 IP_A, IP_B = "192.0.2.1", "192.0.2.2"
 REPLICA_ERROR = "the Redis server is a replica, not a primary"
 ROLE_CHECK = Endpoint(Monitor("tcp", IP_A, 6379, service="redis", role="primary"), IP_A)
 PORT_CHECKS = [Endpoint(Monitor("tcp", address, 80), address) for address in (IP_A, IP_B)]
-LB = replace(balancer(DB, ROLE_CHECK, *PORT_CHECKS), role="primary")
+LB = replace(balancer(DB_NAME, ROLE_CHECK, *PORT_CHECKS), role="primary")
 
 
 def test_address_without_a_role_check_is_never_added() -> None:
     sim = ControllerSim(settings(LB)).start()
     sim.vote_all("up")
     sim.wait(120)
-    assert sim.dns(DB) == (IP_A,)
-    *_, view = sim.status.loadbalancers[DB].endpoints
-    assert view.verdict.state == "unknown"
-    assert view.reason.endswith("no check verifies its role")
+    assert sim.dns(DB_NAME) == (IP_A,)
+    *_, endpoint_view = sim.status.loadbalancers[DB_NAME].endpoints
+    assert endpoint_view.verdict.state == "unknown"
+    assert endpoint_view.reason.endswith("no check verifies its role")
     assert [alert.kind for alert in sim.status.attention if alert.severity != "info"] == [
         "role-unchecked"
     ]
     sim.vote_all({IP_A: "down"})
     sim.wait(120)
-    assert IP_B not in sim.dns(DB)
+    assert IP_B not in sim.dns(DB_NAME)
 
 
 def test_published_address_without_a_role_check_stays_until_its_check_fails() -> None:
@@ -42,10 +42,10 @@ def test_published_address_without_a_role_check_stays_until_its_check_fails() ->
     sim.wait(70)
     sim.feed(SettingsChanged(settings(LB)))
     sim.wait(70)
-    assert sim.dns(DB) == (IP_A, IP_B)
+    assert sim.dns(DB_NAME) == (IP_A, IP_B)
     sim.vote_all({IP_B: "down"})
     sim.wait(5)
-    assert sim.dns(DB) == (IP_A,)
+    assert sim.dns(DB_NAME) == (IP_A,)
 
 
 @pytest.mark.parametrize(
@@ -63,7 +63,7 @@ def test_total_outage_republishes_a_server_unless_its_last_known_role_is_wrong(
 ) -> None:
     other_endpoint = Endpoint(replace(ROLE_CHECK.monitor, host=IP_B), IP_B)
     sim = ControllerSim(
-        settings(replace(balancer(DB, ROLE_CHECK, other_endpoint), role="primary"))
+        settings(replace(balancer(DB_NAME, ROLE_CHECK, other_endpoint), role="primary"))
     ).start()
 
     def report_failures(failure_a: str | None, failure_b: str | None) -> None:
@@ -81,6 +81,6 @@ def test_total_outage_republishes_a_server_unless_its_last_known_role_is_wrong(
     report_failures(None, None)
     for failure in failures:
         report_failures(failure, None)
-    assert sim.dns(DB) == (IP_B,)
+    assert sim.dns(DB_NAME) == (IP_B,)
     report_failures(failures[-1], "connection refused")
-    assert sim.dns(DB) == expected_ips
+    assert sim.dns(DB_NAME) == expected_ips

@@ -46,10 +46,11 @@ def cname_lb(port: int | None) -> LoadBalancer:
     url_by_host = {CDN_HOST: f"tcp://{CDN_HOST}:{port}"} if port else {}
     url_by_host["b.example.net."] = "tcp://b.example.net.:80"
     monitor_by_host = {
-        host: Monitor.from_url(url, may_resolve=True) for host, url in url_by_host.items()
+        host: Monitor.from_url(url, allow_names=True) for host, url in url_by_host.items()
     }
     endpoints = (
-        cname_endpoint(WWW, Endpoint(m, host), host) for host, m in monitor_by_host.items()
+        cname_endpoint(WWW, Endpoint(monitor, host), host)
+        for host, monitor in monitor_by_host.items()
     )
     return balancer(WWW, *endpoints, record="CNAME")
 
@@ -184,8 +185,8 @@ def test_repeated_drain_of_the_address_renews_the_override_of_the_earlier_check(
 
 def test_only_an_endpoint_without_its_own_check_shows_the_override() -> None:
     def shown_override_subjects() -> list[str | None]:
-        views = sim.status.loadbalancers[WWW].endpoints[1:]
-        messages = [override_message(view.override) for view in views]
+        endpoint_views = sim.status.loadbalancers[WWW].endpoints[1:]
+        messages = [override_message(view.override) for view in endpoint_views]
         return [
             None if message is None else message.get("subject", "its own") for message in messages
         ]
@@ -286,8 +287,8 @@ def test_last_resort_of_a_drained_site_raises_a_warning() -> None:
 
 
 def test_source_that_has_not_answered_yet_is_not_an_absence() -> None:
-    def discovering_lb(location: str, port: int) -> LoadBalancer:
-        source = EndpointSource(location, (endpoint(f"tcp://{ANY_ADDRESS}:{port}"),))
+    def discovering_lb(source_name: str, port: int) -> LoadBalancer:
+        source = EndpointSource(source_name, (endpoint(f"tcp://{ANY_ADDRESS}:{port}"),))
         return replace(www_lb(), sources=(source,))
 
     sim = start_sim(discovering_lb("old.example.net.", 80))
@@ -310,8 +311,8 @@ def test_url_of_an_earlier_check_still_selects_the_override_of_a_cname_target() 
 
 def override_of(sim: ControllerSim, address: str) -> Override | None:
     """Return the override that the status shows for an address."""
-    views = sim.status.loadbalancers[WWW].endpoints
-    return next(view.override for view in views if view.endpoint.address == address)
+    endpoint_views = sim.status.loadbalancers[WWW].endpoints
+    return next(view.override for view in endpoint_views if view.endpoint.address == address)
 
 
 def is_flagged_as_reused(sim: ControllerSim, address: str) -> bool:

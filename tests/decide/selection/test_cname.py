@@ -168,8 +168,8 @@ def test_all_names_leave_a_failed_shared_target_and_return_without_approval(has_
         endpoints = tuple(replace(endpoint, site=endpoint.address[0]) for endpoint in lb.endpoints)
         lbs[i] = replace(lb, endpoints=endpoints)
     sim = start_sim(*lbs)
-    for state, target in (("down", HOST_B), ("up", HOST_A)):
-        cname_after_vote(sim, {HOST_A: state})
+    for vote, target in (("down", HOST_B), ("up", HOST_A)):
+        cname_after_vote(sim, {HOST_A: vote})
         assert {sim.dns(lb.name, "CNAME") for lb in lbs} == {(target,)}
         assert not sim.held_ids()
 

@@ -12,7 +12,7 @@ from dnslb.model.views.status import EndpointView
 from tests.decide.controller_sim import ControllerSim, endpoint, settings
 
 WWW, SOURCE = "www.example.org", "k8s://nodes"
-A, B, C, D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
+IP_A, IP_B, IP_C, IP_D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
 
 
 def edge_lb(**policy: object) -> LoadBalancer:
@@ -42,14 +42,14 @@ def published_sim(*addresses: str, **policy: object) -> ControllerSim:
 
 
 def endpoint_view(sim: ControllerSim, address: str) -> EndpointView:
-    views = sim.status.loadbalancers[WWW].endpoints
-    return next(view for view in views if view.endpoint.address == address)
+    endpoint_views = sim.status.loadbalancers[WWW].endpoints
+    return next(view for view in endpoint_views if view.endpoint.address == address)
 
 
 def test_cordon_withdraws_at_once_and_uncordon_publishes_again() -> None:
-    sim = published_sim(A, B)
-    report_nodes(sim, A, B, cordoned_ips=(B,))
-    assert published_ips(sim) == (A,)
+    sim = published_sim(IP_A, IP_B)
+    report_nodes(sim, IP_A, IP_B, cordoned_ips=(IP_B,))
+    assert published_ips(sim) == (IP_A,)
     lb_view = sim.status.loadbalancers[WWW]
     assert (lb_view.state, sim.alert_kinds()) == ("healthy", [])
     reason = "drained by Kubernetes (node node-2 is cordoned)"
@@ -57,146 +57,149 @@ def test_cordon_withdraws_at_once_and_uncordon_publishes_again() -> None:
     message = why_message(sim.status, lb_view, sim.now)["endpoints"][1]
     assert message["reason"].startswith(reason)
     assert message["override"]["node"] == "node-2"
-    report_nodes(sim, A, B)
-    assert published_ips(sim) == (A, B)
+    report_nodes(sim, IP_A, IP_B)
+    assert published_ips(sim) == (IP_A, IP_B)
     assert "no longer drained by Kubernetes (node node-2)" in sim.status.changes[0].reason
 
 
 def test_cordons_neither_need_nor_use_up_the_withdrawal_limit() -> None:
-    sim = published_sim(A, B, C, D, max_withdraw=0.5)
-    report_nodes(sim, A, B, C, D, cordoned_ips=(A, B))
-    sim.vote_all({C: "down"})
+    sim = published_sim(IP_A, IP_B, IP_C, IP_D, max_withdraw=0.5)
+    report_nodes(sim, IP_A, IP_B, IP_C, IP_D, cordoned_ips=(IP_A, IP_B))
+    sim.vote_all({IP_C: "down"})
     sim.wait(1)
-    assert (published_ips(sim), sim.held_ids()) == ((D,), [])
-    sim = published_sim(A, B, C, D, max_withdraw=0.0)
-    report_nodes(sim, A, B, C, D, cordoned_ips=(A, B, C))
-    assert (published_ips(sim), sim.held_ids()) == ((D,), [])
+    assert (published_ips(sim), sim.held_ids()) == ((IP_D,), [])
+    sim = published_sim(IP_A, IP_B, IP_C, IP_D, max_withdraw=0.0)
+    report_nodes(sim, IP_A, IP_B, IP_C, IP_D, cordoned_ips=(IP_A, IP_B, IP_C))
+    assert (published_ips(sim), sim.held_ids()) == ((IP_D,), [])
 
 
 def test_last_node_stays_without_bringing_back_those_drained_earlier() -> None:
-    sim = published_sim(A, B)
-    report_nodes(sim, A, B, cordoned_ips=(A,))
-    report_nodes(sim, A, B, cordoned_ips=(A, B))
+    sim = published_sim(IP_A, IP_B)
+    report_nodes(sim, IP_A, IP_B, cordoned_ips=(IP_A,))
+    report_nodes(sim, IP_A, IP_B, cordoned_ips=(IP_A, IP_B))
     sim.wait(10)
-    assert published_ips(sim) == (B,)
+    assert published_ips(sim) == (IP_B,)
     summary = sim.status.loadbalancers[WWW].sentence
     assert "node node-2 is cordoned in Kubernetes but not drained" in summary
-    assert (endpoint_view(sim, B).override, endpoint_view(sim, B).counts_as) == (None, "living")
+    assert (endpoint_view(sim, IP_B).override, endpoint_view(sim, IP_B).counts_as) == (
+        None,
+        "living",
+    )
 
 
 def test_last_node_stays_until_its_replacement_is_healthy() -> None:
-    sim = published_sim(A)
-    report_nodes(sim, A, B, cordoned_ips=(A,))
-    sim.vote_all({A: "up", B: "down"})
+    sim = published_sim(IP_A)
+    report_nodes(sim, IP_A, IP_B, cordoned_ips=(IP_A,))
+    sim.vote_all({IP_A: "up", IP_B: "down"})
     sim.wait(10)
-    assert published_ips(sim) == (A,)
+    assert published_ips(sim) == (IP_A,)
     sim.vote_all("up")
     sim.wait(10)
-    assert published_ips(sim) == (B,)
+    assert published_ips(sim) == (IP_B,)
 
 
 @pytest.mark.parametrize("when_all_down", ["keep", "none"])
 def test_last_node_stays_while_its_health_is_unknown(when_all_down: str) -> None:
-    sim = published_sim(A, when_all_down=when_all_down)
-    report_nodes(sim, A, cordoned_ips=(A,))
+    sim = published_sim(IP_A, when_all_down=when_all_down)
+    report_nodes(sim, IP_A, cordoned_ips=(IP_A,))
     sim.wait(120, keep_fresh=False)
-    assert endpoint_view(sim, A).counts_as == "unknown"
-    assert published_ips(sim) == (A,)
+    assert endpoint_view(sim, IP_A).counts_as == "unknown"
+    assert published_ips(sim) == (IP_A,)
 
 
 def test_cordoned_node_returns_only_while_all_others_are_down() -> None:
-    sim = published_sim(A, B)
-    report_nodes(sim, A, B, cordoned_ips=(B,))
-    sim.vote_all({A: "down"})
+    sim = published_sim(IP_A, IP_B)
+    report_nodes(sim, IP_A, IP_B, cordoned_ips=(IP_B,))
+    sim.vote_all({IP_A: "down"})
     sim.wait(1)
-    assert published_ips(sim) == (B,)
+    assert published_ips(sim) == (IP_B,)
     sim.vote_all("up")
     sim.wait(30)
-    assert published_ips(sim) == (A,)
+    assert published_ips(sim) == (IP_A,)
 
 
 def test_reboot_of_a_cordoned_node_needs_no_failback_approval() -> None:
-    sim = published_sim(A, B, failback="manual")
-    report_nodes(sim, A, B, cordoned_ips=(B,))
-    for state in ("down", "up"):
-        sim.vote_all({B: state})
+    sim = published_sim(IP_A, IP_B, failback="manual")
+    report_nodes(sim, IP_A, IP_B, cordoned_ips=(IP_B,))
+    for vote in ("down", "up"):
+        sim.vote_all({IP_B: vote})
         sim.wait(5)
-    report_nodes(sim, A, B)
-    assert (published_ips(sim), endpoint_view(sim, B).flap_count) == ((A, B), 0)
+    report_nodes(sim, IP_A, IP_B)
+    assert (published_ips(sim), endpoint_view(sim, IP_B).flap_count) == ((IP_A, IP_B), 0)
 
 
 def test_force_up_overrules_a_cordon_and_clear_points_to_kubectl() -> None:
-    sim = published_sim(A, B)
-    report_nodes(sim, A, B, cordoned_ips=(B,))
-    response = sim.command("clear", B)
+    sim = published_sim(IP_A, IP_B)
+    report_nodes(sim, IP_A, IP_B, cordoned_ips=(IP_B,))
+    response = sim.command("clear", IP_B)
     assert not response.ok
     assert "kubectl uncordon node-2" in response.sentence
-    assert sim.command("force-up", B).ok
-    assert published_ips(sim) == (A, B)
-    assert sim.command("clear", B).ok
-    assert published_ips(sim) == (A,)
+    assert sim.command("force-up", IP_B).ok
+    assert published_ips(sim) == (IP_A, IP_B)
+    assert sim.command("clear", IP_B).ok
+    assert published_ips(sim) == (IP_A,)
 
 
 @pytest.mark.parametrize("min_published", [2, 0.5])
 def test_cordons_stop_at_min_published_until_a_replacement_is_healthy(min_published: float) -> None:
-    sim = published_sim(A, B, C, D, min_published=min_published)
-    report_nodes(sim, A, B, C, D, cordoned_ips=(A, B, C))
+    sim = published_sim(IP_A, IP_B, IP_C, IP_D, min_published=min_published)
+    report_nodes(sim, IP_A, IP_B, IP_C, IP_D, cordoned_ips=(IP_A, IP_B, IP_C))
     sim.wait(10)
-    assert published_ips(sim) == (A, D)
+    assert published_ips(sim) == (IP_A, IP_D)
     summary = sim.status.loadbalancers[WWW].sentence
     assert "node node-1 is cordoned" in summary
     assert "min-published" in summary
     (alert,) = sim.status.attention
     assert (alert.severity, alert.kind) == ("warning", "cordon-ignored")
     assert "node node-1 is cordoned" in alert.sentence
-    report_nodes(sim, A, B, C, D, cordoned_ips=(A, C))
-    assert (published_ips(sim), sim.alert_kinds()) == ((B, D), [])
+    report_nodes(sim, IP_A, IP_B, IP_C, IP_D, cordoned_ips=(IP_A, IP_C))
+    assert (published_ips(sim), sim.alert_kinds()) == ((IP_B, IP_D), [])
 
 
 def test_min_published_keeps_a_healthy_cordoned_node_instead_of_a_failed_one() -> None:
-    sim = published_sim(A, B, C, min_published=2)
-    sim.vote_all({A: "down"})
+    sim = published_sim(IP_A, IP_B, IP_C, min_published=2)
+    sim.vote_all({IP_A: "down"})
     sim.wait(1)
-    report_nodes(sim, A, B, C, cordoned_ips=(C,))
-    assert published_ips(sim) == (B, C)
-    sim.vote_all({C: "down"})
+    report_nodes(sim, IP_A, IP_B, IP_C, cordoned_ips=(IP_C,))
+    assert published_ips(sim) == (IP_B, IP_C)
+    sim.vote_all({IP_C: "down"})
     sim.wait(1)
-    assert published_ips(sim) == (B,)
+    assert published_ips(sim) == (IP_B,)
 
 
 def test_cordon_does_not_remove_the_last_healthy_address_of_an_ip_version() -> None:
     ipv6_a, ipv6_b = "2001:db8::1", "2001:db8::2"
-    sim = published_sim(A, B, ipv6_a, ipv6_b)
-    sim.vote_all({A: "down"})
+    sim = published_sim(IP_A, IP_B, ipv6_a, ipv6_b)
+    sim.vote_all({IP_A: "down"})
     sim.wait(1)
-    report_nodes(sim, A, B, ipv6_a, ipv6_b, cordoned_ips=(B, ipv6_b))
-    assert published_ips(sim) == (B, ipv6_a)
+    report_nodes(sim, IP_A, IP_B, ipv6_a, ipv6_b, cordoned_ips=(IP_B, ipv6_b))
+    assert published_ips(sim) == (IP_B, ipv6_a)
     assert "no uncordoned IPv4 endpoint" in sim.status.loadbalancers[WWW].sentence
     sim.vote_all("up")
     sim.wait(30)
-    assert published_ips(sim) == (A, ipv6_a)
-    sim.vote_all({A: "down"})
+    assert published_ips(sim) == (IP_A, ipv6_a)
+    sim.vote_all({IP_A: "down"})
     sim.wait(1)
-    assert published_ips(sim) == (B, ipv6_a)
+    assert published_ips(sim) == (IP_B, ipv6_a)
 
 
 def test_node_that_joins_cordoned_does_not_add_an_ip_version() -> None:
-    sim = published_sim(A)
-    report_nodes(sim, A, "2001:db8::2", cordoned_ips=("2001:db8::2",))
+    sim = published_sim(IP_A)
+    report_nodes(sim, IP_A, "2001:db8::2", cordoned_ips=("2001:db8::2",))
     sim.vote_all("up")
     sim.wait(10)
-    assert published_ips(sim) == (A,)
+    assert published_ips(sim) == (IP_A,)
 
 
 def test_cordoned_primaries_do_not_prevent_a_failover_to_the_standby() -> None:
     sim = ControllerSim(settings(edge_lb(min_published=2))).start()
-    primaries, standby = (Target(A), Target("2001:db8::1")), Target(B, priority=1)
+    primaries, standby = (Target(IP_A), Target("2001:db8::1")), Target(IP_B, priority=1)
     sim.feed(EndpointsDiscovered({SOURCE: (*primaries, standby)}))
     sim.vote_all("up")
     sim.wait(5)
     cordoned_targets = (target.as_cordoned("node-1") for target in primaries)
     sim.feed(EndpointsDiscovered({SOURCE: (*cordoned_targets, standby)}))
-    assert published_ips(sim) == (B,)
+    assert published_ips(sim) == (IP_B,)
 
 
 def test_nodes_beyond_the_size_of_an_rrset_replace_cordoned_ones() -> None:
@@ -206,7 +209,7 @@ def test_nodes_beyond_the_size_of_an_rrset_replace_cordoned_ones() -> None:
     sim = ControllerSim(settings(edge_lb(up_after_s=0))).start()
     report_nodes(sim, *old_addresses)
     sim.vote_all("up")
-    report_nodes(sim, A, *old_addresses)
+    report_nodes(sim, IP_A, *old_addresses)
     sim.vote_all("up")
     assert set(published_ips(sim)) == set(old_addresses)
     assert "1 more address is not published" in sim.status.loadbalancers[WWW].sentence
@@ -214,6 +217,6 @@ def test_nodes_beyond_the_size_of_an_rrset_replace_cordoned_ones() -> None:
         view for view in sim.status.loadbalancers[WWW].endpoints if not view.published
     )
     assert omitted_view.reason.startswith("over the limit of 1000 addresses per IP version; ")
-    report_nodes(sim, A, *old_addresses, cordoned_ips=(old_addresses[0],))
-    assert set(published_ips(sim)) == {A, *old_addresses[1:]}
+    report_nodes(sim, IP_A, *old_addresses, cordoned_ips=(old_addresses[0],))
+    assert set(published_ips(sim)) == {IP_A, *old_addresses[1:]}
     assert sim.alert_kinds() == []

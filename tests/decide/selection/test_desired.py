@@ -19,7 +19,7 @@ from dnslb.decide.status.selection_text import OMISSION_TEXTS, SelectionExplaine
 from dnslb.model.balancers.loadbalancer import Policy
 from tests.tidy import ROOT
 
-A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 
 
 class Selection(NamedTuple):
@@ -52,8 +52,8 @@ def select(
     desired_addresses = choose_addresses(inputs)
     healthy_ips = frozenset(c.address for c in candidates if c.state == "healthy")
     explained_ips = {
-        a
-        for a, reason in desired_addresses.omission_reasons(healthy_ips).items()
+        address
+        for address, reason in desired_addresses.omission_reasons(healthy_ips).items()
         if reason in OMISSION_TEXTS
     }
     assert explained_ips == healthy_ips.difference(desired_addresses.addresses), (
@@ -76,57 +76,64 @@ def test_safety_page_lists_the_rules_in_the_order_of_the_code() -> None:
 
 def test_preferred_priority_in_unknown_state_does_not_displace_a_healthy_one() -> None:
     """This happens if the agents stop reporting while the standby's withdrawal is held."""
-    unknown_primary, healthy_standby = candidate(A, "unknown"), candidate(B, "healthy", priority=1)
+    unknown_primary, healthy_standby = (
+        candidate(IP_A, "unknown"),
+        candidate(IP_B, "healthy", priority=1),
+    )
     selection = select(unknown_primary, healthy_standby)
-    assert selection.addresses == (A, B)
+    assert selection.addresses == (IP_A, IP_B)
     assert "priority 0 endpoints is unknown" in selection.sentence
 
 
 def test_preferred_priority_in_unknown_state_stays_published() -> None:
     assert select(
-        candidate(A, "unknown"), candidate(B, "healthy", is_published=False, priority=1)
-    ).addresses == (A,)
+        candidate(IP_A, "unknown"), candidate(IP_B, "healthy", is_published=False, priority=1)
+    ).addresses == (IP_A,)
 
 
 def test_omitted_address_has_the_reason_of_the_step_that_last_removed_it() -> None:
-    desired_addresses = DesiredAddresses((A,)).because(Why.BEST_PRIORITY)
-    desired_addresses = desired_addresses._replace(addresses=(A, B)).because(Why.MIN_PUBLISHED)
-    assert desired_addresses.omission_reasons(frozenset({A, B, C})) == {C: Why.BEST_PRIORITY}
-    desired_addresses = desired_addresses._replace(addresses=(A,)).because(Why.SIZE_LIMIT)
-    assert desired_addresses.omission_reasons(frozenset({A, B, C})) == {
-        B: Why.SIZE_LIMIT,
-        C: Why.BEST_PRIORITY,
+    desired_addresses = DesiredAddresses((IP_A,)).because(Why.BEST_PRIORITY)
+    desired_addresses = desired_addresses._replace(addresses=(IP_A, IP_B)).because(
+        Why.MIN_PUBLISHED
+    )
+    assert desired_addresses.omission_reasons(frozenset({IP_A, IP_B, IP_C})) == {
+        IP_C: Why.BEST_PRIORITY
+    }
+    desired_addresses = desired_addresses._replace(addresses=(IP_A,)).because(Why.SIZE_LIMIT)
+    assert desired_addresses.omission_reasons(frozenset({IP_A, IP_B, IP_C})) == {
+        IP_B: Why.SIZE_LIMIT,
+        IP_C: Why.BEST_PRIORITY,
     }
 
 
 def test_healthy_preferred_priority_is_published_alone() -> None:
     primary, standby = (
-        candidate(A, "healthy", is_published=False),
-        candidate(B, "healthy", priority=1),
+        candidate(IP_A, "healthy", is_published=False),
+        candidate(IP_B, "healthy", priority=1),
     )
-    assert select(primary, standby).addresses == (A,)
+    assert select(primary, standby).addresses == (IP_A,)
 
 
 def test_force_down_and_drain_work_while_no_agent_reports() -> None:
     """That is when operators most need to steer manually."""
-    assert select(candidate(A, "forced-down"), candidate(B, "unknown")).addresses == (B,)
-    assert select(candidate(A, "drained"), candidate(B, "unknown")).addresses == (B,)
+    assert select(candidate(IP_A, "forced-down"), candidate(IP_B, "unknown")).addresses == (IP_B,)
+    assert select(candidate(IP_A, "drained"), candidate(IP_B, "unknown")).addresses == (IP_B,)
 
 
 def test_force_down_does_not_withdraw_the_last_published_address() -> None:
     """No other address is in DNS or known to be healthy."""
     forced_candidate, unknown_candidate = (
-        candidate(A, "forced-down"),
-        candidate(B, "unknown", is_published=False),
+        candidate(IP_A, "forced-down"),
+        candidate(IP_B, "unknown", is_published=False),
     )
-    assert select(forced_candidate, unknown_candidate).addresses == (A,)
+    assert select(forced_candidate, unknown_candidate).addresses == (IP_A,)
 
 
 def test_explanation_names_a_published_address_of_unknown_health() -> None:
     """It stays in DNS, so "1 of 2 addresses healthy" would not explain the records."""
-    selection = select(candidate(A, "healthy"), candidate(B, "unknown"))
+    selection = select(candidate(IP_A, "healthy"), candidate(IP_B, "unknown"))
     assert selection.sentence == (
-        f"1 of 2 addresses healthy; {B} stays in DNS while its health is unknown"
+        f"1 of 2 addresses healthy; {IP_B} stays in DNS while its health is unknown"
     )
 
 
@@ -137,7 +144,7 @@ def test_explanation_never_claims_dns_is_unchanged_when_an_address_is_withdrawn(
             candidate(address, state, is_published=is_published, priority=priority)
             for state, is_published in product(states, (True, False))
         ]
-        for priority, address in enumerate((A, B, C))
+        for priority, address in enumerate((IP_A, IP_B, IP_C))
     ]
     for candidates in product(*variants_per_address):
         published_ips = [*(c.address for c in candidates if c.is_in_dns), "192.0.2.9"]
@@ -153,60 +160,60 @@ IPV6_A, IPV6_B = "2001:db8::6", "2001:db8::7"
 def test_min_published_percentage_applies_per_address_family() -> None:
     """The most recently healthy addresses stay; a number would count both families."""
     ipv4_candidates = [
-        candidate(A, "healthy"),
-        candidate(B, "unhealthy", healthy_mono=1.0),
-        candidate(C, "unhealthy", healthy_mono=2.0),
+        candidate(IP_A, "healthy"),
+        candidate(IP_B, "unhealthy", healthy_mono=1.0),
+        candidate(IP_C, "unhealthy", healthy_mono=2.0),
     ]
     ipv6_candidates = [
         candidate(IPV6_A, "unhealthy", healthy_mono=3.0),
         candidate(IPV6_B, "unhealthy", healthy_mono=4.0),
     ]
     selection = select(*ipv4_candidates, *ipv6_candidates, min_published=0.5)
-    assert selection.addresses == (A, C, IPV6_B)
-    assert selection.sentence.endswith(f"{C}, {IPV6_B} stay in DNS (min-published = 50%)")
-    assert select(*ipv4_candidates, *ipv6_candidates, min_published=1).addresses == (A,)
+    assert selection.addresses == (IP_A, IP_C, IPV6_B)
+    assert selection.sentence.endswith(f"{IP_C}, {IPV6_B} stay in DNS (min-published = 50%)")
+    assert select(*ipv4_candidates, *ipv6_candidates, min_published=1).addresses == (IP_A,)
     assert select(*ipv4_candidates, *ipv6_candidates, min_published=1.0).addresses == (
-        A,
-        B,
-        C,
+        IP_A,
+        IP_B,
+        IP_C,
         IPV6_A,
         IPV6_B,
     )
-    assert select(*ipv4_candidates, *ipv6_candidates, min_published=0.0).addresses == (A,)
+    assert select(*ipv4_candidates, *ipv6_candidates, min_published=0.0).addresses == (IP_A,)
 
 
 def test_min_published_percentage_ignores_drained_and_standby_addresses() -> None:
     healthy_candidate, down_candidate = (
-        candidate(A, "healthy"),
-        candidate(B, "unhealthy", healthy_mono=1.0),
+        candidate(IP_A, "healthy"),
+        candidate(IP_B, "unhealthy", healthy_mono=1.0),
     )
-    drained_candidate = candidate(C, "drained")
+    drained_candidate = candidate(IP_C, "drained")
     standby = candidate("192.0.2.4", "healthy", is_published=False, priority=1)
     assert select(
         healthy_candidate, down_candidate, drained_candidate, standby, min_published=0.5
-    ).addresses == (A,)
+    ).addresses == (IP_A,)
     assert select(
         healthy_candidate, down_candidate, drained_candidate, standby, min_published=0.6
-    ).addresses == (A, B)
+    ).addresses == (IP_A, IP_B)
 
 
 def test_unchecked_address_is_counted_separately() -> None:
-    unchecked_candidate = candidate(B, "unknown", is_published=False)
-    selection = select(candidate(A, "healthy"), unchecked_candidate, unchecked_ips=[B])
+    unchecked_candidate = candidate(IP_B, "unknown", is_published=False)
+    selection = select(candidate(IP_A, "healthy"), unchecked_candidate, unchecked_ips=[IP_B])
     assert selection.sentence == "1 of 2 addresses healthy, 1 not checked yet"
 
 
 def test_kept_address_is_named_if_it_is_not_the_one_that_is_down() -> None:
-    selection = select(candidate(A, "unhealthy", is_published=False), also_in_dns=[B])
+    selection = select(candidate(IP_A, "unhealthy", is_published=False), also_in_dns=[IP_B])
     assert selection.sentence == (
-        f"the only address is down, so DNS keeps {B}, which is not among the endpoints "
+        f"the only address is down, so DNS keeps {IP_B}, which is not among the endpoints "
         "(when-all-down = keep)"
     )
 
 
 def test_restored_address_is_not_described_as_kept() -> None:
-    down_candidates = [candidate(A, "unhealthy"), candidate(B, "unhealthy")]
-    selection = select(*down_candidates, history=AddressHistory(withdrawn_s={A: 5.0}))
+    down_candidates = [candidate(IP_A, "unhealthy"), candidate(IP_B, "unhealthy")]
+    selection = select(*down_candidates, history=AddressHistory(withdrawn_s={IP_A: 5.0}))
     assert selection.sentence == (
         "0 of 2 addresses healthy; they stay in DNS as a last resort (when-all-down = keep)"
     )

@@ -11,7 +11,7 @@ from dnslb.model.balancers.loadbalancer import Endpoint
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
 
 WWW, API = "www.example.org", "api.example.org"
-A, B, C = "192.0.2.1", "192.0.2.2", "198.51.100.1"
+IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "198.51.100.1"
 
 
 def site_endpoint(site: str, address: str, priority: int = 0) -> Endpoint:
@@ -33,129 +33,133 @@ def fail_and_recover(sim: ControllerSim, *addresses: str) -> None:
 
 
 def test_the_first_publication_needs_no_approval() -> None:
-    assert start_sim(A, B).dns(WWW) == (A, B)
+    assert start_sim(IP_A, IP_B).dns(WWW) == (IP_A, IP_B)
 
 
 def test_recovered_endpoint_is_held_until_approved() -> None:
-    sim = start_sim(A, B)
-    fail_and_recover(sim, A)
-    assert sim.dns(WWW) == (B,)
+    sim = start_sim(IP_A, IP_B)
+    fail_and_recover(sim, IP_A)
+    assert sim.dns(WWW) == (IP_B,)
     (held_id,) = sim.held_ids()
-    view = sim.status.loadbalancers[WWW]
-    assert f"{A} recovered" in view.sentence
-    assert (view.endpoints[0].counts_as, view.endpoints[0].published) == ("living", False)
+    lb_view = sim.status.loadbalancers[WWW]
+    assert f"{IP_A} recovered" in lb_view.sentence
+    assert (lb_view.endpoints[0].counts_as, lb_view.endpoints[0].published) == ("living", False)
     assert sim.command("approve", held_id).ok
-    assert sim.dns(WWW) == (A, B)
+    assert sim.dns(WWW) == (IP_A, IP_B)
     assert not sim.held_ids()
     assert not sim.state.operator.approvals, "the write has used it up"
 
-    fail_and_recover(sim, A)
-    assert sim.dns(WWW) == (B,), "each death needs an approval of its own"
+    fail_and_recover(sim, IP_A)
+    assert sim.dns(WWW) == (IP_B,), "each death needs an approval of its own"
 
 
 def test_an_address_that_never_left_dns_needs_no_approval() -> None:
-    sim = start_sim(A, B, min_published=2)
-    fail_and_recover(sim, A)
-    assert sim.dns(WWW) == (A, B)
-    assert sim.command("drain", A, insist=True).ok
-    assert sim.dns(WWW) == (B,)
-    assert sim.command("clear", A).ok
+    sim = start_sim(IP_A, IP_B, min_published=2)
+    fail_and_recover(sim, IP_A)
+    assert sim.dns(WWW) == (IP_A, IP_B)
+    assert sim.command("drain", IP_A, insist=True).ok
+    assert sim.dns(WWW) == (IP_B,)
+    assert sim.command("clear", IP_A).ok
     sim.wait(5)
-    assert sim.dns(WWW) == (A, B), "an operator took it out, not a verdict"
+    assert sim.dns(WWW) == (IP_A, IP_B), "an operator took it out, not a verdict"
 
 
-@pytest.mark.parametrize("subject", [A, WWW, f"tcp://{A}:80", "site:fra"])
+@pytest.mark.parametrize("subject", [IP_A, WWW, f"tcp://{IP_A}:80", "site:fra"])
 def test_failback_can_be_approved_by_endpoint_name_or_site(subject: str) -> None:
-    sim = start_sim(site_endpoint("fra", A), site_endpoint("ams", B))
-    fail_and_recover(sim, A)
+    sim = start_sim(site_endpoint("fra", IP_A), site_endpoint("ams", IP_B))
+    fail_and_recover(sim, IP_A)
     assert not sim.command("approve", "site:ams").ok
     assert sim.command("approve", subject).ok
-    assert sim.dns(WWW) == (A, B)
+    assert sim.dns(WWW) == (IP_A, IP_B)
 
 
 def test_a_preferred_site_takes_over_again_only_on_approval() -> None:
-    sim = start_sim(site_endpoint("fra", A), site_endpoint("fra", B), site_endpoint("ams", C, 1))
-    fail_and_recover(sim, A, B)
-    assert sim.dns(WWW) == (C,)
+    sim = start_sim(
+        site_endpoint("fra", IP_A), site_endpoint("fra", IP_B), site_endpoint("ams", IP_C, 1)
+    )
+    fail_and_recover(sim, IP_A, IP_B)
+    assert sim.dns(WWW) == (IP_C,)
     assert len(sim.held_ids()) == 2
     (alert,) = [alert for alert in sim.status.attention if alert.kind == "held-return"]
     assert alert.next.startswith("dnslbctl approve site:fra")
     assert sim.command("approve", "site:fra").ok
-    assert sim.dns(WWW) == (A, B)
+    assert sim.dns(WWW) == (IP_A, IP_B)
 
 
 def test_recovered_standby_needs_no_approval() -> None:
     """Its recovery changes nothing in DNS, and a later failover needs all healthy addresses."""
-    sim = start_sim(site_endpoint("fra", A), site_endpoint("ams", B, 1), site_endpoint("ams", C, 1))
-    sim.vote_all({A: "down"})
+    sim = start_sim(
+        site_endpoint("fra", IP_A), site_endpoint("ams", IP_B, 1), site_endpoint("ams", IP_C, 1)
+    )
+    sim.vote_all({IP_A: "down"})
     sim.wait(5)
-    assert sim.dns(WWW) == (B, C)
-    sim.vote_all({B: "down"})
+    assert sim.dns(WWW) == (IP_B, IP_C)
+    sim.vote_all({IP_B: "down"})
     sim.wait(5)
-    sim.vote_all({A: "up"})
+    sim.vote_all({IP_A: "up"})
     sim.wait(5)
     assert sim.command("approve", "site:fra").ok
-    assert sim.dns(WWW) == (A,)
-    sim.vote_all({B: "up"})
+    assert sim.dns(WWW) == (IP_A,)
+    sim.vote_all({IP_B: "up"})
     sim.wait(10)
     assert not sim.held_ids()
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     sim.wait(5)
-    assert sim.dns(WWW) == (B, C)
+    assert sim.dns(WWW) == (IP_B, IP_C)
 
 
 def test_recovered_endpoint_is_published_without_approval_if_no_other_is_healthy() -> None:
-    sim = start_sim(A, B)
-    fail_and_recover(sim, A)
-    sim.vote_all({B: "down"})
+    sim = start_sim(IP_A, IP_B)
+    fail_and_recover(sim, IP_A)
+    sim.vote_all({IP_B: "down"})
     sim.wait(5)
-    assert sim.dns(WWW) == (A,)
-    assert any(f"{A} is published without failback approval" in text for _, text in sim.log)
-    sim.vote_all({B: "up"})
+    assert sim.dns(WWW) == (IP_A,)
+    assert any(f"{IP_A} is published without failback approval" in text for _, text in sim.log)
+    sim.vote_all({IP_B: "up"})
     sim.wait(5)
-    assert sim.dns(WWW) == (A,), "now it is the other one that came back"
+    assert sim.dns(WWW) == (IP_A,), "now it is the other one that came back"
     assert len(sim.held_ids()) == 1
 
 
 def test_recovery_from_a_total_outage_needs_no_approval() -> None:
-    sim = start_sim(A, B)
-    sim.vote_all({A: "down"})
+    sim = start_sim(IP_A, IP_B)
+    sim.vote_all({IP_A: "down"})
     sim.wait(5)
-    sim.vote_all({B: "down"})
+    sim.vote_all({IP_B: "down"})
     sim.wait(5)
-    assert sim.dns(WWW) == (A, B), "when-all-down keep undoes it"
+    assert sim.dns(WWW) == (IP_A, IP_B), "when-all-down keep undoes it"
     sim.vote_all("up")
     sim.wait(20)
-    assert sim.dns(WWW) == (A, B)
+    assert sim.dns(WWW) == (IP_A, IP_B)
     assert not sim.held_ids()
 
 
 def test_held_failback_survives_restart_and_leader_change() -> None:
-    sim = start_sim(A, B)
-    fail_and_recover(sim, A)
+    sim = start_sim(IP_A, IP_B)
+    fail_and_recover(sim, IP_A)
     successor = ControllerSim(sim.settings, records=sim.records, state=sim.state, now=sim.now)
     successor.start(with_lease=False)
     successor.vote_all("up")
     successor.feed(LeaseChanged(successor.make_lease(term=1)))
     successor.wait(20)
-    assert successor.dns(WWW) == (B,)
+    assert successor.dns(WWW) == (IP_B,)
     assert successor.held_ids() == sim.held_ids()
 
 
 def test_rejected_failback_stays_withdrawn_and_raises_no_warning() -> None:
-    sim = start_sim(A, B)
-    fail_and_recover(sim, A)
-    assert sim.command("drop", A).ok
+    sim = start_sim(IP_A, IP_B)
+    fail_and_recover(sim, IP_A)
+    assert sim.command("drop", IP_A).ok
     sim.wait(700)
-    assert sim.dns(WWW) == (B,)
+    assert sim.dns(WWW) == (IP_B,)
     assert not [alert for alert in sim.status.attention if alert.severity != "info"]
 
 
 def test_disabling_manual_failback_publishes_the_held_endpoint() -> None:
-    sim = start_sim(A, B)
-    fail_and_recover(sim, A)
-    sim.settings = settings(balancer(WWW, A, B))
+    sim = start_sim(IP_A, IP_B)
+    fail_and_recover(sim, IP_A)
+    sim.settings = settings(balancer(WWW, IP_A, IP_B))
     sim.feed(SettingsChanged(sim.settings))
     sim.wait(5)
-    assert sim.dns(WWW) == (A, B)
+    assert sim.dns(WWW) == (IP_A, IP_B)
     assert not sim.state.checkpoint.guard.kept_out

@@ -9,9 +9,17 @@ import pytest
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged
 from dnslb.model.dns.records import RRsetKey
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
-from tests.decide.state.discovery_setup import WWW, A, B, C, D, discover, discovering_balancer
+from tests.decide.state.discovery_setup import (
+    IP_A,
+    IP_B,
+    IP_C,
+    IP_D,
+    WWW,
+    discover,
+    discovering_balancer,
+)
 
-STANDBY = endpoint(f"tcp://{D}:80", priority=1)
+STANDBY = endpoint(f"tcp://{IP_D}:80", priority=1)
 
 
 def written_values(sim: ControllerSim) -> list[tuple[str, ...]]:
@@ -20,17 +28,17 @@ def written_values(sim: ControllerSim) -> list[tuple[str, ...]]:
 
 def test_record_with_the_desired_addresses_is_adopted_whatever_its_ttl() -> None:
     """Rule 3.3 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(WWW, A, B, ttl=60)))
-    sim.publish(WWW, A, B, ttl=3600)
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, ttl=60)))
+    sim.publish(WWW, IP_A, IP_B, ttl=3600)
     sim.start().vote_all("up")
-    assert sim.records[RRsetKey(WWW, "A")] == (60, (A, B))
-    sim.vote_all({B: "down"})
-    assert (sim.dns(WWW), sim.held_ids()) == ((A,), [])
+    assert sim.records[RRsetKey(WWW, "A")] == (60, (IP_A, IP_B))
+    sim.vote_all({IP_B: "down"})
+    assert (sim.dns(WWW), sim.held_ids()) == ((IP_A,), [])
 
 
 def test_ttl_of_an_unmanaged_record_is_unchanged_while_health_is_unknown() -> None:
-    sim = ControllerSim(settings(balancer(WWW, A, B, ttl=60)))
-    sim.publish(WWW, A, B, ttl=3600)
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, ttl=60)))
+    sim.publish(WWW, IP_A, IP_B, ttl=3600)
     sim.start().vote_all("unknown")
     sim.wait(5)
     assert not sim.applied_plans
@@ -41,52 +49,52 @@ def test_record_is_adopted_if_it_was_desired_before_its_first_read(
     initial_vote: str, is_adopted: bool
 ) -> None:
     """Rule 3.3 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(WWW, A, B, C)))
-    sim.publish(WWW, A, B, ttl=3600)
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, IP_C)))
+    sim.publish(WWW, IP_A, IP_B, ttl=3600)
     sim.start(with_lease=False).vote_all(
-        {A: "up", B: "up", C: "down" if is_adopted else initial_vote}
+        {IP_A: "up", IP_B: "up", IP_C: "down" if is_adopted else initial_vote}
     )
-    sim.vote_all({B: "down"})
+    sim.vote_all({IP_B: "down"})
     sim.feed(LeaseChanged(sim.make_lease()))
-    assert sim.dns(WWW) == ((A,) if is_adopted else (A, B))
+    assert sim.dns(WWW) == ((IP_A,) if is_adopted else (IP_A, IP_B))
     assert bool(sim.held_ids()) != is_adopted
 
 
 def test_record_is_adopted_if_an_address_fails_before_another_has_a_result() -> None:
     """Rule 3.3 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(WWW, A, B)))
-    sim.publish(WWW, A, B)
-    sim.start(with_lease=False).vote_all({A: "up"})
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B)))
+    sim.publish(WWW, IP_A, IP_B)
+    sim.start(with_lease=False).vote_all({IP_A: "up"})
     sim.wait(1)
-    sim.vote_all({A: "down"})
-    sim.vote_all({B: "up"})
+    sim.vote_all({IP_A: "down"})
+    sim.vote_all({IP_B: "up"})
     sim.feed(LeaseChanged(sim.make_lease()))
-    assert (sim.dns(WWW), sim.held_ids()) == ((B,), [])
+    assert (sim.dns(WWW), sim.held_ids()) == ((IP_B,), [])
 
 
 @pytest.mark.parametrize(
     ("vote_rounds", "is_adopted"),
     [
-        ([{B: "down"}], True),
-        ([{B: "down", C: "down"}], True),
+        ([{IP_B: "down"}], True),
+        ([{IP_B: "down", IP_C: "down"}], True),
         # The second check may be wrong: it has never passed.
-        ([{C: "down"}], False),
-        ([{C: "down"}, {B: "down"}], False),
-        ([{B: "down"}, {B: "up"}, {C: "down"}], False),
+        ([{IP_C: "down"}], False),
+        ([{IP_C: "down"}, {IP_B: "down"}], False),
+        ([{IP_B: "down"}, {IP_B: "up"}, {IP_C: "down"}], False),
     ],
 )
 def test_address_with_a_check_pending_is_adopted_only_if_a_passing_check_fails(
     vote_rounds: list[dict[str, str]], is_adopted: bool
 ) -> None:
     """Rule 3.3 of `safety.md`."""
-    second_endpoint = endpoint(f"tcp://{C}:80", address=B)
-    sim = ControllerSim(settings(balancer(WWW, A, B, second_endpoint)))
-    sim.publish(WWW, A, B)
-    sim.start().vote_all({B: "up"})
-    for votes_by_address in (*vote_rounds, {A: "up"}):
+    second_endpoint = endpoint(f"tcp://{IP_C}:80", address=IP_B)
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, second_endpoint)))
+    sim.publish(WWW, IP_A, IP_B)
+    sim.start().vote_all({IP_B: "up"})
+    for votes_by_address in (*vote_rounds, {IP_A: "up"}):
         sim.wait(1)
         sim.vote_all(votes_by_address)
-    assert sim.dns(WWW) == ((A,) if is_adopted else (A, B))
+    assert sim.dns(WWW) == ((IP_A,) if is_adopted else (IP_A, IP_B))
     assert bool(sim.held_ids()) != is_adopted
     sim.wait(5)
     reports_never_healthy = any(
@@ -97,47 +105,47 @@ def test_address_with_a_check_pending_is_adopted_only_if_a_passing_check_fails(
 
 def test_address_that_worked_only_as_a_standby_does_not_cause_adoption() -> None:
     """Rule 3.3 of `safety.md`."""
-    standby_endpoint = endpoint(f"tcp://{C}:80", address=B, priority=1)
-    sim = ControllerSim(settings(balancer(WWW, A, B, standby_endpoint)))
-    sim.publish(WWW, A, B)
-    sim.start().vote_all({A: "up", B: "down", C: "up"})
+    standby_endpoint = endpoint(f"tcp://{IP_C}:80", address=IP_B, priority=1)
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, standby_endpoint)))
+    sim.publish(WWW, IP_A, IP_B)
+    sim.start().vote_all({IP_A: "up", IP_B: "down", IP_C: "up"})
     sim.wait(1)
-    sim.vote_all({C: "down"})
-    assert sim.dns(WWW) == (A, B)
+    sim.vote_all({IP_C: "down"})
+    assert sim.dns(WWW) == (IP_A, IP_B)
     assert sim.held_ids()
 
 
 def test_record_that_is_edited_to_an_earlier_desired_set_is_not_adopted() -> None:
     """Rule 3.3 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(WWW, A, B)))
-    sim.publish(WWW, C)
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B)))
+    sim.publish(WWW, IP_C)
     sim.start().vote_all("up")
-    sim.vote_all({B: "down"})
-    sim.publish(WWW, A, B)
+    sim.vote_all({IP_B: "down"})
+    sim.publish(WWW, IP_A, IP_B)
     sim.command("sync")
-    assert sim.dns(WWW) == (A, B)
+    assert sim.dns(WWW) == (IP_A, IP_B)
     assert "held-first-contact" in sim.alert_kinds()
 
 
 def sim_with_new_name() -> ControllerSim:
     """Return a running simulation whose new name has a standby already known to be healthy."""
-    other_lb = balancer("other.example.org", D)
+    other_lb = balancer("other.example.org", IP_D)
     sim = ControllerSim(settings(other_lb)).start()
     sim.vote_all("up")
     sim.wait(5)
     sim.applied_plans.clear()
-    sim.feed(SettingsChanged(settings(other_lb, balancer(WWW, A, STANDBY))))
+    sim.feed(SettingsChanged(settings(other_lb, balancer(WWW, IP_A, STANDBY))))
     return sim
 
 
-@pytest.mark.parametrize(("primary_vote", "expected_ip"), [("up", A), ("down", D)])
+@pytest.mark.parametrize(("primary_vote", "expected_ip"), [("up", IP_A), ("down", IP_D)])
 def test_new_name_waits_for_the_first_result_of_its_primary(
     primary_vote: str, expected_ip: str
 ) -> None:
     """Rule 3.3 of `safety.md`."""
     sim = sim_with_new_name()
     sim.wait(5)
-    sim.vote_all({A: primary_vote})
+    sim.vote_all({IP_A: primary_vote})
     sim.wait(5)
     assert written_values(sim) == [(expected_ip,)]
 
@@ -147,7 +155,7 @@ def test_new_name_publishes_its_standby_if_the_primary_stays_unknown() -> None:
     sim.wait(12)
     assert not sim.applied_plans
     sim.wait(1)
-    assert sim.dns(WWW) == (D,)
+    assert sim.dns(WWW) == (IP_D,)
 
 
 def test_new_name_waits_for_discovery_even_if_the_lease_comes_late() -> None:
@@ -158,10 +166,10 @@ def test_new_name_waits_for_discovery_even_if_the_lease_comes_late() -> None:
     sim.wait(30)
     sim.feed(LeaseChanged(sim.make_lease()))
     sim.wait(2)
-    discover(sim, A)
+    discover(sim, IP_A)
     sim.vote_all("up")
     sim.wait(5)
-    assert written_values(sim) == [(A,)]
+    assert written_values(sim) == [(IP_A,)]
 
 
 def sim_restarted_with_primary_down() -> ControllerSim:
@@ -169,25 +177,25 @@ def sim_restarted_with_primary_down() -> ControllerSim:
 
     The standby serves another name, so it does not wait for `up-after`. B has no result yet.
     """
-    lbs = balancer(WWW, A, B, STANDBY), balancer("other.example.org", D)
+    lbs = balancer(WWW, IP_A, IP_B, STANDBY), balancer("other.example.org", IP_D)
     old_sim = ControllerSim(settings(*lbs)).start()
-    old_sim.vote_all({A: "up", B: "down", D: "up"})
+    old_sim.vote_all({IP_A: "up", IP_B: "down", IP_D: "up"})
     old_sim.wait(70)
     sim = ControllerSim(old_sim.settings, records=old_sim.records, state=old_sim.state).start()
-    sim.vote_all({A: "down", D: "up"})
+    sim.vote_all({IP_A: "down", IP_D: "up"})
     sim.wait(5)
     assert sim.status.loadbalancers[WWW].living == 1
     return sim
 
 
-@pytest.mark.parametrize(("primary_vote", "expected_ip"), [("up", B), ("down", D)])
+@pytest.mark.parametrize(("primary_vote", "expected_ip"), [("up", IP_B), ("down", IP_D)])
 def test_existing_name_waits_for_its_other_primary_after_a_start(
     primary_vote: str, expected_ip: str
 ) -> None:
     """Rule 3.3 of `safety.md`."""
     sim = sim_restarted_with_primary_down()
-    assert f"for the first health state of {B}" in sim.status.loadbalancers[WWW].sentence
-    sim.vote_all({B: primary_vote})
+    assert f"for the first health state of {IP_B}" in sim.status.loadbalancers[WWW].sentence
+    sim.vote_all({IP_B: primary_vote})
     sim.wait(3.1)
     assert written_values(sim) == [(expected_ip,)]
 
@@ -197,25 +205,25 @@ def test_wait_of_an_existing_name_ends_10_s_after_the_start() -> None:
     sim.wait(4.9)
     assert not sim.applied_plans
     sim.wait(0.2)
-    assert sim.dns(WWW) == (D,)
+    assert sim.dns(WWW) == (IP_D,)
 
 
-@pytest.mark.parametrize("command", [("drain", A), ("force-down", A), ("force-up", D)])
+@pytest.mark.parametrize("command", [("drain", IP_A), ("force-down", IP_A), ("force-up", IP_D)])
 def test_wait_after_a_start_does_not_delay_an_override(command: tuple[str, str]) -> None:
     sim = sim_restarted_with_primary_down()
     assert sim.command(*command).ok
-    assert sim.dns(WWW) == (D,)
+    assert sim.dns(WWW) == (IP_D,)
 
 
 def test_new_name_publishes_a_standby_that_is_forced_up_at_once() -> None:
     sim = sim_with_new_name()
-    assert sim.command("force-up", D).ok
-    assert sim.dns(WWW) == (D,)
+    assert sim.command("force-up", IP_D).ok
+    assert sim.dns(WWW) == (IP_D,)
 
 
 def test_existing_name_does_not_wait_for_a_primary_later() -> None:
-    sim = ControllerSim(settings(balancer(WWW, A, B, STANDBY))).start()
-    sim.vote_all({A: "up", D: "up"})
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, STANDBY))).start()
+    sim.vote_all({IP_A: "up", IP_D: "up"})
     sim.wait(11)
-    sim.vote_all({A: "down"})
-    assert sim.dns(WWW) == (D,)
+    sim.vote_all({IP_A: "down"})
+    assert sim.dns(WWW) == (IP_D,)

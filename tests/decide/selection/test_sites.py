@@ -12,7 +12,7 @@ from dnslb.model.state.decision_settings import GuardSettings
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
 
 WWW, API, SHOP = "www.example.org", "api.example.org", "shop.example.org"
-FRA_1, FRA_2, AMS_1, AMS_2 = "192.0.2.1", "192.0.2.2", "198.51.100.1", "198.51.100.2"
+FRA_IP_1, FRA_IP_2, AMS_IP_1, AMS_IP_2 = "192.0.2.1", "192.0.2.2", "198.51.100.1", "198.51.100.2"
 
 
 def site_endpoint(site: str, address: str, priority: int = 0) -> Endpoint:
@@ -27,11 +27,13 @@ def start_sim(*loadbalancers: LoadBalancer) -> ControllerSim:
 
 
 def test_drained_site_is_withdrawn_from_all_names_including_later_ones() -> None:
-    www_lb = balancer(WWW, site_endpoint("fra", FRA_1), site_endpoint("ams", AMS_1))
-    sim = start_sim(www_lb, balancer(API, site_endpoint("fra", FRA_2), site_endpoint("ams", AMS_2)))
+    www_lb = balancer(WWW, site_endpoint("fra", FRA_IP_1), site_endpoint("ams", AMS_IP_1))
+    sim = start_sim(
+        www_lb, balancer(API, site_endpoint("fra", FRA_IP_2), site_endpoint("ams", AMS_IP_2))
+    )
     response = sim.command("drain", "site:FRA")
     assert response.sentence == "site fra (2 endpoints in 2 load balancers) is drained"
-    assert (sim.dns(WWW), sim.dns(API)) == ((AMS_1,), (AMS_2,))
+    assert (sim.dns(WWW), sim.dns(API)) == ((AMS_IP_1,), (AMS_IP_2,))
 
     new_lb = balancer(SHOP, site_endpoint("fra", "192.0.2.3"), site_endpoint("ams", "198.51.100.3"))
     sim.settings = settings(*sim.settings.loadbalancers, new_lb)
@@ -42,95 +44,99 @@ def test_drained_site_is_withdrawn_from_all_names_including_later_ones() -> None
 
     assert sim.command("clear", "site:fra").ok
     sim.wait(5)
-    assert sim.dns(WWW) == (FRA_1, AMS_1)
+    assert sim.dns(WWW) == (FRA_IP_1, AMS_IP_1)
 
 
 def test_drained_site_still_serves_names_with_no_other_healthy_address() -> None:
-    www_lb = balancer(WWW, site_endpoint("fra", FRA_1), site_endpoint("ams", AMS_1))
-    sim = start_sim(www_lb, balancer(API, site_endpoint("fra", FRA_2)))
+    www_lb = balancer(WWW, site_endpoint("fra", FRA_IP_1), site_endpoint("ams", AMS_IP_1))
+    sim = start_sim(www_lb, balancer(API, site_endpoint("fra", FRA_IP_2)))
     response = sim.command("drain", "site:fra")
     assert response.sentence.endswith(f"stay in DNS for {API} as a last resort")
-    assert (sim.dns(WWW), sim.dns(API)) == ((AMS_1,), (FRA_2,))
+    assert (sim.dns(WWW), sim.dns(API)) == ((AMS_IP_1,), (FRA_IP_2,))
 
-    sim.vote_all({AMS_1: "down"})
+    sim.vote_all({AMS_IP_1: "down"})
     sim.wait(5)
-    assert sim.dns(WWW) == (FRA_1,)
+    assert sim.dns(WWW) == (FRA_IP_1,)
     assert "because no other address is available" in sim.status.loadbalancers[WWW].sentence
-    sim.vote_all({AMS_1: "up"})
+    sim.vote_all({AMS_IP_1: "up"})
     sim.wait(5)
-    assert sim.dns(WWW) == (AMS_1,)
+    assert sim.dns(WWW) == (AMS_IP_1,)
 
 
 def test_drained_site_stays_published_while_the_health_of_the_others_is_unknown() -> None:
     """Unknown is not down, but an address of unknown health cannot be relied on alone either."""
-    sim = start_sim(balancer(WWW, site_endpoint("fra", FRA_1), site_endpoint("ams", AMS_1)))
-    sim.vote_all({AMS_1: "unknown"})
+    sim = start_sim(balancer(WWW, site_endpoint("fra", FRA_IP_1), site_endpoint("ams", AMS_IP_1)))
+    sim.vote_all({AMS_IP_1: "unknown"})
     assert sim.command("drain", "site:fra").ok
     sim.wait(5)
-    assert sim.dns(WWW) == (FRA_1, AMS_1)
-    sim.vote_all({AMS_1: "up"})
+    assert sim.dns(WWW) == (FRA_IP_1, AMS_IP_1)
+    sim.vote_all({AMS_IP_1: "up"})
     sim.wait(5)
-    assert sim.dns(WWW) == (AMS_1,)
-    sim.vote_all({AMS_1: "unknown"})
+    assert sim.dns(WWW) == (AMS_IP_1,)
+    sim.vote_all({AMS_IP_1: "unknown"})
     sim.wait(5)
-    assert sim.dns(WWW) == (AMS_1,)
+    assert sim.dns(WWW) == (AMS_IP_1,)
 
 
 def test_endpoint_override_takes_precedence_over_its_site_override() -> None:
     sim = start_sim(
         balancer(
             WWW,
-            site_endpoint("fra", FRA_1),
-            site_endpoint("fra", FRA_2),
-            site_endpoint("ams", AMS_1),
+            site_endpoint("fra", FRA_IP_1),
+            site_endpoint("fra", FRA_IP_2),
+            site_endpoint("ams", AMS_IP_1),
         )
     )
-    assert sim.command("force-up", FRA_1).ok
+    assert sim.command("force-up", FRA_IP_1).ok
     assert sim.command("drain", "site:fra").ok
-    assert sim.dns(WWW) == (FRA_1, AMS_1)
-    assert sim.command("clear", FRA_1).ok
-    assert sim.dns(WWW) == (AMS_1,)
+    assert sim.dns(WWW) == (FRA_IP_1, AMS_IP_1)
+    assert sim.command("clear", FRA_IP_1).ok
+    assert sim.dns(WWW) == (AMS_IP_1,)
 
 
 def test_a_site_can_be_drained_in_one_name_alone() -> None:
-    www_lb = balancer(WWW, site_endpoint("fra", FRA_1), site_endpoint("ams", AMS_1))
-    sim = start_sim(www_lb, balancer(API, site_endpoint("fra", FRA_2), site_endpoint("ams", AMS_2)))
+    www_lb = balancer(WWW, site_endpoint("fra", FRA_IP_1), site_endpoint("ams", AMS_IP_1))
+    sim = start_sim(
+        www_lb, balancer(API, site_endpoint("fra", FRA_IP_2), site_endpoint("ams", AMS_IP_2))
+    )
     assert sim.command("drain", "site:fra", lb=WWW).ok
-    assert (sim.dns(WWW), sim.dns(API)) == ((AMS_1,), (FRA_2, AMS_2))
+    assert (sim.dns(WWW), sim.dns(API)) == ((AMS_IP_1,), (FRA_IP_2, AMS_IP_2))
     assert sim.command("clear", "site:fra", lb=API).ok
     assert sim.state.operator.overrides, "nothing overrides it there, and www is not meant"
     assert sim.command("clear", "site:fra").ok
     sim.wait(5)
-    assert sim.dns(WWW) == (FRA_1, AMS_1)
+    assert sim.dns(WWW) == (FRA_IP_1, AMS_IP_1)
 
 
 def test_site_drain_below_min_published_is_refused_unless_the_operator_insists() -> None:
-    endpoints = (site_endpoint("fra", FRA_1), site_endpoint("ams", AMS_1))
+    endpoints = (site_endpoint("fra", FRA_IP_1), site_endpoint("ams", AMS_IP_1))
     sim = start_sim(balancer(WWW, *endpoints, min_published=2))
     response = sim.command("drain", "site:fra")
     assert not response.ok
     assert response.sentence.startswith(f"{WWW} would have fewer healthy addresses")
     assert sim.command("drain", "site:fra", insist=True).ok
-    assert sim.dns(WWW) == (AMS_1,)
+    assert sim.dns(WWW) == (AMS_IP_1,)
 
 
 def test_site_that_is_down_can_be_drained_despite_min_published() -> None:
     sim = start_sim(
-        balancer(WWW, site_endpoint("fra", FRA_1), site_endpoint("ams", AMS_1), min_published=2)
+        balancer(
+            WWW, site_endpoint("fra", FRA_IP_1), site_endpoint("ams", AMS_IP_1), min_published=2
+        )
     )
-    sim.vote_all({FRA_1: "down"})
+    sim.vote_all({FRA_IP_1: "down"})
     sim.wait(5)
     assert sim.command("drain", "site:fra").ok
 
 
 @pytest.mark.parametrize("subject", ["site:", "site:no where", "site:ber"])
 def test_an_unknown_site_is_refused(subject: str) -> None:
-    sim = start_sim(balancer(WWW, site_endpoint("fra", FRA_1)))
+    sim = start_sim(balancer(WWW, site_endpoint("fra", FRA_IP_1)))
     assert not sim.command("drain", subject).ok
 
 
 def test_site_drain_without_expiry_raises_an_alert_with_the_clear_command() -> None:
-    sim = start_sim(balancer(WWW, site_endpoint("fra", FRA_1), site_endpoint("ams", AMS_1)))
+    sim = start_sim(balancer(WWW, site_endpoint("fra", FRA_IP_1), site_endpoint("ams", AMS_IP_1)))
     assert sim.command("drain", "site:fra").ok
     sim.now = sim.now.advanced_by(7 * 86400)
     sim.feed(DeadlineReached())

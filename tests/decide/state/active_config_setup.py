@@ -6,7 +6,7 @@ from dnslb.model.balancers.loadbalancer import LoadBalancer
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
 
 WWW = "www.example.org"
-A, B, C, D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
+IP_A, IP_B, IP_C, IP_D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
 FOREIGN_IP = "203.0.113.9"
 
 

@@ -7,11 +7,13 @@ from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, EndpointSource, Load
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint
 
-WWW, SOURCE = "www.example.org", "lb.provider.example"
-A, B, C, D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
+WWW, SOURCE_HOST = "www.example.org", "lb.provider.example"
+IP_A, IP_B, IP_C, IP_D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
 
 
-def discovering_balancer(*static_ips: str, source: str = SOURCE, **policy: object) -> LoadBalancer:
+def discovering_balancer(
+    *static_ips: str, source: str = SOURCE_HOST, **policy: object
+) -> LoadBalancer:
     """Endpoints behind a host name, beside those that are listed."""
     template = endpoint(f"tcp://{ANY_ADDRESS}:80")
     static_endpoints = balancer(WWW, *static_ips).endpoints if static_ips else ()
@@ -19,5 +21,5 @@ def discovering_balancer(*static_ips: str, source: str = SOURCE, **policy: objec
     return LoadBalancer(WWW, static_endpoints, Policy(**policy), sources)  # type: ignore[arg-type]
 
 
-def discover(sim: ControllerSim, *addresses: str, source: str = SOURCE) -> None:
+def discover(sim: ControllerSim, *addresses: str, source: str = SOURCE_HOST) -> None:
     sim.feed(EndpointsDiscovered({source: tuple(Target(address) for address in addresses)}))

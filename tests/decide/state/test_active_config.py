@@ -16,11 +16,11 @@ from dnslb.model.state.stored_state import ActivateConfig, ConfigDigests
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
 from tests.decide.state.active_config_setup import (
     FOREIGN_IP,
+    IP_A,
+    IP_B,
+    IP_C,
+    IP_D,
     WWW,
-    A,
-    B,
-    C,
-    D,
     lb,
     next_leader,
     sim_with_active_config,
@@ -31,16 +31,16 @@ IPV6_A, IPV6_B = "2001:db8::1", "2001:db8::2"
 
 def test_config_differences_of_a_new_leader_are_held() -> None:
     """Rule 3.5 of `safety.md`."""
-    sim = next_leader(sim_with_active_config(lb(A, B, C)), lb(A, B, D, ttl=300))
-    assert sim.dns(WWW) == (A, B, C)
+    sim = next_leader(sim_with_active_config(lb(IP_A, IP_B, IP_C)), lb(IP_A, IP_B, IP_D, ttl=300))
+    assert sim.dns(WWW) == (IP_A, IP_B, IP_C)
     [alert] = [alert for alert in sim.status.attention if alert.kind == "held-configuration"]
     assert alert.severity == "warning"
     assert alert.sentence.startswith(f"the leader's new configuration of {WWW} ")
-    assert f"would withdraw {C}, add {D} and set the TTL to 300," in alert.sentence
+    assert f"would withdraw {IP_C}, add {IP_D} and set the TTL to 300," in alert.sentence
     assert "give all Raft voters the same configuration" in alert.next
     assert not sim.applied_plans
     [change] = [view for view in sim.status.changes if view.state == "held"]
-    assert (change.before, change.after) == ((A, B, C), (A, B, D))
+    assert (change.before, change.after) == ((IP_A, IP_B, IP_C), (IP_A, IP_B, IP_D))
     assert change.cause == "configuration"
 
 
@@ -49,13 +49,13 @@ def test_name_of_the_active_configuration_that_the_leader_lacks_is_critical(
     resolution: str,
 ) -> None:
     """Rule 3.5 of `safety.md`."""
-    api_lb = balancer("api.example.org", A, B)
-    sim = next_leader(sim_with_active_config(lb(A, B), api_lb), lb(A, B))
+    api_lb = balancer("api.example.org", IP_A, IP_B)
+    sim = next_leader(sim_with_active_config(lb(IP_A, IP_B), api_lb), lb(IP_A, IP_B))
     [alert] = sim.status.attention
     assert (alert.severity, alert.kind) == ("critical", "leader-lacks-name")
     assert alert.sentence.startswith("api.example.org is in the cluster's active configuration but")
     if resolution == "reload":
-        reload(sim, lb(A, B), api_lb, digest="old")
+        reload(sim, lb(IP_A, IP_B), api_lb, digest="old")
     elif resolution == "agreement":
         sim.feed(MemberConfigsCompared("new"))
     else:
@@ -64,10 +64,13 @@ def test_name_of_the_active_configuration_that_the_leader_lacks_is_critical(
 
 
 def test_name_that_the_leader_lacks_is_critical_before_its_first_write() -> None:
-    old_sim, api_lb = sim_with_active_config(lb(A, B)), balancer("api.example.org", C, D)
-    old_sim.feed(SettingsChanged(settings(lb(A, B), api_lb, digest="newer")))
+    old_sim, api_lb = (
+        sim_with_active_config(lb(IP_A, IP_B)),
+        balancer("api.example.org", IP_C, IP_D),
+    )
+    old_sim.feed(SettingsChanged(settings(lb(IP_A, IP_B), api_lb, digest="newer")))
     assert old_sim.dns(api_lb.name) == ()
-    sim = next_leader(old_sim, lb(A, B), digest="old")
+    sim = next_leader(old_sim, lb(IP_A, IP_B), digest="old")
     assert sim.alert_kinds() == ["leader-lacks-name"]
     assert sim.command("release", api_lb.name).ok
     assert sim.alert_kinds() == []
@@ -76,32 +79,32 @@ def test_name_that_the_leader_lacks_is_critical_before_its_first_write() -> None
 
 
 def test_deleting_a_name_that_the_leader_lacks_removes_it_from_the_active_config() -> None:
-    api_lb = balancer("api.example.org", A, B)
-    sim = next_leader(sim_with_active_config(lb(A, B), api_lb), lb(A, B))
+    api_lb = balancer("api.example.org", IP_A, IP_B)
+    sim = next_leader(sim_with_active_config(lb(IP_A, IP_B), api_lb), lb(IP_A, IP_B))
     assert sim.command("release", api_lb.name, delete=True).ok
     sim.wait(5)
     assert (sim.dns(api_lb.name), sim.alert_kinds()) == ((), [])
 
 
 def test_outdated_leader_does_not_undo_a_removal_whose_write_is_unconfirmed() -> None:
-    old_sim = sim_with_active_config(lb(A, B, C))
+    old_sim = sim_with_active_config(lb(IP_A, IP_B, IP_C))
     old_sim.holds_writes = True
-    reload(old_sim, lb(A, B), digest="new")
-    old_sim.publish(WWW, A, B)
-    outdated_settings = settings(lb(A, B, C), digest="old")
+    reload(old_sim, lb(IP_A, IP_B), digest="new")
+    old_sim.publish(WWW, IP_A, IP_B)
+    outdated_settings = settings(lb(IP_A, IP_B, IP_C), digest="old")
     sim = ControllerSim(outdated_settings, records=old_sim.records, state=old_sim.state).start(
         with_lease=False
     )
     sim.vote_all("up")
     sim.wait(5)
     sim.feed(LeaseChanged(sim.make_lease(term=1)))
-    assert (sim.dns(WWW), sim.alert_kinds()) == ((A, B), ["held-configuration"])
+    assert (sim.dns(WWW), sim.alert_kinds()) == ((IP_A, IP_B), ["held-configuration"])
 
 
 def test_name_that_the_leader_removes_by_a_reload_is_only_a_warning() -> None:
-    sim = sim_with_active_config(lb(A, B), balancer("api.example.org", A, B))
+    sim = sim_with_active_config(lb(IP_A, IP_B), balancer("api.example.org", IP_A, IP_B))
     sim.holds_commits = True
-    reload(sim, lb(A, B), digest="new")
+    reload(sim, lb(IP_A, IP_B), digest="new")
     assert [(alert.severity, alert.kind) for alert in sim.status.attention] == [
         ("warning", "released")
     ]
@@ -109,37 +112,37 @@ def test_name_that_the_leader_removes_by_a_reload_is_only_a_warning() -> None:
 
 def test_failover_continues_while_a_config_change_is_held() -> None:
     """Rule 3.5 of `safety.md`."""
-    sim = next_leader(sim_with_active_config(lb(A, B, C)), lb(A, B, D, ttl=300))
-    sim.vote_all({B: "down"})
+    sim = next_leader(sim_with_active_config(lb(IP_A, IP_B, IP_C)), lb(IP_A, IP_B, IP_D, ttl=300))
+    sim.vote_all({IP_B: "down"})
     sim.wait(5)
-    assert sim.dns(WWW) == (A, C)
+    assert sim.dns(WWW) == (IP_A, IP_C)
     assert sim.records[next(iter(sim.records))][0] == 60
     assert sim.alert_kinds().count("held-configuration") == 1
-    sim.vote_all({B: "up"})
+    sim.vote_all({IP_B: "up"})
     sim.wait(5)
-    assert sim.dns(WWW) == (A, B, C)
+    assert sim.dns(WWW) == (IP_A, IP_B, IP_C)
 
 
 def test_the_id_of_what_is_held_does_not_change_with_health() -> None:
-    sim = next_leader(sim_with_active_config(lb(A, B, C)), lb(A, B, ttl=60))
+    sim = next_leader(sim_with_active_config(lb(IP_A, IP_B, IP_C)), lb(IP_A, IP_B, ttl=60))
     held_ids = sim.held_ids()
-    sim.vote_all({B: "down"})
+    sim.vote_all({IP_B: "down"})
     sim.wait(5)
-    assert sim.dns(WWW) == (A, C)
+    assert sim.dns(WWW) == (IP_A, IP_C)
     assert sim.held_ids() == held_ids
     assert sim.command("approve", *held_ids).ok
-    assert sim.dns(WWW) == (A,)
+    assert sim.dns(WWW) == (IP_A,)
 
 
 def test_held_config_is_applied_once_all_voters_have_it() -> None:
     """Rule 3.5 of `safety.md`."""
-    sim = next_leader(sim_with_active_config(lb(A, B, C)), lb(A, B, D))
+    sim = next_leader(sim_with_active_config(lb(IP_A, IP_B, IP_C)), lb(IP_A, IP_B, IP_D))
     sim.feed(MemberConfigsCompared("old"))
     sim.wait(5)
-    assert sim.dns(WWW) == (A, B, C)
+    assert sim.dns(WWW) == (IP_A, IP_B, IP_C)
     sim.feed(MemberConfigsCompared("new"))
     sim.wait(1)
-    assert sim.dns(WWW) == (A, B, D)
+    assert sim.dns(WWW) == (IP_A, IP_B, IP_D)
     assert sim.state.checkpoint.precedent.digest == "new"
     sim.feed(MemberConfigsCompared(""))
     sim.wait(5)
@@ -148,57 +151,62 @@ def test_held_config_is_applied_once_all_voters_have_it() -> None:
 
 def test_new_leader_with_the_active_config_needs_no_activation() -> None:
     """Rule 3.5 of `safety.md`."""
-    sim = next_leader(sim_with_active_config(lb(A, B, C)), lb(A, B, C), digest="old")
+    sim = next_leader(
+        sim_with_active_config(lb(IP_A, IP_B, IP_C)), lb(IP_A, IP_B, IP_C), digest="old"
+    )
     commit_count = len(sim.commits)
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     sim.wait(5)
-    assert sim.dns(WWW) == (B, C)
+    assert sim.dns(WWW) == (IP_B, IP_C)
     assert not [
-        c for commit in sim.commits for c in commit.changes if isinstance(c, ActivateConfig)
+        change
+        for commit in sim.commits
+        for change in commit.changes
+        if isinstance(change, ActivateConfig)
     ]
     assert len(sim.commits) > commit_count
 
 
 def test_single_instance_never_holds_a_config_change() -> None:
-    sim = next_leader(sim_with_active_config(lb(A, B), digest=""), lb(B, C), digest="")
-    assert sim.dns(WWW) == (B, C)
+    sim = next_leader(sim_with_active_config(lb(IP_A, IP_B), digest=""), lb(IP_B, IP_C), digest="")
+    assert sim.dns(WWW) == (IP_B, IP_C)
     assert sim.state.checkpoint.precedent == ConfigDigests()
 
 
 @pytest.mark.parametrize("voters_agree", [False, True])
 def test_active_config_is_stored_before_dns_is_written(voters_agree: bool) -> None:
     """A member that takes over midway must know which configuration the decisions were based on."""
-    sim = next_leader(sim_with_active_config(lb(A, B)), lb(A, B, C))
+    sim = next_leader(sim_with_active_config(lb(IP_A, IP_B)), lb(IP_A, IP_B, IP_C))
     sim.holds_commits = True
     if voters_agree:
         sim.feed(MemberConfigsCompared("new"))
     else:
-        sim = sim_with_active_config(lb(A, B))
+        sim = sim_with_active_config(lb(IP_A, IP_B))
         sim.holds_commits = True
-        reload(sim, lb(A, C), digest="newer")
+        reload(sim, lb(IP_A, IP_C), digest="newer")
     sim.wait(8)
-    assert sim.dns(WWW) == (A, B)
+    assert sim.dns(WWW) == (IP_A, IP_B)
     [commit] = sim.pending_commits
     assert [type(change) for change in commit.changes] == [ActivateConfig]
     sim.finish_commits()
     sim.wait(5)
-    assert sim.dns(WWW) == ((A, B, C) if voters_agree else (A, C))
+    assert sim.dns(WWW) == ((IP_A, IP_B, IP_C) if voters_agree else (IP_A, IP_C))
 
 
 def test_config_activation_is_retried_after_a_store_failure() -> None:
-    sim = next_leader(sim_with_active_config(lb(A, B)), lb(A, B, C))
+    sim = next_leader(sim_with_active_config(lb(IP_A, IP_B)), lb(IP_A, IP_B, IP_C))
     sim.log.clear()
     sim.commit_errors.extend(["the disk is full"] * 2)
     sim.feed(MemberConfigsCompared("new"))
     assert ("state-store", "cannot save state: the disk is full") in sim.log
-    assert sim.dns(WWW) == (A, B)
+    assert sim.dns(WWW) == (IP_A, IP_B)
     assert "configuration" not in [kind for kind, _ in sim.log]
     sim.wait(10)
-    assert sim.dns(WWW) == (A, B, C)
+    assert sim.dns(WWW) == (IP_A, IP_B, IP_C)
     assert [kind for kind, _ in sim.log].count("configuration") == 1
     # After a success the patience is as short as at first.
     sim.commit_errors.append("the disk is full")
-    reload(sim, lb(A, C), digest="newer", wait_s=1.5)
+    reload(sim, lb(IP_A, IP_C), digest="newer", wait_s=1.5)
     assert sim.state.checkpoint.precedent.digest == "newer"
 
 
@@ -207,46 +215,48 @@ def test_failover_continues_while_a_config_cannot_be_activated(has_active_config
     """An older member that is down may not support it. The stored one, if any, applies
     meanwhile.
     """
-    old_sim = sim_with_active_config(lb(A, B, C), digest="old" if has_active_config else "")
+    old_sim = sim_with_active_config(
+        lb(IP_A, IP_B, IP_C), digest="old" if has_active_config else ""
+    )
     sim = ControllerSim(
-        settings(lb(A, B), digest="new"), records=old_sim.records, state=old_sim.state
+        settings(lb(IP_A, IP_B), digest="new"), records=old_sim.records, state=old_sim.state
     )
     sim.activation_error = "start the newer dnslb everywhere first"
     sim.start()
     sim.feed(MemberConfigsCompared("new"))
     sim.vote_all("up")
     sim.wait(5)
-    assert sim.dns(WWW) == ((A, B, C) if has_active_config else (A, B))
-    sim.vote_all({B: "down"})
+    assert sim.dns(WWW) == ((IP_A, IP_B, IP_C) if has_active_config else (IP_A, IP_B))
+    sim.vote_all({IP_B: "down"})
     sim.wait(200)
-    assert sim.dns(WWW) == ((A, C) if has_active_config else (A,))
+    assert sim.dns(WWW) == ((IP_A, IP_C) if has_active_config else (IP_A,))
     sim.activation_error = None
     sim.wait(100)
-    assert sim.dns(WWW) == (A,)
+    assert sim.dns(WWW) == (IP_A,)
     assert sim.state.checkpoint.precedent.digest == "new"
 
 
 def test_pending_activation_is_dropped_if_voters_disagree_under_the_next_lease() -> None:
     """The voters agreed once, and do not any more when this instance leads again."""
-    sim = next_leader(sim_with_active_config(lb(A, B)), lb(A, B, C))
+    sim = next_leader(sim_with_active_config(lb(IP_A, IP_B)), lb(IP_A, IP_B, IP_C))
     sim.commit_errors.extend(["the disk is full"])
     sim.feed(MemberConfigsCompared("new"))
     sim.feed(LeaseChanged(None))
     sim.feed(MemberConfigsCompared(""))
     sim.feed(LeaseChanged(sim.make_lease(1)))
     sim.wait(30)
-    assert sim.dns(WWW) == (A, B)
+    assert sim.dns(WWW) == (IP_A, IP_B)
     assert sim.state.checkpoint.precedent.digest == "old"
 
 
 def test_pending_activation_completes_under_the_next_lease() -> None:
-    sim = next_leader(sim_with_active_config(lb(A, B)), lb(A, B, C))
+    sim = next_leader(sim_with_active_config(lb(IP_A, IP_B)), lb(IP_A, IP_B, IP_C))
     sim.commit_errors.extend(["the disk is full"])
     sim.feed(MemberConfigsCompared("new"))
     sim.feed(LeaseChanged(None))
     sim.feed(LeaseChanged(sim.make_lease(1)))
     sim.wait(30)
-    assert sim.dns(WWW) == (A, B, C)
+    assert sim.dns(WWW) == (IP_A, IP_B, IP_C)
 
 
 def reload(sim: ControllerSim, *lbs: LoadBalancer, digest: str, wait_s: float = 5.0) -> None:
@@ -257,8 +267,8 @@ def reload(sim: ControllerSim, *lbs: LoadBalancer, digest: str, wait_s: float = 
 
 
 def test_name_removed_by_a_reload_leaves_the_active_config() -> None:
-    sim = sim_with_active_config(lb(A), balancer("api.example.org", B))
-    reload(sim, lb(A), digest="newer")
+    sim = sim_with_active_config(lb(IP_A), balancer("api.example.org", IP_B))
+    reload(sim, lb(IP_A), digest="newer")
     assert sim.state.checkpoint.precedent.digest == "newer"
     assert [*sim.state.checkpoint.precedent.prints] == [WWW]
 
@@ -267,19 +277,21 @@ def test_two_reloads_and_an_approval_during_a_pending_commit_all_take_effect() -
     """None of them reverts what another one activated."""
     api_name, mail_name = "api.example.org", "mail.example.org"
     sim = next_leader(
-        sim_with_active_config(lb(A, B), balancer(api_name, A, B), balancer(mail_name, A, B)),
-        *(lb(A), balancer(api_name, A, B), balancer(mail_name, A, B)),
+        sim_with_active_config(
+            lb(IP_A, IP_B), balancer(api_name, IP_A, IP_B), balancer(mail_name, IP_A, IP_B)
+        ),
+        *(lb(IP_A), balancer(api_name, IP_A, IP_B), balancer(mail_name, IP_A, IP_B)),
     )
     sim.holds_commits = True
     held_ids = sim.held_ids()
-    reload(sim, lb(A), balancer(api_name, A), balancer(mail_name, A, B), digest="newer")
-    reload(sim, lb(A), balancer(api_name, A), balancer(mail_name, A), digest="newest")
+    reload(sim, lb(IP_A), balancer(api_name, IP_A), balancer(mail_name, IP_A, IP_B), digest="newer")
+    reload(sim, lb(IP_A), balancer(api_name, IP_A), balancer(mail_name, IP_A), digest="newest")
     sim.feed(CommandReceived(7, Command("approve", tuple(held_ids), "kim", "test")))
-    assert {sim.dns(name) for name in (WWW, api_name, mail_name)} == {(A, B)}
+    assert {sim.dns(name) for name in (WWW, api_name, mail_name)} == {(IP_A, IP_B)}
     sim.finish_commits()
     sim.wait(5)
     assert sim.responses_by_ticket[7].ok
-    assert {sim.dns(name) for name in (WWW, api_name, mail_name)} == {(A,)}
+    assert {sim.dns(name) for name in (WWW, api_name, mail_name)} == {(IP_A,)}
     assert sim.state.checkpoint.precedent.digest == "newest"
 
 
@@ -288,95 +300,97 @@ def test_reload_activates_changes_only_for_names_that_were_not_held() -> None:
     changed_name, unchanged_name = "api.example.org", "mail.example.org"
     sim = next_leader(
         sim_with_active_config(
-            lb(A, B, C), balancer(changed_name, A, B), balancer(unchanged_name, A)
+            lb(IP_A, IP_B, IP_C), balancer(changed_name, IP_A, IP_B), balancer(unchanged_name, IP_A)
         ),
-        lb(A, B),
-        balancer(changed_name, A, B),
-        balancer(unchanged_name, A),
+        lb(IP_A, IP_B),
+        balancer(changed_name, IP_A, IP_B),
+        balancer(unchanged_name, IP_A),
     )
     assert len(sim.held_ids()) == 1
-    new_lb = balancer("new.example.org", D)
+    new_lb = balancer("new.example.org", IP_D)
     reload(
         sim,
-        lb(A, B),
-        balancer(changed_name, A),
-        balancer(unchanged_name, A),
+        lb(IP_A, IP_B),
+        balancer(changed_name, IP_A),
+        balancer(unchanged_name, IP_A),
         new_lb,
         digest="newer",
     )
-    assert sim.dns(WWW) == (A, B, C)
-    assert sim.dns(changed_name) == (A,)
-    assert sim.dns("new.example.org") == (D,)
+    assert sim.dns(WWW) == (IP_A, IP_B, IP_C)
+    assert sim.dns(changed_name) == (IP_A,)
+    assert sim.dns("new.example.org") == (IP_D,)
     assert sim.state.checkpoint.precedent.digest not in ("", "old", "new", "newer")
     assert sim.command("approve", *sim.held_ids()).ok
-    assert sim.dns(WWW) == (A, B)
+    assert sim.dns(WWW) == (IP_A, IP_B)
     assert sim.state.checkpoint.precedent.digest == "newer"
 
 
 def test_approval_activates_the_config_of_one_name_only() -> None:
     other_name = "api.example.org"
-    old_sim = sim_with_active_config(lb(A, B), balancer(other_name, A, B))
-    sim = next_leader(old_sim, lb(A), balancer(other_name, A))
+    old_sim = sim_with_active_config(lb(IP_A, IP_B), balancer(other_name, IP_A, IP_B))
+    sim = next_leader(old_sim, lb(IP_A), balancer(other_name, IP_A))
     held_ids_by_name = {
-        view.key.name: view.id for view in sim.status.changes if view.state == "held"
+        change.key.name: change.id for change in sim.status.changes if change.state == "held"
     }
     response = sim.command("approve", held_ids_by_name[WWW])
     assert response.ok
     assert response.sentence == f"approved the configuration of {WWW}"
-    assert (sim.dns(WWW), sim.dns(other_name)) == ((A,), (A, B))
+    assert (sim.dns(WWW), sim.dns(other_name)) == ((IP_A,), (IP_A, IP_B))
     assert sim.state.checkpoint.precedent.digest not in ("", "old", "new"), "no member has it"
     # A member with the old file needs approval to revert that.
-    new_sim = next_leader(sim, lb(A, B), balancer(other_name, A, B), digest="old")
-    assert (new_sim.dns(WWW), new_sim.dns(other_name)) == ((A,), (A, B))
+    new_sim = next_leader(sim, lb(IP_A, IP_B), balancer(other_name, IP_A, IP_B), digest="old")
+    assert (new_sim.dns(WWW), new_sim.dns(other_name)) == ((IP_A,), (IP_A, IP_B))
     assert new_sim.alert_kinds().count("held-configuration") == 1
     new_sim.feed(MemberConfigsCompared("old"))
     new_sim.wait(5)
-    assert new_sim.dns(WWW) == (A, B)
+    assert new_sim.dns(WWW) == (IP_A, IP_B)
 
 
 def test_an_approved_configuration_passes_the_guard_like_a_reload() -> None:
-    sim = next_leader(sim_with_active_config(lb(A, B, C, D)), lb(A, max_withdraw=0.5))
+    sim = next_leader(
+        sim_with_active_config(lb(IP_A, IP_B, IP_C, IP_D)), lb(IP_A, max_withdraw=0.5)
+    )
     assert sim.command("approve", *sim.held_ids()).ok
     assert len(sim.dns(WWW)) == 2
     assert "held-withdrawal" in sim.alert_kinds()
 
 
 def test_both_address_families_of_a_name_share_one_held_change() -> None:
-    sim = next_leader(sim_with_active_config(lb(A, B, IPV6_A, IPV6_B)), lb(A, IPV6_A))
+    sim = next_leader(sim_with_active_config(lb(IP_A, IP_B, IPV6_A, IPV6_B)), lb(IP_A, IPV6_A))
     [held_id] = sim.held_ids()
     [alert] = [alert for alert in sim.status.attention if alert.kind == "held-configuration"]
-    assert f"withdraw {B}, {IPV6_B}" in alert.sentence
+    assert f"withdraw {IP_B}, {IPV6_B}" in alert.sentence
     assert sim.command("approve", held_id).ok
-    assert (sim.dns(WWW), sim.dns(WWW, "AAAA")) == ((A,), (IPV6_A,))
+    assert (sim.dns(WWW), sim.dns(WWW, "AAAA")) == ((IP_A,), (IPV6_A,))
 
 
 def test_name_missing_from_the_active_config_is_published_only_on_approval() -> None:
     new_name = "new.example.org"
-    sim = next_leader(sim_with_active_config(lb(A)), lb(A), balancer(new_name, B))
+    sim = next_leader(sim_with_active_config(lb(IP_A)), lb(IP_A), balancer(new_name, IP_B))
     assert sim.dns(new_name) == ()
     assert sim.command("approve", *sim.held_ids()).ok
-    assert sim.dns(new_name) == (B,)
+    assert sim.dns(new_name) == (IP_B,)
 
 
 def test_name_missing_from_the_active_config_is_not_adopted_without_approval() -> None:
     new_name = "new.example.org"
-    old_sim = sim_with_active_config(lb(A))
+    old_sim = sim_with_active_config(lb(IP_A))
     old_sim.publish(new_name, FOREIGN_IP)
-    sim = next_leader(old_sim, lb(A), balancer(new_name, B), adopt_existing=True)
+    sim = next_leader(old_sim, lb(IP_A), balancer(new_name, IP_B), adopt_existing=True)
     assert sim.dns(new_name) == (FOREIGN_IP,)
     assert sim.alert_kinds().count("held-configuration") == 1
 
 
 def test_name_missing_from_the_config_of_a_new_leader_is_released() -> None:
     other_name = "api.example.org"
-    sim = next_leader(sim_with_active_config(lb(A), balancer(other_name, B)), lb(A))
-    assert sim.dns(other_name) == (B,)
+    sim = next_leader(sim_with_active_config(lb(IP_A), balancer(other_name, IP_B)), lb(IP_A))
+    assert sim.dns(other_name) == (IP_B,)
     assert (sim.status.released_names, sim.alert_kinds()) == ((other_name,), ["leader-lacks-name"])
 
 
 def test_leader_with_an_invalid_config_for_a_name_keeps_its_active_config() -> None:
     """The member with the right file needs no approval when it takes over again."""
-    www_lb, api_lb = balancer(WWW, endpoint(f"tcp://{A}:80")), balancer("api.example.org", B)
+    www_lb, api_lb = balancer(WWW, endpoint(f"tcp://{IP_A}:80")), balancer("api.example.org", IP_B)
     first_leader = sim_with_active_config(www_lb, api_lb)
     invalid_lb = LoadBalancer(WWW, (), fault="its configuration has a mistake: x")
     second_leader = next_leader(first_leader, invalid_lb, api_lb)
@@ -384,7 +398,7 @@ def test_leader_with_an_invalid_config_for_a_name_keeps_its_active_config() -> N
         second_leader.state.checkpoint.precedent.prints
         == first_leader.state.checkpoint.precedent.prints
     )
-    assert second_leader.dns(WWW) == (A,)
+    assert second_leader.dns(WWW) == (IP_A,)
     third_leader = next_leader(second_leader, www_lb, api_lb, digest="old")
     assert not third_leader.held_ids()
-    assert third_leader.dns(WWW) == (A,)
+    assert third_leader.dns(WWW) == (IP_A,)

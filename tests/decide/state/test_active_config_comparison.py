@@ -9,11 +9,11 @@ from dnslb.election.raft.storage import state_machine
 from dnslb.model.state.stored_state import ActivateConfig, RecordDecisions
 from tests.decide.state.active_config_setup import (
     FOREIGN_IP,
+    IP_A,
+    IP_B,
+    IP_C,
+    IP_D,
     WWW,
-    A,
-    B,
-    C,
-    D,
     endpoint_at,
     lb,
     next_leader,
@@ -24,99 +24,100 @@ from tests.decide.state.active_config_setup import (
 def test_endpoint_failing_a_check_that_is_not_yet_active_is_not_withdrawn() -> None:
     """A wrong path in one file looks like a failure, but the active check has not failed."""
     sim = next_leader(
-        sim_with_active_config(lb(endpoint_at(A), endpoint_at(B))),
-        lb(endpoint_at(A), endpoint_at(B, path="typo")),
+        sim_with_active_config(lb(endpoint_at(IP_A), endpoint_at(IP_B))),
+        lb(endpoint_at(IP_A), endpoint_at(IP_B, path="typo")),
     )
-    sim.vote_all({B: "down"})
+    sim.vote_all({IP_B: "down"})
     sim.wait(5)
-    assert sim.dns(WWW) == (A, B)
+    assert sim.dns(WWW) == (IP_A, IP_B)
     assert "held-configuration" in sim.alert_kinds()
-    sim.vote_all({A: "down", B: "up"})
+    sim.vote_all({IP_A: "down", IP_B: "up"})
     sim.wait(5)
-    assert sim.dns(WWW) == (B,)
+    assert sim.dns(WWW) == (IP_B,)
 
 
 def test_unapproved_priority_change_moves_no_traffic() -> None:
     sim = next_leader(
-        sim_with_active_config(lb(endpoint_at(A), endpoint_at(B, 1))),
-        lb(endpoint_at(A, 1), endpoint_at(B)),
+        sim_with_active_config(lb(endpoint_at(IP_A), endpoint_at(IP_B, 1))),
+        lb(endpoint_at(IP_A, 1), endpoint_at(IP_B)),
     )
-    assert sim.dns(WWW) == (A,)
-    sim.vote_all({A: "down"})
+    assert sim.dns(WWW) == (IP_A,)
+    sim.vote_all({IP_A: "down"})
     sim.wait(5)
     # Its failure does not depend on priorities, but its replacement does: in doubt it stays.
-    assert sim.dns(WWW) == (A,)
+    assert sim.dns(WWW) == (IP_A,)
     assert "held-configuration" in sim.alert_kinds()
 
 
 def test_priority_failover_works_if_both_configs_have_the_same_priorities() -> None:
     """The configurations differ in another setting of the name."""
-    old_sim = sim_with_active_config(lb(endpoint_at(A), endpoint_at(B, 1), min_published=1))
-    sim = next_leader(old_sim, lb(endpoint_at(A), endpoint_at(B, 1), up_after_s=4.0))
+    old_sim = sim_with_active_config(lb(endpoint_at(IP_A), endpoint_at(IP_B, 1), min_published=1))
+    sim = next_leader(old_sim, lb(endpoint_at(IP_A), endpoint_at(IP_B, 1), up_after_s=4.0))
     sim.holds_writes = True
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     sim.wait(5)
     assert not sim.held_ids()
     sim.holds_writes = False
     sim.finish_writes()
-    assert sim.dns(WWW) == (B,)
-    sim.vote_all({A: "up"})
+    assert sim.dns(WWW) == (IP_B,)
+    sim.vote_all({IP_A: "up"})
     sim.wait(20)
-    assert sim.dns(WWW) == (A,)
+    assert sim.dns(WWW) == (IP_A,)
     assert not sim.held_ids()
 
 
 def test_fallback_works_if_both_configs_have_it() -> None:
-    policy_options = {"when_all_down": "fallback", "fallback": (D,)}
+    policy_options = {"when_all_down": "fallback", "fallback": (IP_D,)}
     sim = next_leader(
-        sim_with_active_config(lb(A, **policy_options)), lb(A, up_after_s=4.0, **policy_options)
+        sim_with_active_config(lb(IP_A, **policy_options)),
+        lb(IP_A, up_after_s=4.0, **policy_options),
     )
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     sim.wait(5)
-    assert sim.dns(WWW) == (D,)
-    sim.vote_all({A: "up"})
+    assert sim.dns(WWW) == (IP_D,)
+    sim.vote_all({IP_A: "up"})
     sim.wait(20)
-    assert sim.dns(WWW) == (A,)
-    sim = next_leader(sim_with_active_config(lb(A)), lb(A, **policy_options))
-    sim.vote_all({A: "down"})
+    assert sim.dns(WWW) == (IP_A,)
+    sim = next_leader(sim_with_active_config(lb(IP_A)), lb(IP_A, **policy_options))
+    sim.vote_all({IP_A: "down"})
     sim.wait(5)
-    assert sim.dns(WWW) == (A,)
+    assert sim.dns(WWW) == (IP_A,)
 
 
 def test_overrides_and_drift_repair_work_while_a_config_change_is_held() -> None:
-    sim = next_leader(sim_with_active_config(lb(A, B, C)), lb(A, B))
-    assert sim.command("drain", A, reason="a new disk").ok
-    assert sim.dns(WWW) == (B, C)
-    sim.publish(WWW, C, FOREIGN_IP, ttl=900)
+    sim = next_leader(sim_with_active_config(lb(IP_A, IP_B, IP_C)), lb(IP_A, IP_B))
+    assert sim.command("drain", IP_A, reason="a new disk").ok
+    assert sim.dns(WWW) == (IP_B, IP_C)
+    sim.publish(WWW, IP_C, FOREIGN_IP, ttl=900)
     sim.command("sync")
-    assert sim.dns(WWW) == (B, C)
+    assert sim.dns(WWW) == (IP_B, IP_C)
     assert sim.records[next(iter(sim.records))][0] == 60
-    assert sim.command("clear", A).ok
+    assert sim.command("clear", IP_A).ok
     sim.wait(5)
-    assert sim.dns(WWW) == (A, B, C)
+    assert sim.dns(WWW) == (IP_A, IP_B, IP_C)
 
 
 def test_drift_repair_and_drain_work_on_an_endpoint_whose_config_differs() -> None:
     """The previous writer published it, so republishing it does not depend on the configuration."""
     sim = next_leader(
-        sim_with_active_config(lb(endpoint_at(A), endpoint_at(B))),
-        lb(endpoint_at(A), endpoint_at(B, path="other")),
+        sim_with_active_config(lb(endpoint_at(IP_A), endpoint_at(IP_B))),
+        lb(endpoint_at(IP_A), endpoint_at(IP_B, path="other")),
     )
-    sim.publish(WWW, A)
+    sim.publish(WWW, IP_A)
     sim.command("sync")
-    assert sim.dns(WWW) == (A, B)
-    assert sim.command("drain", B, reason="a new disk").ok
-    assert sim.dns(WWW) == (A,)
+    assert sim.dns(WWW) == (IP_A, IP_B)
+    assert sim.command("drain", IP_B, reason="a new disk").ok
+    assert sim.dns(WWW) == (IP_A,)
 
 
 def test_endpoint_order_does_not_affect_the_config_fingerprint() -> None:
-    assert load_balancer_digests(lb(A, B)) == load_balancer_digests(lb(B, A))
-    assert load_balancer_digests(lb(A, B)) != load_balancer_digests(lb(A, B, ttl=61))
-    assert load_balancer_digests(lb(A, B)) != load_balancer_digests(lb(A, C))
+    assert load_balancer_digests(lb(IP_A, IP_B)) == load_balancer_digests(lb(IP_B, IP_A))
+    assert load_balancer_digests(lb(IP_A, IP_B)) != load_balancer_digests(lb(IP_A, IP_B, ttl=61))
+    assert load_balancer_digests(lb(IP_A, IP_B)) != load_balancer_digests(lb(IP_A, IP_C))
 
 
 def test_active_config_is_stored_and_replicated() -> None:
-    sim = sim_with_active_config(lb(A, B))
+    sim = sim_with_active_config(lb(IP_A, IP_B))
     active_config = sim.state.checkpoint.precedent
     saved_state = state_codec.SavedState(sim.state)
     assert state_codec.from_bytes(state_codec.to_bytes(saved_state), "here").state == sim.state
@@ -130,9 +131,11 @@ def test_active_config_is_stored_and_replicated() -> None:
 
 
 def test_held_config_changes_do_not_use_the_withdrawal_budget() -> None:
-    sim = next_leader(sim_with_active_config(lb(A, B, C, D)), lb(A, B, max_withdraw=0.25))
+    sim = next_leader(
+        sim_with_active_config(lb(IP_A, IP_B, IP_C, IP_D)), lb(IP_A, IP_B, max_withdraw=0.25)
+    )
     guard: WithdrawalGuard = sim.controller._store.decisions.guard
     assert guard.version == WithdrawalGuard().version
-    sim.vote_all({B: "down"})
+    sim.vote_all({IP_B: "down"})
     sim.wait(5)
-    assert sim.dns(WWW) == (A, C, D)
+    assert sim.dns(WWW) == (IP_A, IP_C, IP_D)

@@ -16,12 +16,14 @@ from tests.doubles.name_tables import (
 )
 
 WEB, API, TABLE_NAME = f"web.{DOMAIN}", f"api.{DOMAIN}", f'discover."{DOMAIN}"'
-A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 
 
 def declare_and_settle(sim, *names):
     for name in names:
-        sim.feed(EndpointsDiscovered(stored_declarations(name, declaration(FRA_SOURCE, A, B))))
+        sim.feed(
+            EndpointsDiscovered(stored_declarations(name, declaration(FRA_SOURCE, IP_A, IP_B)))
+        )
     sim.vote_all("up")
     sim.wait(5)
     return sim
@@ -47,7 +49,7 @@ def next_leader(old_sim, *lbs, tables=()):
 
 
 def held_ids_by_name(sim):
-    return {view.key.name: view.id for view in sim.status.changes if view.state == "held"}
+    return {change.key.name: change.id for change in sim.status.changes if change.state == "held"}
 
 
 @pytest.mark.parametrize("subject", [TABLE_NAME, TABLE_NAME.replace('"', "")])
@@ -61,7 +63,7 @@ def test_missing_table_is_critical_until_its_removal_is_confirmed(subject):
     assert sim.command("release", subject).ok
     sim.wait(5)
     assert set(sim.alert_kinds()) == {"released"}
-    assert sim.dns(WEB) == sim.dns(API) == (A, B)
+    assert sim.dns(WEB) == sim.dns(API) == (IP_A, IP_B)
 
 
 def test_differing_table_fails_over_and_one_approval_covers_its_names():
@@ -70,22 +72,22 @@ def test_differing_table_fails_over_and_one_approval_covers_its_names():
     assert all(
         f"any others that [{TABLE_NAME}] causes" in alert.next for alert in sim.status.attention
     )
-    sim.vote_all({A: "down"})
+    sim.vote_all({IP_A: "down"})
     sim.wait(1)
-    assert sim.records[WEB, "A"] == (30, (B,))
+    assert sim.records[WEB, "A"] == (30, (IP_B,))
     reply = sim.command("approve", held_ids_by_name(sim)[WEB])
     assert reply.sentence == f"approved the configuration of {TABLE_NAME}"
     sim.wait(5)
-    assert sim.records[WEB, "A"] == sim.records[API, "A"] == (10, (B,))
+    assert sim.records[WEB, "A"] == sim.records[API, "A"] == (10, (IP_B,))
 
 
 def test_declaration_does_not_replace_a_name_that_the_active_configuration_has():
-    sim = next_leader(first_leader(balancer(WEB, C), names=()), tables=make_name_tables())
+    sim = next_leader(first_leader(balancer(WEB, IP_C), names=()), tables=make_name_tables())
     declare_and_settle(sim, WEB)
-    assert (sim.dns(WEB), sim.alert_kinds()) == ((C,), ["held-configuration"])
+    assert (sim.dns(WEB), sim.alert_kinds()) == ((IP_C,), ["held-configuration"])
     assert sim.command("approve", held_ids_by_name(sim)[WEB]).ok
     sim.wait(5)
-    assert (sim.dns(WEB), sim.alert_kinds()) == ((A, B), [])
+    assert (sim.dns(WEB), sim.alert_kinds()) == ((IP_A, IP_B), [])
 
 
 def test_release_of_a_declared_name_names_its_object():

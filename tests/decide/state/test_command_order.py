@@ -25,14 +25,17 @@ from tests.decide.changes.released_name_setup import OLD_NAME, sim_with_released
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
 
 WWW, API = "www.example.org", "api.example.org"
-A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 _sequence_numbers = count(1000)
 
 
 @pytest.fixture
 def sim() -> ControllerSim:
-    site_endpoint = replace(endpoint(f"tcp://{C}:80"), site="fra")
-    lbs = balancer(WWW, A, B, site_endpoint), balancer(API, A, B, f"tcp://{B}:81", site_endpoint)
+    site_endpoint = replace(endpoint(f"tcp://{IP_C}:80"), site="fra")
+    lbs = (
+        balancer(WWW, IP_A, IP_B, site_endpoint),
+        balancer(API, IP_A, IP_B, f"tcp://{IP_B}:81", site_endpoint),
+    )
     new_sim = ControllerSim(settings(*lbs)).start()
     new_sim.vote_all("up")
     new_sim.wait(5)
@@ -73,11 +76,11 @@ def restart(sim: ControllerSim) -> ControllerSim:
 @pytest.mark.parametrize(
     ("earlier_line", "later_line"),
     [
-        (f"clear {B}", f"drain {B}"),
-        (f"clear {B}", f"drain tcp://{B}:80 {WWW}"),
-        (f"force-up {B}", f"force-down {B}"),
-        (f"drain {B}", f"clear {B}"),  # the clear finds nothing to change
-        (f"drain {B} {WWW}", f"clear {B}"),
+        (f"clear {IP_B}", f"drain {IP_B}"),
+        (f"clear {IP_B}", f"drain tcp://{IP_B}:80 {WWW}"),
+        (f"force-up {IP_B}", f"force-down {IP_B}"),
+        (f"drain {IP_B}", f"clear {IP_B}"),  # the clear finds nothing to change
+        (f"drain {IP_B} {WWW}", f"clear {IP_B}"),
         ("clear site:fra", "drain site:fra"),
         ("drain site:fra", "clear site:fra"),
         ("resume", "pause"),
@@ -106,11 +109,11 @@ def test_late_command_is_refused_as_superseded(
 @pytest.mark.parametrize(
     ("earlier_line", "later_line"),
     [
-        (f"drain {A}", f"clear {B}"),
-        (f"drain {B} {WWW}", f"clear {B} {API}"),
-        (f"force-down tcp://{B}:81", f"clear tcp://{B}:80"),
-        (f"drain {C}", "clear site:fra"),
-        (f"drain {B}", "resume"),
+        (f"drain {IP_A}", f"clear {IP_B}"),
+        (f"drain {IP_B} {WWW}", f"clear {IP_B} {API}"),
+        (f"force-down tcp://{IP_B}:81", f"clear tcp://{IP_B}:80"),
+        (f"drain {IP_C}", "clear site:fra"),
+        (f"drain {IP_B}", "resume"),
         (f"pause {WWW}", f"resume {API}"),
     ],
 )
@@ -122,26 +125,28 @@ def test_late_command_on_another_subject_is_applied(
     assert run_command(sim, late_command).ok
     operator_state = sim.state.operator
     overrides_and_pauses = [*operator_state.overrides.values(), *operator_state.pauses.values()]
-    assert {entry.reason for entry in overrides_and_pauses} == {late_command.reason}
+    assert {override_or_pause.reason for override_or_pause in overrides_and_pauses} == {
+        late_command.reason
+    }
 
 
 @pytest.mark.parametrize("should_restart", [False, True])
 def test_later_command_wins_if_the_earlier_one_arrives_just_before_it(
     sim: ControllerSim, should_restart: bool
 ) -> None:
-    earlier_command = stamp_command(sim, f"force-up {B}")
+    earlier_command = stamp_command(sim, f"force-up {IP_B}")
     sim = restart(sim) if should_restart else sim
-    later_command = stamp_command(sim, f"force-down {B}")
+    later_command = stamp_command(sim, f"force-down {IP_B}")
     assert run_command(sim, earlier_command).ok
     assert run_command(sim, later_command).ok
-    assert B not in sim.dns(WWW)
+    assert IP_B not in sim.dns(WWW)
 
 
 def test_command_issued_after_an_acknowledgement_survives_a_leader_change(
     sim: ControllerSim,
 ) -> None:
-    run_command(sim, f"drain {B}")
-    clear_command = stamp_command(sim, f"clear {B}")
+    run_command(sim, f"drain {IP_B}")
+    clear_command = stamp_command(sim, f"clear {IP_B}")
     sim = restart(sim)
     assert run_command(sim, clear_command).ok
     assert not sim.state.operator.overrides
@@ -150,20 +155,20 @@ def test_command_issued_after_an_acknowledgement_survives_a_leader_change(
 def test_command_of_a_former_lease_is_superseded_by_the_first_of_the_new_one(
     sim: ControllerSim,
 ) -> None:
-    late_command = stamp_command(sim, f"clear {B}")
+    late_command = stamp_command(sim, f"clear {IP_B}")
     sim = restart(sim)
-    assert run_command(sim, f"drain {B}").ok
+    assert run_command(sim, f"drain {IP_B}").ok
     assert "superseded" in run_command(sim, late_command).sentence
-    assert B not in sim.dns(WWW)
+    assert IP_B not in sim.dns(WWW)
 
 
 def test_command_that_was_stored_before_a_stamp_never_supersedes_it(sim: ControllerSim) -> None:
-    run_command(sim, f"drain {B}")
+    run_command(sim, f"drain {IP_B}")
     sim = restart(sim)
-    clear_command = stamp_command(sim, f"clear {B}")
+    clear_command = stamp_command(sim, f"clear {IP_B}")
     sim = restart(sim)
     assert run_command(sim, clear_command).ok
-    assert B in sim.dns(WWW)
+    assert IP_B in sim.dns(WWW)
 
 
 def delay_command_across_leader_change(
@@ -182,8 +187,8 @@ def delay_command_across_leader_change(
 @pytest.mark.parametrize(
     ("late_line", "intervening_line"),
     [
-        (f"clear {B}", f"drain {B}"),
-        (f"force-up {B}", f"force-down {B}"),
+        (f"clear {IP_B}", f"drain {IP_B}"),
+        (f"force-up {IP_B}", f"force-down {IP_B}"),
         ("clear site:fra", "drain site:fra"),
         ("resume", "pause"),
     ],
@@ -205,22 +210,22 @@ def test_command_of_unknown_order_does_not_put_an_address_back(
 @pytest.mark.parametrize(
     ("late_line", "intervening_line", "is_published"),
     [
-        (f"clear {A}", f"drain {B}", True),
-        (f"force-down {A}", f"force-up {A}", False),
+        (f"clear {IP_A}", f"drain {IP_B}", True),
+        (f"force-down {IP_A}", f"force-up {IP_A}", False),
     ],
 )
 def test_other_commands_of_unknown_order_are_applied(
     sim: ControllerSim, late_line: str, intervening_line: str, is_published: bool
 ) -> None:
-    run_command(sim, f"drain {A}")
+    run_command(sim, f"drain {IP_A}")
     sim, command = delay_command_across_leader_change(sim, late_line, intervening_line)
     assert run_command(sim, command).ok
-    assert (A in sim.dns(WWW)) == is_published
+    assert (IP_A in sim.dns(WWW)) == is_published
 
 
 def test_stamp_is_not_backdated_for_commands_of_its_own_lease(sim: ControllerSim) -> None:
     applied_commands, issued_boot = AppliedCommands(), sim.now.boot
-    run_command(sim, f"drain {B}")
+    run_command(sim, f"drain {IP_B}")
     applied_commands.record(sim.state.operator, sim.now.boot)
     stamp = Stamp.make(sim.state.operator.revision, sim.token, issued_boot)
     assert applied_commands.backdate(stamp) == stamp
@@ -233,7 +238,7 @@ def test_stamp_that_a_former_leader_made_late_gives_way_to_a_backdated_one() -> 
     assert earliest_stamp(late_stamp, Stamp(4, "1-a", 100)) == Stamp(4, "1-a", 100)
 
 
-@pytest.mark.parametrize("line", [f"drain {B}", "pause", f"clear {B}"])
+@pytest.mark.parametrize("line", [f"drain {IP_B}", "pause", f"clear {IP_B}"])
 def test_late_command_for_the_same_state_keeps_the_later_expiry(
     sim: ControllerSim, line: str
 ) -> None:
@@ -247,8 +252,8 @@ def test_late_command_for_the_same_state_keeps_the_later_expiry(
 
 def test_late_drain_applies_where_a_later_drain_did_not(sim: ControllerSim) -> None:
     late_drain, later_api_drain = (
-        stamp_command(sim, f"drain {A}"),
-        stamp_command(sim, f"drain {A} {API}"),
+        stamp_command(sim, f"drain {IP_A}"),
+        stamp_command(sim, f"drain {IP_A} {API}"),
     )
     run_command(sim, later_api_drain)
     assert run_command(sim, late_drain).ok
@@ -281,10 +286,10 @@ def test_late_release_does_not_cancel_a_requested_deletion() -> None:
 
 
 def test_retry_gets_a_reply_but_is_not_applied_again(sim: ControllerSim) -> None:
-    run_command(sim, f"drain {B}")
-    clear_command = stamp_command(sim, f"clear {B}")
+    run_command(sim, f"drain {IP_B}")
+    clear_command = stamp_command(sim, f"clear {IP_B}")
     first_response = run_command(sim, clear_command)
-    run_command(sim, f"drain {B}")
+    run_command(sim, f"drain {IP_B}")
     sim = restart(sim)
     retry_response = run_command(sim, clear_command)
     assert (retry_response.ok, retry_response.lbs, retry_response.addresses) == (
@@ -292,7 +297,7 @@ def test_retry_gets_a_reply_but_is_not_applied_again(sim: ControllerSim) -> None
         first_response.lbs,
         first_response.addresses,
     )
-    assert B not in sim.dns(WWW)
+    assert IP_B not in sim.dns(WWW)
 
 
 @pytest.mark.parametrize("kind", ["clear", "force-up"])
@@ -300,19 +305,19 @@ def test_command_waits_for_the_commit_of_the_one_before(
     sim: ControllerSim, kind: CommandKind
 ) -> None:
     sim.holds_commits = True
-    send_command(sim, stamp_command(sim, f"drain {B}"))
-    ticket = send_command(sim, stamp_command(sim, f"{kind} {B}"))
+    send_command(sim, stamp_command(sim, f"drain {IP_B}"))
+    ticket = send_command(sim, stamp_command(sim, f"{kind} {IP_B}"))
     assert ticket not in sim.responses_by_ticket
     sim.finish_commits()
     assert sim.responses_by_ticket[ticket].ok
-    assert B in sim.dns(WWW)
+    assert IP_B in sim.dns(WWW)
 
 
 def test_concurrent_drains_cannot_remove_every_healthy_address(sim: ControllerSim) -> None:
     sim.holds_commits = True
     tickets = [
         send_command(sim, stamp_command(sim, f"drain {address} {WWW}", insist=True))
-        for address in (A, B, C)
+        for address in (IP_A, IP_B, IP_C)
     ]
     sim.finish_commits()
     assert [sim.responses_by_ticket[ticket].ok for ticket in tickets] == [True, True, False]
@@ -322,10 +327,10 @@ def test_command_older_than_the_history_is_refused_unless_it_changes_nothing(
     sim: ControllerSim,
 ) -> None:
     clear_command, drain_command = (
-        stamp_command(sim, f"clear {B}"),
-        stamp_command(sim, f"drain {B}"),
+        stamp_command(sim, f"clear {IP_B}"),
+        stamp_command(sim, f"drain {IP_B}"),
     )
-    run_command(sim, f"drain {B}")
+    run_command(sim, f"drain {IP_B}")
     for _ in range(HISTORY_MAX):
         run_command(sim, "resume")
     assert len(sim.state.operator.history) == HISTORY_MAX
@@ -336,12 +341,12 @@ def test_command_older_than_the_history_is_refused_unless_it_changes_nothing(
 def test_drains_issued_while_all_members_restart_apply_despite_a_full_history(
     sim: ControllerSim,
 ) -> None:
-    run_command(sim, f"drain {B} {WWW}")
+    run_command(sim, f"drain {IP_B} {WWW}")
     for _ in range(HISTORY_MAX):
         run_command(sim, "resume")
     sim = restart(sim)
-    lines = ("pause", f"clear {B}", f"drain {A} {API}", f"drain {B} {WWW}")
-    commands = [replace(stamp_command(sim, line), reason="new") for line in lines]
+    command_lines = ("pause", f"clear {IP_B}", f"drain {IP_A} {API}", f"drain {IP_B} {WWW}")
+    commands = [replace(stamp_command(sim, line), reason="new") for line in command_lines]
     # The log is replayed only after the election, so no stored command is known to be earlier.
     applied_commands = AppliedCommands()
     applied_commands.record(sim.state.operator, sim.now.boot + 1)

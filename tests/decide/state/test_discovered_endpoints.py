@@ -21,12 +21,12 @@ from dnslb.model.balancers.merge_discovered_endpoints import Target, with_discov
 from dnslb.model.checks.monitor import Monitor
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
 from tests.decide.state.discovery_setup import (
-    SOURCE,
+    IP_A,
+    IP_B,
+    IP_C,
+    IP_D,
+    SOURCE_HOST,
     WWW,
-    A,
-    B,
-    C,
-    D,
     discover,
     discovering_balancer,
 )
@@ -42,78 +42,78 @@ def published_sim(*addresses: str, **policy: object) -> ControllerSim:
 
 
 def test_old_addresses_stay_published_until_discovered_ones_pass_their_checks() -> None:
-    sim = published_sim(A, B)
-    discover(sim, A, C)
-    assert sim.status.monitors.monitors[1] == Monitor("tcp", C, 80)
+    sim = published_sim(IP_A, IP_B)
+    discover(sim, IP_A, IP_C)
+    assert sim.status.monitors.monitors[1] == Monitor("tcp", IP_C, 80)
     sim.wait(5)
-    assert sim.dns(WWW) == (A, B)
-    sim.vote_all({C: "up"})
+    assert sim.dns(WWW) == (IP_A, IP_B)
+    sim.vote_all({IP_C: "up"})
     sim.wait(5)
-    assert sim.dns(WWW) == (A, C)
+    assert sim.dns(WWW) == (IP_A, IP_C)
 
 
 def test_discovered_data_cannot_choose_the_command_to_execute() -> None:
     """Safety rule 4.13."""
-    malicious_target = Target(A, 25, "exec", "/bin/evil {host}")
-    exec_monitor = Monitor.from_url(f"exec://{ANY_ADDRESS}:1/bin/check {{host}}", may_run=True)
+    malicious_target = Target(IP_A, 25, "exec", "/bin/evil {host}")
+    exec_monitor = Monitor.from_url(f"exec://{ANY_ADDRESS}:1/bin/check {{host}}", allow_exec=True)
     for template_monitor, url in (
-        (Monitor("tcp", ANY_ADDRESS, 1), f"tcp://{A}:25"),
-        (exec_monitor, f"exec://{A}:25/bin/check {{host}}"),
+        (Monitor("tcp", ANY_ADDRESS, 1), f"tcp://{IP_A}:25"),
+        (exec_monitor, f"exec://{IP_A}:25/bin/check {{host}}"),
     ):
-        source = EndpointSource(SOURCE, (Endpoint(template_monitor, ANY_ADDRESS),))
+        source = EndpointSource(SOURCE_HOST, (Endpoint(template_monitor, ANY_ADDRESS),))
         (lb,) = with_discovered_endpoints(
-            (LoadBalancer(WWW, (), sources=(source,)),), {SOURCE: (malicious_target,)}
+            (LoadBalancer(WWW, (), sources=(source,)),), {SOURCE_HOST: (malicious_target,)}
         )
         assert [lb_endpoint.label for lb_endpoint in lb.endpoints] == [url]
 
 
 def test_dns_is_unchanged_until_an_endpoint_is_discovered() -> None:
     """Rule 3.11 of `safety.md`."""
-    sim = ControllerSim(settings(discovering_balancer(when_all_down="fallback", fallback=(D,))))
-    sim.publish(WWW, A)
+    sim = ControllerSim(settings(discovering_balancer(when_all_down="fallback", fallback=(IP_D,))))
+    sim.publish(WWW, IP_A)
     sim.start()
     sim.wait(100)
-    assert sim.dns(WWW) == (A,)
+    assert sim.dns(WWW) == (IP_A,)
     assert not sim.applied_plans
-    assert f"discovered yet from {SOURCE}" in sim.status.loadbalancers[WWW].sentence
+    assert f"discovered yet from {SOURCE_HOST}" in sim.status.loadbalancers[WWW].sentence
     assert "all-down" not in sim.alert_kinds()
-    view = sim.status.loadbalancers[WWW]
-    assert why_message(sim.status, view, sim.now)["sources"] == [SOURCE]
+    lb_view = sim.status.loadbalancers[WWW]
+    assert why_message(sim.status, lb_view, sim.now)["sources"] == [SOURCE_HOST]
 
 
 def test_unstored_discovery_result_is_unused_and_failover_continues() -> None:
     """Rule 3.11 of `safety.md`."""
-    sim = published_sim(A, B)
+    sim = published_sim(IP_A, IP_B)
     sim.commit_errors.append("a member of an older release does not know this")
-    discover(sim, A, B, C)
+    discover(sim, IP_A, IP_B, IP_C)
     assert len(sim.status.monitors) == 2
     assert "state-store" not in sim.alert_kinds()
-    sim.vote_all({B: "down"})
+    sim.vote_all({IP_B: "down"})
     sim.wait(6)
-    assert sim.dns(WWW) == (A,)
-    discover(sim, A, B, C)
+    assert sim.dns(WWW) == (IP_A,)
+    discover(sim, IP_A, IP_B, IP_C)
     assert len(sim.status.monitors) == 3
 
 
 def test_new_leader_continues_with_the_stored_discovered_endpoints() -> None:
-    old_sim = published_sim(A, B)
+    old_sim = published_sim(IP_A, IP_B)
     sim = ControllerSim(
         old_sim.settings, records=old_sim.records, state=old_sim.state, now=old_sim.now
     )
     sim.start(with_lease=False)
     assert len(sim.status.monitors) == 2
-    discover(sim, C)
+    discover(sim, IP_C)
     assert len(sim.status.monitors) == 2, "only the lease holder says what is found"
     sim.feed(LeaseChanged(sim.make_lease(term=1)))
     sim.vote_all("up")
     sim.wait(5)
-    assert sim.dns(WWW) == (A, B)
+    assert sim.dns(WWW) == (IP_A, IP_B)
     assert not sim.applied_plans
 
 
 def test_switch_from_static_addresses_to_discovery_never_publishes_the_standby() -> None:
-    standby = endpoint(f"tcp://{D}:80", priority=1)
-    sim = ControllerSim(settings(balancer(WWW, A, B, standby))).start()
+    standby = endpoint(f"tcp://{IP_D}:80", priority=1)
+    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, standby))).start()
     sim.vote_all("up")
     sim.wait(5)
     plan_count = len(sim.applied_plans)
@@ -121,46 +121,46 @@ def test_switch_from_static_addresses_to_discovery_never_publishes_the_standby()
     sim.feed(SettingsChanged(settings(replace(discovering_lb, endpoints=(standby,)))))
     sim.vote_all("up")
     sim.wait(5)
-    assert sim.dns(WWW) == (A, B)
-    discover(sim, A, B)
+    assert sim.dns(WWW) == (IP_A, IP_B)
+    discover(sim, IP_A, IP_B)
     sim.vote_all("up")
     sim.wait(5)
-    assert (sim.dns(WWW), len(sim.applied_plans)) == ((A, B), plan_count)
+    assert (sim.dns(WWW), len(sim.applied_plans)) == ((IP_A, IP_B), plan_count)
 
 
 def test_rediscovered_endpoint_keeps_its_health_state_and_age() -> None:
-    sim = published_sim(A, B)
+    sim = published_sim(IP_A, IP_B)
     sim.wait(50)
     sim.log.clear()
-    discover(sim, A, B, C)
+    discover(sim, IP_A, IP_B, IP_C)
     assert not [text for kind, text in sim.log if kind == "verdict"]
     ages_s = [sim.now.wall - e.since_wall for e in sim.status.loadbalancers[WWW].endpoints]
-    assert [age > 50 for age in ages_s] == [True, True, False]
+    assert [age_s > 50 for age_s in ages_s] == [True, True, False]
 
 
 def test_a_follower_uses_what_the_leader_stores() -> None:
-    leader = published_sim(A)
+    leader = published_sim(IP_A)
     follower = ControllerSim(leader.settings).start(with_lease=False)
     assert not follower.status.monitors.monitors
     follower.feed(StateLoaded(leader.state, 0.0))
-    assert [monitor.host for monitor in follower.status.monitors.monitors] == [A]
+    assert [monitor.host for monitor in follower.status.monitors.monitors] == [IP_A]
 
 
 def test_short_discovery_result_withdraws_at_most_half_at_once() -> None:
     """Rule 4.4 of `safety.md`."""
     sim = published_sim(*(f"192.0.2.{i}" for i in range(1, 9)))
-    discover(sim, A)
+    discover(sim, IP_A)
     sim.wait(100)
     assert len(sim.dns(WWW)) == 4
     (held_id,) = sim.held_ids()
     assert sim.command("approve", held_id).ok
-    assert sim.dns(WWW) == (A,)
-    discover(sim, A, B, C)
+    assert sim.dns(WWW) == (IP_A,)
+    discover(sim, IP_A, IP_B, IP_C)
     sim.vote_all("up")
     sim.wait(5)
-    discover(sim, B, C)
+    discover(sim, IP_B, IP_C)
     sim.wait(5)
-    assert sim.dns(WWW) == (B, C), "an ordinary change"
+    assert sim.dns(WWW) == (IP_B, IP_C), "an ordinary change"
 
 
 def test_a_list_that_shrinks_is_held_like_a_mass_failure() -> None:
@@ -177,102 +177,104 @@ def test_replacing_the_only_ipv6_address_is_not_a_list_that_shrinks() -> None:
     """Rule 4.4 of `safety.md`."""
     ipv6_address = "2001:db8::4"
     sim = ControllerSim(settings(discovering_balancer())).start()
-    discover(sim, A, B, ipv6_address)
+    discover(sim, IP_A, IP_B, ipv6_address)
     sim.vote_all("up")
     sim.wait(5)
-    sim.vote_all({A: "down", B: "down"})
-    discover(sim, A, B, C)
-    sim.vote_all({C: "up"})
+    sim.vote_all({IP_A: "down", IP_B: "down"})
+    discover(sim, IP_A, IP_B, IP_C)
+    sim.vote_all({IP_C: "up"})
     sim.wait(5)
-    assert (sim.dns(WWW), sim.dns(WWW, "AAAA"), sim.held_ids()) == ((C,), (), [])
+    assert (sim.dns(WWW), sim.dns(WWW, "AAAA"), sim.held_ids()) == ((IP_C,), (), [])
 
 
 def test_address_that_another_tool_added_is_not_a_list_that_shrinks() -> None:
     """Rule 4.4 of `safety.md`."""
-    sim = published_sim(A, B)
-    sim.publish(WWW, A, B, *(f"203.0.113.{number}" for number in range(4)))
+    sim = published_sim(IP_A, IP_B)
+    sim.publish(WWW, IP_A, IP_B, *(f"203.0.113.{number}" for number in range(4)))
     assert sim.command("sync").ok
-    assert (sim.dns(WWW), sim.held_ids()) == ((A, B), [])
+    assert (sim.dns(WWW), sim.held_ids()) == ((IP_A, IP_B), [])
 
 
 def test_discovery_result_is_not_held_as_a_configuration_change() -> None:
     """Rule 3.11 of `safety.md`."""
-    sim_settings = settings(discovering_balancer(A), digest="same")
+    sim_settings = settings(discovering_balancer(IP_A), digest="same")
     old_sim = ControllerSim(sim_settings).start()
     old_sim.vote_all("up")
     old_sim.wait(5)
-    discover(old_sim, B)
+    discover(old_sim, IP_B)
     sim = ControllerSim(
         sim_settings, records=old_sim.records, state=old_sim.state, now=old_sim.now
     ).start()
     sim.vote_all("up")
     sim.wait(5)
-    assert sim.dns(WWW) == (A, B)
-    discover(sim, B, C)
+    assert sim.dns(WWW) == (IP_A, IP_B)
+    discover(sim, IP_B, IP_C)
     sim.vote_all("up")
     sim.wait(5)
-    assert sim.dns(WWW) == (A, B, C)
+    assert sim.dns(WWW) == (IP_A, IP_B, IP_C)
     assert "held-configuration" not in sim.alert_kinds()
 
 
 def test_discovery_source_removed_from_the_config_is_forgotten() -> None:
-    sim = published_sim(A, B)
-    sim.feed(SettingsChanged(settings(discovering_balancer(C, source="other.example"))))
+    sim = published_sim(IP_A, IP_B)
+    sim.feed(SettingsChanged(settings(discovering_balancer(IP_C, source="other.example"))))
     assert not sim.state.checkpoint.found
-    discover(sim, D)
+    discover(sim, IP_D)
     assert not sim.state.checkpoint.found, "an answer that comes late"
 
 
 def test_static_endpoint_takes_precedence_over_its_discovered_duplicate() -> None:
-    sim = ControllerSim(settings(discovering_balancer(A, B))).start()
-    discover(sim, B, C)
-    assert [monitor.host for monitor in sim.status.monitors.monitors] == [A, B, C]
+    sim = ControllerSim(settings(discovering_balancer(IP_A, IP_B))).start()
+    discover(sim, IP_B, IP_C)
+    assert [monitor.host for monitor in sim.status.monitors.monitors] == [IP_A, IP_B, IP_C]
 
 
 def test_rediscovered_failed_endpoint_still_needs_failback_approval() -> None:
     """Rule 4.12 of `safety.md`."""
-    sim = published_sim(A, B, failback="manual")
-    sim.vote_all({A: "down"})
+    sim = published_sim(IP_A, IP_B, failback="manual")
+    sim.vote_all({IP_A: "down"})
     sim.wait(5)
-    assert sim.dns(WWW) == (B,)
-    discover(sim, B)
+    assert sim.dns(WWW) == (IP_B,)
+    discover(sim, IP_B)
     sim.wait(60)
-    discover(sim, A, B)
+    discover(sim, IP_A, IP_B)
     sim.vote_all("up")
     sim.wait(10)
-    assert sim.dns(WWW) == (B,)
+    assert sim.dns(WWW) == (IP_B,)
     (held_id,) = sim.held_ids()
     assert sim.command("approve", held_id).ok
-    assert sim.dns(WWW) == (A, B)
+    assert sim.dns(WWW) == (IP_A, IP_B)
 
 
 def test_failback_holds_are_forgotten_when_the_last_source_is_removed() -> None:
     """Rule 4.12 of `safety.md`."""
-    sim = published_sim(A, B, failback="manual")
-    sim.vote_all({A: "down"})
+    sim = published_sim(IP_A, IP_B, failback="manual")
+    sim.vote_all({IP_A: "down"})
     sim.wait(5)
-    discover(sim, B)
+    discover(sim, IP_B)
     sim.wait(5)
     assert sim.state.checkpoint.guard.kept_out
-    sim.settings = settings(balancer(WWW, B, failback="manual"))
+    sim.settings = settings(balancer(WWW, IP_B, failback="manual"))
     sim.feed(SettingsChanged(sim.settings))
     sim.wait(5)
     assert not sim.state.checkpoint.guard.kept_out
 
 
 def test_hostname_fallback_is_published_only_once_it_is_resolved() -> None:
-    policy = Policy(when_all_down="fallback", fallback=(C,), fallback_names=("sorry.example",))
+    policy = Policy(when_all_down="fallback", fallback=(IP_C,), fallback_names=("sorry.example",))
     unresolved_policy = replace(policy, fallback=())
     for case_policy, ips_before, ips_after in (
-        (policy, (C,), (C, D)),
-        (unresolved_policy, (A, B), (D,)),
+        (policy, (IP_C,), (IP_C, IP_D)),
+        (unresolved_policy, (IP_A, IP_B), (IP_D,)),
     ):
-        sim = ControllerSim(settings(replace(balancer(WWW, A, B), policy=case_policy))).start()
+        sim = ControllerSim(
+            settings(replace(balancer(WWW, IP_A, IP_B), policy=case_policy))
+        ).start()
         sim.vote_all("up")
         sim.wait(5)
         sim.vote_all("down")
         sim.wait(5)
         assert sim.dns(WWW) == ips_before
-        discover(sim, D, source="sorry.example")
+        discover(sim, IP_D, source="sorry.example")
         sim.wait(5)
         assert sim.dns(WWW) == ips_after

@@ -32,13 +32,13 @@ def vote_and_wait(sim: ControllerSim, votes_by_ip: Votes) -> ControllerSim:
     return sim
 
 
-def held_adoption() -> tuple[ControllerSim, Votes]:
+def set_up_held_adoption() -> tuple[ControllerSim, Votes]:
     sim = ControllerSim(settings(balancer(WWW, *ALL_IPS)))
     sim.publish(WWW, FOREIGN_IP)
     return vote_and_wait(sim.start(), ALL_UP), ALL_UP
 
 
-def held_drift() -> tuple[ControllerSim, Votes]:
+def set_up_held_drift() -> tuple[ControllerSim, Votes]:
     sim = vote_and_wait(
         ControllerSim(settings(balancer(WWW, *ALL_IPS), drift="hold")).start(), ALL_UP
     )
@@ -47,7 +47,7 @@ def held_drift() -> tuple[ControllerSim, Votes]:
     return sim, ALL_UP
 
 
-def held_withdrawal() -> tuple[ControllerSim, Votes]:
+def set_up_held_withdrawal() -> tuple[ControllerSim, Votes]:
     sim = vote_and_wait(
         ControllerSim(settings(balancer(WWW, *ALL_IPS, max_withdraw=0.25))).start(), ALL_UP
     )
@@ -57,7 +57,7 @@ def held_withdrawal() -> tuple[ControllerSim, Votes]:
     return sim, votes_by_ip
 
 
-def held_failback() -> tuple[ControllerSim, Votes]:
+def set_up_held_failback() -> tuple[ControllerSim, Votes]:
     sim = vote_and_wait(
         ControllerSim(settings(balancer(WWW, *ALL_IPS, failback="manual"))).start(), ALL_UP
     )
@@ -110,7 +110,7 @@ def regain_lease(sim: ControllerSim, votes_by_ip: Votes) -> ControllerSim:
 
 
 each_hold_kind = pytest.mark.parametrize(
-    "held", [held_adoption, held_drift, held_withdrawal, held_failback]
+    "held", [set_up_held_adoption, set_up_held_drift, set_up_held_withdrawal, set_up_held_failback]
 )
 each_transition = pytest.mark.parametrize("change", [restart, fail_over, regain_lease])
 HeldChangeSetup = Callable[[], tuple[ControllerSim, Votes]]
@@ -143,20 +143,20 @@ def test_rejection_survives_restart_and_leader_change(
 
 
 def test_rejection_survives_a_restart_while_all_endpoints_are_down() -> None:
-    sim, _ = sim_with_rejected_change(held_adoption)
+    sim, _ = sim_with_rejected_change(set_up_held_adoption)
     sim = vote_and_wait(restart(sim, dict.fromkeys(ALL_IPS, "down")), ALL_UP)
     assert sim.alert_kinds() == ["dropped"]
 
 
 @each_transition
 def test_rejection_lapses_if_the_record_was_fixed_meanwhile(change: Transition) -> None:
-    sim, votes_by_ip = sim_with_rejected_change(held_adoption)
+    sim, votes_by_ip = sim_with_rejected_change(set_up_held_adoption)
     sim.publish(WWW, *ALL_IPS)
     assert not change(sim, votes_by_ip).state.operator.dropped
 
 
 def test_rejection_lapses_although_another_load_balancer_has_no_health_state() -> None:
-    sim, votes_by_ip = sim_with_rejected_change(held_adoption)
+    sim, votes_by_ip = sim_with_rejected_change(set_up_held_adoption)
     sim.publish(WWW, *ALL_IPS)
     sim.settings = settings(balancer(WWW, *ALL_IPS), balancer(API, "192.0.2.77"))
     assert not restart(sim, votes_by_ip).state.operator.dropped
@@ -233,7 +233,7 @@ def test_deletion_survives_a_change_to_a_leader_with_another_key() -> None:
 
 
 def test_expiry_does_not_remove_a_drain_that_is_being_renewed() -> None:
-    sim, _ = sim_with_rejected_change(held_adoption)
+    sim, _ = sim_with_rejected_change(set_up_held_adoption)
     assert sim.command("drain", A, expires_wall=sim.now.wall + 10).ok
     sim.holds_commits = True
     sim.feed(CommandReceived(99, Command("drain", (A,), "kim", "longer")))
@@ -245,22 +245,23 @@ def test_expiry_does_not_remove_a_drain_that_is_being_renewed() -> None:
 
 @pytest.mark.parametrize("is_uncertain", [False, True])
 @pytest.mark.parametrize(
-    "kind", ["drain", "force-up", "force-down", "clear", "pause", "resume", "approve", "drop"]
+    "command_kind",
+    ["drain", "force-up", "force-down", "clear", "pause", "resume", "approve", "drop"],
 )
 def test_command_that_is_not_stored_is_not_logged_as_done(
-    kind: CommandKind, is_uncertain: bool
+    command_kind: CommandKind, is_uncertain: bool
 ) -> None:
-    sim, _ = held_adoption()
+    sim, _ = set_up_held_adoption()
     assert sim.command("force-up", A).ok
     assert sim.command("pause", WWW).ok
     by_kind = {"pause": WWW, "resume": WWW, "approve": sim.held_ids()[0], "drop": sim.held_ids()[0]}
-    subject = by_kind.get(kind, A)
+    subject = by_kind.get(command_kind, A)
     sim.log.clear()
     sim.commit_errors.append("the disk is full")
     sim.is_commit_uncertain = is_uncertain
-    response = sim.command(kind, subject)
+    response = sim.command(command_kind, subject)
     assert not response.ok
-    command_description = f'the command "{kind} {subject}" from kim'
+    command_description = f'the command "{command_kind} {subject}" from kim'
     assert [entry for entry in sim.log if entry[0] != "state-store"] == [
         ("unconfirmed", f"{command_description} may not have been saved: the disk is full")
         if is_uncertain

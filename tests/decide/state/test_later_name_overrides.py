@@ -33,10 +33,10 @@ def reload(sim: ControllerSim, *lbs: LoadBalancer) -> ControllerSim:
     return vote_and_wait(sim)
 
 
-@pytest.mark.parametrize("kind", ["drain", "force-down"])
-def test_later_name_never_publishes_the_address_until_clear(kind: CommandKind) -> None:
+@pytest.mark.parametrize("command_kind", ["drain", "force-down"])
+def test_later_name_never_publishes_the_address_until_clear(command_kind: CommandKind) -> None:
     sim = start_sim(LB_A)
-    assert sim.command(kind, IP_2).ok
+    assert sim.command(command_kind, IP_2).ok
     vote_and_wait(sim).applied_plans.clear()
     reload(sim, LB_A, LB_B)
     assert sim.dns(LB_B.name) == (IP_1,)
@@ -62,10 +62,10 @@ def test_name_added_during_downtime_is_covered_even_if_it_replaces_the_first() -
     assert vote_and_wait(new_sim).dns(LB_B.name) == (IP_1,)
 
 
-@pytest.mark.parametrize(("subject", "lb"), [(IP_2, LB_A.name), (f"tcp://{IP_2}:80", None)])
-def test_drain_of_one_name_or_one_check_does_not_spread(subject: str, lb: str | None) -> None:
+@pytest.mark.parametrize(("selector", "lb"), [(IP_2, LB_A.name), (f"tcp://{IP_2}:80", None)])
+def test_drain_of_one_name_or_one_check_does_not_spread(selector: str, lb: str | None) -> None:
     sim = start_sim(LB_A)
-    assert sim.command("drain", subject, lb=lb).ok
+    assert sim.command("drain", selector, lb=lb).ok
     assert reload(sim, LB_A, LB_B).dns(LB_B.name) == (IP_1, IP_2)
 
 
@@ -92,14 +92,14 @@ def test_force_down_has_no_last_resort() -> None:
     assert IP_2 not in vote_and_wait(reload(sim, LB_A, LB_B), IP_1).dns(LB_B.name)
 
 
-@pytest.mark.parametrize("kind", ["clear", "force-up"])
+@pytest.mark.parametrize("command_kind", ["clear", "force-up"])
 @pytest.mark.parametrize(("target_lb", "other_lb"), [(LB_A, LB_B), (LB_B, LB_A)])
 def test_command_for_one_name_sticks_and_the_drain_still_spreads(
-    kind: CommandKind, target_lb: LoadBalancer, other_lb: LoadBalancer
+    command_kind: CommandKind, target_lb: LoadBalancer, other_lb: LoadBalancer
 ) -> None:
     sim = start_sim(LB_A)
     sim.command("drain", IP_2)
-    assert reload(sim, LB_A, LB_B).command(kind, IP_2, lb=target_lb.name).ok
+    assert reload(sim, LB_A, LB_B).command(command_kind, IP_2, lb=target_lb.name).ok
     reload(sim, LB_A, LB_B, LB_C)
     assert [sim.dns(lb.name) for lb in (target_lb, other_lb, LB_C)] == [
         (IP_1, IP_2),

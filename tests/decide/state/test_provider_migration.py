@@ -69,7 +69,7 @@ def test_records_at_a_new_provider_location_are_unmanaged(capabilities: Capabili
 
 
 @pytest.mark.parametrize(
-    ("marker", "expected"),
+    ("marker", "expected_ips"),
     [
         (OUR_TOKEN, THREE_IPS[1:]),
         (OUR_TOKEN._replace(epoch=UNOWNED_EPOCH), THREE_IPS),
@@ -77,7 +77,7 @@ def test_records_at_a_new_provider_location_are_unmanaged(capabilities: Capabili
     ],
 )
 def test_records_stay_owned_at_a_new_server_that_has_our_ownership_marker(
-    marker: FencingToken | None, expected: tuple[str, ...]
+    marker: FencingToken | None, expected_ips: tuple[str, ...]
 ) -> None:
     """A standby primary, at a moment when an address has to go."""
     sim = sim_at_location("b", state_published_at("a"), capabilities=WITH_MARKER)
@@ -85,8 +85,8 @@ def test_records_stay_owned_at_a_new_server_that_has_our_ownership_marker(
     if marker is not None:
         sim.markers_by_zone["example.org"] = marker
     vote_and_wait(sim.start(), THREE_IPS[0])
-    assert sim.dns(NAME) == expected
-    assert len(sim.held_ids()) == (expected == THREE_IPS)
+    assert sim.dns(NAME) == expected_ips
+    assert len(sim.held_ids()) == (expected_ips == THREE_IPS)
 
 
 def test_ownership_after_relocation_is_decided_per_zone() -> None:

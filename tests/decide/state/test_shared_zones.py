@@ -20,7 +20,7 @@ from tests.decide.state.discovery_setup import discover, discovering_balancer
 ZONE, WWW = "example.org", "www.example.org"
 ALL_IPS = ("192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4")
 WITH_FENCING = Capabilities(fenced=True, marked=True, shared=True)
-EXTERNAL, INTERNAL, NEW_PROVIDER = (
+EXTERNAL_PROVIDER, INTERNAL_PROVIDER, NEW_PROVIDER = (
     ProviderSettings("bind", n, (), WITH_FENCING, place=n * 2) for n in ("out", "in", "new")
 )
 
@@ -102,11 +102,11 @@ def lb_names_by_provider(sim: ControllerSim) -> dict[str, str]:
 
 
 def sim_with_added_provider() -> ControllerSim:
-    return vote_and_wait(reload(start_sim(EXTERNAL), EXTERNAL, INTERNAL))
+    return vote_and_wait(reload(start_sim(EXTERNAL_PROVIDER), EXTERNAL_PROVIDER, INTERNAL_PROVIDER))
 
 
 def test_zone_that_starts_with_two_providers_qualifies_every_name() -> None:
-    assert lb_names_by_provider(start_sim(EXTERNAL, INTERNAL)) == {
+    assert lb_names_by_provider(start_sim(EXTERNAL_PROVIDER, INTERNAL_PROVIDER)) == {
         "out": f"{WWW}@out",
         "in": f"{WWW}@in",
     }
@@ -114,12 +114,14 @@ def test_zone_that_starts_with_two_providers_qualifies_every_name() -> None:
 
 @each_transition
 @pytest.mark.parametrize(
-    "providers", [(EXTERNAL, INTERNAL), (INTERNAL, EXTERNAL)], ids=["behind", "in front"]
+    "providers",
+    [(EXTERNAL_PROVIDER, INTERNAL_PROVIDER), (INTERNAL_PROVIDER, EXTERNAL_PROVIDER)],
+    ids=["behind", "in front"],
 )
 def test_added_provider_leaves_the_state_of_the_existing_one_unchanged(
     change: Transition, providers: tuple[ProviderSettings, ...]
 ) -> None:
-    sim = start_sim(EXTERNAL)
+    sim = start_sim(EXTERNAL_PROVIDER)
     assert sim.command("drain", ALL_IPS[0]).ok
     sim.publish(f"{WWW}@in", "198.51.100.9")
     sim = vote_and_wait(change(sim, *providers))
@@ -131,19 +133,19 @@ def test_added_provider_leaves_the_state_of_the_existing_one_unchanged(
 @each_transition
 @pytest.mark.parametrize(
     "make_sim",
-    [sim_with_added_provider, lambda: start_sim(EXTERNAL, INTERNAL)],
+    [sim_with_added_provider, lambda: start_sim(EXTERNAL_PROVIDER, INTERNAL_PROVIDER)],
     ids=["grown", "both"],
 )
 @pytest.mark.parametrize(
     "providers",
     [
-        (INTERNAL, EXTERNAL),
-        (INTERNAL,),
-        (EXTERNAL,),
-        (NEW_PROVIDER, EXTERNAL, INTERNAL),
-        (NEW_PROVIDER, INTERNAL),
+        (INTERNAL_PROVIDER, EXTERNAL_PROVIDER),
+        (INTERNAL_PROVIDER,),
+        (EXTERNAL_PROVIDER,),
+        (NEW_PROVIDER, EXTERNAL_PROVIDER, INTERNAL_PROVIDER),
+        (NEW_PROVIDER, INTERNAL_PROVIDER),
     ],
-    ids=lambda tables: "+".join(provider.name for provider in tables),
+    ids=lambda providers: "+".join(provider.name for provider in providers),
 )
 def test_drains_and_held_changes_stay_with_their_provider(
     change: Transition,
@@ -189,9 +191,9 @@ def test_drains_and_held_changes_stay_with_their_provider(
 def test_readded_provider_keeps_its_drains_and_record_ownership(change: Transition) -> None:
     sim = sim_with_added_provider()
     assert sim.command("drain", ALL_IPS[0], lb=f"{WWW}@out").ok
-    sim = vote_and_wait(change(sim, INTERNAL), ALL_IPS[1])
+    sim = vote_and_wait(change(sim, INTERNAL_PROVIDER), ALL_IPS[1])
     assert (sim.dns(WWW), sim.dns(f"{WWW}@in")) == (ALL_IPS[1:], (ALL_IPS[0], *ALL_IPS[2:]))
-    sim = vote_and_wait(change(sim, INTERNAL, EXTERNAL), ALL_IPS[1])
+    sim = vote_and_wait(change(sim, INTERNAL_PROVIDER, EXTERNAL_PROVIDER), ALL_IPS[1])
     assert (sim.dns(WWW), sim.held_ids()) == (ALL_IPS[2:], [])
 
 
@@ -199,14 +201,16 @@ def test_readded_provider_keeps_its_drains_and_record_ownership(change: Transiti
 def test_a_pause_stays_with_its_provider(change: Transition) -> None:
     sim = sim_with_added_provider()
     assert sim.command("pause", f"{ZONE}@in").ok
-    sim = vote_and_wait(change(sim, INTERNAL, EXTERNAL), ALL_IPS[0])
+    sim = vote_and_wait(change(sim, INTERNAL_PROVIDER, EXTERNAL_PROVIDER), ALL_IPS[0])
     assert (sim.dns(WWW), sim.dns(f"{WWW}@in")) == (ALL_IPS[1:], ALL_IPS)
-    sim = vote_and_wait(change(sim, INTERNAL), ALL_IPS[0])
+    sim = vote_and_wait(change(sim, INTERNAL_PROVIDER), ALL_IPS[0])
     assert sim.dns(f"{WWW}@in") == ALL_IPS
 
 
 @pytest.mark.parametrize(
-    "old_provider", [EXTERNAL, replace(EXTERNAL, name="")], ids=["a table", "no table"]
+    "old_provider",
+    [EXTERNAL_PROVIDER, replace(EXTERNAL_PROVIDER, name="")],
+    ids=["a table", "no table"],
 )
 def test_state_without_a_provider_name_is_assigned_by_provider_location(
     old_provider: ProviderSettings,
@@ -214,35 +218,37 @@ def test_state_without_a_provider_name_is_assigned_by_provider_location(
     """Release 0.2.0 stores the state in this way."""
     sim = start_sim(old_provider)
     assert sim.command("drain", ALL_IPS[0]).ok
-    checkpoint = replace(sim.state.checkpoint, places={ALL_ZONES_KEY: EXTERNAL.place})
+    checkpoint = replace(sim.state.checkpoint, places={ALL_ZONES_KEY: EXTERNAL_PROVIDER.place})
     sim.state = replace(sim.state, checkpoint=checkpoint)
-    sim = vote_and_wait(restart(sim, INTERNAL, EXTERNAL))
+    sim = vote_and_wait(restart(sim, INTERNAL_PROVIDER, EXTERNAL_PROVIDER))
     assert lb_names_by_provider(sim) == {"out": WWW, "in": f"{WWW}@in"}
     assert (sim.dns(WWW), sim.held_ids()) == (ALL_IPS[1:], [])
 
 
 def test_unnamed_provider_stores_only_the_default_location() -> None:
-    assert start_sim(replace(EXTERNAL, name="")).state.checkpoint.places == {
-        ALL_ZONES_KEY: EXTERNAL.place
+    assert start_sim(replace(EXTERNAL_PROVIDER, name="")).state.checkpoint.places == {
+        ALL_ZONES_KEY: EXTERNAL_PROVIDER.place
     }
 
 
 @each_transition
 def test_a_zone_that_moves_from_one_provider_to_another_keeps_its_names(change: Transition) -> None:
-    assert lb_names_by_provider(vote_and_wait(change(start_sim(EXTERNAL), INTERNAL))) == {"in": WWW}
+    assert lb_names_by_provider(
+        vote_and_wait(change(start_sim(EXTERNAL_PROVIDER), INTERNAL_PROVIDER))
+    ) == {"in": WWW}
 
 
 @each_transition
 def test_added_provider_does_not_publish_a_drained_server(change: Transition) -> None:
-    sim = start_sim(EXTERNAL)
+    sim = start_sim(EXTERNAL_PROVIDER)
     assert sim.command("drain", ALL_IPS[0]).ok
     sim.applied_plans.clear()
-    sim = vote_and_wait(change(sim, INTERNAL, EXTERNAL))
+    sim = vote_and_wait(change(sim, INTERNAL_PROVIDER, EXTERNAL_PROVIDER))
     assert [c.after and c.after.values for plan in sim.applied_plans for c in plan.changes] == [
         ALL_IPS[1:]
     ]
     assert sim.command("clear", ALL_IPS[0], lb=f"{WWW}@in").ok
-    sim = vote_and_wait(change(vote_and_wait(sim), EXTERNAL, INTERNAL))
+    sim = vote_and_wait(change(vote_and_wait(sim), EXTERNAL_PROVIDER, INTERNAL_PROVIDER))
     assert (sim.dns(WWW), sim.dns(f"{WWW}@in")) == (ALL_IPS[1:], ALL_IPS)
 
 
@@ -258,13 +264,13 @@ def split_view_settings(*providers: ProviderSettings) -> Settings:
     return settings(*lbs, providers=providers, owner_id="owner")
 
 
-@pytest.mark.parametrize("kind", ["drain", "force-down"])
+@pytest.mark.parametrize("command_kind", ["drain", "force-down"])
 def test_added_view_does_not_publish_its_own_addresses_of_a_drained_server(
-    kind: str,
+    command_kind: str,
 ) -> None:
-    sim = start_sim(EXTERNAL)
-    assert sim.command(kind, ALL_IPS[0]).ok
-    sim.settings = split_view_settings(INTERNAL, EXTERNAL)
+    sim = start_sim(EXTERNAL_PROVIDER)
+    assert sim.command(command_kind, ALL_IPS[0]).ok
+    sim.settings = split_view_settings(INTERNAL_PROVIDER, EXTERNAL_PROVIDER)
     sim.feed(SettingsChanged(sim.settings))
     vote_and_wait(sim)
     written_ips = {
@@ -277,13 +283,15 @@ def test_added_view_does_not_publish_its_own_addresses_of_a_drained_server(
 
 
 def test_drain_of_one_view_address_is_inherited_for_that_address_only() -> None:
-    sim = start_sim(EXTERNAL, INTERNAL)
-    sim.settings = split_view_settings(EXTERNAL, INTERNAL)
+    sim = start_sim(EXTERNAL_PROVIDER, INTERNAL_PROVIDER)
+    sim.settings = split_view_settings(EXTERNAL_PROVIDER, INTERNAL_PROVIDER)
     sim.feed(SettingsChanged(sim.settings))
     assert vote_and_wait(sim).command("drain", "fd00::1").ok
     internal_lb = sim.settings.by_name[f"{WWW}@in"]
     lbs = (*sim.settings.loadbalancers, replace(internal_lb, name=f"{WWW}@new"))
-    sim.settings = settings(*lbs, providers=(EXTERNAL, INTERNAL, NEW_PROVIDER), owner_id="owner")
+    sim.settings = settings(
+        *lbs, providers=(EXTERNAL_PROVIDER, INTERNAL_PROVIDER, NEW_PROVIDER), owner_id="owner"
+    )
     sim.feed(SettingsChanged(sim.settings))
     vote_and_wait(sim)
     drained_endpoints = {
@@ -300,11 +308,11 @@ each_removal_method = pytest.mark.parametrize("leave", [reload, restart, hand_ov
 def test_readded_provider_inherits_drains_created_while_it_was_removed(
     leave: Transition, change: Transition
 ) -> None:
-    sim = vote_and_wait(start_sim(EXTERNAL, INTERNAL), ALL_IPS[0])
-    sim = vote_and_wait(leave(sim, EXTERNAL), ALL_IPS[0])
+    sim = vote_and_wait(start_sim(EXTERNAL_PROVIDER, INTERNAL_PROVIDER), ALL_IPS[0])
+    sim = vote_and_wait(leave(sim, EXTERNAL_PROVIDER), ALL_IPS[0])
     assert sim.command("drain", ALL_IPS[0]).ok
     vote_and_wait(sim).applied_plans.clear()
-    sim = vote_and_wait(change(sim, EXTERNAL, INTERNAL))
+    sim = vote_and_wait(change(sim, EXTERNAL_PROVIDER, INTERNAL_PROVIDER))
     assert (sim.dns(f"{WWW}@out"), sim.dns(f"{WWW}@in")) == (ALL_IPS[1:], ALL_IPS[1:])
     assert not sim.applied_plans
     assert {lb for lb, _ in sim.state.operator.overrides} == {f"{WWW}@out", f"{WWW}@in"}
@@ -315,10 +323,14 @@ def test_readded_provider_inherits_drains_created_while_it_was_removed(
 def test_readded_provider_does_not_inherit_drains_that_excluded_it(
     leave: Transition, change: Transition
 ) -> None:
-    sim = start_sim(EXTERNAL, INTERNAL)
+    sim = start_sim(EXTERNAL_PROVIDER, INTERNAL_PROVIDER)
     assert sim.command("drain", ALL_IPS[0], lb=f"{WWW}@out").ok
     sim = vote_and_wait(
-        change(vote_and_wait(leave(vote_and_wait(sim), EXTERNAL)), EXTERNAL, INTERNAL)
+        change(
+            vote_and_wait(leave(vote_and_wait(sim), EXTERNAL_PROVIDER)),
+            EXTERNAL_PROVIDER,
+            INTERNAL_PROVIDER,
+        )
     )
     assert (sim.dns(f"{WWW}@out"), sim.dns(f"{WWW}@in")) == (ALL_IPS[1:], ALL_IPS)
 
@@ -327,49 +339,62 @@ def test_readded_provider_does_not_inherit_drains_that_excluded_it(
 def test_newer_drain_replaces_the_force_up_of_a_provider_that_was_removed(
     change: Transition,
 ) -> None:
-    sim = start_sim(EXTERNAL, INTERNAL)
+    sim = start_sim(EXTERNAL_PROVIDER, INTERNAL_PROVIDER)
     assert sim.command("force-up", ALL_IPS[0]).ok
-    assert vote_and_wait(reload(sim, EXTERNAL)).command("drain", ALL_IPS[0]).ok
-    assert vote_and_wait(change(sim, EXTERNAL, INTERNAL)).dns(f"{WWW}@in") == ALL_IPS[1:]
+    assert vote_and_wait(reload(sim, EXTERNAL_PROVIDER)).command("drain", ALL_IPS[0]).ok
+    assert (
+        vote_and_wait(change(sim, EXTERNAL_PROVIDER, INTERNAL_PROVIDER)).dns(f"{WWW}@in")
+        == ALL_IPS[1:]
+    )
 
 
 @each_transition
 def test_cleared_drain_is_not_inherited_again_before_the_first_write(change: Transition) -> None:
-    sim = start_sim(EXTERNAL)
+    sim = start_sim(EXTERNAL_PROVIDER)
     assert sim.command("drain", ALL_IPS[0]).ok
     sim.publish(f"{WWW}@in", "198.51.100.9")
     assert (
-        vote_and_wait(reload(sim, EXTERNAL, INTERNAL))
+        vote_and_wait(reload(sim, EXTERNAL_PROVIDER, INTERNAL_PROVIDER))
         .command("clear", ALL_IPS[0], lb=f"{WWW}@in")
         .ok
     )
     assert [
-        lb for lb, _ in vote_and_wait(change(sim, EXTERNAL, INTERNAL)).state.operator.overrides
+        lb
+        for lb, _ in vote_and_wait(
+            change(sim, EXTERNAL_PROVIDER, INTERNAL_PROVIDER)
+        ).state.operator.overrides
     ] == [WWW]
 
 
 def test_inherited_drain_can_be_cleared_before_it_is_stored() -> None:
-    sim = start_sim(EXTERNAL)
+    sim = start_sim(EXTERNAL_PROVIDER)
     assert sim.command("drain", ALL_IPS[0]).ok
     sim.commit_errors.extend(["the disk is full"])
-    assert reload(sim, EXTERNAL, INTERNAL).command("clear", ALL_IPS[0], lb=f"{WWW}@in").ok
+    assert (
+        reload(sim, EXTERNAL_PROVIDER, INTERNAL_PROVIDER)
+        .command("clear", ALL_IPS[0], lb=f"{WWW}@in")
+        .ok
+    )
     assert (vote_and_wait(sim).dns(WWW), sim.dns(f"{WWW}@in")) == (ALL_IPS[1:], ALL_IPS)
 
 
 @pytest.mark.parametrize(
-    ("providers", "internal_ips"), [((EXTERNAL,), ALL_IPS[1:]), ((EXTERNAL, INTERNAL), ALL_IPS)]
+    ("providers", "internal_ips"),
+    [((EXTERNAL_PROVIDER,), ALL_IPS[1:]), ((EXTERNAL_PROVIDER, INTERNAL_PROVIDER), ALL_IPS)],
 )
 def test_drain_of_an_older_release_extends_only_to_a_provider_absent_at_the_upgrade(
     providers: tuple[ProviderSettings, ...], internal_ips: tuple[str, ...]
 ) -> None:
-    sim = start_sim(EXTERNAL, INTERNAL)
+    sim = start_sim(EXTERNAL_PROVIDER, INTERNAL_PROVIDER)
     assert sim.command("drain", ALL_IPS[0], lb=f"{WWW}@out").ok
     operator_state = sim.state.operator
     overrides_by_key = {
         key: replace(override, decided_for=()) for key, override in operator_state.overrides.items()
     }
     sim.state = replace(sim.state, operator=replace(operator_state, overrides=overrides_by_key))
-    sim = vote_and_wait(restart(vote_and_wait(restart(sim, *providers)), EXTERNAL, INTERNAL))
+    sim = vote_and_wait(
+        restart(vote_and_wait(restart(sim, *providers)), EXTERNAL_PROVIDER, INTERNAL_PROVIDER)
+    )
     assert sim.dns(f"{WWW}@in") == internal_ips
 
 
@@ -382,9 +407,9 @@ def test_advice_for_a_stale_override_clears_it_at_its_provider_only() -> None:
 
 
 def test_dry_run_shows_no_drained_server_at_an_added_provider() -> None:
-    sim = start_sim(EXTERNAL)
+    sim = start_sim(EXTERNAL_PROVIDER)
     assert sim.command("drain", ALL_IPS[0]).ok
-    dry_sim = _successor_sim(sim, INTERNAL, EXTERNAL)
+    dry_sim = _successor_sim(sim, INTERNAL_PROVIDER, EXTERNAL_PROVIDER)
     dry_sim.settings = replace(dry_sim.settings, dry_run=True)
     vote_and_wait(dry_sim.start(with_lease=False))
     assert [(c.key.name, c.after) for c in dry_sim.status.changes] == [(f"{WWW}@in", ALL_IPS[1:])]
@@ -398,30 +423,35 @@ def test_dry_run_shows_no_drained_discovered_server_at_an_added_provider() -> No
         )
         return replace(base_settings, loadbalancers=lbs)
 
-    sim = ControllerSim(discovery_settings(EXTERNAL), (ZONE, f"{ZONE}@in")).start()
+    sim = ControllerSim(discovery_settings(EXTERNAL_PROVIDER), (ZONE, f"{ZONE}@in")).start()
     discover(sim, *ALL_IPS)
     assert vote_and_wait(sim).command("drain", ALL_IPS[0]).ok
-    dry_sim = _successor_sim(sim, INTERNAL, EXTERNAL)
-    dry_sim.settings = replace(discovery_settings(INTERNAL, EXTERNAL), dry_run=True)
+    dry_sim = _successor_sim(sim, INTERNAL_PROVIDER, EXTERNAL_PROVIDER)
+    dry_sim.settings = replace(
+        discovery_settings(INTERNAL_PROVIDER, EXTERNAL_PROVIDER), dry_run=True
+    )
     vote_and_wait(dry_sim.start(with_lease=False))
     assert [(c.key.name, c.after) for c in dry_sim.status.changes] == [(f"{WWW}@in", ALL_IPS[1:])]
 
 
 def test_added_provider_inherits_the_drain_despite_store_failures() -> None:
-    sim = start_sim(EXTERNAL)
+    sim = start_sim(EXTERNAL_PROVIDER)
     assert sim.command("drain", ALL_IPS[0]).ok
     sim.commit_errors.extend(["the disk is full"] * 2)
-    assert vote_and_wait(reload(sim, INTERNAL, EXTERNAL)).dns(f"{WWW}@in") == ALL_IPS[1:]
+    assert (
+        vote_and_wait(reload(sim, INTERNAL_PROVIDER, EXTERNAL_PROVIDER)).dns(f"{WWW}@in")
+        == ALL_IPS[1:]
+    )
 
 
 def test_state_without_locations_grants_no_ownership_but_drains_at_both_providers() -> None:
     """Release 0.1.0 stores the state in this way."""
-    sim = start_sim(replace(EXTERNAL, name=""))
+    sim = start_sim(replace(EXTERNAL_PROVIDER, name=""))
     assert sim.command("drain", ALL_IPS[0]).ok
     sim.state = replace(sim.state, checkpoint=replace(sim.state.checkpoint, places={}))
     sim.publish(f"{WWW}@out", *ALL_IPS[1:])
     sim.publish(f"{WWW}@in", "198.51.100.9")
-    sim = vote_and_wait(restart(sim, INTERNAL, EXTERNAL))
+    sim = vote_and_wait(restart(sim, INTERNAL_PROVIDER, EXTERNAL_PROVIDER))
     assert (sim.dns(f"{WWW}@out"), sim.dns(f"{WWW}@in")) == (ALL_IPS[1:], ("198.51.100.9",))
 
 
@@ -433,14 +463,14 @@ def test_renaming_a_provider_does_not_republish_a_drained_server(name: str) -> N
     sim.zones += (ZONE + now,)
     sim.publish(WWW + now, *sim.dns(f"{WWW}@in"))
     sim.markers_by_zone[ZONE + now] = sim.markers_by_zone[f"{ZONE}@in"]
-    sim = vote_and_wait(restart(sim, replace(INTERNAL, name=name)))
+    sim = vote_and_wait(restart(sim, replace(INTERNAL_PROVIDER, name=name)))
     assert (sim.dns(WWW + now), sim.held_ids()) == (ALL_IPS[1:], [])
     assert not sim.status.released_names
 
 
 @pytest.mark.parametrize("only_provider", ["", "in"])
 def test_command_with_an_unqualified_name_applies_to_all_its_providers(only_provider: str) -> None:
-    sim = start_sim(EXTERNAL, INTERNAL, only_provider=only_provider)
+    sim = start_sim(EXTERNAL_PROVIDER, INTERNAL_PROVIDER, only_provider=only_provider)
     lb_names = list(lb_names_by_provider(sim).values())
     assert sim.command("drain", ALL_IPS[0], lb=WWW).ok
     assert {sim.dns(name) for name in lb_names} == {ALL_IPS[1:]}
@@ -471,13 +501,15 @@ def test_command_can_target_only_the_provider_with_unqualified_names() -> None:
 
 
 def test_command_for_a_provider_that_lacks_the_name_is_refused() -> None:
-    sim = start_sim(EXTERNAL, INTERNAL, only_provider="in")
+    sim = start_sim(EXTERNAL_PROVIDER, INTERNAL_PROVIDER, only_provider="in")
     assert not sim.command("pause", f"{WWW}@out").ok
     assert not sim.command("drain", ALL_IPS[0], lb=f"{WWW}@nowhere").ok
 
 
 @pytest.mark.parametrize(
-    "providers", [(EXTERNAL, INTERNAL), (INTERNAL,)], ids=["added", "replaced"]
+    "providers",
+    [(EXTERNAL_PROVIDER, INTERNAL_PROVIDER), (INTERNAL_PROVIDER,)],
+    ids=["added", "replaced"],
 )
 @pytest.mark.parametrize("internal_ip", [ALL_IPS[0], "fd00::1"], ids=["same address", "other view"])
 def test_new_provider_inherits_a_drain_whose_check_has_changed(
@@ -494,22 +526,22 @@ def test_new_provider_inherits_a_drain_whose_check_has_changed(
         sim.feed(SettingsChanged(sim.settings))
         vote_and_wait(sim)
 
-    sim = start_sim(EXTERNAL)
+    sim = start_sim(EXTERNAL_PROVIDER)
     assert sim.command("drain", f"{ALL_IPS[0]}:80").ok
-    change_check(EXTERNAL)
+    change_check(EXTERNAL_PROVIDER)
     change_check(*providers)
     assert {*sim.status.loadbalancers[lb_names_by_provider(sim)["in"]].desired} == {*ALL_IPS[1:]}
 
 
 def test_new_provider_inherits_a_drain_for_both_the_same_check_and_the_same_address() -> None:
-    sim = start_sim(EXTERNAL)
+    sim = start_sim(EXTERNAL_PROVIDER)
     assert sim.command("drain", f"{ALL_IPS[0]}:80").ok
-    two_provider_settings = make_settings(EXTERNAL, INTERNAL)
-    same_check_endpoint, same_address = (
+    two_provider_settings = make_settings(EXTERNAL_PROVIDER, INTERNAL_PROVIDER)
+    same_check_endpoint, same_address_url = (
         endpoint(f"tcp://{ALL_IPS[0]}:80", "fd00::1"),
         f"tcp://{ALL_IPS[0]}:443",
     )
-    internal_lb = balancer(f"{WWW}@in", same_check_endpoint, same_address, *ALL_IPS[1:])
+    internal_lb = balancer(f"{WWW}@in", same_check_endpoint, same_address_url, *ALL_IPS[1:])
     sim.settings = replace(
         two_provider_settings, loadbalancers=(two_provider_settings.loadbalancers[0], internal_lb)
     )

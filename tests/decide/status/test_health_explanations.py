@@ -38,8 +38,11 @@ def test_inconclusive_check_gives_its_current_cause() -> None:
     for cause in ("no such file", "permission denied"):
         for agent in sim.settings.agents:
             sim.vote(agent, {}, reasons={0: Reason("not-checked", cause)})
-        view, _ = sim.status.loadbalancers[WWW].endpoints
-        assert view.reason == f"health is unknown, because the check was inconclusive: {cause}"
+        endpoint_view, _ = sim.status.loadbalancers[WWW].endpoints
+        assert (
+            endpoint_view.reason
+            == f"health is unknown, because the check was inconclusive: {cause}"
+        )
     assert health_explanation(sim) == "the health of both addresses is unknown, so DNS is unchanged"
 
 
@@ -47,8 +50,8 @@ def test_failure_reason_with_parentheses_is_not_nested_in_more() -> None:
     sim = start_sim()
     for agent in sim.settings.agents:
         sim.vote(agent, "down", reasons={0: Reason("status", " (requested /)", 500)})
-    view, _ = sim.status.loadbalancers[WWW].endpoints
-    assert view.reason == "3 of 3 agents report down: HTTP 500 (requested /)"
+    endpoint_view, _ = sim.status.loadbalancers[WWW].endpoints
+    assert endpoint_view.reason == "3 of 3 agents report down: HTTP 500 (requested /)"
 
 
 def test_last_address_that_stays_despite_an_override_is_explained() -> None:

@@ -22,7 +22,7 @@ from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.dns.records import Capabilities, Failure, RRsetKey, ServerLag, VerificationReport
 from dnslb.model.state.decision_settings import GuardSettings
-from tests.decide.auto_check_servers import REFUSED, auto_checked_balancer, report_responses
+from tests.decide.auto_check_servers import REFUSED_MESSAGE, auto_checked_balancer, report_responses
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
 
 WWW = "www.example.org"
@@ -113,12 +113,12 @@ def test_update_that_resumes_after_a_read_failure_is_not_reported_as_a_bug(zone_
     sim.command("sync")
     sim.vote_all({A: "down"})
     sim.wait(40)
-    causes, execute = set(), sim._execute
+    causes, real_execute = set(), sim._execute
 
     def record_causes(action):
         if isinstance(action, PublishStatus):
             causes.update(alert.sentence.rpartition(": ")[2] for alert in action.status.attention)
-        return execute(action)
+        return real_execute(action)
 
     monkeypatch.setattr(sim, "_execute", record_causes)
     sim.refuse_reads(None)
@@ -152,7 +152,7 @@ def test_address_that_never_passed_its_check_is_covered():
     sim.publish(WWW, A, B)
     sim.start()
     for _ in range(7):
-        report_responses(sim, {A: (REFUSED, REFUSED), B: (REFUSED, "200")})
+        report_responses(sim, {A: (REFUSED_MESSAGE, REFUSED_MESSAGE), B: (REFUSED_MESSAGE, "200")})
         sim.wait(5, keep_fresh=False)
     (alert,) = blocked_alerts(sim)
     assert f"{A} never passed the health check" in alert.sentence
@@ -180,16 +180,21 @@ def test_blocked_address_does_not_hide_one_that_a_name_server_still_returns():
     sim = ControllerSim(settings(auto_checked_balancer(A, B, C), unverified=None))
     sim.publish(WWW, A, B, C)
     sim.start()
-    for check_result in ("200", *[REFUSED] * 7):
+    for check_result in ("200", *[REFUSED_MESSAGE] * 7):
         report_responses(
-            sim, {A: (REFUSED, REFUSED), B: (REFUSED, "200"), C: (REFUSED, check_result)}
+            sim,
+            {
+                A: (REFUSED_MESSAGE, REFUSED_MESSAGE),
+                B: (REFUSED_MESSAGE, "200"),
+                C: (REFUSED_MESSAGE, check_result),
+            },
         )
         sim.wait(8, keep_fresh=False)
     key = RRsetKey(WWW, "A")
     lag = ServerLag("ns2", False, f"returns {C}", (str(key),), 1, sim.now.wall, True)
-    responses = ((key, (A, B, C)),)
+    served_ips = ((key, (A, B, C)),)
     sim.feed(
-        PublicationChecked(VerificationReport("example.org", (), (lag,), served_ips=responses))
+        PublicationChecked(VerificationReport("example.org", (), (lag,), served_ips=served_ips))
     )
     (alert,) = blocked_alerts(sim)
     assert alert.sentence.startswith(f"{A} is down but not withdrawn")
@@ -220,7 +225,9 @@ def test_obstacle_with_its_own_critical_alert_is_the_only_notification(obstacle)
     assert alert.part_of is not None
     status = replace(sim.status, attention=tuple(linked_alerts(sim)))
     critical_alerts = {
-        p.alert[1:3] for p in problems_by_key(status).values() if p.severity == "critical"
+        problem.alert[1:3]
+        for problem in problems_by_key(status).values()
+        if problem.severity == "critical"
     }
     assert len(critical_alerts) == 1
     assert ("failover-blocked", WWW) not in critical_alerts

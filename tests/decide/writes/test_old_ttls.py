@@ -14,7 +14,7 @@ from dnslb.model.state.stored_state import OwnedRRset
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
 WWW, IP_A, IP_B, IP_C = "www.example.org", "192.0.2.1", "192.0.2.2", "192.0.2.3"
-KEY = RRsetKey(WWW, "A")
+WWW_KEY = RRsetKey(WWW, "A")
 
 
 def lowered_ttl_sim(**options: object) -> ControllerSim:
@@ -22,7 +22,7 @@ def lowered_ttl_sim(**options: object) -> ControllerSim:
     sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, IP_C, ttl=2), **options))
     sim.publish(WWW, IP_A, IP_B, IP_C, ttl=3600)
     sim.start().vote_all("up")
-    assert sim.records[KEY][0] == 2
+    assert sim.records[WWW_KEY][0] == 2
     return sim
 
 
@@ -75,6 +75,6 @@ def test_old_ttl_is_dropped_with_the_first_change_after_it_has_run_out() -> None
     sim = lowered_ttl_sim()
     sim.wait(3700)
     sim.vote_all({IP_C: "down"})
-    owned_rrset = replace(sim.state.checkpoint.owned[KEY], withdrawn=msgspec.UNSET)
+    owned_rrset = replace(sim.state.checkpoint.owned[WWW_KEY], withdrawn=msgspec.UNSET)
     assert owned_rrset == OwnedRRset("example.org", 2, (IP_A, IP_B))
-    assert b"old_ttl" not in msgspec.json.encode(sim.state.checkpoint.owned[KEY])
+    assert b"old_ttl" not in msgspec.json.encode(sim.state.checkpoint.owned[WWW_KEY])

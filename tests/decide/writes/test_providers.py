@@ -145,9 +145,9 @@ def test_provider_never_writes_to_a_zone_assigned_to_another_provider() -> None:
     assert (
         "corp.example, but the configuration assigns that zone to provider public" in alert.sentence
     )
-    view = sim.status.loadbalancers[CORP_NAME]
-    assert (view.state, view.living) == ("unknown", 2)
-    assert view.sentence.startswith("not updated, because the zone lookup failed")
+    lb_view = sim.status.loadbalancers[CORP_NAME]
+    assert (lb_view.state, lb_view.living) == ("unknown", 2)
+    assert lb_view.sentence.startswith("not updated, because the zone lookup failed")
 
 
 def test_write_finishing_after_its_zone_changed_provider_grants_no_ownership() -> None:

@@ -83,7 +83,7 @@ def test_proxy_setting_of_a_deleted_name_survives_a_restart(last_proxied_names: 
         change for plan in sim.applied_plans for change in plan.changes if not change.before
     ]
     assert {c.key.name: bool(c.proxied) for c in creations} == {
-        n: n in last_proxied_names for n in (WWW, API)
+        name: name in last_proxied_names for name in (WWW, API)
     }
 
 

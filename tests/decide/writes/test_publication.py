@@ -29,7 +29,7 @@ from tests.decide.controller_sim import ControllerSim, balancer, endpoint, setti
 
 ZONE, WWW, API = "example.org", "www.example.org", "api.example.org"
 A, B = "192.0.2.1", "192.0.2.2"
-KEY = RRsetKey(WWW, "A")
+WWW_KEY = RRsetKey(WWW, "A")
 
 
 def applied_sim(**options: object) -> ControllerSim:
@@ -43,7 +43,7 @@ def applied_sim(**options: object) -> ControllerSim:
 
 
 def latest_change(sim: ControllerSim, name: str = WWW) -> ChangeView:
-    return next(view for view in sim.status.changes if view.key.name == name)
+    return next(change for change in sim.status.changes if change.key.name == name)
 
 
 def confirm_rrsets(sim: ControllerSim, *keys: RRsetKey, **fields: object) -> None:
@@ -56,7 +56,9 @@ def server_lag(
     server: str = "ns2", is_overdue: bool = True, is_unreachable: bool = False
 ) -> ServerLag:
     message = "does not answer" if is_unreachable else "answers 192.0.2.9 for it"
-    return ServerLag(server, is_unreachable, message, (str(KEY),), 1, 1_700_000_000.0, is_overdue)
+    return ServerLag(
+        server, is_unreachable, message, (str(WWW_KEY),), 1, 1_700_000_000.0, is_overdue
+    )
 
 
 # ------------------------------------------------------------------------ applied and published
@@ -64,8 +66,8 @@ def server_lag(
 
 def test_applied_change_is_queued_for_verification_on_the_name_servers() -> None:
     sim = applied_sim()
-    expectation = sim.expected_rrsets_by_zone[ZONE][KEY]
-    assert expectation.rrset == RRset(KEY, 60, (A, B))
+    expectation = sim.expected_rrsets_by_zone[ZONE][WWW_KEY]
+    assert expectation.rrset == RRset(WWW_KEY, 60, (A, B))
     assert (latest_change(sim).state, latest_change(sim).published_wall) == ("applied", None)
     assert (latest_change(sim).plan_id, latest_change(sim).applied_wall) == (
         expectation.plan_id,
@@ -76,25 +78,25 @@ def test_applied_change_is_queued_for_verification_on_the_name_servers() -> None
 def test_change_is_marked_published_once_all_name_servers_return_it() -> None:
     sim = applied_sim()
     sim.wait(1)
-    confirm_rrsets(sim, KEY)
+    confirm_rrsets(sim, WWW_KEY)
     assert (latest_change(sim).state, latest_change(sim).published_wall) == (
         "published",
         sim.now.wall,
     )
     assert latest_change(sim, API).state == "applied"
-    assert ("published", f"{KEY}: verified on all queried name servers after 0.25 s") in sim.log
+    assert ("published", f"{WWW_KEY}: verified on all queried name servers after 0.25 s") in sim.log
 
 
 def test_verification_of_an_earlier_change_does_not_publish_a_later_one() -> None:
     """The same set can be applied twice: only the second time counts, when it is wanted."""
     sim = applied_sim()
-    old_confirmation = ConfirmedRRset(sim.expected_rrsets_by_zone[ZONE][KEY], 0.5)
+    old_confirmation = ConfirmedRRset(sim.expected_rrsets_by_zone[ZONE][WWW_KEY], 0.5)
     sim.vote_all({B: "down"})
-    assert sim.expected_rrsets_by_zone[ZONE][KEY].rrset == RRset(KEY, 60, (A,))
+    assert sim.expected_rrsets_by_zone[ZONE][WWW_KEY].rrset == RRset(WWW_KEY, 60, (A,))
     sim.feed(PublicationChecked(VerificationReport(ZONE, (old_confirmation,))))
-    assert {v.state for v in sim.status.changes if v.key == KEY} == {"applied"}
-    confirm_rrsets(sim, KEY)
-    states = [v.state for v in sim.status.changes if v.key == KEY]
+    assert {v.state for v in sim.status.changes if v.key == WWW_KEY} == {"applied"}
+    confirm_rrsets(sim, WWW_KEY)
+    states = [v.state for v in sim.status.changes if v.key == WWW_KEY]
     assert states == ["published", "applied"]
 
 
@@ -147,7 +149,7 @@ def test_names_removed_from_the_config_are_no_longer_verified() -> None:
     sim = applied_sim()
     sim.settings = replace(sim.settings, loadbalancers=sim.settings.loadbalancers[:1])
     sim.feed(SettingsChanged(sim.settings))
-    assert sim.expected_rrsets_by_zone[ZONE].keys() == {KEY}
+    assert sim.expected_rrsets_by_zone[ZONE].keys() == {WWW_KEY}
 
 
 def test_verification_and_its_alerts_stop_when_the_lease_is_lost() -> None:
@@ -176,9 +178,9 @@ def restart(sim: ControllerSim, **options: object) -> ControllerSim:
 def test_unchanged_owned_records_are_verified_when_a_lease_begins() -> None:
     """A server that lagged before a restart still lags after it, and that must be reported."""
     sim = restart(applied_sim())
-    assert sim.expected_rrsets_by_zone[ZONE].keys() == {KEY, RRsetKey(API, "A")}
-    expectation = sim.expected_rrsets_by_zone[ZONE][KEY]
-    assert (expectation.rrset, expectation.plan_id) == (RRset(KEY, 60, (A, B)), None)
+    assert sim.expected_rrsets_by_zone[ZONE].keys() == {WWW_KEY, RRsetKey(API, "A")}
+    expectation = sim.expected_rrsets_by_zone[ZONE][WWW_KEY]
+    assert (expectation.rrset, expectation.plan_id) == (RRset(WWW_KEY, 60, (A, B)), None)
     sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(server_lag(),))))
     assert "not-published" in sim.alert_kinds()
     confirmations = tuple(
@@ -197,29 +199,29 @@ def test_records_already_correct_at_first_start_are_verified() -> None:
     """Nothing is written then, but the name servers may still return something else."""
     old_sim = applied_sim()
     sim = restart(ControllerSim(old_sim.settings, records=old_sim.records))
-    assert KEY in sim.expected_rrsets_by_zone[ZONE]
+    assert WWW_KEY in sim.expected_rrsets_by_zone[ZONE]
     sim.vote_all("up")
     sim.wait(5)
     assert not sim.applied_plans
-    assert not sim.status.zones[ZONE].is_answered
+    assert not sim.status.zones[ZONE].is_confirmed
     sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(server_lag(),))))
     assert "not-published" in sim.alert_kinds()
 
 
 def test_each_lease_restarts_verification_and_a_change_replaces_the_expectation() -> None:
     sim = restart(applied_sim())
-    old_expectation = sim.expected_rrsets_by_zone[ZONE][KEY]
+    old_expectation = sim.expected_rrsets_by_zone[ZONE][WWW_KEY]
     sim.feed(LeaseChanged(None))
     sim.wait(5)
     sim.feed(LeaseChanged(sim.make_lease(nonce="n2")))
-    assert sim.expected_rrsets_by_zone[ZONE][KEY].applied_mono > old_expectation.applied_mono
+    assert sim.expected_rrsets_by_zone[ZONE][WWW_KEY].applied_mono > old_expectation.applied_mono
     sim.vote_all("up")
     sim.wait(5)
     sim.vote_all({B: "down"})
     sim.wait(5)
-    expectation = sim.expected_rrsets_by_zone[ZONE][KEY]
+    expectation = sim.expected_rrsets_by_zone[ZONE][WWW_KEY]
     assert expectation.plan_id is not None
-    assert expectation.rrset == RRset(KEY, 60, (A,))
+    assert expectation.rrset == RRset(WWW_KEY, 60, (A,))
 
 
 def test_nothing_is_verified_at_startup_for_drifted_records_or_when_disabled() -> None:
@@ -249,7 +251,7 @@ def test_overdue_name_server_raises_an_alert_until_it_catches_up() -> None:
         "name server ns2 has served outdated records for example.org since 2023-11-14T22:13:20Z. "
         "It answers 192.0.2.9 for it"
     )
-    confirm_rrsets(sim, KEY)
+    confirm_rrsets(sim, WWW_KEY)
     assert sim.alert_kinds() == []
     logged_kinds = [kind for kind, _ in sim.log if kind in ("not-published", "caught-up")]
     assert logged_kinds == ["not-published", "caught-up"]
@@ -331,7 +333,7 @@ def test_disabled_verification_is_shown_in_the_zone_status_without_an_alert() ->
 
 
 def test_response_may_differ_from_the_expected_only_by_order_or_a_lower_ttl() -> None:
-    expectation = ExpectedRRset(KEY, RRset(KEY, 60, (A, B)), "p", 0.0, 0.0)
+    expectation = ExpectedRRset(WWW_KEY, RRset(WWW_KEY, 60, (A, B)), "p", 0.0, 0.0)
     assert expectation.is_met_by((B, A), 60)
     assert expectation.is_met_by((A, B), 5)
     assert not expectation.is_met_by((A, B), 61)
@@ -444,7 +446,7 @@ def test_outage_does_not_claim_a_withdrawal_while_a_name_server_returns_the_addr
     sim.wait(5)
 
     def outage_text(*served_ips: str) -> str:
-        responses = ((KEY, served_ips),) if served_ips else ()
+        responses = ((WWW_KEY, served_ips),) if served_ips else ()
         sim.feed(PublicationChecked(VerificationReport(ZONE, served_ips=responses)))
         return next(alert.sentence for alert in sim.status.attention if alert.kind == "outage")
 

@@ -198,8 +198,8 @@ def test_new_address_family_is_probed_at_once() -> None:
     sim.start()
     sim.holds_reads = True
     sim.feed(SettingsChanged(replace(sim.settings, loadbalancers=(balancer(NAMES[0], "::1"),))))
-    (read,) = sim.pending_reads
-    assert read.configured == {RRsetKey(NAMES[0], "AAAA")}
+    (read_request,) = sim.pending_reads
+    assert read_request.configured_keys == {RRsetKey(NAMES[0], "AAAA")}
 
 
 def test_test_write_changes_no_address_and_waits_for_the_end_of_a_pause() -> None:

@@ -26,15 +26,15 @@ def test_failing_writes_back_off_even_if_reads_succeed(failure_kind: str) -> Non
     sim = published_sim(IP_A, IP_B)
     sim.refuse_writes(Failure(failure_kind, "no"))  # type: ignore[arg-type]
     sim.vote_all({IP_A: "down"})
-    initial_refusals = sim.refused_write_count
-    assert initial_refusals <= 2
+    initial_refusal_count = sim.refused_write_count
+    assert initial_refusal_count <= 2
     sim.wait(60)
-    assert 1 <= sim.refused_write_count - initial_refusals <= 8
+    assert 1 <= sim.refused_write_count - initial_refusal_count <= 8
     (alert,) = [alert for alert in sim.status.attention if alert.kind == "zone-error"]
     assert f"failed {sim.refused_write_count} times" in alert.next
     sim.wait(600)
     max_backoff_s = REFUSED_S_MAX if failure_kind == "refused" else BACKOFF_S_MAX
-    assert sim.refused_write_count <= initial_refusals + 8 + 600 / (max_backoff_s / 2)
+    assert sim.refused_write_count <= initial_refusal_count + 8 + 600 / (max_backoff_s / 2)
     sim.refuse_writes(None)
     sim.wait(max_backoff_s)
     assert sim.dns(WWW) == (IP_B,)

@@ -146,7 +146,7 @@ def test_proxied_name_is_read_although_its_zone_is_verified() -> None:
     sim.publish(WWW, IP_A)
     sim.vote_all({IP_B: "down"})
     sim.confirm_at_name_servers()
-    assert sim.status.zones[ZONE].is_answered
+    assert sim.status.zones[ZONE].is_confirmed
     sim.zones_read.clear()
     sim.wait(41)
     assert sim.zones_read == [ZONE] * 2

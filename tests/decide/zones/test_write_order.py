@@ -56,11 +56,11 @@ class Provider(ControllerSim):
             c.key for c in batch if not {c.key.name, *c.added}.isdisjoint(self.denylist)
         )
         # A deletion is not sent after a failure at its name, and shares that failure.
-        names = {key.name for key in refused_keys}
+        refused_names = {key.name for key in refused_keys}
         refused_keys += tuple(
             c.key
             for c in batch
-            if not c.after and c.key.name in names and c.key not in refused_keys
+            if not c.after and c.key.name in refused_names and c.key not in refused_keys
         )
         if not refused_keys:
             return super()._write(plan)
@@ -163,18 +163,18 @@ def test_changes_that_a_write_left_out_are_sent_later_without_an_error() -> None
 
 
 def test_overdue_changes_join_the_failovers_if_those_never_end() -> None:
-    def creation(name: str) -> Change:
+    def creation_change(name: str) -> Change:
         key = RRsetKey(name, "A")
         return Change(key, None, RRset(key, 60, (IP_A,)), "a test", "health")
 
     quarantine, pending_changes, overdue_counts = (
         RefusalQuarantine(),
-        [creation(lb.name) for lb in app_lbs(3, IP_A)],
+        [creation_change(lb.name) for lb in app_lbs(3, IP_A)],
         [],
     )
     for elapsed_s in range(int(OVERDUE_S) + 4):
         now = Now(elapsed_s, elapsed_s, elapsed_s)
-        quarantine.set_pending([*pending_changes, creation(WWW)], {WWW}, now)
+        quarantine.set_pending([*pending_changes, creation_change(WWW)], {WWW}, now)
         first_change, *other_changes = quarantine.select_changes(
             now, lambda changes: True, batch_max=10
         )

@@ -109,7 +109,7 @@ def test_former_leader_shows_the_records_written_by_the_new_leader() -> None:
     old_leader.feed(StateLoaded(new_leader.state, 0.0))
     assert reported_addresses() == ("192.0.2.2",)
     endpoints = old_leader.status.loadbalancers["www.example.org"].endpoints
-    assert [view.published for view in endpoints] == [False, True]
+    assert [endpoint_view.published for endpoint_view in endpoints] == [False, True]
     old_leader.feed(LeaseChanged(old_leader.make_lease(term=2)))
     old_leader.wait(5)
     assert reported_addresses() == ("192.0.2.1", "192.0.2.2"), (

@@ -107,7 +107,7 @@ def test_name_shadowed_by_a_new_zone_is_not_reported_as_published() -> None:
     sim = zone_move_sim(ORG)
     shadow_names(sim, ONE, CHILD_B)
     views_by_name = sim.status.loadbalancers
-    assert {name: view.state for name, view in views_by_name.items()} == {
+    assert {name: lb.state for name, lb in views_by_name.items()} == {
         WWW: "healthy",
         ONE: "unknown",
         CHILD_B: "unknown",
@@ -135,9 +135,9 @@ def test_a_name_that_cannot_be_published_is_not_healthy(
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
-    view = sim.status.loadbalancers[WWW]
-    assert (view.state, view.published or ()) == ("unknown", ())
-    assert view.sentence == f"not updated, because {reason}"
+    lb_view = sim.status.loadbalancers[WWW]
+    assert (lb_view.state, lb_view.published or ()) == ("unknown", ())
+    assert lb_view.sentence == f"not updated, because {reason}"
 
 
 def test_temporarily_shadowed_names_fail_over_without_tripping_the_guard() -> None:
@@ -210,7 +210,7 @@ def test_names_in_a_zone_that_is_gone_do_not_count_as_served() -> None:
     sim.zones = (ORG, "example.net")
     sim.command("sync")
     sim.wait(5)
-    assert [view.state for view in sim.status.loadbalancers.values()] == ["healthy"] * 2
+    assert [lb.state for lb in sim.status.loadbalancers.values()] == ["healthy"] * 2
     assert sim.dns("www.example.net") == ("192.0.2.2",)
 
 

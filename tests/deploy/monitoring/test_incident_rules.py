@@ -199,8 +199,8 @@ def test_warning_that_becomes_critical_pages(tmp_path: Path) -> None:
 def test_incident_of_an_instance_is_one_alert_whether_it_leads_or_not(tmp_path: Path) -> None:
     timeline_by_series = member_timelines("a", "1100") | member_timelines("b", "0011")
     timeline_by_series[incident_series_name("a", scope="instance", kind="state-directory")] = "1111"
-    page = alert("DnslbNeedsSomebody", incident="i1", kind="state-directory", subject="www")
-    assert_alerts(tmp_path, timeline_by_series, {page: "1111"})
+    paging_alert = alert("DnslbNeedsSomebody", incident="i1", kind="state-directory", subject="www")
+    assert_alerts(tmp_path, timeline_by_series, {paging_alert: "1111"})
 
 
 @pytest.mark.parametrize("kind", NO_LEADER_KINDS)
@@ -224,8 +224,8 @@ def test_missing_leader_pages_after_a_minute_if_no_instance_reports_it(tmp_path:
 def test_missing_leader_does_not_page_again_for_a_reported_cause(tmp_path: Path) -> None:
     timeline_by_series = member_timelines("a", "1000000000")
     timeline_by_series[incident_series_name(scope="instance", kind="raft-slow")] = "--11111111"
-    page = alert("DnslbNeedsSomebody", incident="i1", kind="raft-slow", subject="www")
-    assert_alerts(tmp_path, timeline_by_series, {page: "--11111111"})
+    paging_alert = alert("DnslbNeedsSomebody", incident="i1", kind="raft-slow", subject="www")
+    assert_alerts(tmp_path, timeline_by_series, {paging_alert: "--11111111"})
 
 
 def test_isolated_follower_warns_even_during_a_leader_change(tmp_path: Path) -> None:

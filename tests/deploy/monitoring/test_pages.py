@@ -64,11 +64,11 @@ class MonitoringStack:
         expected_counts = [firing_count, firing_count, resolved_count, resolved_count]
 
         def notification_counts() -> list[int]:
-            channels = (self.pages, self.critical_webhooks)
+            notification_getters = (self.pages, self.critical_webhooks)
             return [
                 len(get_notifications(state))
                 for state in ("firing", "resolved")
-                for get_notifications in channels
+                for get_notifications in notification_getters
             ]
 
         self.wait_until(
@@ -103,10 +103,10 @@ def name_table(name: str, endpoint: Endpoint, address: str) -> str:
     return f'[lb."{name}.example.org"]\nup-after = 0.2\nendpoints = [{monitor}]\n'
 
 
-def start_instance(monitoring: MonitoringStack, tables: str = "") -> tuple[DaemonHarness, int]:
+def start_instance(monitoring: MonitoringStack, tables_toml: str = "") -> tuple[DaemonHarness, int]:
     harness, port = DaemonHarness(monitoring.directory), free_port()
     monitoring.exit_stack.callback(harness.close)
-    harness.more = f"port = {port}\n{monitoring.notify_table}{tables}"
+    harness.more = f"port = {port}\n{monitoring.notify_table}{tables_toml}"
     harness.configure()
     harness.start()
     harness.wait_octets("1", "2")

@@ -15,8 +15,8 @@ from dnslbctl.command import command_request
 from tests.dnslbctl.members import CliRunner, Member, running_members
 from tests.doubles.operations import FakeOperations, ep, lb, make_status
 
-A, B = "192.0.2.1", "192.0.2.2"
-STATUS = make_status(lb("www.example.org", ep(f"tcp://{A}:80"), ep(f"tcp://{B}:80")))
+IP_A, IP_B = "192.0.2.1", "192.0.2.2"
+STATUS = make_status(lb("www.example.org", ep(f"tcp://{IP_A}:80"), ep(f"tcp://{IP_B}:80")))
 
 
 @pytest.fixture
@@ -48,7 +48,7 @@ def test_retry_keeps_the_id_and_the_first_leaders_stamp(
 
     member.fake_ops.perform = perform  # type: ignore[method-assign]
     target = member.address if connection_option == "--address" else f"multi:///{member.address}"
-    assert cli.ctl(connection_option, target, "clear", A, *flags)[0] == (
+    assert cli.ctl(connection_option, target, "clear", IP_A, *flags)[0] == (
         0 if attempt_count == 2 else 4
     )
     ids_and_leases = [(command.id, command.stamp and command.stamp.lease) for command in commands]
@@ -56,7 +56,7 @@ def test_retry_keeps_the_id_and_the_first_leaders_stamp(
 
 
 def test_wait_for_several_endpoints_repeats_their_ids(member: Member, cli: CliRunner) -> None:
-    assert cli.ctl("--address", member.address, "clear", A, B, "--wait")[0] == 0
+    assert cli.ctl("--address", member.address, "clear", IP_A, IP_B, "--wait")[0] == 0
     first_id, second_id, *wait_ids = (command.id for command, _ in member.fake_ops.commands)
     assert first_id != second_id
     assert wait_ids == [first_id, second_id]

@@ -14,8 +14,10 @@ from dnslbctl.__main__ import main
 from tests.dnslbctl.daemon import Daemon, running_daemon
 from tests.doubles.operations import ep, lb, make_status
 
-A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
-STATUS = make_status(lb("www.example.org", *(ep(f"tcp://{address}:80") for address in (A, B, C))))
+IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+STATUS = make_status(
+    lb("www.example.org", *(ep(f"tcp://{address}:80") for address in (IP_A, IP_B, IP_C)))
+)
 Output = pytest.CaptureFixture[str]
 
 
@@ -32,24 +34,24 @@ def sent_commands(daemon: Daemon) -> list[tuple[str, bool]]:
 
 @pytest.mark.parametrize("args", [["drain", "--reason", "r"], ["clear"], ["undrain"]])
 def test_each_endpoint_is_sent_once(daemon: Daemon, args: list[str], capsys: Output) -> None:
-    assert main([*args, A, B, A, "--json"]) == 0
-    assert sent_commands(daemon) == [(A, False), (B, False)]
+    assert main([*args, IP_A, IP_B, IP_A, "--json"]) == 0
+    assert sent_commands(daemon) == [(IP_A, False), (IP_B, False)]
     assert json.loads(capsys.readouterr().out) == {"ok": True, "sentences": ["done", "done"]}
 
 
 def test_all_are_drained_before_waiting_for_any(daemon: Daemon, capsys: Output) -> None:
     daemon.fake_ops.command_reply = CommandReply(True, ("accepted", "effect"))
-    assert main(["drain", A, B, "--reason", "r", "--wait"]) == 0
-    assert sent_commands(daemon) == [(A, False), (B, False), (A, True), (B, True)]
+    assert main(["drain", IP_A, IP_B, "--reason", "r", "--wait"]) == 0
+    assert sent_commands(daemon) == [(IP_A, False), (IP_B, False), (IP_A, True), (IP_B, True)]
     assert capsys.readouterr().out.split() == [*["accepted", "effect"] * 2, "effect", "effect"]
 
 
 @pytest.mark.parametrize(
     ("args", "exit_code"),
     [
-        (["drain", A, "192.0.2.99", "--reason", "r"], 1),
-        (["drain", A, "", "--reason", "r"], 2),
-        (["clear", A, "www.example.org"], 1),
+        (["drain", IP_A, "192.0.2.99", "--reason", "r"], 1),
+        (["drain", IP_A, "", "--reason", "r"], 2),
+        (["clear", IP_A, "www.example.org"], 1),
     ],
 )
 def test_one_bad_argument_changes_nothing(daemon: Daemon, args: list[str], exit_code: int) -> None:
@@ -60,9 +62,9 @@ def test_one_bad_argument_changes_nothing(daemon: Daemon, args: list[str], exit_
 @pytest.mark.parametrize(
     ("flags", "refused_call", "progress_message"),
     [
-        ([], (B, False), f"drain was applied to {A}; not attempted: {C}"),
-        (["--wait"], (B, False), f"drain was applied to {A}; not attempted: {C}"),
-        (["--wait"], (A, True), f"drain was applied to {A}, {B}, {C}"),
+        ([], (IP_B, False), f"drain was applied to {IP_A}; not attempted: {IP_C}"),
+        (["--wait"], (IP_B, False), f"drain was applied to {IP_A}; not attempted: {IP_C}"),
+        (["--wait"], (IP_A, True), f"drain was applied to {IP_A}, {IP_B}, {IP_C}"),
     ],
 )
 def test_refusal_reports_what_was_applied(
@@ -78,11 +80,11 @@ def test_refusal_reports_what_was_applied(
         return CommandReply(True, ("done",))
 
     daemon.fake_ops.perform = perform  # type: ignore[method-assign]
-    assert main(["drain", A, B, C, "--reason", "r", *flags]) == 1
+    assert main(["drain", IP_A, IP_B, IP_C, "--reason", "r", *flags]) == 1
     assert capsys.readouterr().err == f"dnslbctl: {refused_call[0]}: not now\n{progress_message}\n"
 
 
-@pytest.mark.parametrize("endpoints", [[A], [A, B]])
+@pytest.mark.parametrize("endpoints", [[IP_A], [IP_A, IP_B]])
 @pytest.mark.parametrize(
     ("is_terminal", "flags", "line_count"),
     [(True, ["--wait"], 1), (False, ["--wait"], 0), (True, [], 0)],

@@ -100,12 +100,12 @@ def test_client_certificate_rejected_by_the_member_is_reported(
     )
     old_pki = Pki(tmp_path / "old", age_days=9)
     expired_cert = old_pki.issue(CertificateRequest("bob", "operator", valid_days=1))
-    for files, reason in (
+    for tls_files, reason in (
         (untrusted_cert, "it rejected the client certificate: unknown CA"),
         (replace(expired_cert, ca=trusted_ca), "it rejected the client certificate: unknown CA"),
     ):
         for args in (["status"], ["sync"]):
-            code, err = cli.ctl_error("--address", member.address, *tls_flags(files), *args)
+            code, err = cli.ctl_error("--address", member.address, *tls_flags(tls_files), *args)
             assert code == 3
             assert err.startswith(
                 f"dnslbctl: cannot reach the daemon at {member.address}: {reason}"
@@ -151,11 +151,13 @@ def test_untrusted_member_certificate_is_rejected(
         CertificateRequest("elsewhere", "member", ("192.0.2.1", "fra-9.example.org"))
     )
     agent_cert = pki.issue(CertificateRequest("stand-in", "agent"))
-    for files, reason in (
+    for tls_files, reason in (
         (wrong_host_cert, "is not valid for that IP address"),
         (agent_cert, "is not a member certificate"),
     ):
-        with running_members(other_member := Member(tmp_path / f"{files.cert}"[-9:], files)):
+        with running_members(
+            other_member := Member(tmp_path / f"{tls_files.cert}"[-9:], tls_files)
+        ):
             flags = ["--address", other_member.address, *cert_flags(pki, "operator", "alice")]
             code, err = cli.ctl_error(*flags, "sync")
         assert code == 3
@@ -203,7 +205,7 @@ def test_error_names_the_invalid_tls_file(pki: Pki, cli: CliRunner, tmp_path: Pa
         file.write_text(valid_files.ca.read_text(), encoding=file.name)
     corrupt_file = tmp_path / "damaged"
     corrupt_file.write_text("-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n")
-    for files, reason in (
+    for tls_files, reason in (
         (replace(valid_files, ca=tmp_path / "none"), "none cannot be read: No such file"),
         (
             replace(valid_files, cert=junk_file),
@@ -222,7 +224,7 @@ def test_error_names_the_invalid_tls_file(pki: Pki, cli: CliRunner, tmp_path: Pa
         ),
         (replace(valid_files, key=encrypted_key), f"--key {encrypted_key}: the key is encrypted"),
     ):
-        code, err = cli.ctl_error("--address", "127.0.0.1:1", *tls_flags(files), "status")
+        code, err = cli.ctl_error("--address", "127.0.0.1:1", *tls_flags(tls_files), "status")
         assert (code, err.count("\n")) == (1, 1)
         assert reason in err
 

@@ -137,7 +137,8 @@ class Cluster:
             term=term,
             leader=(id, address),
             members=tuple(
-                replace(m, role="leader" if m.id == id else "follower") for m in self.view.members
+                replace(other_member, role="leader" if other_member.id == id else "follower")
+                for other_member in self.view.members
             ),
         )
         return _make_reply(id=id, address=address, term=term)

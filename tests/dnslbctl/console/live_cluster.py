@@ -30,7 +30,7 @@ IPS_BY_NAME = {
 ADDRESSES = [address for addresses in IPS_BY_NAME.values() for address in addresses]
 WINDOW_S = 10.0
 """The guard's window, in which twenty addresses may be withdrawn."""
-TOLERATED_WITHDRAWALS = 5
+PRIOR_WITHDRAWALS_MAX = 5
 """This many withdrawals from an earlier incident do not block the next incident's."""
 WATCHED_MEMBER = "m2"
 """The member that the console connects to; another member leads."""
@@ -133,7 +133,7 @@ class LiveCluster:
         return (
             self.status()["endpoints"]["living"] == len(ADDRESSES)
             and all(len(self.published_ips(name)) == len(ips) for name, ips in IPS_BY_NAME.items())
-            and self.withdrawal_count() <= TOLERATED_WITHDRAWALS
+            and self.withdrawal_count() <= PRIOR_WITHDRAWALS_MAX
         )
 
     def withdrawal_count(self) -> int:

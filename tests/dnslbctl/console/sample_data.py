@@ -197,10 +197,12 @@ def _with_agents(status: Status) -> Status:
     agent_views = []
     votes = bytearray(status.agents[0].report.votes)  # type: ignore[union-attr]
     for name in AGENTS:
-        view = make_agent_view(name, status.monitors, bytes(votes))
+        agent_view = make_agent_view(name, status.monitors, bytes(votes))
         if name == "ams-3":
-            view = replace(view, fresh=False, seen_mono=1000.0 - 94, sentence="silent for 94 s")
-        agent_views.append(view)
+            agent_view = replace(
+                agent_view, fresh=False, seen_mono=1000.0 - 94, sentence="silent for 94 s"
+            )
+        agent_views.append(agent_view)
     assert {*votes} <= {UP, DOWN, UNKNOWN}
     return replace(status, agents=tuple(agent_views), recent=_recent_votes(status))
 
@@ -209,8 +211,8 @@ def _recent_votes(status: Status) -> RecentVotes:
     """Build the recent votes: failed endpoints were up until their failure, and one flapped."""
     down_since_by_index = {
         endpoint.monitor_index: endpoint.since_wall
-        for view in status.loadbalancers.values()
-        for endpoint in view.endpoints
+        for lb_view in status.loadbalancers.values()
+        for endpoint in lb_view.endpoints
         if endpoint.verdict.state == "down"
     }
     flapping_index = status.monitors.index_of[Monitor.from_url("https://192.0.2.13:443")]
@@ -218,9 +220,9 @@ def _recent_votes(status: Status) -> RecentVotes:
     for ago_s in range(1200, -1, -10):
         vote_wall = NOW_WALL - ago_s
         votes = bytearray([UP] * len(status.monitors))
-        for index, down_wall in down_since_by_index.items():
-            assert index is not None
-            votes[index] = DOWN if vote_wall >= down_wall else UP
+        for monitor_index, down_wall in down_since_by_index.items():
+            assert monitor_index is not None
+            votes[monitor_index] = DOWN if vote_wall >= down_wall else UP
         votes[flapping_index] = DOWN if ago_s in (430, 440, 200) else UP
         votes_by_agent = {name: bytes(votes) for name in AGENTS[:2]}
         recent_votes = recent_votes.with_votes(

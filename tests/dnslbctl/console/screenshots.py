@@ -35,8 +35,8 @@ from tests.system.servers.web_servers import WebServers
 DIRECTORY = Path(__file__).resolve().parents[3] / "docs" / "console"
 SMALL_SIZE, LARGE_SIZE = (80, 24), (160, 48)
 IPS_BY_NAME = {
-    f"{name}.example.org": [f"127.0.{network}.{i}" for i in range(1, size + 1)]
-    for name, network, size in (("api", 2, 3), ("shop", 3, 4), ("www", 4, 3))
+    f"{name}.example.org": [f"127.0.{network}.{i}" for i in range(1, ip_count + 1)]
+    for name, network, ip_count in (("api", 2, 3), ("shop", 3, 4), ("www", 4, 3))
 }
 ADDRESSES = [address for addresses in IPS_BY_NAME.values() for address in addresses]
 
@@ -88,12 +88,12 @@ def cluster_with_incident(directory: Path) -> Iterator[Path]:
         stack.callback(named.stop)
         servers = WebServers(free_port(), ADDRESSES)
         stack.callback(servers.close, *ADDRESSES)
-        tables = "".join(
+        lb_toml = "".join(
             f'[lb."{name}"]\nup-after = 0.2\nmax-withdraw = "50%"\n'
             f"endpoints = {json.dumps([f'http://{ip}:{servers.port}' for ip in addresses])}\n"
             for name, addresses in IPS_BY_NAME.items()
         )
-        cluster = Cluster(directory, provider_toml=bind_toml(named, directory), lb_toml=tables)
+        cluster = Cluster(directory, provider_toml=bind_toml(named, directory), lb_toml=lb_toml)
         stack.callback(cluster.close)
         cluster.bootstrap()
 

@@ -92,12 +92,14 @@ def contrast_ratio(colour_a: str, colour_b: str) -> float:
 @pytest.mark.parametrize("palette", [DARK_PALETTE, LIGHT_PALETTE], ids=["dark", "light"])
 def test_every_text_colour_has_enough_contrast_on_every_background(palette: Palette) -> None:
     colour_names = ("foreground", "muted", "blue", "orange", "vermilion", "purple")
-    text_colours = {name: getattr(palette, name) for name in colour_names}
-    backgrounds = {name: getattr(palette, name) for name in ("surface", "panel", "cursor", "field")}
+    text_colours_by_name = {name: getattr(palette, name) for name in colour_names}
+    backgrounds_by_name = {
+        name: getattr(palette, name) for name in ("surface", "panel", "cursor", "field")
+    }
     low_contrast_by_pair = {
         (text, background_name): round(contrast_ratio(colour, background), 1)
-        for text, colour in text_colours.items()
-        for background_name, background in backgrounds.items()
+        for text, colour in text_colours_by_name.items()
+        for background_name, background in backgrounds_by_name.items()
         if contrast_ratio(colour, background) < CONTRAST_MIN
     }
     assert not low_contrast_by_pair

@@ -70,8 +70,10 @@ def configuration_index(cluster: Cluster) -> str:
 
 async def wait_for_index(driver: ConsoleDriver, cluster: Cluster) -> None:
     """Wait until the form has the index of the active configuration."""
-    index = configuration_index(cluster)
-    await driver.wait_until(lambda: driver.form.query_one("#previous_index", Input).value == index)
+    config_index = configuration_index(cluster)
+    await driver.wait_until(
+        lambda: driver.form.query_one("#previous_index", Input).value == config_index
+    )
 
 
 async def submit_and_expect(driver: ConsoleDriver, *texts: str) -> None:

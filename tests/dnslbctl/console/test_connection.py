@@ -55,7 +55,7 @@ def test_requests_return_replies_or_raise_typed_errors(tmp_path: Path) -> None:
 def test_watch_yields_snapshot_then_events_until_shutdown(tmp_path: Path) -> None:
     with running_daemon(tmp_path / "s", STATUS) as daemon:
 
-        async def watch() -> None:
+        async def watch_events() -> None:
             connection = DaemonConnection([Client(str(daemon.path), 10.0)])
             async with aclosing(connection.watch()) as events:
                 first_event = await anext(events)
@@ -68,7 +68,7 @@ def test_watch_yields_snapshot_then_events_until_shutdown(tmp_path: Path) -> Non
                 with pytest.raises(Broken, match="is shutting down"):
                     await consume_events(events)
 
-        asyncio.run(watch())
+        asyncio.run(watch_events())
 
 
 def test_interrupted_connection_is_reported(
@@ -77,7 +77,7 @@ def test_interrupted_connection_is_reported(
     monkeypatch.setattr(control_api, "QUIET_S", 0.3)
     with running_daemon(tmp_path / "s", STATUS) as daemon:
 
-        async def watch() -> None:
+        async def watch_events() -> None:
             async with fault_proxy(tmp_path / "w", daemon.path) as proxy:
                 connection = DaemonConnection([Client(str(proxy.path), 10.0)])
                 async with aclosing(connection.watch()) as events:
@@ -94,7 +94,7 @@ def test_interrupted_connection_is_reported(
                 with pytest.raises(Unreached, match="does not exist"):
                     await connection.get("/status")
 
-        asyncio.run(watch())
+        asyncio.run(watch_events())
 
 
 ConnectionHandler = Callable[
@@ -151,7 +151,7 @@ def test_malformed_response_raises_error(
 def test_malformed_event_stream_raises_error(
     tmp_path: Path, body: bytes, error_pattern: str
 ) -> None:
-    async def watch() -> None:
+    async def watch_events() -> None:
         path = tmp_path / "s"
         async with await asyncio.start_unix_server(
             make_responder(RESPONSE_HEAD + b"\r\n" + body), path
@@ -160,7 +160,7 @@ def test_malformed_event_stream_raises_error(
                 async for _ in DaemonConnection([Client(str(path), 10.0)]).watch():
                     pass
 
-    asyncio.run(watch())
+    asyncio.run(watch_events())
 
 
 def test_request_to_unresponsive_daemon_times_out(tmp_path: Path) -> None:

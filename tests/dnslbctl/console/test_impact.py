@@ -10,23 +10,23 @@ from dnslbctl.pages.overview import client_impact_lines
 from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.output import Terminal
 from tests.control.watch_streams import watch_state
-from tests.decide.changes.wildcard_setup import SHOP, A, start_sim
+from tests.decide.changes.wildcard_setup import IPV4, SHOP, start_sim
 from tests.decide.controller_sim import balancer
 from tests.dnslbctl.console.watch_events import event_data
 
 
 @pytest.mark.parametrize(
-    ("is_rejected", "impact"),
+    ("is_rejected", "expected_impact"),
     [(False, "is still answered by a wildcard"), (True, "has no addresses of its own in DNS")],
 )
 def test_name_covered_by_a_wildcard_is_not_shown_as_an_outage(
-    is_rejected: bool, impact: str
+    is_rejected: bool, expected_impact: str
 ) -> None:
-    sim = start_sim(balancer(SHOP, A))
+    sim = start_sim(balancer(SHOP, IPV4))
     if is_rejected:
         assert sim.command("drop", *sim.held_ids()).ok
     model = ViewModel()
     model.apply_event(event_data(b"".join(snapshot_chunks(1, watch_state(sim.status)))))
     formatter = RowFormatter(model, Terminal(width=120, colour=True, unicode=True))
     [[_, (text, _)]] = client_impact_lines(model, formatter)
-    assert text == f"clients may be affected: {SHOP} {impact}"
+    assert text == f"clients may be affected: {SHOP} {expected_impact}"

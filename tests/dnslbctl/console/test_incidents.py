@@ -19,7 +19,7 @@ from tests.dnslbctl.console.tmux_viewer import TmuxViewer, theme_environ
 from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
 from tests.system.daemons import Process
-from tests.system.raft.harness import RETRYABLE_ERROR
+from tests.system.raft.harness import RETRYABLE_ERROR_PATTERN
 from tests.system.waiting import wait_for
 
 WWW, SHOP = "www.example.org", "shop.example.org"
@@ -108,11 +108,11 @@ def test_external_record_edit_is_shown(live_cluster: LiveCluster, viewer: TmuxVi
 def test_killed_leader_is_shown_with_repair_steps(
     live_cluster: LiveCluster, viewer: TmuxViewer
 ) -> None:
-    leader = live_cluster.kill_leader()
+    leader_id = live_cluster.kill_leader()
     viewer.wait_for_text(
         "ACTION REQUIRED", "voters 2/3", "1 down", "is not responding to the leader"
     )
-    viewer.press("x", f"on {leader} (localhost): start it", "> systemctl start dnslb")
+    viewer.press("x", f"on {leader_id} (localhost): start it", "> systemctl start dnslb")
     viewer.tmux.send_keys("Enter")
     viewer.press("3", "✗ unreachable", "failure tolerance 0")
 
@@ -156,7 +156,7 @@ def test_a_fourth_member_is_added(live_cluster: LiveCluster, viewer: TmuxViewer)
     viewer.press("a", "Add voter", "voters 3 → 4, quorum 2 → 3")
     while (
         refusal := try_add_voter(viewer.tmux, live_cluster.cluster["m4"].address)
-    ) and RETRYABLE_ERROR.search(refusal):
+    ) and RETRYABLE_ERROR_PATTERN.search(refusal):
         viewer.close_overlay()
         viewer.tmux.send_keys("a")
     viewer.wait_for_text("m4 is now a voter")

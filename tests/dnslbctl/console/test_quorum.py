@@ -45,7 +45,7 @@ def header_and_pane_text(model: ViewModel) -> tuple[str, str]:
 
 
 @pytest.mark.parametrize(
-    ("peers_reached", "expected_header", "expected_pane"),
+    ("peers_reached", "expected_header", "expected_pane_text"),
     [
         (
             (True, True),
@@ -75,11 +75,11 @@ def header_and_pane_text(model: ViewModel) -> tuple[str, str]:
     ],
 )
 def test_unobserved_member_is_not_counted_as_up(
-    peers_reached: tuple[bool | None, bool | None], expected_header: str, expected_pane: str
+    peers_reached: tuple[bool | None, bool | None], expected_header: str, expected_pane_text: str
 ) -> None:
     header_text, pane_text = quorum_texts(*peers_reached)
     assert expected_header in header_text
-    assert expected_pane in pane_text
+    assert expected_pane_text in pane_text
 
 
 def test_follower_shows_that_leader_reads_the_zones() -> None:

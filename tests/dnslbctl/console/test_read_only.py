@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from dnslbctl.client import Client
-from dnslbctl.console.app import _KEYS
+from dnslbctl.console.app import _ACTION_BY_KEY
 from dnslbctl.console.connection import DaemonConnection
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console, run_console_async
 from tests.dnslbctl.console.fault_proxy import fault_proxy
@@ -24,11 +24,11 @@ def test_no_key_of_a_read_only_console_changes_anything(
         async with fault_proxy(tmp_path / "w", daemon.path) as proxy:
 
             async def interact(driver: ConsoleDriver) -> None:
-                for pane in "12345":
-                    for key in _KEYS:
+                for pane_key in "12345":
+                    for key in _ACTION_BY_KEY:
                         if key in ("q", "colon"):
                             continue
-                        await driver.press(pane, key)
+                        await driver.press(pane_key, key)
                         while driver.form_count or driver.console.focused.id == "words":
                             await driver.press("escape")
                         assert "READ-ONLY" in driver.rows()[0]

@@ -15,7 +15,7 @@ from dnslb.model.election.cluster import ClusterView
 from dnslb.model.operator_commands import Override
 from dnslb.model.views.status import StatusAlert
 from dnslbctl.console.recovery_advice import RecoveryAdvisor
-from dnslbctl.console.rows import REPAIR, RowFormatter
+from dnslbctl.console.rows import TROUBLESHOOT_LABEL, RowFormatter
 from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.output import Terminal
 from tests.control.watch_streams import watch_state
@@ -138,7 +138,7 @@ def test_repair_steps_name_the_host_to_run_on(
         RowFormatter(model, Terminal(width=80, colour=True, unicode=True)).action_label(
             alert_message
         )
-        == REPAIR
+        == TROUBLESHOOT_LABEL
     )
     steps = RecoveryAdvisor(model).steps_for(alert_message)
     for purpose, command in expected_commands_by_purpose.items():

@@ -135,8 +135,8 @@ def test_forms_and_pages_match_golden_screens(daemon: Daemon) -> None:
 
 def test_filter_text_is_not_interpreted_as_markup(daemon: Daemon) -> None:
     async def interact(driver: ConsoleDriver) -> None:
-        for pane in "24":
-            await driver.press(pane, "slash")
+        for pane_key in "24":
+            await driver.press(pane_key, "slash")
             await driver.write("100% [/x")
             assert "filter: 100% [/x" in driver.text
             await driver.write("] [bold]y")

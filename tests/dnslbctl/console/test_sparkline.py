@@ -56,13 +56,13 @@ def make_vote_history(status: Status) -> RecentVotes:
     one agent.
     """
     recent_votes, all_up_votes, half_up_votes = RecentVotes(), bytes([UP, UP]), bytes([UP, DOWN])
-    for ago_s, votes in (
+    for age_s, votes in (
         (600, (all_up_votes, all_up_votes, all_up_votes)),
         (420, (half_up_votes, all_up_votes, all_up_votes)),
         (180, (half_up_votes, half_up_votes, half_up_votes)),
     ):
         votes_by_agent = dict(zip(("a1", "a2", "a3"), votes, strict=True))
-        recent_votes = recent_votes.with_votes(votes_by_agent, status.monitors, NOW_WALL - ago_s)
+        recent_votes = recent_votes.with_votes(votes_by_agent, status.monitors, NOW_WALL - age_s)
     return recent_votes
 
 
@@ -94,9 +94,12 @@ def test_sparkline_column_is_hidden_for_older_daemon() -> None:
 
 
 def test_a_returning_endpoint_shows_when_it_counts_again() -> None:
-    view = ep("tcp://192.0.2.1:80", counts_as="dead", published=False, settles_wall=NOW_WALL + 12)
+    endpoint_view = ep(
+        "tcp://192.0.2.1:80", counts_as="dead", published=False, settles_wall=NOW_WALL + 12
+    )
     formatter = RowFormatter(
-        make_view_model(make_status(lb(NAME, view))), Terminal(width=80, colour=True, unicode=True)
+        make_view_model(make_status(lb(NAME, endpoint_view))),
+        Terminal(width=80, colour=True, unicode=True),
     )
     formatter.now_s = NOW_WALL + 2
     assert formatter.endpoint((NAME, "tcp://192.0.2.1:80"))[1] == ("✓ up in 10s", "ok")

@@ -11,9 +11,9 @@ from textual.dom import DOMNode
 from dnslbctl.console import app
 
 
-def class_tree_names(base: type) -> Iterator[str]:
-    yield base.__name__
-    for subclass in base.__subclasses__():
+def class_tree_names(base_class: type) -> Iterator[str]:
+    yield base_class.__name__
+    for subclass in base_class.__subclasses__():
         yield from class_tree_names(subclass)
 
 

@@ -73,43 +73,45 @@ def test_applying_deltas_equals_fresh_snapshot() -> None:
     assert not model.has_data
     model.apply_event(event_data(b"".join(snapshot_chunks(1, old_state))))
     delta_count = 0
-    for step in range(2, 120):
+    for seq in range(2, 120):
         lbs_by_name = dict(status.loadbalancers)
         names = [*lbs_by_name]
         match rng.randrange(5):
             case 0:  # another configuration
                 name = rng.choice(names)
-                views = [v for v in lbs_by_name.values() if v.name != name or len(lbs_by_name) < 3]
-                views.append(random_lb_view(rng.randrange(9, 15), rng))
-                status = make_status(*{v.name: v for v in views}.values())
+                lb_views = [
+                    v for v in lbs_by_name.values() if v.name != name or len(lbs_by_name) < 3
+                ]
+                lb_views.append(random_lb_view(rng.randrange(9, 15), rng))
+                status = make_status(*{v.name: v for v in lb_views}.values())
                 list(endpoint_index.rebuild(status))
             case 1:
                 votes = bytes(rng.choice((UP, DOWN, UNKNOWN)) for _ in status.monitors.monitors)
                 status = with_votes(status, {rng.choice(("a1", "a2", "a3")): votes})
             case 2:
-                view = lbs_by_name[rng.choice(names)]
+                lb_view = lbs_by_name[rng.choice(names)]
                 status = with_votes(
-                    status, {}, **{view.name: replace(view, state="down", frozen="broken")}
+                    status, {}, **{lb_view.name: replace(lb_view, state="down", frozen="broken")}
                 )
             case 3:
-                states = ("pending", "held", "applied", "published")
-                state = rng.choice(states)
-                status = replace(status, changes=(make_change(state=state),))
+                change_states = ("pending", "held", "applied", "published")
+                change_state = rng.choice(change_states)
+                status = replace(status, changes=(make_change(state=change_state),))
             case 4:
-                view = lbs_by_name[rng.choice(names)]
+                lb_view = lbs_by_name[rng.choice(names)]
                 rows = tuple(
                     e._replace(counts_as="dead", published=False) if rng.random() < 0.5 else e
-                    for e in view.endpoints
+                    for e in lb_view.endpoints
                 )
-                changed_view = replace(view, build=lambda rows=rows: rows)  # type: ignore[misc]
-                status = with_votes(status, {}, **{view.name: changed_view})
-        new_state = watch_state(status, step)
-        event = watch_event_between(old_state, new_state, endpoint_index, step)
+                changed_view = replace(lb_view, build=lambda rows=rows: rows)  # type: ignore[misc]
+                status = with_votes(status, {}, **{lb_view.name: changed_view})
+        new_state = watch_state(status, seq)
+        event = watch_event_between(old_state, new_state, endpoint_index, seq)
         delta_count += "row" not in event
         model.apply_event(event)
         fresh_model = ViewModel()
         fresh_model.apply_event(event_data(b"".join(snapshot_chunks(1, new_state))))
-        assert model_contents(model) == model_contents(fresh_model), step
+        assert model_contents(model) == model_contents(fresh_model), seq
         old_state = new_state
     assert delta_count > 60, "most of it came as deltas"
 
@@ -148,8 +150,8 @@ def test_rows_are_read_by_the_names_of_their_fields() -> None:
 
 
 def endpoint_at_site(url: str, site: str, state: VerdictState = "up") -> EndpointView:
-    view = ep(url, state)
-    return view._replace(endpoint=replace(view.endpoint, site=site))
+    endpoint_view = ep(url, state)
+    return endpoint_view._replace(endpoint=replace(endpoint_view.endpoint, site=site))
 
 
 def test_site_is_none_with_older_daemon() -> None:
@@ -190,17 +192,19 @@ def test_a_whole_site_can_be_drained() -> None:
 
 
 def test_extending_site_drain_keeps_its_original_scope() -> None:
-    for scope, lb_option in (("", ""), ("a", "--lb a ")):
-        override = Override(scope, "site:fra", "drain", "power", "kim", NOW_WALL, NOW_WALL + 60)
-        view = endpoint_at_site("tcp://192.0.2.1:80", "fra")._replace(override=override)
+    for lb_name, lb_option in (("", ""), ("a", "--lb a ")):
+        override = Override(lb_name, "site:fra", "drain", "power", "kim", NOW_WALL, NOW_WALL + 60)
+        endpoint_view = endpoint_at_site("tcp://192.0.2.1:80", "fra")._replace(override=override)
         model = ViewModel()
         operator_state = OperatorState(overrides={override.key: override})
-        model.apply_event(snapshot_event(make_status(lb("a", view), operator=operator_state)))
+        model.apply_event(
+            snapshot_event(make_status(lb("a", endpoint_view), operator=operator_state))
+        )
         row = model.lbs["a"].rows[0]
         form = active_drain_form(("a", row.id), row.override, model)
         evaluation = form.evaluate({"act": "drain", "for": "2h", "reason": "power"}, model)
         assert evaluation.cli_line == f"dnslbctl {lb_option}drain site:fra --reason power --for 2h"
-        assert evaluation.request.body.get("lb", "") == scope
+        assert evaluation.request.body.get("lb", "") == lb_name
         model.overrides = []
         assert form.evaluate({"act": "drain", "for": "2h", "reason": "power"}, model).blocker
 
@@ -209,9 +213,11 @@ def test_forms_select_the_override_of_an_earlier_check() -> None:
     override = Override(
         "a", "tcp://192.0.2.1:80", "drain", "power", "kim", NOW_WALL, match="address"
     )
-    view, model = ep("tcp://192.0.2.1:8080", override=override), ViewModel()
+    endpoint_view, model = ep("tcp://192.0.2.1:8080", override=override), ViewModel()
     model.apply_event(
-        snapshot_event(make_status(lb("a", view), operator=OperatorState({override.key: override})))
+        snapshot_event(
+            make_status(lb("a", endpoint_view), operator=OperatorState({override.key: override}))
+        )
     )
     row = model.lbs["a"].rows[0]
     form = active_drain_form(("a", row.id), row.override, model)
@@ -277,19 +283,26 @@ def test_the_most_urgent_comes_first() -> None:
 
 
 def test_events_survive_snapshot_and_reset_after_daemon_restart() -> None:
-    def event(seq: int, message: str) -> dict[str, object]:
+    def make_event(seq: int, message: str) -> dict[str, object]:
         return {"seq": seq, "at": "2026-01-01T00:00:00Z", "kind": "k", "message": message}
 
     status = make_status(lb("a", ep("tcp://192.0.2.1:80")))
     model = ViewModel()
-    model.apply_event({**snapshot_event(status), "events": [event(1, "a"), event(2, "b")]})
-    model.apply_event({"seq": 2, "at": model.timestamp, "events": [event(3, "c")]})
-    model.apply_event({**snapshot_event(status), "events": [event(3, "c"), event(4, "d")]})
-    assert [entry["message"] for entry in model.events] == [*"abcd"]
     model.apply_event(
-        {**snapshot_event(status), "events": [event(1, "e"), event(2, "f"), event(3, "g")]}
+        {**snapshot_event(status), "events": [make_event(1, "a"), make_event(2, "b")]}
     )
-    assert [entry["message"] for entry in model.events] == [*"efg"]
+    model.apply_event({"seq": 2, "at": model.timestamp, "events": [make_event(3, "c")]})
+    model.apply_event(
+        {**snapshot_event(status), "events": [make_event(3, "c"), make_event(4, "d")]}
+    )
+    assert [e["message"] for e in model.events] == [*"abcd"]
+    model.apply_event(
+        {
+            **snapshot_event(status),
+            "events": [make_event(1, "e"), make_event(2, "f"), make_event(3, "g")],
+        }
+    )
+    assert [e["message"] for e in model.events] == [*"efg"]
 
 
 def test_snapshot_of_same_endpoints_reuses_unchanged_objects() -> None:

@@ -17,7 +17,7 @@ from dnslb.decide.status.explanations import RCODE_KEY_REFUSED
 from dnslb.model.dns.records import Failure, ServerLag, VerificationReport
 from dnslbctl.pages.alerts import alerts_page, root_cause_alerts
 from dnslbctl.text.output import Terminal
-from tests.decide.auto_check_servers import REFUSED, auto_checked_balancer, report_responses
+from tests.decide.auto_check_servers import REFUSED_MESSAGE, auto_checked_balancer, report_responses
 from tests.decide.controller_sim import ControllerSim, balancer, check_commands, endpoint, settings
 from tests.dnslbctl.pages.alert_setup import WWW, A, B, healthy_sim, linked_status, unmanaged_sim
 
@@ -28,7 +28,7 @@ def displayed_alerts(sim):
     return root_cause_alerts({"attention": alerts})
 
 
-def impact_text(sim):
+def client_impact(sim):
     return served_dns_message(linked_status(sim))["impact"]
 
 
@@ -126,18 +126,18 @@ def test_rejected_key_is_one_alert_although_verification_fails_too():
 
 def test_impact_follows_what_clients_get():
     sim = healthy_sim(unverified=None)
-    assert impact_text(sim)["level"] == "none"
+    assert client_impact(sim)["level"] == "none"
     sim.feed(PublicationChecked(VerificationReport("example.org", silent=True)))
-    assert "no name server of example.org gives" in impact_text(sim)["sentence"]
+    assert "no name server of example.org gives" in client_impact(sim)["sentence"]
     sim.feed(PublicationChecked(VerificationReport("example.org")))
     sim.refuse_writes(Failure("temporary", "busy"))
     sim.vote_all({A: "down"})
-    assert impact_text(sim) == {
+    assert client_impact(sim) == {
         "level": "affected",
         "sentence": f"clients are affected: some clients of {WWW} get the failed address {A}",
     }
     sim.vote_all("down")
-    assert f"{WWW} has no healthy server" in impact_text(sim)["sentence"]
+    assert f"{WWW} has no healthy server" in client_impact(sim)["sentence"]
 
 
 def test_impact_includes_a_published_address_that_never_passed_its_check():
@@ -145,28 +145,28 @@ def test_impact_includes_a_published_address_that_never_passed_its_check():
     sim.publish(WWW, A, B)
     sim.start()
     for _ in range(7):
-        report_responses(sim, {A: (REFUSED, REFUSED), B: (REFUSED, "200")})
+        report_responses(sim, {A: (REFUSED_MESSAGE, REFUSED_MESSAGE), B: (REFUSED_MESSAGE, "200")})
         sim.wait(5, keep_fresh=False)
-    assert impact_text(sim)["sentence"].endswith(f"clients of {WWW} get the failed address {A}")
+    assert client_impact(sim)["sentence"].endswith(f"clients of {WWW} get the failed address {A}")
 
 
 def test_impact_includes_a_failed_address_that_is_no_longer_configured():
     sim = healthy_sim()
     sim.holds_writes = True
     sim.feed(SettingsChanged(settings(balancer(WWW, B))))
-    assert impact_text(sim)["sentence"].endswith(f"{A}, which is not one of its endpoints")
+    assert client_impact(sim)["sentence"].endswith(f"{A}, which is not one of its endpoints")
     sim.vote_all({A: "down"})
     sim.wait(31)
-    assert impact_text(sim)["sentence"].endswith(f"clients of {WWW} get the failed address {A}")
+    assert client_impact(sim)["sentence"].endswith(f"clients of {WWW} get the failed address {A}")
 
 
 def test_without_a_majority_the_impact_reports_what_the_remaining_agent_sees():
     sim = healthy_sim()
     for agent in ("a2", "a3"):
         sim.vote(agent, {}, is_cut_off=True)
-    assert impact_text(sim)["sentence"].endswith("a1 reports that no check is failing")
+    assert client_impact(sim)["sentence"].endswith("a1 reports that no check is failing")
     sim.vote("a1", {A: "down"})
-    assert impact_text(sim)["sentence"].endswith(
+    assert client_impact(sim)["sentence"].endswith(
         f"a1 reports failed checks of {A} (in DNS for {WWW})"
     )
 

@@ -8,7 +8,7 @@ from tests.dnslbctl.sample_data import SAMPLES
 
 def test_warning_is_listed_until_its_cause_is_more_than_a_notice() -> None:
     status_json = status(SAMPLES["well"].status)
-    cause = {"severity": "info", "kind": "no-quorum-of-agents", "subject": "agents"}
+    cause_alert = {"severity": "info", "kind": "no-quorum-of-agents", "subject": "agents"}
     dependent_alert = {
         "severity": "warning",
         "kind": "agent-silent",
@@ -17,10 +17,10 @@ def test_warning_is_listed_until_its_cause_is_more_than_a_notice() -> None:
     }
     status_json["attention"] = [
         dependent_alert,
-        cause,
+        cause_alert,
         {**dependent_alert, "severity": "info", "subject": "ams"},
     ]
     assert [alert["subject"] for alert in root_cause_alerts(status_json)] == ["waw", "agents"]
     assert headline(status_json).detail == "1 warning; see below."
-    cause["severity"] = "critical"
+    cause_alert["severity"] = "critical"
     assert [alert["subject"] for alert in root_cause_alerts(status_json)] == ["agents"]

@@ -49,7 +49,7 @@ FORCED_UP_ZONE = replace(
     VERIFIED_ZONE, served_ips={RRsetKey("www.example.org", "A"): ("192.0.2.1", "192.0.2.9")}
 )
 """The operator has forced 192.0.2.9 up, although it is down."""
-UNVERIFIED_ZONE = replace(VERIFIED_ZONE, is_answered=False, unverified="-verify-servers is off")
+UNVERIFIED_ZONE = replace(VERIFIED_ZONE, is_confirmed=False, unverified="-verify-servers is off")
 WIDE_TERMINAL = Terminal(width=100, colour=False, unicode=True)
 
 
@@ -61,7 +61,7 @@ def endpoint_rows(source_status: Status = TROUBLED_STATUS) -> Any:
     ("zones", "status_fields", "headline_word"),
     [
         ((VERIFIED_ZONE,), {}, "HEALTHY"),
-        ((replace(VERIFIED_ZONE, is_answered=False),), {}, "UPDATING"),
+        ((replace(VERIFIED_ZONE, is_confirmed=False),), {}, "UPDATING"),
         ((UNVERIFIED_ZONE,), {}, "UNVERIFIED"),
         ((UNVERIFIED_ZONE, VERIFIED_ZONE), {}, "UNVERIFIED"),
         ((VERIFIED_ZONE,), {"changes": (make_change(),)}, "UPDATING"),
@@ -337,10 +337,12 @@ def test_serial_increment_is_not_shown_as_a_ttl_change(ttl_before: int, expected
 
 
 def test_service_check_is_shown_with_its_scheme_only_on_request() -> None:
-    view = ep("tcp://192.0.2.1:3306")
-    monitor = replace(view.endpoint.monitor, service="mysql")
-    view = view._replace(endpoint=replace(view.endpoint, monitor=monitor))
-    status = make_status(lb("db.example.org", view))
+    endpoint_view = ep("tcp://192.0.2.1:3306")
+    monitor = replace(endpoint_view.endpoint.monitor, service="mysql")
+    endpoint_view = endpoint_view._replace(
+        endpoint=replace(endpoint_view.endpoint, monitor=monitor)
+    )
+    status = make_status(lb("db.example.org", endpoint_view))
     row_without_service, row_with_service = (
         json.loads(b"".join(endpoint_chunks(status, NOW, with_services=include_services)))[0]
         for include_services in (False, True)
@@ -374,7 +376,7 @@ def test_refused_change_is_listed_once_with_its_error_below() -> None:
     explanation = why_message(
         TROUBLED_STATUS, TROUBLED_STATUS.loadbalancers["www.example.org"], NOW
     )
-    failed_change = next(entry for entry in explanation["changes"] if entry["state"] == "failed")
+    failed_change = next(change for change in explanation["changes"] if change["state"] == "failed")
     failed_change["reason"] = "withdraws 192.0.2.2: 1 of 2 addresses healthy"
     changes: Any = [{**failed_change, "state": "pending"}, failed_change]
     page = " ".join(" ".join(changes_page(changes, NOW_TIMESTAMP, WIDE_TERMINAL)).split())
@@ -410,7 +412,7 @@ def test_rejected_change_is_not_offered_for_rejection_again() -> None:
 def test_zone_row_omits_an_error_that_its_root_cause_shows(
     cause_kind: str, expected_suffix: str
 ) -> None:
-    zone = replace(VERIFIED_ZONE, error="it refused", failures=2)
+    zone = replace(VERIFIED_ZONE, error="it refused", failure_count=2)
     status_json = status(make_status(zones={zone.name: zone}))
     root_cause = {
         "severity": "critical",
@@ -555,8 +557,8 @@ def test_status_shows_that_a_healthy_name_has_other_addresses_in_dns() -> None:
 def test_status_calls_a_rejected_change_rejected() -> None:
     www_lb, held_change = lb("www.example.org", ep("tcp://192.0.2.1:80")), make_change(state="held")
     status_json = status(make_status(www_lb, changes=(held_change,)))
-    rejection = {**status()["attention"][0], "kind": "dropped", "subject": held_change.id}
-    status_json["attention"] = [rejection]
+    rejection_alert = {**status()["attention"][0], "kind": "dropped", "subject": held_change.id}
+    status_json["attention"] = [rejection_alert]
     page = status_page(status_json, WIDE_TERMINAL, (), [serializers.change_message(held_change)])
     assert "1 healthy; www.example.org has a rejected change" in "\n".join(page)
 
@@ -599,10 +601,10 @@ def test_endpoint_count_does_not_imply_that_the_others_are_unknown() -> None:
 
 def test_why_and_the_console_name_the_declaring_objects() -> None:
     origins = (("Ingress shop/web", "k8s://*/ingresses"), ("", "/names.json"))
-    view = replace(TROUBLED_STATUS.loadbalancers["www.example.org"], declared_by=origins)
-    page_lines = why_page(why_message(TROUBLED_STATUS, view, NOW), NOW_TIMESTAMP, WIDE_TERMINAL)
+    lb_view = replace(TROUBLED_STATUS.loadbalancers["www.example.org"], declared_by=origins)
+    page_lines = why_page(why_message(TROUBLED_STATUS, lb_view, NOW), NOW_TIMESTAMP, WIDE_TERMINAL)
     line_index = page_lines.index("declared by  Ingress shop/web in k8s://*/ingresses")
     assert page_lines[line_index + 1].strip() == "/names.json"
-    model = BalancerModel(view.name, serializers.watch_lb_fields(view), [])
+    model = BalancerModel(lb_view.name, serializers.watch_lb_fields(lb_view), [])
     lines = map(text_of, balancer_lines(model, (), RenderContext(WIDE_TERMINAL)))
     assert "declared by  Ingress shop/web in k8s://*/ingresses, /names.json" in lines

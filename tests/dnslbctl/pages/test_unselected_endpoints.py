@@ -27,8 +27,8 @@ def standby_texts(status: Status, *, is_old_daemon: bool = False) -> tuple[str, 
     if is_old_daemon:
         del explanation["endpoints"][-1]["omission"]
         omission_index = event["row"].index("omission")
-        for values in (event["row"], *event["lbs"][WWW]["rows"]):
-            del values[omission_index:]
+        for row in (event["row"], *event["lbs"][WWW]["rows"]):
+            del row[omission_index:]
     model = ViewModel()
     model.apply_event(event)
     return (

@@ -36,8 +36,8 @@ def normalized_log(text: str) -> str:
     return re.sub(r'"[0-9a-f]{40}"', "TOKEN", "".join(messages))
 
 
-def set_cluster_reply(member: Member, **values: Any) -> None:
-    member.fake_ops.cluster_reply = ClusterReply(("for people",), values)
+def set_cluster_reply(member: Member, **reply_values: Any) -> None:
+    member.fake_ops.cluster_reply = ClusterReply(("for people",), reply_values)
 
 
 def test_membership_change_is_logged_as_two_calls_like_the_original(
@@ -157,8 +157,8 @@ def test_leader_json_and_async_options_are_supported(plain: Member, cli: CliRunn
 def test_invalid_arguments_give_an_error_and_exit_code(
     command_line: str, expected_code: int, expected_error: str, cli: CliRunner
 ) -> None:
-    actual_code, out, err = cli.raftadmin(*command_line.split())
-    assert (actual_code, out) == (expected_code, "")
+    exit_code, out, err = cli.raftadmin(*command_line.split())
+    assert (exit_code, out) == (expected_code, "")
     assert normalized_log(err).startswith(expected_error)
 
 
@@ -198,8 +198,8 @@ def test_script_started_before_the_member_waits_for_it(tmp_path: Path) -> None:
     assert process.stdout is not None
     assert process.stdout.readline() == "Waiting\n"
     with running_members(member):
-        out, _ = process.communicate(timeout=WAIT_TIMEOUT_S)
-    assert (process.returncode, out) == (0, "Response: index:  3\n2\n")
+        stdout, _ = process.communicate(timeout=WAIT_TIMEOUT_S)
+    assert (process.returncode, stdout) == (0, "Response: index:  3\n2\n")
 
 
 @pytest.mark.parametrize(
@@ -209,7 +209,7 @@ def test_response_appears_once_when_stdout_and_stderr_are_merged(
     plain: Member, tmp_path: Path, redirection: str, expected_count: int
 ) -> None:
     set_cluster_reply(plain, id="a", address="a:3648")
-    out = subprocess.run(
+    stdout = subprocess.run(
         ["bash", "-c", f"{RAFTADMIN_FUNCTION} raftadmin {plain.address} leader {redirection}"],
         cwd=tmp_path,
         env={**os.environ, "PYTHON": sys.executable, "PYTHONPATH": str(REPO_ROOT)},
@@ -218,8 +218,8 @@ def test_response_appears_once_when_stdout_and_stderr_are_merged(
         timeout=WAIT_TIMEOUT_S,
         check=True,
     ).stdout
-    assert out.count("for people") == expected_count
-    assert out.count('Response: address:  "a:3648"') == 1 - expected_count
+    assert stdout.count("for people") == expected_count
+    assert stdout.count('Response: address:  "a:3648"') == 1 - expected_count
 
 
 def test_waiting_for_a_member_ends_at_the_timeout(cli: CliRunner) -> None:

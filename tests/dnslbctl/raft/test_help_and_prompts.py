@@ -99,7 +99,7 @@ DEMOTED_CLUSTER = replace(
 
 
 @pytest.mark.parametrize(
-    ("command_line", "cluster_before", "cluster_after", "summary"),
+    ("command_line", "cluster_before", "cluster_after", "expected_summary"),
     [
         (
             "add-voter c 127.0.0.1:2",
@@ -151,7 +151,7 @@ def test_membership_change_is_summarized_on_a_terminal(
     command_line: str,
     cluster_before: ClusterView,
     cluster_after: ClusterView,
-    summary: str,
+    expected_summary: str,
     tmp_path: Path,
     capsys: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
@@ -164,7 +164,7 @@ def test_membership_change_is_summarized_on_a_terminal(
             return ClusterReply(("index: 9",), {"index": 9})
 
         monkeypatch.setattr(daemon.fake_ops, "execute", execute)
-        for is_terminal, expected_stderr in ((True, f"{summary}\n"), (False, "")):
+        for is_terminal, expected_stderr in ((True, f"{expected_summary}\n"), (False, "")):
             daemon.fake_ops.members = cluster_before
             monkeypatch.setattr("sys.stderr.isatty", lambda answer=is_terminal: answer)
             assert main(["--socket", str(daemon.path), "raft", *command_line.split()]) == 0

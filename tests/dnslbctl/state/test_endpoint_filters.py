@@ -23,8 +23,8 @@ FORCE_UP = replace(DRAIN, kind="force-up")
 
 
 def endpoint_at_site(site: str, url: str, *state: Any, **fields: Any) -> Any:
-    view = ep(url, *state, **fields)
-    return view._replace(endpoint=replace(view.endpoint, site=site))
+    endpoint_view = ep(url, *state, **fields)
+    return endpoint_view._replace(endpoint=replace(endpoint_view.endpoint, site=site))
 
 
 def sample_status() -> Status:

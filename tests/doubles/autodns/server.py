@@ -23,9 +23,9 @@ import trio
 
 from tests.doubles.autodns.zones import RequestRefused, ZoneStore
 
-REQUESTS_MAX, WINDOW_S = 3, 1.0
+REQUESTS_MAX, RATE_WINDOW_S = 3, 1.0
 USER, PASSWORD, CONTEXT = "robot", 'geheim"ß+/=&', 4
-SESSION = "b3Nlc3Npb24tMTIzNDU2"
+SESSION_ID = "b3Nlc3Npb24tMTIzNDU2"
 BAD_GATEWAY_HTML = b"<html><body><h1>Bad Gateway</h1></body></html>"
 
 
@@ -88,7 +88,7 @@ class AutoDns:
         self.zone_s = 0.0
         """What the change of one zone takes."""
         self.connection_count = 0
-        self.after_request: Callable[[RecordedRequest], None] = lambda seen: None
+        self.after_request: Callable[[RecordedRequest], None] = lambda request: None
         """Called after a request has been executed, before its response is sent."""
         self.port = 0
         self._grant_times_by_peer: dict[str, list[float]] = {}
@@ -262,22 +262,28 @@ class AutoDns:
         try:
             self._check_headers(request)
             if target == "/login":
-                data, code, total_count = [self._login(request)], "S11", None
+                data, result_code, total_count = [self._login(request)], "S11", None
                 if self.sends_session:
-                    extra_headers["X-Domainrobot-SessionId"] = SESSION
+                    extra_headers["X-Domainrobot-SessionId"] = SESSION_ID
             elif target == "/logout":
                 self.open_session_count -= 1
-                data, code, total_count = [], "S12", None
+                data, result_code, total_count = [], "S12", None
             else:
                 self._check_credentials(request)
-                data, code, total_count = self.zones.handle_request(method, target, request.body)
+                data, result_code, total_count = self.zones.handle_request(
+                    method, target, request.body
+                )
         except RequestRefused as refusal:
             self.after_request(request)
             return refusal.status, self._encode_refusal(refusal, request), extra_headers
         self.after_request(request)
         envelope: dict[str, Any] = {
             "stid": self._next_transaction_id(),
-            "status": {"code": code, "text": "Der Auftrag war erfolgreich.", "type": "SUCCESS"},
+            "status": {
+                "code": result_code,
+                "text": "Der Auftrag war erfolgreich.",
+                "type": "SUCCESS",
+            },
             "object": {"type": "Zone"},
             "neuesFeld": {"unbekannt": True},
         }
@@ -285,8 +291,8 @@ class AutoDns:
             envelope["object"]["summary"] = total_count
         if data:
             envelope["data"] = data
-        if ctid := headers.get("x-domainrobot-ctid"):
-            envelope["ctid"] = ctid
+        if client_transaction_id := headers.get("x-domainrobot-ctid"):
+            envelope["ctid"] = client_transaction_id
         return 200, json.dumps(envelope, ensure_ascii=False).encode(), extra_headers
 
     def _encode_refusal(self, refusal: RequestRefused, request: RecordedRequest) -> bytes:
@@ -316,7 +322,7 @@ class AutoDns:
         # A clock's rounding is no offence.
         if (
             sum(
-                received_at - WINDOW_S + 1e-6 < grant_time <= received_at
+                received_at - RATE_WINDOW_S + 1e-6 < grant_time <= received_at
                 for grant_time in grant_times[-100:]
             )
             >= REQUESTS_MAX

@@ -127,8 +127,8 @@ class ZoneStore:
         return zone_records
 
     def handle_request(self, method: str, target: str, body: Any) -> ApiResult:
-        parts = [unquote(part) for part in target.split("/")[1:]]
-        match method, parts:
+        path_segments = [unquote(part) for part in target.split("/")[1:]]
+        match method, path_segments:
             case "POST", ["zone", "_search"]:
                 return self._search(body)
             case "GET", ["zone", origin, name_server]:
@@ -163,9 +163,9 @@ class ZoneStore:
             }
         ):
             raise RequestRefused(400, "E0205", "Abfrage", [("EF01000", str(unknown_keys))])
-        view = body.get("view", {})
-        limit = min(view.get("limit", PAGE_DEFAULT), self.page_max)
-        offset = view.get("offset", 0)
+        paging = body.get("view", {})
+        limit = min(paging.get("limit", PAGE_DEFAULT), self.page_max)
+        offset = paging.get("offset", 0)
         zones = [self.by_key[key] for key in sorted(self.by_key)]
         summaries = [{k: v for k, v in zone.items() if k in SUMMARY_FIELDS} for zone in zones]
         return copy.deepcopy(summaries[offset : offset + limit]), "S0205", len(zones)
@@ -183,9 +183,9 @@ class ZoneStore:
         for new_record in body.get("resourceRecordsAdd", []):
             self._check_new_record(zone, new_record)
             duplicates = [
-                r
-                for r in records
-                if _record_identity(r, zone) == _record_identity(new_record, zone)
+                existing_record
+                for existing_record in records
+                if _record_identity(existing_record, zone) == _record_identity(new_record, zone)
             ]
             if duplicates:
                 raise self._conflict_error(zone, "EF02022", new_record)
@@ -262,8 +262,8 @@ class ZoneStore:
         self, zone: dict[str, Any], code: str, entry: dict[str, Any]
     ) -> RequestRefused:
         text = "Die Zone konnte auf dem Nameserver nicht aktualisiert werden."
-        value = f"{entry.get('name')}.{zone['origin']} {entry.get('type')} {entry.get('value')}"
-        return RequestRefused(400, "E0202001", text, [(code, value)])
+        rr_text = f"{entry.get('name')}.{zone['origin']} {entry.get('type')} {entry.get('value')}"
+        return RequestRefused(400, "E0202001", text, [(code, rr_text)])
 
 
 def _owner_name(zone_record: dict[str, Any], zone: dict[str, Any]) -> str:

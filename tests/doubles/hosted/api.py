@@ -13,7 +13,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, NamedTuple
 from urllib.parse import parse_qsl, unquote, urlsplit
 
-SECRET = "not-a-real-token"
+API_TOKEN = "not-a-real-token"
 ZONE, INNER_ZONE = "example.org", "sub.example.org"
 RRsets = dict[tuple[str, str], tuple[int, list[str]]]
 """TTL and values by absolute name and type."""

@@ -21,8 +21,8 @@ from dataclasses import dataclass, field
 from typing import Any, NoReturn
 
 from tests.doubles.hosted.api import (
+    API_TOKEN,
     INNER_ZONE,
-    SECRET,
     ZONE,
     Call,
     CallRejected,
@@ -33,7 +33,7 @@ from tests.doubles.hosted.api import (
 
 Record = dict[str, Any]
 ZONE_ID, INNER_ZONE_ID = "a" * 32, "b" * 32
-BATCH_MAX = 200
+BATCH_OPERATIONS_MAX = 200
 """The number of operations in a batch on the Free plan."""
 _RECORD_DEFAULTS: Record = {"ttl": 1, "proxied": False, "comment": None, "tags": [], "settings": {}}
 _RECORD_FIELDS = {"id", "name", "type", "content", *_RECORD_DEFAULTS}
@@ -80,7 +80,7 @@ class Cloudflare(HostedApi):
     """The records of `ZONE`, by id."""
     page_rules: list[object] | None = None
     """None: the token may not read them."""
-    token: str = SECRET
+    token: str = API_TOKEN
     may_list_zones: bool = True
     zones: list[Record] = field(
         default_factory=lambda: [
@@ -122,10 +122,13 @@ class Cloudflare(HostedApi):
         )
         self.records_by_id[record["id"]] = record | fields
 
-    def fields_at(self, name: str, *fields: str) -> dict[str, tuple[Any, ...]]:
+    def fields_at(self, name: str, *field_names: str) -> dict[str, tuple[Any, ...]]:
         """Return these fields of the records at ``name``, by content."""
         records = (record for record in self.records_by_id.values() if record["name"] == name)
-        return {record["content"]: tuple(record[key] for key in fields) for record in records}
+        return {
+            record["content"]: tuple(record[field_name] for field_name in field_names)
+            for record in records
+        }
 
     def put(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
         other_records = (
@@ -149,9 +152,9 @@ class Cloudflare(HostedApi):
         outcomes = set()
         for records_by_id in self.snapshots:
             name_records = [
-                r
-                for r in records_by_id.values()
-                if r["name"] == name and r["type"] in _PROXIABLE_TYPES
+                record
+                for record in records_by_id.values()
+                if record["name"] == name and record["type"] in _PROXIABLE_TYPES
             ]
             is_proxied = any(record["proxied"] for record in name_records)
             outcomes.add("proxy" if is_proxied else "origin" if name_records else "nothing")
@@ -198,11 +201,11 @@ class Cloudflare(HostedApi):
 
     def _list_records(self, call: Call, zone_id: str) -> Reply:
         filters = [(_FILTERS[key], text) for key, text in call.query.items() if key in _FILTERS]
-        combine = any if filters and call.query.get("match") == "any" else all
+        any_or_all = any if filters and call.query.get("match") == "any" else all
         records = [
             _record_json(record)
             for record in (self.records_by_id.values() if zone_id == ZONE_ID else ())
-            if combine(predicate(record, text) for predicate, text in filters)
+            if any_or_all(predicate(record, text) for predicate, text in filters)
         ]
         return _page_reply(call, records, ("match", *_FILTERS), self.page_size_max)
 
@@ -220,7 +223,7 @@ class Cloudflare(HostedApi):
             case "POST", ["batch"]:
                 if body.keys() - _METHOD_BY_BATCH_KEY.keys():
                     _reject(9207, "Request body is invalid.")
-                if sum(map(len, body.values())) > BATCH_MAX:
+                if sum(map(len, body.values())) > BATCH_OPERATIONS_MAX:
                     _reject(81062, "The batch has too many operations.")
                 result: Record = {
                     batch_key: [
@@ -259,7 +262,7 @@ class Cloudflare(HostedApi):
         base_fields = (
             old_record if old_record is not None and method == "PATCH" else _RECORD_DEFAULTS
         )
-        record = _validate_record(
+        record = _normalize_record(
             {**base_fields, **fields, "id": old_record["id"] if old_record else self._new_id()}
         )
         if len(record["tags"]) > self.tags_max:
@@ -285,7 +288,7 @@ class Cloudflare(HostedApi):
         return f"{next(self.id_counter):032x}"
 
 
-def _validate_record(record: Record) -> Record:
+def _normalize_record(record: Record) -> Record:
     """Return ``record`` as Cloudflare stores it, or raise `Rejected`."""
     if record.keys() - {"private_routing"} != _RECORD_FIELDS:
         _reject(9207, "Request body is invalid.")
@@ -336,14 +339,14 @@ def _page_reply(
     if unknown_params := call.query.keys() - {"page", "per_page", *filter_names}:
         _reject(1001, f"Invalid parameters: {sorted(unknown_params)}")
     page_number = int(call.query.get("page", 1))
-    size = min(int(call.query.get("per_page", 100)), size_max)
-    page_items = items[(page_number - 1) * size : page_number * size]
+    page_size = min(int(call.query.get("per_page", 100)), size_max)
+    page_items = items[(page_number - 1) * page_size : page_number * page_size]
     page_info = {
         "page": page_number,
-        "per_page": size,
+        "per_page": page_size,
         "count": len(page_items),
         "total_count": len(items),
     }
     return _success_reply(
-        page_items, result_info=page_info | {"total_pages": -(-len(items) // size)}
+        page_items, result_info=page_info | {"total_pages": -(-len(items) // page_size)}
     )

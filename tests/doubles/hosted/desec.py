@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from tests.doubles.hosted.api import (
+    API_TOKEN,
     INNER_ZONE,
-    SECRET,
     ZONE,
     Call,
     HostedApi,
@@ -37,7 +37,7 @@ class Desec(HostedApi):
         return dict(self.rrsets_by_key)
 
     def handle(self, call: Call) -> Reply:
-        if call.headers.get("Authorization") != f"Token {SECRET}":
+        if call.headers.get("Authorization") != f"Token {API_TOKEN}":
             return Reply(401, {"detail": "Invalid token."})
         if call.method != "GET" and self.is_read_only:
             return Reply(403, {"detail": "Insufficient token permissions."})

@@ -12,8 +12,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from tests.doubles.hosted.api import (
+    API_TOKEN,
     INNER_ZONE,
-    SECRET,
     ZONE,
     Call,
     CallRejected,
@@ -50,7 +50,7 @@ class Hetzner(HostedApi):
         }
 
     def handle(self, call: Call) -> Reply:
-        if call.headers.get("Authorization") != f"Bearer {SECRET}":
+        if call.headers.get("Authorization") != f"Bearer {API_TOKEN}":
             return error(401, "unauthorized")
         if call.method != "GET" and self.is_read_only:
             return error(403, "token_readonly")

@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
-from tests.doubles.hosted.api import SECRET, ZONE, Call, CallRejected, HostedApi, Reply, RRsets
+from tests.doubles.hosted.api import API_TOKEN, ZONE, Call, CallRejected, HostedApi, Reply, RRsets
 
 PAGE_SIZE = 5
 """The number of records per page; small, so that every listing has several."""
@@ -51,7 +51,7 @@ class RecordService(HostedApi):
         """Serve an authorized call."""
 
     def handle(self, call: Call) -> Reply:
-        if call.headers.get("Authorization") != f"Bearer {SECRET}":
+        if call.headers.get("Authorization") != f"Bearer {API_TOKEN}":
             return Reply(401, {"error": "invalid token"})
         return self.route(call)
 
@@ -198,7 +198,7 @@ class Hover(RecordService):
             case "GET", "/signin":
                 return Reply(200, "", {"Set-Cookie": "hover_session=session"})
             case "POST", "/signin/auth.json":
-                _require(json.loads(call.body)["password"] == SECRET, "wrong password")
+                _require(json.loads(call.body)["password"] == API_TOKEN, "wrong password")
                 return Reply(200, {"succeeded": True})
             case "POST", "/signin/auth2.json":
                 return Reply(200, {"succeeded": True}, {"Set-Cookie": "hoverauth=granted"})

@@ -172,7 +172,8 @@ class ObjectStore:
         _raise_if_invalid(resource, new_document)
         _raise_if_immutable(resource, name, old_document, new_document)
         kept_metadata = {
-            k: old_document["metadata"][k] for k in ("uid", "creationTimestamp", "managedFields")
+            field_name: old_document["metadata"][field_name]
+            for field_name in ("uid", "creationTimestamp", "managedFields")
         }
         new_document["metadata"] = {
             **metadata,
@@ -259,10 +260,10 @@ class ObjectStore:
             decoded_document["spec"] = self._decode_fields(
                 decoded_document.get("spec", {}), _SPEC_FIELD_TYPES, "spec."
             )
-            for key in ("acquireTime", "renewTime"):
-                if key in decoded_document["spec"]:
-                    decoded_document["spec"][key] = _normalize_micro_time(
-                        decoded_document["spec"][key]
+            for time_field in ("acquireTime", "renewTime"):
+                if time_field in decoded_document["spec"]:
+                    decoded_document["spec"][time_field] = _normalize_micro_time(
+                        decoded_document["spec"][time_field]
                     )
         for field_name, metadata in (
             ("labels", decoded_document["metadata"]),
@@ -380,8 +381,8 @@ def _raise_if_immutable(
     resource: Resource, name: str, old_document: Document, new_document: Document
 ) -> None:
     if old_document.get("immutable") and any(
-        old_document.get(key) != new_document.get(key)
-        for key in ("immutable", "data", "binaryData")
+        old_document.get(field_name) != new_document.get(field_name)
+        for field_name in ("immutable", "data", "binaryData")
     ):
         raise _invalid_error(resource, name, "field is immutable when `immutable` is set")
 

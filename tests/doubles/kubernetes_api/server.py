@@ -130,9 +130,9 @@ class KubernetesApi:
         await trio.aclose_forcefully(stream)
 
     async def _serve_stream(
-        self, socket: trio.SocketStream, tls_context: ssl.SSLContext, scope: trio.CancelScope
+        self, tcp_stream: trio.SocketStream, tls_context: ssl.SSLContext, scope: trio.CancelScope
     ) -> None:
-        stream = trio.SSLStream(socket, tls_context, server_side=True, https_compatible=True)
+        stream = trio.SSLStream(tcp_stream, tls_context, server_side=True, https_compatible=True)
         try:
             await stream.do_handshake()
             certificate: Any = stream.getpeercert()
@@ -233,12 +233,12 @@ class _Exchange:
 
     async def _respond(self, request: h11.Request, body: bytes) -> None:
         headers = {k.decode(): v.decode() for k, v in request.headers}
-        target = urlsplit(request.target.decode())
-        query = {k: v[-1] for k, v in parse_qs(target.query).items()}
+        url_parts = urlsplit(request.target.decode())
+        query = {k: v[-1] for k, v in parse_qs(url_parts.query).items()}
         fault: Fault | None = None
         try:
             self.user = self.api.authenticate(headers.get("authorization", ""), self.cert_user)
-            resource, namespace = self._parse_target(request.method.decode(), target.path, query)
+            resource, namespace = self._parse_target(request.method.decode(), url_parts.path, query)
             fault = self.api.fault_for(self.verb, self.resource, self.user)
             if fault is not None and fault.delay_s:
                 await trio.sleep(fault.delay_s)
@@ -279,11 +279,11 @@ class _Exchange:
     def _execute(
         self, resource: Resource, namespace: str, headers: dict[str, str], body: bytes
     ) -> Document:
-        objects = self.api.objects
+        object_store = self.api.objects
         if self.verb == "get":
-            return objects.get(resource, namespace, self.name)
+            return object_store.get(resource, namespace, self.name)
         if self.verb == "list":
-            return objects.list(resource, namespace, self.name or None)
+            return object_store.list(resource, namespace, self.name or None)
         if self.verb not in ("create", "update"):
             raise RequestRefused(
                 405, "MethodNotAllowed", "the server does not allow this method here"
@@ -294,8 +294,8 @@ class _Exchange:
             )
         self.body = parse_body(body)
         if self.verb == "create":
-            return objects.create(resource, namespace, self.body, time.time())
-        return objects.replace(resource, namespace, self.name, self.body, time.time())
+            return object_store.create(resource, namespace, self.body, time.time())
+        return object_store.replace(resource, namespace, self.name, self.body, time.time())
 
     async def _watch(self, resource: Resource, namespace: str, query: dict[str, str]) -> None:
         if not self.api.can_watch:
@@ -312,9 +312,9 @@ class _Exchange:
         self.api.record_activity(self.scope, "watch")
         objects = self.api.objects
         if since_version == 0:
-            for item in objects.list(resource, namespace, self.name or None)["items"]:
+            for document in objects.list(resource, namespace, self.name or None)["items"]:
                 type_meta = {"kind": resource.kind, "apiVersion": resource.api_version}
-                await self._send_watch_event("ADDED", type_meta | item)
+                await self._send_watch_event("ADDED", type_meta | document)
             since_version = objects.version
         next_bookmark_at = trio.current_time() + self.api.bookmark_interval_s
         while (now := trio.current_time()) < deadline:

@@ -51,8 +51,8 @@ class TreatsEmptyHolderAsReleased(LeaseElection):
     """Removes the rule that a manually cleared holder has not released the Lease."""
 
     def _expiry_of(self, found, record: LeaseRecord | None, at: float) -> float:
-        is_empty = record is not None and not record.holder
-        return at if is_empty else super()._expiry_of(found, record, at)
+        has_no_holder = record is not None and not record.holder
+        return at if has_no_holder else super()._expiry_of(found, record, at)
 
 
 class NeverRestartsWait(LeaseElection):

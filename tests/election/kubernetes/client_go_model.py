@@ -48,7 +48,8 @@ class ClientGoMachine(Machine):
         self._leads_until = -math.inf
         timestamp = format_micro_time(self.now().wall)
         self._write_lease(
-            LeaseRecord("", 1, timestamp, timestamp, self._record.transitions), lambda stored: None
+            LeaseRecord("", 1, timestamp, timestamp, self._record.transitions),
+            lambda stored_lease: None,
         )
         self.call_later(calm_s, self.step)
 

@@ -37,7 +37,7 @@ def make_election(jitter: float = 0.0) -> LeaseElection:
     return LeaseElection("a_1", TIMING, lambda: jitter)
 
 
-def write_response(candidate: LeaseElection, write: WriteLease, version: int) -> KubernetesObject:
+def write_response(election: LeaseElection, write: WriteLease, version: int) -> KubernetesObject:
     uid = "u1" if write.base_lease is None else write.base_lease.uid
     return KubernetesObject(ObjectKind.LEASE, "dnslb", uid, str(version), write.payload)
 

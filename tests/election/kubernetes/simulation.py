@@ -80,8 +80,8 @@ class MachineClocks:
         elapsed_s = true_s * self.rate
         return Now(elapsed_s, self.initial_boot + elapsed_s, self.initial_wall + elapsed_s)
 
-    def true_s(self, boot: float) -> float:
-        return (boot - self.initial_boot) / self.rate
+    def true_s(self, boot_s: float) -> float:
+        return (boot_s - self.initial_boot) / self.rate
 
 
 @dataclass

@@ -35,7 +35,7 @@ class FakeAlerts:
         self.active_alerts_by_kind.pop(kind, None)
 
 
-class Holder:
+class LeaseHolder:
     """One instance: holds the Lease from `take_lease` to `lose_lease`."""
 
     def __init__(self, harness: ConfigMapStoreHarness, name: str) -> None:
@@ -83,7 +83,7 @@ class ConfigMapStoreHarness:
         self.objects = ObjectStore()
         self.clock = FakeClock()
         self.term = self.newest_epoch = 0
-        self.holders: list[Holder] = []
+        self.holders: list[LeaseHolder] = []
 
     def give_lease(self, name: str) -> str:
         """Write the Lease as the elector of ``name`` would in the current term; return its uid."""
@@ -98,11 +98,11 @@ class ConfigMapStoreHarness:
         self.objects.replace(LEASES, NAMESPACE, NAME, lease | {"spec": spec}, 0)
         return str(lease["metadata"]["uid"])
 
-    def add_holder(self, name: str) -> Holder:
-        self.holders.append(Holder(self, name))
+    def add_holder(self, name: str) -> LeaseHolder:
+        self.holders.append(LeaseHolder(self, name))
         return self.holders[-1]
 
 
-async def settle() -> None:
+async def wait_until_tasks_blocked() -> None:
     """Wait on the mock clock until all tasks are blocked."""
     await trio.testing.wait_all_tasks_blocked()

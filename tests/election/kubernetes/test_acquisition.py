@@ -144,12 +144,12 @@ async def test_resignation_back_off_resets_after_a_stable_period(
             await wait_holder(member, timeout_s=60)
             await trio.sleep(stable_s)
             await member.elector.resign("tried")
-        backoffs = [
+        logged_backoffs = [
             line.split(" for ")[1].split()[0]
             for line in member.log_lines
             if line.startswith("resigned")
         ]
-        assert backoffs == ["10", "20", "10"]
+        assert logged_backoffs == ["10", "20", "10"]
 
 
 async def test_resigning_instance_releases_the_lease_only_after_its_writes_finish(

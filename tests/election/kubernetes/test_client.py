@@ -174,9 +174,9 @@ async def test_refused_connection_is_a_temporary_error_not_an_unknown_outcome(
 
 async def test_server_certificate_from_an_untrusted_ca_is_rejected(tmp_path: Path) -> None:
     async with running_api(tmp_path) as kube_api:
-        other_ca = Authority(tmp_path / "other").ca_file
+        other_ca_file = Authority(tmp_path / "other").ca_file
         client = kube_api.make_client(
-            kube_api.client_files.write_kubeconfig("x", {"token": "t"}, ca_file=other_ca)
+            kube_api.client_files.write_kubeconfig("x", {"token": "t"}, ca_file=other_ca_file)
         )
         with pytest.raises(
             KubernetesTemporary, match="certificate failed verification"

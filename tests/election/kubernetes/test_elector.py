@@ -147,9 +147,9 @@ async def test_lease_expires_during_an_api_server_outage_and_resumes_afterwards(
     async with running_holder(server) as holder:
         await trio.sleep(10)
         holder.api_client.is_cut_off = True
-        cut_at = trio.current_time()
+        cut_off_at = trio.current_time()
         await holder.wait_loss()
-        assert 7.9 < trio.current_time() - cut_at < 10.1
+        assert 7.9 < trio.current_time() - cut_off_at < 10.1
         assert "no response within" in holder.alerts.active_alerts_by_kind["kubernetes"][1]
         assert holder.error_count > 2
         assert holder.store.ended_term_count == 1
@@ -248,7 +248,7 @@ async def test_lease_loss_is_published_at_expiry_not_at_the_next_retry(
         await trio.sleep(0.5)
         await holder.wait_loss()
         assert 0 <= holder.clock.now().boot - lease.good_until_boot < 2.1
-        (*_, last_lease, _none) = holder.published_leases
+        (*_, last_lease, _lost_lease) = holder.published_leases
         assert last_lease is not None
         assert holder.clock.now().boot - last_lease.good_until_boot < 0.01
 

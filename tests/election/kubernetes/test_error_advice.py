@@ -113,9 +113,9 @@ async def test_errors_from_real_client_calls_get_the_matching_advice(tmp_path: P
         errors_by_cause: dict[int | str, KubernetesError] = {}
         for status in (401, 403):
             kube_api.api.faults.append(Fault(status=status, body=b"", times=2))
-            with pytest.raises(KubernetesRefusal) as refusal:
+            with pytest.raises(KubernetesRefusal) as refusal_info:
                 await kube_api.make_client().read(ObjectKind.LEASE, NAME)
-            errors_by_cause[status] = refusal.value
+            errors_by_cause[status] = refusal_info.value
             kube_api.api.faults.clear()
         path = kube_api.client_files.write_kubeconfig(
             "gone", {"token": "x"}, server="https://127.0.0.1:1"
@@ -124,7 +124,7 @@ async def test_errors_from_real_client_calls_get_the_matching_advice(tmp_path: P
             await KubernetesClient(NAMESPACE, make_connector(path)).read(ObjectKind.LEASE, NAME)
         errors_by_cause["gone"] = exc_info.value
         advice_by_cause = {
-            key: next_step(error, NAMESPACE) for key, error in errors_by_cause.items()
+            cause: next_step(error, NAMESPACE) for cause, error in errors_by_cause.items()
         }
         assert "credentials" in advice_by_cause[401]
         assert ROLE_ADVICE in advice_by_cause[403]

@@ -41,7 +41,7 @@ def test_only_the_successor_takes_a_lease_that_was_handed_over():
 
 
 @pytest.mark.parametrize(
-    "spec",
+    "spec_fields",
     [
         pytest.param({}, id="edited"),
         pytest.param(
@@ -57,10 +57,10 @@ def test_only_the_successor_takes_a_lease_that_was_handed_over():
         ),
     ],
 )
-def test_lease_that_names_us_without_a_valid_handover_must_expire_first(spec):
+def test_lease_that_names_us_without_a_valid_handover_must_expire_first(spec_fields):
     election = make_election()
     election.on_read(foreign_lease(), now_at(0))
-    election.on_watch_event(foreign_lease(2, holderIdentity="a_1", **spec), now_at(1))
+    election.on_watch_event(foreign_lease(2, holderIdentity="a_1", **spec_fields), now_at(1))
     assert election.next_call(now_at(1)) == Wait(1016.0)
 
 

@@ -37,15 +37,19 @@ def test_client_go_lease_specs_round_trip_unchanged() -> None:
     assert parse_lease_spec(GO_RELEASED_SPEC).is_released
 
 
-@pytest.mark.parametrize("key", ["holderIdentity", "leaseDurationSeconds", "renewTime"])
-def test_lease_is_released_only_if_every_release_field_matches(key: str) -> None:
-    assert not parse_lease_spec({**GO_RELEASED_SPEC, key: GO_HELD_SPEC[key]}).is_released
+@pytest.mark.parametrize("field_name", ["holderIdentity", "leaseDurationSeconds", "renewTime"])
+def test_lease_is_released_only_if_every_release_field_matches(field_name: str) -> None:
+    assert not parse_lease_spec(
+        {**GO_RELEASED_SPEC, field_name: GO_HELD_SPEC[field_name]}
+    ).is_released
 
 
-@pytest.mark.parametrize("key", [None, *GO_HELD_SPEC])
-def test_null_field_is_treated_as_absent(key: str | None) -> None:
-    spec = {} if key is None else {**GO_HELD_SPEC, key: None}
-    assert parse_lease_spec(spec) == parse_lease_spec({k: v for k, v in spec.items() if k != key})
+@pytest.mark.parametrize("field_name", [None, *GO_HELD_SPEC])
+def test_null_field_is_treated_as_absent(field_name: str | None) -> None:
+    spec = {} if field_name is None else {**GO_HELD_SPEC, field_name: None}
+    assert parse_lease_spec(spec) == parse_lease_spec(
+        {k: v for k, v in spec.items() if k != field_name}
+    )
 
 
 def test_an_empty_spec_is_an_empty_record() -> None:
@@ -53,7 +57,7 @@ def test_an_empty_spec_is_an_empty_record() -> None:
 
 
 @pytest.mark.parametrize(
-    ("key", "value"),
+    ("field_name", "invalid_value"),
     [
         ("holderIdentity", 7),
         ("leaseDurationSeconds", "15"),
@@ -64,9 +68,9 @@ def test_an_empty_spec_is_an_empty_record() -> None:
         ("renewTime", 0.5),
     ],
 )
-def test_invalid_lease_field_is_rejected(key: str, value: JsonValue) -> None:
+def test_invalid_lease_field_is_rejected(field_name: str, invalid_value: JsonValue) -> None:
     with pytest.raises(InvalidValue, match=r"of the Lease|out-of-range"):
-        parse_lease_spec({**GO_HELD_SPEC, key: value})
+        parse_lease_spec({**GO_HELD_SPEC, field_name: invalid_value})
 
 
 def test_unknown_spec_fields_are_preserved() -> None:

@@ -20,7 +20,7 @@ from tests.doubles.kubernetes_api.serving import ApiServerHarness, running_api, 
 FRAMINGS: tuple[Framing, ...] = ("kept", "closed", "unframed", "http/1.0")
 _RESPONSE_HEAD = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\n"
 _CHUNKED_HEAD = _RESPONSE_HEAD + b"Transfer-Encoding: chunked\r\n\r\n"
-MALFORMED_RESPONSES = {
+MALFORMED_RESPONSE_BY_NAME = {
     "nothing": b"",
     "no-http": b"SSH-2.0-OpenSSH_9.2\r\n",
     "http-2": b"\x00\x00\x12\x04\x00\x00\x00\x00\x00",
@@ -57,18 +57,18 @@ MALFORMED_RESPONSES = {
 
 def put_lease(kube_api: ApiServerHarness, transition_count: int) -> None:
     """Create or replace the Lease externally."""
-    objects, key = kube_api.api.objects, (LEASES.name, NAMESPACE, NAME)
-    document = {
+    objects, lease_key = kube_api.api.objects, (LEASES.name, NAMESPACE, NAME)
+    lease_manifest = {
         "kind": "Lease",
         "apiVersion": LEASES.api_version,
         "metadata": {"name": NAME},
         "spec": {"leaseTransitions": transition_count},
     }
-    if key not in objects.documents_by_key:
-        objects.create(LEASES, NAMESPACE, document, 0)
+    if lease_key not in objects.documents_by_key:
+        objects.create(LEASES, NAMESPACE, lease_manifest, 0)
         return
-    document["metadata"] = objects.documents_by_key[key]["metadata"]
-    objects.replace(LEASES, NAMESPACE, NAME, document, 0)
+    lease_manifest["metadata"] = objects.documents_by_key[lease_key]["metadata"]
+    objects.replace(LEASES, NAMESPACE, NAME, lease_manifest, 0)
 
 
 @pytest.mark.parametrize("framing", FRAMINGS)
@@ -110,7 +110,7 @@ async def test_malformed_response_raises_a_kubernetes_error(
     async with running_api(tmp_path) as kube_api:
         client = kube_api.make_client()
         new_lease = await client.create(ObjectKind.LEASE, NAME, {"leaseTransitions": 1})
-        for name, raw_response in MALFORMED_RESPONSES.items():
+        for name, raw_response in MALFORMED_RESPONSE_BY_NAME.items():
             with subtests.test(name):
                 kube_api.api.faults.append(Fault(raw_response=raw_response, times=2))
                 with pytest.raises(KubernetesError):
@@ -130,7 +130,9 @@ async def test_watch_survives_malformed_responses(
     async with running_api(tmp_path) as kube_api:
         client = kube_api.make_client()
         put_lease(kube_api, 0)
-        for transition_count, (name, raw_response) in enumerate(MALFORMED_RESPONSES.items(), 1):
+        for transition_count, (name, raw_response) in enumerate(
+            MALFORMED_RESPONSE_BY_NAME.items(), 1
+        ):
             with subtests.test(name):
                 kube_api.api.faults.append(Fault(verb="watch", raw_response=raw_response))
                 async with client.watch(ObjectKind.LEASE, NAME) as changes:

@@ -16,7 +16,7 @@ from tests.conformance.state_store import CHANGES, running_store, state_after
 from tests.election.kubernetes.elector_harness import Member, wait_holder
 from tests.election.kubernetes.memory_api import MemoryServer
 from tests.election.kubernetes.sample_data import LEASE_SPEC
-from tests.election.kubernetes.state_store_harness import ConfigMapStoreHarness, Holder
+from tests.election.kubernetes.state_store_harness import ConfigMapStoreHarness, LeaseHolder
 from tests.system.kubernetes.kube_namespace import Namespace
 
 NAME = "dnslb"
@@ -48,7 +48,7 @@ async def test_the_state_goes_from_one_holder_to_the_next(kube: Namespace) -> No
     harness = ConfigMapStoreHarness()
     client = KubernetesClient(kube.name, make_connector(kube.kubeconfig()))
 
-    def make_holder(name: str) -> Holder:
+    def make_holder(name: str) -> LeaseHolder:
         new_holder = harness.add_holder(name)
         new_holder.store = KubernetesStateStore(
             client,

@@ -52,15 +52,17 @@ class Replica:
 
     async def take_lease(self, term: int) -> int:
         """Take the Lease and claim the state; return the epoch."""
-        epoch = await self.store.begin_term(give_lease(self.kube, self.name, term), term, self.name)
+        epoch = await self.store.begin_term(
+            assign_lease(self.kube, self.name, term), term, self.name
+        )
         self.lease = Lease(self.name, FencingToken("ours", epoch, term, self.name), math.inf)
         return epoch
 
 
-def give_lease(kube: Namespace, name: str, term: int) -> str:
-    write = kube.create if kube.get("Lease", NAME) is None else kube.patch
+def assign_lease(kube: Namespace, name: str, term: int) -> str:
+    write_object = kube.create if kube.get("Lease", NAME) is None else kube.patch
     spec = {"holderIdentity": f"pod_{name}", "leaseTransitions": term}
-    return write("Lease", NAME, spec=spec)["metadata"]["uid"]
+    return write_object("Lease", NAME, spec=spec)["metadata"]["uid"]
 
 
 @asynccontextmanager
@@ -86,9 +88,9 @@ async def state_after_restart(kube: Namespace) -> StoredState:
 
 
 def read_configmap(kube: Namespace) -> KubeObject:
-    document = kube.get("ConfigMap", NAME)
-    assert document is not None
-    return document
+    configmap = kube.get("ConfigMap", NAME)
+    assert configmap is not None
+    return configmap
 
 
 def restore_configmap(kube: Namespace, data: KubeObject) -> None:
@@ -142,7 +144,7 @@ async def test_deleted_configmap_is_not_rewritten_if_another_instance_holds_the_
 ) -> None:
     async with running_replica(kube, "a") as old_holder:
         await old_holder.take_lease(1)
-        give_lease(kube, "b", 2)
+        assign_lease(kube, "b", 2)
         kube.delete("ConfigMap", NAME)
         with pytest.raises(StoreError, match="no longer holds the Lease"):
             await old_holder.store.propose((DRAIN,))
@@ -294,9 +296,9 @@ async def test_new_objects_have_the_recommended_labels_except_instance(
     client = KubernetesClient(kube.name, make_connector(kube.kubeconfig()))
     await client.create(kind, NAME, {})
     await client.aclose()
-    document = kube.get(kind.value, NAME)
-    assert document is not None
-    assert document["metadata"]["labels"] == {
+    stored_object = kube.get(kind.value, NAME)
+    assert stored_object is not None
+    assert stored_object["metadata"]["labels"] == {
         "app.kubernetes.io/name": "dnslb",
         "app.kubernetes.io/component": component,
         "app.kubernetes.io/managed-by": "dnslb",

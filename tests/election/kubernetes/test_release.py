@@ -119,13 +119,13 @@ async def test_fence_stops_the_holder_after_an_exact_imitation_of_a_release(
         assert tenure is not None
         return TOKEN._replace(term=tenure.term, nonce=election.identity)
 
-    holder, rival = holding_election(), LeaseElection("c_3", TIMING, lambda: 0.0)
-    rival.on_read(released_lease(3, 1, term=token_of(holder).term), now_at(1))
-    acquisition = expect_write(rival, 1, "acquire")
-    rival.on_write_sent(acquisition, now_at(1))
-    rival.on_write_succeeded(write_response(rival, acquisition, 4), now_at(1))
+    holder, contender = holding_election(), LeaseElection("c_3", TIMING, lambda: 0.0)
+    contender.on_read(released_lease(3, 1, term=token_of(holder).term), now_at(1))
+    acquisition = expect_write(contender, 1, "acquire")
+    contender.on_write_sent(acquisition, now_at(1))
+    contender.on_write_succeeded(write_response(contender, acquisition, 4), now_at(1))
     # Both now believe that they may write.
-    old_token, new_token = token_of(holder), token_of(rival)
+    old_token, new_token = token_of(holder), token_of(contender)
 
     provider = Rfc2136Provider(
         named(NamedZone(ZONE, "", UPDATE_POLICY)).address, KEY, TOKEN.owner_id

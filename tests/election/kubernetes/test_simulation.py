@@ -68,7 +68,9 @@ def test_a_run_repeats_exactly() -> None:
     assert first_trace == second_trace
 
 
-@pytest.mark.parametrize("ablation", FAILING_SEED_BY_ABLATION, ids=lambda kind: kind.__name__)
+@pytest.mark.parametrize(
+    "ablation", FAILING_SEED_BY_ABLATION, ids=lambda ablation: ablation.__name__
+)
 def test_omitting_any_lease_rule_violates_write_safety(ablation: type[LeaseElection]) -> None:
     class AblatedSim(LeaseSim):
         election_class = ablation

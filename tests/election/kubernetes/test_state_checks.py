@@ -48,20 +48,20 @@ async def test_one_failed_probe_raises_no_alert(
 async def test_holder_with_the_only_copy_of_the_state_keeps_the_lease(
     autojump_clock: MockClock,
 ) -> None:
-    storage = ConfigMapStoreHarness()
-    holder = storage.add_holder("a")
+    harness = ConfigMapStoreHarness()
+    holder = harness.add_holder("a")
     async with running_store(holder.store):
         await holder.take_lease()
         await holder.store.propose((DRAIN,))
         holder.api_client.call_faults = [CallFault("create", FORBIDDEN_ERROR) for _ in range(1000)]
-        storage.objects.delete(CONFIG_MAPS, NAMESPACE, NAME)
+        harness.objects.delete(CONFIG_MAPS, NAMESPACE, NAME)
         await trio.sleep(300)
         assert holder.handover_count == 0
         assert "do not restart this instance" in holder.alerts.next_steps_by_kind[STATE_ALERT]
         holder.api_client.call_faults.clear()
         await trio.sleep(3)
         assert holder.alerts.active_alerts_by_kind == {}
-    async with running_store(storage.add_holder("b").store) as published_states:
+    async with running_store(harness.add_holder("b").store) as published_states:
         assert published_states[0][0] == state_after(DRAIN)
 
 
@@ -71,27 +71,27 @@ async def test_deletion_is_noticed_within_seconds_without_a_watch(
     def deny_watch(kind: ObjectKind, name: str) -> None:
         raise FORBIDDEN_ERROR
 
-    storage = ConfigMapStoreHarness()
-    holder = storage.add_holder("a")
+    harness = ConfigMapStoreHarness()
+    holder = harness.add_holder("a")
     monkeypatch.setattr(holder.api_client, "watch", deny_watch)
     async with running_store(holder.store):
         await holder.take_lease()
         await trio.sleep(100)
-        storage.objects.delete(CONFIG_MAPS, NAMESPACE, NAME)
+        harness.objects.delete(CONFIG_MAPS, NAMESPACE, NAME)
         await trio.sleep(3)
-        assert storage.objects.get(CONFIG_MAPS, NAMESPACE, NAME)["data"]
+        assert harness.objects.get(CONFIG_MAPS, NAMESPACE, NAME)["data"]
         assert holder.alerts.active_alerts_by_kind[STATE_ALERT][0] == "warning"
 
 
 async def test_state_written_after_the_clock_was_set_back_is_not_taken_for_a_backup(
     autojump_clock: MockClock,
 ) -> None:
-    storage = ConfigMapStoreHarness()
-    holder, follower = storage.add_holder("a"), storage.add_holder("b")
+    harness = ConfigMapStoreHarness()
+    holder, follower = harness.add_holder("a"), harness.add_holder("b")
     async with running_store(holder.store), running_store(follower.store) as published_states:
         await holder.take_lease()
         await published_states.wait_state(await holder.store.propose((DRAIN,)))
-        storage.clock.jump_wall(-3600.0)
+        harness.clock.jump_wall(-3600.0)
         await holder.store.propose((PAUSE,))
         await trio.sleep(1)
         assert published_states[-1][0] == state_after(DRAIN, PAUSE)

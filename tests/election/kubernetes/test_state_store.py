@@ -54,7 +54,7 @@ from tests.election.kubernetes.state_store_harness import (
     NAME,
     NAMESPACE,
     ConfigMapStoreHarness,
-    settle,
+    wait_until_tasks_blocked,
 )
 from tests.election.large_decision import mass_withdrawal
 
@@ -134,10 +134,10 @@ async def test_own_writes_are_not_republished_to_the_holder(storage: ConfigMapSt
     holder = storage.add_holder("a")
     async with running_store(holder.store) as published_states:
         await holder.take_lease()
-        await settle()
+        await wait_until_tasks_blocked()
         holder.api_client.calls.clear()
         await holder.store.propose((DRAIN,))
-        await settle()
+        await wait_until_tasks_blocked()
         assert published_states == [(StoredState(), 0.0)]
         assert [c.verb for c in holder.api_client.calls] == ["update"]
 
@@ -186,7 +186,7 @@ async def test_former_holder_adopts_the_successors_state_when_its_term_ends(
         await old_holder.take_lease()
         await now.take_lease()
         await now.store.propose((DRAIN,))
-        await settle()
+        await wait_until_tasks_blocked()
         old_holder.lose_lease()
         await published_states.wait_state(state_after(DRAIN))
 
@@ -378,7 +378,7 @@ async def test_a_deleted_config_map_is_written_again_with_all_that_is_known(
         await holder.take_lease()
         await published_states.wait_state(await holder.store.propose((DRAIN,)))
         storage.objects.delete(CONFIG_MAPS, NAMESPACE, NAME)
-        await settle()
+        await wait_until_tasks_blocked()
         assert await holder.store.propose((PAUSE,)) == state_after(DRAIN, PAUSE)
         await published_states.wait_state(state_after(DRAIN, PAUSE))
         storage.objects.delete(CONFIG_MAPS, NAMESPACE, NAME)
@@ -411,7 +411,7 @@ async def test_corrupt_configmap_error_names_recovery_step(
             storage,
             **(edited_data if corruption[next(iter(corruption))] == "edited" else corruption),
         )
-        await settle()
+        await wait_until_tasks_blocked()
         severity, message = follower.alerts.active_alerts_by_kind[STATE_ALERT]
         assert severity == "critical"
         assert f"kubectl get -n {NAMESPACE} configmap {NAME} -o yaml" in message
@@ -422,7 +422,7 @@ async def test_corrupt_configmap_error_names_recovery_step(
         with pytest.raises(StoreError, match="dns/dnslb"):
             await follower.take_lease()
         edit_configmap(storage, **intact_data)
-        await settle()
+        await wait_until_tasks_blocked()
         assert STATE_ALERT not in follower.alerts.active_alerts_by_kind
         storage.term += 1
         await follower.take_lease()

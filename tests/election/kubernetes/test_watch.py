@@ -35,9 +35,9 @@ def put_object(kube_api: ApiServerHarness, resource: Resource, **fields: object)
     objects.replace(resource, NAMESPACE, NAME, document, 0)
 
 
-async def wait_for_transitions(changes: ObjectVersions, count: int) -> None:
+async def wait_for_transitions(changes: ObjectVersions, transition_count: int) -> None:
     async for lease in changes:
-        if lease is not None and lease.payload.get("leaseTransitions") == count:
+        if lease is not None and lease.payload.get("leaseTransitions") == transition_count:
             return
     pytest.fail("the watch ended")
 

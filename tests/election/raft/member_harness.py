@@ -63,39 +63,39 @@ def raft_server(
     return RaftServer(member_id, f"{member_id}:1", suffrage, incarnation)  # type: ignore[arg-type]
 
 
-def configuration(voters: str, nonvoters: str = "") -> RaftConfiguration:
-    servers = [raft_server(name) for name in voters] + [
-        raft_server(name, "nonvoter") for name in nonvoters
+def configuration(voter_ids: str, nonvoter_ids: str = "") -> RaftConfiguration:
+    servers = [raft_server(name) for name in voter_ids] + [
+        raft_server(name, "nonvoter") for name in nonvoter_ids
     ]
     return RaftConfiguration("c1", 7, tuple(sorted(servers)))
 
 
-def entry(index: int, term: int, data: bytes | None = None) -> RaftEntry:
+def raft_entry(index: int, term: int, data: bytes | None = None) -> RaftEntry:
     return RaftEntry(regular_command(b"%d" % index if data is None else data, 1), index, term)
 
 
 class MemberHarness:
     """The member ``a`` under test.
 
-    ``voters`` is the configuration in log entry 2, or "" for a node that waits to be added.
+    ``voter_ids`` is the configuration in log entry 2, or "" for a node that waits to be added.
     """
 
     def __init__(
         self,
-        voters: str = "abc",
+        voter_ids: str = "abc",
         *,
         store: MemoryStore | None = None,
         settings: RaftSettings | None = None,
-        nonvoters: str = "",
+        nonvoter_ids: str = "",
     ) -> None:
         self.settings = settings or RaftSettings(LAN_TIMINGS)
         self.now_mono = 100.0
         self.sent_messages: list[tuple[str, Message]] = []
         self.proposal_results: list[ProposalResult] = []
         self.store = store or MemoryStore(INCARNATION)
-        if store is None and voters:
+        if store is None and voter_ids:
             log = RaftLog(self.store)
-            log.append(bootstrap_entry(configuration(voters, nonvoters)))
+            log.append(bootstrap_entry(configuration(voter_ids, nonvoter_ids)))
             log.sync()
         self.start()
 
@@ -207,15 +207,17 @@ def fill_log(
     """A follower with entries up to ``last_index``, all acknowledged."""
     harness.connect(leader)
     reply = harness.deliver_append(
-        leader, term, 2, 0, *(entry(i, term) for i in range(3, last_index + 1))
+        leader, term, 2, 0, *(raft_entry(i, term) for i in range(3, last_index + 1))
     )
     assert reply is not None
     assert reply.next_index == last_index + 1
     return reply
 
 
-def snapshot_chunks(state: bytes, index: int, term: int, *offsets: int) -> list[InstallSnapshot]:
-    boundaries = [0, *offsets, len(state)]
+def snapshot_chunks(
+    state: bytes, index: int, term: int, *split_offsets: int
+) -> list[InstallSnapshot]:
+    boundaries = [0, *split_offsets, len(state)]
     return [
         InstallSnapshot(
             term,
@@ -228,8 +230,8 @@ def snapshot_chunks(state: bytes, index: int, term: int, *offsets: int) -> list[
             2,
             len(state),
             zlib.crc32(state),
-            begin,
-            state[begin:end],
+            start,
+            state[start:end],
         )
-        for begin, end in pairwise(boundaries)
+        for start, end in pairwise(boundaries)
     ]

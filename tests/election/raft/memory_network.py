@@ -29,7 +29,7 @@ SETTLE_S = 0.01
 
 
 @dataclass
-class RecordingDriver:
+class RecordingHandler:
     """Records the transport's callbacks."""
 
     local_identity: LocalIdentity
@@ -77,12 +77,12 @@ class MemoryNetwork:
 
     nursery: trio.Nursery
     transports: dict[str, Transport] = field(default_factory=dict)
-    drivers: dict[str, RecordingDriver] = field(default_factory=dict)
+    drivers: dict[str, RecordingHandler] = field(default_factory=dict)
     dial_attempts: list[tuple[str, str]] = field(default_factory=list)
     streams: list[trio.abc.Stream] = field(default_factory=list)
 
     async def add_transport(self, member_id: str, **options: transport.VerifyPeer) -> Transport:
-        driver = RecordingDriver(identity(member_id))
+        handler = RecordingHandler(identity(member_id))
 
         async def dial(address: str) -> trio.abc.Stream:
             self.dial_attempts.append((member_id, address))
@@ -94,11 +94,11 @@ class MemoryNetwork:
             self.nursery.start_soon(self.transports[address].accept, remote_end)
             return local_end
 
-        new_transport = Transport(driver, dial=dial, rng=random.Random(1), **options)
+        new_transport = Transport(handler, dial=dial, rng=random.Random(1), **options)
         await self.nursery.start(new_transport.run)
         # From now on it takes part without the word of those who are not here.
         await trio.sleep(ADMISSION_TIMEOUT_S + SETTLE_S)
-        self.transports[member_id], self.drivers[member_id] = new_transport, driver
+        self.transports[member_id], self.drivers[member_id] = new_transport, handler
         return new_transport
 
 
@@ -127,8 +127,8 @@ async def open_raw_stream(
 
 async def read_frame(stream: trio.abc.Stream) -> bytes:
     reader = FrameReader(MESSAGE_BYTES_MAX)
-    while (data := reader.next_frame()) is None:
+    while (frame := reader.next_frame()) is None:
         chunk = await stream.receive_some()
         assert chunk, "the stream ended"
         reader.feed(chunk)
-    return data
+    return frame

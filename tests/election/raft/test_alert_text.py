@@ -67,10 +67,10 @@ async def test_advice_for_a_member_restarted_with_an_empty_directory_works(
 
 
 def test_no_leader_advice_names_the_members_to_restart() -> None:
-    def advice_for(reached_count: int, voter_count: int, *missing_ids: str) -> str:
+    def advice_for(reachable_count: int, voter_count: int, *missing_ids: str) -> str:
         quorum = voter_count // 2 + 1
         return alert_text.no_leader_alert(
-            "a", reached_count, voter_count, quorum, dict.fromkeys(missing_ids, "")
+            "a", reachable_count, voter_count, quorum, dict.fromkeys(missing_ids, "")
         ).step
 
     assert advice_for(1, 3, "b", "c").startswith("start b or c")
@@ -111,7 +111,9 @@ async def test_leader_with_slow_acknowledgements_alerts_that_it_cannot_keep_its_
 ) -> None:
     def leader() -> RaftDaemon:
         [daemon] = [
-            d for d in cluster.daemons_by_name.values() if d.member.node.member.role == "leader"
+            candidate
+            for candidate in cluster.daemons_by_name.values()
+            if candidate.member.node.member.role == "leader"
         ]
         return daemon
 
@@ -129,9 +131,9 @@ async def test_leader_with_slow_acknowledgements_alerts_that_it_cannot_keep_its_
             daemon.timing_profile = "wan"
             await cluster.open(name)
         await trio.sleep(20)
-        lease_losses = leader().leases.count(None)
+        lease_loss_count = leader().leases.count(None)
         await trio.sleep(20)
-        assert leader().leases.count(None) == lease_losses
+        assert leader().leases.count(None) == lease_loss_count
         assert not any(kind == "raft-slow" for kind, _ in leader().alerts_by_key)
 
 
@@ -181,11 +183,11 @@ async def test_leader_without_a_quorum_does_not_claim_that_the_others_have_one(
         await cluster.kill(cluster.daemons_by_name["c"])
         await trio.sleep(12.5)
         alert_key = "raft-no-reserve", "cluster"
-        text_before = daemon_a.alerts_by_key[alert_key]
+        old_alert_text = daemon_a.alerts_by_key[alert_key]
         await cluster.kill(cluster.daemons_by_name["b"])
         for _ in range(50):
             await trio.sleep(0.1)
-            assert daemon_a.alerts_by_key.get(alert_key, text_before) == text_before
+            assert daemon_a.alerts_by_key.get(alert_key, old_alert_text) == old_alert_text
 
 
 def test_advice_omits_the_wan_profile_if_it_is_already_set() -> None:
@@ -232,12 +234,12 @@ async def test_stalled_leader_does_not_report_healthy_members_as_unresponsive(
             autojump_clock.jump(15)
             for _tick in range(25):
                 await trio.sleep(0.5)
-                kinds = {
+                alert_kinds = {
                     kind
                     for daemon in cluster.daemons_by_name.values()
                     for kind, _ in daemon.alerts_by_key
                 }
-                assert not kinds & {"raft-silent", "raft-no-reserve"}
+                assert not alert_kinds & {"raft-silent", "raft-no-reserve"}
 
 
 async def test_adding_an_unreachable_member_advises_starting_it(

@@ -99,8 +99,13 @@ async def test_node_waiting_to_be_added_starts_no_election(
     async with raft_cluster(tmp_path) as (cluster, _):
         daemon_b = await cluster.open("b")
         await trio.sleep(60)
-        view = daemon_b.member.view()
-        assert (view.role, view.term, view.leader, view.cluster_id) == ("waiting", 0, None, None)
+        cluster_view = daemon_b.member.view()
+        assert (
+            cluster_view.role,
+            cluster_view.term,
+            cluster_view.leader,
+            cluster_view.cluster_id,
+        ) == ("waiting", 0, None, None)
         assert "is waiting to be added" in daemon_b.alerts_by_key["raft-waiting", "b"]
         with pytest.raises(CommandRefused, match="is not part of a cluster yet"):
             await daemon_b.run_raft_command("leader")
@@ -474,7 +479,8 @@ async def test_large_decisions_neither_bloat_the_log_nor_cause_an_election(
         total_bytes = 0
         for episode in range(30):
             flaps_by_address = {
-                ("www.example.org", f"{m:0200}"): Flaps(episode, 1.0, 2.0) for m in range(700)
+                ("www.example.org", f"{address_index:0200}"): Flaps(episode, 1.0, 2.0)
+                for address_index in range(700)
             }
             guard = GuardMemory(flaps=flaps_by_address, episodes=episode)
             await daemon_a.member.store.propose((RecordDecisions({}, guard),))

@@ -170,13 +170,13 @@ async def test_a_wall_clock_that_is_set_drops_the_lease(autojump_clock: Clock) -
         lease = leader.member.lease()
         assert lease is not None
         leader.clock.jump_wall(3600)
-        losses_before = leader.lost_lease_count
+        old_loss_count = leader.lost_lease_count
         await trio.sleep(LAN_TIMINGS.heartbeat_s + 0.01)
-        assert leader.lost_lease_count == losses_before + 1
+        assert leader.lost_lease_count == old_loss_count + 1
         assert leader.member.lease() is not None
         leader.clock.jump_wall(0.5)
         await trio.sleep(1)
-        assert leader.lost_lease_count == losses_before + 1
+        assert leader.lost_lease_count == old_loss_count + 1
 
 
 async def test_removed_member_is_disconnected(autojump_clock: Clock) -> None:
@@ -189,7 +189,7 @@ async def test_removed_member_is_disconnected(autojump_clock: Clock) -> None:
         await cluster.start("c")
         await trio.sleep(0.1)
         assert leader.node.transport.peers == {"b", "c"}
-        await leader.node.propose_configuration(leader.member.configuration.without("c"))
+        await leader.node.propose_configuration(leader.member.configuration.without_member("c"))
         await trio.sleep(10)
         assert leader.node.transport.peers == {"b"}
         removed_node = cluster.nodes_by_id["c"]
@@ -211,7 +211,7 @@ async def test_member_that_lost_its_directory_is_refused_until_it_is_readded(
         )
         assert cluster.nodes_by_id["c"].role() == "waiting"
         assert leader.node is not None
-        await leader.node.propose_configuration(leader.member.configuration.without("c"))
+        await leader.node.propose_configuration(leader.member.configuration.without_member("c"))
         server = RaftServer("c", "c:1", "voter", "ee")
         await leader.node.propose_configuration(leader.member.configuration.with_member(server))
         await trio.sleep(2)

@@ -30,9 +30,9 @@ def compare_replay(directory, settings) -> list[ChangeComparison]:
     archive = JournalArchive(directory)
     begins_wall = archive.earliest_complete_time()
     result = simulate_what_if(archive, settings, begins_wall)
-    real_changes = [view for view in archive.changes(begins_wall) if view.applied_wall]
+    real_changes = [change for change in archive.changes(begins_wall) if change.applied_wall]
     return compare_changes(
-        [view for view in real_changes if not result.was_inactive_during(view)],
+        [change for change in real_changes if not result.was_inactive_during(change)],
         result.simulated_changes,
     )
 
@@ -58,7 +58,7 @@ def test_each_member_replays_the_changes_of_all_leaders(tmp_path) -> None:
     for member in ("a", "b"):
         comparisons = compare_replay(tmp_path / member, pair.leader.settings)
         assert len(comparisons) > 10
-        assert [row for row in comparisons if row.delay_s is None] == []
+        assert [comparison for comparison in comparisons if comparison.delay_s is None] == []
 
 
 def secret_header_options(name):
@@ -85,11 +85,11 @@ def test_checks_that_share_a_url_keep_their_own_votes(
     hosts = ("192.0.2.1", "192.0.2.2")
 
     def settings_with(changes):
-        def checks(name):
+        def endpoints_for(name):
             options = options_for(name) | (changes if name == failing_name else {})
             return (Endpoint(Monitor("http", host, 80, "/", **options), host) for host in hosts)
 
-        return settings(*(balancer(name, *checks(name)) for name in NAMES[:2]))
+        return settings(*(balancer(name, *endpoints_for(name)) for name in NAMES[:2]))
 
     sim = ControllerSim(settings_with({}))
     attach_recorder(sim, tmp_path, "0").start()
@@ -104,10 +104,10 @@ def test_checks_that_share_a_url_keep_their_own_votes(
         sim.feed(ReportArrived(Report(agent, monitors, votes, sim.now.mono, sim.now.wall)))
     sim.wait(5, keep_fresh=False)
     comparisons = compare_replay(tmp_path, settings_with(changed_options))
-    assert [(row.key.name, row.after) for row in comparisons if row.before] == [
-        (failing_name, hosts[1:])
-    ]
-    assert [row for row in comparisons if row.delay_s is None] == []
+    assert [
+        (comparison.key.name, comparison.after) for comparison in comparisons if comparison.before
+    ] == [(failing_name, hosts[1:])]
+    assert [comparison for comparison in comparisons if comparison.delay_s is None] == []
 
 
 def test_gaps_in_journal_are_not_compared(tmp_path) -> None:
@@ -147,7 +147,9 @@ def test_manual_dns_edit_is_reproduced_in_replay(tmp_path, drift_policy) -> None
     drift_settings = settings(balancer(name, *hosts), drift=drift_policy)
     _, *restorations = compare_replay(tmp_path, drift_settings)
     assert len(restorations) == len(edits)
-    assert [row.delay_s is None for row in restorations] == [drift_policy == "report"] * len(edits)
+    assert [comparison.delay_s is None for comparison in restorations] == [
+        drift_policy == "report"
+    ] * len(edits)
 
 
 def test_serial_increment_is_replayed_as_such_and_not_as_a_ttl_edit(tmp_path) -> None:
@@ -190,7 +192,7 @@ def simulated_change(at_wall: float, old_ips: str, new_ips: str) -> SimulatedCha
 
 
 @pytest.mark.parametrize(
-    ("real_changes", "replayed_changes", "differences"),
+    ("real_changes", "replayed_changes", "expected_delays_s"),
     [
         ([(9, "abc", "ab")], [(8, "cab", "ba")], [-1]),
         ([(9, "abc", "ab")], [(9, "ab", "a")], [None, None]),
@@ -203,10 +205,10 @@ def simulated_change(at_wall: float, old_ips: str, new_ips: str) -> SimulatedCha
     ],
 )
 def test_identical_changes_are_paired_by_nearest_time(
-    real_changes, replayed_changes, differences
+    real_changes, replayed_changes, expected_delays_s
 ) -> None:
     comparisons = compare_changes(
         [make_change(*args) for args in real_changes],
         [simulated_change(*args) for args in replayed_changes],
     )
-    assert [row.delay_s for row in comparisons] == differences
+    assert [comparison.delay_s for comparison in comparisons] == expected_delays_s

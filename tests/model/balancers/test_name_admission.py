@@ -34,24 +34,25 @@ class Leader:
     def admit_and_get_addresses(self, fra_objects=(), ams_objects=(), file_objects=()):
         """Return each name's addresses; None is a source that cannot be read."""
         objects_by_source = {FRA_SOURCE: fra_objects, AMS_SOURCE: ams_objects, FILE: file_objects}
-        readings = {
+        readable_by_source = {
             source: objects for source, objects in objects_by_source.items() if objects is not None
         }
         declarations_by_name, self.refusals = admit(
             self.table,
             self.tables,
             self.stored_names,
-            readings,
+            readable_by_source,
             self.configured_names,
             self._reserve,
         )
         self.stored_names = {
-            n: decode_declarations(encode_declarations(d)) for n, d in declarations_by_name.items()
+            name: decode_declarations(encode_declarations(declarations))
+            for name, declarations in declarations_by_name.items()
         }
         assert self.stored_names == declarations_by_name
         return {
-            n: " ".join(sorted(t.host for d in declarations_by_name[n] for t in d.targets))
-            for n in declarations_by_name
+            name: " ".join(sorted(t.host for d in declarations_by_name[name] for t in d.targets))
+            for name in declarations_by_name
         }
 
     def _reserve(self, name, old_declarations, new_declarations):

@@ -50,7 +50,7 @@ def test_application_headers_are_no_sign_of_a_cache(headers: dict[str, str]) -> 
 
 
 @pytest.mark.parametrize(
-    ("etag", "origin"),
+    ("etag", "expected_origin"),
     [
         pytest.param('"6553f100-267"', "file", id="nginx"),
         pytest.param('W/"6553f100-267"', "file", id="nginx-gzip"),
@@ -61,8 +61,10 @@ def test_application_headers_are_no_sign_of_a_cache(headers: dict[str, str]) -> 
         pytest.param('"0cc175b9c0f1b6a831c399e269772661"', None, id="digest"),
     ],
 )
-def test_file_is_recognized_by_an_etag_that_encodes_its_time(etag: str, origin: str | None) -> None:
-    assert origin_of(200, {"etag": etag, "last-modified": LAST_MODIFIED}, b"") == origin
+def test_file_is_recognized_by_an_etag_that_encodes_its_time(
+    etag: str, expected_origin: str | None
+) -> None:
+    assert origin_of(200, {"etag": etag, "last-modified": LAST_MODIFIED}, b"") == expected_origin
 
 
 def test_empty_default_response_of_caddy_comes_from_the_proxy() -> None:

@@ -10,7 +10,7 @@ from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
 ZONE, NAME = "example.org", "www.example.org"
 
 
-def creation(name: str, rtype: str, *values: str) -> Change:
+def creation_change(name: str, rtype: str, *values: str) -> Change:
     key = RRsetKey(name, rtype)
     return Change(key, None, RRset(key, 60, values), "a test", "health")
 
@@ -29,7 +29,7 @@ def test_only_a_host_name_is_a_target(text):
 
 
 def test_plan_may_write_one_target():
-    plan = Plan(ZONE, (creation(NAME, "CNAME", "a.example."),), 1)
+    plan = Plan(ZONE, (creation_change(NAME, "CNAME", "a.example."),), 1)
     plan.validate({NAME})
     assert plan.changes[0].added == ("a.example.",)
 
@@ -37,11 +37,14 @@ def test_plan_may_write_one_target():
 @pytest.mark.parametrize(
     ("changes", "error"),
     [
-        ([creation(NAME, "CNAME", "a.example.", "b.example.")], "exactly one target"),
-        ([creation(NAME, "CNAME", "192.0.2.1")], "invalid addresses"),
-        ([creation(NAME, "A", "a.example.")], "invalid addresses"),
-        ([creation(ZONE, "CNAME", "a.example.")], "zone apex"),
-        ([creation(NAME, "CNAME", "a.example."), creation(NAME, "A", "192.0.2.1")], "both"),
+        ([creation_change(NAME, "CNAME", "a.example.", "b.example.")], "exactly one target"),
+        ([creation_change(NAME, "CNAME", "192.0.2.1")], "invalid addresses"),
+        ([creation_change(NAME, "A", "a.example.")], "invalid addresses"),
+        ([creation_change(ZONE, "CNAME", "a.example.")], "zone apex"),
+        (
+            [creation_change(NAME, "CNAME", "a.example."), creation_change(NAME, "A", "192.0.2.1")],
+            "both",
+        ),
     ],
 )
 def test_plan_with_an_invalid_cname_is_refused(changes, error):

@@ -34,8 +34,8 @@ def test_leader_and_probes_together_use_at_most_half_of_any_window(seed: int) ->
     for _ in range(2):
         call_log += spend_greedily(RoutineBudget.for_probes(CLOUDFLARE_LIMITS, 2), rng, cost_max=20)
     peak_calls = max(
-        sum(n for spent_at, n in call_log if start <= spent_at < start + 300)
-        for start, _ in call_log
+        sum(n for spent_at, n in call_log if window_start <= spent_at < window_start + 300)
+        for window_start, _ in call_log
     )
     assert 200 < peak_calls <= 600
 

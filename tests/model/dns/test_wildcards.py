@@ -21,7 +21,7 @@ APEX_WILDCARD = Wildcard(f"*.{ZONE}", ("A", "MX"))
 
 
 @pytest.mark.parametrize(
-    ("label", "wildcard"),
+    ("label", "expected_wildcard"),
     [
         ("shop.", APEX_WILDCARD),
         ("a.b.shop.", APEX_WILDCARD),
@@ -38,10 +38,10 @@ APEX_WILDCARD = Wildcard(f"*.{ZONE}", ("A", "MX"))
     ],
 )
 def test_wildcard_applies_only_directly_below_the_closest_name_that_exists(
-    label: str, wildcard: Wildcard | None
+    label: str, expected_wildcard: Wildcard | None
 ) -> None:
     name = f"{label}{ZONE}"
-    assert find_wildcards(ZONE, [name], RECORDS).get(name) == wildcard
+    assert find_wildcards(ZONE, [name], RECORDS).get(name) == expected_wildcard
 
 
 def test_new_name_also_brings_its_missing_ancestors_into_existence() -> None:

@@ -46,13 +46,13 @@ def find_symbol(name: str, *modules: str) -> Any:
     raise LookupError(name)
 
 
-def load(path: Path, *flags: str) -> Any:
+def load_test_config(path: Path, *flags: str) -> Any:
     load_config = find_symbol("load_config", "config.load", "daemon.load")
     return load_config(["-cfg", str(path), "-instance-id", "m1", *flags], {"SECRET": "s3cret"})
 
 
 def cluster_digests(path: Path, release: str) -> dict[str, object]:
-    config = load(path, *RAFT_ARGS)
+    config = load_test_config(path, *RAFT_ARGS)
     digest_lb = find_symbol(
         "prints_of",
         "decide.changes.active_config",
@@ -62,26 +62,26 @@ def cluster_digests(path: Path, release: str) -> dict[str, object]:
         "decide.diff",
     )
     lbs = config.loadbalancers
-    digests = {
+    digests_by_kind = {
         "digest": config.digest,
         "stored": {lb.name: digest_lb(lb).hex() for lb in lbs},
         "monitor ids": {lb.name: [endpoint.monitor.id for endpoint in lb.endpoints] for lb in lbs},
     }
     if release >= "0.3.0":
-        digests["parts"] = find_symbol("parts_of", "config.digests", "config.parts")(config)
-    return digests
+        digests_by_kind["parts"] = find_symbol("parts_of", "config.digests", "config.parts")(config)
+    return digests_by_kind
 
 
 def provider_digests(release: str) -> dict[str, str]:
-    digests = {}
+    digests_by_provider = {}
     for provider, settings in SETTINGS_BY_PROVIDER.items():
         if release >= ("0.3.0" if provider == "powerdns" else "0.2.0"):
             path = Path("provider.toml")
             path.write_text(f'provider = "{provider}"\nowner-id = "o"\n{settings}\n')
-            config = load(path, "-election", "singleton")
+            config = load_test_config(path, "-election", "singleton")
             name = "destination_digest" if hasattr(config, "destination_digest") else "place"
-            digests[provider] = getattr(config, name)
-    return digests
+            digests_by_provider[provider] = getattr(config, name)
+    return digests_by_provider
 
 
 def change_ids(release: str) -> dict[str, str]:

@@ -14,14 +14,14 @@ OLD_VIEWS = {name: lb(name, ENDPOINT) for name in ("a", "b", "c")}
 NEW_VIEWS = {name: lb(name, ENDPOINT) for name in ("a", "b", "c", "d")}
 
 
-@pytest.mark.parametrize("count", range(5))
-def test_changed_views_are_detected_by_identity_in_any_order(count: int) -> None:
-    for names in permutations(NEW_VIEWS, count):
+@pytest.mark.parametrize("lb_count", range(5))
+def test_changed_views_are_detected_by_identity_in_any_order(lb_count: int) -> None:
+    for names in permutations(NEW_VIEWS, lb_count):
         for changed_names in ({"d"}, {"a", "d"}, {"b", "c", "d"}, NEW_VIEWS.keys()):
             views_by_name = {
                 name: NEW_VIEWS[name] if name in changed_names else OLD_VIEWS[name]
                 for name in names
             }
             assert [view.name for view in changed_views(views_by_name, OLD_VIEWS)] == [
-                n for n in names if n in changed_names
+                name for name in names if name in changed_names
             ]

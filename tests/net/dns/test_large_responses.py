@@ -50,9 +50,9 @@ async def start_resolver(nursery: trio.Nursery, *addresses: str) -> SystemResolv
 
     def reply(query: bytes) -> list[bytes]:
         question = query[12 : query.index(0, 12) + 5]
-        count = len(addresses) if question[-3] == 1 else 0
-        header = query[:2] + struct.pack("!5H", 0x8180, 1, count, 0, 0)
-        return [header + question + (records if count else b"")]
+        answer_count = len(addresses) if question[-3] == 1 else 0
+        header = query[:2] + struct.pack("!5H", 0x8180, 1, answer_count, 0, 0)
+        return [header + question + (records if answer_count else b"")]
 
     server = await ScriptedServer(reply).start(nursery)
     conf = ResolvConf((server.address,), timeout_s=WAIT_TIMEOUT_S, uses_tcp=True)
@@ -69,10 +69,10 @@ async def test_large_responses_are_processed_across_event_loop_iterations(
     )
     real_parse, real_convert = client.parse_response, ipaddress.ip_address
 
-    def counting_parse(wire: bytes, *arguments: object, **kwargs: object) -> object:
-        if len(wire) > len(MANY_ADDRESSES):
+    def counting_parse(raw_response: bytes, *arguments: object, **kwargs: object) -> object:
+        if len(raw_response) > len(MANY_ADDRESSES):
             parse_counter.count_call()
-        return real_parse(wire, *arguments, **kwargs)
+        return real_parse(raw_response, *arguments, **kwargs)
 
     def counting_convert(address: str | bytes) -> object:
         if isinstance(address, bytes):

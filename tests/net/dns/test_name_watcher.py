@@ -36,7 +36,7 @@ class Name:
         for _ in range(response_count):
             self._result = LookupResult(records, 60.0, error)
             await self.refresh()
-        return set(self.tracker.known)
+        return set(self.tracker.known_records)
 
     async def refresh(self) -> None:
         self._clock.jump(300)
@@ -45,7 +45,7 @@ class Name:
     async def records_after_failure(self, *listed_records: str) -> set[str]:
         self._result = LookupFailed("cannot be looked up", listed_records)
         await self.refresh()
-        return set(self.tracker.known)
+        return set(self.tracker.known_records)
 
 
 @pytest.mark.parametrize(
@@ -70,13 +70,13 @@ async def test_records_are_retained_while_responses_return_random_subsets(
 
 
 @pytest.mark.parametrize(
-    ("stable_responses", "responses_to_drop"), [(1, 13), (10, 6), (100, 3), (5000, 3)]
+    ("stable_count", "responses_to_drop"), [(1, 13), (10, 6), (100, 3), (5000, 3)]
 )
 async def test_previously_stable_record_is_dropped_soon_after_it_disappears(
-    mock_clock: MockClock, stable_responses: int, responses_to_drop: int
+    mock_clock: MockClock, stable_count: int, responses_to_drop: int
 ) -> None:
     name = Name(mock_clock)
-    await name.records_after_response(IP_A, IP_B, IP_C, response_count=stable_responses)
+    await name.records_after_response(IP_A, IP_B, IP_C, response_count=stable_count)
     assert await name.records_after_response(IP_A, IP_B, response_count=responses_to_drop - 1) == {
         IP_A,
         IP_B,

@@ -56,7 +56,7 @@ def test_missing_resolv_conf_defaults_to_localhost(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "ndots", "names"),
+    ("name", "ndots", "expected_names"),
     [
         ("web", 1, ("web.a.example", "web")),
         ("web.shop", 1, ("web.shop", "web.shop.a.example")),
@@ -66,9 +66,12 @@ def test_missing_resolv_conf_defaults_to_localhost(tmp_path: Path) -> None:
     ],
 )
 def test_candidate_names_follow_search_list_and_ndots(
-    name: str, ndots: int, names: tuple[str, ...]
+    name: str, ndots: int, expected_names: tuple[str, ...]
 ) -> None:
-    assert ResolvConf(search_list=("a.example", ""), ndots=ndots).candidate_names(name) == names
+    assert (
+        ResolvConf(search_list=("a.example", ""), ndots=ndots).candidate_names(name)
+        == expected_names
+    )
 
 
 def test_hosts_file_lookup_ignores_case_comments_and_invalid_lines(tmp_path: Path) -> None:

@@ -78,8 +78,8 @@ class FakeDnsServer:
         self.servfail_names: set[str] = set()
         self.queried_names: list[str] = []
 
-    def reply(self, wire: bytes) -> list[bytes]:
-        query = dns.message.from_wire(wire)
+    def reply(self, raw_query: bytes) -> list[bytes]:
+        query = dns.message.from_wire(raw_query)
         name = query.question[0].name.to_text(omit_final_dot=True)
         if query.question[0].rdtype == dns.rdatatype.A:
             self.queried_names.append(name)
@@ -133,15 +133,15 @@ async def test_query_uses_edns_and_falls_back_if_refused(nursery: trio.Nursery) 
     fake_dns = FakeDnsServer(web=f"{IP_A} {IP_B} {IP_C}")
     refuses_edns = False
 
-    def reply(wire: bytes) -> list[bytes]:
-        has_edns = dns.message.from_wire(wire).edns >= 0
+    def reply(raw_query: bytes) -> list[bytes]:
+        has_edns = dns.message.from_wire(raw_query).edns >= 0
         if has_edns and refuses_edns:
-            response = dns.message.make_response(dns.message.from_wire(wire))
+            response = dns.message.make_response(dns.message.from_wire(raw_query))
             response.use_edns(False)
             response.set_rcode(dns.rcode.FORMERR)
             return [response.to_wire()]
         fake_dns.values_by_name["web"] = f"{IP_A} {IP_B} {IP_C}" if has_edns else IP_B
-        return fake_dns.reply(wire)
+        return fake_dns.reply(raw_query)
 
     server = await ScriptedServer(reply).start(nursery)
     resolver = SystemResolver(ResolvConf((server.address,), timeout_s=WAIT_TIMEOUT_S), server.port)
@@ -150,29 +150,29 @@ async def test_query_uses_edns_and_falls_back_if_refused(nursery: trio.Nursery) 
     assert (await resolver.find_addresses("web")).records == (IP_B,)
 
 
-def make_response(wire: bytes, *records: str, rcode: int = 0, flags: int = 0) -> bytes:
+def make_response(raw_query: bytes, *records: str, rcode: int = 0, flags: int = 0) -> bytes:
     """Build a response with ``records`` for the queried name."""
-    reply = dns.message.make_response(dns.message.from_wire(wire))
+    reply = dns.message.make_response(dns.message.from_wire(raw_query))
     reply.set_rcode(dns.rcode.Rcode(rcode))
     reply.flags |= flags
     for record in records:
-        rtype, data = record.split()
-        reply.answer.append(dns.rrset.from_text("web.", 60, "IN", rtype, data))
+        rtype, rdata = record.split()
+        reply.answer.append(dns.rrset.from_text("web.", 60, "IN", rtype, rdata))
     return reply.to_wire()
 
 
 UNUSABLE_RESPONSES = {
-    "error": (lambda wire: make_response(wire, rcode=2), "returned SERVFAIL"),
-    "circle": (lambda wire: make_response(wire, "CNAME web."), "returned a CNAME loop"),
+    "error": (lambda query: make_response(query, rcode=2), "returned SERVFAIL"),
+    "circle": (lambda query: make_response(query, "CNAME web."), "returned a CNAME loop"),
     "truncated": (
-        lambda wire: make_response(wire, flags=dns.flags.TC),
+        lambda query: make_response(query, flags=dns.flags.TC),
         "no valid response from .*it closed",
     ),
     "other id": (
-        lambda wire: make_response(bytes([wire[0] ^ 1]) + wire[1:], f"A {IP_A}"),
+        lambda query: make_response(bytes([query[0] ^ 1]) + query[1:], f"A {IP_A}"),
         "timeout waiting for",
     ),
-    "damaged": (lambda wire: make_response(wire, f"A {IP_A}")[:-1], "timeout waiting for"),
+    "damaged": (lambda query: make_response(query, f"A {IP_A}")[:-1], "timeout waiting for"),
 }
 
 
@@ -182,7 +182,9 @@ UNUSABLE_RESPONSES = {
 async def test_unusable_response_is_not_treated_as_no_records(
     nursery: trio.Nursery, make_reply: Callable[[bytes], bytes], reason: str
 ) -> None:
-    server = await ScriptedServer(lambda wire: [make_reply(wire)], lambda wire: []).start(nursery)
+    server = await ScriptedServer(lambda query: [make_reply(query)], lambda query: []).start(
+        nursery
+    )
     resolver = SystemResolver(ResolvConf((server.address,), timeout_s=0.2), server.port)
     with pytest.raises(LookupFailed, match=reason):
         await resolver.find_addresses("web.")
@@ -193,14 +195,16 @@ async def test_resolver_tries_next_server_and_retries_truncated_response_over_tc
 ) -> None:
     queries: list[int] = []
 
-    def reply(wire: bytes) -> list[bytes]:
+    def reply(raw_query: bytes) -> list[bytes]:
         queries.append(len(queries))
-        is_first = len(queries) % 2 == 1
+        is_first_attempt = len(queries) % 2 == 1
         return [
-            make_response(wire, rcode=5) if is_first else make_response(wire, flags=dns.flags.TC)
+            make_response(raw_query, rcode=5)
+            if is_first_attempt
+            else make_response(raw_query, flags=dns.flags.TC)
         ]
 
-    server = await ScriptedServer(reply, lambda wire: [make_response(wire, "NS ns1.")]).start(
+    server = await ScriptedServer(reply, lambda query: [make_response(query, "NS ns1.")]).start(
         nursery
     )
     two_server_conf = ResolvConf((server.address, server.address), timeout_s=WAIT_TIMEOUT_S)

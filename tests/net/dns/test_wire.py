@@ -73,11 +73,11 @@ async def send_query(server: Named, request: DnsRequest) -> bytes:
 
 
 def parse_with_dnspython(
-    wire: bytes, request: DnsRequest, key: TsigKey | None = None
+    raw_response: bytes, request: DnsRequest, key: TsigKey | None = None
 ) -> DnsResponse:
     """Parse a message with dnspython, and let its errors propagate."""
     keyring = {dns_key(key).name: dns_key(key)} if key else {}
-    message = dns.message.from_wire(wire, keyring=keyring, request_mac=request.mac)
+    message = dns.message.from_wire(raw_response, keyring=keyring, request_mac=request.mac)
     sections = (
         tuple(
             ParsedRRset(
@@ -110,8 +110,10 @@ async def test_bind_responses_parse_the_same_as_with_dnspython(
     )
     for build_request in request_builders:
         request = sign(build_request(7), key.signer if key else None, time.time())
-        wire = await send_query(server, request)
-        assert parse_response(wire, request) == parse_with_dnspython(wire, request, key)
+        raw_response = await send_query(server, request)
+        assert parse_response(raw_response, request) == parse_with_dnspython(
+            raw_response, request, key
+        )
 
 
 def response(request: DnsRequest, *rrsets: dns.rrset.RRset, key: TsigKey | None = None) -> bytes:
@@ -119,9 +121,9 @@ def response(request: DnsRequest, *rrsets: dns.rrset.RRset, key: TsigKey | None 
     query_message = dns.message.from_wire(request.wire, keyring=keyring)
     message = dns.message.make_response(query_message)
     message.answer = list(rrsets)
-    wire = message.to_wire()
-    assert wire is not None
-    return wire
+    raw_response = message.to_wire()
+    assert raw_response is not None
+    return raw_response
 
 
 ADDRESS_RRSET = dns.rrset.from_text(f"{WWW}.", 60, "IN", "A", "192.0.2.1", "192.0.2.2")
@@ -133,32 +135,32 @@ UNSIGNED_REQUEST = DnsRequest(encode_query(WWW, "A", 7))
 def test_tampering_with_any_byte_of_signed_response_is_detected() -> None:
     now = time.time()
     request = sign(encode_query(WWW, "A", 7), KEY.signer, now)
-    wire = response(request, ADDRESS_RRSET, TEXT, key=KEY)
-    valid_response = parse_response(wire, request)
+    raw_response = response(request, ADDRESS_RRSET, TEXT, key=KEY)
+    valid_response = parse_response(raw_response, request)
     assert valid_response.signed_at is not None
-    for offset in range(len(wire)):
+    for offset in range(len(raw_response)):
         for bit in range(8):
-            tampered_wire = bytearray(wire)
+            tampered_wire = bytearray(raw_response)
             tampered_wire[offset] ^= 1 << bit
             try:
                 assert parse_response(bytes(tampered_wire), request) == valid_response
             except BadMessage:
                 continue
             # Names are signed in lower case, so that the case of a letter is nothing.
-            assert bytes(tampered_wire).lower() == wire.lower()
-    for end in range(len(wire)):
+            assert bytes(tampered_wire).lower() == raw_response.lower()
+    for end in range(len(raw_response)):
         with pytest.raises(BadMessage):
-            parse_response(wire[:end], request)
+            parse_response(raw_response[:end], request)
 
 
 def test_signature_is_valid_only_for_its_request_key_and_time() -> None:
     now = time.time()
     request = sign(encode_query(WWW, "A", 7), KEY.signer, now)
-    wire = response(request, ADDRESS_RRSET, key=KEY)
+    raw_response = response(request, ADDRESS_RRSET, key=KEY)
     other_request = sign(encode_query(WWW, "A", 7), KEY.signer, now - 1)
     wrong_secret_signer = TsigKey(KEY.name, KEY.algorithm, b"another secret").signer
     wrong_name_signer = TsigKey("other-key", KEY.algorithm, KEY.secret).signer
-    assert parse_response(wire, request)
+    assert parse_response(raw_response, request)
     for wrong_request in (
         other_request,
         replace(request, signer=wrong_secret_signer),
@@ -167,7 +169,7 @@ def test_signature_is_valid_only_for_its_request_key_and_time() -> None:
         replace(request, signed_wall=now + 400),
     ):
         with pytest.raises(BadMessage):
-            parse_response(wire, wrong_request)
+            parse_response(raw_response, wrong_request)
     with pytest.raises(NotSigned):
         parse_response(response(UNSIGNED_REQUEST, ADDRESS_RRSET), request)
 
@@ -182,7 +184,7 @@ def test_response_that_echoes_the_update_is_accepted() -> None:
 
 
 def overwrite_at(offset: int, data: bytes) -> Callable[[bytes], bytes]:
-    return lambda wire: wire[:offset] + data + wire[offset + len(data) :]
+    return lambda message: message[:offset] + data + message[offset + len(data) :]
 
 
 QUESTION_END = 12 + len(encode_name(WWW)) + 4
@@ -193,10 +195,10 @@ OVERLONG_NAME = b"".join(b"\x3f" + bytes([97 + i]) * 63 for i in range(4)) + b"\
 @pytest.mark.parametrize(
     "corrupt",
     [
-        lambda wire: b"",
-        lambda wire: wire[:11],
-        lambda wire: wire[:-1],
-        lambda wire: wire + b"\0",
+        lambda message: b"",
+        lambda message: message[:11],
+        lambda message: message[:-1],
+        lambda message: message + b"\0",
         overwrite_at(0, b"\xff"),
         overwrite_at(2, b"\x04"),
         overwrite_at(2, b"\xac"),
@@ -209,7 +211,7 @@ OVERLONG_NAME = b"".join(b"\x3f" + bytes([97 + i]) * 63 for i in range(4)) + b"\
         overwrite_at(QUESTION_END, b"\xc0\xff"),
         overwrite_at(QUESTION_END, bytes([0xC0, QUESTION_END])),
         overwrite_at(QUESTION_END, b"\x7f"),
-        lambda wire: wire[:QUESTION_END] + OVERLONG_NAME + wire[FIRST_TYPE_OFFSET:],
+        lambda message: message[:QUESTION_END] + OVERLONG_NAME + message[FIRST_TYPE_OFFSET:],
         overwrite_at(FIRST_TYPE_OFFSET + 3, b"\3"),
         overwrite_at(FIRST_TYPE_OFFSET + 8, b"\0\3"),
         overwrite_at(FIRST_TYPE_OFFSET + 8, b"\xff\xff"),
@@ -224,10 +226,10 @@ OVERLONG_NAME = b"".join(b"\x3f" + bytes([97 + i]) * 63 for i in range(4)) + b"\
 def test_corrupt_or_mismatched_response_is_rejected(
     corrupt: Callable[[bytes], bytes],
 ) -> None:
-    wire = response(UNSIGNED_REQUEST, ADDRESS_RRSET)
-    assert parse_response(wire, UNSIGNED_REQUEST).answer
+    raw_response = response(UNSIGNED_REQUEST, ADDRESS_RRSET)
+    assert parse_response(raw_response, UNSIGNED_REQUEST).answer
     with pytest.raises(BadMessage):
-        parse_response(corrupt(wire), UNSIGNED_REQUEST)
+        parse_response(corrupt(raw_response), UNSIGNED_REQUEST)
 
 
 def test_long_compression_pointer_chain_is_rejected() -> None:
@@ -235,10 +237,11 @@ def test_long_compression_pointer_chain_is_rejected() -> None:
     pointers = b"".join((0xC000 | offset).to_bytes(2, "big") for offset in range(20, 1020, 2))
     header = UNSIGNED_REQUEST.wire[:2] + b"\x84\0\0\0\0\2\0\0\0\0"
     text = b"\0" + b"\0\x10\0\1\0\0\0\0" + (len(pointers) + 1).to_bytes(2, "big")
-    wire = header + text + bytes([255]) + pointers
+    raw_message = header + text + bytes([255]) + pointers
     with pytest.raises(BadMessage):
         parse_response(
-            wire + (0xC000 | len(wire) - 2).to_bytes(2, "big") + bytes(10), UNSIGNED_REQUEST
+            raw_message + (0xC000 | len(raw_message) - 2).to_bytes(2, "big") + bytes(10),
+            UNSIGNED_REQUEST,
         )
 
 
@@ -248,11 +251,11 @@ PARSED_TYPES = {1, 2, 5, 6, 15, 16, 28, 33, 39}
 
 def test_fuzzed_response_is_rejected_or_parsed_the_same_as_with_dnspython() -> None:
     rng = random.Random(1)
-    wire, match_count = response(UNSIGNED_REQUEST, ADDRESS_RRSET, TEXT, CNAME_RRSET), 0
+    raw_response, match_count = response(UNSIGNED_REQUEST, ADDRESS_RRSET, TEXT, CNAME_RRSET), 0
     for _ in range(5_000):
-        corrupt_wire = bytearray(wire)
+        corrupt_wire = bytearray(raw_response)
         for _ in range(rng.choice([1, 1, 2, 5])):
-            corrupt_wire[rng.randrange(len(wire))] = rng.choice(
+            corrupt_wire[rng.randrange(len(raw_response))] = rng.choice(
                 [0, 1, 4, 12, 0xC0, rng.getrandbits(8)]
             )
         try:
@@ -271,9 +274,9 @@ def test_fuzzed_response_is_rejected_or_parsed_the_same_as_with_dnspython() -> N
 def test_every_name_is_written_as_dnspython_writes_it(labels: list[bytes]) -> None:
     name = dns.name.Name([*labels, b""])
     text = name.to_text(omit_final_dot=True)
-    wire = name.to_wire()
-    assert wire is not None
-    assert (decode_name(wire), encode_name(text)) == (text, wire)
+    wire_name = name.to_wire()
+    assert wire_name is not None
+    assert (decode_name(wire_name), encode_name(text)) == (text, wire_name)
 
 
 @pytest.mark.parametrize("rclass", [IN, CHAOS])

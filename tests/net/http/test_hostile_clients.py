@@ -320,7 +320,7 @@ async def test_malicious_request_is_rejected_without_affecting_other_clients(
     assert bool(response) == bool(attack.response_prefix)
     assert httpd.rejection_reasons == ([] if attack.kind is None else [attack.kind])
     assert httpd.errors == []
-    assert httpd.server.stats.bodies_bytes == 0
+    assert httpd.server.stats.buffered_body_bytes == 0
     assert all(request.path == "/fine" for request in httpd.requests)
     assert sent_bytes <= SMALL_LIMITS.linger_bytes_max + SMALL_LIMITS.body_bytes_max + 200_000
 

@@ -55,7 +55,8 @@ async def test_full_server_evicts_from_peer_with_most_connections(
     httpd = HttpServerHarness()
     async with trio.open_nursery() as nursery:
         light_clients = [
-            KeepAliveClient(connect(httpd, nursery, peer_at(f"192.0.2.{n}"))) for n in range(12)
+            KeepAliveClient(connect(httpd, nursery, peer_at(f"192.0.2.{octet}")))
+            for octet in range(12)
         ]
         for client in light_clients:
             await assert_responds_promptly(client)
@@ -64,7 +65,8 @@ async def test_full_server_evicts_from_peer_with_most_connections(
         await wait_all_tasks_blocked()
         assert httpd.server.stats.open_conns == SMALL_LIMITS.connections_max
         newcomers = [
-            KeepAliveClient(connect(httpd, nursery, peer_at(f"192.0.2.{n}"))) for n in (80, 81)
+            KeepAliveClient(connect(httpd, nursery, peer_at(f"192.0.2.{octet}")))
+            for octet in (80, 81)
         ]
         for client in newcomers + light_clients:
             await assert_responds_promptly(client)
@@ -81,8 +83,8 @@ async def test_requests_under_way_are_never_evicted(autojump_clock: MockClock) -
         refused_stream = connect(httpd, nursery, peer_at("192.0.2.66"))
         assert (await read_all(refused_stream)).startswith(b"HTTP/1.1 503 ")
         assert httpd.rejection_reasons == [RejectionReason.PEER_CONNECTIONS]
-        for n in range(SMALL_LIMITS.connections_max - SMALL_LIMITS.connections_per_peer_max):
-            await connect(httpd, nursery, peer_at(f"192.0.2.{n}")).send_all(STUCK_REQUEST)
+        for octet in range(SMALL_LIMITS.connections_max - SMALL_LIMITS.connections_per_peer_max):
+            await connect(httpd, nursery, peer_at(f"192.0.2.{octet}")).send_all(STUCK_REQUEST)
         await wait_all_tasks_blocked()
         refused_stream = connect(httpd, nursery, peer_at("192.0.2.200"))
         assert (await read_all(refused_stream)).startswith(b"HTTP/1.1 503 ")
@@ -298,7 +300,7 @@ async def test_interruption_after_any_request_byte_leaks_nothing(
         await _send_and_interrupt(httpd, byte_count, interruption)
         assert httpd.errors == []
         assert httpd.server.stats.open_conns == 0
-        assert httpd.server.stats.bodies_bytes == 0
+        assert httpd.server.stats.buffered_body_bytes == 0
         assert set(httpd.rejection_reasons) <= {
             RejectionReason.DISCONNECTED,
             RejectionReason.GRACE_ENDED,

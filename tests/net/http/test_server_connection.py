@@ -241,13 +241,13 @@ async def test_buffered_body_bytes_are_counted_until_released(
     await stream.send_all(b"POST /slow HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n")
     await stream.send_all(b"12345")
     await trio.testing.wait_all_tasks_blocked()
-    assert httpd.server.stats.bodies_bytes == 5
+    assert httpd.server.stats.buffered_body_bytes == 5
     await stream.send_all(b"6789")
     await trio.testing.wait_all_tasks_blocked()
-    assert httpd.server.stats.bodies_bytes == 9
+    assert httpd.server.stats.buffered_body_bytes == 9
     await stream.receive_some()
     await trio.testing.wait_all_tasks_blocked()
-    assert httpd.server.stats.bodies_bytes == 0
+    assert httpd.server.stats.buffered_body_bytes == 0
 
 
 async def test_exceeding_total_body_size_limit_returns_503(

@@ -70,9 +70,9 @@ async def running_tls_server(httpd: HttpServerHarness, tls_files: TlsFiles) -> A
         yield bound_port(listeners[0])
 
 
-async def tls_stream(port: int, context: ssl.SSLContext) -> trio.SSLStream[trio.SocketStream]:
+async def tls_stream(port: int, tls_context: ssl.SSLContext) -> trio.SSLStream[trio.SocketStream]:
     stream = await trio.open_tcp_stream("127.0.0.1", port)
-    ssl_stream = trio.SSLStream(stream, context, server_hostname=HOST)
+    ssl_stream = trio.SSLStream(stream, tls_context, server_hostname=HOST)
     await ssl_stream.do_handshake()
     return ssl_stream
 
@@ -81,8 +81,8 @@ async def read_to_end(stream: trio.abc.ReceiveStream) -> bytes:
     """Like `read_all`; a reset is an end too."""
     buffer = bytearray()
     try:
-        async for data in stream:
-            buffer += data
+        async for chunk in stream:
+            buffer += chunk
     except trio.BrokenResourceError:
         pass
     return bytes(buffer)
@@ -180,8 +180,8 @@ async def test_client_without_valid_certificate_is_disconnected(
         TlsFiles(server_files.ca, foreign_files.cert, foreign_files.key)
     )
     async with running_tls_server(httpd, server_files) as port:
-        for context in (anonymous_context, wrong_ca_context):
-            stream = await tls_stream(port, context)  # TLS 1.3: this succeeds
+        for tls_context in (anonymous_context, wrong_ca_context):
+            stream = await tls_stream(port, tls_context)  # TLS 1.3: this succeeds
             assert await read_to_end(stream) == b""
             await trio.aclose_forcefully(stream)
         valid_stream = await tls_stream(port, agent_context)

@@ -147,9 +147,9 @@ async def test_a_ca_without_key_identifiers_is_trusted_on_each_python(
     monkeypatch.setattr(ssl_, "sys", SimpleNamespace(version_info=(3, 13)))
     tls_files = Authority.make(tmp_path / "eks").issue_with_uris("api", "localhost")
     assert tls_files.cert is not None
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(tls_files.cert, tls_files.key)
-    monkeypatch.setattr(ClientFiles, "server_tls_context", lambda place: context)
+    tls_context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls_context.load_cert_chain(tls_files.cert, tls_files.key)
+    monkeypatch.setattr(ClientFiles, "server_tls_context", lambda place: tls_context)
     async with running_api(tmp_path) as kube_api:
         kube_api.api.allow_token("t", USER)
         server_url = f"https://localhost:{kube_api.client_files.port}"

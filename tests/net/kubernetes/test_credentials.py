@@ -88,10 +88,10 @@ async def test_missing_credentials_fail_at_startup_without_sending_a_request(
         assert message.startswith(f"The kubeconfig {path} provided no credentials. ")
         assert expected_error in message
         assert (MANUAL_RUN_ADVICE in message) == ("plugin /" in message)
-        with pytest.raises(KubernetesRefusal, match="provided no credentials") as refusal:
+        with pytest.raises(KubernetesRefusal, match="provided no credentials") as refusal_info:
             await client.read(ObjectKind.LEASE, NAME)
-        assert refusal.value.status is None
-        assert SECRET not in f"{message} {refusal.value}"
+        assert refusal_info.value.status is None
+        assert SECRET not in f"{message} {refusal_info.value}"
         assert kube_api.api.requests == []
         assert caplog.records == []
 
@@ -108,9 +108,9 @@ async def test_hung_plugin_is_killed_with_its_children_and_blamed(
 ) -> None:
     monkeypatch.setattr(credential_plugin, "PLUGIN_TIMEOUT_S", 0.5)
     # The child holds the write end of this pipe, so the pipe reaches its end when the child does.
-    os.mkfifo(pipe := tmp_path / "pipe")
-    with os.fdopen(os.open(pipe, os.O_RDONLY | os.O_NONBLOCK), "rb", buffering=0) as reader:
-        user = exec_plugin_user("/bin/sh", "-c", f"sleep 60 >{pipe} & wait", SECRET)
+    os.mkfifo(pipe_path := tmp_path / "pipe")
+    with os.fdopen(os.open(pipe_path, os.O_RDONLY | os.O_NONBLOCK), "rb", buffering=0) as reader:
+        user = exec_plugin_user("/bin/sh", "-c", f"sleep 60 >{pipe_path} & wait", SECRET)
         async with running_api(tmp_path) as kube_api:
             client = KubernetesClient(
                 NAMESPACE, make_connector(kube_api.client_files.write_kubeconfig("hung", user))

@@ -49,7 +49,7 @@ def test_stalled_reader_gets_the_oldest_lines_and_the_number_dropped(full_pipe, 
     logging.getLogger().handlers[:] = [logging.StreamHandler(queue)]
     for i in range(500):
         log.warning("line %04d", i)
-    assert queue.dropped_lines == 400
+    assert queue.dropped_line_count == 400
     assert [next_line(reader) for _ in range(100)] == [f"line {n:04d}" for n in range(100)]
     assert next_line(reader) == "log lines dropped while standard error was not writable: 400"
     log.warning("café")

@@ -55,9 +55,9 @@ def test_reloading_includes_monotonic_timestamp(notify_socket: socket.socket) ->
     notifier = SystemdNotifier(notify_socket.getsockname())
     start_usec = time.monotonic_ns() // 1000
     assert notifier.notify_reloading()
-    head, usec = notify_socket.recv(100).split(b"\nMONOTONIC_USEC=")
-    assert head == b"RELOADING=1"
-    assert start_usec <= int(usec) <= time.monotonic_ns() // 1000
+    message_prefix, timestamp_usec = notify_socket.recv(100).split(b"\nMONOTONIC_USEC=")
+    assert message_prefix == b"RELOADING=1"
+    assert start_usec <= int(timestamp_usec) <= time.monotonic_ns() // 1000
 
 
 def test_long_status_is_truncated(notify_socket: socket.socket) -> None:

@@ -14,10 +14,10 @@ from dnslb.net.system.subprocesses import run_command, safe_environment
 async def test_command_gets_stdin_but_no_secrets_and_returns_output_tail() -> None:
     script = "read line; echo first; echo $line $TOKEN >&2; exit 3"
     environment = safe_environment({"PATH": "/usr/bin:/bin", "TOKEN": "s3cret"})
-    result = await run_command(
+    exit_and_output = await run_command(
         ["sh", "-c", script], 60.0, environment=environment, stdin=b"given\n"
     )
-    assert result == (3, "first given")
+    assert exit_and_output == (3, "first given")
 
 
 async def test_command_that_ignores_stdin_does_not_block() -> None:
@@ -25,8 +25,8 @@ async def test_command_that_ignores_stdin_does_not_block() -> None:
 
 
 async def test_timeout_kills_command_and_its_children() -> None:
-    result = await run_command(["sh", "-c", "echo begun; sleep 1000 & wait"], 0.5)
-    assert result.exit_code is None
+    exit_and_output = await run_command(["sh", "-c", "echo begun; sleep 1000 & wait"], 0.5)
+    assert exit_and_output.exit_code is None
 
 
 async def test_a_cancelled_command_is_killed(tmp_path: Path) -> None:

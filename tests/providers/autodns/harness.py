@@ -116,7 +116,7 @@ class AutoDnsHarness:
     def values(self, name: str, rtype: str = "A") -> list[str]:
         """Return the values that the double currently stores."""
         return sorted(
-            r["value"]
-            for r in self.api.zones.records(ZONE)
-            if r.get("name") == name and r["type"] == rtype
+            stored_record["value"]
+            for stored_record in self.api.zones.records(ZONE)
+            if stored_record.get("name") == name and stored_record["type"] == rtype
         )

@@ -56,8 +56,8 @@ async def alerts(autodns: AutoDnsHarness, nursery: trio.Nursery) -> FakeAlerts:
     return alerts
 
 
-def set_password_expiry(autodns: AutoDnsHarness, days: float) -> None:
-    expires_at = datetime.fromtimestamp(START_WALL + days * DAY_S, UTC)
+def set_password_expiry(autodns: AutoDnsHarness, days_left: float) -> None:
+    expires_at = datetime.fromtimestamp(START_WALL + days_left * DAY_S, UTC)
     autodns.api.login_data = {"passwordExpires": expires_at.isoformat(), "passwordExpired": False}
 
 

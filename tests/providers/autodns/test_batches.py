@@ -151,7 +151,7 @@ async def test_bulk_request_lists_only_record_changes_per_zone(
     await multi_zone.write()
     (patch_request,) = [request for request in multi_zone.api.requests if request.method == "PATCH"]
     assert set(patch_request.body) == {"objects"}
-    assert sorted(patch_request.body["objects"], key=lambda entry: entry["origin"]) == [
+    assert sorted(patch_request.body["objects"], key=lambda zone_patch: zone_patch["origin"]) == [
         {
             "origin": zone,
             "virtualNameServer": "a.ns14.net",
@@ -191,7 +191,7 @@ async def test_bulk_results_are_evaluated_per_zone(
 
 
 @pytest.mark.parametrize(
-    "fault",
+    "fault_options",
     [
         {"reset": True, "takes_effect": True},
         {"hangs_up": True},
@@ -202,9 +202,9 @@ async def test_bulk_results_are_evaluated_per_zone(
     ],
 )
 async def test_bulk_call_without_response_has_unknown_outcome_for_every_zone(
-    multi_zone: MultiZoneHarness, fault: dict[str, Any]
+    multi_zone: MultiZoneHarness, fault_options: dict[str, Any]
 ) -> None:
-    multi_zone.api.fail_next(method="PATCH", **fault)
+    multi_zone.api.fail_next(method="PATCH", **fault_options)
     results_by_zone = await multi_zone.write()
     assert {type(result) for result in results_by_zone.values()} == {OutcomeUnknown}
     assert len(results_by_zone) == 5
@@ -260,7 +260,7 @@ async def test_domainsafe_zone_is_excluded_from_bulk_call(multi_zone: MultiZoneH
     await multi_zone.write()
     bulk_requests = [request for request in multi_zone.api.requests if request.path == "/bulk/zone"]
     assert (
-        sorted(entry["origin"] for entry in bulk_requests[0].body["objects"])
+        sorted(zone_patch["origin"] for zone_patch in bulk_requests[0].body["objects"])
         == multi_zone.zones[1:]
     )
 
@@ -443,7 +443,7 @@ async def take_markers(
     return errors_by_zone
 
 
-def markers(harness: MultiZoneHarness, zone: str) -> list[str]:
+def marker_texts(harness: MultiZoneHarness, zone: str) -> list[str]:
     return [r["value"] for r in harness.api.zones.records(zone) if r["name"] == "_dnslb"]
 
 
@@ -451,7 +451,7 @@ async def test_markers_are_taken_in_one_call(multi_zone: MultiZoneHarness) -> No
     assert set((await take_markers(multi_zone, NEWER_TOKEN)).values()) == {None}
     assert multi_zone.calls == ["GET"] * 5 + ["5"]
     for zone in multi_zone.zones:
-        assert markers(multi_zone, zone) == [marker_record(NEWER_TOKEN)["value"]]
+        assert marker_texts(multi_zone, zone) == [marker_record(NEWER_TOKEN)["value"]]
         await multi_zone.provider.read(zone, frozenset({f"www.{zone}"}))
     results_by_zone = await multi_zone.write(token=NEWER_TOKEN)
     assert {type(result) for result in results_by_zone.values()} == {WriteReceipt}
@@ -475,7 +475,7 @@ async def test_foreign_marker_blocks_only_its_own_zone(multi_zone: MultiZoneHarn
     errors_by_zone = await take_markers(multi_zone, NEWER_TOKEN)
     assert isinstance(errors_by_zone.pop(foreign_zone), ProviderRefusal)
     assert set(errors_by_zone.values()) == {None}
-    assert markers(multi_zone, foreign_zone) == [foreign_marker["value"]]
+    assert marker_texts(multi_zone, foreign_zone) == [foreign_marker["value"]]
 
 
 async def test_concurrent_first_marker_is_detected_on_next_read(

@@ -99,11 +99,11 @@ async def test_outstanding_permit_blocks_other_callers(
     permit = await rate_limiter.acquire(RequestPriority.CHANGE)
     call_times: list[float] = []
 
-    async def other_caller() -> None:
+    async def make_other_call() -> None:
         call_times.append(await time_of_permit_use(rate_limiter))
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(other_caller)
+        nursery.start_soon(make_other_call)
         await trio.sleep(1)
         assert permit.consume()
         await trio.sleep(0.7)
@@ -156,12 +156,12 @@ async def test_cancelled_waiter_consumes_no_budget(
 async def test_next_waiter_is_woken_when_the_first_is_cancelled(
     rate_limiter: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
-    async def cancelled_waiter() -> None:
+    async def wait_until_cancelled() -> None:
         with trio.move_on_after(0.1):
             await rate_limiter.acquire(RequestPriority.FINISH)
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(cancelled_waiter)
+        nursery.start_soon(wait_until_cancelled)
         await trio.testing.wait_all_tasks_blocked()
         assert await time_of_permit_use(rate_limiter) == pytest.approx(0.4)
 

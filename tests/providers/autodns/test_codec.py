@@ -56,8 +56,8 @@ def zone_records(draw: st.DrawFn) -> list[dict[str, Any]]:
     """Records at our names, no value twice, and others' between them."""
     address_records: list[dict[str, Any]] = []
     for name in NAMES[:3]:
-        for value in draw(st.lists(st.sampled_from(ADDRESSES), unique=True, max_size=4)):
-            address_record: dict[str, Any] = {"type": "A", "value": value}
+        for address in draw(st.lists(st.sampled_from(ADDRESSES), unique=True, max_size=4)):
+            address_record: dict[str, Any] = {"type": "A", "value": address}
             if (spelling := draw(name_spellings(name))) is not None:
                 address_record["name"] = spelling
             if (ttl := draw(st.sampled_from([None, 0, 60, 300]))) is not None:

@@ -30,12 +30,12 @@ async def test_rejected_credentials_stop_all_calls_until_a_reload(
     autodns.api.fail_next(status=status)
     with pytest.raises(ProviderRefusal, match="requests are suspended"):
         await autodns.provider.read(ZONE, NAMES)
-    calls_before = len(autodns.api.requests)
+    old_call_count = len(autodns.api.requests)
     for _ in range(3):
         with pytest.raises(ProviderRefusal, match="autodns-context"):
             await autodns.provider.read(ZONE, NAMES)
         await trio.sleep(3600)
-    assert len(autodns.api.requests) == calls_before
+    assert len(autodns.api.requests) == old_call_count
     assert "rejected the credentials" in str(autodns.provider.http.credentials_error.value)
     autodns.provider.reload()
     assert autodns.provider.http.credentials_error.value is None
@@ -75,13 +75,13 @@ async def test_queued_reads_are_not_sent_after_credentials_are_rejected(
 
     provider = autodns.provider
     await provider.read(ZONE, NAMES)
-    calls_before = len(autodns.api.requests)
+    old_call_count = len(autodns.api.requests)
     autodns.api.fail_next(status=401)
     async with trio.open_nursery() as nursery:
         for _ in range(10):
             nursery.start_soon(read_zone)
     assert len(errors) == 10
-    assert len(autodns.api.requests) == calls_before + 1
+    assert len(autodns.api.requests) == old_call_count + 1
 
 
 async def test_authentication_error_for_wrong_context_mentions_the_context_flag(

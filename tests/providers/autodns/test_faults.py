@@ -170,11 +170,11 @@ async def test_failed_search_is_not_reported_as_missing_zone(
 
 async def test_a_redirection_is_not_followed(autodns: AutoDnsHarness) -> None:
     await autodns.provider.read(ZONE, NAMES)
-    calls_before = len(autodns.api.requests)
+    old_call_count = len(autodns.api.requests)
     autodns.api.fail_next(status=302, headers={"Location": f"{autodns.api.url}/elsewhere"})
     with pytest.raises(ProviderRefusal, match="autodns-url"):
         await autodns.provider.read(ZONE, NAMES)
-    assert len(autodns.api.requests) == calls_before + 1
+    assert len(autodns.api.requests) == old_call_count + 1
 
 
 async def test_proxy_refusal_is_attributed_to_the_proxy(
@@ -265,11 +265,11 @@ async def test_send_does_not_reconnect_if_the_prepared_connection_closed(
     prepared_write = await autodns.provider.prepare(await autodns.plan(WWW_RRSET), TOKEN)
     connection = prepared_write.session._session._connection  # type: ignore[attr-defined]
     await connection._client._client._transport.aclose()
-    calls_before = len(autodns.api.requests)
+    old_call_count = len(autodns.api.requests)
     with pytest.raises(ProviderTemporary, match="closed the connection before"):
         await prepared_write.send()
     await prepared_write.aclose()
-    assert len(autodns.api.requests) == calls_before
+    assert len(autodns.api.requests) == old_call_count
     assert autodns.api.zones.write_count == 0
 
 

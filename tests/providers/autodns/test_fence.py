@@ -206,9 +206,9 @@ async def test_reset_removes_only_the_txt_records_at_the_marker_name(
     records.append(record("_dnslb", "TXT", "nonsense"))
     await fence_of(autodns).reset(ZONE)
     assert autodns.api.zones.records(ZONE) == other_records
-    calls_before = len(autodns.api.requests)
+    old_call_count = len(autodns.api.requests)
     await fence_of(autodns).reset(ZONE)
-    assert len(autodns.api.requests) == calls_before + 1
+    assert len(autodns.api.requests) == old_call_count + 1
 
 
 async def test_reset_reports_conflict_if_the_marker_reappears(autodns: AutoDnsHarness) -> None:

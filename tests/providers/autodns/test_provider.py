@@ -42,13 +42,13 @@ async def test_a_change_set_is_three_calls_on_one_connection(autodns: AutoDnsHar
         address_rrset(WWW, "192.0.2.1"), address_rrset(API, "192.0.2.8", "192.0.2.9", ttl=300)
     )
     autodns.api.requests.clear()
-    connections_before = autodns.api.connection_count
+    old_connection_count = autodns.api.connection_count
     prepared_write = await autodns.provider.prepare(plan, TOKEN)
     assert autodns.api.methods == ["GET"]
     receipt = await prepared_write.send()
     await prepared_write.aclose()
     assert autodns.api.methods == ["GET", "PATCH", "GET"]
-    assert autodns.api.connection_count == connections_before + 1
+    assert autodns.api.connection_count == old_connection_count + 1
     assert set(receipt.rrsets) == {change.after for change in plan.changes}
     get_request, patch_request, read_back_request = autodns.api.requests
     assert {request.path for request in autodns.api.requests} == {"/zone/example.org/a.ns14.net"}
@@ -126,8 +126,11 @@ async def test_foreign_records_survive_repeated_failovers(autodns: AutoDnsHarnes
         return [r for r in autodns.api.zones.records(ZONE) if r.get("name") not in managed_names]
 
     records_before = copy.deepcopy(unmanaged_records())
-    for n in range(12):
-        addresses = [f"192.0.2.{n * 7 % 5 + 1}", f"192.0.2.{n * 11 % 5 + 11}"]
+    for failover_index in range(12):
+        addresses = [
+            f"192.0.2.{failover_index * 7 % 5 + 1}",
+            f"192.0.2.{failover_index * 11 % 5 + 11}",
+        ]
         await autodns.write(
             address_rrset(WWW, *addresses), address_rrset("new.example.org", addresses[0])
         )
@@ -318,11 +321,11 @@ async def test_read_reports_write_blockers_with_one_api_call(autodns: AutoDnsHar
     names, key = frozenset({WWW}), RRsetKey(WWW, "A")
     assert (await autodns.provider.read(ZONE, names)).blockers == {}
     autodns.api.zones.by_key[ZONE, "a.ns14.net"]["domainsafe"] = True
-    calls_before = len(autodns.api.methods)
+    old_call_count = len(autodns.api.methods)
     assert (
         "protected by DomainSafe" in (await autodns.provider.read(ZONE, names)).blockers[key].cause
     )
-    assert autodns.api.methods[calls_before:] == ["GET"]
+    assert autodns.api.methods[old_call_count:] == ["GET"]
     autodns.api.zones.records(ZONE).append(record("www", "ALIAS", "example.net."))
     assert "of type ALIAS" in (await autodns.provider.read(ZONE, names)).blockers[key].cause
 

@@ -67,9 +67,9 @@ async def test_failed_search_fails_all_waiting_lookups(autodns: AutoDnsHarness) 
     autodns.api.fail_next(status=502)
     errors = []
 
-    async def find_zone(n: int) -> None:
+    async def find_zone(host_index: int) -> None:
         try:
-            await autodns.provider.find_zone(f"host{n}.example.org")
+            await autodns.provider.find_zone(f"host{host_index}.example.org")
         except ProviderTemporary as error:
             errors.append(error)
 

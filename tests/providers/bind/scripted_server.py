@@ -85,7 +85,7 @@ class ScriptedServer:
 
 
 def response(
-    wire: bytes,
+    request_bytes: bytes,
     key: TsigKey | None = None,
     *,
     signing_key: TsigKey | None = None,
@@ -96,7 +96,7 @@ def response(
 ) -> bytes:
     """Build a length-prefixed response without records."""
     keyring: Any = {dns_key(key).name: dns_key(key)} if key else False
-    request = dns.message.from_wire(wire, keyring=keyring)
+    request = dns.message.from_wire(request_bytes, keyring=keyring)
     reply = dns.message.Message(id=(request.id + id_change) & 0xFFFF)
     reply.flags = flags
     reply.set_opcode(request.opcode())
@@ -106,43 +106,43 @@ def response(
     if key is not None:
         reply.use_tsig(dns_key(signing_key or key), tsig_error=tsig_error)
         reply.request_mac = request.mac or b""
-    data = reply.to_wire()
-    assert data is not None
-    return len(data).to_bytes(2, "big") + data
+    reply_bytes = reply.to_wire()
+    assert reply_bytes is not None
+    return len(reply_bytes).to_bytes(2, "big") + reply_bytes
 
 
-async def respond(peer: ScriptedServer, stream: Stream, wire: bytes) -> None:
-    await stream.send_all(response(wire, peer.key))
+async def respond(peer: ScriptedServer, stream: Stream, request_bytes: bytes) -> None:
+    await stream.send_all(response(request_bytes, peer.key))
 
 
-async def respond_bytewise(peer: ScriptedServer, stream: Stream, wire: bytes) -> None:
-    for byte in response(wire, peer.key):
+async def respond_bytewise(peer: ScriptedServer, stream: Stream, request_bytes: bytes) -> None:
+    for byte in response(request_bytes, peer.key):
         await stream.send_all(bytes([byte]))
         await trio.sleep(0.001)
 
 
-async def respond_and_close(peer: ScriptedServer, stream: Stream, wire: bytes) -> None:
-    await respond(peer, stream, wire)
+async def respond_and_close(peer: ScriptedServer, stream: Stream, request_bytes: bytes) -> None:
+    await respond(peer, stream, request_bytes)
     await stream.aclose()
 
 
-async def respond_twice(peer: ScriptedServer, stream: Stream, wire: bytes) -> None:
-    await stream.send_all(response(wire, peer.key) * 2)
+async def respond_twice(peer: ScriptedServer, stream: Stream, request_bytes: bytes) -> None:
+    await stream.send_all(response(request_bytes, peer.key) * 2)
 
 
-async def close_connection(peer: ScriptedServer, stream: Stream, wire: bytes) -> None:
+async def close_connection(peer: ScriptedServer, stream: Stream, request_bytes: bytes) -> None:
     await stream.aclose()
 
 
-async def never_respond(peer: ScriptedServer, stream: Stream, wire: bytes) -> None:
+async def never_respond(peer: ScriptedServer, stream: Stream, request_bytes: bytes) -> None:
     return
 
 
 def respond_with(**options: Any) -> MessageHandler:
     """Return a behaviour that replies to each message with `response` and these options."""
 
-    async def handler(peer: ScriptedServer, stream: Stream, wire: bytes) -> None:
-        await stream.send_all(response(wire, peer.key, **options))
+    async def handler(peer: ScriptedServer, stream: Stream, request_bytes: bytes) -> None:
+        await stream.send_all(response(request_bytes, peer.key, **options))
 
     return handler
 
@@ -150,8 +150,8 @@ def respond_with(**options: Any) -> MessageHandler:
 def only_for_opcode(opcode: dns.opcode.Opcode, opcode_handler: MessageHandler) -> MessageHandler:
     """Use ``opcode_handler`` for messages of this kind, and the normal response for the rest."""
 
-    async def dispatch(peer: ScriptedServer, stream: Stream, wire: bytes) -> None:
-        handler = opcode_handler if wire[2] >> 3 & 15 == opcode else respond
-        await handler(peer, stream, wire)
+    async def dispatch(peer: ScriptedServer, stream: Stream, request_bytes: bytes) -> None:
+        handler = opcode_handler if request_bytes[2] >> 3 & 15 == opcode else respond
+        await handler(peer, stream, request_bytes)
 
     return dispatch

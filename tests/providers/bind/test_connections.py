@@ -41,7 +41,7 @@ from tests.system.servers.named import KEY, NamedZone, StartNamed
 
 ZONE = "example.org"
 SOA_QUERY = partial(encode_query, ZONE, "SOA")
-UPDATE = DynamicUpdate(ZONE).to_wire
+ENCODE_UPDATE = DynamicUpdate(ZONE).to_wire
 OTHER_KEY = TsigKey(KEY.name, KEY.algorithm, b"another secret, of anybody at all")
 
 
@@ -127,7 +127,7 @@ async def test_an_update_is_never_sent_twice(peer: ScriptedServer, is_reused: bo
     peer.handler = close_connection
     async with client.checkout() as checkout:
         with pytest.raises(OutcomeUnknown, match="did not respond to an update"):
-            await checkout.send_update(client.sign(UPDATE))
+            await checkout.send_update(client.sign(ENCODE_UPDATE))
     assert (peer.update_count, peer.connect_count, client.idle_count) == (1, 1, 0)
 
 
@@ -137,7 +137,7 @@ async def test_update_that_times_out_has_unknown_outcome(peer: ScriptedServer) -
     start_time = trio.current_time()
     async with client.checkout() as checkout:
         with pytest.raises(OutcomeUnknown, match=r"after 10 s.*will be read again"):
-            await checkout.send_update(client.sign(UPDATE))
+            await checkout.send_update(client.sign(ENCODE_UPDATE))
     assert trio.current_time() - start_time == pytest.approx(UPDATE_S_MAX)
     assert (peer.update_count, client.idle_count) == (1, 0)
 
@@ -164,7 +164,7 @@ async def test_connection_of_a_cancelled_query_is_discarded(
             if method == "ask":
                 await checkout.query(SOA_QUERY)
             else:
-                await checkout.send_update(client.sign(UPDATE))
+                await checkout.send_update(client.sign(ENCODE_UPDATE))
     assert scope.cancelled_caught
     assert client.idle_count == 0
     peer.handler = respond
@@ -197,52 +197,56 @@ async def test_response_that_does_not_match_the_request_is_discarded(
         await client.query(SOA_QUERY)
     async with client.checkout() as checkout:
         with pytest.raises(OutcomeUnknown, match="response does not match the request"):
-            await checkout.send_update(client.sign(UPDATE))
+            await checkout.send_update(client.sign(ENCODE_UPDATE))
     assert (client.idle_count, peer.update_count) == (0, 1)
 
 
 async def respond_raw(
-    data: bytes, peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes
+    raw_response: bytes, peer: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
 ) -> None:
-    await stream.send_all(len(data).to_bytes(2, "big") + data)
+    await stream.send_all(len(raw_response).to_bytes(2, "big") + raw_response)
 
 
-@pytest.mark.parametrize("data", [b"", b"x", b"\0" * 12, b"\xff" * 300])
-async def test_malformed_response_is_discarded(peer: ScriptedServer, data: bytes) -> None:
-    peer.handler = partial(respond_raw, data)
+@pytest.mark.parametrize("raw_response", [b"", b"x", b"\0" * 12, b"\xff" * 300])
+async def test_malformed_response_is_discarded(peer: ScriptedServer, raw_response: bytes) -> None:
+    peer.handler = partial(respond_raw, raw_response)
     client = peer.make_client()
     with pytest.raises(ProviderTemporary, match="discarded an untrusted response"):
         await client.query(SOA_QUERY)
     async with client.checkout() as checkout:
         with pytest.raises(OutcomeUnknown):
-            await checkout.send_update(client.sign(UPDATE))
+            await checkout.send_update(client.sign(ENCODE_UPDATE))
 
 
-async def respond_unsigned(peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes) -> None:
-    await stream.send_all(response(wire, rcode=dns.rcode.REFUSED))
+async def respond_unsigned(
+    peer: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
+) -> None:
+    await stream.send_all(response(raw_request, rcode=dns.rcode.REFUSED))
 
 
-async def respond_like_nsd(peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes) -> None:
-    await stream.send_all(response(wire, rcode=dns.rcode.NOTIMP))
+async def respond_like_nsd(
+    peer: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
+) -> None:
+    await stream.send_all(response(raw_request, rcode=dns.rcode.NOTIMP))
 
 
 async def respond_with_stale_signature(
-    peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes
+    peer: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
 ) -> None:
     await stream.send_all(
-        response(peer.requests[0], KEY, id_change=id_difference(wire, peer.requests[0]))
+        response(peer.requests[0], KEY, id_change=id_difference(raw_request, peer.requests[0]))
     )
 
 
-def id_difference(wire: bytes, other_wire: bytes) -> int:
-    return int.from_bytes(wire[:2], "big") - int.from_bytes(other_wire[:2], "big")
+def id_difference(raw_request: bytes, other_request: bytes) -> int:
+    return int.from_bytes(raw_request[:2], "big") - int.from_bytes(other_request[:2], "big")
 
 
 async def test_unsigned_notauth_is_reported_as_a_rejected_key(peer: ScriptedServer) -> None:
     async def respond_like_powerdns(
-        peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes
+        peer: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
     ) -> None:
-        await stream.send_all(response(wire, rcode=dns.rcode.NOTAUTH))
+        await stream.send_all(response(raw_request, rcode=dns.rcode.NOTAUTH))
 
     client, peer.handler = peer.make_client(KEY), respond_like_powerdns
     with pytest.raises(ProviderRefusal, match="an unknown key or a wrong secret"):
@@ -262,13 +266,15 @@ async def test_response_is_accepted_only_with_a_valid_signature(peer: ScriptedSe
             await client.query(SOA_QUERY)
         async with client.checkout() as checkout:
             with pytest.raises(OutcomeUnknown, match=reason):
-                await checkout.send_update(client.sign(UPDATE))
+                await checkout.send_update(client.sign(ENCODE_UPDATE))
     assert client.idle_count == 0
 
 
 async def test_response_signed_with_another_secret_is_discarded(peer: ScriptedServer) -> None:
-    async def respond_forged(peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes) -> None:
-        await stream.send_all(response(wire, KEY, signing_key=OTHER_KEY))
+    async def respond_forged(
+        peer: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
+    ) -> None:
+        await stream.send_all(response(raw_request, KEY, signing_key=OTHER_KEY))
 
     peer.handler = respond_forged
     with pytest.raises(ProviderTemporary, match="discarded an untrusted response"):
@@ -283,7 +289,7 @@ async def test_badkey_response_to_an_update_has_unknown_outcome(peer: ScriptedSe
         await client.query(SOA_QUERY)
     async with client.checkout() as checkout:
         with pytest.raises(OutcomeUnknown, match="has no key of that name"):
-            await checkout.send_update(client.sign(UPDATE))
+            await checkout.send_update(client.sign(ENCODE_UPDATE))
 
 
 async def test_connect_timeout_is_reported_as_unreachable(mock_time: None) -> None:

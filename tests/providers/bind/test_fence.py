@@ -55,20 +55,20 @@ async def marker_records(server: Named) -> list[str]:
     return [" ".join(line.split()[3:]) for line in marker_lines if " RRSIG " not in line]
 
 
-async def query_server(server: Named, wire: bytes) -> bytes:
+async def query_server(server: Named, raw_request: bytes) -> bytes:
     """Return the server's length-prefixed response."""
     async with await trio.open_tcp_stream(*server.address) as upstream:
-        await upstream.send_all(len(wire).to_bytes(2, "big") + wire)
+        await upstream.send_all(len(raw_request).to_bytes(2, "big") + raw_request)
         return bytes(await upstream.receive_some())
 
 
-async def forward(server: Named, stream: trio.abc.Stream, wire: bytes) -> None:
-    await stream.send_all(await query_server(server, wire))
+async def forward(server: Named, stream: trio.abc.Stream, raw_request: bytes) -> None:
+    await stream.send_all(await query_server(server, raw_request))
 
 
-def is_change(wire: bytes) -> bool:
+def is_change(raw_request: bytes) -> bool:
     """Return whether the message is an update with more than prerequisites."""
-    return wire[2] >> 3 & 15 == 5 and wire[8:10] != b"\0\0"
+    return raw_request[2] >> 3 & 15 == 5 and raw_request[8:10] != b"\0\0"
 
 
 def marker_records_for(token: FencingToken) -> list[str]:
@@ -214,20 +214,22 @@ async def test_marker_changed_between_query_and_update_is_reevaluated(
     """
     server, rival_take_count = named(NamedZone(ZONE)), 0
 
-    async def handler(peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes) -> None:
+    async def forward_after_rival_take(
+        peer: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
+    ) -> None:
         nonlocal rival_take_count
-        if is_change(wire) and not rival_take_count:
+        if is_change(raw_request) and not rival_take_count:
             rival_take_count += 1
             await fence_of(rival_provider).take(
                 ZONE, rival_token, Takeover(previous_owner=TOKEN.owner_id)
             )
-        await forward(server, stream, wire)
+        await forward(server, stream, raw_request)
 
     newest_token = NEXT_TOKEN._replace(term=3)
     async with provider_on(
         server, owner_id=rival_token.owner_id, fence_token=TOKEN
     ) as rival_provider:
-        client = ScriptedServer(nursery, handler).make_client(KEY)
+        client = ScriptedServer(nursery, forward_after_rival_take).make_client(KEY)
         fence = Rfc2136Fence(client, PrimaryZoneReader(client))
         if rival_token == NEXT_TOKEN:
             await fence.take(ZONE, newest_token)
@@ -244,10 +246,12 @@ async def test_marker_changed_between_query_and_update_is_reevaluated(
 async def test_a_marker_is_taken_in_two_exchanges(nursery: trio.Nursery, named: StartNamed) -> None:
     server = named(NamedZone(ZONE))
 
-    async def handler(peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes) -> None:
-        await forward(server, stream, wire)
+    async def forward_request(
+        peer: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
+    ) -> None:
+        await forward(server, stream, raw_request)
 
-    peer = ScriptedServer(nursery, handler)
+    peer = ScriptedServer(nursery, forward_request)
     client = peer.make_client(KEY)
     for request_count, token in ((2, TOKEN), (4, NEXT_TOKEN)):
         await Rfc2136Fence(client, PrimaryZoneReader(client)).take(ZONE, token)
@@ -266,10 +270,12 @@ async def test_records_are_read_along_with_the_marker(
     """They are used once, only for the requested names, and only while they are recent."""
     server = named(NamedZone(ZONE, "www A 192.0.2.1\nwww A 192.0.2.2\napi AAAA 2001:db8::1\n"))
 
-    async def handler(peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes) -> None:
-        await forward(server, stream, wire)
+    async def forward_request(
+        peer: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
+    ) -> None:
+        await forward(server, stream, raw_request)
 
-    peer, clock = ScriptedServer(nursery, handler), FrozenClock()
+    peer, clock = ScriptedServer(nursery, forward_request), FrozenClock()
     provider = Rfc2136Provider(("ns.test", 53), KEY, "tests", clock=clock, connect=peer.connect)
     for term, (names, delay_s, is_cached) in enumerate(
         ((BOTH_NAMES, 0, True), (frozenset({WWW}), 0, False), (BOTH_NAMES, 60, False))
@@ -308,12 +314,14 @@ INVALID_MARKERS = [
 ]
 
 
-@pytest.mark.parametrize("texts", INVALID_MARKERS, ids=["foreign", "empty", "cut", "two"])
-async def test_invalid_marker_is_not_treated_as_absent(named: StartNamed, texts: list[str]) -> None:
+@pytest.mark.parametrize("marker_texts", INVALID_MARKERS, ids=["foreign", "empty", "cut", "two"])
+async def test_invalid_marker_is_not_treated_as_absent(
+    named: StartNamed, marker_texts: list[str]
+) -> None:
     server = named(NamedZone(ZONE, "www A 192.0.2.1\n"))
 
     def add_invalid_marker(update: dns.update.UpdateMessage) -> None:
-        update.add(f"{MARKER_NAME}.", 60, "TXT", *(f'"{text}"' for text in texts))
+        update.add(f"{MARKER_NAME}.", 60, "TXT", *(f'"{text}"' for text in marker_texts))
 
     await edit_zone(server, add_invalid_marker)
     records_before = await read_records(server)
@@ -378,14 +386,16 @@ async def test_lost_response_to_marker_update_has_unknown_outcome(
     """named applies the marker's update, but its response is lost."""
     server = named(NamedZone(ZONE))
 
-    async def handler(peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes) -> None:
-        response_wire = await query_server(server, wire)
-        if is_change(wire):
+    async def drop_update_response(
+        peer: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
+    ) -> None:
+        raw_response = await query_server(server, raw_request)
+        if is_change(raw_request):
             await stream.aclose()
         else:
-            await stream.send_all(response_wire)
+            await stream.send_all(raw_response)
 
-    client = ScriptedServer(nursery, handler).make_client(KEY)
+    client = ScriptedServer(nursery, drop_update_response).make_client(KEY)
     with pytest.raises(OutcomeUnknown, match="will be read again"):
         await Rfc2136Fence(client, PrimaryZoneReader(client)).take(ZONE, TOKEN)
     assert await marker_records(server) == marker_records_for(TOKEN)

@@ -11,11 +11,13 @@ from tests.providers.bind.harness import WWW, ZONE, provider_on
 from tests.system.servers.named import NamedZone, StartNamed
 
 
-@pytest.mark.parametrize("wildcard", [f"* 60 A {A}", "* A 192.0.2.98", "* MX 10 mail.example.net."])
+@pytest.mark.parametrize(
+    "wildcard_record", [f"* 60 A {A}", "* A 192.0.2.98", "* MX 10 mail.example.net."]
+)
 async def test_freeze_and_thaw_do_not_bypass_the_wildcard_approval(
-    named: StartNamed, wildcard: str
+    named: StartNamed, wildcard_record: str
 ) -> None:
-    server = named(NamedZone(ZONE, f"{wildcard}\n"))
+    server = named(NamedZone(ZONE, f"{wildcard_record}\n"))
     server.rndc("freeze", ZONE)
     async with provider_on(server, uses_marker=False) as provider:
         harness = await ControllerWithProvider(

@@ -70,16 +70,18 @@ async def test_permission_check_is_a_no_op_even_if_server_ignores_prerequisites(
 ) -> None:
     """A server that ignores prerequisites changes nothing either, and is found out."""
 
-    async def handler(peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes) -> None:
-        await stream.send_all(response(wire))
+    async def accept_any_request(
+        peer: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
+    ) -> None:
+        await stream.send_all(response(raw_request))
 
-    peer = ScriptedServer(nursery, handler)
+    peer = ScriptedServer(nursery, accept_any_request)
     provider = Rfc2136Provider((HOST, PORT), None, "tests", connect=peer.connect)
     with pytest.raises(ProviderError, match="not safe to use"):
         await provider.rehearse(ZONE, NAMES[:3])
     assert peer.update_count
-    for wire in peer.requests:
-        update = dns.message.from_wire(wire)
+    for raw_request in peer.requests:
+        update = dns.message.from_wire(raw_request)
         assert isinstance(update, dns.update.UpdateMessage)
         (prerequisite,) = update.prerequisite
         assert (prerequisite.name.to_text(), prerequisite.rdtype, prerequisite.deleting) == (
@@ -128,21 +130,23 @@ async def test_acl_denial_in_the_form_of_an_unknown_key_is_a_blocker(
     """Knot 3.2 responds with BADKEY to an update that its ACL denies for one name."""
     server = named(NamedZone(ZONE, "n0 A 192.0.2.7\nn1 A 192.0.2.7\n", GRANT_ALL))
 
-    async def handler(peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes) -> None:
-        message = dns.message.from_wire(wire, keyring=False)
+    async def deny_one_name(
+        peer: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
+    ) -> None:
+        message = dns.message.from_wire(raw_request, keyring=False)
         update_section = message.sections[2] if message.opcode() == dns.opcode.UPDATE else []
         if any(rrset.name.labels[0] == b"n1" for rrset in update_section):
-            await stream.send_all(response(wire, KEY, tsig_error=dns.rcode.BADKEY))
+            await stream.send_all(response(raw_request, KEY, tsig_error=dns.rcode.BADKEY))
             return
         async with await trio.open_tcp_stream(*server.address) as upstream:
-            await upstream.send_all(len(wire).to_bytes(2, "big") + wire)
-            response_wire = b""
-            while len(response_wire) < 2 + int.from_bytes(response_wire[:2], "big"):
-                response_wire += await upstream.receive_some()
-        await stream.send_all(response_wire)
+            await upstream.send_all(len(raw_request).to_bytes(2, "big") + raw_request)
+            raw_response = b""
+            while len(raw_response) < 2 + int.from_bytes(raw_response[:2], "big"):
+                raw_response += await upstream.receive_some()
+        await stream.send_all(raw_response)
 
     provider = Rfc2136Provider(
-        (HOST, PORT), KEY, "tests", connect=ScriptedServer(nursery, handler).connect
+        (HOST, PORT), KEY, "tests", connect=ScriptedServer(nursery, deny_one_name).connect
     )
     reading = await provider.read(ZONE, frozenset(NAMES[:2]))
     assert list(reading.blockers) == [(NAMES[1], "A")]

@@ -137,11 +137,11 @@ class RaceScenario:
         """The new holder may write before the old one resumes: the same, something else, or what
         makes the old one's RRset prerequisites true or false."""
         for planned_change in stale_plan.changes:
-            choice = self.rng.choice(["leave", "leave", "their plan", "other"])
-            if choice != "leave":
+            edit_kind = self.rng.choice(["leave", "leave", "their plan", "other"])
+            if edit_kind != "leave":
                 rrset = (
                     planned_change.after
-                    if choice == "their plan"
+                    if edit_kind == "their plan"
                     else self.random_rrset(planned_change.key)
                 )
                 await edit_zone(self.server, make_rrset_edit(planned_change.key, rrset))

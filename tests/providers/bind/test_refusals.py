@@ -351,11 +351,13 @@ async def test_lost_update_response_has_unknown_outcome(
 ) -> None:
     respond_noerror = respond_with(rcode=dns.rcode.NOERROR)
 
-    async def handler(peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes) -> None:
-        if wire[8:10] == b"\0\0":  # no changes: the rehearsal
-            await respond_noerror(peer, stream, wire)
+    async def ignore_real_updates(
+        peer: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
+    ) -> None:
+        if raw_request[8:10] == b"\0\0":  # no changes: the rehearsal
+            await respond_noerror(peer, stream, raw_request)
 
-    peer = ScriptedServer(nursery, handler)
+    peer = ScriptedServer(nursery, ignore_real_updates)
     provider = Rfc2136Provider(
         ("ns.test", 53), None, "tests", uses_marker=False, connect=peer.connect
     )

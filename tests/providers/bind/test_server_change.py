@@ -142,12 +142,14 @@ async def test_write_prepared_before_a_server_change_is_not_sent(
 async def test_update_that_spans_a_server_change_has_unknown_outcome(
     nursery: trio.Nursery,
 ) -> None:
-    async def handler(peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes) -> None:
+    async def switch_during_update(
+        peer: ScriptedServer, stream: trio.abc.Stream, request_bytes: bytes
+    ) -> None:
         if peer.update_count == 2:  # the first one is the rehearsal
             provider.switch_server(("192.0.2.53", 53), None)
-        await respond(peer, stream, wire)
+        await respond(peer, stream, request_bytes)
 
-    peer = ScriptedServer(nursery, handler)
+    peer = ScriptedServer(nursery, switch_during_update)
     provider = Rfc2136Provider((HOST, PORT), None, "", uses_marker=False, connect=peer.connect)
     reading = ZoneReading(ZONE, frozenset({WWW}), {}, {})
     prepared_write = await provider.prepare(

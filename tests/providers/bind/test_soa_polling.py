@@ -283,6 +283,10 @@ def test_zone_and_serial_are_extracted_from_soa_responses() -> None:
 
 @given(st.binary(max_size=80), st.integers(0, 80))
 def test_arbitrary_response_bytes_parse_without_error(noise: bytes, at: int) -> None:
-    wire = soa_response(lambda m: m.authority.append(soa_rrset(ZONE)))
-    for payload in (noise, struct.pack("!6H", 1, 0x8400, 1, 1, 1, 0) + noise, wire[:at] + noise):
+    response_bytes = soa_response(lambda m: m.authority.append(soa_rrset(ZONE)))
+    for payload in (
+        noise,
+        struct.pack("!6H", 1, 0x8400, 1, 1, 1, 0) + noise,
+        response_bytes[:at] + noise,
+    ):
         assert isinstance(parse_soa_response(payload), SoaPollResult)

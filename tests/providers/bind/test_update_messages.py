@@ -38,8 +38,8 @@ def rtype_of(address: str) -> str:
     return "AAAA" if ":" in address else "A"
 
 
-def parse_update(wire: bytes) -> dns.update.UpdateMessage:
-    message = dns.message.from_wire(wire)
+def parse_update(update_bytes: bytes) -> dns.update.UpdateMessage:
+    message = dns.message.from_wire(update_bytes)
     assert isinstance(message, dns.update.UpdateMessage)
     return message
 
@@ -68,17 +68,19 @@ def test_update_is_equivalent_to_the_one_dnspython_builds(
         reference_update.replace(f"{name}.", 60, rtype_of(new_values[0]), *new_values)
     actual_message = parse_update(update.to_wire(1))
     expected_message = parse_update(reference_update.to_wire(max_size=65_535))
-    for section in range(3):
-        assert section_lines(actual_message, section) == section_lines(expected_message, section)
+    for section_index in range(3):
+        assert section_lines(actual_message, section_index) == section_lines(
+            expected_message, section_index
+        )
     dry_run_message = parse_update(update.to_dry_run_wire(1))
     assert section_lines(dry_run_message, 1) == section_lines(actual_message, 1)
     assert dry_run_message.update == []
 
 
-def section_lines(message: dns.update.UpdateMessage, section: int) -> list[str]:
+def section_lines(message: dns.update.UpdateMessage, section_index: int) -> list[str]:
     return [
         f"{rrset.name} {rrset.ttl} {rrset.rdclass} {rrset.deleting} {rrset.rdtype} {rdata}"
-        for rrset in message.sections[section]
+        for rrset in message.sections[section_index]
         for rdata in (list(rrset) or [None])
     ]
 
@@ -105,8 +107,8 @@ def test_tsig_signature_is_verified_by_dnspython(algorithm: str) -> None:
 
 
 def test_without_a_key_nothing_is_signed() -> None:
-    wire = encode_query("www.example.org", "A", 99)
-    assert sign(wire, None, 0.0).wire == wire
+    query_bytes = encode_query("www.example.org", "A", 99)
+    assert sign(query_bytes, None, 0.0).wire == query_bytes
 
 
 def test_names_beyond_compression_pointer_range_are_encoded_correctly() -> None:

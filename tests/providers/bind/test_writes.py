@@ -52,12 +52,12 @@ def make_names(count: int) -> list[str]:
 
 
 @pytest.mark.parametrize(
-    "options",
+    "zone_options",
     [UPDATE_POLICY, SIGNED_OPTIONS, INLINE_SIGNED_OPTIONS],
     ids=["plain", "signed", "inline"],
 )
-async def test_two_hundred_changes_are_one_update(named: StartNamed, options: str) -> None:
-    server = named(NamedZone(ZONE, "n0 A 192.0.2.9\nother A 192.0.2.8\n", options))
+async def test_two_hundred_changes_are_one_update(named: StartNamed, zone_options: str) -> None:
+    server = named(NamedZone(ZONE, "n0 A 192.0.2.9\nother A 192.0.2.8\n", zone_options))
     rrsets = [
         address_rrset(name, f"192.0.2.{i}") for i, name in enumerate(make_names(BATCH_SIZE_MAX))
     ]
@@ -67,7 +67,7 @@ async def test_two_hundred_changes_are_one_update(named: StartNamed, options: st
         assert set(receipt.rrsets) == set(rrsets)
         reading = await provider.read(ZONE, frozenset(make_names(BATCH_SIZE_MAX)))
     assert dict(reading.rrsets) == {rrset.key: rrset for rrset in rrsets}
-    if options == UPDATE_POLICY:
+    if zone_options == UPDATE_POLICY:
         assert server.serial(ZONE) == serial + 1
     assert any(
         line.startswith(f"other.{ZONE}. 60 IN A 192.0.2.8") for line in await read_records(server)
@@ -194,8 +194,8 @@ async def test_addresses_dropped_by_update_policy_limit_are_detected(named: Star
 
 async def test_a_ttl_beyond_the_zones_limit_is_noticed(named: StartNamed) -> None:
     """BIND would return NOERROR and store a smaller TTL."""
-    options = UPDATE_POLICY + " max-zone-ttl 120;"
-    server = named(NamedZone(ZONE, "www A 192.0.2.1\n", options))
+    zone_options = UPDATE_POLICY + " max-zone-ttl 120;"
+    server = named(NamedZone(ZONE, "www A 192.0.2.1\n", zone_options))
     async with provider_on(server, fence_token=TOKEN) as provider:
         assert (
             await write_rrsets(provider, address_rrset(WWW, "192.0.2.2", ttl=100))
@@ -246,12 +246,12 @@ def query_with_dnssec(server: Named, name: str) -> dns.message.Message:
 
 
 @pytest.mark.parametrize(
-    "options", [SIGNED_OPTIONS, INLINE_SIGNED_OPTIONS], ids=["dnssec-policy", "inline-signing"]
+    "zone_options", [SIGNED_OPTIONS, INLINE_SIGNED_OPTIONS], ids=["dnssec-policy", "inline-signing"]
 )
 async def test_change_of_a_signed_zone_is_served_with_its_signature(
-    named: StartNamed, options: str
+    named: StartNamed, zone_options: str
 ) -> None:
-    server = named(NamedZone(ZONE, "www A 192.0.2.1\n", options))
+    server = named(NamedZone(ZONE, "www A 192.0.2.1\n", zone_options))
     async with provider_on(server, fence_token=TOKEN) as provider:
         for host in range(2, 12):
             await write_rrsets(provider, address_rrset(WWW, f"192.0.2.{host}"))
@@ -345,9 +345,9 @@ async def test_cancelled_write_leaks_no_connection(
 ) -> None:
     peer = ScriptedServer(nursery)
 
-    async def dispatch(peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes) -> None:
+    async def dispatch(peer: ScriptedServer, stream: trio.abc.Stream, request_bytes: bytes) -> None:
         handler: MessageHandler = respond if len(peer.requests) <= response_count else never_respond
-        await handler(peer, stream, wire)
+        await handler(peer, stream, request_bytes)
 
     peer.handler = dispatch
     provider = provider_of(peer)

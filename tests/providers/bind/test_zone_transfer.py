@@ -59,37 +59,39 @@ DENY_TRANSFER_OPTIONS = 'allow-transfer { key "admin-key."; };'
 
 @pytest.mark.slow
 async def test_a_large_zone_is_read_as_dnspython_reads_it(named: StartNamed) -> None:
-    options = UPDATE_POLICY + " dnssec-policy default;"
-    server = named(NamedZone(ZONE, MEDIUM_ZONE + EXTRA_RECORDS, options))
+    zone_options = UPDATE_POLICY + " dnssec-policy default;"
+    server = named(NamedZone(ZONE, MEDIUM_ZONE + EXTRA_RECORDS, zone_options))
     alias_names = [f"c{i}.{ZONE}" for i in range(1000)]
     names = frozenset([*NAMES[:1000], *alias_names, ZONE, WWW, f"*.{ZONE}"])
     client = DnsServerClient(PrimaryServer(*server.address, KEY))
     types_by_name = query_types_for([*names, f"a.cut.{ZONE}", f"no.{ZONE}"])
     observed_records = await read_by_axfr(client, ZONE, types_by_name)
     full_zone = await trio.to_thread.run_sync(server.transfer, ZONE)
-    rrsets_by_key, cnames = {}, {}
+    rrsets_by_key, target_by_cname = {}, {}
     for owner, rdataset in full_zone.iterate_rdatasets():
         name = owner.to_text(omit_final_dot=True).lower()
         if rdataset.rdtype == dns.rdatatype.CNAME and name in names:
-            cnames[name] = rdataset[0].to_text().removesuffix(".").lower()
+            target_by_cname[name] = rdataset[0].to_text().removesuffix(".").lower()
         if rdataset.rdtype in (dns.rdatatype.A, dns.rdatatype.AAAA) and name in names:
             rdatas = {rdata.to_wire() for rdata in rdataset}
             rrsets_by_key[name, dns.rdatatype.to_text(rdataset.rdtype)] = (rdataset.ttl, rdatas)
     assert observed_records.found.keys() == {
-        (name, t) for name in types_by_name for t in types_by_name[name]
+        (name, rtype) for name in types_by_name for rtype in types_by_name[name]
     }
     records_by_key = {key: observed_records.records(*key) for key in observed_records.found}
     assert {
-        k: (r.ttl, set(r.rdatas)) for k, r in records_by_key.items() if r.rdatas
+        key: (records.ttl, set(records.rdatas))
+        for key, records in records_by_key.items()
+        if records.rdatas
     } == rrsets_by_key
     target_by_alias = {
         name: alias_result.target
         for name in types_by_name
         if (alias_result := observed_records.alias_result(name))
     }
-    assert target_by_alias == cnames
+    assert target_by_alias == target_by_cname
     assert len(rrsets_by_key) == 2 * 1000 + 3
-    assert len(cnames) == 1000
+    assert len(target_by_cname) == 1000
     assert [name for name in types_by_name if observed_records.other_zone_message(name)] == [
         f"a.cut.{ZONE}"
     ]
@@ -182,13 +184,15 @@ async def test_transfer_with_unsigned_last_message_is_rejected(named: StartNamed
 
 
 def make_messages(
-    *sections: list[str], request: DnsRequest, signed_indexes: Collection[int] = frozenset()
+    *records_per_message: list[str],
+    request: DnsRequest,
+    signed_indexes: Collection[int] = frozenset(),
 ) -> list[bytes]:
     """Messages with these records. ``signed_indexes``: those with a signature, which is then
     also about the messages before it (RFC 8945 5.3.1)."""
     messages = []
     tsig_context: Any = None
-    for index, lines in enumerate(sections):
+    for index, lines in enumerate(records_per_message):
         message = dns.message.Message(id=request.id)
         message.flags = dns.flags.QR
         for line in lines:
@@ -230,17 +234,21 @@ def test_transfer_of_invalid_structure_or_mixed_versions_is_rejected(
 
 def test_a_whole_transfer_may_come_in_one_message_or_in_many() -> None:
     request = DnsRequest(encode_query(ZONE, "AXFR", 7))
-    for sections in ([[SOA, HOST, SOA]], [[SOA], [HOST], [SOA]]):
-        reader = RecordedTransfer(request, []).replay(make_messages(*sections, request=request))
+    for records_per_message in ([[SOA, HOST, SOA]], [[SOA], [HOST], [SOA]]):
+        reader = RecordedTransfer(request, []).replay(
+            make_messages(*records_per_message, request=request)
+        )
         assert reader.is_done
         assert reader.records.addresses == {(f"n1.{ZONE}", "A"): (60, [b"\xc0\0\2\1"])}
 
 
 def test_not_each_message_has_to_be_signed() -> None:
     request = sign(encode_query(ZONE, "AXFR", 7), KEY.signer, time.time())
-    sections = [[SOA], [HOST], [HOST], [HOST], [SOA]]
+    records_per_message = [[SOA], [HOST], [HOST], [HOST], [SOA]]
     for signed_indexes in ({0, 4}, {0, 2, 4}, {0, 1, 2, 3, 4}):
-        messages = make_messages(*sections, request=request, signed_indexes=signed_indexes)
+        messages = make_messages(
+            *records_per_message, request=request, signed_indexes=signed_indexes
+        )
         assert RecordedTransfer(request, []).replay(messages).is_done
         tampered_messages = [
             *messages[:1],
@@ -256,27 +264,27 @@ def test_not_each_message_has_to_be_signed() -> None:
     ):
         with pytest.raises(BadMessage, match=reason):
             RecordedTransfer(request, []).replay(
-                make_messages(*sections, request=request, signed_indexes=signed_indexes)
+                make_messages(*records_per_message, request=request, signed_indexes=signed_indexes)
             )
 
 
 @pytest.mark.parametrize(
-    "corrupt",
+    "corrupt_message",
     [
-        lambda wire: wire[:-1],
-        lambda wire: wire[:14] + b"\xc0\xff" + wire[16:],
-        lambda wire: wire[:12] + b"\xc0\x0c" + wire[14:],
-        lambda wire: wire[:12] + b"\x7f" + wire[13:],
-        lambda wire: wire[:6] + b"\xff\xff" + wire[8:],
-        lambda wire: b"",
+        lambda message: message[:-1],
+        lambda message: message[:14] + b"\xc0\xff" + message[16:],
+        lambda message: message[:12] + b"\xc0\x0c" + message[14:],
+        lambda message: message[:12] + b"\x7f" + message[13:],
+        lambda message: message[:6] + b"\xff\xff" + message[8:],
+        lambda message: b"",
     ],
     ids=["cut", "forward pointer", "own pointer", "long label", "more records", "empty"],
 )
-def test_a_malformed_message_is_dropped(corrupt: object) -> None:
+def test_a_malformed_message_is_dropped(corrupt_message: object) -> None:
     request = DnsRequest(encode_query(ZONE, "AXFR", 7))
-    (wire,) = make_messages([SOA, HOST, SOA], request=request)
+    (message,) = make_messages([SOA, HOST, SOA], request=request)
     with pytest.raises(BadMessage):
-        RecordedTransfer(request, []).replay([corrupt(wire)])  # type: ignore[operator]
+        RecordedTransfer(request, []).replay([corrupt_message(message)])  # type: ignore[operator]
 
 
 # ------------------------------------------------------------------------------- on the wire
@@ -286,9 +294,9 @@ async def test_truncated_transfer_reports_the_closed_connection(
     mock_time: None, nursery: trio.Nursery
 ) -> None:
     async def send_truncated_transfer(
-        peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes
+        peer: ScriptedServer, stream: trio.abc.Stream, request_bytes: bytes
     ) -> None:
-        (message,) = make_messages([SOA, HOST], request=DnsRequest(wire))
+        (message,) = make_messages([SOA, HOST], request=DnsRequest(request_bytes))
         await stream.send_all(len(message).to_bytes(2, "big") + message)
         await stream.aclose()
 
@@ -299,9 +307,9 @@ async def test_truncated_transfer_reports_the_closed_connection(
 
 async def test_slow_transfer_times_out(mock_time: None, nursery: trio.Nursery) -> None:
     async def send_slow_transfer(
-        peer: ScriptedServer, stream: trio.abc.Stream, wire: bytes
+        peer: ScriptedServer, stream: trio.abc.Stream, request_bytes: bytes
     ) -> None:
-        soa_message, host_message = make_messages([SOA], [HOST], request=DnsRequest(wire))
+        soa_message, host_message = make_messages([SOA], [HOST], request=DnsRequest(request_bytes))
         while True:
             await stream.send_all(len(soa_message).to_bytes(2, "big") + soa_message)
             soa_message = host_message

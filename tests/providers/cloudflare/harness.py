@@ -9,7 +9,7 @@ import pytest
 
 from dnslb.providers.cloudflare.provider import CloudflareProvider, CloudflareService
 from tests.conformance.provider import TOKEN
-from tests.doubles.hosted.api import SECRET
+from tests.doubles.hosted.api import API_TOKEN
 from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.providers.octodns.hosted_harness import HostedHarness
 
@@ -19,7 +19,10 @@ class CloudflareHarness(HostedHarness[Cloudflare]):
 
     def restart(self, **settings: Any) -> None:
         """Start with a provider that remembers nothing; ``settings`` are for its service."""
-        defaults: dict[str, Any] = {"url": f"{self.api.url}/client/v4", "get_token": lambda: SECRET}
+        defaults: dict[str, Any] = {
+            "url": f"{self.api.url}/client/v4",
+            "get_token": lambda: API_TOKEN,
+        }
         self.provider = CloudflareProvider(CloudflareService(**defaults | settings), TOKEN.owner_id)
         assert self.provider.fence is not None
         self.fence = self.provider.fence

@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from tests.doubles.hosted.api import SECRET, ZONE
-from tests.doubles.hosted.cloudflare import BATCH_MAX, ZONE_ID
+from tests.doubles.hosted.api import API_TOKEN, ZONE
+from tests.doubles.hosted.cloudflare import BATCH_OPERATIONS_MAX, ZONE_ID
 from tests.doubles.hosted.cloudflare_server import CALLS_MAX, RateLimitedCloudflare
 
 pytestmark = pytest.mark.long  # Importing the SDK takes seconds.
@@ -40,7 +40,7 @@ def client(api: RateLimitedCloudflare, sdk: Any) -> Iterator[Any]:
     http_client = sdk.DefaultHttpxClient(trust_env=False)
     url = f"{api.url}/client/v4"
     with sdk.Cloudflare(
-        api_token=SECRET, base_url=url, max_retries=0, http_client=http_client
+        api_token=API_TOKEN, base_url=url, max_retries=0, http_client=http_client
     ) as sdk_client:
         yield sdk_client
 
@@ -97,7 +97,7 @@ def test_batch_deletes_first_and_reaches_name_servers_in_steps(
         ({"posts": [{"name": WWW, "type": "CNAME", "content": "example.net"}]}, 81053),
         ({"posts": [{"name": WWW, "type": "A", "content": "10.0.0.1", "proxied": True}]}, 9003),
         ({"posts": [{"name": WWW, "type": "A", "content": IP_3, "ttl": 30}]}, 9021),
-        ({"posts": [{"name": WWW, "type": "A", "content": IP_3}] * BATCH_MAX}, 81062),
+        ({"posts": [{"name": WWW, "type": "A", "content": IP_3}] * BATCH_OPERATIONS_MAX}, 81062),
     ],
 )
 def test_failed_batch_changes_nothing(

@@ -10,9 +10,9 @@ import pytest
 
 from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderRefusal, ProviderTemporary
 from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
-from tests.conformance.cname import TARGET_A, TARGET_B, cname
+from tests.conformance.cname import TARGET_A, TARGET_B, cname_rrset
 from tests.conformance.provider import API, NEW_NAME, TOKEN, WWW, ZONE, apply_plan, plan_for, rrset
-from tests.doubles.hosted.api import SECRET, Fault, Reply
+from tests.doubles.hosted.api import API_TOKEN, Fault, Reply
 from tests.doubles.hosted.cloudflare import THROTTLED_REPLY, ZONE_ID, Cloudflare, error
 from tests.providers.cloudflare.harness import CloudflareHarness, backend
 from tests.providers.octodns.hosted_harness import MARKER_NAME
@@ -210,7 +210,7 @@ async def test_cname_is_switched_in_place_and_stays_proxied(
 ) -> None:
     api.add(NEW_NAME, TARGET_A.rstrip("."), type="CNAME", proxied=True, comment="cdn")
     old_fields_by_content = api.fields_at(NEW_NAME, "id", "proxied", "comment")
-    await apply_change(backend, cname(TARGET_B, ttl=300))
+    await apply_change(backend, cname_rrset(TARGET_B, ttl=300))
     assert api.fields_at(NEW_NAME, "id", "proxied", "comment") == {
         TARGET_B[:-1]: old_fields_by_content[TARGET_A[:-1]]
     }
@@ -401,11 +401,11 @@ async def test_failure_of_the_second_batch_has_an_unknown_outcome(
 async def test_token_is_in_no_dump_or_error(backend: CloudflareHarness, api: Cloudflare) -> None:
     dump_lines: list[str] = []
     backend.restart(dump=dump_lines.append)
-    api.faults.append(Fault("GET", "", Reply(400, {"errors": [{"code": 1, "message": SECRET}]})))
+    api.faults.append(Fault("GET", "", Reply(400, {"errors": [{"code": 1, "message": API_TOKEN}]})))
     with pytest.raises(ProviderRefusal) as exc_info:
         await backend.read()
     assert len(dump_lines) == 2
-    assert SECRET not in f"{exc_info.value} {dump_lines}"
+    assert API_TOKEN not in f"{exc_info.value} {dump_lines}"
 
 
 async def test_stale_zone_id_affects_only_its_own_zone(

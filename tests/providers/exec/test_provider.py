@@ -120,10 +120,10 @@ async def test_get_fails_if_a_child_keeps_its_output_open() -> None:
     command = DnsCommand(shell_command("sleep 600 & exit 0"))
     for limit_s in (0.2, 10.0):  # On a busy machine, the shell may need the longer one to exit.
         with patch.object(command_module, "CALL_S_MAX", limit_s):
-            if (result := await command.run(["get"])).is_left_open:
+            if (command_result := await command.run(["get"])).is_left_open:
                 break
-    error = command.failure(ProviderTemporary, "get", result)
-    assert result.exit_code is None
+    error = command.failure(ProviderTemporary, "get", command_result)
+    assert command_result.exit_code is None
     assert "exited with 0, but a child process kept its output open" in str(error)
 
 
@@ -285,7 +285,7 @@ async def test_command_that_cannot_be_killed_is_not_reported_as_never_started(
 # ---------------------------------------------------------------------- environment and secrets
 
 
-async def read_error(config: Config) -> str:
+async def read_error_message(config: Config) -> str:
     provider = make_provider_bundle(config, Clock()).provider
     with pytest.raises(ProviderError) as exc_info:
         await provider.read(ZONE, ONLY_WWW)
@@ -295,8 +295,8 @@ async def read_error(config: Config) -> str:
 async def test_only_named_variables_are_passed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("NAMED", "yes")
     monkeypatch.setenv("OTHER", "no")
-    result = await DnsCommand("env", ["NAMED"]).run([])
-    variable_names = {line.partition(b"=")[0] for line in result.stdout.splitlines()}
+    command_result = await DnsCommand("env", ["NAMED"]).run([])
+    variable_names = {line.partition(b"=")[0] for line in command_result.stdout.splitlines()}
     assert variable_names - {b"PATH", b"HOME", b"LANG", b"LC_ALL", b"TZ"} == {b"NAMED"}
     monkeypatch.delenv("NAMED")
     with pytest.raises(ProviderRefusal, match="exec-environment lists NAMED"):
@@ -321,7 +321,7 @@ async def test_errors_contain_no_part_of_a_passed_secret(
 ) -> None:
     monkeypatch.setenv("TOKEN", "QZJQZJQZJ-QZJQZJQZJ")
     argv = [*MINIMAL_ARGV, "--exec-command", shell_command(script), "--exec-environment", "TOKEN"]
-    assert "QZJ" not in await read_error(loader.load(SETTINGS, argv))
+    assert "QZJ" not in await read_error_message(loader.load(SETTINGS, argv))
 
 
 async def test_output_of_an_ineffective_set_is_masked() -> None:
@@ -345,7 +345,7 @@ async def test_errors_contain_no_secret_of_another_provider(loader: Loader) -> N
         type = "powerdns"
         powerdns-key = "not-a-real-key"
         """)
-    assert "'*** get " in await read_error(config.providers[0])
+    assert "'*** get " in await read_error_message(config.providers[0])
 
 
 # --------------------------------------------------------------------------------- configuration
@@ -379,14 +379,14 @@ def test_cluster_must_confirm_that_members_reach_the_same_data(loader: Loader) -
 def test_check_names_why_the_command_cannot_be_run(
     loader: Loader, capsys: pytest.CaptureFixture[str], text: str | None, mode: int, reason: str
 ) -> None:
-    script = loader.directory / "script"
+    script_path = loader.directory / "script"
     if text is not None:
-        script.write_bytes(text.encode())
-        script.chmod(mode)
-    loader.file.write_text(SETTINGS.replace('command = "x"', f'command = "{script} argument"'))
+        script_path.write_bytes(text.encode())
+        script_path.chmod(mode)
+    loader.file.write_text(SETTINGS.replace('command = "x"', f'command = "{script_path} argument"'))
     argv = [*MINIMAL_ARGV, "--config", str(loader.file), "--state-dir", str(loader.directory)]
     check.run([*argv, "--control-socket", str(loader.directory / "s"), "--offline"], {})
-    assert f"exec-command: '{script}' cannot be run: {reason}" in capsys.readouterr().err
+    assert f"exec-command: '{script_path}' cannot be run: {reason}" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
@@ -431,9 +431,11 @@ async def test_hosts_example_withdraws_an_address_from_a_line_of_the_operator(
 async def test_hosts_example_does_not_delete_a_line_that_has_other_names(tmp_path: Path) -> None:
     """Such a line may be added between dnslb's read and its write."""
     (hosts_file := tmp_path / "hosts").write_text(line := f"192.0.2.1 {WWW} nas\n")
-    result = await DnsCommand(f"{HOSTS_SCRIPT} {hosts_file}").run(["set", ZONE, WWW, "A", "0"])
-    assert (result.exit_code, hosts_file.read_text()) == (1, line)
-    assert b"must be alone on its line" in result.stderr
+    command_result = await DnsCommand(f"{HOSTS_SCRIPT} {hosts_file}").run(
+        ["set", ZONE, WWW, "A", "0"]
+    )
+    assert (command_result.exit_code, hosts_file.read_text()) == (1, line)
+    assert b"must be alone on its line" in command_result.stderr
 
 
 async def test_hosts_example_reports_setup_errors_on_read(tmp_path: Path) -> None:

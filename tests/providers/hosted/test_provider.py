@@ -133,21 +133,24 @@ async def test_oversized_change_is_split_into_conditional_batches() -> None:
     ]
 
 
-@pytest.mark.parametrize("batches_sent", [0, 1])
+@pytest.mark.parametrize("batches_before_failover", [0, 1])
 async def test_failover_ends_a_write_before_its_next_batch(
-    monkeypatch: pytest.MonkeyPatch, batches_sent: int
+    monkeypatch: pytest.MonkeyPatch, batches_before_failover: int
 ) -> None:
     """Rule 3.17 of `safety.md`."""
     harness, rrsets = (
         MemoryApiHarness(),
         [rrset(f"host{n}.{ZONE}", "198.51.100.1") for n in range(100)],
     )
-    is_preempted = property(lambda _: len(harness.api.batches) >= batches_sent)
+    is_preempted = property(lambda _: len(harness.api.batches) >= batches_before_failover)
     monkeypatch.setattr(Turn, "is_displaced", is_preempted, raising=False)
     with pytest.raises(PartlyWritten) as exc_info:
         await harness.fail_over(*rrsets)
     written_rrsets = exc_info.value.receipt.rrsets if exc_info.value.receipt else ()
-    assert (len(harness.api.batches), len(written_rrsets)) == (batches_sent, 64 * batches_sent)
+    assert (len(harness.api.batches), len(written_rrsets)) == (
+        batches_before_failover,
+        64 * batches_before_failover,
+    )
     assert exc_info.value.errors_by_key == {
         record_set.key: None for record_set in rrsets if record_set not in written_rrsets
     }

@@ -43,7 +43,7 @@ def add_subzone(harness: Route53Harness, subzone_kind: str, *record_zones: str) 
 
 
 @pytest.mark.parametrize(
-    ("subzone_kind", "record_zones", "expected_zone", "is_reported"),
+    ("subzone_kind", "record_zones", "expected_zone", "is_blocked"),
     [
         ("undelegated", (ZONE,), ZONE, False),
         ("undelegated", (), ZONE, False),
@@ -59,13 +59,12 @@ async def test_zone_with_the_records_wins_and_then_the_longest_that_is_served(
     subzone_kind: str,
     record_zones: tuple[str, ...],
     expected_zone: str,
-    is_reported: bool,
+    is_blocked: bool,
 ) -> None:
     add_subzone(backend, subzone_kind, *record_zones)
     assert await backend.provider.find_zone(NAME) == expected_zone
     assert (
-        bool((await backend.provider.read(expected_zone, frozenset({NAME}))).blockers)
-        == is_reported
+        bool((await backend.provider.read(expected_zone, frozenset({NAME}))).blockers) == is_blocked
     )
 
 

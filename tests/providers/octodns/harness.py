@@ -35,7 +35,7 @@ MARKER_TEXT = "dnslb owner=tests epoch=1 term=1 nonce=nonce"
 SECRET = "geheim-und-lang-genug"
 WWW_KEY = RRsetKey("www.example.org", "A")
 API_RRSET_KEY = RRsetKey("api.example.org", "A")
-NEW_KEY = RRsetKey("new.example.org", "A")
+NEW_NAME_KEY = RRsetKey("new.example.org", "A")
 
 
 def initial_zone() -> Zone:
@@ -156,10 +156,10 @@ class LocalJob:
 
 
 class LocalService(OctodnsService):
-    def __init__(self, provider: ProviderClass, hooks: Any) -> None:
+    def __init__(self, provider: ProviderClass, hooks_by_name: Any) -> None:
         super().__init__(WorkerPool(provider, SecretScrubber((), {})))
         self._provider = provider
-        self._hooks = hooks
+        self._hooks_by_name = hooks_by_name
 
     async def _list_zones_in_worker(self) -> frozenset[str]:
         result = await LocalJob(self._provider).run_task(
@@ -169,7 +169,7 @@ class LocalService(OctodnsService):
         return result.zones
 
     def session(self, purpose: str = "") -> OctodnsSession:
-        job: Any = LocalJob(self._provider, **self._hooks)
+        job: Any = LocalJob(self._provider, **self._hooks_by_name)
         return OctodnsSession(job, self._metadata_by_name)
 
 
@@ -182,8 +182,8 @@ def plan(*changes: Change) -> Plan:
     return Plan(ZONE, changes, TOKEN.term)
 
 
-PLAN = plan(change(OLD_RRSET, NEW_RRSET))
-EDIT = RRsetEdit(
+FAILOVER_PLAN = plan(change(OLD_RRSET, NEW_RRSET))
+FAILOVER_EDIT = RRsetEdit(
     WWW_KEY,
     tuple(ServiceRecord(WWW_KEY.name, "A", OLD_RRSET.ttl, value) for value in OLD_RRSET.values),
     NEW_RRSET.ttl,
@@ -193,7 +193,7 @@ EDIT = RRsetEdit(
 
 @contextlib.asynccontextmanager
 async def prepared_write(harness: OctodnsHarness) -> AsyncIterator[PreparedWrite]:
-    write = await harness.provider(secrets=[SECRET]).prepare(PLAN, TOKEN)
+    write = await harness.provider(secrets=[SECRET]).prepare(FAILOVER_PLAN, TOKEN)
     try:
         yield write
     finally:

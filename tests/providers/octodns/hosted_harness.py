@@ -27,7 +27,7 @@ from tests.conformance.provider import (
     rrset,
     write_rrsets,
 )
-from tests.doubles.hosted.api import SECRET, Fault, HostedApi, Reply
+from tests.doubles.hosted.api import API_TOKEN, Fault, HostedApi, Reply
 from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.doubles.hosted.desec import Desec
 from tests.doubles.hosted.hetzner import Hetzner
@@ -36,7 +36,7 @@ from tests.providers.octodns.harness import LocalService
 
 A = TypeVar("A", bound=HostedApi)
 MARKER_NAME = f"_dnslb.{ZONE}"
-PROVIDER_CLASSES: dict[type[HostedApi], str] = {
+PROVIDER_CLASS_BY_API: dict[type[HostedApi], str] = {
     Cloudflare: "octodns_cloudflare.CloudflareProvider",
     Desec: "octodns_desec.DesecProvider",
     Hetzner: "octodns_hetzner.HetznerProvider",
@@ -60,7 +60,7 @@ class HostedHarness(Generic[A]):
 
     def restart(self, **settings: object) -> None:
         """Start with a provider that remembers nothing, and has these settings in addition."""
-        provider = ProviderClass(PROVIDER_CLASSES[type(self.api)], self.settings | settings)
+        provider = ProviderClass(PROVIDER_CLASS_BY_API[type(self.api)], self.settings | settings)
         capabilities = Capabilities(write_s_max=1.0)
         self.provider = ServiceProvider(LocalService(provider, {}), TOKEN.owner_id, capabilities)
         assert self.provider.fence is not None
@@ -123,30 +123,32 @@ def host(monkeypatch: pytest.MonkeyPatch) -> Iterator[Host[Any]]:
 
 
 def _redirect_provider_to(
-    api: HostedApi, patch: pytest.MonkeyPatch, sleeps_s: list[float]
+    api: HostedApi, monkeypatch: pytest.MonkeyPatch, sleeps_s: list[float]
 ) -> dict[str, Any]:
     """Return the settings of the class. Only Cloudflare's has one for the URL."""
     match api:
         case Cloudflare():
-            patch.setattr("octodns_cloudflare.sleep", sleeps_s.append)
-            return {"token": SECRET, "api_url": api.url}
+            monkeypatch.setattr("octodns_cloudflare.sleep", sleeps_s.append)
+            return {"token": API_TOKEN, "api_url": api.url}
         case Desec():
             # The class uses it; pytest restores the filters after each test.
             warnings.filterwarnings("ignore", "`Record.rrs` is DEPRECATED", DeprecationWarning)
-            patch.setattr("octodns_desec.DesecAPI.API_DOMAINS_URL", api.url)
-            return {"token": SECRET}
+            monkeypatch.setattr("octodns_desec.DesecAPI.API_DOMAINS_URL", api.url)
+            return {"token": API_TOKEN}
         case Hetzner():
             client_class = importlib.import_module("hcloud").Client
-            patch.setattr("hcloud.Client", functools.partial(client_class, api_endpoint=api.url))
-            return {"token": SECRET, "backend": "hcloud"}
-    patch.setenv("AWS_ENDPOINT_URL", api.url)
-    patch.setenv("AWS_EC2_METADATA_DISABLED", "true")
-    patch.setenv("AWS_DEFAULT_REGION", "us-east-1")
-    patch.setenv("AWS_CONFIG_FILE", os.devnull)
-    patch.setenv("AWS_SHARED_CREDENTIALS_FILE", os.devnull)
+            monkeypatch.setattr(
+                "hcloud.Client", functools.partial(client_class, api_endpoint=api.url)
+            )
+            return {"token": API_TOKEN, "backend": "hcloud"}
+    monkeypatch.setenv("AWS_ENDPOINT_URL", api.url)
+    monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
+    monkeypatch.setenv("AWS_DEFAULT_REGION", "us-east-1")
+    monkeypatch.setenv("AWS_CONFIG_FILE", os.devnull)
+    monkeypatch.setenv("AWS_SHARED_CREDENTIALS_FILE", os.devnull)
     # Each client would parse the model of the API again.
-    patch.setattr("botocore.session.create_loader", _cached_loader_factory())
-    return {"access_key_id": "not-a-key", "secret_access_key": SECRET}
+    monkeypatch.setattr("botocore.session.create_loader", _cached_loader_factory())
+    return {"access_key_id": "not-a-key", "secret_access_key": API_TOKEN}
 
 
 @functools.cache

@@ -27,9 +27,9 @@ from dnslb.providers.octodns.worker_protocol import (
 )
 from tests.patience import WAIT_TIMEOUT_S
 from tests.providers.octodns.harness import (
-    EDIT,
+    FAILOVER_EDIT,
+    FAILOVER_PLAN,
     OLD_RRSET,
-    PLAN,
     SECRET,
     TOKEN,
     WWW_KEY,
@@ -186,7 +186,9 @@ async def test_nothing_is_written_when_lease_is_lost_before_commit(tmp_path: Pat
     async with prepared_write(harness) as write:
         worker = worker_of(write)
         with trio.CancelScope() as scope:
-            await worker.run_task(PlanEditsTask((EDIT,)), PlanEditsResult, WAIT_TIMEOUT_S, "Trying")
+            await worker.run_task(
+                PlanEditsTask((FAILOVER_EDIT,)), PlanEditsResult, WAIT_TIMEOUT_S, "Trying"
+            )
             scope.cancel()
             await worker.run_task(
                 ApplyPlanTask(), ApplyPlanResult, WAIT_TIMEOUT_S, "Trying", writes=True
@@ -209,7 +211,7 @@ async def test_nothing_is_written_when_host_was_suspended_before_commit(
         return result
 
     monkeypatch.setattr(Worker, "run_task", run_then_suspend)
-    write = await harness.provider(clock=clock).prepare(PLAN, TOKEN)
+    write = await harness.provider(clock=clock).prepare(FAILOVER_PLAN, TOKEN)
     with pytest.raises(ProviderTemporary, match="was suspended"):
         await write.send()
     await write.aclose()
@@ -239,5 +241,5 @@ async def test_conflict_during_prepare_stops_the_worker(
 
     monkeypatch.setattr(Worker, "aclose", recording_aclose)
     with pytest.raises(ProviderConflict):
-        await harness.provider().prepare(PLAN, TOKEN)
+        await harness.provider().prepare(FAILOVER_PLAN, TOKEN)
     assert [has_exited(worker._process) for worker in closed_workers] == [True]

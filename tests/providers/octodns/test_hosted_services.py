@@ -20,7 +20,7 @@ from tests.doubles.hosted.hetzner import Hetzner
 from tests.doubles.hosted.route53 import Route53
 from tests.providers.octodns.hosted_harness import (
     MARKER_NAME,
-    PROVIDER_CLASSES,
+    PROVIDER_CLASS_BY_API,
     Host,
     HostedHarness,
     host,
@@ -29,8 +29,8 @@ from tests.providers.octodns.hosted_harness import (
 __all__ = ["host"]
 IP_1, IP_2, IP_3, IPV6 = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::2"
 NEXT_TERM_TOKEN = TOKEN._replace(term=2)
-each_service = pytest.mark.parametrize(
-    "double", PROVIDER_CLASSES, ids=lambda double: double.__name__
+for_each_service = pytest.mark.parametrize(
+    "double", PROVIDER_CLASS_BY_API, ids=lambda api_class: api_class.__name__
 )
 
 
@@ -44,7 +44,7 @@ def remove_records(api: HostedApi, *names: str) -> None:
 # -------------------------------------------------------------------------------- all services
 
 
-@each_service
+@for_each_service
 async def test_zone_without_records_works(host: Host[Any], double: type[HostedApi]) -> None:
     harness = host(double())
     remove_records(harness.api)
@@ -55,7 +55,7 @@ async def test_zone_without_records_works(host: Host[Any], double: type[HostedAp
     assert await harness.fence.read(ZONE) is None
 
 
-@each_service
+@for_each_service
 async def test_read_only_credentials_are_refused_at_the_marker(
     host: Host[Any], double: type[HostedApi]
 ) -> None:
@@ -66,7 +66,7 @@ async def test_read_only_credentials_are_refused_at_the_marker(
         await harness.fence.take(ZONE, NEXT_TERM_TOKEN)
 
 
-@each_service
+@for_each_service
 async def test_name_is_never_empty_while_it_moves_to_ipv6(
     host: Host[Any], double: type[HostedApi]
 ) -> None:
@@ -76,7 +76,7 @@ async def test_name_is_never_empty_while_it_moves_to_ipv6(
     assert all((API, "A") in zone or (API, "AAAA") in zone for zone in harness.api.history)
 
 
-@each_service
+@for_each_service
 async def test_one_bad_gateway_delays_a_failover_by_a_second_at_most(
     host: Host[Any], double: type[HostedApi]
 ) -> None:
@@ -87,7 +87,7 @@ async def test_one_bad_gateway_delays_a_failover_by_a_second_at_most(
     assert 0 < sum(harness.sleeps_s) <= 1
 
 
-@each_service
+@for_each_service
 async def test_readiness_check_makes_no_api_call(host: Host[Any], double: type[HostedApi]) -> None:
     harness = host(double())
     await harness.fence.read(ZONE)
@@ -96,7 +96,7 @@ async def test_readiness_check_makes_no_api_call(host: Host[Any], double: type[H
     assert len(harness.api.calls) == 2 * calls_per_listing
 
 
-@each_service
+@for_each_service
 async def test_apply_disabled_blocks_all_names(host: Host[Any], double: type[HostedApi]) -> None:
     harness = host(double())
     harness.restart(apply_disabled=True)
@@ -244,9 +244,9 @@ async def test_page_rule_does_not_block_a_name(cf_harness: HostedHarness[Cloudfl
     cf_harness.restart(pagerules=True)
     with pytest.raises(ProviderRefusal, match="/pagerules returned HTTP 403"):
         await cf_harness.read()
-    target = {"target": "url", "constraint": {"operator": "matches", "value": f"{WWW}/old*"}}
-    action = {"id": "forwarding_url", "value": {"url": f"https://{WWW}/", "status_code": 301}}
-    cf_harness.api.page_rules = [{"id": "p", "targets": [target], "actions": [action]}]
+    rule_target = {"target": "url", "constraint": {"operator": "matches", "value": f"{WWW}/old*"}}
+    rule_action = {"id": "forwarding_url", "value": {"url": f"https://{WWW}/", "status_code": 301}}
+    cf_harness.api.page_rules = [{"id": "p", "targets": [rule_target], "actions": [rule_action]}]
     assert (await cf_harness.read()).blockers == {}
     await cf_harness.publish(WWW, IP_2)
     assert cf_harness.api.fields_at(WWW, "proxied") == {IP_2: (True,)}
@@ -283,7 +283,7 @@ async def test_rejection_is_a_refusal_only_if_nothing_was_written(
 
 
 def test_defaults_apply_unless_the_user_or_a_subclass_sets_them() -> None:
-    provider_class = load_provider_class(PROVIDER_CLASSES[Cloudflare])
+    provider_class = load_provider_class(PROVIDER_CLASS_BY_API[Cloudflare])
     settings = with_default_settings(provider_class, {"min_ttl": 30})
     expected_settings = {
         "min_ttl": 30,
@@ -320,7 +320,7 @@ async def test_class_without_an_adapted_method_is_refused(
 
 
 @pytest.mark.parametrize(
-    ("name", "fields", "cause"),
+    ("name", "routing_fields", "cause"),
     [
         (WWW, {"SetIdentifier": "a", "MultiValueAnswer": "true"}, "multivalue answer routing"),
         (f"*.{ZONE}", {"SetIdentifier": "a", "Weight": "0"}, "weighted routing"),
@@ -329,12 +329,12 @@ async def test_class_without_an_adapted_method_is_refused(
     ],
 )
 async def test_routing_policy_blocks_only_its_name(
-    host: Host[Route53], name: str, fields: dict[str, str], cause: str
+    host: Host[Route53], name: str, routing_fields: dict[str, str], cause: str
 ) -> None:
     harness = host(Route53())
     remove_records(harness.api, name)
-    harness.api.add(name, "A", 60, [IP_1], **fields)
-    harness.api.add(name, "A", 60, [IP_3], **fields | {"SetIdentifier": "b"})
+    harness.api.add(name, "A", 60, [IP_1], **routing_fields)
+    harness.api.add(name, "A", 60, [IP_3], **routing_fields | {"SetIdentifier": "b"})
     reading = await harness.provider.read(ZONE, frozenset({name, API}))
     assert reading.rrsets[RRsetKey(name, "A")].values == (IP_1, IP_3)
     blockers_by_key = reading.blockers

@@ -31,9 +31,9 @@ from dnslb.providers.octodns.zone_conversion import to_zone_contents
 from tests.doubles.octodns_shelf import NAME
 from tests.providers.octodns.harness import (
     API_RRSET_KEY,
-    EDIT,
+    FAILOVER_EDIT,
     MARKER_TEXT,
-    NEW_KEY,
+    NEW_NAME_KEY,
     NEW_RRSET,
     OLD_RRSET,
     TOKEN,
@@ -45,7 +45,7 @@ from tests.providers.octodns.harness import (
     rrset,
 )
 
-NAMES = (WWW_KEY.name, API_RRSET_KEY.name, NEW_KEY.name)
+NAMES = (WWW_KEY.name, API_RRSET_KEY.name, NEW_NAME_KEY.name)
 
 
 def rrsets_in(snapshot: ZoneSnapshot) -> set[Any]:
@@ -67,7 +67,7 @@ def test_read_returns_requested_names_and_total_record_count(tmp_path: Path) -> 
 def test_read_returns_the_marker_separately_from_rrsets(tmp_path: Path) -> None:
     snapshot = OctodnsHarness(tmp_path).read_snapshot("_dnslb.example.org")
     assert (snapshot.rrsets, snapshot.marker_texts) == ({}, (MARKER_TEXT,))
-    assert OctodnsHarness(tmp_path).read_snapshot(NEW_KEY.name).rrsets == {}
+    assert OctodnsHarness(tmp_path).read_snapshot(NEW_NAME_KEY.name).rrsets == {}
 
 
 @pytest.mark.parametrize("fault", ["has no zone", "raises at populate", "exits at populate"])
@@ -98,7 +98,7 @@ def test_listed_zone_names_are_normalized(tmp_path: Path) -> None:
 
 def test_only_our_rrsets_change(tmp_path: Path) -> None:
     harness = OctodnsHarness(tmp_path)
-    new_rrset = rrset(NEW_KEY, "192.0.2.30")
+    new_rrset = rrset(NEW_NAME_KEY, "192.0.2.30")
     assert harness.write((OLD_RRSET, NEW_RRSET), (None, new_rrset)) == WriteReceipt(
         (NEW_RRSET, new_rrset)
     )
@@ -283,13 +283,13 @@ def test_provider_specific_record_settings_are_preserved(tmp_path: Path) -> None
     harness = OctodnsHarness(tmp_path, {**initial_zone(), "www": {"A": [60, proxied_record]}})
     executor = TaskExecutor(ProviderClass(NAME, harness.settings, "zone"))
     executor.run(ReadZoneTask(ZONE, frozenset({WWW_KEY.name})))
-    executor.run(PlanEditsTask((EDIT,)))
+    executor.run(PlanEditsTask((FAILOVER_EDIT,)))
     assert executor._plan.changes[0].new.octodns == {"shelf": {"proxied": True}}
 
 
 def zone_with_hosts(host_count: int) -> dict[str, dict[str, list[Any]]]:
     rrsets_by_host: dict[str, dict[str, list[Any]]] = {
-        f"h{n}": {"A": [60, [f"192.0.2.{n}"]]} for n in range(host_count)
+        f"h{index}": {"A": [60, [f"192.0.2.{index}"]]} for index in range(host_count)
     }
     return {**rrsets_by_host, "_dnslb": {"TXT": [300, [MARKER_TEXT]]}}
 
@@ -297,10 +297,11 @@ def zone_with_hosts(host_count: int) -> dict[str, dict[str, list[Any]]]:
 def test_failover_of_all_names_is_not_blocked_by_default_thresholds(tmp_path: Path) -> None:
     harness = OctodnsHarness(tmp_path, zone_with_hosts(20))
     keys = [RRsetKey(f"h{n}.example.org", "A") for n in range(20)]
-    swaps = [
-        (rrset(key, f"192.0.2.{n}"), rrset(key, f"203.0.113.{n}")) for n, key in enumerate(keys)
+    replacements = [
+        (rrset(key, f"192.0.2.{index}"), rrset(key, f"203.0.113.{index}"))
+        for index, key in enumerate(keys)
     ]
-    harness.write(*swaps)
+    harness.write(*replacements)
     assert harness.zone["h19"]["A"] == [60, ["203.0.113.19"]]
 
 
@@ -315,7 +316,8 @@ def test_only_thresholds_that_the_user_set_limit_a_change(tmp_path: Path) -> Non
     assert default_harness.zone["h0"] == {}
     strict_harness = OctodnsHarness(tmp_path, zone_with_hosts(20), update_pcent_threshold=0.3)
     updates = [
-        (rrset(key, f"192.0.2.{n}"), rrset(key, "203.0.113.1")) for n, key in enumerate(keys)
+        (rrset(key, f"192.0.2.{index}"), rrset(key, "203.0.113.1"))
+        for index, key in enumerate(keys)
     ]
     with pytest.raises(ProviderRefusal, match="Too many updates"):
         strict_harness.write(*updates)
@@ -349,8 +351,8 @@ def test_reading_shows_a_threshold_that_would_stop_a_failover(
     tmp_path: Path, setting: str, threshold: float, is_blocked: bool
 ) -> None:
     zone = zone_with_hosts(10)
-    for n in range(10):
-        zone[f"h{n}"]["AAAA"] = [60, [f"2001:db8::{n + 1}"]]
+    for index in range(10):
+        zone[f"h{index}"]["AAAA"] = [60, [f"2001:db8::{index + 1}"]]
     harness = OctodnsHarness(tmp_path, zone, **{setting: threshold})
     blockers_by_key = blockers_of(harness, *(f"h{n}.{ZONE}" for n in range(10)))
     assert len(blockers_by_key) == (20 if is_blocked else 0)

@@ -17,7 +17,7 @@ from dnslb.providers.octodns.write_behaviour import (
 )
 
 DOC_PATH = Path(__file__).parents[3] / "docs" / "providers/octodns.md"
-ACCEPTING_BEHAVIOURS = {
+ACCEPTING_BY_BEHAVIOUR = {
     behaviour: WRITE_BEHAVIOURS[i:] for i, behaviour in enumerate(WRITE_BEHAVIOURS)
 }
 
@@ -26,15 +26,15 @@ ACCEPTING_BEHAVIOURS = {
 def test_accepted_write_behaviour_also_allows_safer_behaviours(
     accepted_behaviour: WriteBehaviour,
 ) -> None:
-    for writer_class, known_class in KNOWN_CLASSES.items():
+    for writer_name, known_class in KNOWN_CLASSES.items():
         if (
             known_class.behaviour is not None
-            and accepted_behaviour in ACCEPTING_BEHAVIOURS[known_class.behaviour]
+            and accepted_behaviour in ACCEPTING_BY_BEHAVIOUR[known_class.behaviour]
         ):
-            check_write_behaviour("a.B", writer_class, {}, accepted_behaviour)
+            check_write_behaviour("a.B", writer_name, {}, accepted_behaviour)
         else:
             with pytest.raises(ProviderRefusal, match=r"a\.B"):
-                check_write_behaviour("a.B", writer_class, {}, accepted_behaviour)
+                check_write_behaviour("a.B", writer_name, {}, accepted_behaviour)
 
 
 def test_unknown_class_is_assumed_to_rewrite_the_whole_zone() -> None:
@@ -94,8 +94,8 @@ def test_subclass_that_overrides_apply_is_unknown() -> None:
 
 def test_documentation_lists_the_reviewed_package_versions() -> None:
     text = DOC_PATH.read_text()
-    for writer_class, known_class in KNOWN_CLASSES.items():
-        package = writer_class.partition(".")[0].replace("_", "-")
+    for writer_name, known_class in KNOWN_CLASSES.items():
+        package = writer_name.partition(".")[0].replace("_", "-")
         suffix_pattern = re.escape(package.removeprefix("octodns"))
         version = re.escape(known_class.version)
         pattern = rf"octodns{suffix_pattern} \| {version} \||(octodns)?{suffix_pattern} {version}"

@@ -23,7 +23,7 @@ def provider(url: str, **options: Any) -> PowerDnsProvider:
     )
 
 
-async def write(
+async def write_rrset(
     dns_provider: PowerDnsProvider, old_rrset: RRset | None, new_rrset: RRset | None
 ) -> None:
     key = (old_rrset or new_rrset or NEW_RRSET).key

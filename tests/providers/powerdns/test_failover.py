@@ -24,12 +24,12 @@ from tests.providers.powerdns.harness import (
     ZONE,
     http_response,
     provider,
-    write,
+    write_rrset,
 )
 from tests.system.servers.pdns import Pdns, pdns, pdns_server, rrset, start_pdns
 
 __all__ = ["pdns", "pdns_server"]
-API = f"api.{ZONE}"
+API_NAME = f"api.{ZONE}"
 NAMES = frozenset({WWW})
 WWW_RRSET = rrset(WWW, "A", *OLD_RRSET.values)
 
@@ -96,7 +96,7 @@ async def test_write_to_primary_zone_sends_notify(pdns: Pdns) -> None:
         address = f"127.0.0.1:{secondary_socket.getsockname()[1]}"
         pdns.insert_row("domainmetadata", ZONE, kind="ALSO-NOTIFY", content=address)
         dump_lines: list[str] = []
-        await write(provider(pdns.url, dump=dump_lines.append), OLD_RRSET, NEW_RRSET)
+        await write_rrset(provider(pdns.url, dump=dump_lines.append), OLD_RRSET, NEW_RRSET)
         assert any("> PUT " in line and "/notify" in line for line in dump_lines)
         with trio.fail_after(WAIT_TIMEOUT_S):
             message = dns.message.from_wire(await secondary_socket.recv(512))
@@ -106,7 +106,7 @@ async def test_write_to_primary_zone_sends_notify(pdns: Pdns) -> None:
 async def test_write_to_native_zone_sends_no_notify(pdns: Pdns) -> None:
     pdns.add_zone(ZONE, WWW_RRSET, MARKER_RRSET)
     dump_lines: list[str] = []
-    await write(provider(pdns.url, dump=dump_lines.append), OLD_RRSET, NEW_RRSET)
+    await write_rrset(provider(pdns.url, dump=dump_lines.append), OLD_RRSET, NEW_RRSET)
     assert not any("/notify" in line for line in dump_lines)
 
 
@@ -114,7 +114,7 @@ async def test_failed_notify_is_logged_and_does_not_fail_the_write(
     pdns: Pdns, nursery: trio.Nursery, caplog: pytest.LogCaptureFixture
 ) -> None:
     pdns.add_zone(ZONE, WWW_RRSET, MARKER_RRSET, kind="Master")
-    await write(
+    await write_rrset(
         provider(await InterceptingProxy(pdns, {"/notify": (403, "no")}).start(nursery)),
         OLD_RRSET,
         NEW_RRSET,
@@ -126,7 +126,7 @@ async def test_failed_notify_is_logged_and_does_not_fail_the_write(
 async def test_consecutive_writes_raise_an_epoch_serial(pdns: Pdns) -> None:
     pdns.add_zone(ZONE, WWW_RRSET, MARKER_RRSET, kind="Master", soa_edit_api="EPOCH")
     dns_provider = provider(pdns.url)
-    await write(dns_provider, OLD_RRSET, NEW_RRSET)
+    await write_rrset(dns_provider, OLD_RRSET, NEW_RRSET)
     first_serial = pdns.call_api("GET", f"/{ZONE}.")["serial"]
     pdns.change(ZONE, WWW_RRSET)
     assert pdns.call_api("GET", f"/{ZONE}.")["serial"] > first_serial
@@ -154,13 +154,13 @@ async def test_primary_zone_on_server_that_never_notifies_is_not_ready(
 async def test_signed_zone_is_written_if_the_server_rectifies_by_default(pdns: Pdns) -> None:
     pdns.add_zone(ZONE, WWW_RRSET, MARKER_RRSET, dnssec=True)
     assert (await provider(pdns.url).read(ZONE, NAMES)).blockers == {}
-    await write(provider(pdns.url), OLD_RRSET, NEW_RRSET)
+    await write_rrset(provider(pdns.url), OLD_RRSET, NEW_RRSET)
 
 
 async def test_signed_zone_with_api_rectify_off_is_not_written(pdns: Pdns) -> None:
     pdns.add_zone(ZONE, WWW_RRSET, MARKER_RRSET, dnssec=True, api_rectify=False)
     with pytest.raises(ProviderRefusal, match=r"set-meta example\.org API-RECTIFY 1"):
-        await write(provider(pdns.url), OLD_RRSET, NEW_RRSET)
+        await write_rrset(provider(pdns.url), OLD_RRSET, NEW_RRSET)
     assert pdns.records(ZONE)[WWW, "A"] == (60, list(OLD_RRSET.values))
 
 
@@ -174,7 +174,7 @@ async def test_server_default_without_rectify_is_refused_until_the_zone_override
     pdns_without_rectify_or_notify.insert_row(
         "domainmetadata", ZONE, kind="API-RECTIFY", content="1"
     )
-    await write(dns_provider, OLD_RRSET, NEW_RRSET)
+    await write_rrset(dns_provider, OLD_RRSET, NEW_RRSET)
 
 
 @pytest.mark.parametrize("denied_paths", [(), ("/metadata", "/config", "/localhost")])
@@ -197,7 +197,7 @@ async def test_key_limited_to_the_records_of_a_zone_can_fail_over(
     denials_by_path = dict.fromkeys(("/metadata", "/config", "/localhost"), (403, "no"))
     dns_provider = provider(await InterceptingProxy(pdns, dict(denials_by_path)).start(nursery))
     assert (await dns_provider.read(ZONE, NAMES)).blockers == {}
-    await write(dns_provider, OLD_RRSET, NEW_RRSET)
+    await write_rrset(dns_provider, OLD_RRSET, NEW_RRSET)
 
 
 # ----------------------------------------------------------------- disabled and malformed records
@@ -216,7 +216,7 @@ async def test_disabled_standby_is_enabled_when_published(
     key = RRsetKey(WWW, rtype)
     dns_provider = provider(pdns.url)
     old_rrset = (await dns_provider.read(ZONE, NAMES)).rrsets[key]
-    await write(dns_provider, old_rrset, RRset(key, 60, (standby_ip,)))
+    await write_rrset(dns_provider, old_rrset, RRset(key, 60, (standby_ip,)))
     assert pdns.records(ZONE)[key] == (60, [standby_ip])
 
 
@@ -230,20 +230,20 @@ async def test_malformed_record_at_another_name_blocks_nothing_and_disabled_reco
     reading = await dns_provider.read(ZONE, NAMES)
     assert (reading.rrsets, reading.blockers) == ({OLD_RRSET.key: OLD_RRSET}, {})
     assert await dns_provider.name_servers(ZONE) == ("ns.example.net",)
-    await write(dns_provider, OLD_RRSET, NEW_RRSET)
+    await write_rrset(dns_provider, OLD_RRSET, NEW_RRSET)
     pdns.change(ZONE, rrset(corrupt_name, "MX"))
     assert pdns.records(ZONE)[WWW, "A"] == (60, ["#192.0.2.9", "192.0.2.1"])
 
 
 async def test_malformed_address_blocks_only_its_name_and_is_not_read_as_absent(pdns: Pdns) -> None:
     pdns.add_zone(ZONE, WWW_RRSET, MARKER_RRSET)
-    store_invalid_record(pdns, API, "A")
+    store_invalid_record(pdns, API_NAME, "A")
     dns_provider = provider(pdns.url)
-    reading = await dns_provider.read(ZONE, NAMES | {API})
-    assert {key.name for key in reading.blockers} == {API}
-    assert "pdnsutil check-zone example.org" in reading.blockers[API, "A"].fix
-    assert (API, "A") in reading.rrsets
-    await write(dns_provider, OLD_RRSET, NEW_RRSET)
+    reading = await dns_provider.read(ZONE, NAMES | {API_NAME})
+    assert {key.name for key in reading.blockers} == {API_NAME}
+    assert "pdnsutil check-zone example.org" in reading.blockers[API_NAME, "A"].fix
+    assert (API_NAME, "A") in reading.rrsets
+    await write_rrset(dns_provider, OLD_RRSET, NEW_RRSET)
 
 
 async def test_reading_by_name_finds_wildcards_and_delegations(pdns: Pdns) -> None:
@@ -259,10 +259,10 @@ async def test_version_4_zone_is_not_written_if_disabled_records_cannot_be_liste
     pdns: Pdns, nursery: trio.Nursery
 ) -> None:
     pdns.add_zone(ZONE, with_disabled_record(WWW_RRSET, "192.0.2.9"), MARKER_RRSET)
-    store_invalid_record(pdns, API, "A")
+    store_invalid_record(pdns, API_NAME, "A")
     empty_search_responses = {"/localhost": (200, {"version": "4.9.0"}), "max=10000": (200, [])}
     with pytest.raises(ProviderTemporary, match="cannot list the disabled records"):
-        await write(
+        await write_rrset(
             provider(await InterceptingProxy(pdns, dict(empty_search_responses)).start(nursery)),
             OLD_RRSET,
             NEW_RRSET,
@@ -291,22 +291,22 @@ async def test_name_in_a_zone_variant_is_not_ready_but_still_written(
     pdns: Pdns, nursery: trio.Nursery
 ) -> None:
     """The responses about variants have the form that PowerDNS 5.1.4 gives them."""
-    pdns.add_zone(ZONE, WWW_RRSET, rrset(API, "A", "192.0.2.1"), MARKER_RRSET)
+    pdns.add_zone(ZONE, WWW_RRSET, rrset(API_NAME, "A", "192.0.2.1"), MARKER_RRSET)
     variant_id = f"{ZONE}..inside"
     zone_names = (f"{ZONE}.", variant_id, f"{ZONE}..deleted", "example.net..inside")
     variant = {"id": variant_id, "name": variant_id}
     responses_by_path = VERSION_5_RESPONSES | {
         "/zones?dnssec=false": (200, [{"id": name, "name": name} for name in zone_names]),
         f"/{variant_id}?rrset_name={WWW}.": (200, variant | {"rrsets": [WWW_RRSET]}),
-        f"/{variant_id}?rrset_name={API}.": (200, variant | {"rrsets": []}),
+        f"/{variant_id}?rrset_name={API_NAME}.": (200, variant | {"rrsets": []}),
         f"..deleted?rrset_name={WWW}.": (404, "Not Found"),
-        f"..deleted?rrset_name={API}.": (404, "Not Found"),
+        f"..deleted?rrset_name={API_NAME}.": (404, "Not Found"),
     }
     dns_provider = provider(await InterceptingProxy(pdns, responses_by_path).start(nursery))
-    blockers_by_key = (await dns_provider.read(ZONE, NAMES | {API})).blockers
+    blockers_by_key = (await dns_provider.read(ZONE, NAMES | {API_NAME})).blockers
     assert list(blockers_by_key) == [OLD_RRSET.key]
     assert f"({variant_id})" in blockers_by_key[OLD_RRSET.key].cause
-    await write(dns_provider, OLD_RRSET, NEW_RRSET)
+    await write_rrset(dns_provider, OLD_RRSET, NEW_RRSET)
 
 
 async def test_closed_connection_names_webserver_allow_from(nursery: trio.Nursery) -> None:

@@ -29,7 +29,7 @@ from tests.providers.powerdns.harness import (
     ZONE,
     http_response,
     provider,
-    write,
+    write_rrset,
 )
 from tests.system.servers.pdns import API_KEY, Pdns, pdns, pdns_server, rrset
 
@@ -44,9 +44,9 @@ async def test_disabled_records_and_comments_are_preserved(pdns: Pdns) -> None:
     www_rrset["records"][2]["disabled"] = True
     www_rrset["comments"] = [{"content": "do not touch", "account": "ops"}]
     pdns.add_zone(ZONE, www_rrset, MARKER_RRSET)
-    await write(provider(pdns.url), OLD_RRSET, NEW_RRSET)
+    await write_rrset(provider(pdns.url), OLD_RRSET, NEW_RRSET)
     assert pdns.records(ZONE)[WWW, "A"] == (60, ["#192.0.2.9", "192.0.2.1"])
-    await write(provider(pdns.url), NEW_RRSET, None)
+    await write_rrset(provider(pdns.url), NEW_RRSET, None)
     assert pdns.records(ZONE)[WWW, "A"] == (60, ["#192.0.2.9"])
     (stored_rrset,) = [
         api_rrset
@@ -92,7 +92,7 @@ async def test_names_with_conflicting_record_types_are_refused(
     dns_provider = provider(pdns.url)
     assert message in (await dns_provider.read(ZONE, frozenset({name}))).blockers[name, "A"].cause
     with pytest.raises(ProviderRefusal, match=message):
-        await write(dns_provider, None, RRset(RRsetKey(name, "A"), 60, ("192.0.2.1",)))
+        await write_rrset(dns_provider, None, RRset(RRsetKey(name, "A"), 60, ("192.0.2.1",)))
 
 
 async def test_secondary_zone_is_refused(pdns: Pdns) -> None:
@@ -122,11 +122,11 @@ async def test_primary_zone_is_ready_only_if_a_write_increases_its_serial(
     pdns.add_zone(ZONE, MARKER_RRSET, kind="Master")
     pdns.call_api("PUT", f"/{ZONE}.", {"soa_edit_api": soa_edit_api, "soa_edit": soa_edit})
     dns_provider = provider(pdns.url)
-    await write(dns_provider, None, OLD_RRSET)
-    serial = pdns.call_api("GET", f"/{ZONE}.")["serial"]
-    await write(dns_provider, OLD_RRSET, NEW_RRSET)
+    await write_rrset(dns_provider, None, OLD_RRSET)
+    old_serial = pdns.call_api("GET", f"/{ZONE}.")["serial"]
+    await write_rrset(dns_provider, OLD_RRSET, NEW_RRSET)
     assert pdns.records(ZONE)[WWW, "A"] == (60, list(NEW_RRSET.values))
-    assert (pdns.call_api("GET", f"/{ZONE}.")["serial"] > serial) == is_ready
+    assert (pdns.call_api("GET", f"/{ZONE}.")["serial"] > old_serial) == is_ready
     blocker = (await dns_provider.read(ZONE, frozenset({WWW}))).blockers.get(OLD_RRSET.key)
     assert (blocker is None) == is_ready
     assert is_ready or "pdnsutil set-meta example.org SOA-EDIT-API" in blocker.fix
@@ -172,7 +172,7 @@ async def test_rejected_api_key_is_reread_from_its_file(pdns: Pdns, tmp_path: Pa
 async def test_dump_shows_requests_but_not_the_api_key(pdns: Pdns) -> None:
     pdns.add_zone(ZONE, rrset(WWW, "A", *OLD_RRSET.values), MARKER_RRSET)
     dump_lines: list[str] = []
-    await write(provider(pdns.url, dump=dump_lines.append), OLD_RRSET, NEW_RRSET)
+    await write_rrset(provider(pdns.url, dump=dump_lines.append), OLD_RRSET, NEW_RRSET)
     dump = "\n".join(dump_lines)
     assert "> PATCH " in dump
     assert "192.0.2.2" in dump
@@ -244,7 +244,7 @@ async def test_api_failure_is_never_treated_as_empty_zone_or_successful_write(
         await provider(await start_faulty_server(b"GET", bad_response)).find_zone(WWW)
     messages = [str(exc_info.value)]
     with pytest.raises(write_error) as exc_info:
-        await write(
+        await write_rrset(
             provider(await start_faulty_server(b"PATCH", bad_response)), OLD_RRSET, NEW_RRSET
         )
     messages.append(str(exc_info.value))
@@ -266,7 +266,7 @@ async def test_write_missing_from_read_back_has_unknown_outcome(
     start_faulty_server: ServerFactory,
 ) -> None:
     with pytest.raises(OutcomeUnknown, match="still returns the old records"):
-        await write(
+        await write_rrset(
             provider(await start_faulty_server(b"PATCH", http_response(204))), OLD_RRSET, NEW_RRSET
         )
 

@@ -22,7 +22,7 @@ from tests.conformance.provider import (
     TOKEN,
     ZONE,
 )
-from tests.doubles.hosted.api import SECRET
+from tests.doubles.hosted.api import API_TOKEN
 from tests.doubles.route53_moto import KEY_ID, MotoRoute53
 
 MARKER_NAME = f"_dnslb.{ZONE}"
@@ -32,7 +32,7 @@ AWS_ENVIRONMENT = {
     "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
     "BOTO_CONFIG": os.devnull,
     "AWS_ACCESS_KEY_ID": KEY_ID,
-    "AWS_SECRET_ACCESS_KEY": SECRET,
+    "AWS_SECRET_ACCESS_KEY": API_TOKEN,
 }
 
 

@@ -17,7 +17,7 @@ from botocore.credentials import ProcessProvider
 
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from tests.conformance.provider import MANAGED_NAMES, ZONE
-from tests.doubles.hosted.api import SECRET, Call, Reply
+from tests.doubles.hosted.api import API_TOKEN, Call, Reply
 from tests.doubles.route53_moto import KEY_ID, error
 from tests.providers.route53.harness import Route53Harness, backend
 
@@ -34,14 +34,14 @@ def credential_script(
     expires_at = (datetime.now(UTC) + timedelta(minutes=5)).isoformat()
     credentials = {
         "AccessKeyId": KEY_ID,
-        "SecretAccessKey": SECRET,
+        "SecretAccessKey": API_TOKEN,
         "SessionToken": "session-token",
     }
     credentials_json = json.dumps({"Version": 1, "Expiration": expires_at, **credentials})
     (path := tmp_path / "issue").write_text(f"echo '{credentials_json}'")
     (tmp_path / "config").write_text(f"[profile dns]\ncredential_process = sh {path}\n")
     monkeypatch.setenv("AWS_CONFIG_FILE", str(tmp_path / "config"))
-    backend.aws.credentials_by_key_id = {KEY_ID: (SECRET, "session-token")}
+    backend.aws.credentials_by_key_id = {KEY_ID: (API_TOKEN, "session-token")}
     backend.restart(profile="dns")
     return path
 
@@ -114,11 +114,11 @@ async def test_output_of_a_failed_credential_process_is_not_shown(
     assert UNUSED_SECRET not in f"{exc_info.value} {exc_info.value.__cause__}"
 
 
-@pytest.mark.parametrize("variable", ["AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN"])
+@pytest.mark.parametrize("env_name", ["AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN"])
 async def test_credential_with_a_line_break_is_explained_and_not_shown(
-    backend: Route53Harness, monkeypatch: pytest.MonkeyPatch, variable: str
+    backend: Route53Harness, monkeypatch: pytest.MonkeyPatch, env_name: str
 ) -> None:
-    monkeypatch.setenv(variable, f"{UNUSED_SECRET}\n")
+    monkeypatch.setenv(env_name, f"{UNUSED_SECRET}\n")
     with pytest.raises(ProviderRefusal, match="line break") as exc_info:
         await backend.provider.read(ZONE, MANAGED_NAMES)
     assert UNUSED_SECRET not in f"{exc_info.value} {backend.dump_lines}"
@@ -183,5 +183,7 @@ async def test_web_identity_follows_a_rotated_token_and_survives_an_outage_of_st
     assert (await backend.provider.read(ZONE, MANAGED_NAMES)).rrsets
     dump = "\n".join(backend.dump_lines)
     assert not any(
-        secret in dump for pair in backend.aws.credentials_by_key_id.values() for secret in pair
+        secret in dump
+        for credentials in backend.aws.credentials_by_key_id.values()
+        for secret in credentials
     )

@@ -35,7 +35,7 @@ from tests.conformance.provider import (
     rrset,
     write_rrsets,
 )
-from tests.doubles.hosted.api import SECRET, Fault, Reply
+from tests.doubles.hosted.api import API_TOKEN, Fault, Reply
 from tests.doubles.route53_moto import KEY_ID, error
 from tests.providers.route53.harness import (
     MARKER_NAME,
@@ -99,13 +99,13 @@ async def test_change_beyond_the_batch_limit_is_split_and_pages_are_followed(
     backend: Route53Harness,
 ) -> None:
     backend.add_filler_names(400)
-    values = [f"192.0.2.{host}" for host in range(1, 9)]
-    rrsets = [rrset(f"host{i}.{ZONE}", *values) for i in range(150)]
+    addresses = [f"192.0.2.{host}" for host in range(1, 9)]
+    rrsets = [rrset(f"host{i}.{ZONE}", *addresses) for i in range(150)]
     assert await fail_over(backend, *rrsets) == [
         *(f"GET {MARKER_NAME}.", "POST", "POST", "GET"),
         f"GET {backend.aws.calls[-1].query['name']}",
     ]
-    assert stored_addresses(backend, f"host149.{ZONE}") == values
+    assert stored_addresses(backend, f"host149.{ZONE}") == addresses
 
 
 async def test_takeover_between_read_and_batch_changes_nothing(
@@ -331,13 +331,13 @@ async def test_missing_permission_is_named(backend: Route53Harness, action: str)
 async def test_rehearsal_changes_nothing_and_finds_a_name_that_the_policy_omits(
     backend: Route53Harness,
 ) -> None:
-    rrsets_before = backend.aws.rrsets()
+    old_rrsets = backend.aws.rrsets()
     backend.aws.writable_names = {MARKER_NAME, *MANAGED_NAMES}
     assert "IAM allows" in await backend.provider.rehearse(ZONE, MANAGED_NAMES)
     backend.aws.writable_names = {MARKER_NAME}
     with pytest.raises(ProviderRefusal, match=f"for {MARKER_NAME} TXT, {API} A"):
         await backend.provider.rehearse(ZONE, [API])
-    assert backend.aws.rrsets() == rrsets_before
+    assert backend.aws.rrsets() == old_rrsets
 
 
 # ---------------------------------------------------------------------------------- credentials
@@ -364,8 +364,8 @@ async def test_expiring_credentials_are_refreshed(
     backend: Route53Harness, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     def issue_credentials(token: str, expires_at: str) -> None:
-        backend.aws.credentials_by_key_id = {KEY_ID: (SECRET, token)}
-        credentials = {"AccessKeyId": KEY_ID, "SecretAccessKey": SECRET, "SessionToken": token}
+        backend.aws.credentials_by_key_id = {KEY_ID: (API_TOKEN, token)}
+        credentials = {"AccessKeyId": KEY_ID, "SecretAccessKey": API_TOKEN, "SessionToken": token}
         (tmp_path / "issued").write_text(
             json.dumps({"Version": 1, "Expiration": expires_at, **credentials})
         )
@@ -392,7 +392,7 @@ async def test_wrong_secret_is_explained_and_no_secret_is_shown(
         await backend.provider.read(ZONE, MANAGED_NAMES)
     output = "\n".join([str(exc_info.value), *backend.dump_lines])
     assert "x-amz-security-token:***" in output
-    assert not any(secret in output for secret in (token, SECRET, "Signature="))
+    assert not any(secret in output for secret in (token, API_TOKEN, "Signature="))
 
 
 @pytest.mark.parametrize(

@@ -411,10 +411,10 @@ async def test_valid_file_is_not_revalidated_after_own_writes(
     await zone_dir.write_externally(TEXT)
     await zone_dir.write_externally(BROKEN_TEXT, "broken.example")
     await wait_until(lambda: bool(zone_dir.alerts()))
-    runs_before = checkconf.run_count
+    old_run_count = checkconf.run_count
     await zone_dir.replace_address(1, 2)
     await trio.sleep(0.2)
-    assert checkconf.run_count == runs_before
+    assert checkconf.run_count == old_run_count
 
 
 @pytest.mark.usefixtures("real")

@@ -31,7 +31,7 @@ def make_change(zone: ZoneText, name: str, *values: str, rtype: str = "A", ttl: 
     return Change(key, old_rrset, new_rrset, "a test", "health", "a test empties it")
 
 
-def text_after(zone: ZoneText, *changes: Change) -> str:
+def edited_text(zone: ZoneText, *changes: Change) -> str:
     zone = apply_plan(zone, Plan(ZONE, changes, 0), "the zone")
     text = zone.text
     assert parse(text, ZONE, "the zone", NAMES).records == zone.records
@@ -92,48 +92,49 @@ def test_only_the_digits_of_the_serial_change() -> None:
 def test_kept_addresses_keep_their_lines() -> None:
     zone = parse_zone("www   60 IN A 192.0.2.1 ; fra\nwww   60 IN A 192.0.2.2 ; ams\n")
     assert (
-        text_after(zone, make_change(zone, "www", "192.0.2.2")) == "www   60 IN A 192.0.2.2 ; ams\n"
+        edited_text(zone, make_change(zone, "www", "192.0.2.2"))
+        == "www   60 IN A 192.0.2.2 ; ams\n"
     )
 
 
 def test_replacement_address_keeps_the_position_and_format_of_the_old_line() -> None:
     zone = parse_zone("www   60 IN A 192.0.2.1 ; fra\nmail A 192.0.2.9\n")
     expected_text = "www   60 IN A 192.0.2.7\nmail A 192.0.2.9\n"
-    assert text_after(zone, make_change(zone, "www", "192.0.2.7")) == expected_text
+    assert edited_text(zone, make_change(zone, "www", "192.0.2.7")) == expected_text
 
 
 def test_added_address_is_inserted_next_to_the_existing_ones() -> None:
     zone = parse_zone("www   60 IN A 192.0.2.1\nmail A 192.0.2.9\n")
     expected_text = "www   60 IN A 192.0.2.1\nwww   60 IN A 192.0.2.2\nmail A 192.0.2.9\n"
-    assert text_after(zone, make_change(zone, "www", "192.0.2.1", "192.0.2.2")) == expected_text
+    assert edited_text(zone, make_change(zone, "www", "192.0.2.1", "192.0.2.2")) == expected_text
 
 
 def test_new_name_is_appended_even_without_a_trailing_newline() -> None:
     zone = parse_zone("mail A 192.0.2.9 ; the last")
     expected_text = "mail A 192.0.2.9 ; the last\nnew\t60\tIN\tA\t192.0.2.1\n"
-    assert text_after(zone, make_change(zone, "new", "192.0.2.1")) == expected_text
+    assert edited_text(zone, make_change(zone, "new", "192.0.2.1")) == expected_text
 
 
 def test_name_is_written_relative_to_the_current_origin() -> None:
     zone = parse_zone("$ORIGIN sub\nftp A 192.0.2.9\n")
     expected_text = "$ORIGIN sub\nftp A 192.0.2.9\nnew.example.org.\t60\tIN\tA\t192.0.2.1\n"
-    assert text_after(zone, make_change(zone, "new", "192.0.2.1")) == expected_text
+    assert edited_text(zone, make_change(zone, "new", "192.0.2.1")) == expected_text
     expected_text = "$ORIGIN sub\nftp A 192.0.2.9\nnew\t60\tIN\tA\t192.0.2.1\n"
-    assert text_after(zone, make_change(zone, "new.sub", "192.0.2.1")) == expected_text
+    assert edited_text(zone, make_change(zone, "new.sub", "192.0.2.1")) == expected_text
 
 
 def test_address_line_gets_the_name_that_it_inherited() -> None:
     zone = parse_zone("www 60 A 192.0.2.1\n 60 A 192.0.2.2 ; ams\n AAAA 2001:db8::1\n TXT x\n")
     expected_text = "www\t60\tIN\tA\t192.0.2.2 ; ams\n AAAA 2001:db8::1\n TXT x\n"
-    assert text_after(zone, make_change(zone, "www", "192.0.2.2")) == expected_text
+    assert edited_text(zone, make_change(zone, "www", "192.0.2.2")) == expected_text
     expected_text = "www\t300\tIN\tAAAA\t2001:db8::1\n TXT x\n"
-    assert text_after(zone, make_change(zone, "www")) == expected_text
+    assert edited_text(zone, make_change(zone, "www")) == expected_text
 
 
 def test_kept_address_moves_up_to_preserve_an_inherited_owner_name() -> None:
     zone = parse_zone("www 60 A 192.0.2.1\n TXT x\nmail A 192.0.2.9\nwww 60 A 192.0.2.2\n")
     expected_text = "www\t60\tIN\tA\t192.0.2.2\n TXT x\nmail A 192.0.2.9\n"
-    assert text_after(zone, make_change(zone, "www", "192.0.2.2")) == expected_text
+    assert edited_text(zone, make_change(zone, "www", "192.0.2.2")) == expected_text
 
 
 def test_change_that_would_rename_others_records_is_refused() -> None:
@@ -141,14 +142,14 @@ def test_change_that_would_rename_others_records_is_refused() -> None:
     with pytest.raises(
         ProviderRefusal, match=r"line 5: .* start the line with www\.example\.org\. as its"
     ):
-        text_after(zone, make_change(zone, "www"))
+        edited_text(zone, make_change(zone, "www"))
 
 
 def test_change_that_would_alter_others_ttl_is_refused() -> None:
     header = "@ 60 SOA ns1 hostmaster 7 3600 900 1w 300\n@ NS ns1\n"
     zone = parse_zone("www 5 A 192.0.2.1\nmail A 192.0.2.9\n", header)
     with pytest.raises(ProviderRefusal, match=r"line 4: .* add a \$TTL line at the top"):
-        text_after(zone, make_change(zone, "www"))
+        edited_text(zone, make_change(zone, "www"))
 
 
 def test_without_a_default_ttl_lines_are_added_where_no_record_inherits_theirs() -> None:
@@ -156,19 +157,20 @@ def test_without_a_default_ttl_lines_are_added_where_no_record_inherits_theirs()
     zone = parse_zone("www 60 A 192.0.2.1\nmail A 192.0.2.9\n", header)
     addition = make_change(zone, "www", "2001:db8::1", rtype="AAAA", ttl=5)
     expected_text = "www 60 A 192.0.2.1\nmail A 192.0.2.9\nwww\t5\tIN\tAAAA\t2001:db8::1\n"
-    assert text_after(zone, addition).endswith(expected_text)
+    assert edited_text(zone, addition).endswith(expected_text)
 
 
 def test_two_changes_at_one_name_do_not_hide_each_other() -> None:
     zone = parse_zone("www 60 A 192.0.2.1\n")
     changes = (make_change(zone, "www", "2001:db8::1", rtype="AAAA"), make_change(zone, "www"))
-    assert text_after(zone, *changes) == "www\t60\tIN\tAAAA\t2001:db8::1\n"
+    assert edited_text(zone, *changes) == "www\t60\tIN\tAAAA\t2001:db8::1\n"
 
 
 def test_duplicate_lines_are_one_address() -> None:
     zone = parse_zone("www 60 A 192.0.2.1\nwww 60 A 192.0.2.1\n")
     assert (
-        text_after(zone, make_change(zone, "www", "192.0.2.1", "192.0.2.2")).count("192.0.2.1") == 1
+        edited_text(zone, make_change(zone, "www", "192.0.2.1", "192.0.2.2")).count("192.0.2.1")
+        == 1
     )
 
 
@@ -188,16 +190,16 @@ def test_change_that_would_produce_an_invalid_zone_is_refused(
 ) -> None:
     zone = parse_zone(body)
     with pytest.raises(ProviderRefusal, match=expected_error):
-        text_after(zone, make_change(zone, name, "192.0.2.55"))
+        edited_text(zone, make_change(zone, name, "192.0.2.55"))
 
 
 def test_apex_of_a_dname_may_be_written() -> None:
     zone = parse_zone("sub DNAME example.net.\n")
-    assert "sub\t60\tIN\tA\t192.0.2.1" in text_after(zone, make_change(zone, "sub", "192.0.2.1"))
+    assert "sub\t60\tIN\tA\t192.0.2.1" in edited_text(zone, make_change(zone, "sub", "192.0.2.1"))
 
 
 def test_file_that_differs_from_the_plan_is_a_conflict() -> None:
     zone = parse_zone("www 60 A 192.0.2.1\n")
     stale_zone = parse_zone("www 60 A 192.0.2.2\n")
     with pytest.raises(ProviderConflict, match="changed since it was read"):
-        text_after(zone, make_change(stale_zone, "www", "192.0.2.3"))
+        edited_text(zone, make_change(stale_zone, "www", "192.0.2.3"))

@@ -14,8 +14,8 @@ from dnslb.providers.zonefile.named_read_access import (
 )
 
 OWN_UID, OWN_GID = os.getuid(), os.getgid()
-OTHER_USER = NamedProcess(OWN_UID + 1, frozenset({OWN_GID + 1}))
-GROUP_MEMBER = NamedProcess(OWN_UID + 1, frozenset({OWN_GID + 1, OWN_GID}))
+OTHER_USER_PROCESS = NamedProcess(OWN_UID + 1, frozenset({OWN_GID + 1}))
+GROUP_PROCESS = NamedProcess(OWN_UID + 1, frozenset({OWN_GID + 1, OWN_GID}))
 SELF = NamedProcess(OWN_UID, frozenset({OWN_GID}))
 
 
@@ -29,12 +29,12 @@ def zone_file(reachable: Path) -> Path:
 @pytest.mark.parametrize(
     ("mode", "processes", "denied_process"),
     [
-        (0o644, [OTHER_USER], None),
-        (0o640, [OTHER_USER], OTHER_USER),
-        (0o640, [GROUP_MEMBER], None),
-        (0o604, [GROUP_MEMBER], GROUP_MEMBER),  # what the group may not, others do not grant
+        (0o644, [OTHER_USER_PROCESS], None),
+        (0o640, [OTHER_USER_PROCESS], OTHER_USER_PROCESS),
+        (0o640, [GROUP_PROCESS], None),
+        (0o604, [GROUP_PROCESS], GROUP_PROCESS),  # what the group may not, others do not grant
         (0o600, [SELF], None),
-        (0o600, [OTHER_USER, SELF], None),
+        (0o600, [OTHER_USER_PROCESS, SELF], None),
         (0o600, [], None),
     ],
 )
@@ -48,11 +48,11 @@ def test_file_mode_determines_which_server_cannot_read_it(
 def test_server_without_access_to_the_directory_is_ignored(zone_file: Path) -> None:
     zone_file.chmod(0o600)
     zone_file.parent.chmod(0o700)
-    assert find_denied_process([OTHER_USER], zone_file) is None
+    assert find_denied_process([OTHER_USER_PROCESS], zone_file) is None
 
 
 def test_missing_file_is_not_a_permission_problem(tmp_path: Path) -> None:
-    assert find_denied_process([OTHER_USER], tmp_path / "missing") is None
+    assert find_denied_process([OTHER_USER_PROCESS], tmp_path / "missing") is None
 
 
 def test_containerized_and_privileged_named_processes_are_ignored(tmp_path: Path) -> None:

@@ -30,7 +30,9 @@ def test_utf_16_file_is_refused_with_encoding_hint(encoding: str) -> None:
 def parse_a_records(text: str) -> list[tuple[str, int, str]]:
     """Label, TTL and address of each record at NAMES."""
     return [
-        (e.owner.split(".")[0], e.ttl, e.value) for e in parse_zone(text).records if e.rtype == "A"
+        (record.owner.split(".")[0], record.ttl, record.value)
+        for record in parse_zone(text).records
+        if record.rtype == "A"
     ]
 
 

@@ -72,7 +72,9 @@ def foreign_text(entries: Iterable[ZoneFileEntry]) -> str:
     """All that is not an address at one of NAMES; the last line end left out, and the SOA with its
     serial blanked."""
     text = "".join(
-        e.text for e in entries if not (e.owner in NAMES and e.rtype in ADDRESSES_BY_RTYPE)
+        entry.text
+        for entry in entries
+        if not (entry.owner in NAMES and entry.rtype in ADDRESSES_BY_RTYPE)
     )
     return re.sub(r"\( \d+ ;", "( serial ;", text).rstrip("\r\n")
 
@@ -91,22 +93,22 @@ def check_step(text: str, desired_by_key: dict[RRsetKey, RRset | None]) -> str:
     if plan is None:
         event("nothing to do")
         return text
-    result = edited_zone_or_refusal(zone, plan)
-    if isinstance(result, str):
+    zone_or_refusal = edited_zone_or_refusal(zone, plan)
+    if isinstance(zone_or_refusal, str):
         # Only if an unmanaged line would lose its name or TTL; the error names that line.
-        assert re.search(r"line \d+: this (\w+ )?record inherits its (name|TTL)", result)
+        assert re.search(r"line \d+: this (\w+ )?record inherits its (name|TTL)", zone_or_refusal)
         event("refused")
         return text
     event("written")
-    assert parse(result.text, ZONE, "the zone", NAMES).records == result.records
-    assert foreign_text(result.entries) == foreign_text(zone.entries)
+    assert parse(zone_or_refusal.text, ZONE, "the zone", NAMES).records == zone_or_refusal.records
+    assert foreign_text(zone_or_refusal.entries) == foreign_text(zone.entries)
     expected_by_key = parse_with_dnspython(text)
     for change in plan.changes:
         expected_by_key.pop(change.key, None)
         if change.after is not None:
             expected_by_key[change.key] = (change.after.ttl, frozenset(change.after.values))
-    assert parse_with_dnspython(result.text) == expected_by_key
-    return result.text
+    assert parse_with_dnspython(zone_or_refusal.text) == expected_by_key
+    return zone_or_refusal.text
 
 
 @given(zone_texts(), st.lists(desired_states(), min_size=1, max_size=4))
@@ -129,7 +131,9 @@ def test_our_names_are_read_as_dnspython_reads_them(text: str) -> None:
     # Without $TTL dnspython takes the SOA minimum even where the SOA record states a TTL.
     text = text if "$ttl" in text.lower() else f"$TTL 900\n{text}"
     expected_by_key = {
-        key: record for key, record in parse_with_dnspython(text).items() if is_managed(*key)
+        key: ttl_and_values
+        for key, ttl_and_values in parse_with_dnspython(text).items()
+        if is_managed(*key)
     }
     actual_by_key = parse_with_dnslb(text)
     assert {key: values for key, (_, values) in actual_by_key.items()} == {
@@ -189,8 +193,8 @@ def generate_directives(draw: st.DrawFn) -> str:
         st.sampled_from(
             ("@", "www", "WwW", "\\119ww", "w\\ww", f"www.{ZONE}.", f"{ZONE}.", f"{ZONE}", "sub")
         )
-        | placeholders.map(lambda number: f"{number}pi")
-        | placeholders.map(lambda number: f"n{number}w.{ZONE}.")
+        | placeholders.map(lambda placeholder: f"{placeholder}pi")
+        | placeholders.map(lambda placeholder: f"n{placeholder}w.{ZONE}.")
         | st.tuples(placeholders, placeholders).map("".join)
         | st.tuples(placeholders, placeholders).map("{0[0]}{0[1]}.deep".format)
     )
@@ -214,7 +218,7 @@ def test_generated_records_are_read_as_named_reads_them(directives: list[str]) -
     } == parse_with_named(text)
 
 
-FRAGMENTS = (
+GARBAGE_FRAGMENTS = (
     "",
     "$",
     "${",
@@ -239,7 +243,7 @@ def test_truncated_or_garbled_file_is_parsed_or_refused_without_crashing(
     tokens = re.split("([ \t\n]+)", "@ 60 SOA ns x 1 1 1 1 1\n" + text)
     tokens = tokens[: data.draw(st.integers(1, len(tokens)))]
     for position in data.draw(st.sets(st.integers(0, len(tokens) - 1), max_size=3)):
-        tokens[position] += data.draw(st.sampled_from(FRAGMENTS))
+        tokens[position] += data.draw(st.sampled_from(GARBAGE_FRAGMENTS))
     with suppress(ProviderRefusal):
         zone = parse("".join(tokens), ZONE, "the zone", NAMES)
         if (plan := plan_for(zone, wanted)) is not None:

@@ -41,8 +41,8 @@ from tests.providers.alert_recorder import AlertRecorder
 
 
 ZONE = "example.org"
-KEY = RRsetKey("www.example.org", "A")
-NAMES = frozenset({KEY.name})
+WWW_KEY = RRsetKey("www.example.org", "A")
+NAMES = frozenset({WWW_KEY.name})
 TOKEN = FencingToken("tests", 1, 0, "nonce")
 TEXT = """\
 $TTL 300
@@ -73,7 +73,7 @@ def make_provider_for(
 async def test_zone_file_is_found_under_other_common_file_names(tmp_path: Path, name: str) -> None:
     (tmp_path / name).write_text(TEXT)
     provider = ZoneFileProvider(tmp_path)
-    assert await provider.find_zone(KEY.name) == ZONE
+    assert await provider.find_zone(WWW_KEY.name) == ZONE
     await write(provider)
     assert "www 60 A 192.0.2.2" in (tmp_path / name).read_text()
     assert os.listdir(tmp_path) == [name]
@@ -83,7 +83,7 @@ async def test_explicitly_configured_zone_file_takes_precedence(file: Path, tmp_
     other_file = tmp_path / "elsewhere"
     other_file.write_text(TEXT)
     provider = ZoneFileProvider(file.parent, paths_by_zone={ZONE: other_file})
-    assert await provider.find_zone(KEY.name) == ZONE
+    assert await provider.find_zone(WWW_KEY.name) == ZONE
     await write(provider)
     assert "192.0.2.2" in other_file.read_text()
     assert file.read_text() == TEXT
@@ -96,17 +96,17 @@ async def test_ambiguous_zone_file_candidates_are_refused(tmp_path: Path) -> Non
     with pytest.raises(
         ProviderRefusal, match=r"db\.example\.org and example\.org\.db.* file-zones"
     ):
-        await provider.find_zone(KEY.name)
+        await provider.find_zone(WWW_KEY.name)
     # On Debian that is the zone localhost.
     assert await provider.find_zone("www.local") is None
 
 
 def rrset(*values: str) -> RRset:
-    return RRset(KEY, 60, tuple(sorted(values)))
+    return RRset(WWW_KEY, 60, tuple(sorted(values)))
 
 
 def change_plan(old_rrset: RRset, new_rrset: RRset) -> Plan:
-    return Plan(ZONE, (Change(KEY, old_rrset, new_rrset, "a test", "health"),), 0)
+    return Plan(ZONE, (Change(WWW_KEY, old_rrset, new_rrset, "a test", "health"),), 0)
 
 
 FAILOVER_PLAN = change_plan(rrset("192.0.2.1"), rrset("192.0.2.2"))
@@ -176,7 +176,7 @@ async def test_address_in_an_included_file_is_read_and_never_duplicated(file: Pa
         await provider.read(ZONE, NAMES)
     included_file = file.parent.parent / "common"  # below the directory of `named`
     included_file.write_text("www 60 A 192.0.2.1\n")
-    assert (await provider.read(ZONE, NAMES)).rrsets == {KEY: rrset("192.0.2.1")}
+    assert (await provider.read(ZONE, NAMES)).rrsets == {WWW_KEY: rrset("192.0.2.1")}
     with pytest.raises(ProviderRefusal, match="comes from the included file common"):
         await write(provider)
     included_file.write_text("mail 60 A 192.0.2.1\n")
@@ -204,13 +204,13 @@ async def test_unusable_zone_file_is_an_error(file: Path, file_kind: str) -> Non
         await provider.prepare(FAILOVER_PLAN, TOKEN)
     if file_kind != "missing":  # a broken link must not send us to the zone above
         with pytest.raises(ProviderRefusal):
-            await provider.find_zone(KEY.name)
+            await provider.find_zone(WWW_KEY.name)
 
 
 async def test_missing_directory_is_an_error_not_a_missing_zone(tmp_path: Path) -> None:
     provider = ZoneFileProvider(tmp_path / "missing")
     with pytest.raises(ProviderRefusal, match=r"directory .*missing does not exist"):
-        await provider.find_zone(KEY.name)
+        await provider.find_zone(WWW_KEY.name)
 
 
 async def test_delegated_name_is_refused(file: Path) -> None:
@@ -218,7 +218,7 @@ async def test_delegated_name_is_refused(file: Path) -> None:
     provider = make_provider_for(file)
     with pytest.raises(ProviderRefusal, match=r"below the NS record of sub\.example\.org"):
         await provider.find_zone("www.sub.example.org")
-    assert await provider.find_zone(KEY.name) == ZONE
+    assert await provider.find_zone(WWW_KEY.name) == ZONE
 
 
 NAMED_DUMP_TEXT = TEXT.replace(
@@ -285,8 +285,8 @@ async def test_older_serial_is_noticed_and_raised(file: Path) -> None:
     file.write_text(TEXT.replace(" 7 ", " 8 ").replace("192.0.2.99", "192.0.2.98"))
     reading = await provider.read(ZONE, NAMES)
     assert reading.serial_fell
-    deployed_text, current_rrset = file.read_text(), reading.rrsets[KEY]
-    renewal = Change(KEY, current_rrset, current_rrset, "a test", "drift", is_renewal=True)
+    deployed_text, current_rrset = file.read_text(), reading.rrsets[WWW_KEY]
+    renewal = Change(WWW_KEY, current_rrset, current_rrset, "a test", "drift", is_renewal=True)
     await write(provider, Plan(ZONE, (renewal,), 0))
     assert file.read_text() == deployed_text.replace(" 8 ", " 10 ")
     assert not (await provider.read(ZONE, NAMES)).serial_fell
@@ -312,8 +312,8 @@ async def test_content_change_without_serial_increase_is_detected_and_fixed(
     file.write_text(deployed_text)
     reading = await provider.read(ZONE, NAMES)
     assert reading.serial_fell
-    current_rrset = reading.rrsets[KEY]
-    renewal = Change(KEY, current_rrset, current_rrset, "a test", "drift", is_renewal=True)
+    current_rrset = reading.rrsets[WWW_KEY]
+    renewal = Change(WWW_KEY, current_rrset, current_rrset, "a test", "drift", is_renewal=True)
     await write(provider, Plan(ZONE, (renewal,), 0))
     assert file.read_text() == deployed_text.replace(f" {serial} ", " 9 ")
     assert not (await provider.read(ZONE, NAMES)).serial_fell
@@ -472,7 +472,7 @@ async def test_directory_that_cannot_be_synced_is_an_unknown_outcome(
         with pytest.raises(OutcomeUnknown, match="directory could not be synced"):
             await prepared_write.send()
     await prepared_write.aclose()
-    assert (await provider.read(ZONE, NAMES)).rrsets == {KEY: rrset("192.0.2.2")}
+    assert (await provider.read(ZONE, NAMES)).rrsets == {WWW_KEY: rrset("192.0.2.2")}
 
 
 async def test_every_error_of_reading_is_a_provider_error(
@@ -509,12 +509,14 @@ async def test_reload_command_runs_after_the_write(file: Path, tmp_path: Path) -
     assert "192.0.2.2" in file.read_text()
 
 
-def resize_plan(name: str, count: int, old_count: int = 0) -> Plan:
-    """``name`` from ``old_count`` to ``count`` addresses."""
+def resize_plan(name: str, new_count: int, old_count: int = 0) -> Plan:
+    """``name`` from ``old_count`` to ``new_count`` addresses."""
     key = RRsetKey(f"{name}.{ZONE}", "A")
     old_rrset, new_rrset = (
-        RRset(key, 60, tuple(sorted(f"198.51.100.{i}" for i in range(n)))) if n else None
-        for n in (old_count, count)
+        RRset(key, 60, tuple(sorted(f"198.51.100.{i}" for i in range(address_count))))
+        if address_count
+        else None
+        for address_count in (old_count, new_count)
     )
     return Plan(ZONE, (Change(key, old_rrset, new_rrset, "a test", "health", "a test"),), 0)
 
@@ -779,9 +781,9 @@ async def wait_for_reloads(provider: ZoneFileProvider, log: Path, *, run_count: 
     async with trio.open_nursery() as nursery:
         listener = FakeZoneListener()
         nursery.start_soon(provider.watch, listener)
-        target_polls = listener.poll_count + 6
+        target_poll_count = listener.poll_count + 6
         await wait_until(
-            lambda: listener.poll_count >= target_polls and len(logged_runs(log)) >= run_count
+            lambda: listener.poll_count >= target_poll_count and len(logged_runs(log)) >= run_count
         )
         nursery.cancel_scope.cancel()
     assert len(logged_runs(log)) == run_count
@@ -856,8 +858,8 @@ async def test_external_change_is_detected_once(
 
     async def collect_changes() -> list[str]:
         """Poll several times, and return the resulting notifications."""
-        start_index, target_polls = len(listener.changed_zones), listener.poll_count + 6
-        await wait_until(lambda: listener.poll_count >= target_polls)
+        start_index, target_poll_count = len(listener.changed_zones), listener.poll_count + 6
+        await wait_until(lambda: listener.poll_count >= target_poll_count)
         return listener.changed_zones[start_index:]
 
     file.write_text(TEXT.replace("mail A 192.0.2.99\n", "$INCLUDE more\n"))
@@ -892,15 +894,15 @@ async def test_change_is_reported_although_a_zone_lookup_saw_it_first(
     await provider.read(ZONE, NAMES)
     file.write_text(TEXT.replace("192.0.2.99", "192.0.2.198"))
     os.utime(file, (1, 1))
-    assert await provider.find_zone(KEY.name) == ZONE
+    assert await provider.find_zone(WWW_KEY.name) == ZONE
     async with trio.open_nursery() as nursery:
         nursery.start_soon(provider.watch, listener)
         await wait_until(lambda: listener.poll_count >= 6)
         assert listener.changed_zones == [ZONE]
         await provider.read(ZONE, NAMES)
         await write(provider)
-        target_polls = listener.poll_count + 6
-        await wait_until(lambda: listener.poll_count >= target_polls)
+        target_poll_count = listener.poll_count + 6
+        await wait_until(lambda: listener.poll_count >= target_poll_count)
         assert listener.changed_zones == [ZONE]
         nursery.cancel_scope.cancel()
 
@@ -918,10 +920,10 @@ async def test_the_name_servers_are_read_from_the_zone_files(file: Path) -> None
 async def test_the_first_serial_of_a_file_is_remembered(file: Path, tmp_path: Path) -> None:
     """A server with an old version can then be recognized as having one of ours."""
     failback_plan = change_plan(rrset("192.0.2.2"), rrset("192.0.2.1"))
-    for plan, serials in ((FAILOVER_PLAN, (7, 8)), (failback_plan, (7, 9))):
+    for plan, expected_serials in ((FAILOVER_PLAN, (7, 8)), (failback_plan, (7, 9))):
         provider = ZoneFileProvider(file.parent, state_file=tmp_path / "memory")
         await write(provider, plan)
-        assert provider.serials(ZONE) == serials
+        assert provider.serials(ZONE) == expected_serials
         await provider.aclose()
     assert provider.serials("example.net") is None
 

@@ -138,10 +138,10 @@ async def verify_reload(file: Path, servers: ScriptedServers, *changes: Change) 
 async def test_rejected_zone_rolls_back_new_names_and_ttls_but_not_failovers(
     tmp_path: Path, no_delays: None
 ) -> None:
-    file = tmp_path / f"{ZONE}.zone"
-    file.write_text(TEXT + "ttl 60 A 192.0.2.3\n")
+    zone_file = tmp_path / f"{ZONE}.zone"
+    zone_file.write_text(TEXT + "ttl 60 A 192.0.2.3\n")
     rollback = await verify_reload(
-        file,
+        zone_file,
         ScriptedServers([server_serial(LOCAL_IP, 7)]),
         change("www", WWW_RRSET, rrset("www", "192.0.2.9")),
         change("new", None, rrset("new", "192.0.2.2")),
@@ -153,15 +153,15 @@ async def test_rejected_zone_rolls_back_new_names_and_ttls_but_not_failovers(
         "change: 127.0.0.1 returns serial 7 instead of 8"
     )
     expected_text = TEXT.replace("192.0.2.1\n", "192.0.2.9\n").replace(" 7 ", " 9 ")
-    assert file.read_text() == expected_text + "ttl\t60\tIN\tA\t192.0.2.4\n"
+    assert zone_file.read_text() == expected_text + "ttl\t60\tIN\tA\t192.0.2.4\n"
 
 
 async def test_failover_waits_for_no_server(tmp_path: Path) -> None:
-    file = tmp_path / f"{ZONE}.zone"
-    file.write_text(TEXT)
+    zone_file = tmp_path / f"{ZONE}.zone"
+    zone_file.write_text(TEXT)
     servers = ScriptedServers([server_serial(LOCAL_IP, 7)])
     assert (
-        await verify_reload(file, servers, change("www", WWW_RRSET, rrset("www", "192.0.2.9")))
+        await verify_reload(zone_file, servers, change("www", WWW_RRSET, rrset("www", "192.0.2.9")))
         is None
     )
     assert servers.query_count == 0

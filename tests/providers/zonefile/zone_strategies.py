@@ -63,7 +63,7 @@ styles = st.builds(
 
 
 @st.composite
-def records(draw: st.DrawFn, owner: str, data: str, *, may_inherit: bool) -> str:
+def records(draw: st.DrawFn, owner: str, rdata: str, *, may_inherit: bool) -> str:
     """Generate one record of ``owner``, with its name in one of two forms and its TTL in one of
     three.
     """
@@ -73,7 +73,7 @@ def records(draw: st.DrawFn, owner: str, data: str, *, may_inherit: bool) -> str
     ttl_class_template = draw(st.sampled_from(("{ttl}IN ", "IN {ttl}", "{ttl}", "{ttl}in ")))
     comment = draw(st.sampled_from(("", "", " ; why", "\t;")))
     name = "" if inherits_owner else owner
-    return f"{name}{space}{ttl_class_template.format(ttl=ttl)}{data}{comment}\n"
+    return f"{name}{space}{ttl_class_template.format(ttl=ttl)}{rdata}{comment}\n"
 
 
 @st.composite
@@ -86,12 +86,12 @@ def blocks(draw: st.DrawFn) -> str:
     text = ""
     for record_kind in record_kinds:
         if record_kind == "other":
-            data = draw(st.sampled_from(FOREIGN_RDATA))
+            rdata = draw(st.sampled_from(FOREIGN_RDATA))
         else:
             address = draw(st.sampled_from(ADDRESSES_BY_RTYPE[record_kind]))
             spellings = _ADDRESS_SPELLINGS.get(address, (address,))
-            data = f"{record_kind} {draw(st.sampled_from(spellings))}"
-        text += draw(records(owner, data, may_inherit=bool(text)))
+            rdata = f"{record_kind} {draw(st.sampled_from(spellings))}"
+        text += draw(records(owner, rdata, may_inherit=bool(text)))
         text += draw(st.sampled_from(("", "", "", *FILLER_LINES)))
     return text
 

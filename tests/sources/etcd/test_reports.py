@@ -58,9 +58,16 @@ class AgentKeyHarness:
         await trio.lowlevel.checkpoint()
 
     async def feed_value(
-        self, value: str | None, index: int, *, was_stored: bool = False, age_s: float = 0.0
+        self,
+        report_text: str | None,
+        etcd_index: int,
+        *,
+        was_stored: bool = False,
+        age_s: float = 0.0,
     ) -> bool:
-        version = KeyVersion("ams", None if value is None else value.encode(), index)
+        version = KeyVersion(
+            "ams", None if report_text is None else report_text.encode(), etcd_index
+        )
         received_value = ReceivedValue(version, self.clock.now(), was_stored, age_s)
         return await self.key_reader.handle_value(self.deliver, received_value)
 
@@ -97,8 +104,8 @@ async def test_unchanged_statuses_are_parsed_once_but_timestamp_is_updated(
     autojump_clock: MockClock,
 ) -> None:
     harness = AgentKeyHarness()
-    for index in range(1, 4):
-        await harness.feed_value(harness.make_report_json(True, False), index)
+    for etcd_index in range(1, 4):
+        await harness.feed_value(harness.make_report_json(True, False), etcd_index)
         await trio.sleep(10)
     assert harness.counts["unchanged"] == 2
     sent_times = [report.sent_wall for report in harness.reports]
@@ -109,8 +116,8 @@ async def test_unchanged_statuses_are_parsed_once_but_timestamp_is_updated(
 async def test_repeatedly_read_value_is_delivered_once() -> None:
     harness = AgentKeyHarness()
     assert not await harness.feed_value(None, 0)
-    value = harness.make_report_json(True, False)
-    assert [await harness.feed_value(value, 7) for _ in range(3)] == [True, False, False]
+    report_text = harness.make_report_json(True, False)
+    assert [await harness.feed_value(report_text, 7) for _ in range(3)] == [True, False, False]
     # Another store may be as far as the last one was.
     assert await harness.feed_value(harness.make_report_json(False, False), 7)
     assert harness.votes == [b"\x01\x02", b"\x02\x02"]
@@ -126,13 +133,13 @@ async def test_value_is_reinterpreted_when_position_trust_changes(
         )
     )
     harness = AgentKeyHarness()
-    for index, is_trusted in enumerate((False, True, False)):
+    for etcd_index, is_trusted in enumerate((False, True, False)):
         harness.monitors_and_trust = (wire_monitors, is_trusted)
         await harness.feed_value(
             report_json_from_list(
                 [(ADDRESS_A, True), (ADDRESS_A, False)], at=harness.clock.now().wall
             ),
-            index,
+            etcd_index,
         )
         await trio.sleep(1)
     assert harness.votes == [b"\x00\x00", b"\x01\x02", b"\x00\x00"]

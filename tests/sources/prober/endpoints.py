@@ -15,16 +15,18 @@ Serve = Callable[[trio.abc.Stream], Awaitable[None]]
 
 
 @contextlib.asynccontextmanager
-async def run_endpoint(serve: Serve, context: ssl.SSLContext | None = None) -> AsyncIterator[int]:
+async def run_endpoint(
+    serve: Serve, ssl_context: ssl.SSLContext | None = None
+) -> AsyncIterator[int]:
     """The port of an endpoint that treats each connection with ``serve``."""
 
     async def handle_connection(stream: trio.SocketStream) -> None:
         with contextlib.suppress(trio.BrokenResourceError, trio.ClosedResourceError):
             async with stream:
-                if context is None:
+                if ssl_context is None:
                     await serve(stream)
                 else:
-                    await serve(trio.SSLStream(stream, context, server_side=True))
+                    await serve(trio.SSLStream(stream, ssl_context, server_side=True))
 
     async with trio.open_nursery() as nursery:
         serve_tcp = functools.partial(trio.serve_tcp, handle_connection, 0, host="127.0.0.1")
@@ -35,12 +37,12 @@ async def run_endpoint(serve: Serve, context: ssl.SSLContext | None = None) -> A
 
 def tls_context(certificate: trustme.LeafCert) -> ssl.SSLContext:
     """Return a server context with this certificate."""
-    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-    certificate.configure_cert(context)
-    return context
+    ssl_context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    certificate.configure_cert(ssl_context)
+    return ssl_context
 
 
-def responder(
+def make_responder(
     *chunks: bytes, requests: list[bytes] | None = None, should_close: bool = False
 ) -> Serve:
     """Read a request, write the pieces, then close (``should_close``) or wait for the client to."""
@@ -100,7 +102,7 @@ def timeout_port() -> Iterator[int]:
         listener.bind(("127.0.0.1", 0))
         listener.listen(0)
         for _ in range(4):
-            filler = stack.enter_context(socket.socket())
-            filler.setblocking(False)
-            filler.connect_ex(listener.getsockname())
+            filler_socket = stack.enter_context(socket.socket())
+            filler_socket.setblocking(False)
+            filler_socket.connect_ex(listener.getsockname())
         yield listener.getsockname()[1]

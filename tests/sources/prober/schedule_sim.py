@@ -84,18 +84,18 @@ class ScheduleSim:
 
     def _start(self, check: Check) -> None:
         self.starts_by_monitor.setdefault(check.probe.monitor, []).append(self.now)
-        outcome = self._responder(check.probe.monitor, self.now)
+        timed_result = self._responder(check.probe.monitor, self.now)
         handle = FakeRunningCheck(self.is_connected)
         self.handles.append(handle)
-        if outcome is None:
+        if timed_result is None:
             check.handle = handle
-        elif outcome[1] == 0:
-            self.schedule.record_result(check, outcome[0], self.now)
+        elif timed_result[1] == 0:
+            self.schedule.record_result(check, timed_result[0], self.now)
         else:
             check.handle = handle
-            ends_at = self.now + outcome[1]
+            ends_at = self.now + timed_result[1]
             heapq.heappush(
-                self._completions, (ends_at, next(self._sequence), check, outcome[0], handle)
+                self._completions, (ends_at, next(self._sequence), check, timed_result[0], handle)
             )
 
     def _next_event_at(self) -> float:

@@ -87,7 +87,7 @@ async def test_tcp_checks_are_collected_by_key() -> None:
 
 async def test_http_checks_are_collected_by_key() -> None:
     async with (
-        endpoints.run_endpoint(endpoints.responder(OK_RESPONSE)) as port,
+        endpoints.run_endpoint(endpoints.make_responder(OK_RESPONSE)) as port,
         open_runner() as (runner, _),
     ):
         for i in range(5):
@@ -101,7 +101,7 @@ async def test_http_checks_are_collected_by_key() -> None:
 
 async def test_passing_http_check_is_repeated_once_while_its_connection_is_kept() -> None:
     async with (
-        endpoints.run_endpoint(endpoints.responder(OK_RESPONSE)) as port,
+        endpoints.run_endpoint(endpoints.make_responder(OK_RESPONSE)) as port,
         open_runner() as (runner, _),
     ):
         results: list[tuple[str, CheckResult | None]] = []
@@ -115,7 +115,7 @@ async def test_passing_http_check_is_repeated_once_while_its_connection_is_kept(
 
 
 async def test_checks_that_are_redirected_wake_their_collector() -> None:
-    server_context = endpoints.run_endpoint(endpoints.responder(REDIRECT_RESPONSE))
+    server_context = endpoints.run_endpoint(endpoints.make_responder(REDIRECT_RESPONSE))
     async with server_context as port, open_runner() as (runner, waker):
         runner.start("a", monitor("http", port))
         await wait_for_wake(runner, waker)
@@ -138,7 +138,7 @@ async def test_redirects_to_https_load_the_cas_in_a_thread_until_that_succeeds(
         redirect_response = REDIRECT_RESPONSE.replace(
             b"/again", b"https://127.0.0.1:%d/" % closed_port
         )
-        server_context = endpoints.run_endpoint(endpoints.responder(redirect_response))
+        server_context = endpoints.run_endpoint(endpoints.make_responder(redirect_response))
         async with server_context as port, open_runner() as (runner, waker):
             for expected_health in (None, False, False):
                 waker.wake_event = trio.Event()
@@ -212,7 +212,7 @@ def socket_fds() -> set[int]:
 
 
 async def test_cancelled_http_check_yields_no_result() -> None:
-    async with endpoints.run_endpoint(endpoints.responder(REDIRECT_RESPONSE)) as port:
+    async with endpoints.run_endpoint(endpoints.make_responder(REDIRECT_RESPONSE)) as port:
         async with open_runner() as (runner, waker):
             fds_before = open_fds()
             handles = [runner.start("early", monitor("http", port))]
@@ -227,7 +227,7 @@ async def test_cancelled_http_check_yields_no_result() -> None:
 
 async def test_http_check_is_cancelled_while_it_waits_for_a_response() -> None:
     requests: list[bytes] = []
-    server_context = endpoints.run_endpoint(endpoints.responder(requests=requests))
+    server_context = endpoints.run_endpoint(endpoints.make_responder(requests=requests))
     async with server_context as port, open_runner() as (runner, _):
         handle = runner.start("a", monitor("http", port))
         with trio.fail_after(WAIT_TIMEOUT_S):
@@ -322,7 +322,7 @@ async def test_an_endpoint_that_trickles_cannot_outlast_the_time_out(
 
 
 async def test_check_once_passes_for_tcp_http_and_none() -> None:
-    async with endpoints.run_endpoint(endpoints.responder(OK_RESPONSE)) as port:
+    async with endpoints.run_endpoint(endpoints.make_responder(OK_RESPONSE)) as port:
         for protocol in ("tcp", "http", "none"):
             result = await check_once(monitor(protocol, port), CheckContext(TrustStore()))
             assert result.healthy

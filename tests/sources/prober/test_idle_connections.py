@@ -258,9 +258,9 @@ async def test_connection_is_not_kept_if_it_takes_last_server_slot(
     protocol: str, tmp_path: Path
 ) -> None:
     server = ConnectionLimitedServer(1)
-    context, trust_store = make_tls(tmp_path)
+    ssl_context, trust_store = make_tls(tmp_path)
     async with endpoints.run_endpoint(
-        server.serve, context if protocol == "https" else None
+        server.serve, ssl_context if protocol == "https" else None
     ) as port:
         monitor = Monitor(protocol, "127.0.0.1", port, interval_s=0.1, timeout_s=60.0, fall=1)
         async with run_prober(monitor, trust_store=trust_store) as run:
@@ -339,8 +339,8 @@ async def test_server_can_finish_response_after_check_is_decided(
             await trio.sleep(0.001)
         response_sent.set()
 
-    context, trust_store = make_tls(tmp_path)
-    async with endpoints.run_endpoint(serve, context if protocol == "https" else None) as port:
+    ssl_context, trust_store = make_tls(tmp_path)
+    async with endpoints.run_endpoint(serve, ssl_context if protocol == "https" else None) as port:
         monitor = Monitor(protocol, "127.0.0.1", port, interval_s=LONG_INTERVAL_S, hold=False)
         async with run_prober(monitor, trust_store=trust_store) as run:
             with trio.fail_after(TEST_S):
@@ -351,8 +351,8 @@ def make_tls(directory: Path) -> tuple[ssl.SSLContext, TrustStore]:
     """A server's context, and the trust in it."""
     authority = trustme.CA()
     authority.cert_pem.write_to_path(directory / "ca.pem")
-    context = endpoints.tls_context(authority.issue_cert("127.0.0.1"))
-    return context, TrustStore(TlsFiles(ca=directory / "ca.pem"))
+    ssl_context = endpoints.tls_context(authority.issue_cert("127.0.0.1"))
+    return ssl_context, TrustStore(TlsFiles(ca=directory / "ca.pem"))
 
 
 @pytest.mark.parametrize(
@@ -384,9 +384,9 @@ async def test_response_determines_whether_connection_is_kept(
 
 
 async def test_https_connection_is_kept_open(tmp_path: Path) -> None:
-    context, trust_store = make_tls(tmp_path)
+    ssl_context, trust_store = make_tls(tmp_path)
     server = KeepAliveServer(OK_RESPONSE)
-    async with endpoints.run_endpoint(server.serve, context) as port:
+    async with endpoints.run_endpoint(server.serve, ssl_context) as port:
         monitor = Monitor("https", "127.0.0.1", port, interval_s=LONG_INTERVAL_S)
         async with run_prober(monitor, trust_store=trust_store) as run:
             await run.wait_votes(UP)
@@ -508,8 +508,8 @@ def test_backoff_grows_while_healthy_server_closes_idle_connections(pool: IdlePo
             peer_socket.close()
             assert pool.poll_recheck_keys() == ["a"]
         pool.now += 10
-    gaps = [later - earlier for earlier, later in itertools.pairwise(attempt_times)]
-    assert gaps[:4] == [10, BACKOFF_S, 2 * BACKOFF_S, 4 * BACKOFF_S]
+    gaps_s = [later_at - earlier_at for earlier_at, later_at in itertools.pairwise(attempt_times)]
+    assert gaps_s[:4] == [10, BACKOFF_S, 2 * BACKOFF_S, 4 * BACKOFF_S]
     assert len(attempt_times) < 15
 
 

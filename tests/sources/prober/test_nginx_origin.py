@@ -120,14 +120,17 @@ async def run_prober(monitor: Monitor) -> AsyncIterator[tuple[Prober, ReportQueu
 
 
 @pytest.mark.parametrize(
-    ("path", "notes"), [("/app", []), ("/index.html", ["file"]), ("/missing", ["proxy"])]
+    ("path", "expected_notes"), [("/app", []), ("/index.html", ["file"]), ("/missing", ["proxy"])]
 )
 async def test_check_notes_what_responds_in_place_of_the_application(
-    site: NginxSite, path: str, notes: list[str]
+    site: NginxSite, path: str, expected_notes: list[str]
 ) -> None:
     monitor = replace(site.monitor("web", path), expect=(200, 404))
     summary = await check_endpoints_once(balancers_for(monitor))
-    assert (summary.failures, [note for _, note, _ in summary.origin_findings]) == ((), notes)
+    assert (summary.failures, [note for _, note, _ in summary.origin_findings]) == (
+        (),
+        expected_notes,
+    )
 
 
 async def test_check_looks_at_a_404_that_auto_detection_accepts(site: NginxSite) -> None:

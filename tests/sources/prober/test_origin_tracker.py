@@ -21,7 +21,7 @@ MONITORS = MonitorList((MONITOR,), (0,))
 
 
 @pytest.mark.parametrize(
-    ("signs", "note"),
+    ("signs", "expected_note"),
     [
         (["none", "none"], None),
         (["file", "file", "file"], "file"),
@@ -36,14 +36,14 @@ MONITORS = MonitorList((MONITOR,), (0,))
         (["proxy", "proxy", "file", "file"], "file"),
     ],
 )
-def test_note_follows_the_recent_signs(signs: list[OriginSign], note: str | None) -> None:
+def test_note_follows_the_recent_signs(signs: list[OriginSign], expected_note: str | None) -> None:
     tracker = OriginTracker()
     for now, sign in enumerate(signs):
         old_origins_by_index = tracker.origins_by_index(MONITORS)
         assert tracker.record(MONITOR, sign, now) == (
             tracker.origins_by_index(MONITORS) != old_origins_by_index
         )
-    assert tracker.origins_by_index(MONITORS).get(0) == note
+    assert tracker.origins_by_index(MONITORS).get(0) == expected_note
 
 
 def test_page_that_stays_a_file_for_a_day_counts_as_a_static_site() -> None:

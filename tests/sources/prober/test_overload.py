@@ -53,7 +53,7 @@ async def test_cpu_overload_from_https_checks_causes_no_down_votes(
     monkeypatch.setattr(ssl.SSLContext, "sslobject_class", SlowSSLObject)
     authority = trustme.CA()
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")
-    context = endpoints.tls_context(authority.issue_cert("www.example.org"))
+    tls_context = endpoints.tls_context(authority.issue_cert("www.example.org"))
     prober = Prober("fra-1", trust=TrustStore(TlsFiles(ca=tmp_path / "ca.pem")))
     all_healthy_event = trio.Event()
 
@@ -65,7 +65,7 @@ async def test_cpu_overload_from_https_checks_causes_no_down_votes(
 
     async with contextlib.AsyncExitStack() as stack:
         server_contexts = [
-            endpoints.run_endpoint(endpoints.responder(OK_RESPONSE), context)
+            endpoints.run_endpoint(endpoints.make_responder(OK_RESPONSE), tls_context)
             for _ in range(server_count)
         ]
         ports = [
@@ -76,11 +76,11 @@ async def test_cpu_overload_from_https_checks_causes_no_down_votes(
                 "https",
                 "127.0.0.1",
                 port,
-                f"/{n}",
+                f"/{index}",
                 host_header="www.example.org",
                 hold=keep_connections,
             )
-            for n, port in zip(range(MONITOR_COUNT), itertools.cycle(ports), strict=False)
+            for index, port in zip(range(MONITOR_COUNT), itertools.cycle(ports), strict=False)
         ]
         async with trio.open_nursery() as nursery:
             nursery.start_soon(prober.run, deliver, Watchable(MonitorList(tuple(monitors))))

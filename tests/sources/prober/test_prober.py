@@ -16,7 +16,7 @@ from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from dnslb.net.clock import FakeClock
 from dnslb.sources.prober.check_runner import CheckRunner
 from dnslb.sources.prober.checks.web.http import TrustStore
-from dnslb.sources.prober.prober import KEEP_ALIVE_S, REPORT_RATE, Prober
+from dnslb.sources.prober.prober import KEEP_ALIVE_S, REPORTS_PER_S, Prober
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult, RunningCheck, not_checked
 from dnslb.sources.prober.scheduling.probe import Check
 from dnslb.sources.prober.scheduling.report import EARLY_REPORT_BURST, EARLY_VOTES_RATE
@@ -157,22 +157,22 @@ async def test_failure_seen_by_other_agent_triggers_immediate_recheck(
         assert len(harness.check_starts) < 10, "it knows by itself"
 
 
-@pytest.mark.parametrize(("vote", "result"), [(UP, REFUSED_RESULT), (DOWN, PASS_RESULT)])
+@pytest.mark.parametrize(("initial_vote", "result"), [(UP, REFUSED_RESULT), (DOWN, PASS_RESULT)])
 async def test_requested_recheck_returns_when_new_checks_have_decided(
-    vote: int, result: CheckResult, autojump_clock: MockClock
+    initial_vote: int, result: CheckResult, autojump_clock: MockClock
 ) -> None:
     monitor = tcp_monitor(1, interval_s=60)
     harness = ProberHarness(monitor)
-    harness.results_by_monitor[monitor] = PASS_RESULT if vote == UP else REFUSED_RESULT
+    harness.results_by_monitor[monitor] = PASS_RESULT if initial_vote == UP else REFUSED_RESULT
     async with harness.run_prober() as prober:
         await trio.sleep(590)
-        assert harness.last_report.votes == bytes([vote])
+        assert harness.last_report.votes == bytes([initial_vote])
         harness.results_by_monitor[monitor] = result
         began_at = trio.current_time()
         await prober.recheck_and_wait([monitor, tcp_monitor(5000)])
         assert trio.current_time() - began_at < 0.2
         with trio.fail_after(0.1):
-            while harness.last_report.votes != bytes([DOWN if vote == UP else UP]):
+            while harness.last_report.votes != bytes([DOWN if initial_vote == UP else UP]):
                 await harness.report_event.wait()
 
 
@@ -185,7 +185,7 @@ async def test_mass_failure_is_reported_at_limited_rate(autojump_clock: MockCloc
         harness.results_by_monitor = dict.fromkeys(monitors, REFUSED_RESULT)
         await trio.sleep(1.1)
     assert harness.last_report.votes == bytes([DOWN]) * 1000
-    assert 10 < len(harness.reports) <= REPORT_RATE * 1.1
+    assert 10 < len(harness.reports) <= REPORTS_PER_S * 1.1
 
 
 async def test_changed_monitor_list_triggers_immediate_report(autojump_clock: MockClock) -> None:
@@ -221,7 +221,7 @@ async def test_a_hanging_endpoint_is_down_after_two_time_outs(autojump_clock: Mo
             await harness.report_event.wait()
         assert trio.current_time() - failed_at <= 1.1 + 0.2 + 2 * 2
         assert reason_texts(harness.last_report.reasons) == {1: "timed out after 2 s"}
-        assert prober.counts.timed_out == 2
+        assert prober.counts.timeout_count == 2
         assert harness.cancel_count == 2
 
 
@@ -254,7 +254,9 @@ async def test_reported_stall_discards_checks_in_flight(autojump_clock: MockCloc
         harness.results_by_monitor[monitor] = REFUSED_RESULT
         prober.discard_in_flight()
         await trio.sleep(0.01)
-        assert monitor in [target for start, target in harness.check_starts if start >= 20.5]
+        assert monitor in [
+            checked_monitor for start, checked_monitor in harness.check_starts if start >= 20.5
+        ]
         assert prober.counts.discarded_count == 1
         await trio.sleep(2.5)
         assert [report for report in harness.reports if report.complete] == []
@@ -278,7 +280,7 @@ async def test_unreported_stall_is_detected(mock_clock: MockClock) -> None:
         mock_clock.jump(60.0)
         await trio.sleep(0.5)
         assert prober.counts.discarded_count == 1
-        assert prober.counts.timed_out == 0
+        assert prober.counts.timeout_count == 0
         await trio.sleep(2)
     assert DOWN not in b"".join(report.votes for report in harness.reports)
     assert harness.last_report.complete
@@ -296,7 +298,7 @@ async def test_a_stall_within_a_long_time_out_is_noticed(mock_clock: MockClock) 
         await trio.sleep(0.01)
         assert prober.counts.discarded_count == 1
         await trio.sleep(7.9)
-        assert prober.counts.timed_out == 0
+        assert prober.counts.timeout_count == 0
 
 
 async def test_a_stall_while_checks_are_started_is_noticed(mock_clock: MockClock) -> None:
@@ -305,7 +307,7 @@ async def test_a_stall_while_checks_are_started_is_noticed(mock_clock: MockClock
     harness = ProberHarness(hung_monitor, other_monitor)
     stall_times: list[float] = []
 
-    class StallingChecks(FakeCheckRunner):
+    class StallingCheckRunner(FakeCheckRunner):
         def start(
             self, key: Check, monitor: Monitor, names: Collection[str] = ()
         ) -> RunningCheck | CheckResult:
@@ -318,7 +320,7 @@ async def test_a_stall_while_checks_are_started_is_noticed(mock_clock: MockClock
         "fra-1",
         clock=FakeClock(),
         concurrency=1000,
-        open_backend=lambda nursery, _, wake: StallingChecks(harness, nursery, wake),
+        open_backend=lambda nursery, _, wake: StallingCheckRunner(harness, nursery, wake),
     )
     async with trio.open_nursery() as nursery:
         nursery.start_soon(prober.run, harness.deliver, harness.monitors)
@@ -326,7 +328,7 @@ async def test_a_stall_while_checks_are_started_is_noticed(mock_clock: MockClock
         harness.results_by_monitor[hung_monitor] = NO_RESPONSE
         await trio.sleep(2.5)
         assert stall_times
-        assert (prober.in_flight_count, prober.counts.timed_out) == (1, 0)
+        assert (prober.in_flight_count, prober.counts.timeout_count) == (1, 0)
         nursery.cancel_scope.cancel()
 
 

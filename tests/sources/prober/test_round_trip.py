@@ -21,7 +21,7 @@ def test_round_trip_is_that_of_last_response_and_none_after_timeout() -> None:
         hung_monitor: None,
     }
     sim = ScheduleSim(
-        monitor_list(*results_by_monitor), lambda monitor, at: results_by_monitor[monitor]
+        monitor_list(*results_by_monitor), lambda monitor, now: results_by_monitor[monitor]
     )
     probes_by_monitor = sim.schedule.probes
     assert [probes_by_monitor[monitor].round_trip_s for monitor in results_by_monitor] == [None] * 3
@@ -42,7 +42,7 @@ def test_instant_result_or_local_error_has_no_round_trip() -> None:
         tcp_monitor(2): (not_checked("no memory"), 0.01),
     }
     sim = ScheduleSim(
-        monitor_list(*results_by_monitor), lambda monitor, at: results_by_monitor[monitor]
+        monitor_list(*results_by_monitor), lambda monitor, now: results_by_monitor[monitor]
     )
     sim.run_until(3.0)
     assert sim.schedule.report.is_complete

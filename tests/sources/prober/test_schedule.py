@@ -21,8 +21,8 @@ from dnslb.sources.prober.scheduling.counts import LatenessDetector, ProberCount
 from dnslb.sources.prober.scheduling.limits import HANDSHAKES_MAX
 from dnslb.sources.prober.scheduling.probe import (
     EARLY_MARGIN_S,
+    RELOAD_FACTOR,
     RELOAD_S_MAX,
-    RELOAD_TIMEOUTS,
     Check,
 )
 from dnslb.sources.prober.scheduling.schedule import (
@@ -145,7 +145,7 @@ def test_a_hanging_endpoint_delays_no_other() -> None:
     monitors = [tcp_monitor(n, timeout_s=5.0) for n in range(1, 21)]
     hung_monitor = monitors[3]
     sim = ScheduleSim(
-        monitor_list(*monitors), lambda m, at: None if m is hung_monitor else (PASS_RESULT, 0.01)
+        monitor_list(*monitors), lambda m, now: None if m is hung_monitor else (PASS_RESULT, 0.01)
     )
     sim.run_until(30.0)
     for monitor in monitors:
@@ -167,7 +167,7 @@ def test_a_refusing_endpoint_is_down_in_time(interval_s: float, phase: float) ->
     failed_at = 60.0 + phase * interval_s
     monitor = tcp_monitor(1, interval_s=interval_s)
     sim = ScheduleSim(
-        monitor_list(monitor), lambda m, at: (PASS_RESULT if at < failed_at else REFUSED, 0.001)
+        monitor_list(monitor), lambda m, now: (PASS_RESULT if now < failed_at else REFUSED, 0.001)
     )
     sim.run_until(200.0)
     assert sim.reports[-1][1] == bytes([DOWN])
@@ -180,7 +180,7 @@ def test_unresponsive_endpoint_is_down_in_time(timeout_s: float, phase: float) -
     failed_at = 60.0 + phase
     monitor = tcp_monitor(1, timeout_s=timeout_s)
     sim = ScheduleSim(
-        monitor_list(monitor), lambda m, at: (PASS_RESULT, 0.001) if at < failed_at else None
+        monitor_list(monitor), lambda m, now: (PASS_RESULT, 0.001) if now < failed_at else None
     )
     sim.run_until(100.0)
     assert sim.reports[-1][1] == bytes([DOWN])
@@ -198,13 +198,13 @@ def test_server_that_pauses_for_application_reload_stays_up(
     def respond(monitor: Monitor, now: float) -> tuple[CheckResult, float]:
         if now < began_at or now >= ends_at:
             return PASS_RESULT, 0.001
-        if resets_first_check and len(sim.starts_by_monitor[monitor]) == checks_before + 1:
+        if resets_first_check and len(sim.starts_by_monitor[monitor]) == old_check_count + 1:
             return REFUSED, 0.001
         return PASS_RESULT, ends_at - now
 
     sim = ScheduleSim(monitor_list(tcp_monitor(1)), respond, is_connected=True)
     sim.run_until(began_at)
-    checks_before = len(sim.starts_by_monitor[tcp_monitor(1)])
+    old_check_count = len(sim.starts_by_monitor[tcp_monitor(1)])
     sim.run_until(100.0)
     assert {votes for _, votes, _ in sim.reports[1:]} == {bytes([UP])}
     assert sim.schedule.counts.failed == resets_first_check
@@ -219,19 +219,19 @@ def test_a_server_that_takes_connections_and_hangs_is_down_in_time(
     monitor = tcp_monitor(1, timeout_s=timeout_s)
     sim = ScheduleSim(
         monitor_list(monitor),
-        lambda m, at: (PASS_RESULT, 0.001) if at < failed_at else None,
+        lambda m, now: (PASS_RESULT, 0.001) if now < failed_at else None,
         is_connected=True,
     )
     sim.run_until(100.0)
     assert sim.reports[-1][1] == bytes([DOWN])
-    grace_s = max(timeout_s, min(RELOAD_TIMEOUTS * timeout_s, RELOAD_S_MAX))
+    grace_s = max(timeout_s, min(RELOAD_FACTOR * timeout_s, RELOAD_S_MAX))
     assert sim.reports[-1][0] - failed_at <= 1.1 * 1.0 + 0.2 + grace_s
 
 
 def test_server_that_always_responds_too_late_is_down() -> None:
     sim = ScheduleSim(
         monitor_list(tcp_monitor(1)),
-        lambda m, at: (PASS_RESULT, 0.001 if at < 60.0 else 1.2),
+        lambda m, now: (PASS_RESULT, 0.001 if now < 60.0 else 1.2),
         is_connected=True,
     )
     sim.run_until(64.0)
@@ -239,32 +239,32 @@ def test_server_that_always_responds_too_late_is_down() -> None:
     assert reason_texts(sim.schedule.report.reasons) == {0: "timed out after 1 s"}
 
 
-@pytest.mark.parametrize(("is_down", "vote"), [(True, DOWN), (False, UP)])
+@pytest.mark.parametrize(("is_down", "expected_vote"), [(True, DOWN), (False, UP)])
 def test_retried_check_is_repeated_soon_and_not_counted_as_failure(
-    is_down: bool, vote: int
+    is_down: bool, expected_vote: int
 ) -> None:
     def respond(monitor: Monitor, now: float) -> tuple[CheckResult, float]:
         if now < 60.0:
             return PASS_RESULT, 0.001
-        if len(sim.starts_by_monitor[monitor]) == checks_before + 1:
+        if len(sim.starts_by_monitor[monitor]) == old_check_count + 1:
             return RETRY_RESULT, 0.001
         return (REFUSED if is_down else PASS_RESULT), 0.001
 
     monitor = tcp_monitor(1, interval_s=30.0)
     sim = ScheduleSim(monitor_list(monitor), respond)
     sim.run_until(59.9)
-    checks_before = len(sim.starts_by_monitor[monitor])
+    old_check_count = len(sim.starts_by_monitor[monitor])
     sim.run_until(60.25)
-    first_at, second_at, *later_starts = sim.starts_by_monitor[monitor][checks_before:]
+    first_at, second_at, *later_starts = sim.starts_by_monitor[monitor][old_check_count:]
     assert second_at - first_at < 0.1
     assert len(later_starts) == is_down
-    assert sim.schedule.report.votes == bytes([vote])
+    assert sim.schedule.report.votes == bytes([expected_vote])
     assert sim.schedule.counts.failed == 2 * is_down
 
 
 def test_report_is_due_on_vote_change_and_round_completion() -> None:
     sim = ScheduleSim(
-        monitor_list(tcp_monitor(1), tcp_monitor(2)), lambda m, at: (PASS_RESULT, 0.25)
+        monitor_list(tcp_monitor(1), tcp_monitor(2)), lambda m, now: (PASS_RESULT, 0.25)
     )
     sim.run_until(10.0)
     assert [(votes, is_complete) for _, votes, is_complete in sim.reports] == [
@@ -275,20 +275,20 @@ def test_report_is_due_on_vote_change_and_round_completion() -> None:
 
 
 def test_a_round_ends_with_the_last_check_even_if_no_vote_changes() -> None:
-    sim = ScheduleSim(monitor_list(tcp_monitor(1, fall=9)), lambda m, at: (REFUSED, 0.0))
+    sim = ScheduleSim(monitor_list(tcp_monitor(1, fall=9)), lambda m, now: (REFUSED, 0.0))
     sim.run_until(0.05)
     assert sim.reports[-1] == (0.0, bytes([UNKNOWN]), True)
 
 
 def test_local_error_counts_as_checked_and_votes_unknown() -> None:
     sim = ScheduleSim(
-        monitor_list(tcp_monitor(1)), lambda m, at: (not_checked("no port left"), 0.0)
+        monitor_list(tcp_monitor(1)), lambda m, now: (not_checked("no port left"), 0.0)
     )
     sim.run_until(3.5)
     assert sim.reports[-1][1:] == (bytes([UNKNOWN]), True)
     assert reason_texts(sim.schedule.report.reasons) == {0: "not checked: no port left"}
     assert len(sim.starts_by_monitor[tcp_monitor(1)]) == 4
-    assert sim.schedule.counts.inconclusive == 4
+    assert sim.schedule.counts.inconclusive_count == 4
 
 
 def test_the_first_round_does_not_wait_for_long_intervals() -> None:
@@ -298,7 +298,9 @@ def test_the_first_round_does_not_wait_for_long_intervals() -> None:
     assert sim.is_complete()
     sim.run_until(3601.0)
     assert all(
-        len(starts) == 2 for m, starts in sim.starts_by_monitor.items() if m is not monitors[0]
+        len(starts) == 2
+        for monitor, starts in sim.starts_by_monitor.items()
+        if monitor is not monitors[0]
     )
 
 
@@ -383,7 +385,8 @@ def test_a_failed_https_check_is_repeated_before_others() -> None:
     monitors = [Monitor("https", f"192.0.2.{n}", 443) for n in range(1, 101)]
     down_monitor = monitors[50]
     sim = ScheduleSim(
-        monitor_list(*monitors), lambda m, at: (REFUSED if m is down_monitor else PASS_RESULT, 0.01)
+        monitor_list(*monitors),
+        lambda m, now: (REFUSED if m is down_monitor else PASS_RESULT, 0.01),
     )
     sim.run_until(0.5)
     sim.schedule.concurrency.backlog = HANDSHAKES_MAX - 1
@@ -392,9 +395,9 @@ def test_a_failed_https_check_is_repeated_before_others() -> None:
         sim.step()
     first_at, second_at = sim.starts_by_monitor[down_monitor][:2]
     monitors_between = [
-        m
-        for m in monitors
-        if any(first_at < start < second_at for start in sim.starts_by_monitor.get(m, []))
+        monitor
+        for monitor in monitors
+        if any(first_at < start < second_at for start in sim.starts_by_monitor.get(monitor, []))
     ]
     assert len(monitors_between) < 20
 
@@ -525,7 +528,7 @@ def test_checks_discarded_by_stall_are_rerun_and_round_restarts() -> None:
     hangs_until = 10.0
     sim = ScheduleSim(
         monitor_list(tcp_monitor(1), slow_monitor),
-        lambda m, at: None if m == tcp_monitor(1) and at < hangs_until else (PASS_RESULT, 0.01),
+        lambda m, now: None if m == tcp_monitor(1) and now < hangs_until else (PASS_RESULT, 0.01),
     )
     sim.run_until(9.5)
     assert sim.schedule.report.votes == bytes([DOWN, UP])
@@ -551,15 +554,17 @@ def test_local_processing_delay_does_not_count_toward_timeout() -> None:
     check.handle = handle = FakeRunningCheck()
     handle.delayed_s = 0.5
     schedule.process_due(0.9)
-    assert schedule.counts.timed_out == 0
+    assert schedule.counts.timeout_count == 0
     schedule.process_due(1.1)
-    assert schedule.counts.timed_out == 1
+    assert schedule.counts.timeout_count == 1
 
 
 def test_hung_server_is_down_after_one_timeout_although_its_check_was_delayed_locally() -> None:
     """Every TLS handshake is delayed a little, because it waits for its turn on the CPU."""
     monitor = tcp_monitor(1, interval_s=10.0, timeout_s=10.0)
-    sim = ScheduleSim(monitor_list(monitor), lambda _, at: None if at > 5 else (PASS_RESULT, 0.01))
+    sim = ScheduleSim(
+        monitor_list(monitor), lambda _, now: None if now > 5 else (PASS_RESULT, 0.01)
+    )
     while sim.starts_by_monitor.get(monitor, [0.0])[-1] <= 5:
         sim.run_until(sim.now + 0.01)
     hung_at = sim.now
@@ -598,9 +603,9 @@ def test_after_a_stall_a_check_gets_at_least_a_second_more() -> None:
     sim.run_until(0.1)
     sim.schedule.record_stall(0.1, 0.1)
     sim.run_until(1.49)
-    assert sim.schedule.counts.timed_out == 0
+    assert sim.schedule.counts.timeout_count == 0
     sim.run_until(1.6)
-    assert sim.schedule.counts.timed_out == 1
+    assert sim.schedule.counts.timeout_count == 1
 
 
 def test_stale_votes_become_unknown() -> None:
@@ -640,7 +645,7 @@ def test_recheck_runs_immediately_or_after_running_check() -> None:
     )
     sim = ScheduleSim(
         monitor_list(slow_monitor, hung_monitor),
-        lambda m, at: (PASS_RESULT, 0.01 if m is slow_monitor else 4.0),
+        lambda m, now: (PASS_RESULT, 0.01 if m is slow_monitor else 4.0),
     )
     sim.run_until(1.0)
     for monitor in (slow_monitor, hung_monitor, tcp_monitor(3)):
@@ -658,15 +663,15 @@ def test_rechecks_are_limited_in_number() -> None:
     monitors = [tcp_monitor(n, interval_s=10.0) for n in range(1, 3001)]
     sim = ScheduleSim(monitor_list(*monitors), always_up)
     sim.run_until(20.0)
-    starts_before = sim.schedule.counts.started
+    old_start_count = sim.schedule.counts.started
     for monitor in monitors:
         sim.schedule.recheck(monitor, 20.0)
     sim.run_until(20.001)
-    assert sim.schedule.counts.started - starts_before <= RECHECK_BURST + 5
+    assert sim.schedule.counts.started - old_start_count <= RECHECK_BURST + 5
     sim.run_until(21.0)
     regular_rate = len(monitors) / 10
     assert (
-        sim.schedule.counts.started - starts_before
+        sim.schedule.counts.started - old_start_count
         <= RECHECK_BURST + RECHECK_RATE + 1.1 * regular_rate
     )
     assert sim.schedule.report.votes == bytes([UP]) * 3000
@@ -679,7 +684,7 @@ def test_failed_recheck_triggers_rechecks_of_same_address() -> None:
     is_up = True
     sim = ScheduleSim(
         monitor_list(*monitors, other_monitor),
-        lambda m, at: (PASS_RESULT if is_up else REFUSED, 0.001),
+        lambda m, now: (PASS_RESULT if is_up else REFUSED, 0.001),
     )
     sim.run_until(5.0)
     probe = sim.schedule.probes[monitors[0]]
@@ -695,14 +700,15 @@ def test_failed_recheck_triggers_rechecks_of_same_address() -> None:
 def test_refused_connection_triggers_rechecks_of_same_address() -> None:
     """A closed listener served all of them. Each still needs two failed checks."""
     monitors = [
-        Monitor("tcp", "192.0.2.1", 80, interval_s=10.0, host_header=f"n{n}") for n in range(9)
+        Monitor("tcp", "192.0.2.1", 80, interval_s=10.0, host_header=f"n{index}")
+        for index in range(9)
     ]
     other_monitor = Monitor("tcp", "192.0.2.2", 80, interval_s=10.0)
     closed_at = 22.0
     sim = ScheduleSim(
         monitor_list(*monitors, other_monitor),
-        lambda m, at: (
-            REFUSED if m is not other_monitor and at >= closed_at else PASS_RESULT,
+        lambda monitor, now: (
+            REFUSED if monitor is not other_monitor and now >= closed_at else PASS_RESULT,
             0.001,
         ),
     )
@@ -726,7 +732,7 @@ def test_recheck_hint_does_not_count_as_failure(hint: str) -> None:
     """Rule 4.11: two checks must still fail."""
     monitor = tcp_monitor(1, interval_s=100.0)
     sim = ScheduleSim(
-        monitor_list(monitor), lambda m, at: (REFUSED if 5.0 <= at < 5.01 else PASS_RESULT, 0.001)
+        monitor_list(monitor), lambda m, now: (REFUSED if 5.0 <= now < 5.01 else PASS_RESULT, 0.001)
     )
     sim.run_until(5.0)
     if hint == "another agent":
@@ -746,8 +752,8 @@ def test_brief_interruption_causes_no_down_vote(outage_s: float) -> None:
         began_at = 10.0 + step / 20
         sim = ScheduleSim(
             monitor_list(monitor),
-            lambda m, at, began_at=began_at: (
-                REFUSED if began_at <= at < began_at + outage_s else PASS_RESULT,
+            lambda _monitor, now, began_at=began_at: (
+                REFUSED if began_at <= now < began_at + outage_s else PASS_RESULT,
                 0.0005,
             ),
         )
@@ -763,7 +769,7 @@ def failing_sim(responder: Responder, *, fall: int = 2) -> ScheduleSim:
     """Simulate an endpoint that responds in 10 ms for 10.5 s, and then with ``responder``."""
     return ScheduleSim(
         monitor_list(tcp_monitor(1, fall=fall)),
-        lambda m, at: (PASS_RESULT, 0.01) if at < 10.5 else responder(m, at),
+        lambda m, now: (PASS_RESULT, 0.01) if now < 10.5 else responder(m, now),
     )
 
 
@@ -783,7 +789,7 @@ def test_healthy_host_that_stops_responding_gets_two_overlapping_checks(fall: in
     )
 
 
-@pytest.mark.parametrize("responder", [no_response, lambda m, at: (REFUSED, 0.001)])
+@pytest.mark.parametrize("responder", [no_response, lambda m, now: (REFUSED, 0.001)])
 def test_failure_suspected_by_other_agent_is_not_reported_early_again(responder: Responder) -> None:
     sim = failing_sim(responder)
     sim.run_until(10.6)
@@ -819,10 +825,10 @@ def test_early_reports_of_lost_packets_decrease_with_monitor_count(
 
 def test_one_lost_response_is_not_a_failure() -> None:
     results = iter([None])
-    sim = failing_sim(lambda m, at: next(results, (PASS_RESULT, 0.01)))
+    sim = failing_sim(lambda m, now: next(results, (PASS_RESULT, 0.01)))
     sim.run_until(30.5)
     counts = sim.schedule.counts
-    assert (counts.failed, counts.timed_out) == (0, 0)
+    assert (counts.failed, counts.timeout_count) == (0, 0)
     assert sim.schedule.report.votes == bytes([UP])
     assert sim.schedule.report.reasons == {}
     assert sim.schedule.concurrency.in_flight_count == 0
@@ -830,7 +836,7 @@ def test_one_lost_response_is_not_a_failure() -> None:
 
 def test_a_second_check_that_is_refused_ends_the_first() -> None:
     results = iter([None])
-    sim = failing_sim(lambda m, at: next(results, (REFUSED, 0.01)))
+    sim = failing_sim(lambda m, now: next(results, (REFUSED, 0.01)))
     sim.run_until(11.5)
     assert sim.schedule.report.votes == bytes([DOWN])
     assert sim.schedule.concurrency.in_flight_count == 0
@@ -844,11 +850,11 @@ def test_scheduler_step_just_before_timeout_terminates() -> None:
     schedule.set_monitors(monitor_list(tcp_monitor(1)), began_at)
     for now in (began_at, began_at + 0.5, near_timeout_at, near_timeout_at + EARLY_MARGIN_S):
         schedule.process_due(now)
-    assert schedule.counts.timed_out == 1
+    assert schedule.counts.timeout_count == 1
 
 
 def test_consistently_slow_endpoint_gets_no_overlapping_checks() -> None:
-    sim = ScheduleSim(monitor_list(tcp_monitor(1)), lambda m, at: (PASS_RESULT, 0.4))
+    sim = ScheduleSim(monitor_list(tcp_monitor(1)), lambda m, now: (PASS_RESULT, 0.4))
     sim.run_until(30.5)
     assert sim.schedule.counts.started <= 32
 
@@ -930,7 +936,7 @@ def test_high_rise_and_exec_checks_get_no_fast_recovery_polling() -> None:
 
 def test_recovery_polling_of_refusing_hosts_is_capped_at_100_per_second() -> None:
     monitors = [tcp_monitor(n, interval_s=20.0) for n in range(1, 1001)]
-    sim = ScheduleSim(monitor_list(*monitors), lambda m, at: (REFUSED, 0.001))
+    sim = ScheduleSim(monitor_list(*monitors), lambda m, now: (REFUSED, 0.001))
     sim.run_until(100.0)
     starts = [start for times in sim.starts_by_monitor.values() for start in times]
     starts_per_second = Counter(int(start) for start in starts if start >= 10.0)
@@ -963,7 +969,7 @@ def test_recovery_of_unresponsive_host_is_detected_quickly() -> None:
 def test_recovery_of_many_unresponsive_hosts_is_detected_quickly(recovers_at: float) -> None:
     monitors = monitor_list(*map(tcp_monitor, range(1, 21)))
     sim = ScheduleSim(
-        monitors, lambda m, at: None if 100.0 <= at < recovers_at else (PASS_RESULT, 0.001)
+        monitors, lambda m, now: None if 100.0 <= now < recovers_at else (PASS_RESULT, 0.001)
     )
     sim.run_until(recovers_at + 0.6)
     assert sim.schedule.report.votes == bytes([UP]) * 20
@@ -972,7 +978,7 @@ def test_recovery_of_many_unresponsive_hosts_is_detected_quickly(recovers_at: fl
 def test_recovery_polling_of_unresponsive_hosts_is_capped_at_100_per_second() -> None:
     monitors = [tcp_monitor(n, interval_s=10.0) for n in range(1, 1001)]
     sim = ScheduleSim(
-        monitor_list(*monitors), lambda m, at: (PASS_RESULT, 0.001) if at < 20 else None
+        monitor_list(*monitors), lambda m, now: (PASS_RESULT, 0.001) if now < 20 else None
     )
     sim.run_until(60.0)
     starts_per_second = Counter(
@@ -987,7 +993,7 @@ def test_hanging_server_and_exec_check_get_no_overlapping_checks() -> None:
     for monitor, is_connected in ((tcp_monitor(1), True), (exec_monitor, False)):
         sim = ScheduleSim(
             monitor_list(monitor),
-            lambda m, at: (PASS_RESULT, 0.001) if at < 20 else None,
+            lambda m, now: (PASS_RESULT, 0.001) if now < 20 else None,
             is_connected=is_connected,
         )
         sim.run_until(60.0)
@@ -1018,19 +1024,23 @@ def first_vote_at(sim: ScheduleSim, index: int, vote: int, since_s: float) -> fl
     )
 
 
-@pytest.mark.parametrize(("is_connected", "down_at"), [(True, 10.0), (False, 1.0)])
-def test_greeting_time_applies_only_once_connected(is_connected: bool, down_at: float) -> None:
+@pytest.mark.parametrize(("is_connected", "expected_down_at"), [(True, 10.0), (False, 1.0)])
+def test_greeting_time_applies_only_once_connected(
+    is_connected: bool, expected_down_at: float
+) -> None:
     monitor = Monitor("tcp", "192.0.2.1", 25, service="smtp", greeting_s=10, fall=1)
     sim = ScheduleSim(monitor_list(monitor), no_response, is_connected=is_connected)
     sim.run_until(30)
-    assert first_vote_at(sim, 0, DOWN, 0) == pytest.approx(down_at, abs=0.1)
-    assert reason_texts(sim.schedule.report.reasons) == {0: f"timed out after {down_at:g} s"}
+    assert first_vote_at(sim, 0, DOWN, 0) == pytest.approx(expected_down_at, abs=0.1)
+    assert reason_texts(sim.schedule.report.reasons) == {
+        0: f"timed out after {expected_down_at:g} s"
+    }
 
 
 def test_server_that_greets_after_the_timeout_stays_up() -> None:
     monitor = Monitor("tcp", "192.0.2.1", 25, service="smtp", greeting_s=10)
     sim = ScheduleSim(
-        monitor_list(monitor), lambda _, at: (PASS_RESULT, 6.0 * (at > 5)), is_connected=True
+        monitor_list(monitor), lambda _, now: (PASS_RESULT, 6.0 * (now > 5)), is_connected=True
     )
     sim.run_until(60)
     assert (sim.schedule.report.votes, sim.schedule.counts.failed) == (bytes([UP]), 0)
@@ -1074,7 +1084,7 @@ def test_failed_page_is_noticed_to_recover_within_a_second(recovers_at: float) -
 def test_page_that_stays_down_returns_to_its_interval() -> None:
     sim = ScheduleSim(
         monitor_list(PAGE_MONITOR),
-        lambda _, at: (BAD_GATEWAY if at > 15 else PASS_RESULT, 0.01),
+        lambda _, now: (BAD_GATEWAY if now > 15 else PASS_RESULT, 0.01),
         is_connected=True,
     )
     sim.run_until(800)
@@ -1084,7 +1094,7 @@ def test_page_that_stays_down_returns_to_its_interval() -> None:
 def test_page_that_never_passed_waits_for_its_port_check_instead_of_being_retried() -> None:
     sim = ScheduleSim(
         monitor_list(PAGE_MONITOR, tcp_monitor(1)),
-        lambda _, at: (REFUSED if at < 35 else PASS_RESULT, 0.01),
+        lambda _, now: (REFUSED if now < 35 else PASS_RESULT, 0.01),
     )
     sim.run_until(40)
     assert len([start for start in sim.starts_by_monitor[PAGE_MONITOR] if 5 < start < 35]) == 3

@@ -30,7 +30,7 @@ from tests.decide.controller_sim import ControllerSim, balancer, settings
 NAME = "www.example.org"
 FAST_IP, SLOW_IP, REFUSING_IP, HUNG_IP = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
 HEALTHY_IPS, FAILING_IPS = (FAST_IP, SLOW_IP), (REFUSING_IP, HUNG_IP)
-REFUSED = CheckResult(False, decode_reason("connection refused"))
+REFUSED_RESULT = CheckResult(False, decode_reason("connection refused"))
 RETRANSMIT_S = 1.0
 RUN_TIME_S_MAX = 7.0
 """Two checks of an unresponsive endpoint, each with the extra second that a stall grants."""
@@ -97,7 +97,7 @@ class MultiStepChecks:
         handle = FakeRunningCheck()
         is_down = self._instance.has_failed and monitor.host in FAILING_IPS
         if not (is_down and monitor.host == HUNG_IP):
-            result = REFUSED if is_down else PASS_RESULT
+            result = REFUSED_RESULT if is_down else PASS_RESULT
             self._nursery.start_soon(self._finish_check, key, handle, result)
         return handle
 

@@ -14,24 +14,26 @@ from dnslb.sources.prober.scheduling.vote import FAILING_STATES, Vote
 RESULTS_BY_SYMBOL = {"+": PASS_RESULT, "-": failed("bad response"), "?": not_checked("no memory")}
 
 
-def votes_after_each(results: str, rise: int, fall: int) -> Iterator[Vote]:
+def votes_after_each(result_symbols: str, rise: int, fall: int) -> Iterator[Vote]:
     vote = Vote(Monitor("tcp", "192.0.2.1", 80, rise=rise, fall=fall), 0.0)
-    for now, symbol in enumerate(results):
+    for now, symbol in enumerate(result_symbols):
         vote.record_result(RESULTS_BY_SYMBOL[symbol], now, now)
         yield vote
 
 
-def vote_symbols(results: str, *, rise: int = 2, fall: int = 2) -> str:
+def vote_symbols(result_symbols: str, *, rise: int = 2, fall: int = 2) -> str:
     """Return the vote after each result: u(p), d(own) or ``?``.
 
     A result is ``+`` (passed), ``-`` (failed) or ``?`` (inconclusive).
     """
     symbols_by_vote = {UP: "u", DOWN: "d", UNKNOWN: "?"}
-    return "".join(symbols_by_vote[vote.value] for vote in votes_after_each(results, rise, fall))
+    return "".join(
+        symbols_by_vote[vote.value] for vote in votes_after_each(result_symbols, rise, fall)
+    )
 
 
 @pytest.mark.parametrize(
-    ("results", "expected_votes"),
+    ("result_symbols", "expected_votes"),
     [
         ("+", "u"),  # the very first good check votes up at once
         ("-", "?"),  # the very first bad one does not vote down
@@ -56,9 +58,9 @@ def vote_symbols(results: str, *, rise: int = 2, fall: int = 2) -> str:
     ],
 )
 def test_rise_2_fall_2_needs_two_consecutive_results_to_change_vote(
-    results: str, expected_votes: str
+    result_symbols: str, expected_votes: str
 ) -> None:
-    assert vote_symbols(results) == expected_votes
+    assert vote_symbols(result_symbols) == expected_votes
 
 
 def test_rise_and_fall_of_one_change_vote_immediately() -> None:

@@ -72,12 +72,12 @@ class ReceiverHarness:
         return f"https://127.0.0.1:{self.receiver.port}/"
 
     def client(
-        self, files: TlsFiles | None = None, name: str | None = "fra-1"
+        self, tls_files: TlsFiles | None = None, name: str | None = "fra-1"
     ) -> httpx.AsyncClient:
-        files = files or self.authority.issue(common_name="fra-1")
+        tls_files = tls_files or self.authority.issue(common_name="fra-1")
         headers = {} if name is None else {"X-Agent-Name": name}
         return httpx.AsyncClient(
-            verify=client_context(files),
+            verify=client_context(tls_files),
             trust_env=False,
             base_url=self.url,
             headers=headers,

@@ -40,10 +40,13 @@ def round_trip(monitors: WireMonitors, *, is_rich: bool) -> FetchedMonitorList:
 @pytest.mark.parametrize("is_rich", [True, False])
 def test_monitor_list_and_statuses_survive_round_trip(is_rich: bool) -> None:
     monitors = to_wire(HTTP_MONITOR, TCP_MONITOR, OTHER_TCP_MONITOR, slots=(0, 1, 0, 2))
-    agent_list = round_trip(monitors, is_rich=is_rich)
-    assert agent_list.monitors.monitors == (HTTP_MONITOR, TCP_MONITOR, OTHER_TCP_MONITOR)
+    fetched_list = round_trip(monitors, is_rich=is_rich)
+    assert fetched_list.monitors.monitors == (HTTP_MONITOR, TCP_MONITOR, OTHER_TCP_MONITOR)
     body = write_statuses(
-        agent_list, bytes([DOWN, UP, UNKNOWN]), decode_reasons({0: "refused"}), changed_indexes={0}
+        fetched_list,
+        bytes([DOWN, UP, UNKNOWN]),
+        decode_reasons({0: "refused"}),
+        changed_indexes={0},
     )
     matched_votes = monitors.match(body, is_rich=is_rich)
     assert matched_votes.votes == bytes([DOWN, UP, UNKNOWN])
@@ -86,20 +89,20 @@ def test_http_options_survive_round_trip_and_older_agents_skip_such_checks() -> 
     )
     ranges_monitor = Monitor("http", "192.0.2.3", 80, expect=(200, 299, 401, 401))
     sent_list = to_wire(HTTP_MONITOR, monitor_a, monitor_b, ranges_monitor)
-    agent_list = round_trip(sent_list, is_rich=True)
-    assert agent_list.problems == ()
-    assert agent_list.ids == tuple(
+    fetched_list = round_trip(sent_list, is_rich=True)
+    assert fetched_list.problems == ()
+    assert fetched_list.ids == tuple(
         monitor.id for monitor in (HTTP_MONITOR, monitor_a, monitor_b, ranges_monitor)
     )
     for received_monitor, sent_monitor in zip(
-        agent_list.monitors.monitors[1:3], (monitor_a, monitor_b), strict=True
+        fetched_list.monitors.monitors[1:3], (monitor_a, monitor_b), strict=True
     ):
         assert received_monitor.url == sent_monitor.url
         assert received_monitor.http is not None
         assert received_monitor.http.ca == SourcedValue("", ca.value)
         assert received_monitor.http.headers == (("Authorization", SourcedValue("", "1234")),)
         assert received_monitor.http.body == "regex:ok"
-    assert agent_list.monitors.monitors[3] == ranges_monitor
+    assert fetched_list.monitors.monitors[3] == ranges_monitor
     assert sent_list.rich_body.count(b"BEGIN CERTIFICATE") == 1
     # Older agents need a URL, and two status codes.
     entries = json.loads(sent_list.rich_body)
@@ -113,9 +116,9 @@ def test_http_options_survive_round_trip_and_older_agents_skip_such_checks() -> 
 
 def test_certificate_expiry_survives_round_trip() -> None:
     monitors = to_wire(HTTP_MONITOR, TCP_MONITOR, OTHER_TCP_MONITOR)
-    agent_list = round_trip(monitors, is_rich=True)
+    fetched_list = round_trip(monitors, is_rich=True)
     body = write_statuses(
-        agent_list, bytes([UP] * 3), {}, is_complete=True, expiries_by_index={1: 1.8e9}
+        fetched_list, bytes([UP] * 3), {}, is_complete=True, expiries_by_index={1: 1.8e9}
     )
     assert monitors.match(body, is_rich=True).cert_expiries == {1: 1.8e9}
     assert body.count(b"Expires") == 1
@@ -127,18 +130,18 @@ def test_certificate_expiry_survives_round_trip() -> None:
 
 def test_published_names_survive_round_trip() -> None:
     names = (("www.example.org", "192.0.2.1"), ())
-    listing = MonitorList((HTTP_MONITOR, TCP_MONITOR), (0, 1), names)
-    assert round_trip(WireMonitors(listing), is_rich=True).monitors == listing
+    monitor_list = MonitorList((HTTP_MONITOR, TCP_MONITOR), (0, 1), names)
+    assert round_trip(WireMonitors(monitor_list), is_rich=True).monitors == monitor_list
     assert round_trip(to_wire(HTTP_MONITOR, TCP_MONITOR), is_rich=True).monitors.names == ()
 
 
 def test_legacy_statuses_have_exactly_the_form_of_the_go_agent() -> None:
     none_monitor = Monitor("none", "10.0.0.3", 1)
-    agent_list = round_trip(
+    fetched_list = round_trip(
         to_wire(HTTP_MONITOR, OTHER_TCP_MONITOR, none_monitor, TCP_MONITOR), is_rich=False
     )
     body = write_statuses(
-        agent_list,
+        fetched_list,
         bytes([UP, DOWN, UP, UNKNOWN]),
         decode_reasons({1: "refused"}),
         changed_indexes={1},
@@ -154,34 +157,36 @@ def test_legacy_statuses_have_exactly_the_form_of_the_go_agent() -> None:
 def test_inconclusive_check_is_distinguished_from_pending_check() -> None:
     """An agent without IPv6 never knows of SIX; its reports are complete all the same."""
     monitors = to_wire(HTTP_MONITOR, IPV6_MONITOR)
-    agent_list = round_trip(monitors, is_rich=True)
+    fetched_list = round_trip(monitors, is_rich=True)
     votes = bytes([UP, UNKNOWN])
     matched_votes = monitors.match(
-        write_statuses(agent_list, votes, {}, is_complete=True), is_rich=True
+        write_statuses(fetched_list, votes, {}, is_complete=True), is_rich=True
     )
     assert (matched_votes.votes, matched_votes.is_complete) == (votes, True)
     matched_votes = monitors.match(
-        write_statuses(agent_list, votes, {}, is_complete=False), is_rich=True
+        write_statuses(fetched_list, votes, {}, is_complete=False), is_rich=True
     )
     assert (matched_votes.votes, matched_votes.is_complete) == (votes, False)
 
 
 def test_reason_for_unknown_is_sent_only_if_receiver_supports_it() -> None:
     monitors = to_wire(HTTP_MONITOR, IPV6_MONITOR, TCP_MONITOR)
-    agent_list = round_trip(monitors, is_rich=True)
+    fetched_list = round_trip(monitors, is_rich=True)
     votes, reasons_by_index = bytes([UP, UNKNOWN, UNKNOWN]), decode_reasons({1: "no route"})
-    body = write_statuses(agent_list, votes, reasons_by_index, is_complete=True, has_reasons=True)
+    body = write_statuses(fetched_list, votes, reasons_by_index, is_complete=True, has_reasons=True)
     matched_votes = monitors.match(body, is_rich=True)
     assert (matched_votes.votes, matched_votes.reasons, matched_votes.is_complete) == (
         votes,
         reasons_by_index,
         True,
     )
-    body = write_statuses(agent_list, votes, reasons_by_index, is_complete=False, has_reasons=True)
+    body = write_statuses(
+        fetched_list, votes, reasons_by_index, is_complete=False, has_reasons=True
+    )
     assert not monitors.match(body, is_rich=True).is_complete
     assert (
         "no route"
-        not in write_statuses(agent_list, votes, reasons_by_index, is_complete=True).decode()
+        not in write_statuses(fetched_list, votes, reasons_by_index, is_complete=True).decode()
     )
 
 
@@ -195,20 +200,20 @@ def test_the_interval_is_for_legacy_lists_alone() -> None:
 
 
 def test_unsupported_entry_does_not_affect_other_entries() -> None:
-    agent_list = parse_monitors(b'["grpc://10.0.0.9:1","tcp://10.0.0.2:443"]', is_rich=False)
-    assert agent_list.monitor_indexes == (None, 0)
-    (problem,) = agent_list.problems
+    fetched_list = parse_monitors(b'["grpc://10.0.0.9:1","tcp://10.0.0.2:443"]', is_rich=False)
+    assert fetched_list.monitor_indexes == (None, 0)
+    (problem,) = fetched_list.problems
     assert problem.startswith(
         "monitor 1 is not checked: invalid endpoint 'grpc://10.0.0.9:1': unknown protocol 'grpc'"
     )
-    body = write_statuses(agent_list, bytes([UP]), {})
+    body = write_statuses(fetched_list, bytes([UP]), {})
     assert json.loads(body)[0] == EMPTY_STATUS
     body = b'[{"id":"a","url":"tcp://10.0.0.2:443","rise":0},{"id":"b","url":"tcp://10.0.0.2:443"}]'
-    agent_list = parse_monitors(body, is_rich=True)
-    assert agent_list.problems == (
+    fetched_list = parse_monitors(body, is_rich=True)
+    assert fetched_list.problems == (
         "monitor 1 is not checked: invalid rise 0: must be between 1 and 100",
     )
-    assert [entry["id"] for entry in json.loads(write_statuses(agent_list, bytes([UP]), {}))] == [
+    assert [entry["id"] for entry in json.loads(write_statuses(fetched_list, bytes([UP]), {}))] == [
         "b"
     ]
 
@@ -233,8 +238,8 @@ def test_malformed_monitor_list_is_rejected_entirely(
 def test_arbitrary_bytes_yield_list_or_printable_error(body: bytes, is_rich: bool) -> None:
     message = ""
     try:
-        agent_list = parse_monitors(body, is_rich=is_rich)
-        assert agent_list.monitor_indexes.count(None) == len(agent_list.problems)
+        fetched_list = parse_monitors(body, is_rich=is_rich)
+        assert fetched_list.monitor_indexes.count(None) == len(fetched_list.problems)
     except SourceError as error:
         message = str(error)
     assert message.isprintable()
@@ -242,8 +247,8 @@ def test_arbitrary_bytes_yield_list_or_printable_error(body: bytes, is_rich: boo
 
 def test_mass_failure_report_fits_size_limit() -> None:
     monitors = to_wire(*(Monitor("tcp", f"10.0.{n // 250}.{n % 250}", 80) for n in range(9000)))
-    agent_list = round_trip(monitors, is_rich=False)
+    fetched_list = round_trip(monitors, is_rich=False)
     reasons_by_index = dict.fromkeys(range(9000), Reason("other", "m" * MESSAGE_LENGTH_MAX))
-    body = write_statuses(agent_list, bytes([DOWN]) * 9000, reasons_by_index)
+    body = write_statuses(fetched_list, bytes([DOWN]) * 9000, reasons_by_index)
     assert len(body) <= STATUSES_BYTES_MAX
     assert monitors.match(body, is_rich=False).votes == bytes([DOWN]) * 9000

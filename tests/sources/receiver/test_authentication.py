@@ -142,7 +142,7 @@ async def test_certificate_from_dnslb_ca_needs_agent_role_to_vote(
     agent_cert = authority.issue_to_files(CertificateRequest("ams-1.example.org", "agent"))
     async with running_receiver(harness):
         async with harness.client(
-            TlsFiles(ca_file, cert_files.cert, cert_files.key), "fra-1"
+            TlsFiles(ca_file, cert_files.cert_path, cert_files.key), "fra-1"
         ) as client:
             for response in (await client.get(""), await client.post("", json=[])):
                 assert response.status_code == 403
@@ -152,7 +152,7 @@ async def test_certificate_from_dnslb_ca_needs_agent_role_to_vote(
         (alert,) = harness.alerts._alerts.values()
         assert f"the certificate of 'fra-1' has role {role}, but" in alert.sentence
         assert alert.next == "issue an agent certificate (dnslb pki issue fra-1 --role agent)"
-        tls_files = TlsFiles(ca_file, agent_cert.cert, agent_cert.key)
+        tls_files = TlsFiles(ca_file, agent_cert.cert_path, agent_cert.key)
         async with harness.client(tls_files, "ams-1.example.org") as client:
             assert (await client.post("", json=[])).status_code == 200
     assert [report.agent for report in harness.reports] == ["ams-1.example.org"]
@@ -198,9 +198,9 @@ async def test_invalid_client_certificate_fails_handshake(
 
 async def test_a_renewed_certificate_is_picked_up(server: ReceiverHarness) -> None:
     async def fetch_cert_serial() -> object:
-        context = client_context(server.authority.issue(common_name="fra-1"))
+        tls_context = client_context(server.authority.issue(common_name="fra-1"))
         address = ("127.0.0.1", server.receiver.port)
-        stream = await trio.open_ssl_over_tcp_stream(*address, ssl_context=context)
+        stream = await trio.open_ssl_over_tcp_stream(*address, ssl_context=tls_context)
         await stream.do_handshake()
         certificate = stream.getpeercert()
         await trio.aclose_forcefully(stream)

@@ -252,7 +252,7 @@ def test_position_and_address_agree_wherever_every_address_has_one_monitor(
         shuffled_votes.is_complete,
     )
     assert list(matched_votes.votes) == [
-        {None: UNKNOWN, True: UP, False: DOWN}[state] for state in health_states
+        {None: UNKNOWN, True: UP, False: DOWN}[is_healthy] for is_healthy in health_states
     ]
 
 

@@ -23,9 +23,9 @@ async def open_tcp(harness: ReceiverHarness) -> trio.SocketStream:
 
 
 async def open_tls(harness: ReceiverHarness) -> trio.SSLStream[trio.SocketStream]:
-    context = client_context(harness.authority.issue(common_name="fra-1"))
+    tls_context = client_context(harness.authority.issue(common_name="fra-1"))
     address = ("127.0.0.1", harness.receiver.port)
-    stream = await trio.open_ssl_over_tcp_stream(*address, ssl_context=context)
+    stream = await trio.open_ssl_over_tcp_stream(*address, ssl_context=tls_context)
     await stream.do_handshake()
     return stream
 

@@ -141,9 +141,9 @@ async def test_sustained_flood_is_delivered_at_allowed_rate(
     intake_harness: IntakeHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     async with trio.open_nursery() as flood_nursery:
-        for n in range(1000):
+        for index in range(1000):
             flood_nursery.start_soon(
-                intake_harness.submit, nursery, intake_harness.make_post(n % 2 == 0, True)
+                intake_harness.submit, nursery, intake_harness.make_post(index % 2 == 0, True)
             )
             await trio.sleep(0.004)
     assert (
@@ -210,8 +210,10 @@ async def test_an_unchanged_body_is_read_again_when_its_order_is_no_longer_trust
 ) -> None:
     http_monitor = Monitor("http", "10.0.0.1", 80)
     intake_harness.wire_list = WireMonitors(MonitorList((TCP_A, http_monitor), (0, 1)))
-    entry = {"IP": "10.0.0.1", "Port": 80}
-    body = json.dumps([{**entry, "Healthy": True}, {**entry, "Healthy": False}]).encode()
+    address_fields = {"IP": "10.0.0.1", "Port": 80}
+    body = json.dumps(
+        [{**address_fields, "Healthy": True}, {**address_fields, "Healthy": False}]
+    ).encode()
     await intake_harness.submit(nursery, Post(body, False, intake_harness.clock.now()))
     intake_harness.trusts_position = False
     await intake_harness.submit(nursery, Post(body, False, intake_harness.clock.now()))
@@ -224,7 +226,7 @@ async def test_an_unchanged_body_is_read_again_when_its_order_is_no_longer_trust
 @given(st.lists(st.floats(0, 1), max_size=200))
 def test_rate_limit_is_never_exceeded(gaps: list[float]) -> None:
     limiter, now, admitted_count = RequestRateLimiter(5.0, 10.0), 0.0, 0
-    for gap in gaps:
-        now += gap
+    for gap_s in gaps:
+        now += gap_s
         admitted_count += limiter.take(now)
         assert admitted_count <= 10.0 + 5.0 * now + 1e-6

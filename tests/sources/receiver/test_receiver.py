@@ -141,7 +141,7 @@ async def test_monitors_omitted_for_legacy_agent_are_logged_once(
 
 
 async def test_a_post_becomes_a_report_stamped_when_it_arrived(server: ReceiverHarness) -> None:
-    start = server.clock.now()
+    start_time = server.clock.now()
     async with server.client() as client:
         await client.get("")
         body = [
@@ -149,7 +149,7 @@ async def test_a_post_becomes_a_report_stamped_when_it_arrived(server: ReceiverH
             status(TCP_MONITOR, True),
         ]
         response = await client.post("", json=body)
-    end = server.clock.now()
+    end_time = server.clock.now()
     assert (response.status_code, response.content) == (200, b"")
     (report,) = server.reports
     assert report.agent == "fra-1"
@@ -158,8 +158,8 @@ async def test_a_post_becomes_a_report_stamped_when_it_arrived(server: ReceiverH
     assert reason_texts(report.reasons) == {0: "HTTP 503"}
     assert report.complete
     assert report.via == "receiver"
-    assert start.mono <= report.arrived_mono <= end.mono
-    assert start.wall <= report.arrived_wall <= end.wall
+    assert start_time.mono <= report.arrived_mono <= end_time.mono
+    assert start_time.wall <= report.arrived_wall <= end_time.wall
     assert (report.age_s, report.sent_wall, report.stored) == (0.0, None, False)
 
 

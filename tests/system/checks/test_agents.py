@@ -34,8 +34,17 @@ class Fleet:
         tls_files = self.authority.issue(
             f"{certificate_name or name}.agents.test", common_name=certificate_name or name
         )
-        upstream = f"https://127.0.0.1:{self.port}/"
-        flags = ["-name", name, "-upstream", upstream, "-ca", tls_files.ca, "-crt", tls_files.cert]
+        upstream_url = f"https://127.0.0.1:{self.port}/"
+        flags = [
+            "-name",
+            name,
+            "-upstream",
+            upstream_url,
+            "-ca",
+            tls_files.ca,
+            "-crt",
+            tls_files.cert,
+        ]
         flags += ["-key", tls_files.key, "-keep-alive", "1"]
         with (self.instance.directory / f"{name}.log").open("ab") as log:
             self.agents_by_name[name] = Process("agent", *map(str, flags), stderr=log)

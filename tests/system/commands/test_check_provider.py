@@ -95,16 +95,16 @@ def test_healthy_provider_passes_and_is_not_modified(check: ProviderCheckRunner)
 def test_all_problems_are_reported_at_once(
     dns_setup: ProviderSetup, tmp_path: Path, capsys: Capture
 ) -> None:
-    check = ProviderCheckRunner(
+    runner = ProviderCheckRunner(
         dns_setup, tmp_path, capsys, f"ftp.{ZONE}", "www.example.com", "a.example.net"
     )
     dns_setup.set_marker(OTHER_MARKER)
     zone_version = dns_setup.version()
-    errors = check.errors()
+    errors = runner.errors()
     assert len(errors) == 3
     assert any(
-        "www.example.com and a.example.net: the provider has no zone that contains these" in e
-        for e in errors
+        "www.example.com and a.example.net: the provider has no zone that contains these" in error
+        for error in errors
     )
     assert f"ftp.{ZONE}: is a CNAME to mail.{ZONE}, so" in errors[1]
     assert "belongs to owner id 'them'" in errors[2]
@@ -132,9 +132,9 @@ def test_a_policy_that_would_refuse_is_seen_without_writing(
 ) -> None:
     policy = UPDATE_POLICY.replace("zonesub A AAAA", "name www.%(zone)s. A AAAA")
     dns_setup = BindSetup(tmp_path, named, policy)
-    check = ProviderCheckRunner(dns_setup, tmp_path, capsys, WWW, f"api.{ZONE}")
+    runner = ProviderCheckRunner(dns_setup, tmp_path, capsys, WWW, f"api.{ZONE}")
     zone_version = dns_setup.version()
-    (error,) = check.errors()
+    (error,) = runner.errors()
     assert error.startswith(f"api.{ZONE}: cannot fail over: ")
     assert f"to update the A records of api.{ZONE}" in error
     assert f'grant "dnslb-key." name api.{ZONE}. A AAAA;' in error
@@ -145,32 +145,32 @@ def test_policy_without_a_marker_grant_is_an_error(
     named: StartNamed, tmp_path: Path, capsys: Capture
 ) -> None:
     policy = 'update-policy { grant "admin-key." zonesub ANY; grant "dnslb-key." zonesub A AAAA; };'
-    check = ProviderCheckRunner(BindSetup(tmp_path, named, policy), tmp_path, capsys)
-    (error,) = check.errors()
+    runner = ProviderCheckRunner(BindSetup(tmp_path, named, policy), tmp_path, capsys)
+    (error,) = runner.errors()
     assert f"add 'grant \"dnslb-key.\" name _dnslb.{ZONE}. TXT;'" in error
-    assert check.errors("-bind-ownership=off") == []
-    assert re.search(rf"ok +{ZONE}: has no ownership marker yet; .* if it can", check.text()[1])
+    assert runner.errors("-bind-ownership=off") == []
+    assert re.search(rf"ok +{ZONE}: has no ownership marker yet; .* if it can", runner.text()[1])
 
 
 def test_summary_counts_warnings_too(
     tmp_path: Path, capsys: Capture, dns_setup: ProviderSetup
 ) -> None:
     dns_setup.set_marker(OTHER_MARKER)
-    check = ProviderCheckRunner(dns_setup, tmp_path, capsys)
-    warning_count = len(re.findall(r"^warning ", check.text()[1], re.MULTILINE))
-    assert re.search(rf"^1 error, {warning_count} warnings?$", check.stderr, re.MULTILINE)
+    runner = ProviderCheckRunner(dns_setup, tmp_path, capsys)
+    warning_count = len(re.findall(r"^warning ", runner.text()[1], re.MULTILINE))
+    assert re.search(rf"^1 error, {warning_count} warnings?$", runner.stderr, re.MULTILINE)
 
 
 def test_provider_is_checked_even_without_load_balancers(
     dns_setup: ProviderSetup, tmp_path: Path, capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    check = ProviderCheckRunner(dns_setup, tmp_path, capsys)
-    text = check._config_path.read_text()
-    check._config_path.write_text(text.partition("[lb]")[0])
-    assert check.errors() == []
+    runner = ProviderCheckRunner(dns_setup, tmp_path, capsys)
+    text = runner._config_path.read_text()
+    runner._config_path.write_text(text.partition("[lb]")[0])
+    assert runner.errors() == []
     monkeypatch.setenv("DNSLB_TEST_PASSWORD", "falsch")
     bad_flags = ["-bind-server=127.0.0.1:9"] if isinstance(dns_setup, BindSetup) else []
-    assert len(check.errors(*bad_flags)) == 1
+    assert len(runner.errors(*bad_flags)) == 1
 
 
 def test_clock_skew_gives_a_warning(check: ProviderCheckRunner) -> None:
@@ -274,7 +274,7 @@ def test_a_foreign_zone_and_a_dry_run_get_no_canary(check: ProviderCheckRunner) 
 
 
 @pytest.mark.parametrize(
-    "step",
+    "step_name",
     [
         "_acquire_fencing_token",
         "_create_canary",
@@ -284,18 +284,18 @@ def test_a_foreign_zone_and_a_dry_run_get_no_canary(check: ProviderCheckRunner) 
     ],
 )
 def test_an_interrupted_canary_is_removed(
-    check: ProviderCheckRunner, monkeypatch: pytest.MonkeyPatch, step: str
+    check: ProviderCheckRunner, monkeypatch: pytest.MonkeyPatch, step_name: str
 ) -> None:
     """After Ctrl-C at any step, nothing is left behind, and the exit code reports a failure."""
     foreign_records = check.dns_setup.foreign()
-    original_step = getattr(CanaryTest, step)
+    original_step = getattr(CanaryTest, step_name)
 
     async def interrupt_step(canary: CanaryTest, *arguments: object) -> None:
         await original_step(canary, *arguments)
         os.kill(os.getpid(), signal.SIGINT)
         await trio.sleep_forever()
 
-    monkeypatch.setattr(CanaryTest, step, interrupt_step)
+    monkeypatch.setattr(CanaryTest, step_name, interrupt_step)
     errors = check.errors("--canary", CANARY)
     assert errors == [f"{CANARY}: the canary test was interrupted before it finished"]
     assert check.dns_setup.values(CANARY) == set()
@@ -325,15 +325,15 @@ def test_canary_that_the_policy_refuses_is_reported_once(
     named: StartNamed, tmp_path: Path, capsys: Capture
 ) -> None:
     policy = UPDATE_POLICY.replace("zonesub A AAAA", "name www.%(zone)s. A AAAA")
-    check = ProviderCheckRunner(BindSetup(tmp_path, named, policy), tmp_path, capsys)
-    exit_code, report = check.run_json("--canary", CANARY)
+    runner = ProviderCheckRunner(BindSetup(tmp_path, named, policy), tmp_path, capsys)
+    exit_code, report = runner.run_json("--canary", CANARY)
     assert exit_code == 1
     problems = [f for f in report["findings"] if f["level"] != "ok"]
     assert [f["subject"] for f in problems] == [CANARY]
     assert f"to update {CANARY} (REFUSED)" in problems[0]["sentence"]
     assert not any("--canary" in finding["sentence"] for finding in report["findings"])
     assert report["canary"]["left"] is None
-    assert check.dns_setup.markers() == []
+    assert runner.dns_setup.markers() == []
 
 
 def test_a_canary_that_takes_too_long_is_removed(
@@ -412,9 +412,9 @@ def test_ineffective_fencing_is_an_error(
 def test_wildcard_answer_after_the_deletion_is_correct(
     named: StartNamed, tmp_path: Path, capsys: Capture
 ) -> None:
-    check = ProviderCheckRunner(BindSetup(tmp_path, named), tmp_path, capsys)
-    check.dns_setup.set_values(f"*.{ZONE}", canary.ADDRESS)
-    exit_code, report = check.run_json("--canary", CANARY)
+    runner = ProviderCheckRunner(BindSetup(tmp_path, named), tmp_path, capsys)
+    runner.dns_setup.set_values(f"*.{ZONE}", canary.ADDRESS)
+    exit_code, report = runner.run_json("--canary", CANARY)
     assert (exit_code, report["canary"]["deleted"][0]["sentence"]) == (
         0,
         "returns 192.0.2.1 (TTL 60)",
@@ -433,21 +433,21 @@ def test_server_that_keeps_the_withdrawn_address_is_an_error_unless_its_serial_l
     level: str,
     text: str,
 ) -> None:
-    check = ProviderCheckRunner(BindSetup(tmp_path, named), tmp_path, capsys)
+    runner = ProviderCheckRunner(BindSetup(tmp_path, named), tmp_path, capsys)
     (tmp_path / "copy").mkdir()
     replica = BindSetup(tmp_path / "copy", named)
     replica.set_values(CANARY, canary.ADDRESS, canary.REMOVED_IP, ttl=1)
     for i in range(extra_change_count):
         replica.set_values(f"other{i}.{ZONE}", "198.51.100.1")
-    servers = [f"127.0.0.1:{setup.named.port}" for setup in (check.dns_setup, replica)]
-    _, report = check.run_json("--canary", CANARY, f"-verify-servers={','.join(servers)}")
+    servers = [f"127.0.0.1:{setup.named.port}" for setup in (runner.dns_setup, replica)]
+    _, report = runner.run_json("--canary", CANARY, f"-verify-servers={','.join(servers)}")
     (finding,) = (
         finding for finding in report["findings"] if finding["level"] in ("warning", "error")
     )
     assert finding["level"] == level
     assert finding["sentence"].startswith(f"{servers[1]} {text}")
     assert f"{servers[1]} may still return the test record" in report["findings"][-1]["sentence"]
-    assert check.dns_setup.values(CANARY) == set()
+    assert runner.dns_setup.values(CANARY) == set()
 
 
 def test_canary_works_with_zone_files_and_is_cleaned_up(tmp_path: Path, capsys: Capture) -> None:

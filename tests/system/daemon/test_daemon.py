@@ -31,7 +31,8 @@ def has_round_trips(instance: DaemonHarness) -> list[bool]:
     """Return for each endpoint whether a round-trip time is reported."""
     endpoints = instance.json("endpoints")
     return [
-        any("round_trip_seconds" in vote for vote in row["votes"].values()) for row in endpoints
+        any("round_trip_seconds" in vote for vote in endpoint["votes"].values())
+        for endpoint in endpoints
     ]
 
 
@@ -48,7 +49,7 @@ def test_refusing_and_hanging_endpoints_leave_and_return(instance: DaemonHarness
     instance.endpoints[0].up()
     instance.wait_octets("1", "2")
     instance.wait(lambda: has_round_trips(instance) == [True, True])
-    assert all({*row["history"]} - {*"9?"} for row in instance.json("endpoints"))
+    assert all({*endpoint["history"]} - {*"9?"} for endpoint in instance.json("endpoints"))
     text = instance.zone.read_text()
     assert "; nobody touches this\nmail   IN   A   192.0.2.77   ; nor this\n" in text
     assert instance.stop() == 0

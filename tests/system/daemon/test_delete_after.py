@@ -14,7 +14,7 @@ from tests.system.harness import DaemonHarness
 from tests.system.provider_setups import BindSetup
 from tests.system.servers.named import StartNamed
 
-API, BOTH_IPS = f"api.{DOMAIN}", {"192.0.2.1", "192.0.2.2"}
+API_NAME, BOTH_IPS = f"api.{DOMAIN}", {"192.0.2.1", "192.0.2.2"}
 
 
 @pytest.fixture
@@ -38,20 +38,20 @@ def instance(bind_setup: BindSetup, tmp_path: Path) -> Iterator[DaemonHarness]:
 def test_one_name_is_deleted_and_the_last_one_needs_approval(
     instance: DaemonHarness, bind_setup: BindSetup
 ) -> None:
-    declare_names(instance.directory, instance.endpoints, WEB, API)
+    declare_names(instance.directory, instance.endpoints, WEB, API_NAME)
     instance.start()
-    instance.wait(lambda: bind_setup.values(WEB) == bind_setup.values(API) == BOTH_IPS)
-    declare_names(instance.directory, instance.endpoints, API)
+    instance.wait(lambda: bind_setup.values(WEB) == bind_setup.values(API_NAME) == BOTH_IPS)
+    declare_names(instance.directory, instance.endpoints, API_NAME)
     instance.wait(lambda: not bind_setup.values(WEB))
 
     declare_names(instance.directory, ())
     instance.wait_alert("held-deletion")
-    assert bind_setup.values(API) == BOTH_IPS
+    assert bind_setup.values(API_NAME) == BOTH_IPS
     alerts = json.loads(instance.ctl("--json", "status").stdout)["attention"]
     (held_id,) = (alert["subject"] for alert in alerts if alert["kind"] == "held-deletion")
     approve_result = instance.ctl("approve", held_id)
     assert approve_result.returncode == 0, approve_result.stderr
-    instance.wait(lambda: not bind_setup.values(API))
+    instance.wait(lambda: not bind_setup.values(API_NAME))
     assert instance.stop() == 0
     replay_result = daemons.run("replay", "--exact", "-cfg", str(instance.config))
     assert replay_result.returncode == 0, replay_result.stdout + replay_result.stderr

@@ -41,9 +41,9 @@ def test_an_outage_before_a_crash_is_explained_after_it(instance) -> None:
     instance.start()
     instance.wait_octets("1", "2")
 
-    result = instance.ctl("--json", "why", "www.example.org", "--at", to_time(outage_at))
-    assert result.returncode == 0, result.stderr
-    explanation = json.loads(result.stdout)
+    why_result = instance.ctl("--json", "why", "www.example.org", "--at", to_time(outage_at))
+    assert why_result.returncode == 0, why_result.stderr
+    explanation = json.loads(why_result.stdout)
     assert explanation["published"] == ["192.0.2.1"]
     assert [endpoint["votes"]["t1"]["vote"] for endpoint in explanation["endpoints"]] == [
         "up",
@@ -51,9 +51,9 @@ def test_an_outage_before_a_crash_is_explained_after_it(instance) -> None:
     ]
     events_output = instance.ctl("events", "--since", "1h").stdout
     assert events_output.count("DNS updates enabled") == 2
-    rows = json.loads(instance.ctl("--json", "availability", "www.example.org").stdout)
-    assert [row["outages"] for row in rows] == [0, 0, 1]
-    assert rows[2]["withdrawal_seconds"] < 60
+    availability_rows = json.loads(instance.ctl("--json", "availability", "www.example.org").stdout)
+    assert [row["outages"] for row in availability_rows] == [0, 0, 1]
+    assert availability_rows[2]["withdrawal_seconds"] < 60
 
     assert instance.stop() == 0
     decisions, replayed_decisions = recorded_and_replayed(instance.directory / "state" / DIRECTORY)

@@ -113,9 +113,9 @@ def test_server_that_is_down_delays_no_change_and_is_named_until_it_responds(
     assert f"127.0.0.1:{server.port} does not respond (connection refused)" in alert["sentence"]
     assert "changes to example.org cannot be verified" in alert["sentence"]
     instance.wait(lambda: last_change(instance)["state"] == "applied")
-    states = [change["state"] for change in address_changes(instance)]
-    assert states[:2] == ["applied", "applied"]
-    assert "published" in states[2:]
+    change_states = [change["state"] for change in address_changes(instance)]
+    assert change_states[:2] == ["applied", "applied"]
+    assert "published" in change_states[2:]
     server.start()
     instance.wait(lambda: "not-published" not in alert_kinds(instance))
     assert last_change(instance)["state"] == "published"
@@ -178,9 +178,9 @@ def test_a_secondary_of_bind_lags_until_it_transfers(tmp_path: Path, named: Star
 
         def timeout_names_the_secondary() -> bool:
             """On a busy machine, the first attempt can time out before the servers are queried."""
-            result = instance.ctl(*drain_args, "--timeout", "2")
-            assert result.returncode == 1, "the server may not be stopped yet"
-            return f"127.0.0.1:{secondary.port}" in result.stderr
+            drain_result = instance.ctl(*drain_args, "--timeout", "2")
+            assert drain_result.returncode == 1, "the server may not be stopped yet"
+            return f"127.0.0.1:{secondary.port}" in drain_result.stderr
 
         instance.wait(timeout_names_the_secondary)
         secondary.rndc("retransfer", "example.org")

@@ -57,8 +57,8 @@ class EtcdSourceHarness:
         report = self.last_report(agent)
         return " ".join(VOTE_STATES[vote] for vote in report.votes) if report else "-"
 
-    def counter_equals(self, counter: str, count: int) -> bool:
-        return self.source.counters[counter] == count
+    def counter_equals(self, counter_name: str, expected_count: int) -> bool:
+        return self.source.counters[counter_name] == expected_count
 
     async def wait_until(self, condition: Callable[[], bool]) -> None:
         """Wait until the condition holds. The timeout only bounds a failing test."""
@@ -71,8 +71,8 @@ class EtcdSourceHarness:
             )
             await trio.sleep(0.01)
 
-    async def wait_votes(self, agent: str, votes: str) -> None:
-        await self.wait_until(lambda: self.votes(agent) == votes)
+    async def wait_votes(self, agent: str, expected_votes: str) -> None:
+        await self.wait_until(lambda: self.votes(agent) == expected_votes)
 
     async def wait_alert(self, kind: str) -> None:
         await self.wait_until(lambda: kind in self.alert_texts_by_kind)
@@ -98,7 +98,7 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
 @asynccontextmanager
 async def running_source(
     *urls: str,
-    api: str = "auto",
+    api_version: str = "auto",
     tls_files: TlsFiles | None = None,
     monitors: MonitorList = MONITORS,
     user: str | None = None,
@@ -111,7 +111,7 @@ async def running_source(
     agents: Watchable[tuple[str, ...]] = Watchable(AGENTS)
     source = EtcdSource(
         EtcdHttp(urls, tls_files or TlsFiles()),
-        api=api,
+        api=api_version,
         poll_interval_s=poll_interval_s,
         agents=agents,
         clock=clock,

@@ -17,16 +17,16 @@ from tests.system.servers.etcd import Etcd, EtcdStore, StartEtcd, report_json
 
 AGENTS = ("ams", "fra", "waw")
 # Which API is spoken makes no difference to a daemon; that both are alike is tried at the source.
-both_apis = pytest.mark.parametrize("installed", ["v2", "v3"], indirect=True)
+with_both_apis = pytest.mark.parametrize("installed", ["v2", "v3"], indirect=True)
 
 
 class Installation:
     """A daemon whose agents report to a Go healthd, of which only its keys in etcd are seen."""
 
-    def __init__(self, directory: Path, server: Etcd, api: str) -> None:
+    def __init__(self, directory: Path, server: Etcd, api_version: str) -> None:
         self.instance = DaemonHarness(directory)
         self.server = server
-        self.store = EtcdStore(server, api)
+        self.store = EtcdStore(server, api_version)
         self.configure()
 
     def configure(self, *extra_lines: str) -> None:
@@ -83,12 +83,12 @@ def installed(
     created_installations: list[Installation],
 ) -> Installation:
     """Return an installation that is not started yet, with the v2 API unless a test requests v3."""
-    api: str = getattr(request, "param", "v2")
-    created_installations.append(Installation(tmp_path, etcd(v2=api == "v2"), api))
+    api_version: str = getattr(request, "param", "v2")
+    created_installations.append(Installation(tmp_path, etcd(v2=api_version == "v2"), api_version))
     return created_installations[0]
 
 
-@both_apis
+@with_both_apis
 def test_monitor_list_is_written_and_restored_after_an_edit(installed: Installation) -> None:
     instance, store = installed.instance, installed.store
     instance.start()
@@ -105,7 +105,7 @@ def test_monitor_list_is_written_and_restored_after_an_edit(installed: Installat
     removed_endpoint.down()
 
 
-@both_apis
+@with_both_apis
 def test_two_of_three_agents_decide(installed: Installation) -> None:
     instance = installed.instance
     installed.vote(True, True)

@@ -51,11 +51,11 @@ class GoHealthagent:
 
     def __init__(self, name: str, url: str, tls_files: TlsFiles) -> None:
         self._url, self._headers = url, {"X-Agent-Name": name}
-        self._context = client_context(tls_files)
+        self._tls_context = client_context(tls_files)
 
     def post(self, *health_flags: bool) -> None:
         with httpx.Client(
-            verify=self._context, trust_env=False, headers=self._headers, timeout=WAIT_TIMEOUT_S
+            verify=self._tls_context, trust_env=False, headers=self._headers, timeout=WAIT_TIMEOUT_S
         ) as client:
             monitors = client.get(self._url).json()
             response = client.post(self._url, content=self._encode_statuses(monitors, health_flags))
@@ -90,9 +90,18 @@ class Fleet:
         return self.authority.issue(f"{name}.agents.test", common_name=name)
 
     def start_agent(self, name: str, upstream_url: str) -> None:
-        files = self.issue_certificate(name)
-        flags = ["-name", name, "-upstream", upstream_url, "-ca", files.ca, "-crt", files.cert]
-        flags += ["-key", files.key, "-keep-alive", "1"]
+        tls_files = self.issue_certificate(name)
+        flags = [
+            "-name",
+            name,
+            "-upstream",
+            upstream_url,
+            "-ca",
+            tls_files.ca,
+            "-crt",
+            tls_files.cert,
+        ]
+        flags += ["-key", tls_files.key, "-keep-alive", "1"]
         with (self.instance.directory / f"{name}.log").open("ab") as log:
             self.processes.append(Process("agent", *map(str, flags), stderr=log))
 

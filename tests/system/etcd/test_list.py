@@ -26,7 +26,7 @@ from tests.system.servers.etcd import Etcd, EtcdStore, StartEtcd
 
 __all__ = ["quick"]
 pytestmark = pytest.mark.usefixtures("quick")
-both_apis = pytest.mark.parametrize("api", ["v2", "v3"])
+with_both_apis = pytest.mark.parametrize("api", ["v2", "v3"])
 OWN_LIST_JSON = f'["http://{ADDR_A}","http://{ADDR_B}"]'
 
 
@@ -37,7 +37,7 @@ async def list_differs(harness: EtcdSourceHarness) -> bool:
     return False
 
 
-@both_apis
+@with_both_apis
 async def test_list_is_written_if_missing_or_different_ignoring_whitespace(
     etcd: StartEtcd, api: str
 ) -> None:
@@ -58,7 +58,7 @@ async def test_list_is_written_if_missing_or_different_ignoring_whitespace(
         await harness.source.wait_differs(MONITORS)
 
 
-@both_apis
+@with_both_apis
 async def test_concurrently_changed_list_is_not_overwritten(etcd: StartEtcd, api: str) -> None:
     server = etcd(v2=api == "v2")
     store = EtcdStore(server, api)
@@ -139,7 +139,7 @@ async def test_explicit_v3_is_used_and_v2_only_keys_raise_an_alert(etcd: StartEt
     EtcdStore(server, "v2").put_report("ams", {ADDR_A: True, ADDR_B: True})
     EtcdStore(server, "v3").put_report("ams", {ADDR_A: False, ADDR_B: False})
     EtcdStore(server, "v2").put_report("fra", {ADDR_A: True, ADDR_B: True})
-    async with running_source(server.url, api="v3", poll_interval_s=0.05) as harness:
+    async with running_source(server.url, api_version="v3", poll_interval_s=0.05) as harness:
         await harness.wait_votes("ams", "down down")
         await harness.wait_until(lambda: "etcd-both" in harness.alert_texts_by_kind)
         # The statuses of ams in both are no news to whoever has chosen.
@@ -185,7 +185,7 @@ async def test_v3_is_used_only_when_no_endpoint_serves_v2(etcd: StartEtcd) -> No
         assert harness.votes("ams") == "up up"
 
 
-@both_apis
+@with_both_apis
 async def test_user_and_password_authentication_works(etcd: StartEtcd, api: str) -> None:
     server = etcd(v2=api == "v2")
     _enable_auth(server, api)
@@ -209,7 +209,7 @@ async def test_user_and_password_authentication_works(etcd: StartEtcd, api: str)
         await harness.wait_votes("ams", "down up")
 
 
-@both_apis
+@with_both_apis
 @pytest.mark.parametrize("user", ["root", None])
 async def test_wrong_password_raises_an_alert_without_showing_it(
     etcd: StartEtcd, caplog: pytest.LogCaptureFixture, api: str, user: str | None
@@ -264,7 +264,7 @@ async def test_source_logs_in_when_authentication_is_enabled_later(etcd: StartEt
         await harness.wait_votes("ams", "down up")
 
 
-@both_apis
+@with_both_apis
 async def test_changed_password_file_is_picked_up_without_reload(
     etcd: StartEtcd, tmp_path: Path, api: str
 ) -> None:
@@ -274,7 +274,7 @@ async def test_changed_password_file_is_picked_up_without_reload(
     store.put_report("ams", {ADDR_A: True, ADDR_B: True})
     password_file.write_text("the one before")
     secret = read_secret(f"file:{password_file}", {})
-    async with running_source(server.url, api=api, user="root", password=secret) as harness:
+    async with running_source(server.url, api_version=api, user="root", password=secret) as harness:
         await harness.wait_alert("etcd")
         assert harness.votes("ams") == "-"
         password_file.write_text("geheim-1")
@@ -282,11 +282,11 @@ async def test_changed_password_file_is_picked_up_without_reload(
         await harness.wait_until(lambda: harness.alert_texts_by_kind == {})
 
 
-def _enable_auth(server: Etcd, api: str) -> None:
-    if api == "v2":
+def _enable_auth(server: Etcd, api_version: str) -> None:
+    if api_version == "v2":
         client, root_auth = server._http, ("root", "geheim-1")
-        user = {"user": "root", "password": "geheim-1", "roles": ["root"]}
-        assert client.put("/v2/auth/users/root", json=user).is_success
+        root_user = {"user": "root", "password": "geheim-1", "roles": ["root"]}
+        assert client.put("/v2/auth/users/root", json=root_user).is_success
         assert client.put("/v2/auth/enable", auth=root_auth).is_success
         assert client.delete("/v2/auth/roles/guest", auth=root_auth).is_success
         credentials = b64encode(b"root:geheim-1").decode()
@@ -305,7 +305,7 @@ def _log_in_as_root(server: Etcd) -> None:
     server.authorization = {"Authorization": token}
 
 
-@both_apis
+@with_both_apis
 async def test_mutual_tls_works_and_certificate_errors_raise_an_alert(
     etcd: StartEtcd, tmp_path: Path, api: str
 ) -> None:
@@ -323,7 +323,7 @@ async def test_mutual_tls_works_and_certificate_errors_raise_an_alert(
             "dnslb.test", name="unknown", trusted_ca=ca
         ),
     }
-    for message, files in tls_files_by_error.items():
-        async with running_source(server.url, tls_files=files) as harness:
+    for message, tls_files in tls_files_by_error.items():
+        async with running_source(server.url, tls_files=tls_files) as harness:
             await harness.wait_alert("etcd")
             assert message in harness.alert_texts_by_kind["etcd"]

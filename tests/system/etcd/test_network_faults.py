@@ -142,9 +142,9 @@ async def test_bogus_responses_yield_neither_votes_nor_an_empty_monitor_list(
         await harness.wait_votes("ams", "up up")
         report_count = len(harness.reports)
         await proxy.set_mode("lie")
-        initial_count = proxy.connection_count
+        initial_connections = proxy.connection_count
         await harness.wait_until(
-            lambda: proxy.connection_count > initial_count + len(BOGUS_RESPONSES)
+            lambda: proxy.connection_count > initial_connections + len(BOGUS_RESPONSES)
         )
         assert "cannot read reports from etcd" in harness.alert_texts_by_kind["etcd"]
         assert len(harness.reports) == report_count

@@ -100,9 +100,11 @@ async def test_malformed_report_raises_an_alert_and_affects_only_its_agent(
         bad_reports += ['{"Status":[{"IP":1}],"Time":1}', '{"Status":[],"Time":-1}', "\x7f" * 100]
         bad_reports += ['{"Status":[],"Time":1e300}', "[" * 100_000]
         for bad_report in bad_reports:
-            count_before = harness.source.counters["malformed"]
+            old_malformed_count = harness.source.counters["malformed"]
             store.put("ams", bad_report)
-            await harness.wait_until(partial(harness.counter_equals, "malformed", count_before + 1))
+            await harness.wait_until(
+                partial(harness.counter_equals, "malformed", old_malformed_count + 1)
+            )
             assert (
                 "for agent ams is not a valid report"
                 in harness.alert_texts_by_kind["etcd-malformed"]

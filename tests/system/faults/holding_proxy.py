@@ -27,7 +27,7 @@ class HoldingProxy:
         self.message_held = threading.Event()
         self._release_event = threading.Event()
         self._release_event.set()
-        threading.Thread(target=self._accept, daemon=True).start()
+        threading.Thread(target=self._accept_loop, daemon=True).start()
 
     def hold_next_update(self) -> None:
         """The next update that changes something is held until `release`."""
@@ -49,7 +49,7 @@ class HoldingProxy:
         self._listener.shutdown(socket.SHUT_RDWR)
         self._listener.close()
 
-    def _accept(self) -> None:
+    def _accept_loop(self) -> None:
         while True:
             try:
                 client, _ = self._listener.accept()
@@ -60,11 +60,11 @@ class HoldingProxy:
             except OSError:
                 client.close()
                 continue
-            for target, sockets in (
+            for forward, sockets in (
                 (self._forward_queries, (client, server)),
                 (_pipe, (server, client)),
             ):
-                threading.Thread(target=target, args=sockets, daemon=True).start()
+                threading.Thread(target=forward, args=sockets, daemon=True).start()
 
     def _forward_queries(self, client: socket.socket, server: socket.socket) -> None:
         """Forward to the server message by message (RFC 1035 4.2.2)."""

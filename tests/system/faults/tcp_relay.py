@@ -23,7 +23,7 @@ class TcpRelay:
         self._forwarding_enabled.set()
         self._sockets: list[socket.socket] = []
         self._threads: list[threading.Thread] = []
-        self._accept_thread = _start_thread(self._accept)
+        self._accept_thread = _start_thread(self._accept_loop)
 
     def pause(self) -> None:
         """Keep accepting connections but forward nothing, like a server that hangs."""
@@ -47,7 +47,7 @@ class TcpRelay:
         for connection in (self._listener, *self._sockets):
             connection.close()
 
-    def _accept(self) -> None:
+    def _accept_loop(self) -> None:
         while True:
             try:
                 client, _ = self._listener.accept()

@@ -148,8 +148,8 @@ def test_tutorial_shows_the_output_of_its_commands(network: MakeNetwork, tmp_pat
 
 def output_pattern(sample: str) -> str:
     """Return a pattern for an excerpt of output, whatever the host name, times and durations."""
-    variable_pattern = r"(^\.\.\.\n|laptop|\d\d:\d\d:\d\dZ|[\d.]+ ?m?s\b)"
-    parts = re.split(variable_pattern, sample, flags=re.MULTILINE)
+    volatile_pattern = r"(^\.\.\.\n|laptop|\d\d:\d\d:\d\dZ|[\d.]+ ?m?s\b)"
+    parts = re.split(volatile_pattern, sample, flags=re.MULTILINE)
     return "".join(
         r"(?:.*\n)*" if part == "...\n" else ".+" if index % 2 else re.escape(part)
         for index, part in enumerate(parts)
@@ -277,12 +277,12 @@ def test_rolling_deploy_stops_at_a_server_that_does_not_recover(tmp_path: Path) 
 def test_pod_hooks_drain_within_the_grace_period_and_clear_on_start() -> None:
     pod_spec = yaml.safe_load(code_blocks("docs/guides/rolling-deploys.md", "yaml")[1])["spec"]
     (container,) = pod_spec["containers"]
-    variables = {entry["name"]: entry.get("value", "192.0.2.1") for entry in container["env"]}
+    env_vars = {env_var["name"]: env_var.get("value", "192.0.2.1") for env_var in container["env"]}
     invocation_by_hook = {}
     for hook, action in container["lifecycle"].items():
-        *shell, command = action["exec"]["command"]
-        assert shell == ["sh", "-c"]
-        argv = shlex.split(Template(command).substitute(variables).partition("||")[0])
+        *shell_argv, command = action["exec"]["command"]
+        assert shell_argv == ["sh", "-c"]
+        argv = shlex.split(Template(command).substitute(env_vars).partition("||")[0])
         invocation_by_hook[hook] = cli.parse(argv[1:])
     pre_stop, post_start = invocation_by_hook["preStop"], invocation_by_hook["postStart"]
     assert (pre_stop.command, pre_stop.arguments) == ("drain", ["192.0.2.1"])

@@ -30,8 +30,8 @@ from tests.system.servers.etcd import Etcd, StartEtcd, report_json
 
 GUIDE = Path(__file__).resolve().parents[3] / "docs" / "migrating-from-go.md"
 AGENTS = ("ams-1", "fra-1", "waw-1")
-A, B, STALE_IP = "192.0.2.1", "192.0.2.2", "192.0.2.9"
-MONITOR_LIST_JSON = f'["http://{A}:80","http://{B}:80"]'
+IP_A, IP_B, STALE_IP = "192.0.2.1", "192.0.2.2", "192.0.2.9"
+MONITOR_LIST_JSON = f'["http://{IP_A}:80","http://{IP_B}:80"]'
 HOST_COMMANDS = ("python3", "export", "systemctl")
 """Commands of the guide that are the machine's business, not this program's."""
 
@@ -86,7 +86,7 @@ class MigrationHarness:
         self.agent_thread.start()
 
     def vote(self, *, a_is_up: bool, b_is_up: bool) -> None:
-        self.votes_by_address = {f"{A}:80": a_is_up, f"{B}:80": b_is_up}
+        self.votes_by_address = {f"{IP_A}:80": a_is_up, f"{IP_B}:80": b_is_up}
         for agent in AGENTS:
             self.server.put(agent, report_json(self.votes_by_address, at=time.time()))
 
@@ -94,7 +94,8 @@ class MigrationHarness:
         """Post unchanged statuses periodically, as agents do."""
         while not self.stop_event.wait(10):
             self.vote(
-                a_is_up=self.votes_by_address[f"{A}:80"], b_is_up=self.votes_by_address[f"{B}:80"]
+                a_is_up=self.votes_by_address[f"{IP_A}:80"],
+                b_is_up=self.votes_by_address[f"{IP_B}:80"],
             )
 
     def run(self, words: list[str]) -> subprocess.CompletedProcess[str]:
@@ -141,7 +142,7 @@ def migration(tmp_path: Path, etcd: StartEtcd) -> Iterator[MigrationHarness]:
 def test_a_reader_of_the_guide_reaches_a_running_dnslb(migration: MigrationHarness) -> None:
     harness = migration
     # The Go program published both, and one more that has failed since.
-    harness.autodns.set_values(f"www.{ZONE}", A, B, STALE_IP)
+    harness.autodns.set_values(f"www.{ZONE}", IP_A, IP_B, STALE_IP)
     foreign_records, version = harness.autodns.foreign(), harness.autodns.version()
     convert_cmd, check_cmd = section_commands("2. Convert the file")
     result = harness.run(convert_cmd)
@@ -185,13 +186,13 @@ def switch_over(migration: MigrationHarness) -> None:
     migration.wait(lambda: re.search(r"\bheld\b", migration.ctl_output("changes")))
     (marker,) = migration.autodns.markers()
     assert "owner=example-eu " in marker
-    assert migration.autodns.values(f"www.{ZONE}") == {A, B, STALE_IP}
+    assert migration.autodns.values(f"www.{ZONE}") == {IP_A, IP_B, STALE_IP}
     output = migration.run(inspect_cmd).stdout
     (held_line,) = [line for line in output.splitlines() if "held" in line]
     migration.ctl_output(approve_cmd[1], held_line.split()[0])
-    migration.wait(lambda: migration.autodns.values(f"www.{ZONE}") == {A, B})
+    migration.wait(lambda: migration.autodns.values(f"www.{ZONE}") == {IP_A, IP_B})
     migration.vote(a_is_up=True, b_is_up=False)
-    migration.wait(lambda: migration.autodns.values(f"www.{ZONE}") == {A})
+    migration.wait(lambda: migration.autodns.values(f"www.{ZONE}") == {IP_A})
     assert migration.server.get("monitors") == MONITOR_LIST_JSON
     migration.stop()
 
@@ -202,7 +203,7 @@ def roll_back(migration: MigrationHarness) -> None:
     result = migration.run(reset_cmd)
     assert result.returncode == 0, result.stderr
     assert migration.autodns.markers() == []
-    assert migration.autodns.values(f"www.{ZONE}") == {A}
+    assert migration.autodns.values(f"www.{ZONE}") == {IP_A}
 
 
 @pytest.mark.long
@@ -210,7 +211,7 @@ def test_correct_records_of_the_go_program_are_adopted_without_approval(
     migration: MigrationHarness,
 ) -> None:
     harness = migration
-    harness.autodns.set_values(f"www.{ZONE}", A, B)
+    harness.autodns.set_values(f"www.{ZONE}", IP_A, IP_B)
     convert_cmd, _ = section_commands("2. Convert the file")
     assert harness.run(convert_cmd).returncode == 0
     harness.start(section_commands("5. Switch")[0])
@@ -218,7 +219,7 @@ def test_correct_records_of_the_go_program_are_adopted_without_approval(
     assert harness.autodns.markers()
     assert harness.autodns.api.zones.write_count == 1
     harness.vote(a_is_up=False, b_is_up=True)
-    harness.wait(lambda: harness.autodns.values(f"www.{ZONE}") == {B})
+    harness.wait(lambda: harness.autodns.values(f"www.{ZONE}") == {IP_B})
     harness.stop()
 
 

@@ -109,14 +109,14 @@ def pools(tmp_path: Path) -> Iterator[PoolsHarness]:
     harness.close()
 
 
-def resolve(port: int, *, source: str = HOST, subnet: str = "", name: str = WWW) -> str:
+def resolve(port: int, *, source_ip: str = HOST, subnet: str = "", name: str = WWW) -> str:
     """Return the only address of ``name``, following a CNAME as a resolver would."""
     options = [dns.edns.ECSOption.from_text(subnet)] if subnet else None
     query = dns.message.make_query(name, "A", use_edns=0, options=options)
-    response = dns.query.udp(query, HOST, WAIT_TIMEOUT_S, port, source)
+    response = dns.query.udp(query, HOST, WAIT_TIMEOUT_S, port, source_ip)
     (record,) = response.answer[-1]
     if record.rdtype == dns.rdatatype.CNAME:
-        return resolve(port, source=source, subnet=subnet, name=record.to_text())
+        return resolve(port, source_ip=source_ip, subnet=subnet, name=record.to_text())
     return record.to_text()
 
 
@@ -191,10 +191,10 @@ def apex(tmp_path: Path) -> Iterator[ApexHarness]:
 @pytest.mark.long
 def test_apex_is_split_by_weight_among_healthy_servers(apex: ApexHarness) -> None:
     apex.start_with_records(WEIGHTED_RECORD)
-    counts = apex.count_addresses(400)
+    counts_by_ip = apex.count_addresses(400)
     # The mean is 300 and the standard deviation 8.7, so chance fails this once in 10**11 runs.
-    assert 240 < counts[FRA_IP] < 360
-    assert counts[FRA_IP] + counts[IAD_IP] == 400
+    assert 240 < counts_by_ip[FRA_IP] < 360
+    assert counts_by_ip[FRA_IP] + counts_by_ip[IAD_IP] == 400
     apex.endpoints[0].down()
     apex.wait_published(IAD_IP)
     assert apex.count_addresses(50) == {IAD_IP: 50}
@@ -300,10 +300,10 @@ def test_powerdns_splits_responses_by_weight_until_a_pool_fails(
 ) -> None:
     server = powerdns(WEIGHTED_POOL_RECORD)
     pools.start_with_provider(powerdns_provider_toml(server))
-    counts = Counter(resolve(server.port) for _ in range(400))
+    counts_by_ip = Counter(resolve(server.port) for _ in range(400))
     # The mean is 300 and the standard deviation 8.7, so chance fails this once in 10**11 runs.
-    assert 240 < counts[FRA_IP] < 360
-    assert counts[FRA_IP] + counts[IAD_IP] == 400
+    assert 240 < counts_by_ip[FRA_IP] < 360
+    assert counts_by_ip[FRA_IP] + counts_by_ip[IAD_IP] == 400
     pools.fail_fra()
     assert {resolve(server.port) for _ in range(50)} == {IAD_IP}
 
@@ -405,10 +405,16 @@ def test_bind_views_steer_by_network_until_a_pool_fails(
     pools.start_with_provider(
         f'provider = "bind"\nbind-server = "{address}"\nbind-key-file = "{key_file}"\n'
     )
-    resolvers = ("127.1.0.53", "127.2.0.53")
-    assert [resolve(server.port, source=resolver) for resolver in resolvers] == [FRA_IP, IAD_IP]
+    resolver_ips = ("127.1.0.53", "127.2.0.53")
+    assert [resolve(server.port, source_ip=resolver_ip) for resolver_ip in resolver_ips] == [
+        FRA_IP,
+        IAD_IP,
+    ]
     pools.fail_fra()
-    assert [resolve(server.port, source=resolver) for resolver in resolvers] == [IAD_IP, IAD_IP]
+    assert [resolve(server.port, source_ip=resolver_ip) for resolver_ip in resolver_ips] == [
+        IAD_IP,
+        IAD_IP,
+    ]
 
 
 # ------------------------------------------------------------------------------------ Route 53
@@ -450,10 +456,10 @@ def test_route53_pools_fail_over_and_the_steering_records_stay(
         }
 
     def addresses_by_pool() -> dict[str, list[str]]:
-        aliases = {
+        alias_by_pool = {
             pool: record["alias_target"]["DNSName"] for pool, record in steering_records().items()
         }
-        return {pool: aws.rrsets()[name, "A"][1] for pool, name in aliases.items()}
+        return {pool: aws.rrsets()[name, "A"][1] for pool, name in alias_by_pool.items()}
 
     records_before = steering_records()
     assert addresses_by_pool() == {"fra": [FRA_IP], "iad": [IAD_IP]}

@@ -21,7 +21,7 @@ import pytest
 from dnslbctl.client import Client, Failed
 from tests.doubles.kubernetes_api.calls_and_faults import Framing
 from tests.patience import WAIT_TIMEOUT_S
-from tests.system.daemons import Process, ctl
+from tests.system.daemons import Process, run_dnslbctl
 from tests.system.faults.tcp_relay import TcpRelay
 from tests.system.harness import Endpoint
 from tests.system.kubernetes.kube_namespace import Namespace, shipped_rules
@@ -198,7 +198,7 @@ class Fleet:
     # --------------------------------------------------------------------------------- asking
 
     def ctl(self, name: str, *arguments: str) -> subprocess.CompletedProcess[str]:
-        return ctl(self.replicas_by_name[name].socket, *arguments)
+        return run_dnslbctl(self.replicas_by_name[name].socket, *arguments)
 
     def status(self, name: str) -> Any:
         """Return the status without starting a process. Raises `Failed`."""

@@ -65,9 +65,9 @@ class Namespace:
     def path(self, kind: str, name: str = "") -> str:
         """Return the URL path of an object, or of its collection if there is no ``name``."""
         version = _API_VERSIONS.get(kind)
-        root = f"/apis/{version}" if version else "/api/v1"
+        api_prefix = f"/apis/{version}" if version else "/api/v1"
         plural = f"{kind[:-1]}ies" if kind.endswith("y") else f"{kind}s"
-        return f"{root}/namespaces/{self.name}/{plural.lower()}/{name}".rstrip("/")
+        return f"{api_prefix}/namespaces/{self.name}/{plural.lower()}/{name}".rstrip("/")
 
     def get(self, kind: str, name: str) -> KubeObject | None:
         response = self.admin.get(self.path(kind, name))
@@ -113,9 +113,9 @@ class Namespace:
         if self.get("Role", account) is None:
             self.create("ServiceAccount", account)
             self.create("Role", account, rules=rules)
-            role = {"apiGroup": _RBAC_GROUP, "kind": "Role", "name": account}
+            role_ref = {"apiGroup": _RBAC_GROUP, "kind": "Role", "name": account}
             subject = {"kind": "ServiceAccount", "name": account}
-            self.create("RoleBinding", account, roleRef=role, subjects=[subject])
+            self.create("RoleBinding", account, roleRef=role_ref, subjects=[subject])
         else:
             self.patch("Role", account, rules=rules)
         self.wait_allowed({"verb": "get", "resource": marker}, account)

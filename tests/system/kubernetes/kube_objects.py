@@ -167,10 +167,11 @@ def set_addresses(kube: Namespace, resource: str, name: str, *values: str) -> No
     status: KubeObject
     if resource == "gateways":
         # An IP address gets no type, which leaves it to the schema's default.
-        entries = [
-            {"value": v, **({"type": "Hostname"} if v[-1].isalpha() else {})} for v in values
+        address_entries = [
+            {"value": value, **({"type": "Hostname"} if value[-1].isalpha() else {})}
+            for value in values
         ]
-        status = {"addresses": entries}
+        status = {"addresses": address_entries}
     else:
         ingress_entries = [{"hostname" if value[-1].isalpha() else "ip": value} for value in values]
         status = {"loadBalancer": {"ingress": ingress_entries}}
@@ -207,24 +208,30 @@ def define_routes(kube: Namespace) -> None:
         return {"type": "array", "items": items}
 
     string_schema = {"type": "string"}
-    parent = object_schema(
+    parent_schema = object_schema(
         group={**string_schema, "default": GATEWAY_GROUP},
         kind={**string_schema, "default": "Gateway"},
         namespace=string_schema,
         name=string_schema,
     )
-    condition = object_schema(
+    condition_schema = object_schema(
         type=string_schema,
         status=string_schema,
         reason=string_schema,
         observedGeneration={"type": "integer"},
     )
-    entry = object_schema(
-        parentRef=parent, controllerName=string_schema, conditions=array_schema(condition)
+    parent_status_schema = object_schema(
+        parentRef=parent_schema,
+        controllerName=string_schema,
+        conditions=array_schema(condition_schema),
     )
-    spec = object_schema(hostnames=array_schema(string_schema), parentRefs=array_schema(parent))
+    spec = object_schema(
+        hostnames=array_schema(string_schema), parentRefs=array_schema(parent_schema)
+    )
     _define_crd(
-        kube, "HTTPRoute", {"spec": spec, "status": object_schema(parents=array_schema(entry))}
+        kube,
+        "HTTPRoute",
+        {"spec": spec, "status": object_schema(parents=array_schema(parent_status_schema))},
     )
 
 
@@ -290,7 +297,7 @@ def accept_route(
     kube: Namespace, name: str, *parents: KubeObject, refusing_parents: Sequence[KubeObject] = ()
 ) -> None:
     """Write a route's status for its first generation."""
-    entries = [
+    parent_statuses = [
         {
             "parentRef": parent,
             "controllerName": "example.net/gateway",
@@ -307,4 +314,4 @@ def accept_route(
         }
         for parent in (*parents, *refusing_parents)
     ]
-    patch_object(kube, "httproutes", f"{name}/status", status={"parents": entries})
+    patch_object(kube, "httproutes", f"{name}/status", status={"parents": parent_statuses})

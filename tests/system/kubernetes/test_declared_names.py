@@ -58,8 +58,8 @@ class TwoClusterDeployment:
             grant_cluster_role(shop, group, resources)
         self.fra, self.ams = namespaces
         self.dns_setup = BindSetup(tmp_path, named)
-        table = f'[discover."{DOMAIN}"]\nfrom = {urls}\nup-after = 0.2\n'
-        self.cluster = make_cluster(provider_toml=self.dns_setup.toml, lb_toml=table)
+        lb_toml = f'[discover."{DOMAIN}"]\nfrom = {urls}\nup-after = 0.2\n'
+        self.cluster = make_cluster(provider_toml=self.dns_setup.toml, lb_toml=lb_toml)
         self.cluster.bootstrap()
 
     def wait_dns(self, name, *addresses):

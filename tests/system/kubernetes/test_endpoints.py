@@ -126,7 +126,9 @@ def test_two_clusters_feed_one_name_and_the_outage_of_one_does_not_affect_the_ot
         def failed_sources() -> list[str]:
             # All nodes are checked at one loopback address, which raises a warning of its own.
             alerts = (
-                r for r in instance.json("status")["attention"] if r["kind"] == "endpoints-from"
+                alert
+                for alert in instance.json("status")["attention"]
+                if alert["kind"] == "endpoints-from"
             )
             return [r["subject"] for r in alerts if "but so is another node" not in r["sentence"]]
 

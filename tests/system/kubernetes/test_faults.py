@@ -24,7 +24,7 @@ from tests.system.servers.named import StartNamed
 
 WWW = f"www.{ZONE}"
 IP_A, IP_B = "192.0.2.1", "192.0.2.2"
-LEASE, STATE_MAP = "Lease", "ConfigMap"
+LEASE, CONFIG_MAP = "Lease", "ConfigMap"
 EDITS_MAX = 400
 
 
@@ -42,9 +42,9 @@ class Administrator:
 
     def edit_data(self, **data: str) -> None:
         while True:
-            document = self.get(STATE_MAP)
+            document = self.get(CONFIG_MAP)
             document["data"] |= data
-            if self.put(STATE_MAP, document) == 200:
+            if self.put(CONFIG_MAP, document) == 200:
                 return
 
     @contextmanager
@@ -141,22 +141,22 @@ def edit_lease_continuously(deployment: ReplicaDeployment) -> None:
 
 
 def edit_state_continuously(deployment: ReplicaDeployment) -> None:
-    with deployment.admin.keep_relabelling(STATE_MAP):
+    with deployment.admin.keep_relabelling(CONFIG_MAP):
         deployment.check_failover(IP_B)
-    assert deployment.admin.get(STATE_MAP)["metadata"]["labels"]["edit"]
+    assert deployment.admin.get(CONFIG_MAP)["metadata"]["labels"]["edit"]
 
 
 def corrupt_state(deployment: ReplicaDeployment) -> None:
     """The holder rewrites the state from memory, and failover goes on."""
     fleet, admin = deployment.fleet, deployment.admin
-    valid_state = admin.get(STATE_MAP)["data"][JSON_KEY]
+    valid_state = admin.get(CONFIG_MAP)["data"][JSON_KEY]
     admin.edit_data(**{JSON_KEY: valid_state.replace("192.0.2.1", "192.0.2.9", 1)})
     fleet.wait(lambda: "was damaged; rewritten" in fleet[deployment.holder].log)
     fleet.endpoints[0].down()
     deployment.wait_values(IP_B)
     (follower,) = fleet.replicas_by_name.keys() - {deployment.holder}
     fleet.wait(partial(lambda: fleet.alert_text(follower, "kubernetes-state") == ""))
-    assert json.loads(admin.get(STATE_MAP)["data"][JSON_KEY])["format"] == 1
+    assert json.loads(admin.get(CONFIG_MAP)["data"][JSON_KEY])["format"] == 1
 
 
 def test_start_without_api_server_raises_an_alert_and_stops_cleanly(

@@ -49,8 +49,8 @@ class ForkedProcess:
 def loaded_workers(monkeypatch: pytest.MonkeyPatch) -> None:
     """Workers of this process start at once."""
 
-    async def start(scrubber: SecretScrubber) -> worker_pool.Worker:
+    async def start_forked_worker(scrubber: SecretScrubber) -> worker_pool.Worker:
         await trio.lowlevel.checkpoint()
         return worker_pool.Worker(ForkedProcess(), scrubber)  # type: ignore[arg-type]
 
-    monkeypatch.setattr(worker_pool.Worker, "start", start)
+    monkeypatch.setattr(worker_pool.Worker, "start", start_forked_worker)

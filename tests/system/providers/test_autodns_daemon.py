@@ -22,7 +22,7 @@ from tests.doubles.autodns.server import (
     BAD_GATEWAY_HTML,
     PASSWORD,
     REQUESTS_MAX,
-    SESSION,
+    SESSION_ID,
     USER,
     Fault,
 )
@@ -127,8 +127,8 @@ def test_address_shared_by_zones_is_withdrawn_in_one_bulk_call(
     zones = ["example.org", "example.com", "example.net"]
     config = deployment.instance.config
     header, lb = config.read_text().split('[lb."www.example.org"]')
-    lbs = "".join(f'[lb."www.{zone}"]{lb}' for zone in zones)
-    config.write_text(f"autodns-bulk = true\n{header}{lbs}")
+    lbs_toml = "".join(f'[lb."www.{zone}"]{lb}' for zone in zones)
+    config.write_text(f"autodns-bulk = true\n{header}{lbs_toml}")
     for zone in zones[1:]:
         deployment.api.zones.add(zone, [])
 
@@ -152,7 +152,7 @@ def test_address_shared_by_zones_is_withdrawn_in_one_bulk_call(
         request for request in deployment.api.requests[call_count:] if request.method == "PATCH"
     ]
     assert [request.path for request in patch_requests] == ["/bulk/zone"]
-    assert {entry["origin"] for entry in patch_requests[0].body["objects"]} == set(zones)
+    assert {zone_patch["origin"] for zone_patch in patch_requests[0].body["objects"]} == set(zones)
     assert deployment.instance.stop() == 0
     deployment.check_rate_limit()
 
@@ -166,12 +166,12 @@ BAD_RESPONSES = [
 THROTTLED_RESPONSE = Fault(status=429, headers={"Retry-After": "1"})
 BAD_GATEWAY = Fault(status=502, body=BAD_GATEWAY_HTML)
 LOST_RESPONSE = Fault(method="PATCH", reset=True, takes_effect=True)
-SHORT_STORMS = [
+SHORT_FAULT_BURSTS = [
     [THROTTLED_RESPONSE, Fault(reset=True), BAD_RESPONSES[0], Fault(hangs_up=True)],
     [LOST_RESPONSE],
     [BAD_GATEWAY],
 ]
-LONG_STORMS = [
+LONG_FAULT_BURSTS = [
     [THROTTLED_RESPONSE] * 3,
     [BAD_GATEWAY] * 3,
     [Fault(reset=True), Fault(reset=True, takes_effect=True), Fault(reset=True)],
@@ -182,7 +182,7 @@ LONG_STORMS = [
 
 
 @pytest.mark.parametrize(
-    "fault_bursts", [SHORT_STORMS, pytest.param(LONG_STORMS, marks=pytest.mark.long)]
+    "fault_bursts", [SHORT_FAULT_BURSTS, pytest.param(LONG_FAULT_BURSTS, marks=pytest.mark.long)]
 )
 def test_zone_converges_despite_repeated_api_faults(
     deployment: AutoDnsDeployment, fault_bursts: list[list[Fault]]
@@ -214,7 +214,9 @@ def test_restarts_in_a_loop_stay_within_the_budget(deployment: AutoDnsDeployment
     for _ in range(4):
         call_count = len(deployment.api.requests)
         deployment.instance.start()
-        deployment.instance.wait(lambda before=call_count: len(deployment.api.requests) > before)
+        deployment.instance.wait(
+            lambda old_count=call_count: len(deployment.api.requests) > old_count
+        )
         deployment.instance.stop(signal.SIGKILL)
     deployment.check_rate_limit()
 
@@ -262,6 +264,6 @@ def test_rejected_password_suspends_calls_until_reload_and_is_never_shown(
     assert "authorization: ***" in harness.log
     for password in (PASSWORD, NEW_PASSWORD):
         basic_auth = b64encode(f"{USER}:{password}".encode()).decode()
-        for secret in (password, basic_auth, password.replace('"', '\\"'), SESSION):
+        for secret in (password, basic_auth, password.replace('"', '\\"'), SESSION_ID):
             assert secret not in all_output
     deployment.check_rate_limit()

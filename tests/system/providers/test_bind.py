@@ -92,11 +92,11 @@ def test_tsig_secret_never_appears_in_any_output(deployment: BindDeployment) -> 
 # -------------------------------------------------------------------------------- the fence
 
 
-def assert_unchanged(deployment: BindDeployment, version: object) -> None:
+def assert_unchanged(deployment: BindDeployment, zone_version: object) -> None:
     """Assert that DNS stays unchanged for longer than a deposed writer would need to change it."""
     deadline = time.monotonic() + 1.0
     while time.monotonic() < deadline:
-        assert deployment.dns_setup.version() == version
+        assert deployment.dns_setup.version() == zone_version
         time.sleep(0.05)
 
 
@@ -108,10 +108,10 @@ def test_a_daemon_that_sleeps_between_plan_and_write_changes_nothing(
     deployment.send_signal(signal.SIGSTOP)
     deployment.instance.endpoints[0].down()
     deployment.dns_setup.set_marker(RIVAL_MARKER)
-    version = deployment.dns_setup.version()
+    zone_version = deployment.dns_setup.version()
     deployment.send_signal(signal.SIGCONT)
     deployment.instance.wait(lambda: "DNS updates stopped" in deployment.instance.log)
-    assert_unchanged(deployment, version)
+    assert_unchanged(deployment, zone_version)
     assert deployment.served_octets() == {"1", "2"}
     assert deployment.alert_kinds()
 
@@ -131,13 +131,13 @@ def test_an_update_that_arrives_after_another_took_over_changes_nothing(
     if is_stopped:
         deployment.send_signal(signal.SIGSTOP)
     deployment.dns_setup.set_marker(RIVAL_MARKER)
-    version = deployment.dns_setup.version()
+    zone_version = deployment.dns_setup.version()
     deployment.proxy.release()
     if is_stopped:
         time.sleep(0.2)
         deployment.send_signal(signal.SIGCONT)
     deployment.instance.wait(lambda: "DNS updates stopped" in deployment.instance.log)
-    assert_unchanged(deployment, version)
+    assert_unchanged(deployment, zone_version)
     assert deployment.served_octets() == {"1", "2"}
     assert deployment.dns_setup.markers() == [RIVAL_MARKER]
 
@@ -221,13 +221,13 @@ def flip_endpoints(
         for name, last_octet in batch:
             address = f"10.0.{NAMES.index(name)}.{last_octet}"
             # The last one stays: what happens without it is not what is tried here.
-            kind = "force-down" if up_ips_by_name[name] > {address} else "force-up"
+            command_kind = "force-down" if up_ips_by_name[name] > {address} else "force-up"
             up_ips_by_name[name] = (
                 up_ips_by_name[name] - {address}
-                if kind == "force-down"
+                if command_kind == "force-down"
                 else up_ips_by_name[name] | {address}
             )
-            body = {"kind": kind, "subjects": [address], "lb": name, "reason": "a test"}
+            body = {"kind": command_kind, "subjects": [address], "lb": name, "reason": "a test"}
             client.post("/commands", body, 30.0)
 
     with ThreadPoolExecutor(CLIENT_COUNT) as pool:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.doubles.hosted.api import SECRET, ZONE
+from tests.doubles.hosted.api import API_TOKEN, ZONE
 from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.system.raft.harness import Cluster
 
@@ -24,7 +24,7 @@ def test_new_leader_restores_deleted_records_with_their_proxy_and_attributes(
     api.add(WWW, IP_A, proxied=True, comment="first", settings={"ipv4_only": True})
     api.add(WWW, IP_B, proxied=True, comment="second", tags=["site:b"])
     old_fields_by_content = api.fields_at(WWW, *PRESERVED_FIELDS)
-    (tmp_path / "token").write_text(SECRET)
+    (tmp_path / "token").write_text(API_TOKEN)
     with api.serving():
         provider_toml = (
             f'provider = "cloudflare"\nowner-id = "tests"\ncloudflare-url = "{api.url}"\n'
@@ -44,4 +44,4 @@ def test_new_leader_restores_deleted_records_with_their_proxy_and_attributes(
     assert api.fields_at(WWW, *PRESERVED_FIELDS) == old_fields_by_content
     assert "origin" not in api.served_outcomes(WWW)
     state_files = (path for path in cluster.directory.rglob("*") if path.is_file())
-    assert [path for path in state_files if SECRET.encode() in path.read_bytes()] == []
+    assert [path for path in state_files if API_TOKEN.encode() in path.read_bytes()] == []

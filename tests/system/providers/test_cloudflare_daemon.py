@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.doubles.hosted.api import SECRET, ZONE
+from tests.doubles.hosted.api import API_TOKEN, ZONE
 from tests.doubles.hosted.cloudflare import ZONE_ID, Cloudflare
 from tests.system import daemons
 from tests.system.harness import DaemonHarness
@@ -27,7 +27,7 @@ def api() -> Iterator[Cloudflare]:
 
 @pytest.fixture
 def instance(tmp_path: Path, api: Cloudflare) -> Iterator[DaemonHarness]:
-    (tmp_path / "token").write_text(f"{SECRET}\n")
+    (tmp_path / "token").write_text(f"{API_TOKEN}\n")
     provider_toml = (
         f'provider = "cloudflare"\nowner-id = "tests"\ncloudflare-url = "{api.url}/client/v4"\n'
         f'cloudflare-token = "file:{tmp_path}/token"\n'
@@ -61,7 +61,7 @@ def test_check_provider_names_the_missing_write_permission(
     assert exit_code == 1
     assert f"Zone:DNS:Edit for {ZONE}" in output
     assert "a failover does not wait for a TTL" in output
-    assert SECRET not in output
+    assert API_TOKEN not in output
 
 
 @pytest.mark.long
@@ -100,7 +100,7 @@ def test_provider_table_with_zone_ids_survives_a_restart_and_a_rotated_token(
     instance.wait(lambda: IP_B in api.fields_at(WWW))
     assert api.fields_at(WWW, *PRESERVED_FIELDS) == old_fields_by_content
     assert api.served_outcomes(WWW) == {"proxy"}
-    assert SECRET not in instance.log
+    assert API_TOKEN not in instance.log
     assert api.token not in instance.log
 
 
@@ -118,7 +118,7 @@ def test_switch_from_octodns_changes_no_record_and_holds_no_change(
             'octodns-class = "octodns_cloudflare.CloudflareProvider"\n'
         ),
     )
-    instance.more = f'[octodns]\ntoken = "{SECRET}"\napi_url = "{api.url}"\n'
+    instance.more = f'[octodns]\ntoken = "{API_TOKEN}"\napi_url = "{api.url}"\n'
     instance.provider_toml += 'verify-servers = "off"\n'
     instance.configure()
     start_and_adopt(instance)

@@ -77,8 +77,8 @@ def signed_zone(
     else:
         server = start_pdns(tmp_path / "pdns", "dnsupdate=yes")
         try:
-            lines = (line.split() for line in zone_records_text(host).splitlines())
-            rrsets = [rrset(name[:-1], rtype, value) for name, rtype, value in lines]
+            record_fields = (line.split() for line in zone_records_text(host).splitlines())
+            rrsets = [rrset(name[:-1], rtype, value) for name, rtype, value in record_fields]
             server.add_zone(ZONE, *rrsets, dnssec=True, api_rectify=True)
             api_toml = f'provider = "powerdns"\npowerdns-url = "{server.url}"\n'
             api_toml += f'powerdns-key = "{API_KEY}"\n'
@@ -145,10 +145,10 @@ def test_record_that_displaces_the_cname_is_reported_and_blocks_only_that_name(
         config_file.write(f'[lb."api.{ZONE}"]\nendpoints = [{api_endpoints_toml}]\n')
 
     def record_values(name: str) -> list[str]:
-        lines = (line.split() for line in server.records(ZONE))
+        record_fields = (line.split() for line in server.records(ZONE))
         return [
             fields[4]
-            for fields in lines
+            for fields in record_fields
             if fields[0] == name and fields[3] not in ("RRSIG", "NSEC")
         ]
 

@@ -172,9 +172,9 @@ def alert_severities(harness: DaemonHarness, kind: str) -> list[str]:
 def test_sync_check_after_deploying_a_template_waits_for_the_records_and_the_reload(
     instance: DaemonHarness,
 ) -> None:
-    success_flag = instance.directory / "works"
-    success_flag.touch()
-    instance.more = f'file-reload-command = "test -e {success_flag}"\n'
+    success_file = instance.directory / "works"
+    success_file.touch()
+    instance.more = f'file-reload-command = "test -e {success_file}"\n'
     instance.configure()
     template = instance.zone.read_text()
     instance.start()
@@ -182,7 +182,7 @@ def test_sync_check_after_deploying_a_template_waits_for_the_records_and_the_rel
     instance.zone.write_text(template)
     result = instance.ctl("sync", "example.org", "--check")
     assert (result.returncode, instance.zone_octets()) == (0, {"1", "2"}), result.stdout
-    success_flag.unlink()
+    success_file.unlink()
     instance.zone.write_text(template)
     result = instance.ctl("sync", "example.org", "--check")
     assert result.returncode == 1

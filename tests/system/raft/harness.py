@@ -29,7 +29,7 @@ from tests.system.upgrades.releases import Release
 from tests.system.waiting import find_leader, wait_for
 
 SIMPLE_PAGE_ARGS = {("status",), ("members",), ("changes",), ("overrides",)}
-RETRYABLE_ERROR = re.compile(
+RETRYABLE_ERROR_PATTERN = re.compile(
     "no new leader is elected yet|did not catch up|cannot change the membership yet"
     "|before it could transfer|knows of no leader|cannot find a leader|no leader is known"
     "|is no longer the leader; nothing was changed"
@@ -107,12 +107,12 @@ class Cluster:
     # ------------------------------------------------------------------------------- processes
 
     def configure(self, member_host: MemberHost) -> Path:
-        entries = ", ".join(
+        endpoints_toml = ", ".join(
             f'{{ monitor = "http://{e.netns.address}:{e.port}", address = "192.0.2.{i}" }}'
             for i, e in enumerate(self.endpoints, 1)
             if i not in self.omitted_indexes_by_member.get(member_host.name, ())
         )
-        lb = f'[lb."www.example.org"]\n{self.lb}\nendpoints = [{entries}]\n'
+        lb = f'[lb."www.example.org"]\n{self.lb}\nendpoints = [{endpoints_toml}]\n'
         tls_toml = ""
         if (cert_path := self.cert_paths_by_member.get(member_host.name)) is not None:
             tls_toml = f'raft-ca = "{cert_path.parent / "ca.crt"}"\nraft-crt = "{cert_path}.crt"\n'
@@ -190,7 +190,7 @@ class Cluster:
     # --------------------------------------------------------------------------------- asking
 
     def ctl(self, name: str, *arguments: str) -> subprocess.CompletedProcess[str]:
-        return daemons.ctl(self.hosts_by_name[name].socket, *arguments)
+        return daemons.run_dnslbctl(self.hosts_by_name[name].socket, *arguments)
 
     def client(self, name: str, timeout_s: float = 10.0) -> Client:
         return Client(str(self.hosts_by_name[name].socket), timeout_s)
@@ -206,7 +206,7 @@ class Cluster:
             if result.returncode == 0:
                 return result.stdout
             assert has_time_left, result.stderr
-            assert RETRYABLE_ERROR.search(result.stderr), result.stderr
+            assert RETRYABLE_ERROR_PATTERN.search(result.stderr), result.stderr
         raise AssertionError
 
     def ctl_json(self, name: str, *arguments: str) -> Any:

@@ -42,7 +42,7 @@ class EndpointState:
 
 
 @dataclass
-class Statistics:
+class ObserverStats:
     """The figures of a whole observation for its report, in seconds."""
 
     response_count: int = 0
@@ -55,7 +55,7 @@ class DnsObserver:
     """Queries until `close`, and records violations. Endpoints must be changed through it."""
 
     def __init__(self, named: Named, name: str, zone: str, endpoints: list[Endpoint]) -> None:
-        self.stats = Statistics()
+        self.stats = ObserverStats()
         self.states_by_ip = {
             f"192.0.2.{i}": EndpointState(e, f"192.0.2.{i}") for i, e in enumerate(endpoints, 1)
         }
@@ -120,8 +120,8 @@ class DnsObserver:
                 with self._lock:
                     try:
                         self._check_response(self._query(query))
-                    except (OSError, ValueError) as e:
-                        self._violations.append(f"no answer to be read: {e!r}")
+                    except (OSError, ValueError) as error:
+                        self._violations.append(f"no answer to be read: {error!r}")
                         return
 
     def _query(self, query: bytes) -> dns.message.Message:
@@ -145,11 +145,11 @@ class DnsObserver:
             if state.published == was_published:
                 continue
             if state.published == state.is_up:
-                durations = (
+                durations_s = (
                     self.stats.recovery_times_s if state.is_up else self.stats.failover_times_s
                 )
                 if state.changed_at is not None:
-                    durations.append(now - state.changed_at)
+                    durations_s.append(now - state.changed_at)
             elif state.is_confirmed_up:
                 self._violations.append(
                     f"{state.address} lives and was withdrawn: {sorted(addresses)}"

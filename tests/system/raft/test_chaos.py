@@ -59,9 +59,9 @@ class ObservedDeployment:
             if member_host.process is None:
                 self.cluster.start(name)
         self.cluster.wait_ready(*self.cluster.hosts_by_name)
-        for address, state in self.observer.states_by_ip.items():
-            if not state.is_up:
-                self.wait(lambda state=state: not state.published)  # type: ignore[misc]
+        for address, endpoint_state in self.observer.states_by_ip.items():
+            if not endpoint_state.is_up:
+                self.wait(lambda state=endpoint_state: not state.published)  # type: ignore[misc]
                 self.observer.recover_endpoint(address)
         self.wait(lambda: self.observer.is_settled)
         self.wait(self.members_agree)
@@ -131,11 +131,11 @@ class FaultInjector:
     def endpoint(self) -> None:
         observer = self.deployment.observer
         address = self.rng.choice(sorted(observer.states_by_ip))
-        state = observer.states_by_ip[address]
+        endpoint_state = observer.states_by_ip[address]
         if observer.may_fail(address):
             self.history.append(f"{address} dies")
             observer.fail_endpoint(address)
-        elif not state.is_up and not state.published:
+        elif not endpoint_state.is_up and not endpoint_state.published:
             self.history.append(f"{address} rises")
             observer.recover_endpoint(address)
 

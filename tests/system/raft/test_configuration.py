@@ -23,11 +23,11 @@ def held_changes(cluster: Cluster, name: str) -> list[Any]:
     return [change for change in cluster.ctl_json(name, "changes") if change["state"] == "held"]
 
 
-def hand_over(cluster: Cluster, target: str) -> None:
+def hand_over(cluster: Cluster, successor: str) -> None:
     leader = cluster.leader()
-    if leader != target:
-        cluster.raft(leader, "leadership_transfer_to_server", target, cluster[target].address)
-    cluster.wait(lambda: cluster.ctl_json(target, "status")["role"] == "leader")
+    if leader != successor:
+        cluster.raft(leader, "leadership_transfer_to_server", successor, cluster[successor].address)
+    cluster.wait(lambda: cluster.ctl_json(successor, "status")["role"] == "leader")
 
 
 def reload_config(cluster: Cluster, name: str) -> None:
@@ -137,7 +137,7 @@ def test_leader_without_the_active_table_alerts_and_hands_over(
 ) -> None:
     dns_setup = BindSetup(tmp_path, named)
     cluster = make_cluster(provider_toml=dns_setup.toml, endpoints=2)
-    cluster.lb_toml = table = declare_names(tmp_path, cluster.endpoints, WEB)
+    cluster.lb_toml = table_toml = declare_names(tmp_path, cluster.endpoints, WEB)
     cluster.bootstrap()
     cluster.wait(lambda: dns_setup.values(WEB) == {"192.0.2.1", "192.0.2.2"})
     hand_over(cluster, "m1")
@@ -153,7 +153,7 @@ def test_leader_without_the_active_table_alerts_and_hands_over(
         return successor
 
     successor = stop_m1_and_get_successor()
-    cluster.lb_toml = table
+    cluster.lb_toml = table_toml
     cluster.start("m1")
     expected_event = (
         "handed the leadership over to m1 because it does not have the active configuration"

@@ -27,7 +27,8 @@ def test_pause_survives_removed_directories_and_snapshots_are_checked(tmp_path: 
             (tmp_path / name).rename(tmp_path / f"moved-{name}")
         cluster.wait(
             lambda: all(
-                "restored its lock and the current state" in cluster[n].log for n in ("m1", "m2")
+                "restored its lock and the current state" in cluster[member].log
+                for member in ("m1", "m2")
             )
         )
         for name in ("m1", "m2"):

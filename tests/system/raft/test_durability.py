@@ -82,11 +82,11 @@ def cluster(make_cluster: MakeCluster) -> Cluster:
     new_cluster = make_cluster(endpoints=4)
     new_cluster.bootstrap()
     for name in new_cluster.hosts_by_name:
-        new_cluster.wait(lambda name=name: all_up(new_cluster, name))  # type: ignore[misc]
+        new_cluster.wait(lambda name=name: are_all_up(new_cluster, name))  # type: ignore[misc]
     return new_cluster
 
 
-def all_up(cluster: Cluster, name: str) -> bool:
+def are_all_up(cluster: Cluster, name: str) -> bool:
     try:
         return all(
             endpoint["state"] == "up" for endpoint in endpoints_by_address(cluster, name).values()
@@ -118,17 +118,20 @@ def wait_for_agreed_reasons(cluster: Cluster) -> dict[str, str | None]:
 
     cluster.wait(try_pause)
     cluster.wait(lambda: all(map(has_pause, cluster.hosts_by_name)))
-    views = [override_reasons(cluster, name) for name in cluster.hosts_by_name]
-    assert all(view == views[0] for view in views), views
-    return views[0]
+    reasons_per_member = [override_reasons(cluster, name) for name in cluster.hosts_by_name]
+    assert all(reasons == reasons_per_member[0] for reasons in reasons_per_member), (
+        reasons_per_member
+    )
+    return reasons_per_member[0]
 
 
 # ----------------------------------------------------------------------------- kill -9, at work
 
 
-def _have_reached_ack_counts(operators: list[Operator], counts: list[int]) -> bool:
+def _have_reached_ack_counts(operators: list[Operator], target_counts: list[int]) -> bool:
     return all(
-        operator.ack_count >= count for operator, count in zip(operators, counts, strict=True)
+        operator.ack_count >= target_count
+        for operator, target_count in zip(operators, target_counts, strict=True)
     )
 
 
@@ -154,7 +157,9 @@ def test_acknowledged_commands_survive_kill_9(cluster: Cluster, round_count: int
                 # On a busy machine a fixed time would pass without a decision.
                 target_counts = [operator.ack_count + 2 for operator in operators]
                 cluster.wait(
-                    lambda targets=target_counts: _have_reached_ack_counts(operators, targets)
+                    lambda ack_targets=target_counts: _have_reached_ack_counts(
+                        operators, ack_targets
+                    )
                 )
                 time.sleep(rng.uniform(0, 0.05))
                 for name in victims:

@@ -142,13 +142,13 @@ def run_attacks(cluster: Cluster, name: str) -> None:
 
     The member need not lead throughout, because a busy machine can also depose it.
     """
-    stop_event, outcomes = threading.Event(), list[bool]()
+    stop_event, drain_results = threading.Event(), list[bool]()
 
     def send_drains() -> None:
         body = {"kind": "drain", "subjects": ["192.0.2.1"], "reason": "a siege"}
         while not stop_event.wait(0.02):
             with contextlib.suppress(Failed):
-                outcomes.append(cluster.client(name).post("/commands", body).value["ok"])
+                drain_results.append(cluster.client(name).post("/commands", body).value["ok"])
 
     rss_samples_kb = []
     with ThreadPoolExecutor(len(ATTACKS) + 1) as pool:
@@ -156,7 +156,7 @@ def run_attacks(cluster: Cluster, name: str) -> None:
         try:
             # A busy machine needs more than two rounds for enough commands.
             for seed, has_time_left in enumerate(poll_attempts(), 1):
-                if seed > 2 and (len(outcomes) > 10 or not has_time_left):
+                if seed > 2 and (len(drain_results) > 10 or not has_time_left):
                     break
                 attack_futures = [
                     pool.submit(attack, cluster[name].address, random.Random(seed))
@@ -168,8 +168,8 @@ def run_attacks(cluster: Cluster, name: str) -> None:
         finally:
             stop_event.set()
         drain_future.result()
-    assert len(outcomes) > 10
-    assert all(outcomes)
+    assert len(drain_results) > 10
+    assert all(drain_results)
     assert rss_samples_kb[1] - rss_samples_kb[0] < GROWTH_KB_MAX
 
 

@@ -288,9 +288,9 @@ def test_dns_responses_stay_correct_under_random_partitions(
         fault_count += toggle_endpoint(deployment, rng)
         time.sleep(rng.uniform(0, 0.1))
     deployment.network.heal(*heal_time_by_route)
-    for address, state in deployment.observer.states_by_ip.items():
-        if not state.is_up:
-            deployment.wait(lambda state=state: not state.published)  # type: ignore[misc]
+    for address, endpoint_state in deployment.observer.states_by_ip.items():
+        if not endpoint_state.is_up:
+            deployment.wait(lambda state=endpoint_state: not state.published)  # type: ignore[misc]
             deployment.observer.recover_endpoint(address)
     deployment.assert_converged()
     stats = deployment.observer.stats
@@ -299,11 +299,11 @@ def test_dns_responses_stay_correct_under_random_partitions(
 
 def toggle_endpoint(deployment: MultiHostDeployment, rng: random.Random) -> bool:
     address = rng.choice(sorted(deployment.observer.states_by_ip))
-    state = deployment.observer.states_by_ip[address]
+    endpoint_state = deployment.observer.states_by_ip[address]
     if deployment.observer.may_fail(address):
         deployment.observer.fail_endpoint(address)
         return True
-    if not state.is_up and not state.published:
+    if not endpoint_state.is_up and not endpoint_state.published:
         deployment.observer.recover_endpoint(address)
         return True
     return False

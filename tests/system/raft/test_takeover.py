@@ -75,8 +75,8 @@ def explanation_at(cluster: Cluster, member: str, wall_time: float) -> dict[str,
     return cluster.ctl_json(member, "why", WWW, "--at", to_time(wall_time))
 
 
-def failover_time_s(rows: list[dict[str, Any]]) -> float | None:
-    (failed_row,) = [row for row in rows if row["address"] == "192.0.2.1"]
+def failover_time_s(availability_rows: list[dict[str, Any]]) -> float | None:
+    (failed_row,) = [row for row in availability_rows if row["address"] == "192.0.2.1"]
     return failed_row["withdrawal_seconds"]
 
 

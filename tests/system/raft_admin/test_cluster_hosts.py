@@ -43,11 +43,13 @@ class Host:
             self.process = None
 
     def try_raft_command(self, *args: str) -> bool:
-        return daemons.ctl(self.directory / "s", "raft", *args).returncode == 0
+        return daemons.run_dnslbctl(self.directory / "s", "raft", *args).returncode == 0
 
     def voter_addresses(self) -> dict[str, str]:
         """Return the voters' addresses as this member knows them."""
-        members = json.loads(daemons.ctl(self.directory / "s", "members", "--json").stdout or "[]")
+        members = json.loads(
+            daemons.run_dnslbctl(self.directory / "s", "members", "--json").stdout or "[]"
+        )
         if not isinstance(members, list):
             return {}
         return {

@@ -60,8 +60,8 @@ def send_random_command(
         if isinstance(error, Refused) and "may or may not" not in note:
             outcome = "superseded" if "superseded" in note else "refused"
             outcome = "unordered" if "across a leader change" in note else outcome
-    value = None if kind in ("clear", "resume") else reason
-    return CommandRecord(subject, value, began_at, time.monotonic(), outcome, note)
+    stored_reason = None if kind in ("clear", "resume") else reason
+    return CommandRecord(subject, stored_reason, began_at, time.monotonic(), outcome, note)
 
 
 def send_commands(cluster: Cluster, subject: str, victim: str, seed: str) -> list[CommandRecord]:

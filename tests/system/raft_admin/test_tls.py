@@ -99,8 +99,8 @@ def check_idle_flood(cluster: Cluster, cert_path: Path) -> None:
     leader = cluster.leader()
     follower = next(name for name in cluster.hosts_by_name if name != leader)
     ports = [int(cluster[name].address.rpartition(":")[2]) for name in (leader, follower)]
-    with idle_clients(cert_path, *ports) as groups:
-        cluster.wait(lambda: sum(group.opened_count for group in groups) > CONNECTION_COUNT)
+    with idle_clients(cert_path, *ports) as client_groups:
+        cluster.wait(lambda: sum(group.opened_count for group in client_groups) > CONNECTION_COUNT)
         cluster.wait(lambda: accepts_command(cluster))
         cluster.stop(follower, signal.SIGKILL)
         cluster.start(follower)
@@ -108,7 +108,7 @@ def check_idle_flood(cluster: Cluster, cert_path: Path) -> None:
         cluster.wait(lambda: cluster.status(follower)["leader"] is not None)
         cluster.wait(lambda: match_index(cluster, follower) is not None)
         cluster.wait(lambda: accepts_command(cluster))
-    print(f"{sum(group.opened_count for group in groups)} came")
+    print(f"{sum(group.opened_count for group in client_groups)} came")
 
 
 def accepts_command(cluster: Cluster) -> bool:

@@ -56,16 +56,19 @@ def build_database(location_by_network: dict[str, Location]) -> bytes:
         network = IPv4Network(text)
         offsets_by_prefix[f"{int(network.network_address):032b}"[: network.prefixlen]] = len(data)
         data += _encode_location(location)
-    prefixes = sorted({bits[:length] for bits in offsets_by_prefix for length in range(len(bits))})
+    prefixes = sorted(
+        {prefix[:length] for prefix in offsets_by_prefix for length in range(len(prefix))}
+    )
     node_count = len(prefixes)
     # A record holds the next node; the node count, for no data; or more, for a data offset.
-    index_by_prefix = {bits: index for index, bits in enumerate(prefixes)}
+    index_by_prefix = {prefix: index for index, prefix in enumerate(prefixes)}
     index_by_prefix |= {
-        bits: node_count + len(_SEPARATOR) + offset for bits, offset in offsets_by_prefix.items()
+        prefix: node_count + len(_SEPARATOR) + offset
+        for prefix, offset in offsets_by_prefix.items()
     }
     tree = b"".join(
-        index_by_prefix.get(bits + bit, node_count).to_bytes(3, "big")
-        for bits in prefixes
+        index_by_prefix.get(prefix + bit, node_count).to_bytes(3, "big")
+        for prefix in prefixes
         for bit in "01"
     )
     metadata = _encode_map(

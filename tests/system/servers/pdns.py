@@ -99,12 +99,12 @@ zone-metadata-cache-ttl=0
 
     def change(self, zone: str, *rrsets: RRset) -> None:
         """Change the zone externally. An RRset without records is deleted."""
-        changes = [{**entry, "changetype": "REPLACE"} for entry in rrsets]
+        changes = [{**new_rrset, "changetype": "REPLACE"} for new_rrset in rrsets]
         self.call_api("PATCH", f"/{zone}.", {"rrsets": changes})
 
-    def append_zone_lines(self, zone: str, lines: str) -> None:
+    def append_zone_lines(self, zone: str, zone_text: str) -> None:
         """Append lines in zone file format with ``pdnsutil edit-zone``, and increase the serial."""
-        (self._directory / "lines").write_text(lines)
+        (self._directory / "lines").write_text(zone_text)
         (editor := self._directory / "editor").write_text(
             f'#!/bin/sh\nfor file; do :; done\ncat {self._directory}/lines >>"$file"\n'
         )
@@ -135,12 +135,12 @@ zone-metadata-cache-ttl=0
         """Return the records by name and type, except the SOA. Disabled ones begin with #."""
         zone_json = self.call_api("GET", f"/{zone}.")
         return {
-            (entry["name"].removesuffix("."), entry["type"]): (
-                entry["ttl"],
-                sorted("#" * r["disabled"] + r["content"] for r in entry["records"]),
+            (api_rrset["name"].removesuffix("."), api_rrset["type"]): (
+                api_rrset["ttl"],
+                sorted("#" * r["disabled"] + r["content"] for r in api_rrset["records"]),
             )
-            for entry in zone_json["rrsets"]
-            if entry["type"] != "SOA"
+            for api_rrset in zone_json["rrsets"]
+            if api_rrset["type"] != "SOA"
         }
 
     def call_api(self, method: str, path: str, body: object = None) -> Any:

@@ -21,8 +21,8 @@ def validating_unbound(
     ``dnskeys`` are the zone's trust anchors. Unbound refuses names outside ``zone``, and its stub
     for the root also points to loopback, so it never contacts a root server.
     """
-    anchors = "\n".join(f'    trust-anchor: "{zone}. DNSKEY {key}"' for key in dnskeys)
-    stubs = "".join(
+    anchor_lines = "\n".join(f'    trust-anchor: "{zone}. DNSKEY {key}"' for key in dnskeys)
+    stub_zones = "".join(
         f'stub-zone:\n    name: "{name}"\n    stub-addr: {HOST}@{server_port}\n'
         "    stub-no-cache: yes\n"
         for name in (f"{zone}.", ".")
@@ -44,8 +44,8 @@ server:
     cache-max-negative-ttl: 0
     local-zone: "." refuse
     local-zone: "{zone}." transparent
-{anchors}
-{stubs}""")
+{anchor_lines}
+{stub_zones}""")
     with log_file.open("wb") as log:
         command = [require_program("unbound"), "-d", "-c", str(config)]
         process = subprocess.Popen(command, stdout=log, stderr=log)

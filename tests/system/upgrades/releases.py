@@ -18,9 +18,9 @@ from typing import IO
 import pytest
 
 from tests.patience import WAIT_TIMEOUT_S
-from tests.system.daemons import EXIT_S_MAX, ROOT
+from tests.system.daemons import EXIT_S_MAX, REPO_ROOT
 
-RELEASE_COMMITS = {
+COMMIT_BY_RELEASE = {
     "0.1.0": "38db680afdb754b9d439c61960b9e21bbed5b949",
     "0.2.0": "609826d633105a214cafe0bb8d732d3fcb61cd97",
     "0.3.0": "a519aa5a867145ecf2eeaba191f822d77529a1b4",
@@ -29,7 +29,7 @@ RELEASE_COMMITS = {
     "0.4.0": "93597721ead6d3ef96e612077fdf81fce0a64a6c",
 }
 """The commit of each earlier release, oldest first."""
-PREVIOUS_RELEASE = list(RELEASE_COMMITS)[-1]
+PREVIOUS_RELEASE = list(COMMIT_BY_RELEASE)[-1]
 
 # Applies the same allowances for a busy machine as `daemons.relax_leader_timeout` and
 # `daemons.become`.
@@ -94,11 +94,11 @@ def extract_release(name: str, parent: Path) -> Release:
             "-c",
             "safe.directory=*",
             "archive",
-            RELEASE_COMMITS[name],
+            COMMIT_BY_RELEASE[name],
             "dnslb",
             "dnslbctl",
         ]
-        result = subprocess.run(git_command, cwd=ROOT, capture_output=True, check=False)
+        result = subprocess.run(git_command, cwd=REPO_ROOT, capture_output=True, check=False)
         if result.returncode:
             pytest.skip(
                 f"release {name} not found ({result.stderr.decode().strip()}): "

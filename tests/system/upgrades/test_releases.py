@@ -20,8 +20,8 @@ from tests.system.provider_setups import BindSetup
 from tests.system.raft.harness import Cluster
 from tests.system.servers.named import StartNamed
 from tests.system.upgrades.releases import (
+    COMMIT_BY_RELEASE,
     PREVIOUS_RELEASE,
-    RELEASE_COMMITS,
     Release,
     extract_release,
 )
@@ -70,7 +70,7 @@ def ips_from_octets(*last_octets: int) -> set[str]:
     "release",
     [
         pytest.param(name, marks=() if name == PREVIOUS_RELEASE else pytest.mark.long)
-        for name in RELEASE_COMMITS
+        for name in COMMIT_BY_RELEASE
     ],
     indirect=True,
 )
@@ -81,10 +81,10 @@ def test_single_instance_keeps_its_state_through_upgrade_and_rollback(
 
     def restart(target_release: Release | None) -> None:
         """Restart with another release, which must keep all overrides and leave DNS unchanged."""
-        overrides, zone = stable_fields(instance.json("overrides")), instance.zone_octets()
+        old_overrides, zone = stable_fields(instance.json("overrides")), instance.zone_octets()
         assert instance.stop() == 0
         instance.start(release=target_release)
-        instance.wait(lambda: stable_fields(instance.json("overrides")) == overrides)
+        instance.wait(lambda: stable_fields(instance.json("overrides")) == old_overrides)
         instance.wait_octets(*zone)
 
     instance.start(release=release)
@@ -122,7 +122,7 @@ def test_single_instance_keeps_its_state_through_upgrade_and_rollback(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("release", RELEASE_COMMITS, indirect=True)
+@pytest.mark.parametrize("release", COMMIT_BY_RELEASE, indirect=True)
 def test_cluster_keeps_its_state_through_rolling_upgrade_and_rollback(
     make_cluster: Callable[..., Cluster], named: StartNamed, tmp_path: Path, release: Release
 ) -> None:
@@ -146,8 +146,8 @@ def test_cluster_keeps_its_state_through_rolling_upgrade_and_rollback(
 
     def restart(name: str, target_release: Release | None) -> None:
         """Restart a member with another release; all members must then have the same overrides."""
-        overrides = stable_fields(cluster.ctl_json(cluster.leader(), "overrides"))
-        assert overrides
+        old_overrides = stable_fields(cluster.ctl_json(cluster.leader(), "overrides"))
+        assert old_overrides
         assert cluster.stop(name) == 0
         cluster[name].release = target_release
         cluster.start(name)
@@ -156,7 +156,7 @@ def test_cluster_keeps_its_state_through_rolling_upgrade_and_rollback(
         for member in cluster.hosts_by_name:
             cluster.wait(
                 lambda member=member: (
-                    stable_fields(cluster.ctl_json(member, "overrides")) == overrides
+                    stable_fields(cluster.ctl_json(member, "overrides")) == old_overrides
                 )
             )
 
@@ -196,7 +196,7 @@ def test_cluster_keeps_its_state_through_rolling_upgrade_and_rollback(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("release", RELEASE_COMMITS, indirect=True)
+@pytest.mark.parametrize("release", COMMIT_BY_RELEASE, indirect=True)
 def test_lease_replicas_keep_their_state_through_rolling_upgrade_and_rollback(
     make_fleet: Callable[..., Fleet], named: StartNamed, tmp_path: Path, release: Release
 ) -> None:

@@ -41,7 +41,7 @@ def instance(release: str, tmp_path: Path) -> Iterator[DaemonHarness]:
 
 
 def test_overrides_and_records_survive_an_upgrade(instance: DaemonHarness, release: str) -> None:
-    zone_before = instance.zone.read_bytes()
+    old_zone = instance.zone.read_bytes()
     instance.start()
     # The drained one does not count.
     instance.wait(lambda: instance.json("status")["endpoints"]["living"] == 1)
@@ -50,7 +50,7 @@ def test_overrides_and_records_survive_an_upgrade(instance: DaemonHarness, relea
     alert_kinds = {alert["kind"] for alert in alerts if alert["severity"] != "info"}
     assert alert_kinds <= {"endless-drain", "paused"}
     assert "new kernel" in instance.ctl("overrides").stdout
-    assert instance.zone.read_bytes() == zone_before
+    assert instance.zone.read_bytes() == old_zone
     if release == "0.2.0":
         assert "dns work" in instance.ctl("overrides").stdout
         assert instance.ctl("resume", "www.example.org").returncode == 0

@@ -25,7 +25,7 @@ class NameServerProgram(NamedTuple):
     """A supported name server program, and how to find and read its configuration."""
 
     name: str
-    title: str
+    display_name: str
     config_paths: tuple[str, ...]
     """The default paths of its configuration file, the most common first."""
     config_flags: tuple[str, ...]

@@ -81,8 +81,8 @@ def expand_include(pattern: str, directory: Path, chroot: Path = NO_CHROOT) -> I
     if not glob.has_magic(pattern):
         yield full_pattern
         return
-    for match in map(Path, sorted(glob.glob(str(full_pattern)))):
-        yield match if chroot == NO_CHROOT else resolve_in_chroot(chroot, match.relative_to(chroot))
+    for path in map(Path, sorted(glob.glob(str(full_pattern)))):
+        yield path if chroot == NO_CHROOT else resolve_in_chroot(chroot, path.relative_to(chroot))
 
 
 def resolve_in_chroot(chroot: Path, path: Path) -> Path:
@@ -103,9 +103,9 @@ def resolve_in_chroot(chroot: Path, path: Path) -> Path:
         elif (link_count := link_count + 1) > SYMLINKS_MAX:
             raise DnslbError(f"{out_path / part} cannot be read: too many levels of symbolic links")
         else:
-            target = os.readlink(out_path / part)
-            pending_parts = target.split("/") + pending_parts
-            out_path = chroot if target.startswith("/") else out_path
+            link_target = os.readlink(out_path / part)
+            pending_parts = link_target.split("/") + pending_parts
+            out_path = chroot if link_target.startswith("/") else out_path
     return out_path
 
 

@@ -124,20 +124,20 @@ class _Parser:
         block: list[Statement] | None = None
         line = 0  # where the current statement starts; 0 between statements
         for token in tokens:
-            mark = token.text if token.is_punctuation else ""
-            if mark == ";":
+            char = token.text if token.is_punctuation else ""
+            if char == ";":
                 if line:
                     safe_words = words[:1] if words[:1] == ["secret"] else words
                     statement = Statement(tuple(safe_words), tuple(block or ()), path, line)
                     statements += self._expand(statement, parents)
                 words, block, line = [], None, 0
-            elif (mark == "}" and line) or (block is not None and _ends_with_block(words, parents)):
+            elif (char == "}" and line) or (block is not None and _ends_with_block(words, parents)):
                 break
-            elif mark == "}":
+            elif char == "}":
                 if opening_statement is None:
                     raise DnslbError(f"{path}:{token.line}: unexpected '}}'")
                 return statements
-            elif mark == "{":
+            elif char == "{":
                 if len(parents) >= BLOCK_DEPTH_MAX:
                     raise DnslbError(f"{path}:{token.line}: blocks are nested too deeply")
                 head = Statement(tuple(words), (), path, token.line)
@@ -267,18 +267,22 @@ def _primary_addresses(zone: Statement, root: Statement) -> tuple[str, ...]:
     clauses = [clause for keyword in ("primaries", "masters") for clause in zone.find_all(keyword)]
     elements = [element.words[0] for clause in clauses for element in clause.block if element.words]
     groups = [[e.words[0] for e in blocks.get(name, ()) if e.words] or [name] for name in elements]
-    return tuple(address for group in groups for address in group)
+    return tuple(address for addr_list in groups for address in addr_list)
 
 
 def _query_address(options_statement: Statement) -> tuple[str, int]:
     """Return where to query the server, preferring loopback. Raises `DnslbError`."""
-    default = DNS_PORT
+    default_port = DNS_PORT
     for opt in options_statement.find_all("port"):
-        default = to_port(" ".join(opt.words[1:]), opt.location)
+        default_port = to_port(" ".join(opt.words[1:]), opt.location)
     listeners = []
     for opt in options_statement.find_all("listen-on"):
         words = [*(word.lower() for word in opt.words), ""]
-        port = to_port(words[words.index("port") + 1], opt.location) if "port" in words else default
+        port = (
+            to_port(words[words.index("port") + 1], opt.location)
+            if "port" in words
+            else default_port
+        )
         hosts = [element.words[0] for element in opt.block if element.words]
         listeners += [("127.0.0.1" if host in _LOOPBACK_MATCHES else host, port) for host in hosts]
-    return choose_query_address([addr for addr in listeners if addr[0] != "none"], default)
+    return choose_query_address([addr for addr in listeners if addr[0] != "none"], default_port)

@@ -225,7 +225,7 @@ def knot_zones(path: Path) -> Iterator[LocalZone]:
         key_files = [by_id["key", key].file for key in key_names if ("key", key) in by_id]
         storage_dir = settings.get("storage", [KNOT_STORAGE_DIR])[-1]
         file_template = settings.get("file", [KNOT_ZONE_FILE])[-1]
-        primaries = [by_id.get(("remote", remote_id)) for remote_id in settings.get("master", ())]
+        remotes = [by_id.get(("remote", remote_id)) for remote_id in settings.get("master", ())]
         yield LocalZone(
             name,
             "Knot",
@@ -236,9 +236,9 @@ def knot_zones(path: Path) -> Iterator[LocalZone]:
             reload_command=f"{control_cmd} zone-reload {{zone}}",
             primaries=tuple(
                 address.partition("@")[0]
-                for primary in primaries
-                if primary
-                for address in primary.get_all("address")
+                for remote in remotes
+                if remote
+                for address in remote.get_all("address")
             ),
         )
 
@@ -267,6 +267,8 @@ def _query_address(listen_addrs: list[str], port: str | None) -> tuple[str, int]
 
     ``listen_addrs`` has the server's listen addresses, each with or without ``@PORT``.
     """
-    default = int(port or 0) or DNS_PORT
-    parts = (listener.partition("@") for listener in listen_addrs if not listener.startswith("/"))
-    return choose_query_address([(host, int(p or 0) or default) for host, _, p in parts], default)
+    default_port = int(port or 0) or DNS_PORT
+    addrs = (listener.partition("@") for listener in listen_addrs if not listener.startswith("/"))
+    return choose_query_address(
+        [(host, int(p or 0) or default_port) for host, _, p in addrs], default_port
+    )

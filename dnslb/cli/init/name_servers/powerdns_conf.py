@@ -48,7 +48,7 @@ def read_powerdns_conf(path: Path) -> PowerDnsSettings:
     directory = settings.get("include-dir")
     for file in expand_include("*.conf", Path(directory)) if directory else ():
         settings = _read_settings(file, settings)
-    backends = {entry.partition(":")[0] for entry in _split_list(settings.get("launch", ""))}
+    backends = {backend.partition(":")[0] for backend in _split_list(settings.get("launch", ""))}
     port = to_port(settings.get("local-port") or str(DNS_PORT), str(path))
     address = choose_query_address(
         _parse_listen_addresses(settings.get("local-address", ""), port, str(path)), port

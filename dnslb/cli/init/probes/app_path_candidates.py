@@ -19,13 +19,13 @@ _ATTRIBUTE_PATTERN = re.compile(
     r"""\s(?:href|src|action|data-[\w-]{1,40})\s{0,9}=\s{0,9}["']?([^\s"'<>]{1,200})""",
     re.IGNORECASE,
 )
-_REFRESH_URL = re.compile(r"""\d;\s{0,9}url=['"]?([^\s"'<>]{1,200})""", re.IGNORECASE)
+_REFRESH_RE = re.compile(r"""\d;\s{0,9}url=['"]?([^\s"'<>]{1,200})""", re.IGNORECASE)
 # A string literal that starts like a URL, perhaps after a variable such as `${base}`.
 _URL_RE = re.compile(
     r"""["'`](?:\$\{[^}]{0,60}\})?"""
     r"""((?:https?://[\w.:-]{1,260})?/[\w.~/-]{1,200}|(?:\./)?api/[\w./-]{0,200})["'`?$]"""
 )
-_ROBOTS_RULE = re.compile(r"^(?:dis)?allow:[ \t]*(/[\w./-]{1,200})", re.IGNORECASE | re.MULTILINE)
+_ROBOTS_RE = re.compile(r"^(?:dis)?allow:[ \t]*(/[\w./-]{1,200})", re.IGNORECASE | re.MULTILINE)
 _SOURCE_FILE = re.compile(r".*(\.m?js|\.webmanifest|(manifest|config|env|settings)\.json)")
 _PLAIN_SEGMENT_PATTERN = re.compile(r"(?=.{1,24}\Z)(-|[_.]?[A-Za-z][A-Za-z_-]*[0-9]{0,2})")
 # Requesting a script runs it, whatever the method, so only scripts with these names are requested.
@@ -66,14 +66,14 @@ def same_origin_path(reference: str, host: str, base_path: str = "/") -> str | N
     except ValueError:
         return None
     path = url.path or "/"
-    is_valid = url.scheme in ("http", "https") and re.fullmatch(r"/[\x21-\x7e]{0,200}", path)
-    return path if is_same_origin and is_valid else None
+    is_valid_url = url.scheme in ("http", "https") and re.fullmatch(r"/[\x21-\x7e]{0,200}", path)
+    return path if is_same_origin and is_valid_url else None
 
 
 def referenced_paths(body: bytes, host: str, base_path: str) -> list[str]:
     """Return the paths on ``host`` that a page, script, manifest or robots.txt refers to."""
     text = body.decode(errors="replace").replace("\\/", "/")
-    references = [*_REFRESH_URL.findall(text), *_URL_RE.findall(text), *_ROBOTS_RULE.findall(text)]
+    references = [*_REFRESH_RE.findall(text), *_URL_RE.findall(text), *_ROBOTS_RE.findall(text)]
     if text.lstrip("\ufeff \t\r\n").startswith("<"):
         references = [*map(html.unescape, _ATTRIBUTE_PATTERN.findall(text)), *references]
     unique_refs = list(dict.fromkeys(references))[:REFERENCES_MAX]

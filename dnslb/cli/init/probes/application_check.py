@@ -170,7 +170,7 @@ class ApplicationCheck:
     """Whether the front page, or the given path, evidently comes from the web server itself."""
     front_status: int = 0
     """The status of the front page; 0 if there was no response."""
-    front_page: ClientResponse | None = field(default=None, compare=False)
+    front_response: ClientResponse | None = field(default=None, compare=False)
     is_options_only: bool = False
     """Whether the check sends no GET request, not even for the front page."""
     login: LoginSource | None = None
@@ -204,24 +204,26 @@ class ApplicationCheck:
         """Return the result for an endpoint URL, which cannot send both GET and OPTIONS."""
         if self.options is None:
             return self
-        page = self.health
-        if page is None and self.custom_path:
+        get_check = self.health
+        if get_check is None and self.custom_path:
             return replace(self, options=None)
-        if page is None and self.front_page is not None and self.options.path == "/":
-            page = Exchange("GET", "/", self.front_page, self.options.may_be_fixed)
+        if get_check is None and self.front_response is not None and self.options.path == "/":
+            get_check = Exchange("GET", "/", self.front_response, self.options.may_be_fixed)
         needs_header = bool(self.custom_path) or (
-            self.is_static and page is not None and page.path in HEALTH_PATHS
+            self.is_static and get_check is not None and get_check.path in HEALTH_PATHS
         )
-        is_get_weaker = page is not None and page.may_be_fixed and not self.options.may_be_fixed
+        is_get_weaker = (
+            get_check is not None and get_check.may_be_fixed and not self.options.may_be_fixed
+        )
         if (
-            page is None
+            get_check is None
             or is_get_weaker
             or self.proxy.has_cache
-            or _may_hit_cache(page.response, needs_header=needs_header)
+            or _may_hit_cache(get_check.response, needs_header=needs_header)
         ):
             return replace(self, health=None, is_options_only=True)
         # GET detects more, since OPTIONS may skip the application's handler.
-        return replace(self, health=page, options=None)
+        return replace(self, health=get_check, options=None)
 
     @property
     def expected_statuses(self) -> tuple[int, ...]:
@@ -330,7 +332,7 @@ class _Client:
         async def compare_server(server: str) -> None:
             try:
                 response = await self._request(server, exchange.method, exchange.path)
-                if _matches_evidence(response, exchange):
+                if _matches_exchange(response, exchange):
                     return
                 # Count the server as down only if both GET and OPTIONS fail. An application that is
                 # running but reports itself unhealthy still responds to one of the two.
@@ -391,10 +393,10 @@ class _ApplicationSearch:
     The ``_is_*`` predicates may send requests through the client, but never change the findings.
     """
 
-    def __init__(self, client: _Client, given_path: str, host: str, proxy: ProxyConfig) -> None:
+    def __init__(self, client: _Client, custom_path: str, host: str, proxy: ProxyConfig) -> None:
         self._client = client
         self._probe = client.probe
-        self._custom_path = given_path
+        self._custom_path = custom_path
         self._host = host
         self._proxy = proxy
         self._prefixes = [p for p in proxy.routes if p != "/" and is_safe_prefix(p)][:PREFIXES_MAX]
@@ -405,7 +407,7 @@ class _ApplicationSearch:
         self._has_separate_api = False
         self._front_page: ClientResponse | None = None
         # The first health path whose response may be a fixed one of the web server.
-        self._fallback_health: Exchange | None = None
+        self._fallback_get: Exchange | None = None
         # The prefixes at which an application responded to GET, but not to OPTIONS.
         self._reached_prefixes: dict[str, None] = {}
         self._down_servers: set[str] = set()
@@ -433,7 +435,7 @@ class _ApplicationSearch:
             paths = [get_check.path] if needs_options else []
             return self.result(get_check, await self._find_options_path(server, paths, get_check))
         if get_check is None and is_static and front and front.status == 401 and not self._prefixes:
-            return self.result(self._fallback_health, None)  # The login covers the whole site.
+            return self.result(self._fallback_get, None)  # The login covers the whole site.
         options = await self._find_options_path(server, self._options_paths(get_check), get_check)
         if get_check is None and options is None and not self._custom_path:
             get_check, options = await self._search_prefixes(server, redirect_chain)
@@ -455,7 +457,7 @@ class _ApplicationSearch:
         options = options or (None if hits_app or self._client.is_rate_limited else self.fallback)
         # A response that may be fixed is still a better check than the web server's own page.
         use_fallback = options is None or (options is self.fallback and options.path == "/")
-        check = self.result(get_check or (self._fallback_health if use_fallback else None), options)
+        check = self.result(get_check or (self._fallback_get if use_fallback else None), options)
         return replace(check, may_be_cached=get_check is not None and not (options or hits_app))
 
     def result(
@@ -473,7 +475,7 @@ class _ApplicationSearch:
             custom_path=self._custom_path,
             is_static=self._is_static,
             front_status=self._front_page.status if self._front_page else 0,
-            front_page=self._front_page,
+            front_response=self._front_page,
             login=self._login,
             proxy=self._proxy,
             has_separate_api=self._has_separate_api,
@@ -535,8 +537,8 @@ class _ApplicationSearch:
         if get_check is not None and get_check.path.startswith(_API):
             return "/", *paths
         upstreams_by_path = _API_ROUTES if self._has_separate_api else self._proxy.routes
-        other_paths = unchecked_paths(upstreams_by_path, [get_check.path if get_check else "/"])
-        return (_API + UNKNOWN_PAGE, *paths) if {_API, _API[:-1]} & set(other_paths) else paths
+        missed_paths = unchecked_paths(upstreams_by_path, [get_check.path if get_check else "/"])
+        return (_API + UNKNOWN_PAGE, *paths) if {_API, _API[:-1]} & set(missed_paths) else paths
 
     async def _follow_redirects(self, server: str, path: str) -> list[tuple[str, ClientResponse]]:
         """Request ``path``, follow redirects within the site, and return each path and response."""
@@ -556,7 +558,7 @@ class _ApplicationSearch:
         """
         for path, page in hops:
             if not await self._from_web_server(server, path, page):
-                is_constant = await self._is_constant(server, path, page)
+                is_constant = await self._may_be_fixed(server, path, page)
                 is_constant = is_constant and not await self._is_forwarded(server, path, page)
                 if page.status in BAD_REQUEST_CODES:
                     exchange = Exchange("GET", self._custom_path, page, may_be_fixed=is_constant)
@@ -582,19 +584,17 @@ class _ApplicationSearch:
                 server, path, response
             ):
                 continue
-            is_constant = await self._is_constant(server, path, response)
+            is_constant = await self._may_be_fixed(server, path, response)
             exchange = Exchange("GET", path, response, may_be_fixed=is_constant)
-            if (is_constant and self._fallback_health) or not await self._try_on_all_servers(
-                exchange
-            ):
+            if (is_constant and self._fallback_get) or not await self._try_on_all_servers(exchange):
                 continue
             if not is_constant:
                 return exchange
             is_forwarded = not self._login and await self._is_forwarded(server, path, response)
-            self._fallback_health = exchange._replace(may_be_fixed=not is_forwarded)
+            self._fallback_get = exchange._replace(may_be_fixed=not is_forwarded)
         return None
 
-    async def _is_constant(self, server: str, path: str, page: ClientResponse) -> bool:
+    async def _may_be_fixed(self, server: str, path: str, page: ClientResponse) -> bool:
         """Return whether a page may be a fixed response, as from nginx's ``return 200`` or
         HAProxy's ``monitor-uri``, which respond the same to every method.
         """
@@ -630,7 +630,7 @@ class _ApplicationSearch:
             if not await self._rule_out_cache(server, exchange):
                 continue
             is_health_path = get_check is not None and path == get_check.path
-            if not is_health_path and await self._is_constant(server, path, page):
+            if not is_health_path and await self._may_be_fixed(server, path, page):
                 is_forwarded = await self._keep_as_fallback(server, exchange, page)
                 if is_forwarded and self._has_separate_api:
                     return exchange
@@ -744,12 +744,14 @@ class _ApplicationSearch:
         paths = referenced_paths(page.body, self._host, base_path)
         files = quoted_file_paths(page.body, self._host, [base_path])
         seeds = [*source_files(paths)[:SOURCE_FILES_MAX], "/robots.txt"]
-        seen = {base_path}
+        seen_paths = {base_path}
         for _ in range(len(seeds) + LINKED_FILES_MAX):
-            file = next((name for name in (*seeds, *linked_files(files)) if name not in seen), None)
+            file = next(
+                (name for name in (*seeds, *linked_files(files)) if name not in seen_paths), None
+            )
             if file is None:
                 break
-            seen.add(file)
+            seen_paths.add(file)
             response = await self._probe(server, "GET", file)
             if response is not None and response.status == 200 and not is_same(response, page):
                 paths += referenced_paths(response.body, self._host, base_path)
@@ -775,14 +777,14 @@ class _ApplicationSearch:
     async def _find_last_resort_get(self, server: str) -> Exchange | None:
         """Return a GET request that reaches the application although no OPTIONS request does."""
         paths = ["/"]
-        for root in self._reached_prefixes:
-            page = await self._probe(server, "GET", root)
-            if root != "/" and page is not None and self._client.is_rejection(server, page):
-                paths.append(root)
+        for prefix in self._reached_prefixes:
+            page = await self._probe(server, "GET", prefix)
+            if prefix != "/" and page is not None and self._client.is_rejection(server, page):
+                paths.append(prefix)
         # Under a prefix, request a page that never exists, since any real page may be removed.
         paths += (
-            root if _is_page(root) else f"{root.rstrip('/')}/{UNKNOWN_PAGE}"
-            for root in self._reached_prefixes
+            prefix if _is_page(prefix) else f"{prefix.rstrip('/')}/{UNKNOWN_PAGE}"
+            for prefix in self._reached_prefixes
         )
         for path in paths:
             if path != "/" and self.fallback is not None:
@@ -799,7 +801,7 @@ class _ApplicationSearch:
         if page is None:
             return None
         has_cache_headers = is_cacheable(page) or forbids_caching(page)
-        if not has_cache_headers and await self._is_constant(server, path, page):
+        if not has_cache_headers and await self._may_be_fixed(server, path, page):
             return None
         if page.status == 404 and await self._is_fixed(server, path, page):
             return None
@@ -862,7 +864,7 @@ def _media_type(response: ClientResponse) -> str:
     return response.headers.get("content-type", "")
 
 
-def _matches_evidence(response: ClientResponse | SendError, exchange: Exchange) -> bool:
+def _matches_exchange(response: ClientResponse | SendError, exchange: Exchange) -> bool:
     """Return whether the request in ``exchange``, when sent to another server, got a ``response``
     that also comes from the application.
     """

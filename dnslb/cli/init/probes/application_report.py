@@ -145,7 +145,7 @@ def _describe_failed_search(check: ApplicationCheck) -> str:
         )
     elif check.obstacle is not None:
         return _OBSTACLE_ADVICE[check.obstacle]
-    elif check.front_page is None or check.custom_path:
+    elif check.front_response is None or check.custom_path:
         text = f"GET {check.custom_path or '/'} got no usable response from an application"
     else:
         text = (
@@ -159,7 +159,7 @@ def _describe_failed_search(check: ApplicationCheck) -> str:
 
 def _describe_exchange(exchange: Exchange) -> str:
     media_type = exchange.response.headers.get("content-type", "").partition(";")[0].strip()
-    type_suffix = f", {media_type[:40]}" if media_type and media_type.isprintable() else ""
+    status_suffix = f", {media_type[:40]}" if media_type and media_type.isprintable() else ""
     if exchange.method == "OPTIONS" and exchange.response.status >= 400:
-        type_suffix += "; this status counts as healthy"
-    return f"{exchange.method} {exchange.path} (returns {exchange.response.status}{type_suffix})"
+        status_suffix += "; this status counts as healthy"
+    return f"{exchange.method} {exchange.path} (returns {exchange.response.status}{status_suffix})"

@@ -46,7 +46,7 @@ async def probe_target(name: str, cname_target: str, port: int, path: str) -> Ta
     async def run_check(scheme: str, target_port: int, url_path: str) -> CheckResult:
         target = to_target(cname_target)
         url = normalize_url(f"{scheme}://{target}:{target_port}{url_path}")
-        monitor = Monitor.from_url(url, may_resolve=True, timeout_s=TIMEOUT_S)
+        monitor = Monitor.from_url(url, allow_names=True, timeout_s=TIMEOUT_S)
         endpoint = cname_endpoint(name, Endpoint(monitor, target), target)
         return await check_once(endpoint.monitor, CheckContext(trust_store, (name,)))
 

@@ -35,11 +35,11 @@ _APACHE_ROUTE_RE = re.compile(
 _APACHE_LOCAL_BLOCK = re.compile(
     r"<Location(?:(?!proxy|cgi|wsgi|jk|passenger)[^<])*</Location", re.IGNORECASE
 )
-_HAPROXY_PATHS = re.compile(r"\bpath(?:_beg|_dir|_reg)?(?:[ \t]+-(?:i|m \w+))*((?:[ \t]+\^?/\S*)+)")
-_CACHE_DIRECTIVE = re.compile(
+_HAPROXY_RE = re.compile(r"\bpath(?:_beg|_dir|_reg)?(?:[ \t]+-(?:i|m \w+))*((?:[ \t]+\^?/\S*)+)")
+_CACHE_DIRECTIVE_RE = re.compile(
     r"\b(?:proxy|fastcgi|uwsgi|scgi)_cache\s+(?!off\b)|\bCacheEnable\s|\bcache-use\s"
 )
-_AUTH_DIRECTIVE = re.compile(r"\b(?:auth_request|forward_auth)\s+(?!off\b)")
+_AUTH_DIRECTIVE_RE = re.compile(r"\b(?:auth_request|forward_auth)\s+(?!off\b)")
 _MASKED_502_PATTERN = re.compile(r"\berror_page\s[\d\s]*\b502\s[\d\s]*=(?:[23]\d\d|\s+/\S+\.html)")
 _FIXED_RESPONSE_RE = re.compile(
     r"\breturn\s+(?:2\d\d|[45]\d\d\s+[^\s;])|\b(?:respond|redir|js_content|monitor-uri)\b"
@@ -104,8 +104,8 @@ def _parse_nginx_sites(text: str) -> Iterator[_Site]:
 
 
 def _parse_caddy_sites(text: str) -> Iterator[_Site]:
-    for site in re.split(r"^\}", text, flags=re.MULTILINE):
-        yield _Site(site, _parse_caddy_routes(site), site)
+    for site_config in re.split(r"^\}", text, flags=re.MULTILINE):
+        yield _Site(site_config, _parse_caddy_routes(site_config), site_config)
 
 
 def _parse_caddy_routes(site_config: str) -> dict[str, str]:
@@ -137,7 +137,7 @@ def _parse_apache_sites(text: str) -> Iterator[_Site]:
 
 
 def _parse_haproxy_sites(text: str) -> Iterator[_Site]:
-    yield _Site(text, dict.fromkeys(" ".join(_HAPROXY_PATHS.findall(text)).split(), ""), text)
+    yield _Site(text, dict.fromkeys(" ".join(_HAPROXY_RE.findall(text)).split(), ""), text)
 
 
 class _WebServer(NamedTuple):
@@ -203,8 +203,8 @@ def read_local_proxy(host: str, proc_dir: Path = Path("/proc")) -> ProxyConfig:
     text = "\n".join(site.text for site in sites)
     return ProxyConfig(
         upstreams_by_path,
-        has_cache=bool(_CACHE_DIRECTIVE.search(text)),
-        has_auth_gateway=bool(_AUTH_DIRECTIVE.search(text)),
+        has_cache=bool(_CACHE_DIRECTIVE_RE.search(text)),
+        has_auth_gateway=bool(_AUTH_DIRECTIVE_RE.search(text)),
         hides_errors=bool(_MASKED_502_PATTERN.search(text)),
         may_answer_directly=not matching_sites or bool(_FIXED_RESPONSE_RE.search(text)),
     )

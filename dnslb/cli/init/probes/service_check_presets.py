@@ -29,7 +29,7 @@ _MAIL_PROXY_WARNING = (
     "The greeting matches that of nginx's mail proxy, which also sends it while the mail server "
     "behind it is down; to detect that, use an exec check that logs in"
 )
-_EXCHANGE_ADVICE = "to detect that, set send and expect-text, or use an exec check"
+_SEND_EXPECT_ADVICE = "to detect that, set send and expect-text, or use an exec check"
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +93,7 @@ TCP_CHECK = ServiceCheck(
     "tcp",
     "by connecting",
     warning="Only the port is checked, so a hung server, or a failed one behind a proxy, would "
-    f"stay in DNS; {_EXCHANGE_ADVICE}",
+    f"stay in DNS; {_SEND_EXPECT_ADVICE}",
 )
 UNRESPONSIVE_CHECK = ServiceCheck(
     "tcp",
@@ -112,14 +112,14 @@ HALF_CLOSE_CHECK = ServiceCheck(
     MAY_LOG_NOTE,
     send=END_OF_INPUT,
     warning="dnslb recognized no response from the service, so a failed server behind a proxy "
-    f"would stay in DNS; {_EXCHANGE_ADVICE}",
+    f"would stay in DNS; {_SEND_EXPECT_ADVICE}",
 )
 TLS_CHECK = ServiceCheck(
     "tls",
     "with a TLS handshake",
     MAY_LOG_NOTE,
     warning="dnslb recognized no response inside TLS. If this is a TLS proxy, a failed service "
-    f"behind it would stay in DNS; {_EXCHANGE_ADVICE}",
+    f"behind it would stay in DNS; {_SEND_EXPECT_ADVICE}",
 )
 DNS_CHECK = ServiceCheck(
     "dns",

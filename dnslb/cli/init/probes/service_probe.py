@@ -237,7 +237,7 @@ class _ServerGroup:
         results = await self.run(TCP_CHECK)
         up_servers = [ip for ip, r in zip(self.addresses, results, strict=True) if r.healthy]
         auto_check = AutoCheck("https" if check.scheme == "https" else "http", self.port)
-        result = await prober.find_application(
+        result = await prober.find_app_check(
             check.host_header, auto_check, up_servers or self.addresses, path
         )
         result = result.as_single_request()

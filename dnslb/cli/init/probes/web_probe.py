@@ -185,12 +185,12 @@ class WebProber:
         return WebProbeResult(retry_results, auto_check, app_check=app_check, path=path)
 
     async def _search(
-        self, check: Monitor, auto_check: AutoCheck, addresses: Sequence[str], path: str
+        self, monitor: Monitor, auto_check: AutoCheck, addresses: Sequence[str], path: str
     ) -> ApplicationCheck:
-        host = check.host_header or check.host
-        return await self.find_application(host, auto_check, addresses, path, check.proxy_protocol)
+        host = monitor.host_header or monitor.host
+        return await self.find_app_check(host, auto_check, addresses, path, monitor.proxy_protocol)
 
-    async def find_application(
+    async def find_app_check(
         self,
         host: str,
         auto_check: AutoCheck,

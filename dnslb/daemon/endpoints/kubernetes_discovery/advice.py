@@ -101,8 +101,8 @@ def listing_problem(
     ``object_count`` is the number of Kubernetes objects that the source matched.
     """
     if listing.skip_reasons:
-        first_reason, extra = listing.skip_reasons[0], len(listing.skip_reasons) - 1
-        text = f"{first_reason} (and {plural(extra, 'more warning')})" if extra else first_reason
+        first_reason, n_more = listing.skip_reasons[0], len(listing.skip_reasons) - 1
+        text = f"{first_reason} (and {plural(n_more, 'more warning')})" if n_more else first_reason
     elif not source.name:
         text = "no node matches the selector" if source.selector else "the cluster has no nodes"
     elif object_count:

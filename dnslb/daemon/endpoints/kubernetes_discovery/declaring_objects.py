@@ -127,8 +127,8 @@ def _decode_declaration(
     if len(hosts := tuple(dict.fromkeys(hosts))) > HOSTS_MAX:
         raise InvalidValue(f"it has {len(hosts)} hosts, more than {HOSTS_MAX}")
     path = resource.metadata.annotations.path if hosts and resource.metadata.annotations else ""
-    timestamp, error = resource.metadata.creation_timestamp or "", _path_error(path)
-    obj = DeclaringObject(namespace, label, hosts, (), "" if error else path, timestamp, error)
+    created_at, error = resource.metadata.creation_timestamp or "", _path_error(path)
+    obj = DeclaringObject(namespace, label, hosts, (), "" if error else path, created_at, error)
     status_listing = listing_of(source, msgspec.json.decode(raw_json, type=ApiObject))
     return DecodedObject(obj, status_listing, _accepting_gateways(resource, namespace))
 

@@ -165,7 +165,7 @@ def merge_listings(by_name: Mapping[str, Listing], own_names: Collection[str] = 
         tuple(
             row for row in rows if not (row.target.cordoned_node and row.target.dns_value in active)
         ),
-        (*skip_reasons, *(warning for listing in listings for warning in listing.skip_reasons)),
+        (*skip_reasons, *(reason for listing in listings for reason in listing.skip_reasons)),
         tuple(node for listing in listings for node in listing.nodes),
     )
 
@@ -219,8 +219,8 @@ def _first_address_by_rtype(addresses: Iterable[_Address], address_type: str) ->
 def _status_entries(source: KubernetesSource, status: _Status) -> Iterator[tuple[str, str, str]]:
     """Yield the IP address, host name and text of each status entry; each may be ""."""
     if source.resource != "gateways":
-        for point in status.load_balancer.ingress or ():
-            yield point.ip, point.hostname, point.ip or point.hostname
+        for ingress in status.load_balancer.ingress or ():
+            yield ingress.ip, ingress.hostname, ingress.ip or ingress.hostname
         return
     for entry in status.addresses or ():
         value_by_type = {entry.type: entry.value}

@@ -57,21 +57,21 @@ def _describe_no_quorum(
         )
     if fresh_count + sum(map(_reaches_no_anchor, agents)) >= settings.quorum:
         state, problem = "reach an anchor", "cannot reach any anchor"
-        step = "check that the anchors are up, and check the agents' network"
-        step += _ping_advice(settings)
+        hint = "check that the anchors are up, and check the agents' network"
+        hint += _ping_advice(settings)
     else:
         state, problem = "reporting", "is not reporting"
         stale_names = join_limited([agent.name for agent in agents if not agent.fresh], 3)
-        step = (
+        hint = (
             f"start the missing agents ({stale_names}); if they are running, check their logs and "
             "network"
         )
         if len(agents) == 1:
-            step = _agent_next_step(agents[0], is_anchor_reachable=False)
+            hint = _agent_next_step(agents[0], is_anchor_reachable=False)
     if len(agents) > 1:
-        return f"{fresh_count} of {len(agents)} agents {state} (quorum {settings.quorum}), so", step
+        return f"{fresh_count} of {len(agents)} agents {state} (quorum {settings.quorum}), so", hint
     problem = "has a skewed clock" if _is_skewed(agents[0]) else problem
-    return f"the only agent, {agents[0].name}, {problem}, so", step
+    return f"the only agent, {agents[0].name}, {problem}, so", hint
 
 
 def _reaches_no_anchor(agent: AgentView) -> bool:
@@ -94,12 +94,12 @@ def startup_gate_alerts(
     if len(fresh_agents) < settings.quorum:
         return []  # Too few agents are reporting, and `agent_alerts` already has an alert for that.
     laggards = [agent.name for agent in fresh_agents if agent.report and not agent.report.complete]
-    step = (
+    hint = (
         "the first round of health checks has not finished; check the log and CPU load of "
         f"{join_limited(laggards, 3) if laggards else 'the agents'}"
     )
     return [
-        StatusAlert.new("critical", Kind.GATE_CLOSED, "agents", f"failover is blocked: {msg}", step)
+        StatusAlert.new("critical", Kind.GATE_CLOSED, "agents", f"failover is blocked: {msg}", hint)
     ]
 
 
@@ -123,11 +123,11 @@ def _agent_next_step(agent: AgentView, *, is_anchor_reachable: bool) -> str:
             "other agents report up"
         )
     if agent.is_disregarded:
-        step = f"check the network on the host of agent {agent.name}"
-        return step if is_anchor_reachable else f"check that the anchors are up; if so, {step}"
-    step = f"check the process, log, network, certificate and clock of agent {agent.name}"
+        hint = f"check the network on the host of agent {agent.name}"
+        return hint if is_anchor_reachable else f"check that the anchors are up; if so, {hint}"
+    hint = f"check the process, log, network, certificate and clock of agent {agent.name}"
     return (
-        f"{step}; also check the clock of the healthd that relays its reports" if via_etcd else step
+        f"{hint}; also check the clock of the healthd that relays its reports" if via_etcd else hint
     )
 
 
@@ -150,8 +150,8 @@ def _has_no_vote(agent: AgentView, settings: Settings) -> bool:
 def _describe_no_vote(agent: AgentView) -> tuple[str, str]:
     """Describe an agent without votes, with its most frequent reason; add the next step."""
     text, report = f"all health checks of agent {agent.name} are inconclusive", agent.report
-    entries = report.reasons.items() if report is not None else ()
-    reason_counts = Counter(cause for i, cause in entries if report and report.votes[i] == UNKNOWN)
+    reasons = report.reasons.items() if report is not None else ()
+    reason_counts = Counter(cause for i, cause in reasons if report and report.votes[i] == UNKNOWN)
     for top_reason, _ in reason_counts.most_common(1):
         if reason := top_reason.detail if top_reason.kind == "not-checked" else str(top_reason):
             next_step = f"fix the reported problem on the host of agent {agent.name}"

@@ -60,8 +60,8 @@ def _configuration_alerts(
     ttl_min = settings.provider_of(view.name).capabilities.ttl_min
     ttl_min = view.ttl if view.ttl_is_minimum else ttl_min
     # An external edit that dnslb is about to revert neither raises nor resolves this alert.
-    is_reverted = lb.policy.keeps_ttl and settings.drift == "restore"
-    ttl = (view.owned_ttl if is_reverted else None) or view.ttl
+    reverts_ttl_edits = lb.policy.keeps_ttl and settings.drift == "restore"
+    ttl = (view.owned_ttl if reverts_ttl_edits else None) or view.ttl
     if view.published and (warning := long_ttl(view.name, lb.policy, ttl, ttl_min)):
         yield StatusAlert.new("info", warning.kind, view.name, warning.sentence, warning.next_step)
 
@@ -87,9 +87,9 @@ def _health_alerts(view: LoadBalancerView, settings: Settings) -> Iterator[Statu
         effect = "" if view.published is None else f", so it has no {families_text} record in DNS"
         text = f"{name}: all {families_text} addresses are down{effect}"
         yield StatusAlert.new("warning", Kind.FAMILY_DOWN, name, text, why_command)
-    if view.ignored_cordons:
+    if view.cordon_note:
         advice = "before you evict pods or shut down the node, uncordon or add another node"
-        text = f"{name}: {view.ignored_cordons}"
+        text = f"{name}: {view.cordon_note}"
         yield StatusAlert.new("warning", Kind.CORDON_IGNORED, name, text, advice)
     if view.awaited:
         text = (

@@ -100,10 +100,10 @@ def held_change_alerts(held_changes: Iterable[HeldChange], settings: Settings) -
 
 def _describe_effect(change: ChangeView) -> str:
     """Describe what a change does, with past participles, e.g. ``withdrawn 192.0.2.1``."""
-    old_values, addrs = set(change.before), set(change.after)
+    old_ips, new_ips = set(change.before), set(change.after)
     clauses = [
         f"{action} {join_limited(sorted(addresses))}"
-        for action, addresses in (("added", addrs - old_values), ("withdrawn", old_values - addrs))
+        for action, addresses in (("added", new_ips - old_ips), ("withdrawn", old_ips - new_ips))
         if addresses
     ]
     return " and ".join(clauses) or f"set the TTL to {change.ttl}"
@@ -205,9 +205,9 @@ def _foreign_addresses_left(
     """Return the externally added addresses that a restore kept because their removal is held."""
     lb = settings.by_name.get(change.key.name)
     configured_ips = {endpoint.address for endpoint in lb.endpoints} if lb is not None else set()
-    if not (ips := set(change.before).intersection(change.after) - configured_ips):
+    if not (kept_ips := set(change.before).intersection(change.after) - configured_ips):
         return []
-    return sorted({a for h in held if h.change.key == change.key for a in h.addresses & ips})
+    return sorted({a for h in held if h.change.key == change.key for a in h.addresses & kept_ips})
 
 
 def problem_alert(problem: reasons.Problem) -> StatusAlert:

@@ -46,9 +46,9 @@ class Outage:
     """A group of addresses that failed at about the same time, with running totals."""
 
     subject: str
-    first_mono: float
+    start_mono: float
     """The time of the first failure; -inf if the addresses were down from startup."""
-    newest_mono: float
+    last_fail_mono: float
     """The time of the latest failure."""
     by_lb: dict[str, list[AddressStatus]] = field(default_factory=dict)
     """The failed addresses of each load balancer."""
@@ -83,15 +83,15 @@ class Outage:
 
     def restricted_to(self, names: Iterable[str]) -> Outage:
         """Return a copy that has only the failed addresses of the load balancers ``names``."""
-        partial_outage = Outage(self.subject, self.first_mono, self.newest_mono)
+        partial_outage = Outage(self.subject, self.start_mono, self.last_fail_mono)
         for name in names:
             partial_outage.update_lb(name, self.by_lb[name], is_down=name in self.down_lbs)
         return partial_outage
 
     def covers_time(self, failure_mono: float) -> bool:
         """Return whether a failure is close enough in time to belong to this outage."""
-        latest_mono = min(self.newest_mono + OUTAGE_GAP_S, self.first_mono + OUTAGE_SPAN_S_MAX)
-        return self.first_mono - OUTAGE_GAP_S <= failure_mono <= latest_mono
+        latest_mono = min(self.last_fail_mono + OUTAGE_GAP_S, self.start_mono + OUTAGE_SPAN_S_MAX)
+        return self.start_mono - OUTAGE_GAP_S <= failure_mono <= latest_mono
 
 
 def _add_count(counts: dict[str, int], key: str, delta: int) -> None:

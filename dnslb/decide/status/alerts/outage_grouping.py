@@ -38,7 +38,7 @@ _OUTAGE_ALERTS_MAX = 100
 
 Older outages appear only as the alerts of the load balancers that they affect.
 """
-_by_first_failure = attrgetter("first_mono")
+_by_first_failure = attrgetter("start_mono")
 
 _DNS_STATUS_BY_RULE: Mapping[str, DnsStatus] = {
     "keep": "all-down",
@@ -82,13 +82,13 @@ class OutageGrouper:
         served_by_name: dict[str, set[str]] = {}
         for key, addresses in responses:
             served_by_name.setdefault(key.name, set()).update(addresses)
-        self._replace_zone(self._served_ips_by_zone, zone, served_by_name)
+        self._replace_zone_addresses(self._served_ips_by_zone, zone, served_by_name)
 
-    def put_unconfirmed(self, zone: str, addresses_by_name: dict[str, set[str]]) -> None:
+    def put_unconfirmed_ips(self, zone: str, addresses_by_name: dict[str, set[str]]) -> None:
         """Record, by name, the addresses that unconfirmed writes may have added to a zone."""
-        self._replace_zone(self._unconfirmed_ips_by_zone, zone, addresses_by_name)
+        self._replace_zone_addresses(self._unconfirmed_ips_by_zone, zone, addresses_by_name)
 
-    def _replace_zone(
+    def _replace_zone_addresses(
         self, by_zone: dict[str, dict[str, set[str]]], zone: str, addresses: dict[str, set[str]]
     ) -> None:
         """Replace a zone's entry in ``by_zone``, and regroup the names that this affects."""
@@ -135,7 +135,7 @@ class OutageGrouper:
         if new_failures:
             self._failures_by_name[name] = new_failures
         is_down = view is not None and view.state == "down"
-        for outage in dict.fromkeys([*(entry.outage for entry in old_failures.values()), *groups]):
+        for outage in dict.fromkeys([*(f.outage for f in old_failures.values()), *groups]):
             outage.update_lb(name, groups.get(outage, []), is_down=is_down)
             if not outage.by_lb:
                 self._outages.remove(outage)
@@ -147,7 +147,7 @@ class OutageGrouper:
         if index := bisect(self._outages, failure_mono + OUTAGE_GAP_S, key=_by_first_failure):
             outage = self._outages[index - 1]
             if outage.covers_time(failure_mono):
-                outage.newest_mono = max(outage.newest_mono, failure_mono)
+                outage.last_fail_mono = max(outage.last_fail_mono, failure_mono)
                 return outage
         subject = next(
             s for s in _subject_candidates(name, failure.address) if s not in self._subjects
@@ -186,12 +186,12 @@ class OutageGrouper:
             for outage in outages
         ]
         # An outage with held withdrawals stays apart, because its alert has the approve command.
-        parents = {o.subject: self._covering_outage(o) for o in outages if o not in held_by_outage}
+        parents = {o.subject: self._covering_subject(o) for o in outages if o not in held_by_outage}
         severities: dict[str, Severity] = {alert.subject: "info" for alert in outage_alerts}
         outages_by_kind: dict[str, set[str | None]] = {}
         listed_alerts = []
         for alert in alerts:
-            subject = self._causing_outage(alert, held_changes_by_id)
+            subject = self._causing_subject(alert, held_changes_by_id)
             outage_subjects = outages_by_kind.setdefault(alert.kind, set())
             if alert.subject == MORE and len(outage_subjects) == 1:
                 (subject,) = outage_subjects
@@ -202,12 +202,12 @@ class OutageGrouper:
                 severities[subject] = worst_severity((severities[subject], alert.severity))
             listed_alerts.append(alert)
         outage_alerts = [
-            a._replace(severity=severities[a.subject], part_of=parents.get(a.subject))
-            for a in outage_alerts
+            alert._replace(severity=severities[alert.subject], part_of=parents.get(alert.subject))
+            for alert in outage_alerts
         ]
         return [*outage_alerts, *listed_alerts]
 
-    def _covering_outage(self, outage: Outage) -> str | None:
+    def _covering_subject(self, outage: Outage) -> str | None:
         """Return the subject of the later outage that took down all names of this one, or None."""
         if len(outage.down_lbs) < len(outage.by_lb) or self._shared_names(outage) != [
             *outage.down_lbs
@@ -233,12 +233,12 @@ class OutageGrouper:
             if self._newest_outage_subject(name) != outage.subject:
                 del summary.down_lbs[name]
                 continue
-            outages = dict.fromkeys(entry.outage for entry in self._failures_by_name[name].values())
+            outages = dict.fromkeys(f.outage for f in self._failures_by_name[name].values())
             summary.update_lb(name, [addr for o in outages for addr in o.by_lb[name]], is_down=True)
-            summary.newest_mono = summary.first_mono  # Its duration omits the earlier failures.
+            summary.last_fail_mono = summary.start_mono  # Its duration omits the earlier failures.
         return summary
 
-    def _causing_outage(self, alert: StatusAlert, holds: Mapping[str, HeldChange]) -> str | None:
+    def _causing_subject(self, alert: StatusAlert, holds: Mapping[str, HeldChange]) -> str | None:
         """Return the subject of the outage that caused this alert, or None."""
         match alert.kind:
             case Kind.ALL_DOWN | Kind.DEGRADED | Kind.FAMILY_DOWN:
@@ -262,7 +262,7 @@ class OutageGrouper:
         If ``addresses`` is not empty, only outages of those addresses count.
         """
         failures = self._failures_by_name.get(name, {})
-        outages = [entry.outage for a, entry in failures.items() if not addresses or a in addresses]
+        outages = [f.outage for a, f in failures.items() if not addresses or a in addresses]
         return max(outages, key=_by_first_failure).subject if outages else None
 
     def _held_by_outage(self, held_changes: Iterable[HeldChange]) -> dict[Outage, HeldWithdrawals]:
@@ -300,11 +300,11 @@ def _change_key(view: LoadBalancerView | None) -> tuple[object, ...]:
     """
     if view is None:
         return ()
-    counts = (view.living, view.total, view.state)
+    health_summary = (view.living, view.total, view.state)
     dns_state = (view.published, view.desired, view.rule, view.is_unserved, view.families_lost)
     return (
         view.down_addresses,
-        *counts,
+        *health_summary,
         view.down_addresses and (*dns_state, view.failure, view.overridden_up),
     )
 

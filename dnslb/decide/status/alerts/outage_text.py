@@ -63,9 +63,9 @@ def build_outage_alert(
     text = _OutageText(outage, views, withdrawals, get_blocker)
     worst_names = outage.down_lbs or withdrawals.held_by_lb
     lb_names = _shown_names(worst_names or outage.by_lb)
-    joiner = ". There is"
+    lead_in = ". There is"
     if len(outage.by_lb) == 1:
-        message, joiner = text.describe_one_name(_describe_limit(withdrawals, settings)), ";"
+        message, lead_in = text.describe_one_name(_describe_limit(withdrawals, settings)), ";"
     elif len(outage.by_lb) <= _NAMES_SHOWN_MAX:
         message = text.describe_few_names()
         lb_names += sorted(outage.by_lb)
@@ -74,7 +74,7 @@ def build_outage_alert(
     if affected_lbs := [name for name in outage.by_lb if views[name].families_lost]:
         families = views[affected_lbs[0]].families_lost
         affected_lbs = [name for name in affected_lbs if views[name].families_lost == families]
-        message += f"{joiner} no healthy {families[0]} address for {_list_names(affected_lbs)}"
+        message += f"{lead_in} no healthy {families[0]} address for {_list_names(affected_lbs)}"
     next_step, facts = _next_step(outage, withdrawals)
     # These outages are notified, so their text must be enough to act on.
     site_names = outage.by_lb if len(outage.by_site) == 1 and any(outage.by_site) else ()
@@ -117,16 +117,16 @@ class _OutageText:
         (name,) = outage.by_lb
         view = self.views_by_name[name]
         failure_text = self._failures(outage, location="" if outage.down_lbs else f" in {name}")
-        span_s = outage.newest_mono - outage.first_mono
+        span_s = outage.last_fail_mono - outage.start_mono
         if len(outage.addresses) > 1 and span_s > OUTAGE_GAP_S:
             failure_text += f" within {math.ceil(span_s)} s"
-        counts = self._count_by_status(outage)
-        if len(counts) == 1:
+        status_counts = self._count_by_status(outage)
+        if len(status_counts) == 1:
             text = failure_text + self._status(outage, limit_text)
         else:
             cause, held_text = self._cause(outage), self._describe_held_changes(outage) + limit_text
             text = f"{failure_text}; " + join_words(
-                [_describe_status_count(*item, held_text, cause) for item in counts.items()]
+                [_describe_status_count(*item, held_text, cause) for item in status_counts.items()]
             )
         if outage.down_lbs:
             is_in_dns = not outage.status_counts.keys().isdisjoint(_PUBLISHED_REASONS)
@@ -198,7 +198,7 @@ class _OutageText:
 
     def _failures(self, outage: Outage, *, location: str = "", total: int = 0) -> str:
         """Say which endpoints failed, of ``total`` or else of those of the affected names."""
-        has_failure_time = outage.first_mono > -math.inf
+        has_failure_time = outage.start_mono > -math.inf
         address, name = next(iter(outage.addresses)), next(iter(outage.by_lb))
         if _has_single_address(outage):
             verb = "failed" if has_failure_time else "has been down since checks began"
@@ -252,7 +252,7 @@ class _OutageText:
             return ""
         shared_cause = ""
         for name, statuses in outage.by_lb.items():
-            if pending_ips := {entry.address for entry in statuses if entry.status == "published"}:
+            if pending_ips := {addr.address for addr in statuses if addr.status == "published"}:
                 view = self.views_by_name[name]
                 # An address that is still desired would stay in DNS regardless.
                 cause = self.get_blocker(view) if pending_ips.isdisjoint(view.desired) else ""
@@ -270,7 +270,7 @@ def _has_single_address(outage: Outage) -> bool:
 def _is_flapping(address: str, view: LoadBalancerView) -> bool:
     """Return whether the address has recently failed soon after a recovery."""
     return view.total <= _FLAP_LOOKUP_ENDPOINTS_MAX and any(
-        entry.flap_count for entry in view.endpoints if entry.endpoint.address == address
+        endpoint.flap_count for endpoint in view.endpoints if endpoint.endpoint.address == address
     )
 
 

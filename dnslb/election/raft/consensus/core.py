@@ -382,8 +382,8 @@ class RaftMember:
             self._run_due_work()
             self._accept_runs()
             self.log.sync()
-        except BaseException as e:
-            self._fatal_error = e
+        except BaseException as error:
+            self._fatal_error = error
             raise
         return Effects(tuple(self._context.outbox), tuple(self.proposals.results))
 

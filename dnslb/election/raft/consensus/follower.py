@@ -73,11 +73,13 @@ class Follower:
             prev_index -= 1
         return prev_index
 
-    def _store_entries(self, prev: int, entries: tuple[RaftEntry, ...]) -> None:
+    def _store_entries(self, prev_idx: int, entries: tuple[RaftEntry, ...]) -> None:
         """Append new entries, truncating the log only from the first conflicting entry."""
         log = self._log
         overlap = 0
-        while overlap < len(entries) and log.term_at(prev + 1 + overlap) == entries[overlap].term:
+        while (
+            overlap < len(entries) and log.term_at(prev_idx + 1 + overlap) == entries[overlap].term
+        ):
             overlap += 1
         new_entries = entries[overlap:]
         if not new_entries:
@@ -100,9 +102,9 @@ class Follower:
 
     def _add_chunk(self, leader: str, request: InstallSnapshot) -> bytes | None:
         """Keep the chunk if it is the next one; return the state once it is complete and intact."""
-        key = (leader, request.term, request.index, request.size, request.digest)
-        if self._snapshot_key != key:
-            self._snapshot_key, self._snapshot_buffer = key, bytearray()
+        snapshot_key = (leader, request.term, request.index, request.size, request.digest)
+        if self._snapshot_key != snapshot_key:
+            self._snapshot_key, self._snapshot_buffer = snapshot_key, bytearray()
         buffer = self._snapshot_buffer
         if request.offset == len(buffer) and len(buffer) + len(request.data) <= request.size:
             buffer += request.data

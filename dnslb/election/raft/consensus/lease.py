@@ -52,10 +52,10 @@ class RaftTimings:
 
     def __post_init__(self) -> None:
         for field in fields(self):
-            value = getattr(self, field.name)
-            if not (math.isfinite(value) and value > 0):
+            seconds = getattr(self, field.name)
+            if not (math.isfinite(seconds) and seconds > 0):
                 raise InvalidValue(
-                    f"invalid {field.name} {value}: must be a positive number of seconds"
+                    f"invalid {field.name} {seconds}: must be a positive number of seconds"
                 )
         if self.lease_s > LEASE_S_MAX:
             raise InvalidValue(

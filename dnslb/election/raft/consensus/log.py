@@ -104,7 +104,7 @@ class RaftConfiguration:
         other_members = (server for server in self.members if server.id != member.id)
         return type(self)(self.cluster_id, self.epoch, tuple(sorted((*other_members, member))))
 
-    def without(self, member_id: str) -> Self:
+    def without_member(self, member_id: str) -> Self:
         remaining_members = tuple(member for member in self.members if member.id != member_id)
         return type(self)(self.cluster_id, self.epoch, remaining_members)
 
@@ -163,8 +163,8 @@ def decode(decoder: msgspec.msgpack.Decoder[Decoded], data: bytes, error_text: s
     """Decode MessagePack data. Raises `InvalidValue` with ``error_text`` as the message prefix."""
     try:
         return decoder.decode(data)
-    except (msgspec.MsgspecError, ValueError, RecursionError) as e:
-        raise InvalidValue(f"{error_text}: {e}") from e
+    except (msgspec.MsgspecError, ValueError, RecursionError) as error:
+        raise InvalidValue(f"{error_text}: {error}") from error
 
 
 def to_bytes(change: ConfigurationChange) -> bytes:
@@ -383,8 +383,8 @@ class RaftLog:
 
     def term_at(self, index: int) -> int | None:
         """Return the term of the entry at ``index``, or None if it is not in the log."""
-        position = index - self.first
-        return self._entries[position].term if 0 <= position < len(self._entries) else None
+        offset = index - self.first
+        return self._entries[offset].term if 0 <= offset < len(self._entries) else None
 
     def read_from(self, index: int, *, bytes_max: int, count_max: int) -> tuple[RaftEntry, ...]:
         """Return a batch of entries starting at ``index``, which must be greater than `first`.
@@ -509,7 +509,7 @@ class RaftLog:
         """Return whether this member's state directory has a record of ``run_id``."""
         return run_id in self._new_run_ids or self._store.has_run(run_id)
 
-    def accepted_run(self, member_id: str) -> str:
+    def accepted_run_id(self, member_id: str) -> str:
         """Return the last run id accepted from a current member, or "" if there is none."""
         member, accepted_run = self.configuration.member(member_id), self._peer_runs.get(member_id)
         if member is None or accepted_run is None or accepted_run.incarnation != member.incarnation:

@@ -374,13 +374,13 @@ OVERRIDDEN_METHODS = tuple(name for name in vars(SyncObjEngine) if name.startswi
 
 def check_pysyncobj() -> None:
     """Raise `ImportError` unless the installed pysyncobj is the pinned release."""
-    missing_methods = [name for name in OVERRIDDEN_METHODS if not hasattr(SyncObj, name)]
+    missing_names = [name for name in OVERRIDDEN_METHODS if not hasattr(SyncObj, name)]
     patched_names = ("createJournal", "createPoller", "monotonicTime")
-    missing_methods += [name for name in patched_names if not hasattr(syncobj, name)]
-    if VERSION != PINNED_VERSION or missing_methods:
+    missing_names += [name for name in patched_names if not hasattr(syncobj, name)]
+    if VERSION != PINNED_VERSION or missing_names:
         raise ImportError(
             f"dnslb requires pysyncobj {PINNED_VERSION}; the installed version is {VERSION}"
-            + (f" and lacks {', '.join(missing_methods)}" if missing_methods else "")
+            + (f" and lacks {', '.join(missing_names)}" if missing_names else "")
         )
 
 

@@ -34,13 +34,13 @@ class _FollowerProgress:
     """The sequence number of the last message sent to the follower."""
     acked_seq: int = 0
     """The highest sequence number that the follower has responded to."""
-    stale_through: int = 0
+    last_stale_seq: int = 0
     """Rejections of messages up to this sequence number are ignored, because those messages all
     used a log index that has since been corrected.
     """
     chunk_sequence: int = 0
     """The sequence number of the message with the latest snapshot chunk."""
-    chunk_at: float = 0.0
+    chunk_sent_at: float = 0.0
     """When the latest snapshot chunk was sent."""
     snapshot_offset: int = 0
     """How many bytes of the snapshot the follower has received."""
@@ -49,7 +49,7 @@ class _FollowerProgress:
 
     def restart_at(self, index: int) -> None:
         """Stop waiting for the replies to messages in flight, and continue from entry ``index``."""
-        self.stale_through = self.acked_seq = self.chunk_sequence = self.sent_seq
+        self.last_stale_seq = self.acked_seq = self.chunk_sequence = self.sent_seq
         self.next = index
 
 
@@ -135,13 +135,15 @@ class Replication:
         needs_snapshot = index <= self._log.first
         self._send_append_entries(peer, FIRST_ENTRY.position if needs_snapshot else index - 1, ())
 
-    def _send_append_entries(self, peer: str, prev: int, entries: tuple[RaftEntry, ...]) -> None:
+    def _send_append_entries(
+        self, peer: str, prev_index: int, entries: tuple[RaftEntry, ...]
+    ) -> None:
         # The first entry is identical in every log, so its term is known even after compaction.
-        is_first = prev == FIRST_ENTRY.position
-        prev_term = FIRST_ENTRY.term if is_first else self._log.term_at(prev)
+        is_first = prev_index == FIRST_ENTRY.position
+        prev_term = FIRST_ENTRY.term if is_first else self._log.term_at(prev_index)
         if prev_term is None:
             raise RaftInvariantError(
-                f"cannot send log entries to {peer}: the preceding entry ({prev}) is not in "
+                f"cannot send log entries to {peer}: the preceding entry ({prev_index}) is not in "
                 "this member's Raft log"
             )
         progress = self._followers[peer]
@@ -154,7 +156,7 @@ class Replication:
                 lease_s=self._timings.lease_s,
                 sequence=progress.sent_seq,
                 commit=self._context.engine.commit,
-                prev_index=prev,
+                prev_index=prev_index,
                 prev_term=prev_term,
                 entries=entries,
             ),
@@ -171,14 +173,14 @@ class Replication:
         timeout_s = self._timings.election_s_max
         if (
             progress.chunk_sequence > progress.acked_seq
-            and self._context.now.mono < progress.chunk_at + timeout_s
+            and self._context.now.mono < progress.chunk_sent_at + timeout_s
         ):
             return False
         if self._snapshot_digest[0] != snapshot.index:
             self._snapshot_digest = (snapshot.index, zlib.crc32(snapshot.state))
         offset = min(progress.snapshot_offset, len(snapshot.state))
         progress.sent_seq += 1
-        progress.chunk_sequence, progress.chunk_at = progress.sent_seq, self._context.now.mono
+        progress.chunk_sequence, progress.chunk_sent_at = progress.sent_seq, self._context.now.mono
         self._context.send(
             peer,
             InstallSnapshot(
@@ -221,10 +223,10 @@ class Replication:
             if reply.next_index - 1 > index:
                 index = reply.next_index - 1
                 progress.next = max(progress.next, reply.next_index)
-        elif reply.sequence > progress.stale_through:
+        elif reply.sequence > progress.last_stale_seq:
             # The follower rejected our log index. Other messages that are already in flight used
             # the same wrong index, so ignore their rejections.
-            progress.stale_through = progress.sent_seq
+            progress.last_stale_seq = progress.sent_seq
             progress.next = max(index + 1, min(reply.next_index, progress.next - 1), 2)
         engine.record_response(peer, index)
         snapshot = self._log.snapshot

@@ -77,8 +77,8 @@ class MembershipChanges:
         """
         async with self._lock:
             await self._check_preconditions(previous_index)
-            prev = self._configuration.member(member_id)
-            if prev is not None and prev.suffrage == "voter" and suffrage == "nonvoter":
+            old_member = self._configuration.member(member_id)
+            if old_member is not None and old_member.suffrage == "voter" and suffrage == "nonvoter":
                 raise CommandRefused(
                     f"{member_id} is already a voter. To make it a non-voter, run `dnslbctl "
                     f"raft demote-voter {member_id}`."
@@ -86,18 +86,21 @@ class MembershipChanges:
             try:
                 new_member = await self._probe_member(member_id, address, suffrage)
             except CommandRefused:
-                if prev is None or (prev.address, prev.suffrage) != (address, suffrage):
+                if old_member is None or (old_member.address, old_member.suffrage) != (
+                    address,
+                    suffrage,
+                ):
                     raise
                 # The member is unreachable, but it was already added with this address and voting
                 # status, so nothing has to change.
-                new_member = prev
-            if prev == new_member:
+                new_member = old_member
+            if old_member == new_member:
                 return self._node.member.log.configuration_index
-            if prev is not None and prev.incarnation != new_member.incarnation:
-                if address != prev.address and member_id in self._members_up():
+            if old_member is not None and old_member.incarnation != new_member.incarnation:
+                if address != old_member.address and member_id in self._members_up():
                     raise CommandRefused(
                         f"Two instances have the id {member_id}: the member running at "
-                        f"{prev.address}, and the instance at {address}. Give the instance "
+                        f"{old_member.address}, and the instance at {address}. Give the instance "
                         f"at {address} a different instance-identifier."
                     )
                 raise CommandRefused(
@@ -105,23 +108,32 @@ class MembershipChanges:
                     f"directory. Run `dnslbctl raft remove-server {member_id}` first, then add "
                     "it again."
                 )
-            if suffrage == "nonvoter" or (prev is not None and prev.suffrage == "voter"):
+            if suffrage == "nonvoter" or (
+                old_member is not None and old_member.suffrage == "voter"
+            ):
                 return await self._commit_configuration(self._configuration.with_member(new_member))
-            return await self._promote(prev, new_member, timeout_s)
+            return await self._promote(old_member, new_member, timeout_s)
 
     async def _probe_member(self, member_id: str, address: str, suffrage: Suffrage) -> RaftServer:
         """Return the member found at ``address``; raise `CommandRefused` if it may not join."""
         ident = self._node.identity()
         if member_id == ident.id:
-            own = self._configuration.member(member_id)
-            if own is not None and self._configuration.voters == {ident.id} and suffrage == "voter":
-                return _validated_member(member_id, address, suffrage, own.incarnation)
-            if own is None or (own.address, own.suffrage) != (address, suffrage):
+            own_server = self._configuration.member(member_id)
+            if (
+                own_server is not None
+                and self._configuration.voters == {ident.id}
+                and suffrage == "voter"
+            ):
+                return _validated_member(member_id, address, suffrage, own_server.incarnation)
+            if own_server is None or (own_server.address, own_server.suffrage) != (
+                address,
+                suffrage,
+            ):
                 raise CommandRefused(
                     f"{member_id} is the leader, so it cannot change its own membership. Run "
                     "`dnslbctl raft leadership-transfer` first."
                 )
-            return own
+            return own_server
         holders = [server.id for server in self._configuration.members if server.address == address]
         if holders and holders != [member_id]:
             refusal = f"{address} is already the address of the member {holders[0]}"
@@ -152,33 +164,41 @@ class MembershipChanges:
             )
         return _validated_member(member_id, address, suffrage, hello.incarnation)
 
-    async def _promote(self, prev: RaftServer | None, voter: RaftServer, timeout_s: float) -> int:
-        failure = f"{voter.id} did not catch up with the leader's log within {timeout_s:g} s."
+    async def _promote(
+        self, old_member: RaftServer | None, voter: RaftServer, timeout_s: float
+    ) -> int:
+        failure_text = f"{voter.id} did not catch up with the leader's log within {timeout_s:g} s."
         nonvoter = replace(voter, suffrage="nonvoter")
         self.staged_ids |= {voter.id}
         try:
             with trio.move_on_after(timeout_s):
-                if prev != nonvoter:
+                if old_member != nonvoter:
                     await self._commit_configuration(self._configuration.with_member(nonvoter))
                 await self._poll_until(lambda: self._is_caught_up(voter.id))
                 return await self._commit_configuration(self._configuration.with_member(voter))
         except CommandRefused as error:
-            failure = str(error)
+            failure_text = str(error)
         finally:
             self.staged_ids -= {voter.id}
-        await self._roll_back(prev, voter.id, failure)
-        raise CommandRefused(f"{failure} The membership is unchanged.")
+        await self._roll_back(old_member, voter.id, failure_text)
+        raise CommandRefused(f"{failure_text} The membership is unchanged.")
 
-    async def _roll_back(self, prev: RaftServer | None, member_id: str, failure: str) -> None:
+    async def _roll_back(
+        self, old_member: RaftServer | None, member_id: str, failure_text: str
+    ) -> None:
         """Undo a failed promotion. Raises `CommandRefused` if that is not committed in time."""
         config = self._configuration
-        old_config = config.without(member_id) if prev is None else config.with_member(prev)
+        old_config = (
+            config.without_member(member_id)
+            if old_member is None
+            else config.with_member(old_member)
+        )
         with trio.move_on_after(ROLLBACK_TIMEOUT_S):
             if old_config != config:
                 await self._commit_configuration(old_config)
             return
         raise CommandRefused(
-            f"{failure} dnslb tried to undo the membership change for {member_id}, but a "
+            f"{failure_text} dnslb tried to undo the membership change for {member_id}, but a "
             "quorum has not confirmed that yet. Check the membership with `dnslbctl raft "
             "get-configuration`."
         )
@@ -209,7 +229,7 @@ class MembershipChanges:
                 return log.configuration_index
             _require_member(self._configuration, member_id)
             await self._check_electable(self._configuration.voters - {member_id})
-            return await self._commit_configuration(self._configuration.without(member_id))
+            return await self._commit_configuration(self._configuration.without_member(member_id))
 
     async def raise_epoch(self, min_epoch: int) -> None:
         """Raise the cluster's epoch to ``min_epoch``, if it is lower."""
@@ -273,8 +293,8 @@ class MembershipChanges:
         member = self._node.member
         cutoff = self._node.clock.now().mono - member.settings.timings.election_s_min
         ids = (server.id for server in self._configuration.members)
-        peers = (i for i in ids if (member.replication.replied_at(i) or cutoff - 1) >= cutoff)
-        return frozenset({member.id, *peers})
+        up_peers = (i for i in ids if (member.replication.replied_at(i) or cutoff - 1) >= cutoff)
+        return frozenset({member.id, *up_peers})
 
     async def _commit_configuration(self, config: RaftConfiguration) -> int:
         result = await await_outcome(self._node, lambda: self._node.propose_configuration(config))
@@ -444,7 +464,7 @@ class RaftCommands:
     node: RaftNode
     elector: RaftElector
     membership: MembershipChanges
-    forwarding: RequestForwarder
+    forwarder: RequestForwarder
     removals: RemovalNotices
     record_event: EventRecorder
     stop_daemon: Callable[[], None]
@@ -500,8 +520,8 @@ class RaftCommands:
     async def _route_to_leader(self, command: ClusterCommand) -> ClusterReply:
         # A former leader still has the results of the operations that it started.
         is_own = command.name in TOKEN_COMMANDS and self.operations.has_token(command.arguments[0])
-        if not is_own and (leader := await self.forwarding.find_leader()) != self.node.member.id:
-            return await self.forwarding.forward_raft_command(leader, command)
+        if not is_own and (leader := await self.forwarder.find_leader()) != self.node.member.id:
+            return await self.forwarder.forward_raft_command(leader, command)
         return await self.execute_as_leader(command)
 
     async def execute_as_leader(self, command: ClusterCommand) -> ClusterReply:
@@ -574,7 +594,7 @@ class RaftCommands:
         with trio.move_on_after(NEW_LEADER_WAIT_S):
             while successor not in self.node.transport.peers:
                 await self.node.wait_event()
-        return await self.forwarding.forward_raft_command(successor, command)
+        return await self.forwarder.forward_raft_command(successor, command)
 
     async def _append_opaque_entry(self, command: ClusterCommand) -> ClusterReply:
         data = b""
@@ -603,7 +623,7 @@ class RaftCommands:
             self.elector.designated_term = member.term
             return self._leader_reply(member.id, member.term)
         if target is not None:
-            self.forwarding.notify(target, NAMED_LEADER_PATH, {"term": str(member.term + 1)})
+            self.forwarder.notify(target, NAMED_LEADER_PATH, {"term": str(member.term + 1)})
         successor, term = await self.elector.hand_over(target)
         text = f"leadership transferred to {successor} (term {term}), by {command.by}"
         self.record_event("transfer", text, by=command.by, term=term)
@@ -630,7 +650,7 @@ class RaftCommands:
     # ------------------------------------------------------------------------- queries
 
     async def _query_leader(self) -> ClusterReply:
-        leader = await self.forwarding.find_leader()
+        leader = await self.forwarder.find_leader()
         server = self.node.member.configuration.member(leader)
         if server is None:
             raise NoLeader(f"the leader is {leader}, but this member does not know its address yet")
@@ -698,7 +718,7 @@ class RaftCommands:
         member, age_s = self.node.member, self._contact_age_s()
         log, configuration = member.log, member.configuration
         last_contact_text = "never" if age_s is None else f"{max(age_s, 0.0) * 1000:.3f}ms"
-        servers = ", ".join(
+        servers_text = ", ".join(
             f"{{{peer.suffrage} {peer.id} {peer.address}}}" for peer in configuration.members
         )
         stats: dict[str, object] = {
@@ -710,7 +730,7 @@ class RaftCommands:
             "last_snapshot_index": log.snapshot.index if log.snapshot else 0,
             "num_peers": len(configuration.voters - {member.id}),
             "last_contact": last_contact_text,
-            "latest_configuration": f"[{servers}]",
+            "latest_configuration": f"[{servers_text}]",
             "fsm_pending": member.commit - member.applied_index,
             "protocol_version": member.settings.command_version,
         }

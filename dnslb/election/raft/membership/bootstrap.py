@@ -48,7 +48,7 @@ That lease has certainly expired once the host has been a voter in the new clust
 class ClusterBootstrap:
     """One initial member's part in bootstrapping the cluster.
 
-    ``initial_addrs`` maps each initial member's id to its address, and is empty without
+    ``initial_members`` maps each initial member's id to its address, and is empty without
     ``-raft-first-members``. ``may_bootstrap`` is False if this member must not bootstrap, because
     it may be an existing member under a new name.
     """
@@ -57,17 +57,17 @@ class ClusterBootstrap:
         self,
         node: RaftNode,
         membership: MembershipChanges,
-        initial_addrs: Mapping[str, str],
+        initial_members: Mapping[str, str],
         *,
         may_bootstrap: bool,
     ) -> None:
         self._node = node
         self._membership = membership
         local_id = node.member.id
-        self._addr_by_peer = {id_: addr for id_, addr in initial_addrs.items() if id_ != local_id}
-        self.is_initial_member = local_id in initial_addrs
-        self._is_bootstrap_member = may_bootstrap and local_id == min(initial_addrs, default=None)
-        self._address = initial_addrs.get(local_id, "")
+        self._addr_by_peer = {id_: addr for id_, addr in initial_members.items() if id_ != local_id}
+        self.is_initial_member = local_id in initial_members
+        self._is_bootstrap_member = may_bootstrap and local_id == min(initial_members, default=None)
+        self._address = initial_members.get(local_id, "")
         self._failures: dict[str, ConnectionFailure] = {}
         self._peers_with_cluster_id: dict[str, tuple[float, str]] = {}
         self._hellos_by_peer: dict[str, Hello] = {}

@@ -129,8 +129,8 @@ _greeting_decoder = msgspec.msgpack.Decoder(Greeting)
 _run_checks = msgspec.msgpack.Decoder(RunCheck)
 
 
-def encode_frame(data: bytes) -> bytes:
-    return _LENGTH_PREFIX.pack(len(data)) + data
+def encode_frame(payload: bytes) -> bytes:
+    return _LENGTH_PREFIX.pack(len(payload)) + payload
 
 
 def encode_greeting_frame(greeting: Greeting | RunCheck) -> bytes:
@@ -171,9 +171,9 @@ class FrameReader:
         end = _LENGTH_PREFIX.size + length
         if len(buffer) < end:
             return None
-        data = bytes(buffer[_LENGTH_PREFIX.size : end])
+        payload = bytes(buffer[_LENGTH_PREFIX.size : end])
         del buffer[:end]
-        return data
+        return payload
 
 
 @dataclass(frozen=True, slots=True)
@@ -234,8 +234,8 @@ def summarize_failures(
         if not failure.reason:
             clauses.append(failure.sentence.removesuffix("."))
         elif not failure.responded:
-            peer_list = join_words([f"{peer} at {address_by_peer[peer]}" for peer in peers])
-            clauses.append(f"{peer_list} cannot be reached ({failure.reason})")
+            peers_text = join_words([f"{peer} at {address_by_peer[peer]}" for peer in peers])
+            clauses.append(f"{peers_text} cannot be reached ({failure.reason})")
         elif failure.kind == "tls":
             clauses.append(f"TLS to {join_words(peers)} failed ({failure.reason})")
         else:
@@ -361,9 +361,9 @@ async def read_some(stream: trio.abc.Stream) -> bytes | bytearray:
 
 async def read_frame(stream: trio.abc.Stream, reader: FrameReader) -> bytes:
     """Read one frame. Raises `InvalidValue` if it is invalid, or one of `BROKEN_STREAM_ERRORS`."""
-    while (data := reader.next_frame()) is None:
+    while (payload := reader.next_frame()) is None:
         reader.feed(await read_some(stream))
-    return data
+    return payload
 
 
 # ------------------------------------------------------------------------- check for copies
@@ -448,7 +448,7 @@ class CloneDetector:
             await trio.sleep(ADMISSION_TIMEOUT_S)
             if conflict_count == self._name_conflict_count:
                 self._waits_for_unresponsive = False
-                self.wake()
+                self.wake_handshakes()
             while conflict_count == self._name_conflict_count:
                 await self._change_event.wait()
 
@@ -468,22 +468,22 @@ class CloneDetector:
         If the peer has already accepted or rejected this process, that result still counts.
         """
         self._objections_by_peer.setdefault(peer, None)
-        self.wake()
+        self.wake_handshakes()
 
     def forget_result(self, peer: str) -> None:
         """Discard the result of the peer's check of whether this process is a clone."""
         self._objections_by_peer.pop(peer, None)
-        self.wake()
+        self.wake_handshakes()
 
     def _record_response(self, peer: str, objection: str | None) -> None:
         if self._run_history.identity().configuration.member(peer) is None:
             return
         self._objections_by_peer[peer] = objection
-        self.wake()
+        self.wake_handshakes()
         if objection is not None:
             self._streams.hang_up_all()
 
-    def wake(self) -> None:
+    def wake_handshakes(self) -> None:
         """Wake the waiting handshakes. Call this when a verdict arrives or a connection closes."""
         self._change_event.set()
         self._change_event = trio.Event()
@@ -498,7 +498,7 @@ class CloneDetector:
         if self._objections_by_peer.get(peer) is None:
             self._objections_by_peer.pop(peer, None)
         self._waits_for_unresponsive = True
-        self.wake()
+        self.wake_handshakes()
 
     async def _wait_admission(self) -> bool:
         """Wait until this process may participate; return False if a peer objects."""
@@ -616,22 +616,26 @@ class CloneDetector:
             self._handshakes[peer, peer_run] -= 1
             self._handshakes += Counter()
 
-    async def _is_connected_elsewhere(self, peer: str, run: str) -> bool:
-        """Return whether the process with run id ``run`` is a clone, because the real ``peer`` is
+    async def _is_connected_elsewhere(self, peer: str, run_id: str) -> bool:
+        """Return whether the process with ``run_id`` is a clone, because the real ``peer`` is
         connected.
 
         The process that is already connected as ``peer`` must prove that it is still running, by
         sending a new run id within `CHALLENGE_TIMEOUT_S`.
         """
         old_run = self._accepted_run_id(peer)
-        if run in self._cloned_run_ids or old_run in ("", run) or not self._streams.challenge(peer):
-            return run in self._cloned_run_ids
+        if (
+            run_id in self._cloned_run_ids
+            or old_run in ("", run_id)
+            or not self._streams.challenge(peer)
+        ):
+            return run_id in self._cloned_run_ids
         with trio.move_on_after(CHALLENGE_TIMEOUT_S):
             while self._accepted_run_id(peer) == old_run and self._streams.is_connected(peer):
                 await self._change_event.wait()
         if self._accepted_run_id(peer) == old_run:
             return False
-        self._cloned_run_ids.append(run)
+        self._cloned_run_ids.append(run_id)
         return True
 
     def _accepted_run_id(self, peer: str) -> str:

@@ -30,7 +30,7 @@ ALERT_FACTS_FEATURE = "alert-facts"
 Name = Annotated[str, Meta(max_length=300)]
 MessageText = Annotated[str, Meta(max_length=4000)]
 MonitorId = Annotated[str, Meta(max_length=64)]
-Age = Annotated[float, Meta(ge=0)]
+AgeSeconds = Annotated[float, Meta(ge=0)]
 
 
 class _PeerMessage(Struct, frozen=True, tag=True, array_like=True, forbid_unknown_fields=True):
@@ -55,7 +55,7 @@ class RelayedReport(_PeerMessage, frozen=True, tag="report"):
 
     agent: Name
     votes: Annotated[bytes, Meta(max_length=MONITORS_MAX)]
-    age_s: Age
+    age_s: AgeSeconds
     """The report's age in seconds: its age when the relaying member received it, plus the time
     since then.
     """
@@ -97,7 +97,7 @@ class Alert(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
     severity: Severity
     kind: Name
     subject: Name
-    age_s: Age
+    age_s: AgeSeconds
     sentence: MessageText
     next: MessageText
 
@@ -132,7 +132,7 @@ class MemberProgress(Struct, frozen=True, array_like=True, forbid_unknown_fields
     """The leader's report on one member's replication progress."""
 
     id: Name
-    age_s: Age | None
+    age_s: AgeSeconds | None
     """Seconds since the member last responded to the leader, or None if it never has."""
     match: Annotated[int, Meta(ge=0)]
     """The highest log index known to be replicated on the member."""
@@ -158,7 +158,7 @@ class MemberRemovedMessage(_PeerMessage, frozen=True, tag="departed"):
     id: Name
     by: Name
     index: int
-    age_s: Age
+    age_s: AgeSeconds
 
 
 class LeaderReply(_PeerMessage, frozen=True, tag="answered"):

@@ -139,17 +139,17 @@ class _PeerStream:
         self.queued_bytes = 0
         self.data_queued = trio.Event()
 
-    def send_frame(self, data: bytes) -> None:
+    def send_frame(self, frame: bytes) -> None:
         if isinstance(self.stream, DirectStream) and not (self.is_writing or self.closed.is_set()):
             # Nothing is ahead of this frame, so do not wake the writer unless the socket is full.
-            data = data[self.stream.send_nowait(data) :]
-            if not data:
+            frame = frame[self.stream.send_nowait(frame) :]
+            if not frame:
                 return
-        if len(self.queue) >= QUEUE_FRAMES_MAX or self.queued_bytes + len(data) > QUEUE_BYTES_MAX:
+        if len(self.queue) >= QUEUE_FRAMES_MAX or self.queued_bytes + len(frame) > QUEUE_BYTES_MAX:
             self.mark_closed()
             return
-        self.queue.append(data)
-        self.queued_bytes += len(data)
+        self.queue.append(frame)
+        self.queued_bytes += len(frame)
         self.is_writing = True
         self.data_queued.set()
 
@@ -455,7 +455,7 @@ class Transport:
                     nursery.cancel_scope.cancel()
         finally:
             connection.closed.set()
-            self.clone_detector.wake()
+            self.clone_detector.wake_handshakes()
             if self._streams.get(peer) is connection:
                 del self._streams[peer]
                 self._handler.disconnected(peer)

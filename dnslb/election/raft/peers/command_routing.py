@@ -62,12 +62,12 @@ class CommandRouter:
                 await trio.sleep(RETRY_S)
         return earliest_stamp(stamps[0], stamps[-1]) if stamps else None
 
-    async def _stamp_from(self, leader: str, age_s: float) -> Stamp | None:
+    async def _stamp_from(self, leader_id: str, age_s: float) -> Stamp | None:
         """Return the leader's stamp, or None if it makes none. Raises `NoLeader` or `NotLeader`."""
-        if leader == self.node.member.id:
+        if leader_id == self.node.member.id:
             return await self._local_stamp(age_s)
         try:
-            text = await self.forwarder.forward_query(leader, STAMP_PATH, {"age_s": repr(age_s)})
+            text = await self.forwarder.forward_query(leader_id, STAMP_PATH, {"age_s": repr(age_s)})
             return Stamp.from_text(text.decode())
         except (NoLeader, NotLeader):
             raise
@@ -156,11 +156,11 @@ class CommandRouter:
         await elector.wait_for_lease()
         if elector.stable_lease is None:
             raise self._no_lease_error()
-        initial_count = elector.interruption_count
+        old_interruptions = elector.interruption_count
         try:
             return await self.run_locally(command, timeout_s)
         except CommandRefused as error:
-            if isinstance(error, CommandInDoubt) or elector.interruption_count == initial_count:
+            if isinstance(error, CommandInDoubt) or elector.interruption_count == old_interruptions:
                 raise
             raise self._no_lease_error() from error
 

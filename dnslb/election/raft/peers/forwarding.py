@@ -303,9 +303,14 @@ class RequestForwarder:
             reply = await self._leader_commands.perform_here(request.command, request.timeout_s)
             return LeaderReply(request.ticket, command=reply)
         except CommandRefused as refusal:
-            lost = isinstance(refusal, NoLeader | NotLeader)
-            doubt = CommandReply(False) if isinstance(refusal, CommandInDoubt) else None
-            return LeaderReply(request.ticket, command=doubt, refusal=str(refusal), leaderless=lost)
+            is_leaderless = isinstance(refusal, NoLeader | NotLeader)
+            in_doubt_reply = CommandReply(False) if isinstance(refusal, CommandInDoubt) else None
+            return LeaderReply(
+                request.ticket,
+                command=in_doubt_reply,
+                refusal=str(refusal),
+                leaderless=is_leaderless,
+            )
 
     def on_disconnected(self, peer: str) -> None:
         """Fail all requests that wait for a response from ``peer``, and drop its commands."""

@@ -142,12 +142,12 @@ class PeerPoller:
             self.alerts_by_peer[peer] = _decode_alerts(await self._query_peer(peer, ALERTS_PATH))
             if peer_digest == ours or (peer, peer_digest, ours) in self._differences:
                 return
-            parts = _decode_digests(await self._query_peer(peer, CONFIGURATION_PATH))
-            own_parts = await trio.to_thread.run_sync(self.get_item_digests)
+            items = _decode_digests(await self._query_peer(peer, CONFIGURATION_PATH))
+            own_items = await trio.to_thread.run_sync(self.get_item_digests)
             cache = {k: difference for k, difference in self._differences.items() if k[0] != peer}
             self._differences = {
                 **cache,
-                (peer, peer_digest, ours): _describe_differences(parts, own_parts, peer, self._id),
+                (peer, peer_digest, ours): _describe_differences(items, own_items, peer, self._id),
             }
 
     def describe_difference(self, peer: str, peer_digest: str, own_digest: str) -> str:
@@ -187,6 +187,6 @@ def _describe_differences(peer_by_subject: Parts, own_by_subject: Parts, peer: s
                 diffs.append(f"the settings of {_item_name(subject, item)} differ")
     if not diffs:
         return "only the order of their entries differs"
-    excess = len(diffs) - DIFFERENCES_SHOWN_MAX
-    suffix = "there is 1 more difference" if excess == 1 else f"there are {excess} more differences"
-    return "; ".join([*diffs[:DIFFERENCES_SHOWN_MAX], *([suffix] if excess > 0 else [])])
+    n_more = len(diffs) - DIFFERENCES_SHOWN_MAX
+    suffix = "there is 1 more difference" if n_more == 1 else f"there are {n_more} more differences"
+    return "; ".join([*diffs[:DIFFERENCES_SHOWN_MAX], *([suffix] if n_more > 0 else [])])

@@ -26,9 +26,9 @@ By then, a follower would have started an election.
 """
 REPORT_AGE_S_MAX = 3.0
 """How long a peer's status message stays valid; peers send one every second."""
-REFUSED_S = 15.0
+RETENTION_S = 15.0
 """How long a connection failure is remembered."""
-REFUSALS_MAX = 64
+FAILURES_MAX = 64
 
 
 def disconnected_pairs(
@@ -119,7 +119,7 @@ class PeerLiveness:
                 self._send(peer, message)
         if member.role != "leader":
             return
-        contacts = {entry.id: self.contact_of(entry.id) for entry in member.configuration.members}
+        contacts = {m.id: self.contact_of(m.id) for m in member.configuration.members}
         progress = tuple(
             MemberProgress(name, contact.last_seen_s, contact.match or 0, contact.is_reachable)
             for name, contact in contacts.items()
@@ -129,7 +129,7 @@ class PeerLiveness:
             self._send(peer, ClusterProgressMessage(member.log.last, progress))
 
     def receive(self, peer: str, progress: ClusterProgressMessage) -> None:
-        self._progress_by_member = {entry.id: entry for entry in progress.rows}
+        self._progress_by_member = {p.id: p for p in progress.rows}
         self._progress_sender, self._leader_last_index = peer, progress.last
         self._progress_at = self._node.clock.now().mono
 
@@ -249,9 +249,9 @@ class ConnectionFailures:
             self.clone_failures_by_peer[peer] = (now, failure)
             return
         failed_at, previous_failure = self.by_peer.get(peer, (-math.inf, failure))
-        if previous_failure.responded and not failure.responded and now - failed_at <= REFUSED_S:
+        if previous_failure.responded and not failure.responded and now - failed_at <= RETENTION_S:
             return
-        if len(self.by_peer) < REFUSALS_MAX or peer in self.by_peer:
+        if len(self.by_peer) < FAILURES_MAX or peer in self.by_peer:
             self.by_peer[peer] = (now, failure)
 
     def latest(self, peer: str) -> ConnectionFailure | None:
@@ -261,7 +261,7 @@ class ConnectionFailures:
         self.by_peer.pop(peer, None)
 
     def expire(self, now: float) -> None:
-        """Forget the failures that are older than `REFUSED_S`."""
+        """Forget the failures that are older than `RETENTION_S`."""
         for failures in (self.by_peer, self.clone_failures_by_peer):
-            for peer in [peer for peer, (mono, _) in failures.items() if now - mono > REFUSED_S]:
+            for peer in [peer for peer, (ts, _) in failures.items() if now - ts > RETENTION_S]:
                 del failures[peer]

@@ -33,7 +33,7 @@ QUORUMLESS_S = 1.0
 It is shorter than `LEADERLESS_S` because no election can succeed in that situation.
 """
 WINDOW_S = 30.0
-_TERM_SAMPLES = int(WINDOW_S / UPDATE_INTERVAL_S)
+_TERM_SAMPLES_MAX = int(WINDOW_S / UPDATE_INTERVAL_S)
 ELECTIONS_MAX = 5
 """An alert fires if there are more unplanned elections than this within `WINDOW_S`, which happens
 when the members respond to each other too slowly. Leadership transfers do not count.
@@ -71,7 +71,7 @@ class LocalAlerts:
     bootstrap: ClusterBootstrap
     sibling: StoppedSibling | None
     is_lease_unstable: Callable[[], bool]
-    _terms: deque[int] = field(default_factory=lambda: deque(maxlen=_TERM_SAMPLES), init=False)
+    _terms: deque[int] = field(default_factory=lambda: deque(maxlen=_TERM_SAMPLES_MAX), init=False)
     """The term of the latest unplanned election, as of each recent evaluation."""
 
     def add_membership_alert(self, alerts_by_key: AlertsByKey, now: float) -> None:

@@ -62,7 +62,7 @@ class PeerAlerts:
         is_peer = subject != self._id and self.node.member.configuration.member(subject) is not None
         return is_peer and kind in self._peer_kinds and subject not in self.node.transport.peers
 
-    def add_member_alerts(self, rows: AlertsByKey, now: float, subjects: Collection[str]) -> None:
+    def add_member_alerts(self, alerts: AlertsByKey, now: float, subjects: Collection[str]) -> None:
         """Add the alerts about each other member.
 
         ``subjects`` holds the subjects of the configuration alerts that are already firing.
@@ -73,13 +73,13 @@ class PeerAlerts:
         for removed_id in self._member_since.keys() - member_ids:
             self.failures.forget(removed_id)
         self._member_since = {peer: self._member_since.get(peer, now) for peer in member_ids}
-        self._add_config_alerts(rows, member_ids, subjects)
-        rows.update(((Kind.RAFT_CLOCK, peer), text) for peer, text in self.clocks.alerts())
+        self._add_config_alerts(alerts, member_ids, subjects)
+        alerts.update(((Kind.RAFT_CLOCK, peer), text) for peer, text in self.clocks.alerts())
         for server in configuration.members:
             if server.id != self._id:
-                self._add_polled_alerts(rows, server.id)
-                self._add_unreachable_alert(rows, server, now)
-        self._add_connection_alerts(rows)
+                self._add_polled_alerts(alerts, server.id)
+                self._add_unreachable_alert(alerts, server, now)
+        self._add_connection_alerts(alerts)
 
     def _add_polled_alerts(self, alerts: AlertsByKey, peer: str) -> None:
         """Add the alerts that a peer reports about itself."""

@@ -108,12 +108,14 @@ class SharedAlerts:
 
     def add_leader_alerts(self, alerts: AlertsByKey, now: float, elected_at: float) -> None:
         """Add the current leader's alerts, and remember those that a former leader left behind."""
-        member, (sender, inbox) = self._node.member, self._received_alerts
+        member, (sender, leader_alerts) = self._node.member, self._received_alerts
         leader, shown_keys = self._shown_for_leader
         if shown_keys and leader != member.leader:
             self._former_leader_alerts = (now, shown_keys)
         is_current = member.role != "leader" and sender == member.leader
-        extras = {key: alert for key, alert in inbox.items() if is_current and key not in alerts}
+        extras = {
+            key: alert for key, alert in leader_alerts.items() if is_current and key not in alerts
+        }
         if now - elected_at < _NEW_LEADER_SETTLE_S:
             candidates = {} if self._received_predate_term else extras
             extras = {key: alert for key, alert in candidates.items() if key[0] not in _AGENT_KINDS}
@@ -148,13 +150,13 @@ def _to_message(
 
 def _from_message(message: LeaderAlerts | LeaderAlertsWithFacts) -> AlertsByKey:
     """Return the alerts in a leader's message, keyed by kind and subject."""
-    entries: Sequence[tuple[Alert, SharedFacts | None]] = (
+    alerts_with_facts: Sequence[tuple[Alert, SharedFacts | None]] = (
         [(alert, None) for alert in message.rows]
         if isinstance(message, LeaderAlerts)
         else message.rows
     )
     alerts_by_key: AlertsByKey = {}
-    for alert, facts in entries:
+    for alert, facts in alerts_with_facts:
         text = AlertText(alert.severity, alert.sentence, alert.next, _from_shared_facts(facts))
         alerts_by_key.setdefault((PeerKind(alert.kind), alert.subject), text)
     return alerts_by_key

@@ -18,7 +18,7 @@ from dnslb.model.state.stored_state import StoredState
 CONFIRM_TIMEOUT_S = 3.0
 """The time allowed to confirm that this member is up to date; less than the client's timeout."""
 
-Execute = Callable[[ClusterCommand], Awaitable[ClusterReply]]
+Executor = Callable[[ClusterCommand], Awaitable[ClusterReply]]
 
 
 def is_empty(state: StoredState) -> bool:
@@ -31,7 +31,7 @@ def is_empty(state: StoredState) -> bool:
     return not has_content and state.operator == OperatorState()
 
 
-async def take_backup(node: RaftNode, machine: ReplicatedStateMachine, execute: Execute) -> Backup:
+async def take_backup(node: RaftNode, machine: ReplicatedStateMachine, execute: Executor) -> Backup:
     """Return this member's replicated state as a state file, and whether it may be stale.
 
     ``execute`` runs a Raft command on the leader. Raises `CommandRefused` if the state is empty, so
@@ -39,20 +39,20 @@ async def take_backup(node: RaftNode, machine: ReplicatedStateMachine, execute: 
     """
     stale_reason = await _staleness_reason(node, execute)
     if is_empty(machine.state):
-        detail = (
+        reason_text = (
             f" and may be out of date ({stale_reason}); take the snapshot on another member"
             if stale_reason
             else ", because the cluster has stored nothing yet"
         )
         raise CommandRefused(
-            f"no snapshot was taken: {node.member.id} has no records or overrides{detail}"
+            f"no snapshot was taken: {node.member.id} has no records or overrides{reason_text}"
         )
     now_wall = node.clock.now().wall
-    saved_state = SavedState(machine.state, saved_wall=now_wall, guard_wall=machine.composed_wall)
+    saved_state = SavedState(machine.state, saved_wall=now_wall, guard_wall=machine.guard_wall)
     return Backup(state_codec.to_bytes(saved_state), stale_reason)
 
 
-async def _staleness_reason(node: RaftNode, execute: Execute) -> str | None:
+async def _staleness_reason(node: RaftNode, execute: Executor) -> str | None:
     """Wait until this member has applied every committed log entry.
 
     Returns None on success, and otherwise the reason why its state may be outdated. The wait uses a

@@ -179,17 +179,17 @@ def _with_window(
     """Return ``step`` with the changes to the withdrawal limit's time window."""
     if new is None:
         return with_(step, anew=True)
-    counts = {lb: n for lb, n in new.base.items() if lb != _OTHER_BALANCERS_KEY}
+    base_counts = {lb: n for lb, n in new.base.items() if lb != _OTHER_BALANCERS_KEY}
     step = with_(step, window_age_s=new.age_s, published=sum(new.base.values()))
     if (
         old is None
         or not _has_aged_by(step.anchor_age_s, old.age_s, new.age_s)
         or not old.withdrawn <= new.withdrawn
-        or not old.base.keys() - {_OTHER_BALANCERS_KEY} <= counts.keys()
+        or not old.base.keys() - {_OTHER_BALANCERS_KEY} <= base_counts.keys()
     ):
         step, old = with_(step, anew=True), WithdrawalWindow(0.0, {})
-    counts = {lb: n for lb, n in counts.items() if old.base.get(lb) != n}
-    return with_(step, base=counts, withdrawn=dict.fromkeys(new.withdrawn - old.withdrawn))
+    base_counts = {lb: n for lb, n in base_counts.items() if old.base.get(lb) != n}
+    return with_(step, base=base_counts, withdrawn=dict.fromkeys(new.withdrawn - old.withdrawn))
 
 
 def _anchor_age_s(old_guard: GuardMemory, new_guard: GuardMemory) -> float:
@@ -230,8 +230,8 @@ def _order_zone_locations(locations_by_zone: Mapping[str, str]) -> dict[str, str
     confirmation. It never hides a real move.
     """
 
-    def rank(item: tuple[str, str]) -> int:
-        zone, location = item
+    def rank(zone_location: tuple[str, str]) -> int:
+        zone, location = zone_location
         return 1 if zone == ALL_ZONES_KEY else 0 if location else 2
 
     return dict(sorted(locations_by_zone.items(), key=rank))

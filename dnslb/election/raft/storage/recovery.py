@@ -93,9 +93,9 @@ def inspect_lost_cluster(log: RaftLog, member_id: str) -> LostCluster:
 
 def _current_configurations(log: RaftLog) -> list[RaftConfiguration]:
     """Return the latest committed configuration, followed by all later ones."""
-    commit = log.hard_state.commit
-    changes = (decode_config_command(e.command) for e in log.entries if e.position > commit)
-    _, committed_config = log.configuration_at(commit)
+    commit_index = log.hard_state.commit
+    changes = (decode_config_command(e.command) for e in log.entries if e.position > commit_index)
+    _, committed_config = log.configuration_at(commit_index)
     return [committed_config, *(change.new for change in changes if change is not None)]
 
 
@@ -144,7 +144,7 @@ def restore(backup: SavedState, server: RaftServer, *, cluster_id: str, epoch: i
     zones = {rrset.zone for rrset in checkpoint.owned.values()} | checkpoint.places.keys()
     machine = ReplicatedStateMachine()
     machine.state, machine.marked_zones = backup.state, frozenset(zones)
-    machine.version_in_use, machine.composed_wall = DELTA_VERSION, backup.guard_wall
+    machine.version_in_use, machine.guard_wall = DELTA_VERSION, backup.guard_wall
     configuration = RaftConfiguration(cluster_id, epoch, (server,))
     entry = bootstrap_entry(configuration)
     index = entry.position

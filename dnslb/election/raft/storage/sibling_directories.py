@@ -74,5 +74,5 @@ def last_stopped_sibling(directory: Path) -> SiblingMember | None:
 
     It may be this member under an earlier name.
     """
-    peers = [entry for entry in sibling_members(directory.parent) if not is_in_use(entry.directory)]
-    return max(peers, key=lambda sibling: sibling.modified_at, default=None)
+    siblings = [s for s in sibling_members(directory.parent) if not is_in_use(s.directory)]
+    return max(siblings, key=lambda sibling: sibling.modified_at, default=None)

@@ -196,12 +196,12 @@ def _decode_change(change: _WireChange) -> tuple[ReplicatedChange, ...]:
             # Auto-detected checks are encoded as discovered endpoints. A leader on an older release
             # cannot tell them apart and may remove both in one command, so split that command in
             # two.
-            targets = {
+            by_source = {
                 source: endpoints
                 for source, endpoints in change.found.items()
                 if not is_auto_check_source(source)
             }
-            return (*([RecordDiscovered(targets)] if targets else []), RecordAutoChecks(checks))
+            return (*([RecordDiscovered(by_source)] if by_source else []), RecordAutoChecks(checks))
         case StoredDecisions():
             return (decode_decisions(change),)
         case StoredSettlement():
@@ -268,8 +268,8 @@ def commands_for_older_members(
         if len(chunk) < 2 or _fits_in_entry(partial_record):
             yield (partial_record,)
         else:
-            items = iter(chunk.items())
-            pending_chunks += [dict(islice(items, len(chunk) // 2)), dict(items)]
+            owned_items = iter(chunk.items())
+            pending_chunks += [dict(islice(owned_items, len(chunk) // 2)), dict(owned_items)]
 
 
 _RESERVED_BYTES = COMMAND_BYTES_MAX // 4
@@ -289,8 +289,10 @@ def to_bytes(changes: tuple[ReplicatedChange, ...], *, proposer: str, now_wall: 
     Raises `StoreError` if the command would not decode to the same changes.
     """
     try:
-        sent = map(_encode_change, changes)
-        named_changes = [(_NAMES[type(change)], msgspec.Raw(_encode(change))) for change in sent]
+        wire_changes = map(_encode_change, changes)
+        named_changes = [
+            (_NAMES[type(change)], msgspec.Raw(_encode(change))) for change in wire_changes
+        ]
         data = _encode(_Command(proposer, now_wall, named_changes))
         if from_bytes(data)[2] != changes:
             raise StoreError(
@@ -316,7 +318,7 @@ def from_bytes(data: bytes) -> tuple[str, float, tuple[ReplicatedChange, ...]]:
     try:
         command = _decode_command(data)
         wire_changes = [_decoders[name](bytes(payload)) for name, payload in command.changes]
-        changes = tuple(item for change in wire_changes for item in _decode_change(change))
+        changes = tuple(part for change in wire_changes for part in _decode_change(change))
     except (msgspec.MsgspecError, ValueError, KeyError, RecursionError) as e:
         raise InvalidValue(f"invalid command (supported version: {COMMAND_VERSION}): {e}") from e
     return command.by, command.wall, changes
@@ -339,9 +341,9 @@ class ReplicatedStateMachine:
         # Incremented on every change of the withdrawal guard's state.
         self.decision_count = 0
         # The proposer's wall clock time at the latest change of the guard's state.
-        self.composed_wall = 0.0
+        self.guard_wall = 0.0
         # The ages in the withdrawal guard's state are all measured at one reference time, which
-        # lies this many seconds before ``composed_wall`` (see `decision_diff`).
+        # lies this many seconds before ``guard_wall`` (see `decision_diff`).
         self.anchor_age_s = 0.0
         self._parts: tuple[CommandPart, ...] = ()
 
@@ -376,7 +378,7 @@ class ReplicatedStateMachine:
                     "and other changes"
                 )
             elif isinstance(change, DecisionStep):
-                if change.since_wall != self.composed_wall:
+                if change.since_wall != self.guard_wall:
                     raise InvalidValue(
                         "the change was computed from an outdated version of the replicated state"
                     )
@@ -392,16 +394,16 @@ class ReplicatedStateMachine:
         self.proposer = proposer
         if has_decisions:
             self.decision_count += 1
-            self.composed_wall, self.anchor_age_s = proposed_wall, anchor_age_s
+            self.guard_wall, self.anchor_age_s = proposed_wall, anchor_age_s
         return state
 
     def as_diff(self, record: RecordDecisions) -> DecisionStep:
         """Return ``record`` as a diff against the current state. Requires `DELTA_VERSION`."""
-        return diff_decisions(record, self.state.checkpoint.guard, since_wall=self.composed_wall)
+        return diff_decisions(record, self.state.checkpoint.guard, since_wall=self.guard_wall)
 
     def save(self) -> Callable[[], bytes]:
         # These values are immutable, so another thread can safely encode them.
-        saved_state = SavedState(self.state, guard_wall=self.composed_wall)
+        saved_state = SavedState(self.state, guard_wall=self.guard_wall)
         zones, version = self.marked_zones, self.version_in_use
         # Older releases cannot read a snapshot with these two newer fields, so omit them until the
         # cluster has used a command version above 2.
@@ -420,7 +422,7 @@ class ReplicatedStateMachine:
         self.version += 1
         self.proposer = ""
         self.decision_count += 1
-        self.composed_wall, self.anchor_age_s = saved_state.guard_wall, snapshot.anchor_age_s
+        self.guard_wall, self.anchor_age_s = saved_state.guard_wall, snapshot.anchor_age_s
 
 
 class RaftStateStore:
@@ -439,7 +441,7 @@ class RaftStateStore:
         self._seen_version = 0
         self._has_unknown_outcome = False
         self._seen_count = 0
-        self._composed_boot = 0.0
+        self._guard_boot = 0.0
         self._start_wall = node.clock.now().wall
         self._update_guard_age()
 
@@ -457,15 +459,13 @@ class RaftStateStore:
         self._seen_count = machine.decision_count
         now = self._node.clock.now()
         age_s = 0.0
-        if 0 < machine.composed_wall < self._start_wall:
-            age_s = now.wall - machine.composed_wall
-        self._composed_boot = now.boot - age_s - machine.anchor_age_s
+        if 0 < machine.guard_wall < self._start_wall:
+            age_s = now.wall - machine.guard_wall
+        self._guard_boot = now.boot - age_s - machine.anchor_age_s
 
     @property
     def _guard_age_s(self) -> float:
-        return (
-            max(0.0, self._node.clock.now().boot - self._composed_boot) if self._seen_count else 0.0
-        )
+        return max(0.0, self._node.clock.now().boot - self._guard_boot) if self._seen_count else 0.0
 
     # -------------------------------------------------------------------------------- publishing
 

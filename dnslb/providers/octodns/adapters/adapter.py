@@ -76,8 +76,8 @@ class Adapter:
         if not by_address:
             return
         attrs = self.metadata.get(name, RecordMetadata()).attributes
-        old_entries = [item for item in attrs.items() if item[0] not in by_address][-WITHDRAWN_MAX:]
-        self.metadata[name] = RecordMetadata({**dict(old_entries), **by_address}, is_proxied)
+        old_attrs = [item for item in attrs.items() if item[0] not in by_address][-WITHDRAWN_MAX:]
+        self.metadata[name] = RecordMetadata({**dict(old_attrs), **by_address}, is_proxied)
 
     def attributes_of(self, name: str, address: str) -> Attributes | None:
         """Return the last known attributes of an address record, or None if it was never read."""

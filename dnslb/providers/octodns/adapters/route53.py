@@ -36,12 +36,12 @@ class Route53Adapter(Adapter):
                 # dnslb cannot manage this record set, but clients still receive its addresses, so
                 # the status must show them.
                 records += (
-                    ServiceRecord(name, rrset["Type"], rrset["TTL"], entry["Value"])
-                    for entry in rrset.get("ResourceRecords", ())
+                    ServiceRecord(name, rrset["Type"], rrset["TTL"], record["Value"])
+                    for record in rrset.get("ResourceRecords", ())
                 )
         return replace(contents, records=records, refused=blockers_by_name)
 
     def is_permanent_error(self, status: int, error: BaseException) -> bool:
         # Check the error code: throttling and PriorRequestNotComplete also return HTTP 400.
-        code = getattr(error, "response", {}).get("Error", {}).get("Code")
-        return status in DENIED_STATUSES or code in ("InvalidChangeBatch", "InvalidInput")
+        error_code = getattr(error, "response", {}).get("Error", {}).get("Code")
+        return status in DENIED_STATUSES or error_code in ("InvalidChangeBatch", "InvalidInput")

@@ -116,7 +116,7 @@ class TargetResolver:
             for name, host in self._hosts.items()
             if host.refresh_done is not None or host.expires_at > cutoff_at
         }
-        return {(a, port) for (_, port), entry in self._by_server.items() for a in entry.addresses}
+        return {(a, port) for (_, port), host in self._by_server.items() for a in host.addresses}
 
     async def lookup(
         self, monitor: Monitor, on_wait: _WaitScope = nullcontext

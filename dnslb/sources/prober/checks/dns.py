@@ -70,9 +70,9 @@ async def _receive_response(sock: trio.socket.SocketType, request: wire.DnsReque
     return datagram
 
 
-def _evaluate_response(data: bytes, request: wire.DnsRequest, name: str) -> CheckResult:
+def _evaluate_response(datagram: bytes, request: wire.DnsRequest, name: str) -> CheckResult:
     try:
-        response = wire.parse_response(data, request, ignore_trailing=True)
+        response = wire.parse_response(datagram, request, ignore_trailing=True)
     except wire.BadMessage:
         return failed("the response is not valid DNS")
     if not name:

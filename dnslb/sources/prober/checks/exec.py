@@ -25,11 +25,9 @@ async def check(monitor: Monitor) -> CheckResult:
 
     WARNING counts as healthy, as it does in Nagios by default (use_aggressive_host_checking).
     """
-    program = monitor.arguments[0]
+    program = monitor.argv[0]
     try:
-        result = await run_command(
-            monitor.arguments, math.inf, environment=safe_environment(os.environ)
-        )
+        result = await run_command(monitor.argv, math.inf, environment=safe_environment(os.environ))
     except (OSError, ValueError) as error:
         reason = (error.strerror if isinstance(error, OSError) else None) or str(error)
         return not_checked(f"{program} cannot be started: {reason}")

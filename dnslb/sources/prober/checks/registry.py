@@ -1,7 +1,8 @@
 """The table of check types, which the daemon, the agent and ``dnslb check`` all use.
 
 To add a type, put its name in `Protocol` or `Service`, write its module in this package, and give
-it an entry in `_check_type` or `_service_type`. mypy rejects a name without an entry.
+it an entry in `_protocol_check_type` or `_service_check_type`. mypy rejects a name without an
+entry.
 """
 
 from __future__ import annotations
@@ -75,7 +76,7 @@ class CheckContext(NamedTuple):
     progress: Progress | None = None
 
 
-class Diagnose(typing.Protocol):
+class DiagnoseFunction(typing.Protocol):
     """A function that diagnoses a failed check.
 
     It returns either text to append to the failure reason ``err``, or a new reason to replace it.
@@ -102,14 +103,14 @@ class CheckType:
     run: Callable[[Monitor, CheckContext], Awaitable[CheckResult]]
     """Runs one check. The caller enforces the timeout by cancelling it."""
     runner: RunnerKind
-    diagnose: Diagnose | None
+    diagnose: DiagnoseFunction | None
     needs_trust: bool
     """Whether the check may verify certificates, so that CA certificates must be loaded first."""
     is_costly: bool
     """Whether each check takes milliseconds of CPU, so that the schedule spreads them out."""
 
 
-def _check_type(protocol: Protocol) -> CheckType:
+def _protocol_check_type(protocol: Protocol) -> CheckType:
     match protocol:
         case "tcp":
             return CheckType(
@@ -167,24 +168,24 @@ def _check_type(protocol: Protocol) -> CheckType:
             assert_never(protocol)
 
 
-def _service_type(name: Service) -> CheckType:
+def _service_check_type(name: Service) -> CheckType:
     match name:
         case "imap":
-            return _exchange_type(imap.exchange)
+            return _exchange_check_type(imap.exchange)
         case "ldap":
-            return _exchange_type(ldap.exchange)
+            return _exchange_check_type(ldap.exchange)
         case "mqtt":
-            return _exchange_type(mqtt.exchange)
+            return _exchange_check_type(mqtt.exchange)
         case "mysql":
-            return _stateful_type(mysql.check)
+            return _stateful_check_type(mysql.check)
         case "postgres":
-            return _exchange_type(postgres.exchange)
+            return _exchange_check_type(postgres.exchange)
         case "redis":
-            return _exchange_type(redis.exchange, may_idle=True)
+            return _exchange_check_type(redis.exchange, may_idle=True)
         case "smtp":
-            return _exchange_type(smtp.exchange)
+            return _exchange_check_type(smtp.exchange)
         case "ssh":
-            return _exchange_type(ssh.exchange)
+            return _exchange_check_type(ssh.exchange)
         case _:
             assert_never(name)
 
@@ -196,11 +197,11 @@ def _task_type(run: Callable[[Monitor, CheckContext], Awaitable[CheckResult]]) -
     return CheckType(run=run, runner="task", diagnose=None, needs_trust=False, is_costly=False)
 
 
-def _exchange_type(exchange: Exchange, *, may_idle: bool = False) -> CheckType:
-    return _stateful_type(partial(service_base.check, exchange, may_idle=may_idle))
+def _exchange_check_type(exchange: Exchange, *, may_idle: bool = False) -> CheckType:
+    return _stateful_check_type(partial(service_base.check, exchange, may_idle=may_idle))
 
 
-def _stateful_type(
+def _stateful_check_type(
     run_check: Callable[[Monitor, ServerStates, CheckServices | None], Awaitable[CheckResult]],
 ) -> CheckType:
     async def run(monitor: Monitor, context: CheckContext) -> CheckResult:
@@ -223,8 +224,8 @@ async def _always_healthy(_monitor: Monitor, _context: CheckContext) -> CheckRes
 
 
 CHECK_TYPES: Mapping[Protocol | Service, CheckType] = {
-    **{name: _check_type(name) for name in PROTOCOLS},
-    **{name: _service_type(name) for name in SERVICES},
+    **{name: _protocol_check_type(name) for name in PROTOCOLS},
+    **{name: _service_check_type(name) for name in SERVICES},
 }
 _SCRIPTED_TCP = _task_type(lambda monitor, c: tcp_script.check(monitor, c.services, c.progress))
 _PROXIED_CHECK_TYPES: Mapping[Protocol | Service, CheckType] = {

@@ -37,14 +37,14 @@ async def exchange(monitor: Monitor, progress: Progress | None, connection: Conn
 
     Returns the goodbye message. Raises `CheckFailed`.
     """
-    request, needle = monitor.send.encode(), monitor.expect_text.encode()
+    request, substring = monitor.send.encode(), monitor.expect_text.encode()
     try:
         if monitor.send == END_OF_INPUT:
             with contextlib.suppress(OSError):  # the read below reports a closed connection
                 connection.sock.shutdown(socket.SHUT_WR)
         else:
             await connection.send(request)
-        while monitor.has_script and (not connection.buffer or needle not in connection.buffer):
+        while monitor.has_script and (not connection.buffer or substring not in connection.buffer):
             if connection.buffer and progress is not None:
                 # The text may still arrive, so only the timeout ends the wait.
                 progress.failure = _mismatch_result(monitor, connection)
@@ -52,7 +52,7 @@ async def exchange(monitor: Monitor, progress: Progress | None, connection: Conn
     except CheckFailed as failure:
         # If the check only half-closes the connection, the server's close is a success: only a
         # running process closes its side in response to our FIN.
-        if failure.result == CLOSED and monitor.send == END_OF_INPUT and not needle:
+        if failure.result == CLOSED and monitor.send == END_OF_INPUT and not substring:
             return b""
         if connection.buffer and failure.result in (CLOSED, RESPONSE_TOO_LONG):
             raise CheckFailed(_mismatch_result(monitor, connection)) from failure

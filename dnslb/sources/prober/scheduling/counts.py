@@ -18,9 +18,9 @@ class ProberCounts:
     started: int = 0
     passed_count: int = 0
     failed: int = 0
-    inconclusive: int = 0
+    inconclusive_count: int = 0
     """Checks that were inconclusive because of a problem on this machine."""
-    timed_out: int = 0
+    timeout_count: int = 0
     discarded_count: int = 0
     """Checks that were discarded after a long stall of the event loop."""
     skipped_count: int = 0
@@ -42,7 +42,7 @@ class LatenessDetector:
     """Detects that checks are falling behind schedule because this machine is overloaded."""
 
     def __init__(self) -> None:
-        self._started_total = self._prev_missed = 0
+        self._prev_started = self._prev_missed = 0
         self._was_late = False
 
     def lateness_warning(self, counts: ProberCounts) -> str | None:
@@ -51,8 +51,8 @@ class LatenessDetector:
         Call this every `LATENESS_PERIOD_S`. Requiring two periods keeps a single stall from
         causing a warning.
         """
-        new_starts, misses = counts.started - self._started_total, counts.missed - self._prev_missed
-        self._started_total, self._prev_missed = counts.started, counts.missed
+        new_starts, misses = counts.started - self._prev_started, counts.missed - self._prev_missed
+        self._prev_started, self._prev_missed = counts.started, counts.missed
         was_late, self._was_late = self._was_late, misses > MISSED_SHARE_MAX * new_starts
         if not (was_late and self._was_late):
             return None

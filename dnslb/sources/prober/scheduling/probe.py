@@ -61,9 +61,9 @@ RETRIES_PER_INTERVAL = 10
 """How many times per interval an auto-detected page is checked just after it has failed."""
 PAGE_RETRY_FRACTION = 1 / 60
 """The retry delay for such a page, as a fraction of how long it has been down."""
-RELOAD_TIMEOUTS = 3
+RELOAD_FACTOR = 3
 RELOAD_S_MAX = 3.0
-"""A healthy endpoint that accepts the connection gets `RELOAD_TIMEOUTS` times the check's timeout
+"""A healthy endpoint that accepts the connection gets `RELOAD_FACTOR` times the check's timeout
 to respond, up to this limit.
 
 While gunicorn reloads an application, it accepts connections and serves them only later. Until it
@@ -215,14 +215,14 @@ class Probe:
         """Request an extra check no later than ``due_at``, without moving the regular slots."""
         self.extra_check_at = min(self.extra_check_at, due_at)
 
-    def stagger(self, interval_fraction: float, ahead_s: float, now: float) -> None:
+    def stagger(self, interval_fraction: float, wall_offset_s: float, now: float) -> None:
         """Shift the regular slots by a fraction of the interval; see `Schedule.stagger`."""
         interval_s, due_at = self.monitor.interval_s, self.cadence.next_slot_at
         phase_s = (self.phase + interval_fraction) % 1.0 * interval_s
         # Start times are rounded to multiples of `GRID_STEP_S`. Give each agent its own offset
         # within that step, because agents may share a CPU, and so may the servers that they check.
         phase_s -= (phase_s - interval_fraction * GRID_STEP_S) % GRID_STEP_S
-        self.cadence = Cadence(now + (phase_s - now - ahead_s) % interval_s, interval_s)
+        self.cadence = Cadence(now + (phase_s - now - wall_offset_s) % interval_s, interval_s)
         if due_at < self.cadence.next_slot_at:
             self.request_check(due_at)
 
@@ -262,7 +262,7 @@ class Probe:
         if check.is_connected:
             limit_s = self.monitor.time_limit_s
             if self.vote.value == UP and not self.has_timed_out:
-                limit_s = max(limit_s, min(RELOAD_TIMEOUTS * self.monitor.timeout_s, RELOAD_S_MAX))
+                limit_s = max(limit_s, min(RELOAD_FACTOR * self.monitor.timeout_s, RELOAD_S_MAX))
             deadline_at = check.started_at + limit_s
         return deadline_at + check.extension_s(stalled_s) + EARLY_MARGIN_S
 

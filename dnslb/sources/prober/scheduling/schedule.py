@@ -87,7 +87,7 @@ class Schedule:
         self.stalled_s = 0.0
         self._timers = ProbeTimers()
         self._recheck_limit = RateLimit(RECHECK_RATE, RECHECK_BURST / RECHECK_RATE)
-        self._retries = RateLimit(RETRY_RATE)
+        self._retry_limit = RateLimit(RETRY_RATE)
         self._rechecked_at_by_port: dict[tuple[str, int], float] = {}
         self._prepared_by_monitor: dict[Monitor, Probe] = {}
         self._count_by_interval: Counter[float] = Counter()
@@ -246,7 +246,7 @@ class Schedule:
                 probe.second_at = now + HUNG_AFTER_S
             return ()
         if is_down:
-            self._retries.consume(now + RETRY_S)
+            self._retry_limit.consume(now + RETRY_S)
         else:
             self._recheck_limit.consume(now)
             self.counts.recheck_count += 1
@@ -267,7 +267,10 @@ class Schedule:
             return False
         local_s = self.stalled_s - check.stalled_s + check.delayed_s
         if probe.vote.value == DOWN:
-            return not local_s and self._retries.next_at <= now + RETRY_S + RETRY_BURST / RETRY_RATE
+            return (
+                not local_s
+                and self._retry_limit.next_at <= now + RETRY_S + RETRY_BURST / RETRY_RATE
+            )
         is_server_slow = not local_s or now - check.started_at - local_s >= HUNG_AFTER_S
         return is_server_slow and self._recheck_limit.next_at <= now
 
@@ -327,7 +330,7 @@ class Schedule:
     def _handle_timeout(self, probe: Probe, now: float) -> tuple[RunningCheck, ...]:
         """Fail the first check, and keep a second one running if its result is still needed."""
         check, monitor = probe.check, probe.monitor
-        self.counts.timed_out += 1
+        self.counts.timeout_count += 1
         probe.has_timed_out, probe.round_trip_s = True, None
         uses_network = probe.check_type.runner != "command"
         probe.is_unreachable = probe.vote.has_passed and uses_network and not check.is_connected
@@ -371,7 +374,7 @@ class Schedule:
             self.counts.passed_count += 1
             probe.has_timed_out = probe.was_discarded = probe.peer_saw_failure = False
         elif result.healthy is None:
-            self.counts.inconclusive += 1
+            self.counts.inconclusive_count += 1
         else:
             self.counts.failed += 1
         self.report.update(probe, now)
@@ -408,9 +411,9 @@ class Schedule:
 
         Each retry is booked at `RETRY_S` from now, so the next one cannot be earlier than that.
         """
-        retry_at = max(now + delay_s, self._retries.next_at)
+        retry_at = max(now + delay_s, self._retry_limit.next_at)
         if probe.vote.value == DOWN and retry_at < probe.due_at:
-            self._retries.consume(now + RETRY_S)
+            self._retry_limit.consume(now + RETRY_S)
             probe.request_check(retry_at)
 
     # ---------------------------------------------------------------------------- rechecks

@@ -128,7 +128,7 @@ def test_encoding_line_ends_and_keyword_case_do_not_change_the_result(
     assert (original_zone.zone, original_zone.file) == ("a.example", Path("/z/a"))
     assert original_zone.address == ("127.0.0.1", 5300)
     keyword_pattern = r"\b(zone|type|primary|port|any|friends|key|update|file|launch|server|acl)\b"
-    text = re.sub(keyword_pattern, lambda found: found[0].upper(), path.read_text())
+    text = re.sub(keyword_pattern, lambda match: match[0].upper(), path.read_text())
     # In code page 1252, the ellipsis is a byte that Latin-1 reads as a line break.
     path.write_bytes(f'{text}# Zürich… "\n'.replace("\n", "\r\n").encode(encoding))
     assert list(ZONE_READERS_BY_SERVER[server](path)) == [original_zone]

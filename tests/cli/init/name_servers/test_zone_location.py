@@ -221,7 +221,7 @@ def test_unreadable_configuration_is_reported_with_sudo_advice(
 ) -> None:
     path = write("")
 
-    def deny_access(*arguments: object) -> bytes:
+    def deny_access(*args: object) -> bytes:
         raise PermissionError(13, "Permission denied")
 
     add_process(proc, 7, "named", "-c", str(path))

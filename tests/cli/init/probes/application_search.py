@@ -41,7 +41,7 @@ def paths_of(check: ApplicationCheck) -> CheckPaths:
 
 
 def find_check(auto_check: AutoCheck, layout: str, path: str = "") -> ApplicationCheck:
-    return trio.run(WebProber({}).find_application, layout, auto_check, [A, B], path)
+    return trio.run(WebProber({}).find_app_check, layout, auto_check, [A, B], path)
 
 
 def is_healthy(auto_check: AutoCheck, layout: str, paths: CheckPaths) -> bool:

@@ -201,15 +201,18 @@ async def test_postgres_pooler_is_reported_and_checked_less_often(is_pooler: boo
     ],
 )
 async def test_mysql_handshake_is_finished_and_decides_the_note(response: bytes, note: str) -> None:
-    script = ScriptedServer(b"", b"", MYSQL_LOGIN, response)
+    scripted_server = ScriptedServer(b"", b"", MYSQL_LOGIN, response)
 
     async def serve(stream: trio.abc.Stream) -> None:
         await stream.send_all(RECORDED_EXCHANGES["mysql"][1])
-        await script(stream)
+        await scripted_server(stream)
 
     async with endpoints.run_endpoint(serve) as port:
         assert note in describe_findings(await survey_port(port))
-    assert (script.connection_count, script.received_bytes.startswith(MYSQL_LOGIN)) == (1, True)
+    assert (
+        scripted_server.connection_count,
+        scripted_server.received_bytes.startswith(MYSQL_LOGIN),
+    ) == (1, True)
 
 
 @pytest.mark.usefixtures("no_waiting")

@@ -127,7 +127,7 @@ def verbs(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     return sent_verbs
 
 
-def readable_nodes(kube: Namespace, count: int) -> tuple[Nodes, Path]:
+def create_readable_nodes(kube: Namespace, count: int) -> tuple[Nodes, Path]:
     nodes, kubeconfig = Nodes(kube), kube.kubeconfig([])
     nodes.allow("list", "watch")
     for number in range(1, count + 1):
@@ -136,7 +136,7 @@ def readable_nodes(kube: Namespace, count: int) -> tuple[Nodes, Path]:
 
 
 async def test_nodes_are_checked_internally_and_published_externally(kube: Namespace) -> None:
-    nodes, kubeconfig = readable_nodes(kube, 0)
+    nodes, kubeconfig = create_readable_nodes(kube, 0)
     internal_addresses = [
         ("InternalIP", "10.0.0.1"),
         ("InternalIP", "10.0.9.1"),
@@ -167,7 +167,7 @@ async def test_one_paged_list_and_one_watch_report_changes_but_no_heartbeats(
     kube: Namespace, verbs: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(requests, "PAGE_SIZE", 2)
-    nodes, kubeconfig = readable_nodes(kube, 3)
+    nodes, kubeconfig = create_readable_nodes(kube, 3)
     async with running_leader(nodes.url, kubeconfig) as leader:
         await leader.wait_until(lambda: "watch" in verbs and leader.targets)
         initial_verbs = verbs.copy()
@@ -184,7 +184,7 @@ async def test_one_paged_list_and_one_watch_report_changes_but_no_heartbeats(
 
 
 async def test_address_that_moved_from_a_cordoned_node_is_not_drained(kube: Namespace) -> None:
-    nodes, kubeconfig = readable_nodes(kube, 1)
+    nodes, kubeconfig = create_readable_nodes(kube, 1)
     nodes.cordon(1)
     nodes.add(2, [("InternalIP", "10.0.0.2"), ("ExternalIP", IP_A)])
     async with running_leader(nodes.url, kubeconfig) as leader:
@@ -214,7 +214,7 @@ async def test_status_addresses_are_followed_and_outlive_their_object(
 
 
 async def test_empty_result_keeps_the_last_nodes(kube: Namespace) -> None:
-    nodes, kubeconfig = readable_nodes(kube, 1)
+    nodes, kubeconfig = create_readable_nodes(kube, 1)
     async with running_leader(nodes.url, kubeconfig) as leader:
         await leader.wait_until(lambda: leader.targets)
         nodes.delete(1)
@@ -227,7 +227,7 @@ async def test_cordons_of_known_nodes_apply_while_the_list_is_too_long(
     kube: Namespace, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(loadbalancer, "KUBERNETES_ADDRESSES_MAX", 2)
-    nodes, kubeconfig = readable_nodes(kube, 2)
+    nodes, kubeconfig = create_readable_nodes(kube, 2)
     async with running_leader(nodes.url, kubeconfig) as leader:
         await leader.wait_until(lambda: leader.targets)
         nodes.add(3)
@@ -241,7 +241,7 @@ async def test_cordons_of_known_nodes_apply_while_the_list_is_too_long(
 async def test_reload_that_adds_a_source_keeps_the_watch_and_the_alert_of_another(
     kube: Namespace, verbs: list[str]
 ) -> None:
-    nodes, kubeconfig = readable_nodes(kube, 0)
+    nodes, kubeconfig = create_readable_nodes(kube, 0)
     async with running_leader(nodes.url, kubeconfig) as leader:
         await leader.wait_until(lambda: "no node matches" in leader.alert and "watch" in verbs)
         old_verbs = verbs.copy()
@@ -291,12 +291,12 @@ async def test_expired_version_causes_a_new_list_and_no_alert(
     create_object(kube, "gateways", "front")
     set_addresses(kube, "gateways", "front", IP_A)
     kubeconfig = kube.kubeconfig([READ_ALL_RULE])
-    real_list, real_raise = SourceWatch._relist, SourceRequest.raise_failure
+    real_relist, real_raise_failure = SourceWatch._relist, SourceRequest.raise_failure
     statuses: list[int] = []
     failures: list[object] = []
 
     async def list_with_old_version(self: SourceWatch) -> str:
-        version = await real_list(self)
+        version = await real_relist(self)
         if statuses:
             return version
         set_addresses(kube, "gateways", "front", IP_A, IP_B)
@@ -304,7 +304,7 @@ async def test_expired_version_causes_a_new_list_and_no_alert(
 
     def record_and_raise(self: SourceRequest, response: ApiResponse) -> None:
         statuses.append(response.status)
-        real_raise(self, response)
+        real_raise_failure(self, response)
 
     monkeypatch.setattr(SourceWatch, "_relist", list_with_old_version)
     monkeypatch.setattr(SourceRequest, "raise_failure", record_and_raise)
@@ -317,7 +317,7 @@ async def test_expired_version_causes_a_new_list_and_no_alert(
 
 
 async def test_outage_keeps_the_nodes_and_missed_changes_arrive_afterwards(kube: Namespace) -> None:
-    nodes, kubeconfig = readable_nodes(kube, 2)
+    nodes, kubeconfig = create_readable_nodes(kube, 2)
     token = kube.token()
     with closing(TcpRelay(kube.server.port)) as relay:
         kube.server.write_kubeconfig(kubeconfig, token, kube.name, f"https://{HOST}:{relay.port}")
@@ -335,7 +335,7 @@ async def test_outage_keeps_the_nodes_and_missed_changes_arrive_afterwards(kube:
 async def test_rejected_token_is_never_shown_and_a_new_one_is_used_without_a_restart(
     kube: Namespace, caplog: pytest.LogCaptureFixture
 ) -> None:
-    nodes, kubeconfig = readable_nodes(kube, 1)
+    nodes, kubeconfig = create_readable_nodes(kube, 1)
     token_file, revoked_token = kubeconfig.with_suffix(".token"), kube.token()[:-8]
     token_file.write_text(revoked_token)
     with caplog.at_level("DEBUG"):
@@ -352,7 +352,7 @@ async def test_watch_resumes_with_a_rotated_token_and_without_a_new_list(
 ) -> None:
     """The API server caches a successful authentication for 10 s, so the test takes that long."""
     monkeypatch.setattr(connection, "WATCH_TIMEOUT_S", 6)
-    nodes, kubeconfig = readable_nodes(kube, 1)
+    nodes, kubeconfig = create_readable_nodes(kube, 1)
     kube.grant([], "next")
     nodes.allow("list", "watch", account="next")
     async with running_leader(nodes.url, kubeconfig) as leader:
@@ -399,7 +399,7 @@ async def test_source_without_a_cluster_advises_a_kubeconfig(
 async def test_variable_is_used_outside_a_pod_and_its_first_context_is_kept(
     kube: Namespace, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    nodes, kubeconfig = readable_nodes(kube, 1)
+    nodes, kubeconfig = create_readable_nodes(kube, 1)
     document = yaml.safe_load(kubeconfig.read_text())
     first_context = document["current-context"]
     document["users"].append({"name": "nobody", "user": {"token": "wrong"}})
@@ -424,7 +424,7 @@ async def test_variable_is_used_outside_a_pod_and_its_first_context_is_kept(
 
 
 async def test_node_that_is_being_removed_counts_as_cordoned(kube: Namespace) -> None:
-    nodes, kubeconfig = readable_nodes(kube, 4)
+    nodes, kubeconfig = create_readable_nodes(kube, 4)
     taint_keys = (
         "ToBeDeletedByClusterAutoscaler",
         "karpenter.sh/disrupted",
@@ -447,7 +447,7 @@ async def test_node_that_is_being_removed_counts_as_cordoned(kube: Namespace) ->
 async def test_internal_address_of_two_nodes_is_reported_unless_one_is_checked_externally(
     kube: Namespace,
 ) -> None:
-    nodes, kubeconfig = readable_nodes(kube, 0)
+    nodes, kubeconfig = create_readable_nodes(kube, 0)
     for number, address in enumerate((IP_A, IP_B), 1):
         nodes.add(number, [("InternalIP", "10.0.0.1"), ("ExternalIP", address)], {"n": str(number)})
     first_url, second_url = f"{nodes.url},n=1", f"{nodes.url},n=2"

@@ -15,9 +15,9 @@ from tests.decide.status.alerts.outage_setup import (
 
 
 def test_unread_records_are_not_reported_as_missing() -> None:
-    view = healthy_sim(balancer(WWW, "192.0.2.1")).status.loadbalancers[WWW]
-    assert published_suffix(replace(view, published=None)) == ""
-    assert "no record of its own" in published_suffix(replace(view, published=()))
+    lb_view = healthy_sim(balancer(WWW, "192.0.2.1")).status.loadbalancers[WWW]
+    assert published_suffix(replace(lb_view, published=None)) == ""
+    assert "no record of its own" in published_suffix(replace(lb_view, published=()))
 
 
 def test_restore_is_reported_as_partial_while_a_foreign_address_awaits_approval() -> None:
@@ -42,8 +42,8 @@ def test_outage_alert_reports_rejected_withdrawals() -> None:
 
 def test_outage_alert_reports_a_flapping_address() -> None:
     sim = healthy_sim(balancer(WWW, "192.0.2.1", "192.0.2.2"))
-    for state in ("down", "up", "down"):
-        sim.vote_all({"192.0.2.1": state})
+    for vote in ("down", "up", "down"):
+        sim.vote_all({"192.0.2.1": vote})
         sim.wait(4)
     (message,) = outage_texts(sim)
     assert message.startswith(f"192.0.2.1 in {WWW} failed again and was withdrawn from DNS")

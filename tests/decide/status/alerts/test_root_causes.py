@@ -18,7 +18,7 @@ FAILING_ZONE_VIEWS = {
 
 
 @pytest.mark.parametrize(
-    ("alert_specs", "expected"),
+    ("alert_specs", "expected_roots"),
     [
         (
             "no-quorum-of-agents agents, agent-silent a1, unknown www, released old",
@@ -57,7 +57,7 @@ FAILING_ZONE_VIEWS = {
     ],
 )
 def test_alerts_explained_by_a_root_cause_are_grouped_under_it(
-    alert_specs: str, expected: str
+    alert_specs: str, expected_roots: str
 ) -> None:
     alerts = [
         make_alert("info", kind, subject)
@@ -68,7 +68,7 @@ def test_alerts_explained_by_a_root_cause_are_grouped_under_it(
         for alert in link_to_root_causes(alerts, FAILING_ZONE_VIEWS)
         if alert.part_of is None
     ]
-    assert " ".join(root_subjects) == expected
+    assert " ".join(root_subjects) == expected_roots
 
 
 def test_rejected_credentials_explain_the_zones_with_the_same_error() -> None:

@@ -125,7 +125,9 @@ def test_membership_command_is_sent_and_result_is_shown(daemon: Daemon) -> None:
 
     run_console(daemon.path, scenario)
     sent_commands = [
-        (c.name, c.arguments) for c in fake_ops.cluster_commands if c.name != "get_configuration"
+        (command.name, command.arguments)
+        for command in fake_ops.cluster_commands
+        if command.name != "get_configuration"
     ]
     assert sent_commands == [(name, arguments) for _, name, arguments, _ in COMMAND_CASES]
 
@@ -284,8 +286,10 @@ def test_leadership_transfer_is_disabled_without_leader(daemon: Daemon) -> None:
 
 def test_transfer_form_warns_about_lagging_or_differing_target(daemon: Daemon) -> None:
     members = tuple(
-        replace(m, suffrage="voter", lag=5000, role="follower") if m.id == "waw-4" else m
-        for m in RAFT_VIEW.members
+        replace(member, suffrage="voter", lag=5000, role="follower")
+        if member.id == "waw-4"
+        else member
+        for member in RAFT_VIEW.members
     )
     daemon.fake_ops.members = replace(RAFT_VIEW, members=members)
 

@@ -221,24 +221,26 @@ def test_resume_shows_what_will_be_written(daemon: Daemon) -> None:
 def test_risky_command_requires_typed_confirmation(daemon: Daemon) -> None:
     async def scenario(driver: ConsoleDriver) -> None:
         await to_endpoint(driver, "api", "192.0.2.10")
-        view = BUSY_STATUS.loadbalancers["api.example.org"]
-        strict_lb = replace(view, min_published=3)
+        api_lb = BUSY_STATUS.loadbalancers["api.example.org"]
+        strict_lb = replace(api_lb, min_published=3)
         daemon.fake_ops.set_status(
-            replace(BUSY_STATUS, loadbalancers={**BUSY_STATUS.loadbalancers, view.name: strict_lb})
+            replace(
+                BUSY_STATUS, loadbalancers={**BUSY_STATUS.loadbalancers, api_lb.name: strict_lb}
+            )
         )
         await driver.wait_until(
-            lambda: driver.console.model.lbs[view.name].head["min_published"] == 3
+            lambda: driver.console.model.lbs[api_lb.name].head["min_published"] == 3
         )
         await driver.press("d")
         await driver.write("because")
         await driver.wait_text(
             "healthy endpoints drop from 3 to 2 (min-published 3)", "fewer than min-published"
         )
-        button = driver.form.query_one("#do", Button)
-        assert button.disabled
+        submit_button = driver.form.query_one("#do", Button)
+        assert submit_button.disabled
         await driver.press("tab", "tab")
         await driver.write("n")
-        assert button.disabled
+        assert submit_button.disabled
         await driver.press("backspace", "y")
         await submit(driver)
         await driver.wait_text("done")
@@ -279,7 +281,9 @@ def test_form_keeps_its_subject_when_rows_change(daemon: Daemon) -> None:
         await fill_drain_form(driver)
         await driver.wait_text("www.example.org, now up, in DNS")
         other_lbs_by_name = {
-            n: v for n, v in BUSY_STATUS.loadbalancers.items() if n != "www.example.org"
+            name: lb_view
+            for name, lb_view in BUSY_STATUS.loadbalancers.items()
+            if name != "www.example.org"
         }
         down_lb = lb("www.example.org", ep(WWW_URL, "down"))
         daemon.fake_ops.set_status(
@@ -354,9 +358,11 @@ def test_actions_without_a_target_show_a_message(daemon: Daemon) -> None:
 
 
 def test_form_shows_the_published_address_before_the_check(daemon: Daemon) -> None:
-    view = ep("http://10.0.0.7:80")
-    view = view._replace(endpoint=replace(view.endpoint, address="192.0.2.7"))
-    daemon.fake_ops.set_status(make_status(lb("www.example.org", view)))
+    endpoint_view = ep("http://10.0.0.7:80")
+    endpoint_view = endpoint_view._replace(
+        endpoint=replace(endpoint_view.endpoint, address="192.0.2.7")
+    )
+    daemon.fake_ops.set_status(make_status(lb("www.example.org", endpoint_view)))
 
     async def scenario(driver: ConsoleDriver) -> None:
         await to_endpoint(driver, "192.0.2.7")

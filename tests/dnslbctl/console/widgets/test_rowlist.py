@@ -179,13 +179,13 @@ def test_filter_fold_sort_and_zoom(daemon: Daemon) -> None:
         assert row_list(driver).keys[1:3] == [
             ("api.example.org", f"https://192.0.2.{last_octet}:443") for last_octet in (12, 10)
         ]
-        for pane, filter_text, expected_row_count in (
+        for tab_key, filter_text, expected_row_count in (
             ("3", "fra", 2),
             ("4", "held", 1),
             ("5", "health", 2),
             ("1", "warning", 2),
         ):
-            await driver.press(pane, "slash")
+            await driver.press(tab_key, "slash")
             await driver.write(filter_text)
             await driver.press("enter")
             assert len(row_list(driver, driver.console.lists.active).keys) == expected_row_count, (

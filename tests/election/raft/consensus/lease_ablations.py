@@ -39,8 +39,8 @@ class CountsFromResponse(StaticMembership):
         now = one.clock(self.true_s)
         confirmed_round = one.lease_state.confirmed_round(one.config())
         shifted_rounds = (
-            replace(r, sent_at=now) if r.number == confirmed_round else r
-            for r in one.lease_state.rounds
+            replace(heartbeat, sent_at=now) if heartbeat.number == confirmed_round else heartbeat
+            for heartbeat in one.lease_state.rounds
         )
         one.lease_state = replace(one.lease_state, rounds=tuple(shifted_rounds))
 

@@ -61,11 +61,13 @@ class LeaseRules:
             term, now=at, release=release
         )
     )
-    vote: Callable[[LeaseState, Message, int], LeaseState] = lambda lease_state, note, at: (
-        lease_state.record_vote(note.term, wait_s=note.value_s, now_boot=at)
+    vote: Callable[[LeaseState, Message, int], LeaseState] = lambda lease_state, message, at: (
+        lease_state.record_vote(message.term, wait_s=message.value_s, now_boot=at)
     )
-    acknowledge: Callable[[LeaseState, Message, int], LeaseState] = lambda lease_state, note, at: (
-        lease_state.acknowledge(note.source, term=note.term, round_number=note.round_number)
+    acknowledge: Callable[[LeaseState, Message, int], LeaseState] = (
+        lambda lease_state, message, at: lease_state.acknowledge(
+            message.source, term=message.term, round_number=message.round_number
+        )
     )
     promise: Callable[[LeaseState, int], LeaseState] = lambda lease_state, at: lease_state.promise(
         now_boot=at, lease_s=LEASE_S

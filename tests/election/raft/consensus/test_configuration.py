@@ -31,7 +31,7 @@ def test_configuration_lists_voters_finds_members_and_computes_majorities() -> N
     assert THREE_MEMBERS.voters == {"a", "b"}
     assert THREE_MEMBERS.member("c") == SERVER_C
     assert THREE_MEMBERS.member("d") is None
-    assert [majority(count) for count in (1, 2, 3, 4, 5)] == [1, 2, 2, 3, 3]
+    assert [majority(voter_count) for voter_count in (1, 2, 3, 4, 5)] == [1, 2, 2, 3, 3]
 
 
 def test_members_stay_sorted_and_ids_unique() -> None:
@@ -40,7 +40,7 @@ def test_members_stay_sorted_and_ids_unique() -> None:
         SERVER_B,
     )
     assert THREE_MEMBERS.with_member(replace(SERVER_C, suffrage="voter")).voters == {"a", "b", "c"}
-    assert THREE_MEMBERS.without("b").members == (SERVER_A, SERVER_C)
+    assert THREE_MEMBERS.without_member("b").members == (SERVER_A, SERVER_C)
 
 
 @pytest.mark.parametrize(
@@ -96,10 +96,10 @@ def test_invalid_cluster_configuration_is_rejected(
         (replace(THREE_MEMBERS, cluster_id="ef"), "cluster id cannot be changed"),
         (replace(THREE_MEMBERS, epoch=6), "cannot be lowered from 7"),
         (
-            THREE_MEMBERS.with_member(replace(SERVER_C, suffrage="voter")).without("b"),
+            THREE_MEMBERS.with_member(replace(SERVER_C, suffrage="voter")).without_member("b"),
             "Only one voter can be added or removed at a time",
         ),
-        (THREE_MEMBERS.without("a"), "must remain a voter"),
+        (THREE_MEMBERS.without_member("a"), "must remain a voter"),
         (THREE_MEMBERS.with_member(replace(SERVER_A, suffrage="nonvoter")), "must remain a voter"),
         (THREE_MEMBERS.with_member(replace(SERVER_C, incarnation="dd")), "Remove it first"),
     ],
@@ -116,10 +116,10 @@ def test_disallowed_membership_change_is_refused_with_a_reason(
     "new_config",
     [
         THREE_MEMBERS.with_member(replace(SERVER_C, suffrage="voter")),
-        THREE_MEMBERS.without("c"),
-        THREE_MEMBERS.without("b"),
+        THREE_MEMBERS.without_member("c"),
+        THREE_MEMBERS.without_member("b"),
         THREE_MEMBERS.with_member(replace(SERVER_B, address="other:9")),
-        THREE_MEMBERS.with_member(RaftServer("d", "h:4", "nonvoter", "dd")).without("c"),
+        THREE_MEMBERS.with_member(RaftServer("d", "h:4", "nonvoter", "dd")).without_member("c"),
         replace(THREE_MEMBERS, epoch=8),
     ],
 )
@@ -133,20 +133,20 @@ def test_membership_change_encoding_round_trips() -> None:
 
 
 @pytest.mark.parametrize(
-    "data",
+    "malformed_bytes",
     [b"", b"\x80", to_bytes(ConfigurationChange(THREE_MEMBERS, THREE_MEMBERS))[:-1], b"\xc1" * 9],
 )
-def test_malformed_membership_change_bytes_are_rejected(data: bytes) -> None:
+def test_malformed_membership_change_bytes_are_rejected(malformed_bytes: bytes) -> None:
     with pytest.raises(InvalidValue):
-        decode_change(data)
+        decode_change(malformed_bytes)
 
 
 def test_decoded_membership_change_is_validated() -> None:
-    data = to_bytes(ConfigurationChange(RaftConfiguration(), THREE_MEMBERS)).replace(
+    corrupt_bytes = to_bytes(ConfigurationChange(RaftConfiguration(), THREE_MEMBERS)).replace(
         b"nonvoter", b"gonvoter"
     )
     with pytest.raises(InvalidValue):
-        decode_change(data)
+        decode_change(corrupt_bytes)
     duplicate_address_data = to_bytes(
         ConfigurationChange(RaftConfiguration(), THREE_MEMBERS)
     ).replace(b"localhost:2", b"localhost:1")

@@ -74,7 +74,7 @@ def test_vote_reports_the_lease_promise_implied_by_startup() -> None:
 
 def test_vote_reports_the_lease_promise_of_an_acknowledged_append() -> None:
     """Rule 1.3 of `safety.md`."""
-    harness = MemberHarness("abc", nonvoters="")
+    harness = MemberHarness("abc", nonvoter_ids="")
     harness.now_mono += 50
     harness.connect("b", "c")
     harness.deliver_append("b", 1, 2, 0, lease_s=2.0)
@@ -190,18 +190,18 @@ def test_leader_steps_down_if_its_transfer_does_not_complete() -> None:
 
 
 @pytest.mark.parametrize(
-    ("target", "message"),
+    ("successor_id", "message"),
     [
         ("c", "not confirmed any log entry"),
         ("d", "must be another voter"),
         ("a", "must be another voter"),
     ],
 )
-def test_transfer_to_an_ineligible_member_is_refused(target: str, message: str) -> None:
+def test_transfer_to_an_ineligible_member_is_refused(successor_id: str, message: str) -> None:
     harness = elected_leader()
     harness.acknowledge("b")
     with pytest.raises(CommandRefused, match=message):
-        harness.member.transfer_leadership(target, harness.now)
+        harness.member.transfer_leadership(successor_id, harness.now)
     assert harness.member.lease() is not None
 
 
@@ -330,11 +330,14 @@ def test_member_reports_the_leader_and_the_last_contact_time() -> None:
         "b",
         harness.now_mono,
     )
-    leader = elected_leader()
-    assert leader.member.replication.replied_at("b") is None
-    leader.acknowledge("b")
-    assert (leader.member.replication.replied_at("b"), leader.member.match_of("b")) == (
-        leader.now_mono,
+    leader_harness = elected_leader()
+    assert leader_harness.member.replication.replied_at("b") is None
+    leader_harness.acknowledge("b")
+    assert (
+        leader_harness.member.replication.replied_at("b"),
+        leader_harness.member.match_of("b"),
+    ) == (
+        leader_harness.now_mono,
         3,
     )
 
@@ -391,14 +394,14 @@ def test_batched_proposals_are_refused_all_or_nothing() -> None:
 def test_deadlines_are_heartbeats_for_a_leader_and_elections_for_others() -> None:
     harness = elected_leader()
     assert harness.member.next_tick() == pytest.approx(harness.now_mono + LAN_TIMINGS.heartbeat_s)
-    follower = MemberHarness("abc")
+    follower_harness = MemberHarness("abc")
     assert (
         LAN_TIMINGS.election_s_min
-        <= follower.member.next_tick() - follower.now_mono
+        <= follower_harness.member.next_tick() - follower_harness.now_mono
         <= LAN_TIMINGS.election_s_max
     )
-    nonvoter = MemberHarness("bc", nonvoters="a")
-    assert nonvoter.member.next_tick() == float("inf")
+    nonvoter_harness = MemberHarness("bc", nonvoter_ids="a")
+    assert nonvoter_harness.member.next_tick() == float("inf")
 
 
 def test_removing_the_other_of_two_leaves_a_leader_that_decides_alone() -> None:
@@ -412,7 +415,7 @@ def test_removing_the_other_of_two_leaves_a_leader_that_decides_alone() -> None:
 
 
 def test_nonvoter_is_replicated_to_but_does_not_count_toward_commit() -> None:
-    harness = MemberHarness("ab", nonvoters="c")
+    harness = MemberHarness("ab", nonvoter_ids="c")
     harness.become_leader("b")
     harness.connect("c")
     commit_before = harness.member.commit
@@ -423,7 +426,7 @@ def test_nonvoter_is_replicated_to_but_does_not_count_toward_commit() -> None:
 
 
 def test_nonvoter_forgets_a_leader_that_stops_sending_heartbeats() -> None:
-    harness = MemberHarness("bc", nonvoters="a")
+    harness = MemberHarness("bc", nonvoter_ids="a")
     harness.connect("b")
     harness.deliver_append("b", 1, 2, 0)
     assert harness.member.leader == "b"

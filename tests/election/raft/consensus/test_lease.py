@@ -25,7 +25,7 @@ VOTERS = ("a", "b", "c")
 LEASE_S = 1.0
 
 
-def new_state(member: str = "a", **overrides: float) -> LeaseState:
+def make_lease_state(member: str = "a", **overrides: float) -> LeaseState:
     return LeaseState(member, LEASE_S, promised_until=overrides.get("promised_until", -math.inf))
 
 
@@ -33,7 +33,7 @@ def leader_state(
     *, elected_at: float = 0.0, term: int = 1, promise_left_s: float = 0.0
 ) -> LeaseState:
     return (
-        new_state()
+        make_lease_state()
         .become_candidate(term, now=elected_at)
         .record_vote(term, wait_s=promise_left_s, now_boot=elected_at)
         .become_leader()
@@ -96,7 +96,10 @@ def test_only_voters_count_and_the_leader_only_if_it_is_one() -> None:
 def test_single_voter_holds_the_lease_without_acknowledgements() -> None:
     """Rule 1.2 of `safety.md`."""
     sole_voter_state = (
-        new_state().become_candidate(1, now=0.0).become_leader().begin_heartbeat_round(now_boot=2.0)
+        make_lease_state()
+        .become_candidate(1, now=0.0)
+        .become_leader()
+        .begin_heartbeat_round(now_boot=2.0)
     )
     lease_interval = sole_voter_state.lease_interval(("a",))
     assert lease_interval is not None
@@ -147,14 +150,16 @@ def test_a_new_term_starts_with_nothing_acknowledged() -> None:
 
 def test_promise_lasts_the_requested_duration_plus_clock_drift() -> None:
     """Rule 1.3 of `safety.md`."""
-    assert new_state().promise(now_boot=2.0, lease_s=3.0).promised_until == 2.0 + 3.0 * (
+    assert make_lease_state().promise(now_boot=2.0, lease_s=3.0).promised_until == 2.0 + 3.0 * (
         1 + CLOCK_DRIFT_MAX
     )
 
 
 def test_the_longest_promise_stays() -> None:
     """Rule 1.3 of `safety.md`."""
-    state = new_state().promise(now_boot=0.0, lease_s=10.0).promise(now_boot=1.0, lease_s=0.5)
+    state = (
+        make_lease_state().promise(now_boot=0.0, lease_s=10.0).promise(now_boot=1.0, lease_s=0.5)
+    )
     assert state.promised_until == promise_duration_s(10.0)
     assert state.become_follower().promised_until == promise_duration_s(10.0)
     assert state.become_candidate(1, now=0.0).become_leader().begin_heartbeat_round(
@@ -185,7 +190,7 @@ def test_first_start_promises_the_configured_lease_duration() -> None:
 def test_promise_with_an_invalid_duration_is_rejected(lease_s: float) -> None:
     """Rule 1.3 of `safety.md`."""
     with pytest.raises(InvalidValue):
-        new_state().promise(now_boot=0.0, lease_s=lease_s)
+        make_lease_state().promise(now_boot=0.0, lease_s=lease_s)
 
 
 # ------------------------------------------------------------------------------------------ 1.4
@@ -201,14 +206,14 @@ def lease_start(state: LeaseState, *, elected_at: float) -> float:
 
 def test_remaining_promise_time_decreases_to_zero() -> None:
     """Rule 1.4 of `safety.md`."""
-    state = new_state().promise(now_boot=0.0, lease_s=LEASE_S)
+    state = make_lease_state().promise(now_boot=0.0, lease_s=LEASE_S)
     assert state.promised_lease_remaining_s(0.5) == promise_duration_s(LEASE_S) - 0.5
     assert state.promised_lease_remaining_s(9.0) == 0.0
 
 
 def test_new_leader_waits_for_the_longest_promise_among_its_votes() -> None:
     """Rule 1.4 of `safety.md`."""
-    state = new_state().become_candidate(1, now=0.0)
+    state = make_lease_state().become_candidate(1, now=0.0)
     state = state.record_vote(1, wait_s=0.9, now_boot=0.1).record_vote(1, wait_s=0.2, now_boot=0.2)
     assert lease_start(state, elected_at=0.2) == 1.0
 
@@ -216,7 +221,7 @@ def test_new_leader_waits_for_the_longest_promise_among_its_votes() -> None:
 def test_new_leader_also_waits_for_its_own_promise() -> None:
     """Rule 1.4 of `safety.md`."""
     state = (
-        new_state(promised_until=3.0)
+        make_lease_state(promised_until=3.0)
         .become_candidate(1, now=0.0)
         .record_vote(1, wait_s=0.1, now_boot=0.0)
     )
@@ -225,13 +230,13 @@ def test_new_leader_also_waits_for_its_own_promise() -> None:
 
 def test_wait_starts_when_the_vote_is_received() -> None:
     """Rule 1.4 of `safety.md`."""
-    state = new_state().become_candidate(1, now=0.0).record_vote(1, wait_s=0.9, now_boot=0.5)
+    state = make_lease_state().become_candidate(1, now=0.0).record_vote(1, wait_s=0.9, now_boot=0.5)
     assert lease_start(state, elected_at=0.5) == 1.4
 
 
 def test_a_vote_of_another_term_or_after_the_election_changes_nothing() -> None:
     """Rule 1.4 of `safety.md`."""
-    state = new_state().become_candidate(2, now=0.0)
+    state = make_lease_state().become_candidate(2, now=0.0)
     assert state.record_vote(1, wait_s=1.0, now_boot=0.0) == state
     assert state.become_leader().record_vote(2, wait_s=1.0, now_boot=0.0) == state.become_leader()
 
@@ -240,13 +245,15 @@ def test_a_vote_of_another_term_or_after_the_election_changes_nothing() -> None:
 def test_vote_with_an_out_of_range_promise_is_rejected(promise_left_s: float) -> None:
     """Rule 1.4 of `safety.md`."""
     with pytest.raises(InvalidValue):
-        new_state().become_candidate(1, now=0.0).record_vote(1, wait_s=promise_left_s, now_boot=0.0)
+        make_lease_state().become_candidate(1, now=0.0).record_vote(
+            1, wait_s=promise_left_s, now_boot=0.0
+        )
 
 
 def test_a_new_candidacy_forgets_the_waits_of_the_one_before() -> None:
     """Rule 1.4 of `safety.md`."""
     state = (
-        new_state()
+        make_lease_state()
         .become_candidate(1, now=0.0)
         .record_vote(1, wait_s=5.0, now_boot=0.0)
         .become_candidate(2, now=1.0)
@@ -283,7 +290,7 @@ def test_release_passes_the_remaining_wait_to_the_successor() -> None:
         leader_state(promise_left_s=0.8).begin_heartbeat_round(now_boot=0.0).release(now_boot=0.3)
     )
     assert release.wait_s == pytest.approx(0.5)
-    successor_state = new_state("b", promised_until=9.0).become_candidate(
+    successor_state = make_lease_state("b", promised_until=9.0).become_candidate(
         2, now=4.0, release=release
     )
     successor_state = (
@@ -298,14 +305,14 @@ def test_release_passes_the_remaining_wait_to_the_successor() -> None:
 
 def test_a_release_serves_only_the_candidacy_of_the_next_term() -> None:
     """Rule 1.5 of `safety.md`."""
-    late_candidate_state = new_state(promised_until=9.0).become_candidate(
+    late_candidate_state = make_lease_state(promised_until=9.0).become_candidate(
         3, now=4.0, release=LeaseRelease(1, 0.0)
     )
     assert (
         lease_start(late_candidate_state.record_vote(3, wait_s=0.0, now_boot=4.0), elected_at=4.0)
         == 9.0
     )
-    successor_state = new_state(promised_until=9.0).become_candidate(
+    successor_state = make_lease_state(promised_until=9.0).become_candidate(
         2, now=4.0, release=LeaseRelease(1, 0.0)
     )
     second_candidacy_state = successor_state.become_candidate(3, now=5.0)
@@ -322,11 +329,11 @@ def test_lower_term_and_invalid_role_transitions_are_rejected() -> None:
     with pytest.raises(InvalidValue):
         leader_state(term=2).become_candidate(2, now=0.0)
     with pytest.raises(InvalidValue):
-        new_state().become_leader()
+        make_lease_state().become_leader()
     with pytest.raises(InvalidValue):
-        new_state().begin_heartbeat_round(now_boot=0.0)
+        make_lease_state().begin_heartbeat_round(now_boot=0.0)
     with pytest.raises(InvalidValue):
-        new_state().release(now_boot=0.0)
+        make_lease_state().release(now_boot=0.0)
 
 
 def test_round_history_is_bounded_and_dropped_rounds_grant_no_lease() -> None:

@@ -12,7 +12,7 @@ from tests.election.raft.consensus.lease_members import LeaseOverlapError
 from tests.election.raft.consensus.lease_model import LeaseModel
 
 STEPS_BY_NODE_COUNT = {3: 70, 5: 140, 6: 160}
-MODELS = (
+MODEL_CLASSES = (
     LeaseModel,
     ablations.MixedLeases,
     ablations.StaticMembership,
@@ -43,31 +43,31 @@ def run_simulation(model_class: type[LeaseModel], seed: int, node_count: int) ->
     return simulation
 
 
-@pytest.mark.parametrize("model", MODELS)
-def test_random_histories_never_have_two_writers(model: type[LeaseModel]) -> None:
+@pytest.mark.parametrize("model_class", MODEL_CLASSES)
+def test_random_histories_never_have_two_writers(model_class: type[LeaseModel]) -> None:
     lease_count = sum(
-        run_simulation(model, seed, node_count).lease_count
+        run_simulation(model_class, seed, node_count).lease_count
         for node_count in STEPS_BY_NODE_COUNT
         for seed in range(60)
     )
     assert lease_count > 1000
 
 
-@pytest.mark.parametrize("model", FAILING_RUNS)
-def test_omitting_any_lease_rule_allows_two_writers(model: type[LeaseModel]) -> None:
-    node_count, seed = FAILING_RUNS[model]
+@pytest.mark.parametrize("model_class", FAILING_RUNS)
+def test_omitting_any_lease_rule_allows_two_writers(model_class: type[LeaseModel]) -> None:
+    node_count, seed = FAILING_RUNS[model_class]
     with pytest.raises(LeaseOverlapError):
-        run_simulation(model, seed, node_count)
+        run_simulation(model_class, seed, node_count)
 
 
 @pytest.mark.parametrize(
     "seed_count",
     [pytest.param(1000, marks=pytest.mark.long), pytest.param(6000, marks=pytest.mark.soak)],
 )
-@pytest.mark.parametrize("model", MODELS)
+@pytest.mark.parametrize("model_class", MODEL_CLASSES)
 @pytest.mark.parametrize("node_count", STEPS_BY_NODE_COUNT)
 def test_thousands_of_random_histories_never_have_two_writers(
-    model: type[LeaseModel], node_count: int, seed_count: int
+    model_class: type[LeaseModel], node_count: int, seed_count: int
 ) -> None:
     for seed in range(10_000, 10_000 + seed_count):
-        run_simulation(model, seed, node_count)
+        run_simulation(model_class, seed, node_count)

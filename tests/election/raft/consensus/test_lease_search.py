@@ -52,13 +52,13 @@ def clears_its_promise(lease_state: LeaseState) -> LeaseState:
 
 ABLATIONS = {
     "1.2 counts from the answer": LeaseRules(acknowledge=counts_from_the_response),
-    "1.3 promises nothing": LeaseRules(promise=lambda state, at: state, allows_release=False),
+    "1.3 promises nothing": LeaseRules(promise=lambda state, now: state, allows_release=False),
     "1.3 a start owes nothing": LeaseRules(start=promises_nothing_at_startup, allows_release=False),
-    "1.4 waits for nobody else": LeaseRules(vote=lambda state, note, at: state),
+    "1.4 waits for nobody else": LeaseRules(vote=lambda state, message, now: state),
     "1.4 waits for the others only": LeaseRules(campaign=waits_for_others_only),
     "1.4 waits for the last vote": LeaseRules(vote=waits_for_the_last_vote),
     "1.5 writes on after a release": LeaseRules(
-        release=lambda state, at: (state, state.release(now_boot=at)[1])
+        release=lambda state, now: (state, state.release(now_boot=now)[1])
     ),
     "1.6 a closed stream clears": LeaseRules(
         on_disconnect=clears_its_promise, allows_release=False

@@ -31,7 +31,7 @@ ONE_MEMBER_CONFIG = RaftConfiguration("cc", 7, (SERVER_A,))
 TWO_MEMBER_CONFIG = ONE_MEMBER_CONFIG.with_member(SERVER_B)
 
 
-def entry(index: int, term: int = 1) -> RaftEntry:
+def make_entry(index: int, term: int = 1) -> RaftEntry:
     return RaftEntry(regular_command(b"%d" % index, 1), index, term)
 
 
@@ -40,7 +40,8 @@ def make_log(last_index: int = 5, commit_index: int = 3) -> tuple[RaftLog, Memor
     log = RaftLog(store)
     log.set_term(1, "a")
     log.append(
-        bootstrap_entry(ONE_MEMBER_CONFIG), *(entry(index) for index in range(3, last_index + 1))
+        bootstrap_entry(ONE_MEMBER_CONFIG),
+        *(make_entry(index) for index in range(3, last_index + 1)),
     )
     log.set_commit(commit_index)
     log.sync()
@@ -57,9 +58,9 @@ def test_new_log_starts_with_the_fixed_first_entry() -> None:
 
 def test_only_what_changed_is_written() -> None:
     log, store = make_log()
-    log.append(entry(6))
+    log.append(make_entry(6))
     log.sync()
-    assert store.batches[-1].entries == (entry(6),)
+    assert store.batches[-1].entries == (make_entry(6),)
     assert store.batches[-1].hard_state is None
     log.sync()
     assert len(store.batches) == 2
@@ -89,7 +90,7 @@ def test_any_sequence_is_read_back_as_it_was() -> None:
         for _ in range(30):
             roll = rng.random()
             if roll < 0.5:
-                log.append(entry(log.last + 1, log.last_term + rng.randrange(2)))
+                log.append(make_entry(log.last + 1, log.last_term + rng.randrange(2)))
             elif roll < 0.65 and log.last > log.hard_state.commit:
                 log.truncate_from(rng.randrange(log.hard_state.commit + 1, log.last + 1))
             elif roll < 0.75:
@@ -127,9 +128,9 @@ def test_any_sequence_is_read_back_as_it_was() -> None:
 def test_index_gap_older_term_and_truncating_a_committed_entry_are_refused() -> None:
     log, _ = make_log()
     with pytest.raises(RaftInvariantError, match="cannot follow"):
-        log.append(entry(7))
+        log.append(make_entry(7))
     with pytest.raises(RaftInvariantError, match="term 0"):
-        log.append(entry(6, 0))
+        log.append(make_entry(6, 0))
     with pytest.raises(RaftInvariantError, match="entries up to 3 are already committed"):
         log.truncate_from(3)
     log.truncate_from(4)
@@ -242,7 +243,7 @@ def test_an_old_snapshot_is_refused() -> None:
 
 def test_reading_is_bounded_but_gives_one_entry_at_least() -> None:
     log, _ = make_log(9)
-    command_size = len(entry(4).command)
+    command_size = len(make_entry(4).command)
     assert len(log.read_from(4, bytes_max=0, count_max=9)) == 1
     assert len(log.read_from(4, bytes_max=3 * command_size, count_max=9)) == 3
     assert len(log.read_from(4, bytes_max=10**6, count_max=2)) == 2
@@ -252,7 +253,7 @@ def test_reading_is_bounded_but_gives_one_entry_at_least() -> None:
 def test_every_sync_fails_after_one_failed_sync() -> None:
     log, store = make_log()
     store.is_full = True
-    log.append(entry(6))
+    log.append(make_entry(6))
     with pytest.raises(StoreError):
         log.sync()
     store.is_full = False

@@ -49,7 +49,7 @@ from dnslb.election.raft.network.handshake import (
     refusal_reason,
 )
 from dnslb.errors import InvalidValue
-from tests.election.raft.member_harness import configuration, entry
+from tests.election.raft.member_harness import configuration, raft_entry
 
 # ------------------------------------------------------------------------------------- frames
 
@@ -92,7 +92,7 @@ def test_first_magic_byte_differs_from_tls_and_text_protocols() -> None:
 # ----------------------------------------------------------------------------------- messages
 
 MESSAGES: list[Message] = [
-    AppendEntries(3, 4, 0.4, 5, 6, 7, 2, (entry(8, 3), entry(9, 3))),
+    AppendEntries(3, 4, 0.4, 5, 6, 7, 2, (raft_entry(8, 3), raft_entry(9, 3))),
     AppendEntries(3, 4, 0.4, 5, 6, 7, 2),
     InstallSnapshot(3, 4, 0.4, 5, 6, 2, configuration("abc"), 2, 9, 8, 0, b"state"),
     AppendEntriesReply(3, 4, 5, 6, matches=True, snapshot=7, offset=8),
@@ -142,7 +142,7 @@ def nested_arrays(depth: int) -> bytes:
         AppendEntries(1, 1, LEASE_S_MAX * 1.01, 1, 1, 1, 1),
         AppendEntries(1, 1, float("nan"), 1, 1, 1, 1),
         AppendEntries(1, 1, float("inf"), 1, 1, 1, 1),
-        AppendEntries(1, 1, 0.4, 1, 1, 1, 1, (entry(2, 1),) * (ENTRIES_MAX + 1)),
+        AppendEntries(1, 1, 0.4, 1, 1, 1, 1, (raft_entry(2, 1),) * (ENTRIES_MAX + 1)),
         AppendEntries(1, 1, 0.4, 1, 1, 1, 1, (RaftEntry(b"", 2, 1),)),
         AppendEntries(1, 1, 0.4, 1, 1, 1, 1, (RaftEntry(bytes(COMMAND_BYTES_MAX + 1), 2, 1),)),
         InstallSnapshot(1, 1, 0.4, 1, 1, 1, configuration("a"), 1, STATE_BYTES_MAX + 1, 0, 0, b""),
@@ -161,11 +161,12 @@ def test_a_message_beyond_a_bound_is_refused(message: Message) -> None:
 
 
 @pytest.mark.parametrize(
-    "data", [nested_arrays(100_000), msgspec.msgpack.encode(["append", 1]), b"\x80\x04\x95"]
+    "malformed_bytes",
+    [nested_arrays(100_000), msgspec.msgpack.encode(["append", 1]), b"\x80\x04\x95"],
 )
-def test_malformed_message_bytes_are_rejected(data: bytes) -> None:
+def test_malformed_message_bytes_are_rejected(malformed_bytes: bytes) -> None:
     with pytest.raises(InvalidValue):
-        from_bytes(data)
+        from_bytes(malformed_bytes)
 
 
 def test_the_largest_message_fits_its_frame() -> None:
@@ -181,7 +182,7 @@ LOCAL_IDENTITY = LocalIdentity("a", "ab", "c1", 1, configuration("abc"))
 WAITING_IDENTITY = LocalIdentity("d", "dd", "", 1, RaftConfiguration())
 
 
-def hello(**overrides: Any) -> Hello:
+def make_hello(**overrides: Any) -> Hello:
     default_hello = Hello("b", "a", "c1", "ab", 1)
     return msgspec.structs.replace(default_hello, **overrides)
 
@@ -189,7 +190,7 @@ def hello(**overrides: Any) -> Hello:
 def test_greetings_round_trip_within_their_size_limit() -> None:
     longest_hello = Hello("x" * 128, "y" * 128, "a" * 64, "b" * 64, 255, "probe")
     for greeting in (
-        hello(),
+        make_hello(),
         longest_hello,
         HandshakeRefusal("x" * 500),
         LOCAL_IDENTITY.hello("b"),
@@ -221,7 +222,7 @@ def test_arbitrary_bytes_decode_to_a_greeting_or_raise_invalid_value(data: bytes
 )
 def test_greeting_with_an_invalid_field_is_rejected(hello_fields: dict[str, Any]) -> None:
     with pytest.raises(InvalidValue):
-        greeting_from_bytes(encode_greeting_frame(hello(**hello_fields))[4:])
+        greeting_from_bytes(encode_greeting_frame(make_hello(**hello_fields))[4:])
 
 
 LEADER_AFTER_REMOVAL = replace(
@@ -243,7 +244,7 @@ LEADER_AFTER_REMOVAL = replace(
 def test_only_the_leader_of_its_cluster_reports_a_peer_as_removed(
     identity: LocalIdentity, hello_fields: dict[str, Any], is_reported_removed: bool
 ) -> None:
-    assert is_removed(identity, hello(**hello_fields)) is is_reported_removed
+    assert is_removed(identity, make_hello(**hello_fields)) is is_reported_removed
 
 
 @pytest.mark.parametrize(
@@ -288,7 +289,7 @@ def test_only_the_leader_of_its_cluster_reports_a_peer_as_removed(
 def test_mismatched_peer_is_refused_with_advice(
     identity: LocalIdentity, hello_fields: dict[str, Any], expected_reason: str
 ) -> None:
-    refusal = refusal_reason(identity, hello(**hello_fields))
+    refusal = refusal_reason(identity, make_hello(**hello_fields))
     assert refusal is not None
     assert expected_reason in refusal
 
@@ -307,4 +308,4 @@ def test_mismatched_peer_is_refused_with_advice(
 def test_member_new_node_and_probe_are_accepted(
     identity: LocalIdentity, hello_fields: dict[str, Any]
 ) -> None:
-    assert refusal_reason(identity, hello(**hello_fields)) is None
+    assert refusal_reason(identity, make_hello(**hello_fields)) is None

@@ -21,7 +21,7 @@ from pysyncobj.transport import Transport
 from dnslb.election.raft.consensus import pysyncobj_adapter
 from dnslb.election.raft.consensus.log import RaftInvariantError
 from dnslb.election.raft.consensus.pysyncobj_adapter import EngineClock, SyncObjEngine
-from tests.election.raft.member_harness import MemberHarness, entry, fill_log
+from tests.election.raft.member_harness import MemberHarness, fill_log, raft_entry
 
 # ------------------------------------------------------------------------- the box around it
 
@@ -32,7 +32,7 @@ def test_append_that_conflicts_with_a_committed_entry_stops_the_member() -> None
     harness.deliver_append("b", 1, 5, 1, commit_index=5)
     harness.connect("c")
     with pytest.raises(RaftInvariantError):
-        harness.deliver_append("c", 2, 3, 1, entry(4, 2))
+        harness.deliver_append("c", 2, 3, 1, raft_entry(4, 2))
 
 
 def test_two_leaders_of_one_term_stop_the_member() -> None:
@@ -108,8 +108,8 @@ class UpstreamNode:
             Node("a"), [Node(peer) for peer in peer_ids], conf, transport=self.transport
         )
 
-    def at(self, seconds: float) -> None:
-        self.mono += seconds
+    def at(self, elapsed_s: float) -> None:
+        self.mono += elapsed_s
         EngineClock.mono = self.mono
 
     def get(self, name: str) -> Any:
@@ -191,6 +191,6 @@ def test_upstream_crashes_on_a_reply_from_an_unknown_member() -> None:
 
 
 def test_adapter_does_not_load_the_cryptography_library() -> None:
-    module = "dnslb.election.raft.consensus.pysyncobj_adapter"
-    script = f"import sys, {module}; print('cryptography' in sys.modules)"
+    module_name = "dnslb.election.raft.consensus.pysyncobj_adapter"
+    script = f"import sys, {module_name}; print('cryptography' in sys.modules)"
     assert subprocess.check_output([sys.executable, "-c", script], text=True) == "False\n"

@@ -84,10 +84,10 @@ def test_an_old_snapshot_overwrites_nothing() -> None:
     harness = MemberHarness("abc")
     fill_log(harness, 9)
     harness.deliver_append("b", 1, 9, 1, commit_index=9)
-    lines_before = list(harness.state_machine.applied_commands)
+    commands_before = list(harness.state_machine.applied_commands)
     [chunk] = snapshot_chunks(b"old", 5, 1)
     harness.receive("b", chunk)
-    assert harness.state_machine.applied_commands == lines_before
+    assert harness.state_machine.applied_commands == commands_before
     assert harness.member.log.last == 9
     assert harness.sent_of_type(AppendEntriesReply)[-1].next_index == 6
 

@@ -25,8 +25,8 @@ from dnslb.errors import CommandRefused, StoreError
 from tests.election.raft.member_harness import (
     MemberHarness,
     configuration,
-    entry,
     fill_log,
+    raft_entry,
     raft_server,
 )
 
@@ -68,7 +68,7 @@ def test_resent_shorter_append_does_not_truncate_the_log() -> None:
     harness = MemberHarness("abcde")
     fill_log(harness, 20)
     reply = harness.deliver_append(
-        "b", 1, 2, 0, *(entry(i, 1) for i in range(3, 6)), commit_index=20
+        "b", 1, 2, 0, *(raft_entry(i, 1) for i in range(3, 6)), commit_index=20
     )
     assert harness.member.log.last == 20
     assert reply is not None
@@ -81,7 +81,7 @@ def test_only_conflicting_entries_are_truncated() -> None:
     harness = MemberHarness("abcde")
     fill_log(harness, 8)
     harness.connect("c")
-    harness.deliver_append("c", 2, 4, 1, entry(5, 1), entry(6, 2), entry(7, 2))
+    harness.deliver_append("c", 2, 4, 1, raft_entry(5, 1), raft_entry(6, 2), raft_entry(7, 2))
     assert harness.log == [(1, 0), (2, 0), (3, 1), (4, 1), (5, 1), (6, 2), (7, 2)]
 
 
@@ -92,8 +92,8 @@ def test_noncontiguous_entries_are_ignored() -> None:
     """Defect 2 of pysyncobj."""
     harness = MemberHarness("abc")
     fill_log(harness, 4)
-    assert harness.deliver_append("b", 1, 4, 1, entry(5, 1), entry(7, 1)) is None
-    assert harness.deliver_append("b", 1, 4, 1, entry(6, 1)) is None
+    assert harness.deliver_append("b", 1, 4, 1, raft_entry(5, 1), raft_entry(7, 1)) is None
+    assert harness.deliver_append("b", 1, 4, 1, raft_entry(6, 1)) is None
     assert harness.log[-1] == (4, 1)
     assert fill_log(harness, 6).next_index == 7
 
@@ -144,7 +144,7 @@ def request_vote(harness: MemberHarness) -> None:
 
 
 def send_an_entry(harness: MemberHarness) -> None:
-    harness.deliver_append("b", 1, 2, 0, entry(3, 1))
+    harness.deliver_append("b", 1, 2, 0, raft_entry(3, 1))
 
 
 def propose_alone(harness: MemberHarness) -> None:
@@ -255,7 +255,7 @@ def test_truncated_membership_change_is_reverted() -> None:
     change = ConfigurationChange(configuration("abc"), configuration("abcd"))
     harness.deliver_append("b", 1, 2, 0, RaftEntry(configuration_command(change), 3, 1))
     assert harness.member.configuration == configuration("abcd")
-    harness.deliver_append("c", 2, 2, 0, entry(3, 2))
+    harness.deliver_append("c", 2, 2, 0, raft_entry(3, 2))
     assert harness.member.configuration == configuration("abc")
 
 
@@ -264,7 +264,7 @@ def test_truncated_membership_change_is_reverted() -> None:
 
 def test_duplicate_votes_and_votes_of_nonvoters_do_not_count() -> None:
     """Defect 8 of pysyncobj."""
-    harness = MemberHarness("abcde", nonvoters="f")
+    harness = MemberHarness("abcde", nonvoter_ids="f")
     harness.connect(*"bcdef")
     harness.wait(10)
     for voter in "bc":
@@ -357,10 +357,10 @@ def test_stale_leader_gets_a_stale_term_reply_and_steps_down() -> None:
     harness.deliver_append("b", 5, 2, 0)
     harness.deliver_append("c", 4, 2, 0)
     assert harness.sent_of_type(StaleTermMessage, "c") == [StaleTermMessage(5)]
-    leader = MemberHarness("abc")
-    term = leader.become_leader("b")
-    leader.receive("c", StaleTermMessage(term + 4))
-    assert (leader.member.role, leader.member.term) == ("follower", term + 4)
+    leader_harness = MemberHarness("abc")
+    term = leader_harness.become_leader("b")
+    leader_harness.receive("c", StaleTermMessage(term + 4))
+    assert (leader_harness.member.role, leader_harness.member.term) == ("follower", term + 4)
 
 
 def test_leader_without_replies_from_a_majority_steps_down_soon() -> None:

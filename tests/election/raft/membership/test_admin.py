@@ -34,18 +34,18 @@ async def test_a_voter_is_added_once_it_has_the_log(autojump_clock: Clock) -> No
         assert leader.node is not None
         for number in range(50):
             await leader.node.propose(b"%d" % number)
-        index = await add_voter(cluster, leader, "b")
-        assert index == leader.member.log.configuration_index
+        config_index = await add_voter(cluster, leader, "b")
+        assert config_index == leader.member.log.configuration_index
         assert leader.member.configuration.voters == {"a", "b"}
         assert cluster.nodes_by_id["b"].member.log.last >= 50
 
 
 async def test_adding_an_existing_voter_changes_nothing(autojump_clock: Clock) -> None:
     async with node_cluster() as (cluster, leader):
-        index = await add_voter(cluster, leader, "b")
+        config_index = await add_voter(cluster, leader, "b")
         last_index = leader.member.log.last
-        assert await add_voter(cluster, leader, "b") == index
-        assert await membership_changes(leader).add("a", "a:1", "voter") == index
+        assert await add_voter(cluster, leader, "b") == config_index
+        assert await membership_changes(leader).add("a", "a:1", "voter") == config_index
         assert leader.member.log.last == last_index
 
 
@@ -152,9 +152,9 @@ async def test_membership_change_with_a_stale_previous_index_is_refused(
         admin, now = membership_changes(leader), leader.member.log.configuration_index
         with pytest.raises(CommandRefused, match=rf"INDEX is 2, but .* at log index {now}"):
             await admin.demote("b", previous_index=2)
-        index = await admin.demote("b", previous_index=now)
+        new_index = await admin.demote("b", previous_index=now)
         assert leader.member.configuration.voters == {"a", "c"}
-        assert await admin.demote("b", previous_index=index) == index
+        assert await admin.demote("b", previous_index=new_index) == new_index
 
 
 async def test_change_that_would_lose_quorum_is_refused_with_the_voter_counts(

@@ -19,14 +19,16 @@ from dnslb.election.raft.consensus.log import RaftServer
 from tests.election.raft.daemons import RaftCluster, RaftDaemon, raft_cluster
 
 Clock = trio.testing.MockClock
-WAITING_ALERT = "raft-waiting"
+WAITING_KIND = "raft-waiting"
 
 
 @asynccontextmanager
-async def unstarted_cluster(directory: Path, names: str = "abc") -> AsyncIterator[RaftCluster]:
+async def unstarted_cluster(directory: Path, member_ids: str = "abc") -> AsyncIterator[RaftCluster]:
     async with trio.open_nursery() as nursery:
         yield RaftCluster(
-            directory, nursery, initial_members={member_id: f"{member_id}:1" for member_id in names}
+            directory,
+            nursery,
+            initial_members={member_id: f"{member_id}:1" for member_id in member_ids},
         )
         nursery.cancel_scope.cancel()
 
@@ -52,7 +54,7 @@ async def test_bootstrap_waits_until_all_members_are_reachable(
             await trio.sleep(10)
             assert not lease_holders(cluster)
         first_name, last_name = start_order[0], start_order[2]
-        alert_text = cluster.daemons_by_name[first_name].alerts_by_key[WAITING_ALERT, first_name]
+        alert_text = cluster.daemons_by_name[first_name].alerts_by_key[WAITING_KIND, first_name]
         assert alert_text.startswith(f"bootstrap is waiting for {last_name},")
         assert "connection refused" in alert_text
         await cluster.open(last_name)
@@ -65,7 +67,7 @@ async def test_bootstrap_waits_until_all_members_are_reachable(
         await trio.sleep(3)
         for daemon in cluster.daemons_by_name.values():
             assert daemon.member.node.member.configuration.voters == set("abc")
-            assert (WAITING_ALERT, daemon.name) not in daemon.alerts_by_key
+            assert (WAITING_KIND, daemon.name) not in daemon.alerts_by_key
         # From now on two are enough, also after a start.
         for name in start_order:
             await cluster.kill(cluster.daemons_by_name[name])
@@ -107,11 +109,11 @@ async def test_member_that_lost_its_disk_waits_to_be_added(
         assert daemon_a.member.view().leader is None
         assert (
             f"the cluster {cluster}, to which b already belongs"
-            in daemon_a.alerts_by_key[WAITING_ALERT, "a"]
+            in daemon_a.alerts_by_key[WAITING_KIND, "a"]
         )
         assert (
             "remove-server a; then dnslbctl raft add-voter a a:1"
-            in daemon_a.advice[WAITING_ALERT, "a"]
+            in daemon_a.advice[WAITING_KIND, "a"]
         )
         leader = await harness.wait_for_lease_holder(excluded_name="a")
         # One of three, and a knows nothing any more.
@@ -126,7 +128,7 @@ async def test_member_that_lost_its_disk_waits_to_be_added(
         await leader.run_raft_command("add_voter", "a", "a:1", "0")
         await trio.sleep(2)
         assert daemon_a.member.view().cluster_id == cluster
-        assert (WAITING_ALERT, "a") not in daemon_a.alerts_by_key
+        assert (WAITING_KIND, "a") not in daemon_a.alerts_by_key
 
 
 @pytest.mark.parametrize("waits_for_bootstrap", [True, False])
@@ -168,7 +170,7 @@ async def test_host_that_fails_during_bootstrap_can_be_left_out(
         cluster.isolate(cluster.daemons_by_name["c"])
         await trio.sleep(10)
         assert not lease_holders(cluster)
-        assert daemon_a.alerts_by_key[WAITING_ALERT, "a"].startswith(
+        assert daemon_a.alerts_by_key[WAITING_KIND, "a"].startswith(
             "bootstrap is waiting for c to catch up with the leader"
         )
         leader = next(
@@ -311,8 +313,7 @@ async def test_bootstrap_alert_gives_the_step_for_the_actual_failure(
         daemon_a = await cluster.open("a")
         await trio.sleep(5)
         assert (
-            "a expected member b, but reached member c"
-            in daemon_a.alerts_by_key[WAITING_ALERT, "a"]
+            "a expected member b, but reached member c" in daemon_a.alerts_by_key[WAITING_KIND, "a"]
         )
-        assert daemon_a.advice[WAITING_ALERT, "a"] == "check the id and address given for b"
+        assert daemon_a.advice[WAITING_KIND, "a"] == "check the id and address given for b"
         nursery.cancel_scope.cancel()

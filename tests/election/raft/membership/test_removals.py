@@ -38,9 +38,9 @@ async def test_removed_member_reports_its_removal_and_who_requested_it(
         alert_text = daemon_c.alerts_by_key["raft-removed", "c"]
         assert alert_text == f"c was removed from the cluster by eve at {removed_at}"
         assert ("membership", alert_text) in daemon_c.events
-        view = daemon_c.member.view()
-        assert (view.role, view.leader) == ("removed", None)
-        assert [member.role for member in view.members if member.is_self] == ["removed"]
+        cluster_view = daemon_c.member.view()
+        assert (cluster_view.role, cluster_view.leader) == ("removed", None)
+        assert [member.role for member in cluster_view.members if member.is_self] == ["removed"]
         await trio.sleep(30)
         assert daemon_c.alerts_by_key == {("raft-removed", "c"): alert_text}
         assert [event for event in daemon_c.events if event[0] == "membership"].count(

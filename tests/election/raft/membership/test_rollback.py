@@ -115,15 +115,15 @@ async def test_cancelled_handover_keeps_the_lease_and_resumes_the_writers(
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(0.5)
-        lease_before = daemon_a.lease
-        assert lease_before is not None
+        old_lease = daemon_a.lease
+        assert old_lease is not None
         await cluster.kill(cluster.daemons_by_name["c"])
         with trio.move_on_after(0.5) as scope:
             await daemon_a.member.elector.hand_over("c")
         assert scope.cancelled_caught
-        assert daemon_a.quiesce_log == [f"rest {lease_before.term}", f"resume {lease_before.term}"]
+        assert daemon_a.quiesce_log == [f"rest {old_lease.term}", f"resume {old_lease.term}"]
         assert daemon_a.lease is not None
-        assert daemon_a.lease.token == lease_before.token
+        assert daemon_a.lease.token == old_lease.token
         pause = SetPause(Pause("", "why", "eve", 1.0))
         state = await daemon_a.member.store.propose((pause,))
         assert isinstance(state, StoredState)

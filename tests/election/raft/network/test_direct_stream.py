@@ -69,9 +69,9 @@ async def test_frames_keep_their_order_when_some_bypass_the_send_queue() -> None
     async with local_end, remote_end, trio.open_nursery() as nursery:
         nursery.start_soon(peer.write_loop)
         for index in range(60):
-            data = bytes([index]) * (500_000 if index % 20 == 1 else 10)
-            peer.send_frame(data)
-            sent_bytes += data
+            frame = bytes([index]) * (500_000 if index % 20 == 1 else 10)
+            peer.send_frame(frame)
+            sent_bytes += frame
             # Make room in the socket while the rest of a large frame is still waiting.
             received_bytes += await remote_end.receive_some(65536)
         while len(received_bytes) < len(sent_bytes):

@@ -38,7 +38,7 @@ from dnslb.election.raft.network.transport import (
 from tests.election.raft.member_harness import configuration
 from tests.election.raft.memory_network import (
     SETTLE_S,
-    RecordingDriver,
+    RecordingHandler,
     identity,
     network,
     open_raw_stream,
@@ -153,22 +153,22 @@ async def test_bytes_that_wait_on_an_older_stream_are_dropped(
     """The older stream ends in the middle of what it just delivered."""
     async with network() as net:
         transport_a = await net.add_transport("a")
-        driver = net.drivers["a"]
+        handler = net.drivers["a"]
         old_stream = await open_raw_stream(transport_a, net.nursery, "b")
         await read_frame(old_stream)
-        real_receive = driver.receive
+        real_receive = handler.receive
 
         def receive(peer: str, message: Message) -> None:
             real_receive(peer, message)
             transport_a.disconnect(peer)
 
-        monkeypatch.setattr(driver, "receive", receive)
+        monkeypatch.setattr(handler, "receive", receive)
         await old_stream.send_all(
             encode_frame(to_bytes(StaleTermMessage(1)))
             + encode_frame(to_bytes(StaleTermMessage(2)))
         )
         await trio.sleep(SETTLE_S)
-        assert driver.events == [
+        assert handler.events == [
             ("connected", "b"),
             ("b", StaleTermMessage(1)),
             ("disconnected", "b"),
@@ -331,8 +331,8 @@ async def test_invalid_message_closes_the_stream_and_is_reported(
 
 async def test_members_connect_over_real_sockets() -> None:
     async with trio.open_nursery() as nursery:
-        transport_a = Transport(driver_a := RecordingDriver(identity("a")), rng=random.Random(1))
-        transport_b = Transport(RecordingDriver(identity("b")), rng=random.Random(1))
+        transport_a = Transport(handler_a := RecordingHandler(identity("a")), rng=random.Random(1))
+        transport_b = Transport(RecordingHandler(identity("b")), rng=random.Random(1))
         await nursery.start(transport_a.run)
         await nursery.start(transport_b.run)
         [listener] = await trio.open_tcp_listeners(0, host="127.0.0.1")
@@ -343,7 +343,7 @@ async def test_members_connect_over_real_sockets() -> None:
             while not transport_b.peers or not transport_a.peers:
                 await trio.testing.wait_all_tasks_blocked()
             transport_b.send("a", RequestVote(1, 2, 3))
-            while ("b", RequestVote(1, 2, 3)) not in driver_a.events:
+            while ("b", RequestVote(1, 2, 3)) not in handler_a.events:
                 await trio.testing.wait_all_tasks_blocked()
         assert (set(transport_a.peers), set(transport_b.peers)) == ({"b"}, {"a"})
         nursery.cancel_scope.cancel()

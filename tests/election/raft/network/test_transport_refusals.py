@@ -44,7 +44,7 @@ async def test_dialling_side_also_validates_its_peer(
         transport_b = await net.add_transport("b")
         other_config = (
             configuration("ab")
-            .without("a")
+            .without_member("a")
             .with_member(replace(configuration("a").members[0], incarnation="ee"))
         )
         net.drivers["b"].local_identity = replace(identity("b"), configuration=other_config)

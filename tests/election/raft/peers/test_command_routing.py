@@ -104,7 +104,7 @@ async def test_leader_drops_a_forwarded_command_whose_client_has_gone(
             for daemon, command in kept_commands:
                 nursery.start_soon(daemon.member.router.perform, command, 30)
             if disconnected_party == "follower":
-                daemon_b.member.forwarding.notify = lambda *_: None  # type: ignore[method-assign]
+                daemon_b.member.forwarder.notify = lambda *_: None  # type: ignore[method-assign]
             with trio.move_on_after(2):
                 await daemon_b.member.router.perform(Command("clear", ("x",), "eve"), 30)
             if disconnected_party == "follower":
@@ -117,13 +117,13 @@ async def test_stamp_from_a_slow_link_is_within_one_trip_of_the_true_time(tmp_pa
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(0.5)
         election_b = cluster.daemons_by_name["b"].member
-        forward_query, delays_s = election_b.forwarding.forward_query, [3.0]
+        forward_query, delays_s = election_b.forwarder.forward_query, [3.0]
 
         async def stall_once(leader: str, path: str, parameters: dict[str, str]) -> bytes:
             await trio.sleep(delays_s.pop() if delays_s else 0.0)
             return await forward_query(leader, path, parameters)
 
-        election_b.forwarding.forward_query = stall_once  # type: ignore[method-assign,assignment]
+        election_b.forwarder.forward_query = stall_once  # type: ignore[method-assign,assignment]
         start_boot = daemon_a.clock.now().boot
         stamp = await election_b.router.stamp(7.0, 60)
         round_trips_s = daemon_a.clock.now().boot - start_boot - 3.0

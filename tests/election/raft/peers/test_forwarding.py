@@ -88,7 +88,9 @@ async def test_alerts_of_the_leader_are_shown_by_all_members(
         await daemon_a.member.elector.hand_over(None)
         await trio.sleep(2.5)
         follower = next(
-            h for h in cluster.daemons_by_name.values() if h.member.view().role != "leader"
+            daemon
+            for daemon in cluster.daemons_by_name.values()
+            if daemon.member.view().role != "leader"
         )
         assert ("held", "h1") not in follower.alerts_by_key
 
@@ -97,36 +99,40 @@ async def test_follower_distinguishes_a_resolved_alert_from_one_that_ends_with_t
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        daemon_b, key = cluster.daemons_by_name["b"], ("held", "h1")
+        daemon_b, alert_key = cluster.daemons_by_name["b"], ("held", "h1")
         for should_hand_over in (False, True):
-            daemon_a.member.set_alerts((StatusAlert("critical", *key, 0.0, "held", "approve"),))
+            daemon_a.member.set_alerts(
+                (StatusAlert("critical", *alert_key, 0.0, "held", "approve"),)
+            )
             await trio.sleep(2.5)
-            assert key in daemon_b.alerts_by_key
+            assert alert_key in daemon_b.alerts_by_key
             if should_hand_over:
                 await daemon_a.member.elector.hand_over(None)
             else:
                 daemon_a.member.set_alerts(())
             with trio.fail_after(5):
-                while key in daemon_b.alerts_by_key:  # noqa: ASYNC110
+                while alert_key in daemon_b.alerts_by_key:  # noqa: ASYNC110
                     await trio.sleep(0.1)
-            assert bool(daemon_b.member.status.unchecked_alert_reason(*key)) == should_hand_over
+            assert (
+                bool(daemon_b.member.status.unchecked_alert_reason(*alert_key)) == should_hand_over
+            )
 
 
 async def test_alerts_from_an_earlier_term_of_the_same_leader_are_not_shown_again(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        daemon_b, key = cluster.daemons_by_name["b"], ("held", "h1")
-        daemon_a.member.set_alerts((StatusAlert("critical", *key, 0.0, "held", "approve"),))
+        daemon_b, alert_key = cluster.daemons_by_name["b"], ("held", "h1")
+        daemon_a.member.set_alerts((StatusAlert("critical", *alert_key, 0.0, "held", "approve"),))
         await trio.sleep(2.5)
-        assert key in daemon_b.alerts_by_key
+        assert alert_key in daemon_b.alerts_by_key
         await daemon_a.run_raft_command("leadership_transfer_to_server", "b", "b:1")
         await trio.sleep(2.5)
         # Stop the messages, to hold the moment before the new leader's first one.
         daemon_a.member.status.shared_alerts._send_to_peer = lambda peer, message: True
         await daemon_b.run_raft_command("leadership_transfer_to_server", "a", "a:1")
         await trio.sleep(2.5)
-        assert key not in daemon_b.alerts_by_key
+        assert alert_key not in daemon_b.alerts_by_key
 
 
 async def test_alerts_return_if_a_reelected_leader_does_not_send_them_again(
@@ -134,21 +140,21 @@ async def test_alerts_return_if_a_reelected_leader_does_not_send_them_again(
 ) -> None:
     """Releases up to 0.3.0 do not notice a re-election between two of their alert updates."""
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        daemon_b, daemon_c, key = (
+        daemon_b, daemon_c, alert_key = (
             cluster.daemons_by_name["b"],
             cluster.daemons_by_name["c"],
             ("held", "h1"),
         )
-        daemon_a.member.set_alerts((StatusAlert("critical", *key, 0.0, "held", "approve"),))
+        daemon_a.member.set_alerts((StatusAlert("critical", *alert_key, 0.0, "held", "approve"),))
         await trio.sleep(2.5)
-        assert key in daemon_c.alerts_by_key
+        assert alert_key in daemon_c.alerts_by_key
         for daemon in (daemon_a, daemon_b):
             daemon.member.status.shared_alerts._send_to_peer = lambda peer, message: True
         await daemon_a.run_raft_command("leadership_transfer_to_server", "b", "b:1")
         await trio.sleep(2.5)
         await daemon_b.run_raft_command("leadership_transfer_to_server", "a", "a:1")
         await trio.sleep(7.5)
-        assert key in daemon_c.alerts_by_key
+        assert alert_key in daemon_c.alerts_by_key
 
 
 async def test_alerts_of_a_new_leader_about_agents_are_shown_only_if_they_last(
@@ -156,15 +162,15 @@ async def test_alerts_of_a_new_leader_about_agents_are_shown_only_if_they_last(
 ) -> None:
     """After a restart, the reports reach the leader just after its election."""
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        key = ("no-quorum-of-agents", "agents")
+        alert_key = ("no-quorum-of-agents", "agents")
         cluster.daemons_by_name["b"].member.set_alerts(
-            (StatusAlert("critical", *key, 0.0, "1 of 3", "go"),)
+            (StatusAlert("critical", *alert_key, 0.0, "1 of 3", "go"),)
         )
         await daemon_a.run_raft_command("leadership_transfer_to_server", "b", "b:1")
         await trio.sleep(2.5)
-        assert key not in daemon_a.alerts_by_key
+        assert alert_key not in daemon_a.alerts_by_key
         await trio.sleep(5)
-        assert key in daemon_a.alerts_by_key
+        assert alert_key in daemon_a.alerts_by_key
 
 
 async def test_facts_of_alerts_reach_only_the_members_that_announce_the_feature(
@@ -218,7 +224,7 @@ async def test_forwarded_command_is_served_only_by_its_addressee_while_it_leads(
         await trio.sleep(0.5)
         daemon_b, forwarder = (
             cluster.daemons_by_name["b"],
-            cluster.daemons_by_name["b"].member.forwarding,
+            cluster.daemons_by_name["b"].member.forwarder,
         )
         daemon_a.work_duration_s = 1.0
         async with trio.open_nursery() as nursery:
@@ -257,13 +263,13 @@ async def test_request_to_a_stalled_leader_fails_soon_after_a_new_leader_is_elec
         daemon_a.member.node.transport.send = lambda *_: None  # type: ignore[method-assign]
         durations_s: list[float] = []
 
-        async def read() -> None:
+        async def expect_read_failure() -> None:
             with pytest.raises(CommandRefused, match="no response from a, the last known leader"):
                 await election_b.read("/v1/changes", {})
             durations_s.append(trio.current_time() - started_at)
 
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(read)
+            nursery.start_soon(expect_read_failure)
             with pytest.raises(CommandRefused, match="may or may not have been applied"):
                 await election_b.router.perform(Command("sync", (), "eve"), 60)
         assert durations_s[0] <= 1

@@ -15,7 +15,7 @@ from tests.config.loading import MINIMAL_ARGV, Loader
 from tests.election.raft.daemons import raft_cluster
 from tests.providers.alert_recorder import AlertRecorder
 
-LOCAL_CONFIG = """
+LOCAL_CONFIG_TOML = """
 agents = ["a1", "a2"]
 [lb."www.example.org"]
 endpoints = ["http://192.0.2.1:80", "http://192.0.2.2:80"]
@@ -28,7 +28,7 @@ async def config_difference(tmp_path: Path, peer_text: str) -> str:
     """Return the differences that ``a`` finds at ``b``, which is configured by ``peer_text``."""
     loader = Loader(tmp_path)
     peer_config, local_config = (
-        loader.load(text, MINIMAL_ARGV) for text in (peer_text, LOCAL_CONFIG)
+        loader.load(text, MINIMAL_ARGV) for text in (peer_text, LOCAL_CONFIG_TOML)
     )
     alerts, poller_b = OwnAlerts(AlertRecorder()), PeerPoller("b", refuse_query)
     poller_b.get_item_digests = lambda: digest_parts(peer_config)
@@ -60,8 +60,8 @@ async def refuse_query(peer: str, path: str) -> bytes:
 async def test_two_members_find_out_in_what_their_configurations_differ(
     tmp_path: Path, old_text: str, new_text: str, expected_text: str
 ) -> None:
-    peer_text = LOCAL_CONFIG.replace(old_text, new_text)
-    assert peer_text != LOCAL_CONFIG
+    peer_text = LOCAL_CONFIG_TOML.replace(old_text, new_text)
+    assert peer_text != LOCAL_CONFIG_TOML
     assert expected_text in await config_difference(tmp_path, peer_text)
 
 
@@ -69,7 +69,7 @@ async def test_many_differences_are_counted(tmp_path: Path) -> None:
     lb_tables = "".join(
         f'[lb."n{i}.example.org"]\nendpoints = ["tcp://192.0.2.1:1"]\n' for i in range(9)
     )
-    assert (await config_difference(tmp_path, LOCAL_CONFIG + lb_tables)).endswith(
+    assert (await config_difference(tmp_path, LOCAL_CONFIG_TOML + lb_tables)).endswith(
         "; there are 6 more differences"
     )
 

@@ -350,7 +350,7 @@ async def test_oversized_peer_message_is_dropped_and_logged_once(
 ) -> None:
     async with raft_cluster(tmp_path, "b") as (_, daemon_a):
         for _ in range(2):
-            daemon_a.member.forwarding.send("b", LeaderReply(1, read=bytes(PEER_PAYLOAD_BYTES_MAX)))
+            daemon_a.member.forwarder.send("b", LeaderReply(1, read=bytes(PEER_PAYLOAD_BYTES_MAX)))
         (notice,) = [text for kind, text in daemon_a.events if kind == "notice"]
         assert notice.startswith("dropped a message of type answered to another member: 2097")
 

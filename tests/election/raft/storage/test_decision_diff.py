@@ -66,11 +66,12 @@ def now(machine: ReplicatedStateMachine) -> GuardMemory:
 
 
 def record_in_steps(
-    machine: ReplicatedStateMachine, record: RecordDecisions, wall: float
+    machine: ReplicatedStateMachine, decisions: RecordDecisions, now_wall: float
 ) -> list[int]:
     """Returns the bytes of each step."""
     steps = [
-        to_bytes((s,), proposer="a", now_wall=wall) for s in machine.as_diff(record).split(wall)
+        to_bytes((step,), proposer="a", now_wall=now_wall)
+        for step in machine.as_diff(decisions).split(now_wall)
     ]
     for step in steps:
         machine.apply(3, step)
@@ -148,19 +149,19 @@ def test_delta_size_depends_on_the_change_not_on_the_stored_state() -> None:
 
 
 def test_largest_decision_is_split_into_steps_below_the_command_size_limit() -> None:
-    machine, record = ReplicatedStateMachine(), mass_withdrawal(20_000)
-    step_sizes = record_in_steps(machine, record, 50.0)
+    machine, decisions = ReplicatedStateMachine(), mass_withdrawal(20_000)
+    step_sizes = record_in_steps(machine, decisions, 50.0)
     assert sum(step_sizes) > 4 * COMMAND_BYTES_MAX
     assert max(step_sizes) < COMMAND_BYTES_MAX / 2
-    assert now(machine) == record.guard
-    assert machine.state.checkpoint.owned == record.owned
+    assert now(machine) == decisions.guard
+    assert machine.state.checkpoint.owned == decisions.owned
 
 
 def test_delta_gives_the_same_state_after_a_snapshot_restore() -> None:
     machine, restored_machine = machine_with_guard(guard_memory()), ReplicatedStateMachine()
     record_in_steps(machine, RecordDecisions({}, guard_memory(7)), 57.0)
     restored_machine.load(machine.save()())
-    assert (restored_machine.composed_wall, now(restored_machine)) == (57.0, guard_memory(7))
+    assert (restored_machine.guard_wall, now(restored_machine)) == (57.0, guard_memory(7))
     for replica in (machine, restored_machine):
         record_in_steps(
             replica, RecordDecisions({}, replace(guard_memory(9), lost={LB_ADDRESS_B: 1.0})), 59.0
@@ -194,13 +195,13 @@ def test_no_intermediate_step_assigns_an_unverified_zone_to_the_new_location(
         zones = {rrset.zone for rrset in checkpoint.owned.values()}
         return {zone for zone in zones if checkpoint.places.get(zone, default_location) == location}
 
-    for record, allowed_zones in (
+    for decisions, allowed_zones in (
         # Moved: nothing is known to be ours there yet. Then x is, and y is not.
         (RecordDecisions({}, GuardMemory(), {"": "new", "x": "old", "y": "old", "z": "old"}), ""),
         (RecordDecisions({}, GuardMemory(), {"x": ""}), "x"),
         (RecordDecisions({RRsetKey("www.y", "A"): None}, GuardMemory(), {"y": ""}), "x"),
     ):
-        for step in machine.as_diff(record).split(60.0):
+        for step in machine.as_diff(decisions).split(60.0):
             machine.apply(3, to_bytes((step,), proposer="a", now_wall=60.0))
             assert zones_at("new") <= set(allowed_zones)
     assert zones_at("new") == {"x"}
@@ -227,9 +228,9 @@ def test_new_leader_has_the_same_withdrawal_budget_after_any_partial_step(
     published_counts, start_time = dict.fromkeys(lb_names, 2), Now(100.0, 100.0, 100.0)
     leader_guard = WithdrawalGuard()
     assert not apply_limits(leader_guard, withdrawals, published_counts, settings, start_time)
-    record = RecordDecisions({}, leader_guard.to_stored({}, start_time))
+    decisions = RecordDecisions({}, leader_guard.to_stored({}, start_time))
     machine = machine_with_guard(replace(guard_memory(), held={}))
-    steps = list(machine.as_diff(record).split(60.0))
+    steps = list(machine.as_diff(decisions).split(60.0))
     assert len(steps) > 20
     for step in steps:
         machine.apply(3, to_bytes((step,), proposer="a", now_wall=60.0))

@@ -74,8 +74,8 @@ async def test_restart_finds_all_that_was_acknowledged(
         await cluster.open("a")
         await trio.sleep(3)
         assert paused_scopes(daemon_a) == {"in the snapshot", "in the log", "afterwards"}
-        is_kept = (daemon_a.directory / "raft.sqlite.replaced").exists()
-        assert is_kept == (loss_case not in ("removed", "moved"))
+        is_replaced_db_kept = (daemon_a.directory / "raft.sqlite.replaced").exists()
+        assert is_replaced_db_kept == (loss_case not in ("removed", "moved"))
 
 
 async def test_cluster_restarts_after_all_directories_were_removed(

@@ -31,7 +31,7 @@ from dnslb.election.raft.storage.sqlite_store import SqliteStore, missing_store_
 from dnslb.errors import CommandRefused
 from dnslb.model.current_time import Now
 from dnslb.model.election.lease import next_epoch
-from tests.election.raft.member_harness import RecordingStateMachine, configuration, entry
+from tests.election.raft.member_harness import RecordingStateMachine, configuration, raft_entry
 from tests.election.raft.memory_store import MemoryStore
 from tests.election.raft.nodes import RunningNode, node_cluster
 
@@ -49,13 +49,15 @@ def recover(store: RaftStorage, member_id: str, log: RaftLog | None = None) -> N
 def survivor_log(store: RaftStorage, *, is_compacted: bool = False) -> RaftLog:
     """``a`` of a, b, c: entries 3 to 6 are known to be committed, 7 and 8 only logged."""
     log = RaftLog(store)
-    log.append(bootstrap_entry(configuration("abc")), *(entry(index, 4) for index in range(3, 9)))
+    log.append(
+        bootstrap_entry(configuration("abc")), *(raft_entry(index, 4) for index in range(3, 9))
+    )
     log.set_term(4, "b")
     log.set_commit(6)
     log.record_lease_duration(0.4)
     if is_compacted:
-        state = b"\n".join(b"%d" % index for index in range(3, 6))
-        log.compact(RaftSnapshot(5, 4, configuration("abc"), 2, state), keep_entries=2)
+        snapshot_bytes = b"\n".join(b"%d" % index for index in range(3, 6))
+        log.compact(RaftSnapshot(5, 4, configuration("abc"), 2, snapshot_bytes), keep_entries=2)
     log.sync()
     return log
 

@@ -110,12 +110,12 @@ def test_instance_id_is_not_taken_from_cloned_running_or_backup_directories(
 async def test_bootstrap_is_refused_next_to_the_directory_of_a_stopped_member(
     autojump_clock: trio.testing.MockClock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path) as (cluster, a):
-        b = await cluster.open("b", should_bootstrap=True)
+    async with raft_cluster(tmp_path) as (cluster, daemon_a):
+        daemon_b = await cluster.open("b", should_bootstrap=True)
         await trio.sleep(2)
-        assert b.member.view().role == "leader"
-        await cluster.kill(a)
-        await cluster.kill(b)
+        assert daemon_b.member.view().role == "leader"
+        await cluster.kill(daemon_a)
+        await cluster.kill(daemon_b)
         c = await cluster.open("c", should_bootstrap=True)
         await trio.sleep(2)
         assert c.member.view().role == "waiting"

@@ -34,7 +34,11 @@ from dnslb.election.raft.storage.sqlite_store import (
     copy_store,
 )
 from dnslb.errors import StoreError
-from tests.election.raft.storage.writer_process import COMPACT_EVERY, ENTRIES_KEPT, make_command
+from tests.election.raft.storage.writer_process import (
+    ENTRIES_KEPT,
+    ENTRIES_PER_COMPACTION,
+    make_command,
+)
 
 REPO_ROOT = Path(__file__).resolve().parents[4]
 
@@ -129,9 +133,9 @@ def test_run_ids_of_this_directory_and_of_members_are_persisted(tmp_path: Path) 
     log.close()
     log = RaftLog(SqliteStore(tmp_path))
     assert [log.has_run(run_id) for run_id in ("0a", "0b", "0c")] == [True, True, False]
-    assert [log.accepted_run(member_id) for member_id in "bc"] == ["02", ""]
+    assert [log.accepted_run_id(member_id) for member_id in "bc"] == ["02", ""]
     _set_sole_member(log, RaftServer("b", "b:1", "voter", "b2"))
-    assert log.accepted_run("b") == "", "it lost its state directory, and what ran there"
+    assert log.accepted_run_id("b") == "", "it lost its state directory, and what ran there"
     log.close()
 
 
@@ -197,16 +201,16 @@ def start_writer(directory: Path, *arguments: str) -> subprocess.Popen[str]:
     return subprocess.Popen(argv, cwd=REPO_ROOT, stdout=subprocess.PIPE, text=True)
 
 
-def check_written(stored_member: StoredMember, index: int, term: int) -> None:
+def check_written(stored_member: StoredMember, durable_index: int, durable_term: int) -> None:
     """Check that everything reported as durable is present and intact."""
-    assert stored_member.hard_state.term >= term
-    assert stored_member.entries[-1].position >= index
+    assert stored_member.hard_state.term >= durable_term
+    assert stored_member.entries[-1].position >= durable_index
     for entry in stored_member.entries:
         assert entry in (
             FIRST_ENTRY,
             RaftEntry(make_command(entry.position), entry.position, entry.term),
         )
-    if index >= COMPACT_EVERY:
+    if durable_index >= ENTRIES_PER_COMPACTION:
         assert stored_member.snapshot is not None
         assert stored_member.snapshot.state == b"state of %d" % stored_member.snapshot.index
         assert stored_member.entries[0].position == stored_member.snapshot.index - ENTRIES_KEPT

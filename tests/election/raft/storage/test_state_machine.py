@@ -52,24 +52,24 @@ from dnslb.model.state.stored_state import (
 )
 from tests.election.raft.daemons import raft_cluster
 
-KEY = RRsetKey("www.example.org", "A")
+RRSET_KEY = RRsetKey("www.example.org", "A")
 APPROVAL = Approval("h1", "eve", 5.0)
-RECORD = RecordDecisions(
+DECISIONS_CHANGE = RecordDecisions(
     {
-        KEY: OwnedRRset("example.org", 60, ("192.0.2.1",), ()),
+        RRSET_KEY: OwnedRRset("example.org", 60, ("192.0.2.1",), ()),
         RRsetKey("old.example.org", "AAAA"): None,
     },
     GuardMemory(
         WithdrawalWindow(
             1.5, {"www.example.org": 2}, frozenset({("www.example.org", "192.0.2.2")})
         ),
-        {KEY: HeldWithdrawals(3, 2.0, frozenset({"192.0.2.3"}))},
+        {RRSET_KEY: HeldWithdrawals(3, 2.0, frozenset({"192.0.2.3"}))},
         {("www.example.org", "192.0.2.1"): Flaps(2, None, 9.0)},
         7,
     ),
 )
 CHANGES: tuple[StateChange, ...] = (
-    RECORD,
+    DECISIONS_CHANGE,
     SetOverrides((Override("www.example.org", "tcp://192.0.2.1:80", "drain", "r", "eve", 1.0),)),
     ClearOverrides((("www.example.org", "tcp://192.0.2.2:80"),)),
     SetPause(Pause("", "r", "eve", 2.0, 9.0)),
@@ -82,26 +82,28 @@ CHANGES: tuple[StateChange, ...] = (
 
 
 def test_every_change_type_round_trips_and_is_applied() -> None:
-    data = to_bytes((*CHANGES, RecordMarkers(("example.org",))), proposer="n1", now_wall=77.0)
-    assert from_bytes(data) == ("n1", 77.0, (*CHANGES, RecordMarkers(("example.org",))))
+    command_bytes = to_bytes(
+        (*CHANGES, RecordMarkers(("example.org",))), proposer="n1", now_wall=77.0
+    )
+    assert from_bytes(command_bytes) == ("n1", 77.0, (*CHANGES, RecordMarkers(("example.org",))))
     machine = ReplicatedStateMachine()
     state = StoredState()
     for change in CHANGES:
         state = state.apply(change)
-    assert machine.apply(3, data) == state == machine.state
+    assert machine.apply(3, command_bytes) == state == machine.state
     assert machine.marked_zones == {"example.org"}
     assert (machine.proposer, machine.version) == ("n1", 1)
-    assert (machine.decision_count, machine.composed_wall) == (1, 77.0)
+    assert (machine.decision_count, machine.guard_wall) == (1, 77.0)
 
 
 def test_guard_state_timestamp_is_that_of_the_latest_decision_record() -> None:
     machine = ReplicatedStateMachine()
-    machine.apply(3, to_bytes((RECORD,), proposer="n1", now_wall=77.0))
+    machine.apply(3, to_bytes((DECISIONS_CHANGE,), proposer="n1", now_wall=77.0))
     machine.apply(
         4, to_bytes((SetPause(Pause("", "r", "eve", 2.0)),), proposer="n2", now_wall=99.0)
     )
     assert (machine.proposer, machine.version) == ("n2", 2)
-    assert (machine.decision_count, machine.composed_wall) == (1, 77.0)
+    assert (machine.decision_count, machine.guard_wall) == (1, 77.0)
 
 
 def test_snapshot_restores_the_complete_state() -> None:
@@ -112,7 +114,7 @@ def test_snapshot_restores_the_complete_state() -> None:
         machine.state,
         machine.marked_zones,
     )
-    assert (restored_machine.composed_wall, restored_machine.proposer) == (77.0, "")
+    assert (restored_machine.guard_wall, restored_machine.proposer) == (77.0, "")
     assert restored_machine.save()() == machine.save()()
     with pytest.raises(StoreError, match="snapshot of the replicated state"):
         restored_machine.load(b"nothing of the kind")
@@ -135,14 +137,18 @@ def test_highest_applied_command_version_is_kept_in_snapshots() -> None:
 
 
 def test_decisions_can_be_encoded_for_members_with_command_version_1() -> None:
-    lost_address = ("www.example.org", "192.0.2.2")
-    guard = replace(RECORD.guard, lost={lost_address: 4.0}, kept_out=frozenset({lost_address}))
-    extended_record = replace(RECORD, guard=guard, places={"example.org": "p1"})
-    assert version_needed((extended_record,)) == DELTA_VERSION
-    legacy_changes = without_new_fields((extended_record, *CHANGES))
-    assert (legacy_changes, version_needed(legacy_changes)) == ((RECORD, *CHANGES), 1)
+    withdrawn_address = ("www.example.org", "192.0.2.2")
+    guard = replace(
+        DECISIONS_CHANGE.guard,
+        lost={withdrawn_address: 4.0},
+        kept_out=frozenset({withdrawn_address}),
+    )
+    extended_change = replace(DECISIONS_CHANGE, guard=guard, places={"example.org": "p1"})
+    assert version_needed((extended_change,)) == DELTA_VERSION
+    legacy_changes = without_new_fields((extended_change, *CHANGES))
+    assert (legacy_changes, version_needed(legacy_changes)) == ((DECISIONS_CHANGE, *CHANGES), 1)
     machine, other_machine = ReplicatedStateMachine(), ReplicatedStateMachine()
-    machine.apply(3, to_bytes((extended_record,), proposer="n1", now_wall=1.0))
+    machine.apply(3, to_bytes((extended_change,), proposer="n1", now_wall=1.0))
     other_machine.load(machine.save()())
     assert other_machine.state == machine.state
     assert other_machine.state.checkpoint.places == {"example.org": "p1"}
@@ -180,9 +186,9 @@ def test_split_command_takes_effect_with_its_last_part() -> None:
     for part in parts[:-1]:
         machine.apply(3, part)
         # A member that starts from a snapshot of this moment continues in the same way.
-        data = machine.save()()
+        snapshot_bytes = machine.save()()
         machine = ReplicatedStateMachine()
-        machine.load(data)
+        machine.load(snapshot_bytes)
         assert (machine.state, machine.version_in_use) == (StoredState(), DELTA_VERSION)
     assert machine.apply(9, parts[-1]).checkpoint.precedent == activation.precedent
 

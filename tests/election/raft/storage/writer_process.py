@@ -20,7 +20,7 @@ from dnslb.election.raft.consensus.log import (
 from dnslb.election.raft.storage.sqlite_store import SqliteStore
 from dnslb.errors import StoreError
 
-COMPACT_EVERY = 40
+ENTRIES_PER_COMPACTION = 40
 ENTRIES_KEPT = 7
 
 
@@ -44,7 +44,7 @@ def main(directory: Path, bytes_max: int) -> None:
                 log.append(RaftEntry(make_command(entry_index), entry_index, log.hard_state.term))
         if index > 3:
             log.set_commit(index - 3)
-        if index % COMPACT_EVERY == 0:
+        if index % ENTRIES_PER_COMPACTION == 0:
             commit_index = log.hard_state.commit
             term = log.term_at(commit_index)
             assert term is not None
@@ -54,8 +54,8 @@ def main(directory: Path, bytes_max: int) -> None:
             log.compact(snapshot, keep_entries=ENTRIES_KEPT)
         try:
             log.sync()
-        except StoreError as e:
-            print(f"failed: {e}", flush=True)
+        except StoreError as error:
+            print(f"failed: {error}", flush=True)
             log.append(RaftEntry(make_command(index + 1), index + 1, log.hard_state.term))
             try:
                 log.sync()

@@ -95,7 +95,7 @@ async def test_target_is_checked_at_its_addresses_and_must_resolve(
 
 
 @pytest.mark.parametrize(
-    ("results_by_ip", "healthy"),
+    ("results_by_ip", "expected_health"),
     [
         ({IPV4: DOWN_RESULT, OTHER_IPV4: None, IPV6: PASS_RESULT}, True),
         ({IPV4: DOWN_RESULT, OTHER_IPV4: DOWN_RESULT}, False),
@@ -104,12 +104,14 @@ async def test_target_is_checked_at_its_addresses_and_must_resolve(
         ({IPV6: UNCHECKED_RESULT}, None),
     ],
 )
-async def test_target_is_up_if_any_address_is(autojump_clock, results_by_ip, healthy):
+async def test_target_is_up_if_any_address_is(autojump_clock, results_by_ip, expected_health):
     async def check(monitor: Monitor) -> CheckResult:
         return results_by_ip[monitor.host] or await trio.sleep_forever()
 
     host = HostAddresses(tuple(results_by_ip))
-    assert (await check_any_address(monitor_of("a.example."), host, check)).healthy is healthy
+    assert (
+        await check_any_address(monitor_of("a.example."), host, check)
+    ).healthy is expected_health
 
 
 async def test_address_that_passed_is_checked_alone_until_it_hangs(autojump_clock):
@@ -184,8 +186,8 @@ async def votes_on_first_target(
     """Look up two targets of one name every second, and return the results for the first."""
     votes: list[bool | None] = []
     for _ in range(duration_s):
-        result = await target_resolver.lookup(monitor_of("a.example."))
-        votes.append(result.healthy if isinstance(result, CheckResult) else True)
+        lookup_result = await target_resolver.lookup(monitor_of("a.example."))
+        votes.append(lookup_result.healthy if isinstance(lookup_result, CheckResult) else True)
         await target_resolver.lookup(monitor_of("b.example."))
         await trio.sleep(1)
     return votes
@@ -231,7 +233,7 @@ async def test_resolver_outage_is_inconclusive_although_another_target_is_still_
 def test_older_agents_get_no_url_for_the_check_of_a_target():
     monitor = monitor_of("a.example.", host=IPV4)
     wire_monitors = WireMonitors(MonitorList((monitor,), (0,)))
-    (entry,) = json.loads(wire_monitors.rich_body)
-    assert entry.keys().isdisjoint(("url", "check"))
+    (monitor_json,) = json.loads(wire_monitors.rich_body)
+    assert monitor_json.keys().isdisjoint(("url", "check"))
     assert json.loads(wire_monitors.legacy_body) == []
     assert parse_monitors(wire_monitors.rich_body, is_rich=True).monitors.monitors == (monitor,)

@@ -32,7 +32,7 @@ def plugin(tmp_path: Path) -> Path:
 
 
 def monitor(text: str) -> Monitor:
-    return Monitor.from_url(text, may_run=True, timeout_s=60.0)
+    return Monitor.from_url(text, allow_exec=True, timeout_s=60.0)
 
 
 @pytest.mark.parametrize(
@@ -74,7 +74,9 @@ async def test_missing_command_yields_unknown(tmp_path: Path) -> None:
 
 
 async def test_slow_command_times_out() -> None:
-    exec_monitor = Monitor.from_url("exec://192.0.2.1/bin/sleep 1000", may_run=True, timeout_s=0.5)
+    exec_monitor = Monitor.from_url(
+        "exec://192.0.2.1/bin/sleep 1000", allow_exec=True, timeout_s=0.5
+    )
     assert (
         await check_once(exec_monitor, CheckContext(TrustStore()))
     ).message == "timed out after 0.5 s"
@@ -95,7 +97,7 @@ async def test_concurrent_commands_are_limited(
 
     monkeypatch.setattr(exec_check, "check", fake_check)
     monitors = [
-        monitor(f"exec://192.0.2.1{plugin} {n}") for n in range(3 * exec_check.CONCURRENCY_MAX)
+        monitor(f"exec://192.0.2.1{plugin} {i}") for i in range(3 * exec_check.CONCURRENCY_MAX)
     ]
     assert len(await http_check_paths.check_all(monitors)) == len(monitors)
     assert peak_count == exec_check.CONCURRENCY_MAX
@@ -110,7 +112,7 @@ def test_exec_url_yields_label_id_and_expanded_arguments() -> None:
         assert endpoint.label == url
         assert Endpoint.from_id(endpoint.id).id == endpoint.id
         assert endpoint.matches_selector(url)
-    assert monitor(url).arguments == ("/usr/lib/check_x", "-H", "2001:db8::1")
+    assert monitor(url).argv == ("/usr/lib/check_x", "-H", "2001:db8::1")
 
 
 def test_exec_checks_are_never_sent_or_accepted_over_network() -> None:

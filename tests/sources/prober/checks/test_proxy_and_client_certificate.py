@@ -54,12 +54,14 @@ class NginxSite(NamedTuple):
     ports_by_name: dict[str, int]
     ca: trustme.CA
 
-    def monitor(self, protocol, port, path="", *, body="", certificate=None, **fields):
+    def monitor(self, protocol, port, path="", *, body="", certificate=None, **monitor_fields):
         ca_pem = SourcedValue("", self.ca.cert_pem.bytes().decode())
         options = HttpOptions(ca=ca_pem, body=body, client_certificate=certificate)
         http_options = None if protocol == "tcp" else options
         port = self.ports_by_name.get(port, port)
-        return Monitor(protocol, "127.0.0.1", port, path, timeout_s=30, http=http_options, **fields)
+        return Monitor(
+            protocol, "127.0.0.1", port, path, timeout_s=30, http=http_options, **monitor_fields
+        )
 
 
 @pytest.fixture(scope="module")
@@ -134,9 +136,9 @@ def test_every_auto_detected_check_keeps_the_header():
 
 
 async def test_renewed_client_certificate_is_used_without_a_restart(site, tmp_path):
-    trust_store, certificate = TrustStore(), issue_client_cert(site.ca, tmp_path, "first")
+    trust_store, cert_paths = TrustStore(), issue_client_cert(site.ca, tmp_path, "first")
     old_monitor, new_monitor = (
-        site.monitor("https", "mutual", "/", body=f"CN={name}", certificate=certificate)
+        site.monitor("https", "mutual", "/", body=f"CN={name}", certificate=cert_paths)
         for name in ("first", "second")
     )
     assert (await check(old_monitor, trust_store)).healthy
@@ -146,14 +148,14 @@ async def test_renewed_client_certificate_is_used_without_a_restart(site, tmp_pa
             pass  # The files are reloaded in the background.
 
 
-@pytest.mark.parametrize("problem", ["expired", "other CA"])
-async def test_rejected_client_certificate_gives_no_vote(site, tmp_path, problem):
-    if problem == "expired":
-        certificate = issue_client_cert(
+@pytest.mark.parametrize("cert_problem", ["expired", "other CA"])
+async def test_rejected_client_certificate_gives_no_vote(site, tmp_path, cert_problem):
+    if cert_problem == "expired":
+        cert_paths = issue_client_cert(
             site.ca, tmp_path, not_after=datetime(2020, 1, 1, tzinfo=UTC)
         )
     else:
-        certificate = issue_client_cert(trustme.CA(), tmp_path)
+        cert_paths = issue_client_cert(trustme.CA(), tmp_path)
     # nginx rejects a certificate with an error page, and other servers with a TLS alert.
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(site.directory / "server.pem")
@@ -183,7 +185,7 @@ async def test_rejected_client_certificate_gives_no_vote(site, tmp_path, problem
     async with listener, trio.open_nursery() as nursery:
         nursery.start_soon(trio.to_thread.run_sync, reject_one_client)
         for port in ("mutual", listener.socket.getsockname()[1]):
-            result = await check(site.monitor("https", port, "/", certificate=certificate))
+            result = await check(site.monitor("https", port, "/", certificate=cert_paths))
             assert result.healthy is None
             assert "rejects the check's client certificate" in result.message
 
@@ -194,7 +196,7 @@ async def test_hang_up_fails_only_if_the_client_certificate_is_known_to_be_good(
 ):
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(site.directory / "server.pem")
-    trust_store, certificate, responses = TrustStore(), issue_client_cert(site.ca, tmp_path), [b""]
+    trust_store, cert_paths, responses = TrustStore(), issue_client_cert(site.ca, tmp_path), [b""]
 
     async def serve(stream):
         await stream.receive_some()
@@ -202,7 +204,7 @@ async def test_hang_up_fails_only_if_the_client_certificate_is_known_to_be_good(
 
     async def is_healthy(port):
         script_fields = {"send": "GET\r\n"} if protocol == "tls" else {}
-        monitor = site.monitor(protocol, port, certificate=certificate, **script_fields)
+        monitor = site.monitor(protocol, port, certificate=cert_paths, **script_fields)
         return (await check(monitor, trust_store)).healthy
 
     async with endpoints.run_endpoint(serve, context) as port:
@@ -254,11 +256,11 @@ async def test_dnslb_check_warns_before_the_client_certificate_expires(
     site, tmp_path, days_to_expiry, warning_count
 ):
     not_after = datetime.now(UTC) + timedelta(days_to_expiry)
-    certificate = issue_client_cert(site.ca, tmp_path, not_after=not_after)
-    monitor = site.monitor("https", "mutual", "/", certificate=certificate)
+    cert_paths = issue_client_cert(site.ca, tmp_path, not_after=not_after)
+    monitor = site.monitor("https", "mutual", "/", certificate=cert_paths)
     lb = LoadBalancer("www.example.org", (Endpoint(monitor, monitor.host),))
     notices = (await check_endpoints_once([lb])).notices
-    text = f"{certificate[0]} has the expiry date {not_after:%Y-%m-%d %H:%M}Z"
+    text = f"{cert_paths[0]} has the expiry date {not_after:%Y-%m-%d %H:%M}Z"
     assert [text in notice.sentence for notice in notices] == [True] * warning_count
 
 
@@ -266,8 +268,8 @@ async def test_agent_gets_no_paths_and_presents_its_own_certificate(site, tmp_pa
     monitor = site.monitor(
         "https", "mutual", "/", body="CN=agent", certificate=("/secret/a.crt", "/secret/a.key")
     )
-    entry, agent_monitor = as_received_by_agent(monitor)
-    assert "/secret" not in json.dumps(entry)
+    monitor_json, agent_monitor = as_received_by_agent(monitor)
+    assert "/secret" not in json.dumps(monitor_json)
     assert agent_monitor.client_certificate == AGENT_CERTIFICATE
     no_cert_result = await check(agent_monitor)
     assert no_cert_result.healthy is None
@@ -291,8 +293,8 @@ def test_older_agents_find_no_url_for_these_checks(site):
         site.monitor("https", "https", proxy_protocol="v1"),
         site.monitor("https", "mutual", certificate=AGENT_CERTIFICATE),
     ):
-        entry, agent_monitor = as_received_by_agent(monitor)
-        assert not entry.keys() & {"url", "check"}
+        monitor_json, agent_monitor = as_received_by_agent(monitor)
+        assert not monitor_json.keys() & {"url", "check"}
         assert not monitor.is_go_compatible
         assert agent_monitor == monitor
 
@@ -302,7 +304,7 @@ def test_unusable_certificate_files_are_refused_with_the_cause(tmp_path):
     cert_path, key_path = map(Path, issue_client_cert(trustme.CA(), tmp_path))
     _, other_key_path = map(Path, issue_client_cert(trustme.CA(), tmp_path / "other"))
     assert read_client_certificate(cert_path, key_path) == (str(cert_path), str(key_path))
-    for files, cause in (
+    for cert_paths, cause in (
         ((None, key_path), "client-key is set without client-crt"),
         ((cert_path, None), "contains no PEM private key; set client-key"),
         ((key_path, cert_path), "contains no PEM certificate"),
@@ -310,4 +312,4 @@ def test_unusable_certificate_files_are_refused_with_the_cause(tmp_path):
         ((cert_path, other_key_path), "does not belong to the certificate"),
     ):
         with pytest.raises(InvalidValue, match=cause):
-            read_client_certificate(*files)
+            read_client_certificate(*cert_paths)

@@ -17,7 +17,7 @@ from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import CheckResult
 from tests.sources.prober import endpoints, http_check_paths
 
-FAILURE = CheckResult(False, decode_reason("SERVFAIL"))
+FAILED_RESULT = CheckResult(False, decode_reason("SERVFAIL"))
 
 
 @pytest.fixture
@@ -27,7 +27,7 @@ def checked_monitors(monkeypatch: pytest.MonkeyPatch) -> list[Monitor]:
 
     async def record_and_fail(monitor: Monitor, _: CheckContext) -> CheckResult:
         monitors.append(monitor)
-        return FAILURE
+        return FAILED_RESULT
 
     monkeypatch.setitem(
         CHECK_TYPES, "tcp", replace(CHECK_TYPES["tcp"], run=record_and_fail, runner="task")
@@ -38,7 +38,7 @@ def checked_monitors(monkeypatch: pytest.MonkeyPatch) -> list[Monitor]:
 async def test_prober_runs_the_registered_check(checked_monitors: list[Monitor]) -> None:
     async with endpoints.run_endpoint(endpoints.hang) as port:
         monitor = Monitor("tcp", "127.0.0.1", port)
-        assert await http_check_paths.check_without_task(monitor) == FAILURE
+        assert await http_check_paths.check_without_task(monitor) == FAILED_RESULT
     assert checked_monitors == [monitor]
 
 
@@ -47,7 +47,7 @@ async def test_dnslb_check_runs_the_registered_check(checked_monitors: list[Moni
         monitor = Monitor("tcp", "127.0.0.1", port)
         lb = LoadBalancer("ns.example.org", (Endpoint(monitor, monitor.host),))
         summary = await endpoint_trial.check_endpoints_once([lb])
-    assert [failure.sentence for failure in summary.failures] == [FAILURE.message]
+    assert [failure.sentence for failure in summary.failures] == [FAILED_RESULT.message]
     assert checked_monitors == [monitor]
 
 
@@ -55,4 +55,4 @@ async def test_type_without_a_diagnosis_gets_no_http_diagnosis() -> None:
     async with endpoints.run_endpoint(endpoints.hang) as port, trio.open_nursery() as nursery:
         with CheckRunner[str](nursery, TrustStore(), lambda: None) as runner:
             monitor = Monitor("tcp", "127.0.0.1", port)
-            assert await runner.explain(monitor, (), FAILURE.reason, has_passed=True) == ""
+            assert await runner.explain(monitor, (), FAILED_RESULT.reason, has_passed=True) == ""

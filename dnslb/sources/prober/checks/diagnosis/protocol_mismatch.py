@@ -23,7 +23,7 @@ from dnslb.sources.prober.result import CheckFailed
 
 # Each side begins with a SETTINGS frame: a length, then this type, flags and stream (RFC 9113 3.4).
 _SETTINGS = b"\x04" + bytes(5)
-_HTTP2_PREFACE = HTTP2_PREFACE + b"\r\nSM\r\n\r\n" + bytes(3) + _SETTINGS
+_CLIENT_PREFACE = HTTP2_PREFACE + b"\r\nSM\r\n\r\n" + bytes(3) + _SETTINGS
 
 
 async def find_mismatch(monitor: Monitor, trust_store: TrustStore, reason: Reason) -> Reason | None:
@@ -51,7 +51,7 @@ async def _is_http2_only(monitor: Monitor, trust_store: TrustStore, reason: Reas
 async def _responds_to_preface(monitor: Monitor) -> bool:
     with await proxy_header.connect(monitor) as sock:
         connection = Connection(sock)
-        await connection.send(_HTTP2_PREFACE)
+        await connection.send(_CLIENT_PREFACE)
         return (await connection.read(3 + len(_SETTINGS))).endswith(_SETTINGS)
 
 

@@ -29,8 +29,8 @@ async def exchange(connection: Connection) -> Reply:
 
 async def _read_header(connection: Connection, expected_tag: int) -> int:
     """Read the tag and length of a BER element, and return the length."""
-    read_tag, length = await connection.read(2)
-    if read_tag != expected_tag or length > 0x84:
+    actual_tag, length = await connection.read(2)
+    if actual_tag != expected_tag or length > 0x84:
         raise unexpected("LDAP")
     # Active Directory uses the long form even for short elements.
     return length if length < 0x80 else int.from_bytes(await connection.read(length - 0x80))

@@ -109,9 +109,9 @@ async def log_in_once(connection: Connection) -> tuple[CheckResult, bytes]:
 
 
 def _has_data(sock: socket.socket) -> bool:
-    poll = select.poll()
-    poll.register(sock, select.POLLIN)
-    return bool(poll.poll(0))
+    poller = select.poll()
+    poller.register(sock, select.POLLIN)
+    return bool(poller.poll(0))
 
 
 def _enable_keepalive(sock: socket.socket) -> None:

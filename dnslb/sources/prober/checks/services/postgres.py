@@ -18,7 +18,7 @@ _AUTHENTICATION_OK = bytes(4)
 _MESSAGE_BYTES_MAX = 30_000
 # These patterns match an error as "SQLSTATE message". PgBouncer gives all of its own errors the
 # SQLSTATE 08P01, so only their text tells them apart.
-_UNAVAILABLE_ERRORS = re.compile(
+_UNAVAILABLE_RE = re.compile(
     # Insufficient resources, shutdown or startup, system errors, and failed connections.
     rb"53|57P0[123]|58|0800[136]"
     rb"|08P01 .*(server login has been failing|cannot connect to server|server conn crashed"
@@ -45,7 +45,7 @@ async def exchange(connection: Connection) -> Reply:
 def _result_of_error(body: bytes) -> CheckResult:
     fields = {field[:1]: field[1:] for field in body.split(b"\0")}
     error = b"%b %b" % (fields.get(b"C", b""), fields.get(b"M", b""))
-    if _UNAVAILABLE_ERRORS.match(error) and not _DATABASE_DENIED_RE.match(error):
+    if _UNAVAILABLE_RE.match(error) and not _DATABASE_DENIED_RE.match(error):
         return failed(f"PostgreSQL responded with the error {quote_error(error)}")
     return PASS_RESULT if _LOGIN_REFUSED_RE.match(error) else tolerated_error(quote_error(error))
 

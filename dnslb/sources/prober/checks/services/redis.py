@@ -10,7 +10,7 @@ from dnslb.sources.prober.checks.service_base import Reply, Session, quote_error
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult, failed, not_checked
 
 _ERROR = re.compile(rb"-([A-Z]{1,20})\b")
-_UNAVAILABLE_ERRORS = re.compile(
+_UNAVAILABLE_RE = re.compile(
     rb"-(LOADING|MASTERDOWN|CLUSTERDOWN|BUSY|MISCONF|DENIED|ERR max number of clients)\b"
 )
 # A server that demands a login has processed the command, so it is not hung.
@@ -18,7 +18,7 @@ _LOGIN_ERRORS = (b"-NOAUTH", b"-NOPERM")
 _ROLE_BY_REDIS_NAME = {b"master": "primary", b"slave": "replica", b"sentinel": "sentinel"}
 # A replica that has never had a link to a primary reports -1, or in old versions the Unix time.
 _NEVER_SYNCHRONIZED_RE = re.compile(rb"master_link_down_since_seconds:(-1|\d{10})")
-_BULK_LENGTH = re.compile(rb"\$(\d{1,5})")
+_BULK_LENGTH_RE = re.compile(rb"\$(\d{1,5})")
 
 
 async def exchange(session: Session) -> Reply:
@@ -65,7 +65,7 @@ async def _verify_synchronized(session: Session) -> CheckResult:
     if replication_state == b"connected":
         return PASS_RESULT
     line = await _request(session, b"INFO", b"replication")
-    if (length_match := _BULK_LENGTH.fullmatch(line)) is None:
+    if (length_match := _BULK_LENGTH_RE.fullmatch(line)) is None:
         return _unknown_role_result("INFO", line)
     if _NEVER_SYNCHRONIZED_RE.search(await session.read(int(length_match[1]))):
         return failed("the Redis replica has not synchronized with a primary since it started")
@@ -73,7 +73,7 @@ async def _verify_synchronized(session: Session) -> CheckResult:
 
 
 def _failure_to_serve(line: bytes) -> CheckResult | None:
-    error = _UNAVAILABLE_ERRORS.match(line)
+    error = _UNAVAILABLE_RE.match(line)
     return failed(f"Redis responded with the error {error[1].decode()}") if error else None
 
 

@@ -9,7 +9,7 @@ import zlib
 _WBITS_BY_ENCODING = {"gzip": (31,), "x-gzip": (31,), "deflate": (15, -15)}
 """zlib's container formats by Content-Encoding. Some servers send deflate without its header."""
 _CHARSET_RE = re.compile(r"""charset\s*=\s*["']?([\w-]+)""", re.IGNORECASE)
-_META_TAG = re.compile(r"<meta\s[^>]*", re.IGNORECASE)
+_META_TAG_RE = re.compile(r"<meta\s[^>]*", re.IGNORECASE)
 _META_BYTES_MAX = 1024
 # Only these charsets are decoded. The server chooses the charset, and some of Python's other codecs
 # take quadratic time.
@@ -50,7 +50,7 @@ def to_utf8(body: bytes, content_type: str) -> bytes:
         return body.decode("utf-16", "replace").encode()
     if _is_utf8(body):
         return body
-    meta_tags = _META_TAG.findall(body[:_META_BYTES_MAX].decode("latin-1"))
+    meta_tags = _META_TAG_RE.findall(body[:_META_BYTES_MAX].decode("latin-1"))
     match = _CHARSET_RE.search(" ".join((content_type, *meta_tags)))
     label = match[1].lower() if match else ""
     charset = _CHARSET_ALIASES.get(label, label)

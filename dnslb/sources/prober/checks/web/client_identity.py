@@ -52,7 +52,7 @@ class ClientIdentity:
             chain = (base64.b64decode(block) for block in _PEM_CERT_RE.findall(path.read_bytes()))
             matches = list(filter(None, map(_VALIDITY_RE.search, chain)))
             start = max((_to_wall(match[1]) for match in matches), default=-math.inf)
-            return cls(path, start, min((_to_wall(span[2]) for span in matches), default=math.inf))
+            return cls(path, start, min((_to_wall(m[2]) for m in matches), default=math.inf))
         except OSError as error:
             raise TlsError(f"{path} cannot be read: {error.strerror}") from error
         except ValueError as error:

@@ -103,9 +103,9 @@ class CheckResponse(NamedTuple):
         if (blank_line := _find_blank_line(raw_data)) is None:
             return None
         body = self.body or raw_data[blank_line.end() :]
-        lines = b"".join(_ORIGIN_HEADER.findall(b"\n" + raw_data[: blank_line.start()]))
+        origin_headers = b"".join(_ORIGIN_HEADER.findall(b"\n" + raw_data[: blank_line.start()]))
         page = body if len(body) <= STOCK_PAGE_BYTES_MAX else b""
-        return _origin_sign(self.status, lines[:_ORIGIN_HEADER_BYTES_MAX], page)
+        return _origin_sign(self.status, origin_headers[:_ORIGIN_HEADER_BYTES_MAX], page)
 
 
 def _find_blank_line(data: bytes) -> re.Match[bytes] | None:
@@ -117,9 +117,9 @@ def _parse_headers(head: bytes) -> list[tuple[str, str]]:
     return [(name.lower(), value.strip(" \t\r")) for name, value in pairs]
 
 
-def _join_headers(lines: list[tuple[str, str]]) -> dict[str, str]:
+def _join_headers(header_pairs: list[tuple[str, str]]) -> dict[str, str]:
     values_by_name: dict[str, list[str]] = {}
-    for name, value in lines:
+    for name, value in header_pairs:
         values_by_name.setdefault(name, []).append(value)
     return {name: ", ".join(parts) for name, parts in values_by_name.items()}
 
@@ -127,8 +127,8 @@ def _join_headers(lines: list[tuple[str, str]]) -> dict[str, str]:
 # Cached, because this runs for every successful check and a server's responses rarely differ in
 # these arguments.
 @lru_cache(4096)
-def _origin_sign(status: int, lines: bytes, page: bytes) -> OriginSign:
-    headers = _join_headers(_parse_headers(lines))
+def _origin_sign(status: int, header_bytes: bytes, page: bytes) -> OriginSign:
+    headers = _join_headers(_parse_headers(header_bytes))
     return "stale" if is_stale(headers) else origin_of(status, headers, page) or "none"
 
 
@@ -193,8 +193,8 @@ class CheckExchange:
         "_bytes_left",
         "_expected_statuses",
         "_has_body_match",
-        "_has_ended",
         "_headers",
+        "_is_at_eof",
         "_is_head",
         "_is_truncated",
         "_parser",
@@ -226,7 +226,7 @@ class CheckExchange:
         self._server_closes: bool | None = None
         self._buffer = bytearray()
         self._bytes_left = HEAD_BYTES_MAX
-        self._has_ended = False
+        self._is_at_eof = False
         self._is_truncated = False
         self._parser = self._read_response()
 
@@ -243,7 +243,7 @@ class CheckExchange:
         self._bytes_left -= len(data)
         if self._bytes_left < 0:
             raise CheckFailed(_HEADERS_TOO_LONG)
-        self._has_ended = not data
+        self._is_at_eof = not data
         self._buffer += data
         try:
             next(self._parser)
@@ -265,7 +265,7 @@ class CheckExchange:
 
     def _received_headers(self) -> dict[bytes, bytes]:
         if self._headers is None:
-            self._has_ended, self._headers = True, {}
+            self._is_at_eof, self._headers = True, {}
             for _ in self._read_headers(self._headers):
                 raise AssertionError("nothing is waited for")
         return self._headers
@@ -332,8 +332,8 @@ class CheckExchange:
             return (yield from self._read_bytes(min(size, SEARCHED_BYTES_MAX)))
         body = bytearray()
         while len(body) < SEARCHED_BYTES_MAX and (line := (yield from self._read_line())):
-            digits = line.partition(b";")[0].strip()
-            if not _CHUNK_SIZE_RE.fullmatch(digits) or (size := int(digits, 16)) == 0:
+            size_hex = line.partition(b";")[0].strip()
+            if not _CHUNK_SIZE_RE.fullmatch(size_hex) or (size := int(size_hex, 16)) == 0:
                 break
             body += yield from self._read_bytes(min(size, SEARCHED_BYTES_MAX - len(body)))
             yield from self._read_line()  # the CRLF after the chunk
@@ -341,7 +341,7 @@ class CheckExchange:
 
     def _read_bytes(self, size: int) -> Generator[None, None, bytes]:
         """Read ``size`` bytes, or fewer if the connection closes first."""
-        while len(self._buffer) < size and not self._has_ended:
+        while len(self._buffer) < size and not self._is_at_eof:
             yield
         data = bytes(self._buffer[:size])
         del self._buffer[:size]
@@ -356,7 +356,7 @@ class CheckExchange:
         buffer, search_start = self._buffer, 0
         while (
             blank_line := _LINE_END_RE.match(buffer) or _BLANK_LINE_RE.search(buffer, search_start)
-        ) is None and not self._has_ended:
+        ) is None and not self._is_at_eof:
             search_start = max(0, len(buffer) - len(b"\n\r"))
             yield
         if blank_line is None:
@@ -380,7 +380,7 @@ class CheckExchange:
         while (end := buffer.find(b"\n", search_start)) < 0:
             if buffer[: len(prefix)].upper() != prefix[: len(buffer)]:
                 raise CheckFailed(NOT_HTTP)
-            if self._has_ended:
+            if self._is_at_eof:
                 buffer.clear()
                 self._is_truncated = True
                 return None

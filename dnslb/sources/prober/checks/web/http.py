@@ -378,18 +378,18 @@ _NGINX_WANTS_CERTIFICATE = b"No required SSL certificate was sent"
 """The text in nginx's error page for a missing client certificate. nginx completes the TLS
 handshake without one, so only this page shows the cause.
 """
-_CERTIFICATE_REQUIRED = CheckResult(False, Reason("other", cause="client-certificate"))
+_CERT_REQUIRED_RESULT = CheckResult(False, Reason("other", cause="client-certificate"))
 _NGINX_REJECTS_CERTIFICATE = b"The SSL certificate error"
 # A rejected client certificate makes the check inconclusive, because it says nothing about the
 # server's health.
-_CERTIFICATE_REJECTED = not_checked(
+_CERT_REJECTED_RESULT = not_checked(
     "the server rejects the check's client certificate; renew or replace client-crt"
 )
 _HANDSHAKE_REFUSED = failed("the peer accepted none of our TLS settings")
 DISCONNECT_RESULTS = (HUNG_UP, _HANDSHAKE_REFUSED)
 """The failures by which a server may reject a client certificate without saying so."""
 _ALERT_RESULTS: Mapping[str | None, CheckResult] = {
-    "TLSV13_ALERT_CERTIFICATE_REQUIRED": _CERTIFICATE_REQUIRED,
+    "TLSV13_ALERT_CERTIFICATE_REQUIRED": _CERT_REQUIRED_RESULT,
     "SSLV3_ALERT_HANDSHAKE_FAILURE": _HANDSHAKE_REFUSED,
 }
 _REJECTION_STATUSES = (400, 401, 403, 495, 496)
@@ -508,7 +508,7 @@ def _status_failure(status: int) -> CheckResult:
 
 
 def evaluate_response(
-    monitor: Monitor, hop: RequestTarget, response: CheckResponse, names: Collection[str]
+    monitor: Monitor, hop: RequestTarget, response: CheckResponse, own_names: Collection[str]
 ) -> CheckResult | RequestTarget:
     """Evaluate a response, and return the check's result or the redirect target.
 
@@ -527,14 +527,14 @@ def evaluate_response(
         return _with_redirect(hop, CheckResult(False, reason))
     if response.status == _BAD_REQUEST and _NGINX_REJECTS_CERTIFICATE in response.body_start:
         return (
-            _CERTIFICATE_REJECTED
+            _CERT_REJECTED_RESULT
             if monitor.client_certificate
             else _status_failure(response.status)
         )
     if not response.location:
         return _with_redirect(hop, _status_failure(response.status))
     try:
-        target = redirect_target(monitor, hop, response.location, names)
+        target = redirect_target(monitor, hop, response.location, own_names)
         set_cookie_values = (value for name, value in response.header_lines if name == "set-cookie")
         return target._replace(
             method=_redirect_method(monitor, hop, response.status),
@@ -782,7 +782,7 @@ def result_of_broken_stream(error: trio.BrokenResourceError, monitor: Monitor) -
             return CheckResult(False, reason or Reason("certificate", describe_verify_error(cause)))
         if isinstance(cause, ssl.SSLError):
             if monitor.client_certificate is not None and is_certificate_rejection(cause):
-                return _CERTIFICATE_REJECTED
+                return _CERT_REJECTED_RESULT
             alert_result = _ALERT_RESULTS.get(getattr(cause, "reason", None))
             return alert_result or failed(describe_handshake_error(cause))
         if isinstance(cause, OSError):

@@ -33,8 +33,8 @@ OK_RESPONSE = b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2\r\n\r\
 
 
 def http_response(status: str, body: str = "") -> bytes:
-    length = len(body.encode())
-    head = f"HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n"
+    content_length = len(body.encode())
+    head = f"HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {content_length}\r\n\r\n"
     return f"{head}{body}".encode()
 
 
@@ -248,7 +248,7 @@ async def test_body_mismatch_shows_the_response_after_a_redirect(
 
 
 async def test_http2_server_is_named_as_the_cause() -> None:
-    async with endpoints.run_endpoint(endpoints.responder(SETTINGS)) as port:
+    async with endpoints.run_endpoint(endpoints.make_responder(SETTINGS)) as port:
         monitor = Monitor("http", "127.0.0.1", port, timeout_s=30)
         diagnosis = await http_diagnosis.diagnose(
             monitor, LB_NAMES, TrustStore(), NOT_HTTP.reason, has_passed=False

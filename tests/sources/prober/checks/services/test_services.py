@@ -128,7 +128,7 @@ def mysql_error(code: int, message: str, sequence_id: int = 0) -> bytes:
         ("mqtt", b" \x02\0\x03", "unavailable"),
         ("mqtt", b" \x02\0\x01", "despite the error MQTT"),
     ],
-    ids=lambda value: value[:24] if isinstance(value, str) else value[:6].hex(),
+    ids=lambda param: param[:24] if isinstance(param, str) else param[:6].hex(),
 )
 async def test_first_reply_decides_the_result_and_proves_the_protocol(
     server_states: ServerStates, service: Service, response: bytes, message: str
@@ -219,7 +219,7 @@ REDIS_AUTH = b"*3\r\n$4\r\nAUTH\r\n$2\r\nme\r\n$7\r\nhunter2\r\n"
 REDIS_PING, REDIS_ROLE = RECORDED_EXCHANGES["redis"][0], b"*1\r\n$4\r\nROLE\r\n"
 REDIS_INFO = b"*2\r\n$4\r\nINFO\r\n$11\r\nreplication\r\n"
 LOGIN_EXCHANGE = (REDIS_AUTH, b"+OK\r\n", REDIS_PING, b"+PONG\r\n")
-REJECTED_LOGIN = (
+REJECTED_LOGIN_EXCHANGE = (
     REDIS_AUTH,
     b"-ERR unknown command, args: 'hunter2'\r\n",
     REDIS_PING,
@@ -249,7 +249,10 @@ def replica_exchange(link_state: bytes, link_down_s: int | None = None) -> tuple
         pytest.param("primary", replica_exchange(b"connected"), False, id="wrong-role"),
         pytest.param("primary", (*LOGIN_EXCHANGE[:3], b"-LOADING\r\n"), False, id="loading"),
         pytest.param(
-            "primary", (*REJECTED_LOGIN, REDIS_ROLE, b"-NOAUTH no\r\n"), None, id="wrong-password"
+            "primary",
+            (*REJECTED_LOGIN_EXCHANGE, REDIS_ROLE, b"-NOAUTH no\r\n"),
+            None,
+            id="wrong-password",
         ),
         pytest.param(
             "primary", (REDIS_AUTH, b"hi\r\n", REDIS_PING, b"hi\r\n"), None, id="not-redis"
@@ -261,7 +264,7 @@ def replica_exchange(link_state: bytes, link_down_s: int | None = None) -> tuple
         pytest.param(
             None, (*LOGIN_EXCHANGE[:3], b"-LOADING\r\n"), False, id="loading-without-role"
         ),
-        pytest.param(None, REJECTED_LOGIN, True, id="wrong-password-without-role"),
+        pytest.param(None, REJECTED_LOGIN_EXCHANGE, True, id="wrong-password-without-role"),
     ],
 )
 async def test_redis_login_and_role_add_to_the_check(
@@ -335,7 +338,9 @@ async def test_wrong_response_on_an_open_connection_is_not_called_a_timeout() ->
 )
 async def test_tcp_check_sends_and_expects_text(expect_text: str, message: str) -> None:
     requests: list[bytes] = []
-    handler = endpoints.responder(b"VER", b"SION 1.6\r\n", requests=requests, should_close=True)
+    handler = endpoints.make_responder(
+        b"VER", b"SION 1.6\r\n", requests=requests, should_close=True
+    )
     async with endpoints.run_endpoint(handler) as port:
         monitor = Monitor("tcp", HOST, port, send="version\r\n\r\n", expect_text=expect_text)
         assert (await http_check_paths.check_without_task(monitor)).message == message

@@ -20,7 +20,7 @@ OK_RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 
 
 async def check_response(*chunks: bytes, **options: object) -> CheckResult:
-    async with endpoints.run_endpoint(endpoints.responder(*chunks)) as port:
+    async with endpoints.run_endpoint(endpoints.make_responder(*chunks)) as port:
         monitor = Monitor("http", "127.0.0.1", port, **options)  # type: ignore[arg-type]
         return await http_check_paths.check_both_ways(monitor)
 
@@ -56,7 +56,9 @@ async def test_request_line_and_headers_follow_monitor_settings(
     options: dict[str, str], request_line: bytes, host: bytes | None
 ) -> None:
     requests: list[bytes] = []
-    async with endpoints.run_endpoint(endpoints.responder(OK_RESPONSE, requests=requests)) as port:
+    async with endpoints.run_endpoint(
+        endpoints.make_responder(OK_RESPONSE, requests=requests)
+    ) as port:
         monitor = Monitor("http", "127.0.0.1", port, **options)  # type: ignore[arg-type]
         assert (await http_check_paths.check_both_ways(monitor)).healthy
         host = host or b"127.0.0.1:%d" % port
@@ -79,9 +81,9 @@ async def test_the_body_is_not_waited_for() -> None:
 
 
 async def test_interim_responses_are_skipped() -> None:
-    for count in (3, 100):
+    for interim_count in (3, 100):
         assert (
-            await check_response(b"HTTP/1.1 103 Early Hints\r\n\r\n" * count, OK_RESPONSE)
+            await check_response(b"HTTP/1.1 103 Early Hints\r\n\r\n" * interim_count, OK_RESPONSE)
         ).healthy
 
 
@@ -121,7 +123,7 @@ async def test_status_line_decides_despite_malformed_headers(head: bytes) -> Non
 
 
 async def test_response_headers_may_end_at_connection_close() -> None:
-    serve = endpoints.responder(b"HTTP/1.0 200 OK\r\n", should_close=True)
+    serve = endpoints.make_responder(b"HTTP/1.0 200 OK\r\n", should_close=True)
     async with endpoints.run_endpoint(serve) as port:
         assert (await http_check_paths.check_both_ways(Monitor("http", "127.0.0.1", port))).healthy
 
@@ -162,7 +164,7 @@ async def test_oversized_response_head_fails_check(response: bytes) -> None:
 
 
 @pytest.mark.parametrize(
-    "prefix",
+    "partial_response",
     [
         b"",
         b"HTTP/1.1 200 OK",
@@ -170,15 +172,17 @@ async def test_oversized_response_head_fails_check(response: bytes) -> None:
         b"HTTP/1.1 103 Early Hints\r\nLi",
     ],
 )
-async def test_disconnect_before_complete_status_line_fails_check(prefix: bytes) -> None:
-    assert health_and_message(await check_truncated_response(prefix)) == (
+async def test_disconnect_before_complete_status_line_fails_check(partial_response: bytes) -> None:
+    assert health_and_message(await check_truncated_response(partial_response)) == (
         False,
         "connection closed without a response",
     )
 
 
-async def check_truncated_response(prefix: bytes) -> CheckResult:
-    async with endpoints.run_endpoint(endpoints.responder(prefix, should_close=True)) as port:
+async def check_truncated_response(partial_response: bytes) -> CheckResult:
+    async with endpoints.run_endpoint(
+        endpoints.make_responder(partial_response, should_close=True)
+    ) as port:
         return await http_check_paths.check_both_ways(Monitor("http", "127.0.0.1", port))
 
 
@@ -225,7 +229,9 @@ async def test_closed_port_fails_with_connection_refused() -> None:
 )
 def test_arbitrary_response_yields_up_or_down(answer: bytes) -> None:
     async def run_check() -> None:
-        async with endpoints.run_endpoint(endpoints.responder(answer, should_close=True)) as port:
+        async with endpoints.run_endpoint(
+            endpoints.make_responder(answer, should_close=True)
+        ) as port:
             outcomes.append(
                 (await http_check_paths.check_both_ways(Monitor("http", "127.0.0.1", port))).healthy
             )

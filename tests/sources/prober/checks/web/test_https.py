@@ -21,7 +21,7 @@ OK_RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 REJECTED_PREFIX = "the certificate was rejected: "
 TRUSTED_CA = trustme.CA()
 UNTRUSTED_CA = trustme.CA()
-SERVE_OK = endpoints.responder(OK_RESPONSE)
+SERVE_OK = endpoints.make_responder(OK_RESPONSE)
 
 
 @pytest.fixture(scope="module")
@@ -54,10 +54,10 @@ async def test_certificate_for_host_header_is_accepted(trust: TrustStore) -> Non
 
 
 async def test_the_host_header_is_the_server_name_sent(trust: TrustStore) -> None:
-    context = endpoints.tls_context(TRUSTED_CA.issue_cert("www.example.org", "127.0.0.1"))
+    ssl_context = endpoints.tls_context(TRUSTED_CA.issue_cert("www.example.org", "127.0.0.1"))
     server_names: list[str | None] = []
-    context.sni_callback = lambda _, name, __: server_names.append(name)
-    async with endpoints.run_endpoint(endpoints.responder(OK_RESPONSE), context) as port:
+    ssl_context.sni_callback = lambda _, name, __: server_names.append(name)
+    async with endpoints.run_endpoint(endpoints.make_responder(OK_RESPONSE), ssl_context) as port:
         for host_header in ("www.example.org", None):
             monitor = Monitor("https", "127.0.0.1", port, host_header=host_header)
             assert (await http.check(monitor, trust)).healthy

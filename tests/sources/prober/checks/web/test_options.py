@@ -25,7 +25,7 @@ async def test_configured_method_and_headers_are_sent() -> None:
     )
     requests: list[bytes] = []
     async with endpoints.run_endpoint(
-        endpoints.responder(OK_LINE + b"\r\n", requests=requests)
+        endpoints.make_responder(OK_LINE + b"\r\n", requests=requests)
     ) as port:
         monitor = Monitor("http", "127.0.0.1", port, host_header="h", hold=False, http=options)
         assert (await http_check_paths.check_both_ways(monitor)).healthy
@@ -44,7 +44,7 @@ async def test_configured_method_and_headers_are_sent() -> None:
 
 async def test_status_may_match_any_of_several_ranges() -> None:
     for status, is_healthy in ((204, True), (401, True), (300, False), (402, False)):
-        serve = endpoints.responder(b"HTTP/1.1 %d X\r\n\r\n" % status)
+        serve = endpoints.make_responder(b"HTTP/1.1 %d X\r\n\r\n" % status)
         async with endpoints.run_endpoint(serve) as port:
             monitor = Monitor("http", "127.0.0.1", port, expect=(200, 299, 401, 401))
             assert (await http_check_paths.check_both_ways(monitor)).healthy is is_healthy
@@ -66,7 +66,7 @@ async def test_status_may_match_any_of_several_ranges() -> None:
 async def test_expected_text_must_appear_in_first_64_kib(
     chunks: tuple[bytes, ...], is_healthy: bool
 ) -> None:
-    async with endpoints.run_endpoint(endpoints.responder(*chunks)) as port:
+    async with endpoints.run_endpoint(endpoints.make_responder(*chunks)) as port:
         monitor = Monitor("http", "127.0.0.1", port, http=HttpOptions(body="all ok"))
         result = await http_check_paths.check_both_ways(monitor)
     assert result.healthy is is_healthy
@@ -76,7 +76,7 @@ async def test_expected_text_must_appear_in_first_64_kib(
 
 
 async def test_body_delimited_by_connection_close_is_matched() -> None:
-    serve = endpoints.responder(OK_LINE + b"\r\nall", b" ok", should_close=True)
+    serve = endpoints.make_responder(OK_LINE + b"\r\nall", b" ok", should_close=True)
     async with endpoints.run_endpoint(serve) as port:
         monitor = Monitor("http", "127.0.0.1", port, http=HttpOptions(body="all ok"))
         assert (await http_check_paths.check_both_ways(monitor)).healthy
@@ -94,7 +94,7 @@ async def test_body_regex_decides_health_and_timeout_yields_unknown(
     expression: str, body: bytes, is_healthy: bool | None
 ) -> None:
     head = OK_LINE + b"Content-Length: %d\r\n\r\n" % len(body)
-    async with endpoints.run_endpoint(endpoints.responder(head + body)) as port:
+    async with endpoints.run_endpoint(endpoints.make_responder(head + body)) as port:
         options = HttpOptions(body=f"regex:{expression}")
         monitor = Monitor("http", "127.0.0.1", port, http=options)
         result = await http_check_paths.check_without_task(monitor)
@@ -106,7 +106,7 @@ async def test_body_regex_decides_health_and_timeout_yields_unknown(
 async def test_web_server_default_page_fails_check(title: str) -> None:
     body = f"<!DOCTYPE html>\n<html><head>\n<title>{title}</title>".encode()
     head = OK_LINE + b"Content-Length: %d\r\n\r\n" % len(body)
-    async with endpoints.run_endpoint(endpoints.responder(head + body)) as port:
+    async with endpoints.run_endpoint(endpoints.make_responder(head + body)) as port:
         _, page_endpoint = detection_checks([template_endpoint("www.example.org", "127.0.0.1")])
         monitor = replace(page_endpoint.monitor, port=port)
         result = await http_check_paths.check_without_task(monitor)
@@ -116,9 +116,11 @@ async def test_web_server_default_page_fails_check(title: str) -> None:
 
 async def test_private_ca_and_custom_server_name_are_used_for_verification() -> None:
     authority = trustme.CA()
-    context = endpoints.tls_context(authority.issue_cert("inside.example.org"))
+    ssl_context = endpoints.tls_context(authority.issue_cert("inside.example.org"))
     ca_pem = SourcedValue("ca.pem", authority.cert_pem.bytes().decode())
-    async with endpoints.run_endpoint(endpoints.responder(OK_LINE + b"\r\n"), context) as port:
+    async with endpoints.run_endpoint(
+        endpoints.make_responder(OK_LINE + b"\r\n"), ssl_context
+    ) as port:
         for options, reason in (
             (HttpOptions(ca=ca_pem, server_name="inside.example.org"), "success"),
             (HttpOptions(ca=ca_pem), "the certificate is for another host name"),
@@ -135,12 +137,12 @@ async def test_headers_are_not_sent_after_redirect_to_plain_http() -> None:
     authority = trustme.CA()
     requests: list[bytes] = []
     async with endpoints.run_endpoint(
-        endpoints.responder(OK_LINE + b"\r\n", requests=requests)
+        endpoints.make_responder(OK_LINE + b"\r\n", requests=requests)
     ) as http_port:
         redirect_response = b"HTTP/1.1 302 X\r\nLocation: http://127.0.0.1:%d/\r\n\r\n" % http_port
-        context = endpoints.tls_context(authority.issue_cert("127.0.0.1"))
+        ssl_context = endpoints.tls_context(authority.issue_cert("127.0.0.1"))
         async with endpoints.run_endpoint(
-            endpoints.responder(redirect_response, requests=requests), context
+            endpoints.make_responder(redirect_response, requests=requests), ssl_context
         ) as port:
             ca_pem = SourcedValue("ca.pem", authority.cert_pem.bytes().decode())
             options = HttpOptions(headers=(("Authorization", TOKEN),), ca=ca_pem)

@@ -59,10 +59,10 @@ async def open_site(
     responses_by_path: Mapping[str, int | str], *cert_names: str, redirect_status: int = 301
 ) -> AsyncIterator[Site]:
     site = Site(responses_by_path, redirect_status)
-    context = None
+    ssl_context = None
     if cert_names:
-        context = endpoints.tls_context(TRUSTED_CA.issue_cert(*cert_names))
-    async with endpoints.run_endpoint(site.serve, context) as site.port:
+        ssl_context = endpoints.tls_context(TRUSTED_CA.issue_cert(*cert_names))
+    async with endpoints.run_endpoint(site.serve, ssl_context) as site.port:
         yield site
 
 
@@ -139,7 +139,7 @@ async def test_redirect_with_expected_status_is_not_followed() -> None:
 
 
 @pytest.mark.parametrize(
-    ("location", "target"),
+    ("location", "expected_path"),
     [
         ("ready/", "/a/ready/"),
         ("../ready", "/ready"),
@@ -153,10 +153,12 @@ async def test_redirect_with_expected_status_is_not_followed() -> None:
         ("HTTP://user:secret@127.0.0.1:PORT/ready?x=1", "/ready?x=1"),
     ],
 )
-async def test_relative_and_absolute_locations_are_followed(location: str, target: str) -> None:
-    async with open_site({"/a/healthz": location, target: 200}) as site:
+async def test_relative_and_absolute_locations_are_followed(
+    location: str, expected_path: str
+) -> None:
+    async with open_site({"/a/healthz": location, expected_path: 200}) as site:
         assert health_and_message(await run_check(site, path="/a/healthz")) == (True, "success")
-        assert site.requests[1] == (target, f"127.0.0.1:{site.port}")
+        assert site.requests[1] == (expected_path, f"127.0.0.1:{site.port}")
 
 
 async def test_redirect_to_another_port_of_same_address_is_followed() -> None:
