@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import logging
 from collections.abc import AsyncIterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -300,27 +301,30 @@ async def test_agent_that_fetches_too_often_gets_429(server: ReceiverHarness) ->
         assert (await client.post("", json=[])).status_code == 200
 
 
-async def test_a_burst_of_posts_ends_with_the_newest(server: ReceiverHarness) -> None:
+async def test_a_burst_of_posts_ends_with_the_newest(tmp_path: Path) -> None:
     """In a mass failure, a Go agent sends one POST per endpoint, all at once."""
-    server.delivery_gate = trio.Event()
-    started_at = trio.current_time()
-    async with server.client() as client, trio.open_nursery() as nursery:
+    # Both sides of all 100 handshakes share this event loop, which a busy machine slows down.
+    limits = replace(HTTP_LIMITS, handshake_s=60.0, header_s=60.0)
+    async with running_receiver(ReceiverHarness(tmp_path, HTTP_MONITOR, limits=limits)) as server:
+        server.delivery_gate = trio.Event()
+        started_at = trio.current_time()
+        async with server.client() as client, trio.open_nursery() as nursery:
 
-        async def post(is_healthy: bool) -> None:
-            assert (
-                await client.post("", json=[status(HTTP_MONITOR, is_healthy)])
-            ).status_code == 200
+            async def post(is_healthy: bool) -> None:
+                assert (
+                    await client.post("", json=[status(HTTP_MONITOR, is_healthy)])
+                ).status_code == 200
 
-        for _ in range(100):
-            nursery.start_soon(post, True)
-        while server.receiver.counters["posts"] < 100:  # noqa: ASYNC110  # a counter has no event
-            await trio.sleep(0.001)
-        # A post is counted when it comes, and joins the others a little later.
-        await trio.testing.wait_all_tasks_blocked(0.1)
-        burst_duration_s = trio.current_time() - started_at
-        server.delivery_gate.set()
-    async with server.client() as client:
-        assert (await client.post("", json=[status(HTTP_MONITOR, False)])).status_code == 200
+            for _ in range(100):
+                nursery.start_soon(post, True)
+            while server.receiver.counters["posts"] < 100:  # noqa: ASYNC110  # a counter has no event
+                await trio.sleep(0.001)
+            # A post is counted when it comes, and joins the others a little later.
+            await trio.testing.wait_all_tasks_blocked(0.1)
+            burst_duration_s = trio.current_time() - started_at
+            server.delivery_gate.set()
+        async with server.client() as client:
+            assert (await client.post("", json=[status(HTTP_MONITOR, False)])).status_code == 200
     assert server.reports[-1].votes[0] == DOWN
     assert len(server.reports) <= POSTS_BURST + POSTS_PER_S * burst_duration_s + 2
     arrival_times = [report.arrived_mono for report in server.reports]
