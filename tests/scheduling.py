@@ -33,6 +33,8 @@ SLOWEST_PATHS = (
 """The tests that start first in each queue, because a long test that starts last delays the run."""
 BATCH_SIZE_MAX = 16
 """The most tests of one file that a process takes at a time; they may share expensive fixtures."""
+UNBATCHED_FILES = ("tests/generated/test_generated.py",)
+"""Files whose tests take minutes each, so that a batch of them would outlast the rest of a run."""
 
 
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
@@ -83,6 +85,7 @@ class MixedScheduling(LoadScheduling):
         file = nodeids[batch[0]].partition("::")[0]
         while (
             len(batch) < batch_size
+            and file not in UNBATCHED_FILES
             and start < len(pending_indexes)
             and nodeids[pending_indexes[start]].startswith(file)
         ):
