@@ -241,22 +241,19 @@ def _digest(content: bytes) -> str:
 
 def _to_content(saved_state: SavedState) -> _StateDocument:
     operator, checkpoint = saved_state.state.operator, saved_state.state.checkpoint
-    guard = checkpoint.guard
-    window = None
-    if (guard_window := guard.window) is not None:
-        window = _StoredWindow(
-            guard_window.age_s, dict(guard_window.base), sorted(guard_window.withdrawn)
-        )
+    guard, active_config = checkpoint.guard, checkpoint.precedent
+    stored_window = None
+    if (window := guard.window) is not None:
+        stored_window = _StoredWindow(window.age_s, dict(window.base), sorted(window.withdrawn))
+    checks_by_source = {p: t for p, t in encode_auto_checks(checkpoint.ways).items() if t}
+    commands = operator.history or msgspec.UNSET
     additions = _Additions(
         lost=[(*member, age_s) for member, age_s in guard.lost.items()],
         places=encode_places(checkpoint.places, checkpoint.naming),
         runs=list(saved_state.runs),
         incidents=list(saved_state.state.incidents),
         kept_out=sorted(guard.kept_out),
-        found={
-            **checkpoint.found,
-            **{p: t for p, t in encode_auto_checks(checkpoint.ways).items() if t},
-        },
+        found={**checkpoint.found, **checks_by_source},
     )
     return _StateDocument(
         epoch=saved_state.epoch,
@@ -269,15 +266,11 @@ def _to_content(saved_state: SavedState) -> _StateDocument:
         dropped=dict(operator.dropped),
         deletions=dict(operator.deletions),
         owned=msgspec.Raw(b"[%b]" % b",".join(starmap(_to_row, checkpoint.owned.items()))),
-        window=window,
+        window=stored_window,
         held=[(*key, hold) for key, hold in guard.held.items()],
         flaps=[(*member, encode_flaps(flaps)) for member, flaps in guard.flaps.items()],
         episodes=guard.episodes,
-        precedent=StoredConfigDigests(
-            checkpoint.precedent.digest,
-            checkpoint.precedent.prints,
-            operator.history or msgspec.UNSET,
-        ),
+        precedent=StoredConfigDigests(active_config.digest, active_config.prints, commands),
         additions=msgspec.UNSET if additions == _Additions() else additions,
     )
 

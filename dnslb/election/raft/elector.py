@@ -139,8 +139,7 @@ class RaftElector:
         the new epoch is used only from the next term on.
         """
         if self._last_token is None or self._last_token.term != member.term:
-            configuration = member.committed_configuration
-            epoch = configuration.epoch
+            epoch = member.committed_configuration.epoch
             self._last_token = FencingToken(self._owner_id, epoch, member.term, self._nonce)
         return self._last_token
 

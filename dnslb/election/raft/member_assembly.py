@@ -311,12 +311,8 @@ class RaftElection:
                 self.status.liveness.receive(peer, message)
             case peers.ReachablePeersMessage():
                 self.status.liveness.receive_reachable(peer, message)
-            case (
-                peers.RaftCommandRequest()
-                | peers.OperatorCommandRequest()
-                | peers.ReadRequest()
-                | peers.LeaderReply()
-            ):
+            case _:
+                # A forwarded request or its reply; mypy rejects any other message here.
                 self.forwarder.receive(peer, message)
 
     def _on_connection_failure(self, peer: str, failure: ConnectionFailure) -> None:

@@ -210,21 +210,18 @@ class RaftNode:
     def _dial_members(self) -> None:
         """Tell the transport to stay connected to every other member of the configuration."""
         self._dialled_configuration = self.member.configuration
-        members = self._dialled_configuration.members
-        self.transport.set_peers(
-            {
-                server.id: self._new_address_by_old.get(server.address, server.address)
-                for server in members
-                if server.id != self.member.id
-            }
-        )
+        address_by_peer = {
+            server.id: self._new_address_by_old.get(server.address, server.address)
+            for server in self._dialled_configuration.members
+            if server.id != self.member.id
+        }
+        self.transport.set_peers(address_by_peer)
 
     def _disconnect_removed(self) -> None:
         """Disconnect the leader's peers that are not members, after `LINGER_S`."""
-        is_leader = self.member.role == "leader"
-        non_members = (
-            self.transport.peers.difference(self._peer_ids()) if is_leader else frozenset()
-        )
+        non_members: frozenset[str] = frozenset()
+        if self.member.role == "leader":
+            non_members = self.transport.peers.difference(self._peer_ids())
         if not non_members and not self._linger_since:
             return
         now = self._last_now.mono

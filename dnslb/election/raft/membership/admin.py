@@ -78,7 +78,8 @@ class MembershipChanges:
         async with self._lock:
             await self._check_preconditions(previous_index)
             old_member = self._configuration.member(member_id)
-            if old_member is not None and old_member.suffrage == "voter" and suffrage == "nonvoter":
+            was_voter = old_member is not None and old_member.suffrage == "voter"
+            if was_voter and suffrage == "nonvoter":
                 raise CommandRefused(
                     f"{member_id} is already a voter. To make it a non-voter, run `dnslbctl "
                     f"raft demote-voter {member_id}`."
@@ -86,10 +87,7 @@ class MembershipChanges:
             try:
                 new_member = await self._probe_member(member_id, address, suffrage)
             except CommandRefused:
-                if old_member is None or (old_member.address, old_member.suffrage) != (
-                    address,
-                    suffrage,
-                ):
+                if old_member is None or not _is_configured_as(old_member, address, suffrage):
                     raise
                 # The member is unreachable, but it was already added with this address and voting
                 # status, so nothing has to change.
@@ -108,9 +106,7 @@ class MembershipChanges:
                     f"directory. Run `dnslbctl raft remove-server {member_id}` first, then add "
                     "it again."
                 )
-            if suffrage == "nonvoter" or (
-                old_member is not None and old_member.suffrage == "voter"
-            ):
+            if suffrage == "nonvoter" or was_voter:
                 return await self._commit_configuration(self._configuration.with_member(new_member))
             return await self._promote(old_member, new_member, timeout_s)
 
@@ -119,16 +115,10 @@ class MembershipChanges:
         ident = self._node.identity()
         if member_id == ident.id:
             own_server = self._configuration.member(member_id)
-            if (
-                own_server is not None
-                and self._configuration.voters == {ident.id}
-                and suffrage == "voter"
-            ):
+            is_sole_voter = self._configuration.voters == {ident.id}
+            if own_server is not None and is_sole_voter and suffrage == "voter":
                 return _validated_member(member_id, address, suffrage, own_server.incarnation)
-            if own_server is None or (own_server.address, own_server.suffrage) != (
-                address,
-                suffrage,
-            ):
+            if own_server is None or not _is_configured_as(own_server, address, suffrage):
                 raise CommandRefused(
                     f"{member_id} is the leader, so it cannot change its own membership. Run "
                     "`dnslbctl raft leadership-transfer` first."
@@ -188,11 +178,10 @@ class MembershipChanges:
     ) -> None:
         """Undo a failed promotion. Raises `CommandRefused` if that is not committed in time."""
         config = self._configuration
-        old_config = (
-            config.without_member(member_id)
-            if old_member is None
-            else config.with_member(old_member)
-        )
+        if old_member is None:
+            old_config = config.without_member(member_id)
+        else:
+            old_config = config.with_member(old_member)
         with trio.move_on_after(ROLLBACK_TIMEOUT_S):
             if old_config != config:
                 await self._commit_configuration(old_config)
@@ -317,6 +306,10 @@ def _require_member(configuration: RaftConfiguration, member_id: str) -> RaftSer
     return member
 
 
+def _is_configured_as(server: RaftServer, address: str, suffrage: Suffrage) -> bool:
+    return server.address == address and server.suffrage == suffrage
+
+
 def _validated_member(
     member_id: str, address: str, suffrage: Suffrage, incarnation: str
 ) -> RaftServer:
@@ -435,13 +428,9 @@ ARG_COUNTS: Mapping[str, int] = {
     **dict.fromkeys(("last_index", "leader", "leadership_transfer", "shutdown"), 0),
     **dict.fromkeys(("snapshot", "state", "stats", "verify_leader"), 0),
 }
-MUTATING_COMMANDS = frozenset(
-    (
-        *("add_nonvoter", "add_voter", "apply_log", "barrier", "demote_voter"),
-        *("leadership_transfer", "leadership_transfer_to_server", "remove_server"),
-    )
-)
 _PREV_INDEX_COMMANDS = frozenset(("add_nonvoter", "add_voter", "demote_voter", "remove_server"))
+_TRANSFER_COMMANDS = frozenset(("leadership_transfer", "leadership_transfer_to_server"))
+MUTATING_COMMANDS = _PREV_INDEX_COMMANDS | _TRANSFER_COMMANDS | {"apply_log", "barrier"}
 TOKEN_COMMANDS = frozenset(("await", "forget"))
 LEADER_COMMANDS = MUTATING_COMMANDS | TOKEN_COMMANDS | {"verify_leader"}
 QUERY_COMMANDS = frozenset(("applied_index", "get_configuration", "last_index", "state", "stats"))
@@ -688,14 +677,11 @@ class RaftCommands:
             contact_at = member.elections.last_contact_at
             return None if contact_at is None else now - contact_at
         voters = member.configuration.voters
-        contact_times = sorted(
-            (
-                now if voter == member.id else member.replication.replied_at(voter) or float("-inf")
-                for voter in voters
-            ),
-            reverse=True,
-        )
-        contact_at = contact_times[len(voters) // 2]
+        contact_times = [
+            now if voter == member.id else member.replication.replied_at(voter) or float("-inf")
+            for voter in voters
+        ]
+        contact_at = sorted(contact_times, reverse=True)[len(voters) // 2]
         return None if contact_at == float("-inf") else now - contact_at
 
     def _query_last_contact(self) -> ClusterReply:

@@ -102,9 +102,8 @@ class ClusterBootstrap:
             self._failures[peer] = error.failure
             return
         if not may_join(hello.command_version, self._node.member.settings.command_version):
-            self._failures[peer] = ConnectionFailure(
-                f"{peer} runs an older dnslb version", step=f"upgrade dnslb on {peer}"
-            )
+            reason = f"{peer} runs an older dnslb version"
+            self._failures[peer] = ConnectionFailure(reason, step=f"upgrade dnslb on {peer}")
             return
         self._failures.pop(peer, None)
         if hello.cluster_id:
@@ -119,9 +118,8 @@ class ClusterBootstrap:
             RaftServer(peer, address, "nonvoter", self._hellos_by_peer[peer].incarnation)
             for peer, address in self._addr_by_peer.items()
         )
-        return RaftConfiguration(
-            secrets.token_hex(8), BOOTSTRAP_EPOCH, tuple(sorted((local_server, *peer_servers)))
-        )
+        servers = tuple(sorted((local_server, *peer_servers)))
+        return RaftConfiguration(secrets.token_hex(8), BOOTSTRAP_EPOCH, servers)
 
     async def _finish_bootstrap(self) -> None:
         """Promote all initial members to voters, and then set the first epoch."""

@@ -288,10 +288,8 @@ def _refusal_and_advice(local: LocalIdentity, hello: Hello) -> tuple[str, str] |
     unique id) of that member's state directory (`safety.md` 5.2).
     """
     if hello.to != local.id:
-        return (
-            f"{hello.id} expected member {hello.to}, but reached member {local.id}",
-            _wrong_member_step(local, hello),
-        )
+        reason = f"{hello.id} expected member {hello.to}, but reached member {local.id}"
+        return reason, _wrong_member_step(local, hello)
     if hello.purpose == "probe":
         return None
     if hello.id == local.id:
@@ -302,21 +300,15 @@ def _refusal_and_advice(local: LocalIdentity, hello: Hello) -> tuple[str, str] |
     member = local.configuration.member(hello.id)
     if member is not None and member.incarnation != hello.incarnation:
         commands = replace_member_commands(hello.id, hello.id, member.address)
-        return (
-            f"{hello.id} lost its state directory, or another instance is using its id",
-            f"if its state is lost, run {commands}",
-        )
+        reason = f"{hello.id} lost its state directory, or another instance is using its id"
+        return reason, f"if its state is lost, run {commands}"
     add_cmd = add_voter_command(hello.id)
     if is_removed(local, hello):
-        return (
-            f"{hello.id} {describe_removal(local, hello.id)}",
-            f"stop {hello.id} and move its state directory away, or add it again with {add_cmd}",
-        )
+        step = f"stop {hello.id} and move its state directory away, or add it again with {add_cmd}"
+        return f"{hello.id} {describe_removal(local, hello.id)}", step
     if member is None and local.cluster_id and (local.is_leader or not hello.cluster_id):
-        return (
-            f"{hello.id} is not a member of this cluster",
-            f"stop {hello.id}, or add it with {add_cmd}",
-        )
+        step = f"stop {hello.id}, or add it with {add_cmd}"
+        return f"{hello.id} is not a member of this cluster", step
     return None
 
 
@@ -336,9 +328,8 @@ def _wrong_member_step(local: LocalIdentity, hello: Hello) -> str:
 
 def is_removed(identity: LocalIdentity, hello: Hello) -> bool:
     """Return whether the peer was removed from the cluster that this member leads."""
-    is_leader_of_cluster = (
-        identity.is_leader and bool(identity.cluster_id) and hello.cluster_id == identity.cluster_id
-    )
+    is_same_cluster = bool(identity.cluster_id) and hello.cluster_id == identity.cluster_id
+    is_leader_of_cluster = identity.is_leader and is_same_cluster
     return is_leader_of_cluster and identity.configuration.member(hello.id) is None
 
 
@@ -624,12 +615,10 @@ class CloneDetector:
         sending a new run id within `CHALLENGE_TIMEOUT_S`.
         """
         old_run = self._accepted_run_id(peer)
-        if (
-            run_id in self._cloned_run_ids
-            or old_run in ("", run_id)
-            or not self._streams.challenge(peer)
-        ):
-            return run_id in self._cloned_run_ids
+        if run_id in self._cloned_run_ids:
+            return True
+        if old_run in ("", run_id) or not self._streams.challenge(peer):
+            return False
         with trio.move_on_after(CHALLENGE_TIMEOUT_S):
             while self._accepted_run_id(peer) == old_run and self._streams.is_connected(peer):
                 await self._change_event.wait()

@@ -451,7 +451,7 @@ class Transport:
             with connection.cancel_scope:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(connection.write_loop)
-                    await self._read_messages(connection, stream, reader, peer)
+                    await self._read_messages(connection, reader, peer)
                     nursery.cancel_scope.cancel()
         finally:
             connection.closed.set()
@@ -468,9 +468,7 @@ class Transport:
         for peer in unknown_peers[:-UNKNOWN_PEERS_MAX]:
             self._streams[peer].mark_closed()
 
-    async def _read_messages(
-        self, connection: _PeerStream, stream: trio.abc.Stream, reader: FrameReader, peer: str
-    ) -> None:
+    async def _read_messages(self, connection: _PeerStream, reader: FrameReader, peer: str) -> None:
         """Deliver messages to the handler until the connection ends or is replaced."""
         try:
             while not connection.closed.is_set():
@@ -479,7 +477,7 @@ class Transport:
                     if connection.closed.is_set():
                         return
                     self._handler.receive(peer, message)
-                reader.feed(await read_some(stream))
+                reader.feed(await read_some(connection.stream))
         except BROKEN_STREAM_ERRORS:
             return
         except InvalidValue as error:
@@ -508,9 +506,8 @@ def _diagnose_connection_error(
         advice = enable_peer_tls_step(peer, address)
         reason = "it closed the connection during the TLS handshake"
     message = f"{peer_label} cannot be reached ({reason})."
-    return ConnectionFailure(
-        message, responded=False, step=advice, kind="tls" if advice else "other", reason=reason
-    )
+    kind: Literal["tls", "other"] = "tls" if advice else "other"
+    return ConnectionFailure(message, responded=False, step=advice, kind=kind, reason=reason)
 
 
 def _describe_connection_error(error: BaseException) -> str:

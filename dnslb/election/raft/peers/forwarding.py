@@ -284,14 +284,14 @@ class RequestForwarder:
                 cancel_scope.cancel()
 
     async def _handle_request(self, request: LeaderRequest) -> LeaderReply:
-        member = self._node.member
+        member, ticket = self._node.member, request.ticket
         if member.role != "leader" and not _is_local_query(request):
             message = f"{member.id} is no longer the leader; nothing was changed"
-            return LeaderReply(request.ticket, refusal=message, leaderless=True)
+            return LeaderReply(ticket, refusal=message, leaderless=True)
         try:
             if isinstance(request, RaftCommandRequest):
                 cluster_reply = await self._leader_commands.execute_as_leader(request.command)
-                return LeaderReply(request.ticket, raft=cluster_reply)
+                return LeaderReply(ticket, raft=cluster_reply)
             if isinstance(request, ReadRequest):
                 body = await self._leader_commands.read_here(request.path, request.parameters)
                 if len(body) > READ_BYTES_MAX:
@@ -299,17 +299,14 @@ class RequestForwarder:
                         "the response is too large to forward between members; run the "
                         f"command directly on {member.id}"
                     )
-                return LeaderReply(request.ticket, read=body)
+                return LeaderReply(ticket, read=body)
             reply = await self._leader_commands.perform_here(request.command, request.timeout_s)
-            return LeaderReply(request.ticket, command=reply)
+            return LeaderReply(ticket, command=reply)
         except CommandRefused as refusal:
             is_leaderless = isinstance(refusal, NoLeader | NotLeader)
             in_doubt_reply = CommandReply(False) if isinstance(refusal, CommandInDoubt) else None
             return LeaderReply(
-                request.ticket,
-                command=in_doubt_reply,
-                refusal=str(refusal),
-                leaderless=is_leaderless,
+                ticket, command=in_doubt_reply, refusal=str(refusal), leaderless=is_leaderless
             )
 
     def on_disconnected(self, peer: str) -> None:

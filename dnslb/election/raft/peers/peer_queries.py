@@ -50,9 +50,8 @@ PeerQuery = Callable[[str, str], Awaitable[bytes]]
 """
 
 _encode = msgspec.msgpack.Encoder().encode
-_decode_alerts = msgspec.msgpack.Decoder(
-    Annotated[tuple[Alert, ...], Meta(max_length=ALERTS_MAX)]
-).decode
+_AlertList = Annotated[tuple[Alert, ...], Meta(max_length=ALERTS_MAX)]
+_decode_alerts = msgspec.msgpack.Decoder(_AlertList).decode
 _decode_features = msgspec.msgpack.Decoder(frozenset[str]).decode
 _decode_digests = msgspec.msgpack.Decoder(dict[str, dict[str, str]]).decode
 
@@ -120,9 +119,8 @@ class PeerPoller:
 
         async def refresh_peer(peer: str) -> None:
             with suppress(CommandRefused, msgspec.MsgspecError), trio.move_on_after(timeout_s):
-                self.alerts_by_peer[peer] = _decode_alerts(
-                    await self._query_peer(peer, ALERTS_PATH)
-                )
+                response = await self._query_peer(peer, ALERTS_PATH)
+                self.alerts_by_peer[peer] = _decode_alerts(response)
                 responsive_peers.add(peer)
 
         async with trio.open_nursery() as nursery:
@@ -145,10 +143,8 @@ class PeerPoller:
             items = _decode_digests(await self._query_peer(peer, CONFIGURATION_PATH))
             own_items = await trio.to_thread.run_sync(self.get_item_digests)
             cache = {k: difference for k, difference in self._differences.items() if k[0] != peer}
-            self._differences = {
-                **cache,
-                (peer, peer_digest, ours): _describe_differences(items, own_items, peer, self._id),
-            }
+            cache[peer, peer_digest, ours] = _describe_differences(items, own_items, peer, self._id)
+            self._differences = cache
 
     def describe_difference(self, peer: str, peer_digest: str, own_digest: str) -> str:
         """Describe how the configurations with these digests differ, or return "" if unknown."""

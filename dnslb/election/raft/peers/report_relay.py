@@ -118,17 +118,11 @@ class ReportRelay:
         reported_age_s = None if report.sent_wall is None else now.wall - report.sent_wall
         reasons = islice(report.reasons.items(), REPORT_MESSAGES_MAX)
         messages_by_index = {index: encode_reason(reason) for index, reason in reasons}
-        self.send(
-            peer,
-            RelayedReport(
-                report.agent,
-                report.votes,
-                max(0.0, now.mono - report.seen_mono),
-                reported_age_s,
-                report.complete,
-                messages_by_index,
-            ),
+        age_s = max(0.0, now.mono - report.seen_mono)
+        message = RelayedReport(
+            report.agent, report.votes, age_s, reported_age_s, report.complete, messages_by_index
         )
+        self.send(peer, message)
 
     # -------------------------------------------------------------------------------- receiving
 

@@ -108,10 +108,8 @@ class ClusterStatus:
         """Return the alerts that apply now. Later steps depend on what earlier ones have added."""
         node, now, alerts = self._node, self._node.clock.now().mono, AlertsByKey()
         local_alerts, peers = self._local_alerts, self._peer_alerts
-        removal_key, is_clone = (
-            (Kind.RAFT_REMOVED, node.member.id),
-            node.transport.clone_detector.objection is not None,
-        )
+        removal_key = (Kind.RAFT_REMOVED, node.member.id)
+        is_clone = node.transport.clone_detector.objection is not None
         local_alerts.add_membership_alert(alerts, now)
         if removal_key not in alerts and not is_clone:
             peers.add_member_alerts(alerts, now, self._firing_subjects.get(Kind.CONFIG_DIFFERS, ()))

@@ -42,7 +42,7 @@ def disconnected_pairs(
     pairs = set()
     for voter, peer in combinations(sorted(voters), 2):
         reports = [b in peers_of[a] for a, b in ((voter, peer), (peer, voter)) if a in peers_of]
-        if reports and not all(reports):
+        if not all(reports):
             pairs.add(frozenset((voter, peer)))
     return frozenset(pairs)
 

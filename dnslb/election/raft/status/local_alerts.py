@@ -95,9 +95,8 @@ class LocalAlerts:
                 "to retire this member, stop it and move its state directory away. To add it "
                 f"again, run on a current member: {self._add_voter_command}"
             )
-            alerts_by_key[Kind.RAFT_REMOVED, info.id] = AlertText(
-                "warning", removal, step, self._join_facts
-            )
+            removal_alert = AlertText("warning", removal, step, self._join_facts)
+            alerts_by_key[Kind.RAFT_REMOVED, info.id] = removal_alert
         elif member.leader is None and now - self.leader_changes.lost_at > self._alert_delay_s():
             alerts_by_key[Kind.RAFT_NO_LEADER, info.id] = self._no_leader_alert()
         elif (bootstrap_alert := self.bootstrap.waiting_alert()) is not None:
@@ -151,9 +150,7 @@ class LocalAlerts:
         peer = sibling.member
         keep_step = f'if this is {peer.id}, start it with instance-identifier = "{peer.id}"'
         if not sibling.is_bootstrap_requested:
-            message = (
-                f"{message}. {peer.directory} contains the state of the stopped member {peer.id}"
-            )
+            message += f". {peer.directory} contains the state of the stopped member {peer.id}"
             return AlertText("info", message, f"{keep_step}; otherwise {step}", self._join_facts)
         step = f"{keep_step}; if it is a different member, give {own_info.id} its own --raft-dir"
         return AlertText("critical", sibling.bootstrap_refusal_reason(own_info.id), step)

@@ -97,10 +97,8 @@ class PeerAlerts:
         failure = self.failures.latest(peer.id) or ConnectionFailure("reason unknown", False)
         last_reply_at = member.replication.replied_at(peer.id)
         since_mono = self._member_since[peer.id] if last_reply_at is None else last_reply_at
-        if (
-            not failure.responded
-            and now - max(self.leader_changes.elected_at, since_mono) > UNREACHABLE_ALERT_S
-        ):
+        unreachable_s = now - max(self.leader_changes.elected_at, since_mono)
+        if not failure.responded and unreachable_s > UNREACHABLE_ALERT_S:
             alerts[Kind.RAFT_SILENT, peer.id] = alert_text.unreachable_member_alert(
                 peer.id,
                 peer.address,
@@ -127,9 +125,8 @@ class PeerAlerts:
                 if server is not None and server.suffrage == "nonvoter":
                     next_step = next_step.replace("add-voter", "add-nonvoter")
                 message = failure.sentence.removesuffix(".")
-                alerts[Kind.RAFT_REFUSED, peer] = AlertText(
-                    "warning" if is_rejected_member else "info", message, next_step
-                )
+                alert = AlertText("warning" if is_rejected_member else "info", message, next_step)
+                alerts[Kind.RAFT_REFUSED, peer] = alert
 
     def _add_config_alerts(
         self, rows: AlertsByKey, member_ids: Collection[str], firing_subjects: Collection[str]

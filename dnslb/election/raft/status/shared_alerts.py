@@ -64,11 +64,8 @@ class SharedAlerts:
 
     def set_own_alerts(self, alerts: Sequence[StatusAlert]) -> None:
         """Replace this member's alerts."""
-        if (
-            self._last_sent
-            and alerts != self.own_alerts
-            and _listed_names(self.own_alerts) - _listed_names(alerts)
-        ):
+        is_shared_change = bool(self._last_sent) and alerts != self.own_alerts
+        if is_shared_change and _listed_names(self.own_alerts) - _listed_names(alerts):
             self._name_dropped_event.set()
         self.own_alerts = alerts
 
@@ -143,9 +140,8 @@ def _to_message(
     """
     if not with_facts:
         return LeaderAlerts(tuple(_to_alert(alert, now_wall) for alert in alerts))
-    return LeaderAlertsWithFacts(
-        tuple((_to_alert(alert, now_wall), _to_shared_facts(alert.facts)) for alert in alerts)
-    )
+    rows = tuple((_to_alert(alert, now_wall), _to_shared_facts(alert.facts)) for alert in alerts)
+    return LeaderAlertsWithFacts(rows)
 
 
 def _from_message(message: LeaderAlerts | LeaderAlertsWithFacts) -> AlertsByKey:
@@ -164,14 +160,9 @@ def _from_message(message: LeaderAlerts | LeaderAlertsWithFacts) -> AlertsByKey:
 
 def _to_alert(alert: StatusAlert, now_wall: float) -> Alert:
     """Convert an alert to its wire form, truncating its fields to the size limits."""
-    return Alert(
-        alert.severity,
-        alert.kind[:300],
-        alert.subject[:300],
-        max(0.0, now_wall - alert.since_wall),
-        alert.sentence[:4000],
-        alert.next[:4000],
-    )
+    kind, subject = alert.kind[:300], alert.subject[:300]
+    age_s = max(0.0, now_wall - alert.since_wall)
+    return Alert(alert.severity, kind, subject, age_s, alert.sentence[:4000], alert.next[:4000])
 
 
 def _to_shared_facts(facts: AlertFacts | None) -> SharedFacts | None:

@@ -99,13 +99,7 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
         held_updates_by_key = {
             key: h and replace(h, age_s=h.age_s - past_s) for key, h in self.held.items()
         }
-        flaps_by_member = {
-            member: row
-            and decode_flaps(
-                StoredFlaps(row[0], None if row[1] is None else row[1] - past_s, row[2] - past_s)
-            )
-            for member, row in self.flaps.items()
-        }
+        flaps_by_member = {key: row and _from_row(row, past_s) for key, row in self.flaps.items()}
         kept_out_members = old_guard.kept_out.difference(self.kept_out).union(
             member for member, is_kept in self.kept_out.items() if is_kept
         )
@@ -247,6 +241,13 @@ def _to_row(flaps: Flaps | None) -> tuple[int, float | None, float] | None:
     if flaps is None:
         return None
     return encode_flaps(flaps).count, flaps.returned_age_s, flaps.changed_age_s
+
+
+def _from_row(row: tuple[int, float | None, float], anchor_age_s: float) -> Flaps:
+    """Decode a flap history, with its ages measured at the anchor."""
+    count, returned_age_s, changed_age_s = row
+    returned_age_s = None if returned_age_s is None else returned_age_s - anchor_age_s
+    return decode_flaps(StoredFlaps(count, returned_age_s, changed_age_s - anchor_age_s))
 
 
 def _is_same_hold(shift_s: float, old_hold: HeldWithdrawals, new_hold: HeldWithdrawals) -> bool:

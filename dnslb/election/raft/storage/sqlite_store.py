@@ -40,6 +40,14 @@ FORMAT_VERSION = 1
 DELETE_ENTRIES_MAX = 256
 DELETE_BYTES_MAX = 1024 * 1024
 COPY_ATTEMPTS_MAX = 20
+_RECOVERY_ADVICE = (
+    "dnslb never resets the store automatically, because it may hold an election vote or "
+    "the only copy of recent changes. If the other members have a leader, run 'dnslbctl "
+    "raft remove-server NAME' on one of them, move this directory away, and restart this "
+    "member; dnslbctl status then shows how to add it again. If they have no leader, "
+    "restore a backup of the whole directory. A backup is safe only if this member has "
+    "not run since it was taken."
+)
 
 _SCHEMA = """
 create table log (
@@ -145,7 +153,7 @@ class SqliteStore:
                 execute(f"pragma user_version = {FORMAT_VERSION}")
                 self._write_hard_state(secrets.token_hex(8), HardState())
             elif application_id != APPLICATION_ID:
-                raise StoreError(f"{self.path} is another program's database: {_recovery_advice()}")
+                raise StoreError(f"{self.path} is another program's database: {_RECOVERY_ADVICE}")
             [version] = execute("pragma user_version").fetchone()
             if version == FORMAT_VERSION:
                 for statement in filter(str.strip, _RUNS_SCHEMA.split(";")):
@@ -170,9 +178,8 @@ class SqliteStore:
             snapshot_bytes = self._verified_content(rows, "snapshot")
             snapshot = None if snapshot_bytes is None else _snapshot_decoder.decode(snapshot_bytes)
             entries = []
-            for index, term, command, digest in execute(
-                "select position, term, command, digest from log order by position"
-            ):
+            log_query = "select position, term, command, digest from log order by position"
+            for index, term, command, digest in execute(log_query):
                 if _entry_digest(index, term, command) != digest:
                     raise self._corruption_error(f"checksum mismatch in entry {index}")
                 entries.append(RaftEntry(command, index, term))
@@ -226,7 +233,7 @@ class SqliteStore:
             raise self._corruption_error(str(error)) from error
 
     def _corruption_error(self, reason: str) -> StoreError:
-        return StoreError(f"The Raft store {self.path} is damaged: {reason}. {_recovery_advice()}")
+        return StoreError(f"The Raft store {self.path} is damaged: {reason}. {_RECOVERY_ADVICE}")
 
     def has_run(self, run: str) -> bool:
         return run in self._run_ids
@@ -295,23 +302,16 @@ class SqliteStore:
         try:
             execute("begin immediate")
             if batch.snapshot is not None:
-                snapshot_bytes = _encode(batch.snapshot)
-                execute(
-                    "insert or replace into snapshot values (1, ?, ?)",
-                    (snapshot_bytes, zlib.crc32(snapshot_bytes)),
-                )
+                self._write_single_row("snapshot", _encode(batch.snapshot))
             execute("delete from log where position >= ?", (batch.rewrite_from,))
             oldest_index = self._delete_compacted(batch.first)
-            self._database.executemany(
-                "insert into log values (?, ?, ?, ?)",
-                (
-                    (index, term, command, _entry_digest(index, term, command))
-                    for command, index, term in batch.entries
-                ),
+            log_rows = (
+                (index, term, command, _entry_digest(index, term, command))
+                for command, index, term in batch.entries
             )
-            self._database.executemany(
-                "insert into runs values (?, ?)", ((run, _digest(run)) for run in batch.run_ids)
-            )
+            self._database.executemany("insert into log values (?, ?, ?, ?)", log_rows)
+            run_rows = ((run, _digest(run)) for run in batch.run_ids)
+            self._database.executemany("insert into runs values (?, ?)", run_rows)
             self._database.executemany(
                 "insert or replace into accepted values (?, ?, ?, ?)",
                 ((peer, *run, _digest(peer, *run)) for peer, run in batch.accepted_runs.items()),
@@ -356,9 +356,8 @@ class SqliteStore:
         execute = self._database.execute
         total_bytes, end_index = 0, first_index
         query = "select position, length(command) from log where position < ? order by position"
-        for position, length in execute(
-            f"{query} limit {DELETE_ENTRIES_MAX}", (first_index,)
-        ).fetchall():
+        rows = execute(f"{query} limit {DELETE_ENTRIES_MAX}", (first_index,)).fetchall()
+        for position, length in rows:
             total_bytes, end_index = total_bytes + length, position + 1
             if total_bytes >= DELETE_BYTES_MAX:
                 break
@@ -366,10 +365,12 @@ class SqliteStore:
         return end_index
 
     def _write_hard_state(self, incarnation: str, hard_state: HardState) -> None:
-        content = _encode(_HardStateRow(incarnation, hard_state))
-        self._database.execute(
-            "insert or replace into facts values (1, ?, ?)", (content, zlib.crc32(content))
-        )
+        self._write_single_row("facts", _encode(_HardStateRow(incarnation, hard_state)))
+
+    def _write_single_row(self, table: str, content: bytes) -> None:
+        """Replace the content of a single-row table, and its checksum."""
+        statement = f"insert or replace into {table} values (1, ?, ?)"
+        self._database.execute(statement, (content, zlib.crc32(content)))
 
 
 def missing_store_reason(directory: Path) -> str | None:
@@ -488,14 +489,3 @@ def _find_inconsistency(member: StoredMember) -> str | None:
             f"({last.term})"
         )
     return None
-
-
-def _recovery_advice() -> str:
-    return (
-        "dnslb never resets the store automatically, because it may hold an election vote or "
-        "the only copy of recent changes. If the other members have a leader, run 'dnslbctl "
-        "raft remove-server NAME' on one of them, move this directory away, and restart this "
-        "member; dnslbctl status then shows how to add it again. If they have no leader, "
-        "restore a backup of the whole directory. A backup is safe only if this member has "
-        "not run since it was taken."
-    )

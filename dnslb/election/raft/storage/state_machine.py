@@ -182,9 +182,8 @@ def _encode_change(change: ReplicatedChange) -> _WireChange:
         case SetOverrides():
             return SetOverrides(tuple(map(encode_override, change.overrides)))
         case ClearOverrides():
-            return ClearOverrides(
-                tuple((lb, encode_stored_subject(subject)) for lb, subject in change.keys)
-            )
+            keys = tuple((lb, encode_stored_subject(subject)) for lb, subject in change.keys)
+            return ClearOverrides(keys)
         case _:
             return change
 
@@ -458,9 +457,7 @@ class RaftStateStore:
             return
         self._seen_count = machine.decision_count
         now = self._node.clock.now()
-        age_s = 0.0
-        if 0 < machine.guard_wall < self._start_wall:
-            age_s = now.wall - machine.guard_wall
+        age_s = now.wall - machine.guard_wall if 0 < machine.guard_wall < self._start_wall else 0.0
         self._guard_boot = now.boot - age_s - machine.anchor_age_s
 
     @property
