@@ -56,9 +56,8 @@ class DecisionFilter:
                 stripped_change = replace(change, reason="", error=_blank_out(change.error))
                 return self._line_if_changed("change", change.id, DnsChangeLine(stripped_change))
             case AgentsLine(agents=agents):
-                return self._line_if_changed(
-                    "agents", "", AgentsLine([a._replace(sentence="") for a in agents])
-                )
+                stripped_agents = [agent._replace(sentence="") for agent in agents]
+                return self._line_if_changed("agents", "", AgentsLine(stripped_agents))
             case AlertListLine(rows=alert_lines, gate=gate):
                 alerts = [alert._replace(sentence="", next="") for alert in alert_lines]
                 return self._line_if_changed("alerts", "", AlertListLine(alerts, _blank_out(gate)))

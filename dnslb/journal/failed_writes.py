@@ -87,9 +87,8 @@ class FailedWrites:
         for _, key, began_wall, ended_wall in self._periods_by_zone.get(plan.zone, ()):
             if key in keys and began_wall <= at_wall < ended_wall:
                 failure = Failure("refused" if key else "unknown", "the DNS update failed")
-                return SimulatedWriteOutcome(
-                    failure, None if key else self._pop_unconfirmed(plan.zone, at_wall)
-                )
+                applied_wall = None if key else self._pop_unconfirmed(plan.zone, at_wall)
+                return SimulatedWriteOutcome(failure, applied_wall)
         return SimulatedWriteOutcome(None, at_wall)
 
     def _pop_unconfirmed(self, zone: str, at_wall: float) -> float | None:
@@ -101,8 +100,7 @@ class FailedWrites:
         confirmed_wall_by_sent = self._unconfirmed_writes_by_zone.get(zone, {})
         for sent_wall, confirmed_wall in confirmed_wall_by_sent.items():
             if sent_wall <= at_wall < confirmed_wall:
-                del confirmed_wall_by_sent[sent_wall]
-                return confirmed_wall
+                return confirmed_wall_by_sent.pop(sent_wall)
         return None
 
 

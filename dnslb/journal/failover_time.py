@@ -58,14 +58,12 @@ def estimate_detection_time(monitors: Collection[Monitor]) -> DetectionTime:
     is still waiting for a response.
     """
     delays = [(monitor, (monitor.fall - 1) * FAILURE_GAP_S) for monitor in monitors]
-    return DetectionTime(
-        DurationRange(min(s for _, s in delays), max(m.interval_s + s for m, s in delays)),
-        DurationRange(
-            min(monitor.timeout_s + s for monitor, s in delays),
-            max(monitor.interval_s + monitor.timeout_s + s for monitor, s in delays),
-        ),
-        all(monitor.hold for monitor in monitors),
+    on_exit = DurationRange(min(s for _, s in delays), max(m.interval_s + s for m, s in delays))
+    on_timeout = DurationRange(
+        min(monitor.timeout_s + s for monitor, s in delays),
+        max(monitor.interval_s + monitor.timeout_s + s for monitor, s in delays),
     )
+    return DetectionTime(on_exit, on_timeout, all(monitor.hold for monitor in monitors))
 
 
 class DnsUpdateTime(NamedTuple):

@@ -43,15 +43,14 @@ class TimelineReader:
         for timeline in self._all_timelines() if file.header.jumped_s else ():
             _shift_transitions(timeline, file.header.jumped_s)
         for journal_line in read_lines(file.path, ("lb", "lb-gone"), include_last_step=True):
-            if isinstance(journal_line, InputLine):
-                self._last_step_wall = journal_line.at.wall
-            elif isinstance(journal_line, CorruptionMarker):
-                self.close_timelines()
-            else:
-                self._add_line(journal_line)
+            self._add_line(journal_line)
 
     def _add_line(self, line: AnyLine) -> None:
         match line:
+            case InputLine():
+                self._last_step_wall = line.at.wall
+            case CorruptionMarker():
+                self.close_timelines()
             case LoadBalancerLine():
                 self._add_transition(line.name, "", _HEALTH_BY_LB_STATE[line.state], line.wall)
                 for ep_line in line.endpoints:

@@ -147,9 +147,8 @@ class ReconstructedState:
                 self.guard_wall = self.now.wall - guard_age_s
                 if self._leader and not self.is_in_snapshot:
                     reason = f"applied by {self._leader}"
-                    for change in changes_between(
-                        old_checkpoint, state.checkpoint, self.now.wall, reason
-                    ):
+                    checkpoint, at_wall = state.checkpoint, self.now.wall
+                    for change in changes_between(old_checkpoint, checkpoint, at_wall, reason):
                         self._add_change(change)
             case Committed(_, state) if state.checkpoint.guard != old_checkpoint.guard:
                 self.guard_wall = self.now.wall
@@ -192,9 +191,8 @@ class ReconstructedState:
     @property
     def expanded_settings(self) -> Settings:
         """The settings with the stored discovered names, endpoints and auto-detected checks."""
-        return self.settings.with_discovery(
-            self.stored_state.checkpoint.found, self.stored_state.checkpoint.ways
-        )
+        checkpoint = self.stored_state.checkpoint
+        return self.settings.with_discovery(checkpoint.found, checkpoint.ways)
 
     def status(self, at_wall: float) -> tuple[Status, Now]:
         """Return the status and the clock readings at time ``at_wall``.
@@ -229,17 +227,10 @@ class ReconstructedState:
         return status, now
 
     def _agent_view(self, agent: AgentStatusEntry) -> AgentView:
-        report = self.reports_by_agent.get(agent.name)
-        return AgentView(
-            agent.name,
-            agent.fresh,
-            agent.suspect,
-            None if report is None else report.seen_mono,
-            report,
-            agent.healthy,
-            None,
-            agent.sentence,
-        )
+        name, is_fresh, is_suspect, up_count, message = agent
+        report = self.reports_by_agent.get(name)
+        seen_mono = None if report is None else report.seen_mono
+        return AgentView(name, is_fresh, is_suspect, seen_mono, report, up_count, None, message)
 
     def _lb_view(
         self, line: LoadBalancerLine, lb: LoadBalancer, monitors: MonitorList

@@ -164,15 +164,12 @@ class JournalRecorder:
         reason = (error.strerror if isinstance(error, OSError) else None) or str(error)
         if not isinstance(error, OSError):
             log.error("writing the journal failed because of a bug in dnslb", exc_info=error)
-        self._alerts.put(
-            "warning",
-            Kind.JOURNAL,
-            str(self._directory),
-            f"the journal cannot be written, so its history will have a gap: {reason}",
+        message = f"the journal cannot be written, so its history will have a gap: {reason}"
+        next_step = (
             "check the free space and permissions of the journal directory. Failover is not "
-            "affected; dnslb retries every minute, and recreates the directory if it is "
-            "missing",
+            "affected; dnslb retries every minute, and recreates the directory if it is missing"
         )
+        self._alerts.put("warning", Kind.JOURNAL, str(self._directory), message, next_step)
 
     async def _start_file(self, *, is_first_file: bool) -> None:
         now, clock_jump_s = self._clock.now(), 0.0 if is_first_file else self._jump_s()

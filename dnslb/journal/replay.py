@@ -54,10 +54,8 @@ def replay(directory: Path) -> Iterator[ReplayedStep | SkippedFile]:
             process_replay = _ProcessReplay()
         elif process_replay is None or not process_replay.is_next_file(file):
             process_replay = None
-            yield SkippedFile(
-                file.path,
-                "this file continues an earlier one that is missing, incomplete or unreadable",
-            )
+            reason = "this file continues an earlier one that is missing, incomplete or unreadable"
+            yield SkippedFile(file.path, reason)
             continue
         try:
             yield from process_replay.replay_file(file)

@@ -137,6 +137,17 @@ class _StoredPropagation(msgspec.Struct, omit_defaults=True):
     took_s: float
     rrsets: RRsetRows = []
 
+    @classmethod
+    def from_confirmation(cls, confirmation: ConfirmedRRset) -> _StoredPropagation:
+        key, rrset, plan_id, applied_mono, applied_wall = confirmation.expected
+        rows = _to_rows((rrset,)) if rrset else []
+        return cls(key, plan_id, applied_mono, applied_wall, confirmation.took_s, rows)
+
+    def to_confirmation(self) -> ConfirmedRRset:
+        rrset = next(iter(_rrsets_from_rows(self.rrsets)), None)
+        expected = ExpectedRRset(self.key, rrset, self.plan, self.applied_mono, self.applied_wall)
+        return ConfirmedRRset(expected, self.took_s)
+
 
 class _StoredPropagationCheck(msgspec.Struct, omit_defaults=True):
     """The stored form of a propagation check's result."""
@@ -234,20 +245,9 @@ def _encode_event(event: Event) -> tuple[str, object]:
         case WriteEnded(outcome):
             return "written", _encode_write(outcome)
         case PublicationChecked(report):
-            confirmations = [
-                _StoredPropagation(
-                    expected_rrset.key,
-                    expected_rrset.plan_id,
-                    expected_rrset.applied_mono,
-                    expected_rrset.applied_wall,
-                    took_s,
-                    _to_rows((expected_rrset.rrset,)) if expected_rrset.rrset else [],
-                )
-                for expected_rrset, took_s in report.seen
-            ]
             return "sighted", _StoredPropagationCheck(
                 report.zone,
-                confirmations,
+                list(map(_StoredPropagation.from_confirmation, report.seen)),
                 report.lagging,
                 report.unverified,
                 report.unasked,
@@ -297,31 +297,17 @@ def _decode_event(name: str, raw_json: msgspec.Raw, find_plan: FindPlan) -> Zone
         return WriteEnded(WriteOutcome(plan, result, stored_write.took_s, stored_write.exceptions))
     if name == "sighted":
         stored_check = msgspec.json.decode(raw_json, type=_StoredPropagationCheck)
-        confirmations = tuple(
-            ConfirmedRRset(
-                ExpectedRRset(
-                    propagation.key,
-                    next(iter(_rrsets_from_rows(propagation.rrsets)), None),
-                    propagation.plan,
-                    propagation.applied_mono,
-                    propagation.applied_wall,
-                ),
-                propagation.took_s,
-            )
-            for propagation in stored_check.seen
+        report = VerificationReport(
+            stored_check.zone,
+            tuple(propagation.to_confirmation() for propagation in stored_check.seen),
+            stored_check.lagging,
+            stored_check.unverified,
+            stored_check.unasked,
+            stored_check.answered,
+            stored_check.silent,
+            stored_check.not_serving,
         )
-        return PublicationChecked(
-            VerificationReport(
-                stored_check.zone,
-                confirmations,
-                stored_check.lagging,
-                stored_check.unverified,
-                stored_check.unasked,
-                stored_check.answered,
-                stored_check.silent,
-                stored_check.not_serving,
-            )
-        )
+        return PublicationChecked(report)
     if (event_type := _PLAIN_EVENT_TYPES.get(name)) is None:
         raise UnreadableLine(
             f"the journal contains an event of type {name!r}, which this dnslb version does "
@@ -421,10 +407,9 @@ class EventWriter:
         reset the age.
         """
         match self._last_events.get("state"):
-            case (StateLoaded(loaded_state, age_s), loaded_at) if loaded_state.checkpoint.guard is (
-                state.checkpoint.guard
-            ):
-                return age_s + now.mono - loaded_at.mono
+            case (StateLoaded(loaded_state, age_s), loaded_at):
+                if loaded_state.checkpoint.guard is state.checkpoint.guard:
+                    return age_s + now.mono - loaded_at.mono
         return 0.0
 
     def encode_event(self, event: Event, now: Now) -> Iterator[JournalLine]:
@@ -509,9 +494,8 @@ class EventWriter:
         if is_same := self._has_active_config and checkpoint.precedent is old_checkpoint.precedent:
             delta = replace(delta, precedent=ConfigDigests())
         self._has_active_config = True
-        raw_state = msgspec.Raw(
-            to_bytes(SavedState(replace(state, checkpoint=delta)), was_stored=True).strip()
-        )
+        saved_state = SavedState(replace(state, checkpoint=delta))
+        raw_state = msgspec.Raw(to_bytes(saved_state, was_stored=True).strip())
         return StoredStateLine(now, raw_state, keys, not is_same, ticket, guard_age_s)
 
 
@@ -555,9 +539,8 @@ class EventReader:
                 # identical objects much faster.
                 own_monitors = self._settings.monitors
                 is_own = monitors == _raw(own_monitors)
-                self._lists[list_index] = (
-                    own_monitors if is_own else _decode_cached(monitors, MonitorList)
-                )
+                monitor_list = own_monitors if is_own else _decode_cached(monitors, MonitorList)
+                self._lists[list_index] = monitor_list
             case ReportLine():
                 return ReportArrived(self._decode_report(line))
             case SettingsLine(settings=raw_settings):

@@ -75,9 +75,7 @@ class OutputWriter:
             yield AgentsLine(agents)
         if status.attention is not self._last_alerts or status.gate != self._gate_reason:
             self._last_alerts, self._gate_reason = status.attention, status.gate
-            yield AlertListLine(
-                [AlertLine.from_alert(alert) for alert in status.attention], status.gate
-            )
+            yield AlertListLine(list(map(AlertLine.from_alert, status.attention)), status.gate)
 
     def _encode_lb_updates(
         self, views: Mapping[str, LoadBalancerView], at_wall: float
@@ -130,9 +128,7 @@ class OutputWriter:
 
         Only the newest entry for a change id is used; older entries with that id are finished.
         """
-        by_id: dict[str, ChangeView] = {}
-        for change in reversed(changes):
-            by_id[change.id] = change
+        by_id = {change.id: change for change in reversed(changes)}
         for change_id, change in self._written_changes_by_id.items():
             if change_id not in by_id and change.state in OPEN_STATES:
                 yield DnsChangeLine(replace(change, state="superseded"))

@@ -14,11 +14,8 @@ from dnslb.model.state.decision_settings import Settings
 def redact_settings(settings: Settings) -> Settings:
     """Return the settings without secrets, or the same object if they cannot contain any."""
     lbs = (*settings.loadbalancers, *settings.templates)
-    if not any(
-        _may_have_secrets(endpoint.monitor)
-        for lb in lbs
-        for endpoint in (*lb.endpoints, *lb.configured_endpoints)
-    ):
+    endpoints = (endpoint for lb in lbs for endpoint in (*lb.endpoints, *lb.configured_endpoints))
+    if not any(_may_have_secrets(endpoint.monitor) for endpoint in endpoints):
         return settings
     tables = (
         replace(table, templates=tuple(map(_redact_loadbalancer, table.templates)))
@@ -48,13 +45,8 @@ def _redact_loadbalancer(lb: LoadBalancer) -> LoadBalancer:
         lb.visits.unseen,
         lb.visits.options_path,
     )
-    return replace(
-        lb,
-        endpoints=_redact_all(lb.endpoints),
-        found=_redact_all(lb.found),
-        sources=sources,
-        visits=auto_checks,
-    )
+    endpoints, discovered = _redact_all(lb.endpoints), _redact_all(lb.found)
+    return replace(lb, endpoints=endpoints, found=discovered, sources=sources, visits=auto_checks)
 
 
 def _redact_all(endpoints: tuple[Endpoint, ...]) -> tuple[Endpoint, ...]:

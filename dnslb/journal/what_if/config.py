@@ -219,9 +219,8 @@ class _WhatIfRun:
 
     def _record_inactive_period(self) -> None:
         if self._inactive_since_wall is not None:
-            self._inactive_periods.append(
-                InactivePeriod(self._inactive_since_wall, self._simulation.now.wall)
-            )
+            period = InactivePeriod(self._inactive_since_wall, self._simulation.now.wall)
+            self._inactive_periods.append(period)
             self._inactive_since_wall = None
 
     def _deliver_event(self, event: Event | None) -> None:

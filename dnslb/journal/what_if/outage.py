@@ -75,16 +75,13 @@ def simulate_outage(
     ]
     _advance(simulation, reports, OUTAGE_DURATION_S)
     status = simulation.status
+    new_alerts = (alert for alert in status.attention if alert[:3] not in old_alerts)
     return SimulatedOutage(
         start_wall,
         estimate_detection_time(outage.monitors_by_id.values()) if outage.monitors_by_id else None,
         simulation.changes[baseline_count:],
         [c for c in status.changes if c.state == "held" and c.id not in held_ids],
-        [
-            alert
-            for alert in status.attention
-            if alert.severity != "info" and alert.part_of is None and alert[:3] not in old_alerts
-        ],
+        [alert for alert in new_alerts if alert.severity != "info" and alert.part_of is None],
     )
 
 

@@ -160,17 +160,14 @@ class Simulation:
         simulation is not the leader.
         """
         old_checkpoint = self._state.checkpoint
-        rrs = old_checkpoint.owned
+        rrs, real_targets = old_checkpoint.owned, real_state.checkpoint.found
         if changes and not self.is_leader:
             rrs = {key: rrset for key, rrset in {**rrs, **changes}.items() if rrset is not None}
             for key, rr in changes.items():
                 self._set_record(key, None if rr is None else RRset(key, rr.ttl, rr.newest))
-        elif (real_state.operator, real_state.checkpoint.found) == (
-            self._state.operator,
-            old_checkpoint.found,
-        ):
+        elif (real_state.operator, real_targets) == (self._state.operator, old_checkpoint.found):
             return
-        checkpoint = replace(old_checkpoint, owned=rrs, found=real_state.checkpoint.found)
+        checkpoint = replace(old_checkpoint, owned=rrs, found=real_targets)
         self._state = replace(self._state, operator=real_state.operator, checkpoint=checkpoint)
         self._load_state()
 
