@@ -52,8 +52,6 @@ def earliest_stamp(first_stamp: Stamp | None, second_stamp: Stamp | None) -> Sta
     if first_stamp.lease != second_stamp.lease:
         # A lower revision shows that the first stamp was made too late to order the command.
         return second_stamp if second_stamp.revision < first_stamp.revision else first_stamp
-    revision, issued_us = (
-        min(first_stamp.revision, second_stamp.revision),
-        min(first_stamp.issued_us, second_stamp.issued_us),
-    )
+    revision = min(first_stamp.revision, second_stamp.revision)
+    issued_us = min(first_stamp.issued_us, second_stamp.issued_us)
     return Stamp(revision, first_stamp.lease, issued_us)

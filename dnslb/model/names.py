@@ -35,21 +35,23 @@ def to_name(text: str) -> str:
     if not name:
         raise InvalidValue("expected a DNS name, got an empty string")
     if len(name) > 253:
-        raise InvalidValue(f"{text!r} is not a valid DNS name: longer than 253 characters")
+        raise _invalid_name_error(text, "longer than 253 characters")
     labels = name.split(".")
     for i, label in enumerate(labels):
         if i == 0 and label == "*" and len(labels) > 1:
             continue
         if len(label) > 63:
-            raise InvalidValue(
-                f"{text!r} is not a valid DNS name: label {label!r} is longer than 63 characters"
-            )
+            raise _invalid_name_error(text, f"label {label!r} is longer than 63 characters")
         if not label:
             problem = "contains two consecutive dots" if i else "starts with a dot"
-            raise InvalidValue(f"{text!r} is not a valid DNS name: it {problem}")
+            raise _invalid_name_error(text, f"it {problem}")
         if not _LABEL_PATTERN.fullmatch(label):
-            raise InvalidValue(f"{text!r} is not a valid DNS name: invalid label {label!r}")
+            raise _invalid_name_error(text, f"invalid label {label!r}")
     return name
+
+
+def _invalid_name_error(text: str, problem: str) -> InvalidValue:
+    return InvalidValue(f"{text!r} is not a valid DNS name: {problem}")
 
 
 def _to_ascii(text: str) -> str:
@@ -64,10 +66,8 @@ def _to_ascii(text: str) -> str:
         labels = mapped_text.split(".")
         return ".".join(label if label.isascii() else _to_a_label(label) for label in labels)
     except (idna.IDNAError, UnicodeError) as e:
-        raise InvalidValue(
-            f"{text!r} is not a valid DNS name: {e}; if the domain exists, use its Punycode "
-            "form (xn--...)"
-        ) from e
+        problem = f"{e}; if the domain exists, use its Punycode form (xn--...)"
+        raise _invalid_name_error(text, problem) from e
 
 
 def _to_a_label(label: str) -> str:

@@ -178,13 +178,9 @@ def _page_monitor(
     options = monitor.http or HttpOptions()
     if protocol == "http" and has_site and not options.body and options.method != "HEAD":
         options = replace(options, body=f"{REGEX_PREFIX}{HAS_SITE}")
-    return replace(
-        monitor,
-        protocol=protocol,
-        port=HTTP_PORTS[protocol],
-        expect=status_ranges if monitor.expect == UP_RANGES else monitor.expect,
-        http=options,
-    )
+    port = HTTP_PORTS[protocol]
+    healthy_ranges = status_ranges if monitor.expect == UP_RANGES else monitor.expect
+    return replace(monitor, protocol=protocol, port=port, expect=healthy_ranges, http=options)
 
 
 def options_endpoint(server: Endpoint, protocol: Protocol, path: str) -> Endpoint:
@@ -404,20 +400,15 @@ def _expand_auto_checks(
     ]
     options_path = lb.visits.options_path
     check_set = checks_before_detection(servers, options_path)
-    if result is not None and result.way.protocol in (
-        "tcp",
-        *_detection_protocols(configured_servers[0].monitor),
-    ):
-        protocols = _PROTOCOLS_WEAKEST_FIRST[
-            _PROTOCOLS_WEAKEST_FIRST.index(result.way.protocol) + 1 :
-        ]
+    first_monitor = configured_servers[0].monitor
+    if result is not None and result.way.protocol in ("tcp", *_detection_protocols(first_monitor)):
+        protocol_rank = _PROTOCOLS_WEAKEST_FIRST.index(result.way.protocol)
+        stronger_protocols = _PROTOCOLS_WEAKEST_FIRST[protocol_rank + 1 :]
+        stronger_checks = (c for c in check_set.checks if c.monitor.protocol in stronger_protocols)
         check_set = AutoCheckSet(
             check_set.servers,
             tuple(e for server in servers for e in expand_check(server, result.way, options_path)),
-            (
-                *(check for check in check_set.checks if check.monitor.protocol in protocols),
-                *_tcp_checks(servers, protocols),
-            ),
+            (*stronger_checks, *_tcp_checks(servers, stronger_protocols)),
             check_set.unseen.difference(result.lived),
             options_path,
         )

@@ -54,7 +54,7 @@ class NameTable:
 
 
 class Declaration(NamedTuple):
-    """What one Kubernetes object, or one targets file, declares about one name."""
+    """The declaration of one name by one Kubernetes object or targets file."""
 
     source: str
     """The `source_id` of the source that listed it."""

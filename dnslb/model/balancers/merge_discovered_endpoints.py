@@ -178,13 +178,9 @@ def _to_endpoint(source: EndpointSource, target: Target) -> Endpoint:
     if host_header is None and target.name and protocol in HTTP_PROTOCOLS:
         omits_port = port == HTTP_PORTS[protocol]
         host_header = target.name if omits_port else f"{target.name}:{port}"
+    host, path = target.host, target.path or monitor.path
     monitor = replace(
-        monitor,
-        protocol=protocol,
-        host=target.host,
-        port=port,
-        path=target.path or monitor.path,
-        host_header=host_header,
+        monitor, protocol=protocol, host=host, port=port, path=path, host_header=host_header
     )
     address = target.address or (target.host if base.address == ANY_ADDRESS else base.address)
     priority, site = target.priority or base.priority, target.site or base.site

@@ -99,7 +99,7 @@ class _Claims:
     def refuse(self, proposed_claims: Declarations) -> tuple[list[_Offer], Declarations]:
         """Return the offers refused with ``proposed_claims``, and the declarations to try instead.
 
-        A namespace that cannot get the name stops competing, so that it blocks nobody else.
+        A namespace that cannot get the name stops competing, so that it blocks no other namespace.
         """
         if (namespace := _namespace(proposed_claims)) in ("", _namespace(self.stored)):
             additions = set(proposed_claims) - set(self.stored)

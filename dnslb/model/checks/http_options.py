@@ -25,12 +25,10 @@ Agents never receive paths, so that an upstream cannot make them present any key
 _HEADER_NAME = re.compile(r"[A-Za-z0-9!#$%&'*+^_`|~-]{1,100}")
 """An RFC 9110 header name, but without dots, which would create a nested table in TOML."""
 _HEADER_VALUE = re.compile(r"[\x20-\x7e]{0,4096}")
+_FRAMING_HEADERS = ("connection", "content-length", "transfer-encoding", "upgrade", "te", "trailer")
 _RESERVED_HEADERS = {
     "host": "use host-header instead",
-    **dict.fromkeys(
-        ("connection", "content-length", "transfer-encoding", "upgrade", "te", "trailer"),
-        "dnslb sets it automatically",
-    ),
+    **dict.fromkeys(_FRAMING_HEADERS, "dnslb sets it automatically"),
 }
 
 

@@ -103,14 +103,12 @@ class RoutineBudget:
         the cost exceeds the usable burst allowance, the budget must first stay unused for long
         enough to cover the excess.
         """
-        return max(
-            (
-                bucket.full_mono + (tokens - bucket.burst * (1 - reserve_fraction)) * bucket.token_s
-                for bucket in self._buckets
-                if (tokens := bucket.tokens_for(cost))
-            ),
-            default=-math.inf,
+        ready_times = (
+            bucket.full_mono + (tokens - bucket.burst * (1 - reserve_fraction)) * bucket.token_s
+            for bucket in self._buckets
+            if (tokens := bucket.tokens_for(cost))
         )
+        return max(ready_times, default=-math.inf)
 
     def fits_burst(self, call_count: int) -> bool:
         """Return whether a full budget allows ``call_count`` calls at once."""

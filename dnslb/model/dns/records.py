@@ -211,45 +211,38 @@ class Plan:
         """
         keys = [change.key for change in self.changes]
         if len(set(keys)) != len(keys):
-            raise PlanRefused(f"the plan for {self.zone} lists an RRset twice")
+            raise self._refusal("lists an RRset twice")
         cname_names = {key.name for key in keys if key.rtype == CNAME}
         for change in self.changes:
             self._check_change(change, owned_names)
-            if change.key.rtype != CNAME and change.key.name in cname_names:
-                raise PlanRefused(
-                    f"the plan for {self.zone} changes both the CNAME and the addresses of "
-                    f"{change.key.name}"
-                )
+            name, rtype = change.key
+            if rtype != CNAME and name in cname_names:
+                raise self._refusal(f"changes both the CNAME and the addresses of {name}")
+
+    def _refusal(self, problem: str) -> PlanRefused:
+        return PlanRefused(f"the plan for {self.zone} {problem}")
 
     def _check_change(self, change: Change, owned_names: Collection[str]) -> None:
         key = change.key
         if key.name not in owned_names:
-            raise PlanRefused(
-                f"the plan for {self.zone} changes {key}, which dnslb does not manage"
-            )
+            raise self._refusal(f"changes {key}, which dnslb does not manage")
         if not is_within(key.name, self.zone):
-            raise PlanRefused(f"the plan for {self.zone} changes {key}, which is outside the zone")
+            raise self._refusal(f"changes {key}, which is outside the zone")
         if key.rtype not in MANAGED_RTYPES:
-            raise PlanRefused(
-                f"the plan for {self.zone} changes {key}, which is not an A, AAAA or CNAME record"
-            )
+            raise self._refusal(f"changes {key}, which is not an A, AAAA or CNAME record")
         if key.rtype == CNAME and change.after is not None:
             # A service with a proxy serves addresses for a proxied CNAME, even at the apex.
             if key.name == self.zone and not (change.proxied or change.before):
-                raise PlanRefused(f"the plan for {self.zone} puts a CNAME at the zone apex")
+                raise self._refusal("puts a CNAME at the zone apex")
             if len(change.after.values) != 1:
-                raise PlanRefused(f"the plan for {self.zone} needs exactly one target for {key}")
+                raise self._refusal(f"needs exactly one target for {key}")
         if change.before == change.after and not change.is_renewal:
-            raise PlanRefused(f"the plan for {self.zone} contains a no-op change for {key}")
+            raise self._refusal(f"contains a no-op change for {key}")
         if change.after is None:
             if not change.empties_because:
-                raise PlanRefused(
-                    f"the plan for {self.zone} would delete all records of {key} without a reason"
-                )
+                raise self._refusal(f"would delete all records of {key} without a reason")
         elif not change.after.values or any(rtype_of(v) != key.rtype for v in change.after.values):
-            raise PlanRefused(
-                f"the plan for {self.zone} has missing or invalid addresses for {key}"
-            )
+            raise self._refusal(f"has missing or invalid addresses for {key}")
 
 
 FailureKind = Literal["temporary", "refused", "conflict", "unknown", "unmarked", "fenced", "gated"]
