@@ -121,13 +121,9 @@ async def _announce_ready(instance: Instance, notifier: SystemdNotifier) -> None
     gc.freeze()
     trim_heap()
     config = instance.config
-    config_summary = f"{config.names_text}, provider {config.provider_text or 'none'}"
-    log.info(
-        "ready: %s, control socket %s, metrics port %d",
-        config_summary,
-        config.control_socket,
-        instance.listeners.info.port,
-    )
+    summary = f"{config.names_text}, provider {config.provider_text or 'none'}"
+    port = instance.listeners.info.port
+    log.info("ready: %s, control socket %s, metrics port %d", summary, config.control_socket, port)
     await notifier.notify_ready_with_retry(supervisor_status(instance))
 
 

@@ -83,9 +83,8 @@ class ProviderSet:
             open_config = self._configs[cfg.provider_name]
             capabilities = self.bundles[cfg.provider_name].provider.capabilities
             settings = open_config.to_provider_settings(capabilities)
-            all_settings.append(
-                replace(settings, zones=cfg.zones, place=open_config.destination_after_reload(cfg))
-            )
+            destination = open_config.destination_after_reload(cfg)
+            all_settings.append(replace(settings, zones=cfg.zones, place=destination))
         return tuple(all_settings)
 
     def reload(self, config: Config) -> None:
@@ -113,11 +112,7 @@ class ProviderSet:
                 nursery.start_soon(bundle.aclose)
 
     def effective_config(self, running_config: Config) -> Config:
-        """Return ``running_config``, updated with the providers that are open
-        now.
-        """
-        return (
-            replace(running_config, providers=tuple(self._configs.values()))
-            if running_config.providers
-            else running_config
-        )
+        """Return ``running_config``, updated with the providers that are open now."""
+        if not running_config.providers:
+            return running_config
+        return replace(running_config, providers=tuple(self._configs.values()))

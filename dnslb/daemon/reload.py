@@ -75,12 +75,9 @@ def provider_change_error(old: Config, new: Config) -> str | None:
     """
     if not (old.providers or new.providers):
         return None
-    old_types, new_types = (
-        {p.provider_name: p.provider for p in c.provider_configs} for c in (old, new)
-    )
-    has_new_type = any(
-        new_types.get(name, old_type) != old_type for name, old_type in old_types.items()
-    )
+    old_types = {config.provider_name: config.provider for config in old.provider_configs}
+    new_types = {config.provider_name: config.provider for config in new.provider_configs}
+    has_new_type = any(old_types[name] != new_types[name] for name in old_types.keys() & new_types)
     if old.providers and new.providers and not has_new_type:
         return None
     provider_texts = (old.provider_text or "none", new.provider_text or "none")
@@ -202,28 +199,20 @@ async def reload(instance: Instance, load_config: Callable[[], Config]) -> Comma
         _reject_reload(instance, config_error)
         return CommandReply(False, (f"{_REJECTED_MESSAGE}:", *map(str, config_error.problems)))
     _reconfigure_logging(config, running_config)
-    reason = provider_change_error(running_config, config)
-    if reason is not None:
-        log.error("%s", reason)
-        error_text = f"{_REJECTED_MESSAGE}. Cause: {reason}"
-        _report_rejection(instance, error_text, "restart this instance")
-        return CommandReply(False, (error_text,))
+    if (reason := provider_change_error(running_config, config)) is not None:
+        return _reject_with_cause(instance, reason, "restart this instance")
     try:
         instance.reconfigure(config)
     except DnslbError as error:
-        log.error("%s", error)  # noqa: TRY400 - a configuration error needs no traceback
-        error_text = f"{_REJECTED_MESSAGE}. Cause: {error}"
-        _report_rejection(instance, error_text, "correct the configuration, then reload again")
-        return CommandReply(False, (error_text,))
+        return _reject_with_cause(instance, error, "correct the configuration, then reload again")
     instance.alerts.clear(CONFIG_REFUSED)
     instance.alerts.clear(RESTART_KIND)
     for warning in config.warnings:
         log.warning("%s", warning)
     restart_notes_by_setting = differences_needing_restart(running_config, config)
-    for setting, error_text in restart_notes_by_setting.items():
-        instance.alerts.put(
-            "info", RESTART_KIND, setting, error_text, "restart this instance when convenient"
-        )
+    next_step = "restart this instance when convenient"
+    for setting, note in restart_notes_by_setting.items():
+        instance.alerts.put("info", RESTART_KIND, setting, note, next_step)
     instance.counters.reload_count += 1
     restart_count = len(restart_notes_by_setting)
     message = f"the configuration was reloaded: {config.names_text}"
@@ -256,6 +245,13 @@ def _reject_reload(instance: Instance, problems: ConfigProblems) -> None:
     _report_rejection(instance, f"{_REJECTED_MESSAGE}. {prefix}{problems.problems[0]}", next_step)
 
 
+def _reject_with_cause(instance: Instance, cause: str | DnslbError, next_step: str) -> CommandReply:
+    log.error("%s", cause)
+    message = f"{_REJECTED_MESSAGE}. Cause: {cause}"
+    _report_rejection(instance, message, next_step)
+    return CommandReply(False, (message,))
+
+
 def _report_rejection(instance: Instance, message: str, next_step: str) -> None:
     config_label = str(instance.config.source or "the configuration")
     instance.counters.reloads_refused += 1
@@ -265,8 +261,5 @@ def _report_rejection(instance: Instance, message: str, next_step: str) -> None:
 
 def _reconfigure_logging(config: Config, running_config: Config) -> None:
     """Apply the new --debug setting, and mask both the old and the new secrets in the log."""
-    set_up_logging(
-        is_debug=config.debug,
-        as_json=running_config.json_logging,
-        secrets=(*running_config.secrets, *config.secrets),
-    )
+    secrets = (*running_config.secrets, *config.secrets)
+    set_up_logging(is_debug=config.debug, as_json=running_config.json_logging, secrets=secrets)

@@ -46,7 +46,7 @@ class KubernetesNameSource:
 
     @property
     def objects(self) -> Sequence[DeclaringObject] | None:
-        """What the source declares; None unless it has been read completely and is up to date."""
+        """The source's declaring objects, or None unless it is fully read and up to date."""
         declarers, gateways = self._watches[0].current_objects, self._watches[-1].current_objects
         if declarers is None or gateways is None:
             return None

@@ -90,9 +90,8 @@ class TargetFile(Generic[V]):
         The result changes whenever the file does. If a `stat` call hangs, the next poll waits for
         that call instead of starting another.
         """
-        stat_call = self._pending_stat = self._pending_stat or BackgroundCall(
-            lambda: os.stat(self._path)
-        )
+        stat_call = self._pending_stat or BackgroundCall(lambda: os.stat(self._path))
+        self._pending_stat = stat_call
         try:
             file_stat = stat_call.result(FILE_S_MAX)
         except OSError as error:

@@ -13,7 +13,6 @@ from random import Random
 from dnslb.daemon.handover.context import HandoverContext
 from dnslb.daemon.handover.provider_probe import PROBE_AGE_S_MAX
 from dnslb.election.interfaces import SuccessorCandidates
-from dnslb.errors import CommandRefused
 from dnslb.model.balancers.discovered_names import template_name
 from dnslb.model.election.successor_probe_messages import ProbeRequest, ProbeTarget
 from dnslb.model.views.status import ConfigView
@@ -53,16 +52,8 @@ class ActiveConfigHandover:
         if (member := next(candidates, None)) is None or context.get_wanted_config() != config:
             return
         self._tried_term = config.term
-        own_id, cause = context.instance_id, "it does not have the active configuration"
-        try:
-            successor = await self._successors.hand_over(member)
-            text = f"{own_id} handed the leadership over to {successor} because {cause}"
-        except CommandRefused as refusal:
-            text = (
-                f"{own_id} tried to hand over the leadership because {cause}; the handover failed: "
-                f"{refusal}"
-            )
-        context.record_event("transfer", text)
+        cause = "it does not have the active configuration"
+        await context.try_hand_over(self._successors, member, cause)
 
     def _probe_targets(
         self, active_config: ConfigView, read: Mapping[str, ProbeTarget]

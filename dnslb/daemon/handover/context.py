@@ -7,7 +7,8 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
-from dnslb.election.interfaces import EventRecorder
+from dnslb.election.interfaces import EventRecorder, SuccessorCandidates
+from dnslb.errors import CommandRefused
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import ChangeView, ConfigView
 from dnslb.ports import Alerts
@@ -37,6 +38,18 @@ class HandoverContext:
     record_event: EventRecorder
     get_wanted_config: Callable[[], WantedConfig | None]
     """Returns None unless this leader should give way to a member with the active configuration."""
+
+    async def try_hand_over(self, successors: SuccessorCandidates, member: str, cause: str) -> bool:
+        """Hand the leadership over to ``member``, log the outcome, and return whether it worked."""
+        try:
+            successor = await successors.hand_over(member)
+        except CommandRefused as refusal:
+            attempt = f"{self.instance_id} tried to hand over the leadership because {cause}"
+            self.record_event("transfer", f"{attempt}; the handover failed: {refusal}")
+            return False
+        text = f"{self.instance_id} handed the leadership over to {successor} because {cause}"
+        self.record_event("transfer", text)
+        return True
 
 
 def error_text(errors: Mapping[str, str]) -> str:

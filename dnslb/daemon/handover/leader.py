@@ -32,7 +32,6 @@ from dnslb.decide.events_and_actions import (
 )
 from dnslb.election.interfaces import SuccessorCandidates
 from dnslb.election.provider_outage_handover import HandoverPolicy
-from dnslb.errors import CommandRefused
 from dnslb.model.dns.records import Failure, WriteReceipt, ZoneReading
 from dnslb.model.election.successor_probe_messages import (
     PROBE_TIMEOUT_S,
@@ -108,12 +107,12 @@ class Handover:
                 provider = self._record_result(outcome.plan.zone, outcome.result)
                 if isinstance(outcome.result, WriteReceipt):
                     self._write_s[provider] = outcome.took_s
-            case ZoneLookupEnded(name, Failure() as failure):
-                self._record_result(name, failure)
-            case MarkerClaimEnded(zone, _, Failure() as failure) | MarkerRead(
-                zone, _, Failure() as failure
+            case (
+                ZoneLookupEnded(name, Failure() as failure)
+                | MarkerClaimEnded(name, _, Failure() as failure)
+                | MarkerRead(name, _, Failure() as failure)
             ):
-                self._record_result(zone, failure)
+                self._record_result(name, failure)
             case _:
                 pass
 
@@ -144,8 +143,7 @@ class Handover:
             return provider
         probe = self._probes.get(provider)
         if isinstance(result, ZoneReading) and result.names:
-            target = ProbeTarget(next(iter(result.names)), calls=result.calls)
-            self._targets[provider] = target
+            self._targets[provider] = ProbeTarget(next(iter(result.names)), calls=result.calls)
         retry_after_s = result.retry_after_s if isinstance(result, Failure) else 0.0
         if retry_after_s is None:
             self._unresponsive_providers.add(provider)
@@ -231,9 +229,8 @@ class Handover:
                     await trio.sleep_forever()
         for provider, probe in probes_by_provider.items():
             self._record_round(provider, probe, targets[provider], start_mono)
-        has_limits_by_provider = {
-            name: probe.has_limits for name, probe in self._probes.for_providers(targets).items()
-        }
+        probes = self._probes.for_providers(targets)
+        has_limits_by_provider = {name: probe.has_limits for name, probe in probes.items()}
         successor = policy.choose_successor(has_limits_by_provider, self._replies, mono_s())
         if successor is not None and self._context.is_leader():
             await self._hand_over(successor, targets)
@@ -280,20 +277,9 @@ class Handover:
         for provider, failure in self._unanswered_calls.stalled_providers(mono_s()).items():
             if provider in probes:
                 errors[provider], servers[provider] = failure.sentence, failure.silent_server
-        own_id, cause = self._context.instance_id, error_text(errors)
         self._policy.record_attempt(member, mono_s())
-        try:
-            successor = await self._successors.hand_over(member)
-        except CommandRefused as refusal:
-            text = (
-                f"{own_id} tried to hand over the leadership because {cause}; the handover failed: "
-                f"{refusal}"
-            )
-            self._context.record_event("transfer", text)
-            return
-        text = f"{own_id} handed the leadership over to {successor} because {cause}"
-        self._context.record_event("transfer", text)
-        self.follower.raise_alert(targets, errors, servers)
+        if await self._context.try_hand_over(self._successors, member, error_text(errors)):
+            self.follower.raise_alert(targets, errors, servers)
 
     def _probe_target(self, provider: str) -> ProbeTarget | None:
         """Return the load balancer to probe the provider with, or None if none uses the provider.

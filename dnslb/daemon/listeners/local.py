@@ -80,11 +80,8 @@ class LocalListeners:
                 raise
             listeners = await open_tcp_listeners(0, config.listen)
             address = join_address(config.listen, bound_port(listeners[0]))
-            log.warning(
-                "port %d is in use; serving metrics at http://%s/metrics instead",
-                config.port,
-                address,
-            )
+            message = "port %d is in use; serving metrics at http://%s/metrics instead"
+            log.warning(message, config.port, address)
             return listeners
 
     async def serve(
@@ -98,15 +95,12 @@ class LocalListeners:
         """
         assert self._socket is not None
         on_error = partial(log_request_error, self._counters)
+        on_refused = self._refusal_handler("metrics")
         metrics_server = HttpServer(
-            metrics_handler,
-            limits=METRICS_LIMITS,
-            on_error=on_error,
-            on_refused=self._refusal_handler("metrics"),
+            metrics_handler, limits=METRICS_LIMITS, on_error=on_error, on_refused=on_refused
         )
-        api_server = ControlServer(
-            handlers, on_error=on_error, on_refused=self._refusal_handler("control")
-        )
+        on_refused = self._refusal_handler("control")
+        api_server = ControlServer(handlers, on_error=on_error, on_refused=on_refused)
         self._servers = [api_server, metrics_server]
         async with trio.open_nursery() as nursery:
             await nursery.start(metrics_server.serve, self._metrics_listeners)

@@ -59,17 +59,15 @@ class RaftListener:
 
     async def open(self) -> None:
         """Read the certificates and open the sockets. Raises `TlsError` or `ListenError`."""
-        config = self._config
+        bind = self._config.bind
         self.tls.load_certificates()
-        if config.tls is None and config.insecure:
+        if self._config.tls is None and self._config.insecure:
             log.warning(
                 "--raft-insecure: anyone who can reach %s can impersonate a member and "
                 "control DNS; create certificates with dnslb pki",
-                config.bind
-                if config.bind.host
-                else f"port {config.bind.port} on any address of this machine",
+                bind if bind.host else f"port {bind.port} on any address of this machine",
             )
-        self._listeners = await open_tcp_listeners(config.bind.port, config.bind.host)
+        self._listeners = await open_tcp_listeners(bind.port, bind.host)
 
     async def serve(
         self,

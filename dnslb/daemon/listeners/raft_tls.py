@@ -117,13 +117,8 @@ class RaftTls:
                 f"{tls_error}; dnslb keeps using the old certificate for now, but a restart will "
                 "fail until the files are fixed"
             )
-            alerts.put(
-                "warning",
-                NOT_LOADED_KIND,
-                subject,
-                message,
-                "replace the certificate files with valid ones",
-            )
+            next_step = "replace the certificate files with valid ones"
+            alerts.put("warning", NOT_LOADED_KIND, subject, message, next_step)
         if (alert := _validity_alert(cert, now_wall)) is None:
             alerts.clear(EXPIRY_KIND, subject)
         else:
@@ -174,11 +169,9 @@ def _validity_alert(cert: OwnCertificate, now_wall: float) -> tuple[Severity, st
     if cert.expires_wall <= now_wall:
         return "critical", f"this member's certificate expired at {end}: other members reject it"
     if cert.begins_wall > now_wall:
-        return "critical", (
-            f"this member's certificate is not valid before {start}, so other members reject it"
-        )
+        text = f"this member's certificate is not valid before {start}, so other members reject it"
+        return "critical", text
     if cert.expires_wall <= now_wall + warning_s:
-        return "warning", (
-            f"this member's certificate expires at {end}; after that, other members will reject it"
-        )
+        text = f"this member's certificate expires at {end}"
+        return "warning", f"{text}; after that, other members will reject it"
     return None

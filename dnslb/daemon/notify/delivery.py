@@ -138,9 +138,8 @@ class Sender:
     def __init__(self, config: NotifyConfig, instance_id: str) -> None:
         self._config = config
         self._instance_id = instance_id
-        self._webhook_client = (
-            None if config.webhook is None else WebhookClient(config.webhook.reveal())
-        )
+        url = config.webhook
+        self._webhook_client = None if url is None else WebhookClient(url.reveal())
 
     async def deliver(self, message: Notification, wall_s: float) -> DeliveryFailure | None:
         """Send a notification; return None on success, or a failure whose ``why`` names the

@@ -73,14 +73,10 @@ class FailoverLog:
         self._counts[category] += 1
         self._names.add(change.key.name)
         if len(self._lines) < _LINES_MAX:
-            clauses = [
-                f"{action} {join_limited(addresses, 3)}"
-                for action, addresses in (
-                    ("withdrew", [addr for addr in change.before if addr not in change.after]),
-                    ("added", [addr for addr in change.after if addr not in change.before]),
-                )
-                if addresses
-            ]
+            withdrawn = [address for address in change.before if address not in change.after]
+            added = [address for address in change.after if address not in change.before]
+            clauses = [f"withdrew {join_limited(withdrawn, 3)}"] if withdrawn else []
+            clauses += [f"added {join_limited(added, 3)}"] if added else []
             self._lines.append(f"{category} of {change.key}: {' and '.join(clauses)}")
 
     def due_message(self, now: Now) -> Notification | None:

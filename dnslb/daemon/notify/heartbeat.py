@@ -93,10 +93,8 @@ class Heartbeat:
                 log.exception("the heartbeat failed: this is a bug in dnslb")
                 # Put only the exception's type in the alert: its message may contain a secret, and
                 # only the log masks secrets.
-                name = type(error).__name__
-                self._alert(
-                    f"this is a bug in dnslb ({name})", "report this bug, and include dnslb's log"
-                )
+                reason = f"this is a bug in dnslb ({type(error).__name__})"
+                self._alert(reason, "report this bug, and include dnslb's log")
                 await trio.sleep(RETRY_AFTER_BUG_S)
 
     async def _send_if_due(self) -> None:
@@ -127,12 +125,9 @@ class Heartbeat:
             self._send_heartbeat = None
         delay_s = max(_BACKOFF.delay_s(self._failure_count, random.random()), failure.retry_after_s)
         self._due_mono = self._clock.now().mono + delay_s
-        reason = f"{self._receiver_label} {failure.reason}"
-        self._alert(
-            reason,
-            "check the [notify] settings and the receiver, then run dnslb notify test --config "
-            "FILE",
-        )
+        test_command = "dnslb notify test --config FILE"
+        next_step = f"check the [notify] settings and the receiver, then run {test_command}"
+        self._alert(f"{self._receiver_label} {failure.reason}", next_step)
 
     def _alert(self, error: str, next_step: str) -> None:
         message = f"the heartbeat failed, so your monitoring may report dnslb as down: {error}"

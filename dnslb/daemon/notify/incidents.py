@@ -162,9 +162,8 @@ class IncidentLog:
                 yield Notification(incident, "resolved")
             elif remind_s and incident.severity == "critical":
                 age_s = now.wall - (incident.sent_wall or incident.since_wall)
-                if age_s >= remind_s and (
-                    alerts := self._alerts_of(p[:2] for p in incident.problems)
-                ):
+                keys = (problem[:2] for problem in incident.problems)
+                if age_s >= remind_s and (alerts := self._alerts_of(keys)):
                     yield Notification(incident, "firing", alerts, is_reminder=True)
 
     def _alerts_to_send(self, incident: Incident) -> tuple[StatusAlert, ...]:
@@ -256,12 +255,10 @@ class IncidentLog:
             if open_entries != incident.problems:
                 # A cause that has left the incident is notified again if it recurs.
                 problems = [self._problems[p[:2]] for p in open_entries if p[:2] in self._problems]
-                evidence = tuple(
-                    key for key in incident.evidence if any(key in p.cause_keys for p in problems)
-                )
-                self._incidents[incident.id] = replace(
-                    incident, problems=open_entries, evidence=evidence
-                )
+                cause_keys = {key for problem in problems for key in problem.cause_keys}
+                evidence = tuple(key for key in incident.evidence if key in cause_keys)
+                updated_incident = replace(incident, problems=open_entries, evidence=evidence)
+                self._incidents[incident.id] = updated_incident
 
     def _attach_to_causes(self, keys: Iterable[Key], now: Now) -> dict[Key, str | None]:
         """Add problems to the incidents of their causes, and return those that must be notified.
@@ -296,11 +293,8 @@ class IncidentLog:
             if not cause_keys.isdisjoint(incident.evidence):
                 return incident
             ongoing_keys = {p[:2] for p in incident.problems} - self._interrupted_keys
-            if (
-                incident.kind == Kind.FAILOVER_BLOCKED
-                and not incident.evidence
-                and ongoing_keys & problem.effects
-            ):
+            lacks_obstacle = incident.kind == Kind.FAILOVER_BLOCKED and not incident.evidence
+            if lacks_obstacle and ongoing_keys & problem.effects:
                 # Its notification could not name the obstacle, so send it again with this one.
                 kept_evidence = tuple(sorted(cause_keys))[:_CAUSE_KEYS_MAX]
                 return replace(incident, evidence=kept_evidence, unsent=incident.unsent + 1)
@@ -321,10 +315,8 @@ class IncidentLog:
         """Return whether a problem follows from the very failures that opened an incident."""
         if problem.alert.kind != Kind.OUTAGE:
             return False
-        keys = (p[:2] for p in incident.problems)
-        peers = [
-            k for k in keys if (p := self._problems.get(k)) and _same_key(p.alert, problem.alert)
-        ]
+        keys = (p[:2] for p in incident.problems if p[:2] in self._problems)
+        peers = [key for key in keys if _same_key(self._problems[key].alert, problem.alert)]
         if problem.origins <= {origin for k in peers for origin in self._origins[k].active_origins}:
             return bool(peers)
         addresses = {address for k in peers for address in self._origins[k].addresses}
@@ -438,16 +430,12 @@ def _display_alert(problems: Sequence[Problem]) -> StatusAlert:
     worst = [problem for problem in problems if problem.name and problem.severity == alert.severity]
     outages = [problem for problem in worst if not problem.is_held]
     names = sorted({problem.name for problem in outages or worst})
-    if (
-        alert.kind != Kind.OUTAGE
-        or alert.facts is None
-        or (alert.facts.shown_subject and not names)
-    ):
+    is_outage = alert.kind == Kind.OUTAGE
+    if not is_outage or alert.facts is None or (alert.facts.shown_subject and not names):
         return alert
     origins = {origin for problem in problems for origin in problem.origins}
-    subject = outage_subject(
-        origins.pop() if len(origins) == 1 else "", alert.severity, names or alert.facts.names
-    )
+    sole_origin = origins.pop() if len(origins) == 1 else ""
+    subject = outage_subject(sole_origin, alert.severity, names or alert.facts.names)
     facts = alert.facts._replace(shown_subject=subject, is_only_held=bool(worst) and not outages)
     return alert._replace(facts=facts)
 

@@ -174,10 +174,8 @@ class AlertNotifier:
                 log.exception("sending notifications failed: this is a bug in dnslb")
                 # Put only the exception's type in the alert: its message may contain a secret, and
                 # only the log masks secrets.
-                name = type(error).__name__
-                self._alert(
-                    f"this is a bug in dnslb ({name})", "report this bug, and include dnslb's log"
-                )
+                reason = f"this is a bug in dnslb ({type(error).__name__})"
+                self._alert(reason, "report this bug, and include dnslb's log")
                 await trio.sleep(RETRY_AFTER_BUG_S)
 
     async def _track_incidents(self) -> None:
@@ -188,12 +186,10 @@ class AlertNotifier:
                 self._problems = (status.attention, problems_by_key(status))
             old_incidents = [incident_log.incidents for incident_log in tracker.logs]
             can_send = self._config is not None
-            tracker.update(
-                self._problems[1], self._clock.now(), is_leader=self._is_leader(), can_send=can_send
-            )
-            if old_incidents != [incident_log.incidents for incident_log in tracker.logs] or any(
-                self._due()
-            ):
+            now = self._clock.now()
+            tracker.update(self._problems[1], now, is_leader=self._is_leader(), can_send=can_send)
+            new_incidents = [incident_log.incidents for incident_log in tracker.logs]
+            if old_incidents != new_incidents or any(self._due()):
                 self._wake()
 
     def _wake(self) -> None:

@@ -82,31 +82,25 @@ def problems_by_key(status: Status) -> dict[Key, Problem]:
     problems: dict[Key, Problem] = {}
     for alert, root in _with_roots(urgent, [with_shown_subject(alert, status) for alert in alerts]):
         if root.kind == Kind.OUTAGE and alert.kind != Kind.FAILOVER_BLOCKED:
-            name = (
-                key_by_change[alert.subject].name
-                if alert.subject in key_by_change
-                else alert.subject
-            )
+            rrset_key = key_by_change.get(alert.subject)
+            name = alert.subject if rrset_key is None else rrset_key.name
             effect = _outage_effect(root, alert.severity, alert.kind, name, status)
             if alert.severity == "critical" and blocker_by_name.get(name) == root.subject:
                 effect = effect._replace(effects=frozenset({(Kind.FAILOVER_BLOCKED, name)}))
             problems[problem_key(alert)] = effect
         elif root.kind != Kind.OUTAGE:
-            problem = problems.get(problem_key(root))
-            problem = problem or Problem(
+            problem = problems.get(problem_key(root)) or Problem(
                 root,
                 cause_keys=_cause_keys(root, status, provider_by_separate_zone),
                 failed_wall=_latest_failure_wall(status.loadbalancers.get(root.subject)),
             )
             if alert is not root:
                 # The warnings that a blocked failover covers are its obstacles, not its effects.
-                obstacle_keys = (
-                    {digest(*problem_key(alert))} if root.kind == Kind.FAILOVER_BLOCKED else set()
-                )
+                is_obstacle = root.kind == Kind.FAILOVER_BLOCKED
+                obstacle_keys = {digest(*problem_key(alert))} if is_obstacle else set()
+                severity = worst_severity((problem.severity, alert.severity))
                 problem = problem._replace(
-                    alert=root._replace(
-                        severity=worst_severity((problem.severity, alert.severity))
-                    ),
+                    alert=root._replace(severity=severity),
                     effects=problem.effects | {problem_key(alert)},
                     cause_keys=problem.cause_keys | obstacle_keys,
                 )
@@ -144,9 +138,8 @@ def _without_summaries(status: Status, separate_zones: Mapping[str, str]) -> Seq
     alerts: Sequence[StatusAlert] = status.attention
     for summary in (alert for alert in status.attention if alert.kind == Kind.ZONE_ERRORS):
         zones = [r for r in alerts if r.kind == Kind.ZONE_ERROR and r.part_of == summary.subject]
-        has_own_cause = any(
-            r.subject in separate_zones or (r.facts and r.facts.is_refusal) for r in zones
-        )
+        has_refusal = any(alert.facts and alert.facts.is_refusal for alert in zones)
+        has_own_cause = has_refusal or any(alert.subject in separate_zones for alert in zones)
         if has_own_cause and len(zones) <= _SEPARATE_ZONES_MAX:
             kept_alerts = (alert for alert in alerts if alert is not summary)
             unlinked_alerts = (

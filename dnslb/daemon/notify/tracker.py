@@ -95,19 +95,16 @@ class IncidentTracker:
         for incident in {i.id: i for i in (*self._cluster_incidents, *self.own.incidents)}.values():
             if incident.problems:
                 incident = with_labels(incident)  # noqa: PLW2901
-                yield (
-                    "instance" if self._is_own(incident.kind, incident.severity) else "cluster",
-                    incident,
-                )
+                is_own = self._is_own(incident.kind, incident.severity)
+                yield "instance" if is_own else "cluster", incident
 
     def due(self, now: Now, remind_s: float | None) -> Iterator[tuple[IncidentLog, Notification]]:
         """Yield the notifications that this instance has to send, each with its log."""
         for log in self.logs:
             for notification in log.due_messages(now, remind_s):
                 incident = notification.incident
-                is_handed_over = (
-                    log is self.own and incident.id in self._handoff_ids and not incident.unsent
-                )
+                is_in_both_logs = log is self.own and incident.id in self._handoff_ids
+                is_handed_over = is_in_both_logs and not incident.unsent
                 if not is_handed_over and incident.kind != Kind.NOTIFY_FAILED:
                     yield log, notification
 
@@ -133,9 +130,8 @@ class IncidentTracker:
     def _hand_over_to_cluster_log(self, now: Now, *, can_send: bool) -> None:
         cluster_ids = {incident.id for incident in self._cluster_incidents}
         for incident in self.own.incidents:
-            if incident.id in self._handoff_ids and not (
-                incident.problems and incident.id in cluster_ids
-            ):
+            is_open_in_both_logs = bool(incident.problems) and incident.id in cluster_ids
+            if incident.id in self._handoff_ids and not is_open_in_both_logs:
                 # If the leader has resolved it while our alert still fires, that opens a new one.
                 self.own.forget(incident.id)
             elif self.shared_log is not None and incident.id not in cluster_ids:

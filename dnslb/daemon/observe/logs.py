@@ -49,9 +49,8 @@ def set_up_logging(
     """
     handler = logging.StreamHandler(stream or sys.stderr)
     is_journald = is_journald_stream(handler.stream)
-    formatter = (
-        _DaemonJsonFormatter(secrets) if as_json else _LineFormatter(secrets, not is_journald)
-    )
+    has_time = not is_journald
+    formatter = _DaemonJsonFormatter(secrets) if as_json else _LineFormatter(secrets, has_time)
     handler.setFormatter(JournaldFormatter(formatter) if is_journald else formatter)
     root_logger = logging.getLogger()
     root_logger.handlers[:] = [handler]
@@ -116,9 +115,8 @@ class _MaskingFormatter(logging.Formatter):
         for secret in (*self._secrets_to_mask, *_runtime_secrets):
             text = text.replace(secret, REDACTED_TEXT)
         if not text.isprintable():
-            text = "".join(
-                c if c.isprintable() or c in JOINERS else f"\\x{ord(c):02x}" for c in text
-            )
+            chars = (c if c.isprintable() or c in JOINERS else f"\\x{ord(c):02x}" for c in text)
+            text = "".join(chars)
         return text if len(text) <= LINE_LENGTH_MAX else text[: LINE_LENGTH_MAX - 3] + "..."
 
     def _fields(self, record: logging.LogRecord) -> dict[str, object]:

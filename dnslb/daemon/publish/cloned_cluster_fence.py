@@ -132,12 +132,9 @@ class EpochCheckingFence:
 
 
 def _check_clone(zone: str, marker: FencingToken | None, token: FencingToken, since: int) -> None:
-    if (
-        marker is None
-        or marker[:2] != token[:2]
-        or marker.nonce == token.nonce
-        or marker.term <= since
-    ):
+    if marker is None or marker[:2] != token[:2]:
+        return
+    if marker.nonce == token.nonce or marker.term <= since:
         return
     raise FenceLost(
         "another process is running with a copy of this member's directory, for example on a "

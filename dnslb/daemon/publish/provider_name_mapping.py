@@ -99,10 +99,14 @@ def _rrset(rrset: RRset, rename: NameMapper) -> RRset:
 
 
 def _map_change(change: Change, rename: NameMapper) -> Change:
-    old_rrset, new_rrset = (
-        rrset and _rrset(rrset, rename) for rrset in (change.before, change.after)
-    )
+    old_rrset = change.before and _rrset(change.before, rename)
+    new_rrset = change.after and _rrset(change.after, rename)
     return replace(change, key=_key(change.key, rename), before=old_rrset, after=new_rrset)
+
+
+def _map_expected(expected: ExpectedRRset, rename: NameMapper) -> ExpectedRRset:
+    rrset = expected.rrset and _rrset(expected.rrset, rename)
+    return expected._replace(key=_key(expected.key, rename), rrset=rrset)
 
 
 def _plan(plan: Plan, rename: NameMapper) -> Plan:
@@ -163,9 +167,8 @@ class _Provider:
 
     async def review(self, plan: Plan) -> Rollback | None:
         with self._requests.track_request(is_new_request=False):
-            rollback = await self._review(
-                _plan(plan, plain_name) if provider_of(plan.zone) else plan
-            )
+            plain_plan = _plan(plan, plain_name) if provider_of(plan.zone) else plan
+            rollback = await self._review(plain_plan)
         return rollback and replace(rollback, plan=_plan(rollback.plan, _qualifier_for(plan.zone)))
 
 
@@ -181,9 +184,8 @@ class _NameMappingWrite:
         try:
             return self._qualify_receipt(await self._write.send())
         except PartlyWritten as error:
-            error.errors_by_key = {
-                _key(k, self._qualify): failure for k, failure in error.errors_by_key.items()
-            }
+            errors = error.errors_by_key.items()
+            error.errors_by_key = {_key(key, self._qualify): failure for key, failure in errors}
             error.receipt = error.receipt and self._qualify_receipt(error.receipt)
             raise
 
@@ -216,9 +218,8 @@ class _NameMappingFence:
     ) -> tuple[str, ...]:
         plain = replace(takeover, names=tuple(map(plain_name, takeover.names)))
         with self._requests.track_request():
-            return tuple(
-                map(_qualifier_for(zone), await self._fence.take(plain_name(zone), token, plain))
-            )
+            listed_names = await self._fence.take(plain_name(zone), token, plain)
+        return tuple(map(_qualifier_for(zone), listed_names))
 
     async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:
         with self._requests.track_request():
@@ -306,11 +307,6 @@ class NameMappingVerifier:
 def _qualify_report(report: VerificationReport, zone: str) -> VerificationReport:
     qualify = _qualifier_for(zone)
 
-    def qualify_entry(entry: ExpectedRRset) -> ExpectedRRset:
-        return entry._replace(
-            key=_key(entry.key, qualify), rrset=entry.rrset and _rrset(entry.rrset, qualify)
-        )
-
     def map_key(key_text: str) -> str:
         name, _, rtype = key_text.partition(" ")
         return f"{qualify(name)} {rtype}"
@@ -318,7 +314,7 @@ def _qualify_report(report: VerificationReport, zone: str) -> VerificationReport
     return replace(
         report,
         zone=zone,
-        seen=tuple(entry._replace(expected=qualify_entry(entry.expected)) for entry in report.seen),
+        seen=tuple(s._replace(expected=_map_expected(s.expected, qualify)) for s in report.seen),
         lagging=tuple(replace(lag, names=tuple(map(map_key, lag.names))) for lag in report.lagging),
         served_ips=tuple((_key(key, qualify), values) for key, values in report.served_ips),
     )

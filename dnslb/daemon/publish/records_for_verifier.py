@@ -61,11 +61,8 @@ class StatusPublishedRecords:
         return list(dict.fromkeys(plain_name(lb.name) for lb in lbs if lb.watched_ips))
 
     def withdrawn_as_down(self) -> dict[str, set[str]]:
-        by_name: dict[str, set[str]] = {}
-        for lb in self._status.value.loadbalancers.values() if self._is_leader() else ():
-            if addresses := lb.withdrawn_as_down:
-                by_name[plain_name(lb.name)] = addresses
-        return by_name
+        lbs = self._status.value.loadbalancers.values() if self._is_leader() else ()
+        return {plain_name(lb.name): addresses for lb in lbs if (addresses := lb.withdrawn_as_down)}
 
     def report_mismatch(self, zone: str) -> None:
         zones_by_name = self._status.value.zones

@@ -410,17 +410,12 @@ class ZoneWorker:
         if (queued_plan := self._queued_plan) is None:
             return
         new_rrs, result = {c.key: c.after for c in outcome.plan.changes}, outcome.result
+        message = "not sent: {}, so this update will be planned again"
         if isinstance(result, WriteReceipt):
             if any(c.before != new_rrs.get(c.key, c.before) for c in queued_plan.changes):
-                self._drop_queued_plan(
-                    "not sent: another write changed the records first, so this update will be "
-                    "planned again"
-                )
+                self._drop_queued_plan(message.format("another write changed the records first"))
         elif (result.kind == "refused" or result.is_isolated) and queued_plan.keys & new_rrs.keys():
-            self._drop_queued_plan(
-                "not sent: the provider refused the previous update, so this update will be "
-                "planned again"
-            )
+            self._drop_queued_plan(message.format("the provider refused the previous update"))
 
     async def run(self) -> None:
         """Run the zone's queued jobs until cancelled."""
@@ -444,7 +439,7 @@ class ZoneWorker:
             for partial_outcome in outcome.split_by_result():
                 self._drop_outdated_plan(partial_outcome)
         elif isinstance(job, ReadZone):
-            await self._read(job)
+            self._context.post_event(ZoneRead(ReadOutcome(self._zone, await self._read(job))))
         elif isinstance(job, ReadMarker):
             self._context.post_event(await self._read_marker())
         else:
@@ -488,20 +483,17 @@ class ZoneWorker:
 
     # ------------------------------------------------------------------------------- reading
 
-    async def _read(self, request: ReadZone) -> None:
+    async def _read(self, request: ReadZone) -> ZoneReading | Failure:
         context = self._context
-        result: ZoneReading | Failure | None = None
         with trio.move_on_after(context.timeout_with_queueing_s(READ_TIMEOUT_S)):
             try:
-                result = await context.provider.read(
+                return await context.provider.read(
                     self._zone, request.names, scan=request.scan, configured=request.configured_keys
                 )
             except ProviderError as error:
-                result = context.failure(error)
-        if result is None:
-            message = f"reading the zone took longer than {READ_TIMEOUT_S:g} s"
-            result = Failure("temporary", message, jitter=context.jitter())
-        context.post_event(ZoneRead(ReadOutcome(self._zone, result)))
+                return context.failure(error)
+        message = f"reading the zone took longer than {READ_TIMEOUT_S:g} s"
+        return Failure("temporary", message, jitter=context.jitter())
 
     # ------------------------------------------------------------------------------- writing
 
