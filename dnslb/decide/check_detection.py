@@ -119,9 +119,8 @@ class CheckDetector:
         }
         self._quorum = settings.quorum
         self._last_ballots = []
-        self._candidates_by_name = {
-            n: check for n, check in self._candidates_by_name.items() if n in self._configured_names
-        }
+        for name in self._candidates_by_name.keys() - self._configured_names:
+            del self._candidates_by_name[name]
         self._unstored_by_name.clear()
         for name in self.problems_by_name.keys() - self._configured_names:
             self._set_problem(name, None)
@@ -211,10 +210,8 @@ class CheckDetector:
         for check in (*lb.visits.checks, *lb.visits.asked):
             if check.monitor.protocol in HTTP_PROTOCOLS and not is_options_check(check.monitor):
                 failure_reasons = votes.agent_results(votes.monitors.index_of[check.monitor])
-                result = majority_result(
-                    [detection_result(check, reason) for reason in failure_reasons], self._quorum
-                )
-                if result is None:
+                agent_results = [detection_result(check, reason) for reason in failure_reasons]
+                if (result := majority_result(agent_results, self._quorum)) is None:
                     return []
                 results.append(result)
         return results
@@ -229,8 +226,7 @@ class CheckDetector:
         check = detect_check(results)
         if check is None or is_weaker(check, old_check) or not works_for_majority(check, results):
             self._candidates_by_name.pop(lb.name, None)
-            return
-        if self._is_stable(lb.name, check, now):
+        elif self._is_stable(lb.name, check, now):
             self._unstored_by_name[lb.name] = _to_detected_check(check, results)
 
     def _is_stable(self, name: str, check: AutoCheck | None, now: Now) -> bool:
@@ -332,11 +328,8 @@ def _changed_response_problem(
     lb: LoadBalancer, check: AutoCheck, votes: VoteDetails
 ) -> DetectionProblem | None:
     """Return the problem for a name whose servers all respond but fail their check."""
-    page_endpoints = [
-        endpoint
-        for endpoint in lb.visits.checks
-        if endpoint.monitor.protocol == check.protocol and not is_options_check(endpoint.monitor)
-    ]
+    same_protocol = (e for e in lb.visits.checks if e.monitor.protocol == check.protocol)
+    page_endpoints = [e for e in same_protocol if not is_options_check(e.monitor)]
     reasons = [votes.down_reason(votes.monitors.index_of[page.monitor]) for page in page_endpoints]
     results = list(map(detection_result, page_endpoints, reasons))
     return ChangedResponse(results) if all(reasons) and all(r.is_working for r in results) else None

@@ -285,10 +285,8 @@ class Controller:
         """Pass a failed commit to the component that proposed it."""
         ticket, error = event.ticket, event.sentence
         self._log.on_commit_failed(error, now)
-        if not (
-            self._discovery.on_commit_ended(ticket, now)
-            or self._check_detector.on_commit_failed(ticket, error, now)
-        ):
+        was_discovery = self._discovery.on_commit_ended(ticket, now)
+        if not (was_discovery or self._check_detector.on_commit_failed(ticket, error, now)):
             result = self._store.on_commit_failed(ticket, error, now, event.uncertain)
             self._on_commit_ended(result, now)
 
@@ -333,11 +331,10 @@ class Controller:
         """
         if self._lease is None:
             return
+        token = self._lease.token
         for name in zone_names:
             zone, provider = self._zones.by_name.get(name), self._settings.provider_of(name)
-            if zone is None or not provider.capabilities.fenced:
-                continue
-            if zone.fence == self._lease.token:
+            if zone is not None and provider.capabilities.fenced and zone.fence == token:
                 self._actions.append(ReadMarker(name))
 
     # ------------------------------------------------------------------- operators' commands
@@ -440,9 +437,8 @@ class Controller:
         """Update the auto-detected checks from the agents' reports."""
         self._check_detector.detect(self._balancers.by_name, lb_names, self._agents.snapshot(), now)
         if self._settings.dry_run:
-            self._apply_stored_discovery(
-                self._discovery.targets, self._check_detector.take_checks_for_dry_run(), now
-            )
+            checks = self._check_detector.take_checks_for_dry_run()
+            self._apply_stored_discovery(self._discovery.targets, checks, now)
 
     def _configure(self, settings: Settings, now: Now) -> Generator[None, None, None]:
         """Apply new settings to all components, and queue the affected load balancers."""

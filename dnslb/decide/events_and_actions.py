@@ -207,13 +207,8 @@ Event = (
     | StateLoaded
     | Committed
     | CommitFailed
-    | ZoneLookupEnded
-    | MarkerClaimEnded
-    | MarkerRead
-    | ZoneRead
     | ZonesPossiblyChanged
-    | WriteEnded
-    | PublicationChecked
+    | ZoneResult
     | ZoneResultBatch
     | CommandReceived
     | EndpointsDiscovered

@@ -59,9 +59,8 @@ def load_balancer_digests(lb: LoadBalancer) -> bytes:
     digests = {_digest(address, sorted(check_ids)) for address, check_ids in ids_by_addr.items()}
     digests |= {_digest(address, priority) for address, priority in priorities.items()}
     sources = (_digest(lb.sources),) if lb.sources else ()
-    full_digest = _digest(
-        lb.policy, sorted(endpoint.fingerprint() for endpoint in endpoints), *sources, *option_paths
-    )
+    fingerprints = sorted(endpoint.fingerprint() for endpoint in endpoints)
+    full_digest = _digest(lb.policy, fingerprints, *sources, *option_paths)
     return full_digest + b"".join(sorted(digests.union(sources)))
 
 
@@ -295,9 +294,8 @@ class ActiveConfiguration:
         if digests is None or not self.differs(name):
             return diff
         key = self._key(name)
-        allowed = _without_configuration_changes(
-            diff, digests.prints.get(key), self._lbs_by_name.get(key, diff.balancer.lb).sources
-        )
+        sources = self._lbs_by_name.get(key, diff.balancer.lb).sources
+        allowed = _without_configuration_changes(diff, digests.prints.get(key), sources)
         return diff if (allowed.wanted, allowed.ttl) == (diff.wanted, diff.ttl) else allowed
 
     def digests_after_approving(self, names: Iterable[str]) -> ConfigDigests:

@@ -130,10 +130,8 @@ def held_for_withdrawal_limit(
     """Build the held change for the addresses in ``addrs``, which exceed the withdrawal limit."""
     change_id = withdrawal_id(zone, d.key, addrs, episode)
     text = describe(reasons.LimitHold(d, sorted(addrs), episode.limit))
-    old_ips, new_ips = (
-        addrs if d.key.rtype == CNAME else addrs.union(d.wanted),
-        set(d.wanted) - addrs,
-    )
+    old_ips = addrs if d.key.rtype == CNAME else addrs.union(d.wanted)
+    new_ips = set(d.wanted) - addrs
     since_wall = now.wall - (now.mono - episode.since_mono)
     return _build_held_change(
         "withdrawal", change_id, zone, d.key, old_ips, new_ips, d.ttl, addrs, text, since_wall

@@ -148,16 +148,12 @@ def wildcard(draft: ZoneDraft, diffs: Differences) -> Differences:
     if (covering_wildcard := draft.zone.wildcards_by_name.get(lb.name)) is None:
         return diffs
     hold = held_changes.held_for_wildcard(draft.zone.name, diffs, covering_wildcard, draft.describe)
+    if draft.use_approval(hold.id, key, frozenset()):
+        return diffs
     new_rtypes = [d.key.rtype for d in diffs if d.wanted]
-    is_allowed = (
-        draft.use_approval(hold.id, key, frozenset())
-        or (
-            draft.inputs.settings.adopt_existing
-            and covering_wildcard.is_adoptable(plain_name(lb.name), new_rtypes)
-        )
-        or _had_records(draft, lb)
-    )
-    if is_allowed:
+    may_adopt = draft.inputs.settings.adopt_existing
+    is_adopted = may_adopt and covering_wildcard.is_adoptable(plain_name(lb.name), new_rtypes)
+    if is_adopted or _had_records(draft, lb):
         return diffs
     draft.plan.held_changes.append(hold)
     return []

@@ -119,11 +119,8 @@ class Planner:
             held = held_by_lb.get(name)
             if not held and rrsets == last_rrsets and balancer.choice.rule in UNKNOWN_HEALTH_RULES:
                 differs = inputs.active_configuration.differs(name)
-                held = [
-                    hold
-                    for hold in last_holds
-                    if not inputs.is_approved(hold.id) and (differs or hold.kind != "configuration")
-                ]
+                unapproved = (hold for hold in last_holds if not inputs.is_approved(hold.id))
+                held = [hold for hold in unapproved if differs or hold.kind != "configuration"]
                 plan.held_changes += held
                 plan.unsynced_names.update(hold.lb for hold in held)
             if held:
@@ -180,11 +177,9 @@ def _release_holds_and_adopt(draft: ZoneDraft, balancer: Balancer, key: RRsetKey
         absent_addresses = episode.addresses - set(rrset.values if rrset else ())
         recovered_addresses = balancer.healthy.intersection(balancer.choice.addresses)
         write_ahead.guard.release_held_addresses(key, recovered_addresses | absent_addresses)
-    if (
-        rrset
-        and is_adoptable(balancer, zone, rrset, write_ahead.owned.get(key))
-        and not is_adoption_rejected(draft, balancer, key)
-    ):
+    if not rrset or not is_adoptable(balancer, zone, rrset, write_ahead.owned.get(key)):
+        return
+    if not is_adoption_rejected(draft, balancer, key):
         write_ahead.set_owned(key, owned_from_existing(zone.name, rrset, None))
 
 

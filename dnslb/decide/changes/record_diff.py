@@ -201,7 +201,6 @@ def diff_load_balancer(
             synced_keys.append(key)
             continue
         ownership = classify_ownership(rrset, values, ttl, owned_rrset)
-        diffs.append(
-            RRsetDifference(balancer, key, rrset, values, ttl, ownership, owned_rrset, asked_ttl)
-        )
+        diff = RRsetDifference(balancer, key, rrset, values, ttl, ownership, owned_rrset, asked_ttl)
+        diffs.append(diff)
     return diffs, synced_keys

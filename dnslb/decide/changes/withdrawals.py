@@ -167,15 +167,12 @@ def _exempt_failed_site(
     failed_site = site_failures.failed_site()
     if failed_site is None:
         return withdrawals
-    return [
-        w._replace(
-            failed_site_addresses=w.failed_site_addresses
-            | {a for a in w.addresses if settings.site_of((w.lb, a)) == failed_site}
-        )
-        if w.share > 0
-        else w
-        for w in withdrawals
-    ]
+
+    def with_exemptions(w: Withdrawal) -> Withdrawal:
+        site_addresses = {a for a in w.addresses if settings.site_of((w.lb, a)) == failed_site}
+        return w._replace(failed_site_addresses=w.failed_site_addresses | site_addresses)
+
+    return [with_exemptions(w) if w.share > 0 else w for w in withdrawals]
 
 
 def _fill_published_counts(
@@ -216,9 +213,8 @@ def list_held_withdrawals(draft: ZoneDraft) -> None:
         episode, rrset = inputs.decisions.guard.episode(key), zone.rrsets.get(key)
         if episode is None or rrset is None:
             continue
-        diff = by_key.get(key) or RRsetDifference(
-            balancer, key, rrset, rrset.values, rrset.ttl, "ours", None
-        )
+        if (diff := by_key.get(key)) is None:
+            diff = RRsetDifference(balancer, key, rrset, rrset.values, rrset.ttl, "ours", None)
         if addresses := _held_addresses(diff, episode, draft.exempt.get(key, balancer.excluded)):
             held_change = held_for_withdrawal_limit(
                 zone.name, diff, addresses, episode, inputs.now, draft.describe

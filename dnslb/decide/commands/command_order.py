@@ -155,9 +155,8 @@ def _command_effects(
             case SetOverrides(overrides):
                 for override in overrides:
                     prev = state.overrides.get(override.key)
-                    yield _Effect(
-                        override.endpoint, prev is None or prev.kind != override.kind, override.lb
-                    )
+                    is_change = prev is None or prev.kind != override.kind
+                    yield _Effect(override.endpoint, is_change, override.lb)
             case ClearOverrides(keys):
                 yield from (_Effect(subject, True, lb) for lb, subject in keys)
             case SetPause(pause):

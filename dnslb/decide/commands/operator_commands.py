@@ -147,6 +147,10 @@ def _expiry_suffix(command: Command) -> str:
     return "" if expires_wall is None else f" until {explanations.format_time(expires_wall)}"
 
 
+def _describe_outcome(command: Command, kind: OverrideKind) -> str:
+    return f"{explanations.OVERRIDE_PARTICIPLES[kind]}{_expiry_suffix(command)}"
+
+
 def _resolve_load_balancers(subject: str, context: CommandContext) -> list[str]:
     """Return the load balancers that ``subject`` names; refuse the command if there are none."""
     name = to_qualified_name(subject)
@@ -216,11 +220,9 @@ def _set_overrides(
         if override.has_lost_check or override.endpoint == override.target
     }
     labels = _label_endpoints(keys, context)
-    message = (
-        f"{join_limited(labels)} {is_or_are(labels)} "
-        f"{explanations.OVERRIDE_PARTICIPLES[kind]}{_expiry_suffix(command)}"
-        f"{_replacement_suffix(overrides, context, next(iter(to_clear.values()), None))}"
-    )
+    outcome = _describe_outcome(command, kind)
+    replacement_note = _replacement_suffix(overrides, context, next(iter(to_clear.values()), None))
+    message = f"{join_limited(labels)} {is_or_are(labels)} {outcome}{replacement_note}"
     changes = (SetOverrides(overrides), *([ClearOverrides(tuple(to_clear))] if to_clear else ()))
     return AcceptedCommand(changes, message, *_affected_names_and_addresses(targets))
 
@@ -232,11 +234,8 @@ def _former_endpoints(context: CommandContext) -> list[Target]:
     """
     targets = [(b, endpoint) for b in context.balancers.values() for endpoint in b.lb.removed]
     for (name, subject), override in sorted(context.operator.overrides.items()):
-        if (
-            override.kind == "force-up"
-            or override.site
-            or (balancer := context.balancers.get(name)) is None
-        ):
+        balancer = context.balancers.get(name)
+        if override.kind == "force-up" or override.site or balancer is None:
             continue
         if override.check and balancer.lb.policy.is_cname:
             targets.append((balancer, Endpoint.from_id(override.check)))
@@ -267,9 +266,8 @@ def _replacement_suffix(
         prev = old_override or context.operator.overrides.get(override.key)
         if prev is None:
             continue
-        if prev.kind != override.kind or (prev.expires_wall is None) != (
-            override.expires_wall is None
-        ):
+        is_expiry_toggled = (prev.expires_wall is None) != (override.expires_wall is None)
+        if prev.kind != override.kind or is_expiry_toggled:
             expiry = "had no expiry"
             if prev.expires_wall is not None:
                 expiry = f"would have expired at {explanations.format_time(prev.expires_wall)}"
@@ -347,17 +345,13 @@ def _override_site(
     overrides = _build_overrides(command, kind, keys, context, now)
     size_text = f"{plural(len(targets), 'endpoint')} in {plural(len(by_balancer), 'load balancer')}"
     scope_note = f" in {join_limited(lbs)}" if lbs else ""
-    message = (
-        f"site {site}{scope_note} ({size_text}) is "
-        f"{explanations.OVERRIDE_PARTICIPLES[kind]}{_expiry_suffix(command)}"
-        f"{_replacement_suffix(overrides, context)}"
-    )
+    message = f"site {site}{scope_note} ({size_text}) is {_describe_outcome(command, kind)}"
+    message += _replacement_suffix(overrides, context)
     kept_lbs = [b.lb.name for b, addresses in by_balancer if b.healthy and b.healthy <= addresses]
     if kind == "drain" and kept_lbs:
         message += f"; its addresses stay in DNS for {join_limited(kept_lbs)} as a last resort"
-    return AcceptedCommand(
-        (SetOverrides(overrides),), message, *_affected_names_and_addresses(targets)
-    )
+    changes = (SetOverrides(overrides),)
+    return AcceptedCommand(changes, message, *_affected_names_and_addresses(targets))
 
 
 def _by_balancer(targets: list[Target]) -> list[tuple[Balancer, set[str]]]:
@@ -557,12 +551,10 @@ def _endpoints_of(context: CommandContext, lb: str, subject: str) -> list[Endpoi
 def _pause_scope(command: Command, context: CommandContext) -> str:
     if not command.subjects:
         return ANY_SCOPE
-    if len(command.subjects) != 1:
-        raise CommandRefused(
-            "expected one load balancer or zone, or no argument to pause everything"
-        )
-    _resolve_names_and_zones(command.subjects[0], context)
-    return to_qualified_name(command.subjects[0])
+    expected_text = "one load balancer or zone, or no argument to pause everything"
+    subject = _require_one_argument(command, expected_text)
+    _resolve_names_and_zones(subject, context)
+    return to_qualified_name(subject)
 
 
 def _request_sync(command: Command, context: CommandContext) -> AcceptedCommand:
@@ -692,15 +684,12 @@ def _held_failbacks(subject: str, context: CommandContext) -> list[HeldChange]:
         if names := context.resolve_names(to_qualified_name(subject), context.balancers):
             return [hold for hold in failbacks if hold.lb in names]
     selector = normalize_selector(subject)
-    return [
-        hold
-        for hold in failbacks
-        if (balancer := context.balancers.get(hold.lb)) is not None
-        and any(
-            e.address in hold.addresses and e.matches_selector(selector)
-            for e in balancer.lb.endpoints
-        )
-    ]
+
+    def is_selected(hold: HeldChange) -> bool:
+        endpoints = context.balancers[hold.lb].lb.endpoints
+        return any(e.address in hold.addresses and e.matches_selector(selector) for e in endpoints)
+
+    return [hold for hold in failbacks if hold.lb in context.balancers and is_selected(hold)]
 
 
 def _approve_changes(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
@@ -715,13 +704,11 @@ def _approve_changes(command: Command, context: CommandContext, now: Now) -> Acc
     config_keys = dict.fromkeys(context.settings.by_name[lb].table or lb for lb in config_lbs)
     descriptions = [f"the configuration of {key}" for key in config_keys]
     descriptions += [_describe_held_change(h, is_approved=True) for h in other_changes]
-    return AcceptedCommand(
-        tuple(changes),
-        f"approved {join_limited(descriptions)}",
-        tuple(dict.fromkeys(h.lb for h in held_changes)),
-        tuple(dict.fromkeys(a for h in held_changes for a in sorted(h.addresses))),
-        held_ids=tuple(h.id for h in held_changes),
-    )
+    message = f"approved {join_limited(descriptions)}"
+    lbs = tuple(dict.fromkeys(h.lb for h in held_changes))
+    addresses = tuple(dict.fromkeys(a for h in held_changes for a in sorted(h.addresses)))
+    held_ids = tuple(h.id for h in held_changes)
+    return AcceptedCommand(tuple(changes), message, lbs, addresses, held_ids=held_ids)
 
 
 def _describe_held_change(held_change: HeldChange, *, is_approved: bool = False) -> str:

@@ -103,10 +103,6 @@ class OutageTracker:
             self.version += 1
             self._drop_if_empty(lb, entry)
 
-    def forget_withdrawal(self, lb_address: LbAddress) -> None:
-        """Forget an address's withdrawal, so that a total outage does not publish it again."""
-        self.record_recovered(lb_address[0], (lb_address[1],))
-
     def addresses_awaiting_failback(self, lb: str) -> Collection[str]:
         """Return the load balancer's addresses that need manual failback (`safety.md` 4.12)."""
         return self._failback_addrs_by_lb.get(lb, ())

@@ -330,9 +330,9 @@ class WithdrawalGuard:
         if held_addresses:
             if episode is None:
                 self._seq += 1
-                episode = self._episodes_by_key[w.key] = HoldEpisode(
-                    self._seq, now.mono, set(), self._reached_limit(w, published_counts, settings)
-                )
+                limit = self._reached_limit(w, published_counts, settings)
+                episode = HoldEpisode(self._seq, now.mono, set(), limit)
+                self._episodes_by_key[w.key] = episode
             if not episode.addresses.issuperset(held_addresses):
                 episode.addresses |= held_addresses
                 self._version += 1
@@ -399,21 +399,17 @@ class WithdrawalGuard:
 
     def to_stored(self, flaps_by_lb_address: Mapping[LbAddress, Flaps], now: Now) -> GuardMemory:
         """Return a snapshot of the guard's state for storing, with times converted to ages."""
-        window = self._window
-        held_by_key = {
-            key: HeldWithdrawals(
-                hold.sequence, max(0.0, now.mono - hold.since_mono), frozenset(hold.addresses)
-            )
-            for key, hold in self._episodes_by_key.items()
-        }
+        held_by_key = {}
+        for key, hold in self._episodes_by_key.items():
+            age_s = max(0.0, now.mono - hold.since_mono)
+            held_by_key[key] = HeldWithdrawals(hold.sequence, age_s, frozenset(hold.addresses))
+        stored_window = None
+        if (window := self._window) is not None:
+            age_s = max(0.0, now.mono - window.opened_mono)
+            withdrawn_ips = frozenset(window.withdrawn_ips)
+            stored_window = WithdrawalWindow(age_s, window.stored_totals(), withdrawn_ips)
         return GuardMemory(
-            window=None
-            if window is None
-            else WithdrawalWindow(
-                max(0.0, now.mono - window.opened_mono),
-                window.stored_totals(),
-                frozenset(window.withdrawn_ips),
-            ),
+            window=stored_window,
             held=held_by_key,
             flaps=flaps_by_lb_address,
             episodes=self._seq,

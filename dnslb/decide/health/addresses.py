@@ -116,9 +116,8 @@ class BalancerHealth:
             self.since_wall = []
         state_by_endpoint = dict(zip(old_endpoints, self.states, strict=True))
         self.states = bytes([state_by_endpoint.get(endpoint, UNKNOWN) for endpoint in lb.endpoints])
-        old_states = {
-            (e.address, e.priority): s for e, s in zip(old_endpoints, self._reported, strict=True)
-        }
+        old_roles = [(e.address, e.priority) for e in old_endpoints]
+        old_states = dict(zip(old_roles, self._reported, strict=True))
         roles = [(e.address, e.priority) for e in lb.endpoints]
         self._reported = bytearray(old_states.get(role, UNKNOWN) for role in roles)
         self.dampers = {a: self.dampers.get(a) or FlapDamper() for a in lb.addresses}

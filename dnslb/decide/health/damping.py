@@ -79,7 +79,7 @@ class FlapDamper:
 
     @property
     def last_ok_mono(self) -> float:
-        """When the address was last seen to work, even if some checks had no result; else -inf."""
+        """The last time that the address worked, even if some checks had no result; else -inf."""
         return max(self.last_healthy_mono, self.early_failure_mono)
 
     def flap_count(self, now_mono: float) -> int:

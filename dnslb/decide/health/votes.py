@@ -68,16 +68,12 @@ def _is_newer_stored_report(report: Report, old_report: Report | None) -> bool:
     This compares the sender's timestamps. They are rounded to whole seconds, so after conversion to
     our clock the newer report could appear to be the older one.
     """
-    if (
-        not report.stored
-        or old_report is None
-        or report.sent_wall is None
-        or old_report.sent_wall is None
-    ):
+    if not report.stored or old_report is None:
         return False
-    return (
-        report.sent_wall >= old_report.sent_wall and report.arrived_mono >= old_report.arrived_mono
-    )
+    if report.sent_wall is None or old_report.sent_wall is None:
+        return False
+    is_sent_in_order = report.sent_wall >= old_report.sent_wall
+    return is_sent_in_order and report.arrived_mono >= old_report.arrived_mono
 
 
 @dataclass(slots=True)
@@ -207,15 +203,13 @@ class AgentTracker:
             for agent in self.by_name.values():
                 agent.held_masks = {}
         self._monitors = settings.monitors
-        self._anchor_indexes = tuple(self._monitors.index_of[anchor] for anchor in settings.anchors)
-        self._anchor_recheck_s = max(
-            (a.interval_s + a.fall * a.timeout_s + _REPORT_TRANSIT_S for a in settings.anchors),
-            default=0.0,
-        )
+        anchors = settings.anchors
+        self._anchor_indexes = tuple(self._monitors.index_of[anchor] for anchor in anchors)
+        recheck_times_s = (a.interval_s + a.fall * a.timeout_s + _REPORT_TRANSIT_S for a in anchors)
+        self._anchor_recheck_s = max(recheck_times_s, default=0.0)
         monitors = {e.monitor for lb in settings.loadbalancers for e in lb.endpoints if has_anchors}
-        self.anchor_only_indexes = [
-            self._monitors.index_of[anchor] for anchor in settings.anchors if anchor not in monitors
-        ]
+        pure_anchors = (anchor for anchor in anchors if anchor not in monitors)
+        self.anchor_only_indexes = [self._monitors.index_of[anchor] for anchor in pure_anchors]
         for agent in self.by_name.values():
             agent.is_isolated = agent.is_isolated and has_anchors
             if agent.report is not None:
@@ -254,11 +248,8 @@ class AgentTracker:
         """Record the monitors that are still down or unknown, but for a different reason."""
         if old_report is None or old_report.monitors is not report.monitors:
             # The vote counts reveal every change here, except that a check is inconclusive.
-            self._reason_change_monitors.update(
-                report.monitors.monitors[index]
-                for index, reason in report.reasons.items()
-                if reason.kind == "not-checked"
-            )
+            indexes = (i for i, reason in report.reasons.items() if reason.kind == "not-checked")
+            self._reason_change_monitors.update(report.monitors.monitors[i] for i in indexes)
             return
         if old_report.reasons == report.reasons:
             return
@@ -293,9 +284,8 @@ class AgentTracker:
         for name, agent in self.by_name.items():
             for deadline in [deadline for deadline in agent.held_masks if deadline <= now.mono]:
                 del agent.held_masks[deadline]
-            is_fresh = (
-                agent.report is not None and now.mono < agent.expires_mono and not agent.is_isolated
-            )
+            has_current_report = agent.report is not None and now.mono < agent.expires_mono
+            is_fresh = has_current_report and not agent.is_isolated
             if is_fresh != agent.is_fresh:
                 agent.is_fresh = is_fresh
                 on_change(name, agent, now)
@@ -500,9 +490,8 @@ class VoteCount:
         # Compare as big integers, since a loop over ten thousand monitors would be too slow.
         diff_mask = 0
         for new_counts, old_counts in ((self.ups, old_tally.ups), (self.downs, old_tally.downs)):
-            diff_mask |= int.from_bytes(new_counts) ^ int.from_bytes(
-                old_counts[:size].ljust(size, b"\0")
-            )
+            resized_old_counts = old_counts[:size].ljust(size, b"\0")
+            diff_mask |= int.from_bytes(new_counts) ^ int.from_bytes(resized_old_counts)
         return [match.start() for match in _NONZERO_BYTE_RE.finditer(diff_mask.to_bytes(size))]
 
 

@@ -45,9 +45,8 @@ class OverrideExpiry:
     def detect_clock_step(self, now: Now) -> float:
         """Return by how many seconds the wall clock was stepped since the last call, or 0."""
         last_time, self._last_time = self._last_time, now
-        jump_s = (
-            0.0 if last_time is None else (now.wall - last_time.wall) - (now.boot - last_time.boot)
-        )
+        baseline = now if last_time is None else last_time
+        jump_s = (now.wall - baseline.wall) - (now.boot - baseline.boot)
         if last_time is not None and abs(jump_s) < CLOCK_STEP_S_MIN:
             return 0.0
         self.clock_trusted_boot = now.boot + CLOCK_TRUST_DELAY_S
@@ -75,9 +74,8 @@ class OverrideExpiry:
         """Return the seconds until an override or pause expires, or None if it never does."""
         if entry.expires_wall is None:
             return None
-        expires_boot = self._expires_boot.get(
-            (entry.created_wall, entry.expires_wall), self.clock_trusted_boot
-        )
+        period = entry.created_wall, entry.expires_wall
+        expires_boot = self._expires_boot.get(period, self.clock_trusted_boot)
         return max(entry.expires_wall - now.wall, expires_boot - now.boot, 0.0)
 
 

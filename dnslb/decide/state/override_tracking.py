@@ -31,13 +31,11 @@ def rematched_overrides(overrides_by_key: Overrides, settings: Settings) -> Iter
     force_ups = (o for o in overrides_by_key.values() if o.kind == "force-up" and not o.match)
     forced_wall = {(override.lb, override.target): override.created_wall for override in force_ups}
     for override in overrides_by_key.values():
+        force_up_wall = forced_wall.get((override.lb, override.target), 0.0)
         # An earlier release stored this override, or a later force-up of its address.
-        is_old = not override.match or override.created_wall < forced_wall.get(
-            (override.lb, override.target), 0.0
-        )
-        if (
-            updated_override := _rematch_override(override, settings, is_legacy=is_old)
-        ) != override:
+        is_legacy = not override.match or override.created_wall < force_up_wall
+        updated_override = _rematch_override(override, settings, is_legacy=is_legacy)
+        if updated_override != override:
             yield updated_override
 
 

@@ -31,24 +31,17 @@ class RecordMetadata:
 
     def __init__(self, owned: Mapping[RRsetKey, OwnedRRset]) -> None:
         self._proxied = {key.name for key, rrset in owned.items() if rrset.proxied is True}
-        self._attributes = {
-            key: rrset.attributes for key, rrset in owned.items() if rrset.attributes is not UNSET
-        }
-        self.old_ttls = {key: rr.old_ttl for key, rr in owned.items() if rr.old_ttl is not UNSET}
-        self.withdrawn = {
-            key: rrset.withdrawn for key, rrset in owned.items() if rrset.withdrawn is not UNSET
-        }
+        items = owned.items()
+        self._attributes = {key: rr.attributes for key, rr in items if rr.attributes is not UNSET}
+        self.old_ttls = {key: rr.old_ttl for key, rr in items if rr.old_ttl is not UNSET}
+        self.withdrawn = {key: rr.withdrawn for key, rr in items if rr.withdrawn is not UNSET}
         self.released = tuple(sorted({a for rrset in owned.values() for a in rrset.released or ()}))
         # The RRset that stores ``released``.
         self._carrier: RRsetKey | None = None
         self._empty_sources_by_name = {
-            key.name: rrset.empty_sources
-            for key, rrset in owned.items()
-            if rrset.empty_sources is not UNSET
+            key.name: rr.empty_sources for key, rr in items if rr.empty_sources is not UNSET
         }
-        self._passed_paths = {
-            key.name: rrset.passed_paths for key, rrset in owned.items() if rrset.passed_paths
-        }
+        self._passed_paths = {key.name: rr.passed_paths for key, rr in items if rr.passed_paths}
 
     def with_changed_path(self, name: str) -> set[str]:
         """Return a name's addresses that have not been healthy since a team changed their path."""
@@ -218,9 +211,8 @@ class RecordMetadata:
         changed_names = set()
         for rrset in rrsets:
             name = rrset.key.name
-            if (name in proxied_names) != (name in self._proxied) and (
-                name in proxied_names or _has_owned_value(rrset, owned_by_key)
-            ):
+            has_changed = (name in proxied_names) != (name in self._proxied)
+            if has_changed and (name in proxied_names or _has_owned_value(rrset, owned_by_key)):
                 changed_names.add(name)
         self._proxied ^= changed_names
         return [key for name in sorted(changed_names) for key in _keys_at(name)]
