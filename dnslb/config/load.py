@@ -157,9 +157,8 @@ def _read_names(
         else:
             # The flag overrides the file's load balancers, but their errors are still reported.
             LoadBalancerReader(problems, environ).add_table(lb_tables, table_origin)
-            problems.warn(
-                values.where(Config.lb), f"replaces all load balancers in {values.document.name}"
-            )
+            warning = f"replaces all load balancers in {values.document.name}"
+            problems.warn(values.where(Config.lb), warning)
     if (origin := values.origin_by_flag.get(Config.lb.name)) is not None:
         lb_specs: tuple[str, ...] = values[Config.lb]
         reader.add_inline_specs(lb_specs, origin)

@@ -109,9 +109,8 @@ def _json_problem(path: str, text: str) -> Problem | None:
                 return Problem(path, "invalid JSON (unexpected end of file)")
             reason = error.msg[:1].lower() + error.msg[1:].removesuffix(" at")
             hint = lookalike_hint(text.split("\n")[error.lineno - 1])
-            return Problem(
-                f"{path}:{error.lineno}", f"invalid JSON ({reason} at column {error.colno}){hint}"
-            )
+            message = f"invalid JSON ({reason} at column {error.colno}){hint}"
+            return Problem(f"{path}:{error.lineno}", message)
         except (ValueError, RecursionError):
             pass  # A huge number or deep nesting, which the YAML parser has reported.
     return None

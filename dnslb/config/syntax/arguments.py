@@ -73,11 +73,8 @@ def scan_arguments(argv: Sequence[str], flags: Mapping[str, Flag[Any]]) -> Itera
     pending_args = list(argv)
     while pending_args:
         text = pending_args.pop(0)
-        if (
-            CONFIG_FLAG in flags
-            and text.lower().endswith(CONFIG_SUFFIXES)
-            and not text.startswith("-")
-        ):
+        is_config_path = text.lower().endswith(CONFIG_SUFFIXES) and not text.startswith("-")
+        if CONFIG_FLAG in flags and is_config_path:
             text = f"-cfg={text}"
         name, separator, value = text.lstrip("-").partition("=")
         if not name or text.startswith("---") or not text.startswith("-"):
@@ -121,18 +118,15 @@ def read_arguments(
         elif flag is None:
             problems.error(COMMAND_LINE, unknown_flag_error(argument, flags))
         elif value is None:
-            problems.error(
-                _flag_origin(argument).where(), f"missing value; expected {flag.kind.expected}"
-            )
+            message = f"missing value; expected {flag.kind.expected}"
+            problems.error(_flag_origin(argument).where(), message)
         else:
             values = values_by_flag.setdefault(name, [])
+            origins[name] = _flag_origin(argument)
             if values and flag.kind.split is None:
-                problems.warn(
-                    _flag_origin(argument).where(), "given more than once; the last value is used"
-                )
+                problems.warn(origins[name].where(), "given more than once; the last value is used")
                 values.clear()
             values.append(value)
-            origins[name] = _flag_origin(argument)
         previous_arg = argument
     return {name: RawValue(tuple(values), origins[name]) for name, values in values_by_flag.items()}
 
@@ -155,14 +149,11 @@ def _report_stray_argument(
     """
     after_switch = prev is not None and prev.flag is not None and prev.flag.kind.is_switch
     if prev and after_switch and "=" not in prev.raw_args[0] and text.lower() in ("true", "false"):
-        suggestion = f"--{prev.name}={text.lower()}"
-        problems.error(
-            f"--{prev.name}", f"a boolean flag takes its value after '='; use {suggestion}"
-        )
+        message = f"a boolean flag takes its value after '='; use --{prev.name}={text.lower()}"
+        problems.error(f"--{prev.name}", message)
     else:
-        problems.error(
-            COMMAND_LINE, f"expected a flag, {describe_value(text)}{lookalike_hint(text)}"
-        )
+        hint = lookalike_hint(text)
+        problems.error(COMMAND_LINE, f"expected a flag, {describe_value(text)}{hint}")
 
 
 def expand_abbreviations(argv: Sequence[str], flag_names: Collection[str]) -> list[str]:

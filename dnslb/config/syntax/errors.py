@@ -70,11 +70,8 @@ def lookalike_hint(text: str) -> str:
     if match is None:
         return ""
     name = unicodedata.name(match[0]).lower()
-    name = f"{'an' if name[0] in 'aeiou' else 'a'} {name}"
-    return (
-        f"; the text contains {name} (U+{ord(match[0]):04X}), probably from copy and paste: retype "
-        "it"
-    )
+    character = f"{'an' if name[0] in 'aeiou' else 'a'} {name} (U+{ord(match[0]):04X})"
+    return f"; the text contains {character}, probably from copy and paste: retype it"
 
 
 class ProblemCollector:
@@ -224,9 +221,8 @@ def format_key_path(path: Iterable[str | int]) -> str:
         if isinstance(part, int):
             text += f"[{part}]"
         else:
-            key_text = (
-                part if _BARE_KEY_RE.fullmatch(part) else json.dumps(part[:_VALUE_SHOWN_LENGTH_MAX])
-            )
+            is_bare = _BARE_KEY_RE.fullmatch(part) is not None
+            key_text = part if is_bare else json.dumps(part[:_VALUE_SHOWN_LENGTH_MAX])
             text += f".{key_text}" if text else key_text
     return text
 

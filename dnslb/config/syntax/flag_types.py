@@ -313,10 +313,8 @@ ADDRESS_MOVE: ValueKind[tuple[Address, Address]] = ValueKind(
 
 def _url(text: str) -> str:
     if "@" in text:
-        raise SensitiveValueError(
-            "expected a URL without credentials; set the user name and password with their own "
-            "flags"
-        )
+        advice = "set the user name and password with their own flags"
+        raise SensitiveValueError(f"expected a URL without credentials; {advice}")
     text = text.strip()
     scheme, colon, remainder = text.partition(":")
     text = f"{scheme.lower()}{colon}{remainder}"
@@ -377,7 +375,7 @@ CLASS_NAME = text_matching(r"[A-Za-z_]\w*(\.[A-Za-z_]\w*)+", "a dotted class nam
 LB_ITEM: ValueKind[str] = ValueKind("NAME=URL,...", "name=url,url,...", lambda text: text)
 
 
-def _table_of(placeholder: str, expected: str, parse: Callable[[str], Any]) -> ValueKind[Any]:
+def table_of(placeholder: str, expected: str, parse: Callable[[str], Any]) -> ValueKind[Any]:
     """Return the type of a list of ``name=value`` items, which may be written as a TOML table."""
     return replace(list_of(ValueKind(placeholder, expected, parse)), is_table=True)
 
@@ -389,7 +387,7 @@ def _zone_file(text: str) -> tuple[str, Path]:
     return to_name(zone.strip()), _path(path.strip())
 
 
-ZONE_FILES: ValueKind[Any] = _table_of(
+ZONE_FILES: ValueKind[Any] = table_of(
     "ZONE=FILE,...",
     'zones and their files, such as { "example.org" = "/etc/bind/db.example.org" }',
     _zone_file,
@@ -403,7 +401,7 @@ def _parse_cloudflare_zone(text: str) -> tuple[str, str]:
     return to_name(zone), zone_id
 
 
-CLOUDFLARE_ZONES: ValueKind[Any] = _table_of(
+CLOUDFLARE_ZONES: ValueKind[Any] = table_of(
     "ZONE=ID,...",
     'zones and their ids of 32 hexadecimal digits, such as { "example.org" = "023e..." }',
     _parse_cloudflare_zone,
@@ -419,7 +417,7 @@ def _parse_route53_zone(text: str) -> tuple[str, str]:
     return to_name(zone), zone_id
 
 
-ROUTE53_ZONES: ValueKind[Any] = _table_of(
+ROUTE53_ZONES: ValueKind[Any] = table_of(
     "ZONE=ID,...",
     'zones and their hosted zone ids, such as { "example.org" = "Z0123456789ABC" }',
     _parse_route53_zone,
@@ -484,9 +482,8 @@ class Flag(Generic[T]):
     @property
     def is_per_provider(self) -> bool:
         """Whether each provider has its own value of this setting, if there are several."""
-        return self.is_provider_scoped or (
-            self.requirement is not None and self.requirement[0] == "provider"
-        )
+        needs_provider = self.requirement is not None and self.requirement[0] == "provider"
+        return self.is_provider_scoped or needs_provider
 
     @property
     def env_variable(self) -> str:
@@ -558,11 +555,8 @@ class ValueReader:
         return []
 
     def _read_item(self, raw: object, path: tuple[int, ...] = ()) -> object:
-        detail = (
-            "found an invalid value (not shown, because it is a secret)"
-            if self._kind.is_secret and raw
-            else describe_value(raw)
-        )
+        secret_detail = "found an invalid value (not shown, because it is a secret)"
+        detail = secret_detail if self._kind.is_secret and raw else describe_value(raw)
         text = self._text(raw)
         if not text:
             self._fail(path, f"expected {self._kind.expected}, {detail}{self._quoting_hint(raw)}")
@@ -576,10 +570,8 @@ class ValueReader:
         except SensitiveValueError as error:
             self._fail(path, str(error))
         except InvalidValue as error:
-            quotes_value = repr(text) in str(error)
-            self._fail(
-                path, str(error) if self._kind.is_secret or quotes_value else f"{error}, {detail}"
-            )
+            omits_detail = self._kind.is_secret or repr(text) in str(error)
+            self._fail(path, str(error) if omits_detail else f"{error}, {detail}")
         except ValueError:
             self._fail(path, f"expected {self._kind.expected}, {detail}")
         return None

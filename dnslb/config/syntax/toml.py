@@ -47,9 +47,8 @@ def parse_document(name: str, text: str) -> Document | Problem:
         line_number = int(match[1]) if match[1] else text.count("\n") + 1
         column_text = f" at column {match[2]}" if match[2] else " at the end of the file"
         line_text = text.split("\n")[line_number - 1]
-        hint = lookalike_hint(line_text.partition("#")[0]) or _syntax_hint(
-            line_text, int(match[2] or 0) - 1, reason
-        )
+        hint = lookalike_hint(line_text.partition("#")[0])
+        hint = hint or _syntax_hint(line_text, int(match[2] or 0) - 1, reason)
         if reason.startswith(("cannot overwrite", "cannot declare")):
             reason, column_text = "the key or table on this line is already defined", ""
         return Problem(f"{name}:{line_number}", f"invalid TOML: {reason}{column_text}{hint}")
@@ -63,10 +62,8 @@ def _syntax_hint(line: str, col: int, reason: str) -> str:
     if line.lstrip().startswith((";", "//")):
         return "; a comment begins with #"
     if line.lstrip().startswith("[provider.") and reason.startswith("cannot overwrite"):
-        return (
-            "; replace the earlier 'provider = ...' with a [provider.NAME] table that has type = "
-            "..."
-        )
+        replacement = "a [provider.NAME] table that has type = ..."
+        return f"; replace the earlier 'provider = ...' with {replacement}"
     if col < 0 or not reason.startswith(("invalid value", "expected newline", "unclosed array")):
         return ""
     start_match = _WORD_START_RE.search(line[:col])

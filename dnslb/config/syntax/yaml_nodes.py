@@ -24,9 +24,8 @@ NODES_MAX = 100_000
 A file with 20,000 endpoints has about 40,000.
 """
 _TAG_PREFIX = "tag:yaml.org,2002:"
-_SCALARS = frozenset(
-    _TAG_PREFIX + name for name in ("str", "int", "float", "bool", "null", "timestamp")
-)
+_SCALAR_KINDS = ("str", "int", "float", "bool", "null", "timestamp")
+_SCALARS = frozenset(_TAG_PREFIX + kind for kind in _SCALAR_KINDS)
 _LINE_BREAK = re.compile("\r\n|[\r\n\x85\u2028\u2029]")
 _COMMENT_PATTERN = re.compile(r"(?<!\S)#.*")
 
@@ -135,9 +134,8 @@ class _NodeBuilder:
         event = self.loader.get_event()
         line = event.start_mark.line + 1
         if depth > NESTING_DEPTH_MAX:
-            raise _YamlError(
-                line, f"lists or mappings are nested more than {NESTING_DEPTH_MAX} levels deep"
-            )
+            message = f"lists or mappings are nested more than {NESTING_DEPTH_MAX} levels deep"
+            raise _YamlError(line, message)
         match event:
             case yaml.AliasEvent():
                 node = self._resolve_alias(event.anchor, line)

@@ -41,10 +41,8 @@ def find_errors(
     sources = value if isinstance(value := table.get("endpoints-from"), list) else [value]
     if any(str(source).partition("?")[0].rstrip("/") == f"{K8S}nodes" for source in sources):
         advice = 'remove record = "CNAME", or use a Service, Ingress or Gateway'
-        yield (
-            "endpoints-from",
-            f"{K8S}nodes provides only IP addresses, but a CNAME needs a host name; {advice}",
-        )
+        reason = f"{K8S}nodes provides only IP addresses, but a CNAME needs a host name"
+        yield "endpoints-from", f"{reason}; {advice}"
 
 
 def read_endpoint(

@@ -7,11 +7,10 @@ import contextlib
 import re
 from base64 import b64decode, b64encode
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from dnslb.config.syntax.flag_types import SensitiveValueError, ValueKind, list_of
+from dnslb.config.syntax.flag_types import SensitiveValueError, ValueKind, table_of
 from dnslb.config.syntax.value_parsing import (
     Secret,
     is_world_readable,
@@ -35,15 +34,10 @@ def _parse_header(text: str) -> tuple[str, str]:
     return name.strip(), value.strip()
 
 
-HEADERS_KIND: ValueKind[Any] = replace(
-    list_of(
-        ValueKind(
-            "NAME=VALUE",
-            'a table such as { Authorization = "env:TOKEN", X-Probe = "dnslb" }',
-            _parse_header,
-        )
-    ),
-    is_table=True,
+HEADERS_KIND: ValueKind[Any] = table_of(
+    "NAME=VALUE",
+    'a table such as { Authorization = "env:TOKEN", X-Probe = "dnslb" }',
+    _parse_header,
 )
 
 
@@ -84,20 +78,16 @@ def authorization_header_value(
     """
     if token is not None:
         if user is not None or password is not None:
-            raise InvalidValue(
-                "token cannot be combined with user and password; use only one authentication "
-                "method"
-            )
+            advice = "use only one authentication method"
+            raise InvalidValue(f"token cannot be combined with user and password; {advice}")
         text = token.reveal()
         # RFC 6750 allows no space in a token, so a value with one already includes its scheme.
         return text if " " in text else f"Bearer {text}"
     if user is None and password is None:
         return None
     if user is None or password is None:
-        raise InvalidValue(
-            f"user and password must be set together, but {'password' if user else 'user'} is "
-            "missing"
-        )
+        missing_key = "password" if user else "user"
+        raise InvalidValue(f"user and password must be set together, but {missing_key} is missing")
     name = read_secret(user, environ).reveal()
     if ":" in name:
         raise InvalidValue("user must not contain a colon (HTTP Basic authentication, RFC 7617)")

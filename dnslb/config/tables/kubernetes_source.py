@@ -113,15 +113,12 @@ def read_url(url: str, *, for_names: bool = False) -> tuple[KubernetesSource, So
     source = parse_url(url, _NAME_SOURCE_FORMS if for_names else _URL_FORMS)
     if source.declares_names != for_names:
         discover_hint = '; to discover names, list it in a table [discover."DOMAIN"]'
-        raise InvalidValue(
-            f"invalid k8s:// URL: {_NAME_SOURCE_FORMS if for_names else _URL_FORMS + discover_hint}"
-        )
+        hint = _NAME_SOURCE_FORMS if for_names else _URL_FORMS + discover_hint
+        raise InvalidValue(f"invalid k8s:// URL: {hint}")
     parameters = _read_parameters(url)
     if (check := parameters.get("check")) is None:
-        raise InvalidValue(
-            f"the source {source.place} has no health check; add a parameter such as "
-            f"{_CHECK_EXAMPLES}"
-        )
+        advice = f"add a parameter such as {_CHECK_EXAMPLES}"
+        raise InvalidValue(f"the source {source.place} has no health check; {advice}")
     priority_text = parameters.get("priority", "0")
     if not (re.fullmatch("[0-9]{1,4}", priority_text) and int(priority_text) <= PRIORITY_MAX):
         raise InvalidValue(

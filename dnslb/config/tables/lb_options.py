@@ -266,13 +266,11 @@ class OptionReader:
         check_kinds = {e.monitor.kind for e in lb.configured_endpoints}
         # For each group of keys: the checks that it applies to, and the end of the warning.
         http_requirement = check_kinds & HTTP_PROTOCOLS, " without an HTTP check"
+        tls_requirement = check_kinds & {*HTTP_PROTOCOLS, "tls"}, " without an HTTP or tls:// check"
         requirements_by_owner: dict[object, tuple[Collection[object], str]] = {
             HttpCheckKeys: http_requirement,
             RequestKeys: http_requirement,
-            ClientCertificateKeys: (
-                check_kinds & {*HTTP_PROTOCOLS, "tls"},
-                " without an HTTP or tls:// check",
-            ),
+            ClientCertificateKeys: tls_requirement,
             TcpKeys: (check_kinds & {"tcp", "tls"}, " without a tcp:// or tls:// check"),
             CommandKeys: (check_kinds & {EXEC}, " without an exec check"),
             ProxyKeys: (

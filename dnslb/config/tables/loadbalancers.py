@@ -271,9 +271,8 @@ class LoadBalancerReader:
             raise InvalidValue(f"{MARKER_LABEL} is reserved for the ownership marker")
         if (first_origin := self._origins_by_name.get(name)) is not None:
             name_label = f"the domain {name[2:]}" if self.declares else f"load balancer {name}"
-            raise InvalidValue(
-                f"{name_label} is configured twice; first defined at {first_origin.where()}"
-            )
+            location = first_origin.where()
+            raise InvalidValue(f"{name_label} is configured twice; first defined at {location}")
         self._origins_by_name[name] = origin
         return name
 
@@ -301,7 +300,9 @@ class LoadBalancerReader:
                 )
                 endpoints |= dict.fromkeys(sources)
         is_cname = table.get("record") == CNAME
-        parse = partial(_endpoint, options=checks, site=site)
+        parse: partial[Endpoint | EndpointSource] = partial(_endpoint, options=checks, site=site)
+        if is_cname:
+            parse = partial(cname.read_endpoint, name, parse_endpoint=parse)
         for i, raw_endpoint in enumerate(raw_endpoints):
             if raw_endpoint is split_horizon.NOT_PUBLISHED:
                 continue
@@ -314,11 +315,7 @@ class LoadBalancerReader:
                     )
                     endpoints |= dict.fromkeys(detection_checks(servers[-1:]))
                     continue
-                endpoint = (
-                    cname.read_endpoint(name, raw_endpoint, parse)
-                    if is_cname
-                    else parse(raw_endpoint)
-                )
+                endpoint = parse(raw_endpoint)
                 if endpoint in endpoints:
                     label = endpoint.label if isinstance(endpoint, Endpoint) else endpoint.place
                     raise InvalidValue(f"{label} is listed twice")
@@ -441,10 +438,9 @@ def _find_unquoted_dns_names(key: str, lb_value: object) -> list[tuple[tuple[str
         for label, child in table.items():
             if label in ALL_LB_KEYS or typo_hint(label, ("endpoints",)):
                 continue
-            if isinstance(child, list) or (
-                isinstance(child, dict) and not child.keys().isdisjoint(ALL_LB_KEYS)
-            ):
-                unquoted_names.append(((*path, label), isinstance(child, dict)))
+            is_lb_table = isinstance(child, dict) and not child.keys().isdisjoint(ALL_LB_KEYS)
+            if is_lb_table or isinstance(child, list):
+                unquoted_names.append(((*path, label), is_lb_table))
             else:
                 stack.append(((*path, label), child))
     return unquoted_names
@@ -511,7 +507,6 @@ def _check_protocol(url: str) -> None:
     names = dict.fromkeys((*PROTOCOLS, *SERVICES))
     if separator and protocol.isalpha() and protocol.lower() not in names:
         hint = "; did you mean ping?" if protocol.lower() == "icmp" else typo_hint(protocol, names)
-        hint = hint or (
-            f"; use tcp for any TCP service, or one of {', '.join(sorted(names.keys() - {'tcp'}))}"
-        )
+        other_protocols = ", ".join(sorted(names.keys() - {"tcp"}))
+        hint = hint or f"; use tcp for any TCP service, or one of {other_protocols}"
         raise InvalidValue(f"unknown protocol {protocol[:80]!r}{hint}")

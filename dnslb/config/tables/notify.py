@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import binascii
 import re
 from base64 import b64decode
 from collections.abc import Mapping
@@ -187,7 +186,7 @@ def is_url(url: Secret) -> bool:
 def _check_key(config: NotifyConfig, origin: FromFile, problems: ProblemCollector) -> None:
     try:
         _ = config.key
-    except (binascii.Error, ValueError):
+    except ValueError:
         problems.error(
             origin.where("webhook-secret"),
             f"expected {KEY_BYTES_MIN} to {KEY_BYTES_MAX} bytes in base64; generate a key with "

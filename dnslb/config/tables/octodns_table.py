@@ -64,15 +64,13 @@ def read_octodns_table(
     return OctodnsTable(settings, **read_keys(dnslb_options, OCTODNS_KEYS, origin, {}, problems))
 
 
+@dataclass(eq=False, repr=False)
 class _ArgumentConverter:
     """Converts TOML values to arguments of the provider class, resolving references to secrets."""
 
-    def __init__(
-        self, origin: FromFile, environ: Mapping[str, str], problems: ProblemCollector
-    ) -> None:
-        self._origin = origin
-        self._environ = environ
-        self._problems = problems
+    _origin: FromFile
+    _environ: Mapping[str, str]
+    _problems: ProblemCollector
 
     def convert(self, value: object, path: tuple[str | int, ...]) -> object:
         if len(path) > DEPTH_MAX:
@@ -113,17 +111,11 @@ class _ArgumentConverter:
 
 def secrets_within(value: object) -> Iterator[Secret]:
     """Yield every `Secret` in a nested structure of dicts, lists and tuples."""
-    match value:
-        case Secret():
-            yield value
-        case dict():
-            for child in value.values():
-                yield from secrets_within(child)
-        case list() | tuple():
-            for child in value:
-                yield from secrets_within(child)
-        case _:
-            pass
+    if isinstance(value, Secret):
+        yield value
+    elif isinstance(value, dict | list | tuple):
+        for child in value.values() if isinstance(value, dict) else value:
+            yield from secrets_within(child)
 
 
 def reveal_secrets(value: object) -> Any:

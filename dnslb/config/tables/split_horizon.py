@@ -42,11 +42,9 @@ def _endpoint_for(endpoint: Any, provider: str) -> Any:
     addresses = endpoint.get(_published_key(endpoint)) if isinstance(endpoint, dict) else None
     if not isinstance(addresses, dict):
         return endpoint
-    return (
-        {**endpoint, _published_key(endpoint): addresses[provider]}
-        if provider in addresses
-        else NOT_PUBLISHED
-    )
+    if provider not in addresses:
+        return NOT_PUBLISHED
+    return {**endpoint, _published_key(endpoint): addresses[provider]}
 
 
 def has_published_endpoints(table: Mapping[str, Any]) -> bool:
@@ -72,13 +70,11 @@ def find_split_horizon_errors(
             continue
         feature = "per-provider discovery sources" if location == FROM else "per-provider addresses"
         if not any(providers):
-            yield (
-                location,
-                (
-                    f"{feature} require a [provider.NAME] table that manages this name; add one, "
-                    "such as [provider.inside], and list this name's zone in its zones key"
-                ),
+            message = (
+                f"{feature} require a [provider.NAME] table that manages this name; add one, "
+                "such as [provider.inside], and list this name's zone in its zones key"
             )
+            yield location, message
         elif not values_by_provider:
             yield location, f"expected {feature} ({', '.join(providers)}), found none"
         for provider in values_by_provider:

@@ -109,6 +109,9 @@ _LAST_RESORT_HELP = (
     "it as an endpoint with the highest priority number, such as { monitor = "
     '"https://sorry.example.net/", priority = 9 }'
 )
+_NO_IDLE_CONNECTION_HELP = (
+    "dnslb keeps no idle connection to a CNAME target, whose addresses can change; remove this key"
+)
 
 
 class Cname(Enum):
@@ -122,13 +125,7 @@ class Cname(Enum):
     ONE_TARGET = 1, "a CNAME always has exactly one target; remove this key"
     ALWAYS_KEPT = "keep", _LAST_RESORT_HELP
     NO_FALLBACK = list[str](), _LAST_RESORT_HELP
-    NO_IDLE_CONNECTION = (
-        False,
-        (
-            "dnslb keeps no idle connection to a CNAME target, whose addresses can change; remove "
-            "this key"
-        ),
-    )
+    NO_IDLE_CONNECTION = False, _NO_IDLE_CONNECTION_HELP
     NO_AUTO_CHECK = None, "checks are not auto-detected; put the path in each endpoint's URL"
 
 
