@@ -50,11 +50,9 @@ def _certain_effects(status: Status, failed_in_dns: messages.DeadInDns) -> Itera
         noun = "address" if len(addresses) == 1 else "addresses"
         text = f"some clients of {name} get the failed {noun} {join_limited(addresses, _SHOWN_MAX)}"
         omitted_name_count = failed_in_dns["names"] - len(failed_in_dns["of"]) + len(failures) - 1
-        yield (
-            f"{text}, and DNS has failed addresses for {plural(omitted_name_count, 'more name')}"
-            if omitted_name_count
-            else text
-        )
+        if omitted_name_count:
+            text += f", and DNS has failed addresses for {plural(omitted_name_count, 'more name')}"
+        yield text
     if zones := _alert_subjects(status, Kind.SIGNATURES_ENDED):
         yield f"validating resolvers cannot resolve {join_limited(zones, _SHOWN_MAX)}"
 
@@ -91,10 +89,8 @@ def _record_uncertainties(status: Status) -> Iterator[str]:
         ids = _alert_subjects(status, Kind.HELD_WILDCARD)
         wildcard_lbs = {change.key.name for change in status.changes if ids and change.id in ids}
         if bare_names := [*(empty_names - wildcard_lbs)]:
-            yield (
-                _phrase(bare_names, "has no addresses of its own", "have no addresses of their own")
-                + " in DNS"
-            )
+            predicates = "has no addresses of its own", "have no addresses of their own"
+            yield f"{_phrase(bare_names, *predicates)} in DNS"
         yield f"{_phrase([*wildcard_lbs], 'is', 'are')} still answered by a wildcard"
     for lb in lb_views:
         extra_ips = lb.published != lb.desired and {*(lb.published or ())} - {*lb.desired}
@@ -110,9 +106,8 @@ def _minority_votes_text(status: Status, unknown_lbs: Sequence[LoadBalancerView]
     agents = [agent for agent in status.agents if agent.fresh]
     if not agents or 2 * len(agents) > len(status.agents):
         return ""
-    prefix = (
-        f" without a majority of agents; {_phrase([a.name for a in agents], 'reports', 'report')}"
-    )
+    agent_names = [agent.name for agent in agents]
+    prefix = f" without a majority of agents; {_phrase(agent_names, 'reports', 'report')}"
     if not any(DOWN in agent.votes for agent in agents):
         return f"{prefix} that no check is failing"
     failures = (

@@ -19,6 +19,7 @@ from dnslb.compat.address_override_encoding import decode_subject
 from dnslb.control.serializers import VoteLookup
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
+from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.balancers.site_names import site_in, to_subject
 from dnslb.model.cname import is_target
 from dnslb.model.current_time import Now
@@ -58,6 +59,11 @@ class TargetedEndpoints(NamedTuple):
         return frozenset(endpoint_view.endpoint.address for endpoint_view in self.endpoints)
 
     @property
+    def remaining_endpoints(self) -> list[Endpoint]:
+        """The endpoints of ``remaining_ips``."""
+        return [e.endpoint for e in self.view.endpoints if e.endpoint.address in self.remaining_ips]
+
+    @property
     def remainder(self) -> DrainRemainder:
         """Whether draining the targeted endpoints would leave enough addresses, too few or none."""
         lb_view = self.view
@@ -82,9 +88,8 @@ def find_targets(commands: Sequence[Command], status: Status) -> Iterator[Target
     for name, lb_view in status.loadbalancers.items():
         if None in plain_names or plain_name(name) in plain_names:
             spellings = (None, *name_spellings(name, status.provider_of(name)))
-            yield _match_targets(
-                lb_view, [(i, text) for i, lb, text in selectors if lb in spellings]
-            )
+            lb_selectors = [(i, text) for i, lb, text in selectors if lb in spellings]
+            yield _match_targets(lb_view, lb_selectors)
 
 
 def _match_targets(
@@ -198,9 +203,8 @@ class PreviewBuilder:
             if match.remainder == "nothing":
                 self._preview["forbids"] = "cannot drain the last address in DNS"
         else:
-            self._add_effect(
-                f"{_format_healthy_change(match)} (min-published {match.view.min_published})"
-            )
+            minimum = match.view.min_published
+            self._add_effect(f"{_format_healthy_change(match)} (min-published {minimum})")
             if match.remainder == "nothing":
                 self._preview["forbids"] = "cannot drain the last healthy endpoint"
             self._warn_below_minimum(match)
@@ -217,9 +221,8 @@ class PreviewBuilder:
 
     def _warn_below_minimum(self, match: TargetedEndpoints) -> None:
         if match.remainder == "few":
-            self._warn(
-                "the remaining healthy endpoints (fewer than min-published) take all the load"
-            )
+            text = "the remaining healthy endpoints (fewer than min-published) take all the load"
+            self._warn(text)
             self._preview["confirm"] = True
             self._preview["insist"] += match.indexes
 
@@ -228,11 +231,7 @@ class PreviewBuilder:
 
         dnslb publishes only the healthy endpoints with the lowest priority number.
         """
-        priorities = [
-            e.endpoint.priority
-            for e in match.view.endpoints
-            if e.endpoint.address in match.remaining_ips
-        ]
+        priorities = [endpoint.priority for endpoint in match.remaining_endpoints]
         if priorities and min(priorities) > min(e.endpoint.priority for e in match.endpoints):
             standby_text = _plural(priorities.count(min(priorities)), "endpoint")
             self._warn(f"priority {min(priorities)} takes over with {standby_text}")
@@ -245,9 +244,7 @@ class PreviewBuilder:
         """
         lb = match.view
         tiers = [e.endpoint.priority for e in match.endpoints if e.endpoint.address in lb.desired]
-        endpoints_left = [
-            e.endpoint for e in lb.endpoints if e.endpoint.address in match.remaining_ips
-        ]
+        endpoints_left = match.remaining_endpoints
         if not tiers or not endpoints_left or any(e.counts_as == "unknown" for e in lb.endpoints):
             return
         if any(
@@ -271,10 +268,8 @@ class PreviewBuilder:
             self._add_effect("it is published regardless of its health checks")
         if endpoint_view.verdict.state != "up":
             votes = self._vote_letters(endpoint_view)
-            self._warn(
-                f"{votes.count('d')} of {len(votes)} agents report it down; clients will be "
-                "sent to it anyway"
-            )
+            votes_text = f"{votes.count('d')} of {len(votes)} agents report it down"
+            self._warn(f"{votes_text}; clients will be sent to it anyway")
             self._preview["confirm"] = True
 
     def _preview_force_down(self, match: TargetedEndpoints) -> None:
@@ -338,9 +333,8 @@ class PreviewBuilder:
         matched_indexes = {i for match in self._matches for i in match.indexes}
         stale_indexes = [i for i in range(len(self._commands)) if i not in matched_indexes]
         if stale_indexes:
-            self._warn(
-                f"skipping {_plural(len(stale_indexes), 'endpoint')} no longer in the configuration"
-            )
+            endpoints_text = _plural(len(stale_indexes), "endpoint")
+            self._warn(f"skipping {endpoints_text} no longer in the configuration")
         self._preview["left_out"] = sorted({*self._preview["left_out"], *stale_indexes})
         if len(self._preview["left_out"]) == len(self._commands):
             self._preview["forbids"] = (
@@ -364,13 +358,11 @@ class PreviewBuilder:
     def _preview_batch_force(self, match: TargetedEndpoints, command_kind: str) -> None:
         if command_kind == "force-up":
             n_down = sum(endpoint_view.verdict.state != "up" for endpoint_view in match.endpoints)
-            self._add_effect(
-                f"{_plural(len(match.endpoints), 'endpoint')} forced into DNS", match.name
-            )
+            endpoints_text = _plural(len(match.endpoints), "endpoint")
+            self._add_effect(f"{endpoints_text} forced into DNS", match.name)
             if n_down:
-                self._warn(
-                    f"clients will be sent to {_plural(n_down, 'endpoint')} not known to be healthy"
-                )
+                down_text = _plural(n_down, "endpoint")
+                self._warn(f"clients will be sent to {down_text} not known to be healthy")
             self._preview["confirm"] |= n_down > 0
         else:
             self._add_effect(_format_healthy_change(match), match.name)
@@ -388,17 +380,13 @@ class PreviewBuilder:
         endpoints that the operator did not select.
         """
         if cordon_count := sum(isinstance(e.override, Cordon) for e in match.endpoints):
-            self._warn(
-                f"{cordon_count} skipped (cordoned in Kubernetes); use kubectl uncordon", match.name
-            )
+            text = f"{cordon_count} skipped (cordoned in Kubernetes); use kubectl uncordon"
+            self._warn(text, match.name)
         entries = [r for r in match.endpoints if r.override and not isinstance(r.override, Cordon)]
         direct = [e for e in entries if e.override and not e.override.site]
         if site_count := len(entries) - len(direct):
-            self._warn(
-                f"{site_count} skipped (site-wide override); to clear the whole site, select just "
-                "one of its endpoints and press c",
-                match.name,
-            )
+            advice = "to clear the whole site, select just one of its endpoints and press c"
+            self._warn(f"{site_count} skipped (site-wide override); {advice}", match.name)
         names = [normalize_selector(command.subjects[0]) for command in self._commands]
         cleared_indexes = [
             i for i in match.indexes if any(r.endpoint.matches_selector(names[i]) for r in direct)
@@ -426,10 +414,8 @@ class PreviewBuilder:
         if lbs := [
             match.name for match in self._matches if match.healthy_ips and not match.remaining_ips
         ]:
-            self._warn(
-                f"the site stays in DNS for {_join(lbs)}: there is no healthy "
-                "endpoint outside this site"
-            )
+            reason = "there is no healthy endpoint outside this site"
+            self._warn(f"the site stays in DNS for {_join(lbs)}: {reason}")
         short_lbs = [
             m.name for m in self._matches if 0 < len(m.remaining_ips) < m.view.min_published
         ]
@@ -458,10 +444,8 @@ class PreviewBuilder:
         stale_indexes = [i for i, id_ in enumerate(subjects) if id_ not in self._changes]
         self._preview["left_out"] = stale_indexes
         if not held_changes:
-            ids_text = ", ".join(subjects[:3])
-            self._preview["forbids"] = (
-                f"{ids_text} is no longer held, or was replaced by another change"
-            )
+            reason = "is no longer held, or was replaced by another change"
+            self._preview["forbids"] = f"{', '.join(subjects[:3])} {reason}"
         elif kind == "drop":
             records_text = "these records" if len(held_changes) > 1 else "this record"
             self._add_effect(f"DNS stays as it is for {records_text}")
@@ -469,10 +453,8 @@ class PreviewBuilder:
         else:
             self._preview_approve(held_changes)
             if stale_indexes:
-                self._add_effect(
-                    f"{_plural(len(stale_indexes), 'change')} skipped: no longer held, or replaced "
-                    "by another change"
-                )
+                reason = "no longer held, or replaced by another change"
+                self._add_effect(f"{_plural(len(stale_indexes), 'change')} skipped: {reason}")
 
     def _preview_failback(self, command_kind: str, subject: str) -> None:
         """Preview approving or rejecting the held failback of a site or a load balancer."""
@@ -509,9 +491,8 @@ class PreviewBuilder:
     def _preview_release(self, command: Command) -> None:
         name = command.subjects[0]
         if name not in self._status.released_names:
-            self._preview["forbids"] = (
-                f"nothing to release: {name} was already released or is configured again"
-            )
+            reason = f"{name} was already released or is configured again"
+            self._preview["forbids"] = f"nothing to release: {reason}"
         elif command.delete:
             self._warn("its records are deleted from DNS: the name stops resolving")
             self._preview["confirm"] = True

@@ -190,20 +190,18 @@ class ControlHandlers:
         if lb is not None and not status.matching_names(lb, status.loadbalancers):
             raise _unknown_name_error(lb, status)
         selector, services = parameters.get("called"), parse_flag_parameter(parameters, "services")
-        return self._stream(
-            endpoint_chunks(
-                status, now, self._built_in_agent, lb=lb, selector=selector, with_services=services
-            )
+        chunks = endpoint_chunks(
+            status, now, self._built_in_agent, lb=lb, selector=selector, with_services=services
         )
+        return self._stream(chunks)
 
     async def get_changes(self, request: ServerRequest) -> Response:
         parameters = request.parameters
         parse_flag_parameter(parameters, "all")
         if "since" in parameters:
             since_wall = parse_past_time(parameters["since"], self._clock.now())
-            history = await self._history.query_changes(
-                since_wall, self._operations.status.value.changes
-            )
+            live_changes = self._operations.status.value.changes
+            history = await self._history.query_changes(since_wall, live_changes)
             return _with_gap_warning(self._stream(json_list_chunks(history.value)), history.missing)
         return await self._read_from_leader_or_local(request, self._change_chunks)
 
@@ -218,9 +216,8 @@ class ControlHandlers:
         return json_list_chunks(append_older_changes(local_changes, self._watchers.older_changes))
 
     async def get_overrides(self, request: ServerRequest) -> Response:
-        return self._stream(
-            json_list_chunks(serializers.active_command_messages(self._operations.status.value))
-        )
+        active_commands = serializers.active_command_messages(self._operations.status.value)
+        return self._stream(json_list_chunks(active_commands))
 
     async def get_explanation(self, request: ServerRequest) -> Response:
         if len(request.segments) != 3:
@@ -338,9 +335,8 @@ class ControlHandlers:
                     "the journal (event history on disk) is disabled on this instance, so "
                     "only recent events are available"
                 )
-                result = HistoryResult(
-                    [entry for entry in entries if entry.at_wall >= since_wall], gap_warning
-                )
+                recent_entries = [entry for entry in entries if entry.at_wall >= since_wall]
+                result = HistoryResult(recent_entries, gap_warning)
             else:
                 result = await self._history_queries.query_events(since_wall, entries)
             after_seq = revision
@@ -383,9 +379,8 @@ class ControlHandlers:
 
     async def watch(self, request: ServerRequest) -> Response:
         if self._watchers.stream_count >= WATCHERS_MAX:
-            raise HttpError(
-                503, f"too many consoles are connected (limit {WATCHERS_MAX}); close one"
-            )
+            message = f"too many consoles are connected (limit {WATCHERS_MAX}); close one"
+            raise HttpError(503, message)
         return Response(200, self._watchers.stream(request.stop_event), SSE_TYPE, self._headers())
 
     # -------------------------------------------------------------------------------- commands
@@ -428,9 +423,8 @@ class ControlHandlers:
         except (NoLeader, NotLeader, CommandRefused) as error:
             return self._refusal_response(error)
         fields = {} if reply.clean is None else {"clean": reply.clean}
-        return self._json(
-            {"ok": reply.ok, "sentences": list(reply.sentences), **fields}, 200 if reply.ok else 409
-        )
+        body = {"ok": reply.ok, "sentences": list(reply.sentences), **fields}
+        return self._json(body, 200 if reply.ok else 409)
 
     async def post_raft_command(self, request: ServerRequest) -> Response:
         command = parse_cluster_command(request.body, await self._client_name(request.peer))
@@ -480,10 +474,8 @@ class ControlHandlers:
             return name
         name, *other_names = status.matching_names(name, status.loadbalancers) or [name]
         if other_names:
-            names_text = ", ".join([name, *other_names])
-            raise ObjectNotFound(
-                f"{plain_name(name)} exists at several providers; specify one of: {names_text}"
-            )
+            advice = f"specify one of: {', '.join([name, *other_names])}"
+            raise ObjectNotFound(f"{plain_name(name)} exists at several providers; {advice}")
         return name
 
     def _get_lb_view(self, text: str) -> LoadBalancerView:

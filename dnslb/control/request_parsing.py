@@ -5,7 +5,6 @@ Unknown keys are rejected, so that a mistyped ``expires_at`` cannot create a per
 
 from __future__ import annotations
 
-import math
 import re
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -92,11 +91,8 @@ def _parse_command_list(raw_commands: object, wall_s: float) -> Iterator[Command
             raise Malformed("orders: all commands in a list must be of the same kind")
         command, _ = _to_command(fields, "", wall_s)
         if command.kind not in PREVIEWABLE_KINDS or len(command.subjects) != 1:
-            allowed_kinds_text = ", ".join(PREVIEWABLE_KINDS)
-            raise Malformed(
-                "orders: each command needs exactly one subject, and its kind must be one of "
-                f"{allowed_kinds_text}"
-            )
+            kind_rule = f"its kind must be one of {', '.join(PREVIEWABLE_KINDS)}"
+            raise Malformed(f"orders: each command needs exactly one subject, and {kind_rule}")
         yield command
 
 
@@ -216,7 +212,7 @@ def _number_field(fields: Mapping[str, object], key: str) -> float | None:
         return None
     if isinstance(value, bool) or not isinstance(value, int | float):
         raise Malformed(f"{key}: expected a number of seconds")
-    if not (0 < value < 1e10 and math.isfinite(value)):
+    if not 0 < value < 1e10:  # This also rejects NaN and infinity.
         raise Malformed(f"{key}: expected a number of seconds above 0")
     return float(value)
 

@@ -65,9 +65,8 @@ def _failed_addresses_in_dns(status: Status) -> Iterator[_FailedAddresses]:
         addresses = [a for a in lb.down_since if a in served_addresses(lb, rtype_of(a), zone)]
         if addresses:
             down_since_wall = min(lb.down_since[address] for address in addresses)
-            yield _FailedAddresses(
-                down_since_wall, lb.name, tuple(addresses), bool(zone and zone.is_observed)
-            )
+            is_observed = bool(zone and zone.is_observed)
+            yield _FailedAddresses(down_since_wall, lb.name, tuple(addresses), is_observed)
 
 
 def served_addresses(lb: LoadBalancerView, rtype: str, zone: ZoneView | None) -> tuple[str, ...]:

@@ -68,9 +68,5 @@ def make_remote_server(
     It has its own limits, so that remote clients cannot exhaust those of the control socket. A
     shared port passes connections to its ``serve_stream``; the caller must call ``shutdown``.
     """
-    return HttpServer(
-        partial(handlers, access_policy=access_policy),
-        limits=REMOTE_LIMITS,
-        on_error=on_error,
-        on_refused=on_refused,
-    )
+    handler = partial(handlers, access_policy=access_policy)
+    return HttpServer(handler, limits=REMOTE_LIMITS, on_error=on_error, on_refused=on_refused)

@@ -200,9 +200,8 @@ class Delta:
         indexes = None if old_lb is None else _changed_rows(old_lb.endpoints, lb.endpoints)
         if old_lb is None or indexes is None:
             rows = [serializers.watch_row(endpoint, votes) for endpoint in lb.endpoints]
-            lbs.append(
-                name + serializers.to_json({**serializers.watch_lb_fields(lb), "rows": rows})
-            )
+            lb_fields = {**serializers.watch_lb_fields(lb), "rows": rows}
+            lbs.append(name + serializers.to_json(lb_fields))
             return []
         if _SUMMARY_FIELDS(old_lb) != _SUMMARY_FIELDS(lb):
             lbs.append(name + serializers.to_json(serializers.watch_lb_fields(lb)))
@@ -245,9 +244,8 @@ def delta_between(
 def _changed_fields(old: WatchState, new: WatchState, *, compare_ages: bool) -> dict[str, object]:
     """Return the fields of a delta event that do not describe load balancers."""
     changed_fields: dict[str, object] = {}
-    if old.status_msg is not new.status_msg and _stable_fields(old.status_msg) != _stable_fields(
-        new.status_msg
-    ):
+    is_status_rebuilt = old.status_msg is not new.status_msg
+    if is_status_rebuilt and _stable_fields(old.status_msg) != _stable_fields(new.status_msg):
         changed_fields["status"] = _status_without_agents(new)
     if old.status.agents is not new.status.agents and old.status.agents != new.status.agents:
         changed_fields["agents"] = _agent_messages(new)
@@ -298,9 +296,8 @@ def _monitors_with_changed_votes(old_status: Status, new: Status) -> list[int] |
         if old_agent.report is not None and now.report is not None:
             old_votes, new_votes = old_agent.report.votes, now.report.votes
             if old_votes is not new_votes and old_votes != new_votes:
-                indexes.update(
-                    i for i, (x, y) in enumerate(zip(old_votes, new_votes, strict=True)) if x != y
-                )
+                vote_pairs = zip(old_votes, new_votes, strict=True)
+                indexes.update(i for i, (x, y) in enumerate(vote_pairs) if x != y)
     return sorted(indexes)
 
 

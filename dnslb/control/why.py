@@ -43,6 +43,7 @@ def why_message(
     lb_changes = [change for change in status.changes if change.key.name == lb.name]
     zone = status.zones.get(lb.zone or "")
     served_values = _served_values(lb, zone)
+    listed_changes = [change_message(c) for c in lb_changes if is_listed_by_default(c, now)]
     message: messages.Why = {
         "name": lb.name,
         "published": None if lb.published is None else list(lb.published),
@@ -58,9 +59,7 @@ def why_message(
         "frozen": lb.frozen,
         "gate": status.gate,
         "pauses": [pause_message(pause) for pause in status.pauses_covering(lb.zone, lb.name)],
-        "changes": [change_message(c) for c in lb_changes if is_listed_by_default(c, now)][
-            :CHANGES_MAX
-        ],
+        "changes": listed_changes[:CHANGES_MAX],
         "history": [decision_message(decision) for decision in lb.history],
         "provider": "" if zone is None else zone.provider,
         "sources": list(lb.sources),
@@ -165,9 +164,8 @@ def _parse_time(text: str, now: Now) -> float:
             return time_wall if time_wall <= now.wall else time_wall - 86400
         return from_time(text)
     except ValueError:
-        raise Malformed(
-            f"invalid time {text[:40]!r}; examples: 2026-01-31T03:12:00Z, 03:12 (UTC), 15m (ago)"
-        ) from None
+        examples = "2026-01-31T03:12:00Z, 03:12 (UTC), 15m (ago)"
+        raise Malformed(f"invalid time {text[:40]!r}; examples: {examples}") from None
 
 
 def _write_time(change: ChangeView) -> float | None:

@@ -21,9 +21,8 @@ async def load_recent_changes(
     ``received_changes`` holds the changes that the previous leader reported. Raises
     `HistoryUnavailable` if the journal cannot be read.
     """
-    history_result = await history.query_changes(
-        now_wall - ENDED_DISPLAY_S, received_changes=received_changes
-    )
+    since_wall = now_wall - ENDED_DISPLAY_S
+    history_result = await history.query_changes(since_wall, received_changes=received_changes)
     return applied_in_last_hour(history_result.value, now_wall)
 
 

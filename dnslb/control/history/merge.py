@@ -75,9 +75,8 @@ def _drop_reported_by_writer(
         if change["applied_at"] is not None:
             times_by_key.setdefault(_change_key(change), deque()).append(_created_wall(change))
     for change in sorted(peer_changes, key=_created_wall):
-        if (times := times_by_key.get(_change_key(change))) and times[0] <= _created_wall(
-            change
-        ) + CLOCK_SKEW_S_MAX:
+        times = times_by_key.get(_change_key(change))
+        if times and times[0] <= _created_wall(change) + CLOCK_SKEW_S_MAX:
             times.popleft()
         else:
             yield change

@@ -11,6 +11,7 @@ import math
 import zlib
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from functools import partial
 from typing import Any, Generic, NamedTuple, TypeVar
 
 import trio
@@ -72,11 +73,8 @@ class HistoryQueries:
         history_error: HistoryUnavailable | None = None
         explanations: list[_MemberExplanation] = []
         try:
-            explanations.append(
-                await self._query_journal(
-                    lambda archive: _explain_from_journal(archive, name, at_wall)
-                )
-            )
+            explain = partial(_explain_from_journal, name=name, at_wall=at_wall)
+            explanations.append(await self._query_journal(explain))
         except HistoryUnavailable as error:
             history_error = error
         responses = _MemberResponses({}, {})
@@ -92,10 +90,8 @@ class HistoryQueries:
         for entry in explanations:
             best.why["plan_id"] = best.why["plan_id"] or entry.why["plan_id"]
             best.why["term"] = entry.why["term"] if best.why["term"] is None else best.why["term"]
-        return HistoryResult(
-            best.why,
-            "" if best.led else responses.gap_warning("the leader's decision and its reasons"),
-        )
+        warning = "" if best.led else responses.gap_warning("the leader's decision and its reasons")
+        return HistoryResult(best.why, warning)
 
     async def query_changes(
         self,
@@ -132,10 +128,8 @@ class HistoryQueries:
         def build_rows() -> list[messages.Availability]:
             timelines = [history[0], *(reply["timelines"] for reply in remote_replies)]
             changes = _all_changes(history[1][::-1], (reply["changes"] for reply in remote_replies))
-            return [
-                serializers.availability_message(stats)
-                for stats in compute_availability(timelines, changes, now_wall)
-            ]
+            all_stats = compute_availability(timelines, changes, now_wall)
+            return [serializers.availability_message(stats) for stats in all_stats]
 
         rows = await trio.to_thread.run_sync(build_rows, abandon_on_cancel=True)
         warning = responses.gap_warning("some outages and withdrawal times", since_wall, history[2])
@@ -184,10 +178,8 @@ class HistoryQueries:
             if math.isinf(oldest_wall := archive.oldest_time()):
                 return b""
             segments = path.split("/")[2:]
-            message = {
-                "told": _run_local_query(archive, segments, query_wall),
-                "kept_since": oldest_wall,
-            }
+            result = _run_local_query(archive, segments, query_wall)
+            message = {"told": result, "kept_since": oldest_wall}
             if segments == ["changes"]:
                 message["heard"] = [change for change in peer_changes if change["applied_at"]]
             return zlib.compress(serializers.to_json(message))

@@ -29,11 +29,8 @@ def incident_series(incidents: Iterable[tuple[str, Incident]]) -> dict[tuple[str
             cause = incident.summary
             if len(cause) > _CAUSE_LENGTH_MAX:
                 cause = f"{cause[: _CAUSE_LENGTH_MAX - 3]}..."
-            identity = (
-                incident.kind,
-                alert_title(incident.kind, incident.severity),
-                incident.subject or "dnslb",
-            )
+            title = alert_title(incident.kind, incident.severity)
+            identity = (incident.kind, title, incident.subject or "dnslb")
             series[incident.id, scope, incident.severity, *identity, cause] = len(incident.problems)
     return series
 

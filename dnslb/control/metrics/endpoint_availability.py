@@ -93,10 +93,8 @@ class AvailabilityTracker:
             await self._update_queued.wait()
 
     async def _apply_update(self, update: _StatusUpdate) -> None:
-        old_views, self._views = (
-            self._views,
-            update.views if self.is_enabled_for(update.views) else {},
-        )
+        old_views = self._views
+        self._views = update.views if self.is_enabled_for(update.views) else {}
         if self._views is not old_views:
             for name in old_views.keys() - self._views.keys():
                 del self._totals_by_balancer[name]

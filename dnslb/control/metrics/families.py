@@ -316,6 +316,20 @@ def _oldest_change_ages(scrape: _Scrape) -> dict[str, float]:
     return by_state
 
 
+def _site_address_counts(scrape: _Scrape) -> dict[tuple[str, str], float]:
+    counts_by_labels: dict[tuple[str, str], float] = {}
+    for site in scrape.status.sites:
+        counts_by_labels[site.name, "all"] = site.counts.total
+        counts_by_labels[site.name, "living"] = site.counts.living
+        counts_by_labels[site.name, "dead"] = site.counts.dead
+    return counts_by_labels
+
+
+def _blocked_failover_counts(scrape: _Scrape) -> dict[str, float]:
+    alerts = (alert for alert in scrape.status.attention if alert.kind == FAILOVER_BLOCKED)
+    return _tally(("true" if alert.part_of else "false" for alert in alerts), ("true", "false"))
+
+
 def _build_labels(scrape: _Scrape) -> dict[tuple[str, ...], float]:
     build = scrape.build
     return {(build.version, build.election, build.provider, build.instance_id): 1.0}
@@ -502,15 +516,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _gauge(
         "dnslb_site_addresses",
         "Addresses per site. The state label is all, living (healthy) or dead (unhealthy).",
-        lambda s: {
-            (site.name, state): count
-            for site in s.status.sites
-            for state, count in (
-                ("all", site.counts.total),
-                ("living", site.counts.living),
-                ("dead", site.counts.dead),
-            )
-        },
+        _site_address_counts,
         labels=("site", "state"),
     ),
     _gauge(
@@ -613,14 +619,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
         "dnslb_failover_blocked",
         "Names whose failover is overdue or whose health is unknown (up to 101), by whether "
         "another critical alert explains why.",
-        lambda s: _tally(
-            (
-                "true" if alert.part_of else "false"
-                for alert in s.status.attention
-                if alert.kind == FAILOVER_BLOCKED
-            ),
-            ("true", "false"),
-        ),
+        _blocked_failover_counts,
         labels=("explained",),
     ),
     _gauge(

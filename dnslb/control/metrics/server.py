@@ -82,10 +82,5 @@ def _routes(collect: Callable[[], Iterator[Family | Histogram]], not_ready: Read
         reason = not_ready()
         return Response.text(200, "ready") if reason is None else Response.text(503, reason)
 
-    return Routes(
-        {
-            ("GET", "/metrics"): serve_metrics,
-            ("GET", "/healthz"): serve_healthz,
-            ("GET", "/readyz"): serve_readyz,
-        }
-    )
+    handlers = {"/metrics": serve_metrics, "/healthz": serve_healthz, "/readyz": serve_readyz}
+    return Routes({("GET", path): handler for path, handler in handlers.items()})
