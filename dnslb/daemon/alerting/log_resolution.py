@@ -60,13 +60,13 @@ def missing_evidence(alert: StatusAlert, fields: Mapping[str, str], status: Stat
     ):
         return f"agent {alert.subject} is not reporting"
     lb_view = status.loadbalancers.get(alert.subject) if alert.kind == Kind.NO_ZONE else None
-    if (
-        lb_view
-        and lb_view.zone is None
-        and any(active_alert.kind == Kind.ZONE_UNKNOWN for active_alert in status.attention)
-    ):
+    if lb_view and lb_view.zone is None and _is_firing(status, Kind.ZONE_UNKNOWN):
         return f"the zone lookup for {lb_view.name} is failing"
     return None
+
+
+def _is_firing(status: Status, kind: Kind) -> bool:
+    return any(alert.kind == kind for alert in status.attention)
 
 
 def _no_health_reason(alert: StatusAlert, fields: Mapping[str, str], status: Status) -> str | None:
@@ -81,7 +81,7 @@ def _no_health_reason(alert: StatusAlert, fields: Mapping[str, str], status: Sta
         for endpoint in lb_view.endpoints if lb_view.state != "healthy" else ():
             if endpoint.endpoint.address in addresses and endpoint.verdict.state == "unknown":
                 return f"the health of {endpoint.endpoint.address.removesuffix('.')} is unknown"
-    if any(active_alert.kind == Kind.NO_QUORUM_OF_AGENTS for active_alert in status.attention):
+    if _is_firing(status, Kind.NO_QUORUM_OF_AGENTS):
         return "too few agents are reporting"
     return None
 

@@ -130,9 +130,8 @@ class ProviderAlerts:
         self._alerts.put(severity, kind, self._with_provider(subject), sentence, next_step, facts)
 
     def clear(self, kind: Kind | PeerKind, subject: str | None = None) -> None:
-        for key in [
-            key for key in self._firing_keys if key[0] == kind and subject in (None, key[1])
-        ]:
+        keys = [key for key in self._firing_keys if key[0] == kind and subject in (None, key[1])]
+        for key in keys:
             self._firing_keys.remove(key)
             self._alerts.clear(kind, self._with_provider(key[1]))
 

@@ -30,8 +30,9 @@ _ShallowChecks = frozenset[tuple[OriginNote, Monitor]]
 
 
 class ResponseOriginAlerts:
-    """Raises alerts when agents report that checks are answered by something other than the
-    application, such as a cache. There is one alert per kind of finding.
+    """Raises alerts when something other than the application, such as a cache, answers checks.
+
+    There is one alert per kind of finding.
     """
 
     def __init__(self, alerts: Alerts) -> None:
@@ -57,9 +58,8 @@ class ResponseOriginAlerts:
 
     def _update_alerts(self, shallow_checks: _ShallowChecks) -> None:
         for note, alert_kind in {**_WARNING_KIND_BY_ORIGIN, **_KIND_BY_ORIGIN}.items():
-            monitors = sorted(
-                (monitor for origin, monitor in shallow_checks if origin == note), key=checked_url
-            )
+            origin_monitors = (monitor for origin, monitor in shallow_checks if origin == note)
+            monitors = sorted(origin_monitors, key=checked_url)
             if not monitors:
                 self._alerts.clear(alert_kind)
                 continue

@@ -45,8 +45,9 @@ The key is the kind of reason that a check reports, and also the alert's kind.
 
 
 class ServiceCheckAlerts:
-    """Raises ``info`` alerts for service checks that pass but could not fully test the server, such
-    as when the login was refused. There is one alert for each cause.
+    """Raises ``info`` alerts for service checks that pass but could not fully test the server.
+
+    There is one alert for each cause, such as a refused login.
     """
 
     def __init__(self, alerts: Alerts) -> None:

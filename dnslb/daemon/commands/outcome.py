@@ -104,14 +104,11 @@ def describe_result(
     if command.kind == "release":
         deleted_names = [name for name in reply.lbs if name not in status.released_names]
         pending_names = [name for name in reply.lbs if name in status.released_names]
-        return (
-            *(f"the records of {name} were deleted" for name in deleted_names),
-            *(
-                f"the records of {name} are not deleted yet: "
-                f"{deletion_blocker(status, name) or _IN_PROGRESS_TEXT}"
-                for name in pending_names
-            ),
-        )
+        lines = [f"the records of {name} were deleted" for name in deleted_names]
+        for name in pending_names:
+            reason = deletion_blocker(status, name) or _IN_PROGRESS_TEXT
+            lines.append(f"the records of {name} are not deleted yet: {reason}")
+        return tuple(lines)
     if command.kind in _OVERRIDE_COMMANDS and site_in(command.subjects[0]) is not None:
         return tuple(_describe_site(old_ips_by_lb, status, reply))
     return tuple(
@@ -132,10 +129,8 @@ def _describe_address(
     old_dns: AddressesByLb, status: Status, command: Command, name: str, address: str
 ) -> str | None:
     lb = status.loadbalancers.get(name)
-    was_in_dns, is_removal = (
-        address in (old_dns.get(name) or ()),
-        command.kind in ("drain", "force-down"),
-    )
+    was_in_dns = address in (old_dns.get(name) or ())
+    is_removal = command.kind in ("drain", "force-down")
     is_configured = lb is not None and any(e.endpoint.address == address for e in lb.endpoints)
     if lb is None or not (is_configured or (was_in_dns and is_removal)):
         return None
@@ -143,9 +138,8 @@ def _describe_address(
         return f"the current DNS records of {name} are not known yet{_reason(status, name)}"
     label, is_desired = address.removesuffix("."), address in lb.desired
     if has_unconfirmed_write(status, lb) and is_desired == (address in lb.published):
-        return (
-            f"dnslb cannot confirm yet whether {label} is in DNS for {name}{_reason(status, name)}"
-        )
+        reason = _reason(status, name)
+        return f"dnslb cannot confirm yet whether {label} is in DNS for {name}{reason}"
     if address in lb.published:
         if not is_desired:
             return f"{label} is still in DNS for {name}{_reason(status, name)}"
@@ -302,9 +296,8 @@ def deletion_blocker(status: Status, name: str) -> str | None:
 
 def _unmanaged_reason(status: Status, name: str) -> str | None:
     alerts = (alert for alert in status.attention if alert.kind in SINGLE_NAME_KINDS)
-    return next(
-        (alert.sentence for alert in alerts if alert.subject.partition(" ")[0] == name), None
-    )
+    sentences = (alert.sentence for alert in alerts if alert.subject.partition(" ")[0] == name)
+    return next(sentences, None)
 
 
 def _pause_reason(status: Status, zone: str, name: str) -> str | None:
@@ -392,9 +385,8 @@ def _selected_zones(status: Status, selector: str) -> list[str]:
         return []
     if zones := status.matching_names(scope, status.zones):
         return zones
-    lb_views = (
-        status.loadbalancers[name] for name in status.matching_names(scope, status.loadbalancers)
-    )
+    lb_names = status.matching_names(scope, status.loadbalancers)
+    lb_views = (status.loadbalancers[name] for name in lb_names)
     return [lb.zone for lb in lb_views if lb.zone is not None and lb.zone in status.zones]
 
 

@@ -38,9 +38,8 @@ def blocking_reason(status: Status, command: Command, reply: RespondToCommand) -
             f"{command.subjects[0]} no longer matches an endpoint, so dnslb cannot tell which "
             "addresses to wait for; check DNS and wait out the TTL yourself"
         )
-    reasons = (
-        _record_block_reason(status, command, record) for record in _records(status, command, reply)
-    )
+    records = _records(status, command, reply)
+    reasons = (_record_block_reason(status, command, record) for record in records)
     return next(filter(None, reasons), None)
 
 
@@ -52,15 +51,11 @@ def _record_block_reason(status: Status, command: Command, record: Record) -> st
     site = site_in(command.subjects[0])
     is_covered = any(site in (None, e.endpoint.site) for e in record.endpoints)
     if command.kind == "drain" and override is None and is_covered:
+        drain_text = f"the drain of {label} in {name}"
         if (command.expires_wall or math.inf) <= status.at.wall:
-            return (
-                f"the drain of {label} in {name} expired before it had propagated; "
-                f"{_LONGER_DRAIN_ADVICE}"
-            )
-        return (
-            f"the drain of {label} in {name} was cleared by another command, or never covered "
-            "that name; see dnslbctl overrides"
-        )
+            return f"{drain_text} expired before it had propagated; {_LONGER_DRAIN_ADVICE}"
+        cause = "was cleared by another command, or never covered that name"
+        return f"{drain_text} {cause}; see dnslbctl overrides"
     if lb is None:
         if is_published and name not in status.operator.deletions:
             return f"{label} is still in DNS for {explanations.describe_released_name(name)}"
@@ -256,10 +251,8 @@ def _unselected_notes(status: Status, command: Command, reply: RespondToCommand)
     records = [*affected_records(status, add_affected_names(status, reply))]
     for address in reply.addresses:
         if names := [r.name for r in records if r.is_published and r.address == address]:
-            yield (
-                f"{address.removesuffix('.')} is still in DNS for {join_limited(names)}, which "
-                "this command does not cover"
-            )
+            text = f"{address.removesuffix('.')} is still in DNS for {join_limited(names)}"
+            yield f"{text}, which this command does not cover"
 
 
 def _verification_gaps(status: Status, reply: RespondToCommand) -> Iterator[str]:

@@ -155,13 +155,12 @@ class DaemonOperations:
     def _current_selector(self, raw_selector: str) -> str:
         """Normalize a selector, replacing a check that is gone with its override's address."""
         selector, overrides = normalize_selector(raw_selector), self.status.value.operator.overrides
-        check_overrides = (o for o in overrides.values() if o.has_lost_check or o.check)
-        matches = (
-            o
-            for o in check_overrides
-            if selector in Endpoint.from_id(o.check or o.endpoint).aliases
-        )
-        return next((override.target for override in matches), selector)
+        for override in overrides.values():
+            is_for_check = override.has_lost_check or bool(override.check)
+            check_id = override.check or override.endpoint
+            if is_for_check and selector in Endpoint.from_id(check_id).aliases:
+                return override.target
+        return selector
 
     async def _wait_for_propagation(
         self,
@@ -210,9 +209,8 @@ class DaemonOperations:
                     await self.status.wait_changed(revision)
         if blocker is not None:
             is_in_effect = command.kind == "clear" or waiting.is_override_active(status, reply)
-            return CommandReply(
-                False, (reply.sentence, blocker) if is_in_effect else (blocker,), waited=True
-            )
+            sentences = (reply.sentence, blocker) if is_in_effect else (blocker,)
+            return CommandReply(False, sentences, waited=True)
         detail_lines = describe_result(old_ips_by_lb, status, command, reply)
         propagation_lines = waiting.describe_propagation(status, command, reply)
         return CommandReply(True, (reply.sentence, *detail_lines, *propagation_lines), waited=True)
@@ -234,10 +232,8 @@ class DaemonOperations:
         if self.is_stopping:
             raise InstanceStopping("this instance is stopping; nothing was changed")
         if len(self._waiters_by_ticket) >= COMMANDS_MAX:
-            raise CommandRefused(
-                f"the command was not run because {COMMANDS_MAX} commands are already pending; "
-                "try again"
-            )
+            reason = f"{COMMANDS_MAX} commands are already pending"
+            raise CommandRefused(f"the command was not run because {reason}; try again")
         ticket = next(self._ticket_counter)
         reply_event, replies = trio.Event(), list[RespondToCommand]()
         self._waiters_by_ticket[ticket] = (reply_event, replies)

@@ -162,10 +162,8 @@ class Coordinator:
 
         Raises `CommandRefused`.
         """
-        raise CommandRefused(
-            "snapshots require --election raft; to back up this instance, see "
-            "docs/operations/upgrading.md"
-        )
+        advice = "to back up this instance, see docs/operations/upgrading.md"
+        raise CommandRefused(f"snapshots require --election raft; {advice}")
 
     def share_report(self, report: Report) -> None:
         """Forward a health report that this instance received to the other members."""

@@ -84,17 +84,13 @@ class RaftCoordinator(Coordinator):
         voters = raft_election.node.member.configuration.voters
         if config.dry_run and config.instance_id in voters:
             is_sole_voter = len(voters) == 1
-            impact = (
-                "the cluster has no leader"
-                if is_sole_voter
-                else "the cluster has one less working voter"
-            )
+            impact = "no leader" if is_sole_voter else "one less working voter"
             daemon.alerts.put(
                 "warning",
                 Kind.DRY_RUN_VOTER,
                 config.instance_id,
                 f"{config.instance_id} is a Raft voter but does not vote during a dry run, so "
-                f"{impact}",
+                f"the cluster has {impact}",
                 "start it without --dry-run, or do the dry run on an instance that is not a member",
             )
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 import trio
 
 from dnslb import __version__
@@ -41,9 +43,8 @@ class SingletonCoordinator(Coordinator):
             self._store, instance_id=config.instance_id, owner_id=config.owner_id or ""
         )
         cluster = _SingleNode(config.instance_id, config.election, elector, self._directory_monitor)
-        super().__init__(
-            daemon, self._store, DirectoryGuardedElector(elector, self._directory_monitor), cluster
-        )
+        guarded_elector = DirectoryGuardedElector(elector, self._directory_monitor)
+        super().__init__(daemon, self._store, guarded_elector, cluster)
         self.local_alert_kinds = frozenset((STATE_DIRECTORY,))
 
     async def _run(self) -> None:
@@ -64,20 +65,14 @@ class SingletonCoordinator(Coordinator):
         await super().aclose()
 
 
+@dataclass(eq=False, repr=False)
 class _SingleNode:
     """A `dnslb.ports.Cluster` that contains only this instance and rejects membership commands."""
 
-    def __init__(
-        self,
-        instance_id: str,
-        election_mode: str,
-        elector: SingletonElector,
-        monitor: StateDirectoryMonitor,
-    ) -> None:
-        self._directory_monitor = monitor
-        self._instance_id = instance_id
-        self._election_mode = election_mode
-        self._elector = elector
+    _instance_id: str
+    _election_mode: str
+    _elector: SingletonElector
+    _directory_monitor: StateDirectoryMonitor
 
     async def execute(self, command: ClusterCommand) -> ClusterReply:
         await trio.lowlevel.checkpoint()

@@ -242,17 +242,14 @@ class Discovery:
         # built.
         own_count = sum(map(len, ips_of.values()))
         other_count = self._target_index().count - len(self.targets.get(source, ()))
-        for count, limit in (
-            (own_count, address_limit([source])),
-            (own_count + other_count, ENDPOINTS_MAX),
-        ):
+        total_count = own_count + other_count
+        for count, limit in ((own_count, address_limit([source])), (total_count, ENDPOINTS_MAX)):
             if count > limit:
-                return self._with_current_cordons(source, items), [
-                    (
-                        f"the endpoint list from {source} is ignored: it would bring the total to "
-                        f"{count} endpoints, above the limit of {limit}"
-                    )
-                ]
+                problem = (
+                    f"the endpoint list from {source} is ignored: it would bring the total to "
+                    f"{count} endpoints, above the limit of {limit}"
+                )
+                return self._with_current_cordons(source, items), [problem]
         targets = (row.target._replace(host=host) for row, ips in ips_of.items() for host in ips)
         return tuple(dict.fromkeys(targets)), problems
 
@@ -302,9 +299,8 @@ class Discovery:
             if wildcard := own_wildcard.covering_wildcard(name, wildcards):
                 test = old_tests_by_name.get(name)
                 if test is None or test.wildcard != wildcard:
-                    test = own_wildcard.WildcardTest(
-                        name, wildcard, self._get_resolver(), self._clock
-                    )
+                    resolver = self._get_resolver()
+                    test = own_wildcard.WildcardTest(name, wildcard, resolver, self._clock)
                 tests[name] = test
         self._wildcard_tests[source] = tests
         return tests
@@ -330,28 +326,22 @@ class Discovery:
         if (watch := self._watches.get(source)) is not None:
             if (problem := watch.problem) is None:
                 return watch.listing.rows, []
-            return watch.listing.rows or self._stored_entries(source, watch.own_names), [
-                problem.sentence
-            ]
+            known_entries = watch.listing.rows or self._stored_entries(source, watch.own_names)
+            return known_entries, [problem.sentence]
         if not source.startswith(SRV):
             return [ListedTarget(source, Target("", name=source.removesuffix(".")))], []
         name = source.removeprefix(SRV)
         if (lookup := self._srv_lookups.get(source)) is None:
             records = [SrvRecord(t.name, t.port, t.priority) for t in self.targets.get(source, ())]
-            query, is_down = (
-                partial(self._get_resolver().find_services, name),
-                partial(self._is_service_down, source),
-            )
+            query = partial(self._get_resolver().find_services, name)
+            is_down = partial(self._is_service_down, source)
             lookup = self._srv_lookups[source] = RecordTracker(query, records, self._clock, is_down)
         async with self._lookup_limiter:
             srv_records = await lookup.poll_records()
-        entries = [
-            ListedTarget(
-                f"{srv.host}.",
-                Target("", srv.port, name=srv.host, priority=min(srv.priority, PRIORITY_MAX)),
-            )
-            for srv in srv_records
-        ]
+        entries = []
+        for srv in srv_records:
+            target = Target("", srv.port, name=srv.host, priority=min(srv.priority, PRIORITY_MAX))
+            entries.append(ListedTarget(f"{srv.host}.", target))
         return entries, [f"{name} {lookup.problem}"] if lookup.problem else []
 
     def _stored_entries(self, source: str, own_names: Collection[str]) -> list[ListedTarget]:
@@ -371,9 +361,8 @@ class Discovery:
         """Create the address lookup for a host name, seeded with the addresses in effect."""
         known_hosts = list(self._target_index().addresses_by_name.get(name.removesuffix("."), ()))
         query = partial(self._get_resolver().find_addresses, name)
-        return RecordTracker(
-            query, known_hosts, self._clock, partial(self._is_unhealthy_everywhere, source)
-        )
+        is_down = partial(self._is_unhealthy_everywhere, source)
+        return RecordTracker(query, known_hosts, self._clock, is_down)
 
     def _target_index(self) -> _TargetIndex:
         if self._index_cache.by_source is not self.targets:
@@ -384,10 +373,8 @@ class Discovery:
         """Return whether the address is unhealthy in every load balancer that uses this discovery
         source.
         """
-        return all(
-            address in self._get_down_addresses(name)
-            for name in self._balancers_by_source.get(source, ())
-        )
+        lb_names = self._balancers_by_source.get(source, ())
+        return all(address in self._get_down_addresses(name) for name in lb_names)
 
     def _is_service_down(self, source: str, srv_record: SrvRecord) -> bool:
         """Return whether all addresses of an SRV target are unhealthy."""
@@ -409,10 +396,8 @@ class Discovery:
         if any(test.origin != "other" for test in tests):
             step = own_wildcard.WILDCARD_ADVICE
         elif source.startswith(SRV):
-            step = (
-                f"run `dig +search {source.removeprefix(SRV)} SRV` on this machine to check the "
-                "lookup"
-            )
+            srv_name = source.removeprefix(SRV)
+            step = f"run `dig +search {srv_name} SRV` on this machine to check the lookup"
         elif source.startswith("/"):
             step = FIX_ADVICE
         elif (watch := self._watches.get(source)) is not None:

@@ -63,14 +63,11 @@ def _describe_refusals(refusals: list[Refusal]) -> SourceProblem:
     if sample.name:
         summary = f"{sample.label or 'a targets file'} cannot declare {_sanitize(sample.name)}"
     suffix = f" (and {plural(len(refusals) - 1, 'more name')})" if refusals[1:] else ""
-    impact = (
-        "its previous declaration stays in effect"
-        if sample.is_kept
-        else "the declaration is ignored"
-    )
-    advice = (
-        f"fix the {sample.label.split()[0] if sample.label else 'file'}, or remove the name from it"
-    )
+    impact = "the declaration is ignored"
+    if sample.is_kept:
+        impact = "its previous declaration stays in effect"
+    object_kind = sample.label.split()[0] if sample.label else "file"
+    advice = f"fix the {object_kind}, or remove the name from it"
     if sample.limit_kind == "table":
         advice = "remove unused names, or raise that limit in the [discover] table and reload dnslb"
     elif sample.limit_kind == "capacity":

@@ -49,7 +49,7 @@ ReleasedRRsets = Mapping[RRsetKey, ReleasedRRset] | None
 
 @dataclass(slots=True)
 class _NameUsage:
-    """What one name needs."""
+    """The endpoints and bytes that one name counts toward the shared limits."""
 
     name: str
     counts: Counter[str] = field(default_factory=Counter)
@@ -149,9 +149,8 @@ class NameCapacity:
         base_path = max((declaration.path for declaration in declarations), key=len, default="")
         targets: dict[tuple[str, str], set[Target]] = {}
         for declaration in declarations:
-            targets.setdefault((declaration.source, declaration.path or base_path), set()).update(
-                declaration.targets
-            )
+            source_and_path = (declaration.source, declaration.path or base_path)
+            targets.setdefault(source_and_path, set()).update(declaration.targets)
             usage.texts.update((name, declaration.namespace, declaration.label, declaration.path))
             for t in declaration.targets:
                 usage.texts.update((t.host, t.path, t.name, t.address, t.site))

@@ -110,9 +110,8 @@ def parse_object(request: SourceRequest, raw_json: msgspec.Raw) -> tuple[Metadat
     try:
         return metadata, _decode_declaration(request.source, raw_json, metadata.namespace, label)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, InvalidValue) as error:
-        invalid_object = DeclaringObject(
-            metadata.namespace, label, (), (), error=f"it is malformed ({error})"
-        )
+        reason = f"it is malformed ({error})"
+        invalid_object = DeclaringObject(metadata.namespace, label, (), (), error=reason)
         return metadata, DecodedObject(invalid_object)
 
 
@@ -121,9 +120,8 @@ def _decode_declaration(
 ) -> DecodedObject:
     resource = msgspec.json.decode(raw_json, type=_Declaring)
     # Without host names, a route would inherit those of a listener, which are not its team's.
-    hosts = resource.spec.hostnames or tuple(
-        filter(None, (r.host for r in resource.spec.rules or ()))
-    )
+    rules = resource.spec.rules or ()
+    hosts = resource.spec.hostnames or tuple(rule.host for rule in rules if rule.host)
     if len(hosts := tuple(dict.fromkeys(hosts))) > HOSTS_MAX:
         raise InvalidValue(f"it has {len(hosts)} hosts, more than {HOSTS_MAX}")
     path = resource.metadata.annotations.path if hosts and resource.metadata.annotations else ""

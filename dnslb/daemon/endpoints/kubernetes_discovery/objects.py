@@ -135,10 +135,8 @@ def listing_of(source: KubernetesSource, api_object: ApiObject) -> Listing:
             lookup_name = "" if address else f"{name}."
             entries.append(ListedTarget(lookup_name, Target(address, name=name, site=source.site)))
         else:
-            reasons.append(
-                f"the status entry {text[:80]!r} is skipped, because it is neither a usable IP "
-                "address nor a host name"
-            )
+            cause = "it is neither a usable IP address nor a host name"
+            reasons.append(f"the status entry {text[:80]!r} is skipped, because {cause}")
     return Listing(tuple(entries), tuple(reasons))
 
 
@@ -161,13 +159,12 @@ def merge_listings(by_name: Mapping[str, Listing], own_names: Collection[str] = 
         for item in own_entries
     ]
     active = {entry.target.dns_value for entry in rows if not entry.target.cordoned_node}
-    return Listing(
-        tuple(
-            row for row in rows if not (row.target.cordoned_node and row.target.dns_value in active)
-        ),
-        (*skip_reasons, *(reason for listing in listings for reason in listing.skip_reasons)),
-        tuple(node for listing in listings for node in listing.nodes),
-    )
+    rows = [
+        row for row in rows if not (row.target.cordoned_node and row.target.dns_value in active)
+    ]
+    skip_reasons += (reason for listing in listings for reason in listing.skip_reasons)
+    nodes = tuple(node for listing in listings for node in listing.nodes)
+    return Listing(tuple(rows), tuple(skip_reasons), nodes)
 
 
 def _node_listing(source: KubernetesSource, node: ApiObject) -> Listing:
@@ -191,9 +188,8 @@ def _node_listing(source: KubernetesSource, node: ApiObject) -> Listing:
         host = checked_ips.get(rtype) or next(iter(checked_ips.values()), address)
         target = Target(host, address="" if host == address else address, site=site)
         entries.append(ListedTarget("", target.as_cordoned(name) if _is_cordoned(node) else target))
-    hosts = dict.fromkeys(
-        entry.target.host for entry in entries if entry.target.host not in external_ips.values()
-    )
+    checked_hosts = (entry.target.host for entry in entries)
+    hosts = dict.fromkeys(host for host in checked_hosts if host not in external_ips.values())
     nodes = tuple(CheckedNode(host, name, tuple(external_ips.values())) for host in hosts)
     return Listing(tuple(entries), nodes=nodes)
 

@@ -138,9 +138,8 @@ class SourceRequest:
         try:
             return msgspec.json.decode(body, type=struct_type)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-            raise KubernetesInvalidResponse(
-                f"The response to the {self} is invalid: {error}."
-            ) from error
+            message = f"The response to the {self} is invalid: {error}."
+            raise KubernetesInvalidResponse(message) from error
 
 
 def describe_objects(source: KubernetesSource) -> str:

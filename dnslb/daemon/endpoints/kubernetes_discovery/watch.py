@@ -201,9 +201,8 @@ class ObjectWatch(Generic[V]):
             except KubernetesThrottled as error:
                 if retry_count >= _RETRIES_BEFORE_ALERT:
                     self._set_error(error)
-                await trio.sleep(
-                    max(_retry_after_s(error), BACKOFF.delay_s(retry_count + 1, random.random()))
-                )
+                backoff_s = BACKOFF.delay_s(retry_count + 1, random.random())
+                await trio.sleep(max(_retry_after_s(error), backoff_s))
         return await _with_timeout(request, send)
 
     async def _watch_once(self, resource_version: str) -> str:
@@ -313,9 +312,7 @@ class SourceWatch(ObjectWatch[Listing]):
     def problem(self) -> SourceProblem | None:
         """The reason that `listing` is empty or may be stale; None if it is usable or pending."""
         if self.failure is None and self.objects is not None and not self.listing.rows:
-            return advice.listing_problem(
-                self.source.place, self.effective_source, self.listing, len(self.objects)
-            )
+            return self._listing_problem(object_count=len(self.objects))
         return self.failure
 
     def warnings(self, watches_by_url: Mapping[str, SourceWatch]) -> list[SourceProblem]:
@@ -325,10 +322,12 @@ class SourceWatch(ObjectWatch[Listing]):
             nodes_by_source = {url: watch.nodes_by_address for url, watch in watches_by_url.items()}
             warnings += advice.shared_address_warning(self.source.place, nodes_by_source)
         if self.listing.skip_reasons:
-            warnings.append(
-                advice.listing_problem(self.source.place, self.effective_source, self.listing, 0)
-            )
+            warnings.append(self._listing_problem(object_count=0))
         return sorted(warnings, key=lambda warning: warning.severity == "info")
+
+    def _listing_problem(self, object_count: int) -> SourceProblem:
+        url = self.source.place
+        return advice.listing_problem(url, self.effective_source, self.listing, object_count)
 
     def _signal_change(self) -> None:
         self._merged_listing, self._nodes_by_ip = None, {}
