@@ -55,7 +55,7 @@ class ClockSkew(Protocol):
 
     @property
     def clock_skew_s(self) -> float | None:
-        """How far that clock was ahead of ours in the last response, if known."""
+        """The seconds by which that clock was ahead of ours in the last response, if known."""
 
 
 @runtime_checkable

@@ -8,13 +8,7 @@ from typing import NamedTuple
 import trio
 
 from dnslb.api.alert_kinds import Kind
-from dnslb.errors import (
-    OutcomeUnknown,
-    ProviderConflict,
-    ProviderError,
-    ProviderRefusal,
-    ProviderTemporary,
-)
+from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderRefusal, ProviderTemporary
 from dnslb.model.dns.rate_limit import CallLimits, RateLimit
 from dnslb.model.dns.records import Capabilities, PartlyWritten, WriteReceipt
 from dnslb.model.names import marker_name
@@ -123,7 +117,12 @@ class HostedProvider(
             await hosted_zone.probe_condition_support(contents)
         except (ProviderTemporary, ProviderRefusal, OutcomeUnknown) as error:
             # Do not fail: the marker has been written, and a failover may be waiting.
-            _log_condition_test_failure(write.zone, error)
+            log.info(
+                "could not test whether the provider supports conditional updates of %s; dnslb "
+                "will find out at the next update: %s",
+                write.zone,
+                error,
+            )
 
     async def run(self, alerts: Alerts) -> None:
         """Keep an alert active for each zone that is written without the marker condition."""
@@ -147,15 +146,6 @@ class HostedProvider(
 
     async def aclose(self) -> None:
         await self.hosted.api.aclose()
-
-
-def _log_condition_test_failure(zone: str, error: ProviderError) -> None:
-    log.info(
-        "could not test whether the provider supports conditional updates of %s; dnslb will "
-        "find out at the next update: %s",
-        zone,
-        error,
-    )
 
 
 class _PreparedBatch(NamedTuple):

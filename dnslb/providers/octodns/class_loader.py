@@ -82,9 +82,8 @@ def with_http_details(
     if kind != "unknown" or not trace.may_have_written:
         is_permanent = request.status is not None and is_refusal(request.status, error.__cause__)
         kind = "refused" if is_permanent or kind == "refused" else "temporary"
-    return TaskFailure(
-        kind, f"{failure.sentence} ({request})", failure.detail, request.retry_after_s
-    )
+    message = f"{failure.sentence} ({request})"
+    return TaskFailure(kind, message, failure.detail, request.retry_after_s)
 
 
 def _classify_error(error: BaseException) -> FailureKind:
@@ -149,9 +148,8 @@ def load_provider_class(name: str) -> Any:
         classes = sorted(n for n in vars(module) if n.endswith("Provider") and n != "BaseProvider")
         class_hint = f"; available: {', '.join(classes[:8])}" if classes else ""
         raise ProviderRefusal(f"the module {path} has no class {class_name}{class_hint}")
-    if not isinstance(cls, type) or not all(
-        callable(getattr(cls, method, None)) for method in ("populate", "plan", "apply", "_apply")
-    ):
+    methods = (getattr(cls, method, None) for method in ("populate", "plan", "apply", "_apply"))
+    if not isinstance(cls, type) or not all(map(callable, methods)):
         raise ProviderRefusal(f"{name} is not an octoDNS provider class that can write zones")
     return cls
 
@@ -182,9 +180,8 @@ def create_provider(cls: Any, name: str, instance_id: str, settings: Mapping[str
     except ProviderClassError as error:
         if isinstance(error.__cause__, _BAD_CALL_ERRORS):
             message = f"{name} rejected its settings in [octodns]"
-            raise ProviderClassError(
-                TaskFailure("refused", message, error.failure.detail)
-            ) from error
+            failure = TaskFailure("refused", message, error.failure.detail)
+            raise ProviderClassError(failure) from error
         raise
 
 
@@ -224,9 +221,8 @@ class SecretScrubber(Scrubber):
     """
 
     def __init__(self, secrets: Iterable[str], settings: Mapping[str, object]) -> None:
-        guessed_secrets = (
-            text for text in _possible_secrets(settings, "") if len(text) >= SECRET_LENGTH_MIN
-        )
+        candidates = _possible_secrets(settings, "")
+        guessed_secrets = (text for text in candidates if len(text) >= SECRET_LENGTH_MIN)
         super().__init__({*secrets, *guessed_secrets})
 
 

@@ -70,9 +70,8 @@ class ZonePlanner:
         """
         if self.blocker is not None:
             raise WriteBlocked(self.blocker)
-        full_plan = self._provider.plan(
-            self._desired_zone(edits, self._adapter.minimum_ttl(self._zone))
-        )
+        minimum_ttl = self._adapter.minimum_ttl(self._zone)
+        full_plan = self._provider.plan(self._desired_zone(edits, minimum_ttl))
         changes_by_key = self._select_our_changes(full_plan, edits)
         for edit in edits:
             _check_change(changes_by_key.get(edit.key), edit)
@@ -98,9 +97,8 @@ class ZonePlanner:
 
         original_populate = self._adapter.patch_method(self._provider, "populate", populate)
         try:
-            changes_by_key = self._select_our_changes(
-                self._provider.plan(self._desired_zone(edits, 0)), edits
-            )
+            full_plan = self._provider.plan(self._desired_zone(edits, 0))
+            changes_by_key = self._select_our_changes(full_plan, edits)
         finally:
             self._provider.populate = original_populate
         blockers_by_key = {}
@@ -172,8 +170,7 @@ class ZonePlanner:
             # Start from the existing data, which may include provider-specific settings.
             data = copy.deepcopy(old_records[edit.key].data) if edit.key in old_records else {}
             data.pop("value", None)
-            ttl = max(edit.ttl, minimum_ttl)
-            data |= {"type": edit.key.rtype, "ttl": ttl}
+            data |= {"type": edit.key.rtype, "ttl": max(edit.ttl, minimum_ttl)}
             if edit.key.rtype == CNAME:
                 (data["value"],) = edit.values
             else:
@@ -210,26 +207,24 @@ def _check_change(change: Any | None, edit: RRsetEdit) -> None:
     if change is None:
         if edit.values and old_values == edit.values:
             return  # Only the TTL differs, which the provider is allowed to override.
-        raise WriteBlocked(
-            Blocker(
-                f"octoDNS would skip the change to {edit.key}: the octoDNS provider does not "
-                "support the record type, or the record is marked as ignored",
-                "if the record is marked as ignored, remove the 'ignored' flag; otherwise "
-                "remove the addresses of that record type from dnslb's configuration",
-            )
+        blocker = Blocker(
+            f"octoDNS would skip the change to {edit.key}: the octoDNS provider does not "
+            "support the record type, or the record is marked as ignored",
+            "if the record is marked as ignored, remove the 'ignored' flag; otherwise "
+            "remove the addresses of that record type from dnslb's configuration",
         )
+        raise WriteBlocked(blocker)
     if _record_values(change.existing) != old_values:
         raise ProviderConflict(
             f"{edit.key} changed while its update was being planned, so nothing was written"
         )
     if (planned_values := _record_values(change.new)) != edit.values:
-        raise WriteBlocked(
-            Blocker(
-                f"the octoDNS provider would write {', '.join(planned_values or ('nothing',))} for "
-                f"{edit.key} instead of {', '.join(edit.values or ('nothing',))}",
-                "check the settings in [octodns], or use another provider for this name",
-            )
+        blocker = Blocker(
+            f"the octoDNS provider would write {', '.join(planned_values or ('nothing',))} for "
+            f"{edit.key} instead of {', '.join(edit.values or ('nothing',))}",
+            "check the settings in [octodns], or use another provider for this name",
         )
+        raise WriteBlocked(blocker)
 
 
 def _record_values(record: Any | None) -> tuple[str, ...]:

@@ -124,9 +124,8 @@ class Worker:
             return ProviderTemporary(error_text)
 
         # The worker also enforces the timeout itself, in case the daemon is gone or stalled.
-        line, outcome = await self._exchange(
-            to_line(TaskRequest(task, ceil(limit_s))), limit_s, writes
-        )
+        request_line = to_line(TaskRequest(task, ceil(limit_s)))
+        line, outcome = await self._exchange(request_line, limit_s, writes)
         if line is None:
             raise make_error(outcome)
         try:

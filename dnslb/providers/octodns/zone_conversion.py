@@ -26,9 +26,8 @@ def to_zone_contents(octo_zone: Any, zone: str, names: Collection[str]) -> ZoneC
                 "which dnslb will not overwrite",
                 "delete that record, or remove the name from dnslb",
             )
-        records += [
-            ServiceRecord(name, rtype, int(record.ttl), value) for value in values_of(record)
-        ]
+        values = values_of(record)
+        records += [ServiceRecord(name, rtype, int(record.ttl), value) for value in values]
     keys = ((absolute_name(record.name, zone), str(record._type)) for record in octo_zone.records)
     wildcards = find_wildcards(zone, names, keys)
     return ZoneContents(records, len(octo_zone.records), blockers_by_name, wildcards=wildcards)

@@ -72,20 +72,19 @@ class PowerDnsService:
         # Whether each zone was a primary zone at its last read.
         self.is_primary_by_zone: dict[str, bool] = {}
         self.key, self.key_file = key, key_file
-        self._api = PowerDnsApi(
-            http_api.JsonApi(
-                self.name,
-                http_api.validate_api_url("powerdns-url", url, "http://127.0.0.1:8081"),
-                lambda: {"X-API-Key": self.key()},
-                renew=lambda: self.key_file is not None and self.key_file.renew(),
-                advice=STATUS_ADVICE,
-                url_advice=URL_ADVICE,
-                connect_advice=CONNECT_ADVICE,
-                hang_up_advice=HANG_UP_ADVICE,
-                dump=dump,
-                tls=tls,
-            )
+        json_api = http_api.JsonApi(
+            self.name,
+            http_api.validate_api_url("powerdns-url", url, "http://127.0.0.1:8081"),
+            lambda: {"X-API-Key": self.key()},
+            renew=lambda: self.key_file is not None and self.key_file.renew(),
+            advice=STATUS_ADVICE,
+            url_advice=URL_ADVICE,
+            connect_advice=CONNECT_ADVICE,
+            hang_up_advice=HANG_UP_ADVICE,
+            dump=dump,
+            tls=tls,
         )
+        self._api = PowerDnsApi(json_api)
         self.zones = self._api.zones
 
     def session(self, purpose: str = "") -> PowerDnsService:
@@ -98,8 +97,7 @@ class PowerDnsService:
         forces a new request.
         """
         for age_s_max in ages_s_max:
-            zone_id = (await self.zones.get(age_s_max)).get(zone)
-            if zone_id is not None:
+            if (zone_id := (await self.zones.get(age_s_max)).get(zone)) is not None:
                 return zone_id
         raise ProviderRefusal(f"PowerDNS has no zone {zone}")
 
@@ -152,9 +150,8 @@ class PowerDnsService:
         api_zone = contents.service_data
         assert isinstance(api_zone, ApiZone)
         by_key = {(normalize_name(rrset.name), rrset.type): rrset for rrset in api_zone.rrsets}
-        await self._api.patch(
-            api_zone, [_patch_entry(edit, by_key.get(edit.key)) for edit in edits]
-        )
+        patch_entries = [_patch_entry(edit, by_key.get(edit.key)) for edit in edits]
+        await self._api.patch(api_zone, patch_entries)
         if not api_zone.is_primary:
             return
         await self._notify(api_zone)

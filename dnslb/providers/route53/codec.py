@@ -72,10 +72,10 @@ def _text(parent: Xml.Element, tag: str) -> str:
     return text
 
 
-def _children(parent: Xml.Element, tag: str) -> list[Xml.Element]:
+def _child(parent: Xml.Element, tag: str) -> Xml.Element:
     if (element := parent.find(tag)) is None:
         raise ValueError(f"{tag} is missing")
-    return list(element)
+    return element
 
 
 def _next_page_query(page: Xml.Element, tags_by_parameter: Mapping[str, str]) -> dict[str, str]:
@@ -100,22 +100,20 @@ def _zone(element: Xml.Element) -> HostedZone:
 
 def parse_zone(body: bytes) -> HostedZone:
     """Parse the response to GetHostedZone."""
-    if (element := parse_xml(body, "GetHostedZoneResponse").find("HostedZone")) is None:
-        raise ValueError("HostedZone is missing")
-    return _zone(element)
+    return _zone(_child(parse_xml(body, "GetHostedZoneResponse"), "HostedZone"))
 
 
 def parse_zones(body: bytes) -> tuple[list[HostedZone], dict[str, str]]:
     """Parse a page of ListHostedZones into its zones and the query for the next page."""
     page = parse_xml(body, "ListHostedZonesResponse")
-    zones = [_zone(element) for element in _children(page, "HostedZones")]
+    zones = [_zone(element) for element in _child(page, "HostedZones")]
     return zones, _next_page_query(page, {"marker": "NextMarker"})
 
 
 def parse_record_sets(body: bytes) -> tuple[list[RecordSet], dict[str, str]]:
     """Parse a page of ListResourceRecordSets into its sets and the query for the next page."""
     page = parse_xml(body, "ListResourceRecordSetsResponse")
-    record_sets = [_record_set(element) for element in _children(page, "ResourceRecordSets")]
+    record_sets = [_record_set(element) for element in _child(page, "ResourceRecordSets")]
     tags_by_parameter = {key: f"NextRecord{key.title()}" for key in ("name", "type", "identifier")}
     return record_sets, _next_page_query(page, tags_by_parameter)
 

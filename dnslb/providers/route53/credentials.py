@@ -59,9 +59,8 @@ class _IssuedCredentials(NamedTuple):
     @property
     def is_valid(self) -> bool:
         """Whether the credentials have not expired. Static credentials never do."""
-        return not (
-            hasattr(self.source, "refresh_needed") and self.source.refresh_needed(VALIDITY_S_MIN)
-        )
+        can_expire = hasattr(self.source, "refresh_needed")
+        return not (can_expire and self.source.refresh_needed(VALIDITY_S_MIN))
 
 
 def _describe_credential_error(error: BaseException) -> str:

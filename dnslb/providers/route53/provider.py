@@ -126,9 +126,8 @@ class Route53Api(HostedZones):
         return to_listing([rrset for rrset in rrsets if rrset.name != next_name], call_count)
 
     def batch_share(self, edit: RRsetEdit) -> float:
-        values = [
-            value for rrset in (*_to_sets(edit.old_rrs), *_new_sets(edit)) for value in rrset.values
-        ]
+        record_sets = (*_to_sets(edit.old_rrs), *_new_sets(edit))
+        values = [value for rrset in record_sets for value in rrset.values]
         return max(len(values) / BATCH_VALUES_MAX, sum(map(len, values)) / BATCH_CHARACTERS_MAX)
 
     async def send(self, batch: Batch) -> None:
@@ -136,9 +135,8 @@ class Route53Api(HostedZones):
         deletions = [rrset for edit in batch.edits for rrset in _to_sets(edit.old_rrs)]
         creations = [rrset for edit in batch.edits for rrset in _new_sets(edit)]
         guards = _to_sets(batch.condition)
-        await self._change(
-            batch.zone, f"updating {batch.zone}", [*guards, *deletions], [*guards, *creations]
-        )
+        action = f"updating {batch.zone}"
+        await self._change(batch.zone, action, [*guards, *deletions], [*guards, *creations])
 
     async def _change(
         self,

@@ -22,9 +22,8 @@ def signing_region(url: str) -> str:
 
     loader, host = Loader(), urlsplit(url).hostname or ""
     partitions = loader.load_data("partitions")
-    resolver = EndpointProvider(
-        loader.load_service_model("route53", "endpoint-rule-set-1"), partitions
-    )
+    rule_set = loader.load_service_model("route53", "endpoint-rule-set-1")
+    resolver = EndpointProvider(rule_set, partitions)
     regions_by_suffix = {"": DEFAULT_REGION}
     for partition, is_dual_stack in product(partitions["partitions"], (False, True)):
         for region in list(partition["regions"])[:1]:

@@ -107,9 +107,8 @@ class HostedZones:
     async def _list_zones(self) -> Mapping[str, Sequence[HostedZone]]:
         if self._zone_ids_by_name:
             return dict.fromkeys(self._zone_ids_by_name, ())
-        advice = iam_advice(
-            "ListHostedZones", "on all resources (not needed if route53-zones is set)"
-        )
+        resource = "on all resources (not needed if route53-zones is set)"
+        advice = iam_advice("ListHostedZones", resource)
         all_zones, _, _ = await self._read_pages("", "listing the zones", advice, codec.parse_zones)
         zones_by_name: dict[str, list[HostedZone]] = {}
         for zone in all_zones:
@@ -157,9 +156,8 @@ class HostedZones:
     async def _zones_in_use(self, zones: Sequence[HostedZone]) -> list[HostedZone]:
         """Return the one of these namesakes that dnslb uses, or those with an ownership marker."""
         active_zone, name = self._zones_by_name.get(zones[0].name), marker_name(zones[0].name)
-        return [zone for zone in zones if active_zone and zone.id == active_zone.id] or [
-            zone for zone in zones if await self._record_values(zone, name, "TXT")
-        ]
+        used_zones = [zone for zone in zones if active_zone and zone.id == active_zone.id]
+        return used_zones or [z for z in zones if await self._record_values(z, name, "TXT")]
 
     async def _record_values(self, zone: HostedZone, name: str, rtype: str) -> list[str] | None:
         """Return the values of a record set as recently read; None if access is denied."""
@@ -250,7 +248,6 @@ def to_listing(record_sets: Iterable[RecordSet], calls: int) -> ZoneListing:
         if blocker is not None:
             blockers[rr.name] = blocker
         rtype = "Route53/ALIAS" if blocker and not rr.values else rr.rtype
-        records += (
-            ServiceRecord(rr.name, rtype, rr.ttl, v, rr) for v in rr.values or [rr.alias_target]
-        )
+        values = rr.values or (rr.alias_target,)
+        records += (ServiceRecord(rr.name, rtype, rr.ttl, value, rr) for value in values)
     return ZoneListing(records, frozenset(record.name for record in records), blockers, calls=calls)

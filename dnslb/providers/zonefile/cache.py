@@ -168,9 +168,8 @@ class ZoneFileCache:
                     SETTLE_S,
                 )
             self._on_external_edit(zone)
-            self._broken_file_monitor.schedule_check(
-                zone, None if cached_file is None else serial_of(cached_file.text)
-            )
+            serial_before = None if cached_file is None else serial_of(cached_file.text)
+            self._broken_file_monitor.schedule_check(zone, serial_before)
         cached_file = parse_file(snapshot, data.decode("latin-1"), zone, names)
         self._versions.load()
         if zone not in self.by_zone and (serial := serial_of(cached_file.text)) is not None:
@@ -220,11 +219,9 @@ class ZoneFileCache:
         cached_file = self.by_zone.get(zone)
         if cached_file is None:
             return (disk.signature_of(self._files.path(zone)),), None
-        include_signatures = tuple(disk.signature_of(file.path) for file in cached_file.includes)
-        read_signatures = (
-            cached_file.snapshot.signature,
-            *(file.signature for file in cached_file.includes),
-        )
+        snapshot, includes = cached_file.snapshot, cached_file.includes
+        include_signatures = tuple(disk.signature_of(file.path) for file in includes)
+        read_signatures = (snapshot.signature, *(file.signature for file in includes))
         return (disk.signature_of(self._files.path(zone)), *include_signatures), read_signatures
 
     def watched_signatures(self, zone: str) -> tuple[Signatures, Signatures | None]:

@@ -14,7 +14,7 @@ import shutil
 import subprocess
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import cached_property, partial
+from functools import cached_property
 from pathlib import Path
 from typing import NamedTuple
 
@@ -174,14 +174,9 @@ class NewZoneFileCheck:
         try:
             async with self._batch_lock, self._limiter:
                 self._close_batch(directory, batch)
-                if (
-                    len(batch.paths) > 1
-                    and (program := _find_program("named-checkconf")) is not None
-                ):
-                    command, text = (
-                        [program, "-z", "/dev/stdin"],
-                        _build_named_conf(batch.paths, directory),
-                    )
+                if len(batch.paths) > 1 and (program := _find_program("named-checkconf")):
+                    command = [program, "-z", "/dev/stdin"]
+                    text = _build_named_conf(batch.paths, directory)
                     process = await _run(command, TIMEOUT_S, stderr=subprocess.DEVNULL, stdin=text)
                     lines = process.stdout.decode(errors="replace").splitlines() if process else []
                     result_matches = filter(None, map(_RESULT_LINE.match, lines))
@@ -279,9 +274,8 @@ def _permission_errors(files_by_zone: Mapping[str, FileVersion]) -> dict[str, li
     for zone, file in files_by_zone.items() if named_processes else ():
         if (process := find_denied_process(named_processes, file.path)) is not None:
             reason = f"named runs as {process.user_name}, which has no permission to read this file"
-            advice = (
-                f"make the file readable, for example with chmod o+r {shlex.quote(str(file.path))}"
-            )
+            quoted_path = shlex.quote(str(file.path))
+            advice = f"make the file readable, for example with chmod o+r {quoted_path}"
             errors_by_zone[zone] = [ZoneError("", reason, advice)]
     return errors_by_zone
 
@@ -296,14 +290,10 @@ def _check_with_own_parser(
             # Skip an unreadable file: the provider reports the error when it next reads the zone.
             with contextlib.suppress(ProviderError):
                 _, data = disk.read_zone_file(file.path)
-                read_include = partial(_read_include, file.path)
+                read_include = disk.include_reader(file.path)
                 errors = find_errors(data.decode("latin-1"), zone, str(file.path), read_include)
                 errors_by_zone[zone] = [ZoneError(str(line), reason) for line, reason in errors]
     return errors_by_zone
-
-
-def _read_include(path: Path, name: str) -> str:
-    return disk.read_included_file(path, name)[2].decode("latin-1")
 
 
 def _build_named_conf(files: Mapping[str, Path], directory: Path) -> bytes:
@@ -358,7 +348,7 @@ class _AlertText(NamedTuple):
 
 
 class BrokenFileMonitor:
-    """Raises alerts for zone files that name servers will refuse to load.
+    """A monitor that raises alerts for zone files that name servers will refuse to load.
 
     Such a zone is lost when its server restarts. Checks pause while zones are being written.
 
@@ -524,12 +514,10 @@ class BrokenFileMonitor:
         broken_zones = [zone for zone in self._alert_texts_by_zone if zone in managed_zones]
         alert_texts = {zone: self._alert_texts_by_zone[zone] for zone in broken_zones[:ALERTS_MAX]}
         if rest := broken_zones[ALERTS_MAX:]:
-            message = (
-                f"name servers cannot load the files of {len(rest)} more zones, including {rest[0]}"
-            )
             alert_texts["more"] = _AlertText(
                 "critical",
-                message,
+                f"name servers cannot load the files of {len(rest)} more zones, including "
+                f"{rest[0]}",
                 "fix the zone files named in the other alerts first; dnslb will then report "
                 "the remaining files",
             )

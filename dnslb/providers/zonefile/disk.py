@@ -140,9 +140,8 @@ class ZoneFileLocator:
         """Return the first of ``zones`` that has a file, and remember that file's path."""
         with _convert_os_errors(f"the directory {self._directory}"):
             for zone in zones:
-                if zone in self._configured_paths_by_zone or self._remember_file(
-                    zone, self._candidate_files(zone)
-                ):
+                is_configured = zone in self._configured_paths_by_zone
+                if is_configured or self._remember_file(zone, self._candidate_files(zone)):
                     return zone
             # Fall back to file names with capital letters, which needs a slower directory listing.
             by_lowercase: dict[str, list[str]] = {}
@@ -217,10 +216,8 @@ def read_included_file(path: Path, name: str) -> tuple[Path, tuple[int, ...], by
                 file_stat = os.stat(include_path)
                 paths_by_inode.setdefault((file_stat.st_dev, file_stat.st_ino), include_path)
     if len(paths_by_inode) != 1:
-        locations = (
-            " and ".join(map(str, paths_by_inode.values()))
-            or f"searched next to {path} and in its parent directories"
-        )
+        found_paths = " and ".join(map(str, paths_by_inode.values()))
+        locations = found_paths or f"searched next to {path} and in its parent directories"
         problem = "is ambiguous" if paths_by_inode else "was not found"
         raise ProviderRefusal(
             f"the file {name!r}, included by {path}, {problem} ({locations}); use an absolute path "
@@ -230,6 +227,11 @@ def read_included_file(path: Path, name: str) -> tuple[Path, tuple[int, ...], by
     (include_path,) = paths_by_inode.values()
     snapshot, data = _read_file(include_path, include_path, "included file")
     return include_path, snapshot.signature, data
+
+
+def include_reader(path: Path) -> Callable[[str], str]:
+    """Return a function that reads, by name, the text of a file that ``path`` includes."""
+    return lambda name: read_included_file(path, name)[2].decode("latin-1")
 
 
 def write_temp_file(snapshot: FileSnapshot, data: bytes) -> Path:
@@ -403,8 +405,7 @@ def _copy_attributes(snapshot: FileSnapshot, file_stat: os.stat_result, descript
             raise _owner_refusal(snapshot, file_stat) from error
     for name in _xattr_names(snapshot.realpath):
         try:
-            value = os.getxattr(snapshot.realpath, name)
-            os.setxattr(descriptor, name, value)
+            os.setxattr(descriptor, name, os.getxattr(snapshot.realpath, name))
         except OSError as error:
             if not name.startswith(_PRIVILEGED_XATTRS):
                 raise ProviderRefusal(

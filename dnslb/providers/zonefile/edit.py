@@ -101,10 +101,8 @@ def cnames_of(zone: ZoneText, indexes_by_name: EntryIndexes) -> dict[str, str]:
 
 
 def _records(zone: ZoneText, indexes: EntryIndexes) -> Iterable[ZoneFileEntry | IndirectRecord]:
-    entries: list[ZoneFileEntry | IndirectRecord] = [
-        zone.entries[i] for positions in indexes.values() for i in positions
-    ]
-    return entries + [record for record in zone.indirect if record.owner in indexes]
+    entries = (zone.entries[i] for positions in indexes.values() for i in positions)
+    return [*entries, *(record for record in zone.indirect if record.owner in indexes)]
 
 
 def delegation_above(zone: ZoneText, name: str) -> tuple[str, str] | None:
@@ -448,8 +446,7 @@ class _LineEdits:
 
     def _append(self, entries: list[ZoneFileEntry], entry: ZoneFileEntry) -> None:
         if entries and not entries[-1].text.endswith(("\n", "\r")):
-            text = entries[-1].text + self.zone.newline
-            entries[-1] = entries[-1]._replace(text=text)
+            entries[-1] = entries[-1]._replace(text=entries[-1].text + self.zone.newline)
         entries.append(entry)
 
     def _raise_blocked(self, position: int, entry: ZoneFileEntry, has_lost_owner: bool) -> NoReturn:
@@ -649,10 +646,8 @@ def unloadable_rrset_errors(locator: disk.ZoneFileLocator, lb: LoadBalancer) -> 
         # If the file is unreadable, assume that the server enforces BIND's default limits.
         with contextlib.suppress(ProviderError):
             zone, path = _parse_zone_of(locator, lb.name)
-            old_rrset, text = (
-                rrsets_of(zone, locate_entries(zone, {lb.name})).get(new_rrset.key),
-                zone.text,
-            )
+            old_rrset = rrsets_of(zone, locate_entries(zone, {lb.name})).get(new_rrset.key)
+            text = zone.text
         try:
             reject_unloadable_rrset(new_rrset, old_rrset, text, path)
         except ProviderRefusal as refusal:
@@ -665,8 +660,5 @@ def _parse_zone_of(locator: disk.ZoneFileLocator, name: str) -> tuple[ZoneText, 
         raise ProviderRefusal(f"there is no zone file for {name}")
     path = locator.path(zone)
     snapshot, data = disk.read_zone_file(path)
-
-    def read_include(file: str) -> str:
-        return disk.read_included_file(snapshot.path, file)[2].decode("latin-1")
-
+    read_include = disk.include_reader(snapshot.path)
     return parse(data.decode("latin-1"), zone, str(path), {name}, read_include), str(path)

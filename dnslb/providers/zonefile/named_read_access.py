@@ -44,9 +44,8 @@ def running_named_processes(proc_dir: Path = Path("/proc")) -> Iterator[NamedPro
             if (process_dir / "comm").read_text() != "named\n":
                 continue
             lines = (process_dir / "status").read_text().splitlines()
-            fields = {
-                key: value.split() for key, _, value in (line.partition(":") for line in lines)
-            }
+            split_lines = (line.partition(":") for line in lines)
+            fields = {key: value.split() for key, _, value in split_lines}
             if len(fields["NSpid"]) == 1 and not int(fields["CapEff"][0], 16) & _DAC_BYPASS_CAPS:
                 # The fourth Uid and Gid fields are the ids used for file system access.
                 gids = frozenset(map(int, [fields["Gid"][3], *fields["Groups"]]))

@@ -186,17 +186,15 @@ def _scan_file(scan: _Scan, text: str) -> ZoneText:
     if scan.soa_count != 1:
         problem = "no SOA record" if not scan.soa_count else "more than one SOA record"
         raise ProviderRefusal(f"{scan.path} has {problem}; expected exactly one at {scan.zone}")
-    newline = "\r\n" if "\r\n" in text else "\n"
-    indirect_records = tuple(scan.indirect_records)
     return ZoneText(
-        scan.zone,
-        scan.names,
-        tuple(scan.entries),
-        indirect_records,
-        newline,
-        scan.zone_cuts,
-        scan.dnssec_rtype,
-        tuple(scan.ns_hosts),
+        zone=scan.zone,
+        names=scan.names,
+        entries=tuple(scan.entries),
+        indirect=tuple(scan.indirect_records),
+        newline="\r\n" if "\r\n" in text else "\n",
+        zone_cuts=scan.zone_cuts,
+        dnssec_rtype=scan.dnssec_rtype,
+        name_servers=tuple(scan.ns_hosts),
     )
 
 
@@ -381,19 +379,12 @@ class _Scan:
         effective_ttl = effective_ttl if own_ttl is None else own_ttl
         if effective_ttl == NO_TTL or (ttl is not None and own_ttl is None):
             self._raise_at(start, f"this {rtype} record has no valid TTL")
-        self.entries.append(
-            ZoneFileEntry(
-                self._text[start:end],
-                "record",
-                owner,
-                rtype,
-                effective_ttl,
-                self._parse_value(start, rtype, tokens),
-                self._origin[:-1],
-                inherited_ttl,
-                stated_ttl,
-            )
+        text, origin = self._text[start:end], self._origin[:-1]
+        value = self._parse_value(start, rtype, tokens)
+        entry = ZoneFileEntry(
+            text, "record", owner, rtype, effective_ttl, value, origin, inherited_ttl, stated_ttl
         )
+        self.entries.append(entry)
         self._block_start = end
         self._has_records = False
 
@@ -415,10 +406,8 @@ class _Scan:
         if self._text[start] not in " \t":
             self._is_after_generate = False
         elif self._is_after_generate:
-            self._raise_at(
-                start,
-                "the record's name is ambiguous after $GENERATE; start the line with its name",
-            )
+            reason = "the record's name is ambiguous after $GENERATE; start the line with its name"
+            self._raise_at(start, reason)
 
     def _track_ttl(self, own_ttl: int | None) -> tuple[int | None, int | None]:
         """Track TTL inheritance for one record, whose explicit TTL is ``own_ttl`` (None if it has
@@ -441,17 +430,14 @@ class _Scan:
 
     def _flush_text_block(self, end: int) -> None:
         if end > self._block_start:
-            kind: Literal["others", "gap"] = "others" if self._has_records else "gap"
-            stated_ttl = self._explicit_ttl if self.inherits_ttl else DEFAULT_TTL
-            self.entries.append(
-                ZoneFileEntry(
-                    self._text[self._block_start : end],
-                    kind,
-                    origin=self._origin[:-1],
-                    inherited_ttl=self._inherited_ttl,
-                    stated_ttl=stated_ttl,
-                )
+            entry = ZoneFileEntry(
+                self._text[self._block_start : end],
+                kind="others" if self._has_records else "gap",
+                origin=self._origin[:-1],
+                inherited_ttl=self._inherited_ttl,
+                stated_ttl=self._explicit_ttl if self.inherits_ttl else DEFAULT_TTL,
             )
+            self.entries.append(entry)
         self._block_start, self._has_records = end, False
         self._inherited_ttl = self._explicit_ttl = None
 
@@ -506,18 +492,16 @@ class _Scan:
         """Scan an included file for records at the requested names. It is never written to."""
         file = _unquote(tokens[1])
         if self._include is None or self._depth == INCLUDE_DEPTH_MAX:
-            self._raise_at(
-                start, f"cannot follow $INCLUDE {file} (the nesting limit is {INCLUDE_DEPTH_MAX})"
-            )
+            reason = f"cannot follow $INCLUDE {file} (the nesting limit is {INCLUDE_DEPTH_MAX})"
+            self._raise_at(start, reason)
         origin = _to_fqdn(tokens[2], self._origin) if len(tokens) > 2 else self._origin
         child_scan = type(self)(self.zone, self.names, file, self._include, origin, self._depth + 1)
         child_scan.owner, child_scan.inherits_ttl = self.owner, self.inherits_ttl
         child_scan.default_ttl, child_scan.last_ttl = self.default_ttl, self.last_ttl
         child_scan.read(self._include(file))
         if child_scan.soa_count:
-            self._raise_at(
-                start, f"the SOA record is in {file}; it must be in the zone file itself"
-            )
+            reason = f"the SOA record is in {file}; it must be in the zone file itself"
+            self._raise_at(start, reason)
         for entry in child_scan.entries:
             self._track_skipped_ttl(entry.inherited_ttl, entry.stated_ttl)
             if entry.kind == "record":
@@ -550,9 +534,8 @@ class _Scan:
                 if rtype in _ZONE_CUT_TYPES:
                     self.zone_cuts[owner] = rtype
                 elif owner in self.names:
-                    self.indirect_records.append(
-                        IndirectRecord(owner, rtype, effective_ttl, value, "$GENERATE")
-                    )
+                    record = IndirectRecord(owner, rtype, effective_ttl, value, "$GENERATE")
+                    self.indirect_records.append(record)
         except ValueError as error:
             self._raise_at(start, f"cannot expand this $GENERATE: {error}")
 

@@ -111,9 +111,8 @@ class ZoneFileProvider(
         configured_command = _parse_reload_command(reload_command)
         command = None if dry_run else configured_command
         self._dry_run = dry_run
-        self.capabilities = Capabilities(
-            shared=is_shared, verifiable=True, pause_s=0.05 if command is None else 1.0
-        )
+        pause_s = 0.05 if command is None else 1.0
+        self.capabilities = Capabilities(shared=is_shared, verifiable=True, pause_s=pause_s)
         self._clock = clock = clock or Clock()
         self._probe = ReloadProbe(
             query_text,
@@ -201,10 +200,8 @@ class ZoneFileProvider(
         self._broken_file_monitor.pause_for_write()
         prepared_file = await self._writer.prepare(plan, self._clock.now().wall)
         try:
-            old_text, reloads = (
-                self._cache.by_zone[plan.zone].text,
-                self._reloads.command is not None,
-            )
+            old_text = self._cache.by_zone[plan.zone].text
+            reloads = self._reloads.command is not None
             await self._risk_review.validate(prepared_file, old_text, reloads=reloads)
         except BaseException:
             await prepared_file.aclose()
@@ -215,9 +212,8 @@ class ZoneFileProvider(
         cached_file = self._cache.by_zone.get(zone)
         if cached_file is None or not can_hold_marker(cached_file.text):
             return None
-        return ProbedFile(
-            self._locator.path(zone), find_marker(cached_file.text), self._versions.serials(zone)
-        )
+        path = self._locator.path(zone)
+        return ProbedFile(path, find_marker(cached_file.text), self._versions.serials(zone))
 
     async def review(self, plan: Plan) -> Rollback | None:
         return await self._risk_review.review(plan)
@@ -249,9 +245,8 @@ class ZoneFileProvider(
 
     async def name_servers(self, zone: str) -> tuple[str, ...]:
         """Return the host names in the zone's NS records. Raises `ProviderError`."""
-        return await self._cache.in_thread(
-            lambda: self._cache.read_uncached(zone, frozenset()).name_servers
-        )
+        text = await self._cache.in_thread(partial(self._cache.read_uncached, zone, frozenset()))
+        return text.name_servers
 
     async def addresses(self, host: str) -> tuple[str, ...] | None:
         """Return the addresses of ``host`` from the zone files; None if no zone here contains it.
@@ -325,9 +320,8 @@ class ZoneFileProvider(
         zone, digest = cached_file.text.zone, cached_file.digest
         readiness = self._readiness_by_zone.get(zone)
         if readiness is None or (readiness.digest, readiness.names) != (digest, names):
-            readiness = self._readiness_by_zone[zone] = _ReadinessResult(
-                digest, names, text_blockers(editor)
-            )
+            readiness = _ReadinessResult(digest, names, text_blockers(editor))
+            self._readiness_by_zone[zone] = readiness
         try:
             disk.check_replaceable(cached_file.snapshot)
         except ProviderError as error:
@@ -341,9 +335,8 @@ class ZoneFileProvider(
         cached_file = await self._writer.replace_file(prepared_file)
         # Without a reload command, the name server must notice the new file by itself, so use the
         # reload test's time limit.
-        self._cache.record_version(
-            cached_file, OWN_WRITE_LOAD_S if self._reloads.command else self._probe.load_s_max
-        )
+        load_s_max = OWN_WRITE_LOAD_S if self._reloads.command else self._probe.load_s_max
+        self._cache.record_version(cached_file, load_s_max)
         if prepared_file.marker is not None:
             self._probe.note_written(zone, prepared_file.marker)
         failure = None

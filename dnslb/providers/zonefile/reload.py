@@ -133,9 +133,8 @@ class ReloadQueue:
     def set_command(self, command: ReloadCommand | None) -> None:
         """Switch to another reload command. `reload_stale_zones` then runs it once per zone."""
         self.command = command
-        self._reload_semaphore = trio.Semaphore(
-            1 if command is None or command.reloads_all_zones else PARALLEL_RELOADS_MAX
-        )
+        runs_max = 1 if command is None or command.reloads_all_zones else PARALLEL_RELOADS_MAX
+        self._reload_semaphore = trio.Semaphore(runs_max)
         self._open_batches.clear()
         self._caught_up_zones.clear()
         if command is None:

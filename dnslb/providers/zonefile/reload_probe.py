@@ -289,16 +289,12 @@ class ReloadProbe:
             )
         test_text = f"the reload test for {zone_text}"
         if self._dry_run:
-            return (
-                f"{test_text} is skipped in a dry run, because it writes a test record",
-                "run dnslb without --dry-run",
-            )
+            message = f"{test_text} is skipped in a dry run, because it writes a test record"
+            return message, "run dnslb without --dry-run"
         if test.stage is _TestStage.UNTESTED:
             return f"{test_text} has not run yet", "wait; dnslb starts it automatically"
-        return (
-            f"{test_text} is postponed while updates of the zone are paused or blocked",
-            "resume DNS updates, or resolve the other alerts of the zone",
-        )
+        message = f"{test_text} is postponed while updates of the zone are paused or blocked"
+        return message, "resume DNS updates, or resolve the other alerts of the zone"
 
 
 def _is_served(marker: ReloadMarker, responses: Collection[ServedText]) -> bool:

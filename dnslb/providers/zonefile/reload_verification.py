@@ -10,7 +10,6 @@ from __future__ import annotations
 import random
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import replace
-from functools import partial
 from typing import NamedTuple
 
 import trio
@@ -140,11 +139,8 @@ def _has_loaded(response: ServerSerial, serial: int, serials_before: SerialsBySe
 
 
 def risky_changes(plan: Plan) -> frozenset[RiskyChange]:
-    return frozenset(
-        (change.key, None if change.after is None else change.after.ttl)
-        for change in plan.changes
-        if _may_be_refused(change)
-    )
+    changes = filter(_may_be_refused, plan.changes)
+    return frozenset((c.key, None if c.after is None else c.after.ttl) for c in changes)
 
 
 def _may_be_refused(change: Change) -> bool:
@@ -189,7 +185,7 @@ class _PendingCheck(NamedTuple):
 
 
 class LoadedSerialMonitor:
-    """Raises an alert if no name server has loaded the current version of a zone file.
+    """A monitor that alerts if no name server has loaded the current version of a zone file.
 
     One server with the current version is enough; lagging servers are reported elsewhere.
 
@@ -240,7 +236,7 @@ class LoadedSerialMonitor:
             async with trio.open_nursery() as nursery:
                 for zone, check in list(self._checks_by_zone.items()):
                     if check.due_mono <= now_mono and zone in managed_zones:
-                        nursery.start_soon(partial(self._check_zone, zone, check, alerts, limiter))
+                        nursery.start_soon(self._check_zone, zone, check, alerts, limiter)
 
     async def _check_zone(
         self, zone: str, check: _PendingCheck, alerts: Alerts, limiter: trio.CapacityLimiter
@@ -250,12 +246,7 @@ class LoadedSerialMonitor:
         if self._checks_by_zone.get(zone) != check:
             return  # The file changed during the query, so the result is outdated.
         resp = next((r for r in replies if r.has_responded and is_local_address(r.address)), None)
-        if any(
-            reply.serial is not None and not is_newer_serial(check.serial, reply.serial)
-            for reply in replies
-        ):
-            resp = None
-        if resp is None:
+        if resp is None or any(_has_loaded(r, check.serial, serials_before={}) for r in replies):
             del self._checks_by_zone[zone]
             self._clear_alert(zone, alerts)
             return

@@ -132,9 +132,8 @@ class ZoneVersionStore:
         """
         version = self._by_zone.get(zone)
         if version is not None and not set(limits) <= set(version.disabled_limits):
-            self._set_version(
-                zone, version._replace(disabled_limits=sorted({*version.disabled_limits, *limits}))
-            )
+            all_limits = sorted({*version.disabled_limits, *limits})
+            self._set_version(zone, version._replace(disabled_limits=all_limits))
 
     def disabled_limits(self, zone: str) -> frozenset[str]:
         version = self._by_zone.get(zone)
@@ -169,7 +168,7 @@ write raises the serial, and usually comes sooner.
 
 
 class StaleSerialMonitor:
-    """Raises an alert if a zone file's content changed without a higher serial.
+    """A monitor that alerts if a zone file's content changed without a higher serial.
 
     dnslb normally raises the serial itself. The alert is for when it cannot: because of the `drift`
     setting or a pause, or because it manages no record in the zone.

@@ -10,25 +10,22 @@ import trio
 from dnslb.errors import ProviderError
 
 LookupResult = str | ProviderError | None
+ResultsByName = dict[str, LookupResult]
+RunInThread = Callable[[Callable[[], ResultsByName]], Awaitable[ResultsByName]]
 FindZone = Callable[[str], str | None]
 
 
 @dataclass(slots=True)
 class _LookupBatch:
     names: dict[str, None] = field(default_factory=dict)
-    results: dict[str, LookupResult] = field(default_factory=dict)
+    results: ResultsByName = field(default_factory=dict)
     done_event: trio.Event = field(default_factory=trio.Event)
 
 
 class BatchedZoneLookup:
     """Batches concurrent name-to-zone lookups, and runs them with ``run_in_thread``."""
 
-    def __init__(
-        self,
-        run_in_thread: Callable[
-            [Callable[[], dict[str, LookupResult]]], Awaitable[dict[str, LookupResult]]
-        ],
-    ) -> None:
+    def __init__(self, run_in_thread: RunInThread) -> None:
         self._in_thread = run_in_thread
         self._next_batch: _LookupBatch | None = None
 
@@ -55,8 +52,8 @@ class BatchedZoneLookup:
         return result
 
 
-def _find_zones(names: Iterable[str], find_zone: FindZone) -> dict[str, LookupResult]:
-    results_by_name: dict[str, LookupResult] = {}
+def _find_zones(names: Iterable[str], find_zone: FindZone) -> ResultsByName:
+    results_by_name: ResultsByName = {}
     for name in names:
         try:
             results_by_name[name] = find_zone(name)

@@ -25,6 +25,8 @@ class Adapter:
 
     timeout_s: ClassVar[float | None] = None
     """The HTTP timeout to impose on provider classes that have no timeout setting."""
+    permanent_statuses: ClassVar[tuple[int, ...]] = ()
+    """The HTTP statuses, besides `DENIED_STATUSES`, after which a retry cannot succeed."""
 
     def __init__(self, octodns_provider: Any) -> None:
         self.provider = octodns_provider
@@ -49,7 +51,7 @@ class Adapter:
 
     def is_permanent_error(self, status: int, error: BaseException) -> bool:
         """Return whether a failure with this HTTP status and exception is permanent."""
-        return status in DENIED_STATUSES
+        return status in self.permanent_statuses or status in DENIED_STATUSES
 
     def patch_method(self, owner: Any, method_name: str, replacement: Callable[..., Any]) -> Any:
         """Replace a method of ``owner``, and return the original.

@@ -15,7 +15,6 @@ from dnslb.model.balancers.loadbalancer import address_of
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.providers.common.service_zone import RRsetEdit, ZoneContents
 from dnslb.providers.octodns.adapters.adapter import Adapter
-from dnslb.providers.octodns.http_trace import DENIED_STATUSES
 from dnslb.providers.octodns.worker_protocol import Attributes, RecordMetadata
 from dnslb.providers.octodns.zone_conversion import absolute_name
 
@@ -27,6 +26,8 @@ ApiRecord = dict[str, Any]
 
 
 class CloudflareAdapter(Adapter):
+    permanent_statuses = (400,)
+
     def __init__(self, octodns_provider: Any) -> None:
         super().__init__(octodns_provider)
         self._records: dict[str, ApiRecord] = {}
@@ -48,9 +49,8 @@ class CloudflareAdapter(Adapter):
         for name, records in by_name.items():
             by_address = {_address(record): _attributes(record) for record in records}
             # One proxied record makes Cloudflare proxy all addresses of the name.
-            self.remember_attributes(
-                name, by_address, any(record.get("proxied") for record in records)
-            )
+            is_proxied = any(record.get("proxied") for record in records)
+            self.remember_attributes(name, by_address, is_proxied)
         return replace(
             contents,
             # With pagerules = true, octoDNS presents page rules as URLFWD records; ignore them.
@@ -61,15 +61,11 @@ class CloudflareAdapter(Adapter):
     def adjust_record_data(self, edit: RRsetEdit, data: dict[str, Any]) -> None:
         name = edit.key.name
         if edit.proxied and not any(record["name"] == name for record in self._records.values()):
-            self.metadata[name] = RecordMetadata(
-                self.metadata.get(name, RecordMetadata()).attributes, True
-            )
+            attributes = self.metadata.get(name, RecordMetadata()).attributes
+            self.metadata[name] = RecordMetadata(attributes, proxied=True)
         if edit.ttl != AUTO_TTL_S and not self._is_proxied(name):
             # Remove the "Auto" TTL flag, or octoDNS would keep it and ignore the configured TTL.
             data.get("octodns", {}).get("cloudflare", {}).pop("auto-ttl", None)
-
-    def is_permanent_error(self, status: int, error: BaseException) -> bool:
-        return status == 400 or status in DENIED_STATUSES
 
     def _is_proxied(self, name: str) -> bool:
         return name in self.metadata and self.metadata[name].proxied

@@ -12,7 +12,6 @@ from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.dns.readiness import Blocker
 from dnslb.providers.common.service_zone import ZoneContents
 from dnslb.providers.octodns.adapters.adapter import Adapter
-from dnslb.providers.octodns.http_trace import DENIED_STATUSES
 from dnslb.providers.octodns.zone_conversion import absolute_name
 
 TTL_MIN_S = 60
@@ -20,6 +19,7 @@ TTL_MIN_S = 60
 
 class HetznerAdapter(Adapter):
     timeout_s = 5.0
+    permanent_statuses = (400, 422)
 
     def __init__(self, octodns_provider: Any) -> None:
         super().__init__(octodns_provider)
@@ -59,9 +59,6 @@ class HetznerAdapter(Adapter):
 
     def minimum_ttl(self, zone: str) -> int:
         return TTL_MIN_S
-
-    def is_permanent_error(self, status: int, error: BaseException) -> bool:
-        return status in (400, 422) or status in DENIED_STATUSES
 
     def _absolute_name(self, name: str) -> str:
         return absolute_name("" if name == "@" else name, self._zone.name)
