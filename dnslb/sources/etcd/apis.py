@@ -17,26 +17,9 @@ import trio
 from dnslb.errors import SourceError
 from dnslb.net.http.client import ClientResponse
 from dnslb.net.watchable import Watchable
+from dnslb.sources.etcd import codec
 from dnslb.sources.etcd.client import Credentials, EtcdHttp, EtcdResponseTooLarge
-from dnslb.sources.etcd.codec import (
-    EtcdRefused,
-    KeyReading,
-    KeyVersion,
-    WatchMessage,
-    parse_v2_index,
-    parse_v2_reading,
-    parse_v3_reading,
-    parse_v3_token,
-    parse_v3_watch_message,
-    v2_is_supported,
-    v3_login_body,
-    v3_needs_login,
-    v3_range_body,
-    v3_refusal,
-    v3_revision,
-    v3_txn_body,
-    v3_watch_body,
-)
+from dnslb.sources.etcd.codec import EtcdRefused, KeyReading, KeyVersion, WatchMessage
 
 
 class Api(Protocol):
@@ -81,23 +64,22 @@ class EtcdV2:
 
     async def is_supported(self, url: str, key: str) -> bool:
         """Return whether the server supports the v2 API; raise `SourceError` if that is unclear."""
-        return v2_is_supported(await self._get(url, key))
+        return codec.v2_is_supported(await self._get(url, key))
 
     async def read(self, url: str, key: str) -> KeyReading:
         try:
-            return parse_v2_reading(await self._get(url, key), key)
+            return codec.parse_v2_reading(await self._get(url, key), key)
         except EtcdResponseTooLarge as error:
-            index = parse_v2_index(error.headers)
-            return KeyReading(
-                KeyVersion(key, b"", index), index, error.headers.get("x-etcd-cluster-id", "")
-            )
+            index = codec.parse_v2_index(error.headers)
+            cluster_id = error.headers.get("x-etcd-cluster-id", "")
+            return KeyReading(KeyVersion(key, b"", index), index, cluster_id)
 
     async def write(self, url: str, current: KeyVersion, value: bytes) -> int:
         query = "prevExist=false" if current.value is None else f"prevIndex={current.index}"
         headers = {"Content-Type": "application/x-www-form-urlencoded", **self._auth_headers()}
         content, path = urlencode({"value": value}).encode(), f"{_path(current.key)}?{query}"
         response = await self._http.call(url, "PUT", path, content=content, headers=headers)
-        return parse_v2_reading(response, current.key).version.index
+        return codec.parse_v2_reading(response, current.key).version.index
 
     async def watch(self, url: str, keys: Sequence[str]) -> None:
         await trio.sleep_forever()
@@ -106,13 +88,13 @@ class EtcdV2:
         path = f"{_path(key)}?wait=true&waitIndex={index + 1}"
         try:
             async with self._http.open(url, "GET", path, headers=self._auth_headers()) as exchange:
-                start_index = parse_v2_index(exchange.headers)
+                start_index = codec.parse_v2_index(exchange.headers)
                 response = await exchange.read_all()
         except EtcdResponseTooLarge:
             return None
         if not response.body:
             raise SourceError(f"{url}: etcd ended a watch request without reporting a change")
-        version = parse_v2_reading(response, key).version
+        version = codec.parse_v2_reading(response, key).version
         # A change from before the poll began may already have been superseded. Return None for it,
         # so that the caller reads the key's current value.
         return version if version.index > start_index else None
@@ -179,11 +161,12 @@ class EtcdV3:
             return key_only_reading
 
     async def _read(self, url: str, key: str, *, keys_only: bool = False) -> KeyReading:
-        content = v3_range_body(key, keys_only=keys_only)
-        return parse_v3_reading(await self._post(url, "/v3/kv/range", content), key)
+        content = codec.v3_range_body(key, keys_only=keys_only)
+        return codec.parse_v3_reading(await self._post(url, "/v3/kv/range", content), key)
 
     async def write(self, url: str, current: KeyVersion, value: bytes) -> int:
-        return v3_revision(await self._post(url, "/v3/kv/txn", v3_txn_body(current, value)))
+        content = codec.v3_txn_body(current, value)
+        return codec.v3_revision(await self._post(url, "/v3/kv/txn", content))
 
     async def watch(self, url: str, keys: Sequence[str]) -> None:
         try:
@@ -202,10 +185,10 @@ class EtcdV3:
         headers = {**_REQUIRE_LEADER_HEADER, **await self._auth_headers(url)}
         created_count = 0
         async with self._http.open(
-            url, "POST", "/v3/watch", content=v3_watch_body(keys), headers=headers
+            url, "POST", "/v3/watch", content=codec.v3_watch_body(keys), headers=headers
         ) as exchange:
             if exchange.status != 200:
-                raise v3_refusal(await exchange.read_all())
+                raise codec.v3_refusal(await exchange.read_all())
             while (line := await exchange.read_line()) is not None:
                 watch_message = self._parse_message(line)
                 created_count += watch_message.created
@@ -223,7 +206,7 @@ class EtcdV3:
 
     def _parse_message(self, line: bytes) -> WatchMessage:
         try:
-            return parse_v3_watch_message(line)
+            return codec.parse_v3_watch_message(line)
         except EtcdRefused as error:
             if error.is_unauthorized:
                 self._token = None
@@ -240,7 +223,7 @@ class EtcdV3:
         had_token = self._token is not None
         headers = await self._auth_headers(url)
         response = await self._http.call(url, "POST", path, content=content, headers=headers)
-        if self._credentials.user is not None and v3_needs_login(response):
+        if self._credentials.user is not None and codec.v3_needs_login(response):
             self._token = None
             if had_token:
                 return await self._post(url, path, content)
@@ -250,7 +233,7 @@ class EtcdV3:
         if self._credentials.user is None:
             return {}
         if self._token is None:
-            content = v3_login_body(self._credentials.user, self._credentials.get_password())
+            content = codec.v3_login_body(self._credentials.user, self._credentials.get_password())
             response = await self._http.call(url, "POST", "/v3/auth/authenticate", content=content)
-            self._token = parse_v3_token(response)
+            self._token = codec.parse_v3_token(response)
         return {"Authorization": self._token} if self._token else {}

@@ -462,9 +462,8 @@ class _TaskCheck(Generic[K]):
     async def wait_for_server(self, port: int) -> None:
         host_port = (self._monitor.host, port)
         with self._track_delay():
-            request = await self._runner.handshake_limiter.admit(
-                self, host_port, self._monitor.timeout_s
-            )
+            limiter = self._runner.handshake_limiter
+            request = await limiter.admit(self, host_port, self._monitor.timeout_s)
         self._request = request, self._delayed_s
 
     async def wait_turn(self) -> None:
@@ -513,6 +512,5 @@ class _TaskCheck(Generic[K]):
             self._runner.handshake_limiter.release(self, request, self._delayed_s - prior_delay_s)
         if self._tracked is None:
             return False
-        return self._runner.idle_connections.end(
-            self._tracked, healthy, is_connected=self.is_connected
-        )
+        idle_pool = self._runner.idle_connections
+        return idle_pool.end(self._tracked, healthy, is_connected=self.is_connected)

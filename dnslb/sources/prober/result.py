@@ -68,6 +68,11 @@ class CheckFailed(Exception):
         self.result = result
 
 
+def failed(text: str) -> CheckResult:
+    """Return a failed result with the free-form message ``text``."""
+    return CheckResult(False, Reason("other", text))
+
+
 PASS_RESULT = CheckResult(True, Reason("other", "success"))
 RETRY_RESULT = CheckResult(None, Reason("other", "the check will be retried"))
 """The result of a failed check that must be retried, because dnslb's own idle connection to the
@@ -77,22 +82,16 @@ ALWAYS_HEALTHY_RESULT = CheckResult(True, Reason("other", "unknown"))
 """The result for protocol ``none``, with the message that the Go healthagent uses."""
 
 REFUSED = Reason("refused")
-_REMOTE_ERROR_TEXTS = {
-    errno.ECONNRESET: "connection reset",
-    errno.ECONNABORTED: "connection aborted",
-    errno.EPIPE: "connection reset",
-    errno.EHOSTUNREACH: "no route to host",
-    errno.EHOSTDOWN: "host is down",
-    errno.ENETUNREACH: "network is unreachable",
-    errno.EACCES: "rejected by a firewall on the network path",
-}
 _REMOTE_ERROR_RESULTS = {
     errno.ECONNREFUSED: CheckResult(False, REFUSED),
     errno.ETIMEDOUT: CheckResult(False, Reason("timeout")),
-    **{
-        code: CheckResult(False, Reason("other", text))
-        for code, text in _REMOTE_ERROR_TEXTS.items()
-    },
+    errno.ECONNRESET: failed("connection reset"),
+    errno.ECONNABORTED: failed("connection aborted"),
+    errno.EPIPE: failed("connection reset"),
+    errno.EHOSTUNREACH: failed("no route to host"),
+    errno.EHOSTDOWN: failed("host is down"),
+    errno.ENETUNREACH: failed("network is unreachable"),
+    errno.EACCES: failed("rejected by a firewall on the network path"),
 }
 _LOCAL_ERROR_TEXTS = {
     errno.EMFILE: "this process has too many open files",
@@ -127,11 +126,6 @@ def immediate_error_result(code: int) -> CheckResult:
 def delayed_error_result(code: int) -> CheckResult:
     """Return the check result for an errno on a pending or established connection."""
     return _local_error(code) if code in _DELAYED_LOCAL_ERRNOS else _remote_error_result(code)
-
-
-def failed(text: str) -> CheckResult:
-    """Return a failed result with the free-form message ``text``."""
-    return CheckResult(False, Reason("other", text))
 
 
 @lru_cache(64)

@@ -79,8 +79,7 @@ def _evaluate_response(datagram: bytes, request: wire.DnsRequest, name: str) -> 
         return SERVER_FAILURE if response.rcode == dns.rcode.SERVFAIL else PASS_RESULT
     if response.rcode != dns.rcode.NOERROR:
         return failed(f"the query for {name} returned {dns.rcode.to_text(response.rcode)}")
-    if response.answer or response.flags & (
-        wire.AUTHORITATIVE | wire.TRUNCATED | _RECURSION_AVAILABLE
-    ):
+    final_response_flags = wire.AUTHORITATIVE | wire.TRUNCATED | _RECURSION_AVAILABLE
+    if response.answer or response.flags & final_response_flags:
         return PASS_RESULT
     return failed(f"the query for {name} returned only a referral to other name servers")

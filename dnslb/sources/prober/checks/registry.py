@@ -76,6 +76,9 @@ class CheckContext(NamedTuple):
     progress: Progress | None = None
 
 
+RunCheck = Callable[[Monitor, CheckContext], Awaitable[CheckResult]]
+
+
 class DiagnoseFunction(typing.Protocol):
     """A function that diagnoses a failed check.
 
@@ -100,7 +103,7 @@ class CheckType:
     No field has a default, so that a new type must set each of them deliberately.
     """
 
-    run: Callable[[Monitor, CheckContext], Awaitable[CheckResult]]
+    run: RunCheck
     """Runs one check. The caller enforces the timeout by cancelling it."""
     runner: RunnerKind
     diagnose: DiagnoseFunction | None
@@ -113,13 +116,7 @@ class CheckType:
 def _protocol_check_type(protocol: Protocol) -> CheckType:
     match protocol:
         case "tcp":
-            return CheckType(
-                run=lambda monitor, _: tcp.check_tcp(monitor),
-                runner="epoll-tcp",
-                diagnose=None,
-                needs_trust=False,
-                is_costly=False,
-            )
+            return _simple_type(lambda monitor, _: tcp.check_tcp(monitor), runner="epoll-tcp")
         case "http":
             return CheckType(
                 run=_check_http,
@@ -129,17 +126,11 @@ def _protocol_check_type(protocol: Protocol) -> CheckType:
                 is_costly=False,
             )
         case "https":
-            return CheckType(
-                run=_check_http,
-                runner="task",
-                diagnose=http_diagnosis.diagnose,
-                needs_trust=True,
-                is_costly=True,
-            )
+            return replace(_protocol_check_type("http"), runner="task", is_costly=True)
         case "dns":
-            return _task_type(lambda monitor, _: dns.check(monitor))
+            return _simple_type(lambda monitor, _: dns.check(monitor))
         case "ping":
-            return _task_type(lambda monitor, _: ping.check(monitor))
+            return _simple_type(lambda monitor, _: ping.check(monitor))
         case "tls":
             return CheckType(
                 run=lambda monitor, c: tls.check(monitor, c.trust, c.services, c.progress),
@@ -149,21 +140,9 @@ def _protocol_check_type(protocol: Protocol) -> CheckType:
                 is_costly=True,
             )
         case "exec":
-            return CheckType(
-                run=lambda monitor, _: exec_check.check(monitor),
-                runner="command",
-                diagnose=None,
-                needs_trust=False,
-                is_costly=False,
-            )
+            return _simple_type(lambda monitor, _: exec_check.check(monitor), runner="command")
         case "none":
-            return CheckType(
-                run=_always_healthy,
-                runner="constant",
-                diagnose=None,
-                needs_trust=False,
-                is_costly=False,
-            )
+            return _simple_type(_always_healthy, runner="constant")
         case _:
             assert_never(protocol)
 
@@ -190,11 +169,9 @@ def _service_check_type(name: Service) -> CheckType:
             assert_never(name)
 
 
-def _task_type(run: Callable[[Monitor, CheckContext], Awaitable[CheckResult]]) -> CheckType:
-    """Return the `CheckType` for a check that runs as a trio task, uses little CPU and needs no
-    certificates.
-    """
-    return CheckType(run=run, runner="task", diagnose=None, needs_trust=False, is_costly=False)
+def _simple_type(run: RunCheck, *, runner: RunnerKind = "task") -> CheckType:
+    """Return the `CheckType` for a check that is cheap and has no certificates or diagnosis."""
+    return CheckType(run=run, runner=runner, diagnose=None, needs_trust=False, is_costly=False)
 
 
 def _exchange_check_type(exchange: Exchange, *, may_idle: bool = False) -> CheckType:
@@ -210,7 +187,7 @@ def _stateful_check_type(
         with closing(ServerStates()) as server_states:
             return await run_check(monitor, server_states, context.services)
 
-    return _task_type(run)
+    return _simple_type(run)
 
 
 def _check_http(monitor: Monitor, context: CheckContext) -> Awaitable[CheckResult]:
@@ -227,7 +204,7 @@ CHECK_TYPES: Mapping[Protocol | Service, CheckType] = {
     **{name: _protocol_check_type(name) for name in PROTOCOLS},
     **{name: _service_check_type(name) for name in SERVICES},
 }
-_SCRIPTED_TCP = _task_type(lambda monitor, c: tcp_script.check(monitor, c.services, c.progress))
+_SCRIPTED_TCP = _simple_type(lambda monitor, c: tcp_script.check(monitor, c.services, c.progress))
 _PROXIED_CHECK_TYPES: Mapping[Protocol | Service, CheckType] = {
     **CHECK_TYPES,
     "tcp": _SCRIPTED_TCP,

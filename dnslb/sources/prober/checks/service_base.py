@@ -176,9 +176,8 @@ async def check(
     With ``may_idle``, a monitor that sets ``hold`` keeps its connection instead of saying goodbye.
     """
     deadline = soft_deadline(monitor)
-    keep_open = (
-        may_idle and bool(monitor.hold) and services is not None and services.begin(monitor.port)
-    )
+    wants_idle = may_idle and bool(monitor.hold)
+    keep_open = wants_idle and services is not None and services.begin(monitor.port)
     try:
         session = Session(await proxy_header.connect(monitor), monitor)
     except CheckFailed as failure:

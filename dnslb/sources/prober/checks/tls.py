@@ -88,13 +88,9 @@ async def run(
             # Use a duplicate of the socket, which stays open for `close_gracefully` whatever trio
             # does with the stream.
             with trio.socket.from_stdlib_socket(sock.dup()) as sock_copy:
-                stream = await http.handshake(
-                    http.first_target(monitor),
-                    trio.SocketStream(sock_copy),
-                    context,
-                    services,
-                    monitor,
-                )
+                target = http.first_target(monitor)
+                tcp_stream = trio.SocketStream(sock_copy)
+                stream = await http.handshake(target, tcp_stream, context, services, monitor)
                 trust_store.record_certificate_expiry(monitor, stream.getpeercert())
                 connection = _EncryptedConnection(sock, stream, monitor)
                 await connection.close_gracefully(await exchange(connection), deadline)

@@ -46,6 +46,7 @@ async def sample_response(
 
     async def exchange(connection: Connection) -> bytes:
         nonlocal sample
+        connect_scope.deadline = math.inf
         sample = ResponseSample()
         with contextlib.suppress(CheckFailed), trio.move_on_after(wait_s):
             await connection.send(request)
@@ -57,17 +58,12 @@ async def sample_response(
         return quit_message_for(request, sample.data)
 
     with contextlib.suppress(CheckFailed), trio.move_on_after(CONNECT_S_MAX) as connect_scope:
-
-        async def on_connected(connection: Connection) -> bytes:
-            connect_scope.deadline = math.inf
-            return await exchange(connection)
-
         if trust_store is not None:
-            await tls.run(monitor, trust_store, None, on_connected)
+            await tls.run(monitor, trust_store, None, exchange)
         else:
             with await proxy_header.connect(monitor) as sock:
                 connection = Connection(sock)
-                await connection.close_gracefully(await on_connected(connection), math.inf)
+                await connection.close_gracefully(await exchange(connection), math.inf)
     return sample
 
 

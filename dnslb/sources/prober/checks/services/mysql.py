@@ -94,9 +94,8 @@ async def check(
             session = state.unfinished_session = Session(sock, monitor)
         if services is not None:
             services.connected()
-        return (
-            await service_base.run_exchange(partial(_do_login, state), session, states, deadline)
-        ).result
+        exchange = partial(_do_login, state)
+        return (await service_base.run_exchange(exchange, session, states, deadline)).result
 
 
 async def log_in_once(connection: Connection) -> tuple[CheckResult, bytes]:

@@ -98,9 +98,6 @@ async def _read_string(session: Session) -> bytes:
 
 async def _request(session: Session, *args: bytes) -> bytes:
     """Send a command, and return the first line of the reply."""
-    await session.send(_encode_command(*args))
+    bulk_strings = b"".join(b"$%d\r\n%b\r\n" % (len(arg), arg) for arg in args)
+    await session.send(b"*%d\r\n" % len(args) + bulk_strings)
     return await session.read_line()
-
-
-def _encode_command(*args: bytes) -> bytes:
-    return b"*%d\r\n" % len(args) + b"".join(b"$%d\r\n%b\r\n" % (len(arg), arg) for arg in args)

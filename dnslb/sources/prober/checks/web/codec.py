@@ -79,9 +79,8 @@ class CheckResponse(NamedTuple):
     def header_lines(self) -> list[tuple[str, str]]:
         """The headers that have arrived, with lower-case names and decoded as Latin-1."""
         blank_line = _find_blank_line(self.raw_data)
-        return _parse_headers(
-            self.raw_data[: blank_line.end() if blank_line else self.raw_data.rfind(b"\n") + 1]
-        )
+        head_end = blank_line.end() if blank_line else self.raw_data.rfind(b"\n") + 1
+        return _parse_headers(self.raw_data[:head_end])
 
     @property
     def headers(self) -> dict[str, str]:

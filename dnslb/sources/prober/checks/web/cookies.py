@@ -67,11 +67,9 @@ def cookie_header(jar: Iterable[Cookie], host: str, target: str, *, is_https: bo
     return "; ".join(
         f"{cookie.name}={cookie.value}"
         for cookie in sorted(jar, key=lambda cookie: -len(cookie.path))
-        if (
-            _is_within(host, cookie.domain) if cookie.includes_subdomains else host == cookie.domain
-        )
-        and (path == cookie.path or path.startswith(cookie.path.removesuffix("/") + "/"))
-        and (is_https or not cookie.is_secure)
+        if host == cookie.domain or (cookie.includes_subdomains and _is_within(host, cookie.domain))
+        if path == cookie.path or path.startswith(cookie.path.removesuffix("/") + "/")
+        if is_https or not cookie.is_secure
     )
 
 

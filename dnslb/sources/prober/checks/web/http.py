@@ -344,9 +344,8 @@ class TrustStore:
 
     def record_certificate_expiry(self, monitor: Monitor, certificate: Mapping[str, Any]) -> None:
         """Record whether a verified certificate, as returned by ``getpeercert()``, expires soon."""
-        valid_from, expiry = (
-            ssl.cert_time_to_seconds(certificate[key]) for key in ("notBefore", "notAfter")
-        )
+        valid_from = ssl.cert_time_to_seconds(certificate["notBefore"])
+        expiry = ssl.cert_time_to_seconds(certificate["notAfter"])
         if _expires_soon(valid_from, expiry):
             self.expiries[monitor] = expiry
         else:
@@ -474,9 +473,8 @@ async def check(
                     has_site = _HAS_SITE.search(response.body.decode(errors="replace"))
                     return result if has_site else _with_redirect(hop, CheckResult(False, NO_SITE))
                 assert services is not None, "a regular expression needs a process"
-                return _regex_search_result(
-                    result, await services.search(expression, response.body)
-                )
+                has_match = await services.search(expression, response.body)
+                return _regex_search_result(result, has_match)
             else:
                 return result
         return TOO_MANY_REDIRECTS
@@ -526,11 +524,9 @@ def evaluate_response(
         reason = Reason("status", status=response.status, cause="client-certificate")
         return _with_redirect(hop, CheckResult(False, reason))
     if response.status == _BAD_REQUEST and _NGINX_REJECTS_CERTIFICATE in response.body_start:
-        return (
-            _CERT_REJECTED_RESULT
-            if monitor.client_certificate
-            else _status_failure(response.status)
-        )
+        if monitor.client_certificate:
+            return _CERT_REJECTED_RESULT
+        return _status_failure(response.status)
     if not response.location:
         return _with_redirect(hop, _status_failure(response.status))
     try:
@@ -541,9 +537,8 @@ def evaluate_response(
             cookies=store_cookies(hop.cookies, set_cookie_values, _cookie_host(hop), hop.target),
         )
     except RedirectRefused as refusal:
-        return _with_redirect(
-            hop, CheckResult(False, refusal.reason._replace(status=response.status))
-        )
+        reason = refusal.reason._replace(status=response.status)
+        return _with_redirect(hop, CheckResult(False, reason))
 
 
 def _missing_text_result(text: str) -> CheckResult:

@@ -65,9 +65,8 @@ class RegexSearcher:
                 _COMMAND, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True
             )
         except OSError as error:
-            raise CheckFailed(
-                not_checked(f"cannot start the regular expression helper process: {error.strerror}")
-            ) from error
+            reason = f"cannot start the regular expression helper process: {error.strerror}"
+            raise CheckFailed(not_checked(reason)) from error
         try:
             task_status.started(process)
             await process.wait()

@@ -22,9 +22,8 @@ The reply is one byte.
 def serve() -> None:
     stdin, stdout = sys.stdin.buffer, sys.stdout.buffer
     while len(header_bytes := stdin.read(HEADER.size)) == HEADER.size:
-        expression, text = (
-            stdin.read(size).decode(errors="replace") for size in HEADER.unpack(header_bytes)
-        )
+        sizes = HEADER.unpack(header_bytes)
+        expression, text = (stdin.read(size).decode(errors="replace") for size in sizes)
         signal.setitimer(signal.ITIMER_PROF, CPU_S_MAX)
         has_match = re.search(expression, text) is not None
         signal.setitimer(signal.ITIMER_PROF, 0)
