@@ -94,7 +94,7 @@ def wall_s() -> float:
 PLAUSIBLE_WALL_MIN = 1_767_225_600.0
 """The earliest plausible time (2026-01-01).
 
-A clock that shows less is wrong, for example after a boot with a dead RTC battery.
+A clock that shows less is wrong, for example after a boot with an empty RTC battery.
 """
 
 

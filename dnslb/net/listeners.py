@@ -13,7 +13,7 @@ import os
 import socket
 import stat
 import struct
-from collections.abc import Hashable, Iterator
+from collections.abc import Awaitable, Callable, Hashable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from ipaddress import IPv6Address
@@ -81,10 +81,9 @@ async def open_tcp_listeners(
     try:
         for family, address in dict.fromkeys((info[0], info[4]) for info in address_infos):
             common_port = bound_port(listeners[0]) if listeners else port
+            bind_address = (address[0], common_port, *address[2:])
             try:
-                listeners.append(
-                    _open_listener(family, (address[0], common_port, *address[2:]), backlog)
-                )
+                listeners.append(_open_listener(family, bind_address, backlog))
             except OSError as error:
                 if error.errno not in {errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT}:
                     raise
@@ -98,6 +97,24 @@ async def open_tcp_listeners(
     if not listeners:
         raise _tcp_error(address_text, unavailable_error) from unavailable_error
     return listeners
+
+
+async def serve_until(
+    stop_event: trio.Event,
+    listeners: Sequence[trio.abc.Listener[trio.abc.Stream]],
+    serve_stream: Callable[[trio.abc.Stream], Awaitable[None]],
+    task_status: trio.TaskStatus[None],
+) -> None:
+    """Accept connections until ``stop_event`` is set, then wait for the open ones to end."""
+
+    async def accept() -> None:
+        await trio.serve_listeners(serve_stream, list(listeners), handler_nursery=handler_nursery)
+
+    async with trio.open_nursery() as handler_nursery, trio.open_nursery() as accept_nursery:
+        accept_nursery.start_soon(accept)
+        task_status.started()
+        await stop_event.wait()
+        accept_nursery.cancel_scope.cancel()
 
 
 def bound_port(listener: trio.SocketListener) -> int:
@@ -427,9 +444,8 @@ def read_peer_identity(stream: trio.abc.Stream) -> PeerIdentity:
     sock = stream.socket
     if sock.family == socket.AF_UNIX:
         raw_credentials = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _UCRED.size)
-        return PeerIdentity(
-            credentials=UnixCredentials(*_UCRED.unpack(raw_credentials)), certificate=certificate
-        )
+        credentials = UnixCredentials(*_UCRED.unpack(raw_credentials))
+        return PeerIdentity(credentials=credentials, certificate=certificate)
     host, port = sock.getpeername()[:2]
     return PeerIdentity(address=(host, port), certificate=certificate)
 

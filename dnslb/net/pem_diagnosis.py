@@ -24,8 +24,6 @@ def describe_broken_block(content: bytes, *, allow_inline_begin: bool = False) -
         starts_line = match.start() == 0 or content[match.start() - 1 : match.start()] in b"\r\n"
         if not (starts_line or allow_inline_begin):
             return f"line {line_number}: the {label} must begin on a new line"
-    return (
-        None
-        if open_block is None
-        else f"line {open_block[0]}: the {open_block[1]} that begins here has no END line"
-    )
+    if open_block is None:
+        return None
+    return f"line {open_block[0]}: the {open_block[1]} that begins here has no END line"

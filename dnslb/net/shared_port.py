@@ -17,7 +17,7 @@ import trio
 from dnslb.net.clock import mono_s
 from dnslb.net.http.server_connection import OnRefused, RejectionReason
 from dnslb.net.http2_preface import HTTP2_PREFACE, peek_is_preface, read_first_bytes
-from dnslb.net.listeners import ConnectionSlots, PeerIdentity, read_peer_identity
+from dnslb.net.listeners import ConnectionSlots, PeerIdentity, read_peer_identity, serve_until
 from dnslb.net.tls import accept_tls, describe_handshake_error
 
 HTTP_FIRST_BYTES = bytes(range(ord("A"), ord("Z") + 1))
@@ -98,16 +98,7 @@ class SharedPort:
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
         """Serve until `shutdown`, then wait for the dispatched connections to end."""
-        async with trio.open_nursery() as handler_nursery, trio.open_nursery() as accept_nursery:
-            accept_nursery.start_soon(self._accept, listeners, handler_nursery)
-            task_status.started()
-            await self._shutdown_event.wait()
-            accept_nursery.cancel_scope.cancel()
-
-    async def _accept(
-        self, listeners: Sequence[trio.abc.Listener[trio.abc.Stream]], nursery: trio.Nursery
-    ) -> None:
-        await trio.serve_listeners(self.serve_stream, list(listeners), handler_nursery=nursery)
+        await serve_until(self._shutdown_event, listeners, self.serve_stream, task_status)
 
     def shutdown(self) -> None:
         """Stop accepting connections, and close those whose protocol is not yet known."""
@@ -141,11 +132,8 @@ class SharedPort:
             if not self._shutdown_event.is_set():
                 detection = await self._detect_protocol(stream, peer)
         if scope.cancelled_caught and not self._shutdown_event.is_set():
-            self._on_refused(
-                RejectionReason.EVICTED,
-                peer,
-                "closed a connection that had sent no data, to make room for a new one",
-            )
+            message = "closed a connection that had sent no data, to make room for a new one"
+            self._on_refused(RejectionReason.EVICTED, peer, message)
         return detection
 
     # --------------------------------------------------------------------------- the first byte
@@ -164,9 +152,8 @@ class SharedPort:
         except _CLOSED_ERRORS:
             return None
         if timeout_scope.cancelled_caught:
-            self._on_refused(
-                RejectionReason.HEADER_TIMEOUT, peer, "the client connected but sent no data"
-            )
+            message = "the client connected but sent no data"
+            self._on_refused(RejectionReason.HEADER_TIMEOUT, peer, message)
             return None
         if not first_bytes:
             return None  # The client closed without sending data, as a TCP health check does.
@@ -193,11 +180,8 @@ class SharedPort:
                     return None
                 return await accept_tls(stream, context)
             except _CLOSED_ERRORS as error:
-                self._on_refused(
-                    RejectionReason.HANDSHAKE_FAILED,
-                    peer,
-                    describe_handshake_error(error, "client"),
-                )
+                message = describe_handshake_error(error, "client")
+                self._on_refused(RejectionReason.HANDSHAKE_FAILED, peer, message)
                 return None
         self._on_refused(RejectionReason.HANDSHAKE_TIMEOUT, peer, "the TLS handshake took too long")
         return None
@@ -210,10 +194,8 @@ class SharedPort:
         waiter = _HandshakeWaiter()
         self._waiters.append(waiter)
         try:
-            while (
-                has_newer_waiter := self._waiters[-1] is not waiter
-            ) or mono_s() < self._next_handshake_mono:
-                if has_newer_waiter:
+            while self._waiters[-1] is not waiter or mono_s() < self._next_handshake_mono:
+                if self._waiters[-1] is not waiter:
                     waiter.wakeup_event = trio.Event()
                     await waiter.wakeup_event.wait()
                 else:

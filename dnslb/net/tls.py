@@ -225,9 +225,8 @@ def _configure_context(context: ssl.SSLContext, files: TlsFiles) -> ssl.SSLConte
             with contextlib.suppress(OSError):
                 if (pem_problem := describe_broken_block(path.read_bytes())) is not None:
                     raise TlsError(f"{path}: {pem_problem}", file=path) from error
-            raise TlsError(
-                f"{path}: not a usable PEM file ({pem_label.lower()} expected)", file=path
-            ) from error
+            message = f"{path}: not a usable PEM file ({pem_label.lower()} expected)"
+            raise TlsError(message, file=path) from error
     if files.crl is not None:
         # Like curl, disallow partial chains with a CRL:
         # https://github.com/openssl/openssl/issues/5081
@@ -237,10 +236,8 @@ def _configure_context(context: ssl.SSLContext, files: TlsFiles) -> ssl.SSLConte
     if files.cert is not None:
         _load_key_pair(context, files.cert, files.key or files.cert)
     elif files.key is not None:
-        raise TlsError(
-            f"{files.key}: this private key was given without a certificate file; specify both",
-            file=files.key,
-        )
+        message = "this private key was given without a certificate file; specify both"
+        raise TlsError(f"{files.key}: {message}", file=files.key)
     return context
 
 
@@ -256,13 +253,11 @@ def _load_key_pair(context: ssl.SSLContext, cert: Path, key: Path) -> None:
         context.load_cert_chain(cert, key, password=refuse_password)
     except ssl.SSLError as error:
         if error.reason == "KEY_VALUES_MISMATCH":
-            raise TlsError(
-                f"{key}: the key does not belong to the certificate {cert}", file=key
-            ) from error
+            message = f"{key}: the key does not belong to the certificate {cert}"
+            raise TlsError(message, file=key) from error
         if error.reason in {"EE_KEY_TOO_SMALL", "CA_MD_TOO_WEAK", "CA_KEY_TOO_SMALL"}:
-            raise TlsError(
-                f"{cert}: the certificate's key or signature is too weak", file=cert
-            ) from error
+            message = f"{cert}: the certificate's key or signature is too weak"
+            raise TlsError(message, file=cert) from error
         raise TlsError(
             f"cannot load {cert} and {key}: the files are damaged, or are not a certificate and "
             "its private key"
@@ -282,9 +277,8 @@ def _check_pem(path: Path, pem_label: str) -> None:
         raise TlsError(f"{path} cannot be read: {error.strerror}") from error
     if content.startswith(_BOM_PREFIXES):
         # OpenSSL would silently skip the first certificate (UTF-8) or all of them (UTF-16).
-        raise TlsError(
-            f"{path}: begins with a byte-order mark; save it as UTF-8 without one", file=path
-        )
+        message = f"{path}: begins with a byte-order mark; save it as UTF-8 without one"
+        raise TlsError(message, file=path)
     if b"-----BEGIN " not in content:
         raise TlsError(f"{path}: not a PEM file", file=path)
     if pem_label.encode() + b"-----" not in content:
@@ -353,11 +347,9 @@ class ReloadingContext:
         """
         wait_s = 0.0
         if self._pending_reload is None:
-            self._pending_reload, self._reload_began_boot, wait_s = (
-                BackgroundCall(self._rebuild_if_changed),
-                boot_s(),
-                RELOAD_WAIT_S_MAX,
-            )
+            self._pending_reload = BackgroundCall(self._rebuild_if_changed)
+            self._reload_began_boot = boot_s()
+            wait_s = RELOAD_WAIT_S_MAX
         try:
             signature, context_or_error = self._pending_reload.result(wait_s)
         except TimeoutError as error:
@@ -424,9 +416,8 @@ class TlsListener(trio.abc.Listener["trio.SSLStream[trio.SocketStream]"]):
         await self.transport_listener.aclose()
 
 
-# Messages by OpenSSL reason code (sslerr.h), for local errors and for alerts from the peer.
-_ERROR_MESSAGES = {
-    "PEER_DID_NOT_RETURN_A_CERTIFICATE": "the peer presented no certificate",
+# Messages by OpenSSL reason code (sslerr.h), for the alerts that reject our certificate.
+_REJECTION_ALERTS = {
     "TLSV1_ALERT_UNKNOWN_CA": "the peer rejected our certificate, because it does not trust our CA",
     "TLSV13_ALERT_CERTIFICATE_REQUIRED": "the peer requires a certificate, but we presented none",
     "SSLV3_ALERT_CERTIFICATE_EXPIRED": "the peer rejected our certificate as expired",
@@ -436,6 +427,10 @@ _ERROR_MESSAGES = {
     "SSLV3_ALERT_UNSUPPORTED_CERTIFICATE": "the peer rejected our certificate as unsupported",
     "TLSV1_ALERT_ACCESS_DENIED": "the peer rejected our certificate and denied access",
     "TLSV1_ALERT_DECRYPT_ERROR": "the peer could not verify our signature",
+}
+# The same for all alerts from the peer, and for local errors.
+_ERROR_MESSAGES = _REJECTION_ALERTS | {
+    "PEER_DID_NOT_RETURN_A_CERTIFICATE": "the peer presented no certificate",
     "SSLV3_ALERT_HANDSHAKE_FAILURE": "the peer accepted none of our TLS settings",
     "TLSV1_ALERT_PROTOCOL_VERSION": "the peer does not support our TLS versions",
     "UNSUPPORTED_PROTOCOL": "the peer supports only an outdated TLS version",
@@ -444,20 +439,6 @@ _ERROR_MESSAGES = {
     "HTTPS_PROXY_REQUEST": "the peer sent plain HTTP to a TLS port",
     "WRONG_VERSION_NUMBER": "the peer does not speak TLS",
 }
-
-_REJECTION_ALERTS = frozenset(
-    {
-        "TLSV1_ALERT_UNKNOWN_CA",
-        "TLSV1_ALERT_ACCESS_DENIED",
-        "TLSV1_ALERT_DECRYPT_ERROR",
-        "TLSV13_ALERT_CERTIFICATE_REQUIRED",
-        "SSLV3_ALERT_BAD_CERTIFICATE",
-        "SSLV3_ALERT_CERTIFICATE_EXPIRED",
-        "SSLV3_ALERT_CERTIFICATE_REVOKED",
-        "SSLV3_ALERT_CERTIFICATE_UNKNOWN",
-        "SSLV3_ALERT_UNSUPPORTED_CERTIFICATE",
-    }
-)
 
 # Reasons for rejecting the peer's certificate, by X509_V_ERR_* code (x509_vfy.h).
 _VERIFY_MESSAGES = {
@@ -530,19 +511,15 @@ def describe_handshake_error(error: BaseException, peer: str = "peer") -> str:
     "server".
     """
     cause = tls_cause(error)
-    if cause is None:
-        return "the peer closed the connection during the TLS handshake"
     if isinstance(cause, ssl.SSLCertVerificationError):
         fault = _certificate_fault(cause) or f"was rejected: {describe_verify_error(cause)}"
         return f"the {peer}'s certificate {fault}"
-    if is_hang_up(cause):
+    if cause is None or is_hang_up(cause):
         return "the peer closed the connection during the TLS handshake"
     # Only errors from OpenSSL have a `reason` attribute.
     reason = getattr(cause, "reason", None) or ""
-    return (
-        _ERROR_MESSAGES.get(reason)
-        or f"TLS failed: {(reason or str(cause)).replace('_', ' ').lower()}"
-    )
+    fallback = f"TLS failed: {(reason or str(cause)).replace('_', ' ').lower()}"
+    return _ERROR_MESSAGES.get(reason, fallback)
 
 
 def is_certificate_rejection(error: ssl.SSLError) -> bool:
@@ -600,16 +577,14 @@ async def _send_alert(transport: trio.abc.Stream, alert: bytes) -> None:
     """Send a TLS alert and drain the input, because closing with unread data would reset the
     connection.
     """
-    with trio.move_on_after(LINGER_S):
-        try:
-            await transport.send_all(alert)
-            if isinstance(transport, trio.abc.HalfCloseableStream):
-                await transport.send_eof()
-            remaining_bytes = LINGER_BYTES_MAX
-            while remaining_bytes > 0 and (data := await transport.receive_some(remaining_bytes)):
-                remaining_bytes -= len(data)
-        except _CLOSED_ERRORS:
-            pass  # the client has already closed or reset the connection
+    # The client may already have closed or reset the connection.
+    with trio.move_on_after(LINGER_S), contextlib.suppress(*_CLOSED_ERRORS):
+        await transport.send_all(alert)
+        if isinstance(transport, trio.abc.HalfCloseableStream):
+            await transport.send_eof()
+        remaining_bytes = LINGER_BYTES_MAX
+        while remaining_bytes > 0 and (data := await transport.receive_some(remaining_bytes)):
+            remaining_bytes -= len(data)
 
 
 # OpenSSL's X509_V_FLAG_NO_CHECK_TIME (x509_vfy.h), which Python does not export.

@@ -137,9 +137,8 @@ class RecordTracker(Generic[T]):
             try:
                 result = await self._lookup()
             except LookupFailed as error:
-                result = LookupResult[T](
-                    error.hosts_entries if set(self.known_records) <= {*error.hosts_entries} else ()
-                )
+                may_use_hosts = set(self.known_records) <= {*error.hosts_entries}
+                result = LookupResult[T](error.hosts_entries if may_use_hosts else ())
                 self.problem = "" if result.records else str(error)
             else:
                 self.problem = "" if result.records else "has no records"

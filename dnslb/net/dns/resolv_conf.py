@@ -47,13 +47,16 @@ class ResolvConf:
         return tuple(candidate for candidate in ordered_names if len(candidate) <= _NAME_LENGTH_MAX)
 
 
+def _read_or_empty(path: str) -> str:
+    try:
+        return Path(path).read_text(encoding="utf-8", errors="replace")
+    except OSError:
+        return ""
+
+
 def read_resolv_conf(path: str = "/etc/resolv.conf") -> ResolvConf:
     """Read the resolver settings. A missing or unreadable file is treated as empty."""
-    try:
-        text = Path(path).read_text(encoding="utf-8", errors="replace")
-    except OSError:
-        text = ""
-    return parse_resolv_conf(text, socket.gethostname())
+    return parse_resolv_conf(_read_or_empty(path), socket.gethostname())
 
 
 def parse_resolv_conf(text: str, host_name: str) -> ResolvConf:
@@ -95,12 +98,8 @@ def parse_resolv_conf(text: str, host_name: str) -> ResolvConf:
 
 def read_hosts(name: str, path: str = "/etc/hosts") -> tuple[str, ...]:
     """Return the addresses that the hosts file lists for ``name``."""
-    try:
-        text = Path(path).read_text(encoding="utf-8", errors="replace")
-    except OSError:
-        return ()
     addresses: list[str] = []
-    for line in text.splitlines():
+    for line in _read_or_empty(path).splitlines():
         address, *names = line.partition("#")[0].split() or [""]
         if name.lower() in map(str.lower, names) and is_ip_address(address):
             addresses.append(str(ipaddress.ip_address(address)))

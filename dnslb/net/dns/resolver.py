@@ -10,6 +10,7 @@ import ipaddress
 import random
 import secrets
 from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
 from typing import NamedTuple, TypeVar
 
 import dns.rcode
@@ -82,19 +83,12 @@ class SystemResolver:
         blocked names.
         """
         conf = self._explicit_conf or read_resolv_conf()
-
-        async def look_up_candidate(candidate: str) -> LookupResult[str]:
-            return await self._find_addresses(conf, candidate)
-
         # Unlike the C library, prefer DNS: hosts files often list addresses that only this host can
         # reach, and the result gets published.
-        hosts_entries = tuple(
-            address
-            for address in read_hosts(name.removesuffix("."))
-            if not _is_unusable(ipaddress.ip_address(address))
-        )
+        hosts_ips = read_hosts(name.removesuffix("."))
+        hosts_entries = tuple(ip for ip in hosts_ips if not _is_unusable(ipaddress.ip_address(ip)))
         try:
-            result = await self._try_search_list(conf, name, look_up_candidate)
+            result = await self._try_search_list(conf, name, partial(self._find_addresses, conf))
         except LookupFailed as error:
             raise LookupFailed(str(error), hosts_entries) from error
         return result if result.records else LookupResult(hosts_entries)
@@ -104,9 +98,8 @@ class SystemResolver:
 
         Search domains and ``/etc/hosts`` do not apply. Raises `LookupFailed` like `find_addresses`.
         """
-        return await self._find_addresses(
-            self._explicit_conf or read_resolv_conf(), name.removesuffix(".")
-        )
+        conf = self._explicit_conf or read_resolv_conf()
+        return await self._find_addresses(conf, name.removesuffix("."))
 
     async def find_aliases(self, name: str) -> tuple[str, ...]:
         """Return the chain of CNAME targets from ``name``, queried link by link, even in a loop.

@@ -166,9 +166,8 @@ class Signer(NamedTuple):
 @lru_cache(maxsize=16)
 def make_signer(name: str, algorithm: str, secret: bytes) -> Signer:
     """Prepare a TSIG key. Both names must be lowercase, and the HMAC's hash known to `hashlib`."""
-    return Signer(
-        encode_name(name), encode_name(algorithm), algorithm.removeprefix("hmac-"), secret
-    )
+    digest = algorithm.removeprefix("hmac-")
+    return Signer(encode_name(name), encode_name(algorithm), digest, secret)
 
 
 @dataclass(frozen=True, slots=True)
@@ -356,9 +355,8 @@ class DnsMessageReader:
             raise BadMessage("the response is malformed")
         rdata_length = end - offset
         if (layout := _RDATA_LAYOUTS.get(rtype)) is None:
-            if rdata_length == _ADDRESS_BYTES.get(rtype, rdata_length) and (
-                rtype != TXT or _is_text(wire, offset, end)
-            ):
+            has_valid_length = rdata_length == _ADDRESS_BYTES.get(rtype, rdata_length)
+            if has_valid_length and (rtype != TXT or _is_text(wire, offset, end)):
                 return wire[offset:end]
             raise BadMessage("the response is malformed")
         prefix_size, name_count, suffix_size = layout

@@ -371,11 +371,10 @@ class HttpExchange:
         except _REQUEST_ERRORS as error:
             is_stale = not self._has_connected and isinstance(error, _DISCONNECT_ERRORS)
             uses_tls = self._request.url.scheme == "https"
-            raise self.make_error(
-                _StaleConnection if is_stale else HttpFailure,
-                _describe_error(error, uses_tls, self._has_client_cert),
-                by_proxy=isinstance(error, httpx.ProxyError),
-            ) from error
+            error_type = _StaleConnection if is_stale else HttpFailure
+            message = _describe_error(error, uses_tls, self._has_client_cert)
+            by_proxy = isinstance(error, httpx.ProxyError)
+            raise self.make_error(error_type, message, by_proxy=by_proxy) from error
 
 
 # The exceptions that an httpx request can raise. UnicodeError means an unencodable host name.

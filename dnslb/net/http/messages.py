@@ -16,6 +16,8 @@ from dnslb.net.listeners import PeerIdentity
 TEXT = "text/plain; charset=utf-8"
 JSON_MEDIA_TYPE = "application/json"
 SSE_TYPE = "text/event-stream"
+Headers = tuple[tuple[str, str], ...]
+"""The name and value of each additional response header."""
 
 # Matches a valid HTTP header name (a "token" in RFC 9110 5.6.2).
 _HEADER_NAME_PATTERN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
@@ -27,9 +29,7 @@ _FRAMING_HEADERS = frozenset({"connection", "content-length", "content-type", "t
 class HttpError(Exception):
     """Raised by a handler to respond with an error status and a one-line message."""
 
-    def __init__(
-        self, status: int, message: str = "", headers: tuple[tuple[str, str], ...] = ()
-    ) -> None:
+    def __init__(self, status: int, message: str = "", headers: Headers = ()) -> None:
         super().__init__(message or reason_phrase(status))
         self.status = status
         self.headers = headers
@@ -86,7 +86,7 @@ class Response:
     status: int = 200
     body: bytes | AsyncIterator[bytes] = b""
     content_type: str = JSON_MEDIA_TYPE
-    headers: tuple[tuple[str, str], ...] = ()
+    headers: Headers = ()
     heartbeat: bytes = b""
     heartbeat_s: float = 0.0
 
@@ -107,9 +107,7 @@ class Response:
             raise ValueError("heartbeat_s must be above 0 when a heartbeat is set")
 
     @classmethod
-    def text(
-        cls, status: int, sentence: str, headers: tuple[tuple[str, str], ...] = ()
-    ) -> Response:
+    def text(cls, status: int, sentence: str, headers: Headers = ()) -> Response:
         """Return a response with one line of plain text."""
         return cls(status, sentence.encode() + b"\n", TEXT, headers)
 

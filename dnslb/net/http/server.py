@@ -24,7 +24,7 @@ from dnslb.net.http.server_connection import (
     ServerState,
     Throttle,
 )
-from dnslb.net.listeners import PeerIdentity, read_peer_identity
+from dnslb.net.listeners import PeerIdentity, read_peer_identity, serve_until
 from dnslb.net.tls import describe_handshake_error
 
 _CLOSED_ERRORS = (trio.BrokenResourceError, trio.ClosedResourceError)
@@ -68,16 +68,7 @@ class HttpServer:
         """Serve until `shutdown`, then close the listeners and let requests finish within the grace
         period.
         """
-        async with trio.open_nursery() as client_nursery, trio.open_nursery() as accept_nursery:
-            accept_nursery.start_soon(self._accept, listeners, client_nursery)
-            task_status.started()
-            await self._state.stop_event.wait()
-            accept_nursery.cancel_scope.cancel()
-
-    async def _accept(
-        self, listeners: Sequence[trio.abc.Listener[trio.abc.Stream]], nursery: trio.Nursery
-    ) -> None:
-        await trio.serve_listeners(self.serve_stream, list(listeners), handler_nursery=nursery)
+        await serve_until(self._state.stop_event, listeners, self.serve_stream, task_status)
 
     def shutdown(self) -> None:
         """Stop accepting connections, close idle ones, and give running requests the grace period.
@@ -144,14 +135,12 @@ class HttpServer:
                 client.peer = peer or read_peer_identity(stream)
                 is_complete = True
         except (*_CLOSED_ERRORS, OSError) as error:
-            client.report_rejection(
-                RejectionReason.HANDSHAKE_FAILED, describe_handshake_error(error, "client")
-            )
+            message = describe_handshake_error(error, "client")
+            client.report_rejection(RejectionReason.HANDSHAKE_FAILED, message)
             return False
         if not is_complete and mono_s() >= idle_scope.deadline:
-            client.report_rejection(
-                RejectionReason.HANDSHAKE_TIMEOUT, "the TLS handshake took too long"
-            )
+            message = "the TLS handshake took too long"
+            client.report_rejection(RejectionReason.HANDSHAKE_TIMEOUT, message)
         return is_complete
 
     # ---------------------------------------------------------------------------- the places
@@ -191,9 +180,8 @@ def _evict_idle_client(clients: dict[ClientState, None]) -> bool:
         return False
     idlest_client = min(idle_clients, key=lambda client: client.idle_since or 0.0)
     idlest_client.close_if_idle()
-    idlest_client.report_rejection(
-        RejectionReason.EVICTED, "idle connection closed to make room for a new one"
-    )
+    message = "idle connection closed to make room for a new one"
+    idlest_client.report_rejection(RejectionReason.EVICTED, message)
     return True
 
 

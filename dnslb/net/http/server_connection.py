@@ -18,6 +18,7 @@ from dnslb.net.http.client_presence import ClientPresence
 from dnslb.net.http.messages import (
     TEXT,
     Handler,
+    Headers,
     HttpError,
     Response,
     ServerRequest,
@@ -95,11 +96,7 @@ class RequestRejected(HttpError):
     """The server rejects a request before it reaches the handler, and closes the connection."""
 
     def __init__(
-        self,
-        reason: RejectionReason,
-        status: int,
-        message: str,
-        headers: tuple[tuple[str, str], ...] = (),
+        self, reason: RejectionReason, status: int, message: str, headers: Headers = ()
     ) -> None:
         super().__init__(status, message, headers)
         self.reason = reason
@@ -224,14 +221,6 @@ async def send_stream(
     failures: list[Exception] = []
     is_complete = False
 
-    async def send_heartbeats() -> None:
-        while True:
-            due_mono = sender.last_send_at + heartbeat_s
-            if mono_s() < due_mono:
-                await trio.sleep_until(due_mono)
-            else:
-                await sender.send(heartbeat)
-
     async def watch_for_disconnect() -> None:
         # Without this task, an idle stream would never notice that the client disconnected.
         await wait_disconnect()
@@ -239,7 +228,12 @@ async def send_stream(
 
     async def heartbeat_until_failure() -> None:
         try:
-            await send_heartbeats()
+            while True:
+                due_mono = sender.last_send_at + heartbeat_s
+                if mono_s() < due_mono:
+                    await trio.sleep_until(due_mono)
+                else:
+                    await sender.send(heartbeat)
         except Exception as error:  # noqa: BLE001  # raised again below, out of the nursery
             failures.append(error)
             nursery.cancel_scope.cancel()
@@ -354,9 +348,8 @@ class HttpServerConnection:
         except ClientDisconnected:
             return False
         if is_first and not has_data and mono_s() >= idle_scope.deadline:
-            self._client.report_rejection(
-                RejectionReason.HEADER_TIMEOUT, "the client connected but sent no request"
-            )
+            message = "the client connected but sent no request"
+            self._client.report_rejection(RejectionReason.HEADER_TIMEOUT, message)
         return has_data
 
     async def _receive_data(self) -> None:
@@ -385,9 +378,8 @@ class HttpServerConnection:
         with trio.move_on_after(self._limits.header_s) as timeout_scope:
             head = await self._next_event()
         if timeout_scope.cancelled_caught:
-            raise RequestRejected(
-                RejectionReason.HEADER_TIMEOUT, 408, "Timed out reading the request headers."
-            )
+            message = "Timed out reading the request headers."
+            raise RequestRejected(RejectionReason.HEADER_TIMEOUT, 408, message)
         if not isinstance(head, h11.Request):
             raise ClientDisconnected("the client disconnected before sending a request")
         headers = self._check_head(head)
@@ -419,34 +411,29 @@ class HttpServerConnection:
         # arrived in a single read.
         size = len(head.target) + sum(len(name) + len(value) + 4 for name, value in raw_headers)
         if size > self._limits.header_bytes_max:
-            raise RequestRejected(
-                RejectionReason.HEADER_SIZE, 431, "The request headers are too large."
-            )
+            message = "The request headers are too large."
+            raise RequestRejected(RejectionReason.HEADER_SIZE, 431, message)
         if head.http_version not in {b"1.1", b"1.0"}:
-            raise RequestRejected(
-                RejectionReason.UNSUPPORTED, 505, "Only HTTP/1.0 and HTTP/1.1 are supported."
-            )
+            message = "Only HTTP/1.0 and HTTP/1.1 are supported."
+            raise RequestRejected(RejectionReason.UNSUPPORTED, 505, message)
         if head.method == b"CONNECT":
             raise RequestRejected(RejectionReason.UNSUPPORTED, 501, "CONNECT is not supported.")
         headers: dict[str, str] = {}
         for name_bytes, value_bytes in head.headers:
             name, value = name_bytes.decode("latin-1"), value_bytes.decode("latin-1")
             headers[name] = f"{headers[name]}, {value}" if name in headers else value
-        if "transfer-encoding" in headers and (
-            "content-length" in headers or head.http_version == b"1.0"
-        ):
+        has_other_framing = "content-length" in headers or head.http_version == b"1.0"
+        if "transfer-encoding" in headers and has_other_framing:
             # A proxy may have framed this request differently (request smuggling; RFC 9112 6.1).
-            raise RequestRejected(
-                RejectionReason.MALFORMED, 400, "The request headers give conflicting body lengths."
-            )
+            message = "The request headers give conflicting body lengths."
+            raise RequestRejected(RejectionReason.MALFORMED, 400, message)
         if headers.get("expect", "100-continue").lower() != "100-continue":
             raise RequestRejected(RejectionReason.UNSUPPORTED, 417, "Unsupported Expect header.")
         wait_s = self._server.throttle(self._client.peer) if self._server.throttle else 0.0
         if wait_s > 0:
             retry_headers = (("retry-after", str(ceil(wait_s))),)
-            raise RequestRejected(
-                RejectionReason.THROTTLED, 429, "Too many requests; try again later.", retry_headers
-            )
+            message = "Too many requests; try again later."
+            raise RequestRejected(RejectionReason.THROTTLED, 429, message, retry_headers)
         self._check_size(int(headers.get("content-length", 0)))
         return MappingProxyType(headers)
 
@@ -464,16 +451,12 @@ class HttpServerConnection:
                 self._body_bytes += len(event.data)
                 self._stats.buffered_body_bytes += len(event.data)
                 if self._stats.buffered_body_bytes > self._limits.bodies_bytes_max:
-                    raise RequestRejected(
-                        RejectionReason.BODIES_SIZE,
-                        503,
-                        "The server is receiving too much data; try again.",
-                        (("retry-after", "1"),),
-                    )
+                    retry_headers = (("retry-after", "1"),)
+                    message = "The server is receiving too much data; try again."
+                    raise RequestRejected(RejectionReason.BODIES_SIZE, 503, message, retry_headers)
         if timeout_scope.cancelled_caught:
-            raise RequestRejected(
-                RejectionReason.BODY_TIMEOUT, 408, "Timed out reading the request body."
-            )
+            message = "Timed out reading the request body."
+            raise RequestRejected(RejectionReason.BODY_TIMEOUT, 408, message)
         return bytes(body)
 
     def _release_body(self) -> None:
@@ -560,11 +543,9 @@ class HttpServerConnection:
 
     async def _wait_for_disconnect(self) -> None:
         """Wait until the client disconnects, discarding anything that it sends."""
-        try:
+        with contextlib.suppress(trio.BrokenResourceError, trio.ClosedResourceError):
             while await self._stream.receive_some(READ_BYTES):
                 pass
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
-            pass
 
     async def _send(self, *events: h11.Event) -> None:
         data = b"".join([part for event in events if (part := self._h11.send(event))])
@@ -573,9 +554,8 @@ class HttpServerConnection:
             try:
                 await self._stream.send_all(data)
             except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-                raise ClientDisconnected(
-                    "the client disconnected before the response was sent"
-                ) from error
+                message = "the client disconnected before the response was sent"
+                raise ClientDisconnected(message) from error
         if timeout_scope.cancelled_caught:
             message = f"the client stopped reading the response for {self._limits.send_s:g} s"
             self._client.report_rejection(RejectionReason.SEND_TIMEOUT, message)

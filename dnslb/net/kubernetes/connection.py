@@ -199,10 +199,7 @@ class ApiServerConnection:
             # Reject a configuration without credentials: the server would treat us as anonymous,
             # and its 403 would misleadingly blame the Role. Plain http is exempt, because it is
             # only used with a proxy that adds its own credentials.
-            raise ConfigError(
-                f"{self._credentials_label} provided no credentials. "
-                f"{credentials_advice(kubeconfig, context, log_messages)}"
-            )
+            raise ConfigError(self._no_credentials_message(kubeconfig, log_messages))
         self._warn_plugin_failure(log_messages)
 
     @property
@@ -224,16 +221,15 @@ class ApiServerConnection:
 
     def open_watch(self, req: Request, version: str, call_state: CancellableCall) -> WatchReader:
         """Open a watch from the resource ``version``. Raises the same errors as any read."""
-        query = urlencode(
-            {
-                "watch": "1",
-                "resourceVersion": version,
-                "allowWatchBookmarks": "true",
-                "timeoutSeconds": str(WATCH_TIMEOUT_S),
-            }
-        )
+        query = {
+            "watch": "1",
+            "resourceVersion": version,
+            "allowWatchBookmarks": "true",
+            "timeoutSeconds": str(WATCH_TIMEOUT_S),
+        }
+        encoded_query = urlencode(query)
         with _translate_errors(req):
-            response = self._send(req, f"{req.target}&{query}", None, call_state)
+            response = self._send(req, f"{req.target}&{encoded_query}", None, call_state)
             if response.status != 200:
                 with response:
                     req.raise_failure(_read_response(req, response, call_state))
@@ -288,11 +284,9 @@ class ApiServerConnection:
 
         Each distinct failure is logged once, because the plugin is run for every request.
         """
-        if (
-            self._kubeconfig
-            and log_messages
-            and (reason := describe_plugin_failure(log_messages)) != self._last_plugin_error
-        ):
+        if not (self._kubeconfig and log_messages):
+            return
+        if (reason := describe_plugin_failure(log_messages)) != self._last_plugin_error:
             self._last_plugin_error = reason
             log.warning(
                 "%s did not provide fresh credentials, so dnslb is trying the existing ones. %s",
@@ -300,12 +294,13 @@ class ApiServerConnection:
                 credentials_advice(self._kubeconfig, self._context, log_messages),
             )
 
+    def _no_credentials_message(self, kubeconfig: Path, log_messages: list[str]) -> str:
+        advice = credentials_advice(kubeconfig, self._context, log_messages)
+        return f"{self._credentials_label} provided no credentials. {advice}"
+
     def _config_error_message(self, error: Exception) -> str:
         if self._kubeconfig and is_plugin_error(message := str(error)):
-            return (
-                f"{self._credentials_label} provided no credentials. "
-                f"{credentials_advice(self._kubeconfig, self._context, [message])}"
-            )
+            return self._no_credentials_message(self._kubeconfig, [message])
         if isinstance(error, UnreadableFile) and error.path == self._kubeconfig:
             return f"{self._credentials_label} cannot be read: {error.reason}."
         summary = f"{self._credentials_label} cannot be used: {_describe_config_error(error)}"
@@ -446,12 +441,8 @@ def _read_response(
         chunks.append(chunk)
         size_bytes += len(chunk)
         if size_bytes > BYTES_MAX:
-            message = f"The response to the {request} is larger than {BYTES_MAX} bytes."
-            raise (
-                KubernetesOutcomeUnknown(message)
-                if request.writes
-                else KubernetesInvalidResponse(message)
-            )
+            error_type = KubernetesOutcomeUnknown if request.writes else KubernetesInvalidResponse
+            raise error_type(f"The response to the {request} is larger than {BYTES_MAX} bytes.")
         if boot_s() >= call_state.deadline_boot:
             raise LateError("timed out reading the response")
     return ApiResponse(response.status, b"".join(chunks), response.headers.get("Retry-After", ""))

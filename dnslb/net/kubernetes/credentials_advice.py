@@ -98,10 +98,8 @@ def credentials_advice(kubeconfig: Path, context: str, log_messages: list[str]) 
 def _plugin_command(user: Mapping[str, object]) -> str:
     """Return the user's exec or auth-provider command without its arguments, or "" if none."""
     provider = as_mapping(user.get("auth-provider"))
-    for text in (
-        as_mapping(user.get("exec")).get("command"),
-        as_mapping(provider.get("config")).get("cmd-path"),
-    ):
+    exec_command = as_mapping(user.get("exec")).get("command")
+    for text in (exec_command, as_mapping(provider.get("config")).get("cmd-path")):
         if isinstance(text, str) and text.split():
             return as_sentence(text.split()[0]).rstrip(".")
     return ""

@@ -67,7 +67,6 @@ def text_field(mapping: object, key: str) -> str | None:
 
 def error_message(body: bytes) -> str:
     """Return the message of a Status response, or the start of any other response body."""
-    text: str | None = None
     try:
         text = text_field(parse_json_object(body), "message")
     except KubernetesError:

@@ -111,9 +111,8 @@ class SystemdNotifier:
             return False
         lines = [state] if state else []
         if status:
-            lines.append(
-                "STATUS=" + truncate(" ".join(status.split()), STATUS_CHARACTERS_MAX, "...")
-            )
+            status_line = truncate(" ".join(status.split()), STATUS_CHARACTERS_MAX, "...")
+            lines.append(f"STATUS={status_line}")
         try:
             with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC) as sock:
                 sock.setblocking(False)
