@@ -179,10 +179,5 @@ class AccountMonitor:
         if severity is None:
             self._alerts.clear(PASSWORD_KIND)
             return
-        self._alerts.put(
-            severity,
-            PASSWORD_KIND,
-            SUBJECT,
-            expiry.message(now_wall),
-            "set a new password at AutoDNS and in autodns-password, then reload (SIGHUP)",
-        )
+        next_step = "set a new password at AutoDNS and in autodns-password, then reload (SIGHUP)"
+        self._alerts.put(severity, PASSWORD_KIND, SUBJECT, expiry.message(now_wall), next_step)

@@ -77,9 +77,8 @@ def bulk_errors(
     """
     responses_by_zone: dict[str, list[AutoDnsResponse]] = {}
     for envelope in _zone_results(response.data):
-        responses_by_zone.setdefault(_zone_of(envelope), []).append(
-            with_envelope(AutoDnsResponse(response.status), envelope)
-        )
+        zone_responses = responses_by_zone.setdefault(_zone_of(envelope), [])
+        zone_responses.append(with_envelope(AutoDnsResponse(response.status), envelope))
     return {zone: _zone_error(responses_by_zone.get(zone, ()), zone) for zone in zones}
 
 
@@ -155,10 +154,6 @@ class QueuedZoneWrite:
     result: PreparedWrite | ProviderError | None = None
     turn: Turn = field(default_factory=CURRENT_TURN.get)
 
-    def resolve(self, result: PreparedWrite | ProviderError) -> None:
-        self.result = result
-        self.result_ready.set()
-
 
 class _SharedTurn(Turn):
     """The scheduler's own turn, which counts as a failover while one is waiting for it."""
@@ -216,9 +211,8 @@ class BulkWriteScheduler:
 
         ``known`` is a current snapshot of the zone. If it is None, the zone is read first.
         """
-        queue_entry = QueuedZoneWrite(
-            write, None if known is None else PendingEdits(known, write.edits(known))
-        )
+        pending_edits = None if known is None else PendingEdits(known, write.edits(known))
+        queue_entry = QueuedZoneWrite(write, pending_edits)
         self._queue[queue_entry] = None
         self._not_empty_event.set()
         try:
@@ -246,14 +240,16 @@ class BulkWriteScheduler:
                 await self._dispatch_batch()
         finally:
             self._is_running = False
-            for write in list(self._queue):
-                self._resolve(
-                    write, ProviderTemporary("the update was not sent: dnslb is shutting down")
-                )
+            self._fail_queued("the update was not sent: dnslb is shutting down")
+
+    def _fail_queued(self, message: str) -> None:
+        for queued_write in list(self._queue):
+            self._resolve(queued_write, ProviderTemporary(message))
 
     def _resolve(self, queue_entry: QueuedZoneWrite, result: PreparedWrite | ProviderError) -> None:
         self._queue.pop(queue_entry, None)
-        queue_entry.resolve(result)
+        queue_entry.result = result
+        queue_entry.result_ready.set()
 
     async def _dispatch_batch(self) -> None:
         """Assemble and dispatch one batch.
@@ -343,13 +339,7 @@ class BulkWriteScheduler:
         """Adapt the batch size to the last request, or stop batching if AutoDNS refused it."""
         if batch.refusal is not None:
             self._refusal.set(batch.refusal)
-            for queued_write in list(self._queue):
-                self._resolve(
-                    queued_write,
-                    ProviderTemporary(
-                        "AutoDNS refused bulk updates; this update will be sent separately"
-                    ),
-                )
+            self._fail_queued("AutoDNS refused bulk updates; this update will be sent separately")
         elif batch.is_outcome_unknown:
             self._limit = max(ZONES_MIN, batch.sent // 4)
         elif batch.sent:
@@ -407,14 +397,12 @@ class BulkRequest:
             await self._send()
         else:
             await self.done_event.wait()
-        error = self._errors[member.write.zone]
-        if error is not None:
+        if (error := self._errors[member.write.zone]) is not None:
             raise error
 
     async def _send(self) -> None:
-        self._errors = self._error_for_all_zones(
-            OutcomeUnknown("the bulk request to AutoDNS was interrupted; the outcome is unknown")
-        )
+        message = "the bulk request to AutoDNS was interrupted; the outcome is unknown"
+        self._errors = self._error_for_all_zones(OutcomeUnknown(message))
         try:
             with trio.move_on_after(LEASE_CHECK_WAIT_S):
                 await self._all_ready_event.wait()
@@ -447,9 +435,8 @@ class BulkRequest:
             # A refused bulk request may still have changed some zones, so report all outcomes as
             # unknown.
             self.refusal = str(error)
-            return self._error_for_all_zones(
-                OutcomeUnknown(f"{error}; the zones will be read again")
-            )
+            unknown_outcome = OutcomeUnknown(f"{error}; the zones will be read again")
+            return self._error_for_all_zones(unknown_outcome)
         except ProviderError as error:
             self.is_outcome_unknown = isinstance(error, OutcomeUnknown)
             return self._error_for_all_zones(error)
@@ -501,13 +488,10 @@ async def alert_on_bulk_refusal(refusal: Watchable[str | None], alerts: Alerts) 
         if refusal.value is None:
             alerts.clear(REFUSED_KIND)
         else:
-            alerts.put(
-                "warning",
-                REFUSED_KIND,
-                "autodns",
-                "AutoDNS refuses bulk updates, so zones are updated one at a time: "
-                f"{refusal.value}",
+            summary = "AutoDNS refuses bulk updates, so zones are updated one at a time"
+            next_step = (
                 "run 'dnslbctl reload' to try bulk updates again; to stop using them, turn "
-                "off autodns-bulk and restart dnslb",
+                "off autodns-bulk and restart dnslb"
             )
+            alerts.put("warning", REFUSED_KIND, "autodns", f"{summary}: {refusal.value}", next_step)
         await refusal.wait_changed(revision)

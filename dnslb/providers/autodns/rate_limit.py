@@ -153,22 +153,17 @@ class AutoDnsRateLimiter:
         """
         if self._tickets[0] is not ticket:
             return float("inf")
-        return (
-            self._due_mono
-            if self._active_permit is None
-            else max(self._due_mono, self._permit_expires_mono)
-        )
+        if self._active_permit is None:
+            return self._due_mono
+        return max(self._due_mono, self._permit_expires_mono)
 
     def _wake_next(self) -> None:
         if self._tickets:
             self._tickets[0].wakeup.set()
 
     def _consume(self, permit: Permit) -> bool:
-        if (
-            permit is not self._active_permit
-            or permit.is_in_use
-            or mono_s() >= self._permit_expires_mono
-        ):
+        is_available = permit is self._active_permit and not permit.is_in_use
+        if not is_available or mono_s() >= self._permit_expires_mono:
             return False
         permit.is_in_use = True
         self.pause_for(self._interval_s)

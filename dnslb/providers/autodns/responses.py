@@ -80,12 +80,9 @@ class AutoDnsResponse:
         parts = [f"HTTP {self.status}"]
         if self.code:
             parts.append(self.code)
-        parts += sorted(self.details)
-        description = ", ".join(parts)
+        description = ", ".join(parts + sorted(self.details))
         if self.text:
-            text = self.text
-            excerpt = truncate(text, EXCERPT_LENGTH_MAX, "...")
-            description += f" ({excerpt})"
+            description += f" ({truncate(self.text, EXCERPT_LENGTH_MAX, '...')})"
         return f"{description}, stid {self.stid}" if self.stid else description
 
 
@@ -113,9 +110,7 @@ def with_envelope(base_response: AutoDnsResponse, envelope: object) -> AutoDnsRe
         return base_response
     status_object = envelope["status"]
     messages = list(_flatten_messages(envelope.get("messages"), 0))[:MESSAGES_MAX]
-    texts = [_printable_text(message.get("text")) for message in messages] + [
-        _printable_text(status_object.get("text"))
-    ]
+    texts = [_printable_text(message.get("text")) for message in (*messages, status_object)]
     data, result_object = envelope.get("data"), envelope.get("object")
     total = result_object.get("summary") if isinstance(result_object, dict) else None
     return replace(
@@ -141,15 +136,12 @@ def error_for_read(response: AutoDnsResponse, action: str) -> ProviderError | No
     if (error := _common_error(response, action)) is not None:
         return error
     if response.status >= 500 or response.status == 408:
-        return ProviderTemporary(
-            f"AutoDNS server error while {action} ({response}); will retry",
-            response.retry_after_s or SERVER_ERROR_RETRY_S,
-        )
+        message = f"AutoDNS server error while {action} ({response}); will retry"
+        return ProviderTemporary(message, response.retry_after_s or SERVER_ERROR_RETRY_S)
     if 400 <= response.status < 500:
         return _refusal_error(response, action)
-    return ProviderTemporary(
-        f"AutoDNS returned an invalid response while {action} ({response})", response.retry_after_s
-    )
+    message = f"AutoDNS returned an invalid response while {action} ({response})"
+    return ProviderTemporary(message, response.retry_after_s)
 
 
 def error_for_write(resp: AutoDnsResponse, action: str) -> ProviderError | None:

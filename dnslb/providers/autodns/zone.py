@@ -140,10 +140,8 @@ def parse_zone_contents(
 
 
 def domainsafe_blocker(zone: str) -> Blocker:
-    return Blocker(
-        f"{zone} is protected by DomainSafe, which requires a PIN for every change",
-        "disable DomainSafe for this zone in the AutoDNS web interface",
-    )
+    cause = f"{zone} is protected by DomainSafe, which requires a PIN for every change"
+    return Blocker(cause, "disable DomainSafe for this zone in the AutoDNS web interface")
 
 
 def _stable_timestamp(updated_at: str, date_header: str) -> str:
@@ -152,8 +150,7 @@ def _stable_timestamp(updated_at: str, date_header: str) -> str:
 
     AutoDNS reports whole seconds, so a second change could get the same timestamp. ``updated_at``
     must therefore be at least `TIMESTAMP_AGE_S_MIN` older than ``date_header``, the time of
-    AutoDNS's
-    response.
+    AutoDNS's response.
     """
     try:
         age = parsedate_to_datetime(date_header) - datetime.fromisoformat(updated_at)
@@ -174,9 +171,8 @@ def _validated_zone_object(response: AutoDnsResponse, zone: str, name_server: st
         raise _invalid_response(zone, "it describes another zone")
     actual_server = zone_json.get("virtualNameServer")
     if actual_server is not None and str(actual_server).lower() != name_server.lower():
-        raise _invalid_response(
-            zone, "it describes a zone with the same name on another name server"
-        )
+        reason = "it describes a zone with the same name on another name server"
+        raise _invalid_response(zone, reason)
     if zone_json.get("action") == "SECONDARY":
         raise ProviderRefusal(
             f"{zone} is a secondary zone at AutoDNS and cannot be updated there; point dnslb "
@@ -315,14 +311,11 @@ class _ZoneParser:
         AutoDNS names are relative to the zone unless they end in a dot; the apex is empty or
         missing.
         """
-        if name is None or name == "":
+        if name in (None, "", "@"):
             return self._zone
         if not isinstance(name, str):
             raise _invalid_response(self._zone, "a record name is not a string")
-        if name == "@":
-            return self._zone
-        lower_name = _to_ascii(name).lower()
-        return lower_name[:-1] if lower_name[-1] == "." else f"{lower_name}.{self._zone}"
+        return self._absolute_name(_to_ascii(name).lower())
 
     def _absolute_name(self, target: str) -> str:
         return target[:-1] if target.endswith(".") else f"{target}.{self._zone}"

@@ -54,8 +54,7 @@ class AutoDnsService:
     async def name_server_of(self, zone: str, age_s_max: float = float("inf")) -> str:
         """Return the name server that, together with the zone name, identifies ``zone`` at AutoDNS.
 
-        Raises `ProviderRefusal` if the account has no such zone, or several that cannot be told
-        apart.
+        Raises `ProviderRefusal` if the account has no such zone, or if the name is ambiguous.
         """
         listings = (await self.zones.get(age_s_max)).get(zone)
         listings = listings or (await self.zones.get(ZONE_MISS_AGE_S_MAX)).get(zone, ())
@@ -92,9 +91,8 @@ class AutoDnsService:
         total = listed_count = 0
         async with self.http.connection() as connection:
             for page in range(PAGES_MAX):
-                request = AutoDnsRequest(
-                    "POST", "/zone/_search", "listing the zones", search_body(listed_count)
-                )
+                body = search_body(listed_count)
+                request = AutoDnsRequest("POST", "/zone/_search", "listing the zones", body)
                 response = await connection.request(request, priority)
                 zones = parse_zone_list(response)
                 if page == 0:

@@ -86,11 +86,9 @@ class ZoneCache:
     ) -> ZoneSnapshot | None:
         """Return the cached snapshot if it covers ``names`` and has our ``token``, else None."""
         snapshot = self._snapshots_by_zone.get(zone)
-        return (
-            None
-            if snapshot is None or not names <= snapshot.names or snapshot.token != token
-            else snapshot
-        )
+        if snapshot is None or not names <= snapshot.names or snapshot.token != token:
+            return None
+        return snapshot
 
     def snapshot_for_scan(self, zone: str, names: frozenset[str]) -> ZoneSnapshot | None:
         """Return the zone's cached snapshot, or None if it lacks some of ``names`` or if AutoDNS
@@ -154,14 +152,12 @@ class ZoneCache:
                     self._routine_budget.ready_mono(_CALL_COST) if self._stale_zones else math.inf
                 )
                 if self._unconfirmed_by_zone:
-                    await self._recheck_zone(
-                        next(iter(self._unconfirmed_by_zone)), RequestPriority.CHANGE, listener
-                    )
+                    zone = next(iter(self._unconfirmed_by_zone))
+                    await self._recheck_zone(zone, RequestPriority.CHANGE, listener)
                 elif ready_mono <= mono_s():
                     self._routine_budget.spend(_CALL_COST, mono_s())
-                    await self._recheck_zone(
-                        next(iter(self._stale_zones)), RequestPriority.ROUTINE, listener
-                    )
+                    zone = next(iter(self._stale_zones))
+                    await self._recheck_zone(zone, RequestPriority.ROUTINE, listener)
                 else:
                     self._wakeup = trio.Event()
                     with trio.move_on_at(min(ready_mono, mono_s() + LIST_INTERVAL_S)):

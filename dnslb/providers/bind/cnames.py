@@ -54,11 +54,8 @@ def _known_conflict(name: str, zone: str, records: ObservedRecords) -> Blocker |
     if reason := records.other_zone_message(name):
         return Blocker(reason, is_conflict=True)
     if (alias_result := records.alias_result(name)) and alias_result.is_from_dname:
-        return Blocker(
-            f"{name} is below a DNAME record in {zone}, so the zone does not serve it",
-            "delete that record, or remove the name from dnslb",
-            is_conflict=True,
-        )
+        cause = f"{name} is below a DNAME record in {zone}, so the zone does not serve it"
+        return Blocker(cause, "delete that record, or remove the name from dnslb", is_conflict=True)
     return cname_conflict(name, zone, ())
 
 

@@ -177,7 +177,7 @@ class DnsServerClient:
         self.update_limiter = trio.CapacityLimiter(PARALLEL_UPDATES_MAX)
         self._query_limiter = trio.CapacityLimiter(PARALLEL_QUERIES_MAX)
         self._clock = clock or Clock()
-        self._connect = connect or _connect_tcp
+        self._connect: Connector = connect or trio.open_tcp_stream
         self._idle_connections: deque[DnsConnection] = deque()
         self.clock_skew_s: float | None = None
         self.update_counts: Counter[bytes] = Counter()
@@ -242,9 +242,8 @@ class DnsServerClient:
         try:
             key = await trio.to_thread.run_sync(self.read_key)
         except ConfigError as error:
-            raise ProviderRefusal(
-                f"{refusal} (rereading the key file also failed: {error})"
-            ) from refusal
+            message = f"{refusal} (rereading the key file also failed: {error})"
+            raise ProviderRefusal(message) from refusal
         if key == server.key or self.server is not server:
             return
         if key.name != server.key.name:
@@ -499,10 +498,6 @@ class ConnectionCheckout:
         if self._connection is None:
             raise RuntimeError("the connection is not checked out")
         return self._connection
-
-
-async def _connect_tcp(host: str, port: int) -> Stream:
-    return await trio.open_tcp_stream(host, port)
 
 
 def _append_rcode_hint(reason: str, raw_response: bytes) -> str:

@@ -38,11 +38,9 @@ async def signing_caveat(client: DnsServerClient, zone: str, *, uses_marker: boo
     response = await client.query(partial(encode_query, zone, "SOA", edns=True, dnssec_ok=True))
     if response.find_rrset(zone, RRSIG) is None:
         return None
-    signing_note = (
-        "also tests signing, when it writes the ownership marker"
-        if uses_marker
-        else "notices missing keys only when it first changes a record"
-    )
+    signing_note = "notices missing keys only when it first changes a record"
+    if uses_marker:
+        signing_note = "also tests signing, when it writes the ownership marker"
     return Caveat(
         "the zone uses DNSSEC, and this check did not test whether the server has the private "
         "keys to sign changes. To test that, run 'dnslb check provider --canary NAME'. A "

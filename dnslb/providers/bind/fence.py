@@ -178,22 +178,19 @@ class Rfc2136Fence:
     async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:
         """Delete the zone's ownership marker, even if it cannot be parsed."""
         async with self._client.guard_server_switch():
-            await self._reset(zone, only)
-
-    async def _reset(self, zone: str, expected_token: FencingToken | None) -> None:
-        marker_rrset = await self._read_marker_records(zone)
-        if not marker_rrset.rdatas:
-            return
-        if expected_token is not None:
-            marker.check_can_reset(zone, self._cache_token(zone, marker_rrset), expected_token)
-        update = DynamicUpdate(zone)
-        update.require(_prerequisite(zone, marker_rrset))
-        update.delete_rrset(marker_name(zone), "TXT")
-        if not await self._try_update(zone, update):
-            raise ProviderConflict(
-                f"the ownership marker of {zone} was not removed, because it changed during "
-                "the attempt: an instance is still writing to this zone"
-            )
+            marker_rrset = await self._read_marker_records(zone)
+            if not marker_rrset.rdatas:
+                return
+            if only is not None:
+                marker.check_can_reset(zone, self._cache_token(zone, marker_rrset), only)
+            update = DynamicUpdate(zone)
+            update.require(_prerequisite(zone, marker_rrset))
+            update.delete_rrset(marker_name(zone), "TXT")
+            if not await self._try_update(zone, update):
+                raise ProviderConflict(
+                    f"the ownership marker of {zone} was not removed, because it changed during "
+                    "the attempt: an instance is still writing to this zone"
+                )
 
     async def check(self, zone: str, token: FencingToken) -> None:
         """Raise an error, as `marker.check_can_write` does, unless the marker holds ``token``."""

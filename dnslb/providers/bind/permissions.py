@@ -92,9 +92,8 @@ def _denial_blocker(
     records_text = f"the {' and '.join(rtypes)} records of {name}"
     cause = f"the server {server} does not allow {server.key_description} to update {records_text}"
     if server.key is None:
-        return Blocker(
-            cause, "set bind-key-file to a TSIG key that is allowed to change these records"
-        )
+        fix = "set bind-key-file to a TSIG key that is allowed to change these records"
+        return Blocker(cause, fix)
     return Blocker(
         cause,
         f"add 'grant \"{server.key.name}.\" name {name}. {granted_types(rtypes)};' to the "

@@ -8,7 +8,6 @@ secret.
 from __future__ import annotations
 
 import base64
-import binascii
 import re
 from collections.abc import Collection
 from dataclasses import dataclass, field, replace
@@ -149,7 +148,7 @@ def _parse_knot_key(text: str) -> TsigKey:
 def _to_key(name: str, algorithm: str, secret: str) -> TsigKey:
     try:
         raw_secret = base64.b64decode(secret, validate=True)
-    except (binascii.Error, ValueError):
+    except ValueError:
         # Do not chain the original exception: its traceback would quote the secret.
         raise ConfigError(f"the secret of the key is not base64; {_KEY_ADVICE}") from None
     return TsigKey(name.lower().removesuffix("."), algorithm.lower().removesuffix("."), raw_secret)
@@ -338,20 +337,15 @@ def untrusted_response_error(server: PrimaryServer, reason: str) -> ProviderTemp
 
 
 def unreachable_error(server: PrimaryServer, reason: str) -> ProviderTemporary:
-    return ServerUnresponsive(
-        f"the {legacy_text.unreachable_server(server)} by TCP ({reason[:1].lower()}{reason[1:]})",
-        str(server),
-        "check that named is running and reachable",
-    )
+    message = f"the {legacy_text.unreachable_server(server)} by TCP"
+    message += f" ({reason[:1].lower()}{reason[1:]})"
+    return ServerUnresponsive(message, str(server), "check that named is running and reachable")
 
 
 def no_response_error(server: PrimaryServer, reason: str) -> ProviderTemporary:
     """Return the error for a query that got no response; retrying it is harmless."""
-    return ServerUnresponsive(
-        f"the {legacy_text.unresponsive_server(server)} ({reason})",
-        str(server),
-        "check its log, and any firewall in between",
-    )
+    message = f"the {legacy_text.unresponsive_server(server)} ({reason})"
+    return ServerUnresponsive(message, str(server), "check its log, and any firewall in between")
 
 
 def invalid_hostname_error(server: PrimaryServer, zone: str, name: str) -> ProviderRefusal:

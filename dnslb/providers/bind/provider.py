@@ -196,9 +196,8 @@ class Rfc2136Provider(
         """
         alias_names = cname_names(configured)
         async with self._client.guard_server_switch():
-            results = self._soa_poller.pop_cached_records(zone, names) or await self._read_records(
-                zone, names, alias_names
-            )
+            cached_records = self._soa_poller.pop_cached_records(zone, names)
+            results = cached_records or await self._read_records(zone, names, alias_names)
             rrsets, cnames, errors_by_name = {}, {}, {}
             async for name in with_checkpoints(names):
                 if reason := results.other_zone_message(name):
@@ -284,10 +283,9 @@ class Rfc2136Provider(
         now_mono, name_count = self._clock.now().mono, len(rtypes)
         if name_count < TRANSFER_NAMES_MIN or now_mono < self._axfr_retry_mono.get(zone, now_mono):
             return None
+        bytes_max = name_count * TRANSFER_BYTES_PER_NAME
         try:
-            observed_records = await read_by_axfr(
-                self._client, zone, rtypes, name_count * TRANSFER_BYTES_PER_NAME
-            )
+            observed_records = await read_by_axfr(self._client, zone, rtypes, bytes_max)
         except TransferTooLarge:
             self._axfr_retry_mono[zone] = now_mono + TRANSFER_RETRY_S
             return None
@@ -474,12 +472,9 @@ class PreparedUpdate:
             except MessageTooLarge:
                 response = await checkout.query(self._existence_check(rrsets[:1]).to_dry_run_wire)
         except ProviderError as error:
-            return (
-                (
-                    f"the update was accepted, but dnslb could not verify that {key_text} has all "
-                    f"its addresses: {error}"
-                ),
-            )
+            expectation = f"{key_text} has all its addresses"
+            notice = f"the update was accepted, but dnslb could not verify that {expectation}"
+            return (f"{notice}: {error}",)
         if response.rcode in UNMET:
             raise ProviderRefusal(
                 f"the server {self._client.server} accepted the update of {self._plan.zone}, but "
@@ -513,12 +508,10 @@ class PreparedUpdate:
             await trio.sleep(pause_s)
             try:
                 response = await checkout.query(partial(encode_query, name, rtype))
-                rrset = interpret_response(
-                    self._client.server, self._plan.zone, name, rtype, response
-                ).records
+                server = self._client.server
+                rrset = interpret_response(server, self._plan.zone, name, rtype, response).records
             except ProviderError as error:
-                notice = f"could not verify the new TTL of {ttl_edit.key}: {error}"
-                return None, (notice,)
+                return None, (f"could not verify the new TTL of {ttl_edit.key}: {error}",)
             if not rrset.rdatas or rrset.ttl >= new_rrset.ttl:
                 return None, ()
             if set(rrset.rdatas) != set(_rdatas(new_rrset)):

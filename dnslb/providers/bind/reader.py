@@ -114,9 +114,8 @@ def interpret_response(
     2308 2). A problem that affects only this name is returned rather than raised, so that other
     names can still be read.
     """
-    rcode = response.rcode
-    if rcode not in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN):
-        raise query_error(server, zone, rcode)
+    if response.rcode not in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN):
+        raise query_error(server, zone, response.rcode)
     owner, rtype_code = encode_name(name), RTYPES[rtype]
     if not response.flags & AUTHORITATIVE:
         zone_cut = _delegation_point(response, owner)
@@ -151,15 +150,12 @@ def zone_from_soa_response(
 
     The caller must handle REFUSED itself.
     """
-    rcode = response.rcode
-    if rcode not in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN):
-        raise query_error(server, name, rcode)
+    if response.rcode not in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN):
+        raise query_error(server, name, response.rcode)
     owner = encode_name(name)
     if not response.flags & AUTHORITATIVE:
         return NotAuthoritative(_delegation_point(response, owner))
-    if _is_below_dname(response, owner) or any(
-        rrset.owner == owner and rrset.rtype == CNAME for rrset in response.answer
-    ):
+    if _is_below_dname(response, owner) or response.find_by_owner(owner, CNAME) is not None:
         return AliasedName()
     apex = _soa_owner(response.answer) or _soa_owner(response.authority)
     if apex is None or not _is_subdomain(owner, apex):
@@ -186,13 +182,10 @@ def moved_name_message(name: str, zone: str, actual_zone: str | None) -> str:
 
 def _delegation_point(response: DnsResponse, owner: bytes) -> str | None:
     """Return the delegation point at or above ``owner`` in a referral, or None."""
-    zone_cuts = (
-        rrset.owner
-        for rrset in response.authority
-        if rrset.rtype == NS and _is_subdomain(owner, rrset.owner)
-    )
-    zone_cut = next(zone_cuts, _ROOT)
-    return None if zone_cut == _ROOT else decode_name(zone_cut)
+    for rrset in response.authority:
+        if rrset.rtype == NS and _is_subdomain(owner, rrset.owner):
+            return None if rrset.owner == _ROOT else decode_name(rrset.owner)
+    return None
 
 
 def _is_below_dname(response: DnsResponse, owner: bytes) -> bool:
@@ -271,12 +264,8 @@ class ObservedRecords:
 
     def prerequisites(self, names: Iterable[str]) -> list[Prerequisite]:
         """Return update prerequisites that hold only if the zone matches these results."""
-        return [
-            prerequisite
-            for name in names
-            if not self.other_zone_message(name)
-            for prerequisite in self._prerequisites_of(name)
-        ]
+        own_names = (name for name in names if not self.other_zone_message(name))
+        return [prerequisite for name in own_names for prerequisite in self._prerequisites_of(name)]
 
     def _prerequisites_of(self, name: str) -> Iterator[Prerequisite]:
         alias_result = self.alias_result(name)
@@ -400,9 +389,8 @@ class PrimaryZoneReader:
         remaining_names, answered_names = iter(names), set[str]()
         while batch := list(islice(remaining_names, PIPELINE_MAX)):
             # The server does not follow an alias for a CNAME query, so NXDOMAIN is about the name.
-            replies = await self._client.query_all(
-                [partial(encode_query, name, "CNAME") for name in batch]
-            )
+            queries = [partial(encode_query, name, "CNAME") for name in batch]
+            replies = await self._client.query_all(queries)
             for name, response in zip(batch, replies, strict=True):
                 result = interpret_response(self._client.server, zone, name, "CNAME", response)
                 is_outside = result.zone_error or _is_below_dname(response, encode_name(name))
@@ -492,17 +480,13 @@ class PrimaryZoneReader:
         """Discard a query result whose records are not in the zone, because they came from a
         wildcard or from another zone. Return whether the result was discarded.
         """
-        if not prerequisite.rdatas or not await self.prerequisites_hold(
-            zone, [Prerequisite(prerequisite.name, prerequisite.rtype)]
-        ):
+        name, rtype = prerequisite.name, prerequisite.rtype
+        absence = Prerequisite(name, rtype)
+        if not prerequisite.rdatas or not await self.prerequisites_hold(zone, [absence]):
             return False
-        actual_zone = await self.find_zone(prerequisite.name)
-        result = (
-            QueryResult()
-            if actual_zone == zone
-            else QueryResult(zone_error=moved_name_message(prerequisite.name, zone, actual_zone))
-        )
-        observed_records.replace_result(prerequisite.name, prerequisite.rtype, result)
+        actual_zone = await self.find_zone(name)
+        zone_error = "" if actual_zone == zone else moved_name_message(name, zone, actual_zone)
+        observed_records.replace_result(name, rtype, QueryResult(zone_error=zone_error))
         return True
 
     async def _raise_if_queries_denied(self, name: str) -> None:
@@ -618,9 +602,8 @@ class TransferReader:
             ttl_and_rdatas[1].append(message.rdata(rtype, start, end))
         elif rtype == CNAME:
             rdata = message.rdata(rtype, start, end)
-            self.records.alias_results_by_name[name] = QueryResult(
-                alias=WireRRset(ttl, (rdata,)), target=_target(rdata)
-            )
+            alias_result = QueryResult(alias=WireRRset(ttl, (rdata,)), target=_target(rdata))
+            self.records.alias_results_by_name[name] = alias_result
 
     def _add_soa(self, soa: bytes) -> None:
         if self._first_soa is None:
@@ -661,14 +644,14 @@ async def read_by_axfr(
     connection = await client.connect()
     try:
         with trio.fail_after(TRANSFER_S_MAX):
-            await _receive_transfer(client, connection, reader, request, bytes_max)
+            await connection.send(request.wire, limit_s=RESPONSE_S_MAX)
+            await _receive_transfer(client, connection, reader, bytes_max)
     except (ConnectionLost, BadMessage, trio.TooSlowError) as e:
         if (refusal := tsig_error(client.server, e)) is not None:
             raise refusal from e
-        timed_out = isinstance(e, trio.TooSlowError)
-        reason = (
-            f"it took more than {TRANSFER_S_MAX:g} s" if timed_out else str(e) or type(e).__name__
-        )
+        reason = str(e) or type(e).__name__
+        if isinstance(e, trio.TooSlowError):
+            reason = f"it took more than {TRANSFER_S_MAX:g} s"
         raise ProviderTemporary(
             f"the zone transfer of {zone} from the server {client.server} failed: {reason}"
         ) from e
@@ -678,13 +661,8 @@ async def read_by_axfr(
 
 
 async def _receive_transfer(
-    client: DnsServerClient,
-    connection: DnsConnection,
-    reader: TransferReader,
-    request: DnsRequest,
-    bytes_max: int,
+    client: DnsServerClient, connection: DnsConnection, reader: TransferReader, bytes_max: int
 ) -> None:
-    await connection.send(request.wire, limit_s=RESPONSE_S_MAX)
     received_bytes = 0
     while not reader.is_done:
         message = await connection.receive(RESPONSE_S_MAX)
@@ -706,9 +684,8 @@ async def _to_observed_records(
     async for name in with_checkpoints(rtypes_by_name):
         name_result = transfer.alias_results_by_name.get(name, empty_result)
         if transfer.zone_cuts and (zone_cut := reader.delegation_above(name)):
-            name_result = QueryResult(
-                zone_error=str(delegation_error(client.server, name, zone_cut, reader.zone))
-            )
+            error = delegation_error(client.server, name, zone_cut, reader.zone)
+            name_result = QueryResult(zone_error=str(error))
         for rtype in rtypes_by_name[name]:
             records = transfer.addresses.get((name, rtype)) if name_result is empty_result else None
             zone_records.found[name, rtype] = (

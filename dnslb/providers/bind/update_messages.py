@@ -20,9 +20,8 @@ from dnslb.net.dns.wire import (
 )
 
 _POINTER_MAX = 0x3FFF
-_TSIG_RESERVED_BYTES = (
-    400  # Bytes reserved for the TSIG record: key name, algorithm, MAC and fixed fields.
-)
+_TSIG_RESERVED_BYTES = 400
+"""Bytes reserved for the TSIG record: key name, algorithm, MAC and fixed fields."""
 
 
 class MessageTooLarge(ValueError):

@@ -41,9 +41,8 @@ class WildcardFinder:
     async def find(self, names: Collection[str]) -> dict[str, Wildcard]:
         """Return the wildcard that answers for each of ``names``. Raises `ProviderError`."""
         wildcards_by_name = {name: wildcards_above(name, self._zone) for name in names}
-        owners = await self._existing_names(
-            sorted({w for wildcard_names in wildcards_by_name.values() for w in wildcard_names})
-        )
+        possible_owners = {w for candidates in wildcards_by_name.values() for w in candidates}
+        owners = await self._existing_names(sorted(possible_owners))
         names_by_owner: dict[str, list[str]] = {}
         for name, candidates in wildcards_by_name.items():
             if owner := next((candidate for candidate in candidates if candidate in owners), None):
@@ -56,9 +55,8 @@ class WildcardFinder:
             rtype_sets = await self._query_types([(name, rtype) for name in subdomains])
             matches = [name for name, rtypes in zip(subdomains, rtype_sets, strict=True) if rtypes]
             if wildcard.rtypes:
-                wildcards |= dict.fromkeys(
-                    set(matches) - await self._existing_names(matches), wildcard
-                )
+                covered_names = set(matches) - await self._existing_names(matches)
+                wildcards |= dict.fromkeys(covered_names, wildcard)
         return wildcards
 
     async def _existing_names(self, names: Sequence[str]) -> set[str]:
@@ -82,9 +80,8 @@ class WildcardFinder:
         rtype_sets: list[set[str]] = []
         for start in range(0, len(questions), PIPELINE_MAX):
             batch = questions[start : start + PIPELINE_MAX]
-            responses = await self._client.query_all(
-                [partial(encode_query, *pair) for pair in batch]
-            )
+            queries = [partial(encode_query, *pair) for pair in batch]
+            responses = await self._client.query_all(queries)
             for (name, queried_rtype), response in zip(batch, responses, strict=True):
                 rtype_codes = (rr.rtype for rr in response.answer if rr.owner == encode_name(name))
                 rtypes = {dns.rdatatype.RdataType.to_text(code) for code in rtype_codes}

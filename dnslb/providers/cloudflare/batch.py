@@ -123,9 +123,8 @@ class NameEdit:
             elif may_patch_kept and not ops.patches:
                 # Patch the remaining record, in case someone has deleted it (the batch then fails)
                 # or turned its proxy off since it was read.
-                ops.patches.append(
-                    patch_of(proxy_holder) | ({"proxied": True} if proxy_holder.proxied else {})
-                )
+                proxy_fields = {"proxied": True} if proxy_holder.proxied else {}
+                ops.patches.append(patch_of(proxy_holder, **proxy_fields))
         batch.deletes += ops.deletes
         batch.patches += ops.patches
         batch.posts += ops.posts

@@ -81,19 +81,18 @@ class CloudflareService:
         clock: Clock | None = None,
     ) -> None:
         self.token, self.token_file = get_token, token_file
-        self.api = CloudflareApi(
-            http_api.JsonApi(
-                self.name,
-                http_api.validate_api_url("cloudflare-url", url, "https://host/client/v4"),
-                lambda: {"Authorization": f"Bearer {self.token()}"},
-                renew=lambda: self.token_file is not None and self.token_file.renew(),
-                diagnose=diagnose,
-                budget=CallBudget(self.name, RATE_LIMIT),
-                advice={404: "check cloudflare-url"},
-                dump=dump,
-                clock=clock,
-            )
+        http = http_api.JsonApi(
+            self.name,
+            http_api.validate_api_url("cloudflare-url", url, "https://host/client/v4"),
+            lambda: {"Authorization": f"Bearer {self.token()}"},
+            renew=lambda: self.token_file is not None and self.token_file.renew(),
+            diagnose=diagnose,
+            budget=CallBudget(self.name, RATE_LIMIT),
+            advice={404: "check cloudflare-url"},
+            dump=dump,
+            clock=clock,
         )
+        self.api = CloudflareApi(http)
         self.zones: AsyncCache[Mapping[str, Sequence[Zone]]] = AsyncCache(self._list_zones)
         """The candidates for each zone name; several accounts can have zones of one name.
 
@@ -253,9 +252,8 @@ class CloudflareService:
             blocker = _unknown_proxy_blocker(names[0])
             raise WriteBlocked(blocker, f"nothing was written to {zone.name}: {blocker}")
         for name, name_edits in edits.items():
-            batches.NameEdit(name_edits, records[name]).add_to(
-                early_ops, main_ops, may_patch_kept=bool(batch.condition)
-            )
+            name_edit = batches.NameEdit(name_edits, records[name])
+            name_edit.add_to(early_ops, main_ops, may_patch_kept=bool(batch.condition))
         return early_ops, main_ops
 
     async def _uses_proxy(self, zone: Zone, batch: Batch) -> bool:
@@ -287,13 +285,11 @@ def _listing(records: Sequence[Record], call_count: int) -> ZoneListing:
         "the record belongs to another Cloudflare product, such as a Worker, and is read-only",
         "remove the name from that product, or from dnslb",
     )
+    managed_records = (record for record in records if record.type in MANAGED_RTYPES)
+    read_only_names = (r.name for r in managed_records if (r.meta or {}).get("read_only"))
     return ZoneListing(
         [batches.to_service_record(r, is_proxied=r.name in proxied_names) for r in records],
-        blockers={
-            record.name: read_only_blocker
-            for record in records
-            if record.type in MANAGED_RTYPES and (record.meta or {}).get("read_only")
-        },
+        blockers=dict.fromkeys(read_only_names, read_only_blocker),
         proxied=proxied_names,
         calls=call_count,
         allows_proxied_apex=True,

@@ -31,11 +31,9 @@ def cname_names(configured_keys: Iterable[RRsetKey]) -> frozenset[str]:
 def cname_conflict(name: str, zone: str, rtypes: Iterable[str]) -> Blocker | None:
     """Return why ``name``, which has records of ``rtypes``, cannot hold a CNAME; else None."""
     if name == zone:
-        return Blocker(
-            f"{name} is the apex of its zone, where DNS does not allow a CNAME",
-            f"use a name inside the zone, such as www.{zone}, or publish addresses instead",
-            is_conflict=True,
-        )
+        cause = f"{name} is the apex of its zone, where DNS does not allow a CNAME"
+        fix = f"use a name inside the zone, such as www.{zone}, or publish addresses instead"
+        return Blocker(cause, fix, is_conflict=True)
     return other_records_conflict(name, rtypes)
 
 
@@ -50,9 +48,8 @@ def other_records_conflict(name: str, rtypes: Iterable[str]) -> Blocker | None:
             "manually replace those records with a CNAME to one of the configured targets; "
             "dnslb never changes the record type of a name"
         )
-    cause = (
-        f"{name} has {' and '.join(clashes)} records, and a CNAME cannot coexist with other records"
-    )
+    rtypes_text = " and ".join(clashes)
+    cause = f"{name} has {rtypes_text} records, and a CNAME cannot coexist with other records"
     return Blocker(cause, fix, is_conflict=True)
 
 

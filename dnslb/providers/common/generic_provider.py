@@ -182,10 +182,9 @@ class AsyncCache(Generic[T_co]):
                 # retrying at once.
                 raise ProviderTemporary(self._last_error)
             start_mono, self._last_error = mono_s(), None
+            turn = CURRENT_TURN.get()
             # A failover may be waiting for the lock, so the load must not give way to it.
-            reset_token = CURRENT_TURN.set(
-                CURRENT_TURN.get() if CURRENT_TURN.get().is_failover else NO_TURN
-            )
+            reset_token = CURRENT_TURN.set(turn if turn.is_failover else NO_TURN)
             try:
                 value = await (load or self._load)()
             except ProviderError as error:
@@ -281,9 +280,8 @@ class MarkerWrite:
         try:
             self._text = marker.format_marker(token, zone, takeover.names)
         except InvalidValue as error:
-            raise ProviderRefusal(
-                f"cannot write the ownership marker of {zone}: {error}"
-            ) from error
+            message = f"cannot write the ownership marker of {zone}: {error}"
+            raise ProviderRefusal(message) from error
 
     def edits(self, snapshot: ZoneSnapshot) -> Sequence[RRsetEdit]:
         self.listed_names = marker.listed_names(self.zone, snapshot.marker_texts)
@@ -535,6 +533,7 @@ class ServiceProvider(features.OwnershipMarkers):
         dry_run_blockers = self._dry_run_blockers_by_zone.get(snapshot.zone, {})
         blockers = {key: blocker for key, blocker in dry_run_blockers.items() if key.name in names}
         blockers |= snapshot.blockers(names)
+        alias_names = cname_names(configured_keys)
         return ZoneReading(
             zone=snapshot.zone,
             names=names,
@@ -545,17 +544,14 @@ class ServiceProvider(features.OwnershipMarkers):
             attributes=snapshot.attributes(key for key in snapshot.rrsets if key.name in names),
             shows_marker=self.fence is not None,
             marker=marker.newest_token_or_none(snapshot.zone, snapshot.marker_texts),
-            blockers=with_cname_blockers(
-                blockers, cname_names(configured_keys), snapshot.cname_conflict
-            ),
+            blockers=with_cname_blockers(blockers, alias_names, snapshot.cname_conflict),
         )
 
     async def prepare(self, plan: Plan, token: FencingToken) -> PreparedWrite:
         """Read the zone, check its records and marker against ``plan``, and prepare the write."""
         marker_token = None if self.fence is None else token
-        return await self.prepare_write(
-            PlanWrite(plan, marker_token, keeps_ttls=self._service.keeps_ttls)
-        )
+        write = PlanWrite(plan, marker_token, keeps_ttls=self._service.keeps_ttls)
+        return await self.prepare_write(write)
 
     async def prepare_write(self, write: ZoneWrite) -> PreparedWrite:
         session = self.open_session(write.purpose)

@@ -118,9 +118,8 @@ class Authorization(NamedTuple):
     @property
     def is_sendable(self) -> bool:
         """Whether HTTP allows the values of the headers."""
-        return all(
-            v.isascii() and v.isprintable() and v == v.strip() for v in self.headers.values()
-        )
+        values = self.headers.values()
+        return all(v.isascii() and v.isprintable() and v == v.strip() for v in values)
 
 
 @runtime_checkable
@@ -278,11 +277,9 @@ class HttpApi:
     def invalid_response(self, action: str, err: object, *, writes: bool = False) -> ProviderError:
         """Return the error to raise for a 2xx response whose body cannot be used."""
         message = f"{self._description} returned an invalid response while {action}: {err}"
-        if writes:
-            return OutcomeUnknown(
-                f"{message}; the outcome is unknown, so the zone will be read again"
-            )
-        return ProviderTemporary(message)
+        if not writes:
+            return ProviderTemporary(message)
+        return OutcomeUnknown(f"{message}; the outcome is unknown, so the zone will be read again")
 
     async def aclose(self) -> None:
         """Close the idle connections. A later request reconnects."""
@@ -331,18 +328,13 @@ class HttpApi:
                     "outcome is unknown, so the zone will be read again"
                 ) from error
             if is_unreachable(error):
-                raise ProviderTemporary(
-                    f"{self._description} cannot be reached ({error}){self._connect_advice}"
-                ) from error
-            reason = str(error)
-            peer_closed = (
-                error.was_sent and error.response is None and not isinstance(error, ResponseTimeout)
-            )
-            if peer_closed and self._hang_up_advice:
-                reason += f"; {self._hang_up_advice}"
-            raise ProviderTemporary(
-                f"request to {self._description} failed while {action}: {reason}"
-            ) from error
+                message = f"{self._description} cannot be reached ({error}){self._connect_advice}"
+                raise ProviderTemporary(message) from error
+            message = f"request to {self._description} failed while {action}: {error}"
+            is_unanswered = error.was_sent and error.response is None
+            if is_unanswered and not isinstance(error, ResponseTimeout) and self._hang_up_advice:
+                message += f"; {self._hang_up_advice}"
+            raise ProviderTemporary(message) from error
 
     async def _get_client(self) -> HttpClient:
         """Return the HTTP client, creating it on first use."""
@@ -352,9 +344,8 @@ class HttpApi:
             try:
                 proxy = proxy_for(self._url)
             except ConfigError as error:
-                raise ProviderTemporary(
-                    f"cannot connect to {self._description}: {error}"
-                ) from error
+                message = f"cannot connect to {self._description}: {error}"
+                raise ProviderTemporary(message) from error
             self._client = HttpClient(
                 context, proxy=proxy, connections_max=CONNECTIONS_MAX, connect_s_max=CONNECT_S_MAX
             )
@@ -394,9 +385,8 @@ class HttpApi:
         if cause.kind == "throttled":
             return ProviderTemporary(f"{message}; will retry", _retry_after_s(response))
         if cause.kind == "conflict":
-            return ProviderConflict(
-                f"{message}; nothing was written, and the zone will be read again"
-            )
+            message += "; nothing was written, and the zone will be read again"
+            return ProviderConflict(message)
         if response.status < 500 and response.status != 408:
             return ProviderRefusal(message)
         if is_write:

@@ -53,10 +53,9 @@ class HttpDumpFormatter:
     def _format_message(self, start_line: str, headers: Mapping[str, str], body: bytes) -> str:
         mark = start_line[0]
         lines = [start_line]
-        lines += [
-            f"{mark} {name.lower()}: {value if name.lower() in _VISIBLE_HEADERS else REDACTED}"
-            for name, value in headers.items()
-        ]
+        for name, value in headers.items():
+            shown_value = value if name.lower() in _VISIBLE_HEADERS else REDACTED
+            lines.append(f"{mark} {name.lower()}: {shown_value}")
         if body:
             lines.append(f"{mark} {REDACTED}" if self._hide_body else f"{mark} {self._body(body)}")
         return "\n".join(escape_unprintable(self.redact(line)) for line in lines)

@@ -162,11 +162,9 @@ class ZoneSnapshot:
     def _add_address(self, key: RRsetKey, record: ServiceRecord) -> None:
         address = address_of(record.value, key.rtype)
         if address is None:
-            self.refused[key.name] = Blocker(
-                f"{key} has the invalid address {record.value[:VALUE_EXCERPT_MAX]!r} "
-                f"at {self._service}",
-                "correct the record manually",
-            )
+            excerpt = record.value[:VALUE_EXCERPT_MAX]
+            cause = f"{key} has the invalid address {excerpt!r} at {self._service}"
+            self.refused[key.name] = Blocker(cause, "correct the record manually")
             address = record.value
         self._store_record(record, address)
 
@@ -259,14 +257,13 @@ class ZoneSnapshot:
 
         RRsets that cannot coexist with the other records at their name are skipped.
         """
-        return [
-            trial_withdrawal(rrset)
-            for key, rrset in self.rrsets.items()
-            if key.name in names
-            if not (
-                self.cname_conflict(key.name) if key.rtype == CNAME else key.name in self.cnames
-            )
-        ]
+        keys = (key for key in self.rrsets if key.name in names and not self._has_conflict(key))
+        return [trial_withdrawal(self.rrsets[key]) for key in keys]
+
+    def _has_conflict(self, key: RRsetKey) -> bool:
+        if key.rtype == CNAME:
+            return self.cname_conflict(key.name) is not None
+        return key.name in self.cnames
 
     def blockers(self, names: Collection[str]) -> dict[RRsetKey, Blocker]:
         """Return the RRsets at ``names`` that could not fail over, each with the reason."""

@@ -70,9 +70,8 @@ class ExecService:
             return zones
 
         self.zones = AsyncCache(configured_zones)
-        self._make_session = partial(
-            ExecSession, command, zones, uses_marker, trio.Semaphore(PARALLEL_MAX)
-        )
+        command_slots = trio.Semaphore(PARALLEL_MAX)
+        self._make_session = partial(ExecSession, command, zones, uses_marker, command_slots)
 
     def session(self, purpose: str = "") -> ExecSession:
         return self._make_session()
