@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Container, Iterable, Mapping, Set as AbstractSet
 from dataclasses import dataclass, replace
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from msgspec import UNSET
 
@@ -71,6 +71,7 @@ _COMMIT_PAUSE_S_MAX = 2.0
 
 FlapHistory = Iterable[tuple[LbAddress, Flaps]]
 """The flap history of each address that has one."""
+_Value = TypeVar("_Value")
 
 
 class WriteAheadState:
@@ -123,9 +124,8 @@ class WriteAheadState:
         """Return all names that have owned records, including those written to a previous server or
         account.
         """
-        return {
-            key.name for keys in (self._owned, *self._unverified_by_zone.values()) for key in keys
-        }
+        key_groups = (self._owned, *self._unverified_by_zone.values())
+        return {key.name for keys in key_groups for key in keys}
 
     @property
     def settings(self) -> Settings:
@@ -166,10 +166,8 @@ class WriteAheadState:
         if settings is self._configured_settings:
             return
         self._configured_settings = settings
-        old_settings, self._settings = (
-            self._settings,
-            settings.with_provider_naming(self._zone_holders, self._zone_locations),
-        )
+        old_settings = self._settings
+        self._settings = settings.with_provider_naming(self._zone_holders, self._zone_locations)
         if settings.providers == old_settings.providers:
             return
         for rrsets_by_key in self._unverified_by_zone.values():
@@ -231,13 +229,10 @@ class WriteAheadState:
 
     def _record_locations(self, locations: dict[str, str], naming: dict[str, ZoneHolder]) -> None:
         changes = dict.fromkeys(self._zone_locations.keys() - locations.keys(), "")
-        changes |= {zone: p for zone, p in locations.items() if self._zone_locations.get(zone) != p}
-        holder_changes_by_zone: dict[str, ZoneHolder | None] = dict.fromkeys(
-            self._zone_holders.keys() - naming.keys()
-        )
-        holder_changes_by_zone |= {
-            zone: h for zone, h in naming.items() if self._zone_holders.get(zone) != h
-        }
+        changes |= _changed_entries(self._zone_locations, locations)
+        holder_changes_by_zone: dict[str, ZoneHolder | None]
+        holder_changes_by_zone = dict.fromkeys(self._zone_holders.keys() - naming.keys())
+        holder_changes_by_zone |= _changed_entries(self._zone_holders, naming)
         if changes or holder_changes_by_zone:
             self._zone_locations, self._zone_holders = locations, naming
             self._zone_location_changes |= changes
@@ -263,11 +258,9 @@ class WriteAheadState:
         Locations can be missing because members on an older release drop these fields.
         """
         if state.places != self._zone_locations:
-            missing_locations = {
-                zone: p for zone, p in self._zone_locations.items() if state.places.get(zone) != p
-            }
+            missing_locations = _changed_entries(state.places, self._zone_locations)
             self._zone_location_changes = {**missing_locations, **self._zone_location_changes}
-        holders_by_zone = {z: h for z, h in self._zone_holders.items() if state.naming.get(z) != h}
+        holders_by_zone = _changed_entries(state.naming, self._zone_holders)
         self._zone_holder_changes = {**holders_by_zone, **self._zone_holder_changes}
 
     @property
@@ -301,13 +294,8 @@ class WriteAheadState:
         """Record an RRset as owned, or as no longer owned if None; the next commit stores this."""
         rrset = rrset and self.metadata.with_metadata(key, rrset)
         old_rrset = self._owned.get(key)
-        if (
-            rrset
-            and old_rrset
-            and old_rrset.created
-            and not rrset.created
-            and old_rrset.zone == rrset.zone
-        ):
+        created_in_zone = old_rrset.zone if old_rrset and old_rrset.created else None
+        if rrset and not rrset.created and rrset.zone == created_in_zone:
             rrset = replace(rrset, created=True)
         if old_rrset == rrset:
             return
@@ -718,10 +706,8 @@ class StoreClient:
     @property
     def _commit_spacing_s(self) -> float:
         """The minimum time between two commits while more writes are expected."""
-        return min(
-            max(_COMMIT_PAUSE_S_MIN, _COMMIT_PAUSE_FACTOR * self._commit_duration_s),
-            _COMMIT_PAUSE_S_MAX,
-        )
+        pause_s = _COMMIT_PAUSE_FACTOR * self._commit_duration_s
+        return min(max(_COMMIT_PAUSE_S_MIN, pause_s), _COMMIT_PAUSE_S_MAX)
 
     @property
     def _batch_until_mono(self) -> float:
@@ -810,11 +796,8 @@ class StoreClient:
         It must wait for commands in flight, or it could undo one: for example, by removing an
         expired override that has just been renewed.
         """
-        return (
-            self._pending_cleanup is None
-            and not self._pending_commands
-            and now.mono >= self._commit_backoff.until_mono
-        )
+        is_idle = self._pending_cleanup is None and not self._pending_commands
+        return is_idle and now.mono >= self._commit_backoff.until_mono
 
     def propose_cleanup(self, lapsed_ids: Iterable[str], now: Now) -> list[Action]:
         """Return a housekeeping commit for the state store, or [] if none is needed now.
@@ -837,9 +820,8 @@ class StoreClient:
         self._consumed_ids &= operator.approvals.keys() | operator.dropped.keys()
         self._finished_deletions &= operator.deletions.keys()
         ids = self._consumed_ids.union(lapsed_ids)
-        ids |= {
-            i for i, a in operator.approvals.items() if _is_approval_expired(a.created_wall, now)
-        }
+        approvals = operator.approvals.items()
+        ids |= {i for i, approval in approvals if _is_approval_expired(approval.created_wall, now)}
         cleanup = RemoveSettledEntries(tuple(sorted(ids)), tuple(sorted(self._finished_deletions)))
         # A failed operator command is not retried, so nothing else may show that the state store
         # has recovered from an error. Commit an empty change to find out.
@@ -873,6 +855,11 @@ class StoreClient:
         )
         due_times += [deadline for deadline in deadlines if now.mono < deadline < float("inf")]
         return min(due_times, default=None)
+
+
+def _changed_entries(old: Mapping[str, _Value], new: Mapping[str, _Value]) -> dict[str, _Value]:
+    """Return the entries of ``new`` that are missing from ``old`` or differ from it."""
+    return {key: value for key, value in new.items() if old.get(key) != value}
 
 
 def _is_approval_expired(created_wall: float, now: Now) -> bool:

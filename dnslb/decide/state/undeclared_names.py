@@ -33,7 +33,7 @@ _Changes = dict[str, tuple[Target, ...] | None]
 
 
 class Tombstone(NamedTuple):
-    """When a name was undeclared, in a table with ``delete-after``."""
+    """Records when a name of a table with ``delete-after`` was undeclared."""
 
     domain: str
     since_wall: int
@@ -128,23 +128,18 @@ class UndeclaredNames:
                 sources = {entry.source for entry in decode_declarations(targets[DECLARED + name])}
                 if not sources.isdisjoint(map(source_id, table.sources)):
                     undeclared_by_domain.setdefault(table.domain, []).append(name)
-        for table in (
-            table
-            for table in tables
-            if table.domain in undeclared_by_domain and table.delete_after_s
-        ):
+        for table in tables:
+            if table.domain not in undeclared_by_domain or not table.delete_after_s:
+                continue
             name_count = sum(table_of(name, tables) is table for name, _ in stored_names(targets))
             recent = self._unexpired_for(table, changes, now)
-            new_tombstones = dict.fromkeys(
-                undeclared_by_domain[table.domain], Tombstone(table.domain, math.ceil(now.wall))
-            )
+            new_tombstone = Tombstone(table.domain, math.ceil(now.wall))
+            new_tombstones = dict.fromkeys(undeclared_by_domain[table.domain], new_tombstone)
             if 2 * (len(recent) + len(new_tombstones)) > len(recent) + name_count:
-                new_tombstones = {
-                    n: t._replace(needs_approval=True) for n, t in (recent | new_tombstones).items()
-                }
-            changes |= {
-                KEY_PREFIX + name: tombstone.encode() for name, tombstone in new_tombstones.items()
-            }
+                unexpired = recent | new_tombstones
+                new_tombstones = {n: t._replace(needs_approval=True) for n, t in unexpired.items()}
+            for name, tombstone in new_tombstones.items():
+                changes[KEY_PREFIX + name] = tombstone.encode()
         return changes
 
     def _unexpired_for(self, table: NameTable, changes: _Changes, now: Now) -> dict[str, Tombstone]:
